@@ -46,49 +46,49 @@ func Of(root string) Book { return Book{root: root} }
 
 // Find looks up "user", "user:group" or a number, as chown and Keylime's run_as do. An unknown
 // name is an UnknownError; an unknown number has group 0, as for systemd.
-func (b Book) Find(spec string) (Account, error) {
+func (db Book) Find(spec string) (Account, error) {
 	name, group, hasGroup := strings.Cut(spec, ":")
-	found, err := b.user(name)
-	if number, is := id(name); err != nil && is {
-		found, err = Account{Name: name, Home: "/", UID: number}, nil
+	acct, err := db.lookupUser(name)
+	if uid, ok := parseID(name); err != nil && ok {
+		acct, err = Account{Name: name, Home: "/", UID: uid}, nil
 	}
 	if err != nil || !hasGroup {
-		return found, err
+		return acct, err
 	}
-	found.GID, err = b.group(group)
-	return found, err
+	acct.GID, err = db.lookupGroup(group)
+	return acct, err
 }
 
 // ByUID looks up a user by number; one without a name is returned bare.
-func (b Book) ByUID(uid, gid int) Account {
-	found, err := b.user(strconv.Itoa(uid))
+func (db Book) ByUID(uid, gid int) Account {
+	acct, err := db.lookupUser(strconv.Itoa(uid))
 	if err != nil {
-		found = Account{Name: strconv.Itoa(uid), Home: "/", UID: uid}
+		acct = Account{Name: strconv.Itoa(uid), Home: "/", UID: uid}
 	}
-	found.GID = gid
-	return found
+	acct.GID = gid
+	return acct
 }
 
-func (b Book) user(name string) (Account, error) {
-	row, err := b.find("passwd", name)
+func (db Book) lookupUser(name string) (Account, error) {
+	row, err := db.findRow("passwd", name)
 	if err != nil {
 		return Account{}, err
 	}
-	var numbers []int
-	for _, text := range append([]string{row[2], row[3]}, b.groupsOf(row[0])...) {
-		number, err := strconv.Atoi(text)
+	var ids []int
+	for _, text := range append([]string{row[2], row[3]}, db.supplementaryGIDs(row[0])...) {
+		id, err := strconv.Atoi(text)
 		if err != nil {
 			return Account{}, fmt.Errorf("user %s: number %q: %w", name, text, err)
 		}
-		numbers = append(numbers, number)
+		ids = append(ids, id)
 	}
-	return Account{Name: row[0], Home: row[5], UID: numbers[0], GID: numbers[1], Groups: numbers[2:]}, nil
+	return Account{Name: row[0], Home: row[5], UID: ids[0], GID: ids[1], Groups: ids[2:]}, nil
 }
 
-func (b Book) group(name string) (int, error) {
-	row, err := b.find("group", name)
-	if number, is := id(name); err != nil && is {
-		return number, nil
+func (db Book) lookupGroup(name string) (int, error) {
+	row, err := db.findRow("group", name)
+	if gid, ok := parseID(name); err != nil && ok {
+		return gid, nil
 	}
 	if err != nil {
 		return 0, err
@@ -96,66 +96,66 @@ func (b Book) group(name string) (int, error) {
 	return strconv.Atoi(row[2])
 }
 
-// id is a user or group that is given by number. The last number means none: chown(2).
-func id(text string) (int, bool) {
-	number, err := strconv.ParseUint(text, 10, 32)
-	return int(number), err == nil && number < math.MaxUint32
+// parseID is a user or group that is given by number. The last number means none: chown(2).
+func parseID(text string) (int, bool) {
+	n, err := strconv.ParseUint(text, 10, 32)
+	return int(n), err == nil && n < math.MaxUint32
 }
 
-// find returns the record of a name or number in passwd or group. If the file lacks it, find asks
+// findRow returns the record of a name or number in passwd or group. If the file lacks it, find asks
 // the name service of the running system, which may spell the name differently.
-func (b Book) find(table, name string) ([]string, error) {
-	rows, err := b.rows(table)
-	if at := slices.IndexFunc(rows, is(name)); at >= 0 {
-		return rows[at], nil
+func (db Book) findRow(table, name string) ([]string, error) {
+	rows, err := db.readRows(table)
+	if i := slices.IndexFunc(rows, matchesName(name)); i >= 0 {
+		return rows[i], nil
 	}
-	if b.root == "/" {
-		lines, failed := sysquery.Names(context.Background(), table, name)
-		if rows, err = parse(table, lines), safefs.IgnoreAbsent(failed); len(rows) > 0 {
+	if db.root == "/" {
+		lines, queryErr := sysquery.Names(context.Background(), table, name)
+		if rows, err = parseRows(table, lines), safefs.IgnoreAbsent(queryErr); len(rows) > 0 {
 			return rows[0], nil
 		}
 	}
 	return nil, cmp.Or[error](err, UnknownError{name})
 }
 
-func is(name string) func(row []string) bool {
+func matchesName(name string) func(row []string) bool {
 	return func(row []string) bool { return name != "" && (row[0] == name || row[2] == name) }
 }
 
-func (b Book) rows(table string) ([][]string, error) {
-	text, err := os.ReadFile(filepath.Join(b.root, "etc", table))
-	return parse(table, strings.Split(string(text), "\n")), err
+func (db Book) readRows(table string) ([][]string, error) {
+	data, err := os.ReadFile(filepath.Join(db.root, "etc", table))
+	return parseRows(table, strings.Split(string(data), "\n")), err
 }
 
-// parse returns the records that have enough fields.
-func parse(table string, lines []string) (rows [][]string) {
-	fields := map[string]int{"passwd": 7, "group": 4}[table]
+// parseRows returns the records that have enough fields.
+func parseRows(table string, lines []string) (rows [][]string) {
+	minFields := map[string]int{"passwd": 7, "group": 4}[table]
 	for _, line := range lines {
-		if row := strings.Split(line, ":"); len(row) >= fields {
+		if row := strings.Split(line, ":"); len(row) >= minFields {
 			rows = append(rows, row)
 		}
 	}
 	return rows
 }
 
-// groupsOf are the numbers of a user's supplementary groups.
-func (b Book) groupsOf(name string) []string {
+// supplementaryGIDs are the numbers of a user's supplementary groups.
+func (db Book) supplementaryGIDs(name string) []string {
 	var ids []string
-	rows, _ := b.rows("group") //nolint:errcheck // then there are no groups
+	rows, _ := db.readRows("group") //nolint:errcheck // then there are no groups
 	for _, row := range rows {
 		if slices.Contains(strings.Split(row[3], ","), name) {
 			ids = append(ids, row[2])
 		}
 	}
-	known, _ := b.rows("passwd") //nolint:errcheck // then the user is not in it
-	if b.root != "/" || slices.ContainsFunc(known, is(name)) {
+	localUsers, _ := db.readRows("passwd") //nolint:errcheck // then the user is not in it
+	if db.root != "/" || slices.ContainsFunc(localUsers, matchesName(name)) {
 		return ids
 	}
 	// "name  4242 27", of a user whom the name service alone knows.
 	lines, _ := sysquery.Names(context.Background(), "initgroups", name) //nolint:errcheck // an older getent cannot say
 	for _, line := range lines {
-		words := strings.Fields(line)
-		ids = append(ids, words[min(1, len(words)):]...)
+		fields := strings.Fields(line)
+		ids = append(ids, fields[min(1, len(fields)):]...)
 	}
 	slices.Sort(ids)
 	return slices.Compact(ids)

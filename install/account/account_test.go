@@ -11,7 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-func book(t *testing.T) Book {
+func newTestDatabase(t *testing.T) Book {
 	t.Helper()
 	root := t.TempDir()
 	if err := os.Mkdir(filepath.Join(root, "etc"), 0o755); err != nil {
@@ -33,42 +33,42 @@ func TestFind(t *testing.T) {
 	withTSS := keylime
 	withTSS.GID = 4713
 	for spec, want := range map[string]Account{"keylime": keylime, "4711": keylime, "keylime:tss": withTSS, "keylime:4713": withTSS} {
-		got, err := book(t).Find(spec)
+		got, err := newTestDatabase(t).Find(spec)
 		if diff := cmp.Diff(want, got); diff != "" || err != nil {
 			t.Errorf("%s: %v\n%s", spec, err, diff)
 		}
 	}
 }
 
-func TestUnknown(t *testing.T) {
-	for _, root := range []Book{book(t), Of("/")} {
+func TestFindRejectsUnknownNames(t *testing.T) {
+	for _, db := range []Book{newTestDatabase(t), Of("/")} {
 		for _, spec := range []string{"", "no-such-user", "root:no-such-group", "4294967295", "-1"} {
-			_, err := root.Find(spec)
-			var unknown UnknownError
-			if !errors.As(err, &unknown) {
+			_, err := db.Find(spec)
+			var unknownErr UnknownError
+			if !errors.As(err, &unknownErr) {
 				t.Errorf("%q: %v", spec, err)
 			}
 		}
 	}
-	if _, err := book(t).Find("odd"); err == nil {
+	if _, err := newTestDatabase(t).Find("odd"); err == nil {
 		t.Error("a user whose number is none")
 	}
 }
 
 // A number needs no name.
-func TestNumber(t *testing.T) {
-	for _, root := range []Book{book(t), Of("/")} {
+func TestFindAcceptsIDsWithoutName(t *testing.T) {
+	for _, db := range []Book{newTestDatabase(t), Of("/")} {
 		for spec, want := range map[string]Account{
 			"987654": {Name: "987654", Home: "/", UID: 987654}, "987654:987655": {Name: "987654", Home: "/", UID: 987654, GID: 987655},
 		} {
-			if got, err := root.Find(spec); !cmp.Equal(got, want) || err != nil {
+			if got, err := db.Find(spec); !cmp.Equal(got, want) || err != nil {
 				t.Errorf("%s: %+v, %v", spec, got, err)
 			}
 		}
 	}
 }
 
-func TestSystem(t *testing.T) {
+func TestLookupOnRunningSystem(t *testing.T) {
 	root, err := Of("/").Find("root:root")
 	if err != nil || root.UID != 0 || root.GID != 0 || root.Home == "" {
 		t.Errorf("%+v, %v", root, err)

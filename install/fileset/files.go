@@ -40,11 +40,11 @@ func IsName(name string) bool { return record.IsName(name) }
 
 // Find picks one file out of a set.
 func Find(files []safefs.File, name string) (safefs.File, bool) {
-	at := slices.IndexFunc(files, func(f safefs.File) bool { return f.Name == name })
-	if at < 0 {
+	i := slices.IndexFunc(files, func(f safefs.File) bool { return f.Name == name })
+	if i < 0 {
 		return safefs.File{}, false
 	}
-	return files[at], true
+	return files[i], true
 }
 
 // Pair reads a pair out of a set.
@@ -57,30 +57,30 @@ func Pair(files []safefs.File, name string) (*keypair.Pair, bool, error) {
 	if len(key.Content) == 0 && IsSealed(files, key.Name) {
 		return nil, false, errhint.Errorf("omen-agent unseal", "certificate %s: %w", name, ErrNoPlainKey)
 	}
-	found, err := keypair.Parse(certificate.Content, key.Content)
+	pair, err := keypair.Parse(certificate.Content, key.Content)
 	if err != nil {
 		return nil, false, fmt.Errorf("certificate %s: %w", name, err)
 	}
-	return found, true, nil
+	return pair, true, nil
 }
 
 // Vouch refuses a pair that does not reach a root of its own set's CA file.
-func Vouch(files []safefs.File, p *keypair.Pair, profile keylime.Profile, known keypair.Authorities, now time.Time) error {
-	own, found := Find(files, profile.OwnBundle())
-	if !found {
-		own, _ = Find(files, keylime.BundleFile)
+func Vouch(files []safefs.File, p *keypair.Pair, profile keylime.Profile, verifier keypair.Authorities, now time.Time) error {
+	bundle, ok := Find(files, profile.OwnBundle())
+	if !ok {
+		bundle, _ = Find(files, keylime.BundleFile)
 	}
-	ca, err := keypair.ParseCertificates(own.Content)
+	ca, err := keypair.ParseCertificates(bundle.Content)
 	if err != nil {
 		return err
 	}
-	return known.Vouch(p, ca, profile.Usage, now)
+	return verifier.Vouch(p, ca, profile.Usage, now)
 }
 
 // Certificates reads the certificates in a file of a set; none where it has no such file.
 func Certificates(files []safefs.File, name string) ([]*x509.Certificate, error) {
-	found, _ := Find(files, name)
-	certificates, err := keypair.ParseCertificates(found.Content)
+	file, _ := Find(files, name)
+	certificates, err := keypair.ParseCertificates(file.Content)
 	if err != nil {
 		return nil, fmt.Errorf("%s of the set before: %w", name, err)
 	}
@@ -93,35 +93,35 @@ func Public(name string, content []byte) safefs.File {
 }
 
 // OtherCertificates reports whether a CA file has other certificates than before, in any order.
-func OtherCertificates(before, files []safefs.File, name string) bool {
-	inOrder := func(files []safefs.File) ([]*x509.Certificate, error) {
-		list, err := Certificates(files, name)
+func OtherCertificates(before, after []safefs.File, name string) bool {
+	sortedCertificates := func(after []safefs.File) ([]*x509.Certificate, error) {
+		list, err := Certificates(after, name)
 		slices.SortFunc(list, func(a, b *x509.Certificate) int { return bytes.Compare(a.Raw, b.Raw) })
 		return list, err
 	}
-	old, oldErr := inOrder(before)
-	now, err := inOrder(files)
-	return errors.Join(oldErr, err) != nil || !slices.EqualFunc(old, now, (*x509.Certificate).Equal)
+	old, oldErr := sortedCertificates(before)
+	current, err := sortedCertificates(after)
+	return errors.Join(oldErr, err) != nil || !slices.EqualFunc(old, current, (*x509.Certificate).Equal)
 }
 
 // ApartFromClients reports that clients have another CA than a server's own certificate.
-func ApartFromClients(files []safefs.File, own *x509.Certificate) bool {
-	clients, err := Certificates(files, keylime.ClientsBundleFile)
-	return err == nil && len(clients) > 0 && len(keypair.IssuersOf(own, clients)) == 0
+func ApartFromClients(files []safefs.File, leaf *x509.Certificate) bool {
+	clientCAs, err := Certificates(files, keylime.ClientsBundleFile)
+	return err == nil && len(clientCAs) > 0 && len(keypair.IssuersOf(leaf, clientCAs)) == 0
 }
 
 // OtherFile reports that a file has other content in the two sets, or is in one only.
-func OtherFile(now, then []safefs.File, name string) bool {
-	a, inNow := Find(now, name)
-	b, inThen := Find(then, name)
-	return inNow != inThen || !bytes.Equal(a.Content, b.Content)
+func OtherFile(current, previous []safefs.File, name string) bool {
+	a, inCurrent := Find(current, name)
+	b, inPrevious := Find(previous, name)
+	return inCurrent != inPrevious || !bytes.Equal(a.Content, b.Content)
 }
 
 // HasAll reports that a copy has every one of the files, with the same content.
-func HasAll(copied, files []safefs.File) bool {
+func HasAll(superset, files []safefs.File) bool {
 	return !slices.ContainsFunc(files, func(f safefs.File) bool {
-		kept, found := Find(copied, f.Name)
-		return !found || !bytes.Equal(kept.Content, f.Content)
+		match, ok := Find(superset, f.Name)
+		return !ok || !bytes.Equal(match.Content, f.Content)
 	})
 }
 
@@ -142,8 +142,8 @@ var ErrNoPlainKey = errors.New("the key is sealed")
 // IsSealed says whether a set keeps this file on a tmpfs.
 func IsSealed(files []safefs.File, name string) bool {
 	base, isKey := strings.CutSuffix(name, ".key")
-	if certificate, f, isForm := formIn(files, name); isForm {
-		base, isKey = certificate, f.holdsKey()
+	if certificate, f, isDerived := findDerived(files, name); isDerived {
+		base, isKey = certificate, f.containsKey()
 	}
 	_, sealed := Find(files, base+SealedSuffix)
 	return isKey && sealed
@@ -183,12 +183,12 @@ func Unseal(ctx context.Context, files []safefs.File, sealed safefs.File, open O
 }
 
 // KeyPlace says where the key of a certificate is, "" for none, with the text of a sealed one.
-func KeyPlace(files []safefs.File, name string) (place string, sealed []byte) {
-	kept, isSealed := Find(files, name+SealedSuffix)
+func KeyPlace(files []safefs.File, name string) (location string, sealed []byte) {
+	sealedFile, isSealed := Find(files, name+SealedSuffix)
 	key, hasKey := Find(files, name+".key")
 	switch {
 	case isSealed:
-		return KeySealed, kept.Content
+		return KeySealed, sealedFile.Content
 	case !hasKey:
 		return "", nil
 	case tss2.Is(key.Content):

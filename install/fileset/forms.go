@@ -38,100 +38,100 @@ const FormsSuffix = ".forms"
 
 // Kinds of forms.
 const (
-	formChain         = "certificate"
-	formKey           = "key"
-	formCombined      = "combined"
-	formLeaf          = "leaf"
-	formIntermediates = "intermediates"
-	formCA            = "ca"
-	formPKCS12        = "pkcs12"
+	kindChain         = "certificate"
+	kindKey           = "key"
+	kindCombined      = "combined"
+	kindLeaf          = "leaf"
+	kindIntermediates = "intermediates"
+	kindCA            = "ca"
+	kindPKCS12        = "pkcs12"
 )
 
-// forms is the record.
-type forms struct {
-	KeyMode uint32   `json:"key_mode"`
-	Files   []form   `json:"files"`
-	Only    []string `json:"only,omitempty"` // the files that services find in the folder; none: all
+// derivedIndex is the record.
+type derivedIndex struct {
+	KeyMode uint32        `json:"key_mode"`
+	Files   []derivedFile `json:"files"`
+	Only    []string      `json:"only,omitempty"` // the files that services find in the folder; none: all
 }
 
-type form struct {
+type derivedFile struct {
 	Name         string `json:"name"`
 	Kind         string `json:"kind"`
 	PasswordFile string `json:"password_file,omitempty"`
 }
 
-func (f *forms) Check() error {
-	if f.KeyMode&^0o640 != 0 || len(f.Files) > record.MaxEntries || len(f.Only) > record.MaxEntries {
+func (index *derivedIndex) Check() error {
+	if index.KeyMode&^0o640 != 0 || len(index.Files) > record.MaxEntries || len(index.Only) > record.MaxEntries {
 		return errors.New("record has invalid forms")
 	}
-	for _, one := range f.Files {
-		if !record.IsFileName(one.Name) {
-			return fmt.Errorf("record has an invalid form %q", one.Name)
+	for _, file := range index.Files {
+		if !record.IsFileName(file.Name) {
+			return fmt.Errorf("record has an invalid form %q", file.Name)
 		}
 	}
 	return nil
 }
 
-// holdsKey reports whether the form is as secret as the key.
-func (f form) holdsKey() bool {
-	return f.Kind == formKey || f.Kind == formCombined || f.Kind == formPKCS12
+// containsKey reports whether the form is as secret as the key.
+func (f derivedFile) containsKey() bool {
+	return f.Kind == kindKey || f.Kind == kindCombined || f.Kind == kindPKCS12
 }
 
 // Make makes the forms of the pair whose key this is, and their record, with the key's rights.
 func (f Files) Make(root string, key safefs.File, chain, ca []byte) ([]safefs.File, error) {
 	name := strings.TrimSuffix(key.Name, ".key")
-	all := f.record(name, key.Mode)
-	made, err := makeForms(root, all.Files, key, chain, ca)
+	index := f.index(name, key.Mode)
+	derived, err := deriveFiles(root, index.Files, key, chain, ca)
 	if err != nil {
 		return nil, err
 	}
-	text, err := json.Marshal(all)
-	return append(made, Public(name+FormsSuffix, text)), err
+	data, err := json.Marshal(index)
+	return append(derived, Public(name+FormsSuffix, data)), err
 }
 
-// makeForms makes forms up to the first one that fails.
-func makeForms(root string, all []form, key safefs.File, chain, ca []byte) (made []safefs.File, err error) {
-	for _, one := range all {
-		content, err := one.content(root, key.Content, chain, ca)
+// deriveFiles makes forms up to the first one that fails.
+func deriveFiles(root string, specs []derivedFile, key safefs.File, chain, ca []byte) (files []safefs.File, err error) {
+	for _, spec := range specs {
+		content, err := spec.render(root, key.Content, chain, ca)
 		if err != nil {
-			return made, fmt.Errorf("%s: %w", one.Name, err)
+			return files, fmt.Errorf("%s: %w", spec.Name, err)
 		}
 		if len(content) == 0 {
 			continue
 		}
-		form := Public(one.Name, content)
-		if one.holdsKey() {
-			form.Mode, form.UID, form.GID = key.Mode, key.UID, key.GID
+		file := Public(spec.Name, content)
+		if spec.containsKey() {
+			file.Mode, file.UID, file.GID = key.Mode, key.UID, key.GID
 		}
-		made = append(made, form)
+		files = append(files, file)
 	}
-	return made, nil
+	return files, nil
 }
 
-// record lists the forms. It leaves out the names that every set has.
-func (f Files) record(name string, mode uint32) forms {
-	all := forms{KeyMode: mode}
-	for _, one := range []form{
-		{Name: f.Certificate, Kind: formChain}, {Name: f.Key, Kind: formKey}, {Name: f.Combined, Kind: formCombined},
-		{Name: f.Leaf, Kind: formLeaf}, {Name: f.Intermediates, Kind: formIntermediates}, {Name: f.CA, Kind: formCA},
-		{Name: f.PKCS12, Kind: formPKCS12, PasswordFile: f.PasswordFile},
+// index lists the forms. It leaves out the names that every set has.
+func (f Files) index(name string, mode uint32) derivedIndex {
+	index := derivedIndex{KeyMode: mode}
+	for _, spec := range []derivedFile{
+		{Name: f.Certificate, Kind: kindChain}, {Name: f.Key, Kind: kindKey}, {Name: f.Combined, Kind: kindCombined},
+		{Name: f.Leaf, Kind: kindLeaf}, {Name: f.Intermediates, Kind: kindIntermediates}, {Name: f.CA, Kind: kindCA},
+		{Name: f.PKCS12, Kind: kindPKCS12, PasswordFile: f.PasswordFile},
 	} {
-		if f.Alone && one.Name != "" {
-			all.Only = append(all.Only, one.Name)
+		if f.Alone && spec.Name != "" {
+			index.Only = append(index.Only, spec.Name)
 		}
-		if one.Name != "" && one.Name != name+".crt" && one.Name != name+".key" && one.Name != keylime.BundleFile {
-			all.Files = append(all.Files, one)
+		if spec.Name != "" && spec.Name != name+".crt" && spec.Name != name+".key" && spec.Name != keylime.BundleFile {
+			index.Files = append(index.Files, spec)
 		}
 	}
-	return all
+	return index
 }
 
-// formsOf reads the record of a certificate's forms. A missing or damaged one is empty.
-func formsOf(files []safefs.File, name string) (all forms) {
-	if text, there := Find(files, name+FormsSuffix); !there || record.Decode(text.Content, &all) != nil {
-		return forms{}
+// readDerivedIndex reads the record of a certificate's forms. A missing or damaged one is empty.
+func readDerivedIndex(files []safefs.File, name string) (index derivedIndex) {
+	if file, ok := Find(files, name+FormsSuffix); !ok || record.Decode(file.Content, &index) != nil {
+		return derivedIndex{}
 	}
-	return all
+	return index
 }
 
 // IsLaid reports that services find a file of a set in its folder. The others are for us alone.
@@ -140,9 +140,9 @@ func IsLaid(files []safefs.File, name string) bool {
 		return false
 	}
 	for _, f := range files {
-		certificate, isRecord := strings.CutSuffix(f.Name, FormsSuffix)
-		if all := formsOf(files, certificate); isRecord && len(all.Only) > 0 {
-			return slices.Contains(all.Only, name)
+		certificate, isIndex := strings.CutSuffix(f.Name, FormsSuffix)
+		if index := readDerivedIndex(files, certificate); isIndex && len(index.Only) > 0 {
+			return slices.Contains(index.Only, name)
 		}
 	}
 	return true
@@ -150,25 +150,25 @@ func IsLaid(files []safefs.File, name string) bool {
 
 // FormOf finds the certificate that a file of a set is a form of.
 func FormOf(files []safefs.File, name string) (certificate string, found bool) {
-	certificate, _, found = formIn(files, name)
+	certificate, _, found = findDerived(files, name)
 	return certificate, found
 }
 
-// formIn finds the form that a file of a set is, and whose.
-func formIn(files []safefs.File, name string) (certificate string, kind form, found bool) {
+// findDerived finds the form that a file of a set is, and whose.
+func findDerived(files []safefs.File, name string) (certificate string, spec derivedFile, found bool) {
 	for _, f := range files {
-		certificate, isRecord := strings.CutSuffix(f.Name, FormsSuffix)
-		for _, one := range formsOf(files, certificate).Files {
-			if isRecord && one.Name == name {
-				return certificate, one, true
+		certificate, isIndex := strings.CutSuffix(f.Name, FormsSuffix)
+		for _, candidate := range readDerivedIndex(files, certificate).Files {
+			if isIndex && candidate.Name == name {
+				return certificate, candidate, true
 			}
 		}
 	}
-	return "", form{}, false
+	return "", derivedFile{}, false
 }
 
-// content is what a form of a pair has in it; nothing where there is nothing.
-func (f form) content(root string, key, chain, ca []byte) ([]byte, error) {
+// render is what a form of a pair has in it; nothing where there is nothing.
+func (f derivedFile) render(root string, key, chain, ca []byte) ([]byte, error) {
 	certificates, err := keypair.ParseCertificates(chain)
 	if err == nil && len(certificates) == 0 {
 		err = errors.New("no certificate")
@@ -177,29 +177,29 @@ func (f form) content(root string, key, chain, ca []byte) ([]byte, error) {
 		return nil, err
 	}
 	switch f.Kind {
-	case formChain:
+	case kindChain:
 		return chain, nil
-	case formKey:
+	case kindKey:
 		return key, nil
-	case formCombined:
+	case kindCombined:
 		return slices.Concat(key, chain), nil
-	case formLeaf:
+	case kindLeaf:
 		return keypair.EncodeCertificates(certificates[:1]), nil
-	case formIntermediates:
+	case kindIntermediates:
 		return keypair.EncodeCertificates(certificates[1:]), nil
-	case formCA:
+	case kindCA:
 		return ca, nil
-	case formPKCS12:
-		return pkcs12File(root, f.PasswordFile, key, certificates)
+	case kindPKCS12:
+		return encodePKCS12(root, f.PasswordFile, key, certificates)
 	}
 	return nil, fmt.Errorf("unknown form %q", f.Kind)
 }
 
 // WithoutForms leaves out the forms: they are made anew, or not wanted any more.
-func WithoutForms(before []safefs.File) []safefs.File {
-	return slices.DeleteFunc(slices.Clone(before), func(old safefs.File) bool {
-		_, _, isForm := formIn(before, old.Name)
-		return isForm || strings.HasSuffix(old.Name, FormsSuffix)
+func WithoutForms(files []safefs.File) []safefs.File {
+	return slices.DeleteFunc(slices.Clone(files), func(f safefs.File) bool {
+		_, _, isDerived := findDerived(files, f.Name)
+		return isDerived || strings.HasSuffix(f.Name, FormsSuffix)
 	})
 }
 
@@ -207,33 +207,33 @@ func WithoutForms(before []safefs.File) []safefs.File {
 func FormsFit(root string, files []safefs.File, name string) bool {
 	key, _ := Find(files, name+".key")
 	key.Name = name + ".key"
-	made, err := KeyForms(root, files, key)
-	return err == nil && !slices.ContainsFunc(made, func(f safefs.File) bool { return OtherFile(files, made, f.Name) })
+	want, err := KeyForms(root, files, key)
+	return err == nil && !slices.ContainsFunc(want, func(f safefs.File) bool { return OtherFile(files, want, f.Name) })
 }
 
 // KeyForms are the forms that hold the key of a set, as far as they can be made.
 func KeyForms(root string, files []safefs.File, key safefs.File) ([]safefs.File, error) {
 	name := strings.TrimSuffix(key.Name, ".key")
 	chain, _ := Find(files, name+".crt")
-	holding := slices.DeleteFunc(formsOf(files, name).Files, func(f form) bool { return !f.holdsKey() })
-	return makeForms(root, holding, key, chain.Content, nil)
+	keySpecs := slices.DeleteFunc(readDerivedIndex(files, name).Files, func(f derivedFile) bool { return !f.containsKey() })
+	return deriveFiles(root, keySpecs, key, chain.Content, nil)
 }
 
 // ModeOfKey is the mode of a certificate's plain key.
 func ModeOfKey(files []safefs.File, name string) uint32 {
-	return cmp.Or(formsOf(files, name).KeyMode, KeyMode)
+	return cmp.Or(readDerivedIndex(files, name).KeyMode, KeyMode)
 }
 
 // Rank says in which order the files of a set take their places: first what holds a whole
 // pair, then CAs, then the key, and the certificate last.
 func Rank(files []safefs.File, name string) int {
-	_, f, _ := formIn(files, name)
+	_, f, _ := findDerived(files, name)
 	switch kind := f.Kind; {
-	case kind == formCombined || kind == formPKCS12:
+	case kind == kindCombined || kind == kindPKCS12:
 		return 0
-	case kind == formKey || strings.HasSuffix(name, ".key"):
+	case kind == kindKey || strings.HasSuffix(name, ".key"):
 		return 2
-	case kind == formChain || kind == formLeaf || kind == "" && strings.HasSuffix(name, ".crt") && !keylime.IsBundle(name):
+	case kind == kindChain || kind == kindLeaf || kind == "" && strings.HasSuffix(name, ".crt") && !keylime.IsBundle(name):
 		return 3
 	}
 	return 1

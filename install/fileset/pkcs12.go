@@ -22,13 +22,13 @@ import (
 	"funlab.casa/omen/tss2"
 )
 
-// maxPassword bounds a password, in bytes.
-const maxPassword = 1024
+// maxPasswordSize bounds a password, in bytes.
+const maxPasswordSize = 1024
 
-// pkcs12File is a PKCS#12 file (RFC 7292) of a pair: AES-256-CBC with PBKDF2, as
+// encodePKCS12 is a PKCS#12 file (RFC 7292) of a pair: AES-256-CBC with PBKDF2, as
 // OpenSSL 3 and Java 12 and newer read it. It is as secret as the key: the password is
 // for what demands one.
-func pkcs12File(root, passwordFile string, key []byte, chain []*x509.Certificate) ([]byte, error) {
+func encodePKCS12(root, passwordFile string, key []byte, chain []*x509.Certificate) ([]byte, error) {
 	if tss2.Is(key) {
 		return nil, errors.New("the key is in the TPM: a PKCS#12 file holds the key itself")
 	}
@@ -40,7 +40,7 @@ func pkcs12File(root, passwordFile string, key []byte, chain []*x509.Certificate
 	if err != nil {
 		return nil, err
 	}
-	salts, err := saltsOf(key, chain, password)
+	salts, err := deriveSalts(key, chain, password)
 	if err != nil {
 		return nil, err
 	}
@@ -51,10 +51,10 @@ func pkcs12File(root, passwordFile string, key []byte, chain []*x509.Certificate
 	return content, nil
 }
 
-// saltsOf is what the salts of a PKCS#12 file are read from: bound to all that goes in,
+// deriveSalts is what the salts of a PKCS#12 file are read from: bound to all that goes in,
 // so that the same is written again and the bytes tell whether a file is ours. A key
 // has the entropy, and says nothing of itself (RFC 5869).
-func saltsOf(key []byte, chain []*x509.Certificate, password string) (io.Reader, error) {
+func deriveSalts(key []byte, chain []*x509.Certificate, password string) (io.Reader, error) {
 	h := sha256.New()
 	for _, c := range chain {
 		h.Write(c.Raw)
@@ -74,7 +74,7 @@ func readPassword(root, name string) (string, error) {
 		return "", fmt.Errorf("password: %w", err)
 	}
 	defer dir.Close()
-	f, err := dir.Read(path.Base(name), maxPassword)
+	f, err := dir.Read(path.Base(name), maxPasswordSize)
 	if err != nil {
 		return "", fmt.Errorf("password: %w", err)
 	}

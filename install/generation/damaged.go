@@ -28,14 +28,14 @@ func (s Store) MoveDamagedAside(log *slog.Logger, records ...string) error {
 	}
 	aside := safefs.Aside{Into: s.Dir, Log: log}
 	for _, name := range names {
-		_, isAccepted := accepted.number(name)
-		_, isRefused := refused.number(name)
+		_, isAccepted := accepted.parse(name)
+		_, isRefused := refused.parse(name)
 		switch {
 		case name == CurrentName:
 			err = s.moveCurrentAside(aside)
 		case isAccepted || isRefused:
 			err = s.moveGenerationAside(aside, name)
-		case name == waitingLink || slices.Contains(records, name):
+		case name == tempLinkName || slices.Contains(records, name):
 			err = aside.MoveIf(s.Dir, name, safefs.Folder)
 		}
 		if err != nil {
@@ -70,7 +70,7 @@ func (s Store) cleanCopy(name string) error {
 	defer dir.Close()
 	files, err := readEach(dir, func(name string) (safefs.File, error) {
 		file, err := dir.ReadNamedTwice(name, keypair.MaxFile)
-		if unusable(err) {
+		if isUnusableFile(err) {
 			return safefs.File{Name: name}, nil
 		}
 		return file, err
@@ -163,7 +163,7 @@ func (s Store) relink(number int, name string) error {
 // MakeEmpty creates an empty directory for a generation whose files are lost. Inspect then reports
 // the generation as damaged, so that it is neither carried over nor rolled back to.
 func (s Store) MakeEmpty(number int) error {
-	dir, err := s.Dir.Make(NameOf(number), wayMode, 0, 0)
+	dir, err := s.Dir.Make(NameOf(number), dirMode, 0, 0)
 	if err != nil {
 		return err
 	}

@@ -19,8 +19,8 @@ import (
 // since. Where no older generation has another one, it is the certificate's own beginning.
 func (s Store) Written(number int, name string) (time.Time, error) {
 	numbers, err := s.Numbers()
-	current, errCurrent := s.certificate(number, name)
-	if err := errors.Join(err, errCurrent); err != nil {
+	current, currentErr := s.readCertificate(number, name)
+	if err := errors.Join(err, currentErr); err != nil {
 		return time.Time{}, err
 	}
 	first := number
@@ -28,9 +28,9 @@ func (s Store) Written(number int, name string) (time.Time, error) {
 		if older >= number {
 			continue
 		}
-		before, err := s.certificate(older, name)
-		if errors.Is(err, fs.ErrNotExist) || err == nil && !bytes.Equal(before, current) {
-			return s.modified(NameOf(first) + "/" + name + ".crt")
+		olderCert, err := s.readCertificate(older, name)
+		if errors.Is(err, fs.ErrNotExist) || err == nil && !bytes.Equal(olderCert, current) {
+			return s.modTime(NameOf(first) + "/" + name + ".crt")
 		}
 		if err != nil {
 			return time.Time{}, err
@@ -44,7 +44,7 @@ func (s Store) Written(number int, name string) (time.Time, error) {
 	return chain[0].NotBefore, nil
 }
 
-func (s Store) certificate(number int, name string) ([]byte, error) {
+func (s Store) readCertificate(number int, name string) ([]byte, error) {
 	dir, err := s.Dir.Sub(NameOf(number))
 	if err != nil {
 		return nil, err
@@ -55,9 +55,9 @@ func (s Store) certificate(number int, name string) ([]byte, error) {
 }
 
 // Switched is when the current set became current, by an installation or a way back.
-func (s Store) Switched() (time.Time, error) { return s.modified(CurrentName) }
+func (s Store) Switched() (time.Time, error) { return s.modTime(CurrentName) }
 
-func (s Store) modified(name string) (time.Time, error) {
+func (s Store) modTime(name string) (time.Time, error) {
 	var stat unix.Stat_t
 	if err := unix.Fstatat(s.Dir.FD(), name, &stat, unix.AT_SYMLINK_NOFOLLOW); err != nil {
 		return time.Time{}, &fs.PathError{Op: "stat", Path: s.Dir.Path() + "/" + name, Err: err}
@@ -73,9 +73,9 @@ func (s Store) Refuse(number int) error {
 		return err
 	}
 	defer dir.Close()
-	diskErr := withoutKeys(dir)
-	memoryErr := s.removePlain(number)
-	if err := errors.Join(diskErr, memoryErr); err != nil {
+	diskErr := removeKeys(dir)
+	tmpfsErr := s.removePlaintextKeys(number)
+	if err := errors.Join(diskErr, tmpfsErr); err != nil {
 		return err
 	}
 	if err := s.Dir.Rename(NameOf(number), refused.name(number)); err != nil {
@@ -90,14 +90,14 @@ func (s Store) Refuse(number int) error {
 // RemoveRefused removes every set that was refused.
 func (s Store) RemoveRefused() error { return refused.prune(s.Dir) }
 
-// withoutKeys removes everything from a directory except certificates and the manifest. It also
+// removeKeys removes everything from a directory except certificates and the manifest. It also
 // removes a file that it cannot read, which may be a key, and continues after a failure.
-func withoutKeys(dir *safefs.Dir) error {
+func removeKeys(dir *safefs.Dir) error {
 	names, err := dir.Names()
 	errs := []error{err}
 	for _, name := range names {
 		f, _ := dir.Read(name, keypair.MaxFile) //nolint:errcheck // then it has no certificates
-		if found, invalid := keypair.ParseCertificates(f.Content); name != ManifestName && (invalid != nil || len(found) == 0) {
+		if certs, parseErr := keypair.ParseCertificates(f.Content); name != ManifestName && (parseErr != nil || len(certs) == 0) {
 			errs = append(errs, dir.Remove(name))
 		}
 	}

@@ -8,12 +8,12 @@ import (
 	"testing"
 )
 
-// TestStateElsewhere: root has put the agent's folder on another disk, by a link.
-func TestStateElsewhere(t *testing.T) {
+// TestMakeStateFollowsSymlinkedStateDir: root has put the agent's folder on another disk, by a link.
+func TestMakeStateFollowsSymlinkedStateDir(t *testing.T) {
 	root := t.TempDir()
 	const state = "/var/lib/omen-agent"
-	for _, folder := range []string{"/var/lib", "/data/omen"} {
-		if err := os.MkdirAll(filepath.Join(root, folder), 0o755); err != nil {
+	for _, subdir := range []string{"/var/lib", "/data/omen"} {
+		if err := os.MkdirAll(filepath.Join(root, subdir), 0o755); err != nil {
 			t.Fatal(err)
 		}
 	}

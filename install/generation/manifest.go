@@ -62,33 +62,33 @@ func (m *Manifest) Check() error {
 	return nil
 }
 
-func newManifest(files []safefs.File, drops []keylime.DropIn) *Manifest {
+func newManifest(files []safefs.File, dropIns []keylime.DropIn) *Manifest {
 	m := &Manifest{Version: manifestVersion}
-	for _, d := range drops {
+	for _, d := range dropIns {
 		m.Told = append(m.Told, Told{Profile: d.Profile.Name, Mode: d.Mode, Settings: d.Settings, UID: d.UID, GID: d.GID, Groups: d.Groups})
 	}
 	for _, f := range files {
 		e := Entry{Name: f.Name, Mode: f.Mode, UID: f.UID, GID: f.GID, Sealed: fileset.IsSealed(files, f.Name)}
 		if !e.Sealed {
-			e.SHA256 = hashOf(f.Content)
+			e.SHA256 = sha256Hex(f.Content)
 		}
 		m.Files = append(m.Files, e)
 	}
 	return m
 }
 
-func hashOf(content []byte) string { return fmt.Sprintf("%x", sha256.Sum256(content)) }
+func sha256Hex(content []byte) string { return fmt.Sprintf("%x", sha256.Sum256(content)) }
 
 // Entry finds a file; nil when there is none of that name, or no manifest.
 func (m *Manifest) Entry(name string) *Entry {
 	if m == nil {
 		return nil
 	}
-	at := slices.IndexFunc(m.Files, func(e Entry) bool { return e.Name == name })
-	if at < 0 {
+	i := slices.IndexFunc(m.Files, func(e Entry) bool { return e.Name == name })
+	if i < 0 {
 		return nil
 	}
-	return &m.Files[at]
+	return &m.Files[i]
 }
 
 // Told is what a component was told with a set: enough to tell it again.
@@ -103,8 +103,8 @@ type Told struct {
 
 // Again is the drop-in of what was told; false for a profile that is not known.
 func (t Told) Again() (keylime.DropIn, bool) {
-	profile, known := keylime.Find(t.Profile)
-	return keylime.DropIn{Profile: profile, Mode: t.Mode, Settings: t.Settings, UID: t.UID, GID: t.GID, Groups: t.Groups}, known
+	profile, ok := keylime.Find(t.Profile)
+	return keylime.DropIn{Profile: profile, Mode: t.Mode, Settings: t.Settings, UID: t.UID, GID: t.GID, Groups: t.Groups}, ok
 }
 
 // Harm is the way in which a file differs from its manifest.
@@ -176,52 +176,52 @@ func (s Store) Inspect(number int) (*Manifest, []Damage, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	var all []Damage
+	var damage []Damage
 	for _, e := range m.Files {
-		harm, err := s.examine(dir, number, e)
+		kind, err := s.inspectFile(dir, number, e)
 		if err != nil {
 			return nil, nil, err
 		}
-		if harm != "" {
-			all = append(all, Damage{File: e.Name, Certificate: CertificateOf(s.set, e.Name), Harm: harm})
+		if kind != "" {
+			damage = append(damage, Damage{File: e.Name, Certificate: CertificateOf(s.set, e.Name), Harm: kind})
 		}
 	}
 	for _, name := range names {
 		if name != ManifestName && m.Entry(name) == nil {
-			all = append(all, Damage{File: name, Certificate: CertificateOf(s.set, name), Harm: Added})
+			damage = append(damage, Damage{File: name, Certificate: CertificateOf(s.set, name), Harm: Added})
 		}
 	}
-	return m, all, nil
+	return m, damage, nil
 }
 
-// examine compares one file with its entry.
-func (s Store) examine(dir *safefs.Dir, number int, e Entry) (Harm, error) {
+// inspectFile compares one file with its entry.
+func (s Store) inspectFile(dir *safefs.Dir, number int, e Entry) (Harm, error) {
 	if e.Sealed {
-		return s.examineSealed(dir, number, e)
+		return s.inspectSealedKey(dir, number, e)
 	}
 	f, err := dir.Read(e.Name, keypair.MaxFile)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return Missing, nil
-	case unusable(err):
+	case isUnusableFile(err):
 		return Changed, nil
 	case err != nil:
 		return "", err
-	case hashOf(f.Content) != e.SHA256:
+	case sha256Hex(f.Content) != e.SHA256:
 		return Changed, nil
 	}
-	return e.rights(f), nil
+	return e.comparePermissions(f), nil
 }
 
-func (e Entry) rights(f safefs.File) Harm {
+func (e Entry) comparePermissions(f safefs.File) Harm {
 	if f.Mode != e.Mode || f.UID != e.UID || f.GID != e.GID {
 		return Reowned
 	}
 	return ""
 }
 
-// examineSealed looks at the link, and at the plain key where there is one.
-func (s Store) examineSealed(dir *safefs.Dir, number int, e Entry) (Harm, error) {
+// inspectSealedKey looks at the link, and at the plain key where there is one.
+func (s Store) inspectSealedKey(dir *safefs.Dir, number int, e Entry) (Harm, error) {
 	target, err := dir.ReadLink(e.Name)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -237,21 +237,21 @@ func (s Store) examineSealed(dir *safefs.Dir, number int, e Entry) (Harm, error)
 		return "", err
 	}
 	name := strings.TrimSuffix(e.Name, ".key")
-	fits := true // a certificate that is not there is named by itself
-	if certificate, isForm := fileset.FormOf(files, e.Name); isForm {
-		fits = fileset.FormsFit(s.root, files, certificate)
-	} else if _, there := fileset.Find(files, name+".crt"); there {
-		fits = fileset.PlainFits(files, name)
+	matches := true // a certificate that is not there is named by itself
+	if certificate, isDerived := fileset.FormOf(files, e.Name); isDerived {
+		matches = fileset.FormsFit(s.root, files, certificate)
+	} else if _, ok := fileset.Find(files, name+".crt"); ok {
+		matches = fileset.PlainFits(files, name)
 	}
-	if !fits {
+	if !matches {
 		return PlainLost, nil
 	}
 	if key.Mode != e.Mode {
 		var acl livedir.Access
-		acl, _, err = s.accessOf(s.PlainPath(number, key.Name))
+		acl, _, err = s.fileACL(s.PlainPath(number, key.Name))
 		key.Mode = acl.Without(key.Mode)
 	}
-	return e.rights(key), err
+	return e.comparePermissions(key), err
 }
 
 // Repair restores the modes and owners of a generation.
@@ -265,19 +265,19 @@ func (s Store) Repair(number int) ([]Damage, error) {
 		return nil, err
 	}
 	defer dir.Close()
-	for at := range damage {
-		if damage[at].Harm != Reowned {
+	for i := range damage {
+		if damage[i].Harm != Reowned {
 			continue
 		}
-		if e := m.Entry(damage[at].File); e.Sealed {
-			err = s.inOwnRun(number, func(run *safefs.Dir) error { return livedir.Own(run, e.Name, e.Mode, e.UID, e.GID) })
+		if e := m.Entry(damage[i].File); e.Sealed {
+			err = s.withRunDir(number, func(runDir *safefs.Dir) error { return livedir.Own(runDir, e.Name, e.Mode, e.UID, e.GID) })
 		} else {
 			err = dir.Own(e.Name, e.Mode, e.UID, e.GID)
 		}
 		if err != nil {
 			return damage, err
 		}
-		damage[at].Mended = true
+		damage[i].Mended = true
 	}
 	return damage, nil
 }

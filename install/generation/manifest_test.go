@@ -11,9 +11,9 @@ import (
 
 func FuzzManifest(f *testing.F) {
 	f.Add([]byte(`{"version":1,"files":[{"name":"a","mode":420,"uid":0,"gid":0,"sha256":"00"}]}`))
-	f.Fuzz(func(t *testing.T, text []byte) {
+	f.Fuzz(func(t *testing.T, data []byte) {
 		var m Manifest
-		if record.Decode(text, &m) == nil && slices.ContainsFunc(m.Files, func(e Entry) bool { return !record.IsFileName(e.Name) }) {
+		if record.Decode(data, &m) == nil && slices.ContainsFunc(m.Files, func(e Entry) bool { return !record.IsFileName(e.Name) }) {
 			t.Errorf("accepted %+v", m)
 		}
 	})

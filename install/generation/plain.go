@@ -25,14 +25,14 @@ const RunDir = "/run/omen-agent"
 // ErrNotMemory means that plain keys would be written to a disk.
 var ErrNotMemory = errors.New("not a file system in memory")
 
-// openMemory opens the parent of RunDir, which must be in memory.
-func openMemory(root string) (*safefs.Dir, error) {
+// openTmpfs opens the parent of RunDir, which must be in memory.
+func openTmpfs(root string) (*safefs.Dir, error) {
 	dir, err := safefs.Open(root, path.Dir(RunDir))
 	if err != nil {
 		return nil, err
 	}
-	memory, err := dir.InMemory()
-	if err == nil && !memory {
+	isTmpfs, err := dir.InMemory()
+	if err == nil && !isTmpfs {
 		err = errhint.Errorf("mount a tmpfs there, or keep keys in files: key = \"file\"", "%s is %w", dir.Path(), ErrNotMemory)
 	}
 	if err != nil {
@@ -44,7 +44,7 @@ func openMemory(root string) (*safefs.Dir, error) {
 
 // InMemory returns an error if the host has no tmpfs for the plain form of sealed keys.
 func InMemory(root string) error {
-	dir, err := openMemory(root)
+	dir, err := openTmpfs(root)
 	if err != nil {
 		return err
 	}
@@ -53,64 +53,64 @@ func InMemory(root string) error {
 
 // RunFolder opens the folder of a set's plain keys, made when missing.
 func RunFolder(root, set string) (*safefs.Dir, error) {
-	dir, err := openMemory(root)
+	dir, err := openTmpfs(root)
 	for _, name := range []string{path.Base(RunDir), set} {
 		if err != nil {
 			return nil, err
 		}
 		defer dir.Close()
-		dir, err = ownFolder(dir, name)
+		dir, err = openOwnedDir(dir, name)
 	}
 	return dir, err
 }
 
-// inOwnRun calls do in the folder of a generation's plain keys, which it creates if necessary.
-func (s Store) inOwnRun(number int, do func(*safefs.Dir) error) error {
-	set, err := RunFolder(s.root, s.set)
+// withRunDir calls do in the folder of a generation's plain keys, which it creates if necessary.
+func (s Store) withRunDir(number int, fn func(*safefs.Dir) error) error {
+	setDir, err := RunFolder(s.root, s.set)
 	if err != nil {
 		return err
 	}
-	defer set.Close()
-	if err := s.label(set); err != nil {
+	defer setDir.Close()
+	if err := s.labelRunDirs(setDir); err != nil {
 		return err
 	}
-	run, err := ownFolder(set, NameOf(number))
+	runDir, err := openOwnedDir(setDir, NameOf(number))
 	if err != nil {
 		return err
 	}
-	defer run.Close()
-	return do(run)
+	defer runDir.Close()
+	return fn(runDir)
 }
 
-// label gives the folder of plain keys the SELinux label of the folder that links to them. RunDir gets
+// labelRunDirs gives the folder of plain keys the SELinux label of the folder that links to them. RunDir gets
 // that of its parent: if a script has created it, it has a label that services may not pass.
-func (s Store) label(set *safefs.Dir) error {
+func (s Store) labelRunDirs(setDir *safefs.Dir) error {
 	if s.Folder == "" {
 		return nil
 	}
-	if err := s.labelLike(s.Folder, set); err != nil {
+	if err := s.copyLabel(s.Folder, setDir); err != nil {
 		return err
 	}
-	return s.in(RunDir, func(run *safefs.Dir) error { return s.labelLike(path.Dir(RunDir), run) })
+	return s.withDirIfExists(RunDir, func(runDir *safefs.Dir) error { return s.copyLabel(path.Dir(RunDir), runDir) })
 }
 
-func (s Store) labelLike(name string, dir *safefs.Dir) error {
-	folder, err := livedir.Open(s.root, name)
+func (s Store) copyLabel(sourcePath string, dir *safefs.Dir) error {
+	source, err := livedir.Open(s.root, sourcePath)
 	if err != nil {
 		return safefs.IgnoreAbsent(err)
 	}
-	defer folder.Close()
-	return folder.LabelLike(dir)
+	defer source.Close()
+	return source.LabelLike(dir)
 }
 
-// in calls do in a folder of the host, if that exists.
-func (s Store) in(folder string, do func(*safefs.Dir) error) error {
-	dir, err := safefs.Open(s.root, folder)
+// withDirIfExists calls do in a folder of the host, if that exists.
+func (s Store) withDirIfExists(dirPath string, fn func(*safefs.Dir) error) error {
+	dir, err := safefs.Open(s.root, dirPath)
 	if err != nil {
 		return safefs.IgnoreAbsent(err)
 	}
 	defer dir.Close()
-	return do(dir)
+	return fn(dir)
 }
 
 func (s Store) runPath() string { return path.Join(RunDir, s.set) }
@@ -120,37 +120,37 @@ func (s Store) PlainPath(number int, name string) string {
 	return path.Join(RunDir, s.set, NameOf(number), name)
 }
 
-// writePlain puts a key on the tmpfs, in one step, with the ACL that is written down for it.
-func (s Store) writePlain(number int, key safefs.File) error {
-	recorded, err := s.readAccess()
+// writePlaintextKey puts a key on the tmpfs, in one step, with the ACL that is written down for it.
+func (s Store) writePlaintextKey(number int, key safefs.File) error {
+	recorded, err := s.readACLs()
 	if err != nil {
 		return err
 	}
 	name := key.Name
 	key.Name += ".new"
-	return s.inOwnRun(number, func(run *safefs.Dir) error {
-		if err := run.Remove(key.Name); err != nil {
+	return s.withRunDir(number, func(runDir *safefs.Dir) error {
+		if err := runDir.Remove(key.Name); err != nil {
 			return err
 		}
-		err := run.Create(key)
+		err := runDir.Create(key)
 		if acl := recorded[name]; err == nil && acl != nil {
-			err = acl.Give(run, key.Name, key.Mode)
+			err = acl.Give(runDir, key.Name, key.Mode)
 		}
 		if err == nil {
-			err = run.Rename(key.Name, name)
+			err = runDir.Rename(key.Name, name)
 		}
 		if err != nil {
-			removeErr := run.Remove(key.Name)
+			removeErr := runDir.Remove(key.Name)
 			return errors.Join(err, removeErr)
 		}
 		return nil
 	})
 }
 
-// readPlain reads a key from the tmpfs; one that is not there has no content.
-func (s Store) readPlain(number int, name string) (key safefs.File, err error) {
-	err = s.in(s.PlainPath(number, ""), func(run *safefs.Dir) error {
-		if key, err = run.Read(name, keypair.MaxFile); unusable(err) {
+// readPlaintextKey reads a key from the tmpfs; one that is not there has no content.
+func (s Store) readPlaintextKey(number int, name string) (key safefs.File, err error) {
+	err = s.withDirIfExists(s.PlainPath(number, ""), func(runDir *safefs.Dir) error {
+		if key, err = runDir.Read(name, keypair.MaxFile); isUnusableFile(err) {
 			return nil
 		}
 		return safefs.IgnoreAbsent(err)
@@ -159,22 +159,22 @@ func (s Store) readPlain(number int, name string) (key safefs.File, err error) {
 	return key, err
 }
 
-// removePlain takes the plain keys of a generation off the tmpfs.
-func (s Store) removePlain(number int) error {
-	return s.in(s.runPath(), func(dir *safefs.Dir) error { return dir.RemoveFlat(NameOf(number)) })
+// removePlaintextKeys takes the plain keys of a generation off the tmpfs.
+func (s Store) removePlaintextKeys(number int) error {
+	return s.withDirIfExists(s.runPath(), func(dir *safefs.Dir) error { return dir.RemoveFlat(NameOf(number)) })
 }
 
-// prunePlain removes the plain keys of all other generations, also of those that no longer exist.
-func (s Store) prunePlain(keep []int) error {
-	return s.in(s.runPath(), func(dir *safefs.Dir) error { return accepted.prune(dir, keep...) })
+// prunePlaintextKeys removes the plain keys of all other generations, also of those that no longer exist.
+func (s Store) prunePlaintextKeys(keep []int) error {
+	return s.withDirIfExists(s.runPath(), func(dir *safefs.Dir) error { return accepted.prune(dir, keep...) })
 }
 
 // RemoveRun takes this set's plain keys off the tmpfs, and the folders for them.
 func (s Store) RemoveRun() error {
 	remove := func(name string) error {
-		return s.in(path.Dir(name), func(above *safefs.Dir) error { return above.RemoveIfEmpty(path.Base(name)) })
+		return s.withDirIfExists(path.Dir(name), func(parent *safefs.Dir) error { return parent.RemoveIfEmpty(path.Base(name)) })
 	}
-	if err := s.prunePlain(nil); err != nil {
+	if err := s.prunePlaintextKeys(nil); err != nil {
 		return err
 	}
 	if err := remove(s.runPath()); err != nil {
@@ -186,7 +186,7 @@ func (s Store) RemoveRun() error {
 // Unseal opens every sealed key of a set whose plain form is not there, or is
 // another key by now. It returns the names of the certificates.
 func (s Store) Unseal(ctx context.Context, number int, files []safefs.File, open fileset.Opener) ([]string, error) {
-	var opened []string
+	var unsealed []string
 	var errs []error
 	for _, sealed := range files {
 		name, isSealed := strings.CutSuffix(sealed.Name, fileset.SealedSuffix)
@@ -197,9 +197,9 @@ func (s Store) Unseal(ctx context.Context, number int, files []safefs.File, open
 			errs = append(errs, fmt.Errorf("certificate %s: %w", name, err))
 			continue
 		}
-		opened = append(opened, name)
+		unsealed = append(unsealed, name)
 	}
-	return opened, errors.Join(errs...)
+	return unsealed, errors.Join(errs...)
 }
 
 // UnsealOne puts one key where its service reads it, with the forms that hold it.
@@ -209,10 +209,10 @@ func (s Store) UnsealOne(ctx context.Context, number int, files []safefs.File, s
 		return err
 	}
 	name := strings.TrimSuffix(sealed.Name, fileset.SealedSuffix)
-	plain := safefs.File{Name: name + ".key", Mode: fileset.ModeOfKey(files, name), UID: sealed.UID, GID: sealed.GID, Content: key}
-	forms, err := fileset.KeyForms(s.root, files, plain)
-	for _, form := range append([]safefs.File{plain}, forms...) {
-		if err := s.writePlain(number, form); err != nil {
+	keyFile := safefs.File{Name: name + ".key", Mode: fileset.ModeOfKey(files, name), UID: sealed.UID, GID: sealed.GID, Content: key}
+	derived, err := fileset.KeyForms(s.root, files, keyFile)
+	for _, file := range append([]safefs.File{keyFile}, derived...) {
+		if err := s.writePlaintextKey(number, file); err != nil {
 			return err
 		}
 	}
@@ -223,16 +223,16 @@ func (s Store) UnsealOne(ctx context.Context, number int, files []safefs.File, s
 // Sealed keys need it: their plain form, with its ACL, is in memory and lost at each boot.
 const AccessName = "access"
 
-const accessVersion = 1
+const aclRecordVersion = 1
 
-type access struct {
+type aclRecord struct {
 	Version int                       `json:"version"`
 	Files   map[string]livedir.Access `json:"files"` // by name
 }
 
 // Check refuses what no version of ours has written.
-func (a *access) Check() error {
-	if a.Version != accessVersion || len(a.Files) > record.MaxFiles {
+func (a *aclRecord) Check() error {
+	if a.Version != aclRecordVersion || len(a.Files) > record.MaxFiles {
 		return errors.New("record of ACLs of another version, or too long")
 	}
 	for name, acl := range a.Files {
@@ -245,13 +245,13 @@ func (a *access) Check() error {
 
 // Access returns the recorded ACLs by file name. It returns none if the record cannot be read.
 func (s Store) Access() map[string]livedir.Access {
-	files, _ := s.readAccess() //nolint:errcheck // methods that change ACLs or the record call readAccess
+	files, _ := s.readACLs() //nolint:errcheck // methods that change ACLs or the record call readACLs
 	return files
 }
 
-// readAccess returns the recorded ACLs by file name. A missing or corrupt record has none.
-func (s Store) readAccess() (map[string]livedir.Access, error) {
-	a := &access{}
+// readACLs returns the recorded ACLs by file name. A missing or corrupt record has none.
+func (s Store) readACLs() (map[string]livedir.Access, error) {
+	a := &aclRecord{}
 	err := record.Read(s.Dir, AccessName, a)
 	switch {
 	case record.Unreadable(err):
@@ -264,71 +264,71 @@ func (s Store) readAccess() (map[string]livedir.Access, error) {
 
 // Remember writes down which ACLs the files of the set have where services read them.
 func (s Store) Remember(names []string) error {
-	now, changed, err := s.accessNow(names)
+	acls, changed, err := s.currentACLs(names)
 	switch {
 	case err != nil || !changed:
 		return err
-	case len(now) == 0:
+	case len(acls) == 0:
 		return record.Forget(s.Dir, AccessName)
 	}
-	return record.Write(s.Dir, AccessName, &access{Version: accessVersion, Files: now})
+	return record.Write(s.Dir, AccessName, &aclRecord{Version: aclRecordVersion, Files: acls})
 }
 
 // Remembers reports that the record is as the files are.
 func (s Store) Remembers(names []string) (bool, error) {
-	_, changed, err := s.accessNow(names)
+	_, changed, err := s.currentACLs(names)
 	return !changed, err
 }
 
-// accessNow returns the record as it should be. A missing key keeps its last ACL.
-func (s Store) accessNow(names []string) (now map[string]livedir.Access, changed bool, err error) {
-	before, err := s.readAccess()
+// currentACLs returns the record as it should be. A missing key keeps its last ACL.
+func (s Store) currentACLs(names []string) (current map[string]livedir.Access, changed bool, err error) {
+	saved, err := s.readACLs()
 	if err != nil {
 		return nil, false, err
 	}
-	now = maps.Clone(before)
+	current = maps.Clone(saved)
 	for _, name := range names {
-		acl, there, err := s.accessOf(path.Join(s.Folder, name))
+		acl, exists, err := s.fileACL(path.Join(s.Folder, name))
 		if err != nil {
 			return nil, false, err
 		}
-		if there {
-			now[name] = acl
+		if exists {
+			current[name] = acl
 		}
 	}
-	maps.DeleteFunc(now, func(_ string, acl livedir.Access) bool { return acl == nil })
-	return now, !maps.EqualFunc(before, now, slices.Equal[livedir.Access]), nil
+	maps.DeleteFunc(current, func(_ string, acl livedir.Access) bool { return acl == nil })
+	return current, !maps.EqualFunc(saved, current, slices.Equal[livedir.Access]), nil
 }
 
-// accessOf returns the ACL of a regular file, or of the plain key that a link of ours leads to.
-func (s Store) accessOf(file string) (acl livedir.Access, there bool, err error) {
+// fileACL returns the ACL of a regular file, or of the plain key that a link of ours leads to.
+func (s Store) fileACL(file string) (acl livedir.Access, exists bool, err error) {
 	isPlainKey := func(file string) bool { return strings.HasPrefix(path.Dir(file), s.runPath()+"/") }
 	name := path.Base(file)
-	err = s.in(path.Dir(file), func(dir *safefs.Dir) error {
+	err = s.withDirIfExists(path.Dir(file), func(dir *safefs.Dir) error {
 		entry, err := dir.Stat(name)
-		if there = entry.Kind == safefs.Plain; there {
+		if exists = entry.Kind == safefs.Plain; exists {
 			acl, err = livedir.AccessOf(dir, name)
-		} else if target, noLink := dir.ReadLink(name); noLink == nil && isPlainKey(target) && !isPlainKey(file) {
-			acl, there, err = s.accessOf(path.Join(path.Dir(target), name))
+		} else if target, linkErr := dir.ReadLink(name); linkErr == nil && isPlainKey(target) && !isPlainKey(file) {
+			acl, exists, err = s.fileACL(path.Join(path.Dir(target), name))
 		}
 		return err
 	})
-	return acl, there, err
+	return acl, exists, err
 }
 
 // Admit gives the plain keys of a generation the recorded ACLs.
 func (s Store) Admit(number int) error {
-	return s.in(s.PlainPath(number, ""), func(dir *safefs.Dir) error {
+	return s.withDirIfExists(s.PlainPath(number, ""), func(dir *safefs.Dir) error {
 		names, err := dir.Names()
 		if err != nil {
 			return err
 		}
-		known, err := s.readAccess()
+		saved, err := s.readACLs()
 		if err != nil {
 			return err
 		}
 		for _, name := range names {
-			if err := admit(dir, name, known[name]); err != nil {
+			if err := applyACL(dir, name, saved[name]); err != nil {
 				return err
 			}
 		}
@@ -336,16 +336,16 @@ func (s Store) Admit(number int) error {
 	})
 }
 
-func admit(dir *safefs.Dir, name string, acl livedir.Access) error {
+func applyACL(dir *safefs.Dir, name string, acl livedir.Access) error {
 	entry, err := dir.Stat(name)
 	if err != nil || entry.Kind != safefs.Plain {
 		return err
 	}
-	had, err := livedir.AccessOf(dir, name)
-	if err != nil || had == nil && acl == nil {
+	oldACL, err := livedir.AccessOf(dir, name)
+	if err != nil || oldACL == nil && acl == nil {
 		return err
 	}
-	mode := had.Without(entry.Mode) // or the mask of a removed ACL would become the group's rights
+	mode := oldACL.Without(entry.Mode) // or the mask of a removed ACL would become the group's rights
 	if err := dir.Own(name, mode, entry.UID, entry.GID); err != nil {
 		return err
 	}

@@ -33,9 +33,9 @@ import (
 
 // Names and modes in the folder of generations.
 const (
-	CurrentName = "current"     // the link in it
-	waitingLink = "current.new" // becomes current by one rename
-	wayMode     = 0o711         // folders on the way: to pass, not to list
+	CurrentName  = "current"     // the link in it
+	tempLinkName = "current.new" // becomes current by one rename
+	dirMode      = 0o711         // folders on the way: to pass, not to list
 )
 
 // Store is the folder of generations of one set.
@@ -59,16 +59,16 @@ const (
 
 func (s series) name(number int) string { return fmt.Sprintf("%s%06d", s, number) }
 
-func (s series) number(name string) (int, bool) {
+func (s series) parse(name string) (int, bool) {
 	number, err := strconv.Atoi(strings.TrimPrefix(name, string(s)))
 	return number, err == nil && number >= 0 && number <= record.MaxNumber && name == s.name(number)
 }
 
-// in lists the numbers of the series in a folder, sorted.
-func (s series) in(dir *safefs.Dir) (numbers []int, err error) {
+// list lists the numbers of the series in a folder, sorted.
+func (s series) list(dir *safefs.Dir) (numbers []int, err error) {
 	names, err := dir.Names()
 	for _, name := range names {
-		if number, is := s.number(name); is && err == nil {
+		if number, ok := s.parse(name); ok && err == nil {
 			numbers = append(numbers, number)
 		}
 	}
@@ -77,7 +77,7 @@ func (s series) in(dir *safefs.Dir) (numbers []int, err error) {
 
 // prune removes the directories of the series, except those to keep. It continues after a failure.
 func (s series) prune(dir *safefs.Dir, keep ...int) error {
-	numbers, err := s.in(dir)
+	numbers, err := s.list(dir)
 	if err != nil {
 		return err
 	}
@@ -105,7 +105,7 @@ func Open(root, stateDir, set string) (Store, error) {
 func (s Store) Close() { s.Dir.Close() }
 
 // Numbers lists the generations, sorted.
-func (s Store) Numbers() ([]int, error) { return accepted.in(s.Dir) }
+func (s Store) Numbers() ([]int, error) { return accepted.list(s.Dir) }
 
 // Has reports that a generation is there.
 func (s Store) Has(number int) (bool, error) {
@@ -122,7 +122,7 @@ func (s Store) Current() (int, error) {
 	if err != nil {
 		return record.None, safefs.IgnoreAbsent(err)
 	}
-	if number, is := accepted.number(target); is {
+	if number, ok := accepted.parse(target); ok {
 		return number, nil
 	}
 	return record.None, fmt.Errorf("%w: %s/%s points to %q, which is not a generation", ErrDamaged, s.Dir.Path(), CurrentName, target)
@@ -131,11 +131,11 @@ func (s Store) Current() (int, error) {
 // Next returns a number above every generation there is.
 func (s Store) Next() (int, error) {
 	numbers, err := s.Numbers()
-	others, errRefused := refused.in(s.Dir)
-	if err := errors.Join(err, errRefused); err != nil {
+	refusedNumbers, refusedErr := refused.list(s.Dir)
+	if err := errors.Join(err, refusedErr); err != nil {
 		return 0, err
 	}
-	last := slices.Max(slices.Concat([]int{record.None}, numbers, others))
+	last := slices.Max(slices.Concat([]int{record.None}, numbers, refusedNumbers))
 	if last >= record.MaxNumber {
 		return record.None, fmt.Errorf("%s: generation numbers are used up", s.Dir.Path())
 	}
@@ -144,12 +144,12 @@ func (s Store) Next() (int, error) {
 
 // Write makes a generation: every file durable, then the manifest, then the
 // folder, then the folder's entry. A set that could not be finished is removed.
-func (s Store) Write(number int, files []safefs.File, drops ...keylime.DropIn) error {
-	manifest, err := record.Encode(newManifest(files, drops))
+func (s Store) Write(number int, files []safefs.File, dropIns ...keylime.DropIn) error {
+	manifest, err := record.Encode(newManifest(files, dropIns))
 	if err != nil {
 		return err
 	}
-	dir, err := s.Dir.Make(NameOf(number), wayMode, 0, 0)
+	dir, err := s.Dir.Make(NameOf(number), dirMode, 0, 0)
 	if err != nil {
 		return err
 	}
@@ -171,7 +171,7 @@ func (s Store) writeFile(dir *safefs.Dir, number int, files []safefs.File, f saf
 	if !fileset.IsSealed(files, f.Name) {
 		return dir.Create(f)
 	}
-	if err := s.writePlain(number, f); err != nil {
+	if err := s.writePlaintextKey(number, f); err != nil {
 		return err
 	}
 	return dir.Symlink(s.PlainPath(number, f.Name), f.Name)
@@ -179,9 +179,9 @@ func (s Store) writeFile(dir *safefs.Dir, number int, files []safefs.File, f saf
 
 // Remove takes a generation away, from the disk and from the tmpfs.
 func (s Store) Remove(number int) error {
-	memoryErr := s.removePlain(number)
+	tmpfsErr := s.removePlaintextKeys(number)
 	diskErr := s.Dir.RemoveFlat(NameOf(number))
-	return errors.Join(memoryErr, diskErr)
+	return errors.Join(tmpfsErr, diskErr)
 }
 
 // Read returns every file of a generation. A key belongs to its service, which may have given
@@ -194,10 +194,10 @@ func (s Store) Read(number int) ([]safefs.File, error) {
 	defer dir.Close()
 	return readEach(dir, func(name string) (safefs.File, error) {
 		if target, err := dir.ReadLink(name); err == nil && target == s.PlainPath(number, name) {
-			return s.readPlain(number, name)
+			return s.readPlaintextKey(number, name)
 		}
 		file, err := dir.Read(name, keypair.MaxFile)
-		if unusable(err) {
+		if isUnusableFile(err) {
 			return safefs.File{Name: name}, nil
 		}
 		return file, err
@@ -209,8 +209,8 @@ func ReadPlain(dir *safefs.Dir) ([]safefs.File, error) {
 	return readEach(dir, func(name string) (safefs.File, error) { return dir.Read(name, keypair.MaxFile) })
 }
 
-// unusable reports whether a read failed because of the file's kind or size.
-func unusable(err error) bool {
+// isUnusableFile reports whether a read failed because of the file's kind or size.
+func isUnusableFile(err error) bool {
 	return errors.Is(err, safefs.ErrNotPlain) || errors.Is(err, safefs.ErrTooLarge)
 }
 
@@ -242,15 +242,15 @@ func (s Store) SwitchTo(number int) error {
 		}
 		return s.Dir.Sync()
 	}
-	if err := s.Dir.Remove(waitingLink); err != nil {
+	if err := s.Dir.Remove(tempLinkName); err != nil {
 		return err
 	}
-	err := s.Dir.Symlink(NameOf(number), waitingLink)
+	err := s.Dir.Symlink(NameOf(number), tempLinkName)
 	if err == nil {
-		err = s.Dir.Rename(waitingLink, CurrentName)
+		err = s.Dir.Rename(tempLinkName, CurrentName)
 	}
 	if err != nil {
-		removeErr := s.Dir.Remove(waitingLink)
+		removeErr := s.Dir.Remove(tempLinkName)
 		return errors.Join(err, removeErr)
 	}
 	return s.Dir.Sync()
@@ -259,23 +259,23 @@ func (s Store) SwitchTo(number int) error {
 // Prune removes all generations but those to keep, also their plain keys.
 func (s Store) Prune(keep ...int) error {
 	// Nothing needs any of these, so each removal is tried even if another one fails.
-	linkErr := s.Dir.Remove(waitingLink)
-	memoryErr := s.prunePlain(keep)
+	linkErr := s.Dir.Remove(tempLinkName)
+	tmpfsErr := s.prunePlaintextKeys(keep)
 	diskErr := accepted.prune(s.Dir, keep...)
 	syncErr := s.Dir.Sync()
-	return errors.Join(linkErr, memoryErr, diskErr, syncErr)
+	return errors.Join(linkErr, tmpfsErr, diskErr, syncErr)
 }
 
 // PruneRefused removes all refused sets except the last one, if that is complete.
 func (s Store) PruneRefused() error {
-	numbers, err := refused.in(s.Dir)
+	numbers, err := refused.list(s.Dir)
 	if err != nil {
 		return err
 	}
 	keep := record.None
 	if len(numbers) > 0 {
 		keep = slices.Max(numbers)
-		_, err := s.modified(refused.name(keep) + "/" + ManifestName)
+		_, err := s.modTime(refused.name(keep) + "/" + ManifestName)
 		if errors.Is(err, fs.ErrNotExist) {
 			keep = record.None
 		} else if err != nil {
@@ -291,11 +291,11 @@ func (s Store) PruneRefused() error {
 // Before returns the newest generation older than number, or none.
 func (s Store) Before(number int) (int, error) {
 	numbers, err := s.Numbers()
-	at, _ := slices.BinarySearch(numbers, number)
-	if err != nil || at == 0 {
+	i, _ := slices.BinarySearch(numbers, number)
+	if err != nil || i == 0 {
 		return record.None, err
 	}
-	return numbers[at-1], nil
+	return numbers[i-1], nil
 }
 
 // Make makes the state directory and the folder of generations.
@@ -305,50 +305,50 @@ func Make(root, stateDir, set string) error {
 		return err
 	}
 	defer state.Close()
-	sets, err := ownFolder(state, set)
+	setDir, err := openOwnedDir(state, set)
 	if err != nil {
 		return err
 	}
-	return sets.Close()
+	return setDir.Close()
 }
 
 // MakeState opens the state directory, made when missing.
 func MakeState(root, stateDir string) (*safefs.Dir, error) {
 	state, err := safefs.Open(root, stateDir) // root may have put it elsewhere, by a link
 	if err == nil {
-		return owned(state)
+		return checkOwnedDir(state)
 	}
 	parent, err := safefs.Open(root, filepath.Dir(stateDir))
 	if err != nil {
 		return nil, err
 	}
 	defer parent.Close()
-	return ownFolder(parent, filepath.Base(stateDir))
+	return openOwnedDir(parent, filepath.Base(stateDir))
 }
 
-// ownFolder opens a folder that only we can write and all users can pass. It creates a missing one.
-func ownFolder(parent *safefs.Dir, name string) (*safefs.Dir, error) {
+// openOwnedDir opens a folder that only we can write and all users can pass. It creates a missing one.
+func openOwnedDir(parent *safefs.Dir, name string) (*safefs.Dir, error) {
 	dir, err := parent.Sub(name)
 	if errors.Is(err, fs.ErrNotExist) {
-		if dir, err = parent.Make(name, wayMode, os.Geteuid(), os.Getegid()); err == nil {
+		if dir, err = parent.Make(name, dirMode, os.Geteuid(), os.Getegid()); err == nil {
 			err = parent.Sync()
 		}
 	}
 	if err != nil {
 		return nil, err
 	}
-	return owned(dir)
+	return checkOwnedDir(dir)
 }
 
-// owned checks the owner of a folder and corrects its mode. It closes the folder on an error.
-func owned(dir *safefs.Dir) (*safefs.Dir, error) {
+// checkOwnedDir checks the owner of a folder and corrects its mode. It closes the folder on an error.
+func checkOwnedDir(dir *safefs.Dir) (*safefs.Dir, error) {
 	info, err := dir.Self()
 	switch {
 	case err != nil:
 	case info.UID != os.Geteuid():
 		err = errhint.Errorf(termsafe.Command("chown", "-h", "root", dir.Path()), "%s belongs to user %d", dir.Path(), info.UID)
-	case info.Mode != wayMode:
-		err = dir.Chown(wayMode, info.UID, info.GID)
+	case info.Mode != dirMode:
+		err = dir.Chown(dirMode, info.UID, info.GID)
 	}
 	if err != nil {
 		return nil, errors.Join(err, dir.Close())

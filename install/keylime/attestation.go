@@ -42,12 +42,12 @@ func (a Attestation) Covers(profile string) bool { return len(a.rules(profile, n
 //
 // It replaces only Keylime's stock values. Other values are the administrator's: it leaves them alone,
 // and returns a finding for each that contradicts a. Stops is set if the value defeats attestation.
-func (a Attestation) Settings(root string, p Profile, environment, local []string) ([]Setting, []Finding, error) {
-	rules := a.rules(p.Name, local)
+func (a Attestation) Settings(root string, p Profile, environment, localProfiles []string) ([]Setting, []Finding, error) {
+	rules := a.rules(p.Name, localProfiles)
 	if len(rules) == 0 {
 		return nil, nil, nil
 	}
-	existing, from, err := p.loadWithoutDropIn(root, environment)
+	existing, sources, err := p.loadWithoutDropIn(root, environment)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -56,7 +56,7 @@ func (a Attestation) Settings(root string, p Profile, environment, local []strin
 	for _, r := range rules {
 		value := existing.Get(r.key, "")
 		isStock := value == "" || value == r.stock
-		if isStock && !from.beatsDropIn(r.key, DropIn{Profile: p}.ownPath(root)) {
+		if isStock && !sources.overridesDropIn(r.key, DropIn{Profile: p}.path(root)) {
 			settings = append(settings, Setting{r.key, r.value})
 			continue
 		}
@@ -65,7 +65,7 @@ func (a Attestation) Settings(root string, p Profile, environment, local []strin
 		}
 		if effect, certain := r.check(value); effect != "" {
 			hint := fmt.Sprintf("remove the setting there, or change it to %s", r.value)
-			findings = append(findings, finding(certain, hint, from[r.key], r.key, fmt.Errorf("%q %w: %s", value, ErrContradicts, effect)))
+			findings = append(findings, newFinding(certain, hint, sources[r.key], r.key, fmt.Errorf("%q %w: %s", value, ErrContradicts, effect)))
 		}
 	}
 	return settings, findings, nil
@@ -80,8 +80,8 @@ type rule struct {
 	check func(value string) (effect string, certain bool)
 }
 
-func (a Attestation) rules(profile string, local []string) (rules []rule) {
-	registrarIsLocal, verifierIsLocal := slices.Contains(local, Registrar), slices.Contains(local, Verifier)
+func (a Attestation) rules(profile string, localProfiles []string) (rules []rule) {
+	registrarIsLocal, verifierIsLocal := slices.Contains(localProfiles, Registrar), slices.Contains(localProfiles, Verifier)
 	registrar := connectRule("registrar", a.Registrar, registrarIsLocal)
 	switch {
 	case profile == Registrar && a.Registrar != "":
@@ -113,11 +113,11 @@ func (a Attestation) rules(profile string, local []string) (rules []rule) {
 // listenRule makes a service listen on all addresses of the family in which it is reached. Keylime's
 // servers take one address, and do not accept IPv4 connections on an IPv6 socket.
 func listenRule(address string) rule {
-	all := "0.0.0.0"
+	wildcard := "0.0.0.0"
 	if isIPv6(address) {
-		all = "::"
+		wildcard = "::"
 	}
-	return rule{key: "ip", value: all, stock: stockIP, check: func(value string) (string, bool) {
+	return rule{key: "ip", value: wildcard, stock: stockIP, check: func(value string) (string, bool) {
 		if IsLoopback(value) && !IsLoopback(address) || value == "0.0.0.0" && isIPv6(address) {
 			return "other hosts cannot reach the service at " + address, true
 		}

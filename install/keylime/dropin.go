@@ -66,47 +66,47 @@ func CheckModes(uses []Use) error {
 // DropIns returns one drop-in for each component that has a certificate here,
 // with the settings of the profiles that are here and of no other.
 func DropIns(uses []Use) []DropIn {
-	var drops []DropIn
+	var dropIns []DropIn
 	for _, profile := range Profiles() {
 		for _, use := range uses {
 			if use.Profile.Name != profile.Name {
 				continue
 			}
-			if len(drops) == 0 || drops[len(drops)-1].Profile.Component != profile.Component {
-				drops = append(drops, DropIn{Profile: profile, Mode: use.Mode, UID: use.UID, GID: use.GID, Groups: use.Groups})
+			if len(dropIns) == 0 || dropIns[len(dropIns)-1].Profile.Component != profile.Component {
+				dropIns = append(dropIns, DropIn{Profile: profile, Mode: use.Mode, UID: use.UID, GID: use.GID, Groups: use.Groups})
 			}
-			last := &drops[len(drops)-1]
+			last := &dropIns[len(dropIns)-1]
 			for _, s := range profile.Settings {
 				last.Settings = append(last.Settings, Setting{s.Key, strings.ReplaceAll(s.Value, "%s", use.Certificate)})
 			}
 		}
 	}
-	return drops
+	return dropIns
 }
 
-// dropInHead is how every drop-in of ours begins.
-const dropInHead = "# Written by omen-agent at every installation; changes here are lost.\n"
+// dropInHeader is how every drop-in of ours begins.
+const dropInHeader = "# Written by omen-agent at every installation; changes here are lost.\n"
 
 // IsOurs reports that a drop-in is one that we have written.
-func IsOurs(content []byte) bool { return bytes.HasPrefix(content, []byte(dropInHead)) }
+func IsOurs(content []byte) bool { return bytes.HasPrefix(content, []byte(dropInHeader)) }
 
 // Content is the file's text in the syntax of the component.
 func (d DropIn) Content() []byte {
 	var text bytes.Buffer
-	fmt.Fprintf(&text, "%s[%s]\n", dropInHead, d.Profile.Component)
+	fmt.Fprintf(&text, "%s[%s]\n", dropInHeader, d.Profile.Component)
 	for _, setting := range d.Settings {
 		value := setting.Value
 		if d.Profile.TOML {
-			value = setting.toml()
+			value = setting.tomlValue()
 		}
 		fmt.Fprintf(&text, "%s = %s\n", setting.Key, value)
 	}
 	return text.Bytes()
 }
 
-// toml is the value in TOML: booleans and numbers as they are, everything else as a string.
-func (s Setting) toml() string {
-	if _, notOne := strconv.Atoi(s.Value); notOne == nil || s.Value == "true" || s.Value == "false" {
+// tomlValue is the value in TOML: booleans and numbers as they are, everything else as a string.
+func (s Setting) tomlValue() string {
+	if _, err := strconv.Atoi(s.Value); err == nil || s.Value == "true" || s.Value == "false" {
 		return s.Value
 	}
 	return `"` + s.Value + `"`

@@ -15,7 +15,7 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-func uses(profiles ...string) []Use {
+func testUses(profiles ...string) []Use {
 	names := map[string]string{Verifier: "verifier", VerifierClient: "verifier-client", Registrar: "registrar", Tenant: "tenant", Agent: "agent"}
 	var result []Use
 	for _, name := range profiles {
@@ -25,17 +25,17 @@ func uses(profiles ...string) []Use {
 	return result
 }
 
-const head = "# Written by omen-agent at every installation; changes here are lost.\n"
+const wantHeader = "# Written by omen-agent at every installation; changes here are lost.\n"
 
 func TestDropIns(t *testing.T) {
 	want := map[string]string{
-		"registrar": head + `[registrar]
+		"registrar": wantHeader + `[registrar]
 tls_dir = /etc/keylime/certs
 server_key = registrar.key
 server_cert = registrar.crt
 trusted_client_ca = ['clients-ca.crt']
 `,
-		"verifier": head + `[verifier]
+		"verifier": wantHeader + `[verifier]
 enable_agent_mtls = True
 tls_dir = /etc/keylime/certs
 server_key = verifier.key
@@ -45,14 +45,14 @@ client_key = verifier-client.key
 client_cert = verifier-client.crt
 trusted_server_ca = ['ca.crt']
 `,
-		"tenant": head + `[tenant]
+		"tenant": wantHeader + `[tenant]
 enable_agent_mtls = True
 tls_dir = /etc/keylime/certs
 client_key = tenant.key
 client_cert = tenant.crt
 trusted_server_ca = ['ca.crt']
 `,
-		"agent": head + `[agent]
+		"agent": wantHeader + `[agent]
 enable_agent_mtls = true
 server_key = "/etc/keylime/certs/agent.key"
 server_cert = "/etc/keylime/certs/agent.crt"
@@ -60,8 +60,8 @@ trusted_client_ca = "/etc/keylime/certs/clients-ca.crt"
 `,
 	}
 	got := map[string]string{}
-	for _, drop := range DropIns(uses(Tenant, VerifierClient, Agent, Verifier, Registrar)) {
-		got[drop.Profile.Component] = string(drop.Content())
+	for _, dropIn := range DropIns(testUses(Tenant, VerifierClient, Agent, Verifier, Registrar)) {
+		got[dropIn.Profile.Component] = string(dropIn.Content())
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Error(diff)
@@ -73,18 +73,18 @@ trusted_client_ca = "/etc/keylime/certs/clients-ca.crt"
 }
 
 func TestAbsentProfilesAreNotConfigured(t *testing.T) {
-	drops := DropIns(uses(Verifier))
-	if len(drops) != 1 {
-		t.Fatalf("%d drop-ins", len(drops))
+	dropIns := DropIns(testUses(Verifier))
+	if len(dropIns) != 1 {
+		t.Fatalf("%d drop-ins", len(dropIns))
 	}
-	for _, setting := range drops[0].Settings {
+	for _, setting := range dropIns[0].Settings {
 		if setting.Key == "client_cert" || setting.Key == "trusted_server_ca" {
 			t.Errorf("%s is set without a client certificate", setting.Key)
 		}
 	}
 }
 
-func config(t *testing.T) (string, *safefs.Dir) {
+func newConfigDir(t *testing.T) (string, *safefs.Dir) {
 	t.Helper()
 	root := t.TempDir()
 	if err := os.MkdirAll(filepath.Join(root, ConfigDir), 0o755); err != nil {
@@ -98,37 +98,37 @@ func config(t *testing.T) (string, *safefs.Dir) {
 	return root, dir
 }
 
-var day = time.Date(2026, 2, 10, 0, 0, 0, 0, time.UTC)
+var testDate = time.Date(2026, 2, 10, 0, 0, 0, 0, time.UTC)
 
-// write does what an installation does.
-func write(root string, dir *safefs.Dir, drop DropIn) (Written, error) {
-	written, err := drop.Prepare(root, dir, day)
+// prepareAndApply does what an installation does.
+func prepareAndApply(root string, dir *safefs.Dir, dropIn DropIn) (Written, error) {
+	change, err := dropIn.Prepare(root, dir, testDate)
 	if err != nil {
-		return written, err
+		return change, err
 	}
-	return written, written.Apply(dir)
+	return change, change.Apply(dir)
 }
 
-func TestWriteAndUndo(t *testing.T) {
-	root, dir := config(t)
-	drop := DropIns(uses(Registrar))[0]
+func TestApplyAndUndoDropIn(t *testing.T) {
+	root, dir := newConfigDir(t)
+	dropIn := DropIns(testUses(Registrar))[0]
 	path := filepath.Join(root, ConfigDir, "registrar.conf.d", DropInFile)
 
-	written, err := write(root, dir, drop)
-	if err != nil || !written.Changed {
-		t.Fatalf("%+v, %v", written, err)
+	change, err := prepareAndApply(root, dir, dropIn)
+	if err != nil || !change.Changed {
+		t.Fatalf("%+v, %v", change, err)
 	}
-	again, err := write(root, dir, drop)
-	if err != nil || again.Changed {
-		t.Fatalf("the second time: %+v, %v", again, err)
+	second, err := prepareAndApply(root, dir, dropIn)
+	if err != nil || second.Changed {
+		t.Fatalf("the second time: %+v, %v", second, err)
 	}
-	if err := again.Undo(dir); err != nil {
+	if err := second.Undo(dir); err != nil {
 		t.Fatal(err)
 	}
-	if text, err := os.ReadFile(path); err != nil || string(text) != string(drop.Content()) {
+	if text, err := os.ReadFile(path); err != nil || string(text) != string(dropIn.Content()) {
 		t.Fatalf("undoing no change: %q, %v", text, err)
 	}
-	if err := written.Undo(dir); err != nil {
+	if err := change.Undo(dir); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := os.Stat(filepath.Dir(path)); !errors.Is(err, os.ErrNotExist) {
@@ -136,18 +136,18 @@ func TestWriteAndUndo(t *testing.T) {
 	}
 
 	writeConfig(t, root, "registrar.conf.d/"+DropInFile, "[registrar]\nhand = made\n")
-	written, err = write(root, dir, drop)
+	change, err = prepareAndApply(root, dir, dropIn)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := written.Undo(dir); err != nil {
+	if err := change.Undo(dir); err != nil {
 		t.Fatal(err)
 	}
 	if text, err := os.ReadFile(path); err != nil || string(text) != "[registrar]\nhand = made\n" {
 		t.Errorf("not as before: %q, %v", text, err)
 	}
-	if left, err := filepath.Glob(filepath.Join(root, ConfigDir, ".*")); err != nil || len(left) > 0 {
-		t.Errorf("left: %v, %v", left, err)
+	if leftovers, err := filepath.Glob(filepath.Join(root, ConfigDir, ".*")); err != nil || len(leftovers) > 0 {
+		t.Errorf("left: %v, %v", leftovers, err)
 	}
 }
 
@@ -162,9 +162,9 @@ func writeConfig(t *testing.T, root, name, text string) {
 	}
 }
 
-func TestOverrides(t *testing.T) {
-	root, _ := config(t)
-	verifier, agent := DropIns(uses(Verifier))[0], DropIns(uses(Agent))[0]
+func TestExamineFindsOverriddenSettings(t *testing.T) {
+	root, _ := newConfigDir(t)
+	verifier, agent := DropIns(testUses(Verifier))[0], DropIns(testUses(Agent))[0]
 	for name, text := range map[string]string{
 		"verifier.conf":                 "[verifier]\nport = 8881\n",
 		"verifier.conf.d/10-early.conf": "[verifier]\nserver_cert = early.crt\n",
@@ -183,15 +183,15 @@ func TestOverrides(t *testing.T) {
 	}
 	writeConfig(t, root, "agent.conf.d/99.bak", "[agent]\ntrusted_client_ca = \"x\"\n")
 	writeConfig(t, root, "verifier.conf.d/50-omen.conf.old", " # x\n[verifier]\nTLS_Dir: /x\n")
-	for _, drop := range []DropIn{verifier, agent} {
-		if err := drop.CheckOverrides(root, nil); !errors.Is(err, ErrOverridden) {
-			t.Errorf("%s: %v", drop.Profile.Component, err)
+	for _, dropIn := range []DropIn{verifier, agent} {
+		if err := dropIn.CheckOverrides(root, nil); !errors.Is(err, ErrOverridden) {
+			t.Errorf("%s: %v", dropIn.Profile.Component, err)
 		}
 	}
 }
 
-func TestEndpoints(t *testing.T) {
-	root, _ := config(t)
+func TestEndpointUsesEffectiveSettings(t *testing.T) {
+	root, _ := newConfigDir(t)
 	writeConfig(t, root, "../../usr/etc/keylime/verifier.conf", "[verifier]\nip = 192.0.2.9\nport = 1111\n")
 	writeConfig(t, root, "registrar.conf", "[registrar]\nip = \"192.0.2.1\"\nport = 8890\ntls_port = 8891\n")
 	writeConfig(t, root, "registrar.conf.d/site.conf", "[registrar]\ntls_port = 9991\n")
@@ -212,8 +212,8 @@ func TestEndpoints(t *testing.T) {
 	}
 	verifier, _ := Find(Verifier)
 	settings, err := verifier.LoadWith(root, []string{"KEYLIME_VERIFIER_PORT=2222", "KEYLIME_VERIFIER_IP=", "KEYLIME_REGISTRAR_IP=192.0.2.7", "PORT=1"})
-	if ip, port, wrong := verifier.Endpoint(settings); err != nil || wrong != nil || ip != "192.0.2.9" || port != 2222 {
-		t.Errorf("with an environment: %s %d, %v, %v", ip, port, err, wrong)
+	if ip, port, endpointErr := verifier.Endpoint(settings); err != nil || endpointErr != nil || ip != "192.0.2.9" || port != 2222 {
+		t.Errorf("with an environment: %s %d, %v, %v", ip, port, err, endpointErr)
 	}
 	if err := verifier.CheckMainFile(root); err != nil {
 		t.Errorf("main file in /usr/etc: %v", err)
@@ -227,7 +227,7 @@ func TestEndpoints(t *testing.T) {
 	}
 }
 
-func TestVersions(t *testing.T) {
+func TestUsesEC(t *testing.T) {
 	for version, want := range map[string]bool{
 		"0.2.9": true, "0.2.10": true, "0.3.0": true, "1.0.0": true, "2:0.2.9-1": true, "0.2.9-1.fc43": true, "v0.2.9": true, "0.2.9+git\n": true,
 		"0.2.8+96": true, "0.2.8+67-1.2": true, "0.2.8^70.gitbec5d94": true, "0.2.8+66": false, "0.2.8+git": false, "0.2.7+99": false,
@@ -244,9 +244,9 @@ func TestVersions(t *testing.T) {
 	}
 }
 
-// TestPackageVersion asks this system's own package database. Whatever owns
+// TestPackageVersionRejectsOtherFiles asks this system's own package database. Whatever owns
 // dpkg-query, it is no Rust agent; a path with a pattern is not asked about.
-func TestPackageVersion(t *testing.T) {
+func TestPackageVersionRejectsOtherFiles(t *testing.T) {
 	for _, path := range []string{"/usr/bin/dpkg-query", "/usr/bin/*", "relative", "/nonexistent"} {
 		if version, err := PackageVersion(t.Context(), "/", path); err == nil {
 			t.Errorf("%s: %s", path, version)
@@ -254,8 +254,8 @@ func TestPackageVersion(t *testing.T) {
 	}
 }
 
-// TestPackageOfTheRustAgent makes a package database with such a package in it.
-func TestPackageOfTheRustAgent(t *testing.T) {
+// TestPackageVersionFindsOnlyRustAgent makes a package database with such a package in it.
+func TestPackageVersionFindsOnlyRustAgent(t *testing.T) {
 	root := t.TempDir()
 	for name, text := range map[string]string{
 		"status": "Package: rust-keylime\nStatus: install ok installed\nMaintainer: x <x@example.com>\nArchitecture: all\nVersion: 0.2.9-1\nDescription: x\n\n" +
@@ -284,7 +284,7 @@ func FuzzParseINI(f *testing.F) {
 	f.Add("[verifier]\nserver_cert = x\n y\n; z\n=\n:")
 	f.Add(" \n[\n]\n[]\na=b")
 	f.Fuzz(func(t *testing.T, text string) {
-		parsed, _ := parseSections(text)
+		parsed, _ := parseINI(text)
 		for _, section := range parsed {
 			for key := range section {
 				if key == "" {

@@ -19,7 +19,7 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-const handMade = `# Backup created: /etc/keylime/verifier.conf.backup-20260210
+const manualConfig = `# Backup created: /etc/keylime/verifier.conf.backup-20260210
 [verifier]
 # the port
 port = 8881
@@ -36,19 +36,19 @@ server_cert = default
 tls_dir = other
 `
 
-// in returns the drop-in of some profiles in a mode.
-func in(mode Mode, profiles ...string) DropIn {
-	all := uses(profiles...)
-	for at := range all {
-		all[at].Mode = mode
+// dropInFor returns the drop-in of some profiles in a mode.
+func dropInFor(mode Mode, profiles ...string) DropIn {
+	uses := testUses(profiles...)
+	for i := range uses {
+		uses[i].Mode = mode
 	}
-	return DropIns(all)[0]
+	return DropIns(uses)[0]
 }
 
-// tree is every file and folder below ConfigDir with mode and content.
-func tree(t *testing.T, root string) map[string]string {
+// snapshotConfig is every file and folder below ConfigDir with mode and content.
+func snapshotConfig(t *testing.T, root string) map[string]string {
 	t.Helper()
-	found := map[string]string{}
+	snapshot := map[string]string{}
 	base := filepath.Join(root, ConfigDir)
 	err := filepath.WalkDir(base, func(path string, entry os.DirEntry, err error) error {
 		if err != nil {
@@ -59,10 +59,10 @@ func tree(t *testing.T, root string) map[string]string {
 			return err
 		}
 		name := strings.TrimPrefix(path, base)
-		found[name] = info.Mode().String()
+		snapshot[name] = info.Mode().String()
 		if entry.Type().IsRegular() {
 			text, err := os.ReadFile(path)
-			found[name] += "\n" + string(text)
+			snapshot[name] += "\n" + string(text)
 			return err
 		}
 		return nil
@@ -70,18 +70,18 @@ func tree(t *testing.T, root string) map[string]string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return found
+	return snapshot
 }
 
-func same(t *testing.T, root string, want map[string]string, what string) {
+func checkConfig(t *testing.T, root string, want map[string]string, step string) {
 	t.Helper()
-	if diff := cmp.Diff(want, tree(t, root)); diff != "" {
-		t.Errorf("%s: (-want +got)\n%s", what, diff)
+	if diff := cmp.Diff(want, snapshotConfig(t, root)); diff != "" {
+		t.Errorf("%s: (-want +got)\n%s", step, diff)
 	}
 }
 
-// earlier is a host as versions until 0.2 left it with mode "edit", and as it was before.
-type earlier struct {
+// editedHost is a host as versions until 0.2 left it with mode "edit", and as it was before.
+type editedHost struct {
 	Profile        string
 	Before, Edited map[string]struct {
 		Mode os.FileMode
@@ -89,7 +89,7 @@ type earlier struct {
 	}
 }
 
-func editedHosts(t *testing.T) (hosts map[string]earlier) {
+func loadEditedHosts(t *testing.T) (hosts map[string]editedHost) {
 	t.Helper()
 	text, err := os.ReadFile("testdata/edited.json")
 	must.OK(t, err)
@@ -97,73 +97,73 @@ func editedHosts(t *testing.T) (hosts map[string]earlier) {
 	return hosts
 }
 
-// lay makes the host, and returns what was in ConfigDir before it was edited.
-func (e earlier) lay(t *testing.T) (root string, dir *safefs.Dir, before map[string]string) {
+// setUp makes the host, and returns what was in ConfigDir before it was edited.
+func (h editedHost) setUp(t *testing.T) (root string, dir *safefs.Dir, before map[string]string) {
 	t.Helper()
-	root, dir = config(t)
-	for name, f := range e.Edited {
+	root, dir = newConfigDir(t)
+	for name, f := range h.Edited {
 		must.OK(t, os.MkdirAll(filepath.Dir(filepath.Join(root, name)), 0o755))
 		must.OK(t, os.WriteFile(filepath.Join(root, name), []byte(f.Text), f.Mode))
 		must.OK(t, os.Chmod(filepath.Join(root, name), f.Mode))
 	}
-	before = tree(t, root)
-	for name := range e.Edited {
+	before = snapshotConfig(t, root)
+	for name := range h.Edited {
 		delete(before, strings.TrimPrefix("/"+name, ConfigDir))
 	}
-	for name, f := range e.Before {
-		if inside, is := strings.CutPrefix("/"+name, ConfigDir); is {
-			before[inside] = f.Mode.String() + "\n" + f.Text
+	for name, f := range h.Before {
+		if relative, ok := strings.CutPrefix("/"+name, ConfigDir); ok {
+			before[relative] = f.Mode.String() + "\n" + f.Text
 		}
 	}
 	return root, dir, before
 }
 
-// TestEditedMainFileComesBack by the next installation, whatever the mode, and by leaving.
-func TestEditedMainFileComesBack(t *testing.T) {
-	for name, host := range editedHosts(t) {
+// TestEditedMainFileIsRestored by the next installation, whatever the mode, and by leaving.
+func TestEditedMainFileIsRestored(t *testing.T) {
+	for name, host := range loadEditedHosts(t) {
 		for _, mode := range modes {
-			root, dir, before := host.lay(t)
-			edited, what := tree(t, root), name+", "+string(mode)
+			root, dir, before := host.setUp(t)
+			edited, label := snapshotConfig(t, root), name+", "+string(mode)
 			profile, _ := Find(host.Profile)
-			last, err := Leave(dir, profile)
+			removal, err := Leave(dir, profile)
 			must.OK(t, err)
-			must.OK(t, last.Apply(dir))
-			same(t, root, before, what+": left at once")
-			must.OK(t, last.Undo(dir))
-			same(t, root, edited, what+": not left")
+			must.OK(t, removal.Apply(dir))
+			checkConfig(t, root, before, label+": left at once")
+			must.OK(t, removal.Undo(dir))
+			checkConfig(t, root, edited, label+": not left")
 
-			drop := in(mode, host.Profile)
-			first, err := drop.Prepare(root, dir, day)
+			dropIn := dropInFor(mode, host.Profile)
+			change, err := dropIn.Prepare(root, dir, testDate)
 			must.OK(t, err)
-			reread(t, &first)
-			for stop := range first.Places { // as a crash would
-				must.OK(t, Written{Places: first.Places[:stop+1]}.Apply(dir))
-				must.OK(t, first.Undo(dir))
-				same(t, root, edited, what+": undone in the middle")
+			roundTripJSON(t, &change)
+			for stop := range change.Places { // as a crash would
+				must.OK(t, Written{Places: change.Places[:stop+1]}.Apply(dir))
+				must.OK(t, change.Undo(dir))
+				checkConfig(t, root, edited, label+": undone in the middle")
 			}
-			must.OK(t, first.Apply(dir))
-			now := tree(t, root)
-			maps.DeleteFunc(now, func(name, _ string) bool {
+			must.OK(t, change.Apply(dir))
+			got := snapshotConfig(t, root)
+			maps.DeleteFunc(got, func(name, _ string) bool {
 				return strings.HasSuffix(name, DropInFile) || strings.HasSuffix(name, ".conf.omen") || before[name] == "" && strings.HasSuffix(name, ".conf.d")
 			})
-			if diff := cmp.Diff(before, now); diff != "" || !first.Changed {
-				t.Errorf("%s, installed: (-before +now)\n%s", what, diff)
+			if diff := cmp.Diff(before, got); diff != "" || !change.Changed {
+				t.Errorf("%s, installed: (-before +now)\n%s", label, diff)
 			}
-			again, err := write(root, dir, drop)
+			second, err := prepareAndApply(root, dir, dropIn)
 			must.OK(t, err)
-			if again.Changed || len(again.Places) > 0 {
-				t.Errorf("%s, the second time: %+v", what, again)
+			if second.Changed || len(second.Places) > 0 {
+				t.Errorf("%s, the second time: %+v", label, second)
 			}
-			last, err = Leave(dir, profile)
+			removal, err = Leave(dir, profile)
 			must.OK(t, err)
-			must.OK(t, last.Apply(dir))
-			same(t, root, before, what+": left")
+			must.OK(t, removal.Apply(dir))
+			checkConfig(t, root, before, label+": left")
 		}
 	}
 }
 
-// reread sends what is to be undone through its written form.
-func reread(t *testing.T, w *Written) {
+// roundTripJSON sends what is to be undone through its written form.
+func roundTripJSON(t *testing.T, w *Written) {
 	t.Helper()
 	text, err := json.Marshal(w)
 	must.OK(t, err)
@@ -171,36 +171,36 @@ func reread(t *testing.T, w *Written) {
 	must.OK(t, json.Unmarshal(text, w))
 }
 
-// TestOthersChangesStay: what people changed after us stays when we go.
-func TestOthersChangesStay(t *testing.T) {
+// TestRestoreKeepsLaterOperatorEdits: what people changed after us stays when we go.
+func TestRestoreKeepsLaterOperatorEdits(t *testing.T) {
 	for name, line := range map[string]string{"by hand": "port = 8881", "agent": "uuid = \"x\""} {
-		host := editedHosts(t)[name]
+		host := loadEditedHosts(t)[name]
 		profile, _ := Find(host.Profile)
 		file := profile.Component + ".conf"
-		root, dir, before := host.lay(t)
+		root, dir, before := host.setUp(t)
 		path := filepath.Join(root, ConfigDir, file)
 		text, err := os.ReadFile(path)
 		must.OK(t, err)
 		must.OK(t, os.WriteFile(path, []byte(strings.Replace(string(text), line, "theirs = 1", 1)), 0o644))
-		backup := tree(t, root)["/"+file+".backup-20260210"]
-		_, err = write(root, dir, in(InDropIn, host.Profile))
+		backup := snapshotConfig(t, root)["/"+file+".backup-20260210"]
+		_, err = prepareAndApply(root, dir, dropInFor(InDropIn, host.Profile))
 		must.OK(t, err)
-		last, err := Leave(dir, profile)
+		removal, err := Leave(dir, profile)
 		must.OK(t, err)
-		must.OK(t, last.Apply(dir))
+		must.OK(t, removal.Apply(dir))
 		before["/"+file] = strings.Replace(before["/"+file], line, "theirs = 1", 1)
 		before["/"+file+".backup-20260210"] = backup
-		same(t, root, before, name)
+		checkConfig(t, root, before, name)
 	}
 }
 
-// TestBackupIsGone: renewals go on, and whoever leaves is told.
-func TestBackupIsGone(t *testing.T) {
+// TestMissingBackupBlocksRemovalButNotRenewal: renewals go on, and whoever leaves is told.
+func TestMissingBackupBlocksRemovalButNotRenewal(t *testing.T) {
 	for _, mode := range modes {
-		root, dir, _ := editedHosts(t)["by hand"].lay(t)
+		root, dir, _ := loadEditedHosts(t)["by hand"].setUp(t)
 		must.OK(t, os.Remove(filepath.Join(root, ConfigDir, "verifier.conf.backup-20260210")))
-		edited := tree(t, root)["/verifier.conf"]
-		if w, err := write(root, dir, in(mode, Verifier)); err != nil || !w.Changed || tree(t, root)["/verifier.conf"] != edited {
+		edited := snapshotConfig(t, root)["/verifier.conf"]
+		if w, err := prepareAndApply(root, dir, dropInFor(mode, Verifier)); err != nil || !w.Changed || snapshotConfig(t, root)["/verifier.conf"] != edited {
 			t.Errorf("%s: %+v, %v", mode, w, err)
 		}
 		profile, _ := Find(Verifier)
@@ -210,34 +210,34 @@ func TestBackupIsGone(t *testing.T) {
 	}
 }
 
-// TestRecordOfSomebodyElse: the folder belongs to Keylime's user, who could write
+// TestTamperedUndoRecordIsRejected: the folder belongs to Keylime's user, who could write
 // any record.
-func TestRecordOfSomebodyElse(t *testing.T) {
-	for _, text := range []string{"{", `{"edit":{"backup":"../passwd"}}`, `{"edit":{"backup":"registrar.conf"}}`, `{"edit":{"backup":"verifier.conf.backup-/../../shadow"}}`, strings.Repeat(" ", maxRecord+1)} {
-		root, dir := config(t)
-		writeConfig(t, root, "verifier.conf", handMade)
+func TestTamperedUndoRecordIsRejected(t *testing.T) {
+	for _, text := range []string{"{", `{"edit":{"backup":"../passwd"}}`, `{"edit":{"backup":"registrar.conf"}}`, `{"edit":{"backup":"verifier.conf.backup-/../../shadow"}}`, strings.Repeat(" ", maxRecordSize+1)} {
+		root, dir := newConfigDir(t)
+		writeConfig(t, root, "verifier.conf", manualConfig)
 		writeConfig(t, root, ".verifier.conf.omen", text)
-		before := tree(t, root)
-		if _, err := write(root, dir, in(InMain, Verifier)); err == nil || errhint.Of(err) == "" {
+		before := snapshotConfig(t, root)
+		if _, err := prepareAndApply(root, dir, dropInFor(InMain, Verifier)); err == nil || errhint.Of(err) == "" {
 			t.Errorf("%.20q: %v", text, err)
 		}
-		same(t, root, before, text[:1])
+		checkConfig(t, root, before, text[:1])
 	}
 }
 
-func TestModes(t *testing.T) {
-	some := uses(Verifier, VerifierClient, Registrar)
-	some[0].Mode, some[2].Mode = InMain, InDropIn
-	if err := CheckModes(some); err != nil {
+func TestCheckModes(t *testing.T) {
+	uses := testUses(Verifier, VerifierClient, Registrar)
+	uses[0].Mode, uses[2].Mode = InMain, InDropIn
+	if err := CheckModes(uses); err != nil {
 		t.Errorf("each mode that there is: %v", err)
 	}
-	some[2].Mode = "append"
-	if err := CheckModes(some); err == nil || errhint.Of(err) == "" {
+	uses[2].Mode = "append"
+	if err := CheckModes(uses); err == nil || errhint.Of(err) == "" {
 		t.Errorf("append: %v", err)
 	}
 }
 
-func TestLinesKeepTheirEnds(t *testing.T) {
+func TestSplitLinesKeepsLineEndings(t *testing.T) {
 	for text, want := range map[string][]string{
 		"":                  nil,
 		"a":                 {"a"},

@@ -34,18 +34,18 @@ type Finding struct {
 	Stops bool   // with it our settings would not be what the component goes by
 }
 
-func finding(stops bool, hint, path, key string, cause error) Finding {
-	where := path
+func newFinding(blocking bool, hint, path, key string, cause error) Finding {
+	location := path
 	if key != "" {
-		where += ": " + key
+		location += ": " + key
 	}
-	return Finding{Path: path, Key: key, Stops: stops, Err: errhint.Errorf(hint, "%s: %w", where, cause)}
+	return Finding{Path: path, Key: key, Stops: blocking, Err: errhint.Errorf(hint, "%s: %w", location, cause)}
 }
 
 // Stopping joins the findings that stop; nil where there is none.
-func Stopping(found []Finding) error {
+func Stopping(findings []Finding) error {
 	var errs []error
-	for _, f := range found {
+	for _, f := range findings {
 		if f.Stops {
 			errs = append(errs, f.Err)
 		}
@@ -57,28 +57,28 @@ func Stopping(found []Finding) error {
 // reading them, in its files and environment ("NAME=value"). Other mistakes in these files are
 // found too, and do not stop.
 func (d DropIn) Examine(root string, environment []string) []Finding {
-	var found []Finding
+	var findings []Finding
 	if err := d.Profile.CheckMainFile(root); err != nil {
-		found = append(found, Finding{Path: filepath.Join(root, ConfigDir, mainName(d.Profile.Component)), Err: err, Stops: true})
+		findings = append(findings, Finding{Path: filepath.Join(root, ConfigDir, mainFileName(d.Profile.Component)), Err: err, Stops: true})
 	}
-	found = append(found, d.closedFolders(root)...)
-	files, err := d.Profile.files(root)
+	findings = append(findings, d.findInaccessibleDirs(root)...)
+	files, err := d.Profile.configFiles(root)
 	if err != nil {
-		found = append(found, finding(false, "make the directory readable", filepath.Join(root, ConfigDir), "", err))
+		findings = append(findings, newFinding(false, "make the directory readable", filepath.Join(root, ConfigDir), "", err))
 	}
 	for _, path := range files {
-		if path != d.ownPath(root) {
-			found = append(found, d.examineFile(root, path)...)
+		if path != d.path(root) {
+			findings = append(findings, d.examineFile(root, path)...)
 		}
 	}
 	if old := filepath.Join(root, ConfigDir, "keylime-agent.conf"); d.Profile.TOML && exists(old) {
-		found = append(found, finding(false, "move its settings to agent.conf", old, "", ErrIgnored))
+		findings = append(findings, newFinding(false, "move its settings to agent.conf", old, "", ErrIgnored))
 	}
-	return append(found, d.examineEnvironment(environment)...)
+	return append(findings, d.examineEnvironment(environment)...)
 }
 
-func (d DropIn) ownPath(root string) string {
-	return filepath.Join(root, ConfigDir, folderName(d.Profile.Component), DropInFile)
+func (d DropIn) path(root string) string {
+	return filepath.Join(root, ConfigDir, dropInDirName(d.Profile.Component), DropInFile)
 }
 
 func exists(path string) bool {
@@ -86,20 +86,20 @@ func exists(path string) bool {
 	return err == nil
 }
 
-// closedFolders finds folders on the way that the component's user cannot open.
-func (d DropIn) closedFolders(root string) []Finding {
-	var found []Finding
-	for path, want := range map[string]uint32{filepath.Join(root, ConfigDir): 1, filepath.Dir(d.ownPath(root)): 5} {
-		if info, err := os.Stat(path); err == nil && info.IsDir() && !d.mayOpen(info, want) {
-			found = append(found, finding(true, "give the folder to the user of the service, with mode 500", path, "", ErrIgnored))
+// findInaccessibleDirs finds folders on the way that the component's user cannot open.
+func (d DropIn) findInaccessibleDirs(root string) []Finding {
+	var findings []Finding
+	for path, want := range map[string]uint32{filepath.Join(root, ConfigDir): 1, filepath.Dir(d.path(root)): 5} {
+		if info, err := os.Stat(path); err == nil && info.IsDir() && !d.canAccess(info, want) {
+			findings = append(findings, newFinding(true, "give the folder to the user of the service, with mode 500", path, "", ErrIgnored))
 		}
 	}
-	return found
+	return findings
 }
 
-// howToOpen says what to do about a file that the component's user cannot read. The folder is
+// unreadableFileHint says what to do about a file that the component's user cannot read. The folder is
 // that user's: a command of root's on a path in it could be led to any other file.
-func howToOpen(path string) string {
+func unreadableFileHint(path string) string {
 	if target, err := os.Readlink(path); err == nil {
 		return "remove it: it is a link to " + target
 	}
@@ -112,65 +112,65 @@ func (d DropIn) examineFile(root, path string) []Finding {
 	if errors.Is(err, os.ErrNotExist) {
 		return nil // the main file
 	}
-	var found []Finding
-	isMain := filepath.Base(path) == mainName(d.Profile.Component)
-	if err == nil && !d.mayOpen(info, 4) {
+	var findings []Finding
+	isMain := filepath.Base(path) == mainFileName(d.Profile.Component)
+	if err == nil && !d.canAccess(info, 4) {
 		// Without its main file a component reads no drop-in either.
-		found = append(found, finding(isMain, howToOpen(path), path, "", ErrIgnored))
+		findings = append(findings, newFinding(isMain, unreadableFileHint(path), path, "", ErrIgnored))
 	}
 	if name := filepath.Base(path); !isMain && (name[0] == '.' || !strings.HasSuffix(name, ".conf")) {
-		found = append(found, finding(false, "move it out of the folder: every file in there counts", path, "", ErrStray))
+		findings = append(findings, newFinding(false, "move it out of the folder: every file in there counts", path, "", ErrStray))
 	}
-	text, err := safefs.ReadFile(path, maxConfig)
+	data, err := safefs.ReadFile(path, maxConfigSize)
 	if err != nil {
-		return append(found, finding(true, "make the file readable", path, "", err))
+		return append(findings, newFinding(true, "make the file readable", path, "", err))
 	}
-	parsed, err := d.Profile.parse(string(text))
+	parsed, err := d.Profile.parse(string(data))
 	if err != nil {
-		return append(found, finding(true, "correct the file: Keylime does not start with it", path, "", errors.Join(ErrMalformed, err)))
+		return append(findings, newFinding(true, "correct the file: Keylime does not start with it", path, "", errors.Join(ErrMalformed, err)))
 	}
 	for section := range parsed {
-		if own := d.Profile.Component; section != own && strings.EqualFold(strings.TrimSpace(section), own) {
-			misspelt := fmt.Errorf("section [%s] is not [%s]", section, own)
-			found = append(found, finding(false, "write ["+own+"]", path, "", errors.Join(ErrIgnored, misspelt)))
+		if component := d.Profile.Component; section != component && strings.EqualFold(strings.TrimSpace(section), component) {
+			misspelled := fmt.Errorf("section [%s] is not [%s]", section, component)
+			findings = append(findings, newFinding(false, "write ["+component+"]", path, "", errors.Join(ErrIgnored, misspelled)))
 		}
 	}
-	return append(found, d.overrides(root, path, parsed[d.Profile.Component])...)
+	return append(findings, d.findOverrides(root, path, parsed[d.Profile.Component])...)
 }
 
-// overrides finds our settings in a file that is read after them.
-func (d DropIn) overrides(root, path string, values map[string]any) []Finding {
-	if filepath.Dir(path) != filepath.Dir(d.ownPath(root)) || filepath.Base(path) < DropInFile {
+// findOverrides finds our settings in a file that is read after them.
+func (d DropIn) findOverrides(root, path string, values map[string]any) []Finding {
+	if filepath.Dir(path) != filepath.Dir(d.path(root)) || filepath.Base(path) < DropInFile {
 		return nil
 	}
-	var found []Finding
+	var findings []Finding
 	for _, setting := range d.Settings {
-		if _, set := values[setting.Key]; set {
-			found = append(found, finding(true, "take the setting out of that file, or give the file a name before "+DropInFile, path, setting.Key, ErrOverridden))
+		if _, ok := values[setting.Key]; ok {
+			findings = append(findings, newFinding(true, "take the setting out of that file, or give the file a name before "+DropInFile, path, setting.Key, ErrOverridden))
 		}
 	}
-	return found
+	return findings
 }
 
 func (d DropIn) examineEnvironment(environment []string) []Finding {
-	decides := map[string]string{d.Profile.variable("config"): "CONFIG"}
+	keyByVariable := map[string]string{d.Profile.envVar("config"): "CONFIG"}
 	for _, setting := range d.Settings {
-		decides[d.Profile.variable(setting.Key)] = setting.Key
+		keyByVariable[d.Profile.envVar(setting.Key)] = setting.Key
 	}
-	var found []Finding
+	var findings []Finding
 	for _, variable := range environment {
 		name, _, _ := strings.Cut(variable, "=")
-		if key := decides[name]; key != "" {
-			found = append(found, finding(true, "remove the variable from the unit (Environment=, EnvironmentFile=), or from what starts the service",
+		if key := keyByVariable[name]; key != "" {
+			findings = append(findings, newFinding(true, "remove the variable from the unit (Environment=, EnvironmentFile=), or from what starts the service",
 				"environment variable "+name, "", ErrOverridden))
 		}
 	}
-	return found
+	return findings
 }
 
-// mayRead reports that mode bits let the component's user do want (4 read, 1 pass).
+// modeAllows reports that mode bits let the component's user do want (4 read, 1 pass).
 // A component that starts as root reads its configuration as root.
-func (d DropIn) mayRead(mode uint32, uid, gid int, want uint32) bool {
+func (d DropIn) modeAllows(mode uint32, uid, gid int, want uint32) bool {
 	switch {
 	case d.UID == 0 || d.Profile.RunsAs:
 		return true
@@ -182,7 +182,7 @@ func (d DropIn) mayRead(mode uint32, uid, gid int, want uint32) bool {
 	return mode&want == want
 }
 
-func (d DropIn) mayOpen(info os.FileInfo, want uint32) bool {
+func (d DropIn) canAccess(info os.FileInfo, want uint32) bool {
 	stat, ok := info.Sys().(*syscall.Stat_t)
-	return !ok || d.mayRead(stat.Mode, int(stat.Uid), int(stat.Gid), want)
+	return !ok || d.modeAllows(stat.Mode, int(stat.Uid), int(stat.Gid), want)
 }

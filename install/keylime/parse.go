@@ -19,31 +19,31 @@ type sections = map[string]map[string]any
 // parse reads a file in the component's syntax.
 func (p Profile) parse(text string) (sections, error) {
 	if p.TOML {
-		return parseTables(text)
+		return parseTOML(text)
 	}
-	return parseSections(text)
+	return parseINI(text)
 }
 
-// parseTables reads TOML; what stands outside of every table is in table "".
-func parseTables(text string) (sections, error) {
-	var all map[string]any
-	_, err := toml.Decode(text, &all)
-	found := sections{"": {}}
-	for name, value := range all {
-		if table, is := value.(map[string]any); is {
-			found[name] = table
+// parseTOML reads TOML; what stands outside of every table is in table "".
+func parseTOML(text string) (sections, error) {
+	var document map[string]any
+	_, err := toml.Decode(text, &document)
+	result := sections{"": {}}
+	for name, value := range document {
+		if table, ok := value.(map[string]any); ok {
+			result[name] = table
 		} else {
-			found[""][name] = value
+			result[""][name] = value
 		}
 	}
-	return found, err
+	return result, err
 }
 
-// parseSections reads text as Python's RawConfigParser does, and goes on where that gives up:
+// parseINI reads text as Python's RawConfigParser does, and goes on where that gives up:
 // the last of two equal keys wins.
-func parseSections(text string) (sections, error) {
+func parseINI(text string) (sections, error) {
 	s := scanINI(splitLines(text))
-	return s.values, s.fault
+	return s.values, s.err
 }
 
 // pythonLine ends with "\n", "\r\n" or a single "\r".
@@ -55,52 +55,52 @@ func splitLines(text string) []string { return pythonLine.FindAllString(text, -1
 // isSpace is what Python's str.strip takes off.
 func isSpace(r rune) bool { return unicode.IsSpace(r) || r >= 0x1c && r <= 0x1f }
 
-// A name is a key within its section.
-type name struct{ section, key string }
+// A settingName is a key within its section.
+type settingName struct{ section, key string }
 
-// iniScan is an INI file as far as it has been read.
-type iniScan struct {
-	values sections
-	owners []name // by line: the setting that it belongs to, if any
-	fault  error  // the first line that Keylime's parser would refuse
-	last   name   // the current section, and the setting that may continue
-	value  string // of that setting
-	indent int    // of the last setting or header
+// iniScanner is an INI file as far as it has been read.
+type iniScanner struct {
+	values       sections
+	lineSettings []settingName // by line: the setting that it belongs to, if any
+	err          error         // the first line that Keylime's parser would refuse
+	current      settingName   // the current section, and the setting that may continue
+	value        string        // of that setting
+	indent       int           // of the last setting or header
 }
 
 // scanINI finds settings as RawConfigParser does: full-line comments only, so that
 // a remark behind a value belongs to the value; keys in lower case; a line that is
 // indented deeper than the setting above it continues that one; nothing twice.
-func scanINI(lines []string) *iniScan {
-	s := &iniScan{values: sections{}, owners: make([]name, len(lines))}
-	for at, line := range lines {
-		if err := s.line(at, line); err != nil && s.fault == nil {
-			s.fault = fmt.Errorf("line %d: %w", at+1, err)
+func scanINI(lines []string) *iniScanner {
+	s := &iniScanner{values: sections{}, lineSettings: make([]settingName, len(lines))}
+	for i, line := range lines {
+		if err := s.scanLine(i, line); err != nil && s.err == nil {
+			s.err = fmt.Errorf("line %d: %w", i+1, err)
 		}
 	}
 	return s
 }
 
-func (s *iniScan) line(at int, line string) error {
+func (s *iniScanner) scanLine(i int, line string) error {
 	text := strings.TrimFunc(line, isSpace)
 	switch indent := strings.Index(line, text); {
 	case text == "":
 		s.value += "\n"
 	case text[0] == '#' || text[0] == ';':
-	case s.last.key != "" && indent > s.indent:
-		s.set(at, s.value+"\n"+text)
+	case s.current.key != "" && indent > s.indent:
+		s.setValue(i, s.value+"\n"+text)
 	default:
 		s.indent = indent
 		if end := strings.LastIndex(text, "]"); text[0] == '[' && end >= 2 {
-			return s.header(text[1:end])
+			return s.scanHeader(text[1:end])
 		}
-		return s.setting(at, text)
+		return s.scanSetting(i, text)
 	}
 	return nil
 }
 
-func (s *iniScan) header(section string) error {
-	if s.last = (name{section: section}); s.values[section] == nil {
+func (s *iniScanner) scanHeader(section string) error {
+	if s.current = (settingName{section: section}); s.values[section] == nil {
 		s.values[section] = map[string]any{}
 	} else if section != "DEFAULT" {
 		return fmt.Errorf("section [%s] stands twice", section)
@@ -108,24 +108,24 @@ func (s *iniScan) header(section string) error {
 	return nil
 }
 
-func (s *iniScan) setting(at int, text string) (err error) {
-	cut := strings.IndexAny(text, "=:")
+func (s *iniScanner) scanSetting(i int, text string) (err error) {
+	sep := strings.IndexAny(text, "=:")
 	switch {
-	case s.last.section == "":
+	case s.current.section == "":
 		return errors.New("a line before the first section")
-	case cut < 1:
+	case sep < 1:
 		return errors.New("neither a setting nor a section")
 	}
-	s.last.key = strings.ToLower(strings.TrimFunc(text[:cut], isSpace))
-	if s.values[s.last.section][s.last.key] != nil {
-		err = fmt.Errorf("%s stands twice in [%s]", s.last.key, s.last.section)
+	s.current.key = strings.ToLower(strings.TrimFunc(text[:sep], isSpace))
+	if s.values[s.current.section][s.current.key] != nil {
+		err = fmt.Errorf("%s stands twice in [%s]", s.current.key, s.current.section)
 	}
-	s.set(at, strings.TrimFunc(text[cut+1:], isSpace))
+	s.setValue(i, strings.TrimFunc(text[sep+1:], isSpace))
 	return err
 }
 
-func (s *iniScan) set(at int, value string) {
-	s.value, s.values[s.last.section][s.last.key], s.owners[at] = value, value, s.last
+func (s *iniScanner) setValue(i int, value string) {
+	s.value, s.values[s.current.section][s.current.key], s.lineSettings[i] = value, value, s.current
 }
 
 var (
@@ -134,32 +134,32 @@ var (
 	tomlLine = regexp.MustCompile(`^\s*"?([A-Za-z0-9_-]+)"?\s*=\s*("(?:[^"\\]|\\.)*"|'[^']*'|\[[^\[\]]*\]|[^"'\[{#\s]+)\s*(?:#.*)?$`)
 )
 
-// owners returns for each line the setting that it belongs to, if any.
-func (p Profile) owners(lines []string) []name {
+// lineSettings returns for each line the setting that it belongs to, if any.
+func (p Profile) lineSettings(lines []string) []settingName {
 	if !p.TOML {
-		return scanINI(lines).owners
+		return scanINI(lines).lineSettings
 	}
-	owners, section := make([]name, len(lines)), ""
-	for at, line := range lines {
+	settings, section := make([]settingName, len(lines)), ""
+	for i, line := range lines {
 		line = strings.TrimRight(line, "\r\n")
 		if table := tomlTable.FindStringSubmatch(line); table != nil {
 			section = table[1]
-		} else if found := tomlLine.FindStringSubmatch(line); found != nil {
-			owners[at] = name{section, found[1]}
+		} else if match := tomlLine.FindStringSubmatch(line); match != nil {
+			settings[i] = settingName{section, match[1]}
 		}
 	}
-	return owners
+	return settings
 }
 
-// restored returns text with keys as in original, and without those that it does not have.
-func (p Profile) restored(text, original string, keys []string) string {
-	lines, old, was := splitLines(text), splitLines(original), map[name]string{}
-	for at, owner := range p.owners(old) {
-		was[owner] += old[at]
+// restoreKeys returns text with keys as in original, and without those that it does not have.
+func (p Profile) restoreKeys(text, original string, keys []string) string {
+	lines, originalLines, originalText := splitLines(text), splitLines(original), map[settingName]string{}
+	for i, setting := range p.lineSettings(originalLines) {
+		originalText[setting] += originalLines[i]
 	}
-	for at, owner := range p.owners(lines) {
-		if owner.section == p.Component && slices.Contains(keys, owner.key) {
-			lines[at], was[owner] = was[owner], ""
+	for i, setting := range p.lineSettings(lines) {
+		if setting.section == p.Component && slices.Contains(keys, setting.key) {
+			lines[i], originalText[setting] = originalText[setting], ""
 		}
 	}
 	return strings.Join(lines, "")

@@ -33,31 +33,31 @@ func findPython() (string, error) {
 			break
 		}
 	}
-	found, err := filepath.EvalSymlinks(filepath.Join(dir, ".cache/venv"))
+	venv, err := filepath.EvalSymlinks(filepath.Join(dir, ".cache/venv"))
 	if err != nil {
 		return "", fmt.Errorf("find Keylime: make setup (%w)", err)
 	}
-	return found + "/bin/python", nil
+	return venv + "/bin/python", nil
 }
 
-func python(t *testing.T) string {
+func pythonPath(t *testing.T) string {
 	t.Helper()
-	found, err := findPython()
+	path, err := findPython()
 	must.OK(t, err)
-	return found
+	return path
 }
 
-// somebody is the user that Keylime runs as here.
-const somebody = 4711
+// serviceUID is the user that Keylime runs as here.
+const serviceUID = 4711
 
-// reader is a Python that has Keylime loaded. For each question it forks, becomes
+// pythonOracle is a Python that has Keylime loaded. For each question it forks, becomes
 // the service's user, and reads the configuration anew. It ends with its input.
-type reader struct {
-	questions io.Writer
-	answers   *bufio.Reader
+type pythonOracle struct {
+	requests  io.Writer
+	responses *bufio.Reader
 }
 
-const readerProgram = `
+const oracleProgram = `
 import importlib, json, os, ssl, sys
 from keylime import config, web_util
 
@@ -100,12 +100,12 @@ for line in sys.stdin:
         print("=", json.dumps({"failure": "the reader died"}), flush=True)
 `
 
-var keylimeReader = sync.OnceValues(func() (*reader, error) {
+var startOracle = sync.OnceValues(func() (*pythonOracle, error) {
 	python, err := findPython()
 	if err != nil {
 		return nil, err
 	}
-	command := exec.Command(python, "-c", readerProgram)
+	command := exec.Command(python, "-c", oracleProgram)
 	command.Env = []string{"PATH=/usr/bin:/bin", "KEYLIME_DIR=/nonexistent"}
 	questions, err := command.StdinPipe()
 	if err != nil {
@@ -115,74 +115,74 @@ var keylimeReader = sync.OnceValues(func() (*reader, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &reader{questions, bufio.NewReader(answers)}, command.Start()
+	return &pythonOracle{questions, bufio.NewReader(answers)}, command.Start()
 })
 
-// ask has Keylime read the configuration below root as its service would, and
+// evalInKeylime has Keylime read the configuration below root as its service would, and
 // returns what the expression gives, or how reading it ends.
-func ask(t *testing.T, root, expression string, environment ...string) (answer any, failure string) {
+func evalInKeylime(t *testing.T, root, expression string, environment ...string) (result any, failure string) {
 	t.Helper()
 	if os.Geteuid() != 0 {
 		t.Fatal("this test needs root: sudo make test")
 	}
-	r, err := keylimeReader()
+	oracle, err := startOracle()
 	must.OK(t, err)
-	must.OK(t, json.NewEncoder(r.questions).Encode(map[string]any{"root": root, "expression": expression, "environment": environment}))
+	must.OK(t, json.NewEncoder(oracle.requests).Encode(map[string]any{"root": root, "expression": expression, "environment": environment}))
 	for { // its log goes there too
-		line, err := r.answers.ReadString('\n')
+		line, err := oracle.responses.ReadString('\n')
 		must.OK(t, err)
-		if said, is := strings.CutPrefix(line, "= "); is {
+		if payload, ok := strings.CutPrefix(line, "= "); ok {
 			var got struct {
 				Answer  any
 				Failure string
 			}
-			must.OK(t, json.Unmarshal([]byte(said), &got))
+			must.OK(t, json.Unmarshal([]byte(payload), &got))
 			return got.Answer, got.Failure
 		}
 	}
 }
 
-// hosted is a root that the service user can read, with Keylime's own main files.
-func hosted(t *testing.T) (string, func(mode Mode, profiles ...string) DropIn, func(DropIn)) {
+// newKeylimeRoot is a root that the service user can read, with Keylime's own main files.
+func newKeylimeRoot(t *testing.T) (string, func(mode Mode, profiles ...string) DropIn, func(DropIn)) {
 	t.Helper()
-	root, dir := config(t)
-	for at := root; at != "/"; at = filepath.Dir(at) {
-		if info, err := os.Stat(at); err == nil && info.Mode().Perm()&0o005 != 0o005 {
-			must.OK(t, os.Chmod(at, 0o755))
+	root, dir := newConfigDir(t)
+	for ancestor := root; ancestor != "/"; ancestor = filepath.Dir(ancestor) {
+		if info, err := os.Stat(ancestor); err == nil && info.Mode().Perm()&0o005 != 0o005 {
+			must.OK(t, os.Chmod(ancestor, 0o755))
 		}
 	}
 	for _, component := range []string{"verifier", "registrar", "tenant", "agent"} {
-		text, err := os.ReadFile(filepath.Join(filepath.Dir(filepath.Dir(python(t))), "share/keylime", component+".conf"))
+		text, err := os.ReadFile(filepath.Join(filepath.Dir(filepath.Dir(pythonPath(t))), "share/keylime", component+".conf"))
 		must.OK(t, err)
 		writeConfig(t, root, component+".conf", string(text))
 	}
-	make := func(mode Mode, profiles ...string) DropIn {
-		drop := in(mode, profiles...)
-		drop.UID, drop.GID = somebody, somebody
-		return drop
+	newDropIn := func(mode Mode, profiles ...string) DropIn {
+		dropIn := dropInFor(mode, profiles...)
+		dropIn.UID, dropIn.GID = serviceUID, serviceUID
+		return dropIn
 	}
-	install := func(drop DropIn) {
+	install := func(dropIn DropIn) {
 		t.Helper()
-		_, err := write(root, dir, drop)
+		_, err := prepareAndApply(root, dir, dropIn)
 		must.OK(t, err)
 	}
-	return root, make, install
+	return root, newDropIn, install
 }
 
-// options is what Keylime says of a component's TLS in one role.
-func options(component, role string) string {
+// tlsOptionsExpr is what Keylime says of a component's TLS in one role.
+func tlsOptionsExpr(component, role string) string {
 	return "web_util.get_tls_options('" + component + "', is_client=" + map[string]string{"server": "False", "client": "True"}[role] + ")"
 }
 
-func expected(certificate, bundle string) any {
+func wantTLSOptions(certificate, bundle string) any {
 	path := CertsDir + "/"
 	return []any{[]any{path + certificate + ".crt", path + certificate + ".key", []any{path + bundle}, nil}, true}
 }
 
 var modes = []Mode{InDropIn, InMain}
 
-// handed is the seed's way: values with remarks behind them, a CA by its bare name.
-func handed(t *testing.T, root, component string, settings ...string) {
+// editManually is the seed's way: values with remarks behind them, a CA by its bare name.
+func editManually(t *testing.T, root, component string, settings ...string) {
 	t.Helper()
 	path := filepath.Join(root, ConfigDir, component+".conf")
 	text, err := os.ReadFile(path)
@@ -190,9 +190,9 @@ func handed(t *testing.T, root, component string, settings ...string) {
 	var lines []string
 	for line := range strings.Lines(string(text)) {
 		key, old, _ := strings.Cut(strings.TrimSpace(line), " = ")
-		for at := 0; at < len(settings); at += 2 {
-			if key == settings[at] {
-				line = key + " = " + settings[at+1] + "   # Changed from: " + old + "\n"
+		for i := 0; i < len(settings); i += 2 {
+			if key == settings[i] {
+				line = key + " = " + settings[i+1] + "   # Changed from: " + old + "\n"
 			}
 		}
 		lines = append(lines, line)
@@ -200,10 +200,10 @@ func handed(t *testing.T, root, component string, settings ...string) {
 	writeConfig(t, root, component+".conf", strings.Join(lines, ""))
 }
 
-// TestParserAgrees compares our reading of odd files with Python's.
-func TestParserAgrees(t *testing.T) {
+// TestParseINIMatchesPython compares our reading of odd files with Python's.
+func TestParseINIMatchesPython(t *testing.T) {
 	texts := []string{
-		handMade, "[a]\r\nb = c\r\n", "[a]\rb = c\rd = e", "[a]\nb = c\n d\n\n e\n\n\nf = g\n", "[a]\n  b = c\n  d = e\n   f\n g = h\n",
+		manualConfig, "[a]\r\nb = c\r\n", "[a]\rb = c\rd = e", "[a]\nb = c\n d\n\n e\n\n\nf = g\n", "[a]\n  b = c\n  d = e\n   f\n g = h\n",
 		"[a]\nb:c=d\n# x\n ; y\n  z\ne = \n", "[a] # x\nb = c\n", "[a]]\nb = c ; d\n", "[DEFAULT]\nx = y\n[a]\nb = c\n", "[a]\nB = C\n\u00a0d = e\n", "[a]\nb = \x1cc\x1f\n",
 		"[a]\nb = [x]\n [y]\nc = d\n", "[a]\nb = \"c\"\n\n[]\n", "[a]\nb\n c = d\n", "", "\n\n", "#\n", "[a]\n\n\n", "[a]\nb =\n c\n\td\n",
 	}
@@ -220,23 +220,23 @@ for text in json.load(sys.stdin):
         found.append(None)
 json.dump(found, sys.stdout)
 `
-	asked, err := json.Marshal(texts)
+	input, err := json.Marshal(texts)
 	must.OK(t, err)
-	command := exec.CommandContext(t.Context(), python(t), "-c", program, filepath.Join(t.TempDir(), "x"))
-	command.Stdin = strings.NewReader(string(asked))
+	command := exec.CommandContext(t.Context(), pythonPath(t), "-c", program, filepath.Join(t.TempDir(), "x"))
+	command.Stdin = strings.NewReader(string(input))
 	output, err := command.Output()
 	must.OK(t, err)
-	var answers []map[string]map[string]any
-	must.OK(t, json.Unmarshal(output, &answers))
-	for at, text := range texts {
-		got, err := parseSections(text)
-		if (answers[at] == nil) != (err != nil) {
-			t.Errorf("%q: we say %v, Python %v", text, err, answers[at])
+	var want []map[string]map[string]any
+	must.OK(t, json.Unmarshal(output, &want))
+	for i, text := range texts {
+		got, err := parseINI(text)
+		if (want[i] == nil) != (err != nil) {
+			t.Errorf("%q: we say %v, Python %v", text, err, want[i])
 			continue
 		}
 		delete(got, "DEFAULT")
-		if err == nil && !cmp.Equal(got, answers[at]) {
-			t.Errorf("%q: %s", text, cmp.Diff(answers[at], got))
+		if err == nil && !cmp.Equal(got, want[i]) {
+			t.Errorf("%q: %s", text, cmp.Diff(want[i], got))
 		}
 	}
 }

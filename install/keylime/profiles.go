@@ -77,8 +77,8 @@ type Profile struct {
 // Profiles is the table of all profiles, in the order in which services restart:
 // an agent can only start while a registrar listens.
 func Profiles() []Profile {
-	tls, folder := Setting{"enable_agent_mtls", "True"}, Setting{"tls_dir", CertsDir}
-	server := []Setting{folder, {"server_key", "%s.key"}, {"server_cert", "%s.crt"}, {"trusted_client_ca", "['" + ClientsBundleFile + "']"}}
+	mtls, tlsDir := Setting{"enable_agent_mtls", "True"}, Setting{"tls_dir", CertsDir}
+	server := []Setting{tlsDir, {"server_key", "%s.key"}, {"server_cert", "%s.crt"}, {"trusted_client_ca", "['" + ClientsBundleFile + "']"}}
 	client := []Setting{{"client_key", "%s.key"}, {"client_cert", "%s.crt"}, {"trusted_server_ca", "['" + BundleFile + "']"}}
 	return []Profile{
 		{
@@ -89,10 +89,10 @@ func Profiles() []Profile {
 		{
 			Name: Verifier, Component: "verifier", Usage: x509.ExtKeyUsageServerAuth, Service: Verifier,
 			Units:   []string{"keylime_verifier.service", "keylime-verifier.service"},
-			Program: "keylime_verifier", PortKey: "port", Port: 8881, Settings: append([]Setting{tls}, server...),
+			Program: "keylime_verifier", PortKey: "port", Port: 8881, Settings: append([]Setting{mtls}, server...),
 		},
 		{Name: VerifierClient, Component: "verifier", Usage: x509.ExtKeyUsageClientAuth, Service: Verifier, Settings: client},
-		{Name: Tenant, Component: "tenant", Usage: x509.ExtKeyUsageClientAuth, Settings: append([]Setting{tls, folder}, client...)},
+		{Name: Tenant, Component: "tenant", Usage: x509.ExtKeyUsageClientAuth, Settings: append([]Setting{mtls, tlsDir}, client...)},
 		{
 			Name: Agent, Component: "agent", Usage: x509.ExtKeyUsageServerAuth, Service: Agent,
 			Units:   []string{"keylime_agent.service", "keylime-agent.service"},
@@ -140,11 +140,11 @@ func (p Profile) OwnBundle() string {
 // Find returns the profile of that name.
 func Find(name string) (Profile, bool) {
 	all := Profiles()
-	at := slices.IndexFunc(all, func(p Profile) bool { return p.Name == name })
-	if at < 0 {
+	i := slices.IndexFunc(all, func(p Profile) bool { return p.Name == name })
+	if i < 0 {
 		return Profile{}, false
 	}
-	return all[at], true
+	return all[i], true
 }
 
 // Fits reports that a certificate has the profile's extended key usage alone. What is no
@@ -152,16 +152,16 @@ func Find(name string) (Profile, bool) {
 func (p Profile) Fits(leaf *x509.Certificate) bool {
 	usages := slices.Clone(leaf.ExtKeyUsage)
 	slices.Sort(usages)
-	both := p.Component == "" && p.Usage == x509.ExtKeyUsageServerAuth && slices.Equal(usages, []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth})
-	return (both || slices.Equal(usages, []x509.ExtKeyUsage{p.Usage})) && len(leaf.UnknownExtKeyUsage) == 0
+	isDualUse := p.Component == "" && p.Usage == x509.ExtKeyUsageServerAuth && slices.Equal(usages, []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth})
+	return (isDualUse || slices.Equal(usages, []x509.ExtKeyUsage{p.Usage})) && len(leaf.UnknownExtKeyUsage) == 0
 }
 
 // IsOverridden reports that a component's environment decides a setting.
 func (p Profile) IsOverridden(environment []string) bool {
-	return slices.ContainsFunc(environment, func(one string) bool { return strings.HasPrefix(one, p.variable("")) })
+	return slices.ContainsFunc(environment, func(variable string) bool { return strings.HasPrefix(variable, p.envVar("")) })
 }
 
-// variable returns the environment variable that overrides a setting.
-func (p Profile) variable(key string) string {
+// envVar returns the environment variable that overrides a setting.
+func (p Profile) envVar(key string) string {
 	return "KEYLIME_" + strings.ToUpper(p.Component+"_"+key)
 }

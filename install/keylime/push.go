@@ -15,10 +15,10 @@ const (
 	tlsPort, tlsPortKey     = "8891", "registrar_tls_port"
 )
 
-// withPort adds the registrar's TLS port for an agent of the push model: rust-keylime 0.2.9
+// settingsWithRegistrarPort adds the registrar's TLS port for an agent of the push model: rust-keylime 0.2.9
 // takes registrar_port with TLS too. Later ones have a setting of its own. A configured port
 // is kept.
-func (d DropIn) withPort(root string) ([]Setting, error) {
+func (d DropIn) settingsWithRegistrarPort(root string) ([]Setting, error) {
 	if d.Profile.Name != PushAgent {
 		return d.Settings, nil
 	}
@@ -30,11 +30,11 @@ func (d DropIn) withPort(root string) ([]Setting, error) {
 }
 
 func (s Settings) registrarTLSPort() string {
-	chosen := s.Get(plainPortKey, "")
-	if chosen == plainPort {
-		chosen = ""
+	configured := s.Get(plainPortKey, "")
+	if configured == plainPort {
+		configured = ""
 	}
-	return cmp.Or(s.Get(tlsPortKey, ""), chosen, tlsPort)
+	return cmp.Or(s.Get(tlsPortKey, ""), configured, tlsPort)
 }
 
 // RegistrarTLS returns the host and port at which a push agent registers, and the CA file that it

@@ -8,18 +8,18 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// TestRegistrarsPort: an agent of the push model finds the registrar's port for TLS by
+// TestPushAgentUsesRegistrarTLSPort: an agent of the push model finds the registrar's port for TLS by
 // both settings, and a port that people chose counts, also the second time.
-func TestRegistrarsPort(t *testing.T) {
+func TestPushAgentUsesRegistrarTLSPort(t *testing.T) {
 	for text, want := range map[string]string{
 		"": "8891", "registrar_port = 8890\n": "8891", "registrar_port = 9891\n": "9891", "registrar_port = 8890\nregistrar_tls_port = 9892\n": "9892",
 	} {
 		for _, mode := range []Mode{InDropIn, InMain} {
-			root, dir := config(t)
+			root, dir := newConfigDir(t)
 			writeConfig(t, root, "agent.conf", "[agent]\n"+text)
-			before := tree(t, root)
+			before := snapshotConfig(t, root)
 			for range 2 {
-				if _, err := write(root, dir, in(mode, PushAgent)); err != nil {
+				if _, err := prepareAndApply(root, dir, dropInFor(mode, PushAgent)); err != nil {
 					t.Fatal(err)
 				}
 				profile, _ := Find(PushAgent)
@@ -31,7 +31,7 @@ func TestRegistrarsPort(t *testing.T) {
 			w, err := Leave(dir, profile)
 			must.OK(t, err)
 			must.OK(t, w.Apply(dir))
-			same(t, root, before, "left")
+			checkConfig(t, root, before, "left")
 		}
 	}
 }

@@ -17,8 +17,8 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// maxConfig bounds one configuration file, in bytes.
-const maxConfig = 1 << 20
+// maxConfigSize bounds one configuration file, in bytes.
+const maxConfigSize = 1 << 20
 
 // Settings are the values that a component's own parser would see.
 type Settings map[string]string
@@ -29,7 +29,7 @@ func (p Profile) Load(root string) (Settings, error) { return p.LoadWith(root, n
 // LoadWith is Load for a component with an environment ("NAME=value"), which counts more than
 // files. A name without a value has an unknown value.
 func (p Profile) LoadWith(root string, environment []string) (Settings, error) {
-	files, err := p.files(root)
+	files, err := p.configFiles(root)
 	if err != nil {
 		return nil, err
 	}
@@ -51,61 +51,61 @@ func (p Profile) LoadPlanned(root string, environment []string, planned []Settin
 
 // loadWithoutDropIn returns the settings of Keylime's packages and the administrator.
 func (p Profile) loadWithoutDropIn(root string, environment []string) (Settings, sources, error) {
-	files, err := p.files(root)
+	files, err := p.configFiles(root)
 	if err != nil {
 		return nil, nil, err
 	}
-	own := DropIn{Profile: p}.ownPath(root)
-	return p.load(slices.DeleteFunc(files, func(path string) bool { return path == own }), environment)
+	dropInPath := DropIn{Profile: p}.path(root)
+	return p.load(slices.DeleteFunc(files, func(path string) bool { return path == dropInPath }), environment)
 }
 
 // sources maps each key to the file or the environment variable that sets it last.
 type sources map[string]string
 
-const variablePrefix = "environment variable "
+const envSourcePrefix = "environment variable "
 
 func (p Profile) load(files, environment []string) (Settings, sources, error) {
-	effective, from := Settings{}, sources{}
+	effective, sourceByKey := Settings{}, sources{}
 	for _, path := range files {
-		text, err := safefs.ReadFile(path, maxConfig) // the folder is Keylime's: a pipe there must not block us
+		data, err := safefs.ReadFile(path, maxConfigSize) // the folder is Keylime's: a pipe there must not block us
 		if safefs.IgnoreAbsent(err) != nil {
 			return nil, nil, err
 		}
-		parsed, err := p.parse(string(text))
+		parsed, err := p.parse(string(data))
 		if err != nil && p.TOML { // Python skips what it does not understand
 			return nil, nil, errhint.Errorf("correct the file: the agent itself would not start with it", "%s: %w", path, err)
 		}
 		for key, value := range parsed[p.Component] {
-			effective[key], from[key] = fmt.Sprint(value), path
+			effective[key], sourceByKey[key] = fmt.Sprint(value), path
 		}
 	}
 	for _, variable := range environment {
 		name, value, _ := strings.Cut(variable, "=")
-		key, ours := strings.CutPrefix(name, p.variable(""))
-		if !ours {
+		key, ok := strings.CutPrefix(name, p.envVar(""))
+		if !ok {
 			continue
 		}
-		from[strings.ToLower(key)] = variablePrefix + name
+		sourceByKey[strings.ToLower(key)] = envSourcePrefix + name
 		if value != "" {
 			effective[strings.ToLower(key)] = value
 		}
 	}
-	return effective, from, nil
+	return effective, sourceByKey, nil
 }
 
-// beatsDropIn reports whether a key is set in the environment, or in a file that is read after the drop-in.
-func (s sources) beatsDropIn(key, dropIn string) bool {
+// overridesDropIn reports whether a key is set in the environment, or in a file that is read after the drop-in.
+func (s sources) overridesDropIn(key, dropIn string) bool {
 	source := s[key]
-	return strings.HasPrefix(source, variablePrefix) || filepath.Dir(source) == filepath.Dir(dropIn) && source > dropIn
+	return strings.HasPrefix(source, envSourcePrefix) || filepath.Dir(source) == filepath.Dir(dropIn) && source > dropIn
 }
 
-// files lists the files that the component reads, in its order. The error names the drop-in
+// configFiles lists the files that the component reads, in its order. The error names the drop-in
 // directories that could not be listed; the list is complete except for their files.
-func (p Profile) files(root string) ([]string, error) {
-	vendor := filepath.Join(root, VendorDir, mainName(p.Component))
-	local := filepath.Join(root, ConfigDir, mainName(p.Component))
-	vendorDropIns, vendorErr := dropIns(vendor + ".d")
-	localDropIns, localErr := dropIns(local + ".d")
+func (p Profile) configFiles(root string) ([]string, error) {
+	vendor := filepath.Join(root, VendorDir, mainFileName(p.Component))
+	local := filepath.Join(root, ConfigDir, mainFileName(p.Component))
+	vendorDropIns, vendorErr := listDropIns(vendor + ".d")
+	localDropIns, localErr := listDropIns(local + ".d")
 	err := errors.Join(vendorErr, localErr)
 	if p.TOML {
 		return slices.Concat([]string{vendor}, vendorDropIns, []string{local}, localDropIns), err
@@ -117,8 +117,8 @@ func (p Profile) files(root string) ([]string, error) {
 	return slices.Concat([]string{main}, vendorDropIns, localDropIns), err
 }
 
-// dropIns lists every regular file of a directory, sorted, hidden ones too, as Keylime does.
-func dropIns(dir string) (files []string, err error) {
+// listDropIns lists every regular file of a directory, sorted, hidden ones too, as Keylime does.
+func listDropIns(dir string) (files []string, err error) {
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) {
 		return nil, nil
@@ -133,10 +133,10 @@ func dropIns(dir string) (files []string, err error) {
 }
 
 // Get returns a value without the quotes that Keylime takes off, or other.
-func (s Settings) Get(key, other string) string {
-	value, set := s[key]
-	if !set {
-		return other
+func (s Settings) Get(key, fallback string) string {
+	value, ok := s[key]
+	if !ok {
+		return fallback
 	}
 	return strings.Trim(value, `"'`)
 }
@@ -144,11 +144,11 @@ func (s Settings) Get(key, other string) string {
 // Endpoint returns the address and port that the service listens on.
 func (p Profile) Endpoint(s Settings) (ip string, port int, err error) {
 	text := s.Get(p.PortKey, strconv.Itoa(p.Port))
-	number, err := strconv.ParseUint(text, 10, 16)
-	if err != nil || number == 0 {
+	n, err := strconv.ParseUint(text, 10, 16)
+	if err != nil || n == 0 {
 		return "", 0, fmt.Errorf("%s.conf: %s = %q is not a port", p.Component, p.PortKey, text)
 	}
-	return s.Get("ip", ""), int(number), nil
+	return s.Get("ip", ""), int(n), nil
 }
 
 // ErrNoMainFile means that Keylime would ignore every drop-in of a component.

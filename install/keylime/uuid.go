@@ -45,17 +45,17 @@ type Identity struct {
 
 // ReadIdentity reads the identity of the agent with this profile.
 func (p Profile) ReadIdentity(root string, environment []string) (Identity, error) {
-	own := DropIn{Profile: p}.ownPath(root)
-	settings, from, err := p.loadWithoutDropIn(root, environment)
+	dropInPath := DropIn{Profile: p}.path(root)
+	settings, sources, err := p.loadWithoutDropIn(root, environment)
 	if err != nil {
 		return Identity{}, err
 	}
-	installed, _, err := p.load([]string{own}, nil)
+	installed, _, err := p.load([]string{dropInPath}, nil)
 	if err != nil {
 		return Identity{}, err
 	}
 	id := Identity{
-		UUID: settings.Get(uuidKey, ""), Source: from[uuidKey], Fixed: from.beatsDropIn(uuidKey, own),
+		UUID: settings.Get(uuidKey, ""), Source: sources[uuidKey], Fixed: sources.overridesDropIn(uuidKey, dropInPath),
 		Kept: installed[uuidKey] == StockUUID, Registrar: settings.Get("registrar_ip", stockIP),
 	}
 	if id.Source == "" {
@@ -87,7 +87,7 @@ func (id Identity) Findings() []Finding {
 		return nil
 	}
 	cause := fmt.Errorf("%q %w: the agent gets another UUID at each start, so attestation would end with the next renewal", id.UUID, ErrContradicts)
-	return []Finding{finding(true, "remove the setting there, or change it to "+uuidFromEK, id.Source, uuidKey, cause)}
+	return []Finding{newFinding(true, "remove the setting there, or change it to "+uuidFromEK, id.Source, uuidKey, cause)}
 }
 
 // KeepStockUUID returns the setting that records the decision to keep StockUUID in the drop-in.
@@ -95,9 +95,9 @@ func KeepStockUUID() Setting { return Setting{uuidKey, StockUUID} }
 
 // WriteUUIDFile writes UUIDFile next to the drop-in. config is ConfigDir.
 func (d DropIn) WriteUUIDFile(config *safefs.Dir) error {
-	if err := makeFolder(config, folderName(d.Profile.Component), &Entry{Mode: 0o500, UID: d.UID, GID: d.GID}); err != nil {
+	if err := ensureDir(config, dropInDirName(d.Profile.Component), &Entry{Mode: 0o500, UID: d.UID, GID: d.GID}); err != nil {
 		return err
 	}
-	file := Place{Folder: folderName(d.Profile.Component), Name: UUIDFile}
-	return file.put(config, &Entry{Mode: 0o440, UID: d.UID, GID: d.GID, Content: []byte(uuidFileContent)})
+	file := Place{Folder: dropInDirName(d.Profile.Component), Name: UUIDFile}
+	return file.write(config, &Entry{Mode: 0o440, UID: d.UID, GID: d.GID, Content: []byte(uuidFileContent)})
 }

@@ -28,34 +28,34 @@ const UnknownAgentRemedy = "if you built the agent from source, state its versio
 	"or in its [[certificate]] in agent.toml. If it is older than 0.2.9, install rust-keylime 0.2.10 or later, " +
 	"start it once with the key that it has, and renew when it is attested"
 
-// firstEC is the first release of rust-keylime that attests with an EC key. Distributions count
+// firstECRelease is the first release of rust-keylime that attests with an EC key. Distributions count
 // builds after the release before it by their commits.
 var (
-	firstEC      = []int{0, 2, 9}
-	beforeEC     = []int{0, 2, 8}
-	firstECBuild = 67
-	build        = regexp.MustCompile(`^[+^](?:git)?([0-9]{1,4})(?:[^0-9].*)?$`) // 0.2.8+96, 0.2.8^96.gitbec5d94
+	firstECRelease       = []int{0, 2, 9}
+	lastReleaseWithoutEC = []int{0, 2, 8}
+	firstECBuild         = 67
+	snapshotPattern      = regexp.MustCompile(`^[+^](?:git)?([0-9]{1,4})(?:[^0-9].*)?$`) // 0.2.8+96, 0.2.8^96.gitbec5d94
 )
 
-// release matches a version as packages write it: epoch, three numbers, rest.
-var release = regexp.MustCompile(`^(?:[0-9]+:)?v?([0-9]{1,6})\.([0-9]{1,6})\.([0-9]{1,6})((?:[^0-9].*)?)$`)
+// releasePattern matches a version as packages write it: epoch, three numbers, rest.
+var releasePattern = regexp.MustCompile(`^(?:[0-9]+:)?v?([0-9]{1,6})\.([0-9]{1,6})\.([0-9]{1,6})((?:[^0-9].*)?)$`)
 
 // UsesEC reports whether a rust-keylime of this version, no pre-release, attests with an EC
 // key.
 func UsesEC(version string) (bool, error) {
-	parts := release.FindStringSubmatch(strings.TrimSpace(version))
+	parts := releasePattern.FindStringSubmatch(strings.TrimSpace(version))
 	if parts == nil {
 		return false, fmt.Errorf("version %q is not of the form 0.2.9", version)
 	}
 	numbers := make([]int, 3)
-	for at := range numbers {
-		numbers[at], _ = strconv.Atoi(parts[at+1]) //nolint:errcheck // at most six digits
+	for i := range numbers {
+		numbers[i], _ = strconv.Atoi(parts[i+1]) //nolint:errcheck // at most six digits
 	}
-	if after := build.FindStringSubmatch(parts[4]); after != nil && slices.Equal(numbers, beforeEC) {
-		commits, err := strconv.Atoi(after[1])
+	if snapshot := snapshotPattern.FindStringSubmatch(parts[4]); snapshot != nil && slices.Equal(numbers, lastReleaseWithoutEC) {
+		commits, err := strconv.Atoi(snapshot[1])
 		return commits >= firstECBuild, err
 	}
-	if order := slices.Compare(numbers, firstEC); order != 0 {
+	if order := slices.Compare(numbers, firstECRelease); order != 0 {
 		return order > 0, nil
 	}
 	return !strings.HasPrefix(parts[4], "~") && !strings.Contains(parts[4], "-rc"), nil
@@ -63,14 +63,14 @@ func UsesEC(version string) (bool, error) {
 
 // APIUsesEC judges what an agent answers to /version over plain HTTP: the list
 // supported_versions, and API 2.5, first appeared in 0.2.9; 0.2.8 stops at 2.2.
-func APIUsesEC(one string, list []string) bool {
-	if len(list) > 0 {
+func APIUsesEC(version string, supportedVersions []string) bool {
+	if len(supportedVersions) > 0 {
 		return true
 	}
-	major, minor, _ := strings.Cut(one, ".")
-	high, err := strconv.Atoi(major)
-	low, errLow := strconv.Atoi(minor)
-	return err == nil && errLow == nil && slices.Compare([]int{high, low}, []int{2, 5}) >= 0
+	major, minor, _ := strings.Cut(version, ".")
+	majorNum, err := strconv.Atoi(major)
+	minorNum, minorErr := strconv.Atoi(minor)
+	return err == nil && minorErr == nil && slices.Compare([]int{majorNum, minorNum}, []int{2, 5}) >= 0
 }
 
 // errNotPackaged means that no package of the Rust agent owns a file.
@@ -91,7 +91,7 @@ func PackageVersion(ctx context.Context, root, path string) (string, error) {
 }
 
 func debianVersion(ctx context.Context, root, path string) (string, error) {
-	owner, err := sysquery.Run(ctx, "/usr/bin/dpkg-query", inRoot(root, "--search", path)...)
+	owner, err := sysquery.Run(ctx, "/usr/bin/dpkg-query", withRootFlag(root, "--search", path)...)
 	if err != nil {
 		return "", err
 	}
@@ -99,23 +99,23 @@ func debianVersion(ctx context.Context, root, path string) (string, error) {
 	if !found || !strings.Contains(name, "rust") || strings.ContainsAny(name, ", \n") {
 		return "", errNotPackaged
 	}
-	return sysquery.Run(ctx, "/usr/bin/dpkg-query", inRoot(root, "--show", "--showformat=${Version}", "--", name)...)
+	return sysquery.Run(ctx, "/usr/bin/dpkg-query", withRootFlag(root, "--show", "--showformat=${Version}", "--", name)...)
 }
 
 func rpmVersion(ctx context.Context, root, path string) (string, error) {
-	answer, err := sysquery.Run(ctx, "/usr/bin/rpm", inRoot(root, "--query", "--file", "--queryformat", "%{NAME} %{VERSION}\n", "--", path)...)
+	output, err := sysquery.Run(ctx, "/usr/bin/rpm", withRootFlag(root, "--query", "--file", "--queryformat", "%{NAME} %{VERSION}\n", "--", path)...)
 	if err != nil {
 		return "", err
 	}
-	name, version, found := strings.Cut(strings.TrimSpace(answer), " ")
+	name, version, found := strings.Cut(strings.TrimSpace(output), " ")
 	if !found || !strings.Contains(name, "rust") || strings.Contains(version, "\n") {
 		return "", errNotPackaged
 	}
 	return version, nil
 }
 
-// inRoot puts the option for another root first, where it is another.
-func inRoot(root string, args ...string) []string {
+// withRootFlag puts the option for another root first, where it is another.
+func withRootFlag(root string, args ...string) []string {
 	if root == "/" {
 		return args
 	}

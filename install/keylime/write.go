@@ -16,66 +16,66 @@ import (
 // ErrNoWayBack means that the original values of an edited main file are lost.
 var ErrNoWayBack = errors.New("backup is missing")
 
-// state is what stands on the disk for one component, or shall stand there.
-type state struct {
-	profile Profile
-	folder  *Entry // conf.d
-	dropIn  *Entry // our file in it
-	saved   *Entry // the record's file
-	record  record
-	main    *Entry // nil where its record does not say that we edited it
-	backup  *Entry // of that
+// componentState is what stands on the disk for one component, or shall stand there.
+type componentState struct {
+	profile    Profile
+	dropInDir  *Entry // conf.d
+	dropIn     *Entry // our file in it
+	recordFile *Entry // the record's file
+	record     undoRecord
+	main       *Entry // nil where its record does not say that we edited it
+	backup     *Entry // of that
 }
 
-// survey reads what stands in ConfigDir, given open as config.
-func survey(config *safefs.Dir, profile Profile) (s state, err error) {
+// readComponentState reads what stands in ConfigDir, given open as config.
+func readComponentState(config *safefs.Dir, profile Profile) (s componentState, err error) {
 	s.profile = profile
 	name := profile.Component
-	if s.saved, s.record, err = readRecord(config, name); err != nil {
+	if s.recordFile, s.record, err = readRecord(config, name); err != nil {
 		return s, err
 	}
 	if e := s.record.Edit; e != nil {
-		if s.main, err = read(config, mainName(name)); err == nil && e.Backup != "" {
-			s.backup, err = read(config, e.Backup)
+		if s.main, err = readEntry(config, mainFileName(name)); err == nil && e.Backup != "" {
+			s.backup, err = readEntry(config, e.Backup)
 		}
 		if err != nil {
 			return s, err
 		}
 	}
-	conf, err := config.Sub(folderName(name))
+	dropInDir, err := config.Sub(dropInDirName(name))
 	if err != nil {
 		return s, safefs.IgnoreAbsent(err)
 	}
-	defer conf.Close()
-	self, err := conf.Self()
+	defer dropInDir.Close()
+	info, err := dropInDir.Self()
 	if err != nil {
 		return s, err
 	}
-	s.folder = &Entry{IsFolder: true, Mode: self.Mode, UID: self.UID, GID: self.GID}
-	s.dropIn, err = read(conf, DropInFile)
+	s.dropInDir = &Entry{IsFolder: true, Mode: info.Mode, UID: info.UID, GID: info.GID}
+	s.dropIn, err = readEntry(dropInDir, DropInFile)
 	return s, err
 }
 
-// unedited has the main file as it was before we edited it. What others have changed there
+// revertMainFile has the main file as it was before we edited it. What others have changed there
 // since stays, and then its backup too.
-func (s state) unedited() (state, error) {
-	e, name, next := s.record.Edit, mainName(s.profile.Component), s
+func (s componentState) revertMainFile() (componentState, error) {
+	edit, name, next := s.record.Edit, mainFileName(s.profile.Component), s
 	next.record.Edit = nil
 	switch {
 	case s.main == nil:
 		return next, nil
-	case e.Backup != "" && s.backup == nil:
-		return s, errhint.Errorf("set "+fmt.Sprint(e.Keys)+" in "+ConfigDir+"/"+name+" as they should be without omen-agent, then remove "+ConfigDir+"/"+recordName(s.profile.Component),
-			"%s: %w: %s", name, ErrNoWayBack, e.Backup)
+	case edit.Backup != "" && s.backup == nil:
+		return s, errhint.Errorf("set "+fmt.Sprint(edit.Keys)+" in "+ConfigDir+"/"+name+" as they should be without omen-agent, then remove "+ConfigDir+"/"+recordName(s.profile.Component),
+			"%s: %w: %s", name, ErrNoWayBack, edit.Backup)
 	}
-	main, before := *s.main, cmp.Or(s.backup, &Entry{})
+	main, original := *s.main, cmp.Or(s.backup, &Entry{})
 	next.main = &main
-	if main.Content = before.Content; sum(s.main.Content) != e.Wrote {
-		main.Content = []byte(s.profile.restored(string(s.main.Content), string(before.Content), e.Keys))
+	if main.Content = original.Content; sha256Hex(s.main.Content) != edit.Wrote {
+		main.Content = []byte(s.profile.restoreKeys(string(s.main.Content), string(original.Content), edit.Keys))
 	} else if s.backup == nil {
 		next.main = nil
 	}
-	if s.backup.same(next.main) {
+	if s.backup.sameContent(next.main) {
 		next.backup = nil
 	}
 	return next, nil
@@ -85,63 +85,63 @@ func (s state) unedited() (state, error) {
 // the vendor's files. A main file that an earlier version edited is put back.
 func (d DropIn) Prepare(root string, config *safefs.Dir, _ time.Time) (Written, error) {
 	var err error
-	if d.Settings, err = d.withPort(root); err != nil {
+	if d.Settings, err = d.settingsWithRegistrarPort(root); err != nil {
 		return Written{}, err
 	}
-	now, err := survey(config, d.Profile)
+	current, err := readComponentState(config, d.Profile)
 	if err != nil {
 		return Written{}, err
 	}
-	next, _ := now.unedited() //nolint:errcheck // a drop-in counts more than what stays there; Leave tells
-	if now.folder == nil {
-		next.folder, next.record.Folder = &Entry{IsFolder: true, Mode: 0o500, UID: d.UID, GID: d.GID}, true
+	next, _ := current.revertMainFile() //nolint:errcheck // a drop-in counts more than what stays there; Leave tells
+	if current.dropInDir == nil {
+		next.dropInDir, next.record.Folder = &Entry{IsFolder: true, Mode: 0o500, UID: d.UID, GID: d.GID}, true
 	}
 	next.dropIn = &Entry{Mode: 0o440, UID: d.UID, GID: d.GID, Content: d.Content()}
-	if now.dropIn.same(next.dropIn) && d.mayRead(now.dropIn.Mode, now.dropIn.UID, now.dropIn.GID, 4) {
-		next.dropIn = now.dropIn // its owner may have been changed on purpose
+	if current.dropIn.sameContent(next.dropIn) && d.modeAllows(current.dropIn.Mode, current.dropIn.UID, current.dropIn.GID, 4) {
+		next.dropIn = current.dropIn // its owner may have been changed on purpose
 	}
-	return now.become(next)
+	return current.changeTo(next)
 }
 
 // Leave says what puts a component back as it was found; Apply does it.
 func Leave(config *safefs.Dir, profile Profile) (Written, error) {
-	now, err := survey(config, profile)
+	current, err := readComponentState(config, profile)
 	if err != nil {
 		return Written{}, err
 	}
-	next, err := now.unedited()
+	next, err := current.revertMainFile()
 	if err != nil {
 		return Written{}, err
 	}
-	if next.dropIn = nil; now.record.Folder {
-		next.folder, next.record.Folder = nil, false
+	if next.dropIn = nil; current.record.Folder {
+		next.dropInDir, next.record.Folder = nil, false
 	}
-	return now.become(next)
+	return current.changeTo(next)
 }
 
-// become lists what has to change, so ordered that the record always tells the way back.
-func (s state) become(next state) (Written, error) {
+// changeTo lists what has to change, so ordered that the record always tells the way back.
+func (s componentState) changeTo(next componentState) (Written, error) {
 	component := s.profile.Component
-	saved, err := next.record.entry(s.saved)
-	places := []Place{
-		{Name: folderName(component), Before: s.folder, After: next.folder},
-		{Folder: folderName(component), Name: DropInFile, Before: s.dropIn, After: next.dropIn},
-		{Name: mainName(component), Before: s.main, After: next.main},
-		{Name: recordName(component), Before: s.saved, After: saved},
+	recordFile, err := next.record.encode(s.recordFile)
+	entries := []Place{
+		{Name: dropInDirName(component), Before: s.dropInDir, After: next.dropInDir},
+		{Folder: dropInDirName(component), Name: DropInFile, Before: s.dropIn, After: next.dropIn},
+		{Name: mainFileName(component), Before: s.main, After: next.main},
+		{Name: recordName(component), Before: s.recordFile, After: recordFile},
 	}
 	if next.dropIn == nil {
-		places[0], places[1] = places[1], places[0]
+		entries[0], entries[1] = entries[1], entries[0]
 	}
 	if s.record.Edit != nil {
-		places = append(places, Place{Name: s.record.Edit.Backup, Before: s.backup, After: next.backup})
+		entries = append(entries, Place{Name: s.record.Edit.Backup, Before: s.backup, After: next.backup})
 	}
-	done := Written{Component: component, Places: slices.DeleteFunc(places, Place.stays)}
-	done.Changed = slices.ContainsFunc(done.Places, func(p Place) bool { return p.Name == DropInFile || p.Name == mainName(component) })
-	return done, err
+	change := Written{Component: component, Places: slices.DeleteFunc(entries, Place.isNoOp)}
+	change.Changed = slices.ContainsFunc(change.Places, func(p Place) bool { return p.Name == DropInFile || p.Name == mainFileName(component) })
+	return change, err
 }
 
-// stays reports that nothing changes.
-func (p Place) stays() bool {
+// isNoOp reports that nothing changes.
+func (p Place) isNoOp() bool {
 	a, b := p.Before, p.After
-	return a.same(b) && (a == nil || a.Mode == b.Mode && a.UID == b.UID && a.GID == b.GID)
+	return a.sameContent(b) && (a == nil || a.Mode == b.Mode && a.UID == b.UID && a.GID == b.GID)
 }

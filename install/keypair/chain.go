@@ -12,15 +12,15 @@ import (
 
 // IssuersOf finds in pool what vouches for cert, and for that, even if it ends before a root.
 func IssuersOf(cert *x509.Certificate, pool []*x509.Certificate) []*x509.Certificate {
-	var found []*x509.Certificate
-	for open := []*x509.Certificate{cert}; len(open) > 0; open = open[1:] {
+	var issuers []*x509.Certificate
+	for queue := []*x509.Certificate{cert}; len(queue) > 0; queue = queue[1:] {
 		for _, ca := range pool {
-			if bytes.Equal(ca.RawSubject, open[0].RawIssuer) && !slices.ContainsFunc(found, ca.Equal) && open[0].CheckSignatureFrom(ca) == nil {
-				found, open = append(found, ca), append(open, ca)
+			if bytes.Equal(ca.RawSubject, queue[0].RawIssuer) && !slices.ContainsFunc(issuers, ca.Equal) && queue[0].CheckSignatureFrom(ca) == nil {
+				issuers, queue = append(issuers, ca), append(queue, ca)
 			}
 		}
 	}
-	return found
+	return issuers
 }
 
 // Authorities are the CAs of an installation that reach their root. The certificates of a set
@@ -29,10 +29,10 @@ type Authorities map[string]*x509.CertPool
 
 // Vouch refuses a pair whose chain does not reach a root of ca.
 func (a Authorities) Vouch(p *Pair, ca []*x509.Certificate, usage x509.ExtKeyUsage, now time.Time) error {
-	above := slices.Concat(p.Chain[1:], ca)
-	key := string(EncodeCertificates(above))
+	candidates := slices.Concat(p.Chain[1:], ca)
+	key := string(EncodeCertificates(candidates))
 	if a[key] == nil {
-		a[key] = reachRoot(above, now)
+		a[key] = trustedPool(candidates, now)
 	}
 	if _, err := p.Leaf().Verify(x509.VerifyOptions{Roots: a[key], CurrentTime: now, KeyUsages: []x509.ExtKeyUsage{usage}}); err != nil {
 		return fmt.Errorf("chain does not reach the root in the CA file: %w", err)
@@ -40,19 +40,19 @@ func (a Authorities) Vouch(p *Pair, ca []*x509.Certificate, usage x509.ExtKeyUsa
 	return nil
 }
 
-// reachRoot picks the roots, and those of the others that reach one of them.
-func reachRoot(certificates []*x509.Certificate, now time.Time) *x509.CertPool {
-	others, roots := split(certificates)
-	options := x509.VerifyOptions{Roots: poolOf(roots), Intermediates: poolOf(others), CurrentTime: now, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}}
+// trustedPool picks the roots, and those of the others that reach one of them.
+func trustedPool(certificates []*x509.Certificate, now time.Time) *x509.CertPool {
+	others, roots := splitRoots(certificates)
+	options := x509.VerifyOptions{Roots: newPool(roots), Intermediates: newPool(others), CurrentTime: now, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}}
 	for _, cert := range others {
 		if _, err := cert.Verify(options); err == nil && cert.IsCA {
 			roots = append(roots, cert)
 		}
 	}
-	return poolOf(roots)
+	return newPool(roots)
 }
 
-func poolOf(certificates []*x509.Certificate) *x509.CertPool {
+func newPool(certificates []*x509.Certificate) *x509.CertPool {
 	pool := x509.NewCertPool()
 	for _, cert := range certificates {
 		pool.AddCert(cert)

@@ -44,28 +44,28 @@ type SignFunc func(ctx context.Context, key, digest []byte) (signature []byte, e
 // ErrNoTPM means that a key is in the TPM and has no SignFunc.
 var ErrNoTPM = errors.New("the key is in the TPM, which cannot be reached")
 
-// parseResident reads the file of a key that is in the TPM.
-func parseResident(text []byte) (crypto.Signer, *pem.Block, error) {
-	key, err := tss2.Parse(text)
+// parseTPMKey reads the file of a key that is in the TPM.
+func parseTPMKey(data []byte) (crypto.Signer, *pem.Block, error) {
+	key, err := tss2.Parse(data)
 	if err != nil {
 		return nil, nil, err
 	}
 	public, err := key.PublicKey()
-	text, errText := key.PEM()
-	if err := errors.Join(err, errText); err != nil {
+	data, encodeErr := key.PEM()
+	if err := errors.Join(err, encodeErr); err != nil {
 		return nil, nil, err
 	}
-	block, _ := pem.Decode(text)
-	return &Resident{public: public, text: text, ctx: context.Background()}, block, nil
+	block, _ := pem.Decode(data)
+	return &Resident{public: public, keyFile: data, ctx: context.Background()}, block, nil
 }
 
 // A Resident is a crypto.Signer that asks the TPM for each signature, so that a
 // probe that needs none needs no TPM.
 type Resident struct {
-	public crypto.PublicKey
-	text   []byte
-	ctx    context.Context // of the probe: crypto.Signer has no place for one
-	sign   SignFunc        // nil until Lend
+	public  crypto.PublicKey
+	keyFile []byte
+	ctx     context.Context // of the probe: crypto.Signer has no place for one
+	sign    SignFunc        // nil until Lend
 }
 
 // Lend has the key sign by sign, as long as ctx lasts.
@@ -82,5 +82,5 @@ func (k *Resident) Sign(_ io.Reader, digest []byte, opts crypto.SignerOpts) ([]b
 	if opts.HashFunc() != crypto.SHA256 {
 		return nil, fmt.Errorf("a key in the TPM signs SHA-256, not %v", opts.HashFunc())
 	}
-	return k.sign(k.ctx, k.text, digest)
+	return k.sign(k.ctx, k.keyFile, digest)
 }

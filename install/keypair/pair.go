@@ -62,11 +62,11 @@ func Parse(chain, key []byte) (*Pair, error) {
 
 // ParseKey accepts one unencrypted key, or one that is in the TPM, and nothing
 // else. Errors of the parsers are not wrapped: they describe bytes of the key.
-func ParseKey(text []byte) (crypto.Signer, *pem.Block, error) {
-	if tss2.Is(text) {
-		return parseResident(text)
+func ParseKey(data []byte) (crypto.Signer, *pem.Block, error) {
+	if tss2.Is(data) {
+		return parseTPMKey(data)
 	}
-	block, rest := pem.Decode(text)
+	block, rest := pem.Decode(data)
 	if block == nil || len(bytes.TrimSpace(rest)) > 0 {
 		return nil, nil, errors.New("private key is not exactly one PEM block")
 	}
@@ -90,12 +90,12 @@ func ParseKey(text []byte) (crypto.Signer, *pem.Block, error) {
 }
 
 // ParseCertificates parses every CERTIFICATE block; other blocks are an error.
-func ParseCertificates(text []byte) ([]*x509.Certificate, error) {
-	if len(text) > MaxFile {
+func ParseCertificates(data []byte) ([]*x509.Certificate, error) {
+	if len(data) > MaxFile {
 		return nil, fmt.Errorf("larger than %d bytes", MaxFile)
 	}
 	var certificates []*x509.Certificate
-	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
+	for block, rest := pem.Decode(data); block != nil; block, rest = pem.Decode(rest) {
 		if block.Type != "CERTIFICATE" {
 			return nil, fmt.Errorf("unexpected PEM block %q", block.Type)
 		}
@@ -110,11 +110,11 @@ func ParseCertificates(text []byte) ([]*x509.Certificate, error) {
 
 // EncodeCertificates writes certificates as PEM, in their order.
 func EncodeCertificates(certificates []*x509.Certificate) []byte {
-	var text bytes.Buffer
+	var data bytes.Buffer
 	for _, cert := range certificates {
-		text.Write(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Raw}))
+		data.Write(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Raw}))
 	}
-	return text.Bytes()
+	return data.Bytes()
 }
 
 // IsRoot reports whether a certificate is its own issuer. Names are enough: the source of a bundle
@@ -125,15 +125,15 @@ func IsRoot(cert *x509.Certificate) bool {
 
 // Bundle builds a CA file: intermediates before roots, each once, else in their order.
 func Bundle(certificates []*x509.Certificate) []byte {
-	intermediates, roots := split(certificates)
+	intermediates, roots := splitRoots(certificates)
 	return EncodeCertificates(slices.DeleteFunc(append(intermediates, roots...), func(c *x509.Certificate) bool { return !c.IsCA }))
 }
 
-// split separates the roots from the other certificates, and drops duplicates.
-func split(certificates []*x509.Certificate) (others, roots []*x509.Certificate) {
-	for at, cert := range certificates {
+// splitRoots separates the roots from the other certificates, and drops duplicates.
+func splitRoots(certificates []*x509.Certificate) (others, roots []*x509.Certificate) {
+	for i, cert := range certificates {
 		switch {
-		case slices.ContainsFunc(certificates[:at], cert.Equal):
+		case slices.ContainsFunc(certificates[:i], cert.Equal):
 		case IsRoot(cert):
 			roots = append(roots, cert)
 		default:

@@ -16,10 +16,10 @@ import (
 	"funlab.casa/omen/tss2"
 )
 
-func TestResidentPair(t *testing.T) {
-	c := testtpm.Start(t)
-	given := c.Key()
-	parsed, err := tss2.Parse(given)
+func TestParseAcceptsTPMKey(t *testing.T) {
+	tpm := testtpm.Start(t)
+	keyFile := tpm.Key()
+	parsed, err := tss2.Parse(keyFile)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -28,39 +28,39 @@ func TestResidentPair(t *testing.T) {
 		t.Fatal(err)
 	}
 	chain := testca.New(t, "book").IssueOver(t, testca.Want{Name: "tenant.keylime.test", Usages: testca.Client()}, public)
-	found, err := Parse(chain, given)
+	pair, err := Parse(chain, keyFile)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if key, resident := found.Signer.(*Resident); !resident || !bytes.Equal(key.text, given) || !bytes.Equal(found.Key, given) {
+	if key, ok := pair.Signer.(*Resident); !ok || !bytes.Equal(key.keyFile, keyFile) || !bytes.Equal(pair.Key, keyFile) {
 		t.Error("not taken for a key in the TPM, or not as it was given")
 	}
-	block, _ := pem.Decode(given)
+	block, _ := pem.Decode(keyFile)
 	parsed.Public = append(bytes.Clone(parsed.Public), 0)
-	long, err := parsed.PEM()
+	oversized, err := parsed.PEM()
 	if err != nil {
 		t.Fatal(err)
 	}
-	for name, text := range map[string][]byte{
-		"another key":         c.Key(),
-		"two of them":         append(bytes.Clone(given), given...),
+	for name, data := range map[string][]byte{
+		"another key":         tpm.Key(),
+		"two of them":         append(bytes.Clone(keyFile), keyFile...),
 		"a label, no key":     pem.EncodeToMemory(&pem.Block{Type: tss2.Label, Bytes: []byte("x")}),
 		"cut":                 pem.EncodeToMemory(&pem.Block{Type: tss2.Label, Bytes: block.Bytes[:len(block.Bytes)-1]}),
 		"trailing bytes":      pem.EncodeToMemory(&pem.Block{Type: tss2.Label, Bytes: append(bytes.Clone(block.Bytes), 0)}),
-		"a long public half":  long,
+		"a long public half":  oversized,
 		"a plain key's label": pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: block.Bytes}),
 	} {
-		_, err := Parse(chain, text)
+		_, err := Parse(chain, data)
 		if err == nil {
 			t.Errorf("%s: taken", name)
-		} else if strings.Contains(err.Error(), string(text[40:80])) {
+		} else if strings.Contains(err.Error(), string(data[40:80])) {
 			t.Errorf("%s: shown in %v", name, err)
 		}
 	}
 }
 
-// TestResidentKeyRefusesOtherDigests before the TPM is asked.
-func TestResidentKeyRefusesOtherDigests(t *testing.T) {
+// TestTPMSignerSignsOnlySHA256 before the TPM is asked.
+func TestTPMSignerSignsOnlySHA256(t *testing.T) {
 	key := &Resident{ctx: t.Context(), sign: func(context.Context, []byte, []byte) ([]byte, error) { return []byte("signed"), nil }}
 	if _, err := key.Sign(nil, make([]byte, 48), crypto.SHA384); err == nil {
 		t.Error("SHA-384 was taken to the TPM")

@@ -45,7 +45,7 @@ type Request struct {
 
 // Open negotiates the API version. The caller must close the session.
 func (c *Client) Open(ctx context.Context) (*Session, error) {
-	prefix, err := c.prefix(ctx)
+	prefix, err := c.apiPrefix(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -66,18 +66,18 @@ func (s *Session) Do(ctx context.Context, r Request, response any) error {
 	if err != nil {
 		return err
 	}
-	received, err := s.http.Do(request)
+	resp, err := s.http.Do(request)
 	if err != nil {
-		return s.target.explain(err)
+		return s.target.wrapIfWrongLeaf(err)
 	}
-	defer received.Body.Close()
+	defer resp.Body.Close()
 	url := *request.URL
 	url.RawQuery = "" // it may be a whole quote
-	if received.StatusCode/100 != 2 {
-		return withMessage(&StatusError{Method: request.Method, URL: url.String(), Status: received.StatusCode}, received.Body)
+	if resp.StatusCode/100 != 2 {
+		return withMessage(&StatusError{Method: request.Method, URL: url.String(), Status: resp.StatusCode}, resp.Body)
 	}
-	limit := cmp.Or(r.Limit, maxAnswer)
-	body, err := io.ReadAll(io.LimitReader(received.Body, limit+1))
+	limit := cmp.Or(r.Limit, maxResponseSize)
+	body, err := io.ReadAll(io.LimitReader(resp.Body, limit+1))
 	switch {
 	case err != nil:
 	case int64(len(body)) > limit:
@@ -116,10 +116,10 @@ func withMessage(failure *StatusError, body io.Reader) error {
 	if json.NewDecoder(io.LimitReader(body, maxErrorBody)).Decode(&response) != nil || response.Status == "" {
 		return failure
 	}
-	return fmt.Errorf("%w: %s", failure, termsafe.Short(response.Status, maxEvent))
+	return fmt.Errorf("%w: %s", failure, termsafe.Short(response.Status, maxEventLength))
 }
 
 // PlainResults is [Client.Results] for an agent that runs with mTLS off.
-func PlainResults(ctx context.Context, address, path string, into any) error {
-	return ask(ctx, httpClient(nil, 2*dialTimeout), http.MethodGet, "http://"+address+path, into)
+func PlainResults(ctx context.Context, address, path string, out any) error {
+	return doJSON(ctx, httpClient(nil, 2*dialTimeout), http.MethodGet, "http://"+address+path, out)
 }

@@ -20,11 +20,11 @@ const maxListBytes = 128 << 20
 // The list is one request. Push agents that read FAIL take one more, and one or two each if the
 // verifier is older than 7.14.3.
 func (c *Client) Agents(ctx context.Context) (map[string]AgentStatus, error) {
-	prefix, err := c.prefix(ctx)
+	prefix, err := c.apiPrefix(ctx)
 	if err != nil {
 		return nil, err
 	}
-	response, err := c.open(ctx, prefix+"/agents/?bulk=True")
+	response, err := c.get(ctx, prefix+"/agents/?bulk=True")
 	if err != nil {
 		return nil, err
 	}
@@ -41,11 +41,11 @@ func (c *Client) Agent(ctx context.Context, agent string) (AgentStatus, error) {
 	if err := checkUUID(agent); err != nil {
 		return AgentStatus{}, err
 	}
-	prefix, err := c.prefix(ctx)
+	prefix, err := c.apiPrefix(ctx)
 	if err != nil {
 		return AgentStatus{}, err
 	}
-	response, err := c.open(ctx, prefix+"/agents/"+agent)
+	response, err := c.get(ctx, prefix+"/agents/"+agent)
 	if err != nil {
 		return AgentStatus{}, err
 	}
@@ -53,7 +53,7 @@ func (c *Client) Agent(ctx context.Context, agent string) (AgentStatus, error) {
 	body := struct {
 		Results agentRecord `json:"results"`
 	}{newAgentRecord()}
-	if err := json.NewDecoder(io.LimitReader(response.Body, maxAnswer)).Decode(&body); err != nil {
+	if err := json.NewDecoder(io.LimitReader(response.Body, maxResponseSize)).Decode(&body); err != nil {
 		return AgentStatus{}, fmt.Errorf("GET %s: not an agent: %w", response.Request.URL, err)
 	}
 	agents, err := c.evaluate(ctx, map[string]agentRecord{agent: body.Results}, serverTime(response))
@@ -87,8 +87,8 @@ func (c *Client) evaluate(ctx context.Context, records map[string]agentRecord, n
 	return agents, nil
 }
 
-// open sends a GET request, and returns the response if it is a success. The caller closes the body.
-func (c *Client) open(ctx context.Context, path string) (*http.Response, error) {
+// get sends a GET request, and returns the response if it is a success. The caller closes the body.
+func (c *Client) get(ctx context.Context, path string) (*http.Response, error) {
 	url := "https://" + c.target.Address + path
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
@@ -96,7 +96,7 @@ func (c *Client) open(ctx context.Context, path string) (*http.Response, error) 
 	}
 	response, err := c.http.Do(request)
 	if err != nil {
-		return nil, c.target.explain(err)
+		return nil, c.target.wrapIfWrongLeaf(err)
 	}
 	// API version 3 answers 201 to the GET of an attestation.
 	if response.StatusCode != http.StatusOK && response.StatusCode != http.StatusCreated {
@@ -119,12 +119,12 @@ func serverTime(response *http.Response) time.Time {
 func readAgents(body io.Reader) (map[string]agentRecord, error) {
 	var records map[string]agentRecord
 	list := newListReader(io.LimitReader(body, maxListBytes))
-	err := list.members(func(key string) error {
+	err := list.forEachMember(func(key string) error {
 		if key != "results" {
 			return list.skip()
 		}
 		records = map[string]agentRecord{}
-		return list.members(func(agent string) error {
+		return list.forEachMember(func(agent string) error {
 			record := newAgentRecord()
 			if err := list.Decode(&record); err != nil {
 				return err

@@ -44,7 +44,7 @@ func (v fakeVerifier) serveHTTP(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Location", "/3/agents/a/attestations/5")
 		w.WriteHeader(http.StatusCreated)
 		fmt.Fprintf(w, `{"data": {"type": "attestation", "attributes": {"stage": "", "evaluation": %q, "evidence": "`, evaluation)
-		io.WriteString(w, strings.Repeat("e", 2*maxAnswer)+`"}}}`)
+		io.WriteString(w, strings.Repeat("e", 2*maxResponseSize)+`"}}}`)
 	default:
 		http.NotFound(w, r)
 	}
@@ -54,8 +54,8 @@ func (v fakeVerifier) serveHTTP(w http.ResponseWriter, r *http.Request) {
 func (v fakeVerifier) status(t *testing.T) AgentStatus {
 	t.Helper()
 	ca := testca.New(t, "ca")
-	server := pair(t, ca, "verifier.test", testca.Server()...)
-	address := serve(t, &tls.Config{Certificates: []tls.Certificate{server}}, v.serveHTTP)
+	server := issueKeyPair(t, ca, "verifier.test", testca.Server()...)
+	address := startServer(t, &tls.Config{Certificates: []tls.Certificate{server}}, v.serveHTTP)
 	client, err := NewClient(Target{Address: address, Bundle: ca.Bundle()}, nil)
 	if err != nil {
 		t.Fatal(err)
@@ -79,7 +79,7 @@ func (v fakeVerifier) status(t *testing.T) AgentStatus {
 }
 
 func TestPullVerdicts(t *testing.T) {
-	for _, row := range []struct {
+	for _, tc := range []struct {
 		state, age  int
 		event, want string
 	}{
@@ -101,16 +101,16 @@ func TestPullVerdicts(t *testing.T) {
 		{99, 1, "", "unknown (operational_state 99)"},
 	} {
 		record := fmt.Sprintf(`{"operational_state": %d, "ip": "10.0.0.1", "port": 9002, "last_successful_attestation": %d,
-			"maximum_attestation_interval": "10s", "last_event_id": "%s"}`, row.state, verifierNow-row.age, row.event)
-		if got := (fakeVerifier{record: record}).status(t); got.String() != row.want || got.Push {
-			t.Errorf("%+v: got %v, push %t", row, got, got.Push)
+			"maximum_attestation_interval": "10s", "last_event_id": "%s"}`, tc.state, verifierNow-tc.age, tc.event)
+		if got := (fakeVerifier{record: record}).status(t); got.String() != tc.want || got.Push {
+			t.Errorf("%+v: got %v, push %t", tc, got, got.Push)
 		}
 	}
 }
 
 // Keylime leaves state 3 when a reactivated agent fails or is given up again.
 func TestSecondFailureIsRecognized(t *testing.T) {
-	for name, row := range map[string]struct {
+	for name, tc := range map[string]struct {
 		receivedAge, attestedAge int
 		want                     Verdict
 	}{
@@ -120,16 +120,16 @@ func TestSecondFailureIsRecognized(t *testing.T) {
 		"given up":       {700, 700, VerdictGivenUp},
 	} {
 		record := fmt.Sprintf(`{"operational_state": 3, "ip": "10.0.0.1", "port": 9002, "last_event_id": "internal.verifier.not_reachable",
-			"last_received_quote": %d, "last_successful_attestation": %d}`, verifierNow-row.receivedAge, verifierNow-row.attestedAge)
-		if got := (fakeVerifier{record: record}).status(t); got.Verdict != row.want {
-			t.Errorf("%s: got %v, want %s", name, got, row.want)
+			"last_received_quote": %d, "last_successful_attestation": %d}`, verifierNow-tc.receivedAge, verifierNow-tc.attestedAge)
+		if got := (fakeVerifier{record: record}).status(t); got.Verdict != tc.want {
+			t.Errorf("%s: got %v, want %s", name, got, tc.want)
 		}
 	}
 }
 
 func TestPushVerdicts(t *testing.T) {
 	type attestations = map[string]string
-	for name, row := range map[string]struct {
+	for name, tc := range map[string]struct {
 		api, status  string
 		age          int
 		attestations attestations
@@ -153,15 +153,15 @@ func TestPushVerdicts(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			record := fmt.Sprintf(`{"operational_state": 3, "ip": null, "port": null, "attestation_status": %q, "last_event_id": null,
-				"last_received_quote": %d, "last_successful_attestation": %[2]d}`, row.status, verifierNow-row.age)
-			if got := (fakeVerifier{record, row.api, row.attestations}).status(t); got.Verdict != row.want || !got.Push {
-				t.Errorf("got %v, push %t, want %s", got, got.Push, row.want)
+				"last_received_quote": %d, "last_successful_attestation": %[2]d}`, tc.status, verifierNow-tc.age)
+			if got := (fakeVerifier{record, tc.api, tc.attestations}).status(t); got.Verdict != tc.want || !got.Push {
+				t.Errorf("got %v, push %t, want %s", got, got.Push, tc.want)
 			}
 		})
 	}
 }
 
-func TestAgentStatusHasTheRecordsSettings(t *testing.T) {
+func TestAgentStatusIncludesRecordSettings(t *testing.T) {
 	got := fakeVerifier{record: `{"operational_state": 3, "v": "c2VjcmV0", "ip": "10.0.0.1", "port": 9002,
 		"tpm_policy": "{\"mask\": \"0x400\"}", "meta_data": {}, "has_mb_refstate": 0, "has_runtime_policy": 1,
 		"accept_tpm_hash_algs": ["sha256"], "accept_tpm_encryption_algs": ["rsa"], "accept_tpm_signing_algs": ["rsassa"],
@@ -180,17 +180,17 @@ func TestAgentStatusHasTheRecordsSettings(t *testing.T) {
 }
 
 func TestUntrustedRemoteVerifierIsAnError(t *testing.T) {
-	server := pair(t, testca.New(t, "other"), "verifier.test", testca.Server()...)
-	address := serve(t, &tls.Config{Certificates: []tls.Certificate{server}}, answer)
+	server := issueKeyPair(t, testca.New(t, "other"), "verifier.test", testca.Server()...)
+	address := startServer(t, &tls.Config{Certificates: []tls.Certificate{server}}, keylimeHandler)
 	client, err := NewClient(Target{Address: address, Bundle: testca.New(t, "ca").Bundle()}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	_, err = client.Agents(t.Context())
-	check(t, err, "unknown authority")
+	checkError(t, err, "unknown authority")
 }
 
-func TestListsOfAgents(t *testing.T) {
+func TestReadAgents(t *testing.T) {
 	agents := func(count, size int) string {
 		return `{"results": {` + strings.Repeat(`"a": {"v": "`+strings.Repeat("v", size)+`"}, `, count) + `"last": {"operational_state": 9}}}`
 	}
@@ -199,7 +199,7 @@ func TestListsOfAgents(t *testing.T) {
 	}
 	for name, text := range map[string]string{
 		"empty": "", "no results": "{}", "null": `{"results": null}`, "not in bulk": `{"results": {"uuids": [["a"]]}}`, "a page": "<html>",
-		"cut": strings.TrimSuffix(agents(1, 1), "}"), "a long agent": agents(1, 2*maxAnswer), "too many": agents(maxListed, 0),
+		"cut": strings.TrimSuffix(agents(1, 1), "}"), "a long agent": agents(1, 2*maxResponseSize), "too many": agents(maxMembers, 0),
 	} {
 		if _, err := readAgents(strings.NewReader(text)); err == nil {
 			t.Errorf("%s is read", name)
@@ -213,7 +213,7 @@ func FuzzAgents(f *testing.F) {
 		records, _ := readAgents(strings.NewReader(text)) //nolint:errcheck // an error returns no records
 		for agent, record := range records {
 			reason := record.status(time.Now()).Reason
-			if checkUUID(agent) != nil || reason != termsafe.Line(reason) || len(reason) > 2*maxEvent {
+			if checkUUID(agent) != nil || reason != termsafe.Line(reason) || len(reason) > 2*maxEventLength {
 				t.Errorf("%q: %q", agent, reason)
 			}
 		}

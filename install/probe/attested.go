@@ -44,11 +44,11 @@ const (
 	stateTenantFailed
 )
 
-// statePushes replaces the operational_state of a push agent, which has no meaning.
-const statePushes State = -1
+// statePush replaces the operational_state of a push agent, which has no meaning.
+const statePush State = -1
 
 // Pushes reports that the verifier does not ask the agent, which has no port.
-func (a Attestation) Pushes() bool { return a.State == statePushes }
+func (a Attestation) Pushes() bool { return a.State == statePush }
 
 // stateNames are Keylime's words, in the order of the numbers.
 var stateNames = [...]string{"Registered", "Start", "Saved", "Get Quote", "Get Quote (retry)", "Provide V",
@@ -102,50 +102,50 @@ func (a Attestation) GivenUp() bool {
 
 // WorkedAt reports that the agent was still attested at that time, as far as the
 // time of its last attestation says: what went wrong came later.
-func (a Attestation) WorkedAt(at time.Time) bool {
-	return !time.Unix(a.Last, 0).Add(a.MaxInterval()).Before(at)
+func (a Attestation) WorkedAt(t time.Time) bool {
+	return !time.Unix(a.Last, 0).Add(a.MaxInterval()).Before(t)
 }
 
-// uuid is what Keylime accepts as an agent's name.
-var uuid = regexp.MustCompile(`^[A-Za-z0-9._-]{1,80}$`)
+// uuidPattern is what Keylime accepts as an agent's name.
+var uuidPattern = regexp.MustCompile(`^[A-Za-z0-9._-]{1,80}$`)
 
-// host is an address, or a name: contact_ip may be either.
-var host = regexp.MustCompile(`^(?:[A-Za-z0-9_.-]{1,253}|\[?[0-9A-Fa-f:.]{2,45}\]?)$`)
+// hostPattern is an address, or a name: contact_ip may be either.
+var hostPattern = regexp.MustCompile(`^(?:[A-Za-z0-9_.-]{1,253}|\[?[0-9A-Fa-f:.]{2,45}\]?)$`)
 
 // AgentState asks a verifier for one of its agents.
 func (c *Client) AgentState(ctx context.Context, agent string) (Attestation, error) {
 	record := newAgentRecord()
-	err := c.askAbout(ctx, http.MethodGet, agent, "", &record)
-	if record.pushes() {
-		record.State = statePushes
+	err := c.agentRequest(ctx, http.MethodGet, agent, "", &record)
+	if record.isPush() {
+		record.State = statePush
 	}
 	return record.Attestation, err
 }
 
 // checkUUID returns an error unless agent is a UUID that is safe as a segment of a URL's path.
 func checkUUID(agent string) error {
-	if !uuid.MatchString(agent) || strings.Trim(agent, ".") == "" {
+	if !uuidPattern.MatchString(agent) || strings.Trim(agent, ".") == "" {
 		return fmt.Errorf("agent %q: not an agent's UUID", agent)
 	}
 	return nil
 }
 
-// askAbout sends a request about an agent to a verifier or registrar.
-func (c *Client) askAbout(ctx context.Context, method, agent, action string, into any) error {
+// agentRequest sends a request about an agent to a verifier or registrar.
+func (c *Client) agentRequest(ctx context.Context, method, agent, action string, out any) error {
 	if err := checkUUID(agent); err != nil {
 		return err
 	}
-	prefix, err := c.prefix(ctx)
+	prefix, err := c.apiPrefix(ctx)
 	if err != nil {
 		return err
 	}
-	return c.target.explain(ask(ctx, c.http, method, "https://"+c.target.Address+prefix+"/agents/"+agent+action, into))
+	return c.target.wrapIfWrongLeaf(doJSON(ctx, c.http, method, "https://"+c.target.Address+prefix+"/agents/"+agent+action, out))
 }
 
 // Reactivate has a verifier ask an agent again that it has given up. Any other it would ask
 // twice from then on.
 func (c *Client) Reactivate(ctx context.Context, agent string) error {
-	return c.askAbout(ctx, http.MethodPut, agent, "/reactivate", nil)
+	return c.agentRequest(ctx, http.MethodPut, agent, "/reactivate", nil)
 }
 
 // Registration is what a registrar knows of an agent.
@@ -157,7 +157,7 @@ type Registration struct {
 
 // Registration asks a registrar for an agent.
 func (c *Client) Registration(ctx context.Context, agent string) (r Registration, err error) {
-	err = c.askAbout(ctx, http.MethodGet, agent, "", &r)
+	err = c.agentRequest(ctx, http.MethodGet, agent, "", &r)
 	return r, err
 }
 
@@ -167,7 +167,7 @@ func (c *Client) EndorsementKey(ctx context.Context, agent string) (string, erro
 	var registered struct {
 		EK string `json:"ek_tpm"`
 	}
-	err := c.askAbout(ctx, http.MethodGet, agent, "", &registered)
+	err := c.agentRequest(ctx, http.MethodGet, agent, "", &registered)
 	return registered.EK, err
 }
 
@@ -181,8 +181,8 @@ func (r Registration) Target(bundle []byte) (Target, error) {
 	if err != nil {
 		return Target{}, fmt.Errorf("certificate that the registrar holds: %w", err)
 	}
-	if !host.MatchString(r.IP) || r.Port <= 0 || r.Port > 65535 {
+	if !hostPattern.MatchString(r.IP) || r.Port <= 0 || r.Port > 65535 {
 		return Target{}, fmt.Errorf("the registrar holds the address %q, port %d: contact_ip and contact_port of the agent", r.IP, r.Port)
 	}
-	return Target{Address: net.JoinHostPort(unbracketed(r.IP), strconv.Itoa(r.Port)), Leaf: leaf, Bundle: bundle}, nil
+	return Target{Address: net.JoinHostPort(trimBrackets(r.IP), strconv.Itoa(r.Port)), Leaf: leaf, Bundle: bundle}, nil
 }

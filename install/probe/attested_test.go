@@ -15,11 +15,11 @@ import (
 	"funlab.casa/omen/internal/testutil/testca"
 )
 
-func TestAgentState(t *testing.T) {
-	book := testca.New(t, "book")
-	server := pair(t, book, "verifier.test", testca.Server()...)
+func TestClientAgentRequests(t *testing.T) {
+	ca := testca.New(t, "book")
+	server := issueKeyPair(t, ca, "verifier.test", testca.Server()...)
 	var reactivated []string
-	address := serve(t, &tls.Config{Certificates: []tls.Certificate{server}}, func(w http.ResponseWriter, r *http.Request) {
+	address := startServer(t, &tls.Config{Certificates: []tls.Certificate{server}}, func(w http.ResponseWriter, r *http.Request) {
 		switch r.Method + " " + r.URL.Path {
 		case "GET /v2.6/agents/d432fbb3":
 			io.WriteString(w, `{"results":{"operational_state":7,"attestation_status":"PASS","attestation_count":7,
@@ -32,10 +32,10 @@ func TestAgentState(t *testing.T) {
 			reactivated = append(reactivated, r.URL.Path)
 			io.WriteString(w, `{"results":{}}`)
 		default:
-			answer(w, r)
+			keylimeHandler(w, r)
 		}
 	})
-	client, err := NewClient(Target{Address: address, Bundle: book.Bundle()}, nil) // by the host name in the address
+	client, err := NewClient(Target{Address: address, Bundle: ca.Bundle()}, nil) // by the host name in the address
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -67,9 +67,9 @@ func TestAgentState(t *testing.T) {
 	}
 }
 
-func TestHealthy(t *testing.T) {
+func TestAttestationHealthy(t *testing.T) {
 	now := time.Unix(2000, 0)
-	for name, c := range map[string]struct {
+	for name, tc := range map[string]struct {
 		state Attestation
 		want  string
 	}{
@@ -79,19 +79,19 @@ func TestHealthy(t *testing.T) {
 		"PASS and failed":         {Attestation{State: 7, Status: "PASS", Last: 1999, Interval: "10s"}, "operational_state 7 (Failed)"},
 		"a state of the future":   {Attestation{State: 70, Last: 1999}, "operational_state 70"},
 		"PASS and silent":         {Attestation{State: 3, Status: "PASS", Last: 1980, Interval: "10s"}, "20s ago"},
-		"pushes nothing more":     {Attestation{State: statePushes, Status: "TIMEOUT", Last: 1999}, "attestation_status TIMEOUT"},
+		"pushes nothing more":     {Attestation{State: statePush, Status: "TIMEOUT", Last: 1999}, "attestation_status TIMEOUT"},
 		"silent, strange measure": {Attestation{State: 3, Last: 1980, Interval: "-1h"}, "20s ago"},
 	} {
-		t.Run(name, func(t *testing.T) { check(t, c.state.Healthy(now), c.want) })
+		t.Run(name, func(t *testing.T) { checkError(t, tc.state.Healthy(now), tc.want) })
 	}
 }
 
-func TestGivenUp(t *testing.T) {
+func TestGivenUpAndWorkedAt(t *testing.T) {
 	const event = "internal.verifier.not_reachable"
 	restart := time.Unix(2000, 0)
-	for name, c := range map[string]struct {
-		state            Attestation
-		givenUp, younger bool
+	for name, tc := range map[string]struct {
+		state                    Attestation
+		givenUp, workedAtRestart bool
 	}{
 		"since our restart":       {Attestation{State: 7, Event: event, Last: 1995, Interval: "10s"}, true, true},
 		"long after it":           {Attestation{State: 7, Event: event, Last: 9000, Interval: "10s"}, true, true},
@@ -107,37 +107,37 @@ func TestGivenUp(t *testing.T) {
 		"failed, nobody says why": {Attestation{State: 7, Last: 1995}, false, true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if c.state.GivenUp() != c.givenUp || c.state.WorkedAt(restart) != c.younger {
-				t.Errorf("given up %v, younger %v", c.state.GivenUp(), c.state.WorkedAt(restart))
+			if tc.state.GivenUp() != tc.givenUp || tc.state.WorkedAt(restart) != tc.workedAtRestart {
+				t.Errorf("given up %v, younger %v", tc.state.GivenUp(), tc.state.WorkedAt(restart))
 			}
 		})
 	}
 }
 
-func TestRegistration(t *testing.T) {
-	book := testca.New(t, "book")
-	own := pair(t, book, "agent.test", testca.Server()...)
-	text := string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: own.Leaf.Raw}))
-	good := Registration{"127.0.0.1", 9002, text}
-	target, err := good.Target(book.Bundle())
-	if err != nil || target.Address != "127.0.0.1:9002" || !target.Leaf.Equal(own.Leaf) {
+func TestRegistrationTarget(t *testing.T) {
+	ca := testca.New(t, "book")
+	cert := issueKeyPair(t, ca, "agent.test", testca.Server()...)
+	certPEM := string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Leaf.Raw}))
+	good := Registration{"127.0.0.1", 9002, certPEM}
+	target, err := good.Target(ca.Bundle())
+	if err != nil || target.Address != "127.0.0.1:9002" || !target.Leaf.Equal(cert.Leaf) {
 		t.Errorf("got %+v, %v", target, err)
 	}
 	for ip, want := range map[string]string{"::1": "[::1]:9002", "[::1]": "[::1]:9002", "agent_1.funlab.casa": "agent_1.funlab.casa:9002"} {
-		if target, err := (Registration{ip, 9002, text}).Target(book.Bundle()); err != nil || target.Address != want {
+		if target, err := (Registration{ip, 9002, certPEM}).Target(ca.Bundle()); err != nil || target.Address != want {
 			t.Errorf("%s: %s, %v", ip, target.Address, err)
 		}
 	}
 	for name, bad := range map[string]Registration{
 		"no mTLS":         {good.IP, good.Port, "disabled"},
-		"a key":           {good.IP, good.Port, strings.ReplaceAll(text, "CERTIFICATE", "PRIVATE KEY")},
+		"a key":           {good.IP, good.Port, strings.ReplaceAll(certPEM, "CERTIFICATE", "PRIVATE KEY")},
 		"no certificate":  {good.IP, good.Port, "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"},
-		"no address":      {"", good.Port, text},
-		"a path":          {"127.0.0.1/x", good.Port, text},
-		"port 0":          {good.IP, 0, text},
-		"port of nowhere": {good.IP, 65536, text},
+		"no address":      {"", good.Port, certPEM},
+		"a path":          {"127.0.0.1/x", good.Port, certPEM},
+		"port 0":          {good.IP, 0, certPEM},
+		"port of nowhere": {good.IP, 65536, certPEM},
 	} {
-		if _, err := bad.Target(book.Bundle()); err == nil {
+		if _, err := bad.Target(ca.Bundle()); err == nil {
 			t.Errorf("%s: accepted", name)
 		}
 	}

@@ -25,54 +25,54 @@ const (
 var ErrNotTLS = errors.New("does not begin with TLS. Say in probe how the service begins it: " +
 	`"` + Postgres + `host:port", "` + MySQL + `host:port" (MariaDB too), "` + SMTP + `host:port" (STARTTLS), "` + NATS + `host:port" or "` + Proxy + `host:port" (the PROXY protocol)`)
 
-// greetings are what services want to hear before TLS begins.
-var greetings = map[string]func(net.Conn) error{Proxy: greetProxy, Postgres: greetPostgres, SMTP: greetSMTP, MySQL: greetMySQL, NATS: greetNATS}
+// preambles are what services want to hear before TLS begins.
+var preambles = map[string]func(net.Conn) error{Proxy: sendProxyHeader, Postgres: negotiatePostgres, SMTP: negotiateSMTP, MySQL: negotiateMySQL, NATS: negotiateNATS}
 
-// greetProxy names this connection itself, in version 1, which every reader takes.
-func greetProxy(conn net.Conn) error {
-	from, fromTCP := conn.LocalAddr().(*net.TCPAddr)
-	to, toTCP := conn.RemoteAddr().(*net.TCPAddr)
-	if !fromTCP || !toTCP {
+// sendProxyHeader names this connection itself, in version 1, which every reader takes.
+func sendProxyHeader(conn net.Conn) error {
+	src, srcOK := conn.LocalAddr().(*net.TCPAddr)
+	dst, dstOK := conn.RemoteAddr().(*net.TCPAddr)
+	if !srcOK || !dstOK {
 		return errors.New("the PROXY protocol is for TCP")
 	}
 	family := "TCP6"
-	if to.IP.To4() != nil {
+	if dst.IP.To4() != nil {
 		family = "TCP4"
 	}
-	_, err := fmt.Fprintf(conn, "PROXY %s %s %s %d %d\r\n", family, from.IP, to.IP, from.Port, to.Port)
+	_, err := fmt.Fprintf(conn, "PROXY %s %s %s %d %d\r\n", family, src.IP, dst.IP, src.Port, dst.Port)
 	return err
 }
 
-// greetPostgres sends an SSLRequest, and expects S for yes.
-func greetPostgres(conn net.Conn) error {
+// negotiatePostgres sends an SSLRequest, and expects S for yes.
+func negotiatePostgres(conn net.Conn) error {
 	if _, err := conn.Write([]byte{0, 0, 0, 8, 4, 210, 22, 47}); err != nil {
 		return err
 	}
-	answer := make([]byte, 1)
-	if _, err := io.ReadFull(conn, answer); err != nil {
+	response := make([]byte, 1)
+	if _, err := io.ReadFull(conn, response); err != nil {
 		return fmt.Errorf("no answer to PostgreSQL's request for TLS: %w", err)
 	}
-	if !bytes.Equal(answer, []byte("S")) {
-		return fmt.Errorf("PostgreSQL answers %q to the request for TLS: is ssl on in postgresql.conf?", answer)
+	if !bytes.Equal(response, []byte("S")) {
+		return fmt.Errorf("PostgreSQL answers %q to the request for TLS: is ssl on in postgresql.conf?", response)
 	}
 	return nil
 }
 
-// maxInfo bounds the first line of a NATS server, which lists all servers of its cluster.
-const maxInfo = 64 << 10
+// maxInfoSize bounds the first line of a NATS server, which lists all servers of its cluster.
+const maxInfoSize = 64 << 10
 
-func greetNATS(conn net.Conn) error {
-	if err := readNATS(conn); err != nil {
+func negotiateNATS(conn net.Conn) error {
+	if err := readNATSInfo(conn); err != nil {
 		return fmt.Errorf("the NATS server's greeting: %w", err)
 	}
 	return nil
 }
 
-// readNATS reads the line by which a server offers TLS ("INFO" in the manual of NATS' protocol).
-func readNATS(from io.Reader) error {
-	line, err := bufio.NewReaderSize(from, maxInfo).ReadSlice('\n')
+// readNATSInfo reads the line by which a server offers TLS ("INFO" in the manual of NATS' protocol).
+func readNATSInfo(r io.Reader) error {
+	line, err := bufio.NewReaderSize(r, maxInfoSize).ReadSlice('\n')
 	if errors.Is(err, bufio.ErrBufferFull) {
-		return fmt.Errorf("a line of more than %d bytes", maxInfo)
+		return fmt.Errorf("a line of more than %d bytes", maxInfoSize)
 	}
 	if err != nil {
 		return err

@@ -16,8 +16,8 @@ import (
 	"funlab.casa/omen/internal/testutil/testca"
 )
 
-// greeted serves TLS to whoever begins as hello wants it.
-func greeted(t *testing.T, own tls.Certificate, ip string, hello func(net.Conn) bool) string {
+// startPreambleServer serves TLS to whoever begins as hello wants it.
+func startPreambleServer(t *testing.T, cert tls.Certificate, ip string, preamble func(net.Conn) bool) string {
 	t.Helper()
 	listener, err := net.Listen("tcp", net.JoinHostPort(ip, "0"))
 	if err != nil {
@@ -32,8 +32,8 @@ func greeted(t *testing.T, own tls.Certificate, ip string, hello func(net.Conn) 
 			}
 			go func() {
 				defer conn.Close()
-				if hello(conn) {
-					server := tls.Server(conn, &tls.Config{Certificates: []tls.Certificate{own}})
+				if preamble(conn) {
+					server := tls.Server(conn, &tls.Config{Certificates: []tls.Certificate{cert}})
 					server.Handshake()
 					io.Copy(io.Discard, server)
 				}
@@ -43,64 +43,64 @@ func greeted(t *testing.T, own tls.Certificate, ip string, hello func(net.Conn) 
 	return listener.Addr().String()
 }
 
-func wantsProxy(conn net.Conn) bool {
+func fakeProxy(conn net.Conn) bool {
 	line := make([]byte, 0, 107)
-	for one := make([]byte, 1); len(line) < cap(line); line = append(line, one[0]) {
-		if _, err := conn.Read(one); err != nil || len(line) == 5 && string(line) != "PROXY" {
+	for buf := make([]byte, 1); len(line) < cap(line); line = append(line, buf[0]) {
+		if _, err := conn.Read(buf); err != nil || len(line) == 5 && string(line) != "PROXY" {
 			return false
 		}
-		if one[0] == '\n' {
+		if buf[0] == '\n' {
 			return strings.HasPrefix(string(line), "PROXY TCP4 127.0.0.1 127.0.0.1 ")
 		}
 	}
 	return false
 }
 
-func wantsPostgres(answer string) func(net.Conn) bool {
+func fakePostgres(response string) func(net.Conn) bool {
 	return func(conn net.Conn) bool {
 		request := make([]byte, 8)
 		if _, err := io.ReadFull(conn, request); err != nil || string(request) != "\x00\x00\x00\x08\x04\xd2\x16\x2f" {
 			return false
 		}
-		io.WriteString(conn, answer)
-		return answer == "S"
+		io.WriteString(conn, response)
+		return response == "S"
 	}
 }
 
-// wantsSMTP plays a mail server that gives these answers.
-func wantsSMTP(greeting, hello, start string) func(net.Conn) bool {
+// fakeSMTP plays a mail server that gives these answers.
+func fakeSMTP(greeting, ehloReply, startTLSReply string) func(net.Conn) bool {
 	return func(conn net.Conn) bool {
 		lines := bufio.NewScanner(conn)
 		io.WriteString(conn, greeting)
 		if !lines.Scan() || lines.Text() != "EHLO [127.0.0.1]" {
 			return false
 		}
-		io.WriteString(conn, hello)
+		io.WriteString(conn, ehloReply)
 		if !lines.Scan() || lines.Text() != "STARTTLS" {
 			return false
 		}
-		io.WriteString(conn, start)
-		return strings.HasPrefix(start, "220")
+		io.WriteString(conn, startTLSReply)
+		return strings.HasPrefix(startTLSReply, "220")
 	}
 }
 
-// mariadb is how MariaDB 10.11 greets. The bits at 0xfe say what it can do; without TLS it has
+// mariaDBGreeting is how MariaDB 10.11 greets. The bits at 0xfe say what it can do; without TLS it has
 // 0xf7 for 0xff.
-const mariadb = "\x64\x00\x00\x00\x0a5.5.5-10.11.19-MariaDB-0+deb12u1\x00\x04\x00\x00\x00abcdefgh\x00\xfe\xff\x2d\x02\x00\xff\x81\x15" +
+const mariaDBGreeting = "\x64\x00\x00\x00\x0a5.5.5-10.11.19-MariaDB-0+deb12u1\x00\x04\x00\x00\x00abcdefgh\x00\xfe\xff\x2d\x02\x00\xff\x81\x15" +
 	"\x00\x00\x00\x00\x00\x00\x1d\x00\x00\x00ijklmnopqrst\x00mysql_native_password\x00"
 
-// natsServer is how NATS 2.9 greets, shortened.
-const natsServer = `INFO {"server_id":"NAKL","version":"2.9.10","proto":1,"headers":true,"max_payload":1048576,"tls_required":true,"client_id":4} ` + "\r\n"
+// natsGreeting is how NATS 2.9 greets, shortened.
+const natsGreeting = `INFO {"server_id":"NAKL","version":"2.9.10","proto":1,"headers":true,"max_payload":1048576,"tls_required":true,"client_id":4} ` + "\r\n"
 
-// says has a server say this, then begin TLS or hang up.
-func says(text string, begins bool) func(net.Conn) bool {
+// sendGreeting has a server say this, then begin TLS or hang up.
+func sendGreeting(text string, startTLS bool) func(net.Conn) bool {
 	return func(conn net.Conn) bool {
 		io.WriteString(conn, text)
-		return begins
+		return startTLS
 	}
 }
 
-func wantsMySQL(greeting string) func(net.Conn) bool {
+func fakeMySQL(greeting string) func(net.Conn) bool {
 	return func(conn net.Conn) bool {
 		io.WriteString(conn, greeting)
 		request := make([]byte, 36)
@@ -109,21 +109,21 @@ func wantsMySQL(greeting string) func(net.Conn) bool {
 	}
 }
 
-// TestGreetings: a service that does not begin with TLS is asked as it wants, and where
+// TestProbeNegotiatesTLSPerProtocol: a service that does not begin with TLS is asked as it wants, and where
 // nobody has said how, the error does.
-func TestGreetings(t *testing.T) {
-	book := testca.New(t, "book")
-	own := pair(t, book, "db.test", testca.Server()...)
-	for name, row := range map[string]struct {
-		hello func(net.Conn) bool
-		first string
+func TestProbeNegotiatesTLSPerProtocol(t *testing.T) {
+	ca := testca.New(t, "book")
+	cert := issueKeyPair(t, ca, "db.test", testca.Server()...)
+	for name, tc := range map[string]struct {
+		preamble func(net.Conn) bool
+		scheme   string
 	}{
-		"proxy": {wantsProxy, Proxy}, "postgres": {wantsPostgres("S"), Postgres}, "mysql": {wantsMySQL(mariadb), MySQL},
-		"nats": {says(natsServer, true), NATS},
-		"smtp": {wantsSMTP("220 mail.test\r\n", "250-mail.test\r\n250-STARTTLS\r\n250 HELP\r\n", "220 Go ahead\r\n"), SMTP},
+		"proxy": {fakeProxy, Proxy}, "postgres": {fakePostgres("S"), Postgres}, "mysql": {fakeMySQL(mariaDBGreeting), MySQL},
+		"nats": {sendGreeting(natsGreeting, true), NATS},
+		"smtp": {fakeSMTP("220 mail.test\r\n", "250-mail.test\r\n250-STARTTLS\r\n250 HELP\r\n", "220 Go ahead\r\n"), SMTP},
 	} {
-		address := greeted(t, own, "127.0.0.1", row.hello)
-		target := Target{Address: row.first + address, Leaf: own.Leaf, Bundle: book.Bundle()}
+		address := startPreambleServer(t, cert, "127.0.0.1", tc.preamble)
+		target := Target{Address: tc.scheme + address, Leaf: cert.Leaf, Bundle: ca.Bundle()}
 		if err := Served(t.Context(), target); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
@@ -137,48 +137,48 @@ func TestGreetings(t *testing.T) {
 	}
 }
 
-// TestNoTLS: what a service says instead of beginning TLS is in the error, and no more of it
+// TestFailedNegotiationReportsServerResponse: what a service says instead of beginning TLS is in the error, and no more of it
 // is read than an answer has.
-func TestNoTLS(t *testing.T) {
-	book := testca.New(t, "book")
-	own := pair(t, book, "db.test", testca.Server()...)
+func TestFailedNegotiationReportsServerResponse(t *testing.T) {
+	ca := testca.New(t, "book")
+	cert := issueKeyPair(t, ca, "db.test", testca.Server()...)
 	const banner, hello = "220 mail.test\r\n", "250 mail.test\r\n"
-	for name, row := range map[string]struct {
-		hello func(net.Conn) bool
-		first string
-		want  string
+	for name, tc := range map[string]struct {
+		hello  func(net.Conn) bool
+		scheme string
+		want   string
 	}{
-		"PostgreSQL without TLS":       {wantsPostgres("N"), Postgres, "is ssl on"},
-		"a mail server without TLS":    {wantsSMTP(banner, hello, "502 5.5.1 Error: command not implemented\r\n"), SMTP, `STARTTLS: "502 5.5.1 Error: command not implemented" instead of 220: is TLS on`},
-		"a mail server that refuses":   {wantsSMTP("554 \x1b[2J no\r\n", "", ""), SMTP, `greeting: "554 \x1b[2J no" instead of 220`},
-		"one that refuses the name":    {wantsSMTP(banner, "250-mail.test\r\n550 no\r\n", ""), SMTP, `EHLO [127.0.0.1]: "550 no" instead of 250`},
-		"one that says too much":       {wantsSMTP(banner, hello, "220 Go ahead\r\n250 already\r\n"), SMTP, "sends more than its answer"},
-		"a line without an end":        {endless("220 " + strings.Repeat("x", 1000)), SMTP, "a line of more than 4096 bytes"},
-		"lines without an end":         {endless("220-x\r\n"), SMTP, "more than 100 lines"},
-		"a web server, asked for SMTP": {sayAndLeave("HTTP/1.1 400 Bad Request\r\n\r\n"), SMTP, `greeting: "HTTP/1.1 400 Bad Request" instead of 220`},
-		"MariaDB without TLS":          {wantsMySQL(strings.Replace(mariadb, "\xfe\xff", "\xfe\xf7", 1)), MySQL, "are ssl_cert and ssl_key set"},
-		"MariaDB that refuses":         {sayAndLeave("\x43\x00\x00\x00\xff\x6a\x04Host '10.0.0.1' is not allowed to connect to this MariaDB server"), MySQL, `greeting: "Host '10.0.0.1' is not allowed`},
-		"one that says nothing":        {sayAndLeave(""), MySQL, "greeting: EOF"},
-		"half a greeting":              {sayAndLeave(mariadb[:40]), MySQL, "greeting: unexpected EOF"},
-		"a greeting too short":         {sayAndLeave("\x03\x00\x00\x00\x0a5\x00"), MySQL, "offers no TLS"},
-		"a mail server, asked as one":  {sayAndLeave(banner), MySQL, `greeting: "220 m" is not MySQL's protocol`},
-		"NATS without TLS":             {sayAndLeave(strings.Replace(natsServer, "tls_required", "x", 1)), NATS, "is tls { } in its configuration"},
-		"a mail server, asked by NATS": {sayAndLeave("220 \x1b[2J\r\n"), NATS, `greeting: "220 \x1b[2J\r\n" is not NATS' protocol`},
-		"an INFO without an end":       {endless("INFO {"), NATS, "a line of more than 65536 bytes"},
-		"garbage without an end":       {endless("\xff\xff\xff\x00\x0a"), MySQL, "is not MySQL's protocol"},
+		"PostgreSQL without TLS":       {fakePostgres("N"), Postgres, "is ssl on"},
+		"a mail server without TLS":    {fakeSMTP(banner, hello, "502 5.5.1 Error: command not implemented\r\n"), SMTP, `STARTTLS: "502 5.5.1 Error: command not implemented" instead of 220: is TLS on`},
+		"a mail server that refuses":   {fakeSMTP("554 \x1b[2J no\r\n", "", ""), SMTP, `greeting: "554 \x1b[2J no" instead of 220`},
+		"one that refuses the name":    {fakeSMTP(banner, "250-mail.test\r\n550 no\r\n", ""), SMTP, `EHLO [127.0.0.1]: "550 no" instead of 250`},
+		"one that says too much":       {fakeSMTP(banner, hello, "220 Go ahead\r\n250 already\r\n"), SMTP, "sends more than its answer"},
+		"a line without an end":        {sendForever("220 " + strings.Repeat("x", 1000)), SMTP, "a line of more than 4096 bytes"},
+		"lines without an end":         {sendForever("220-x\r\n"), SMTP, "more than 100 lines"},
+		"a web server, asked for SMTP": {sendAndClose("HTTP/1.1 400 Bad Request\r\n\r\n"), SMTP, `greeting: "HTTP/1.1 400 Bad Request" instead of 220`},
+		"MariaDB without TLS":          {fakeMySQL(strings.Replace(mariaDBGreeting, "\xfe\xff", "\xfe\xf7", 1)), MySQL, "are ssl_cert and ssl_key set"},
+		"MariaDB that refuses":         {sendAndClose("\x43\x00\x00\x00\xff\x6a\x04Host '10.0.0.1' is not allowed to connect to this MariaDB server"), MySQL, `greeting: "Host '10.0.0.1' is not allowed`},
+		"one that says nothing":        {sendAndClose(""), MySQL, "greeting: EOF"},
+		"half a greeting":              {sendAndClose(mariaDBGreeting[:40]), MySQL, "greeting: unexpected EOF"},
+		"a greeting too short":         {sendAndClose("\x03\x00\x00\x00\x0a5\x00"), MySQL, "offers no TLS"},
+		"a mail server, asked as one":  {sendAndClose(banner), MySQL, `greeting: "220 m" is not MySQL's protocol`},
+		"NATS without TLS":             {sendAndClose(strings.Replace(natsGreeting, "tls_required", "x", 1)), NATS, "is tls { } in its configuration"},
+		"a mail server, asked by NATS": {sendAndClose("220 \x1b[2J\r\n"), NATS, `greeting: "220 \x1b[2J\r\n" is not NATS' protocol`},
+		"an INFO without an end":       {sendForever("INFO {"), NATS, "a line of more than 65536 bytes"},
+		"garbage without an end":       {sendForever("\xff\xff\xff\x00\x0a"), MySQL, "is not MySQL's protocol"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			address := row.first + greeted(t, own, "127.0.0.1", row.hello)
-			check(t, Served(t.Context(), Target{Address: address, Leaf: own.Leaf, Bundle: book.Bundle()}), row.want)
+			address := tc.scheme + startPreambleServer(t, cert, "127.0.0.1", tc.hello)
+			checkError(t, Served(t.Context(), Target{Address: address, Leaf: cert.Leaf, Bundle: ca.Bundle()}), tc.want)
 		})
 	}
 }
 
-// sayAndLeave has a server say this, and hang up.
-func sayAndLeave(text string) func(net.Conn) bool { return says(text, false) }
+// sendAndClose has a server say this, and hang up.
+func sendAndClose(text string) func(net.Conn) bool { return sendGreeting(text, false) }
 
-// endless has a server go on with this for as long as somebody listens.
-func endless(text string) func(net.Conn) bool {
+// sendForever has a server go on with this for as long as somebody listens.
+func sendForever(text string) func(net.Conn) bool {
 	return func(conn net.Conn) bool {
 		for {
 			if _, err := io.WriteString(conn, text); err != nil {
@@ -192,45 +192,45 @@ func endless(text string) func(net.Conn) bool {
 func FuzzSMTP(f *testing.F) {
 	f.Add([]byte("220 mail.test\r\n250-mail.test\r\n250 STARTTLS\r\n220 Go ahead\r\n"))
 	f.Add([]byte("220-a\n220 b\n250\n454 4.7.0 TLS not available\n"))
-	f.Fuzz(func(t *testing.T, said []byte) {
-		server := &script{said: bytes.NewReader(said)}
+	f.Fuzz(func(t *testing.T, input []byte) {
+		server := &scriptedConn{input: bytes.NewReader(input)}
 		err := startTLS(server, "EHLO [127.0.0.1]")
-		wantText(t, err)
-		if begun := strings.HasSuffix(server.heard.String(), "STARTTLS\r\n"); err == nil && !begun {
-			t.Errorf("TLS begins after %q", server.heard.String())
+		checkPrintableError(t, err)
+		if sentStartTLS := strings.HasSuffix(server.written.String(), "STARTTLS\r\n"); err == nil && !sentStartTLS {
+			t.Errorf("TLS begins after %q", server.written.String())
 		}
 	})
 }
 
 func FuzzMySQL(f *testing.F) {
-	f.Add([]byte(mariadb))
+	f.Add([]byte(mariaDBGreeting))
 	f.Add([]byte("\x06\x00\x00\x00\xff\x10\x04\x1b[2J"))
-	f.Fuzz(func(t *testing.T, said []byte) {
-		rest := bytes.NewReader(said)
-		_, err := readMySQL(rest)
-		wantText(t, err)
-		if read := len(said) - rest.Len(); read > maxPacket+4 {
+	f.Fuzz(func(t *testing.T, input []byte) {
+		rest := bytes.NewReader(input)
+		_, err := readMySQLGreeting(rest)
+		checkPrintableError(t, err)
+		if read := len(input) - rest.Len(); read > maxPacketSize+4 {
 			t.Errorf("%d bytes were read", read)
 		}
 	})
 }
 
 func FuzzNATS(f *testing.F) {
-	f.Add([]byte(natsServer))
+	f.Add([]byte(natsGreeting))
 	f.Add([]byte("-ERR \x1b[2J\n"))
-	f.Fuzz(func(t *testing.T, said []byte) { wantText(t, readNATS(bytes.NewReader(said))) })
+	f.Fuzz(func(t *testing.T, input []byte) { checkPrintableError(t, readNATSInfo(bytes.NewReader(input))) })
 }
 
-// A script is a server that says the same to everybody.
-type script struct {
-	said  io.Reader
-	heard bytes.Buffer
+// A scriptedConn is a server that says the same to everybody.
+type scriptedConn struct {
+	input   io.Reader
+	written bytes.Buffer
 }
 
-func (s *script) Read(b []byte) (int, error)  { return s.said.Read(b) }
-func (s *script) Write(b []byte) (int, error) { return s.heard.Write(b) }
+func (s *scriptedConn) Read(b []byte) (int, error)  { return s.input.Read(b) }
+func (s *scriptedConn) Write(b []byte) (int, error) { return s.written.Write(b) }
 
-func wantText(t *testing.T, err error) {
+func checkPrintableError(t *testing.T, err error) {
 	t.Helper()
 	if err == nil {
 		return

@@ -31,12 +31,12 @@ const (
 	alertRequired           tls.AlertError = 116
 )
 
-// hungUp reports that the other side closed the connection, by a reset or not.
-func hungUp(err error) bool {
+// isConnectionClosed reports that the other side closed the connection, by a reset or not.
+func isConnectionClosed(err error) bool {
 	return errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
 }
 
-func refusesClient(alert tls.AlertError) bool {
+func isClientCertAlert(alert tls.AlertError) bool {
 	return slices.Contains([]tls.AlertError{
 		alertHandshakeFailure, alertBadCertificate, alertUnsupported, alertCertificateUnknown, alertAccessDenied, alertRequired,
 	}, alert)
@@ -46,33 +46,33 @@ func refusesClient(alert tls.AlertError) bool {
 // certificate. The connection has a deadline. By the time a server's demand is
 // answered, crypto/tls has verified its certificate and its possession of the
 // key, in TLS 1.3 its Finished too: asked means all of that.
-func (t Target) handshake(ctx context.Context, client *tls.Certificate, asked *bool) (*tls.Conn, error) {
-	config, err := t.config()
+func (t Target) handshake(ctx context.Context, client *tls.Certificate, certRequested *bool) (*tls.Conn, error) {
+	config, err := t.tlsConfig()
 	if err != nil {
 		return nil, err
 	}
-	offer(config, client, func() { *asked = true })
-	conn, err := shakeHands(ctx, t.Address, config)
+	offerClientCert(config, client, func() { *certRequested = true })
+	conn, err := dialTLS(ctx, t.Address, config)
 	if err != nil {
-		return nil, withAddress(t.Address, t.explain(err))
+		return nil, withAddress(t.Address, t.wrapIfWrongLeaf(err))
 	}
 	return conn, nil
 }
 
-// shakeHands connects as the service wants it, and has a deadline for all that follows.
-func shakeHands(ctx context.Context, address string, config *tls.Config) (*tls.Conn, error) {
+// dialTLS connects as the service wants it, and has a deadline for all that follows.
+func dialTLS(ctx context.Context, address string, config *tls.Config) (*tls.Conn, error) {
 	tcp, err := connect(ctx, address, dialTimeout)
 	if err != nil {
 		return nil, err
 	}
-	config.CipherSuites = everyCipher()
+	config.CipherSuites = allCipherSuites()
 	conn := tls.Client(tcp, config)
 	err = tcp.SetDeadline(time.Now().Add(dialTimeout))
-	if first, _ := cut(address); err == nil && first != "" {
-		err = greetings[first](tcp)
+	if scheme, _ := cutScheme(address); err == nil && scheme != "" {
+		err = preambles[scheme](tcp)
 	}
 	if err == nil {
-		err = notTLS(conn, conn.HandshakeContext(ctx))
+		err = wrapIfNotTLS(conn, conn.HandshakeContext(ctx))
 	}
 	if err != nil {
 		tcp.Close()
@@ -81,31 +81,31 @@ func shakeHands(ctx context.Context, address string, config *tls.Config) (*tls.C
 	return conn, nil
 }
 
-// everyCipher lists also those that only old clients use: a server may know no others, and nothing
+// allCipherSuites lists also those that only old clients use: a server may know no others, and nothing
 // secret is sent to it.
-func everyCipher() (ids []uint16) {
+func allCipherSuites() (ids []uint16) {
 	for _, suite := range slices.Concat(tls.CipherSuites(), tls.InsecureCipherSuites()) {
 		ids = append(ids, suite.ID)
 	}
 	return ids
 }
 
-// notTLS adds ErrNotTLS where the other side ended a handshake, or answered it, with
+// wrapIfNotTLS adds ErrNotTLS where the other side ended a handshake, or answered it, with
 // something else than TLS.
-func notTLS(conn *tls.Conn, err error) error {
-	begun := conn.ConnectionState().Version != 0
-	if _, other := errors.AsType[tls.RecordHeaderError](err); begun || !other && !hungUp(err) {
+func wrapIfNotTLS(conn *tls.Conn, err error) error {
+	negotiated := conn.ConnectionState().Version != 0
+	if _, badRecord := errors.AsType[tls.RecordHeaderError](err); negotiated || !badRecord && !isConnectionClosed(err) {
 		return err
 	}
 	return fmt.Errorf("%w: %w", ErrNotTLS, err)
 }
 
-// alertOf returns the alert that the server sent, 0 for none.
-func alertOf(err error) tls.AlertError {
-	if remote, is := errors.AsType[*net.OpError](err); is && remote.Op == "remote error" {
+// remoteAlert returns the alert that the server sent, 0 for none.
+func remoteAlert(err error) tls.AlertError {
+	if opErr, ok := errors.AsType[*net.OpError](err); ok && opErr.Op == "remote error" {
 		// crypto/tls keeps its alert type to itself; the text is the same.
 		for code := range 256 {
-			if alert := tls.AlertError(code); alert.Error() == remote.Err.Error() {
+			if alert := tls.AlertError(code); alert.Error() == opErr.Err.Error() {
 				return alert
 			}
 		}
@@ -113,8 +113,10 @@ func alertOf(err error) tls.AlertError {
 	return 0
 }
 
-// refusedUs reports whether a server ended a connection as it does for a client without rights.
-func refusedUs(err error) bool { return hungUp(err) || refusesClient(alertOf(err)) }
+// isClientRejection reports whether a server ended a connection as it does for a client without rights.
+func isClientRejection(err error) bool {
+	return isConnectionClosed(err) || isClientCertAlert(remoteAlert(err))
+}
 
 // withAddress adds the address to an error that lacks it.
 func withAddress(address string, err error) error {
@@ -127,13 +129,13 @@ func withAddress(address string, err error) error {
 // connect opens a connection. A name that Go's own resolver does not find may be known to
 // the name service of the system alone.
 func connect(ctx context.Context, address string, timeout time.Duration) (net.Conn, error) {
-	first, address := cut(address)
+	scheme, address := cutScheme(address)
 	dialer := net.Dialer{Timeout: timeout}
-	if first == MySQL {
-		dialer.Control = fromLoopback
+	if scheme == MySQL {
+		dialer.Control = bindToLoopback
 	}
 	conn, err := dialer.DialContext(ctx, "tcp", address)
-	if _, unknown := errors.AsType[*net.DNSError](err); !unknown {
+	if _, isDNSErr := errors.AsType[*net.DNSError](err); !isDNSErr {
 		return conn, err
 	}
 	host, port, _ := net.SplitHostPort(address)   //nolint:errcheck // the dialer has split it
@@ -146,27 +148,27 @@ func connect(ctx context.Context, address string, timeout time.Duration) (net.Co
 	return nil, err
 }
 
-// cut splits an address into the prefix of its protocol, if any, and host:port.
-func cut(address string) (first, hostPort string) {
-	for known := range greetings {
-		if rest, found := strings.CutPrefix(address, known); found {
-			return known, rest
+// cutScheme splits an address into the prefix of its protocol, if any, and host:port.
+func cutScheme(address string) (scheme, hostPort string) {
+	for prefix := range preambles {
+		if rest, found := strings.CutPrefix(address, prefix); found {
+			return prefix, rest
 		}
 	}
 	return "", address
 }
 
-// config is the standard verification for a name of the installed leaf, plus
+// tlsConfig is the standard verification for a name of the installed leaf, plus
 // two checks the standard one does not make: the very leaf, and the root.
-func (t Target) config() (*tls.Config, error) {
-	anchors, roots, intermediates, err := split(t.Bundle)
+func (t Target) tlsConfig() (*tls.Config, error) {
+	anchors, roots, intermediates, err := parseBundle(t.Bundle)
 	if err != nil {
 		return nil, err
 	}
 	if t.Leaf == nil { // a Client then verifies the host name of its address
 		return &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: anchors}, nil
 	}
-	name, err := nameOf(t.Leaf)
+	name, err := serverName(t.Leaf)
 	if err != nil {
 		return nil, err
 	}
@@ -176,7 +178,7 @@ func (t Target) config() (*tls.Config, error) {
 		RootCAs:    anchors, // the intermediate too: the Rust agent serves the leaf alone
 		VerifyConnection: func(state tls.ConnectionState) error {
 			if !state.PeerCertificates[0].Equal(t.Leaf) {
-				return t.wrongLeaf(state.PeerCertificates[0])
+				return t.wrongLeafError(state.PeerCertificates[0])
 			}
 			_, err := t.Leaf.Verify(x509.VerifyOptions{Roots: roots, Intermediates: intermediates})
 			return err
@@ -184,23 +186,23 @@ func (t Target) config() (*tls.Config, error) {
 	}, nil
 }
 
-func (t Target) wrongLeaf(served *x509.Certificate) error {
+func (t Target) wrongLeafError(served *x509.Certificate) error {
 	return &WrongLeafError{Served: Serial(served), Installed: Serial(t.Leaf)}
 }
 
-// explain turns a failed verification of another certificate into that fact.
-func (t Target) explain(err error) error {
+// wrapIfWrongLeaf turns a failed verification of another certificate into that fact.
+func (t Target) wrapIfWrongLeaf(err error) error {
 	if t.Leaf == nil {
 		return err
 	}
-	if failed, is := errors.AsType[*tls.CertificateVerificationError](err); is && len(failed.UnverifiedCertificates) > 0 && !failed.UnverifiedCertificates[0].Equal(t.Leaf) {
-		return fmt.Errorf("%w: %w", t.wrongLeaf(failed.UnverifiedCertificates[0]), failed.Err)
+	if verifyErr, ok := errors.AsType[*tls.CertificateVerificationError](err); ok && len(verifyErr.UnverifiedCertificates) > 0 && !verifyErr.UnverifiedCertificates[0].Equal(t.Leaf) {
+		return fmt.Errorf("%w: %w", t.wrongLeafError(verifyErr.UnverifiedCertificates[0]), verifyErr.Err)
 	}
 	return err
 }
 
-// nameOf picks a name or address that the certificate itself carries.
-func nameOf(leaf *x509.Certificate) (string, error) {
+// serverName picks a name or address that the certificate itself carries.
+func serverName(leaf *x509.Certificate) (string, error) {
 	for _, name := range leaf.DNSNames {
 		if !strings.Contains(name, "*") {
 			return name, nil
@@ -212,10 +214,10 @@ func nameOf(leaf *x509.Certificate) (string, error) {
 	return "", errors.New("certificate has no DNS name or address to verify it by")
 }
 
-// split parses a bundle: everything as anchors, and roots and intermediates apart.
-func split(bundle []byte) (anchors, roots, intermediates *x509.CertPool, err error) {
+// parseBundle parses a bundle: everything as anchors, and roots and intermediates apart.
+func parseBundle(bundle []byte) (anchors, roots, intermediates *x509.CertPool, err error) {
 	anchors, roots, intermediates = x509.NewCertPool(), x509.NewCertPool(), x509.NewCertPool()
-	found := false
+	hasRoot := false
 	certificates, err := keypair.ParseCertificates(bundle)
 	if err != nil {
 		return nil, nil, nil, fmt.Errorf("parse CA bundle: %w", err)
@@ -224,22 +226,22 @@ func split(bundle []byte) (anchors, roots, intermediates *x509.CertPool, err err
 		anchors.AddCert(cert)
 		if cert.CheckSignatureFrom(cert) == nil {
 			roots.AddCert(cert)
-			found = true
+			hasRoot = true
 		} else {
 			intermediates.AddCert(cert)
 		}
 	}
-	if !found {
+	if !hasRoot {
 		return nil, nil, nil, errors.New("CA bundle does not reach a root")
 	}
 	return anchors, roots, intermediates, nil
 }
 
-// offer answers every request for a client certificate with this one, or with none. By default it
+// offerClientCert answers every request for a client certificate with this one, or with none. By default it
 // would be held back from a server that lists other CAs, and the reason of the refusal be lost.
-func offer(config *tls.Config, client *tls.Certificate, asked func()) {
+func offerClientCert(config *tls.Config, client *tls.Certificate, onRequest func()) {
 	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
-		asked()
+		onRequest()
 		return cmp.Or(client, &tls.Certificate{}), nil
 	}
 }

@@ -9,8 +9,8 @@ import (
 	"io"
 )
 
-// maxListed bounds the members of one JSON object, such as the agents in a verifier's list.
-const maxListed = 1 << 15
+// maxMembers bounds the members of one JSON object, such as the agents in a verifier's list.
+const maxMembers = 1 << 15
 
 // listReader reads JSON with a bound on each member of an object.
 type listReader struct {
@@ -19,21 +19,21 @@ type listReader struct {
 }
 
 func newListReader(body io.Reader) listReader {
-	limited := &io.LimitedReader{R: body, N: maxAnswer}
+	limited := &io.LimitedReader{R: body, N: maxResponseSize}
 	return listReader{limited, json.NewDecoder(limited)}
 }
 
 // skip discards the next value.
 func (l listReader) skip() error { return l.Decode(new(json.RawMessage)) }
 
-// members reads an object. read gets each key, and has to read the value.
-func (l listReader) members(read func(key string) error) error {
+// forEachMember reads an object. read gets each key, and has to read the value.
+func (l listReader) forEachMember(read func(key string) error) error {
 	if token, err := l.Token(); token != json.Delim('{') {
 		return errors.Join(errors.New("an object is missing"), err)
 	}
 	for count := 0; l.More(); count++ {
-		if l.limited.N = maxAnswer; count == maxListed {
-			return fmt.Errorf("more than %d entries", maxListed)
+		if l.limited.N = maxResponseSize; count == maxMembers {
+			return fmt.Errorf("more than %d entries", maxMembers)
 		}
 		token, err := l.Token()
 		if key, ok := token.(string); ok {

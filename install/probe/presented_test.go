@@ -12,13 +12,13 @@ import (
 	"funlab.casa/omen/internal/testutil/testca"
 )
 
-// TestPresented: whatever certificate a server has, and whatever ciphers it knows, shows that it
+// TestPresentedReturnsUntrustedCertificates: whatever certificate a server has, and whatever ciphers it knows, shows that it
 // works. One without a usable certificate does not.
-func TestPresented(t *testing.T) {
-	book, other := testca.New(t, "book"), testca.New(t, "by hand")
-	wanted := pair(t, book, "web.test", testca.Server()...)
+func TestPresentedReturnsUntrustedCertificates(t *testing.T) {
+	ca, otherCA := testca.New(t, "book"), testca.New(t, "by hand")
+	wanted := issueKeyPair(t, ca, "web.test", testca.Server()...)
 	issue := func(want testca.Want) tls.Certificate {
-		chain, key := other.Issue(t, want)
+		chain, key := otherCA.Issue(t, want)
 		loaded, err := tls.X509KeyPair(chain, key)
 		if err != nil {
 			t.Fatal(err)
@@ -27,8 +27,8 @@ func TestPresented(t *testing.T) {
 	}
 	old := issue(testca.Want{Name: "old.test", Key: testca.RSA(t)})
 	expired := issue(testca.Want{Name: "web.test", NotAfter: time.Now().Add(-time.Minute)})
-	none := func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return nil, errors.New("none") }
-	for name, c := range map[string]struct {
+	noCertificate := func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return nil, errors.New("none") }
+	for name, tc := range map[string]struct {
 		config *tls.Config
 		want   *x509.Certificate
 	}{
@@ -39,14 +39,14 @@ func TestPresented(t *testing.T) {
 		"for known clients":      {&tls.Config{Certificates: []tls.Certificate{old}, ClientAuth: tls.RequireAnyClientCert}, old.Leaf},
 		"a cipher of old guides": {&tls.Config{Certificates: []tls.Certificate{old}, MaxVersion: tls.VersionTLS12, CipherSuites: []uint16{tls.TLS_RSA_WITH_AES_128_CBC_SHA256}}, old.Leaf},
 		"RSA ciphers, EC key":    {&tls.Config{Certificates: []tls.Certificate{wanted}, MaxVersion: tls.VersionTLS12, CipherSuites: []uint16{tls.TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256}}, nil},
-		"no certificate":         {&tls.Config{GetCertificate: none}, nil},
+		"no certificate":         {&tls.Config{GetCertificate: noCertificate}, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
-			got, err := Presented(t.Context(), serve(t, c.config, answer), wanted.Leaf)
-			if !got.Equal(c.want) || (err == nil) != (c.want != nil) {
+			got, err := Presented(t.Context(), startServer(t, tc.config, keylimeHandler), wanted.Leaf)
+			if !got.Equal(tc.want) || (err == nil) != (tc.want != nil) {
 				t.Errorf("presented %v, %v", got, err)
 			}
-			if c.want == nil && AnswerOf(err) != Refused {
+			if tc.want == nil && AnswerOf(err) != Refused {
 				t.Errorf("not a refusal: %v", err)
 			}
 		})

@@ -38,7 +38,7 @@ type Target struct {
 // Address is where to reach what a configuration says a service listens on: a wildcard becomes
 // loopback. IPv6 addresses may stand in brackets, and host names are taken.
 func Address(ip string, port int) string {
-	ip = unbracketed(ip)
+	ip = trimBrackets(ip)
 	switch ip {
 	case "", "0.0.0.0", "*":
 		ip = "127.0.0.1"
@@ -48,11 +48,11 @@ func Address(ip string, port int) string {
 	return net.JoinHostPort(ip, strconv.Itoa(port))
 }
 
-func unbracketed(ip string) string { return strings.Trim(strings.TrimSpace(ip), "[]") }
+func trimBrackets(ip string) string { return strings.Trim(strings.TrimSpace(ip), "[]") }
 
 // Port returns the port of an address, or 0 when it has none.
 func Port(address string) int {
-	_, address = cut(address)
+	_, address = cutScheme(address)
 	_, text, _ := net.SplitHostPort(address) //nolint:errcheck // no port then
 	if port, err := strconv.ParseUint(text, 10, 16); err == nil {
 		return int(port)
@@ -75,20 +75,20 @@ func Serial(cert *x509.Certificate) string {
 
 // HasName returns an error when the leaf has no name that a probe can verify.
 func (t Target) HasName() error {
-	_, err := nameOf(t.Leaf)
+	_, err := serverName(t.Leaf)
 	return err
 }
 
 // Served checks that the installed leaf is served, under the standard verification and up to
 // the root. Asking for a client certificate then is not a failure.
 func Served(ctx context.Context, t Target) error {
-	asked := false
-	conn, err := t.handshake(ctx, nil, &asked)
+	certRequested := false
+	conn, err := t.handshake(ctx, nil, &certRequested)
 	if err == nil {
 		return conn.NetConn().Close() // no close_notify: nothing was said
 	}
 	// The server may refuse us before we have written the last of the handshake.
-	if asked && refusedUs(err) {
+	if certRequested && isClientRejection(err) {
 		return nil
 	}
 	return err
@@ -96,21 +96,21 @@ func Served(ctx context.Context, t Target) error {
 
 // Presented returns the certificate that a service presents, whoever issued it. It is asked for a
 // name of like, which may be nil. Nothing is sent to the service, since it is not verified.
-func Presented(ctx context.Context, address string, like *x509.Certificate) (*x509.Certificate, error) {
-	_, hostPort := cut(address)
+func Presented(ctx context.Context, address string, nameSource *x509.Certificate) (*x509.Certificate, error) {
+	_, hostPort := cutScheme(address)
 	name, _, err := net.SplitHostPort(hostPort)
 	if err != nil {
 		return nil, err
 	}
-	if like != nil {
-		if own, err := nameOf(like); err == nil {
-			name = own
+	if nameSource != nil {
+		if certName, err := serverName(nameSource); err == nil {
+			name = certName
 		}
 	}
-	trustsNobody := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: name, RootCAs: x509.NewCertPool()}
-	_, err = shakeHands(ctx, address, trustsNobody)
-	if unknown, is := errors.AsType[*tls.CertificateVerificationError](err); is && len(unknown.UnverifiedCertificates) > 0 {
-		return unknown.UnverifiedCertificates[0], nil
+	noRootsConfig := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: name, RootCAs: x509.NewCertPool()}
+	_, err = dialTLS(ctx, address, noRootsConfig)
+	if verifyErr, ok := errors.AsType[*tls.CertificateVerificationError](err); ok && len(verifyErr.UnverifiedCertificates) > 0 {
+		return verifyErr.UnverifiedCertificates[0], nil
 	}
 	return nil, withAddress(address, err)
 }
@@ -122,32 +122,32 @@ const pollInterval = 50 * time.Millisecond
 // when alive says that the service is gone; alive may be nil.
 func Ready(ctx context.Context, address string, alive func(context.Context) error) error {
 	tick := time.Tick(pollInterval)
-	var last error
+	var lastErr error
 	for {
 		conn, err := connect(ctx, address, time.Second)
 		if err == nil {
 			return conn.Close()
 		}
-		if !over(ctx) || last == nil { // the end of ctx is no news of the service
-			last = err
+		if !isExpired(ctx) || lastErr == nil { // the end of ctx is no news of the service
+			lastErr = err
 		}
 		if alive != nil {
-			if gone := alive(ctx); gone != nil && !over(ctx) {
-				return fmt.Errorf("wait for %s: %w", address, gone)
+			if aliveErr := alive(ctx); aliveErr != nil && !isExpired(ctx) {
+				return fmt.Errorf("wait for %s: %w", address, aliveErr)
 			}
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("wait for %s: %w: %w", address, context.Cause(ctx), last)
+			return fmt.Errorf("wait for %s: %w: %w", address, context.Cause(ctx), lastErr)
 		case <-tick:
 		}
 	}
 }
 
-// over reports that the time is up. A connection notices that before ctx does.
-func over(ctx context.Context) bool {
-	deadline, limited := ctx.Deadline()
-	return ctx.Err() != nil || limited && !time.Now().Before(deadline)
+// isExpired reports that the time is up. A connection notices that before ctx does.
+func isExpired(ctx context.Context) bool {
+	deadline, ok := ctx.Deadline()
+	return ctx.Err() != nil || ok && !time.Now().Before(deadline)
 }
 
 // Listens tries once whether address accepts a connection.
@@ -159,9 +159,9 @@ func Listens(ctx context.Context, address string) error {
 	return conn.Close()
 }
 
-// steady is how often in a row a new certificate must be served: after a reload old workers may
+// requiredSuccesses is how often in a row a new certificate must be served: after a reload old workers may
 // answer for a moment (nginx: 100 ms).
-const steady = 6
+const requiredSuccesses = 6
 
 // AwaitServed waits until Served holds, and goes on to hold for a moment. It gives up
 // when ctx ends, with what was wrong last.
@@ -183,15 +183,15 @@ const (
 
 // AnswerOf reads the error of Served.
 func AnswerOf(err error) Answer {
-	failed, network := errors.AsType[*net.OpError](err)
+	opErr, isOpErr := errors.AsType[*net.OpError](err)
 	switch {
 	case err == nil:
 		return Right
 	case errors.As(err, new(*WrongLeafError)):
 		return Other
-	case network && failed.Op == "dial":
+	case isOpErr && opErr.Op == "dial":
 		return Silent
-	case hungUp(err), network && alertOf(err) == 0, errors.Is(err, context.DeadlineExceeded):
+	case isConnectionClosed(err), isOpErr && remoteAlert(err) == 0, errors.Is(err, context.DeadlineExceeded):
 		return Mute
 	}
 	return Refused
@@ -201,33 +201,33 @@ func AnswerOf(err error) Answer {
 // wrong last, when ctx ends, when a wrong answer has lasted longer than its limit, or when nothing
 // listens and alive says that the service has ended. An answer without a limit may last, and
 // alive may be nil.
-func Await(ctx context.Context, ask, alive func(context.Context) error, limits map[Answer]time.Duration) error {
+func Await(ctx context.Context, check, alive func(context.Context) error, limits map[Answer]time.Duration) error {
 	tick := time.Tick(pollInterval)
-	last, began, spent := errors.New("not served for long enough"), time.Now(), map[Answer]time.Duration{}
-	for row := 0; ; {
-		err := ask(ctx)
-		answer := AnswerOf(err)
-		if row++; err != nil {
-			row = 0
-		} else if row == steady {
+	lastErr, lastCheck, spent := errors.New("not served for long enough"), time.Now(), map[Answer]time.Duration{}
+	for successes := 0; ; {
+		err := check(ctx)
+		outcome := AnswerOf(err)
+		if successes++; err != nil {
+			successes = 0
+		} else if successes == requiredSuccesses {
 			return nil
 		}
-		if err != nil && !over(ctx) { // the end of ctx is no news of the service
-			last = err
+		if err != nil && !isExpired(ctx) { // the end of ctx is no news of the service
+			lastErr = err
 		}
-		if answer == Silent && alive != nil {
-			if gone := alive(ctx); gone != nil && !over(ctx) {
-				return gone
+		if outcome == Silent && alive != nil {
+			if aliveErr := alive(ctx); aliveErr != nil && !isExpired(ctx) {
+				return aliveErr
 			}
 		}
-		spent[answer] += time.Since(began)
-		began = time.Now()
-		if limit, limited := limits[answer]; limited && spent[answer] >= limit {
-			return fmt.Errorf("after %s: %w", spent[answer].Round(time.Second), last)
+		spent[outcome] += time.Since(lastCheck)
+		lastCheck = time.Now()
+		if limit, ok := limits[outcome]; ok && spent[outcome] >= limit {
+			return fmt.Errorf("after %s: %w", spent[outcome].Round(time.Second), lastErr)
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("wait: %w", last)
+			return fmt.Errorf("wait: %w", lastErr)
 		case <-tick:
 		}
 	}

@@ -17,8 +17,8 @@ import (
 // agent as TIMEOUT. Earlier releases answer 404 to it.
 const timeoutAPI = "2.6"
 
-// maxConfirmed bounds the push agents whose attestations one call of Agents looks up.
-const maxConfirmed = 100
+// maxFailureLookups bounds the push agents whose attestations one call of Agents looks up.
+const maxFailureLookups = 100
 
 // confirmFailures corrects the verdict of push agents that read FAIL without having failed.
 //
@@ -44,7 +44,7 @@ func (c *Client) confirmFailures(ctx context.Context, agents map[string]AgentSta
 	}
 	for n, id := range failed {
 		evaluation, err := "", errors.New("too many agents read FAIL")
-		if n < maxConfirmed {
+		if n < maxFailureLookups {
 			evaluation, err = c.lastEvaluation(ctx, id)
 		}
 		agent := agents[id]
@@ -69,16 +69,16 @@ func (c *Client) confirmFailures(ctx context.Context, agents map[string]AgentSta
 // or "pending" if its last two attestations are both incomplete.
 func (c *Client) lastEvaluation(ctx context.Context, agent string) (string, error) {
 	attestations := "/v3.0/agents/" + agent + "/attestations/"
-	index, evaluation, err := c.evaluation(ctx, attestations+"latest")
+	index, evaluation, err := c.fetchEvaluation(ctx, attestations+"latest")
 	if err == nil && evaluation == "pending" && index > 0 {
-		_, evaluation, err = c.evaluation(ctx, attestations+strconv.Itoa(index-1))
+		_, evaluation, err = c.fetchEvaluation(ctx, attestations+strconv.Itoa(index-1))
 	}
 	return evaluation, err
 }
 
-// evaluation returns the index and the result of the attestation at a URL's path.
-func (c *Client) evaluation(ctx context.Context, urlPath string) (index int, evaluation string, err error) {
-	response, err := c.open(ctx, urlPath)
+// fetchEvaluation returns the index and the result of the attestation at a URL's path.
+func (c *Client) fetchEvaluation(ctx context.Context, urlPath string) (index int, evaluation string, err error) {
+	response, err := c.get(ctx, urlPath)
 	if err != nil {
 		return 0, "", err
 	}
@@ -92,7 +92,7 @@ func (c *Client) evaluation(ctx context.Context, urlPath string) (index int, eva
 // follows, can have megabytes.
 func readEvaluation(body io.Reader) (evaluation string, err error) {
 	errFound := errors.New("found")
-	reader := newListReader(io.LimitReader(body, maxAnswer))
+	reader := newListReader(io.LimitReader(body, maxResponseSize))
 	var read func(key string) error
 	depth := 0
 	read = func(key string) error {
@@ -101,7 +101,7 @@ func readEvaluation(body io.Reader) (evaluation string, err error) {
 			if depth++; depth > 2 {
 				return errors.New("it is nested too deeply")
 			}
-			return reader.members(read)
+			return reader.forEachMember(read)
 		case "evaluation":
 			if err := reader.Decode(&evaluation); err != nil {
 				return err
@@ -110,7 +110,7 @@ func readEvaluation(body io.Reader) (evaluation string, err error) {
 		}
 		return reader.skip()
 	}
-	switch err := reader.members(read); {
+	switch err := reader.forEachMember(read); {
 	case errors.Is(err, errFound):
 		return evaluation, nil
 	case err != nil:

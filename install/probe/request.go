@@ -14,13 +14,13 @@ import (
 	"time"
 )
 
-// maxAnswer bounds an answer, in bytes.
-const maxAnswer = 1 << 20
+// maxResponseSize bounds an answer, in bytes.
+const maxResponseSize = 1 << 20
 
 // NotFound reports an answer with status 404.
 func NotFound(err error) bool {
-	status, is := errors.AsType[*StatusError](err)
-	return is && status.Status == http.StatusNotFound
+	status, ok := errors.AsType[*StatusError](err)
+	return ok && status.Status == http.StatusNotFound
 }
 
 // StatusError is an answer with another status than 200.
@@ -43,12 +43,12 @@ type Client struct {
 
 // NewClient returns a client for t; own may be nil. With a Leaf in t the service
 // must serve it; without one it must be valid for the host name in the address.
-func NewClient(t Target, own *tls.Certificate) (*Client, error) {
-	config, err := t.config()
+func NewClient(t Target, clientCert *tls.Certificate) (*Client, error) {
+	config, err := t.tlsConfig()
 	if err != nil {
 		return nil, err
 	}
-	offer(config, own, func() {})
+	offerClientCert(config, clientCert, func() {})
 	return &Client{target: t, http: httpClient(config, 2*dialTimeout)}, nil
 }
 
@@ -79,18 +79,18 @@ func (c *Client) Version(ctx context.Context) (versions Versions, err error) {
 
 // Results asks for path and decodes the "results" of the answer into into,
 // which may be nil. Any status but 200 is a StatusError.
-func (c *Client) Results(ctx context.Context, path string, into any) error {
-	err := ask(ctx, c.http, http.MethodGet, "https://"+c.target.Address+path, into)
-	return c.target.explain(err)
+func (c *Client) Results(ctx context.Context, path string, out any) error {
+	err := doJSON(ctx, c.http, http.MethodGet, "https://"+c.target.Address+path, out)
+	return c.target.wrapIfWrongLeaf(err)
 }
 
 // PlainVersion asks an agent without TLS, the state before mTLS is switched on.
 func PlainVersion(ctx context.Context, address string) (versions Versions, err error) {
-	err = ask(ctx, httpClient(nil, 5*time.Second), http.MethodGet, "http://"+address+"/version", &versions)
+	err = doJSON(ctx, httpClient(nil, 5*time.Second), http.MethodGet, "http://"+address+"/version", &versions)
 	return versions, err
 }
 
-func ask(ctx context.Context, client *http.Client, method, url string, into any) error {
+func doJSON(ctx context.Context, client *http.Client, method, url string, out any) error {
 	request, err := http.NewRequestWithContext(ctx, method, url, nil)
 	if err != nil {
 		return err
@@ -103,15 +103,15 @@ func ask(ctx context.Context, client *http.Client, method, url string, into any)
 	if response.StatusCode != http.StatusOK {
 		return &StatusError{Method: method, URL: url, Status: response.StatusCode}
 	}
-	body, err := io.ReadAll(io.LimitReader(response.Body, maxAnswer+1))
-	if err == nil && len(body) > maxAnswer {
+	body, err := io.ReadAll(io.LimitReader(response.Body, maxResponseSize+1))
+	if err == nil && len(body) > maxResponseSize {
 		err = errors.New("answer larger than 1 MiB")
 	}
-	if err == nil && into != nil {
-		answer := struct {
+	if err == nil && out != nil {
+		envelope := struct {
 			Results any `json:"results"`
-		}{into}
-		if err = json.Unmarshal(body, &answer); err != nil {
+		}{out}
+		if err = json.Unmarshal(body, &envelope); err != nil {
 			err = fmt.Errorf("not a Keylime answer: %w", err)
 		}
 	}

@@ -11,12 +11,12 @@ import (
 	"strings"
 )
 
-// maxLines is how long an answer may be; each line has at most the 4096 bytes of a reader.
-const maxLines = 100
+// maxReplyLines is how long an answer may be; each line has at most the 4096 bytes of a reader.
+const maxReplyLines = 100
 
-// greetSMTP asks for STARTTLS (RFC 3207), under this host's address: some servers refuse a
+// negotiateSMTP asks for STARTTLS (RFC 3207), under this host's address: some servers refuse a
 // name without a dot.
-func greetSMTP(conn net.Conn) error {
+func negotiateSMTP(conn net.Conn) error {
 	host, _, err := net.SplitHostPort(conn.LocalAddr().String())
 	if err != nil {
 		return err
@@ -47,23 +47,23 @@ func startTLS(conn io.ReadWriter, hello string) error {
 }
 
 // readReply reads lines with this code, up to the last one (RFC 5321, section 4.2).
-func readReply(from *bufio.Reader, code string) error {
-	for range maxLines {
-		line, err := from.ReadSlice('\n')
+func readReply(r *bufio.Reader, code string) error {
+	for range maxReplyLines {
+		line, err := r.ReadSlice('\n')
 		if errors.Is(err, bufio.ErrBufferFull) {
-			return fmt.Errorf("a line of more than %d bytes", from.Size())
+			return fmt.Errorf("a line of more than %d bytes", r.Size())
 		}
 		if err != nil {
 			return err
 		}
 		text := strings.TrimRight(string(line), "\r\n")
-		rest, right := strings.CutPrefix(text, code)
+		rest, ok := strings.CutPrefix(text, code)
 		switch {
-		case !right || rest != "" && !strings.ContainsAny(rest[:1], " -"):
+		case !ok || rest != "" && !strings.ContainsAny(rest[:1], " -"):
 			return fmt.Errorf("%.200q instead of %s", text, code)
 		case !strings.HasPrefix(rest, "-"):
 			return nil
 		}
 	}
-	return fmt.Errorf("more than %d lines", maxLines)
+	return fmt.Errorf("more than %d lines", maxReplyLines)
 }

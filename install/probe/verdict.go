@@ -56,8 +56,8 @@ func (a AgentStatus) String() string {
 	return fmt.Sprintf("%s (%s)", a.Verdict, a.Reason)
 }
 
-// maxEvent bounds the name of an event in a reason, in bytes.
-const maxEvent = 120
+// maxEventLength bounds the name of an event in a reason, in bytes.
+const maxEventLength = 120
 
 // agentRecord is an agent in a response of the verifier's API version 2.
 type agentRecord struct {
@@ -78,18 +78,18 @@ type agentRecord struct {
 
 // newAgentRecord returns a record to decode into. A null operational_state leaves its State.
 func newAgentRecord() agentRecord {
-	return agentRecord{Attestation: Attestation{State: statePushes}}
+	return agentRecord{Attestation: Attestation{State: statePush}}
 }
 
-// pushes applies the rule of Keylime's is_push_mode_agent.
-func (r agentRecord) pushes() bool {
-	return r.State == statePushes || string(r.IP) == "null" && string(r.Port) == "null"
+// isPush applies the rule of Keylime's is_push_mode_agent.
+func (r agentRecord) isPush() bool {
+	return r.State == statePush || string(r.IP) == "null" && string(r.Port) == "null"
 }
 
 // status evaluates the record at the verifier's time now.
 func (r agentRecord) status(now time.Time) AgentStatus {
 	status := AgentStatus{
-		Push: r.pushes(), IP: rawText(r.IP), Count: r.Count,
+		Push: r.isPush(), IP: rawText(r.IP), Count: r.Count,
 		TPMPolicy: rawText(r.TPMPolicy), Metadata: rawText(r.Metadata), V: r.V,
 		HasRuntimePolicy: r.HasRuntimePolicy != 0, HasBootPolicy: r.HasBootPolicy != 0,
 		HashAlgs: r.HashAlgs, EncryptionAlgs: r.EncryptionAlgs, SigningAlgs: r.SigningAlgs,
@@ -175,7 +175,7 @@ func (a Attestation) pushVerdict(now time.Time) (Verdict, string) {
 	case "FAIL":
 		return VerdictFailed, a.withEvent("attestation failed")
 	}
-	return VerdictUnknown, "attestation_status " + termsafe.Short(a.Status, maxEvent)
+	return VerdictUnknown, "attestation_status " + termsafe.Short(a.Status, maxEventLength)
 }
 
 const (
@@ -201,7 +201,7 @@ func (a Attestation) verdictByAge(now time.Time, ifStale Verdict) (Verdict, stri
 
 // withEvent appends the verifier's last event, if there is one, to a reason.
 func (a Attestation) withEvent(reason string) string {
-	if event := termsafe.Short(a.Event, maxEvent); event != "" {
+	if event := termsafe.Short(a.Event, maxEventLength); event != "" {
 		return reason + ", " + event
 	}
 	return reason

@@ -35,56 +35,56 @@ const None = -1
 
 // Bounds of what is written down of an installation.
 const (
-	MaxSize    = 1 << 20 // bytes
-	MaxNumber  = 999999
-	MaxFiles   = 256 // of a set, its manifest not counted
-	MaxEntries = 64  // of each list in a record
-	maxPath    = 4096
+	MaxSize       = 1 << 20 // bytes
+	MaxNumber     = 999999
+	MaxFiles      = 256 // of a set, its manifest not counted
+	MaxEntries    = 64  // of each list in a record
+	maxPathLength = 4096
 )
 
-// shape is what a record may name a service or component by.
-var shape = regexp.MustCompile(`^[a-z0-9][a-z0-9_-]{0,62}$`)
+// namePattern is what a record may name a service or component by.
+var namePattern = regexp.MustCompile(`^[a-z0-9][a-z0-9_-]{0,62}$`)
 
 // IsName reports that name can be that of a service or component.
-func IsName(name string) bool { return shape.MatchString(name) }
+func IsName(name string) bool { return namePattern.MatchString(name) }
 
 // IsFileName reports that name can be that of a file in a folder.
 func IsFileName(name string) bool {
 	return name != "" && name != "." && name != ".." && len(name) <= 255 && !strings.ContainsAny(name, "/\x00")
 }
 
-// isNumber reports that n can be the number of a generation, or of none.
-func isNumber(n int) bool { return n >= None && n <= MaxNumber }
+// isGenerationNumber reports that n can be the number of a generation, or of none.
+func isGenerationNumber(n int) bool { return n >= None && n <= MaxNumber }
 
-func validRights(mode uint32, uid, gid int) bool { return mode <= 0o7777 && uid >= 0 && gid >= 0 }
+func validOwnership(mode uint32, uid, gid int) bool { return mode <= 0o7777 && uid >= 0 && gid >= 0 }
 
 // A Record is written down beside or in a generation. Check refuses what we never write.
 type Record interface{ Check() error }
 
 // Write writes a record, for root only, in one step and durably.
 func Write(dir *safefs.Dir, name string, r Record) error {
-	text, err := Encode(r)
+	data, err := Encode(r)
 	if err != nil {
 		return err
 	}
-	if err := dir.ReplaceBy(dir, name+".new", File(name, text)); err != nil {
+	if err := dir.ReplaceBy(dir, name+".new", File(name, data)); err != nil {
 		return err
 	}
 	return dir.Sync()
 }
 
 // File is a record as a file, for root only.
-func File(name string, text []byte) safefs.File {
-	return safefs.File{Name: name, Mode: 0o600, UID: os.Geteuid(), GID: os.Getegid(), Content: text}
+func File(name string, data []byte) safefs.File {
+	return safefs.File{Name: name, Mode: 0o600, UID: os.Geteuid(), GID: os.Getegid(), Content: data}
 }
 
 // Encode writes a record as text that Read will take.
 func Encode(r Record) ([]byte, error) {
-	text, err := json.MarshalIndent(r, "", " ")
-	if err == nil && len(text) >= MaxSize {
+	data, err := json.MarshalIndent(r, "", " ")
+	if err == nil && len(data) >= MaxSize {
 		err = fmt.Errorf("record of more than %d bytes", MaxSize)
 	}
-	return append(text, '\n'), err
+	return append(data, '\n'), err
 }
 
 // Read reads a record that is ours and whole; a missing one is fs.ErrNotExist.
@@ -97,7 +97,7 @@ func Read(dir *safefs.Dir, name string, r Record) error {
 		return fmt.Errorf("%s/%s can be written by others", dir.Path(), name)
 	}
 	err = Decode(f.Content, r)
-	if err != nil && name == FoundName && versionOf(f.Content) > FoundVersion {
+	if err != nil && name == FoundName && parseVersion(f.Content) > FoundVersion {
 		return errhint.Errorf("upgrade omen-agent again", "%s/%s: %w", dir.Path(), name, ErrNewer)
 	}
 	return err
@@ -107,20 +107,20 @@ func Read(dir *safefs.Dir, name string, r Record) error {
 // stays in place, because only that record says how to restore them.
 var ErrNewer = errors.New("written by a newer omen-agent")
 
-// versionOf returns the version of a record of any format, or 0.
-func versionOf(text []byte) int {
+// parseVersion returns the version of a record of any format, or 0.
+func parseVersion(data []byte) int {
 	var header struct {
 		Version int `json:"version"`
 	}
-	if err := json.Unmarshal(text, &header); err != nil {
+	if err := json.Unmarshal(data, &header); err != nil {
 		return 0
 	}
 	return header.Version
 }
 
 // Decode reads one record and nothing behind it, without a field that it does not have.
-func Decode(text []byte, r Record) error {
-	d := json.NewDecoder(bytes.NewReader(text))
+func Decode(data []byte, r Record) error {
+	d := json.NewDecoder(bytes.NewReader(data))
 	d.DisallowUnknownFields()
 	if err := d.Decode(r); err != nil {
 		return err
@@ -133,7 +133,7 @@ func Decode(text []byte, r Record) error {
 
 // Recall reads a record and reports whether it is there. A corrupt one is renamed to NAME.bad
 // and logged: it must not stop a renewal. An error is the disk's, or ErrNewer.
-func Recall(dir *safefs.Dir, name string, r Record, log *slog.Logger) (there, bad bool, err error) {
+func Recall(dir *safefs.Dir, name string, r Record, log *slog.Logger) (exists, corrupt bool, err error) {
 	cause := Read(dir, name, r)
 	if cause == nil || errors.Is(cause, fs.ErrNotExist) {
 		return cause == nil, false, nil
@@ -142,8 +142,8 @@ func Recall(dir *safefs.Dir, name string, r Record, log *slog.Logger) (there, ba
 		return false, false, cause
 	}
 	_ = dir.Remove(name + ".bad") // if it stays, MoveAside picks another name
-	moved, moveErr := dir.MoveAside(name, dir, name)
-	log.Warn("corrupt state file moved", "path", cmp.Or(moved, dir.Path()+"/"+name), "cause", cause, "error", moveErr)
+	movedTo, moveErr := dir.MoveAside(name, dir, name)
+	log.Warn("corrupt state file moved", "path", cmp.Or(movedTo, dir.Path()+"/"+name), "cause", cause, "error", moveErr)
 	return false, true, nil
 }
 

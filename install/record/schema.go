@@ -65,24 +65,24 @@ func (j *Journal) Check() error {
 	switch {
 	case j.Version != JournalVersion:
 		return fmt.Errorf("journal of version %d", j.Version)
-	case !isNumber(j.From) || !isNumber(j.To) || j.To == None || !isNumber(j.Adopted):
+	case !isGenerationNumber(j.From) || !isGenerationNumber(j.To) || j.To == None || !isGenerationNumber(j.Adopted):
 		return errors.New("journal has an invalid generation number")
 	case len(j.Written) > MaxEntries || len(j.Services) > MaxEntries:
 		return errors.New("journal is too long")
 	}
-	if at := slices.IndexFunc(j.Services, func(s string) bool { return !IsName(s) }); at >= 0 {
-		return fmt.Errorf("journal names an invalid service %q", j.Services[at])
+	if i := slices.IndexFunc(j.Services, func(s string) bool { return !IsName(s) }); i >= 0 {
+		return fmt.Errorf("journal names an invalid service %q", j.Services[i])
 	}
 	for _, w := range j.Written {
-		if err := checkWritten(w); err != nil {
+		if err := checkChange(w); err != nil {
 			return err
 		}
 	}
 	return checkLinks(j.Outputs)
 }
 
-// checkWritten refuses what leads out of the configuration's directory, or has odd rights.
-func checkWritten(w keylime.Written) error {
+// checkChange refuses what leads out of the configuration's directory, or has odd rights.
+func checkChange(w keylime.Written) error {
 	if !IsName(w.Component) || len(w.Places) > MaxEntries {
 		return fmt.Errorf("record has an invalid component %q", w.Component)
 	}
@@ -91,7 +91,7 @@ func checkWritten(w keylime.Written) error {
 			return fmt.Errorf("record has an invalid file %q", p.Name)
 		}
 		for _, e := range []*keylime.Entry{p.Before, p.After} {
-			if e != nil && !validRights(e.Mode, e.UID, e.GID) {
+			if e != nil && !validOwnership(e.Mode, e.UID, e.GID) {
 				return fmt.Errorf("record has an invalid mode or owner for %q", p.Name)
 			}
 		}
@@ -104,7 +104,7 @@ func checkLinks(links []Link) error {
 		return errors.New("record has too many links")
 	}
 	for _, l := range links {
-		if !path.IsAbs(l.Path) || path.Clean(l.Path) != l.Path || len(l.Path) > maxPath || len(l.Target) > maxPath || strings.Contains(l.Path+l.Target, "\x00") {
+		if !path.IsAbs(l.Path) || path.Clean(l.Path) != l.Path || len(l.Path) > maxPathLength || len(l.Target) > maxPathLength || strings.Contains(l.Path+l.Target, "\x00") {
 			return fmt.Errorf("record has an invalid link %q", l.Path)
 		}
 	}
@@ -112,20 +112,20 @@ func checkLinks(links []Link) error {
 }
 
 // WayBack is what it takes to undo changes: not what they write.
-func WayBack(all []keylime.Written) []keylime.Written {
-	var back []keylime.Written
-	for _, w := range all {
+func WayBack(changes []keylime.Written) []keylime.Written {
+	var stripped []keylime.Written
+	for _, w := range changes {
 		w.Places = slices.Clone(w.Places)
-		for at, p := range w.Places {
+		for i, p := range w.Places {
 			if p.After != nil {
 				after := *p.After
 				after.Content = nil
-				w.Places[at].After = &after
+				w.Places[i].After = &after
 			}
 		}
-		back = append(back, w)
+		stripped = append(stripped, w)
 	}
-	return back
+	return stripped
 }
 
 // Unsettled reports that the configuration, or links, may be in the middle of a
@@ -134,8 +134,8 @@ func (j *Journal) Unsettled() bool {
 	if j == nil {
 		return false
 	}
-	half := slices.ContainsFunc(j.Written, func(w keylime.Written) bool { return len(w.Places) > 0 })
-	return half || len(j.Outputs) > 0 || j.From == None
+	changesConfig := slices.ContainsFunc(j.Written, func(w keylime.Written) bool { return len(w.Places) > 0 })
+	return changesConfig || len(j.Outputs) > 0 || j.From == None
 }
 
 // The record of what was found, beside the generations.
@@ -201,7 +201,7 @@ func (f *Found) Check() error {
 		return errors.New("record is too long")
 	}
 	for _, d := range f.DropIns {
-		if !IsName(d.Component) || d.File != nil && (d.File.IsFolder || !validRights(d.File.Mode, d.File.UID, d.File.GID)) {
+		if !IsName(d.Component) || d.File != nil && (d.File.IsFolder || !validOwnership(d.File.Mode, d.File.UID, d.File.GID)) {
 			return fmt.Errorf("record has an invalid drop-in for %q", d.Component)
 		}
 	}
@@ -218,11 +218,11 @@ func (f *Folder) check() error {
 	if f == nil {
 		return nil
 	}
-	if !isNumber(f.Generation) || f.Generation == None || !validRights(f.Mode, f.UID, f.GID) || len(f.Files) > MaxFiles {
+	if !isGenerationNumber(f.Generation) || f.Generation == None || !validOwnership(f.Mode, f.UID, f.GID) || len(f.Files) > MaxFiles {
 		return errors.New("record has an invalid folder")
 	}
 	for _, file := range f.Files {
-		if !IsFileName(file.Name) || !validRights(file.Mode, file.UID, file.GID) {
+		if !IsFileName(file.Name) || !validOwnership(file.Mode, file.UID, file.GID) {
 			return fmt.Errorf("record has an invalid file %q", file.Name)
 		}
 	}
@@ -231,8 +231,8 @@ func (f *Folder) check() error {
 
 // AsFound gives a file of the folder the mode and owner that it had.
 func (f *Folder) AsFound(file safefs.File) safefs.File {
-	if at := slices.IndexFunc(f.Files, func(w FolderFile) bool { return w.Name == file.Name }); at >= 0 {
-		file.Mode, file.UID, file.GID = f.Files[at].Mode, f.Files[at].UID, f.Files[at].GID
+	if i := slices.IndexFunc(f.Files, func(w FolderFile) bool { return w.Name == file.Name }); i >= 0 {
+		file.Mode, file.UID, file.GID = f.Files[i].Mode, f.Files[i].UID, f.Files[i].GID
 	}
 	return file
 }
@@ -246,66 +246,66 @@ func (f *Found) ByHand() int {
 }
 
 // DropIn is what stood under the name of our drop-in; known: it was written down.
-func (f *Found) DropIn(component string) (file *keylime.Entry, known bool) {
+func (f *Found) DropIn(component string) (file *keylime.Entry, recorded bool) {
 	if f == nil {
 		return nil, false
 	}
-	at := slices.IndexFunc(f.DropIns, func(d DropIn) bool { return d.Component == component })
-	if at < 0 {
+	i := slices.IndexFunc(f.DropIns, func(d DropIn) bool { return d.Component == component })
+	if i < 0 {
 		return nil, false
 	}
-	return f.DropIns[at].File, true
+	return f.DropIns[i].File, true
 }
 
 // Moved refuses another folder than the link is at: what stood there would be put
 // back in the wrong place, and a link would stay behind that leads nowhere.
-func (f *Found) Moved(folder string) error {
-	if f == nil || f.At == "" || f.At == folder {
+func (f *Found) Moved(dir string) error {
+	if f == nil || f.At == "" || f.At == dir {
 		return nil
 	}
-	return errhint.Errorf("go back to folder = \""+f.At+"\", then omen-agent uninstall; after that change it", "this set is installed at %s, not at %s: %w", f.At, folder, ErrMoved)
+	return errhint.Errorf("go back to folder = \""+f.At+"\", then omen-agent uninstall; after that change it", "this set is installed at %s, not at %s: %w", f.At, dir, ErrMoved)
 }
 
 // Describe is the record of a folder whose files are in a generation.
-func Describe(number int, self safefs.Info, files []safefs.File) *Folder {
-	folder := &Folder{Generation: number, Mode: self.Mode, UID: self.UID, GID: self.GID}
+func Describe(number int, info safefs.Info, files []safefs.File) *Folder {
+	dir := &Folder{Generation: number, Mode: info.Mode, UID: info.UID, GID: info.GID}
 	for _, f := range files {
-		folder.Files = append(folder.Files, FolderFile{Name: f.Name, Mode: f.Mode, UID: f.UID, GID: f.GID})
+		dir.Files = append(dir.Files, FolderFile{Name: f.Name, Mode: f.Mode, UID: f.UID, GID: f.GID})
 	}
-	return folder
+	return dir
 }
 
 // Continues merges the journal of an interrupted change into j. A rollback then returns to where
 // that change began, since it is unknown how much of it was undone.
-func (j *Journal) Continues(e *Journal) {
-	j.LinkMade = j.LinkMade || e.LinkMade
-	j.Written = merge(e.Written, j.Written)
-	j.Outputs = union(e.Outputs, j.Outputs)
-	j.Services = union(e.Services, j.Services)
+func (j *Journal) Continues(interrupted *Journal) {
+	j.LinkMade = j.LinkMade || interrupted.LinkMade
+	j.Written = mergeChanges(interrupted.Written, j.Written)
+	j.Outputs = union(interrupted.Outputs, j.Outputs)
+	j.Services = union(interrupted.Services, j.Services)
 }
 
-// merge adds what later changes first touched to earlier ones.
-func merge(earlier, later []keylime.Written) []keylime.Written {
-	all := slices.Clone(earlier)
+// mergeChanges adds what later changes first touched to earlier ones.
+func mergeChanges(earlier, later []keylime.Written) []keylime.Written {
+	merged := slices.Clone(earlier)
 	for _, w := range later {
-		at := slices.IndexFunc(all, func(e keylime.Written) bool { return e.Component == w.Component })
-		if at < 0 {
-			all = append(all, w)
+		i := slices.IndexFunc(merged, func(e keylime.Written) bool { return e.Component == w.Component })
+		if i < 0 {
+			merged = append(merged, w)
 			continue
 		}
-		known := &all[at]
-		known.Changed = known.Changed || w.Changed
-		known.Places = slices.Clone(known.Places)
+		existing := &merged[i]
+		existing.Changed = existing.Changed || w.Changed
+		existing.Places = slices.Clone(existing.Places)
 		for _, p := range w.Places {
-			if !slices.ContainsFunc(known.Places, func(k keylime.Place) bool { return k.Folder == p.Folder && k.Name == p.Name }) {
-				known.Places = append(known.Places, p)
+			if !slices.ContainsFunc(existing.Places, func(k keylime.Place) bool { return k.Folder == p.Folder && k.Name == p.Name }) {
+				existing.Places = append(existing.Places, p)
 			}
 		}
 	}
-	return all
+	return merged
 }
 
 // union lists everything once.
 func union[T comparable](a, b []T) []T {
-	return append(slices.Clone(a), slices.DeleteFunc(slices.Clone(b), func(one T) bool { return slices.Contains(a, one) })...)
+	return append(slices.Clone(a), slices.DeleteFunc(slices.Clone(b), func(item T) bool { return slices.Contains(a, item) })...)
 }

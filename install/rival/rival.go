@@ -28,16 +28,16 @@ var ErrActive = errors.New("something else renews certificates here")
 
 // Refusal is ErrActive with every active rival and how to switch it off, nil for none.
 // omen-agent itself does not stop because of one.
-func Refusal(found []Rival) error {
-	var who, how []string
-	for _, r := range found {
+func Refusal(jobs []Rival) error {
+	var descriptions, hints []string
+	for _, r := range jobs {
 		if r.Active {
-			who = append(who, r.String())
-			how = append(how, r.Disable)
+			descriptions = append(descriptions, r.String())
+			hints = append(hints, r.Disable)
 		}
 	}
-	if len(who) == 0 {
+	if len(descriptions) == 0 {
 		return nil
 	}
-	return errhint.Errorf(strings.Join(how, "; "), "%w: %s", ErrActive, strings.Join(who, "; "))
+	return errhint.Errorf(strings.Join(hints, "; "), "%w: %s", ErrActive, strings.Join(descriptions, "; "))
 }

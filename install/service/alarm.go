@@ -40,25 +40,25 @@ func (c AlarmCommand) Run(ctx context.Context, root string) error {
 	if err := os.MkdirAll(filepath.Dir(string(f)), 0o711); err != nil {
 		return err
 	}
-	log, err := os.OpenFile(f.log(), os.O_CREATE|os.O_EXCL|os.O_RDWR|os.O_APPEND, 0o600)
+	log, err := os.OpenFile(f.logPath(), os.O_CREATE|os.O_EXCL|os.O_RDWR|os.O_APPEND, 0o600)
 	if err != nil {
 		return err
 	}
 	defer log.Close()
-	defer func() { _ = os.Remove(f.log()) }()
+	defer func() { _ = os.Remove(f.logPath()) }()
 	run := c.runChild
-	if managed(root) {
+	if hasSystemd(root) {
 		run = c.runUnit
 	}
 	if err := run(ctx, log); err != nil {
-		return fmt.Errorf("%s: %w%s", c.Words[0], err, f.lastWords())
+		return fmt.Errorf("%s: %w%s", c.Words[0], err, f.outputTail())
 	}
 	return nil
 }
 
 // runChild is for hosts without systemd.
 func (c AlarmCommand) runChild(ctx context.Context, log *os.File) error {
-	command := detached(c.Words, rootAccount(), log)
+	command := detachedCommand(c.Words, rootAccount(), log)
 	command.Env = append(command.Env, c.Env...)
 	if err := command.Start(); err != nil {
 		return err
@@ -76,33 +76,33 @@ func (c AlarmCommand) runChild(ctx context.Context, log *os.File) error {
 }
 
 func (c AlarmCommand) runUnit(ctx context.Context, log *os.File) error {
-	lasting := context.WithoutCancel(ctx)
-	return withBus(lasting, func(bus *dbus.Conn) error {
-		own := transientUnit(bus, "omen-agent-alarm-", ".service")
-		asking, cancel := context.WithTimeout(lasting, 2*busTime+c.Patience)
+	detachedCtx := context.WithoutCancel(ctx)
+	return withBus(detachedCtx, func(bus *dbus.Conn) error {
+		unit := newTransientUnit(bus, "omen-agent-alarm-", ".service")
+		busCtx, cancel := context.WithTimeout(detachedCtx, 2*busTimeout+c.Patience)
 		defer cancel()
-		if _, err := bus.StartTransientUnitContext(asking, own.name, jobMode(asking, bus), c.settings(log), nil); err != nil {
+		if _, err := bus.StartTransientUnitContext(busCtx, unit.name, jobMode(busCtx, bus), c.unitProperties(log), nil); err != nil {
 			return err
 		}
-		defer own.forget(asking)
+		defer unit.resetFailed(busCtx)
 		kill := func() {
-			_ = bus.KillUnitWithTarget(asking, own.name, dbus.All, int32(syscall.SIGKILL))
-			own.discard(asking)
+			_ = bus.KillUnitWithTarget(busCtx, unit.name, dbus.All, int32(syscall.SIGKILL))
+			unit.discard(busCtx)
 		}
-		return c.await(ctx, log, kill, func() (bool, error) { return endOf(asking, own.name) })
+		return c.await(ctx, log, kill, func() (bool, error) { return unitResult(busCtx, unit.name) })
 	})
 }
 
-// settings are those of a reload command, with a time limit for the case that we end first.
-func (c AlarmCommand) settings(log *os.File) []dbus.Property {
-	own := []dbus.Property{
+// unitProperties are those of a reload command, with a time limit for the case that we end first.
+func (c AlarmCommand) unitProperties(log *os.File) []dbus.Property {
+	overrides := []dbus.Property{
 		dbus.PropDescription("Alarm of " + unitfile.Agent + ": " + c.Words[0]),
-		setting("Environment", append(environment(rootAccount()), c.Env...)),
-		setting("TimeoutStartUSec", uint64((c.Patience + busTime).Microseconds())), //nolint:gosec // it is positive
+		newProperty("Environment", append(commandEnv(rootAccount()), c.Env...)),
+		newProperty("TimeoutStartUSec", uint64((c.Patience + busTimeout).Microseconds())), //nolint:gosec // it is positive
 	}
-	return append(slices.DeleteFunc(transientOf(c.Words, log.Fd()), func(p dbus.Property) bool {
-		return slices.ContainsFunc(own, func(o dbus.Property) bool { return o.Name == p.Name })
-	}), own...)
+	return append(slices.DeleteFunc(reloadUnitProperties(c.Words, log.Fd()), func(p dbus.Property) bool {
+		return slices.ContainsFunc(overrides, func(o dbus.Property) bool { return o.Name == p.Name })
+	}), overrides...)
 }
 
 // await asks for the state of the command until it has ended, and kills it when its time is over.
@@ -111,7 +111,7 @@ func (c AlarmCommand) await(ctx context.Context, log *os.File, kill func(), stat
 		if ended, err := state(); ended || err != nil {
 			return err
 		}
-		if info, err := log.Stat(); err == nil && info.Size() > maxLog {
+		if info, err := log.Stat(); err == nil && info.Size() > maxLogSize {
 			_ = log.Truncate(0) // it is in memory, and only its end is shown
 		}
 		if time.Since(began) > c.Patience {

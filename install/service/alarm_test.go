@@ -13,39 +13,39 @@ import (
 	"time"
 )
 
-// alarmScript runs a script whose $0 is a file to write to, and returns that file's text.
-func alarmScript(ctx context.Context, t *testing.T, patience time.Duration, script string) (string, error) {
+// runAlarmScript runs a script whose $0 is a file to write to, and returns that file's text.
+func runAlarmScript(ctx context.Context, t *testing.T, timeout time.Duration, script string) (string, error) {
 	t.Helper()
 	root := t.TempDir()
 	out := filepath.Join(root, "out")
-	err := AlarmCommand{Words: []string{"/bin/sh", "-c", script, out}, Env: []string{"OMEN_REASON=$(id) 'x'"}, Patience: patience}.Run(ctx, root)
-	if left, _ := os.ReadDir(filepath.Join(root, "run/omen-agent")); len(left) > 0 { //nolint:errcheck // then nothing is left
-		t.Errorf("left: %v", left)
+	err := AlarmCommand{Words: []string{"/bin/sh", "-c", script, out}, Env: []string{"OMEN_REASON=$(id) 'x'"}, Patience: timeout}.Run(ctx, root)
+	if leftovers, _ := os.ReadDir(filepath.Join(root, "run/omen-agent")); len(leftovers) > 0 { //nolint:errcheck // then nothing is left
+		t.Errorf("left: %v", leftovers)
 	}
 	text, _ := os.ReadFile(out) //nolint:errcheck // then it is empty
 	return strings.TrimSpace(string(text)), err
 }
 
-func TestAlarmCommand(t *testing.T) {
+func TestAlarmCommandRun(t *testing.T) {
 	t.Setenv("BAO_TOKEN", "ours")
-	if got, err := alarmScript(t.Context(), t, time.Minute, `echo "$OMEN_REASON,$BAO_TOKEN,$PWD" >$0`); err != nil || got != "$(id) 'x',,/" {
+	if got, err := runAlarmScript(t.Context(), t, time.Minute, `echo "$OMEN_REASON,$BAO_TOKEN,$PWD" >$0`); err != nil || got != "$(id) 'x',,/" {
 		t.Errorf("%q, %v", got, err)
 	}
-	if _, err := alarmScript(t.Context(), t, time.Minute, `printf 'no\nroute' >&2; exit 3`); err == nil || err.Error() != "/bin/sh: exit status 3: no route" {
+	if _, err := runAlarmScript(t.Context(), t, time.Minute, `printf 'no\nroute' >&2; exit 3`); err == nil || err.Error() != "/bin/sh: exit status 3: no route" {
 		t.Error(err)
 	}
-	ended, cancel := context.WithCancel(t.Context())
+	canceledCtx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if got, err := alarmScript(ended, t, time.Minute, `echo ran >$0`); !errors.Is(err, context.Canceled) || got != "" {
+	if got, err := runAlarmScript(canceledCtx, t, time.Minute, `echo ran >$0`); !errors.Is(err, context.Canceled) || got != "" {
 		t.Errorf("%q, %v", got, err)
 	}
 }
 
-func TestAlarmCommandThatHangs(t *testing.T) {
+func TestAlarmCommandIsKilledAfterTimeout(t *testing.T) {
 	var child string
-	for patience := 100 * time.Millisecond; child == ""; patience *= 2 { // until it had the time to start one
+	for timeout := 100 * time.Millisecond; child == ""; timeout *= 2 { // until it had the time to start one
 		var err error
-		if child, err = alarmScript(t.Context(), t, patience, `sleep 600 & echo $! >$0; wait`); err == nil || !strings.Contains(err.Error(), "killed after") {
+		if child, err = runAlarmScript(t.Context(), t, timeout, `sleep 600 & echo $! >$0; wait`); err == nil || !strings.Contains(err.Error(), "killed after") {
 			t.Fatal(err)
 		}
 	}

@@ -8,20 +8,20 @@ import (
 	"testing"
 )
 
-// TestProfileOfAProgram reads the headings of profiles as distributions write them.
-func TestProfileOfAProgram(t *testing.T) {
-	folder := t.TempDir()
+// TestFindAppArmorProfile reads the headings of profiles as distributions write them.
+func TestFindAppArmorProfile(t *testing.T) {
+	dir := t.TempDir()
 	for name, text := range map[string]string{
 		"usr.sbin.named":   "# named\nabi <abi/3.0>,\ninclude <tunables/global>\n\nprofile named /usr/sbin/named flags=(attach_disconnected) {\n  /etc/bind/** r,\n}\n",
 		"usr.sbin.unbound": "#include <tunables/global>\n/usr/sbin/unbound flags=(attach_disconnected) {\n  /etc/unbound/** r,\n}\n",
 		"usr.sbin.slapd":   "# switched off\n",
 	} {
-		if err := os.WriteFile(filepath.Join(folder, name), []byte(text), 0o644); err != nil {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644); err != nil {
 			t.Fatal(err)
 		}
 	}
 	for program, want := range map[string]string{"/usr/sbin/named": "named", "/usr/sbin/unbound": "/usr/sbin/unbound", "/usr/sbin/slapd": "", "/usr/sbin/nginx": "", "": ""} {
-		if got := profileFor(folder, []string{"/opt/other", program}); got != want {
+		if got := findProfile(dir, []string{"/opt/other", program}); got != want {
 			t.Errorf("%s has %q, not %q", program, got, want)
 		}
 	}

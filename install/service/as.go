@@ -23,9 +23,9 @@ import (
 
 // ReadAs reads a small regular file below root with the user and groups of an account, and without
 // capabilities (setfsuid(2)). Links stay inside root. An unprivileged caller reads as itself.
-func ReadAs(root string, who account.Account, name string, limit int64) ([]byte, error) {
+func ReadAs(root string, acct account.Account, name string, limit int64) ([]byte, error) {
 	var content []byte
-	err := openAs(root, who, "", name, forReading, func(file *os.File) error {
+	err := openAs(root, acct, "", name, readFlags, func(file *os.File) error {
 		info, err := file.Stat()
 		if err != nil || !info.Mode().IsRegular() {
 			return errors.Join(fs.ErrInvalid, err)
@@ -34,20 +34,20 @@ func ReadAs(root string, who account.Account, name string, limit int64) ([]byte,
 		return err
 	})
 	if err != nil {
-		return content, fmt.Errorf("read %s as user %s: %w", name, who.Name, err)
+		return content, fmt.Errorf("read %s as user %s: %w", name, acct.Name, err)
 	}
 	return content, nil
 }
 
-const forReading = unix.O_RDONLY | unix.O_NONBLOCK | unix.O_NOCTTY
+const readFlags = unix.O_RDONLY | unix.O_NONBLOCK | unix.O_NOCTTY
 
 // checkExecutable returns an error unless an account may execute a file.
-func checkExecutable(root string, who account.Account, name string) error {
-	err := openAs(root, who, "", name, unix.O_PATH, func(file *os.File) error {
+func checkExecutable(root string, acct account.Account, name string) error {
+	err := openAs(root, acct, "", name, unix.O_PATH, func(file *os.File) error {
 		return unix.Faccessat(int(file.Fd()), "", unix.X_OK, unix.AT_EACCESS|unix.AT_EMPTY_PATH)
 	})
 	if err != nil {
-		return errhint.Errorf(termsafe.Command("namei", "-l", name)+" shows which folder or file is closed to that user", "execute %s as user %s: %w", name, who.Name, err)
+		return errhint.Errorf(termsafe.Command("namei", "-l", name)+" shows which folder or file is closed to that user", "execute %s as user %s: %w", name, acct.Name, err)
 	}
 	return nil
 }
@@ -59,18 +59,18 @@ func (e *DeniedError) Error() string {
 	return fmt.Sprintf("AppArmor's profile %s denies it %s", e.Profile, e.Path)
 }
 
-// errOtherProfile means that this process may not take a profile.
-var errOtherProfile = errors.New("cannot be confined by the profile")
+// errChangeProfile means that this process may not take a profile.
+var errChangeProfile = errors.New("cannot be confined by the profile")
 
 // CheckProfile opens a file or folder as an account within a profile of AppArmor. A denial is a
 // [DeniedError]; where this process may not take the profile, there is none.
-func CheckProfile(root string, who account.Account, profile, name string) error {
+func CheckProfile(root string, acct account.Account, profile, name string) error {
 	if profile == "" || os.Geteuid() != 0 {
 		return nil
 	}
-	err := openAs(root, who, profile, name, forReading, func(*os.File) error { return nil })
+	err := openAs(root, acct, profile, name, readFlags, func(*os.File) error { return nil })
 	switch {
-	case errors.Is(err, errOtherProfile):
+	case errors.Is(err, errChangeProfile):
 		return nil
 	case errors.Is(err, unix.EACCES):
 		return &DeniedError{profile, name}
@@ -80,15 +80,15 @@ func CheckProfile(root string, who account.Account, profile, name string) error 
 
 // openAs opens a path below root as an account, and within an AppArmor profile if one is given, and
 // calls use. The account needs no access to root itself.
-func openAs(root string, who account.Account, profile, name string, flags int, use func(*os.File) error) error {
+func openAs(root string, acct account.Account, profile, name string, flags int, use func(*os.File) error) error {
 	base, err := unix.Open(root, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return err
 	}
 	defer unix.Close(base)
 	open := func() error {
-		if profile != "" && tellAppArmor("current", "changeprofile "+profile) != nil {
-			return errOtherProfile
+		if profile != "" && writeAppArmorAttr("current", "changeprofile "+profile) != nil {
+			return errChangeProfile
 		}
 		fd, err := safefs.Inside(base, name, flags)
 		if err != nil {
@@ -98,72 +98,72 @@ func openAs(root string, who account.Account, profile, name string, flags int, u
 		defer file.Close()
 		return use(file)
 	}
-	if profile == "" && (os.Geteuid() != 0 || who.UID == 0) {
+	if profile == "" && (os.Geteuid() != 0 || acct.UID == 0) {
 		return open()
 	}
-	return inThread(func() error { return become(who) }, open)
+	return runInDisposableThread(func() error { return setFSCredentials(acct) }, open)
 }
 
-// inThread calls change and then do in a thread that ends afterwards, and the change with it.
-func inThread(change, do func() error) error {
+// runInDisposableThread calls change and then do in a thread that ends afterwards, and the change with it.
+func runInDisposableThread(setup, fn func() error) error {
 	done := make(chan error, 1)
 	go func() {
 		runtime.LockOSThread() // never unlocked
-		err := change()
+		err := setup()
 		if err == nil {
-			err = do()
+			err = fn()
 		}
 		done <- err
 	}()
 	return <-done
 }
 
-// become makes the calling thread, and no other, this account for files.
-func become(who account.Account) error {
-	if who.UID == 0 {
+// setFSCredentials makes the calling thread, and no other, this account for files.
+func setFSCredentials(acct account.Account) error {
+	if acct.UID == 0 {
 		return nil
 	}
-	if err := unix.Setgroups(who.Groups); err != nil {
-		return fmt.Errorf("take the groups of %s: %w", who.Name, err)
+	if err := unix.Setgroups(acct.Groups); err != nil {
+		return fmt.Errorf("take the groups of %s: %w", acct.Name, err)
 	}
 	// These two report what was before, and fail in silence.
-	_, errGroup := unix.SetfsgidRetGid(who.GID)
-	_, errUser := unix.SetfsuidRetUid(who.UID)
-	gid, errGID := unix.SetfsgidRetGid(-1)
-	uid, errUID := unix.SetfsuidRetUid(-1)
-	if err := errors.Join(errGroup, errUser, errGID, errUID); err != nil {
+	_, setGIDErr := unix.SetfsgidRetGid(acct.GID)
+	_, setUIDErr := unix.SetfsuidRetUid(acct.UID)
+	gid, getGIDErr := unix.SetfsgidRetGid(-1)
+	uid, getUIDErr := unix.SetfsuidRetUid(-1)
+	if err := errors.Join(setGIDErr, setUIDErr, getGIDErr, getUIDErr); err != nil {
 		return err
 	}
-	if uid != who.UID || gid != who.GID {
-		return fmt.Errorf("become user %s for files: %w", who.Name, unix.EPERM)
+	if uid != acct.UID || gid != acct.GID {
+		return fmt.Errorf("become user %s for files: %w", acct.Name, unix.EPERM)
 	}
 	return nil
 }
 
-// profiles has AppArmor's profiles, each in a file named as the program's path, with dots.
-const profiles = "/etc/apparmor.d"
+// appArmorDir has AppArmor's profiles, each in a file named as the program's path, with dots.
+const appArmorDir = "/etc/apparmor.d"
 
 // Profile names AppArmor's profile for a service, "" for none: that of its unit, else the one
 // that the distribution has for its program. The kernel does not tell the agent's sandbox.
 func Profile(ctx context.Context, c Controller) string {
-	properties, _ := propertiesOf(ctx, c)                                               //nolint:errcheck // the program's profile counts then
-	if set := of[[]any](properties, "AppArmorProfile"); len(set) == 2 && set[1] != "" { // (bs): optional, name
-		return fmt.Sprint(set[1])
+	properties, _ := unitProperties(ctx, c)                                                                    //nolint:errcheck // the program's profile counts then
+	if setting := propertyValue[[]any](properties, "AppArmorProfile"); len(setting) == 2 && setting[1] != "" { // (bs): optional, name
+		return fmt.Sprint(setting[1])
 	}
-	return profileFor(profiles, c.Executables())
+	return findProfile(appArmorDir, c.Executables())
 }
 
-// heading begins a profile: "profile NAME PATH {", or only the path, which is its name then.
-var heading = regexp.MustCompile(`(?m)^(?:profile +"?([^ "{]+)|"?(/[^ "{]+)).*\{$`)
+// profileHeader begins a profile: "profile NAME PATH {", or only the path, which is its name then.
+var profileHeader = regexp.MustCompile(`(?m)^(?:profile +"?([^ "{]+)|"?(/[^ "{]+)).*\{$`)
 
-func profileFor(folder string, programs []string) string {
+func findProfile(dir string, programs []string) string {
 	for _, program := range programs {
-		text, err := os.ReadFile(filepath.Join(folder, strings.ReplaceAll(strings.Trim(program, "/"), "/", ".")))
+		text, err := os.ReadFile(filepath.Join(dir, strings.ReplaceAll(strings.Trim(program, "/"), "/", ".")))
 		if err != nil {
 			continue
 		}
-		if found := heading.FindSubmatch(text); found != nil {
-			return string(found[1]) + string(found[2])
+		if match := profileHeader.FindSubmatch(text); match != nil {
+			return string(match[1]) + string(match[2])
 		}
 	}
 	return ""

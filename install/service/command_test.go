@@ -14,32 +14,32 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-func TestMarkerOf(t *testing.T) {
+func TestProgramName(t *testing.T) {
 	for want, start := range map[string][]string{
 		"keylime_verifier": {"/usr/bin/keylime_verifier"},
 		"keylime_agent":    {"/usr/bin/env", "RUST_LOG=info", "/opt/keylime_agent", "-v"},
 		"standin.py":       {"/usr/bin/python3.11", "-u", "/opt/standin.py", "--port", "9002"},
 	} {
-		if got, err := markerOf(start); got != want || err != nil {
+		if got, err := programName(start); got != want || err != nil {
 			t.Errorf("%q: got %q, %v; want %q", start, got, err, want)
 		}
 	}
-	if _, err := markerOf([]string{"/bin/sh", "-c"}); err == nil {
+	if _, err := programName([]string{"/bin/sh", "-c"}); err == nil {
 		t.Error("a shell alone names a program")
 	}
 }
 
-func TestCommandsThatCannotBeRight(t *testing.T) {
-	plain := filepath.Join(t.TempDir(), "plain")
-	writeFile(t, plain, "text", 0o644)
-	for _, start := range [][]string{{"keylime_verifier"}, {"/nonexistent/keylime_verifier"}, {plain}, {t.TempDir()}} {
+func TestNewProcessRejectsInvalidStartCommand(t *testing.T) {
+	notExecutable := filepath.Join(t.TempDir(), "plain")
+	writeFile(t, notExecutable, "text", 0o644)
+	for _, start := range [][]string{{"keylime_verifier"}, {"/nonexistent/keylime_verifier"}, {notExecutable}, {t.TempDir()}} {
 		if _, err := newProcess(Spec{Root: "/", Start: start}); err == nil {
 			t.Errorf("%q is accepted", start)
 		}
 	}
 }
 
-func TestUnknownUser(t *testing.T) {
+func TestNewProcessRejectsUnknownUser(t *testing.T) {
 	root := t.TempDir()
 	writeUsers(t, root)
 	_, err := newProcess(Spec{Root: root, Start: []string{"/usr/bin/sleep"}, User: "nosuchuser"})
@@ -49,14 +49,14 @@ func TestUnknownUser(t *testing.T) {
 	}
 }
 
-func TestNoWayToRestart(t *testing.T) {
+func TestFindFailsWithoutUnitOrCommand(t *testing.T) {
 	_, err := Find(t.Context(), Spec{Root: t.TempDir(), Program: "keylime_verifier", Units: []string{"keylime_verifier.service"}})
 	if !errors.Is(err, ErrNotFound) || errhint.Of(err) == "" {
 		t.Errorf("got %v, hint %q", err, errhint.Of(err))
 	}
 }
 
-func TestLogThatIsALink(t *testing.T) {
+func TestOpenLogRejectsNonRegularFiles(t *testing.T) {
 	dir := t.TempDir()
 	writeFile(t, dir+"/shadow", "secret\n", 0o600)
 	if err := os.Symlink(dir+"/shadow", dir+"/log"); err != nil {
@@ -69,12 +69,12 @@ func TestLogThatIsALink(t *testing.T) {
 	}
 }
 
-func TestProcessWithHostileName(t *testing.T) {
+func TestReadProcessHandlesParenthesesInName(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "a) R 1 (")
 	copyFile(t, "/usr/bin/sleep", path)
-	command := byHand(t, "", path, "1000")
+	command := startManually(t, "", path, "1000")
 	defer func() { _ = command.Process.Kill() }()
-	if got, err := readProcess(command.Process.Pid); err != nil || got.parent != os.Getpid() || got.gone() || got.start == 0 {
+	if got, err := readProcess(command.Process.Pid); err != nil || got.parent != os.Getpid() || got.isZombie() || got.startTicks == 0 {
 		t.Errorf("%+v, %v", got, err)
 	}
 }
@@ -107,15 +107,15 @@ func readFile(t *testing.T, path string) string {
 	return string(text)
 }
 
-func writePID(t *testing.T, s *Process, pid int, mode os.FileMode) {
+func writeTestPIDFile(t *testing.T, s *Process, pid int, mode os.FileMode) {
 	t.Helper()
 	writeFile(t, s.spec.PIDFile, fmt.Sprintln(pid), mode)
 }
 
-func age(t *testing.T, path string) {
+func backdate(t *testing.T, path string) {
 	t.Helper()
-	then := time.Now().Add(-time.Hour)
-	if err := os.Chtimes(path, then, then); err != nil {
+	past := time.Now().Add(-time.Hour)
+	if err := os.Chtimes(path, past, past); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -15,7 +15,7 @@ func (u *Unit) Arguments(ctx context.Context) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	for _, command := range of[[][]any](properties, "ExecStart") { // a(sasbttttuii) in org.freedesktop.systemd1(5)
+	for _, command := range propertyValue[[][]any](properties, "ExecStart") { // a(sasbttttuii) in org.freedesktop.systemd1(5)
 		if len(command) < 2 {
 			continue
 		}
@@ -29,11 +29,11 @@ func (u *Unit) Arguments(ctx context.Context) ([]string, error) {
 // PreparesAsRoot reports whether a unit has an ExecStartPre= that runs with full privileges. Such a
 // command can copy a key for a service that cannot read the original, as Cockpit's does.
 func PreparesAsRoot(ctx context.Context, c Controller) bool {
-	properties, err := propertiesOf(ctx, c)
+	properties, err := unitProperties(ctx, c)
 	if err != nil {
 		return false
 	}
-	return slices.ContainsFunc(of[[][]any](properties, "ExecStartPreEx"), func(command []any) bool { // a(sasasttttuii)
+	return slices.ContainsFunc(propertyValue[[][]any](properties, "ExecStartPreEx"), func(command []any) bool { // a(sasasttttuii)
 		if len(command) < 3 {
 			return false
 		}

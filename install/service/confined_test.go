@@ -14,20 +14,20 @@ import (
 
 // A container on the host's network has the service's name and holds its port at another
 // address. It is somebody else's: it goes on, and is never started again by us.
-func TestContainerOnTheHostsNetworkIsLeftAlone(t *testing.T) {
+func TestHostNetworkContainerIsNotStopped(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
 	}
-	fake := linkProgram(t)
-	contained := byHand(t, "", "/usr/bin/unshare", "--mount", "--ipc", "--uts", fake, "at", "127.0.0.9:8881")
+	fake := installFake(t)
+	contained := startManually(t, "", "/usr/bin/unshare", "--mount", "--ipc", "--uts", fake, "at", "127.0.0.9:8881")
 	eventually(t, "the container listens", func() bool { return holdsPort(contained.Process.Pid) })
-	byHand(t, "", fake, "worker", fmt.Sprint(port))
-	eventually(t, "listens", func() bool { return listens(port) })
+	startManually(t, "", fake, "worker", fmt.Sprint(testPort))
+	eventually(t, "listens", func() bool { return isListening(testPort) })
 
-	s := open(t, Spec{Start: []string{fake, "worker", fmt.Sprint(port)}, Port: port})
+	s := newTestProcess(t, Spec{Start: []string{fake, "worker", fmt.Sprint(testPort)}, Port: testPort})
 	defer s.Close()
-	for _, act := range []func(context.Context) error{s.Restart, s.Restore, s.Stop} {
-		if err := act(t.Context()); err != nil {
+	for _, operation := range []func(context.Context) error{s.Restart, s.Restore, s.Stop} {
+		if err := operation(t.Context()); err != nil {
 			t.Error(err)
 		}
 	}
@@ -40,27 +40,27 @@ func TestContainerOnTheHostsNetworkIsLeftAlone(t *testing.T) {
 }
 
 func holdsPort(pid int) bool {
-	sockets, err := listeningSockets(port)
-	return err == nil && process{pid: pid}.holds(sockets)
+	sockets, err := listeningSockets(testPort)
+	return err == nil && process{pid: pid}.holdsSocket(sockets)
 }
 
 // A process with reduced rights is not started again by its own command line with all rights.
-func TestConfinedProcessComesBackByTheCommand(t *testing.T) {
+func TestConfinedProcessRestartsWithConfiguredCommand(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
 	}
-	fake := linkProgram(t)
-	byHand(t, "", "/usr/bin/setpriv", "--no-new-privs", "--reuid=4711", fake, "at", fmt.Sprintf("127.0.0.1:%d", port))
-	eventually(t, "listens", func() bool { return listens(port) })
-	s := open(t, Spec{Start: []string{fake, "worker", fmt.Sprint(port)}, User: "0", Port: port})
-	for _, act := range []func(context.Context) error{s.Restart, s.Restore} {
-		if err := act(t.Context()); err != nil {
+	fake := installFake(t)
+	startManually(t, "", "/usr/bin/setpriv", "--no-new-privs", "--reuid=4711", fake, "at", fmt.Sprintf("127.0.0.1:%d", testPort))
+	eventually(t, "listens", func() bool { return isListening(testPort) })
+	s := newTestProcess(t, Spec{Start: []string{fake, "worker", fmt.Sprint(testPort)}, User: "0", Port: testPort})
+	for _, operation := range []func(context.Context) error{s.Restart, s.Restore} {
+		if err := operation(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, "listens again", func() bool { return listens(port) })
-		p := process{pid: s.onlyProcess(t)}
-		if uid, _, err := p.ids(); err != nil || uid != 0 || !slices.Equal(p.texts("cmdline"), s.spec.Start) {
-			t.Errorf("runs as %q of user %d: %v", p.texts("cmdline"), uid, err)
+		eventually(t, "listens again", func() bool { return isListening(testPort) })
+		p := process{pid: s.onlyPID(t)}
+		if uid, _, err := p.ids(); err != nil || uid != 0 || !slices.Equal(p.readStrings("cmdline"), s.spec.Start) {
+			t.Errorf("runs as %q of user %d: %v", p.readStrings("cmdline"), uid, err)
 		}
 	}
 }

@@ -11,17 +11,17 @@ import (
 )
 
 // A service can exit between the search for its port's listeners and their inspection.
-func TestExitingListenerIsNotAnotherProgram(t *testing.T) {
+func TestExitingListenerIsNotPortConflict(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
 	}
-	command := exec.Command(linkProgram(t), "worker", strconv.Itoa(port))
-	s := open(t, Spec{Start: command.Args, Port: port})
+	command := exec.Command(installFake(t), "worker", strconv.Itoa(testPort))
+	s := newTestProcess(t, Spec{Start: command.Args, Port: testPort})
 	if err := command.Start(); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the service listens", func() bool { return listens(port) })
-	holders, err := listeners(port)
+	eventually(t, "the service listens", func() bool { return isListening(testPort) })
+	holders, err := listeners(testPort)
 	if err != nil || len(holders) != 1 {
 		t.Fatalf("listeners: %v, %v", holders, err)
 	}
@@ -29,7 +29,7 @@ func TestExitingListenerIsNotAnotherProgram(t *testing.T) {
 	if err := command.Process.Kill(); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the service is a zombie", holders[0].ended)
+	eventually(t, "the service is a zombie", holders[0].hasExited)
 	if running, err := s.topProcesses(holders); err != nil || len(running) > 0 {
 		t.Errorf("before it is reaped: %v, %v", running, err)
 	}

@@ -19,35 +19,35 @@ import (
 // TestMain makes the test binary a service when it is started as one: by a link
 // with the name of the service, so that process lists show that name.
 func TestMain(m *testing.M) {
-	if filepath.Base(os.Args[0]) == program && len(os.Args) > 1 {
-		fake(os.Args[1], os.Args[2:])
+	if filepath.Base(os.Args[0]) == fakeName && len(os.Args) > 1 {
+		runFakeService(os.Args[1], os.Args[2:])
 		return
 	}
 	os.Exit(m.Run())
 }
 
-// program is the name of the fake service.
-const program = "keylime_fake"
+// fakeName is the name of the fake service.
+const fakeName = "keylime_fake"
 
-// fake plays the parts of Keylime's verifier that were measured.
-func fake(part string, args []string) {
-	switch part {
+// runFakeService plays the parts of Keylime's verifier that were measured.
+func runFakeService(role string, args []string) {
+	switch role {
 	case "parent": // ignores TERM while its worker lives
 		signal.Ignore(syscall.SIGTERM)
-		report()
+		printCredentials()
 		worker := spawn("worker", args[0])
 		spawn("stubborn")
-		must(worker.Wait())
+		exitOnError(worker.Wait())
 	case "worker", "at": // listens, ends on TERM, lives on when its parent dies
 		if len(args) > 1 && os.Remove(args[1]) == nil { // this file breaks one start
-			fake("broken", nil)
+			runFakeService("broken", nil)
 		}
 		address := args[0]
-		if part == "worker" {
+		if role == "worker" {
 			address = "127.0.0.1:" + address
 		}
 		listener, err := net.Listen("tcp", address)
-		must(err)
+		exitOnError(err)
 		for {
 			if conn, err := listener.Accept(); err == nil {
 				conn.Close()
@@ -58,39 +58,39 @@ func fake(part string, args []string) {
 		signal.Ignore(syscall.SIGUSR1) // says that it does
 		time.Sleep(time.Hour)
 	case "busy": // has something to deliver when it ends
-		ended := make(chan os.Signal, 1)
-		signal.Notify(ended, syscall.SIGTERM)
+		terminated := make(chan os.Signal, 1)
+		signal.Notify(terminated, syscall.SIGTERM)
 		spawn("stubborn")
-		<-ended
-		time.Sleep(grace + 2*time.Second)
-		must(os.WriteFile(args[0], nil, 0o600))
+		<-terminated
+		time.Sleep(termGrace + 2*time.Second)
+		exitOnError(os.WriteFile(args[0], nil, 0o600))
 	case "broken":
 		fmt.Println("cannot read the key")
 		os.Exit(3)
 	}
 }
 
-func report() {
+func printCredentials() {
 	groups, err := os.Getgroups()
-	must(err)
+	exitOnError(err)
 	fmt.Println("uid", os.Getuid(), "gid", os.Getgid(), "groups", groups, "environment", len(os.Environ()), "part", os.Args[1])
 }
 
 func spawn(args ...string) *exec.Cmd {
 	command := exec.Command(os.Args[0], args...)
-	must(command.Start())
+	exitOnError(command.Start())
 	return command
 }
 
-func must(err error) {
+func exitOnError(err error) {
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
 }
 
-// linkProgram puts the fake where every user can run it.
-func linkProgram(t *testing.T) string {
+// installFake puts the fake where every user can run it.
+func installFake(t *testing.T) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "omen-service-")
 	if err != nil {
@@ -100,7 +100,7 @@ func linkProgram(t *testing.T) string {
 	if err := os.Chmod(dir, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	path := filepath.Join(dir, program)
+	path := filepath.Join(dir, fakeName)
 	copyFile(t, "/proc/self/exe", path)
 	return path
 }
@@ -124,8 +124,8 @@ func copyFile(t *testing.T, from, to string) {
 	}
 }
 
-// byHand starts a program as a person in a shell does: in our session and group.
-func byHand(t *testing.T, log string, args ...string) *exec.Cmd {
+// startManually starts a program as a person in a shell does: in our session and group.
+func startManually(t *testing.T, log string, args ...string) *exec.Cmd {
 	t.Helper()
 	command := exec.Command(args[0], args[1:]...)
 	if log != "" {
@@ -158,7 +158,7 @@ func eventually(t *testing.T, what string, holds func() bool) {
 	}
 }
 
-func listens(port int) bool {
+func isListening(port int) bool {
 	conn, err := net.Dial("tcp", "127.0.0.1:"+strconv.Itoa(port))
 	if err != nil {
 		return false
@@ -167,18 +167,18 @@ func listens(port int) bool {
 	return true
 }
 
-// alive lists the living processes of the fake service.
-func alive(t *testing.T) map[int]process {
+// fakeProcesses lists the living processes of the fake service.
+func fakeProcesses(t *testing.T) map[int]process {
 	t.Helper()
 	all, err := allProcesses()
 	if err != nil {
 		t.Fatal(err)
 	}
-	found := map[int]process{}
+	processes := map[int]process{}
 	for _, p := range all {
-		if p.names(program) && !p.gone() {
-			found[p.pid] = p
+		if p.runsProgram(fakeName) && !p.isZombie() {
+			processes[p.pid] = p
 		}
 	}
-	return found
+	return processes
 }

@@ -51,39 +51,39 @@ func chooseUnit(ctx context.Context, bus *dbus.Conn, spec Spec) (chosen *Unit, e
 		candidates = []string{spec.Unit}
 	}
 	var masked *Unit
-	var its map[string]any
-	var useless error
+	var chosenProperties map[string]any
+	var unusableErr error
 	for _, name := range candidates {
 		unit := &Unit{name: name, bus: bus}
-		found, err := unit.properties(ctx)
+		properties, err := unit.properties(ctx)
 		if err != nil {
 			return nil, err
 		}
-		runs := running(found["ActiveState"])
-		switch state := of[string](found, "LoadState"); {
+		active := isActiveState(properties["ActiveState"])
+		switch state := propertyValue[string](properties, "LoadState"); {
 		case state != "loaded" && (spec.Unit != "" || state != "not-found" && len(spec.Start) == 0):
-			reason := cannotUse(name, state)
-			useless = errors.Join(useless, reason)
+			reason := unusableUnitError(name, state)
+			unusableErr = errors.Join(unusableErr, reason)
 			if state == "masked" && spec.Masked {
 				masked = unit
 			}
 		case state != "loaded":
-		case chosen == nil || runs && !running(its["ActiveState"]):
-			chosen, its = unit, found
-		case runs && found["Id"] != its["Id"]:
+		case chosen == nil || active && !isActiveState(chosenProperties["ActiveState"]):
+			chosen, chosenProperties = unit, properties
+		case active && properties["Id"] != chosenProperties["Id"]:
 			return nil, errhint.Errorf("disable one of them, or name the one to restart: [certificate.service] unit = …", "%w: %s and %s", ErrSeveral, chosen.name, name)
 		}
 	}
 	switch {
 	case chosen != nil:
-		return chosen, chosen.load(account.Of(spec.Root), its)
+		return chosen, chosen.load(account.Of(spec.Root), chosenProperties)
 	case masked != nil:
 		return masked, masked.load(account.Of(spec.Root), nil)
 	}
-	return nil, useless
+	return nil, unusableErr
 }
 
-func cannotUse(name, state string) error {
+func unusableUnitError(name, state string) error {
 	if state == "masked" {
 		return HeldError{errhint.Errorf(termsafe.Command("systemctl", "unmask", name)+" && "+termsafe.Command("systemctl", "unmask", "--runtime", name), "unit %s is masked: %w", name, ErrNotFound)}
 	}
@@ -91,55 +91,55 @@ func cannotUse(name, state string) error {
 }
 
 // load reads what does not change while the unit is loaded.
-func (u *Unit) load(book account.Book, properties map[string]any) (err error) {
-	u.programs = slices.DeleteFunc(pathsOf(properties["ExecStart"]), func(name string) bool { return !path.IsAbs(name) })
-	u.env = append(of[[]string](properties, "Environment"), fromFiles(properties["EnvironmentFiles"])...)
+func (u *Unit) load(users account.Book, properties map[string]any) (err error) {
+	u.programs = slices.DeleteFunc(propertyPaths(properties["ExecStart"]), func(name string) bool { return !path.IsAbs(name) })
+	u.env = append(propertyValue[[]string](properties, "Environment"), envFileNames(properties["EnvironmentFiles"])...)
 	u.dynamic = properties["DynamicUser"] == true
-	if u.account, err = userOf(book, properties); err != nil {
+	if u.account, err = unitUser(users, properties); err != nil {
 		return fmt.Errorf("unit %s: %w", u.name, err)
 	}
 	return nil
 }
 
-// userOf returns the user of a unit; the default is root.
-func userOf(book account.Book, properties map[string]any) (account.Account, error) {
-	user := cmp.Or(of[string](properties, "User"), "0")
-	if group := of[string](properties, "Group"); group != "" {
+// unitUser returns the user of a unit; the default is root.
+func unitUser(users account.Book, properties map[string]any) (account.Account, error) {
+	user := cmp.Or(propertyValue[string](properties, "User"), "0")
+	if group := propertyValue[string](properties, "Group"); group != "" {
 		user += ":" + group
 	}
-	found, err := book.Find(user)
-	if _, unknown := errors.AsType[account.UnknownError](err); unknown && properties["DynamicUser"] == true {
-		found, err = dynamicUser(book, properties), nil
+	acct, err := users.Find(user)
+	if _, isUnknown := errors.AsType[account.UnknownError](err); isUnknown && properties["DynamicUser"] == true {
+		acct, err = dynamicUser(users, properties), nil
 	}
-	for _, name := range of[[]string](properties, "SupplementaryGroups") {
+	for _, name := range propertyValue[[]string](properties, "SupplementaryGroups") {
 		// A group has no look-up of its own: whose group it is does not matter.
-		with, errGroup := book.Find("0:" + name)
-		found.Groups, err = append(found.Groups, with.GID), errors.Join(err, errGroup)
+		groupAcct, groupErr := users.Find("0:" + name)
+		acct.Groups, err = append(acct.Groups, groupAcct.GID), errors.Join(err, groupErr)
 	}
-	return found, err
+	return acct, err
 }
 
 // dynamicUser returns the user that systemd has allocated for a service. A stopped service has
 // none: root stands in, so that no other user gets its files.
-func dynamicUser(book account.Book, properties map[string]any) account.Account {
-	uid, gid := of[uint32](properties, "UID"), of[uint32](properties, "GID")
-	if _, known := properties["UID"]; !known || uid == math.MaxUint32 || gid == math.MaxUint32 {
-		return book.ByUID(0, 0)
+func dynamicUser(users account.Book, properties map[string]any) account.Account {
+	uid, gid := propertyValue[uint32](properties, "UID"), propertyValue[uint32](properties, "GID")
+	if _, ok := properties["UID"]; !ok || uid == math.MaxUint32 || gid == math.MaxUint32 {
+		return users.ByUID(0, 0)
 	}
-	return book.ByUID(int(uid), int(gid))
+	return users.ByUID(int(uid), int(gid))
 }
 
-// maxEnvironment bounds an environment file, in bytes.
-const maxEnvironment = 1 << 20
+// maxEnvFileSize bounds an environment file, in bytes.
+const maxEnvFileSize = 1 << 20
 
-// fromFiles reads the names ("NAME=") out of the files of EnvironmentFile=, and no value: there
+// envFileNames reads the names ("NAME=") out of the files of EnvironmentFile=, and no value: there
 // may be secrets. A missing file is for systemd to report. Every line with "=" that is no
 // comment counts: better one name too many than to miss one in a value over several lines.
-func fromFiles(property any) (names []string) {
-	for _, pattern := range pathsOf(property) {
+func envFileNames(property any) (names []string) {
+	for _, pattern := range propertyPaths(property) {
 		paths, _ := filepath.Glob(pattern) //nolint:errcheck // no pattern names no file
 		for _, path := range paths {
-			text, err := safefs.ReadFile(path, maxEnvironment)
+			text, err := safefs.ReadFile(path, maxEnvFileSize)
 			if err != nil && !errors.Is(err, safefs.ErrTooLarge) { // the beginning counts
 				continue
 			}
@@ -154,11 +154,11 @@ func fromFiles(property any) (names []string) {
 	return names
 }
 
-// whatRuns describes what there is of a service that was not found.
-func whatRuns(spec Spec) string {
+// describeMissingService describes what there is of a service that was not found.
+func describeMissingService(spec Spec) string {
 	if processes, err := listeners(spec.Port); err == nil && len(processes) > 0 {
 		return fmt.Sprintf("process %d (%s) listens on port %d, but no unit of it is loaded and no command is configured",
-			processes[0].pid, processes[0].command(), spec.Port)
+			processes[0].pid, processes[0].displayName(), spec.Port)
 	}
 	return fmt.Sprintf("none of the units %v is loaded and no command is configured", spec.Units)
 }

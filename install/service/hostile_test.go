@@ -15,11 +15,11 @@ import (
 	"funlab.casa/omen/internal/testutil/nstest"
 )
 
-// stranger is a user that no configuration names.
-const stranger = 4999
+// otherUID is a user that no configuration names.
+const otherUID = 4999
 
-// asUser starts a program that calls itself name, as a user, with stdout.
-func asUser(t *testing.T, uid uint32, stdout *os.File, path, name string, args ...string) *exec.Cmd {
+// startAsUser starts a program that calls itself name, as a user, with stdout.
+func startAsUser(t *testing.T, uid uint32, stdout *os.File, path, name string, args ...string) *exec.Cmd {
 	t.Helper()
 	command := &exec.Cmd{Path: path, Args: append([]string{name}, args...), Dir: "/", Stdout: stdout}
 	command.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: uid, Gid: uid}}
@@ -31,15 +31,15 @@ func asUser(t *testing.T, uid uint32, stdout *os.File, path, name string, args .
 }
 
 // Whoever listens on the port under the service's name would be given its key.
-func TestProcessOfAnotherUserDoesNotBecomeTheOwner(t *testing.T) {
+func TestListenerOfUnexpectedUserDoesNotGetKey(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
 	}
-	fake, root := linkProgram(t), t.TempDir()
+	fake, root := installFake(t), t.TempDir()
 	writeUsers(t, root)
-	asUser(t, stranger, nil, fake, fake, "worker", fmt.Sprint(port))
-	eventually(t, "listens", func() bool { return listens(port) })
-	spec := Spec{Root: root, Start: []string{fake, "worker", fmt.Sprint(port)}, Default: "keylime", Port: port}
+	startAsUser(t, otherUID, nil, fake, fake, "worker", fmt.Sprint(testPort))
+	eventually(t, "listens", func() bool { return isListening(testPort) })
+	spec := Spec{Root: root, Start: []string{fake, "worker", fmt.Sprint(testPort)}, Default: "keylime", Port: testPort}
 	s, err := newProcess(spec)
 	if err == nil {
 		t.Fatalf("the key would belong to user %d", s.Account().UID)
@@ -55,26 +55,26 @@ func TestProcessOfAnotherUserDoesNotBecomeTheOwner(t *testing.T) {
 
 // A setuid program runs as root and says what its caller wants: under any name,
 // with any arguments, with the caller's listening socket.
-func TestSetuidProgramIsNotStartedAgainAsRoot(t *testing.T) {
+func TestSetuidProcessIsNotRestartedAsRoot(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
 	}
-	fake, root := linkProgram(t), t.TempDir()
+	fake, root := installFake(t), t.TempDir()
 	writeUsers(t, root)
 	setuid := filepath.Join(filepath.Dir(fake), "su")
 	copyFile(t, "/proc/self/exe", setuid)
 	if err := os.Chmod(setuid, 0o755|os.ModeSetuid); err != nil {
 		t.Fatal(err)
 	}
-	proof := filepath.Join(filepath.Dir(fake), "evil", program)
-	writeFile(t, proof, "#!/bin/sh\nid -u >"+root+"/became\nsleep 1000\n", 0o755)
-	asUser(t, 4711, nil, setuid, proof, "worker", fmt.Sprint(port))
-	eventually(t, "listens", func() bool { return listens(port) })
+	payload := filepath.Join(filepath.Dir(fake), "evil", fakeName)
+	writeFile(t, payload, "#!/bin/sh\nid -u >"+root+"/became\nsleep 1000\n", 0o755)
+	startAsUser(t, 4711, nil, setuid, payload, "worker", fmt.Sprint(testPort))
+	eventually(t, "listens", func() bool { return isListening(testPort) })
 
-	if s, err := newProcess(Spec{Root: root, Start: []string{fake, "broken"}, Default: "keylime", Port: port}); err == nil {
+	if s, err := newProcess(Spec{Root: root, Start: []string{fake, "broken"}, Default: "keylime", Port: testPort}); err == nil {
 		t.Errorf("the service would run as user %d", s.Account().UID)
 	}
-	s := open(t, Spec{Root: root, Start: []string{fake, "broken"}, User: "keylime", Port: port, PIDFile: "/run/fake.pid"})
+	s := newTestProcess(t, Spec{Root: root, Start: []string{fake, "broken"}, User: "keylime", Port: testPort, PIDFile: "/run/fake.pid"})
 	if err := s.Restart(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -89,11 +89,11 @@ func TestSetuidProgramIsNotStartedAgainAsRoot(t *testing.T) {
 
 // What ran had a file open that it may only read; root must not open it again
 // for writing and hand it over.
-func TestOutputIsHandedBackWithNoMoreRights(t *testing.T) {
+func TestRestartDoesNotReopenOldStdoutForWriting(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
 	}
-	fake, root := linkProgram(t), t.TempDir()
+	fake, root := installFake(t), t.TempDir()
 	writeUsers(t, root)
 	victim := filepath.Join(root, "etc/passwd")
 	before := readFile(t, victim)
@@ -102,9 +102,9 @@ func TestOutputIsHandedBackWithNoMoreRights(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer stdout.Close()
-	asUser(t, 4711, stdout, fake, fake, "worker", fmt.Sprint(port))
-	eventually(t, "listens", func() bool { return listens(port) })
-	s := open(t, Spec{Root: root, Start: []string{fake, "broken"}, User: "keylime", Port: port, PIDFile: "/run/fake.pid"})
+	startAsUser(t, 4711, stdout, fake, fake, "worker", fmt.Sprint(testPort))
+	eventually(t, "listens", func() bool { return isListening(testPort) })
+	s := newTestProcess(t, Spec{Root: root, Start: []string{fake, "broken"}, User: "keylime", Port: testPort, PIDFile: "/run/fake.pid"})
 	defer s.Close()
 	if err := s.Restart(t.Context()); err != nil {
 		t.Fatal(err)
@@ -122,12 +122,12 @@ func TestPIDFileOfAnotherUserIsIgnored(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
 	}
-	fake := linkProgram(t)
-	named := byHand(t, "", fake, "stubborn")
-	eventually(t, "started", func() bool { return len(alive(t)) == 1 })
-	s := open(t, Spec{Start: []string{fake, "worker", fmt.Sprint(port)}, Port: port})
-	writePID(t, s, named.Process.Pid, 0o644)
-	if err := os.Chown(s.spec.PIDFile, stranger, stranger); err != nil {
+	fake := installFake(t)
+	fakeService := startManually(t, "", fake, "stubborn")
+	eventually(t, "started", func() bool { return len(fakeProcesses(t)) == 1 })
+	s := newTestProcess(t, Spec{Start: []string{fake, "worker", fmt.Sprint(testPort)}, Port: testPort})
+	writeTestPIDFile(t, s, fakeService.Process.Pid, 0o644)
+	if err := os.Chown(s.spec.PIDFile, otherUID, otherUID); err != nil {
 		t.Fatal(err)
 	}
 	if p, ok := s.spec.fromPIDFile(); ok {
@@ -137,7 +137,7 @@ func TestPIDFileOfAnotherUserIsIgnored(t *testing.T) {
 
 // The folder of a log belongs to the service's user, who puts a link where it
 // was, or a second name of another's file where the log was.
-func TestLogBehindALink(t *testing.T) {
+func TestOpenLogRejectsSymlinkedDirAndHardLink(t *testing.T) {
 	dir := t.TempDir()
 	writeFile(t, dir+"/etc/verifier.log", "of root\n", 0o600)
 	if err := os.Symlink(dir+"/etc", dir+"/log"); err != nil {
@@ -156,7 +156,7 @@ func TestLogBehindALink(t *testing.T) {
 	}
 }
 
-func TestNameOfAProcessIsShownShortAndPrintable(t *testing.T) {
+func TestDisplayNameIsTruncatedAndSanitized(t *testing.T) {
 	command := &exec.Cmd{Path: "/usr/bin/sleep", Args: []string{"\x1b]0;owned\a\u009b2J" + strings.Repeat("x", 100<<10), "1000"}}
 	if err := command.Start(); err != nil {
 		t.Fatal(err)
@@ -164,31 +164,31 @@ func TestNameOfAProcessIsShownShortAndPrintable(t *testing.T) {
 	defer func() { _ = command.Wait() }()
 	defer func() { _ = command.Process.Kill() }()
 	p := process{pid: command.Process.Pid}
-	eventually(t, "started", func() bool { return len(p.texts("cmdline")) == 2 })
-	if got := p.command(); len(got) > maxCommand || !strings.HasPrefix(got, "\uFFFD]0;owned\uFFFD") {
+	eventually(t, "started", func() bool { return len(p.readStrings("cmdline")) == 2 })
+	if got := p.displayName(); len(got) > maxCommandLength || !strings.HasPrefix(got, "\uFFFD]0;owned\uFFFD") {
 		t.Errorf("shown as %q", got)
 	}
 }
 
 // Beside a service at one address everybody can listen at another one of the
 // same port, under the service's name or under none. It must go on renewing.
-func TestStrangersBesideTheServiceStopNothing(t *testing.T) {
+func TestOtherListenersOnPortDoNotBlockRestart(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
 	}
-	fake, root := linkProgram(t), t.TempDir()
+	fake, root := installFake(t), t.TempDir()
 	writeUsers(t, root)
-	asUser(t, stranger, nil, fake, fake, "at", "127.0.0.9:8881") // the service's name, and the lowest number
-	eventually(t, "the first listens", func() bool { return len(alive(t)) == 1 })
-	asUser(t, 4711, nil, fake, fake, "worker", fmt.Sprint(port))
-	eventually(t, "listens", func() bool { return listens(port) })
+	startAsUser(t, otherUID, nil, fake, fake, "at", "127.0.0.9:8881") // the service's name, and the lowest number
+	eventually(t, "the first listens", func() bool { return len(fakeProcesses(t)) == 1 })
+	startAsUser(t, 4711, nil, fake, fake, "worker", fmt.Sprint(testPort))
+	eventually(t, "listens", func() bool { return isListening(testPort) })
 	listener, err := net.Listen("tcp", "127.0.0.10:8881")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer listener.Close()
 
-	s, err := newProcess(Spec{Root: root, Start: []string{fake, "worker", fmt.Sprint(port)}, Default: "keylime", Port: port, PIDFile: "/run/fake.pid"})
+	s, err := newProcess(Spec{Root: root, Start: []string{fake, "worker", fmt.Sprint(testPort)}, Default: "keylime", Port: testPort, PIDFile: "/run/fake.pid"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -199,5 +199,5 @@ func TestStrangersBesideTheServiceStopNothing(t *testing.T) {
 	if err := s.Restart(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "listens again", func() bool { return listens(port) })
+	eventually(t, "listens again", func() bool { return isListening(testPort) })
 }

@@ -17,10 +17,10 @@ func AwaitsConnection(ctx context.Context, c Controller) bool {
 		return false
 	}
 	properties, err := unit.properties(ctx)
-	if err != nil || running(properties["ActiveState"]) {
+	if err != nil || isActiveState(properties["ActiveState"]) {
 		return false
 	}
-	return slices.ContainsFunc(of[[]string](properties, "TriggeredBy"), func(name string) bool {
+	return slices.ContainsFunc(propertyValue[[]string](properties, "TriggeredBy"), func(name string) bool {
 		trigger := &Unit{name: name, bus: unit.bus}
 		return strings.HasSuffix(name, ".socket") && trigger.Alive(ctx) == nil
 	})
@@ -38,5 +38,5 @@ func DescribeListener(port int) string {
 	if err != nil || len(processes) == 0 {
 		return fmt.Sprintf("the process on port %d", port)
 	}
-	return fmt.Sprintf("process %d (%s)", processes[0].pid, processes[0].command())
+	return fmt.Sprintf("process %d (%s)", processes[0].pid, processes[0].displayName())
 }

@@ -16,22 +16,22 @@ import (
 	godbus "github.com/godbus/dbus/v5"
 )
 
-// muteBus connects to a bus in memory, on which systemd never answers.
-func muteBus() (*godbus.Conn, error) {
-	ours, its := net.Pipe()
-	go serveMutely(its)
-	conn, err := godbus.NewConn(ours)
+// dialUnresponsiveBus connects to a bus in memory, on which systemd never answers.
+func dialUnresponsiveBus() (*godbus.Conn, error) {
+	client, server := net.Pipe()
+	go serveUnresponsiveBus(server)
+	conn, err := godbus.NewConn(client)
 	if err != nil {
 		return nil, err
 	}
 	return conn, conn.Auth([]godbus.Auth{godbus.AuthExternal("0")})
 }
 
-func serveMutely(conn net.Conn) {
+func serveUnresponsiveBus(conn net.Conn) {
 	in := bufio.NewReader(conn)
-	for _, answer := range []string{"REJECTED EXTERNAL\r\n", "OK 0\r\n"} {
+	for _, response := range []string{"REJECTED EXTERNAL\r\n", "OK 0\r\n"} {
 		_, _ = in.ReadString('\n')
-		_, _ = io.WriteString(conn, answer)
+		_, _ = io.WriteString(conn, response)
 	}
 	_, _ = in.ReadString('\n') // BEGIN
 	for call, err := godbus.DecodeMessage(in); err == nil; call, err = godbus.DecodeMessage(in) {
@@ -42,9 +42,9 @@ func serveMutely(conn net.Conn) {
 	}
 }
 
-func TestQuestionToAMuteSystemdEnds(t *testing.T) {
+func TestConditionCheckTimesOutIfSystemdHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		bus, err := dbus.NewConnection(muteBus)
+		bus, err := dbus.NewConnection(dialUnresponsiveBus)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -52,15 +52,15 @@ func TestQuestionToAMuteSystemdEnds(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
 		began := time.Now()
-		refused := (&Unit{name: "web.service", bus: bus}).refuses(ctx, "Conditions", []condition{{Name: "ConditionPathExists"}})
-		if took := time.Since(began); refused || took > 3*busTime {
-			t.Errorf("refused: %t, after %s", refused, took)
+		failed := (&Unit{name: "web.service", bus: bus}).conditionsFail(ctx, "Conditions", []condition{{Name: "ConditionPathExists"}})
+		if elapsed := time.Since(began); failed || elapsed > 3*busTimeout {
+			t.Errorf("refused: %t, after %s", failed, elapsed)
 		}
 	})
 }
 
-func TestShortRecordOfACommandIsSkipped(t *testing.T) {
-	if got := failedSince(map[string]any{"ExecStart": [][]any{{"/usr/bin/true"}}}, 0); got != "" {
+func TestLastFailedCommandSkipsTruncatedEntry(t *testing.T) {
+	if got := lastFailedCommand(map[string]any{"ExecStart": [][]any{{"/usr/bin/true"}}}, 0); got != "" {
 		t.Errorf("got %q", got)
 	}
 }

@@ -12,7 +12,7 @@ import (
 // two minutes at most. A run that an earlier call has left behind is awaited first, and does not count.
 func RunOutside(ctx context.Context, root string, command []string) error {
 	r := Reload{Command: command}
-	if err := r.Await(ctx, root, patient); err != nil {
+	if err := r.Await(ctx, root, reloadWaitTimeout); err != nil {
 		return err
 	}
 	_ = r.Outcome(ctx, root) // of that earlier run

@@ -12,56 +12,56 @@ import (
 	"time"
 )
 
-func TestLimitsOfAUnit(t *testing.T) {
-	got := jobTime(map[string]any{"TimeoutStartUSec": uint64(600_000_000), "TimeoutStopUSec": uint64(math.MaxUint64)})
-	if want := 10*time.Minute + endless + jobSlack; got != want {
+func TestJobAndStartTimeouts(t *testing.T) {
+	got := jobTimeout(map[string]any{"TimeoutStartUSec": uint64(600_000_000), "TimeoutStopUSec": uint64(math.MaxUint64)})
+	if want := 10*time.Minute + infiniteTimeoutCap + jobSlack; got != want {
 		t.Errorf("%v, not %v", got, want)
 	}
-	if got := Patience(t.Context(), Untouched{}); got != patience {
+	if got := Patience(t.Context(), Untouched{}); got != minStartTimeout {
 		t.Errorf("without a unit: %s", got)
 	}
 }
 
-// TestJobOutlivesADeadline: a caller's time ends no wait for a job, a caller who gives up
+// TestJobWaitIgnoresDeadlineButHonorsCancel: a caller's time ends no wait for a job, a caller who gives up
 // does.
-func TestJobOutlivesADeadline(t *testing.T) {
+func TestJobWaitIgnoresDeadlineButHonorsCancel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		short, cancel := context.WithTimeout(t.Context(), time.Second)
+		deadlineCtx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		ctx, release := withoutDeadline(short)
+		ctx, release := withoutDeadline(deadlineCtx)
 		defer release()
 		done := make(chan string, 1)
 		time.AfterFunc(time.Minute, func() { done <- "done" })
-		if result, err := (&Unit{}).await(ctx, 2*time.Minute, done); result != "done" || err != nil {
+		if result, err := (&Unit{}).awaitResult(ctx, 2*time.Minute, done); result != "done" || err != nil {
 			t.Errorf("%q, %v", result, err)
 		}
 
-		given, giveUp := context.WithCancel(t.Context())
-		ctx, release = withoutDeadline(given)
+		cancelableCtx, cancelWait := context.WithCancel(t.Context())
+		ctx, release = withoutDeadline(cancelableCtx)
 		defer release()
-		time.AfterFunc(time.Minute, giveUp)
-		if _, err := (&Unit{}).await(ctx, 2*time.Minute, done); !errors.Is(err, context.Canceled) {
+		time.AfterFunc(time.Minute, cancelWait)
+		if _, err := (&Unit{}).awaitResult(ctx, 2*time.Minute, done); !errors.Is(err, context.Canceled) {
 			t.Errorf("canceled: %v", err)
 		}
 	})
 }
 
-func TestWaiterIsToldOfWhatIsSlow(t *testing.T) {
+func TestAwaitReportsProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var told []time.Duration
+		var reported []time.Duration
 		ctx := WithWaiter(t.Context(), func(name string, waited time.Duration) {
 			if name != "a program" {
 				t.Errorf("waits for %q", name)
 			}
-			told = append(told, waited)
+			reported = append(reported, waited)
 		})
 		c := Untouched{What: "a program"}
 		wait := func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }
 		if err := Await(ctx, c, wait); !errors.Is(err, context.DeadlineExceeded) {
 			t.Error(err)
 		}
-		if want := []time.Duration{TellEvery, 2 * TellEvery, 3 * TellEvery, 4 * TellEvery, 5 * TellEvery}; !slices.Equal(told, want) {
-			t.Errorf("told after %v", told)
+		if want := []time.Duration{TellEvery, 2 * TellEvery, 3 * TellEvery, 4 * TellEvery, 5 * TellEvery}; !slices.Equal(reported, want) {
+			t.Errorf("told after %v", reported)
 		}
 		if err := Await(t.Context(), c, func(context.Context) error { return nil }); err != nil {
 			t.Error(err)

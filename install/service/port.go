@@ -20,16 +20,16 @@ func listeners(port int) ([]process, error) {
 	if err != nil || len(sockets) == 0 {
 		return nil, err
 	}
-	all, err := allProcesses()
-	return slices.DeleteFunc(all, func(p process) bool { return p.exiting() || !p.holds(sockets) }), err
+	processes, err := allProcesses()
+	return slices.DeleteFunc(processes, func(p process) bool { return p.exiting() || !p.holdsSocket(sockets) }), err
 }
 
-func (p process) holds(sockets map[string]bool) bool {
-	found, err := procfs.NewProc(p.pid)
+func (p process) holdsSocket(sockets map[string]bool) bool {
+	proc, err := procfs.NewProc(p.pid)
 	if err != nil {
 		return false
 	}
-	targets, _ := found.FileDescriptorTargets() //nolint:errcheck // it has ended, and holds nothing
+	targets, _ := proc.FileDescriptorTargets() //nolint:errcheck // it has ended, and holds nothing
 	return slices.ContainsFunc(targets, func(target string) bool { return sockets[target] })
 }
 

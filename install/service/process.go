@@ -25,11 +25,11 @@ import (
 
 // Process is a service that a configured command starts. It implements Controller.
 type Process struct {
-	spec      Spec // its Program names the service in a process list
-	runAs     account.Account
-	restarted bool
-	ran       bool   // before the first Restart
-	child     *child // what this Process started last
+	spec       Spec // its Program names the service in a process list
+	runAs      account.Account
+	restarted  bool
+	wasRunning bool   // before the first Restart
+	child      *child // what this Process started last
 }
 
 // child is a process that we started.
@@ -41,11 +41,11 @@ func newProcess(spec Spec) (*Process, error) {
 	if err := checkProgram("start", spec.Start); err != nil {
 		return nil, err
 	}
-	marker, err := markerOf(spec.Start)
+	name, err := programName(spec.Start)
 	if err != nil {
 		return nil, err
 	}
-	spec.Program, spec.PIDFile = marker, cmp.Or(spec.PIDFile, "/run/omen-agent/"+marker+".pid")
+	spec.Program, spec.PIDFile = name, cmp.Or(spec.PIDFile, "/run/omen-agent/"+name+".pid")
 	s := &Process{spec: spec}
 	s.runAs, err = s.lookUpAccount()
 	return s, err
@@ -54,12 +54,12 @@ func newProcess(spec Spec) (*Process, error) {
 // wrappers are programs that only start another one.
 var wrappers = []string{"env", "nice", "ionice", "nohup", "setpriv", "sh", "bash", "perl"}
 
-// markerOf returns the word by which a command is recognised in a process list.
-func markerOf(start []string) (string, error) {
-	for _, word := range start {
-		base := filepath.Base(word)
-		wrapped := slices.Contains(wrappers, base) || strings.HasPrefix(base, "python")
-		if !wrapped && !strings.HasPrefix(word, "-") && !strings.Contains(word, "=") {
+// programName returns the word by which a command is recognised in a process list.
+func programName(start []string) (string, error) {
+	for _, arg := range start {
+		base := filepath.Base(arg)
+		isWrapper := slices.Contains(wrappers, base) || strings.HasPrefix(base, "python")
+		if !isWrapper && !strings.HasPrefix(arg, "-") && !strings.Contains(arg, "=") {
 			return base, nil
 		}
 	}
@@ -70,37 +70,37 @@ func markerOf(start []string) (string, error) {
 // That user gets the key, and any user can listen on a free port under any name. So a process
 // counts only if it belongs to root, the caller or the default user.
 func (s *Process) lookUpAccount() (account.Account, error) {
-	book := account.Of(s.spec.Root)
+	users := account.Of(s.spec.Root)
 	if s.spec.User != "" {
-		return book.Find(s.spec.User)
+		return users.Find(s.spec.User)
 	}
-	usual, errUsual := book.Find(cmp.Or(s.spec.Default, fmt.Sprintf("%d:%d", os.Geteuid(), os.Getegid())))
-	running, failure := s.anyRunning()
+	defaultUser, defaultErr := users.Find(cmp.Or(s.spec.Default, fmt.Sprintf("%d:%d", os.Geteuid(), os.Getegid())))
+	running, failure := s.findRunningFast()
 	for _, p := range running {
 		uid, gid, err := p.owner()
-		if err == nil && (uid == 0 || uid == os.Geteuid() || errUsual == nil && uid == usual.UID) {
-			return book.ByUID(uid, gid), nil
+		if err == nil && (uid == 0 || uid == os.Geteuid() || defaultErr == nil && uid == defaultUser.UID) {
+			return users.ByUID(uid, gid), nil
 		}
 		if !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ESRCH) { // else it ended in between
 			err = cmp.Or(err, fmt.Errorf("process %d (%s) runs as unexpected user %d", p.pid, s.spec.Program, uid))
 			failure = errhint.Errorf("name the user: [certificate.service] user = …; or end the process", "%w", err)
 		}
 	}
-	return usual, cmp.Or(failure, errUsual)
+	return defaultUser, cmp.Or(failure, defaultErr)
 }
 
-// anyRunning is running, but skips the slow search by port if the pid file is valid.
-func (s *Process) anyRunning() ([]process, error) {
+// findRunningFast is running, but skips the slow search by port if the pid file is valid.
+func (s *Process) findRunningFast() ([]process, error) {
 	if p, ok := s.spec.fromPIDFile(); ok {
 		return []process{p}, nil
 	}
-	return s.running()
+	return s.findRunning()
 }
 
-// running returns the top processes of the service: the one in the pid file, and the ancestors of
+// findRunning returns the top processes of the service: the one in the pid file, and the ancestors of
 // the listeners on its port. Another program on the port is an error only if the service does not
 // run: it may listen at another address.
-func (s *Process) running() ([]process, error) {
+func (s *Process) findRunning() ([]process, error) {
 	holders, err := listeners(s.spec.Port)
 	if err != nil {
 		return nil, err
@@ -110,36 +110,36 @@ func (s *Process) running() ([]process, error) {
 
 // topProcesses is running for a given list of the port's listeners, which may have exited since.
 func (s *Process) topProcesses(holders []process) ([]process, error) {
-	var tops []process
+	var roots []process
 	if p, ok := s.spec.fromPIDFile(); ok {
-		tops = append(tops, p)
+		roots = append(roots, p)
 	}
-	var stranger error
+	var conflictErr error
 	for _, holder := range holders {
-		top, ok := climb(holder, s.spec.Program)
+		root, ok := topAncestor(holder, s.spec.Program)
 		if !ok {
 			// Inspect first: the result only counts if the process was not exiting by then.
-			if err := s.strange(holder); !holder.exitedSince() {
-				stranger = err
+			if err := s.portConflictError(holder); !holder.exitedSince() {
+				conflictErr = err
 			}
-		} else if !slices.ContainsFunc(tops, func(p process) bool { return p.pid == top.pid }) {
-			tops = append(tops, top)
+		} else if !slices.ContainsFunc(roots, func(p process) bool { return p.pid == root.pid }) {
+			roots = append(roots, root)
 		}
 	}
-	if len(tops) == 0 {
-		return nil, stranger
+	if len(roots) == 0 {
+		return nil, conflictErr
 	}
-	return tops, nil
+	return roots, nil
 }
 
-// strange returns the error for another program on the service's port.
-func (s *Process) strange(p process) error {
+// portConflictError returns the error for another program on the service's port.
+func (s *Process) portConflictError(p process) error {
 	if !p.inOurNamespaces() {
 		return errhint.Errorf("end it; or name the command that restarts it, or its container: [certificate.service] reload = …, and no start",
-			"port %d is held by process %d (%s), which is in other namespaces, as in a container", s.spec.Port, p.pid, p.command())
+			"port %d is held by process %d (%s), which is in other namespaces, as in a container", s.spec.Port, p.pid, p.displayName())
 	}
 	return errhint.Errorf("end it, or correct start or probe in [certificate.service]",
-		"port %d is held by process %d (%s), which is not %s", s.spec.Port, p.pid, p.command(), s.spec.Program)
+		"port %d is held by process %d (%s), which is not %s", s.spec.Port, p.pid, p.displayName(), s.spec.Program)
 }
 
 // trusts reports whether a process belongs to root or to the service's user.
@@ -157,25 +157,25 @@ func (s *Process) Account() account.Account { return s.runAs }
 // Environment returns what Restart passes on, and the names of the running process's variables,
 // which a Restart would drop. Their values may be secret.
 func (s *Process) Environment() []string {
-	all := environment(s.runAs)
-	running, _ := s.anyRunning() //nolint:errcheck // another program is of no interest
+	env := commandEnv(s.runAs)
+	running, _ := s.findRunningFast() //nolint:errcheck // another program is of no interest
 	for _, p := range running {
 		trusted := s.trusts(p)
-		for _, variable := range p.texts("environ") {
+		for _, variable := range p.readStrings("environ") {
 			if name, _, found := strings.Cut(variable, "="); found && trusted {
-				all = append(all, name+"=")
+				env = append(env, name+"=")
 			}
 		}
 	}
-	return all
+	return env
 }
 
 // Executables are the command, and what runs now.
 func (s *Process) Executables() []string {
 	paths := []string{s.spec.Start[0]}
-	running, _ := s.anyRunning() //nolint:errcheck // a stranger is none of ours
+	running, _ := s.findRunningFast() //nolint:errcheck // a stranger is none of ours
 	for _, p := range running {
-		if path, err := os.Readlink(p.file("exe")); err == nil {
+		if path, err := os.Readlink(p.procPath("exe")); err == nil {
 			paths = append(paths, path)
 		}
 	}
@@ -197,11 +197,11 @@ func (s *Process) checkStart() error {
 	if err := checkExecutable("/", s.runAs, s.spec.Start[0]); err != nil {
 		return err
 	}
-	running, err := s.anyRunning()
+	running, err := s.findRunningFast()
 	if err != nil {
 		return err
 	}
-	if err := s.label(running).check(); err != nil {
+	if err := s.currentLabel(running).check(); err != nil {
 		return err
 	}
 	log, err := openLog(s.logPath())
@@ -212,49 +212,49 @@ func (s *Process) checkStart() error {
 // Since is when the oldest of the service's processes was started: a worker that
 // outlived its parent has what the parent had read.
 func (s *Process) Since(context.Context) (time.Time, error) {
-	running, err := s.running()
+	running, err := s.findRunning()
 	if err != nil {
 		return time.Time{}, err
 	}
 	if len(running) == 0 {
-		return time.Time{}, s.notRunning()
+		return time.Time{}, s.notRunningError()
 	}
-	return slices.MinFunc(running, func(a, b process) int { return cmp.Compare(a.start, b.start) }).started()
+	return slices.MinFunc(running, func(a, b process) int { return cmp.Compare(a.startTicks, b.startTicks) }).startTime()
 }
 
-func (s *Process) notRunning() error { return fmt.Errorf("%s: %w", s.spec.Program, ErrNotRunning) }
+func (s *Process) notRunningError() error { return fmt.Errorf("%s: %w", s.spec.Program, ErrNotRunning) }
 
 // Started is always false: only units have start jobs.
 func (s *Process) Started(context.Context, Moment) (bool, error) { return false, nil }
 
 // Reload tells the service by a command or a signal. One that does not run is started.
-func (s *Process) Reload(ctx context.Context, how Reload) error {
-	if err := how.check(s.spec.Program); err != nil {
+func (s *Process) Reload(ctx context.Context, reload Reload) error {
+	if err := reload.check(s.spec.Program); err != nil {
 		return err
 	}
-	running, err := s.anyRunning()
+	running, err := s.findRunningFast()
 	if err != nil {
 		return err
 	}
-	if how.IsZero() || len(running) == 0 {
+	if reload.IsZero() || len(running) == 0 {
 		return s.Restart(ctx)
 	}
-	return (&Told{spec: s.spec}).Reload(ctx, how)
+	return (&Told{spec: s.spec}).Reload(ctx, reload)
 }
 
 // Restart stops the service and starts the configured command, confined as the service was. It never
 // reuses the command line or environment of a process: the process can have chosen them.
 func (s *Process) Restart(ctx context.Context) error {
-	running, err := s.running()
+	running, err := s.findRunning()
 	if err != nil {
 		return err
 	}
-	label := s.label(running)
+	label := s.currentLabel(running)
 	if err := label.check(); err != nil {
 		return fmt.Errorf("%s: %w", s.spec.Program, err)
 	}
 	if !s.restarted {
-		s.restarted, s.ran = true, len(running) > 0
+		s.restarted, s.wasRunning = true, len(running) > 0
 	}
 	if err := s.stop(ctx, running); err != nil {
 		return err
@@ -265,7 +265,7 @@ func (s *Process) Restart(ctx context.Context) error {
 // Restore restarts the service if it ran before the first Restart, and stops it otherwise.
 func (s *Process) Restore(ctx context.Context) error {
 	switch {
-	case s.ran:
+	case s.wasRunning:
 		return s.Restart(ctx)
 	case s.restarted:
 		return s.Stop(ctx)
@@ -275,7 +275,7 @@ func (s *Process) Restore(ctx context.Context) error {
 
 // Stop ends what runs of the service and starts nothing.
 func (s *Process) Stop(ctx context.Context) error {
-	running, err := s.running()
+	running, err := s.findRunning()
 	if err != nil {
 		return err
 	}
@@ -285,10 +285,10 @@ func (s *Process) Stop(ctx context.Context) error {
 func (s *Process) stop(ctx context.Context, running []process) error {
 	s.child = nil
 	if len(running) > 0 {
-		if err := s.saveLabel(s.label(running)); err != nil {
+		if err := s.saveLabel(s.currentLabel(running)); err != nil {
 			return err
 		}
-		if err := stop(ctx, running); err != nil {
+		if err := stopTree(ctx, running); err != nil {
 			return err
 		}
 		if err := s.checkStopped(); err != nil {
@@ -301,9 +301,9 @@ func (s *Process) stop(ctx context.Context, running []process) error {
 // checkStopped returns an error if a supervisor has started the service again. Other programs on
 // the port may have another address; if not, the next start fails and says so.
 func (s *Process) checkStopped() error {
-	left, err := listeners(s.spec.Port)
-	for _, p := range left {
-		if uid, _, err := p.owner(); err == nil && uid == s.runAs.UID && p.names(s.spec.Program) && p.inOurNamespaces() {
+	remaining, err := listeners(s.spec.Port)
+	for _, p := range remaining {
+		if uid, _, err := p.owner(); err == nil && uid == s.runAs.UID && p.runsProgram(s.spec.Program) && p.inOurNamespaces() {
 			return fmt.Errorf("port %d is still taken by process %d after %s was stopped", s.spec.Port, p.pid, s.spec.Program)
 		}
 	}
@@ -311,20 +311,20 @@ func (s *Process) checkStopped() error {
 }
 
 // start starts the command and writes the pid file.
-func (s *Process) start(ctx context.Context, l label) error {
+func (s *Process) start(ctx context.Context, l securityLabel) error {
 	log, err := openLog(s.logPath())
 	if err != nil {
 		return err
 	}
 	defer log.Close() // does nothing for nil
-	command, started := detached(s.spec.Start, s.runAs, log), new(child)
+	command, started := detachedCommand(s.spec.Start, s.runAs, log), new(child)
 	command.SysProcAttr.Credential = credential(s.runAs)
 	if err := l.confine(command.Start); err != nil {
 		return fmt.Errorf("start %s: %w", s.Name(), err)
 	}
 	pid, pidFile := command.Process.Pid, filepath.Join(s.spec.Root, s.spec.PIDFile)
 	err = writePIDFile(pidFile, pid) // the process runs either way, and must be reaped
-	if managed(s.spec.Root) {
+	if hasSystemd(s.spec.Root) {
 		moveToScope(ctx, s.Name(), pid) // before Wait frees the number
 	}
 	s.child = started
@@ -343,15 +343,15 @@ func writePIDFile(path string, pid int) error {
 }
 
 // credential returns the IDs for a child, nil if an unprivileged caller starts it as itself.
-func credential(who account.Account) *syscall.Credential {
-	if who.UID == os.Geteuid() && os.Geteuid() != 0 {
+func credential(acct account.Account) *syscall.Credential {
+	if acct.UID == os.Geteuid() && os.Geteuid() != 0 {
 		return nil
 	}
-	groups := make([]uint32, 0, len(who.Groups))
-	for _, group := range who.Groups {
+	groups := make([]uint32, 0, len(acct.Groups))
+	for _, group := range acct.Groups {
 		groups = append(groups, uint32(group))
 	}
-	return &syscall.Credential{Uid: uint32(who.UID), Gid: uint32(who.GID), Groups: groups}
+	return &syscall.Credential{Uid: uint32(acct.UID), Gid: uint32(acct.GID), Groups: groups}
 }
 
 func (s *Process) logPath() string {
@@ -381,19 +381,19 @@ func openLog(path string) (*os.File, error) {
 // Alive looks at the process that was started, else at the process list.
 func (s *Process) Alive(context.Context) error {
 	if s.child == nil {
-		running, err := s.anyRunning()
+		running, err := s.findRunningFast()
 		if err != nil {
 			return err
 		}
 		if len(running) == 0 {
-			return s.notRunning()
+			return s.notRunningError()
 		}
 	} else if exit := s.child.exit.Load(); exit != nil {
 		hint := "start it by hand and read what it says, or configure log in [certificate.service]"
 		if s.spec.Log != "" {
 			hint = "read the end of " + s.logPath()
 		}
-		return errhint.Errorf(hint, "%w: %s", s.notRunning(), exit)
+		return errhint.Errorf(hint, "%w: %s", s.notRunningError(), exit)
 	}
 	return nil
 }

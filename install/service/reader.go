@@ -34,7 +34,7 @@ func FindReader(ctx context.Context, root, unit, dir string) (Reader, error) {
 		return Reader{}, err
 	}
 	defer c.Close()
-	properties, err := propertiesOf(ctx, c)
+	properties, err := unitProperties(ctx, c)
 	if err != nil {
 		return Reader{}, err
 	}
@@ -42,7 +42,7 @@ func FindReader(ctx context.Context, root, unit, dir string) (Reader, error) {
 	if r.Dynamic && r.User.UID == 0 { // the unit is not running, so it has no user yet
 		r.User = account.Account{Name: "dynamic", UID: dynamicID, GID: dynamicID, Groups: r.User.Groups}
 	}
-	sources := append(credentialsOf(properties), pathsOf(properties["EnvironmentFiles"])...)
+	sources := append(credentialPaths(properties), propertyPaths(properties["EnvironmentFiles"])...)
 	r.BySystemd = slices.ContainsFunc(sources, func(source string) bool {
 		return strings.HasPrefix(strings.TrimPrefix(source, "/var")+"/", dir+"/") // /var/run is /run
 	})
@@ -53,11 +53,11 @@ func FindReader(ctx context.Context, root, unit, dir string) (Reader, error) {
 // that overrides file permissions.
 func isPrivileged(properties map[string]any) bool {
 	const overrides = 1<<unix.CAP_DAC_OVERRIDE | 1<<unix.CAP_DAC_READ_SEARCH
-	if of[uint64](properties, "AmbientCapabilities")&overrides != 0 || of[bool](properties, "PermissionsStartOnly") {
+	if propertyValue[uint64](properties, "AmbientCapabilities")&overrides != 0 || propertyValue[bool](properties, "PermissionsStartOnly") {
 		return true
 	}
 	for _, setting := range []string{"ExecStartPreEx", "ExecStartEx", "ExecStartPostEx"} {
-		for _, command := range of[[][]any](properties, setting) { // path, arguments, flags, and the last result
+		for _, command := range propertyValue[[][]any](properties, setting) { // path, arguments, flags, and the last result
 			if len(command) < 3 {
 				continue
 			}
@@ -72,7 +72,7 @@ func isPrivileged(properties map[string]any) bool {
 
 // CheckOpen opens a file below root as the unit's user, and within its AppArmor profile.
 func (r Reader) CheckOpen(root, name string) error {
-	if err := openAs(root, r.User, "", name, forReading, func(*os.File) error { return nil }); err != nil {
+	if err := openAs(root, r.User, "", name, readFlags, func(*os.File) error { return nil }); err != nil {
 		return err
 	}
 	return CheckProfile(root, r.User, r.profile, name)

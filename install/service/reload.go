@@ -37,8 +37,8 @@ type Reload struct {
 // IsZero reports that nothing is said.
 func (r Reload) IsZero() bool { return len(r.Command) == 0 && r.Signal == "" }
 
-// signals are those by which programs are told to read their files again.
-var signals = map[string]unix.Signal{"HUP": unix.SIGHUP, "USR1": unix.SIGUSR1, "USR2": unix.SIGUSR2}
+// reloadSignals are those by which programs are told to read their files again.
+var reloadSignals = map[string]unix.Signal{"HUP": unix.SIGHUP, "USR1": unix.SIGUSR1, "USR2": unix.SIGUSR2}
 
 // ErrNoReload means that a service must be restarted to read its files again.
 var ErrNoReload = errors.New("does not read its files again")
@@ -55,7 +55,7 @@ func (r Reload) check(program string) error {
 	case len(r.Command) > 0:
 		return checkProgram("reload command", r.Command)
 	}
-	if _, known := signals[r.Signal]; !known {
+	if _, ok := reloadSignals[r.Signal]; !ok {
 		return errhint.Errorf("use HUP, USR1 or USR2", "signal %q is not for a reload", r.Signal)
 	}
 	return nil
@@ -71,8 +71,8 @@ type Told struct {
 	user account.Account
 }
 
-// newTold returns the controller of a service that can be reloaded but not started.
-func newTold(spec Spec) (*Told, error) {
+// newReloadOnly returns the controller of a service that can be reloaded but not started.
+func newReloadOnly(spec Spec) (*Told, error) {
 	if err := spec.Reload.check(spec.Program); err != nil {
 		return nil, err
 	}
@@ -90,21 +90,21 @@ func newTold(spec Spec) (*Told, error) {
 func (t *Told) Account() account.Account { return t.user }
 
 // Reload runs the command, or signals the process in the pid file. The default is the Spec's way.
-func (t *Told) Reload(ctx context.Context, how Reload) error {
-	if how.IsZero() {
-		how = t.spec.Reload
+func (t *Told) Reload(ctx context.Context, reload Reload) error {
+	if reload.IsZero() {
+		reload = t.spec.Reload
 	}
-	if err := how.check(t.spec.Program); err != nil {
+	if err := reload.check(t.spec.Program); err != nil {
 		return err
 	}
-	if len(how.Command) > 0 {
-		return how.run(ctx, t.spec.Root)
+	if len(reload.Command) > 0 {
+		return reload.run(ctx, t.spec.Root)
 	}
 	p, found := t.spec.fromPIDFile()
 	if !found {
 		return errhint.Errorf("correct pid_file in [certificate.service]", "%s: %s names no process of it", t.spec.Program, t.spec.PIDFile)
 	}
-	return p.signal(signals[how.Signal])
+	return p.signal(reloadSignals[reload.Signal])
 }
 
 // Restart reloads: there is no other way.
@@ -124,7 +124,7 @@ func (t *Told) Startable(ctx context.Context, _ []string) error {
 // Since is not known where nothing tells which process it is.
 func (t *Told) Since(ctx context.Context) (time.Time, error) {
 	if p, found := t.spec.fromPIDFile(); found {
-		return p.started()
+		return p.startTime()
 	}
 	return t.Untouched.Since(ctx)
 }
@@ -148,13 +148,13 @@ func Observable(c Controller) bool {
 	return true
 }
 
-// A run is a reload command that was started. We never end it: it may have stopped a service and
+// A runRecord is a reload command that was started. We never end it: it may have stopped a service and
 // not yet started it. Later processes find it by its file, which a reboot removes.
-type run struct {
+type runRecord struct {
 	Began   time.Time `json:"began"`
 	Unit    string    `json:"unit,omitempty"`    // of systemd's that it runs as
-	Process identity  `json:"process,omitzero"`  // else
-	Parent  identity  `json:"parent,omitzero"`   // of the process: it notes how that ends
+	Process processID `json:"process,omitzero"`  // else
+	Parent  processID `json:"parent,omitzero"`   // of the process: it notes how that ends
 	Ended   bool      `json:"ended,omitempty"`   // noted by the parent
 	Failure string    `json:"failure,omitempty"` // noted by the parent, "" for none
 }
@@ -177,32 +177,32 @@ func (e *ReloadError) Error() string { return e.Err.Error() }
 // Unwrap returns the cause.
 func (e *ReloadError) Unwrap() error { return e.Err }
 
-// reloadFailed marks the error of a reload. It returns nil for nil.
-func reloadFailed(err error) error {
+// wrapReloadError marks the error of a reload. It returns nil for nil.
+func wrapReloadError(err error) error {
 	if err == nil {
 		return nil
 	}
 	return &ReloadError{Err: err}
 }
 
-// patient is how long Reload itself waits for a command. One that needs longer goes on, and
+// reloadWaitTimeout is how long Reload itself waits for a command. One that needs longer goes on, and
 // Reload returns an [UnfinishedError].
-const patient = 30 * time.Second
+const reloadWaitTimeout = 30 * time.Second
 
 // run runs the command as root, outside our environment and sandbox. If it was started before and
 // its [Reload.Outcome] was not collected, run waits for that one.
 func (r Reload) run(ctx context.Context, root string) error {
-	_, begun, err := r.file(root).read()
+	_, exists, err := r.runFile(root).read()
 	if err != nil {
 		return err
 	}
-	if !begun {
+	if !exists {
 		if err := r.start(ctx, root); err != nil {
-			r.file(root).remove()
-			return reloadFailed(fmt.Errorf("reload by %s: %w", r.Command[0], err))
+			r.runFile(root).remove()
+			return wrapReloadError(fmt.Errorf("reload by %s: %w", r.Command[0], err))
 		}
 	}
-	if err := r.Await(ctx, root, patient); err != nil {
+	if err := r.Await(ctx, root, reloadWaitTimeout); err != nil {
 		return err
 	}
 	return r.Outcome(ctx, root)
@@ -210,7 +210,7 @@ func (r Reload) run(ctx context.Context, root string) error {
 
 // start starts the command as a unit, or as a child if there is no systemd.
 func (r Reload) start(ctx context.Context, root string) error {
-	f := r.file(root)
+	f := r.runFile(root)
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -218,15 +218,15 @@ func (r Reload) start(ctx context.Context, root string) error {
 		return err
 	}
 	// Its output goes to a file, since a pipe would break when we end.
-	log, err := os.OpenFile(f.log(), os.O_CREATE|os.O_TRUNC|os.O_RDWR|os.O_APPEND|unix.O_NOFOLLOW, 0o600)
+	log, err := os.OpenFile(f.logPath(), os.O_CREATE|os.O_TRUNC|os.O_RDWR|os.O_APPEND|unix.O_NOFOLLOW, 0o600)
 	if err != nil {
 		return err
 	}
 	defer log.Close()
-	if managed(root) {
+	if hasSystemd(root) {
 		return r.startUnit(ctx, f, log)
 	}
-	return f.startChild(detached(r.Command, rootAccount(), log))
+	return f.startChild(detachedCommand(r.Command, rootAccount(), log))
 }
 
 // startChild starts a command, and records its start and its end.
@@ -234,14 +234,14 @@ func (f runFile) startChild(command *exec.Cmd) error {
 	if err := command.Start(); err != nil {
 		return err
 	}
-	began := run{Began: time.Now(), Process: identify(command.Process.Pid), Parent: identify(os.Getpid())}
-	err := f.write(began)
+	state := runRecord{Began: time.Now(), Process: identify(command.Process.Pid), Parent: identify(os.Getpid())}
+	err := f.write(state)
 	go func() {
-		if failed := command.Wait(); failed != nil {
-			began.Failure = failed.Error()
+		if waitErr := command.Wait(); waitErr != nil {
+			state.Failure = waitErr.Error()
 		}
-		began.Ended = true
-		if f.write(began) != nil {
+		state.Ended = true
+		if f.write(state) != nil {
 			f.remove() // else it would seem to run
 		}
 	}()
@@ -249,61 +249,61 @@ func (f runFile) startChild(command *exec.Cmd) error {
 }
 
 // Await waits until the command has ended. After the given time it returns an [UnfinishedError].
-func (r Reload) Await(ctx context.Context, root string, most time.Duration) error {
+func (r Reload) Await(ctx context.Context, root string, timeout time.Duration) error {
 	if len(r.Command) == 0 {
 		return nil
 	}
-	f := r.file(root)
-	now, there, err := f.read()
-	if !there {
+	f := r.runFile(root)
+	current, exists, err := f.read()
+	if !exists {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, most)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	waited := time.Since(now.Began).Truncate(TellEvery)
-	defer tellWhile(ctx, r.Command[0], waited)()
-	for pause := time.Millisecond; there; pause = min(2*pause, time.Second/2) {
-		if info, err := os.Lstat(f.log()); err == nil && info.Size() > maxLog {
-			_ = os.Truncate(f.log(), 0) // it is in memory, and only its end is shown
+	waited := time.Since(current.Began).Truncate(TellEvery)
+	defer reportProgressFrom(ctx, r.Command[0], waited)()
+	for pause := time.Millisecond; exists; pause = min(2*pause, time.Second/2) {
+		if info, err := os.Lstat(f.logPath()); err == nil && info.Size() > maxLogSize {
+			_ = os.Truncate(f.logPath(), 0) // it is in memory, and only its end is shown
 		}
-		switch ended, err := now.state(context.WithoutCancel(ctx)); {
+		switch ended, err := current.state(context.WithoutCancel(ctx)); {
 		case ended:
 			return nil
 		case err != nil:
 			return fmt.Errorf("cannot tell whether %s still runs: %w", r.Command[0], err)
 		case !sleep(ctx, pause):
-			return &UnfinishedError{Command: r.Command[0], Since: now.Began}
+			return &UnfinishedError{Command: r.Command[0], Since: current.Began}
 		}
-		now, there, err = f.read()
+		current, exists, err = f.read()
 	}
 	return err
 }
 
 // Outcome returns the failure of the command that ran last, if one is known, and forgets the run.
 func (r Reload) Outcome(ctx context.Context, root string) error {
-	f := r.file(root)
-	last, there, err := f.read()
-	if !there {
+	f := r.runFile(root)
+	last, exists, err := f.read()
+	if !exists {
 		return err
 	}
 	defer f.remove()
 	ctx = context.WithoutCancel(ctx)
 	_, err = last.state(ctx)
 	if last.Unit != "" && err != nil {
-		_ = withBus(ctx, func(bus *dbus.Conn) error { (&Unit{name: last.Unit, bus: bus}).forget(ctx); return nil })
+		_ = withBus(ctx, func(bus *dbus.Conn) error { (&Unit{name: last.Unit, bus: bus}).resetFailed(ctx); return nil })
 	}
 	if err != nil {
-		err = reloadFailed(fmt.Errorf("reload by %s: %w%s", r.Command[0], err, f.lastWords()))
+		err = wrapReloadError(fmt.Errorf("reload by %s: %w%s", r.Command[0], err, f.outputTail()))
 	}
 	return err
 }
 
 // state reports whether the command has ended, and then what was wrong with it.
-func (r run) state(ctx context.Context) (ended bool, err error) {
+func (r runRecord) state(ctx context.Context) (ended bool, err error) {
 	if r.Unit != "" {
-		ctx, cancel := context.WithTimeout(ctx, busTime)
+		ctx, cancel := context.WithTimeout(ctx, busTimeout)
 		defer cancel()
-		return endOf(ctx, r.Unit)
+		return unitResult(ctx, r.Unit)
 	}
 	if r.Failure != "" {
 		err = errors.New(r.Failure)
@@ -316,12 +316,12 @@ type runFile string
 
 // What there is of a run, in bytes.
 const (
-	maxRun   = 4 << 10
-	maxLog   = 1 << 20
-	maxShown = 512 // of its last words, in an error
+	maxRunRecordSize = 4 << 10
+	maxLogSize       = 1 << 20
+	maxOutputTail    = 512 // of its last words, in an error
 )
 
-func (r Reload) file(root string) runFile { return runFile(runPath(root, "reload", r.Command)) }
+func (r Reload) runFile(root string) runFile { return runFile(runPath(root, "reload", r.Command)) }
 
 // runPath returns where something about a command is kept until the next boot.
 func runPath(root, kind string, command []string) string {
@@ -329,53 +329,53 @@ func runPath(root, kind string, command []string) string {
 	return filepath.Join(root, "/run/omen-agent", fmt.Sprintf("%s-%x", kind, sum[:8]))
 }
 
-func (f runFile) record() string { return string(f) + ".json" }
-func (f runFile) log() string    { return string(f) + ".log" }
+func (f runFile) recordPath() string { return string(f) + ".json" }
+func (f runFile) logPath() string    { return string(f) + ".log" }
 
 // read returns the record of the last run. A missing or corrupt record means that there is no run.
-func (f runFile) read() (last run, there bool, err error) {
-	text, _, err := safefs.ReadVetted(f.record(), maxRun, onlyRootWrites)
+func (f runFile) read() (last runRecord, exists bool, err error) {
+	text, _, err := safefs.ReadVetted(f.recordPath(), maxRunRecordSize, checkRootOwned)
 	if record.Unreadable(err) {
 		return last, false, fmt.Errorf("cannot tell whether a reload command runs: %w", err)
 	}
-	there = err == nil && json.Unmarshal(text, &last) == nil
-	return last, there, nil
+	exists = err == nil && json.Unmarshal(text, &last) == nil
+	return last, exists, nil
 }
 
-func (f runFile) write(r run) error {
+func (f runFile) write(r runRecord) error {
 	text, err := json.Marshal(r)
 	if err != nil {
 		return err
 	}
-	return safefs.WriteFile(f.record(), text, 0o600)
+	return safefs.WriteFile(f.recordPath(), text, 0o600)
 }
 
 // remove removes the files of a run. The log stays while a process has it open, so that its memory
 // can be found; the next run empties it.
 func (f runFile) remove() {
-	_ = os.Remove(f.record()) // the next run replaces it
-	log, err := os.OpenFile(f.log(), os.O_RDWR|unix.O_NOFOLLOW, 0)
+	_ = os.Remove(f.recordPath()) // the next run replaces it
+	log, err := os.OpenFile(f.logPath(), os.O_RDWR|unix.O_NOFOLLOW, 0)
 	if err != nil {
 		return
 	}
 	defer log.Close()
 	if _, err := unix.FcntlInt(log.Fd(), unix.F_SETLEASE, unix.F_WRLCK); err == nil { // no other process has it open
-		_ = os.Remove(f.log())
+		_ = os.Remove(f.logPath())
 	}
 }
 
-// lastWords returns the end of the command's output as one printable line, for an error.
-func (f runFile) lastWords() string {
-	log, err := os.OpenFile(f.log(), os.O_RDONLY|unix.O_NOFOLLOW, 0)
+// outputTail returns the end of the command's output as one printable line, for an error.
+func (f runFile) outputTail() string {
+	log, err := os.OpenFile(f.logPath(), os.O_RDONLY|unix.O_NOFOLLOW, 0)
 	if err != nil {
 		return ""
 	}
 	defer log.Close()
-	_, _ = log.Seek(-maxShown, io.SeekEnd)   // a shorter log is read from its beginning
-	text, _ := safefs.ReadAll(log, maxShown) //nolint:errcheck // a part will do
+	_, _ = log.Seek(-maxOutputTail, io.SeekEnd)   // a shorter log is read from its beginning
+	text, _ := safefs.ReadAll(log, maxOutputTail) //nolint:errcheck // a part will do
 	spaced := strings.Join(strings.FieldsFunc(string(text), unicode.IsControl), " ")
-	if said := strings.TrimSpace(termsafe.Line(spaced)); said != "" {
-		return ": " + said
+	if line := strings.TrimSpace(termsafe.Line(spaced)); line != "" {
+		return ": " + line
 	}
 	return ""
 }

@@ -9,20 +9,20 @@ import (
 	"testing"
 )
 
-// TestUserOfAProcess: a process that has become another user for good has that one; one that can
+// TestProcessIDsRequirePermanentPrivilegeDrop: a process that has become another user for good has that one; one that can
 // go back to root has none.
-func TestUserOfAProcess(t *testing.T) {
-	for name, row := range map[string]struct {
-		become   []string
-		uid, gid int
-		err      error
+func TestProcessIDsRequirePermanentPrivilegeDrop(t *testing.T) {
+	for name, tc := range map[string]struct {
+		setprivArgs []string
+		uid, gid    int
+		err         error
 	}{
 		"root":                {nil, 0, 0, nil},
 		"its own user":        {[]string{"--reuid=4711", "--regid=4712", "--clear-groups"}, 4711, 4712, nil},
-		"root comes back":     {[]string{"--euid=4711"}, 0, 0, errMixed},
-		"the group goes back": {[]string{"--reuid=4711", "--egid=4712", "--clear-groups"}, 0, 0, errMixed},
+		"root comes back":     {[]string{"--euid=4711"}, 0, 0, errMixedIDs},
+		"the group goes back": {[]string{"--reuid=4711", "--egid=4712", "--clear-groups"}, 0, 0, errMixedIDs},
 	} {
-		command := exec.Command("setpriv", append(row.become, "sh", "-c", "echo; read line")...)
+		command := exec.Command("setpriv", append(tc.setprivArgs, "sh", "-c", "echo; read line")...)
 		out, errOut := command.StdoutPipe()
 		in, errIn := command.StdinPipe()
 		if err := errors.Join(errOut, errIn, command.Start()); err != nil {
@@ -32,7 +32,7 @@ func TestUserOfAProcess(t *testing.T) {
 			t.Fatalf("%s: %v", name, err)
 		}
 		uid, gid, err := process{pid: command.Process.Pid}.ids()
-		if uid != row.uid || gid != row.gid || !errors.Is(err, row.err) {
+		if uid != tc.uid || gid != tc.gid || !errors.Is(err, tc.err) {
 			t.Errorf("%s: %d:%d, %v", name, uid, gid, err)
 		}
 		if _, err := io.WriteString(in, "\n"); err != nil {

@@ -71,7 +71,7 @@ type Controller interface {
 	// was started after the moment. False is no start, or not known.
 	Started(ctx context.Context, after Moment) (bool, error)
 	// Reload has the service read its files again. It restarts one that cannot, or does not run.
-	Reload(ctx context.Context, how Reload) error
+	Reload(ctx context.Context, reload Reload) error
 	// Restart stops the service whole and starts it; one that did not run is
 	// started. It returns when the start is done, not when the service listens.
 	Restart(ctx context.Context) error
@@ -115,11 +115,11 @@ type Status struct {
 // A Controller of another program may have a method Status(context.Context) (Status,
 // error); where it has none, Alive tells Running from Stopped.
 func StatusOf(ctx context.Context, c Controller) (Status, error) {
-	switch known := c.(type) {
+	switch impl := c.(type) {
 	case interface {
 		Status(ctx context.Context) (Status, error)
 	}:
-		return known.Status(ctx)
+		return impl.Status(ctx)
 	case *Told, Untouched, *Untouched:
 		return Status{}, nil
 	}
@@ -138,7 +138,7 @@ var ErrNotFound = errors.New("no way to restart the service")
 
 // Find looks a service up: a loaded unit if systemd runs, else the configured command.
 func Find(ctx context.Context, spec Spec) (Controller, error) {
-	if managed(spec.Root) {
+	if hasSystemd(spec.Root) {
 		if unit, err := findUnit(ctx, spec); unit != nil || err != nil {
 			return unit, err
 		}
@@ -149,14 +149,14 @@ func Find(ctx context.Context, spec Spec) (Controller, error) {
 	case spec.Unit != "":
 		return nil, errhint.Errorf("configure start instead of unit", "unit %s: %w: systemd does not run here", spec.Unit, ErrNotFound)
 	case !spec.Reload.IsZero():
-		return newTold(spec)
+		return newReloadOnly(spec)
 	}
 	return nil, errhint.Errorf("name the unit, or the command that starts it: [certificate.service] unit = … or start = [\"/full/path/"+spec.Program+"\"]",
-		"%s: %w: %s", spec.Program, ErrNotFound, whatRuns(spec))
+		"%s: %w: %s", spec.Program, ErrNotFound, describeMissingService(spec))
 }
 
-// managed reports whether systemd manages the system at root (sd_booted(3)).
-func managed(root string) bool {
+// hasSystemd reports whether systemd manages the system at root (sd_booted(3)).
+func hasSystemd(root string) bool {
 	info, err := os.Lstat("/run/systemd/system")
 	return root == "/" && err == nil && info.IsDir()
 }
@@ -165,15 +165,15 @@ func managed(root string) bool {
 // TimeoutStartSec=, at least 55 s, half an hour for infinity. Without a unit, or when systemd
 // does not answer, it is 55 s.
 func Patience(ctx context.Context, c Controller) time.Duration {
-	properties, err := propertiesOf(ctx, c)
+	properties, err := unitProperties(ctx, c)
 	if err != nil || properties == nil {
-		return patience
+		return minStartTimeout
 	}
-	start := timeOf(properties["TimeoutStartUSec"])
-	if properties["Type"] == "oneshot" && start == endless {
-		return oneshot
+	start := usecToDuration(properties["TimeoutStartUSec"])
+	if properties["Type"] == "oneshot" && start == infiniteTimeoutCap {
+		return oneshotTimeout
 	}
-	return max(start, patience)
+	return max(start, minStartTimeout)
 }
 
 // A Moment is a time since the boot (CLOCK_MONOTONIC): clocks are set around a boot.
@@ -193,11 +193,11 @@ const TellEvery = 10 * time.Second
 // TellEvery, by another goroutine.
 type Waiter func(service string, waited time.Duration)
 
-type waiterKey struct{}
+type progressKey struct{}
 
 // WithWaiter returns a context in which tell hears of every service that is slow.
-func WithWaiter(ctx context.Context, tell Waiter) context.Context {
-	return context.WithValue(ctx, waiterKey{}, tell)
+func WithWaiter(ctx context.Context, report Waiter) context.Context {
+	return context.WithValue(ctx, progressKey{}, report)
 }
 
 // Await waits for a started service, at most for its Patience, and tells the Waiter of ctx.
@@ -209,23 +209,25 @@ func Await(ctx context.Context, c Controller, wait func(context.Context) error) 
 }
 
 // Tell tells the Waiter of ctx that a service is waited for, until stop is called.
-func Tell(ctx context.Context, c Controller) (stop func()) { return tellWhile(ctx, c.Name(), 0) }
+func Tell(ctx context.Context, c Controller) (stop func()) {
+	return reportProgressFrom(ctx, c.Name(), 0)
+}
 
-// tellWhile calls the Waiter of ctx, if it has one, until stop is called. It counts on from waited.
-func tellWhile(ctx context.Context, service string, waited time.Duration) (stop func()) {
-	tell, is := ctx.Value(waiterKey{}).(Waiter)
-	if !is {
+// reportProgressFrom calls the Waiter of ctx, if it has one, until stop is called. It counts on from waited.
+func reportProgressFrom(ctx context.Context, service string, waited time.Duration) (stop func()) {
+	report, ok := ctx.Value(progressKey{}).(Waiter)
+	if !ok {
 		return func() {}
 	}
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	var telling sync.WaitGroup
-	telling.Go(func() {
+	var wg sync.WaitGroup
+	wg.Go(func() {
 		for sleep(ctx, TellEvery) {
 			waited += TellEvery
-			tell(service, waited)
+			report(service, waited)
 		}
 	})
-	return func() { cancel(); telling.Wait() }
+	return func() { cancel(); wg.Wait() }
 }
 
 // sleep pauses, and returns false if ctx ends first.
@@ -238,16 +240,16 @@ func sleep(ctx context.Context, pause time.Duration) bool {
 	}
 }
 
-// propertiesOf returns the properties of a service's unit, nil if it has no unit.
-func propertiesOf(ctx context.Context, c Controller) (map[string]any, error) {
-	if u, is := c.(*Unit); is {
+// unitProperties returns the properties of a service's unit, nil if it has no unit.
+func unitProperties(ctx context.Context, c Controller) (map[string]any, error) {
+	if u, ok := c.(*Unit); ok {
 		return u.properties(ctx)
 	}
 	return nil, nil
 }
 
-// of returns a property, or the zero value if the unit has none of that name and type.
-func of[T any](properties map[string]any, name string) T {
+// propertyValue returns a property, or the zero value if the unit has none of that name and type.
+func propertyValue[T any](properties map[string]any, name string) T {
 	value, _ := properties[name].(T)
 	return value
 }
@@ -255,47 +257,47 @@ func of[T any](properties map[string]any, name string) T {
 // Masked returns an error if the unit of a service is masked. systemd then knows none of its
 // settings, not even its user.
 func Masked(ctx context.Context, c Controller) error {
-	properties, err := propertiesOf(ctx, c)
+	properties, err := unitProperties(ctx, c)
 	if properties["LoadState"] == "masked" {
-		return cannotUse(c.Name(), "masked")
+		return unusableUnitError(c.Name(), "masked")
 	}
 	return err
 }
 
 // Reloads reports whether a service is a running unit that can read its files without a restart.
-func Reloads(ctx context.Context, c Controller, how Reload) bool {
-	properties, err := propertiesOf(ctx, c)
-	return err == nil && canReload(properties, how)
+func Reloads(ctx context.Context, c Controller, reload Reload) bool {
+	properties, err := unitProperties(ctx, c)
+	return err == nil && canReload(properties, reload)
 }
 
-func canReload(properties map[string]any, how Reload) bool {
-	return running(properties["ActiveState"]) && (!how.IsZero() || properties["CanReload"] == true)
+func canReload(properties map[string]any, reload Reload) bool {
+	return isActiveState(properties["ActiveState"]) && (!reload.IsZero() || properties["CanReload"] == true)
 }
 
-// running reports whether a unit with this ActiveState serves.
-func running(state any) bool {
+// isActiveState reports whether a unit with this ActiveState serves.
+func isActiveState(state any) bool {
 	return state == "active" || state == "reloading" || state == "refreshing"
 }
 
 // HasDynamicUser reports that systemd makes the user of a service when it starts, and gives its
 // number to another one later: no file that lasts should belong to it.
 func HasDynamicUser(c Controller) bool {
-	u, is := c.(*Unit)
-	return is && u.dynamic
+	u, ok := c.(*Unit)
+	return ok && u.dynamic
 }
 
 // Credentials lists what systemd reads as root and hands to a unit's service at its start:
 // LoadCredential= and LoadCredentialEncrypted=. The service need not be able to read these
 // files, and a reload does not read them again.
 func Credentials(ctx context.Context, c Controller) ([]string, error) {
-	properties, err := propertiesOf(ctx, c)
-	return credentialsOf(properties), err
+	properties, err := unitProperties(ctx, c)
+	return credentialPaths(properties), err
 }
 
-func credentialsOf(properties map[string]any) []string {
+func credentialPaths(properties map[string]any) []string {
 	var paths []string
 	for _, setting := range []struct{ name, suffix string }{{"LoadCredential", ""}, {"LoadCredentialEncrypted", ".encrypted"}} {
-		for _, entry := range of[[][]any](properties, setting.name) { // a(ss): the name for the service, the source
+		for _, entry := range propertyValue[[][]any](properties, setting.name) { // a(ss): the name for the service, the source
 			source, _ := entry[len(entry)-1].(string)
 			if path.IsAbs(source) {
 				paths = append(paths, source)
@@ -311,28 +313,28 @@ func credentialsOf(properties map[string]any) []string {
 
 // RefreshesCredentials reports that systemd hands a unit's credentials over anew at each reload.
 func RefreshesCredentials(ctx context.Context, c Controller) bool {
-	properties, err := propertiesOf(ctx, c)
-	return err == nil && slices.Contains(of[[]string](properties, "RefreshOnReload"), "credentials")
+	properties, err := unitProperties(ctx, c)
+	return err == nil && slices.Contains(propertyValue[[]string](properties, "RefreshOnReload"), "credentials")
 }
 
 // States asks for units. There are none where systemd does not run.
-func States(ctx context.Context, names []string) (all []State, err error) {
+func States(ctx context.Context, names []string) (states []State, err error) {
 	err = withBus(ctx, func(bus *dbus.Conn) error {
 		for _, name := range names {
 			properties, err := (&Unit{name: name, bus: bus}).properties(ctx)
 			if err != nil {
 				return err
 			}
-			all = append(all, stateOf(name, properties))
+			states = append(states, parseState(name, properties))
 		}
 		return nil
 	})
-	return all, err
+	return states, err
 }
 
 // withBus calls do with a connection to systemd. It does nothing if systemd does not run.
-func withBus(ctx context.Context, do func(*dbus.Conn) error) error {
-	if !managed("/") {
+func withBus(ctx context.Context, fn func(*dbus.Conn) error) error {
+	if !hasSystemd("/") {
 		return nil
 	}
 	bus, err := connect(ctx)
@@ -340,7 +342,7 @@ func withBus(ctx context.Context, do func(*dbus.Conn) error) error {
 		return fmt.Errorf("connect to systemd: %w", err)
 	}
 	defer bus.Close()
-	return do(bus)
+	return fn(bus)
 }
 
 // Untouched is a program that notices new files by itself; we never reload, stop or start it. It
@@ -348,13 +350,13 @@ func withBus(ctx context.Context, do func(*dbus.Conn) error) error {
 type Untouched struct {
 	What   string
 	Reader *account.Account // its user; nil is root. A pointer, since values are compared
-	idle
+	noopController
 }
 
 // Account is Reader.
 func (u Untouched) Account() account.Account {
 	if u.Reader == nil || u.Reader.UID == 0 {
-		return u.idle.Account()
+		return u.noopController.Account()
 	}
 	return *u.Reader
 }
@@ -367,19 +369,19 @@ func (u Untouched) Since(context.Context) (time.Time, error) {
 	return time.Time{}, errors.New(u.What + ": no process is known")
 }
 
-// idle implements the methods of Controller that do nothing. Only a probe shows if such a program
+// noopController implements the methods of Controller that do nothing. Only a probe shows if such a program
 // runs.
-type idle struct{}
+type noopController struct{}
 
-func (idle) Account() account.Account                      { return rootAccount() }
-func (idle) Environment() []string                         { return nil }
-func (idle) Executables() []string                         { return nil }
-func (idle) Startable(context.Context, []string) error     { return nil }
-func (idle) Started(context.Context, Moment) (bool, error) { return false, nil }
-func (idle) Reload(context.Context, Reload) error          { return nil }
-func (idle) Restart(context.Context) error                 { return nil }
-func (idle) Restore(context.Context) error                 { return nil }
-func (idle) Stop(context.Context) error                    { return nil }
-func (idle) Alive(context.Context) error                   { return nil }
-func (idle) Close()                                        {}
-func rootAccount() account.Account                         { return account.Account{Name: "root", Home: "/root"} }
+func (noopController) Account() account.Account                      { return rootAccount() }
+func (noopController) Environment() []string                         { return nil }
+func (noopController) Executables() []string                         { return nil }
+func (noopController) Startable(context.Context, []string) error     { return nil }
+func (noopController) Started(context.Context, Moment) (bool, error) { return false, nil }
+func (noopController) Reload(context.Context, Reload) error          { return nil }
+func (noopController) Restart(context.Context) error                 { return nil }
+func (noopController) Restore(context.Context) error                 { return nil }
+func (noopController) Stop(context.Context) error                    { return nil }
+func (noopController) Alive(context.Context) error                   { return nil }
+func (noopController) Close()                                        {}
+func rootAccount() account.Account                                   { return account.Account{Name: "root", Home: "/root"} }

@@ -36,24 +36,24 @@ func (u *Unit) Startable(ctx context.Context, paths []string) error {
 	if err != nil {
 		return err
 	}
-	if state := of[string](properties, "LoadState"); state != "loaded" {
-		return cannotUse(u.name, state)
+	if state := propertyValue[string](properties, "LoadState"); state != "loaded" {
+		return unusableUnitError(u.name, state)
 	}
 	if err := u.checkPrograms(properties); err != nil {
 		return errhint.Errorf(termsafe.Command("systemctl", "cat", u.name)+" shows ExecStart; after a change: systemctl daemon-reload", "unit %s: %w: %w", u.name, ErrCannotStart, err)
 	}
-	handed := credentialsOf(properties)
+	credentials := credentialPaths(properties)
 	for _, name := range paths {
-		if slices.ContainsFunc(handed, func(source string) bool { return isBelow(name, source) }) {
+		if slices.ContainsFunc(credentials, func(source string) bool { return isBelow(name, source) }) {
 			continue // systemd reads it outside of the sandbox
 		}
-		if by := hiddenBy(properties, name); by != "" {
-			return errhint.Errorf("add BindReadOnlyPaths="+name+" to the unit, or remove it from "+by, "unit %s: %w: %s hides %s", u.name, ErrCannotStart, by, name)
+		if setting := hiddenBy(properties, name); setting != "" {
+			return errhint.Errorf("add BindReadOnlyPaths="+name+" to the unit, or remove it from "+setting, "unit %s: %w: %s hides %s", u.name, ErrCannotStart, setting, name)
 		}
 	}
-	for _, refused := range []string{"RefuseManualStart", "RefuseManualStop"} {
-		if properties[refused] == true {
-			return HeldError{errhint.Errorf("remove "+refused+"= from the unit", "unit %s: %w: %s is set", u.name, ErrCannotStart, refused)}
+	for _, setting := range []string{"RefuseManualStart", "RefuseManualStop"} {
+		if properties[setting] == true {
+			return HeldError{errhint.Errorf("remove "+setting+"= from the unit", "unit %s: %w: %s is set", u.name, ErrCannotStart, setting)}
 		}
 	}
 	return u.checkConditions(ctx, properties)
@@ -62,34 +62,34 @@ func (u *Unit) Startable(ctx context.Context, paths []string) error {
 // checkPrograms checks that the unit's user may execute its programs. It skips a unit with another
 // root directory, whose paths are not ours.
 func (u *Unit) checkPrograms(properties map[string]any) error {
-	if elsewhere(properties) != "" {
+	if alternateRootSetting(properties) != "" {
 		return nil
 	}
-	commands := of[[][]any](properties, "ExecStartEx") // path, arguments, flags, times and results of the last run
+	commands := propertyValue[[][]any](properties, "ExecStartEx") // path, arguments, flags, times and results of the last run
 	if len(commands) == 0 {
 		return errors.New("it has no ExecStart=")
 	}
 	for _, command := range commands {
 		program, _ := command[0].(string)
 		flags, _ := command[2].([]string)
-		who := u.account
+		acct := u.account
 		if slices.Contains(flags, "privileged") || slices.Contains(flags, "no-setuid") {
-			who.UID = 0
+			acct.UID = 0
 		}
 		if slices.Contains(flags, "ignore-failure") || !path.IsAbs(program) {
 			continue
 		}
-		if err := checkExecutable("/", who, program); err != nil {
+		if err := checkExecutable("/", acct, program); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// elsewhere names the setting by which a unit has another root.
-func elsewhere(properties map[string]any) string {
+// alternateRootSetting names the setting by which a unit has another root.
+func alternateRootSetting(properties map[string]any) string {
 	for _, name := range []string{"RootDirectory", "RootImage"} {
-		if of[string](properties, name) != "" {
+		if propertyValue[string](properties, name) != "" {
 			return name
 		}
 	}
@@ -99,33 +99,33 @@ func elsewhere(properties map[string]any) string {
 // hiddenBy names the setting of a sandbox that keeps a path from the service, ""
 // for none (systemd.exec(5), "Sandboxing"). What only makes it read-only does not.
 func hiddenBy(properties map[string]any, name string) string {
-	if boundIn(properties, name) {
+	if isBindMounted(properties, name) {
 		return ""
 	}
-	if by := elsewhere(properties); by != "" {
-		return by
+	if rootSetting := alternateRootSetting(properties); rootSetting != "" {
+		return rootSetting
 	}
-	hides := map[string][]string{
-		"InaccessiblePaths": pathsOf(properties["InaccessiblePaths"]), "TemporaryFileSystem": pathsOf(properties["TemporaryFileSystem"]),
+	hiddenPaths := map[string][]string{
+		"InaccessiblePaths": propertyPaths(properties["InaccessiblePaths"]), "TemporaryFileSystem": propertyPaths(properties["TemporaryFileSystem"]),
 	}
 	if home := properties["ProtectHome"]; home == "yes" || home == "tmpfs" {
-		hides["ProtectHome"] = []string{"/home", "/root", "/run/user"}
+		hiddenPaths["ProtectHome"] = []string{"/home", "/root", "/run/user"}
 	}
 	if properties["PrivateTmp"] == true {
-		hides["PrivateTmp"] = []string{"/tmp", "/var/tmp"}
+		hiddenPaths["PrivateTmp"] = []string{"/tmp", "/var/tmp"}
 	}
-	for _, setting := range slices.Sorted(maps.Keys(hides)) {
-		if slices.ContainsFunc(hides[setting], func(folder string) bool { return isBelow(name, folder) }) {
+	for _, setting := range slices.Sorted(maps.Keys(hiddenPaths)) {
+		if slices.ContainsFunc(hiddenPaths[setting], func(dir string) bool { return isBelow(name, dir) }) {
 			return setting
 		}
 	}
 	return ""
 }
 
-// boundIn reports that a path is bound into the sandbox.
-func boundIn(properties map[string]any, name string) bool {
+// isBindMounted reports that a path is bound into the sandbox.
+func isBindMounted(properties map[string]any, name string) bool {
 	for _, setting := range []string{"BindPaths", "BindReadOnlyPaths"} {
-		for _, bind := range of[[][]any](properties, setting) { // source, destination, whether it may be missing, flags
+		for _, bind := range propertyValue[[][]any](properties, setting) { // source, destination, whether it may be missing, flags
 			if destination, _ := bind[1].(string); destination != "" && isBelow(name, destination) {
 				return true
 			}
@@ -134,9 +134,9 @@ func boundIn(properties map[string]any, name string) bool {
 	return false
 }
 
-func isBelow(name, folder string) bool {
-	folder = path.Clean(folder)
-	return name == folder || folder == "/" || strings.HasPrefix(name, folder+"/")
+func isBelow(name, dir string) bool {
+	dir = path.Clean(dir)
+	return name == dir || dir == "/" || strings.HasPrefix(name, dir+"/")
 }
 
 // condition is a Condition…= or Assert…= of a unit, in systemd's own form: (sbbs).
@@ -148,12 +148,12 @@ type condition struct {
 }
 
 func (c condition) String() string {
-	signs := map[bool]string{true: "|"}[c.Triggers] + map[bool]string{true: "!"}[c.Negated]
-	return c.Name + "=" + signs + c.Parameter
+	prefix := map[bool]string{true: "|"}[c.Triggers] + map[bool]string{true: "!"}[c.Negated]
+	return c.Name + "=" + prefix + c.Parameter
 }
 
-// conditionsOf reads Conditions or Asserts, a(sbbsi), as groups of which each must hold.
-func conditionsOf(property [][]any) (groups [][]condition) {
+// groupConditions reads Conditions or Asserts, a(sbbsi), as groups of which each must hold.
+func groupConditions(property [][]any) (groups [][]condition) {
 	var triggers []condition
 	for _, entry := range property {
 		var c condition
@@ -175,13 +175,13 @@ func conditionsOf(property [][]any) (groups [][]condition) {
 // checkConditions returns an error for a running unit whose conditions no longer hold, for example
 // because of a maintenance flag file.
 func (u *Unit) checkConditions(ctx context.Context, properties map[string]any) error {
-	if !running(properties["ActiveState"]) {
+	if !isActiveState(properties["ActiveState"]) {
 		return nil
 	}
 	var unmet []string
 	for _, name := range []string{"Conditions", "Asserts"} {
-		for _, group := range conditionsOf(of[[][]any](properties, name)) {
-			if u.refuses(ctx, name, group) {
+		for _, group := range groupConditions(propertyValue[[][]any](properties, name)) {
+			if u.conditionsFail(ctx, name, group) {
 				unmet = append(unmet, strings.Trim(fmt.Sprint(group), "[]"))
 			}
 		}
@@ -193,17 +193,17 @@ func (u *Unit) checkConditions(ctx context.Context, properties map[string]any) e
 		"unit %s: %w: systemd would not start it with %s", u.name, ErrCannotStart, strings.Join(unmet, " "))}
 }
 
-// refuses reports that systemd would not start a unit for these conditions. It asks by an empty
+// conditionsFail reports that systemd would not start a unit for these conditions. It asks by an empty
 // slice that has them: our own sandbox would give another answer.
-func (u *Unit) refuses(ctx context.Context, name string, conditions []condition) bool {
-	question := transientUnit(u.bus, "omenask", ".slice")
-	defer question.discard(ctx)
-	result := question.create(ctx, dbus.PropDescription(fmt.Sprintf("%s of %s, for a renewal", name, u.name)),
-		setting("DefaultDependencies", false), setting(name, conditions))
+func (u *Unit) conditionsFail(ctx context.Context, name string, conditions []condition) bool {
+	slice := newTransientUnit(u.bus, "omenask", ".slice")
+	defer slice.discard(ctx)
+	result := slice.create(ctx, dbus.PropDescription(fmt.Sprintf("%s of %s, for a renewal", name, u.name)),
+		newProperty("DefaultDependencies", false), newProperty(name, conditions))
 	if result != "done" {
 		return result == "assert"
 	}
-	ctx, cancel := context.WithTimeout(ctx, busTime)
+	ctx, cancel := context.WithTimeout(ctx, busTimeout)
 	defer cancel()
-	return errors.Is(question.Alive(ctx), ErrNotRunning)
+	return errors.Is(slice.Alive(ctx), ErrNotRunning)
 }

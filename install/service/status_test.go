@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-func TestActivityOfAUnit(t *testing.T) {
-	for _, c := range []struct {
+func TestUnitStatus(t *testing.T) {
+	for _, tc := range []struct {
 		active, job string
 		want        Activity
 	}{
@@ -30,46 +30,46 @@ func TestActivityOfAUnit(t *testing.T) {
 		{"deactivating", "stop", Stopped},
 		{"maintenance", "", Stopped}, // its folders are being cleaned
 	} {
-		got := statusOf(map[string]any{"ActiveState": c.active, "UnitFileState": "enabled"}, c.job)
-		if got != (Status{Activity: c.want, Enabled: true}) {
-			t.Errorf("%s with job %q: %+v", c.active, c.job, got)
+		got := unitStatus(map[string]any{"ActiveState": tc.active, "UnitFileState": "enabled"}, tc.job)
+		if got != (Status{Activity: tc.want, Enabled: true}) {
+			t.Errorf("%s with job %q: %+v", tc.active, tc.job, got)
 		}
 	}
 }
 
 var _ = map[Untouched]bool{} // other programs compare them
 
-// byAlive is a Controller of another program.
-type byAlive struct {
+// aliveOnlyController is a Controller of another program.
+type aliveOnlyController struct {
 	Untouched
 	err error
 }
 
-func (b byAlive) Alive(context.Context) error { return b.err }
+func (b aliveOnlyController) Alive(context.Context) error { return b.err }
 
-// asked is one that says more.
-type asked struct{ byAlive }
+// statusController is one that says more.
+type statusController struct{ aliveOnlyController }
 
-func (asked) Status(context.Context) (Status, error) {
+func (statusController) Status(context.Context) (Status, error) {
 	return Status{Activity: Failed, Enabled: true}, nil
 }
 
 func TestStatusWithoutUnit(t *testing.T) {
-	broken := errors.New("cannot be asked")
-	for _, c := range []struct {
+	errQuery := errors.New("cannot be asked")
+	for _, tc := range []struct {
 		controller Controller
 		want       Status
 		err        error
 	}{
 		{Untouched{}, Status{}, nil},
 		{&Told{}, Status{}, nil},
-		{byAlive{}, Status{Activity: Running}, nil},
-		{byAlive{err: fmt.Errorf("it: %w", ErrNotRunning)}, Status{Activity: Stopped}, nil},
-		{byAlive{err: broken}, Status{}, broken},
-		{asked{}, Status{Activity: Failed, Enabled: true}, nil},
+		{aliveOnlyController{}, Status{Activity: Running}, nil},
+		{aliveOnlyController{err: fmt.Errorf("it: %w", ErrNotRunning)}, Status{Activity: Stopped}, nil},
+		{aliveOnlyController{err: errQuery}, Status{}, errQuery},
+		{statusController{}, Status{Activity: Failed, Enabled: true}, nil},
 	} {
-		if got, err := StatusOf(t.Context(), c.controller); got != c.want || !errors.Is(err, c.err) {
-			t.Errorf("%T: %+v, %v", c.controller, got, err)
+		if got, err := StatusOf(t.Context(), tc.controller); got != tc.want || !errors.Is(err, tc.err) {
+			t.Errorf("%T: %+v, %v", tc.controller, got, err)
 		}
 	}
 }

@@ -15,10 +15,10 @@ import (
 
 // connect opens a connection that outlives ctx, since a restart may have to be taken back.
 func connect(ctx context.Context) (*dbus.Conn, error) {
-	lasting, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	release := context.AfterFunc(ctx, cancel)
-	bus, err := dbus.NewWithContext(lasting)
-	if release() {
+	detachedCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	stop := context.AfterFunc(ctx, cancel)
+	bus, err := dbus.NewWithContext(detachedCtx)
+	if stop() {
 		return bus, err
 	}
 	if err == nil {
@@ -36,27 +36,27 @@ func (u *Unit) properties(ctx context.Context) (map[string]any, error) {
 	return properties, nil
 }
 
-// property reads one property of org.freedesktop.systemd1.Unit.
-func property[T any](ctx context.Context, u *Unit, name string) (value T, err error) {
-	found, err := u.bus.GetUnitPropertyContext(ctx, u.name, name)
+// readProperty reads one property of org.freedesktop.systemd1.Unit.
+func readProperty[T any](ctx context.Context, u *Unit, name string) (value T, err error) {
+	prop, err := u.bus.GetUnitPropertyContext(ctx, u.name, name)
 	if err != nil {
 		return value, fmt.Errorf("unit %s: %w", u.name, err)
 	}
-	value, _ = found.Value.Value().(T)
+	value, _ = prop.Value.Value().(T)
 	return value, nil
 }
 
-func (u *Unit) active(ctx context.Context) (string, error) {
-	return property[string](ctx, u, "ActiveState")
+func (u *Unit) activeState(ctx context.Context) (string, error) {
+	return readProperty[string](ctx, u, "ActiveState")
 }
 
-// jobOf reads the number of a unit's job, 0 for none, out of its property Job.
-func jobOf(property any) uint32 {
-	var number uint32
+// jobID reads the number of a unit's job, 0 for none, out of its property Job.
+func jobID(property any) uint32 {
+	var id uint32
 	if job, _ := property.([]any); len(job) > 0 {
-		number, _ = job[0].(uint32)
+		id, _ = job[0].(uint32)
 	}
-	return number
+	return id
 }
 
 // State is a unit as systemd has it (org.freedesktop.systemd1(5)).
@@ -81,49 +81,49 @@ type State struct {
 func ActiveUnits(ctx context.Context, names []string) (active []string, err error) {
 	states, err := States(ctx, names)
 	for _, s := range states {
-		if running(s.Active) || s.Active == "activating" {
+		if isActiveState(s.Active) || s.Active == "activating" {
 			active = append(active, s.Name)
 		}
 	}
 	return active, err
 }
 
-func stateOf(name string, p map[string]any) State {
+func parseState(name string, p map[string]any) State {
 	return State{
-		Name: name, Load: of[string](p, "LoadState"), Active: of[string](p, "ActiveState"), Sub: of[string](p, "SubState"),
-		Result: of[string](p, "Result"), Restarts: of[uint32](p, "NRestarts"), PID: of[uint32](p, "MainPID"),
-		Enabled: enabled(p), Stale: of[bool](p, "NeedDaemonReload"), Writable: pathsOf(p["ReadWritePaths"]),
-		Environment: of[[]string](p, "Environment"), Since: timestamp(p, "ActiveEnterTimestamp"), Changed: changed(p),
+		Name: name, Load: propertyValue[string](p, "LoadState"), Active: propertyValue[string](p, "ActiveState"), Sub: propertyValue[string](p, "SubState"),
+		Result: propertyValue[string](p, "Result"), Restarts: propertyValue[uint32](p, "NRestarts"), PID: propertyValue[uint32](p, "MainPID"),
+		Enabled: isEnabled(p), Stale: propertyValue[bool](p, "NeedDaemonReload"), Writable: propertyPaths(p["ReadWritePaths"]),
+		Environment: propertyValue[[]string](p, "Environment"), Since: timestamp(p, "ActiveEnterTimestamp"), Changed: stateChangeTime(p),
 	}
 }
 
-// changed returns when the state changed last, corrected if the clock was set forward since.
-func changed(p map[string]any) time.Time {
-	then := timestamp(p, "StateChangeTimestamp")
-	byNow := time.Now().Add(time.Duration(momentOf(p["StateChangeTimestampMonotonic"]) - Now()))
-	if !then.IsZero() && byNow.After(then) {
-		return byNow
+// stateChangeTime returns when the state changed last, corrected if the clock was set forward since.
+func stateChangeTime(p map[string]any) time.Time {
+	recorded := timestamp(p, "StateChangeTimestamp")
+	corrected := time.Now().Add(time.Duration(monotonicTimestamp(p["StateChangeTimestampMonotonic"]) - Now()))
+	if !recorded.IsZero() && corrected.After(recorded) {
+		return corrected
 	}
-	return then
+	return recorded
 }
 
 // timestamp reads a time of the wall clock; the zero time means never.
 func timestamp(p map[string]any, name string) time.Time {
-	if since := of[uint64](p, name); since > 0 {
-		return time.UnixMicro(int64(since))
+	if usec := propertyValue[uint64](p, name); usec > 0 {
+		return time.UnixMicro(int64(usec))
 	}
 	return time.Time{}
 }
 
-// momentOf reads a time of the monotonic clock.
-func momentOf(property any) Moment { return Moment(timeOf(property)) }
+// monotonicTimestamp reads a time of the monotonic clock.
+func monotonicTimestamp(property any) Moment { return Moment(usecToDuration(property)) }
 
-func enabled(p map[string]any) bool {
-	return strings.HasPrefix(of[string](p, "UnitFileState"), "enabled") || len(of[[]string](p, "WantedBy")) > 0 || len(of[[]string](p, "RequiredBy")) > 0
+func isEnabled(p map[string]any) bool {
+	return strings.HasPrefix(propertyValue[string](p, "UnitFileState"), "enabled") || len(propertyValue[[]string](p, "WantedBy")) > 0 || len(propertyValue[[]string](p, "RequiredBy")) > 0
 }
 
-// pathsOf reads a list of paths, or of structures that begin with one.
-func pathsOf(property any) []string {
+// propertyPaths reads a list of paths, or of structures that begin with one.
+func propertyPaths(property any) []string {
 	var paths []string
 	switch entries := property.(type) {
 	case []string:

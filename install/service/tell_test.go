@@ -16,20 +16,20 @@ import (
 	"funlab.casa/omen/install/account"
 )
 
-// script makes an executable file.
-func script(t *testing.T, text string) string {
+// writeScript makes an executable file.
+func writeScript(t *testing.T, text string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "script")
 	writeFile(t, path, "#!/bin/sh\n"+text, 0o755)
 	return path
 }
 
-func TestReloadsThatCannotBe(t *testing.T) {
-	plain := filepath.Join(t.TempDir(), "plain")
-	writeFile(t, plain, "text", 0o644)
-	for name, c := range map[string]struct {
+func TestInvalidReloadIsRejected(t *testing.T) {
+	notExecutable := filepath.Join(t.TempDir(), "plain")
+	writeFile(t, notExecutable, "text", 0o644)
+	for name, tc := range map[string]struct {
 		program string
-		how     Reload
+		reload  Reload
 	}{
 		"Keylime by a signal":  {"keylime_verifier", Reload{Signal: "HUP"}},
 		"Keylime by a command": {"keylime_verifier.service", Reload{Command: []string{"/bin/true"}}},
@@ -37,13 +37,13 @@ func TestReloadsThatCannotBe(t *testing.T) {
 		"a signal that ends":   {"nginx", Reload{Signal: "TERM"}},
 		"a number":             {"nginx", Reload{Signal: "1"}},
 		"not absolute":         {"nginx", Reload{Command: []string{"nginx", "-s", "reload"}}},
-		"not executable":       {"nginx", Reload{Command: []string{plain}}},
+		"not executable":       {"nginx", Reload{Command: []string{notExecutable}}},
 		"not there":            {"nginx", Reload{Command: []string{"/nonexistent"}}},
 	} {
-		if err := c.how.check(c.program); err == nil {
+		if err := tc.reload.check(tc.program); err == nil {
 			t.Errorf("%s is accepted", name)
 		}
-		if _, err := Find(t.Context(), Spec{Root: t.TempDir(), Program: c.program, Reload: c.how}); err == nil {
+		if _, err := Find(t.Context(), Spec{Root: t.TempDir(), Program: tc.program, Reload: tc.reload}); err == nil {
 			t.Errorf("%s is found", name)
 		}
 	}
@@ -52,25 +52,25 @@ func TestReloadsThatCannotBe(t *testing.T) {
 	}
 }
 
-func told(t *testing.T, spec Spec) Controller {
+func findReloadOnly(t *testing.T, spec Spec) Controller {
 	t.Helper()
 	root := t.TempDir() // not the running system: no unit is looked for
 	writeUsers(t, root)
 	spec.Root = root
-	found, err := Find(t.Context(), spec)
+	controller, err := Find(t.Context(), spec)
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(found.Close)
-	return found
+	t.Cleanup(controller.Close)
+	return controller
 }
 
 // No shell reads the command, and nothing of our environment is in it.
-func TestReloadCommand(t *testing.T) {
+func TestReloadCommandRunsWithoutShellOrInheritedEnv(t *testing.T) {
 	t.Setenv("BAO_TOKEN", "secret")
 	out := filepath.Join(t.TempDir(), "out")
-	command := []string{script(t, `printf '%s\n' "$#" "$1" "$(pwd)" "$BAO_TOKEN" >"$2"`), "a; rm -rf $HOME `b`", out}
-	s := told(t, Spec{Reload: Reload{Command: command}})
+	command := []string{writeScript(t, `printf '%s\n' "$#" "$1" "$(pwd)" "$BAO_TOKEN" >"$2"`), "a; rm -rf $HOME `b`", out}
+	s := findReloadOnly(t, Spec{Reload: Reload{Command: command}})
 	if err := s.Reload(t.Context(), Reload{}); err != nil {
 		t.Fatal(err)
 	}
@@ -84,8 +84,8 @@ func TestReloadCommand(t *testing.T) {
 }
 
 // A command that fails says why, in bounds; what it says last counts.
-func TestReloadCommandThatFails(t *testing.T) {
-	s := told(t, Spec{Reload: Reload{Command: []string{script(t, "head -c 300000 /dev/zero | tr '\\0' 'x'; printf '\\033[1mbad\\nconfiguration'; exit 3")}}})
+func TestFailedReloadCommandReportsOutputTail(t *testing.T) {
+	s := findReloadOnly(t, Spec{Reload: Reload{Command: []string{writeScript(t, "head -c 300000 /dev/zero | tr '\\0' 'x'; printf '\\033[1mbad\\nconfiguration'; exit 3")}}})
 	err := s.Restart(t.Context())
 	if err == nil || !strings.Contains(err.Error(), "exit status 3") || !strings.HasSuffix(err.Error(), "x [1mbad configuration") {
 		t.Fatalf("got %.80v…", err)
@@ -95,9 +95,9 @@ func TestReloadCommandThatFails(t *testing.T) {
 	}
 }
 
-// TestSignalByPIDFile has nginx, which Debian has too, read its configuration again:
+// TestReloadSignalsProcessInPIDFile has nginx, which Debian has too, read its configuration again:
 // its workers are new, its master is not.
-func TestSignalByPIDFile(t *testing.T) {
+func TestReloadSignalsProcessInPIDFile(t *testing.T) {
 	nginx, err := exec.LookPath("nginx")
 	if err != nil {
 		if nginx, err = exec.LookPath("/usr/sbin/nginx"); err != nil {
@@ -125,7 +125,7 @@ func TestSignalByPIDFile(t *testing.T) {
 	before := workers()
 
 	// The root is the system's: the pid file is where it is.
-	s, err := newTold(Spec{Root: "/", Program: "nginx", PIDFile: pidFile, User: "root", Reload: Reload{Signal: "HUP"}})
+	s, err := newReloadOnly(Spec{Root: "/", Program: "nginx", PIDFile: pidFile, User: "root", Reload: Reload{Signal: "HUP"}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -133,10 +133,10 @@ func TestSignalByPIDFile(t *testing.T) {
 		t.Fatal(err)
 	}
 	eventually(t, "new workers", func() bool {
-		now := workers()
-		return len(now) > 0 && now[0] != before[0]
+		current := workers()
+		return len(current) > 0 && current[0] != before[0]
 	})
-	if p, err := readProcess(master); err != nil || p.gone() {
+	if p, err := readProcess(master); err != nil || p.isZombie() {
 		t.Errorf("the master has ended: %v", err)
 	}
 	since, err := s.Since(t.Context())
@@ -157,7 +157,7 @@ func childrenOf(t *testing.T, pid int) []int {
 	}
 	var children []int
 	for _, p := range all {
-		if p.parent == pid && !p.gone() {
+		if p.parent == pid && !p.isZombie() {
 			children = append(children, p.pid)
 		}
 	}
@@ -172,8 +172,8 @@ func TestReadAs(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, file := range map[string]struct {
-		mode, way os.FileMode
-		uid, gid  int
+		mode, dirMode os.FileMode
+		uid, gid      int
 	}{
 		"own":         {0o600, 0o711, 4711, 4712},
 		"root's":      {0o600, 0o711, 0, 0},
@@ -184,7 +184,7 @@ func TestReadAs(t *testing.T) {
 	} {
 		dir := filepath.Join(root, name)
 		path := filepath.Join(dir, "file")
-		if err := errors.Join(os.Mkdir(dir, 0o755), os.WriteFile(path, []byte(name), file.mode), os.Chown(path, file.uid, file.gid), os.Chmod(dir, file.way)); err != nil {
+		if err := errors.Join(os.Mkdir(dir, 0o755), os.WriteFile(path, []byte(name), file.mode), os.Chown(path, file.uid, file.gid), os.Chmod(dir, file.dirMode)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -192,12 +192,12 @@ func TestReadAs(t *testing.T) {
 		t.Fatal(err)
 	}
 	keylime := account.Account{Name: "keylime", UID: 4711, GID: 4712, Groups: []int{4713}}
-	for name, may := range map[string]bool{
+	for name, wantOK := range map[string]bool{
 		"/own/file": true, "/link/file": true, "/group's/file": true, "/everybody's/file": true,
 		"/root's/file": false, "/other group/file": false, "/closed way/file": false, "/pipe": false, "/absent": false,
 	} {
 		content, err := ReadAs(root, keylime, name, 100)
-		if may != (err == nil && len(content) > 0) {
+		if wantOK != (err == nil && len(content) > 0) {
 			t.Errorf("%s: %q, %v", name, content, err)
 		}
 		if content, err := ReadAs(root, account.Account{Name: "root"}, name, 100); strings.HasSuffix(name, "file") && (err != nil || len(content) == 0) {
@@ -218,10 +218,10 @@ func TestCheckExecutable(t *testing.T) {
 		t.Fatal(err)
 	}
 	nobody := account.Account{Name: "nobody", UID: 65534, GID: 65534}
-	for mode, may := range map[os.FileMode]bool{0o755: true, 0o700: false, 0o644: false} {
+	for mode, wantOK := range map[os.FileMode]bool{0o755: true, 0o700: false, 0o644: false} {
 		path := filepath.Join(root, "program")
 		writeFile(t, path, "#!/bin/sh\n", mode)
-		if err := checkExecutable(root, nobody, "/program"); may != (err == nil) {
+		if err := checkExecutable(root, nobody, "/program"); wantOK != (err == nil) {
 			t.Errorf("%o: %v", mode, err)
 		}
 		if err := os.Remove(path); err != nil {
@@ -233,11 +233,11 @@ func TestCheckExecutable(t *testing.T) {
 // TestHiddenBy is for what systemd says of a unit's sandbox.
 func TestHiddenBy(t *testing.T) {
 	const key = "/etc/keylime/certs/verifier.key"
-	pair := func(path string) [][]any { return [][]any{{path, "ro"}} }
+	mountEntry := func(path string) [][]any { return [][]any{{path, "ro"}} }
 	for want, properties := range map[string]map[string]any{
 		"":                    {"ProtectSystem": "strict", "ReadOnlyPaths": []string{"/etc"}, "InaccessiblePaths": []string{"/etc/keylime/certs2", "-/srv"}, "ProtectHome": "yes", "PrivateTmp": true},
 		"InaccessiblePaths":   {"InaccessiblePaths": []string{"-/etc/keylime/certs/"}},
-		"TemporaryFileSystem": {"TemporaryFileSystem": pair("/etc/keylime")},
+		"TemporaryFileSystem": {"TemporaryFileSystem": mountEntry("/etc/keylime")},
 		"RootDirectory":       {"RootDirectory": "/srv/root"},
 		"RootImage":           {"RootImage": "/srv/root.img"},
 	} {
@@ -245,13 +245,13 @@ func TestHiddenBy(t *testing.T) {
 			t.Errorf("hidden by %q, not %q", got, want)
 		}
 	}
-	bound := map[string]any{"TemporaryFileSystem": pair("/etc:ro"), "BindReadOnlyPaths": [][]any{{"/srv/x", "/etc/keylime/certs", false, uint64(0)}}}
+	bound := map[string]any{"TemporaryFileSystem": mountEntry("/etc:ro"), "BindReadOnlyPaths": [][]any{{"/srv/x", "/etc/keylime/certs", false, uint64(0)}}}
 	if got := hiddenBy(bound, key); got != "" {
 		t.Errorf("bound in, and hidden by %q", got)
 	}
-	for folder, setting := range map[string]map[string]any{"/home/x": {"ProtectHome": "tmpfs"}, "/tmp/x": {"PrivateTmp": true}} {
-		if hiddenBy(setting, folder) == "" {
-			t.Errorf("%s is seen under %v", folder, setting)
+	for dir, setting := range map[string]map[string]any{"/home/x": {"ProtectHome": "tmpfs"}, "/tmp/x": {"PrivateTmp": true}} {
+		if hiddenBy(setting, dir) == "" {
+			t.Errorf("%s is seen under %v", dir, setting)
 		}
 	}
 }

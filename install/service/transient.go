@@ -21,38 +21,38 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// busTime bounds each request about a transient unit.
-const busTime = 10 * time.Second
+// busTimeout bounds each request about a transient unit.
+const busTimeout = 10 * time.Second
 
-// transientUnit returns a unit with a new name. It does not exist yet.
-func transientUnit(bus *dbus.Conn, prefix, suffix string) *Unit {
+// newTransientUnit returns a unit with a new name. It does not exist yet.
+func newTransientUnit(bus *dbus.Conn, prefix, suffix string) *Unit {
 	return &Unit{name: prefix + strings.ToLower(rand.Text()) + suffix, bus: bus}
 }
 
-func setting(name string, value any) dbus.Property {
+func newProperty(name string, value any) dbus.Property {
 	return dbus.Property{Name: name, Value: godbus.MakeVariant(value)}
 }
 
 // create creates and starts the unit, and returns the result of that job.
 func (u *Unit) create(ctx context.Context, settings ...dbus.Property) string {
-	return shortJob(ctx, func(ctx context.Context, done chan<- string) (int, error) {
+	return runShortJob(ctx, func(ctx context.Context, done chan<- string) (int, error) {
 		return u.bus.StartTransientUnitContext(ctx, u.name, jobMode(ctx, u.bus), settings, done)
 	})
 }
 
 // discard removes the unit, if it still exists.
 func (u *Unit) discard(ctx context.Context) {
-	shortJob(ctx, func(ctx context.Context, done chan<- string) (int, error) {
+	runShortJob(ctx, func(ctx context.Context, done chan<- string) (int, error) {
 		return u.bus.StopUnitContext(ctx, u.name, "replace", done)
 	})
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), busTime)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), busTimeout)
 	defer cancel()
-	u.forget(ctx)
+	u.resetFailed(ctx)
 }
 
-// shortJob runs a job even if ctx has ended. Its result is "" if systemd refuses or does not answer.
-func shortJob(ctx context.Context, begin func(context.Context, chan<- string) (int, error)) (result string) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), busTime)
+// runShortJob runs a job even if ctx has ended. Its result is "" if systemd refuses or does not answer.
+func runShortJob(ctx context.Context, begin func(context.Context, chan<- string) (int, error)) (result string) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), busTimeout)
 	defer cancel()
 	done := make(chan string, 1)
 	if _, err := begin(ctx, done); err == nil {
@@ -64,19 +64,19 @@ func shortJob(ctx context.Context, begin func(context.Context, chan<- string) (i
 	return result
 }
 
-// forget has systemd forget that a unit failed, if it did.
-func (u *Unit) forget(ctx context.Context) { _ = u.bus.ResetFailedUnitContext(ctx, u.name) }
+// resetFailed has systemd forget that a unit failed, if it did.
+func (u *Unit) resetFailed(ctx context.Context) { _ = u.bus.ResetFailedUnitContext(ctx, u.name) }
 
 // moveToScope gives a started service a unit of its own, so that it does not end with the timer or
 // login session that ran us. A scope leaves user, label and exit status to us. Workers that were
 // forked before the move stay with us, and so does the service if systemd refuses.
 func moveToScope(ctx context.Context, program string, pid int) {
-	ctx, cancel := context.WithTimeout(ctx, busTime)
+	ctx, cancel := context.WithTimeout(ctx, busTimeout)
 	defer cancel()
 	_ = withBus(ctx, func(bus *dbus.Conn) error {
-		transientUnit(bus, "omen-agent-start-", ".scope").create(ctx,
+		newTransientUnit(bus, "omen-agent-start-", ".scope").create(ctx,
 			dbus.PropDescription("Started by omen-agent: "+program), dbus.PropPids(uint32(pid)),
-			setting("CollectMode", "inactive-or-failed"))
+			newProperty("CollectMode", "inactive-or-failed"))
 		return nil
 	})
 }
@@ -85,20 +85,20 @@ func moveToScope(ctx context.Context, program string, pid int) {
 // whatever else may end with us.
 func (r Reload) startUnit(ctx context.Context, f runFile, log *os.File) error {
 	return withBus(ctx, func(bus *dbus.Conn) error {
-		own := transientUnit(bus, "omen-agent-reload-", ".service")
-		if err := f.write(run{Began: time.Now(), Unit: own.name}); err != nil {
+		unit := newTransientUnit(bus, "omen-agent-reload-", ".service")
+		if err := f.write(runRecord{Began: time.Now(), Unit: unit.name}); err != nil {
 			return err
 		}
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), busTime) // half an answer is none
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), busTimeout) // half an answer is none
 		defer cancel()
-		_, err := bus.StartTransientUnitContext(ctx, own.name, jobMode(ctx, bus), transientOf(r.Command, log.Fd()), nil)
+		_, err := bus.StartTransientUnitContext(ctx, unit.name, jobMode(ctx, bus), reloadUnitProperties(r.Command, log.Fd()), nil)
 		return err
 	})
 }
 
-// transientOf returns the settings for a reload command. It has no time limit, and processes that it
+// reloadUnitProperties returns the settings for a reload command. It has no time limit, and processes that it
 // leaves behind keep running: one may be the service.
-func transientOf(command []string, log uintptr) []dbus.Property {
+func reloadUnitProperties(command []string, log uintptr) []dbus.Property {
 	type execStart struct { // a(sasb) in org.freedesktop.systemd1(5)
 		Path          string
 		Words         []string
@@ -107,43 +107,43 @@ func transientOf(command []string, log uintptr) []dbus.Property {
 	return []dbus.Property{
 		dbus.PropDescription("Reload for " + unitfile.Agent + ": " + command[0]),
 		dbus.PropType("oneshot"),
-		setting("ExecStart", []execStart{{command[0], literal(command), false}}),
-		setting("Environment", environment(rootAccount())),
-		setting("WorkingDirectory", "/"),
-		setting("StandardOutputFileDescriptor", godbus.UnixFD(log)),
-		setting("StandardErrorFileDescriptor", godbus.UnixFD(log)),
-		setting("TimeoutStartUSec", uint64(math.MaxUint64)), // infinity
-		setting("KillMode", "process"),
-		setting("DefaultDependencies", false), // a shutdown would end it at once
+		newProperty("ExecStart", []execStart{{command[0], escapeVariables(command), false}}),
+		newProperty("Environment", commandEnv(rootAccount())),
+		newProperty("WorkingDirectory", "/"),
+		newProperty("StandardOutputFileDescriptor", godbus.UnixFD(log)),
+		newProperty("StandardErrorFileDescriptor", godbus.UnixFD(log)),
+		newProperty("TimeoutStartUSec", uint64(math.MaxUint64)), // infinity
+		newProperty("KillMode", "process"),
+		newProperty("DefaultDependencies", false), // a shutdown would end it at once
 	}
 }
 
-// literal keeps systemd from reading variables into the words of a command.
-func literal(command []string) []string {
-	words := slices.Clone(command)
-	for at, word := range words {
-		words[at] = strings.ReplaceAll(word, "$", "$$")
+// escapeVariables keeps systemd from reading variables into the words of a command.
+func escapeVariables(command []string) []string {
+	escaped := slices.Clone(command)
+	for i, arg := range escaped {
+		escaped[i] = strings.ReplaceAll(arg, "$", "$$")
 	}
-	return words
+	return escaped
 }
 
-// endOf reports whether the command of a unit has ended, and what was wrong with it. systemd
+// unitResult reports whether the command of a unit has ended, and what was wrong with it. systemd
 // forgets a unit whose command succeeded, and keeps one that failed until we have read it.
-func endOf(ctx context.Context, name string) (ended bool, err error) {
+func unitResult(ctx context.Context, name string) (ended bool, err error) {
 	err = withBus(ctx, func(bus *dbus.Conn) error {
 		properties, err := (&Unit{name: name, bus: bus}).properties(ctx)
 		if err != nil {
 			return err
 		}
-		state := of[string](properties, "ActiveState")
-		ended = jobOf(properties["Job"]) == 0 && (state == "inactive" || state == "failed")
+		state := propertyValue[string](properties, "ActiveState")
+		ended = jobID(properties["Job"]) == 0 && (state == "inactive" || state == "failed")
 		switch {
 		case state != "failed" || !ended:
 			return nil
 		case commandRan(properties): // its output is in our log file, not in the journal
-			return failureOf(properties)
+			return exitError(properties)
 		}
-		return errhint.Errorf(termsafe.Command("journalctl", "-u", name), "%w", failureOf(properties))
+		return errhint.Errorf(termsafe.Command("journalctl", "-u", name), "%w", exitError(properties))
 	})
 	return ended, err
 }
@@ -151,20 +151,20 @@ func endOf(ctx context.Context, name string) (ended bool, err error) {
 // commandRan reports whether a unit failed in its command. Otherwise systemd could not execute the
 // command, and has logged why.
 func commandRan(properties map[string]any) bool {
-	const firstOfSystemd, lastOfSystemd = 200, 245 // "Process Exit Codes" in systemd.exec(5)
-	switch of[string](properties, "Result") {
+	const firstSystemdCode, lastSystemdCode = 200, 245 // "Process Exit Codes" in systemd.exec(5)
+	switch propertyValue[string](properties, "Result") {
 	case "exit-code":
-		status := of[int32](properties, "ExecMainStatus")
-		return status < firstOfSystemd || status > lastOfSystemd
+		status := propertyValue[int32](properties, "ExecMainStatus")
+		return status < firstSystemdCode || status > lastSystemdCode
 	case "signal", "core-dump":
 		return true
 	}
 	return false
 }
 
-// failureOf says in the words of package os how the command of a failed unit ended.
-func failureOf(properties map[string]any) error {
-	result, status := of[string](properties, "Result"), of[int32](properties, "ExecMainStatus")
+// exitError says in the words of package os how the command of a failed unit ended.
+func exitError(properties map[string]any) error {
+	result, status := propertyValue[string](properties, "Result"), propertyValue[int32](properties, "ExecMainStatus")
 	switch result {
 	case "exit-code":
 		return fmt.Errorf("exit status %d", status)

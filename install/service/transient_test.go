@@ -9,7 +9,7 @@ import (
 
 // What runs a command against a real systemd is in test/systemd.
 
-func TestFailureOf(t *testing.T) {
+func TestExitError(t *testing.T) {
 	for want, properties := range map[string]map[string]any{
 		"exit status 3":              {"Result": "exit-code", "ExecMainStatus": int32(3)},
 		"signal: segmentation fault": {"Result": "core-dump", "ExecMainStatus": int32(11)},
@@ -17,15 +17,15 @@ func TestFailureOf(t *testing.T) {
 		"systemd: oom-kill":          {"Result": "oom-kill"},
 		"systemd: resources":         {"Result": "resources", "ExecMainStatus": int32(0)},
 	} {
-		if got := failureOf(properties).Error(); got != want {
+		if got := exitError(properties).Error(); got != want {
 			t.Errorf("%q, not %q", got, want)
 		}
 	}
 }
 
-func TestLiteral(t *testing.T) {
+func TestEscapeVariables(t *testing.T) {
 	command := []string{"/bin/$x", "$HOME", "${HOME}", "$$", "%n"}
-	if got := strings.Join(literal(command), " "); got != "/bin/$$x $$HOME $${HOME} $$$$ %n" {
+	if got := strings.Join(escapeVariables(command), " "); got != "/bin/$$x $$HOME $${HOME} $$$$ %n" {
 		t.Errorf("got %s", got)
 	}
 }

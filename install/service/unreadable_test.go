@@ -22,14 +22,14 @@ func TestUnreadableRunRecordIsNotSuccess(t *testing.T) {
 	root := t.TempDir()
 	marker := filepath.Join(root, "started")
 	reload := Reload{Command: []string{"/usr/bin/touch", marker}}
-	f := reload.file(root)
-	if err := os.MkdirAll(filepath.Dir(f.record()), 0o711); err != nil {
+	f := reload.runFile(root)
+	if err := os.MkdirAll(filepath.Dir(f.recordPath()), 0o711); err != nil {
 		t.Fatal(err)
 	}
-	if err := f.write(run{Ended: true, Failure: "exit status 1"}); err != nil {
+	if err := f.write(runRecord{Ended: true, Failure: "exit status 1"}); err != nil {
 		t.Fatal(err)
 	}
-	nstest.FailReads(t, f.record())
+	nstest.FailReads(t, f.recordPath())
 	for name, err := range map[string]error{
 		"Await":   reload.Await(t.Context(), root, time.Second),
 		"Outcome": reload.Outcome(t.Context(), root),
@@ -44,7 +44,7 @@ func TestUnreadableRunRecordIsNotSuccess(t *testing.T) {
 	}
 }
 
-func TestUnreadableProcessIsNotGone(t *testing.T) {
+func TestUnreadableProcessCountsAsAlive(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
 	}
@@ -58,7 +58,7 @@ func TestUnreadableProcessIsNotGone(t *testing.T) {
 		t.Fatal(err)
 	}
 	nstest.FailReads(t, fmt.Sprintf("/proc/%d/stat", p.pid))
-	if p.ended() || !(identity{PID: p.pid, Start: p.start}).alive() {
+	if p.hasExited() || !(processID{PID: p.pid, Start: p.startTicks}).alive() {
 		t.Error("the process counts as ended")
 	}
 	if _, err := allProcesses(); !errors.Is(err, syscall.EIO) {
@@ -71,7 +71,7 @@ func TestHiddenSocketTableIsNotAFreePort(t *testing.T) {
 		return
 	}
 	nstest.Mount(t, "proc", "/proc", "proc", 0, "subset=pid") // as ProcSubset=pid does
-	if _, err := listeners(port); !errors.Is(err, os.ErrNotExist) {
+	if _, err := listeners(testPort); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("got %v", err)
 	}
 }

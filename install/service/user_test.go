@@ -10,11 +10,11 @@ import (
 	"funlab.casa/omen/install/account"
 )
 
-func TestUserOfAUnit(t *testing.T) {
+func TestUnitUser(t *testing.T) {
 	root := t.TempDir()
 	writeUsers(t, root)
-	book := account.Of(root)
-	for _, c := range []struct {
+	users := account.Of(root)
+	for _, tc := range []struct {
 		properties map[string]any
 		uid, gid   int
 	}{
@@ -24,18 +24,18 @@ func TestUserOfAUnit(t *testing.T) {
 		{map[string]any{"User": "db", "DynamicUser": true, "UID": uint32(math.MaxUint32), "GID": uint32(math.MaxUint32)}, 0, 0}, // it does not run
 		{map[string]any{"User": "keylime", "DynamicUser": true}, 4711, 4712},                                                    // a user of the system has that name
 	} {
-		got, err := userOf(book, c.properties)
-		if err != nil || got.UID != c.uid || got.GID != c.gid {
-			t.Errorf("%v: %+v, %v", c.properties, got, err)
+		got, err := unitUser(users, tc.properties)
+		if err != nil || got.UID != tc.uid || got.GID != tc.gid {
+			t.Errorf("%v: %+v, %v", tc.properties, got, err)
 		}
 	}
-	if _, err := userOf(book, map[string]any{"User": "db"}); err == nil {
+	if _, err := unitUser(users, map[string]any{"User": "db"}); err == nil {
 		t.Error("a user that nobody knows")
 	}
 }
 
-func TestCredentials(t *testing.T) {
-	got := credentialsOf(map[string]any{
+func TestCredentialPaths(t *testing.T) {
+	got := credentialPaths(map[string]any{
 		"LoadCredential":          [][]any{{"key", "/etc/omen-db/db.key"}, {"ca", "site-ca"}},
 		"LoadCredentialEncrypted": [][]any{{"password", "/etc/db.password"}},
 		"SetCredential":           [][]any{{"mode", []byte("fast")}},

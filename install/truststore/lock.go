@@ -55,22 +55,22 @@ func lockPath(ctx context.Context, path string) (*flock.Flock, error) {
 	if _, err := lock.TryLockContext(ctx, 50*time.Millisecond); err != nil {
 		return nil, err
 	}
-	if err := checkStillNamed(lock); err != nil {
+	if err := checkNotUnlinked(lock); err != nil {
 		return nil, errors.Join(err, lock.Close())
 	}
 	return lock, nil
 }
 
-func checkStillNamed(lock *flock.Flock) error {
-	held, err := lock.Stat()
+func checkNotUnlinked(lock *flock.Flock) error {
+	lockedInfo, err := lock.Stat()
 	if err != nil {
 		return err
 	}
-	named, err := os.Lstat(lock.Path())
+	pathInfo, err := os.Lstat(lock.Path())
 	if err != nil {
 		return err
 	}
-	if !os.SameFile(held, named) {
+	if !os.SameFile(lockedInfo, pathInfo) {
 		return fs.ErrNotExist
 	}
 	return nil

@@ -19,7 +19,7 @@ import (
 )
 
 // asNobody returns a command that runs as an unprivileged user who can enter the host's root directory.
-func (h *host) asNobody(args ...string) *exec.Cmd {
+func (h *fakeHost) asNobody(args ...string) *exec.Cmd {
 	h.t.Helper()
 	for _, dir := range []string{h.Root, filepath.Dir(h.Root)} {
 		if err := os.Chmod(dir, 0o755); err != nil {
@@ -32,7 +32,7 @@ func (h *host) asNobody(args ...string) *exec.Cmd {
 }
 
 // whileUpdating adds a root, and calls during at a time when the store is locked.
-func (h *host) whileUpdating(root *x509.Certificate, during func()) {
+func (h *fakeHost) whileUpdating(root *x509.Certificate, during func()) {
 	h.t.Helper()
 	store := Store{Root: h.Root, Run: func(context.Context, []string) error {
 		during()
@@ -43,10 +43,10 @@ func (h *host) whileUpdating(root *x509.Certificate, during func()) {
 	}
 }
 
-func TestLocalUserCannotKeepRootInStore(t *testing.T) {
-	h := newHost(t, local+"/theirs.crt", update)
-	h.keep(update, newRoot(t))
-	user := h.asNobody("flock", "--no-fork", h.path(local), "sh", "-c", "echo; exec sleep 100")
+func TestLocalUserCannotBlockRootRemoval(t *testing.T) {
+	h := newFakeHost(t, localCADir+"/theirs.crt", updateCommand)
+	h.checkSync(updateCommand, newRoot(t))
+	user := h.asNobody("flock", "--no-fork", h.path(localCADir), "sh", "-c", "echo; exec sleep 100")
 	output, err := user.StdoutPipe()
 	if err != nil {
 		t.Fatal(err)
@@ -63,13 +63,13 @@ func TestLocalUserCannotKeepRootInStore(t *testing.T) {
 	if err := h.Keep(ctx, nil, h); err != nil {
 		t.Fatal(err)
 	}
-	if left, err := h.Roots(); err != nil || len(left) > 0 {
-		t.Errorf("%d roots are left: %v", len(left), err)
+	if remaining, err := h.Roots(); err != nil || len(remaining) > 0 {
+		t.Errorf("%d roots are left: %v", len(remaining), err)
 	}
 }
 
 func TestLocalUserCannotOpenOrCreateLockFile(t *testing.T) {
-	h := newHost(t, local+"/theirs.crt", update)
+	h := newFakeHost(t, localCADir+"/theirs.crt", updateCommand)
 	wantDenied := func() {
 		t.Helper()
 		command := h.asNobody("flock", "--nonblock", h.path(lockFile), "true")
@@ -85,16 +85,16 @@ func TestLocalUserCannotOpenOrCreateLockFile(t *testing.T) {
 	wantDenied()
 }
 
-func TestKeepTakesNoLockIfNothingChanges(t *testing.T) {
-	h := newHost(t, local+"/theirs.crt", update)
+func TestSyncTakesNoLockIfNothingChanges(t *testing.T) {
+	h := newFakeHost(t, localCADir+"/theirs.crt", updateCommand)
 	root := newRoot(t)
 	h.whileUpdating(root, func() {
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
-		if err := h.Keep(ctx, []*x509.Certificate{root}, new(host)); err != nil {
+		if err := h.Keep(ctx, []*x509.Certificate{root}, new(fakeHost)); err != nil {
 			t.Errorf("nothing to change: %v", err)
 		}
-		if err := h.Keep(ctx, nil, new(host)); !errors.Is(err, context.DeadlineExceeded) {
+		if err := h.Keep(ctx, nil, new(fakeHost)); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("a change while the store is locked: %v", err)
 		}
 	})
@@ -102,7 +102,7 @@ func TestKeepTakesNoLockIfNothingChanges(t *testing.T) {
 
 // Each caller has a journal of its own, as agents with different state directories would.
 func TestCallersWithSeparateJournalsExcludeEachOther(t *testing.T) {
-	h := newHost(t, local+"/theirs.crt", update)
+	h := newFakeHost(t, localCADir+"/theirs.crt", updateCommand)
 	var running atomic.Int32
 	store := Store{Root: h.Root, Run: func(context.Context, []string) error {
 		defer running.Add(-1)
@@ -119,7 +119,7 @@ func TestCallersWithSeparateJournalsExcludeEachOther(t *testing.T) {
 	for range 4 {
 		roots := []*x509.Certificate{newRoot(t)}
 		group.Go(func() {
-			journal := new(host)
+			journal := new(fakeHost)
 			for range 5 {
 				if err := store.Keep(t.Context(), roots, journal); err != nil {
 					t.Error(err)

@@ -31,44 +31,44 @@ type Store struct {
 
 // Sizes in bytes.
 const (
-	maxRoot   = 16 << 10
-	maxBundle = 16 << 20
+	maxRootSize   = 16 << 10
+	maxBundleSize = 16 << 20
 )
 
-var ourName = regexp.MustCompile(`^omen-[0-9a-f]{8}\.crt$`)
+var managedName = regexp.MustCompile(`^omen-[0-9a-f]{8}\.crt$`)
 
 // temporaryName matches the file that [safefs.Dir.Replace] writes before it renames it. If the
 // process is killed in between, distributions that read every file of the directory trust the root
 // in that file too.
 var temporaryName = regexp.MustCompile(`^\.(omen-[0-9a-f]{8}\.crt)\.new-[0-9]+$`)
 
-func nameOf(root *x509.Certificate) string {
+func fileName(root *x509.Certificate) string {
 	sum := sha256.Sum256(root.Raw)
 	return fmt.Sprintf("omen-%x.crt", sum[:4])
 }
 
 // File returns the path that a root has in the store.
 func (s Store) File(root *x509.Certificate) string {
-	on, _, _ := s.system() //nolint:errcheck // Roots and Keep report it
-	return filepath.Join(on.folder, nameOf(root))
+	distro, _, _ := s.detectLayout() //nolint:errcheck // Roots and Keep report it
+	return filepath.Join(distro.dir, fileName(root))
 }
 
 // Roots returns the agent's roots in the store. After an error the list may be incomplete.
 func (s Store) Roots() (roots []*x509.Certificate, err error) {
-	on, _, err := s.system()
+	distro, _, err := s.detectLayout()
 	if err != nil {
 		return nil, err
 	}
-	found, err := s.list(on)
+	files, err := s.list(distro)
 	if err != nil {
 		return nil, err
 	}
-	for _, name := range slices.Sorted(maps.Keys(found.roots)) {
-		if root := found.roots[name]; root != nil {
+	for _, name := range slices.Sorted(maps.Keys(files.roots)) {
+		if root := files.roots[name]; root != nil {
 			roots = append(roots, root)
 		}
 	}
-	return roots, found.readErr
+	return roots, files.readErr
 }
 
 // A listing describes the agent's files in the directory for local CAs.
@@ -78,35 +78,35 @@ type listing struct {
 	readErr   error                        // why files in roots are unreadable
 }
 
-func (s Store) list(on system) (listing, error) {
-	found := listing{roots: map[string]*x509.Certificate{}, temporary: map[string]string{}}
-	if on.folder == "" {
-		return found, nil
+func (s Store) list(distro layout) (listing, error) {
+	files := listing{roots: map[string]*x509.Certificate{}, temporary: map[string]string{}}
+	if distro.dir == "" {
+		return files, nil
 	}
-	entries, err := os.ReadDir(s.path(on.folder))
+	entries, err := os.ReadDir(s.path(distro.dir))
 	if err != nil {
-		return found, err
+		return files, err
 	}
 	for _, entry := range entries {
 		name := entry.Name()
 		if match := temporaryName.FindStringSubmatch(name); match != nil {
-			found.temporary[name] = match[1]
+			files.temporary[name] = match[1]
 		}
-		if !ourName.MatchString(name) {
+		if !managedName.MatchString(name) {
 			continue
 		}
-		text, err := safefs.ReadFile(filepath.Join(s.path(on.folder), name), maxRoot)
+		data, err := safefs.ReadFile(filepath.Join(s.path(distro.dir), name), maxRootSize)
 		if record.Unreadable(err) {
-			found.readErr = errors.Join(found.readErr, err)
+			files.readErr = errors.Join(files.readErr, err)
 		}
-		found.roots[name] = rootIn(name, text)
+		files.roots[name] = parseRootFile(name, data)
 	}
-	return found, nil
+	return files, nil
 }
 
-func rootIn(name string, text []byte) *x509.Certificate {
-	if found, err := keypair.ParseCertificates(text); err == nil && len(found) == 1 && nameOf(found[0]) == name {
-		return found[0]
+func parseRootFile(name string, data []byte) *x509.Certificate {
+	if certs, err := keypair.ParseCertificates(data); err == nil && len(certs) == 1 && fileName(certs[0]) == name {
+		return certs[0]
 	}
 	return nil
 }
@@ -121,21 +121,21 @@ type Journal interface {
 // begun. If nothing has to change, it takes no lock and runs no command. Otherwise it waits up to a
 // minute for other callers on the host.
 func (s Store) Keep(ctx context.Context, roots []*x509.Certificate, journal Journal) error {
-	on, usable, err := s.system()
+	distro, usable, err := s.detectLayout()
 	if err != nil {
 		return err
 	}
 	if !usable && len(roots) > 0 {
 		return errhint.Errorf("install the package ca-certificates", "this system has no trust store like that of Debian, Fedora, Arch, openSUSE or Alpine")
 	}
-	if on.folder == "" {
+	if distro.dir == "" {
 		return journal.Note(nil)
 	}
 	wanted := map[string]*x509.Certificate{}
 	for _, root := range roots {
-		wanted[nameOf(root)] = root
+		wanted[fileName(root)] = root
 	}
-	todo, err := s.plan(on, wanted, journal)
+	todo, err := s.plan(distro, wanted, journal)
 	if err != nil || len(todo.pending) == 0 {
 		return err
 	}
@@ -145,18 +145,18 @@ func (s Store) Keep(ctx context.Context, roots []*x509.Certificate, journal Jour
 		return err
 	}
 	defer unlock()
-	todo, err = s.plan(on, wanted, journal) // another process may have changed the store meanwhile
+	todo, err = s.plan(distro, wanted, journal) // another process may have changed the store meanwhile
 	if err != nil || len(todo.pending) == 0 {
 		return err
 	}
 	if err := journal.Note(todo.pending); err != nil {
 		return err
 	}
-	if err := s.writeFiles(on, todo); err != nil {
+	if err := s.writeFiles(distro, todo); err != nil {
 		return err
 	}
 	if usable {
-		if err := s.update(ctx, on, todo.removed()); err != nil {
+		if err := s.update(ctx, distro, todo.removed()); err != nil {
 			return err
 		}
 	}
@@ -180,25 +180,25 @@ func (c change) removed() []string {
 //
 // plan reads the journal after the directory. Keep writes them in the opposite order, so even without
 // the lock plan sees the journal of any file that another process has changed and not yet bundled.
-func (s Store) plan(on system, wanted map[string]*x509.Certificate, journal Journal) (change, error) {
-	found, err := s.list(on)
+func (s Store) plan(distro layout, wanted map[string]*x509.Certificate, journal Journal) (change, error) {
+	files, err := s.list(distro)
 	if err != nil {
 		return change{}, err
 	}
-	pending := slices.DeleteFunc(slices.Clone(journal.Pending()), func(name string) bool { return !ourName.MatchString(name) })
-	pending = slices.AppendSeq(pending, maps.Values(found.temporary))
-	for _, name := range slices.Concat(slices.Collect(maps.Keys(found.roots)), slices.Collect(maps.Keys(wanted))) {
-		if found.roots[name] == nil || !found.roots[name].Equal(wanted[name]) {
+	pending := slices.DeleteFunc(slices.Clone(journal.Pending()), func(name string) bool { return !managedName.MatchString(name) })
+	pending = slices.AppendSeq(pending, maps.Values(files.temporary))
+	for _, name := range slices.Concat(slices.Collect(maps.Keys(files.roots)), slices.Collect(maps.Keys(wanted))) {
+		if files.roots[name] == nil || !files.roots[name].Equal(wanted[name]) {
 			pending = append(pending, name)
 		}
 	}
 	slices.Sort(pending)
-	return change{wanted: wanted, pending: slices.Compact(pending), temporary: slices.Sorted(maps.Keys(found.temporary))}, nil
+	return change{wanted: wanted, pending: slices.Compact(pending), temporary: slices.Sorted(maps.Keys(files.temporary))}, nil
 }
 
 // writeFiles applies a change to the directory for local CAs, durably.
-func (s Store) writeFiles(on system, c change) error {
-	dir, err := safefs.Open(s.path("/"), on.folder)
+func (s Store) writeFiles(distro layout, c change) error {
+	dir, err := safefs.Open(s.path("/"), distro.dir)
 	if err != nil {
 		return err
 	}
@@ -209,23 +209,23 @@ func (s Store) writeFiles(on system, c change) error {
 		}
 	}
 	for _, name := range c.pending {
-		if err := put(dir, name, c.wanted[name]); err != nil {
+		if err := writeOrRemove(dir, name, c.wanted[name]); err != nil {
 			return err
 		}
 	}
 	return dir.Sync()
 }
 
-// put writes the file of a root, or removes it for nil.
-func put(dir *safefs.Dir, name string, root *x509.Certificate) error {
+// writeOrRemove writes the file of a root, or removes it for nil.
+func writeOrRemove(dir *safefs.Dir, name string, root *x509.Certificate) error {
 	if root == nil {
 		return dir.Remove(name)
 	}
 	return dir.Replace(safefs.File{Name: name, Mode: 0o644, UID: os.Geteuid(), GID: os.Getegid(), Content: keypair.EncodeCertificates([]*x509.Certificate{root})})
 }
 
-func (s Store) update(ctx context.Context, on system, removed []string) error {
-	commands, err := s.commands(on, removed)
+func (s Store) update(ctx context.Context, distro layout, removed []string) error {
+	commands, err := s.updateCommands(distro, removed)
 	if err != nil {
 		return err
 	}
@@ -239,19 +239,19 @@ func (s Store) update(ctx context.Context, on system, removed []string) error {
 
 // Verify checks that the bundle which programs read has a root.
 func (s Store) Verify(root *x509.Certificate) error {
-	on, usable, err := s.system()
+	distro, usable, err := s.detectLayout()
 	if err != nil {
 		return err
 	}
 	if !usable {
 		return errors.New("this system has no trust store")
 	}
-	text, err := safefs.ReadFile(s.path(on.bundle), maxBundle)
-	if err == nil && !bytes.Contains(bytes.Join(bytes.Fields(text), nil), base64.StdEncoding.AppendEncode(nil, root.Raw)) {
-		err = fmt.Errorf("%s lacks the root %q", on.bundle, root.Subject)
+	data, err := safefs.ReadFile(s.path(distro.bundle), maxBundleSize)
+	if err == nil && !bytes.Contains(bytes.Join(bytes.Fields(data), nil), base64.StdEncoding.AppendEncode(nil, root.Raw)) {
+		err = fmt.Errorf("%s lacks the root %q", distro.bundle, root.Subject)
 	}
 	if err != nil {
-		return errhint.Errorf(termsafe.Command(on.command), "%w", err)
+		return errhint.Errorf(termsafe.Command(distro.command), "%w", err)
 	}
 	return nil
 }

@@ -12,57 +12,57 @@ import (
 	"syscall"
 )
 
-// A system is how a family of distributions keeps its trust store.
-type system struct {
-	folder  string // of local CAs
-	command string // makes the bundle
-	bundle  string
-	mark    string // a file that only this system has, if another one has the same folder
-	debian  bool
+// A layout is how a family of distributions keeps its trust store.
+type layout struct {
+	dir        string // of local CAs
+	command    string // makes the bundle
+	bundle     string
+	markerFile string // a file that only this system has, if another one has the same folder
+	isDebian   bool
 }
 
-// systems lists Debian last: others may have its folder, and not read it.
-func systems() []system {
+// knownLayouts lists Debian last: others may have its folder, and not read it.
+func knownLayouts() []layout {
 	const local, update, bundle = "/usr/local/share/ca-certificates", "/usr/sbin/update-ca-certificates", "/etc/ssl/certs/ca-certificates.crt"
-	return []system{
-		{folder: "/etc/pki/ca-trust/source/anchors", command: "/usr/bin/update-ca-trust", bundle: "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem"},
-		{folder: "/etc/ca-certificates/trust-source/anchors", command: "/usr/bin/update-ca-trust", bundle: "/etc/ca-certificates/extracted/tls-ca-bundle.pem"},
-		{folder: "/etc/pki/trust/anchors", command: update, bundle: "/var/lib/ca-certificates/ca-bundle.pem"},
-		{folder: local, command: update, bundle: bundle, mark: "/etc/alpine-release"},
-		{folder: local, command: update, bundle: bundle, debian: true},
+	return []layout{
+		{dir: "/etc/pki/ca-trust/source/anchors", command: "/usr/bin/update-ca-trust", bundle: "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem"},
+		{dir: "/etc/ca-certificates/trust-source/anchors", command: "/usr/bin/update-ca-trust", bundle: "/etc/ca-certificates/extracted/tls-ca-bundle.pem"},
+		{dir: "/etc/pki/trust/anchors", command: update, bundle: "/var/lib/ca-certificates/ca-bundle.pem"},
+		{dir: local, command: update, bundle: bundle, markerFile: "/etc/alpine-release"},
+		{dir: local, command: update, bundle: bundle, isDebian: true},
 	}
 }
 
-// system returns the first system whose directory and command exist. If no command exists, it returns
+// detectLayout returns the first system whose directory and command exist. If no command exists, it returns
 // the first system with a directory, from which files can still be removed.
-func (s Store) system() (found system, usable bool, err error) {
-	for _, one := range systems() {
-		matches, err := s.exist(one.folder, one.mark)
+func (s Store) detectLayout() (fallback layout, usable bool, err error) {
+	for _, candidate := range knownLayouts() {
+		matches, err := s.allExist(candidate.dir, candidate.markerFile)
 		if err != nil {
-			return system{}, false, err
+			return layout{}, false, err
 		}
 		if !matches {
 			continue
 		}
-		usable, err := s.exist(one.command)
+		usable, err := s.allExist(candidate.command)
 		if err != nil {
-			return system{}, false, err
+			return layout{}, false, err
 		}
 		if usable {
-			return one, true, nil
+			return candidate, true, nil
 		}
-		if found.folder == "" {
-			found = one
+		if fallback.dir == "" {
+			fallback = candidate
 		}
 	}
-	return found, false, nil
+	return fallback, false, nil
 }
 
 func (s Store) path(name string) string { return filepath.Join("/", s.Root, name) }
 
-// exist reports whether all named files exist. It skips empty names, and returns an error if it
+// allExist reports whether all named files exist. It skips empty names, and returns an error if it
 // cannot tell.
-func (s Store) exist(names ...string) (bool, error) {
+func (s Store) allExist(names ...string) (bool, error) {
 	for _, name := range names {
 		if name == "" {
 			continue
@@ -81,14 +81,14 @@ func (s Store) exist(names ...string) (bool, error) {
 // javaHook is how Debian tells Java's keystore what has changed, a line for each file on its standard input.
 const javaHook = "/etc/ca-certificates/update.d/jks-keystore"
 
-// commands returns the commands that rebuild the bundles. After a removal, Debian's command leaves
+// updateCommands returns the commands that rebuild the bundles. After a removal, Debian's command leaves
 // dangling symlinks unless it gets --fresh, and does not notify Java.
-func (s Store) commands(on system, removed []string) ([][]string, error) {
-	if !on.debian || len(removed) == 0 {
-		return [][]string{{s.path(on.command)}}, nil
+func (s Store) updateCommands(distro layout, removed []string) ([][]string, error) {
+	if !distro.isDebian || len(removed) == 0 {
+		return [][]string{{s.path(distro.command)}}, nil
 	}
-	all := [][]string{{s.path(on.command), "--fresh"}}
-	hasJava, err := s.exist(javaHook)
+	commands := [][]string{{s.path(distro.command), "--fresh"}}
+	hasJava, err := s.allExist(javaHook)
 	if err != nil {
 		return nil, err
 	}
@@ -97,7 +97,7 @@ func (s Store) commands(on system, removed []string) ([][]string, error) {
 		for _, name := range removed {
 			notify = append(notify, "-/etc/ssl/certs/"+strings.TrimSuffix(name, ".crt")+".pem")
 		}
-		all = append(all, notify)
+		commands = append(commands, notify)
 	}
-	return all, nil
+	return commands, nil
 }

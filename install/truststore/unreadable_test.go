@@ -10,7 +10,7 @@ import (
 )
 
 func TestRootsReportsUnreadableFile(t *testing.T) {
-	h := newHost(t, local+"/theirs.crt", update)
+	h := newFakeHost(t, localCADir+"/theirs.crt", updateCommand)
 	root := newRoot(t)
 	if err := os.Symlink("/proc/self/mem", h.path(h.File(root))); err != nil { // reading it fails with EIO
 		t.Fatal(err)
@@ -18,15 +18,15 @@ func TestRootsReportsUnreadableFile(t *testing.T) {
 	if _, err := h.Roots(); !errors.Is(err, syscall.EIO) {
 		t.Errorf("Roots: %v", err)
 	}
-	h.keep(update, root)
+	h.checkSync(updateCommand, root)
 }
 
-func TestKeepKeepsJournalIfStoreCannotBeExamined(t *testing.T) {
-	h := newHost(t, "/usr/local/share/other", update)
-	if err := os.Symlink(h.path(local), h.path(local)); err != nil {
+func TestSyncKeepsJournalIfStoreCannotBeExamined(t *testing.T) {
+	h := newFakeHost(t, "/usr/local/share/other", updateCommand)
+	if err := os.Symlink(h.path(localCADir), h.path(localCADir)); err != nil {
 		t.Fatal(err)
 	}
-	h.pending = []string{nameOf(newRoot(t))}
+	h.pending = []string{fileName(newRoot(t))}
 	if err := h.Keep(t.Context(), nil, h); !errors.Is(err, syscall.ELOOP) || len(h.pending) == 0 {
 		t.Errorf("Keep: %v, pending %v", err, h.pending)
 	}

@@ -32,17 +32,17 @@ type Setting struct{ Section, Key, Value string }
 // Parse reads the settings of a unit file.
 func Parse(content string) []Setting {
 	var settings []Setting
-	section, open := "", ""
+	section, pending := "", ""
 	for line := range strings.Lines(content) {
 		line = strings.TrimSpace(line)
 		if strings.HasPrefix(line, "#") || strings.HasPrefix(line, ";") {
 			continue
 		}
-		if more, goesOn := strings.CutSuffix(line, "\\"); goesOn {
-			open += more + " "
+		if prefix, continues := strings.CutSuffix(line, "\\"); continues {
+			pending += prefix + " "
 			continue
 		}
-		line, open = open+line, ""
+		line, pending = pending+line, ""
 		if strings.HasPrefix(line, "[") {
 			section = strings.Trim(line, "[]")
 			continue

@@ -21,12 +21,12 @@ func (p Place) TakeOver(copied []safefs.File) error {
 	err := p.Dir.Exchange(p.ParkedLink(), p.name())
 	switch {
 	case err == nil:
-		err = p.discard(p.ParkedLink(), copied, func() error { return p.Dir.Exchange(p.ParkedLink(), p.name()) })
+		err = p.removeCopiedDir(p.ParkedLink(), copied, func() error { return p.Dir.Exchange(p.ParkedLink(), p.name()) })
 	case safefs.CannotExchange(err):
 		// The copied files are removed first. For that moment nothing stands at the path; an
 		// installation that was interrupted there is mended by the next one.
-		if err = p.discard(p.name(), copied, func() error { return nil }); err == nil {
-			err = p.fillPlace()
+		if err = p.removeCopiedDir(p.name(), copied, func() error { return nil }); err == nil {
+			err = p.moveLinkIntoPlace()
 		}
 	}
 	if err != nil {
@@ -36,14 +36,14 @@ func (p Place) TakeOver(copied []safefs.File) error {
 	return p.Dir.Sync()
 }
 
-// fillPlace puts the link where the folder stood: a new one if the parked one cannot be moved.
-func (p Place) fillPlace() error {
+// moveLinkIntoPlace puts the link where the folder stood: a new one if the parked one cannot be moved.
+func (p Place) moveLinkIntoPlace() error {
 	err := p.Dir.Rename(p.ParkedLink(), p.name())
 	if err == nil {
 		return nil
 	}
-	if again := p.Dir.Symlink(p.Target, p.name()); again != nil {
-		return errors.Join(err, again)
+	if linkErr := p.Dir.Symlink(p.Target, p.name()); linkErr != nil {
+		return errors.Join(err, linkErr)
 	}
 	return p.Dir.Remove(p.ParkedLink())
 }
@@ -51,47 +51,47 @@ func (p Place) fillPlace() error {
 // Finish ends what was interrupted while copied files were removed from a folder that cannot be
 // moved: the waiting link takes its place. Another folder, or a whole one, stays.
 func (p Place) Finish(copied []safefs.File) error {
-	waits, err := p.Dir.Stat(p.ParkedLink())
-	if err != nil || waits.Kind != safefs.Link {
+	tempLink, err := p.Dir.Stat(p.ParkedLink())
+	if err != nil || tempLink.Kind != safefs.Link {
 		return err // nothing was begun
 	}
 	if target, err := p.Dir.ReadLink(p.ParkedLink()); err != nil || target != p.Target {
 		return err
 	}
-	stands, err := p.Dir.Stat(p.name())
-	if err != nil || stands.Kind != safefs.Folder && stands.Kind != safefs.Absent {
+	existing, err := p.Dir.Stat(p.name())
+	if err != nil || existing.Kind != safefs.Folder && existing.Kind != safefs.Absent {
 		return err
 	}
-	if stands.Kind == safefs.Folder {
-		found, err := p.filesIn(p.name())
+	if existing.Kind == safefs.Folder {
+		remaining, err := p.readFiles(p.name())
 		if record.Unreadable(err) {
 			return err
 		}
-		if half := err == nil && fileset.HasAll(copied, found) && !fileset.HasAll(found, copied); !half {
+		if partlyRemoved := err == nil && fileset.HasAll(copied, remaining) && !fileset.HasAll(remaining, copied); !partlyRemoved {
 			return nil
 		}
 		if err := p.Dir.RemoveFlat(p.name()); err != nil {
 			return err
 		}
 	}
-	if err := p.fillPlace(); err != nil {
+	if err := p.moveLinkIntoPlace(); err != nil {
 		return err
 	}
 	return p.Dir.Sync()
 }
 
-// discard removes a directory that holds only copied files. If that cannot be verified, it calls
+// removeCopiedDir removes a directory that holds only copied files. If that cannot be verified, it calls
 // putBack and removes nothing.
-func (p Place) discard(name string, copied []safefs.File, putBack func() error) error {
-	if err := p.checkDiscardable(name, copied); err != nil {
-		putBackErr := putBack()
-		return errors.Join(err, putBackErr)
+func (p Place) removeCopiedDir(name string, copied []safefs.File, undo func() error) error {
+	if err := p.checkFullyCopied(name, copied); err != nil {
+		undoErr := undo()
+		return errors.Join(err, undoErr)
 	}
 	return p.Dir.RemoveFlat(name)
 }
 
-// checkDiscardable makes earlier renames durable, and verifies that a directory holds only copied files.
-func (p Place) checkDiscardable(name string, copied []safefs.File) error {
+// checkFullyCopied makes earlier renames durable, and verifies that a directory holds only copied files.
+func (p Place) checkFullyCopied(name string, copied []safefs.File) error {
 	if err := p.Dir.Sync(); err != nil {
 		return err
 	}
@@ -105,48 +105,48 @@ func (p Place) checkDiscardable(name string, copied []safefs.File) error {
 
 // Holds reports whether a folder has none but these files with these contents.
 func (p Place) Holds(name string, copied []safefs.File) (bool, error) {
-	found, err := p.filesIn(name)
-	return err == nil && fileset.HasAll(copied, found), err
+	files, err := p.readFiles(name)
+	return err == nil && fileset.HasAll(copied, files), err
 }
 
 // Whole reports that the folder is in its place with everything in it.
 func (p Place) Whole(copied []safefs.File) bool {
-	found, err := p.filesIn(p.name())
-	return err == nil && fileset.HasAll(found, copied)
+	files, err := p.readFiles(p.name())
+	return err == nil && fileset.HasAll(files, copied)
 }
 
-func (p Place) filesIn(name string) ([]safefs.File, error) {
-	folder, err := p.Dir.Sub(name)
+func (p Place) readFiles(name string) ([]safefs.File, error) {
+	dir, err := p.Dir.Sub(name)
 	if err != nil {
 		return nil, err
 	}
-	defer folder.Close()
-	return generation.ReadPlain(folder)
+	defer dir.Close()
+	return generation.ReadPlain(dir)
 }
 
 // Mend writes files back that were removed from the folder, which is still in its place.
-func (p Place) Mend(copied []safefs.File, was *record.Folder) error {
+func (p Place) Mend(copied []safefs.File, original *record.Folder) error {
 	state, err := p.State()
 	if err != nil || state != Filled {
 		return err
 	}
-	folder, err := p.Dir.Sub(p.name())
+	dir, err := p.Dir.Sub(p.name())
 	if err != nil {
 		return err
 	}
-	defer folder.Close()
+	defer dir.Close()
 	for _, f := range copied {
-		if failed := folder.Create(was.AsFound(f)); !errors.Is(failed, fs.ErrExist) {
-			err = errors.Join(err, failed)
+		if createErr := dir.Create(original.AsFound(f)); !errors.Is(createErr, fs.ErrExist) {
+			err = errors.Join(err, createErr)
 		}
 	}
-	syncErr := folder.Sync() // for the files that were restored, even if others were not
+	syncErr := dir.Sync() // for the files that were restored, even if others were not
 	return errors.Join(err, syncErr)
 }
 
 // PutBack makes the original folder, and has it take the place.
-func (p Place) PutBack(state State, was *record.Folder, files []safefs.File) error {
-	if err := p.writeFolder(was, files); err != nil {
+func (p Place) PutBack(state State, original *record.Folder, files []safefs.File) error {
+	if err := p.writeOriginalDir(original, files); err != nil {
 		return err
 	}
 	name, link := p.FoundFolder(), p.name()
@@ -180,14 +180,14 @@ func (p Place) removeExchangedLink(name string) error {
 	return p.Dir.Sync()
 }
 
-func (p Place) writeFolder(was *record.Folder, files []safefs.File) error {
-	dir, err := p.Dir.Make(p.FoundFolder(), was.Mode, was.UID, was.GID)
+func (p Place) writeOriginalDir(original *record.Folder, files []safefs.File) error {
+	dir, err := p.Dir.Make(p.FoundFolder(), original.Mode, original.UID, original.GID)
 	if err != nil {
 		return err
 	}
 	defer dir.Close()
 	for _, f := range files {
-		if err := dir.Create(was.AsFound(f)); err != nil {
+		if err := dir.Create(original.AsFound(f)); err != nil {
 			return err
 		}
 	}

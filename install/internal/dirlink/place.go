@@ -75,7 +75,7 @@ func (p Place) State() (State, error) {
 }
 
 // Link puts the link where nothing stands. It can be there, and not be durable yet.
-func (p Place) Link() (made bool, err error) {
+func (p Place) Link() (created bool, err error) {
 	if err := p.Dir.Symlink(p.Target, p.name()); err != nil {
 		return false, err
 	}

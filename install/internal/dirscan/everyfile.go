@@ -23,26 +23,26 @@ type Reader struct {
 	Pair bool // it wants certificate and key in two files, NAME.cert and NAME.key; else in one
 }
 
-// maxConfig bounds a configuration file, in bytes.
-const maxConfig = 4 << 20
+// maxConfigSize bounds a configuration file, in bytes.
+const maxConfigSize = 4 << 20
 
 // Of returns the program that reads every file of a folder below root; false for none.
-func Of(root, folder string) (Reader, bool) {
-	for _, registries := range []string{"/etc/docker/certs.d", "/etc/containers/certs.d"} {
-		if path.Dir(path.Clean(folder)) == registries {
+func Of(root, dir string) (Reader, bool) {
+	for _, certsDir := range []string{"/etc/docker/certs.d", "/etc/containers/certs.d"} {
+		if path.Dir(path.Clean(dir)) == certsDir {
 			return Reader{Name: "Docker or Podman", Pair: true}, true
 		}
 	}
-	return Reader{Name: "HAProxy"}, haproxyNames(root, folder)
+	return Reader{Name: "HAProxy"}, haproxyReadsDir(root, dir)
 }
 
-// haproxyNames reports that HAProxy's configuration names a folder for certificates.
-func haproxyNames(root, folder string) bool {
+// haproxyReadsDir reports that HAProxy's configuration names a folder for certificates.
+func haproxyReadsDir(root, dir string) bool {
 	for _, pattern := range []string{"/etc/haproxy/haproxy.cfg", "/etc/haproxy/conf.d/*.cfg"} {
 		files, _ := filepath.Glob(filepath.Join(root, pattern)) //nolint:errcheck // the patterns are ours
 		for _, file := range files {
-			text, err := safefs.ReadFile(file, maxConfig)
-			if err == nil && slices.ContainsFunc(certificatesIn(string(text)), func(named string) bool { return isSame(root, named, folder) }) {
+			text, err := safefs.ReadFile(file, maxConfigSize)
+			if err == nil && slices.ContainsFunc(haproxyCertPaths(string(text)), func(certPath string) bool { return isSamePath(root, certPath, dir) }) {
 				return true
 			}
 		}
@@ -50,33 +50,33 @@ func haproxyNames(root, folder string) bool {
 	return false
 }
 
-// certificatesIn lists the files and folders behind the word crt in a configuration. HAProxy looks
+// haproxyCertPaths lists the files and folders behind the word crt in a configuration. HAProxy looks
 // for those without a whole path in crt-base.
-func certificatesIn(text string) (found []string) {
+func haproxyCertPaths(text string) (paths []string) {
 	base := "/"
 	for line := range strings.Lines(text) {
 		line, _, _ = strings.Cut(line, "#")
-		words := strings.FieldsFunc(line, func(r rune) bool { return strings.ContainsRune(" \t\r\n\"'", r) })
-		for at := range len(words) - 1 {
-			switch named := words[at+1]; {
-			case words[at] == "crt-base":
-				base = named
-			case words[at] == "crt" && path.IsAbs(named):
-				found = append(found, named)
-			case words[at] == "crt":
-				found = append(found, path.Join(base, named))
+		fields := strings.FieldsFunc(line, func(r rune) bool { return strings.ContainsRune(" \t\r\n\"'", r) })
+		for i := range len(fields) - 1 {
+			switch arg := fields[i+1]; {
+			case fields[i] == "crt-base":
+				base = arg
+			case fields[i] == "crt" && path.IsAbs(arg):
+				paths = append(paths, arg)
+			case fields[i] == "crt":
+				paths = append(paths, path.Join(base, arg))
 			}
 		}
 	}
-	return found
+	return paths
 }
 
-// isSame reports that two paths are one folder, which need not be there yet.
-func isSame(root, one, other string) bool {
-	if path.Clean(one) == path.Clean(other) {
+// isSamePath reports that two paths are one folder, which need not be there yet.
+func isSamePath(root, pathA, pathB string) bool {
+	if path.Clean(pathA) == path.Clean(pathB) {
 		return true
 	}
-	a, errA := os.Stat(filepath.Join(root, one))
-	b, errB := os.Stat(filepath.Join(root, other))
+	a, errA := os.Stat(filepath.Join(root, pathA))
+	b, errB := os.Stat(filepath.Join(root, pathB))
 	return errA == nil && errB == nil && os.SameFile(a, b)
 }

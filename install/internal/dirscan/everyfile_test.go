@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-func TestWhoReadsAFolder(t *testing.T) {
-	for name, row := range map[string]struct{ file, text, folder, want string }{
+func TestFindReader(t *testing.T) {
+	for name, tc := range map[string]struct{ file, text, dir, want string }{
 		"a folder":          {"/etc/haproxy/haproxy.cfg", "bind :443 ssl crt /etc/haproxy/certs/ alpn h2\n", "/etc/haproxy/certs", "HAProxy"},
 		"in quotes":         {"/etc/haproxy/haproxy.cfg", "bind :443 ssl crt \"/etc/haproxy/certs\"\n", "/etc/haproxy/certs", "HAProxy"},
 		"below the base":    {"/etc/haproxy/haproxy.cfg", "global\n crt-base /etc/haproxy\nfrontend a\n bind :443 ssl crt certs\n", "/etc/haproxy/certs", "HAProxy"},
@@ -23,19 +23,19 @@ func TestWhoReadsAFolder(t *testing.T) {
 		"nobody is told it": {"/etc/nginx/nginx.conf", "ssl_certificate /etc/nginx/omen/web.pem;", "/etc/nginx/omen", ""},
 	} {
 		root := t.TempDir()
-		for _, folder := range []string{filepath.Dir(row.file), "/etc/haproxy/certs"} {
-			if err := os.MkdirAll(filepath.Join(root, folder), 0o755); err != nil {
+		for _, dir := range []string{filepath.Dir(tc.file), "/etc/haproxy/certs"} {
+			if err := os.MkdirAll(filepath.Join(root, dir), 0o755); err != nil {
 				t.Fatal(err)
 			}
 		}
 		if err := os.Symlink("haproxy/certs", filepath.Join(root, "etc/link")); err != nil {
 			t.Fatal(err)
 		}
-		if err := os.WriteFile(filepath.Join(root, row.file), []byte(row.text), 0o600); err != nil {
+		if err := os.WriteFile(filepath.Join(root, tc.file), []byte(tc.text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if got, reads := Of(root, row.folder); reads != (row.want != "") || reads && got.Name != row.want {
-			t.Errorf("%s: %+v, %v", name, got, reads)
+		if got, ok := Of(root, tc.dir); ok != (tc.want != "") || ok && got.Name != tc.want {
+			t.Errorf("%s: %+v, %v", name, got, ok)
 		}
 	}
 }

@@ -17,18 +17,18 @@ import (
 	"funlab.casa/omen/internal/util/sysquery"
 )
 
-// attribute reads an extended attribute of an entry; nil means that it has none.
-func attribute(dir *safefs.Dir, name, key string) ([]byte, error) {
-	text := make([]byte, maxAccess)
-	size, err := unix.Lgetxattr(dir.Proc(name), key, text)
+// getXattr reads an extended attribute of an entry; nil means that it has none.
+func getXattr(dir *safefs.Dir, name, key string) ([]byte, error) {
+	buf := make([]byte, maxXattrSize)
+	size, err := unix.Lgetxattr(dir.Proc(name), key, buf)
 	if err != nil {
-		return nil, ignoreUnset(err)
+		return nil, ignoreMissingXattr(err)
 	}
-	return text[:size], nil
+	return buf[:size], nil
 }
 
-// ignoreUnset drops the error that an entry, or its whole file system, lacks an attribute.
-func ignoreUnset(err error) error {
+// ignoreMissingXattr drops the error that an entry, or its whole file system, lacks an attribute.
+func ignoreMissingXattr(err error) error {
 	if errors.Is(err, unix.ENODATA) || errors.Is(err, unix.EOPNOTSUPP) {
 		return nil
 	}
@@ -38,27 +38,27 @@ func ignoreUnset(err error) error {
 // Access is the ACL of a file (acl(5)) as the file system stores it; nil is none.
 type Access []byte
 
-// accessKey is the extended attribute that has it.
-const accessKey = "system.posix_acl_access"
+// aclXattr is the extended attribute that has it.
+const aclXattr = "system.posix_acl_access"
 
 // An ACL is a version, then entries: for whom (2 bytes), rights (2), user or group (4).
 const (
-	aclVersion, aclEntry = 4, 8
-	maxAccess            = 4096 // bytes
+	aclHeaderSize, aclEntrySize = 4, 8
+	maxXattrSize                = 4096 // bytes
 
-	forOwner, forGroup, forOthers = 0x01, 0x04, 0x20
-	forMask                       = 0x10 // what all but the owner and others have at most
+	tagOwner, tagGroup, tagOthers = 0x01, 0x04, 0x20
+	tagMask                       = 0x10 // what all but the owner and others have at most
 )
 
 // AccessOf reads the ACL of an entry. A link has none.
 func AccessOf(dir *safefs.Dir, name string) (Access, error) {
-	acl, err := attribute(dir, name, accessKey)
+	acl, err := getXattr(dir, name, aclXattr)
 	return acl, safefs.IgnoreAbsent(err)
 }
 
 // Check refuses what no file system can have given.
 func (a Access) Check() error {
-	if len(a) > maxAccess || len(a) > 0 && (len(a) < aclVersion || (len(a)-aclVersion)%aclEntry != 0) {
+	if len(a) > maxXattrSize || len(a) > 0 && (len(a) < aclHeaderSize || (len(a)-aclHeaderSize)%aclEntrySize != 0) {
 		return errors.New("not an ACL")
 	}
 	return nil
@@ -67,31 +67,31 @@ func (a Access) Check() error {
 // Give gives an entry this ACL, with its own mode for owner, group and others.
 func (a Access) Give(dir *safefs.Dir, name string, mode uint32) error {
 	if len(a) == 0 {
-		return ignoreUnset(unix.Lremovexattr(dir.Proc(name), accessKey))
+		return ignoreMissingXattr(unix.Lremovexattr(dir.Proc(name), aclXattr))
 	}
 	acl := slices.Clone(a)
-	for at := aclVersion; at+aclEntry <= len(acl); at += aclEntry {
-		rights := &acl[at+2]
-		switch binary.LittleEndian.Uint16(acl[at:]) {
-		case forOwner:
-			*rights = byte(mode >> 6 & 7)
-		case forGroup:
-			*rights = byte(mode >> 3 & 7)
-		case forOthers:
-			*rights = byte(mode & 7)
-		case forMask:
-			*rights |= byte(mode >> 3 & 7)
+	for offset := aclHeaderSize; offset+aclEntrySize <= len(acl); offset += aclEntrySize {
+		perm := &acl[offset+2]
+		switch binary.LittleEndian.Uint16(acl[offset:]) {
+		case tagOwner:
+			*perm = byte(mode >> 6 & 7)
+		case tagGroup:
+			*perm = byte(mode >> 3 & 7)
+		case tagOthers:
+			*perm = byte(mode & 7)
+		case tagMask:
+			*perm |= byte(mode >> 3 & 7)
 		}
 	}
-	return unix.Lsetxattr(dir.Proc(name), accessKey, acl, 0)
+	return unix.Lsetxattr(dir.Proc(name), aclXattr, acl, 0)
 }
 
 // Without returns a file's mode without the rights that the ACL adds: stat(2) shows the ACL's mask
 // in place of the group's rights.
 func (a Access) Without(mode uint32) uint32 {
-	for at := aclVersion; at+aclEntry <= len(a); at += aclEntry {
-		if binary.LittleEndian.Uint16(a[at:]) == forGroup {
-			return mode &^ (uint32(^a[at+2]&7) << 3)
+	for offset := aclHeaderSize; offset+aclEntrySize <= len(a); offset += aclEntrySize {
+		if binary.LittleEndian.Uint16(a[offset:]) == tagGroup {
+			return mode &^ (uint32(^a[offset+2]&7) << 3)
 		}
 	}
 	return mode
@@ -109,47 +109,47 @@ func Own(dir *safefs.Dir, name string, mode uint32, uid, gid int) error {
 	return acl.Give(dir, name, mode)
 }
 
-// admit gives a waiting file the ACL of the file, or linked key, that it will replace.
-func (f *Folder) admit(next *safefs.Dir, waiting string, file File) error {
-	there, err := f.dir.Stat(file.Name)
+// inheritACL gives a waiting file the ACL of the file, or linked key, that it will replace.
+func (d *Folder) inheritACL(staging *safefs.Dir, stagedName string, file File) error {
+	existing, err := d.dir.Stat(file.Name)
 	if err != nil {
 		return err
 	}
 	acl := file.Access
-	if there.Kind == safefs.Plain {
-		acl, err = AccessOf(f.dir, file.Name)
+	if existing.Kind == safefs.Plain {
+		acl, err = AccessOf(d.dir, file.Name)
 	}
 	if err != nil || acl == nil {
 		return err
 	}
-	return acl.Give(next, waiting, file.Mode)
+	return acl.Give(staging, stagedName, file.Mode)
 }
 
-// labelKey is the extended attribute in which SELinux keeps a file's label.
-const labelKey = "security.selinux"
+// labelXattr is the extended attribute in which SELinux keeps a file's label.
+const labelXattr = "security.selinux"
 
-// enforces reports that this host has SELinux on.
-func enforces() bool { return unix.Access("/sys/fs/selinux/enforce", unix.F_OK) == nil }
+// selinuxEnabled reports that this host has SELinux on.
+func selinuxEnabled() bool { return unix.Access("/sys/fs/selinux/enforce", unix.F_OK) == nil }
 
-// label gives an entry of dir the SELinux label of an entry of the folder, or the policy's label if
+// copyLabel gives an entry of dir the SELinux label of an entry of the folder, or the policy's label if
 // that is missing. A new file does not always get it by itself, and confined services need it.
-func (f *Folder) label(dir *safefs.Dir, entry, like string) error {
-	if !enforces() {
+func (d *Folder) copyLabel(dir *safefs.Dir, entry, source string) error {
+	if !selinuxEnabled() {
 		return nil
 	}
-	label, err := attribute(f.dir, like, labelKey)
+	label, err := getXattr(d.dir, source, labelXattr)
 	if errors.Is(err, unix.ENOENT) {
-		label, err = []byte(policyLabel(f.dir.Path()+"/"+like)), nil
+		label, err = []byte(policyLabel(d.dir.Path()+"/"+source)), nil
 	}
 	if label = bytes.TrimRight(label, "\x00"); len(label) == 0 {
 		return err
 	}
-	return ignoreUnset(unix.Lsetxattr(dir.Proc(entry), labelKey, append(label, 0), 0))
+	return ignoreMissingXattr(unix.Lsetxattr(dir.Proc(entry), labelXattr, append(label, 0), 0))
 }
 
 // LabelLike gives an open directory the label of the folder, so that what is made in it
 // gets the same: plain keys in memory are read by way of the folder.
-func (f *Folder) LabelLike(other *safefs.Dir) error { return f.label(other, ".", ".") }
+func (d *Folder) LabelLike(other *safefs.Dir) error { return d.copyLabel(other, ".", ".") }
 
 // policyLabel asks the tool of the policy; "" where there is no tool or no label.
 func policyLabel(name string) string {
@@ -157,9 +157,9 @@ func policyLabel(name string) string {
 	if err != nil {
 		return ""
 	}
-	said, err := sysquery.Run(context.Background(), tool, "-n", name)
-	if err != nil || !strings.Contains(said, ":") {
+	output, err := sysquery.Run(context.Background(), tool, "-n", name)
+	if err != nil || !strings.Contains(output, ":") {
 		return ""
 	}
-	return strings.TrimSpace(said)
+	return strings.TrimSpace(output)
 }

@@ -38,9 +38,9 @@ const NextName = ".omen-next"
 // Prefixes of the names in it. Each name that the next files have is there as kept or as
 // none: of what lacks, since the folder was removed in part, nothing is changed.
 const (
-	waits = "new."
-	kept  = "old."
-	none  = "none." // nothing stood there
+	stagedPrefix = "new."
+	backupPrefix = "old."
+	absentPrefix = "none." // nothing stood there
 )
 
 // File is one file of the folder: its content, or what it is a link to.
@@ -58,7 +58,7 @@ type Folder struct {
 
 // CopyBackups makes Stage copy the files that it backs up. A hard link keeps the replaced file alive,
 // so a program that watches that file gets no IN_DELETE_SELF until Clear.
-func (f *Folder) CopyBackups() { f.copyBackups = true }
+func (d *Folder) CopyBackups() { d.copyBackups = true }
 
 // Open opens the folder at a path inside root; one that is not there is fs.ErrNotExist.
 func Open(root, name string) (*Folder, error) {
@@ -69,42 +69,42 @@ func Open(root, name string) (*Folder, error) {
 	return &Folder{dir: dir}, nil
 }
 
-// wayMode is that of folders that are made: everybody may pass and list them.
-const wayMode = 0o755
+// dirMode is that of folders that are made: everybody may pass and list them.
+const dirMode = 0o755
 
 // Make opens the folder, and makes what is missing on the way to it.
 func Make(root, name string) (*Folder, error) {
-	folder, err := Open(root, name)
+	dir, err := Open(root, name)
 	if !errors.Is(err, fs.ErrNotExist) || name == "/" {
-		return folder, err
+		return dir, err
 	}
-	above, err := Make(root, path.Dir(name))
+	parent, err := Make(root, path.Dir(name))
 	if err != nil {
 		return nil, err
 	}
-	defer above.Close()
-	base, waiting := path.Base(name), MadeName(name)
-	if target, err := above.dir.ReadLink(base); err == nil {
+	defer parent.Close()
+	base, tempName := path.Base(name), MadeName(name)
+	if target, err := parent.dir.ReadLink(base); err == nil {
 		return nil, errhint.Errorf("create its target, or remove the link", "%s is a link to %s, which is missing", name, target)
 	}
-	if err := above.dir.RemoveIfEmpty(waiting); err != nil {
+	if err := parent.dir.RemoveIfEmpty(tempName); err != nil {
 		return nil, err
 	}
-	if err := makeDurably(above.dir, waiting, base); err != nil {
-		removeErr := above.dir.RemoveIfEmpty(waiting)
-		return nil, errors.Join(explainOwners(name, err), removeErr)
+	if err := makeDurably(parent.dir, tempName, base); err != nil {
+		removeErr := parent.dir.RemoveIfEmpty(tempName)
+		return nil, errors.Join(explainChownError(name, err), removeErr)
 	}
 	return Open(root, name)
 }
 
 // makeDurably creates a directory under a temporary name, and renames it once its mode is durable.
 func makeDurably(parent *safefs.Dir, temporary, name string) error {
-	made, err := parent.Make(temporary, wayMode, os.Geteuid(), os.Getegid())
+	created, err := parent.Make(temporary, dirMode, os.Geteuid(), os.Getegid())
 	if err != nil {
 		return err
 	}
-	defer made.Close()
-	if err := made.Sync(); err != nil {
+	defer created.Close()
+	if err := created.Sync(); err != nil {
 		return err
 	}
 	if err := parent.Rename(temporary, name); err != nil {
@@ -117,104 +117,104 @@ func makeDurably(parent *safefs.Dir, temporary, name string) error {
 func MadeName(name string) string { return "." + path.Base(name) + ".omen-made" }
 
 // Close gives the descriptor back.
-func (f *Folder) Close() error { return f.dir.Close() }
+func (d *Folder) Close() error { return d.dir.Close() }
 
 // Self describes the folder itself.
-func (f *Folder) Self() (safefs.Info, error) { return f.dir.Self() }
+func (d *Folder) Self() (safefs.Info, error) { return d.dir.Self() }
 
 // Own sets mode and owner of the folder itself.
-func (f *Folder) Own(mode uint32, uid, gid int) error { return f.dir.Chown(mode, uid, gid) }
+func (d *Folder) Own(mode uint32, uid, gid int) error { return d.dir.Chown(mode, uid, gid) }
 
 // ErrOccupied means that something stands under a name that is none of a file.
 var ErrOccupied = errors.New("is no regular file")
 
 // Found reads the files of these names that stand in the folder. A link, a folder or a large
 // file is ErrOccupied: what cannot be put back is not replaced.
-func (f *Folder) Found(names []string, limit int64) ([]safefs.File, error) {
-	var found []safefs.File
+func (d *Folder) Found(names []string, limit int64) ([]safefs.File, error) {
+	var files []safefs.File
 	for _, name := range names {
-		file, err := f.dir.Read(name, limit)
+		file, err := d.dir.Read(name, limit)
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
 		if errors.Is(err, safefs.ErrNotPlain) || errors.Is(err, safefs.ErrTooLarge) {
-			return nil, errhint.Errorf("move "+f.dir.Path()+"/"+name+" away, or give the certificate's file another name", "%w: %w", ErrOccupied, err)
+			return nil, errhint.Errorf("move "+d.dir.Path()+"/"+name+" away, or give the certificate's file another name", "%w: %w", ErrOccupied, err)
 		}
 		if err != nil {
 			return nil, err
 		}
-		acl, err := AccessOf(f.dir, name)
+		acl, err := AccessOf(d.dir, name)
 		if err != nil {
 			return nil, err
 		}
 		file.Mode = acl.Without(file.Mode)
-		found = append(found, file)
+		files = append(files, file)
 	}
-	return found, nil
+	return files, nil
 }
 
 // Leads reports that a link to something below another folder stands under a name.
-func (f *Folder) Leads(name, below string) bool {
-	target, err := f.dir.ReadLink(name)
-	return err == nil && strings.HasPrefix(path.Clean(target), below+"/")
+func (d *Folder) Leads(name, dir string) bool {
+	target, err := d.dir.ReadLink(name)
+	return err == nil && strings.HasPrefix(path.Clean(target), dir+"/")
 }
 
-// next opens the folder of what waits; only root can have made it.
-func (f *Folder) next() (*safefs.Dir, error) {
-	next, err := f.dir.Sub(NextName)
+// openStaging opens the folder of what waits; only root can have made it.
+func (d *Folder) openStaging() (*safefs.Dir, error) {
+	staging, err := d.dir.Sub(NextName)
 	if err != nil {
 		return nil, err
 	}
-	self, err := next.Self()
-	if err == nil && (self.UID != os.Geteuid() || self.Mode&0o077 != 0) {
-		err = errhint.Errorf("run again; if this repeats, stop the program that changes "+f.dir.Path(), "%s was not made by omen-agent", next.Path())
+	info, err := staging.Self()
+	if err == nil && (info.UID != os.Geteuid() || info.Mode&0o077 != 0) {
+		err = errhint.Errorf("run again; if this repeats, stop the program that changes "+d.dir.Path(), "%s was not made by omen-agent", staging.Path())
 	}
 	if err != nil {
-		return nil, errors.Join(err, next.Close())
+		return nil, errors.Join(err, staging.Close())
 	}
-	return next, nil
+	return staging, nil
 }
 
 // Clear removes what waits and what was kept: there is no way back by it any more.
-func (f *Folder) Clear() error {
-	there, err := f.dir.Stat(NextName)
-	if err != nil || there.Kind == safefs.Absent {
+func (d *Folder) Clear() error {
+	info, err := d.dir.Stat(NextName)
+	if err != nil || info.Kind == safefs.Absent {
 		return err
 	}
-	if there.Kind != safefs.Folder {
-		if err := f.dir.Remove(NextName); err != nil {
+	if info.Kind != safefs.Folder {
+		if err := d.dir.Remove(NextName); err != nil {
 			return err
 		}
-		return f.dir.Sync()
+		return d.dir.Sync()
 	}
-	err = f.dir.RemoveFlat(NextName)
+	err = d.dir.RemoveFlat(NextName)
 	if errors.Is(err, unix.EISDIR) {
-		next := path.Join(f.dir.Path(), NextName)
-		return errhint.Errorf(termsafe.Command("rm", "-r", next), "%s holds a folder that was not made by omen-agent", next)
+		stagingPath := path.Join(d.dir.Path(), NextName)
+		return errhint.Errorf(termsafe.Command("rm", "-r", stagingPath), "%s holds a folder that was not made by omen-agent", stagingPath)
 	}
 	if err != nil {
 		return err
 	}
-	return f.dir.Sync()
+	return d.dir.Sync()
 }
 
 // Remove takes files out of the folder.
-func (f *Folder) Remove(names []string) error {
+func (d *Folder) Remove(names []string) error {
 	for _, name := range names {
-		if err := f.dir.Remove(name); err != nil {
+		if err := d.dir.Remove(name); err != nil {
 			return err
 		}
 	}
-	return f.dir.Sync()
+	return d.dir.Sync()
 }
 
 // Holds reports that the folder has these files, with their contents, modes and owners, and
 // nothing under some other names. What else is in it does not matter.
-func (f *Folder) Holds(files []File, gone []string) bool {
-	return !slices.ContainsFunc(files, func(want File) bool { return f.Differs(want) != Same }) &&
+func (d *Folder) Holds(files []File, gone []string) bool {
+	return !slices.ContainsFunc(files, func(want File) bool { return d.Differs(want) != Same }) &&
 		!slices.ContainsFunc(gone, func(name string) bool {
-			there, err := f.dir.Stat(name)
-			return err != nil || there.Kind != safefs.Absent
+			info, err := d.dir.Stat(name)
+			return err != nil || info.Kind != safefs.Absent
 		})
 }
 
@@ -230,218 +230,218 @@ const (
 )
 
 // Differs compares one file of the folder with what was written.
-func (f *Folder) Differs(want File) Difference {
-	var there File
+func (d *Folder) Differs(want File) Difference {
+	var got File
 	var err error
 	if want.Link != "" {
-		there.Link, err = f.dir.ReadLink(want.Name)
-		there.File = want.File // a link has only its target
+		got.Link, err = d.dir.ReadLink(want.Name)
+		got.File = want.File // a link has only its target
 	} else {
-		there.File, err = f.dir.ReadNamedTwice(want.Name, int64(len(want.Content))+1)
+		got.File, err = d.dir.ReadNamedTwice(want.Name, int64(len(want.Content))+1)
 	}
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return Missing
-	case err != nil || there.Link != want.Link || !bytes.Equal(there.Content, want.Content):
+	case err != nil || got.Link != want.Link || !bytes.Equal(got.Content, want.Content):
 		return Changed
-	case there.UID != want.UID || there.GID != want.GID:
+	case got.UID != want.UID || got.GID != want.GID:
 		return Reowned
-	case there.Mode == want.Mode:
+	case got.Mode == want.Mode:
 		return Same
 	}
-	if acl, err := AccessOf(f.dir, want.Name); err != nil || acl.Without(there.Mode) != want.Mode {
+	if acl, err := AccessOf(d.dir, want.Name); err != nil || acl.Without(got.Mode) != want.Mode {
 		return Reowned
 	}
 	return Same
 }
 
 // Mend gives a file of the folder the mode and the owner that it was laid with.
-func (f *Folder) Mend(want File) error {
-	return Own(f.dir, want.Name, want.Mode, want.UID, want.GID)
+func (d *Folder) Mend(want File) error {
+	return Own(d.dir, want.Name, want.Mode, want.UID, want.GID)
 }
 
 // Stage writes the new files into a staging directory, and backs up the files that they will
 // replace and those named in gone. Nothing that a service reads changes, and no later step needs
 // free space. After an error Stage removes the staging directory.
-func (f *Folder) Stage(files []File, gone []string) error {
-	if err := f.Clear(); err != nil {
+func (d *Folder) Stage(files []File, gone []string) error {
+	if err := d.Clear(); err != nil {
 		return err
 	}
-	if err := f.stage(files, gone); err != nil {
-		clearErr := f.Clear()
+	if err := d.stage(files, gone); err != nil {
+		clearErr := d.Clear()
 		return errors.Join(err, clearErr)
 	}
 	return nil
 }
 
-func (f *Folder) stage(files []File, gone []string) error {
-	next, err := f.dir.Make(NextName, 0o700, unix.Geteuid(), unix.Getegid())
+func (d *Folder) stage(files []File, gone []string) error {
+	staging, err := d.dir.Make(NextName, 0o700, unix.Geteuid(), unix.Getegid())
 	if err != nil {
-		return explainOwners(f.dir.Path(), err)
+		return explainChownError(d.dir.Path(), err)
 	}
-	defer next.Close()
+	defer staging.Close()
 	names := slices.Clone(gone)
 	for _, file := range files {
-		if err := f.writeAs(next, waits+file.Name, file); err != nil {
-			return explainOwners(f.dir.Path(), err)
+		if err := d.writeAs(staging, stagedPrefix+file.Name, file); err != nil {
+			return explainChownError(d.dir.Path(), err)
 		}
 		names = append(names, file.Name)
 	}
 	for _, name := range names {
-		if err := f.keep(next, name); err != nil {
+		if err := d.backup(staging, name); err != nil {
 			return err
 		}
 	}
-	if err := next.Sync(); err != nil {
+	if err := staging.Sync(); err != nil {
 		return err
 	}
-	return f.dir.Sync()
+	return d.dir.Sync()
 }
 
 // writeAs writes a file into the staging directory under another name.
-func (f *Folder) writeAs(next *safefs.Dir, name string, file File) error {
+func (d *Folder) writeAs(staging *safefs.Dir, name string, file File) error {
 	if file.Link != "" {
-		return next.Symlink(file.Link, name)
+		return staging.Symlink(file.Link, name)
 	}
-	plain := file.File
-	plain.Name = name
-	if err := next.Create(plain); err != nil {
+	regular := file.File
+	regular.Name = name
+	if err := staging.Create(regular); err != nil {
 		return err
 	}
-	if err := f.admit(next, name, file); err != nil {
+	if err := d.inheritACL(staging, name, file); err != nil {
 		return err
 	}
-	return f.label(next, name, file.Name)
+	return d.copyLabel(staging, name, file.Name)
 }
 
-// keep gives what stands under a name a second one: a rename over it is quick then, and the way
+// backup gives what stands under a name a second one: a rename over it is quick then, and the way
 // back needs no space. File systems without second names get a copy.
-func (f *Folder) keep(next *safefs.Dir, name string) error {
-	if err := f.dir.Changeable(name); err != nil {
+func (d *Folder) backup(staging *safefs.Dir, name string) error {
+	if err := d.dir.Changeable(name); err != nil {
 		return err
 	}
-	if f.copyBackups {
-		if copied, err := f.copyBackup(next, name); copied || err != nil {
+	if d.copyBackups {
+		if copied, err := d.copyBackup(staging, name); copied || err != nil {
 			return err
 		}
 	}
-	err := f.dir.LinkInto(name, next, kept+name)
+	err := d.dir.LinkInto(name, staging, backupPrefix+name)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return next.Symlink(name, none+name)
-	case err == nil || !noSecondName(err):
+		return staging.Symlink(name, absentPrefix+name)
+	case err == nil || !isHardLinkUnsupported(err):
 		return err
 	}
-	if target, err := f.dir.ReadLink(name); err == nil {
-		return next.Symlink(target, kept+name)
+	if target, err := d.dir.ReadLink(name); err == nil {
+		return staging.Symlink(target, backupPrefix+name)
 	}
-	found, err := f.Found([]string{name}, maxCopy)
-	if err != nil || len(found) == 0 {
+	existing, err := d.Found([]string{name}, maxBackupCopySize)
+	if err != nil || len(existing) == 0 {
 		return err
 	}
-	backup := found[0]
-	backup.Name = kept + name
-	return next.Create(backup)
+	backup := existing[0]
+	backup.Name = backupPrefix + name
+	return staging.Create(backup)
 }
 
 // copyBackup backs up a regular file as a copy with the same owner, mode, ACL and SELinux label. It
 // reports false for anything else. The copy gets its name only when it is complete.
-func (f *Folder) copyBackup(next *safefs.Dir, name string) (copied bool, err error) {
-	found, err := f.Found([]string{name}, maxCopy)
+func (d *Folder) copyBackup(staging *safefs.Dir, name string) (copied bool, err error) {
+	existing, err := d.Found([]string{name}, maxBackupCopySize)
 	if errors.Is(err, ErrOccupied) {
 		return false, nil
 	}
-	if err != nil || len(found) == 0 {
+	if err != nil || len(existing) == 0 {
 		return false, err
 	}
-	const partial = "copy"
-	if err := f.writeAs(next, partial, File{File: found[0]}); err != nil {
+	const tempName = "copy"
+	if err := d.writeAs(staging, tempName, File{File: existing[0]}); err != nil {
 		return false, err
 	}
-	return true, next.Rename(partial, kept+name)
+	return true, staging.Rename(tempName, backupPrefix+name)
 }
 
-// maxCopy bounds what is copied for want of a second name, in bytes.
-const maxCopy = 16 << 20
+// maxBackupCopySize bounds what is copied for want of a second name, in bytes.
+const maxBackupCopySize = 16 << 20
 
-func noSecondName(err error) bool {
+func isHardLinkUnsupported(err error) bool {
 	return errors.Is(err, unix.EPERM) || errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, unix.EMLINK) || errors.Is(err, unix.EXDEV)
 }
 
 // Turn has the folder hold the staged files, in their order, and none of the gone names.
-func (f *Folder) Turn(files []File, gone []string) error {
-	next, err := f.next()
+func (d *Folder) Turn(files []File, gone []string) error {
+	staging, err := d.openStaging()
 	if err != nil {
 		return err
 	}
-	defer next.Close()
+	defer staging.Close()
 	for _, file := range files {
-		if err := next.RenameInto(waits+file.Name, f.dir, file.Name); err != nil {
+		if err := staging.RenameInto(stagedPrefix+file.Name, d.dir, file.Name); err != nil {
 			return err
 		}
 	}
-	return f.Remove(gone)
+	return d.Remove(gone)
 }
 
-// explainOwners adds a hint if the file system stores no owners or modes, as on a NAS share, a USB
+// explainChownError adds a hint if the file system stores no owners or modes, as on a NAS share, a USB
 // stick or Proxmox' /etc/pve. A key cannot be protected there.
-func explainOwners(folder string, err error) error {
-	failed, is := errors.AsType[*fs.PathError](err)
-	if !is || failed.Op != "chown" && failed.Op != "chmod" || !errors.Is(err, syscall.EPERM) {
+func explainChownError(dir string, err error) error {
+	pathErr, is := errors.AsType[*fs.PathError](err)
+	if !is || pathErr.Op != "chown" && pathErr.Op != "chmod" || !errors.Is(err, syscall.EPERM) {
 		return err
 	}
 	return errhint.Errorf("name a folder on a disk of this machine in [certificate.files]; a command in reload can copy the files to their place",
-		"the file system of %s does not keep owners and modes of files: %w", folder, err)
+		"the file system of %s does not keep owners and modes of files: %w", dir, err)
 }
 
 // Back puts the very same files back that stood in the folder when others were staged, and
 // removes what was new. It may be repeated. Without a stage it is fs.ErrNotExist.
-func (f *Folder) Back() error {
-	next, err := f.next()
+func (d *Folder) Back() error {
+	staging, err := d.openStaging()
 	if err != nil {
 		return err
 	}
-	defer next.Close()
-	names, err := next.Names()
+	defer staging.Close()
+	names, err := staging.Names()
 	for _, entry := range slices.Backward(names) { // what stood there comes first
-		if name, stood := strings.CutPrefix(entry, kept); stood && err == nil {
-			err = f.putBack(next, name)
+		if name, isBackup := strings.CutPrefix(entry, backupPrefix); isBackup && err == nil {
+			err = d.restoreBackup(staging, name)
 		}
-		if name, absent := strings.CutPrefix(entry, none); absent && err == nil {
-			err = f.removeIfTurned(next, name)
+		if name, wasAbsent := strings.CutPrefix(entry, absentPrefix); wasAbsent && err == nil {
+			err = d.removeIfSwitched(staging, name)
 		}
 	}
 	if err != nil {
 		return err
 	}
-	return f.dir.Sync()
+	return d.dir.Sync()
 }
 
-// removeIfTurned removes a new file if Turn has already moved it out of the staging directory.
-func (f *Folder) removeIfTurned(next *safefs.Dir, name string) error {
-	staged, err := next.Stat(waits + name)
+// removeIfSwitched removes a new file if Turn has already moved it out of the staging directory.
+func (d *Folder) removeIfSwitched(staging *safefs.Dir, name string) error {
+	staged, err := staging.Stat(stagedPrefix + name)
 	if err != nil || staged.Kind != safefs.Absent {
 		return err
 	}
-	return f.dir.Remove(name)
+	return d.dir.Remove(name)
 }
 
-// putBack renames a copy of the second name, so that it can be done again. The kernel does not
+// restoreBackup renames a copy of the second name, so that it can be done again. The kernel does not
 // rename two names of one file over one another, and need not.
-func (f *Folder) putBack(next *safefs.Dir, name string) error {
-	const again = "again"
-	if err := next.Remove(again); err != nil {
+func (d *Folder) restoreBackup(staging *safefs.Dir, name string) error {
+	const tempName = "again"
+	if err := staging.Remove(tempName); err != nil {
 		return err
 	}
-	err := next.LinkInto(kept+name, next, again)
-	if err != nil && !noSecondName(err) {
+	err := staging.LinkInto(backupPrefix+name, staging, tempName)
+	if err != nil && !isHardLinkUnsupported(err) {
 		return err
 	}
 	if err != nil {
-		return next.RenameInto(kept+name, f.dir, name)
+		return staging.RenameInto(backupPrefix+name, d.dir, name)
 	}
-	if err := next.RenameInto(again, f.dir, name); err != nil {
+	if err := staging.RenameInto(tempName, d.dir, name); err != nil {
 		return err
 	}
-	return next.Remove(again)
+	return staging.Remove(tempName)
 }

@@ -18,219 +18,219 @@ import (
 )
 
 // a bench is a folder in which people have files too.
-type bench struct {
+type fixture struct {
 	*testing.T
-	path   string
-	folder *Folder
+	path string
+	dir  *Folder
 }
 
-func newBench(t *testing.T) *bench {
+func newFixture(t *testing.T) *fixture {
 	t.Helper()
 	root := t.TempDir()
-	folder, err := Make(root, "/etc/web/omen")
-	b := &bench{t, filepath.Join(root, "etc/web/omen"), folder}
-	b.must(err)
-	t.Cleanup(func() { folder.Close() })
-	b.must(os.WriteFile(filepath.Join(b.path, "notes.txt"), []byte("people's"), 0o640))
-	return b
+	dir, err := Make(root, "/etc/web/omen")
+	fx := &fixture{t, filepath.Join(root, "etc/web/omen"), dir}
+	fx.must(err)
+	t.Cleanup(func() { dir.Close() })
+	fx.must(os.WriteFile(filepath.Join(fx.path, "notes.txt"), []byte("people's"), 0o640))
+	return fx
 }
 
-func (b *bench) must(err error) {
-	b.Helper()
+func (fx *fixture) must(err error) {
+	fx.Helper()
 	if err != nil {
-		b.Fatal(err)
+		fx.Fatal(err)
 	}
 }
 
-func file(name, text string) File {
+func testFile(name, text string) File {
 	return File{File: safefs.File{Name: name, Mode: 0o600, UID: os.Geteuid(), GID: os.Getegid(), Content: []byte(text)}}
 }
 
-// holds is what the folder has, but for what waits in it.
-func (b *bench) holds() string {
-	b.Helper()
-	entries, err := os.ReadDir(b.path)
-	b.must(err)
-	var all []string
+// contents is what the folder has, but for what waits in it.
+func (fx *fixture) contents() string {
+	fx.Helper()
+	entries, err := os.ReadDir(fx.path)
+	fx.must(err)
+	var listing []string
 	for _, entry := range entries {
 		if entry.Name() == NextName {
 			continue
 		}
-		text, err := os.Readlink(filepath.Join(b.path, entry.Name()))
+		text, err := os.Readlink(filepath.Join(fx.path, entry.Name()))
 		if err != nil {
 			var content []byte
-			content, err = os.ReadFile(filepath.Join(b.path, entry.Name()))
+			content, err = os.ReadFile(filepath.Join(fx.path, entry.Name()))
 			text = string(content)
 		}
-		b.must(err)
-		all = append(all, entry.Name()+"="+text)
+		fx.must(err)
+		listing = append(listing, entry.Name()+"="+text)
 	}
-	return strings.Join(all, " ")
+	return strings.Join(listing, " ")
 }
 
-func (b *bench) want(want string) {
-	b.Helper()
-	if got := b.holds(); got != want {
-		b.Errorf("the folder has %s, not %s", got, want)
+func (fx *fixture) checkContents(want string) {
+	fx.Helper()
+	if got := fx.contents(); got != want {
+		fx.Errorf("the folder has %s, not %s", got, want)
 	}
 }
 
-func (b *bench) inode(name string) uint64 {
-	b.Helper()
+func (fx *fixture) inode(name string) uint64 {
+	fx.Helper()
 	var stat unix.Stat_t
-	b.must(unix.Lstat(filepath.Join(b.path, name), &stat))
+	fx.must(unix.Lstat(filepath.Join(fx.path, name), &stat))
 	return stat.Ino
 }
 
-// TestThereAndBack: the next files take the places of the ones before, which come back as
+// TestSwitchAndRollback: the next files take the places of the ones before, which come back as
 // the very same files; what people have in the folder stays.
-func TestThereAndBack(t *testing.T) {
-	b := newBench(t)
+func TestSwitchAndRollback(t *testing.T) {
+	fx := newFixture(t)
 	key := File{File: safefs.File{Name: "web.key"}, Link: "/run/keys/1"}
-	first := []File{file("old.pem", "0"), key, file("web.crt", "1")}
-	b.must(b.folder.Stage(first, nil))
-	b.want("notes.txt=people's")
-	b.must(b.folder.Turn(first, nil))
-	b.must(b.folder.Clear())
-	b.want("notes.txt=people's old.pem=0 web.crt=1 web.key=/run/keys/1")
-	before := b.inode("web.crt")
+	first := []File{testFile("old.pem", "0"), key, testFile("web.crt", "1")}
+	fx.must(fx.dir.Stage(first, nil))
+	fx.checkContents("notes.txt=people's")
+	fx.must(fx.dir.Turn(first, nil))
+	fx.must(fx.dir.Clear())
+	fx.checkContents("notes.txt=people's old.pem=0 web.crt=1 web.key=/run/keys/1")
+	oldInode := fx.inode("web.crt")
 
 	key.Link = "/run/keys/2"
-	next := []File{file("both.pem", "2"), key, file("web.crt", "2")}
-	b.must(b.folder.Stage(next, []string{"old.pem"}))
-	b.must(b.folder.Turn(next, []string{"old.pem"}))
-	b.want("both.pem=2 notes.txt=people's web.crt=2 web.key=/run/keys/2")
-	if !b.folder.Holds(next, []string{"old.pem"}) || b.folder.Holds(first, nil) {
+	next := []File{testFile("both.pem", "2"), key, testFile("web.crt", "2")}
+	fx.must(fx.dir.Stage(next, []string{"old.pem"}))
+	fx.must(fx.dir.Turn(next, []string{"old.pem"}))
+	fx.checkContents("both.pem=2 notes.txt=people's web.crt=2 web.key=/run/keys/2")
+	if !fx.dir.Holds(next, []string{"old.pem"}) || fx.dir.Holds(first, nil) {
 		t.Error("it does not know what it holds")
 	}
 	for range 2 { // it may be repeated
-		b.must(b.folder.Back())
-		b.want("notes.txt=people's old.pem=0 web.crt=1 web.key=/run/keys/1")
+		fx.must(fx.dir.Back())
+		fx.checkContents("notes.txt=people's old.pem=0 web.crt=1 web.key=/run/keys/1")
 	}
-	if b.inode("web.crt") != before {
+	if fx.inode("web.crt") != oldInode {
 		t.Error("another file is back")
 	}
-	if !b.folder.Holds(first, []string{"both.pem"}) {
+	if !fx.dir.Holds(first, []string{"both.pem"}) {
 		t.Error("it does not know the files that are back")
 	}
-	b.must(b.folder.Clear())
-	if left, err := os.ReadDir(b.path); err != nil || len(left) != 4 {
-		t.Errorf("left: %v, %v", left, err)
+	fx.must(fx.dir.Clear())
+	if entries, err := os.ReadDir(fx.path); err != nil || len(entries) != 4 {
+		t.Errorf("left: %v, %v", entries, err)
 	}
-	if err := b.folder.Back(); !errors.Is(err, fs.ErrNotExist) {
+	if err := fx.dir.Back(); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("back without a stage: %v", err)
 	}
 }
 
-// TestCutShort: wherever a turn ends in the middle, the way back has every file of before.
-func TestCutShort(t *testing.T) {
-	before := []File{file("a", "1"), file("b", "1"), file("c", "1")}
-	next := []File{file("a", "2"), file("b", "2"), file("d", "2")}
-	for cut := range len(next) + 1 {
-		t.Run(fmt.Sprint(cut), func(t *testing.T) {
-			b := newBench(t)
-			b.must(b.folder.Stage(before, nil))
-			b.must(b.folder.Turn(before, nil))
-			b.must(b.folder.Stage(next, []string{"c"}))
-			b.must(b.folder.Turn(next[:cut], nil))
-			b.must(b.folder.Back())
-			b.want("a=1 b=1 c=1 notes.txt=people's")
+// TestRollbackAfterInterruptedSwitch: wherever a turn ends in the middle, the way back has every file of before.
+func TestRollbackAfterInterruptedSwitch(t *testing.T) {
+	before := []File{testFile("a", "1"), testFile("b", "1"), testFile("c", "1")}
+	next := []File{testFile("a", "2"), testFile("b", "2"), testFile("d", "2")}
+	for switched := range len(next) + 1 {
+		t.Run(fmt.Sprint(switched), func(t *testing.T) {
+			fx := newFixture(t)
+			fx.must(fx.dir.Stage(before, nil))
+			fx.must(fx.dir.Turn(before, nil))
+			fx.must(fx.dir.Stage(next, []string{"c"}))
+			fx.must(fx.dir.Turn(next[:switched], nil))
+			fx.must(fx.dir.Back())
+			fx.checkContents("a=1 b=1 c=1 notes.txt=people's")
 		})
 	}
 }
 
-// TestClearedInPart: what is left of the way back takes no file away.
-func TestClearedInPart(t *testing.T) {
-	b := newBench(t)
-	first := []File{file("a", "1"), file("b", "1")}
-	b.must(b.folder.Stage(first, nil))
-	b.must(b.folder.Turn(first, nil))
-	b.must(b.folder.Clear())
-	next := []File{file("a", "2"), file("b", "2")}
-	b.must(b.folder.Stage(next, nil))
-	b.must(b.folder.Turn(next, nil))
-	b.must(os.Remove(filepath.Join(b.path, NextName, kept+"a")))
-	b.must(b.folder.Back())
-	b.want("a=2 b=1 notes.txt=people's")
+// TestRollbackKeepsFileIfBackupIsMissing: what is left of the way back takes no file away.
+func TestRollbackKeepsFileIfBackupIsMissing(t *testing.T) {
+	fx := newFixture(t)
+	first := []File{testFile("a", "1"), testFile("b", "1")}
+	fx.must(fx.dir.Stage(first, nil))
+	fx.must(fx.dir.Turn(first, nil))
+	fx.must(fx.dir.Clear())
+	next := []File{testFile("a", "2"), testFile("b", "2")}
+	fx.must(fx.dir.Stage(next, nil))
+	fx.must(fx.dir.Turn(next, nil))
+	fx.must(os.Remove(filepath.Join(fx.path, NextName, backupPrefix+"a")))
+	fx.must(fx.dir.Back())
+	fx.checkContents("a=2 b=1 notes.txt=people's")
 }
 
-// TestFilesOfPeople: what could not be put back is not read, and so not replaced.
-func TestFilesOfPeople(t *testing.T) {
-	for name, put := range map[string]func(path string) error{
+// TestReadExistingRejectsUnrestorableFiles: what could not be put back is not read, and so not replaced.
+func TestReadExistingRejectsUnrestorableFiles(t *testing.T) {
+	for name, create := range map[string]func(path string) error{
 		"a link":    func(path string) error { return os.Symlink("/etc/shadow", path) },
 		"a folder":  func(path string) error { return os.Mkdir(path, 0o755) },
 		"two names": func(path string) error { return os.Link(filepath.Join(filepath.Dir(path), "notes.txt"), path) },
 		"too large": func(path string) error { return os.WriteFile(path, make([]byte, 101), 0o600) },
 		"a pipe":    func(path string) error { return unix.Mkfifo(path, 0o600) },
 	} {
-		b := newBench(t)
-		b.must(put(filepath.Join(b.path, "web.crt")))
-		if found, err := b.folder.Found([]string{"web.crt"}, 100); !errors.Is(err, ErrOccupied) {
-			t.Errorf("%s: %v, %v", name, found, err)
+		fx := newFixture(t)
+		fx.must(create(filepath.Join(fx.path, "web.crt")))
+		if files, err := fx.dir.Found([]string{"web.crt"}, 100); !errors.Is(err, ErrOccupied) {
+			t.Errorf("%s: %v, %v", name, files, err)
 		}
 	}
-	b := newBench(t)
-	found, err := b.folder.Found([]string{"notes.txt", "web.crt"}, 100)
-	if err != nil || len(found) != 1 || string(found[0].Content) != "people's" || found[0].Mode != 0o640 {
-		t.Errorf("%+v, %v", found, err)
+	fx := newFixture(t)
+	files, err := fx.dir.Found([]string{"notes.txt", "web.crt"}, 100)
+	if err != nil || len(files) != 1 || string(files[0].Content) != "people's" || files[0].Mode != 0o640 {
+		t.Errorf("%+v, %v", files, err)
 	}
 }
 
-// TestDifferences names each harm to a file.
-func TestDifferences(t *testing.T) {
-	b := newBench(t)
-	files := []File{file("a", "1"), file("b", "1"), file("c", "1"), {File: safefs.File{Name: "k"}, Link: "/run/k"}}
-	b.must(b.folder.Stage(files, nil))
-	b.must(b.folder.Turn(files, nil))
-	b.must(b.folder.Clear())
-	b.must(os.Remove(filepath.Join(b.path, "a")))
-	b.must(os.WriteFile(filepath.Join(b.path, "b"), []byte("11"), 0o600))
-	b.must(os.Chmod(filepath.Join(b.path, "c"), 0o644))
+// TestCompareAndFixOwnership names each harm to a file.
+func TestCompareAndFixOwnership(t *testing.T) {
+	fx := newFixture(t)
+	files := []File{testFile("a", "1"), testFile("b", "1"), testFile("c", "1"), {File: safefs.File{Name: "k"}, Link: "/run/k"}}
+	fx.must(fx.dir.Stage(files, nil))
+	fx.must(fx.dir.Turn(files, nil))
+	fx.must(fx.dir.Clear())
+	fx.must(os.Remove(filepath.Join(fx.path, "a")))
+	fx.must(os.WriteFile(filepath.Join(fx.path, "b"), []byte("11"), 0o600))
+	fx.must(os.Chmod(filepath.Join(fx.path, "c"), 0o644))
 	var got []Difference
 	for _, f := range files {
-		got = append(got, b.folder.Differs(f))
+		got = append(got, fx.dir.Differs(f))
 	}
 	if want := []Difference{Missing, Changed, Reowned, Same}; !slices.Equal(got, want) {
 		t.Errorf("%v", got)
 	}
-	b.must(b.folder.Mend(files[2]))
-	if b.folder.Differs(files[2]) != Same {
+	fx.must(fx.dir.Mend(files[2]))
+	if fx.dir.Differs(files[2]) != Same {
 		t.Error("not mended")
 	}
 }
 
-// TestNextOfSomebodyElse: a folder that root did not make is not looked into.
-func TestNextOfSomebodyElse(t *testing.T) {
-	b := newBench(t)
-	b.must(os.Mkdir(filepath.Join(b.path, NextName), 0o777))
-	b.must(os.Chmod(filepath.Join(b.path, NextName), 0o777))
-	b.must(os.WriteFile(filepath.Join(b.path, NextName, "old.notes.txt"), []byte("theirs"), 0o600))
-	if err := b.folder.Back(); err == nil {
+// TestRollbackRejectsForeignStagingDir: a folder that root did not make is not looked into.
+func TestRollbackRejectsForeignStagingDir(t *testing.T) {
+	fx := newFixture(t)
+	fx.must(os.Mkdir(filepath.Join(fx.path, NextName), 0o777))
+	fx.must(os.Chmod(filepath.Join(fx.path, NextName), 0o777))
+	fx.must(os.WriteFile(filepath.Join(fx.path, NextName, "old.notes.txt"), []byte("theirs"), 0o600))
+	if err := fx.dir.Back(); err == nil {
 		t.Error("went back to what somebody else had put there")
 	}
-	b.want("notes.txt=people's")
-	b.must(b.folder.Stage(nil, nil)) // it is removed, and made anew
-	b.must(b.folder.Clear())
+	fx.checkContents("notes.txt=people's")
+	fx.must(fx.dir.Stage(nil, nil)) // it is removed, and made anew
+	fx.must(fx.dir.Clear())
 }
 
-// TestFolderThatWasHalfMade: what an interrupted installation has made on the way does not keep
+// TestMakeRecoversFromInterruptedMake: what an interrupted installation has made on the way does not keep
 // services out.
-func TestFolderThatWasHalfMade(t *testing.T) {
+func TestMakeRecoversFromInterruptedMake(t *testing.T) {
 	root := t.TempDir()
 	if err := os.Mkdir(root+"/.way.omen-made", 0o700); err != nil {
 		t.Fatal(err)
 	}
-	folder, err := Make(root, "/way/folder")
+	dir, err := Make(root, "/way/folder")
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer folder.Close()
+	defer dir.Close()
 	for _, name := range []string{"/way", "/way/folder"} {
-		if info, err := os.Stat(root + name); err != nil || info.Mode().Perm() != wayMode {
+		if info, err := os.Stat(root + name); err != nil || info.Mode().Perm() != dirMode {
 			t.Errorf("%s: %v, %v", name, info, err)
 		}
 	}
-	if left, err := os.ReadDir(root); err != nil || len(left) != 1 {
-		t.Errorf("left: %v, %v", left, err)
+	if entries, err := os.ReadDir(root); err != nil || len(entries) != 1 {
+		t.Errorf("left: %v, %v", entries, err)
 	}
 }
