@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package account finds the users that services run as.
+// Package account looks up the users that services run as. Start with [ForRoot] and
+// [Database.Find].
 //
-// On the running system it reads /etc/passwd and /etc/group, and asks the name service
-// for other users (SSSD, LDAP, systemd). Below another root it reads the same
-// files there and nothing else, so that an image or a test directory is judged by its own
-// users. It never creates, changes or guesses a user.
+// On the running system, it reads /etc/passwd and /etc/group, and queries the name service (SSSD,
+// LDAP, systemd) for other users. For any other root directory it reads only the two files below
+// that root, so that an image or a test directory uses its own users. It never creates, changes or
+// guesses a user.
 package account
 
 import (
@@ -23,29 +24,30 @@ import (
 	"funlab.casa/omen/internal/util/sysquery"
 )
 
-// Account is a user with everything a process needs to become it.
+// Account is a user, with the IDs and home directory needed to run a process as that user.
 type Account struct {
 	Name   string
 	Home   string
 	UID    int
-	GID    int   // primary group, or the group named behind the colon
+	GID    int   // primary group, or the group given in "user:group"
 	Groups []int // supplementary groups
 }
 
-// UnknownError says that a user or group of that name does not exist.
+// UnknownError is returned if no user or group with the given name exists.
 type UnknownError struct{ Name string }
 
-// Error names the missing user.
+// Error returns a message that names the missing user or group.
 func (e UnknownError) Error() string { return fmt.Sprintf("unknown user or group %q", e.Name) }
 
-// Book is the user database of one root directory.
+// Database is the user and group database of one root directory.
 type Book struct{ root string }
 
-// Of returns the database of root; "/" is the running system.
+// ForRoot returns the database below root. Pass "/" for the running system.
 func Of(root string) Book { return Book{root: root} }
 
-// Find looks up "user", "user:group" or a number, as chown and Keylime's run_as do. An unknown
-// name is an UnknownError; an unknown number has group 0, as for systemd.
+// Find looks up "user", "user:group" or numeric IDs, in the syntax of chown and Keylime's run_as.
+// It returns an [UnknownError] for an unknown name. A numeric UID without a passwd entry is
+// accepted and gets group 0, as in systemd.
 func (db Book) Find(spec string) (Account, error) {
 	name, group, hasGroup := strings.Cut(spec, ":")
 	acct, err := db.lookupUser(name)
@@ -59,7 +61,8 @@ func (db Book) Find(spec string) (Account, error) {
 	return acct, err
 }
 
-// ByUID looks up a user by number; one without a name is returned bare.
+// ByUID returns the account with the given UID, and sets its group to gid. If the lookup fails, the
+// account is named after its UID and has no supplementary groups.
 func (db Book) ByUID(uid, gid int) Account {
 	acct, err := db.lookupUser(strconv.Itoa(uid))
 	if err != nil {
@@ -96,14 +99,15 @@ func (db Book) lookupGroup(name string) (int, error) {
 	return strconv.Atoi(row[2])
 }
 
-// parseID is a user or group that is given by number. The last number means none: chown(2).
+// parseID parses a numeric UID or GID. It rejects the highest 32-bit value, which chown(2) reserves
+// for "no ID".
 func parseID(text string) (int, bool) {
 	n, err := strconv.ParseUint(text, 10, 32)
 	return int(n), err == nil && n < math.MaxUint32
 }
 
-// findRow returns the record of a name or number in passwd or group. If the file lacks it, find asks
-// the name service of the running system, which may spell the name differently.
+// findRow returns the passwd or group entry for a name or numeric ID. If the file has no such
+// entry, findRow queries the running system's name service, which may spell the name differently.
 func (db Book) findRow(table, name string) ([]string, error) {
 	rows, err := db.readRows(table)
 	if i := slices.IndexFunc(rows, matchesName(name)); i >= 0 {
@@ -127,7 +131,7 @@ func (db Book) readRows(table string) ([][]string, error) {
 	return parseRows(table, strings.Split(string(data), "\n")), err
 }
 
-// parseRows returns the records that have enough fields.
+// parseRows splits passwd or group lines into fields. It skips lines that have too few fields.
 func parseRows(table string, lines []string) (rows [][]string) {
 	minFields := map[string]int{"passwd": 7, "group": 4}[table]
 	for _, line := range lines {
@@ -138,7 +142,7 @@ func parseRows(table string, lines []string) (rows [][]string) {
 	return rows
 }
 
-// supplementaryGIDs are the numbers of a user's supplementary groups.
+// supplementaryGIDs returns the IDs of a user's supplementary groups.
 func (db Book) supplementaryGIDs(name string) []string {
 	var ids []string
 	rows, _ := db.readRows("group") //nolint:errcheck // then there are no groups
@@ -151,7 +155,7 @@ func (db Book) supplementaryGIDs(name string) []string {
 	if db.root != "/" || slices.ContainsFunc(localUsers, matchesName(name)) {
 		return ids
 	}
-	// "name  4242 27", of a user whom the name service alone knows.
+	// Only the name service knows this user. The output has the format "name 4242 27".
 	lines, _ := sysquery.Names(context.Background(), "initgroups", name) //nolint:errcheck // an older getent cannot say
 	for _, line := range lines {
 		fields := strings.Fields(line)

@@ -55,7 +55,7 @@ func TestFindRejectsUnknownNames(t *testing.T) {
 	}
 }
 
-// A number needs no name.
+// A numeric ID does not need an entry in passwd or group.
 func TestFindAcceptsIDsWithoutName(t *testing.T) {
 	for _, db := range []Book{newTestDatabase(t), Of("/")} {
 		for spec, want := range map[string]Account{

@@ -1,13 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package fileset knows what the files of one set are: NAME.crt and NAME.key are the
-// pair of a certificate, NAME.sealed is what its key comes back from, NAME.forms names
-// the further forms that it has (one file for both, PKCS#12), and the bundles of
-// install/keylime are the CAs. It finds, judges and compares them, and makes forms.
+// Package fileset finds, validates and compares the files of a certificate set, which are installed
+// together. A set contains:
 //
-// A set is files in memory here, read or not yet written: the package never writes to
-// the disk, reads nothing from it but the password of a PKCS#12 file, and never knows
-// which set is current.
+//   - NAME.crt and NAME.key, a certificate and its private key.
+//   - NAME.sealed, the TPM-sealed key, if the key is sealed.
+//   - Derived files, which hold the same certificate in other formats, such as a combined PEM file
+//     or PKCS#12. NAME.forms is their index.
+//   - The CA bundles whose names are defined in package keylime.
+//
+// Start with [Pair], which parses a certificate and its key, and [Files.Make], which generates the
+// derived files.
+//
+// The package works on sets in memory. It never writes to disk, reads only the password file for
+// PKCS#12, and does not know which set is current.
 package fileset
 
 import (
@@ -29,16 +35,16 @@ import (
 	"funlab.casa/omen/tss2"
 )
 
-// Modes of the files of a set.
+// File modes of certificates and private keys.
 const (
 	certMode = 0o644
 	KeyMode  = 0o600
 )
 
-// IsName reports that a certificate can have this name.
+// IsName reports whether name is a valid certificate name.
 func IsName(name string) bool { return record.IsName(name) }
 
-// Find picks one file out of a set.
+// Find returns the file with the given name, and reports whether the set contains it.
 func Find(files []safefs.File, name string) (safefs.File, bool) {
 	i := slices.IndexFunc(files, func(f safefs.File) bool { return f.Name == name })
 	if i < 0 {
@@ -47,7 +53,8 @@ func Find(files []safefs.File, name string) (safefs.File, bool) {
 	return files[i], true
 }
 
-// Pair reads a pair out of a set.
+// Pair parses the named certificate and its key. It returns false and no error if either file is
+// missing, and [ErrNoPlainKey] if the key has not been unsealed.
 func Pair(files []safefs.File, name string) (*keypair.Pair, bool, error) {
 	certificate, hasCert := Find(files, name+".crt")
 	key, hasKey := Find(files, name+".key")
@@ -64,7 +71,7 @@ func Pair(files []safefs.File, name string) (*keypair.Pair, bool, error) {
 	return pair, true, nil
 }
 
-// Vouch refuses a pair that does not reach a root of its own set's CA file.
+// VerifyChain returns an error unless the pair chains to a root in the set's own CA bundle.
 func Vouch(files []safefs.File, p *keypair.Pair, profile keylime.Profile, verifier keypair.Authorities, now time.Time) error {
 	bundle, ok := Find(files, profile.OwnBundle())
 	if !ok {
@@ -77,7 +84,8 @@ func Vouch(files []safefs.File, p *keypair.Pair, profile keylime.Profile, verifi
 	return verifier.Vouch(p, ca, profile.Usage, now)
 }
 
-// Certificates reads the certificates in a file of a set; none where it has no such file.
+// Certificates parses the certificates in the named file. It returns an empty list if the set has
+// no such file.
 func Certificates(files []safefs.File, name string) ([]*x509.Certificate, error) {
 	file, _ := Find(files, name)
 	certificates, err := keypair.ParseCertificates(file.Content)
@@ -87,12 +95,13 @@ func Certificates(files []safefs.File, name string) ([]*x509.Certificate, error)
 	return certificates, nil
 }
 
-// Public is a file of the set that everybody may read.
+// PublicFile returns a world-readable file that is owned by the current user.
 func Public(name string, content []byte) safefs.File {
 	return safefs.File{Name: name, Mode: certMode, UID: os.Geteuid(), GID: os.Getegid(), Content: content}
 }
 
-// OtherCertificates reports whether a CA file has other certificates than before, in any order.
+// CertificatesDiffer reports whether the named CA file contains different certificates in the two
+// sets, ignoring their order. A file that cannot be parsed counts as different.
 func OtherCertificates(before, after []safefs.File, name string) bool {
 	sortedCertificates := func(after []safefs.File) ([]*x509.Certificate, error) {
 		list, err := Certificates(after, name)
@@ -104,20 +113,22 @@ func OtherCertificates(before, after []safefs.File, name string) bool {
 	return errors.Join(oldErr, err) != nil || !slices.EqualFunc(old, current, (*x509.Certificate).Equal)
 }
 
-// ApartFromClients reports that clients have another CA than a server's own certificate.
+// HasSeparateClientCA reports whether the set has CAs for clients, none of which issued the server
+// certificate leaf.
 func ApartFromClients(files []safefs.File, leaf *x509.Certificate) bool {
 	clientCAs, err := Certificates(files, keylime.ClientsBundleFile)
 	return err == nil && len(clientCAs) > 0 && len(keypair.IssuersOf(leaf, clientCAs)) == 0
 }
 
-// OtherFile reports that a file has other content in the two sets, or is in one only.
+// FileDiffers reports whether the named file has different content in the two sets, or exists in
+// only one of them.
 func OtherFile(current, previous []safefs.File, name string) bool {
 	a, inCurrent := Find(current, name)
 	b, inPrevious := Find(previous, name)
 	return inCurrent != inPrevious || !bytes.Equal(a.Content, b.Content)
 }
 
-// HasAll reports that a copy has every one of the files, with the same content.
+// HasAll reports whether superset contains every file in files, with the same content.
 func HasAll(superset, files []safefs.File) bool {
 	return !slices.ContainsFunc(files, func(f safefs.File) bool {
 		match, ok := Find(superset, f.Name)
@@ -125,21 +136,22 @@ func HasAll(superset, files []safefs.File) bool {
 	})
 }
 
-// Where the private half of an installed key is.
+// The locations of an installed private key, as returned by [KeyLocation].
 const (
-	KeyInFile = "file"   // in a file on the disk
-	KeySealed = "sealed" // sealed on the disk, plain on a tmpfs
-	KeyInTPM  = "tpm"    // in the TPM; the file is what it loads the key from
+	KeyInFile = "file"   // in a plaintext file on disk
+	KeySealed = "sealed" // sealed on disk, in plaintext on a tmpfs
+	KeyInTPM  = "tpm"    // in the TPM, which loads it from the key file
 )
 
-// SealedSuffix marks the file that a key comes back from. Beside NAME.sealed, NAME.key is a
-// link to the plain key on a tmpfs. The owner of the key has both.
+// SealedSuffix is the suffix of a TPM-sealed key file. If NAME.sealed exists, NAME.key is a symlink
+// to the plaintext key on a tmpfs. Both files have the same owner.
 const SealedSuffix = ".sealed"
 
-// ErrNoPlainKey means that a sealed key has not been given out since the boot.
+// ErrNoPlainKey means that a sealed key has not been unsealed since the last boot.
 var ErrNoPlainKey = errors.New("the key is sealed")
 
-// IsSealed says whether a set keeps this file on a tmpfs.
+// IsSealed reports whether the named file contains the plaintext of a sealed key, and must
+// therefore be stored on a tmpfs.
 func IsSealed(files []safefs.File, name string) bool {
 	base, isKey := strings.CutSuffix(name, ".key")
 	if certificate, f, isDerived := findDerived(files, name); isDerived {
@@ -149,16 +161,18 @@ func IsSealed(files []safefs.File, name string) bool {
 	return isKey && sealed
 }
 
-// Opener gives the private key back that was sealed as text, for a leaf.
+// An Opener unseals the private key of leaf. text is the content of the sealed key file.
 type Opener func(ctx context.Context, text []byte, leaf *x509.Certificate) (keypair.KeyPEM, error)
 
-// PlainFits reports that the plain key of a certificate is there and is its key.
+// KeyMatches reports whether the plaintext key of the named certificate is present and matches the
+// certificate.
 func PlainFits(files []safefs.File, name string) bool {
 	_, found, err := Pair(files, name)
 	return found && err == nil
 }
 
-// Unseal opens one sealed key, and judges certificate and key.
+// Unseal unseals a key and verifies that it matches its certificate. It fails without calling open
+// if the certificate has expired.
 func Unseal(ctx context.Context, files []safefs.File, sealed safefs.File, open Opener) (keypair.KeyPEM, error) {
 	certificate, _ := Find(files, strings.TrimSuffix(sealed.Name, SealedSuffix)+".crt")
 	chain, err := keypair.ParseCertificates(certificate.Content)
@@ -182,7 +196,8 @@ func Unseal(ctx context.Context, files []safefs.File, sealed safefs.File, open O
 	return key, err
 }
 
-// KeyPlace says where the key of a certificate is, "" for none, with the text of a sealed one.
+// KeyLocation returns where the key of the named certificate is stored, or "" if the set has no key
+// for it. For a sealed key, it also returns the content of the sealed file.
 func KeyPlace(files []safefs.File, name string) (location string, sealed []byte) {
 	sealedFile, isSealed := Find(files, name+SealedSuffix)
 	key, hasKey := Find(files, name+".key")

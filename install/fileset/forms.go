@@ -16,27 +16,34 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// Files says in which further forms, each under a name of its own, a general set has its
-// certificate, beside NAME.crt, NAME.key and ca.crt; "" is none.
+// Files configures the derived files of a general (non-Keylime) set, which contain its certificate
+// in other formats than NAME.crt, NAME.key and ca.crt. The fields from Certificate to PKCS12 are
+// file names. An empty name omits that file.
 type Files struct {
-	Certificate   string // leaf, then intermediates
-	Key           string
-	Combined      string // key, leaf, intermediates: one open reads one pair
+	Certificate string // leaf, followed by the intermediates
+	Key         string
+	// Combined holds the key, the leaf and the intermediates, so that a single open(2) always reads
+	// a matching pair.
+	Combined      string
 	Leaf          string
 	Intermediates string
-	CA            string // intermediates, then roots
-	PKCS12        string // key, leaf and intermediates
-	PasswordFile  string // of the PKCS#12 file, absolute
-	Owner         string // "user" or "user:group" of all that hold the key; "" is the program's user
-	KeyMode       uint32 // of all that hold the key; 0 is 0600
-	Alone         bool   // the folder has these files only, and not NAME.crt, NAME.key and ca.crt
+	CA            string // intermediates, followed by the roots
+	PKCS12        string // key, leaf and intermediates in PKCS#12 format
+	PasswordFile  string // absolute path of the file with the PKCS#12 password
+	// Owner is the "user" or "user:group" that owns the files that contain the key. It defaults to
+	// the service's user.
+	Owner   string
+	KeyMode uint32 // mode of the files that contain the key; 0 means 0600
+	// Alone installs only the files named above in the live directory, and omits NAME.crt, NAME.key
+	// and ca.crt.
+	Alone bool
 }
 
-// FormsSuffix marks the record of a set's forms: what is written again when a sealed
-// key comes back, with nothing at hand but the set.
+// FormsSuffix is the suffix of the index of a certificate's derived files. With the index, the
+// files that contain a sealed key can be regenerated after unsealing, without the configuration.
 const FormsSuffix = ".forms"
 
-// Kinds of forms.
+// The kinds of derived file. These values are stored in the index.
 const (
 	kindChain         = "certificate"
 	kindKey           = "key"
@@ -47,11 +54,11 @@ const (
 	kindPKCS12        = "pkcs12"
 )
 
-// derivedIndex is the record.
+// derivedIndex is the content of NAME.forms, which lists the derived files of a certificate.
 type derivedIndex struct {
 	KeyMode uint32        `json:"key_mode"`
 	Files   []derivedFile `json:"files"`
-	Only    []string      `json:"only,omitempty"` // the files that services find in the folder; none: all
+	Only    []string      `json:"only,omitempty"` // files in the live directory; empty means all
 }
 
 type derivedFile struct {
@@ -72,12 +79,13 @@ func (index *derivedIndex) Check() error {
 	return nil
 }
 
-// containsKey reports whether the form is as secret as the key.
+// containsKey reports whether the file contains the private key, and so needs the same protection.
 func (f derivedFile) containsKey() bool {
 	return f.Kind == kindKey || f.Kind == kindCombined || f.Kind == kindPKCS12
 }
 
-// Make makes the forms of the pair whose key this is, and their record, with the key's rights.
+// Make generates the derived files and their index for the given key, chain and CA bundle. Files
+// that contain the key get the key's owner and mode.
 func (f Files) Make(root string, key safefs.File, chain, ca []byte) ([]safefs.File, error) {
 	name := strings.TrimSuffix(key.Name, ".key")
 	index := f.index(name, key.Mode)
@@ -89,7 +97,8 @@ func (f Files) Make(root string, key safefs.File, chain, ca []byte) ([]safefs.Fi
 	return append(derived, Public(name+FormsSuffix, data)), err
 }
 
-// deriveFiles makes forms up to the first one that fails.
+// deriveFiles generates the given derived files, and skips those that would be empty. At the first
+// error it stops and returns the files generated so far.
 func deriveFiles(root string, specs []derivedFile, key safefs.File, chain, ca []byte) (files []safefs.File, err error) {
 	for _, spec := range specs {
 		content, err := spec.render(root, key.Content, chain, ca)
@@ -108,7 +117,8 @@ func deriveFiles(root string, specs []derivedFile, key safefs.File, chain, ca []
 	return files, nil
 }
 
-// index lists the forms. It leaves out the names that every set has.
+// index lists the configured derived files. It omits NAME.crt, NAME.key and ca.crt, which every set
+// contains anyway.
 func (f Files) index(name string, mode uint32) derivedIndex {
 	index := derivedIndex{KeyMode: mode}
 	for _, spec := range []derivedFile{
@@ -126,7 +136,8 @@ func (f Files) index(name string, mode uint32) derivedIndex {
 	return index
 }
 
-// readDerivedIndex reads the record of a certificate's forms. A missing or damaged one is empty.
+// readDerivedIndex returns the index of a certificate's derived files. It returns an empty index if
+// the file is missing or corrupt.
 func readDerivedIndex(files []safefs.File, name string) (index derivedIndex) {
 	if file, ok := Find(files, name+FormsSuffix); !ok || record.Decode(file.Content, &index) != nil {
 		return derivedIndex{}
@@ -134,7 +145,8 @@ func readDerivedIndex(files []safefs.File, name string) (index derivedIndex) {
 	return index
 }
 
-// IsLaid reports that services find a file of a set in its folder. The others are for us alone.
+// IsLive reports whether the named file is installed in the live directory, where services read it.
+// The other files of the set are used only by the agent.
 func IsLaid(files []safefs.File, name string) bool {
 	if strings.HasSuffix(name, SealedSuffix) || strings.HasSuffix(name, FormsSuffix) {
 		return false
@@ -148,13 +160,14 @@ func IsLaid(files []safefs.File, name string) bool {
 	return true
 }
 
-// FormOf finds the certificate that a file of a set is a form of.
+// DerivedFrom returns the name of the certificate from which the named file is derived. found is
+// false if the file is not a derived file.
 func FormOf(files []safefs.File, name string) (certificate string, found bool) {
 	certificate, _, found = findDerived(files, name)
 	return certificate, found
 }
 
-// findDerived finds the form that a file of a set is, and whose.
+// findDerived returns the index entry of the named file, and the certificate it is derived from.
 func findDerived(files []safefs.File, name string) (certificate string, spec derivedFile, found bool) {
 	for _, f := range files {
 		certificate, isIndex := strings.CutSuffix(f.Name, FormsSuffix)
@@ -167,7 +180,8 @@ func findDerived(files []safefs.File, name string) (certificate string, spec der
 	return "", derivedFile{}, false
 }
 
-// render is what a form of a pair has in it; nothing where there is nothing.
+// render returns the content of the derived file. The result is empty if there is nothing to write,
+// as for the intermediates of a chain that has only a leaf.
 func (f derivedFile) render(root string, key, chain, ca []byte) ([]byte, error) {
 	certificates, err := keypair.ParseCertificates(chain)
 	if err == nil && len(certificates) == 0 {
@@ -195,7 +209,8 @@ func (f derivedFile) render(root string, key, chain, ca []byte) ([]byte, error) 
 	return nil, fmt.Errorf("unknown form %q", f.Kind)
 }
 
-// WithoutForms leaves out the forms: they are made anew, or not wanted any more.
+// WithoutDerived returns a copy of the set without the derived files and their indexes, so that
+// they can be regenerated or dropped.
 func WithoutForms(files []safefs.File) []safefs.File {
 	return slices.DeleteFunc(slices.Clone(files), func(f safefs.File) bool {
 		_, _, isDerived := findDerived(files, f.Name)
@@ -203,7 +218,8 @@ func WithoutForms(files []safefs.File) []safefs.File {
 	})
 }
 
-// FormsFit reports that the forms that hold a certificate's key are there, and hold it.
+// DerivedKeyFilesMatch reports whether every derived file that should contain the named
+// certificate's key is present and contains that key.
 func FormsFit(root string, files []safefs.File, name string) bool {
 	key, _ := Find(files, name+".key")
 	key.Name = name + ".key"
@@ -211,7 +227,8 @@ func FormsFit(root string, files []safefs.File, name string) bool {
 	return err == nil && !slices.ContainsFunc(want, func(f safefs.File) bool { return OtherFile(files, want, f.Name) })
 }
 
-// KeyForms are the forms that hold the key of a set, as far as they can be made.
+// DeriveKeyFiles regenerates the derived files that contain key. On error, it also returns the
+// files that it generated before the error.
 func KeyForms(root string, files []safefs.File, key safefs.File) ([]safefs.File, error) {
 	name := strings.TrimSuffix(key.Name, ".key")
 	chain, _ := Find(files, name+".crt")
@@ -219,13 +236,14 @@ func KeyForms(root string, files []safefs.File, key safefs.File) ([]safefs.File,
 	return deriveFiles(root, keySpecs, key, chain.Content, nil)
 }
 
-// ModeOfKey is the mode of a certificate's plain key.
+// ModeOfKey returns the file mode of the named certificate's plaintext key.
 func ModeOfKey(files []safefs.File, name string) uint32 {
 	return cmp.Or(readDerivedIndex(files, name).KeyMode, KeyMode)
 }
 
-// Rank says in which order the files of a set take their places: first what holds a whole
-// pair, then CAs, then the key, and the certificate last.
+// InstallOrder returns the sort key that determines in which order a set's files are renamed into
+// place. Files that contain both key and certificate come first, then CA files, then the key, and
+// the certificate last.
 func Rank(files []safefs.File, name string) int {
 	_, f, _ := findDerived(files, name)
 	switch kind := f.Kind; {

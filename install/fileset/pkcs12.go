@@ -22,12 +22,12 @@ import (
 	"funlab.casa/omen/tss2"
 )
 
-// maxPasswordSize bounds a password, in bytes.
+// maxPasswordSize is the maximum size of a password file, in bytes.
 const maxPasswordSize = 1024
 
-// encodePKCS12 is a PKCS#12 file (RFC 7292) of a pair: AES-256-CBC with PBKDF2, as
-// OpenSSL 3 and Java 12 and newer read it. It is as secret as the key: the password is
-// for what demands one.
+// encodePKCS12 encodes a key and its chain as a PKCS#12 file (RFC 7292). It uses AES-256-CBC with
+// PBKDF2, which OpenSSL 3 and Java 12 and later can read. The file must be protected like the key
+// itself, because the password exists only for programs that require one.
 func encodePKCS12(root, passwordFile string, key []byte, chain []*x509.Certificate) ([]byte, error) {
 	if tss2.Is(key) {
 		return nil, errors.New("the key is in the TPM: a PKCS#12 file holds the key itself")
@@ -46,14 +46,15 @@ func encodePKCS12(root, passwordFile string, key []byte, chain []*x509.Certifica
 	}
 	content, err := pkcs12.Modern2023.WithRand(salts).Encode(signer, chain[0], chain[1:], password)
 	if err != nil {
-		return nil, errors.New("the PKCS#12 file cannot be made") // what is wrapped may tell of the key
+		// Do not wrap err, which could reveal key material.
+		return nil, errors.New("the PKCS#12 file cannot be made")
 	}
 	return content, nil
 }
 
-// deriveSalts is what the salts of a PKCS#12 file are read from: bound to all that goes in,
-// so that the same is written again and the bytes tell whether a file is ours. A key
-// has the entropy, and says nothing of itself (RFC 5869).
+// deriveSalts returns a deterministic source of salts and IVs for a PKCS#12 file. The same key,
+// chain and password therefore produce the same file, and a byte comparison detects changes. The
+// entropy comes from the key, and HKDF (RFC 5869) reveals nothing about the key.
 func deriveSalts(key []byte, chain []*x509.Certificate, password string) (io.Reader, error) {
 	h := sha256.New()
 	for _, c := range chain {
@@ -64,10 +65,11 @@ func deriveSalts(key []byte, chain []*x509.Certificate, password string) (io.Rea
 	return bytes.NewReader(salts), err
 }
 
-// saltBytes is more than a file with one key and one chain has of salts and IVs.
+// saltBytes exceeds the total size of the salts and IVs in a file with one key and one chain.
 const saltBytes = 512
 
-// readPassword reads a password that root alone can have written and read.
+// readPassword reads a one-line password. It rejects a file on which the group or other users have
+// any permission.
 func readPassword(root, name string) (string, error) {
 	dir, err := safefs.Open(root, path.Dir(name))
 	if err != nil {

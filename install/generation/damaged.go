@@ -14,13 +14,18 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// ErrDamaged means that an entry of the state directory is not what omen-agent has put there. It is
-// never the result of an I/O error.
+// ErrDamaged means that an entry in the state directory differs from what omen-agent created. It is
+// never returned for an I/O error.
 var ErrDamaged = errors.New("damaged state")
 
-// MoveDamagedAside moves the entries aside that would block every installation: a current that is
-// not a symlink to a generation, a generation that is not a directory, and a directory in the place
-// of a file. records are the names of the files next to the generations. The caller holds the lock.
+// MoveDamagedAside renames the entries that would block every installation:
+//
+//   - A "current" entry that is not a symlink to a generation.
+//   - A generation that is not a directory.
+//   - A directory where a file is expected.
+//
+// records lists the state files that are stored next to the generations. The caller must hold the
+// lock.
 func (s Store) MoveDamagedAside(log *slog.Logger, records ...string) error {
 	names, err := s.Dir.Names()
 	if err != nil {
@@ -59,9 +64,10 @@ func (s Store) moveCurrentAside(aside safefs.Aside) error {
 	return aside.Move(s.Dir, CurrentName)
 }
 
-// cleanCopy removes two things from the copy of a generation that a backup has made by following
-// symlinks. The plaintext of sealed keys must not stay on the disk. Hard links to the generation's own
-// files, as cp -aL makes them, would keep those files from being read.
+// cleanCopy sanitizes a copy of a generation that a backup tool created by following symlinks. It
+// removes the plaintext of sealed keys, which must not stay on disk. It also removes hard links to
+// the generation's own files, as created by cp -aL, because files with several links are rejected
+// when they are read.
 func (s Store) cleanCopy(name string) error {
 	dir, err := s.Dir.Sub(name)
 	if err != nil {
@@ -90,14 +96,15 @@ func (s Store) cleanCopy(name string) error {
 	return nil
 }
 
-// isHardLinked reports whether an entry is a regular file that also has another name.
+// isHardLinked reports whether an entry is a regular file with more than one hard link.
 func isHardLinked(dir *safefs.Dir, name string) bool {
 	var stat unix.Stat_t
 	err := unix.Fstatat(dir.FD(), name, &stat, unix.AT_SYMLINK_NOFOLLOW)
 	return err == nil && stat.Mode&unix.S_IFMT == unix.S_IFREG && stat.Nlink > 1
 }
 
-// moveGenerationAside moves a generation aside if it is not a directory, or else its subdirectories.
+// moveGenerationAside moves a generation aside if it is not a directory. Otherwise it moves aside
+// any subdirectories of the generation.
 func (s Store) moveGenerationAside(aside safefs.Aside, name string) error {
 	info, err := s.Dir.Stat(name)
 	if err != nil {
@@ -121,8 +128,9 @@ func (s Store) moveGenerationAside(aside safefs.Aside, name string) error {
 	return err
 }
 
-// RelinkSealedKeys restores the symlinks from a generation to its keys on the tmpfs, where regular
-// files have replaced them, and reports whether it has. It does so only if all other files are intact.
+// RelinkSealedKeys restores the symlinks from a generation to its keys on the tmpfs if they are
+// missing or were replaced, for example by regular files. It does so only if all other files are
+// intact, and reports whether it restored any symlink.
 func (s Store) RelinkSealedKeys(number int, log *slog.Logger) (relinked bool, err error) {
 	manifest, damage, err := s.Inspect(number)
 	if err != nil || manifest == nil {

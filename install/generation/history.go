@@ -15,8 +15,9 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// Written is when the certificate of a generation was first written, though it was carried over
-// since. Where no older generation has another one, it is the certificate's own beginning.
+// WriteTime returns when the named certificate of a generation was first written, even if it has
+// been carried over to later generations since. If even the oldest generation contains the same
+// certificate, it returns the certificate's NotBefore time.
 func (s Store) Written(number int, name string) (time.Time, error) {
 	numbers, err := s.Numbers()
 	current, currentErr := s.readCertificate(number, name)
@@ -54,7 +55,8 @@ func (s Store) readCertificate(number int, name string) ([]byte, error) {
 	return f.Content, err
 }
 
-// Switched is when the current set became current, by an installation or a way back.
+// SwitchTime returns when the current generation became current, through an installation or a
+// rollback.
 func (s Store) Switched() (time.Time, error) { return s.modTime(CurrentName) }
 
 func (s Store) modTime(name string) (time.Time, error) {
@@ -65,8 +67,9 @@ func (s Store) modTime(name string) (time.Time, error) {
 	return time.Unix(stat.Mtim.Unix()), nil
 }
 
-// Refuse keeps the certificates of a generation under a name that is never current
-// again, instead of the one that was refused before it.
+// Refuse deletes the keys of a generation and renames it to refused-NNNNNN, so that its
+// certificates can be inspected but never become current again. It removes the previously refused
+// generation.
 func (s Store) Refuse(number int) error {
 	dir, err := s.Dir.Sub(NameOf(number))
 	if err != nil {
@@ -87,11 +90,11 @@ func (s Store) Refuse(number int) error {
 	return s.PruneRefused()
 }
 
-// RemoveRefused removes every set that was refused.
+// RemoveRefused removes all refused generations.
 func (s Store) RemoveRefused() error { return refused.prune(s.Dir) }
 
 // removeKeys removes everything from a directory except certificates and the manifest. It also
-// removes a file that it cannot read, which may be a key, and continues after a failure.
+// removes unreadable files, because they may be keys. It continues after a failure.
 func removeKeys(dir *safefs.Dir) error {
 	names, err := dir.Names()
 	errs := []error{err}

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// TestMakeStateFollowsSymlinkedStateDir: root has put the agent's folder on another disk, by a link.
+// The operator may move the state directory to another disk and leave a symlink.
 func TestMakeStateFollowsSymlinkedStateDir(t *testing.T) {
 	root := t.TempDir()
 	const state = "/var/lib/omen-agent"

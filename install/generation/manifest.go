@@ -20,21 +20,21 @@ import (
 )
 
 const (
-	// ManifestName is a file of every generation: the last that is written, the
-	// first that is removed, so that a generation without it is not whole.
+	// ManifestName is the name of the manifest in each generation. The manifest is written last and
+	// removed first, so a generation without a manifest is incomplete.
 	ManifestName    = ".omen-manifest"
 	manifestVersion = 1
 )
 
-// Manifest says what a generation was when it was written.
+// Manifest describes the content of a generation at the time it was written.
 type Manifest struct {
 	Version int     `json:"version"`
 	Files   []Entry `json:"files"`
-	Told    []Told  `json:"told,omitempty"` // what components are told with the set
+	Told    []Told  `json:"told,omitempty"` // Keylime drop-ins installed with this generation
 }
 
-// Entry is one file. Of a sealed key, which is a link, there is no hash: its
-// plain form belongs to the certificate beside it, or it does not.
+// Entry describes one file of a generation. A sealed key is a symlink and has no hash. Its
+// plaintext is validated against the certificate instead.
 type Entry struct {
 	Name   string `json:"name"`
 	Mode   uint32 `json:"mode"`
@@ -44,7 +44,8 @@ type Entry struct {
 	Sealed bool   `json:"sealed,omitempty"`
 }
 
-// Check refuses a manifest that no version of ours has written.
+// Check returns an error if the manifest has an unknown version or values that omen-agent never
+// writes.
 func (m *Manifest) Check() error {
 	if m.Version != manifestVersion || len(m.Files) > record.MaxFiles || len(m.Told) > record.MaxEntries {
 		return errors.New("manifest of another version, or too long")
@@ -79,7 +80,7 @@ func newManifest(files []safefs.File, dropIns []keylime.DropIn) *Manifest {
 
 func sha256Hex(content []byte) string { return fmt.Sprintf("%x", sha256.Sum256(content)) }
 
-// Entry finds a file; nil when there is none of that name, or no manifest.
+// Entry returns the entry for the named file. It returns nil if there is no such entry or m is nil.
 func (m *Manifest) Entry(name string) *Entry {
 	if m == nil {
 		return nil
@@ -91,7 +92,8 @@ func (m *Manifest) Entry(name string) *Entry {
 	return &m.Files[i]
 }
 
-// Told is what a component was told with a set: enough to tell it again.
+// DropInRecord records a Keylime drop-in that was installed with a generation, in enough detail to
+// write the drop-in again.
 type Told struct {
 	Profile  string            `json:"profile"`
 	Mode     keylime.Mode      `json:"mode,omitempty"`
@@ -101,16 +103,16 @@ type Told struct {
 	Groups   []int             `json:"groups,omitempty"`
 }
 
-// Again is the drop-in of what was told; false for a profile that is not known.
+// DropIn reconstructs the recorded drop-in. It returns false if the profile is unknown.
 func (t Told) Again() (keylime.DropIn, bool) {
 	profile, ok := keylime.Find(t.Profile)
 	return keylime.DropIn{Profile: profile, Mode: t.Mode, Settings: t.Settings, UID: t.UID, GID: t.GID, Groups: t.Groups}, ok
 }
 
-// Harm is the way in which a file differs from its manifest.
+// DamageKind describes how a file differs from its manifest entry.
 type Harm string
 
-// What can have happened.
+// The kinds of damage.
 const (
 	Changed   Harm = "changed"
 	Missing   Harm = "missing"
@@ -119,10 +121,10 @@ const (
 	PlainLost Harm = "plain key does not belong to the certificate"
 )
 
-// Damage is one file that is not as Install left it.
+// Damage describes a file that has changed since it was installed.
 type Damage struct {
 	File        string `json:"file"`
-	Certificate string `json:"certificate,omitempty"` // whose file it is
+	Certificate string `json:"certificate,omitempty"` // certificate that the file belongs to
 	Harm        Harm   `json:"harm"`
 	Mended      bool   `json:"mended,omitempty"`
 }
@@ -135,16 +137,18 @@ func (d Damage) String() string {
 	return d.File + ": " + string(d.Harm)
 }
 
-// Lost reports whether the file cannot be repaired.
+// Lost reports whether the file is missing or its content has changed, which cannot be repaired.
 func (d Damage) Lost() bool { return d.Harm == Changed || d.Harm == Missing }
 
-// Spoils reports that a certificate cannot be carried over: its file, a CA bundle or the
-// manifest is not ours any more.
+// Invalidates reports whether the damage prevents the named certificate from being carried over to
+// a new generation. That is the case if one of its files, a CA bundle or the manifest is lost.
 func (d Damage) Spoils(certificate string) bool {
 	return d.Lost() && (d.Certificate == certificate || keylime.IsBundle(d.File) || d.File == ManifestName)
 }
 
-// CertificateOf is the certificate whose file has this name. A set beside Keylime's has one.
+// CertificateOf returns the name of the certificate that a file belongs to, or "" if it belongs to
+// no certificate. Every set except Keylime's has a single certificate, which is named after the
+// set.
 func CertificateOf(set, name string) string {
 	if set != keylime.SetName && !keylime.IsBundle(name) && name != ManifestName {
 		return set
@@ -156,7 +160,8 @@ func CertificateOf(set, name string) string {
 	return base
 }
 
-// Inspect compares a generation with its manifest. The manifest is nil if it is damaged itself.
+// Inspect compares a generation with its manifest. The returned manifest is nil if the manifest
+// itself is missing or corrupt.
 func (s Store) Inspect(number int) (*Manifest, []Damage, error) {
 	dir, err := s.Dir.Sub(NameOf(number))
 	if err != nil {
@@ -194,7 +199,7 @@ func (s Store) Inspect(number int) (*Manifest, []Damage, error) {
 	return m, damage, nil
 }
 
-// inspectFile compares one file with its entry.
+// inspectFile compares a file with its manifest entry. It returns "" if the file is intact.
 func (s Store) inspectFile(dir *safefs.Dir, number int, e Entry) (Harm, error) {
 	if e.Sealed {
 		return s.inspectSealedKey(dir, number, e)
@@ -220,7 +225,7 @@ func (e Entry) comparePermissions(f safefs.File) Harm {
 	return ""
 }
 
-// inspectSealedKey looks at the link, and at the plain key where there is one.
+// inspectSealedKey checks the symlink of a sealed key and, if the key is unsealed, its plaintext.
 func (s Store) inspectSealedKey(dir *safefs.Dir, number int, e Entry) (Harm, error) {
 	target, err := dir.ReadLink(e.Name)
 	switch {
@@ -237,7 +242,7 @@ func (s Store) inspectSealedKey(dir *safefs.Dir, number int, e Entry) (Harm, err
 		return "", err
 	}
 	name := strings.TrimSuffix(e.Name, ".key")
-	matches := true // a certificate that is not there is named by itself
+	matches := true // a missing certificate is reported separately
 	if certificate, isDerived := fileset.FormOf(files, e.Name); isDerived {
 		matches = fileset.FormsFit(s.root, files, certificate)
 	} else if _, ok := fileset.Find(files, name+".crt"); ok {
@@ -254,7 +259,8 @@ func (s Store) inspectSealedKey(dir *safefs.Dir, number int, e Entry) (Harm, err
 	return e.comparePermissions(key), err
 }
 
-// Repair restores the modes and owners of a generation.
+// Repair restores the modes and owners of a generation's files. It returns all damage that it
+// found, with Mended set where the damage was repaired.
 func (s Store) Repair(number int) ([]Damage, error) {
 	m, damage, err := s.Inspect(number)
 	if err != nil || m == nil {

@@ -19,13 +19,14 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// RunDir has the plain form of keys that are sealed on the disk, until the next boot.
+// RunDir is the tmpfs directory that holds the plaintext of sealed keys until the next boot.
 const RunDir = "/run/omen-agent"
 
-// ErrNotMemory means that plain keys would be written to a disk.
+// ErrNotMemory means that [RunDir] is not on an in-memory file system, so plaintext keys would be
+// written to disk.
 var ErrNotMemory = errors.New("not a file system in memory")
 
-// openTmpfs opens the parent of RunDir, which must be in memory.
+// openTmpfs opens the parent of RunDir, and verifies that it is on an in-memory file system.
 func openTmpfs(root string) (*safefs.Dir, error) {
 	dir, err := safefs.Open(root, path.Dir(RunDir))
 	if err != nil {
@@ -42,7 +43,7 @@ func openTmpfs(root string) (*safefs.Dir, error) {
 	return dir, nil
 }
 
-// InMemory returns an error if the host has no tmpfs for the plain form of sealed keys.
+// CheckTmpfs returns an error if the host has no tmpfs for the plaintext of sealed keys.
 func InMemory(root string) error {
 	dir, err := openTmpfs(root)
 	if err != nil {
@@ -51,7 +52,7 @@ func InMemory(root string) error {
 	return dir.Close()
 }
 
-// RunFolder opens the folder of a set's plain keys, made when missing.
+// OpenRunDir opens the tmpfs directory for a set's plaintext keys, and creates it if necessary.
 func RunFolder(root, set string) (*safefs.Dir, error) {
 	dir, err := openTmpfs(root)
 	for _, name := range []string{path.Base(RunDir), set} {
@@ -64,7 +65,8 @@ func RunFolder(root, set string) (*safefs.Dir, error) {
 	return dir, err
 }
 
-// withRunDir calls do in the folder of a generation's plain keys, which it creates if necessary.
+// withRunDir calls fn with the tmpfs directory for a generation's plaintext keys, which it creates
+// if necessary.
 func (s Store) withRunDir(number int, fn func(*safefs.Dir) error) error {
 	setDir, err := RunFolder(s.root, s.set)
 	if err != nil {
@@ -82,8 +84,9 @@ func (s Store) withRunDir(number int, fn func(*safefs.Dir) error) error {
 	return fn(runDir)
 }
 
-// labelRunDirs gives the folder of plain keys the SELinux label of the folder that links to them. RunDir gets
-// that of its parent: if a script has created it, it has a label that services may not pass.
+// labelRunDirs copies the SELinux label of the live directory to the set's directory of plaintext
+// keys. It also resets RunDir to the label of its parent, because a RunDir that was created by a
+// script has a label that services cannot traverse.
 func (s Store) labelRunDirs(setDir *safefs.Dir) error {
 	if s.Folder == "" {
 		return nil
@@ -103,7 +106,8 @@ func (s Store) copyLabel(sourcePath string, dir *safefs.Dir) error {
 	return source.LabelLike(dir)
 }
 
-// withDirIfExists calls do in a folder of the host, if that exists.
+// withDirIfExists opens a directory on the host and calls fn with it. It does nothing if the
+// directory does not exist.
 func (s Store) withDirIfExists(dirPath string, fn func(*safefs.Dir) error) error {
 	dir, err := safefs.Open(s.root, dirPath)
 	if err != nil {
@@ -115,12 +119,13 @@ func (s Store) withDirIfExists(dirPath string, fn func(*safefs.Dir) error) error
 
 func (s Store) runPath() string { return path.Join(RunDir, s.set) }
 
-// PlainPath is where the plain form of a sealed key, or a form of it, lies: what its link says.
+// PlainPath returns the tmpfs path of a plaintext key, or of a derived file that contains the key.
+// The generation's symlink for that file points to this path.
 func (s Store) PlainPath(number int, name string) string {
 	return path.Join(RunDir, s.set, NameOf(number), name)
 }
 
-// writePlaintextKey puts a key on the tmpfs, in one step, with the ACL that is written down for it.
+// writePlaintextKey atomically writes a key to the tmpfs, with the ACL that was saved for it.
 func (s Store) writePlaintextKey(number int, key safefs.File) error {
 	recorded, err := s.readACLs()
 	if err != nil {
@@ -147,7 +152,8 @@ func (s Store) writePlaintextKey(number int, key safefs.File) error {
 	})
 }
 
-// readPlaintextKey reads a key from the tmpfs; one that is not there has no content.
+// readPlaintextKey reads a key from the tmpfs. If the key is missing or unusable, it returns a file
+// without content.
 func (s Store) readPlaintextKey(number int, name string) (key safefs.File, err error) {
 	err = s.withDirIfExists(s.PlainPath(number, ""), func(runDir *safefs.Dir) error {
 		if key, err = runDir.Read(name, keypair.MaxFile); isUnusableFile(err) {
@@ -159,17 +165,19 @@ func (s Store) readPlaintextKey(number int, name string) (key safefs.File, err e
 	return key, err
 }
 
-// removePlaintextKeys takes the plain keys of a generation off the tmpfs.
+// removePlaintextKeys removes a generation's plaintext keys from the tmpfs.
 func (s Store) removePlaintextKeys(number int) error {
 	return s.withDirIfExists(s.runPath(), func(dir *safefs.Dir) error { return dir.RemoveFlat(NameOf(number)) })
 }
 
-// prunePlaintextKeys removes the plain keys of all other generations, also of those that no longer exist.
+// prunePlaintextKeys removes the plaintext keys of all generations that are not in keep, including
+// generations that no longer exist on disk.
 func (s Store) prunePlaintextKeys(keep []int) error {
 	return s.withDirIfExists(s.runPath(), func(dir *safefs.Dir) error { return accepted.prune(dir, keep...) })
 }
 
-// RemoveRun takes this set's plain keys off the tmpfs, and the folders for them.
+// RemoveRunDir removes the set's plaintext keys from the tmpfs, and their directories if those are
+// then empty.
 func (s Store) RemoveRun() error {
 	remove := func(name string) error {
 		return s.withDirIfExists(path.Dir(name), func(parent *safefs.Dir) error { return parent.RemoveIfEmpty(path.Base(name)) })
@@ -183,8 +191,8 @@ func (s Store) RemoveRun() error {
 	return remove(RunDir)
 }
 
-// Unseal opens every sealed key of a set whose plain form is not there, or is
-// another key by now. It returns the names of the certificates.
+// Unseal unseals each sealed key whose plaintext files are missing or no longer match the
+// certificate. It returns the names of the certificates whose keys it unsealed.
 func (s Store) Unseal(ctx context.Context, number int, files []safefs.File, open fileset.Opener) ([]string, error) {
 	var unsealed []string
 	var errs []error
@@ -202,7 +210,8 @@ func (s Store) Unseal(ctx context.Context, number int, files []safefs.File, open
 	return unsealed, errors.Join(errs...)
 }
 
-// UnsealOne puts one key where its service reads it, with the forms that hold it.
+// UnsealOne unseals a single key and writes it to the tmpfs, together with the derived files that
+// contain the key.
 func (s Store) UnsealOne(ctx context.Context, number int, files []safefs.File, sealed safefs.File, open fileset.Opener) error {
 	key, err := fileset.Unseal(ctx, files, sealed, open)
 	if err != nil {
@@ -219,18 +228,20 @@ func (s Store) UnsealOne(ctx context.Context, number int, files []safefs.File, s
 	return err
 }
 
-// AccessName is the file that records the ACLs of a set's files. It lies beside the generations.
-// Sealed keys need it: their plain form, with its ACL, is in memory and lost at each boot.
+// AccessName is the state file that records the ACLs of a set's files. It is stored next to the
+// generations. Sealed keys need it because their plaintext files, and the ACLs on them, are lost at
+// each boot.
 const AccessName = "access"
 
 const aclRecordVersion = 1
 
 type aclRecord struct {
 	Version int                       `json:"version"`
-	Files   map[string]livedir.Access `json:"files"` // by name
+	Files   map[string]livedir.Access `json:"files"` // keyed by file name
 }
 
-// Check refuses what no version of ours has written.
+// Check returns an error if the record has an unknown version or values that omen-agent never
+// writes.
 func (a *aclRecord) Check() error {
 	if a.Version != aclRecordVersion || len(a.Files) > record.MaxFiles {
 		return errors.New("record of ACLs of another version, or too long")
@@ -243,13 +254,15 @@ func (a *aclRecord) Check() error {
 	return nil
 }
 
-// Access returns the recorded ACLs by file name. It returns none if the record cannot be read.
+// SavedACLs returns the saved ACLs, keyed by file name. The map is empty if the record cannot be
+// read.
 func (s Store) Access() map[string]livedir.Access {
 	files, _ := s.readACLs() //nolint:errcheck // methods that change ACLs or the record call readACLs
 	return files
 }
 
-// readACLs returns the recorded ACLs by file name. A missing or corrupt record has none.
+// readACLs returns the saved ACLs, keyed by file name. It treats a missing or corrupt record as
+// empty.
 func (s Store) readACLs() (map[string]livedir.Access, error) {
 	a := &aclRecord{}
 	err := record.Read(s.Dir, AccessName, a)
@@ -262,7 +275,7 @@ func (s Store) readACLs() (map[string]livedir.Access, error) {
 	return map[string]livedir.Access{}, nil
 }
 
-// Remember writes down which ACLs the files of the set have where services read them.
+// SaveACLs records the ACLs that the named files have in the live directory.
 func (s Store) Remember(names []string) error {
 	acls, changed, err := s.currentACLs(names)
 	switch {
@@ -274,13 +287,14 @@ func (s Store) Remember(names []string) error {
 	return record.Write(s.Dir, AccessName, &aclRecord{Version: aclRecordVersion, Files: acls})
 }
 
-// Remembers reports that the record is as the files are.
+// ACLsSaved reports whether the saved ACLs match those of the named files in the live directory.
 func (s Store) Remembers(names []string) (bool, error) {
 	_, changed, err := s.currentACLs(names)
 	return !changed, err
 }
 
-// currentACLs returns the record as it should be. A missing key keeps its last ACL.
+// currentACLs returns the saved ACLs updated from the live directory, and whether any of them
+// changed. A missing file keeps its saved ACL.
 func (s Store) currentACLs(names []string) (current map[string]livedir.Access, changed bool, err error) {
 	saved, err := s.readACLs()
 	if err != nil {
@@ -300,7 +314,8 @@ func (s Store) currentACLs(names []string) (current map[string]livedir.Access, c
 	return current, !maps.EqualFunc(saved, current, slices.Equal[livedir.Access]), nil
 }
 
-// fileACL returns the ACL of a regular file, or of the plain key that a link of ours leads to.
+// fileACL returns the ACL of a regular file. For a symlink to one of the set's plaintext keys, it
+// returns the ACL of that key.
 func (s Store) fileACL(file string) (acl livedir.Access, exists bool, err error) {
 	isPlainKey := func(file string) bool { return strings.HasPrefix(path.Dir(file), s.runPath()+"/") }
 	name := path.Base(file)
@@ -316,7 +331,7 @@ func (s Store) fileACL(file string) (acl livedir.Access, exists bool, err error)
 	return acl, exists, err
 }
 
-// Admit gives the plain keys of a generation the recorded ACLs.
+// ApplyACLs sets the saved ACLs on the plaintext keys of a generation.
 func (s Store) Admit(number int) error {
 	return s.withDirIfExists(s.PlainPath(number, ""), func(dir *safefs.Dir) error {
 		names, err := dir.Names()
@@ -345,7 +360,8 @@ func applyACL(dir *safefs.Dir, name string, acl livedir.Access) error {
 	if err != nil || oldACL == nil && acl == nil {
 		return err
 	}
-	mode := oldACL.Without(entry.Mode) // or the mask of a removed ACL would become the group's rights
+	// Without this, the mask of a removed ACL would become the group's permissions.
+	mode := oldACL.Without(entry.Mode)
 	if err := dir.Own(name, mode, entry.UID, entry.GID); err != nil {
 		return err
 	}

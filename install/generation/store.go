@@ -1,14 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package generation keeps the sets of certificates on the disk. A set is a folder,
-// gen-NNNNNN, that is written once and whole, and the one rename of the link "current"
-// switches from one to another ([Store.SwitchTo]). In each a [Manifest] says what it
-// was when it was written, and so what has changed since. The plain form
-// of a sealed key is not in the folder but on a tmpfs, below [RunDir].
+// Package generation stores certificate sets on disk. Each version of a set is a generation: a
+// directory named gen-NNNNNN that is written once. The symlink "current" selects a generation, and
+// is switched with a single rename.
 //
-// The package never decides which set is to be current, is proven or may go; it never
-// touches a service, a configuration or the link that services read through, and never
-// writes into a set that is there but to put modes and owners right.
+// Start with [Open], [Store.Write] and [Store.SwitchTo]. Each generation has a [Manifest], which
+// [Store.Inspect] uses to detect later changes. The plaintext of a sealed key is not stored in the
+// generation, but on a tmpfs below [RunDir].
+//
+// The caller decides which generation is current, verified or obsolete. The package never touches a
+// service, a configuration file or the live directory. It never rewrites the content of an existing
+// generation, but it does restore modes, owners and the symlinks to sealed keys.
 package generation
 
 import (
@@ -31,30 +33,31 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// Names and modes in the folder of generations.
+// Names and modes in the directory of generations.
 const (
-	CurrentName  = "current"     // the link in it
-	tempLinkName = "current.new" // becomes current by one rename
-	dirMode      = 0o711         // folders on the way: to pass, not to list
+	CurrentName  = "current"     // symlink to the current generation
+	tempLinkName = "current.new" // created first, then renamed to CurrentName
+	dirMode      = 0o711         // other users may traverse a directory, but not list it
 )
 
-// Store is the folder of generations of one set.
+// Store is the directory that holds the generations of one certificate set.
 type Store struct {
 	Dir    *safefs.Dir
-	Folder string // where services read the set, absolute on the host; "" is not known
+	Folder string // absolute path of the live directory on the host; "" if unknown
 	root   string
-	set    string // its name
+	set    string // name of the certificate set
 }
 
-// NameOf is the name of a generation's folder.
+// NameOf returns the name of a generation's directory.
 func NameOf(number int) string { return accepted.name(number) }
 
-// A series is the prefix of numbered folders. Only it and six digits make a name of ours.
+// A series is the name prefix of a sequence of numbered directories. A name belongs to the series
+// only if it consists of the prefix and exactly six digits.
 type series string
 
 const (
 	accepted series = "gen-"
-	refused  series = "refused-" // not served, and kept for inspection
+	refused  series = "refused-" // generations that the service did not serve, kept for inspection
 )
 
 func (s series) name(number int) string { return fmt.Sprintf("%s%06d", s, number) }
@@ -64,7 +67,7 @@ func (s series) parse(name string) (int, bool) {
 	return number, err == nil && number >= 0 && number <= record.MaxNumber && name == s.name(number)
 }
 
-// list lists the numbers of the series in a folder, sorted.
+// list returns the numbers of the series' directories in dir, in ascending order.
 func (s series) list(dir *safefs.Dir) (numbers []int, err error) {
 	names, err := dir.Names()
 	for _, name := range names {
@@ -75,7 +78,8 @@ func (s series) list(dir *safefs.Dir) (numbers []int, err error) {
 	return numbers, err
 }
 
-// prune removes the directories of the series, except those to keep. It continues after a failure.
+// prune removes the directories of the series, except those listed in keep. It continues after a
+// failure.
 func (s series) prune(dir *safefs.Dir, keep ...int) error {
 	numbers, err := s.list(dir)
 	if err != nil {
@@ -90,7 +94,7 @@ func (s series) prune(dir *safefs.Dir, keep ...int) error {
 	return errors.Join(errs...)
 }
 
-// Open opens the folder of generations.
+// Open opens the store of the named set. The caller must close the store.
 func Open(root, stateDir, set string) (Store, error) {
 	state, err := safefs.Open(root, stateDir)
 	if err != nil {
@@ -101,19 +105,20 @@ func Open(root, stateDir, set string) (Store, error) {
 	return Store{Dir: dir, root: root, set: set}, err
 }
 
-// Close closes the folder; nothing in it changes.
+// Close closes the store's directory handle.
 func (s Store) Close() { s.Dir.Close() }
 
-// Numbers lists the generations, sorted.
+// Numbers returns the numbers of all generations, in ascending order.
 func (s Store) Numbers() ([]int, error) { return accepted.list(s.Dir) }
 
-// Has reports that a generation is there.
+// Has reports whether a generation exists.
 func (s Store) Has(number int) (bool, error) {
 	info, err := s.Dir.Stat(NameOf(number))
 	return info.Kind == safefs.Folder, err
 }
 
-// Current returns the number that the link names, none without a link.
+// Current returns the number of the current generation, or [record.None] if the "current" symlink
+// does not exist.
 func (s Store) Current() (int, error) {
 	target, err := s.Dir.ReadLink(CurrentName)
 	if errors.Is(err, syscall.EINVAL) {
@@ -128,7 +133,7 @@ func (s Store) Current() (int, error) {
 	return record.None, fmt.Errorf("%w: %s/%s points to %q, which is not a generation", ErrDamaged, s.Dir.Path(), CurrentName, target)
 }
 
-// Next returns a number above every generation there is.
+// Next returns a number that is higher than that of every existing or refused generation.
 func (s Store) Next() (int, error) {
 	numbers, err := s.Numbers()
 	refusedNumbers, refusedErr := refused.list(s.Dir)
@@ -142,8 +147,9 @@ func (s Store) Next() (int, error) {
 	return last + 1, nil
 }
 
-// Write makes a generation: every file durable, then the manifest, then the
-// folder, then the folder's entry. A set that could not be finished is removed.
+// Write durably creates a generation. It writes and syncs each file and then the manifest, and
+// finally syncs the generation's directory and its parent. If a file cannot be written, Write
+// removes the incomplete generation.
 func (s Store) Write(number int, files []safefs.File, dropIns ...keylime.DropIn) error {
 	manifest, err := record.Encode(newManifest(files, dropIns))
 	if err != nil {
@@ -166,7 +172,8 @@ func (s Store) Write(number int, files []safefs.File, dropIns ...keylime.DropIn)
 	return s.Dir.Sync()
 }
 
-// writeFile writes one file of a generation: a sealed key as a link to the tmpfs.
+// writeFile writes one file of a generation. It writes the plaintext of a sealed key to the tmpfs,
+// and creates only a symlink in the generation.
 func (s Store) writeFile(dir *safefs.Dir, number int, files []safefs.File, f safefs.File) error {
 	if !fileset.IsSealed(files, f.Name) {
 		return dir.Create(f)
@@ -177,15 +184,16 @@ func (s Store) writeFile(dir *safefs.Dir, number int, files []safefs.File, f saf
 	return dir.Symlink(s.PlainPath(number, f.Name), f.Name)
 }
 
-// Remove takes a generation away, from the disk and from the tmpfs.
+// Remove deletes a generation from the disk and from the tmpfs.
 func (s Store) Remove(number int) error {
 	tmpfsErr := s.removePlaintextKeys(number)
 	diskErr := s.Dir.RemoveFlat(NameOf(number))
 	return errors.Join(tmpfsErr, diskErr)
 }
 
-// Read returns every file of a generation. A key belongs to its service, which may have given
-// it a second name or made it too large: it comes without content, and fits no certificate.
+// Read returns all files of a generation except the manifest. A key file is owned by its service,
+// which may have hard-linked or enlarged it. Read returns such a file without content, so that it
+// matches no certificate.
 func (s Store) Read(number int) ([]safefs.File, error) {
 	dir, err := s.Dir.Sub(NameOf(number))
 	if err != nil {
@@ -204,12 +212,13 @@ func (s Store) Read(number int) ([]safefs.File, error) {
 	})
 }
 
-// ReadPlain reads a folder that holds small regular files and nothing else.
+// ReadRegularFiles reads all files in a directory. It fails unless each entry is a small regular
+// file.
 func ReadPlain(dir *safefs.Dir) ([]safefs.File, error) {
 	return readEach(dir, func(name string) (safefs.File, error) { return dir.Read(name, keypair.MaxFile) })
 }
 
-// isUnusableFile reports whether a read failed because of the file's kind or size.
+// isUnusableFile reports whether a read failed because of the file's type, link count or size.
 func isUnusableFile(err error) bool {
 	return errors.Is(err, safefs.ErrNotPlain) || errors.Is(err, safefs.ErrTooLarge)
 }
@@ -234,7 +243,8 @@ func readEach(dir *safefs.Dir, read func(name string) (safefs.File, error)) ([]s
 	return files, nil
 }
 
-// SwitchTo makes a generation current by one rename; none takes the link away.
+// SwitchTo atomically points the "current" symlink at the given generation. If number is
+// [record.None], it removes the symlink.
 func (s Store) SwitchTo(number int) error {
 	if number == record.None {
 		if err := s.Dir.Remove(CurrentName); err != nil {
@@ -256,9 +266,9 @@ func (s Store) SwitchTo(number int) error {
 	return s.Dir.Sync()
 }
 
-// Prune removes all generations but those to keep, also their plain keys.
+// Prune removes all generations that are not listed in keep, including their plaintext keys.
 func (s Store) Prune(keep ...int) error {
-	// Nothing needs any of these, so each removal is tried even if another one fails.
+	// The removals are independent, so each is attempted even if another fails.
 	linkErr := s.Dir.Remove(tempLinkName)
 	tmpfsErr := s.prunePlaintextKeys(keep)
 	diskErr := accepted.prune(s.Dir, keep...)
@@ -266,7 +276,8 @@ func (s Store) Prune(keep ...int) error {
 	return errors.Join(linkErr, tmpfsErr, diskErr, syncErr)
 }
 
-// PruneRefused removes all refused sets except the last one, if that is complete.
+// PruneRefused removes all refused generations except the newest. It also removes the newest if
+// that has no manifest.
 func (s Store) PruneRefused() error {
 	numbers, err := refused.list(s.Dir)
 	if err != nil {
@@ -288,7 +299,8 @@ func (s Store) PruneRefused() error {
 	return s.Dir.Sync()
 }
 
-// Before returns the newest generation older than number, or none.
+// Before returns the newest generation that is older than number, or [record.None] if there is no
+// such generation.
 func (s Store) Before(number int) (int, error) {
 	numbers, err := s.Numbers()
 	i, _ := slices.BinarySearch(numbers, number)
@@ -298,7 +310,7 @@ func (s Store) Before(number int) (int, error) {
 	return numbers[i-1], nil
 }
 
-// Make makes the state directory and the folder of generations.
+// Make creates the state directory and the set's directory of generations, if they are missing.
 func Make(root, stateDir, set string) error {
 	state, err := MakeState(root, stateDir)
 	if err != nil {
@@ -312,9 +324,9 @@ func Make(root, stateDir, set string) error {
 	return setDir.Close()
 }
 
-// MakeState opens the state directory, made when missing.
+// MakeState opens the state directory, and creates it if necessary.
 func MakeState(root, stateDir string) (*safefs.Dir, error) {
-	state, err := safefs.Open(root, stateDir) // root may have put it elsewhere, by a link
+	state, err := safefs.Open(root, stateDir) // follows a symlink that the operator created
 	if err == nil {
 		return checkOwnedDir(state)
 	}
@@ -326,7 +338,8 @@ func MakeState(root, stateDir string) (*safefs.Dir, error) {
 	return openOwnedDir(parent, filepath.Base(stateDir))
 }
 
-// openOwnedDir opens a folder that only we can write and all users can pass. It creates a missing one.
+// openOwnedDir opens a directory that only the current user can write to and all users can
+// traverse. It creates the directory if necessary.
 func openOwnedDir(parent *safefs.Dir, name string) (*safefs.Dir, error) {
 	dir, err := parent.Sub(name)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -340,7 +353,8 @@ func openOwnedDir(parent *safefs.Dir, name string) (*safefs.Dir, error) {
 	return checkOwnedDir(dir)
 }
 
-// checkOwnedDir checks the owner of a folder and corrects its mode. It closes the folder on an error.
+// checkOwnedDir verifies that the current user owns dir, and corrects its mode. It closes dir on
+// error.
 func checkOwnedDir(dir *safefs.Dir) (*safefs.Dir, error) {
 	info, err := dir.Self()
 	switch {

@@ -11,16 +11,16 @@ import (
 	"strings"
 )
 
-// The modes of a verifier.
+// The attestation modes of a verifier.
 const (
 	ModePull = "pull"
 	ModePush = "push"
 )
 
-// ErrContradicts means that a setting of the administrator does not fit the fleet.
+// ErrContradicts means that a setting made by the operator conflicts with fleet.toml.
 var ErrContradicts = errors.New("contradicts fleet.toml")
 
-// Stock values of Keylime's packages.
+// The default values that Keylime's packages ship with.
 const (
 	stockIP          = "127.0.0.1"
 	stockVerifierURL = "https://localhost:8881"
@@ -31,17 +31,19 @@ const (
 type Attestation struct {
 	Registrar string // address of the registrar
 	Verifier  string // address of the verifier
-	Address   string // at which the verifier reaches this host's pull agent
-	Mode      string // of the verifier: ModePull or ModePush
+	Address   string // address at which the verifier reaches this host's pull agent
+	Mode      string // the verifier's mode: ModePull or ModePush
 }
 
-// Covers reports whether a has settings for a profile.
+// Covers reports whether this configuration adds any settings for the given profile.
 func (a Attestation) Covers(profile string) bool { return len(a.rules(profile, nil)) > 0 }
 
-// Settings returns the lines that a adds to a component's drop-in. local lists the profiles on this host.
+// Settings returns the attestation settings to add to a component's drop-in. localProfiles lists
+// the profiles on this host.
 //
-// It replaces only Keylime's stock values. Other values are the administrator's: it leaves them alone,
-// and returns a finding for each that contradicts a. Stops is set if the value defeats attestation.
+// Only Keylime's stock values are replaced. Any other value was chosen by the operator and is left
+// unchanged, but results in a finding if it conflicts with the fleet. The finding has Stops set if the
+// value prevents attestation.
 func (a Attestation) Settings(root string, p Profile, environment, localProfiles []string) ([]Setting, []Finding, error) {
 	rules := a.rules(p.Name, localProfiles)
 	if len(rules) == 0 {
@@ -74,9 +76,9 @@ func (a Attestation) Settings(root string, p Profile, environment, localProfiles
 // A rule is one setting that attestation needs.
 type rule struct {
 	key, value string
-	stock      string // the value that Keylime ships
-	// check describes the effect of another value, and whether that effect is certain. It returns "" for
-	// a value that works. A nil check accepts every value.
+	stock      string // the default value that Keylime ships with
+	// check describes the effect of a value chosen by the operator, and reports whether that effect
+	// is certain. It returns "" for a value that works. A nil check accepts every value.
 	check func(value string) (effect string, certain bool)
 }
 
@@ -96,10 +98,12 @@ func (a Attestation) rules(profile string, localProfiles []string) (rules []rule
 	case profile == PushAgent && a.Verifier != "" && a.Registrar != "":
 		return []rule{
 			registrar, verifierURLRule(a.Verifier),
-			// Keylime 7.14's template leaves these empty. That overrides the agent's defaults, and it then never attests.
+			// Keylime 7.14's template sets these to empty values, which override the agent's
+			// defaults and prevent it from ever attesting.
 			{key: "certification_keys_server_identifier", value: "ak"}, {key: "uefi_logs_evidence_version", value: "2.1"},
 		}
-	case profile == Tenant: // the stock address reaches a local server, unless that listens on IPv6 only
+	case profile == Tenant:
+		// The stock address already reaches a local server, unless the server listens only on IPv6.
 		if a.Verifier != "" && (!verifierIsLocal || isIPv6(a.Verifier)) {
 			rules = append(rules, connectRule("verifier", a.Verifier, verifierIsLocal))
 		}
@@ -110,8 +114,8 @@ func (a Attestation) rules(profile string, localProfiles []string) (rules []rule
 	return rules
 }
 
-// listenRule makes a service listen on all addresses of the family in which it is reached. Keylime's
-// servers take one address, and do not accept IPv4 connections on an IPv6 socket.
+// listenRule makes a service listen on the wildcard address of the same family as address.
+// Keylime's servers bind to a single address, and do not accept IPv4 connections on an IPv6 socket.
 func listenRule(address string) rule {
 	wildcard := "0.0.0.0"
 	if isIPv6(address) {
@@ -153,8 +157,9 @@ func modeRule(mode string) rule {
 	}}
 }
 
-// checkServer compares a configured server with the fleet's. A DNS name may be an alias, and a server
-// may have several IP addresses, so only a loopback address is certainly wrong.
+// checkServer compares a configured server address with the address in fleet.toml. A DNS name may
+// be an alias, and a server may have several IP addresses, so only a loopback address is certainly
+// wrong.
 func checkServer(server, address, configured string, isLocal bool) (effect string, certain bool) {
 	effect = "the " + server + " is at " + address
 	if IsLoopback(configured) {
@@ -170,7 +175,8 @@ func checkServer(server, address, configured string, isLocal bool) (effect strin
 	return "", false
 }
 
-// IsLoopback reports whether an address in Keylime's configuration means this host.
+// IsLoopback reports whether an address in Keylime's configuration is "localhost" or a loopback IP
+// address.
 func IsLoopback(address string) bool { return address == "localhost" || parseIP(address).IsLoopback() }
 
 func isIPv6(address string) bool { return parseIP(address).Is6() }

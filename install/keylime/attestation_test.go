@@ -17,7 +17,7 @@ func TestAttestationReplacesOnlyStockValues(t *testing.T) {
 	for name, tc := range map[string]struct {
 		attestation               Attestation
 		profile                   string
-		mainFile, laterDropIn     string // the main file, and a drop-in that sorts after ours
+		mainFile, laterDropIn     string // content of the main file, and of a drop-in that sorts last
 		environment, local        []string
 		want                      string
 		wantFinding, wantBlocking bool
@@ -47,7 +47,7 @@ func TestAttestationReplacesOnlyStockValues(t *testing.T) {
 		section := "[" + profile.Component + "]\n"
 		writeConfig(t, root, profile.Component+".conf", section+tc.mainFile+"\n")
 		writeConfig(t, root, profile.Component+".conf.d/90-site.conf", section+tc.laterDropIn+"\n")
-		writeConfig(t, root, profile.Component+".conf.d/"+DropInFile, section+"ip = \"192.0.2.99\"\n") // of an earlier installation
+		writeConfig(t, root, profile.Component+".conf.d/"+DropInFile, section+"ip = \"192.0.2.99\"\n") // left by an earlier installation
 		settings, findings, err := tc.attestation.Settings(root, profile, tc.environment, tc.local)
 		must.OK(t, err)
 		if fmt.Sprint(settings) != tc.want || (len(findings) > 0) != tc.wantFinding || (Stopping(findings) != nil) != tc.wantBlocking {

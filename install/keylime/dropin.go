@@ -12,39 +12,43 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// DropInFile is the name of our file in every conf.d.
+// DropInFile is the name of the drop-in that omen-agent writes into each component's conf.d.
 const DropInFile = "50-omen.conf"
 
-// Mode is how agent.toml names the place of a component's settings. Each is InDropIn.
+// Mode is the option in agent.toml that selects where a component's settings are written. All modes
+// behave like [InDropIn].
 type Mode string
 
-// The modes.
+// The accepted modes.
 const (
-	InDropIn Mode = "drop-in" // a file of ours in conf.d
-	InMain   Mode = "edit"    // was the main file until 0.2: accepted, and the main file put back
+	InDropIn Mode = "drop-in" // write a drop-in into conf.d
+	// InMain edited the main file in v0.2 and earlier. It is still accepted, but now writes a
+	// drop-in and restores the main file.
+	InMain Mode = "edit"
 )
 
 var (
-	// ErrMixedModes is not returned any more.
+	// ErrMixedModes is no longer returned.
 	//
 	// Deprecated: all modes have the same effect.
 	ErrMixedModes = errors.New("one component, two modes")
-	// ErrNotEditable is not returned any more.
+	// ErrNotEditable is no longer returned.
 	//
 	// Deprecated: no main file is edited.
 	ErrNotEditable = errors.New("cannot be edited")
 )
 
-// DropIn is the file of ours in conf.d that points one component at the installed certificates.
+// DropIn is the managed file in conf.d that points a Keylime component at the installed
+// certificates.
 type DropIn struct {
-	Profile  Profile // of the component's first certificate here
+	Profile  Profile // profile of the component's first certificate on this host
 	Mode     Mode
 	Settings []Setting
-	UID, GID int   // of the user that reads it
+	UID, GID int   // IDs of the user that reads the drop-in
 	Groups   []int // supplementary groups of that user
 }
 
-// Use is a certificate name in the role of a profile.
+// Use assigns a named certificate to a profile, and identifies the user that runs the component.
 type Use struct {
 	Profile     Profile
 	Mode        Mode
@@ -53,7 +57,7 @@ type Use struct {
 	Groups      []int
 }
 
-// CheckModes returns an error for a mode that is none.
+// CheckModes returns an error if any of the uses has an unknown mode.
 func CheckModes(uses []Use) error {
 	for _, use := range uses {
 		if use.Mode != "" && use.Mode != InDropIn && use.Mode != InMain {
@@ -63,8 +67,8 @@ func CheckModes(uses []Use) error {
 	return nil
 }
 
-// DropIns returns one drop-in for each component that has a certificate here,
-// with the settings of the profiles that are here and of no other.
+// DropIns returns one drop-in for each component that has a certificate in uses. A drop-in contains
+// only the settings of the profiles that appear in uses.
 func DropIns(uses []Use) []DropIn {
 	var dropIns []DropIn
 	for _, profile := range Profiles() {
@@ -84,13 +88,13 @@ func DropIns(uses []Use) []DropIn {
 	return dropIns
 }
 
-// dropInHeader is how every drop-in of ours begins.
+// dropInHeader is the first line of every managed drop-in.
 const dropInHeader = "# Written by omen-agent at every installation; changes here are lost.\n"
 
-// IsOurs reports that a drop-in is one that we have written.
+// IsManaged reports whether content is a drop-in that omen-agent wrote.
 func IsOurs(content []byte) bool { return bytes.HasPrefix(content, []byte(dropInHeader)) }
 
-// Content is the file's text in the syntax of the component.
+// Content renders the drop-in in the component's syntax, which is INI or TOML.
 func (d DropIn) Content() []byte {
 	var text bytes.Buffer
 	fmt.Fprintf(&text, "%s[%s]\n", dropInHeader, d.Profile.Component)
@@ -104,7 +108,7 @@ func (d DropIn) Content() []byte {
 	return text.Bytes()
 }
 
-// tomlValue is the value in TOML: booleans and numbers as they are, everything else as a string.
+// tomlValue formats the value for TOML. It quotes everything except booleans and integers.
 func (s Setting) tomlValue() string {
 	if _, err := strconv.Atoi(s.Value); err == nil || s.Value == "true" || s.Value == "false" {
 		return s.Value

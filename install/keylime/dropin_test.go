@@ -100,7 +100,7 @@ func newConfigDir(t *testing.T) (string, *safefs.Dir) {
 
 var testDate = time.Date(2026, 2, 10, 0, 0, 0, 0, time.UTC)
 
-// prepareAndApply does what an installation does.
+// prepareAndApply writes a drop-in in the same steps as an installation.
 func prepareAndApply(root string, dir *safefs.Dir, dropIn DropIn) (Written, error) {
 	change, err := dropIn.Prepare(root, dir, testDate)
 	if err != nil {
@@ -244,8 +244,8 @@ func TestUsesEC(t *testing.T) {
 	}
 }
 
-// TestPackageVersionRejectsOtherFiles asks this system's own package database. Whatever owns
-// dpkg-query, it is no Rust agent; a path with a pattern is not asked about.
+// This test queries the host's real package database, in which dpkg-query does not belong to
+// rust-keylime. Relative paths and globs must be rejected without a query.
 func TestPackageVersionRejectsOtherFiles(t *testing.T) {
 	for _, path := range []string{"/usr/bin/dpkg-query", "/usr/bin/*", "relative", "/nonexistent"} {
 		if version, err := PackageVersion(t.Context(), "/", path); err == nil {
@@ -254,7 +254,7 @@ func TestPackageVersionRejectsOtherFiles(t *testing.T) {
 	}
 }
 
-// TestPackageVersionFindsOnlyRustAgent makes a package database with such a package in it.
+// This test builds a dpkg database that contains both the Rust agent and the Python agent.
 func TestPackageVersionFindsOnlyRustAgent(t *testing.T) {
 	root := t.TempDir()
 	for name, text := range map[string]string{

@@ -36,7 +36,8 @@ server_cert = default
 tls_dir = other
 `
 
-// dropInFor returns the drop-in of some profiles in a mode.
+// dropInFor returns the drop-in for the given mode and profiles, which must belong to one
+// component.
 func dropInFor(mode Mode, profiles ...string) DropIn {
 	uses := testUses(profiles...)
 	for i := range uses {
@@ -45,7 +46,7 @@ func dropInFor(mode Mode, profiles ...string) DropIn {
 	return DropIns(uses)[0]
 }
 
-// snapshotConfig is every file and folder below ConfigDir with mode and content.
+// snapshotConfig returns the mode and content of every file and directory below ConfigDir.
 func snapshotConfig(t *testing.T, root string) map[string]string {
 	t.Helper()
 	snapshot := map[string]string{}
@@ -80,7 +81,7 @@ func checkConfig(t *testing.T, root string, want map[string]string, step string)
 	}
 }
 
-// editedHost is a host as versions until 0.2 left it with mode "edit", and as it was before.
+// editedHost holds a host's files before and after v0.2 or earlier edited them in mode "edit".
 type editedHost struct {
 	Profile        string
 	Before, Edited map[string]struct {
@@ -97,7 +98,8 @@ func loadEditedHosts(t *testing.T) (hosts map[string]editedHost) {
 	return hosts
 }
 
-// setUp makes the host, and returns what was in ConfigDir before it was edited.
+// setUp writes the edited files to a new root. before is the snapshot that ConfigDir had before the
+// edit.
 func (h editedHost) setUp(t *testing.T) (root string, dir *safefs.Dir, before map[string]string) {
 	t.Helper()
 	root, dir = newConfigDir(t)
@@ -118,7 +120,7 @@ func (h editedHost) setUp(t *testing.T) (root string, dir *safefs.Dir, before ma
 	return root, dir, before
 }
 
-// TestEditedMainFileIsRestored by the next installation, whatever the mode, and by leaving.
+// Both the next installation, in any mode, and an uninstallation must restore the main file.
 func TestEditedMainFileIsRestored(t *testing.T) {
 	for name, host := range loadEditedHosts(t) {
 		for _, mode := range modes {
@@ -136,7 +138,7 @@ func TestEditedMainFileIsRestored(t *testing.T) {
 			change, err := dropIn.Prepare(root, dir, testDate)
 			must.OK(t, err)
 			roundTripJSON(t, &change)
-			for stop := range change.Places { // as a crash would
+			for stop := range change.Places { // simulate a crash after each step
 				must.OK(t, Written{Places: change.Places[:stop+1]}.Apply(dir))
 				must.OK(t, change.Undo(dir))
 				checkConfig(t, root, edited, label+": undone in the middle")
@@ -162,7 +164,7 @@ func TestEditedMainFileIsRestored(t *testing.T) {
 	}
 }
 
-// roundTripJSON sends what is to be undone through its written form.
+// roundTripJSON encodes and decodes a change, as happens when it is stored in the install journal.
 func roundTripJSON(t *testing.T, w *Written) {
 	t.Helper()
 	text, err := json.Marshal(w)
@@ -171,7 +173,7 @@ func roundTripJSON(t *testing.T, w *Written) {
 	must.OK(t, json.Unmarshal(text, w))
 }
 
-// TestRestoreKeepsLaterOperatorEdits: what people changed after us stays when we go.
+// Changes that the operator made after omen-agent's edit must survive an uninstallation.
 func TestRestoreKeepsLaterOperatorEdits(t *testing.T) {
 	for name, line := range map[string]string{"by hand": "port = 8881", "agent": "uuid = \"x\""} {
 		host := loadEditedHosts(t)[name]
@@ -194,7 +196,8 @@ func TestRestoreKeepsLaterOperatorEdits(t *testing.T) {
 	}
 }
 
-// TestMissingBackupBlocksRemovalButNotRenewal: renewals go on, and whoever leaves is told.
+// Without the backup, renewals continue, but an uninstallation fails with a hint that names the
+// edited keys.
 func TestMissingBackupBlocksRemovalButNotRenewal(t *testing.T) {
 	for _, mode := range modes {
 		root, dir, _ := loadEditedHosts(t)["by hand"].setUp(t)
@@ -210,8 +213,7 @@ func TestMissingBackupBlocksRemovalButNotRenewal(t *testing.T) {
 	}
 }
 
-// TestTamperedUndoRecordIsRejected: the folder belongs to Keylime's user, who could write
-// any record.
+// Keylime's user owns the directory, and can therefore write an arbitrary record.
 func TestTamperedUndoRecordIsRejected(t *testing.T) {
 	for _, text := range []string{"{", `{"edit":{"backup":"../passwd"}}`, `{"edit":{"backup":"registrar.conf"}}`, `{"edit":{"backup":"verifier.conf.backup-/../../shadow"}}`, strings.Repeat(" ", maxRecordSize+1)} {
 		root, dir := newConfigDir(t)

@@ -16,22 +16,23 @@ import (
 )
 
 var (
-	// ErrOverridden means that something else than we decides one of our settings.
+	// ErrOverridden means that another file or an environment variable overrides a setting of the
+	// drop-in.
 	ErrOverridden = errors.New("setting is overridden")
-	// ErrMalformed means that a component cannot start with a file.
+	// ErrMalformed means that a file has a syntax error that prevents the component from starting.
 	ErrMalformed = errors.New("file stops Keylime")
-	// ErrIgnored means that Keylime goes on as if a file, or a part of it, were not there.
+	// ErrIgnored means that Keylime silently ignores a file or a part of it.
 	ErrIgnored = errors.New("not read by Keylime")
-	// ErrStray means that Keylime reads a file that looks put aside.
+	// ErrStray means that Keylime reads a file whose name suggests that it is hidden or a backup.
 	ErrStray = errors.New("looks hidden or set aside, but Keylime reads it")
 )
 
 // Finding is a problem in a component's configuration.
 type Finding struct {
-	Path  string // of a file, or the name of an environment variable
-	Key   string // "" where it is about the whole
-	Err   error  // with path, key and remedy
-	Stops bool   // with it our settings would not be what the component goes by
+	Path  string // path of the file, or name of the environment variable
+	Key   string // affected setting; "" if the problem is not about one setting
+	Err   error  // description that includes the path, the key and a hint
+	Stops bool   // whether the problem keeps the drop-in from taking effect
 }
 
 func newFinding(blocking bool, hint, path, key string, cause error) Finding {
@@ -42,7 +43,8 @@ func newFinding(blocking bool, hint, path, key string, cause error) Finding {
 	return Finding{Path: path, Key: key, Stops: blocking, Err: errhint.Errorf(hint, "%s: %w", location, cause)}
 }
 
-// Stopping joins the findings that stop; nil where there is none.
+// BlockingError joins the errors of all findings that have Stops set. It returns nil if there are
+// no such findings.
 func Stopping(findings []Finding) error {
 	var errs []error
 	for _, f := range findings {
@@ -53,9 +55,9 @@ func Stopping(findings []Finding) error {
 	return errors.Join(errs...)
 }
 
-// Examine looks for what would decide our settings instead of us, or keep the component from
-// reading them, in its files and environment ("NAME=value"). Other mistakes in these files are
-// found too, and do not stop.
+// Examine searches the component's configuration files and environment ("NAME=value") for anything
+// that would override the drop-in or prevent the component from reading it. It also reports other
+// problems in these files, as findings without Stops.
 func (d DropIn) Examine(root string, environment []string) []Finding {
 	var findings []Finding
 	if err := d.Profile.CheckMainFile(root); err != nil {
@@ -86,7 +88,8 @@ func exists(path string) bool {
 	return err == nil
 }
 
-// findInaccessibleDirs finds folders on the way that the component's user cannot open.
+// findInaccessibleDirs returns a finding for ConfigDir and for conf.d if the component's user
+// cannot access them.
 func (d DropIn) findInaccessibleDirs(root string) []Finding {
 	var findings []Finding
 	for path, want := range map[string]uint32{filepath.Join(root, ConfigDir): 1, filepath.Dir(d.path(root)): 5} {
@@ -97,8 +100,9 @@ func (d DropIn) findInaccessibleDirs(root string) []Finding {
 	return findings
 }
 
-// unreadableFileHint says what to do about a file that the component's user cannot read. The folder is
-// that user's: a command of root's on a path in it could be led to any other file.
+// unreadableFileHint returns the hint for a file that the component's user cannot read. The hint
+// deliberately contains no command: that user owns the directory, and could use a symlink to
+// redirect a command run by root to any other file.
 func unreadableFileHint(path string) string {
 	if target, err := os.Readlink(path); err == nil {
 		return "remove it: it is a link to " + target
@@ -106,16 +110,16 @@ func unreadableFileHint(path string) string {
 	return "give it to the user of the service, with mode 440; until then it is ignored"
 }
 
-// examineFile checks a file that is not ours.
+// examineFile checks a configuration file other than the managed drop-in.
 func (d DropIn) examineFile(root, path string) []Finding {
 	info, err := os.Stat(path)
 	if errors.Is(err, os.ErrNotExist) {
-		return nil // the main file
+		return nil // a missing main file is checked by CheckMainFile
 	}
 	var findings []Finding
 	isMain := filepath.Base(path) == mainFileName(d.Profile.Component)
 	if err == nil && !d.canAccess(info, 4) {
-		// Without its main file a component reads no drop-in either.
+		// A component that cannot read its main file also ignores all drop-ins.
 		findings = append(findings, newFinding(isMain, unreadableFileHint(path), path, "", ErrIgnored))
 	}
 	if name := filepath.Base(path); !isMain && (name[0] == '.' || !strings.HasSuffix(name, ".conf")) {
@@ -138,7 +142,8 @@ func (d DropIn) examineFile(root, path string) []Finding {
 	return append(findings, d.findOverrides(root, path, parsed[d.Profile.Component])...)
 }
 
-// findOverrides finds our settings in a file that is read after them.
+// findOverrides returns a finding for each of the drop-in's keys that is also set in a file that
+// Keylime reads later.
 func (d DropIn) findOverrides(root, path string, values map[string]any) []Finding {
 	if filepath.Dir(path) != filepath.Dir(d.path(root)) || filepath.Base(path) < DropInFile {
 		return nil
@@ -168,8 +173,8 @@ func (d DropIn) examineEnvironment(environment []string) []Finding {
 	return findings
 }
 
-// modeAllows reports that mode bits let the component's user do want (4 read, 1 pass).
-// A component that starts as root reads its configuration as root.
+// modeAllows reports whether a file's mode and owner grant the component's user the permissions in
+// want (4 to read, 1 to traverse). A component that starts as root reads its configuration as root.
 func (d DropIn) modeAllows(mode uint32, uid, gid int, want uint32) bool {
 	switch {
 	case d.UID == 0 || d.Profile.RunsAs:

@@ -15,7 +15,7 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// TestOnlyLaterDropInsOverrideSettings: the last file by name counts.
+// Keylime reads drop-ins in the order of their names, and the last value wins.
 func TestOnlyLaterDropInsOverrideSettings(t *testing.T) {
 	const conflicting = "[verifier]\nserver_cert = wrong.crt\n"
 	for _, tc := range []struct {
@@ -42,7 +42,7 @@ func TestOnlyLaterDropInsOverrideSettings(t *testing.T) {
 	}
 }
 
-// TestEnvironmentOverridesDropIn beats every file.
+// Environment variables take precedence over every file.
 func TestEnvironmentOverridesDropIn(t *testing.T) {
 	for _, mode := range modes {
 		root, newDropIn, install := newKeylimeRoot(t)
@@ -56,7 +56,7 @@ func TestEnvironmentOverridesDropIn(t *testing.T) {
 	}
 }
 
-// TestDropInsRequireMainFile: without it Keylime reads no drop-in.
+// Keylime ignores all drop-ins of a component that has no main file.
 func TestDropInsRequireMainFile(t *testing.T) {
 	root, newDropIn, install := newKeylimeRoot(t)
 	install(newDropIn(InDropIn, Registrar))
@@ -75,7 +75,7 @@ func TestDropInsRequireMainFile(t *testing.T) {
 	}
 }
 
-// TestExamineReportsMalformedFiles: it would not start again.
+// Each of these files would prevent Keylime from starting again.
 func TestExamineReportsMalformedFiles(t *testing.T) {
 	for text, failure := range map[string]string{
 		"[verifier]\nport = 1\nPort = 2\n": "DuplicateOptionError",
@@ -97,7 +97,7 @@ func TestExamineReportsMalformedFiles(t *testing.T) {
 	}
 }
 
-// TestExamineWarnsAboutMisspelledSection is passed over in silence by Keylime, not by us.
+// Keylime silently ignores a misspelled section, so Examine has to warn about it.
 func TestExamineWarnsAboutMisspelledSection(t *testing.T) {
 	for _, section := range []string{"Verifier", " verifier", "VERIFIER"} {
 		root, newDropIn, install := newKeylimeRoot(t)
@@ -114,8 +114,9 @@ func TestExamineWarnsAboutMisspelledSection(t *testing.T) {
 	}
 }
 
-// TestFilesUnreadableByServiceUser: Keylime goes on without what its user cannot read. Ours is made
-// readable again, the main file and the folder must be, and others' are named.
+// Keylime silently skips files that its user cannot read. An installation makes the managed drop-in
+// readable again. An unreadable main file or conf.d blocks the installation, and any other
+// unreadable drop-in results in a warning.
 func TestFilesUnreadableByServiceUser(t *testing.T) {
 	root, newDropIn, install := newKeylimeRoot(t)
 	dropIn := newDropIn(InDropIn, Verifier)
@@ -155,7 +156,7 @@ func TestFilesUnreadableByServiceUser(t *testing.T) {
 	}
 }
 
-// TestObsoleteAgentConfigIsIgnored is read by no agent.
+// No supported Keylime agent reads keylime-agent.conf.
 func TestObsoleteAgentConfigIsIgnored(t *testing.T) {
 	for _, mode := range modes {
 		root, newDropIn, install := newKeylimeRoot(t)
@@ -173,8 +174,8 @@ func TestObsoleteAgentConfigIsIgnored(t *testing.T) {
 	}
 }
 
-// TestExamineChecksAgentDropIns: its folder's files by name, hidden ones too; the vendor's
-// come before the main file; a file that is no TOML stops it.
+// The Keylime agent reads every file in conf.d in the order of their names, regardless of the
+// suffix. A file that is not valid TOML prevents it from starting.
 func TestExamineChecksAgentDropIns(t *testing.T) {
 	for _, tc := range []struct {
 		name, text string
@@ -198,12 +199,13 @@ func TestExamineChecksAgentDropIns(t *testing.T) {
 	}
 }
 
-// CheckOverrides returns every finding of Examine that stops, joined.
+// CheckOverrides returns the joined errors of Examine's blocking findings.
 func (d DropIn) CheckOverrides(root string, environment []string) error {
 	return Stopping(d.Examine(root, environment))
 }
 
-// TestHintsContainNoUnsafeCommands: the folder is the service's own, and root types what is printed.
+// The service's user owns the directory, and the operator runs printed commands as root. A hint
+// must therefore not contain a command that follows a symlink or includes a hostile file name.
 func TestHintsContainNoUnsafeCommands(t *testing.T) {
 	root, newDropIn, _ := newKeylimeRoot(t)
 	conf := filepath.Join(root, ConfigDir, "verifier.conf")

@@ -13,10 +13,10 @@ import (
 	"github.com/BurntSushi/toml"
 )
 
-// sections are the values of a file, by section and key.
+// sections holds the values of a configuration file, keyed by section and then by key.
 type sections = map[string]map[string]any
 
-// parse reads a file in the component's syntax.
+// parse parses a configuration file in the component's syntax.
 func (p Profile) parse(text string) (sections, error) {
 	if p.TOML {
 		return parseTOML(text)
@@ -24,7 +24,7 @@ func (p Profile) parse(text string) (sections, error) {
 	return parseINI(text)
 }
 
-// parseTOML reads TOML; what stands outside of every table is in table "".
+// parseTOML parses a TOML file. Top-level keys are returned in the section "".
 func parseTOML(text string) (sections, error) {
 	var document map[string]any
 	_, err := toml.Decode(text, &document)
@@ -39,38 +39,41 @@ func parseTOML(text string) (sections, error) {
 	return result, err
 }
 
-// parseINI reads text as Python's RawConfigParser does, and goes on where that gives up:
-// the last of two equal keys wins.
+// parseINI parses text like Python's RawConfigParser. Unlike Python, it continues after the first
+// error, and then uses the last of any duplicate keys.
 func parseINI(text string) (sections, error) {
 	s := scanINI(splitLines(text))
 	return s.values, s.err
 }
 
-// pythonLine ends with "\n", "\r\n" or a single "\r".
+// pythonLine matches a line as Python reads it, terminated by "\n", "\r\n" or a single "\r".
 var pythonLine = regexp.MustCompile(`[^\r\n]*(?:\r\n?|\n)|[^\r\n]+`)
 
-// splitLines keeps the end of each line.
+// splitLines splits text into lines, and keeps the line terminators.
 func splitLines(text string) []string { return pythonLine.FindAllString(text, -1) }
 
-// isSpace is what Python's str.strip takes off.
+// isSpace reports whether Python's str.strip treats r as white space.
 func isSpace(r rune) bool { return unicode.IsSpace(r) || r >= 0x1c && r <= 0x1f }
 
-// A settingName is a key within its section.
+// A settingName identifies a setting by its section and key.
 type settingName struct{ section, key string }
 
-// iniScanner is an INI file as far as it has been read.
+// iniScanner holds the state of an INI parse.
 type iniScanner struct {
 	values       sections
-	lineSettings []settingName // by line: the setting that it belongs to, if any
-	err          error         // the first line that Keylime's parser would refuse
-	current      settingName   // the current section, and the setting that may continue
-	value        string        // of that setting
-	indent       int           // of the last setting or header
+	lineSettings []settingName // the setting that each line belongs to, if any
+	err          error         // error for the first line that Keylime's parser would reject
+	current      settingName   // current section, and the key that a continuation line extends
+	value        string        // value of the current setting so far
+	indent       int           // indentation of the last setting or section header
 }
 
-// scanINI finds settings as RawConfigParser does: full-line comments only, so that
-// a remark behind a value belongs to the value; keys in lower case; a line that is
-// indented deeper than the setting above it continues that one; nothing twice.
+// scanINI parses lines by the rules of RawConfigParser:
+//
+//   - Only entire lines are comments. A "#" after a value is part of the value.
+//   - Keys are converted to lower case.
+//   - A line that is indented deeper than the preceding setting continues its value.
+//   - Duplicate sections and keys are errors.
 func scanINI(lines []string) *iniScanner {
 	s := &iniScanner{values: sections{}, lineSettings: make([]settingName, len(lines))}
 	for i, line := range lines {
@@ -130,11 +133,12 @@ func (s *iniScanner) setValue(i int, value string) {
 
 var (
 	tomlTable = regexp.MustCompile(`^\s*\[\s*"?([A-Za-z0-9_.-]+)"?\s*\]\s*(#.*)?$`)
-	// tomlLine is a setting on one line; we never wrote others.
+	// tomlLine matches a single-line setting. omen-agent never wrote multi-line settings.
 	tomlLine = regexp.MustCompile(`^\s*"?([A-Za-z0-9_-]+)"?\s*=\s*("(?:[^"\\]|\\.)*"|'[^']*'|\[[^\[\]]*\]|[^"'\[{#\s]+)\s*(?:#.*)?$`)
 )
 
-// lineSettings returns for each line the setting that it belongs to, if any.
+// lineSettings returns the setting that each line belongs to. Lines that are not part of a setting
+// get the zero value.
 func (p Profile) lineSettings(lines []string) []settingName {
 	if !p.TOML {
 		return scanINI(lines).lineSettings
@@ -151,7 +155,8 @@ func (p Profile) lineSettings(lines []string) []settingName {
 	return settings
 }
 
-// restoreKeys returns text with keys as in original, and without those that it does not have.
+// restoreKeys returns text with the lines of the given keys replaced by their lines in original. It
+// removes keys that original does not contain.
 func (p Profile) restoreKeys(text, original string, keys []string) string {
 	lines, originalLines, originalText := splitLines(text), splitLines(original), map[settingName]string{}
 	for i, setting := range p.lineSettings(originalLines) {

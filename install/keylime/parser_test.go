@@ -19,10 +19,11 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// These tests have Keylime's own parser as judge. There is no Rust agent here: what
-// is said of its TOML was measured with one and is checked against our reader.
+// These tests use Keylime's own Python parser as the test oracle. The Rust agent is not available
+// here. The expectations about its TOML handling were measured with a real agent, and are checked
+// only against this package's parser.
 
-// findPython is the interpreter of the environment that make setup prepares.
+// findPython returns the Python interpreter of the virtual environment that "make setup" creates.
 func findPython() (string, error) {
 	dir, err := os.Getwd()
 	if err != nil {
@@ -47,11 +48,11 @@ func pythonPath(t *testing.T) string {
 	return path
 }
 
-// serviceUID is the user that Keylime runs as here.
+// serviceUID is the UID and GID that Keylime runs as in these tests.
 const serviceUID = 4711
 
-// pythonOracle is a Python that has Keylime loaded. For each question it forks, becomes
-// the service's user, and reads the configuration anew. It ends with its input.
+// pythonOracle is a Python process that has imported Keylime. For each request it forks, switches
+// to the service's user, and rereads the configuration. It exits when its stdin is closed.
 type pythonOracle struct {
 	requests  io.Writer
 	responses *bufio.Reader
@@ -118,8 +119,8 @@ var startOracle = sync.OnceValues(func() (*pythonOracle, error) {
 	return &pythonOracle{questions, bufio.NewReader(answers)}, command.Start()
 })
 
-// evalInKeylime has Keylime read the configuration below root as its service would, and
-// returns what the expression gives, or how reading it ends.
+// evalInKeylime loads the configuration below root as a Keylime service would, and evaluates a
+// Python expression. It returns the result, or the text of the exception.
 func evalInKeylime(t *testing.T, root, expression string, environment ...string) (result any, failure string) {
 	t.Helper()
 	if os.Geteuid() != 0 {
@@ -128,7 +129,7 @@ func evalInKeylime(t *testing.T, root, expression string, environment ...string)
 	oracle, err := startOracle()
 	must.OK(t, err)
 	must.OK(t, json.NewEncoder(oracle.requests).Encode(map[string]any{"root": root, "expression": expression, "environment": environment}))
-	for { // its log goes there too
+	for { // skip Keylime's log lines, which also go to stdout
 		line, err := oracle.responses.ReadString('\n')
 		must.OK(t, err)
 		if payload, ok := strings.CutPrefix(line, "= "); ok {
@@ -142,7 +143,8 @@ func evalInKeylime(t *testing.T, root, expression string, environment ...string)
 	}
 }
 
-// newKeylimeRoot is a root that the service user can read, with Keylime's own main files.
+// newKeylimeRoot creates a root directory that contains Keylime's stock main files and is readable
+// by the service's user. It also returns functions that build and install a drop-in.
 func newKeylimeRoot(t *testing.T) (string, func(mode Mode, profiles ...string) DropIn, func(DropIn)) {
 	t.Helper()
 	root, dir := newConfigDir(t)
@@ -169,7 +171,8 @@ func newKeylimeRoot(t *testing.T) (string, func(mode Mode, profiles ...string) D
 	return root, newDropIn, install
 }
 
-// tlsOptionsExpr is what Keylime says of a component's TLS in one role.
+// tlsOptionsExpr returns the Python expression for a component's TLS options in the role "server"
+// or "client".
 func tlsOptionsExpr(component, role string) string {
 	return "web_util.get_tls_options('" + component + "', is_client=" + map[string]string{"server": "False", "client": "True"}[role] + ")"
 }
@@ -181,7 +184,8 @@ func wantTLSOptions(certificate, bundle string) any {
 
 var modes = []Mode{InDropIn, InMain}
 
-// editManually is the seed's way: values with remarks behind them, a CA by its bare name.
+// editManually changes settings in a main file in the style of a manual setup, with a comment after
+// each value. settings alternates keys and values.
 func editManually(t *testing.T, root, component string, settings ...string) {
 	t.Helper()
 	path := filepath.Join(root, ConfigDir, component+".conf")
@@ -200,7 +204,7 @@ func editManually(t *testing.T, root, component string, settings ...string) {
 	writeConfig(t, root, component+".conf", strings.Join(lines, ""))
 }
 
-// TestParseINIMatchesPython compares our reading of odd files with Python's.
+// TestParseINIMatchesPython compares parseINI with Python's configparser on unusual input.
 func TestParseINIMatchesPython(t *testing.T) {
 	texts := []string{
 		manualConfig, "[a]\r\nb = c\r\n", "[a]\rb = c\rd = e", "[a]\nb = c\n d\n\n e\n\n\nf = g\n", "[a]\n  b = c\n  d = e\n   f\n g = h\n",

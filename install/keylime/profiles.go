@@ -1,15 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package keylime knows Keylime: its components, their files, units, ports,
-// settings, the drop-ins that point them at the installed certificates, and what would
-// override those.
+// Package keylime configures Keylime's components to use the installed certificates. It describes
+// their files, units, ports and settings, writes drop-ins, and detects anything that would override
+// those drop-ins.
 //
-// What differs between components is data in one table (profiles.go). Files are
-// written beside the configuration and renamed into place, because Keylime parses
-// every file in conf.d, temporary ones included; what stood there before is kept
-// for the way back. A main file is written only to put back one that v0.2.0 edited.
-// The package never opens a connection, never restarts anything and never
-// touches a private key.
+// Start with [Profiles], the table of everything that differs between components. [DropIns] builds
+// the drop-ins, [DropIn.Prepare] plans a [Change], and [Change.Apply] and [Change.Undo] perform it
+// and roll it back.
+//
+// Keylime parses every file in conf.d, including temporary files, so files are written outside of
+// conf.d and then renamed into place. A main configuration file is written only to revert the edits
+// of v0.2.0 and earlier. The package never opens a connection, restarts a service or touches a
+// private key.
 package keylime
 
 import (
@@ -18,28 +20,29 @@ import (
 	"strings"
 )
 
-// Paths that Keylime is pointed at, absolute on the host.
+// Names and absolute host paths that Keylime is configured to use.
 const (
 	ConfigDir = "/etc/keylime"
 	VendorDir = "/usr/etc/keylime"
-	CertsName = "certs"   // the link in ConfigDir
-	SetName   = "keylime" // of the certificates in CertsDir, where it is one of several
+	CertsName = "certs"   // name of the symlink in ConfigDir
+	SetName   = "keylime" // name of the certificate set in CertsDir
 	CertsDir  = ConfigDir + "/" + CertsName
 
-	// LaidDir is the folder that CertsDir is a link to. Keylime's line in tmpfiles.d makes
-	// real folders below ConfigDir unreadable at each boot.
+	// LiveDir is the directory that the symlink CertsDir points to. It is outside of ConfigDir
+	// because Keylime's tmpfiles.d entry makes directories below ConfigDir inaccessible at each
+	// boot.
 	LaidDir = "/etc/ssl/omen/keylime"
 
-	// Files of the set: what servers are verified by, and what clients are. Keylime
-	// treats every client that the second verifies as an administrator.
+	// BundleFile holds the CAs that verify servers, and ClientsBundleFile the CAs that verify
+	// clients. Keylime treats every client that chains to ClientsBundleFile as an administrator.
 	BundleFile        = "ca.crt"
 	ClientsBundleFile = "clients-ca.crt"
 
-	// RootFile holds one root alone, for what reads only the first certificate of a file.
+	// RootFile holds a single root, for programs that read only the first certificate of a file.
 	RootFile = "root.crt"
 )
 
-// IsBundle reports that a file of the set holds CAs.
+// IsBundle reports whether name is one of the set's CA files.
 func IsBundle(name string) bool {
 	return name == BundleFile || name == ClientsBundleFile || name == RootFile
 }
@@ -54,28 +57,32 @@ const (
 	PushAgent      = "keylime-push-agent"
 )
 
-// Setting is one line of a drop-in. In Value, %s stands for the certificate's
-// name; it is written in the syntax of the component's file.
+// Setting is one key and value in a drop-in. In a profile's settings, %s in Value is a placeholder
+// for the certificate's name. The value is written in the syntax of the component's configuration.
 type Setting struct{ Key, Value string }
 
-// Profile is what has to be known of a certificate's use.
+// Profile describes how a Keylime component uses a certificate.
 type Profile struct {
 	Name      string
-	Component string           // names main file, drop-in directory and section
-	Usage     x509.ExtKeyUsage // the one extended key usage; Keylime takes every clientAuth for an administrator
-	Service   string           // the profile whose service reads this certificate; "" for a command that reads at each call
-	Units     []string         // unit names, the first one loaded is taken
-	Program   string           // name of the executable
-	PortKey   string           // the setting that holds the TLS port
-	Port      int              // its default
-	TOML      bool             // the component's files are TOML, and a main file is not needed
-	RunsAs    bool             // started as root, it becomes run_as before it reads the key
-	RootOnly  bool             // it has no certificate and listens nowhere: it needs RootFile
-	Settings  []Setting
+	Component string // name of the main file, the drop-in directory and the section
+	// Usage is the certificate's only extended key usage. Keylime treats every certificate with
+	// clientAuth as an administrator.
+	Usage x509.ExtKeyUsage
+	// Service is the profile whose service reads this certificate. It is empty for a command that
+	// reads the certificate on each invocation.
+	Service  string
+	Units    []string // candidate unit names, in order of preference
+	Program  string   // name of the executable
+	PortKey  string   // key of the setting that holds the TLS port
+	Port     int      // default TLS port
+	TOML     bool     // the configuration is TOML, and needs no main file
+	RunsAs   bool     // the program starts as root, and switches to run_as before reading the key
+	RootOnly bool     // the program has no certificate or port, and needs only RootFile
+	Settings []Setting
 }
 
-// Profiles is the table of all profiles, in the order in which services restart:
-// an agent can only start while a registrar listens.
+// Profiles returns all profiles, in the order in which their services must be restarted. The order
+// matters because a Keylime agent can only start while the registrar is listening.
 func Profiles() []Profile {
 	mtls, tlsDir := Setting{"enable_agent_mtls", "True"}, Setting{"tls_dir", CertsDir}
 	server := []Setting{tlsDir, {"server_key", "%s.key"}, {"server_cert", "%s.crt"}, {"trusted_client_ca", "['" + ClientsBundleFile + "']"}}
@@ -117,8 +124,8 @@ func Profiles() []Profile {
 	}
 }
 
-// Bundle is the file that this profile's settings name: a server verifies clients
-// by it, a client servers. What is no component of Keylime has one file for both.
+// Bundle returns the name of the CA file with which this profile verifies its peers. A profile that
+// is not a Keylime component uses the same file for clients and servers.
 func (p Profile) Bundle() string {
 	if p.RootOnly {
 		return RootFile
@@ -129,7 +136,7 @@ func (p Profile) Bundle() string {
 	return ClientsBundleFile
 }
 
-// OwnBundle is the file by which others verify this profile's certificate.
+// OwnBundle returns the name of the CA file with which peers verify this profile's certificate.
 func (p Profile) OwnBundle() string {
 	if p.Usage == x509.ExtKeyUsageClientAuth && p.Component != "" {
 		return ClientsBundleFile
@@ -137,7 +144,7 @@ func (p Profile) OwnBundle() string {
 	return BundleFile
 }
 
-// Find returns the profile of that name.
+// Find returns the profile with the given name, and reports whether it exists.
 func Find(name string) (Profile, bool) {
 	all := Profiles()
 	i := slices.IndexFunc(all, func(p Profile) bool { return p.Name == name })
@@ -147,8 +154,8 @@ func Find(name string) (Profile, bool) {
 	return all[i], true
 }
 
-// Fits reports that a certificate has the profile's extended key usage alone. What is no
-// component of Keylime may have both, as X509-SVIDs do.
+// MatchesUsage reports whether the certificate has exactly the profile's extended key usage. A
+// server that is not a Keylime component may have both serverAuth and clientAuth, as X509-SVIDs do.
 func (p Profile) Fits(leaf *x509.Certificate) bool {
 	usages := slices.Clone(leaf.ExtKeyUsage)
 	slices.Sort(usages)
@@ -156,7 +163,8 @@ func (p Profile) Fits(leaf *x509.Certificate) bool {
 	return (isDualUse || slices.Equal(usages, []x509.ExtKeyUsage{p.Usage})) && len(leaf.UnknownExtKeyUsage) == 0
 }
 
-// IsOverridden reports that a component's environment decides a setting.
+// IsOverridden reports whether the environment contains a variable that overrides any of the
+// component's settings.
 func (p Profile) IsOverridden(environment []string) bool {
 	return slices.ContainsFunc(environment, func(variable string) bool { return strings.HasPrefix(variable, p.envVar("")) })
 }

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// Both usages are for a server that is none of Keylime's, and for nobody else.
+// Only a server that is not a Keylime component may have both serverAuth and clientAuth.
 func TestMatchesUsage(t *testing.T) {
 	server, client := x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth
 	general := func(usage x509.ExtKeyUsage) Profile { return Profile{Name: "general", Usage: usage} }

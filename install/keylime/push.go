@@ -9,15 +9,15 @@ import (
 	"strings"
 )
 
-// The ports of a registrar, and the settings by which an agent finds them.
+// The registrar's default ports, and the keys that configure them in a Keylime agent.
 const (
 	plainPort, plainPortKey = "8890", "registrar_port"
 	tlsPort, tlsPortKey     = "8891", "registrar_tls_port"
 )
 
-// settingsWithRegistrarPort adds the registrar's TLS port for an agent of the push model: rust-keylime 0.2.9
-// takes registrar_port with TLS too. Later ones have a setting of its own. A configured port
-// is kept.
+// settingsWithRegistrarPort returns the drop-in's settings. For a push agent, it also sets
+// registrar_port to the registrar's TLS port, because rust-keylime 0.2.9 uses that key for TLS too.
+// Later versions have a separate key. A port chosen by the operator is preserved.
 func (d DropIn) settingsWithRegistrarPort(root string) ([]Setting, error) {
 	if d.Profile.Name != PushAgent {
 		return d.Settings, nil

@@ -8,8 +8,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// TestPushAgentUsesRegistrarTLSPort: an agent of the push model finds the registrar's port for TLS by
-// both settings, and a port that people chose counts, also the second time.
+// The drop-in of a push agent must set registrar_port to the TLS port. A port that the operator
+// chose, with either key, must survive repeated installations.
 func TestPushAgentUsesRegistrarTLSPort(t *testing.T) {
 	for text, want := range map[string]string{
 		"": "8891", "registrar_port = 8890\n": "8891", "registrar_port = 9891\n": "9891", "registrar_port = 8890\nregistrar_tls_port = 9892\n": "9892",

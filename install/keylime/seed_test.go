@@ -17,8 +17,8 @@ import (
 	"funlab.casa/omen/internal/testutil/testca"
 )
 
-// TestKeylimeReadsGeneratedDropIns: every option that we set, of every component, on
-// stock files and on the seed's.
+// TestKeylimeReadsGeneratedDropIns checks every TLS option of each Python component, on top of both
+// stock and manually edited main files.
 func TestKeylimeReadsGeneratedDropIns(t *testing.T) {
 	for _, mode := range modes {
 		for _, manual := range []bool{false, true} {
@@ -53,8 +53,8 @@ func TestKeylimeReadsGeneratedDropIns(t *testing.T) {
 	}
 }
 
-// TestKeylimeMisreadsManualConfig: what the hand-made set-up means to Keylime, and so why we write
-// something else.
+// TestKeylimeMisreadsManualConfig shows how Keylime interprets a typical manual setup, and thus why
+// the drop-ins use a different syntax.
 func TestKeylimeMisreadsManualConfig(t *testing.T) {
 	root, _, _ := newKeylimeRoot(t)
 	editManually(t, root, "verifier", "tls_dir", "/etc/keylime/certs", "server_cert", "verifier.crt")
@@ -67,14 +67,13 @@ func TestKeylimeMisreadsManualConfig(t *testing.T) {
 			t.Errorf("trusted_client_ca = %s: %s", ca, failure)
 		}
 	}
-	// Nobody sets the tenant's certificate: it has none of the CA's.
+	// The manual setup does not configure the tenant, so the tenant has no certificate from the CA.
 	if got, failure := evalInKeylime(t, root, tlsOptionsExpr("tenant", "client")); failure != "" || strings.Contains(cmp.Diff(nil, got), CertsDir) {
 		t.Errorf("tenant: %v %s", got, failure)
 	}
 }
 
-// TestRegistrarGetsNoClientSettings: there is no connection from the registrar to an agent,
-// so nothing of ours sets up one.
+// The registrar never connects to a Keylime agent, so its drop-in must not configure a TLS client.
 func TestRegistrarGetsNoClientSettings(t *testing.T) {
 	for _, mode := range modes {
 		root, newDropIn, install := newKeylimeRoot(t)
@@ -86,8 +85,8 @@ func TestRegistrarGetsNoClientSettings(t *testing.T) {
 	}
 }
 
-// TestBackupOverridesOnlyInsideDropInDir: beside the main file one is harmless, in the folder it is read and
-// wins, and we say so.
+// A backup next to the main file is harmless. A backup inside conf.d is read and overrides the
+// drop-in, which Examine must report.
 func TestBackupOverridesOnlyInsideDropInDir(t *testing.T) {
 	root, newDropIn, install := newKeylimeRoot(t)
 	install(newDropIn(InMain, Registrar))
@@ -111,8 +110,8 @@ func TestBackupOverridesOnlyInsideDropInDir(t *testing.T) {
 	}
 }
 
-// checkOverridden expects Keylime to go by another value than ours, and us to say where
-// it comes from.
+// checkOverridden checks that Keylime uses value instead of the drop-in's setting, and that Examine
+// returns a blocking finding that names the source.
 func checkOverridden(t *testing.T, root string, dropIn DropIn, key, value, source string, cause error, environment ...string) {
 	t.Helper()
 	got, failure := evalInKeylime(t, root, "config.get('"+dropIn.Profile.Component+"', '"+key+"')", environment...)
@@ -125,7 +124,7 @@ func checkOverridden(t *testing.T, root string, dropIn DropIn, key, value, sourc
 	}
 }
 
-// hasFinding reports that a finding is there, with its remedy.
+// hasFinding reports whether findings contains a finding with the given path suffix, key and cause.
 func hasFinding(findings []Finding, path, key string, cause error) bool {
 	for _, f := range findings {
 		if strings.HasSuffix(f.Path, path) && f.Key == key && errors.Is(f.Err, cause) {
@@ -135,8 +134,7 @@ func hasFinding(findings []Finding, path, key string, cause error) bool {
 	return false
 }
 
-// TestKeylimeRejectsUnreadableOrMismatchedKey: what the service's user cannot read stops it, so owner and mode
-// are not a matter of taste.
+// Keylime fails to load a key that its user cannot read, so the owner and mode of the key matter.
 func TestKeylimeRejectsUnreadableOrMismatchedKey(t *testing.T) {
 	root, _, _ := newKeylimeRoot(t)
 	chain, key := testca.New(t, "book").Issue(t, testca.Want{Name: "verifier.test"})
@@ -153,14 +151,14 @@ func TestKeylimeRejectsUnreadableOrMismatchedKey(t *testing.T) {
 		t.Errorf("a key of the service: %s", failure)
 	}
 	_, otherKey := testca.New(t, "book").Issue(t, testca.Want{Name: "verifier.test"})
-	must.OK(t, os.WriteFile(filepath.Join(root, "v.key"), otherKey, 0o600)) // of another call
+	must.OK(t, os.WriteFile(filepath.Join(root, "v.key"), otherKey, 0o600)) // does not match the certificate
 	if _, failure := evalInKeylime(t, root, load); !strings.Contains(failure, "KEY_VALUES_MISMATCH") {
 		t.Errorf("a key of another call: %s", failure)
 	}
 }
 
-// TestKeylimeNeedsRootInCAFile checks that Keylime rejects a CA file without the root. Python 3.13 and
-// later accept such a file; the Rust agent never does.
+// TestKeylimeNeedsRootInCAFile checks that Keylime rejects a CA file without the root. Python 3.13
+// and later accept such a file, but the Rust agent never does.
 func TestKeylimeNeedsRootInCAFile(t *testing.T) {
 	root, _, _ := newKeylimeRoot(t)
 	ca := testca.New(t, "book")
@@ -180,7 +178,7 @@ func TestKeylimeNeedsRootInCAFile(t *testing.T) {
 	}
 }
 
-// runTmpfiles makes the owners and modes that Keylime's package makes at every boot.
+// runTmpfiles applies the owners and modes that Keylime's tmpfiles.d entry sets at every boot.
 func runTmpfiles(t *testing.T, root string) {
 	t.Helper()
 	file, err := os.Open("../../internal/testutil/debian/keylime/keylime-tmpfiles.conf")
@@ -189,12 +187,12 @@ func runTmpfiles(t *testing.T, root string) {
 	command := exec.CommandContext(t.Context(), "systemd-tmpfiles", "--create", "--root="+root, "-")
 	command.Stdin = file
 	if output, err := command.CombinedOutput(); err != nil {
-		t.Logf("%v: %s", err, output) // what it cannot make is not asked about
+		t.Logf("%v: %s", err, output) // the test does not depend on the entries that fail
 	}
 }
 
-// TestTmpfilesKeepsSymlinkedCertsReadable runs the tmpfiles.d that Keylime ships: a folder below /etc/keylime
-// is closed to everybody, a link stays as it is.
+// Keylime's tmpfiles.d entry makes a directory below /etc/keylime inaccessible, but does not follow
+// a symlink.
 func TestTmpfilesKeepsSymlinkedCertsReadable(t *testing.T) {
 	root, newDropIn, install := newKeylimeRoot(t)
 	for name, text := range map[string]string{"passwd": "root:x:0:0::/:/bin/sh\nkeylime:x:4711:4711::/:/bin/sh\ntss:x:1:1::/:/bin/sh\n", "group": "root:x:0:\nkeylime:x:4711:\ntss:x:1:\n"} {

@@ -17,17 +17,18 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// maxConfigSize bounds one configuration file, in bytes.
+// maxConfigSize is the maximum size of a configuration file, in bytes.
 const maxConfigSize = 1 << 20
 
-// Settings are the values that a component's own parser would see.
+// Settings holds a component's effective configuration, as its own parser would read it.
 type Settings map[string]string
 
-// Load reads a component's main file and drop-ins, last one wins; missing ones are no error.
+// Load reads a component's main file and drop-ins. Later files override earlier files, and missing
+// files are ignored.
 func (p Profile) Load(root string) (Settings, error) { return p.LoadWith(root, nil) }
 
-// LoadWith is Load for a component with an environment ("NAME=value"), which counts more than
-// files. A name without a value has an unknown value.
+// LoadWith is like Load, but also applies environment variables ("NAME=value"), which override the
+// files. An empty value means that the value is unknown, and does not override anything.
 func (p Profile) LoadWith(root string, environment []string) (Settings, error) {
 	files, err := p.configFiles(root)
 	if err != nil {
@@ -37,7 +38,8 @@ func (p Profile) LoadWith(root string, environment []string) (Settings, error) {
 	return settings, err
 }
 
-// LoadPlanned is LoadWith as it will be once the drop-in has the planned settings.
+// LoadPlanned is like LoadWith, but returns the settings as they will be after the managed drop-in
+// is replaced by planned.
 func (p Profile) LoadPlanned(root string, environment []string, planned []Setting) (Settings, error) {
 	settings, _, err := p.loadWithoutDropIn(root, environment)
 	if err != nil {
@@ -49,7 +51,8 @@ func (p Profile) LoadPlanned(root string, environment []string, planned []Settin
 	return settings, nil
 }
 
-// loadWithoutDropIn returns the settings of Keylime's packages and the administrator.
+// loadWithoutDropIn returns the settings made by Keylime's packages and by the operator, ignoring
+// the managed drop-in.
 func (p Profile) loadWithoutDropIn(root string, environment []string) (Settings, sources, error) {
 	files, err := p.configFiles(root)
 	if err != nil {
@@ -67,12 +70,13 @@ const envSourcePrefix = "environment variable "
 func (p Profile) load(files, environment []string) (Settings, sources, error) {
 	effective, sourceByKey := Settings{}, sources{}
 	for _, path := range files {
-		data, err := safefs.ReadFile(path, maxConfigSize) // the folder is Keylime's: a pipe there must not block us
+		// Keylime's user owns the directory, and must not be able to block the agent with a FIFO.
+		data, err := safefs.ReadFile(path, maxConfigSize)
 		if safefs.IgnoreAbsent(err) != nil {
 			return nil, nil, err
 		}
 		parsed, err := p.parse(string(data))
-		if err != nil && p.TOML { // Python skips what it does not understand
+		if err != nil && p.TOML { // for INI files, use the lines that could be parsed
 			return nil, nil, errhint.Errorf("correct the file: the agent itself would not start with it", "%s: %w", path, err)
 		}
 		for key, value := range parsed[p.Component] {
@@ -93,14 +97,15 @@ func (p Profile) load(files, environment []string) (Settings, sources, error) {
 	return effective, sourceByKey, nil
 }
 
-// overridesDropIn reports whether a key is set in the environment, or in a file that is read after the drop-in.
+// overridesDropIn reports whether a key is set in the environment, or in a file that is read after
+// the drop-in.
 func (s sources) overridesDropIn(key, dropIn string) bool {
 	source := s[key]
 	return strings.HasPrefix(source, envSourcePrefix) || filepath.Dir(source) == filepath.Dir(dropIn) && source > dropIn
 }
 
-// configFiles lists the files that the component reads, in its order. The error names the drop-in
-// directories that could not be listed; the list is complete except for their files.
+// configFiles returns the files that the component reads, in the order in which it reads them. If a
+// drop-in directory cannot be listed, it returns an error together with all other files.
 func (p Profile) configFiles(root string) ([]string, error) {
 	vendor := filepath.Join(root, VendorDir, mainFileName(p.Component))
 	local := filepath.Join(root, ConfigDir, mainFileName(p.Component))
@@ -117,7 +122,8 @@ func (p Profile) configFiles(root string) ([]string, error) {
 	return slices.Concat([]string{main}, vendorDropIns, localDropIns), err
 }
 
-// listDropIns lists every regular file of a directory, sorted, hidden ones too, as Keylime does.
+// listDropIns returns the regular files in a directory, sorted by name. Like Keylime, it includes
+// hidden files.
 func listDropIns(dir string) (files []string, err error) {
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) {
@@ -132,7 +138,8 @@ func listDropIns(dir string) (files []string, err error) {
 	return files, err
 }
 
-// Get returns a value without the quotes that Keylime takes off, or other.
+// Get returns the value of key without surrounding quotes, which Keylime also strips. It returns
+// fallback if the key is not set.
 func (s Settings) Get(key, fallback string) string {
 	value, ok := s[key]
 	if !ok {
@@ -154,7 +161,8 @@ func (p Profile) Endpoint(s Settings) (ip string, port int, err error) {
 // ErrNoMainFile means that Keylime would ignore every drop-in of a component.
 var ErrNoMainFile = errors.New("main configuration file is missing, so its drop-ins would be ignored")
 
-// CheckMainFile returns ErrNoMainFile where the component needs one and has none.
+// CheckMainFile returns [ErrNoMainFile] if the component requires a main configuration file and
+// that file is missing.
 func (p Profile) CheckMainFile(root string) error {
 	if p.TOML {
 		return nil
@@ -165,7 +173,7 @@ func (p Profile) CheckMainFile(root string) error {
 			return nil
 		}
 	}
-	// Without --component it replaces the main files of all other components by defaults.
+	// Without --component, this command would reset the main files of all other components.
 	hint := fmt.Sprintf("keylime_upgrade_config --defaults --component %s makes %s/%s (or the distribution's %s/%s)", p.Component, ConfigDir, name, VendorDir, name)
 	return errhint.Errorf(hint, "%s: %w", name, ErrNoMainFile)
 }

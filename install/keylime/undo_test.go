@@ -10,8 +10,8 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// The change has restored the main file from its backup, and removed the backup. If Undo cannot
-// write the backup again, the main file holds the only copy of the original settings.
+// The change restores the main file from its backup and removes the backup. If Undo cannot recreate
+// the backup, the main file holds the only copy of the original settings.
 func TestUndoKeepsMainFileIfBackupCannotBeRestored(t *testing.T) {
 	dir := t.TempDir()
 	entry := func(text string) *Entry {

@@ -13,11 +13,13 @@ import (
 )
 
 const (
-	// StockUUID is the UUID that every agent ships with. A registrar accepts it from only one TPM.
+	// StockUUID is the default UUID that every Keylime agent ships with. A registrar accepts it
+	// from only one TPM.
 	StockUUID = "d432fbb3-d2f1-4a97-9ef7-75bd81c00000"
 
-	// UUIDFile is the drop-in that derives an agent's UUID from its EK. It is separate from DropInFile
-	// because it outlasts a rollback and an uninstallation: the agent may have registered in between.
+	// UUIDFile is the drop-in that derives a Keylime agent's UUID from its EK. It is separate from
+	// DropInFile because it must survive a rollback or an uninstallation, since the Keylime agent
+	// may have registered with that UUID in the meantime.
 	UUIDFile = "50-omen-uuid.conf"
 
 	uuidKey    = "uuid"
@@ -34,13 +36,15 @@ var uuidPattern = regexp.MustCompile(`^(urn:uuid:|\{)?[0-9a-fA-F]{8}(-?[0-9a-fA-
 
 // Identity describes an agent's UUID setting, and whether the agent may have registered with it.
 type Identity struct {
-	UUID   string // as the packages, the administrator or UUIDFile set it; "" if the value is unknown
+	UUID   string // value set by the packages, the operator or UUIDFile; "" if unknown
 	Source string // the file or environment variable that sets UUID
-	Fixed  bool   // a drop-in of omen-agent cannot override Source
-	Kept   bool   // an earlier installation decided to keep StockUUID
+	Fixed  bool   // whether Source takes precedence over omen-agent's drop-ins
+	Kept   bool   // whether an earlier installation decided to keep StockUUID
 
-	HasRun    bool   // the agent has been started; it stores its AK even if it cannot register
-	Registrar string // registrar_ip, without the drop-in of omen-agent
+	// HasRun is true if the Keylime agent has ever been started. It stores its AK even if it cannot
+	// register.
+	HasRun    bool
+	Registrar string // value of registrar_ip, ignoring omen-agent's drop-in
 }
 
 // ReadIdentity reads the identity of the agent with this profile.
@@ -78,10 +82,12 @@ func hasRun(root string, settings Settings) (bool, error) {
 	return err == nil, safefs.IgnoreAbsent(err)
 }
 
-// IsLiteral reports whether the setting is the UUID itself, and not a way to derive one.
+// IsLiteral reports whether the setting is a literal UUID, as opposed to a method for deriving a
+// UUID.
 func (id Identity) IsLiteral() bool { return uuidPattern.MatchString(id.UUID) }
 
-// Findings returns a finding if the agent gets a random UUID at each start, as it does for any value that it does not understand.
+// Findings returns a finding if the Keylime agent would generate a random UUID at each start, which
+// it does for any value that it does not recognize.
 func (id Identity) Findings() []Finding {
 	if id.UUID == "" || id.UUID == uuidFromEK || id.IsLiteral() {
 		return nil
@@ -93,7 +99,7 @@ func (id Identity) Findings() []Finding {
 // KeepStockUUID returns the setting that records the decision to keep StockUUID in the drop-in.
 func KeepStockUUID() Setting { return Setting{uuidKey, StockUUID} }
 
-// WriteUUIDFile writes UUIDFile next to the drop-in. config is ConfigDir.
+// WriteUUIDFile writes UUIDFile next to the drop-in. config must be an open handle to ConfigDir.
 func (d DropIn) WriteUUIDFile(config *safefs.Dir) error {
 	if err := ensureDir(config, dropInDirName(d.Profile.Component), &Entry{Mode: 0o500, UID: d.UID, GID: d.GID}); err != nil {
 		return err

@@ -14,34 +14,36 @@ import (
 	"funlab.casa/omen/internal/util/sysquery"
 )
 
-// ErrOldAgent means that the agent is older than rust-keylime 0.2.9 or that its
-// version is not known: with an EC key each of its quotes would fail.
+// ErrOldAgent means that the Keylime agent is older than rust-keylime 0.2.9, or that its version is
+// unknown. With an EC key, every quote of an older agent fails.
 var ErrOldAgent = errors.New("agent cannot use an EC key")
 
-// OldAgentRemedy is the way from an agent that is too old to one with a key of ours.
+// OldAgentHint explains how to upgrade a Keylime agent that is too old for an EC key.
 const OldAgentRemedy = "install rust-keylime 0.2.10 or later, start it once with the key that it has, and renew when it is attested: " +
 	"from its first start on it keeps that key for payloads. With 0.2.9, or with a new key at once, an attested agent can fail for good (invalid_pcr_16). " +
 	"Of an agent that no package owns, say its version: agent_version = \"0.2.10\" in [[certificate]]"
 
-// UnknownAgentRemedy is for an agent whose version neither it nor a package reveals.
+// UnknownAgentHint is the hint for a Keylime agent whose version cannot be determined from its API
+// or its package.
 const UnknownAgentRemedy = "if you built the agent from source, state its version: agent_version = \"0.2.9\" for this host in fleet.toml, " +
 	"or in its [[certificate]] in agent.toml. If it is older than 0.2.9, install rust-keylime 0.2.10 or later, " +
 	"start it once with the key that it has, and renew when it is attested"
 
-// firstECRelease is the first release of rust-keylime that attests with an EC key. Distributions count
-// builds after the release before it by their commits.
+// firstECRelease is the first release of rust-keylime that can attest with an EC key. Distributions
+// also ship snapshots of the preceding release, numbered by commit count. Those support EC keys
+// from firstECBuild on.
 var (
 	firstECRelease       = []int{0, 2, 9}
 	lastReleaseWithoutEC = []int{0, 2, 8}
 	firstECBuild         = 67
-	snapshotPattern      = regexp.MustCompile(`^[+^](?:git)?([0-9]{1,4})(?:[^0-9].*)?$`) // 0.2.8+96, 0.2.8^96.gitbec5d94
+	snapshotPattern      = regexp.MustCompile(`^[+^](?:git)?([0-9]{1,4})(?:[^0-9].*)?$`) // as in 0.2.8+96 or 0.2.8^96.gitbec5d94
 )
 
-// releasePattern matches a version as packages write it: epoch, three numbers, rest.
+// releasePattern matches a package version: an optional epoch, three numbers and a suffix.
 var releasePattern = regexp.MustCompile(`^(?:[0-9]+:)?v?([0-9]{1,6})\.([0-9]{1,6})\.([0-9]{1,6})((?:[^0-9].*)?)$`)
 
-// UsesEC reports whether a rust-keylime of this version, no pre-release, attests with an EC
-// key.
+// UsesEC reports whether this version of rust-keylime can attest with an EC key. It returns false
+// for pre-releases of 0.2.9.
 func UsesEC(version string) (bool, error) {
 	parts := releasePattern.FindStringSubmatch(strings.TrimSpace(version))
 	if parts == nil {
@@ -61,8 +63,9 @@ func UsesEC(version string) (bool, error) {
 	return !strings.HasPrefix(parts[4], "~") && !strings.Contains(parts[4], "-rc"), nil
 }
 
-// APIUsesEC judges what an agent answers to /version over plain HTTP: the list
-// supported_versions, and API 2.5, first appeared in 0.2.9; 0.2.8 stops at 2.2.
+// APIUsesEC reports whether a Keylime agent supports EC keys, based on its response to /version
+// over plain HTTP. The supported_versions list and API 2.5 first appeared in 0.2.9. The highest API
+// of 0.2.8 is 2.2.
 func APIUsesEC(version string, supportedVersions []string) bool {
 	if len(supportedVersions) > 0 {
 		return true
@@ -73,15 +76,15 @@ func APIUsesEC(version string, supportedVersions []string) bool {
 	return err == nil && minorErr == nil && slices.Compare([]int{majorNum, minorNum}, []int{2, 5}) >= 0
 }
 
-// errNotPackaged means that no package of the Rust agent owns a file.
+// errNotPackaged means that a file does not belong to a rust-keylime package.
 var errNotPackaged = errors.New("no package of rust-keylime owns it")
 
-// PackageVersion returns the version of the rust-keylime package that owns the
-// executable path, asked of dpkg or rpm. The Python agent's numbers mean
-// something else, so a package without "rust" in its name does not count.
+// PackageVersion queries dpkg or rpm for the version of the rust-keylime package that owns the
+// executable at path. It ignores packages without "rust" in their name, because the Python agent
+// has unrelated version numbers.
 func PackageVersion(ctx context.Context, root, path string) (string, error) {
 	if !strings.HasPrefix(path, "/") || strings.ContainsAny(path, `*?[]\`) {
-		return "", errNotPackaged // dpkg-query takes patterns
+		return "", errNotPackaged // dpkg-query would treat the path as a glob
 	}
 	version, err := debianVersion(ctx, root, path)
 	if err == nil {
@@ -114,7 +117,7 @@ func rpmVersion(ctx context.Context, root, path string) (string, error) {
 	return version, nil
 }
 
-// withRootFlag puts the option for another root first, where it is another.
+// withRootFlag prepends --root to args, unless root is "/".
 func withRootFlag(root string, args ...string) []string {
 	if root == "/" {
 		return args

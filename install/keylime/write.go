@@ -13,21 +13,22 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// ErrNoWayBack means that the original values of an edited main file are lost.
+// ErrBackupMissing means that an edited main file cannot be restored because its backup is gone.
 var ErrNoWayBack = errors.New("backup is missing")
 
-// componentState is what stands on the disk for one component, or shall stand there.
+// componentState is the current or desired state of a component's files. A nil entry means that the
+// file does not exist.
 type componentState struct {
 	profile    Profile
-	dropInDir  *Entry // conf.d
-	dropIn     *Entry // our file in it
-	recordFile *Entry // the record's file
+	dropInDir  *Entry // the conf.d directory
+	dropIn     *Entry // the managed drop-in in conf.d
+	recordFile *Entry // the file that stores record
 	record     undoRecord
-	main       *Entry // nil where its record does not say that we edited it
-	backup     *Entry // of that
+	main       *Entry // the main file; nil unless record lists an edit
+	backup     *Entry // the backup of the main file
 }
 
-// readComponentState reads what stands in ConfigDir, given open as config.
+// readComponentState reads a component's files. config must be an open handle to ConfigDir.
 func readComponentState(config *safefs.Dir, profile Profile) (s componentState, err error) {
 	s.profile = profile
 	name := profile.Component
@@ -56,8 +57,8 @@ func readComponentState(config *safefs.Dir, profile Profile) (s componentState, 
 	return s, err
 }
 
-// revertMainFile has the main file as it was before we edited it. What others have changed there
-// since stays, and then its backup too.
+// revertMainFile returns the state in which omen-agent's edits to the main file are reverted.
+// Changes that the operator has made since are preserved, and in that case the backup is kept too.
 func (s componentState) revertMainFile() (componentState, error) {
 	edit, name, next := s.record.Edit, mainFileName(s.profile.Component), s
 	next.record.Edit = nil
@@ -81,8 +82,9 @@ func (s componentState) revertMainFile() (componentState, error) {
 	return next, nil
 }
 
-// Prepare says what has to change in ConfigDir, given open as config; Apply does it. Root has
-// the vendor's files. A main file that an earlier version edited is put back.
+// Prepare returns the change that installs the drop-in, which the caller performs with
+// [Change.Apply]. The change also restores a main file that an earlier version edited. config must
+// be an open handle to ConfigDir, and root is used to find the vendor's files.
 func (d DropIn) Prepare(root string, config *safefs.Dir, _ time.Time) (Written, error) {
 	var err error
 	if d.Settings, err = d.settingsWithRegistrarPort(root); err != nil {
@@ -98,12 +100,13 @@ func (d DropIn) Prepare(root string, config *safefs.Dir, _ time.Time) (Written, 
 	}
 	next.dropIn = &Entry{Mode: 0o440, UID: d.UID, GID: d.GID, Content: d.Content()}
 	if current.dropIn.sameContent(next.dropIn) && d.modeAllows(current.dropIn.Mode, current.dropIn.UID, current.dropIn.GID, 4) {
-		next.dropIn = current.dropIn // its owner may have been changed on purpose
+		next.dropIn = current.dropIn // the operator may have changed its owner on purpose
 	}
 	return current.changeTo(next)
 }
 
-// Leave says what puts a component back as it was found; Apply does it.
+// PrepareRemoval returns the change that restores a component's original configuration. The caller
+// performs it with [Change.Apply].
 func Leave(config *safefs.Dir, profile Profile) (Written, error) {
 	current, err := readComponentState(config, profile)
 	if err != nil {
@@ -119,7 +122,9 @@ func Leave(config *safefs.Dir, profile Profile) (Written, error) {
 	return current.changeTo(next)
 }
 
-// changeTo lists what has to change, so ordered that the record always tells the way back.
+// changeTo returns the change from s to next. The undo record is updated after the files that it
+// describes, and the backup is removed last, so an interruption never loses the information needed
+// to restore the main file.
 func (s componentState) changeTo(next componentState) (Written, error) {
 	component := s.profile.Component
 	recordFile, err := next.record.encode(s.recordFile)
@@ -140,7 +145,7 @@ func (s componentState) changeTo(next componentState) (Written, error) {
 	return change, err
 }
 
-// isNoOp reports that nothing changes.
+// isNoOp reports whether the entry has the same content, mode and owner before and after.
 func (p Place) isNoOp() bool {
 	a, b := p.Before, p.After
 	return a.sameContent(b) && (a == nil || a.Mode == b.Mode && a.UID == b.UID && a.GID == b.GID)

@@ -18,19 +18,21 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// tempName is where a file is written before it is renamed into its place; beside
-// conf.d, on the same file system, where Keylime does not look.
+// tempName is the name under which a file is written before it is renamed into place. The file is
+// created in ConfigDir, which is on the same file system as conf.d but is not scanned by Keylime.
 const tempName = ".omen-dropin.new"
 
-// Written is what changes on the disk for one component, and what stood there. It can be kept
-// as JSON at any time, and holds whatever the files hold: passwords too.
+// Change describes a change to one component's configuration files, including their previous
+// content. It can be stored as JSON at any time. It contains the full content of the files, which
+// may include passwords.
 type Written struct {
-	Component string  `json:"component"` // names whose configuration this is
-	Changed   bool    `json:"changed"`   // what the component reads is not what it was
-	Places    []Place `json:"places"`    // in the order in which they change
+	Component string  `json:"component"` // the Keylime component being configured
+	Changed   bool    `json:"changed"`   // whether a file that the component reads changes
+	Places    []Place `json:"places"`    // the changed entries, in the order they are applied
 }
 
-// Place is one entry in ConfigDir or in a folder there; nil is none.
+// EntryChange is a change to one entry in ConfigDir, or in its subdirectory Folder. Before or After
+// is nil if the entry does not exist at that point.
 type Place struct {
 	Folder string `json:"folder,omitempty"`
 	Name   string `json:"name"`
@@ -38,7 +40,7 @@ type Place struct {
 	After  *Entry `json:"after,omitempty"`
 }
 
-// Entry is a file or a folder.
+// Entry describes a file or a directory.
 type Entry struct {
 	IsFolder bool   `json:"is_folder,omitempty"`
 	Mode     uint32 `json:"mode"` // permission bits
@@ -47,7 +49,7 @@ type Entry struct {
 	Content  []byte `json:"content,omitempty"`
 }
 
-// Apply makes the change; config is ConfigDir. It may be repeated.
+// Apply performs the change, and is idempotent. config must be an open handle to ConfigDir.
 func (w Written) Apply(config *safefs.Dir) error {
 	for _, p := range w.Places {
 		if err := p.write(config, p.After); err != nil {
@@ -57,8 +59,9 @@ func (w Written) Apply(config *safefs.Dir) error {
 	return nil
 }
 
-// Undo restores the earlier files, also after a partial Apply. It can be repeated. Like Apply it
-// stops at the first failure: a main file must not be replaced before its backup exists again.
+// Undo restores the previous files, even after a partial Apply, and is idempotent. Like Apply, it
+// stops at the first failure, because a main file must not be replaced before its backup exists
+// again.
 func (w Written) Undo(config *safefs.Dir) error {
 	for _, p := range slices.Backward(w.Places) {
 		if err := p.write(config, p.Before); err != nil {
@@ -72,7 +75,7 @@ func (p Place) isDir() bool {
 	return p.Before != nil && p.Before.IsFolder || p.After != nil && p.After.IsFolder
 }
 
-// write makes e stand in the place.
+// write durably sets the entry to e, or removes the entry if e is nil.
 func (p Place) write(config *safefs.Dir, e *Entry) error {
 	dir := config
 	if p.Folder != "" {
@@ -89,7 +92,7 @@ func (p Place) write(config *safefs.Dir, e *Entry) error {
 	switch {
 	case p.isDir() && e != nil:
 		return ensureDir(dir, p.Name, e)
-	case p.isDir(): // it stays if it has other files by now
+	case p.isDir(): // a directory that has gained other files is kept
 		if err := dir.RemoveIfEmpty(p.Name); err != nil {
 			return err
 		}
@@ -124,7 +127,8 @@ func ensureDir(dir *safefs.Dir, name string, e *Entry) error {
 	return dir.Sync()
 }
 
-// sameContent reports that two entries read the same.
+// sameContent reports whether two entries have the same type and content. It ignores mode and
+// owner.
 func (e *Entry) sameContent(other *Entry) bool {
 	if e == nil || other == nil {
 		return e == other
@@ -132,7 +136,7 @@ func (e *Entry) sameContent(other *Entry) bool {
 	return e.IsFolder == other.IsFolder && (e.IsFolder || bytes.Equal(e.Content, other.Content))
 }
 
-// readEntry returns what stands at a name, nil for nothing.
+// readEntry reads the named file. It returns nil if the file does not exist.
 func readEntry(dir *safefs.Dir, name string) (*Entry, error) {
 	f, err := dir.Read(name, maxConfigSize)
 	if err != nil {
@@ -141,25 +145,30 @@ func readEntry(dir *safefs.Dir, name string) (*Entry, error) {
 	return &Entry{Mode: f.Mode & 0o777, UID: f.UID, GID: f.GID, Content: f.Content}, nil
 }
 
-// undoRecord is what it takes to leave a component as it was found. It lies beside the main file,
-// hidden, for root alone; with nothing to remember there is none.
+// undoRecord holds the information needed to restore a component's original configuration. It is
+// stored in a hidden, root-only file next to the main file. An empty record is not stored.
 type undoRecord struct {
-	Folder bool          `json:"folder,omitempty"` // conf.d is ours
-	Edit   *mainFileEdit `json:"edit,omitempty"`   // v0.2.0 or earlier put settings of ours into the main file
+	Folder bool          `json:"folder,omitempty"` // whether omen-agent created conf.d
+	Edit   *mainFileEdit `json:"edit,omitempty"`   // set if v0.2.0 or earlier edited the main file
 }
 
-// mainFileEdit is what those versions did to a main file.
+// mainFileEdit describes how v0.2.0 or earlier edited a main file.
 type mainFileEdit struct {
-	Backup string   `json:"backup,omitempty"` // the main file as it was found; "": there was none here
-	Keys   []string `json:"keys"`             // what we set
-	Wrote  string   `json:"wrote,omitempty"`  // SHA-256 of backup with these keys; "": others have changed more than them since
+	// Backup is the name of the copy of the original main file. It is empty if ConfigDir had no
+	// main file.
+	Backup string `json:"backup,omitempty"`
+	// Keys lists the settings that omen-agent changed.
+	Keys []string `json:"keys"`
+	// Wrote is the SHA-256 of the original file with only those keys changed. It is empty if the
+	// operator has also changed other lines.
+	Wrote string `json:"wrote,omitempty"`
 }
 
 func mainFileName(component string) string  { return component + ".conf" }
 func dropInDirName(component string) string { return component + ".conf.d" }
 func recordName(component string) string    { return "." + component + ".conf.omen" }
 
-// maxRecordSize bounds a record, in bytes.
+// maxRecordSize is the maximum size of an undo record, in bytes.
 const maxRecordSize = 16 << 10
 
 func readRecord(config *safefs.Dir, component string) (*Entry, undoRecord, error) {
@@ -180,7 +189,8 @@ func readRecord(config *safefs.Dir, component string) (*Entry, undoRecord, error
 	return e, r, nil
 }
 
-// check refuses what we never write: Keylime owns the folder, and a name becomes a path.
+// check validates the name of the backup. Keylime's user owns the directory and could forge the
+// record, and the name is used as a path.
 func (r undoRecord) check(component string) error {
 	if b := cmp.Or(r.Edit, &mainFileEdit{}).Backup; b != "" && (!strings.HasPrefix(b, mainFileName(component)+".backup-") || strings.Contains(b, "/")) {
 		return fmt.Errorf("%q is no backup", b)
@@ -188,7 +198,8 @@ func (r undoRecord) check(component string) error {
 	return nil
 }
 
-// encode is the record as a file, nil for nothing to remember. The same keeps its bytes.
+// encode returns the record's file, or nil if the record is empty. It returns old if the content is
+// unchanged.
 func (r undoRecord) encode(old *Entry) (*Entry, error) {
 	if !r.Folder && r.Edit == nil {
 		return nil, nil

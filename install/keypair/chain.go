@@ -10,7 +10,8 @@ import (
 	"time"
 )
 
-// IssuersOf finds in pool what vouches for cert, and for that, even if it ends before a root.
+// IssuersOf returns the certificates in pool that directly or indirectly issued cert. The chain
+// does not have to reach a root.
 func IssuersOf(cert *x509.Certificate, pool []*x509.Certificate) []*x509.Certificate {
 	var issuers []*x509.Certificate
 	for queue := []*x509.Certificate{cert}; len(queue) > 0; queue = queue[1:] {
@@ -23,11 +24,12 @@ func IssuersOf(cert *x509.Certificate, pool []*x509.Certificate) []*x509.Certifi
 	return issuers
 }
 
-// Authorities are the CAs of an installation that reach their root. The certificates of a set
-// mostly share them, and they need to be verified once.
+// ChainVerifier verifies certificate chains, and caches the CAs that chain to a root. The
+// certificates of a set usually share their CAs, so the CAs are verified only once per
+// installation.
 type Authorities map[string]*x509.CertPool
 
-// Vouch refuses a pair whose chain does not reach a root of ca.
+// Verify returns an error unless the pair's leaf is valid for usage and chains to a root in ca.
 func (a Authorities) Vouch(p *Pair, ca []*x509.Certificate, usage x509.ExtKeyUsage, now time.Time) error {
 	candidates := slices.Concat(p.Chain[1:], ca)
 	key := string(EncodeCertificates(candidates))
@@ -40,7 +42,8 @@ func (a Authorities) Vouch(p *Pair, ca []*x509.Certificate, usage x509.ExtKeyUsa
 	return nil
 }
 
-// trustedPool picks the roots, and those of the others that reach one of them.
+// trustedPool returns a pool of the roots among certificates, and of the intermediates that chain
+// to one of those roots.
 func trustedPool(certificates []*x509.Certificate, now time.Time) *x509.CertPool {
 	others, roots := splitRoots(certificates)
 	options := x509.VerifyOptions{Roots: newPool(roots), Intermediates: newPool(others), CurrentTime: now, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}}

@@ -14,37 +14,37 @@ import (
 	"funlab.casa/omen/tss2"
 )
 
-// KeyPEM is a private key. It does not show itself in text of any kind.
+// KeyPEM is a PEM-encoded private key. It is redacted when it is formatted, logged or marshaled.
 type KeyPEM []byte
 
 const redacted = "[private key]"
 
-// String hides the key.
+// String implements [fmt.Stringer] and redacts the key.
 func (KeyPEM) String() string { return redacted }
 
-// GoString hides the key.
+// GoString implements [fmt.GoStringer] and redacts the key.
 func (KeyPEM) GoString() string { return redacted }
 
-// Format hides the key from every verb of fmt.
+// Format implements [fmt.Formatter] and redacts the key for every verb.
 func (KeyPEM) Format(state fmt.State, _ rune) {
-	// A formatter has no way to report an error.
+	// A fmt.Formatter cannot return an error.
 	_, _ = io.WriteString(state, redacted)
 }
 
-// LogValue hides the key.
+// LogValue implements [slog.LogValuer] and redacts the key.
 func (KeyPEM) LogValue() slog.Value { return slog.StringValue(redacted) }
 
-// MarshalText hides the key from encoders of text, JSON among them.
+// MarshalText redacts the key in text encodings, including JSON.
 func (KeyPEM) MarshalText() ([]byte, error) { return []byte(redacted), nil }
 
-// SignFunc signs a SHA-256 digest with the key that is in the TPM and whose key
-// file this is. The signature is ECDSA in ASN.1 (RFC 3279, section 2.2.3).
+// A SignFunc signs a SHA-256 digest with a TPM-resident key, given the content of its key file. It
+// returns an ASN.1-encoded ECDSA signature (RFC 3279, section 2.2.3).
 type SignFunc func(ctx context.Context, key, digest []byte) (signature []byte, err error)
 
-// ErrNoTPM means that a key is in the TPM and has no SignFunc.
+// ErrNoTPM means that a [TPMSigner] was used before it was bound to a [SignFunc].
 var ErrNoTPM = errors.New("the key is in the TPM, which cannot be reached")
 
-// parseTPMKey reads the file of a key that is in the TPM.
+// parseTPMKey parses the TSS2 key file of a TPM-resident key.
 func parseTPMKey(data []byte) (crypto.Signer, *pem.Block, error) {
 	key, err := tss2.Parse(data)
 	if err != nil {
@@ -59,22 +59,22 @@ func parseTPMKey(data []byte) (crypto.Signer, *pem.Block, error) {
 	return &Resident{public: public, keyFile: data, ctx: context.Background()}, block, nil
 }
 
-// A Resident is a crypto.Signer that asks the TPM for each signature, so that a
-// probe that needs none needs no TPM.
+// A TPMSigner is a [crypto.Signer] for a TPM-resident key. It uses the TPM only when it signs, so a
+// probe that needs no signature works without a TPM.
 type Resident struct {
 	public  crypto.PublicKey
 	keyFile []byte
-	ctx     context.Context // of the probe: crypto.Signer has no place for one
-	sign    SignFunc        // nil until Lend
+	ctx     context.Context // stored because crypto.Signer.Sign takes no context
+	sign    SignFunc        // nil until Bind is called
 }
 
-// Lend has the key sign by sign, as long as ctx lasts.
+// Bind sets the function and the context that Sign uses to reach the TPM.
 func (k *Resident) Lend(ctx context.Context, sign SignFunc) { k.ctx, k.sign = ctx, sign }
 
-// Public gives the public half.
+// Public returns the public key.
 func (k *Resident) Public() crypto.PublicKey { return k.public }
 
-// Sign is of crypto.Signer.
+// Sign implements [crypto.Signer]. It supports only SHA-256 digests.
 func (k *Resident) Sign(_ io.Reader, digest []byte, opts crypto.SignerOpts) ([]byte, error) {
 	if k.sign == nil {
 		return nil, ErrNoTPM

@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package keypair reads and judges certificates with their keys: [Parse] takes a chain
-// and a key that belong together and nothing else, [Authorities] whether the chain
-// reaches a root. A key is PKCS#8, SEC 1 or PKCS#1, or in the TPM ([Resident]).
+// Package keypair parses and validates certificates and their private keys. Start with [Parse],
+// which accepts only a chain and a key that match, and [ChainVerifier], which checks that the chain
+// reaches a root. A key may be in PKCS#8, SEC 1 or PKCS#1 format, or reside in the TPM
+// ([TPMSigner]).
 //
-// The package never touches the disk, the network or a TPM, and never shows a key: a
-// [KeyPEM] has no text, and errors of the parsers of keys are not passed on.
+// The package never accesses the disk, the network or a TPM directly. It also never reveals a key:
+// [KeyPEM] is redacted in all output, and errors from the key parsers are discarded.
 package keypair
 
 import (
@@ -20,23 +21,25 @@ import (
 	"funlab.casa/omen/tss2"
 )
 
-// MaxFile bounds every file of a set, in bytes.
+// MaxFile is the maximum size of each file in a certificate set, in bytes.
 const MaxFile = 64 << 10
 
-// Pair is a certificate with its key, parsed and found to belong together.
+// Pair is a parsed certificate chain with its matching private key.
 type Pair struct {
 	Chain  []*x509.Certificate // leaf first, without a root
 	Signer crypto.Signer
-	Key    []byte // PEM of signer, as it is written; of a *Resident what the TPM loads it from
+	Key    []byte // PEM to write to the key file; a TSS2 key file for a *TPMSigner
 }
 
-// Leaf is the certificate of the key.
+// Leaf returns the certificate that belongs to the key.
 func (p *Pair) Leaf() *x509.Certificate { return p.Chain[0] }
 
-// ChainPEM is the certificate file, leaf first: the Rust agent reads only one block.
+// ChainPEM returns the chain in PEM format. The leaf comes first, because Keylime's Rust agent
+// reads only the first block.
 func (p *Pair) ChainPEM() []byte { return EncodeCertificates(p.Chain) }
 
-// Parse takes a chain and the key of its first certificate; roots are left out.
+// Parse parses a PEM chain and a key, and verifies that the key matches the first certificate. It
+// drops any roots that follow the leaf.
 func Parse(chain, key []byte) (*Pair, error) {
 	if len(chain) > MaxFile || len(key) > MaxFile {
 		return nil, fmt.Errorf("chain or key larger than %d bytes", MaxFile)
@@ -60,8 +63,8 @@ func Parse(chain, key []byte) (*Pair, error) {
 	return &Pair{Chain: certificates[:1+len(withoutRoot)], Signer: private, Key: pem.EncodeToMemory(block)}, nil
 }
 
-// ParseKey accepts one unencrypted key, or one that is in the TPM, and nothing
-// else. Errors of the parsers are not wrapped: they describe bytes of the key.
+// ParseKey parses exactly one unencrypted private key or TSS2 key file. It does not wrap the errors
+// of the x509 parsers, because they can contain bytes of the key.
 func ParseKey(data []byte) (crypto.Signer, *pem.Block, error) {
 	if tss2.Is(data) {
 		return parseTPMKey(data)
@@ -89,7 +92,8 @@ func ParseKey(data []byte) (crypto.Signer, *pem.Block, error) {
 	return signer, &pem.Block{Type: block.Type, Bytes: block.Bytes}, nil
 }
 
-// ParseCertificates parses every CERTIFICATE block; other blocks are an error.
+// ParseCertificates parses all PEM blocks in data as certificates. Any other type of block is an
+// error.
 func ParseCertificates(data []byte) ([]*x509.Certificate, error) {
 	if len(data) > MaxFile {
 		return nil, fmt.Errorf("larger than %d bytes", MaxFile)
@@ -108,7 +112,7 @@ func ParseCertificates(data []byte) ([]*x509.Certificate, error) {
 	return certificates, nil
 }
 
-// EncodeCertificates writes certificates as PEM, in their order.
+// EncodeCertificates encodes certificates as PEM, in the given order.
 func EncodeCertificates(certificates []*x509.Certificate) []byte {
 	var data bytes.Buffer
 	for _, cert := range certificates {
@@ -117,13 +121,15 @@ func EncodeCertificates(certificates []*x509.Certificate) []byte {
 	return data.Bytes()
 }
 
-// IsRoot reports whether a certificate is its own issuer. Names are enough: the source of a bundle
-// vouches for it, and a self-signature would add nothing.
+// IsRoot reports whether a certificate's subject equals its issuer. It does not check the
+// signature, because trust in a root comes from the source of the bundle and not from its
+// self-signature.
 func IsRoot(cert *x509.Certificate) bool {
 	return bytes.Equal(cert.RawIssuer, cert.RawSubject)
 }
 
-// Bundle builds a CA file: intermediates before roots, each once, else in their order.
+// Bundle encodes a CA file with the intermediates before the roots, and otherwise keeps the order.
+// It omits duplicates and certificates that are not CAs.
 func Bundle(certificates []*x509.Certificate) []byte {
 	intermediates, roots := splitRoots(certificates)
 	return EncodeCertificates(slices.DeleteFunc(append(intermediates, roots...), func(c *x509.Certificate) bool { return !c.IsCA }))

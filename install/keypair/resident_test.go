@@ -59,7 +59,7 @@ func TestParseAcceptsTPMKey(t *testing.T) {
 	}
 }
 
-// TestTPMSignerSignsOnlySHA256 before the TPM is asked.
+// Other digests must be rejected before they reach the TPM.
 func TestTPMSignerSignsOnlySHA256(t *testing.T) {
 	key := &Resident{ctx: t.Context(), sign: func(context.Context, []byte, []byte) ([]byte, error) { return []byte("signed"), nil }}
 	if _, err := key.Sign(nil, make([]byte, 48), crypto.SHA384); err == nil {

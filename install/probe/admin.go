@@ -17,7 +17,8 @@ import (
 )
 
 const (
-	// sessionTimeout bounds one request of a session. Storing a large runtime policy is slow.
+	// sessionTimeout limits each request of a session. It is long because storing a large runtime
+	// policy is slow.
 	sessionTimeout = time.Minute
 	// maxErrorBody bounds how much of an error response is read for its message.
 	maxErrorBody = 4 << 10
@@ -35,12 +36,12 @@ type Session struct {
 
 // Request is one request of a [Session].
 type Request struct {
-	Method string // empty means GET
-	Path   string // below the API version, such as /agents/
-	Body   any    // is sent as JSON unless it is nil
+	Method string // HTTP method; empty means GET
+	Path   string // path after the API version, such as /agents/
+	Body   any    // sent as JSON unless it is nil
 
-	Version string // of the API, if it is not the service's current v2 version
-	Limit   int64  // of the response in bytes; 0 means 1 MiB
+	Version string // API version; empty means the service's current v2 version
+	Limit   int64  // maximum size of the response in bytes; 0 means 1 MiB
 }
 
 // Open negotiates the API version. The caller must close the session.
@@ -72,7 +73,7 @@ func (s *Session) Do(ctx context.Context, r Request, response any) error {
 	}
 	defer resp.Body.Close()
 	url := *request.URL
-	url.RawQuery = "" // it may be a whole quote
+	url.RawQuery = "" // omit the query from errors, since it may contain an entire quote
 	if resp.StatusCode/100 != 2 {
 		return withMessage(&StatusError{Method: request.Method, URL: url.String(), Status: resp.StatusCode}, resp.Body)
 	}
@@ -119,7 +120,7 @@ func withMessage(failure *StatusError, body io.Reader) error {
 	return fmt.Errorf("%w: %s", failure, termsafe.Short(response.Status, maxEventLength))
 }
 
-// PlainResults is [Client.Results] for an agent that runs with mTLS off.
+// PlainResults is like [Client.Results], but uses plain HTTP, for an agent that has mTLS disabled.
 func PlainResults(ctx context.Context, address, path string, out any) error {
 	return doJSON(ctx, httpClient(nil, 2*dialTimeout), http.MethodGet, "http://"+address+path, out)
 }

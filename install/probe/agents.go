@@ -15,10 +15,10 @@ import (
 // maxListBytes bounds a verifier's list of agents. An agent takes about 1 KiB.
 const maxListBytes = 128 << 20
 
-// Agents returns all agents of a verifier by UUID. It omits entries whose UUID is invalid.
+// Agents returns all agents of a verifier, keyed by UUID. It omits entries whose UUID is invalid.
 //
-// The list is one request. Push agents that read FAIL take one more, and one or two each if the
-// verifier is older than 7.14.3.
+// The list is fetched in a single request. If any push agent has the status FAIL, one more request
+// is needed. A verifier older than 7.14.3 needs another one or two requests for each such agent.
 func (c *Client) Agents(ctx context.Context) (map[string]AgentStatus, error) {
 	prefix, err := c.apiPrefix(ctx)
 	if err != nil {
@@ -36,7 +36,8 @@ func (c *Client) Agents(ctx context.Context) (map[string]AgentStatus, error) {
 	return c.evaluate(ctx, records, serverTime(response))
 }
 
-// Agent returns one agent of a verifier. NotFound reports the error for an agent that was not added.
+// Agent returns the status of one agent. If the agent was never added to the verifier, the error
+// satisfies [NotFound].
 func (c *Client) Agent(ctx context.Context, agent string) (AgentStatus, error) {
 	if err := checkUUID(agent); err != nil {
 		return AgentStatus{}, err
@@ -60,7 +61,7 @@ func (c *Client) Agent(ctx context.Context, agent string) (AgentStatus, error) {
 	return agents[agent], err
 }
 
-// Failing returns the agents that a verifier has failed, each with the reason.
+// Failing returns the agents that have failed attestation, as a map from UUID to reason.
 func (c *Client) Failing(ctx context.Context) (map[string]string, error) {
 	agents, err := c.Agents(ctx)
 	if err != nil {
@@ -75,7 +76,7 @@ func (c *Client) Failing(ctx context.Context) (map[string]string, error) {
 	return failing, nil
 }
 
-// evaluate returns the status of each record at the verifier's time now.
+// evaluate returns the status of each record. now is the current time on the verifier's clock.
 func (c *Client) evaluate(ctx context.Context, records map[string]agentRecord, now time.Time) (map[string]AgentStatus, error) {
 	agents := make(map[string]AgentStatus, len(records))
 	for id, record := range records {
@@ -87,7 +88,8 @@ func (c *Client) evaluate(ctx context.Context, records map[string]agentRecord, n
 	return agents, nil
 }
 
-// get sends a GET request, and returns the response if it is a success. The caller closes the body.
+// get sends a GET request, and returns the response if the status is 200 or 201. The caller must
+// close the body.
 func (c *Client) get(ctx context.Context, path string) (*http.Response, error) {
 	url := "https://" + c.target.Address + path
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
@@ -98,7 +100,7 @@ func (c *Client) get(ctx context.Context, path string) (*http.Response, error) {
 	if err != nil {
 		return nil, c.target.wrapIfWrongLeaf(err)
 	}
-	// API version 3 answers 201 to the GET of an attestation.
+	// API version 3 responds to the GET of an attestation with status 201.
 	if response.StatusCode != http.StatusOK && response.StatusCode != http.StatusCreated {
 		response.Body.Close()
 		return nil, &StatusError{Method: http.MethodGet, URL: url, Status: response.StatusCode}
@@ -106,7 +108,8 @@ func (c *Client) get(ctx context.Context, path string) (*http.Response, error) {
 	return response, nil
 }
 
-// serverTime returns the time in a response's Date header, or the local time if there is none.
+// serverTime returns the time in a response's Date header, or the local time if the header is
+// missing or invalid.
 func serverTime(response *http.Response) time.Time {
 	date, err := http.ParseTime(response.Header.Get("Date"))
 	if err != nil {
@@ -115,7 +118,8 @@ func serverTime(response *http.Response) time.Time {
 	return date
 }
 
-// readAgents decodes one agent at a time: the list of a large fleet has megabytes.
+// readAgents decodes a verifier's list one agent at a time, because the list of a large fleet has
+// megabytes.
 func readAgents(body io.Reader) (map[string]agentRecord, error) {
 	var records map[string]agentRecord
 	list := newListReader(io.LimitReader(body, maxListBytes))

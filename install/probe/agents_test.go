@@ -24,8 +24,8 @@ const verifierNow = 1_000_000
 // fakeVerifier serves one agent, "a", as a verifier in push mode does.
 type fakeVerifier struct {
 	record       string
-	api          string            // the newest version 2 API
-	attestations map[string]string // evaluation by index; "latest" has index 5
+	api          string            // the newest v2 API version that it supports
+	attestations map[string]string // evaluation results, keyed by index; "latest" is index 5
 }
 
 func (v fakeVerifier) serveHTTP(w http.ResponseWriter, r *http.Request) {
@@ -50,7 +50,7 @@ func (v fakeVerifier) serveHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// status returns the agent's status, which Agents, Agent and Failing must agree on.
+// status returns the status of agent "a", and checks that Agents, Agent and Failing agree on it.
 func (v fakeVerifier) status(t *testing.T) AgentStatus {
 	t.Helper()
 	ca := testca.New(t, "ca")
@@ -108,7 +108,8 @@ func TestPullVerdicts(t *testing.T) {
 	}
 }
 
-// Keylime leaves state 3 when a reactivated agent fails or is given up again.
+// Keylime still reports state 3 (Get Quote) when a reactivated agent fails or becomes unreachable
+// again.
 func TestSecondFailureIsRecognized(t *testing.T) {
 	for name, tc := range map[string]struct {
 		receivedAge, attestedAge int

@@ -16,20 +16,20 @@ import (
 	"time"
 )
 
-// Attestation is what a verifier knows of an agent.
+// Attestation is the attestation state of an agent, as reported by the verifier.
 type Attestation struct {
 	State    State  `json:"operational_state"`
 	Status   string `json:"attestation_status"`
 	Count    int    `json:"attestation_count"`
 	Last     int64  `json:"last_successful_attestation"` // Unix seconds
 	Interval string `json:"maximum_attestation_interval"`
-	Event    string `json:"last_event_id"` // of the last failure; a later success leaves it
+	Event    string `json:"last_event_id"` // event of the last failure; not cleared by a later success
 }
 
 // State is a verifier's operational_state of an agent.
 type State int
 
-// The states of keylime.common.states.
+// The states defined in Keylime's module keylime.common.states.
 const (
 	stateRegistered State = iota
 	stateStart
@@ -44,17 +44,19 @@ const (
 	stateTenantFailed
 )
 
-// statePush replaces the operational_state of a push agent, which has no meaning.
+// statePush replaces the operational_state of a push agent, because that value is meaningless in
+// push mode.
 const statePush State = -1
 
-// Pushes reports that the verifier does not ask the agent, which has no port.
+// Pushes reports whether the agent pushes its evidence. Such an agent has no port and is not polled
+// by the verifier.
 func (a Attestation) Pushes() bool { return a.State == statePush }
 
-// stateNames are Keylime's words, in the order of the numbers.
+// stateNames holds Keylime's names for the states, indexed by State.
 var stateNames = [...]string{"Registered", "Start", "Saved", "Get Quote", "Get Quote (retry)", "Provide V",
 	"Provide V (retry)", "Failed", "Terminated", "Invalid Quote", "Tenant Quote Failed"}
 
-// String is the number and Keylime's word for it.
+// String returns the state's number and, if the state is known, Keylime's name for it.
 func (s State) String() string {
 	if s < 0 || int(s) >= len(stateNames) {
 		return strconv.Itoa(int(s))
@@ -64,7 +66,7 @@ func (s State) String() string {
 
 const defaultMaxInterval = 10 * time.Second
 
-// MaxInterval is how long two attestations may be apart.
+// MaxInterval returns the maximum time allowed between two attestations.
 func (a Attestation) MaxInterval() time.Duration {
 	interval, err := time.ParseDuration(a.Interval)
 	if err != nil || interval <= 0 {
@@ -73,10 +75,10 @@ func (a Attestation) MaxInterval() time.Duration {
 	return interval
 }
 
-// Healthy returns nil when the agent was attested at that time. attestation_status
-// alone proves nothing: it stays PASS all through the retries.
+// Healthy returns nil if the agent counts as attested at the time now. For a pull agent it ignores
+// attestation_status, which remains PASS while the verifier retries.
 func (a Attestation) Healthy(now time.Time) error {
-	if a.Pushes() { // the verifier has a limit of its own for it
+	if a.Pushes() { // the verifier applies its own timeout to push agents
 		if a.Status != "PASS" {
 			return fmt.Errorf("attestation_status %s", a.Status)
 		}
@@ -91,28 +93,28 @@ func (a Attestation) Healthy(now time.Time) error {
 	return nil
 }
 
-// Goes reports that the verifier asks the agent, or tries to.
+// IsPolling reports whether the verifier is polling the agent or retrying to reach it.
 func (a Attestation) Goes() bool { return a.State >= stateStart && a.State <= stateProvideVRetry }
 
-// GivenUp reports that the verifier could not reach the agent, and asks it no more until it is
-// reactivated. An agent whose quote was refused has failed, which is something else.
+// GivenUp reports whether the verifier could not reach the agent, and has stopped polling until the
+// agent is reactivated. It is false for an agent whose quote was rejected.
 func (a Attestation) GivenUp() bool {
 	return a.State == stateFailed && strings.HasPrefix(a.Event, "internal.verifier.not_reachable")
 }
 
-// WorkedAt reports that the agent was still attested at that time, as far as the
-// time of its last attestation says: what went wrong came later.
+// WorkedAt reports whether the last successful attestation was still valid at time t, which means
+// that any failure happened after t.
 func (a Attestation) WorkedAt(t time.Time) bool {
 	return !time.Unix(a.Last, 0).Add(a.MaxInterval()).Before(t)
 }
 
-// uuidPattern is what Keylime accepts as an agent's name.
+// uuidPattern matches the agent IDs that Keylime accepts.
 var uuidPattern = regexp.MustCompile(`^[A-Za-z0-9._-]{1,80}$`)
 
-// hostPattern is an address, or a name: contact_ip may be either.
+// hostPattern matches an IP address or a host name, since contact_ip may be either.
 var hostPattern = regexp.MustCompile(`^(?:[A-Za-z0-9_.-]{1,253}|\[?[0-9A-Fa-f:.]{2,45}\]?)$`)
 
-// AgentState asks a verifier for one of its agents.
+// AgentState fetches the attestation state of an agent from the verifier.
 func (c *Client) AgentState(ctx context.Context, agent string) (Attestation, error) {
 	record := newAgentRecord()
 	err := c.agentRequest(ctx, http.MethodGet, agent, "", &record)
@@ -130,7 +132,8 @@ func checkUUID(agent string) error {
 	return nil
 }
 
-// agentRequest sends a request about an agent to a verifier or registrar.
+// agentRequest sends a request about an agent to a verifier or registrar, and decodes the results
+// into out.
 func (c *Client) agentRequest(ctx context.Context, method, agent, action string, out any) error {
 	if err := checkUUID(agent); err != nil {
 		return err
@@ -142,27 +145,28 @@ func (c *Client) agentRequest(ctx context.Context, method, agent, action string,
 	return c.target.wrapIfWrongLeaf(doJSON(ctx, c.http, method, "https://"+c.target.Address+prefix+"/agents/"+agent+action, out))
 }
 
-// Reactivate has a verifier ask an agent again that it has given up. Any other it would ask
-// twice from then on.
+// Reactivate makes the verifier resume polling an agent that it has given up on. Do not call it for
+// other agents, because the verifier would then poll them twice.
 func (c *Client) Reactivate(ctx context.Context, agent string) error {
 	return c.agentRequest(ctx, http.MethodPut, agent, "/reactivate", nil)
 }
 
-// Registration is what a registrar knows of an agent.
+// Registration is a registrar's record of an agent.
 type Registration struct {
 	IP          string `json:"ip"`
 	Port        int    `json:"port"`
 	Certificate string `json:"mtls_cert"` // PEM, or "disabled"
 }
 
-// Registration asks a registrar for an agent.
+// Registration fetches the record of an agent from the registrar.
 func (c *Client) Registration(ctx context.Context, agent string) (r Registration, err error) {
 	err = c.agentRequest(ctx, http.MethodGet, agent, "", &r)
 	return r, err
 }
 
-// EndorsementKey asks a registrar for the key to which it has made an agent's challenge, as the
-// base64 of a TPM2B_PUBLIC. The status is 404 unless the agent has answered that challenge.
+// EndorsementKey fetches the EK to which the registrar encrypted the agent's activation challenge,
+// as a base64-encoded TPM2B_PUBLIC. The registrar responds with 404 until the agent has completed
+// that challenge.
 func (c *Client) EndorsementKey(ctx context.Context, agent string) (string, error) {
 	var registered struct {
 		EK string `json:"ek_tpm"`
@@ -171,7 +175,7 @@ func (c *Client) EndorsementKey(ctx context.Context, agent string) (string, erro
 	return registered.EK, err
 }
 
-// Target is the agent's port, which must serve the registered certificate.
+// Target returns a probe target for the agent's registered address and certificate.
 func (r Registration) Target(bundle []byte) (Target, error) {
 	block, _ := pem.Decode([]byte(r.Certificate))
 	if block == nil || block.Type != "CERTIFICATE" {

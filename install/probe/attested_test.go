@@ -35,7 +35,7 @@ func TestClientAgentRequests(t *testing.T) {
 			keylimeHandler(w, r)
 		}
 	})
-	client, err := NewClient(Target{Address: address, Bundle: ca.Bundle()}, nil) // by the host name in the address
+	client, err := NewClient(Target{Address: address, Bundle: ca.Bundle()}, nil) // no Leaf, so the host name is verified
 	if err != nil {
 		t.Fatal(err)
 	}

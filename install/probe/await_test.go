@@ -17,8 +17,8 @@ import (
 	"funlab.casa/omen/internal/testutil/testca"
 )
 
-// TestAwaitServedReportsLastProbeErrorOnTimeout: an answer that came counts for more than the question that the
-// end of the time cut short.
+// The error of the last completed probe is more useful than the error of a probe that the deadline
+// interrupted.
 func TestAwaitServedReportsLastProbeErrorOnTimeout(t *testing.T) {
 	ca := testca.New(t, "book")
 	served, installed := issueKeyPair(t, ca, "localhost", x509.ExtKeyUsageServerAuth), issueKeyPair(t, ca, "localhost", x509.ExtKeyUsageServerAuth)
@@ -38,8 +38,8 @@ func TestAwaitServedReportsLastProbeErrorOnTimeout(t *testing.T) {
 	}
 }
 
-// TestAwaitAppliesLimitPerOutcome: a service that starts slowly and then reads slowly has the time for
-// both. One that goes on with a wrong answer, or that has ended, is given up.
+// A service that starts slowly and then loads its certificate slowly gets the full limit for each
+// phase. Await gives up on a service that exceeds one limit or exits.
 func TestAwaitAppliesLimitPerOutcome(t *testing.T) {
 	errNotListening := &net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}
 	errHandshake := &net.OpError{Op: "remote error", Err: tls.AlertError(40)}
@@ -50,10 +50,10 @@ func TestAwaitAppliesLimitPerOutcome(t *testing.T) {
 		err   error
 	}
 	for name, tc := range map[string]struct {
-		phases     []phase // the last one lasts
+		phases     []phase // the last phase lasts forever
 		exitsAfter time.Duration
 		want       error
-		elapsed    time.Duration // at least
+		elapsed    time.Duration // expected duration of Await, as a lower bound
 	}{
 		"at once":                {[]phase{{0, nil}}, 0, nil, 0},
 		"starts slowly":          {[]phase{{50 * time.Minute, errNotListening}, {50*time.Minute + 50*time.Second, errWrongLeaf}, {0, nil}}, 0, nil, 50*time.Minute + 50*time.Second},
@@ -89,7 +89,7 @@ func TestAwaitAppliesLimitPerOutcome(t *testing.T) {
 	}
 }
 
-// TestAwaitFailsIfOutcomesAlternate: of two processes that share a port one has not read the new files.
+// Outcomes alternate if two processes share a port and only one has loaded the new certificate.
 func TestAwaitFailsIfOutcomesAlternate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		calls := 0

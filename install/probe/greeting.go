@@ -12,23 +12,25 @@ import (
 	"net"
 )
 
-// What may stand before host:port: how a service begins TLS.
+// Schemes that may precede host:port in an address. Each selects the plaintext exchange that a
+// service expects before the TLS handshake.
 const (
-	Proxy    = "proxy://"    // after the PROXY protocol of load balancers, which says who the client is
-	Postgres = "postgres://" // after PostgreSQL's SSLRequest
-	SMTP     = "smtp://"     // after STARTTLS
-	MySQL    = "mysql://"    // after MySQL's SSLRequest, which MariaDB has too
-	NATS     = "nats://"     // after the server's first line
+	Proxy    = "proxy://"    // a PROXY protocol header, as sent by load balancers
+	Postgres = "postgres://" // PostgreSQL's SSLRequest
+	SMTP     = "smtp://"     // SMTP's STARTTLS command
+	MySQL    = "mysql://"    // the SSLRequest of MySQL and MariaDB
+	NATS     = "nats://"     // the INFO line of a NATS server
 )
 
-// ErrNotTLS means that a service does not answer the first message of TLS.
+// ErrNotTLS means that a service did not respond to the ClientHello with TLS.
 var ErrNotTLS = errors.New("does not begin with TLS. Say in probe how the service begins it: " +
 	`"` + Postgres + `host:port", "` + MySQL + `host:port" (MariaDB too), "` + SMTP + `host:port" (STARTTLS), "` + NATS + `host:port" or "` + Proxy + `host:port" (the PROXY protocol)`)
 
-// preambles are what services want to hear before TLS begins.
+// preambles maps each scheme to the function that performs its plaintext exchange.
 var preambles = map[string]func(net.Conn) error{Proxy: sendProxyHeader, Postgres: negotiatePostgres, SMTP: negotiateSMTP, MySQL: negotiateMySQL, NATS: negotiateNATS}
 
-// sendProxyHeader names this connection itself, in version 1, which every reader takes.
+// sendProxyHeader sends a PROXY protocol header with the connection's own addresses. It uses
+// version 1, which every receiver supports.
 func sendProxyHeader(conn net.Conn) error {
 	src, srcOK := conn.LocalAddr().(*net.TCPAddr)
 	dst, dstOK := conn.RemoteAddr().(*net.TCPAddr)
@@ -43,7 +45,7 @@ func sendProxyHeader(conn net.Conn) error {
 	return err
 }
 
-// negotiatePostgres sends an SSLRequest, and expects S for yes.
+// negotiatePostgres sends an SSLRequest, and expects the server to accept it with "S".
 func negotiatePostgres(conn net.Conn) error {
 	if _, err := conn.Write([]byte{0, 0, 0, 8, 4, 210, 22, 47}); err != nil {
 		return err
@@ -58,7 +60,7 @@ func negotiatePostgres(conn net.Conn) error {
 	return nil
 }
 
-// maxInfoSize bounds the first line of a NATS server, which lists all servers of its cluster.
+// maxInfoSize limits the INFO line of a NATS server, which lists all servers of its cluster.
 const maxInfoSize = 64 << 10
 
 func negotiateNATS(conn net.Conn) error {
@@ -68,7 +70,8 @@ func negotiateNATS(conn net.Conn) error {
 	return nil
 }
 
-// readNATSInfo reads the line by which a server offers TLS ("INFO" in the manual of NATS' protocol).
+// readNATSInfo reads the INFO line of the NATS client protocol, and checks that the server offers
+// TLS.
 func readNATSInfo(r io.Reader) error {
 	line, err := bufio.NewReaderSize(r, maxInfoSize).ReadSlice('\n')
 	if errors.Is(err, bufio.ErrBufferFull) {

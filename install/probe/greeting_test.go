@@ -16,7 +16,8 @@ import (
 	"funlab.casa/omen/internal/testutil/testca"
 )
 
-// startPreambleServer serves TLS to whoever begins as hello wants it.
+// startPreambleServer starts a server that runs preamble on each connection, and then serves TLS if
+// preamble returns true. It returns the server's address.
 func startPreambleServer(t *testing.T, cert tls.Certificate, ip string, preamble func(net.Conn) bool) string {
 	t.Helper()
 	listener, err := net.Listen("tcp", net.JoinHostPort(ip, "0"))
@@ -67,7 +68,7 @@ func fakePostgres(response string) func(net.Conn) bool {
 	}
 }
 
-// fakeSMTP plays a mail server that gives these answers.
+// fakeSMTP returns the preamble of a mail server that sends the given replies.
 func fakeSMTP(greeting, ehloReply, startTLSReply string) func(net.Conn) bool {
 	return func(conn net.Conn) bool {
 		lines := bufio.NewScanner(conn)
@@ -84,15 +85,16 @@ func fakeSMTP(greeting, ehloReply, startTLSReply string) func(net.Conn) bool {
 	}
 }
 
-// mariaDBGreeting is how MariaDB 10.11 greets. The bits at 0xfe say what it can do; without TLS it has
-// 0xf7 for 0xff.
+// mariaDBGreeting is the initial handshake packet of MariaDB 10.11. The bytes 0xfe 0xff are its
+// capability flags, which are 0xfe 0xf7 without TLS.
 const mariaDBGreeting = "\x64\x00\x00\x00\x0a5.5.5-10.11.19-MariaDB-0+deb12u1\x00\x04\x00\x00\x00abcdefgh\x00\xfe\xff\x2d\x02\x00\xff\x81\x15" +
 	"\x00\x00\x00\x00\x00\x00\x1d\x00\x00\x00ijklmnopqrst\x00mysql_native_password\x00"
 
-// natsGreeting is how NATS 2.9 greets, shortened.
+// natsGreeting is a shortened INFO line of NATS 2.9.
 const natsGreeting = `INFO {"server_id":"NAKL","version":"2.9.10","proto":1,"headers":true,"max_payload":1048576,"tls_required":true,"client_id":4} ` + "\r\n"
 
-// sendGreeting has a server say this, then begin TLS or hang up.
+// sendGreeting returns a preamble that sends text, and then either starts TLS or closes the
+// connection.
 func sendGreeting(text string, startTLS bool) func(net.Conn) bool {
 	return func(conn net.Conn) bool {
 		io.WriteString(conn, text)
@@ -109,8 +111,8 @@ func fakeMySQL(greeting string) func(net.Conn) bool {
 	}
 }
 
-// TestProbeNegotiatesTLSPerProtocol: a service that does not begin with TLS is asked as it wants, and where
-// nobody has said how, the error does.
+// With the right scheme, the probe must complete the protocol's plaintext exchange. Without a
+// scheme, it must return ErrNotTLS, whose message lists the schemes.
 func TestProbeNegotiatesTLSPerProtocol(t *testing.T) {
 	ca := testca.New(t, "book")
 	cert := issueKeyPair(t, ca, "db.test", testca.Server()...)
@@ -137,8 +139,8 @@ func TestProbeNegotiatesTLSPerProtocol(t *testing.T) {
 	}
 }
 
-// TestFailedNegotiationReportsServerResponse: what a service says instead of beginning TLS is in the error, and no more of it
-// is read than an answer has.
+// If a service does not start TLS, the error must quote its response. The probe must not read an
+// unlimited amount of data.
 func TestFailedNegotiationReportsServerResponse(t *testing.T) {
 	ca := testca.New(t, "book")
 	cert := issueKeyPair(t, ca, "db.test", testca.Server()...)
@@ -174,10 +176,10 @@ func TestFailedNegotiationReportsServerResponse(t *testing.T) {
 	}
 }
 
-// sendAndClose has a server say this, and hang up.
+// sendAndClose returns a preamble that sends text and closes the connection.
 func sendAndClose(text string) func(net.Conn) bool { return sendGreeting(text, false) }
 
-// sendForever has a server go on with this for as long as somebody listens.
+// sendForever returns a preamble that repeats text until the client disconnects.
 func sendForever(text string) func(net.Conn) bool {
 	return func(conn net.Conn) bool {
 		for {
@@ -188,7 +190,8 @@ func sendForever(text string) func(net.Conn) bool {
 	}
 }
 
-// Whatever a service says, its answer is bounded, and what an error shows of it is text.
+// FuzzSMTP checks that errors are short and printable for any server response, and that TLS starts
+// only after STARTTLS.
 func FuzzSMTP(f *testing.F) {
 	f.Add([]byte("220 mail.test\r\n250-mail.test\r\n250 STARTTLS\r\n220 Go ahead\r\n"))
 	f.Add([]byte("220-a\n220 b\n250\n454 4.7.0 TLS not available\n"))
@@ -221,7 +224,7 @@ func FuzzNATS(f *testing.F) {
 	f.Fuzz(func(t *testing.T, input []byte) { checkPrintableError(t, readNATSInfo(bytes.NewReader(input))) })
 }
 
-// A scriptedConn is a server that says the same to everybody.
+// A scriptedConn returns fixed input to Read, and records everything written to it.
 type scriptedConn struct {
 	input   io.Reader
 	written bytes.Buffer

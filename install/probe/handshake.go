@@ -20,7 +20,7 @@ import (
 	"funlab.casa/omen/internal/util/sysquery"
 )
 
-// The alerts by which servers refuse a client certificate (RFC 8446, section 6.2).
+// The TLS alerts with which servers reject a client certificate (RFC 8446, section 6.2).
 const (
 	alertHandshakeFailure   tls.AlertError = 40
 	alertBadCertificate     tls.AlertError = 42
@@ -31,7 +31,7 @@ const (
 	alertRequired           tls.AlertError = 116
 )
 
-// isConnectionClosed reports that the other side closed the connection, by a reset or not.
+// isConnectionClosed reports whether err means that the peer closed or reset the connection.
 func isConnectionClosed(err error) bool {
 	return errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
 }
@@ -42,10 +42,13 @@ func isClientCertAlert(alert tls.AlertError) bool {
 	}, alert)
 }
 
-// handshake connects and shakes hands, offering client when it is asked for a
-// certificate. The connection has a deadline. By the time a server's demand is
-// answered, crypto/tls has verified its certificate and its possession of the
-// key, in TLS 1.3 its Finished too: asked means all of that.
+// handshake connects to the target and performs a TLS handshake. The returned connection has a
+// deadline.
+//
+// If the server requests a client certificate, handshake offers client and sets *certRequested. By
+// then, crypto/tls has verified the server's certificate and its possession of the key, and in TLS
+// 1.3 also its Finished message. *certRequested therefore implies that the server is authenticated,
+// even if the handshake fails later.
 func (t Target) handshake(ctx context.Context, client *tls.Certificate, certRequested *bool) (*tls.Conn, error) {
 	config, err := t.tlsConfig()
 	if err != nil {
@@ -59,7 +62,8 @@ func (t Target) handshake(ctx context.Context, client *tls.Certificate, certRequ
 	return conn, nil
 }
 
-// dialTLS connects as the service wants it, and has a deadline for all that follows.
+// dialTLS connects to address, runs the preamble for its scheme, and performs the TLS handshake. It
+// sets a deadline that also covers later use of the connection.
 func dialTLS(ctx context.Context, address string, config *tls.Config) (*tls.Conn, error) {
 	tcp, err := connect(ctx, address, dialTimeout)
 	if err != nil {
@@ -81,8 +85,8 @@ func dialTLS(ctx context.Context, address string, config *tls.Config) (*tls.Conn
 	return conn, nil
 }
 
-// allCipherSuites lists also those that only old clients use: a server may know no others, and nothing
-// secret is sent to it.
+// allCipherSuites returns every cipher suite, including the insecure ones. An old server may
+// support no others, and a probe sends it nothing secret.
 func allCipherSuites() (ids []uint16) {
 	for _, suite := range slices.Concat(tls.CipherSuites(), tls.InsecureCipherSuites()) {
 		ids = append(ids, suite.ID)
@@ -90,8 +94,8 @@ func allCipherSuites() (ids []uint16) {
 	return ids
 }
 
-// wrapIfNotTLS adds ErrNotTLS where the other side ended a handshake, or answered it, with
-// something else than TLS.
+// wrapIfNotTLS adds ErrNotTLS to err if the peer closed the connection or sent non-TLS data before
+// a TLS version was negotiated.
 func wrapIfNotTLS(conn *tls.Conn, err error) error {
 	negotiated := conn.ConnectionState().Version != 0
 	if _, badRecord := errors.AsType[tls.RecordHeaderError](err); negotiated || !badRecord && !isConnectionClosed(err) {
@@ -100,10 +104,10 @@ func wrapIfNotTLS(conn *tls.Conn, err error) error {
 	return fmt.Errorf("%w: %w", ErrNotTLS, err)
 }
 
-// remoteAlert returns the alert that the server sent, 0 for none.
+// remoteAlert returns the TLS alert that the server sent, or 0 if err is not an alert.
 func remoteAlert(err error) tls.AlertError {
 	if opErr, ok := errors.AsType[*net.OpError](err); ok && opErr.Op == "remote error" {
-		// crypto/tls keeps its alert type to itself; the text is the same.
+		// crypto/tls does not export the type of received alerts, so compare the error text.
 		for code := range 256 {
 			if alert := tls.AlertError(code); alert.Error() == opErr.Err.Error() {
 				return alert
@@ -113,12 +117,14 @@ func remoteAlert(err error) tls.AlertError {
 	return 0
 }
 
-// isClientRejection reports whether a server ended a connection as it does for a client without rights.
+// isClientRejection reports whether the server ended the connection as it does for an unauthorized
+// client.
 func isClientRejection(err error) bool {
 	return isConnectionClosed(err) || isClientCertAlert(remoteAlert(err))
 }
 
-// withAddress adds the address to an error that lacks it.
+// withAddress prefixes err with the address, unless it is a dial error, which already contains the
+// address.
 func withAddress(address string, err error) error {
 	if AnswerOf(err) == Silent {
 		return err
@@ -126,8 +132,8 @@ func withAddress(address string, err error) error {
 	return fmt.Errorf("%s: %w", address, err)
 }
 
-// connect opens a connection. A name that Go's own resolver does not find may be known to
-// the name service of the system alone.
+// connect opens a TCP connection. If Go's resolver cannot find the host, it falls back to the
+// system's name service, which may have other sources.
 func connect(ctx context.Context, address string, timeout time.Duration) (net.Conn, error) {
 	scheme, address := cutScheme(address)
 	dialer := net.Dialer{Timeout: timeout}
@@ -148,7 +154,7 @@ func connect(ctx context.Context, address string, timeout time.Duration) (net.Co
 	return nil, err
 }
 
-// cutScheme splits an address into the prefix of its protocol, if any, and host:port.
+// cutScheme splits an address into its scheme, which may be empty, and host:port.
 func cutScheme(address string) (scheme, hostPort string) {
 	for prefix := range preambles {
 		if rest, found := strings.CutPrefix(address, prefix); found {
@@ -158,14 +164,15 @@ func cutScheme(address string) (scheme, hostPort string) {
 	return "", address
 }
 
-// tlsConfig is the standard verification for a name of the installed leaf, plus
-// two checks the standard one does not make: the very leaf, and the root.
+// tlsConfig returns a configuration that performs standard verification for a name in the installed
+// leaf. It adds two checks: the server must present exactly that leaf, and the leaf must chain to a
+// root in the bundle.
 func (t Target) tlsConfig() (*tls.Config, error) {
 	anchors, roots, intermediates, err := parseBundle(t.Bundle)
 	if err != nil {
 		return nil, err
 	}
-	if t.Leaf == nil { // a Client then verifies the host name of its address
+	if t.Leaf == nil { // without a leaf, net/http verifies the host name in the URL
 		return &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: anchors}, nil
 	}
 	name, err := serverName(t.Leaf)
@@ -175,7 +182,7 @@ func (t Target) tlsConfig() (*tls.Config, error) {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS12,
 		ServerName: name,
-		RootCAs:    anchors, // the intermediate too: the Rust agent serves the leaf alone
+		RootCAs:    anchors, // includes the intermediates, because the Rust agent sends only the leaf
 		VerifyConnection: func(state tls.ConnectionState) error {
 			if !state.PeerCertificates[0].Equal(t.Leaf) {
 				return t.wrongLeafError(state.PeerCertificates[0])
@@ -190,7 +197,8 @@ func (t Target) wrongLeafError(served *x509.Certificate) error {
 	return &WrongLeafError{Served: Serial(served), Installed: Serial(t.Leaf)}
 }
 
-// wrapIfWrongLeaf turns a failed verification of another certificate into that fact.
+// wrapIfWrongLeaf adds a [WrongLeafError] to a verification error if the server presented a
+// certificate other than the installed leaf.
 func (t Target) wrapIfWrongLeaf(err error) error {
 	if t.Leaf == nil {
 		return err
@@ -201,7 +209,8 @@ func (t Target) wrapIfWrongLeaf(err error) error {
 	return err
 }
 
-// serverName picks a name or address that the certificate itself carries.
+// serverName returns a name for which leaf is valid: its first DNS name without a wildcard, or else
+// its first IP address.
 func serverName(leaf *x509.Certificate) (string, error) {
 	for _, name := range leaf.DNSNames {
 		if !strings.Contains(name, "*") {
@@ -214,7 +223,8 @@ func serverName(leaf *x509.Certificate) (string, error) {
 	return "", errors.New("certificate has no DNS name or address to verify it by")
 }
 
-// parseBundle parses a bundle: everything as anchors, and roots and intermediates apart.
+// parseBundle parses a CA bundle into three pools: all of its certificates, the roots, and the
+// intermediates. The bundle must contain a root.
 func parseBundle(bundle []byte) (anchors, roots, intermediates *x509.CertPool, err error) {
 	anchors, roots, intermediates = x509.NewCertPool(), x509.NewCertPool(), x509.NewCertPool()
 	hasRoot := false
@@ -237,8 +247,9 @@ func parseBundle(bundle []byte) (anchors, roots, intermediates *x509.CertPool, e
 	return anchors, roots, intermediates, nil
 }
 
-// offerClientCert answers every request for a client certificate with this one, or with none. By default it
-// would be held back from a server that lists other CAs, and the reason of the refusal be lost.
+// offerClientCert configures TLS to respond to every certificate request with client, or with no
+// certificate if client is nil. By default, crypto/tls withholds the certificate from a server that
+// lists other CAs, which would hide the reason for a rejection.
 func offerClientCert(config *tls.Config, client *tls.Certificate, onRequest func()) {
 	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 		onRequest()

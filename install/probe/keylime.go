@@ -12,11 +12,11 @@ import (
 	"regexp"
 )
 
-// versionPattern is what may become part of a path.
+// versionPattern matches API versions that are safe to use in a URL path.
 var versionPattern = regexp.MustCompile(`^[0-9]{1,3}\.[0-9]{1,3}$`)
 
-// Server asks a verifier or registrar: a handshake, /version, and with a client
-// certificate the list of agents, which only an administrator may see.
+// CheckServer checks a verifier or registrar with a handshake and a request for /version. If
+// clientCert is not nil, it also requests the list of agents, which requires administrator access.
 func Server(ctx context.Context, t Target, clientCert *tls.Certificate) error {
 	client, prefix, err := connectAPI(ctx, t, clientCert)
 	if err != nil || clientCert == nil {
@@ -28,7 +28,7 @@ func Server(ctx context.Context, t Target, clientCert *tls.Certificate) error {
 	return err
 }
 
-// connectAPI returns a client for a verifier or registrar, and the prefix of its API.
+// connectAPI returns a client for a verifier or registrar, and the version prefix of its API.
 func connectAPI(ctx context.Context, t Target, clientCert *tls.Certificate) (client *Client, prefix string, err error) {
 	if client, err = NewClient(t, clientCert); err == nil {
 		prefix, err = client.apiPrefix(ctx)
@@ -36,8 +36,9 @@ func connectAPI(ctx context.Context, t Target, clientCert *tls.Certificate) (cli
 	return client, prefix, err
 }
 
-// Closed asks a verifier or registrar without certificate for the list of agents, which they
-// must refuse, though they answer other questions: ErrOpen means that they do not.
+// CheckAdminAPIProtected checks that a verifier or registrar denies the list of agents to a client
+// without a certificate, even though it may serve other requests. It returns [ErrOpen] if the list
+// is served.
 func Closed(ctx context.Context, t Target) error {
 	client, prefix, err := connectAPI(ctx, t, nil)
 	if err == nil {
@@ -46,13 +47,14 @@ func Closed(ctx context.Context, t Target) error {
 	switch {
 	case err == nil:
 		return fmt.Errorf("%s: %s/agents/: %w", t.Address, prefix, ErrOpen)
-	case isAuthError(err) || isClientCertAlert(remoteAlert(err)): // some versions ask everybody, in the handshake
+	// Some versions require a certificate from every client during the handshake.
+	case isAuthError(err) || isClientCertAlert(remoteAlert(err)):
 		return nil
 	}
 	return err
 }
 
-// Agent asks an agent with a client certificate it must accept.
+// CheckAgent checks that a Keylime agent accepts clientCert and responds to /version.
 func Agent(ctx context.Context, t Target, clientCert *tls.Certificate) error {
 	client, err := NewClient(t, clientCert)
 	if err != nil {
@@ -67,8 +69,8 @@ func isAuthError(err error) bool {
 	return ok && (status.Status == http.StatusForbidden || status.Status == http.StatusUnauthorized)
 }
 
-// pushAPI is the API version to use with a verifier in push mode, which answers 410 to /version.
-// Every 7.14 release supports it.
+// pushAPI is the API version to use with a verifier in push mode, which responds to /version with
+// status 410. Every 7.14 release supports it.
 const pushAPI = "2.5"
 
 func (c *Client) apiPrefix(ctx context.Context) (string, error) {
@@ -85,20 +87,23 @@ func (c *Client) apiPrefix(ctx context.Context) (string, error) {
 	return "/v" + versions.Current, nil
 }
 
-// ErrNotRefused means that a server took a certificate of a server for a client's.
+// ErrNotRefused means that a server accepted a server certificate as a client certificate.
 var ErrNotRefused = errors.New("accepts a server certificate as client")
 
-// ErrOpen means that a server lets clients in without any certificate.
+// ErrOpen means that a server accepts clients that have no certificate.
 var ErrOpen = errors.New("answers a client that has no certificate")
 
-// ErrUnknownCA means that a server does not know its own CA: it will refuse every client.
+// ErrUnknownCA means that a server does not trust its own CA, and will therefore reject every
+// client.
 var ErrUnknownCA = errors.New("does not trust the CA of the installed certificates")
 
-// Refuses presents own, a certificate without clientAuth, and checks that the server ends the
-// conversation because of it. A working server fails with ErrNotRefused or ErrUnknownCA; where
-// clients have a CA of their own, the latter is the refusal.
+// CheckRejectsServerCert presents clientCert, which lacks the clientAuth usage, and checks that the
+// server rejects it. It returns [ErrNotRefused] if the server accepts the certificate, and
+// [ErrUnknownCA] if the server does not trust its CA. If t.Apart is set, an unknown_ca alert counts
+// as the expected rejection.
 func Refuses(ctx context.Context, t Target, clientCert tls.Certificate) error {
-	clientCert.Certificate = clientCert.Certificate[:1] // the server must know the intermediate itself
+	// Send only the leaf, because the server must already have the intermediate.
+	clientCert.Certificate = clientCert.Certificate[:1]
 	certRequested, err := t.observeRejection(ctx, &clientCert, ErrNotRefused)
 	switch alert := remoteAlert(err); {
 	case !certRequested || alert == alertRequired:
@@ -110,8 +115,8 @@ func Refuses(ctx context.Context, t Target, clientCert tls.Certificate) error {
 	return err
 }
 
-// Demands checks that a server ends a conversation without a client certificate, as an agent
-// has to do. ErrOpen is one that does not.
+// CheckRequiresClientCert checks that a server rejects a client without a certificate, as a Keylime
+// agent must. It returns [ErrOpen] if the server accepts the client.
 func Demands(ctx context.Context, t Target) error {
 	if certRequested, err := t.observeRejection(ctx, nil, ErrOpen); !certRequested || !isClientRejection(err) {
 		return err
@@ -119,16 +124,17 @@ func Demands(ctx context.Context, t Target) error {
 	return nil
 }
 
-// observeRejection connects with a client certificate, or with none, and returns the error by which the
-// server ends the connection. If the server keeps it open, the error is accepted.
+// observeRejection connects with the given client certificate, which may be nil, and returns the
+// error with which the server ends the connection. If the server does not reject the client, the
+// returned error wraps errIfAccepted.
 func (t Target) observeRejection(ctx context.Context, client *tls.Certificate, errIfAccepted error) (certRequested bool, err error) {
 	conn, err := t.handshake(ctx, client, &certRequested)
 	if err == nil {
 		defer conn.NetConn().Close()
 	}
 	if err == nil && certRequested {
-		// In TLS 1.3 the answer comes behind the handshake. Nothing is written
-		// before it is read: unread bytes would turn the alert into a reset.
+		// In TLS 1.3, the rejection arrives after the handshake. Do not write before reading it,
+		// because unread data would make the server send a TCP reset instead of the alert.
 		_, err = conn.Read(make([]byte, 1))
 	}
 	if err == nil || certRequested && errors.Is(err, os.ErrDeadlineExceeded) {

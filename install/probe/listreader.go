@@ -9,10 +9,11 @@ import (
 	"io"
 )
 
-// maxMembers bounds the members of one JSON object, such as the agents in a verifier's list.
+// maxMembers limits the number of members in one JSON object, such as the agents in a verifier's
+// list.
 const maxMembers = 1 << 15
 
-// listReader reads JSON with a bound on each member of an object.
+// listReader is a streaming JSON decoder that limits the size of each object member.
 type listReader struct {
 	limited *io.LimitedReader
 	*json.Decoder
@@ -26,7 +27,7 @@ func newListReader(body io.Reader) listReader {
 // skip discards the next value.
 func (l listReader) skip() error { return l.Decode(new(json.RawMessage)) }
 
-// forEachMember reads an object. read gets each key, and has to read the value.
+// forEachMember reads a JSON object and calls read with each key. read must consume the value.
 func (l listReader) forEachMember(read func(key string) error) error {
 	if token, err := l.Token(); token != json.Delim('{') {
 		return errors.Join(errors.New("an object is missing"), err)

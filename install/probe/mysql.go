@@ -14,18 +14,19 @@ import (
 	"syscall"
 )
 
-// What a MySQL server can do, and what this client asks for, as bits.
+// MySQL capability flags, which the server announces and this client requests.
 const (
 	mysqlProtocol41 = 0x0200
 	mysqlTLS        = 0x0800
 )
 
-// maxPacketSize bounds a server's greeting, which has about a hundred bytes.
+// maxPacketSize limits the server's greeting, which normally has about 100 bytes.
 const maxPacketSize = 4096
 
-// bindToLoopback has a connection to an address of this host come from loopback. MySQL blocks
-// every other address after a hundred connections without a login (max_connect_errors), and
-// with it the programs that log in from there.
+// bindToLoopback is a Control function for net.Dialer that binds the socket to the loopback address
+// if the destination is on this host. MySQL blocks any other source address after 100 connections
+// without a login (max_connect_errors), which would also lock out the programs that connect from
+// that address.
 func bindToLoopback(_, address string, raw syscall.RawConn) error {
 	route, err := net.Dial("udp", address) //nolint:noctx // it sends nothing: the system only picks this side's address
 	if err != nil {
@@ -44,25 +45,26 @@ func bindToLoopback(_, address string, raw syscall.RawConn) error {
 	return errors.Join(controlErr, err)
 }
 
-// negotiateMySQL reads the server's greeting and answers with an SSLRequest ("Connection
-// Phase" in MySQL's documentation of its protocol).
+// negotiateMySQL reads the server's greeting and responds with an SSLRequest. See "Connection
+// Phase" in MySQL's protocol documentation.
 func negotiateMySQL(conn net.Conn) error {
 	sequence, err := readMySQLGreeting(conn)
 	if err != nil {
 		return fmt.Errorf("the database server's greeting: %w", err)
 	}
-	request := make([]byte, 36) // 32 bytes behind their length and number
+	request := make([]byte, 36) // 4-byte header (length, sequence number) and 32-byte payload
 	request[0], request[3] = 32, sequence+1
 	binary.LittleEndian.PutUint32(request[4:], mysqlProtocol41|mysqlTLS)
-	binary.LittleEndian.PutUint32(request[8:], maxPacketSize) // of what it may send
-	request[12] = 45                                          // utf8mb4
+	binary.LittleEndian.PutUint32(request[8:], maxPacketSize) // maximum packet size
+	request[12] = 45                                          // character set utf8mb4
 	_, err = conn.Write(request)
 	return err
 }
 
-// readMySQLGreeting reads the packet by which a server offers TLS, and returns the packet's number.
+// readMySQLGreeting reads the server's initial handshake packet, checks that it offers TLS, and
+// returns its sequence number.
 func readMySQLGreeting(r io.Reader) (sequence byte, err error) {
-	header := make([]byte, 5) // length, number, and the first byte of the packet
+	header := make([]byte, 5) // length, sequence number and first byte of the payload
 	if _, err := io.ReadFull(r, header); err != nil {
 		return 0, err
 	}
@@ -74,10 +76,12 @@ func readMySQLGreeting(r io.Reader) (sequence byte, err error) {
 	if _, err := io.ReadFull(r, rest); err != nil {
 		return 0, err
 	}
-	if header[4] == 255 { // an error: its code, and the text
+	if header[4] == 255 { // error packet: a 2-byte code, then the message
 		return 0, fmt.Errorf("%.200q", rest[min(2, len(rest)):])
 	}
-	_, afterVersion, _ := bytes.Cut(rest, []byte{0}) // the version; then connection, salt, a zero, what it can do
+	// The NUL-terminated server version is followed by the connection ID, the salt, a zero byte and
+	// the capability flags.
+	_, afterVersion, _ := bytes.Cut(rest, []byte{0})
 	if len(afterVersion) < 15 || binary.LittleEndian.Uint16(afterVersion[13:])&mysqlTLS == 0 {
 		return 0, errors.New("it offers no TLS: are ssl_cert and ssl_key set in its configuration?")
 	}

@@ -10,8 +10,8 @@ import (
 	"funlab.casa/omen/internal/testutil/testca"
 )
 
-// TestMySQLProbeConnectsFromLoopback: MySQL never blocks connections from loopback, so they come from there,
-// whichever of this host's addresses is asked.
+// MySQL never blocks the loopback address, so the probe must use it as the source for every local
+// destination.
 func TestMySQLProbeConnectsFromLoopback(t *testing.T) {
 	if !nstest.Enter(t) {
 		return

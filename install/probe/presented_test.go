@@ -12,8 +12,8 @@ import (
 	"funlab.casa/omen/internal/testutil/testca"
 )
 
-// TestPresentedReturnsUntrustedCertificates: whatever certificate a server has, and whatever ciphers it knows, shows that it
-// works. One without a usable certificate does not.
+// Presented must return the certificate regardless of its issuer, its validity and the server's
+// cipher suites. It must fail if the server has no usable certificate.
 func TestPresentedReturnsUntrustedCertificates(t *testing.T) {
 	ca, otherCA := testca.New(t, "book"), testca.New(t, "by hand")
 	wanted := issueKeyPair(t, ca, "web.test", testca.Server()...)

@@ -1,15 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package probe asks a running service whether it serves what is installed.
+// Package probe checks whether a running service serves the installed certificate. It also has a
+// client for Keylime's REST API. Start with [CheckServed] and [Await] for probes, and with [Client]
+// for Keylime.
 //
-// A certificate that can be seen is not yet a working service: every probe is a
-// complete handshake with the standard verification, up to the root, for a name
-// of the installed certificate, and where this host has a client certificate a
-// complete request. [Presented] only learns which certificate there is, and says nothing to the
-// service. This is the only part of install that opens connections.
-// The package never skips verification, never follows a redirect, never uses a
-// proxy, reads at most 1 MiB of an answer, and changes nothing anywhere but by
-// Reactivate.
+// Seeing the right certificate does not show that a service works. Each probe therefore completes a
+// TLS handshake with standard verification up to the root, for a name in the installed certificate.
+// If this host has a client certificate, the Keylime checks also complete a request. The exception
+// is [Presented], which only retrieves the certificate and sends no application data.
+//
+// This is the only part of install that opens network connections. It never skips verification,
+// follows a redirect or uses a proxy. Responses are limited to 1 MiB, except for the list of agents
+// and a [Request] with its own limit. Only [Client.Reactivate] and [Session.Do] can change anything
+// on a server.
 package probe
 
 import (
@@ -24,19 +27,21 @@ import (
 	"time"
 )
 
-// dialTimeout bounds one connection with its handshake.
+// dialTimeout limits the time to connect, and separately the time for the handshake.
 const dialTimeout = 10 * time.Second
 
 // Target is a service and the certificate it is expected to serve.
 type Target struct {
-	Address string            // host:port, with [Proxy] or [Postgres] before it where it is one
+	Address string            // host:port, optionally prefixed by a scheme such as [Postgres]
 	Leaf    *x509.Certificate // the installed server certificate
-	Bundle  []byte            // ca.crt: intermediate and root, PEM
-	Apart   bool              // clients have a CA of their own: the leaf's is unknown to the service, and rightly so
+	Bundle  []byte            // PEM content of ca.crt, with intermediates and root
+	// Apart is true if clients have a separate CA, so that the service is not expected to trust the
+	// leaf's CA.
+	Apart bool
 }
 
-// Address is where to reach what a configuration says a service listens on: a wildcard becomes
-// loopback. IPv6 addresses may stand in brackets, and host names are taken.
+// Address converts a configured listen address into an address to connect to. It replaces a
+// wildcard with the loopback address. ip may also be a host name, or an IPv6 address in brackets.
 func Address(ip string, port int) string {
 	ip = trimBrackets(ip)
 	switch ip {
@@ -50,7 +55,7 @@ func Address(ip string, port int) string {
 
 func trimBrackets(ip string) string { return strings.Trim(strings.TrimSpace(ip), "[]") }
 
-// Port returns the port of an address, or 0 when it has none.
+// Port returns the port of an address, or 0 if the address has no valid port.
 func Port(address string) int {
 	_, address = cutScheme(address)
 	_, text, _ := net.SplitHostPort(address) //nolint:errcheck // no port then
@@ -60,15 +65,16 @@ func Port(address string) int {
 	return 0
 }
 
-// WrongLeafError says that a service serves another certificate than installed.
+// WrongLeafError is returned if a service presents a certificate other than the installed leaf.
 type WrongLeafError struct{ Served, Installed string } // serial numbers
 
-// Error names both serial numbers.
+// Error returns a message with both serial numbers.
 func (e *WrongLeafError) Error() string {
 	return fmt.Sprintf("certificate %s is served, %s is installed", e.Served, e.Installed)
 }
 
-// Serial writes a serial number as OpenBao does: hexadecimal pairs with colons.
+// Serial formats a certificate's serial number as OpenBao does, in colon-separated hexadecimal
+// bytes.
 func Serial(cert *x509.Certificate) string {
 	return strings.ReplaceAll(fmt.Sprintf("% x", cert.SerialNumber.Bytes()), " ", ":")
 }
@@ -79,23 +85,25 @@ func (t Target) HasName() error {
 	return err
 }
 
-// Served checks that the installed leaf is served, under the standard verification and up to
-// the root. Asking for a client certificate then is not a failure.
+// CheckServed checks that the service presents the installed leaf, and that the leaf passes
+// standard verification up to the root. A service that then demands a client certificate also
+// passes.
 func Served(ctx context.Context, t Target) error {
 	certRequested := false
 	conn, err := t.handshake(ctx, nil, &certRequested)
 	if err == nil {
-		return conn.NetConn().Close() // no close_notify: nothing was said
+		return conn.NetConn().Close() // no data was sent, so skip close_notify
 	}
-	// The server may refuse us before we have written the last of the handshake.
+	// The server may reject the missing client certificate before the handshake completes.
 	if certRequested && isClientRejection(err) {
 		return nil
 	}
 	return err
 }
 
-// Presented returns the certificate that a service presents, whoever issued it. It is asked for a
-// name of like, which may be nil. Nothing is sent to the service, since it is not verified.
+// Presented returns the certificate that a service presents, without verifying it. If nameSource is
+// not nil, one of its names is sent as SNI. The handshake is always aborted, so no application data
+// is sent to the unverified service.
 func Presented(ctx context.Context, address string, nameSource *x509.Certificate) (*x509.Certificate, error) {
 	_, hostPort := cutScheme(address)
 	name, _, err := net.SplitHostPort(hostPort)
@@ -115,11 +123,12 @@ func Presented(ctx context.Context, address string, nameSource *x509.Certificate
 	return nil, withAddress(address, err)
 }
 
-// pollInterval is how often Ready tries; a refused connection costs nothing.
+// pollInterval is the delay between attempts. It can be short because a refused connection is
+// cheap.
 const pollInterval = 50 * time.Millisecond
 
-// Ready waits until address accepts a connection. It gives up when ctx ends or
-// when alive says that the service is gone; alive may be nil.
+// WaitListening waits until address accepts a connection. It gives up when ctx is done or alive
+// returns an error. alive may be nil.
 func Ready(ctx context.Context, address string, alive func(context.Context) error) error {
 	tick := time.Tick(pollInterval)
 	var lastErr error
@@ -128,7 +137,7 @@ func Ready(ctx context.Context, address string, alive func(context.Context) erro
 		if err == nil {
 			return conn.Close()
 		}
-		if !isExpired(ctx) || lastErr == nil { // the end of ctx is no news of the service
+		if !isExpired(ctx) || lastErr == nil { // an error caused by ctx is not about the service
 			lastErr = err
 		}
 		if alive != nil {
@@ -144,13 +153,14 @@ func Ready(ctx context.Context, address string, alive func(context.Context) erro
 	}
 }
 
-// isExpired reports that the time is up. A connection notices that before ctx does.
+// isExpired reports whether ctx is done or its deadline has passed. A connection can time out
+// slightly before ctx reports it.
 func isExpired(ctx context.Context) bool {
 	deadline, ok := ctx.Deadline()
 	return ctx.Err() != nil || ok && !time.Now().Before(deadline)
 }
 
-// Listens tries once whether address accepts a connection.
+// Listens makes a single attempt to connect to address, and returns nil if it succeeds.
 func Listens(ctx context.Context, address string) error {
 	conn, err := connect(ctx, address, dialTimeout)
 	if err != nil {
@@ -159,29 +169,29 @@ func Listens(ctx context.Context, address string) error {
 	return conn.Close()
 }
 
-// requiredSuccesses is how often in a row a new certificate must be served: after a reload old workers may
-// answer for a moment (nginx: 100 ms).
+// requiredSuccesses is the number of consecutive probes that must see the new certificate. After a
+// reload, old workers may still accept connections for a short time (100 ms for nginx).
 const requiredSuccesses = 6
 
-// AwaitServed waits until Served holds, and goes on to hold for a moment. It gives up
-// when ctx ends, with what was wrong last.
+// AwaitServed waits until [CheckServed] succeeds several times in a row. When ctx is done, it
+// returns the last probe error.
 func AwaitServed(ctx context.Context, t Target) error {
 	return Await(ctx, func(ctx context.Context) error { return Served(ctx, t) }, nil, nil)
 }
 
-// An Answer is what became of one question to a service.
+// An Outcome classifies the result of one probe.
 type Answer int
 
-// The answers.
+// The possible outcomes of a probe.
 const (
-	Right   Answer = iota // it presents the certificate that it should
-	Other                 // it presents another certificate
-	Refused               // it answers, and shakes no hands
-	Mute                  // it takes the connection, and says nothing or hangs up
-	Silent                // it does not listen
+	Right   Answer = iota // the service presents the installed certificate
+	Other                 // the service presents a different certificate
+	Refused               // the service responds, but the handshake fails
+	Mute                  // the service accepts the connection, but hangs or closes it
+	Silent                // the connection cannot be established
 )
 
-// AnswerOf reads the error of Served.
+// Classify returns the outcome that corresponds to an error from [CheckServed].
 func AnswerOf(err error) Answer {
 	opErr, isOpErr := errors.AsType[*net.OpError](err)
 	switch {
@@ -197,10 +207,13 @@ func AnswerOf(err error) Answer {
 	return Refused
 }
 
-// Await asks until the answer is right and stays right for a moment. It gives up, with what was
-// wrong last, when ctx ends, when a wrong answer has lasted longer than its limit, or when nothing
-// listens and alive says that the service has ended. An answer without a limit may last, and
-// alive may be nil.
+// Await calls check until it succeeds several times in a row. It gives up in these cases:
+//
+//   - ctx is done. Await returns the last error from check.
+//   - The total time spent in one outcome reaches its entry in limits. Await returns the last error
+//     from check. Outcomes without an entry are unlimited.
+//   - The service is not listening, and alive returns an error. Await returns that error. alive may
+//     be nil.
 func Await(ctx context.Context, check, alive func(context.Context) error, limits map[Answer]time.Duration) error {
 	tick := time.Tick(pollInterval)
 	lastErr, lastCheck, spent := errors.New("not served for long enough"), time.Now(), map[Answer]time.Duration{}
@@ -212,7 +225,7 @@ func Await(ctx context.Context, check, alive func(context.Context) error, limits
 		} else if successes == requiredSuccesses {
 			return nil
 		}
-		if err != nil && !isExpired(ctx) { // the end of ctx is no news of the service
+		if err != nil && !isExpired(ctx) { // an error caused by ctx is not about the service
 			lastErr = err
 		}
 		if outcome == Silent && alive != nil {

@@ -20,7 +20,7 @@ import (
 	"funlab.casa/omen/internal/testutil/testca"
 )
 
-// issueKeyPair issues a certificate for a name and 127.0.0.1.
+// issueKeyPair issues a certificate that is valid for name and for 127.0.0.1.
 func issueKeyPair(t *testing.T, ca *testca.CA, name string, usages ...x509.ExtKeyUsage) tls.Certificate {
 	t.Helper()
 	chain, key := ca.Issue(t, testca.Want{Name: name, IPs: []string{"127.0.0.1"}, Usages: usages})
@@ -31,7 +31,7 @@ func issueKeyPair(t *testing.T, ca *testca.CA, name string, usages ...x509.ExtKe
 	return loaded
 }
 
-// startServer starts a server with these settings and returns its address.
+// startServer starts an HTTPS server and returns its address.
 func startServer(t *testing.T, config *tls.Config, handler http.HandlerFunc) string {
 	t.Helper()
 	server := httptest.NewUnstartedServer(handler)
@@ -72,7 +72,8 @@ func keylimeHandler(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// pushModeHandler is a verifier of mode push.
+// pushModeHandler is like keylimeHandler, but responds to /version with 410, as a verifier in push
+// mode does.
 func pushModeHandler(w http.ResponseWriter, r *http.Request) {
 	if r.URL.Path == "/version" {
 		w.WriteHeader(http.StatusGone)
@@ -90,7 +91,7 @@ func TestCheckServed(t *testing.T) {
 		version           uint16
 		requireClientCert bool
 		bundle            []byte
-		want              string // "" for no error
+		want              string // substring of the expected error; "" for success
 	}{
 		"right":                         {served: good, bundle: ca.Bundle()},
 		"leaf alone":                    {served: leafOnly, bundle: ca.Bundle()},
@@ -126,8 +127,8 @@ func checkError(t *testing.T, err error, want string) {
 	}
 }
 
-// TestCheckServedFailsIfServerLacksKey is a server that shows the right certificate and
-// cannot use its key: a serial number alone would look right.
+// A server can present the right certificate without having its key. Comparing serial numbers would
+// not detect that.
 func TestCheckServedFailsIfServerLacksKey(t *testing.T) {
 	ca := testca.New(t, "book")
 	presented, other := issueKeyPair(t, ca, "verifier.test", testca.Server()...), issueKeyPair(t, ca, "x.test", testca.Server()...)
@@ -168,8 +169,8 @@ func TestCheckRejectsServerCert(t *testing.T) {
 	}
 }
 
-// TestChecksDetectServerWithoutClientAuth asks servers that look at no certificate. Where they
-// say nothing, the probe has to wait for its deadline.
+// These servers never verify client certificates. If they request one and then send nothing, the
+// probe has to wait for its deadline.
 func TestChecksDetectServerWithoutClientAuth(t *testing.T) {
 	ca := testca.New(t, "book")
 	serverCert := issueKeyPair(t, ca, "agent.test", testca.Server()...)
@@ -209,7 +210,7 @@ func TestCheckRequiresClientCert(t *testing.T) {
 		auth    tls.ClientAuthType
 		version uint16
 		served  tls.Certificate
-		want    string // "" for a refusal, which is right
+		want    string // substring of the expected error; "" if the check passes
 	}{
 		"demanded":                        {tls.RequireAndVerifyClientCert, tls.VersionTLS13, installed, ""},
 		"demanded in TLS 1.2":             {tls.RequireAndVerifyClientCert, tls.VersionTLS12, installed, ""},

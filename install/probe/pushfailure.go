@@ -14,18 +14,20 @@ import (
 )
 
 // timeoutAPI is the API version of Keylime 7.14.3, the first release that reports a silent push
-// agent as TIMEOUT. Earlier releases answer 404 to it.
+// agent as TIMEOUT. Earlier releases respond to this version with status 404.
 const timeoutAPI = "2.6"
 
-// maxFailureLookups bounds the push agents whose attestations one call of Agents looks up.
+// maxFailureLookups limits the number of push agents whose attestations are looked up in one call
+// of Agents.
 const maxFailureLookups = 100
 
-// confirmFailures corrects the verdict of push agents that read FAIL without having failed.
+// confirmFailures corrects the verdict of push agents that have the status FAIL but have not failed
+// attestation.
 //
-// Keylime 7.14.0 to 7.14.2 report FAIL both for rejected evidence and for silence, and the records
-// are identical: these releases update last_received_quote only on success. The result of the
-// agent's last attestation, in API version 3, tells the cases apart. If that result is not
-// available, the agent has timed out rather than failed.
+// Keylime 7.14.0 to 7.14.2 report FAIL both for rejected evidence and for a silent agent. The
+// records are identical, because these releases update last_received_quote only on success. The
+// result of the agent's last attestation, from API version 3, distinguishes the two cases. If that
+// result is not available, the agent counts as timed out rather than failed.
 func (c *Client) confirmFailures(ctx context.Context, agents map[string]AgentStatus, records map[string]agentRecord, now time.Time) error {
 	var failed []string
 	for id, agent := range agents {
@@ -36,7 +38,7 @@ func (c *Client) confirmFailures(ctx context.Context, agents map[string]AgentSta
 	if len(failed) == 0 {
 		return nil
 	}
-	// Recent failures come first, in case the limit is reached.
+	// Look up the most recently attested agents first, in case maxFailureLookups is reached.
 	slices.Sort(failed)
 	slices.SortStableFunc(failed, func(a, b string) int { return agents[b].LastAttested.Compare(agents[a].LastAttested) })
 	if err := c.Results(ctx, "/v"+timeoutAPI+"/agents/"+failed[0], nil); !NotFound(err) {
@@ -76,14 +78,15 @@ func (c *Client) lastEvaluation(ctx context.Context, agent string) (string, erro
 	return evaluation, err
 }
 
-// fetchEvaluation returns the index and the result of the attestation at a URL's path.
+// fetchEvaluation returns the index and the result of the attestation at urlPath.
 func (c *Client) fetchEvaluation(ctx context.Context, urlPath string) (index int, evaluation string, err error) {
 	response, err := c.get(ctx, urlPath)
 	if err != nil {
 		return 0, "", err
 	}
 	defer response.Body.Close()
-	index, _ = strconv.Atoi(path.Base(response.Header.Get("Location"))) // 0 only prevents the lookup of the previous one
+	// If the header cannot be parsed, index is 0 and the previous attestation is not looked up.
+	index, _ = strconv.Atoi(path.Base(response.Header.Get("Location")))
 	evaluation, err = readEvaluation(response.Body)
 	return index, evaluation, err
 }

@@ -14,35 +14,36 @@ import (
 	"time"
 )
 
-// maxResponseSize bounds an answer, in bytes.
+// maxResponseSize is the default limit for a response body, in bytes.
 const maxResponseSize = 1 << 20
 
-// NotFound reports an answer with status 404.
+// NotFound reports whether err is a [StatusError] with status 404.
 func NotFound(err error) bool {
 	status, ok := errors.AsType[*StatusError](err)
 	return ok && status.Status == http.StatusNotFound
 }
 
-// StatusError is an answer with another status than 200.
+// StatusError is returned for an HTTP response with an unexpected status code.
 type StatusError struct {
 	Method string
 	URL    string
 	Status int
 }
 
-// Error names the request and the status.
+// Error returns a message with the method, the URL and the status code.
 func (e *StatusError) Error() string {
 	return fmt.Sprintf("%s %s: status %d", e.Method, e.URL, e.Status)
 }
 
-// Client speaks to one service as one client certificate, or without one.
+// Client sends requests to one Keylime service, optionally with a client certificate.
 type Client struct {
 	target Target
 	http   *http.Client
 }
 
-// NewClient returns a client for t; own may be nil. With a Leaf in t the service
-// must serve it; without one it must be valid for the host name in the address.
+// NewClient returns a client for t. clientCert may be nil. If t.Leaf is set, the service must
+// present exactly that certificate. Otherwise its certificate must be valid for the host name in
+// t.Address.
 func NewClient(t Target, clientCert *tls.Certificate) (*Client, error) {
 	config, err := t.tlsConfig()
 	if err != nil {
@@ -52,7 +53,7 @@ func NewClient(t Target, clientCert *tls.Certificate) (*Client, error) {
 	return &Client{target: t, http: httpClient(config, 2*dialTimeout)}, nil
 }
 
-// httpClient follows no redirect, and uses no proxy.
+// httpClient returns a client that follows no redirects and uses no proxy.
 func httpClient(config *tls.Config, timeout time.Duration) *http.Client {
 	dial := func(ctx context.Context, _, address string) (net.Conn, error) {
 		return connect(ctx, address, dialTimeout)
@@ -64,27 +65,27 @@ func httpClient(config *tls.Config, timeout time.Duration) *http.Client {
 	}
 }
 
-// Versions is what Keylime's /version answers.
+// Versions is the response of Keylime's /version endpoint.
 type Versions struct {
-	Current   string   `json:"current_version"`    // verifier and registrar
-	One       string   `json:"supported_version"`  // agents before 0.2.9, and later
-	Supported []string `json:"supported_versions"` // verifier, registrar, agents from 0.2.9 on
+	Current   string   `json:"current_version"`    // set by the verifier and the registrar
+	One       string   `json:"supported_version"`  // set by all agents, including those before 0.2.9
+	Supported []string `json:"supported_versions"` // set by the servers, and by agents since 0.2.9
 }
 
-// Version asks for /version.
+// Version fetches the service's API versions from /version.
 func (c *Client) Version(ctx context.Context) (versions Versions, err error) {
 	err = c.Results(ctx, "/version", &versions)
 	return versions, err
 }
 
-// Results asks for path and decodes the "results" of the answer into into,
-// which may be nil. Any status but 200 is a StatusError.
+// Results sends a GET request for path, and decodes the "results" member of the response into out,
+// which may be nil. Any status other than 200 results in a [StatusError].
 func (c *Client) Results(ctx context.Context, path string, out any) error {
 	err := doJSON(ctx, c.http, http.MethodGet, "https://"+c.target.Address+path, out)
 	return c.target.wrapIfWrongLeaf(err)
 }
 
-// PlainVersion asks an agent without TLS, the state before mTLS is switched on.
+// PlainVersion fetches /version over plain HTTP, from an agent that does not use mTLS yet.
 func PlainVersion(ctx context.Context, address string) (versions Versions, err error) {
 	err = doJSON(ctx, httpClient(nil, 5*time.Second), http.MethodGet, "http://"+address+"/version", &versions)
 	return versions, err
@@ -121,5 +122,5 @@ func doJSON(ctx context.Context, client *http.Client, method, url string, out an
 	return nil
 }
 
-// Known reports that the answer said something about versions.
+// Known reports whether the response listed any supported version.
 func (v Versions) Known() bool { return v.One != "" || len(v.Supported) > 0 }

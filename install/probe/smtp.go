@@ -11,11 +11,12 @@ import (
 	"strings"
 )
 
-// maxReplyLines is how long an answer may be; each line has at most the 4096 bytes of a reader.
+// maxReplyLines limits the lines in one SMTP reply. Each line is limited to the 4096 bytes of the
+// bufio.Reader.
 const maxReplyLines = 100
 
-// negotiateSMTP asks for STARTTLS (RFC 3207), under this host's address: some servers refuse a
-// name without a dot.
+// negotiateSMTP performs the STARTTLS exchange (RFC 3207). It sends this host's IP address in EHLO,
+// because some servers reject a host name without a dot.
 func negotiateSMTP(conn net.Conn) error {
 	host, _, err := net.SplitHostPort(conn.LocalAddr().String())
 	if err != nil {
@@ -46,7 +47,8 @@ func startTLS(conn io.ReadWriter, hello string) error {
 	return nil
 }
 
-// readReply reads lines with this code, up to the last one (RFC 5321, section 4.2).
+// readReply reads an SMTP reply of one or more lines, and checks that each line has the given code
+// (RFC 5321, section 4.2).
 func readReply(r *bufio.Reader, code string) error {
 	for range maxReplyLines {
 		line, err := r.ReadSlice('\n')

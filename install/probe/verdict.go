@@ -23,7 +23,7 @@ const (
 	VerdictGivenUp     Verdict = "given-up"    // pull mode: not polled again until it is reactivated
 	VerdictTimedOut    Verdict = "timed-out"   // push mode: the agent has stopped sending evidence
 	VerdictTerminating Verdict = "terminating" // the verifier is deleting the agent
-	VerdictUnknown     Verdict = "unknown"     // a state that Keylime 7.14 does not have
+	VerdictUnknown     Verdict = "unknown"     // a state that Keylime 7.14 does not define
 )
 
 // AgentStatus is a verifier's record of an agent.
@@ -32,15 +32,15 @@ type AgentStatus struct {
 	// Reason explains the verdict in one printable line. It is always set for VerdictFailed.
 	Reason string
 
-	Push bool   // the agent pushes its evidence, and has neither IP nor Port
+	Push bool   // whether the agent pushes its evidence, and so has no IP or Port
 	IP   string // address or host name, as given to the verifier; not validated
 	Port int
 
 	Count        int       // successful attestations since the agent was added
-	LastAttested time.Time // by the verifier's clock; zero if never
+	LastAttested time.Time // time on the verifier's clock; zero if never attested
 
-	TPMPolicy        string // JSON
-	Metadata         string // JSON
+	TPMPolicy        string // the TPM policy, as JSON
+	Metadata         string // the agent's metadata, as JSON
 	V                string // the verifier's share of the payload key; a secret
 	HasRuntimePolicy bool
 	HasBootPolicy    bool
@@ -56,7 +56,7 @@ func (a AgentStatus) String() string {
 	return fmt.Sprintf("%s (%s)", a.Verdict, a.Reason)
 }
 
-// maxEventLength bounds the name of an event in a reason, in bytes.
+// maxEventLength limits the name of an event in a reason, in bytes.
 const maxEventLength = 120
 
 // agentRecord is an agent in a response of the verifier's API version 2.
@@ -76,17 +76,19 @@ type agentRecord struct {
 	SigningAlgs      []string        `json:"accept_tpm_signing_algs"`
 }
 
-// newAgentRecord returns a record to decode into. A null operational_state leaves its State.
+// newAgentRecord returns a record to decode into. Its State remains statePush if operational_state
+// is null.
 func newAgentRecord() agentRecord {
 	return agentRecord{Attestation: Attestation{State: statePush}}
 }
 
-// isPush applies the rule of Keylime's is_push_mode_agent.
+// isPush reports whether the record describes a push agent, by the same rule as Keylime's
+// is_push_mode_agent.
 func (r agentRecord) isPush() bool {
 	return r.State == statePush || string(r.IP) == "null" && string(r.Port) == "null"
 }
 
-// status evaluates the record at the verifier's time now.
+// status evaluates the record. now is the current time on the verifier's clock.
 func (r agentRecord) status(now time.Time) AgentStatus {
 	status := AgentStatus{
 		Push: r.isPush(), IP: rawText(r.IP), Count: r.Count,
@@ -94,7 +96,7 @@ func (r agentRecord) status(now time.Time) AgentStatus {
 		HasRuntimePolicy: r.HasRuntimePolicy != 0, HasBootPolicy: r.HasBootPolicy != 0,
 		HashAlgs: r.HashAlgs, EncryptionAlgs: r.EncryptionAlgs, SigningAlgs: r.SigningAlgs,
 	}
-	_ = json.Unmarshal(r.Port, &status.Port) // anything but a number leaves 0
+	_ = json.Unmarshal(r.Port, &status.Port) // the port stays 0 unless the value is a number
 	if r.Last > 0 {
 		status.LastAttested = time.Unix(r.Last, 0)
 	}
@@ -120,8 +122,9 @@ func rawText(raw json.RawMessage) string {
 	return text
 }
 
-// pullVerdict uses operational_state: attestation_status is PASS during retries, and FAIL for an
-// agent that is only unreachable.
+// pullVerdict derives the verdict of a pull agent from operational_state. It ignores
+// attestation_status, which is PASS during retries and FAIL for an agent that is merely
+// unreachable.
 func (a Attestation) pullVerdict(now time.Time) (Verdict, string) {
 	switch a.State {
 	case stateRegistered, stateStart, stateSaved:
@@ -132,11 +135,12 @@ func (a Attestation) pullVerdict(now time.Time) (Verdict, string) {
 		return VerdictRetrying, "the verifier cannot reach the agent"
 	case stateInvalidQuote:
 		return VerdictFailed, a.withEvent("invalid quote")
-	case stateTenantFailed: // the tenant records no event
+	case stateTenantFailed: // Keylime records no event for this state
 		return VerdictFailed, "tenant quote failed"
 	case stateFailed:
-		// A rejected quote leads to stateInvalidQuote. Keylime keeps the first event of the highest
-		// severity, so any but an internal event here is left from before a reactivation.
+		// A rejected quote leads to stateInvalidQuote instead. Keylime keeps the first event of the
+		// highest severity, so in this state any non-internal event is left over from before a
+		// reactivation.
 		if strings.HasPrefix(a.Event, "internal.") && !a.GivenUp() {
 			return VerdictFailed, a.withEvent("attestation failed")
 		}
@@ -149,9 +153,10 @@ func (a Attestation) pullVerdict(now time.Time) (Verdict, string) {
 // backoff, and six requests that time out after a minute each.
 const maxRetryTime = 10 * time.Minute
 
-// reactivatedVerdict is pullVerdict for an agent that has failed or was given up before. Keylime
-// stores a failure only if it is more severe than the stored one, which a reactivation keeps. So
-// after a second failure the verifier stops polling, but leaves the state active.
+// reactivatedVerdict is like pullVerdict, for an agent that was reactivated after a failure.
+// Keylime stores a failure only if it is more severe than the stored failure, which a reactivation
+// does not clear. After a second failure, the verifier therefore stops polling but still reports an
+// active state.
 func (r agentRecord) reactivatedVerdict(now time.Time) (Verdict, string) {
 	switch {
 	case r.LastReceived > r.Last:
@@ -162,8 +167,8 @@ func (r agentRecord) reactivatedVerdict(now time.Time) (Verdict, string) {
 	return r.pullVerdict(now)
 }
 
-// pushVerdict uses attestation_status, as Keylime 7.14.3 defines it. See Client.confirmFailures for
-// earlier releases.
+// pushVerdict derives the verdict of a push agent from attestation_status, as defined by Keylime
+// 7.14.3. See Client.confirmFailures for earlier releases.
 func (a Attestation) pushVerdict(now time.Time) (Verdict, string) {
 	switch a.Status {
 	case "PASS": // a verifier before 7.14.3 loses its timeouts when it restarts
@@ -183,7 +188,8 @@ const (
 	reasonUnreachable = "the verifier could not reach the agent"
 )
 
-// staleMargin is added to twice the verifier's own limit, which a verifier under load exceeds.
+// staleMargin is added to twice the verifier's maximum interval before an attestation counts as
+// stale, because a verifier under load exceeds its own interval.
 const staleMargin = time.Minute
 
 // verdictByAge returns VerdictAttested if the last successful attestation is recent, and ifStale if
@@ -199,7 +205,7 @@ func (a Attestation) verdictByAge(now time.Time, ifStale Verdict) (Verdict, stri
 	return VerdictAttested, ""
 }
 
-// withEvent appends the verifier's last event, if there is one, to a reason.
+// withEvent appends the verifier's last event, if any, to reason.
 func (a Attestation) withEvent(reason string) string {
 	if event := termsafe.Short(a.Event, maxEventLength); event != "" {
 		return reason + ", " + event

@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package record holds what is written down of an installation, and how: the
-// [Journal] of one that is not proven yet, by which the next process can take it
-// back, and what was [Found] on the host before the first one.
+// Package record defines, reads and writes the state files of an installation. Start with the two
+// types in schema.go. [Journal] describes an installation that has not been verified yet, so that a
+// later process can roll it back. [Original] describes the host before the first installation.
 //
-// A record is one small file of JSON that root alone can write. It is written in one
-// step and durably, and refused when it is not ours, not whole, or says what no
-// version of ours has written: a record is read by root, and must not lead anywhere.
+// A record is a small JSON file that only root can write. [Write] replaces it atomically and
+// durably. Because root acts on the names and paths in a record, [Read] rejects a record that other
+// users could have written, that is truncated, or that has values that omen-agent never writes.
 //
-// The package never acts on what a record says, and never holds a key: of
-// configuration only what stood there before.
+// The package never acts on a record's content. Records never contain keys, and of configuration
+// files they contain only the previous content.
 package record
 
 import (
@@ -30,38 +30,39 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// None is the number of no generation.
+// None is the generation number that means "no generation".
 const None = -1
 
-// Bounds of what is written down of an installation.
+// Limits on the content of a record.
 const (
-	MaxSize       = 1 << 20 // bytes
+	MaxSize       = 1 << 20 // size of a record, in bytes
 	MaxNumber     = 999999
-	MaxFiles      = 256 // of a set, its manifest not counted
-	MaxEntries    = 64  // of each list in a record
+	MaxFiles      = 256 // files in a set, not counting its manifest
+	MaxEntries    = 64  // entries in each list of a record
 	maxPathLength = 4096
 )
 
-// namePattern is what a record may name a service or component by.
+// namePattern matches valid names of services and components.
 var namePattern = regexp.MustCompile(`^[a-z0-9][a-z0-9_-]{0,62}$`)
 
-// IsName reports that name can be that of a service or component.
+// IsName reports whether name is a valid name for a service or component.
 func IsName(name string) bool { return namePattern.MatchString(name) }
 
-// IsFileName reports that name can be that of a file in a folder.
+// IsFileName reports whether name is a valid file name without a directory part.
 func IsFileName(name string) bool {
 	return name != "" && name != "." && name != ".." && len(name) <= 255 && !strings.ContainsAny(name, "/\x00")
 }
 
-// isGenerationNumber reports that n can be the number of a generation, or of none.
+// isGenerationNumber reports whether n is a valid generation number or None.
 func isGenerationNumber(n int) bool { return n >= None && n <= MaxNumber }
 
 func validOwnership(mode uint32, uid, gid int) bool { return mode <= 0o7777 && uid >= 0 && gid >= 0 }
 
-// A Record is written down beside or in a generation. Check refuses what we never write.
+// A Record is a JSON state file that is stored in or next to a generation. Its Check method returns
+// an error for values that omen-agent never writes.
 type Record interface{ Check() error }
 
-// Write writes a record, for root only, in one step and durably.
+// Write atomically and durably writes a record with mode 0600.
 func Write(dir *safefs.Dir, name string, r Record) error {
 	data, err := Encode(r)
 	if err != nil {
@@ -73,12 +74,12 @@ func Write(dir *safefs.Dir, name string, r Record) error {
 	return dir.Sync()
 }
 
-// File is a record as a file, for root only.
+// File returns a file with the given content and the owner and mode of a record.
 func File(name string, data []byte) safefs.File {
 	return safefs.File{Name: name, Mode: 0o600, UID: os.Geteuid(), GID: os.Getegid(), Content: data}
 }
 
-// Encode writes a record as text that Read will take.
+// Encode encodes a record as JSON. It fails if the result is too large for [Read].
 func Encode(r Record) ([]byte, error) {
 	data, err := json.MarshalIndent(r, "", " ")
 	if err == nil && len(data) >= MaxSize {
@@ -87,7 +88,8 @@ func Encode(r Record) ([]byte, error) {
 	return append(data, '\n'), err
 }
 
-// Read reads a record that is ours and whole; a missing one is fs.ErrNotExist.
+// Read reads and validates a record. The file must be owned by the current user and must not be
+// writable by other users. If the file is missing, the error wraps [fs.ErrNotExist].
 func Read(dir *safefs.Dir, name string, r Record) error {
 	f, err := dir.Read(name, MaxSize)
 	if err != nil {
@@ -103,11 +105,12 @@ func Read(dir *safefs.Dir, name string, r Record) error {
 	return err
 }
 
-// ErrNewer means that the record of the original files has a later format. Unlike a corrupt record it
-// stays in place, because only that record says how to restore them.
+// ErrNewer means that the [Original] record has a newer format. Unlike a corrupt record, it is not
+// moved aside, because it is the only description of how to restore the original files.
 var ErrNewer = errors.New("written by a newer omen-agent")
 
-// parseVersion returns the version of a record of any format, or 0.
+// parseVersion returns the version field of a record in any format, or 0 if the record cannot be
+// parsed.
 func parseVersion(data []byte) int {
 	var header struct {
 		Version int `json:"version"`
@@ -118,7 +121,7 @@ func parseVersion(data []byte) int {
 	return header.Version
 }
 
-// Decode reads one record and nothing behind it, without a field that it does not have.
+// Decode parses and validates a record. It rejects unknown fields and trailing data.
 func Decode(data []byte, r Record) error {
 	d := json.NewDecoder(bytes.NewReader(data))
 	d.DisallowUnknownFields()
@@ -131,8 +134,9 @@ func Decode(data []byte, r Record) error {
 	return r.Check()
 }
 
-// Recall reads a record and reports whether it is there. A corrupt one is renamed to NAME.bad
-// and logged: it must not stop a renewal. An error is the disk's, or ErrNewer.
+// Load reads a record and reports whether it exists. A corrupt record must not block renewals, so
+// Load renames it to NAME.bad, logs a warning and sets corrupt. The only errors are failures to
+// read the file and [ErrNewer].
 func Recall(dir *safefs.Dir, name string, r Record, log *slog.Logger) (exists, corrupt bool, err error) {
 	cause := Read(dir, name, r)
 	if cause == nil || errors.Is(cause, fs.ErrNotExist) {
@@ -141,20 +145,21 @@ func Recall(dir *safefs.Dir, name string, r Record, log *slog.Logger) (exists, c
 	if Unreadable(cause) || errors.Is(cause, ErrNewer) {
 		return false, false, cause
 	}
-	_ = dir.Remove(name + ".bad") // if it stays, MoveAside picks another name
+	_ = dir.Remove(name + ".bad") // if this fails, MoveAside picks another name
 	movedTo, moveErr := dir.MoveAside(name, dir, name)
 	log.Warn("corrupt state file moved", "path", cmp.Or(movedTo, dir.Path()+"/"+name), "cause", cause, "error", moveErr)
 	return false, true, nil
 }
 
-// Unreadable reports whether a read failed for a reason that says nothing about the file, such as an
-// I/O error or missing permissions. It is false for a file that is missing, corrupt or of the wrong type.
+// Unreadable reports whether a read failed for a reason that is unrelated to the file's content,
+// such as an I/O error or missing permissions. It is false for a file that is missing, corrupt or
+// of the wrong type.
 func Unreadable(err error) bool {
 	errno, ok := errors.AsType[syscall.Errno](err)
 	return ok && errno != syscall.ENOENT && errno != syscall.ELOOP && errno != syscall.EISDIR && errno != syscall.ENXIO
 }
 
-// Forget removes a record, durably.
+// Remove durably removes a record.
 func Forget(dir *safefs.Dir, name string) error {
 	if err := dir.Remove(name); err != nil {
 		return err

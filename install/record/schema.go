@@ -15,52 +15,57 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// The journal, beside the generations.
+// The file name and format version of the install journal, which is stored next to the generations.
 const (
 	JournalName    = "journal"
 	JournalVersion = 1
 )
 
-// Journal is written before an installation switches anything, and removed when the new set is
-// proven or everything is as before. A journal that is there tells of an interrupted one: only
-// From is proven, and its services may have something else in memory.
+// Journal is written before an installation switches anything. It is removed once the new
+// generation is verified or the rollback is complete. A leftover journal therefore indicates an
+// interrupted installation: only From is verified, and the listed services may have loaded other
+// files.
 type Journal struct {
-	Version  int               `json:"version"`
-	From     int               `json:"from"`    // the proven set, -1 for none
-	To       int               `json:"to"`      // the set to be proven
-	Adopted  int               `json:"adopted"` // the copy of the folder that the link replaces, -1 for none
+	Version int `json:"version"`
+	From    int `json:"from"` // last verified generation, or None
+	To      int `json:"to"`   // generation being installed
+	// Adopted is the generation that holds a copy of the directory that the symlink replaces, or
+	// None. This version always writes None.
+	Adopted  int               `json:"adopted"`
 	LinkMade bool              `json:"link_made"`
-	Written  []keylime.Written `json:"written"`  // the way back to the configuration that goes with From
-	Outputs  []Link            `json:"outputs"`  // links made
-	Services []string          `json:"services"` // by profile
+	Written  []keylime.Written `json:"written"`  // changes to undo to restore the configuration of From
+	Outputs  []Link            `json:"outputs"`  // symlinks that the installation creates
+	Services []string          `json:"services"` // profile names of the affected services
 	Reload   *Reload           `json:"reload,omitempty"`
 }
 
-// Reload is a command that had not ended yet when its installation gave way to others. When it
-// has ended, the installation, or the way back from it, is finished.
+// Reload describes a reload command that was still running when its installation released the lock.
+// After the command has exited, the agent finishes the installation or its rollback.
 type Reload struct {
 	Command string    `json:"command"`
 	Began   time.Time `json:"began"`
-	Was     int       `json:"was"`   // the set that was current, -1 for none
-	Fresh   bool      `json:"fresh"` // the set to be proven was not there before
+	Was     int       `json:"was"`   // generation that was current before, or None
+	Fresh   bool      `json:"fresh"` // whether the generation being installed is newly written
 	Before  Before    `json:"before"`
 }
 
-// Before is how the service was before anything changed.
+// ServiceState is the state of a service before the installation changed anything. Silent is true
+// if the service was not listening, and Served is true if it presented the installed certificate.
 type Before struct {
 	Activity string `json:"activity,omitempty"`
 	Silent   bool   `json:"silent,omitempty"`
 	Served   bool   `json:"served,omitempty"`
-	Leaf     []byte `json:"leaf,omitempty"` // that it showed, DER
+	Leaf     []byte `json:"leaf,omitempty"` // DER certificate that the service presented
 }
 
-// Link is a link at a configured path, to a file of the current set.
+// Link is a symlink from a configured path to a file of the current set.
 type Link struct {
 	Path   string `json:"path"`
 	Target string `json:"target"`
 }
 
-// Check refuses what no installation of ours can have begun.
+// Check returns an error if the journal has an unknown version or values that omen-agent never
+// writes.
 func (j *Journal) Check() error {
 	switch {
 	case j.Version != JournalVersion:
@@ -81,7 +86,8 @@ func (j *Journal) Check() error {
 	return checkLinks(j.Outputs)
 }
 
-// checkChange refuses what leads out of the configuration's directory, or has odd rights.
+// checkChange returns an error if a change refers to a path outside of the configuration directory,
+// or has an invalid mode or owner.
 func checkChange(w keylime.Written) error {
 	if !IsName(w.Component) || len(w.Places) > MaxEntries {
 		return fmt.Errorf("record has an invalid component %q", w.Component)
@@ -111,7 +117,8 @@ func checkLinks(links []Link) error {
 	return nil
 }
 
-// WayBack is what it takes to undo changes: not what they write.
+// ForRollback returns a copy of changes without the new file contents, which a rollback does not
+// need.
 func WayBack(changes []keylime.Written) []keylime.Written {
 	var stripped []keylime.Written
 	for _, w := range changes {
@@ -128,8 +135,9 @@ func WayBack(changes []keylime.Written) []keylime.Written {
 	return stripped
 }
 
-// Unsettled reports that the configuration, or links, may be in the middle of a
-// change: half a folder, a drop-in without its record.
+// MayBePartlyApplied reports whether the interrupted installation may have left the configuration
+// or the symlinks partly changed, such as an incomplete directory or a drop-in without its undo
+// record. It returns false if j is nil.
 func (j *Journal) Unsettled() bool {
 	if j == nil {
 		return false
@@ -138,29 +146,31 @@ func (j *Journal) Unsettled() bool {
 	return changesConfig || len(j.Outputs) > 0 || j.From == None
 }
 
-// The record of what was found, beside the generations.
+// The file name and format version of the [Original] record, which is stored next to the
+// generations.
 const (
 	FoundName    = "found"
 	FoundVersion = 1
 )
 
-// ErrMoved means that a set is installed at another folder than is configured.
+// ErrMoved means that the configured directory of a set differs from the directory it is installed
+// in.
 var ErrMoved = errors.New("the folder of an installed set cannot change")
 
-// Found is how the host was before our first installation: what Uninstall puts
-// back. It is kept as long as anything of ours is installed.
+// Original describes the state of the host before the first installation, which an uninstallation
+// restores. The record is kept for as long as the set is installed.
 type Found struct {
 	Version  int       `json:"version"`
-	At       string    `json:"at,omitempty"`        // where the link is
-	Folder   *Folder   `json:"folder,omitempty"`    // nil: nothing stood where the link is
-	MadeRoom bool      `json:"made_room,omitempty"` // nor was there a directory for it
+	At       string    `json:"at,omitempty"`        // path at which the set is installed
+	Folder   *Folder   `json:"folder,omitempty"`    // original directory at that path, or nil
+	MadeRoom bool      `json:"made_room,omitempty"` // whether omen-agent created the parent directory
 	DropIns  []DropIn  `json:"drop_ins"`
 	Outputs  []Link    `json:"outputs"`
 	Services []Service `json:"services"`
 }
 
-// Folder is the original folder. Its files are in a
-// generation, whose modes may be stricter.
+// OriginalDir describes the directory that existed before the first installation. The content of
+// its files is stored in a generation, possibly with stricter modes.
 type Folder struct {
 	Generation int          `json:"generation"`
 	Mode       uint32       `json:"mode"`
@@ -169,7 +179,7 @@ type Folder struct {
 	Files      []FolderFile `json:"files"`
 }
 
-// FolderFile is a file of that folder, as it was.
+// OriginalFile records the mode and owner of a file in the original directory.
 type FolderFile struct {
 	Name string `json:"name"`
 	Mode uint32 `json:"mode"`
@@ -177,19 +187,22 @@ type FolderFile struct {
 	GID  int    `json:"gid"`
 }
 
-// DropIn is what stood under the name of our drop-in; nil is nothing.
+// DropIn records the file that originally existed under the name of a managed drop-in. File is nil
+// if there was no such file.
 type DropIn struct {
 	Component string         `json:"component"`
 	File      *keylime.Entry `json:"file,omitempty"`
 }
 
-// Service is one that was met, and whether it ran then.
+// Service records whether a service was running when omen-agent first installed a certificate for
+// it.
 type Service struct {
 	Profile string `json:"profile"`
 	Ran     bool   `json:"ran"`
 }
 
-// Check refuses what would lead anywhere but to what we found.
+// Check returns an error if the record has an unknown version, or invalid paths, names, modes or
+// owners.
 func (f *Found) Check() error {
 	if f.Version != FoundVersion {
 		return fmt.Errorf("record of version %d", f.Version)
@@ -229,7 +242,7 @@ func (f *Folder) check() error {
 	return nil
 }
 
-// AsFound gives a file of the folder the mode and owner that it had.
+// WithOriginalOwnership returns file with the mode and owner that it had in the original directory.
 func (f *Folder) AsFound(file safefs.File) safefs.File {
 	if i := slices.IndexFunc(f.Files, func(w FolderFile) bool { return w.Name == file.Name }); i >= 0 {
 		file.Mode, file.UID, file.GID = f.Files[i].Mode, f.Files[i].UID, f.Files[i].GID
@@ -237,7 +250,7 @@ func (f *Folder) AsFound(file safefs.File) safefs.File {
 	return file
 }
 
-// ByHand returns the number of the generation with the original files, or None.
+// Generation returns the number of the generation that holds the original files, or None.
 func (f *Found) ByHand() int {
 	if f == nil || f.Folder == nil {
 		return None
@@ -245,7 +258,8 @@ func (f *Found) ByHand() int {
 	return f.Folder.Generation
 }
 
-// DropIn is what stood under the name of our drop-in; known: it was written down.
+// DropIn returns the file that originally existed under the name of the component's drop-in, or nil
+// if there was no such file. recorded is false if the record has no entry for the component.
 func (f *Found) DropIn(component string) (file *keylime.Entry, recorded bool) {
 	if f == nil {
 		return nil, false
@@ -257,8 +271,9 @@ func (f *Found) DropIn(component string) (file *keylime.Entry, recorded bool) {
 	return f.DropIns[i].File, true
 }
 
-// Moved refuses another folder than the link is at: what stood there would be put
-// back in the wrong place, and a link would stay behind that leads nowhere.
+// CheckPath returns [ErrMoved] if dir differs from the path at which the set is installed. An
+// uninstallation would otherwise restore the original files to the wrong path and leave a dangling
+// symlink.
 func (f *Found) Moved(dir string) error {
 	if f == nil || f.At == "" || f.At == dir {
 		return nil
@@ -266,7 +281,8 @@ func (f *Found) Moved(dir string) error {
 	return errhint.Errorf("go back to folder = \""+f.At+"\", then omen-agent uninstall; after that change it", "this set is installed at %s, not at %s: %w", f.At, dir, ErrMoved)
 }
 
-// Describe is the record of a folder whose files are in a generation.
+// DescribeDir returns the record of an original directory whose files were copied into the given
+// generation.
 func Describe(number int, info safefs.Info, files []safefs.File) *Folder {
 	dir := &Folder{Generation: number, Mode: info.Mode, UID: info.UID, GID: info.GID}
 	for _, f := range files {
@@ -275,8 +291,8 @@ func Describe(number int, info safefs.Info, files []safefs.File) *Folder {
 	return dir
 }
 
-// Continues merges the journal of an interrupted change into j. A rollback then returns to where
-// that change began, since it is unknown how much of it was undone.
+// Merge merges the journal of an interrupted installation into j. A rollback then returns to the
+// state before that installation, because it is unknown how much of it was undone.
 func (j *Journal) Continues(interrupted *Journal) {
 	j.LinkMade = j.LinkMade || interrupted.LinkMade
 	j.Written = mergeChanges(interrupted.Written, j.Written)
@@ -284,7 +300,8 @@ func (j *Journal) Continues(interrupted *Journal) {
 	j.Services = union(interrupted.Services, j.Services)
 }
 
-// mergeChanges adds what later changes first touched to earlier ones.
+// mergeChanges combines two lists of changes. For an entry that both lists change, it keeps the
+// earlier change, which holds the older content.
 func mergeChanges(earlier, later []keylime.Written) []keylime.Written {
 	merged := slices.Clone(earlier)
 	for _, w := range later {
@@ -305,7 +322,7 @@ func mergeChanges(earlier, later []keylime.Written) []keylime.Written {
 	return merged
 }
 
-// union lists everything once.
+// union returns the elements of a, followed by the elements of b that are not in a.
 func union[T comparable](a, b []T) []T {
 	return append(slices.Clone(a), slices.DeleteFunc(slices.Clone(b), func(item T) bool { return slices.Contains(a, item) })...)
 }

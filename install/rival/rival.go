@@ -14,20 +14,21 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// Rival is one thing that touches the certificates.
+// Rival is a conflicting job, such as a cron job or timer, that also writes the certificates.
 type Rival = conflict.Rival
 
-// Search says where to look for it.
+// Search configures where to look for conflicting jobs.
 type Search = conflict.Search
 
-// Token is a secret that lies in the files of one.
+// Token is a secret that was found in the files of a conflicting job.
 type Token = conflict.Token
 
-// ErrActive means that something else touches the same certificates, and is switched on.
+// ErrActive means that an enabled job also writes the same certificates.
 var ErrActive = errors.New("something else renews certificates here")
 
-// Refusal is ErrActive with every active rival and how to switch it off, nil for none.
-// omen-agent itself does not stop because of one.
+// Refusal returns an error that wraps ErrActive and lists the active jobs, with a hint on how to
+// disable them. It returns nil if no job is active. omen-agent itself does not stop because of a
+// conflicting job.
 func Refusal(jobs []Rival) error {
 	var descriptions, hints []string
 	for _, r := range jobs {

@@ -19,21 +19,23 @@ import (
 	"funlab.casa/omen/install/unitfile"
 )
 
-// AlarmCommand is a command that tells somebody of an alarm. It runs as a reload command does: as
-// root, without a shell, outside our environment and sandbox. Unlike one, it is ended if it hangs.
+// AlarmCommand is a command that notifies the operator of an alarm. Like a reload command, it runs
+// as root, without a shell, and outside of the agent's environment and sandbox. Unlike a reload
+// command, it is killed if it runs longer than Patience.
 type AlarmCommand struct {
-	Words    []string // Words[0] is absolute
-	Env      []string // NAME=value, besides what every command gets
+	Words    []string // argv; Words[0] must be an absolute path
+	Env      []string // NAME=value pairs to add to the default environment
 	Patience time.Duration
 }
 
-// Check refuses a command that is not the full path of an executable file.
+// Check returns an error unless the command starts with the absolute path of an executable file.
 func (c AlarmCommand) Check() error { return checkProgram("command", c.Words) }
 
-// Run runs the command and waits for its end. What it leaves behind keeps running, since that may
-// be delivering a mail. If ctx ends first, the command is not waited for.
+// Run runs the command and waits for it to exit. Background processes that the command started keep
+// running, because they may be delivering mail. If ctx is done first, Run returns without waiting.
 func (c AlarmCommand) Run(ctx context.Context, root string) error {
-	f := runFile(runPath(root, "alarm", []string{rand.Text()})) // doctor may run it at the same time
+	// The path is random because "omen-agent doctor" may run the same command concurrently.
+	f := runFile(runPath(root, "alarm", []string{rand.Text()}))
 	if err := cmp.Or(c.Check(), ctx.Err()); err != nil {
 		return err
 	}
@@ -56,7 +58,7 @@ func (c AlarmCommand) Run(ctx context.Context, root string) error {
 	return nil
 }
 
-// runChild is for hosts without systemd.
+// runChild runs the command as a child process, on hosts without systemd.
 func (c AlarmCommand) runChild(ctx context.Context, log *os.File) error {
 	command := detachedCommand(c.Words, rootAccount(), log)
 	command.Env = append(command.Env, c.Env...)
@@ -93,7 +95,8 @@ func (c AlarmCommand) runUnit(ctx context.Context, log *os.File) error {
 	})
 }
 
-// unitProperties are those of a reload command, with a time limit for the case that we end first.
+// unitProperties returns the properties of the command's transient unit. They are those of a reload
+// command, plus a timeout that applies if the agent exits first.
 func (c AlarmCommand) unitProperties(log *os.File) []dbus.Property {
 	overrides := []dbus.Property{
 		dbus.PropDescription("Alarm of " + unitfile.Agent + ": " + c.Words[0]),
@@ -105,14 +108,14 @@ func (c AlarmCommand) unitProperties(log *os.File) []dbus.Property {
 	}), overrides...)
 }
 
-// await asks for the state of the command until it has ended, and kills it when its time is over.
+// await polls state until the command has exited. It calls kill if the command exceeds its timeout.
 func (c AlarmCommand) await(ctx context.Context, log *os.File, kill func(), state func() (ended bool, err error)) error {
 	for began, pause := time.Now(), time.Millisecond; ; pause = min(2*pause, time.Second/4) {
 		if ended, err := state(); ended || err != nil {
 			return err
 		}
 		if info, err := log.Stat(); err == nil && info.Size() > maxLogSize {
-			_ = log.Truncate(0) // it is in memory, and only its end is shown
+			_ = log.Truncate(0) // the log is on a tmpfs, and only its tail is reported
 		}
 		if time.Since(began) > c.Patience {
 			kill()

@@ -13,7 +13,8 @@ import (
 	"time"
 )
 
-// runAlarmScript runs a script whose $0 is a file to write to, and returns that file's text.
+// runAlarmScript runs a shell script as an alarm command. The script's $0 is an output file, whose
+// content is returned.
 func runAlarmScript(ctx context.Context, t *testing.T, timeout time.Duration, script string) (string, error) {
 	t.Helper()
 	root := t.TempDir()
@@ -43,7 +44,8 @@ func TestAlarmCommandRun(t *testing.T) {
 
 func TestAlarmCommandIsKilledAfterTimeout(t *testing.T) {
 	var child string
-	for timeout := 100 * time.Millisecond; child == ""; timeout *= 2 { // until it had the time to start one
+	// Increase the timeout until the script has had time to start its child.
+	for timeout := 100 * time.Millisecond; child == ""; timeout *= 2 {
 		var err error
 		if child, err = runAlarmScript(t.Context(), t, timeout, `sleep 600 & echo $! >$0; wait`); err == nil || !strings.Contains(err.Error(), "killed after") {
 			t.Fatal(err)

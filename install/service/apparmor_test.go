@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// TestFindAppArmorProfile reads the headings of profiles as distributions write them.
+// TestFindAppArmorProfile uses the styles of profile header that distributions ship.
 func TestFindAppArmorProfile(t *testing.T) {
 	dir := t.TempDir()
 	for name, text := range map[string]string{

@@ -21,8 +21,9 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// ReadAs reads a small regular file below root with the user and groups of an account, and without
-// capabilities (setfsuid(2)). Links stay inside root. An unprivileged caller reads as itself.
+// ReadAs reads a small regular file below root with the UID and groups of an account. It uses
+// setfsuid(2), which also drops the file system capabilities. Symlinks cannot escape root. An
+// unprivileged caller reads the file as itself.
 func ReadAs(root string, acct account.Account, name string, limit int64) ([]byte, error) {
 	var content []byte
 	err := openAs(root, acct, "", name, readFlags, func(file *os.File) error {
@@ -52,18 +53,19 @@ func checkExecutable(root string, acct account.Account, name string) error {
 	return nil
 }
 
-// DeniedError says that AppArmor keeps a file from a service, whatever its mode says.
+// DeniedError is returned if an AppArmor profile denies a service access to a file, regardless of
+// the file's mode.
 type DeniedError struct{ Profile, Path string }
 
 func (e *DeniedError) Error() string {
 	return fmt.Sprintf("AppArmor's profile %s denies it %s", e.Profile, e.Path)
 }
 
-// errChangeProfile means that this process may not take a profile.
+// errChangeProfile means that this process is not allowed to switch to an AppArmor profile.
 var errChangeProfile = errors.New("cannot be confined by the profile")
 
-// CheckProfile opens a file or folder as an account within a profile of AppArmor. A denial is a
-// [DeniedError]; where this process may not take the profile, there is none.
+// CheckProfile opens a file or directory as an account, confined by an AppArmor profile. It returns
+// a [DeniedError] if access is denied. It returns nil if this process cannot switch to the profile.
 func CheckProfile(root string, acct account.Account, profile, name string) error {
 	if profile == "" || os.Geteuid() != 0 {
 		return nil
@@ -78,8 +80,9 @@ func CheckProfile(root string, acct account.Account, profile, name string) error
 	return err
 }
 
-// openAs opens a path below root as an account, and within an AppArmor profile if one is given, and
-// calls use. The account needs no access to root itself.
+// openAs opens a path below root as an account, and calls use with the file. If profile is not
+// empty, the open is also confined by that AppArmor profile. The account does not need access to
+// the root directory itself.
 func openAs(root string, acct account.Account, profile, name string, flags int, use func(*os.File) error) error {
 	base, err := unix.Open(root, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -104,11 +107,12 @@ func openAs(root string, acct account.Account, profile, name string, flags int, 
 	return runInDisposableThread(func() error { return setFSCredentials(acct) }, open)
 }
 
-// runInDisposableThread calls change and then do in a thread that ends afterwards, and the change with it.
+// runInDisposableThread calls setup and then fn on a dedicated OS thread. The thread exits
+// afterwards, so the credentials or labels that setup changes do not leak to other goroutines.
 func runInDisposableThread(setup, fn func() error) error {
 	done := make(chan error, 1)
 	go func() {
-		runtime.LockOSThread() // never unlocked
+		runtime.LockOSThread() // never unlocked, so the thread exits with the goroutine
 		err := setup()
 		if err == nil {
 			err = fn()
@@ -118,7 +122,8 @@ func runInDisposableThread(setup, fn func() error) error {
 	return <-done
 }
 
-// setFSCredentials makes the calling thread, and no other, this account for files.
+// setFSCredentials sets the file system UID and GID and the supplementary groups of the calling
+// thread to those of acct. Other threads are unaffected.
 func setFSCredentials(acct account.Account) error {
 	if acct.UID == 0 {
 		return nil
@@ -126,7 +131,8 @@ func setFSCredentials(acct account.Account) error {
 	if err := unix.Setgroups(acct.Groups); err != nil {
 		return fmt.Errorf("take the groups of %s: %w", acct.Name, err)
 	}
-	// These two report what was before, and fail in silence.
+	// setfsgid(2) and setfsuid(2) return the previous ID and do not report failure, so read the IDs
+	// back.
 	_, setGIDErr := unix.SetfsgidRetGid(acct.GID)
 	_, setUIDErr := unix.SetfsuidRetUid(acct.UID)
 	gid, getGIDErr := unix.SetfsgidRetGid(-1)
@@ -140,20 +146,24 @@ func setFSCredentials(acct account.Account) error {
 	return nil
 }
 
-// appArmorDir has AppArmor's profiles, each in a file named as the program's path, with dots.
+// appArmorDir holds the AppArmor profiles. Each file is named after the program's path, with dots
+// instead of slashes.
 const appArmorDir = "/etc/apparmor.d"
 
-// Profile names AppArmor's profile for a service, "" for none: that of its unit, else the one
-// that the distribution has for its program. The kernel does not tell the agent's sandbox.
+// Profile returns the name of a service's AppArmor profile, or "" if it has no profile. It uses the
+// unit's AppArmorProfile= if that is set, and otherwise the distribution's profile for the program.
+// The agent's sandbox prevents it from querying the kernel.
 func Profile(ctx context.Context, c Controller) string {
-	properties, _ := unitProperties(ctx, c)                                                                    //nolint:errcheck // the program's profile counts then
-	if setting := propertyValue[[]any](properties, "AppArmorProfile"); len(setting) == 2 && setting[1] != "" { // (bs): optional, name
+	properties, _ := unitProperties(ctx, c) //nolint:errcheck // the program's profile counts then
+	// The D-Bus type is (bs): whether the profile is optional, and its name.
+	if setting := propertyValue[[]any](properties, "AppArmorProfile"); len(setting) == 2 && setting[1] != "" {
 		return fmt.Sprint(setting[1])
 	}
 	return findProfile(appArmorDir, c.Executables())
 }
 
-// profileHeader begins a profile: "profile NAME PATH {", or only the path, which is its name then.
+// profileHeader matches the first line of a profile. That is either "profile NAME PATH {" or "PATH
+// {", in which case the path is the profile's name.
 var profileHeader = regexp.MustCompile(`(?m)^(?:profile +"?([^ "{]+)|"?(/[^ "{]+)).*\{$`)
 
 func findProfile(dir string, programs []string) string {

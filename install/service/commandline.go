@@ -15,7 +15,7 @@ func (u *Unit) Arguments(ctx context.Context) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	for _, command := range propertyValue[[][]any](properties, "ExecStart") { // a(sasbttttuii) in org.freedesktop.systemd1(5)
+	for _, command := range propertyValue[[][]any](properties, "ExecStart") { // D-Bus type a(sasbttttuii), see org.freedesktop.systemd1(5)
 		if len(command) < 2 {
 			continue
 		}
@@ -33,7 +33,8 @@ func PreparesAsRoot(ctx context.Context, c Controller) bool {
 	if err != nil {
 		return false
 	}
-	return slices.ContainsFunc(propertyValue[[][]any](properties, "ExecStartPreEx"), func(command []any) bool { // a(sasasttttuii)
+	// ExecStartPreEx has the D-Bus type a(sasasttttuii), whose third field holds the flags.
+	return slices.ContainsFunc(propertyValue[[][]any](properties, "ExecStartPreEx"), func(command []any) bool {
 		if len(command) < 3 {
 			return false
 		}

@@ -12,8 +12,8 @@ import (
 	"funlab.casa/omen/internal/testutil/nstest"
 )
 
-// A container on the host's network has the service's name and holds its port at another
-// address. It is somebody else's: it goes on, and is never started again by us.
+// A container on the host's network may run a program with the service's name, on the same port at
+// another address. The agent must neither stop nor restart that program.
 func TestHostNetworkContainerIsNotStopped(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
@@ -44,7 +44,8 @@ func holdsPort(pid int) bool {
 	return err == nil && process{pid: pid}.holdsSocket(sockets)
 }
 
-// A process with reduced rights is not started again by its own command line with all rights.
+// A process with reduced privileges controls its own command line, so that command line must not be
+// run again with full privileges.
 func TestConfinedProcessRestartsWithConfiguredCommand(t *testing.T) {
 	if !nstest.Enter(t) {
 		return

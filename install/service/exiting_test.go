@@ -34,7 +34,7 @@ func TestExitingListenerIsNotPortConflict(t *testing.T) {
 		t.Errorf("before it is reaped: %v, %v", running, err)
 	}
 
-	_ = command.Wait() // it was killed
+	_ = command.Wait() // returns an error because the process was killed
 	if running, err := s.topProcesses(holders); err != nil || len(running) > 0 {
 		t.Errorf("after it is reaped: %v, %v", running, err)
 	}

@@ -16,8 +16,8 @@ import (
 	"time"
 )
 
-// TestMain makes the test binary a service when it is started as one: by a link
-// with the name of the service, so that process lists show that name.
+// TestMain runs the test binary as a fake service if it is invoked as fakeName. The tests start a
+// copy with that name, so that the name appears in the process list.
 func TestMain(m *testing.M) {
 	if filepath.Base(os.Args[0]) == fakeName && len(os.Args) > 1 {
 		runFakeService(os.Args[1], os.Args[2:])
@@ -26,20 +26,20 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// fakeName is the name of the fake service.
+// fakeName is the program name of the fake service.
 const fakeName = "keylime_fake"
 
-// runFakeService plays the parts of Keylime's verifier that were measured.
+// runFakeService imitates the observed behavior of one of the processes of Keylime's verifier.
 func runFakeService(role string, args []string) {
 	switch role {
-	case "parent": // ignores TERM while its worker lives
+	case "parent": // ignores SIGTERM while its worker is alive
 		signal.Ignore(syscall.SIGTERM)
 		printCredentials()
 		worker := spawn("worker", args[0])
 		spawn("stubborn")
 		exitOnError(worker.Wait())
-	case "worker", "at": // listens, ends on TERM, lives on when its parent dies
-		if len(args) > 1 && os.Remove(args[1]) == nil { // this file breaks one start
+	case "worker", "at": // listens, exits on SIGTERM, and survives its parent
+		if len(args) > 1 && os.Remove(args[1]) == nil { // this file makes one start fail
 			runFakeService("broken", nil)
 		}
 		address := args[0]
@@ -53,11 +53,11 @@ func runFakeService(role string, args []string) {
 				conn.Close()
 			}
 		}
-	case "stubborn": // the shared-memory manager
+	case "stubborn": // Keylime's shared-memory manager, which ignores SIGTERM
 		signal.Ignore(syscall.SIGTERM, syscall.SIGHUP)
-		signal.Ignore(syscall.SIGUSR1) // says that it does
+		signal.Ignore(syscall.SIGUSR1) // shows countIgnoringTerm that the setup is done
 		time.Sleep(time.Hour)
-	case "busy": // has something to deliver when it ends
+	case "busy": // takes longer than termGrace to exit after SIGTERM
 		terminated := make(chan os.Signal, 1)
 		signal.Notify(terminated, syscall.SIGTERM)
 		spawn("stubborn")
@@ -89,7 +89,7 @@ func exitOnError(err error) {
 	}
 }
 
-// installFake puts the fake where every user can run it.
+// installFake copies the test binary to a path where every user can run it as the fake service.
 func installFake(t *testing.T) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "omen-service-")
@@ -124,7 +124,8 @@ func copyFile(t *testing.T, from, to string) {
 	}
 }
 
-// startManually starts a program as a person in a shell does: in our session and group.
+// startManually starts a program as an operator's shell would, in the test's own session and
+// process group.
 func startManually(t *testing.T, log string, args ...string) *exec.Cmd {
 	t.Helper()
 	command := exec.Command(args[0], args[1:]...)
@@ -139,7 +140,7 @@ func startManually(t *testing.T, log string, args ...string) *exec.Cmd {
 	if err := command.Start(); err != nil {
 		t.Fatal(err)
 	}
-	go func() { _ = command.Wait() }() // reaped whenever it ends
+	go func() { _ = command.Wait() }() // reap the process when it exits
 	return command
 }
 
@@ -167,7 +168,7 @@ func isListening(port int) bool {
 	return true
 }
 
-// fakeProcesses lists the living processes of the fake service.
+// fakeProcesses returns the running processes of the fake service, keyed by PID.
 func fakeProcesses(t *testing.T) map[int]process {
 	t.Helper()
 	all, err := allProcesses()

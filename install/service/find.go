@@ -21,12 +21,12 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// findUnit returns the unit of a service, or nil if systemd knows none. A unit that is configured
-// by name must be loaded.
+// findUnit returns the unit of a service, or nil if no candidate unit exists. It returns an error
+// if spec.Unit names a unit that is not loaded.
 func findUnit(ctx context.Context, spec Spec) (Controller, error) {
 	bus, err := connect(ctx)
 	if err != nil && spec.Unit == "" && len(spec.Start) > 0 {
-		return nil, nil // a container can see the host's systemd without access to it
+		return nil, nil // a container may see the host's systemd but have no access to it
 	}
 	if err != nil {
 		return nil, fmt.Errorf("connect to systemd: %w", err)
@@ -39,12 +39,13 @@ func findUnit(ctx context.Context, spec Spec) (Controller, error) {
 	return unit, nil
 }
 
-// ErrSeveral means that a service runs more than once on this host.
+// ErrSeveral means that more than one unit of a service is running on this host.
 var ErrSeveral = errors.New("two units of one service run")
 
-// chooseUnit returns the running unit, else the first loaded one, else a masked one if spec allows
-// it. Two running units are ErrSeveral, unless one is an alias. A masked or invalid unit is an
-// error if nothing else can restart the service.
+// chooseUnit selects a unit among the candidates. It prefers a running unit, then the first loaded
+// unit, and then a masked unit if spec allows that. It returns ErrSeveral if two units are running,
+// unless one is an alias of the other. A masked or invalid unit is an error if the service cannot
+// be restarted in any other way.
 func chooseUnit(ctx context.Context, bus *dbus.Conn, spec Spec) (chosen *Unit, err error) {
 	candidates := spec.Units
 	if spec.Unit != "" {
@@ -90,7 +91,8 @@ func unusableUnitError(name, state string) error {
 	return errhint.Errorf(termsafe.Command("systemctl", "status", name), "unit %s is not loaded (%s): %w", name, state, ErrNotFound)
 }
 
-// load reads what does not change while the unit is loaded.
+// load stores the unit's programs, environment and user, which do not change while the unit is
+// loaded.
 func (u *Unit) load(users account.Book, properties map[string]any) (err error) {
 	u.programs = slices.DeleteFunc(propertyPaths(properties["ExecStart"]), func(name string) bool { return !path.IsAbs(name) })
 	u.env = append(propertyValue[[]string](properties, "Environment"), envFileNames(properties["EnvironmentFiles"])...)
@@ -101,7 +103,7 @@ func (u *Unit) load(users account.Book, properties map[string]any) (err error) {
 	return nil
 }
 
-// unitUser returns the user of a unit; the default is root.
+// unitUser returns the account that a unit runs as, which defaults to root.
 func unitUser(users account.Book, properties map[string]any) (account.Account, error) {
 	user := cmp.Or(propertyValue[string](properties, "User"), "0")
 	if group := propertyValue[string](properties, "Group"); group != "" {
@@ -112,15 +114,16 @@ func unitUser(users account.Book, properties map[string]any) (account.Account, e
 		acct, err = dynamicUser(users, properties), nil
 	}
 	for _, name := range propertyValue[[]string](properties, "SupplementaryGroups") {
-		// A group has no look-up of its own: whose group it is does not matter.
+		// The database has no separate group lookup, so look up the group with an arbitrary user.
 		groupAcct, groupErr := users.Find("0:" + name)
 		acct.Groups, err = append(acct.Groups, groupAcct.GID), errors.Join(err, groupErr)
 	}
 	return acct, err
 }
 
-// dynamicUser returns the user that systemd has allocated for a service. A stopped service has
-// none: root stands in, so that no other user gets its files.
+// dynamicUser returns the user that systemd has allocated for a DynamicUser= service. A stopped
+// service has no such user, so root is returned instead, which keeps its files from being given to
+// an unrelated user.
 func dynamicUser(users account.Book, properties map[string]any) account.Account {
 	uid, gid := propertyValue[uint32](properties, "UID"), propertyValue[uint32](properties, "GID")
 	if _, ok := properties["UID"]; !ok || uid == math.MaxUint32 || gid == math.MaxUint32 {
@@ -129,18 +132,19 @@ func dynamicUser(users account.Book, properties map[string]any) account.Account 
 	return users.ByUID(int(uid), int(gid))
 }
 
-// maxEnvFileSize bounds an environment file, in bytes.
+// maxEnvFileSize limits how much of an environment file is read, in bytes.
 const maxEnvFileSize = 1 << 20
 
-// envFileNames reads the names ("NAME=") out of the files of EnvironmentFile=, and no value: there
-// may be secrets. A missing file is for systemd to report. Every line with "=" that is no
-// comment counts: better one name too many than to miss one in a value over several lines.
+// envFileNames returns the variable names ("NAME=") in the files of EnvironmentFile=. It omits the
+// values, which may be secrets, and skips missing files, which systemd reports itself. Every line
+// with "=" that is not a comment counts, even inside a multi-line value, because an extra name is
+// safer than a missed name.
 func envFileNames(property any) (names []string) {
 	for _, pattern := range propertyPaths(property) {
 		paths, _ := filepath.Glob(pattern) //nolint:errcheck // no pattern names no file
 		for _, path := range paths {
 			text, err := safefs.ReadFile(path, maxEnvFileSize)
-			if err != nil && !errors.Is(err, safefs.ErrTooLarge) { // the beginning counts
+			if err != nil && !errors.Is(err, safefs.ErrTooLarge) { // use the start of an oversized file
 				continue
 			}
 			for line := range strings.Lines(string(text)) {
@@ -154,7 +158,7 @@ func envFileNames(property any) (names []string) {
 	return names
 }
 
-// describeMissingService describes what there is of a service that was not found.
+// describeMissingService explains why a service was not found, for an error message.
 func describeMissingService(spec Spec) string {
 	if processes, err := listeners(spec.Port); err == nil && len(processes) > 0 {
 		return fmt.Sprintf("process %d (%s) listens on port %d, but no unit of it is loaded and no command is configured",

@@ -15,10 +15,10 @@ import (
 	"funlab.casa/omen/internal/testutil/nstest"
 )
 
-// otherUID is a user that no configuration names.
+// otherUID is a user that appears in no configuration.
 const otherUID = 4999
 
-// startAsUser starts a program that calls itself name, as a user, with stdout.
+// startAsUser starts the program at path as the given user, with name as its argv[0].
 func startAsUser(t *testing.T, uid uint32, stdout *os.File, path, name string, args ...string) *exec.Cmd {
 	t.Helper()
 	command := &exec.Cmd{Path: path, Args: append([]string{name}, args...), Dir: "/", Stdout: stdout}
@@ -26,11 +26,12 @@ func startAsUser(t *testing.T, uid uint32, stdout *os.File, path, name string, a
 	if err := command.Start(); err != nil {
 		t.Fatal(err)
 	}
-	go func() { _ = command.Wait() }() // reaped whenever it ends
+	go func() { _ = command.Wait() }() // reap the process when it exits
 	return command
 }
 
-// Whoever listens on the port under the service's name would be given its key.
+// Any local user can listen on the port under the service's name, and must not be given the key for
+// doing so.
 func TestListenerOfUnexpectedUserDoesNotGetKey(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
@@ -53,8 +54,8 @@ func TestListenerOfUnexpectedUserDoesNotGetKey(t *testing.T) {
 	}
 }
 
-// A setuid program runs as root and says what its caller wants: under any name,
-// with any arguments, with the caller's listening socket.
+// A setuid program runs as root, but an attacker controls its name and arguments and can pass it a
+// listening socket.
 func TestSetuidProcessIsNotRestartedAsRoot(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
@@ -87,8 +88,8 @@ func TestSetuidProcessIsNotRestartedAsRoot(t *testing.T) {
 	}
 }
 
-// What ran had a file open that it may only read; root must not open it again
-// for writing and hand it over.
+// The old process has a root-owned file open read-only as its stdout. A restart must not reopen
+// that file for writing and pass it to the new process.
 func TestRestartDoesNotReopenOldStdoutForWriting(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
@@ -135,8 +136,8 @@ func TestPIDFileOfAnotherUserIsIgnored(t *testing.T) {
 	}
 }
 
-// The folder of a log belongs to the service's user, who puts a link where it
-// was, or a second name of another's file where the log was.
+// The service's user owns the log directory. That user can replace the directory with a symlink, or
+// the log with a hard link to another user's file.
 func TestOpenLogRejectsSymlinkedDirAndHardLink(t *testing.T) {
 	dir := t.TempDir()
 	writeFile(t, dir+"/etc/verifier.log", "of root\n", 0o600)
@@ -170,15 +171,15 @@ func TestDisplayNameIsTruncatedAndSanitized(t *testing.T) {
 	}
 }
 
-// Beside a service at one address everybody can listen at another one of the
-// same port, under the service's name or under none. It must go on renewing.
+// Any local user can listen on the service's port at a different address, with or without the
+// service's name. That must not block renewals.
 func TestOtherListenersOnPortDoNotBlockRestart(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
 	}
 	fake, root := installFake(t), t.TempDir()
 	writeUsers(t, root)
-	startAsUser(t, otherUID, nil, fake, fake, "at", "127.0.0.9:8881") // the service's name, and the lowest number
+	startAsUser(t, otherUID, nil, fake, fake, "at", "127.0.0.9:8881") // uses the service's name, and has the lowest PID
 	eventually(t, "the first listens", func() bool { return len(fakeProcesses(t)) == 1 })
 	startAsUser(t, 4711, nil, fake, fake, "worker", fmt.Sprint(testPort))
 	eventually(t, "listens", func() bool { return isListening(testPort) })

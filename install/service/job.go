@@ -18,21 +18,24 @@ import (
 )
 
 const (
-	// minStartTimeout is the time for a start without a unit, and the minimum with one: TimeoutStartSec=
-	// does not cover the time until a service listens, unless the service notifies systemd.
+	// minStartTimeout is the start timeout of a service without a unit, and the minimum for a
+	// service with a unit. TimeoutStartSec= does not cover the time until a service listens, unless
+	// the service notifies systemd.
 	minStartTimeout    = 55 * time.Second
-	infiniteTimeoutCap = 30 * time.Minute      // replaces a timeout of "infinity"
-	oneshotTimeout     = 5 * time.Minute       // replaces it for Type=oneshot, where infinity is the default
-	jobSlack           = 15 * time.Second      // is added to a unit's timeouts, for systemd to begin and to answer
-	jobPollInterval    = 50 * time.Millisecond // at a job
+	infiniteTimeoutCap = 30 * time.Minute // replaces a timeout of "infinity"
+	oneshotTimeout     = 5 * time.Minute  // replaces "infinity" for Type=oneshot, where that is the default
+	jobSlack           = 15 * time.Second // added to a unit's timeouts, for systemd's own delays
+	jobPollInterval    = 50 * time.Millisecond
 )
 
-// jobTimeout returns how long a unit allows itself to stop and to start.
+// jobTimeout returns how long a restart job may take: the unit's stop and start timeouts, plus
+// slack.
 func jobTimeout(properties map[string]any) time.Duration {
 	return usecToDuration(properties["TimeoutStopUSec"]) + usecToDuration(properties["TimeoutStartUSec"]) + jobSlack
 }
 
-// usecToDuration reads microseconds, of which the highest number is infinity.
+// usecToDuration converts a property in microseconds to a duration. It converts systemd's
+// "infinity", the maximum value, to infiniteTimeoutCap.
 func usecToDuration(property any) time.Duration {
 	microseconds, _ := property.(uint64)
 	if microseconds > math.MaxInt64/uint64(time.Microsecond) {
@@ -41,8 +44,9 @@ func usecToDuration(property any) time.Duration {
 	return time.Duration(microseconds) * time.Microsecond
 }
 
-// jobMode returns the mode for a new job. Services are ordered after the agent: while the agent has
-// a job itself, they would wait for each other, so the new job ignores the order.
+// jobMode returns the systemd job mode for a new job. Services are ordered after the agent's unit,
+// so while that unit has a job, the two jobs would wait for each other. In that case the new job
+// ignores dependencies.
 func jobMode(ctx context.Context, bus *dbus.Conn) string {
 	if job, err := readProperty[any](ctx, &Unit{name: unitfile.Agent, bus: bus}, "Job"); err == nil && jobID(job) != 0 {
 		return "ignore-dependencies"
@@ -50,8 +54,8 @@ func jobMode(ctx context.Context, bus *dbus.Conn) string {
 	return "replace"
 }
 
-// awaitJob waits until the unit has no job, and returns its properties. The wait is limited, since
-// the job may be waiting for us.
+// awaitJob waits until the unit has no job, and returns its properties. The wait has a timeout,
+// because the job may itself be waiting for the agent.
 func (u *Unit) awaitJob(ctx context.Context) (map[string]any, error) {
 	properties, err := u.properties(ctx)
 	ctx, cancel := context.WithTimeout(ctx, jobTimeout(properties))
@@ -68,8 +72,8 @@ func (u *Unit) awaitJob(ctx context.Context) (map[string]any, error) {
 	return nil, err
 }
 
-// runJob runs a job and waits for its end. Canceling ctx ends the wait, but its deadline does not:
-// systemd decides when a stop or a start takes too long.
+// runJob enqueues a job and waits for it to finish. Canceling ctx stops the wait, but the deadline
+// of ctx does not, because systemd decides when a stop or a start has taken too long.
 func (u *Unit) runJob(ctx context.Context, verb string, begin func(ctx context.Context, name, mode string, done chan<- string) (int, error)) error {
 	properties, err := u.properties(ctx)
 	if err != nil {
@@ -92,10 +96,12 @@ func (u *Unit) runJob(ctx context.Context, verb string, begin func(ctx context.C
 	return nil
 }
 
-// ErrCanceled means that another job for the unit, usually a stop, replaced ours.
+// ErrCanceled means that systemd replaced the agent's job with another job for the unit, usually a
+// stop.
 var ErrCanceled = errors.New("job canceled by another one")
 
-// jobError says what is wrong with a job that was not done, as far as systemd knows.
+// jobError returns the error for a job whose result is not "done", with as much detail as systemd
+// provides.
 func (u *Unit) jobError(ctx context.Context, result string, began Moment) error {
 	switch result {
 	case "canceled":
@@ -110,8 +116,9 @@ func (u *Unit) jobError(ctx context.Context, result string, began Moment) error 
 	return fmt.Errorf("job %s", result)
 }
 
-// awaitResult waits for the result of a job. It waits beyond the usual time while the unit still stops or
-// starts: it may have several commands, or extend its timeout.
+// awaitResult waits for the result of a job. It keeps waiting after timeout if the unit is still
+// stopping or starting, because the unit may have several commands or may have extended its
+// timeout.
 func (u *Unit) awaitResult(ctx context.Context, timeout time.Duration, done <-chan string) (string, error) {
 	for _, limit := range []time.Duration{timeout, max(0, infiniteTimeoutCap-timeout)} {
 		select {
@@ -139,12 +146,12 @@ func withoutDeadline(ctx context.Context) (context.Context, context.CancelFunc) 
 	return detachedCtx, func() { stop(); cancel() }
 }
 
-// lastFailedCommand names the command of a unit that failed last since a moment, and how it ended. It
-// returns "" if none failed.
+// lastFailedCommand describes the unit's most recently failed command and its exit status. It
+// returns "" if no command has failed since the given time.
 func lastFailedCommand(properties map[string]any, since Moment) (command string) {
-	const exited = 1 // CLD_EXITED of waitid(2); higher codes are signals
+	const exited = 1 // CLD_EXITED in waitid(2); higher codes mean a signal
 	for _, setting := range []string{"ExecCondition", "ExecStartPre", "ExecStart", "ExecStartPost", "ExecReload"} {
-		for _, entry := range propertyValue[[][]any](properties, setting) { // a(sasbttttuii) in org.freedesktop.systemd1(5)
+		for _, entry := range propertyValue[[][]any](properties, setting) { // D-Bus type a(sasbttttuii), see org.freedesktop.systemd1(5)
 			if len(entry) < 10 {
 				continue
 			}

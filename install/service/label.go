@@ -13,11 +13,13 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// securityLabel is a domain of SELinux or a profile of AppArmor, as a process writes it for the next
-// program that it executes; "" leaves that to the system.
+// A securityLabel is an SELinux context or an AppArmor profile, in the format that a thread writes
+// to /proc/thread-self/attr/exec before it executes a program. An empty label leaves the choice to
+// the system.
 type securityLabel string
 
-// label returns what confines a process, if it is not what confines us: that is inherited.
+// label returns the SELinux or AppArmor label of p. It returns "" if that equals the agent's own
+// label, which child processes inherit anyway.
 func (p process) label() securityLabel {
 	target, _ := os.ReadFile(p.procPath("attr/current")) //nolint:errcheck // this kernel has none
 	self, _ := os.ReadFile("/proc/self/attr/current")    //nolint:errcheck // the same
@@ -27,21 +29,23 @@ func (p process) label() securityLabel {
 	return parseLabel(string(target), string(self))
 }
 
-// parseLabel turns /proc/PID/attr/current into a label; an unconfined process has none. For SELinux
-// it combines the domain with our own user and role, which we may not change.
+// parseLabel converts the content of /proc/PID/attr/current into a label, which is empty for an
+// unconfined process. For SELinux, it combines the target's type and range with the agent's own
+// user and role, which the agent is not allowed to change.
 func parseLabel(target, self string) securityLabel {
 	target = strings.TrimRight(target, "\x00\n")
 	if profile, _, ok := strings.Cut(target, " ("); ok {
 		return securityLabel("exec " + profile)
 	}
-	targetFields, selfFields := strings.SplitN(target, ":", 3), strings.SplitN(self, ":", 3) // user, role, type and range
+	// The three fields are the user, the role, and the type with its range.
+	targetFields, selfFields := strings.SplitN(target, ":", 3), strings.SplitN(self, ":", 3)
 	if len(targetFields) < 3 || len(selfFields) < 3 || strings.HasPrefix(targetFields[2], "unconfined_") {
 		return ""
 	}
 	return securityLabel(selfFields[0] + ":" + selfFields[1] + ":" + targetFields[2])
 }
 
-// confine calls start so that the program that it executes gets the label.
+// confine calls start on a thread that is set up so that the next executed program gets the label.
 func (l securityLabel) confine(start func() error) error {
 	if l == "" {
 		return start()
@@ -57,15 +61,18 @@ func (l securityLabel) confine(start func() error) error {
 	return nil
 }
 
-// check returns an error if we may not give a program the label.
+// check returns an error if the agent is not allowed to start a program with this label.
 func (l securityLabel) check() error { return l.confine(func() error { return nil }) }
 
-// currentLabel returns the label of the running service, else the one that it had when we stopped it. A
-// process must be trusted or in root's pid file: another user could choose a label with more rights.
+// currentLabel returns the label of the running service, or else the label that was saved when the
+// agent stopped it. It uses only a process that is trusted or named in the root-owned pid file,
+// because another user could choose a more privileged label.
 func (s *Process) currentLabel(running []process) securityLabel {
 	mainProcess, _ := s.spec.fromPIDFile()
 	for _, p := range running {
-		label := p.label() // read first: a process that ends now must not pass for unconfined
+		// Read the label before checking the process, so that a process that exits in between is
+		// not mistaken for unconfined.
+		label := p.label()
 		if _, _, err := p.owner(); err == nil && p.pid == mainProcess.pid || s.trusts(p) {
 			return label
 		}
@@ -78,10 +85,11 @@ func (s *Process) savedLabel() securityLabel {
 	return securityLabel(saved)
 }
 
-// saveLabel keeps a label until the next boot, for a later start after a crash or a failed start.
+// saveLabel stores a label until the next boot, so that the service can be started with it after a
+// crash or a failed start.
 func (s *Process) saveLabel(l securityLabel) error {
 	if l == s.savedLabel() {
-		return nil // a rollback must not need space
+		return nil // skip the write, because a rollback must not need free space
 	}
 	if l == "" {
 		return safefs.IgnoreAbsent(os.Remove(s.labelPath()))
@@ -92,15 +100,17 @@ func (s *Process) saveLabel(l securityLabel) error {
 	return safefs.WriteFile(s.labelPath(), []byte(l), 0o600)
 }
 
-// labelPath depends on the pid file, which stays the same when a wrong command is corrected.
+// labelPath returns the path of the saved label. It is derived from the pid file rather than the
+// start command, so that it does not change when the operator corrects the command.
 func (s *Process) labelPath() string {
 	return runPath(s.spec.Root, "start", []string{s.spec.PIDFile}) + ".label"
 }
 
-// writeAppArmorAttr writes an attribute of this thread for AppArmor, which may not be the only module.
+// writeAppArmorAttr writes an AppArmor attribute of the calling thread. It prefers the
+// AppArmor-specific path, because other security modules may be active too.
 func writeAppArmorAttr(attribute, text string) error {
 	err := writeThreadAttr("apparmor/"+attribute, text)
-	if errors.Is(err, fs.ErrNotExist) { // before Linux 5.8
+	if errors.Is(err, fs.ErrNotExist) { // that path does not exist before Linux 5.8
 		err = writeThreadAttr(attribute, text)
 	}
 	return err

@@ -10,7 +10,8 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// TestParseLabel reads what kernels say of processes; what is unconfined gets no label.
+// TestParseLabel uses the formats that AppArmor and SELinux report. An unconfined process must get
+// no label.
 func TestParseLabel(t *testing.T) {
 	const selfLabel = "system_u:system_r:initrc_t:s0\x00"
 	for text, want := range map[string]securityLabel{
@@ -29,7 +30,7 @@ func TestParseLabel(t *testing.T) {
 	}
 }
 
-// TestConfineDoesNotStartIfLabelCannotBeSet: nothing is started out of its sandbox.
+// A confined service must never be restarted without its confinement.
 func TestConfineDoesNotStartIfLabelCannotBeSet(t *testing.T) {
 	err := securityLabel("exec no-such-profile").confine(func() error { t.Error("started"); return nil })
 	if err == nil || !strings.Contains(err.Error(), "no-such-profile") || errhint.Of(err) == "" {
@@ -37,7 +38,7 @@ func TestConfineDoesNotStartIfLabelCannotBeSet(t *testing.T) {
 	}
 }
 
-// A service that does not run any more is started with the label that it had, or not at all.
+// A stopped service must be started with its saved label, or not at all.
 func TestSavedLabelAppliesToStoppedService(t *testing.T) {
 	spec := Spec{Root: t.TempDir(), Start: []string{"/usr/bin/true"}, PIDFile: "/run/true.pid"}
 	if err := newTestProcess(t, spec).saveLabel("exec no-such-profile"); err != nil {

@@ -13,17 +13,17 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Bounds of RecentLog.
+// Limits on how much RecentLog returns.
 const (
-	recentLogLines = "500"     // of a unit's journal
-	recentLogBytes = 256 << 10 // of a log file
+	recentLogLines = "500"     // lines of a unit's journal
+	recentLogBytes = 256 << 10 // bytes of a log file
 )
 
 // ErrNoLog means that a service has neither a unit nor a log file.
 var ErrNoLog = errors.New("the service has no log")
 
-// RecentLog returns the end of a service's log. The service has written the text: search it, but
-// do not print it.
+// RecentLog returns the tail of a service's log. The text is controlled by the service, so callers
+// may search it but must not print it.
 func RecentLog(ctx context.Context, c Controller) (string, error) {
 	switch c := c.(type) {
 	case *Unit:
@@ -40,7 +40,8 @@ func RecentLog(ctx context.Context, c Controller) (string, error) {
 	return "", ErrNoLog
 }
 
-// readTail reads the end of a regular file, whose directory may belong to the service's user.
+// readTail reads the end of a regular file. It does not follow a symlink or block on a FIFO,
+// because the service's user may own the directory.
 func readTail(path string) (string, error) {
 	file, err := os.OpenFile(path, os.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
 	if err != nil {

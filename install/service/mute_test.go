@@ -16,7 +16,7 @@ import (
 	godbus "github.com/godbus/dbus/v5"
 )
 
-// dialUnresponsiveBus connects to a bus in memory, on which systemd never answers.
+// dialUnresponsiveBus connects to an in-memory D-Bus peer that never responds to calls to systemd.
 func dialUnresponsiveBus() (*godbus.Conn, error) {
 	client, server := net.Pipe()
 	go serveUnresponsiveBus(server)
@@ -33,7 +33,7 @@ func serveUnresponsiveBus(conn net.Conn) {
 		_, _ = in.ReadString('\n')
 		_, _ = io.WriteString(conn, response)
 	}
-	_, _ = in.ReadString('\n') // BEGIN
+	_, _ = in.ReadString('\n') // the client's BEGIN command
 	for call, err := godbus.DecodeMessage(in); err == nil; call, err = godbus.DecodeMessage(in) {
 		if call.Headers[godbus.FieldMember].Value() == "AddMatch" {
 			headers := map[godbus.HeaderField]godbus.Variant{godbus.FieldReplySerial: godbus.MakeVariant(call.Serial())}

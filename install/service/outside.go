@@ -8,14 +8,15 @@ import (
 	"time"
 )
 
-// RunOutside runs a command as a reload command is run: as root, outside of our sandbox. It waits for
-// two minutes at most. A run that an earlier call has left behind is awaited first, and does not count.
+// RunOutside runs a command like a reload command: as root and outside of the agent's sandbox. It
+// waits for at most two minutes. If an earlier call left the same command running, RunOutside first
+// waits for that run and discards its result.
 func RunOutside(ctx context.Context, root string, command []string) error {
 	r := Reload{Command: command}
 	if err := r.Await(ctx, root, reloadWaitTimeout); err != nil {
 		return err
 	}
-	_ = r.Outcome(ctx, root) // of that earlier run
+	_ = r.Outcome(ctx, root) // discard the result of any earlier run
 	err := r.run(ctx, root)
 	if !errors.As(err, new(*UnfinishedError)) {
 		return err

@@ -22,8 +22,7 @@ func TestJobAndStartTimeouts(t *testing.T) {
 	}
 }
 
-// TestJobWaitIgnoresDeadlineButHonorsCancel: a caller's time ends no wait for a job, a caller who gives up
-// does.
+// The caller's deadline must not end the wait for a job, but canceling the context must.
 func TestJobWaitIgnoresDeadlineButHonorsCancel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		deadlineCtx, cancel := context.WithTimeout(t.Context(), time.Second)

@@ -13,8 +13,8 @@ import (
 	"github.com/prometheus/procfs"
 )
 
-// listeners returns the processes that listen on a TCP port of this network; port 0 has none.
-// It omits processes that are exiting.
+// listeners returns the processes that listen on a TCP port in this network namespace. It omits
+// processes that are exiting, and returns nothing for port 0.
 func listeners(port int) ([]process, error) {
 	sockets, err := listeningSockets(port)
 	if err != nil || len(sockets) == 0 {
@@ -34,7 +34,7 @@ func (p process) holdsSocket(sockets map[string]bool) bool {
 }
 
 // listeningSockets returns the sockets that listen on a port, named as in /proc/PID/fd. It takes
-// milliseconds, since the kernel walks its whole table of connections.
+// milliseconds, because the kernel walks its entire connection table.
 func listeningSockets(port int) (map[string]bool, error) {
 	const listening = "0A"
 	if port == 0 {
@@ -44,7 +44,7 @@ func listeningSockets(port int) (map[string]bool, error) {
 	for _, table := range []string{"/proc/net/tcp", "/proc/net/tcp6"} {
 		text, err := os.ReadFile(table)
 		if table == "/proc/net/tcp6" && errors.Is(err, fs.ErrNotExist) {
-			continue // a kernel without IPv6
+			continue // the kernel has no IPv6 support
 		}
 		if err != nil {
 			return nil, fmt.Errorf("find what listens on port %d: %w", port, err)

@@ -25,15 +25,16 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// process is one process, identified by number and start time together.
+// process is a snapshot of /proc/PID/stat. The PID and the start time together identify the
+// process, even if the PID is reused.
 type process struct {
 	pid, parent, session, threads int
 	state                         string
-	startTicks                    uint64 // clock ticks since boot
+	startTicks                    uint64 // start time, in clock ticks since boot
 	flags                         uint   // the kernel's PF_* bits
 }
 
-// isZombie reports whether the process does no work any more.
+// isZombie reports whether the process was a zombie or dead when it was read.
 func (p process) isZombie() bool { return p.state == "Z" || p.state == "X" }
 
 // pfExiting is the kernel's PF_EXITING.
@@ -53,7 +54,7 @@ func (p process) exitedSince() bool {
 	return err != nil || current.startTicks != p.startTicks || current.exiting()
 }
 
-// procPath is what the kernel tells of the process.
+// procPath returns the path of a file in the process's /proc directory.
 func (p process) procPath(name string) string { return fmt.Sprintf("/proc/%d/%s", p.pid, name) }
 
 func readProcess(pid int) (process, error) {
@@ -68,23 +69,26 @@ func readProcess(pid int) (process, error) {
 	}, err
 }
 
-// isInconclusive reports whether an error of readProcess leaves open if the process exists, as a lack
-// of file descriptors does. A process that /proc hides (hidepid) counts as not existing.
+// isInconclusive reports whether an error from readProcess leaves it unknown if the process exists,
+// as when the agent is out of file descriptors. A process that /proc hides (hidepid) counts as
+// nonexistent.
 func isInconclusive(err error) bool {
 	errno, ok := errors.AsType[syscall.Errno](err)
 	return ok && errno != syscall.ENOENT && errno != syscall.ESRCH && !errors.Is(errno, fs.ErrPermission)
 }
 
-// readStrings returns the entries of cmdline or environ, none for a process that has ended.
+// readStrings returns the NUL-separated entries of cmdline or environ. It returns nothing if the
+// process has exited.
 func (p process) readStrings(name string) []string {
 	text, _ := os.ReadFile(p.procPath(name)) //nolint:errcheck // it has ended
 	return strings.FieldsFunc(string(text), func(r rune) bool { return r == 0 })
 }
 
-// maxCommandLength bounds what is shown of a process's name, in bytes.
+// maxCommandLength limits the length of a process name in messages, in bytes.
 const maxCommandLength = 64
 
-// displayName is the name of the process, which chose it itself.
+// displayName returns the base name of argv[0]. The name is truncated and sanitized, because the
+// process controls it.
 func (p process) displayName() string {
 	arguments := p.readStrings("cmdline")
 	if len(arguments) == 0 {
@@ -93,8 +97,8 @@ func (p process) displayName() string {
 	return termsafe.Short(filepath.Base(arguments[0]), maxCommandLength)
 }
 
-// runsProgram reports whether the process runs the program, or has it as a word of its command line,
-// as a script has.
+// runsProgram reports whether program is the base name of the process's executable or of any of its
+// arguments, as is the case for a script.
 func (p process) runsProgram(program string) bool {
 	if path, err := os.Readlink(p.procPath("exe")); err == nil && strings.TrimSuffix(filepath.Base(path), " (deleted)") == program {
 		return true
@@ -105,8 +109,8 @@ func (p process) runsProgram(program string) bool {
 // ticksPerSecond is USER_HZ, 100 on every Linux that Go runs on.
 const ticksPerSecond = 100
 
-// startTime is when the process began, never too early: by its age, since the time of the boot is
-// known to the second only.
+// startTime returns when the process started, rounded up to the next clock tick. It subtracts the
+// process's age from the current time, because the boot time is only known to the second.
 func (p process) startTime() (time.Time, error) {
 	var now unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &now); err != nil {
@@ -116,10 +120,10 @@ func (p process) startTime() (time.Time, error) {
 	return time.Now().Add(-age), nil
 }
 
-// processID is a process, and no later one of that number.
+// processID identifies a process by its PID and start time, so that a reused PID does not match.
 type processID struct {
 	PID   int    `json:"pid"`
-	Start uint64 `json:"start"` // clock ticks since boot
+	Start uint64 `json:"start"` // start time, in clock ticks since boot
 }
 
 func identify(pid int) processID {
@@ -135,7 +139,8 @@ func (id processID) alive() bool {
 	return err == nil && !p.isZombie() && p.startTicks == id.Start
 }
 
-// signal sends a signal to this process, and never to a later one with its number.
+// signal sends a signal to the process. It uses a pidfd and compares the start time, so it never
+// signals another process that has reused the PID.
 func (p process) signal(signal unix.Signal) error {
 	fd, err := unix.PidfdOpen(p.pid, 0)
 	if err == nil {
@@ -150,7 +155,7 @@ func (p process) signal(signal unix.Signal) error {
 	return nil
 }
 
-// statusField is a line of /proc/PID/status, "" where this kernel does not have it.
+// statusField returns the value of a field in /proc/PID/status, or "" if the field is missing.
 func statusField(status []byte, name string) string {
 	for line := range strings.Lines(string(status)) {
 		if text, found := strings.CutPrefix(line, name); found {
@@ -160,10 +165,12 @@ func statusField(status []byte, name string) string {
 	return ""
 }
 
-// errMixedIDs means that a process can still change its user or group.
+// errMixedIDs means that a process has not dropped its privileges permanently, and can still change
+// its user or group.
 var errMixedIDs = errors.New("runs with the rights of more than one user")
 
-// ids returns user and group of a process. Its real, effective, saved and file system IDs must agree.
+// ids returns the UID and GID of a process. It returns errMixedIDs unless the real, effective,
+// saved and file system IDs are all equal.
 func (p process) ids() (uid, gid int, err error) {
 	status, err := os.ReadFile(p.procPath("status"))
 	if err != nil {
@@ -178,7 +185,8 @@ func (p process) ids() (uid, gid int, err error) {
 	return uid, gid, err
 }
 
-// owner is ids, and also refuses a setuid program: any user can choose its command line.
+// owner is like ids, but also rejects a setuid or setgid program, because any user can choose the
+// command line of such a program.
 func (p process) owner() (uid, gid int, err error) {
 	program, err := os.Stat(p.procPath("exe"))
 	if err != nil {
@@ -190,20 +198,20 @@ func (p process) owner() (uid, gid int, err error) {
 	return p.ids()
 }
 
-// RunsAs returns the user of a service's main process, which systemd names, or a pid file of
-// root's. It is another one than Account where a service starts as root and then becomes its own
-// user, as slapd does. False means that the service does not run, or that its process is not known,
-// or can become another user yet.
+// RunsAs returns the user of a service's main process, as identified by systemd or by a root-owned
+// pid file. The user differs from [Controller.Account] if the service starts as root and then drops
+// its privileges, as slapd does. RunsAs returns false if the service is not running, its main
+// process is unknown, or that process can still change its user.
 func RunsAs(ctx context.Context, c Controller, users account.Book) (account.Account, bool) {
 	pid := mainPID(ctx, c)
 	uid, gid, err := process{pid: pid}.ids()
-	if err != nil || mainPID(ctx, c) != pid { // the number may have been reused in between
+	if err != nil || mainPID(ctx, c) != pid { // the PID may have been reused in between
 		return account.Account{}, false
 	}
 	return users.ByUID(uid, gid), true
 }
 
-// mainPID is the number of a service's main process, 0 for none.
+// mainPID returns the PID of a service's main process, or 0 if it is unknown.
 func mainPID(ctx context.Context, c Controller) int {
 	if reloadOnly, ok := c.(*Told); ok {
 		p, _ := reloadOnly.spec.fromPIDFile()
@@ -213,14 +221,15 @@ func mainPID(ctx context.Context, c Controller) int {
 	return int(propertyValue[uint32](properties, "MainPID"))
 }
 
-// What pid files are held against.
+// Limits for validating a pid file.
 const (
-	maxPIDFileSize = 64              // bytes
-	startTimeSlack = 2 * time.Second // covers the rounding of times
+	maxPIDFileSize = 64              // in bytes
+	startTimeSlack = 2 * time.Second // tolerance for rounding in the timestamps
 )
 
-// fromPIDFile returns the process in the pid file. It must run the program, and must have started
-// before the file was written: otherwise its number was reused.
+// fromPIDFile returns the process named in the pid file, which only root may be able to write. The
+// process must run the service's program. It must also have started before the file was written,
+// because otherwise the PID has been reused.
 func (s Spec) fromPIDFile() (process, bool) {
 	text, info, readErr := safefs.ReadVetted(filepath.Join(s.Root, s.PIDFile), maxPIDFileSize, checkRootOwned)
 	pid, parseErr := strconv.Atoi(strings.TrimSpace(string(text)))
@@ -239,10 +248,12 @@ func (s Spec) fromPIDFile() (process, bool) {
 
 func checkRootOwned(info fs.FileInfo) error { return safefs.OwnedByRoot(info.Name(), info) }
 
-// isProtected keeps this process and the init process out of every tree.
+// isProtected reports whether p is init or the agent itself, which must never be treated as part of
+// a service.
 func isProtected(p process) bool { return p.pid == 1 || p.pid == os.Getpid() }
 
-// checkProgram refuses a command that is not the full path of an executable file.
+// checkProgram returns an error unless command starts with the absolute path of an executable file.
+// key names the setting in the error.
 func checkProgram(key string, command []string) error {
 	if !filepath.IsAbs(command[0]) {
 		return errhint.Errorf("give the full path", "%s = %q: not an absolute path", key, command[0])
@@ -257,8 +268,8 @@ func checkProgram(key string, command []string) error {
 	return nil
 }
 
-// detachedCommand prepares a command that outlives us and our terminal: it has no context, and a session
-// of its own. A nil log discards its output.
+// detachedCommand returns a command that outlives the agent and its terminal, because it has no
+// context and runs in its own session. If log is nil, the output is discarded.
 func detachedCommand(argv []string, user account.Account, log *os.File) *exec.Cmd {
 	command := &exec.Cmd{Path: argv[0], Args: argv, Dir: "/", Env: commandEnv(user), SysProcAttr: &syscall.SysProcAttr{Setsid: true}}
 	if log != nil {
@@ -267,7 +278,7 @@ func detachedCommand(argv []string, user account.Account, log *os.File) *exec.Cm
 	return command
 }
 
-// commandEnv returns the whole environment of a command; it inherits none of ours.
+// commandEnv returns the complete environment for a command. Nothing is inherited from the agent.
 func commandEnv(acct account.Account) []string {
 	return []string{
 		"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",

@@ -23,19 +23,19 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// Process is a service that a configured command starts. It implements Controller.
+// Process is a [Controller] for a service that has no unit and is started by a configured command.
 type Process struct {
-	spec       Spec // its Program names the service in a process list
+	spec       Spec // spec.Program identifies the service in the process list
 	runAs      account.Account
 	restarted  bool
-	wasRunning bool   // before the first Restart
-	child      *child // what this Process started last
+	wasRunning bool   // whether the service ran before the first Restart
+	child      *child // the most recently started process, if any
 }
 
-// child is a process that we started.
+// child is a process that the agent started. Its exit field is nil while it runs.
 type child struct {
 	exit atomic.Pointer[os.ProcessState]
-} // nil while it runs
+}
 
 func newProcess(spec Spec) (*Process, error) {
 	if err := checkProgram("start", spec.Start); err != nil {
@@ -51,10 +51,11 @@ func newProcess(spec Spec) (*Process, error) {
 	return s, err
 }
 
-// wrappers are programs that only start another one.
+// wrappers lists programs that only launch another program.
 var wrappers = []string{"env", "nice", "ionice", "nohup", "setpriv", "sh", "bash", "perl"}
 
-// programName returns the word by which a command is recognised in a process list.
+// programName returns the name that identifies a start command in the process list. It skips
+// wrappers, interpreters, options and variable assignments.
 func programName(start []string) (string, error) {
 	for _, arg := range start {
 		base := filepath.Base(arg)
@@ -66,9 +67,10 @@ func programName(start []string) (string, error) {
 	return "", fmt.Errorf("start = %q names no program", start)
 }
 
-// lookUpAccount returns the configured user, else that of the running process, else the default.
-// That user gets the key, and any user can listen on a free port under any name. So a process
-// counts only if it belongs to root, the caller or the default user.
+// lookUpAccount returns the configured user, or else the user of the running process, or else the
+// default user. That user is given the private key, and any local user can listen on a free port
+// under any name. A running process is therefore accepted only if it belongs to root, the caller or
+// the default user.
 func (s *Process) lookUpAccount() (account.Account, error) {
 	users := account.Of(s.spec.Root)
 	if s.spec.User != "" {
@@ -81,7 +83,7 @@ func (s *Process) lookUpAccount() (account.Account, error) {
 		if err == nil && (uid == 0 || uid == os.Geteuid() || defaultErr == nil && uid == defaultUser.UID) {
 			return users.ByUID(uid, gid), nil
 		}
-		if !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ESRCH) { // else it ended in between
+		if !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ESRCH) { // ignore a process that has just exited
 			err = cmp.Or(err, fmt.Errorf("process %d (%s) runs as unexpected user %d", p.pid, s.spec.Program, uid))
 			failure = errhint.Errorf("name the user: [certificate.service] user = …; or end the process", "%w", err)
 		}
@@ -89,7 +91,7 @@ func (s *Process) lookUpAccount() (account.Account, error) {
 	return defaultUser, cmp.Or(failure, defaultErr)
 }
 
-// findRunningFast is running, but skips the slow search by port if the pid file is valid.
+// findRunningFast is like findRunning, but skips the slow search by port if the pid file is valid.
 func (s *Process) findRunningFast() ([]process, error) {
 	if p, ok := s.spec.fromPIDFile(); ok {
 		return []process{p}, nil
@@ -97,9 +99,9 @@ func (s *Process) findRunningFast() ([]process, error) {
 	return s.findRunning()
 }
 
-// findRunning returns the top processes of the service: the one in the pid file, and the ancestors of
-// the listeners on its port. Another program on the port is an error only if the service does not
-// run: it may listen at another address.
+// findRunning returns the service's top-level processes: the process in the pid file, and the
+// ancestors of the listeners on its port. Another program on the port is an error only if the
+// service is not running, because the two may listen on different addresses.
 func (s *Process) findRunning() ([]process, error) {
 	holders, err := listeners(s.spec.Port)
 	if err != nil {
@@ -108,7 +110,8 @@ func (s *Process) findRunning() ([]process, error) {
 	return s.topProcesses(holders)
 }
 
-// topProcesses is running for a given list of the port's listeners, which may have exited since.
+// topProcesses implements findRunning for a given list of the port's listeners, which may have
+// exited since the list was read.
 func (s *Process) topProcesses(holders []process) ([]process, error) {
 	var roots []process
 	if p, ok := s.spec.fromPIDFile(); ok {
@@ -118,7 +121,7 @@ func (s *Process) topProcesses(holders []process) ([]process, error) {
 	for _, holder := range holders {
 		root, ok := topAncestor(holder, s.spec.Program)
 		if !ok {
-			// Inspect first: the result only counts if the process was not exiting by then.
+			// Inspect the process first, and then discard the result if it has started to exit.
 			if err := s.portConflictError(holder); !holder.exitedSince() {
 				conflictErr = err
 			}
@@ -132,7 +135,7 @@ func (s *Process) topProcesses(holders []process) ([]process, error) {
 	return roots, nil
 }
 
-// portConflictError returns the error for another program on the service's port.
+// portConflictError returns the error for an unrelated program that listens on the service's port.
 func (s *Process) portConflictError(p process) error {
 	if !p.inOurNamespaces() {
 		return errhint.Errorf("end it; or name the command that restarts it, or its container: [certificate.service] reload = …, and no start",
@@ -148,14 +151,15 @@ func (s *Process) trusts(p process) bool {
 	return err == nil && (uid == 0 || uid == s.runAs.UID)
 }
 
-// Name is the command's path.
+// Name returns the path of the start command.
 func (s *Process) Name() string { return s.spec.Start[0] }
 
 // Account returns the user that Restart starts the service as.
 func (s *Process) Account() account.Account { return s.runAs }
 
-// Environment returns what Restart passes on, and the names of the running process's variables,
-// which a Restart would drop. Their values may be secret.
+// Environment returns the environment that Restart passes to the service. It adds the names of the
+// running process's variables, which a restart would drop, but omits their values because they may
+// be secret.
 func (s *Process) Environment() []string {
 	env := commandEnv(s.runAs)
 	running, _ := s.findRunningFast() //nolint:errcheck // another program is of no interest
@@ -170,7 +174,8 @@ func (s *Process) Environment() []string {
 	return env
 }
 
-// Executables are the command, and what runs now.
+// Executables returns the path of the start command, followed by the executables of the running
+// processes.
 func (s *Process) Executables() []string {
 	paths := []string{s.spec.Start[0]}
 	running, _ := s.findRunningFast() //nolint:errcheck // a stranger is none of ours
@@ -182,7 +187,8 @@ func (s *Process) Executables() []string {
 	return paths
 }
 
-// Startable checks the command as its user, the port, the label and the log.
+// Startable checks that the service's user can execute the start command, that no unrelated program
+// blocks the port, that the security label can be applied, and that the log can be opened.
 func (s *Process) Startable(context.Context, []string) error {
 	if err := s.checkStart(); err != nil {
 		return fmt.Errorf("%w: %w", ErrCannotStart, err)
@@ -205,12 +211,12 @@ func (s *Process) checkStart() error {
 		return err
 	}
 	log, err := openLog(s.logPath())
-	log.Close() // does nothing for nil
+	log.Close() // safe to call on a nil file
 	return err
 }
 
-// Since is when the oldest of the service's processes was started: a worker that
-// outlived its parent has what the parent had read.
+// Since returns the start time of the service's oldest top-level process. The oldest counts because
+// an orphaned worker still uses the files that its parent read.
 func (s *Process) Since(context.Context) (time.Time, error) {
 	running, err := s.findRunning()
 	if err != nil {
@@ -224,10 +230,11 @@ func (s *Process) Since(context.Context) (time.Time, error) {
 
 func (s *Process) notRunningError() error { return fmt.Errorf("%s: %w", s.spec.Program, ErrNotRunning) }
 
-// Started is always false: only units have start jobs.
+// Started always returns false, because only units have start jobs.
 func (s *Process) Started(context.Context, Moment) (bool, error) { return false, nil }
 
-// Reload tells the service by a command or a signal. One that does not run is started.
+// Reload reloads the service with a command or a signal. It calls Restart instead if reload is zero
+// or the service is not running.
 func (s *Process) Reload(ctx context.Context, reload Reload) error {
 	if err := reload.check(s.spec.Program); err != nil {
 		return err
@@ -242,8 +249,9 @@ func (s *Process) Reload(ctx context.Context, reload Reload) error {
 	return (&Told{spec: s.spec}).Reload(ctx, reload)
 }
 
-// Restart stops the service and starts the configured command, confined as the service was. It never
-// reuses the command line or environment of a process: the process can have chosen them.
+// Restart stops the service and runs the configured start command with the service's previous
+// security label. It never reuses the command line or environment of the old process, because that
+// process controls both.
 func (s *Process) Restart(ctx context.Context) error {
 	running, err := s.findRunning()
 	if err != nil {
@@ -273,7 +281,7 @@ func (s *Process) Restore(ctx context.Context) error {
 	return nil
 }
 
-// Stop ends what runs of the service and starts nothing.
+// Stop terminates all processes of the service.
 func (s *Process) Stop(ctx context.Context) error {
 	running, err := s.findRunning()
 	if err != nil {
@@ -298,8 +306,9 @@ func (s *Process) stop(ctx context.Context, running []process) error {
 	return safefs.IgnoreAbsent(os.Remove(filepath.Join(s.spec.Root, s.spec.PIDFile)))
 }
 
-// checkStopped returns an error if a supervisor has started the service again. Other programs on
-// the port may have another address; if not, the next start fails and says so.
+// checkStopped returns an error if a supervisor has started the service again. It ignores other
+// programs on the port, which may use a different address. If they do not, the next start fails
+// with its own error.
 func (s *Process) checkStopped() error {
 	remaining, err := listeners(s.spec.Port)
 	for _, p := range remaining {
@@ -316,20 +325,20 @@ func (s *Process) start(ctx context.Context, l securityLabel) error {
 	if err != nil {
 		return err
 	}
-	defer log.Close() // does nothing for nil
+	defer log.Close() // safe to call on a nil file
 	command, started := detachedCommand(s.spec.Start, s.runAs, log), new(child)
 	command.SysProcAttr.Credential = credential(s.runAs)
 	if err := l.confine(command.Start); err != nil {
 		return fmt.Errorf("start %s: %w", s.Name(), err)
 	}
 	pid, pidFile := command.Process.Pid, filepath.Join(s.spec.Root, s.spec.PIDFile)
-	err = writePIDFile(pidFile, pid) // the process runs either way, and must be reaped
+	err = writePIDFile(pidFile, pid) // even on error, the process is running and must be reaped
 	if hasSystemd(s.spec.Root) {
-		moveToScope(ctx, s.Name(), pid) // before Wait frees the number
+		moveToScope(ctx, s.Name(), pid) // must precede Wait, after which the PID can be reused
 	}
 	s.child = started
 	go func() {
-		_ = command.Wait() // the state has the exit status too
+		_ = command.Wait() // ProcessState holds the exit status
 		started.exit.Store(command.ProcessState)
 	}()
 	return err
@@ -342,7 +351,8 @@ func writePIDFile(path string, pid int) error {
 	return safefs.WriteFile(path, fmt.Appendln(nil, pid), 0o644)
 }
 
-// credential returns the IDs for a child, nil if an unprivileged caller starts it as itself.
+// credential returns the credentials for a child process. It returns nil if an unprivileged caller
+// starts the child as itself.
 func credential(acct account.Account) *syscall.Credential {
 	if acct.UID == os.Geteuid() && os.Geteuid() != 0 {
 		return nil
@@ -361,8 +371,9 @@ func (s *Process) logPath() string {
 	return filepath.Join(s.spec.Root, s.spec.Log)
 }
 
-// openLog opens a log for appending. A link there or on the way, or anything but
-// a file with one name, is an error: the folder may belong to the service's user.
+// openLog opens a log file for appending, or returns nil if path is empty. The service's user may
+// own the directory, so openLog rejects symlinks anywhere in the path, hard links, and anything
+// that is not a regular file.
 func openLog(path string) (*os.File, error) {
 	if path == "" {
 		return nil, nil
@@ -378,7 +389,8 @@ func openLog(path string) (*os.File, error) {
 	return dir.Append(filepath.Base(path), 0o640)
 }
 
-// Alive looks at the process that was started, else at the process list.
+// Alive returns an error if the process that Restart started has exited. If there is no such
+// process, it searches the process list.
 func (s *Process) Alive(context.Context) error {
 	if s.child == nil {
 		running, err := s.findRunningFast()

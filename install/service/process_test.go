@@ -67,7 +67,7 @@ func TestRestartStopsTheWholeTreeAndNothingElse(t *testing.T) {
 	}
 }
 
-// A service that has heard TERM and still delivers something is waited for.
+// Stop must wait for a service that is still working after SIGTERM.
 func TestBusyProcessIsNotKilled(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
@@ -86,12 +86,13 @@ func TestBusyProcessIsNotKilled(t *testing.T) {
 	}
 }
 
-// countIgnoringTerm counts the processes of the fake service that ignore TERM by now: they ignore USR1
-// after it (proc(5), SigIgn), which none has from its parent.
+// countIgnoringTerm counts the "stubborn" processes that have finished ignoring SIGTERM. It checks
+// for SIGUSR1 in SigIgn (proc(5)), which they ignore last and which, unlike SIGTERM, is never
+// inherited from the parent.
 func countIgnoringTerm(t *testing.T) (count int) {
 	t.Helper()
 	for pid := range fakeProcesses(t) {
-		status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid)) // it may have ended
+		status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid)) // fails if the process has exited
 		if ignored, err := strconv.ParseUint(statusField(status, "SigIgn:"), 16, 64); err == nil && ignored&(1<<(syscall.SIGUSR1-1)) != 0 {
 			count++
 		}
@@ -106,7 +107,7 @@ func TestOrphanedWorkerIsFoundByItsPort(t *testing.T) {
 	fake := installFake(t)
 	parent := startManually(t, "", fake, "parent", fmt.Sprint(testPort))
 	eventually(t, "started", func() bool { return isListening(testPort) && len(fakeProcesses(t)) == 3 })
-	if err := parent.Process.Kill(); err != nil { // what HUP does to the verifier
+	if err := parent.Process.Kill(); err != nil { // SIGHUP has the same effect on the verifier
 		t.Fatal(err)
 	}
 	eventually(t, "parent gone", func() bool { return len(fakeProcesses(t)) == 2 })
@@ -215,7 +216,8 @@ func TestStartSwitchesUserAndAppendsToLog(t *testing.T) {
 	}
 }
 
-// onlyPID is the number of the one process that runs.
+// onlyPID returns the PID of the service's top-level process, and fails the test unless there is
+// exactly one.
 func (s *Process) onlyPID(t *testing.T) int {
 	t.Helper()
 	running, err := s.findRunning()
@@ -225,7 +227,8 @@ func (s *Process) onlyPID(t *testing.T) int {
 	return running[0].pid
 }
 
-// A service that was started by hand, below sudo, fails with its new files and runs again afterwards.
+// The service was started manually with sudo. It fails to start with its new files, and must run
+// again after Restore.
 func TestRestoreRestartsPreviouslyRunningService(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
@@ -253,7 +256,8 @@ func TestRestoreRestartsPreviouslyRunningService(t *testing.T) {
 	eventually(t, "listens again", func() bool { return isListening(testPort) })
 }
 
-// TestEnvironmentListsVariableNamesOfRunningProcess: names only, and after a restart those are gone.
+// Environment must list the names but not the values of the running process's variables, and must
+// drop the names after a restart.
 func TestEnvironmentListsVariableNamesOfRunningProcess(t *testing.T) {
 	if !nstest.Enter(t) {
 		return

@@ -13,21 +13,21 @@ import (
 	"funlab.casa/omen/install/account"
 )
 
-// A Reader describes how a unit gets at the files in a directory.
+// A Reader describes how a unit accesses the files in a directory.
 type Reader struct {
 	User       account.Account
-	Dynamic    bool // systemd allocates the user at each start
-	BySystemd  bool // LoadCredential= or EnvironmentFile= names a file in the directory
-	Privileged bool // a command of the unit can read files regardless of their mode
+	Dynamic    bool // whether systemd allocates the user at each start
+	BySystemd  bool // whether LoadCredential= or EnvironmentFile= names a file in the directory
+	Privileged bool // whether a command of the unit can read files regardless of their mode
 
-	profile string // AppArmor profile; "" for none
+	profile string // name of the AppArmor profile, if any
 }
 
 // dynamicID is the first UID and GID that systemd allocates for DynamicUser=.
 const dynamicID = 61184
 
-// FindReader examines a unit. It returns [ErrNotFound] if the unit is not loaded, or if systemd is
-// not running.
+// FindReader returns how a unit accesses the files in dir. It returns [ErrNotFound] if the unit is
+// not loaded, or if systemd is not running.
 func FindReader(ctx context.Context, root, unit, dir string) (Reader, error) {
 	c, err := Find(ctx, Spec{Root: root, Unit: unit})
 	if err != nil {
@@ -44,7 +44,7 @@ func FindReader(ctx context.Context, root, unit, dir string) (Reader, error) {
 	}
 	sources := append(credentialPaths(properties), propertyPaths(properties["EnvironmentFiles"])...)
 	r.BySystemd = slices.ContainsFunc(sources, func(source string) bool {
-		return strings.HasPrefix(strings.TrimPrefix(source, "/var")+"/", dir+"/") // /var/run is /run
+		return strings.HasPrefix(strings.TrimPrefix(source, "/var")+"/", dir+"/") // /var/run is a symlink to /run
 	})
 	return r, nil
 }
@@ -57,12 +57,12 @@ func isPrivileged(properties map[string]any) bool {
 		return true
 	}
 	for _, setting := range []string{"ExecStartPreEx", "ExecStartEx", "ExecStartPostEx"} {
-		for _, command := range propertyValue[[][]any](properties, setting) { // path, arguments, flags, and the last result
+		for _, command := range propertyValue[[][]any](properties, setting) { // each entry has the path, argv, flags and last result
 			if len(command) < 3 {
 				continue
 			}
 			flags, _ := command[2].([]string)
-			if slices.Contains(flags, "privileged") || slices.Contains(flags, "no-setuid") { // the prefixes + and !
+			if slices.Contains(flags, "privileged") || slices.Contains(flags, "no-setuid") { // the command prefixes "+" and "!"
 				return true
 			}
 		}
@@ -70,7 +70,8 @@ func isPrivileged(properties map[string]any) bool {
 	return false
 }
 
-// CheckOpen opens a file below root as the unit's user, and within its AppArmor profile.
+// CheckOpen returns an error unless the unit's user can open a file below root, and the unit's
+// AppArmor profile allows that.
 func (r Reader) CheckOpen(root, name string) error {
 	if err := openAs(root, r.User, "", name, readFlags, func(*os.File) error { return nil }); err != nil {
 		return err

@@ -27,23 +27,24 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// Reload says how a service is told to read its files again. The zero value is the
-// unit's own way, by ExecReload=, and a restart where it has none.
+// Reload specifies how to make a service reread its files. The zero value uses the unit's
+// ExecReload=, or a restart if the unit does not define it.
 type Reload struct {
-	Command []string // run as root, Command[0] absolute; no shell reads it
-	Signal  string   // "HUP", "USR1" or "USR2", to the process in the pid file
+	Command []string // argv to run as root, without a shell; Command[0] must be absolute
+	Signal  string   // "HUP", "USR1" or "USR2", sent to the process in the pid file
 }
 
-// IsZero reports that nothing is said.
+// IsZero reports whether neither a command nor a signal is set.
 func (r Reload) IsZero() bool { return len(r.Command) == 0 && r.Signal == "" }
 
-// reloadSignals are those by which programs are told to read their files again.
+// reloadSignals lists the signals that may be configured for a reload.
 var reloadSignals = map[string]unix.Signal{"HUP": unix.SIGHUP, "USR1": unix.SIGUSR1, "USR2": unix.SIGUSR2}
 
-// ErrNoReload means that a service must be restarted to read its files again.
+// ErrNoReload means that a service cannot be reloaded, and must be restarted instead.
 var ErrNoReload = errors.New("does not read its files again")
 
-// check refuses an invalid reload, and any reload of Keylime, which every signal ends.
+// check returns an error for an invalid reload. It also rejects any reload of a Keylime service,
+// because every reload signal terminates Keylime.
 func (r Reload) check(program string) error {
 	switch {
 	case r.IsZero():
@@ -61,17 +62,18 @@ func (r Reload) check(program string) error {
 	return nil
 }
 
-// isKeylime names Keylime's services, by unit or program.
+// isKeylime reports whether name is the unit or program of a Keylime service.
 func isKeylime(name string) bool { return strings.HasPrefix(name, "keylime") }
 
-// Told is a service that we only reload; others stop and start it. It implements Controller.
+// ReloadOnly is a [Controller] for a service that the agent can reload, but that something else
+// starts and stops.
 type Told struct {
 	Untouched
 	spec Spec
 	user account.Account
 }
 
-// newReloadOnly returns the controller of a service that can be reloaded but not started.
+// newReloadOnly returns the controller for a service that can be reloaded but not started.
 func newReloadOnly(spec Spec) (*Told, error) {
 	if err := spec.Reload.check(spec.Program); err != nil {
 		return nil, err
@@ -86,10 +88,11 @@ func newReloadOnly(spec Spec) (*Told, error) {
 	return &Told{Untouched{What: name}, spec, user}, err
 }
 
-// Account is the configured user, else root.
+// Account returns the configured user, or else the default user, or else root.
 func (t *Told) Account() account.Account { return t.user }
 
-// Reload runs the command, or signals the process in the pid file. The default is the Spec's way.
+// Reload runs the reload command, or signals the process in the pid file. If reload is zero, it
+// uses [Spec.Reload].
 func (t *Told) Reload(ctx context.Context, reload Reload) error {
 	if reload.IsZero() {
 		reload = t.spec.Reload
@@ -107,13 +110,14 @@ func (t *Told) Reload(ctx context.Context, reload Reload) error {
 	return p.signal(reloadSignals[reload.Signal])
 }
 
-// Restart reloads: there is no other way.
+// Restart reloads the service, because the agent cannot restart it.
 func (t *Told) Restart(ctx context.Context) error { return t.Reload(ctx, Reload{}) }
 
-// Restore reloads what is back on the disk.
+// Restore reloads the service, so that it reads the restored files.
 func (t *Told) Restore(ctx context.Context) error { return t.Reload(ctx, Reload{}) }
 
-// Startable looks at the command, or for the process.
+// Startable validates the reload configuration and, if a pid file is configured, checks that the
+// service is running.
 func (t *Told) Startable(ctx context.Context, _ []string) error {
 	if err := t.spec.Reload.check(t.spec.Program); err != nil {
 		return err
@@ -121,7 +125,8 @@ func (t *Told) Startable(ctx context.Context, _ []string) error {
 	return t.Alive(ctx)
 }
 
-// Since is not known where nothing tells which process it is.
+// Since returns the start time of the process in the pid file. It returns an error if there is no
+// valid pid file.
 func (t *Told) Since(ctx context.Context) (time.Time, error) {
 	if p, found := t.spec.fromPIDFile(); found {
 		return p.startTime()
@@ -129,7 +134,8 @@ func (t *Told) Since(ctx context.Context) (time.Time, error) {
 	return t.Untouched.Since(ctx)
 }
 
-// Alive is known only by a pid file.
+// Alive returns an error if a pid file is configured and does not name a running process of the
+// service. Without a pid file, it always returns nil.
 func (t *Told) Alive(context.Context) error {
 	if _, found := t.spec.fromPIDFile(); !found && t.spec.PIDFile != "" && t.spec.Program != "" {
 		return fmt.Errorf("%s: %w", t.spec.PIDFile, ErrNotRunning)
@@ -137,7 +143,7 @@ func (t *Told) Alive(context.Context) error {
 	return nil
 }
 
-// Observable reports whether Alive can tell that a service has stopped.
+// Observable reports whether c's Alive method can detect that the service has stopped.
 func Observable(c Controller) bool {
 	switch c := c.(type) {
 	case *Told:
@@ -148,18 +154,19 @@ func Observable(c Controller) bool {
 	return true
 }
 
-// A runRecord is a reload command that was started. We never end it: it may have stopped a service and
-// not yet started it. Later processes find it by its file, which a reboot removes.
+// A runRecord describes a reload command that has been started. The agent never kills such a
+// command, because it may have stopped a service and not yet started it again. The record is stored
+// below /run, where later agent processes find it until the next reboot.
 type runRecord struct {
 	Began   time.Time `json:"began"`
-	Unit    string    `json:"unit,omitempty"`    // of systemd's that it runs as
-	Process processID `json:"process,omitzero"`  // else
-	Parent  processID `json:"parent,omitzero"`   // of the process: it notes how that ends
-	Ended   bool      `json:"ended,omitempty"`   // noted by the parent
-	Failure string    `json:"failure,omitempty"` // noted by the parent, "" for none
+	Unit    string    `json:"unit,omitempty"`    // transient unit that runs the command
+	Process processID `json:"process,omitzero"`  // the command's process, if there is no unit
+	Parent  processID `json:"parent,omitzero"`   // the agent process that waits for Process
+	Ended   bool      `json:"ended,omitempty"`   // set by Parent when the command exits
+	Failure string    `json:"failure,omitempty"` // set by Parent if the command fails
 }
 
-// UnfinishedError means that a reload command still runs. It goes on.
+// UnfinishedError means that a reload command is still running. The command is not killed.
 type UnfinishedError struct {
 	Command string
 	Since   time.Time
@@ -177,7 +184,7 @@ func (e *ReloadError) Error() string { return e.Err.Error() }
 // Unwrap returns the cause.
 func (e *ReloadError) Unwrap() error { return e.Err }
 
-// wrapReloadError marks the error of a reload. It returns nil for nil.
+// wrapReloadError wraps err in a [ReloadError]. It returns nil if err is nil.
 func wrapReloadError(err error) error {
 	if err == nil {
 		return nil
@@ -185,12 +192,13 @@ func wrapReloadError(err error) error {
 	return &ReloadError{Err: err}
 }
 
-// reloadWaitTimeout is how long Reload itself waits for a command. One that needs longer goes on, and
-// Reload returns an [UnfinishedError].
+// reloadWaitTimeout limits the wait of a Reload method for a command. A slower command keeps
+// running, and the method returns an [UnfinishedError].
 const reloadWaitTimeout = 30 * time.Second
 
-// run runs the command as root, outside our environment and sandbox. If it was started before and
-// its [Reload.Outcome] was not collected, run waits for that one.
+// run runs the command as root, outside of the agent's environment and sandbox. If the command was
+// started earlier and its [Reload.Outcome] has not been collected, run waits for that earlier run
+// instead.
 func (r Reload) run(ctx context.Context, root string) error {
 	_, exists, err := r.runFile(root).read()
 	if err != nil {
@@ -208,7 +216,7 @@ func (r Reload) run(ctx context.Context, root string) error {
 	return r.Outcome(ctx, root)
 }
 
-// start starts the command as a unit, or as a child if there is no systemd.
+// start starts the command as a transient unit, or as a child process if systemd is not running.
 func (r Reload) start(ctx context.Context, root string) error {
 	f := r.runFile(root)
 	if err := ctx.Err(); err != nil {
@@ -217,7 +225,7 @@ func (r Reload) start(ctx context.Context, root string) error {
 	if err := os.MkdirAll(filepath.Dir(string(f)), 0o711); err != nil {
 		return err
 	}
-	// Its output goes to a file, since a pipe would break when we end.
+	// The output goes to a file, because a pipe would break when the agent exits.
 	log, err := os.OpenFile(f.logPath(), os.O_CREATE|os.O_TRUNC|os.O_RDWR|os.O_APPEND|unix.O_NOFOLLOW, 0o600)
 	if err != nil {
 		return err
@@ -229,7 +237,8 @@ func (r Reload) start(ctx context.Context, root string) error {
 	return f.startChild(detachedCommand(r.Command, rootAccount(), log))
 }
 
-// startChild starts a command, and records its start and its end.
+// startChild starts a command and writes its run record. A goroutine updates the record when the
+// command exits.
 func (f runFile) startChild(command *exec.Cmd) error {
 	if err := command.Start(); err != nil {
 		return err
@@ -242,13 +251,14 @@ func (f runFile) startChild(command *exec.Cmd) error {
 		}
 		state.Ended = true
 		if f.write(state) != nil {
-			f.remove() // else it would seem to run
+			f.remove() // otherwise the command would appear to be still running
 		}
 	}()
 	return err
 }
 
-// Await waits until the command has ended. After the given time it returns an [UnfinishedError].
+// Await waits until the command has exited. It returns an [UnfinishedError] if the timeout expires
+// or ctx is done first.
 func (r Reload) Await(ctx context.Context, root string, timeout time.Duration) error {
 	if len(r.Command) == 0 {
 		return nil
@@ -264,7 +274,7 @@ func (r Reload) Await(ctx context.Context, root string, timeout time.Duration) e
 	defer reportProgressFrom(ctx, r.Command[0], waited)()
 	for pause := time.Millisecond; exists; pause = min(2*pause, time.Second/2) {
 		if info, err := os.Lstat(f.logPath()); err == nil && info.Size() > maxLogSize {
-			_ = os.Truncate(f.logPath(), 0) // it is in memory, and only its end is shown
+			_ = os.Truncate(f.logPath(), 0) // the log is on a tmpfs, and only its tail is reported
 		}
 		switch ended, err := current.state(context.WithoutCancel(ctx)); {
 		case ended:
@@ -279,7 +289,8 @@ func (r Reload) Await(ctx context.Context, root string, timeout time.Duration) e
 	return err
 }
 
-// Outcome returns the failure of the command that ran last, if one is known, and forgets the run.
+// Outcome returns the error of the command's last run, or nil if no failure is known. It then
+// removes the record of that run.
 func (r Reload) Outcome(ctx context.Context, root string) error {
 	f := r.runFile(root)
 	last, exists, err := f.read()
@@ -298,7 +309,8 @@ func (r Reload) Outcome(ctx context.Context, root string) error {
 	return err
 }
 
-// state reports whether the command has ended, and then what was wrong with it.
+// state reports whether the command has exited. If it has, err describes its failure. Otherwise err
+// means that the state could not be read.
 func (r runRecord) state(ctx context.Context) (ended bool, err error) {
 	if r.Unit != "" {
 		ctx, cancel := context.WithTimeout(ctx, busTimeout)
@@ -311,19 +323,19 @@ func (r runRecord) state(ctx context.Context) (ended bool, err error) {
 	return r.Ended || !r.Process.alive() && !r.Parent.alive(), err
 }
 
-// runFile is the path of the files about one command, without what their names end with.
+// runFile is the path of a command's run record and log, without their extensions.
 type runFile string
 
-// What there is of a run, in bytes.
+// Size limits for the files of a run, in bytes.
 const (
 	maxRunRecordSize = 4 << 10
 	maxLogSize       = 1 << 20
-	maxOutputTail    = 512 // of its last words, in an error
+	maxOutputTail    = 512 // output included in an error message
 )
 
 func (r Reload) runFile(root string) runFile { return runFile(runPath(root, "reload", r.Command)) }
 
-// runPath returns where something about a command is kept until the next boot.
+// runPath returns a path below /run for state about a command, which lasts until the next boot.
 func runPath(root, kind string, command []string) string {
 	sum := sha256.Sum256([]byte(strings.Join(command, "\x00")))
 	return filepath.Join(root, "/run/omen-agent", fmt.Sprintf("%s-%x", kind, sum[:8]))
@@ -350,28 +362,30 @@ func (f runFile) write(r runRecord) error {
 	return safefs.WriteFile(f.recordPath(), text, 0o600)
 }
 
-// remove removes the files of a run. The log stays while a process has it open, so that its memory
-// can be found; the next run empties it.
+// remove deletes the record and the log of a run. It keeps the log while another process has it
+// open, because an unlinked file would use tmpfs space invisibly. The next run truncates that log.
 func (f runFile) remove() {
-	_ = os.Remove(f.recordPath()) // the next run replaces it
+	_ = os.Remove(f.recordPath()) // if this fails, the next run replaces the record
 	log, err := os.OpenFile(f.logPath(), os.O_RDWR|unix.O_NOFOLLOW, 0)
 	if err != nil {
 		return
 	}
 	defer log.Close()
-	if _, err := unix.FcntlInt(log.Fd(), unix.F_SETLEASE, unix.F_WRLCK); err == nil { // no other process has it open
+	// A write lease is granted only if no other process has the file open.
+	if _, err := unix.FcntlInt(log.Fd(), unix.F_SETLEASE, unix.F_WRLCK); err == nil {
 		_ = os.Remove(f.logPath())
 	}
 }
 
-// outputTail returns the end of the command's output as one printable line, for an error.
+// outputTail returns the end of the command's output as one printable line, with the prefix ": ",
+// for appending to an error. It returns "" if there is no output.
 func (f runFile) outputTail() string {
 	log, err := os.OpenFile(f.logPath(), os.O_RDONLY|unix.O_NOFOLLOW, 0)
 	if err != nil {
 		return ""
 	}
 	defer log.Close()
-	_, _ = log.Seek(-maxOutputTail, io.SeekEnd)   // a shorter log is read from its beginning
+	_, _ = log.Seek(-maxOutputTail, io.SeekEnd)   // if the log is shorter, this fails and reading starts at 0
 	text, _ := safefs.ReadAll(log, maxOutputTail) //nolint:errcheck // a part will do
 	spaced := strings.Join(strings.FieldsFunc(string(text), unicode.IsControl), " ")
 	if line := strings.TrimSpace(termsafe.Line(spaced)); line != "" {

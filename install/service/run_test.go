@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// slowReload is a command that runs until the test lets it go on. It notes each start.
+// slowReload is a reload command that blocks until the test releases it. It counts its starts.
 type slowReload struct {
 	Reload
 	t                       *testing.T
@@ -46,7 +46,8 @@ func (s *slowReload) read(path string) string {
 	return string(text)
 }
 
-// runAndCancel runs the command until somebody gives up waiting.
+// runAndCancel runs the command, cancels the wait once the command has started, and expects an
+// UnfinishedError.
 func (s *slowReload) runAndCancel() {
 	s.t.Helper()
 	ctx, cancel := context.WithCancel(s.t.Context())
@@ -61,8 +62,8 @@ func (s *slowReload) runAndCancel() {
 	}
 }
 
-// TestReloadCommandSurvivesCanceledWait: who gives up waiting does not end the command; who asks again waits for
-// the same one; at last it is known how it ended, once.
+// Canceling the wait must not kill the command, and a second call must wait for the same run.
+// Outcome must then report the result exactly once.
 func TestReloadCommandSurvivesCanceledWait(t *testing.T) {
 	for lastCommand, want := range map[string]string{"exit 0": "", "exit 3": "exit status 3: begins ends"} {
 		s := newSlowReload(t, lastCommand)
@@ -87,7 +88,7 @@ func TestReloadCommandSurvivesCanceledWait(t *testing.T) {
 	}
 }
 
-// TestReloadCommandOutlivesItsParent: a command outlives the process that started it, and is found.
+// A command counts as running until both it and the agent process that started it have exited.
 func TestReloadCommandOutlivesItsParent(t *testing.T) {
 	s := newSlowReload(t, "exit 3")
 	s.runAndCancel()
@@ -96,7 +97,7 @@ func TestReloadCommandOutlivesItsParent(t *testing.T) {
 	if err != nil || !exists || !state.Process.alive() {
 		t.Fatalf("no record of it: %+v", state)
 	}
-	state.Parent.Start++ // it has ended, and another has its number
+	state.Parent.Start++ // simulate a parent that exited and whose PID was reused
 	if ended, err := state.state(t.Context()); ended || err != nil {
 		t.Errorf("ended %t, %v", ended, err)
 	}
@@ -106,8 +107,8 @@ func TestReloadCommandOutlivesItsParent(t *testing.T) {
 	}
 }
 
-// TestServiceStartedByReloadCommandKeepsRunning: a service that the command has started goes on, and what
-// it says is not lost, nor is it in the way.
+// A service that the command starts in the background must not block the reload, and its later
+// output must not be lost.
 func TestServiceStartedByReloadCommandKeepsRunning(t *testing.T) {
 	dir := t.TempDir()
 	releaseFile, root := filepath.Join(dir, "go on"), t.TempDir()

@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// TestProcessIDsRequirePermanentPrivilegeDrop: a process that has become another user for good has that one; one that can
-// go back to root has none.
+// ids must return the IDs of a process that has dropped its privileges permanently, and reject a
+// process that can regain them.
 func TestProcessIDsRequirePermanentPrivilegeDrop(t *testing.T) {
 	for name, tc := range map[string]struct {
 		setprivArgs []string

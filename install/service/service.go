@@ -1,18 +1,22 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package service stops and starts the services that read certificates.
+// Package service restarts and reloads the services that read certificates. Start with [Find],
+// which returns one of these implementations of [Controller]:
 //
-// Keylime's services read their files once, and die of SIGHUP, some of them in part only:
-// so a service is always restarted whole. Where systemd knows the unit, it does that
-// ([Unit]), and the unit's own limits are kept: we kill nothing of it. Elsewhere the
-// service is a process tree ([Process]): found by its pid file or by the listeners on its
-// port, ended by TERM to every member, by KILL to what ignores that ten seconds later and
-// to the rest after 45, and started again by the configured command. What others start is
-// told to read its files again, by a command or a signal ([Told]). Nothing ends such a
-// command: it outlives us, where systemd runs as a unit of its own, outside of our sandbox.
+//   - [Unit] controls a service through systemd. The unit's own timeouts apply, and the agent never
+//     kills its processes.
+//   - [Process] controls a process tree, which it finds through a pid file or the listeners on a
+//     port. It sends SIGTERM to every process. It sends SIGKILL after ten seconds if only processes
+//     that ignore SIGTERM remain, and otherwise after 45 seconds. It then runs the configured start
+//     command.
+//   - [ReloadOnly] reloads a service that something else starts, with a command or a signal.
 //
-// The package never sends HUP to Keylime, never signals by name or by a number it
-// has not just checked, never uses a shell and never replaces a log.
+// Keylime's services read their files only once, and SIGHUP kills some or all of their processes,
+// so they are always restarted completely. A reload command is never killed and may outlive the
+// agent. With systemd, it runs as a transient unit outside of the agent's sandbox.
+//
+// The package never sends SIGHUP to Keylime, never signals a process by name or by a PID that it
+// has not just verified, never uses a shell, and never replaces a service's log.
 package service
 
 import (
@@ -32,48 +36,49 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// Spec is what is known of a service before it is looked up.
+// Spec describes how to find and control a service.
 type Spec struct {
-	Root    string   // "/" or the root that paths and users are resolved in
-	Unit    string   // the configured unit; "" looks through Units
-	Units   []string // candidates
+	Root    string   // root directory for resolving paths and users, usually "/"
+	Unit    string   // the configured unit; if empty, Units is searched
+	Units   []string // candidate unit names
 	Program string   // base name of the executable
-	Start   []string // the command without systemd, Start[0] absolute
-	User    string   // the user of Start; "" is the user of the running process, else Default
-	Default string   // "" is the caller
-	Drops   bool     // it starts as User and becomes another user; such a service needs User
-	Log     string   // where its output is appended; "" discards it
-	PIDFile string   // "" for /run/omen-agent/<program>.pid
-	Port    int      // TLS port, to find what was started by hand; 0 for none
-	Reload  Reload   // for what has neither unit nor command: how it is told
-	Masked  bool     // a masked unit is accepted if there is no other
+	Start   []string // argv to start the service without systemd; Start[0] must be absolute
+	User    string   // user for Start; if empty, the running process's user, or else Default
+	Default string   // fallback user; if empty, the calling user
+	Drops   bool     // whether the service drops privileges after it starts; informational only
+	Log     string   // file that the output is appended to; if empty, output is discarded
+	PIDFile string   // defaults to /run/omen-agent/<program>.pid
+	Port    int      // TLS port, used to find a manually started service; 0 if unknown
+	Reload  Reload   // how to reload a service that has neither a unit nor Start
+	Masked  bool     // whether to accept a masked unit if there is no other unit
 }
 
-// Controller is a service that was found. Restart, Reload, Restore and Stop are not
-// safe for concurrent use.
+// Controller controls one service. Restart, Reload, Restore and Stop are not safe for concurrent
+// use.
 type Controller interface {
-	// Name is the unit or the command, for messages.
+	// Name returns the name of the unit or command, for use in messages.
 	Name() string
-	// Account is the user the service runs as, or is started as.
+	// Account returns the user that the service runs as, or is started as.
 	Account() account.Account
-	// Environment lists what the service gets as environment ("NAME=value", or
-	// "NAME=" where the value is not told), as far as it is configured or seen.
+	// Environment returns the service's environment variables, as far as they are configured or
+	// visible. Each entry is "NAME=value", or "NAME=" if the value is withheld.
 	Environment() []string
-	// Executables lists paths of the program, best first.
+	// Executables returns the candidate paths of the service's program, most likely first.
 	Executables() []string
-	// Startable returns ErrCannotStart, or the obstacle, when the service would not come back
-	// if it were stopped now, as far as that can be seen, or would not see one of these paths
-	// of the host.
+	// Startable returns an error, usually ErrCannotStart, if it can predict that the service would
+	// fail to start again after a stop, or could not access one of the given host paths.
 	Startable(ctx context.Context, paths []string) error
-	// Since is when the running service was started; one that does not run is an error.
+	// Since returns when the service was started. It returns an error if the service is not
+	// running.
 	Since(ctx context.Context) (time.Time, error)
-	// Started waits for a pending start job, and reports that the service
-	// was started after the moment. False is no start, or not known.
+	// Started waits for any pending start job, and reports whether the service was started after
+	// the given time. It returns false if that is unknown.
 	Started(ctx context.Context, after Moment) (bool, error)
-	// Reload has the service read its files again. It restarts one that cannot, or does not run.
+	// Reload makes the service reread its files. It restarts a service that cannot reload or is not
+	// running.
 	Reload(ctx context.Context, reload Reload) error
-	// Restart stops the service whole and starts it; one that did not run is
-	// started. It returns when the start is done, not when the service listens.
+	// Restart stops all processes of the service and starts it, even if it was not running. It
+	// returns when the start has completed, which may be before the service listens.
 	Restart(ctx context.Context) error
 	// Restore restarts the service if it ran before the first Restart, and stops it otherwise.
 	Restore(ctx context.Context) error
@@ -81,39 +86,40 @@ type Controller interface {
 	Stop(ctx context.Context) error
 	// Alive returns an error when the service does not run.
 	Alive(ctx context.Context) error
-	// Close releases what the look-up opened; the service is not touched.
+	// Close releases the resources that Find acquired. It does not affect the service.
 	Close()
 }
 
-// ErrNotRunning means that a service has ended.
+// ErrNotRunning means that a service is not running.
 var ErrNotRunning = errors.New("service is not running")
 
-// Activity says whether a service runs.
+// Activity describes whether a service is running.
 type Activity string
 
-// What StatusOf answers.
+// The activities that [StatusOf] reports.
 const (
-	Unknown  Activity = ""         // nothing tells: a Told, an Untouched
-	Running  Activity = "running"  // also while it reads its files again
-	Starting Activity = "starting" // it starts, waits for its RestartSec=, or systemd has a job to start it
-	Stopped  Activity = "stopped"  // by a person or by itself, or nothing has started it
-	Failed   Activity = "failed"   // and systemd does not try again
+	Unknown  Activity = ""         // not observable, as for ReloadOnly and Untouched
+	Running  Activity = "running"  // includes a service that is reloading
+	Starting Activity = "starting" // starting, waiting for RestartSec=, or with a queued start job
+	Stopped  Activity = "stopped"  // stopped by the operator, exited, or never started
+	Failed   Activity = "failed"   // failed, and systemd will not retry
 )
 
-// Status is how a service is at a moment.
+// Status is a snapshot of a service's state.
 type Status struct {
 	Activity Activity
-	Enabled  bool // of a unit: something starts it at boot
+	Enabled  bool // whether the service's unit is started at boot
 }
 
-// StatusOf says how a service is. Before we have changed anything, Running and
-// Starting mean that it is meant to run; a restart of one that is Stopped or Failed
-// would overrule the administrator. At boot, a unit that is ordered after the agent's
-// is Starting, and waits for the agent; one that is being stopped, as at a shutdown, is
-// Stopped.
+// StatusOf returns the status of a service.
 //
-// A Controller of another program may have a method Status(context.Context) (Status,
-// error); where it has none, Alive tells Running from Stopped.
+// Before an installation has changed anything, Running and Starting mean that the service is meant
+// to run. Restarting a Stopped or Failed service would overrule the operator. At boot, a unit that
+// is ordered after the agent's unit is Starting while it waits for the agent. A unit that is being
+// stopped, as during a shutdown, is Stopped.
+//
+// A third-party Controller may implement Status(context.Context) (Status, error). If it does not,
+// StatusOf uses Alive to distinguish Running from Stopped.
 func StatusOf(ctx context.Context, c Controller) (Status, error) {
 	switch impl := c.(type) {
 	case interface {
@@ -136,7 +142,8 @@ func StatusOf(ctx context.Context, c Controller) (Status, error) {
 // ErrNotFound means that there is neither a unit nor a command for a service.
 var ErrNotFound = errors.New("no way to restart the service")
 
-// Find looks a service up: a loaded unit if systemd runs, else the configured command.
+// Find returns the controller for a service. It prefers a loaded systemd unit, then the configured
+// start command, and then the configured reload. The caller must close the controller.
 func Find(ctx context.Context, spec Spec) (Controller, error) {
 	if hasSystemd(spec.Root) {
 		if unit, err := findUnit(ctx, spec); unit != nil || err != nil {
@@ -155,15 +162,16 @@ func Find(ctx context.Context, spec Spec) (Controller, error) {
 		"%s: %w: %s", spec.Program, ErrNotFound, describeMissingService(spec))
 }
 
-// hasSystemd reports whether systemd manages the system at root (sd_booted(3)).
+// hasSystemd reports whether root is the running system and was booted with systemd (sd_booted(3)).
 func hasSystemd(root string) bool {
 	info, err := os.Lstat("/run/systemd/system")
 	return root == "/" && err == nil && info.IsDir()
 }
 
-// Patience is how long a service may take to listen after Restart or Reload: its unit's
-// TimeoutStartSec=, at least 55 s, half an hour for infinity. Without a unit, or when systemd
-// does not answer, it is 55 s.
+// StartTimeout returns how long a service may take to listen after Restart or Reload. That is its
+// unit's TimeoutStartSec=, but at least 55 seconds. "infinity" counts as 30 minutes, or as 5
+// minutes for Type=oneshot. If the service has no unit or systemd does not respond, the timeout is
+// 55 seconds.
 func Patience(ctx context.Context, c Controller) time.Duration {
 	properties, err := unitProperties(ctx, c)
 	if err != nil || properties == nil {
@@ -176,31 +184,34 @@ func Patience(ctx context.Context, c Controller) time.Duration {
 	return max(start, minStartTimeout)
 }
 
-// A Moment is a time since the boot (CLOCK_MONOTONIC): clocks are set around a boot.
+// A MonotonicTime is a reading of CLOCK_MONOTONIC, the time since boot. It is used instead of the
+// wall clock, which is often adjusted during boot.
 type Moment time.Duration
 
-// Now is this moment.
+// Now returns the current monotonic time.
 func Now() Moment {
 	var now unix.Timespec
-	_ = unix.ClockGettime(unix.CLOCK_MONOTONIC, &now) // it is always there
+	_ = unix.ClockGettime(unix.CLOCK_MONOTONIC, &now) // this clock is always available
 	return Moment(now.Nano())
 }
 
-// TellEvery is how often a Waiter is told.
+// ProgressInterval is the interval between calls to a [ProgressFunc].
 const TellEvery = 10 * time.Second
 
-// A Waiter is told which service is waited for, and for how long by now: after each
-// TellEvery, by another goroutine.
+// A ProgressFunc receives the name of a service that is being waited for, and the time waited so
+// far. It is called every [ProgressInterval], from a separate goroutine.
 type Waiter func(service string, waited time.Duration)
 
 type progressKey struct{}
 
-// WithWaiter returns a context in which tell hears of every service that is slow.
+// WithProgress returns a context that makes this package call report while it waits for a slow
+// service.
 func WithWaiter(ctx context.Context, report Waiter) context.Context {
 	return context.WithValue(ctx, progressKey{}, report)
 }
 
-// Await waits for a started service, at most for its Patience, and tells the Waiter of ctx.
+// Await calls wait with the service's [StartTimeout] as the deadline, and reports progress to the
+// [ProgressFunc] of ctx in the meantime.
 func Await(ctx context.Context, c Controller, wait func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, Patience(ctx, c))
 	defer cancel()
@@ -208,12 +219,14 @@ func Await(ctx context.Context, c Controller, wait func(context.Context) error) 
 	return wait(ctx)
 }
 
-// Tell tells the Waiter of ctx that a service is waited for, until stop is called.
+// ReportProgress periodically reports to the [ProgressFunc] of ctx that the service is being waited
+// for, until stop is called.
 func Tell(ctx context.Context, c Controller) (stop func()) {
 	return reportProgressFrom(ctx, c.Name(), 0)
 }
 
-// reportProgressFrom calls the Waiter of ctx, if it has one, until stop is called. It counts on from waited.
+// reportProgressFrom calls the ProgressFunc of ctx, if any, until stop is called. waited is the
+// time that has already elapsed.
 func reportProgressFrom(ctx context.Context, service string, waited time.Duration) (stop func()) {
 	report, ok := ctx.Value(progressKey{}).(Waiter)
 	if !ok {
@@ -230,7 +243,7 @@ func reportProgressFrom(ctx context.Context, service string, waited time.Duratio
 	return func() { cancel(); wg.Wait() }
 }
 
-// sleep pauses, and returns false if ctx ends first.
+// sleep waits for the given duration. It returns false if ctx is done first.
 func sleep(ctx context.Context, pause time.Duration) bool {
 	select {
 	case <-time.After(pause):
@@ -240,7 +253,7 @@ func sleep(ctx context.Context, pause time.Duration) bool {
 	}
 }
 
-// unitProperties returns the properties of a service's unit, nil if it has no unit.
+// unitProperties returns the properties of a service's unit, or nil if the service has no unit.
 func unitProperties(ctx context.Context, c Controller) (map[string]any, error) {
 	if u, ok := c.(*Unit); ok {
 		return u.properties(ctx)
@@ -248,14 +261,15 @@ func unitProperties(ctx context.Context, c Controller) (map[string]any, error) {
 	return nil, nil
 }
 
-// propertyValue returns a property, or the zero value if the unit has none of that name and type.
+// propertyValue returns the named property, or the zero value if it is missing or has a different
+// type.
 func propertyValue[T any](properties map[string]any, name string) T {
 	value, _ := properties[name].(T)
 	return value
 }
 
-// Masked returns an error if the unit of a service is masked. systemd then knows none of its
-// settings, not even its user.
+// CheckNotMasked returns an error if a service's unit is masked. systemd does not load any settings
+// of a masked unit, not even its user.
 func Masked(ctx context.Context, c Controller) error {
 	properties, err := unitProperties(ctx, c)
 	if properties["LoadState"] == "masked" {
@@ -264,7 +278,8 @@ func Masked(ctx context.Context, c Controller) error {
 	return err
 }
 
-// Reloads reports whether a service is a running unit that can read its files without a restart.
+// CanReload reports whether a service is a running unit that can reread its files without a
+// restart.
 func Reloads(ctx context.Context, c Controller, reload Reload) bool {
 	properties, err := unitProperties(ctx, c)
 	return err == nil && canReload(properties, reload)
@@ -274,21 +289,21 @@ func canReload(properties map[string]any, reload Reload) bool {
 	return isActiveState(properties["ActiveState"]) && (!reload.IsZero() || properties["CanReload"] == true)
 }
 
-// isActiveState reports whether a unit with this ActiveState serves.
+// isActiveState reports whether an ActiveState value means that the unit is running.
 func isActiveState(state any) bool {
 	return state == "active" || state == "reloading" || state == "refreshing"
 }
 
-// HasDynamicUser reports that systemd makes the user of a service when it starts, and gives its
-// number to another one later: no file that lasts should belong to it.
+// HasDynamicUser reports whether systemd allocates the service's user at each start (DynamicUser=).
+// The UID may later be reused for another service, so it must not own persistent files.
 func HasDynamicUser(c Controller) bool {
 	u, ok := c.(*Unit)
 	return ok && u.dynamic
 }
 
-// Credentials lists what systemd reads as root and hands to a unit's service at its start:
-// LoadCredential= and LoadCredentialEncrypted=. The service need not be able to read these
-// files, and a reload does not read them again.
+// Credentials returns the source paths of a unit's LoadCredential= and LoadCredentialEncrypted=
+// settings. systemd reads these files as root when the service starts. The service therefore needs
+// no access to them, and a reload does not normally reread them.
 func Credentials(ctx context.Context, c Controller) ([]string, error) {
 	properties, err := unitProperties(ctx, c)
 	return credentialPaths(properties), err
@@ -297,7 +312,7 @@ func Credentials(ctx context.Context, c Controller) ([]string, error) {
 func credentialPaths(properties map[string]any) []string {
 	var paths []string
 	for _, setting := range []struct{ name, suffix string }{{"LoadCredential", ""}, {"LoadCredentialEncrypted", ".encrypted"}} {
-		for _, entry := range propertyValue[[][]any](properties, setting.name) { // a(ss): the name for the service, the source
+		for _, entry := range propertyValue[[][]any](properties, setting.name) { // D-Bus type a(ss): credential name and source
 			source, _ := entry[len(entry)-1].(string)
 			if path.IsAbs(source) {
 				paths = append(paths, source)
@@ -311,13 +326,14 @@ func credentialPaths(properties map[string]any) []string {
 	return paths
 }
 
-// RefreshesCredentials reports that systemd hands a unit's credentials over anew at each reload.
+// RefreshesCredentials reports whether systemd rereads the unit's credentials at each reload
+// (RefreshOnReload=).
 func RefreshesCredentials(ctx context.Context, c Controller) bool {
 	properties, err := unitProperties(ctx, c)
 	return err == nil && slices.Contains(propertyValue[[]string](properties, "RefreshOnReload"), "credentials")
 }
 
-// States asks for units. There are none where systemd does not run.
+// States returns the state of each named unit. It returns an empty list if systemd is not running.
 func States(ctx context.Context, names []string) (states []State, err error) {
 	err = withBus(ctx, func(bus *dbus.Conn) error {
 		for _, name := range names {
@@ -332,7 +348,7 @@ func States(ctx context.Context, names []string) (states []State, err error) {
 	return states, err
 }
 
-// withBus calls do with a connection to systemd. It does nothing if systemd does not run.
+// withBus calls fn with a connection to systemd. It does nothing if systemd is not running.
 func withBus(ctx context.Context, fn func(*dbus.Conn) error) error {
 	if !hasSystemd("/") {
 		return nil
@@ -345,15 +361,17 @@ func withBus(ctx context.Context, fn func(*dbus.Conn) error) error {
 	return fn(bus)
 }
 
-// Untouched is a program that notices new files by itself; we never reload, stop or start it. It
-// implements Controller.
+// Untouched is a [Controller] for a program that detects new files by itself. The agent never
+// reloads, stops or starts such a program. What is the program's name in messages.
 type Untouched struct {
-	What   string
-	Reader *account.Account // its user; nil is root. A pointer, since values are compared
+	What string
+	// Reader is the program's user, or nil for root. It is a pointer so that Untouched values stay
+	// comparable.
+	Reader *account.Account
 	noopController
 }
 
-// Account is Reader.
+// Account returns u.Reader, or root if that is nil.
 func (u Untouched) Account() account.Account {
 	if u.Reader == nil || u.Reader.UID == 0 {
 		return u.noopController.Account()
@@ -361,16 +379,16 @@ func (u Untouched) Account() account.Account {
 	return *u.Reader
 }
 
-// Name is What.
+// Name returns u.What.
 func (u Untouched) Name() string { return u.What }
 
-// Since is not known.
+// Since always returns an error, because the program's process is unknown.
 func (u Untouched) Since(context.Context) (time.Time, error) {
 	return time.Time{}, errors.New(u.What + ": no process is known")
 }
 
-// noopController implements the methods of Controller that do nothing. Only a probe shows if such a program
-// runs.
+// noopController implements most methods of Controller as no-ops. Only a probe can show whether
+// such a program is running.
 type noopController struct{}
 
 func (noopController) Account() account.Account                      { return rootAccount() }

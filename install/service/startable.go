@@ -18,19 +18,25 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// ErrCannotStart means that a service would not come back if it were stopped now.
+// ErrCannotStart means that a service would fail to start again if it were stopped now.
 var ErrCannotStart = errors.New("the service could not start again")
 
-// HeldError is an ErrCannotStart that is intended: an administrator keeps the unit from being
+// HeldError means that the operator has deliberately configured a unit so that it cannot be
 // restarted.
 type HeldError struct{ error }
 
 // Unwrap returns the cause.
 func (e HeldError) Unwrap() error { return e.error }
 
-// Startable asks systemd whether its user can run the unit's programs, its sandbox shows these
-// paths, the unit may be stopped and started, and, where it runs, its conditions still hold: the
-// last two are a [HeldError]. Whether units that it requires start, only the start itself can tell.
+// Startable checks the unit's configuration for these requirements:
+//
+//   - The unit's user can execute its programs.
+//   - The unit's sandbox does not hide any of the given paths.
+//   - The unit allows manual stops and starts.
+//   - If the unit is running, its conditions still hold.
+//
+// A failure of the last two checks is a [HeldError]. Startable cannot predict whether the units
+// that this unit requires will start.
 func (u *Unit) Startable(ctx context.Context, paths []string) error {
 	properties, err := u.properties(ctx)
 	if err != nil {
@@ -45,7 +51,7 @@ func (u *Unit) Startable(ctx context.Context, paths []string) error {
 	credentials := credentialPaths(properties)
 	for _, name := range paths {
 		if slices.ContainsFunc(credentials, func(source string) bool { return isBelow(name, source) }) {
-			continue // systemd reads it outside of the sandbox
+			continue // systemd reads credentials outside of the sandbox
 		}
 		if setting := hiddenBy(properties, name); setting != "" {
 			return errhint.Errorf("add BindReadOnlyPaths="+name+" to the unit, or remove it from "+setting, "unit %s: %w: %s hides %s", u.name, ErrCannotStart, setting, name)
@@ -59,13 +65,14 @@ func (u *Unit) Startable(ctx context.Context, paths []string) error {
 	return u.checkConditions(ctx, properties)
 }
 
-// checkPrograms checks that the unit's user may execute its programs. It skips a unit with another
-// root directory, whose paths are not ours.
+// checkPrograms checks that the unit's user may execute its programs. It skips a unit with its own
+// root directory, because the paths then do not refer to the host.
 func (u *Unit) checkPrograms(properties map[string]any) error {
 	if alternateRootSetting(properties) != "" {
 		return nil
 	}
-	commands := propertyValue[[][]any](properties, "ExecStartEx") // path, arguments, flags, times and results of the last run
+	// Each entry has the path, argv, flags, and the times and result of the last run.
+	commands := propertyValue[[][]any](properties, "ExecStartEx")
 	if len(commands) == 0 {
 		return errors.New("it has no ExecStart=")
 	}
@@ -86,7 +93,8 @@ func (u *Unit) checkPrograms(properties map[string]any) error {
 	return nil
 }
 
-// alternateRootSetting names the setting by which a unit has another root.
+// alternateRootSetting returns the name of the setting that changes the unit's root directory, or
+// "" if neither setting is used.
 func alternateRootSetting(properties map[string]any) string {
 	for _, name := range []string{"RootDirectory", "RootImage"} {
 		if propertyValue[string](properties, name) != "" {
@@ -96,8 +104,9 @@ func alternateRootSetting(properties map[string]any) string {
 	return ""
 }
 
-// hiddenBy names the setting of a sandbox that keeps a path from the service, ""
-// for none (systemd.exec(5), "Sandboxing"). What only makes it read-only does not.
+// hiddenBy returns the name of the sandbox setting that hides a path from the service, or "" if the
+// path is visible. Settings that only make a path read-only do not count. See "Sandboxing" in
+// systemd.exec(5).
 func hiddenBy(properties map[string]any, name string) string {
 	if isBindMounted(properties, name) {
 		return ""
@@ -122,10 +131,10 @@ func hiddenBy(properties map[string]any, name string) string {
 	return ""
 }
 
-// isBindMounted reports that a path is bound into the sandbox.
+// isBindMounted reports whether a path is bind-mounted into the unit's sandbox.
 func isBindMounted(properties map[string]any, name string) bool {
 	for _, setting := range []string{"BindPaths", "BindReadOnlyPaths"} {
-		for _, bind := range propertyValue[[][]any](properties, setting) { // source, destination, whether it may be missing, flags
+		for _, bind := range propertyValue[[][]any](properties, setting) { // each entry has the source, destination, ignore-missing and flags
 			if destination, _ := bind[1].(string); destination != "" && isBelow(name, destination) {
 				return true
 			}
@@ -139,10 +148,10 @@ func isBelow(name, dir string) bool {
 	return name == dir || dir == "/" || strings.HasPrefix(name, dir+"/")
 }
 
-// condition is a Condition…= or Assert…= of a unit, in systemd's own form: (sbbs).
+// condition is a Condition…= or Assert…= setting of a unit. Its fields match the D-Bus type (sbbs).
 type condition struct {
 	Name      string
-	Triggers  bool // "|": of all such, one is enough
+	Triggers  bool // the "|" prefix: only one of the triggering conditions must hold
 	Negated   bool
 	Parameter string
 }
@@ -152,12 +161,13 @@ func (c condition) String() string {
 	return c.Name + "=" + prefix + c.Parameter
 }
 
-// groupConditions reads Conditions or Asserts, a(sbbsi), as groups of which each must hold.
+// groupConditions parses the Conditions or Asserts property, of D-Bus type a(sbbsi), into groups
+// that must all hold. All triggering conditions form one group.
 func groupConditions(property [][]any) (groups [][]condition) {
 	var triggers []condition
 	for _, entry := range property {
 		var c condition
-		var result int32 // of the last start
+		var result int32 // result at the last start; unused
 		switch err := godbus.Store(entry, &c.Name, &c.Triggers, &c.Negated, &c.Parameter, &result); {
 		case err != nil:
 		case c.Triggers:
@@ -193,8 +203,9 @@ func (u *Unit) checkConditions(ctx context.Context, properties map[string]any) e
 		"unit %s: %w: systemd would not start it with %s", u.name, ErrCannotStart, strings.Join(unmet, " "))}
 }
 
-// conditionsFail reports that systemd would not start a unit for these conditions. It asks by an empty
-// slice that has them: our own sandbox would give another answer.
+// conditionsFail reports whether these conditions would prevent systemd from starting a unit. It
+// lets systemd evaluate them by starting an empty transient slice, because the result could be
+// different inside the agent's sandbox.
 func (u *Unit) conditionsFail(ctx context.Context, name string, conditions []condition) bool {
 	slice := newTransientUnit(u.bus, "omenask", ".slice")
 	defer slice.discard(ctx)

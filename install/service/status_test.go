@@ -17,18 +17,18 @@ func TestUnitStatus(t *testing.T) {
 		{"active", "", Running},
 		{"reloading", "reload", Running},
 		{"refreshing", "", Running},
-		{"active", "restart", Running}, // a restart that waits for something
-		{"active", "stop", Stopped},    // a shutdown
-		{"activating", "", Starting},   // it waits for its RestartSec=
+		{"active", "restart", Running}, // a restart job is queued
+		{"active", "stop", Stopped},    // during a shutdown
+		{"activating", "", Starting},   // waiting for RestartSec=
 		{"activating", "start", Starting},
 		{"activating", "stop", Stopped},
-		{"inactive", "start", Starting}, // at boot, after us
+		{"inactive", "start", Starting}, // at boot, ordered after the agent
 		{"deactivating", "restart", Starting},
 		{"failed", "start", Starting},
 		{"failed", "", Failed},
 		{"inactive", "", Stopped},
 		{"deactivating", "stop", Stopped},
-		{"maintenance", "", Stopped}, // its folders are being cleaned
+		{"maintenance", "", Stopped}, // systemd is cleaning the unit's directories
 	} {
 		got := unitStatus(map[string]any{"ActiveState": tc.active, "UnitFileState": "enabled"}, tc.job)
 		if got != (Status{Activity: tc.want, Enabled: true}) {
@@ -37,9 +37,9 @@ func TestUnitStatus(t *testing.T) {
 	}
 }
 
-var _ = map[Untouched]bool{} // other programs compare them
+var _ = map[Untouched]bool{} // Untouched must stay comparable for API compatibility
 
-// aliveOnlyController is a Controller of another program.
+// aliveOnlyController is a third-party Controller without a Status method.
 type aliveOnlyController struct {
 	Untouched
 	err error
@@ -47,7 +47,7 @@ type aliveOnlyController struct {
 
 func (b aliveOnlyController) Alive(context.Context) error { return b.err }
 
-// statusController is one that says more.
+// statusController is a third-party Controller with a Status method.
 type statusController struct{ aliveOnlyController }
 
 func (statusController) Status(context.Context) (Status, error) {

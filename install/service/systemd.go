@@ -13,7 +13,8 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// connect opens a connection that outlives ctx, since a restart may have to be taken back.
+// connect opens a D-Bus connection to systemd. The connection outlives ctx, because it may be
+// needed to roll back a restart after ctx is canceled.
 func connect(ctx context.Context) (*dbus.Conn, error) {
 	detachedCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	stop := context.AfterFunc(ctx, cancel)
@@ -36,7 +37,7 @@ func (u *Unit) properties(ctx context.Context) (map[string]any, error) {
 	return properties, nil
 }
 
-// readProperty reads one property of org.freedesktop.systemd1.Unit.
+// readProperty reads one property of the interface org.freedesktop.systemd1.Unit.
 func readProperty[T any](ctx context.Context, u *Unit, name string) (value T, err error) {
 	prop, err := u.bus.GetUnitPropertyContext(ctx, u.name, name)
 	if err != nil {
@@ -50,7 +51,7 @@ func (u *Unit) activeState(ctx context.Context) (string, error) {
 	return readProperty[string](ctx, u, "ActiveState")
 }
 
-// jobID reads the number of a unit's job, 0 for none, out of its property Job.
+// jobID returns the job ID in a unit's Job property, or 0 if the unit has no job.
 func jobID(property any) uint32 {
 	var id uint32
 	if job, _ := property.([]any); len(job) > 0 {
@@ -59,25 +60,26 @@ func jobID(property any) uint32 {
 	return id
 }
 
-// State is a unit as systemd has it (org.freedesktop.systemd1(5)).
+// State holds properties of a unit, as reported by systemd (org.freedesktop.systemd1(5)).
 type State struct {
 	Name     string
-	Load     string    // LoadState: loaded, not-found, masked or what is wrong
-	Enabled  bool      // something starts it at boot
-	Active   string    // ActiveState
-	Sub      string    // SubState: auto-restart while it waits for its next start
-	Result   string    // of its last end
-	Restarts uint32    // automatic ones since the last manual start
-	Since    time.Time // when it became active
-	Stale    bool      // NeedDaemonReload: its files are newer than what systemd has read
-	Writable []string  // ReadWritePaths
-	PID      uint32    // of its main process, 0 for none
+	Load     string    // LoadState, such as "loaded", "not-found" or "masked"
+	Enabled  bool      // whether the unit is started at boot
+	Active   string    // ActiveState, such as "active" or "failed"
+	Sub      string    // SubState; "auto-restart" while it waits for its next start
+	Result   string    // result of the last run
+	Restarts uint32    // automatic restarts since the last manual start
+	Since    time.Time // when the unit became active
+	Stale    bool      // NeedDaemonReload: the unit files changed since systemd read them
+	Writable []string  // the paths in ReadWritePaths=
+	PID      uint32    // PID of the main process, or 0
 
-	Environment []string  // Environment, as NAME=VALUE, for its next process
-	Changed     time.Time // when its state changed last, as at a start or a reload, by today's clock
+	Environment []string  // NAME=VALUE pairs from Environment=, which apply to the next start
+	Changed     time.Time // time of the last state change, adjusted to the current wall clock
 }
 
-// ActiveUnits picks the units that are active, or about to be; none without systemd.
+// ActiveUnits returns those of the named units that are active or activating. It returns an empty
+// list if systemd is not running.
 func ActiveUnits(ctx context.Context, names []string) (active []string, err error) {
 	states, err := States(ctx, names)
 	for _, s := range states {
@@ -97,7 +99,8 @@ func parseState(name string, p map[string]any) State {
 	}
 }
 
-// stateChangeTime returns when the state changed last, corrected if the clock was set forward since.
+// stateChangeTime returns when the unit's state last changed, corrected if the wall clock has been
+// set forward since.
 func stateChangeTime(p map[string]any) time.Time {
 	recorded := timestamp(p, "StateChangeTimestamp")
 	corrected := time.Now().Add(time.Duration(monotonicTimestamp(p["StateChangeTimestampMonotonic"]) - Now()))
@@ -107,7 +110,7 @@ func stateChangeTime(p map[string]any) time.Time {
 	return recorded
 }
 
-// timestamp reads a time of the wall clock; the zero time means never.
+// timestamp returns a wall-clock timestamp property, or the zero time if the event never happened.
 func timestamp(p map[string]any, name string) time.Time {
 	if usec := propertyValue[uint64](p, name); usec > 0 {
 		return time.UnixMicro(int64(usec))
@@ -115,14 +118,15 @@ func timestamp(p map[string]any, name string) time.Time {
 	return time.Time{}
 }
 
-// monotonicTimestamp reads a time of the monotonic clock.
+// monotonicTimestamp converts a CLOCK_MONOTONIC property in microseconds.
 func monotonicTimestamp(property any) Moment { return Moment(usecToDuration(property)) }
 
 func isEnabled(p map[string]any) bool {
 	return strings.HasPrefix(propertyValue[string](p, "UnitFileState"), "enabled") || len(propertyValue[[]string](p, "WantedBy")) > 0 || len(propertyValue[[]string](p, "RequiredBy")) > 0
 }
 
-// propertyPaths reads a list of paths, or of structures that begin with one.
+// propertyPaths returns the paths in a property that is a list of paths, or a list of structs whose
+// first field is a path.
 func propertyPaths(property any) []string {
 	var paths []string
 	switch entries := property.(type) {
@@ -141,11 +145,11 @@ func propertyPaths(property any) []string {
 	return paths
 }
 
-// ReadAgain has systemd read its units again, and run its generators, as systemctl
-// daemon-reload does. Where systemd does not run there is nothing to read.
+// DaemonReload makes systemd rerun its generators and reread its units, like systemctl
+// daemon-reload. It does nothing if systemd is not running.
 func ReadAgain(ctx context.Context) error { return Enable(ctx, nil) }
 
-// Enable has units started at each boot from now on, as systemctl enable does.
+// Enable enables units to start at boot and reloads systemd, like systemctl enable.
 func Enable(ctx context.Context, names []string) error {
 	return withBus(ctx, func(bus *dbus.Conn) error {
 		var err error
@@ -162,8 +166,8 @@ func Enable(ctx context.Context, names []string) error {
 	})
 }
 
-// BeginRestart has systemd restart a unit, as systemctl restart --no-block does: a process that
-// asks this for its own unit ends by it.
+// BeginRestart queues a restart job and returns without waiting, like systemctl restart --no-block.
+// A process that restarts its own unit is terminated by that job.
 func BeginRestart(ctx context.Context, name string) error {
 	return withBus(ctx, func(bus *dbus.Conn) error {
 		_, err := bus.RestartUnitContext(ctx, name, "replace", nil)

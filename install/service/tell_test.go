@@ -16,7 +16,7 @@ import (
 	"funlab.casa/omen/install/account"
 )
 
-// writeScript makes an executable file.
+// writeScript writes an executable shell script and returns its path.
 func writeScript(t *testing.T, text string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "script")
@@ -54,7 +54,7 @@ func TestInvalidReloadIsRejected(t *testing.T) {
 
 func findReloadOnly(t *testing.T, spec Spec) Controller {
 	t.Helper()
-	root := t.TempDir() // not the running system: no unit is looked for
+	root := t.TempDir() // with a root other than "/", Find does not query systemd
 	writeUsers(t, root)
 	spec.Root = root
 	controller, err := Find(t.Context(), spec)
@@ -65,7 +65,8 @@ func findReloadOnly(t *testing.T, spec Spec) Controller {
 	return controller
 }
 
-// No shell reads the command, and nothing of our environment is in it.
+// The arguments must not be interpreted by a shell, and the agent's environment must not leak to
+// the command.
 func TestReloadCommandRunsWithoutShellOrInheritedEnv(t *testing.T) {
 	t.Setenv("BAO_TOKEN", "secret")
 	out := filepath.Join(t.TempDir(), "out")
@@ -83,7 +84,7 @@ func TestReloadCommandRunsWithoutShellOrInheritedEnv(t *testing.T) {
 	}
 }
 
-// A command that fails says why, in bounds; what it says last counts.
+// The error must contain only the end of the command's output, with control characters removed.
 func TestFailedReloadCommandReportsOutputTail(t *testing.T) {
 	s := findReloadOnly(t, Spec{Reload: Reload{Command: []string{writeScript(t, "head -c 300000 /dev/zero | tr '\\0' 'x'; printf '\\033[1mbad\\nconfiguration'; exit 3")}}})
 	err := s.Restart(t.Context())
@@ -95,8 +96,7 @@ func TestFailedReloadCommandReportsOutputTail(t *testing.T) {
 	}
 }
 
-// TestReloadSignalsProcessInPIDFile has nginx, which Debian has too, read its configuration again:
-// its workers are new, its master is not.
+// This test reloads a real nginx, which must replace its workers but keep its master process.
 func TestReloadSignalsProcessInPIDFile(t *testing.T) {
 	nginx, err := exec.LookPath("nginx")
 	if err != nil {
@@ -114,7 +114,7 @@ func TestReloadSignalsProcessInPIDFile(t *testing.T) {
 	}
 	master := command.Process.Pid
 	t.Cleanup(func() {
-		_ = command.Process.Signal(syscall.SIGTERM) // ends its workers too
+		_ = command.Process.Signal(syscall.SIGTERM) // also stops the workers
 		_ = command.Wait()
 	})
 	workers := func() []int { return childrenOf(t, master) }
@@ -124,7 +124,7 @@ func TestReloadSignalsProcessInPIDFile(t *testing.T) {
 	})
 	before := workers()
 
-	// The root is the system's: the pid file is where it is.
+	// Use "/" as the root, because pidFile is a real path.
 	s, err := newReloadOnly(Spec{Root: "/", Program: "nginx", PIDFile: pidFile, User: "root", Reload: Reload{Signal: "HUP"}})
 	if err != nil {
 		t.Fatal(err)
@@ -164,8 +164,8 @@ func childrenOf(t *testing.T, pid int) []int {
 	return children
 }
 
-// TestReadAs reads as somebody who may, or may not: by owner, by a supplementary
-// group, through folders that can be passed, and through links.
+// TestReadAs checks access through the owner, a supplementary group, directory permissions and
+// symlinks.
 func TestReadAs(t *testing.T) {
 	root := t.TempDir()
 	if err := os.Chmod(root, 0o755); err != nil {
@@ -230,7 +230,7 @@ func TestCheckExecutable(t *testing.T) {
 	}
 }
 
-// TestHiddenBy is for what systemd says of a unit's sandbox.
+// TestHiddenBy checks which of systemd's sandbox settings hide a path.
 func TestHiddenBy(t *testing.T) {
 	const key = "/etc/keylime/certs/verifier.key"
 	mountEntry := func(path string) [][]any { return [][]any{{path, "ro"}} }

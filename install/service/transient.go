@@ -21,10 +21,10 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// busTimeout bounds each request about a transient unit.
+// busTimeout limits each D-Bus request about a transient unit.
 const busTimeout = 10 * time.Second
 
-// newTransientUnit returns a unit with a new name. It does not exist yet.
+// newTransientUnit returns a Unit with a random name. The unit is not created in systemd yet.
 func newTransientUnit(bus *dbus.Conn, prefix, suffix string) *Unit {
 	return &Unit{name: prefix + strings.ToLower(rand.Text()) + suffix, bus: bus}
 }
@@ -50,7 +50,8 @@ func (u *Unit) discard(ctx context.Context) {
 	u.resetFailed(ctx)
 }
 
-// runShortJob runs a job even if ctx has ended. Its result is "" if systemd refuses or does not answer.
+// runShortJob runs a job and returns its result, even if ctx is done. The result is "" if systemd
+// rejects the job or does not respond in time.
 func runShortJob(ctx context.Context, begin func(context.Context, chan<- string) (int, error)) (result string) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), busTimeout)
 	defer cancel()
@@ -64,12 +65,13 @@ func runShortJob(ctx context.Context, begin func(context.Context, chan<- string)
 	return result
 }
 
-// resetFailed has systemd forget that a unit failed, if it did.
+// resetFailed clears the unit's failed state and start limit, like systemctl reset-failed.
 func (u *Unit) resetFailed(ctx context.Context) { _ = u.bus.ResetFailedUnitContext(ctx, u.name) }
 
-// moveToScope gives a started service a unit of its own, so that it does not end with the timer or
-// login session that ran us. A scope leaves user, label and exit status to us. Workers that were
-// forked before the move stay with us, and so does the service if systemd refuses.
+// moveToScope moves a started service into its own scope unit, so that it is not killed with the
+// timer or login session that ran the agent. Unlike a service unit, a scope leaves the user, the
+// label and the exit status to the agent. Workers that were forked before the move stay in the
+// agent's cgroup, as does the service if systemd rejects the request.
 func moveToScope(ctx context.Context, program string, pid int) {
 	ctx, cancel := context.WithTimeout(ctx, busTimeout)
 	defer cancel()
@@ -81,25 +83,28 @@ func moveToScope(ctx context.Context, program string, pid int) {
 	})
 }
 
-// startUnit has systemd run the command as a unit of its own, outside of our sandbox and of
-// whatever else may end with us.
+// startUnit runs the command as a transient unit, so that it is outside of the agent's sandbox and
+// is not killed with the agent.
 func (r Reload) startUnit(ctx context.Context, f runFile, log *os.File) error {
 	return withBus(ctx, func(bus *dbus.Conn) error {
 		unit := newTransientUnit(bus, "omen-agent-reload-", ".service")
 		if err := f.write(runRecord{Began: time.Now(), Unit: unit.name}); err != nil {
 			return err
 		}
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), busTimeout) // half an answer is none
+		// Ignore cancellation, because an interrupted request would leave it unknown whether the
+		// unit started.
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), busTimeout)
 		defer cancel()
 		_, err := bus.StartTransientUnitContext(ctx, unit.name, jobMode(ctx, bus), reloadUnitProperties(r.Command, log.Fd()), nil)
 		return err
 	})
 }
 
-// reloadUnitProperties returns the settings for a reload command. It has no time limit, and processes that it
-// leaves behind keep running: one may be the service.
+// reloadUnitProperties returns the properties of a reload command's transient unit. The unit has no
+// timeout. Processes that the command leaves behind keep running, because one of them may be the
+// service.
 func reloadUnitProperties(command []string, log uintptr) []dbus.Property {
-	type execStart struct { // a(sasb) in org.freedesktop.systemd1(5)
+	type execStart struct { // D-Bus type a(sasb), see org.freedesktop.systemd1(5)
 		Path          string
 		Words         []string
 		IgnoreFailure bool
@@ -114,11 +119,11 @@ func reloadUnitProperties(command []string, log uintptr) []dbus.Property {
 		newProperty("StandardErrorFileDescriptor", godbus.UnixFD(log)),
 		newProperty("TimeoutStartUSec", uint64(math.MaxUint64)), // infinity
 		newProperty("KillMode", "process"),
-		newProperty("DefaultDependencies", false), // a shutdown would end it at once
+		newProperty("DefaultDependencies", false), // otherwise a shutdown would kill it immediately
 	}
 }
 
-// escapeVariables keeps systemd from reading variables into the words of a command.
+// escapeVariables escapes each "$" in a command, so that systemd does not expand variables in it.
 func escapeVariables(command []string) []string {
 	escaped := slices.Clone(command)
 	for i, arg := range escaped {
@@ -127,8 +132,9 @@ func escapeVariables(command []string) []string {
 	return escaped
 }
 
-// unitResult reports whether the command of a unit has ended, and what was wrong with it. systemd
-// forgets a unit whose command succeeded, and keeps one that failed until we have read it.
+// unitResult reports whether the command of a transient unit has exited, and returns its failure.
+// systemd unloads a unit whose command succeeded, and keeps a failed unit until the agent resets
+// it.
 func unitResult(ctx context.Context, name string) (ended bool, err error) {
 	err = withBus(ctx, func(bus *dbus.Conn) error {
 		properties, err := (&Unit{name: name, bus: bus}).properties(ctx)
@@ -140,7 +146,7 @@ func unitResult(ctx context.Context, name string) (ended bool, err error) {
 		switch {
 		case state != "failed" || !ended:
 			return nil
-		case commandRan(properties): // its output is in our log file, not in the journal
+		case commandRan(properties): // the output is in the run's log file, so omit the journalctl hint
 			return exitError(properties)
 		}
 		return errhint.Errorf(termsafe.Command("journalctl", "-u", name), "%w", exitError(properties))
@@ -148,10 +154,10 @@ func unitResult(ctx context.Context, name string) (ended bool, err error) {
 	return ended, err
 }
 
-// commandRan reports whether a unit failed in its command. Otherwise systemd could not execute the
-// command, and has logged why.
+// commandRan reports whether a failed unit's command was actually executed. If it was not, systemd
+// has logged the reason to the journal.
 func commandRan(properties map[string]any) bool {
-	const firstSystemdCode, lastSystemdCode = 200, 245 // "Process Exit Codes" in systemd.exec(5)
+	const firstSystemdCode, lastSystemdCode = 200, 245 // see "Process Exit Codes" in systemd.exec(5)
 	switch propertyValue[string](properties, "Result") {
 	case "exit-code":
 		status := propertyValue[int32](properties, "ExecMainStatus")
@@ -162,7 +168,7 @@ func commandRan(properties map[string]any) bool {
 	return false
 }
 
-// exitError says in the words of package os how the command of a failed unit ended.
+// exitError describes how the command of a failed unit exited, in the same format as package os.
 func exitError(properties map[string]any) error {
 	result, status := propertyValue[string](properties, "Result"), propertyValue[int32](properties, "ExecMainStatus")
 	switch result {

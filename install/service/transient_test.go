@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// What runs a command against a real systemd is in test/systemd.
+// The tests that run commands under a real systemd are in test/systemd.
 
 func TestExitError(t *testing.T) {
 	for want, properties := range map[string]map[string]any{

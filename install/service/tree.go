@@ -33,19 +33,21 @@ func allProcesses() ([]process, error) {
 	return all, nil
 }
 
-// inOurNamespaces reports that a process is in our namespaces (namespaces(7)), and in no container or
-// sandbox: one may share our network and have a port of it.
+// inOurNamespaces reports whether a process shares all of the agent's namespaces (namespaces(7)).
+// This excludes processes in containers and sandboxes, which may share the host's network and
+// listen on its ports.
 func (p process) inOurNamespaces() bool {
 	return !slices.ContainsFunc([]string{"cgroup", "ipc", "mnt", "net", "pid", "time", "user", "uts"}, func(kind string) bool {
-		// Of a kind that the kernel does not have, there is neither.
+		// If the kernel lacks this kind of namespace, both results are empty.
 		self, _ := os.Readlink("/proc/self/ns/" + kind)
 		target, _ := os.Readlink(p.procPath("ns/" + kind))
 		return self != target
 	})
 }
 
-// topAncestor returns the highest of p and its ancestors, in our namespaces, that names the program. A
-// setuid wrapper such as sudo counts only if there is no other.
+// topAncestor returns the highest process among p and its ancestors that runs the program in the
+// agent's namespaces. It returns a setuid wrapper such as sudo only if no process below the wrapper
+// matches.
 func topAncestor(p process, program string) (process, bool) {
 	top, found := process{}, false
 	for err := error(nil); err == nil && p.pid != 0 && !isProtected(p) && p.inOurNamespaces(); p, err = readProcess(p.parent) {
@@ -59,19 +61,21 @@ func topAncestor(p process, program string) (process, bool) {
 	return top, found
 }
 
-// How long a tree may take to end by itself, and then to disappear. Keylime's verifier
-// ends its connections for 10 s and delivers revocations for 30 s more.
+// Timeouts for stopping a process tree. Keylime's verifier can take 10 s to close its connections,
+// and another 30 s to deliver revocations.
 const (
 	termGrace   = 10 * time.Second
-	busyGrace   = 35 * time.Second // after the grace, for what has heard TERM and still works
+	busyGrace   = 35 * time.Second // added to termGrace for processes that are still handling SIGTERM
 	killTimeout = 5 * time.Second
 )
 
-// processTree is a set of processes: roots, all that descend from them, and all of the
-// sessions that a root leads (workers whose parent has died stay in it).
+// processTree is a set of processes, keyed by PID. It contains the roots, their descendants, and
+// the members of every session that a root leads. The sessions are included because an orphaned
+// worker stays in its session.
 type processTree map[int]process
 
-// collect collects the tree as it is now and keeps what it had.
+// collect adds roots and their current descendants and session members to t. It keeps the existing
+// entries.
 func (t processTree) collect(roots []process) error {
 	all, err := allProcesses()
 	if err != nil {
@@ -96,8 +100,9 @@ func (t processTree) collect(roots []process) error {
 	return nil
 }
 
-// stopTree ends a tree. Every member gets TERM, since Keylime's parent process ignores it. After the
-// grace they get KILL, unless one is still handling TERM.
+// stopTree terminates the process trees of roots. It sends SIGTERM to every member, because
+// Keylime's parent process ignores the signal. It sends SIGKILL after termGrace, or up to busyGrace
+// later if a member is still handling SIGTERM.
 func stopTree(ctx context.Context, roots []process) error {
 	members := processTree{}
 	if err := members.collect(roots); err != nil {
@@ -110,7 +115,7 @@ func stopTree(ctx context.Context, roots []process) error {
 	if err := ctx.Err(); err != nil {
 		return fmt.Errorf("stop process %d: %w", roots[0].pid, err)
 	}
-	if err := members.collect(roots); err != nil { // children born since
+	if err := members.collect(roots); err != nil { // include children forked in the meantime
 		return err
 	}
 	members.signal(unix.SIGKILL)
@@ -120,18 +125,18 @@ func stopTree(ctx context.Context, roots []process) error {
 	return fmt.Errorf("process %d cannot be stopped", roots[0].pid)
 }
 
-// signal sends to every member that is still the process it was.
+// signal sends a signal to every member whose PID has not been reused.
 func (t processTree) signal(signal unix.Signal) {
 	for _, p := range t {
-		_ = p.signal(signal) // an error means that it ended in between, which is what is wanted
+		_ = p.signal(signal) // an error means that the process has already exited
 	}
 }
 
-// terminable are the members that do not ignore TERM.
+// terminable returns the processes in t that do not ignore SIGTERM.
 func (t processTree) terminable() processTree {
 	result := processTree{}
 	for pid, p := range t {
-		status, err := os.ReadFile(p.procPath("status")) // it may have ended
+		status, err := os.ReadFile(p.procPath("status")) // fails if the process has exited
 		ignored, _ := strconv.ParseUint(statusField(status, "SigIgn:"), 16, 64)
 		if err == nil && ignored&(1<<(unix.SIGTERM-1)) == 0 {
 			result[pid] = p
@@ -140,7 +145,8 @@ func (t processTree) terminable() processTree {
 	return result
 }
 
-// wait returns true when no member is left, false after the limit or when ctx ends.
+// wait waits until all members have exited. It returns false if the limit expires or ctx is done
+// first.
 func (t processTree) wait(ctx context.Context, limit time.Duration) bool {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
@@ -154,7 +160,8 @@ func (t processTree) wait(ctx context.Context, limit time.Duration) bool {
 	return true
 }
 
-// hasExited reports whether all threads of a process have ended. Those of a zombie may hold its port.
+// hasExited reports whether all threads of a process have exited. The remaining threads of a zombie
+// may still hold its port.
 func (p process) hasExited() bool {
 	current, err := readProcess(p.pid)
 	if isInconclusive(err) {

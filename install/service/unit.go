@@ -16,37 +16,38 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// Unit is a service of systemd. It implements Controller.
+// Unit is a [Controller] for a systemd service.
 type Unit struct {
 	name              string
 	bus               *dbus.Conn
 	account           account.Account
-	dynamic           bool // systemd makes that user
+	dynamic           bool // whether the unit sets DynamicUser=
 	env               []string
 	programs          []string
 	stateSaved        bool
-	shouldRun         bool    // it ran, or systemd was about to start it
-	wasActivating     bool    // it was about to be started
-	runningDependents []*Unit // that ran, and that systemd stops where this one does not start
+	shouldRun         bool    // whether the unit was running or activating before the first restart
+	wasActivating     bool    // whether the unit was activating before the first restart
+	runningDependents []*Unit // running units that systemd stops if this unit fails to start
 }
 
-// Name is the unit's name.
+// Name returns the unit's name.
 func (u *Unit) Name() string { return u.name }
 
 // Account returns the user of the service.
 func (u *Unit) Account() account.Account { return u.account }
 
-// Environment is the unit's Environment=, and the names in its EnvironmentFile=.
+// Environment returns the variables in the unit's Environment=, and the variable names in its
+// EnvironmentFile=.
 func (u *Unit) Environment() []string { return u.env }
 
-// Executables are the programs of ExecStart=.
+// Executables returns the programs in the unit's ExecStart=.
 func (u *Unit) Executables() []string { return u.programs }
 
-// Close ends the connection to the bus.
+// Close closes the D-Bus connection.
 func (u *Unit) Close() { u.bus.Close() }
 
-// Reload has the service read its files again: by a command, else by a reload job, else by a
-// restart. Keylime's are always restarted.
+// Reload makes the service reread its files, with the configured command or else with a reload job.
+// It restarts the unit instead if the unit is not running, cannot reload, or belongs to Keylime.
 func (u *Unit) Reload(ctx context.Context, reload Reload) error {
 	if err := reload.check(u.name); err != nil {
 		return err
@@ -72,8 +73,9 @@ func (u *Unit) Reload(ctx context.Context, reload Reload) error {
 	return wrapReloadError(u.runJob(ctx, "reload", u.bus.ReloadUnitContext))
 }
 
-// reloadDelay returns how long a reload has to wait. systemd takes some types of services for
-// started as soon as they are forked, and a signal ends them until they have set up their handlers.
+// reloadDelay returns how long to wait before reloading a freshly started unit. systemd considers
+// Type=simple and Type=exec services started immediately, but a reload signal kills them until they
+// have installed their signal handlers.
 func reloadDelay(properties map[string]any) time.Duration {
 	const settleTime = 2 * time.Second
 	if kind := properties["Type"]; kind != "simple" && kind != "exec" {
@@ -82,7 +84,7 @@ func reloadDelay(properties map[string]any) time.Duration {
 	return settleTime - time.Duration(Now()-monotonicTimestamp(properties["ExecMainStartTimestampMonotonic"]))
 }
 
-// Restart runs a restart job and waits for its end.
+// Restart runs a restart job and waits for it to finish.
 func (u *Unit) Restart(ctx context.Context) error {
 	if err := u.saveInitialState(ctx); err != nil {
 		return err
@@ -90,11 +92,12 @@ func (u *Unit) Restart(ctx context.Context) error {
 	return u.restart(ctx)
 }
 
-// saveInitialState remembers what ran before the first Restart or Reload.
+// saveInitialState records whether the unit and its dependents were running before the first
+// Restart or Reload, for use by Restore.
 func (u *Unit) saveInitialState(ctx context.Context) error {
 	state, err := u.activeState(ctx)
 	if err == nil && !u.stateSaved {
-		// "activating" is most of all a unit that waits for its RestartSec.
+		// "activating" usually means that the unit is waiting for its RestartSec=.
 		u.wasActivating, u.stateSaved = state == "activating", true
 		u.shouldRun = isActiveState(state) || u.wasActivating
 		u.runningDependents, err = u.findDependents(ctx)
@@ -102,7 +105,8 @@ func (u *Unit) saveInitialState(ctx context.Context) error {
 	return err
 }
 
-// findDependents are the running units that require this one, and those that require them.
+// findDependents returns the running units that directly or indirectly require this unit or are
+// bound to it.
 func (u *Unit) findDependents(ctx context.Context) ([]*Unit, error) {
 	units := []*Unit{u}
 	for i := 0; i < len(units); i++ {
@@ -132,13 +136,15 @@ func (u *Unit) startDependents(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// restart first resets the unit's start limit: at that limit it would stop and not start.
+// restart resets the unit's start limit and runs a restart job. Without the reset, a unit at its
+// start limit would stop but not start again.
 func (u *Unit) restart(ctx context.Context) error {
 	u.resetFailed(ctx)
 	return u.runJob(ctx, "restart", u.bus.RestartUnitContext)
 }
 
-// Restore restarts a unit that ran, or was about to, before the first Restart, or stops it.
+// Restore restarts the unit if it was running or activating before the first Restart, and stops it
+// otherwise.
 func (u *Unit) Restore(ctx context.Context) error {
 	if !u.stateSaved {
 		return nil
@@ -153,19 +159,21 @@ func (u *Unit) Restore(ctx context.Context) error {
 	if !u.wasActivating {
 		return restartErr
 	}
-	// One that could not start before us either waits for its next start again.
+	// The unit was already failing to start, so it is restored if it is waiting for its next
+	// attempt again.
 	if state, err := u.activeState(ctx); err != nil || state != "activating" {
 		return errors.Join(restartErr, err)
 	}
 	return nil
 }
 
-// Stop leaves the unit stopped, whatever it was before.
+// Stop runs a stop job and waits for it to finish.
 func (u *Unit) Stop(ctx context.Context) error {
 	return u.runJob(ctx, "stop", u.bus.StopUnitContext)
 }
 
-// Alive looks at ActiveState. A unit that waits for its RestartSec= does not run.
+// Alive returns an error unless the unit's ActiveState shows that it is running. A unit that is
+// waiting for its RestartSec= is not running.
 func (u *Unit) Alive(ctx context.Context) error {
 	state, err := u.activeState(ctx)
 	if err != nil || isActiveState(state) {
@@ -174,7 +182,7 @@ func (u *Unit) Alive(ctx context.Context) error {
 	return errhint.Errorf(termsafe.Command("journalctl", "-u", u.name), "%s: %w: %s", u.name, ErrNotRunning, state)
 }
 
-// Since is when the unit's main process was started, by the clock of that moment.
+// Since returns when the unit's main process was started, according to the wall clock at that time.
 func (u *Unit) Since(ctx context.Context) (time.Time, error) {
 	if err := u.Alive(ctx); err != nil {
 		return time.Time{}, err
@@ -187,18 +195,19 @@ func (u *Unit) Since(ctx context.Context) (time.Time, error) {
 	return time.UnixMicro(int64(started)), err
 }
 
-// Started waits while systemd has a job for the unit, as it has at boot for what starts
-// after us, and then looks when the main process was started.
+// Started waits until the unit has no job, and reports whether its main process was started after
+// the given time. At boot, units that are ordered after the agent have such a job.
 func (u *Unit) Started(ctx context.Context, after Moment) (bool, error) {
 	properties, err := u.awaitJob(ctx)
 	if err != nil || !isActiveState(properties["ActiveState"]) || monotonicTimestamp(properties["ExecMainStartTimestampMonotonic"]) <= after {
 		return false, err
 	}
-	u.stateSaved, u.shouldRun = true, true // it was started on purpose
+	// The unit was started on purpose, so Restore must keep it running.
+	u.stateSaved, u.shouldRun = true, true
 	return true, nil
 }
 
-// Status asks systemd for the unit, and for the job that it may have.
+// Status returns the unit's status, taking a pending job into account.
 func (u *Unit) Status(ctx context.Context) (Status, error) {
 	for {
 		properties, err := u.properties(ctx)
@@ -213,14 +222,16 @@ func (u *Unit) Status(ctx context.Context) (Status, error) {
 		if err != nil {
 			return Status{}, fmt.Errorf("jobs of systemd: %w", err)
 		}
-		// One that is not among them has ended since, and the unit is another by now.
+		// If the job is not listed, it has finished and the properties are stale, so read them
+		// again.
 		if i := slices.IndexFunc(jobs, func(j dbus.JobStatus) bool { return j.Id == job }); i >= 0 {
 			return unitStatus(properties, jobs[i].JobType), nil
 		}
 	}
 }
 
-// unitStatus reads the properties of a unit that has a job of this type, "" for none.
+// unitStatus derives a Status from a unit's properties and the type of its pending job, which is ""
+// if there is no job.
 func unitStatus(properties map[string]any, job string) Status {
 	status, state := Status{Activity: Stopped, Enabled: isEnabled(properties)}, properties["ActiveState"]
 	switch {

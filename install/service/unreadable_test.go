@@ -52,7 +52,7 @@ func TestUnreadableProcessCountsAsAlive(t *testing.T) {
 	if err := command.Start(); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = command.Wait() }) // the test's context has killed it by then
+	t.Cleanup(func() { _ = command.Wait() }) // t.Context() kills the process before cleanups run
 	p, err := readProcess(command.Process.Pid)
 	if err != nil {
 		t.Fatal(err)
@@ -70,7 +70,7 @@ func TestHiddenSocketTableIsNotAFreePort(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
 	}
-	nstest.Mount(t, "proc", "/proc", "proc", 0, "subset=pid") // as ProcSubset=pid does
+	nstest.Mount(t, "proc", "/proc", "proc", 0, "subset=pid") // same as ProcSubset=pid
 	if _, err := listeners(testPort); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("got %v", err)
 	}

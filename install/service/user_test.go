@@ -21,8 +21,8 @@ func TestUnitUser(t *testing.T) {
 		{map[string]any{}, 0, 0},
 		{map[string]any{"User": "keylime"}, 4711, 4712},
 		{map[string]any{"User": "db", "DynamicUser": true, "UID": uint32(61234), "GID": uint32(61235)}, 61234, 61235},
-		{map[string]any{"User": "db", "DynamicUser": true, "UID": uint32(math.MaxUint32), "GID": uint32(math.MaxUint32)}, 0, 0}, // it does not run
-		{map[string]any{"User": "keylime", "DynamicUser": true}, 4711, 4712},                                                    // a user of the system has that name
+		{map[string]any{"User": "db", "DynamicUser": true, "UID": uint32(math.MaxUint32), "GID": uint32(math.MaxUint32)}, 0, 0}, // the unit is not running
+		{map[string]any{"User": "keylime", "DynamicUser": true}, 4711, 4712},                                                    // a static user with that name exists
 	} {
 		got, err := unitUser(users, tc.properties)
 		if err != nil || got.UID != tc.uid || got.GID != tc.gid {

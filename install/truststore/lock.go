@@ -15,9 +15,9 @@ import (
 	"github.com/gofrs/flock"
 )
 
-// lockFile serialises changes of the trust store. Any user who can open a file can lock it, so it has
-// mode 0600, in a directory that only root can write. It is not in a state directory, because all
-// callers on a host share one trust store.
+// lockFile serializes changes to the trust store. Any user who can open a file can lock it, so it
+// has mode 0600, in a directory that only root can write to. It is not in a state directory,
+// because all callers on a host share one trust store.
 const lockFile = "/run/omen-agent/truststore.lock"
 
 // lockTimeout bounds the wait for another process that changes the trust store.
@@ -31,7 +31,8 @@ func (s Store) lock(ctx context.Context) (unlock func(), err error) {
 	path := s.path(lockFile)
 	for {
 		lock, err := lockPath(ctx, path)
-		// The previous holder has removed the file, or an uninstallation its empty directory.
+		// Retry if the previous holder removed the file, or an uninstallation removed its empty
+		// directory.
 		if errors.Is(err, fs.ErrNotExist) && ctx.Err() == nil {
 			continue
 		}
@@ -39,14 +40,14 @@ func (s Store) lock(ctx context.Context) (unlock func(), err error) {
 			return nil, fmt.Errorf("lock the system's trust store (%s): %w", lockFile, err)
 		}
 		return func() {
-			_ = os.Remove(path) // before unlocking; a file that stays is simply reused
-			_ = lock.Close()    // nothing was written
+			_ = os.Remove(path) // must precede the unlock; if it fails, the file is reused
+			_ = lock.Close()    // the file is empty, so no data can be lost
 		}, nil
 	}
 }
 
-// lockPath creates a file and locks it. It returns fs.ErrNotExist if the path no longer names that
-// file when the lock is granted.
+// lockPath creates a file and locks it. It returns fs.ErrNotExist if the file was removed or
+// replaced while lockPath waited for the lock.
 func lockPath(ctx context.Context, path string) (*flock.Flock, error) {
 	if err := os.MkdirAll(filepath.Dir(path), 0o711); err != nil {
 		return nil, err

@@ -31,7 +31,7 @@ func (h *fakeHost) asNobody(args ...string) *exec.Cmd {
 	return command
 }
 
-// whileUpdating adds a root, and calls during at a time when the store is locked.
+// whileUpdating adds a root, and calls during while the store is locked.
 func (h *fakeHost) whileUpdating(root *x509.Certificate, during func()) {
 	h.t.Helper()
 	store := Store{Root: h.Root, Run: func(context.Context, []string) error {
@@ -54,7 +54,7 @@ func TestLocalUserCannotBlockRootRemoval(t *testing.T) {
 	if err := user.Start(); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = user.Wait() }) // the test's context has killed it by then
+	t.Cleanup(func() { _ = user.Wait() }) // t.Context() kills the process before cleanups run
 	if _, err := bufio.NewReader(output).ReadString('\n'); err != nil {
 		t.Fatal(err)
 	}
@@ -100,7 +100,7 @@ func TestSyncTakesNoLockIfNothingChanges(t *testing.T) {
 	})
 }
 
-// Each caller has a journal of its own, as agents with different state directories would.
+// Each caller has its own journal, like agents with different state directories.
 func TestCallersWithSeparateJournalsExcludeEachOther(t *testing.T) {
 	h := newFakeHost(t, localCADir+"/theirs.crt", updateCommand)
 	var running atomic.Int32

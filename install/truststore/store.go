@@ -25,11 +25,11 @@ import (
 
 // A Store is the trust store of a host.
 type Store struct {
-	Root string                                            // the host's files are below it; "" is "/"
+	Root string                                            // root directory of the host's files; "" means "/"
 	Run  func(ctx context.Context, command []string) error // runs a command as root, and waits for it
 }
 
-// Sizes in bytes.
+// Size limits for a root's file and for the system bundle, in bytes.
 const (
 	maxRootSize   = 16 << 10
 	maxBundleSize = 16 << 20
@@ -37,9 +37,9 @@ const (
 
 var managedName = regexp.MustCompile(`^omen-[0-9a-f]{8}\.crt$`)
 
-// temporaryName matches the file that [safefs.Dir.Replace] writes before it renames it. If the
-// process is killed in between, distributions that read every file of the directory trust the root
-// in that file too.
+// temporaryName matches the temporary file that [safefs.Dir.Replace] renames into place. If the
+// process is killed before the rename, distributions that read every file in the directory also
+// trust the root in the temporary file.
 var temporaryName = regexp.MustCompile(`^\.(omen-[0-9a-f]{8}\.crt)\.new-[0-9]+$`)
 
 func fileName(root *x509.Certificate) string {
@@ -47,13 +47,13 @@ func fileName(root *x509.Certificate) string {
 	return fmt.Sprintf("omen-%x.crt", sum[:4])
 }
 
-// File returns the path that a root has in the store.
+// File returns the path at which a root is stored.
 func (s Store) File(root *x509.Certificate) string {
 	distro, _, _ := s.detectLayout() //nolint:errcheck // Roots and Keep report it
 	return filepath.Join(distro.dir, fileName(root))
 }
 
-// Roots returns the agent's roots in the store. After an error the list may be incomplete.
+// Roots returns the managed roots in the store. After an error, the list may be incomplete.
 func (s Store) Roots() (roots []*x509.Certificate, err error) {
 	distro, _, err := s.detectLayout()
 	if err != nil {
@@ -71,11 +71,15 @@ func (s Store) Roots() (roots []*x509.Certificate, err error) {
 	return roots, files.readErr
 }
 
-// A listing describes the agent's files in the directory for local CAs.
+// A listing describes the managed files in the directory for local CAs.
 type listing struct {
-	roots     map[string]*x509.Certificate // by file name; nil if a file is unreadable or holds something else
-	temporary map[string]string            // files left by an interrupted write, and their final names
-	readErr   error                        // why files in roots are unreadable
+	// roots is keyed by file name. A value is nil if the file is unreadable or does not contain the
+	// root that its name refers to.
+	roots map[string]*x509.Certificate
+	// temporary maps each file left by an interrupted write to its final name.
+	temporary map[string]string
+	// readErr joins the errors of the unreadable files in roots.
+	readErr error
 }
 
 func (s Store) list(distro layout) (listing, error) {
@@ -111,15 +115,16 @@ func parseRootFile(name string, data []byte) *x509.Certificate {
 	return nil
 }
 
-// A Journal keeps the names of files that have changed, until the system's bundles follow them.
+// A Journal persists the names of the files that Sync changes, until the system's bundles have been
+// rebuilt. Note replaces the stored list, and Pending returns it.
 type Journal interface {
 	Pending() []string
 	Note(pending []string) error
 }
 
-// Keep leaves exactly these roots of the agent in the store, and finishes what an earlier call has
-// begun. If nothing has to change, it takes no lock and runs no command. Otherwise it waits up to a
-// minute for other callers on the host.
+// Sync makes roots the only managed roots in the store, and completes any interrupted earlier call.
+// If nothing has to change, it takes no lock and runs no command. Otherwise it waits up to a minute
+// for other callers on the host.
 func (s Store) Keep(ctx context.Context, roots []*x509.Certificate, journal Journal) error {
 	distro, usable, err := s.detectLayout()
 	if err != nil {
@@ -163,23 +168,24 @@ func (s Store) Keep(ctx context.Context, roots []*x509.Certificate, journal Jour
 	return journal.Note(nil)
 }
 
-// A change lists the files that Keep must write or remove.
+// A change lists the files that Sync must write or remove.
 type change struct {
-	wanted    map[string]*x509.Certificate // by file name
+	wanted    map[string]*x509.Certificate // keyed by file name
 	pending   []string                     // files to write or remove, sorted
 	temporary []string                     // files left by an interrupted write
 }
 
-// removed returns the pending files that are not wanted.
+// removed returns the pending files that must be removed.
 func (c change) removed() []string {
 	return slices.DeleteFunc(slices.Clone(c.pending), func(name string) bool { return c.wanted[name] != nil })
 }
 
-// plan compares the store with the wanted roots. An unreadable file of the agent is written again or
-// removed, like a damaged one.
+// plan compares the store with the wanted roots. A managed file that is unreadable or damaged is
+// rewritten or removed.
 //
-// plan reads the journal after the directory. Keep writes them in the opposite order, so even without
-// the lock plan sees the journal of any file that another process has changed and not yet bundled.
+// plan reads the journal after the directory. Sync writes them in the opposite order, so even
+// without the lock, plan sees the journal entry of any file that another process has changed but
+// not yet added to the bundles.
 func (s Store) plan(distro layout, wanted map[string]*x509.Certificate, journal Journal) (change, error) {
 	files, err := s.list(distro)
 	if err != nil {
@@ -196,7 +202,7 @@ func (s Store) plan(distro layout, wanted map[string]*x509.Certificate, journal 
 	return change{wanted: wanted, pending: slices.Compact(pending), temporary: slices.Sorted(maps.Keys(files.temporary))}, nil
 }
 
-// writeFiles applies a change to the directory for local CAs, durably.
+// writeFiles durably applies a change to the directory for local CAs.
 func (s Store) writeFiles(distro layout, c change) error {
 	dir, err := safefs.Open(s.path("/"), distro.dir)
 	if err != nil {
@@ -216,7 +222,7 @@ func (s Store) writeFiles(distro layout, c change) error {
 	return dir.Sync()
 }
 
-// writeOrRemove writes the file of a root, or removes it for nil.
+// writeOrRemove writes root to the named file, or removes the file if root is nil.
 func writeOrRemove(dir *safefs.Dir, name string, root *x509.Certificate) error {
 	if root == nil {
 		return dir.Remove(name)
@@ -237,7 +243,7 @@ func (s Store) update(ctx context.Context, distro layout, removed []string) erro
 	return nil
 }
 
-// Verify checks that the bundle which programs read has a root.
+// Verify checks that the system bundle, which programs actually read, contains root.
 func (s Store) Verify(root *x509.Certificate) error {
 	distro, usable, err := s.detectLayout()
 	if err != nil {

@@ -17,7 +17,8 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// A fakeHost has the layout of a system, and notes the commands that are run.
+// A fakeHost is a trust store in a temporary directory that records commands instead of running
+// them. It also implements Journal.
 type fakeHost struct {
 	Store
 	t        *testing.T
@@ -49,7 +50,8 @@ func (h *fakeHost) write(name string, data []byte) {
 	}
 }
 
-// checkSync wants these commands to leave these roots.
+// checkSync calls Sync with roots, and checks which commands ran and that the store then contains
+// exactly those roots.
 func (h *fakeHost) checkSync(wantCommands string, roots ...*x509.Certificate) {
 	h.t.Helper()
 	h.commands = nil
@@ -113,7 +115,7 @@ func TestSyncOnEachDistribution(t *testing.T) {
 	}
 }
 
-// A command that has failed is run again, though the files are right by then.
+// A failed update command must run again, even though the files are already correct.
 func TestSyncRetriesFailedUpdateCommand(t *testing.T) {
 	h, root := newFakeHost(t, localCADir+"/a.crt", updateCommand), newRoot(t)
 	for _, step := range []struct {

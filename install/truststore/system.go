@@ -12,16 +12,17 @@ import (
 	"syscall"
 )
 
-// A layout is how a family of distributions keeps its trust store.
+// A layout describes the trust store of a family of distributions.
 type layout struct {
-	dir        string // of local CAs
-	command    string // makes the bundle
+	dir        string // directory for local CAs
+	command    string // command that rebuilds the bundle
 	bundle     string
-	markerFile string // a file that only this system has, if another one has the same folder
+	markerFile string // file that distinguishes layouts with the same directory
 	isDebian   bool
 }
 
-// knownLayouts lists Debian last: others may have its folder, and not read it.
+// knownLayouts returns the supported layouts, in the order of detection. Debian is last, because
+// other distributions may have its directory without reading it.
 func knownLayouts() []layout {
 	const local, update, bundle = "/usr/local/share/ca-certificates", "/usr/sbin/update-ca-certificates", "/etc/ssl/certs/ca-certificates.crt"
 	return []layout{
@@ -33,8 +34,9 @@ func knownLayouts() []layout {
 	}
 }
 
-// detectLayout returns the first system whose directory and command exist. If no command exists, it returns
-// the first system with a directory, from which files can still be removed.
+// detectLayout returns the first layout whose directory and command exist. If no command exists, it
+// returns the first layout whose directory exists and sets usable to false, so that files can still
+// be removed.
 func (s Store) detectLayout() (fallback layout, usable bool, err error) {
 	for _, candidate := range knownLayouts() {
 		matches, err := s.allExist(candidate.dir, candidate.markerFile)
@@ -60,8 +62,8 @@ func (s Store) detectLayout() (fallback layout, usable bool, err error) {
 
 func (s Store) path(name string) string { return filepath.Join("/", s.Root, name) }
 
-// allExist reports whether all named files exist. It skips empty names, and returns an error if it
-// cannot tell.
+// allExist reports whether all named files exist. It skips empty names, and returns an error if a
+// file cannot be checked.
 func (s Store) allExist(names ...string) (bool, error) {
 	for _, name := range names {
 		if name == "" {
@@ -78,11 +80,12 @@ func (s Store) allExist(names ...string) (bool, error) {
 	return true, nil
 }
 
-// javaHook is how Debian tells Java's keystore what has changed, a line for each file on its standard input.
+// javaHook is Debian's hook that updates Java's keystore. It reads one line per changed file from
+// stdin.
 const javaHook = "/etc/ca-certificates/update.d/jks-keystore"
 
-// updateCommands returns the commands that rebuild the bundles. After a removal, Debian's command leaves
-// dangling symlinks unless it gets --fresh, and does not notify Java.
+// updateCommands returns the commands that rebuild the bundles. After a removal, Debian's command
+// needs --fresh to delete the dangling symlinks, and does not notify Java's hook.
 func (s Store) updateCommands(distro layout, removed []string) ([][]string, error) {
 	if !distro.isDebian || len(removed) == 0 {
 		return [][]string{{s.path(distro.command)}}, nil

@@ -1,35 +1,35 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package unitfile knows the form of systemd's unit files (systemd.syntax(7)), where they
-// lie, and the names of our own units.
+// Package unitfile parses systemd unit files (systemd.syntax(7)). It also defines their search path
+// and the names of Omen's own units. Start with [Parse].
 //
-// It reads texts as systemd does: a line that is no setting takes nothing with it. The
-// package never opens a file, never asks systemd, and never says what a unit does.
+// Like systemd, the parser skips an invalid line without affecting other lines. The package never
+// opens a file, queries systemd or interprets a setting.
 package unitfile
 
 import "strings"
 
-// Our units.
+// The names of omen-agent's units.
 const (
 	Agent  = "omen-agent.service"
 	Unseal = "omen-agent-unseal.service"
 )
 
-// TransientFolder holds units that end with the boot and cannot be disabled.
+// TransientFolder holds transient units, which disappear at reboot and cannot be disabled.
 const TransientFolder = "/run/systemd/transient"
 
-// Folders are where systemd finds units of the system, the first counts (systemd.unit(5)),
-// without those of generators, which come from other files.
+// Folders is systemd's search path for system units, in order of precedence (systemd.unit(5)). It
+// omits the output directories of generators, whose units are derived from other files.
 var Folders = []string{
 	"/etc/systemd/system.control", "/run/systemd/system.control", TransientFolder,
 	"/etc/systemd/system", "/etc/systemd/system.attached", "/run/systemd/system", "/run/systemd/system.attached",
 	"/usr/local/lib/systemd/system", "/usr/lib/systemd/system", "/lib/systemd/system",
 }
 
-// A Setting is one line of a unit file.
+// A Setting is one assignment in a unit file.
 type Setting struct{ Section, Key, Value string }
 
-// Parse reads the settings of a unit file.
+// Parse returns the settings in a unit file, with continuation lines joined.
 func Parse(content string) []Setting {
 	var settings []Setting
 	section, pending := "", ""
@@ -54,7 +54,8 @@ func Parse(content string) []Setting {
 	return settings
 }
 
-// Template is the file of an instance, and what stands for %i; "" of what is none.
+// Template splits an instance name such as "a@b.service" into its template file, "a@.service", and
+// the value of %i, "b". It returns empty strings if name is not an instance.
 func Template(name string) (file, instance string) {
 	prefix, rest, found := strings.Cut(name, "@")
 	dot := strings.LastIndex(rest, ".")

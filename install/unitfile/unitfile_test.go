@@ -26,7 +26,7 @@ func TestTemplate(t *testing.T) {
 	}
 }
 
-// FuzzParse: no setting is longer than the text, or holds the end of a line.
+// FuzzParse checks that no setting contains a newline or is longer than the input.
 func FuzzParse(f *testing.F) {
 	f.Add("[Unit]\nA=\\\nb\n")
 	f.Fuzz(func(t *testing.T, text string) {

@@ -13,7 +13,9 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// TakeOver exchanges folder and link, and removes the folder if it is what was copied.
+// TakeOver replaces the original directory with the symlink, atomically if the file system supports
+// RENAME_EXCHANGE, and removes the directory. If the directory contains anything that is not in
+// copied, it is left at its path and TakeOver fails.
 func (p Place) TakeOver(copied []safefs.File) error {
 	if err := p.Dir.Symlink(p.Target, p.ParkedLink()); err != nil {
 		return err
@@ -23,8 +25,9 @@ func (p Place) TakeOver(copied []safefs.File) error {
 	case err == nil:
 		err = p.removeCopiedDir(p.ParkedLink(), copied, func() error { return p.Dir.Exchange(p.ParkedLink(), p.name()) })
 	case safefs.CannotExchange(err):
-		// The copied files are removed first. For that moment nothing stands at the path; an
-		// installation that was interrupted there is mended by the next one.
+		// Without an atomic exchange, the directory is removed first, so the path briefly does not
+		// exist. If the installation is interrupted here, the next installation completes it with
+		// ResumeTakeOver.
 		if err = p.removeCopiedDir(p.name(), copied, func() error { return nil }); err == nil {
 			err = p.moveLinkIntoPlace()
 		}
@@ -36,7 +39,8 @@ func (p Place) TakeOver(copied []safefs.File) error {
 	return p.Dir.Sync()
 }
 
-// moveLinkIntoPlace puts the link where the folder stood: a new one if the parked one cannot be moved.
+// moveLinkIntoPlace renames the temporary symlink to the set's path. If the rename fails, it
+// creates a new symlink there instead.
 func (p Place) moveLinkIntoPlace() error {
 	err := p.Dir.Rename(p.ParkedLink(), p.name())
 	if err == nil {
@@ -48,12 +52,13 @@ func (p Place) moveLinkIntoPlace() error {
 	return p.Dir.Remove(p.ParkedLink())
 }
 
-// Finish ends what was interrupted while copied files were removed from a folder that cannot be
-// moved: the waiting link takes its place. Another folder, or a whole one, stays.
+// ResumeTakeOver completes a non-atomic TakeOver that was interrupted while it removed the original
+// directory. It removes the remaining files and moves the temporary symlink into place. It does
+// nothing if the directory is still complete, or contains anything that is not in copied.
 func (p Place) Finish(copied []safefs.File) error {
 	tempLink, err := p.Dir.Stat(p.ParkedLink())
 	if err != nil || tempLink.Kind != safefs.Link {
-		return err // nothing was begun
+		return err // no takeover was in progress
 	}
 	if target, err := p.Dir.ReadLink(p.ParkedLink()); err != nil || target != p.Target {
 		return err
@@ -80,8 +85,8 @@ func (p Place) Finish(copied []safefs.File) error {
 	return p.Dir.Sync()
 }
 
-// removeCopiedDir removes a directory that holds only copied files. If that cannot be verified, it calls
-// putBack and removes nothing.
+// removeCopiedDir removes a directory that contains only copied files. If that cannot be verified,
+// it calls undo and removes nothing.
 func (p Place) removeCopiedDir(name string, copied []safefs.File, undo func() error) error {
 	if err := p.checkFullyCopied(name, copied); err != nil {
 		undoErr := undo()
@@ -90,7 +95,8 @@ func (p Place) removeCopiedDir(name string, copied []safefs.File, undo func() er
 	return p.Dir.RemoveFlat(name)
 }
 
-// checkFullyCopied makes earlier renames durable, and verifies that a directory holds only copied files.
+// checkFullyCopied makes earlier renames durable, and verifies that a directory contains only
+// copied files.
 func (p Place) checkFullyCopied(name string, copied []safefs.File) error {
 	if err := p.Dir.Sync(); err != nil {
 		return err
@@ -103,13 +109,15 @@ func (p Place) checkFullyCopied(name string, copied []safefs.File) error {
 		"%s changed while it was taken over: %w", p.Folder, ErrNotAdoptable)
 }
 
-// Holds reports whether a folder has none but these files with these contents.
+// ContainsOnly reports whether every file in the named directory is also in copied, with the same
+// content.
 func (p Place) Holds(name string, copied []safefs.File) (bool, error) {
 	files, err := p.readFiles(name)
 	return err == nil && fileset.HasAll(copied, files), err
 }
 
-// Whole reports that the folder is in its place with everything in it.
+// ContainsAll reports whether the original directory is at the set's path and contains every file
+// in copied.
 func (p Place) Whole(copied []safefs.File) bool {
 	files, err := p.readFiles(p.name())
 	return err == nil && fileset.HasAll(files, copied)
@@ -124,7 +132,8 @@ func (p Place) readFiles(name string) ([]safefs.File, error) {
 	return generation.ReadPlain(dir)
 }
 
-// Mend writes files back that were removed from the folder, which is still in its place.
+// RestoreMissing recreates the copied files that are missing from the original directory. It does
+// nothing unless that directory is still at the set's path.
 func (p Place) Mend(copied []safefs.File, original *record.Folder) error {
 	state, err := p.State()
 	if err != nil || state != Filled {
@@ -140,11 +149,12 @@ func (p Place) Mend(copied []safefs.File, original *record.Folder) error {
 			err = errors.Join(err, createErr)
 		}
 	}
-	syncErr := dir.Sync() // for the files that were restored, even if others were not
+	syncErr := dir.Sync() // sync the restored files, even if others failed
 	return errors.Join(err, syncErr)
 }
 
-// PutBack makes the original folder, and has it take the place.
+// RestoreDir recreates the original directory under a temporary name, and then moves it to the
+// set's path. It replaces the symlink atomically if the file system supports that.
 func (p Place) PutBack(state State, original *record.Folder, files []safefs.File) error {
 	if err := p.writeOriginalDir(original, files); err != nil {
 		return err
@@ -168,8 +178,8 @@ func (p Place) PutBack(state State, original *record.Folder, files []safefs.File
 	return p.Dir.Sync()
 }
 
-// removeExchangedLink removes the symlink that an exchange has moved to name. The exchange is made
-// durable first: otherwise a power cut could leave nothing at the set's path.
+// removeExchangedLink removes the symlink that an exchange has moved to name. It first makes the
+// exchange durable, because a power failure could otherwise leave nothing at the set's path.
 func (p Place) removeExchangedLink(name string) error {
 	if err := p.Dir.Sync(); err != nil {
 		return err

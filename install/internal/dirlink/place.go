@@ -1,12 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package dirlink keeps the one path that services read a set through. It is a link of
-// ours ([Place.Link]), or the original folder: [Place.TakeOver] exchanges such
-// a folder for the link in one step where the file system can, [Place.PutBack] the link
-// for the folder. What has been copied elsewhere is compared before it is removed.
+// Package dirlink manages the path through which services read a certificate set, such as
+// /etc/keylime/certs. That path is either a managed symlink or the directory that existed before
+// Omen.
 //
-// The package never decides what is copied or current, never follows the link, and
-// never removes a file that is not in the copy it was given.
+// Start with [Location.State]. [Location.Link] creates the symlink, [Location.TakeOver] replaces
+// the original directory with the symlink, and [Location.RestoreDir] reverses that. Both
+// replacements are atomic if the file system supports RENAME_EXCHANGE.
+//
+// The caller copies the original files elsewhere first. The package compares the directory with
+// that copy, and never removes a file that is missing from the copy. It never follows the symlink.
 package dirlink
 
 import (
@@ -17,47 +20,51 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// ErrNotAdoptable means that the set's folder holds what is not ours to replace.
+// ErrNotAdoptable means that the set's path holds something that omen-agent must not replace.
 var ErrNotAdoptable = errors.New("cannot be taken over")
 
-// Place is where services read a set.
+// Location is the path through which services read a certificate set.
 type Place struct {
-	Dir    *safefs.Dir // the directory that it is in
-	Folder string      // its own path, absolute on the host
-	Target string      // the text of our link
+	Dir    *safefs.Dir // open parent directory of the path
+	Folder string      // the absolute path on the host
+	Target string      // target of the managed symlink
 }
 
 func (p Place) name() string { return path.Base(p.Folder) }
 
-// TidyHint says what to do about what does not belong there.
+// CleanupHint returns the hint for unexpected files at the set's path.
 func (p Place) TidyHint() string {
 	return "move what does not belong there out of " + p.Folder + ", then run again"
 }
 
-// ParkedLink is the link's name before it is exchanged for a folder, and the folder's then.
+// TempLinkName returns the temporary name of the symlink before TakeOver exchanges it with the
+// original directory. After the exchange, the directory has this name.
 func (p Place) ParkedLink() string { return "." + p.name() + ".omen" }
 
-// ParkedFolder is the name that omen-agent v0.1 gave the folder where there is no exchange.
+// LegacyTempDirName returns the name to which omen-agent v0.1 moved the original directory on file
+// systems without RENAME_EXCHANGE.
 func (p Place) ParkedFolder() string { return "." + p.name() + ".omen-old" }
 
-// FoundFolder is where an uninstallation makes the original folder.
+// RestoreDirName returns the temporary name under which an uninstallation rebuilds the original
+// directory.
 func (p Place) FoundFolder() string { return "." + p.name() + ".omen-found" }
 
-// State is what stands at the set's folder.
+// State describes what exists at the set's path.
 type State int
 
-// What can stand there.
+// The possible states of the path.
 const (
 	Absent State = iota
-	Linked       // our link
-	Filled       // the original folder
+	Linked       // the managed symlink
+	Filled       // the original directory
 )
 
-// State says what stands there; what is neither ours nor a folder is an error.
+// State returns what exists at the set's path. It returns [ErrNotAdoptable] for anything other than
+// a directory or the managed symlink.
 func (p Place) State() (State, error) {
 	info, err := p.Dir.Stat(p.name())
 	switch info.Kind {
-	case safefs.Absent: // also after an error
+	case safefs.Absent: // Stat also returns this kind on error
 		return Absent, err
 	case safefs.Folder:
 		return Filled, nil
@@ -74,7 +81,8 @@ func (p Place) State() (State, error) {
 	return Absent, errhint.Errorf(p.TidyHint(), "%s is neither folder nor link: %w", p.Folder, ErrNotAdoptable)
 }
 
-// Link puts the link where nothing stands. It can be there, and not be durable yet.
+// Link creates the symlink at the set's path, which must not exist. If only the sync fails, created
+// is true despite the error.
 func (p Place) Link() (created bool, err error) {
 	if err := p.Dir.Symlink(p.Target, p.name()); err != nil {
 		return false, err
@@ -82,7 +90,7 @@ func (p Place) Link() (created bool, err error) {
 	return true, p.Dir.Sync()
 }
 
-// RemoveIfLink removes what has a name beside the place, where it is a link.
+// RemoveIfLink removes the named entry from the parent directory if the entry is a symlink.
 func (p Place) RemoveIfLink(name string) error {
 	info, err := p.Dir.Stat(name)
 	if err != nil || info.Kind != safefs.Link {

@@ -1,10 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package dirscan finds out whether a program reads every file of a folder, and not only those
-// that its configuration names. Such a program ends at a file that it cannot use.
+// Package dirscan detects programs that load every file in a directory, rather than only the files
+// named in their configuration. Such a program fails if the directory contains a file that it
+// cannot use. Start with [FindReader].
 //
-// It looks for HAProxy (bind … crt DIR), and for the registries' folders of Docker and Podman, which
-// are known by their place. The package changes nothing, and judges no file.
+// The package recognizes HAProxy by "bind … crt DIR" in its configuration, and the registry
+// directories of Docker and Podman by their paths. It changes nothing, and does not validate any
+// file.
 package dirscan
 
 import (
@@ -17,16 +19,19 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// A Reader is a program that reads every file of a folder.
+// A Reader is a program that loads every file in a directory.
 type Reader struct {
 	Name string
-	Pair bool // it wants certificate and key in two files, NAME.cert and NAME.key; else in one
+	// Pair is true if the program expects separate NAME.cert and NAME.key files, and false if it
+	// expects a combined file.
+	Pair bool
 }
 
-// maxConfigSize bounds a configuration file, in bytes.
+// maxConfigSize is the maximum size of a configuration file, in bytes.
 const maxConfigSize = 4 << 20
 
-// Of returns the program that reads every file of a folder below root; false for none.
+// FindReader returns the program that loads every file in dir, which is relative to root. It
+// returns false if it knows of no such program.
 func Of(root, dir string) (Reader, bool) {
 	for _, certsDir := range []string{"/etc/docker/certs.d", "/etc/containers/certs.d"} {
 		if path.Dir(path.Clean(dir)) == certsDir {
@@ -36,7 +41,7 @@ func Of(root, dir string) (Reader, bool) {
 	return Reader{Name: "HAProxy"}, haproxyReadsDir(root, dir)
 }
 
-// haproxyReadsDir reports that HAProxy's configuration names a folder for certificates.
+// haproxyReadsDir reports whether HAProxy's configuration names dir as a source of certificates.
 func haproxyReadsDir(root, dir string) bool {
 	for _, pattern := range []string{"/etc/haproxy/haproxy.cfg", "/etc/haproxy/conf.d/*.cfg"} {
 		files, _ := filepath.Glob(filepath.Join(root, pattern)) //nolint:errcheck // the patterns are ours
@@ -50,8 +55,8 @@ func haproxyReadsDir(root, dir string) bool {
 	return false
 }
 
-// haproxyCertPaths lists the files and folders behind the word crt in a configuration. HAProxy looks
-// for those without a whole path in crt-base.
+// haproxyCertPaths returns the arguments of the crt keyword in an HAProxy configuration. Like
+// HAProxy, it resolves relative paths against crt-base.
 func haproxyCertPaths(text string) (paths []string) {
 	base := "/"
 	for line := range strings.Lines(text) {
@@ -71,7 +76,8 @@ func haproxyCertPaths(text string) (paths []string) {
 	return paths
 }
 
-// isSamePath reports that two paths are one folder, which need not be there yet.
+// isSamePath reports whether two paths refer to the same directory, which does not have to exist
+// yet.
 func isSamePath(root, pathA, pathB string) bool {
 	if path.Clean(pathA) == path.Clean(pathB) {
 		return true

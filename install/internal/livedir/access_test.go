@@ -13,10 +13,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// aclUID is whom people let read a key, beside its owner.
+// aclUID is the user that the operator allows to read a key through an ACL.
 const aclUID = 4242
 
-// grantRead does what "setfacl -m u:4242:r" does to a file of mode 0600.
+// grantRead has the same effect as "setfacl -m u:4242:r" on a file with mode 0600.
 func (fx *fixture) grantRead(name string) {
 	fx.Helper()
 	text := []byte{2, 0, 0, 0}
@@ -28,7 +28,7 @@ func (fx *fixture) grantRead(name string) {
 	fx.must(unix.Setxattr(filepath.Join(fx.path, name), aclXattr, text, 0))
 }
 
-// canRead reports that a user can read a file.
+// canRead reports whether a user can read the named file.
 func (fx *fixture) canRead(user uint32, name string) bool {
 	fx.Helper()
 	command := exec.Command("cat", name)
@@ -37,7 +37,7 @@ func (fx *fixture) canRead(user uint32, name string) bool {
 	return command.Run() == nil
 }
 
-// TestBaseModeRemovesACLMask: the group has what both its entry and the most that is allowed say.
+// The group's effective permissions are the intersection of its ACL entry and the ACL's mask.
 func TestBaseModeRemovesACLMask(t *testing.T) {
 	acl := func(group byte) Access { return Access{2, 0, 0, 0, tagGroup, 0, group, 0, 255, 255, 255, 255} }
 	for _, tc := range []struct {
@@ -52,8 +52,8 @@ func TestBaseModeRemovesACLMask(t *testing.T) {
 	}
 }
 
-// TestReplacedKeyInheritsACL: who may read a key by its ACL may read the next one, whose mode and
-// owner are as configured, and nobody else may.
+// A user who may read a key through an ACL must also be able to read the renewed key, and other
+// users must not. The key keeps its configured mode and owner.
 func TestReplacedKeyInheritsACL(t *testing.T) {
 	fx := newFixture(t)
 	for dir := fx.path; dir != os.TempDir(); dir = filepath.Dir(dir) {

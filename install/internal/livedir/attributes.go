@@ -17,7 +17,7 @@ import (
 	"funlab.casa/omen/internal/util/sysquery"
 )
 
-// getXattr reads an extended attribute of an entry; nil means that it has none.
+// getXattr reads an extended attribute of an entry. It returns nil if the attribute is not set.
 func getXattr(dir *safefs.Dir, name, key string) ([]byte, error) {
 	buf := make([]byte, maxXattrSize)
 	size, err := unix.Lgetxattr(dir.Proc(name), key, buf)
@@ -27,7 +27,8 @@ func getXattr(dir *safefs.Dir, name, key string) ([]byte, error) {
 	return buf[:size], nil
 }
 
-// ignoreMissingXattr drops the error that an entry, or its whole file system, lacks an attribute.
+// ignoreMissingXattr returns nil if err means that an attribute is not set, or that the file system
+// does not support it.
 func ignoreMissingXattr(err error) error {
 	if errors.Is(err, unix.ENODATA) || errors.Is(err, unix.EOPNOTSUPP) {
 		return nil
@@ -35,28 +36,30 @@ func ignoreMissingXattr(err error) error {
 	return err
 }
 
-// Access is the ACL of a file (acl(5)) as the file system stores it; nil is none.
+// ACL is the POSIX access ACL of a file (acl(5)), in the kernel's binary format. A nil ACL means
+// that the file has no ACL.
 type Access []byte
 
-// aclXattr is the extended attribute that has it.
+// aclXattr is the extended attribute that stores a file's ACL.
 const aclXattr = "system.posix_acl_access"
 
-// An ACL is a version, then entries: for whom (2 bytes), rights (2), user or group (4).
+// A binary ACL consists of a 4-byte version and a list of entries. Each entry has a 2-byte tag, 2
+// bytes of permissions, and a 4-byte UID or GID.
 const (
 	aclHeaderSize, aclEntrySize = 4, 8
-	maxXattrSize                = 4096 // bytes
+	maxXattrSize                = 4096 // in bytes
 
 	tagOwner, tagGroup, tagOthers = 0x01, 0x04, 0x20
-	tagMask                       = 0x10 // what all but the owner and others have at most
+	tagMask                       = 0x10 // limits all entries except those of the owner and of others
 )
 
-// AccessOf reads the ACL of an entry. A link has none.
+// ReadACL returns the ACL of an entry. It returns nil for a symlink or a missing entry.
 func AccessOf(dir *safefs.Dir, name string) (Access, error) {
 	acl, err := getXattr(dir, name, aclXattr)
 	return acl, safefs.IgnoreAbsent(err)
 }
 
-// Check refuses what no file system can have given.
+// Check returns an error if the ACL has an invalid length.
 func (a Access) Check() error {
 	if len(a) > maxXattrSize || len(a) > 0 && (len(a) < aclHeaderSize || (len(a)-aclHeaderSize)%aclEntrySize != 0) {
 		return errors.New("not an ACL")
@@ -64,7 +67,8 @@ func (a Access) Check() error {
 	return nil
 }
 
-// Give gives an entry this ACL, with its own mode for owner, group and others.
+// Apply sets the ACL on an entry, with the permissions of the owner, the group and others taken
+// from mode. If the ACL is empty, Apply removes the entry's ACL.
 func (a Access) Give(dir *safefs.Dir, name string, mode uint32) error {
 	if len(a) == 0 {
 		return ignoreMissingXattr(unix.Lremovexattr(dir.Proc(name), aclXattr))
@@ -86,8 +90,8 @@ func (a Access) Give(dir *safefs.Dir, name string, mode uint32) error {
 	return unix.Lsetxattr(dir.Proc(name), aclXattr, acl, 0)
 }
 
-// Without returns a file's mode without the rights that the ACL adds: stat(2) shows the ACL's mask
-// in place of the group's rights.
+// BaseMode returns a file's mode without the permissions that the ACL adds. This is needed because
+// stat(2) reports the ACL's mask as the group's permissions.
 func (a Access) Without(mode uint32) uint32 {
 	for offset := aclHeaderSize; offset+aclEntrySize <= len(a); offset += aclEntrySize {
 		if binary.LittleEndian.Uint16(a[offset:]) == tagGroup {
@@ -97,7 +101,8 @@ func (a Access) Without(mode uint32) uint32 {
 	return mode
 }
 
-// Own sets mode and owner of a file and keeps its ACL, which chmod(2) alone would mask.
+// SetOwnership sets the mode and owner of a file and preserves its ACL, whose mask chmod(2) would
+// otherwise overwrite.
 func Own(dir *safefs.Dir, name string, mode uint32, uid, gid int) error {
 	acl, err := AccessOf(dir, name)
 	if err == nil {
@@ -109,7 +114,8 @@ func Own(dir *safefs.Dir, name string, mode uint32, uid, gid int) error {
 	return acl.Give(dir, name, mode)
 }
 
-// inheritACL gives a waiting file the ACL of the file, or linked key, that it will replace.
+// inheritACL copies the ACL of the live file to the staged file that will replace it. If the live
+// entry is not a regular file, as for the symlink to a sealed key, it applies file.Access.
 func (d *Folder) inheritACL(staging *safefs.Dir, stagedName string, file File) error {
 	existing, err := d.dir.Stat(file.Name)
 	if err != nil {
@@ -125,14 +131,15 @@ func (d *Folder) inheritACL(staging *safefs.Dir, stagedName string, file File) e
 	return acl.Give(staging, stagedName, file.Mode)
 }
 
-// labelXattr is the extended attribute in which SELinux keeps a file's label.
+// labelXattr is the extended attribute that stores a file's SELinux label.
 const labelXattr = "security.selinux"
 
-// selinuxEnabled reports that this host has SELinux on.
+// selinuxEnabled reports whether SELinux is enabled, in either enforcing or permissive mode.
 func selinuxEnabled() bool { return unix.Access("/sys/fs/selinux/enforce", unix.F_OK) == nil }
 
-// copyLabel gives an entry of dir the SELinux label of an entry of the folder, or the policy's label if
-// that is missing. A new file does not always get it by itself, and confined services need it.
+// copyLabel copies the SELinux label of source, in the live directory, to an entry of dir. If
+// source does not exist, it uses the policy's label for that path. Confined services need the right
+// label, and a new file does not always inherit it.
 func (d *Folder) copyLabel(dir *safefs.Dir, entry, source string) error {
 	if !selinuxEnabled() {
 		return nil
@@ -147,11 +154,13 @@ func (d *Folder) copyLabel(dir *safefs.Dir, entry, source string) error {
 	return ignoreMissingXattr(unix.Lsetxattr(dir.Proc(entry), labelXattr, append(label, 0), 0))
 }
 
-// LabelLike gives an open directory the label of the folder, so that what is made in it
-// gets the same: plain keys in memory are read by way of the folder.
+// CopyLabelTo copies the SELinux label of the live directory to another directory, so that files
+// created there inherit the label. Services need this to read plaintext keys on the tmpfs through
+// the symlinks in the live directory.
 func (d *Folder) LabelLike(other *safefs.Dir) error { return d.copyLabel(other, ".", ".") }
 
-// policyLabel asks the tool of the policy; "" where there is no tool or no label.
+// policyLabel returns the label that the SELinux policy assigns to a path. It returns "" if
+// matchpathcon is not installed or finds no label.
 func policyLabel(name string) string {
 	tool, err := exec.LookPath("matchpathcon")
 	if err != nil {

@@ -1,17 +1,23 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package livedir keeps the folder that services read their certificates from: a real
-// folder with real files, each replaced by a rename inside it. Watchers, path units,
-// containers that bind the folder, SELinux and AppArmor see what they know.
+// Package livedir manages the live directory, from which services read their certificates. It is a
+// regular directory with regular files, each of which is replaced by a rename, so that file
+// watchers, path units, bind mounts, SELinux and AppArmor all keep working.
 //
-// [Folder.Stage] writes everything that needs space, and gives what stands there a
-// second name; [Folder.Turn] renames, back to back; [Folder.Back] renames the very
-// same files back, labels and ACLs included; [Folder.Clear] ends it. No order of
-// renames is one step for a program that opens two files: the package makes the moment short,
-// and the certificate comes last, for programs that watch only it.
+// An update has these steps:
 //
-// The package never touches a name that it was not given, never writes into a file in
-// place, and never decides which set the folder has to hold.
+//  1. [Dir.Stage] writes everything that needs disk space, and backs up the existing files as hard
+//     links.
+//  2. [Dir.Switch] renames the new files into place, back to back.
+//  3. If necessary, [Dir.Rollback] renames the backups into place again, with their labels and
+//     ACLs.
+//  4. [Dir.Clear] removes the backups.
+//
+// No order of renames is atomic for a program that opens two files. The package keeps that window
+// short, and the certificate is renamed last for programs that watch only that file.
+//
+// The package never touches a file that the caller did not name, and never overwrites a file's
+// content. The caller decides which set to install.
 package livedir
 
 import (
@@ -31,26 +37,27 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// NextName is the folder in which the next files wait, and the ones before are kept
-// until the next are proven. Only root can read it.
+// StagingName is the subdirectory that holds the staged files, and the backups of the previous
+// files until the new files are verified. Only root can read it.
 const NextName = ".omen-next"
 
-// Prefixes of the names in it. Each name that the next files have is there as kept or as
-// none: of what lacks, since the folder was removed in part, nothing is changed.
+// Name prefixes in the staging directory. Stage creates either a backup or an absence marker for
+// every affected name. If both are missing because Clear was interrupted, Rollback leaves that name
+// unchanged.
 const (
 	stagedPrefix = "new."
 	backupPrefix = "old."
-	absentPrefix = "none." // nothing stood there
+	absentPrefix = "none." // marks a name that did not exist before
 )
 
-// File is one file of the folder: its content, or what it is a link to.
+// File is an entry of the live directory, either a regular file or a symlink.
 type File struct {
 	safefs.File
-	Link   string // of a key that lies elsewhere, in memory; "" for a file
-	Access Access // of a file that replaces such a link
+	Link   string // symlink target, for a key on the tmpfs; "" for a regular file
+	Access Access // ACL to set if the file replaces such a symlink
 }
 
-// Folder is the open folder. Close it after use.
+// Dir is an open live directory. The caller must close it.
 type Folder struct {
 	dir         *safefs.Dir
 	copyBackups bool
@@ -60,7 +67,8 @@ type Folder struct {
 // so a program that watches that file gets no IN_DELETE_SELF until Clear.
 func (d *Folder) CopyBackups() { d.copyBackups = true }
 
-// Open opens the folder at a path inside root; one that is not there is fs.ErrNotExist.
+// Open opens the live directory at a path below root. If the directory does not exist, the error
+// wraps [fs.ErrNotExist].
 func Open(root, name string) (*Folder, error) {
 	dir, err := safefs.Open(root, name)
 	if err != nil {
@@ -69,10 +77,10 @@ func Open(root, name string) (*Folder, error) {
 	return &Folder{dir: dir}, nil
 }
 
-// dirMode is that of folders that are made: everybody may pass and list them.
+// dirMode is the mode of new directories. All users may traverse and list them.
 const dirMode = 0o755
 
-// Make opens the folder, and makes what is missing on the way to it.
+// Make opens the live directory, and first creates it and any missing parents.
 func Make(root, name string) (*Folder, error) {
 	dir, err := Open(root, name)
 	if !errors.Is(err, fs.ErrNotExist) || name == "/" {
@@ -113,23 +121,26 @@ func makeDurably(parent *safefs.Dir, temporary, name string) error {
 	return parent.Sync()
 }
 
-// MadeName is the name of a new folder until it has its mode: a crash would leave it closed.
+// TempName returns the name under which Make creates a directory. The directory is renamed only
+// after its mode is set, because a crash could otherwise leave it inaccessible to services.
 func MadeName(name string) string { return "." + path.Base(name) + ".omen-made" }
 
-// Close gives the descriptor back.
+// Close closes the directory handle.
 func (d *Folder) Close() error { return d.dir.Close() }
 
-// Self describes the folder itself.
+// Stat returns the mode and owner of the directory itself.
 func (d *Folder) Self() (safefs.Info, error) { return d.dir.Self() }
 
-// Own sets mode and owner of the folder itself.
+// SetOwnership sets the mode and owner of the directory itself.
 func (d *Folder) Own(mode uint32, uid, gid int) error { return d.dir.Chown(mode, uid, gid) }
 
-// ErrOccupied means that something stands under a name that is none of a file.
+// ErrOccupied means that a file name is taken by something that cannot be backed up, such as a
+// symlink, a directory or an oversized file.
 var ErrOccupied = errors.New("is no regular file")
 
-// Found reads the files of these names that stand in the folder. A link, a folder or a large
-// file is ErrOccupied: what cannot be put back is not replaced.
+// ReadExisting reads those of the named files that exist. It returns [ErrOccupied] for a symlink, a
+// directory, a hard-linked file or a file larger than limit, because an entry that cannot be
+// restored must not be replaced.
 func (d *Folder) Found(names []string, limit int64) ([]safefs.File, error) {
 	var files []safefs.File
 	for _, name := range names {
@@ -153,13 +164,14 @@ func (d *Folder) Found(names []string, limit int64) ([]safefs.File, error) {
 	return files, nil
 }
 
-// Leads reports that a link to something below another folder stands under a name.
+// LinksInto reports whether the named entry is a symlink to a path below dir.
 func (d *Folder) Leads(name, dir string) bool {
 	target, err := d.dir.ReadLink(name)
 	return err == nil && strings.HasPrefix(path.Clean(target), dir+"/")
 }
 
-// openStaging opens the folder of what waits; only root can have made it.
+// openStaging opens the staging directory. It verifies that the current user owns the directory and
+// that other users have no access.
 func (d *Folder) openStaging() (*safefs.Dir, error) {
 	staging, err := d.dir.Sub(NextName)
 	if err != nil {
@@ -175,7 +187,7 @@ func (d *Folder) openStaging() (*safefs.Dir, error) {
 	return staging, nil
 }
 
-// Clear removes what waits and what was kept: there is no way back by it any more.
+// Clear removes the staging directory, including the backups. Rollback is not possible afterwards.
 func (d *Folder) Clear() error {
 	info, err := d.dir.Stat(NextName)
 	if err != nil || info.Kind == safefs.Absent {
@@ -198,7 +210,7 @@ func (d *Folder) Clear() error {
 	return d.dir.Sync()
 }
 
-// Remove takes files out of the folder.
+// Remove durably removes the named files from the directory.
 func (d *Folder) Remove(names []string) error {
 	for _, name := range names {
 		if err := d.dir.Remove(name); err != nil {
@@ -208,8 +220,8 @@ func (d *Folder) Remove(names []string) error {
 	return d.dir.Sync()
 }
 
-// Holds reports that the folder has these files, with their contents, modes and owners, and
-// nothing under some other names. What else is in it does not matter.
+// Matches reports whether the directory contains files with the expected content, mode and owner,
+// and contains none of the names in gone. It ignores all other entries.
 func (d *Folder) Holds(files []File, gone []string) bool {
 	return !slices.ContainsFunc(files, func(want File) bool { return d.Differs(want) != Same }) &&
 		!slices.ContainsFunc(gone, func(name string) bool {
@@ -218,24 +230,24 @@ func (d *Folder) Holds(files []File, gone []string) bool {
 		})
 }
 
-// Difference is how a file of the folder is not as it was laid.
+// Difference describes how a live file differs from the file that was installed.
 type Difference int
 
-// What can differ.
+// The results of [Dir.Compare].
 const (
 	Same    Difference = iota
-	Missing            // nothing stands there
-	Changed            // something else stands there
-	Reowned            // mode or owner changed
+	Missing            // the file does not exist
+	Changed            // the content, type or symlink target differs
+	Reowned            // the mode or owner differs
 )
 
-// Differs compares one file of the folder with what was written.
+// Compare compares a live file with the file that was installed.
 func (d *Folder) Differs(want File) Difference {
 	var got File
 	var err error
 	if want.Link != "" {
 		got.Link, err = d.dir.ReadLink(want.Name)
-		got.File = want.File // a link has only its target
+		got.File = want.File // for a symlink, compare only the target
 	} else {
 		got.File, err = d.dir.ReadNamedTwice(want.Name, int64(len(want.Content))+1)
 	}
@@ -255,7 +267,7 @@ func (d *Folder) Differs(want File) Difference {
 	return Same
 }
 
-// Mend gives a file of the folder the mode and the owner that it was laid with.
+// FixOwnership restores the mode and owner with which a file was installed.
 func (d *Folder) Mend(want File) error {
 	return Own(d.dir, want.Name, want.Mode, want.UID, want.GID)
 }
@@ -314,8 +326,9 @@ func (d *Folder) writeAs(staging *safefs.Dir, name string, file File) error {
 	return d.copyLabel(staging, name, file.Name)
 }
 
-// backup gives what stands under a name a second one: a rename over it is quick then, and the way
-// back needs no space. File systems without second names get a copy.
+// backup hard-links the existing file into the staging directory, so that renaming over it is fast
+// and a rollback needs no free space. It copies the file if the file system does not support hard
+// links, and leaves an absence marker if the file does not exist.
 func (d *Folder) backup(staging *safefs.Dir, name string) error {
 	if err := d.dir.Changeable(name); err != nil {
 		return err
@@ -345,7 +358,7 @@ func (d *Folder) backup(staging *safefs.Dir, name string) error {
 }
 
 // copyBackup backs up a regular file as a copy with the same owner, mode, ACL and SELinux label. It
-// reports false for anything else. The copy gets its name only when it is complete.
+// returns false for any other entry. The copy gets its final name only when it is complete.
 func (d *Folder) copyBackup(staging *safefs.Dir, name string) (copied bool, err error) {
 	existing, err := d.Found([]string{name}, maxBackupCopySize)
 	if errors.Is(err, ErrOccupied) {
@@ -361,14 +374,15 @@ func (d *Folder) copyBackup(staging *safefs.Dir, name string) (copied bool, err 
 	return true, staging.Rename(tempName, backupPrefix+name)
 }
 
-// maxBackupCopySize bounds what is copied for want of a second name, in bytes.
+// maxBackupCopySize is the size limit for a backup that is a copy instead of a hard link, in bytes.
 const maxBackupCopySize = 16 << 20
 
 func isHardLinkUnsupported(err error) bool {
 	return errors.Is(err, unix.EPERM) || errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, unix.EMLINK) || errors.Is(err, unix.EXDEV)
 }
 
-// Turn has the folder hold the staged files, in their order, and none of the gone names.
+// Switch renames the staged files into the live directory, in the given order, and then removes the
+// files named in gone.
 func (d *Folder) Turn(files []File, gone []string) error {
 	staging, err := d.openStaging()
 	if err != nil {
@@ -383,8 +397,8 @@ func (d *Folder) Turn(files []File, gone []string) error {
 	return d.Remove(gone)
 }
 
-// explainChownError adds a hint if the file system stores no owners or modes, as on a NAS share, a USB
-// stick or Proxmox' /etc/pve. A key cannot be protected there.
+// explainChownError adds a hint if the file system does not store owners or modes, as on a NAS
+// share, a USB stick or Proxmox's /etc/pve. A key cannot be protected on such a file system.
 func explainChownError(dir string, err error) error {
 	pathErr, is := errors.AsType[*fs.PathError](err)
 	if !is || pathErr.Op != "chown" && pathErr.Op != "chmod" || !errors.Is(err, syscall.EPERM) {
@@ -394,8 +408,8 @@ func explainChownError(dir string, err error) error {
 		"the file system of %s does not keep owners and modes of files: %w", dir, err)
 }
 
-// Back puts the very same files back that stood in the folder when others were staged, and
-// removes what was new. It may be repeated. Without a stage it is fs.ErrNotExist.
+// Rollback restores the files that Stage backed up, and removes the files that did not exist
+// before. It is idempotent. If nothing is staged, the error wraps [fs.ErrNotExist].
 func (d *Folder) Back() error {
 	staging, err := d.openStaging()
 	if err != nil {
@@ -403,7 +417,7 @@ func (d *Folder) Back() error {
 	}
 	defer staging.Close()
 	names, err := staging.Names()
-	for _, entry := range slices.Backward(names) { // what stood there comes first
+	for _, entry := range slices.Backward(names) { // reverse order handles "old." before "none."
 		if name, isBackup := strings.CutPrefix(entry, backupPrefix); isBackup && err == nil {
 			err = d.restoreBackup(staging, name)
 		}
@@ -417,7 +431,7 @@ func (d *Folder) Back() error {
 	return d.dir.Sync()
 }
 
-// removeIfSwitched removes a new file if Turn has already moved it out of the staging directory.
+// removeIfSwitched removes a new file if Switch has already moved it out of the staging directory.
 func (d *Folder) removeIfSwitched(staging *safefs.Dir, name string) error {
 	staged, err := staging.Stat(stagedPrefix + name)
 	if err != nil || staged.Kind != safefs.Absent {
@@ -426,8 +440,9 @@ func (d *Folder) removeIfSwitched(staging *safefs.Dir, name string) error {
 	return d.dir.Remove(name)
 }
 
-// restoreBackup renames a copy of the second name, so that it can be done again. The kernel does not
-// rename two names of one file over one another, and need not.
+// restoreBackup renames a temporary hard link to the backup over the live file, so that the backup
+// remains and the rollback can be repeated. If the live file was never replaced, both names refer
+// to the same inode and rename(2) does nothing, so the temporary link is removed afterwards.
 func (d *Folder) restoreBackup(staging *safefs.Dir, name string) error {
 	const tempName = "again"
 	if err := staging.Remove(tempName); err != nil {

@@ -17,7 +17,7 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// a bench is a folder in which people have files too.
+// A fixture is a live directory that also contains a file of the operator, notes.txt.
 type fixture struct {
 	*testing.T
 	path string
@@ -46,7 +46,8 @@ func testFile(name, text string) File {
 	return File{File: safefs.File{Name: name, Mode: 0o600, UID: os.Geteuid(), GID: os.Getegid(), Content: []byte(text)}}
 }
 
-// contents is what the folder has, but for what waits in it.
+// contents returns "name=content" for each entry except the staging directory. The content of a
+// symlink is its target.
 func (fx *fixture) contents() string {
 	fx.Helper()
 	entries, err := os.ReadDir(fx.path)
@@ -82,8 +83,7 @@ func (fx *fixture) inode(name string) uint64 {
 	return stat.Ino
 }
 
-// TestSwitchAndRollback: the next files take the places of the ones before, which come back as
-// the very same files; what people have in the folder stays.
+// Rollback must restore the original inodes, and neither step may touch the operator's file.
 func TestSwitchAndRollback(t *testing.T) {
 	fx := newFixture(t)
 	key := File{File: safefs.File{Name: "web.key"}, Link: "/run/keys/1"}
@@ -103,7 +103,7 @@ func TestSwitchAndRollback(t *testing.T) {
 	if !fx.dir.Holds(next, []string{"old.pem"}) || fx.dir.Holds(first, nil) {
 		t.Error("it does not know what it holds")
 	}
-	for range 2 { // it may be repeated
+	for range 2 { // Rollback must be idempotent
 		fx.must(fx.dir.Back())
 		fx.checkContents("notes.txt=people's old.pem=0 web.crt=1 web.key=/run/keys/1")
 	}
@@ -122,7 +122,7 @@ func TestSwitchAndRollback(t *testing.T) {
 	}
 }
 
-// TestRollbackAfterInterruptedSwitch: wherever a turn ends in the middle, the way back has every file of before.
+// Rollback must restore all previous files, no matter how many renames Switch completed.
 func TestRollbackAfterInterruptedSwitch(t *testing.T) {
 	before := []File{testFile("a", "1"), testFile("b", "1"), testFile("c", "1")}
 	next := []File{testFile("a", "2"), testFile("b", "2"), testFile("d", "2")}
@@ -139,7 +139,7 @@ func TestRollbackAfterInterruptedSwitch(t *testing.T) {
 	}
 }
 
-// TestRollbackKeepsFileIfBackupIsMissing: what is left of the way back takes no file away.
+// After an interrupted Clear, Rollback must not remove a live file whose backup is gone.
 func TestRollbackKeepsFileIfBackupIsMissing(t *testing.T) {
 	fx := newFixture(t)
 	first := []File{testFile("a", "1"), testFile("b", "1")}
@@ -154,7 +154,7 @@ func TestRollbackKeepsFileIfBackupIsMissing(t *testing.T) {
 	fx.checkContents("a=2 b=1 notes.txt=people's")
 }
 
-// TestReadExistingRejectsUnrestorableFiles: what could not be put back is not read, and so not replaced.
+// An entry that could not be restored must be rejected, so that it is never replaced.
 func TestReadExistingRejectsUnrestorableFiles(t *testing.T) {
 	for name, create := range map[string]func(path string) error{
 		"a link":    func(path string) error { return os.Symlink("/etc/shadow", path) },
@@ -176,7 +176,8 @@ func TestReadExistingRejectsUnrestorableFiles(t *testing.T) {
 	}
 }
 
-// TestCompareAndFixOwnership names each harm to a file.
+// TestCompareAndFixOwnership checks that Compare detects each kind of damage, and that FixOwnership
+// repairs a changed mode.
 func TestCompareAndFixOwnership(t *testing.T) {
 	fx := newFixture(t)
 	files := []File{testFile("a", "1"), testFile("b", "1"), testFile("c", "1"), {File: safefs.File{Name: "k"}, Link: "/run/k"}}
@@ -199,7 +200,7 @@ func TestCompareAndFixOwnership(t *testing.T) {
 	}
 }
 
-// TestRollbackRejectsForeignStagingDir: a folder that root did not make is not looked into.
+// Rollback must not use a staging directory that other users can write to.
 func TestRollbackRejectsForeignStagingDir(t *testing.T) {
 	fx := newFixture(t)
 	fx.must(os.Mkdir(filepath.Join(fx.path, NextName), 0o777))
@@ -209,12 +210,11 @@ func TestRollbackRejectsForeignStagingDir(t *testing.T) {
 		t.Error("went back to what somebody else had put there")
 	}
 	fx.checkContents("notes.txt=people's")
-	fx.must(fx.dir.Stage(nil, nil)) // it is removed, and made anew
+	fx.must(fx.dir.Stage(nil, nil)) // Stage removes and recreates the staging directory
 	fx.must(fx.dir.Clear())
 }
 
-// TestMakeRecoversFromInterruptedMake: what an interrupted installation has made on the way does not keep
-// services out.
+// A temporary directory left by an interrupted Make must not lock services out.
 func TestMakeRecoversFromInterruptedMake(t *testing.T) {
 	root := t.TempDir()
 	if err := os.Mkdir(root+"/.way.omen-made", 0o700); err != nil {

@@ -13,12 +13,13 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// withoutChownCapability does something as on a file system that takes no owner: chown(2) is EPERM.
+// withoutChownCapability runs fn on a thread without CAP_CHOWN. chown(2) then fails with EPERM, as
+// on a file system that does not store owners.
 func withoutChownCapability(t *testing.T, fn func() error) error {
 	t.Helper()
 	done := make(chan error)
 	go func() {
-		runtime.LockOSThread() // never unlocked: the thread ends without its right
+		runtime.LockOSThread() // never unlocked, so the modified thread exits with the goroutine
 		header := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}
 		var data [2]unix.CapUserData
 		err := unix.Capget(&header, &data[0])
@@ -34,9 +35,9 @@ func withoutChownCapability(t *testing.T, fn func() error) error {
 	return <-done
 }
 
-// TestStageExplainsUnsupportedChown: what to do is said, and nothing is left there.
+// The error must have a hint, and Stage must leave no files behind.
 func TestStageExplainsUnsupportedChown(t *testing.T) {
-	fx := newFixture(t) // with a file of people in it
+	fx := newFixture(t) // already contains the operator's notes.txt
 	key := testFile("web.key", "1")
 	key.UID = aclUID
 	err := withoutChownCapability(t, func() error { return fx.dir.Stage([]File{key}, nil) })
