@@ -51,11 +51,15 @@ func Of(root string) Book { return Book{root: root} }
 func (db Book) Find(spec string) (Account, error) {
 	name, group, hasGroup := strings.Cut(spec, ":")
 	acct, err := db.lookupUser(name)
-	if uid, ok := parseID(name); err != nil && ok {
-		acct, err = Account{Name: name, Home: "/", UID: uid}, nil
+	if err != nil {
+		uid, ok := parseID(name)
+		if !ok {
+			return Account{}, err
+		}
+		acct = Account{Name: name, Home: "/", UID: uid}
 	}
-	if err != nil || !hasGroup {
-		return acct, err
+	if !hasGroup {
+		return acct, nil
 	}
 	acct.GID, err = db.lookupGroup(group)
 	return acct, err
@@ -90,10 +94,10 @@ func (db Book) lookupUser(name string) (Account, error) {
 
 func (db Book) lookupGroup(name string) (int, error) {
 	row, err := db.findRow("group", name)
-	if gid, ok := parseID(name); err != nil && ok {
-		return gid, nil
-	}
 	if err != nil {
+		if gid, ok := parseID(name); ok {
+			return gid, nil
+		}
 		return 0, err
 	}
 	return strconv.Atoi(row[2])
@@ -115,9 +119,10 @@ func (db Book) findRow(table, name string) ([]string, error) {
 	}
 	if db.root == "/" {
 		lines, queryErr := sysquery.Names(context.Background(), table, name)
-		if rows, err = parseRows(table, lines), safefs.IgnoreAbsent(queryErr); len(rows) > 0 {
+		if rows := parseRows(table, lines); len(rows) > 0 {
 			return rows[0], nil
 		}
+		err = safefs.IgnoreAbsent(queryErr)
 	}
 	return nil, cmp.Or[error](err, UnknownError{name})
 }
@@ -145,18 +150,18 @@ func parseRows(table string, lines []string) (rows [][]string) {
 // supplementaryGIDs returns the IDs of a user's supplementary groups.
 func (db Book) supplementaryGIDs(name string) []string {
 	var ids []string
-	rows, _ := db.readRows("group") //nolint:errcheck // then there are no groups
+	rows, _ := db.readRows("group") //nolint:errcheck // an unreadable file lists no groups
 	for _, row := range rows {
 		if slices.Contains(strings.Split(row[3], ","), name) {
 			ids = append(ids, row[2])
 		}
 	}
-	localUsers, _ := db.readRows("passwd") //nolint:errcheck // then the user is not in it
+	localUsers, _ := db.readRows("passwd") //nolint:errcheck // an unreadable file lists no users
 	if db.root != "/" || slices.ContainsFunc(localUsers, matchesName(name)) {
 		return ids
 	}
 	// Only the name service knows this user. The output has the format "name 4242 27".
-	lines, _ := sysquery.Names(context.Background(), "initgroups", name) //nolint:errcheck // an older getent cannot say
+	lines, _ := sysquery.Names(context.Background(), "initgroups", name) //nolint:errcheck // older versions of getent lack initgroups
 	for _, line := range lines {
 		fields := strings.Fields(line)
 		ids = append(ids, fields[min(1, len(fields)):]...)

@@ -110,7 +110,9 @@ func deriveFiles(root string, specs []derivedFile, key safefs.File, chain, ca []
 		}
 		file := Public(spec.Name, content)
 		if spec.containsKey() {
-			file.Mode, file.UID, file.GID = key.Mode, key.UID, key.GID
+			file.Mode = key.Mode
+			file.UID = key.UID
+			file.GID = key.GID
 		}
 		files = append(files, file)
 	}
@@ -139,7 +141,11 @@ func (f Files) index(name string, mode uint32) derivedIndex {
 // readDerivedIndex returns the index of a certificate's derived files. It returns an empty index if
 // the file is missing or corrupt.
 func readDerivedIndex(files []safefs.File, name string) (index derivedIndex) {
-	if file, ok := Find(files, name+FormsSuffix); !ok || record.Decode(file.Content, &index) != nil {
+	file, ok := Find(files, name+FormsSuffix)
+	if !ok {
+		return derivedIndex{}
+	}
+	if err := record.Decode(file.Content, &index); err != nil {
 		return derivedIndex{}
 	}
 	return index
@@ -153,7 +159,10 @@ func IsLaid(files []safefs.File, name string) bool {
 	}
 	for _, f := range files {
 		certificate, isIndex := strings.CutSuffix(f.Name, FormsSuffix)
-		if index := readDerivedIndex(files, certificate); isIndex && len(index.Only) > 0 {
+		if !isIndex {
+			continue
+		}
+		if index := readDerivedIndex(files, certificate); len(index.Only) > 0 {
 			return slices.Contains(index.Only, name)
 		}
 	}
@@ -171,8 +180,11 @@ func FormOf(files []safefs.File, name string) (certificate string, found bool) {
 func findDerived(files []safefs.File, name string) (certificate string, spec derivedFile, found bool) {
 	for _, f := range files {
 		certificate, isIndex := strings.CutSuffix(f.Name, FormsSuffix)
+		if !isIndex {
+			continue
+		}
 		for _, candidate := range readDerivedIndex(files, certificate).Files {
-			if isIndex && candidate.Name == name {
+			if candidate.Name == name {
 				return certificate, candidate, true
 			}
 		}
@@ -184,11 +196,11 @@ func findDerived(files []safefs.File, name string) (certificate string, spec der
 // as for the intermediates of a chain that has only a leaf.
 func (f derivedFile) render(root string, key, chain, ca []byte) ([]byte, error) {
 	certificates, err := keypair.ParseCertificates(chain)
-	if err == nil && len(certificates) == 0 {
-		err = errors.New("no certificate")
-	}
 	if err != nil {
 		return nil, err
+	}
+	if len(certificates) == 0 {
+		return nil, errors.New("no certificate")
 	}
 	switch f.Kind {
 	case kindChain:

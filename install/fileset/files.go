@@ -110,7 +110,7 @@ func OtherCertificates(before, after []safefs.File, name string) bool {
 	}
 	old, oldErr := sortedCertificates(before)
 	current, err := sortedCertificates(after)
-	return errors.Join(oldErr, err) != nil || !slices.EqualFunc(old, current, (*x509.Certificate).Equal)
+	return oldErr != nil || err != nil || !slices.EqualFunc(old, current, (*x509.Certificate).Equal)
 }
 
 // HasSeparateClientCA reports whether the set has CAs for clients, none of which issued the server
@@ -155,7 +155,8 @@ var ErrNoPlainKey = errors.New("the key is sealed")
 func IsSealed(files []safefs.File, name string) bool {
 	base, isKey := strings.CutSuffix(name, ".key")
 	if certificate, f, isDerived := findDerived(files, name); isDerived {
-		base, isKey = certificate, f.containsKey()
+		base = certificate
+		isKey = f.containsKey()
 	}
 	_, sealed := Find(files, base+SealedSuffix)
 	return isKey && sealed
@@ -176,11 +177,11 @@ func PlainFits(files []safefs.File, name string) bool {
 func Unseal(ctx context.Context, files []safefs.File, sealed safefs.File, open Opener) (keypair.KeyPEM, error) {
 	certificate, _ := Find(files, strings.TrimSuffix(sealed.Name, SealedSuffix)+".crt")
 	chain, err := keypair.ParseCertificates(certificate.Content)
-	if err == nil && len(chain) == 0 {
-		err = errors.New("no certificate beside the sealed key")
-	}
 	if err != nil {
 		return nil, err
+	}
+	if len(chain) == 0 {
+		return nil, errors.New("no certificate beside the sealed key")
 	}
 	if now := time.Now(); now.After(chain[0].NotAfter) {
 		return nil, fmt.Errorf("its certificate expired %s", chain[0].NotAfter.Format(time.RFC3339))

@@ -119,13 +119,16 @@ func (s Store) moveGenerationAside(aside safefs.Aside, name string) error {
 	}
 	defer dir.Close()
 	entries, err := dir.Names()
+	if err != nil {
+		return err
+	}
 	aside.Prefix = name + "-"
 	for _, entry := range entries {
-		if err == nil {
-			err = aside.MoveIf(dir, entry, safefs.Folder)
+		if err := aside.MoveIf(dir, entry, safefs.Folder); err != nil {
+			return err
 		}
 	}
-	return err
+	return nil
 }
 
 // RelinkSealedKeys restores the symlinks from a generation to its keys on the tmpfs if they are

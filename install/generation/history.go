@@ -99,8 +99,10 @@ func removeKeys(dir *safefs.Dir) error {
 	names, err := dir.Names()
 	errs := []error{err}
 	for _, name := range names {
-		f, _ := dir.Read(name, keypair.MaxFile) //nolint:errcheck // then it has no certificates
-		if certs, parseErr := keypair.ParseCertificates(f.Content); name != ManifestName && (parseErr != nil || len(certs) == 0) {
+		f, _ := dir.Read(name, keypair.MaxFile) //nolint:errcheck // an unreadable file is removed below
+		certs, parseErr := keypair.ParseCertificates(f.Content)
+		isCertificate := parseErr == nil && len(certs) > 0
+		if !isCertificate && name != ManifestName {
 			errs = append(errs, dir.Remove(name))
 		}
 	}

@@ -169,7 +169,8 @@ func (s Store) Inspect(number int) (*Manifest, []Damage, error) {
 	}
 	defer dir.Close()
 	m := &Manifest{}
-	switch err := record.Read(dir, ManifestName, m); {
+	err = record.Read(dir, ManifestName, m)
+	switch {
 	case record.Unreadable(err):
 		return nil, nil, err
 	case errors.Is(err, fs.ErrNotExist):

@@ -54,15 +54,17 @@ func InMemory(root string) error {
 
 // OpenRunDir opens the tmpfs directory for a set's plaintext keys, and creates it if necessary.
 func RunFolder(root, set string) (*safefs.Dir, error) {
-	dir, err := openTmpfs(root)
-	for _, name := range []string{path.Base(RunDir), set} {
-		if err != nil {
-			return nil, err
-		}
-		defer dir.Close()
-		dir, err = openOwnedDir(dir, name)
+	tmpfs, err := openTmpfs(root)
+	if err != nil {
+		return nil, err
 	}
-	return dir, err
+	defer tmpfs.Close()
+	runDir, err := openOwnedDir(tmpfs, path.Base(RunDir))
+	if err != nil {
+		return nil, err
+	}
+	defer runDir.Close()
+	return openOwnedDir(runDir, set)
 }
 
 // withRunDir calls fn with the tmpfs directory for a generation's plaintext keys, which it creates
@@ -138,7 +140,8 @@ func (s Store) writePlaintextKey(number int, key safefs.File) error {
 			return err
 		}
 		err := runDir.Create(key)
-		if acl := recorded[name]; err == nil && acl != nil {
+		acl := recorded[name]
+		if err == nil && acl != nil {
 			err = acl.Give(runDir, key.Name, key.Mode)
 		}
 		if err == nil {
@@ -156,7 +159,8 @@ func (s Store) writePlaintextKey(number int, key safefs.File) error {
 // without content.
 func (s Store) readPlaintextKey(number int, name string) (key safefs.File, err error) {
 	err = s.withDirIfExists(s.PlainPath(number, ""), func(runDir *safefs.Dir) error {
-		if key, err = runDir.Read(name, keypair.MaxFile); isUnusableFile(err) {
+		key, err = runDir.Read(name, keypair.MaxFile)
+		if isUnusableFile(err) {
 			return nil
 		}
 		return safefs.IgnoreAbsent(err)
@@ -321,9 +325,13 @@ func (s Store) fileACL(file string) (acl livedir.Access, exists bool, err error)
 	name := path.Base(file)
 	err = s.withDirIfExists(path.Dir(file), func(dir *safefs.Dir) error {
 		entry, err := dir.Stat(name)
-		if exists = entry.Kind == safefs.Plain; exists {
+		exists = entry.Kind == safefs.Plain
+		if exists {
 			acl, err = livedir.AccessOf(dir, name)
-		} else if target, linkErr := dir.ReadLink(name); linkErr == nil && isPlainKey(target) && !isPlainKey(file) {
+			return err
+		}
+		target, linkErr := dir.ReadLink(name)
+		if linkErr == nil && isPlainKey(target) && !isPlainKey(file) {
 			acl, exists, err = s.fileACL(path.Join(path.Dir(target), name))
 		}
 		return err

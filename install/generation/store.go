@@ -70,12 +70,15 @@ func (s series) parse(name string) (int, bool) {
 // list returns the numbers of the series' directories in dir, in ascending order.
 func (s series) list(dir *safefs.Dir) (numbers []int, err error) {
 	names, err := dir.Names()
+	if err != nil {
+		return nil, err
+	}
 	for _, name := range names {
-		if number, ok := s.parse(name); ok && err == nil {
+		if number, ok := s.parse(name); ok {
 			numbers = append(numbers, number)
 		}
 	}
-	return numbers, err
+	return numbers, nil
 }
 
 // prune removes the directories of the series, except those listed in keep. It continues after a
@@ -343,7 +346,8 @@ func MakeState(root, stateDir string) (*safefs.Dir, error) {
 func openOwnedDir(parent *safefs.Dir, name string) (*safefs.Dir, error) {
 	dir, err := parent.Sub(name)
 	if errors.Is(err, fs.ErrNotExist) {
-		if dir, err = parent.Make(name, dirMode, os.Geteuid(), os.Getegid()); err == nil {
+		dir, err = parent.Make(name, dirMode, os.Geteuid(), os.Getegid())
+		if err == nil {
 			err = parent.Sync()
 		}
 	}

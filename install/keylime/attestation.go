@@ -83,7 +83,8 @@ type rule struct {
 }
 
 func (a Attestation) rules(profile string, localProfiles []string) (rules []rule) {
-	registrarIsLocal, verifierIsLocal := slices.Contains(localProfiles, Registrar), slices.Contains(localProfiles, Verifier)
+	registrarIsLocal := slices.Contains(localProfiles, Registrar)
+	verifierIsLocal := slices.Contains(localProfiles, Verifier)
 	registrar := connectRule("registrar", a.Registrar, registrarIsLocal)
 	switch {
 	case profile == Registrar && a.Registrar != "":

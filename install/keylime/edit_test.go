@@ -125,7 +125,8 @@ func TestEditedMainFileIsRestored(t *testing.T) {
 	for name, host := range loadEditedHosts(t) {
 		for _, mode := range modes {
 			root, dir, before := host.setUp(t)
-			edited, label := snapshotConfig(t, root), name+", "+string(mode)
+			edited := snapshotConfig(t, root)
+			label := name + ", " + string(mode)
 			profile, _ := Find(host.Profile)
 			removal, err := Leave(dir, profile)
 			must.OK(t, err)

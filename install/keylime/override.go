@@ -73,8 +73,9 @@ func (d DropIn) Examine(root string, environment []string) []Finding {
 			findings = append(findings, d.examineFile(root, path)...)
 		}
 	}
-	if old := filepath.Join(root, ConfigDir, "keylime-agent.conf"); d.Profile.TOML && exists(old) {
-		findings = append(findings, newFinding(false, "move its settings to agent.conf", old, "", ErrIgnored))
+	obsolete := filepath.Join(root, ConfigDir, "keylime-agent.conf")
+	if d.Profile.TOML && exists(obsolete) {
+		findings = append(findings, newFinding(false, "move its settings to agent.conf", obsolete, "", ErrIgnored))
 	}
 	return append(findings, d.examineEnvironment(environment)...)
 }

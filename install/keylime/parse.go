@@ -86,7 +86,8 @@ func scanINI(lines []string) *iniScanner {
 
 func (s *iniScanner) scanLine(i int, line string) error {
 	text := strings.TrimFunc(line, isSpace)
-	switch indent := strings.Index(line, text); {
+	indent := strings.Index(line, text)
+	switch {
 	case text == "":
 		s.value += "\n"
 	case text[0] == '#' || text[0] == ';':
@@ -103,7 +104,8 @@ func (s *iniScanner) scanLine(i int, line string) error {
 }
 
 func (s *iniScanner) scanHeader(section string) error {
-	if s.current = (settingName{section: section}); s.values[section] == nil {
+	s.current = settingName{section: section}
+	if s.values[section] == nil {
 		s.values[section] = map[string]any{}
 	} else if section != "DEFAULT" {
 		return fmt.Errorf("section [%s] stands twice", section)
@@ -128,7 +130,9 @@ func (s *iniScanner) scanSetting(i int, text string) (err error) {
 }
 
 func (s *iniScanner) setValue(i int, value string) {
-	s.value, s.values[s.current.section][s.current.key], s.lineSettings[i] = value, value, s.current
+	s.value = value
+	s.values[s.current.section][s.current.key] = value
+	s.lineSettings[i] = s.current
 }
 
 var (
@@ -143,7 +147,8 @@ func (p Profile) lineSettings(lines []string) []settingName {
 	if !p.TOML {
 		return scanINI(lines).lineSettings
 	}
-	settings, section := make([]settingName, len(lines)), ""
+	settings := make([]settingName, len(lines))
+	section := ""
 	for i, line := range lines {
 		line = strings.TrimRight(line, "\r\n")
 		if table := tomlTable.FindStringSubmatch(line); table != nil {
@@ -158,13 +163,16 @@ func (p Profile) lineSettings(lines []string) []settingName {
 // restoreKeys returns text with the lines of the given keys replaced by their lines in original. It
 // removes keys that original does not contain.
 func (p Profile) restoreKeys(text, original string, keys []string) string {
-	lines, originalLines, originalText := splitLines(text), splitLines(original), map[settingName]string{}
+	lines := splitLines(text)
+	originalLines := splitLines(original)
+	originalText := map[settingName]string{}
 	for i, setting := range p.lineSettings(originalLines) {
 		originalText[setting] += originalLines[i]
 	}
 	for i, setting := range p.lineSettings(lines) {
 		if setting.section == p.Component && slices.Contains(keys, setting.key) {
-			lines[i], originalText[setting] = originalText[setting], ""
+			lines[i] = originalText[setting]
+			originalText[setting] = ""
 		}
 	}
 	return strings.Join(lines, "")

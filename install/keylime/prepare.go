@@ -36,7 +36,8 @@ func readComponentState(config *safefs.Dir, profile Profile) (s componentState, 
 		return s, err
 	}
 	if e := s.record.Edit; e != nil {
-		if s.main, err = readEntry(config, mainFileName(name)); err == nil && e.Backup != "" {
+		s.main, err = readEntry(config, mainFileName(name))
+		if err == nil && e.Backup != "" {
 			s.backup, err = readEntry(config, e.Backup)
 		}
 		if err != nil {
@@ -60,7 +61,9 @@ func readComponentState(config *safefs.Dir, profile Profile) (s componentState, 
 // revertMainFile returns the state in which omen-agent's edits to the main file are reverted.
 // Changes that the operator has made since are preserved, and in that case the backup is kept too.
 func (s componentState) revertMainFile() (componentState, error) {
-	edit, name, next := s.record.Edit, mainFileName(s.profile.Component), s
+	edit := s.record.Edit
+	name := mainFileName(s.profile.Component)
+	next := s
 	next.record.Edit = nil
 	switch {
 	case s.main == nil:
@@ -69,9 +72,11 @@ func (s componentState) revertMainFile() (componentState, error) {
 		return s, errhint.Errorf("set "+fmt.Sprint(edit.Keys)+" in "+ConfigDir+"/"+name+" as they should be without omen-agent, then remove "+ConfigDir+"/"+recordName(s.profile.Component),
 			"%s: %w: %s", name, ErrNoWayBack, edit.Backup)
 	}
-	main, original := *s.main, cmp.Or(s.backup, &Entry{})
+	main := *s.main
+	original := cmp.Or(s.backup, &Entry{})
 	next.main = &main
-	if main.Content = original.Content; sha256Hex(s.main.Content) != edit.Wrote {
+	main.Content = original.Content
+	if sha256Hex(s.main.Content) != edit.Wrote {
 		main.Content = []byte(s.profile.restoreKeys(string(s.main.Content), string(original.Content), edit.Keys))
 	} else if s.backup == nil {
 		next.main = nil
@@ -94,9 +99,10 @@ func (d DropIn) Prepare(root string, config *safefs.Dir, _ time.Time) (Written, 
 	if err != nil {
 		return Written{}, err
 	}
-	next, _ := current.revertMainFile() //nolint:errcheck // a drop-in counts more than what stays there; Leave tells
+	next, _ := current.revertMainFile() //nolint:errcheck // the drop-in overrides the edits; PrepareRemoval reports the error
 	if current.dropInDir == nil {
-		next.dropInDir, next.record.Folder = &Entry{IsFolder: true, Mode: 0o500, UID: d.UID, GID: d.GID}, true
+		next.dropInDir = &Entry{IsFolder: true, Mode: 0o500, UID: d.UID, GID: d.GID}
+		next.record.Folder = true
 	}
 	next.dropIn = &Entry{Mode: 0o440, UID: d.UID, GID: d.GID, Content: d.Content()}
 	if current.dropIn.sameContent(next.dropIn) && d.modeAllows(current.dropIn.Mode, current.dropIn.UID, current.dropIn.GID, 4) {
@@ -116,8 +122,10 @@ func Leave(config *safefs.Dir, profile Profile) (Written, error) {
 	if err != nil {
 		return Written{}, err
 	}
-	if next.dropIn = nil; current.record.Folder {
-		next.dropInDir, next.record.Folder = nil, false
+	next.dropIn = nil
+	if current.record.Folder {
+		next.dropInDir = nil
+		next.record.Folder = false
 	}
 	return current.changeTo(next)
 }

@@ -84,7 +84,8 @@ type Profile struct {
 // Profiles returns all profiles, in the order in which their services must be restarted. The order
 // matters because a Keylime agent can only start while the registrar is listening.
 func Profiles() []Profile {
-	mtls, tlsDir := Setting{"enable_agent_mtls", "True"}, Setting{"tls_dir", CertsDir}
+	mtls := Setting{"enable_agent_mtls", "True"}
+	tlsDir := Setting{"tls_dir", CertsDir}
 	server := []Setting{tlsDir, {"server_key", "%s.key"}, {"server_cert", "%s.crt"}, {"trusted_client_ca", "['" + ClientsBundleFile + "']"}}
 	client := []Setting{{"client_key", "%s.key"}, {"client_cert", "%s.crt"}, {"trusted_server_ca", "['" + BundleFile + "']"}}
 	return []Profile{

@@ -68,7 +68,8 @@ type sources map[string]string
 const envSourcePrefix = "environment variable "
 
 func (p Profile) load(files, environment []string) (Settings, sources, error) {
-	effective, sourceByKey := Settings{}, sources{}
+	effective := Settings{}
+	sourceByKey := sources{}
 	for _, path := range files {
 		// Keylime's user owns the directory, and must not be able to block the agent with a FIFO.
 		data, err := safefs.ReadFile(path, maxConfigSize)
@@ -80,7 +81,8 @@ func (p Profile) load(files, environment []string) (Settings, sources, error) {
 			return nil, nil, errhint.Errorf("correct the file: the agent itself would not start with it", "%s: %w", path, err)
 		}
 		for key, value := range parsed[p.Component] {
-			effective[key], sourceByKey[key] = fmt.Sprint(value), path
+			effective[key] = fmt.Sprint(value)
+			sourceByKey[key] = path
 		}
 	}
 	for _, variable := range environment {

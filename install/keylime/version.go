@@ -51,7 +51,7 @@ func UsesEC(version string) (bool, error) {
 	}
 	numbers := make([]int, 3)
 	for i := range numbers {
-		numbers[i], _ = strconv.Atoi(parts[i+1]) //nolint:errcheck // at most six digits
+		numbers[i], _ = strconv.Atoi(parts[i+1]) //nolint:errcheck // releasePattern allows at most six digits
 	}
 	if snapshot := snapshotPattern.FindStringSubmatch(parts[4]); snapshot != nil && slices.Equal(numbers, lastReleaseWithoutEC) {
 		commits, err := strconv.Atoi(snapshot[1])

@@ -17,7 +17,8 @@ func IssuersOf(cert *x509.Certificate, pool []*x509.Certificate) []*x509.Certifi
 	for queue := []*x509.Certificate{cert}; len(queue) > 0; queue = queue[1:] {
 		for _, ca := range pool {
 			if bytes.Equal(ca.RawSubject, queue[0].RawIssuer) && !slices.ContainsFunc(issuers, ca.Equal) && queue[0].CheckSignatureFrom(ca) == nil {
-				issuers, queue = append(issuers, ca), append(queue, ca)
+				issuers = append(issuers, ca)
+				queue = append(queue, ca)
 			}
 		}
 	}

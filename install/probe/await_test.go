@@ -21,7 +21,8 @@ import (
 // interrupted.
 func TestAwaitServedReportsLastProbeErrorOnTimeout(t *testing.T) {
 	ca := testca.New(t, "book")
-	served, installed := issueKeyPair(t, ca, "localhost", x509.ExtKeyUsageServerAuth), issueKeyPair(t, ca, "localhost", x509.ExtKeyUsageServerAuth)
+	served := issueKeyPair(t, ca, "localhost", x509.ExtKeyUsageServerAuth)
+	installed := issueKeyPair(t, ca, "localhost", x509.ExtKeyUsageServerAuth)
 	address := startServer(t, &tls.Config{MinVersion: tls.VersionTLS12, Certificates: []tls.Certificate{served}}, keylimeHandler)
 	leaf, err := x509.ParseCertificate(installed.Certificate[0])
 	if err != nil {
@@ -43,7 +44,8 @@ func TestAwaitServedReportsLastProbeErrorOnTimeout(t *testing.T) {
 func TestAwaitAppliesLimitPerOutcome(t *testing.T) {
 	errNotListening := &net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}
 	errHandshake := &net.OpError{Op: "remote error", Err: tls.AlertError(40)}
-	errWrongLeaf, errExited := &WrongLeafError{}, errors.New("gone")
+	errWrongLeaf := &WrongLeafError{}
+	errExited := errors.New("gone")
 	limits := map[Answer]time.Duration{Silent: time.Hour, Mute: time.Minute, Other: time.Minute, Refused: 10 * time.Second}
 	type phase struct {
 		until time.Duration
@@ -94,7 +96,8 @@ func TestAwaitFailsIfOutcomesAlternate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		calls := 0
 		check := func(context.Context) error {
-			if calls++; calls%2 == 0 {
+			calls++
+			if calls%2 == 0 {
 				return &WrongLeafError{}
 			}
 			return nil

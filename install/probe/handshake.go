@@ -71,8 +71,9 @@ func dialTLS(ctx context.Context, address string, config *tls.Config) (*tls.Conn
 	}
 	config.CipherSuites = allCipherSuites()
 	conn := tls.Client(tcp, config)
+	scheme, _ := cutScheme(address)
 	err = tcp.SetDeadline(time.Now().Add(dialTimeout))
-	if scheme, _ := cutScheme(address); err == nil && scheme != "" {
+	if err == nil && scheme != "" {
 		err = preambles[scheme](tcp)
 	}
 	if err == nil {
@@ -98,7 +99,8 @@ func allCipherSuites() (ids []uint16) {
 // a TLS version was negotiated.
 func wrapIfNotTLS(conn *tls.Conn, err error) error {
 	negotiated := conn.ConnectionState().Version != 0
-	if _, badRecord := errors.AsType[tls.RecordHeaderError](err); negotiated || !badRecord && !isConnectionClosed(err) {
+	_, badRecord := errors.AsType[tls.RecordHeaderError](err)
+	if negotiated || !badRecord && !isConnectionClosed(err) {
 		return err
 	}
 	return fmt.Errorf("%w: %w", ErrNotTLS, err)
@@ -144,8 +146,8 @@ func connect(ctx context.Context, address string, timeout time.Duration) (net.Co
 	if _, isDNSErr := errors.AsType[*net.DNSError](err); !isDNSErr {
 		return conn, err
 	}
-	host, port, _ := net.SplitHostPort(address)   //nolint:errcheck // the dialer has split it
-	addresses, _ := sysquery.Addresses(ctx, host) //nolint:errcheck // the resolver's error says enough
+	host, port, _ := net.SplitHostPort(address)   //nolint:errcheck // the dialer has already parsed the address
+	addresses, _ := sysquery.Addresses(ctx, host) //nolint:errcheck // the resolver's error is returned instead
 	for _, ip := range addresses {
 		if conn, err = dialer.DialContext(ctx, "tcp", net.JoinHostPort(ip.String(), port)); err == nil {
 			return conn, nil

@@ -22,7 +22,8 @@ func Server(ctx context.Context, t Target, clientCert *tls.Certificate) error {
 	if err != nil || clientCert == nil {
 		return err
 	}
-	if err = client.Results(ctx, prefix+"/agents/", nil); isAuthError(err) {
+	err = client.Results(ctx, prefix+"/agents/", nil)
+	if isAuthError(err) {
 		return fmt.Errorf("%s refuses the client certificate of this host: %w", t.Address, err)
 	}
 	return err
@@ -30,9 +31,11 @@ func Server(ctx context.Context, t Target, clientCert *tls.Certificate) error {
 
 // connectAPI returns a client for a verifier or registrar, and the version prefix of its API.
 func connectAPI(ctx context.Context, t Target, clientCert *tls.Certificate) (client *Client, prefix string, err error) {
-	if client, err = NewClient(t, clientCert); err == nil {
-		prefix, err = client.apiPrefix(ctx)
+	client, err = NewClient(t, clientCert)
+	if err != nil {
+		return nil, "", err
 	}
+	prefix, err = client.apiPrefix(ctx)
 	return client, prefix, err
 }
 
@@ -105,7 +108,8 @@ func Refuses(ctx context.Context, t Target, clientCert tls.Certificate) error {
 	// Send only the leaf, because the server must already have the intermediate.
 	clientCert.Certificate = clientCert.Certificate[:1]
 	certRequested, err := t.observeRejection(ctx, &clientCert, ErrNotRefused)
-	switch alert := remoteAlert(err); {
+	alert := remoteAlert(err)
+	switch {
 	case !certRequested || alert == alertRequired:
 	case isClientRejection(err) || alert == alertUnknownCA && t.Apart:
 		return nil

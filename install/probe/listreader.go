@@ -33,7 +33,8 @@ func (l listReader) forEachMember(read func(key string) error) error {
 		return errors.Join(errors.New("an object is missing"), err)
 	}
 	for count := 0; l.More(); count++ {
-		if l.limited.N = maxResponseSize; count == maxMembers {
+		l.limited.N = maxResponseSize
+		if count == maxMembers {
 			return fmt.Errorf("more than %d entries", maxMembers)
 		}
 		token, err := l.Token()

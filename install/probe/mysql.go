@@ -28,14 +28,18 @@ const maxPacketSize = 4096
 // without a login (max_connect_errors), which would also lock out the programs that connect from
 // that address.
 func bindToLoopback(_, address string, raw syscall.RawConn) error {
-	route, err := net.Dial("udp", address) //nolint:noctx // it sends nothing: the system only picks this side's address
+	route, err := net.Dial("udp", address) //nolint:noctx // no packet is sent; the kernel only selects a source address
 	if err != nil {
 		return err
 	}
 	defer route.Close()
 	src, _, err := net.SplitHostPort(route.LocalAddr().String())
-	if dst, _, _ := net.SplitHostPort(address); err != nil || src != dst { //nolint:errcheck // as the dialer has it
+	if err != nil {
 		return err
+	}
+	dst, _, _ := net.SplitHostPort(address) //nolint:errcheck // the dialer passes a valid address
+	if src != dst {
+		return nil // the destination is not on this host
 	}
 	var loopback syscall.Sockaddr = &syscall.SockaddrInet4{Addr: [4]byte{127, 0, 0, 1}}
 	if strings.Contains(src, ":") {
@@ -53,7 +57,8 @@ func negotiateMySQL(conn net.Conn) error {
 		return fmt.Errorf("the database server's greeting: %w", err)
 	}
 	request := make([]byte, 36) // 4-byte header (length, sequence number) and 32-byte payload
-	request[0], request[3] = 32, sequence+1
+	request[0] = 32
+	request[3] = sequence + 1
 	binary.LittleEndian.PutUint32(request[4:], mysqlProtocol41|mysqlTLS)
 	binary.LittleEndian.PutUint32(request[8:], maxPacketSize) // maximum packet size
 	request[12] = 45                                          // character set utf8mb4

@@ -58,7 +58,7 @@ func trimBrackets(ip string) string { return strings.Trim(strings.TrimSpace(ip),
 // Port returns the port of an address, or 0 if the address has no valid port.
 func Port(address string) int {
 	_, address = cutScheme(address)
-	_, text, _ := net.SplitHostPort(address) //nolint:errcheck // no port then
+	_, text, _ := net.SplitHostPort(address) //nolint:errcheck // the port is empty on error
 	if port, err := strconv.ParseUint(text, 10, 16); err == nil {
 		return int(port)
 	}
@@ -216,13 +216,19 @@ func AnswerOf(err error) Answer {
 //     be nil.
 func Await(ctx context.Context, check, alive func(context.Context) error, limits map[Answer]time.Duration) error {
 	tick := time.Tick(pollInterval)
-	lastErr, lastCheck, spent := errors.New("not served for long enough"), time.Now(), map[Answer]time.Duration{}
-	for successes := 0; ; {
+	lastErr := errors.New("not served for long enough")
+	lastCheck := time.Now()
+	spent := map[Answer]time.Duration{}
+	successes := 0
+	for {
 		err := check(ctx)
 		outcome := AnswerOf(err)
-		if successes++; err != nil {
+		if err == nil {
+			successes++
+		} else {
 			successes = 0
-		} else if successes == requiredSuccesses {
+		}
+		if successes == requiredSuccesses {
 			return nil
 		}
 		if err != nil && !isExpired(ctx) { // an error caused by ctx is not about the service

@@ -52,15 +52,19 @@ func (c *Client) confirmFailures(ctx context.Context, agents map[string]AgentSta
 		agent := agents[id]
 		switch {
 		case err != nil && !NotFound(err):
-			agent.Verdict, agent.Reason = VerdictTimedOut, "silent or failing; the verifier's log has the cause"
+			agent.Verdict = VerdictTimedOut
+			agent.Reason = "silent or failing; the verifier's log has the cause"
 		case evaluation == "pass":
 			// These releases can keep reporting FAIL for an agent that has resumed after a timeout.
-			agent.Verdict, agent.Reason = VerdictTimedOut, reasonSilent
+			agent.Verdict = VerdictTimedOut
+			agent.Reason = reasonSilent
 			if records[id].WorkedAt(now) {
-				agent.Verdict, agent.Reason = VerdictAttested, ""
+				agent.Verdict = VerdictAttested
+				agent.Reason = ""
 			}
 		case evaluation != "fail":
-			agent.Verdict, agent.Reason = VerdictTimedOut, reasonSilent
+			agent.Verdict = VerdictTimedOut
+			agent.Reason = reasonSilent
 		}
 		agents[id] = agent
 	}
@@ -101,7 +105,8 @@ func readEvaluation(body io.Reader) (evaluation string, err error) {
 	read = func(key string) error {
 		switch key {
 		case "data", "attributes":
-			if depth++; depth > 2 {
+			depth++
+			if depth > 2 {
 				return errors.New("it is nested too deeply")
 			}
 			return reader.forEachMember(read)
@@ -113,7 +118,8 @@ func readEvaluation(body io.Reader) (evaluation string, err error) {
 		}
 		return reader.skip()
 	}
-	switch err := reader.forEachMember(read); {
+	err = reader.forEachMember(read)
+	switch {
 	case errors.Is(err, errFound):
 		return evaluation, nil
 	case err != nil:

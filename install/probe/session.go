@@ -50,7 +50,7 @@ func (c *Client) Open(ctx context.Context) (*Session, error) {
 	if err != nil {
 		return nil, err
 	}
-	transport := c.http.Transport.(*http.Transport).Clone() //nolint:forcetypeassert // httpClient sets it
+	transport := c.http.Transport.(*http.Transport).Clone() //nolint:forcetypeassert // httpClient always sets an *http.Transport
 	transport.DisableKeepAlives = false
 	transport.MaxIdleConnsPerHost = maxIdleConnections
 	client := &http.Client{Transport: transport, Timeout: sessionTimeout, CheckRedirect: c.http.CheckRedirect}

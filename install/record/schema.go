@@ -245,7 +245,9 @@ func (f *Folder) check() error {
 // WithOriginalOwnership returns file with the mode and owner that it had in the original directory.
 func (f *Folder) AsFound(file safefs.File) safefs.File {
 	if i := slices.IndexFunc(f.Files, func(w FolderFile) bool { return w.Name == file.Name }); i >= 0 {
-		file.Mode, file.UID, file.GID = f.Files[i].Mode, f.Files[i].UID, f.Files[i].GID
+		file.Mode = f.Files[i].Mode
+		file.UID = f.Files[i].UID
+		file.GID = f.Files[i].GID
 	}
 	return file
 }

@@ -3,7 +3,6 @@
 package service
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"fmt"
@@ -36,7 +35,10 @@ func (c AlarmCommand) Check() error { return checkProgram("command", c.Words) }
 func (c AlarmCommand) Run(ctx context.Context, root string) error {
 	// The path is random because "omen-agent doctor" may run the same command concurrently.
 	f := runFile(runPath(root, "alarm", []string{rand.Text()}))
-	if err := cmp.Or(c.Check(), ctx.Err()); err != nil {
+	if err := c.Check(); err != nil {
+		return err
+	}
+	if err := ctx.Err(); err != nil {
 		return err
 	}
 	if err := os.MkdirAll(filepath.Dir(string(f)), 0o711); err != nil {
@@ -101,7 +103,7 @@ func (c AlarmCommand) unitProperties(log *os.File) []dbus.Property {
 	overrides := []dbus.Property{
 		dbus.PropDescription("Alarm of " + unitfile.Agent + ": " + c.Words[0]),
 		newProperty("Environment", append(commandEnv(rootAccount()), c.Env...)),
-		newProperty("TimeoutStartUSec", uint64((c.Patience + busTimeout).Microseconds())), //nolint:gosec // it is positive
+		newProperty("TimeoutStartUSec", uint64((c.Patience + busTimeout).Microseconds())), //nolint:gosec // the duration is positive
 	}
 	return append(slices.DeleteFunc(reloadUnitProperties(c.Words, log.Fd()), func(p dbus.Property) bool {
 		return slices.ContainsFunc(overrides, func(o dbus.Property) bool { return o.Name == p.Name })
@@ -110,7 +112,8 @@ func (c AlarmCommand) unitProperties(log *os.File) []dbus.Property {
 
 // await polls state until the command has exited. It calls kill if the command exceeds its timeout.
 func (c AlarmCommand) await(ctx context.Context, log *os.File, kill func(), state func() (ended bool, err error)) error {
-	for began, pause := time.Now(), time.Millisecond; ; pause = min(2*pause, time.Second/4) {
+	began := time.Now()
+	for pause := time.Millisecond; ; pause = min(2*pause, time.Second/4) {
 		if ended, err := state(); ended || err != nil {
 			return err
 		}

@@ -20,10 +20,10 @@ func runAlarmScript(ctx context.Context, t *testing.T, timeout time.Duration, sc
 	root := t.TempDir()
 	out := filepath.Join(root, "out")
 	err := AlarmCommand{Words: []string{"/bin/sh", "-c", script, out}, Env: []string{"OMEN_REASON=$(id) 'x'"}, Patience: timeout}.Run(ctx, root)
-	if leftovers, _ := os.ReadDir(filepath.Join(root, "run/omen-agent")); len(leftovers) > 0 { //nolint:errcheck // then nothing is left
+	if leftovers, _ := os.ReadDir(filepath.Join(root, "run/omen-agent")); len(leftovers) > 0 { //nolint:errcheck // a missing directory has no leftovers
 		t.Errorf("left: %v", leftovers)
 	}
-	text, _ := os.ReadFile(out) //nolint:errcheck // then it is empty
+	text, _ := os.ReadFile(out) //nolint:errcheck // a missing file counts as empty
 	return strings.TrimSpace(string(text)), err
 }
 

@@ -61,7 +61,8 @@ func chooseUnit(ctx context.Context, bus *dbus.Conn, spec Spec) (chosen *Unit, e
 			return nil, err
 		}
 		active := isActiveState(properties["ActiveState"])
-		switch state := propertyValue[string](properties, "LoadState"); {
+		state := propertyValue[string](properties, "LoadState")
+		switch {
 		case state != "loaded" && (spec.Unit != "" || state != "not-found" && len(spec.Start) == 0):
 			reason := unusableUnitError(name, state)
 			unusableErr = errors.Join(unusableErr, reason)
@@ -70,7 +71,8 @@ func chooseUnit(ctx context.Context, bus *dbus.Conn, spec Spec) (chosen *Unit, e
 			}
 		case state != "loaded":
 		case chosen == nil || active && !isActiveState(chosenProperties["ActiveState"]):
-			chosen, chosenProperties = unit, properties
+			chosen = unit
+			chosenProperties = properties
 		case active && properties["Id"] != chosenProperties["Id"]:
 			return nil, errhint.Errorf("disable one of them, or name the one to restart: [certificate.service] unit = …", "%w: %s and %s", ErrSeveral, chosen.name, name)
 		}
@@ -111,12 +113,14 @@ func unitUser(users account.Book, properties map[string]any) (account.Account, e
 	}
 	acct, err := users.Find(user)
 	if _, isUnknown := errors.AsType[account.UnknownError](err); isUnknown && properties["DynamicUser"] == true {
-		acct, err = dynamicUser(users, properties), nil
+		acct = dynamicUser(users, properties)
+		err = nil
 	}
 	for _, name := range propertyValue[[]string](properties, "SupplementaryGroups") {
 		// The database has no separate group lookup, so look up the group with an arbitrary user.
 		groupAcct, groupErr := users.Find("0:" + name)
-		acct.Groups, err = append(acct.Groups, groupAcct.GID), errors.Join(err, groupErr)
+		acct.Groups = append(acct.Groups, groupAcct.GID)
+		err = errors.Join(err, groupErr)
 	}
 	return acct, err
 }
@@ -141,7 +145,7 @@ const maxEnvFileSize = 1 << 20
 // safer than a missed name.
 func envFileNames(property any) (names []string) {
 	for _, pattern := range propertyPaths(property) {
-		paths, _ := filepath.Glob(pattern) //nolint:errcheck // no pattern names no file
+		paths, _ := filepath.Glob(pattern) //nolint:errcheck // an invalid pattern matches no files
 		for _, path := range paths {
 			text, err := safefs.ReadFile(path, maxEnvFileSize)
 			if err != nil && !errors.Is(err, safefs.ErrTooLarge) { // use the start of an oversized file

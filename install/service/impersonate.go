@@ -154,7 +154,7 @@ const appArmorDir = "/etc/apparmor.d"
 // unit's AppArmorProfile= if that is set, and otherwise the distribution's profile for the program.
 // The agent's sandbox prevents it from querying the kernel.
 func Profile(ctx context.Context, c Controller) string {
-	properties, _ := unitProperties(ctx, c) //nolint:errcheck // the program's profile counts then
+	properties, _ := unitProperties(ctx, c) //nolint:errcheck // fall back to the program's profile
 	// The D-Bus type is (bs): whether the profile is optional, and its name.
 	if setting := propertyValue[[]any](properties, "AppArmorProfile"); len(setting) == 2 && setting[1] != "" {
 		return fmt.Sprint(setting[1])

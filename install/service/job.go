@@ -79,7 +79,8 @@ func (u *Unit) runJob(ctx context.Context, verb string, begin func(ctx context.C
 	if err != nil {
 		return err
 	}
-	done, began := make(chan string, 1), Now()
+	done := make(chan string, 1)
+	began := Now()
 	if _, err := begin(ctx, u.name, jobMode(ctx, u.bus), done); err != nil {
 		return fmt.Errorf("%s %s: %w", verb, u.name, err)
 	}
@@ -155,15 +156,19 @@ func lastFailedCommand(properties map[string]any, since Moment) (command string)
 			if len(entry) < 10 {
 				continue
 			}
-			program, ignored, exitTime := entry[0], entry[2] == true, monotonicTimestamp(entry[6])
+			program := entry[0]
+			ignored := entry[2] == true
+			exitTime := monotonicTimestamp(entry[6])
 			code, _ := entry[8].(int32)
 			status, _ := entry[9].(int32)
 			switch {
 			case ignored || exitTime < since:
 			case code == exited && status != 0:
-				command, since = fmt.Sprintf("%s=%s: exit status %d", setting, program, status), exitTime
+				command = fmt.Sprintf("%s=%s: exit status %d", setting, program, status)
+				since = exitTime
 			case code > exited:
-				command, since = fmt.Sprintf("%s=%s: signal: %v", setting, program, syscall.Signal(status)), exitTime
+				command = fmt.Sprintf("%s=%s: signal: %v", setting, program, syscall.Signal(status))
+				since = exitTime
 			}
 		}
 	}

@@ -21,8 +21,8 @@ type securityLabel string
 // label returns the SELinux or AppArmor label of p. It returns "" if that equals the agent's own
 // label, which child processes inherit anyway.
 func (p process) label() securityLabel {
-	target, _ := os.ReadFile(p.procPath("attr/current")) //nolint:errcheck // this kernel has none
-	self, _ := os.ReadFile("/proc/self/attr/current")    //nolint:errcheck // the same
+	target, _ := os.ReadFile(p.procPath("attr/current")) //nolint:errcheck // the kernel may have no security module
+	self, _ := os.ReadFile("/proc/self/attr/current")    //nolint:errcheck // the kernel may have no security module
 	if string(target) == string(self) {
 		return ""
 	}
@@ -81,7 +81,7 @@ func (s *Process) currentLabel(running []process) securityLabel {
 }
 
 func (s *Process) savedLabel() securityLabel {
-	saved, _, _ := safefs.ReadVetted(s.labelPath(), maxRunRecordSize, checkRootOwned) //nolint:errcheck // it was unconfined
+	saved, _, _ := safefs.ReadVetted(s.labelPath(), maxRunRecordSize, checkRootOwned) //nolint:errcheck // no saved label means unconfined
 	return securityLabel(saved)
 }
 

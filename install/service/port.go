@@ -29,7 +29,7 @@ func (p process) holdsSocket(sockets map[string]bool) bool {
 	if err != nil {
 		return false
 	}
-	targets, _ := proc.FileDescriptorTargets() //nolint:errcheck // it has ended, and holds nothing
+	targets, _ := proc.FileDescriptorTargets() //nolint:errcheck // an exited process holds no sockets
 	return slices.ContainsFunc(targets, func(target string) bool { return sockets[target] })
 }
 
@@ -40,7 +40,8 @@ func listeningSockets(port int) (map[string]bool, error) {
 	if port == 0 {
 		return nil, nil
 	}
-	sockets, suffix := map[string]bool{}, fmt.Sprintf(":%04X", port)
+	sockets := map[string]bool{}
+	suffix := fmt.Sprintf(":%04X", port)
 	for _, table := range []string{"/proc/net/tcp", "/proc/net/tcp6"} {
 		text, err := os.ReadFile(table)
 		if table == "/proc/net/tcp6" && errors.Is(err, fs.ErrNotExist) {

@@ -80,7 +80,7 @@ func isInconclusive(err error) bool {
 // readStrings returns the NUL-separated entries of cmdline or environ. It returns nothing if the
 // process has exited.
 func (p process) readStrings(name string) []string {
-	text, _ := os.ReadFile(p.procPath(name)) //nolint:errcheck // it has ended
+	text, _ := os.ReadFile(p.procPath(name)) //nolint:errcheck // the process has exited
 	return strings.FieldsFunc(string(text), func(r rune) bool { return r == 0 })
 }
 
@@ -127,7 +127,7 @@ type processID struct {
 }
 
 func identify(pid int) processID {
-	p, _ := readProcess(pid) //nolint:errcheck // it has ended
+	p, _ := readProcess(pid) //nolint:errcheck // the process has exited
 	return processID{PID: pid, Start: p.startTicks}
 }
 
@@ -217,7 +217,7 @@ func mainPID(ctx context.Context, c Controller) int {
 		p, _ := reloadOnly.spec.fromPIDFile()
 		return p.pid
 	}
-	properties, _ := unitProperties(ctx, c) //nolint:errcheck // then it is not known
+	properties, _ := unitProperties(ctx, c) //nolint:errcheck // the PID is 0 on error
 	return int(propertyValue[uint32](properties, "MainPID"))
 }
 
@@ -273,7 +273,8 @@ func checkProgram(key string, command []string) error {
 func detachedCommand(argv []string, user account.Account, log *os.File) *exec.Cmd {
 	command := &exec.Cmd{Path: argv[0], Args: argv, Dir: "/", Env: commandEnv(user), SysProcAttr: &syscall.SysProcAttr{Setsid: true}}
 	if log != nil {
-		command.Stdout, command.Stderr = log, log
+		command.Stdout = log
+		command.Stderr = log
 	}
 	return command
 }

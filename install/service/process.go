@@ -45,7 +45,8 @@ func newProcess(spec Spec) (*Process, error) {
 	if err != nil {
 		return nil, err
 	}
-	spec.Program, spec.PIDFile = name, cmp.Or(spec.PIDFile, "/run/omen-agent/"+name+".pid")
+	spec.Program = name
+	spec.PIDFile = cmp.Or(spec.PIDFile, "/run/omen-agent/"+name+".pid")
 	s := &Process{spec: spec}
 	s.runAs, err = s.lookUpAccount()
 	return s, err
@@ -84,7 +85,9 @@ func (s *Process) lookUpAccount() (account.Account, error) {
 			return users.ByUID(uid, gid), nil
 		}
 		if !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ESRCH) { // ignore a process that has just exited
-			err = cmp.Or(err, fmt.Errorf("process %d (%s) runs as unexpected user %d", p.pid, s.spec.Program, uid))
+			if err == nil {
+				err = fmt.Errorf("process %d (%s) runs as unexpected user %d", p.pid, s.spec.Program, uid)
+			}
 			failure = errhint.Errorf("name the user: [certificate.service] user = …; or end the process", "%w", err)
 		}
 	}
@@ -122,7 +125,8 @@ func (s *Process) topProcesses(holders []process) ([]process, error) {
 		root, ok := topAncestor(holder, s.spec.Program)
 		if !ok {
 			// Inspect the process first, and then discard the result if it has started to exit.
-			if err := s.portConflictError(holder); !holder.exitedSince() {
+			err := s.portConflictError(holder)
+			if !holder.exitedSince() {
 				conflictErr = err
 			}
 		} else if !slices.ContainsFunc(roots, func(p process) bool { return p.pid == root.pid }) {
@@ -162,7 +166,7 @@ func (s *Process) Account() account.Account { return s.runAs }
 // be secret.
 func (s *Process) Environment() []string {
 	env := commandEnv(s.runAs)
-	running, _ := s.findRunningFast() //nolint:errcheck // another program is of no interest
+	running, _ := s.findRunningFast() //nolint:errcheck // a port conflict is irrelevant here
 	for _, p := range running {
 		trusted := s.trusts(p)
 		for _, variable := range p.readStrings("environ") {
@@ -178,7 +182,7 @@ func (s *Process) Environment() []string {
 // processes.
 func (s *Process) Executables() []string {
 	paths := []string{s.spec.Start[0]}
-	running, _ := s.findRunningFast() //nolint:errcheck // a stranger is none of ours
+	running, _ := s.findRunningFast() //nolint:errcheck // a port conflict is irrelevant here
 	for _, p := range running {
 		if path, err := os.Readlink(p.procPath("exe")); err == nil {
 			paths = append(paths, path)
@@ -262,7 +266,8 @@ func (s *Process) Restart(ctx context.Context) error {
 		return fmt.Errorf("%s: %w", s.spec.Program, err)
 	}
 	if !s.restarted {
-		s.restarted, s.wasRunning = true, len(running) > 0
+		s.restarted = true
+		s.wasRunning = len(running) > 0
 	}
 	if err := s.stop(ctx, running); err != nil {
 		return err
@@ -326,12 +331,14 @@ func (s *Process) start(ctx context.Context, l securityLabel) error {
 		return err
 	}
 	defer log.Close() // safe to call on a nil file
-	command, started := detachedCommand(s.spec.Start, s.runAs, log), new(child)
+	command := detachedCommand(s.spec.Start, s.runAs, log)
+	started := new(child)
 	command.SysProcAttr.Credential = credential(s.runAs)
 	if err := l.confine(command.Start); err != nil {
 		return fmt.Errorf("start %s: %w", s.Name(), err)
 	}
-	pid, pidFile := command.Process.Pid, filepath.Join(s.spec.Root, s.spec.PIDFile)
+	pid := command.Process.Pid
+	pidFile := filepath.Join(s.spec.Root, s.spec.PIDFile)
 	err = writePIDFile(pidFile, pid) // even on error, the process is running and must be reaped
 	if hasSystemd(s.spec.Root) {
 		moveToScope(ctx, s.Name(), pid) // must precede Wait, after which the PID can be reused

@@ -276,12 +276,14 @@ func (r Reload) Await(ctx context.Context, root string, timeout time.Duration) e
 		if info, err := os.Lstat(f.logPath()); err == nil && info.Size() > maxLogSize {
 			_ = os.Truncate(f.logPath(), 0) // the log is on a tmpfs, and only its tail is reported
 		}
-		switch ended, err := current.state(context.WithoutCancel(ctx)); {
-		case ended:
+		ended, stateErr := current.state(context.WithoutCancel(ctx))
+		if ended {
 			return nil
-		case err != nil:
-			return fmt.Errorf("cannot tell whether %s still runs: %w", r.Command[0], err)
-		case !sleep(ctx, pause):
+		}
+		if stateErr != nil {
+			return fmt.Errorf("cannot tell whether %s still runs: %w", r.Command[0], stateErr)
+		}
+		if !sleep(ctx, pause) {
 			return &UnfinishedError{Command: r.Command[0], Since: current.Began}
 		}
 		current, exists, err = f.read()
@@ -301,7 +303,11 @@ func (r Reload) Outcome(ctx context.Context, root string) error {
 	ctx = context.WithoutCancel(ctx)
 	_, err = last.state(ctx)
 	if last.Unit != "" && err != nil {
-		_ = withBus(ctx, func(bus *dbus.Conn) error { (&Unit{name: last.Unit, bus: bus}).resetFailed(ctx); return nil })
+		_ = withBus(ctx, func(bus *dbus.Conn) error {
+			unit := &Unit{name: last.Unit, bus: bus}
+			unit.resetFailed(ctx)
+			return nil
+		})
 	}
 	if err != nil {
 		err = wrapReloadError(fmt.Errorf("reload by %s: %w%s", r.Command[0], err, f.outputTail()))
@@ -386,7 +392,7 @@ func (f runFile) outputTail() string {
 	}
 	defer log.Close()
 	_, _ = log.Seek(-maxOutputTail, io.SeekEnd)   // if the log is shorter, this fails and reading starts at 0
-	text, _ := safefs.ReadAll(log, maxOutputTail) //nolint:errcheck // a part will do
+	text, _ := safefs.ReadAll(log, maxOutputTail) //nolint:errcheck // partial output is good enough
 	spaced := strings.Join(strings.FieldsFunc(string(text), unicode.IsControl), " ")
 	if line := strings.TrimSpace(termsafe.Line(spaced)); line != "" {
 		return ": " + line

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/install/account"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // writeScript writes an executable shell script and returns its path.
@@ -129,9 +130,8 @@ func TestReloadSignalsProcessInPIDFile(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := errors.Join(s.Startable(t.Context(), nil), s.Reload(t.Context(), Reload{})); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, s.Startable(t.Context(), nil))
+	must.OK(t, s.Reload(t.Context(), Reload{}))
 	eventually(t, "new workers", func() bool {
 		current := workers()
 		return len(current) > 0 && current[0] != before[0]
@@ -184,13 +184,13 @@ func TestReadAs(t *testing.T) {
 	} {
 		dir := filepath.Join(root, name)
 		path := filepath.Join(dir, "file")
-		if err := errors.Join(os.Mkdir(dir, 0o755), os.WriteFile(path, []byte(name), file.mode), os.Chown(path, file.uid, file.gid), os.Chmod(dir, file.dirMode)); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, os.Mkdir(dir, 0o755))
+		must.OK(t, os.WriteFile(path, []byte(name), file.mode))
+		must.OK(t, os.Chown(path, file.uid, file.gid))
+		must.OK(t, os.Chmod(dir, file.dirMode))
 	}
-	if err := errors.Join(os.Symlink("/own", filepath.Join(root, "link")), syscall.Mkfifo(filepath.Join(root, "pipe"), 0o666)); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.Symlink("/own", filepath.Join(root, "link")))
+	must.OK(t, syscall.Mkfifo(filepath.Join(root, "pipe"), 0o666))
 	keylime := account.Account{Name: "keylime", UID: 4711, GID: 4712, Groups: []int{4713}}
 	for name, wantOK := range map[string]bool{
 		"/own/file": true, "/link/file": true, "/group's/file": true, "/everybody's/file": true,

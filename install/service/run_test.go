@@ -42,7 +42,7 @@ func (s *slowReload) release() {
 func (s *slowReload) startCount() int { return len(s.read(s.startsFile)) }
 
 func (s *slowReload) read(path string) string {
-	text, _ := os.ReadFile(path) //nolint:errcheck // it has not begun
+	text, _ := os.ReadFile(path) //nolint:errcheck // the file is missing until the command starts
 	return string(text)
 }
 

@@ -7,6 +7,8 @@ import (
 	"io"
 	"os/exec"
 	"testing"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // ids must return the IDs of a process that has dropped its privileges permanently, and reject a
@@ -25,9 +27,8 @@ func TestProcessIDsRequirePermanentPrivilegeDrop(t *testing.T) {
 		command := exec.Command("setpriv", append(tc.setprivArgs, "sh", "-c", "echo; read line")...)
 		out, errOut := command.StdoutPipe()
 		in, errIn := command.StdinPipe()
-		if err := errors.Join(errOut, errIn, command.Start()); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, errOut, errIn)
+		must.OK(t, command.Start())
 		if _, err := out.Read(make([]byte, 1)); err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}

@@ -129,7 +129,8 @@ func StatusOf(ctx context.Context, c Controller) (Status, error) {
 	case *Told, Untouched, *Untouched:
 		return Status{}, nil
 	}
-	switch err := c.Alive(ctx); {
+	err := c.Alive(ctx)
+	switch {
 	case err == nil:
 		return Status{Activity: Running}, nil
 	case errors.Is(err, ErrNotRunning):

@@ -157,7 +157,13 @@ type condition struct {
 }
 
 func (c condition) String() string {
-	prefix := map[bool]string{true: "|"}[c.Triggers] + map[bool]string{true: "!"}[c.Negated]
+	prefix := ""
+	if c.Triggers {
+		prefix += "|"
+	}
+	if c.Negated {
+		prefix += "!"
+	}
 	return c.Name + "=" + prefix + c.Parameter
 }
 
@@ -168,11 +174,12 @@ func groupConditions(property [][]any) (groups [][]condition) {
 	for _, entry := range property {
 		var c condition
 		var result int32 // result at the last start; unused
-		switch err := godbus.Store(entry, &c.Name, &c.Triggers, &c.Negated, &c.Parameter, &result); {
-		case err != nil:
-		case c.Triggers:
+		if err := godbus.Store(entry, &c.Name, &c.Triggers, &c.Negated, &c.Parameter, &result); err != nil {
+			continue
+		}
+		if c.Triggers {
 			triggers = append(triggers, c)
-		default:
+		} else {
 			groups = append(groups, []condition{c})
 		}
 	}

@@ -49,14 +49,21 @@ func (p process) inOurNamespaces() bool {
 // agent's namespaces. It returns a setuid wrapper such as sudo only if no process below the wrapper
 // matches.
 func topAncestor(p process, program string) (process, bool) {
-	top, found := process{}, false
-	for err := error(nil); err == nil && p.pid != 0 && !isProtected(p) && p.inOurNamespaces(); p, err = readProcess(p.parent) {
-		if !p.runsProgram(program) {
-			continue
+	var top process
+	found := false
+	for p.pid != 0 && !isProtected(p) && p.inOurNamespaces() {
+		if p.runsProgram(program) {
+			_, _, ownerErr := p.owner()
+			if ownerErr == nil || !found {
+				top = p
+				found = true
+			}
 		}
-		if _, _, ownerErr := p.owner(); ownerErr == nil || !found {
-			top, found = p, true
+		parent, err := readProcess(p.parent)
+		if err != nil {
+			break
 		}
+		p = parent
 	}
 	return top, found
 }
@@ -93,7 +100,8 @@ func (t processTree) collect(roots []process) error {
 				continue
 			}
 			if _, isChild := t[p.parent]; isChild || isSessionLeader[p.session] {
-				t[p.pid], grown = p, true
+				t[p.pid] = p
+				grown = true
 			}
 		}
 	}
@@ -109,7 +117,10 @@ func stopTree(ctx context.Context, roots []process) error {
 		return err
 	}
 	members.signal(unix.SIGTERM)
-	if members.wait(ctx, termGrace) || members.terminable().wait(ctx, busyGrace) && members.wait(ctx, time.Second) {
+	if members.wait(ctx, termGrace) {
+		return nil
+	}
+	if members.terminable().wait(ctx, busyGrace) && members.wait(ctx, time.Second) {
 		return nil
 	}
 	if err := ctx.Err(); err != nil {

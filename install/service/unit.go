@@ -62,12 +62,13 @@ func (u *Unit) Reload(ctx context.Context, reload Reload) error {
 	if err := u.saveInitialState(ctx); err != nil {
 		return err
 	}
-	switch {
-	case !canReload(properties, reload) || isKeylime(u.name):
+	if !canReload(properties, reload) || isKeylime(u.name) {
 		return u.restart(ctx)
-	case !sleep(ctx, reloadDelay(properties)):
+	}
+	if !sleep(ctx, reloadDelay(properties)) {
 		return context.Cause(ctx)
-	case !reload.IsZero():
+	}
+	if !reload.IsZero() {
 		return reload.run(ctx, "/")
 	}
 	return wrapReloadError(u.runJob(ctx, "reload", u.bus.ReloadUnitContext))
@@ -98,7 +99,8 @@ func (u *Unit) saveInitialState(ctx context.Context) error {
 	state, err := u.activeState(ctx)
 	if err == nil && !u.stateSaved {
 		// "activating" usually means that the unit is waiting for its RestartSec=.
-		u.wasActivating, u.stateSaved = state == "activating", true
+		u.wasActivating = state == "activating"
+		u.stateSaved = true
 		u.shouldRun = isActiveState(state) || u.wasActivating
 		u.runningDependents, err = u.findDependents(ctx)
 	}
@@ -203,7 +205,8 @@ func (u *Unit) Started(ctx context.Context, after Moment) (bool, error) {
 		return false, err
 	}
 	// The unit was started on purpose, so Restore must keep it running.
-	u.stateSaved, u.shouldRun = true, true
+	u.stateSaved = true
+	u.shouldRun = true
 	return true, nil
 }
 
@@ -233,7 +236,8 @@ func (u *Unit) Status(ctx context.Context) (Status, error) {
 // unitStatus derives a Status from a unit's properties and the type of its pending job, which is ""
 // if there is no job.
 func unitStatus(properties map[string]any, job string) Status {
-	status, state := Status{Activity: Stopped, Enabled: isEnabled(properties)}, properties["ActiveState"]
+	status := Status{Activity: Stopped, Enabled: isEnabled(properties)}
+	state := properties["ActiveState"]
 	switch {
 	case job == "stop":
 	case isActiveState(state):

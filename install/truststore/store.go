@@ -49,7 +49,7 @@ func fileName(root *x509.Certificate) string {
 
 // File returns the path at which a root is stored.
 func (s Store) File(root *x509.Certificate) string {
-	distro, _, _ := s.detectLayout() //nolint:errcheck // Roots and Keep report it
+	distro, _, _ := s.detectLayout() //nolint:errcheck // Roots and Sync report the error
 	return filepath.Join(distro.dir, fileName(root))
 }
 

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/install/keypair"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testca"
 	"funlab.casa/omen/internal/util/errhint"
 )
@@ -45,9 +46,8 @@ func newFakeHost(t *testing.T, files ...string) *fakeHost {
 
 func (h *fakeHost) write(name string, data []byte) {
 	h.t.Helper()
-	if err := errors.Join(os.MkdirAll(filepath.Dir(h.path(name)), 0o755), os.WriteFile(h.path(name), data, 0o644)); err != nil {
-		h.t.Fatal(err)
-	}
+	must.OK(h.t, os.MkdirAll(filepath.Dir(h.path(name)), 0o755))
+	must.OK(h.t, os.WriteFile(h.path(name), data, 0o644))
 }
 
 // checkSync calls Sync with roots, and checks which commands ran and that the store then contains

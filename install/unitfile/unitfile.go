@@ -42,7 +42,8 @@ func Parse(content string) []Setting {
 			pending += prefix + " "
 			continue
 		}
-		line, pending = pending+line, ""
+		line = pending + line
+		pending = ""
 		if strings.HasPrefix(line, "[") {
 			section = strings.Trim(line, "[]")
 			continue

@@ -28,7 +28,8 @@ func (p Place) TakeOver(copied []safefs.File) error {
 		// Without an atomic exchange, the directory is removed first, so the path briefly does not
 		// exist. If the installation is interrupted here, the next installation completes it with
 		// ResumeTakeOver.
-		if err = p.removeCopiedDir(p.name(), copied, func() error { return nil }); err == nil {
+		err = p.removeCopiedDir(p.name(), copied, func() error { return nil })
+		if err == nil {
 			err = p.moveLinkIntoPlace()
 		}
 	}
@@ -72,7 +73,8 @@ func (p Place) Finish(copied []safefs.File) error {
 		if record.Unreadable(err) {
 			return err
 		}
-		if partlyRemoved := err == nil && fileset.HasAll(copied, remaining) && !fileset.HasAll(remaining, copied); !partlyRemoved {
+		partlyRemoved := err == nil && fileset.HasAll(copied, remaining) && !fileset.HasAll(remaining, copied)
+		if !partlyRemoved {
 			return nil
 		}
 		if err := p.Dir.RemoveFlat(p.name()); err != nil {
@@ -159,7 +161,8 @@ func (p Place) PutBack(state State, original *record.Folder, files []safefs.File
 	if err := p.writeOriginalDir(original, files); err != nil {
 		return err
 	}
-	name, link := p.FoundFolder(), p.name()
+	name := p.FoundFolder()
+	link := p.name()
 	if state == Linked {
 		err := p.Dir.Exchange(name, link)
 		if err == nil {

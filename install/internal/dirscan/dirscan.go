@@ -44,7 +44,7 @@ func Of(root, dir string) (Reader, bool) {
 // haproxyReadsDir reports whether HAProxy's configuration names dir as a source of certificates.
 func haproxyReadsDir(root, dir string) bool {
 	for _, pattern := range []string{"/etc/haproxy/haproxy.cfg", "/etc/haproxy/conf.d/*.cfg"} {
-		files, _ := filepath.Glob(filepath.Join(root, pattern)) //nolint:errcheck // the patterns are ours
+		files, _ := filepath.Glob(filepath.Join(root, pattern)) //nolint:errcheck // the patterns are valid constants
 		for _, file := range files {
 			text, err := safefs.ReadFile(file, maxConfigSize)
 			if err == nil && slices.ContainsFunc(haproxyCertPaths(string(text)), func(certPath string) bool { return isSamePath(root, certPath, dir) }) {
@@ -63,7 +63,8 @@ func haproxyCertPaths(text string) (paths []string) {
 		line, _, _ = strings.Cut(line, "#")
 		fields := strings.FieldsFunc(line, func(r rune) bool { return strings.ContainsRune(" \t\r\n\"'", r) })
 		for i := range len(fields) - 1 {
-			switch arg := fields[i+1]; {
+			arg := fields[i+1]
+			switch {
 			case fields[i] == "crt-base":
 				base = arg
 			case fields[i] == "crt" && path.IsAbs(arg):

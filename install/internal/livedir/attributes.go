@@ -46,11 +46,14 @@ const aclXattr = "system.posix_acl_access"
 // A binary ACL consists of a 4-byte version and a list of entries. Each entry has a 2-byte tag, 2
 // bytes of permissions, and a 4-byte UID or GID.
 const (
-	aclHeaderSize, aclEntrySize = 4, 8
-	maxXattrSize                = 4096 // in bytes
+	aclHeaderSize = 4
+	aclEntrySize  = 8
+	maxXattrSize  = 4096 // in bytes
 
-	tagOwner, tagGroup, tagOthers = 0x01, 0x04, 0x20
-	tagMask                       = 0x10 // limits all entries except those of the owner and of others
+	tagOwner  = 0x01
+	tagGroup  = 0x04
+	tagOthers = 0x20
+	tagMask   = 0x10 // limits all entries except those of the owner and of others
 )
 
 // ReadACL returns the ACL of an entry. It returns nil for a symlink or a missing entry.
@@ -146,9 +149,11 @@ func (d *Folder) copyLabel(dir *safefs.Dir, entry, source string) error {
 	}
 	label, err := getXattr(d.dir, source, labelXattr)
 	if errors.Is(err, unix.ENOENT) {
-		label, err = []byte(policyLabel(d.dir.Path()+"/"+source)), nil
+		label = []byte(policyLabel(d.dir.Path() + "/" + source))
+		err = nil
 	}
-	if label = bytes.TrimRight(label, "\x00"); len(label) == 0 {
+	label = bytes.TrimRight(label, "\x00")
+	if len(label) == 0 {
 		return err
 	}
 	return ignoreMissingXattr(unix.Lsetxattr(dir.Proc(entry), labelXattr, append(label, 0), 0))

@@ -91,7 +91,8 @@ func Make(root, name string) (*Folder, error) {
 		return nil, err
 	}
 	defer parent.Close()
-	base, tempName := path.Base(name), MadeName(name)
+	base := path.Base(name)
+	tempName := MadeName(name)
 	if target, err := parent.dir.ReadLink(base); err == nil {
 		return nil, errhint.Errorf("create its target, or remove the link", "%s is a link to %s, which is missing", name, target)
 	}
@@ -400,8 +401,8 @@ func (d *Folder) Turn(files []File, gone []string) error {
 // explainChownError adds a hint if the file system does not store owners or modes, as on a NAS
 // share, a USB stick or Proxmox's /etc/pve. A key cannot be protected on such a file system.
 func explainChownError(dir string, err error) error {
-	pathErr, is := errors.AsType[*fs.PathError](err)
-	if !is || pathErr.Op != "chown" && pathErr.Op != "chmod" || !errors.Is(err, syscall.EPERM) {
+	pathErr, ok := errors.AsType[*fs.PathError](err)
+	if !ok || pathErr.Op != "chown" && pathErr.Op != "chmod" || !errors.Is(err, syscall.EPERM) {
 		return err
 	}
 	return errhint.Errorf("name a folder on a disk of this machine in [certificate.files]; a command in reload can copy the files to their place",
@@ -417,16 +418,19 @@ func (d *Folder) Back() error {
 	}
 	defer staging.Close()
 	names, err := staging.Names()
-	for _, entry := range slices.Backward(names) { // reverse order handles "old." before "none."
-		if name, isBackup := strings.CutPrefix(entry, backupPrefix); isBackup && err == nil {
-			err = d.restoreBackup(staging, name)
-		}
-		if name, wasAbsent := strings.CutPrefix(entry, absentPrefix); wasAbsent && err == nil {
-			err = d.removeIfSwitched(staging, name)
-		}
-	}
 	if err != nil {
 		return err
+	}
+	// In reverse order, the backups ("old.") are restored before new files ("none.") are removed.
+	for _, entry := range slices.Backward(names) {
+		if name, ok := strings.CutPrefix(entry, backupPrefix); ok {
+			err = d.restoreBackup(staging, name)
+		} else if name, ok := strings.CutPrefix(entry, absentPrefix); ok {
+			err = d.removeIfSwitched(staging, name)
+		}
+		if err != nil {
+			return err
+		}
 	}
 	return d.dir.Sync()
 }
