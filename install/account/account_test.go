@@ -9,21 +9,19 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 func newTestDatabase(t *testing.T) Book {
 	t.Helper()
 	root := t.TempDir()
-	if err := os.Mkdir(filepath.Join(root, "etc"), 0o755); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.Mkdir(filepath.Join(root, "etc"), 0o755))
 	for name, text := range map[string]string{
 		"passwd": "root:x:0:0:root:/root:/bin/sh\nbroken\nkeylime:x:4711:4712:Keylime:/var/lib/keylime:/bin/false\nodd:x:many:0::/:/bin/sh",
 		"group":  "root:x:0:\nkeylime:x:4712:\ntss:x:4713:other,keylime\n",
 	} {
-		if err := os.WriteFile(filepath.Join(root, "etc", name), []byte(text), 0o644); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, os.WriteFile(filepath.Join(root, "etc", name), []byte(text), 0o644))
 	}
 	return Of(root)
 }
@@ -51,7 +49,7 @@ func TestFindRejectsUnknownNames(t *testing.T) {
 		}
 	}
 	if _, err := newTestDatabase(t).Find("odd"); err == nil {
-		t.Error("a user whose number is none")
+		t.Error("a user with a non-numeric UID was accepted")
 	}
 }
 

@@ -6,6 +6,8 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // The operator may move the state directory to another disk and leave a symlink.
@@ -13,17 +15,11 @@ func TestMakeStateFollowsSymlinkedStateDir(t *testing.T) {
 	root := t.TempDir()
 	const state = "/var/lib/omen-agent"
 	for _, subdir := range []string{"/var/lib", "/data/omen"} {
-		if err := os.MkdirAll(filepath.Join(root, subdir), 0o755); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, os.MkdirAll(filepath.Join(root, subdir), 0o755))
 	}
-	if err := os.Symlink("/data/omen", filepath.Join(root, state)); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.Symlink("/data/omen", filepath.Join(root, state)))
 	dir, err := MakeState(root, state)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	defer dir.Close()
 	if _, err := dir.Make("keylime", 0o711, os.Geteuid(), os.Getegid()); err != nil {
 		t.Error(err)

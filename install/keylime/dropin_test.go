@@ -12,6 +12,7 @@ import (
 	"github.com/BurntSushi/toml"
 	"github.com/google/go-cmp/cmp"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/util/safefs"
 )
 
@@ -87,13 +88,9 @@ func TestAbsentProfilesAreNotConfigured(t *testing.T) {
 func newConfigDir(t *testing.T) (string, *safefs.Dir) {
 	t.Helper()
 	root := t.TempDir()
-	if err := os.MkdirAll(filepath.Join(root, ConfigDir), 0o755); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.MkdirAll(filepath.Join(root, ConfigDir), 0o755))
 	dir, err := safefs.Open(root, ConfigDir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	t.Cleanup(func() { dir.Close() })
 	return root, dir
 }
@@ -122,44 +119,32 @@ func TestApplyAndUndoDropIn(t *testing.T) {
 	if err != nil || second.Changed {
 		t.Fatalf("the second time: %+v, %v", second, err)
 	}
-	if err := second.Undo(dir); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, second.Undo(dir))
 	if text, err := os.ReadFile(path); err != nil || string(text) != string(dropIn.Content()) {
 		t.Fatalf("undoing no change: %q, %v", text, err)
 	}
-	if err := change.Undo(dir); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, change.Undo(dir))
 	if _, err := os.Stat(filepath.Dir(path)); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("the folder we made is left: %v", err)
+		t.Errorf("the created directory was not removed: %v", err)
 	}
 
 	writeConfig(t, root, "registrar.conf.d/"+DropInFile, "[registrar]\nhand = made\n")
 	change, err = prepareAndApply(root, dir, dropIn)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := change.Undo(dir); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
+	must.OK(t, change.Undo(dir))
 	if text, err := os.ReadFile(path); err != nil || string(text) != "[registrar]\nhand = made\n" {
-		t.Errorf("not as before: %q, %v", text, err)
+		t.Errorf("the file was not restored: %q, %v", text, err)
 	}
 	if leftovers, err := filepath.Glob(filepath.Join(root, ConfigDir, ".*")); err != nil || len(leftovers) > 0 {
-		t.Errorf("left: %v, %v", leftovers, err)
+		t.Errorf("leftover files: %v, %v", leftovers, err)
 	}
 }
 
 func writeConfig(t *testing.T, root, name, text string) {
 	t.Helper()
 	path := filepath.Join(root, ConfigDir, name)
-	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(path, []byte(text), 0o644); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.MkdirAll(filepath.Dir(path), 0o755))
+	must.OK(t, os.WriteFile(path, []byte(text), 0o644))
 }
 
 func TestExamineFindsOverriddenSettings(t *testing.T) {
@@ -174,7 +159,7 @@ func TestExamineFindsOverriddenSettings(t *testing.T) {
 		writeConfig(t, root, name, text)
 	}
 	if err := errors.Join(verifier.CheckOverrides(root, []string{"PATH=/bin", "KEYLIME_VERIFIER_PORT=1"}), agent.CheckOverrides(root, nil)); err != nil {
-		t.Errorf("nothing of ours is overridden: %v", err)
+		t.Errorf("unexpected override: %v", err)
 	}
 	for _, environment := range []string{"KEYLIME_VERIFIER_SERVER_CERT=x", "KEYLIME_VERIFIER_CONFIG=/x", "KEYLIME_VERIFIER_ENABLE_AGENT_MTLS=False"} {
 		if err := verifier.CheckOverrides(root, []string{environment}); !errors.Is(err, ErrOverridden) {
@@ -203,9 +188,7 @@ func TestEndpointUsesEffectiveSettings(t *testing.T) {
 	}{Registrar: {"192.0.2.1", 9991}, Verifier: {"192.0.2.9", 1111}, Agent: {"192.0.2.2", 9003}} {
 		profile, _ := Find(name)
 		settings, err := profile.Load(root)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 		if ip, port, err := profile.Endpoint(settings); ip != want.ip || port != want.port || err != nil {
 			t.Errorf("%s: %s %d, %v; want %v", name, ip, port, err, want)
 		}
@@ -223,7 +206,7 @@ func TestEndpointUsesEffectiveSettings(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, _, err := verifier.Endpoint(settings); err == nil {
-		t.Error("a remark behind a port is part of it")
+		t.Error("a port with a trailing comment was accepted")
 	}
 }
 
@@ -265,18 +248,14 @@ func TestPackageVersionFindsOnlyRustAgent(t *testing.T) {
 		"info/format":             "1\n",
 	} {
 		path := filepath.Join(root, "var/lib/dpkg", name)
-		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(path, []byte(text), 0o644); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, os.MkdirAll(filepath.Dir(path), 0o755))
+		must.OK(t, os.WriteFile(path, []byte(text), 0o644))
 	}
 	if version, err := PackageVersion(t.Context(), root, "/usr/bin/keylime_agent"); version != "0.2.9-1" || err != nil {
 		t.Errorf("got %q, %v", version, err)
 	}
 	if version, err := PackageVersion(t.Context(), root, "/usr/bin/keylime_python_agent"); err == nil {
-		t.Errorf("the Python agent counts as %s", version)
+		t.Errorf("the Python agent was accepted with version %s", version)
 	}
 }
 

@@ -68,9 +68,7 @@ func snapshotConfig(t *testing.T, root string) map[string]string {
 		}
 		return nil
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	return snapshot
 }
 
@@ -131,9 +129,9 @@ func TestEditedMainFileIsRestored(t *testing.T) {
 			removal, err := Leave(dir, profile)
 			must.OK(t, err)
 			must.OK(t, removal.Apply(dir))
-			checkConfig(t, root, before, label+": left at once")
+			checkConfig(t, root, before, label+": removed directly")
 			must.OK(t, removal.Undo(dir))
-			checkConfig(t, root, edited, label+": not left")
+			checkConfig(t, root, edited, label+": removal undone")
 
 			dropIn := dropInFor(mode, host.Profile)
 			change, err := dropIn.Prepare(root, dir, testDate)
@@ -142,7 +140,7 @@ func TestEditedMainFileIsRestored(t *testing.T) {
 			for stop := range change.Places { // simulate a crash after each step
 				must.OK(t, Written{Places: change.Places[:stop+1]}.Apply(dir))
 				must.OK(t, change.Undo(dir))
-				checkConfig(t, root, edited, label+": undone in the middle")
+				checkConfig(t, root, edited, label+": partial change undone")
 			}
 			must.OK(t, change.Apply(dir))
 			got := snapshotConfig(t, root)
@@ -160,7 +158,7 @@ func TestEditedMainFileIsRestored(t *testing.T) {
 			removal, err = Leave(dir, profile)
 			must.OK(t, err)
 			must.OK(t, removal.Apply(dir))
-			checkConfig(t, root, before, label+": left")
+			checkConfig(t, root, before, label+": removed")
 		}
 	}
 }
@@ -232,7 +230,7 @@ func TestCheckModes(t *testing.T) {
 	uses := testUses(Verifier, VerifierClient, Registrar)
 	uses[0].Mode, uses[2].Mode = InMain, InDropIn
 	if err := CheckModes(uses); err != nil {
-		t.Errorf("each mode that there is: %v", err)
+		t.Errorf("valid modes: %v", err)
 	}
 	uses[2].Mode = "append"
 	if err := CheckModes(uses); err == nil || errhint.Of(err) == "" {

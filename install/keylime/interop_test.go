@@ -42,7 +42,7 @@ func TestKeylimeReadsGeneratedDropIns(t *testing.T) {
 			} {
 				got, failure := evalInKeylime(t, root, tlsOptionsExpr(tc.component, tc.role))
 				if diff := cmp.Diff(tc.want, got); diff != "" || failure != "" {
-					t.Errorf("%s (seed %t), %s as %s: %s %s", mode, manual, tc.component, tc.role, failure, diff)
+					t.Errorf("%s (manual %t), %s as %s: %s %s", mode, manual, tc.component, tc.role, failure, diff)
 				}
 			}
 			got, failure := evalInKeylime(t, root, "[config.getboolean(c, 'enable_agent_mtls') for c in ('verifier', 'tenant')]")
@@ -59,7 +59,7 @@ func TestKeylimeMisreadsManualConfig(t *testing.T) {
 	root, _, _ := newKeylimeRoot(t)
 	editManually(t, root, "verifier", "tls_dir", "/etc/keylime/certs", "server_cert", "verifier.crt")
 	if got, failure := evalInKeylime(t, root, "config.get('verifier', 'server_cert')"); failure != "" || got != "verifier.crt   # Changed from: default" {
-		t.Errorf("a remark behind a value: %v %s", got, failure)
+		t.Errorf("comment after a value: %v %s", got, failure)
 	}
 	for _, ca := range []string{"ca.crt", "/etc/keylime/certs/ca.crt"} {
 		writeConfig(t, root, "registrar.conf", "[registrar]\ntls_dir = /etc/keylime/certs\ntrusted_client_ca = "+ca+"\n")
@@ -92,10 +92,10 @@ func TestBackupOverridesOnlyInsideDropInDir(t *testing.T) {
 	install(newDropIn(InMain, Registrar))
 	writeConfig(t, root, "registrar.conf.backup-20260209", "[registrar]\ntls_dir = /wrong\n")
 	if got, failure := evalInKeylime(t, root, tlsOptionsExpr("registrar", "server")); !cmp.Equal(got, wantTLSOptions("registrar", ClientsBundleFile)) {
-		t.Errorf("backups beside the main file: %v %s", got, failure)
+		t.Errorf("backup next to the main file: %v %s", got, failure)
 	}
 	if err := newDropIn(InMain, Registrar).CheckOverrides(root, nil); err != nil {
-		t.Errorf("a backup beside the main file: %v", err)
+		t.Errorf("backup next to the main file: %v", err)
 	}
 	for _, mode := range modes {
 		for _, name := range []string{"60-site.conf.bak-20260210", "99.tmp", "verifier~"} {
@@ -137,23 +137,23 @@ func hasFinding(findings []Finding, path, key string, cause error) bool {
 // Keylime fails to load a key that its user cannot read, so the owner and mode of the key matter.
 func TestKeylimeRejectsUnreadableOrMismatchedKey(t *testing.T) {
 	root, _, _ := newKeylimeRoot(t)
-	chain, key := testca.New(t, "book").Issue(t, testca.Want{Name: "verifier.test"})
+	chain, key := testca.New(t, "test CA").Issue(t, testca.Want{Name: "verifier.test"})
 	for name, text := range map[string][]byte{"v.crt": chain, "v.key": key} {
 		must.OK(t, os.WriteFile(filepath.Join(root, name), text, 0o600))
 	}
 	must.OK(t, os.Chmod(filepath.Join(root, "v.crt"), 0o644))
 	load := "str(web_util.generate_tls_context('" + root + "/v.crt', '" + root + "/v.key', [], verify_peer_cert=False))"
 	if _, failure := evalInKeylime(t, root, load); !strings.Contains(failure, "PermissionError") {
-		t.Errorf("a key of root: %s", failure)
+		t.Errorf("root-owned key: %s", failure)
 	}
 	must.OK(t, os.Chown(filepath.Join(root, "v.key"), serviceUID, serviceUID))
 	if _, failure := evalInKeylime(t, root, load); failure != "" {
-		t.Errorf("a key of the service: %s", failure)
+		t.Errorf("service-owned key: %s", failure)
 	}
-	_, otherKey := testca.New(t, "book").Issue(t, testca.Want{Name: "verifier.test"})
+	_, otherKey := testca.New(t, "test CA").Issue(t, testca.Want{Name: "verifier.test"})
 	must.OK(t, os.WriteFile(filepath.Join(root, "v.key"), otherKey, 0o600)) // does not match the certificate
 	if _, failure := evalInKeylime(t, root, load); !strings.Contains(failure, "KEY_VALUES_MISMATCH") {
-		t.Errorf("a key of another call: %s", failure)
+		t.Errorf("mismatched key: %s", failure)
 	}
 }
 
@@ -161,7 +161,7 @@ func TestKeylimeRejectsUnreadableOrMismatchedKey(t *testing.T) {
 // and later accept such a file, but the Rust agent never does.
 func TestKeylimeNeedsRootInCAFile(t *testing.T) {
 	root, _, _ := newKeylimeRoot(t)
-	ca := testca.New(t, "book")
+	ca := testca.New(t, "test CA")
 	chain, key := ca.Issue(t, testca.Want{Name: "verifier.test", Usages: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}})
 	for name, text := range map[string][]byte{"v.crt": chain, "v.key": key, "seed.crt": ca.IntermediatePEM, "ours.crt": ca.Bundle()} {
 		must.OK(t, os.WriteFile(filepath.Join(root, name), text, 0o644))
@@ -198,7 +198,7 @@ func TestTmpfilesKeepsSymlinkedCertsReadable(t *testing.T) {
 	for name, text := range map[string]string{"passwd": "root:x:0:0::/:/bin/sh\nkeylime:x:4711:4711::/:/bin/sh\ntss:x:1:1::/:/bin/sh\n", "group": "root:x:0:\nkeylime:x:4711:\ntss:x:1:\n"} {
 		must.OK(t, os.WriteFile(filepath.Join(root, "etc", name), []byte(text), 0o644))
 	}
-	chain, key := testca.New(t, "book").Issue(t, testca.Want{Name: "verifier.test"})
+	chain, key := testca.New(t, "test CA").Issue(t, testca.Want{Name: "verifier.test"})
 	for _, dir := range []string{ConfigDir + "/byhand", "/srv/set"} {
 		must.OK(t, os.MkdirAll(filepath.Join(root, dir), 0o755))
 		for name, text := range map[string][]byte{"v.crt": chain, "v.key": key} {

@@ -51,7 +51,7 @@ func TestEnvironmentOverridesDropIn(t *testing.T) {
 		writeConfig(t, root, "elsewhere", "[verifier]\nserver_cert = wrong.crt\n")
 		checkOverridden(t, root, newDropIn(mode, Verifier), "server_cert", "wrong.crt", "KEYLIME_VERIFIER_CONFIG", ErrOverridden, "KEYLIME_VERIFIER_CONFIG="+filepath.Join(root, ConfigDir, "elsewhere"))
 		if err := newDropIn(mode, Verifier).CheckOverrides(root, []string{"KEYLIME_REGISTRAR_SERVER_CERT=x", "KEYLIME_VERIFIER_PORT=1"}); err != nil {
-			t.Errorf("variables of others: %v", err)
+			t.Errorf("unrelated variables: %v", err)
 		}
 	}
 }
@@ -89,7 +89,7 @@ func TestExamineReportsMalformedFiles(t *testing.T) {
 		install(newDropIn(InDropIn, Verifier))
 		writeConfig(t, root, "verifier.conf.d/10-site.conf", text)
 		if _, got := evalInKeylime(t, root, tlsOptionsExpr("verifier", "server")); !strings.Contains(got, failure) {
-			t.Errorf("%q: Keylime says %s", text, got)
+			t.Errorf("%q: Keylime failed with %s", text, got)
 		}
 		if err := newDropIn(InDropIn, Verifier).CheckOverrides(root, nil); !errors.Is(err, ErrMalformed) || !strings.Contains(err.Error(), "10-site.conf") {
 			t.Errorf("%q: %v", text, err)
@@ -126,20 +126,20 @@ func TestFilesUnreadableByServiceUser(t *testing.T) {
 	must.OK(t, os.Chown(dropInPath, 0, 0))
 	must.OK(t, os.Chmod(dropInPath, 0o400))
 	if got, failure := evalInKeylime(t, root, "config.get('verifier', 'server_cert')"); got != "default" || failure != "" {
-		t.Errorf("our drop-in of root: %v %s", got, failure)
+		t.Errorf("root-owned managed drop-in: %v %s", got, failure)
 	}
 	install(dropIn)
 	if got, failure := evalInKeylime(t, root, tlsOptionsExpr("verifier", "server")); !cmp.Equal(got, wantTLSOptions("verifier", ClientsBundleFile)) {
-		t.Errorf("mended: %v %s", got, failure)
+		t.Errorf("after reinstalling: %v %s", got, failure)
 	}
 
 	writeConfig(t, root, "verifier.conf.d/10-site.conf", "[verifier]\nport = 1\n")
 	must.OK(t, os.Chmod(filepath.Join(dropInDir, "10-site.conf"), 0o600))
 	if got, failure := evalInKeylime(t, root, "config.get('verifier', 'port')"); got != "8881" || failure != "" {
-		t.Errorf("a drop-in of root: %v %s", got, failure)
+		t.Errorf("root-owned drop-in: %v %s", got, failure)
 	}
 	if err := dropIn.CheckOverrides(root, nil); err != nil || !hasFinding(dropIn.Examine(root, nil), "10-site.conf", "", ErrIgnored) {
-		t.Errorf("others' drop-in: %v", err)
+		t.Errorf("unmanaged drop-in: %v", err)
 	}
 
 	main := filepath.Join(root, ConfigDir, "verifier.conf")
@@ -149,10 +149,10 @@ func TestFilesUnreadableByServiceUser(t *testing.T) {
 	must.OK(t, os.Chown(dropInDir, 0, 0))
 	must.OK(t, os.Chmod(dropInDir, 0o700))
 	if _, failure := evalInKeylime(t, root, tlsOptionsExpr("verifier", "server")); !strings.Contains(failure, "PermissionError") {
-		t.Errorf("a folder of root: %s", failure)
+		t.Errorf("root-owned directory: %s", failure)
 	}
 	if err := dropIn.CheckOverrides(root, nil); !errors.Is(err, ErrIgnored) || !strings.Contains(err.Error(), "verifier.conf.d") {
-		t.Errorf("a folder of root: %v", err)
+		t.Errorf("root-owned directory: %v", err)
 	}
 }
 
@@ -225,6 +225,6 @@ func TestHintsContainNoUnsafeCommands(t *testing.T) {
 		}
 	}
 	if hints != 2 {
-		t.Errorf("%d of 2 are told", hints)
+		t.Errorf("got %d hints, want 2", hints)
 	}
 }

@@ -235,7 +235,7 @@ json.dump(found, sys.stdout)
 	for i, text := range texts {
 		got, err := parseINI(text)
 		if (want[i] == nil) != (err != nil) {
-			t.Errorf("%q: we say %v, Python %v", text, err, want[i])
+			t.Errorf("%q: got error %v, Python parsed %v", text, err, want[i])
 			continue
 		}
 		delete(got, "DEFAULT")

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/util/safefs"
 )
 
@@ -22,16 +23,10 @@ func TestUndoKeepsMainFileIfBackupCannotBeRestored(t *testing.T) {
 		{Name: "verifier.conf.backup-1", Before: entry("original")},
 	}}
 	config, err := safefs.Open("/", dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	defer config.Close()
-	if err := w.Apply(config); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.Mkdir(filepath.Join(dir, "verifier.conf.backup-1"), 0o700); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, w.Apply(config))
+	must.OK(t, os.Mkdir(filepath.Join(dir, "verifier.conf.backup-1"), 0o700))
 	if err := w.Undo(config); err == nil {
 		t.Error("Undo reports success")
 	}

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testca"
 	"funlab.casa/omen/internal/testutil/testtpm"
 	"funlab.casa/omen/tss2"
@@ -20,41 +21,33 @@ func TestParseAcceptsTPMKey(t *testing.T) {
 	tpm := testtpm.Start(t)
 	keyFile := tpm.Key()
 	parsed, err := tss2.Parse(keyFile)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	public, err := parsed.PublicKey()
-	if err != nil {
-		t.Fatal(err)
-	}
-	chain := testca.New(t, "book").IssueOver(t, testca.Want{Name: "tenant.keylime.test", Usages: testca.Client()}, public)
+	must.OK(t, err)
+	chain := testca.New(t, "test CA").IssueOver(t, testca.Want{Name: "tenant.keylime.test", Usages: testca.Client()}, public)
 	pair, err := Parse(chain, keyFile)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	if key, ok := pair.Signer.(*Resident); !ok || !bytes.Equal(key.keyFile, keyFile) || !bytes.Equal(pair.Key, keyFile) {
-		t.Error("not taken for a key in the TPM, or not as it was given")
+		t.Error("the key is not a TPM key, or its file was modified")
 	}
 	block, _ := pem.Decode(keyFile)
 	parsed.Public = append(bytes.Clone(parsed.Public), 0)
 	oversized, err := parsed.PEM()
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	for name, data := range map[string][]byte{
-		"another key":         tpm.Key(),
-		"two of them":         append(bytes.Clone(keyFile), keyFile...),
-		"a label, no key":     pem.EncodeToMemory(&pem.Block{Type: tss2.Label, Bytes: []byte("x")}),
-		"cut":                 pem.EncodeToMemory(&pem.Block{Type: tss2.Label, Bytes: block.Bytes[:len(block.Bytes)-1]}),
-		"trailing bytes":      pem.EncodeToMemory(&pem.Block{Type: tss2.Label, Bytes: append(bytes.Clone(block.Bytes), 0)}),
-		"a long public half":  oversized,
-		"a plain key's label": pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: block.Bytes}),
+		"another key":           tpm.Key(),
+		"two keys":              append(bytes.Clone(keyFile), keyFile...),
+		"label without a key":   pem.EncodeToMemory(&pem.Block{Type: tss2.Label, Bytes: []byte("x")}),
+		"truncated":             pem.EncodeToMemory(&pem.Block{Type: tss2.Label, Bytes: block.Bytes[:len(block.Bytes)-1]}),
+		"trailing bytes":        pem.EncodeToMemory(&pem.Block{Type: tss2.Label, Bytes: append(bytes.Clone(block.Bytes), 0)}),
+		"oversized public area": oversized,
+		"PKCS#8 label":          pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: block.Bytes}),
 	} {
 		_, err := Parse(chain, data)
 		if err == nil {
-			t.Errorf("%s: taken", name)
+			t.Errorf("%s: accepted", name)
 		} else if strings.Contains(err.Error(), string(data[40:80])) {
-			t.Errorf("%s: shown in %v", name, err)
+			t.Errorf("%s: key leaked in %v", name, err)
 		}
 	}
 }
@@ -63,7 +56,7 @@ func TestParseAcceptsTPMKey(t *testing.T) {
 func TestTPMSignerSignsOnlySHA256(t *testing.T) {
 	key := &Resident{ctx: t.Context(), sign: func(context.Context, []byte, []byte) ([]byte, error) { return []byte("signed"), nil }}
 	if _, err := key.Sign(nil, make([]byte, 48), crypto.SHA384); err == nil {
-		t.Error("SHA-384 was taken to the TPM")
+		t.Error("a SHA-384 digest was accepted")
 	}
 	if got, err := key.Sign(nil, make([]byte, 32), crypto.SHA256); err != nil || string(got) != "signed" {
 		t.Errorf("%q, %v", got, err)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testca"
 	"funlab.casa/omen/internal/util/termsafe"
 )
@@ -57,9 +58,7 @@ func (v fakeVerifier) status(t *testing.T) AgentStatus {
 	server := issueKeyPair(t, ca, "verifier.test", testca.Server()...)
 	address := startServer(t, &tls.Config{Certificates: []tls.Certificate{server}}, v.serveHTTP)
 	client, err := NewClient(Target{Address: address, Bundle: ca.Bundle()}, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	agents, err := client.Agents(t.Context())
 	if err != nil || len(agents) != 1 {
 		t.Fatalf("Agents: %v, %v", agents, err)
@@ -184,9 +183,7 @@ func TestUntrustedRemoteVerifierIsAnError(t *testing.T) {
 	server := issueKeyPair(t, testca.New(t, "other"), "verifier.test", testca.Server()...)
 	address := startServer(t, &tls.Config{Certificates: []tls.Certificate{server}}, keylimeHandler)
 	client, err := NewClient(Target{Address: address, Bundle: testca.New(t, "ca").Bundle()}, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	_, err = client.Agents(t.Context())
 	checkError(t, err, "unknown authority")
 }
@@ -199,11 +196,11 @@ func TestReadAgents(t *testing.T) {
 		t.Errorf("two megabytes: %d agents, %v", len(records), err)
 	}
 	for name, text := range map[string]string{
-		"empty": "", "no results": "{}", "null": `{"results": null}`, "not in bulk": `{"results": {"uuids": [["a"]]}}`, "a page": "<html>",
-		"cut": strings.TrimSuffix(agents(1, 1), "}"), "a long agent": agents(1, 2*maxResponseSize), "too many": agents(maxMembers, 0),
+		"empty": "", "no results": "{}", "null": `{"results": null}`, "not in bulk": `{"results": {"uuids": [["a"]]}}`, "HTML": "<html>",
+		"truncated": strings.TrimSuffix(agents(1, 1), "}"), "oversized agent": agents(1, 2*maxResponseSize), "too many": agents(maxMembers, 0),
 	} {
 		if _, err := readAgents(strings.NewReader(text)); err == nil {
-			t.Errorf("%s is read", name)
+			t.Errorf("%s was accepted", name)
 		}
 	}
 }

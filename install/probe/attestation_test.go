@@ -12,11 +12,12 @@ import (
 	"testing"
 	"time"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testca"
 )
 
 func TestClientAgentRequests(t *testing.T) {
-	ca := testca.New(t, "book")
+	ca := testca.New(t, "test CA")
 	server := issueKeyPair(t, ca, "verifier.test", testca.Server()...)
 	var reactivated []string
 	address := startServer(t, &tls.Config{Certificates: []tls.Certificate{server}}, func(w http.ResponseWriter, r *http.Request) {
@@ -36,9 +37,7 @@ func TestClientAgentRequests(t *testing.T) {
 		}
 	})
 	client, err := NewClient(Target{Address: address, Bundle: ca.Bundle()}, nil) // no Leaf, so the host name is verified
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	state, err := client.AgentState(t.Context(), "d432fbb3")
 	if want := (Attestation{7, "PASS", 7, 1000, "10s", "internal.verifier.not_reachable"}); err != nil || state != want {
 		t.Errorf("got %+v, %v", state, err)
@@ -59,10 +58,10 @@ func TestClientAgentRequests(t *testing.T) {
 	}
 	for _, name := range []string{"", ".", "..", "../agents", "a/b", "a?b", strings.Repeat("a", 81)} {
 		if _, err := client.AgentState(t.Context(), name); err == nil {
-			t.Errorf("%q is asked for", name)
+			t.Errorf("AgentState accepted %q", name)
 		}
 		if err := client.Reactivate(t.Context(), name); err == nil {
-			t.Errorf("%q is reactivated", name)
+			t.Errorf("Reactivate accepted %q", name)
 		}
 	}
 }
@@ -73,14 +72,14 @@ func TestAttestationHealthy(t *testing.T) {
 		state Attestation
 		want  string
 	}{
-		"asked just now":          {Attestation{State: 3, Last: 1995, Interval: "10s"}, ""},
-		"payload":                 {Attestation{State: 5, Last: 1995, Interval: "1m"}, ""},
-		"no interval":             {Attestation{State: 3, Last: 1995}, ""},
-		"PASS and failed":         {Attestation{State: 7, Status: "PASS", Last: 1999, Interval: "10s"}, "operational_state 7 (Failed)"},
-		"a state of the future":   {Attestation{State: 70, Last: 1999}, "operational_state 70"},
-		"PASS and silent":         {Attestation{State: 3, Status: "PASS", Last: 1980, Interval: "10s"}, "20s ago"},
-		"pushes nothing more":     {Attestation{State: statePush, Status: "TIMEOUT", Last: 1999}, "attestation_status TIMEOUT"},
-		"silent, strange measure": {Attestation{State: 3, Last: 1980, Interval: "-1h"}, "20s ago"},
+		"recently attested":           {Attestation{State: 3, Last: 1995, Interval: "10s"}, ""},
+		"payload":                     {Attestation{State: 5, Last: 1995, Interval: "1m"}, ""},
+		"no interval":                 {Attestation{State: 3, Last: 1995}, ""},
+		"PASS and failed":             {Attestation{State: 7, Status: "PASS", Last: 1999, Interval: "10s"}, "operational_state 7 (Failed)"},
+		"unknown state":               {Attestation{State: 70, Last: 1999}, "operational_state 70"},
+		"PASS and silent":             {Attestation{State: 3, Status: "PASS", Last: 1980, Interval: "10s"}, "20s ago"},
+		"push agent timed out":        {Attestation{State: statePush, Status: "TIMEOUT", Last: 1999}, "attestation_status TIMEOUT"},
+		"stale with invalid interval": {Attestation{State: 3, Last: 1980, Interval: "-1h"}, "20s ago"},
 	} {
 		t.Run(name, func(t *testing.T) { checkError(t, tc.state.Healthy(now), tc.want) })
 	}
@@ -93,29 +92,29 @@ func TestGivenUpAndWorkedAt(t *testing.T) {
 		state                    Attestation
 		givenUp, workedAtRestart bool
 	}{
-		"since our restart":       {Attestation{State: 7, Event: event, Last: 1995, Interval: "10s"}, true, true},
-		"long after it":           {Attestation{State: 7, Event: event, Last: 9000, Interval: "10s"}, true, true},
-		"at the last moment":      {Attestation{State: 7, Event: event, Last: 1990, Interval: "10s"}, true, true},
-		"before it":               {Attestation{State: 7, Event: event, Last: 1989, Interval: "10s"}, true, false},
-		"never attested":          {Attestation{State: 7, Event: event, Interval: "10s"}, true, false},
-		"while it got a key":      {Attestation{State: 7, Event: event + "_v", Last: 1995}, true, true},
-		"quote refused":           {Attestation{State: 9, Event: "pcr_validation.invalid_pcr_16", Last: 1995}, false, true},
-		"failed for something":    {Attestation{State: 7, Event: "pcr_validation.invalid_pcr_16", Last: 1995}, false, true},
-		"well, after a failure":   {Attestation{State: 3, Event: event, Last: 1995}, false, true},
-		"retries":                 {Attestation{State: 4, Event: event, Last: 1995}, false, true},
-		"terminated by a tenant":  {Attestation{State: 10, Event: event, Last: 1995}, false, true},
-		"failed, nobody says why": {Attestation{State: 7, Last: 1995}, false, true},
+		"unreachable since the restart":      {Attestation{State: 7, Event: event, Last: 1995, Interval: "10s"}, true, true},
+		"unreachable long after the restart": {Attestation{State: 7, Event: event, Last: 9000, Interval: "10s"}, true, true},
+		"at the end of the interval":         {Attestation{State: 7, Event: event, Last: 1990, Interval: "10s"}, true, true},
+		"unreachable before the restart":     {Attestation{State: 7, Event: event, Last: 1989, Interval: "10s"}, true, false},
+		"never attested":                     {Attestation{State: 7, Event: event, Interval: "10s"}, true, false},
+		"unreachable during key delivery":    {Attestation{State: 7, Event: event + "_v", Last: 1995}, true, true},
+		"quote rejected":                     {Attestation{State: 9, Event: "pcr_validation.invalid_pcr_16", Last: 1995}, false, true},
+		"failed with another event":          {Attestation{State: 7, Event: "pcr_validation.invalid_pcr_16", Last: 1995}, false, true},
+		"recovered after a failure":          {Attestation{State: 3, Event: event, Last: 1995}, false, true},
+		"retries":                            {Attestation{State: 4, Event: event, Last: 1995}, false, true},
+		"terminated by a tenant":             {Attestation{State: 10, Event: event, Last: 1995}, false, true},
+		"failed without an event":            {Attestation{State: 7, Last: 1995}, false, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if tc.state.GivenUp() != tc.givenUp || tc.state.WorkedAt(restart) != tc.workedAtRestart {
-				t.Errorf("given up %v, younger %v", tc.state.GivenUp(), tc.state.WorkedAt(restart))
+				t.Errorf("GivenUp = %v, WorkedAt = %v", tc.state.GivenUp(), tc.state.WorkedAt(restart))
 			}
 		})
 	}
 }
 
 func TestRegistrationTarget(t *testing.T) {
-	ca := testca.New(t, "book")
+	ca := testca.New(t, "test CA")
 	cert := issueKeyPair(t, ca, "agent.test", testca.Server()...)
 	certPEM := string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Leaf.Raw}))
 	good := Registration{"127.0.0.1", 9002, certPEM}
@@ -129,13 +128,13 @@ func TestRegistrationTarget(t *testing.T) {
 		}
 	}
 	for name, bad := range map[string]Registration{
-		"no mTLS":         {good.IP, good.Port, "disabled"},
-		"a key":           {good.IP, good.Port, strings.ReplaceAll(certPEM, "CERTIFICATE", "PRIVATE KEY")},
-		"no certificate":  {good.IP, good.Port, "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"},
-		"no address":      {"", good.Port, certPEM},
-		"a path":          {"127.0.0.1/x", good.Port, certPEM},
-		"port 0":          {good.IP, 0, certPEM},
-		"port of nowhere": {good.IP, 65536, certPEM},
+		"no mTLS":           {good.IP, good.Port, "disabled"},
+		"a key":             {good.IP, good.Port, strings.ReplaceAll(certPEM, "CERTIFICATE", "PRIVATE KEY")},
+		"no certificate":    {good.IP, good.Port, "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"},
+		"no address":        {"", good.Port, certPEM},
+		"a path":            {"127.0.0.1/x", good.Port, certPEM},
+		"port 0":            {good.IP, 0, certPEM},
+		"port out of range": {good.IP, 65536, certPEM},
 	} {
 		if _, err := bad.Target(ca.Bundle()); err == nil {
 			t.Errorf("%s: accepted", name)

@@ -14,20 +14,19 @@ import (
 	"testing/synctest"
 	"time"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testca"
 )
 
 // The error of the last completed probe is more useful than the error of a probe that the deadline
 // interrupted.
 func TestAwaitServedReportsLastProbeErrorOnTimeout(t *testing.T) {
-	ca := testca.New(t, "book")
+	ca := testca.New(t, "test CA")
 	served := issueKeyPair(t, ca, "localhost", x509.ExtKeyUsageServerAuth)
 	installed := issueKeyPair(t, ca, "localhost", x509.ExtKeyUsageServerAuth)
 	address := startServer(t, &tls.Config{MinVersion: tls.VersionTLS12, Certificates: []tls.Certificate{served}}, keylimeHandler)
 	leaf, err := x509.ParseCertificate(installed.Certificate[0])
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	for range 6 {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*pollInterval)
 		err := AwaitServed(ctx, Target{Address: address, Leaf: leaf, Bundle: ca.RootPEM})
@@ -57,13 +56,13 @@ func TestAwaitAppliesLimitPerOutcome(t *testing.T) {
 		want       error
 		elapsed    time.Duration // expected duration of Await, as a lower bound
 	}{
-		"at once":                {[]phase{{0, nil}}, 0, nil, 0},
-		"starts slowly":          {[]phase{{50 * time.Minute, errNotListening}, {50*time.Minute + 50*time.Second, errWrongLeaf}, {0, nil}}, 0, nil, 50*time.Minute + 50*time.Second},
-		"hangs up while it does": {[]phase{{50 * time.Second, io.EOF}, {100 * time.Second, errWrongLeaf}, {0, nil}}, 0, nil, 100 * time.Second},
-		"never listens":          {[]phase{{0, errNotListening}}, 0, errNotListening, time.Hour},
-		"never reads":            {[]phase{{0, errWrongLeaf}}, 0, errWrongLeaf, time.Minute},
-		"cannot use its files":   {[]phase{{time.Minute / 2, errWrongLeaf}, {0, errHandshake}}, 0, errHandshake, 39 * time.Second},
-		"ends":                   {[]phase{{0, errNotListening}}, time.Minute, errExited, time.Minute},
+		"succeeds immediately":              {[]phase{{0, nil}}, 0, nil, 0},
+		"starts slowly":                     {[]phase{{50 * time.Minute, errNotListening}, {50*time.Minute + 50*time.Second, errWrongLeaf}, {0, nil}}, 0, nil, 50*time.Minute + 50*time.Second},
+		"closes connections while starting": {[]phase{{50 * time.Second, io.EOF}, {100 * time.Second, errWrongLeaf}, {0, nil}}, 0, nil, 100 * time.Second},
+		"never listens":                     {[]phase{{0, errNotListening}}, 0, errNotListening, time.Hour},
+		"never reloads":                     {[]phase{{0, errWrongLeaf}}, 0, errWrongLeaf, time.Minute},
+		"cannot use its files":              {[]phase{{time.Minute / 2, errWrongLeaf}, {0, errHandshake}}, 0, errHandshake, 39 * time.Second},
+		"exits":                             {[]phase{{0, errNotListening}}, time.Minute, errExited, time.Minute},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

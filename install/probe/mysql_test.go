@@ -18,7 +18,7 @@ func TestMySQLProbeConnectsFromLoopback(t *testing.T) {
 	}
 	nstest.Run(t, "ip", "address", "add", "10.99.0.1/32", "dev", "lo")
 	nstest.Run(t, "ip", "address", "add", "fd00::1/128", "dev", "lo")
-	ca := testca.New(t, "book")
+	ca := testca.New(t, "test CA")
 	cert := issueKeyPair(t, ca, "db.test", testca.Server()...)
 	clientAddrs := make(chan net.Addr, 1)
 	preamble := func(conn net.Conn) bool {
@@ -32,7 +32,7 @@ func TestMySQLProbeConnectsFromLoopback(t *testing.T) {
 			t.Fatalf("%s: %v", ip, err)
 		}
 		if client := (<-clientAddrs).(*net.TCPAddr); !client.IP.IsLoopback() {
-			t.Errorf("%s is asked from %s", ip, client.IP)
+			t.Errorf("%s was probed from %s", ip, client.IP)
 		}
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"unicode"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testca"
 )
 
@@ -21,9 +22,7 @@ import (
 func startPreambleServer(t *testing.T, cert tls.Certificate, ip string, preamble func(net.Conn) bool) string {
 	t.Helper()
 	listener, err := net.Listen("tcp", net.JoinHostPort(ip, "0"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	t.Cleanup(func() { listener.Close() })
 	go func() {
 		for {
@@ -114,7 +113,7 @@ func fakeMySQL(greeting string) func(net.Conn) bool {
 // With the right scheme, the probe must complete the protocol's plaintext exchange. Without a
 // scheme, it must return ErrNotTLS, whose message lists the schemes.
 func TestProbeNegotiatesTLSPerProtocol(t *testing.T) {
-	ca := testca.New(t, "book")
+	ca := testca.New(t, "test CA")
 	cert := issueKeyPair(t, ca, "db.test", testca.Server()...)
 	for name, tc := range map[string]struct {
 		preamble func(net.Conn) bool
@@ -134,7 +133,7 @@ func TestProbeNegotiatesTLSPerProtocol(t *testing.T) {
 		}
 		target.Address = address
 		if err := Served(t.Context(), target); !errors.Is(err, ErrNotTLS) {
-			t.Errorf("%s, asked for TLS at once: %v", name, err)
+			t.Errorf("%s without a scheme: %v", name, err)
 		}
 	}
 }
@@ -142,7 +141,7 @@ func TestProbeNegotiatesTLSPerProtocol(t *testing.T) {
 // If a service does not start TLS, the error must quote its response. The probe must not read an
 // unlimited amount of data.
 func TestFailedNegotiationReportsServerResponse(t *testing.T) {
-	ca := testca.New(t, "book")
+	ca := testca.New(t, "test CA")
 	cert := issueKeyPair(t, ca, "db.test", testca.Server()...)
 	const banner, hello = "220 mail.test\r\n", "250 mail.test\r\n"
 	for name, tc := range map[string]struct {
@@ -150,24 +149,24 @@ func TestFailedNegotiationReportsServerResponse(t *testing.T) {
 		scheme string
 		want   string
 	}{
-		"PostgreSQL without TLS":       {fakePostgres("N"), Postgres, "is ssl on"},
-		"a mail server without TLS":    {fakeSMTP(banner, hello, "502 5.5.1 Error: command not implemented\r\n"), SMTP, `STARTTLS: "502 5.5.1 Error: command not implemented" instead of 220: is TLS on`},
-		"a mail server that refuses":   {fakeSMTP("554 \x1b[2J no\r\n", "", ""), SMTP, `greeting: "554 \x1b[2J no" instead of 220`},
-		"one that refuses the name":    {fakeSMTP(banner, "250-mail.test\r\n550 no\r\n", ""), SMTP, `EHLO [127.0.0.1]: "550 no" instead of 250`},
-		"one that says too much":       {fakeSMTP(banner, hello, "220 Go ahead\r\n250 already\r\n"), SMTP, "sends more than its answer"},
-		"a line without an end":        {sendForever("220 " + strings.Repeat("x", 1000)), SMTP, "a line of more than 4096 bytes"},
-		"lines without an end":         {sendForever("220-x\r\n"), SMTP, "more than 100 lines"},
-		"a web server, asked for SMTP": {sendAndClose("HTTP/1.1 400 Bad Request\r\n\r\n"), SMTP, `greeting: "HTTP/1.1 400 Bad Request" instead of 220`},
-		"MariaDB without TLS":          {fakeMySQL(strings.Replace(mariaDBGreeting, "\xfe\xff", "\xfe\xf7", 1)), MySQL, "are ssl_cert and ssl_key set"},
-		"MariaDB that refuses":         {sendAndClose("\x43\x00\x00\x00\xff\x6a\x04Host '10.0.0.1' is not allowed to connect to this MariaDB server"), MySQL, `greeting: "Host '10.0.0.1' is not allowed`},
-		"one that says nothing":        {sendAndClose(""), MySQL, "greeting: EOF"},
-		"half a greeting":              {sendAndClose(mariaDBGreeting[:40]), MySQL, "greeting: unexpected EOF"},
-		"a greeting too short":         {sendAndClose("\x03\x00\x00\x00\x0a5\x00"), MySQL, "offers no TLS"},
-		"a mail server, asked as one":  {sendAndClose(banner), MySQL, `greeting: "220 m" is not MySQL's protocol`},
-		"NATS without TLS":             {sendAndClose(strings.Replace(natsGreeting, "tls_required", "x", 1)), NATS, "is tls { } in its configuration"},
-		"a mail server, asked by NATS": {sendAndClose("220 \x1b[2J\r\n"), NATS, `greeting: "220 \x1b[2J\r\n" is not NATS' protocol`},
-		"an INFO without an end":       {sendForever("INFO {"), NATS, "a line of more than 65536 bytes"},
-		"garbage without an end":       {sendForever("\xff\xff\xff\x00\x0a"), MySQL, "is not MySQL's protocol"},
+		"PostgreSQL without TLS":          {fakePostgres("N"), Postgres, "is ssl on"},
+		"a mail server without TLS":       {fakeSMTP(banner, hello, "502 5.5.1 Error: command not implemented\r\n"), SMTP, `STARTTLS: "502 5.5.1 Error: command not implemented" instead of 220: is TLS on`},
+		"SMTP rejects the connection":     {fakeSMTP("554 \x1b[2J no\r\n", "", ""), SMTP, `greeting: "554 \x1b[2J no" instead of 220`},
+		"SMTP rejects EHLO":               {fakeSMTP(banner, "250-mail.test\r\n550 no\r\n", ""), SMTP, `EHLO [127.0.0.1]: "550 no" instead of 250`},
+		"SMTP sends data after STARTTLS":  {fakeSMTP(banner, hello, "220 Go ahead\r\n250 already\r\n"), SMTP, "sends more than its answer"},
+		"SMTP endless line":               {sendForever("220 " + strings.Repeat("x", 1000)), SMTP, "a line of more than 4096 bytes"},
+		"SMTP endless reply":              {sendForever("220-x\r\n"), SMTP, "more than 100 lines"},
+		"web server probed as SMTP":       {sendAndClose("HTTP/1.1 400 Bad Request\r\n\r\n"), SMTP, `greeting: "HTTP/1.1 400 Bad Request" instead of 220`},
+		"MariaDB without TLS":             {fakeMySQL(strings.Replace(mariaDBGreeting, "\xfe\xff", "\xfe\xf7", 1)), MySQL, "are ssl_cert and ssl_key set"},
+		"MariaDB rejects the host":        {sendAndClose("\x43\x00\x00\x00\xff\x6a\x04Host '10.0.0.1' is not allowed to connect to this MariaDB server"), MySQL, `greeting: "Host '10.0.0.1' is not allowed`},
+		"MySQL closes without a greeting": {sendAndClose(""), MySQL, "greeting: EOF"},
+		"MySQL truncated greeting":        {sendAndClose(mariaDBGreeting[:40]), MySQL, "greeting: unexpected EOF"},
+		"MySQL short greeting":            {sendAndClose("\x03\x00\x00\x00\x0a5\x00"), MySQL, "offers no TLS"},
+		"mail server probed as MySQL":     {sendAndClose(banner), MySQL, `greeting: "220 m" is not MySQL's protocol`},
+		"NATS without TLS":                {sendAndClose(strings.Replace(natsGreeting, "tls_required", "x", 1)), NATS, "is tls { } in its configuration"},
+		"mail server probed as NATS":      {sendAndClose("220 \x1b[2J\r\n"), NATS, `greeting: "220 \x1b[2J\r\n" is not NATS' protocol`},
+		"NATS endless INFO":               {sendForever("INFO {"), NATS, "a line of more than 65536 bytes"},
+		"MySQL endless garbage":           {sendForever("\xff\xff\xff\x00\x0a"), MySQL, "is not MySQL's protocol"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			address := tc.scheme + startPreambleServer(t, cert, "127.0.0.1", tc.hello)

@@ -9,20 +9,19 @@ import (
 	"testing"
 	"time"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testca"
 )
 
 // Presented must return the certificate regardless of its issuer, its validity and the server's
 // cipher suites. It must fail if the server has no usable certificate.
 func TestPresentedReturnsUntrustedCertificates(t *testing.T) {
-	ca, otherCA := testca.New(t, "book"), testca.New(t, "by hand")
+	ca, otherCA := testca.New(t, "test CA"), testca.New(t, "by hand")
 	wanted := issueKeyPair(t, ca, "web.test", testca.Server()...)
 	issue := func(want testca.Want) tls.Certificate {
 		chain, key := otherCA.Issue(t, want)
 		loaded, err := tls.X509KeyPair(chain, key)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 		return loaded
 	}
 	old := issue(testca.Want{Name: "old.test", Key: testca.RSA(t)})
@@ -32,14 +31,14 @@ func TestPresentedReturnsUntrustedCertificates(t *testing.T) {
 		config *tls.Config
 		want   *x509.Certificate
 	}{
-		"the wanted one":         {&tls.Config{Certificates: []tls.Certificate{wanted}}, wanted.Leaf},
-		"another":                {&tls.Config{Certificates: []tls.Certificate{old}}, old.Leaf},
-		"another, TLS 1.2":       {&tls.Config{Certificates: []tls.Certificate{old}, MaxVersion: tls.VersionTLS12}, old.Leaf},
-		"expired":                {&tls.Config{Certificates: []tls.Certificate{expired}}, expired.Leaf},
-		"for known clients":      {&tls.Config{Certificates: []tls.Certificate{old}, ClientAuth: tls.RequireAnyClientCert}, old.Leaf},
-		"a cipher of old guides": {&tls.Config{Certificates: []tls.Certificate{old}, MaxVersion: tls.VersionTLS12, CipherSuites: []uint16{tls.TLS_RSA_WITH_AES_128_CBC_SHA256}}, old.Leaf},
-		"RSA ciphers, EC key":    {&tls.Config{Certificates: []tls.Certificate{wanted}, MaxVersion: tls.VersionTLS12, CipherSuites: []uint16{tls.TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256}}, nil},
-		"no certificate":         {&tls.Config{GetCertificate: noCertificate}, nil},
+		"installed certificate":          {&tls.Config{Certificates: []tls.Certificate{wanted}}, wanted.Leaf},
+		"another":                        {&tls.Config{Certificates: []tls.Certificate{old}}, old.Leaf},
+		"other certificate with TLS 1.2": {&tls.Config{Certificates: []tls.Certificate{old}, MaxVersion: tls.VersionTLS12}, old.Leaf},
+		"expired":                        {&tls.Config{Certificates: []tls.Certificate{expired}}, expired.Leaf},
+		"client certificate required":    {&tls.Config{Certificates: []tls.Certificate{old}, ClientAuth: tls.RequireAnyClientCert}, old.Leaf},
+		"legacy cipher suite":            {&tls.Config{Certificates: []tls.Certificate{old}, MaxVersion: tls.VersionTLS12, CipherSuites: []uint16{tls.TLS_RSA_WITH_AES_128_CBC_SHA256}}, old.Leaf},
+		"RSA ciphers, EC key":            {&tls.Config{Certificates: []tls.Certificate{wanted}, MaxVersion: tls.VersionTLS12, CipherSuites: []uint16{tls.TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256}}, nil},
+		"no certificate":                 {&tls.Config{GetCertificate: noCertificate}, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			got, err := Presented(t.Context(), startServer(t, tc.config, keylimeHandler), wanted.Leaf)
@@ -47,7 +46,7 @@ func TestPresentedReturnsUntrustedCertificates(t *testing.T) {
 				t.Errorf("presented %v, %v", got, err)
 			}
 			if tc.want == nil && AnswerOf(err) != Refused {
-				t.Errorf("not a refusal: %v", err)
+				t.Errorf("not a handshake failure: %v", err)
 			}
 		})
 	}

@@ -17,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testca"
 )
 
@@ -25,9 +26,7 @@ func issueKeyPair(t *testing.T, ca *testca.CA, name string, usages ...x509.ExtKe
 	t.Helper()
 	chain, key := ca.Issue(t, testca.Want{Name: name, IPs: []string{"127.0.0.1"}, Usages: usages})
 	loaded, err := tls.X509KeyPair(chain, key)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	return loaded
 }
 
@@ -48,9 +47,7 @@ func newPool(t *testing.T, bundles ...[]byte) *x509.CertPool {
 	for _, text := range bundles {
 		for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
 			cert, err := x509.ParseCertificate(block.Bytes)
-			if err != nil {
-				t.Fatal(err)
-			}
+			must.OK(t, err)
 			certPool.AddCert(cert)
 		}
 	}
@@ -83,7 +80,7 @@ func pushModeHandler(w http.ResponseWriter, r *http.Request) {
 }
 
 func TestCheckServed(t *testing.T) {
-	ca, otherCA := testca.New(t, "book"), testca.New(t, "other")
+	ca, otherCA := testca.New(t, "test CA"), testca.New(t, "other")
 	good := issueKeyPair(t, ca, "verifier.test", testca.Server()...)
 	leafOnly := tls.Certificate{Certificate: good.Certificate[:1], PrivateKey: good.PrivateKey, Leaf: good.Leaf}
 	for name, tc := range map[string]struct {
@@ -94,7 +91,7 @@ func TestCheckServed(t *testing.T) {
 		want              string // substring of the expected error; "" for success
 	}{
 		"right":                         {served: good, bundle: ca.Bundle()},
-		"leaf alone":                    {served: leafOnly, bundle: ca.Bundle()},
+		"leaf only":                     {served: leafOnly, bundle: ca.Bundle()},
 		"client certificate demanded":   {served: good, bundle: ca.Bundle(), requireClientCert: true},
 		"demanded in TLS 1.2":           {served: good, bundle: ca.Bundle(), requireClientCert: true, version: tls.VersionTLS12},
 		"another leaf of the same name": {served: issueKeyPair(t, ca, "verifier.test", testca.Server()...), bundle: ca.Bundle(), want: "is served"},
@@ -103,7 +100,7 @@ func TestCheckServed(t *testing.T) {
 		"a client certificate":          {served: issueKeyPair(t, ca, "verifier.test", testca.Client()...), bundle: ca.Bundle(), want: "is served"},
 		"wrong chain":                   {served: good, bundle: otherCA.Bundle(), want: "unknown authority"},
 		"bundle without its root":       {served: good, bundle: ca.IntermediatePEM, want: "does not reach a root"},
-		"root of another":               {served: good, bundle: append(append([]byte{}, ca.IntermediatePEM...), otherCA.RootPEM...), want: "unknown authority"},
+		"wrong root":                    {served: good, bundle: append(append([]byte{}, ca.IntermediatePEM...), otherCA.RootPEM...), want: "unknown authority"},
 		"empty bundle":                  {served: good, bundle: nil, want: "does not reach a root"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -130,7 +127,7 @@ func checkError(t *testing.T, err error, want string) {
 // A server can present the right certificate without having its key. Comparing serial numbers would
 // not detect that.
 func TestCheckServedFailsIfServerLacksKey(t *testing.T) {
-	ca := testca.New(t, "book")
+	ca := testca.New(t, "test CA")
 	presented, other := issueKeyPair(t, ca, "verifier.test", testca.Server()...), issueKeyPair(t, ca, "x.test", testca.Server()...)
 	config := &tls.Config{GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 		return &tls.Certificate{Certificate: presented.Certificate, PrivateKey: other.PrivateKey}, nil
@@ -142,7 +139,7 @@ func TestCheckServedFailsIfServerLacksKey(t *testing.T) {
 }
 
 func TestCheckRejectsServerCert(t *testing.T) {
-	ca, otherCA := testca.New(t, "book"), testca.New(t, "other")
+	ca, otherCA := testca.New(t, "test CA"), testca.New(t, "other")
 	serverCert := issueKeyPair(t, ca, "agent.test", testca.Server()...)
 	rootOnly := newPool(t, ca.RootPEM)
 	for name, tc := range map[string]struct {
@@ -153,7 +150,7 @@ func TestCheckRejectsServerCert(t *testing.T) {
 	}{
 		"demanded":                     {tls.RequireAndVerifyClientCert, newPool(t, ca.Bundle()), 0, nil},
 		"demanded in TLS 1.2":          {tls.RequireAndVerifyClientCert, newPool(t, ca.Bundle()), tls.VersionTLS12, nil},
-		"looked at if given":           {tls.VerifyClientCertIfGiven, newPool(t, ca.Bundle()), 0, nil},
+		"verified if given":            {tls.VerifyClientCertIfGiven, newPool(t, ca.Bundle()), 0, nil},
 		"trusts no CA":                 {tls.RequireAndVerifyClientCert, x509.NewCertPool(), 0, ErrUnknownCA},
 		"trusts another CA":            {tls.RequireAndVerifyClientCert, newPool(t, otherCA.Bundle()), 0, ErrUnknownCA},
 		"trusts another CA in TLS 1.2": {tls.RequireAndVerifyClientCert, newPool(t, otherCA.Bundle()), tls.VersionTLS12, ErrUnknownCA},
@@ -172,15 +169,15 @@ func TestCheckRejectsServerCert(t *testing.T) {
 // These servers never verify client certificates. If they request one and then send nothing, the
 // probe has to wait for its deadline.
 func TestChecksDetectServerWithoutClientAuth(t *testing.T) {
-	ca := testca.New(t, "book")
+	ca := testca.New(t, "test CA")
 	serverCert := issueKeyPair(t, ca, "agent.test", testca.Server()...)
 	for name, tc := range map[string]struct {
 		auth    tls.ClientAuthType
 		version uint16
 	}{
-		"asks, TLS 1.2": {tls.RequestClientCert, tls.VersionTLS12},
-		"asks, TLS 1.3": {tls.RequestClientCert, tls.VersionTLS13},
-		"does not ask":  {tls.NoClientCert, tls.VersionTLS13},
+		"requests a certificate, TLS 1.2": {tls.RequestClientCert, tls.VersionTLS12},
+		"requests a certificate, TLS 1.3": {tls.RequestClientCert, tls.VersionTLS13},
+		"requests no certificate":         {tls.NoClientCert, tls.VersionTLS13},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -203,7 +200,7 @@ func TestChecksDetectServerWithoutClientAuth(t *testing.T) {
 }
 
 func TestCheckRequiresClientCert(t *testing.T) {
-	ca := testca.New(t, "book")
+	ca := testca.New(t, "test CA")
 	installed := issueKeyPair(t, ca, "agent.test", testca.Server()...)
 	other := issueKeyPair(t, ca, "agent.test", testca.Server()...)
 	for name, tc := range map[string]struct {
@@ -212,11 +209,11 @@ func TestCheckRequiresClientCert(t *testing.T) {
 		served  tls.Certificate
 		want    string // substring of the expected error; "" if the check passes
 	}{
-		"demanded":                        {tls.RequireAndVerifyClientCert, tls.VersionTLS13, installed, ""},
-		"demanded in TLS 1.2":             {tls.RequireAndVerifyClientCert, tls.VersionTLS12, installed, ""},
-		"any demanded":                    {tls.RequireAnyClientCert, tls.VersionTLS13, installed, ""},
-		"demanded by something else":      {tls.RequireAndVerifyClientCert, tls.VersionTLS13, other, "is served"},
-		"another leaf, which asks nobody": {tls.NoClientCert, tls.VersionTLS13, other, "is served"},
+		"demanded":                         {tls.RequireAndVerifyClientCert, tls.VersionTLS13, installed, ""},
+		"demanded in TLS 1.2":              {tls.RequireAndVerifyClientCert, tls.VersionTLS12, installed, ""},
+		"any demanded":                     {tls.RequireAnyClientCert, tls.VersionTLS13, installed, ""},
+		"demanded by another server":       {tls.RequireAndVerifyClientCert, tls.VersionTLS13, other, "is served"},
+		"another leaf without client auth": {tls.NoClientCert, tls.VersionTLS13, other, "is served"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			config := &tls.Config{Certificates: []tls.Certificate{tc.served}, ClientAuth: tc.auth, ClientCAs: newPool(t, ca.Bundle()), MaxVersion: tc.version}
@@ -226,7 +223,7 @@ func TestCheckRequiresClientCert(t *testing.T) {
 }
 
 func TestCheckAdminAPIProtected(t *testing.T) {
-	ca := testca.New(t, "book")
+	ca := testca.New(t, "test CA")
 	serverCert := issueKeyPair(t, ca, "verifier.test", testca.Server()...)
 	openHandler := func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/v2.6/agents/" {
@@ -240,11 +237,11 @@ func TestCheckAdminAPIProtected(t *testing.T) {
 		handler http.HandlerFunc
 		want    string
 	}{
-		"refused on the route":     {tls.VerifyClientCertIfGiven, keylimeHandler, ""},
-		"refused in the handshake": {tls.RequireAndVerifyClientCert, openHandler, ""},
-		"refused in mode push":     {tls.VerifyClientCertIfGiven, pushModeHandler, ""},
-		"open":                     {tls.VerifyClientCertIfGiven, openHandler, ErrOpen.Error()},
-		"no such route":            {tls.VerifyClientCertIfGiven, http.NotFound, "status 404"},
+		"rejected by the handler":   {tls.VerifyClientCertIfGiven, keylimeHandler, ""},
+		"rejected in the handshake": {tls.RequireAndVerifyClientCert, openHandler, ""},
+		"rejected in push mode":     {tls.VerifyClientCertIfGiven, pushModeHandler, ""},
+		"open":                      {tls.VerifyClientCertIfGiven, openHandler, ErrOpen.Error()},
+		"no such route":             {tls.VerifyClientCertIfGiven, http.NotFound, "status 404"},
 		"broken": {tls.VerifyClientCertIfGiven, func(w http.ResponseWriter, r *http.Request) {
 			if r.URL.Path == "/version" {
 				keylimeHandler(w, r)
@@ -261,7 +258,7 @@ func TestCheckAdminAPIProtected(t *testing.T) {
 }
 
 func TestCheckServer(t *testing.T) {
-	ca, otherCA := testca.New(t, "book"), testca.New(t, "other")
+	ca, otherCA := testca.New(t, "test CA"), testca.New(t, "other")
 	server, client := issueKeyPair(t, ca, "verifier.test", testca.Server()...), issueKeyPair(t, ca, "tenant.test", testca.Client()...)
 	untrustedClient := issueKeyPair(t, otherCA, "tenant.test", testca.Client()...)
 	config := &tls.Config{Certificates: []tls.Certificate{server}, ClientAuth: tls.VerifyClientCertIfGiven, ClientCAs: newPool(t, ca.Bundle())}
@@ -270,19 +267,19 @@ func TestCheckServer(t *testing.T) {
 		handler    http.HandlerFunc
 		want       string
 	}{
-		"administrator":        {&client, keylimeHandler, ""},
-		"nobody":               {nil, keylimeHandler, ""},
-		"mode push":            {&client, pushModeHandler, ""},
-		"mode push, nobody":    {nil, pushModeHandler, ""},
-		"stranger":             {&untrustedClient, keylimeHandler, "unknown certificate authority"},
-		"server as client":     {&server, keylimeHandler, "bad certificate"},
-		"not an administrator": {&client, forbiddenHandler, "refuses the client certificate of this host"},
-		"not found":            {&client, http.NotFound, "status 404"},
-		"redirect":             {&client, func(w http.ResponseWriter, r *http.Request) { http.Redirect(w, r, "/v2.6/agents/", http.StatusFound) }, "status 302"},
-		"garbage":              {&client, staticHandler("hello"), "not a Keylime answer"},
-		"too much":             {&client, staticHandler(strings.Repeat(" ", maxResponseSize+1)), "larger than 1 MiB"},
-		"path as version":      {&client, staticHandler(`{"results":{"current_version":"2.6/../../x"}}`), "no usable current_version"},
-		"no version":           {&client, staticHandler(`{"results":{}}`), "no usable current_version"},
+		"administrator":                   {&client, keylimeHandler, ""},
+		"nobody":                          {nil, keylimeHandler, ""},
+		"push mode":                       {&client, pushModeHandler, ""},
+		"push mode without a certificate": {nil, pushModeHandler, ""},
+		"untrusted CA":                    {&untrustedClient, keylimeHandler, "unknown certificate authority"},
+		"server as client":                {&server, keylimeHandler, "bad certificate"},
+		"not an administrator":            {&client, forbiddenHandler, "refuses the client certificate of this host"},
+		"not found":                       {&client, http.NotFound, "status 404"},
+		"redirect":                        {&client, func(w http.ResponseWriter, r *http.Request) { http.Redirect(w, r, "/v2.6/agents/", http.StatusFound) }, "status 302"},
+		"garbage":                         {&client, staticHandler("hello"), "not a Keylime answer"},
+		"oversized response":              {&client, staticHandler(strings.Repeat(" ", maxResponseSize+1)), "larger than 1 MiB"},
+		"path as version":                 {&client, staticHandler(`{"results":{"current_version":"2.6/../../x"}}`), "no usable current_version"},
+		"no version":                      {&client, staticHandler(`{"results":{}}`), "no usable current_version"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			target := Target{Address: startServer(t, config.Clone(), tc.handler), Leaf: server.Leaf, Bundle: ca.Bundle()}
@@ -318,9 +315,7 @@ func TestAddressAndPort(t *testing.T) {
 
 func TestWaitListening(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	address := listener.Addr().String()
 	if err := Ready(t.Context(), address, nil); err != nil {
 		t.Error(err)

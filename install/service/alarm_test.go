@@ -11,6 +11,9 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // runAlarmScript runs a shell script as an alarm command. The script's $0 is an output file, whose
@@ -51,12 +54,6 @@ func TestAlarmCommandIsKilledAfterTimeout(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	pid, err := strconv.Atoi(child)
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	for err != nil || identify(pid).alive() {
-		if !sleep(ctx, time.Millisecond) {
-			t.Fatalf("its child %s runs still", child)
-		}
-	}
+	pid := must.Get(strconv.Atoi(child))(t)
+	wait.For(t, time.Minute, "the child process has exited", func() bool { return !identify(pid).alive() })
 }

@@ -6,6 +6,8 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // TestFindAppArmorProfile uses the styles of profile header that distributions ship.
@@ -16,9 +18,7 @@ func TestFindAppArmorProfile(t *testing.T) {
 		"usr.sbin.unbound": "#include <tunables/global>\n/usr/sbin/unbound flags=(attach_disconnected) {\n  /etc/unbound/** r,\n}\n",
 		"usr.sbin.slapd":   "# switched off\n",
 	} {
-		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644))
 	}
 	for program, want := range map[string]string{"/usr/sbin/named": "named", "/usr/sbin/unbound": "/usr/sbin/unbound", "/usr/sbin/slapd": "", "/usr/sbin/nginx": "", "": ""} {
 		if got := findProfile(dir, []string{"/opt/other", program}); got != want {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/install/account"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/util/errhint"
 )
 
@@ -25,7 +26,7 @@ func TestProgramName(t *testing.T) {
 		}
 	}
 	if _, err := programName([]string{"/bin/sh", "-c"}); err == nil {
-		t.Error("a shell alone names a program")
+		t.Error("a shell without a program was accepted")
 	}
 }
 
@@ -59,9 +60,7 @@ func TestFindFailsWithoutUnitOrCommand(t *testing.T) {
 func TestOpenLogRejectsNonRegularFiles(t *testing.T) {
 	dir := t.TempDir()
 	writeFile(t, dir+"/shadow", "secret\n", 0o600)
-	if err := os.Symlink(dir+"/shadow", dir+"/log"); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.Symlink(dir+"/shadow", dir+"/log"))
 	for _, path := range []string{dir + "/log", dir, "/dev/null"} {
 		if log, err := openLog(path); err == nil {
 			t.Errorf("%s: opened %s", path, log.Name())
@@ -87,23 +86,15 @@ func writeUsers(t *testing.T, root string) {
 
 func writeFile(t *testing.T, path, text string, mode os.FileMode) {
 	t.Helper()
-	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(path, []byte(text), mode); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.Chmod(path, mode); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.MkdirAll(filepath.Dir(path), 0o755))
+	must.OK(t, os.WriteFile(path, []byte(text), mode))
+	must.OK(t, os.Chmod(path, mode))
 }
 
 func readFile(t *testing.T, path string) string {
 	t.Helper()
 	text, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	return string(text)
 }
 
@@ -115,7 +106,5 @@ func writeTestPIDFile(t *testing.T, s *Process, pid int, mode os.FileMode) {
 func backdate(t *testing.T, path string) {
 	t.Helper()
 	past := time.Now().Add(-time.Hour)
-	if err := os.Chtimes(path, past, past); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.Chtimes(path, past, past))
 }

@@ -8,8 +8,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nstest"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // A container on the host's network may run a program with the service's name, on the same port at
@@ -20,9 +23,9 @@ func TestHostNetworkContainerIsNotStopped(t *testing.T) {
 	}
 	fake := installFake(t)
 	contained := startManually(t, "", "/usr/bin/unshare", "--mount", "--ipc", "--uts", fake, "at", "127.0.0.9:8881")
-	eventually(t, "the container listens", func() bool { return holdsPort(contained.Process.Pid) })
+	wait.For(t, time.Minute, "the container listens", func() bool { return holdsPort(contained.Process.Pid) })
 	startManually(t, "", fake, "worker", fmt.Sprint(testPort))
-	eventually(t, "listens", func() bool { return isListening(testPort) })
+	wait.For(t, time.Minute, "the service listens", func() bool { return isListening(testPort) })
 
 	s := newTestProcess(t, Spec{Start: []string{fake, "worker", fmt.Sprint(testPort)}, Port: testPort})
 	defer s.Close()
@@ -35,7 +38,7 @@ func TestHostNetworkContainerIsNotStopped(t *testing.T) {
 		t.Error("the container was stopped")
 	}
 	if err := s.Startable(t.Context(), nil); err == nil || !strings.Contains(err.Error(), "namespaces") {
-		t.Errorf("alone on the port: %v", err)
+		t.Errorf("with only the container on the port: %v", err)
 	}
 }
 
@@ -52,13 +55,11 @@ func TestConfinedProcessRestartsWithConfiguredCommand(t *testing.T) {
 	}
 	fake := installFake(t)
 	startManually(t, "", "/usr/bin/setpriv", "--no-new-privs", "--reuid=4711", fake, "at", fmt.Sprintf("127.0.0.1:%d", testPort))
-	eventually(t, "listens", func() bool { return isListening(testPort) })
+	wait.For(t, time.Minute, "the service listens", func() bool { return isListening(testPort) })
 	s := newTestProcess(t, Spec{Start: []string{fake, "worker", fmt.Sprint(testPort)}, User: "0", Port: testPort})
 	for _, operation := range []func(context.Context) error{s.Restart, s.Restore} {
-		if err := operation(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		eventually(t, "listens again", func() bool { return isListening(testPort) })
+		must.OK(t, operation(t.Context()))
+		wait.For(t, time.Minute, "the service listens again", func() bool { return isListening(testPort) })
 		p := process{pid: s.onlyPID(t)}
 		if uid, _, err := p.ids(); err != nil || uid != 0 || !slices.Equal(p.readStrings("cmdline"), s.spec.Start) {
 			t.Errorf("runs as %q of user %d: %v", p.readStrings("cmdline"), uid, err)

@@ -6,8 +6,11 @@ import (
 	"os/exec"
 	"strconv"
 	"testing"
+	"time"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nstest"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // A service can exit between the search for its port's listeners and their inspection.
@@ -17,19 +20,15 @@ func TestExitingListenerIsNotPortConflict(t *testing.T) {
 	}
 	command := exec.Command(installFake(t), "worker", strconv.Itoa(testPort))
 	s := newTestProcess(t, Spec{Start: command.Args, Port: testPort})
-	if err := command.Start(); err != nil {
-		t.Fatal(err)
-	}
-	eventually(t, "the service listens", func() bool { return isListening(testPort) })
+	must.OK(t, command.Start())
+	wait.For(t, time.Minute, "the service listens", func() bool { return isListening(testPort) })
 	holders, err := listeners(testPort)
 	if err != nil || len(holders) != 1 {
 		t.Fatalf("listeners: %v, %v", holders, err)
 	}
 
-	if err := command.Process.Kill(); err != nil {
-		t.Fatal(err)
-	}
-	eventually(t, "the service is a zombie", holders[0].hasExited)
+	must.OK(t, command.Process.Kill())
+	wait.For(t, time.Minute, "the service is a zombie", holders[0].hasExited)
 	if running, err := s.topProcesses(holders); err != nil || len(running) > 0 {
 		t.Errorf("before it is reaped: %v, %v", running, err)
 	}

@@ -14,6 +14,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // TestMain runs the test binary as a fake service if it is invoked as fakeName. The tests start a
@@ -93,13 +95,9 @@ func exitOnError(err error) {
 func installFake(t *testing.T) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "omen-service-")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	t.Cleanup(func() { os.RemoveAll(dir) })
-	if err := os.Chmod(dir, 0o755); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.Chmod(dir, 0o755))
 	path := filepath.Join(dir, fakeName)
 	copyFile(t, "/proc/self/exe", path)
 	return path
@@ -108,20 +106,14 @@ func installFake(t *testing.T) string {
 func copyFile(t *testing.T, from, to string) {
 	t.Helper()
 	source, err := os.Open(from)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	defer source.Close()
 	target, err := os.OpenFile(to, os.O_CREATE|os.O_WRONLY|os.O_EXCL, 0o755)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	if _, err := io.Copy(target, source); err != nil {
 		t.Fatal(err)
 	}
-	if err := target.Close(); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, target.Close())
 }
 
 // startManually starts a program as an operator's shell would, in the test's own session and
@@ -131,32 +123,13 @@ func startManually(t *testing.T, log string, args ...string) *exec.Cmd {
 	command := exec.Command(args[0], args[1:]...)
 	if log != "" {
 		file, err := os.OpenFile(log, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o644)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 		defer file.Close()
 		command.Stdout, command.Stderr = file, file
 	}
-	if err := command.Start(); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, command.Start())
 	go func() { _ = command.Wait() }() // reap the process when it exits
 	return command
-}
-
-// eventually waits for a condition.
-func eventually(t *testing.T, what string, holds func() bool) {
-	t.Helper()
-	deadline := time.After(time.Minute)
-	ticker := time.NewTicker(10 * time.Millisecond)
-	defer ticker.Stop()
-	for !holds() {
-		select {
-		case <-deadline:
-			t.Fatalf("not within a minute: %s", what)
-		case <-ticker.C:
-		}
-	}
 }
 
 func isListening(port int) bool {
@@ -172,9 +145,7 @@ func isListening(port int) bool {
 func fakeProcesses(t *testing.T) map[int]process {
 	t.Helper()
 	all, err := allProcesses()
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	processes := map[int]process{}
 	for _, p := range all {
 		if p.runsProgram(fakeName) && !p.isZombie() {

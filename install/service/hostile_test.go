@@ -11,8 +11,11 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nstest"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // otherUID is a user that appears in no configuration.
@@ -23,9 +26,7 @@ func startAsUser(t *testing.T, uid uint32, stdout *os.File, path, name string, a
 	t.Helper()
 	command := &exec.Cmd{Path: path, Args: append([]string{name}, args...), Dir: "/", Stdout: stdout}
 	command.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: uid, Gid: uid}}
-	if err := command.Start(); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, command.Start())
 	go func() { _ = command.Wait() }() // reap the process when it exits
 	return command
 }
@@ -39,7 +40,7 @@ func TestListenerOfUnexpectedUserDoesNotGetKey(t *testing.T) {
 	fake, root := installFake(t), t.TempDir()
 	writeUsers(t, root)
 	startAsUser(t, otherUID, nil, fake, fake, "worker", fmt.Sprint(testPort))
-	eventually(t, "listens", func() bool { return isListening(testPort) })
+	wait.For(t, time.Minute, "the service listens", func() bool { return isListening(testPort) })
 	spec := Spec{Root: root, Start: []string{fake, "worker", fmt.Sprint(testPort)}, Default: "keylime", Port: testPort}
 	s, err := newProcess(spec)
 	if err == nil {
@@ -64,25 +65,19 @@ func TestSetuidProcessIsNotRestartedAsRoot(t *testing.T) {
 	writeUsers(t, root)
 	setuid := filepath.Join(filepath.Dir(fake), "su")
 	copyFile(t, "/proc/self/exe", setuid)
-	if err := os.Chmod(setuid, 0o755|os.ModeSetuid); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.Chmod(setuid, 0o755|os.ModeSetuid))
 	payload := filepath.Join(filepath.Dir(fake), "evil", fakeName)
 	writeFile(t, payload, "#!/bin/sh\nid -u >"+root+"/became\nsleep 1000\n", 0o755)
 	startAsUser(t, 4711, nil, setuid, payload, "worker", fmt.Sprint(testPort))
-	eventually(t, "listens", func() bool { return isListening(testPort) })
+	wait.For(t, time.Minute, "the service listens", func() bool { return isListening(testPort) })
 
 	if s, err := newProcess(Spec{Root: root, Start: []string{fake, "broken"}, Default: "keylime", Port: testPort}); err == nil {
 		t.Errorf("the service would run as user %d", s.Account().UID)
 	}
 	s := newTestProcess(t, Spec{Root: root, Start: []string{fake, "broken"}, User: "keylime", Port: testPort, PIDFile: "/run/fake.pid"})
-	if err := s.Restart(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	if err := s.Restore(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	eventually(t, "the configured command has ended", func() bool { return s.Alive(t.Context()) != nil })
+	must.OK(t, s.Restart(t.Context()))
+	must.OK(t, s.Restore(t.Context()))
+	wait.For(t, time.Minute, "the configured command has ended", func() bool { return s.Alive(t.Context()) != nil })
 	if _, err := os.Stat(root + "/became"); err == nil {
 		t.Error("the command line of the process was run")
 	}
@@ -99,23 +94,17 @@ func TestRestartDoesNotReopenOldStdoutForWriting(t *testing.T) {
 	victim := filepath.Join(root, "etc/passwd")
 	before := readFile(t, victim)
 	stdout, err := os.Open(victim)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	defer stdout.Close()
 	startAsUser(t, 4711, stdout, fake, fake, "worker", fmt.Sprint(testPort))
-	eventually(t, "listens", func() bool { return isListening(testPort) })
+	wait.For(t, time.Minute, "the service listens", func() bool { return isListening(testPort) })
 	s := newTestProcess(t, Spec{Root: root, Start: []string{fake, "broken"}, User: "keylime", Port: testPort, PIDFile: "/run/fake.pid"})
 	defer s.Close()
-	if err := s.Restart(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	if err := s.Restore(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	eventually(t, "has written and ended", func() bool { return s.Alive(t.Context()) != nil })
+	must.OK(t, s.Restart(t.Context()))
+	must.OK(t, s.Restore(t.Context()))
+	wait.For(t, time.Minute, "the service has written and exited", func() bool { return s.Alive(t.Context()) != nil })
 	if after := readFile(t, victim); after != before {
-		t.Errorf("the service wrote into a file of root:\n%s", strings.TrimPrefix(after, before))
+		t.Errorf("the service wrote to a root-owned file:\n%s", strings.TrimPrefix(after, before))
 	}
 }
 
@@ -125,12 +114,10 @@ func TestPIDFileOfAnotherUserIsIgnored(t *testing.T) {
 	}
 	fake := installFake(t)
 	fakeService := startManually(t, "", fake, "stubborn")
-	eventually(t, "started", func() bool { return len(fakeProcesses(t)) == 1 })
+	wait.For(t, time.Minute, "the service has started", func() bool { return len(fakeProcesses(t)) == 1 })
 	s := newTestProcess(t, Spec{Start: []string{fake, "worker", fmt.Sprint(testPort)}, Port: testPort})
 	writeTestPIDFile(t, s, fakeService.Process.Pid, 0o644)
-	if err := os.Chown(s.spec.PIDFile, otherUID, otherUID); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.Chown(s.spec.PIDFile, otherUID, otherUID))
 	if p, ok := s.spec.fromPIDFile(); ok {
 		t.Errorf("process %d accepted", p.pid)
 	}
@@ -141,12 +128,8 @@ func TestPIDFileOfAnotherUserIsIgnored(t *testing.T) {
 func TestOpenLogRejectsSymlinkedDirAndHardLink(t *testing.T) {
 	dir := t.TempDir()
 	writeFile(t, dir+"/etc/verifier.log", "of root\n", 0o600)
-	if err := os.Symlink(dir+"/etc", dir+"/log"); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.Link(dir+"/etc/verifier.log", dir+"/second"); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.Symlink(dir+"/etc", dir+"/log"))
+	must.OK(t, os.Link(dir+"/etc/verifier.log", dir+"/second"))
 	for _, path := range []string{dir + "/log/verifier.log", dir + "/log/new.log", dir + "/second"} {
 		if log, err := openLog(path); err == nil {
 			t.Errorf("%s: opened %s", path, log.Name())
@@ -159,13 +142,11 @@ func TestOpenLogRejectsSymlinkedDirAndHardLink(t *testing.T) {
 
 func TestDisplayNameIsTruncatedAndSanitized(t *testing.T) {
 	command := &exec.Cmd{Path: "/usr/bin/sleep", Args: []string{"\x1b]0;owned\a\u009b2J" + strings.Repeat("x", 100<<10), "1000"}}
-	if err := command.Start(); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, command.Start())
 	defer func() { _ = command.Wait() }()
 	defer func() { _ = command.Process.Kill() }()
 	p := process{pid: command.Process.Pid}
-	eventually(t, "started", func() bool { return len(p.readStrings("cmdline")) == 2 })
+	wait.For(t, time.Minute, "the service has started", func() bool { return len(p.readStrings("cmdline")) == 2 })
 	if got := p.displayName(); len(got) > maxCommandLength || !strings.HasPrefix(got, "\uFFFD]0;owned\uFFFD") {
 		t.Errorf("shown as %q", got)
 	}
@@ -180,25 +161,19 @@ func TestOtherListenersOnPortDoNotBlockRestart(t *testing.T) {
 	fake, root := installFake(t), t.TempDir()
 	writeUsers(t, root)
 	startAsUser(t, otherUID, nil, fake, fake, "at", "127.0.0.9:8881") // uses the service's name, and has the lowest PID
-	eventually(t, "the first listens", func() bool { return len(fakeProcesses(t)) == 1 })
+	wait.For(t, time.Minute, "the other user's process runs", func() bool { return len(fakeProcesses(t)) == 1 })
 	startAsUser(t, 4711, nil, fake, fake, "worker", fmt.Sprint(testPort))
-	eventually(t, "listens", func() bool { return isListening(testPort) })
+	wait.For(t, time.Minute, "the service listens", func() bool { return isListening(testPort) })
 	listener, err := net.Listen("tcp", "127.0.0.10:8881")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	defer listener.Close()
 
 	s, err := newProcess(Spec{Root: root, Start: []string{fake, "worker", fmt.Sprint(testPort)}, Default: "keylime", Port: testPort, PIDFile: "/run/fake.pid"})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	defer s.Close()
 	if s.Account().UID != 4711 {
 		t.Errorf("runs as %d", s.Account().UID)
 	}
-	if err := s.Restart(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	eventually(t, "listens again", func() bool { return isListening(testPort) })
+	must.OK(t, s.Restart(t.Context()))
+	wait.For(t, time.Minute, "the service listens again", func() bool { return isListening(testPort) })
 }

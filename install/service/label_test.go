@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/util/errhint"
 )
 
@@ -41,9 +42,7 @@ func TestConfineDoesNotStartIfLabelCannotBeSet(t *testing.T) {
 // A stopped service must be started with its saved label, or not at all.
 func TestSavedLabelAppliesToStoppedService(t *testing.T) {
 	spec := Spec{Root: t.TempDir(), Start: []string{"/usr/bin/true"}, PIDFile: "/run/true.pid"}
-	if err := newTestProcess(t, spec).saveLabel("exec no-such-profile"); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, newTestProcess(t, spec).saveLabel("exec no-such-profile"))
 	later := newTestProcess(t, spec)
 	for _, err := range []error{later.Startable(t.Context(), nil), later.Restart(t.Context())} {
 		if err == nil || !strings.Contains(err.Error(), "no-such-profile") {

@@ -8,17 +8,15 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 func TestRecentLogReadsTheEndOfARegularFile(t *testing.T) {
 	dir := t.TempDir()
 	log, link := filepath.Join(dir, "log"), filepath.Join(dir, "link")
-	if err := os.WriteFile(log, []byte(strings.Repeat("x", 2*recentLogBytes)+"end"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.Symlink(log, link); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.WriteFile(log, []byte(strings.Repeat("x", 2*recentLogBytes)+"end"), 0o600))
+	must.OK(t, os.Symlink(log, link))
 	read := func(path string) (string, error) {
 		return RecentLog(t.Context(), &Process{spec: Spec{Root: "/", Log: path}})
 	}
@@ -27,7 +25,7 @@ func TestRecentLogReadsTheEndOfARegularFile(t *testing.T) {
 	}
 	for _, path := range []string{link, dir} {
 		if _, err := read(path); err == nil {
-			t.Errorf("%s is read", path)
+			t.Errorf("%s was accepted", path)
 		}
 	}
 	if _, err := read(""); !errors.Is(err, ErrNoLog) {
@@ -37,9 +35,9 @@ func TestRecentLogReadsTheEndOfARegularFile(t *testing.T) {
 
 func TestServiceWithoutUnitOrPIDFileIsNotObservable(t *testing.T) {
 	if Observable(&Told{}) || Observable(Untouched{}) {
-		t.Error("Alive is trusted, although it always succeeds")
+		t.Error("a controller whose Alive always succeeds is observable")
 	}
 	if !Observable(&Told{spec: Spec{PIDFile: "/run/web.pid", Program: "web"}}) || !Observable(&Process{}) {
-		t.Error("Alive is not trusted, although it looks at a process")
+		t.Error("a controller that checks a process is not observable")
 	}
 }

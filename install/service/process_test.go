@@ -15,7 +15,9 @@ import (
 	"testing"
 	"time"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nstest"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 const testPort = 8881
@@ -29,9 +31,7 @@ func newTestProcess(t *testing.T, spec Spec) *Process {
 		spec.PIDFile = filepath.Join(t.TempDir(), "fake.pid")
 	}
 	s, err := newProcess(spec)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	return s
 }
 
@@ -42,18 +42,16 @@ func TestRestartStopsTheWholeTreeAndNothingElse(t *testing.T) {
 	fake := installFake(t)
 	bystander := startManually(t, "", "/usr/bin/sleep", "1000") // in the same session and process group
 	startManually(t, "", fake, "parent", fmt.Sprint(testPort))
-	eventually(t, "started by hand", func() bool { return isListening(testPort) && len(fakeProcesses(t)) == 3 && countIgnoringTerm(t) == 1 })
+	wait.For(t, time.Minute, "the manually started service runs", func() bool { return isListening(testPort) && len(fakeProcesses(t)) == 3 && countIgnoringTerm(t) == 1 })
 	before := fakeProcesses(t)
 
 	s := newTestProcess(t, Spec{Start: []string{fake, "parent", fmt.Sprint(testPort)}, Port: testPort})
 	began := time.Now()
-	if err := s.Restart(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, s.Restart(t.Context()))
 	if elapsed := time.Since(began); elapsed < termGrace || elapsed > termGrace+busyGrace {
-		t.Errorf("took %s: what ignores TERM is killed after %s", elapsed, termGrace)
+		t.Errorf("took %s, want SIGKILL after %s", elapsed, termGrace)
 	}
-	eventually(t, "listens again", func() bool { return isListening(testPort) && len(fakeProcesses(t)) == 3 })
+	wait.For(t, time.Minute, "the service listens again", func() bool { return isListening(testPort) && len(fakeProcesses(t)) == 3 })
 	for pid := range fakeProcesses(t) {
 		if _, old := before[pid]; old {
 			t.Errorf("process %d survived", pid)
@@ -74,15 +72,11 @@ func TestBusyProcessIsNotKilled(t *testing.T) {
 	}
 	fake, delivered := installFake(t), filepath.Join(t.TempDir(), "delivered")
 	s := newTestProcess(t, Spec{Start: []string{fake, "busy", delivered}})
-	if err := s.Restart(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	eventually(t, "started", func() bool { return len(fakeProcesses(t)) == 2 && countIgnoringTerm(t) == 1 })
-	if err := s.Stop(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, s.Restart(t.Context()))
+	wait.For(t, time.Minute, "the service has started", func() bool { return len(fakeProcesses(t)) == 2 && countIgnoringTerm(t) == 1 })
+	must.OK(t, s.Stop(t.Context()))
 	if _, err := os.Stat(delivered); err != nil || len(fakeProcesses(t)) > 0 {
-		t.Errorf("killed before its end: %v; left: %v", err, fakeProcesses(t))
+		t.Errorf("killed before it finished: %v; remaining: %v", err, fakeProcesses(t))
 	}
 }
 
@@ -106,17 +100,15 @@ func TestOrphanedWorkerIsFoundByItsPort(t *testing.T) {
 	}
 	fake := installFake(t)
 	parent := startManually(t, "", fake, "parent", fmt.Sprint(testPort))
-	eventually(t, "started", func() bool { return isListening(testPort) && len(fakeProcesses(t)) == 3 })
+	wait.For(t, time.Minute, "the service has started", func() bool { return isListening(testPort) && len(fakeProcesses(t)) == 3 })
 	if err := parent.Process.Kill(); err != nil { // SIGHUP has the same effect on the verifier
 		t.Fatal(err)
 	}
-	eventually(t, "parent gone", func() bool { return len(fakeProcesses(t)) == 2 })
+	wait.For(t, time.Minute, "the parent has exited", func() bool { return len(fakeProcesses(t)) == 2 })
 
 	s := newTestProcess(t, Spec{Start: []string{fake, "worker", fmt.Sprint(testPort)}, Port: testPort})
-	if err := s.Restart(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	eventually(t, "listens again", func() bool { return isListening(testPort) })
+	must.OK(t, s.Restart(t.Context()))
+	wait.For(t, time.Minute, "the service listens again", func() bool { return isListening(testPort) })
 }
 
 func TestProcessTreeIncludesSessionOfDeadLeader(t *testing.T) {
@@ -125,10 +117,8 @@ func TestProcessTreeIncludesSessionOfDeadLeader(t *testing.T) {
 	}
 	fake := installFake(t)
 	s := newTestProcess(t, Spec{Start: []string{fake, "parent", fmt.Sprint(testPort)}, Port: testPort})
-	if err := s.Restart(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	eventually(t, "started", func() bool { return isListening(testPort) && len(fakeProcesses(t)) == 3 })
+	must.OK(t, s.Restart(t.Context()))
+	wait.For(t, time.Minute, "the service has started", func() bool { return isListening(testPort) && len(fakeProcesses(t)) == 3 })
 	started, err := s.findRunning()
 	if err != nil || len(started) != 1 {
 		t.Fatalf("running: %v, %v", started, err)
@@ -137,10 +127,8 @@ func TestProcessTreeIncludesSessionOfDeadLeader(t *testing.T) {
 	if err := members.collect(started); err != nil || len(members) != 3 {
 		t.Fatalf("tree of %d, %v; want 3", len(members), err)
 	}
-	if err := syscall.Kill(started[0].pid, syscall.SIGKILL); err != nil {
-		t.Fatal(err)
-	}
-	eventually(t, "leader gone", func() bool { return len(fakeProcesses(t)) == 2 })
+	must.OK(t, syscall.Kill(started[0].pid, syscall.SIGKILL))
+	wait.For(t, time.Minute, "the session leader has exited", func() bool { return len(fakeProcesses(t)) == 2 })
 	members = processTree{}
 	if err := members.collect(started); err != nil || len(members) != 3 {
 		t.Errorf("tree of %d, %v; want leader and its session", len(members), err)
@@ -154,7 +142,7 @@ func TestStaleOrUnsafePIDFileIsIgnored(t *testing.T) {
 	fake := installFake(t)
 	sleeper := startManually(t, "", "/usr/bin/sleep", "1000")
 	fakeService := startManually(t, "", fake, "stubborn")
-	eventually(t, "started", func() bool { return len(fakeProcesses(t)) == 1 })
+	wait.For(t, time.Minute, "the service has started", func() bool { return len(fakeProcesses(t)) == 1 })
 	s := newTestProcess(t, Spec{Start: []string{fake, "worker", fmt.Sprint(testPort)}, Port: testPort})
 	for name, tamper := range map[string]func(){
 		"other program":      func() { writeTestPIDFile(t, s, sleeper.Process.Pid, 0o644) },
@@ -181,9 +169,7 @@ func TestNewProcessReportsPortConflict(t *testing.T) {
 		return
 	}
 	listener, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", testPort))
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	defer listener.Close()
 	fake := installFake(t)
 	_, err = newProcess(Spec{Root: "/", Start: []string{fake, "worker"}, Port: testPort})
@@ -201,10 +187,8 @@ func TestStartSwitchesUserAndAppendsToLog(t *testing.T) {
 	log := filepath.Join(root, "var/log/fake.log")
 	writeFile(t, log, "older line\n", 0o600)
 	s := newTestProcess(t, Spec{Root: root, Start: []string{fake, "parent", fmt.Sprint(testPort)}, User: "keylime:tss", Log: "/var/log/fake.log", PIDFile: "/run/fake.pid", Port: testPort})
-	if err := s.Restart(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	eventually(t, "listens", func() bool { return isListening(testPort) })
+	must.OK(t, s.Restart(t.Context()))
+	wait.For(t, time.Minute, "the service listens", func() bool { return isListening(testPort) })
 	text := readFile(t, log)
 	if want := "older line\nuid 4711 gid 4713 groups [4714] environment 5 part parent\n"; text != want {
 		t.Errorf("log is %q, want %q", text, want)
@@ -236,24 +220,18 @@ func TestRestoreRestartsPreviouslyRunningService(t *testing.T) {
 	fake, broken := installFake(t), filepath.Join(t.TempDir(), "broken")
 	sudo := filepath.Join(filepath.Dir(fake), "sudo")
 	copyFile(t, "/usr/bin/timeout", sudo)
-	if err := os.Chmod(sudo, 0o755|os.ModeSetuid); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.Chmod(sudo, 0o755|os.ModeSetuid))
 	startManually(t, "", sudo, "1000", fake, "worker", fmt.Sprint(testPort))
-	eventually(t, "started by hand", func() bool { return isListening(testPort) })
+	wait.For(t, time.Minute, "the manually started service runs", func() bool { return isListening(testPort) })
 	writeFile(t, broken, "", 0o600)
 	s := newTestProcess(t, Spec{Start: []string{fake, "worker", fmt.Sprint(testPort), broken}, Port: testPort})
-	if err := s.Restart(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	eventually(t, "ended", func() bool { return errors.Is(s.Alive(t.Context()), ErrNotRunning) })
+	must.OK(t, s.Restart(t.Context()))
+	wait.For(t, time.Minute, "the service has exited", func() bool { return errors.Is(s.Alive(t.Context()), ErrNotRunning) })
 	if err := s.Alive(t.Context()); !strings.Contains(err.Error(), "exit status 3") {
 		t.Errorf("got %v, want the exit status", err)
 	}
-	if err := s.Restore(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	eventually(t, "listens again", func() bool { return isListening(testPort) })
+	must.OK(t, s.Restore(t.Context()))
+	wait.For(t, time.Minute, "the service listens again", func() bool { return isListening(testPort) })
 }
 
 // Environment must list the names but not the values of the running process's variables, and must
@@ -265,15 +243,13 @@ func TestEnvironmentListsVariableNamesOfRunningProcess(t *testing.T) {
 	t.Setenv("KEYLIME_VERIFIER_CONFIG", "/srv/secret.conf")
 	fake := installFake(t)
 	startManually(t, "", fake, "worker", fmt.Sprint(testPort))
-	eventually(t, "started by hand", func() bool { return isListening(testPort) })
+	wait.For(t, time.Minute, "the manually started service runs", func() bool { return isListening(testPort) })
 	s := newTestProcess(t, Spec{Start: []string{fake, "worker", fmt.Sprint(testPort)}, Port: testPort})
 	if got := s.Environment(); !slices.Contains(got, "KEYLIME_VERIFIER_CONFIG=") || strings.Contains(fmt.Sprint(got), "secret") {
 		t.Errorf("started by hand: %v", got)
 	}
-	if err := s.Restart(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	eventually(t, "listens again", func() bool { return isListening(testPort) })
+	must.OK(t, s.Restart(t.Context()))
+	wait.For(t, time.Minute, "the service listens again", func() bool { return isListening(testPort) })
 	if got := s.Environment(); slices.Contains(got, "KEYLIME_VERIFIER_CONFIG=") {
 		t.Errorf("restarted: %v", got)
 	}
@@ -285,13 +261,9 @@ func TestRestoreStopsPreviouslyStoppedService(t *testing.T) {
 	}
 	fake := installFake(t)
 	s := newTestProcess(t, Spec{Start: []string{fake, "worker", fmt.Sprint(testPort)}, Port: testPort})
-	if err := s.Restart(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	eventually(t, "listens", func() bool { return isListening(testPort) })
-	if err := s.Restore(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, s.Restart(t.Context()))
+	wait.For(t, time.Minute, "the service listens", func() bool { return isListening(testPort) })
+	must.OK(t, s.Restore(t.Context()))
 	if remaining := fakeProcesses(t); len(remaining) > 0 || isListening(testPort) {
 		t.Errorf("left: %v", remaining)
 	}

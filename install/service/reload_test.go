@@ -15,6 +15,7 @@ import (
 
 	"funlab.casa/omen/install/account"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // writeScript writes an executable shell script and returns its path.
@@ -35,11 +36,11 @@ func TestInvalidReloadIsRejected(t *testing.T) {
 		"Keylime by a signal":  {"keylime_verifier", Reload{Signal: "HUP"}},
 		"Keylime by a command": {"keylime_verifier.service", Reload{Command: []string{"/bin/true"}}},
 		"both":                 {"nginx", Reload{Signal: "HUP", Command: []string{"/bin/true"}}},
-		"a signal that ends":   {"nginx", Reload{Signal: "TERM"}},
+		"unsupported signal":   {"nginx", Reload{Signal: "TERM"}},
 		"a number":             {"nginx", Reload{Signal: "1"}},
 		"not absolute":         {"nginx", Reload{Command: []string{"nginx", "-s", "reload"}}},
 		"not executable":       {"nginx", Reload{Command: []string{notExecutable}}},
-		"not there":            {"nginx", Reload{Command: []string{"/nonexistent"}}},
+		"missing":              {"nginx", Reload{Command: []string{"/nonexistent"}}},
 	} {
 		if err := tc.reload.check(tc.program); err == nil {
 			t.Errorf("%s is accepted", name)
@@ -59,9 +60,7 @@ func findReloadOnly(t *testing.T, spec Spec) Controller {
 	writeUsers(t, root)
 	spec.Root = root
 	controller, err := Find(t.Context(), spec)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	t.Cleanup(controller.Close)
 	return controller
 }
@@ -73,15 +72,13 @@ func TestReloadCommandRunsWithoutShellOrInheritedEnv(t *testing.T) {
 	out := filepath.Join(t.TempDir(), "out")
 	command := []string{writeScript(t, `printf '%s\n' "$#" "$1" "$(pwd)" "$BAO_TOKEN" >"$2"`), "a; rm -rf $HOME `b`", out}
 	s := findReloadOnly(t, Spec{Reload: Reload{Command: command}})
-	if err := s.Reload(t.Context(), Reload{}); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, s.Reload(t.Context(), Reload{}))
 	text, err := os.ReadFile(out)
 	if want := "2\na; rm -rf $HOME `b`\n/\n\n"; err != nil || string(text) != want {
 		t.Errorf("%q, %v", text, err)
 	}
 	if s.Name() != command[0] || s.Account().UID != 0 || s.Alive(t.Context()) != nil || s.Startable(t.Context(), nil) != nil {
-		t.Error("a command that can be run is all that is known")
+		t.Error("unexpected name, account or state of a reload-only service")
 	}
 }
 
@@ -110,16 +107,14 @@ func TestReloadSignalsProcessInPIDFile(t *testing.T) {
 	listen := filepath.Join(dir, "socket")
 	writeFile(t, config, fmt.Sprintf("daemon off; pid %s; error_log stderr; events {} http { access_log off; server { listen unix:%s; } }", pidFile, listen), 0o644)
 	command := exec.Command(nginx, "-p", dir, "-e", "stderr", "-c", config)
-	if err := command.Start(); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, command.Start())
 	master := command.Process.Pid
 	t.Cleanup(func() {
 		_ = command.Process.Signal(syscall.SIGTERM) // also stops the workers
 		_ = command.Wait()
 	})
 	workers := func() []int { return childrenOf(t, master) }
-	eventually(t, "nginx runs", func() bool {
+	wait.For(t, time.Minute, "nginx runs", func() bool {
 		_, err := os.Stat(pidFile)
 		return err == nil && len(workers()) > 0
 	})
@@ -127,12 +122,10 @@ func TestReloadSignalsProcessInPIDFile(t *testing.T) {
 
 	// Use "/" as the root, because pidFile is a real path.
 	s, err := newReloadOnly(Spec{Root: "/", Program: "nginx", PIDFile: pidFile, User: "root", Reload: Reload{Signal: "HUP"}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	must.OK(t, s.Startable(t.Context(), nil))
 	must.OK(t, s.Reload(t.Context(), Reload{}))
-	eventually(t, "new workers", func() bool {
+	wait.For(t, time.Minute, "new workers", func() bool {
 		current := workers()
 		return len(current) > 0 && current[0] != before[0]
 	})
@@ -145,16 +138,14 @@ func TestReloadSignalsProcessInPIDFile(t *testing.T) {
 	}
 	writeFile(t, pidFile, fmt.Sprint(os.Getpid()), 0o644)
 	if err := errors.Join(s.Reload(t.Context(), Reload{}), s.Alive(t.Context())); err == nil {
-		t.Error("a pid file that names somebody else is believed")
+		t.Error("a pid file that names another program was accepted")
 	}
 }
 
 func childrenOf(t *testing.T, pid int) []int {
 	t.Helper()
 	all, err := allProcesses()
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	var children []int
 	for _, p := range all {
 		if p.parent == pid && !p.isZombie() {
@@ -168,9 +159,7 @@ func childrenOf(t *testing.T, pid int) []int {
 // symlinks.
 func TestReadAs(t *testing.T) {
 	root := t.TempDir()
-	if err := os.Chmod(root, 0o755); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.Chmod(root, 0o755))
 	for name, file := range map[string]struct {
 		mode, dirMode os.FileMode
 		uid, gid      int
@@ -205,7 +194,7 @@ func TestReadAs(t *testing.T) {
 		}
 	}
 	if _, err := ReadAs(root, keylime, "/own/file", 2); err == nil {
-		t.Error("a file beyond the limit")
+		t.Error("a file larger than the limit was read")
 	}
 	if _, err := os.ReadFile(filepath.Join(root, "root's/file")); err != nil {
 		t.Errorf("this process is not root any more: %v", err)
@@ -214,9 +203,7 @@ func TestReadAs(t *testing.T) {
 
 func TestCheckExecutable(t *testing.T) {
 	root := t.TempDir()
-	if err := os.Chmod(root, 0o755); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.Chmod(root, 0o755))
 	nobody := account.Account{Name: "nobody", UID: 65534, GID: 65534}
 	for mode, wantOK := range map[os.FileMode]bool{0o755: true, 0o700: false, 0o644: false} {
 		path := filepath.Join(root, "program")
@@ -224,9 +211,7 @@ func TestCheckExecutable(t *testing.T) {
 		if err := checkExecutable(root, nobody, "/program"); wantOK != (err == nil) {
 			t.Errorf("%o: %v", mode, err)
 		}
-		if err := os.Remove(path); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, os.Remove(path))
 	}
 }
 
@@ -247,7 +232,7 @@ func TestHiddenBy(t *testing.T) {
 	}
 	bound := map[string]any{"TemporaryFileSystem": mountEntry("/etc:ro"), "BindReadOnlyPaths": [][]any{{"/srv/x", "/etc/keylime/certs", false, uint64(0)}}}
 	if got := hiddenBy(bound, key); got != "" {
-		t.Errorf("bound in, and hidden by %q", got)
+		t.Errorf("a bind-mounted path is hidden by %q", got)
 	}
 	for dir, setting := range map[string]map[string]any{"/home/x": {"ProtectHome": "tmpfs"}, "/tmp/x": {"PrivateTmp": true}} {
 		if hiddenBy(setting, dir) == "" {

@@ -10,6 +10,9 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // slowReload is a reload command that blocks until the test releases it. It counts its starts.
@@ -54,7 +57,7 @@ func (s *slowReload) runAndCancel() {
 	defer cancel()
 	go func() {
 		defer cancel()
-		eventually(s.t, "it runs", func() bool { return s.startCount() > 0 })
+		wait.For(s.t, time.Minute, "the command has started", func() bool { return s.startCount() > 0 })
 	}()
 	var unfinished *UnfinishedError
 	if err := s.run(ctx, s.root); !errors.As(err, &unfinished) || unfinished.Command != s.Command[0] || time.Since(unfinished.Since) > time.Minute {
@@ -77,10 +80,10 @@ func TestReloadCommandSurvivesCanceledWait(t *testing.T) {
 			t.Errorf("%s: got %v", lastCommand, err)
 		}
 		if err := s.Outcome(t.Context(), s.root); err != nil {
-			t.Errorf("told twice: %v", err)
+			t.Errorf("the failure was reported twice: %v", err)
 		}
 		if leftovers, err := os.ReadDir(filepath.Join(s.root, "run/omen-agent")); err != nil || len(leftovers) > 0 {
-			t.Errorf("left: %v, %v", leftovers, err)
+			t.Errorf("leftover files: %v, %v", leftovers, err)
 		}
 		if err := s.run(t.Context(), s.root); (err == nil) != (want == "") || s.startCount() != 2 {
 			t.Errorf("the next time: %v, started %d times", err, s.startCount())
@@ -95,7 +98,7 @@ func TestReloadCommandOutlivesItsParent(t *testing.T) {
 	f := s.runFile(s.root)
 	state, exists, err := f.read()
 	if err != nil || !exists || !state.Process.alive() {
-		t.Fatalf("no record of it: %+v", state)
+		t.Fatalf("no record of the run: %+v", state)
 	}
 	state.Parent.Start++ // simulate a parent that exited and whose PID was reused
 	if ended, err := state.state(t.Context()); ended || err != nil {
@@ -113,13 +116,9 @@ func TestServiceStartedByReloadCommandKeepsRunning(t *testing.T) {
 	dir := t.TempDir()
 	releaseFile, root := filepath.Join(dir, "go on"), t.TempDir()
 	reload := Reload{Command: []string{writeScript(t, `(while [ ! -e "$1" ]; do sleep 0.05; done; echo the service ends; mv "$1" "$1.seen") &`), releaseFile}}
-	if err := reload.run(t.Context(), root); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(releaseFile, nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	eventually(t, "the service runs on", func() bool { _, err := os.Stat(releaseFile + ".seen"); return err == nil })
+	must.OK(t, reload.run(t.Context(), root))
+	must.OK(t, os.WriteFile(releaseFile, nil, 0o600))
+	wait.For(t, time.Minute, "the service runs on", func() bool { _, err := os.Stat(releaseFile + ".seen"); return err == nil })
 	if output, err := os.ReadFile(reload.runFile(root).logPath()); err != nil || string(output) != "the service ends\n" {
 		t.Errorf("%q, %v", output, err)
 	}

@@ -19,10 +19,10 @@ func TestProcessIDsRequirePermanentPrivilegeDrop(t *testing.T) {
 		uid, gid    int
 		err         error
 	}{
-		"root":                {nil, 0, 0, nil},
-		"its own user":        {[]string{"--reuid=4711", "--regid=4712", "--clear-groups"}, 4711, 4712, nil},
-		"root comes back":     {[]string{"--euid=4711"}, 0, 0, errMixedIDs},
-		"the group goes back": {[]string{"--reuid=4711", "--egid=4712", "--clear-groups"}, 0, 0, errMixedIDs},
+		"root":                 {nil, 0, 0, nil},
+		"dropped permanently":  {[]string{"--reuid=4711", "--regid=4712", "--clear-groups"}, 4711, 4712, nil},
+		"can regain root":      {[]string{"--euid=4711"}, 0, 0, errMixedIDs},
+		"can regain the group": {[]string{"--reuid=4711", "--egid=4712", "--clear-groups"}, 0, 0, errMixedIDs},
 	} {
 		command := exec.Command("setpriv", append(tc.setprivArgs, "sh", "-c", "echo; read line")...)
 		out, errOut := command.StdoutPipe()

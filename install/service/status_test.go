@@ -55,7 +55,7 @@ func (statusController) Status(context.Context) (Status, error) {
 }
 
 func TestStatusWithoutUnit(t *testing.T) {
-	errQuery := errors.New("cannot be asked")
+	errQuery := errors.New("query failed")
 	for _, tc := range []struct {
 		controller Controller
 		want       Status

@@ -60,7 +60,7 @@ func TestAwaitReportsProgress(t *testing.T) {
 			t.Error(err)
 		}
 		if want := []time.Duration{TellEvery, 2 * TellEvery, 3 * TellEvery, 4 * TellEvery, 5 * TellEvery}; !slices.Equal(reported, want) {
-			t.Errorf("told after %v", reported)
+			t.Errorf("progress was reported after %v", reported)
 		}
 		if err := Await(t.Context(), c, func(context.Context) error { return nil }); err != nil {
 			t.Error(err)

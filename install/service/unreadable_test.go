@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nstest"
 )
 
@@ -23,12 +24,8 @@ func TestUnreadableRunRecordIsNotSuccess(t *testing.T) {
 	marker := filepath.Join(root, "started")
 	reload := Reload{Command: []string{"/usr/bin/touch", marker}}
 	f := reload.runFile(root)
-	if err := os.MkdirAll(filepath.Dir(f.recordPath()), 0o711); err != nil {
-		t.Fatal(err)
-	}
-	if err := f.write(runRecord{Ended: true, Failure: "exit status 1"}); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.MkdirAll(filepath.Dir(f.recordPath()), 0o711))
+	must.OK(t, f.write(runRecord{Ended: true, Failure: "exit status 1"}))
 	nstest.FailReads(t, f.recordPath())
 	for name, err := range map[string]error{
 		"Await":   reload.Await(t.Context(), root, time.Second),
@@ -49,14 +46,10 @@ func TestUnreadableProcessCountsAsAlive(t *testing.T) {
 		return
 	}
 	command := exec.CommandContext(t.Context(), "sleep", "100")
-	if err := command.Start(); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, command.Start())
 	t.Cleanup(func() { _ = command.Wait() }) // t.Context() kills the process before cleanups run
 	p, err := readProcess(command.Process.Pid)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	nstest.FailReads(t, fmt.Sprintf("/proc/%d/stat", p.pid))
 	if p.hasExited() || !(processID{PID: p.pid, Start: p.startTicks}).alive() {
 		t.Error("the process counts as ended")

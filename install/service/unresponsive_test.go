@@ -14,6 +14,8 @@ import (
 
 	"github.com/coreos/go-systemd/v22/dbus"
 	godbus "github.com/godbus/dbus/v5"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // dialUnresponsiveBus connects to an in-memory D-Bus peer that never responds to calls to systemd.
@@ -45,16 +47,14 @@ func serveUnresponsiveBus(conn net.Conn) {
 func TestConditionCheckTimesOutIfSystemdHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		bus, err := dbus.NewConnection(dialUnresponsiveBus)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 		defer bus.Close()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
 		began := time.Now()
 		failed := (&Unit{name: "web.service", bus: bus}).conditionsFail(ctx, "Conditions", []condition{{Name: "ConditionPathExists"}})
 		if elapsed := time.Since(began); failed || elapsed > 3*busTimeout {
-			t.Errorf("refused: %t, after %s", failed, elapsed)
+			t.Errorf("conditions failed: %t, after %s", failed, elapsed)
 		}
 	})
 }

@@ -30,7 +30,7 @@ func TestUnitUser(t *testing.T) {
 		}
 	}
 	if _, err := unitUser(users, map[string]any{"User": "db"}); err == nil {
-		t.Error("a user that nobody knows")
+		t.Error("an unknown user was accepted")
 	}
 }
 

@@ -16,15 +16,15 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // asNobody returns a command that runs as an unprivileged user who can enter the host's root directory.
 func (h *fakeHost) asNobody(args ...string) *exec.Cmd {
 	h.t.Helper()
 	for _, dir := range []string{h.Root, filepath.Dir(h.Root)} {
-		if err := os.Chmod(dir, 0o755); err != nil {
-			h.t.Fatal(err)
-		}
+		must.OK(h.t, os.Chmod(dir, 0o755))
 	}
 	command := exec.CommandContext(h.t.Context(), args[0], args[1:]...)
 	command.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 65534, Gid: 65534}}
@@ -38,9 +38,7 @@ func (h *fakeHost) whileUpdating(root *x509.Certificate, during func()) {
 		during()
 		return nil
 	}}
-	if err := store.Keep(h.t.Context(), []*x509.Certificate{root}, h); err != nil {
-		h.t.Fatal(err)
-	}
+	must.OK(h.t, store.Keep(h.t.Context(), []*x509.Certificate{root}, h))
 }
 
 func TestLocalUserCannotBlockRootRemoval(t *testing.T) {
@@ -48,21 +46,15 @@ func TestLocalUserCannotBlockRootRemoval(t *testing.T) {
 	h.checkSync(updateCommand, newRoot(t))
 	user := h.asNobody("flock", "--no-fork", h.path(localCADir), "sh", "-c", "echo; exec sleep 100")
 	output, err := user.StdoutPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := user.Start(); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
+	must.OK(t, user.Start())
 	t.Cleanup(func() { _ = user.Wait() }) // t.Context() kills the process before cleanups run
 	if _, err := bufio.NewReader(output).ReadString('\n'); err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
-	if err := h.Keep(ctx, nil, h); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, h.Keep(ctx, nil, h))
 	if remaining, err := h.Roots(); err != nil || len(remaining) > 0 {
 		t.Errorf("%d roots are left: %v", len(remaining), err)
 	}

@@ -65,9 +65,7 @@ func (h *fakeHost) checkSync(wantCommands string, roots ...*x509.Certificate) {
 func newRoot(t *testing.T) *x509.Certificate {
 	t.Helper()
 	roots, err := keypair.ParseCertificates(testca.NewSmall(t, "Root").RootPEM)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	return roots[0]
 }
 
@@ -83,13 +81,13 @@ func TestSyncOnEachDistribution(t *testing.T) {
 		dir, command, removalSuffix, bundle string
 		extraFiles                          []string
 	}{
-		"Debian":                           {localCADir, updateCommand, " --fresh", "/etc/ssl/certs/ca-certificates.crt", nil},
-		"Debian with Java":                 {localCADir, updateCommand, " --fresh" + java, "/etc/ssl/certs/ca-certificates.crt", []string{javaHook}},
-		"Debian with a folder of Fedora's": {localCADir, updateCommand, " --fresh", "/etc/ssl/certs/ca-certificates.crt", []string{"/etc/pki/ca-trust/source/anchors/a.crt"}},
-		"Alpine":                           {localCADir, updateCommand, "", "/etc/ssl/certs/ca-certificates.crt", []string{"/etc/alpine-release"}},
-		"Fedora":                           {"/etc/pki/ca-trust/source/anchors", "/usr/bin/update-ca-trust", "", "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem", []string{localCADir + "/a.crt"}},
-		"Arch":                             {"/etc/ca-certificates/trust-source/anchors", "/usr/bin/update-ca-trust", "", "/etc/ca-certificates/extracted/tls-ca-bundle.pem", []string{localCADir + "/a.crt"}},
-		"openSUSE":                         {"/etc/pki/trust/anchors", updateCommand, "", "/var/lib/ca-certificates/ca-bundle.pem", []string{localCADir + "/a.crt"}},
+		"Debian":                         {localCADir, updateCommand, " --fresh", "/etc/ssl/certs/ca-certificates.crt", nil},
+		"Debian with Java":               {localCADir, updateCommand, " --fresh" + java, "/etc/ssl/certs/ca-certificates.crt", []string{javaHook}},
+		"Debian with Fedora's directory": {localCADir, updateCommand, " --fresh", "/etc/ssl/certs/ca-certificates.crt", []string{"/etc/pki/ca-trust/source/anchors/a.crt"}},
+		"Alpine":                         {localCADir, updateCommand, "", "/etc/ssl/certs/ca-certificates.crt", []string{"/etc/alpine-release"}},
+		"Fedora":                         {"/etc/pki/ca-trust/source/anchors", "/usr/bin/update-ca-trust", "", "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem", []string{localCADir + "/a.crt"}},
+		"Arch":                           {"/etc/ca-certificates/trust-source/anchors", "/usr/bin/update-ca-trust", "", "/etc/ca-certificates/extracted/tls-ca-bundle.pem", []string{localCADir + "/a.crt"}},
+		"openSUSE":                       {"/etc/pki/trust/anchors", updateCommand, "", "/var/lib/ca-certificates/ca-bundle.pem", []string{localCADir + "/a.crt"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			operatorFile := tc.dir + "/omen-root.crt"
@@ -137,9 +135,7 @@ func TestSyncHandlesExternalChanges(t *testing.T) {
 	h.checkSync(updateCommand, root)
 	h.pending = []string{"a.crt", "../a.crt"}
 	h.checkSync("", root)
-	if err := os.Remove(h.path(updateCommand)); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.Remove(h.path(updateCommand)))
 	if err := h.Keep(t.Context(), []*x509.Certificate{root}, h); !strings.Contains(errhint.Of(err), "ca-certificates") {
 		t.Errorf("without the package: %v", err)
 	}

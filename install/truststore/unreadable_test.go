@@ -7,6 +7,8 @@ import (
 	"os"
 	"syscall"
 	"testing"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 func TestRootsReportsUnreadableFile(t *testing.T) {
@@ -23,9 +25,7 @@ func TestRootsReportsUnreadableFile(t *testing.T) {
 
 func TestSyncKeepsJournalIfStoreCannotBeExamined(t *testing.T) {
 	h := newFakeHost(t, "/usr/local/share/other", updateCommand)
-	if err := os.Symlink(h.path(localCADir), h.path(localCADir)); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.Symlink(h.path(localCADir), h.path(localCADir)))
 	h.pending = []string{fileName(newRoot(t))}
 	if err := h.Keep(t.Context(), nil, h); !errors.Is(err, syscall.ELOOP) || len(h.pending) == 0 {
 		t.Errorf("Keep: %v, pending %v", err, h.pending)

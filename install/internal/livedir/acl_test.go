@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // aclUID is the user that the operator allows to read a key through an ACL.
@@ -25,7 +27,7 @@ func (fx *fixture) grantRead(name string) {
 		text = binary.LittleEndian.AppendUint16(text, uint16(e[1]))
 		text = binary.LittleEndian.AppendUint32(text, e[2])
 	}
-	fx.must(unix.Setxattr(filepath.Join(fx.path, name), aclXattr, text, 0))
+	must.OK(fx.T, unix.Setxattr(filepath.Join(fx.path, name), aclXattr, text, 0))
 }
 
 // canRead reports whether a user can read the named file.
@@ -57,24 +59,24 @@ func TestBaseModeRemovesACLMask(t *testing.T) {
 func TestReplacedKeyInheritsACL(t *testing.T) {
 	fx := newFixture(t)
 	for dir := fx.path; dir != os.TempDir(); dir = filepath.Dir(dir) {
-		fx.must(os.Chmod(dir, 0o755))
+		must.OK(t, os.Chmod(dir, 0o755))
 	}
 	install := func(text string, mode uint32) File {
 		next := testFile("web.key", text)
 		next.Mode = mode
-		fx.must(fx.dir.Stage([]File{next}, nil))
-		fx.must(fx.dir.Turn([]File{next}, nil))
-		fx.must(fx.dir.Clear())
+		must.OK(t, fx.dir.Stage([]File{next}, nil))
+		must.OK(t, fx.dir.Turn([]File{next}, nil))
+		must.OK(t, fx.dir.Clear())
 		return next
 	}
 	key := install("1", 0o600)
 	if fx.canRead(aclUID, "web.key") {
-		t.Fatal("a key is open")
+		t.Fatal("the key is readable without an ACL")
 	}
 	fx.grantRead("web.key")
 	for _, mode := range []uint32{0o600, 0o640, 0o600} {
 		if fx.dir.Differs(key) != Same {
-			t.Error("what people gave is taken for damage")
+			t.Error("the operator's ACL is reported as damage")
 		}
 		key = install("2", mode)
 		if !fx.canRead(aclUID, "web.key") || fx.canRead(aclUID+1, "web.key") {
@@ -83,6 +85,6 @@ func TestReplacedKeyInheritsACL(t *testing.T) {
 	}
 	key.Mode = 0o644
 	if fx.dir.Differs(key) != Reowned {
-		t.Error("another mode is not seen")
+		t.Error("a changed mode was not detected")
 	}
 }

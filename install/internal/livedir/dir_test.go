@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/util/safefs"
 )
 
@@ -29,17 +30,10 @@ func newFixture(t *testing.T) *fixture {
 	root := t.TempDir()
 	dir, err := Make(root, "/etc/web/omen")
 	fx := &fixture{t, filepath.Join(root, "etc/web/omen"), dir}
-	fx.must(err)
+	must.OK(t, err)
 	t.Cleanup(func() { dir.Close() })
-	fx.must(os.WriteFile(filepath.Join(fx.path, "notes.txt"), []byte("people's"), 0o640))
+	must.OK(t, os.WriteFile(filepath.Join(fx.path, "notes.txt"), []byte("notes"), 0o640))
 	return fx
-}
-
-func (fx *fixture) must(err error) {
-	fx.Helper()
-	if err != nil {
-		fx.Fatal(err)
-	}
 }
 
 func testFile(name, text string) File {
@@ -51,7 +45,7 @@ func testFile(name, text string) File {
 func (fx *fixture) contents() string {
 	fx.Helper()
 	entries, err := os.ReadDir(fx.path)
-	fx.must(err)
+	must.OK(fx.T, err)
 	var listing []string
 	for _, entry := range entries {
 		if entry.Name() == NextName {
@@ -63,7 +57,7 @@ func (fx *fixture) contents() string {
 			content, err = os.ReadFile(filepath.Join(fx.path, entry.Name()))
 			text = string(content)
 		}
-		fx.must(err)
+		must.OK(fx.T, err)
 		listing = append(listing, entry.Name()+"="+text)
 	}
 	return strings.Join(listing, " ")
@@ -72,14 +66,14 @@ func (fx *fixture) contents() string {
 func (fx *fixture) checkContents(want string) {
 	fx.Helper()
 	if got := fx.contents(); got != want {
-		fx.Errorf("the folder has %s, not %s", got, want)
+		fx.Errorf("directory contains %s, want %s", got, want)
 	}
 }
 
 func (fx *fixture) inode(name string) uint64 {
 	fx.Helper()
 	var stat unix.Stat_t
-	fx.must(unix.Lstat(filepath.Join(fx.path, name), &stat))
+	must.OK(fx.T, unix.Lstat(filepath.Join(fx.path, name), &stat))
 	return stat.Ino
 }
 
@@ -88,37 +82,37 @@ func TestSwitchAndRollback(t *testing.T) {
 	fx := newFixture(t)
 	key := File{File: safefs.File{Name: "web.key"}, Link: "/run/keys/1"}
 	first := []File{testFile("old.pem", "0"), key, testFile("web.crt", "1")}
-	fx.must(fx.dir.Stage(first, nil))
-	fx.checkContents("notes.txt=people's")
-	fx.must(fx.dir.Turn(first, nil))
-	fx.must(fx.dir.Clear())
-	fx.checkContents("notes.txt=people's old.pem=0 web.crt=1 web.key=/run/keys/1")
+	must.OK(t, fx.dir.Stage(first, nil))
+	fx.checkContents("notes.txt=notes")
+	must.OK(t, fx.dir.Turn(first, nil))
+	must.OK(t, fx.dir.Clear())
+	fx.checkContents("notes.txt=notes old.pem=0 web.crt=1 web.key=/run/keys/1")
 	oldInode := fx.inode("web.crt")
 
 	key.Link = "/run/keys/2"
 	next := []File{testFile("both.pem", "2"), key, testFile("web.crt", "2")}
-	fx.must(fx.dir.Stage(next, []string{"old.pem"}))
-	fx.must(fx.dir.Turn(next, []string{"old.pem"}))
-	fx.checkContents("both.pem=2 notes.txt=people's web.crt=2 web.key=/run/keys/2")
+	must.OK(t, fx.dir.Stage(next, []string{"old.pem"}))
+	must.OK(t, fx.dir.Turn(next, []string{"old.pem"}))
+	fx.checkContents("both.pem=2 notes.txt=notes web.crt=2 web.key=/run/keys/2")
 	if !fx.dir.Holds(next, []string{"old.pem"}) || fx.dir.Holds(first, nil) {
-		t.Error("it does not know what it holds")
+		t.Error("wrong comparison result after the switch")
 	}
 	for range 2 { // Rollback must be idempotent
-		fx.must(fx.dir.Back())
-		fx.checkContents("notes.txt=people's old.pem=0 web.crt=1 web.key=/run/keys/1")
+		must.OK(t, fx.dir.Back())
+		fx.checkContents("notes.txt=notes old.pem=0 web.crt=1 web.key=/run/keys/1")
 	}
 	if fx.inode("web.crt") != oldInode {
-		t.Error("another file is back")
+		t.Error("the restored file has a different inode")
 	}
 	if !fx.dir.Holds(first, []string{"both.pem"}) {
-		t.Error("it does not know the files that are back")
+		t.Error("wrong comparison result after the rollback")
 	}
-	fx.must(fx.dir.Clear())
+	must.OK(t, fx.dir.Clear())
 	if entries, err := os.ReadDir(fx.path); err != nil || len(entries) != 4 {
-		t.Errorf("left: %v, %v", entries, err)
+		t.Errorf("leftover files: %v, %v", entries, err)
 	}
 	if err := fx.dir.Back(); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("back without a stage: %v", err)
+		t.Errorf("rollback without a staging directory: %v", err)
 	}
 }
 
@@ -129,12 +123,12 @@ func TestRollbackAfterInterruptedSwitch(t *testing.T) {
 	for switched := range len(next) + 1 {
 		t.Run(fmt.Sprint(switched), func(t *testing.T) {
 			fx := newFixture(t)
-			fx.must(fx.dir.Stage(before, nil))
-			fx.must(fx.dir.Turn(before, nil))
-			fx.must(fx.dir.Stage(next, []string{"c"}))
-			fx.must(fx.dir.Turn(next[:switched], nil))
-			fx.must(fx.dir.Back())
-			fx.checkContents("a=1 b=1 c=1 notes.txt=people's")
+			must.OK(t, fx.dir.Stage(before, nil))
+			must.OK(t, fx.dir.Turn(before, nil))
+			must.OK(t, fx.dir.Stage(next, []string{"c"}))
+			must.OK(t, fx.dir.Turn(next[:switched], nil))
+			must.OK(t, fx.dir.Back())
+			fx.checkContents("a=1 b=1 c=1 notes.txt=notes")
 		})
 	}
 }
@@ -143,35 +137,35 @@ func TestRollbackAfterInterruptedSwitch(t *testing.T) {
 func TestRollbackKeepsFileIfBackupIsMissing(t *testing.T) {
 	fx := newFixture(t)
 	first := []File{testFile("a", "1"), testFile("b", "1")}
-	fx.must(fx.dir.Stage(first, nil))
-	fx.must(fx.dir.Turn(first, nil))
-	fx.must(fx.dir.Clear())
+	must.OK(t, fx.dir.Stage(first, nil))
+	must.OK(t, fx.dir.Turn(first, nil))
+	must.OK(t, fx.dir.Clear())
 	next := []File{testFile("a", "2"), testFile("b", "2")}
-	fx.must(fx.dir.Stage(next, nil))
-	fx.must(fx.dir.Turn(next, nil))
-	fx.must(os.Remove(filepath.Join(fx.path, NextName, backupPrefix+"a")))
-	fx.must(fx.dir.Back())
-	fx.checkContents("a=2 b=1 notes.txt=people's")
+	must.OK(t, fx.dir.Stage(next, nil))
+	must.OK(t, fx.dir.Turn(next, nil))
+	must.OK(t, os.Remove(filepath.Join(fx.path, NextName, backupPrefix+"a")))
+	must.OK(t, fx.dir.Back())
+	fx.checkContents("a=2 b=1 notes.txt=notes")
 }
 
 // An entry that could not be restored must be rejected, so that it is never replaced.
 func TestReadExistingRejectsUnrestorableFiles(t *testing.T) {
 	for name, create := range map[string]func(path string) error{
-		"a link":    func(path string) error { return os.Symlink("/etc/shadow", path) },
-		"a folder":  func(path string) error { return os.Mkdir(path, 0o755) },
-		"two names": func(path string) error { return os.Link(filepath.Join(filepath.Dir(path), "notes.txt"), path) },
+		"symlink":   func(path string) error { return os.Symlink("/etc/shadow", path) },
+		"directory": func(path string) error { return os.Mkdir(path, 0o755) },
+		"hard link": func(path string) error { return os.Link(filepath.Join(filepath.Dir(path), "notes.txt"), path) },
 		"too large": func(path string) error { return os.WriteFile(path, make([]byte, 101), 0o600) },
 		"a pipe":    func(path string) error { return unix.Mkfifo(path, 0o600) },
 	} {
 		fx := newFixture(t)
-		fx.must(create(filepath.Join(fx.path, "web.crt")))
+		must.OK(t, create(filepath.Join(fx.path, "web.crt")))
 		if files, err := fx.dir.Found([]string{"web.crt"}, 100); !errors.Is(err, ErrOccupied) {
 			t.Errorf("%s: %v, %v", name, files, err)
 		}
 	}
 	fx := newFixture(t)
 	files, err := fx.dir.Found([]string{"notes.txt", "web.crt"}, 100)
-	if err != nil || len(files) != 1 || string(files[0].Content) != "people's" || files[0].Mode != 0o640 {
+	if err != nil || len(files) != 1 || string(files[0].Content) != "notes" || files[0].Mode != 0o640 {
 		t.Errorf("%+v, %v", files, err)
 	}
 }
@@ -181,12 +175,12 @@ func TestReadExistingRejectsUnrestorableFiles(t *testing.T) {
 func TestCompareAndFixOwnership(t *testing.T) {
 	fx := newFixture(t)
 	files := []File{testFile("a", "1"), testFile("b", "1"), testFile("c", "1"), {File: safefs.File{Name: "k"}, Link: "/run/k"}}
-	fx.must(fx.dir.Stage(files, nil))
-	fx.must(fx.dir.Turn(files, nil))
-	fx.must(fx.dir.Clear())
-	fx.must(os.Remove(filepath.Join(fx.path, "a")))
-	fx.must(os.WriteFile(filepath.Join(fx.path, "b"), []byte("11"), 0o600))
-	fx.must(os.Chmod(filepath.Join(fx.path, "c"), 0o644))
+	must.OK(t, fx.dir.Stage(files, nil))
+	must.OK(t, fx.dir.Turn(files, nil))
+	must.OK(t, fx.dir.Clear())
+	must.OK(t, os.Remove(filepath.Join(fx.path, "a")))
+	must.OK(t, os.WriteFile(filepath.Join(fx.path, "b"), []byte("11"), 0o600))
+	must.OK(t, os.Chmod(filepath.Join(fx.path, "c"), 0o644))
 	var got []Difference
 	for _, f := range files {
 		got = append(got, fx.dir.Differs(f))
@@ -194,36 +188,32 @@ func TestCompareAndFixOwnership(t *testing.T) {
 	if want := []Difference{Missing, Changed, Reowned, Same}; !slices.Equal(got, want) {
 		t.Errorf("%v", got)
 	}
-	fx.must(fx.dir.Mend(files[2]))
+	must.OK(t, fx.dir.Mend(files[2]))
 	if fx.dir.Differs(files[2]) != Same {
-		t.Error("not mended")
+		t.Error("the mode was not repaired")
 	}
 }
 
 // Rollback must not use a staging directory that other users can write to.
 func TestRollbackRejectsForeignStagingDir(t *testing.T) {
 	fx := newFixture(t)
-	fx.must(os.Mkdir(filepath.Join(fx.path, NextName), 0o777))
-	fx.must(os.Chmod(filepath.Join(fx.path, NextName), 0o777))
-	fx.must(os.WriteFile(filepath.Join(fx.path, NextName, "old.notes.txt"), []byte("theirs"), 0o600))
+	must.OK(t, os.Mkdir(filepath.Join(fx.path, NextName), 0o777))
+	must.OK(t, os.Chmod(filepath.Join(fx.path, NextName), 0o777))
+	must.OK(t, os.WriteFile(filepath.Join(fx.path, NextName, "old.notes.txt"), []byte("theirs"), 0o600))
 	if err := fx.dir.Back(); err == nil {
-		t.Error("went back to what somebody else had put there")
+		t.Error("rolled back to files from an untrusted staging directory")
 	}
-	fx.checkContents("notes.txt=people's")
-	fx.must(fx.dir.Stage(nil, nil)) // Stage removes and recreates the staging directory
-	fx.must(fx.dir.Clear())
+	fx.checkContents("notes.txt=notes")
+	must.OK(t, fx.dir.Stage(nil, nil)) // Stage removes and recreates the staging directory
+	must.OK(t, fx.dir.Clear())
 }
 
 // A temporary directory left by an interrupted Make must not lock services out.
 func TestMakeRecoversFromInterruptedMake(t *testing.T) {
 	root := t.TempDir()
-	if err := os.Mkdir(root+"/.way.omen-made", 0o700); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.Mkdir(root+"/.way.omen-made", 0o700))
 	dir, err := Make(root, "/way/folder")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	defer dir.Close()
 	for _, name := range []string{"/way", "/way/folder"} {
 		if info, err := os.Stat(root + name); err != nil || info.Mode().Perm() != dirMode {
@@ -231,6 +221,6 @@ func TestMakeRecoversFromInterruptedMake(t *testing.T) {
 		}
 	}
 	if entries, err := os.ReadDir(root); err != nil || len(entries) != 1 {
-		t.Errorf("left: %v, %v", entries, err)
+		t.Errorf("leftover files: %v, %v", entries, err)
 	}
 }

@@ -45,6 +45,6 @@ func TestStageExplainsUnsupportedChown(t *testing.T) {
 		t.Errorf("%v, hint %q", err, errhint.Of(err))
 	}
 	if entries, err := os.ReadDir(fx.path); err != nil || len(entries) != 1 {
-		t.Errorf("left: %v, %v", entries, err)
+		t.Errorf("leftover files: %v, %v", entries, err)
 	}
 }
