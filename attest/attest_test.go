@@ -33,7 +33,7 @@ func wantRule(t *testing.T, err error, want Rule) {
 	}
 }
 
-func testAK(t *testing.T) *AK {
+func newTestAK(t *testing.T) *AK {
 	t.Helper()
 	k, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -51,13 +51,13 @@ func testAK(t *testing.T) *AK {
 }
 
 func TestParseAK(t *testing.T) {
-	good := testAK(t).Public()
-	back, err := ParseAK(good)
+	valid := newTestAK(t).Public()
+	parsed, err := ParseAK(valid)
 	wantRule(t, err, "")
-	if !bytes.Equal(back.Public(), good) {
+	if !bytes.Equal(parsed.Public(), valid) {
 		t.Fatal("public area changed on the way")
 	}
-	for name, bend := range map[string]func([]byte) []byte{
+	for name, mutate := range map[string]func([]byte) []byte{
 		"empty":              func([]byte) []byte { return nil },
 		"trailing byte":      func(b []byte) []byte { return append(b, 0) },
 		"cut":                func(b []byte) []byte { return b[:len(b)-1] },
@@ -73,7 +73,7 @@ func TestParseAK(t *testing.T) {
 		"a client-sent Name": func(b []byte) []byte { return append([]byte{0, 0x0b}, b...) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			_, err := ParseAK(bend(bytes.Clone(good)))
+			_, err := ParseAK(mutate(bytes.Clone(valid)))
 			wantRule(t, err, RuleAKShape)
 		})
 	}
@@ -82,7 +82,7 @@ func TestParseAK(t *testing.T) {
 // The Name must be the one that TPM 2.0 Part 1 defines over what go-tpm makes of
 // the template, not merely one that we agree about with ourselves.
 func TestAKNameMatchesGoTPM(t *testing.T) {
-	ak := testAK(t)
+	ak := newTestAK(t)
 	public, err := tpm2.Unmarshal[tpm2.TPMTPublic](ak.Public())
 	if err != nil {
 		t.Fatal(err)
@@ -96,23 +96,23 @@ func TestAKNameMatchesGoTPM(t *testing.T) {
 	}
 }
 
-func TestEKPolicyB384IsTheOrOfItsBranches(t *testing.T) {
-	or := sha512.New384()
-	or.Write(make([]byte, sha512.Size384))
-	or.Write(binary.BigEndian.AppendUint32(nil, uint32(tpm2.TPMCCPolicyOR)))
-	or.Write(EKPolicyA384)
-	or.Write(EKPolicyC384)
-	if got := or.Sum(nil); !bytes.Equal(got, ekPolicyB384) {
+func TestEKPolicyB384IsPolicyOROfBothBranches(t *testing.T) {
+	h := sha512.New384()
+	h.Write(make([]byte, sha512.Size384))
+	h.Write(binary.BigEndian.AppendUint32(nil, uint32(tpm2.TPMCCPolicyOR)))
+	h.Write(EKPolicyA384)
+	h.Write(EKPolicyC384)
+	if got := h.Sum(nil); !bytes.Equal(got, ekPolicyB384) {
 		t.Fatalf("PolicyOR of A and C is %x", got)
 	}
 }
 
-func TestEKPublicRefusesWeakKeys(t *testing.T) {
+func TestEKPublicRejectsWeakKeys(t *testing.T) {
 	weak, err := rsa.GenerateKey(rand.Reader, 1024)
 	if err != nil {
 		t.Fatal(err)
 	}
-	good, err := rsa.GenerateKey(rand.Reader, 2048)
+	valid, err := rsa.GenerateKey(rand.Reader, 2048)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -122,7 +122,7 @@ func TestEKPublicRefusesWeakKeys(t *testing.T) {
 	}
 	_, err = EKPublic(&weak.PublicKey)
 	wantRule(t, err, RuleEKWeak)
-	_, err = EKPublic(&rsa.PublicKey{N: good.N, E: 3})
+	_, err = EKPublic(&rsa.PublicKey{N: valid.N, E: 3})
 	wantRule(t, err, RuleEKWeak)
 	_, err = EKPublic(&rsa.PublicKey{})
 	wantRule(t, err, RuleEKWeak)
@@ -130,13 +130,13 @@ func TestEKPublicRefusesWeakKeys(t *testing.T) {
 	wantRule(t, err, RuleEKWeak)
 	_, err = EKPublic(nil)
 	wantRule(t, err, RuleEKWeak)
-	id, err := NewTPMID(&good.PublicKey)
+	id, err := NewTPMID(&valid.PublicKey)
 	wantRule(t, err, "")
 	wantRule(t, id.Check(), "")
 	wantRule(t, TPMID(strings.ToUpper(string(id))).Check(), RuleSyntax)
 }
 
-func goodLogin() LoginRequest {
+func validLoginRequest() LoginRequest {
 	return LoginRequest{
 		V: 1, Role: "keylime", Challenge: []byte{1}, Audience: "https://spire.funlab.casa:8200||auth/tpm",
 		Quote: []byte{1}, Signature: []byte{1}, EventLogHash: make([]byte, 32),
@@ -145,10 +145,10 @@ func goodLogin() LoginRequest {
 }
 
 func TestDecodeLoginRequest(t *testing.T) {
-	for _, row := range []struct {
-		name string
-		bend func(*LoginRequest)
-		want Rule
+	for _, tc := range []struct {
+		name   string
+		mutate func(*LoginRequest)
+		want   Rule
 	}{
 		{"good", func(*LoginRequest) {}, ""},
 		{"no keys", func(m *LoginRequest) { m.Keys = nil }, ""},
@@ -169,25 +169,25 @@ func TestDecodeLoginRequest(t *testing.T) {
 		{"empty key", func(m *LoginRequest) { m.Keys = [][]byte{{}} }, RuleSyntax},
 		{"17 keys", func(m *LoginRequest) { m.Keys = make([][]byte, 17) }, RuleSize},
 	} {
-		t.Run(row.name, func(t *testing.T) {
-			m := goodLogin()
-			row.bend(&m)
+		t.Run(tc.name, func(t *testing.T) {
+			m := validLoginRequest()
+			tc.mutate(&m)
 			b, err := json.Marshal(m)
 			if err != nil {
 				t.Fatal(err)
 			}
 			_, err = DecodeLoginRequest(b)
-			wantRule(t, err, row.want)
+			wantRule(t, err, tc.want)
 		})
 	}
 }
 
-func TestDecodeRefusesWhatIsNotTheMessage(t *testing.T) {
-	b, err := json.Marshal(goodLogin())
+func TestDecodeLoginRequestRejectsMalformedJSON(t *testing.T) {
+	b, err := json.Marshal(validLoginRequest())
 	if err != nil {
 		t.Fatal(err)
 	}
-	for name, row := range map[string]struct {
+	for name, tc := range map[string]struct {
 		body string
 		want Rule
 	}{
@@ -199,18 +199,18 @@ func TestDecodeRefusesWhatIsNotTheMessage(t *testing.T) {
 		"too large":     {strings.Repeat(" ", MaxLoginRequest) + string(b), RuleSize},
 	} {
 		t.Run(name, func(t *testing.T) {
-			_, err := DecodeLoginRequest([]byte(row.body))
-			wantRule(t, err, row.want)
+			_, err := DecodeLoginRequest([]byte(tc.body))
+			wantRule(t, err, tc.want)
 		})
 	}
 }
 
 func TestChallengeRequestCheck(t *testing.T) {
-	good := ChallengeRequest{V: 1, Role: "keylime", EKCertificate: []byte{1}, AKPublic: []byte{1}}
-	wantRule(t, good.Check(), "")
-	for _, row := range []struct {
-		bend func(*ChallengeRequest)
-		want Rule
+	valid := ChallengeRequest{V: 1, Role: "keylime", EKCertificate: []byte{1}, AKPublic: []byte{1}}
+	wantRule(t, valid.Check(), "")
+	for _, tc := range []struct {
+		mutate func(*ChallengeRequest)
+		want   Rule
 	}{
 		{func(m *ChallengeRequest) { m.V = 0 }, RuleSyntax},
 		{func(m *ChallengeRequest) { m.EKCertificate = nil }, RuleSyntax},
@@ -219,17 +219,17 @@ func TestChallengeRequestCheck(t *testing.T) {
 		{func(m *ChallengeRequest) { m.Intermediates = make([][]byte, MaxIntermediates+1) }, RuleSize},
 		{func(m *ChallengeRequest) { m.Intermediates = [][]byte{nil} }, RuleSyntax},
 	} {
-		m := good
-		row.bend(&m)
-		wantRule(t, m.Check(), row.want)
+		m := valid
+		tc.mutate(&m)
+		wantRule(t, m.Check(), tc.want)
 	}
 }
 
-func TestChallengeHasExactlyThePartsOfItsKind(t *testing.T) {
+func TestChallengeCheckRequiresFieldsMatchingKind(t *testing.T) {
 	selection := Selection{Bank: "sha256", PCRs: []int{7}}
 	credential := &Credential{Blob: []byte{1}, Secret: []byte{1}}
 	nonce := make([]byte, SecretSize)
-	for _, row := range []struct {
+	for _, tc := range []struct {
 		c    Challenge
 		want Rule
 	}{
@@ -242,13 +242,13 @@ func TestChallengeHasExactlyThePartsOfItsKind(t *testing.T) {
 		{Challenge{Kind: "other", Nonce: nonce}, RuleSyntax},
 		{Challenge{Kind: KindActivate, Credential: &Credential{Blob: make([]byte, 257), Secret: []byte{1}}}, RuleSize},
 	} {
-		row.c.Challenge, row.c.PCRSelection = []byte{1}, selection
-		wantRule(t, row.c.Check(), row.want)
+		tc.c.Challenge, tc.c.PCRSelection = []byte{1}, selection
+		wantRule(t, tc.c.Check(), tc.want)
 	}
 }
 
-func TestSelection(t *testing.T) {
-	for _, row := range []struct {
+func TestSelectionCheckAndBitmap(t *testing.T) {
+	for _, tc := range []struct {
 		s    Selection
 		want Rule
 	}{
@@ -261,7 +261,7 @@ func TestSelection(t *testing.T) {
 		{Selection{"sha256", []int{-1}}, RulePCRSelection},
 		{Selection{"sha256", []int{24}}, RulePCRSelection},
 	} {
-		wantRule(t, row.s.Check(), row.want)
+		wantRule(t, tc.s.Check(), tc.want)
 	}
 	if got := (Selection{"sha256", []int{0, 7, 8, 23}}).Bitmap(); got != [3]byte{0x81, 0x01, 0x80} {
 		t.Fatalf("bitmap %x", got)
@@ -269,7 +269,7 @@ func TestSelection(t *testing.T) {
 }
 
 func TestAudience(t *testing.T) {
-	for _, row := range []struct{ address, namespace, mount, want string }{
+	for _, tc := range []struct{ address, namespace, mount, want string }{
 		{"https://spire.funlab.casa:8200", "", "auth/tpm", "https://spire.funlab.casa:8200||auth/tpm"},
 		{"HTTPS://Spire.Funlab.Casa:8200/", "/", "/auth/tpm/", "https://spire.funlab.casa:8200||auth/tpm"},
 		{"https://spire", "Team/A", "auth/TPM", "https://spire:443|Team/A/|auth/TPM"},
@@ -283,9 +283,9 @@ func TestAudience(t *testing.T) {
 		{"https://spire:8200", "", "auth/t|pm", ""},
 		{"https://spire:8200", "", "pki", ""},
 	} {
-		got, err := Audience(row.address, row.namespace, row.mount)
-		if got != row.want || (err != nil) != (row.want == "") {
-			t.Errorf("%v: got %q, %v", row, got, err)
+		got, err := Audience(tc.address, tc.namespace, tc.mount)
+		if got != tc.want || (err != nil) != (tc.want == "") {
+			t.Errorf("%v: got %q, %v", tc, got, err)
 		}
 	}
 }
@@ -293,9 +293,9 @@ func TestAudience(t *testing.T) {
 // Every part of the binding must move the hash, and no part may stand in for its
 // neighbour.
 func TestQuoteBindingCoversEveryPart(t *testing.T) {
-	good := Binding{Kind: KindKnown, Secret: []byte{1}, Audience: "a", Keys: [][]byte{{1}, {2}}}
-	seen := map[[32]byte]string{QuoteBinding(good): "good"}
-	for name, bend := range map[string]func(*Binding){
+	valid := Binding{Kind: KindKnown, Secret: []byte{1}, Audience: "a", Keys: [][]byte{{1}, {2}}}
+	seen := map[[32]byte]string{QuoteBinding(valid): "good"}
+	for name, mutate := range map[string]func(*Binding){
 		"kind":           func(b *Binding) { b.Kind = KindActivate },
 		"secret":         func(b *Binding) { b.Secret = []byte{2} },
 		"audience":       func(b *Binding) { b.Audience = "b" },
@@ -304,17 +304,17 @@ func TestQuoteBindingCoversEveryPart(t *testing.T) {
 		"no keys":        func(b *Binding) { b.Keys = nil },
 		"event log hash": func(b *Binding) { b.EventLogHash[0] = 1 },
 	} {
-		b := good
-		bend(&b)
+		b := valid
+		mutate(&b)
 		h := QuoteBinding(b)
-		if other, dup := seen[h]; dup {
-			t.Errorf("%s hashes like %s", name, other)
+		if previous, dup := seen[h]; dup {
+			t.Errorf("%s hashes like %s", name, previous)
 		}
 		seen[h] = name
 	}
 }
 
-func TestRules(t *testing.T) {
+func TestRuleMethodsAndRefusalText(t *testing.T) {
 	if Rule("made-up").Known() || !RuleBootPolicy.Known() {
 		t.Error("Known")
 	}

@@ -41,12 +41,12 @@ func Audience(address, namespace, mount string) (string, error) {
 		return "", errors.New("mount must have the form auth/<path>")
 	}
 	host := net.JoinHostPort(strings.ToLower(u.Hostname()), port)
-	return "https://" + host + "|" + escaped(namespace) + "|" + mount, nil
+	return "https://" + host + "|" + escapeNamespace(namespace) + "|" + mount, nil
 }
 
-// escaped keeps a namespace apart from what stands around it, in an audience and in a list
+// escapeNamespace keeps a namespace apart from what stands around it, in an audience and in a list
 // of them.
-func escaped(namespace string) string {
+func escapeNamespace(namespace string) string {
 	var out strings.Builder
 	for _, b := range []byte(namespace) {
 		if b <= ' ' || b > '~' || strings.IndexByte("%,|", b) >= 0 {

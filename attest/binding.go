@@ -16,8 +16,8 @@ type Binding struct {
 	Ticket       Ticket            // nil without one
 }
 
-// absent stands for a part of the binding that is not there.
-var absent [sha256.Size]byte
+// absentHash stands for a part of the binding that is not there.
+var absentHash [sha256.Size]byte
 
 // QuoteBinding computes the qualifyingData of the quote: a hash of hashes, so
 // that each part has one place and no two bindings share bytes. The hash of an
@@ -27,7 +27,7 @@ func QuoteBinding(b Binding) [sha256.Size]byte {
 	secret := sha256.Sum256(b.Secret)
 	audience := sha256.Sum256([]byte(b.Audience))
 	keys := hashKeys(b.Keys)
-	ticket := absent
+	ticket := absentHash
 	if b.Ticket != nil {
 		ticket = sha256.Sum256(b.Ticket)
 	}
@@ -55,13 +55,13 @@ func CertifyBinding(b Binding, key []byte) [sha256.Size]byte {
 // hashKeys is SHA-256(count ‖ SHA-256(key)…), count being one byte.
 func hashKeys(keys [][]byte) [sha256.Size]byte {
 	if len(keys) == 0 {
-		return absent
+		return absentHash
 	}
-	list := make([]byte, 1, 1+len(keys)*sha256.Size)
-	list[0] = byte(len(keys))
+	buf := make([]byte, 1, 1+len(keys)*sha256.Size)
+	buf[0] = byte(len(keys))
 	for _, k := range keys {
 		h := sha256.Sum256(k)
-		list = append(list, h[:]...)
+		buf = append(buf, h[:]...)
 	}
-	return sha256.Sum256(list)
+	return sha256.Sum256(buf)
 }

@@ -15,27 +15,27 @@ func TestCutCertificate(t *testing.T) {
 	der := append([]byte{0x30, 0x82, 0x01, 0x00}, bytes.Repeat([]byte{7}, 0x100)...)
 	header := []byte{0x10, 0x01, 0x00, 0x01, 0x04}
 	wrapped := append([]byte{0x04, 0x82, 0x01, 0x04}, der...)
-	filling := bytes.Repeat([]byte{0xff}, 40)
-	for name, row := range map[string]struct {
-		nv, rest []byte
-		want     bool
+	padding := bytes.Repeat([]byte{0xff}, 40)
+	for name, tc := range map[string]struct {
+		nv, wantRest []byte
+		wantOK       bool
 	}{
 		"as it is":                 {der, nil, true},
-		"filled up":                {slices.Concat(der, filling), filling, true},
-		"with the TCG header":      {slices.Concat(header, der, filling), filling, true},
-		"in an OCTET STRING":       {slices.Concat(wrapped, filling), filling, true},
+		"filled up":                {slices.Concat(der, padding), padding, true},
+		"with the TCG header":      {slices.Concat(header, der, padding), padding, true},
+		"in an OCTET STRING":       {slices.Concat(wrapped, padding), padding, true},
 		"another one behind":       {slices.Concat(der, der), der, true},
 		"header and OCTET STRING":  {slices.Concat([]byte{0x10, 0x01, 0x00, 0x01, 0x08}, wrapped), nil, true},
 		"two OCTET STRINGs":        {slices.Concat([]byte{0x04, 0x82, 0x01, 0x08}, wrapped), nil, false},
 		"header of too many bytes": {slices.Concat(header, der[:200]), nil, false},
 		"cut":                      {der[:200], nil, false},
-		"erased":                   {filling, nil, false},
+		"erased":                   {padding, nil, false},
 		"nothing":                  {nil, nil, false},
 		"a SET":                    {append([]byte{0x31}, der[1:]...), nil, false},
 	} {
-		got, rest, err := attest.CutCertificate(row.nv)
-		if row.want != (err == nil) || row.want && (!bytes.Equal(got, der) || !bytes.Equal(rest, row.rest)) {
-			t.Errorf("%s: %d bytes, %d behind, %v", name, len(got), len(rest), err)
+		got, wantRest, err := attest.CutCertificate(tc.nv)
+		if tc.wantOK != (err == nil) || tc.wantOK && (!bytes.Equal(got, der) || !bytes.Equal(wantRest, tc.wantRest)) {
+			t.Errorf("%s: %d bytes, %d behind, %v", name, len(got), len(wantRest), err)
 		}
 	}
 }
@@ -51,8 +51,8 @@ func FuzzCutCertificate(f *testing.F) {
 		if err != nil {
 			return
 		}
-		again, none, err := attest.CutCertificate(der)
-		if err != nil || len(none) > 0 || !bytes.Equal(again, der) || !bytes.Contains(nv, der) || !bytes.HasSuffix(nv, rest) || len(der)+len(rest) > len(nv) {
+		recut, leftover, err := attest.CutCertificate(der)
+		if err != nil || len(leftover) > 0 || !bytes.Equal(recut, der) || !bytes.Contains(nv, der) || !bytes.HasSuffix(nv, rest) || len(der)+len(rest) > len(nv) {
 			t.Fatalf("%x: %x and %x, %v", nv, der, rest, err)
 		}
 	})

@@ -11,7 +11,7 @@ import (
 // operator: its first 20 hex digits, which are 80 bits.
 type Code string
 
-var codeDigits = regexp.MustCompile(`^[0-9a-f]{20}$`)
+var codePattern = regexp.MustCompile(`^[0-9a-f]{20}$`)
 
 // Code is that of a TPM.
 func (id TPMID) Code() Code {
@@ -25,7 +25,7 @@ func ParseCode(text string) (Code, error) {
 		return "", Refuse(RuleSize, "code has %d bytes", len(text))
 	}
 	digits := strings.ToLower(strings.Join(strings.FieldsFunc(text, func(r rune) bool { return r == '-' || r == ' ' || r == '\t' }), ""))
-	if !codeDigits.MatchString(digits) {
+	if !codePattern.MatchString(digits) {
 		return "", Refuse(RuleSyntax, "code must be 20 hex digits, such as 1b1d-66dd-576f-b066-f05f")
 	}
 	return Code(digits), nil

@@ -7,20 +7,20 @@ import (
 	"testing"
 )
 
-func TestCode(t *testing.T) {
+func TestCodeFormatAndParse(t *testing.T) {
 	id := TPMID("sha256-1b1d66dd576fb066f05f" + strings.Repeat("0", 44))
-	const shown = "1b1d-66dd-576f-b066-f05f"
-	if got := id.Code().String(); got != shown {
+	const formatted = "1b1d-66dd-576f-b066-f05f"
+	if got := id.Code().String(); got != formatted {
 		t.Errorf("code %q", got)
 	}
-	for _, typed := range []string{shown, "1b1d66dd576fb066f05f", " 1B1D 66DD 576F B066 F05F\t", "1B1D-66dd-576f-b066-f05f"} {
-		if got, err := ParseCode(typed); err != nil || got != id.Code() {
-			t.Errorf("ParseCode(%q) = %q, %v", typed, got, err)
+	for _, input := range []string{formatted, "1b1d66dd576fb066f05f", " 1B1D 66DD 576F B066 F05F\t", "1B1D-66dd-576f-b066-f05f"} {
+		if got, err := ParseCode(input); err != nil || got != id.Code() {
+			t.Errorf("ParseCode(%q) = %q, %v", input, got, err)
 		}
 	}
-	for _, typed := range []string{"", "1b1d", shown + "0", "1b1d-66dd-576f-b066-f05g", string(id), strings.Repeat("-", 1000)} {
-		if got, err := ParseCode(typed); err == nil {
-			t.Errorf("ParseCode(%.40q) = %q", typed, got)
+	for _, input := range []string{"", "1b1d", formatted + "0", "1b1d-66dd-576f-b066-f05g", string(id), strings.Repeat("-", 1000)} {
+		if got, err := ParseCode(input); err == nil {
+			t.Errorf("ParseCode(%.40q) = %q", input, got)
 		}
 	}
 }

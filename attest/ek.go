@@ -19,11 +19,11 @@ import (
 // SubjectPublicKeyInfo of its endorsement key.
 type TPMID string
 
-var tpmID = regexp.MustCompile(`^sha256-[0-9a-f]{64}$`)
+var tpmIDPattern = regexp.MustCompile(`^sha256-[0-9a-f]{64}$`)
 
 // Check says whether id has the form of a TPM ID.
 func (id TPMID) Check() error {
-	if !tpmID.MatchString(string(id)) {
+	if !tpmIDPattern.MatchString(string(id)) {
 		return Refuse(RuleSyntax, "a TPM ID is sha256- followed by 64 lower-case hex digits")
 	}
 	return nil
@@ -67,15 +67,15 @@ var (
 func EKPublic(key crypto.PublicKey) (*tpm2.TPMTPublic, error) {
 	switch k := key.(type) {
 	case *rsa.PublicKey:
-		return rsaEK(k)
+		return rsaEKPublic(k)
 	case *ecdsa.PublicKey:
-		return eccEK(k)
+		return eccEKPublic(k)
 	default:
 		return nil, Refuse(RuleEKWeak, "unsupported endorsement key type %T", key)
 	}
 }
 
-func rsaEK(k *rsa.PublicKey) (*tpm2.TPMTPublic, error) {
+func rsaEKPublic(k *rsa.PublicKey) (*tpm2.TPMTPublic, error) {
 	if k.N == nil || k.N.BitLen() != 2048 || k.E != 65537 {
 		return nil, Refuse(RuleEKWeak, "RSA endorsement key is not 2048 bits with exponent 65537")
 	}
@@ -85,7 +85,7 @@ func rsaEK(k *rsa.PublicKey) (*tpm2.TPMTPublic, error) {
 	return &public, nil
 }
 
-func eccEK(k *ecdsa.PublicKey) (*tpm2.TPMTPublic, error) {
+func eccEKPublic(k *ecdsa.PublicKey) (*tpm2.TPMTPublic, error) {
 	var public tpm2.TPMTPublic
 	switch k.Curve {
 	case elliptic.P256():

@@ -53,7 +53,7 @@ func KeyName(spki []byte) ([]byte, error) {
 	if !ok || key.Curve != elliptic.P256() {
 		return nil, Refuse(RuleKey, "certified key is not on P-256")
 	}
-	if again, err := x509.MarshalPKIXPublicKey(key); err != nil || !bytes.Equal(again, spki) {
+	if reencoded, err := x509.MarshalPKIXPublicKey(key); err != nil || !bytes.Equal(reencoded, spki) {
 		return nil, Refuse(RuleKey, "certified key has a non-canonical encoding")
 	}
 	point, err := key.Bytes()

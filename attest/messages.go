@@ -118,14 +118,14 @@ func (Ticket) GoString() string { return "[ticket]" }
 // LogValue hides the ticket.
 func (Ticket) LogValue() slog.Value { return slog.StringValue("[ticket]") }
 
-// roleName is OpenBao's GenericNameRegex in lower case, bounded.
-var roleName = regexp.MustCompile(`^[a-z0-9_]([a-z0-9_.-]{0,126}[a-z0-9_])?$`)
+// roleNamePattern is OpenBao's GenericNameRegex in lower case, bounded.
+var roleNamePattern = regexp.MustCompile(`^[a-z0-9_]([a-z0-9_.-]{0,126}[a-z0-9_])?$`)
 
 // DecodeChallengeRequest reads one ChallengeRequest and checks it. Every error
 // is a *Refusal with rule size or syntax.
 func DecodeChallengeRequest(b []byte) (*ChallengeRequest, error) {
 	m := new(ChallengeRequest)
-	if err := decode(b, MaxChallengeRequest, m); err != nil {
+	if err := decodeStrict(b, MaxChallengeRequest, m); err != nil {
 		return nil, err
 	}
 	return m, m.Check()
@@ -135,19 +135,19 @@ func DecodeChallengeRequest(b []byte) (*ChallengeRequest, error) {
 // *Refusal with rule size or syntax.
 func DecodeLoginRequest(b []byte) (*LoginRequest, error) {
 	m := new(LoginRequest)
-	if err := decode(b, MaxLoginRequest, m); err != nil {
+	if err := decodeStrict(b, MaxLoginRequest, m); err != nil {
 		return nil, err
 	}
 	return m, m.Check()
 }
 
-func decode(b []byte, limit int, into any) error {
+func decodeStrict(b []byte, limit int, dst any) error {
 	if len(b) > limit {
 		return Refuse(RuleSize, "message has %d bytes", len(b))
 	}
 	d := json.NewDecoder(bytes.NewReader(b))
 	d.DisallowUnknownFields()
-	if err := d.Decode(into); err != nil {
+	if err := d.Decode(dst); err != nil {
 		return Refuse(RuleSyntax, "%v", err)
 	}
 	if _, err := d.Token(); err != io.EOF {
@@ -158,7 +158,7 @@ func decode(b []byte, limit int, into any) error {
 
 // Check says whether the message is complete and within bounds.
 func (m *ChallengeRequest) Check() error {
-	if err := checkHead(m.V, m.Role); err != nil {
+	if err := checkVersionAndRole(m.V, m.Role); err != nil {
 		return err
 	}
 	if len(m.Intermediates) > MaxIntermediates {
@@ -210,7 +210,7 @@ func (c *Challenge) Check() error {
 
 // Check says whether the message is complete and within bounds.
 func (m *LoginRequest) Check() error {
-	if err := checkHead(m.V, m.Role); err != nil {
+	if err := checkVersionAndRole(m.V, m.Role); err != nil {
 		return err
 	}
 	for _, f := range []struct {
@@ -291,7 +291,7 @@ func (m *LoginRequest) checkEnrolment() error {
 	return nil
 }
 
-func checkHead(v int, role string) error {
+func checkVersionAndRole(v int, role string) error {
 	if v != Version {
 		return Refuse(RuleSyntax, "unsupported version %d", v)
 	}
@@ -303,7 +303,7 @@ func CheckRoleName(role string) error {
 	if len(role) > 128 {
 		return Refuse(RuleSize, "role name has %d bytes", len(role))
 	}
-	if !roleName.MatchString(role) {
+	if !roleNamePattern.MatchString(role) {
 		return Refuse(RuleSyntax, "role name")
 	}
 	return nil

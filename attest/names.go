@@ -24,9 +24,9 @@ func (c EKClass) Known() bool {
 	return c == ClassHardware || c == ClassFirmware || c == ClassVirtual || c == ClassUncertified
 }
 
-// hostName is one DNS label: a dot in it would let one host's name contain
+// hostNamePattern is one DNS label: a dot in it would let one host's name contain
 // another's.
-var hostName = regexp.MustCompile(`^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$`)
+var hostNamePattern = regexp.MustCompile(`^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$`)
 
 // CheckHostName says whether name can be a host's: one label of a-z, 0-9 and -,
 // and neither root nor default, which are OpenBao's.
@@ -34,7 +34,7 @@ func CheckHostName(name string) error {
 	if len(name) > MaxWantedName {
 		return Refuse(RuleSize, "host name has %d bytes", len(name))
 	}
-	if !hostName.MatchString(name) || name == "root" || name == "default" {
+	if !hostNamePattern.MatchString(name) || name == "root" || name == "default" {
 		return Refuse(RuleSyntax, "invalid host name")
 	}
 	return nil

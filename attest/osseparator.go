@@ -15,10 +15,10 @@ func HasOSSeparator(pcr int) bool {
 // WithOSSeparator returns what a PCR value of the selection's bank becomes when it is extended
 // with [OSSeparator].
 func (s Selection) WithOSSeparator(value []byte) []byte {
-	word := s.Hash().New()
-	word.Write([]byte(OSSeparator))
+	separatorHash := s.Hash().New()
+	separatorHash.Write([]byte(OSSeparator))
 	extended := s.Hash().New()
 	extended.Write(value)
-	extended.Write(word.Sum(nil))
+	extended.Write(separatorHash.Sum(nil))
 	return extended.Sum(nil)
 }

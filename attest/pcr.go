@@ -22,7 +22,7 @@ type Selection struct {
 
 // Check refuses an empty, unordered or unknown selection.
 func (s Selection) Check() error {
-	if _, ok := banks[s.Bank]; !ok {
+	if _, ok := bankAlgorithms[s.Bank]; !ok {
 		return Refuse(RulePCRSelection, "bank must be sha256 or sha384")
 	}
 	if len(s.PCRs) == 0 || len(s.PCRs) > MaxPCR+1 {
@@ -38,10 +38,10 @@ func (s Selection) Check() error {
 	return nil
 }
 
-var banks = map[string]tpm2.TPMAlgID{"sha256": tpm2.TPMAlgSHA256, "sha384": tpm2.TPMAlgSHA384}
+var bankAlgorithms = map[string]tpm2.TPMAlgID{"sha256": tpm2.TPMAlgSHA256, "sha384": tpm2.TPMAlgSHA384}
 
 // Algorithm is the bank's TPM_ALG_ID.
-func (s Selection) Algorithm() tpm2.TPMAlgID { return banks[s.Bank] }
+func (s Selection) Algorithm() tpm2.TPMAlgID { return bankAlgorithms[s.Bank] }
 
 // Hash is the bank's hash.
 func (s Selection) Hash() crypto.Hash {

@@ -46,8 +46,8 @@ const (
 	RuleEventLogNeeded Rule = "event-log-needed" // PCR values and event log are wanted with the next login
 )
 
-// known lists every rule, so that a client can tell a refusal from other text.
-var known = map[Rule]bool{
+// knownRules lists every rule, so that a client can tell a refusal from other text.
+var knownRules = map[Rule]bool{
 	RuleSize: true, RuleSyntax: true, RuleRole: true, RuleChallenge: true, RuleFreshness: true,
 	RuleSignature: true, RuleEKCertificate: true, RuleEKWeak: true, RuleAKShape: true, RuleInternal: true,
 	RuleAudience: true, RuleQuoteType: true, RuleAKHierarchy: true, RuleEKAK: true,
@@ -57,10 +57,10 @@ var known = map[Rule]bool{
 }
 
 // Known reports whether r is a rule of this version.
-func (r Rule) Known() bool { return known[r] }
+func (r Rule) Known() bool { return knownRules[r] }
 
 // Rules lists the rules of this version, sorted.
-func Rules() []Rule { return slices.Sorted(maps.Keys(known)) }
+func Rules() []Rule { return slices.Sorted(maps.Keys(knownRules)) }
 
 // StartOver reports whether a fresh challenge may help, once in an attempt.
 // Every other refusal is final until an operator changes something.

@@ -10,11 +10,11 @@ import (
 // Unmeasured says why PCR values do not show what a machine booted, and what to do about it;
 // why is "" where they do. No values are those of a TPM without the bank: its quote covers
 // no PCR.
-func (s Selection) Unmeasured(values [][]byte) (why, remedy string) {
+func (s Selection) Unmeasured(values [][]byte) (reason, hint string) {
 	switch {
 	case len(values) == 0:
 		return "the TPM's " + s.Bank + " PCR bank is not active", ActivateBank(s.Bank)
-	case s.isReset(values):
+	case s.firmwarePCRsAreReset(values):
 		return "the firmware's PCRs in the " + s.Bank + " bank were all zero when it started the operating system: it measures nothing, or into the SHA-1 bank only",
 			"enable measured boot with " + s.Bank + " in the firmware's setup (TPM on, UEFI, no legacy boot), or update the firmware"
 	}
@@ -27,9 +27,9 @@ func ActivateBank(bank string) string {
 		"tpm2_pcrallocate %[1]s:all+sha1:none and reboot", bank)
 }
 
-// isReset reports whether the firmware has extended none of the selected PCRs among 0 to 7.
-func (s Selection) isReset(values [][]byte) bool {
-	firmware := 0
+// firmwarePCRsAreReset reports whether the firmware has extended none of the selected PCRs among 0 to 7.
+func (s Selection) firmwarePCRsAreReset(values [][]byte) bool {
+	numReset := 0
 	for i, pcr := range s.PCRs {
 		if pcr > 7 || i >= len(values) || len(values[i]) == 0 {
 			continue
@@ -37,9 +37,9 @@ func (s Selection) isReset(values [][]byte) bool {
 		if !s.isResetValue(values[i]) {
 			return false
 		}
-		firmware++
+		numReset++
 	}
-	return firmware > 0
+	return numReset > 0
 }
 
 // isResetValue reports whether a PCR has its reset value, with or without [OSSeparator]: systemd

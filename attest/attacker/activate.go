@@ -22,8 +22,8 @@ import (
 // errIntegrity is what a TPM answers with TPM_RC_INTEGRITY.
 var errIntegrity = errors.New("credential is not for this EK and this AK")
 
-// protection is how an endorsement key's template protects a credential.
-type protection struct {
+// credentialParams is how an endorsement key's template protects a credential.
+type credentialParams struct {
 	hash    crypto.Hash // nameAlg
 	keyBits int         // of AES in CFB
 }
@@ -34,57 +34,57 @@ func (t *TPM) Activate(c *attest.Credential) ([]byte, error) {
 	if c == nil {
 		return nil, errors.New("no credential")
 	}
-	seed, p, err := t.seed(c.Secret)
+	seed, params, err := t.recoverSeed(c.Secret)
 	if err != nil {
 		return nil, err
 	}
-	integrity, identity, ok := cut(c.Blob)
+	integrity, identity, ok := cutTPM2B(c.Blob)
 	if !ok {
 		return nil, errIntegrity
 	}
-	mac := hmac.New(p.hash.New, tpm2.KDFa(p.hash, seed, "INTEGRITY", nil, nil, p.hash.Size()*8))
+	mac := hmac.New(params.hash.New, tpm2.KDFa(params.hash, seed, "INTEGRITY", nil, nil, params.hash.Size()*8))
 	mac.Write(identity)
 	mac.Write(t.AK.Name())
 	if !hmac.Equal(mac.Sum(nil), integrity) {
 		return nil, errIntegrity
 	}
-	block, err := aes.NewCipher(tpm2.KDFa(p.hash, seed, "STORAGE", t.AK.Name(), nil, p.keyBits))
+	block, err := aes.NewCipher(tpm2.KDFa(params.hash, seed, "STORAGE", t.AK.Name(), nil, params.keyBits))
 	if err != nil {
 		return nil, err
 	}
-	secret, rest, ok := cut(decryptCFB(block, identity))
+	secret, rest, ok := cutTPM2B(decryptCFB(block, identity))
 	if !ok || len(rest) != 0 {
 		return nil, errIntegrity
 	}
 	return secret, nil
 }
 
-// seed undoes the wrapping by the endorsement key (TPM 2.0 Part 1, annexes B.10.4
+// recoverSeed undoes the wrapping by the endorsement key (TPM 2.0 Part 1, annexes B.10.4
 // and C.6.3).
-func (t *TPM) seed(wrapped []byte) ([]byte, protection, error) {
+func (t *TPM) recoverSeed(wrapped []byte) ([]byte, credentialParams, error) {
 	switch ek := t.EK.(type) {
 	case *rsa.PrivateKey:
-		p := protection{crypto.SHA256, 128}
-		seed, err := rsa.DecryptOAEP(p.hash.New(), nil, ek, wrapped, []byte("IDENTITY\x00"))
+		params := credentialParams{crypto.SHA256, 128}
+		seed, err := rsa.DecryptOAEP(params.hash.New(), nil, ek, wrapped, []byte("IDENTITY\x00"))
 		if err != nil {
-			return nil, p, errors.Join(errIntegrity, err)
+			return nil, params, errors.Join(errIntegrity, err)
 		}
-		return seed, p, nil
+		return seed, params, nil
 	case *ecdsa.PrivateKey:
-		p := protection{crypto.SHA256, 128}
+		params := credentialParams{crypto.SHA256, 128}
 		if ek.Curve == elliptic.P384() {
-			p = protection{crypto.SHA384, 256}
+			params = credentialParams{crypto.SHA384, 256}
 		}
-		seed, err := agreedSeed(ek, wrapped, p.hash)
-		return seed, p, err
+		seed, err := ecdhSeed(ek, wrapped, params.hash)
+		return seed, params, err
 	default:
-		return nil, protection{}, fmt.Errorf("no TPM has an EK of type %T", ek)
+		return nil, credentialParams{}, fmt.Errorf("no TPM has an EK of type %T", ek)
 	}
 }
 
-func agreedSeed(key *ecdsa.PrivateKey, wrapped []byte, hash crypto.Hash) ([]byte, error) {
-	x, rest, okX := cut(wrapped)
-	y, rest, okY := cut(rest)
+func ecdhSeed(key *ecdsa.PrivateKey, wrapped []byte, hash crypto.Hash) ([]byte, error) {
+	x, rest, okX := cutTPM2B(wrapped)
+	y, rest, okY := cutTPM2B(rest)
 	size := (key.Curve.Params().BitSize + 7) / 8
 	if !okX || !okY || len(rest) != 0 || len(x) > size || len(y) > size {
 		return nil, errIntegrity
@@ -93,7 +93,7 @@ func agreedSeed(key *ecdsa.PrivateKey, wrapped []byte, hash crypto.Hash) ([]byte
 	if err != nil {
 		return nil, err
 	}
-	point := append(append([]byte{4}, padded(x, size)...), padded(y, size)...)
+	point := append(append([]byte{4}, leftPad(x, size)...), leftPad(y, size)...)
 	ephemeral, err := private.Curve().NewPublicKey(point)
 	if err != nil {
 		return nil, errors.Join(errIntegrity, err)
@@ -102,16 +102,16 @@ func agreedSeed(key *ecdsa.PrivateKey, wrapped []byte, hash crypto.Hash) ([]byte
 	if err != nil {
 		return nil, err
 	}
-	own := private.PublicKey().Bytes()
-	return tpm2.KDFe(hash, z, "IDENTITY", padded(x, size), own[1:1+size], hash.Size()*8), nil
+	ekPoint := private.PublicKey().Bytes()
+	return tpm2.KDFe(hash, z, "IDENTITY", leftPad(x, size), ekPoint[1:1+size], hash.Size()*8), nil
 }
 
-func padded(b []byte, size int) []byte {
+func leftPad(b []byte, size int) []byte {
 	return append(bytes.Repeat([]byte{0}, size-len(b)), b...)
 }
 
-// cut takes a TPM2B off the front.
-func cut(b []byte) (part, rest []byte, ok bool) {
+// cutTPM2B takes a TPM2B off the front.
+func cutTPM2B(b []byte) (part, rest []byte, ok bool) {
 	if len(b) < 2 {
 		return nil, nil, false
 	}

@@ -30,17 +30,17 @@ func NewAK() (*AK, error) { return NewAKOf(attest.AKTemplate()) }
 // NewAKOf makes an attestation key of any template: RSA-2048, or ECC on P-256,
 // P-384 or P-521.
 func NewAKOf(template tpm2.TPMTPublic) (*AK, error) {
-	key, err := generateFor(template)
+	key, err := generateKeyForTemplate(template)
 	if err != nil {
 		return nil, err
 	}
-	if template.Unique, err = unique(key.Public()); err != nil {
+	if template.Unique, err = uniqueField(key.Public()); err != nil {
 		return nil, err
 	}
 	return &AK{Public: tpm2.Marshal(&template), Key: key}, nil
 }
 
-func generateFor(template tpm2.TPMTPublic) (crypto.Signer, error) {
+func generateKeyForTemplate(template tpm2.TPMTPublic) (crypto.Signer, error) {
 	if template.Type == tpm2.TPMAlgRSA {
 		return rsa.GenerateKey(rand.Reader, 2048)
 	}
@@ -58,7 +58,7 @@ func generateFor(template tpm2.TPMTPublic) (crypto.Signer, error) {
 	}
 }
 
-func unique(public crypto.PublicKey) (tpm2.TPMUPublicID, error) {
+func uniqueField(public crypto.PublicKey) (tpm2.TPMUPublicID, error) {
 	switch k := public.(type) {
 	case *rsa.PublicKey:
 		return tpm2.NewTPMUPublicID(tpm2.TPMAlgRSA, &tpm2.TPM2BPublicKeyRSA{Buffer: k.N.Bytes()}), nil
@@ -78,14 +78,14 @@ func unique(public crypto.PublicKey) (tpm2.TPMUPublicID, error) {
 }
 
 // Name is nameAlg ‖ SHA-256(TPMT_PUBLIC) (TPM 2.0 Part 1, 16).
-func (ak *AK) Name() []byte { return nameOf(ak.Public) }
+func (ak *AK) Name() []byte { return sha256Name(ak.Public) }
 
 // QualifiedName is the Name chained to a hierarchy, whose primary the AK then is.
 func (ak *AK) QualifiedName(hierarchy tpm2.TPMHandle) []byte {
-	return nameOf(append(binary.BigEndian.AppendUint32(nil, uint32(hierarchy)), ak.Name()...))
+	return sha256Name(append(binary.BigEndian.AppendUint32(nil, uint32(hierarchy)), ak.Name()...))
 }
 
-func nameOf(b []byte) []byte {
+func sha256Name(b []byte) []byte {
 	h := sha256.Sum256(b)
 	return append(binary.BigEndian.AppendUint16(nil, uint16(tpm2.TPMAlgSHA256)), h[:]...)
 }
@@ -99,9 +99,9 @@ func (ak *AK) SignBy(raw []byte, hash tpm2.TPMAlgID) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	w := h.New()
-	w.Write(raw)
-	digest := w.Sum(nil)
+	hasher := h.New()
+	hasher.Write(raw)
+	digest := hasher.Sum(nil)
 	switch k := ak.Key.(type) {
 	case *ecdsa.PrivateKey:
 		r, s, err := ecdsa.Sign(rand.Reader, k, digest)
@@ -109,26 +109,26 @@ func (ak *AK) SignBy(raw []byte, hash tpm2.TPMAlgID) ([]byte, error) {
 			return nil, fmt.Errorf("sign: %w", err)
 		}
 		size := (k.Curve.Params().BitSize + 7) / 8
-		return signature(tpm2.TPMAlgECDSA, hash, r.FillBytes(make([]byte, size)), s.FillBytes(make([]byte, size))), nil
+		return marshalSignature(tpm2.TPMAlgECDSA, hash, r.FillBytes(make([]byte, size)), s.FillBytes(make([]byte, size))), nil
 	default:
-		signed, err := k.Sign(rand.Reader, digest, h)
+		sig, err := k.Sign(rand.Reader, digest, h)
 		if err != nil {
 			return nil, fmt.Errorf("sign: %w", err)
 		}
-		return signature(tpm2.TPMAlgRSASSA, hash, signed), nil
+		return marshalSignature(tpm2.TPMAlgRSASSA, hash, sig), nil
 	}
 }
 
-func signature(scheme, hash tpm2.TPMAlgID, parts ...[]byte) []byte {
+func marshalSignature(scheme, hash tpm2.TPMAlgID, parts ...[]byte) []byte {
 	b := binary.BigEndian.AppendUint16(nil, uint16(scheme))
 	b = binary.BigEndian.AppendUint16(b, uint16(hash))
 	for _, part := range parts {
-		b = sized(b, part)
+		b = appendTPM2B(b, part)
 	}
 	return b
 }
 
-// sized appends part as a TPM2B.
-func sized(b, part []byte) []byte {
+// appendTPM2B appends part as a TPM2B.
+func appendTPM2B(b, part []byte) []byte {
 	return append(binary.BigEndian.AppendUint16(b, uint16(len(part))), part...)
 }

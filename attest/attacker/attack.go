@@ -37,8 +37,8 @@ type Attempt func(ctx context.Context) (*Answer, error)
 func Attacks() []Attack {
 	return slices.Concat(
 		freshnessAttacks(), audienceAttacks(), signatureAttacks(), quoteAttacks(), bindingAttacks(),
-		akAttacks(), akEncodingAttacks(), residenceAttacks(), endorsementAttacks(), chainAttacks(), weakAttacks(), uncertifiedAttacks(),
-		selectionAttacks(), measurementAttacks(), logBytesAttacks(), logAttacks(), osSeparatorAttacks(),
+		akAttacks(), akEncodingAttacks(), ekAKBindingAttacks(), ekCertificateAttacks(), chainAttacks(), weakEKAttacks(), uncertifiedAttacks(),
+		selectionAttacks(), pcrDigestAttacks(), logEncodingAttacks(), logContentAttacks(), osSeparatorAttacks(),
 		keyAttacks(), certificationAttacks(), cloneAttacks(),
 		admissionAttacks(), sizeAttacks(), requestSyntaxAttacks(), loginSyntaxAttacks(), textAttacks(),
 	)
@@ -56,11 +56,11 @@ func (a Attack) Run(ctx context.Context, s *Scene) error {
 	if err != nil {
 		return fmt.Errorf("prepare: %w", err)
 	}
-	answer, err := attempt(ctx)
+	resp, err := attempt(ctx)
 	if err != nil {
 		return fmt.Errorf("attempt: %w", err)
 	}
-	if err := a.Judge(answer, s.Pinned); err != nil {
+	if err := a.Judge(resp, s.Pinned); err != nil {
 		return err
 	}
 	if err := s.Honest(ctx, s.Host); err != nil {
@@ -71,38 +71,38 @@ func (a Attack) Run(ctx context.Context, s *Scene) error {
 
 // Judge gives nil if an answer is exactly the refusal that must come: one rule,
 // its status, no word more and nothing of what a host is after.
-func (a Attack) Judge(answer *Answer, pinned bool) error {
+func (a Attack) Judge(resp *Answer, pinned bool) error {
 	want := a.Rule
 	if !pinned && a.First != "" {
 		want = a.First
 	}
-	got := answer.Rule()
+	got := resp.Rule()
 	switch {
-	case answer.In():
+	case resp.In():
 		return errors.New("got in")
-	case present(answer.Data):
-		return fmt.Errorf("got %s", answer.Data)
+	case isPresent(resp.Data):
+		return fmt.Errorf("got %s", resp.Data)
 	case got == "" || got != want && !slices.Contains(a.Also, got):
-		return fmt.Errorf("want rule %s: %w", want, &RefusedError{Answer: answer})
-	case answer.Status != got.Status():
-		return fmt.Errorf("want HTTP %d: %w", got.Status(), &RefusedError{Answer: answer})
+		return fmt.Errorf("want rule %s: %w", want, &RefusedError{Answer: resp})
+	case resp.Status != got.Status():
+		return fmt.Errorf("want HTTP %d: %w", got.Status(), &RefusedError{Answer: resp})
 	default:
 		return nil
 	}
 }
 
-// sent is an attempt that sends this login.
-func (s *Scene) sent(m *attest.LoginRequest) Attempt {
-	return func(ctx context.Context) (*Answer, error) { return send(ctx, s.Server, m) }
+// sendAttempt is an attempt that sends this login.
+func (s *Scene) sendAttempt(m *attest.LoginRequest) Attempt {
+	return func(ctx context.Context) (*Answer, error) { return sendLogin(ctx, s.Server, m) }
 }
 
-// tried is an attempt that plays a whole login and gives the last answer.
-func (s *Scene) tried(t *TPM, l Login) Attempt {
-	return func(ctx context.Context) (*Answer, error) { return t.attest(ctx, s.Server, l) }
+// loginAttempt is an attempt that plays a whole login and gives the last answer.
+func (s *Scene) loginAttempt(t *TPM, l Login) Attempt {
+	return func(ctx context.Context) (*Answer, error) { return t.attestOnce(ctx, s.Server, l) }
 }
 
-// answered has a TPM answer a challenge of its own.
-func (s *Scene) answered(ctx context.Context, t *TPM, l Login) (*attest.LoginRequest, error) {
+// buildLoginRequest has a TPM answer a challenge of its own.
+func (s *Scene) buildLoginRequest(ctx context.Context, t *TPM, l Login) (*attest.LoginRequest, error) {
 	c, err := t.Challenge(ctx, s.Server, l.Role)
 	if err != nil {
 		return nil, err
@@ -110,32 +110,32 @@ func (s *Scene) answered(ctx context.Context, t *TPM, l Login) (*attest.LoginReq
 	return t.Answer(c, l)
 }
 
-// lied is an attack by a login of the enrolled host that lies somewhere.
-func lied(name, threat string, rule attest.Rule, lie func(*Scene, *Login)) Attack {
+// loginAttack is an attack by a login of the enrolled host that lies somewhere.
+func loginAttack(name, threat string, rule attest.Rule, tamper func(*Scene, *Login)) Attack {
 	return Attack{Name: name, Threat: threat, Rule: rule, Prepare: func(ctx context.Context, s *Scene) (Attempt, error) {
-		l := s.login()
-		lie(s, &l)
-		m, err := s.answered(ctx, s.Host, l)
-		return s.sent(m), err
+		l := s.newLogin()
+		tamper(s, &l)
+		m, err := s.buildLoginRequest(ctx, s.Host, l)
+		return s.sendAttempt(m), err
 	}}
 }
 
-// messaged is an attack that bends the login's message.
-func messaged(name, threat string, rule attest.Rule, bend func(*attest.LoginRequest)) Attack {
-	return lied(name, threat, rule, func(_ *Scene, l *Login) { l.Message = bend })
+// loginRequestAttack is an attack that bends the login's message.
+func loginRequestAttack(name, threat string, rule attest.Rule, mutate func(*attest.LoginRequest)) Attack {
+	return loginAttack(name, threat, rule, func(_ *Scene, l *Login) { l.Message = mutate })
 }
 
-// quoted is an attack that bends the quote before it is signed.
-func quoted(name, threat string, rule attest.Rule, bend func(*Attestation)) Attack {
-	return lied(name, threat, rule, func(_ *Scene, l *Login) { l.Quote = bend })
+// quoteAttack is an attack that bends the quote before it is signed.
+func quoteAttack(name, threat string, rule attest.Rule, mutate func(*Attestation)) Attack {
+	return loginAttack(name, threat, rule, func(_ *Scene, l *Login) { l.Quote = mutate })
 }
 
-// asked is an attack that bends the request for a challenge.
-func asked(name, threat string, rule attest.Rule, bend func(*Scene, *attest.ChallengeRequest) error) Attack {
+// challengeRequestAttack is an attack that bends the request for a challenge.
+func challengeRequestAttack(name, threat string, rule attest.Rule, mutate func(*Scene, *attest.ChallengeRequest) error) Attack {
 	return Attack{Name: name, Threat: threat, Rule: rule, Prepare: func(_ context.Context, s *Scene) (Attempt, error) {
 		m, err := s.Host.Request(s.Role)
 		if err == nil {
-			err = bend(s, m)
+			err = mutate(s, m)
 		}
 		if err != nil {
 			return nil, err
@@ -145,31 +145,31 @@ func asked(name, threat string, rule attest.Rule, bend func(*Scene, *attest.Chal
 	}}
 }
 
-// rawChallenge is an attack that bends the JSON of the request for a challenge.
-func rawChallenge(name, threat string, rule attest.Rule, bend func(map[string]any)) Attack {
+// challengeJSONAttack is an attack that bends the JSON of the request for a challenge.
+func challengeJSONAttack(name, threat string, rule attest.Rule, mutate func(map[string]any)) Attack {
 	return Attack{Name: name, Threat: threat, Rule: rule, Prepare: func(_ context.Context, s *Scene) (Attempt, error) {
 		m, err := s.Host.Request(s.Role)
 		if err != nil {
 			return nil, err
 		}
-		message, err := bentJSON(m, bend)
+		message, err := mutateJSON(m, mutate)
 		return func(ctx context.Context) (*Answer, error) { return s.Server.Challenge(ctx, message) }, err
 	}}
 }
 
-// rawLogin is an attack that bends the JSON of a login.
-func rawLogin(name, threat string, rule attest.Rule, bend func(map[string]any)) Attack {
+// loginJSONAttack is an attack that bends the JSON of a login.
+func loginJSONAttack(name, threat string, rule attest.Rule, mutate func(map[string]any)) Attack {
 	return Attack{Name: name, Threat: threat, Rule: rule, Prepare: func(ctx context.Context, s *Scene) (Attempt, error) {
-		m, err := s.answered(ctx, s.Host, s.login())
+		m, err := s.buildLoginRequest(ctx, s.Host, s.newLogin())
 		if err != nil {
 			return nil, err
 		}
-		message, err := bentJSON(m, bend)
+		message, err := mutateJSON(m, mutate)
 		return func(ctx context.Context) (*Answer, error) { return s.Server.Login(ctx, message) }, err
 	}}
 }
 
-func bentJSON(message any, bend func(map[string]any)) ([]byte, error) {
+func mutateJSON(message any, mutate func(map[string]any)) ([]byte, error) {
 	b, err := json.Marshal(message)
 	if err != nil {
 		return nil, err
@@ -178,18 +178,18 @@ func bentJSON(message any, bend func(map[string]any)) ([]byte, error) {
 	if err := json.Unmarshal(b, &fields); err != nil {
 		return nil, err
 	}
-	bend(fields)
+	mutate(fields)
 	return json.Marshal(fields)
 }
 
-// first gives the rule for a host whose AK is not pinned.
-func (a Attack) first(rule attest.Rule) Attack {
+// withFirstLoginRule gives the rule for a host whose AK is not pinned.
+func (a Attack) withFirstLoginRule(rule attest.Rule) Attack {
 	a.First = rule
 	return a
 }
 
-// also gives rules that count too.
-func (a Attack) also(rules ...attest.Rule) Attack {
+// withAlternativeRules gives rules that count too.
+func (a Attack) withAlternativeRules(rules ...attest.Rule) Attack {
 	a.Also = rules
 	return a
 }

@@ -20,7 +20,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-var kinds = []attacker.KeyKind{attacker.RSA2048, attacker.P256, attacker.P384}
+var keyKinds = []attacker.KeyKind{attacker.RSA2048, attacker.P256, attacker.P384}
 
 func sum(b []byte) []byte {
 	h := sha256.Sum256(b)
@@ -34,40 +34,40 @@ func newVendor(t testing.TB) *attacker.Vendor {
 	return v
 }
 
-func newTPM(t testing.TB, v *attacker.Vendor, kind attacker.KeyKind) *attacker.TPM {
+func newTestTPM(t testing.TB, v *attacker.Vendor, kind attacker.KeyKind) *attacker.TPM {
 	t.Helper()
 	tpm, err := attacker.NewTPM(v, kind)
 	must.OK(t, err)
 	return tpm
 }
 
-// setting is a verifier with a vendor it believes.
-func setting(t testing.TB, role string, kind attacker.KeyKind, pinned bool) attacker.Setting {
+// newTestSetting is a verifier with a vendor it believes.
+func newTestSetting(t testing.TB, role string, kind attacker.KeyKind, pinned bool) attacker.Setting {
 	t.Helper()
 	vendor := newVendor(t)
-	v := newVerifier(t, vendor)
+	server := newFakeServer(t, vendor)
 	return attacker.Setting{
-		Server: attacker.Handler(v.serve), Role: role, OtherRole: "foreign", Audience: audience,
-		Vendor: vendor, EK: kind, Enrol: v.enrol, Pinned: pinned, ReadsLog: policies[role].readsLog,
+		Server: attacker.Handler(server.serve), Role: role, OtherRole: "foreign", Audience: audience,
+		Vendor: vendor, EK: kind, Enrol: server.enrol, Pinned: pinned, ReadsLog: testRoles[role].readsLog,
 	}
 }
 
 // The honest TPM gets in: by every kind of EK, activated and known, with and
 // without a log, with keys of every sort, and again after each thing that honest
 // machines do.
-func TestHonest(t *testing.T) {
-	for _, kind := range kinds {
-		for role := range policies {
+func TestHonestTPMLogsIn(t *testing.T) {
+	for _, kind := range keyKinds {
+		for role := range testRoles {
 			if role == "foreign" {
 				continue
 			}
 			t.Run(string(kind)+" "+role, func(t *testing.T) {
-				s, err := setting(t, role, kind, false).Open(t.Context())
+				s, err := newTestSetting(t, role, kind, false).Open(t.Context())
 				must.OK(t, err)
 				must.OK(t, s.Honest(t.Context(), s.Host))
-				resident, err := attacker.NewKey(nil)
+				firstKey, err := attacker.NewKey(nil)
 				must.OK(t, err)
-				second, err := attacker.NewKey(nil)
+				secondKey, err := attacker.NewKey(nil)
 				must.OK(t, err)
 				for name, change := range map[string]func(){
 					"nothing":  func() {},
@@ -78,12 +78,12 @@ func TestHonest(t *testing.T) {
 					"extended": func() { s.Host.SetPCR(tpm2.TPMAlgSHA256, 9, sum(nil)) },
 				} {
 					change()
-					answer, err := s.Host.Attest(t.Context(), s.Server, attacker.Login{
-						Role: role, Audience: audience, Keys: [][]byte{{0xff}, {1}}, Resident: []*attacker.Key{resident, second},
+					resp, err := s.Host.Attest(t.Context(), s.Server, attacker.Login{
+						Role: role, Audience: audience, Keys: [][]byte{{0xff}, {1}}, Resident: []*attacker.Key{firstKey, secondKey},
 					})
 					must.OK(t, err)
-					if !answer.In() {
-						t.Errorf("after %s: %q", name, answer.Errors)
+					if !resp.In() {
+						t.Errorf("after %s: %q", name, resp.Errors)
 					}
 				}
 			})
@@ -93,7 +93,7 @@ func TestHonest(t *testing.T) {
 
 // Every attack is refused by its rule, and the host that did nothing still gets
 // in.
-func TestAttacks(t *testing.T) {
+func TestAttacksAreRejected(t *testing.T) {
 	names := map[string]bool{}
 	for _, a := range attacker.Attacks() {
 		if names[a.Name] || a.Threat == "" || !a.Rule.Known() {
@@ -102,9 +102,9 @@ func TestAttacks(t *testing.T) {
 		names[a.Name] = true
 	}
 	for name, s := range map[string]attacker.Setting{
-		"activate": setting(t, "plain", attacker.P256, false),
-		"known":    setting(t, "plain", attacker.P256, true),
-		"log":      setting(t, "logged", attacker.P256, true),
+		"activate": newTestSetting(t, "plain", attacker.P256, false),
+		"known":    newTestSetting(t, "plain", attacker.P256, true),
+		"log":      newTestSetting(t, "logged", attacker.P256, true),
 	} {
 		t.Run(name, func(t *testing.T) {
 			for _, a := range attacker.Attacks() {
@@ -112,9 +112,9 @@ func TestAttacks(t *testing.T) {
 					continue
 				}
 				t.Run(a.Name, func(t *testing.T) {
-					scene, err := s.Open(t.Context())
+					scenario, err := s.Open(t.Context())
 					must.OK(t, err)
-					must.OK(t, a.Run(t.Context(), scene))
+					must.OK(t, a.Run(t.Context(), scenario))
 				})
 			}
 		})
@@ -123,11 +123,11 @@ func TestAttacks(t *testing.T) {
 
 // A server that lets everybody in fails every attack: none of them passes by
 // itself.
-func TestAttacksNoticeAServerThatChecksNothing(t *testing.T) {
-	s := setting(t, "plain", attacker.P256, false)
-	scene, err := s.Open(t.Context())
+func TestAttacksFailOnUnexpectedResponses(t *testing.T) {
+	s := newTestSetting(t, "plain", attacker.P256, false)
+	scenario, err := s.Open(t.Context())
 	must.OK(t, err)
-	for _, answer := range []*attacker.Answer{
+	for _, resp := range []*attacker.Answer{
 		{Status: 200, Auth: []byte(`{"client_token":"x"}`)},
 		{Status: 200, Data: []byte(`{"challenge":"AA=="}`)},
 		{Status: 403, Errors: []string{"permission denied"}},
@@ -138,21 +138,21 @@ func TestAttacksNoticeAServerThatChecksNothing(t *testing.T) {
 		{Status: 500},
 	} {
 		for _, a := range attacker.Attacks() {
-			if a.Judge(answer, scene.Pinned) == nil {
-				t.Errorf("%s is content with %+v", a.Name, answer)
+			if a.Judge(resp, scenario.Pinned) == nil {
+				t.Errorf("%s is content with %+v", a.Name, resp)
 			}
 		}
 	}
 }
 
 // What verify wraps for a TPM of any kind only that TPM unwraps, for its AK only.
-func TestActivate(t *testing.T) {
+func TestActivateRequiresMatchingEKAndAK(t *testing.T) {
 	vendor := newVendor(t)
 	roots, err := verify.ParseRoots(map[attest.EKClass][]byte{attest.ClassVirtual: []byte(vendor.PEM())}, nil)
 	must.OK(t, err)
-	for _, kind := range kinds {
+	for _, kind := range keyKinds {
 		t.Run(string(kind), func(t *testing.T) {
-			tpm, other := newTPM(t, vendor, kind), newTPM(t, vendor, kind)
+			tpm, otherTPM := newTestTPM(t, vendor, kind), newTestTPM(t, vendor, kind)
 			ek, err := verify.CheckEK(tpm.EKCertificate, nil, roots, time.Now())
 			must.OK(t, err)
 			if id, err := tpm.ID(); err != nil || id != ek.TPMID {
@@ -170,12 +170,12 @@ func TestActivate(t *testing.T) {
 				if string(got) != string(secret) {
 					t.Errorf("unwrapped %x, want %x", got, secret)
 				}
-				if _, err := other.Activate(c); err == nil {
+				if _, err := otherTPM.Activate(c); err == nil {
 					t.Error("another TPM unwraps it")
 				}
-				again := tpm.Clone()
-				must.OK(t, again.NewAK())
-				if _, err := again.Activate(c); err == nil {
+				rekeyed := tpm.Clone()
+				must.OK(t, rekeyed.NewAK())
+				if _, err := rekeyed.Activate(c); err == nil {
 					t.Error("unwrapped for another AK")
 				}
 				c.Blob[len(c.Blob)-1] ^= 1
@@ -194,9 +194,9 @@ func TestActivate(t *testing.T) {
 
 // Vendors of every kind certify TPMs that verify believes, through intermediates
 // and with the quirks that must be handled.
-func TestVendors(t *testing.T) {
-	for _, rootKind := range kinds {
-		for _, kind := range kinds {
+func TestVendorCertificatesVerify(t *testing.T) {
+	for _, rootKind := range keyKinds {
+		for _, kind := range keyKinds {
 			t.Run(string(rootKind)+" "+string(kind), func(t *testing.T) {
 				root, err := attacker.NewVendor(rootKind)
 				must.OK(t, err)
@@ -204,20 +204,20 @@ func TestVendors(t *testing.T) {
 				must.OK(t, err)
 				issuer, err := root.Intermediate(kind)
 				must.OK(t, err)
-				tpm := newTPM(t, issuer, attacker.P256)
+				tpm := newTestTPM(t, issuer, attacker.P256)
 				_, err = verify.CheckEK(tpm.EKCertificate, tpm.Intermediates, roots, time.Now())
 				must.OK(t, err)
-				negative, err := root.CertifyRaw(tpm.EK.Public(), attacker.NegativeSerial)
+				negativeSerial, err := root.CertifyRaw(tpm.EK.Public(), attacker.NegativeSerial)
 				must.OK(t, err)
-				_, err = verify.CheckEK(append(negative, make([]byte, 100)...), nil, roots, time.Now())
+				_, err = verify.CheckEK(append(negativeSerial, make([]byte, 100)...), nil, roots, time.Now())
 				must.OK(t, err)
 			})
 		}
 	}
-	named, err := attacker.Named("id:53544D20", "ST33", "id:00010102")
+	withName, err := attacker.Named("id:53544D20", "ST33", "id:00010102")
 	must.OK(t, err)
 	vendor := newVendor(t)
-	der, err := vendor.Certify(newTPM(t, nil, attacker.P256).EK.Public(), named)
+	der, err := vendor.Certify(newTestTPM(t, nil, attacker.P256).EK.Public(), withName)
 	must.OK(t, err)
 	roots, err := verify.ParseRoots(map[attest.EKClass][]byte{attest.ClassHardware: []byte(vendor.PEM())}, nil)
 	must.OK(t, err)
@@ -230,13 +230,13 @@ func TestVendors(t *testing.T) {
 
 // The log that Measure writes is one that go-attestation replays to the PCRs, and
 // Boot measures the same again.
-func TestEventLog(t *testing.T) {
-	tpm := newTPM(t, nil, attacker.P256)
+func TestEventLogReplaysToPCRs(t *testing.T) {
+	tpm := newTestTPM(t, nil, attacker.P256)
 	must.OK(t, tpm.Measure(attacker.PlainBoot()...))
 	log, err := tpm.EventLog()
 	must.OK(t, err)
-	again := newTPM(t, nil, attacker.P256)
-	must.OK(t, again.Boot(log))
+	replayed := newTestTPM(t, nil, attacker.P256)
+	must.OK(t, replayed.Boot(log))
 	parsed, err := goattest.ParseEventLog(log)
 	must.OK(t, err)
 	for bank, hash := range map[tpm2.TPMAlgID]crypto.Hash{
@@ -245,7 +245,7 @@ func TestEventLog(t *testing.T) {
 		var pcrs []goattest.PCR
 		for i := range 24 {
 			value := tpm.PCR(bank, i)
-			if string(value) != string(again.PCR(bank, i)) {
+			if string(value) != string(replayed.PCR(bank, i)) {
 				t.Errorf("PCR %d of bank %v differs after Boot", i, bank)
 			}
 			pcrs = append(pcrs, goattest.PCR{Index: i, Digest: value, DigestAlg: hash})
@@ -259,12 +259,12 @@ func TestEventLog(t *testing.T) {
 }
 
 // A herd is made by many goroutines with one vendor, and no two are alike.
-func TestHerd(t *testing.T) {
+func TestConcurrentNewTPMYieldsUniqueIDs(t *testing.T) {
 	vendor := newVendor(t)
 	ids, errs := make([]attest.TPMID, 500), make([]error, 500)
-	var all sync.WaitGroup
+	var wg sync.WaitGroup
 	for i := range ids {
-		all.Go(func() {
+		wg.Go(func() {
 			tpm, err := attacker.NewTPM(vendor, attacker.P256)
 			if err == nil {
 				ids[i], err = tpm.ID()
@@ -272,7 +272,7 @@ func TestHerd(t *testing.T) {
 			errs[i] = err
 		})
 	}
-	all.Wait()
+	wg.Wait()
 	must.OK(t, errors.Join(errs...))
 	seen := map[attest.TPMID]bool{}
 	for _, id := range ids {
@@ -286,6 +286,6 @@ func TestHerd(t *testing.T) {
 func BenchmarkNewTPM(b *testing.B) {
 	vendor := newVendor(b)
 	for b.Loop() {
-		newTPM(b, vendor, attacker.P256)
+		newTestTPM(b, vendor, attacker.P256)
 	}
 }

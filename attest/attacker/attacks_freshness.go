@@ -21,104 +21,104 @@ const (
 )
 
 func freshnessAttacks() []Attack {
-	challenge := func(name string, bend func(*attest.LoginRequest)) Attack {
-		return messaged("challenge/"+name, threatReplay, attest.RuleChallenge, bend)
+	challengeAttack := func(name string, mutate func(*attest.LoginRequest)) Attack {
+		return loginRequestAttack("challenge/"+name, threatReplay, attest.RuleChallenge, mutate)
 	}
 	return []Attack{
-		{Name: "challenge/used twice", Threat: threatReplay, Rule: attest.RuleFreshness, Prepare: usedTwice},
-		{Name: "challenge/spent by a failed login", Threat: threatReplay, Rule: attest.RuleFreshness, Prepare: spentByFailure},
-		{Name: "challenge/two logins at once", Threat: threatReplay, Rule: attest.RuleFreshness, Pinned: true, Prepare: raced},
-		{Name: "challenge/fresh with an old quote", Threat: threatReplay, Rule: attest.RuleFreshness, First: attest.RuleEKAK, Prepare: replayed},
-		{Name: "challenge/of another TPM", Threat: threatReplay, Rule: attest.RuleSignature, Prepare: ofSecond},
-		{Name: "challenge/pin replaced since", Threat: "pin replaced by a login that did not activate", Rule: attest.RuleState, Pinned: true, Prepare: pinReplaced},
-		challenge("of another role", func(m *attest.LoginRequest) { m.Role = "another-role" }),
-		challenge("first bit bent", func(m *attest.LoginRequest) { m.Challenge = flip(m.Challenge, 0) }),
-		challenge("eighth byte bent", func(m *attest.LoginRequest) { m.Challenge = flip(m.Challenge, 7) }),
-		challenge("middle bent", func(m *attest.LoginRequest) { m.Challenge = flip(m.Challenge, len(m.Challenge)/2) }),
-		challenge("last bit bent", func(m *attest.LoginRequest) { m.Challenge = flip(m.Challenge, -1) }),
-		challenge("cut", func(m *attest.LoginRequest) { m.Challenge = m.Challenge[:len(m.Challenge)-1] }),
-		challenge("one byte", func(m *attest.LoginRequest) { m.Challenge = m.Challenge[:1] }),
-		challenge("a byte more", func(m *attest.LoginRequest) { m.Challenge = append(m.Challenge, 0) }),
-		challenge("invented", func(m *attest.LoginRequest) { _, _ = rand.Read(m.Challenge) }),
-		challenge("zeros", func(m *attest.LoginRequest) { clear(m.Challenge) }),
+		{Name: "challenge/used twice", Threat: threatReplay, Rule: attest.RuleFreshness, Prepare: prepareReusedChallenge},
+		{Name: "challenge/spent by a failed login", Threat: threatReplay, Rule: attest.RuleFreshness, Prepare: prepareConsumedChallenge},
+		{Name: "challenge/two logins at once", Threat: threatReplay, Rule: attest.RuleFreshness, Pinned: true, Prepare: prepareConcurrentLogins},
+		{Name: "challenge/fresh with an old quote", Threat: threatReplay, Rule: attest.RuleFreshness, First: attest.RuleEKAK, Prepare: prepareReplayedQuote},
+		{Name: "challenge/of another TPM", Threat: threatReplay, Rule: attest.RuleSignature, Prepare: prepareForeignChallenge},
+		{Name: "challenge/pin replaced since", Threat: "pin replaced by a login that did not activate", Rule: attest.RuleState, Pinned: true, Prepare: prepareReplacedPin},
+		challengeAttack("of another role", func(m *attest.LoginRequest) { m.Role = "another-role" }),
+		challengeAttack("first bit bent", func(m *attest.LoginRequest) { m.Challenge = flipBit(m.Challenge, 0) }),
+		challengeAttack("eighth byte bent", func(m *attest.LoginRequest) { m.Challenge = flipBit(m.Challenge, 7) }),
+		challengeAttack("middle bent", func(m *attest.LoginRequest) { m.Challenge = flipBit(m.Challenge, len(m.Challenge)/2) }),
+		challengeAttack("last bit bent", func(m *attest.LoginRequest) { m.Challenge = flipBit(m.Challenge, -1) }),
+		challengeAttack("cut", func(m *attest.LoginRequest) { m.Challenge = m.Challenge[:len(m.Challenge)-1] }),
+		challengeAttack("one byte", func(m *attest.LoginRequest) { m.Challenge = m.Challenge[:1] }),
+		challengeAttack("a byte more", func(m *attest.LoginRequest) { m.Challenge = append(m.Challenge, 0) }),
+		challengeAttack("invented", func(m *attest.LoginRequest) { _, _ = rand.Read(m.Challenge) }),
+		challengeAttack("zeros", func(m *attest.LoginRequest) { clear(m.Challenge) }),
 	}
 }
 
-func usedTwice(ctx context.Context, s *Scene) (Attempt, error) {
-	l := s.login()
+func prepareReusedChallenge(ctx context.Context, s *Scene) (Attempt, error) {
+	l := s.newLogin()
 	l.Measured = s.ReadsLog
-	m, err := s.answered(ctx, s.Host, l)
+	m, err := s.buildLoginRequest(ctx, s.Host, l)
 	if err != nil {
 		return nil, err
 	}
-	return s.sent(m), s.mustEnter(ctx, m)
+	return s.sendAttempt(m), s.sendExpectingToken(ctx, m)
 }
 
-func (s *Scene) mustEnter(ctx context.Context, m *attest.LoginRequest) error {
-	answer, err := send(ctx, s.Server, m)
-	if err == nil && !answer.In() {
-		err = &RefusedError{Answer: answer}
+func (s *Scene) sendExpectingToken(ctx context.Context, m *attest.LoginRequest) error {
+	resp, err := sendLogin(ctx, s.Server, m)
+	if err == nil && !resp.In() {
+		err = &RefusedError{Answer: resp}
 	}
 	return err
 }
 
-func spentByFailure(ctx context.Context, s *Scene) (Attempt, error) {
-	good, err := s.answered(ctx, s.Host, s.login())
+func prepareConsumedChallenge(ctx context.Context, s *Scene) (Attempt, error) {
+	valid, err := s.buildLoginRequest(ctx, s.Host, s.newLogin())
 	if err != nil {
 		return nil, err
 	}
-	bad := *good
-	bad.Signature = flip(good.Signature, -1)
-	answer, err := send(ctx, s.Server, &bad)
-	if err == nil && answer.Rule() != attest.RuleSignature {
-		err = &RefusedError{Answer: answer}
+	invalid := *valid
+	invalid.Signature = flipBit(valid.Signature, -1)
+	resp, err := sendLogin(ctx, s.Server, &invalid)
+	if err == nil && resp.Rule() != attest.RuleSignature {
+		err = &RefusedError{Answer: resp}
 	}
-	return s.sent(good), err
+	return s.sendAttempt(valid), err
 }
 
-// raced sends one good login eight times at once: one gets in, and each of the
+// prepareConcurrentLogins sends one good login eight times at once: one gets in, and each of the
 // others must be refused alike.
-func raced(ctx context.Context, s *Scene) (Attempt, error) {
-	m, err := s.answered(ctx, s.Host, s.login())
+func prepareConcurrentLogins(ctx context.Context, s *Scene) (Attempt, error) {
+	m, err := s.buildLoginRequest(ctx, s.Host, s.newLogin())
 	if err != nil {
 		return nil, err
 	}
 	return func(ctx context.Context) (*Answer, error) {
-		var answers [8]*Answer
-		var failed [len(answers)]error
-		var all sync.WaitGroup
-		for i := range answers {
-			all.Go(func() { answers[i], failed[i] = send(ctx, s.Server, m) })
+		var responses [8]*Answer
+		var errs [len(responses)]error
+		var wg sync.WaitGroup
+		for i := range responses {
+			wg.Go(func() { responses[i], errs[i] = sendLogin(ctx, s.Server, m) })
 		}
-		all.Wait()
-		if err := errors.Join(failed[:]...); err != nil {
+		wg.Wait()
+		if err := errors.Join(errs[:]...); err != nil {
 			return nil, err
 		}
-		return loser(answers[:])
+		return commonRejection(responses[:])
 	}, nil
 }
 
-func loser(answers []*Answer) (*Answer, error) {
-	var lost *Answer
-	in := 0
-	for _, a := range answers {
+func commonRejection(responses []*Answer) (*Answer, error) {
+	var rejection *Answer
+	accepted := 0
+	for _, a := range responses {
 		switch {
 		case a.In():
-			in++
-		case lost != nil && a.Rule() != lost.Rule():
-			return nil, fmt.Errorf("refused by %s and by %s", a.Rule(), lost.Rule())
+			accepted++
+		case rejection != nil && a.Rule() != rejection.Rule():
+			return nil, fmt.Errorf("refused by %s and by %s", a.Rule(), rejection.Rule())
 		default:
-			lost = a
+			rejection = a
 		}
 	}
-	if in != 1 || lost == nil {
-		return nil, fmt.Errorf("%d of %d got in by one challenge", in, len(answers))
+	if accepted != 1 || rejection == nil {
+		return nil, fmt.Errorf("%d of %d got in by one challenge", accepted, len(responses))
 	}
-	return lost, nil
+	return rejection, nil
 }
 
-func replayed(ctx context.Context, s *Scene) (Attempt, error) {
-	old, err := s.answered(ctx, s.Host, s.login())
+func prepareReplayedQuote(ctx context.Context, s *Scene) (Attempt, error) {
+	stale, err := s.buildLoginRequest(ctx, s.Host, s.newLogin())
 	if err != nil {
 		return nil, err
 	}
@@ -126,60 +126,60 @@ func replayed(ctx context.Context, s *Scene) (Attempt, error) {
 	if err != nil {
 		return nil, err
 	}
-	old.Challenge = fresh.Challenge
-	return s.sent(old), nil
+	stale.Challenge = fresh.Challenge
+	return s.sendAttempt(stale), nil
 }
 
-// ofSecond has the host answer what the server asked another host.
-func ofSecond(ctx context.Context, s *Scene) (Attempt, error) {
+// prepareForeignChallenge has the host answer what the server asked another host.
+func prepareForeignChallenge(ctx context.Context, s *Scene) (Attempt, error) {
 	c, err := s.Second.Challenge(ctx, s.Server, s.Role)
 	if err != nil {
 		return nil, err
 	}
-	l := s.login()
+	l := s.newLogin()
 	if c.Kind == attest.KindActivate {
 		if l.Secret, err = s.Second.Activate(c.Credential); err != nil {
 			return nil, err
 		}
 	}
 	m, err := s.Host.Answer(c, l)
-	return s.sent(m), err
+	return s.sendAttempt(m), err
 }
 
-// pinReplaced answers with an AK that was pinned when the challenge was made.
-func pinReplaced(ctx context.Context, s *Scene) (Attempt, error) {
-	again := s.Host.Clone()
-	if err := again.NewAK(); err != nil {
+// prepareReplacedPin answers with an AK that was pinned when the challenge was made.
+func prepareReplacedPin(ctx context.Context, s *Scene) (Attempt, error) {
+	rekeyed := s.Host.Clone()
+	if err := rekeyed.NewAK(); err != nil {
 		return nil, err
 	}
 	s.Host.Counters.Clock += 1000
-	m, err := s.answered(ctx, s.Host, s.login())
+	m, err := s.buildLoginRequest(ctx, s.Host, s.newLogin())
 	if err != nil {
 		return nil, err
 	}
-	return s.sent(m), s.Honest(ctx, again)
+	return s.sendAttempt(m), s.Honest(ctx, rekeyed)
 }
 
 func audienceAttacks() []Attack {
-	honest := func(name string, other func(string) string) Attack {
-		return lied("audience/"+name, threatRelay, attest.RuleAudience, func(s *Scene, l *Login) { l.Audience = other(s.Audience) })
+	wrongAudienceAttack := func(name string, rewrite func(string) string) Attack {
+		return loginAttack("audience/"+name, threatRelay, attest.RuleAudience, func(s *Scene, l *Login) { l.Audience = rewrite(s.Audience) })
 	}
 	return []Attack{
-		honest("another server", func(string) string { return "https://evil.example:8200||auth/tpm" }),
-		honest("another mount", func(a string) string { return a + "2" }),
-		honest("below the mount", func(a string) string { return a + "/" }),
-		honest("another namespace", func(a string) string { return strings.Replace(a, "|", "|other/", 1) }),
-		honest("another scheme", func(a string) string { return strings.Replace(a, "https:", "http:", 1) }),
-		honest("another port", func(a string) string { return strings.Replace(a, "|", "1|", 1) }),
-		honest("upper case", strings.ToUpper),
-		honest("part of it", func(a string) string { return a[:len(a)-1] }),
-		honest("two in one", func(a string) string { return a + "," + a }),
-		lied("audience/rewritten by the relay", threatRelay, attest.RuleFreshness, func(s *Scene, l *Login) {
+		wrongAudienceAttack("another server", func(string) string { return "https://evil.example:8200||auth/tpm" }),
+		wrongAudienceAttack("another mount", func(a string) string { return a + "2" }),
+		wrongAudienceAttack("below the mount", func(a string) string { return a + "/" }),
+		wrongAudienceAttack("another namespace", func(a string) string { return strings.Replace(a, "|", "|other/", 1) }),
+		wrongAudienceAttack("another scheme", func(a string) string { return strings.Replace(a, "https:", "http:", 1) }),
+		wrongAudienceAttack("another port", func(a string) string { return strings.Replace(a, "|", "1|", 1) }),
+		wrongAudienceAttack("upper case", strings.ToUpper),
+		wrongAudienceAttack("part of it", func(a string) string { return a[:len(a)-1] }),
+		wrongAudienceAttack("two in one", func(a string) string { return a + "," + a }),
+		loginAttack("audience/rewritten by the relay", threatRelay, attest.RuleFreshness, func(s *Scene, l *Login) {
 			l.Audience = "https://evil.example:8200||auth/tpm"
 			l.Message = func(m *attest.LoginRequest) { m.Audience = s.Audience }
-		}).first(attest.RuleEKAK),
-		lied("audience/rewritten by the host", threatRelay, attest.RuleFreshness, func(_ *Scene, l *Login) {
+		}).withFirstLoginRule(attest.RuleEKAK),
+		loginAttack("audience/rewritten by the host", threatRelay, attest.RuleFreshness, func(_ *Scene, l *Login) {
 			l.Message = func(m *attest.LoginRequest) { m.Audience = "https://evil.example:8200||auth/tpm" }
-		}).first(attest.RuleEKAK),
+		}).withFirstLoginRule(attest.RuleEKAK),
 	}
 }

@@ -38,7 +38,7 @@ type PCRs struct {
 func (a Attestation) Bytes() []byte {
 	be := binary.BigEndian
 	b := be.AppendUint16(be.AppendUint32(nil, a.Magic), a.Type)
-	b = sized(sized(b, a.Signer), a.ExtraData)
+	b = appendTPM2B(appendTPM2B(b, a.Signer), a.ExtraData)
 	b = be.AppendUint32(be.AppendUint32(be.AppendUint64(b, a.Clock), a.Reset), a.Restart)
 	b = be.AppendUint64(append(b, a.Safe), a.Firmware)
 	if a.Attested != nil {
@@ -48,12 +48,12 @@ func (a Attestation) Bytes() []byte {
 	for _, s := range a.Selections {
 		b = append(append(be.AppendUint16(b, s.Bank), byte(len(s.Bitmap))), s.Bitmap...)
 	}
-	return append(sized(b, a.Digest), a.Trailing...)
+	return append(appendTPM2B(b, a.Digest), a.Trailing...)
 }
 
-// said is what stands in every attestation by the AK at this moment, and lets
+// newAttestation is what stands in every attestation by the AK at this moment, and lets
 // the clock go on.
-func (t *TPM) said(kind tpm2.TPMST, extraData []byte) Attestation {
+func (t *TPM) newAttestation(kind tpm2.TPMST, extraData []byte) Attestation {
 	t.Counters.Clock++
 	a := Attestation{
 		Magic: uint32(tpm2.TPMGeneratedValue), Type: uint16(kind),
@@ -69,7 +69,7 @@ func (t *TPM) said(kind tpm2.TPMST, extraData []byte) Attestation {
 
 // Quote is what TPM2_Quote signs (TPM 2.0 Part 3, 18.4).
 func (t *TPM) Quote(extraData []byte, s attest.Selection) Attestation {
-	a := t.said(tpm2.TPMSTAttestQuote, extraData)
+	a := t.newAttestation(tpm2.TPMSTAttestQuote, extraData)
 	bitmap, digest := s.Bitmap(), t.Digest(s)
 	a.Selections = []PCRs{{Bank: uint16(s.Algorithm()), Bitmap: bitmap[:]}}
 	a.Digest = digest[:]
@@ -79,15 +79,15 @@ func (t *TPM) Quote(extraData []byte, s attest.Selection) Attestation {
 // Certify is what TPM2_Certify signs of an object with this Name that is a
 // primary of a hierarchy (TPM 2.0 Part 3, 18.2).
 func (t *TPM) Certify(extraData, name []byte, hierarchy tpm2.TPMHandle) Attestation {
-	a := t.said(tpm2.TPMSTAttestCertify, extraData)
-	qualified := nameOf(append(binary.BigEndian.AppendUint32(nil, uint32(hierarchy)), name...))
-	a.Attested = sized(sized(nil, name), qualified)
+	a := t.newAttestation(tpm2.TPMSTAttestCertify, extraData)
+	qualified := sha256Name(append(binary.BigEndian.AppendUint32(nil, uint32(hierarchy)), name...))
+	a.Attested = appendTPM2B(appendTPM2B(nil, name), qualified)
 	return a
 }
 
 // CertifyCreation is what TPM2_CertifyCreation signs (TPM 2.0 Part 3, 18.3).
 func (t *TPM) CertifyCreation(extraData, name, creationHash []byte) Attestation {
-	a := t.said(tpm2.TPMSTAttestCreation, extraData)
-	a.Attested = sized(sized(nil, name), creationHash)
+	a := t.newAttestation(tpm2.TPMSTAttestCreation, extraData)
+	a.Attested = appendTPM2B(appendTPM2B(nil, name), creationHash)
 	return a
 }

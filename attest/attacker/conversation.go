@@ -57,7 +57,7 @@ func (t *TPM) Request(role string) (*attest.ChallengeRequest, error) {
 
 // Answer proves the TPM for a challenge, as l says.
 func (t *TPM) Answer(c *attest.Challenge, l Login) (*attest.LoginRequest, error) {
-	b, err := t.bind(c, l)
+	b, err := t.newBinding(c, l)
 	if err != nil {
 		return nil, err
 	}
@@ -65,11 +65,11 @@ func (t *TPM) Answer(c *attest.Challenge, l Login) (*attest.LoginRequest, error)
 		V: attest.Version, Role: l.Role, Challenge: bytes.Clone(c.Challenge), Audience: b.Audience,
 		Keys: b.Keys, Ticket: b.Ticket, WantedName: l.WantedName, EventLogHash: make([]byte, sha256.Size),
 	}
-	if err := t.measurements(m, c.PCRSelection, l); err != nil {
+	if err := t.addMeasurements(m, c.PCRSelection, l); err != nil {
 		return nil, err
 	}
 	b.EventLogHash = [sha256.Size]byte(m.EventLogHash)
-	if m.Certify, err = t.certifications(b, l); err != nil {
+	if m.Certify, err = t.certifyResidentKeys(b, l); err != nil {
 		return nil, err
 	}
 	if l.Binding != nil {
@@ -90,8 +90,8 @@ func (t *TPM) Answer(c *attest.Challenge, l Login) (*attest.LoginRequest, error)
 	return m, nil
 }
 
-// bind gathers what the quote vouches for, but the event log.
-func (t *TPM) bind(c *attest.Challenge, l Login) (attest.Binding, error) {
+// newBinding gathers what the quote vouches for, but the event log.
+func (t *TPM) newBinding(c *attest.Challenge, l Login) (attest.Binding, error) {
 	b := attest.Binding{Kind: c.Kind, Secret: c.Nonce, Audience: l.Audience, Keys: slices.Clone(l.Keys), Ticket: l.Ticket}
 	for _, k := range l.Resident {
 		b.Keys = append(b.Keys, k.SPKI)
@@ -107,7 +107,7 @@ func (t *TPM) bind(c *attest.Challenge, l Login) (attest.Binding, error) {
 	return b, err
 }
 
-func (t *TPM) measurements(m *attest.LoginRequest, s attest.Selection, l Login) error {
+func (t *TPM) addMeasurements(m *attest.LoginRequest, s attest.Selection, l Login) error {
 	log, err := t.EventLog()
 	if err != nil {
 		return err
@@ -120,12 +120,12 @@ func (t *TPM) measurements(m *attest.LoginRequest, s attest.Selection, l Login) 
 		m.EventLogHash = h[:]
 	}
 	if l.Measured {
-		m.PCRs, m.EventLog = slices.Clone(t.values(s)), log
+		m.PCRs, m.EventLog = slices.Clone(t.pcrValues(s)), log
 	}
 	return nil
 }
 
-func (t *TPM) certifications(b attest.Binding, l Login) ([]*attest.Certification, error) {
+func (t *TPM) certifyResidentKeys(b attest.Binding, l Login) ([]*attest.Certification, error) {
 	if l.Resident == nil {
 		return nil, nil
 	}
@@ -136,17 +136,17 @@ func (t *TPM) certifications(b attest.Binding, l Login) ([]*attest.Certification
 	}
 	for _, k := range l.Resident {
 		extraData := attest.CertifyBinding(b, k.SPKI)
-		said := t.Certify(extraData[:], k.Name, tpm2.TPMRHOwner)
+		attestation := t.Certify(extraData[:], k.Name, tpm2.TPMRHOwner)
 		if l.Certify != nil {
-			l.Certify(&said)
+			l.Certify(&attestation)
 		}
-		info := said.Bytes()
-		signed, err := t.sign(info, l)
+		info := attestation.Bytes()
+		sig, err := t.sign(info, l)
 		if err != nil {
 			return nil, err
 		}
 		i, _ := slices.BinarySearchFunc(keys, k.SPKI, bytes.Compare)
-		list[i] = &attest.Certification{Info: info, Signature: signed}
+		list[i] = &attest.Certification{Info: info, Signature: sig}
 	}
 	return list, nil
 }
@@ -168,33 +168,33 @@ func (t *TPM) Challenge(ctx context.Context, s Server, role string) (*attest.Cha
 	if err != nil {
 		return nil, err
 	}
-	answer, err := s.Challenge(ctx, message)
+	resp, err := s.Challenge(ctx, message)
 	if err != nil {
 		return nil, err
 	}
-	return answer.Challenge()
+	return resp.Challenge()
 }
 
 // Attest is one whole login, challenge and proof, as an honest client does it:
 // it starts over once where a fresh challenge may help, with PCR values and event
 // log if they are wanted. It gives the server's last answer, a refusal too.
 func (t *TPM) Attest(ctx context.Context, s Server, l Login) (*Answer, error) {
-	answer, err := t.attest(ctx, s, l)
+	resp, err := t.attestOnce(ctx, s, l)
 	if err != nil {
 		return nil, err
 	}
-	if rule := answer.Rule(); rule.StartOver() {
+	if rule := resp.Rule(); rule.StartOver() {
 		l.Measured = l.Measured || rule == attest.RuleEventLogNeeded
-		return t.attest(ctx, s, l)
+		return t.attestOnce(ctx, s, l)
 	}
-	return answer, nil
+	return resp, nil
 }
 
-func (t *TPM) attest(ctx context.Context, s Server, l Login) (*Answer, error) {
+func (t *TPM) attestOnce(ctx context.Context, s Server, l Login) (*Answer, error) {
 	c, err := t.Challenge(ctx, s, l.Role)
-	var refused *RefusedError
-	if errors.As(err, &refused) {
-		return refused.Answer, nil
+	var refusedErr *RefusedError
+	if errors.As(err, &refusedErr) {
+		return refusedErr.Answer, nil
 	}
 	if err != nil {
 		return nil, err
@@ -203,11 +203,11 @@ func (t *TPM) attest(ctx context.Context, s Server, l Login) (*Answer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("answer challenge: %w", err)
 	}
-	return send(ctx, s, m)
+	return sendLogin(ctx, s, m)
 }
 
-// send logs in with a finished message.
-func send(ctx context.Context, s Server, m *attest.LoginRequest) (*Answer, error) {
+// sendLogin logs in with a finished message.
+func sendLogin(ctx context.Context, s Server, m *attest.LoginRequest) (*Answer, error) {
 	message, err := json.Marshal(m)
 	if err != nil {
 		return nil, err

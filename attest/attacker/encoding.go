@@ -19,7 +19,7 @@ func (v *Vendor) MirrorSignature(der []byte) ([]byte, error) {
 	if !ok {
 		return nil, fmt.Errorf("vendor signs with %T", v.key)
 	}
-	return resigned(der, func(c *signedCertificate) error {
+	return rewriteSignature(der, func(c *signedCertificate) error {
 		var signature struct{ R, S *big.Int }
 		if _, err := asn1.Unmarshal(c.Signature.Bytes, &signature); err != nil {
 			return err
@@ -34,10 +34,10 @@ func (v *Vendor) MirrorSignature(der []byte) ([]byte, error) {
 // UnusedBit moves the signature by one bit in its BIT STRING. The first bit of an
 // ECDSA signature is always free for that.
 func UnusedBit(der []byte) ([]byte, error) {
-	return resigned(der, func(c *signedCertificate) error {
+	return rewriteSignature(der, func(c *signedCertificate) error {
 		n := len(c.Signature.Bytes)
-		moved := new(big.Int).SetBytes(c.Signature.Bytes)
-		c.Signature = asn1.BitString{Bytes: moved.Lsh(moved, 1).FillBytes(make([]byte, n)), BitLength: 8*n - 1}
+		shifted := new(big.Int).SetBytes(c.Signature.Bytes)
+		c.Signature = asn1.BitString{Bytes: shifted.Lsh(shifted, 1).FillBytes(make([]byte, n)), BitLength: 8*n - 1}
 		return nil
 	})
 }
@@ -51,12 +51,12 @@ func BehindSignature(der []byte) ([]byte, error) {
 	return asn1.Marshal(asn1.RawValue{Tag: asn1.TagSequence, IsCompound: true, Bytes: append(outer.Bytes, 5, 0)})
 }
 
-func resigned(der []byte, bend func(*signedCertificate) error) ([]byte, error) {
+func rewriteSignature(der []byte, mutate func(*signedCertificate) error) ([]byte, error) {
 	var c signedCertificate
 	if _, err := asn1.Unmarshal(der, &c); err != nil {
 		return nil, fmt.Errorf("take certificate apart: %w", err)
 	}
-	if err := bend(&c); err != nil {
+	if err := mutate(&c); err != nil {
 		return nil, fmt.Errorf("write signature anew: %w", err)
 	}
 	return asn1.Marshal(c)

@@ -103,7 +103,7 @@ func PlainBoot() []Event {
 	for _, v := range []struct{ name, value string }{
 		{"SecureBoot", "\x01"}, {"PK", ""}, {"KEK", ""}, {"db", ""}, {"dbx", ""},
 	} {
-		events = append(events, Event{PCR: 7, Type: EventVariableConfig, Data: variable(v.name, v.value)})
+		events = append(events, Event{PCR: 7, Type: EventVariableConfig, Data: marshalUEFIVariable(v.name, v.value)})
 	}
 	for pcr := range 8 {
 		events = append(events, Event{PCR: pcr, Type: EventSeparator, Data: make([]byte, 4)})
@@ -111,14 +111,14 @@ func PlainBoot() []Event {
 	return append(events, Event{PCR: 4, Type: EventBootServices, Data: make([]byte, 32)})
 }
 
-// globalVariable is EFI_GLOBAL_VARIABLE as UEFI_VARIABLE_DATA has it.
-const globalVariable = "\x61\xdf\xe4\x8b\xca\x93\xd2\x11\xaa\x0d\x00\xe0\x98\x03\x2b\x8c"
+// globalVariableGUID is EFI_GLOBAL_VARIABLE as UEFI_VARIABLE_DATA has it.
+const globalVariableGUID = "\x61\xdf\xe4\x8b\xca\x93\xd2\x11\xaa\x0d\x00\xe0\x98\x03\x2b\x8c"
 
-// variable is a UEFI_VARIABLE_DATA (PC Client Platform Firmware Profile, 10.2.6).
-func variable(name, value string) []byte {
+// marshalUEFIVariable is a UEFI_VARIABLE_DATA (PC Client Platform Firmware Profile, 10.2.6).
+func marshalUEFIVariable(name, value string) []byte {
 	le := binary.LittleEndian
 	encoded := utf16.Encode([]rune(name))
-	b := le.AppendUint64([]byte(globalVariable), uint64(len(encoded)))
+	b := le.AppendUint64([]byte(globalVariableGUID), uint64(len(encoded)))
 	b = le.AppendUint64(b, uint64(len(value)))
 	for _, unit := range encoded {
 		b = le.AppendUint16(b, unit)
@@ -128,17 +128,17 @@ func variable(name, value string) []byte {
 
 // withoutEvents is a copy of events without those that drop says.
 func withoutEvents(events []Event, drop func(Event) bool) []Event {
-	kept := []Event{}
+	remaining := []Event{}
 	for _, e := range events {
 		if !drop(e) {
-			kept = append(kept, e)
+			remaining = append(remaining, e)
 		}
 	}
-	return kept
+	return remaining
 }
 
-// flip is a copy of b with one bit turned; i counts from the end when negative.
-func flip(b []byte, i int) []byte {
+// flipBit is a copy of b with one bit turned; i counts from the end when negative.
+func flipBit(b []byte, i int) []byte {
 	b = bytes.Clone(b)
 	if i < 0 {
 		i += len(b)

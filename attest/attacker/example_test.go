@@ -26,13 +26,13 @@ func Example() {
 		Vendor: vendor, EK: attacker.P256,
 		Enrol: func(context.Context, *attacker.TPM) error { return nil }, // here: write host/<name>
 	}
-	scene, err := setting.Open(context.Background())
+	scenario, err := setting.Open(context.Background())
 	if err != nil {
 		log.Fatal(err)
 	}
 	for _, attack := range attacker.Attacks() {
 		if attack.Name == "ak-shape/unrestricted" {
-			fmt.Println(attack.Run(context.Background(), scene))
+			fmt.Println(attack.Run(context.Background(), scenario))
 		}
 	}
 	// Output: want rule ak-shape: HTTP 403 ["omen: refused: role"]

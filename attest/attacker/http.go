@@ -16,15 +16,15 @@ import (
 	"time"
 )
 
-// maxAnswer bounds what is read of an answer, in bytes.
-const maxAnswer = 1 << 20
+// maxResponseSize bounds what is read of an answer, in bytes.
+const maxResponseSize = 1 << 20
 
 // HTTP is a mount of the auth method at an address. It may be used by many
 // goroutines and keeps their connections open.
 type HTTP struct {
 	// Client makes the calls. [NewHTTP] has it follow no redirect.
 	Client    *http.Client
-	mount     string // https://host:port/v1/auth/mount
+	mountURL  string // https://host:port/v1/auth/mount
 	namespace string
 }
 
@@ -47,7 +47,7 @@ func NewHTTP(address, namespace, mount string, roots []byte) (*HTTP, error) {
 			Transport:     transport,
 			CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 		},
-		mount:     strings.TrimRight(address, "/") + "/v1/" + strings.Trim(mount, "/"),
+		mountURL:  strings.TrimRight(address, "/") + "/v1/" + strings.Trim(mount, "/"),
 		namespace: namespace,
 	}, nil
 }
@@ -63,7 +63,7 @@ func (h *HTTP) Login(ctx context.Context, message []byte) (*Answer, error) {
 }
 
 func (h *HTTP) post(ctx context.Context, path string, message []byte) (*Answer, error) {
-	request, err := http.NewRequestWithContext(ctx, http.MethodPost, h.mount+"/"+path, bytes.NewReader(message))
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, h.mountURL+"/"+path, bytes.NewReader(message))
 	if err != nil {
 		return nil, err
 	}
@@ -77,13 +77,13 @@ func (h *HTTP) post(ctx context.Context, path string, message []byte) (*Answer, 
 		return nil, err
 	}
 	defer func() { _ = response.Body.Close() }()
-	body, err := io.ReadAll(io.LimitReader(response.Body, maxAnswer))
+	body, err := io.ReadAll(io.LimitReader(response.Body, maxResponseSize))
 	if err != nil {
 		return nil, fmt.Errorf("read answer: %w", err)
 	}
-	answer := &Answer{Status: response.StatusCode}
-	if err := json.Unmarshal(body, answer); err != nil {
-		answer.Errors = []string{string(body)} // whoever answered was no OpenBao
+	resp := &Answer{Status: response.StatusCode}
+	if err := json.Unmarshal(body, resp); err != nil {
+		resp.Errors = []string{string(body)} // whoever answered was no OpenBao
 	}
-	return answer, nil
+	return resp, nil
 }

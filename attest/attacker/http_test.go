@@ -15,9 +15,9 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// overTLS serves a setting's server as OpenBao would, under a mount in a
+// startTLSServer serves a setting's server as OpenBao would, under a mount in a
 // namespace.
-func overTLS(t *testing.T, s attacker.Setting) (*httptest.Server, []byte) {
+func startTLSServer(t *testing.T, s attacker.Setting) (*httptest.Server, []byte) {
 	t.Helper()
 	handler, ok := s.Server.(attacker.Handler)
 	if !ok {
@@ -32,13 +32,13 @@ func overTLS(t *testing.T, s attacker.Setting) (*httptest.Server, []byte) {
 		if err != nil {
 			t.Error(err)
 		}
-		answer, err := handler(r.Context(), path.Base(r.URL.Path), message)
+		resp, err := handler(r.Context(), path.Base(r.URL.Path), message)
 		if err != nil {
 			http.Error(w, `{"errors":["`+err.Error()+`"]}`, http.StatusInternalServerError)
 			return
 		}
-		w.WriteHeader(answer.Status)
-		if err := json.NewEncoder(w).Encode(answer); err != nil {
+		w.WriteHeader(resp.Status)
+		if err := json.NewEncoder(w).Encode(resp); err != nil {
 			t.Error(err)
 		}
 	}))
@@ -48,17 +48,17 @@ func overTLS(t *testing.T, s attacker.Setting) (*httptest.Server, []byte) {
 
 // The table runs against an address as it does against a function.
 func TestAttacksOverHTTP(t *testing.T) {
-	s := setting(t, "plain", attacker.P256, true)
-	server, roots := overTLS(t, s)
+	s := newTestSetting(t, "plain", attacker.P256, true)
+	server, roots := startTLSServer(t, s)
 	client, err := attacker.NewHTTP(server.URL+"/", "ns", "/auth/tpm/", roots)
 	must.OK(t, err)
 	s.Server = client
 	for _, a := range attacker.Attacks() {
 		switch a.Name {
 		case "challenge/used twice", "signature/by another TPM", "challenge/two logins at once", "syntax/request: empty", "clone/reset counter back":
-			scene, err := s.Open(t.Context())
+			scenario, err := s.Open(t.Context())
 			must.OK(t, err)
-			if err := a.Run(t.Context(), scene); err != nil {
+			if err := a.Run(t.Context(), scenario); err != nil {
 				t.Errorf("%s: %v", a.Name, err)
 			}
 		}
@@ -67,23 +67,23 @@ func TestAttacksOverHTTP(t *testing.T) {
 
 // Only a server that the given roots vouch for is spoken to; a redirect is an
 // answer and is not followed.
-func TestHTTPTrustsNobodyElse(t *testing.T) {
-	s := setting(t, "plain", attacker.P256, false)
-	server, roots := overTLS(t, s)
-	tpm := newTPM(t, s.Vendor, attacker.P256)
-	other, err := attacker.NewHTTP(server.URL, "ns", "auth/tpm", []byte(s.Vendor.PEM()))
+func TestHTTPVerifiesServerAndIgnoresRedirects(t *testing.T) {
+	s := newTestSetting(t, "plain", attacker.P256, false)
+	server, roots := startTLSServer(t, s)
+	tpm := newTestTPM(t, s.Vendor, attacker.P256)
+	wrongRootsClient, err := attacker.NewHTTP(server.URL, "ns", "auth/tpm", []byte(s.Vendor.PEM()))
 	must.OK(t, err)
-	if _, err := tpm.Challenge(t.Context(), other, "plain"); err == nil {
+	if _, err := tpm.Challenge(t.Context(), wrongRootsClient, "plain"); err == nil {
 		t.Error("a server that nobody vouches for was believed")
 	}
 	if _, err := attacker.NewHTTP(server.URL, "ns", "auth/tpm", nil); err == nil {
 		t.Error("no roots, and no error")
 	}
-	lost, err := attacker.NewHTTP(server.URL, "", "auth/tpm", roots)
+	redirectedClient, err := attacker.NewHTTP(server.URL, "", "auth/tpm", roots)
 	must.OK(t, err)
-	answer, err := lost.Login(t.Context(), []byte("{}"))
+	resp, err := redirectedClient.Login(t.Context(), []byte("{}"))
 	must.OK(t, err)
-	if answer.Status != http.StatusTemporaryRedirect || answer.In() || answer.Rule() != "" {
-		t.Errorf("answer %+v", answer)
+	if resp.Status != http.StatusTemporaryRedirect || resp.In() || resp.Rule() != "" {
+		t.Errorf("answer %+v", resp)
 	}
 }

@@ -19,10 +19,10 @@ type Key struct {
 }
 
 // NewKey makes a key of our template, or of what bend makes of it.
-func NewKey(bend func(*tpm2.TPMTPublic)) (*Key, error) {
+func NewKey(mutate func(*tpm2.TPMTPublic)) (*Key, error) {
 	template := attest.KeyTemplate()
-	if bend != nil {
-		bend(&template)
+	if mutate != nil {
+		mutate(&template)
 	}
 	ak, err := NewAKOf(template)
 	if err != nil {

@@ -21,7 +21,7 @@ var banks = [...]tpm2.TPMAlgID{tpm2.TPMAlgSHA1, tpm2.TPMAlgSHA256, tpm2.TPMAlgSH
 // ones for those of the dynamic root of trust, 17 to 22 (PC Client Platform TPM
 // Profile, 4.6.2).
 func (t *TPM) PCR(bank tpm2.TPMAlgID, pcr int) []byte {
-	if value, ok := t.pcrs[place{bank, pcr}]; ok {
+	if value, ok := t.pcrs[pcrKey{bank, pcr}]; ok {
 		return value
 	}
 	h, err := bank.Hash()
@@ -37,9 +37,9 @@ func (t *TPM) PCR(bank tpm2.TPMAlgID, pcr int) []byte {
 // SetPCR gives one PCR any value.
 func (t *TPM) SetPCR(bank tpm2.TPMAlgID, pcr int, value []byte) {
 	if t.pcrs == nil {
-		t.pcrs = map[place][]byte{}
+		t.pcrs = map[pcrKey][]byte{}
 	}
-	t.pcrs[place{bank, pcr}] = bytes.Clone(value)
+	t.pcrs[pcrKey{bank, pcr}] = bytes.Clone(value)
 }
 
 // Extend is TPM2_PCR_Extend of one bank (TPM 2.0 Part 3, 22.2).
@@ -48,10 +48,10 @@ func (t *TPM) Extend(bank tpm2.TPMAlgID, pcr int, digest []byte) error {
 	if err != nil {
 		return err
 	}
-	w := h.New()
-	w.Write(t.PCR(bank, pcr))
-	w.Write(digest)
-	t.SetPCR(bank, pcr, w.Sum(nil))
+	hasher := h.New()
+	hasher.Write(t.PCR(bank, pcr))
+	hasher.Write(digest)
+	t.SetPCR(bank, pcr, hasher.Sum(nil))
 	return nil
 }
 
@@ -65,7 +65,7 @@ func (t *TPM) Boot(log []byte) error {
 	t.pcrs, t.Events, t.RawLog = nil, nil, log
 	for _, algorithm := range parsed.Algs {
 		for _, e := range parsed.Events(algorithm) {
-			if err := t.measureAgain(tpm2.TPMAlgID(algorithm), e); err != nil {
+			if err := t.replayEvent(tpm2.TPMAlgID(algorithm), e); err != nil {
 				return err
 			}
 		}
@@ -73,7 +73,7 @@ func (t *TPM) Boot(log []byte) error {
 	return nil
 }
 
-func (t *TPM) measureAgain(bank tpm2.TPMAlgID, e goattest.Event) error {
+func (t *TPM) replayEvent(bank tpm2.TPMAlgID, e goattest.Event) error {
 	if e.Type != goattest.EventType(EventNoAction) {
 		return t.Extend(bank, e.Index, e.Digest)
 	}
@@ -96,8 +96,8 @@ func startupLocality(e goattest.Event) (byte, bool) {
 	return locality[0], true
 }
 
-// values are the selected PCRs in the selection's order.
-func (t *TPM) values(s attest.Selection) [][]byte {
+// pcrValues are the selected PCRs in the selection's order.
+func (t *TPM) pcrValues(s attest.Selection) [][]byte {
 	list := make([][]byte, len(s.PCRs))
 	for i, pcr := range s.PCRs {
 		list[i] = t.PCR(s.Algorithm(), pcr)
@@ -107,7 +107,7 @@ func (t *TPM) values(s attest.Selection) [][]byte {
 
 // Digest is the pcrDigest of a quote by our AK: SHA-256 over the selected PCRs.
 func (t *TPM) Digest(s attest.Selection) [sha256.Size]byte {
-	return sha256.Sum256(bytes.Join(t.values(s), nil))
+	return sha256.Sum256(bytes.Join(t.pcrValues(s), nil))
 }
 
 // sum hashes data for one of the banks above.

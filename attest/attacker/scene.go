@@ -39,8 +39,8 @@ type Scene struct {
 
 // Open sets the scene.
 func (s Setting) Open(ctx context.Context) (*Scene, error) {
-	scene := &Scene{Setting: s}
-	for _, t := range []**TPM{&scene.Host, &scene.Second, &scene.Stranger} {
+	scenario := &Scene{Setting: s}
+	for _, t := range []**TPM{&scenario.Host, &scenario.Second, &scenario.Stranger} {
 		var err error
 		if *t, err = NewTPM(s.Vendor, s.EK); err != nil {
 			return nil, err
@@ -52,24 +52,24 @@ func (s Setting) Open(ctx context.Context) (*Scene, error) {
 			return nil, err
 		}
 	}
-	for _, t := range []*TPM{scene.Host, scene.Second} {
+	for _, t := range []*TPM{scenario.Host, scenario.Second} {
 		if err := s.Enrol(ctx, t); err != nil {
 			return nil, fmt.Errorf("enrol: %w", err)
 		}
 		if !s.Pinned {
 			continue
 		}
-		if err := scene.Honest(ctx, t); err != nil {
+		if err := scenario.Honest(ctx, t); err != nil {
 			return nil, err
 		}
 	}
-	return scene, nil
+	return scenario, nil
 }
 
-// login is what an honest host says, after bend.
-func (s *Scene) login(bend ...func(*Login)) Login {
+// newLogin is what an honest host says, after bend.
+func (s *Scene) newLogin(mutate ...func(*Login)) Login {
 	l := Login{Role: s.Role, Audience: s.Audience}
-	for _, b := range bend {
+	for _, b := range mutate {
 		b(&l)
 	}
 	return l
@@ -77,18 +77,18 @@ func (s *Scene) login(bend ...func(*Login)) Login {
 
 // Honest logs a TPM in where that must succeed.
 func (s *Scene) Honest(ctx context.Context, t *TPM) error {
-	answer, err := t.Attest(ctx, s.Server, s.login())
+	resp, err := t.Attest(ctx, s.Server, s.newLogin())
 	if err != nil {
 		return fmt.Errorf("honest login: %w", err)
 	}
-	if !answer.In() {
-		return fmt.Errorf("honest login: %w", &RefusedError{Answer: answer})
+	if !resp.In() {
+		return fmt.Errorf("honest login: %w", &RefusedError{Answer: resp})
 	}
 	return nil
 }
 
-// moved is the host after it booted something else, honestly measured.
-func (s *Scene) moved() (*TPM, error) {
+// hostWithChangedBoot is the host after it booted something else, honestly measured.
+func (s *Scene) hostWithChangedBoot() (*TPM, error) {
 	t := s.Host.Clone()
 	return t, t.Measure(Event{PCR: 4, Type: EventBootServices, Data: []byte("another boot loader, 32 bytes...")})
 }

@@ -30,7 +30,7 @@ type Answer struct {
 // Challenge reads the answer to a challenge request; a refusal is a
 // *RefusedError.
 func (a *Answer) Challenge() (*attest.Challenge, error) {
-	if a.Status != 200 || !present(a.Data) {
+	if a.Status != 200 || !isPresent(a.Data) {
 		return nil, &RefusedError{Answer: a}
 	}
 	c := new(attest.Challenge)
@@ -41,7 +41,7 @@ func (a *Answer) Challenge() (*attest.Challenge, error) {
 }
 
 // In reports whether the answer holds a token.
-func (a *Answer) In() bool { return present(a.Auth) }
+func (a *Answer) In() bool { return isPresent(a.Auth) }
 
 // Rule is the rule that refused; empty when the answer is no refusal in our
 // words.
@@ -49,14 +49,14 @@ func (a *Answer) Rule() attest.Rule {
 	if len(a.Errors) != 1 {
 		return ""
 	}
-	rule, ours := strings.CutPrefix(a.Errors[0], attest.RefusalPrefix)
-	if !ours || !attest.Rule(rule).Known() {
+	rule, hasPrefix := strings.CutPrefix(a.Errors[0], attest.RefusalPrefix)
+	if !hasPrefix || !attest.Rule(rule).Known() {
 		return ""
 	}
 	return attest.Rule(rule)
 }
 
-func present(raw json.RawMessage) bool { return len(raw) > 0 && string(raw) != "null" }
+func isPresent(raw json.RawMessage) bool { return len(raw) > 0 && string(raw) != "null" }
 
 // RefusedError says that a server answered, but not with what was asked for.
 type RefusedError struct{ Answer *Answer }

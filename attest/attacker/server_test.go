@@ -20,33 +20,33 @@ import (
 
 const audience = "https://spire.funlab.casa:8200||auth/tpm"
 
-// verifier is a server that is nothing but package verify and a memory: it shows
+// fakeServer is a server that is nothing but package verify and a memory: it shows
 // that the attacks work without the auth method.
-type verifier struct {
+type fakeServer struct {
 	roots *verify.Roots
 
-	mu     sync.Mutex
-	hosts  map[attest.TPMID]*known
-	sealed map[string]*sealed
+	mu         sync.Mutex
+	hosts      map[attest.TPMID]*hostRecord
+	challenges map[string]*issuedChallenge
 }
 
-// known is what is known of an enrolled host.
-type known struct {
-	ak     *attest.AK
-	last   verify.Quote
-	digest [32]byte // accepted last
+// hostRecord is what is known of an enrolled host.
+type hostRecord struct {
+	ak             *attest.AK
+	lastQuote      verify.Quote
+	acceptedDigest [32]byte // accepted last
 }
 
-// sealed is a challenge that was not answered yet.
-type sealed struct {
+// issuedChallenge is a challenge that was not answered yet.
+type issuedChallenge struct {
 	verify.Challenge
 	role string
 	ek   *verify.EK
 	used bool
 }
 
-// policies are the roles: what each of them quotes and whether it reads the log.
-var policies = map[string]struct {
+// testRoles are the roles: what each of them quotes and whether it reads the log.
+var testRoles = map[string]struct {
 	selection attest.Selection
 	readsLog  bool
 }{
@@ -55,110 +55,110 @@ var policies = map[string]struct {
 	"foreign": {attest.Selection{Bank: "sha256", PCRs: []int{0}}, false},
 }
 
-func newVerifier(t testing.TB, vendor *attacker.Vendor) *verifier {
+func newFakeServer(t testing.TB, vendor *attacker.Vendor) *fakeServer {
 	t.Helper()
 	roots, err := verify.ParseRoots(map[attest.EKClass][]byte{attest.ClassVirtual: []byte(vendor.PEM())}, nil)
 	must.OK(t, err)
-	return &verifier{roots: roots, hosts: map[attest.TPMID]*known{}, sealed: map[string]*sealed{}}
+	return &fakeServer{roots: roots, hosts: map[attest.TPMID]*hostRecord{}, challenges: map[string]*issuedChallenge{}}
 }
 
-func (v *verifier) enrol(_ context.Context, t *attacker.TPM) error {
+func (v *fakeServer) enrol(_ context.Context, t *attacker.TPM) error {
 	id, err := t.ID()
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	v.hosts[id] = new(known)
+	v.hosts[id] = new(hostRecord)
 	return err
 }
 
 // serve is an attacker.Handler.
-func (v *verifier) serve(_ context.Context, path string, message []byte) (*attacker.Answer, error) {
+func (v *fakeServer) serve(_ context.Context, path string, message []byte) (*attacker.Answer, error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	var answer any
+	var resp any
 	var err error
 	if path == "challenge" {
-		answer, err = v.challenge(message)
+		resp, err = v.challenge(message)
 	} else {
 		err = v.login(message)
 	}
-	var refused *attest.Refusal
-	if errors.As(err, &refused) {
-		return &attacker.Answer{Status: refused.Rule.Status(), Errors: []string{refused.Public()}}, nil
+	var refusal *attest.Refusal
+	if errors.As(err, &refusal) {
+		return &attacker.Answer{Status: refusal.Rule.Status(), Errors: []string{refusal.Public()}}, nil
 	}
 	if err != nil {
 		return nil, err
 	}
-	if answer == nil {
+	if resp == nil {
 		return &attacker.Answer{Status: 200, Auth: json.RawMessage(`{}`)}, nil
 	}
-	data, err := json.Marshal(answer)
+	data, err := json.Marshal(resp)
 	return &attacker.Answer{Status: 200, Data: data}, err
 }
 
-func (v *verifier) challenge(message []byte) (*attest.Challenge, error) {
-	m, err := decode(message, attest.DecodeChallengeRequest)
+func (v *fakeServer) challenge(message []byte) (*attest.Challenge, error) {
+	m, err := decodeViaMap(message, attest.DecodeChallengeRequest)
 	if err != nil {
 		return nil, err
 	}
-	s := &sealed{role: m.Role, Challenge: verify.Challenge{Kind: attest.KindActivate}}
-	if s.AK, err = attest.ParseAK(m.AKPublic); err != nil {
+	issued := &issuedChallenge{role: m.Role, Challenge: verify.Challenge{Kind: attest.KindActivate}}
+	if issued.AK, err = attest.ParseAK(m.AKPublic); err != nil {
 		return nil, err
 	}
-	policy, ok := policies[m.Role]
+	role, ok := testRoles[m.Role]
 	if !ok {
 		return nil, attest.Refuse(attest.RuleRole, "no such role")
 	}
 	if m.EKPublic != nil {
-		s.ek, err = verify.CheckEKPublic(m.EKPublic)
+		issued.ek, err = verify.CheckEKPublic(m.EKPublic)
 	} else {
-		s.ek, err = verify.CheckEK(m.EKCertificate, m.Intermediates, v.roots, time.Now())
+		issued.ek, err = verify.CheckEK(m.EKCertificate, m.Intermediates, v.roots, time.Now())
 	}
 	if err != nil {
 		return nil, err
 	}
-	s.Selection, s.Secret = policy.selection, make([]byte, attest.SecretSize)
+	issued.Selection, issued.Secret = role.selection, make([]byte, attest.SecretSize)
 	token := make([]byte, 32)
-	_, _ = rand.Read(s.Secret)
+	_, _ = rand.Read(issued.Secret)
 	_, _ = rand.Read(token)
-	v.sealed[string(token)] = s
-	c := &attest.Challenge{Challenge: token, PCRSelection: s.Selection, Kind: s.Kind}
-	if h := v.hosts[s.ek.TPMID]; h != nil && h.ak != nil && string(h.ak.Name()) == string(s.AK.Name()) {
-		s.Kind, c.Kind, c.Nonce = attest.KindKnown, attest.KindKnown, s.Secret
+	v.challenges[string(token)] = issued
+	c := &attest.Challenge{Challenge: token, PCRSelection: issued.Selection, Kind: issued.Kind}
+	if h := v.hosts[issued.ek.TPMID]; h != nil && h.ak != nil && string(h.ak.Name()) == string(issued.AK.Name()) {
+		issued.Kind, c.Kind, c.Nonce = attest.KindKnown, attest.KindKnown, issued.Secret
 		return c, nil
 	}
-	c.Credential, err = verify.Credential(rand.Reader, s.ek, s.AK, s.Secret)
+	c.Credential, err = verify.Credential(rand.Reader, issued.ek, issued.AK, issued.Secret)
 	return c, err
 }
 
-func (v *verifier) login(message []byte) error {
-	m, err := decode(message, attest.DecodeLoginRequest)
+func (v *fakeServer) login(message []byte) error {
+	m, err := decodeViaMap(message, attest.DecodeLoginRequest)
 	if err != nil {
 		return err
 	}
-	s := v.sealed[string(m.Challenge)]
+	issued := v.challenges[string(m.Challenge)]
 	switch {
-	case s == nil || s.role != m.Role:
+	case issued == nil || issued.role != m.Role:
 		return attest.Refuse(attest.RuleChallenge, "not one of ours")
-	case s.used:
+	case issued.used:
 		return attest.Refuse(attest.RuleFreshness, "used")
 	}
-	s.used = true
-	q, err := verify.Login(m, s.Challenge, []string{audience})
+	issued.used = true
+	q, err := verify.Login(m, issued.Challenge, []string{audience})
 	if err != nil {
 		return err
 	}
-	return v.admit(m, s, q)
+	return v.admit(m, issued, q)
 }
 
-func (v *verifier) admit(m *attest.LoginRequest, s *sealed, q *verify.Quote) error {
-	h := v.hosts[s.ek.TPMID]
-	for id, other := range v.hosts {
-		if id != s.ek.TPMID && other.ak != nil && string(other.ak.Name()) == string(s.AK.Name()) {
+func (v *fakeServer) admit(m *attest.LoginRequest, issued *issuedChallenge, q *verify.Quote) error {
+	h := v.hosts[issued.ek.TPMID]
+	for id, otherHost := range v.hosts {
+		if id != issued.ek.TPMID && otherHost.ak != nil && string(otherHost.ak.Name()) == string(issued.AK.Name()) {
 			return attest.Refuse(attest.RuleTPMTaken, "AK of %s", id)
 		}
 	}
 	switch {
-	case s.ek.Class == attest.ClassUncertified:
+	case issued.ek.Class == attest.ClassUncertified:
 		return attest.Refuse(attest.RuleEKCertificate, "nobody certified it")
 	case h == nil:
 		return attest.Refuse(attest.RuleHostUnknown, "not listed")
@@ -166,21 +166,21 @@ func (v *verifier) admit(m *attest.LoginRequest, s *sealed, q *verify.Quote) err
 		return attest.Refuse(attest.RuleTicket, "not one of ours")
 	case m.Role == "foreign":
 		return attest.Refuse(attest.RuleRole, "not of this host")
-	case s.Kind == attest.KindKnown && (h.ak == nil || string(h.ak.Name()) != string(s.AK.Name())):
+	case issued.Kind == attest.KindKnown && (h.ak == nil || string(h.ak.Name()) != string(issued.AK.Name())):
 		return attest.Refuse(attest.RuleState, "pin is gone")
-	case backwards(&h.last, q):
+	case countersWentBack(&h.lastQuote, q):
 		return attest.Refuse(attest.RuleClone, "counters went back")
 	}
-	if policies[m.Role].readsLog && h.digest != q.PCRDigest {
-		if err := observe(m, s, q); err != nil {
+	if testRoles[m.Role].readsLog && h.acceptedDigest != q.PCRDigest {
+		if err := checkEventLog(m, issued, q); err != nil {
 			return err
 		}
 	}
-	h.ak, h.last, h.digest = s.AK, *q, q.PCRDigest
+	h.ak, h.lastQuote, h.acceptedDigest = issued.AK, *q, q.PCRDigest
 	return nil
 }
 
-func backwards(last, q *verify.Quote) bool {
+func countersWentBack(last, q *verify.Quote) bool {
 	if last.ResetCount != q.ResetCount {
 		return q.ResetCount < last.ResetCount
 	}
@@ -190,29 +190,29 @@ func backwards(last, q *verify.Quote) bool {
 	return q.Clock < last.Clock
 }
 
-func observe(m *attest.LoginRequest, s *sealed, q *verify.Quote) error {
+func checkEventLog(m *attest.LoginRequest, issued *issuedChallenge, q *verify.Quote) error {
 	if m.PCRs == nil {
 		return attest.Refuse(attest.RuleEventLogNeeded, "nothing to judge")
 	}
 	if h := sum(m.EventLog); m.EventLog == nil || string(h) != string(m.EventLogHash) {
 		return attest.Refuse(attest.RuleEventLog, "not the quoted one")
 	}
-	_, err := bootpolicy.Observe(s.Selection, m.PCRs, q.PCRDigest, m.EventLog)
+	_, err := bootpolicy.Observe(issued.Selection, m.PCRs, q.PCRDigest, m.EventLog)
 	return err
 }
 
-// decode reads a message as OpenBao and its plugin do: through a map.
-func decode[M any](message []byte, read func([]byte) (*M, error)) (*M, error) {
+// decodeViaMap reads a message as OpenBao and its plugin do: through a map.
+func decodeViaMap[M any](message []byte, decode func([]byte) (*M, error)) (*M, error) {
 	fields := map[string]any{}
 	if err := json.Unmarshal(message, &fields); err != nil {
 		return nil, err
 	}
-	again, err := json.Marshal(fields)
+	reencoded, err := json.Marshal(fields)
 	if err != nil {
 		return nil, err
 	}
-	if _, twice := fields["Role"]; twice {
+	if _, wrongCase := fields["Role"]; wrongCase {
 		return nil, attest.Refuse(attest.RuleSyntax, "unknown field")
 	}
-	return read(again)
+	return decode(reencoded)
 }

@@ -34,17 +34,17 @@ func flush(t *testing.T, tpm *tpmsim.TPM, handle tpm2.TPMHandle) {
 	must.OK(t, err)
 }
 
-// twin is a TPM in software that is in the state in which a real one made this
+// newMatchingFakeTPM is a TPM in software that is in the state in which a real one made this
 // attestation.
-func twin(t *testing.T, tpm *tpmsim.TPM, akPublic, raw []byte) *attacker.TPM {
+func newMatchingFakeTPM(t *testing.T, tpm *tpmsim.TPM, akPublic, raw []byte) *attacker.TPM {
 	t.Helper()
-	software := newTPM(t, nil, attacker.P256)
-	if len(software.AK.Public) != len(akPublic) || !bytes.Equal(software.AK.Public[:20], akPublic[:20]) {
-		t.Errorf("AK of another shape: %x, of swtpm %x", software.AK.Public, akPublic)
+	fake := newTestTPM(t, nil, attacker.P256)
+	if len(fake.AK.Public) != len(akPublic) || !bytes.Equal(fake.AK.Public[:20], akPublic[:20]) {
+		t.Errorf("AK of another shape: %x, of swtpm %x", fake.AK.Public, akPublic)
 	}
-	software.AK.Public = akPublic
+	fake.AK.Public = akPublic
 	clock := raw[4+2+2+34+2+32:]
-	software.Counters = attacker.Counters{
+	fake.Counters = attacker.Counters{
 		Clock:    binary.BigEndian.Uint64(clock) - 1, // it goes on with each attestation
 		Reset:    binary.BigEndian.Uint32(clock[8:]),
 		Restart:  binary.BigEndian.Uint32(clock[12:]),
@@ -54,16 +54,16 @@ func twin(t *testing.T, tpm *tpmsim.TPM, akPublic, raw []byte) *attacker.TPM {
 	for pcr := range 24 {
 		value, err := tpm.PCR(pcr, tpm2.TPMAlgSHA256)
 		must.OK(t, err)
-		if pcr > 15 && !bytes.Equal(value, software.PCR(tpm2.TPMAlgSHA256, pcr)) {
+		if pcr > 15 && !bytes.Equal(value, fake.PCR(tpm2.TPMAlgSHA256, pcr)) {
 			t.Errorf("PCR %d begins as %x", pcr, value)
 		}
-		software.SetPCR(tpm2.TPMAlgSHA256, pcr, value)
+		fake.SetPCR(tpm2.TPMAlgSHA256, pcr, value)
 	}
-	return software
+	return fake
 }
 
 // What a real TPM signs is byte for byte what the software one would sign.
-func TestAttestationsOfSWTPM(t *testing.T) {
+func TestAttestationsMatchSWTPM(t *testing.T) {
 	tpm := tpmsim.Start(t)
 	must.OK(t, tpm.Extend(4, tpm2.TPMAlgSHA256, sum([]byte("boot loader"))))
 	ak, public := loadAK(t, tpm)
@@ -76,30 +76,30 @@ func TestAttestationsOfSWTPM(t *testing.T) {
 			InScheme: tpm2.TPMTSigScheme{Scheme: tpm2.TPMAlgNull}, PCRSelect: selection.TPM(),
 		}.Execute(tpm)
 		must.OK(t, err)
-		software := twin(t, tpm, public, quote.Quoted.Bytes())
-		if got := software.Quote(extraData, selection).Bytes(); !bytes.Equal(got, quote.Quoted.Bytes()) {
+		fake := newMatchingFakeTPM(t, tpm, public, quote.Quoted.Bytes())
+		if got := fake.Quote(extraData, selection).Bytes(); !bytes.Equal(got, quote.Quoted.Bytes()) {
 			t.Errorf("quote\n%x, of swtpm\n%x", got, quote.Quoted.Bytes())
 		}
-		signature, err := software.AK.Sign(quote.Quoted.Bytes())
+		signature, err := fake.AK.Sign(quote.Quoted.Bytes())
 		must.OK(t, err)
-		if real := tpm2.Marshal(quote.Signature); len(signature) != len(real) || !bytes.Equal(signature[:6], real[:6]) {
-			t.Errorf("signature %x, of swtpm %x", signature, real)
+		if swtpmSignature := tpm2.Marshal(quote.Signature); len(signature) != len(swtpmSignature) || !bytes.Equal(signature[:6], swtpmSignature[:6]) {
+			t.Errorf("signature %x, of swtpm %x", signature, swtpmSignature)
 		}
 	}
-	certified, err := tpm2.Certify{
+	certifyResp, err := tpm2.Certify{
 		ObjectHandle: ak, SignHandle: ak, QualifyingData: tpm2.TPM2BData{Buffer: extraData},
 		InScheme: tpm2.TPMTSigScheme{Scheme: tpm2.TPMAlgNull},
 	}.Execute(tpm)
 	must.OK(t, err)
-	software := twin(t, tpm, public, certified.CertifyInfo.Bytes())
-	got := software.Certify(extraData, software.AK.Name(), tpm2.TPMRHEndorsement).Bytes()
-	if !bytes.Equal(got, certified.CertifyInfo.Bytes()) {
-		t.Errorf("certification\n%x, of swtpm\n%x", got, certified.CertifyInfo.Bytes())
+	fake := newMatchingFakeTPM(t, tpm, public, certifyResp.CertifyInfo.Bytes())
+	got := fake.Certify(extraData, fake.AK.Name(), tpm2.TPMRHEndorsement).Bytes()
+	if !bytes.Equal(got, certifyResp.CertifyInfo.Bytes()) {
+		t.Errorf("certification\n%x, of swtpm\n%x", got, certifyResp.CertifyInfo.Bytes())
 	}
 }
 
 // A key of the software TPM is of the shape that a real TPM gives our template.
-func TestKeyOfSWTPM(t *testing.T) {
+func TestKeyNameMatchesSWTPM(t *testing.T) {
 	tpm := tpmsim.Start(t)
 	created, err := tpm2.CreatePrimary{
 		PrimaryHandle: tpm2.TPMRHOwner, InPublic: tpm2.New2B(attest.KeyTemplate()),
@@ -126,14 +126,14 @@ func TestKeyOfSWTPM(t *testing.T) {
 
 // What a real TPM wraps by TPM2_MakeCredential the software one unwraps, with
 // every kind of EK.
-func TestActivateWhatSWTPMWraps(t *testing.T) {
+func TestActivateUnwrapsSWTPMCredential(t *testing.T) {
 	tpm := tpmsim.Start(t)
-	for _, kind := range kinds {
+	for _, kind := range keyKinds {
 		t.Run(string(kind), func(t *testing.T) {
-			software := newTPM(t, nil, kind)
-			ek, err := attest.EKPublic(software.EK.Public())
+			fake := newTestTPM(t, nil, kind)
+			ek, err := attest.EKPublic(fake.EK.Public())
 			must.OK(t, err)
-			if key, ok := software.EK.(*rsa.PrivateKey); ok && key.E != 65537 {
+			if key, ok := fake.EK.(*rsa.PrivateKey); ok && key.E != 65537 {
 				t.Fatalf("exponent %d", key.E)
 			}
 			loaded, err := tpm2.LoadExternal{InPublic: tpm2.New2B(*ek), Hierarchy: tpm2.TPMRHNull}.Execute(tpm)
@@ -142,10 +142,10 @@ func TestActivateWhatSWTPMWraps(t *testing.T) {
 			secret := sum([]byte(kind))
 			wrapped, err := tpm2.MakeCredential{
 				Handle: loaded.ObjectHandle, Credential: tpm2.TPM2BDigest{Buffer: secret},
-				ObjectName: tpm2.TPM2BName{Buffer: software.AK.Name()},
+				ObjectName: tpm2.TPM2BName{Buffer: fake.AK.Name()},
 			}.Execute(tpm)
 			must.OK(t, err)
-			got, err := software.Activate(&attest.Credential{Blob: wrapped.CredentialBlob.Buffer, Secret: wrapped.Secret.Buffer})
+			got, err := fake.Activate(&attest.Credential{Blob: wrapped.CredentialBlob.Buffer, Secret: wrapped.Secret.Buffer})
 			must.OK(t, err)
 			if !bytes.Equal(got, secret) {
 				t.Errorf("unwrapped %x, want %x", got, secret)

@@ -35,7 +35,7 @@ type signedCertificate struct {
 
 // CertifyRaw issues an EK certificate (DER) after bend has had its way with every
 // field but the signature, which is genuine.
-func (v *Vendor) CertifyRaw(public crypto.PublicKey, bend func(*TBSCertificate)) ([]byte, error) {
+func (v *Vendor) CertifyRaw(public crypto.PublicKey, mutate func(*TBSCertificate)) ([]byte, error) {
 	der, err := v.Certify(public)
 	if err != nil {
 		return nil, err
@@ -48,7 +48,7 @@ func (v *Vendor) CertifyRaw(public crypto.PublicKey, bend func(*TBSCertificate))
 	if _, err := asn1.Unmarshal(outer.TBS.FullBytes, &tbs); err != nil {
 		return nil, fmt.Errorf("take certificate apart: %w", err)
 	}
-	bend(&tbs)
+	mutate(&tbs)
 	raw, err := asn1.Marshal(tbs)
 	if err != nil {
 		return nil, fmt.Errorf("put certificate together: %w", err)

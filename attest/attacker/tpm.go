@@ -27,7 +27,7 @@ type TPM struct {
 	// RawLog is given in place of a log of Events.
 	RawLog []byte
 
-	pcrs map[place][]byte
+	pcrs map[pcrKey][]byte
 }
 
 // Counters are the numbers of TPMS_CLOCK_INFO (TPM 2.0 Part 2, 10.11.1) and the
@@ -67,9 +67,9 @@ func NewTPMWithEK(v *Vendor, ek crypto.Signer) (*TPM, error) {
 
 // Bare is the same TPM without its certificate.
 func (t *TPM) Bare() *TPM {
-	b := t.Clone()
-	b.EKCertificate, b.Intermediates = nil, nil
-	return b
+	clone := t.Clone()
+	clone.EKCertificate, clone.Intermediates = nil, nil
+	return clone
 }
 
 // ID is the TPM ID.
@@ -115,8 +115,8 @@ func (t *TPM) Restart() {
 // endorsement hierarchy and with it our AK stay.
 func (t *TPM) Clear() { t.Counters.Clock, t.Counters.Reset, t.Counters.Restart = 0, 0, 0 }
 
-// place is one PCR of one bank.
-type place struct {
+// pcrKey is one PCR of one bank.
+type pcrKey struct {
 	bank tpm2.TPMAlgID
 	pcr  int
 }

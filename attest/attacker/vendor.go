@@ -52,17 +52,17 @@ type Bend func(*x509.Certificate)
 type Vendor struct {
 	Certificate *x509.Certificate
 	key         crypto.Signer
-	above       *Vendor // nil for a root
+	parent      *Vendor // nil for a root
 }
 
 // NewVendor makes a vendor with a self-signed root.
-func NewVendor(kind KeyKind, bends ...Bend) (*Vendor, error) {
-	return newVendor(kind, nil, bends)
+func NewVendor(kind KeyKind, options ...Bend) (*Vendor, error) {
+	return newVendor(kind, nil, options)
 }
 
 // Intermediate makes a certification authority below this one.
-func (v *Vendor) Intermediate(kind KeyKind, bends ...Bend) (*Vendor, error) {
-	return newVendor(kind, v, bends)
+func (v *Vendor) Intermediate(kind KeyKind, options ...Bend) (*Vendor, error) {
+	return newVendor(kind, v, options)
 }
 
 // Impostor makes a root that has the name and key identifier of this one, and
@@ -73,48 +73,48 @@ func (v *Vendor) Impostor() (*Vendor, error) {
 	})
 }
 
-func newVendor(kind KeyKind, above *Vendor, bends []Bend) (*Vendor, error) {
+func newVendor(kind KeyKind, parent *Vendor, options []Bend) (*Vendor, error) {
 	key, err := kind.Generate()
 	if err != nil {
 		return nil, err
 	}
-	return vendorWithKey(key, above, bends)
+	return newVendorWithKey(key, parent, options)
 }
 
-func vendorWithKey(key crypto.Signer, above *Vendor, bends []Bend) (*Vendor, error) {
-	number, err := serial()
+func newVendorWithKey(key crypto.Signer, parent *Vendor, options []Bend) (*Vendor, error) {
+	serial, err := randomSerial()
 	if err != nil {
 		return nil, err
 	}
 	template := &x509.Certificate{
-		SerialNumber:          number,
-		Subject:               pkix.Name{CommonName: "TPM vendor " + number.Text(16)},
+		SerialNumber:          serial,
+		Subject:               pkix.Name{CommonName: "TPM vendor " + serial.Text(16)},
 		NotBefore:             time.Now().Add(-time.Hour),
 		NotAfter:              time.Now().Add(24 * time.Hour),
 		BasicConstraintsValid: true,
 		IsCA:                  true,
 		KeyUsage:              x509.KeyUsageCertSign,
 	}
-	for _, bend := range bends {
-		bend(template)
+	for _, mutate := range options {
+		mutate(template)
 	}
 	issuer, signer := template, key
-	if above != nil {
-		issuer, signer = above.Certificate, above.key
+	if parent != nil {
+		issuer, signer = parent.Certificate, parent.key
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, issuer, key.Public(), signer)
 	if err != nil {
 		return nil, fmt.Errorf("make vendor: %w", err)
 	}
 	certificate, err := x509.ParseCertificate(der)
-	return &Vendor{Certificate: certificate, key: key, above: above}, err
+	return &Vendor{Certificate: certificate, key: key, parent: parent}, err
 }
 
 // IssuedBy is a vendor whose certificate is an endorsement key's: no authority,
 // but whoever looks only at signatures would not notice.
-func IssuedBy(certificate []byte, key crypto.Signer, above *Vendor) (*Vendor, error) {
+func IssuedBy(certificate []byte, key crypto.Signer, parent *Vendor) (*Vendor, error) {
 	parsed, err := x509.ParseCertificate(certificate)
-	return &Vendor{Certificate: parsed, key: key, above: above}, err
+	return &Vendor{Certificate: parsed, key: key, parent: parent}, err
 }
 
 // PEM is the vendor's certificate as an operator pins it.
@@ -126,20 +126,20 @@ func (v *Vendor) PEM() string {
 // the root left out.
 func (v *Vendor) Chain() [][]byte {
 	var chain [][]byte
-	for ; v.above != nil; v = v.above {
+	for ; v.parent != nil; v = v.parent {
 		chain = append(chain, v.Certificate.Raw)
 	}
 	return chain
 }
 
 // Certify issues an EK certificate (DER) for any public key.
-func (v *Vendor) Certify(public crypto.PublicKey, bends ...Bend) ([]byte, error) {
+func (v *Vendor) Certify(public crypto.PublicKey, options ...Bend) ([]byte, error) {
 	template, err := EKTemplate(public)
 	if err != nil {
 		return nil, err
 	}
-	for _, bend := range bends {
-		bend(template)
+	for _, mutate := range options {
+		mutate(template)
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, v.Certificate, public, v.key)
 	if err != nil {
@@ -166,7 +166,7 @@ func SelfSign(key crypto.Signer) ([]byte, error) {
 // EKTemplate is a certificate in the shape of the TCG EK Credential Profile 2.6
 // section 3.2: an empty subject, the TPM's name in a critical subjectAltName.
 func EKTemplate(public crypto.PublicKey) (*x509.Certificate, error) {
-	number, err := serial()
+	serial, err := randomSerial()
 	if err != nil {
 		return nil, err
 	}
@@ -175,14 +175,14 @@ func EKTemplate(public crypto.PublicKey) (*x509.Certificate, error) {
 		usage = x509.KeyUsageKeyEncipherment
 	}
 	template := &x509.Certificate{
-		SerialNumber:          number,
+		SerialNumber:          serial,
 		NotBefore:             time.Now().Add(-time.Hour),
 		NotAfter:              time.Now().Add(24 * time.Hour),
 		BasicConstraintsValid: true,
 		KeyUsage:              usage,
 		UnknownExtKeyUsage:    []asn1.ObjectIdentifier{{2, 23, 133, 8, 1}},
 	}
-	name, err := tpmName("id:00001014", "attacker", "id:00000001")
+	name, err := tpmNameExtension("id:00001014", "attacker", "id:00000001")
 	template.ExtraExtensions = []pkix.Extension{name}
 	return template, err
 }
@@ -190,11 +190,11 @@ func EKTemplate(public crypto.PublicKey) (*x509.Certificate, error) {
 // Named gives an EK certificate another TPM manufacturer, model and version (TCG
 // EK Credential Profile 2.6 section 3.1.2) in place of all its extensions.
 func Named(manufacturer, model, version string) (Bend, error) {
-	name, err := tpmName(manufacturer, model, version)
+	name, err := tpmNameExtension(manufacturer, model, version)
 	return func(c *x509.Certificate) { c.ExtraExtensions = []pkix.Extension{name} }, err
 }
 
-func tpmName(manufacturer, model, version string) (pkix.Extension, error) {
+func tpmNameExtension(manufacturer, model, version string) (pkix.Extension, error) {
 	id := func(n int) asn1.ObjectIdentifier { return asn1.ObjectIdentifier{2, 23, 133, 2, n} }
 	return x509ext.MarshalSubjectAltName(&x509ext.SubjectAltName{DirectoryNames: []pkix.Name{{
 		ExtraNames: []pkix.AttributeTypeAndValue{
@@ -203,7 +203,7 @@ func tpmName(manufacturer, model, version string) (pkix.Extension, error) {
 	}}}, true)
 }
 
-func serial() (*big.Int, error) {
+func randomSerial() (*big.Int, error) {
 	n, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 64))
 	if err != nil {
 		return nil, err

@@ -24,10 +24,10 @@ func RSAKeyWithout(bits, exponent int) (*rsa.PublicKey, error) {
 // primes.
 func ROCAKey() (*rsa.PublicKey, error) {
 	m := big.NewInt(1)
-	for n, found := int64(2), 0; found < 126; n++ {
+	for n, numPrimes := int64(2), 0; numPrimes < 126; n++ {
 		if big.NewInt(n).ProbablyPrime(0) {
 			m.Mul(m, big.NewInt(n))
-			found++
+			numPrimes++
 		}
 	}
 	for {
@@ -73,5 +73,5 @@ func OffCurve() ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return flip(spki, -1), nil
+	return flipBit(spki, -1), nil
 }

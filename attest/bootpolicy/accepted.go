@@ -4,84 +4,84 @@ package bootpolicy
 
 import "time"
 
-// accepted is a set of digests, each with the time until which some statement
+// digestSet is a set of digests, each with the time until which some statement
 // accepts it. Zero is never.
-type accepted map[string]time.Time
+type digestSet map[string]time.Time
 
-func (a accepted) add(digest string, until time.Time) {
-	if old, ok := a[digest]; ok {
-		until = later(old, until)
+func (s digestSet) add(digest string, until time.Time) {
+	if old, ok := s[digest]; ok {
+		until = laterExpiry(old, until)
 	}
-	a[digest] = until
+	s[digest] = until
 }
 
-func (a accepted) list(digests []string) {
+func (s digestSet) addPermanent(digests []string) {
 	for _, d := range digests {
-		a.add(d, time.Time{})
+		s.add(d, time.Time{})
 	}
 }
 
-// absent stands for a key variable that an accepted machine did not measure. It
+// notMeasured stands for a key variable that an accepted machine did not measure. It
 // is no digest, so no list can say it.
-const absent = "absent"
+const notMeasured = "absent"
 
-// statements are the live baselines, turned into sets.
-type statements struct {
+// allowList are the live baselines, turned into sets.
+type allowList struct {
 	entries    []*Entry // live
 	expired    []*Entry
-	digests    accepted            // PCR digests of lists and of the host
-	keys       map[string]accepted // by variable; none: no statement about it
-	components accepted
+	pcrDigests digestSet            // PCR digests of lists and of the host
+	keys       map[string]digestSet // by variable; none: no statement about it
+	components digestSet
 }
 
-func (p *Policy) statements(now time.Time) *statements {
-	s := &statements{digests: accepted{}, keys: map[string]accepted{}, components: accepted{}}
+func (p *Policy) allowListAt(now time.Time) *allowList {
+	l := &allowList{pcrDigests: digestSet{}, keys: map[string]digestSet{}, components: digestSet{}}
 	for i := range p.Baselines {
 		b := &p.Baselines[i]
-		s.digests.list(b.PCRDigests)
-		s.components.list(b.Components)
+		l.pcrDigests.addPermanent(b.PCRDigests)
+		l.components.addPermanent(b.Components)
 		for _, name := range keyNames {
 			for _, d := range b.Keys[name] {
-				s.key(name, d, time.Time{})
+				l.addKey(name, d, time.Time{})
 			}
 		}
 		for j := range b.Entries {
-			s.entry(&b.Entries[j], now)
+			l.addEntry(&b.Entries[j], now)
 		}
 	}
-	s.digests.list(p.HostDigests)
-	return s
+	l.pcrDigests.addPermanent(p.HostDigests)
+	return l
 }
 
-// entry takes what a captured state says. One without a log says nothing about
+// addEntry takes what a captured state says. One without a log says nothing about
 // keys and components, one whose Secure Boot is unknown nothing about keys.
-func (s *statements) entry(e *Entry, now time.Time) {
-	if !e.live(now) {
-		s.expired = append(s.expired, e)
+func (l *allowList) addEntry(e *Entry, now time.Time) {
+	if !e.isActive(now) {
+		l.expired = append(l.expired, e)
 		return
 	}
-	s.entries = append(s.entries, e)
+	l.entries = append(l.entries, e)
 	if !e.State.Log {
 		return
 	}
 	for _, c := range e.State.Components {
-		s.components.add(c.Digest, e.Expires)
+		l.components.add(c.Digest, e.Expires)
 	}
-	if !e.State.knowsSecureBoot() {
+	if !e.State.secureBootKnown() {
 		return
 	}
 	for _, name := range keyNames {
 		digest, ok := e.State.Keys[name]
 		if !ok {
-			digest = absent
+			digest = notMeasured
 		}
-		s.key(name, digest, e.Expires)
+		l.addKey(name, digest, e.Expires)
 	}
 }
 
-func (s *statements) key(name, digest string, until time.Time) {
-	if s.keys[name] == nil {
-		s.keys[name] = accepted{}
+func (l *allowList) addKey(name, digest string, until time.Time) {
+	if l.keys[name] == nil {
+		l.keys[name] = digestSet{}
 	}
-	s.keys[name].add(digest, until)
+	l.keys[name].add(digest, until)
 }

@@ -29,12 +29,12 @@ type Entry struct {
 	Expires time.Time `json:"expires,omitzero"` // zero: never
 }
 
-func (e *Entry) live(now time.Time) bool { return e.Expires.IsZero() || now.Before(e.Expires) }
+func (e *Entry) isActive(now time.Time) bool { return e.Expires.IsZero() || now.Before(e.Expires) }
 
 // String names the entry for an operator.
 func (e *Entry) String() string {
 	if e.From == "" {
-		return "the entry " + short(e.State.ID())
+		return "the entry " + shortDigest(e.State.ID())
 	}
 	return "the entry from " + e.From
 }
@@ -85,8 +85,8 @@ func checkList(name string, list []string, sizes ...int) error {
 	return nil
 }
 
-// short abbreviates a digest for a text.
-func short(digest string) string {
+// shortDigest abbreviates a digest for a text.
+func shortDigest(digest string) string {
 	if len(digest) <= 12 {
 		return digest
 	}

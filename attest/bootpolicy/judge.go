@@ -11,10 +11,10 @@ import (
 	"funlab.casa/omen/attest/eventlog"
 )
 
-// judgement is one State before one Policy.
-type judgement struct {
-	state *State
-	live  *statements
+// evaluator is one State before one Policy.
+type evaluator struct {
+	state   *State
+	allowed *allowList
 }
 
 // Judge compares a State with the policy at a time. A nil State is refused. The
@@ -24,140 +24,140 @@ func (p *Policy) Judge(state *State, now time.Time) *Verdict {
 	if state == nil {
 		return v
 	}
-	j := &judgement{state: state, live: p.statements(now)}
-	refused := false
+	ev := &evaluator{state: state, allowed: p.allowListAt(now)}
+	rejected := false
 	for _, c := range []struct {
 		check Check
 		mode  Mode
-		judge func() outcome
+		run   func() checkResult
 	}{
-		{PCRValues, p.PCRValues, j.pcrValues},
-		{SecureBoot, p.SecureBoot, j.secureBoot},
-		{SecureBootKeys, p.SecureBootKeys, j.secureBootKeys},
-		{BootComponents, p.BootComponents, j.bootComponents},
+		{PCRValues, p.PCRValues, ev.checkPCRValues},
+		{SecureBoot, p.SecureBoot, ev.checkSecureBoot},
+		{SecureBootKeys, p.SecureBootKeys, ev.checkSecureBootKeys},
+		{BootComponents, p.BootComponents, ev.checkBootComponents},
 	} {
 		mode := c.mode.effective()
 		if mode == Off {
 			continue
 		}
 		if state.QuotesNothing() {
-			c.judge = j.nothingQuoted
+			c.run = ev.failNothingQuoted
 		}
-		refused = v.add(c.check, mode, c.judge()) || refused
+		rejected = v.addResult(c.check, mode, c.run()) || rejected
 	}
-	v.Accepted = !refused
-	if refused {
+	v.Accepted = !rejected
+	if rejected {
 		v.Until = time.Time{}
 	}
 	return v
 }
 
-// nothingQuoted is what every check says of a quote over no PCR.
-func (j *judgement) nothingQuoted() (o outcome) {
-	o.find(Finding{Rule: attest.RulePCRSelection, Text: j.state.Unmeasured()})
-	return o
+// failNothingQuoted is what every check says of a quote over no PCR.
+func (ev *evaluator) failNothingQuoted() (result checkResult) {
+	result.addFinding(Finding{Rule: attest.RulePCRSelection, Text: ev.state.Unmeasured()})
+	return result
 }
 
-func (j *judgement) pcrValues() (o outcome) {
-	until, ok := j.live.digests[j.state.PCRDigest]
-	for _, e := range j.live.entries {
-		if !e.State.SameValues(j.state) {
+func (ev *evaluator) checkPCRValues() (result checkResult) {
+	until, ok := ev.allowed.pcrDigests[ev.state.PCRDigest]
+	for _, e := range ev.allowed.entries {
+		if !e.State.SameValues(ev.state) {
 			continue
 		}
 		if ok {
-			until = later(until, e.Expires)
+			until = laterExpiry(until, e.Expires)
 		} else {
 			until, ok = e.Expires, true
 		}
 	}
 	if ok {
-		o.until = until
-		return o
+		result.until = until
+		return result
 	}
-	j.explainDigest(&o)
-	return o
+	ev.explainDigestMismatch(&result)
+	return result
 }
 
-// unproven finds why the log cannot answer a question about a PCR.
-func (j *judgement) unproven(o *outcome, pcr int) bool {
+// reportMissingEvidence finds why the log cannot answer a question about a PCR.
+func (ev *evaluator) reportMissingEvidence(result *checkResult, pcr int) bool {
 	text := ""
 	switch {
-	case !j.state.Log && j.state.SecureBootReason != "":
-		text = j.state.SecureBootReason
-	case !j.state.Log:
+	case !ev.state.Log && ev.state.SecureBootReason != "":
+		text = ev.state.SecureBootReason
+	case !ev.state.Log:
 		text = "no event log"
-	case !j.state.covers(pcr):
+	case !ev.state.logCovers(pcr):
 		text = fmt.Sprintf("PCR %d is not quoted: add it to the role's pcrs", pcr)
-	case pcr == 7 && !j.state.knowsSecureBoot():
-		text = fmt.Sprintf("PCR 7: Secure Boot state is unknown: %s", j.state.SecureBootReason)
+	case pcr == 7 && !ev.state.secureBootKnown():
+		text = fmt.Sprintf("PCR 7: Secure Boot state is unknown: %s", ev.state.SecureBootReason)
 	default:
 		return false
 	}
-	o.find(Finding{Rule: attest.RuleEventLog, PCR: new(pcr), Text: text})
+	result.addFinding(Finding{Rule: attest.RuleEventLog, PCR: new(pcr), Text: text})
 	return true
 }
 
-func (j *judgement) secureBoot() (o outcome) {
-	if !j.unproven(&o, 7) && j.state.SecureBoot != eventlog.SecureBootOn {
-		o.find(Finding{PCR: new(7), Text: "PCR 7: Secure Boot is " + string(j.state.SecureBoot)})
+func (ev *evaluator) checkSecureBoot() (result checkResult) {
+	if !ev.reportMissingEvidence(&result, 7) && ev.state.SecureBoot != eventlog.SecureBootOn {
+		result.addFinding(Finding{PCR: new(7), Text: "PCR 7: Secure Boot is " + string(ev.state.SecureBoot)})
 	}
-	return o
+	return result
 }
 
-func (j *judgement) secureBootKeys() (o outcome) {
-	if j.unproven(&o, 7) {
-		return o
+func (ev *evaluator) checkSecureBootKeys() (result checkResult) {
+	if ev.reportMissingEvidence(&result, 7) {
+		return result
 	}
-	if len(j.live.keys) == 0 {
-		o.find(Finding{PCR: new(7), Text: "PCR 7: no current baseline lists Secure Boot keys"})
-		return o
+	if len(ev.allowed.keys) == 0 {
+		result.addFinding(Finding{PCR: new(7), Text: "PCR 7: no current baseline lists Secure Boot keys"})
+		return result
 	}
 	for _, name := range keyNames {
-		set, stated := j.live.keys[name]
-		if !stated {
+		set, listed := ev.allowed.keys[name]
+		if !listed {
 			continue
 		}
-		digest, measured := j.state.Keys[name]
-		text := fmt.Sprintf("PCR 7: %s: digest %s is not in any current baseline", name, short(digest))
+		digest, measured := ev.state.Keys[name]
+		text := fmt.Sprintf("PCR 7: %s: digest %s is not in any current baseline", name, shortDigest(digest))
 		if !measured {
-			digest, text = absent, fmt.Sprintf("PCR 7: %s was not measured, but current baselines require it", name)
+			digest, text = notMeasured, fmt.Sprintf("PCR 7: %s was not measured, but current baselines require it", name)
 		}
 		until, ok := set[digest]
 		if !ok {
-			o.find(Finding{PCR: new(7), Text: text})
+			result.addFinding(Finding{PCR: new(7), Text: text})
 			continue
 		}
-		o.until = earlier(o.until, until)
+		result.until = earlierExpiry(result.until, until)
 	}
-	return o
+	return result
 }
 
-func (j *judgement) bootComponents() (o outcome) {
-	if j.unproven(&o, 4) {
-		return o
+func (ev *evaluator) checkBootComponents() (result checkResult) {
+	if ev.reportMissingEvidence(&result, 4) {
+		return result
 	}
-	if len(j.live.components) == 0 {
-		o.find(Finding{Text: "no current baseline lists components"})
+	if len(ev.allowed.components) == 0 {
+		result.addFinding(Finding{Text: "no current baseline lists components"})
 	}
-	if j.state.MoreComponents {
-		o.find(Finding{Text: fmt.Sprintf("more than %d components", MaxComponents)})
+	if ev.state.MoreComponents {
+		result.addFinding(Finding{Text: fmt.Sprintf("more than %d components", MaxComponents)})
 	}
-	if !slices.ContainsFunc(j.state.Components, func(c Component) bool { return c.PCR == 4 || c.Loader }) {
-		o.find(Finding{Rule: attest.RuleEventLog, PCR: new(4), Text: "PCR 4: no boot loader or kernel was measured"})
+	if !slices.ContainsFunc(ev.state.Components, func(c Component) bool { return c.PCR == 4 || c.Loader }) {
+		result.addFinding(Finding{Rule: attest.RuleEventLog, PCR: new(4), Text: "PCR 4: no boot loader or kernel was measured"})
 	}
-	for _, c := range j.state.Components {
-		until, ok := j.live.components[c.Digest]
+	for _, c := range ev.state.Components {
+		until, ok := ev.allowed.components[c.Digest]
 		if !ok {
-			o.find(c.finding("digest " + short(c.Digest) + " is not in any current baseline"))
+			result.addFinding(c.newFinding("digest " + shortDigest(c.Digest) + " is not in any current baseline"))
 			continue
 		}
-		o.until = earlier(o.until, until)
+		result.until = earlierExpiry(result.until, until)
 	}
-	return o
+	return result
 }
 
-// finding is about the component: "PCR 4: /EFI/debian/shimx64.efi: " and a text.
-func (c Component) finding(text string) Finding {
+// newFinding is about the component: "PCR 4: /EFI/debian/shimx64.efi: " and a text.
+func (c Component) newFinding(text string) Finding {
 	name := c.Name
 	if name == "" {
 		name = fmt.Sprintf("event %d", c.Event)

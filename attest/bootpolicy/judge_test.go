@@ -13,8 +13,8 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// only is a policy with one check in a mode.
-func only(check Check, mode Mode, baselines ...Baseline) *Policy {
+// singleCheckPolicy is a policy with one check in a mode.
+func singleCheckPolicy(check Check, mode Mode, baselines ...Baseline) *Policy {
 	p := &Policy{PCRValues: Off, SecureBoot: Off, SecureBootKeys: Off, BootComponents: Off, Baselines: baselines}
 	switch check {
 	case PCRValues:
@@ -29,22 +29,22 @@ func only(check Check, mode Mode, baselines ...Baseline) *Policy {
 	return p
 }
 
-func captured(states ...*State) (b Baseline) {
+func baselineOf(states ...*State) (b Baseline) {
 	for _, s := range states {
 		b.Entries = append(b.Entries, Entry{State: *s, From: "web1"})
 	}
 	return b
 }
 
-func (b Baseline) until(expires time.Time) Baseline {
+func (b Baseline) expiringAt(expires time.Time) Baseline {
 	for i := range b.Entries {
 		b.Entries[i].Expires = expires
 	}
 	return b
 }
 
-// bent is a copy of a state with something changed.
-func bent(s *State, bend func(*State)) *State {
+// mutatedState is a copy of a state with something changed.
+func mutatedState(s *State, mutate func(*State)) *State {
 	text, err := json.Marshal(s)
 	if err != nil {
 		panic(err)
@@ -53,17 +53,17 @@ func bent(s *State, bend func(*State)) *State {
 	if err := json.Unmarshal(text, c); err != nil {
 		panic(err)
 	}
-	bend(c)
+	mutate(c)
 	return c
 }
 
-const ok = attest.Rule("") // accepted
+const noRefusal = attest.Rule("") // accepted
 
-// TestChecks judges each row by the check alone, in each mode.
-func TestChecks(t *testing.T) {
-	rhel, other, quiet := boot(t, rhel8, usual), boot(t, noSB, usual), silent(t, rhel8, usual)
-	only7 := boot(t, rhel8, seven)
-	digests := Baseline{PCRDigests: []string{other.PCRDigest, rhel.PCRDigest}}
+// TestEachCheckInEachMode judges each row by the check alone, in each mode.
+func TestEachCheckInEachMode(t *testing.T) {
+	rhel, ubuntu, noLog := observeWithLog(t, rhel8, defaultSelection), observeWithLog(t, noSecureBoot, defaultSelection), observeWithoutLog(t, rhel8, defaultSelection)
+	onlyPCR7 := observeWithLog(t, rhel8, pcr7Selection)
+	digests := Baseline{PCRDigests: []string{ubuntu.PCRDigest, rhel.PCRDigest}}
 	keyList := func(name, digest string) Baseline { return Baseline{Keys: map[string][]string{name: {digest}}} }
 	shim := Baseline{Components: []string{rhel.Components[0].Digest}}
 	loaders := Baseline{Components: []string{rhel.Components[1].Digest, rhel.Components[2].Digest}}
@@ -72,60 +72,60 @@ func TestChecks(t *testing.T) {
 		check     Check
 		state     *State
 		baselines []Baseline
-		rule      attest.Rule
-		text      string
+		wantRule  attest.Rule
+		wantText  string
 	}{
-		{"captured", PCRValues, rhel, []Baseline{captured(other, rhel)}, ok, ""},
-		{"captured, no log", PCRValues, quiet, []Baseline{captured(rhel)}, ok, ""},
-		{"in a list", PCRValues, rhel, []Baseline{{}, digests}, ok, ""},
-		{"digest alone", PCRValues, bent(quiet, func(s *State) { s.Values = nil }), []Baseline{digests}, ok, ""},
-		{"in none", PCRValues, rhel, []Baseline{captured(other)}, attest.RuleBootPolicy, "the closest is the entry from web1"},
+		{"captured", PCRValues, rhel, []Baseline{baselineOf(ubuntu, rhel)}, noRefusal, ""},
+		{"captured, no log", PCRValues, noLog, []Baseline{baselineOf(rhel)}, noRefusal, ""},
+		{"in a list", PCRValues, rhel, []Baseline{{}, digests}, noRefusal, ""},
+		{"digest alone", PCRValues, mutatedState(noLog, func(s *State) { s.Values = nil }), []Baseline{digests}, noRefusal, ""},
+		{"in none", PCRValues, rhel, []Baseline{baselineOf(ubuntu)}, attest.RuleBootPolicy, "the closest is the entry from web1"},
 		{"no baseline", PCRValues, rhel, nil, attest.RuleBootPolicy, "is not in any current baseline"},
-		{"same digest, other selection", PCRValues, rhel, []Baseline{captured(bent(rhel, func(s *State) { s.PCRs[1] = 6 }))}, attest.RuleBootPolicy, "is not in any current baseline"},
-		{"same digest, other bank", PCRValues, rhel, []Baseline{captured(bent(rhel, func(s *State) { s.Bank = "sha384" }))}, attest.RuleBootPolicy, "is not in any current baseline"},
+		{"same digest, other selection", PCRValues, rhel, []Baseline{baselineOf(mutatedState(rhel, func(s *State) { s.PCRs[1] = 6 }))}, attest.RuleBootPolicy, "is not in any current baseline"},
+		{"same digest, other bank", PCRValues, rhel, []Baseline{baselineOf(mutatedState(rhel, func(s *State) { s.Bank = "sha384" }))}, attest.RuleBootPolicy, "is not in any current baseline"},
 
-		{"on", SecureBoot, rhel, nil, ok, ""},
-		{"off", SecureBoot, other, []Baseline{captured(other)}, attest.RuleBootPolicy, "Secure Boot is off"},
-		{"no log", SecureBoot, quiet, nil, attest.RuleEventLog, "no event log"},
-		{"unknown", SecureBoot, bent(rhel, func(s *State) { s.SecureBoot, s.SecureBootReason = "unknown", "event 3 is odd" }), nil, attest.RuleEventLog, "event 3 is odd"},
-		{"a word that is none", SecureBoot, bent(rhel, func(s *State) { s.SecureBoot = "" }), nil, attest.RuleEventLog, "unknown"},
-		{"PCR 7 not quoted", SecureBoot, boot(t, rhel8, attest.Selection{Bank: "sha256", PCRs: []int{0, 4}}), nil, attest.RuleEventLog, "PCR 7 is not quoted"},
+		{"on", SecureBoot, rhel, nil, noRefusal, ""},
+		{"off", SecureBoot, ubuntu, []Baseline{baselineOf(ubuntu)}, attest.RuleBootPolicy, "Secure Boot is off"},
+		{"no log", SecureBoot, noLog, nil, attest.RuleEventLog, "no event log"},
+		{"unknown", SecureBoot, mutatedState(rhel, func(s *State) { s.SecureBoot, s.SecureBootReason = "unknown", "event 3 is odd" }), nil, attest.RuleEventLog, "event 3 is odd"},
+		{"a word that is none", SecureBoot, mutatedState(rhel, func(s *State) { s.SecureBoot = "" }), nil, attest.RuleEventLog, "unknown"},
+		{"PCR 7 not quoted", SecureBoot, observeWithLog(t, rhel8, attest.Selection{Bank: "sha256", PCRs: []int{0, 4}}), nil, attest.RuleEventLog, "PCR 7 is not quoted"},
 
-		{"captured", SecureBootKeys, rhel, []Baseline{captured(other, rhel)}, ok, ""},
-		{"each from another entry", SecureBootKeys, rhel, []Baseline{captured(
-			bent(rhel, func(s *State) { s.Keys["db"] = s.Keys["PK"] }), bent(rhel, func(s *State) { s.Keys["dbx"] = s.Keys["PK"] }))}, ok, ""},
-		{"in a list", SecureBootKeys, rhel, []Baseline{keyList("dbx", rhel.Keys["dbx"])}, ok, ""},
-		{"other dbx", SecureBootKeys, boot(t, noDBX, usual), []Baseline{captured(rhel)}, attest.RuleBootPolicy, "PCR 7: dbx: digest e3b0c44298fc… is not in any current baseline"},
+		{"captured", SecureBootKeys, rhel, []Baseline{baselineOf(ubuntu, rhel)}, noRefusal, ""},
+		{"each from another entry", SecureBootKeys, rhel, []Baseline{baselineOf(
+			mutatedState(rhel, func(s *State) { s.Keys["db"] = s.Keys["PK"] }), mutatedState(rhel, func(s *State) { s.Keys["dbx"] = s.Keys["PK"] }))}, noRefusal, ""},
+		{"in a list", SecureBootKeys, rhel, []Baseline{keyList("dbx", rhel.Keys["dbx"])}, noRefusal, ""},
+		{"other dbx", SecureBootKeys, observeWithLog(t, noDBX, defaultSelection), []Baseline{baselineOf(rhel)}, attest.RuleBootPolicy, "PCR 7: dbx: digest e3b0c44298fc… is not in any current baseline"},
 		{"not in the list", SecureBootKeys, rhel, []Baseline{keyList("db", rhel.Keys["dbx"])}, attest.RuleBootPolicy, "PCR 7: db: digest"},
-		{"not measured", SecureBootKeys, bent(rhel, func(s *State) { delete(s.Keys, "dbx") }), []Baseline{captured(rhel)}, attest.RuleBootPolicy, "dbx was not measured"},
-		{"not measured, as captured", SecureBootKeys, bent(rhel, func(s *State) { delete(s.Keys, "dbx") }), []Baseline{captured(bent(rhel, func(s *State) { delete(s.Keys, "dbx") }))}, ok, ""},
-		{"measured, captured without", SecureBootKeys, rhel, []Baseline{captured(bent(rhel, func(s *State) { delete(s.Keys, "dbx") }))}, attest.RuleBootPolicy, "dbx: digest"},
+		{"not measured", SecureBootKeys, mutatedState(rhel, func(s *State) { delete(s.Keys, "dbx") }), []Baseline{baselineOf(rhel)}, attest.RuleBootPolicy, "dbx was not measured"},
+		{"not measured, as captured", SecureBootKeys, mutatedState(rhel, func(s *State) { delete(s.Keys, "dbx") }), []Baseline{baselineOf(mutatedState(rhel, func(s *State) { delete(s.Keys, "dbx") }))}, noRefusal, ""},
+		{"measured, captured without", SecureBootKeys, rhel, []Baseline{baselineOf(mutatedState(rhel, func(s *State) { delete(s.Keys, "dbx") }))}, attest.RuleBootPolicy, "dbx: digest"},
 		{"no statement", SecureBootKeys, rhel, nil, attest.RuleBootPolicy, "no current baseline lists Secure Boot keys"},
-		{"no statement about keys", SecureBootKeys, rhel, []Baseline{digests, shim, captured(quiet)}, attest.RuleBootPolicy, "no current baseline lists Secure Boot keys"},
-		{"entry of an unknown state", SecureBootKeys, rhel, []Baseline{captured(bent(rhel, func(s *State) { s.SecureBoot = "unknown" }))}, attest.RuleBootPolicy, "no current baseline lists Secure Boot keys"},
+		{"no statement about keys", SecureBootKeys, rhel, []Baseline{digests, shim, baselineOf(noLog)}, attest.RuleBootPolicy, "no current baseline lists Secure Boot keys"},
+		{"entry of an unknown state", SecureBootKeys, rhel, []Baseline{baselineOf(mutatedState(rhel, func(s *State) { s.SecureBoot = "unknown" }))}, attest.RuleBootPolicy, "no current baseline lists Secure Boot keys"},
 		{"list of no digests", SecureBootKeys, rhel, []Baseline{{Keys: map[string][]string{"db": {}}}}, attest.RuleBootPolicy, "no current baseline lists Secure Boot keys"},
-		{"no log", SecureBootKeys, quiet, []Baseline{captured(rhel)}, attest.RuleEventLog, "no event log"},
+		{"no log", SecureBootKeys, noLog, []Baseline{baselineOf(rhel)}, attest.RuleEventLog, "no event log"},
 
-		{"captured", BootComponents, rhel, []Baseline{captured(rhel)}, ok, ""},
-		{"of two lists", BootComponents, rhel, []Baseline{shim, loaders}, ok, ""},
-		{"of list and entry", BootComponents, rhel, []Baseline{shim, captured(bent(rhel, func(s *State) { s.Components = s.Components[1:] }))}, ok, ""},
+		{"captured", BootComponents, rhel, []Baseline{baselineOf(rhel)}, noRefusal, ""},
+		{"of two lists", BootComponents, rhel, []Baseline{shim, loaders}, noRefusal, ""},
+		{"of list and entry", BootComponents, rhel, []Baseline{shim, baselineOf(mutatedState(rhel, func(s *State) { s.Components = s.Components[1:] }))}, noRefusal, ""},
 		{"one unknown", BootComponents, rhel, []Baseline{loaders}, attest.RuleBootPolicy, "PCR 4: /EFI/redhat/shimx64.efi: digest 40d6cae02973… is not in any current baseline"},
 		{"one unknown and unnamed", BootComponents, rhel, []Baseline{shim}, attest.RuleBootPolicy, "PCR 4: /EFI/redhat/grubx64.efi"},
-		{"no statement", BootComponents, rhel, []Baseline{digests, captured(quiet)}, attest.RuleBootPolicy, "no current baseline lists components"},
-		{"nothing booted", BootComponents, bent(rhel, func(s *State) { s.Components = nil }), []Baseline{captured(rhel)}, attest.RuleEventLog, "PCR 4: no boot loader or kernel was measured"},
-		{"option ROMs alone", BootComponents, bent(rhel, func(s *State) { s.Components[0].PCR, s.Components = 2, s.Components[:1] }), []Baseline{captured(rhel)}, attest.RuleEventLog, "PCR 4: no boot loader or kernel was measured"},
-		{"a loader in PCR 2", BootComponents, bent(rhel, func(s *State) {
+		{"no statement", BootComponents, rhel, []Baseline{digests, baselineOf(noLog)}, attest.RuleBootPolicy, "no current baseline lists components"},
+		{"nothing booted", BootComponents, mutatedState(rhel, func(s *State) { s.Components = nil }), []Baseline{baselineOf(rhel)}, attest.RuleEventLog, "PCR 4: no boot loader or kernel was measured"},
+		{"option ROMs alone", BootComponents, mutatedState(rhel, func(s *State) { s.Components[0].PCR, s.Components = 2, s.Components[:1] }), []Baseline{baselineOf(rhel)}, attest.RuleEventLog, "PCR 4: no boot loader or kernel was measured"},
+		{"a loader in PCR 2", BootComponents, mutatedState(rhel, func(s *State) {
 			s.Components[0].PCR, s.Components[0].Loader, s.Components = 2, true, s.Components[:1]
-		}), []Baseline{captured(rhel)}, ok, ""},
-		{"more than can be judged", BootComponents, bent(rhel, func(s *State) { s.MoreComponents = true }), []Baseline{captured(rhel)}, attest.RuleBootPolicy, "more than 64 components"},
-		{"PCR 4 not quoted", BootComponents, only7, []Baseline{captured(rhel)}, attest.RuleEventLog, "PCR 4 is not quoted"},
-		{"no log", BootComponents, quiet, []Baseline{captured(rhel)}, attest.RuleEventLog, "no event log"},
+		}), []Baseline{baselineOf(rhel)}, noRefusal, ""},
+		{"more than can be judged", BootComponents, mutatedState(rhel, func(s *State) { s.MoreComponents = true }), []Baseline{baselineOf(rhel)}, attest.RuleBootPolicy, "more than 64 components"},
+		{"PCR 4 not quoted", BootComponents, onlyPCR7, []Baseline{baselineOf(rhel)}, attest.RuleEventLog, "PCR 4 is not quoted"},
+		{"no log", BootComponents, noLog, []Baseline{baselineOf(rhel)}, attest.RuleEventLog, "no event log"},
 	} {
 		t.Run(string(tt.check)+"/"+tt.name, func(t *testing.T) {
-			wantEnforced(t, only(tt.check, Enforce, tt.baselines...), tt.state, tt.rule, tt.text)
-			wantEnforced(t, only(tt.check, "enforced", tt.baselines...), tt.state, tt.rule, tt.text)
-			wantMonitored(t, only(tt.check, Monitor, tt.baselines...), tt.state, tt.check, tt.rule, tt.text)
-			if v := only(tt.check, Off, tt.baselines...).Judge(tt.state, noon); !v.Accepted || len(v.Findings) != 0 {
+			wantEnforced(t, singleCheckPolicy(tt.check, Enforce, tt.baselines...), tt.state, tt.wantRule, tt.wantText)
+			wantEnforced(t, singleCheckPolicy(tt.check, "enforced", tt.baselines...), tt.state, tt.wantRule, tt.wantText)
+			wantMonitored(t, singleCheckPolicy(tt.check, Monitor, tt.baselines...), tt.state, tt.check, tt.wantRule, tt.wantText)
+			if v := singleCheckPolicy(tt.check, Off, tt.baselines...).Judge(tt.state, testTime); !v.Accepted || len(v.Findings) != 0 {
 				t.Errorf("off: %+v", v)
 			}
 		})
@@ -134,8 +134,8 @@ func TestChecks(t *testing.T) {
 
 func wantEnforced(t *testing.T, p *Policy, s *State, rule attest.Rule, text string) {
 	t.Helper()
-	v := p.Judge(s, noon)
-	if rule == ok {
+	v := p.Judge(s, testTime)
+	if rule == noRefusal {
 		if !v.Accepted || v.Err() != nil || len(v.Findings) != 0 || len(v.WouldRefuse) != 0 {
 			t.Errorf("enforce: %+v", v)
 		}
@@ -152,11 +152,11 @@ func wantEnforced(t *testing.T, p *Policy, s *State, rule attest.Rule, text stri
 
 func wantMonitored(t *testing.T, p *Policy, s *State, check Check, rule attest.Rule, text string) {
 	t.Helper()
-	v := p.Judge(s, noon)
-	if !v.Accepted || v.Err() != nil || (len(v.Findings) > 0) != (rule != ok) {
+	v := p.Judge(s, testTime)
+	if !v.Accepted || v.Err() != nil || (len(v.Findings) > 0) != (rule != noRefusal) {
 		t.Errorf("monitor: %+v", v)
 	}
-	if rule == ok {
+	if rule == noRefusal {
 		return
 	}
 	f := v.Findings[0]
@@ -165,15 +165,15 @@ func wantMonitored(t *testing.T, p *Policy, s *State, check Check, rule attest.R
 	}
 }
 
-func TestDefaultsRefuse(t *testing.T) {
-	rhel := boot(t, rhel8, usual)
+func TestZeroValuesAndUnknownModesReject(t *testing.T) {
+	rhel := observeWithLog(t, rhel8, defaultSelection)
 	for name, v := range map[string]*Verdict{
 		"nil verdict":   nil,
 		"zero verdict":  {},
-		"no state":      only(PCRValues, Off).Judge(nil, noon),
-		"zero policy":   new(Policy).Judge(rhel, noon),
-		"unknown words": (&Policy{PCRValues: "OFF", SecureBoot: "none", SecureBootKeys: "Monitor", BootComponents: " off"}).Judge(rhel, noon),
-		"zero state":    only(PCRValues, Enforce, captured(rhel)).Judge(&State{}, noon),
+		"no state":      singleCheckPolicy(PCRValues, Off).Judge(nil, testTime),
+		"zero policy":   new(Policy).Judge(rhel, testTime),
+		"unknown words": (&Policy{PCRValues: "OFF", SecureBoot: "none", SecureBootKeys: "Monitor", BootComponents: " off"}).Judge(rhel, testTime),
+		"zero state":    singleCheckPolicy(PCRValues, Enforce, baselineOf(rhel)).Judge(&State{}, testTime),
 	} {
 		var r *attest.Refusal
 		if err := v.Err(); !errors.As(err, &r) || r.Rule != attest.RuleBootPolicy {
@@ -183,83 +183,83 @@ func TestDefaultsRefuse(t *testing.T) {
 			t.Errorf("%s: accepted", name)
 		}
 	}
-	if v := only(PCRValues, Off).Judge(rhel, noon); !v.Accepted {
+	if v := singleCheckPolicy(PCRValues, Off).Judge(rhel, testTime); !v.Accepted {
 		t.Error("all off refuses")
 	}
 }
 
-func TestHostDigests(t *testing.T) {
-	rhel := boot(t, rhel8, usual)
-	p := only(PCRValues, Enforce)
+func TestHostDigestsAreAccepted(t *testing.T) {
+	rhel := observeWithLog(t, rhel8, defaultSelection)
+	p := singleCheckPolicy(PCRValues, Enforce)
 	p.HostDigests = []string{rhel.PCRDigest}
-	if v := p.Judge(rhel, noon); !v.Accepted || !v.Until.IsZero() {
+	if v := p.Judge(rhel, testTime); !v.Accepted || !v.Until.IsZero() {
 		t.Errorf("%+v", v)
 	}
-	p.HostDigests = []string{boot(t, noSB, usual).PCRDigest}
-	if v := p.Judge(rhel, noon); v.Accepted {
+	p.HostDigests = []string{observeWithLog(t, noSecureBoot, defaultSelection).PCRDigest}
+	if v := p.Judge(rhel, testTime); v.Accepted {
 		t.Errorf("%+v", v)
 	}
 }
 
 // A monitored check that fails refuses nobody, and does not save from another
 // that does.
-func TestMonitorBesideEnforce(t *testing.T) {
-	off := boot(t, noSB, usual)
-	p := &Policy{PCRValues: Enforce, SecureBoot: Monitor, SecureBootKeys: Off, BootComponents: Monitor, Baselines: []Baseline{captured(off)}}
-	v := p.Judge(off, noon)
+func TestMonitoredAndEnforcedChecksAreIndependent(t *testing.T) {
+	secureBootOff := observeWithLog(t, noSecureBoot, defaultSelection)
+	p := &Policy{PCRValues: Enforce, SecureBoot: Monitor, SecureBootKeys: Off, BootComponents: Monitor, Baselines: []Baseline{baselineOf(secureBootOff)}}
+	v := p.Judge(secureBootOff, testTime)
 	if !v.Accepted || !slices.Equal(v.WouldRefuse, []Check{SecureBoot}) || len(v.Findings) != 1 {
 		t.Errorf("%+v", v)
 	}
-	v = p.Judge(boot(t, noDBX, usual), noon)
+	v = p.Judge(observeWithLog(t, noDBX, defaultSelection), testTime)
 	if v.Accepted || !slices.Equal(v.WouldRefuse, []Check{SecureBoot, BootComponents}) || v.Err() == nil {
 		t.Errorf("%+v", v)
 	}
 }
 
-func TestExpiry(t *testing.T) {
-	rhel, other := boot(t, rhel8, usual), boot(t, noSB, usual)
-	soon, late := noon.Add(time.Hour), noon.Add(48*time.Hour)
+func TestVerdictExpiresWithBaselineEntry(t *testing.T) {
+	rhel, ubuntu := observeWithLog(t, rhel8, defaultSelection), observeWithLog(t, noSecureBoot, defaultSelection)
+	soon, late := testTime.Add(time.Hour), testTime.Add(48*time.Hour)
 	list := Baseline{Components: []string{rhel.Components[0].Digest, rhel.Components[1].Digest}}
-	all := &Policy{Baselines: []Baseline{captured(rhel).until(late)}}
+	allChecks := &Policy{Baselines: []Baseline{baselineOf(rhel).expiringAt(late)}}
 	for _, tt := range []struct {
-		name  string
-		p     *Policy
-		at    time.Time
-		until time.Time
-		ok    bool
+		name         string
+		p            *Policy
+		at           time.Time
+		wantUntil    time.Time
+		wantAccepted bool
 	}{
-		{"never", only(PCRValues, Enforce, captured(rhel)), noon, time.Time{}, true},
-		{"soon", only(PCRValues, Enforce, captured(rhel).until(soon)), noon, soon, true},
-		{"over at that instant", only(PCRValues, Enforce, captured(rhel).until(soon)), soon, time.Time{}, false},
-		{"over", only(PCRValues, Enforce, captured(rhel).until(soon)), late, time.Time{}, false},
-		{"the later of two", only(PCRValues, Enforce, captured(rhel).until(late), captured(rhel).until(soon)), noon, late, true},
-		{"a list too", only(PCRValues, Enforce, captured(rhel).until(soon), Baseline{PCRDigests: []string{rhel.PCRDigest}}), noon, time.Time{}, true},
-		{"another's expiry", only(PCRValues, Enforce, captured(other).until(soon), captured(rhel)), noon, time.Time{}, true},
-		{"keys", only(SecureBootKeys, Enforce, captured(rhel).until(soon)), noon, soon, true},
-		{"keys over", only(SecureBootKeys, Enforce, captured(rhel).until(soon)), soon, time.Time{}, false},
-		{"one component rests on the entry", only(BootComponents, Enforce, captured(rhel).until(soon), list), noon, soon, true},
-		{"components over", only(BootComponents, Enforce, captured(rhel).until(soon), list), soon, time.Time{}, false},
-		{"the later for components", only(BootComponents, Enforce, captured(rhel).until(soon), captured(rhel).until(late)), noon, late, true},
-		{"all checks", all, noon, late, true},
-		{"monitored", only(PCRValues, Monitor, captured(rhel).until(soon)), noon, soon, true},
+		{"never", singleCheckPolicy(PCRValues, Enforce, baselineOf(rhel)), testTime, time.Time{}, true},
+		{"soon", singleCheckPolicy(PCRValues, Enforce, baselineOf(rhel).expiringAt(soon)), testTime, soon, true},
+		{"over at that instant", singleCheckPolicy(PCRValues, Enforce, baselineOf(rhel).expiringAt(soon)), soon, time.Time{}, false},
+		{"over", singleCheckPolicy(PCRValues, Enforce, baselineOf(rhel).expiringAt(soon)), late, time.Time{}, false},
+		{"the later of two", singleCheckPolicy(PCRValues, Enforce, baselineOf(rhel).expiringAt(late), baselineOf(rhel).expiringAt(soon)), testTime, late, true},
+		{"a list too", singleCheckPolicy(PCRValues, Enforce, baselineOf(rhel).expiringAt(soon), Baseline{PCRDigests: []string{rhel.PCRDigest}}), testTime, time.Time{}, true},
+		{"another's expiry", singleCheckPolicy(PCRValues, Enforce, baselineOf(ubuntu).expiringAt(soon), baselineOf(rhel)), testTime, time.Time{}, true},
+		{"keys", singleCheckPolicy(SecureBootKeys, Enforce, baselineOf(rhel).expiringAt(soon)), testTime, soon, true},
+		{"keys over", singleCheckPolicy(SecureBootKeys, Enforce, baselineOf(rhel).expiringAt(soon)), soon, time.Time{}, false},
+		{"one component rests on the entry", singleCheckPolicy(BootComponents, Enforce, baselineOf(rhel).expiringAt(soon), list), testTime, soon, true},
+		{"components over", singleCheckPolicy(BootComponents, Enforce, baselineOf(rhel).expiringAt(soon), list), soon, time.Time{}, false},
+		{"the later for components", singleCheckPolicy(BootComponents, Enforce, baselineOf(rhel).expiringAt(soon), baselineOf(rhel).expiringAt(late)), testTime, late, true},
+		{"all checks", allChecks, testTime, late, true},
+		{"monitored", singleCheckPolicy(PCRValues, Monitor, baselineOf(rhel).expiringAt(soon)), testTime, soon, true},
 	} {
-		if v := tt.p.Judge(rhel, tt.at); v.Accepted != tt.ok || !v.Until.Equal(tt.until) {
+		if v := tt.p.Judge(rhel, tt.at); v.Accepted != tt.wantAccepted || !v.Until.Equal(tt.wantUntil) {
 			t.Errorf("%s: %+v", tt.name, v)
 		}
 	}
-	v := only(PCRValues, Enforce, captured(rhel).until(soon)).Judge(rhel, late)
+	v := singleCheckPolicy(PCRValues, Enforce, baselineOf(rhel).expiringAt(soon)).Judge(rhel, late)
 	if text := v.Findings[0].Text; !strings.HasSuffix(text, "; the entry from web1 contained it until 2026-03-01T13:00:00Z") {
 		t.Error(text)
 	}
 }
 
 func TestFindingsAreBounded(t *testing.T) {
-	s := bent(boot(t, rhel8, usual), func(s *State) {
+	s := mutatedState(observeWithLog(t, rhel8, defaultSelection), func(s *State) {
 		for range MaxComponents - len(s.Components) {
 			s.Components = append(s.Components, s.Components[0])
 		}
 	})
-	v := only(BootComponents, Enforce).Judge(s, noon)
+	v := singleCheckPolicy(BootComponents, Enforce).Judge(s, testTime)
 	if n := len(v.Findings); n != maxFindings+1 || v.Findings[n-1].Text != "and 49 more" || v.Findings[n-1].Mode != Enforce {
 		t.Errorf("%+v", v)
 	}

@@ -16,17 +16,17 @@ import (
 
 // Two machines of one kind that differ in dbx and boot loader, and two others.
 const (
-	noDBX  = "ubuntu-2104-no-dbx"
-	noSB   = "ubuntu-2104-no-secure-boot"
-	rhel8  = "rhel8-uefi" // Secure Boot on
-	cos101 = "cos-101-amd-sev"
+	noDBX        = "ubuntu-2104-no-dbx"
+	noSecureBoot = "ubuntu-2104-no-secure-boot"
+	rhel8        = "rhel8-uefi" // Secure Boot on
+	cos101       = "cos-101-amd-sev"
 )
 
 var (
-	noon   = time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
-	usual  = attest.Selection{Bank: "sha256", PCRs: []int{0, 1, 2, 3, 4, 7}}
-	seven  = attest.Selection{Bank: "sha256", PCRs: []int{7}}
-	beyond = attest.Selection{Bank: "sha384", PCRs: []int{0, 2, 4, 5, 7, 8, 9}}
+	testTime         = time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
+	defaultSelection = attest.Selection{Bank: "sha256", PCRs: []int{0, 1, 2, 3, 4, 7}}
+	pcr7Selection    = attest.Selection{Bank: "sha256", PCRs: []int{7}}
+	sha384Selection  = attest.Selection{Bank: "sha384", PCRs: []int{0, 2, 4, 5, 7, 8, 9}}
 )
 
 func readLog(t testing.TB, name string) []byte {
@@ -38,8 +38,8 @@ func readLog(t testing.TB, name string) []byte {
 	return raw
 }
 
-// quote gives the values and the digest that a TPM has after this log.
-func quote(t testing.TB, raw []byte, s attest.Selection) (values [][]byte, digest [32]byte) {
+// replayQuote gives the values and the digest that a TPM has after this log.
+func replayQuote(t testing.TB, raw []byte, s attest.Selection) (values [][]byte, digest [32]byte) {
 	t.Helper()
 	l, err := eventlog.Parse(raw, s.Bank)
 	if err != nil {
@@ -52,11 +52,11 @@ func quote(t testing.TB, raw []byte, s attest.Selection) (values [][]byte, diges
 	return values, sha256.Sum256(bytes.Join(values, nil))
 }
 
-// boot is the State of a machine with this log.
-func boot(t testing.TB, name string, s attest.Selection) *State {
+// observeWithLog is the State of a machine with this log.
+func observeWithLog(t testing.TB, name string, s attest.Selection) *State {
 	t.Helper()
 	raw := readLog(t, name)
-	values, digest := quote(t, raw, s)
+	values, digest := replayQuote(t, raw, s)
 	state, err := Observe(s, values, digest, raw)
 	if err != nil {
 		t.Fatal(err)
@@ -64,10 +64,10 @@ func boot(t testing.TB, name string, s attest.Selection) *State {
 	return state
 }
 
-// silent is the State of the same machine if its firmware gave no log.
-func silent(t testing.TB, name string, s attest.Selection) *State {
+// observeWithoutLog is the State of the same machine if its firmware gave no log.
+func observeWithoutLog(t testing.TB, name string, s attest.Selection) *State {
 	t.Helper()
-	values, digest := quote(t, readLog(t, name), s)
+	values, digest := replayQuote(t, readLog(t, name), s)
 	state, err := Observe(s, values, digest, nil)
 	if err != nil {
 		t.Fatal(err)

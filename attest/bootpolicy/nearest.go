@@ -8,43 +8,43 @@ import (
 	"time"
 )
 
-// explainDigest finds what moved when the PCR digest is in no live baseline: an
+// explainDigestMismatch finds what moved when the PCR digest is in no live baseline: an
 // entry that had it and expired, or the PCRs that differ from the nearest entry.
-func (j *judgement) explainDigest(o *outcome) {
-	if cause := j.state.Unmeasured(); cause != "" {
-		o.find(Finding{Text: cause})
+func (ev *evaluator) explainDigestMismatch(result *checkResult) {
+	if cause := ev.state.Unmeasured(); cause != "" {
+		result.addFinding(Finding{Text: cause})
 	}
-	text := "PCR digest " + short(j.state.PCRDigest) + " is not in any current baseline"
-	for _, e := range j.live.expired {
-		if e.State.SameValues(j.state) {
-			o.find(Finding{Text: fmt.Sprintf("%s; %s contained it until %s", text, e, e.Expires.UTC().Format(time.RFC3339))})
+	text := "PCR digest " + shortDigest(ev.state.PCRDigest) + " is not in any current baseline"
+	for _, e := range ev.allowed.expired {
+		if e.State.SameValues(ev.state) {
+			result.addFinding(Finding{Text: fmt.Sprintf("%s; %s contained it until %s", text, e, e.Expires.UTC().Format(time.RFC3339))})
 			return
 		}
 	}
-	entry, moved := j.nearest()
+	entry, changed := ev.nearestEntry()
 	if entry == nil {
-		o.find(Finding{Text: text})
+		result.addFinding(Finding{Text: text})
 		return
 	}
-	o.find(Finding{Text: fmt.Sprintf("%s; the closest is %s, which differs in %s", text, entry, pcrList(moved))})
-	for _, pcr := range moved {
-		o.find(moveOf(pcr, j.state, &entry.State))
+	result.addFinding(Finding{Text: fmt.Sprintf("%s; the closest is %s, which differs in %s", text, entry, formatPCRs(changed))})
+	for _, pcr := range changed {
+		result.addFinding(describePCRChange(pcr, ev.state, &entry.State))
 	}
 }
 
-// nearest is the live entry of the same selection with the fewest other values.
-func (j *judgement) nearest() (nearest *Entry, moved []int) {
-	for _, e := range j.live.entries {
-		differ, comparable := j.state.differs(&e.State)
-		if comparable && (nearest == nil || len(differ) < len(moved)) {
-			nearest, moved = e, differ
+// nearestEntry is the live entry of the same selection with the fewest other values.
+func (ev *evaluator) nearestEntry() (nearest *Entry, changed []int) {
+	for _, e := range ev.allowed.entries {
+		differing, ok := ev.state.differingPCRs(&e.State)
+		if ok && (nearest == nil || len(differing) < len(changed)) {
+			nearest, changed = e, differing
 		}
 	}
-	return nearest, moved
+	return nearest, changed
 }
 
-// differs are the PCRs in which two states differ, where the values of both are known.
-func (s *State) differs(other *State) (pcrs []int, comparable bool) {
+// differingPCRs are the PCRs in which two states differ, where the values of both are known.
+func (s *State) differingPCRs(other *State) (pcrs []int, ok bool) {
 	n := len(s.Values)
 	if n == 0 || n != len(other.Values) || n != len(s.PCRs) || !other.sameSelection(s) {
 		return nil, false
@@ -65,92 +65,92 @@ type Move struct {
 }
 
 // Moves say what differs between two boots of a machine; nothing where that is not known.
-func Moves(now, before *State) []Move {
+func Moves(current, previous *State) []Move {
 	switch {
-	case before == nil:
+	case previous == nil:
 		return nil
-	case now.QuotesNothing():
-		return unquoted(before)
+	case current.QuotesNothing():
+		return unquotedMoves(previous)
 	}
-	pcrs, _ := now.differs(before)
+	pcrs, _ := current.differingPCRs(previous)
 	moves := make([]Move, len(pcrs))
 	for i, pcr := range pcrs {
-		found := moveOf(pcr, now, before)
-		moves[i] = Move{PCR: pcr, Component: found.Component, Text: found.Text}
+		finding := describePCRChange(pcr, current, previous)
+		moves[i] = Move{PCR: pcr, Component: finding.Component, Text: finding.Text}
 	}
 	return moves
 }
 
-// unquoted are the PCRs that a machine quoted before, and hides now or does not have any more.
-func unquoted(before *State) []Move {
-	moves := make([]Move, len(before.PCRs))
-	for i, pcr := range before.PCRs {
+// unquotedMoves are the PCRs that a machine quoted before, and hides now or does not have any more.
+func unquotedMoves(previous *State) []Move {
+	moves := make([]Move, len(previous.PCRs))
+	for i, pcr := range previous.PCRs {
 		moves[i] = Move{PCR: pcr, Text: fmt.Sprintf("PCR %d: was not quoted", pcr)}
 	}
 	return moves
 }
 
-func pcrList(pcrs []int) string {
-	words := make([]string, len(pcrs))
+func formatPCRs(pcrs []int) string {
+	numbers := make([]string, len(pcrs))
 	for i, pcr := range pcrs {
-		words[i] = fmt.Sprint(pcr)
+		numbers[i] = fmt.Sprint(pcr)
 	}
-	if len(words) == 1 {
-		return "PCR " + words[0]
+	if len(numbers) == 1 {
+		return "PCR " + numbers[0]
 	}
-	return "PCRs " + strings.Join(words, ", ")
+	return "PCRs " + strings.Join(numbers, ", ")
 }
 
-// moveOf says what moved in one PCR, as far as both logs tell.
-func moveOf(pcr int, now, before *State) Finding {
-	moved := Finding{PCR: new(pcr), Text: fmt.Sprintf("PCR %d: moved", pcr)}
+// describePCRChange says what moved in one PCR, as far as both logs tell.
+func describePCRChange(pcr int, current, previous *State) Finding {
+	finding := Finding{PCR: new(pcr), Text: fmt.Sprintf("PCR %d: moved", pcr)}
 	switch {
-	case !now.covers(pcr) || !before.covers(pcr):
-		return moved
+	case !current.logCovers(pcr) || !previous.logCovers(pcr):
+		return finding
 	case pcr == 2 || pcr == 4:
-		return movedComponent(moved, now.in(pcr), before.in(pcr))
+		return describeComponentChange(finding, current.componentsIn(pcr), previous.componentsIn(pcr))
 	case pcr == 7:
-		if words := movedKeys(now, before); len(words) > 0 {
-			moved.Text += ": " + strings.Join(words, ", ")
+		if changes := describeSecureBootChanges(current, previous); len(changes) > 0 {
+			finding.Text += ": " + strings.Join(changes, ", ")
 		}
 	}
-	return moved
+	return finding
 }
 
-// movedComponent names the first component that differs.
-func movedComponent(moved Finding, now, before []Component) Finding {
-	same := 0
-	for same < min(len(now), len(before)) && now[same].Digest == before[same].Digest {
-		same++
+// describeComponentChange names the first component that differs.
+func describeComponentChange(finding Finding, current, previous []Component) Finding {
+	common := 0
+	for common < min(len(current), len(previous)) && current[common].Digest == previous[common].Digest {
+		common++
 	}
 	switch {
-	case same < len(now) && same < len(before):
-		return now[same].finding("digest " + short(now[same].Digest) + ", was " + before[same].named())
-	case same < len(now):
-		return now[same].finding("digest " + short(now[same].Digest) + " is new")
-	case same < len(before):
-		moved.Text += ": " + before[same].named() + " is missing"
+	case common < len(current) && common < len(previous):
+		return current[common].newFinding("digest " + shortDigest(current[common].Digest) + ", was " + previous[common].label())
+	case common < len(current):
+		return current[common].newFinding("digest " + shortDigest(current[common].Digest) + " is new")
+	case common < len(previous):
+		finding.Text += ": " + previous[common].label() + " is missing"
 	default:
-		moved.Text += ", with the same components"
+		finding.Text += ", with the same components"
 	}
-	return moved
+	return finding
 }
 
-func (c Component) named() string {
+func (c Component) label() string {
 	if c.Name == "" {
-		return short(c.Digest)
+		return shortDigest(c.Digest)
 	}
-	return c.Name + " " + short(c.Digest)
+	return c.Name + " " + shortDigest(c.Digest)
 }
 
-func movedKeys(now, before *State) (words []string) {
-	if now.SecureBoot != before.SecureBoot {
-		words = append(words, fmt.Sprintf("Secure Boot is %s, was %s", now.SecureBoot, before.SecureBoot))
+func describeSecureBootChanges(current, previous *State) (changes []string) {
+	if current.SecureBoot != previous.SecureBoot {
+		changes = append(changes, fmt.Sprintf("Secure Boot is %s, was %s", current.SecureBoot, previous.SecureBoot))
 	}
 	for _, name := range keyNames {
-		if now.Keys[name] != before.Keys[name] {
-			words = append(words, name+" differs")
+		if current.Keys[name] != previous.Keys[name] {
+			changes = append(changes, name+" differs")
 		}
 	}
-	return words
+	return changes
 }

@@ -45,30 +45,30 @@ func Observe(selection attest.Selection, values [][]byte, pcrDigest [sha256.Size
 	if log == nil {
 		return s, nil
 	}
-	if why := s.Unmeasured(); why != "" {
-		return nil, attest.Refuse(attest.RuleEventLog, "%s", why)
+	if reason := s.Unmeasured(); reason != "" {
+		return nil, attest.Refuse(attest.RuleEventLog, "%s", reason)
 	}
 	parsed, err := eventlog.Parse(log, selection.Bank)
 	if err != nil {
 		return nil, err
 	}
-	proven, err := parsed.Against(selection, values)
+	verified, err := parsed.Against(selection, values)
 	if err != nil {
 		return nil, err
 	}
-	s.explain(proven)
+	s.addLogFacts(verified)
 	return s, nil
 }
 
 // Unexplained is Observe for a policy that enforces nothing which a log would tell: the
 // log counts for nothing, and every check that wants it says why.
-func Unexplained(selection attest.Selection, values [][]byte, pcrDigest [sha256.Size]byte, why error) (*State, error) {
+func Unexplained(selection attest.Selection, values [][]byte, pcrDigest [sha256.Size]byte, logErr error) (*State, error) {
 	s, err := Observe(selection, values, pcrDigest, nil)
 	if err != nil {
 		return nil, err
 	}
 	var refusal *attest.Refusal
-	if errors.As(why, &refusal) {
+	if errors.As(logErr, &refusal) {
 		s.SecureBootReason = "event log: " + refusal.Detail
 	}
 	return s, nil
@@ -91,10 +91,10 @@ func checkValues(selection attest.Selection, values [][]byte, want [sha256.Size]
 	return nil
 }
 
-// explain adds what the log proves.
-func (s *State) explain(proven *eventlog.Proven) {
+// addLogFacts adds what the log proves.
+func (s *State) addLogFacts(verified *eventlog.Proven) {
 	s.Log = true
-	boot := proven.SecureBoot()
+	boot := verified.SecureBoot()
 	s.SecureBoot, s.SecureBootReason = boot.State, boot.Reason
 	if len(boot.Keys) > 0 {
 		s.Keys = make(map[string]string, len(boot.Keys))
@@ -102,7 +102,7 @@ func (s *State) explain(proven *eventlog.Proven) {
 	for name, sum := range boot.Keys {
 		s.Keys[name] = hex.EncodeToString(sum[:])
 	}
-	components, more := proven.Components(MaxComponents)
+	components, more := verified.Components(MaxComponents)
 	s.MoreComponents = more
 	for _, c := range components {
 		s.Components = append(s.Components, Component{

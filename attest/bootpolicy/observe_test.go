@@ -16,9 +16,9 @@ import (
 )
 
 func TestObserve(t *testing.T) {
-	for _, s := range []attest.Selection{usual, beyond} {
-		state := boot(t, rhel8, s)
-		_, digest := quote(t, readLog(t, rhel8), s)
+	for _, s := range []attest.Selection{defaultSelection, sha384Selection} {
+		state := observeWithLog(t, rhel8, s)
+		_, digest := replayQuote(t, readLog(t, rhel8), s)
 		if !state.Log || state.SecureBoot != eventlog.SecureBootOn || len(state.Keys) != 4 || len(state.Components) != 3 ||
 			state.PCRDigest != hex.EncodeToString(digest[:]) || len(state.Values) != len(s.PCRs) || !reflect.DeepEqual(state.Selection(), s) {
 			t.Errorf("%+v", state)
@@ -30,25 +30,25 @@ func TestObserve(t *testing.T) {
 }
 
 func TestObserveWithoutLog(t *testing.T) {
-	values := silent(t, rhel8, usual)
-	_, digest := quote(t, readLog(t, rhel8), usual)
-	for _, s := range []*State{values, FromDigest(usual, digest)} {
+	withValues := observeWithoutLog(t, rhel8, defaultSelection)
+	_, digest := replayQuote(t, readLog(t, rhel8), defaultSelection)
+	for _, s := range []*State{withValues, FromDigest(defaultSelection, digest)} {
 		if s.Log || s.SecureBoot != eventlog.SecureBootUnknown || s.SecureBootReason != "no event log" || s.Keys != nil || s.Components != nil {
 			t.Errorf("%+v", s)
 		}
 	}
-	if values.ID() == boot(t, rhel8, usual).ID() {
+	if withValues.ID() == observeWithLog(t, rhel8, defaultSelection).ID() {
 		t.Error("a log does not change the ID")
 	}
 }
 
-func TestObserveRefuses(t *testing.T) {
+func TestObserveRejectsInconsistentInput(t *testing.T) {
 	raw := readLog(t, rhel8)
-	sha1 := readLog(t, "debian-10")
+	sha1Log := readLog(t, "debian-10")
 	for _, tt := range []struct {
-		name string
-		bend func(s *attest.Selection, values [][]byte, digest *[32]byte, log *[]byte) [][]byte
-		rule attest.Rule
+		name   string
+		mutate func(s *attest.Selection, values [][]byte, digest *[32]byte, log *[]byte) [][]byte
+		rule   attest.Rule
 	}{
 		{"no selection", func(s *attest.Selection, v [][]byte, _ *[32]byte, _ *[]byte) [][]byte { s.PCRs = nil; return v }, attest.RulePCRSelection},
 		{"another bank", func(s *attest.Selection, v [][]byte, _ *[32]byte, _ *[]byte) [][]byte { s.Bank = "sha1"; return v }, attest.RulePCRSelection},
@@ -65,15 +65,15 @@ func TestObserveRefuses(t *testing.T) {
 			*l = raw[:len(raw)-50]
 			return v
 		}, attest.RuleEventLog},
-		{"log of SHA-1", func(_ *attest.Selection, v [][]byte, _ *[32]byte, l *[]byte) [][]byte { *l = sha1; return v }, attest.RuleEventLog},
+		{"log of SHA-1", func(_ *attest.Selection, v [][]byte, _ *[32]byte, l *[]byte) [][]byte { *l = sha1Log; return v }, attest.RuleEventLog},
 		{"log of another machine", func(_ *attest.Selection, v [][]byte, _ *[32]byte, l *[]byte) [][]byte {
 			*l = readLog(t, cos101)
 			return v
 		}, attest.RuleEventLog},
 	} {
-		s, log := usual, raw
-		values, digest := quote(t, raw, s)
-		values = tt.bend(&s, values, &digest, &log)
+		s, log := defaultSelection, raw
+		values, digest := replayQuote(t, raw, s)
+		values = tt.mutate(&s, values, &digest, &log)
 		state, err := Observe(s, values, digest, log)
 		var r *attest.Refusal
 		if state != nil || !errors.As(err, &r) || r.Rule != tt.rule {
@@ -83,9 +83,9 @@ func TestObserveRefuses(t *testing.T) {
 }
 
 // The ID is of what is measured: remarks do not change it, all else does.
-func TestStateID(t *testing.T) {
-	base := boot(t, rhel8, usual)
-	copied := func() *State {
+func TestStateIDCoversOnlyMeasurements(t *testing.T) {
+	base := observeWithLog(t, rhel8, defaultSelection)
+	cloneBase := func() *State {
 		text, err := json.Marshal(base)
 		if err != nil {
 			t.Fatal(err)
@@ -96,12 +96,12 @@ func TestStateID(t *testing.T) {
 		}
 		return s
 	}
-	remarks := copied()
-	remarks.Components[0].Name, remarks.Components[0].Event, remarks.SecureBootReason = "x", 99, "y"
-	if remarks.ID() != base.ID() || len(base.ID()) != 64 {
+	relabeled := cloneBase()
+	relabeled.Components[0].Name, relabeled.Components[0].Event, relabeled.SecureBootReason = "x", 99, "y"
+	if relabeled.ID() != base.ID() || len(base.ID()) != 64 {
 		t.Error("remarks change the ID")
 	}
-	for name, bend := range map[string]func(*State){
+	for name, mutate := range map[string]func(*State){
 		"bank":              func(s *State) { s.Bank = "sha384" },
 		"pcrs":              func(s *State) { s.PCRs[0] = 5 },
 		"value":             func(s *State) { s.Values[0] = s.Values[1] },
@@ -117,8 +117,8 @@ func TestStateID(t *testing.T) {
 		"more components":   func(s *State) { s.MoreComponents = true },
 		"components turned": func(s *State) { s.Components[0], s.Components[1] = s.Components[1], s.Components[0] },
 	} {
-		s := copied()
-		bend(s)
+		s := cloneBase()
+		mutate(s)
 		if s.ID() == base.ID() {
 			t.Errorf("%s does not change the ID", name)
 		}
@@ -126,7 +126,7 @@ func TestStateID(t *testing.T) {
 }
 
 // The largest State there can be, with names that JSON makes longer.
-func TestStateIsBounded(t *testing.T) {
+func TestStateJSONSizeIsBounded(t *testing.T) {
 	digest := strings.Repeat("f", 96)
 	s := &State{Bank: "sha384", PCRDigest: digest[:64], Log: true, MoreComponents: true, SecureBoot: "unknown",
 		SecureBootReason: strings.Repeat("r", 80), Keys: map[string]string{}}
@@ -146,7 +146,7 @@ func TestStateIsBounded(t *testing.T) {
 	}
 	var b Baseline
 	for range MaxEntries {
-		b.Entries = append(b.Entries, Entry{State: *s, From: strings.Repeat("h", 63), Added: noon, Expires: noon})
+		b.Entries = append(b.Entries, Entry{State: *s, From: strings.Repeat("h", 63), Added: testTime, Expires: testTime})
 	}
 	if text, err = json.Marshal(b); err != nil || len(text) > 768<<10 {
 		t.Fatalf("%d bytes for a baseline, %v", len(text), err)
@@ -157,7 +157,7 @@ func FuzzObserve(f *testing.F) {
 	for _, name := range []string{rhel8, noDBX, cos101, "glinux-alex", "debian-10"} {
 		f.Add(readLog(f, name))
 	}
-	policy := &Policy{PCRValues: Monitor, Baselines: []Baseline{{Entries: []Entry{{State: *boot(f, noSB, usual)}}}}}
+	policy := &Policy{PCRValues: Monitor, Baselines: []Baseline{{Entries: []Entry{{State: *observeWithLog(f, noSecureBoot, defaultSelection)}}}}}
 	f.Fuzz(func(t *testing.T, raw []byte) {
 		l, err := eventlog.Parse(raw, "sha256")
 		if err != nil {
@@ -166,8 +166,8 @@ func FuzzObserve(f *testing.F) {
 		if l == nil {
 			t.Fatal("neither log nor error")
 		}
-		values, digest := quote(t, raw, usual)
-		state, err := Observe(usual, values, digest, raw)
+		values, digest := replayQuote(t, raw, defaultSelection)
+		state, err := Observe(defaultSelection, values, digest, raw)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -175,7 +175,7 @@ func FuzzObserve(f *testing.F) {
 		if err != nil || len(text) > 32<<10 {
 			t.Fatalf("%d bytes, %v", len(text), err)
 		}
-		v := policy.Judge(state, noon)
+		v := policy.Judge(state, testTime)
 		if v.Accepted != (v.Err() == nil) {
 			t.Fatalf("%+v", v)
 		}

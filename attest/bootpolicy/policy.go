@@ -17,11 +17,11 @@ const (
 )
 
 // ParseMode reads one of the three words.
-func ParseMode(word string) (Mode, error) {
-	if m := Mode(word); m == Off || m == Monitor || m == Enforce {
+func ParseMode(s string) (Mode, error) {
+	if m := Mode(s); m == Off || m == Monitor || m == Enforce {
 		return m, nil
 	}
-	return Enforce, fmt.Errorf("mode must be off, monitor or enforce, not %q", word)
+	return Enforce, fmt.Errorf("mode must be off, monitor or enforce, not %q", s)
 }
 
 // effective makes every unknown word enforce.
@@ -64,11 +64,11 @@ type Needs struct {
 // Needs says what must be sent. When neither is needed, everything is accepted.
 // The values help to explain a refusal even where the digest decides.
 func (p *Policy) Needs() Needs {
-	log := false
+	needsLog := false
 	for _, m := range []Mode{p.SecureBoot, p.SecureBootKeys, p.BootComponents} {
-		log = log || m.effective() != Off
+		needsLog = needsLog || m.effective() != Off
 	}
-	return Needs{Digest: log || p.PCRValues.effective() != Off, Log: log}
+	return Needs{Digest: needsLog || p.PCRValues.effective() != Off, Log: needsLog}
 }
 
 // EnforcesLog reports whether a check that reads the event log can refuse.

@@ -10,29 +10,29 @@ import (
 )
 
 func TestParseMode(t *testing.T) {
-	for _, word := range []string{"off", "monitor", "enforce"} {
-		if m, err := ParseMode(word); err != nil || string(m) != word {
-			t.Errorf("%s: %v, %v", word, m, err)
+	for _, name := range []string{"off", "monitor", "enforce"} {
+		if m, err := ParseMode(name); err != nil || string(m) != name {
+			t.Errorf("%s: %v, %v", name, m, err)
 		}
 	}
-	for _, word := range []string{"", "Off", "on", "enforced", "monitor "} {
-		if m, err := ParseMode(word); err == nil || m != Enforce {
-			t.Errorf("%q: %v, %v", word, m, err)
+	for _, name := range []string{"", "Off", "on", "enforced", "monitor "} {
+		if m, err := ParseMode(name); err == nil || m != Enforce {
+			t.Errorf("%q: %v, %v", name, m, err)
 		}
 	}
 }
 
-func TestNeeds(t *testing.T) {
+func TestPolicyNeeds(t *testing.T) {
 	for _, tt := range []struct {
 		p    *Policy
 		want Needs
 	}{
-		{only(PCRValues, Off), Needs{}},
-		{only(PCRValues, Enforce), Needs{Digest: true}},
-		{only(PCRValues, Monitor), Needs{Digest: true}},
-		{only(SecureBoot, Monitor), Needs{Digest: true, Log: true}},
-		{only(SecureBootKeys, Enforce), Needs{Digest: true, Log: true}},
-		{only(BootComponents, "typo"), Needs{Digest: true, Log: true}},
+		{singleCheckPolicy(PCRValues, Off), Needs{}},
+		{singleCheckPolicy(PCRValues, Enforce), Needs{Digest: true}},
+		{singleCheckPolicy(PCRValues, Monitor), Needs{Digest: true}},
+		{singleCheckPolicy(SecureBoot, Monitor), Needs{Digest: true, Log: true}},
+		{singleCheckPolicy(SecureBootKeys, Enforce), Needs{Digest: true, Log: true}},
+		{singleCheckPolicy(BootComponents, "typo"), Needs{Digest: true, Log: true}},
 		{new(Policy), Needs{Digest: true, Log: true}},
 	} {
 		if got := tt.p.Needs(); got != tt.want {
@@ -41,9 +41,9 @@ func TestNeeds(t *testing.T) {
 	}
 }
 
-func TestPolicyJSON(t *testing.T) {
+func TestPolicyJSONRoundTrip(t *testing.T) {
 	p := &Policy{PCRValues: Enforce, SecureBoot: Monitor, SecureBootKeys: Off, BootComponents: Off,
-		Baselines:   []Baseline{captured(boot(t, rhel8, usual)).until(noon), {PCRDigests: []string{"a"}}},
+		Baselines:   []Baseline{baselineOf(observeWithLog(t, rhel8, defaultSelection)).expiringAt(testTime), {PCRDigests: []string{"a"}}},
 		HostDigests: []string{"b"}}
 	text, err := json.Marshal(p)
 	if err != nil {
@@ -57,11 +57,11 @@ func TestPolicyJSON(t *testing.T) {
 
 func TestBaselineCheck(t *testing.T) {
 	d32, d48 := strings.Repeat("ab", 32), strings.Repeat("ab", 48)
-	good := Baseline{
+	valid := Baseline{
 		PCRDigests: []string{d32}, Components: []string{d32, d48},
 		Keys: map[string][]string{"PK": {d32}, "KEK": {d32}, "db": {d32}, "dbx": {d32, d32}},
 	}
-	if err := good.Check(); err != nil {
+	if err := valid.Check(); err != nil {
 		t.Error(err)
 	}
 	for name, b := range map[string]Baseline{
@@ -72,7 +72,7 @@ func TestBaselineCheck(t *testing.T) {
 		"component no hex":       {Components: []string{"z" + d32[1:]}},
 		"key's name":             {Keys: map[string][]string{"DB": {d32}}},
 		"key's digest":           {Keys: map[string][]string{"db": {d48}}},
-		"key absent":             {Keys: map[string][]string{"db": {absent}}},
+		"key absent":             {Keys: map[string][]string{"db": {notMeasured}}},
 		"too many":               {Components: make([]string, MaxListed+1)},
 		"too many entries":       {Entries: make([]Entry, MaxEntries+1)},
 	} {

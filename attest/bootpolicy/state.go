@@ -55,19 +55,19 @@ func (s *State) Selection() attest.Selection {
 // operator promotes a State by the ID that was shown.
 func (s *State) ID() string {
 	h := sha256.New()
-	line(h, "omen/1/boot-state", s.Bank, s.PCRs, s.PCRDigest, s.Values, s.Log, string(s.SecureBoot), s.MoreComponents)
+	hashLine(h, "omen/1/boot-state", s.Bank, s.PCRs, s.PCRDigest, s.Values, s.Log, string(s.SecureBoot), s.MoreComponents)
 	for _, name := range slices.Sorted(maps.Keys(s.Keys)) {
-		line(h, "key", name, s.Keys[name])
+		hashLine(h, "key", name, s.Keys[name])
 	}
 	for _, c := range s.Components {
-		line(h, "component", c.PCR, c.Digest)
+		hashLine(h, "component", c.PCR, c.Digest)
 	}
 	return hex.EncodeToString(h.Sum(nil))
 }
 
-// line hashes fields in Go syntax: strings are quoted, slices are in brackets, so
+// hashLine hashes fields in Go syntax: strings are quoted, slices are in brackets, so
 // no two lists of fields give the same line.
-func line(h hash.Hash, fields ...any) {
+func hashLine(h hash.Hash, fields ...any) {
 	_, _ = fmt.Fprintf(h, "%#v\n", fields) // a hash never errs
 }
 
@@ -82,18 +82,18 @@ func (s *State) SameValues(other *State) bool {
 	return s.PCRDigest == other.PCRDigest && s.sameSelection(other)
 }
 
-// covers reports whether the state's log explains the PCR.
-func (s *State) covers(pcr int) bool {
+// logCovers reports whether the state's log explains the PCR.
+func (s *State) logCovers(pcr int) bool {
 	return s.Log && eventlog.Explained(pcr) && slices.Contains(s.PCRs, pcr)
 }
 
-// knowsSecureBoot is false for unknown and for every word that is none.
-func (s *State) knowsSecureBoot() bool {
+// secureBootKnown is false for unknown and for every word that is none.
+func (s *State) secureBootKnown() bool {
 	return s.SecureBoot == eventlog.SecureBootOn || s.SecureBoot == eventlog.SecureBootOff
 }
 
-// in returns the components of one PCR.
-func (s *State) in(pcr int) []Component {
+// componentsIn returns the components of one PCR.
+func (s *State) componentsIn(pcr int) []Component {
 	var found []Component
 	for _, c := range s.Components {
 		if c.PCR == pcr {

@@ -28,19 +28,19 @@ func (s *State) QuotesNothing() bool { return s.Bank != "" && len(s.PCRs) == 0 }
 // it; "" where it does. No baseline may be made of such a state: many machines have the same
 // one, and what firmware leaves at zero anybody can extend after the boot (CVE-2021-42299).
 func (s *State) Unmeasured() string {
-	why, remedy := s.Selection().Unmeasured(s.values())
-	if why == "" {
+	reason, hint := s.Selection().Unmeasured(s.knownValues())
+	if reason == "" {
 		return ""
 	}
 	if s.QuotesNothing() {
-		why = "the quote covers no PCR, like that of a TPM whose " + s.Bank + " bank is not active"
+		reason = "the quote covers no PCR, like that of a TPM whose " + s.Bank + " bank is not active"
 	}
-	return "nothing was measured: " + why + ". To change that, " + remedy
+	return "nothing was measured: " + reason + ". To change that, " + hint
 }
 
-// values are the PCRs, as far as they are known: where there is the digest alone, all of
+// knownValues are the PCRs, as far as they are known: where there is the digest alone, all of
 // them if it is that of PCRs which the firmware has not extended.
-func (s *State) values() [][]byte {
+func (s *State) knownValues() [][]byte {
 	values := make([][]byte, len(s.PCRs))
 	for i := range min(len(values), len(s.Values)) {
 		values[i], _ = hex.DecodeString(s.Values[i]) // our own
@@ -48,8 +48,8 @@ func (s *State) values() [][]byte {
 	if len(s.Values) > 0 {
 		return values
 	}
-	for _, separated := range []bool{false, true} {
-		reset := resetValues(s.Selection(), separated)
+	for _, withSeparator := range []bool{false, true} {
+		reset := resetValues(s.Selection(), withSeparator)
 		if digest := sha256.Sum256(slices.Concat(reset...)); s.PCRDigest == hex.EncodeToString(digest[:]) {
 			return reset
 		}
@@ -59,11 +59,11 @@ func (s *State) values() [][]byte {
 
 // resetValues returns zeros for each selected PCR. If separated is set, it extends them with
 // [attest.OSSeparator] as systemd does.
-func resetValues(selection attest.Selection, separated bool) [][]byte {
+func resetValues(selection attest.Selection, withSeparator bool) [][]byte {
 	values := make([][]byte, len(selection.PCRs))
 	for i, pcr := range selection.PCRs {
 		values[i] = make([]byte, selection.Hash().Size())
-		if separated && attest.HasOSSeparator(pcr) {
+		if withSeparator && attest.HasOSSeparator(pcr) {
 			values[i] = selection.WithOSSeparator(values[i])
 		}
 	}

@@ -14,63 +14,63 @@ import (
 
 // What firmware has not measured is nothing to hold a machine against, however it is
 // known.
-func TestUnmeasured(t *testing.T) {
-	zero := func(selection attest.Selection, bend func(values [][]byte)) *State {
+func TestUnmeasuredDetectsResetPCRs(t *testing.T) {
+	zeroState := func(selection attest.Selection, mutate func(values [][]byte)) *State {
 		values := make([][]byte, len(selection.PCRs))
 		for i := range values {
 			values[i] = make([]byte, selection.Hash().Size())
 		}
-		bend(values)
+		mutate(values)
 		s, err := Observe(selection, values, sha256.Sum256(bytes.Join(values, nil)), nil)
 		if err != nil {
 			t.Fatal(err)
 		}
 		return s
 	}
-	firmware := attest.Selection{Bank: "sha256", PCRs: []int{0, 1, 2, 3, 4, 5, 6, 7}}
-	none := func([][]byte) {}
-	kernel := attest.Selection{Bank: "sha384", PCRs: []int{0, 7, 10}}
-	separate := func(values [][]byte) {
+	firmwarePCRs := attest.Selection{Bank: "sha256", PCRs: []int{0, 1, 2, 3, 4, 5, 6, 7}}
+	unchanged := func([][]byte) {}
+	withKernelPCR := attest.Selection{Bank: "sha384", PCRs: []int{0, 7, 10}}
+	extendSeparator := func(values [][]byte) {
 		for i := range values {
-			values[i] = firmware.WithOSSeparator(values[i])
+			values[i] = firmwarePCRs.WithOSSeparator(values[i])
 		}
 	}
-	for name, row := range map[string]struct {
-		state *State
-		says  string
+	for name, tc := range map[string]struct {
+		state    *State
+		wantText string
 	}{
-		"only systemd's separator":    {zero(firmware, separate), "all zero"},
-		"the separator's digest":      {FromDigest(firmware, sha256.Sum256(bytes.Repeat(firmware.WithOSSeparator(make([]byte, 32)), 8))), "all zero"},
-		"the separator at locality 3": {zero(firmware, func(v [][]byte) { v[0][31] = 3; separate(v) }), "all zero"},
-		"the separator after a boot":  {zero(firmware, func(v [][]byte) { v[7][0] = 1; separate(v) }), ""},
-		"a boot":                      {boot(t, rhel8, usual), ""},
-		"its digest":                  {FromDigest(usual, [32]byte{1}), ""},
-		"no PCR":                      {NothingQuoted(kernel), "run tpm2_pcrallocate sha384:all+sha1:none"},
-		"zeros":                       {zero(usual, none), "all zero"},
-		"their digest":                {FromDigest(usual, sha256.Sum256(make([]byte, 32*len(usual.PCRs)))), "all zero"},
-		"a start at locality 3":       {zero(usual, func(v [][]byte) { v[0][31] = 3 }), "all zero"},
-		"only the kernel's PCR":       {zero(kernel, func(v [][]byte) { v[2][0] = 1 }), "all zero"},
-		"one of the firmware's":       {zero(kernel, func(v [][]byte) { v[1][0] = 1 }), ""},
-		"none of the firmware's":      {zero(attest.Selection{Bank: "sha256", PCRs: []int{8, 14}}, none), ""},
+		"only systemd's separator":    {zeroState(firmwarePCRs, extendSeparator), "all zero"},
+		"the separator's digest":      {FromDigest(firmwarePCRs, sha256.Sum256(bytes.Repeat(firmwarePCRs.WithOSSeparator(make([]byte, 32)), 8))), "all zero"},
+		"the separator at locality 3": {zeroState(firmwarePCRs, func(v [][]byte) { v[0][31] = 3; extendSeparator(v) }), "all zero"},
+		"the separator after a boot":  {zeroState(firmwarePCRs, func(v [][]byte) { v[7][0] = 1; extendSeparator(v) }), ""},
+		"a boot":                      {observeWithLog(t, rhel8, defaultSelection), ""},
+		"its digest":                  {FromDigest(defaultSelection, [32]byte{1}), ""},
+		"no PCR":                      {NothingQuoted(withKernelPCR), "run tpm2_pcrallocate sha384:all+sha1:none"},
+		"zeros":                       {zeroState(defaultSelection, unchanged), "all zero"},
+		"their digest":                {FromDigest(defaultSelection, sha256.Sum256(make([]byte, 32*len(defaultSelection.PCRs)))), "all zero"},
+		"a start at locality 3":       {zeroState(defaultSelection, func(v [][]byte) { v[0][31] = 3 }), "all zero"},
+		"only the kernel's PCR":       {zeroState(withKernelPCR, func(v [][]byte) { v[2][0] = 1 }), "all zero"},
+		"one of the firmware's":       {zeroState(withKernelPCR, func(v [][]byte) { v[1][0] = 1 }), ""},
+		"none of the firmware's":      {zeroState(attest.Selection{Bank: "sha256", PCRs: []int{8, 14}}, unchanged), ""},
 	} {
-		if got := row.state.Unmeasured(); (got == "") != (row.says == "") || !strings.Contains(got, row.says) {
-			t.Errorf("%s: %q, want %q", name, got, row.says)
+		if got := tc.state.Unmeasured(); (got == "") != (tc.wantText == "") || !strings.Contains(got, tc.wantText) {
+			t.Errorf("%s: %q, want %q", name, got, tc.wantText)
 		}
 	}
 }
 
 // A quote over no PCR passes no check, whatever baselines have.
-func TestNothingQuoted(t *testing.T) {
-	nothing, state := sha256.Sum256(nil), NothingQuoted(usual)
-	all := Baseline{Entries: []Entry{{State: *state}}, PCRDigests: []string{"", hex.EncodeToString(nothing[:])}}
+func TestEmptyQuoteFailsEveryCheck(t *testing.T) {
+	emptyDigest, state := sha256.Sum256(nil), NothingQuoted(defaultSelection)
+	baseline := Baseline{Entries: []Entry{{State: *state}}, PCRDigests: []string{"", hex.EncodeToString(emptyDigest[:])}}
 	for _, check := range []Check{PCRValues, SecureBoot, SecureBootKeys, BootComponents} {
-		wantEnforced(t, only(check, Enforce, all), state, attest.RulePCRSelection, "the quote covers no PCR")
-		wantMonitored(t, only(check, Monitor, all), state, check, attest.RulePCRSelection, "the quote covers no PCR")
+		wantEnforced(t, singleCheckPolicy(check, Enforce, baseline), state, attest.RulePCRSelection, "the quote covers no PCR")
+		wantMonitored(t, singleCheckPolicy(check, Monitor, baseline), state, check, attest.RulePCRSelection, "the quote covers no PCR")
 	}
-	if moves := Moves(state, boot(t, rhel8, usual)); len(moves) != len(usual.PCRs) || moves[1].Text != "PCR 1: was not quoted" {
+	if moves := Moves(state, observeWithLog(t, rhel8, defaultSelection)); len(moves) != len(defaultSelection.PCRs) || moves[1].Text != "PCR 1: was not quoted" {
 		t.Errorf("%+v", moves)
 	}
-	if len(Moves(state, nil))+len(Moves(boot(t, rhel8, usual), state)) > 0 {
+	if len(Moves(state, nil))+len(Moves(observeWithLog(t, rhel8, defaultSelection), state)) > 0 {
 		t.Error("something moved from a boot that nobody knows")
 	}
 }

@@ -53,49 +53,49 @@ func (v *Verdict) Err() error {
 	return attest.Refuse(attest.RuleBootPolicy, "no verdict")
 }
 
-// outcome is what one check says: findings, or how long it is content.
-type outcome struct {
+// checkResult is what one check says: findings, or how long it is content.
+type checkResult struct {
 	findings []Finding
 	until    time.Time
 }
 
-func (o *outcome) find(f Finding) {
+func (r *checkResult) addFinding(f Finding) {
 	if f.Rule == "" {
 		f.Rule = attest.RuleBootPolicy
 	}
-	o.findings = append(o.findings, f)
+	r.findings = append(r.findings, f)
 }
 
-// add takes the outcome of a check into the verdict and reports whether the
+// addResult takes the outcome of a check into the verdict and reports whether the
 // check refuses.
-func (v *Verdict) add(check Check, mode Mode, o outcome) (refused bool) {
-	if len(o.findings) == 0 {
-		v.Until = earlier(v.Until, o.until)
+func (v *Verdict) addResult(check Check, mode Mode, r checkResult) (rejected bool) {
+	if len(r.findings) == 0 {
+		v.Until = earlierExpiry(v.Until, r.until)
 		return false
 	}
 	if mode == Monitor {
 		v.WouldRefuse = append(v.WouldRefuse, check)
 	}
-	if extra := len(o.findings) - maxFindings; extra > 0 {
-		rest := Finding{Rule: o.findings[0].Rule, Text: fmt.Sprintf("and %d more", extra)}
-		o.findings = append(o.findings[:maxFindings:maxFindings], rest)
+	if extra := len(r.findings) - maxFindings; extra > 0 {
+		summary := Finding{Rule: r.findings[0].Rule, Text: fmt.Sprintf("and %d more", extra)}
+		r.findings = append(r.findings[:maxFindings:maxFindings], summary)
 	}
-	for _, f := range o.findings {
+	for _, f := range r.findings {
 		f.Check, f.Mode = check, mode
 		v.Findings = append(v.Findings, f)
 	}
 	return mode == Enforce
 }
 
-// earlier and later compare times of which zero is never.
-func earlier(a, b time.Time) time.Time {
+// earlierExpiry and later compare times of which zero is never.
+func earlierExpiry(a, b time.Time) time.Time {
 	if a.IsZero() || !b.IsZero() && b.Before(a) {
 		return b
 	}
 	return a
 }
 
-func later(a, b time.Time) time.Time {
+func laterExpiry(a, b time.Time) time.Time {
 	if a.IsZero() || !b.IsZero() && b.Before(a) {
 		return a
 	}

@@ -10,8 +10,8 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// maxDigest is the size of the longest digest of a bank: SHA-384.
-const maxDigest = sha512.Size384
+// maxDigestSize is the size of the longest digest of a bank: SHA-384.
+const maxDigestSize = sha512.Size384
 
 // bank is the PCR bank whose digests are read.
 type bank struct {
@@ -28,10 +28,10 @@ func newBank(name string) (bank, error) {
 	return bank{name: name, algorithm: uint16(s.Algorithm()), size: s.Hash().Size()}, nil
 }
 
-// digest is room for a digest of either bank, so that hashing allocates nothing.
-type digest [maxDigest]byte
+// digestBuffer is room for a digest of either bank, so that hashing allocates nothing.
+type digestBuffer [maxDigestSize]byte
 
-func (b bank) sum(data []byte) (d digest) {
+func (b bank) sum(data []byte) (d digestBuffer) {
 	if b.size == sha512.Size384 {
 		sum := sha512.Sum384(data)
 		copy(d[:], sum[:])
@@ -42,8 +42,8 @@ func (b bank) sum(data []byte) (d digest) {
 	return d
 }
 
-// hashes reports whether want is the digest of data.
-func (b bank) hashes(data, want []byte) bool {
+// digestMatches reports whether want is the digest of data.
+func (b bank) digestMatches(data, want []byte) bool {
 	d := b.sum(data)
 	return bytes.Equal(d[:b.size], want)
 }

@@ -10,11 +10,11 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// BenchmarkLog is all that a login asks of a log of 45 kB and 116 events.
-func BenchmarkLog(b *testing.B) {
+// BenchmarkVerifyLog is all that a login asks of a log of 45 kB and 116 events.
+func BenchmarkVerifyLog(b *testing.B) {
 	raw := readLog(b, ubuntu2404)
-	selection := attest.Selection{Bank: "sha256", PCRs: allEight}
-	values := quoted(mustParse(b, raw, "sha256"), allEight)
+	selection := attest.Selection{Bank: "sha256", PCRs: firmwarePCRs}
+	values := replayValues(mustParse(b, raw, "sha256"), firmwarePCRs)
 	b.SetBytes(int64(len(raw)))
 	b.ReportAllocs()
 	for b.Loop() {
@@ -35,14 +35,14 @@ func BenchmarkLog(b *testing.B) {
 	}
 }
 
-// BenchmarkHashing is the floor: the hashes of BenchmarkLog and nothing else.
+// BenchmarkHashing is the floor: the hashes of BenchmarkVerifyLog and nothing else.
 func BenchmarkHashing(b *testing.B) {
 	raw := readLog(b, ubuntu2404)
 	var contents [][]byte
-	extends := 0
+	numExtends := 0
 	for e := range mustParse(b, raw, "sha256").Events() {
 		if e.Extends() && Explained(e.PCR) {
-			extends++
+			numExtends++
 		}
 		if e.PCR == 7 && e.Index < 8 {
 			contents = append(contents, e.Data)
@@ -50,11 +50,11 @@ func BenchmarkHashing(b *testing.B) {
 	}
 	b.SetBytes(int64(len(raw)))
 	b.ReportAllocs()
-	var both [64]byte
+	var buf [64]byte
 	for b.Loop() {
-		for range extends {
-			sum := sha256.Sum256(both[:])
-			copy(both[:], sum[:])
+		for range numExtends {
+			sum := sha256.Sum256(buf[:])
+			copy(buf[:], sum[:])
 		}
 		for _, data := range contents {
 			sha256.Sum256(data)     // is it measured
@@ -63,11 +63,11 @@ func BenchmarkHashing(b *testing.B) {
 	}
 }
 
-// TestAllocation keeps the memory of a log far below the log itself.
-func TestAllocation(t *testing.T) {
+// TestVerificationAllocatesLessThanLogSize keeps the memory of a log far below the log itself.
+func TestVerificationAllocatesLessThanLogSize(t *testing.T) {
 	raw := readLog(t, ubuntu2404)
-	selection := attest.Selection{Bank: "sha256", PCRs: allEight}
-	values := quoted(mustParse(t, raw, "sha256"), allEight)
+	selection := attest.Selection{Bank: "sha256", PCRs: firmwarePCRs}
+	values := replayValues(mustParse(t, raw, "sha256"), firmwarePCRs)
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
 	for range 20 {
@@ -83,7 +83,7 @@ func TestAllocation(t *testing.T) {
 		p.Components(64)
 	}
 	runtime.ReadMemStats(&after)
-	if each := (after.TotalAlloc - before.TotalAlloc) / 20; each > uint64(len(raw))/4 {
-		t.Errorf("%d bytes for a log of %d", each, len(raw))
+	if bytesPerRun := (after.TotalAlloc - before.TotalAlloc) / 20; bytesPerRun > uint64(len(raw))/4 {
+		t.Errorf("%d bytes for a log of %d", bytesPerRun, len(raw))
 	}
 }

@@ -30,23 +30,23 @@ type Component struct {
 // a partition table, whatever type it claims to be: a boot loader cannot hide
 // behind another type.
 func (p *Proven) Components(limit int) (components []Component, more bool) {
-	marks, separators := p.log.bank.bootMarks(), p.log.bank.separators()
-	var before, e Event
-	booting := false
+	nonCode, separators := p.log.bank.nonCodeDigests(), p.log.bank.separatorDigests()
+	var previous, e Event
+	pastSeparator := false
 	for next := range p.log.Events() {
-		before, e = e, next
+		previous, e = e, next
 		if !e.Extends() || e.PCR != 2 && e.PCR != 4 || !p.Covers(e.PCR) {
 			continue
 		}
-		booting = booting || e.PCR == 2 && separators.has(e.Digest)
-		if marks.has(e.Digest) || isPartitionTable(e.Data) && p.log.bank.hashes(e.Data, e.Digest) {
+		pastSeparator = pastSeparator || e.PCR == 2 && separators.contains(e.Digest)
+		if nonCode.contains(e.Digest) || isPartitionTable(e.Data) && p.log.bank.digestMatches(e.Data, e.Digest) {
 			continue
 		}
 		if len(components) == limit {
 			return components, true
 		}
 		components = append(components, Component{
-			Event: e.Index, PCR: e.PCR, Digest: e.Digest, Loader: e.PCR == 2 && booting, Name: nameOf(e, before),
+			Event: e.Index, PCR: e.PCR, Digest: e.Digest, Loader: e.PCR == 2 && pastSeparator, Name: componentName(e, previous),
 		})
 	}
 	return components, false
@@ -56,19 +56,19 @@ func (p *Proven) Components(limit int) (components []Component, more bool) {
 // entries (TCG PC Client Platform Firmware Profile, "EV_EFI_GPT_EVENT"). No program has this
 // form: images begin with MZ.
 func isPartitionTable(data []byte) bool {
-	const header, entry = 92 + 8, 128
-	return bytes.HasPrefix(data, []byte("EFI PART")) && len(data) >= header &&
-		binary.LittleEndian.Uint64(data[header-8:]) == uint64(len(data)-header)/entry && (len(data)-header)%entry == 0
+	const headerSize, entrySize = 92 + 8, 128
+	return bytes.HasPrefix(data, []byte("EFI PART")) && len(data) >= headerSize &&
+		binary.LittleEndian.Uint64(data[headerSize-8:]) == uint64(len(data)-headerSize)/entrySize && (len(data)-headerSize)%entrySize == 0
 }
 
-// nameOf is the name of a component. A kernel that GRUB started is an image in memory
+// componentName is the name of a component. A kernel that GRUB started is an image in memory
 // without one: its file was measured just before, into PCR 9 or, by older versions, 8. A
 // command line there is that of the image before it.
-func nameOf(e, before Event) string {
-	name := remark(e.Data)
-	named := before.PCR == 9 || before.PCR == 8 && !bytes.Contains(before.Data, []byte("cmdline"))
-	if name == "" && e.PCR == 4 && named {
-		return plainText(before.Data)
+func componentName(e, previous Event) string {
+	name := describeEventData(e.Data)
+	previousIsFileName := previous.PCR == 9 || previous.PCR == 8 && !bytes.Contains(previous.Data, []byte("cmdline"))
+	if name == "" && e.PCR == 4 && previousIsFileName {
+		return sanitizeASCII(previous.Data)
 	}
 	return name
 }

@@ -10,37 +10,37 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-func TestComponents(t *testing.T) {
+func TestComponentsAreIdentifiedByDigest(t *testing.T) {
 	for _, tt := range []struct {
 		name  string
-		event edit
+		event testEvent
 		found bool
 	}{
-		{"unknown type", measured(4, 0xdeadbeef, "x"), true},
-		{"type of a separator", edit{pcr: 4, kind: 4, digests: measured(4, 4, "code").digests, data: []byte(separatorZeros)}, true},
-		{"separator that says error", measured(4, 4, "\x01\x00\x00\x00"), true},
-		{"unknown action", measured(4, 0x80000007, "Calling something"), true},
-		{"in PCR 2", measured(2, 0x80000004, "rom"), true},
-		{"separator", measured(4, 4, separatorZeros), false},
-		{"separator under another type and data", edit{pcr: 4, kind: 0x80000003, digests: measured(4, 4, separatorZeros).digests, data: []byte("shim")}, false},
-		{"boot option", measured(4, 0x80000007, "Calling EFI Application from Boot Option"), false},
-		{"boot option returned", measured(4, 0x80000007, "Returning from EFI Application from Boot Option"), false},
-		{"partition table", measured(2, 0x80000006, partitionTable(2, 2)), false},
-		{"partition table under another type", measured(4, 0x80000003, partitionTable(1, 1)), false},
-		{"partition table that was not measured", edit{pcr: 4, kind: 0x80000006, digests: measured(4, 4, "MZ code").digests, data: []byte(partitionTable(2, 2))}, true},
-		{"partition table with something behind it", measured(4, 0x80000006, partitionTable(2, 2)+"code"), true},
-		{"partition table that says fewer entries", measured(4, 0x80000006, partitionTable(1, 2)), true},
-		{"code that begins like one", measured(4, 0x80000006, "EFI PART"), true},
-		{"in PCR 0", measured(0, 1, "x"), false},
-		{"in PCR 8", measured(8, 0xd, "grub_cmd"), false},
-		{"not extended", edit{pcr: 4, kind: noAction, digests: measured(4, 4, "x").digests}, false},
+		{"unknown type", measuredEvent(4, 0xdeadbeef, "x"), true},
+		{"type of a separator", testEvent{pcr: 4, eventType: 4, digests: measuredEvent(4, 4, "code").digests, data: []byte(separatorZeros)}, true},
+		{"separator that says error", measuredEvent(4, 4, "\x01\x00\x00\x00"), true},
+		{"unknown action", measuredEvent(4, 0x80000007, "Calling something"), true},
+		{"in PCR 2", measuredEvent(2, 0x80000004, "rom"), true},
+		{"separator", measuredEvent(4, 4, separatorZeros), false},
+		{"separator under another type and data", testEvent{pcr: 4, eventType: 0x80000003, digests: measuredEvent(4, 4, separatorZeros).digests, data: []byte("shim")}, false},
+		{"boot option", measuredEvent(4, 0x80000007, "Calling EFI Application from Boot Option"), false},
+		{"boot option returned", measuredEvent(4, 0x80000007, "Returning from EFI Application from Boot Option"), false},
+		{"partition table", measuredEvent(2, 0x80000006, partitionTable(2, 2)), false},
+		{"partition table under another type", measuredEvent(4, 0x80000003, partitionTable(1, 1)), false},
+		{"partition table that was not measured", testEvent{pcr: 4, eventType: 0x80000006, digests: measuredEvent(4, 4, "MZ code").digests, data: []byte(partitionTable(2, 2))}, true},
+		{"partition table with something behind it", measuredEvent(4, 0x80000006, partitionTable(2, 2)+"code"), true},
+		{"partition table that says fewer entries", measuredEvent(4, 0x80000006, partitionTable(1, 2)), true},
+		{"code that begins like one", measuredEvent(4, 0x80000006, "EFI PART"), true},
+		{"in PCR 0", measuredEvent(0, 1, "x"), false},
+		{"in PCR 8", measuredEvent(8, 0xd, "grub_cmd"), false},
+		{"not extended", testEvent{pcr: 4, eventType: evNoAction, digests: measuredEvent(4, 4, "x").digests}, false},
 	} {
 		for _, bank := range []string{"sha256", "sha384"} {
-			l := takeApart(t, readLog(t, rhel8))
-			honest, _ := prove(t, l.bytes(), bank).Components(100)
+			l := decodeTestLog(t, readLog(t, rhel8))
+			original, _ := mustVerify(t, l.bytes(), bank).Components(100)
 			l.events = append(l.events, tt.event)
-			got, more := prove(t, l.bytes(), bank).Components(100)
-			if found := len(got) > len(honest); found != tt.found || more {
+			got, more := mustVerify(t, l.bytes(), bank).Components(100)
+			if found := len(got) > len(original); found != tt.found || more {
 				t.Errorf("%s in %s: found %v", tt.name, bank, found)
 			}
 		}
@@ -48,63 +48,63 @@ func TestComponents(t *testing.T) {
 }
 
 // partitionTable is a UEFI_GPT_DATA that says how many entries it has.
-func partitionTable(says, has int) string {
-	data := binary.LittleEndian.AppendUint64(append([]byte("EFI PART"), make([]byte, 84)...), uint64(says))
-	return string(append(data, make([]byte, 128*has)...))
+func partitionTable(declared, actual int) string {
+	data := binary.LittleEndian.AppendUint64(append([]byte("EFI PART"), make([]byte, 84)...), uint64(declared))
+	return string(append(data, make([]byte, 128*actual)...))
 }
 
 // What is started behind the separator of PCR 2 is no option ROM. That order is measured.
-func TestLoaderInPCR2(t *testing.T) {
+func TestImageAfterPCR2SeparatorIsLoader(t *testing.T) {
 	for name, want := range map[string][]bool{
 		"dstack-intel-tdx":      {true, true},
 		"ubuntu-2204-intel-tdx": {true, false}, // the second is in PCR 4
 		rhel8:                   {false, false, false},
 	} {
-		components, _ := prove(t, readLog(t, name), "sha256").Components(10)
+		components, _ := mustVerify(t, readLog(t, name), "sha256").Components(10)
 		for i, c := range components {
 			if len(components) != len(want) || c.Loader != want[i] {
 				t.Errorf("%s: %+v, want %v", name, components, want)
 			}
 		}
 	}
-	l := takeApart(t, readLog(t, rhel8))
-	l.events = append([]edit{measured(2, 0x80000004, "an option ROM")}, l.events...)
-	if components, _ := prove(t, l.bytes(), "sha256").Components(10); len(components) != 4 || components[0].Loader {
+	l := decodeTestLog(t, readLog(t, rhel8))
+	l.events = append([]testEvent{measuredEvent(2, 0x80000004, "an option ROM")}, l.events...)
+	if components, _ := mustVerify(t, l.bytes(), "sha256").Components(10); len(components) != 4 || components[0].Loader {
 		t.Errorf("%+v", components)
 	}
 }
 
 // GRUB hands a kernel over as an image in memory, which has no name, and has measured
 // its file into PCR 9 just before, older versions into PCR 8.
-func TestKernelHasTheNameThatGRUBMeasured(t *testing.T) {
-	image := measured(4, 0x80000003, string(make([]byte, 32)))
-	shim := measured(4, 0x80000003, string(imageLoad(node(4, 4, utf16le("shim.efi")))))
+func TestKernelIsNamedAfterPrecedingGRUBEvent(t *testing.T) {
+	image := measuredEvent(4, 0x80000003, string(make([]byte, 32)))
+	shim := measuredEvent(4, 0x80000003, string(imageLoadEvent(devicePathNode(4, 4, utf16le("shim.efi")))))
 	const name = "/vmlinuz-6.1.0"
 	for _, tt := range []struct {
-		about  string
-		events []edit
+		name   string
+		events []testEvent
 		want   string
 	}{
-		{"PCR 9", []edit{measured(9, 0xd, name+"\x00"), image}, name},
-		{"PCR 8", []edit{measured(8, 0xd, name), image}, name},
-		{"a command line", []edit{measured(8, 0xd, "kernel_cmdline: quiet"), image}, ""},
-		{"PCR 14", []edit{measured(14, 0xd, "MokList"), image}, ""},
-		{"something between", []edit{measured(9, 0xd, name), measured(5, 5, "x"), image}, ""},
-		{"a name of its own", []edit{measured(9, 0xd, name), shim}, "/shim.efi"},
-		{"in PCR 2", []edit{measured(9, 0xd, name), measured(2, 0x80000004, string(make([]byte, 32)))}, ""},
-		{"no text", []edit{measured(9, 0xd, "\x07"), image}, ""},
+		{"PCR 9", []testEvent{measuredEvent(9, 0xd, name+"\x00"), image}, name},
+		{"PCR 8", []testEvent{measuredEvent(8, 0xd, name), image}, name},
+		{"a command line", []testEvent{measuredEvent(8, 0xd, "kernel_cmdline: quiet"), image}, ""},
+		{"PCR 14", []testEvent{measuredEvent(14, 0xd, "MokList"), image}, ""},
+		{"something between", []testEvent{measuredEvent(9, 0xd, name), measuredEvent(5, 5, "x"), image}, ""},
+		{"a name of its own", []testEvent{measuredEvent(9, 0xd, name), shim}, "/shim.efi"},
+		{"in PCR 2", []testEvent{measuredEvent(9, 0xd, name), measuredEvent(2, 0x80000004, string(make([]byte, 32)))}, ""},
+		{"no text", []testEvent{measuredEvent(9, 0xd, "\x07"), image}, ""},
 	} {
-		l := takeApart(t, readLog(t, rhel8))
+		l := decodeTestLog(t, readLog(t, rhel8))
 		l.events = append(l.events, tt.events...)
-		got, _ := prove(t, l.bytes(), "sha256").Components(100)
+		got, _ := mustVerify(t, l.bytes(), "sha256").Components(100)
 		if name := got[len(got)-1].Name; name != tt.want {
-			t.Errorf("%s: %q, want %q", tt.about, name, tt.want)
+			t.Errorf("%s: %q, want %q", tt.name, name, tt.want)
 		}
 	}
 }
 
 func TestComponentsLimit(t *testing.T) {
-	p := prove(t, readLog(t, rhel8), "sha256") // three
+	p := mustVerify(t, readLog(t, rhel8), "sha256") // three
 	for limit, want := range map[int]struct {
 		n    int
 		more bool
@@ -116,10 +116,10 @@ func TestComponentsLimit(t *testing.T) {
 }
 
 // Nothing is said about PCRs that no quote covers.
-func TestNothingUncovered(t *testing.T) {
+func TestUnquotedPCRsYieldNoFacts(t *testing.T) {
 	l := mustParse(t, readLog(t, rhel8), "sha256")
 	pcrs := []int{0, 5, 8}
-	p, err := l.Against(attest.Selection{Bank: "sha256", PCRs: pcrs}, quoted(l, pcrs))
+	p, err := l.Against(attest.Selection{Bank: "sha256", PCRs: pcrs}, replayValues(l, pcrs))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -129,21 +129,21 @@ func TestNothingUncovered(t *testing.T) {
 	}
 }
 
-// imageLoad is a UEFI_IMAGE_LOAD_EVENT with a device path.
-func imageLoad(nodes ...string) []byte {
+// imageLoadEvent is a UEFI_IMAGE_LOAD_EVENT with a device path.
+func imageLoadEvent(nodes ...string) []byte {
 	path := strings.Join(nodes, "")
 	b := binary.LittleEndian.AppendUint64(make([]byte, 24), uint64(len(path)))
 	return append(b, path...)
 }
 
-func node(kind, subtype byte, body string) string {
+func devicePathNode(kind, subtype byte, body string) string {
 	return string(binary.LittleEndian.AppendUint16([]byte{kind, subtype}, uint16(4+len(body)))) + body
 }
 
-func TestRemark(t *testing.T) {
-	file := func(name string) string { return node(4, 4, utf16le(name)+"\x00\x00") }
-	pci := node(1, 1, "\x02\x1f")
-	end := node(0x7f, 0xff, "")
+func TestDescribeEventData(t *testing.T) {
+	file := func(name string) string { return devicePathNode(4, 4, utf16le(name)+"\x00\x00") }
+	pci := devicePathNode(1, 1, "\x02\x1f")
+	end := devicePathNode(0x7f, 0xff, "")
 	long := strings.Repeat("a", 400)
 	for _, tt := range []struct {
 		name string
@@ -152,33 +152,33 @@ func TestRemark(t *testing.T) {
 	}{
 		{"none", nil, ""},
 		{"zeros", make([]byte, 32), ""},
-		{"file", imageLoad(pci, file(`\EFI\debian\shimx64.efi`), end), "/EFI/debian/shimx64.efi"},
-		{"file in two nodes", imageLoad(file(`\EFI\x`), file("grubx64.efi"), end), "/EFI/x/grubx64.efi"},
-		{"no end", imageLoad(file("a.efi")), "/a.efi"},
-		{"option ROM", imageLoad(node(2, 1, "\xd0\x41\x03\x0a\x01\x00\x00\x00"), pci,
-			node(4, 8, strings.Repeat("\x00", 4)+"\x50\xf2"+strings.Repeat("\x00", 14)), end),
+		{"file", imageLoadEvent(pci, file(`\EFI\debian\shimx64.efi`), end), "/EFI/debian/shimx64.efi"},
+		{"file in two nodes", imageLoadEvent(file(`\EFI\x`), file("grubx64.efi"), end), "/EFI/x/grubx64.efi"},
+		{"no end", imageLoadEvent(file("a.efi")), "/a.efi"},
+		{"option ROM", imageLoadEvent(devicePathNode(2, 1, "\xd0\x41\x03\x0a\x01\x00\x00\x00"), pci,
+			devicePathNode(4, 8, strings.Repeat("\x00", 4)+"\x50\xf2"+strings.Repeat("\x00", 14)), end),
 			"PciRoot(0x1)/Pci(0x1f,0x2)/Offset(0xf250,0x0)"},
-		{"other ACPI", imageLoad(node(2, 1, "\x01\x00\x00\x00\x02\x00\x00\x00"), end), "Acpi(0x1,0x2)"},
-		{"firmware file", imageLoad(node(4, 6, imageSecurityDatabase), end), "FvFile(d719b2cb-3d3a-4596-a3bc-dad00e67656f)"},
-		{"node too short for its kind", imageLoad(node(1, 1, "\x02"), end), "Path(1,1)"},
-		{"network", imageLoad(pci, node(3, 11, strings.Repeat("\x0c", 33)), end), "network boot"},
-		{"network, IPv4", imageLoad(pci, node(3, 11, strings.Repeat("\x0c", 33)), node(3, 12, strings.Repeat("\x00", 23)), end), "network boot over IPv4"},
-		{"network, IPv6", imageLoad(node(3, 11, ""), node(3, 13, ""), end), "network boot over IPv6"},
-		{"network, HTTP", imageLoad(node(3, 11, ""), node(3, 12, ""), node(3, 24, "http://boot/x.efi"), end), "network boot over HTTP"},
-		{"file from the network", imageLoad(node(3, 11, ""), file("x.efi"), end), "/x.efi"},
-		{"unknown node", imageLoad(node(9, 7, "xyz"), end), "Path(9,7)"},
-		{"node length of zero", imageLoad("\x04\x04\x00\x00"), ""},
-		{"node length lies", imageLoad("\x04\x04\xff\xff\x41\x00"), ""},
+		{"other ACPI", imageLoadEvent(devicePathNode(2, 1, "\x01\x00\x00\x00\x02\x00\x00\x00"), end), "Acpi(0x1,0x2)"},
+		{"firmware file", imageLoadEvent(devicePathNode(4, 6, imageSecurityDatabaseGUID), end), "FvFile(d719b2cb-3d3a-4596-a3bc-dad00e67656f)"},
+		{"node too short for its kind", imageLoadEvent(devicePathNode(1, 1, "\x02"), end), "Path(1,1)"},
+		{"network", imageLoadEvent(pci, devicePathNode(3, 11, strings.Repeat("\x0c", 33)), end), "network boot"},
+		{"network, IPv4", imageLoadEvent(pci, devicePathNode(3, 11, strings.Repeat("\x0c", 33)), devicePathNode(3, 12, strings.Repeat("\x00", 23)), end), "network boot over IPv4"},
+		{"network, IPv6", imageLoadEvent(devicePathNode(3, 11, ""), devicePathNode(3, 13, ""), end), "network boot over IPv6"},
+		{"network, HTTP", imageLoadEvent(devicePathNode(3, 11, ""), devicePathNode(3, 12, ""), devicePathNode(3, 24, "http://boot/x.efi"), end), "network boot over HTTP"},
+		{"file from the network", imageLoadEvent(devicePathNode(3, 11, ""), file("x.efi"), end), "/x.efi"},
+		{"unknown node", imageLoadEvent(devicePathNode(9, 7, "xyz"), end), "Path(9,7)"},
+		{"node length of zero", imageLoadEvent("\x04\x04\x00\x00"), ""},
+		{"node length lies", imageLoadEvent("\x04\x04\xff\xff\x41\x00"), ""},
 		{"path length lies", append(make([]byte, 24), "\xff\xff\xff\xff\xff\xff\xff\xff"...), ""},
-		{"terminal escapes", imageLoad(file("\x1b[2J\x07\u202e\x7f<b>\"'`$(x): ok\n"), end), `/\x1b\x5b2J\x07\u202e\u007f\x3cb\x3e\x22\x27\x60\x24(x)\x3a ok\x0a`},
-		{"long", imageLoad(file(long), end), "/" + long[:MaxName-4] + "..."},
-		{"long escapes", imageLoad(file(strings.Repeat("\n", 90)), end), "/" + strings.Repeat(`\x0a`, 23) + "..."},
+		{"terminal escapes", imageLoadEvent(file("\x1b[2J\x07\u202e\x7f<b>\"'`$(x): ok\n"), end), `/\x1b\x5b2J\x07\u202e\u007f\x3cb\x3e\x22\x27\x60\x24(x)\x3a ok\x0a`},
+		{"long", imageLoadEvent(file(long), end), "/" + long[:MaxName-4] + "..."},
+		{"long escapes", imageLoadEvent(file(strings.Repeat("\n", 90)), end), "/" + strings.Repeat(`\x0a`, 23) + "..."},
 		{"text", []byte("Calling something\x00"), "Calling something"},
 		{"text that looks like ours", []byte("a: digest"), `a\x3a digest`},
 		{"long text", []byte(long), long[:MaxName-3] + "..."},
 		{"no text", []byte("bell\x07"), ""},
 	} {
-		if got := remark(tt.data); got != tt.want || len(got) > MaxName {
+		if got := describeEventData(tt.data); got != tt.want || len(got) > MaxName {
 			t.Errorf("%s: %q, want %q", tt.name, got, tt.want)
 		}
 	}

@@ -8,15 +8,15 @@ import "encoding/binary"
 // sets short and empties rest: from then on everything read is zero or nil.
 // Callers look at short before they believe what they read.
 type cursor struct {
-	rest  []byte
-	short bool
+	rest      []byte
+	truncated bool
 }
 
 // take returns the next n bytes, a part of rest. It compares before it converts:
 // n is a claim of the log.
 func (c *cursor) take(n uint64) []byte {
 	if n > uint64(len(c.rest)) {
-		c.rest, c.short = nil, true
+		c.rest, c.truncated = nil, true
 		return nil
 	}
 	taken := c.rest[:n:n]
@@ -46,4 +46,4 @@ func (c *cursor) uint64() uint64 {
 }
 
 // done reports whether everything was read and nothing more.
-func (c *cursor) done() bool { return !c.short && len(c.rest) == 0 }
+func (c *cursor) done() bool { return !c.truncated && len(c.rest) == 0 }

@@ -15,55 +15,55 @@ const MaxName = 96
 // maxNodes is more than the nodes of a device path that fits in a remark.
 const maxNodes = 32
 
-// remark names what an event says it measured: the file of a
+// describeEventData names what an event says it measured: the file of a
 // UEFI_IMAGE_LOAD_EVENT (TCG PC Client Platform Firmware Profile), or else its
 // device path, or data that is text. Nothing is refused here; whatever cannot be
 // read has no name.
-func remark(data []byte) string {
+func describeEventData(data []byte) string {
 	c := &cursor{rest: data}
 	c.take(8 + 8 + 8) // image location, length, link time address
 	path := c.take(c.uint64())
-	if c.short {
-		return plainText(data)
+	if c.truncated {
+		return sanitizeASCII(data)
 	}
-	return pathName(path)
+	return describeDevicePath(path)
 }
 
-// pathName reads an EFI_DEVICE_PATH_PROTOCOL (UEFI, "Device Path Nodes").
-func pathName(path []byte) string {
-	var file, nodes []string
+// describeDevicePath reads an EFI_DEVICE_PATH_PROTOCOL (UEFI, "Device Path Nodes").
+func describeDevicePath(path []byte) string {
+	var fileParts, nodes []string
 	network := ""
 	c := &cursor{rest: path}
 	for range maxNodes {
 		kind, length := c.uint16(), c.uint16()
-		if c.short || length < 4 || kind&0xff == endType {
+		if c.truncated || length < 4 || kind&0xff == endType {
 			break
 		}
 		body := c.take(uint64(length) - 4)
-		if c.short {
+		if c.truncated {
 			break
 		}
 		if kind == filePathNode {
-			file = append(file, strings.Trim(fileText(body), "/"))
+			fileParts = append(fileParts, strings.Trim(decodeFilePath(body), "/"))
 			continue
 		}
-		if words := networkNodes[kind]; words != "" {
-			network = words
+		if description := networkBootNames[kind]; description != "" {
+			network = description
 		}
-		nodes = append(nodes, nodeText(kind, body))
+		nodes = append(nodes, formatNode(kind, body))
 	}
-	if file != nil {
-		return bounded("/" + strings.Join(file, "/"))
+	if fileParts != nil {
+		return truncateName("/" + strings.Join(fileParts, "/"))
 	}
 	if network != "" {
 		return network
 	}
-	return bounded(strings.Join(nodes, "/"))
+	return truncateName(strings.Join(nodes, "/"))
 }
 
-// networkNodes say that an image came over the network: the last of a path tells how.
+// networkBootNames say that an image came over the network: the last of a path tells how.
 // Addresses are left out, so that a fleet's machines have the same words.
-var networkNodes = map[uint16]string{
+var networkBootNames = map[uint16]string{
 	0x0b03: "network boot", // the card's hardware address
 	0x0c03: "network boot over IPv4",
 	0x0d03: "network boot over IPv6",
@@ -81,41 +81,41 @@ const (
 	endType            = 0x7f
 )
 
-func nodeText(kind uint16, body []byte) string {
+func formatNode(kind uint16, body []byte) string {
 	c := &cursor{rest: body}
 	text := ""
 	switch kind {
 	case pciNode:
 		function := c.take(1)
 		device := c.take(1)
-		if !c.short {
+		if !c.truncated {
 			text = fmt.Sprintf("Pci(%#x,%#x)", device[0], function[0])
 		}
 	case acpiNode:
-		text = acpiText(c.uint32(), c.uint32())
+		text = formatACPINode(c.uint32(), c.uint32())
 	case firmwareFileNode:
-		text = "FvFile(" + guidText(c.take(16)) + ")"
+		text = "FvFile(" + formatGUID(c.take(16)) + ")"
 	case firmwareVolumeNode:
-		text = "Fv(" + guidText(c.take(16)) + ")"
+		text = "Fv(" + formatGUID(c.take(16)) + ")"
 	case offsetNode:
 		c.take(4)
 		text = fmt.Sprintf("Offset(%#x,%#x)", c.uint64(), c.uint64())
 	}
-	if text == "" || c.short {
+	if text == "" || c.truncated {
 		return fmt.Sprintf("Path(%d,%d)", kind&0xff, kind>>8)
 	}
 	return text
 }
 
-// acpiText spells a device of the ACPI namespace; PNP0A03 is a PCI root.
-func acpiText(hid, uid uint32) string {
+// formatACPINode spells a device of the ACPI namespace; PNP0A03 is a PCI root.
+func formatACPINode(hid, uid uint32) string {
 	if hid == 0x0a0341d0 {
 		return fmt.Sprintf("PciRoot(%#x)", uid)
 	}
 	return fmt.Sprintf("Acpi(%#x,%#x)", hid, uid)
 }
 
-func guidText(b []byte) string {
+func formatGUID(b []byte) string {
 	if len(b) != 16 {
 		return ""
 	}
@@ -123,9 +123,9 @@ func guidText(b []byte) string {
 		binary.LittleEndian.Uint16(b[4:]), binary.LittleEndian.Uint16(b[6:]), b[8:10], b[10:])
 }
 
-// fileText turns UTF-16 with back-slashes into printable text with slashes. It
+// decodeFilePath turns UTF-16 with back-slashes into printable text with slashes. It
 // reads no more than a remark can hold.
-func fileText(body []byte) string {
+func decodeFilePath(body []byte) string {
 	var text strings.Builder
 	for len(body) >= 2 && text.Len() <= MaxName {
 		unit := binary.LittleEndian.Uint16(body)
@@ -138,8 +138,8 @@ func fileText(body []byte) string {
 	return text.String()
 }
 
-// plainText is data that is text, such as the description of an action.
-func plainText(data []byte) string {
+// sanitizeASCII is data that is text, such as the description of an action.
+func sanitizeASCII(data []byte) string {
 	data = bytes.TrimRight(data, "\x00")
 	var text strings.Builder
 	for _, b := range data[:min(len(data), MaxName+1)] {
@@ -148,12 +148,12 @@ func plainText(data []byte) string {
 		}
 		writePrintable(&text, uint16(b))
 	}
-	return bounded(text.String())
+	return truncateName(text.String())
 }
 
-// plainSigns stand for themselves in a remark, as letters and digits do. A colon
+// safePunctuation stand for themselves in a remark, as letters and digits do. A colon
 // does not: a remark must not look like the words around it.
-const plainSigns = " ._-+~@=(),/"
+const safePunctuation = " ._-+~@=(),/"
 
 func writePrintable(text *strings.Builder, unit uint16) {
 	switch {
@@ -161,14 +161,14 @@ func writePrintable(text *strings.Builder, unit uint16) {
 		text.WriteByte('/')
 	case unit > '~':
 		fmt.Fprintf(text, "\\u%04x", unit)
-	case unit >= '0' && unit <= '9', unit|0x20 >= 'a' && unit|0x20 <= 'z', strings.IndexByte(plainSigns, byte(unit)) >= 0:
+	case unit >= '0' && unit <= '9', unit|0x20 >= 'a' && unit|0x20 <= 'z', strings.IndexByte(safePunctuation, byte(unit)) >= 0:
 		text.WriteByte(byte(unit))
 	default:
 		fmt.Fprintf(text, "\\x%02x", unit)
 	}
 }
 
-func bounded(text string) string {
+func truncateName(text string) string {
 	if len(text) > MaxName {
 		return text[:MaxName-3] + "..."
 	}

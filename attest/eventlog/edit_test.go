@@ -15,17 +15,17 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// edited is a log that a test takes apart, bends and puts together again, as root
+// testLog is a log that a test takes apart, bends and puts together again, as root
 // on a host could. It knows nothing of the package's parser.
-type edited struct {
+type testLog struct {
 	header []byte
-	events []edit
+	events []testEvent
 }
 
-type edit struct {
-	pcr, kind uint32
-	digests   []algDigest
-	data      []byte
+type testEvent struct {
+	pcr, eventType uint32
+	digests        []algDigest
+	data           []byte
 }
 
 type algDigest struct {
@@ -33,24 +33,24 @@ type algDigest struct {
 	sum []byte
 }
 
-var hashes = map[uint16]crypto.Hash{4: crypto.SHA1, 0xb: crypto.SHA256, 0xc: crypto.SHA384}
+var hashByAlgorithm = map[uint16]crypto.Hash{4: crypto.SHA1, 0xb: crypto.SHA256, 0xc: crypto.SHA384}
 
-// sizes of digests in the real logs.
-var sizes = map[uint16]int{4: 20, 0xb: 32, 0xc: 48}
+// sizeByAlgorithm of digests in the real logs.
+var sizeByAlgorithm = map[uint16]int{4: 20, 0xb: 32, 0xc: 48}
 
-func takeApart(t testing.TB, raw []byte) *edited {
+func decodeTestLog(t testing.TB, raw []byte) *testLog {
 	t.Helper()
 	u32 := func(b []byte) uint32 { return binary.LittleEndian.Uint32(b) }
 	n := 32 + u32(raw[28:])
-	l := &edited{header: raw[:n]}
+	l := &testLog{header: raw[:n]}
 	for b := raw[n:]; len(b) > 0; {
-		e := edit{pcr: u32(b), kind: u32(b[4:])}
+		e := testEvent{pcr: u32(b), eventType: u32(b[4:])}
 		count := u32(b[8:])
 		b = b[12:]
 		for range count {
 			id := binary.LittleEndian.Uint16(b)
-			e.digests = append(e.digests, algDigest{id, b[2 : 2+sizes[id]]})
-			b = b[2+sizes[id]:]
+			e.digests = append(e.digests, algDigest{id, b[2 : 2+sizeByAlgorithm[id]]})
+			b = b[2+sizeByAlgorithm[id]:]
 		}
 		e.data, b = b[4:4+u32(b)], b[4+u32(b):]
 		l.events = append(l.events, e)
@@ -61,7 +61,7 @@ func takeApart(t testing.TB, raw []byte) *edited {
 	return l
 }
 
-func (l *edited) bytes() []byte {
+func (l *testLog) bytes() []byte {
 	out := bytes.Clone(l.header)
 	for _, e := range l.events {
 		out = append(out, e.bytes()...)
@@ -69,9 +69,9 @@ func (l *edited) bytes() []byte {
 	return out
 }
 
-func (e edit) bytes() (out []byte) {
+func (e testEvent) bytes() (out []byte) {
 	out = binary.LittleEndian.AppendUint32(out, e.pcr)
-	out = binary.LittleEndian.AppendUint32(out, e.kind)
+	out = binary.LittleEndian.AppendUint32(out, e.eventType)
 	out = binary.LittleEndian.AppendUint32(out, uint32(len(e.digests)))
 	for _, d := range e.digests {
 		out = append(binary.LittleEndian.AppendUint16(out, d.id), d.sum...)
@@ -81,20 +81,20 @@ func (e edit) bytes() (out []byte) {
 }
 
 // remeasure makes the event one that the TPM measured over this data.
-func (e *edit) remeasure(data []byte) {
+func (e *testEvent) remeasure(data []byte) {
 	e.data = data
 	digests := make([]algDigest, len(e.digests))
 	for i, d := range e.digests {
-		h := hashes[d.id].New()
+		h := hashByAlgorithm[d.id].New()
 		h.Write(data)
 		digests[i] = algDigest{d.id, h.Sum(nil)}
 	}
 	e.digests = digests
 }
 
-// measured is an event in all three banks.
-func measured(pcr, kind uint32, data string) edit {
-	e := edit{pcr: pcr, kind: kind, digests: []algDigest{{4, nil}, {0xb, nil}, {0xc, nil}}}
+// measuredEvent is an event in all three banks.
+func measuredEvent(pcr, eventType uint32, data string) testEvent {
+	e := testEvent{pcr: pcr, eventType: eventType, digests: []algDigest{{4, nil}, {0xb, nil}, {0xc, nil}}}
 	e.remeasure([]byte(data))
 	return e
 }
@@ -148,10 +148,10 @@ func mustParse(t testing.TB, raw []byte, bank string) *Log {
 	return l
 }
 
-var allEight = []int{0, 1, 2, 3, 4, 5, 6, 7}
+var firmwarePCRs = []int{0, 1, 2, 3, 4, 5, 6, 7}
 
-// quoted are the values that a TPM has after this log.
-func quoted(l *Log, pcrs []int) (values [][]byte) {
+// replayValues are the values that a TPM has after this log.
+func replayValues(l *Log, pcrs []int) (values [][]byte) {
 	for _, pcr := range pcrs {
 		v, _ := l.Replay(pcr)
 		values = append(values, v)
@@ -159,25 +159,25 @@ func quoted(l *Log, pcrs []int) (values [][]byte) {
 	return values
 }
 
-// prove makes a Proven of a log over PCRs 0 to 7.
-func prove(t testing.TB, raw []byte, bank string) *Proven {
+// mustVerify makes a Proven of a log over PCRs 0 to 7.
+func mustVerify(t testing.TB, raw []byte, bank string) *Proven {
 	t.Helper()
 	l := mustParse(t, raw, bank)
-	p, err := l.Against(attest.Selection{Bank: bank, PCRs: allEight}, quoted(l, allEight))
+	p, err := l.Against(attest.Selection{Bank: bank, PCRs: firmwarePCRs}, replayValues(l, firmwarePCRs))
 	if err != nil {
 		t.Fatal(err)
 	}
 	return p
 }
 
-// refused checks that err is a refusal with the rule event-log and these words.
-func refused(t *testing.T, err error, words string) {
+// wantLogRefusal checks that err is a refusal with the rule event-log and these words.
+func wantLogRefusal(t *testing.T, err error, wantDetail string) {
 	t.Helper()
 	var r *attest.Refusal
 	if !errors.As(err, &r) || r.Rule != attest.RuleEventLog {
 		t.Fatalf("got %v, want a refusal event-log", err)
 	}
-	if !strings.Contains(r.Detail, words) {
-		t.Fatalf("detail %q does not say %q", r.Detail, words)
+	if !strings.Contains(r.Detail, wantDetail) {
+		t.Fatalf("detail %q does not say %q", r.Detail, wantDetail)
 	}
 }

@@ -28,9 +28,9 @@ type facts struct {
 
 func factsOf(t *testing.T, raw []byte, bank string) facts {
 	t.Helper()
-	p := prove(t, raw, bank)
+	p := mustVerify(t, raw, bank)
 	f := facts{PCRs: map[int]string{}}
-	for _, pcr := range allEight {
+	for _, pcr := range firmwarePCRs {
 		value, _ := p.log.Replay(pcr)
 		f.PCRs[pcr] = hex.EncodeToString(value)
 	}
@@ -51,8 +51,8 @@ func factsOf(t *testing.T, raw []byte, bank string) facts {
 	return f
 }
 
-// TestFacts compares what each real log says with testdata/facts.json.
-func TestFacts(t *testing.T) {
+// TestRealLogsMatchGoldenFacts compares what each real log says with testdata/facts.json.
+func TestRealLogsMatchGoldenFacts(t *testing.T) {
 	got := map[string]facts{}
 	for _, name := range logNames(t) {
 		raw := readLog(t, name)
@@ -78,9 +78,9 @@ func TestFacts(t *testing.T) {
 	}
 }
 
-// TestSecureBootAgrees compares with another implementation where that one has an
+// TestSecureBootAgreesWithGoAttestation compares with another implementation where that one has an
 // answer; it has none for logs that its X.509 parser or its type checks reject.
-func TestSecureBootAgrees(t *testing.T) {
+func TestSecureBootAgreesWithGoAttestation(t *testing.T) {
 	compared := 0
 	for _, name := range logNames(t) {
 		raw := readLog(t, name)
@@ -88,15 +88,15 @@ func TestSecureBootAgrees(t *testing.T) {
 		if err != nil {
 			continue
 		}
-		other, err := goattest.ParseEventLog(raw)
+		reference, err := goattest.ParseEventLog(raw)
 		if err != nil {
 			t.Fatal(err)
 		}
 		var pcrs []goattest.PCR
-		for i, value := range quoted(l, allEight) {
+		for i, value := range replayValues(l, firmwarePCRs) {
 			pcrs = append(pcrs, goattest.PCR{Index: i, Digest: value, DigestAlg: crypto.SHA256})
 		}
-		events, err := other.Verify(pcrs)
+		events, err := reference.Verify(pcrs)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -106,7 +106,7 @@ func TestSecureBootAgrees(t *testing.T) {
 			continue
 		}
 		compared++
-		if got := prove(t, raw, "sha256").SecureBoot(); (got.State == SecureBootOn) != state.Enabled || got.State == SecureBootUnknown {
+		if got := mustVerify(t, raw, "sha256").SecureBoot(); (got.State == SecureBootOn) != state.Enabled || got.State == SecureBootUnknown {
 			t.Errorf("%s: %+v here, %v there", name, got, state.Enabled)
 		}
 	}
@@ -115,75 +115,77 @@ func TestSecureBootAgrees(t *testing.T) {
 	}
 }
 
-// TestSecureBoot bends PCR 7 in ways that the TPM would have measured: the values
+// TestSecureBootStateFromPCR7Events bends PCR 7 in ways that the TPM would have measured: the values
 // are those of the bent log.
-func TestSecureBoot(t *testing.T) {
-	variable := func(guid, name, content string) edit {
-		return measured(7, 0x80000001, variableData(guid, name, content))
+func TestSecureBootStateFromPCR7Events(t *testing.T) {
+	variable := func(guid, name, content string) testEvent {
+		return measuredEvent(7, 0x80000001, variableData(guid, name, content))
 	}
 	// In rhel8: 2 SecureBoot, 3 PK, 4 KEK, 5 db, 6 dbx, 7 separator.
-	before := func(at int, e edit) func(*edited) {
-		return func(l *edited) { l.events = append(l.events[:at:at], append([]edit{e}, l.events[at:]...)...) }
+	insertAt := func(index int, e testEvent) func(*testLog) {
+		return func(l *testLog) {
+			l.events = append(l.events[:index:index], append([]testEvent{e}, l.events[index:]...)...)
+		}
 	}
 	// Firmware that verified an option ROM names who vouched for it.
-	authority := func(database string, bend func(string) string) func(*edited) {
-		return func(l *edited) {
+	insertAuthority := func(database string, mutate func(string) string) func(*testLog) {
+		return func(l *testLog) {
 			db := l.events[5].data[36:] // behind GUID, lengths and name
 			size := binary.LittleEndian.Uint32(db[24:])
-			before(7, variable(imageSecurityDatabase, database, bend(string(db[28:28+size]))))(l)
+			insertAt(7, variable(imageSecurityDatabaseGUID, database, mutate(string(db[28:28+size]))))(l)
 		}
 	}
 	for _, tt := range []struct {
 		name   string
-		bend   func(*edited)
+		mutate func(*testLog)
 		state  SecureBootState
 		reason string
 		keys   int
 	}{
-		{"as it is", func(*edited) {}, SecureBootOn, "", 4},
-		{"off", func(l *edited) { l.events[2] = variable(globalVariable, "SecureBoot", "\x00") }, SecureBootOff, "", 4},
-		{"empty", func(l *edited) { l.events[2] = variable(globalVariable, "SecureBoot", "") }, SecureBootOff, "", 4},
-		{"absent", func(l *edited) { l.events = append(l.events[:2:2], l.events[3:]...) }, SecureBootOff, "", 4},
-		{"2", func(l *edited) { l.events[2] = variable(globalVariable, "SecureBoot", "\x02") }, SecureBootUnknown, "neither 0 nor 1", 0},
-		{"two bytes", func(l *edited) { l.events[2] = variable(globalVariable, "SecureBoot", "\x01\x00") }, SecureBootUnknown, "neither 0 nor 1", 0},
-		{"of another GUID", func(l *edited) { l.events[2] = variable(imageSecurityDatabase, "SecureBoot", "\x01") }, SecureBootOff, "", 4},
-		{"name with its zero", func(l *edited) { l.events[2] = variable(globalVariable, "SecureBoot\x00", "\x01") }, SecureBootOff, "", 4},
-		{"key absent", func(l *edited) { l.events = append(l.events[:6:6], l.events[7:]...) }, SecureBootOn, "", 3},
-		{"twice, the same", before(5, variable(globalVariable, "SecureBoot", "\x01")), SecureBootOn, "", 4},
-		{"twice, not the same", before(5, variable(globalVariable, "SecureBoot", "\x00")), SecureBootUnknown, "event 6: SecureBoot was already measured", 0},
-		{"db twice", before(3, variable(imageSecurityDatabase, "db", "")), SecureBootUnknown, "db was already measured", 0},
-		{"an authority of db before the separator", authority("db", func(s string) string { return s }), SecureBootOn, "", 4},
-		{"one that db has not", authority("db", func(s string) string { return s[:len(s)-1] + "?" }), SecureBootUnknown, "db was already measured", 0},
-		{"a part of one", authority("db", func(s string) string { return s[:len(s)-1] }), SecureBootUnknown, "db was already measured", 0},
-		{"nothing", authority("db", func(string) string { return "" }), SecureBootUnknown, "db was already measured", 0},
-		{"an authority for another database", authority("dbx", func(s string) string { return s }), SecureBootUnknown, "dbx was already measured", 0},
-		{"config of another time after the separator", before(8, variable(globalVariable, "SecureBoot", "\x00")), SecureBootOn, "", 4},
-		{"another variable", before(3, variable(globalVariable, "SetupMode", "\x00")), SecureBootOn, "", 4},
-		{"DMA protection disabled", before(3, measured(7, 0x80000007, dmaDisabled)), SecureBootOn, "", 4},
-		{"debugger", before(3, measured(7, 0x80000007, debugMode)), SecureBootUnknown, "event 4: a firmware debugger", 0},
-		{"measured text", before(3, measured(7, 0x80000007, "hello")), SecureBootUnknown, "event 4: its data is not a UEFI variable", 0},
-		{"variable cut", before(3, measured(7, 0x80000001, variableData(globalVariable, "PK", "x")[:36])), SecureBootUnknown, "not a UEFI variable", 0},
-		{"variable with more", before(3, measured(7, 0x80000001, variableData(globalVariable, "PK", "x")+"y")), SecureBootUnknown, "not a UEFI variable", 0},
-		{"name length lies", before(3, measured(7, 0x80000001, globalVariable+"\x01\x00\x00\x00\x00\x00\x00\x80\x00\x00\x00\x00\x00\x00\x00\x00aa")), SecureBootUnknown, "not a UEFI variable", 0},
-		{"no separator", func(l *edited) { l.events = append(l.events[:7:7], without7(l.events[8:])...) }, SecureBootUnknown, "no separator", 0},
-		{"separator that says error", func(l *edited) { l.events[7].remeasure([]byte{1, 0, 0, 0}) }, SecureBootUnknown, "event 8: its data is not a UEFI variable", 0},
-		{"separator of ones", func(l *edited) { l.events[7].remeasure([]byte(separatorOnes)) }, SecureBootOn, "", 4},
-		{"separator first", before(2, measured(7, 4, separatorZeros)), SecureBootOff, "", 0},
-		{"PCR 7 without events", func(l *edited) { l.without(7) }, SecureBootUnknown, "no separator", 0},
+		{"as it is", func(*testLog) {}, SecureBootOn, "", 4},
+		{"off", func(l *testLog) { l.events[2] = variable(globalVariableGUID, "SecureBoot", "\x00") }, SecureBootOff, "", 4},
+		{"empty", func(l *testLog) { l.events[2] = variable(globalVariableGUID, "SecureBoot", "") }, SecureBootOff, "", 4},
+		{"absent", func(l *testLog) { l.events = append(l.events[:2:2], l.events[3:]...) }, SecureBootOff, "", 4},
+		{"2", func(l *testLog) { l.events[2] = variable(globalVariableGUID, "SecureBoot", "\x02") }, SecureBootUnknown, "neither 0 nor 1", 0},
+		{"two bytes", func(l *testLog) { l.events[2] = variable(globalVariableGUID, "SecureBoot", "\x01\x00") }, SecureBootUnknown, "neither 0 nor 1", 0},
+		{"of another GUID", func(l *testLog) { l.events[2] = variable(imageSecurityDatabaseGUID, "SecureBoot", "\x01") }, SecureBootOff, "", 4},
+		{"name with its zero", func(l *testLog) { l.events[2] = variable(globalVariableGUID, "SecureBoot\x00", "\x01") }, SecureBootOff, "", 4},
+		{"key absent", func(l *testLog) { l.events = append(l.events[:6:6], l.events[7:]...) }, SecureBootOn, "", 3},
+		{"twice, the same", insertAt(5, variable(globalVariableGUID, "SecureBoot", "\x01")), SecureBootOn, "", 4},
+		{"twice, not the same", insertAt(5, variable(globalVariableGUID, "SecureBoot", "\x00")), SecureBootUnknown, "event 6: SecureBoot was already measured", 0},
+		{"db twice", insertAt(3, variable(imageSecurityDatabaseGUID, "db", "")), SecureBootUnknown, "db was already measured", 0},
+		{"an authority of db before the separator", insertAuthority("db", func(s string) string { return s }), SecureBootOn, "", 4},
+		{"one that db has not", insertAuthority("db", func(s string) string { return s[:len(s)-1] + "?" }), SecureBootUnknown, "db was already measured", 0},
+		{"a part of one", insertAuthority("db", func(s string) string { return s[:len(s)-1] }), SecureBootUnknown, "db was already measured", 0},
+		{"nothing", insertAuthority("db", func(string) string { return "" }), SecureBootUnknown, "db was already measured", 0},
+		{"an authority for another database", insertAuthority("dbx", func(s string) string { return s }), SecureBootUnknown, "dbx was already measured", 0},
+		{"config of another time after the separator", insertAt(8, variable(globalVariableGUID, "SecureBoot", "\x00")), SecureBootOn, "", 4},
+		{"another variable", insertAt(3, variable(globalVariableGUID, "SetupMode", "\x00")), SecureBootOn, "", 4},
+		{"DMA protection disabled", insertAt(3, measuredEvent(7, 0x80000007, dmaDisabledAction)), SecureBootOn, "", 4},
+		{"debugger", insertAt(3, measuredEvent(7, 0x80000007, debugModeAction)), SecureBootUnknown, "event 4: a firmware debugger", 0},
+		{"measured text", insertAt(3, measuredEvent(7, 0x80000007, "hello")), SecureBootUnknown, "event 4: its data is not a UEFI variable", 0},
+		{"variable cut", insertAt(3, measuredEvent(7, 0x80000001, variableData(globalVariableGUID, "PK", "x")[:36])), SecureBootUnknown, "not a UEFI variable", 0},
+		{"variable with more", insertAt(3, measuredEvent(7, 0x80000001, variableData(globalVariableGUID, "PK", "x")+"y")), SecureBootUnknown, "not a UEFI variable", 0},
+		{"name length lies", insertAt(3, measuredEvent(7, 0x80000001, globalVariableGUID+"\x01\x00\x00\x00\x00\x00\x00\x80\x00\x00\x00\x00\x00\x00\x00\x00aa")), SecureBootUnknown, "not a UEFI variable", 0},
+		{"no separator", func(l *testLog) { l.events = append(l.events[:7:7], withoutPCR7(l.events[8:])...) }, SecureBootUnknown, "no separator", 0},
+		{"separator that says error", func(l *testLog) { l.events[7].remeasure([]byte{1, 0, 0, 0}) }, SecureBootUnknown, "event 8: its data is not a UEFI variable", 0},
+		{"separator of ones", func(l *testLog) { l.events[7].remeasure([]byte(separatorOnes)) }, SecureBootOn, "", 4},
+		{"separator first", insertAt(2, measuredEvent(7, 4, separatorZeros)), SecureBootOff, "", 0},
+		{"PCR 7 without events", func(l *testLog) { l.removePCR(7) }, SecureBootUnknown, "no separator", 0},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			l := takeApart(t, readLog(t, rhel8))
-			tt.bend(l)
+			l := decodeTestLog(t, readLog(t, rhel8))
+			tt.mutate(l)
 			for _, bank := range []string{"sha256", "sha384"} {
-				wantSecureBoot(t, prove(t, l.bytes(), bank).SecureBoot(), tt.state, tt.reason, tt.keys)
+				wantSecureBoot(t, mustVerify(t, l.bytes(), bank).SecureBoot(), tt.state, tt.reason, tt.keys)
 			}
 		})
 	}
 }
 
-func without7(events []edit) []edit {
-	l := edited{events: events}
-	l.without(7)
+func withoutPCR7(events []testEvent) []testEvent {
+	l := testLog{events: events}
+	l.removePCR(7)
 	return l.events
 }
 
@@ -194,54 +196,54 @@ func wantSecureBoot(t *testing.T, got SecureBoot, state SecureBootState, reason 
 	}
 }
 
-// TestRewrittenLog does to a log what root can do without the TPM noticing: other
+// TestForgedEventTypesAndDataAreNotTrusted does to a log what root can do without the TPM noticing: other
 // types, other data, other places. Nothing of it may gain anything.
-func TestRewrittenLog(t *testing.T) {
-	honest := prove(t, readLog(t, ubuntu2404), "sha256")
-	if boot := honest.SecureBoot(); boot.State != SecureBootOff {
+func TestForgedEventTypesAndDataAreNotTrusted(t *testing.T) {
+	original := mustVerify(t, readLog(t, ubuntu2404), "sha256")
+	if boot := original.SecureBoot(); boot.State != SecureBootOff {
 		t.Fatal(boot)
 	}
-	rewrite := func(bend func(*edited)) *Proven {
-		l := takeApart(t, readLog(t, ubuntu2404))
-		bend(l)
-		p := prove(t, l.bytes(), "sha256")
-		for i, v := range quoted(p.log, allEight) {
-			if !bytes.Equal(v, quoted(honest.log, allEight)[i]) {
+	rewrite := func(mutate func(*testLog)) *Proven {
+		l := decodeTestLog(t, readLog(t, ubuntu2404))
+		mutate(l)
+		p := mustVerify(t, l.bytes(), "sha256")
+		for i, v := range replayValues(p.log, firmwarePCRs) {
+			if !bytes.Equal(v, replayValues(original.log, firmwarePCRs)[i]) {
 				t.Fatalf("PCR %d is another", i)
 			}
 		}
 		return p
 	}
-	on := []byte(variableData(globalVariable, "SecureBoot", "\x01"))
-	for name, bend := range map[string]func(*edited){
-		"claim on":             func(l *edited) { l.events[2].data = on },
-		"claim a separator":    func(l *edited) { l.events[2].kind, l.events[2].data = 4, []byte(separatorZeros) },
-		"claim nothing":        func(l *edited) { l.events[2].data = nil },
-		"other dbx":            func(l *edited) { l.events[6].data = []byte(variableData(imageSecurityDatabase, "dbx", "")) },
-		"separator relabelled": func(l *edited) { l.events[7].data = []byte("late") },
-		"action for variable":  func(l *edited) { l.events[2].kind, l.events[2].data = 0x80000007, []byte(dmaDisabled) },
+	secureBootOn := []byte(variableData(globalVariableGUID, "SecureBoot", "\x01"))
+	for name, mutate := range map[string]func(*testLog){
+		"claim on":             func(l *testLog) { l.events[2].data = secureBootOn },
+		"claim a separator":    func(l *testLog) { l.events[2].eventType, l.events[2].data = 4, []byte(separatorZeros) },
+		"claim nothing":        func(l *testLog) { l.events[2].data = nil },
+		"other dbx":            func(l *testLog) { l.events[6].data = []byte(variableData(imageSecurityDatabaseGUID, "dbx", "")) },
+		"separator relabelled": func(l *testLog) { l.events[7].data = []byte("late") },
+		"action for variable":  func(l *testLog) { l.events[2].eventType, l.events[2].data = 0x80000007, []byte(dmaDisabledAction) },
 	} {
-		boot := rewrite(bend).SecureBoot()
+		boot := rewrite(mutate).SecureBoot()
 		if name == "separator relabelled" {
 			wantSecureBoot(t, boot, SecureBootOff, "", 4) // the digest is what marks it
 		} else {
 			wantSecureBoot(t, boot, SecureBootUnknown, "digest does not match its data", 0)
 		}
 	}
-	retyped := rewrite(func(l *edited) {
+	retyped := rewrite(func(l *testLog) {
 		for i := range l.events {
-			l.events[i].kind = 0xdeadbeef
+			l.events[i].eventType = 0xdeadbeef
 		}
 	})
 	wantSecureBoot(t, retyped.SecureBoot(), SecureBootOff, "", 4)
-	hidden := rewrite(func(l *edited) {
+	hidden := rewrite(func(l *testLog) {
 		for i := range l.events {
-			if l.events[i].kind == 0x80000003 {
-				l.events[i].kind, l.events[i].data = 4, []byte(separatorZeros)
+			if l.events[i].eventType == 0x80000003 {
+				l.events[i].eventType, l.events[i].data = 4, []byte(separatorZeros)
 			}
 		}
 	})
-	want, _ := honest.Components(64)
+	want, _ := original.Components(64)
 	got, _ := hidden.Components(64)
 	if len(got) != len(want) || len(got) != 2 {
 		t.Fatalf("%d components, want %d", len(got), len(want))

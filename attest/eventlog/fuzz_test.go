@@ -13,15 +13,15 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// seed adds the real logs, and short ones that a fuzzer can bend faster.
-func seed(f *testing.F) {
+// addSeedLogs adds the real logs, and short ones that a fuzzer can bend faster.
+func addSeedLogs(f *testing.F) {
 	for _, name := range logNames(f) {
 		raw := readLog(f, name)
 		f.Add(raw)
 		if _, err := Parse(raw, "sha256"); err != nil {
 			continue
 		}
-		l := takeApart(f, raw)
+		l := decodeTestLog(f, raw)
 		for i := range l.events {
 			if data := l.events[i].data; len(data) > 300 {
 				l.events[i].data = data[:300]
@@ -30,14 +30,14 @@ func seed(f *testing.F) {
 		l.events = l.events[:min(len(l.events), 12)]
 		f.Add(l.bytes())
 	}
-	tiny := edited{header: takeApart(f, readLog(f, rhel8)).header, events: []edit{
-		{kind: noAction, data: []byte(startupLocality + "\x03")},
-		measured(0, 8, "v"),
-		measured(7, 0x80000001, variableData(globalVariable, "SecureBoot", "\x01")),
-		measured(7, 0x80000001, variableData(imageSecurityDatabase, "dbx", "x")),
-		measured(7, 4, separatorZeros),
-		measured(4, 4, separatorZeros),
-		measured(4, 0x80000003, string(imageLoad(node(4, 4, utf16le(`\a.efi`)), node(0x7f, 0xff, "")))),
+	tiny := testLog{header: decodeTestLog(f, readLog(f, rhel8)).header, events: []testEvent{
+		{eventType: evNoAction, data: []byte(startupLocalitySignature + "\x03")},
+		measuredEvent(0, 8, "v"),
+		measuredEvent(7, 0x80000001, variableData(globalVariableGUID, "SecureBoot", "\x01")),
+		measuredEvent(7, 0x80000001, variableData(imageSecurityDatabaseGUID, "dbx", "x")),
+		measuredEvent(7, 4, separatorZeros),
+		measuredEvent(4, 4, separatorZeros),
+		measuredEvent(4, 0x80000003, string(imageLoadEvent(devicePathNode(4, 4, utf16le(`\a.efi`)), devicePathNode(0x7f, 0xff, "")))),
 	}}
 	f.Add(tiny.bytes())
 }
@@ -45,23 +45,23 @@ func seed(f *testing.F) {
 // FuzzParse looks for a panic, and for a log that another implementation replays
 // to other values.
 func FuzzParse(f *testing.F) {
-	seed(f)
+	addSeedLogs(f)
 	f.Fuzz(func(t *testing.T, raw []byte) {
 		for bank, hash := range map[string]crypto.Hash{"sha256": crypto.SHA256, "sha384": crypto.SHA384} {
 			l, err := Parse(raw, bank)
 			if err != nil {
 				continue
 			}
-			other, err := goattest.ParseEventLog(raw)
+			reference, err := goattest.ParseEventLog(raw)
 			if err != nil {
 				continue
 			}
 			for pcr := range 17 {
-				if pcr == 0 && looseLocality(raw) {
+				if pcr == 0 && hasUnterminatedLocality(raw) {
 					continue
 				}
 				value, events := l.Replay(pcr)
-				_, err := other.Verify([]goattest.PCR{{Index: pcr, Digest: value, DigestAlg: hash}})
+				_, err := reference.Verify([]goattest.PCR{{Index: pcr, Digest: value, DigestAlg: hash}})
 				if err != nil && events > 0 {
 					t.Fatalf("%s PCR %d: %x: %v", bank, pcr, value, err)
 				}
@@ -70,15 +70,15 @@ func FuzzParse(f *testing.F) {
 	})
 }
 
-// looseLocality reports whether a log has the word without the NUL that ends it in
+// hasUnterminatedLocality reports whether a log has the word without the NUL that ends it in
 // the standard: the other implementation takes that for a locality, ours does not.
-func looseLocality(raw []byte) bool {
-	return bytes.Count(raw, []byte("StartupLocality")) != bytes.Count(raw, []byte(startupLocality))
+func hasUnterminatedLocality(raw []byte) bool {
+	return bytes.Count(raw, []byte("StartupLocality")) != bytes.Count(raw, []byte(startupLocalitySignature))
 }
 
 // FuzzFacts looks for a panic and for facts that break their own rules.
 func FuzzFacts(f *testing.F) {
-	seed(f)
+	addSeedLogs(f)
 	f.Fuzz(func(t *testing.T, raw []byte) {
 		before := bytes.Clone(raw)
 		for _, bank := range []string{"sha256", "sha384"} {
@@ -86,7 +86,7 @@ func FuzzFacts(f *testing.F) {
 			if err != nil {
 				continue
 			}
-			p, err := l.Against(attest.Selection{Bank: bank, PCRs: allEight}, quoted(l, allEight))
+			p, err := l.Against(attest.Selection{Bank: bank, PCRs: firmwarePCRs}, replayValues(l, firmwarePCRs))
 			if err != nil {
 				t.Fatal(err)
 			}

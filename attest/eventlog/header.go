@@ -47,27 +47,27 @@ func (h *header) index(id uint16) int {
 	return -1
 }
 
-func refuse(format string, args ...any) error {
+func logRefusal(format string, args ...any) error {
 	return attest.Refuse(attest.RuleEventLog, format, args...)
 }
 
 // readHeader reads the first event. A log whose digests are all SHA-1 has none:
 // it begins with an event like any other, or with an older Spec ID.
 func readHeader(c *cursor) (h header, err error) {
-	pcr, kind := c.uint32(), c.uint32()
+	pcr, eventType := c.uint32(), c.uint32()
 	digest := c.take(sha1Size)
 	data := c.take(uint64(c.uint32()))
-	if c.short {
-		return h, refuse("truncated in the first event")
+	if c.truncated {
+		return h, logRefusal("truncated in the first event")
 	}
-	if kind != noAction || !bytes.HasPrefix(data, []byte(specID03)) {
-		return h, refuse("only has SHA-1 digests: not a crypto-agile log")
+	if eventType != evNoAction || !bytes.HasPrefix(data, []byte(specID03)) {
+		return h, logRefusal("only has SHA-1 digests: not a crypto-agile log")
 	}
 	if pcr == 1 { // its registers are counted from 1 (UEFI, "Confidential Computing")
-		return h, refuse("this is a confidential VM's log (CCEL), not a TPM's")
+		return h, logRefusal("this is a confidential VM's log (CCEL), not a TPM's")
 	}
 	if pcr != 0 || !bytes.Equal(digest, make([]byte, sha1Size)) {
-		return h, refuse("header has PCR %d or a digest", pcr)
+		return h, logRefusal("header has PCR %d or a digest", pcr)
 	}
 	return readSpecID(&cursor{rest: data[len(specID03):]})
 }
@@ -78,30 +78,30 @@ func readSpecID(c *cursor) (h header, err error) {
 	c.take(4 + 1 + 1 + 1 + 1) // platformClass, specVersionMinor, -Major, specErrata, uintnSize
 	count := c.uint32()
 	if count == 0 || count > maxAlgorithms {
-		return h, refuse("header has %d algorithms", count)
+		return h, logRefusal("header has %d algorithms", count)
 	}
 	for range count {
 		if err := h.add(c.uint16(), c.uint16()); err != nil {
 			return h, err
 		}
 	}
-	vendor := c.take(1)
-	if len(vendor) == 1 {
-		c.take(uint64(vendor[0]))
+	vendorInfoSize := c.take(1)
+	if len(vendorInfoSize) == 1 {
+		c.take(uint64(vendorInfoSize[0]))
 	}
 	if !c.done() {
-		return h, refuse("header length does not match")
+		return h, logRefusal("header length does not match")
 	}
 	return h, nil
 }
 
 func (h *header) add(id, size uint16) error {
-	known, ok := digestSizes[id]
+	wantSize, ok := digestSizes[id]
 	switch {
-	case ok && size != known, size == 0, size > 64:
-		return refuse("header has algorithm %#04x with %d bytes", id, size)
+	case ok && size != wantSize, size == 0, size > 64:
+		return logRefusal("header has algorithm %#04x with %d bytes", id, size)
 	case h.index(id) >= 0:
-		return refuse("header has algorithm %#04x twice", id)
+		return logRefusal("header has algorithm %#04x twice", id)
 	}
 	h.algorithms[h.count].id, h.algorithms[h.count].size = id, size
 	h.count++

@@ -4,24 +4,24 @@ package eventlog
 
 import "bytes"
 
-// marks are the digests of well-known data. They are recognised by digest alone,
+// digestSet are the digests of well-known data. They are recognised by digest alone,
 // so that no claimed type or data can hide one or feign one.
-type marks struct {
-	digests []digest
+type digestSet struct {
+	digests []digestBuffer
 	size    int
 }
 
-func (b bank) marks(data ...string) marks {
-	m := marks{digests: make([]digest, len(data)), size: b.size}
+func (b bank) newDigestSet(data ...string) digestSet {
+	s := digestSet{digests: make([]digestBuffer, len(data)), size: b.size}
 	for i, d := range data {
-		m.digests[i] = b.sum([]byte(d))
+		s.digests[i] = b.sum([]byte(d))
 	}
-	return m
+	return s
 }
 
-func (m marks) has(digest []byte) bool {
-	for i := range m.digests {
-		if bytes.Equal(m.digests[i][:m.size], digest) {
+func (s digestSet) contains(digest []byte) bool {
+	for i := range s.digests {
+		if bytes.Equal(s.digests[i][:s.size], digest) {
 			return true
 		}
 	}
@@ -35,11 +35,11 @@ const (
 	separatorOnes  = "\xff\xff\xff\xff"
 )
 
-func (b bank) separators() marks { return b.marks(separatorZeros, separatorOnes) }
+func (b bank) separatorDigests() digestSet { return b.newDigestSet(separatorZeros, separatorOnes) }
 
-// bootMarks are what firmware measures into PCRs 2 and 4 that is no code.
-func (b bank) bootMarks() marks {
-	return b.marks(separatorZeros, separatorOnes,
+// nonCodeDigests are what firmware measures into PCRs 2 and 4 that is no code.
+func (b bank) nonCodeDigests() digestSet {
+	return b.newDigestSet(separatorZeros, separatorOnes,
 		"Calling EFI Application from Boot Option",
 		"Returning from EFI Application from Boot Option",
 		"BOOT ATTEMPTS OMITTED",

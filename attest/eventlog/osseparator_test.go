@@ -19,15 +19,15 @@ func hashOf(hash crypto.Hash, parts ...[]byte) []byte {
 	return h.Sum(nil)
 }
 
-// extendWords returns a PCR value after it was extended with the hash of each word.
-func extendWords(hash crypto.Hash, value []byte, words ...string) []byte {
-	for _, word := range words {
-		value = hashOf(hash, value, hashOf(hash, []byte(word)))
+// extendStrings returns a PCR value after it was extended with the hash of each word.
+func extendStrings(hash crypto.Hash, value []byte, events ...string) []byte {
+	for _, data := range events {
+		value = hashOf(hash, value, hashOf(hash, []byte(data)))
 	}
 	return value
 }
 
-func TestOSSeparatorChangesNoFact(t *testing.T) {
+func TestOSSeparatorDoesNotChangeFacts(t *testing.T) {
 	compared := 0
 	for _, name := range logNames(t) {
 		for _, bank := range []string{"sha256", "sha384"} {
@@ -35,16 +35,16 @@ func TestOSSeparatorChangesNoFact(t *testing.T) {
 			if err != nil {
 				continue // TestRealLogsParse says which
 			}
-			selection := attest.Selection{Bank: bank, PCRs: allEight}
-			values := quoted(l, allEight)
+			selection := attest.Selection{Bank: bank, PCRs: firmwarePCRs}
+			values := replayValues(l, firmwarePCRs)
 			for i := range values {
-				values[i] = extendWords(selection.Hash(), values[i], "os-separator")
+				values[i] = extendStrings(selection.Hash(), values[i], "os-separator")
 			}
 			got, err := l.Against(selection, values)
 			if err != nil {
 				t.Fatalf("%s, %s: %v", name, bank, err)
 			}
-			want := prove(t, readLog(t, name), bank)
+			want := mustVerify(t, readLog(t, name), bank)
 			gotComponents, _ := got.Components(1000)
 			wantComponents, _ := want.Components(1000)
 			if !reflect.DeepEqual(got.SecureBoot(), want.SecureBoot()) || !reflect.DeepEqual(gotComponents, wantComponents) {
@@ -64,61 +64,61 @@ func forEachExplainedPCR(t *testing.T, name string, test func(t *testing.T, sele
 	for _, bank := range []string{"sha256", "sha384"} {
 		for _, pcr := range []int{0, 1, 2, 3, 4, 6, 7} {
 			t.Run(fmt.Sprintf("%s/%s/%d", name, bank, pcr), func(t *testing.T) {
-				test(t, attest.Selection{Bank: bank, PCRs: allEight}, pcr)
+				test(t, attest.Selection{Bank: bank, PCRs: firmwarePCRs}, pcr)
 			})
 		}
 	}
 }
 
-func TestOtherUnloggedExtensionsAreRefused(t *testing.T) {
-	words := func(list ...string) func(crypto.Hash, []byte) []byte {
-		return func(hash crypto.Hash, value []byte) []byte { return extendWords(hash, value, list...) }
+func TestOtherUnloggedExtensionsAreRejected(t *testing.T) {
+	extendWith := func(list ...string) func(crypto.Hash, []byte) []byte {
+		return func(hash crypto.Hash, value []byte) []byte { return extendStrings(hash, value, list...) }
 	}
-	padded := func(digest []byte) func(crypto.Hash, []byte) []byte {
+	extendPadded := func(digest []byte) func(crypto.Hash, []byte) []byte {
 		return func(hash crypto.Hash, value []byte) []byte {
 			return hashOf(hash, value, digest, make([]byte, hash.Size()-len(digest)))
 		}
 	}
 	raw := readLog(t, rhel8)
 	for name, extend := range map[string]func(crypto.Hash, []byte) []byte{
-		"twice":                words("os-separator", "os-separator"),
-		"another word":         words("enter-initrd"),
-		"upper case":           words("OS-SEPARATOR"),
-		"with a NUL":           words("os-separator\x00"),
-		"in UTF-16":            words(utf16le("os-separator")),
-		"firmware's separator": words(separatorZeros),
-		"after another word":   words("loader", "os-separator"),
-		"before another word":  words("os-separator", "loader"),
-		"SHA-1 digest":         padded(hashOf(crypto.SHA1, []byte("os-separator"))),
-		"not hashed":           padded([]byte("os-separator")),
+		"twice":                extendWith("os-separator", "os-separator"),
+		"another word":         extendWith("enter-initrd"),
+		"upper case":           extendWith("OS-SEPARATOR"),
+		"with a NUL":           extendWith("os-separator\x00"),
+		"in UTF-16":            extendWith(utf16le("os-separator")),
+		"firmware's separator": extendWith(separatorZeros),
+		"after another word":   extendWith("loader", "os-separator"),
+		"before another word":  extendWith("os-separator", "loader"),
+		"SHA-1 digest":         extendPadded(hashOf(crypto.SHA1, []byte("os-separator"))),
+		"not hashed":           extendPadded([]byte("os-separator")),
 		"in place of the log": func(hash crypto.Hash, _ []byte) []byte {
-			return extendWords(hash, make([]byte, hash.Size()), "os-separator")
+			return extendStrings(hash, make([]byte, hash.Size()), "os-separator")
 		},
 	} {
 		forEachExplainedPCR(t, name, func(t *testing.T, selection attest.Selection, pcr int) {
 			l := mustParse(t, raw, selection.Bank)
-			values := quoted(l, allEight)
+			values := replayValues(l, firmwarePCRs)
 			values[pcr] = extend(selection.Hash(), values[pcr])
 			_, err := l.Against(selection, values)
-			refused(t, err, fmt.Sprintf("PCR %d:", pcr))
+			wantLogRefusal(t, err, fmt.Sprintf("PCR %d:", pcr))
 		})
 	}
 }
 
-func TestOSSeparatorBeforeTheEndOfTheLogIsRefused(t *testing.T) {
+func TestOSSeparatorBeforeEndOfLogIsRejected(t *testing.T) {
 	raw := readLog(t, rhel8)
 	forEachExplainedPCR(t, "late event", func(t *testing.T, selection attest.Selection, pcr int) {
-		values := quoted(mustParse(t, raw, selection.Bank), allEight)
-		values[pcr] = extendWords(selection.Hash(), values[pcr], "os-separator", "late")
-		forged := takeApart(t, raw)
-		forged.events = append(forged.events, measured(uint32(pcr), 13, "late"))
+		values := replayValues(mustParse(t, raw, selection.Bank), firmwarePCRs)
+		values[pcr] = extendStrings(selection.Hash(), values[pcr], "os-separator", "late")
+		forged := decodeTestLog(t, raw)
+		forged.events = append(forged.events, measuredEvent(uint32(pcr), 13, "late"))
 		_, err := mustParse(t, forged.bytes(), selection.Bank).Against(selection, values)
-		refused(t, err, fmt.Sprintf("PCR %d:", pcr))
+		wantLogRefusal(t, err, fmt.Sprintf("PCR %d:", pcr))
 	})
 }
 
 // Each of these logs replays to the quoted values.
-func TestLoggedOSSeparatorIsRefused(t *testing.T) {
+func TestLoggedOSSeparatorIsRejected(t *testing.T) {
 	raw := readLog(t, rhel8)
 	for name, tt := range map[string]struct{ logged, unlogged []string }{
 		"last event":          {logged: []string{"os-separator"}},
@@ -127,29 +127,29 @@ func TestLoggedOSSeparatorIsRefused(t *testing.T) {
 		"twice, around other": {logged: []string{"os-separator", "late"}, unlogged: []string{"os-separator"}},
 	} {
 		forEachExplainedPCR(t, name, func(t *testing.T, selection attest.Selection, pcr int) {
-			forged := takeApart(t, raw)
-			for _, word := range tt.logged {
-				event := measured(uint32(pcr), 13, word)
+			forged := decodeTestLog(t, raw)
+			for _, data := range tt.logged {
+				event := measuredEvent(uint32(pcr), 13, data)
 				event.data = []byte("disguised")
 				forged.events = append(forged.events, event)
 			}
 			l := mustParse(t, forged.bytes(), selection.Bank)
-			values := quoted(l, allEight)
-			values[pcr] = extendWords(selection.Hash(), values[pcr], tt.unlogged...)
+			values := replayValues(l, firmwarePCRs)
+			values[pcr] = extendStrings(selection.Hash(), values[pcr], tt.unlogged...)
 			_, err := l.Against(selection, values)
-			refused(t, err, "which firmware does not log")
+			wantLogRefusal(t, err, "which firmware does not log")
 		})
 	}
 }
 
 // A host cannot hide a boot loader by calling its event the separator.
 func TestEventNamedOSSeparatorIsAComponent(t *testing.T) {
-	forged := takeApart(t, readLog(t, rhel8))
-	before, _ := prove(t, forged.bytes(), "sha256").Components(1000)
-	loader := measured(4, 13, "another boot loader")
+	forged := decodeTestLog(t, readLog(t, rhel8))
+	before, _ := mustVerify(t, forged.bytes(), "sha256").Components(1000)
+	loader := measuredEvent(4, 13, "another boot loader")
 	loader.data = []byte("os-separator")
 	forged.events = append(forged.events, loader)
-	after, _ := prove(t, forged.bytes(), "sha256").Components(1000)
+	after, _ := mustVerify(t, forged.bytes(), "sha256").Components(1000)
 	if len(after) != len(before)+1 {
 		t.Errorf("%d components, want %d", len(after), len(before)+1)
 	}

@@ -9,9 +9,9 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// noAction is EV_NO_ACTION, the type of events that extend no PCR. It is the one
+// evNoAction is EV_NO_ACTION, the type of events that extend no PCR. It is the one
 // type that is believed: calling an extend so changes the replay.
-const noAction = 3
+const evNoAction = 3
 
 // Log is a well-formed crypto-agile event log, read for one bank. It proves
 // nothing yet: see [Log.Against].
@@ -33,7 +33,7 @@ type Event struct {
 }
 
 // Extends reports whether the event extended its PCR: all but EV_NO_ACTION do.
-func (e Event) Extends() bool { return e.Type != noAction }
+func (e Event) Extends() bool { return e.Type != evNoAction }
 
 // Parse reads a whole log for a bank, "sha256" or "sha384". It takes at most
 // [attest.MaxEventLog] bytes, allocates nothing for what the log claims, and
@@ -47,7 +47,7 @@ func (e Event) Extends() bool { return e.Type != noAction }
 // Source: TCG PC Client Platform Firmware Profile, "TCG_PCR_EVENT2 Structure".
 func Parse(raw []byte, bank string) (*Log, error) {
 	if len(raw) > attest.MaxEventLog {
-		return nil, refuse("has %d bytes", len(raw))
+		return nil, logRefusal("has %d bytes", len(raw))
 	}
 	b, err := newBank(bank)
 	if err != nil {
@@ -59,42 +59,42 @@ func Parse(raw []byte, bank string) (*Log, error) {
 		return nil, err
 	}
 	if h.index(b.algorithm) < 0 {
-		return nil, refuse("has no %s digests", b.name)
+		return nil, logRefusal("has no %s digests", b.name)
 	}
 	l := &Log{bank: b, header: h, events: c.rest}
-	return l, l.check()
+	return l, l.validate()
 }
 
-// check walks the log once, so that later walks need not look for errors.
-func (l *Log) check() error {
+// validate walks the log once, so that later walks need not look for errors.
+func (l *Log) validate() error {
 	c := &cursor{rest: l.events}
-	extends, s := 0, startup{}
+	numExtends, tracker := 0, localityTracker{}
 	for index := 1; !c.done(); index++ {
 		rest := c.rest
-		e, err := l.next(c, index)
-		if err != nil && isFilling(rest) {
-			return refuse("%d bytes of filling (0x%02x) follow the end of the log", len(rest), rest[0])
+		e, err := l.readEvent(c, index)
+		if err != nil && isPadding(rest) {
+			return logRefusal("%d bytes of filling (0x%02x) follow the end of the log", len(rest), rest[0])
 		}
 		if err != nil {
 			return err
 		}
 		if e.Extends() {
-			extends++
+			numExtends++
 		}
-		if err := s.see(e); err != nil {
+		if err := tracker.observe(e); err != nil {
 			return err
 		}
 	}
-	if extends == 0 {
-		return refuse("no event extends a PCR")
+	if numExtends == 0 {
+		return logRefusal("no event extends a PCR")
 	}
-	l.locality = s.locality
+	l.locality = tracker.locality
 	return nil
 }
 
-// isFilling reports that nothing but zeros or ones is left: firmware fills its memory for the
+// isPadding reports that nothing but zeros or ones is left: firmware fills its memory for the
 // log so, and Linux leaves that out.
-func isFilling(rest []byte) bool {
+func isPadding(rest []byte) bool {
 	return len(bytes.Trim(rest, "\x00")) == 0 || len(bytes.Trim(rest, "\xff")) == 0
 }
 
@@ -103,7 +103,7 @@ func (l *Log) Events() iter.Seq[Event] {
 	return func(yield func(Event) bool) {
 		c := &cursor{rest: l.events}
 		for index := 1; !c.done(); index++ {
-			e, err := l.next(c, index)
+			e, err := l.readEvent(c, index)
 			if err != nil || !yield(e) {
 				return
 			}
@@ -111,42 +111,42 @@ func (l *Log) Events() iter.Seq[Event] {
 	}
 }
 
-// next reads one TCG_PCR_EVENT2.
-func (l *Log) next(c *cursor, index int) (Event, error) {
-	pcr, kind := c.uint32(), c.uint32()
-	digest, err := l.digest(c, index)
+// readEvent reads one TCG_PCR_EVENT2.
+func (l *Log) readEvent(c *cursor, index int) (Event, error) {
+	pcr, eventType := c.uint32(), c.uint32()
+	digest, err := l.readDigest(c, index)
 	if err != nil {
 		return Event{}, err
 	}
 	data := c.take(uint64(c.uint32()))
-	e := Event{Index: index, PCR: int(pcr), Type: kind, Digest: digest, Data: data}
+	e := Event{Index: index, PCR: int(pcr), Type: eventType, Digest: digest, Data: data}
 	switch {
-	case c.short:
-		return Event{}, refuse("truncated in event %d", index)
+	case c.truncated:
+		return Event{}, logRefusal("truncated in event %d", index)
 	case e.Extends() && pcr > attest.MaxPCR:
-		return Event{}, refuse("event %d extends PCR %d", index, pcr)
+		return Event{}, logRefusal("event %d extends PCR %d", index, pcr)
 	case e.Extends() && digest == nil:
-		return Event{}, refuse("event %d has no %s digest", index, l.bank.name)
+		return Event{}, logRefusal("event %d has no %s digest", index, l.bank.name)
 	}
 	return e, nil
 }
 
-// digest reads a TPML_DIGEST_VALUES and returns the bank's digest, or nil when
+// readDigest reads a TPML_DIGEST_VALUES and returns the bank's digest, or nil when
 // there is none. Each algorithm stands once and in the header.
-func (l *Log) digest(c *cursor, index int) (digest []byte, err error) {
+func (l *Log) readDigest(c *cursor, index int) (digest []byte, err error) {
 	count := c.uint32()
 	if count > uint32(l.header.count) {
-		return nil, refuse("event %d has %d digests", index, count)
+		return nil, logRefusal("event %d has %d digests", index, count)
 	}
 	var seen [maxAlgorithms]bool
 	for range count {
 		id := c.uint16()
-		if c.short {
-			return nil, refuse("truncated in event %d", index)
+		if c.truncated {
+			return nil, logRefusal("truncated in event %d", index)
 		}
 		i := l.header.index(id)
 		if i < 0 || seen[i] {
-			return nil, refuse("event %d has a duplicate or unannounced algorithm %#04x", index, id)
+			return nil, logRefusal("event %d has a duplicate or unannounced algorithm %#04x", index, id)
 		}
 		seen[i] = true
 		d := c.take(uint64(l.header.algorithms[i].size))

@@ -16,8 +16,8 @@ func Explained(pcr int) bool { return pcr >= 0 && pcr <= 7 && pcr != 5 }
 
 // register is a PCR during a replay.
 type register struct {
-	value  digest
-	events int
+	value     digestBuffer
+	numEvents int
 }
 
 // Replay computes the value that the log gives a PCR, 0 to 23, from its value
@@ -27,13 +27,13 @@ func (l *Log) Replay(pcr int) (value []byte, events int) {
 		return nil, 0
 	}
 	r := l.replay(1 << pcr)[pcr]
-	return r.value[:l.bank.size], r.events
+	return r.value[:l.bank.size], r.numEvents
 }
 
 // replay computes the PCRs whose bits are set in one walk.
 func (l *Log) replay(pcrs uint32) (registers [attest.MaxPCR + 1]register) {
 	for pcr := range registers {
-		registers[pcr].value = l.reset(pcr)
+		registers[pcr].value = l.resetValue(pcr)
 	}
 	for e := range l.Events() {
 		if e.Extends() && pcrs>>e.PCR&1 == 1 {
@@ -43,9 +43,9 @@ func (l *Log) replay(pcrs uint32) (registers [attest.MaxPCR + 1]register) {
 	return registers
 }
 
-// reset is the value of a PCR after TPM2_Startup(CLEAR): ones for 17 to 22, the
+// resetValue is the value of a PCR after TPM2_Startup(CLEAR): ones for 17 to 22, the
 // locality for 0, zero for the rest.
-func (l *Log) reset(pcr int) (d digest) {
+func (l *Log) resetValue(pcr int) (d digestBuffer) {
 	switch {
 	case pcr == 0:
 		d[l.bank.size-1] = l.locality
@@ -57,11 +57,11 @@ func (l *Log) reset(pcr int) (d digest) {
 
 // extend is TPM2_PCR_Extend (TPM 2.0 Part 1, "Extend of a PCR").
 func (l *Log) extend(r *register, digest []byte) {
-	var both [2 * maxDigest]byte
-	n := copy(both[:], r.value[:l.bank.size])
-	n += copy(both[n:], digest)
-	r.value = l.bank.sum(both[:n])
-	r.events++
+	var buf [2 * maxDigestSize]byte
+	n := copy(buf[:], r.value[:l.bank.size])
+	n += copy(buf[n:], digest)
+	r.value = l.bank.sum(buf[:n])
+	r.numEvents++
 }
 
 // Proven is a log that replays to quoted values. What it says holds for the PCRs
@@ -84,7 +84,7 @@ type Proven struct {
 // the TPM signed is for the caller to have checked.
 func (l *Log) Against(selection attest.Selection, values [][]byte) (*Proven, error) {
 	if selection.Bank != l.bank.name || len(values) != len(selection.PCRs) {
-		return nil, refuse("bank %s does not match the %d PCR values", l.bank.name, len(values))
+		return nil, logRefusal("bank %s does not match the %d PCR values", l.bank.name, len(values))
 	}
 	p := &Proven{log: l}
 	for _, pcr := range selection.PCRs {
@@ -103,7 +103,7 @@ func (l *Log) Against(selection attest.Selection, values [][]byte) (*Proven, err
 		replayed := registers[pcr].value[:l.bank.size]
 		value := values[i] //nolint:gosec // as many values as PCRs: see above
 		if !bytes.Equal(value, replayed) && !bytes.Equal(value, selection.WithOSSeparator(replayed)) {
-			return nil, refuse("PCR %d: %d events do not replay to its value", pcr, registers[pcr].events)
+			return nil, logRefusal("PCR %d: %d events do not replay to its value", pcr, registers[pcr].numEvents)
 		}
 	}
 	return p, nil
@@ -115,7 +115,7 @@ func (l *Log) checkNoOSSeparator(pcrs uint32) error {
 	separator := l.bank.sum([]byte(attest.OSSeparator))
 	for e := range l.Events() {
 		if e.Extends() && pcrs>>e.PCR&1 == 1 && bytes.Equal(e.Digest, separator[:l.bank.size]) {
-			return refuse("PCR %d: event %d is systemd's %s, which firmware does not log", e.PCR, e.Index, attest.OSSeparator)
+			return logRefusal("PCR %d: event %d is systemd's %s, which firmware does not log", e.PCR, e.Index, attest.OSSeparator)
 		}
 	}
 	return nil

@@ -13,12 +13,12 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// agrees compares the replay of a log with another implementation's, in every
+// compareWithGoAttestation compares the replay of a log with another implementation's, in every
 // PCR that has events.
-func agrees(t *testing.T, raw []byte, bank string) {
+func compareWithGoAttestation(t *testing.T, raw []byte, bank string) {
 	t.Helper()
 	l := mustParse(t, raw, bank)
-	other, err := goattest.ParseEventLog(raw)
+	reference, err := goattest.ParseEventLog(raw)
 	if err != nil {
 		t.Fatalf("go-attestation: %v", err)
 	}
@@ -28,7 +28,7 @@ func agrees(t *testing.T, raw []byte, bank string) {
 	}
 	for pcr := range 17 {
 		value, events := l.Replay(pcr)
-		replayed, err := other.Verify([]goattest.PCR{{Index: pcr, Digest: value, DigestAlg: algorithm}})
+		replayed, err := reference.Verify([]goattest.PCR{{Index: pcr, Digest: value, DigestAlg: algorithm}})
 		if err != nil || len(replayed) != events {
 			t.Errorf("PCR %d: %d events here, %d there, %v", pcr, events, len(replayed), err)
 		}
@@ -48,7 +48,7 @@ func TestReplayAgreesWithGoAttestation(t *testing.T) {
 				continue // TestRealLogsParse says which
 			}
 			compared++
-			t.Run(name+"/"+bank, func(t *testing.T) { agrees(t, raw, bank) })
+			t.Run(name+"/"+bank, func(t *testing.T) { compareWithGoAttestation(t, raw, bank) })
 		}
 	}
 	if compared != 27 {
@@ -57,47 +57,47 @@ func TestReplayAgreesWithGoAttestation(t *testing.T) {
 }
 
 // PCR 0 of this machine began at locality 3.
-func TestStartupLocality(t *testing.T) {
+func TestStartupLocalityChangesPCR0(t *testing.T) {
 	l := mustParse(t, readLog(t, "glinux-alex"), "sha256")
 	if l.locality != 3 {
 		t.Fatalf("locality %d", l.locality)
 	}
-	e := takeApart(t, readLog(t, "glinux-alex"))
-	first, _ := l.Replay(0)
-	e.events[0].data = []byte(startupLocality + "\x00")
-	second, _ := mustParse(t, e.bytes(), "sha256").Replay(0)
-	e.events[0].data = []byte(startupLocality + "\x04")
-	third, _ := mustParse(t, e.bytes(), "sha256").Replay(0)
-	if bytes.Equal(first, second) || bytes.Equal(first, third) || bytes.Equal(second, third) {
+	e := decodeTestLog(t, readLog(t, "glinux-alex"))
+	fromLocality3, _ := l.Replay(0)
+	e.events[0].data = []byte(startupLocalitySignature + "\x00")
+	fromLocality0, _ := mustParse(t, e.bytes(), "sha256").Replay(0)
+	e.events[0].data = []byte(startupLocalitySignature + "\x04")
+	fromLocality4, _ := mustParse(t, e.bytes(), "sha256").Replay(0)
+	if bytes.Equal(fromLocality3, fromLocality0) || bytes.Equal(fromLocality3, fromLocality4) || bytes.Equal(fromLocality0, fromLocality4) {
 		t.Fatal("locality does not change PCR 0")
 	}
 }
 
 // A root of trust that measures before TPM2_Startup does so from locality 4, whether
 // the firmware says so or not.
-func TestStartupAfterHCRTM(t *testing.T) {
-	said := edit{kind: noAction, data: []byte(startupLocality + "\x04")}
-	crtm := measured(0, hcrtm, "HCRTM")
-	value := func(events ...edit) string {
-		l := takeApart(t, readLog(t, rhel8))
+func TestHCRTMEventImpliesLocality4(t *testing.T) {
+	locality4 := testEvent{eventType: evNoAction, data: []byte(startupLocalitySignature + "\x04")}
+	crtm := measuredEvent(0, evHCRTM, "HCRTM")
+	replayPCR0 := func(events ...testEvent) string {
+		l := decodeTestLog(t, readLog(t, rhel8))
 		l.events = append(events, l.events...)
 		v, _ := mustParse(t, l.bytes(), "sha256").Replay(0)
 		return hex.EncodeToString(v)
 	}
-	if got, want := value(crtm), value(said, crtm); got != want {
+	if got, want := replayPCR0(crtm), replayPCR0(locality4, crtm); got != want {
 		t.Errorf("PCR 0 is %s, want %s", got, want)
 	}
-	none := edit{kind: noAction, data: []byte(startupLocality + "\x00")}
-	if value(crtm) == value(none, crtm) {
+	locality0 := testEvent{eventType: evNoAction, data: []byte(startupLocalitySignature + "\x00")}
+	if replayPCR0(crtm) == replayPCR0(locality0, crtm) {
 		t.Error("what the firmware says does not count")
 	}
-	late := measured(0, 8, "version")
-	if got, want := value(late, crtm), value(none, late, crtm); got != want {
+	versionEvent := measuredEvent(0, 8, "version")
+	if got, want := replayPCR0(versionEvent, crtm), replayPCR0(locality0, versionEvent, crtm); got != want {
 		t.Errorf("an event that is not the first: PCR 0 is %s, want %s", got, want)
 	}
 }
 
-func TestResetValues(t *testing.T) {
+func TestReplayWithoutEventsReturnsResetValue(t *testing.T) {
 	l := mustParse(t, readLog(t, rhel8), "sha384")
 	for pcr, want := range map[int]byte{10: 0, 16: 0, 17: 0xff, 22: 0xff, 23: 0} {
 		value, events := l.Replay(pcr)
@@ -113,51 +113,51 @@ func TestResetValues(t *testing.T) {
 }
 
 // Known from a TPM that was extended with this log.
-func TestKnownValue(t *testing.T) {
+func TestReplayMatchesValueFromTPM(t *testing.T) {
 	value, events := mustParse(t, readLog(t, ubuntu2404), "sha256").Replay(0)
 	if got := hex.EncodeToString(value); got[:8] != "50597a27" || events != 3 {
 		t.Fatalf("PCR 0 is %s after %d events", got, events)
 	}
 }
 
-func TestAgainst(t *testing.T) {
-	all := []int{0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 14}
+func TestVerifyComparesReplayWithQuotedValues(t *testing.T) {
+	pcrs := []int{0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 14}
 	for _, tt := range []struct {
-		name  string
-		bend  func(l *edited, values [][]byte)
-		words string // none: proven
+		name       string
+		mutate     func(l *testLog, values [][]byte)
+		wantDetail string // none: proven
 	}{
-		{"as it is", func(*edited, [][]byte) {}, ""},
-		{"another value in PCR 5", func(_ *edited, v [][]byte) { v[5][0]++ }, ""},
-		{"another value in PCR 8", func(_ *edited, v [][]byte) { v[8][0]++ }, ""},
-		{"another value in PCR 0", func(_ *edited, v [][]byte) { v[0][0]++ }, "PCR 0"},
-		{"another value in PCR 6", func(_ *edited, v [][]byte) { v[6][31]++ }, "PCR 6"},
-		{"value without events", func(l *edited, _ [][]byte) { l.without(4) }, "PCR 4: 0 events"},
-		{"PCR 7 stripped", func(l *edited, _ [][]byte) { l.without(7) }, "PCR 7: 0 events"},
-		{"first event gone", func(l *edited, _ [][]byte) { l.events = l.events[1:] }, "PCR 0"},
-		{"event said to be no action", func(l *edited, _ [][]byte) { l.events[3].kind = noAction }, "PCR 7"},
-		{"two events swapped", func(l *edited, _ [][]byte) {
+		{"as it is", func(*testLog, [][]byte) {}, ""},
+		{"another value in PCR 5", func(_ *testLog, v [][]byte) { v[5][0]++ }, ""},
+		{"another value in PCR 8", func(_ *testLog, v [][]byte) { v[8][0]++ }, ""},
+		{"another value in PCR 0", func(_ *testLog, v [][]byte) { v[0][0]++ }, "PCR 0"},
+		{"another value in PCR 6", func(_ *testLog, v [][]byte) { v[6][31]++ }, "PCR 6"},
+		{"value without events", func(l *testLog, _ [][]byte) { l.removePCR(4) }, "PCR 4: 0 events"},
+		{"PCR 7 stripped", func(l *testLog, _ [][]byte) { l.removePCR(7) }, "PCR 7: 0 events"},
+		{"first event gone", func(l *testLog, _ [][]byte) { l.events = l.events[1:] }, "PCR 0"},
+		{"event said to be no action", func(l *testLog, _ [][]byte) { l.events[3].eventType = evNoAction }, "PCR 7"},
+		{"two events swapped", func(l *testLog, _ [][]byte) {
 			l.events[2], l.events[3] = l.events[3], l.events[2]
 		}, "PCR 7"},
-		{"moved to another PCR", func(l *edited, _ [][]byte) { l.events[2].pcr = 6 }, "PCR 6"},
-		{"digest rewritten with its data", func(l *edited, _ [][]byte) {
-			l.events[2].remeasure([]byte(variableData(globalVariable, "SecureBoot", "\x01") + "x"))
+		{"moved to another PCR", func(l *testLog, _ [][]byte) { l.events[2].pcr = 6 }, "PCR 6"},
+		{"digest rewritten with its data", func(l *testLog, _ [][]byte) {
+			l.events[2].remeasure([]byte(variableData(globalVariableGUID, "SecureBoot", "\x01") + "x"))
 		}, "PCR 7"},
-		{"only SHA-1 left right", func(l *edited, _ [][]byte) {
+		{"only SHA-1 left right", func(l *testLog, _ [][]byte) {
 			l.events[2].digests[1].sum = bytes.Repeat([]byte{1}, 32)
 		}, "PCR 7"},
-		{"locality feigned", func(l *edited, _ [][]byte) {
-			l.events = append([]edit{{kind: noAction, data: []byte(startupLocality + "\x03")}}, l.events...)
+		{"locality feigned", func(l *testLog, _ [][]byte) {
+			l.events = append([]testEvent{{eventType: evNoAction, data: []byte(startupLocalitySignature + "\x03")}}, l.events...)
 		}, "PCR 0"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			selection := attest.Selection{Bank: "sha256", PCRs: all}
-			l := takeApart(t, readLog(t, rhel8))
-			values := quoted(mustParse(t, l.bytes(), "sha256"), all)
-			tt.bend(l, values)
+			selection := attest.Selection{Bank: "sha256", PCRs: pcrs}
+			l := decodeTestLog(t, readLog(t, rhel8))
+			values := replayValues(mustParse(t, l.bytes(), "sha256"), pcrs)
+			tt.mutate(l, values)
 			p, err := mustParse(t, l.bytes(), "sha256").Against(selection, values)
-			if tt.words != "" {
-				refused(t, err, tt.words)
+			if tt.wantDetail != "" {
+				wantLogRefusal(t, err, tt.wantDetail)
 			} else if err != nil || !p.Covers(7) || p.Covers(5) || p.Covers(8) || p.Covers(-1) {
 				t.Fatal(p, err)
 			}
@@ -165,34 +165,34 @@ func TestAgainst(t *testing.T) {
 	}
 }
 
-func (l *edited) without(pcr uint32) {
-	kept := l.events[:0]
+func (l *testLog) removePCR(pcr uint32) {
+	remaining := l.events[:0]
 	for _, e := range l.events {
 		if e.pcr != pcr {
-			kept = append(kept, e)
+			remaining = append(remaining, e)
 		}
 	}
-	l.events = kept
+	l.events = remaining
 }
 
 // A PCR without events is explained by its reset value and by nothing else.
-func TestAgainstEventless(t *testing.T) {
-	e := takeApart(t, readLog(t, rhel8))
-	e.without(6)
+func TestVerifyRequiresResetValueForPCRWithoutEvents(t *testing.T) {
+	e := decodeTestLog(t, readLog(t, rhel8))
+	e.removePCR(6)
 	l := mustParse(t, e.bytes(), "sha256")
 	selection := attest.Selection{Bank: "sha256", PCRs: []int{6}}
 	if _, err := l.Against(selection, [][]byte{make([]byte, 32)}); err != nil {
 		t.Error(err)
 	}
 	_, err := l.Against(selection, [][]byte{bytes.Repeat([]byte{0xff}, 32)})
-	refused(t, err, "PCR 6: 0 events")
+	wantLogRefusal(t, err, "PCR 6: 0 events")
 }
 
-func TestAgainstOtherSelection(t *testing.T) {
+func TestVerifyRejectsMismatchedSelection(t *testing.T) {
 	l := mustParse(t, readLog(t, rhel8), "sha256")
-	values := quoted(l, allEight)
-	_, err := l.Against(attest.Selection{Bank: "sha384", PCRs: allEight}, values)
-	refused(t, err, "PCR values")
-	_, err = l.Against(attest.Selection{Bank: "sha256", PCRs: allEight}, values[:7])
-	refused(t, err, "PCR values")
+	values := replayValues(l, firmwarePCRs)
+	_, err := l.Against(attest.Selection{Bank: "sha384", PCRs: firmwarePCRs}, values)
+	wantLogRefusal(t, err, "PCR values")
+	_, err = l.Against(attest.Selection{Bank: "sha256", PCRs: firmwarePCRs}, values[:7])
+	wantLogRefusal(t, err, "PCR values")
 }

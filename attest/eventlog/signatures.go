@@ -10,13 +10,13 @@ func hasSignature(database, entry []byte) bool {
 	c := &cursor{rest: database}
 	for len(c.rest) > 0 {
 		c.take(16) // type
-		list, header, size := uint64(c.uint32()), uint64(c.uint32()), uint64(c.uint32())
-		if c.short || size == 0 || list < 28+header {
+		listSize, headerSize, entrySize := uint64(c.uint32()), uint64(c.uint32()), uint64(c.uint32())
+		if c.truncated || entrySize == 0 || listSize < 28+headerSize {
 			return false
 		}
-		c.take(header)
-		for entries := c.take(list - 28 - header); uint64(len(entries)) >= size; entries = entries[size:] {
-			if bytes.Equal(entries[:size], entry) {
+		c.take(headerSize)
+		for entries := c.take(listSize - 28 - headerSize); uint64(len(entries)) >= entrySize; entries = entries[entrySize:] {
+			if bytes.Equal(entries[:entrySize], entry) {
 				return true
 			}
 		}

@@ -40,18 +40,18 @@ type SecureBoot struct {
 type secureBootVariable struct{ guid, name string }
 
 const (
-	globalVariable        = "\x61\xdf\xe4\x8b\xca\x93\xd2\x11\xaa\x0d\x00\xe0\x98\x03\x2b\x8c" // EFI_GLOBAL_VARIABLE
-	imageSecurityDatabase = "\xcb\xb2\x19\xd7\x3a\x3d\x96\x45\xa3\xbc\xda\xd0\x0e\x67\x65\x6f" // EFI_IMAGE_SECURITY_DATABASE_GUID
+	globalVariableGUID        = "\x61\xdf\xe4\x8b\xca\x93\xd2\x11\xaa\x0d\x00\xe0\x98\x03\x2b\x8c" // EFI_GLOBAL_VARIABLE
+	imageSecurityDatabaseGUID = "\xcb\xb2\x19\xd7\x3a\x3d\x96\x45\xa3\xbc\xda\xd0\x0e\x67\x65\x6f" // EFI_IMAGE_SECURITY_DATABASE_GUID
 
 	secureBootIndex = 0
 )
 
 var secureBootVariables = [...]secureBootVariable{
-	{globalVariable, "SecureBoot"},
-	{globalVariable, PK},
-	{globalVariable, KEK},
-	{imageSecurityDatabase, DB},
-	{imageSecurityDatabase, DBX},
+	{globalVariableGUID, "SecureBoot"},
+	{globalVariableGUID, PK},
+	{globalVariableGUID, KEK},
+	{imageSecurityDatabaseGUID, DB},
+	{imageSecurityDatabaseGUID, DBX},
 }
 
 // SecureBoot reads the configuration from PCR 7: everything before its separator.
@@ -68,49 +68,49 @@ var secureBootVariables = [...]secureBootVariable{
 // Measurements".
 func (p *Proven) SecureBoot() SecureBoot {
 	if !p.Covers(7) {
-		return unknown("PCR 7 is not quoted")
+		return unknownSecureBoot("PCR 7 is not quoted")
 	}
-	marks := p.log.bank.separators()
-	var c configuration
+	separators := p.log.bank.separatorDigests()
+	var config secureBootConfig
 	for e := range p.log.Events() {
 		if e.PCR != 7 || !e.Extends() {
 			continue
 		}
-		if marks.has(e.Digest) {
-			return c.result()
+		if separators.contains(e.Digest) {
+			return config.result()
 		}
-		if !p.log.bank.hashes(e.Data, e.Digest) {
-			return unknown(fmt.Sprintf("event %d: digest does not match its data", e.Index))
+		if !p.log.bank.digestMatches(e.Data, e.Digest) {
+			return unknownSecureBoot(fmt.Sprintf("event %d: digest does not match its data", e.Index))
 		}
-		if reason := c.add(e.Data); reason != "" {
-			return unknown(fmt.Sprintf("event %d: %s", e.Index, reason))
+		if reason := config.add(e.Data); reason != "" {
+			return unknownSecureBoot(fmt.Sprintf("event %d: %s", e.Index, reason))
 		}
 	}
-	return unknown("PCR 7 has no separator")
+	return unknownSecureBoot("PCR 7 has no separator")
 }
 
-func unknown(reason string) SecureBoot {
+func unknownSecureBoot(reason string) SecureBoot {
 	return SecureBoot{State: SecureBootUnknown, Reason: reason}
 }
 
-// configuration collects the measured variables.
-type configuration struct {
+// secureBootConfig collects the measured variables.
+type secureBootConfig struct {
 	content [len(secureBootVariables)][]byte
 	seen    [len(secureBootVariables)]bool
 }
 
 // Actions that firmware measures into PCR 7 beside variables.
 const (
-	debugMode   = "UEFI Debug Mode"         // a debugger can change what runs
-	dmaDisabled = "DMA Protection Disabled" // says nothing about Secure Boot
+	debugModeAction   = "UEFI Debug Mode"         // a debugger can change what runs
+	dmaDisabledAction = "DMA Protection Disabled" // says nothing about Secure Boot
 )
 
 // add takes measured data and says why the configuration is unknown, if it is.
-func (c *configuration) add(data []byte) (reason string) {
+func (c *secureBootConfig) add(data []byte) (reason string) {
 	switch string(data) {
-	case debugMode:
+	case debugModeAction:
 		return "a firmware debugger is enabled"
-	case dmaDisabled:
+	case dmaDisabledAction:
 		return ""
 	}
 	v, ok := readVariable(data)
@@ -131,7 +131,7 @@ func (c *configuration) add(data []byte) (reason string) {
 	return ""
 }
 
-func (c *configuration) result() SecureBoot {
+func (c *secureBootConfig) result() SecureBoot {
 	r := SecureBoot{Keys: make(map[string][sha256.Size]byte, len(secureBootVariables)-1)}
 	switch string(c.content[secureBootIndex]) {
 	case "\x01":
@@ -139,7 +139,7 @@ func (c *configuration) result() SecureBoot {
 	case "", "\x00":
 		r.State = SecureBootOff
 	default:
-		return unknown("SecureBoot is neither 0 nor 1")
+		return unknownSecureBoot("SecureBoot is neither 0 nor 1")
 	}
 	for i, v := range secureBootVariables {
 		if i != secureBootIndex && c.seen[i] {
@@ -149,28 +149,28 @@ func (c *configuration) result() SecureBoot {
 	return r
 }
 
-// variable is a UEFI_VARIABLE_DATA (TCG PC Client Platform Firmware Profile,
+// uefiVariable is a UEFI_VARIABLE_DATA (TCG PC Client Platform Firmware Profile,
 // "UEFI_VARIABLE_DATA Structure"): parts of the log.
-type variable struct {
+type uefiVariable struct {
 	guid, name []byte // name is UTF-16, little endian
 	content    []byte
 }
 
 // readVariable reads exactly one, to the last byte.
-func readVariable(data []byte) (v variable, ok bool) {
+func readVariable(data []byte) (v uefiVariable, ok bool) {
 	c := &cursor{rest: data}
 	v.guid = c.take(16)
-	characters, size := c.uint64(), c.uint64()
-	if characters > uint64(len(data)) {
+	nameLength, dataLength := c.uint64(), c.uint64()
+	if nameLength > uint64(len(data)) {
 		return v, false
 	}
-	v.name = c.take(2 * characters)
-	v.content = c.take(size)
+	v.name = c.take(2 * nameLength)
+	v.content = c.take(dataLength)
 	return v, c.done()
 }
 
 // index is the place among the variables that matter, or -1.
-func (v variable) index() int {
+func (v uefiVariable) index() int {
 	for i, s := range secureBootVariables {
 		if string(v.guid) == s.guid && equalUTF16(v.name, s.name) {
 			return i

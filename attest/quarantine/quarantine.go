@@ -43,9 +43,9 @@ type Answer struct {
 }
 
 // Check refuses an answer that the auth method does not give.
-func (a *Answer) Check() error {
-	named := slices.Contains([]Outcome{Done, Already, Disabled, Own, Enabled, Stopped}, a.Outcome)
-	if named && attest.CheckHostName(a.Host) == nil || *a == (Answer{Outcome: Unknown}) {
+func (r *Answer) Check() error {
+	needsHost := slices.Contains([]Outcome{Done, Already, Disabled, Own, Enabled, Stopped}, r.Outcome)
+	if needsHost && attest.CheckHostName(r.Host) == nil || *r == (Answer{Outcome: Unknown}) {
 		return nil
 	}
 	return errors.New("the answer has an unknown outcome, or no host name")

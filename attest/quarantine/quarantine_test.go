@@ -4,13 +4,13 @@ package quarantine
 
 import "testing"
 
-func TestCheck(t *testing.T) {
-	for answer, valid := range map[Answer]bool{
+func TestResponseCheck(t *testing.T) {
+	for resp, valid := range map[Answer]bool{
 		{Done, "web1"}: true, {Stopped, "web1"}: true, {Unknown, ""}: true,
 		{}: false, {Done, ""}: false, {Done, "web1\n"}: false, {Unknown, "web1"}: false, {"enabled", "web1"}: false,
 	} {
-		if err := answer.Check(); (err == nil) != valid {
-			t.Errorf("%q: %v", answer, err)
+		if err := resp.Check(); (err == nil) != valid {
+			t.Errorf("%q: %v", resp, err)
 		}
 	}
 }

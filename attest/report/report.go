@@ -79,21 +79,21 @@ type Alarm struct {
 }
 
 var (
-	version = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9.+~_-]{0,63}$`)
-	digest  = regexp.MustCompile(`^[0-9a-f]{64}$`)
-	name    = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,63}$`)
-	setting = regexp.MustCompile(`^[A-Za-z0-9:.+-]{1,253}$`)
-	serial  = regexp.MustCompile(`^([0-9a-f]{2}(:[0-9a-f]{2}){0,31})?$`)
+	versionPattern = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9.+~_-]{0,63}$`)
+	digestPattern  = regexp.MustCompile(`^[0-9a-f]{64}$`)
+	namePattern    = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,63}$`)
+	settingPattern = regexp.MustCompile(`^[A-Za-z0-9:.+-]{1,253}$`)
+	serialPattern  = regexp.MustCompile(`^([0-9a-f]{2}(:[0-9a-f]{2}){0,31})?$`)
 )
 
 // Decode reads and checks a report. It refuses fields that it does not know.
-func Decode(text []byte) (*Report, error) {
-	if len(text) > MaxSize {
+func Decode(data []byte) (*Report, error) {
+	if len(data) > MaxSize {
 		return nil, fmt.Errorf("report is longer than %d bytes", MaxSize)
 	}
-	r, decoder := new(Report), json.NewDecoder(bytes.NewReader(text))
+	r, decoder := new(Report), json.NewDecoder(bytes.NewReader(data))
 	decoder.DisallowUnknownFields()
-	if decoder.Decode(r) != nil || !json.Valid(text) { // the error would quote the host
+	if decoder.Decode(r) != nil || !json.Valid(data) { // the error would quote the host
 		return nil, errors.New("report has an unknown field, or one of another type")
 	}
 	return r, r.Check()
@@ -105,11 +105,11 @@ func (r *Report) Check() error {
 		name    string
 		invalid bool
 	}{
-		{"version", !version.MatchString(r.Version)},
-		{"join_document", r.Document != "" && !digest.MatchString(r.Document)},
+		{"version", !versionPattern.MatchString(r.Version)},
+		{"join_document", r.Document != "" && !digestPattern.MatchString(r.Document)},
 		{"certificates", slices.ContainsFunc(r.Certificates, Certificate.invalid)},
-		{"roots", slices.ContainsFunc(r.Roots, noDigest)},
-		{"system_roots", slices.ContainsFunc(r.SystemRoots, noDigest)},
+		{"roots", slices.ContainsFunc(r.Roots, invalidDigest)},
+		{"system_roots", slices.ContainsFunc(r.SystemRoots, invalidDigest)},
 		{"secrets", slices.ContainsFunc(r.Secrets, Secret.invalid)},
 		{"alarms", slices.ContainsFunc(r.Alarms, Alarm.invalid)},
 		{"keylime_settings", invalidSettings(r.KeylimeSettings)},
@@ -122,35 +122,35 @@ func (r *Report) Check() error {
 }
 
 func (c Certificate) invalid() bool {
-	return !name.MatchString(c.Name) || !serial.MatchString(c.Serial) || !slices.Contains([]State{Served, NotServed, NotAsked}, c.State)
+	return !namePattern.MatchString(c.Name) || !serialPattern.MatchString(c.Serial) || !slices.Contains([]State{Served, NotServed, NotAsked}, c.State)
 }
 
 func invalidSettings(settings map[string]string) bool {
 	for key, value := range settings {
-		if !name.MatchString(key) || !setting.MatchString(value) {
+		if !namePattern.MatchString(key) || !settingPattern.MatchString(value) {
 			return true
 		}
 	}
 	return false
 }
 
-func noDigest(text string) bool { return !digest.MatchString(text) }
+func invalidDigest(s string) bool { return !digestPattern.MatchString(s) }
 
 func (s Secret) invalid() bool {
-	return !name.MatchString(s.Name) || !slices.Contains([]SecretState{SecretPresent, SecretAbsent, SecretFailed}, s.State)
+	return !namePattern.MatchString(s.Name) || !slices.Contains([]SecretState{SecretPresent, SecretAbsent, SecretFailed}, s.State)
 }
 
 func (a Alarm) invalid() bool {
 	// The JSON decoder accepts times that the encoder refuses, such as those with the zone +24:00.
 	_, err := a.Since.MarshalJSON()
-	return !name.MatchString(a.Kind) || !slices.Contains([]string{"info", "warning", "critical"}, a.Level) || a.Since.IsZero() || err != nil
+	return !namePattern.MatchString(a.Kind) || !slices.Contains([]string{"info", "warning", "critical"}, a.Level) || a.Since.IsZero() || err != nil
 }
 
 // Find returns the certificate of that name. The report may be nil.
 func (r *Report) Find(name string) (Certificate, bool) {
 	if r != nil {
-		if at := slices.IndexFunc(r.Certificates, func(c Certificate) bool { return c.Name == name }); at >= 0 {
-			return r.Certificates[at], true
+		if i := slices.IndexFunc(r.Certificates, func(c Certificate) bool { return c.Name == name }); i >= 0 {
+			return r.Certificates[i], true
 		}
 	}
 	return Certificate{}, false
@@ -159,8 +159,8 @@ func (r *Report) Find(name string) (Certificate, bool) {
 // Alarm returns the alarm of that kind. The report may be nil.
 func (r *Report) Alarm(kind string) (Alarm, bool) {
 	if r != nil {
-		if at := slices.IndexFunc(r.Alarms, func(a Alarm) bool { return a.Kind == kind }); at >= 0 {
-			return r.Alarms[at], true
+		if i := slices.IndexFunc(r.Alarms, func(a Alarm) bool { return a.Kind == kind }); i >= 0 {
+			return r.Alarms[i], true
 		}
 	}
 	return Alarm{}, false
@@ -173,7 +173,7 @@ func (r *Report) HasPushAgent() bool { return r != nil && r.PushAgent }
 func Path(mount, host string) string { return mount + "/host/" + host + "/report" }
 
 // ValidName reports that a certificate or a secret of that name can be reported.
-func ValidName(text string) bool { return name.MatchString(text) }
+func ValidName(s string) bool { return namePattern.MatchString(s) }
 
 // Digest returns the name that a root has in a report: the SHA-256 of its DER.
 func Digest(der []byte) string { return fmt.Sprintf("%x", sha256.Sum256(der)) }

@@ -8,11 +8,11 @@ import (
 	"testing"
 )
 
-var whole = `{"version":"v0.3.0","join_document":"` + strings.Repeat("d", 64) + `","roots":["` + strings.Repeat("e", 64) + `"],` +
+var validReportJSON = `{"version":"v0.3.0","join_document":"` + strings.Repeat("d", 64) + `","roots":["` + strings.Repeat("e", 64) + `"],` +
 	`"certificates":[{"name":"nginx","serial":"0a:1b","state":"served"}],"alarms":[{"kind":"clock","level":"warning","since":"2026-01-02T03:04:05Z"}]}`
 
 func TestDecode(t *testing.T) {
-	for _, c := range []struct{ old, bent, want string }{
+	for _, tc := range []struct{ old, replacement, wantErr string }{
 		{"", "", ""},
 		{`"serial":"0a:1b",`, "", ""},
 		{"v0.3.0", "", "version"},
@@ -30,24 +30,24 @@ func TestDecode(t *testing.T) {
 		{"]}", "]}{}", "unknown field"},
 		{"{", "{" + strings.Repeat(" ", MaxSize), "longer than"},
 	} {
-		_, err := Decode([]byte(strings.Replace(whole, c.old, c.bent, 1)))
-		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
-			t.Errorf("%.20q for %q: %v, want %q", c.bent, c.old, err, c.want)
+		_, err := Decode([]byte(strings.Replace(validReportJSON, tc.old, tc.replacement, 1)))
+		if (err == nil) != (tc.wantErr == "") || err != nil && !strings.Contains(err.Error(), tc.wantErr) {
+			t.Errorf("%.20q for %q: %v, want %q", tc.replacement, tc.old, err, tc.wantErr)
 		}
 	}
 }
 
 // FuzzDecode: an accepted report has no character that a terminal, a shell or a path gives a meaning to.
 func FuzzDecode(f *testing.F) {
-	f.Add([]byte(whole))
+	f.Add([]byte(validReportJSON))
 	f.Add([]byte(`{"version":"dev"}`))
-	f.Fuzz(func(t *testing.T, text []byte) {
-		r, err := Decode(text)
+	f.Fuzz(func(t *testing.T, data []byte) {
+		r, err := Decode(data)
 		if err != nil {
 			return
 		}
-		if again, err := json.Marshal(r); err != nil || strings.ContainsAny(string(again), "\\/;$`' ") {
-			t.Errorf("%s: %v", again, err)
+		if reencoded, err := json.Marshal(r); err != nil || strings.ContainsAny(string(reencoded), "\\/;$`' ") {
+			t.Errorf("%s: %v", reencoded, err)
 		}
 	})
 }

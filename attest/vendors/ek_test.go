@@ -14,7 +14,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-func builtIn(t testing.TB) *verify.Roots {
+func builtinRoots(t testing.TB) *verify.Roots {
 	t.Helper()
 	bundles := map[attest.EKClass][]byte{}
 	for _, class := range classes {
@@ -27,7 +27,7 @@ func builtIn(t testing.TB) *verify.Roots {
 
 // The bundle is enough for certificates of real TPMs. More of them are in the
 // tests of package verify.
-func TestRealTPMs(t *testing.T) {
+func TestBundleVerifiesRealEKCertificates(t *testing.T) {
 	want := map[string]string{
 		"intel-rsa":    "firmware INTC SPT 00020000",
 		"nuvoton-rsa":  "hardware NTC NPCT75x 00070002",
@@ -38,13 +38,13 @@ func TestRealTPMs(t *testing.T) {
 	if len(files) != len(want) {
 		t.Errorf("%d files, want %d", len(files), len(want))
 	}
-	sources := read(t, "testdata/SOURCES")
+	sources := readFile(t, "testdata/SOURCES")
 	for name, tpm := range want {
-		block, _ := pem.Decode([]byte(read(t, "testdata/"+name+".pem")))
+		block, _ := pem.Decode([]byte(readFile(t, "testdata/"+name+".pem")))
 		if block == nil {
 			t.Fatalf("%s is not PEM", name)
 		}
-		ek, err := verify.CheckEK(block.Bytes, nil, builtIn(t), asOf(t))
+		ek, err := verify.CheckEK(block.Bytes, nil, builtinRoots(t), bundleDate(t))
 		if err != nil {
 			t.Errorf("%s: %v", name, err)
 			continue
@@ -61,6 +61,6 @@ func TestRealTPMs(t *testing.T) {
 func BenchmarkParseRoots(b *testing.B) {
 	b.ReportAllocs()
 	for b.Loop() {
-		builtIn(b)
+		builtinRoots(b)
 	}
 }

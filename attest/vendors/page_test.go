@@ -8,10 +8,10 @@ import (
 )
 
 // The page for operators names the vendors of each class.
-func TestPage(t *testing.T) {
-	page := read(t, "../../docs/security.md")
-	for _, c := range list(t) {
-		_, row, _ := strings.Cut(page, "\n| `"+string(c.Class)+"` |")
+func TestSecurityDocListsEveryVendor(t *testing.T) {
+	doc := readFile(t, "../../docs/security.md")
+	for _, c := range listCertificates(t) {
+		_, row, _ := strings.Cut(doc, "\n| `"+string(c.Class)+"` |")
 		row, _, _ = strings.Cut(row, "\n")
 		if !strings.Contains(row, c.Vendor) {
 			t.Errorf("the row of class %s does not name %s: %s", c.Class, c.Vendor, row)

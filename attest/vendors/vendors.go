@@ -15,13 +15,13 @@ import (
 
 var (
 	//go:embed roots-hardware.pem
-	hardware string
+	hardwareRootsPEM string
 	//go:embed roots-firmware.pem
-	firmware string
+	firmwareRootsPEM string
 	//go:embed roots-virtual.pem
-	virtual string
+	virtualRootsPEM string
 	//go:embed intermediates.pem
-	intermediates string
+	intermediatesPEM string
 )
 
 // Roots is the PEM bundle of the built-in roots of one class, words before each
@@ -30,11 +30,11 @@ var (
 func Roots(class attest.EKClass) []byte {
 	switch class {
 	case attest.ClassHardware:
-		return []byte("\n" + hardware)
+		return []byte("\n" + hardwareRootsPEM)
 	case attest.ClassFirmware:
-		return []byte("\n" + firmware)
+		return []byte("\n" + firmwareRootsPEM)
 	case attest.ClassVirtual:
-		return []byte("\n" + virtual)
+		return []byte("\n" + virtualRootsPEM)
 	default:
 		return nil
 	}
@@ -42,7 +42,7 @@ func Roots(class attest.EKClass) []byte {
 
 // Intermediates is the PEM bundle of the built-in intermediate certificates, in
 // the form of [Roots]. They are believed only as far as a root vouches for them.
-func Intermediates() []byte { return []byte("\n" + intermediates) }
+func Intermediates() []byte { return []byte("\n" + intermediatesPEM) }
 
 // Certificate is one certificate of the bundle, as the words before it tell.
 type Certificate struct {
@@ -63,14 +63,14 @@ type Certificate struct {
 // then the intermediate certificates. An error means that the bundle is damaged.
 func List() ([]Certificate, error) {
 	var list []Certificate
-	for _, text := range []string{hardware, firmware, virtual, intermediates} {
-		for rest := []byte(text); len(rest) > 0; {
+	for _, bundle := range []string{hardwareRootsPEM, firmwareRootsPEM, virtualRootsPEM, intermediatesPEM} {
+		for rest := []byte(bundle); len(rest) > 0; {
 			block, after := pem.Decode(rest)
 			if block == nil {
 				return nil, errors.New("words that no certificate follows")
 			}
-			words := string(rest[:len(rest)-len(after)])
-			c, err := describe(words)
+			entry := string(rest[:len(rest)-len(after)])
+			c, err := parseMetadata(entry)
 			if err != nil {
 				return nil, fmt.Errorf("certificate %d: %w", len(list)+1, err)
 			}
@@ -81,15 +81,15 @@ func List() ([]Certificate, error) {
 	return list, nil
 }
 
-// describe reads the lines "Word: value" that stand before a certificate.
-func describe(words string) (c Certificate, err error) {
-	var class, day string
+// parseMetadata reads the lines "Word: value" that stand before a certificate.
+func parseMetadata(entry string) (c Certificate, err error) {
+	var class, notAfter string
 	fields := map[string]*string{
 		"Vendor": &c.Vendor, "Subject": &c.Subject, "SHA-256": &c.SHA256, "Use": &c.Use, "Class": &class,
-		"Not after": &day, "Source": &c.Source, "Path": &c.Path, "Also in": &c.AlsoIn, "Note": &c.Note,
+		"Not after": &notAfter, "Source": &c.Source, "Path": &c.Path, "Also in": &c.AlsoIn, "Note": &c.Note,
 	}
-	words, _, _ = strings.Cut(words, "-----BEGIN ")
-	for line := range strings.Lines(strings.TrimSpace(words)) {
+	entry, _, _ = strings.Cut(entry, "-----BEGIN ")
+	for line := range strings.Lines(strings.TrimSpace(entry)) {
 		name, value, found := strings.Cut(strings.TrimSpace(line), ": ")
 		field := fields[name]
 		if !found || field == nil || *field != "" {
@@ -98,6 +98,6 @@ func describe(words string) (c Certificate, err error) {
 		*field = value
 	}
 	c.Class = attest.EKClass(class)
-	c.NotAfter, err = time.Parse(time.DateOnly, day)
+	c.NotAfter, err = time.Parse(time.DateOnly, notAfter)
 	return c, err
 }

@@ -26,8 +26,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// owners are the words by which a vendor's subject is known.
-var owners = map[string]string{
+// subjectByVendor are the words by which a vendor's subject is known.
+var subjectByVendor = map[string]string{
 	"AMD": "O=Advanced Micro Devices", "Google": "O=Google LLC", "Infineon": "O=Infineon Technologies AG",
 	"Intel": "CN=www.intel.com", "Microsoft": "O=Microsoft Corporation", "NationZ": "O=Nationz Technologies Inc",
 	"NSING": "O=NSING Technologies Pte. Ltd.", "Nuvoton": "O=Nuvoton Technology Corporation",
@@ -36,36 +36,36 @@ var owners = map[string]string{
 
 var classes = []attest.EKClass{attest.ClassHardware, attest.ClassFirmware, attest.ClassVirtual}
 
-func list(t testing.TB) []vendors.Certificate {
+func listCertificates(t testing.TB) []vendors.Certificate {
 	t.Helper()
 	all, err := vendors.List()
 	must.OK(t, err)
 	return all
 }
 
-func parse(t testing.TB, c vendors.Certificate) *x509.Certificate {
+func parseCertificate(t testing.TB, c vendors.Certificate) *x509.Certificate {
 	t.Helper()
-	x, err := x509.ParseCertificate(c.DER)
+	cert, err := x509.ParseCertificate(c.DER)
 	must.OK(t, err)
-	return x
+	return cert
 }
 
 // The words before a certificate are true of it.
-func TestWordsAreTrue(t *testing.T) {
-	taken := sources(t)
-	for _, c := range list(t) {
-		x := parse(t, c)
-		if got := x.Subject.String(); got != c.Subject || !strings.Contains(got, owners[c.Vendor]) || owners[c.Vendor] == "" {
+func TestMetadataMatchesCertificates(t *testing.T) {
+	knownSources := readSourceCounts(t)
+	for _, c := range listCertificates(t) {
+		cert := parseCertificate(t, c)
+		if got := cert.Subject.String(); got != c.Subject || !strings.Contains(got, subjectByVendor[c.Vendor]) || subjectByVendor[c.Vendor] == "" {
 			t.Errorf("%s: subject of %s is %s", c.Subject, c.Vendor, got)
 		}
 		if got := fmt.Sprintf("%x", sha256.Sum256(c.DER)); got != c.SHA256 {
 			t.Errorf("%s: SHA-256 %s", c.Subject, got)
 		}
-		if got := x.NotAfter.UTC().Truncate(24 * time.Hour); !got.Equal(c.NotAfter) {
+		if got := cert.NotAfter.UTC().Truncate(24 * time.Hour); !got.Equal(c.NotAfter) {
 			t.Errorf("%s: not after %s", c.Subject, got)
 		}
-		for _, source := range holders(c.Source, c.AlsoIn) {
-			if _, known := taken[source]; !known {
+		for _, source := range allSources(c.Source, c.AlsoIn) {
+			if _, known := knownSources[source]; !known {
 				t.Errorf("%s: source %q is not in SOURCES", c.Subject, source)
 			}
 		}
@@ -76,18 +76,18 @@ func TestWordsAreTrue(t *testing.T) {
 }
 
 // Each certificate is a CA's with a sound key, and what is odd about it is noted.
-func TestCertificatesAreSound(t *testing.T) {
-	seen, day := map[string]bool{}, asOf(t)
-	for _, c := range list(t) {
-		x := parse(t, c)
+func TestCertificatesAreCAsWithStrongKeys(t *testing.T) {
+	seen, day := map[string]bool{}, bundleDate(t)
+	for _, c := range listCertificates(t) {
+		cert := parseCertificate(t, c)
 		if seen[c.SHA256] {
 			t.Errorf("%s is there twice", c.Subject)
 		}
 		seen[c.SHA256] = true
-		if !x.BasicConstraintsValid || !x.IsCA || x.KeyUsage&x509.KeyUsageCertSign == 0 {
+		if !cert.BasicConstraintsValid || !cert.IsCA || cert.KeyUsage&x509.KeyUsageCertSign == 0 {
 			t.Errorf("%s is not a CA", c.Subject)
 		}
-		switch k := x.PublicKey.(type) {
+		switch k := cert.PublicKey.(type) {
 		case *rsa.PublicKey:
 			if k.N.BitLen() < 2048 || k.E != 65537 {
 				t.Errorf("%s: RSA of %d bits, exponent %d", c.Subject, k.N.BitLen(), k.E)
@@ -99,11 +99,11 @@ func TestCertificatesAreSound(t *testing.T) {
 		default:
 			t.Errorf("%s: key %T", c.Subject, k)
 		}
-		itsOwn := x.CheckSignatureFrom(x) == nil // false for SHA-1
-		if c.Use == "root" && !itsOwn && c.Note == "" {
+		selfSigned := cert.CheckSignatureFrom(cert) == nil // false for SHA-1
+		if c.Use == "root" && !selfSigned && c.Note == "" {
 			t.Errorf("%s: no note says why a root has no sound signature of its own", c.Subject)
 		}
-		if x.NotAfter.Before(day) && !strings.Contains(c.Note, "expired") {
+		if cert.NotAfter.Before(day) && !strings.Contains(c.Note, "expired") {
 			t.Errorf("%s: no note says that it is expired", c.Subject)
 		}
 		if strings.Contains(strings.ToLower(c.Subject), "swtpm") {
@@ -116,7 +116,7 @@ func TestCertificatesAreSound(t *testing.T) {
 func TestRootsByClass(t *testing.T) {
 	for _, class := range classes {
 		var want []string
-		for _, c := range list(t) {
+		for _, c := range listCertificates(t) {
 			if c.Use == "root" && c.Class == class {
 				want = append(want, c.SHA256)
 			}
@@ -139,20 +139,20 @@ func fingerprints(bundle []byte) (list []string) {
 
 // Every intermediate certificate leads to a root of the class it says, and to no
 // root of another.
-func TestIntermediatesChain(t *testing.T) {
-	want, day := fingerprints(vendors.Intermediates()), asOf(t)
+func TestIntermediatesChainOnlyToTheirClass(t *testing.T) {
+	want, day := fingerprints(vendors.Intermediates()), bundleDate(t)
 	var got []string
-	intermediates, roots := pool(vendors.Intermediates()), map[attest.EKClass]*x509.CertPool{}
+	intermediates, roots := newPool(vendors.Intermediates()), map[attest.EKClass]*x509.CertPool{}
 	for _, class := range classes {
-		roots[class] = pool(vendors.Roots(class))
+		roots[class] = newPool(vendors.Roots(class))
 	}
-	for _, c := range list(t) {
+	for _, c := range listCertificates(t) {
 		if c.Use != "intermediate" {
 			continue
 		}
 		got = append(got, c.SHA256)
 		for _, class := range classes {
-			_, err := parse(t, c).Verify(x509.VerifyOptions{
+			_, err := parseCertificate(t, c).Verify(x509.VerifyOptions{
 				Roots: roots[class], Intermediates: intermediates, CurrentTime: day, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny},
 			})
 			if (err == nil) != (class == c.Class) {
@@ -165,7 +165,7 @@ func TestIntermediatesChain(t *testing.T) {
 	}
 }
 
-func pool(bundle []byte) *x509.CertPool {
+func newPool(bundle []byte) *x509.CertPool {
 	p := x509.NewCertPool()
 	p.AppendCertsFromPEM(bundle)
 	return p
@@ -173,21 +173,21 @@ func pool(bundle []byte) *x509.CertPool {
 
 // A root that another CA signed stands for itself alone: that CA is no root, or
 // it is one and did sign it, but no chain is found since it is named otherwise.
-func TestPinnedRoots(t *testing.T) {
-	pinned, all := map[string]int{}, list(t)
+func TestPinnedRootsDoNotChainToOtherRoots(t *testing.T) {
+	pinned, all := map[string]int{}, listCertificates(t)
 	for _, c := range all {
-		x := parse(t, c)
-		if c.Use != "root" || bytes.Equal(x.RawIssuer, x.RawSubject) {
+		cert := parseCertificate(t, c)
+		if c.Use != "root" || bytes.Equal(cert.RawIssuer, cert.RawSubject) {
 			continue
 		}
-		pinned[x.Issuer.CommonName]++
-		for _, other := range all {
-			issuer := parse(t, other)
-			if bytes.Equal(issuer.RawSubject, x.RawIssuer) {
-				t.Errorf("%s is below %s", c.Subject, other.Subject)
+		pinned[cert.Issuer.CommonName]++
+		for _, candidate := range all {
+			issuer := parseCertificate(t, candidate)
+			if bytes.Equal(issuer.RawSubject, cert.RawIssuer) {
+				t.Errorf("%s is below %s", c.Subject, candidate.Subject)
 			}
-			if issuer.Subject.String() == x.Issuer.String() && x.CheckSignatureFrom(issuer) != nil {
-				t.Errorf("%s is not signed by %s", c.Subject, other.Subject)
+			if issuer.Subject.String() == cert.Issuer.String() && cert.CheckSignatureFrom(issuer) != nil {
+				t.Errorf("%s is not signed by %s", c.Subject, candidate.Subject)
 			}
 		}
 	}
@@ -201,9 +201,9 @@ func TestPinnedRoots(t *testing.T) {
 }
 
 // How many certificates there are of each vendor.
-func TestCounts(t *testing.T) {
+func TestCertificateCountsPerVendor(t *testing.T) {
 	got := map[string][2]int{}
-	for _, c := range list(t) {
+	for _, c := range listCertificates(t) {
 		n := got[c.Vendor]
 		if c.Use == "root" {
 			n[0]++
@@ -222,7 +222,7 @@ func TestCounts(t *testing.T) {
 }
 
 // The whole bundle can be configured, after another bundle too.
-func TestBundleIsConfigurable(t *testing.T) {
+func TestConcatenatedBundlesParse(t *testing.T) {
 	bundles := map[attest.EKClass][]byte{}
 	for _, class := range classes {
 		first := strings.TrimSpace(string(vendors.Roots(class)))
@@ -233,47 +233,47 @@ func TestBundleIsConfigurable(t *testing.T) {
 }
 
 // What the sources hold is either built in or left out for a reason.
-func TestNothingOfTheSourcesIsForgotten(t *testing.T) {
+func TestEverySourceCertificateIsBundledOrInLEFTOUT(t *testing.T) {
 	builtin, count := map[string]bool{}, map[string]int{}
-	for _, c := range list(t) {
+	for _, c := range listCertificates(t) {
 		builtin[c.SHA256] = true
-		for _, source := range holders(c.Source, c.AlsoIn) {
+		for _, source := range allSources(c.Source, c.AlsoIn) {
 			count[source]++
 		}
 	}
-	for _, l := range leftOut(t) {
-		if builtin[l.sha256] {
-			t.Errorf("%s is built in", l.subject)
+	for _, omitted := range readOmitted(t) {
+		if builtin[omitted.sha256] {
+			t.Errorf("%s is built in", omitted.subject)
 		}
-		builtin[l.sha256] = true
-		if sum, err := hex.DecodeString(l.sha256); err != nil || len(sum) != sha256.Size {
-			t.Errorf("%s: SHA-256 %q", l.subject, l.sha256)
+		builtin[omitted.sha256] = true
+		if sum, err := hex.DecodeString(omitted.sha256); err != nil || len(sum) != sha256.Size {
+			t.Errorf("%s: SHA-256 %q", omitted.subject, omitted.sha256)
 		}
-		day, err := time.Parse(time.DateOnly, l.notAfter)
-		if err != nil || l.subject == "" || l.path == "" || l.why == "" {
-			t.Errorf("incomplete: %+v", l)
+		day, err := time.Parse(time.DateOnly, omitted.notAfter)
+		if err != nil || omitted.subject == "" || omitted.path == "" || omitted.reason == "" {
+			t.Errorf("incomplete: %+v", omitted)
 		}
-		if day.Before(asOf(t)) != strings.Contains(l.why, "expired") {
-			t.Errorf("%s: not after %s, and left out because %s", l.subject, l.notAfter, l.why)
+		if day.Before(bundleDate(t)) != strings.Contains(omitted.reason, "expired") {
+			t.Errorf("%s: not after %s, and left out because %s", omitted.subject, omitted.notAfter, omitted.reason)
 		}
-		for _, source := range holders(l.source, l.alsoIn) {
+		for _, source := range allSources(omitted.source, omitted.alsoIn) {
 			count[source]++
 		}
 	}
-	if want := sources(t); !maps.Equal(count, want) {
+	if want := readSourceCounts(t); !maps.Equal(count, want) {
 		t.Errorf("%v, want %v", count, want)
 	}
 }
 
-// holders are the sources of a certificate.
-func holders(source, alsoIn string) []string {
+// allSources are the sources of a certificate.
+func allSources(source, alsoIn string) []string {
 	if alsoIn == "" {
 		return []string{source}
 	}
 	return append(strings.Split(alsoIn, ", "), source)
 }
 
-func read(t testing.TB, name string) string {
+func readFile(t testing.TB, name string) string {
 	t.Helper()
 	text, err := os.ReadFile(name)
 	must.OK(t, err)
@@ -281,23 +281,23 @@ func read(t testing.TB, name string) string {
 }
 
 var (
-	sourceEntry = regexp.MustCompile(`(?m)^source +(\S+)\n((?:  .*\n)+)`)
-	holdsLine   = regexp.MustCompile(`(?m)^  holds +(\d+) certificate`)
-	dateLine    = regexp.MustCompile(`As of (\d{4}-\d\d-\d\d)\.`)
+	sourceEntryPattern = regexp.MustCompile(`(?m)^source +(\S+)\n((?:  .*\n)+)`)
+	holdsLinePattern   = regexp.MustCompile(`(?m)^  holds +(\d+) certificate`)
+	dateLinePattern    = regexp.MustCompile(`As of (\d{4}-\d\d-\d\d)\.`)
 )
 
-// sources are the entries in SOURCES and how many certificates each holds. Each
+// readSourceCounts are the entries in SOURCES and how many certificates each holds. Each
 // tells its origin, version and licence.
-func sources(t testing.TB) map[string]int {
+func readSourceCounts(t testing.TB) map[string]int {
 	t.Helper()
 	found := map[string]int{}
-	for _, m := range sourceEntry.FindAllStringSubmatch(read(t, "SOURCES"), -1) {
+	for _, m := range sourceEntryPattern.FindAllStringSubmatch(readFile(t, "SOURCES"), -1) {
 		for _, line := range []string{"  origin ", "  taken ", "  licence "} {
 			if !strings.Contains(m[2], line) {
 				t.Errorf("SOURCES: %s has no line%s", m[1], line)
 			}
 		}
-		holds := holdsLine.FindStringSubmatch(m[2])
+		holds := holdsLinePattern.FindStringSubmatch(m[2])
 		if holds == nil {
 			t.Fatalf("SOURCES does not say what %s holds", m[1])
 		}
@@ -308,10 +308,10 @@ func sources(t testing.TB) map[string]int {
 	return found
 }
 
-// asOf is the day for which the bundle was put together.
-func asOf(t testing.TB) time.Time {
+// bundleDate is the day for which the bundle was put together.
+func bundleDate(t testing.TB) time.Time {
 	t.Helper()
-	m := dateLine.FindStringSubmatch(read(t, "SOURCES"))
+	m := dateLinePattern.FindStringSubmatch(readFile(t, "SOURCES"))
 	if m == nil {
 		t.Fatal("SOURCES has no day")
 	}
@@ -320,28 +320,28 @@ func asOf(t testing.TB) time.Time {
 	return day
 }
 
-type left struct{ sha256, subject, notAfter, source, path, alsoIn, why string }
+type omittedCertificate struct{ sha256, subject, notAfter, source, path, alsoIn, reason string }
 
-// leftOut reads LEFTOUT.
-func leftOut(t testing.TB) (all []left) {
+// readOmitted reads LEFTOUT.
+func readOmitted(t testing.TB) (all []omittedCertificate) {
 	t.Helper()
-	for entry := range strings.SplitSeq(strings.TrimSpace(read(t, "LEFTOUT")), "\n\n") {
+	for entry := range strings.SplitSeq(strings.TrimSpace(readFile(t, "LEFTOUT")), "\n\n") {
 		if strings.HasPrefix(entry, "#") {
 			continue
 		}
 		lines := strings.Split(entry, "\n")
-		l := left{sha256: lines[0]}
+		omitted := omittedCertificate{sha256: lines[0]}
 		for _, line := range lines[1:] {
-			for word, field := range map[string]*string{
-				"subject": &l.subject, "not after": &l.notAfter, "source": &l.source,
-				"path": &l.path, "also in": &l.alsoIn, "why": &l.why,
+			for key, field := range map[string]*string{
+				"subject": &omitted.subject, "not after": &omitted.notAfter, "source": &omitted.source,
+				"path": &omitted.path, "also in": &omitted.alsoIn, "why": &omitted.reason,
 			} {
-				if value, found := strings.CutPrefix(line, "  "+word+" "); found {
+				if value, found := strings.CutPrefix(line, "  "+key+" "); found {
 					*field = value
 				}
 			}
 		}
-		all = append(all, l)
+		all = append(all, omitted)
 	}
 	return all
 }

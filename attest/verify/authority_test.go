@@ -20,47 +20,47 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// authority is a certification authority that signs anything.
-type authority struct {
+// testCA is a certification authority that signs anything.
+type testCA struct {
 	certificate *x509.Certificate
 	key         *ecdsa.PrivateKey
 }
 
-func newAuthority(t testing.TB, curve elliptic.Curve) *authority {
+func newTestCA(t testing.TB, curve elliptic.Curve) *testCA {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(curve, rand.Reader)
 	must.OK(t, err)
-	a := &authority{key: key}
-	a.certificate = a.vouch(t, a.template(t), key.Public())
+	a := &testCA{key: key}
+	a.certificate = a.issue(t, a.template(t), key.Public())
 	return a
 }
 
-// below is an authority that a vouches for.
-func (a *authority) below(t testing.TB, bend func(*x509.Certificate)) *authority {
+// newIntermediate is an authority that a vouches for.
+func (a *testCA) newIntermediate(t testing.TB, mutate func(*x509.Certificate)) *testCA {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	must.OK(t, err)
-	sub := &authority{key: key}
-	template := sub.template(t)
-	if bend != nil {
-		bend(template)
+	child := &testCA{key: key}
+	template := child.template(t)
+	if mutate != nil {
+		mutate(template)
 	}
-	sub.certificate = a.vouch(t, template, key.Public())
-	return sub
+	child.certificate = a.issue(t, template, key.Public())
+	return child
 }
 
-// cross is another certificate of b's name and key, by a.
-func (a *authority) cross(t testing.TB, b *authority, bend func(*x509.Certificate)) *x509.Certificate {
+// crossSign is another certificate of b's name and key, by a.
+func (a *testCA) crossSign(t testing.TB, subject *testCA, mutate func(*x509.Certificate)) *x509.Certificate {
 	t.Helper()
 	template := a.template(t)
-	template.Subject, template.SubjectKeyId = b.certificate.Subject, b.certificate.SubjectKeyId
-	if bend != nil {
-		bend(template)
+	template.Subject, template.SubjectKeyId = subject.certificate.Subject, subject.certificate.SubjectKeyId
+	if mutate != nil {
+		mutate(template)
 	}
-	return a.vouch(t, template, b.key.Public())
+	return a.issue(t, template, subject.key.Public())
 }
 
-func (a *authority) template(t testing.TB) *x509.Certificate {
+func (a *testCA) template(t testing.TB) *x509.Certificate {
 	t.Helper()
 	n, err := rand.Int(rand.Reader, big.NewInt(1<<62))
 	must.OK(t, err)
@@ -71,7 +71,7 @@ func (a *authority) template(t testing.TB) *x509.Certificate {
 	}
 }
 
-func (a *authority) vouch(t testing.TB, template *x509.Certificate, public crypto.PublicKey) *x509.Certificate {
+func (a *testCA) issue(t testing.TB, template *x509.Certificate, public crypto.PublicKey) *x509.Certificate {
 	t.Helper()
 	issuer := a.certificate
 	if issuer == nil {
@@ -84,12 +84,12 @@ func (a *authority) vouch(t testing.TB, template *x509.Certificate, public crypt
 	return c
 }
 
-// certify makes an EK certificate; bend may be nil.
-func (a *authority) certify(t testing.TB, public crypto.PublicKey, bend func(*x509.Certificate)) []byte {
+// issueEK makes an EK certificate; bend may be nil.
+func (a *testCA) issueEK(t testing.TB, public crypto.PublicKey, mutate func(*x509.Certificate)) []byte {
 	t.Helper()
 	template := provertest.EKTemplate(t, public)
-	if bend != nil {
-		bend(template)
+	if mutate != nil {
+		mutate(template)
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, a.certificate, public, a.key)
 	must.OK(t, err)
@@ -108,9 +108,9 @@ const (
 	fieldExtensions
 )
 
-// again signs a certificate anew after bend has changed the fields of its
+// resign signs a certificate anew after bend has changed the fields of its
 // TBSCertificate: for certificates that no library makes.
-func (a *authority) again(t testing.TB, der []byte, bend func(fields []asn1.RawValue) []asn1.RawValue) []byte {
+func (a *testCA) resign(t testing.TB, der []byte, mutate func(fields []asn1.RawValue) []asn1.RawValue) []byte {
 	t.Helper()
 	var outer struct {
 		TBS       []asn1.RawValue
@@ -119,7 +119,7 @@ func (a *authority) again(t testing.TB, der []byte, bend func(fields []asn1.RawV
 	}
 	_, err := asn1.Unmarshal(der, &outer)
 	must.OK(t, err)
-	tbs, err := asn1.Marshal(bend(outer.TBS))
+	tbs, err := asn1.Marshal(mutate(outer.TBS))
 	must.OK(t, err)
 	digest := sha256.Sum256(tbs)
 	signature, err := ecdsa.SignASN1(rand.Reader, a.key, digest[:])
@@ -132,9 +132,9 @@ func (a *authority) again(t testing.TB, der []byte, bend func(fields []asn1.RawV
 }
 
 // withSerial gives a certificate these content octets for its serial number.
-func (a *authority) withSerial(t testing.TB, der []byte, octets ...byte) []byte {
+func (a *testCA) withSerial(t testing.TB, der []byte, octets ...byte) []byte {
 	t.Helper()
-	return a.again(t, der, func(fields []asn1.RawValue) []asn1.RawValue {
+	return a.resign(t, der, func(fields []asn1.RawValue) []asn1.RawValue {
 		fields[fieldSerial] = asn1.RawValue{Tag: asn1.TagInteger, Bytes: octets}
 		return fields
 	})
@@ -154,9 +154,9 @@ type attribute struct {
 }
 
 var (
-	tpmMaker   = attribute{asn1.ObjectIdentifier{2, 23, 133, 2, 1}, "id:53544D20"}
-	tpmModel   = attribute{asn1.ObjectIdentifier{2, 23, 133, 2, 2}, "ST33HTPHAHD4"}
-	tpmVersion = attribute{asn1.ObjectIdentifier{2, 23, 133, 2, 3}, "id:00010102"}
+	tpmManufacturer = attribute{asn1.ObjectIdentifier{2, 23, 133, 2, 1}, "id:53544D20"}
+	tpmModel        = attribute{asn1.ObjectIdentifier{2, 23, 133, 2, 2}, "ST33HTPHAHD4"}
+	tpmVersion      = attribute{asn1.ObjectIdentifier{2, 23, 133, 2, 3}, "id:00010102"}
 )
 
 // directoryName is a GeneralName with one attribute in each RDN.

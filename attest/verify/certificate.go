@@ -27,23 +27,23 @@ func parseCertificate(nv []byte) (*x509.Certificate, []byte, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	tbs, serial, err := serialNumber(der)
+	tbs, serial, err := findSerialNumber(der)
 	if err != nil {
 		return nil, nil, err
 	}
 	negative := len(serial) > 0 && serial[0] >= 0x80
 	padded := len(serial) > 1 && serial[0] == 0 && serial[1] < 0x80
 	if negative || padded {
-		c, err := parseOdd(der, tbs, serial)
+		c, err := parseWithNonconformingSerial(der, tbs, serial)
 		return c, serial, err
 	}
 	c, err := x509.ParseCertificate(der)
 	return c, serial, err
 }
 
-// serialNumber finds TBSCertificate and the content octets of serialNumber in a
+// findSerialNumber finds TBSCertificate and the content octets of findSerialNumber in a
 // certificate (RFC 5280, 4.1). Both are parts of der, not copies.
-func serialNumber(der []byte) (tbs, serial []byte, err error) {
+func findSerialNumber(der []byte) (tbs, serial []byte, err error) {
 	var outer, inner, field asn1.RawValue
 	if _, err = asn1.Unmarshal(der, &outer); err != nil {
 		return nil, nil, err
@@ -64,22 +64,22 @@ func serialNumber(der []byte) (tbs, serial []byte, err error) {
 	return inner.FullBytes, field.Bytes, nil
 }
 
-// parseOdd parses a certificate whose serial number is negative or begins with a
+// parseWithNonconformingSerial parses a certificate whose serial number is negative or begins with a
 // superfluous zero, as some TPM vendors' do: they took random bytes for it. Package
 // crypto/x509 refuses both. So the first octet of the number is replaced in a copy,
 // the copy is parsed, and the result is given back the bytes that the issuer signed:
 // signature and hash are over the original.
-func parseOdd(der, tbs, serial []byte) (*x509.Certificate, error) {
+func parseWithNonconformingSerial(der, tbs, serial []byte) (*x509.Certificate, error) {
 	if len(serial) > 1 && serial[0] == 0xff && serial[1] >= 0x80 {
 		return nil, errors.New("serial number is not in DER")
 	}
-	plain := bytes.Clone(der)
-	_, patch, err := serialNumber(plain)
+	patched := bytes.Clone(der)
+	_, patchedSerial, err := findSerialNumber(patched)
 	if err != nil {
 		return nil, err
 	}
-	patch[0] = 1
-	c, err := x509.ParseCertificate(plain)
+	patchedSerial[0] = 1
+	c, err := x509.ParseCertificate(patched)
 	if err != nil {
 		return nil, err
 	}
@@ -91,54 +91,54 @@ func parseOdd(der, tbs, serial []byte) (*x509.Certificate, error) {
 	return c, nil
 }
 
-// decrypts are the key usages of which an EK has one. The profile names one for each
+// ekKeyUsages are the key usages of which an EK has one. The profile names one for each
 // type of key, but Intel's ECC keys and Microsoft Pluton's RSA keys have the other's.
-const decrypts = x509.KeyUsageKeyEncipherment | x509.KeyUsageKeyAgreement
+const ekKeyUsages = x509.KeyUsageKeyEncipherment | x509.KeyUsageKeyAgreement
 
-// shape checks what the TCG EK Credential Profile 2.6 section 3.2 says of an EK
+// checkEKProfile checks what the TCG EK Credential Profile 2.6 section 3.2 says of an EK
 // certificate, as far as something hangs on it: version 3, an issuer, not a CA and
 // says so, for a key that decrypts. Not asked for: a positive serial number, critical
 // marks, an authority key identifier; real vendors lack them, and nothing here relies
 // on them.
-func shape(c *x509.Certificate) error {
-	for _, rule := range []struct {
-		broken bool
-		what   string
+func checkEKProfile(c *x509.Certificate) error {
+	for _, check := range []struct {
+		failed  bool
+		message string
 	}{
-		{certifiesAK(c), "is an attestation key's certificate, not the endorsement key's"},
+		{isAKCertificate(c), "is an attestation key's certificate, not the endorsement key's"},
 		{c.Version != 3, "is not version 3"},
 		{len(c.RawIssuer) <= 2, "has no issuer"},
 		{!c.BasicConstraintsValid, "has no basic constraints"},
 		{c.IsCA, "is a CA certificate"},
 		{c.PublicKey == nil, "has a key of an unknown type"},
-		{c.KeyUsage&decrypts == 0, "lacks the key usage of an endorsement key"},
+		{c.KeyUsage&ekKeyUsages == 0, "lacks the key usage of an endorsement key"},
 		{c.KeyUsage&(x509.KeyUsageCertSign|x509.KeyUsageCRLSign) != 0, "has the key usage of a CA"},
 	} {
-		if rule.broken {
-			return errors.New(rule.what)
+		if check.failed {
+			return errors.New(check.message)
 		}
 	}
 	return nil
 }
 
-// certifiesAK recognises the certificate of an attestation key: it says so, or its key
+// isAKCertificate recognises the certificate of an attestation key: it says so, or its key
 // signs. Google's say that they are of endorsement keys.
-func certifiesAK(c *x509.Certificate) bool {
-	if hasUsage(c, oidAKCertificate) && !hasUsage(c, oidEKCertificate) {
+func isAKCertificate(c *x509.Certificate) bool {
+	if hasExtKeyUsage(c, oidAKCertificate) && !hasExtKeyUsage(c, oidEKCertificate) {
 		return true
 	}
-	return c.KeyUsage&(x509.KeyUsageDigitalSignature|decrypts) == x509.KeyUsageDigitalSignature && len(c.ExtKeyUsage) == 0
+	return c.KeyUsage&(x509.KeyUsageDigitalSignature|ekKeyUsages) == x509.KeyUsageDigitalSignature && len(c.ExtKeyUsage) == 0
 }
 
-func hasUsage(c *x509.Certificate, usage asn1.ObjectIdentifier) bool {
+func hasExtKeyUsage(c *x509.Certificate, usage asn1.ObjectIdentifier) bool {
 	return slices.ContainsFunc(c.UnknownExtKeyUsage, usage.Equal)
 }
 
-// madeFor reads for which TPM a certificate was made: it has the extended key usage of
+// extractTPMName reads for which TPM a certificate was made: it has the extended key usage of
 // endorsement keys and names the TPM. It takes subjectAltName off the list of critical
 // extensions that nobody handled; any other stays there and refuses the chain.
-func madeFor(c *x509.Certificate) (tpmName, error) {
-	if !hasUsage(c, oidEKCertificate) {
+func extractTPMName(c *x509.Certificate) (tpmName, error) {
+	if !hasExtKeyUsage(c, oidEKCertificate) {
 		return tpmName{}, errors.New("lacks the extended key usage tcg-kp-EKCertificate")
 	}
 	for _, e := range c.Extensions {

@@ -26,16 +26,16 @@ func checkCertify(m *attest.LoginRequest, c Challenge) error {
 		if checkSignature(certification.Info, certification.Signature, c.AK) != nil {
 			return attest.Refuse(attest.RuleKey, "certification of key %d is not signed by the attestation key", i+1)
 		}
-		said, ok := parseCertify(certification.Info)
-		want := attest.CertifyBinding(binding(m, c), m.Keys[i])
+		info, ok := parseCertify(certification.Info)
+		want := attest.CertifyBinding(loginBinding(m, c), m.Keys[i])
 		switch {
 		case !ok:
 			return attest.Refuse(attest.RuleKey, "certification of key %d was not made by a TPM", i+1)
-		case !bytes.Equal(said.signer, c.AK.QualifiedName()):
+		case !bytes.Equal(info.signer, c.AK.QualifiedName()):
 			return attest.Refuse(attest.RuleKey, "certification of key %d is by an attestation key of another hierarchy", i+1)
-		case subtle.ConstantTimeCompare(want[:], said.extraData) != 1:
+		case subtle.ConstantTimeCompare(want[:], info.extraData) != 1:
 			return attest.Refuse(attest.RuleKey, "certification of key %d does not match this challenge", i+1)
-		case !bytes.Equal(said.name, name):
+		case !bytes.Equal(info.name, name):
 			return attest.Refuse(attest.RuleKey, "key %d is not in the TPM, or has other attributes", i+1)
 		}
 	}
@@ -51,15 +51,15 @@ type certifyInfo struct {
 // 10.12.12 and 10.12.3).
 func parseCertify(raw []byte) (*certifyInfo, bool) {
 	p := parser{rest: raw}
-	generated := p.uint32() == uint32(tpm2.TPMGeneratedValue)
-	certify := p.uint16() == uint16(tpm2.TPMSTAttestCertify)
-	c := &certifyInfo{signer: p.sized(2 + 64), extraData: p.sized(2 + 64)}
+	tpmGenerated := p.uint32() == uint32(tpm2.TPMGeneratedValue)
+	isCertify := p.uint16() == uint16(tpm2.TPMSTAttestCertify)
+	c := &certifyInfo{signer: p.tpm2b(2 + 64), extraData: p.tpm2b(2 + 64)}
 	p.take(8 + 4 + 4) // clock, resetCount, restartCount
 	p.yesNo()
 	p.take(8) // firmwareVersion
-	c.name = p.sized(2 + 64)
-	p.sized(2 + 64) // qualifiedName: where the key's parent is does not matter
-	return c, p.done() && generated && certify
+	c.name = p.tpm2b(2 + 64)
+	p.tpm2b(2 + 64) // qualifiedName: where the key's parent is does not matter
+	return c, p.done() && tpmGenerated && isCertify
 }
 
 // ResidentKeys reports which keys of an accepted login are proven to be in the

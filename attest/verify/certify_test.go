@@ -16,8 +16,8 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// certified is a TPMS_ATTEST of a certification, part by part.
-func certified(signer, extraData, name, qualified []byte) []byte {
+// marshalCertifyInfo is a TPMS_ATTEST of a certification, part by part.
+func marshalCertifyInfo(signer, extraData, name, qualified []byte) []byte {
 	be := binary.BigEndian
 	b := be.AppendUint16(be.AppendUint32(nil, uint32(tpm2.TPMGeneratedValue)), uint16(tpm2.TPMSTAttestCertify))
 	for _, part := range [][]byte{signer, extraData} {
@@ -35,15 +35,15 @@ func certified(signer, extraData, name, qualified []byte) []byte {
 // byte, what its parts say.
 func FuzzCertify(f *testing.F) {
 	name := make([]byte, 34)
-	f.Add(certified(name, name[:32], name, name))
-	f.Add(certified(nil, nil, nil, nil))
-	f.Add(append(certified(name, name, name, name), 0))
+	f.Add(marshalCertifyInfo(name, name[:32], name, name))
+	f.Add(marshalCertifyInfo(nil, nil, nil, nil))
+	f.Add(append(marshalCertifyInfo(name, name, name, name), 0))
 	f.Fuzz(func(t *testing.T, raw []byte) {
 		c, ok := parseCertify(raw)
 		if !ok {
 			return
 		}
-		want := certified(c.signer, c.extraData, c.name, nil)
+		want := marshalCertifyInfo(c.signer, c.extraData, c.name, nil)
 		fixed := 6 + 2 + len(c.signer) + 2 + len(c.extraData)
 		if string(raw[:fixed]) != string(want[:fixed]) {
 			t.Errorf("%x reads as %+v", raw, c)

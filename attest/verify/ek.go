@@ -64,7 +64,7 @@ type EK struct {
 //   - it is written as its issuer wrote it, but for the signature's two forms
 //     (ek-certificate)
 //   - it has the shape that the TCG EK Credential Profile 2.6 section 3.2 demands,
-//     see shape and madeFor (ek-certificate)
+//     see shape and extractTPMName (ek-certificate)
 //   - its key is one of those we know a template for, and not of the generator of
 //     CVE-2017-15361 (ek-weak)
 //   - intermediates parse and have keys within bounds (ek-certificate)
@@ -78,23 +78,23 @@ func CheckEK(der []byte, intermediates [][]byte, roots *Roots, now time.Time) (*
 	if err != nil {
 		return nil, attest.Refuse(attest.RuleEKCertificate, "cannot parse EK certificate: %v", err)
 	}
-	parts, err := takeApart(c.Raw)
+	parts, err := splitCertificate(c.Raw)
 	if err != nil {
 		return nil, attest.Refuse(attest.RuleEKCertificate, "EK certificate: %v", err)
 	}
-	if err := shape(c); err != nil {
+	if err := checkEKProfile(c); err != nil {
 		return nil, attest.Refuse(attest.RuleEKCertificate, "EK certificate: %v", err)
 	}
 	ek, err := newEK(c.PublicKey)
 	if err != nil {
 		return nil, err
 	}
-	name, unnamed := madeFor(c)
-	chain, err := roots.chain(c, intermediates, now)
+	name, nameErr := extractTPMName(c)
+	chain, err := roots.verifyChain(c, intermediates, now)
 	// Only a chain shows whether the certificate has to name its TPM, so an error of the chain comes
-	// first. The exception is a critical subjectAltName that madeFor rejected: that causes the error.
-	if unnamed != nil && (len(c.UnhandledCriticalExtensions) > 0 || err == nil && !chain.nameless) {
-		return nil, attest.Refuse(attest.RuleEKCertificate, "EK certificate: %v", unnamed)
+	// first. The exception is a critical subjectAltName that extractTPMName rejected: that causes the error.
+	if nameErr != nil && (len(c.UnhandledCriticalExtensions) > 0 || err == nil && !chain.allowsUnnamedTPM) {
+		return nil, attest.Refuse(attest.RuleEKCertificate, "EK certificate: %v", nameErr)
 	}
 	if err != nil {
 		return nil, err
@@ -105,9 +105,9 @@ func CheckEK(der []byte, intermediates [][]byte, roots *Roots, now time.Time) (*
 		return nil, attest.Refuse(attest.RuleEKCertificate, "signature: %v", err)
 	}
 	ek.IssuerSerial = sha256.Sum256(append(bytes.Clone(chain.issuerKey), serial...))
-	ek.Sent = chain.sent
+	ek.Sent = chain.hostIntermediates
 	ek.Manufacturer, ek.Model, ek.Firmware = name.manufacturer, name.model, name.firmware
-	ek.Subject = legible(c.Subject.String(), 256)
+	ek.Subject = sanitize(c.Subject.String(), 256)
 	return ek, nil
 }
 
@@ -148,7 +148,7 @@ func CheckEKPublic(spki []byte) (*EK, error) {
 	if err != nil {
 		return nil, err
 	}
-	if same, err := x509.MarshalPKIXPublicKey(key); err != nil || !bytes.Equal(same, spki) {
+	if reencoded, err := x509.MarshalPKIXPublicKey(key); err != nil || !bytes.Equal(reencoded, spki) {
 		return nil, attest.Refuse(attest.RuleSyntax, "EK public key is not in DER")
 	}
 	ek.Class = attest.ClassUncertified
@@ -161,7 +161,7 @@ func newEK(key crypto.PublicKey) (*EK, error) {
 	if err != nil {
 		return nil, err
 	}
-	if k, ok := key.(*rsa.PublicKey); ok && roca(k.N) {
+	if k, ok := key.(*rsa.PublicKey); ok && hasROCAFingerprint(k.N) {
 		return nil, attest.Refuse(attest.RuleEKWeak, "RSA key is from a flawed generator (ROCA)")
 	}
 	id, err := attest.NewTPMID(key)

@@ -27,16 +27,16 @@ import (
 )
 
 // What swtpm's own vendor certifies is accepted, and is the key in the TPM.
-func TestCheckEKOfSWTPM(t *testing.T) {
+func TestCheckEKAcceptsSWTPMCertificates(t *testing.T) {
 	tpm, ca := tpmsim.Start(t), tpmsim.TestCA(t)
-	vendor, err := verify.ParseRoots(hardware(ca.PEM()), nil)
+	trustedRoots, err := verify.ParseRoots(hardwareBundle(ca.PEM()), nil)
 	must.OK(t, err)
 	for name, device := range map[string]*provertest.Device{
 		"RSA-2048": provertest.RSA(t, tpm),
 		"P-384":    provertest.P384(t, tpm),
 	} {
 		t.Run(name, func(t *testing.T) {
-			ek, err := verify.CheckEK(device.EKCertificate, nil, vendor, time.Now())
+			ek, err := verify.CheckEK(device.EKCertificate, nil, trustedRoots, time.Now())
 			wantRule(t, err, "")
 			if ek.Certificate != sha256.Sum256(device.EKCertificate) {
 				t.Error("certificate hash is not over the DER in NV")
@@ -56,12 +56,12 @@ func TestCheckEKOfSWTPM(t *testing.T) {
 
 // swtpm makes no certificate for a P-256 endorsement key, so the vendor is asked
 // for one; the TPM makes the key from the same template.
-func TestCredentialForP256(t *testing.T) {
+func TestCredentialActivatesWithP256EK(t *testing.T) {
 	ca := tpmsim.TestCA(t)
 	device := provertest.P256(t, tpmsim.Start(t), ca.Issue)
-	vendor, err := verify.ParseRoots(hardware(ca.PEM()), nil)
+	trustedRoots, err := verify.ParseRoots(hardwareBundle(ca.PEM()), nil)
 	must.OK(t, err)
-	ek, err := verify.CheckEK(device.EKCertificate, nil, vendor, time.Now())
+	ek, err := verify.CheckEK(device.EKCertificate, nil, trustedRoots, time.Now())
 	wantRule(t, err, "")
 	secret := []byte("0123456789abcdef0123456789abcdef")
 	c, err := verify.Credential(rand.Reader, ek, device.AK, secret)
@@ -71,19 +71,19 @@ func TestCredentialForP256(t *testing.T) {
 	}
 }
 
-func TestCheckEKHandlesWhatNVHolds(t *testing.T) {
-	c := newCast(t)
-	der := c.liar.EKCertificate
-	header := append([]byte{0x10, 0x01, 0x00, byte(len(der) >> 8), byte(len(der))}, der...)
+func TestCheckEKAcceptsNVHeaderAndPadding(t *testing.T) {
+	f := newFixture(t)
+	der := f.tpm.EKCertificate
+	withHeader := append([]byte{0x10, 0x01, 0x00, byte(len(der) >> 8), byte(len(der))}, der...)
 	for name, nv := range map[string][]byte{
 		"DER":            der,
 		"trailing zeros": append(bytes.Clone(der), make([]byte, 500)...),
 		"trailing 0xff":  append(bytes.Clone(der), bytes.Repeat([]byte{0xff}, 500)...),
-		"NV header":      header,
+		"NV header":      withHeader,
 		"OCTET STRING":   append([]byte{0x04, 0x82, byte(len(der) >> 8), byte(len(der))}, der...),
 	} {
 		t.Run(name, func(t *testing.T) {
-			ek, err := verify.CheckEK(nv, nil, roots(t, c.vendor.PEM()), time.Now())
+			ek, err := verify.CheckEK(nv, nil, mustParseRoots(t, f.vendor.PEM()), time.Now())
 			wantRule(t, err, "")
 			if ek.Certificate != sha256.Sum256(der) {
 				t.Error("certificate hash depends on padding")
@@ -93,158 +93,158 @@ func TestCheckEKHandlesWhatNVHolds(t *testing.T) {
 }
 
 // Each row bends one thing of a good certificate.
-func TestCheckEKRefuses(t *testing.T) {
-	c := newCast(t)
-	public := c.liar.EK.Public()
-	weak, err := rsa.GenerateKey(rand.Reader, 3072)
+func TestCheckEKRejectsInvalidCertificates(t *testing.T) {
+	f := newFixture(t)
+	public := f.tpm.EK.Public()
+	rsa3072, err := rsa.GenerateKey(rand.Reader, 3072)
 	must.OK(t, err)
 	p521, err := ecdsa.GenerateKey(elliptic.P521(), rand.Reader)
 	must.OK(t, err)
-	bent := func(bend func(*x509.Certificate)) []byte { return c.vendor.Certify(t, public, bend) }
-	unknown := func(critical bool) func(*x509.Certificate) {
+	mutated := func(mutate func(*x509.Certificate)) []byte { return f.vendor.Certify(t, public, mutate) }
+	unknownExtension := func(critical bool) func(*x509.Certificate) {
 		return func(x *x509.Certificate) {
 			x.ExtraExtensions = append(x.ExtraExtensions, pkix.Extension{Id: asn1.ObjectIdentifier{1, 2, 3}, Critical: critical, Value: []byte{5, 0}})
 		}
 	}
-	for _, row := range []struct {
+	for _, tc := range []struct {
 		name string
 		der  []byte
 		want attest.Rule
 	}{
-		{"good", bent(nil), ""},
-		{"unknown extension, not critical", bent(unknown(false)), ""},
-		{"unknown extension, critical", bent(unknown(true)), attest.RuleEKCertificate},
+		{"good", mutated(nil), ""},
+		{"unknown extension, not critical", mutated(unknownExtension(false)), ""},
+		{"unknown extension, critical", mutated(unknownExtension(true)), attest.RuleEKCertificate},
 		{"absent", nil, attest.RuleEKCertificate},
 		{"too large", make([]byte, attest.MaxCertificate+1), attest.RuleSize},
 		{"malformed", []byte{0x30, 0x82, 0xff, 0xff, 0x02}, attest.RuleEKCertificate},
-		{"cut", c.liar.EKCertificate[:len(c.liar.EKCertificate)-1], attest.RuleEKCertificate},
+		{"cut", f.tpm.EKCertificate[:len(f.tpm.EKCertificate)-1], attest.RuleEKCertificate},
 		{"NV header that lies", []byte{0x10, 0x01, 0x00, 0xff, 0xff, 0x30}, attest.RuleEKCertificate},
-		{"signature bent", flip(c.liar.EKCertificate, -1), attest.RuleEKCertificate},
-		{"self-signed", provertest.SelfSign(t, c.liar.EK), attest.RuleEKCertificate},
+		{"signature bent", flipBit(f.tpm.EKCertificate, -1), attest.RuleEKCertificate},
+		{"self-signed", provertest.SelfSign(t, f.tpm.EK), attest.RuleEKCertificate},
 		{"foreign root", provertest.NewVendor(t).Certify(t, public, nil), attest.RuleEKCertificate},
-		{"expired", bent(func(x *x509.Certificate) { x.NotAfter = time.Now().Add(-time.Minute) }), attest.RuleEKCertificate},
-		{"not yet valid", bent(func(x *x509.Certificate) { x.NotBefore = time.Now().Add(time.Minute) }), attest.RuleEKCertificate},
-		{"no TCG EKU", bent(func(x *x509.Certificate) { x.UnknownExtKeyUsage = nil }), attest.RuleEKCertificate},
-		{"server certificate", bent(func(x *x509.Certificate) {
+		{"expired", mutated(func(x *x509.Certificate) { x.NotAfter = time.Now().Add(-time.Minute) }), attest.RuleEKCertificate},
+		{"not yet valid", mutated(func(x *x509.Certificate) { x.NotBefore = time.Now().Add(time.Minute) }), attest.RuleEKCertificate},
+		{"no TCG EKU", mutated(func(x *x509.Certificate) { x.UnknownExtKeyUsage = nil }), attest.RuleEKCertificate},
+		{"server certificate", mutated(func(x *x509.Certificate) {
 			x.UnknownExtKeyUsage, x.ExtKeyUsage = nil, []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}
 		}), attest.RuleEKCertificate},
-		{"CA", bent(func(x *x509.Certificate) { x.IsCA = true; x.KeyUsage |= x509.KeyUsageCertSign }), attest.RuleEKCertificate},
-		{"no subjectAltName", bent(func(x *x509.Certificate) { x.ExtraExtensions = nil }), attest.RuleEKCertificate},
-		{"no basic constraints", bent(func(x *x509.Certificate) { x.BasicConstraintsValid = false }), attest.RuleEKCertificate},
-		{"signing key usage", bent(func(x *x509.Certificate) { x.KeyUsage = x509.KeyUsageDigitalSignature }), attest.RuleEKCertificate},
-		{"RSA-3072", c.vendor.Certify(t, weak.Public(), nil), attest.RuleEKWeak},
-		{"exponent 3", c.vendor.Certify(t, &rsa.PublicKey{N: c.liar.EK.N, E: 3}, nil), attest.RuleEKWeak},
-		{"P-521", c.vendor.Certify(t, p521.Public(), nil), attest.RuleEKWeak},
-		{"ROCA", c.vendor.Certify(t, &rsa.PublicKey{N: rocaModulus(t), E: 65537}, nil), attest.RuleEKWeak},
+		{"CA", mutated(func(x *x509.Certificate) { x.IsCA = true; x.KeyUsage |= x509.KeyUsageCertSign }), attest.RuleEKCertificate},
+		{"no subjectAltName", mutated(func(x *x509.Certificate) { x.ExtraExtensions = nil }), attest.RuleEKCertificate},
+		{"no basic constraints", mutated(func(x *x509.Certificate) { x.BasicConstraintsValid = false }), attest.RuleEKCertificate},
+		{"signing key usage", mutated(func(x *x509.Certificate) { x.KeyUsage = x509.KeyUsageDigitalSignature }), attest.RuleEKCertificate},
+		{"RSA-3072", f.vendor.Certify(t, rsa3072.Public(), nil), attest.RuleEKWeak},
+		{"exponent 3", f.vendor.Certify(t, &rsa.PublicKey{N: f.tpm.EK.N, E: 3}, nil), attest.RuleEKWeak},
+		{"P-521", f.vendor.Certify(t, p521.Public(), nil), attest.RuleEKWeak},
+		{"ROCA", f.vendor.Certify(t, &rsa.PublicKey{N: rocaModulus(t), E: 65537}, nil), attest.RuleEKWeak},
 	} {
-		t.Run(row.name, func(t *testing.T) {
-			ek, err := verify.CheckEK(row.der, nil, roots(t, c.vendor.PEM()), time.Now())
-			wantRule(t, err, row.want)
-			if (ek == nil) != (row.want != "") {
+		t.Run(tc.name, func(t *testing.T) {
+			ek, err := verify.CheckEK(tc.der, nil, mustParseRoots(t, f.vendor.PEM()), time.Now())
+			wantRule(t, err, tc.want)
+			if (ek == nil) != (tc.want != "") {
 				t.Errorf("EK %v with %v", ek, err)
 			}
 		})
 	}
 }
 
-func TestCheckEKGoesByTheTimeItIsGiven(t *testing.T) {
-	c := newCast(t)
-	vendor := roots(t, c.vendor.PEM())
-	_, err := verify.CheckEK(c.liar.EKCertificate, nil, vendor, time.Now().Add(48*time.Hour))
+func TestCheckEKUsesGivenTime(t *testing.T) {
+	f := newFixture(t)
+	trustedRoots := mustParseRoots(t, f.vendor.PEM())
+	_, err := verify.CheckEK(f.tpm.EKCertificate, nil, trustedRoots, time.Now().Add(48*time.Hour))
 	wantRule(t, err, attest.RuleEKCertificate)
-	_, err = verify.CheckEK(c.liar.EKCertificate, nil, vendor, time.Now().Add(-48*time.Hour))
+	_, err = verify.CheckEK(f.tpm.EKCertificate, nil, trustedRoots, time.Now().Add(-48*time.Hour))
 	wantRule(t, err, attest.RuleEKCertificate)
 }
 
-func TestCheckEKWithoutRoots(t *testing.T) {
-	c := newCast(t)
-	for _, r := range []*verify.Roots{nil, {}, roots(t, "")} {
-		_, err := verify.CheckEK(c.liar.EKCertificate, nil, r, time.Now())
+func TestCheckEKFailsWithoutRoots(t *testing.T) {
+	f := newFixture(t)
+	for _, r := range []*verify.Roots{nil, {}, mustParseRoots(t, "")} {
+		_, err := verify.CheckEK(f.tpm.EKCertificate, nil, r, time.Now())
 		wantRule(t, err, attest.RuleEKCertificate)
 	}
 }
 
 // A root that is the EK's own certificate is nobody's word for the TPM.
-func TestCheckEKPinnedAsItsOwnRoot(t *testing.T) {
-	c := newCast(t)
-	certificate, err := x509.ParseCertificate(c.liar.EKCertificate)
+func TestCheckEKRejectsEKConfiguredAsRoot(t *testing.T) {
+	f := newFixture(t)
+	certificate, err := x509.ParseCertificate(f.tpm.EKCertificate)
 	must.OK(t, err)
-	own := &provertest.Vendor{Vendor: &attacker.Vendor{Certificate: certificate}}
-	_, err = verify.CheckEK(c.liar.EKCertificate, nil, roots(t, own.PEM()), time.Now())
+	ekAsVendor := &provertest.Vendor{Vendor: &attacker.Vendor{Certificate: certificate}}
+	_, err = verify.CheckEK(f.tpm.EKCertificate, nil, mustParseRoots(t, ekAsVendor.PEM()), time.Now())
 	wantRule(t, err, attest.RuleEKCertificate)
 }
 
 func TestCheckEKIntermediates(t *testing.T) {
-	c := newCast(t)
-	line := []*provertest.Vendor{c.vendor}
+	f := newFixture(t)
+	cas := []*provertest.Vendor{f.vendor}
 	for range 6 {
-		line = append(line, line[len(line)-1].Intermediate(t))
+		cas = append(cas, cas[len(cas)-1].Intermediate(t))
 	}
-	certify := func(depth int) []byte { return line[depth].Certify(t, c.liar.EK.Public(), nil) }
-	der := func(from, to int) (list [][]byte) {
-		for _, v := range line[from : to+1] {
+	certify := func(depth int) []byte { return cas[depth].Certify(t, f.tpm.EK.Public(), nil) }
+	derRange := func(from, to int) (list [][]byte) {
+		for _, v := range cas[from : to+1] {
 			list = append(list, v.Certificate.Raw)
 		}
 		return list
 	}
-	var all string
-	for _, v := range line[1:] {
-		all += v.PEM()
+	var intermediatesPEM string
+	for _, v := range cas[1:] {
+		intermediatesPEM += v.PEM()
 	}
-	configured, err := verify.ParseRoots(hardware([]byte(c.vendor.PEM())), []byte(all))
+	configured, err := verify.ParseRoots(hardwareBundle([]byte(f.vendor.PEM())), []byte(intermediatesPEM))
 	must.OK(t, err)
-	plain := roots(t, c.vendor.PEM())
-	for _, row := range []struct {
+	rootOnly := mustParseRoots(t, f.vendor.PEM())
+	for _, tc := range []struct {
 		name  string
 		ek    []byte
 		sent  [][]byte
 		roots *verify.Roots
 		want  attest.Rule
 	}{
-		{"sent", certify(1), der(1, 1), plain, ""},
-		{"five sent", certify(5), der(1, 5), plain, ""},
+		{"sent", certify(1), derRange(1, 1), rootOnly, ""},
+		{"five sent", certify(5), derRange(1, 5), rootOnly, ""},
 		{"configured", certify(5), nil, configured, ""},
-		{"the lower ones sent, as Intel's firmware TPMs have them", certify(5), der(3, 5), configured, ""},
-		{"half sent, half configured", certify(2), der(2, 2), configured, ""},
-		{"missing", certify(1), nil, plain, attest.RuleEKCertificate},
-		{"one of two missing", certify(2), der(2, 2), plain, attest.RuleEKCertificate},
-		{"six sent", certify(6), der(1, 6), plain, attest.RuleSize},
+		{"the lower ones sent, as Intel's firmware TPMs have them", certify(5), derRange(3, 5), configured, ""},
+		{"half sent, half configured", certify(2), derRange(2, 2), configured, ""},
+		{"missing", certify(1), nil, rootOnly, attest.RuleEKCertificate},
+		{"one of two missing", certify(2), derRange(2, 2), rootOnly, attest.RuleEKCertificate},
+		{"six sent", certify(6), derRange(1, 6), rootOnly, attest.RuleSize},
 		{"chain too long", certify(6), nil, configured, attest.RuleEKCertificate},
-		{"a root that was sent is no root", provertest.NewVendor(t).Certify(t, c.liar.EK.Public(), nil), der(0, 0), plain, attest.RuleEKCertificate},
-		{"too large", certify(1), [][]byte{make([]byte, attest.MaxCertificate+1)}, plain, attest.RuleSize},
-		{"malformed", certify(1), [][]byte{{0x30, 1}}, plain, attest.RuleEKCertificate},
-		{"weak key", certify(1), append(der(1, 1), weakIntermediate(t)), plain, attest.RuleEKCertificate},
+		{"a root that was sent is no root", provertest.NewVendor(t).Certify(t, f.tpm.EK.Public(), nil), derRange(0, 0), rootOnly, attest.RuleEKCertificate},
+		{"too large", certify(1), [][]byte{make([]byte, attest.MaxCertificate+1)}, rootOnly, attest.RuleSize},
+		{"malformed", certify(1), [][]byte{{0x30, 1}}, rootOnly, attest.RuleEKCertificate},
+		{"weak key", certify(1), append(derRange(1, 1), weakIntermediate(t)), rootOnly, attest.RuleEKCertificate},
 	} {
-		t.Run(row.name, func(t *testing.T) {
-			_, err := verify.CheckEK(row.ek, row.sent, row.roots, time.Now())
-			wantRule(t, err, row.want)
+		t.Run(tc.name, func(t *testing.T) {
+			_, err := verify.CheckEK(tc.ek, tc.sent, tc.roots, time.Now())
+			wantRule(t, err, tc.want)
 		})
 	}
 }
 
 // An EK certificate of Intel's names its issuer with one space less than the issuer
 // does.
-func TestCheckEKWhoseIssuerIsSpelledOtherwise(t *testing.T) {
-	c, root := newCast(t), newAuthority(t, elliptic.P256())
+func TestCheckEKIgnoresExtraSpacesInIssuerName(t *testing.T) {
+	f, root := newFixture(t), newTestCA(t, elliptic.P256())
 	subject := func(name string) func(*x509.Certificate) {
 		return func(x *x509.Certificate) { x.Subject = pkix.Name{CommonName: name, Organization: []string{"a vendor"}} }
 	}
-	issuer := root.below(t, subject("EK intermediate  pid:7"))
+	issuer := root.newIntermediate(t, subject("EK intermediate  pid:7"))
 	for name, want := range map[string]attest.Rule{
 		"EK intermediate  pid:7": "", "EK intermediate pid:7": "", " EK intermediate pid:7 ": "",
 		"EK intermediate pid: 7": attest.RuleEKCertificate, "EK intermediate": attest.RuleEKCertificate,
 	} {
 		alias := *issuer
-		alias.certificate = root.cross(t, issuer, subject(name))
-		impostor := *newAuthority(t, elliptic.P256())
+		alias.certificate = root.crossSign(t, issuer, subject(name))
+		impostor := *newTestCA(t, elliptic.P256())
 		impostor.certificate = alias.certificate
 		for _, sent := range [][][]byte{nil, {issuer.certificate.Raw}} {
-			r, err := verify.ParseRoots(hardware(toPEM(root.certificate)), toPEM(issuer.certificate))
+			r, err := verify.ParseRoots(hardwareBundle(toPEM(root.certificate)), toPEM(issuer.certificate))
 			must.OK(t, err)
-			_, err = verify.CheckEK(alias.certify(t, c.liar.EK.Public(), nil), sent, r, time.Now())
+			_, err = verify.CheckEK(alias.issueEK(t, f.tpm.EK.Public(), nil), sent, r, time.Now())
 			wantRule(t, err, want)
-			template := provertest.EKTemplate(t, c.liar.EK.Public())
-			der, err := x509.CreateCertificate(rand.Reader, template, &x509.Certificate{Subject: alias.certificate.Subject}, c.liar.EK.Public(), impostor.key)
+			template := provertest.EKTemplate(t, f.tpm.EK.Public())
+			der, err := x509.CreateCertificate(rand.Reader, template, &x509.Certificate{Subject: alias.certificate.Subject}, f.tpm.EK.Public(), impostor.key)
 			must.OK(t, err)
 			_, err = verify.CheckEK(der, sent, r, time.Now())
 			wantRule(t, err, attest.RuleEKCertificate)
@@ -253,33 +253,33 @@ func TestCheckEKWhoseIssuerIsSpelledOtherwise(t *testing.T) {
 }
 
 func TestParseRoots(t *testing.T) {
-	c := newCast(t)
-	good := c.vendor.PEM()
-	for _, row := range []struct {
+	f := newFixture(t)
+	valid := f.vendor.PEM()
+	for _, tc := range []struct {
 		name, roots string
-		good        bool
+		valid       bool
 	}{
 		{"empty", "", true},
-		{"one", good, true},
-		{"two with words before each", "Vendor root\n" + good + "Vendor root 2\n" + good, true},
-		{"words after", good + "rest", false},
+		{"one", valid, true},
+		{"two with words before each", "Vendor root\n" + valid + "Vendor root 2\n" + valid, true},
+		{"words after", valid + "rest", false},
 		{"no PEM", "rest", false},
 		{"key", "-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n", false},
-		{"damaged before a good one", strings.Replace(good, "MII", "M*I", 1) + good, false},
-		{"cut before a good one", good[:200] + "\n" + good, false},
-		{"without BEGIN before a good one", good[20:] + good, false},
+		{"damaged before a good one", strings.Replace(valid, "MII", "M*I", 1) + valid, false},
+		{"cut before a good one", valid[:200] + "\n" + valid, false},
+		{"without BEGIN before a good one", valid[20:] + valid, false},
 		{"not a certificate", "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n", false},
 	} {
-		for _, order := range [][2]string{{row.roots, ""}, {"", row.roots}} {
-			_, err := verify.ParseRoots(hardware([]byte(order[0])), []byte(order[1]))
-			if (err == nil) != row.good {
-				t.Errorf("%s: %v", row.name, err)
+		for _, bundles := range [][2]string{{tc.roots, ""}, {"", tc.roots}} {
+			_, err := verify.ParseRoots(hardwareBundle([]byte(bundles[0])), []byte(bundles[1]))
+			if (err == nil) != tc.valid {
+				t.Errorf("%s: %v", tc.name, err)
 			}
 		}
 	}
 }
 
-func flip(b []byte, i int) []byte {
+func flipBit(b []byte, i int) []byte {
 	b = bytes.Clone(b)
 	if i < 0 {
 		i += len(b)
@@ -300,10 +300,10 @@ func weakIntermediate(t *testing.T) []byte {
 func rocaModulus(t testing.TB) *big.Int {
 	t.Helper()
 	m := big.NewInt(1)
-	for n, found := int64(2), 0; found < 126; n++ {
+	for n, numPrimes := int64(2), 0; numPrimes < 126; n++ {
 		if big.NewInt(n).ProbablyPrime(0) {
 			m.Mul(m, big.NewInt(n))
-			found++
+			numPrimes++
 		}
 	}
 	for {

@@ -12,24 +12,24 @@ import (
 	"math/big"
 )
 
-// signed is a certificate taken apart as far as somebody can write it anew without
+// signedCertificate is a certificate taken apart as far as somebody can write it anew without
 // its issuer: what is signed stands in one piece.
-type signed struct {
+type signedCertificate struct {
 	TBS, Algorithm asn1.RawValue
 	Signature      asn1.BitString
 }
 
-// takeApart refuses what package x509 overlooks: bits or elements that the issuer
+// splitCertificate refuses what package x509 overlooks: bits or elements that the issuer
 // did not write. The certificate would be as good with them, under another hash.
-func takeApart(der []byte) (*signed, error) {
-	c := new(signed)
+func splitCertificate(der []byte) (*signedCertificate, error) {
+	c := new(signedCertificate)
 	if _, err := asn1.Unmarshal(der, c); err != nil {
 		return nil, err
 	}
 	if c.Signature.BitLength%8 != 0 {
 		return nil, errors.New("signature has unused bits")
 	}
-	if same, err := asn1.Marshal(*c); err != nil || !bytes.Equal(same, der) {
+	if reencoded, err := asn1.Marshal(*c); err != nil || !bytes.Equal(reencoded, der) {
 		return nil, errors.New("has trailing data after the signature")
 	}
 	return c, nil
@@ -38,7 +38,7 @@ func takeApart(der []byte) (*signed, error) {
 // mirrorHash is the SHA-256 of the certificate with the other signature that follows
 // from an ECDSA signature: (r, n-s) verifies where (r, s) does. Zero where the issuer
 // signs with RSA, which has one signature only.
-func (c *signed) mirrorHash(issuerKey []byte) (sum [sha256.Size]byte, err error) {
+func (c *signedCertificate) mirrorHash(issuerKey []byte) (sum [sha256.Size]byte, err error) {
 	issuer, err := x509.ParsePKIXPublicKey(issuerKey)
 	if err != nil {
 		return sum, err
@@ -56,6 +56,6 @@ func (c *signed) mirrorHash(issuerKey []byte) (sum [sha256.Size]byte, err error)
 	if err != nil {
 		return sum, err
 	}
-	der, err := asn1.Marshal(signed{c.TBS, c.Algorithm, asn1.BitString{Bytes: mirrored, BitLength: 8 * len(mirrored)}})
+	der, err := asn1.Marshal(signedCertificate{c.TBS, c.Algorithm, asn1.BitString{Bytes: mirrored, BitLength: 8 * len(mirrored)}})
 	return sha256.Sum256(der), err
 }

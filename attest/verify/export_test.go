@@ -7,20 +7,20 @@ import (
 	"time"
 )
 
-// Kept is how many chains are found without checking the signatures above the
+// CountCachedChains is how many chains are found without checking the signatures above the
 // issuer; 0 says that package x509 is asked.
-func (r *Roots) Kept(ek []byte, now time.Time) (int, error) {
+func (r *Roots) CountCachedChains(ek []byte, now time.Time) (int, error) {
 	c, _, err := parseCertificate(ek)
 	if err != nil {
 		return 0, err
 	}
-	if _, err := madeFor(c); err != nil {
+	if _, err := extractTPMName(c); err != nil {
 		return 0, err
 	}
-	return len(r.keptChains(c, now)), nil
+	return len(r.cachedChains(c, now)), nil
 }
 
-// ROCA is roca, and RocaPrimes what it goes by.
-func ROCA(modulus *big.Int) bool { return roca(modulus) }
+// HasROCAFingerprint is roca, and ROCAPrimes what it goes by.
+func HasROCAFingerprint(modulus *big.Int) bool { return hasROCAFingerprint(modulus) }
 
-func RocaPrimes() []uint { return rocaPrimes[:] }
+func ROCAPrimes() []uint { return rocaPrimes[:] }

@@ -16,8 +16,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// onlyRefusals fails on an error that has no rule.
-func onlyRefusals(t *testing.T, err error) {
+// wantNilOrRefusal fails on an error that has no rule.
+func wantNilOrRefusal(t *testing.T, err error) {
 	t.Helper()
 	var r *attest.Refusal
 	if err != nil && !errors.As(err, &r) {
@@ -28,18 +28,18 @@ func onlyRefusals(t *testing.T, err error) {
 // FuzzLogin signs whatever the fuzzer makes, so that every check behind the
 // signature is reached. Only the one honest quote may pass.
 func FuzzLogin(f *testing.F) {
-	c := newCast(f)
-	challenge, sealed := pose(f, attest.KindKnown, nil, c.liar.AK, nil)
-	good := c.liar.Answer(f, challenge, "keylime", audience)
-	f.Add(good.Quote)
-	for _, v := range provertest.Vectors(f, vectors) {
+	fix := newFixture(f)
+	challenge, serverState := newChallenge(f, attest.KindKnown, nil, fix.tpm.AK, nil)
+	valid := fix.tpm.Answer(f, challenge, "keylime", audience)
+	f.Add(valid.Quote)
+	for _, v := range provertest.Vectors(f, vectorsDir) {
 		f.Add(v.Login.Quote)
 	}
 	f.Fuzz(func(t *testing.T, raw []byte) {
-		m := good
-		m.Quote, m.Signature = raw, c.liar.Sign(t, raw)
-		q, err := verify.Login(&m, sealed, []string{audience})
-		onlyRefusals(t, err)
+		m := valid
+		m.Quote, m.Signature = raw, fix.tpm.Sign(t, raw)
+		q, err := verify.Login(&m, serverState, []string{audience})
+		wantNilOrRefusal(t, err)
 		if err == nil && string(q.ExtraData) != string(raw[44:76]) {
 			t.Fatalf("accepted %x", raw)
 		}
@@ -48,18 +48,18 @@ func FuzzLogin(f *testing.F) {
 
 // FuzzSignature must never find a signature that the AK did not make.
 func FuzzSignature(f *testing.F) {
-	c := newCast(f)
-	challenge, sealed := pose(f, attest.KindKnown, nil, c.liar.AK, nil)
-	good := c.liar.Answer(f, challenge, "keylime", audience)
-	f.Add(c.second.Sign(f, good.Quote))
-	for _, v := range provertest.Vectors(f, vectors) {
+	fix := newFixture(f)
+	challenge, serverState := newChallenge(f, attest.KindKnown, nil, fix.tpm.AK, nil)
+	valid := fix.tpm.Answer(f, challenge, "keylime", audience)
+	f.Add(fix.otherTPM.Sign(f, valid.Quote))
+	for _, v := range provertest.Vectors(f, vectorsDir) {
 		f.Add(v.Login.Signature)
 	}
 	f.Fuzz(func(t *testing.T, signature []byte) {
-		m := good
+		m := valid
 		m.Signature = signature
-		_, err := verify.Login(&m, sealed, []string{audience})
-		onlyRefusals(t, err)
+		_, err := verify.Login(&m, serverState, []string{audience})
+		wantNilOrRefusal(t, err)
 		if err == nil {
 			t.Fatalf("accepted %x", signature)
 		}
@@ -68,22 +68,22 @@ func FuzzSignature(f *testing.F) {
 
 // FuzzEK must never find a certificate that no vendor signed.
 func FuzzEK(f *testing.F) {
-	c := newCast(f)
-	stranger := provertest.NewVendor(f)
-	vendor, err := verify.ParseRoots(hardware([]byte(stranger.PEM())), nil)
+	fix := newFixture(f)
+	unrelatedVendor := provertest.NewVendor(f)
+	trustedRoots, err := verify.ParseRoots(hardwareBundle([]byte(unrelatedVendor.PEM())), nil)
 	must.OK(f, err)
-	f.Add(c.liar.EKCertificate, c.vendor.Certificate.Raw)
-	ca := newAuthority(f, elliptic.P256())
-	f.Add(ca.withSerial(f, c.liar.EKCertificate, 0x80, 1), ca.certificate.Raw)
+	f.Add(fix.tpm.EKCertificate, fix.vendor.Certificate.Raw)
+	ca := newTestCA(f, elliptic.P256())
+	f.Add(ca.withSerial(f, fix.tpm.EKCertificate, 0x80, 1), ca.certificate.Raw)
 	for _, name := range []string{"stm-rsa", "infineon-p256", "google-rsa"} {
-		f.Add(realEK(f, name), []byte{})
+		f.Add(readRealEK(f, name), []byte{})
 	}
-	for _, v := range provertest.Vectors(f, vectors) {
+	for _, v := range provertest.Vectors(f, vectorsDir) {
 		f.Add(v.Request.EKCertificate, []byte{})
 	}
 	f.Fuzz(func(t *testing.T, der, intermediate []byte) {
-		_, err := verify.CheckEK(der, [][]byte{intermediate}, vendor, time.Now())
-		onlyRefusals(t, err)
+		_, err := verify.CheckEK(der, [][]byte{intermediate}, trustedRoots, time.Now())
+		wantNilOrRefusal(t, err)
 		if err == nil {
 			t.Fatalf("accepted %x", der)
 		}
@@ -92,12 +92,12 @@ func FuzzEK(f *testing.F) {
 
 // FuzzParseAK must take only what is byte for byte our template.
 func FuzzParseAK(f *testing.F) {
-	for _, v := range provertest.Vectors(f, vectors) {
+	for _, v := range provertest.Vectors(f, vectorsDir) {
 		f.Add(v.Request.AKPublic)
 	}
 	f.Fuzz(func(t *testing.T, public []byte) {
 		ak, err := attest.ParseAK(public)
-		onlyRefusals(t, err)
+		wantNilOrRefusal(t, err)
 		if err == nil && string(ak.Public()) != string(public) {
 			t.Fatalf("%x became %x", public, ak.Public())
 		}
@@ -106,12 +106,12 @@ func FuzzParseAK(f *testing.F) {
 
 // FuzzDecodeLogin: what is accepted is within bounds and survives a round trip.
 func FuzzDecodeLogin(f *testing.F) {
-	for _, v := range provertest.Vectors(f, vectors) {
-		seed(f, v.Login)
+	for _, v := range provertest.Vectors(f, vectorsDir) {
+		addJSONSeed(f, v.Login)
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		m, err := attest.DecodeLoginRequest(b)
-		onlyRefusals(t, err)
+		wantNilOrRefusal(t, err)
 		if err == nil {
 			roundTrip(t, m, attest.DecodeLoginRequest)
 		}
@@ -120,19 +120,19 @@ func FuzzDecodeLogin(f *testing.F) {
 
 // FuzzDecodeChallenge is FuzzDecodeLogin for the first message.
 func FuzzDecodeChallenge(f *testing.F) {
-	for _, v := range provertest.Vectors(f, vectors) {
-		seed(f, v.Request)
+	for _, v := range provertest.Vectors(f, vectorsDir) {
+		addJSONSeed(f, v.Request)
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		m, err := attest.DecodeChallengeRequest(b)
-		onlyRefusals(t, err)
+		wantNilOrRefusal(t, err)
 		if err == nil {
 			roundTrip(t, m, attest.DecodeChallengeRequest)
 		}
 	})
 }
 
-func seed(f *testing.F, message any) {
+func addJSONSeed(f *testing.F, message any) {
 	f.Helper()
 	b, err := json.Marshal(message)
 	must.OK(f, err)
@@ -143,11 +143,11 @@ func roundTrip[M any](t *testing.T, m *M, decode func([]byte) (*M, error)) {
 	t.Helper()
 	b, err := json.Marshal(m)
 	must.OK(t, err)
-	again, err := decode(b)
+	decoded, err := decode(b)
 	wantRule(t, err, "")
-	second, err := json.Marshal(again)
+	reencoded, err := json.Marshal(decoded)
 	must.OK(t, err)
-	if !reflect.DeepEqual(b, second) {
-		t.Fatalf("%s became %s", b, second)
+	if !reflect.DeepEqual(b, reencoded) {
+		t.Fatalf("%s became %s", b, reencoded)
 	}
 }

@@ -11,9 +11,9 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// refuseChain returns the refusal for an EK certificate that package x509 could not verify. If a
+// chainRefusal returns the refusal for an EK certificate that package x509 could not verify. If a
 // CA is missing from the chain, the refusal names it.
-func (r *Roots) refuseChain(ek *x509.Certificate, sent [][]byte, cause error) error {
+func (r *Roots) chainRefusal(ek *x509.Certificate, sent [][]byte, cause error) error {
 	var top *x509.Certificate
 	if errors.As(cause, new(x509.UnknownAuthorityError)) {
 		top = r.topOfIncompleteChain(ek, sent)
@@ -38,12 +38,12 @@ func (r *Roots) topOfIncompleteChain(ek *x509.Certificate, sent [][]byte) *x509.
 		}
 	}
 	top := ek
-	for range maxChain {
-		issuer := findIssuer(top, slices.Concat(r.spellings[plainName(top.Issuer)], fromHost))
+	for range maxChainLength {
+		issuer := findIssuer(top, slices.Concat(r.subjects[normalizeName(top.Issuer)], fromHost))
 		if issuer == nil || issuer == top {
 			return top
 		}
-		if _, trusted := r.rank[string(issuer.Raw)]; trusted {
+		if _, trusted := r.rootRank[string(issuer.Raw)]; trusted {
 			return nil
 		}
 		top = issuer
@@ -54,13 +54,13 @@ func (r *Roots) topOfIncompleteChain(ek *x509.Certificate, sent [][]byte) *x509.
 // findIssuer returns the first candidate with the name and key ID of a certificate's issuer, or nil.
 // Key IDs tell apart CAs that share a name, as Google's do.
 func findIssuer(c *x509.Certificate, candidates []*x509.Certificate) *x509.Certificate {
-	name := plainName(c.Issuer)
+	name := normalizeName(c.Issuer)
 	for _, candidate := range candidates {
 		hasKeyIDs := len(c.AuthorityKeyId) > 0 && len(candidate.SubjectKeyId) > 0
 		if hasKeyIDs && !bytes.Equal(c.AuthorityKeyId, candidate.SubjectKeyId) {
 			continue
 		}
-		if plainName(candidate.Subject) == name {
+		if normalizeName(candidate.Subject) == name {
 			return candidate
 		}
 	}

@@ -30,37 +30,37 @@ func wantDetail(t *testing.T, err error, texts ...string) {
 }
 
 // The other intermediates stay configured, and two of them have the name of Google's missing one.
-func TestRefusalNamesTheMissingIssuerOfRealTPMs(t *testing.T) {
+func TestRefusalNamesMissingIssuerOfRealEKs(t *testing.T) {
 	all, err := vendors.List()
 	must.OK(t, err)
 	for _, name := range []string{"google-confidential-rsa", "google-rsa", "infineon-rsa", "stm-p256"} {
-		ek := parsed(t, realEK(t, name))
-		var others []byte
+		ek := mustParseCertificate(t, readRealEK(t, name))
+		var otherIntermediates []byte
 		for _, c := range all {
-			if ca := parsed(t, c.DER); c.Use == "intermediate" && !slices.Equal(ca.SubjectKeyId, ek.AuthorityKeyId) {
-				others = append(others, toPEM(ca)...)
+			if ca := mustParseCertificate(t, c.DER); c.Use == "intermediate" && !slices.Equal(ca.SubjectKeyId, ek.AuthorityKeyId) {
+				otherIntermediates = append(otherIntermediates, toPEM(ca)...)
 			}
 		}
-		r, err := verify.ParseRoots(byClass{attest.ClassVirtual: vendors.Roots(attest.ClassVirtual)}, others)
+		r, err := verify.ParseRoots(byClass{attest.ClassVirtual: vendors.Roots(attest.ClassVirtual)}, otherIntermediates)
 		must.OK(t, err)
 		_, err = verify.CheckEK(ek.Raw, nil, r, time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC))
 		wantDetail(t, err, "chain is incomplete", ek.Issuer.String(), hex.EncodeToString(ek.AuthorityKeyId), ek.IssuingCertificateURL[0])
 	}
 }
 
-func TestRefusalNamesTheFirstGapInTheChain(t *testing.T) {
-	named := func(name, issuerURL string) func(*x509.Certificate) {
+func TestRefusalNamesFirstMissingIssuer(t *testing.T) {
+	withName := func(name, issuerURL string) func(*x509.Certificate) {
 		return func(x *x509.Certificate) {
 			x.Subject = pkix.Name{CommonName: name}
 			x.IssuingCertificateURL = []string{"ldap://ca.example.test/", issuerURL}
 		}
 	}
-	root := newAuthority(t, elliptic.P256())
-	family := root.below(t, named("family", "http://ca.example.test/root.crt"))
-	factory := family.below(t, named("factory", "http://ca.example.test/family ca.crt"))
-	chip := factory.below(t, named("chip", "http://ca.example.test/factory.crt"))
-	der := chip.certify(t, newCast(t).liar.EK.Public(), nil)
-	r, err := verify.ParseRoots(hardware(toPEM(root.certificate)), toPEM(factory.certificate))
+	root := newTestCA(t, elliptic.P256())
+	family := root.newIntermediate(t, withName("family", "http://ca.example.test/root.crt"))
+	factory := family.newIntermediate(t, withName("factory", "http://ca.example.test/family ca.crt"))
+	chip := factory.newIntermediate(t, withName("chip", "http://ca.example.test/factory.crt"))
+	der := chip.issueEK(t, newFixture(t).tpm.EK.Public(), nil)
+	r, err := verify.ParseRoots(hardwareBundle(toPEM(root.certificate)), toPEM(factory.certificate))
 	must.OK(t, err)
 
 	_, err = verify.CheckEK(der, nil, r, time.Now())
@@ -71,8 +71,8 @@ func TestRefusalNamesTheFirstGapInTheChain(t *testing.T) {
 	_, err = verify.CheckEK(der, sent, r, time.Now())
 	wantRule(t, err, "")
 
-	other := roots(t, string(toPEM(newAuthority(t, elliptic.P256()).certificate)))
-	_, err = verify.CheckEK(der, append(sent, factory.certificate.Raw, root.certificate.Raw), other, time.Now())
+	unrelatedRoots := mustParseRoots(t, string(toPEM(newTestCA(t, elliptic.P256()).certificate)))
+	_, err = verify.CheckEK(der, append(sent, factory.certificate.Raw, root.certificate.Raw), unrelatedRoots, time.Now())
 	wantDetail(t, err, "root that is not trusted")
 
 	forged := slices.Clone(der)
@@ -84,16 +84,16 @@ func TestRefusalNamesTheFirstGapInTheChain(t *testing.T) {
 }
 
 func TestMissingIssuerIsBoundedAndEscaped(t *testing.T) {
-	root := newAuthority(t, elliptic.P256())
-	ca := root.below(t, func(x *x509.Certificate) {
+	root := newTestCA(t, elliptic.P256())
+	ca := root.newIntermediate(t, func(x *x509.Certificate) {
 		x.Subject = pkix.Name{CommonName: "\x1b[2J\n\u202e" + strings.Repeat("a", 1000)}
 	})
 	for _, address := range []string{
 		"http://ca.example.test/\x1b[2J", "http://ca.example.test/$(id)", "http://ca.example.test/a;b", "file:///ca.example.test",
 		"http://ca.example.test/" + strings.Repeat("a", 200),
 	} {
-		der := ca.certify(t, newCast(t).liar.EK.Public(), func(x *x509.Certificate) { x.IssuingCertificateURL = []string{address} })
-		_, err := verify.CheckEK(der, nil, roots(t, string(toPEM(root.certificate))), time.Now())
+		der := ca.issueEK(t, newFixture(t).tpm.EK.Public(), func(x *x509.Certificate) { x.IssuingCertificateURL = []string{address} })
+		_, err := verify.CheckEK(der, nil, mustParseRoots(t, string(toPEM(root.certificate))), time.Now())
 		wantDetail(t, err, "missing issuer", "no usable download address")
 		unprintable := func(r rune) bool { return r < ' ' || r > '~' }
 		if text := err.Error(); len(text) > 500 || strings.ContainsFunc(text, unprintable) {

@@ -65,15 +65,15 @@ func Login(m *attest.LoginRequest, c Challenge, audiences []string) (*Quote, err
 	return q, nil
 }
 
-// binding is what both the quote and the certifications of a login are bound to.
-func binding(m *attest.LoginRequest, c Challenge) attest.Binding {
+// loginBinding is what both the quote and the certifications of a login are bound to.
+func loginBinding(m *attest.LoginRequest, c Challenge) attest.Binding {
 	b := attest.Binding{Kind: c.Kind, Secret: c.Secret, Audience: m.Audience, Keys: m.Keys, Ticket: m.Ticket}
 	copy(b.EventLogHash[:], m.EventLogHash) // 32 bytes, by Check
 	return b
 }
 
 func checkBinding(q *Quote, m *attest.LoginRequest, c Challenge) error {
-	want := attest.QuoteBinding(binding(m, c))
+	want := attest.QuoteBinding(loginBinding(m, c))
 	if subtle.ConstantTimeCompare(want[:], q.ExtraData) == 1 {
 		return nil
 	}

@@ -12,12 +12,12 @@ import (
 // mistake it gives zeros, and done says so.
 type parser struct {
 	rest   []byte
-	broken bool
+	failed bool
 }
 
 func (p *parser) take(n int) []byte {
-	if p.broken || n > len(p.rest) {
-		p.broken = true
+	if p.failed || n > len(p.rest) {
+		p.failed = true
 		return nil
 	}
 	b := p.rest[:n:n]
@@ -46,11 +46,11 @@ func (p *parser) uint64() uint64 {
 	return 0
 }
 
-// sized reads a TPM2B of at most limit bytes.
-func (p *parser) sized(limit int) []byte {
+// tpm2b reads a TPM2B of at most limit bytes.
+func (p *parser) tpm2b(limit int) []byte {
 	n := int(p.uint16())
 	if n > limit {
-		p.broken = true
+		p.failed = true
 		return nil
 	}
 	return p.take(n)
@@ -60,7 +60,7 @@ func (p *parser) sized(limit int) []byte {
 func (p *parser) yesNo() bool {
 	b := p.take(1)
 	if b == nil || b[0] > 1 {
-		p.broken = true
+		p.failed = true
 		return false
 	}
 	return b[0] == 1
@@ -73,7 +73,7 @@ const maxSelections = 16
 func (p *parser) selections() []pcrSelection {
 	count := p.uint32()
 	if count > maxSelections {
-		p.broken = true
+		p.failed = true
 		return nil
 	}
 	var list []pcrSelection
@@ -88,4 +88,4 @@ func (p *parser) selections() []pcrSelection {
 }
 
 // done reports whether everything was there and nothing is left.
-func (p *parser) done() bool { return !p.broken && len(p.rest) == 0 }
+func (p *parser) done() bool { return !p.failed && len(p.rest) == 0 }

@@ -22,22 +22,22 @@ func FuzzQuote(f *testing.F) {
 		if !ok {
 			return
 		}
-		other, err := tpm2.Unmarshal[tpm2.TPMSAttest](raw)
+		reference, err := tpm2.Unmarshal[tpm2.TPMSAttest](raw)
 		if err != nil {
 			t.Fatalf("go-tpm refuses %x: %v", raw, err)
 		}
-		info, err := other.Attested.Quote()
+		info, err := reference.Attested.Quote()
 		if err != nil {
 			t.Fatal(err)
 		}
-		same := bytes.Equal(other.QualifiedSigner.Buffer, signer) &&
-			bytes.Equal(other.ExtraData.Buffer, q.ExtraData) &&
-			other.ClockInfo.Clock == q.Clock && other.ClockInfo.ResetCount == q.ResetCount &&
-			other.ClockInfo.RestartCount == q.RestartCount && other.ClockInfo.Safe == q.Safe &&
-			other.FirmwareVersion == q.Firmware && bytes.Equal(info.PCRDigest.Buffer, q.PCRDigest[:]) &&
+		same := bytes.Equal(reference.QualifiedSigner.Buffer, signer) &&
+			bytes.Equal(reference.ExtraData.Buffer, q.ExtraData) &&
+			reference.ClockInfo.Clock == q.Clock && reference.ClockInfo.ResetCount == q.ResetCount &&
+			reference.ClockInfo.RestartCount == q.RestartCount && reference.ClockInfo.Safe == q.Safe &&
+			reference.FirmwareVersion == q.Firmware && bytes.Equal(info.PCRDigest.Buffer, q.PCRDigest[:]) &&
 			len(info.PCRSelect.PCRSelections) == len(q.selections)
-		if !same || !bytes.Equal(tpm2.Marshal(other), raw) {
-			t.Fatalf("%x: %+v, go-tpm says %+v", raw, q, other)
+		if !same || !bytes.Equal(tpm2.Marshal(reference), raw) {
+			t.Fatalf("%x: %+v, go-tpm says %+v", raw, q, reference)
 		}
 	})
 }

@@ -22,8 +22,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// goAttestation is another judge of the shape of an EK certificate.
-func goAttestation(der []byte) bool {
+// goAttestationAccepts is another judge of the shape of an EK certificate.
+func goAttestationAccepts(der []byte) bool {
 	c, err := ekattest.ParseEKCertificate(der)
 	if err != nil {
 		return false
@@ -35,106 +35,106 @@ func goAttestation(der []byte) bool {
 // What real EK certificates have and what they must not get away with. judge is
 // what go-attestation says: where it is false and rule is "", we take on purpose
 // what it does not.
-func TestCheckEKQuirks(t *testing.T) {
-	c, ca := newCast(t), newAuthority(t, elliptic.P256())
-	public := c.liar.EK.Public()
-	good := ca.certify(t, public, nil)
-	extra := func(e ...pkix.Extension) []byte {
-		return ca.certify(t, public, func(x *x509.Certificate) { x.ExtraExtensions = e })
+func TestCheckEKHandlesVendorQuirks(t *testing.T) {
+	fix, ca := newFixture(t), newTestCA(t, elliptic.P256())
+	public := fix.tpm.EK.Public()
+	valid := ca.issueEK(t, public, nil)
+	withExtensions := func(e ...pkix.Extension) []byte {
+		return ca.issueEK(t, public, func(x *x509.Certificate) { x.ExtraExtensions = e })
 	}
-	san := func(names ...asn1.RawValue) []byte { return extra(subjectAltName(t, true, names...)) }
-	full := directoryName(t, tpmMaker, tpmModel, tpmVersion)
-	organisation := attribute{asn1.ObjectIdentifier{2, 5, 4, 10}, "a vendor"}
-	numeric := attribute{asn1.ObjectIdentifier{2, 23, 133, 2, 1}, 7}
+	withSAN := func(names ...asn1.RawValue) []byte { return withExtensions(subjectAltName(t, true, names...)) }
+	fullName := directoryName(t, tpmManufacturer, tpmModel, tpmVersion)
+	organization := attribute{asn1.ObjectIdentifier{2, 5, 4, 10}, "a vendor"}
+	numericManufacturer := attribute{asn1.ObjectIdentifier{2, 23, 133, 2, 1}, 7}
 	dns := asn1.RawValue{Class: asn1.ClassContextSpecific, Tag: 2, Bytes: []byte("spire")}
-	together := full
-	together.Bytes = oneRDN(t, tpmMaker, tpmModel, tpmVersion)
-	noBasic := ca.certify(t, public, func(x *x509.Certificate) {
+	singleRDNName := fullName
+	singleRDNName.Bytes = marshalSingleRDN(t, tpmManufacturer, tpmModel, tpmVersion)
+	nonCriticalConstraints := ca.issueEK(t, public, func(x *x509.Certificate) {
 		x.BasicConstraintsValid = false
 		x.ExtraExtensions = append(x.ExtraExtensions, pkix.Extension{Id: asn1.ObjectIdentifier{2, 5, 29, 19}, Value: []byte{0x30, 0}})
 	})
-	noUsage := ca.certify(t, public, func(x *x509.Certificate) {
+	nonCriticalUsage := ca.issueEK(t, public, func(x *x509.Certificate) {
 		x.KeyUsage = 0
 		x.ExtraExtensions = append(x.ExtraExtensions, pkix.Extension{Id: asn1.ObjectIdentifier{2, 5, 29, 15}, Value: []byte{3, 2, 5, 0x20}})
 	})
-	rewritten := func(first byte) []byte { // the issuer signed another number
-		der := ca.withSerial(t, good, 1, 2, 3)
+	tamperSerial := func(first byte) []byte { // the issuer signed another number
+		der := ca.withSerial(t, valid, 1, 2, 3)
 		der[bytes.Index(der, []byte{asn1.TagInteger, 3, 1, 2, 3})+2] = first
 		return der
 	}
 	p256, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	must.OK(t, err)
-	usage := func(key any, u x509.KeyUsage) []byte {
-		return ca.certify(t, key, func(x *x509.Certificate) { x.KeyUsage = u })
+	withUsage := func(key any, u x509.KeyUsage) []byte {
+		return ca.issueEK(t, key, func(x *x509.Certificate) { x.KeyUsage = u })
 	}
-	for _, row := range []struct {
-		name  string
-		der   []byte
-		want  attest.Rule
-		judge bool
+	for _, tc := range []struct {
+		name            string
+		der             []byte
+		want            attest.Rule
+		goAttestationOK bool
 	}{
-		{"good", good, "", true},
-		{"negative serial number", ca.withSerial(t, good, 0x80, 1, 2, 3), "", false},
-		{"serial number -1", ca.withSerial(t, good, 0xff), "", false},
-		{"negative serial number of 20 octets", ca.withSerial(t, good, bytes.Repeat([]byte{0xaa}, 20)...), "", false},
-		{"negative serial number, padded", append(ca.withSerial(t, good, 0x80, 1), 0xff, 0xff), "", false},
-		{"negative serial number not in DER", ca.withSerial(t, good, 0xff, 0xff, 1), attest.RuleEKCertificate, false},
-		{"negative serial number, signature bent", flip(ca.withSerial(t, good, 0x80, 1), -1), attest.RuleEKCertificate, false},
-		{"negative serial number by another issuer", newAuthority(t, elliptic.P256()).withSerial(t, good, 0x80, 1), attest.RuleEKCertificate, false},
-		{"serial number made negative afterwards", rewritten(0x81), attest.RuleEKCertificate, false},
-		{"serial number with a superfluous zero, as Nuvoton has it", ca.withSerial(t, good, 0, 0x19, 1), "", false},
-		{"serial number 0 of two octets", ca.withSerial(t, good, 0, 0), "", false},
-		{"superfluous zero, signature bent", flip(ca.withSerial(t, good, 0, 0x19), -1), attest.RuleEKCertificate, false},
-		{"superfluous zero written afterwards", rewritten(0), attest.RuleEKCertificate, false},
-		{"serial number 0", ca.withSerial(t, good, 0), "", false},
-		{"serial number empty", ca.withSerial(t, good), attest.RuleEKCertificate, false},
-		{"serial number not an integer", ca.again(t, good, func(f []asn1.RawValue) []asn1.RawValue {
+		{"good", valid, "", true},
+		{"negative serial number", ca.withSerial(t, valid, 0x80, 1, 2, 3), "", false},
+		{"serial number -1", ca.withSerial(t, valid, 0xff), "", false},
+		{"negative serial number of 20 octets", ca.withSerial(t, valid, bytes.Repeat([]byte{0xaa}, 20)...), "", false},
+		{"negative serial number, padded", append(ca.withSerial(t, valid, 0x80, 1), 0xff, 0xff), "", false},
+		{"negative serial number not in DER", ca.withSerial(t, valid, 0xff, 0xff, 1), attest.RuleEKCertificate, false},
+		{"negative serial number, signature bent", flipBit(ca.withSerial(t, valid, 0x80, 1), -1), attest.RuleEKCertificate, false},
+		{"negative serial number by another issuer", newTestCA(t, elliptic.P256()).withSerial(t, valid, 0x80, 1), attest.RuleEKCertificate, false},
+		{"serial number made negative afterwards", tamperSerial(0x81), attest.RuleEKCertificate, false},
+		{"serial number with a superfluous zero, as Nuvoton has it", ca.withSerial(t, valid, 0, 0x19, 1), "", false},
+		{"serial number 0 of two octets", ca.withSerial(t, valid, 0, 0), "", false},
+		{"superfluous zero, signature bent", flipBit(ca.withSerial(t, valid, 0, 0x19), -1), attest.RuleEKCertificate, false},
+		{"superfluous zero written afterwards", tamperSerial(0), attest.RuleEKCertificate, false},
+		{"serial number 0", ca.withSerial(t, valid, 0), "", false},
+		{"serial number empty", ca.withSerial(t, valid), attest.RuleEKCertificate, false},
+		{"serial number not an integer", ca.resign(t, valid, func(f []asn1.RawValue) []asn1.RawValue {
 			f[fieldSerial] = asn1.RawValue{Tag: asn1.TagOctetString, Bytes: []byte{1}}
 			return f
 		}), attest.RuleEKCertificate, false},
-		{"version 1", ca.again(t, good, func(f []asn1.RawValue) []asn1.RawValue {
+		{"version 1", ca.resign(t, valid, func(f []asn1.RawValue) []asn1.RawValue {
 			return f[fieldSerial:fieldExtensions]
 		}), attest.RuleEKCertificate, false},
-		{"no issuer", ca.again(t, good, func(f []asn1.RawValue) []asn1.RawValue {
+		{"no issuer", ca.resign(t, valid, func(f []asn1.RawValue) []asn1.RawValue {
 			f[fieldIssuer] = asn1.RawValue{FullBytes: []byte{0x30, 0}}
 			return f
 		}), attest.RuleEKCertificate, false},
-		{"key marked for RSAES-OAEP only", ca.again(t, good, oaep(t)), attest.RuleEKCertificate, false},
-		{"basic constraints not critical", noBasic, "", false},
-		{"key usage not critical", noUsage, "", false},
-		{"RSA for key agreement, as Microsoft Pluton has it", usage(public, x509.KeyUsageKeyAgreement), "", false},
-		{"RSA for signatures", usage(public, x509.KeyUsageDigitalSignature), attest.RuleEKCertificate, false},
-		{"P-256 for key agreement", usage(p256.Public(), x509.KeyUsageKeyAgreement), "", true},
-		{"P-256 for key encipherment, as Intel has it", usage(p256.Public(), x509.KeyUsageKeyEncipherment), "", false},
-		{"P-256 for signatures", usage(p256.Public(), x509.KeyUsageDigitalSignature), attest.RuleEKCertificate, false},
-		{"subjectAltName not critical", extra(subjectAltName(t, false, full)), "", false},
-		{"attributes in one RDN", san(together), "", true},
-		{"attribute of another type", san(directoryName(t, organisation, tpmMaker, tpmModel, tpmVersion)), "", false},
-		{"a DNS name too", san(dns, full), "", false},
-		{"no TPM in subjectAltName", san(dns), attest.RuleEKCertificate, false},
-		{"no manufacturer", san(directoryName(t, tpmModel, tpmVersion)), attest.RuleEKCertificate, false},
-		{"no model", san(directoryName(t, tpmMaker, tpmVersion)), attest.RuleEKCertificate, false},
-		{"no version", san(directoryName(t, tpmMaker, tpmModel)), attest.RuleEKCertificate, false},
-		{"two TPMs", san(full, full), attest.RuleEKCertificate, false},
-		{"two models", san(directoryName(t, tpmMaker, tpmModel, tpmModel, tpmVersion)), attest.RuleEKCertificate, true},
-		{"manufacturer a number", san(directoryName(t, numeric, tpmModel, tpmVersion)), attest.RuleEKCertificate, true},
-		{"subjectAltName malformed", extra(pkix.Extension{Id: asn1.ObjectIdentifier{2, 5, 29, 17}, Critical: true, Value: []byte{0x30, 5, 0xa4, 1}}), attest.RuleEKCertificate, false},
-		{"signs certificates", ca.certify(t, public, func(x *x509.Certificate) { x.KeyUsage |= x509.KeyUsageCertSign }), attest.RuleEKCertificate, true},
+		{"key marked for RSAES-OAEP only", ca.resign(t, valid, markKeyAsOAEP(t)), attest.RuleEKCertificate, false},
+		{"basic constraints not critical", nonCriticalConstraints, "", false},
+		{"key usage not critical", nonCriticalUsage, "", false},
+		{"RSA for key agreement, as Microsoft Pluton has it", withUsage(public, x509.KeyUsageKeyAgreement), "", false},
+		{"RSA for signatures", withUsage(public, x509.KeyUsageDigitalSignature), attest.RuleEKCertificate, false},
+		{"P-256 for key agreement", withUsage(p256.Public(), x509.KeyUsageKeyAgreement), "", true},
+		{"P-256 for key encipherment, as Intel has it", withUsage(p256.Public(), x509.KeyUsageKeyEncipherment), "", false},
+		{"P-256 for signatures", withUsage(p256.Public(), x509.KeyUsageDigitalSignature), attest.RuleEKCertificate, false},
+		{"subjectAltName not critical", withExtensions(subjectAltName(t, false, fullName)), "", false},
+		{"attributes in one RDN", withSAN(singleRDNName), "", true},
+		{"attribute of another type", withSAN(directoryName(t, organization, tpmManufacturer, tpmModel, tpmVersion)), "", false},
+		{"a DNS name too", withSAN(dns, fullName), "", false},
+		{"no TPM in subjectAltName", withSAN(dns), attest.RuleEKCertificate, false},
+		{"no manufacturer", withSAN(directoryName(t, tpmModel, tpmVersion)), attest.RuleEKCertificate, false},
+		{"no model", withSAN(directoryName(t, tpmManufacturer, tpmVersion)), attest.RuleEKCertificate, false},
+		{"no version", withSAN(directoryName(t, tpmManufacturer, tpmModel)), attest.RuleEKCertificate, false},
+		{"two TPMs", withSAN(fullName, fullName), attest.RuleEKCertificate, false},
+		{"two models", withSAN(directoryName(t, tpmManufacturer, tpmModel, tpmModel, tpmVersion)), attest.RuleEKCertificate, true},
+		{"manufacturer a number", withSAN(directoryName(t, numericManufacturer, tpmModel, tpmVersion)), attest.RuleEKCertificate, true},
+		{"subjectAltName malformed", withExtensions(pkix.Extension{Id: asn1.ObjectIdentifier{2, 5, 29, 17}, Critical: true, Value: []byte{0x30, 5, 0xa4, 1}}), attest.RuleEKCertificate, false},
+		{"signs certificates", ca.issueEK(t, public, func(x *x509.Certificate) { x.KeyUsage |= x509.KeyUsageCertSign }), attest.RuleEKCertificate, true},
 	} {
-		t.Run(row.name, func(t *testing.T) {
-			ek, err := verify.CheckEK(row.der, nil, roots(t, string(toPEM(ca.certificate))), time.Now())
-			wantRule(t, err, row.want)
-			if (ek == nil) != (row.want != "") {
+		t.Run(tc.name, func(t *testing.T) {
+			ek, err := verify.CheckEK(tc.der, nil, mustParseRoots(t, string(toPEM(ca.certificate))), time.Now())
+			wantRule(t, err, tc.want)
+			if (ek == nil) != (tc.want != "") {
 				t.Errorf("EK %v with %v", ek, err)
 			}
-			if got := goAttestation(row.der); got != row.judge {
-				t.Errorf("go-attestation says %v, want %v", got, row.judge)
+			if got := goAttestationAccepts(tc.der); got != tc.goAttestationOK {
+				t.Errorf("go-attestation says %v, want %v", got, tc.goAttestationOK)
 			}
 		})
 	}
 }
 
-func oneRDN(t *testing.T, attributes ...attribute) []byte {
+func marshalSingleRDN(t *testing.T, attributes ...attribute) []byte {
 	t.Helper()
 	var set []byte
 	for _, a := range attributes {
@@ -147,9 +147,9 @@ func oneRDN(t *testing.T, attributes ...attribute) []byte {
 	return der
 }
 
-// oaep marks the RSA key of a certificate as id-RSAES-OAEP, which crypto/x509
+// markKeyAsOAEP marks the RSA key of a certificate as id-RSAES-OAEP, which crypto/x509
 // does not know.
-func oaep(t *testing.T) func([]asn1.RawValue) []asn1.RawValue {
+func markKeyAsOAEP(t *testing.T) func([]asn1.RawValue) []asn1.RawValue {
 	return func(f []asn1.RawValue) []asn1.RawValue {
 		var key struct {
 			Algorithm pkix.AlgorithmIdentifier
@@ -166,12 +166,12 @@ func oaep(t *testing.T) func([]asn1.RawValue) []asn1.RawValue {
 }
 
 // Text of a certificate is bounded and shows nothing that a terminal would obey.
-func TestCheckEKDescribesTheTPM(t *testing.T) {
-	c, ca := newCast(t), newAuthority(t, elliptic.P256())
+func TestCheckEKSanitizesTPMAttributes(t *testing.T) {
+	f, ca := newFixture(t), newTestCA(t, elliptic.P256())
 	long := string(bytes.Repeat([]byte("é"), 200))
-	for _, row := range []struct {
-		maker, model, version string
-		want                  [3]string
+	for _, tc := range []struct {
+		manufacturer, model, version string
+		want                         [3]string
 	}{
 		{"id:53544D20", "ST33HTPHAHD4", "id:00010102", [3]string{"STM", "ST33HTPHAHD4", "00010102"}},
 		{"id:49465800", "SLB 9670 TPM2.0", "id:073F", [3]string{"IFX", "SLB 9670 TPM2.0", "073f"}},
@@ -180,16 +180,16 @@ func TestCheckEKDescribesTheTPM(t *testing.T) {
 		{"STM", "a\x1b[2J\nb", "id:xy", [3]string{"STM", "a\ufffd[2J\ufffdb", "id:xy"}},
 		{"id:5354", long, long, [3]string{"id:5354", long[:128], long[:128]}},
 	} {
-		maker, model, version := tpmMaker, tpmModel, tpmVersion
-		maker.Value, model.Value, version.Value = row.maker, row.model, row.version
-		der := ca.certify(t, c.liar.EK.Public(), func(x *x509.Certificate) {
-			x.ExtraExtensions = []pkix.Extension{subjectAltName(t, true, directoryName(t, maker, model, version))}
+		manufacturer, model, version := tpmManufacturer, tpmModel, tpmVersion
+		manufacturer.Value, model.Value, version.Value = tc.manufacturer, tc.model, tc.version
+		der := ca.issueEK(t, f.tpm.EK.Public(), func(x *x509.Certificate) {
+			x.ExtraExtensions = []pkix.Extension{subjectAltName(t, true, directoryName(t, manufacturer, model, version))}
 			x.Subject.CommonName = "board\x07 1"
 		})
-		ek, err := verify.CheckEK(der, nil, roots(t, string(toPEM(ca.certificate))), time.Now())
+		ek, err := verify.CheckEK(der, nil, mustParseRoots(t, string(toPEM(ca.certificate))), time.Now())
 		wantRule(t, err, "")
-		if got := [3]string{ek.Manufacturer, ek.Model, ek.Firmware}; got != row.want {
-			t.Errorf("%q, want %q", got, row.want)
+		if got := [3]string{ek.Manufacturer, ek.Model, ek.Firmware}; got != tc.want {
+			t.Errorf("%q, want %q", got, tc.want)
 		}
 		if ek.Subject != "CN=board\ufffd 1" {
 			t.Errorf("subject %q", ek.Subject)
@@ -198,14 +198,14 @@ func TestCheckEKDescribesTheTPM(t *testing.T) {
 }
 
 // An EK certificate tells its TPM with a serial number that Go does not parse, too.
-func TestCertificateTPM(t *testing.T) {
-	ca := newAuthority(t, elliptic.P256())
+func TestCertificateTPMAcceptsNegativeSerial(t *testing.T) {
+	ca := newTestCA(t, elliptic.P256())
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	must.OK(t, err)
 	want, err := attest.NewTPMID(key.Public())
 	must.OK(t, err)
-	good := ca.certify(t, key.Public(), func(*x509.Certificate) {})
-	for name, der := range map[string][]byte{"positive": good, "negative": ca.withSerial(t, good, 0x80, 1, 2, 3), "padded": append(ca.withSerial(t, good, 0x80, 1), 0xff)} {
+	valid := ca.issueEK(t, key.Public(), func(*x509.Certificate) {})
+	for name, der := range map[string][]byte{"positive": valid, "negative": ca.withSerial(t, valid, 0x80, 1, 2, 3), "padded": append(ca.withSerial(t, valid, 0x80, 1), 0xff)} {
 		if id, err := verify.CertificateTPM(der); id != want || err != nil {
 			t.Errorf("%s: %s, %v, want %s", name, id, err, want)
 		}
@@ -217,11 +217,11 @@ func TestCertificateTPM(t *testing.T) {
 
 // Where key usage alone tells endorsement keys, below one CA of Google's, another CA of
 // its name does not get away with it.
-func TestCheckEKWithoutATPMsName(t *testing.T) {
-	c, ca := newCast(t), newAuthority(t, elliptic.P256())
-	google := parsed(t, realEK(t, "google-confidential-rsa")).Issuer
-	impostor := ca.below(t, func(x *x509.Certificate) { x.Subject = google })
-	der := impostor.certify(t, c.liar.EK.Public(), func(x *x509.Certificate) { x.UnknownExtKeyUsage, x.ExtraExtensions = nil, nil })
+func TestCheckEKRejectsUnnamedTPMFromGoogleImpostor(t *testing.T) {
+	f, ca := newFixture(t), newTestCA(t, elliptic.P256())
+	google := mustParseCertificate(t, readRealEK(t, "google-confidential-rsa")).Issuer
+	impostor := ca.newIntermediate(t, func(x *x509.Certificate) { x.Subject = google })
+	der := impostor.issueEK(t, f.tpm.EK.Public(), func(x *x509.Certificate) { x.UnknownExtKeyUsage, x.ExtraExtensions = nil, nil })
 	r, err := verify.ParseRoots(byClass{attest.ClassVirtual: toPEM(ca.certificate)}, toPEM(impostor.certificate))
 	must.OK(t, err)
 	_, err = verify.CheckEK(der, nil, r, time.Now())
@@ -232,9 +232,9 @@ func TestCheckEKWithoutATPMsName(t *testing.T) {
 }
 
 // The refusal of another certificate of the same TPM says which one it is.
-func TestCheckEKNamesAnAttestationKeysCertificate(t *testing.T) {
-	c, ca := newCast(t), newAuthority(t, elliptic.P256())
-	for name, bend := range map[string]func(*x509.Certificate){
+func TestCheckEKRecognizesAKCertificate(t *testing.T) {
+	f, ca := newFixture(t), newTestCA(t, elliptic.P256())
+	for name, mutate := range map[string]func(*x509.Certificate){
 		"by its extended key usage": func(x *x509.Certificate) {
 			x.UnknownExtKeyUsage = []asn1.ObjectIdentifier{{2, 23, 133, 8, 3}}
 		},
@@ -246,7 +246,7 @@ func TestCheckEKNamesAnAttestationKeysCertificate(t *testing.T) {
 			x.KeyUsage, x.UnknownExtKeyUsage = x509.KeyUsageDigitalSignature, nil
 		},
 	} {
-		_, err := verify.CheckEK(ca.certify(t, c.liar.EK.Public(), bend), nil, roots(t, string(toPEM(ca.certificate))), time.Now())
+		_, err := verify.CheckEK(ca.issueEK(t, f.tpm.EK.Public(), mutate), nil, mustParseRoots(t, string(toPEM(ca.certificate))), time.Now())
 		wantRule(t, err, attest.RuleEKCertificate)
 		if err != nil && !strings.Contains(err.Error(), "is an attestation key's certificate, not the endorsement key's") {
 			t.Errorf("%s: %v", name, err)

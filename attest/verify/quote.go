@@ -71,9 +71,9 @@ func (q *Quote) covers(want attest.Selection) bool {
 // coversNothing reports whether the quote is over no PCR, as a TPM answers for a bank that
 // is not active: the selection comes back with every bit cleared (TPM 2.0 Part 4,
 // "FilterPcr"). A TPM that does not know the bank's algorithm is asked for an empty list.
-func (q *Quote) coversNothing(bank attest.Selection) bool {
+func (q *Quote) coversNothing(want attest.Selection) bool {
 	for _, s := range q.selections {
-		if len(q.selections) > 1 || s.bank != bank.Algorithm() || !bytes.Equal(s.bitmap, make([]byte, 3)) {
+		if len(q.selections) > 1 || s.bank != want.Algorithm() || !bytes.Equal(s.bitmap, make([]byte, 3)) {
 			return false
 		}
 	}
@@ -98,7 +98,7 @@ func parseSignature(b []byte) (r, s *big.Int, ok bool) {
 	p := parser{rest: b}
 	ecdsaScheme := p.uint16() == uint16(tpm2.TPMAlgECDSA)
 	sha256Hash := p.uint16() == uint16(tpm2.TPMAlgSHA256)
-	rBytes, sBytes := p.sized(32), p.sized(32)
+	rBytes, sBytes := p.tpm2b(32), p.tpm2b(32)
 	ok = p.done() && ecdsaScheme && sha256Hash && len(rBytes) > 0 && len(sBytes) > 0
 	return new(big.Int).SetBytes(rBytes), new(big.Int).SetBytes(sBytes), ok
 }
@@ -107,14 +107,14 @@ func parseSignature(b []byte) (r, s *big.Int, ok bool) {
 // 10.12.12 and 10.12.4) and the qualified name of its signer.
 func parseQuote(raw []byte) (q *Quote, signer []byte, ok bool) {
 	p := parser{rest: raw}
-	generated := p.uint32() == uint32(tpm2.TPMGeneratedValue)
-	quote := p.uint16() == uint16(tpm2.TPMSTAttestQuote)
-	signer = p.sized(2 + 64)
-	q = &Quote{ExtraData: p.sized(2 + 64), Clock: p.uint64(), ResetCount: p.uint32(), RestartCount: p.uint32()}
+	tpmGenerated := p.uint32() == uint32(tpm2.TPMGeneratedValue)
+	isQuote := p.uint16() == uint16(tpm2.TPMSTAttestQuote)
+	signer = p.tpm2b(2 + 64)
+	q = &Quote{ExtraData: p.tpm2b(2 + 64), Clock: p.uint64(), ResetCount: p.uint32(), RestartCount: p.uint32()}
 	q.Safe = p.yesNo()
 	q.Firmware = p.uint64()
 	q.selections = p.selections()
-	digest := p.sized(sha256.Size)
+	digest := p.tpm2b(sha256.Size)
 	copy(q.PCRDigest[:], digest)
-	return q, signer, p.done() && generated && quote && len(digest) == sha256.Size
+	return q, signer, p.done() && tpmGenerated && isQuote && len(digest) == sha256.Size
 }

@@ -22,8 +22,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// builtin is what a mount with nothing but the built-in bundle believes.
-func builtin(t testing.TB) *verify.Roots {
+// builtinRoots is what a mount with nothing but the built-in bundle believes.
+func builtinRoots(t testing.TB) *verify.Roots {
 	t.Helper()
 	bundles := byClass{}
 	for _, class := range []attest.EKClass{attest.ClassHardware, attest.ClassFirmware, attest.ClassVirtual} {
@@ -34,7 +34,7 @@ func builtin(t testing.TB) *verify.Roots {
 	return r
 }
 
-func realEK(t testing.TB, name string) []byte {
+func readRealEK(t testing.TB, name string) []byte {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join("testdata", "ek", name+".pem"))
 	must.OK(t, err)
@@ -46,9 +46,9 @@ func realEK(t testing.TB, name string) []byte {
 }
 
 // Certificates of real TPMs, at a time when all were valid.
-func TestCheckEKOfRealTPMs(t *testing.T) {
-	trusted, now := builtin(t), time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC)
-	for _, row := range []struct {
+func TestCheckEKWithRealCertificates(t *testing.T) {
+	trusted, now := builtinRoots(t), time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC)
+	for _, tc := range []struct {
 		name   string
 		want   attest.Rule
 		detail string // of the refusal
@@ -72,18 +72,18 @@ func TestCheckEKOfRealTPMs(t *testing.T) {
 		{"stm-rsa", "", "", attest.ClassHardware, "STM ST33HTPHAHB4 00490004"},
 		{"stm-p256", "", "", attest.ClassHardware, "STM ST33HTPHAHB4 00490004"},
 	} {
-		t.Run(row.name, func(t *testing.T) {
-			der := realEK(t, row.name)
+		t.Run(tc.name, func(t *testing.T) {
+			der := readRealEK(t, tc.name)
 			ek, err := verify.CheckEK(der, nil, trusted, now)
-			wantRule(t, err, row.want)
-			if row.want != "" {
-				if !strings.Contains(err.Error(), row.detail) {
-					t.Errorf("%v, want %s", err, row.detail)
+			wantRule(t, err, tc.want)
+			if tc.want != "" {
+				if !strings.Contains(err.Error(), tc.detail) {
+					t.Errorf("%v, want %s", err, tc.detail)
 				}
 				return
 			}
-			if got := ek.Manufacturer + " " + ek.Model + " " + ek.Firmware; got != row.tpm || ek.Class != row.class {
-				t.Errorf("%s %s, want %s %s", ek.Class, got, row.class, row.tpm)
+			if got := ek.Manufacturer + " " + ek.Model + " " + ek.Firmware; got != tc.tpm || ek.Class != tc.class {
+				t.Errorf("%s %s, want %s %s", ek.Class, got, tc.class, tc.tpm)
 			}
 			_, err = verify.CheckEK(der, nil, trusted, now.AddDate(100, 0, 0))
 			wantRule(t, err, attest.RuleEKCertificate)
@@ -92,7 +92,7 @@ func TestCheckEKOfRealTPMs(t *testing.T) {
 }
 
 // Every certificate file is one that a test names.
-func TestRealTPMsAreAllTested(t *testing.T) {
+func TestAllRealEKFilesAreTested(t *testing.T) {
 	files, err := filepath.Glob("testdata/ek/*.pem")
 	must.OK(t, err)
 	if len(files) != 13 {
@@ -102,23 +102,23 @@ func TestRealTPMsAreAllTested(t *testing.T) {
 
 // What the page computes with openssl is what the plugin goes by, for an RSA key
 // and one with a zero before its serial number (8E:71:…) as well.
-func TestIssuerSerialIsWhatThePageComputes(t *testing.T) {
-	page, err := os.ReadFile("../../docs/security.md")
+func TestIssuerSerialMatchesDocumentedCommand(t *testing.T) {
+	doc, err := os.ReadFile("../../docs/security.md")
 	must.OK(t, err)
-	_, lines, found := strings.Cut(string(page), "```sh\nserial=")
-	lines, _, ended := strings.Cut(lines, "```")
-	if !found || !ended {
+	_, script, found := strings.Cut(string(doc), "```sh\nserial=")
+	script, _, closed := strings.Cut(script, "```")
+	if !found || !closed {
 		t.Fatal("no such lines in the page")
 	}
-	trusted, now := builtin(t), time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC)
+	trusted, now := builtinRoots(t), time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC)
 	for _, name := range []string{"nuvoton-rsa", "infineon-p256", "infineon-rsa", "stm-p256", "google-rsa"} {
-		der := realEK(t, name)
+		der := readRealEK(t, name)
 		ek, err := verify.CheckEK(der, nil, trusted, now)
 		wantRule(t, err, "")
 		dir := t.TempDir()
-		must.OK(t, os.WriteFile(filepath.Join(dir, "ek.pem"), toPEM(parsed(t, der)), 0o600))
-		must.OK(t, os.WriteFile(filepath.Join(dir, "issuer.pem"), toPEM(issuerOf(t, parsed(t, der))), 0o600))
-		command := exec.Command("sh", "-euc", "serial="+lines)
+		must.OK(t, os.WriteFile(filepath.Join(dir, "ek.pem"), toPEM(mustParseCertificate(t, der)), 0o600))
+		must.OK(t, os.WriteFile(filepath.Join(dir, "issuer.pem"), toPEM(issuerOf(t, mustParseCertificate(t, der))), 0o600))
+		command := exec.Command("sh", "-euc", "serial="+script)
 		command.Dir = dir
 		out, err := command.CombinedOutput()
 		must.OK(t, err)
@@ -128,7 +128,7 @@ func TestIssuerSerialIsWhatThePageComputes(t *testing.T) {
 	}
 }
 
-func parsed(t testing.TB, der []byte) *x509.Certificate {
+func mustParseCertificate(t testing.TB, der []byte) *x509.Certificate {
 	t.Helper()
 	c, err := x509.ParseCertificate(der)
 	must.OK(t, err)
@@ -143,7 +143,7 @@ func issuerOf(t testing.TB, ek *x509.Certificate) *x509.Certificate {
 		bundle = append(bundle, vendors.Roots(class)...)
 	}
 	for block, rest := pem.Decode(bundle); block != nil; block, rest = pem.Decode(rest) {
-		c := parsed(t, block.Bytes)
+		c := mustParseCertificate(t, block.Bytes)
 		if bytes.Equal(c.RawSubject, ek.RawIssuer) && ek.CheckSignatureFrom(c) == nil {
 			return c
 		}
@@ -154,32 +154,32 @@ func issuerOf(t testing.TB, ek *x509.Certificate) *x509.Certificate {
 
 // A CA that takes another's name, below a believed root, does not take the place of
 // the TPMs that the other certified.
-func TestIssuerSerialIsOfTheIssuersKey(t *testing.T) {
-	c, chips, emulators := newCast(t), newAuthority(t, elliptic.P256()), newAuthority(t, elliptic.P256())
+func TestIssuerSerialDependsOnIssuerKey(t *testing.T) {
+	f, hardwareCA, virtualCA := newFixture(t), newTestCA(t, elliptic.P256()), newTestCA(t, elliptic.P256())
 	r, err := verify.ParseRoots(byClass{
-		attest.ClassHardware: toPEM(chips.certificate), attest.ClassVirtual: toPEM(emulators.certificate),
+		attest.ClassHardware: toPEM(hardwareCA.certificate), attest.ClassVirtual: toPEM(virtualCA.certificate),
 	}, nil)
 	must.OK(t, err)
-	impostor := emulators.below(t, func(x *x509.Certificate) { x.Subject = chips.certificate.Subject })
-	honest := chips.withSerial(t, chips.certify(t, c.liar.EK.Public(), nil), 1, 2)
-	forged := impostor.withSerial(t, impostor.certify(t, c.liar.EK.Public(), nil), 1, 2)
-	one, err := verify.CheckEK(honest, nil, r, time.Now())
+	impostor := virtualCA.newIntermediate(t, func(x *x509.Certificate) { x.Subject = hardwareCA.certificate.Subject })
+	genuine := hardwareCA.withSerial(t, hardwareCA.issueEK(t, f.tpm.EK.Public(), nil), 1, 2)
+	forged := impostor.withSerial(t, impostor.issueEK(t, f.tpm.EK.Public(), nil), 1, 2)
+	genuineEK, err := verify.CheckEK(genuine, nil, r, time.Now())
 	wantRule(t, err, "")
-	two, err := verify.CheckEK(forged, [][]byte{impostor.certificate.Raw}, r, time.Now())
+	forgedEK, err := verify.CheckEK(forged, [][]byte{impostor.certificate.Raw}, r, time.Now())
 	wantRule(t, err, "")
-	if !bytes.Equal(parsed(t, honest).RawIssuer, parsed(t, forged).RawIssuer) {
+	if !bytes.Equal(mustParseCertificate(t, genuine).RawIssuer, mustParseCertificate(t, forged).RawIssuer) {
 		t.Fatal("the impostor has another name")
 	}
-	if one.IssuerSerial == two.IssuerSerial {
+	if genuineEK.IssuerSerial == forgedEK.IssuerSerial {
 		t.Error("both certificates have one place")
 	}
-	if len(one.Sent) != 0 || len(two.Sent) != 1 || two.Sent[0] != sha256.Sum256(impostor.certificate.Raw) {
-		t.Errorf("needed: %x and %x", one.Sent, two.Sent)
+	if len(genuineEK.Sent) != 0 || len(forgedEK.Sent) != 1 || forgedEK.Sent[0] != sha256.Sum256(impostor.certificate.Raw) {
+		t.Errorf("needed: %x and %x", genuineEK.Sent, forgedEK.Sent)
 	}
 }
 
 func BenchmarkCheckEK(b *testing.B) {
-	der, r, now := realEK(b, "google-rsa"), builtin(b), time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC)
+	der, r, now := readRealEK(b, "google-rsa"), builtinRoots(b), time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC)
 	b.ReportAllocs()
 	for b.Loop() {
 		if _, err := verify.CheckEK(der, nil, r, now); err != nil {
@@ -191,6 +191,6 @@ func BenchmarkCheckEK(b *testing.B) {
 func BenchmarkParseRoots(b *testing.B) {
 	b.ReportAllocs()
 	for b.Loop() {
-		builtin(b)
+		builtinRoots(b)
 	}
 }

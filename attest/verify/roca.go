@@ -15,15 +15,15 @@ var rocaPrimes = [...]uint{
 	97, 101, 103, 107, 109, 113, 127, 131, 137, 139, 149, 151, 157, 163, 167,
 }
 
-// roca reports whether a modulus has the fingerprint of the flawed generator of
+// hasROCAFingerprint reports whether a modulus has the fingerprint of the flawed generator of
 // CVE-2017-15361 in some TPMs: modulo each small prime it is a power of 65537.
 // About one honest modulus in 2^27 has it too.
-func roca(modulus *big.Int) bool {
+func hasROCAFingerprint(modulus *big.Int) bool {
 	for primes := rocaPrimes[:]; len(primes) > 0; {
 		product, n := wordProduct(primes)
 		residue := mod(modulus, product)
 		for _, p := range primes[:n] {
-			if !powerOf65537(residue%p, p) {
+			if !isPowerOf65537(residue%p, p) {
 				return false
 			}
 		}
@@ -54,7 +54,7 @@ func mod(n *big.Int, m uint) (residue uint) {
 	return residue
 }
 
-func powerOf65537(n, p uint) bool {
+func isPowerOf65537(n, p uint) bool {
 	for x := uint(1); ; {
 		if x == n {
 			return true

@@ -11,9 +11,9 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// discreteLog reports the fingerprint by way of package big alone.
-func discreteLog(n *big.Int) bool {
-	for _, prime := range verify.RocaPrimes() {
+// referenceROCACheck reports the fingerprint by way of package big alone.
+func referenceROCACheck(n *big.Int) bool {
+	for _, prime := range verify.ROCAPrimes() {
 		p, power, found := big.NewInt(int64(prime)), big.NewInt(1), false
 		residue := new(big.Int).Mod(n, p)
 		for range prime {
@@ -27,14 +27,14 @@ func discreteLog(n *big.Int) bool {
 	return true
 }
 
-func TestROCA(t *testing.T) {
+func TestROCAFingerprintMatchesReference(t *testing.T) {
 	flawed := rocaModulus(t)
 	numbers := []*big.Int{flawed, new(big.Int).Add(flawed, big.NewInt(2)), big.NewInt(1), big.NewInt(0), big.NewInt(65537)}
 	product := big.NewInt(1)
-	for _, p := range verify.RocaPrimes() {
+	for _, p := range verify.ROCAPrimes() {
 		product.Mul(product, new(big.Int).SetUint64(uint64(p)))
 	}
-	for _, p := range verify.RocaPrimes() { // like the flawed one but for one prime
+	for _, p := range verify.ROCAPrimes() { // like the flawed one but for one prime
 		step := new(big.Int).Div(product, new(big.Int).SetUint64(uint64(p)))
 		for n := new(big.Int).Add(flawed, step); len(numbers) < 4000 && n.Cmp(flawed) != 0; n = new(big.Int).Add(n, step) {
 			numbers = append(numbers, n)
@@ -48,18 +48,18 @@ func TestROCA(t *testing.T) {
 		must.OK(t, err)
 		numbers = append(numbers, n)
 	}
-	yes := 0
+	numMatches := 0
 	for _, n := range numbers {
-		want := discreteLog(n)
+		want := referenceROCACheck(n)
 		if want {
-			yes++
+			numMatches++
 		}
-		if got := verify.ROCA(n); got != want {
+		if got := verify.HasROCAFingerprint(n); got != want {
 			t.Errorf("%x: %t", n, got)
 		}
 	}
-	if yes < 10 || yes == len(numbers) {
-		t.Errorf("%d of %d numbers have the fingerprint: shows nothing", yes, len(numbers))
+	if numMatches < 10 || numMatches == len(numbers) {
+		t.Errorf("%d of %d numbers have the fingerprint: shows nothing", numMatches, len(numbers))
 	}
 }
 
@@ -67,6 +67,6 @@ func BenchmarkROCA(b *testing.B) {
 	flawed := rocaModulus(b)
 	b.ReportAllocs()
 	for b.Loop() {
-		verify.ROCA(flawed)
+		verify.HasROCAFingerprint(flawed)
 	}
 }

@@ -17,20 +17,20 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// certifying are the classes that a root can stand for, the weakest first.
-var certifying = [...]attest.EKClass{attest.ClassVirtual, attest.ClassFirmware, attest.ClassHardware}
+// rootClasses are the classes that a root can stand for, the weakest first.
+var rootClasses = [...]attest.EKClass{attest.ClassVirtual, attest.ClassFirmware, attest.ClassHardware}
 
 // Roots are the TPM vendors a server believes: root certificates, each for one
 // class of TPMs, and intermediate ones that hosts need not send. The zero value
 // believes nobody. Many may use it at once.
 type Roots struct {
-	roots         *x509.CertPool
-	intermediates *x509.CertPool
-	rank          map[string]int      // DER root to the place of its class in certifying
-	known         map[string]struct{} // DER intermediates
-	issuers       map[string]*issuers // intermediates by their DER subject
-	spellings     spellings           // roots and intermediates
-	changes       []time.Time         // when what is valid changes, in order
+	roots              *x509.CertPool
+	intermediates      *x509.CertPool
+	rootRank           map[string]int          // DER root to the place of its class in certifying
+	knownIntermediates map[string]struct{}     // DER intermediates
+	issuersBySubject   map[string]*issuerGroup // intermediates by their DER subject
+	subjects           subjectIndex            // roots and intermediates
+	validityChanges    []time.Time             // when what is valid changes, in order
 }
 
 // ParseRoots reads PEM bundles of CERTIFICATE blocks: of roots, by the class of
@@ -44,55 +44,55 @@ type Roots struct {
 func ParseRoots(roots map[attest.EKClass][]byte, intermediates []byte) (*Roots, error) {
 	r := &Roots{
 		roots: x509.NewCertPool(), intermediates: x509.NewCertPool(),
-		rank: make(map[string]int), known: make(map[string]struct{}),
+		rootRank: make(map[string]int), knownIntermediates: make(map[string]struct{}),
 	}
-	believed, err := r.parseRoots(roots)
+	rootCerts, err := r.addRoots(roots)
 	if err != nil {
 		return nil, err
 	}
-	var helping []*x509.Certificate
+	var intermediateCerts []*x509.Certificate
 	err = parseBundle(intermediates, func(c *x509.Certificate) error {
-		if _, twice := r.known[string(c.Raw)]; !twice {
-			r.known[string(c.Raw)] = struct{}{}
+		if _, duplicate := r.knownIntermediates[string(c.Raw)]; !duplicate {
+			r.knownIntermediates[string(c.Raw)] = struct{}{}
 			r.intermediates.AddCert(c)
-			helping = append(helping, c)
+			intermediateCerts = append(intermediateCerts, c)
 		}
 		return nil
 	})
 	if err != nil {
 		return nil, fmt.Errorf("intermediates: %w", err)
 	}
-	r.index(believed, helping)
+	r.buildIndex(rootCerts, intermediateCerts)
 	return r, nil
 }
 
-func (r *Roots) parseRoots(bundles map[attest.EKClass][]byte) (believed []*x509.Certificate, err error) {
-	keys := make(map[string]attest.EKClass)
-	read := 0
-	for rank, class := range certifying {
+func (r *Roots) addRoots(bundles map[attest.EKClass][]byte) (certs []*x509.Certificate, err error) {
+	classByKey := make(map[string]attest.EKClass)
+	numKnownClasses := 0
+	for rank, class := range rootClasses {
 		bundle, found := bundles[class]
 		if found {
-			read++
+			numKnownClasses++
 		}
 		err := parseBundle(bundle, func(c *x509.Certificate) error {
 			key := string(c.RawSubjectPublicKeyInfo)
-			if other, found := keys[key]; found && other != class {
-				return fmt.Errorf("root %q is also configured for class %s", c.Subject, other)
+			if otherClass, found := classByKey[key]; found && otherClass != class {
+				return fmt.Errorf("root %q is also configured for class %s", c.Subject, otherClass)
 			}
-			keys[key] = class
-			r.rank[string(c.Raw)] = rank
+			classByKey[key] = class
+			r.rootRank[string(c.Raw)] = rank
 			r.roots.AddCert(c)
-			believed = append(believed, c)
+			certs = append(certs, c)
 			return nil
 		})
 		if err != nil {
 			return nil, fmt.Errorf("%s roots: %w", class, err)
 		}
 	}
-	if read != len(bundles) {
+	if numKnownClasses != len(bundles) {
 		return nil, errors.New("roots must be of class hardware, firmware or virtual")
 	}
-	return believed, nil
+	return certs, nil
 }
 
 // parseBundle hands each certificate of a PEM bundle to add.
@@ -102,7 +102,7 @@ func parseBundle(bundle []byte, add func(*x509.Certificate) error) error {
 		if block == nil {
 			break
 		}
-		if !oneBlock(bundle[:len(bundle)-len(rest)]) {
+		if !hasSinglePEMBlock(bundle[:len(bundle)-len(rest)]) {
 			return fmt.Errorf("certificate %d: a damaged certificate precedes it", n)
 		}
 		certificate, err := parseBlock(block)
@@ -125,32 +125,32 @@ func parseBlock(block *pem.Block) (*x509.Certificate, error) {
 		return nil, errors.New("is not a certificate")
 	}
 	certificate, err := x509.ParseCertificate(block.Bytes)
-	if err == nil && !soundKey(certificate.PublicKey) {
+	if err == nil && !isAllowedConfiguredKey(certificate.PublicKey) {
 		return nil, fmt.Errorf("%q has a weak or unsupported key", certificate.Subject)
 	}
 	return certificate, err
 }
 
-// oneBlock reports whether text is nothing but words and one block: package pem
+// hasSinglePEMBlock reports whether text is nothing but words and one block: package pem
 // passes over a damaged block without a word.
-func oneBlock(text []byte) bool {
+func hasSinglePEMBlock(text []byte) bool {
 	return bytes.Count(text, []byte("-----BEGIN ")) == 1 && bytes.Count(text, []byte("-----END ")) == 1
 }
 
-// soundKey is what an operator may configure: what it costs is his to bear.
-func soundKey(key crypto.PublicKey) bool {
+// isAllowedConfiguredKey is what an operator may configure: what it costs is his to bear.
+func isAllowedConfiguredKey(key crypto.PublicKey) bool {
 	if k, ok := key.(*ecdsa.PublicKey); ok && k.Curve == elliptic.P521() {
 		return true
 	}
 	if k, ok := key.(*rsa.PublicKey); ok {
 		return k.N.BitLen() >= 2048 && k.N.BitLen() <= 8192
 	}
-	return boundedKey(key)
+	return isAllowedHostSentKey(key)
 }
 
-// boundedKey is what a stranger may send: it bounds what a signature check costs
+// isAllowedHostSentKey is what a stranger may send: it bounds what a signature check costs
 // as well as what it proves.
-func boundedKey(key crypto.PublicKey) bool {
+func isAllowedHostSentKey(key crypto.PublicKey) bool {
 	switch k := key.(type) {
 	case *rsa.PublicKey:
 		return k.N.BitLen() >= 2048 && k.N.BitLen() <= 4096

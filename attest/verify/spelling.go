@@ -10,21 +10,21 @@ import (
 	"strings"
 )
 
-// spellings are the configured certificates by what their subjects say. Two names are
+// subjectIndex are the configured certificates by what their subjects say. Two names are
 // the same where they differ in white space or in the type of their strings (RFC 5280,
 // 7.1), and vendors do write them so. Package x509 compares bytes.
-type spellings map[string][]*x509.Certificate
+type subjectIndex map[string][]*x509.Certificate
 
-func (s spellings) add(c *x509.Certificate) {
-	name := plainName(c.Subject)
+func (s subjectIndex) add(c *x509.Certificate) {
+	name := normalizeName(c.Subject)
 	s[name] = append(s[name], c)
 }
 
-// correct has c, which nobody else uses yet, name its issuer as the issuer does itself.
+// canonicalizeIssuer has c, which nobody else uses yet, name its issuer as the issuer does itself.
 // Who signed it is still for the signature to say.
-func (s spellings) correct(c *x509.Certificate) {
+func (s subjectIndex) canonicalizeIssuer(c *x509.Certificate) {
 	var found *x509.Certificate
-	for _, issuer := range s[plainName(c.Issuer)] {
+	for _, issuer := range s[normalizeName(c.Issuer)] {
 		if bytes.Equal(issuer.RawSubject, c.RawIssuer) {
 			return
 		}
@@ -37,11 +37,11 @@ func (s spellings) correct(c *x509.Certificate) {
 	}
 }
 
-func plainName(name pkix.Name) string {
-	var plain strings.Builder
+func normalizeName(name pkix.Name) string {
+	var normalized strings.Builder
 	for _, attribute := range name.Names {
-		words := strings.Fields(fmt.Sprint(attribute.Value))
-		fmt.Fprintf(&plain, "%s=%q\n", attribute.Type, strings.Join(words, " "))
+		fields := strings.Fields(fmt.Sprint(attribute.Value))
+		fmt.Fprintf(&normalized, "%s=%q\n", attribute.Type, strings.Join(fields, " "))
 	}
-	return plain.String()
+	return normalized.String()
 }

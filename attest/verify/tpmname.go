@@ -19,8 +19,8 @@ var (
 	oidTPMVersion      = asn1.ObjectIdentifier{2, 23, 133, 2, 3}
 )
 
-// maxAttribute bounds, in characters, what is kept of one attribute.
-const maxAttribute = 64
+// maxAttributeLength bounds, in characters, what is kept of one attribute.
+const maxAttributeLength = 64
 
 // tpmName is what a certificate calls the TPM it is for.
 type tpmName struct{ manufacturer, model, firmware string }
@@ -53,7 +53,7 @@ func parseTPMName(extension []byte) (name tpmName, err error) {
 		if err = unmarshalAll(n.Bytes, &rdns); err != nil {
 			return name, err
 		}
-		if name, err = nameOf(rdns); err != nil {
+		if name, err = tpmNameFromRDNs(rdns); err != nil {
 			return name, err
 		}
 	}
@@ -63,7 +63,7 @@ func parseTPMName(extension []byte) (name tpmName, err error) {
 	return name, nil
 }
 
-func nameOf(rdns []attributeSET) (name tpmName, err error) {
+func tpmNameFromRDNs(rdns []attributeSET) (name tpmName, err error) {
 	for _, rdn := range rdns {
 		for _, a := range rdn {
 			var field *string
@@ -80,7 +80,7 @@ func nameOf(rdns []attributeSET) (name tpmName, err error) {
 			if *field != "" {
 				return name, errors.New("has a TPM attribute twice")
 			}
-			if *field, err = text(a.Value); err != nil {
+			if *field, err = attributeString(a.Value); err != nil {
 				return name, err
 			}
 		}
@@ -88,61 +88,61 @@ func nameOf(rdns []attributeSET) (name tpmName, err error) {
 	if name.manufacturer == "" || name.model == "" || name.firmware == "" {
 		return name, errors.New("lacks the manufacturer, model or version of the TPM")
 	}
-	name.manufacturer, name.firmware = manufacturer(name.manufacturer), firmware(name.firmware)
+	name.manufacturer, name.firmware = decodeManufacturer(name.manufacturer), decodeFirmwareVersion(name.firmware)
 	return name, nil
 }
 
-func unmarshalAll(der []byte, into any) error {
-	rest, err := asn1.Unmarshal(der, into)
+func unmarshalAll(der []byte, dst any) error {
+	rest, err := asn1.Unmarshal(der, dst)
 	if err == nil && len(rest) != 0 {
 		err = errors.New("has trailing bytes")
 	}
 	return err
 }
 
-// text is the value of an attribute whose type is a string of ASCII or UTF-8.
-func text(v asn1.RawValue) (string, error) {
+// attributeString is the value of an attribute whose type is a string of ASCII or UTF-8.
+func attributeString(v asn1.RawValue) (string, error) {
 	if v.Class == asn1.ClassUniversal {
 		switch v.Tag {
 		case asn1.TagUTF8String, asn1.TagPrintableString, asn1.TagIA5String:
-			return legible(string(v.Bytes), maxAttribute), nil
+			return sanitize(string(v.Bytes), maxAttributeLength), nil
 		}
 	}
 	return "", errors.New("has a TPM attribute that is not a string")
 }
 
-// manufacturer reads "id:" and the hex digits of the four ASCII characters that
+// decodeManufacturer reads "id:" and the hex digits of the four ASCII characters that
 // the TCG Vendor ID Registry gives a vendor: id:53544D20 is STM. Anything else
 // stays as it is.
-func manufacturer(certified string) string {
-	digits, found := strings.CutPrefix(certified, "id:")
+func decodeManufacturer(value string) string {
+	digits, found := strings.CutPrefix(value, "id:")
 	ascii, err := hex.DecodeString(digits)
 	name := strings.Trim(string(ascii), " \x00")
-	isLetter := func(r rune) bool { return r < 0x80 && (unicode.IsLetter(r) || unicode.IsDigit(r)) }
-	if !found || err != nil || len(ascii) != 4 || name == "" || strings.TrimFunc(name, isLetter) != "" {
-		return certified
+	isAlphanumeric := func(r rune) bool { return r < 0x80 && (unicode.IsLetter(r) || unicode.IsDigit(r)) }
+	if !found || err != nil || len(ascii) != 4 || name == "" || strings.TrimFunc(name, isAlphanumeric) != "" {
+		return value
 	}
 	return name
 }
 
-// firmware is the hex digits after "id:", in lower case; vendors read them in
+// decodeFirmwareVersion is the hex digits after "id:", in lower case; vendors read them in
 // different ways.
-func firmware(certified string) string {
-	digits, found := strings.CutPrefix(certified, "id:")
+func decodeFirmwareVersion(value string) string {
+	digits, found := strings.CutPrefix(value, "id:")
 	if _, err := hex.DecodeString(digits); !found || err != nil {
-		return certified
+		return value
 	}
 	return strings.ToLower(digits)
 }
 
-// legible replaces what is not a printable character by U+FFFD and cuts after
+// sanitize replaces what is not a printable character by U+FFFD and cuts after
 // limit characters.
-func legible(s string, limit int) string {
-	kept := 0
+func sanitize(s string, limit int) string {
+	count := 0
 	return strings.Map(func(r rune) rune {
-		kept++
+		count++
 		switch {
-		case kept > limit:
+		case count > limit:
 			return -1
 		case unicode.IsPrint(r):
 			return r

@@ -32,36 +32,36 @@ func wantRule(t testing.TB, err error, want attest.Rule) {
 	}
 }
 
-// cast is one vendor with two TPMs, made once: RSA keys take their time.
-type cast struct {
-	vendor       *provertest.Vendor
-	liar, second *provertest.Liar
+// fixture is one vendor with two TPMs, made once: RSA keys take their time.
+type fixture struct {
+	vendor        *provertest.Vendor
+	tpm, otherTPM *provertest.Liar
 }
 
-var players = struct {
+var sharedFixture = struct {
 	once sync.Once
-	cast
+	fixture
 }{}
 
-func newCast(t testing.TB) cast {
+func newFixture(t testing.TB) fixture {
 	t.Helper()
-	players.once.Do(func() {
-		players.vendor = provertest.NewVendor(t)
-		players.liar = provertest.NewLiar(t, players.vendor)
-		players.second = provertest.NewLiar(t, players.vendor)
+	sharedFixture.once.Do(func() {
+		sharedFixture.vendor = provertest.NewVendor(t)
+		sharedFixture.tpm = provertest.NewLiar(t, sharedFixture.vendor)
+		sharedFixture.otherTPM = provertest.NewLiar(t, sharedFixture.vendor)
 	})
-	liar, second := *players.liar, *players.second // tests may change keys
-	return cast{vendor: players.vendor, liar: &liar, second: &second}
+	tpm, otherTPM := *sharedFixture.tpm, *sharedFixture.otherTPM // tests may change keys
+	return fixture{vendor: sharedFixture.vendor, tpm: &tpm, otherTPM: &otherTPM}
 }
 
-func roots(t testing.TB, pem string) *verify.Roots {
+func mustParseRoots(t testing.TB, pem string) *verify.Roots {
 	t.Helper()
-	r, err := verify.ParseRoots(hardware([]byte(pem)), nil)
+	r, err := verify.ParseRoots(hardwareBundle([]byte(pem)), nil)
 	must.OK(t, err)
 	return r
 }
 
-// hardware is a configuration that believes these roots for hardware TPMs.
-func hardware(pem []byte) map[attest.EKClass][]byte {
+// hardwareBundle is a configuration that believes these roots for hardware TPMs.
+func hardwareBundle(pem []byte) map[attest.EKClass][]byte {
 	return map[attest.EKClass][]byte{attest.ClassHardware: pem}
 }

@@ -21,36 +21,36 @@ type Device struct {
 	EKCertificate []byte
 	AK            *attest.AK
 	tpm           transport.TPM
-	ek            endorsement
+	ek            ekLocation
 	hierarchy     tpm2.TPMHandle // of the AK
 }
 
-// endorsement is where an endorsement key is and how to satisfy its policy.
-type endorsement struct {
-	index  tpm2.TPMHandle // of the certificate in NV
-	handle tpm2.TPMHandle // persistent
-	hash   tpm2.TPMAlgID
-	either []tpm2.TPM2BDigest // branches of the PolicyOR, if there is one
+// ekLocation is where an endorsement key is and how to satisfy its policy.
+type ekLocation struct {
+	certIndex      tpm2.TPMHandle // of the certificate in NV
+	handle         tpm2.TPMHandle // persistent
+	hash           tpm2.TPMAlgID
+	policyBranches []tpm2.TPM2BDigest // branches of the PolicyOR, if there is one
 }
 
 var (
-	rsaEndorsement  = endorsement{index: 0x01c00002, handle: 0x81010001, hash: tpm2.TPMAlgSHA256}
-	p384Endorsement = endorsement{
-		index: 0x01c00016, handle: 0x81010016, hash: tpm2.TPMAlgSHA384,
-		either: []tpm2.TPM2BDigest{{Buffer: attest.EKPolicyA384}, {Buffer: attest.EKPolicyC384}},
+	rsaEK  = ekLocation{certIndex: 0x01c00002, handle: 0x81010001, hash: tpm2.TPMAlgSHA256}
+	p384EK = ekLocation{
+		certIndex: 0x01c00016, handle: 0x81010016, hash: tpm2.TPMAlgSHA384,
+		policyBranches: []tpm2.TPM2BDigest{{Buffer: attest.EKPolicyA384}, {Buffer: attest.EKPolicyC384}},
 	}
 )
 
 // RSA opens a host by its RSA-2048 endorsement key.
 func RSA(t testing.TB, tpm transport.TPM) *Device {
 	t.Helper()
-	return open(t, tpm, rsaEndorsement)
+	return openDevice(t, tpm, rsaEK)
 }
 
 // P384 opens a host by its P-384 endorsement key.
 func P384(t testing.TB, tpm transport.TPM) *Device {
 	t.Helper()
-	return open(t, tpm, p384Endorsement)
+	return openDevice(t, tpm, p384EK)
 }
 
 // p256Handle is where the TCG's handle registry has a second endorsement key.
@@ -79,27 +79,27 @@ func P256(t testing.TB, tpm transport.TPM, issue func(*x509.Certificate, crypto.
 	must.OK(t, err)
 	certificate, err := issue(EKTemplate(t, public), public)
 	must.OK(t, err)
-	return openCertified(t, tpm, endorsement{handle: p256Handle, hash: tpm2.TPMAlgSHA256}, certificate)
+	return openWithCertificate(t, tpm, ekLocation{handle: p256Handle, hash: tpm2.TPMAlgSHA256}, certificate)
 }
 
-func open(t testing.TB, tpm transport.TPM, ek endorsement) *Device {
+func openDevice(t testing.TB, tpm transport.TPM, ek ekLocation) *Device {
 	t.Helper()
-	return openCertified(t, tpm, ek, readNV(t, tpm, ek.index))
+	return openWithCertificate(t, tpm, ek, readNV(t, tpm, ek.certIndex))
 }
 
-func openCertified(t testing.TB, tpm transport.TPM, ek endorsement, certificate []byte) *Device {
+func openWithCertificate(t testing.TB, tpm transport.TPM, ek ekLocation, certificate []byte) *Device {
 	t.Helper()
-	return openAK(t, &Device{tpm: tpm, ek: ek, EKCertificate: certificate, hierarchy: tpm2.TPMRHEndorsement})
+	return initAK(t, &Device{tpm: tpm, ek: ek, EKCertificate: certificate, hierarchy: tpm2.TPMRHEndorsement})
 }
 
 // InHierarchy opens a host whose AK is a primary of another hierarchy than the
 // protocol's; it can answer challenges of kind known only.
 func InHierarchy(t testing.TB, tpm transport.TPM, hierarchy tpm2.TPMHandle) *Device {
 	t.Helper()
-	return openAK(t, &Device{tpm: tpm, hierarchy: hierarchy})
+	return initAK(t, &Device{tpm: tpm, hierarchy: hierarchy})
 }
 
-func openAK(t testing.TB, d *Device) *Device {
+func initAK(t testing.TB, d *Device) *Device {
 	t.Helper()
 	d.withAK(t, func(_ tpm2.NamedHandle, public []byte) {
 		var err error
@@ -144,19 +144,19 @@ func (d *Device) Certify(t testing.TB, qualifyingData []byte) (raw, signature []
 	t.Helper()
 	d.withAK(t, func(ak tpm2.NamedHandle, _ []byte) {
 		signer := tpm2.AuthHandle{Handle: ak.Handle, Name: ak.Name, Auth: tpm2.PasswordAuth(nil)}
-		answer, err := tpm2.Certify{
+		resp, err := tpm2.Certify{
 			ObjectHandle:   signer,
 			SignHandle:     signer,
 			QualifyingData: tpm2.TPM2BData{Buffer: qualifyingData},
 			InScheme:       tpm2.TPMTSigScheme{Scheme: tpm2.TPMAlgNull},
 		}.Execute(d.tpm)
 		must.OK(t, err)
-		raw, signature = answer.CertifyInfo.Bytes(), tpm2.Marshal(answer.Signature)
+		raw, signature = resp.CertifyInfo.Bytes(), tpm2.Marshal(resp.Signature)
 	})
 	return raw, signature
 }
 
-func (d *Device) withAK(t testing.TB, do func(ak tpm2.NamedHandle, public []byte)) {
+func (d *Device) withAK(t testing.TB, fn func(ak tpm2.NamedHandle, public []byte)) {
 	t.Helper()
 	created, err := tpm2.CreatePrimary{
 		PrimaryHandle: d.hierarchy,
@@ -167,46 +167,46 @@ func (d *Device) withAK(t testing.TB, do func(ak tpm2.NamedHandle, public []byte
 		_, err := tpm2.FlushContext{FlushHandle: created.ObjectHandle}.Execute(d.tpm)
 		must.OK(t, err)
 	}()
-	do(tpm2.NamedHandle{Handle: created.ObjectHandle, Name: created.Name}, created.OutPublic.Bytes())
+	fn(tpm2.NamedHandle{Handle: created.ObjectHandle, Name: created.Name}, created.OutPublic.Bytes())
 }
 
 func (d *Device) activate(t testing.TB, ak tpm2.NamedHandle, c *attest.Credential) []byte {
 	t.Helper()
 	ek, err := tpm2.ReadPublic{ObjectHandle: d.ek.handle}.Execute(d.tpm)
 	must.OK(t, err)
-	answer, err := tpm2.ActivateCredential{
+	resp, err := tpm2.ActivateCredential{
 		ActivateHandle: ak,
 		KeyHandle: tpm2.AuthHandle{
-			Handle: d.ek.handle, Name: ek.Name, Auth: tpm2.Policy(d.ek.hash, 16, d.ek.policy),
+			Handle: d.ek.handle, Name: ek.Name, Auth: tpm2.Policy(d.ek.hash, 16, d.ek.satisfyPolicy),
 		},
 		CredentialBlob: tpm2.TPM2BIDObject{Buffer: c.Blob},
 		Secret:         tpm2.TPM2BEncryptedSecret{Buffer: c.Secret},
 	}.Execute(d.tpm)
 	must.OK(t, err)
-	return answer.CertInfo.Buffer
+	return resp.CertInfo.Buffer
 }
 
-func (e endorsement) policy(tpm transport.TPM, session tpm2.TPMISHPolicy, nonce tpm2.TPM2BNonce) error {
+func (e ekLocation) satisfyPolicy(tpm transport.TPM, session tpm2.TPMISHPolicy, nonce tpm2.TPM2BNonce) error {
 	_, err := tpm2.PolicySecret{
 		AuthHandle: tpm2.TPMRHEndorsement, PolicySession: session, NonceTPM: nonce,
 	}.Execute(tpm)
-	if err != nil || e.either == nil {
+	if err != nil || e.policyBranches == nil {
 		return err
 	}
-	_, err = tpm2.PolicyOr{PolicySession: session, PHashList: tpm2.TPMLDigest{Digests: e.either}}.Execute(tpm)
+	_, err = tpm2.PolicyOr{PolicySession: session, PHashList: tpm2.TPMLDigest{Digests: e.policyBranches}}.Execute(tpm)
 	return err
 }
 
 func quote(t testing.TB, tpm transport.TPM, ak tpm2.NamedHandle, qualifyingData []byte, s attest.Selection) (raw, signature []byte) {
 	t.Helper()
-	answer, err := tpm2.Quote{
+	resp, err := tpm2.Quote{
 		SignHandle:     tpm2.AuthHandle{Handle: ak.Handle, Name: ak.Name, Auth: tpm2.PasswordAuth(nil)},
 		QualifyingData: tpm2.TPM2BData{Buffer: qualifyingData},
 		InScheme:       tpm2.TPMTSigScheme{Scheme: tpm2.TPMAlgNull},
 		PCRSelect:      s.TPM(),
 	}.Execute(tpm)
 	must.OK(t, err)
-	return answer.Quoted.Bytes(), tpm2.Marshal(answer.Signature)
+	return resp.Quoted.Bytes(), tpm2.Marshal(resp.Signature)
 }
 
 func readNV(t testing.TB, tpm transport.TPM, index tpm2.TPMHandle) []byte {

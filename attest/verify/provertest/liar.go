@@ -35,63 +35,63 @@ func NewLiar(t testing.TB, v *Vendor) *Liar {
 	if !ok {
 		t.Fatalf("EK of type %T", tpm.EK)
 	}
-	l := &Liar{EK: ek, EKCertificate: v.Certify(t, ek.Public(), nil), tpm: tpm}
-	l.setAK(t)
-	return l
+	f := &Liar{EK: ek, EKCertificate: v.Certify(t, ek.Public(), nil), tpm: tpm}
+	f.setAK(t)
+	return f
 }
 
-func (l *Liar) setAK(t testing.TB) {
+func (f *Liar) setAK(t testing.TB) {
 	t.Helper()
-	ak, err := attest.ParseAK(l.tpm.AK.Public)
+	ak, err := attest.ParseAK(f.tpm.AK.Public)
 	must.OK(t, err)
-	l.AK = ak
+	f.AK = ak
 }
 
 // NewAK gives the TPM another attestation key, as no TPM does by itself.
-func (l *Liar) NewAK(t testing.TB) {
+func (f *Liar) NewAK(t testing.TB) {
 	t.Helper()
-	l.tpm = l.tpm.Clone() // l may be a copy of a liar that keeps its key
-	must.OK(t, l.tpm.NewAK())
-	l.setAK(t)
+	f.tpm = f.tpm.Clone() // l may be a copy of a liar that keeps its key
+	must.OK(t, f.tpm.NewAK())
+	f.setAK(t)
 }
 
 // StealAK makes l sign with the attestation key of another TPM.
-func (l *Liar) StealAK(from *Liar) {
-	l.tpm = l.tpm.Clone()
-	l.tpm.AK, l.AK = from.tpm.AK, from.AK
+func (f *Liar) StealAK(from *Liar) {
+	f.tpm = f.tpm.Clone()
+	f.tpm.AK, f.AK = from.tpm.AK, from.AK
 }
 
 // TPM is a copy of what lies here, for what this type does not offer.
-func (l *Liar) TPM() *attacker.TPM {
-	tpm := l.tpm.Clone()
-	tpm.EKCertificate = l.EKCertificate
+func (f *Liar) TPM() *attacker.TPM {
+	tpm := f.tpm.Clone()
+	tpm.EKCertificate = f.EKCertificate
 	return tpm
 }
 
 // Request is the message that asks for a challenge.
-func (l *Liar) Request(role string) attest.ChallengeRequest {
-	return attest.ChallengeRequest{V: 1, Role: role, EKCertificate: l.EKCertificate, AKPublic: l.AK.Public()}
+func (f *Liar) Request(role string) attest.ChallengeRequest {
+	return attest.ChallengeRequest{V: 1, Role: role, EKCertificate: f.EKCertificate, AKPublic: f.AK.Public()}
 }
 
 // Answer is the honest answer to a challenge, over no keys.
-func (l *Liar) Answer(t testing.TB, c attest.Challenge, role, audience string) attest.LoginRequest {
+func (f *Liar) Answer(t testing.TB, c attest.Challenge, role, audience string) attest.LoginRequest {
 	t.Helper()
-	return l.AnswerWith(t, c, attest.LoginRequest{V: 1, Role: role, Audience: audience}, nil)
+	return f.AnswerWith(t, c, attest.LoginRequest{V: 1, Role: role, Audience: audience}, nil)
 }
 
 // AnswerWith fills in challenge, quote and signature of a login whose other
 // fields the test has set, after bend, which may be nil, has had its way with
 // what the TPM signs.
-func (l *Liar) AnswerWith(t testing.TB, c attest.Challenge, m attest.LoginRequest, bend func(*Attestation)) attest.LoginRequest {
+func (f *Liar) AnswerWith(t testing.TB, c attest.Challenge, m attest.LoginRequest, mutate func(*Attestation)) attest.LoginRequest {
 	t.Helper()
-	login := attacker.Login{Role: m.Role, Audience: m.Audience, Keys: m.Keys, Ticket: m.Ticket, Quote: bend}
+	login := attacker.Login{Role: m.Role, Audience: m.Audience, Keys: m.Keys, Ticket: m.Ticket, Quote: mutate}
 	if c.Kind == attest.KindActivate {
-		login.Secret = l.Unwrap(t, c.Credential)
+		login.Secret = f.Unwrap(t, c.Credential)
 	}
 	if m.EventLogHash != nil {
 		login.Binding = func(b *attest.Binding) { copy(b.EventLogHash[:], m.EventLogHash) }
 	}
-	proof, err := l.TPM().Answer(&c, login)
+	proof, err := f.TPM().Answer(&c, login)
 	must.OK(t, err)
 	if m.EventLogHash == nil {
 		m.EventLogHash = proof.EventLogHash
@@ -102,9 +102,9 @@ func (l *Liar) AnswerWith(t testing.TB, c attest.Challenge, m attest.LoginReques
 
 // Unwrap is TPM2_ActivateCredential; a credential for another EK or AK gives 32
 // zero bytes.
-func (l *Liar) Unwrap(t testing.TB, c *attest.Credential) []byte {
+func (f *Liar) Unwrap(t testing.TB, c *attest.Credential) []byte {
 	t.Helper()
-	secret, err := l.tpm.Activate(c)
+	secret, err := f.tpm.Activate(c)
 	if err != nil {
 		return make([]byte, attest.SecretSize)
 	}
@@ -112,9 +112,9 @@ func (l *Liar) Unwrap(t testing.TB, c *attest.Credential) []byte {
 }
 
 // Sign is the TPMT_SIGNATURE over raw by the attestation key.
-func (l *Liar) Sign(t testing.TB, raw []byte) []byte {
+func (f *Liar) Sign(t testing.TB, raw []byte) []byte {
 	t.Helper()
-	signature, err := l.tpm.AK.Sign(raw)
+	signature, err := f.tpm.AK.Sign(raw)
 	must.OK(t, err)
 	return signature
 }

@@ -55,15 +55,15 @@ func Vectors(t testing.TB, dir string) map[string]*Vector {
 	if len(paths) == 0 {
 		t.Fatalf("no vectors in %s", dir)
 	}
-	all := map[string]*Vector{}
+	vectors := map[string]*Vector{}
 	for _, path := range paths {
 		b, err := os.ReadFile(path)
 		must.OK(t, err)
 		v := new(Vector)
 		must.OK(t, json.Unmarshal(b, v))
-		all[filepath.Base(path)] = v
+		vectors[filepath.Base(path)] = v
 	}
-	return all
+	return vectors
 }
 
 // Write records a conversation.

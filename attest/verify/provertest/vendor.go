@@ -26,19 +26,19 @@ func NewVendor(t testing.TB) *Vendor {
 // Intermediate makes a certification authority below this one.
 func (v *Vendor) Intermediate(t testing.TB) *Vendor {
 	t.Helper()
-	below, err := v.Vendor.Intermediate(attacker.P256)
+	intermediate, err := v.Vendor.Intermediate(attacker.P256)
 	must.OK(t, err)
-	return &Vendor{below}
+	return &Vendor{intermediate}
 }
 
 // Certify issues an EK certificate (DER) for a public key after bend, which may
 // be nil, has had its way with the template.
-func (v *Vendor) Certify(t testing.TB, public crypto.PublicKey, bend func(*x509.Certificate)) []byte {
+func (v *Vendor) Certify(t testing.TB, public crypto.PublicKey, mutate func(*x509.Certificate)) []byte {
 	t.Helper()
-	if bend == nil {
-		bend = func(*x509.Certificate) {}
+	if mutate == nil {
+		mutate = func(*x509.Certificate) {}
 	}
-	der, err := v.Vendor.Certify(public, bend)
+	der, err := v.Vendor.Certify(public, mutate)
 	must.OK(t, err)
 	return der
 }
