@@ -12,17 +12,17 @@ import (
 	"github.com/google/go-tpm/tpm2"
 )
 
-// AKHandle is where a host keeps its AK when the owner hierarchy lets it
-// (TCG "Registry of Reserved TPM 2.0 Handles": 0x81010000–0x810100FF).
+// AKHandle is the persistent handle at which a host stores its AK, if the owner hierarchy allows
+// that. It is in the range 0x81010000–0x810100FF of the TCG Registry of Reserved TPM 2.0 Handles.
 const AKHandle tpm2.TPMHandle = 0x81010020
 
-// AKTemplate is the template of the attestation key: a restricted ECDSA P-256
-// signing key, made as a primary of the endorsement hierarchy, so that the same
-// TPM always gives the same key and quotes true reset counters.
+// AKTemplate returns the template of the attestation key, a restricted ECDSA P-256 signing key. The
+// host creates the AK as a primary key of the endorsement hierarchy, so that a TPM always derives
+// the same key and its quotes contain unobfuscated reset counters.
 //
-// Its authPolicy is the hash of a phrase that no policy session can satisfy; the
-// key is used by its empty authValue. The policy is there so that no other
-// program's template has this key's Name.
+// The authPolicy is the hash of a fixed phrase, which no policy session can satisfy. The key is
+// authorized with its empty authValue instead. The policy ensures that a key created from another
+// program's template never has the same Name.
 func AKTemplate() tpm2.TPMTPublic {
 	policy := sha256.Sum256([]byte("omen attestation key 1"))
 	return tpm2.TPMTPublic{
@@ -50,16 +50,21 @@ func AKTemplate() tpm2.TPMTPublic {
 	}
 }
 
-// AK is an attestation key of exactly our shape: all that differs from one TPM
-// to the next is the point.
+// AK is the public part of an attestation key created from [AKTemplate]. Only the public point
+// differs between TPMs.
 type AK struct {
 	x, y [32]byte
 	pub  *ecdsa.PublicKey
 }
 
-// ParseAK reads a TPMT_PUBLIC and returns the AK, or a *Refusal with rule
-// ak-shape. It rebuilds the public area from [AKTemplate] and the claimed point
-// and compares bytes, so that no other shape, type or trailing byte passes.
+// ParseAK parses a TPMT_PUBLIC and returns the AK. It checks, in order, that:
+//
+//   - the input has the length of the template's public area
+//   - the input equals the public area that is rebuilt from [AKTemplate] and the claimed point,
+//     which rules out other key types, other attributes and trailing bytes
+//   - the point is on P-256
+//
+// All errors are a *Refusal with rule ak-shape.
 func ParseAK(public []byte) (*AK, error) {
 	if len(public) != len(akPrefix)+2*34 {
 		return nil, Refuse(RuleAKShape, "attestation key's public area has %d bytes", len(public))
@@ -73,7 +78,8 @@ func ParseAK(public []byte) (*AK, error) {
 	return ak, ak.setPoint()
 }
 
-// AKFromPoint returns the AK with this point, from a record of our own.
+// AKFromPoint returns the AK with the given public point. It is meant for points that Omen itself
+// has stored.
 func AKFromPoint(x, y [32]byte) (*AK, error) {
 	ak := &AK{x: x, y: y}
 	return ak, ak.setPoint()
@@ -87,19 +93,20 @@ func (ak *AK) setPoint() (err error) {
 	return nil
 }
 
-// akPrefix is the TPMT_PUBLIC of the template up to the point.
+// akPrefix is the marshaled TPMT_PUBLIC of [AKTemplate] without the trailing point.
 var akPrefix = func() []byte {
 	t := AKTemplate()
-	b := tpm2.Marshal(&t) // our own template, no wire input
+	b := tpm2.Marshal(&t) // safe: the template is not network input
 	return b[:len(b)-2*34]
 }()
 
-// Public is the TPMT_PUBLIC of the key (TPM 2.0 Part 2, 12.2.4).
+// Public returns the marshaled TPMT_PUBLIC of the key (TPM 2.0 Part 2, 12.2.4).
 func (ak *AK) Public() []byte {
 	return appendPoint(akPrefix, ak.x, ak.y)
 }
 
-// appendPoint completes a TPMT_PUBLIC by its TPMS_ECC_POINT.
+// appendPoint returns a copy of prefix followed by the TPMS_ECC_POINT (x, y), which completes a
+// TPMT_PUBLIC.
 func appendPoint(prefix []byte, x, y [32]byte) []byte {
 	b := append(make([]byte, 0, len(prefix)+2*34), prefix...)
 	for _, c := range [][32]byte{x, y} {
@@ -108,17 +115,18 @@ func appendPoint(prefix []byte, x, y [32]byte) []byte {
 	return b
 }
 
-// Point returns the two coordinates.
+// Point returns the coordinates of the public point.
 func (ak *AK) Point() (x, y [32]byte) { return ak.x, ak.y }
 
-// Key is the key that verifies the AK's signatures.
+// Key returns the public key that verifies the AK's signatures.
 func (ak *AK) Key() *ecdsa.PublicKey { return ak.pub }
 
-// Name is nameAlg ‖ SHA-256(TPMT_PUBLIC) (TPM 2.0 Part 1, 16 "Names").
+// Name returns the TPM Name of the key, nameAlg ‖ SHA-256(TPMT_PUBLIC) (TPM 2.0 Part 1, 16
+// "Names").
 func (ak *AK) Name() []byte { return sha256Name(ak.Public()) }
 
-// QualifiedName is the Name chained to the endorsement hierarchy, as it stands
-// in TPMS_ATTEST.qualifiedSigner of a quote by a primary of that hierarchy.
+// QualifiedName returns the Qualified Name that the AK has as a primary key of the endorsement
+// hierarchy. A quote signed by such a key contains this value in TPMS_ATTEST.qualifiedSigner.
 func (ak *AK) QualifiedName() []byte {
 	parent := binary.BigEndian.AppendUint32(nil, uint32(tpm2.TPMRHEndorsement))
 	return sha256Name(append(parent, ak.Name()...))

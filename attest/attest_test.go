@@ -18,7 +18,8 @@ import (
 	"github.com/google/go-tpm/tpm2"
 )
 
-// wantRule fails unless err is a refusal with this rule; "" wants no error.
+// wantRule fails the test unless err is a refusal with the rule want. If want is empty, err must be
+// nil.
 func wantRule(t *testing.T, err error, want Rule) {
 	t.Helper()
 	var r *Refusal
@@ -79,8 +80,8 @@ func TestParseAK(t *testing.T) {
 	}
 }
 
-// The Name must be the one that TPM 2.0 Part 1 defines over what go-tpm makes of
-// the template, not merely one that we agree about with ourselves.
+// TestAKNameMatchesGoTPM checks the Name against go-tpm, an independent implementation of TPM 2.0
+// Part 1. Agreement between Omen's own host and server would not show that the Name is correct.
 func TestAKNameMatchesGoTPM(t *testing.T) {
 	ak := newTestAK(t)
 	public, err := tpm2.Unmarshal[tpm2.TPMTPublic](ak.Public())
@@ -290,8 +291,8 @@ func TestAudience(t *testing.T) {
 	}
 }
 
-// Every part of the binding must move the hash, and no part may stand in for its
-// neighbour.
+// TestQuoteBindingCoversEveryPart checks that changing a part of the binding changes the hash, and
+// that changes to different parts do not collide.
 func TestQuoteBindingCoversEveryPart(t *testing.T) {
 	valid := Binding{Kind: KindKnown, Secret: []byte{1}, Audience: "a", Keys: [][]byte{{1}, {2}}}
 	seen := map[[32]byte]string{QuoteBinding(valid): "good"}

@@ -10,14 +10,15 @@ import (
 	"strings"
 )
 
-// Audience is the canonical name of one mount at one dialled address:
+// Audience returns the canonical name of an auth mount at the address that the host dialed:
 //
 //	https://host:port|namespace/|auth/mount
 //
-// Scheme and host are lower case, the port is explicit, an IPv6 address stands
-// in brackets, the root namespace is empty. In a namespace, what is no printable ASCII, and
-// any of "%,|", is escaped as in a URL. A quote is bound to it, so that one
-// server cannot pass a host's proof on to another.
+// The scheme and host are in lower case, the port is explicit, an IPv6 address is enclosed in
+// brackets, and the root namespace is empty. In the namespace, spaces, bytes that are not printable
+// ASCII, and the characters "%,|" are percent-encoded.
+//
+// Every quote is bound to an audience, so that one server cannot relay a host's proof to another.
 func Audience(address, namespace, mount string) (string, error) {
 	u, err := url.Parse(address)
 	if err != nil {
@@ -44,8 +45,8 @@ func Audience(address, namespace, mount string) (string, error) {
 	return "https://" + host + "|" + escapeNamespace(namespace) + "|" + mount, nil
 }
 
-// escapeNamespace keeps a namespace apart from what stands around it, in an audience and in a list
-// of them.
+// escapeNamespace percent-encodes the bytes of namespace that are not visible ASCII, or that could
+// be mistaken for a delimiter within an audience or in a list of audiences.
 func escapeNamespace(namespace string) string {
 	var out strings.Builder
 	for _, b := range []byte(namespace) {

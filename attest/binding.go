@@ -6,22 +6,23 @@ import (
 	"crypto/sha256"
 )
 
-// Binding is all that one quote vouches for beside the PCRs.
+// Binding holds everything that a quote attests to in addition to the PCRs.
 type Binding struct {
-	Kind         Kind
-	Secret       []byte // S: unwrapped by TPM2_ActivateCredential, or the nonce
+	Kind Kind
+	// Secret is the challenge secret S: the output of TPM2_ActivateCredential, or the nonce.
+	Secret       []byte
 	Audience     string
-	Keys         [][]byte          // DER SubjectPublicKeyInfo, ascending
-	EventLogHash [sha256.Size]byte // zero when the firmware gives no log
-	Ticket       Ticket            // nil without one
+	Keys         [][]byte          // DER SubjectPublicKeyInfo, in ascending order
+	EventLogHash [sha256.Size]byte // zero if the firmware provides no event log
+	Ticket       Ticket            // nil if the login has no ticket
 }
 
-// absentHash stands for a part of the binding that is not there.
+// absentHash is the all-zero hash that represents a missing part of a binding.
 var absentHash [sha256.Size]byte
 
-// QuoteBinding computes the qualifyingData of the quote: a hash of hashes, so
-// that each part has one place and no two bindings share bytes. The hash of an
-// absent part is 32 zero bytes.
+// QuoteBinding computes the qualifyingData for TPM2_Quote. It hashes the concatenated hashes of the
+// parts of b, so that each part has a fixed position and different bindings never have the same
+// encoding. A missing part is represented by 32 zero bytes.
 func QuoteBinding(b Binding) [sha256.Size]byte {
 	purpose := sha256.Sum256([]byte("omen/1/quote/" + string(b.Kind)))
 	secret := sha256.Sum256(b.Secret)
@@ -38,8 +39,8 @@ func QuoteBinding(b Binding) [sha256.Size]byte {
 	return sha256.Sum256(parts)
 }
 
-// CertifyBinding computes the qualifyingData of the certification of one key, by
-// kind, S and audience as in the quote of the same login.
+// CertifyBinding computes the qualifyingData for TPM2_Certify of key. It covers the key and the
+// same kind, secret and audience as the quote of that login.
 func CertifyBinding(b Binding, key []byte) [sha256.Size]byte {
 	purpose := sha256.Sum256([]byte("omen/1/certify/" + string(b.Kind)))
 	secret := sha256.Sum256(b.Secret)
@@ -52,7 +53,8 @@ func CertifyBinding(b Binding, key []byte) [sha256.Size]byte {
 	return sha256.Sum256(parts)
 }
 
-// hashKeys is SHA-256(count ‖ SHA-256(key)…), count being one byte.
+// hashKeys returns SHA-256(count ‖ SHA-256(key)…), where count is one byte. It returns absentHash
+// if there are no keys.
 func hashKeys(keys [][]byte) [sha256.Size]byte {
 	if len(keys) == 0 {
 		return absentHash

@@ -10,12 +10,13 @@ import (
 	"fmt"
 )
 
-// CutCertificate takes the first DER certificate out of what an NV index holds, or
-// a file that was read from one, and gives what follows it. Before the certificate
-// there may be the header of the TCG PC Client Specific Implementation Specification
-// for Conventional BIOS 1.21, section 7.4.5 (0x1001, type 0, two bytes of length),
-// and around it an OCTET STRING: some vendors write the one or the other. It does not
-// parse what the certificate says.
+// CutCertificate returns the first DER certificate in the contents of an NV index (or of a file
+// that was read from one), and the bytes that follow it. It does not parse the certificate's
+// fields.
+//
+// Some vendors wrap the certificate in an OCTET STRING. Others prefix it with the header from
+// section 7.4.5 of the TCG PC Client Specific Implementation Specification for Conventional BIOS
+// 1.21: 0x1001, type 0, and a two-byte length. CutCertificate removes both.
 func CutCertificate(nv []byte) (der, rest []byte, err error) {
 	if len(nv) > 5 && bytes.HasPrefix(nv, []byte{0x10, 0x01, 0x00}) {
 		end := 5 + int(binary.BigEndian.Uint16(nv[3:5]))
@@ -43,5 +44,6 @@ func cutSequence(b []byte) (der, rest []byte, err error) {
 	return object.FullBytes, rest, nil
 }
 
-// CutFilling takes off what an NV index is filled up with: bytes 0xff or 0x00.
+// TrimPadding removes the leading 0x00 and 0xff bytes from b. Vendors pad NV indices with these
+// bytes.
 func CutFilling(b []byte) []byte { return bytes.TrimLeft(b, "\x00\xff") }

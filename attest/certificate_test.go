@@ -10,7 +10,8 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// What stands around a certificate in the NV indices of real TPMs.
+// TestCutCertificate covers the headers, wrappers and padding that surround certificates in the NV
+// indices of real TPMs.
 func TestCutCertificate(t *testing.T) {
 	der := append([]byte{0x30, 0x82, 0x01, 0x00}, bytes.Repeat([]byte{7}, 0x100)...)
 	header := []byte{0x10, 0x01, 0x00, 0x01, 0x04}
@@ -40,8 +41,8 @@ func TestCutCertificate(t *testing.T) {
 	}
 }
 
-// FuzzCutCertificate: what is cut out is a part of what is there, and cut out of
-// itself it is the same.
+// FuzzCutCertificate checks that the results are substrings of the input, and that cutting the
+// returned certificate again leaves it unchanged.
 func FuzzCutCertificate(f *testing.F) {
 	f.Add([]byte{0x30, 0x03, 0x02, 0x01, 0x05, 0xff})
 	f.Add([]byte{0x04, 0x05, 0x30, 0x03, 0x02, 0x01, 0x05, 0, 0})

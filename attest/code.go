@@ -7,19 +7,19 @@ import (
 	"strings"
 )
 
-// Code is the short form of a TPM ID that a person reads at a machine and types for an
-// operator: its first 20 hex digits, which are 80 bits.
+// Code is the short form of a TPM ID: its first 20 hex digits, or 80 bits. A user reads it from the
+// host's screen and passes it to an operator.
 type Code string
 
 var codePattern = regexp.MustCompile(`^[0-9a-f]{20}$`)
 
-// Code is that of a TPM.
+// Code returns the short form of id.
 func (id TPMID) Code() Code {
 	digits := strings.TrimPrefix(string(id), "sha256-")
 	return Code(digits[:min(len(digits), 20)])
 }
 
-// ParseCode takes a code as people type it: with capitals, dashes, blanks, or without.
+// ParseCode parses a code that a user typed. It ignores case, dashes, spaces and tabs.
 func ParseCode(text string) (Code, error) {
 	if len(text) > 64 {
 		return "", Refuse(RuleSize, "code has %d bytes", len(text))
@@ -31,7 +31,7 @@ func ParseCode(text string) (Code, error) {
 	return Code(digits), nil
 }
 
-// String is the code in groups of four.
+// String formats the code in dash-separated groups of four digits.
 func (c Code) String() string {
 	var groups []string
 	for rest := string(c); rest != ""; rest = rest[min(4, len(rest)):] {

@@ -1,17 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package attest is the seam: the words a host and the OpenBao auth method say
-// to each other when a host proves its TPM, and the bytes both sides must
-// compute alike.
+// Package attest defines the protocol by which a host proves its TPM to the OpenBao auth method. It
+// contains the messages that the two sides exchange and the values that both must compute
+// identically.
 //
-// A reader starts with [ChallengeRequest], [Challenge] and [LoginRequest], in
-// the order in which they travel, then [QuoteBinding] for what one quote proves.
-// The shapes of the two keys are in [AK] and [EKPublic]; the words with which a
-// server refuses are the [Rule] constants.
+// Start with [ChallengeRequest], [Challenge] and [LoginRequest], which are sent in that order.
+// [QuoteBinding] shows what a quote is bound to. [AK] and [EKPublic] define the public areas of the
+// attestation key (AK) and the endorsement key (EK). The [Rule] constants name the reasons for
+// which a server rejects a request.
 //
-// Check methods say that a message is complete and within bounds. Whether it is
-// true is for package attest/verify alone.
+// The Check methods only validate that a message is complete and within its size limits. Package
+// attest/verify verifies the claims in a message.
 //
-// This package is pure: it opens no device, makes no network call, reads no
-// file, asks no clock and keeps no state.
+// This package performs no device, network or file I/O, does not read the clock, and keeps no
+// state.
 package attest

@@ -8,23 +8,25 @@ import (
 	"strings"
 )
 
-// Bounds of what [DescribeIssuer] shows, in bytes. Real vendors stay below them.
+// Limits, in bytes, on the fields that [DescribeIssuer] prints. Certificates of real vendors stay
+// below them.
 const (
 	maxIssuerName  = 200
 	maxIssuerURL   = 200
 	maxIssuerKeyID = 32
 )
 
-// DescribeIssuer returns the name and key ID of a certificate's issuer, and the download address
-// that the certificate gives for it. The certificate may be forged, so the result is bounded,
-// printable ASCII. The address is for an operator to read: Omen never requests it.
+// DescribeIssuer returns the name and key ID of a certificate's issuer, and the URL from which,
+// according to the certificate, the issuer can be downloaded. The certificate may be forged, so the
+// result is printable ASCII of limited length. The URL is only shown to the operator. Omen never
+// fetches it.
 func DescribeIssuer(c *x509.Certificate) string {
 	text := `"` + printableASCII(c.Issuer.String(), maxIssuerName) + `"`
 	if id := c.AuthorityKeyId; len(id) > 0 && len(id) <= maxIssuerKeyID {
 		text += fmt.Sprintf(" (key ID %x)", id)
 	}
 	for _, address := range c.IssuingCertificateURL {
-		// Some of Infineon's and Nuvoton's addresses contain spaces.
+		// Some URLs in Infineon and Nuvoton certificates contain spaces.
 		if address = strings.ReplaceAll(address, " ", "%20"); isPlainURL(address) {
 			return text + ", which the certificate says is at " + address
 		}
@@ -32,7 +34,8 @@ func DescribeIssuer(c *x509.Certificate) string {
 	return text + ", for which the certificate gives no usable download address"
 }
 
-// printableASCII cuts a text to limit bytes, and replaces quotes and all unprintable or non-ASCII bytes.
+// printableASCII truncates text to limit bytes and replaces double quotes and all unprintable or
+// non-ASCII characters with "?".
 func printableASCII(text string, limit int) string {
 	if len(text) > limit {
 		text = text[:limit] + "..."
@@ -45,7 +48,8 @@ func printableASCII(text string, limit int) string {
 	}, text)
 }
 
-// isPlainURL reports whether an address is a short HTTP or HTTPS URL that is safe to paste into a shell.
+// isPlainURL reports whether address is a short HTTP or HTTPS URL that is safe to paste into a
+// shell.
 func isPlainURL(address string) bool {
 	const allowed = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-._:/%+=,"
 	isHTTP := strings.HasPrefix(address, "http://") || strings.HasPrefix(address, "https://")

@@ -11,8 +11,8 @@ import (
 	"github.com/google/go-tpm/tpm2"
 )
 
-// KeyTemplate is the template of a key that lives in the TPM and serves TLS:
-// P-256, signing only, usable without a password and never outside this TPM.
+// KeyTemplate returns the template for TPM-resident TLS keys. Such a key uses P-256, can only sign,
+// needs no password, and never leaves its TPM.
 func KeyTemplate() tpm2.TPMTPublic {
 	return tpm2.TPMTPublic{
 		Type:    tpm2.TPMAlgECC,
@@ -34,16 +34,16 @@ func KeyTemplate() tpm2.TPMTPublic {
 	}
 }
 
-// keyPrefix is the TPMT_PUBLIC of [KeyTemplate] up to the point.
+// keyPrefix is the marshaled TPMT_PUBLIC of [KeyTemplate] without the trailing point.
 var keyPrefix = func() []byte {
 	t := KeyTemplate()
-	b := tpm2.Marshal(&t) // our own template, no wire input
+	b := tpm2.Marshal(&t) // safe: the template is not network input
 	return b[:len(b)-2*34]
 }()
 
-// KeyName is the Name (TPM 2.0 Part 1, 16) that a key of [KeyTemplate] with this
-// DER SubjectPublicKeyInfo has. A key that cannot be one is refused with rule
-// key, as is another encoding of one.
+// KeyName returns the TPM Name (TPM 2.0 Part 1, 16) of the key that has the template [KeyTemplate]
+// and the given DER SubjectPublicKeyInfo. It rejects spki with rule key unless it is the canonical
+// encoding of a P-256 key.
 func KeyName(spki []byte) ([]byte, error) {
 	parsed, err := x509.ParsePKIXPublicKey(spki)
 	if err != nil {

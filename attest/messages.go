@@ -12,117 +12,120 @@ import (
 	"strings"
 )
 
-// Version is the one version of the protocol that this package speaks.
+// Version is the only protocol version that this package implements.
 const Version = 1
 
-// Bounds, in bytes unless said otherwise. They hold before anything is parsed.
+// Size limits, in bytes unless noted otherwise. Each is enforced before the data is parsed.
 const (
-	MaxChallengeRequest = 64 << 10                 // a whole ChallengeRequest as JSON
-	MaxLoginRequest     = 64<<10 + MaxEventLog*4/3 // a whole LoginRequest as JSON: the log is in base64
+	MaxChallengeRequest = 64 << 10                 // JSON-encoded ChallengeRequest
+	MaxLoginRequest     = 64<<10 + MaxEventLog*4/3 // JSON-encoded LoginRequest, with the log in base64
 
 	MaxCertificate   = 4 << 10 // one DER certificate
-	MaxIntermediates = 5       // certificates: between an EK and a root, Intel has as many
+	MaxIntermediates = 5       // number of certificates; Intel's chains need all five
 	MaxEKPublic      = 512     // DER SubjectPublicKeyInfo
 	MaxAKPublic      = 512
 	MaxQuote         = 1 << 10
 	MaxSignature     = 600
-	MaxChallenge     = 512 // a sealed challenge
-	MaxKeys          = 16  // keys attested by one quote
+	MaxChallenge     = 512 // sealed challenge
+	MaxKeys          = 16  // number of keys bound to one quote
 	MaxKey           = 256 // one DER SubjectPublicKeyInfo
 	MaxAudience      = 512
 	MaxEventLog      = 1 << 20
 	MaxPCRValue      = 64
 	MaxWantedName    = 63
 	TicketSize       = 32
-	SecretSize       = 32 // S, the secret or nonce of a challenge
+	SecretSize       = 32 // challenge secret or nonce, called S
 )
 
-// Kind says how a challenge is answered.
+// Kind specifies how a challenge delivers its secret S to the host.
 type Kind string
 
 const (
-	// KindActivate wraps S so that only the TPM with the EK can unwrap it, and only
-	// for the AK (TPM 2.0 Part 1, "Credential Protection").
+	// KindActivate means that S is encrypted so that only the TPM that holds the EK can recover it,
+	// and only for the given AK (TPM 2.0 Part 1, "Credential Protection").
 	KindActivate Kind = "activate"
-	// KindKnown sends S in the clear: this AK was activated in an earlier login.
+	// KindKnown means that S is sent in the clear, because the AK was activated in an earlier
+	// login.
 	KindKnown Kind = "known"
 )
 
-// ChallengeRequest is what the host says first. Nothing in it is secret and
-// nothing in it is believed yet.
+// ChallengeRequest is the first message that a host sends. It contains no secrets, and the server
+// does not trust its contents yet.
 type ChallengeRequest struct {
 	V             int      `json:"v"`
 	Role          string   `json:"role"`
-	EKCertificate []byte   `json:"ek_certificate,omitempty"` // DER, trailing NV bytes removed
-	EKPublic      []byte   `json:"ek_public,omitempty"`      // or, without a certificate, DER SubjectPublicKeyInfo
-	Intermediates [][]byte `json:"intermediates,omitempty"`  // DER, EK issuer first
-	AKPublic      []byte   `json:"ak_public"`                // TPMT_PUBLIC
+	EKCertificate []byte   `json:"ek_certificate,omitempty"` // DER, without NV padding
+	EKPublic      []byte   `json:"ek_public,omitempty"`      // DER SubjectPublicKeyInfo, if there is no certificate
+	Intermediates [][]byte `json:"intermediates,omitempty"`  // DER, starting with the EK's issuer
+	AKPublic      []byte   `json:"ak_public"`                // marshaled TPMT_PUBLIC
 }
 
-// Challenge is the server's answer to a ChallengeRequest.
+// Challenge is the server's response to a [ChallengeRequest].
 type Challenge struct {
-	Challenge    []byte      `json:"challenge"` // opaque to the host; one use, 60 s
+	Challenge    []byte      `json:"challenge"` // opaque to the host; single use, valid for 60 s
 	PCRSelection Selection   `json:"pcr_selection"`
 	Kind         Kind        `json:"kind"`
-	Credential   *Credential `json:"credential,omitempty"` // KindActivate: S, wrapped
-	Nonce        []byte      `json:"nonce,omitempty"`      // KindKnown: S
+	Credential   *Credential `json:"credential,omitempty"` // encrypted secret S, for KindActivate
+	Nonce        []byte      `json:"nonce,omitempty"`      // plaintext secret S, for KindKnown
 }
 
 // Credential is the output of TPM2_MakeCredential (TPM 2.0 Part 3, 12.6).
 type Credential struct {
-	Blob   []byte `json:"blob"`   // the inside of a TPM2B_ID_OBJECT
-	Secret []byte `json:"secret"` // the inside of a TPM2B_ENCRYPTED_SECRET
+	Blob   []byte `json:"blob"`   // TPM2B_ID_OBJECT without its size field
+	Secret []byte `json:"secret"` // TPM2B_ENCRYPTED_SECRET without its size field
 }
 
-// LoginRequest is the host's proof.
+// LoginRequest is the second message that a host sends. It carries the TPM's proof for a
+// [Challenge].
 type LoginRequest struct {
 	V            int      `json:"v"`
 	Role         string   `json:"role"`
-	Challenge    []byte   `json:"challenge"` // as the server sealed it
-	Audience     string   `json:"audience"`  // see [Audience]
-	Quote        []byte   `json:"quote"`     // TPMS_ATTEST
-	Signature    []byte   `json:"signature"` // TPMT_SIGNATURE over Quote by the AK
+	Challenge    []byte   `json:"challenge"` // sealed challenge, as received
+	Audience     string   `json:"audience"`  // in the format of [Audience]
+	Quote        []byte   `json:"quote"`     // marshaled TPMS_ATTEST
+	Signature    []byte   `json:"signature"` // the AK's TPMT_SIGNATURE over Quote
 	EventLogHash []byte   `json:"event_log_hash"`
 	Keys         [][]byte `json:"keys"` // DER SubjectPublicKeyInfo, ascending, no duplicates
 
-	// Certify proves that keys are in the TPM: as long as Keys, null for a key
-	// that the host only claims; or absent.
+	// Certify optionally proves that keys reside in the TPM. If present, it has one element for
+	// each element of Keys, which is null for a key that the host only claims.
 	Certify []*Certification `json:"certify,omitempty"`
-	// PCRs and EventLog travel after the server answered event-log-needed: the
-	// values of the selected PCRs in the selection's order, and the log whose
-	// hash is quoted, where the firmware gives one.
+	// PCRs and EventLog are sent after the server has responded with event-log-needed. PCRs holds
+	// the values of the selected PCRs, in the order of the selection. EventLog is the log whose
+	// hash was quoted, if the firmware provides a log.
 	PCRs     [][]byte `json:"pcrs,omitempty"`
 	EventLog []byte   `json:"event_log,omitempty"`
-	// Ticket enrols a host that no record lists, once.
+	// Ticket is a single-use secret that enrols a host that has no host record yet.
 	Ticket Ticket `json:"ticket,omitempty"`
-	// WantedName is a remark for the operator who looks at the pending queue.
+	// WantedName is the name that the host suggests for itself. It is only shown to the operator
+	// who reviews the pending queue.
 	WantedName string `json:"wanted_name,omitempty"`
 }
 
-// Certification is what TPM2_Certify gave for one key (TPM 2.0 Part 3, 18.2).
+// Certification is the output of TPM2_Certify for one key (TPM 2.0 Part 3, 18.2).
 type Certification struct {
-	Info      []byte `json:"info"`      // TPMS_ATTEST
-	Signature []byte `json:"signature"` // TPMT_SIGNATURE over Info by the AK
+	Info      []byte `json:"info"`      // marshaled TPMS_ATTEST
+	Signature []byte `json:"signature"` // the AK's TPMT_SIGNATURE over Info
 }
 
-// Ticket is the one-time secret that enrols a host: TicketSize random bytes. It
-// travels in the login and is bound by the quote; it does not print.
+// Ticket is a single-use secret of TicketSize random bytes that enrols a host. It is sent in the
+// login and bound to the quote. It is redacted when printed or logged.
 type Ticket []byte
 
-// String hides the ticket.
+// String implements [fmt.Stringer] and redacts the ticket.
 func (Ticket) String() string { return "[ticket]" }
 
-// GoString hides the ticket.
+// GoString implements [fmt.GoStringer] and redacts the ticket.
 func (Ticket) GoString() string { return "[ticket]" }
 
-// LogValue hides the ticket.
+// LogValue implements [slog.LogValuer] and redacts the ticket.
 func (Ticket) LogValue() slog.Value { return slog.StringValue("[ticket]") }
 
-// roleNamePattern is OpenBao's GenericNameRegex in lower case, bounded.
+// roleNamePattern is OpenBao's GenericNameRegex, restricted to lower case and 128 characters.
 var roleNamePattern = regexp.MustCompile(`^[a-z0-9_]([a-z0-9_.-]{0,126}[a-z0-9_])?$`)
 
-// DecodeChallengeRequest reads one ChallengeRequest and checks it. Every error
-// is a *Refusal with rule size or syntax.
+// DecodeChallengeRequest decodes a single JSON message and validates it with
+// [ChallengeRequest.Check]. All errors are a *Refusal with rule size or syntax.
 func DecodeChallengeRequest(b []byte) (*ChallengeRequest, error) {
 	m := new(ChallengeRequest)
 	if err := decodeStrict(b, MaxChallengeRequest, m); err != nil {
@@ -131,8 +134,8 @@ func DecodeChallengeRequest(b []byte) (*ChallengeRequest, error) {
 	return m, m.Check()
 }
 
-// DecodeLoginRequest reads one LoginRequest and checks it. Every error is a
-// *Refusal with rule size or syntax.
+// DecodeLoginRequest decodes a single JSON message and validates it with [LoginRequest.Check]. All
+// errors are a *Refusal with rule size or syntax.
 func DecodeLoginRequest(b []byte) (*LoginRequest, error) {
 	m := new(LoginRequest)
 	if err := decodeStrict(b, MaxLoginRequest, m); err != nil {
@@ -141,6 +144,8 @@ func DecodeLoginRequest(b []byte) (*LoginRequest, error) {
 	return m, m.Check()
 }
 
+// decodeStrict unmarshals b into dst. It rejects input that is longer than limit, has unknown
+// fields, or continues after the JSON value.
 func decodeStrict(b []byte, limit int, dst any) error {
 	if len(b) > limit {
 		return Refuse(RuleSize, "message has %d bytes", len(b))
@@ -156,7 +161,8 @@ func decodeStrict(b []byte, limit int, dst any) error {
 	return nil
 }
 
-// Check says whether the message is complete and within bounds.
+// Check validates that the message is complete and within the size limits. It checks the version,
+// the role name, the intermediates, the EK and the AK, in that order.
 func (m *ChallengeRequest) Check() error {
 	if err := checkVersionAndRole(m.V, m.Role); err != nil {
 		return err
@@ -175,7 +181,7 @@ func (m *ChallengeRequest) Check() error {
 	return checkBytes("ak_public", m.AKPublic, MaxAKPublic)
 }
 
-// checkEK wants one endorsement key, said in one way.
+// checkEK requires either an EK certificate, or an EK public key without any certificates.
 func (m *ChallengeRequest) checkEK() error {
 	if m.EKPublic == nil {
 		return checkBytes("ek_certificate", m.EKCertificate, MaxCertificate)
@@ -186,8 +192,9 @@ func (m *ChallengeRequest) checkEK() error {
 	return checkBytes("ek_public", m.EKPublic, MaxEKPublic)
 }
 
-// Check says whether the answer is one a host can act on: exactly the parts of
-// its kind, and a selection within bounds.
+// Check validates that a host can respond to the challenge. It checks, in order, that the sealed
+// challenge is present and within its size limit, that the PCR selection is valid, and that exactly
+// the fields of the challenge's kind are set.
 func (c *Challenge) Check() error {
 	if err := checkBytes("challenge", c.Challenge, MaxChallenge); err != nil {
 		return err
@@ -208,7 +215,15 @@ func (c *Challenge) Check() error {
 	}
 }
 
-// Check says whether the message is complete and within bounds.
+// Check validates that the message is complete and within the size limits. It checks, in order:
+//
+//   - the version and the role name
+//   - the sizes of the challenge, quote, signature and audience
+//   - the characters of the audience
+//   - the length of the event log hash
+//   - the keys and their certifications
+//   - the PCR values and the event log
+//   - the ticket and the wanted name
 func (m *LoginRequest) Check() error {
 	if err := checkVersionAndRole(m.V, m.Role); err != nil {
 		return err
@@ -298,7 +313,7 @@ func checkVersionAndRole(v int, role string) error {
 	return CheckRoleName(role)
 }
 
-// CheckRoleName says whether a message may name this role (size, syntax).
+// CheckRoleName returns a *Refusal with rule size or syntax unless role is a valid role name.
 func CheckRoleName(role string) error {
 	if len(role) > 128 {
 		return Refuse(RuleSize, "role name has %d bytes", len(role))

@@ -4,32 +4,33 @@ package attest
 
 import "regexp"
 
-// EKClass says who vouches for an endorsement key, and for what kind of TPM.
+// EKClass is the kind of TPM that an endorsement key belongs to, according to the CA that certified
+// the key.
 type EKClass string
 
-// The classes, from the strongest to the weakest.
+// The EK classes, from strongest to weakest.
 const (
-	ClassHardware    EKClass = "hardware"    // a chip of its own
-	ClassFirmware    EKClass = "firmware"    // a program in the platform's firmware
-	ClassVirtual     EKClass = "virtual"     // a program of a hypervisor, or an emulator
-	ClassUncertified EKClass = "uncertified" // nobody vouches: an operator listed the key
+	ClassHardware    EKClass = "hardware"    // discrete TPM chip
+	ClassFirmware    EKClass = "firmware"    // TPM implemented in platform firmware
+	ClassVirtual     EKClass = "virtual"     // TPM provided by a hypervisor or emulator
+	ClassUncertified EKClass = "uncertified" // no EK certificate; an operator listed the key
 )
 
-// UncertifiedPrefix comes before the TPM ID in a fleet file that admits the TPM without an EK
-// certificate: tpm = "uncertified:sha256-…".
+// UncertifiedPrefix precedes a TPM ID in a fleet file to admit that TPM without an EK certificate,
+// as in tpm = "uncertified:sha256-…".
 const UncertifiedPrefix = string(ClassUncertified) + ":"
 
-// Known reports whether c is one of the classes.
+// Known reports whether c is one of the defined classes.
 func (c EKClass) Known() bool {
 	return c == ClassHardware || c == ClassFirmware || c == ClassVirtual || c == ClassUncertified
 }
 
-// hostNamePattern is one DNS label: a dot in it would let one host's name contain
-// another's.
+// hostNamePattern matches a single DNS label. Dots are not allowed, because one host's name could
+// then contain the name of another.
 var hostNamePattern = regexp.MustCompile(`^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$`)
 
-// CheckHostName says whether name can be a host's: one label of a-z, 0-9 and -,
-// and neither root nor default, which are OpenBao's.
+// CheckHostName returns an error unless name is a valid host name: a single DNS label made of a-z,
+// 0-9 and "-". The names root and default are reserved by OpenBao.
 func CheckHostName(name string) error {
 	if len(name) > MaxWantedName {
 		return Refuse(RuleSize, "host name has %d bytes", len(name))
@@ -40,5 +41,6 @@ func CheckHostName(name string) error {
 	return nil
 }
 
-// HostPolicy is the name of the policy that lets a host have its own names signed.
+// HostPolicy returns the name of the OpenBao policy that allows host to request certificates for
+// its own names.
 func HostPolicy(host string) string { return "omen-host-" + host }

@@ -2,18 +2,19 @@
 
 package attest
 
-// OSSeparator is the word that systemd 261 and later measures from the initrd, to mark the end
-// of the firmware's measurements (systemd-pcrosseparator.service). systemd extends every active
-// bank with that bank's hash of the word. The firmware's event log does not have the event.
+// OSSeparator is the string that systemd 261 and later measures from the initrd to mark the end of
+// the firmware's measurements (systemd-pcrosseparator.service). systemd extends every active bank
+// with that bank's hash of the string. The event does not appear in the firmware's event log.
 const OSSeparator = "os-separator"
 
-// HasOSSeparator reports whether systemd extends a PCR with [OSSeparator]: 0 to 7, 9, and 12 to 14.
+// HasOSSeparator reports whether systemd extends pcr with [OSSeparator]. It does so for PCRs 0 to
+// 7, 9, and 12 to 14.
 func HasOSSeparator(pcr int) bool {
 	return pcr >= 0 && pcr <= 7 || pcr == 9 || pcr >= 12 && pcr <= 14
 }
 
-// WithOSSeparator returns what a PCR value of the selection's bank becomes when it is extended
-// with [OSSeparator].
+// WithOSSeparator returns the result of extending a PCR value with [OSSeparator] in the selection's
+// bank.
 func (s Selection) WithOSSeparator(value []byte) []byte {
 	separatorHash := s.Hash().New()
 	separatorHash.Write([]byte(OSSeparator))

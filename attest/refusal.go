@@ -8,45 +8,48 @@ import (
 	"slices"
 )
 
-// Rule is the name of the check that refused a host. Rules are API: the same
-// word stands in the HTTP answer, the log, the audit entry and the metrics.
+// Rule names the check that rejected a request. Rules are part of the API: the same name appears in
+// the HTTP response, the log, the audit entry and the metrics.
 type Rule string
 
-// The rules. Before proof a host hears only the first group.
+// The rules. Until the server has verified the signature of a quote, it only returns the rules from
+// RuleSize through RuleInternal.
 const (
-	RuleSize          Rule = "size"           // a field or body is longer than its bound
-	RuleSyntax        Rule = "syntax"         // not this version's message, or not well-formed
-	RuleRole          Rule = "role"           // no such role, or not one this host may use
-	RuleChallenge     Rule = "challenge"      // not a challenge of this process and mount
-	RuleFreshness     Rule = "freshness"      // challenge expired or used, or nonce, keys or log not the quoted ones
+	RuleSize      Rule = "size"      // a field or the body exceeds its size limit
+	RuleSyntax    Rule = "syntax"    // the message is malformed or has another version
+	RuleRole      Rule = "role"      // the role does not exist, or the host may not use it
+	RuleChallenge Rule = "challenge" // the challenge was not issued by this process and mount
+	// RuleFreshness means that the challenge has expired or was already used, or that the nonce,
+	// keys or event log differ from those that were quoted.
+	RuleFreshness     Rule = "freshness"
 	RuleSignature     Rule = "signature"      // the quote is not signed by the AK
-	RuleEKCertificate Rule = "ek-certificate" // the EK certificate does not prove a TPM the role trusts
-	RuleEKWeak        Rule = "ek-weak"        // the EK is of a size, exponent or curve that proves nothing
-	RuleAKShape       Rule = "ak-shape"       // the AK is not exactly our restricted signing key
-	RuleInternal      Rule = "internal"       // our own fault
+	RuleEKCertificate Rule = "ek-certificate" // the EK certificate is invalid or not trusted by the role
+	RuleEKWeak        Rule = "ek-weak"        // the EK has a weak size, exponent or curve
+	RuleAKShape       Rule = "ak-shape"       // the AK does not match [AKTemplate] exactly
+	RuleInternal      Rule = "internal"       // the server had an internal error
 
-	RuleAudience     Rule = "audience"      // the quote was made for another server, namespace or mount
-	RuleQuoteType    Rule = "quote-type"    // signed bytes that are not a quote made by a TPM
-	RuleAKHierarchy  Rule = "ak-hierarchy"  // the AK is not a primary of the endorsement hierarchy
-	RuleEKAK         Rule = "ek-ak"         // the AK is not in the TPM of the EK
-	RulePCRSelection Rule = "pcr-selection" // other PCRs than the role asks for
-	RuleBootPolicy   Rule = "boot-policy"   // the machine booted into a state the host record does not accept
+	RuleAudience     Rule = "audience"      // the quote is bound to another server, namespace or mount
+	RuleQuoteType    Rule = "quote-type"    // the signed data is not a TPM-generated quote
+	RuleAKHierarchy  Rule = "ak-hierarchy"  // the AK is not a primary key of the endorsement hierarchy
+	RuleEKAK         Rule = "ek-ak"         // the AK and the EK are not in the same TPM
+	RulePCRSelection Rule = "pcr-selection" // the quoted PCRs differ from those that the role requires
+	RuleBootPolicy   Rule = "boot-policy"   // the boot state is not accepted for this host
 	RuleHostUnknown  Rule = "host-unknown"  // no host record lists this TPM
-	RuleState        Rule = "state"         // the role or pin changed between challenge and login
-	RuleTPMTaken     Rule = "tpm-taken"     // TPM or AK belongs to another host or TPM
+	RuleState        Rule = "state"         // the role or pinned AK changed after the challenge
+	RuleTPMTaken     Rule = "tpm-taken"     // the TPM or AK belongs to another host or TPM
 
-	RulePending        Rule = "pending"          // the host waits for an operator's approval
-	RuleHostDisabled   Rule = "host-disabled"    // the host is disabled or quarantined, or its TPM was given up
-	RuleTicket         Rule = "ticket"           // no ticket, or not one for this host and role
+	RulePending        Rule = "pending"          // the host is waiting for an operator's approval
+	RuleHostDisabled   Rule = "host-disabled"    // the host is disabled or quarantined, or its TPM was removed
+	RuleTicket         Rule = "ticket"           // the ticket is missing, or invalid for this host and role
 	RuleNameTaken      Rule = "name-taken"       // the ticket's host name belongs to another host
-	RuleKey            Rule = "key"              // a key is not proven to be in the TPM as it was said to be
-	RuleClone          Rule = "clone"            // the TPM's counters went back: two machines may share one TPM ID
-	RulePCRDigest      Rule = "pcr-digest"       // the PCR values do not hash to the quote's digest
-	RuleEventLog       Rule = "event-log"        // the event log does not explain the PCR values
-	RuleEventLogNeeded Rule = "event-log-needed" // PCR values and event log are wanted with the next login
+	RuleKey            Rule = "key"              // a key is not proven to reside in the TPM as claimed
+	RuleClone          Rule = "clone"            // the TPM's counters went backward, which suggests a clone
+	RulePCRDigest      Rule = "pcr-digest"       // the PCR values do not hash to the quoted digest
+	RuleEventLog       Rule = "event-log"        // the event log does not replay to the PCR values
+	RuleEventLogNeeded Rule = "event-log-needed" // the next login must include PCR values and the event log
 )
 
-// knownRules lists every rule, so that a client can tell a refusal from other text.
+// knownRules contains every rule, so that a client can distinguish a refusal from other error text.
 var knownRules = map[Rule]bool{
 	RuleSize: true, RuleSyntax: true, RuleRole: true, RuleChallenge: true, RuleFreshness: true,
 	RuleSignature: true, RuleEKCertificate: true, RuleEKWeak: true, RuleAKShape: true, RuleInternal: true,
@@ -56,20 +59,20 @@ var knownRules = map[Rule]bool{
 	RulePCRDigest: true, RuleEventLog: true, RuleEventLogNeeded: true,
 }
 
-// Known reports whether r is a rule of this version.
+// Known reports whether this protocol version defines r.
 func (r Rule) Known() bool { return knownRules[r] }
 
-// Rules lists the rules of this version, sorted.
+// Rules returns all rules of this protocol version, in sorted order.
 func Rules() []Rule { return slices.Sorted(maps.Keys(knownRules)) }
 
-// StartOver reports whether a fresh challenge may help, once in an attempt.
-// Every other refusal is final until an operator changes something.
+// Retryable reports whether the login may succeed with a fresh challenge. A client retries once per
+// attempt. All other refusals are permanent until an operator changes something.
 func (r Rule) StartOver() bool {
 	return r == RuleChallenge || r == RuleFreshness || r == RuleState || r == RuleEventLogNeeded
 }
 
-// Status is the HTTP status a refusal travels under: 400 for a message that
-// cannot be read, 500 for our own fault, 403 for the rest.
+// Status returns the HTTP status code for the rule: 400 for a malformed or oversized message, 500
+// for an internal error, and 403 otherwise.
 func (r Rule) Status() int {
 	switch r {
 	case RuleSize, RuleSyntax:
@@ -81,23 +84,23 @@ func (r Rule) Status() int {
 	}
 }
 
-// RefusalPrefix begins the error text of every refusal; the rule follows it and
-// nothing else does, least of all something that the client sent.
+// RefusalPrefix starts the error text of every refusal. In the text that is sent to a host, only
+// the rule follows the prefix. In particular, that text never echoes client input.
 const RefusalPrefix = "omen: refused: "
 
-// Refusal is the error of a check that said no.
+// Refusal is the error that a failed check returns.
 type Refusal struct {
 	Rule Rule
-	// Detail is for the operator's log only. It never travels to the host.
+	// Detail is written to the operator's log only. It is never sent to the host.
 	Detail string
 }
 
-// Refuse makes a Refusal with a detail for the operator's log.
+// Refuse returns a Refusal for rule. It formats the Detail with [fmt.Sprintf].
 func Refuse(rule Rule, format string, args ...any) *Refusal {
 	return &Refusal{Rule: rule, Detail: fmt.Sprintf(format, args...)}
 }
 
-// Error gives the words for an operator: rule and detail.
+// Error returns the message for the operator, which contains the rule and the detail.
 func (r *Refusal) Error() string {
 	if r.Detail == "" {
 		return RefusalPrefix + string(r.Rule)
@@ -105,5 +108,5 @@ func (r *Refusal) Error() string {
 	return RefusalPrefix + string(r.Rule) + ": " + r.Detail
 }
 
-// Public gives the words for the host: the rule alone.
+// Public returns the message for the host, which contains only the rule.
 func (r *Refusal) Public() string { return RefusalPrefix + string(r.Rule) }

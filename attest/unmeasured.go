@@ -7,8 +7,10 @@ import (
 	"fmt"
 )
 
-// Unmeasured says why PCR values do not show what a machine booted, and what to do about it;
-// why is "" where they do. No values are those of a TPM without the bank: its quote covers
+// Unmeasured checks whether values are unusable as evidence of what a machine booted. If so, it
+// returns the reason and a hint for the operator. Otherwise both results are empty.
+//
+// An empty values slice represents a TPM on which the bank is not active. Such a TPM's quote covers
 // no PCR.
 func (s Selection) Unmeasured(values [][]byte) (reason, hint string) {
 	switch {
@@ -21,13 +23,15 @@ func (s Selection) Unmeasured(values [][]byte) (reason, hint string) {
 	return "", ""
 }
 
-// ActivateBank says how a machine gets a PCR bank: many are delivered with SHA-1 alone.
+// ActivateBankHint returns instructions for activating a PCR bank. Many machines ship with only the
+// SHA-1 bank active.
 func ActivateBank(bank string) string {
 	return fmt.Sprintf("activate %[1]s in the firmware's setup (on Dell: TPM 2.0 algorithm selection), or run "+
 		"tpm2_pcrallocate %[1]s:all+sha1:none and reboot", bank)
 }
 
-// firmwarePCRsAreReset reports whether the firmware has extended none of the selected PCRs among 0 to 7.
+// firmwarePCRsAreReset reports whether values contains at least one of PCRs 0 to 7, and the
+// firmware has extended none of those that it contains.
 func (s Selection) firmwarePCRsAreReset(values [][]byte) bool {
 	numReset := 0
 	for i, pcr := range s.PCRs {
@@ -42,9 +46,10 @@ func (s Selection) firmwarePCRsAreReset(values [][]byte) bool {
 	return numReset > 0
 }
 
-// isResetValue reports whether a PCR has its reset value, with or without [OSSeparator]: systemd
-// also extends a bank that the firmware leaves out. The last byte of PCR 0 starts as the locality
-// of TPM2_Startup, 0 to 4 (TPM 2.0 Part 3, 9.3).
+// isResetValue reports whether value is a PCR's reset value, optionally extended with
+// [OSSeparator]. systemd extends even a bank that the firmware does not use. The last byte need not
+// be zero, because PCR 0 starts with the locality of TPM2_Startup, 0 to 4, in that byte (TPM 2.0
+// Part 3, 9.3).
 func (s Selection) isResetValue(value []byte) bool {
 	last := len(value) - 1
 	if len(bytes.Trim(value[:last], "\x00")) == 0 {

@@ -19,17 +19,18 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// errIntegrity is what a TPM answers with TPM_RC_INTEGRITY.
+// errIntegrity corresponds to the response code TPM_RC_INTEGRITY of a real TPM.
 var errIntegrity = errors.New("credential is not for this EK and this AK")
 
-// credentialParams is how an endorsement key's template protects a credential.
+// credentialParams holds the algorithm parameters that an EK template specifies for credential
+// protection.
 type credentialParams struct {
-	hash    crypto.Hash // nameAlg
-	keyBits int         // of AES in CFB
+	hash    crypto.Hash // the EK's nameAlg
+	keyBits int         // AES-CFB key size
 }
 
-// Activate is TPM2_ActivateCredential (TPM 2.0 Part 1, 24 "Credential
-// Protection"): it unwraps a secret that was wrapped for this EK and this AK.
+// Activate implements TPM2_ActivateCredential (TPM 2.0 Part 1, 24 "Credential Protection"). It
+// returns the secret in c, which must have been encrypted for this TPM's EK and AK.
 func (t *TPM) Activate(c *attest.Credential) ([]byte, error) {
 	if c == nil {
 		return nil, errors.New("no credential")
@@ -59,8 +60,8 @@ func (t *TPM) Activate(c *attest.Credential) ([]byte, error) {
 	return secret, nil
 }
 
-// recoverSeed undoes the wrapping by the endorsement key (TPM 2.0 Part 1, annexes B.10.4
-// and C.6.3).
+// recoverSeed uses the EK to recover the seed from a credential's encrypted secret (TPM 2.0 Part 1,
+// annexes B.10.4 and C.6.3).
 func (t *TPM) recoverSeed(wrapped []byte) ([]byte, credentialParams, error) {
 	switch ek := t.EK.(type) {
 	case *rsa.PrivateKey:
@@ -110,7 +111,7 @@ func leftPad(b []byte, size int) []byte {
 	return append(bytes.Repeat([]byte{0}, size-len(b)), b...)
 }
 
-// cutTPM2B takes a TPM2B off the front.
+// cutTPM2B returns the contents of the TPM2B at the start of b, and the remaining bytes.
 func cutTPM2B(b []byte) (part, rest []byte, ok bool) {
 	if len(b) < 2 {
 		return nil, nil, false
@@ -122,8 +123,8 @@ func cutTPM2B(b []byte) (part, rest []byte, ok bool) {
 	return b[:n], b[n:], true
 }
 
-// decryptCFB undoes AES in full-block cipher feedback from a zero block, the mode
-// of the TPM specification.
+// decryptCFB decrypts its input in full-block CFB mode with a zero IV, as the TPM specification
+// requires.
 func decryptCFB(block cipher.Block, in []byte) []byte {
 	out, feedback, pad := make([]byte, len(in)), make([]byte, block.BlockSize()), make([]byte, block.BlockSize())
 	for i := range in {

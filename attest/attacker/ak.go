@@ -17,18 +17,18 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// AK is an attestation key: what is said of it, and the key that signs. They need
-// not fit.
+// AK is an attestation key. Its public area need not match its signing key, so that an attack can
+// present one key and sign with another.
 type AK struct {
-	Public []byte // TPMT_PUBLIC, as it is sent and as the Name is computed from
+	Public []byte // TPMT_PUBLIC that is sent, and hashed for the Name
 	Key    crypto.Signer
 }
 
-// NewAK makes an attestation key of our template.
+// NewAK generates an attestation key from [attest.AKTemplate].
 func NewAK() (*AK, error) { return NewAKOf(attest.AKTemplate()) }
 
-// NewAKOf makes an attestation key of any template: RSA-2048, or ECC on P-256,
-// P-384 or P-521.
+// NewAKFromTemplate generates an attestation key from an arbitrary template. It supports RSA-2048,
+// and ECC on P-256, P-384 and P-521.
 func NewAKOf(template tpm2.TPMTPublic) (*AK, error) {
 	key, err := generateKeyForTemplate(template)
 	if err != nil {
@@ -77,10 +77,10 @@ func uniqueField(public crypto.PublicKey) (tpm2.TPMUPublicID, error) {
 	}
 }
 
-// Name is nameAlg ‖ SHA-256(TPMT_PUBLIC) (TPM 2.0 Part 1, 16).
+// Name returns the TPM Name of the key, nameAlg ‖ SHA-256(TPMT_PUBLIC) (TPM 2.0 Part 1, 16).
 func (ak *AK) Name() []byte { return sha256Name(ak.Public) }
 
-// QualifiedName is the Name chained to a hierarchy, whose primary the AK then is.
+// QualifiedName returns the Qualified Name that the AK would have as a primary key of hierarchy.
 func (ak *AK) QualifiedName(hierarchy tpm2.TPMHandle) []byte {
 	return sha256Name(append(binary.BigEndian.AppendUint32(nil, uint32(hierarchy)), ak.Name()...))
 }
@@ -90,10 +90,10 @@ func sha256Name(b []byte) []byte {
 	return append(binary.BigEndian.AppendUint16(nil, uint16(tpm2.TPMAlgSHA256)), h[:]...)
 }
 
-// Sign is the TPMT_SIGNATURE over raw, with SHA-256 (TPM 2.0 Part 2, 11.3.4).
+// Sign signs raw using SHA-256 and returns a marshaled TPMT_SIGNATURE (TPM 2.0 Part 2, 11.3.4).
 func (ak *AK) Sign(raw []byte) ([]byte, error) { return ak.SignBy(raw, tpm2.TPMAlgSHA256) }
 
-// SignBy is Sign with another hash.
+// SignWithHash is like [AK.Sign] but uses the given hash algorithm.
 func (ak *AK) SignBy(raw []byte, hash tpm2.TPMAlgID) ([]byte, error) {
 	h, err := hash.Hash()
 	if err != nil {
@@ -128,7 +128,7 @@ func marshalSignature(scheme, hash tpm2.TPMAlgID, parts ...[]byte) []byte {
 	return b
 }
 
-// appendTPM2B appends part as a TPM2B.
+// appendTPM2B appends part to b, preceded by its 16-bit length.
 func appendTPM2B(b, part []byte) []byte {
 	return append(binary.BigEndian.AppendUint16(b, uint16(len(part))), part...)
 }

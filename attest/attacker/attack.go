@@ -12,28 +12,31 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// Attack is one thing that a server must refuse, and by which rule.
+// Attack describes a request that a server must reject, and the rule that the server must report.
 type Attack struct {
-	Name   string // group/what is bent
-	Threat string // the attack it is an instance of, in words
+	Name   string // in the form "group/what is tampered with"
+	Threat string // description of the threat that the attack exercises
 	Rule   attest.Rule
-	// First is the rule when the host's AK is not pinned; as Rule when empty.
+	// First is the expected rule if the host's AK is not pinned yet. If it is empty, Rule applies.
 	First attest.Rule
-	// Also counts as refused: where the message can be read so or so.
+	// Also lists other acceptable rules, for requests that a server can reasonably reject in more
+	// than one way.
 	Also []attest.Rule
 
-	// Pinned, ReadsLog, OtherRole: makes sense only in such a [Setting].
+	// Pinned, ReadsLog and OtherRole each restrict the attack to a [Setting] in which the field of
+	// the same name is set.
 	Pinned, ReadsLog, OtherRole bool
 
-	// Prepare plays all that comes before and must succeed, and gives the attempt
-	// itself.
+	// Prepare runs the preliminary steps, which must succeed, and returns the attempt that the
+	// server must reject.
 	Prepare func(ctx context.Context, s *Scene) (Attempt, error)
 }
 
-// Attempt sends the message, or the last of several, that must be refused.
+// Attempt sends the request that the server must reject and returns the response. If it sends
+// several requests, the last one must be rejected.
 type Attempt func(ctx context.Context) (*Answer, error)
 
-// Attacks is the table of all attacks; names are unique.
+// Attacks returns all attacks. Their names are unique.
 func Attacks() []Attack {
 	return slices.Concat(
 		freshnessAttacks(), audienceAttacks(), signatureAttacks(), quoteAttacks(), bindingAttacks(),
@@ -44,13 +47,13 @@ func Attacks() []Attack {
 	)
 }
 
-// Applies reports whether the attack makes sense in a setting.
+// Applies reports whether s meets the attack's requirements.
 func (a Attack) Applies(s Setting) bool {
 	return (s.Pinned || !a.Pinned) && (s.ReadsLog || !a.ReadsLog) && (s.OtherRole != "" || !a.OtherRole)
 }
 
-// Run plays the attack in a scene of its own. It gives nil if the server refused
-// it as it should and the host itself, which did nothing, still gets in.
+// Run runs the attack in s, which must not be shared with other attacks. It returns nil if the
+// server rejects the attack as expected and the legitimate host can still log in afterward.
 func (a Attack) Run(ctx context.Context, s *Scene) error {
 	attempt, err := a.Prepare(ctx, s)
 	if err != nil {
@@ -69,8 +72,9 @@ func (a Attack) Run(ctx context.Context, s *Scene) error {
 	return nil
 }
 
-// Judge gives nil if an answer is exactly the refusal that must come: one rule,
-// its status, no word more and nothing of what a host is after.
+// CheckResponse returns nil if resp is exactly the expected refusal. It checks, in order, that resp
+// contains no token, that it contains no challenge, that its only error names an expected rule and
+// nothing else, and that its HTTP status matches that rule.
 func (a Attack) Judge(resp *Answer, pinned bool) error {
 	want := a.Rule
 	if !pinned && a.First != "" {
@@ -91,17 +95,19 @@ func (a Attack) Judge(resp *Answer, pinned bool) error {
 	}
 }
 
-// sendAttempt is an attempt that sends this login.
+// sendAttempt returns an Attempt that sends the prepared login request m.
 func (s *Scene) sendAttempt(m *attest.LoginRequest) Attempt {
 	return func(ctx context.Context) (*Answer, error) { return sendLogin(ctx, s.Server, m) }
 }
 
-// loginAttempt is an attempt that plays a whole login and gives the last answer.
+// loginAttempt returns an Attempt that requests a challenge, logs in as t, and returns the last
+// response.
 func (s *Scene) loginAttempt(t *TPM, l Login) Attempt {
 	return func(ctx context.Context) (*Answer, error) { return t.attestOnce(ctx, s.Server, l) }
 }
 
-// buildLoginRequest has a TPM answer a challenge of its own.
+// buildLoginRequest requests a fresh challenge for t and returns t's login request for it, without
+// sending the request.
 func (s *Scene) buildLoginRequest(ctx context.Context, t *TPM, l Login) (*attest.LoginRequest, error) {
 	c, err := t.Challenge(ctx, s.Server, l.Role)
 	if err != nil {
@@ -110,7 +116,8 @@ func (s *Scene) buildLoginRequest(ctx context.Context, t *TPM, l Login) (*attest
 	return t.Answer(c, l)
 }
 
-// loginAttack is an attack by a login of the enrolled host that lies somewhere.
+// loginAttack returns an attack in which the enrolled host logs in with parameters modified by
+// tamper.
 func loginAttack(name, threat string, rule attest.Rule, tamper func(*Scene, *Login)) Attack {
 	return Attack{Name: name, Threat: threat, Rule: rule, Prepare: func(ctx context.Context, s *Scene) (Attempt, error) {
 		l := s.newLogin()
@@ -120,17 +127,17 @@ func loginAttack(name, threat string, rule attest.Rule, tamper func(*Scene, *Log
 	}}
 }
 
-// loginRequestAttack is an attack that bends the login's message.
+// loginRequestAttack returns an attack that mutates the login request after it has been signed.
 func loginRequestAttack(name, threat string, rule attest.Rule, mutate func(*attest.LoginRequest)) Attack {
 	return loginAttack(name, threat, rule, func(_ *Scene, l *Login) { l.Message = mutate })
 }
 
-// quoteAttack is an attack that bends the quote before it is signed.
+// quoteAttack returns an attack that mutates the quote before it is signed.
 func quoteAttack(name, threat string, rule attest.Rule, mutate func(*Attestation)) Attack {
 	return loginAttack(name, threat, rule, func(_ *Scene, l *Login) { l.Quote = mutate })
 }
 
-// challengeRequestAttack is an attack that bends the request for a challenge.
+// challengeRequestAttack returns an attack that mutates the challenge request.
 func challengeRequestAttack(name, threat string, rule attest.Rule, mutate func(*Scene, *attest.ChallengeRequest) error) Attack {
 	return Attack{Name: name, Threat: threat, Rule: rule, Prepare: func(_ context.Context, s *Scene) (Attempt, error) {
 		m, err := s.Host.Request(s.Role)
@@ -145,7 +152,7 @@ func challengeRequestAttack(name, threat string, rule attest.Rule, mutate func(*
 	}}
 }
 
-// challengeJSONAttack is an attack that bends the JSON of the request for a challenge.
+// challengeJSONAttack returns an attack that mutates the JSON fields of the challenge request.
 func challengeJSONAttack(name, threat string, rule attest.Rule, mutate func(map[string]any)) Attack {
 	return Attack{Name: name, Threat: threat, Rule: rule, Prepare: func(_ context.Context, s *Scene) (Attempt, error) {
 		m, err := s.Host.Request(s.Role)
@@ -157,7 +164,7 @@ func challengeJSONAttack(name, threat string, rule attest.Rule, mutate func(map[
 	}}
 }
 
-// loginJSONAttack is an attack that bends the JSON of a login.
+// loginJSONAttack returns an attack that mutates the JSON fields of the login request.
 func loginJSONAttack(name, threat string, rule attest.Rule, mutate func(map[string]any)) Attack {
 	return Attack{Name: name, Threat: threat, Rule: rule, Prepare: func(ctx context.Context, s *Scene) (Attempt, error) {
 		m, err := s.buildLoginRequest(ctx, s.Host, s.newLogin())
@@ -182,13 +189,13 @@ func mutateJSON(message any, mutate func(map[string]any)) ([]byte, error) {
 	return json.Marshal(fields)
 }
 
-// withFirstLoginRule gives the rule for a host whose AK is not pinned.
+// withFirstLoginRule returns a copy of a that expects rule if the host's AK is not pinned yet.
 func (a Attack) withFirstLoginRule(rule attest.Rule) Attack {
 	a.First = rule
 	return a
 }
 
-// withAlternativeRules gives rules that count too.
+// withAlternativeRules returns a copy of a that also accepts a refusal with any of the given rules.
 func (a Attack) withAlternativeRules(rules ...attest.Rule) Attack {
 	a.Also = rules
 	return a

@@ -41,7 +41,7 @@ func newTestTPM(t testing.TB, v *attacker.Vendor, kind attacker.KeyKind) *attack
 	return tpm
 }
 
-// newTestSetting is a verifier with a vendor it believes.
+// newTestSetting returns a Setting with a new fakeServer and a vendor that the server trusts.
 func newTestSetting(t testing.TB, role string, kind attacker.KeyKind, pinned bool) attacker.Setting {
 	t.Helper()
 	vendor := newVendor(t)
@@ -52,9 +52,9 @@ func newTestSetting(t testing.TB, role string, kind attacker.KeyKind, pinned boo
 	}
 }
 
-// The honest TPM gets in: by every kind of EK, activated and known, with and
-// without a log, with keys of every sort, and again after each thing that honest
-// machines do.
+// TestHonestTPMLogsIn checks that an honest TPM can log in with every EK type, with both challenge
+// kinds, with and without an event log, and with both claimed and resident keys. It repeats the
+// login after each state change that an honest machine can undergo.
 func TestHonestTPMLogsIn(t *testing.T) {
 	for _, kind := range keyKinds {
 		for role := range testRoles {
@@ -91,8 +91,8 @@ func TestHonestTPMLogsIn(t *testing.T) {
 	}
 }
 
-// Every attack is refused by its rule, and the host that did nothing still gets
-// in.
+// TestAttacksAreRejected checks that every attack is rejected with its expected rule, and that the
+// legitimate host can still log in afterward.
 func TestAttacksAreRejected(t *testing.T) {
 	names := map[string]bool{}
 	for _, a := range attacker.Attacks() {
@@ -121,8 +121,8 @@ func TestAttacksAreRejected(t *testing.T) {
 	}
 }
 
-// A server that lets everybody in fails every attack: none of them passes by
-// itself.
+// TestAttacksFailOnUnexpectedResponses checks that no attack passes vacuously. Every attack must
+// report a failure if the server accepts the request or rejects it in the wrong way.
 func TestAttacksFailOnUnexpectedResponses(t *testing.T) {
 	s := newTestSetting(t, "plain", attacker.P256, false)
 	scenario, err := s.Open(t.Context())
@@ -145,7 +145,8 @@ func TestAttacksFailOnUnexpectedResponses(t *testing.T) {
 	}
 }
 
-// What verify wraps for a TPM of any kind only that TPM unwraps, for its AK only.
+// TestActivateRequiresMatchingEKAndAK checks, for every EK type, that a credential from package
+// verify can be activated only by the intended TPM, and only with the intended AK.
 func TestActivateRequiresMatchingEKAndAK(t *testing.T) {
 	vendor := newVendor(t)
 	roots, err := verify.ParseRoots(map[attest.EKClass][]byte{attest.ClassVirtual: []byte(vendor.PEM())}, nil)
@@ -192,8 +193,9 @@ func TestActivateRequiresMatchingEKAndAK(t *testing.T) {
 	}
 }
 
-// Vendors of every kind certify TPMs that verify believes, through intermediates
-// and with the quirks that must be handled.
+// TestVendorCertificatesVerify checks that package verify accepts EK certificates from vendors of
+// every key kind, including certificates issued by intermediates and certificates with known vendor
+// quirks.
 func TestVendorCertificatesVerify(t *testing.T) {
 	for _, rootKind := range keyKinds {
 		for _, kind := range keyKinds {
@@ -228,8 +230,8 @@ func TestVendorCertificatesVerify(t *testing.T) {
 	}
 }
 
-// The log that Measure writes is one that go-attestation replays to the PCRs, and
-// Boot measures the same again.
+// TestEventLogReplaysToPCRs checks that go-attestation replays the log written by Measure to the
+// TPM's PCR values, and that Boot reproduces those values.
 func TestEventLogReplaysToPCRs(t *testing.T) {
 	tpm := newTestTPM(t, nil, attacker.P256)
 	must.OK(t, tpm.Measure(attacker.PlainBoot()...))
@@ -258,7 +260,8 @@ func TestEventLogReplaysToPCRs(t *testing.T) {
 	}
 }
 
-// A herd is made by many goroutines with one vendor, and no two are alike.
+// TestConcurrentNewTPMYieldsUniqueIDs checks that many goroutines can create TPMs from one vendor,
+// and that all TPM IDs differ.
 func TestConcurrentNewTPMYieldsUniqueIDs(t *testing.T) {
 	vendor := newVendor(t)
 	ids, errs := make([]attest.TPMID, 500), make([]error, 500)

@@ -19,7 +19,7 @@ const (
 	threatEKAK      = "AK of one TPM with the EK of another; activation answered for another AK"
 )
 
-// akTemplateAttack is an attack by an AK of another template.
+// akTemplateAttack returns an attack that presents an AK generated from a mutated template.
 func akTemplateAttack(name, threat string, mutate func(*tpm2.TPMTPublic)) Attack {
 	return challengeRequestAttack("ak-shape/"+name, threat, attest.RuleAKShape, func(_ *Scene, m *attest.ChallengeRequest) error {
 		template := attest.AKTemplate()
@@ -38,7 +38,7 @@ func akAttacks() []Attack {
 	}
 	eccAttack := func(name string, mutate func(*tpm2.TPMSECCParms)) Attack {
 		return akTemplateAttack(name, threatAK, func(p *tpm2.TPMTPublic) {
-			if parameters, err := p.Parameters.ECCDetail(); err == nil { // always: our template is ECC
+			if parameters, err := p.Parameters.ECCDetail(); err == nil { // cannot fail for the ECC template
 				changed := *parameters
 				mutate(&changed)
 				p.Parameters = tpm2.NewTPMUPublicParms(tpm2.TPMAlgECC, &changed)
@@ -70,7 +70,7 @@ func akAttacks() []Attack {
 	}
 }
 
-// withSigningScheme gives an ECC key another signing scheme.
+// withSigningScheme returns a function that sets the signing scheme of an ECC key.
 func withSigningScheme(scheme, hash tpm2.TPMAlgID) func(*tpm2.TPMSECCParms) {
 	return func(p *tpm2.TPMSECCParms) {
 		p.Scheme = tpm2.TPMTECCScheme{Scheme: scheme}
@@ -126,7 +126,7 @@ func ekAKBindingAttacks() []Attack {
 	}
 }
 
-// convertToRSATemplate makes the template that of a restricted RSA-2048 signing key.
+// convertToRSATemplate turns p into the template of a restricted RSA-2048 signing key.
 func convertToRSATemplate(p *tpm2.TPMTPublic) {
 	p.Type = tpm2.TPMAlgRSA
 	p.Parameters = tpm2.NewTPMUPublicParms(tpm2.TPMAlgRSA, &tpm2.TPMSRSAParms{
@@ -139,40 +139,44 @@ func convertToRSATemplate(p *tpm2.TPMTPublic) {
 	})
 }
 
-// withPoint gives a TPMT_PUBLIC on P-256 another point.
+// withPoint returns a copy of a marshaled P-256 TPMT_PUBLIC in which the point is replaced by (x,
+// y).
 func withPoint(public, x, y []byte) []byte {
 	size := (elliptic.P256().Params().BitSize + 7) / 8
 	return appendTPM2B(appendTPM2B(bytes.Clone(public[:len(public)-2*(2+size)]), x), y)
 }
 
-// guessedSecretAttack answers without having unwrapped the secret.
+// guessedSecretAttack returns an attack in which the host quotes a guessed secret instead of the
+// one in the challenge.
 func guessedSecretAttack(name string, secret []byte) Attack {
 	return loginAttack("ek-ak/secret guessed: "+name, threatEKAK, attest.RuleFreshness, func(_ *Scene, l *Login) { l.Secret = secret }).withFirstLoginRule(attest.RuleEKAK)
 }
 
-// prepareStolenEK has a stranger show the host's EK, which is public, with an AK of its
-// own.
+// prepareStolenEK prepares a login in which an unenrolled TPM presents the host's public EK
+// certificate together with its own AK.
 func prepareStolenEK(_ context.Context, s *Scene) (Attempt, error) {
 	impostor := s.Stranger.Clone()
 	impostor.EKCertificate, impostor.Intermediates = s.Host.EKCertificate, s.Host.Intermediates
 	return s.loginAttempt(impostor, s.newLogin(func(l *Login) { l.Secret = make([]byte, attest.SecretSize) })), nil
 }
 
-// prepareStolenEKAndAK has a stranger show the host's EK and AK, and sign with its own.
+// prepareStolenEKAndAK prepares a login that presents the host's EK and AK, but is signed by the AK
+// of an unenrolled TPM.
 func prepareStolenEKAndAK(_ context.Context, s *Scene) (Attempt, error) {
 	impostor := s.Host.Clone()
 	impostor.AK.Key = s.Stranger.AK.Key
 	return s.loginAttempt(impostor, s.newLogin(func(l *Login) { l.Secret = make([]byte, attest.SecretSize) })), nil
 }
 
-// prepareStolenAK has an enrolled host show its EK and the AK of another host.
+// prepareStolenAK prepares a login in which an enrolled host presents its own EK and the AK of
+// another host.
 func prepareStolenAK(_ context.Context, s *Scene) (Attempt, error) {
 	impostor := s.Second.Clone()
 	impostor.AK.Public = s.Host.AK.Public
 	return s.loginAttempt(impostor, s.newLogin()), nil
 }
 
-// prepareSwappedAK asks for one AK and answers with another one.
+// prepareSwappedAK requests a challenge for one AK and signs the login with a different AK.
 func prepareSwappedAK(ctx context.Context, s *Scene) (Attempt, error) {
 	impostor := s.Host.Clone()
 	if err := impostor.NewAK(); err != nil {
@@ -192,7 +196,8 @@ func prepareSwappedAK(ctx context.Context, s *Scene) (Attempt, error) {
 	return s.sendAttempt(m), err
 }
 
-// prepareSharedAK has one machine with two enrolled EKs show one AK under both.
+// prepareSharedAK prepares a login in which a machine with two enrolled EKs presents, under its
+// second EK, the AK that is pinned to its first.
 func prepareSharedAK(_ context.Context, s *Scene) (Attempt, error) {
 	tpm := s.Second.Clone()
 	tpm.AK = s.Host.AK

@@ -26,7 +26,8 @@ const (
 	threatUncertifiedEK = "ek_public that is a software key"
 )
 
-// ekCertificateAttack is an attack by a certificate in place of the host's.
+// ekCertificateAttack returns an attack that replaces the host's EK certificate with the result of
+// certify.
 func ekCertificateAttack(name, threat string, rule attest.Rule, certify func(*Scene) ([]byte, error)) Attack {
 	return challengeRequestAttack(name, threat, rule, func(s *Scene, m *attest.ChallengeRequest) (err error) {
 		m.EKCertificate, err = certify(s)
@@ -88,7 +89,8 @@ func ekCertificateAttacks() []Attack {
 	}
 }
 
-// prepareStolenCertificate has the host show the certificate of another host.
+// prepareStolenCertificate prepares a login in which the host presents another host's EK
+// certificate.
 func prepareStolenCertificate(_ context.Context, s *Scene) (Attempt, error) {
 	impostor := s.Host.Clone()
 	impostor.EKCertificate = s.Second.EKCertificate
@@ -142,7 +144,7 @@ func chainAttacks() []Attack {
 	}
 }
 
-// keys that prove nothing.
+// Generators of public keys that a server must not accept as an EK.
 var (
 	newExponent3Key = func() (crypto.PublicKey, error) { return RSAKeyWithout(2048, 3) }
 	newRSA1024Key   = func() (crypto.PublicKey, error) { return RSAKeyWithout(1024, 65537) }
@@ -176,7 +178,8 @@ func weakEKAttacks() []Attack {
 	}
 	return []Attack{
 		weakKeyAttack("exponent 3", newExponent3Key), weakKeyAttack("RSA-1024", newRSA1024Key), weakKeyAttack("RSA-3072", newRSA3072Key), weakKeyAttack("ROCA", newROCAKey), weakKeyAttack("P-521", newP521Key), weakKeyAttack("P-224", newP224Key),
-		// A key that no TPM of the profile has may be refused with its certificate.
+		// The EK Credential Profile has no Ed25519 keys, so the server may reject the certificate
+		// instead.
 		weakKeyAttack("Ed25519", newEd25519Key).withAlternativeRules(attest.RuleEKCertificate),
 		ekCertificateAttack("ek-weak/off the curve", threatWeakEK, attest.RuleEKWeak, func(s *Scene) ([]byte, error) {
 			spki, err := OffCurve()
@@ -207,9 +210,9 @@ func uncertifiedAttacks() []Attack {
 				return nil, err
 			}
 			return x509.MarshalPKIXPublicKey(public)
-		}).withAlternativeRules(attest.RuleEKCertificate) // where the role takes certified keys only
+		}).withAlternativeRules(attest.RuleEKCertificate) // if the role accepts only certified keys
 	}
-	// broken is a key that cannot be read.
+	// malformedKeyAttack sends an EK public key that cannot be parsed.
 	malformedKeyAttack := func(name string, spki func() ([]byte, error)) Attack {
 		return publicKeyAttack(name, attest.RuleSyntax, func(*Scene) ([]byte, error) { return spki() }).withAlternativeRules(attest.RuleEKWeak, attest.RuleEKCertificate)
 	}

@@ -76,8 +76,8 @@ func prepareConsumedChallenge(ctx context.Context, s *Scene) (Attempt, error) {
 	return s.sendAttempt(valid), err
 }
 
-// prepareConcurrentLogins sends one good login eight times at once: one gets in, and each of the
-// others must be refused alike.
+// prepareConcurrentLogins prepares an attempt that sends the same valid login eight times
+// concurrently. Exactly one must succeed, and the server must reject all others with the same rule.
 func prepareConcurrentLogins(ctx context.Context, s *Scene) (Attempt, error) {
 	m, err := s.buildLoginRequest(ctx, s.Host, s.newLogin())
 	if err != nil {
@@ -98,6 +98,8 @@ func prepareConcurrentLogins(ctx context.Context, s *Scene) (Attempt, error) {
 	}, nil
 }
 
+// commonRejection returns one of the refusals among responses. It returns an error unless exactly
+// one response has a token and all others name the same rule.
 func commonRejection(responses []*Answer) (*Answer, error) {
 	var rejection *Answer
 	accepted := 0
@@ -130,7 +132,8 @@ func prepareReplayedQuote(ctx context.Context, s *Scene) (Attempt, error) {
 	return s.sendAttempt(stale), nil
 }
 
-// prepareForeignChallenge has the host answer what the server asked another host.
+// prepareForeignChallenge prepares a login in which the host responds to a challenge that was
+// issued to another host.
 func prepareForeignChallenge(ctx context.Context, s *Scene) (Attempt, error) {
 	c, err := s.Second.Challenge(ctx, s.Server, s.Role)
 	if err != nil {
@@ -146,7 +149,8 @@ func prepareForeignChallenge(ctx context.Context, s *Scene) (Attempt, error) {
 	return s.sendAttempt(m), err
 }
 
-// prepareReplacedPin answers with an AK that was pinned when the challenge was made.
+// prepareReplacedPin prepares a login with an AK that was pinned when the challenge was issued, but
+// has been replaced since.
 func prepareReplacedPin(ctx context.Context, s *Scene) (Attempt, error) {
 	rekeyed := s.Host.Clone()
 	if err := rekeyed.NewAK(); err != nil {

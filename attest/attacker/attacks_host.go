@@ -15,7 +15,8 @@ const (
 	threatTicket  = "ticket stolen, used by another TPM, sent before proof; quarantined host enrolled again"
 )
 
-// withMutatedLogin completes an attack by a login of the host whose lie can go wrong.
+// withMutatedLogin returns a copy of a whose Prepare function builds a login of the enrolled host,
+// modified by tamper. Unlike in loginAttack, tamper can return an error.
 func withMutatedLogin(a Attack, tamper func(*Scene, *Login) error) Attack {
 	a.Prepare = func(ctx context.Context, s *Scene) (Attempt, error) {
 		l := s.newLogin()
@@ -28,8 +29,8 @@ func withMutatedLogin(a Attack, tamper func(*Scene, *Login) error) Attack {
 	return a
 }
 
-// cloneAttacks are played by a copy of the host's TPM: the host goes on and logs
-// in, then the copy comes.
+// cloneAttacks returns attacks by a copy of the host's TPM. In each, the original TPM logs in
+// first, and the clone then tries to log in with older counters.
 func cloneAttacks() []Attack {
 	cloneAttack := func(name string, updateOriginal, updateClone func(*TPM)) Attack {
 		return Attack{Name: "clone/" + name, Threat: threatClone, Rule: attest.RuleClone, Prepare: func(ctx context.Context, s *Scene) (Attempt, error) {

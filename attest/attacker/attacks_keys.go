@@ -13,8 +13,9 @@ import (
 
 const threatKey = "key claimed resident that this AK did not certify over this challenge, or with wrong attributes or Name"
 
-// residentKeyAttack is an attack by a key said to be in the TPM; made bends the key's own
-// template, lie what is said of it.
+// residentKeyAttack returns an attack in which the host claims that a key resides in its TPM.
+// mutateTemplate changes the key's template, and mutateLogin changes what the host reports about
+// the key. Either may be nil.
 func residentKeyAttack(name string, mutateTemplate func(*tpm2.TPMTPublic), mutateLogin func(*Scene, *Login, *Key) error) Attack {
 	a := Attack{Name: "key/" + name, Threat: threatKey, Rule: attest.RuleKey}
 	return withMutatedLogin(a, func(s *Scene, l *Login) error {
@@ -65,7 +66,7 @@ func keyAttacks() []Attack {
 			return nil
 		}),
 		residentKeyAttack("RSA", nil, func(_ *Scene, _ *Login, k *Key) error {
-			// A modulus of 1024 bits: one of 2048 is longer than a key may be.
+			// Use 1024 bits, because an encoded 2048-bit key would exceed attest.MaxKey.
 			public, err := RSAKeyWithout(1024, 65537)
 			if err == nil {
 				k.SPKI, err = x509.MarshalPKIXPublicKey(public)

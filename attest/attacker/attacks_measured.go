@@ -17,7 +17,7 @@ const (
 	threatLog    = "event log empty, truncated, stripped; PCR with a value and no events; replay that matches only SHA-1; types re-written; sizes that lie"
 )
 
-// changedBootAttack is an attack by a host that booted otherwise than before and sends
+// changedBootAttack returns an attack by a host whose boot state has changed, and which sends its
 // PCR values and event log.
 func changedBootAttack(name, threat string, rule attest.Rule, tamper func(*TPM, *Login) error) Attack {
 	return Attack{Name: name, Threat: threat, Rule: rule, ReadsLog: true, Prepare: func(ctx context.Context, s *Scene) (Attempt, error) {
@@ -55,7 +55,8 @@ func pcrDigestAttacks() []Attack {
 		valuesAttack("fewer values", func(v [][]byte) [][]byte { return v[:len(v)-1] }),
 		valuesAttack("more values", func(v [][]byte) [][]byte { return append(v, make([]byte, len(v[0]))) }),
 		valuesAttack("cut at another place", func(v [][]byte) [][]byte {
-			// The same bytes in all, so that a hash over them alone would agree.
+			// Move only the boundaries, so that the concatenated values still hash to the quoted
+			// digest.
 			joined := bytes.Join(v, nil)
 			for i := range v {
 				n := min(len(v[i])+1, len(joined))
@@ -162,8 +163,9 @@ func eventLogAttack(name string, tamper func(*TPM, *Login) error) Attack {
 	return changedBootAttack("event-log/"+name, threatLog, attest.RuleEventLog, tamper)
 }
 
-// osSeparatorAttacks extend PCR 7 with anything but the one os-separator that may follow the
-// firmware's log. The host adds the first of the words, as many as inLog, to its log.
+// osSeparatorAttacks returns attacks that extend PCR 7 with something other than the single
+// os-separator that may follow the firmware's log. The host adds the first numLogged measurements
+// to its log and omits the rest.
 func osSeparatorAttacks() []Attack {
 	extendAttack := func(name string, numLogged int, measurements ...string) Attack {
 		return eventLogAttack("os-separator "+name, func(t *TPM, _ *Login) error {
@@ -188,14 +190,15 @@ func osSeparatorAttacks() []Attack {
 	}
 }
 
-// retypeLastEvent calls the last event something that is not measured.
+// retypeLastEvent returns a copy of events in which the last event has the given type.
 func retypeLastEvent(events []Event, eventType uint32) []Event {
 	changed := append([]Event{}, events...)
 	changed[len(changed)-1].Type = eventType
 	return changed
 }
 
-// zeroLastEventDigests logs another digest of the last event in all banks but SHA-1.
+// zeroLastEventDigests returns a copy of events in which the last event has all-zero digests in
+// every bank except SHA-1.
 func zeroLastEventDigests(events []Event) []Event {
 	changed := append([]Event{}, events...)
 	changed[len(changed)-1].Digests = map[tpm2.TPMAlgID][]byte{

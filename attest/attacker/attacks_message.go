@@ -71,22 +71,22 @@ func sizeAttacks() []Attack {
 	}
 }
 
-// malformedRequestAttack is an attack by a request for a challenge that cannot be read.
+// malformedRequestAttack returns an attack that sends a syntactically invalid challenge request.
 func malformedRequestAttack(name string, mutate func(map[string]any)) Attack {
 	return challengeJSONAttack("syntax/request: "+name, threatSyntax, attest.RuleSyntax, mutate)
 }
 
-// malformedLoginAttack is an attack by a login that cannot be read.
+// malformedLoginAttack returns an attack that sends a syntactically invalid login request.
 func malformedLoginAttack(name string, mutate func(map[string]any)) Attack {
 	return loginJSONAttack("syntax/login: "+name, threatSyntax, attest.RuleSyntax, mutate)
 }
 
-// setField gives a field any value.
+// setField returns a function that sets a JSON field to value.
 func setField(field string, value any) func(map[string]any) {
 	return func(m map[string]any) { m[field] = value }
 }
 
-// deleteFields leaves fields out.
+// deleteFields returns a function that deletes the given JSON fields.
 func deleteFields(fields ...string) func(map[string]any) {
 	return func(m map[string]any) {
 		for _, field := range fields {
@@ -95,7 +95,7 @@ func deleteFields(fields ...string) func(map[string]any) {
 	}
 }
 
-// invalidVersions are what v is not.
+// invalidVersions are values that the server must reject in the JSON field "v".
 var invalidVersions = []any{0, 2, -1, 1.5, 1e300, "1", nil, true, []int{1}}
 
 func requestSyntaxAttacks() []Attack {
@@ -162,7 +162,7 @@ func loginSyntaxAttacks() []Attack {
 	return list
 }
 
-// unsafeStrings are texts that must get nowhere near a terminal or a log.
+// unsafeStrings are strings that must never reach a terminal or a log.
 var unsafeStrings = []struct{ name, text string }{
 	{"terminal escape", "\x1b[2J\x1b]0;owned\x07"},
 	{"control character of 8 bits", "\u009b2J"},
@@ -194,7 +194,8 @@ func textAttacks() []Attack {
 	return list
 }
 
-// fieldLabel keeps nasty text out of the names of attacks.
+// fieldLabel returns the description of field for use in an attack's name. If the field name is
+// itself the unsafe string text, it returns a harmless placeholder.
 func fieldLabel(field, text string) string {
 	if field == text {
 		return "a field's name"

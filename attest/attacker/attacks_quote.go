@@ -65,7 +65,7 @@ func signatureAttacks() []Attack {
 	}
 }
 
-// orderP256 is the order of P-256 (FIPS 186-5; SEC 2, 2.4.2).
+// orderP256 is the group order of P-256 (FIPS 186-5; SEC 2, 2.4.2).
 var orderP256 = []byte("\xff\xff\xff\xff\x00\x00\x00\x00\xff\xff\xff\xff\xff\xff\xff\xff" +
 	"\xbc\xe6\xfa\xad\xa7\x17\x9e\x84\xf3\xb9\xca\xc2\xfc\x63\x25\x51")
 

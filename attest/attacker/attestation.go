@@ -11,7 +11,8 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// Attestation is a TPMS_ATTEST field by field (TPM 2.0 Part 2, 10.12.12).
+// Attestation holds the fields of a TPMS_ATTEST (TPM 2.0 Part 2, 10.12.12), so that an attack can
+// change each of them.
 type Attestation struct {
 	Magic      uint32
 	Type       uint16
@@ -22,19 +23,19 @@ type Attestation struct {
 	Restart    uint32
 	Safe       byte
 	Firmware   uint64
-	Selections []PCRs // of a quote
-	Digest     []byte // of a quote
-	Attested   []byte // in place of the two, what stands there in another type
+	Selections []PCRs // pcrSelect of a quote
+	Digest     []byte // pcrDigest of a quote
+	Attested   []byte // if not nil, raw bytes that replace Selections and Digest
 	Trailing   []byte
 }
 
-// PCRs is one TPMS_PCR_SELECTION.
+// PCRs represents a TPMS_PCR_SELECTION.
 type PCRs struct {
 	Bank   uint16
 	Bitmap []byte
 }
 
-// Bytes is the attestation as a TPM would send it.
+// Bytes marshals the attestation in the TPM's wire format.
 func (a Attestation) Bytes() []byte {
 	be := binary.BigEndian
 	b := be.AppendUint16(be.AppendUint32(nil, a.Magic), a.Type)
@@ -51,8 +52,8 @@ func (a Attestation) Bytes() []byte {
 	return append(appendTPM2B(b, a.Digest), a.Trailing...)
 }
 
-// newAttestation is what stands in every attestation by the AK at this moment, and lets
-// the clock go on.
+// newAttestation advances the TPM's clock and returns an attestation with the fields that all
+// attestation types have in common.
 func (t *TPM) newAttestation(kind tpm2.TPMST, extraData []byte) Attestation {
 	t.Counters.Clock++
 	a := Attestation{
@@ -67,7 +68,7 @@ func (t *TPM) newAttestation(kind tpm2.TPMST, extraData []byte) Attestation {
 	return a
 }
 
-// Quote is what TPM2_Quote signs (TPM 2.0 Part 3, 18.4).
+// Quote returns the structure that TPM2_Quote would sign (TPM 2.0 Part 3, 18.4).
 func (t *TPM) Quote(extraData []byte, s attest.Selection) Attestation {
 	a := t.newAttestation(tpm2.TPMSTAttestQuote, extraData)
 	bitmap, digest := s.Bitmap(), t.Digest(s)
@@ -76,8 +77,8 @@ func (t *TPM) Quote(extraData []byte, s attest.Selection) Attestation {
 	return a
 }
 
-// Certify is what TPM2_Certify signs of an object with this Name that is a
-// primary of a hierarchy (TPM 2.0 Part 3, 18.2).
+// Certify returns the structure that TPM2_Certify would sign for a primary object of hierarchy that
+// has the given Name (TPM 2.0 Part 3, 18.2).
 func (t *TPM) Certify(extraData, name []byte, hierarchy tpm2.TPMHandle) Attestation {
 	a := t.newAttestation(tpm2.TPMSTAttestCertify, extraData)
 	qualified := sha256Name(append(binary.BigEndian.AppendUint32(nil, uint32(hierarchy)), name...))
@@ -85,7 +86,8 @@ func (t *TPM) Certify(extraData, name []byte, hierarchy tpm2.TPMHandle) Attestat
 	return a
 }
 
-// CertifyCreation is what TPM2_CertifyCreation signs (TPM 2.0 Part 3, 18.3).
+// CertifyCreation returns the structure that TPM2_CertifyCreation would sign (TPM 2.0 Part 3,
+// 18.3).
 func (t *TPM) CertifyCreation(extraData, name, creationHash []byte) Attestation {
 	a := t.newAttestation(tpm2.TPMSTAttestCreation, extraData)
 	a.Attested = appendTPM2B(appendTPM2B(nil, name), creationHash)

@@ -16,34 +16,34 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// Login is what a host puts into one login. Its functions are where it lies; each
-// may be nil, and then the host is honest.
+// Login holds the parameters of one login. Its function fields are hooks for tampering. If a hook
+// is nil, the host performs that step honestly.
 type Login struct {
 	Role, Audience string
-	Keys           [][]byte // DER SubjectPublicKeyInfo, claimed
-	Resident       []*Key   // certified by the AK
-	Measured       bool     // send PCR values and event log
+	Keys           [][]byte // uncertified keys, as DER SubjectPublicKeyInfo
+	Resident       []*Key   // keys that the AK certifies
+	Measured       bool     // whether to send the PCR values and the event log
 	Ticket         attest.Ticket
 	WantedName     string
-	Secret         []byte // taken for S, where the TPM would have to unwrap it
+	Secret         []byte // if not nil, used instead of the challenge's secret S
 
-	// Binding changes what the quote is bound to.
+	// Binding mutates the values that the quote is bound to.
 	Binding func(*attest.Binding)
-	// Quote changes the quote before the AK signs it.
+	// Quote mutates the quote before the AK signs it.
 	Quote func(*Attestation)
-	// CertifyBinding changes what certifications are bound to.
+	// CertifyBinding mutates the values that the key certifications are bound to.
 	CertifyBinding func(*attest.Binding)
-	// Certify changes a certification before the AK signs it.
+	// Certify mutates each key certification before the AK signs it.
 	Certify func(*Attestation)
-	// Sign replaces the AK's signature over quote and certifications.
+	// Sign signs the quote and the certifications instead of the AK.
 	Sign func(raw []byte) ([]byte, error)
-	// Log changes the event log before its hash is quoted.
+	// Log mutates the event log before it is hashed for the quote.
 	Log func([]byte) []byte
-	// Message changes the finished message.
+	// Message mutates the finished login request.
 	Message func(*attest.LoginRequest)
 }
 
-// Request is the message that asks for a challenge.
+// Request returns the TPM's challenge request for role.
 func (t *TPM) Request(role string) (*attest.ChallengeRequest, error) {
 	m := &attest.ChallengeRequest{V: attest.Version, Role: role, AKPublic: bytes.Clone(t.AK.Public)}
 	if t.EKCertificate != nil {
@@ -55,7 +55,7 @@ func (t *TPM) Request(role string) (*attest.ChallengeRequest, error) {
 	return m, err
 }
 
-// Answer proves the TPM for a challenge, as l says.
+// Answer builds the login request for the challenge c, applying the parameters and hooks in l.
 func (t *TPM) Answer(c *attest.Challenge, l Login) (*attest.LoginRequest, error) {
 	b, err := t.newBinding(c, l)
 	if err != nil {
@@ -90,7 +90,7 @@ func (t *TPM) Answer(c *attest.Challenge, l Login) (*attest.LoginRequest, error)
 	return m, nil
 }
 
-// newBinding gathers what the quote vouches for, but the event log.
+// newBinding returns the values that the quote is bound to, except for the event log hash.
 func (t *TPM) newBinding(c *attest.Challenge, l Login) (attest.Binding, error) {
 	b := attest.Binding{Kind: c.Kind, Secret: c.Nonce, Audience: l.Audience, Keys: slices.Clone(l.Keys), Ticket: l.Ticket}
 	for _, k := range l.Resident {
@@ -158,7 +158,7 @@ func (t *TPM) sign(raw []byte, l Login) ([]byte, error) {
 	return t.AK.Sign(raw)
 }
 
-// Challenge asks a server for a challenge.
+// Challenge requests a challenge for role from s.
 func (t *TPM) Challenge(ctx context.Context, s Server, role string) (*attest.Challenge, error) {
 	m, err := t.Request(role)
 	if err != nil {
@@ -175,9 +175,9 @@ func (t *TPM) Challenge(ctx context.Context, s Server, role string) (*attest.Cha
 	return resp.Challenge()
 }
 
-// Attest is one whole login, challenge and proof, as an honest client does it:
-// it starts over once where a fresh challenge may help, with PCR values and event
-// log if they are wanted. It gives the server's last answer, a refusal too.
+// Attest requests a challenge and logs in, as an honest client does. If the refusal is retryable,
+// it retries once with a fresh challenge, and includes the PCR values and event log if the server
+// requested them. It returns the server's last response, even if that is a refusal.
 func (t *TPM) Attest(ctx context.Context, s Server, l Login) (*Answer, error) {
 	resp, err := t.attestOnce(ctx, s, l)
 	if err != nil {
@@ -206,7 +206,7 @@ func (t *TPM) attestOnce(ctx context.Context, s Server, l Login) (*Answer, error
 	return sendLogin(ctx, s, m)
 }
 
-// sendLogin logs in with a finished message.
+// sendLogin marshals m and sends it to the login endpoint of s.
 func sendLogin(ctx context.Context, s Server, m *attest.LoginRequest) (*Answer, error) {
 	message, err := json.Marshal(m)
 	if err != nil {

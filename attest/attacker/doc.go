@@ -1,17 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package attacker is a host that lies: a TPM in software, the conversation of
-// package attest with a hook at every place where a host can bend it, and a table
-// of attacks that a server of the protocol must refuse, each by the name of its
-// rule.
+// Package attacker implements a malicious host for testing servers of the attest protocol. It
+// provides a software TPM, a client with a hook for every value that a host can tamper with, and a
+// table of attacks. A server must reject each attack with a specific rule.
 //
-// A [TPM] certified by a [Vendor] is honest until told otherwise and cheap enough
-// to be had by the ten thousand. [Attacks] needs a [Scene]: a [Server], which is
-// any address ([HTTP]) or any function ([Handler]), and a way to enrol a TPM
-// there. [TPM.Attest] is one honest login, for floods and herds.
+// Start with [Attacks] and [Attack.Run]. An attack runs in a [Scenario], which is created from a
+// [Setting]. The setting supplies a function that enrols TPMs, and a [Server], which is either a
+// URL ([HTTP]) or a function ([Handler]).
 //
-// It proves nothing about a real TPM: it holds keys in memory, draws them with
-// crypto/rand and knows none of a TPM's locks. It opens no device, reads no file
-// and speaks to no server but the one it is given. It is no model of a client: it
-// believes all that a server says. No program that is shipped imports it.
+// A [TPM] certified by a [Vendor] behaves honestly by default, and is cheap enough to create tens
+// of thousands. [TPM.Attest] performs one honest login, which is useful for load tests.
+//
+// The software TPM proves nothing about real TPMs: it generates keys with crypto/rand, holds them
+// in memory, and implements no access control. The client is not a model for real clients, because
+// it trusts everything that a server sends. The package opens no devices or files, and contacts
+// only the server that it is given. No shipped program imports it.
 package attacker

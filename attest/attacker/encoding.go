@@ -9,11 +9,12 @@ import (
 	"math/big"
 )
 
-// Anybody can write a certificate's signature anew so that it still verifies. The
-// three functions here do: the certificate says the same and has another hash.
+// A certificate's signature can be re-encoded without the issuer's key so that it still verifies.
+// The three exported functions in this file do that. Each returns a certificate with the same
+// content but a different hash.
 
-// MirrorSignature puts n−s in the place of an ECDSA signature's s, where n is the
-// order of this vendor's curve.
+// MirrorSignature replaces s in the certificate's ECDSA signature with n−s, where n is the order of
+// the vendor's curve.
 func (v *Vendor) MirrorSignature(der []byte) ([]byte, error) {
 	key, ok := v.key.(*ecdsa.PrivateKey)
 	if !ok {
@@ -31,8 +32,9 @@ func (v *Vendor) MirrorSignature(der []byte) ([]byte, error) {
 	})
 }
 
-// UnusedBit moves the signature by one bit in its BIT STRING. The first bit of an
-// ECDSA signature is always free for that.
+// AddUnusedBit shifts the certificate's signature left by one bit and marks the last bit of its BIT
+// STRING as unused. That loses nothing, because the first bit of a DER-encoded ECDSA signature is
+// always zero.
 func UnusedBit(der []byte) ([]byte, error) {
 	return rewriteSignature(der, func(c *signedCertificate) error {
 		n := len(c.Signature.Bytes)
@@ -42,7 +44,7 @@ func UnusedBit(der []byte) ([]byte, error) {
 	})
 }
 
-// BehindSignature puts another element into the certificate, behind its signature.
+// AppendAfterSignature adds an extra ASN.1 element to the certificate, after its signature.
 func BehindSignature(der []byte) ([]byte, error) {
 	var outer asn1.RawValue
 	if _, err := asn1.Unmarshal(der, &outer); err != nil {

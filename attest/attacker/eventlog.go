@@ -25,11 +25,11 @@ type Event struct {
 	PCR  int
 	Type uint32
 	Data []byte
-	// Digests are logged in place of the hash of Data, by bank.
+	// Digests, keyed by bank, are used instead of the hash of Data.
 	Digests map[tpm2.TPMAlgID][]byte
 }
 
-// digest is what is logged, and measured, in a bank.
+// digest returns the digest that is logged and measured for the event in bank.
 func (e Event) digest(bank tpm2.TPMAlgID) ([]byte, error) {
 	if d, ok := e.Digests[bank]; ok {
 		return d, nil
@@ -37,7 +37,7 @@ func (e Event) digest(bank tpm2.TPMAlgID) ([]byte, error) {
 	return sum(bank, e.Data)
 }
 
-// Measure extends events into all banks and logs them.
+// Measure extends each event into all PCR banks and appends it to the event log.
 func (t *TPM) Measure(events ...Event) error {
 	for _, e := range events {
 		for _, bank := range banks {
@@ -54,7 +54,8 @@ func (t *TPM) Measure(events ...Event) error {
 	return nil
 }
 
-// EventLog is the log as the kernel gives it; nil without one.
+// EventLog returns the binary event log as the kernel would expose it, or nil if the TPM has no
+// log.
 func (t *TPM) EventLog() ([]byte, error) {
 	if t.RawLog != nil || t.Events == nil {
 		return t.RawLog, nil
@@ -62,8 +63,8 @@ func (t *TPM) EventLog() ([]byte, error) {
 	return EncodeEventLog(t.Events)
 }
 
-// EncodeEventLog writes a crypto-agile event log with the banks SHA-1, SHA-256
-// and SHA-384 (PC Client Platform Firmware Profile 1.06, 10.2 and 10.4.5.1).
+// EncodeEventLog encodes events as a crypto-agile event log with SHA-1, SHA-256 and SHA-384 digests
+// (PC Client Platform Firmware Profile 1.06, 10.2 and 10.4.5.1).
 func EncodeEventLog(events []Event) ([]byte, error) {
 	le := binary.LittleEndian
 	b := logHeader()
@@ -82,7 +83,8 @@ func EncodeEventLog(events []Event) ([]byte, error) {
 	return b, nil
 }
 
-// logHeader is the first event, in the old form, that says which banks follow.
+// logHeader returns the Spec ID event that starts a log. It uses the legacy SHA-1 event format and
+// lists the banks of the events that follow.
 func logHeader() []byte {
 	le := binary.LittleEndian
 	spec := append([]byte("Spec ID Event03\x00"), 0, 0, 0, 0, 0, 2, 0, 2)
@@ -90,14 +92,14 @@ func logHeader() []byte {
 	for i, bank := range banks {
 		spec = le.AppendUint16(le.AppendUint16(spec, uint16(bank)), [...]uint16{20, 32, 48}[i])
 	}
-	spec = append(spec, 0) // no vendor information
+	spec = append(spec, 0) // vendorInfoSize
 	b := le.AppendUint32(le.AppendUint32(nil, 0), EventNoAction)
 	b = append(b, make([]byte, 20)...)
 	return append(le.AppendUint32(b, uint32(len(spec))), spec...)
 }
 
-// PlainBoot are the events of a short boot with Secure Boot on: firmware's
-// version, the Secure Boot variables, a boot loader, and the separators.
+// PlainBoot returns the events of a minimal boot with Secure Boot enabled: the firmware version,
+// the Secure Boot variables, the separators and a boot loader.
 func PlainBoot() []Event {
 	events := []Event{{PCR: 0, Type: EventSCRTMVersion, Data: []byte("1\x00.\x000\x00\x00\x00")}}
 	for _, v := range []struct{ name, value string }{
@@ -111,10 +113,11 @@ func PlainBoot() []Event {
 	return append(events, Event{PCR: 4, Type: EventBootServices, Data: make([]byte, 32)})
 }
 
-// globalVariableGUID is EFI_GLOBAL_VARIABLE as UEFI_VARIABLE_DATA has it.
+// globalVariableGUID is the GUID EFI_GLOBAL_VARIABLE, in the byte order of UEFI_VARIABLE_DATA.
 const globalVariableGUID = "\x61\xdf\xe4\x8b\xca\x93\xd2\x11\xaa\x0d\x00\xe0\x98\x03\x2b\x8c"
 
-// marshalUEFIVariable is a UEFI_VARIABLE_DATA (PC Client Platform Firmware Profile, 10.2.6).
+// marshalUEFIVariable returns the UEFI_VARIABLE_DATA of a global variable (PC Client Platform
+// Firmware Profile, 10.2.6).
 func marshalUEFIVariable(name, value string) []byte {
 	le := binary.LittleEndian
 	encoded := utf16.Encode([]rune(name))
@@ -126,7 +129,7 @@ func marshalUEFIVariable(name, value string) []byte {
 	return append(b, value...)
 }
 
-// withoutEvents is a copy of events without those that drop says.
+// withoutEvents returns a copy of events without the events for which drop returns true.
 func withoutEvents(events []Event, drop func(Event) bool) []Event {
 	remaining := []Event{}
 	for _, e := range events {
@@ -137,7 +140,8 @@ func withoutEvents(events []Event, drop func(Event) bool) []Event {
 	return remaining
 }
 
-// flipBit is a copy of b with one bit turned; i counts from the end when negative.
+// flipBit returns a copy of b in which the lowest bit of byte i is inverted. A negative i counts
+// from the end.
 func flipBit(b []byte, i int) []byte {
 	b = bytes.Clone(b)
 	if i < 0 {

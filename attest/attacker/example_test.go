@@ -11,8 +11,9 @@ import (
 	"funlab.casa/omen/attest/attacker"
 )
 
-// One attack against a server that is a function; an address would be an
-// attacker.HTTP. This server refuses everything, and by the wrong rule.
+// This example runs one attack against an in-process server. To test a real server, use
+// attacker.HTTP. The attack reports a failure here, because the server rejects the request with the
+// wrong rule.
 func Example() {
 	vendor, err := attacker.NewVendor(attacker.P256)
 	if err != nil {
@@ -24,7 +25,7 @@ func Example() {
 	setting := attacker.Setting{
 		Server: attacker.Handler(server), Role: "keylime", Audience: "https://bao.example:8200||auth/tpm",
 		Vendor: vendor, EK: attacker.P256,
-		Enrol: func(context.Context, *attacker.TPM) error { return nil }, // here: write host/<name>
+		Enrol: func(context.Context, *attacker.TPM) error { return nil }, // a real test writes host/<name> here
 	}
 	scenario, err := setting.Open(context.Background())
 	if err != nil {

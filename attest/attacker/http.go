@@ -16,21 +16,21 @@ import (
 	"time"
 )
 
-// maxResponseSize bounds what is read of an answer, in bytes.
+// maxResponseSize is the maximum number of bytes that are read from a response body.
 const maxResponseSize = 1 << 20
 
-// HTTP is a mount of the auth method at an address. It may be used by many
-// goroutines and keeps their connections open.
+// HTTP is a [Server] that sends requests to a mount of the auth method over HTTPS. It is safe for
+// concurrent use and reuses connections.
 type HTTP struct {
-	// Client makes the calls. [NewHTTP] has it follow no redirect.
+	// Client sends the requests. The client that [NewHTTP] creates does not follow redirects.
 	Client    *http.Client
-	mountURL  string // https://host:port/v1/auth/mount
+	mountURL  string // such as https://host:port/v1/auth/tpm
 	namespace string
 }
 
-// NewHTTP is the mount auth/<path> in a namespace, empty for the root one, at
-// https://host:port. The server is believed if a certificate of roots (PEM)
-// vouches for it.
+// NewHTTP returns a Server for the given mount ("auth/<path>") at address ("https://host:port"). An
+// empty namespace means the root namespace. The server's TLS certificate must chain to one of the
+// PEM certificates in roots.
 func NewHTTP(address, namespace, mount string, roots []byte) (*HTTP, error) {
 	pool := x509.NewCertPool()
 	if !pool.AppendCertsFromPEM(roots) {
@@ -52,12 +52,12 @@ func NewHTTP(address, namespace, mount string, roots []byte) (*HTTP, error) {
 	}, nil
 }
 
-// Challenge implements Server.
+// Challenge implements [Server].
 func (h *HTTP) Challenge(ctx context.Context, message []byte) (*Answer, error) {
 	return h.post(ctx, "challenge", message)
 }
 
-// Login implements Server.
+// Login implements [Server].
 func (h *HTTP) Login(ctx context.Context, message []byte) (*Answer, error) {
 	return h.post(ctx, "login", message)
 }
@@ -83,7 +83,7 @@ func (h *HTTP) post(ctx context.Context, path string, message []byte) (*Answer, 
 	}
 	resp := &Answer{Status: response.StatusCode}
 	if err := json.Unmarshal(body, resp); err != nil {
-		resp.Errors = []string{string(body)} // whoever answered was no OpenBao
+		resp.Errors = []string{string(body)} // not a JSON response from OpenBao
 	}
 	return resp, nil
 }

@@ -15,8 +15,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// startTLSServer serves a setting's server as OpenBao would, under a mount in a
-// namespace.
+// startTLSServer serves s.Server over HTTPS as OpenBao would, at the mount auth/tpm in the
+// namespace "ns". It returns the server and its PEM certificate.
 func startTLSServer(t *testing.T, s attacker.Setting) (*httptest.Server, []byte) {
 	t.Helper()
 	handler, ok := s.Server.(attacker.Handler)
@@ -46,7 +46,7 @@ func startTLSServer(t *testing.T, s attacker.Setting) (*httptest.Server, []byte)
 	return server, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})
 }
 
-// The table runs against an address as it does against a function.
+// TestAttacksOverHTTP checks that a sample of the attacks also works through the HTTP client.
 func TestAttacksOverHTTP(t *testing.T) {
 	s := newTestSetting(t, "plain", attacker.P256, true)
 	server, roots := startTLSServer(t, s)
@@ -65,8 +65,8 @@ func TestAttacksOverHTTP(t *testing.T) {
 	}
 }
 
-// Only a server that the given roots vouch for is spoken to; a redirect is an
-// answer and is not followed.
+// TestHTTPVerifiesServerAndIgnoresRedirects checks that the client only talks to a server whose
+// certificate chains to the given roots, and that it returns a redirect instead of following it.
 func TestHTTPVerifiesServerAndIgnoresRedirects(t *testing.T) {
 	s := newTestSetting(t, "plain", attacker.P256, false)
 	server, roots := startTLSServer(t, s)

@@ -11,14 +11,15 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// Key is a key that a host has attested: in its TPM, or said to be.
+// Key is a key that a host claims to hold in its TPM.
 type Key struct {
 	SPKI []byte // DER SubjectPublicKeyInfo
-	Name []byte // as the TPM has it; it need not be that of SPKI
+	Name []byte // TPM Name to certify, which need not match SPKI
 	Key  crypto.Signer
 }
 
-// NewKey makes a key of our template, or of what bend makes of it.
+// NewKey generates a key from [attest.KeyTemplate]. If mutate is not nil, it is applied to the
+// template first.
 func NewKey(mutate func(*tpm2.TPMTPublic)) (*Key, error) {
 	template := attest.KeyTemplate()
 	if mutate != nil {

@@ -14,12 +14,12 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// banks are the PCR banks of every TPM here.
+// banks lists the PCR banks that every software TPM has.
 var banks = [...]tpm2.TPMAlgID{tpm2.TPMAlgSHA1, tpm2.TPMAlgSHA256, tpm2.TPMAlgSHA384}
 
-// PCR is the value of one PCR. Before anything is measured it is zero, or all
-// ones for those of the dynamic root of trust, 17 to 22 (PC Client Platform TPM
-// Profile, 4.6.2).
+// PCR returns the current value of a PCR. The initial value is all ones for PCRs 17 to 22, which
+// belong to the dynamic root of trust, and zero for the others (PC Client Platform TPM Profile,
+// 4.6.2).
 func (t *TPM) PCR(bank tpm2.TPMAlgID, pcr int) []byte {
 	if value, ok := t.pcrs[pcrKey{bank, pcr}]; ok {
 		return value
@@ -34,7 +34,7 @@ func (t *TPM) PCR(bank tpm2.TPMAlgID, pcr int) []byte {
 	return make([]byte, h.Size())
 }
 
-// SetPCR gives one PCR any value.
+// SetPCR sets a PCR to an arbitrary value.
 func (t *TPM) SetPCR(bank tpm2.TPMAlgID, pcr int, value []byte) {
 	if t.pcrs == nil {
 		t.pcrs = map[pcrKey][]byte{}
@@ -42,7 +42,7 @@ func (t *TPM) SetPCR(bank tpm2.TPMAlgID, pcr int, value []byte) {
 	t.pcrs[pcrKey{bank, pcr}] = bytes.Clone(value)
 }
 
-// Extend is TPM2_PCR_Extend of one bank (TPM 2.0 Part 3, 22.2).
+// Extend implements TPM2_PCR_Extend for a single bank (TPM 2.0 Part 3, 22.2).
 func (t *TPM) Extend(bank tpm2.TPMAlgID, pcr int, digest []byte) error {
 	h, err := bank.Hash()
 	if err != nil {
@@ -55,8 +55,8 @@ func (t *TPM) Extend(bank tpm2.TPMAlgID, pcr int, digest []byte) error {
 	return nil
 }
 
-// Boot measures all that a recorded event log says and gives that log from then
-// on.
+// Boot resets the PCRs and extends them with the events of a recorded event log. Afterward,
+// [TPM.EventLog] returns that log.
 func (t *TPM) Boot(log []byte) error {
 	parsed, err := goattest.ParseEventLog(log)
 	if err != nil {
@@ -87,7 +87,8 @@ func (t *TPM) replayEvent(bank tpm2.TPMAlgID, e goattest.Event) error {
 	return nil
 }
 
-// startupLocality reads the event that says how PCR 0 began (PC Client Platform Firmware Profile, 10.4.5.3).
+// startupLocality returns the locality in e if e is a StartupLocality event, which determines the
+// initial value of PCR 0 (PC Client Platform Firmware Profile, 10.4.5.3).
 func startupLocality(e goattest.Event) (byte, bool) {
 	locality, found := bytes.CutPrefix(e.Data, []byte("StartupLocality\x00"))
 	if e.Index != 0 || !found || len(locality) != 1 {
@@ -96,7 +97,7 @@ func startupLocality(e goattest.Event) (byte, bool) {
 	return locality[0], true
 }
 
-// pcrValues are the selected PCRs in the selection's order.
+// pcrValues returns the values of the selected PCRs, in the order of the selection.
 func (t *TPM) pcrValues(s attest.Selection) [][]byte {
 	list := make([][]byte, len(s.PCRs))
 	for i, pcr := range s.PCRs {
@@ -105,12 +106,13 @@ func (t *TPM) pcrValues(s attest.Selection) [][]byte {
 	return list
 }
 
-// Digest is the pcrDigest of a quote by our AK: SHA-256 over the selected PCRs.
+// Digest returns the pcrDigest of a quote by a standard AK: the SHA-256 of the concatenated values
+// of the selected PCRs.
 func (t *TPM) Digest(s attest.Selection) [sha256.Size]byte {
 	return sha256.Sum256(bytes.Join(t.pcrValues(s), nil))
 }
 
-// sum hashes data for one of the banks above.
+// sum hashes data with the algorithm of bank.
 func sum(bank tpm2.TPMAlgID, data []byte) ([]byte, error) {
 	h, err := bank.Hash()
 	if err != nil {

@@ -7,37 +7,37 @@ import (
 	"fmt"
 )
 
-// Setting is a server and what is needed to play attacks on it.
+// Setting describes the server under test and provides what the attacks need to run against it.
 type Setting struct {
 	Server   Server
-	Role     string  // lets hosts in that are listed: its way in is the allow-list
-	Audience string  // of the mount, as the server spells it
-	Vendor   *Vendor // the server and the role believe it
-	EK       KeyKind // of the TPMs
+	Role     string  // role whose enrolment method is allow-list
+	Audience string  // audience of the mount, as the server expects it
+	Vendor   *Vendor // vendor that the server and the role trust
+	EK       KeyKind // EK type of the generated TPMs
 
-	// Enrol lists a TPM as a host that may use Role.
+	// Enrol registers t with the server as a host that may use Role.
 	Enrol func(ctx context.Context, t *TPM) error
 
-	// OtherRole exists, but no host here may use it. Without it the attacks that
-	// need it do not apply.
+	// OtherRole is an existing role that the enrolled hosts may not use. If it is empty, the
+	// attacks that need such a role do not apply.
 	OtherRole string
-	// Pinned has the hosts log in before the attack, so that challenges are of kind
-	// known. A role that always activates cannot have it.
+	// Pinned makes the hosts log in once before the attack, so that their AKs are pinned and
+	// challenges are of kind "known". It must be false for a role that always activates the AK.
 	Pinned bool
-	// ReadsLog says that the role judges PCR values and event log of a machine that
-	// booted otherwise than before.
+	// ReadsLog indicates that the role verifies the PCR values and event log when a host's boot
+	// state has changed.
 	ReadsLog bool
 }
 
-// Scene is what one attack is played in: TPMs of one vendor, made anew.
+// Scenario is the fixture for one attack. It holds three newly created TPMs from the same vendor.
 type Scene struct {
 	Setting
-	Host     *TPM // enrolled
-	Second   *TPM // enrolled too
-	Stranger *TPM // not enrolled
+	Host     *TPM // enrolled host
+	Second   *TPM // another enrolled host
+	Stranger *TPM // TPM that is not enrolled
 }
 
-// Open sets the scene.
+// Open creates the TPMs of a new Scenario and enrols its two hosts.
 func (s Setting) Open(ctx context.Context) (*Scene, error) {
 	scenario := &Scene{Setting: s}
 	for _, t := range []**TPM{&scenario.Host, &scenario.Second, &scenario.Stranger} {
@@ -66,7 +66,7 @@ func (s Setting) Open(ctx context.Context) (*Scene, error) {
 	return scenario, nil
 }
 
-// newLogin is what an honest host says, after bend.
+// newLogin returns the parameters of an honest login, modified by the given functions.
 func (s *Scene) newLogin(mutate ...func(*Login)) Login {
 	l := Login{Role: s.Role, Audience: s.Audience}
 	for _, b := range mutate {
@@ -75,7 +75,8 @@ func (s *Scene) newLogin(mutate ...func(*Login)) Login {
 	return l
 }
 
-// Honest logs a TPM in where that must succeed.
+// LoginHonestly performs an honest login as t and returns an error unless the server issues a
+// token.
 func (s *Scene) Honest(ctx context.Context, t *TPM) error {
 	resp, err := t.Attest(ctx, s.Server, s.newLogin())
 	if err != nil {
@@ -87,7 +88,8 @@ func (s *Scene) Honest(ctx context.Context, t *TPM) error {
 	return nil
 }
 
-// hostWithChangedBoot is the host after it booted something else, honestly measured.
+// hostWithChangedBoot returns a clone of the host that has honestly measured an additional boot
+// loader.
 func (s *Scene) hostWithChangedBoot() (*TPM, error) {
 	t := s.Host.Clone()
 	return t, t.Measure(Event{PCR: 4, Type: EventBootServices, Data: []byte("another boot loader, 32 bytes...")})

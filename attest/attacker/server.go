@@ -11,24 +11,24 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// Server is what is attacked: the two calls of the protocol. A message is JSON,
-// or what an attack sends in its place. An error means that there was no answer;
-// a refusal is an answer.
+// Server is the target of an attack. Its methods are the two requests of the protocol. The message
+// is normally JSON, but an attack may send anything. An error means that no response was received.
+// A refusal is returned as a response, not as an error.
 type Server interface {
 	Challenge(ctx context.Context, message []byte) (*Answer, error)
 	Login(ctx context.Context, message []byte) (*Answer, error)
 }
 
-// Answer is what a server said, in the words of OpenBao's HTTP API.
+// Response is a server's response, in the format of OpenBao's HTTP API.
 type Answer struct {
 	Status int             `json:"-"`
 	Errors []string        `json:"errors"`
-	Data   json.RawMessage `json:"data"` // of a challenge
-	Auth   json.RawMessage `json:"auth"` // of a login
+	Data   json.RawMessage `json:"data"` // set in a challenge response
+	Auth   json.RawMessage `json:"auth"` // set in a login response
 }
 
-// Challenge reads the answer to a challenge request; a refusal is a
-// *RefusedError.
+// Challenge parses the response to a challenge request. It returns a *RefusedError if the server
+// rejected the request.
 func (a *Answer) Challenge() (*attest.Challenge, error) {
 	if a.Status != 200 || !isPresent(a.Data) {
 		return nil, &RefusedError{Answer: a}
@@ -40,11 +40,11 @@ func (a *Answer) Challenge() (*attest.Challenge, error) {
 	return c, c.Check()
 }
 
-// In reports whether the answer holds a token.
+// HasToken reports whether the response contains a token.
 func (a *Answer) In() bool { return isPresent(a.Auth) }
 
-// Rule is the rule that refused; empty when the answer is no refusal in our
-// words.
+// Rule returns the rule with which the server rejected the request, or "" if the response is not a
+// well-formed refusal.
 func (a *Answer) Rule() attest.Rule {
 	if len(a.Errors) != 1 {
 		return ""
@@ -58,23 +58,23 @@ func (a *Answer) Rule() attest.Rule {
 
 func isPresent(raw json.RawMessage) bool { return len(raw) > 0 && string(raw) != "null" }
 
-// RefusedError says that a server answered, but not with what was asked for.
+// RefusedError indicates that the server responded, but not with the requested result.
 type RefusedError struct{ Answer *Answer }
 
-// Error gives the server's own words.
+// Error returns the HTTP status and the server's error messages.
 func (e *RefusedError) Error() string {
 	return fmt.Sprintf("HTTP %d %q", e.Answer.Status, e.Answer.Errors)
 }
 
-// Handler is a Server that is a function: path is "challenge" or "login".
+// Handler adapts a function to the [Server] interface. The path argument is "challenge" or "login".
 type Handler func(ctx context.Context, path string, message []byte) (*Answer, error)
 
-// Challenge implements Server.
+// Challenge implements [Server].
 func (h Handler) Challenge(ctx context.Context, message []byte) (*Answer, error) {
 	return h(ctx, "challenge", message)
 }
 
-// Login implements Server.
+// Login implements [Server].
 func (h Handler) Login(ctx context.Context, message []byte) (*Answer, error) {
 	return h(ctx, "login", message)
 }

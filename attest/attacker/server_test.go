@@ -20,8 +20,8 @@ import (
 
 const audience = "https://spire.funlab.casa:8200||auth/tpm"
 
-// fakeServer is a server that is nothing but package verify and a memory: it shows
-// that the attacks work without the auth method.
+// fakeServer is a minimal in-memory server built on package verify. It shows that the attacks do
+// not depend on the auth method.
 type fakeServer struct {
 	roots *verify.Roots
 
@@ -30,14 +30,14 @@ type fakeServer struct {
 	challenges map[string]*issuedChallenge
 }
 
-// hostRecord is what is known of an enrolled host.
+// hostRecord is the state that fakeServer stores for an enrolled host.
 type hostRecord struct {
 	ak             *attest.AK
 	lastQuote      verify.Quote
-	acceptedDigest [32]byte // accepted last
+	acceptedDigest [32]byte // PCR digest of the last accepted login
 }
 
-// issuedChallenge is a challenge that was not answered yet.
+// issuedChallenge is the state that fakeServer stores for a challenge it has issued.
 type issuedChallenge struct {
 	verify.Challenge
 	role string
@@ -45,7 +45,7 @@ type issuedChallenge struct {
 	used bool
 }
 
-// testRoles are the roles: what each of them quotes and whether it reads the log.
+// testRoles maps each role to its PCR selection and to whether it verifies the event log.
 var testRoles = map[string]struct {
 	selection attest.Selection
 	readsLog  bool
@@ -70,7 +70,7 @@ func (v *fakeServer) enrol(_ context.Context, t *attacker.TPM) error {
 	return err
 }
 
-// serve is an attacker.Handler.
+// serve implements attacker.Handler.
 func (v *fakeServer) serve(_ context.Context, path string, message []byte) (*attacker.Answer, error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -201,7 +201,8 @@ func checkEventLog(m *attest.LoginRequest, issued *issuedChallenge, q *verify.Qu
 	return err
 }
 
-// decodeViaMap reads a message as OpenBao and its plugin do: through a map.
+// decodeViaMap decodes a message as OpenBao and the plugin do: it unmarshals the JSON into a map,
+// marshals the map again, and decodes the result.
 func decodeViaMap[M any](message []byte, decode func([]byte) (*M, error)) (*M, error) {
 	fields := map[string]any{}
 	if err := json.Unmarshal(message, &fields); err != nil {

@@ -17,7 +17,7 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// loadAK makes our AK in a real TPM until the test ends.
+// loadAK creates the standard AK in swtpm and flushes it when the test ends.
 func loadAK(t *testing.T, tpm *tpmsim.TPM) (ak tpm2.AuthHandle, public []byte) {
 	t.Helper()
 	created, err := tpm2.CreatePrimary{
@@ -34,8 +34,8 @@ func flush(t *testing.T, tpm *tpmsim.TPM, handle tpm2.TPMHandle) {
 	must.OK(t, err)
 }
 
-// newMatchingFakeTPM is a TPM in software that is in the state in which a real one made this
-// attestation.
+// newMatchingFakeTPM returns an attacker.TPM with the AK public area, counters and PCR values that
+// swtpm had when it produced the attestation raw.
 func newMatchingFakeTPM(t *testing.T, tpm *tpmsim.TPM, akPublic, raw []byte) *attacker.TPM {
 	t.Helper()
 	fake := newTestTPM(t, nil, attacker.P256)
@@ -45,7 +45,7 @@ func newMatchingFakeTPM(t *testing.T, tpm *tpmsim.TPM, akPublic, raw []byte) *at
 	fake.AK.Public = akPublic
 	clock := raw[4+2+2+34+2+32:]
 	fake.Counters = attacker.Counters{
-		Clock:    binary.BigEndian.Uint64(clock) - 1, // it goes on with each attestation
+		Clock:    binary.BigEndian.Uint64(clock) - 1, // the next attestation increments the clock
 		Reset:    binary.BigEndian.Uint32(clock[8:]),
 		Restart:  binary.BigEndian.Uint32(clock[12:]),
 		Unsafe:   clock[16] == 0,
@@ -62,7 +62,8 @@ func newMatchingFakeTPM(t *testing.T, tpm *tpmsim.TPM, akPublic, raw []byte) *at
 	return fake
 }
 
-// What a real TPM signs is byte for byte what the software one would sign.
+// TestAttestationsMatchSWTPM checks that attacker.TPM produces the same quotes and certifications
+// as swtpm, byte for byte.
 func TestAttestationsMatchSWTPM(t *testing.T) {
 	tpm := tpmsim.Start(t)
 	must.OK(t, tpm.Extend(4, tpm2.TPMAlgSHA256, sum([]byte("boot loader"))))
@@ -98,7 +99,8 @@ func TestAttestationsMatchSWTPM(t *testing.T) {
 	}
 }
 
-// A key of the software TPM is of the shape that a real TPM gives our template.
+// TestKeyNameMatchesSWTPM checks that attest.KeyName computes the right Name both for a key that
+// swtpm creates from attest.KeyTemplate and for a key from NewKey.
 func TestKeyNameMatchesSWTPM(t *testing.T) {
 	tpm := tpmsim.Start(t)
 	created, err := tpm2.CreatePrimary{
@@ -124,8 +126,8 @@ func TestKeyNameMatchesSWTPM(t *testing.T) {
 	}
 }
 
-// What a real TPM wraps by TPM2_MakeCredential the software one unwraps, with
-// every kind of EK.
+// TestActivateUnwrapsSWTPMCredential checks, for every EK type, that attacker.TPM can activate a
+// credential that swtpm created with TPM2_MakeCredential.
 func TestActivateUnwrapsSWTPMCredential(t *testing.T) {
 	tpm := tpmsim.Start(t)
 	for _, kind := range keyKinds {

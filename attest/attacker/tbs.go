@@ -13,11 +13,11 @@ import (
 	"math/big"
 )
 
-// TBSCertificate is RFC 5280 section 4.1 with nothing checked, for what package
-// x509 does not sign: negative serial numbers, other versions, keys that are
-// none.
+// TBSCertificate is the structure of RFC 5280, section 4.1, without any validation. It can express
+// certificates that crypto/x509 does not create, such as those with negative serial numbers, other
+// versions or invalid keys.
 type TBSCertificate struct {
-	Version      int `asn1:"optional,explicit,default:0,tag:0"` // 2 is version 3
+	Version      int `asn1:"optional,explicit,default:0,tag:0"` // the value 2 means X.509 v3
 	SerialNumber *big.Int
 	Signature    pkix.AlgorithmIdentifier
 	Issuer       asn1.RawValue
@@ -33,8 +33,8 @@ type signedCertificate struct {
 	Signature asn1.BitString
 }
 
-// CertifyRaw issues an EK certificate (DER) after bend has had its way with every
-// field but the signature, which is genuine.
+// CertifyRaw issues a DER EK certificate after applying mutate to its TBSCertificate. The signature
+// is valid for the mutated content.
 func (v *Vendor) CertifyRaw(public crypto.PublicKey, mutate func(*TBSCertificate)) ([]byte, error) {
 	der, err := v.Certify(public)
 	if err != nil {
@@ -60,7 +60,7 @@ func (v *Vendor) sign(tbs []byte, algorithm pkix.AlgorithmIdentifier) ([]byte, e
 	digest, hash := sha256.Sum256(tbs), crypto.SHA256
 	sum := digest[:]
 	if _, ok := v.key.(*rsa.PrivateKey); !ok && len(v.Certificate.RawSubjectPublicKeyInfo) > 100 {
-		hash = crypto.SHA384 // what package x509 chose for P-384
+		hash = crypto.SHA384 // the hash that crypto/x509 uses with P-384
 		h := hash.New()
 		h.Write(tbs)
 		sum = h.Sum(nil)
@@ -76,5 +76,5 @@ func (v *Vendor) sign(tbs []byte, algorithm pkix.AlgorithmIdentifier) ([]byte, e
 	})
 }
 
-// NegativeSerial is a quirk of some vendors' certificates.
+// NegativeSerial negates the serial number, to imitate a quirk of some vendors' certificates.
 func NegativeSerial(c *TBSCertificate) { c.SerialNumber = new(big.Int).Neg(c.SerialNumber) }

@@ -14,34 +14,34 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// TPM is a TPM in software, with the machine around it: what it measured, and the
-// log its firmware gives. Everything can be set; one goroutine at a time.
+// TPM simulates a TPM and the machine that contains it, including the machine's measurements and
+// firmware event log. Callers may modify all fields. A TPM is not safe for concurrent use.
 type TPM struct {
 	EK            crypto.Signer // *rsa.PrivateKey or *ecdsa.PrivateKey
-	EKCertificate []byte        // DER; nil: nobody certified the key
-	Intermediates [][]byte      // DER, the EK's issuer first
+	EKCertificate []byte        // DER, or nil if the EK is uncertified
+	Intermediates [][]byte      // DER, starting with the EK's issuer
 	AK            *AK
 	Counters      Counters
-	// Events are what the firmware logs. Nil, with RawLog nil: it gives no log.
+	// Events are the entries of the firmware's event log. If both Events and RawLog are nil, the
+	// machine has no log.
 	Events []Event
-	// RawLog is given in place of a log of Events.
+	// RawLog, if not nil, is used as the event log instead of Events.
 	RawLog []byte
 
 	pcrs map[pcrKey][]byte
 }
 
-// Counters are the numbers of TPMS_CLOCK_INFO (TPM 2.0 Part 2, 10.11.1) and the
-// firmware's version.
+// Counters holds the fields of TPMS_CLOCK_INFO (TPM 2.0 Part 2, 10.11.1) and the firmware version.
 type Counters struct {
-	Clock    uint64 // milliseconds
+	Clock    uint64 // in milliseconds
 	Reset    uint32
 	Restart  uint32
-	Unsafe   bool // a clock that may have been given before
+	Unsafe   bool // whether Clock may repeat a value reported earlier
 	Firmware uint64
 }
 
-// NewTPM makes a TPM that v certifies, or that nobody does if v is nil. It was
-// reset three times, measured nothing and has no event log.
+// NewTPM returns a TPM whose EK is certified by v, or is uncertified if v is nil. The TPM has a
+// reset count of 3, no measurements and no event log.
 func NewTPM(v *Vendor, kind KeyKind) (*TPM, error) {
 	ek, err := kind.Generate()
 	if err != nil {
@@ -50,7 +50,7 @@ func NewTPM(v *Vendor, kind KeyKind) (*TPM, error) {
 	return NewTPMWithEK(v, ek)
 }
 
-// NewTPMWithEK is [NewTPM] with an endorsement key that there is already.
+// NewTPMWithEK is like [NewTPM] but uses an existing endorsement key.
 func NewTPMWithEK(v *Vendor, ek crypto.Signer) (*TPM, error) {
 	ak, err := NewAK()
 	if err != nil {
@@ -65,57 +65,58 @@ func NewTPMWithEK(v *Vendor, ek crypto.Signer) (*TPM, error) {
 	return t, err
 }
 
-// Bare is the same TPM without its certificate.
+// WithoutCertificate returns a clone of t that has no EK certificate and no intermediates.
 func (t *TPM) Bare() *TPM {
 	clone := t.Clone()
 	clone.EKCertificate, clone.Intermediates = nil, nil
 	return clone
 }
 
-// ID is the TPM ID.
+// ID returns the TPM ID, which is derived from the EK.
 func (t *TPM) ID() (attest.TPMID, error) { return attest.NewTPMID(t.EK.Public()) }
 
-// EKPublic is the DER SubjectPublicKeyInfo of the endorsement key.
+// EKPublic returns the DER SubjectPublicKeyInfo of the endorsement key.
 func (t *TPM) EKPublic() ([]byte, error) { return x509.MarshalPKIXPublicKey(t.EK.Public()) }
 
-// Clone is a second TPM with the same keys, as a copied virtual machine has it.
+// Clone returns an independent TPM with the same keys and state, like the TPM of a copied virtual
+// machine.
 func (t *TPM) Clone() *TPM {
 	c := *t
 	ak := *t.AK
 	c.AK = &ak
 	c.EKCertificate, c.RawLog = bytes.Clone(t.EKCertificate), bytes.Clone(t.RawLog)
 	c.Intermediates, c.Events = slices.Clone(t.Intermediates), slices.Clone(t.Events)
-	c.pcrs = maps.Clone(t.pcrs) // values are replaced, never written to
+	c.pcrs = maps.Clone(t.pcrs) // a shallow copy suffices: values are never modified in place
 	return &c
 }
 
-// NewAK gives the TPM another attestation key of our template, as no TPM does by
-// itself.
+// NewAK replaces the AK with a new key from [attest.AKTemplate]. A real TPM would derive the same
+// key again.
 func (t *TPM) NewAK() error {
 	ak, err := NewAK()
 	t.AK = ak
 	return err
 }
 
-// Reset cuts the power and boots the same software again: TPM Reset (TPM 2.0
-// Part 1, 12.2.3.2). The clock goes on.
+// Reset simulates a TPM Reset (TPM 2.0 Part 1, 12.2.3.2): the machine is power cycled and boots the
+// same software. The clock keeps advancing.
 func (t *TPM) Reset() {
 	t.Counters.Reset++
 	t.Counters.Restart = 0
 	t.Counters.Clock++
 }
 
-// Restart suspends the machine and lets it go on: TPM Restart.
+// Restart simulates a TPM Restart: the machine is suspended and then resumes.
 func (t *TPM) Restart() {
 	t.Counters.Restart++
 	t.Counters.Clock++
 }
 
-// Clear is TPM2_Clear (TPM 2.0 Part 3, 24.6): counters and clock begin anew, the
-// endorsement hierarchy and with it our AK stay.
+// Clear simulates TPM2_Clear (TPM 2.0 Part 3, 24.6), which resets the counters and the clock. The
+// endorsement hierarchy, and therefore the AK, is unchanged.
 func (t *TPM) Clear() { t.Counters.Clock, t.Counters.Reset, t.Counters.Restart = 0, 0, 0 }
 
-// pcrKey is one PCR of one bank.
+// pcrKey identifies a PCR by bank and index.
 type pcrKey struct {
 	bank tpm2.TPMAlgID
 	pcr  int

@@ -19,18 +19,18 @@ import (
 	x509ext "github.com/google/go-attestation/x509"
 )
 
-// KeyKind is a kind of key for an endorsement key or a vendor.
+// KeyKind is the algorithm and size of an endorsement key or a vendor's key.
 type KeyKind string
 
-// The kinds of key.
+// The supported key kinds.
 const (
 	RSA2048 KeyKind = "rsa2048"
 	P256    KeyKind = "p256"
 	P384    KeyKind = "p384"
 )
 
-// Generate makes a key of this kind. Keys of RSA2048 take a tenth of a second,
-// the others some microseconds.
+// Generate generates a key of this kind. An RSA2048 key takes about a tenth of a second, and the
+// other kinds take microseconds.
 func (k KeyKind) Generate() (crypto.Signer, error) {
 	switch k {
 	case RSA2048:
@@ -44,29 +44,29 @@ func (k KeyKind) Generate() (crypto.Signer, error) {
 	}
 }
 
-// Bend changes a certificate before it is signed.
+// CertificateOption modifies a certificate template before it is signed.
 type Bend func(*x509.Certificate)
 
-// Vendor is a TPM vendor: a certification authority for endorsement keys. It may
-// be used by many goroutines.
+// Vendor is a TPM vendor's certificate authority, which issues EK certificates. It is safe for
+// concurrent use.
 type Vendor struct {
 	Certificate *x509.Certificate
 	key         crypto.Signer
-	parent      *Vendor // nil for a root
+	parent      *Vendor // issuing CA, or nil for a root
 }
 
-// NewVendor makes a vendor with a self-signed root.
+// NewVendor returns a vendor with a new self-signed root certificate.
 func NewVendor(kind KeyKind, options ...Bend) (*Vendor, error) {
 	return newVendor(kind, nil, options)
 }
 
-// Intermediate makes a certification authority below this one.
+// Intermediate returns a new intermediate CA issued by v.
 func (v *Vendor) Intermediate(kind KeyKind, options ...Bend) (*Vendor, error) {
 	return newVendor(kind, v, options)
 }
 
-// Impostor makes a root that has the name and key identifier of this one, and
-// another key.
+// Impostor returns a root CA that has the same subject and key identifier as v, but a different
+// key.
 func (v *Vendor) Impostor() (*Vendor, error) {
 	return NewVendor(P256, func(c *x509.Certificate) {
 		c.RawSubject, c.SubjectKeyId = v.Certificate.RawSubject, v.Certificate.SubjectKeyId
@@ -110,20 +110,21 @@ func newVendorWithKey(key crypto.Signer, parent *Vendor, options []Bend) (*Vendo
 	return &Vendor{Certificate: certificate, key: key, parent: parent}, err
 }
 
-// IssuedBy is a vendor whose certificate is an endorsement key's: no authority,
-// but whoever looks only at signatures would not notice.
+// IssuedBy returns a Vendor that issues certificates with an EK and its certificate. An EK
+// certificate is not a CA certificate, but a verifier that checks only signatures would accept the
+// resulting chain.
 func IssuedBy(certificate []byte, key crypto.Signer, parent *Vendor) (*Vendor, error) {
 	parsed, err := x509.ParseCertificate(certificate)
 	return &Vendor{Certificate: parsed, key: key, parent: parent}, err
 }
 
-// PEM is the vendor's certificate as an operator pins it.
+// PEM returns the vendor's certificate in PEM format, as an operator would configure it.
 func (v *Vendor) PEM() string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: v.Certificate.Raw}))
 }
 
-// Chain is what a host sends beside its EK certificate: DER, the issuer first,
-// the root left out.
+// Chain returns the DER intermediates that a host sends with its EK certificate. The list starts
+// with v and omits the root.
 func (v *Vendor) Chain() [][]byte {
 	var chain [][]byte
 	for ; v.parent != nil; v = v.parent {
@@ -132,7 +133,7 @@ func (v *Vendor) Chain() [][]byte {
 	return chain
 }
 
-// Certify issues an EK certificate (DER) for any public key.
+// Certify issues a DER EK certificate for an arbitrary public key.
 func (v *Vendor) Certify(public crypto.PublicKey, options ...Bend) ([]byte, error) {
 	template, err := EKTemplate(public)
 	if err != nil {
@@ -148,7 +149,7 @@ func (v *Vendor) Certify(public crypto.PublicKey, options ...Bend) ([]byte, erro
 	return der, nil
 }
 
-// SelfSign issues an EK certificate (DER) by the endorsement key itself.
+// SelfSign returns a DER EK certificate that is signed by the endorsement key itself.
 func SelfSign(key crypto.Signer) ([]byte, error) {
 	template, err := EKTemplate(key.Public())
 	if err != nil {
@@ -163,8 +164,8 @@ func SelfSign(key crypto.Signer) ([]byte, error) {
 	return der, nil
 }
 
-// EKTemplate is a certificate in the shape of the TCG EK Credential Profile 2.6
-// section 3.2: an empty subject, the TPM's name in a critical subjectAltName.
+// EKTemplate returns a certificate template that follows section 3.2 of the TCG EK Credential
+// Profile 2.6. The subject is empty, and a critical subjectAltName identifies the TPM.
 func EKTemplate(public crypto.PublicKey) (*x509.Certificate, error) {
 	serial, err := randomSerial()
 	if err != nil {
@@ -187,8 +188,9 @@ func EKTemplate(public crypto.PublicKey) (*x509.Certificate, error) {
 	return template, err
 }
 
-// Named gives an EK certificate another TPM manufacturer, model and version (TCG
-// EK Credential Profile 2.6 section 3.1.2) in place of all its extensions.
+// WithTPMName returns an option that sets the TPM manufacturer, model and version of an EK
+// certificate (TCG EK Credential Profile 2.6, section 3.1.2). The option replaces all
+// ExtraExtensions of the template.
 func Named(manufacturer, model, version string) (Bend, error) {
 	name, err := tpmNameExtension(manufacturer, model, version)
 	return func(c *x509.Certificate) { c.ExtraExtensions = []pkix.Extension{name} }, err

@@ -9,8 +9,8 @@ import (
 	"math/big"
 )
 
-// RSAKeyWithout makes an RSA public key of any size and exponent whose private
-// half nobody has.
+// RandomRSAPublicKey returns an RSA public key with the given size and exponent. Its modulus is a
+// random odd number, for which no private key is known.
 func RSAKeyWithout(bits, exponent int) (*rsa.PublicKey, error) {
 	n, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), uint(bits)))
 	if err != nil {
@@ -19,9 +19,9 @@ func RSAKeyWithout(bits, exponent int) (*rsa.PublicKey, error) {
 	return &rsa.PublicKey{N: n.SetBit(n.SetBit(n, 0, 1), bits-1, 1), E: exponent}, nil
 }
 
-// ROCAKey makes an RSA-2048 public key the way the generator of CVE-2017-15361
-// does: both primes k·M + (65537^a mod M), M being the product of the first 126
-// primes.
+// ROCAKey generates an RSA-2048 public key in the same way as the flawed generator of
+// CVE-2017-15361. Both primes have the form k·M + (65537^a mod M), where M is the product of the
+// first 126 primes.
 func ROCAKey() (*rsa.PublicKey, error) {
 	m := big.NewInt(1)
 	for n, numPrimes := int64(2), 0; numPrimes < 126; n++ {
@@ -62,8 +62,7 @@ func rocaPrime(m *big.Int) (*big.Int, error) {
 	}
 }
 
-// OffCurve is a DER SubjectPublicKeyInfo of a P-256 key whose point is not on
-// P-256.
+// OffCurve returns the DER SubjectPublicKeyInfo of a P-256 key whose point is not on the curve.
 func OffCurve() ([]byte, error) {
 	key, err := P256.Generate()
 	if err != nil {

@@ -4,10 +4,11 @@ package bootpolicy
 
 import "time"
 
-// digestSet is a set of digests, each with the time until which some statement
-// accepts it. Zero is never.
+// digestSet maps each accepted digest to the time at which it stops being accepted. The zero time
+// means that it never expires.
 type digestSet map[string]time.Time
 
+// add accepts digest until the given time, unless the set already accepts it for longer.
 func (s digestSet) add(digest string, until time.Time) {
 	if old, ok := s[digest]; ok {
 		until = laterExpiry(old, until)
@@ -21,16 +22,16 @@ func (s digestSet) addPermanent(digests []string) {
 	}
 }
 
-// notMeasured stands for a key variable that an accepted machine did not measure. It
-// is no digest, so no list can say it.
+// notMeasured is the placeholder digest for a Secure Boot key variable that a baseline entry did
+// not measure. It is not valid hex, so it cannot appear in an operator's list.
 const notMeasured = "absent"
 
-// allowList are the live baselines, turned into sets.
+// allowList is the union of a policy's baselines at one point in time, organized for lookups.
 type allowList struct {
-	entries    []*Entry // live
+	entries    []*Entry // entries that have not expired
 	expired    []*Entry
-	pcrDigests digestSet            // PCR digests of lists and of the host
-	keys       map[string]digestSet // by variable; none: no statement about it
+	pcrDigests digestSet            // from the baselines' lists and Policy.HostDigests
+	keys       map[string]digestSet // keyed by variable name; a missing variable is not checked
 	components digestSet
 }
 
@@ -53,8 +54,9 @@ func (p *Policy) allowListAt(now time.Time) *allowList {
 	return l
 }
 
-// addEntry takes what a captured state says. One without a log says nothing about
-// keys and components, one whose Secure Boot is unknown nothing about keys.
+// addEntry adds the values of a baseline entry, or records that the entry has expired. An entry
+// without an event log contributes no keys and no components. An entry whose Secure Boot state is
+// unknown contributes no keys.
 func (l *allowList) addEntry(e *Entry, now time.Time) {
 	if !e.isActive(now) {
 		l.expired = append(l.expired, e)

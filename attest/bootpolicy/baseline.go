@@ -12,26 +12,26 @@ import (
 	"funlab.casa/omen/attest/eventlog"
 )
 
-// Bounds of one Baseline, so that it fits in one entry of OpenBao's storage.
+// These limits ensure that a Baseline fits into one OpenBao storage entry.
 const (
 	MaxEntries = 24
-	MaxListed  = 512 // items of one hand-written list
+	MaxListed  = 512 // maximum length of each list of digests
 )
 
-// keyNames are the variables that secure-boot-keys judges, in UEFI's order.
+// keyNames lists the variables that the secure-boot-keys check compares, in UEFI's order.
 var keyNames = []string{eventlog.PK, eventlog.KEK, eventlog.DB, eventlog.DBX}
 
-// Entry is a State that an operator accepted.
+// Entry is a [State] that an operator has accepted.
 type Entry struct {
 	State   State     `json:"state"`
-	From    string    `json:"from,omitempty"` // the host it was captured from
+	From    string    `json:"from,omitempty"` // host from which the state was captured
 	Added   time.Time `json:"added,omitzero"`
-	Expires time.Time `json:"expires,omitzero"` // zero: never
+	Expires time.Time `json:"expires,omitzero"` // zero if the entry never expires
 }
 
 func (e *Entry) isActive(now time.Time) bool { return e.Expires.IsZero() || now.Before(e.Expires) }
 
-// String names the entry for an operator.
+// String describes the entry for use in messages to the operator.
 func (e *Entry) String() string {
 	if e.From == "" {
 		return "the entry " + shortDigest(e.State.ID())
@@ -39,18 +39,19 @@ func (e *Entry) String() string {
 	return "the entry from " + e.From
 }
 
-// Baseline is a set of accepted states and of accepted parts: any of them will
-// do. All digests are lower-case hex.
+// Baseline is a set of accepted boot states and of individually accepted digests. A match with any
+// of them is sufficient. All digests are lower-case hex.
 type Baseline struct {
 	Entries []Entry `json:"entries,omitempty"`
 
-	PCRDigests []string            `json:"pcr_digests,omitempty"` // SHA-256 over the role's PCRs
-	Keys       map[string][]string `json:"keys,omitempty"`        // PK, KEK, db, dbx: SHA-256 of the content
+	PCRDigests []string            `json:"pcr_digests,omitempty"` // SHA-256 of the role's PCR values
+	Keys       map[string][]string `json:"keys,omitempty"`        // SHA-256 of the contents of PK, KEK, db and dbx
 	Components []string            `json:"components,omitempty"`  // image digests in the role's bank
 }
 
-// Check says whether a hand-written baseline can ever match: names and shapes.
-// The errors are for the operator who wrote it.
+// Check validates a baseline that an operator wrote, so that values that could never match are
+// reported early. It checks the number of entries, then the lists of PCR digests, components and
+// keys. Variable names must be known, and digests must be lower-case hex of the right length.
 func (b *Baseline) Check() error {
 	if len(b.Entries) > MaxEntries {
 		return fmt.Errorf("too many entries: %d, at most %d", len(b.Entries), MaxEntries)
@@ -85,7 +86,7 @@ func checkList(name string, list []string, sizes ...int) error {
 	return nil
 }
 
-// shortDigest abbreviates a digest for a text.
+// shortDigest abbreviates a digest for use in messages.
 func shortDigest(digest string) string {
 	if len(digest) <= 12 {
 		return digest

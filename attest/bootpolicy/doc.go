@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package bootpolicy decides whether what a machine booted is what its operator
-// expects.
+// Package bootpolicy decides whether a machine booted the software that its operator expects.
 //
-// [Observe] turns quoted PCR values and an event log into a [State]. An operator
-// promotes a State, by its [State.ID], to an [Entry] of a [Baseline], or writes
-// lists by hand. [Policy.Judge] compares a State with what is live and gives a
-// [Verdict] that names what moved; its zero value is a refusal, as is everything
-// that a policy does not know.
+// Start with [Observe], which turns quoted PCR values and an event log into a [State], and
+// [Policy.Evaluate], which compares a State with the policy's baselines. The resulting [Verdict]
+// describes what has changed. An operator builds a [Baseline] either by promoting a State,
+// identified by [State.ID], to an [Entry], or by writing lists of digests.
 //
-// This package never reads a clock, a file or a device, makes no network call
-// and keeps no state. Time is a parameter. What a State calls a component is a
-// remark of the host and decides nothing.
+// The package denies by default: the zero Verdict is a rejection, and a policy rejects anything
+// that it does not recognize. Component names are supplied by the host and never affect a decision.
+//
+// This package performs no I/O and keeps no state. It does not read the clock, so callers pass the
+// current time.
 package bootpolicy

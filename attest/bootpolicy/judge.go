@@ -11,14 +11,22 @@ import (
 	"funlab.casa/omen/attest/eventlog"
 )
 
-// evaluator is one State before one Policy.
+// evaluator runs the checks of one Policy on one State.
 type evaluator struct {
 	state   *State
 	allowed *allowList
 }
 
-// Judge compares a State with the policy at a time. A nil State is refused. The
-// verdict is never nil.
+// Evaluate checks state against the policy at the time now. It runs each of these checks whose mode
+// is not Off, in order:
+//
+//   - [PCRValues]
+//   - [SecureBoot]
+//   - [SecureBootKeys]
+//   - [BootComponents]
+//
+// The state is accepted unless a check in mode Enforce fails. A state whose quote covers no PCR
+// fails every check, and a nil state is always rejected. The returned verdict is never nil.
 func (p *Policy) Judge(state *State, now time.Time) *Verdict {
 	v := new(Verdict)
 	if state == nil {
@@ -52,12 +60,14 @@ func (p *Policy) Judge(state *State, now time.Time) *Verdict {
 	return v
 }
 
-// failNothingQuoted is what every check says of a quote over no PCR.
+// failNothingQuoted returns the result that every check has if the quote covers no PCR.
 func (ev *evaluator) failNothingQuoted() (result checkResult) {
 	result.addFinding(Finding{Rule: attest.RulePCRSelection, Text: ev.state.Unmeasured()})
 	return result
 }
 
+// checkPCRValues requires the PCR digest to be in a list of digests, or in an active entry with the
+// same selection. The result expires when the last of these matches expires.
 func (ev *evaluator) checkPCRValues() (result checkResult) {
 	until, ok := ev.allowed.pcrDigests[ev.state.PCRDigest]
 	for _, e := range ev.allowed.entries {
@@ -78,7 +88,9 @@ func (ev *evaluator) checkPCRValues() (result checkResult) {
 	return result
 }
 
-// reportMissingEvidence finds why the log cannot answer a question about a PCR.
+// reportMissingEvidence adds a finding to result and returns true if the event log cannot be used
+// to check pcr. That is the case if there is no log, if pcr was not quoted or, for PCR 7, if the
+// Secure Boot state is unknown.
 func (ev *evaluator) reportMissingEvidence(result *checkResult, pcr int) bool {
 	text := ""
 	switch {
@@ -97,6 +109,8 @@ func (ev *evaluator) reportMissingEvidence(result *checkResult, pcr int) bool {
 	return true
 }
 
+// checkSecureBoot requires that the event log proves the Secure Boot state, and that Secure Boot is
+// on.
 func (ev *evaluator) checkSecureBoot() (result checkResult) {
 	if !ev.reportMissingEvidence(&result, 7) && ev.state.SecureBoot != eventlog.SecureBootOn {
 		result.addFinding(Finding{PCR: new(7), Text: "PCR 7: Secure Boot is " + string(ev.state.SecureBoot)})
@@ -104,6 +118,12 @@ func (ev *evaluator) checkSecureBoot() (result checkResult) {
 	return result
 }
 
+// checkSecureBootKeys checks, in order, that:
+//
+//   - the event log proves the Secure Boot state
+//   - the baselines list at least one key variable
+//   - each variable that the baselines list has an accepted digest, or is missing as it was in an
+//     active entry
 func (ev *evaluator) checkSecureBootKeys() (result checkResult) {
 	if ev.reportMissingEvidence(&result, 7) {
 		return result
@@ -132,6 +152,13 @@ func (ev *evaluator) checkSecureBootKeys() (result checkResult) {
 	return result
 }
 
+// checkBootComponents checks, in order, that:
+//
+//   - the event log was verified against PCR 4
+//   - the baselines list at least one component
+//   - the state has at most MaxComponents components
+//   - a boot loader or kernel was measured
+//   - every component has an accepted digest
 func (ev *evaluator) checkBootComponents() (result checkResult) {
 	if ev.reportMissingEvidence(&result, 4) {
 		return result
@@ -156,7 +183,8 @@ func (ev *evaluator) checkBootComponents() (result checkResult) {
 	return result
 }
 
-// newFinding is about the component: "PCR 4: /EFI/debian/shimx64.efi: " and a text.
+// newFinding returns a finding about the component. It prefixes text with the PCR and the
+// component's name, as in "PCR 4: /EFI/debian/shimx64.efi: ".
 func (c Component) newFinding(text string) Finding {
 	name := c.Name
 	if name == "" {

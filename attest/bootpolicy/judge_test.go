@@ -13,7 +13,8 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// singleCheckPolicy is a policy with one check in a mode.
+// singleCheckPolicy returns a policy in which check has the given mode and all other checks are
+// off.
 func singleCheckPolicy(check Check, mode Mode, baselines ...Baseline) *Policy {
 	p := &Policy{PCRValues: Off, SecureBoot: Off, SecureBootKeys: Off, BootComponents: Off, Baselines: baselines}
 	switch check {
@@ -43,7 +44,7 @@ func (b Baseline) expiringAt(expires time.Time) Baseline {
 	return b
 }
 
-// mutatedState is a copy of a state with something changed.
+// mutatedState returns a deep copy of s to which mutate has been applied.
 func mutatedState(s *State, mutate func(*State)) *State {
 	text, err := json.Marshal(s)
 	if err != nil {
@@ -57,9 +58,9 @@ func mutatedState(s *State, mutate func(*State)) *State {
 	return c
 }
 
-const noRefusal = attest.Rule("") // accepted
+const noRefusal = attest.Rule("") // expected rule for an accepted state
 
-// TestEachCheckInEachMode judges each row by the check alone, in each mode.
+// TestEachCheckInEachMode evaluates every case with only one check enabled, once in each mode.
 func TestEachCheckInEachMode(t *testing.T) {
 	rhel, ubuntu, noLog := observeWithLog(t, rhel8, defaultSelection), observeWithLog(t, noSecureBoot, defaultSelection), observeWithoutLog(t, rhel8, defaultSelection)
 	onlyPCR7 := observeWithLog(t, rhel8, pcr7Selection)
@@ -201,8 +202,8 @@ func TestHostDigestsAreAccepted(t *testing.T) {
 	}
 }
 
-// A monitored check that fails refuses nobody, and does not save from another
-// that does.
+// TestMonitoredAndEnforcedChecksAreIndependent checks that a failing monitored check neither
+// rejects a host nor prevents an enforced check from rejecting it.
 func TestMonitoredAndEnforcedChecksAreIndependent(t *testing.T) {
 	secureBootOff := observeWithLog(t, noSecureBoot, defaultSelection)
 	p := &Policy{PCRValues: Enforce, SecureBoot: Monitor, SecureBootKeys: Off, BootComponents: Monitor, Baselines: []Baseline{baselineOf(secureBootOff)}}

@@ -14,11 +14,12 @@ import (
 	"funlab.casa/omen/attest/eventlog"
 )
 
-// Two machines of one kind that differ in dbx and boot loader, and two others.
+// Names of recorded event logs. The two Ubuntu logs come from the same kind of machine, and differ
+// in dbx and the boot loader.
 const (
 	noDBX        = "ubuntu-2104-no-dbx"
 	noSecureBoot = "ubuntu-2104-no-secure-boot"
-	rhel8        = "rhel8-uefi" // Secure Boot on
+	rhel8        = "rhel8-uefi" // Secure Boot is enabled
 	cos101       = "cos-101-amd-sev"
 )
 
@@ -38,7 +39,8 @@ func readLog(t testing.TB, name string) []byte {
 	return raw
 }
 
-// replayQuote gives the values and the digest that a TPM has after this log.
+// replayQuote returns the PCR values and the pcrDigest that a TPM would quote after measuring the
+// events in raw.
 func replayQuote(t testing.TB, raw []byte, s attest.Selection) (values [][]byte, digest [32]byte) {
 	t.Helper()
 	l, err := eventlog.Parse(raw, s.Bank)
@@ -52,7 +54,7 @@ func replayQuote(t testing.TB, raw []byte, s attest.Selection) (values [][]byte,
 	return values, sha256.Sum256(bytes.Join(values, nil))
 }
 
-// observeWithLog is the State of a machine with this log.
+// observeWithLog returns the State of a machine that booted with the named event log.
 func observeWithLog(t testing.TB, name string, s attest.Selection) *State {
 	t.Helper()
 	raw := readLog(t, name)
@@ -64,7 +66,7 @@ func observeWithLog(t testing.TB, name string, s attest.Selection) *State {
 	return state
 }
 
-// observeWithoutLog is the State of the same machine if its firmware gave no log.
+// observeWithoutLog is like observeWithLog, but the machine sends only its PCR values.
 func observeWithoutLog(t testing.TB, name string, s attest.Selection) *State {
 	t.Helper()
 	values, digest := replayQuote(t, readLog(t, name), s)

@@ -8,8 +8,9 @@ import (
 	"time"
 )
 
-// explainDigestMismatch finds what moved when the PCR digest is in no live baseline: an
-// entry that had it and expired, or the PCRs that differ from the nearest entry.
+// explainDigestMismatch adds findings that explain why no active baseline contains the PCR digest.
+// The findings name an expired entry that contained the digest, or else the PCRs that differ from
+// the closest entry.
 func (ev *evaluator) explainDigestMismatch(result *checkResult) {
 	if cause := ev.state.Unmeasured(); cause != "" {
 		result.addFinding(Finding{Text: cause})
@@ -32,7 +33,8 @@ func (ev *evaluator) explainDigestMismatch(result *checkResult) {
 	}
 }
 
-// nearestEntry is the live entry of the same selection with the fewest other values.
+// nearestEntry returns the active entry that has the same PCR selection and the fewest differing
+// values, and the PCRs that differ. It returns nil if no entry is comparable.
 func (ev *evaluator) nearestEntry() (nearest *Entry, changed []int) {
 	for _, e := range ev.allowed.entries {
 		differing, ok := ev.state.differingPCRs(&e.State)
@@ -43,7 +45,8 @@ func (ev *evaluator) nearestEntry() (nearest *Entry, changed []int) {
 	return nearest, changed
 }
 
-// differingPCRs are the PCRs in which two states differ, where the values of both are known.
+// differingPCRs returns the PCRs whose values differ between s and other. ok is false unless both
+// states have the same selection and known values.
 func (s *State) differingPCRs(other *State) (pcrs []int, ok bool) {
 	n := len(s.Values)
 	if n == 0 || n != len(other.Values) || n != len(s.PCRs) || !other.sameSelection(s) {
@@ -57,14 +60,15 @@ func (s *State) differingPCRs(other *State) (pcrs []int, ok bool) {
 	return pcrs, true
 }
 
-// Move is what one PCR has moved by between two boots of a machine.
+// Move describes how one PCR changed between two boots of a machine.
 type Move struct {
 	PCR       int    `json:"pcr"`
-	Component string `json:"component,omitempty"` // its name, a remark
-	Text      string `json:"text"`                // for an operator
+	Component string `json:"component,omitempty"` // informational name of the changed component
+	Text      string `json:"text"`                // description for the operator
 }
 
-// Moves say what differs between two boots of a machine; nothing where that is not known.
+// Moves describes the PCRs that changed between two boots of a machine. The result is empty if the
+// two states cannot be compared.
 func Moves(current, previous *State) []Move {
 	switch {
 	case previous == nil:
@@ -81,7 +85,8 @@ func Moves(current, previous *State) []Move {
 	return moves
 }
 
-// unquotedMoves are the PCRs that a machine quoted before, and hides now or does not have any more.
+// unquotedMoves returns a Move for each PCR in previous. It is used when the current quote covers
+// no PCR, because the machine is hiding its PCRs or no longer has the bank.
 func unquotedMoves(previous *State) []Move {
 	moves := make([]Move, len(previous.PCRs))
 	for i, pcr := range previous.PCRs {
@@ -101,7 +106,8 @@ func formatPCRs(pcrs []int) string {
 	return "PCRs " + strings.Join(numbers, ", ")
 }
 
-// describePCRChange says what moved in one PCR, as far as both logs tell.
+// describePCRChange returns a finding for a PCR that has changed, with as much detail as the two
+// event logs provide.
 func describePCRChange(pcr int, current, previous *State) Finding {
 	finding := Finding{PCR: new(pcr), Text: fmt.Sprintf("PCR %d: moved", pcr)}
 	switch {
@@ -117,7 +123,8 @@ func describePCRChange(pcr int, current, previous *State) Finding {
 	return finding
 }
 
-// describeComponentChange names the first component that differs.
+// describeComponentChange refines finding by naming the first component that differs between
+// current and previous.
 func describeComponentChange(finding Finding, current, previous []Component) Finding {
 	common := 0
 	for common < min(len(current), len(previous)) && current[common].Digest == previous[common].Digest {

@@ -18,7 +18,8 @@ func findingTexts(v *Verdict) (out []string) {
 	return out
 }
 
-// Two real machines: what an operator reads when one boots as the other did.
+// TestFindingsNameClosestEntry uses the logs of two real machines to check the messages that an
+// operator sees when one machine is evaluated against the other's baseline.
 func TestFindingsNameClosestEntry(t *testing.T) {
 	current, previous := observeWithLog(t, noSecureBoot, defaultSelection), observeWithLog(t, noDBX, defaultSelection)
 	p := singleCheckPolicy(PCRValues, Enforce, baselineOf(observeWithLog(t, cos101, defaultSelection)), Baseline{Entries: []Entry{{State: *previous, From: "db7"}}})

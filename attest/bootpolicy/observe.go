@@ -12,8 +12,8 @@ import (
 	"funlab.casa/omen/attest/eventlog"
 )
 
-// FromDigest is the State of which nothing but the quoted digest is known. It is
-// enough for a policy that [Policy.Needs] no log.
+// FromDigest returns a State that contains only the selection and the quoted PCR digest. That is
+// sufficient if [Policy.Needs] reports that no log is needed.
 func FromDigest(selection attest.Selection, pcrDigest [sha256.Size]byte) *State {
 	return &State{
 		Bank: selection.Bank, PCRs: slices.Clone(selection.PCRs),
@@ -23,14 +23,19 @@ func FromDigest(selection attest.Selection, pcrDigest [sha256.Size]byte) *State 
 	}
 }
 
-// Observe makes a State of the values that a quote selected, in the selection's
-// order, and of the event log; a nil log is that of a host whose firmware gives
-// none. pcrDigest is the quote's: SHA-256, the hash of the AK's scheme, over the
-// values, whatever their bank (TPM 2.0 Part 3, 18.4).
+// Observe verifies PCR values and an event log against a quoted digest, and returns the State that
+// they prove. The values must be in the order of the selection. log is nil if the host's firmware
+// provides no log. pcrDigest is the digest from the quote. It is always a SHA-256, whatever the
+// bank, because the TPM uses the hash of the AK's signing scheme (TPM 2.0 Part 3, 18.4).
 //
-// The errors are *[attest.Refusal]: pcr-selection for a selection that is none,
-// pcr-digest for values that are not the quoted ones, event-log for a log that
-// is malformed or does not explain them.
+// Observe checks the following, in order, and returns a *[attest.Refusal] with the rule in
+// parentheses. It stops after the second check if log is nil.
+//
+//   - The selection is valid (pcr-selection).
+//   - There is one value of the bank's size per PCR, and the values hash to pcrDigest (pcr-digest).
+//   - The firmware has measured something, see [State.Unmeasured] (event-log).
+//   - The log is well-formed, see [eventlog.Parse] (event-log).
+//   - The log replays to the values, see [eventlog.Log.Verify] (event-log).
 func Observe(selection attest.Selection, values [][]byte, pcrDigest [sha256.Size]byte, log []byte) (*State, error) {
 	if err := selection.Check(); err != nil {
 		return nil, err
@@ -60,8 +65,9 @@ func Observe(selection attest.Selection, values [][]byte, pcrDigest [sha256.Size
 	return s, nil
 }
 
-// Unexplained is Observe for a policy that enforces nothing which a log would tell: the
-// log counts for nothing, and every check that wants it says why.
+// ObserveIgnoringLog is like [Observe] without an event log. It is for a host whose log was
+// rejected with logErr, under a policy that enforces no check that reads the log. Each check that
+// needs the log then reports the detail of logErr in its finding.
 func Unexplained(selection attest.Selection, values [][]byte, pcrDigest [sha256.Size]byte, logErr error) (*State, error) {
 	s, err := Observe(selection, values, pcrDigest, nil)
 	if err != nil {
@@ -74,6 +80,8 @@ func Unexplained(selection attest.Selection, values [][]byte, pcrDigest [sha256.
 	return s, nil
 }
 
+// checkValues checks, in order, that there is one value per selected PCR, that each value has the
+// bank's digest size, and that the values hash to want.
 func checkValues(selection attest.Selection, values [][]byte, want [sha256.Size]byte) error {
 	if len(values) != len(selection.PCRs) {
 		return attest.Refuse(attest.RulePCRDigest, "%d values for %d PCRs", len(values), len(selection.PCRs))
@@ -91,7 +99,8 @@ func checkValues(selection attest.Selection, values [][]byte, want [sha256.Size]
 	return nil
 }
 
-// addLogFacts adds what the log proves.
+// addLogFacts copies the Secure Boot configuration and the boot components from a verified log into
+// s.
 func (s *State) addLogFacts(verified *eventlog.Proven) {
 	s.Log = true
 	boot := verified.SecureBoot()

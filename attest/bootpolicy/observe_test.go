@@ -82,7 +82,8 @@ func TestObserveRejectsInconsistentInput(t *testing.T) {
 	}
 }
 
-// The ID is of what is measured: remarks do not change it, all else does.
+// TestStateIDCoversOnlyMeasurements checks that measured fields change the ID and informational
+// fields do not.
 func TestStateIDCoversOnlyMeasurements(t *testing.T) {
 	base := observeWithLog(t, rhel8, defaultSelection)
 	cloneBase := func() *State {
@@ -125,7 +126,8 @@ func TestStateIDCoversOnlyMeasurements(t *testing.T) {
 	}
 }
 
-// The largest State there can be, with names that JSON makes longer.
+// TestStateJSONSizeIsBounded encodes the largest possible State, using component names that grow
+// when they are escaped for JSON.
 func TestStateJSONSizeIsBounded(t *testing.T) {
 	digest := strings.Repeat("f", 96)
 	s := &State{Bank: "sha384", PCRDigest: digest[:64], Log: true, MoreComponents: true, SecureBoot: "unknown",

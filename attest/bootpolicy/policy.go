@@ -6,17 +6,18 @@ import (
 	"fmt"
 )
 
-// Mode is what a failed check does.
+// Mode determines whether a check runs and what happens if it fails.
 type Mode string
 
-// The modes. Every other word, the empty one too, enforces.
+// The modes. Any other value, including the empty string, is treated as Enforce.
 const (
-	Off     Mode = "off"     // not judged
-	Monitor Mode = "monitor" // judged and told, refuses nobody
-	Enforce Mode = "enforce" // refuses
+	Off     Mode = "off"     // the check does not run
+	Monitor Mode = "monitor" // a failure is reported, but the host is accepted
+	Enforce Mode = "enforce" // a failure rejects the host
 )
 
-// ParseMode reads one of the three words.
+// ParseMode parses "off", "monitor" or "enforce". For any other input it returns Enforce and an
+// error.
 func ParseMode(s string) (Mode, error) {
 	if m := Mode(s); m == Off || m == Monitor || m == Enforce {
 		return m, nil
@@ -24,7 +25,7 @@ func ParseMode(s string) (Mode, error) {
 	return Enforce, fmt.Errorf("mode must be off, monitor or enforce, not %q", s)
 }
 
-// effective makes every unknown word enforce.
+// effective returns m if it is Off or Monitor, and Enforce otherwise.
 func (m Mode) effective() Mode {
 	if m == Off || m == Monitor {
 		return m
@@ -32,37 +33,41 @@ func (m Mode) effective() Mode {
 	return Enforce
 }
 
-// Check is the name of one statement about a State.
+// Check names one of the checks that a policy can apply to a [State].
 type Check string
 
-// The checks, in the order in which they are judged.
+// The checks, in the order in which they are evaluated.
 const (
-	PCRValues      Check = "pcr-values"       // the PCR digest is that of a live entry or list
-	SecureBoot     Check = "secure-boot"      // Secure Boot is on
-	SecureBootKeys Check = "secure-boot-keys" // PK, KEK, db and dbx are each in a live entry or list
-	BootComponents Check = "boot-components"  // each component is in a live entry or list
+	PCRValues      Check = "pcr-values"       // the PCR digest is in an unexpired entry or a list
+	SecureBoot     Check = "secure-boot"      // Secure Boot is enabled
+	SecureBootKeys Check = "secure-boot-keys" // PK, KEK, db and dbx are each in an unexpired entry or a list
+	BootComponents Check = "boot-components"  // every component is in an unexpired entry or a list
 )
 
-// Policy is what a role demands of a State. The zero Policy refuses every one.
+// Policy specifies which boot states a role accepts. The zero Policy rejects every State.
 type Policy struct {
 	PCRValues      Mode `json:"pcr_values"`
 	SecureBoot     Mode `json:"secure_boot"`
 	SecureBootKeys Mode `json:"secure_boot_keys"`
 	BootComponents Mode `json:"boot_components"`
 
-	Baselines []Baseline `json:"baselines,omitempty"` // the role's
-	// HostDigests are PCR digests that this one host may have besides.
+	Baselines []Baseline `json:"baselines,omitempty"` // baselines assigned to the role
+	// HostDigests are additional PCR digests that are accepted for this host only.
 	HostDigests []string `json:"host_digests,omitempty"`
 }
 
-// Needs says what a State must be made of for a policy to judge it.
+// Needs describes the evidence that is required to evaluate a policy.
 type Needs struct {
-	Digest bool // of the PCRs: every quote has it; with it alone FromDigest will do
-	Log    bool // values and event log
+	// Digest is set if the PCR digest is needed. Every quote contains it. If Log is not set,
+	// [FromDigest] is sufficient.
+	Digest bool
+	// Log is set if the PCR values and the event log are needed.
+	Log bool
 }
 
-// Needs says what must be sent. When neither is needed, everything is accepted.
-// The values help to explain a refusal even where the digest decides.
+// Needs returns the evidence that a host must send. If neither field is set, all checks are off and
+// every state is accepted. Even if only the digest is needed, the PCR values help to explain a
+// rejection.
 func (p *Policy) Needs() Needs {
 	needsLog := false
 	for _, m := range []Mode{p.SecureBoot, p.SecureBootKeys, p.BootComponents} {
@@ -71,7 +76,7 @@ func (p *Policy) Needs() Needs {
 	return Needs{Digest: needsLog || p.PCRValues.effective() != Off, Log: needsLog}
 }
 
-// EnforcesLog reports whether a check that reads the event log can refuse.
+// EnforcesLog reports whether any check that reads the event log is in mode Enforce.
 func (p *Policy) EnforcesLog() bool {
 	return p.SecureBoot.effective() == Enforce || p.SecureBootKeys.effective() == Enforce || p.BootComponents.effective() == Enforce
 }

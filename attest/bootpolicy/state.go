@@ -14,45 +14,49 @@ import (
 	"funlab.casa/omen/attest/eventlog"
 )
 
-// MaxComponents bounds the components of a State. A machine with more is beyond
-// what boot-components can judge.
+// MaxComponents is the maximum number of components in a State. A machine with more components
+// fails the boot-components check.
 const MaxComponents = 64
 
-// State is what one machine booted, as far as its TPM proves it. As JSON it stays
-// below 32 KiB. All digests are lower-case hex.
+// State describes what a machine booted, to the extent that its TPM proves it. Its JSON encoding is
+// smaller than 32 KiB. All digests are lower-case hex.
 type State struct {
 	Bank      string   `json:"bank"`             // "sha256" or "sha384"
-	PCRs      []int    `json:"pcrs"`             // the selection
-	Values    []string `json:"values,omitempty"` // in the selection's order; absent when only the digest is known
-	PCRDigest string   `json:"pcr_digest"`       // SHA-256 over the values, as quoted
-	Log       bool     `json:"log"`              // an event log explains the values
+	PCRs      []int    `json:"pcrs"`             // indices of the quoted PCRs
+	Values    []string `json:"values,omitempty"` // in the order of PCRs; empty if only the digest is known
+	PCRDigest string   `json:"pcr_digest"`       // quoted SHA-256 of the PCR values
+	Log       bool     `json:"log"`              // whether an event log replays to the values
 
-	SecureBoot       eventlog.SecureBootState `json:"secure_boot"`
-	SecureBootReason string                   `json:"secure_boot_reason,omitempty"` // why it is unknown; without Log, why there is none
-	Keys             map[string]string        `json:"keys,omitempty"`               // PK, KEK, db, dbx: SHA-256 of the content; absent: not measured
+	SecureBoot eventlog.SecureBootState `json:"secure_boot"`
+	// SecureBootReason explains why SecureBoot is unknown. If Log is false, it explains why there
+	// is no log.
+	SecureBootReason string `json:"secure_boot_reason,omitempty"`
+	// Keys maps PK, KEK, db and dbx to the SHA-256 of their contents. A variable that was not
+	// measured is omitted.
+	Keys map[string]string `json:"keys,omitempty"`
 
 	Components     []Component `json:"components,omitempty"`
-	MoreComponents bool        `json:"more_components,omitempty"` // there were more than MaxComponents
+	MoreComponents bool        `json:"more_components,omitempty"` // whether Components was truncated to MaxComponents
 }
 
-// Component is code that was measured before the operating system began. See
+// Component is code that was measured before the operating system started. See
 // [eventlog.Component].
 type Component struct {
 	PCR    int    `json:"pcr"`
-	Event  int    `json:"event"`            // index in that machine's log
-	Digest string `json:"digest"`           // in the State's bank
-	Loader bool   `json:"loader,omitempty"` // in PCR 2, and a boot loader all the same
+	Event  int    `json:"event"`            // index in the machine's event log
+	Digest string `json:"digest"`           // image digest in the State's bank
+	Loader bool   `json:"loader,omitempty"` // whether this is a boot loader that was measured into PCR 2
 	Name   string `json:"name,omitempty"`
 }
 
-// Selection is the selection that was quoted.
+// Selection returns the PCR selection that was quoted.
 func (s *State) Selection() attest.Selection {
 	return attest.Selection{Bank: s.Bank, PCRs: s.PCRs}
 }
 
-// ID identifies what is measured: hex SHA-256. Two machines with equal IDs
-// measured the same; remarks (names, event indexes, reasons) are not in it. An
-// operator promotes a State by the ID that was shown.
+// ID returns a hex SHA-256 that identifies the measurements in s. Two machines with the same ID
+// measured the same things. Informational fields (component names, event indices and reasons) do
+// not affect the ID. An operator uses the ID to promote exactly the State that was displayed.
 func (s *State) ID() string {
 	h := sha256.New()
 	hashLine(h, "omen/1/boot-state", s.Bank, s.PCRs, s.PCRDigest, s.Values, s.Log, string(s.SecureBoot), s.MoreComponents)
@@ -65,34 +69,36 @@ func (s *State) ID() string {
 	return hex.EncodeToString(h.Sum(nil))
 }
 
-// hashLine hashes fields in Go syntax: strings are quoted, slices are in brackets, so
-// no two lists of fields give the same line.
+// hashLine writes fields to h as one line in Go syntax. Strings are quoted and slices are
+// delimited, so different field lists never produce the same line.
 func hashLine(h hash.Hash, fields ...any) {
-	_, _ = fmt.Fprintf(h, "%#v\n", fields) // a hash never errs
+	_, _ = fmt.Fprintf(h, "%#v\n", fields) // writing to a hash never fails
 }
 
-// sameSelection reports whether two states speak of the same PCRs.
+// sameSelection reports whether s and other cover the same PCRs in the same bank.
 func (s *State) sameSelection(other *State) bool {
 	return s.Bank == other.Bank && slices.Equal(s.PCRs, other.PCRs)
 }
 
-// SameValues reports whether two states are of the same quoted values, though more
-// may be known of one of them.
+// SameValues reports whether s and other have the same selection and PCR digest. One state may
+// still contain more detail than the other.
 func (s *State) SameValues(other *State) bool {
 	return s.PCRDigest == other.PCRDigest && s.sameSelection(other)
 }
 
-// logCovers reports whether the state's log explains the PCR.
+// logCovers reports whether the state has an event log that was verified against the quoted value
+// of pcr.
 func (s *State) logCovers(pcr int) bool {
 	return s.Log && eventlog.Explained(pcr) && slices.Contains(s.PCRs, pcr)
 }
 
-// secureBootKnown is false for unknown and for every word that is none.
+// secureBootKnown reports whether Secure Boot is known to be on or off. Any unrecognized value
+// counts as unknown.
 func (s *State) secureBootKnown() bool {
 	return s.SecureBoot == eventlog.SecureBootOn || s.SecureBoot == eventlog.SecureBootOff
 }
 
-// componentsIn returns the components of one PCR.
+// componentsIn returns the components that were measured into pcr.
 func (s *State) componentsIn(pcr int) []Component {
 	var found []Component
 	for _, c := range s.Components {

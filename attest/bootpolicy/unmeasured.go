@@ -11,9 +11,9 @@ import (
 	"funlab.casa/omen/attest/eventlog"
 )
 
-// NothingQuoted is the State of a machine whose quote covers no PCR: its TPM does not have
-// the bank, or the host hides what it booted. No check accepts it, whatever baselines say,
-// and it has no digest that a list could name.
+// NothingQuoted returns the State of a machine whose quote covers no PCR, either because its TPM
+// lacks the bank or because the host is hiding what it booted. This state fails every check
+// regardless of the baselines, and has no digest that a list could contain.
 func NothingQuoted(selection attest.Selection) *State {
 	return &State{
 		Bank: selection.Bank, PCRs: []int{},
@@ -21,12 +21,12 @@ func NothingQuoted(selection attest.Selection) *State {
 	}
 }
 
-// QuotesNothing reports that the state is one of [NothingQuoted].
+// QuotesNothing reports whether s was created by [NothingQuoted].
 func (s *State) QuotesNothing() bool { return s.Bank != "" && len(s.PCRs) == 0 }
 
-// Unmeasured says why a state does not show what the machine booted, and what to do about
-// it; "" where it does. No baseline may be made of such a state: many machines have the same
-// one, and what firmware leaves at zero anybody can extend after the boot (CVE-2021-42299).
+// Unmeasured returns an explanation and a hint if s does not show what the machine booted, and ""
+// if it does. Such a state must never become a baseline: many machines share it, and an attacker
+// can extend PCRs that the firmware left at zero after the machine has booted (CVE-2021-42299).
 func (s *State) Unmeasured() string {
 	reason, hint := s.Selection().Unmeasured(s.knownValues())
 	if reason == "" {
@@ -38,12 +38,13 @@ func (s *State) Unmeasured() string {
 	return "nothing was measured: " + reason + ". To change that, " + hint
 }
 
-// knownValues are the PCRs, as far as they are known: where there is the digest alone, all of
-// them if it is that of PCRs which the firmware has not extended.
+// knownValues returns the PCR values, with nil for each value that is unknown. If s contains only
+// the digest, the values are known only if the digest is that of PCRs that the firmware has not
+// extended.
 func (s *State) knownValues() [][]byte {
 	values := make([][]byte, len(s.PCRs))
 	for i := range min(len(values), len(s.Values)) {
-		values[i], _ = hex.DecodeString(s.Values[i]) // our own
+		values[i], _ = hex.DecodeString(s.Values[i]) // Observe wrote valid hex
 	}
 	if len(s.Values) > 0 {
 		return values
@@ -57,8 +58,8 @@ func (s *State) knownValues() [][]byte {
 	return values
 }
 
-// resetValues returns zeros for each selected PCR. If separated is set, it extends them with
-// [attest.OSSeparator] as systemd does.
+// resetValues returns an all-zero value for each selected PCR. If withSeparator is set, it extends
+// the values with [attest.OSSeparator] as systemd does.
 func resetValues(selection attest.Selection, withSeparator bool) [][]byte {
 	values := make([][]byte, len(selection.PCRs))
 	for i, pcr := range selection.PCRs {

@@ -12,8 +12,8 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// What firmware has not measured is nothing to hold a machine against, however it is
-// known.
+// TestUnmeasuredDetectsResetPCRs checks that a state without firmware measurements is recognized,
+// whether it contains the PCR values or only their digest.
 func TestUnmeasuredDetectsResetPCRs(t *testing.T) {
 	zeroState := func(selection attest.Selection, mutate func(values [][]byte)) *State {
 		values := make([][]byte, len(selection.PCRs))
@@ -59,7 +59,8 @@ func TestUnmeasuredDetectsResetPCRs(t *testing.T) {
 	}
 }
 
-// A quote over no PCR passes no check, whatever baselines have.
+// TestEmptyQuoteFailsEveryCheck checks that a quote over no PCR fails every check, even if a
+// baseline contains that state.
 func TestEmptyQuoteFailsEveryCheck(t *testing.T) {
 	emptyDigest, state := sha256.Sum256(nil), NothingQuoted(defaultSelection)
 	baseline := Baseline{Entries: []Entry{{State: *state}}, PCRDigests: []string{"", hex.EncodeToString(emptyDigest[:])}}

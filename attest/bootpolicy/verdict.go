@@ -9,36 +9,37 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// maxFindings bounds the findings of one check.
+// maxFindings is the maximum number of findings that are reported individually for one check.
 const maxFindings = 16
 
-// Verdict is a policy's answer. The zero Verdict refuses.
+// Verdict is the result of evaluating a policy. The zero Verdict is a rejection.
 type Verdict struct {
 	Accepted bool `json:"accepted"`
-	// Until ends the verdict: some entry that it rests on expires then. Zero: none
-	// does, and only another policy or state can change it.
+	// Until is the time at which the verdict expires because a baseline entry that it relies on
+	// expires. If Until is zero, the verdict holds until the policy or the state changes.
 	Until time.Time `json:"until,omitzero"`
-	// Findings say what is not as it should be, of enforced and of monitored checks.
+	// Findings describes the failures of both enforced and monitored checks.
 	Findings []Finding `json:"findings,omitempty"`
 	// WouldRefuse lists the monitored checks that failed.
 	WouldRefuse []Check `json:"would_refuse,omitempty"`
 }
 
-// Finding is one thing that is not as the policy wants it. It holds nothing that
-// the host wrote but a component's name, which is printable ASCII.
+// Finding describes one way in which a state violates a policy. The only host-supplied text that it
+// contains is a component name, which is printable ASCII.
 type Finding struct {
 	Check     Check       `json:"check"`
 	Mode      Mode        `json:"mode"`                // Monitor or Enforce
-	Rule      attest.Rule `json:"rule"`                // what an enforced check refuses with
-	PCR       *int        `json:"pcr,omitempty"`       // when it is about one
-	Event     int         `json:"event,omitempty"`     // index in the event log; 0: none
-	Component string      `json:"component,omitempty"` // its name, a remark
-	Text      string      `json:"text"`                // for an operator
+	Rule      attest.Rule `json:"rule"`                // rule to report if the check is enforced
+	PCR       *int        `json:"pcr,omitempty"`       // nil unless the finding concerns a single PCR
+	Event     int         `json:"event,omitempty"`     // index in the event log, or 0 if not applicable
+	Component string      `json:"component,omitempty"` // informational name of the component
+	Text      string      `json:"text"`                // description for the operator
 }
 
-// Err is nil for a verdict that accepts, or the *[attest.Refusal] of the first
-// enforced finding: boot-policy, or event-log where the log does not prove what
-// the policy reads. Its detail is for operators only.
+// Err returns nil if the verdict accepts the state. Otherwise it returns a *[attest.Refusal] for
+// the first enforced finding. The rule is boot-policy, event-log if the log does not prove what the
+// policy needs, or pcr-selection if the quote covers no PCR. The refusal's detail is for operators
+// only.
 func (v *Verdict) Err() error {
 	if v != nil && v.Accepted {
 		return nil
@@ -53,7 +54,8 @@ func (v *Verdict) Err() error {
 	return attest.Refuse(attest.RuleBootPolicy, "no verdict")
 }
 
-// checkResult is what one check says: findings, or how long it is content.
+// checkResult is the result of one check. The check passed if there are no findings, and until is
+// then the time at which the result expires.
 type checkResult struct {
 	findings []Finding
 	until    time.Time
@@ -66,8 +68,8 @@ func (r *checkResult) addFinding(f Finding) {
 	r.findings = append(r.findings, f)
 }
 
-// addResult takes the outcome of a check into the verdict and reports whether the
-// check refuses.
+// addResult merges the result of a check into the verdict and reports whether the check rejects the
+// state.
 func (v *Verdict) addResult(check Check, mode Mode, r checkResult) (rejected bool) {
 	if len(r.findings) == 0 {
 		v.Until = earlierExpiry(v.Until, r.until)
@@ -87,7 +89,7 @@ func (v *Verdict) addResult(check Check, mode Mode, r checkResult) (rejected boo
 	return mode == Enforce
 }
 
-// earlierExpiry and later compare times of which zero is never.
+// earlierExpiry returns the earlier of two expiry times. The zero time means "never".
 func earlierExpiry(a, b time.Time) time.Time {
 	if a.IsZero() || !b.IsZero() && b.Before(a) {
 		return b
@@ -95,6 +97,7 @@ func earlierExpiry(a, b time.Time) time.Time {
 	return a
 }
 
+// laterExpiry returns the later of two expiry times. The zero time means "never".
 func laterExpiry(a, b time.Time) time.Time {
 	if a.IsZero() || !b.IsZero() && b.Before(a) {
 		return a

@@ -10,14 +10,14 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// maxDigestSize is the size of the longest digest of a bank: SHA-384.
+// maxDigestSize is the digest size of SHA-384, the largest supported bank.
 const maxDigestSize = sha512.Size384
 
-// bank is the PCR bank whose digests are read.
+// bank describes the PCR bank whose digests are read from the log.
 type bank struct {
 	name      string
 	algorithm uint16 // TPM_ALG_ID
-	size      int    // of a digest, in bytes
+	size      int    // digest size in bytes
 }
 
 func newBank(name string) (bank, error) {
@@ -28,7 +28,7 @@ func newBank(name string) (bank, error) {
 	return bank{name: name, algorithm: uint16(s.Algorithm()), size: s.Hash().Size()}, nil
 }
 
-// digestBuffer is room for a digest of either bank, so that hashing allocates nothing.
+// digestBuffer can hold a digest of either bank, which lets hashing avoid allocations.
 type digestBuffer [maxDigestSize]byte
 
 func (b bank) sum(data []byte) (d digestBuffer) {
@@ -42,7 +42,7 @@ func (b bank) sum(data []byte) (d digestBuffer) {
 	return d
 }
 
-// digestMatches reports whether want is the digest of data.
+// digestMatches reports whether data hashes to want.
 func (b bank) digestMatches(data, want []byte) bool {
 	d := b.sum(data)
 	return bytes.Equal(d[:b.size], want)

@@ -10,7 +10,8 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// BenchmarkVerifyLog is all that a login asks of a log of 45 kB and 116 events.
+// BenchmarkVerifyLog measures all the event log processing of one login, for a log of 45 kB with
+// 116 events.
 func BenchmarkVerifyLog(b *testing.B) {
 	raw := readLog(b, ubuntu2404)
 	selection := attest.Selection{Bank: "sha256", PCRs: firmwarePCRs}
@@ -35,7 +36,8 @@ func BenchmarkVerifyLog(b *testing.B) {
 	}
 }
 
-// BenchmarkHashing is the floor: the hashes of BenchmarkVerifyLog and nothing else.
+// BenchmarkHashing performs only the hashing of BenchmarkVerifyLog, and so provides a lower bound
+// for it.
 func BenchmarkHashing(b *testing.B) {
 	raw := readLog(b, ubuntu2404)
 	var contents [][]byte
@@ -57,13 +59,14 @@ func BenchmarkHashing(b *testing.B) {
 			copy(buf[:], sum[:])
 		}
 		for _, data := range contents {
-			sha256.Sum256(data)     // is it measured
-			sha256.Sum256(data[4:]) // its content
+			sha256.Sum256(data)     // compare the data with the event's digest
+			sha256.Sum256(data[4:]) // hash the variable's contents
 		}
 	}
 }
 
-// TestVerificationAllocatesLessThanLogSize keeps the memory of a log far below the log itself.
+// TestVerificationAllocatesLessThanLogSize checks that processing a log allocates at most a quarter
+// of the log's size.
 func TestVerificationAllocatesLessThanLogSize(t *testing.T) {
 	raw := readLog(t, ubuntu2404)
 	selection := attest.Selection{Bank: "sha256", PCRs: firmwarePCRs}

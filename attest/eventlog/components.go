@@ -7,28 +7,27 @@ import (
 	"encoding/binary"
 )
 
-// Component is code that ran before the operating system, such as an option ROM,
-// a boot loader or a kernel: something that was measured into PCR 2 or 4. The
-// digest is of the image (for PE images the Authenticode digest) in the log's
-// bank.
+// Component is code that ran before the operating system and was measured into PCR 2 or 4, such as
+// an option ROM, a boot loader or a kernel. Its digest is the image's digest in the log's bank. For
+// a PE image, that is the Authenticode digest.
 type Component struct {
-	Event  int    // index of the event
-	PCR    int    // 2: drivers and option ROMs; 4: boot loaders and what they start
-	Digest []byte // a part of the raw log
-	// Loader says that an image in PCR 2 was started as boot loaders are: behind the PCR's
-	// separator, before which firmware starts drivers and option ROMs. Some firmware takes a
-	// disk for a device with an option ROM.
+	Event  int    // index of the event in the log
+	PCR    int    // 2 for drivers and option ROMs, 4 for boot loaders and kernels
+	Digest []byte // subslice of the raw log
+	// Loader is set for an image in PCR 2 that was measured after that PCR's separator. Firmware
+	// starts drivers and option ROMs before the separator, so such an image is a boot loader. This
+	// occurs with firmware that treats a disk as a device with an option ROM.
 	Loader bool
-	// Name is a remark: the host's word for where the code came from, in printable
-	// ASCII of at most MaxName bytes. Empty when there is none.
+	// Name describes where the code came from, according to the host. It is informational only,
+	// consists of at most MaxName bytes of printable ASCII, and may be empty.
 	Name string
 }
 
-// Components lists what was measured into PCRs 2 and 4, as far as they are
-// covered, in the order of the log, up to a limit; more says that there were
-// more. Everything is a component that is not the digest of well-known data or of
-// a partition table, whatever type it claims to be: a boot loader cannot hide
-// behind another type.
+// Components returns up to limit components from those of PCRs 2 and 4 that the quote covers, in
+// log order. more reports whether any were omitted.
+//
+// Every event counts as a component unless its digest is that of well-known data or of a partition
+// table. The event type is ignored, so a boot loader cannot hide behind a forged type.
 func (p *Proven) Components(limit int) (components []Component, more bool) {
 	nonCode, separators := p.log.bank.nonCodeDigests(), p.log.bank.separatorDigests()
 	var previous, e Event
@@ -52,18 +51,20 @@ func (p *Proven) Components(limit int) (components []Component, more bool) {
 	return components, false
 }
 
-// isPartitionTable recognises a UEFI_GPT_DATA: the header of a GUID partition table, and its
-// entries (TCG PC Client Platform Firmware Profile, "EV_EFI_GPT_EVENT"). No program has this
-// form: images begin with MZ.
+// isPartitionTable reports whether data is a UEFI_GPT_DATA, which consists of a GUID partition
+// table header and its entries (TCG PC Client Platform Firmware Profile, "EV_EFI_GPT_EVENT"). An
+// executable image cannot match, because images start with "MZ".
 func isPartitionTable(data []byte) bool {
 	const headerSize, entrySize = 92 + 8, 128
 	return bytes.HasPrefix(data, []byte("EFI PART")) && len(data) >= headerSize &&
 		binary.LittleEndian.Uint64(data[headerSize-8:]) == uint64(len(data)-headerSize)/entrySize && (len(data)-headerSize)%entrySize == 0
 }
 
-// componentName is the name of a component. A kernel that GRUB started is an image in memory
-// without one: its file was measured just before, into PCR 9 or, by older versions, 8. A
-// command line there is that of the image before it.
+// componentName returns the name of the component that e measured.
+//
+// GRUB starts a kernel as an unnamed in-memory image, right after measuring the kernel's file into
+// PCR 9 (PCR 8 in older versions). In that case the name comes from the previous event. A command
+// line in PCR 8 is not used, because it belongs to the preceding image.
 func componentName(e, previous Event) string {
 	name := describeEventData(e.Data)
 	previousIsFileName := previous.PCR == 9 || previous.PCR == 8 && !bytes.Contains(previous.Data, []byte("cmdline"))

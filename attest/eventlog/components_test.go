@@ -47,17 +47,19 @@ func TestComponentsAreIdentifiedByDigest(t *testing.T) {
 	}
 }
 
-// partitionTable is a UEFI_GPT_DATA that says how many entries it has.
+// partitionTable returns a UEFI_GPT_DATA with the given declared and actual numbers of entries.
 func partitionTable(declared, actual int) string {
 	data := binary.LittleEndian.AppendUint64(append([]byte("EFI PART"), make([]byte, 84)...), uint64(declared))
 	return string(append(data, make([]byte, 128*actual)...))
 }
 
-// What is started behind the separator of PCR 2 is no option ROM. That order is measured.
+// TestImageAfterPCR2SeparatorIsLoader checks that an image measured after PCR 2's separator counts
+// as a boot loader, not as an option ROM. A host cannot forge the order, because it determines the
+// PCR's value.
 func TestImageAfterPCR2SeparatorIsLoader(t *testing.T) {
 	for name, want := range map[string][]bool{
 		"dstack-intel-tdx":      {true, true},
-		"ubuntu-2204-intel-tdx": {true, false}, // the second is in PCR 4
+		"ubuntu-2204-intel-tdx": {true, false}, // the second component is in PCR 4
 		rhel8:                   {false, false, false},
 	} {
 		components, _ := mustVerify(t, readLog(t, name), "sha256").Components(10)
@@ -74,8 +76,8 @@ func TestImageAfterPCR2SeparatorIsLoader(t *testing.T) {
 	}
 }
 
-// GRUB hands a kernel over as an image in memory, which has no name, and has measured
-// its file into PCR 9 just before, older versions into PCR 8.
+// GRUB starts the kernel as an unnamed in-memory image. Just before that, it measures the kernel's
+// file into PCR 9, or into PCR 8 in older versions.
 func TestKernelIsNamedAfterPrecedingGRUBEvent(t *testing.T) {
 	image := measuredEvent(4, 0x80000003, string(make([]byte, 32)))
 	shim := measuredEvent(4, 0x80000003, string(imageLoadEvent(devicePathNode(4, 4, utf16le("shim.efi")))))
@@ -104,7 +106,7 @@ func TestKernelIsNamedAfterPrecedingGRUBEvent(t *testing.T) {
 }
 
 func TestComponentsLimit(t *testing.T) {
-	p := mustVerify(t, readLog(t, rhel8), "sha256") // three
+	p := mustVerify(t, readLog(t, rhel8), "sha256") // this log has three components
 	for limit, want := range map[int]struct {
 		n    int
 		more bool
@@ -115,7 +117,8 @@ func TestComponentsLimit(t *testing.T) {
 	}
 }
 
-// Nothing is said about PCRs that no quote covers.
+// TestUnquotedPCRsYieldNoFacts checks that neither a Secure Boot state nor components are reported
+// for PCRs that the quote does not cover.
 func TestUnquotedPCRsYieldNoFacts(t *testing.T) {
 	l := mustParse(t, readLog(t, rhel8), "sha256")
 	pcrs := []int{0, 5, 8}
@@ -129,7 +132,7 @@ func TestUnquotedPCRsYieldNoFacts(t *testing.T) {
 	}
 }
 
-// imageLoadEvent is a UEFI_IMAGE_LOAD_EVENT with a device path.
+// imageLoadEvent returns a UEFI_IMAGE_LOAD_EVENT whose device path consists of nodes.
 func imageLoadEvent(nodes ...string) []byte {
 	path := strings.Join(nodes, "")
 	b := binary.LittleEndian.AppendUint64(make([]byte, 24), uint64(len(path)))

@@ -4,16 +4,16 @@ package eventlog
 
 import "encoding/binary"
 
-// cursor reads little-endian fields from the front of rest. A read past the end
-// sets short and empties rest: from then on everything read is zero or nil.
-// Callers look at short before they believe what they read.
+// cursor reads little-endian fields from the start of rest. A read past the end sets truncated and
+// empties rest, so that all later reads return zero or nil. Callers must check truncated before
+// they use the results.
 type cursor struct {
 	rest      []byte
 	truncated bool
 }
 
-// take returns the next n bytes, a part of rest. It compares before it converts:
-// n is a claim of the log.
+// take returns the next n bytes as a subslice of rest. n comes from the untrusted log, so it is
+// bounds-checked as a uint64 before it is used as an index.
 func (c *cursor) take(n uint64) []byte {
 	if n > uint64(len(c.rest)) {
 		c.rest, c.truncated = nil, true
@@ -45,5 +45,5 @@ func (c *cursor) uint64() uint64 {
 	return 0
 }
 
-// done reports whether everything was read and nothing more.
+// done reports whether the input was consumed exactly, with no read past the end.
 func (c *cursor) done() bool { return !c.truncated && len(c.rest) == 0 }

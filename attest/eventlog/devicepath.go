@@ -9,19 +9,20 @@ import (
 	"strings"
 )
 
-// MaxName bounds a remark, in bytes. A longer one ends in "...".
+// MaxName is the maximum length of a component name in bytes. A longer name is truncated and ends
+// in "...".
 const MaxName = 96
 
-// maxNodes is more than the nodes of a device path that fits in a remark.
+// maxNodes limits how many device path nodes are read. It is more than can fit into a name.
 const maxNodes = 32
 
-// describeEventData names what an event says it measured: the file of a
-// UEFI_IMAGE_LOAD_EVENT (TCG PC Client Platform Firmware Profile), or else its
-// device path, or data that is text. Nothing is refused here; whatever cannot be
-// read has no name.
+// describeEventData returns a name for the object that an event claims to have measured. For a
+// UEFI_IMAGE_LOAD_EVENT (TCG PC Client Platform Firmware Profile), that is the file name or else
+// the device path. For printable text, it is the text itself. Data that cannot be parsed is not an
+// error and yields "".
 func describeEventData(data []byte) string {
 	c := &cursor{rest: data}
-	c.take(8 + 8 + 8) // image location, length, link time address
+	c.take(8 + 8 + 8) // skip the image's location, length and link-time address
 	path := c.take(c.uint64())
 	if c.truncated {
 		return sanitizeASCII(data)
@@ -29,7 +30,8 @@ func describeEventData(data []byte) string {
 	return describeDevicePath(path)
 }
 
-// describeDevicePath reads an EFI_DEVICE_PATH_PROTOCOL (UEFI, "Device Path Nodes").
+// describeDevicePath returns a readable name for an EFI_DEVICE_PATH_PROTOCOL (UEFI, "Device Path
+// Nodes").
 func describeDevicePath(path []byte) string {
 	var fileParts, nodes []string
 	network := ""
@@ -61,16 +63,17 @@ func describeDevicePath(path []byte) string {
 	return truncateName(strings.Join(nodes, "/"))
 }
 
-// networkBootNames say that an image came over the network: the last of a path tells how.
-// Addresses are left out, so that a fleet's machines have the same words.
+// networkBootNames describes the device path nodes which indicate that an image was loaded over the
+// network. The last such node in a path determines the name. Addresses are omitted, so that all
+// machines of a fleet report the same name.
 var networkBootNames = map[uint16]string{
-	0x0b03: "network boot", // the card's hardware address
+	0x0b03: "network boot", // MAC address node
 	0x0c03: "network boot over IPv4",
 	0x0d03: "network boot over IPv6",
 	0x1803: "network boot over HTTP",
 }
 
-// Kinds of nodes: type in the low octet, sub-type in the high one.
+// Device path node kinds. The low byte is the type and the high byte is the subtype.
 const (
 	pciNode            = 0x0101
 	acpiNode           = 0x0102
@@ -107,7 +110,8 @@ func formatNode(kind uint16, body []byte) string {
 	return text
 }
 
-// formatACPINode spells a device of the ACPI namespace; PNP0A03 is a PCI root.
+// formatACPINode formats an ACPI device path node. The hardware ID PNP0A03 denotes a PCI root
+// bridge.
 func formatACPINode(hid, uid uint32) string {
 	if hid == 0x0a0341d0 {
 		return fmt.Sprintf("PciRoot(%#x)", uid)
@@ -123,8 +127,8 @@ func formatGUID(b []byte) string {
 		binary.LittleEndian.Uint16(b[4:]), binary.LittleEndian.Uint16(b[6:]), b[8:10], b[10:])
 }
 
-// decodeFilePath turns UTF-16 with back-slashes into printable text with slashes. It
-// reads no more than a remark can hold.
+// decodeFilePath converts a UTF-16 path to printable ASCII and replaces backslashes with slashes.
+// It stops as soon as the result exceeds MaxName.
 func decodeFilePath(body []byte) string {
 	var text strings.Builder
 	for len(body) >= 2 && text.Len() <= MaxName {
@@ -138,7 +142,8 @@ func decodeFilePath(body []byte) string {
 	return text.String()
 }
 
-// sanitizeASCII is data that is text, such as the description of an action.
+// sanitizeASCII returns data as an escaped and truncated name if it is ASCII text, such as the
+// description of an action. Otherwise it returns "".
 func sanitizeASCII(data []byte) string {
 	data = bytes.TrimRight(data, "\x00")
 	var text strings.Builder
@@ -151,8 +156,8 @@ func sanitizeASCII(data []byte) string {
 	return truncateName(text.String())
 }
 
-// safePunctuation stand for themselves in a remark, as letters and digits do. A colon
-// does not: a remark must not look like the words around it.
+// safePunctuation lists the characters other than letters and digits that are not escaped in a
+// name. The colon is excluded so that a name cannot imitate the message that it is embedded in.
 const safePunctuation = " ._-+~@=(),/"
 
 func writePrintable(text *strings.Builder, unit uint16) {

@@ -1,17 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package eventlog reads the event log of a PC Client firmware and says what it
-// proves about quoted PCR values.
+// Package eventlog parses the event log of TCG PC Client firmware and reports what the log proves
+// about quoted PCR values.
 //
-// A reader starts with [Parse], then [Log.Against]: only a log that replays to
-// the quoted values gives a [Proven], and only a Proven answers questions.
+// Start with [Parse] and [Log.Verify]. Verify returns a [VerifiedLog] only if the log replays to
+// the quoted values, and only a VerifiedLog exposes the Secure Boot state and the boot components.
 //
-// A TPM measures digests, nothing else. Whoever is root on the host can write
-// any event type and any data beside a digest, so neither is believed unless the
-// data hashes to the digest. What remains is a remark for people, such as
-// [Component.Name].
+// A TPM measures only digests. An attacker with root access to the host can log any event type and
+// any data with a digest, so this package trusts neither unless the data hashes to the digest.
+// Everything else, such as [Component.Name], is informational.
 //
-// This package never reads a file, a device or a clock, never parses a
-// certificate, keeps no state, and never copies the log: digests and data of
-// events are parts of the bytes that were given to Parse.
+// This package performs no I/O, does not read the clock, does not parse certificates, and keeps no
+// state. It never copies the log: event digests and data are subslices of the input to Parse.
 package eventlog

@@ -15,8 +15,8 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// testLog is a log that a test takes apart, bends and puts together again, as root
-// on a host could. It knows nothing of the package's parser.
+// testLog is a decoded event log that a test can tamper with and encode again, as root on a host
+// could. It does not use the package's parser.
 type testLog struct {
 	header []byte
 	events []testEvent
@@ -35,7 +35,7 @@ type algDigest struct {
 
 var hashByAlgorithm = map[uint16]crypto.Hash{4: crypto.SHA1, 0xb: crypto.SHA256, 0xc: crypto.SHA384}
 
-// sizeByAlgorithm of digests in the real logs.
+// sizeByAlgorithm holds the digest sizes of the algorithms that occur in the recorded logs.
 var sizeByAlgorithm = map[uint16]int{4: 20, 0xb: 32, 0xc: 48}
 
 func decodeTestLog(t testing.TB, raw []byte) *testLog {
@@ -80,7 +80,8 @@ func (e testEvent) bytes() (out []byte) {
 	return append(out, e.data...)
 }
 
-// remeasure makes the event one that the TPM measured over this data.
+// remeasure replaces the event's data and recomputes its digests, as if the TPM had measured the
+// new data.
 func (e *testEvent) remeasure(data []byte) {
 	e.data = data
 	digests := make([]algDigest, len(e.digests))
@@ -92,7 +93,7 @@ func (e *testEvent) remeasure(data []byte) {
 	e.digests = digests
 }
 
-// measuredEvent is an event in all three banks.
+// measuredEvent returns an event with the SHA-1, SHA-256 and SHA-384 digests of data.
 func measuredEvent(pcr, eventType uint32, data string) testEvent {
 	e := testEvent{pcr: pcr, eventType: eventType, digests: []algDigest{{4, nil}, {0xb, nil}, {0xc, nil}}}
 	e.remeasure([]byte(data))
@@ -114,8 +115,8 @@ func variableData(guid, name, content string) string {
 }
 
 const (
-	ubuntu2404 = "ubuntu-2404-amd-sevsnp" // Secure Boot off, three banks
-	rhel8      = "rhel8-uefi"             // Secure Boot on, three banks
+	ubuntu2404 = "ubuntu-2404-amd-sevsnp" // log with Secure Boot off and three banks
+	rhel8      = "rhel8-uefi"             // log with Secure Boot on and three banks
 )
 
 func readLog(t testing.TB, name string) []byte {
@@ -150,7 +151,8 @@ func mustParse(t testing.TB, raw []byte, bank string) *Log {
 
 var firmwarePCRs = []int{0, 1, 2, 3, 4, 5, 6, 7}
 
-// replayValues are the values that a TPM has after this log.
+// replayValues returns the values that the given PCRs have after a TPM has measured the events of
+// l.
 func replayValues(l *Log, pcrs []int) (values [][]byte) {
 	for _, pcr := range pcrs {
 		v, _ := l.Replay(pcr)
@@ -159,7 +161,7 @@ func replayValues(l *Log, pcrs []int) (values [][]byte) {
 	return values
 }
 
-// mustVerify makes a Proven of a log over PCRs 0 to 7.
+// mustVerify parses raw and verifies it against its own replayed values for PCRs 0 to 7.
 func mustVerify(t testing.TB, raw []byte, bank string) *Proven {
 	t.Helper()
 	l := mustParse(t, raw, bank)
@@ -170,7 +172,8 @@ func mustVerify(t testing.TB, raw []byte, bank string) *Proven {
 	return p
 }
 
-// wantLogRefusal checks that err is a refusal with the rule event-log and these words.
+// wantLogRefusal fails the test unless err is an event-log refusal whose detail contains
+// wantDetail.
 func wantLogRefusal(t *testing.T, err error, wantDetail string) {
 	t.Helper()
 	var r *attest.Refusal

@@ -17,7 +17,7 @@ import (
 
 var update = flag.Bool("update", false, "write testdata/facts.json anew")
 
-// facts are what a log says when its values are quoted.
+// facts is the golden-file representation of everything that a verified log reports.
 type facts struct {
 	PCRs       map[int]string  `json:"pcrs"`
 	SecureBoot SecureBootState `json:"secure_boot"`
@@ -51,7 +51,7 @@ func factsOf(t *testing.T, raw []byte, bank string) facts {
 	return f
 }
 
-// TestRealLogsMatchGoldenFacts compares what each real log says with testdata/facts.json.
+// TestRealLogsMatchGoldenFacts compares the facts from each recorded log with testdata/facts.json.
 func TestRealLogsMatchGoldenFacts(t *testing.T) {
 	got := map[string]facts{}
 	for _, name := range logNames(t) {
@@ -78,8 +78,8 @@ func TestRealLogsMatchGoldenFacts(t *testing.T) {
 	}
 }
 
-// TestSecureBootAgreesWithGoAttestation compares with another implementation where that one has an
-// answer; it has none for logs that its X.509 parser or its type checks reject.
+// TestSecureBootAgreesWithGoAttestation compares the Secure Boot state with go-attestation's
+// result. It skips logs that go-attestation's X.509 parser or event type checks reject.
 func TestSecureBootAgreesWithGoAttestation(t *testing.T) {
 	compared := 0
 	for _, name := range logNames(t) {
@@ -115,22 +115,22 @@ func TestSecureBootAgreesWithGoAttestation(t *testing.T) {
 	}
 }
 
-// TestSecureBootStateFromPCR7Events bends PCR 7 in ways that the TPM would have measured: the values
-// are those of the bent log.
+// TestSecureBootStateFromPCR7Events modifies the events of PCR 7 as if the firmware had measured
+// them that way. The quoted values are replayed from the modified log.
 func TestSecureBootStateFromPCR7Events(t *testing.T) {
 	variable := func(guid, name, content string) testEvent {
 		return measuredEvent(7, 0x80000001, variableData(guid, name, content))
 	}
-	// In rhel8: 2 SecureBoot, 3 PK, 4 KEK, 5 db, 6 dbx, 7 separator.
+	// In the rhel8 log, events 2 to 7 are SecureBoot, PK, KEK, db, dbx and the separator.
 	insertAt := func(index int, e testEvent) func(*testLog) {
 		return func(l *testLog) {
 			l.events = append(l.events[:index:index], append([]testEvent{e}, l.events[index:]...)...)
 		}
 	}
-	// Firmware that verified an option ROM names who vouched for it.
+	// Firmware that has verified an option ROM measures the db entry that authorized it.
 	insertAuthority := func(database string, mutate func(string) string) func(*testLog) {
 		return func(l *testLog) {
-			db := l.events[5].data[36:] // behind GUID, lengths and name
+			db := l.events[5].data[36:] // skip the GUID, the two lengths and the name
 			size := binary.LittleEndian.Uint32(db[24:])
 			insertAt(7, variable(imageSecurityDatabaseGUID, database, mutate(string(db[28:28+size]))))(l)
 		}
@@ -196,8 +196,8 @@ func wantSecureBoot(t *testing.T, got SecureBoot, state SecureBootState, reason 
 	}
 }
 
-// TestForgedEventTypesAndDataAreNotTrusted does to a log what root can do without the TPM noticing: other
-// types, other data, other places. Nothing of it may gain anything.
+// TestForgedEventTypesAndDataAreNotTrusted rewrites event types and data, which root can do without
+// changing any PCR. No such change may benefit the attacker.
 func TestForgedEventTypesAndDataAreNotTrusted(t *testing.T) {
 	original := mustVerify(t, readLog(t, ubuntu2404), "sha256")
 	if boot := original.SecureBoot(); boot.State != SecureBootOff {
@@ -225,7 +225,7 @@ func TestForgedEventTypesAndDataAreNotTrusted(t *testing.T) {
 	} {
 		boot := rewrite(mutate).SecureBoot()
 		if name == "separator relabelled" {
-			wantSecureBoot(t, boot, SecureBootOff, "", 4) // the digest is what marks it
+			wantSecureBoot(t, boot, SecureBootOff, "", 4) // a separator is recognized by its digest
 		} else {
 			wantSecureBoot(t, boot, SecureBootUnknown, "digest does not match its data", 0)
 		}

@@ -13,7 +13,8 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// addSeedLogs adds the real logs, and short ones that a fuzzer can bend faster.
+// addSeedLogs adds the recorded logs to the corpus, along with shortened logs that the fuzzer can
+// mutate faster.
 func addSeedLogs(f *testing.F) {
 	for _, name := range logNames(f) {
 		raw := readLog(f, name)
@@ -42,8 +43,8 @@ func addSeedLogs(f *testing.F) {
 	f.Add(tiny.bytes())
 }
 
-// FuzzParse looks for a panic, and for a log that another implementation replays
-// to other values.
+// FuzzParse checks that Parse does not panic, and that go-attestation replays each accepted log to
+// the same values.
 func FuzzParse(f *testing.F) {
 	addSeedLogs(f)
 	f.Fuzz(func(t *testing.T, raw []byte) {
@@ -70,13 +71,15 @@ func FuzzParse(f *testing.F) {
 	})
 }
 
-// hasUnterminatedLocality reports whether a log has the word without the NUL that ends it in
-// the standard: the other implementation takes that for a locality, ours does not.
+// hasUnterminatedLocality reports whether raw contains "StartupLocality" without the NUL terminator
+// that the specification requires. go-attestation treats that as a locality event, but this package
+// does not.
 func hasUnterminatedLocality(raw []byte) bool {
 	return bytes.Count(raw, []byte("StartupLocality")) != bytes.Count(raw, []byte(startupLocalitySignature))
 }
 
-// FuzzFacts looks for a panic and for facts that break their own rules.
+// FuzzFacts checks that extracting facts from a log does not panic, and that the results satisfy
+// their documented invariants.
 func FuzzFacts(f *testing.F) {
 	addSeedLogs(f)
 	f.Fuzz(func(t *testing.T, raw []byte) {

@@ -8,18 +8,19 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// The header is the first event: a TCG_PCR_EVENT, the form that logs of TPM 1.2
-// had throughout, whose data is a TCG_EfiSpecIdEvent (TCG PC Client Platform
-// Firmware Profile, "TCG_EfiSpecIdEvent Structure").
+// These constants describe the log's header, which is its first event. The header is a
+// TCG_PCR_EVENT, the format of all events in TPM 1.2 logs, whose data is a TCG_EfiSpecIdEvent (TCG
+// PC Client Platform Firmware Profile, "TCG_EfiSpecIdEvent Structure").
 const (
 	specID03 = "Spec ID Event03\x00"
 	sha1Size = 20
 
-	// maxAlgorithms is more hash algorithms than the TCG registry has.
+	// maxAlgorithms exceeds the number of hash algorithms in the TCG registry.
 	maxAlgorithms = 16
 )
 
-// digestSizes are the hash algorithms of the TCG Algorithm Registry.
+// digestSizes maps the hash algorithm IDs of the TCG Algorithm Registry to their digest sizes in
+// bytes.
 var digestSizes = map[uint16]uint16{
 	0x0004: 20, // SHA-1
 	0x000B: 32, // SHA-256
@@ -31,13 +32,13 @@ var digestSizes = map[uint16]uint16{
 	0x0029: 64, // SHA3-512
 }
 
-// header says which digests every event carries, and how long each is.
+// header lists the digest algorithms that events may use, and the digest size of each.
 type header struct {
 	count      int
 	algorithms [maxAlgorithms]struct{ id, size uint16 }
 }
 
-// index is the place of an algorithm in the header, or -1.
+// index returns the position of the algorithm id in the header, or -1 if it is not listed.
 func (h *header) index(id uint16) int {
 	for i := range h.count {
 		if h.algorithms[i].id == id {
@@ -51,8 +52,8 @@ func logRefusal(format string, args ...any) error {
 	return attest.Refuse(attest.RuleEventLog, format, args...)
 }
 
-// readHeader reads the first event. A log whose digests are all SHA-1 has none:
-// it begins with an event like any other, or with an older Spec ID.
+// readHeader parses the first event of a log. It rejects SHA-1-only logs, which start with an
+// ordinary event or an older Spec ID event.
 func readHeader(c *cursor) (h header, err error) {
 	pcr, eventType := c.uint32(), c.uint32()
 	digest := c.take(sha1Size)
@@ -63,7 +64,7 @@ func readHeader(c *cursor) (h header, err error) {
 	if eventType != evNoAction || !bytes.HasPrefix(data, []byte(specID03)) {
 		return h, logRefusal("only has SHA-1 digests: not a crypto-agile log")
 	}
-	if pcr == 1 { // its registers are counted from 1 (UEFI, "Confidential Computing")
+	if pcr == 1 { // a CCEL numbers its registers from 1 (UEFI, "Confidential Computing")
 		return h, logRefusal("this is a confidential VM's log (CCEL), not a TPM's")
 	}
 	if pcr != 0 || !bytes.Equal(digest, make([]byte, sha1Size)) {
@@ -72,10 +73,10 @@ func readHeader(c *cursor) (h header, err error) {
 	return readSpecID(&cursor{rest: data[len(specID03):]})
 }
 
-// readSpecID reads what follows the signature. Platform class, version and
-// errata change nothing for a reader; the vendor's data is theirs.
+// readSpecID parses the part of a TCG_EfiSpecIdEvent that follows the signature. It skips the
+// platform class, version, errata and vendor information, which do not affect parsing.
 func readSpecID(c *cursor) (h header, err error) {
-	c.take(4 + 1 + 1 + 1 + 1) // platformClass, specVersionMinor, -Major, specErrata, uintnSize
+	c.take(4 + 1 + 1 + 1 + 1) // platformClass, specVersionMinor, specVersionMajor, specErrata, uintnSize
 	count := c.uint32()
 	if count == 0 || count > maxAlgorithms {
 		return h, logRefusal("header has %d algorithms", count)

@@ -4,8 +4,8 @@ package eventlog
 
 import "bytes"
 
-// digestSet are the digests of well-known data. They are recognised by digest alone,
-// so that no claimed type or data can hide one or feign one.
+// digestSet holds the digests of well-known event data. Such events are recognized only by their
+// digest, so that a forged event type or forged data can neither hide nor imitate them.
 type digestSet struct {
 	digests []digestBuffer
 	size    int
@@ -28,8 +28,9 @@ func (s digestSet) contains(digest []byte) bool {
 	return false
 }
 
-// Separators between what the firmware is and what it starts (TCG PC Client
-// Platform Firmware Profile, "EV_SEPARATOR"). One that says error is neither.
+// The data of the separator events that mark the boundary between the firmware and the code that it
+// starts (TCG PC Client Platform Firmware Profile, "EV_SEPARATOR"). A separator that signals an
+// error has neither value.
 const (
 	separatorZeros = "\x00\x00\x00\x00"
 	separatorOnes  = "\xff\xff\xff\xff"
@@ -37,7 +38,8 @@ const (
 
 func (b bank) separatorDigests() digestSet { return b.newDigestSet(separatorZeros, separatorOnes) }
 
-// nonCodeDigests are what firmware measures into PCRs 2 and 4 that is no code.
+// nonCodeDigests returns the digests of the events that firmware measures into PCRs 2 and 4 and
+// that do not represent code.
 func (b bank) nonCodeDigests() digestSet {
 	return b.newDigestSet(separatorZeros, separatorOnes,
 		"Calling EFI Application from Boot Option",

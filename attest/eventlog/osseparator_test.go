@@ -4,7 +4,7 @@ package eventlog
 
 import (
 	"crypto"
-	_ "crypto/sha1" // crypto.SHA1
+	_ "crypto/sha1" // registers crypto.SHA1
 	"fmt"
 	"reflect"
 	"slices"
@@ -19,7 +19,7 @@ func hashOf(hash crypto.Hash, parts ...[]byte) []byte {
 	return h.Sum(nil)
 }
 
-// extendStrings returns a PCR value after it was extended with the hash of each word.
+// extendStrings returns the result of extending a PCR value with the hash of each string in turn.
 func extendStrings(hash crypto.Hash, value []byte, events ...string) []byte {
 	for _, data := range events {
 		value = hashOf(hash, value, hashOf(hash, []byte(data)))
@@ -33,7 +33,7 @@ func TestOSSeparatorDoesNotChangeFacts(t *testing.T) {
 		for _, bank := range []string{"sha256", "sha384"} {
 			l, err := Parse(readLog(t, name), bank)
 			if err != nil {
-				continue // TestRealLogsParse says which
+				continue // TestRealLogsParse checks which logs fail to parse
 			}
 			selection := attest.Selection{Bank: bank, PCRs: firmwarePCRs}
 			values := replayValues(l, firmwarePCRs)
@@ -58,7 +58,8 @@ func TestOSSeparatorDoesNotChangeFacts(t *testing.T) {
 	}
 }
 
-// forEachExplainedPCR runs a test for each bank and each PCR that the log must explain.
+// forEachExplainedPCR runs test as a subtest for each bank and for each PCR that is verified
+// against the log.
 func forEachExplainedPCR(t *testing.T, name string, test func(t *testing.T, selection attest.Selection, pcr int)) {
 	t.Helper()
 	for _, bank := range []string{"sha256", "sha384"} {
@@ -117,7 +118,8 @@ func TestOSSeparatorBeforeEndOfLogIsRejected(t *testing.T) {
 	})
 }
 
-// Each of these logs replays to the quoted values.
+// Each log in this test replays to the quoted values, so only the check for a logged separator can
+// reject it.
 func TestLoggedOSSeparatorIsRejected(t *testing.T) {
 	raw := readLog(t, rhel8)
 	for name, tt := range map[string]struct{ logged, unlogged []string }{
@@ -142,7 +144,7 @@ func TestLoggedOSSeparatorIsRejected(t *testing.T) {
 	}
 }
 
-// A host cannot hide a boot loader by calling its event the separator.
+// A host must not be able to hide a boot loader by setting its event data to "os-separator".
 func TestEventNamedOSSeparatorIsAComponent(t *testing.T) {
 	forged := decodeTestLog(t, readLog(t, rhel8))
 	before, _ := mustVerify(t, forged.bytes(), "sha256").Components(1000)

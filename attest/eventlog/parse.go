@@ -9,42 +9,50 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// evNoAction is EV_NO_ACTION, the type of events that extend no PCR. It is the one
-// type that is believed: calling an extend so changes the replay.
+// evNoAction is EV_NO_ACTION, the type of events that extend no PCR. It is safe to trust this type,
+// because assigning it to a measured event changes the result of the replay.
 const evNoAction = 3
 
-// Log is a well-formed crypto-agile event log, read for one bank. It proves
-// nothing yet: see [Log.Against].
+// Log is a well-formed crypto-agile event log, parsed for one PCR bank. Its contents are untrusted
+// until [Log.Verify] has succeeded.
 type Log struct {
 	bank     bank
 	header   header
-	events   []byte // after the header
-	locality byte   // of TPM2_Startup: what PCR 0 begins with
+	events   []byte // raw events that follow the header
+	locality byte   // TPM2_Startup locality, the initial value of PCR 0
 }
 
-// Event is one entry of a log. Digest and Data are parts of the raw log and not
-// to be written to.
+// Event is one entry of a log. Digest and Data are subslices of the raw log and must not be
+// modified.
 type Event struct {
-	Index  int    // place in the log, the header being 0
-	PCR    int    // 0–23, or anything where nothing is extended
-	Type   uint32 // a claim of the host
-	Digest []byte // of the log's bank
-	Data   []byte // a claim of the host, unless it hashes to Digest
+	Index  int    // position in the log, where the header is 0
+	PCR    int    // 0 to 23, or arbitrary if the event extends no PCR
+	Type   uint32 // supplied by the host and not measured
+	Digest []byte // digest in the log's bank
+	Data   []byte // untrusted unless it hashes to Digest
 }
 
-// Extends reports whether the event extended its PCR: all but EV_NO_ACTION do.
+// Extends reports whether the event was extended into its PCR, which is true for all types except
+// EV_NO_ACTION.
 func (e Event) Extends() bool { return e.Type != evNoAction }
 
-// Parse reads a whole log for a bank, "sha256" or "sha384". It takes at most
-// [attest.MaxEventLog] bytes, allocates nothing for what the log claims, and
-// refuses a log that is not complete to the last byte, that extends nothing, or
-// in which an extend has no digest of the bank. Bytes after the last event are
-// refused too, zeros included: Linux ends the log where the firmware's ends.
+// Parse parses a complete event log for the bank "sha256" or "sha384" (TCG PC Client Platform
+// Firmware Profile, "TCG_PCR_EVENT2 Structure"). It never allocates memory based on sizes in the
+// log. It checks, in order, that:
 //
-// The errors are *[attest.Refusal] with rule event-log, or pcr-selection for
-// another bank.
+//   - raw is at most [attest.MaxEventLog] bytes long
+//   - the bank is supported
+//   - the header is that of a crypto-agile log, and lists the bank
+//   - every event is complete, and every event that extends a PCR has a valid PCR index and a
+//     digest for the bank
+//   - a StartupLocality event, if present, is valid and unique, and precedes all measurements into
+//     PCR 0
+//   - nothing follows the last event, not even zeros, because Linux exposes the log without the
+//     firmware's padding
+//   - at least one event extends a PCR
 //
-// Source: TCG PC Client Platform Firmware Profile, "TCG_PCR_EVENT2 Structure".
+// All errors are a *[attest.Refusal]. The rule is pcr-selection for an unsupported bank, and
+// event-log otherwise.
 func Parse(raw []byte, bank string) (*Log, error) {
 	if len(raw) > attest.MaxEventLog {
 		return nil, logRefusal("has %d bytes", len(raw))
@@ -65,7 +73,8 @@ func Parse(raw []byte, bank string) (*Log, error) {
 	return l, l.validate()
 }
 
-// validate walks the log once, so that later walks need not look for errors.
+// validate parses all events once, so that later iterations need not handle errors. It also records
+// the startup locality.
 func (l *Log) validate() error {
 	c := &cursor{rest: l.events}
 	numExtends, tracker := 0, localityTracker{}
@@ -92,13 +101,13 @@ func (l *Log) validate() error {
 	return nil
 }
 
-// isPadding reports that nothing but zeros or ones is left: firmware fills its memory for the
-// log so, and Linux leaves that out.
+// isPadding reports whether rest consists only of 0x00 bytes or only of 0xff bytes. Firmware pads
+// its log buffer in this way, but Linux does not expose the padding.
 func isPadding(rest []byte) bool {
 	return len(bytes.Trim(rest, "\x00")) == 0 || len(bytes.Trim(rest, "\xff")) == 0
 }
 
-// Events walks the log after its header.
+// Events returns an iterator over the events that follow the header.
 func (l *Log) Events() iter.Seq[Event] {
 	return func(yield func(Event) bool) {
 		c := &cursor{rest: l.events}
@@ -111,7 +120,7 @@ func (l *Log) Events() iter.Seq[Event] {
 	}
 }
 
-// readEvent reads one TCG_PCR_EVENT2.
+// readEvent parses one TCG_PCR_EVENT2.
 func (l *Log) readEvent(c *cursor, index int) (Event, error) {
 	pcr, eventType := c.uint32(), c.uint32()
 	digest, err := l.readDigest(c, index)
@@ -131,8 +140,8 @@ func (l *Log) readEvent(c *cursor, index int) (Event, error) {
 	return e, nil
 }
 
-// readDigest reads a TPML_DIGEST_VALUES and returns the bank's digest, or nil when
-// there is none. Each algorithm stands once and in the header.
+// readDigest parses a TPML_DIGEST_VALUES and returns the digest for the log's bank, or nil if there
+// is none. Each algorithm must be listed in the header and may appear only once.
 func (l *Log) readDigest(c *cursor, index int) (digest []byte, err error) {
 	count := c.uint32()
 	if count > uint32(l.header.count) {

@@ -35,7 +35,7 @@ func TestRealLogsParse(t *testing.T) {
 	}
 }
 
-// wantEvents compares with a second, simpler reading.
+// wantEvents checks that the events of l match those that the simpler test decoder found.
 func wantEvents(t *testing.T, l *Log, want *testLog) {
 	t.Helper()
 	i := 0
@@ -154,8 +154,9 @@ func TestParseRejectsInvalidEvents(t *testing.T) {
 	}
 }
 
-// What a log may hold besides: digests in another order or in fewer banks than
-// announced, and notes to nobody about a PCR that is none.
+// TestParseAcceptsUnusualValidEvents covers digests in a different order, events with fewer banks
+// than the header lists, and EV_NO_ACTION events that Parse must ignore, such as one with an
+// invalid PCR index.
 func TestParseAcceptsUnusualValidEvents(t *testing.T) {
 	l := decodeTestLog(t, readLog(t, rhel8))
 	d := l.events[4].digests
@@ -173,7 +174,8 @@ func TestParseAcceptsUnusualValidEvents(t *testing.T) {
 	}
 }
 
-// A claim in a log costs no memory.
+// TestParseDoesNotAllocateClaimedSizes checks that a huge size field in a log does not cause a
+// large allocation.
 func TestParseDoesNotAllocateClaimedSizes(t *testing.T) {
 	raw := bytes.Clone(readLog(t, rhel8))
 	binary.LittleEndian.PutUint32(raw[len(decodeTestLog(t, raw).header)+118:], 0xfffffff0)

@@ -8,20 +8,20 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// Explained reports whether a quoted value of the PCR must be explained by the
-// log: firmware logs all it extends into PCRs 0–4, 6 and 7. Into PCR 5 it may
-// extend when the operating system has begun, after the log was handed over, and
-// 8 and above belong to others; those count by their value only.
+// Explained reports whether the event log must account for the quoted value of pcr. That is true
+// for PCRs 0–4, 6 and 7, where firmware logs everything that it measures. Firmware may still extend
+// PCR 5 after it has handed the log to the operating system, and PCRs 8 and above belong to other
+// software. Those PCRs can only be compared by value.
 func Explained(pcr int) bool { return pcr >= 0 && pcr <= 7 && pcr != 5 }
 
-// register is a PCR during a replay.
+// register is the state of one PCR during a replay.
 type register struct {
 	value     digestBuffer
 	numEvents int
 }
 
-// Replay computes the value that the log gives a PCR, 0 to 23, from its value
-// after a reset, and counts the events that went into it. Another PCR has none.
+// Replay computes the value of pcr by applying the log's events to its reset value. It also returns
+// the number of events applied. If pcr is not in the range 0 to 23, it returns nil and 0.
 func (l *Log) Replay(pcr int) (value []byte, events int) {
 	if pcr < 0 || pcr > attest.MaxPCR {
 		return nil, 0
@@ -30,7 +30,7 @@ func (l *Log) Replay(pcr int) (value []byte, events int) {
 	return r.value[:l.bank.size], r.numEvents
 }
 
-// replay computes the PCRs whose bits are set in one walk.
+// replay computes, in a single pass over the log, the PCRs whose bits are set in pcrs.
 func (l *Log) replay(pcrs uint32) (registers [attest.MaxPCR + 1]register) {
 	for pcr := range registers {
 		registers[pcr].value = l.resetValue(pcr)
@@ -43,8 +43,8 @@ func (l *Log) replay(pcrs uint32) (registers [attest.MaxPCR + 1]register) {
 	return registers
 }
 
-// resetValue is the value of a PCR after TPM2_Startup(CLEAR): ones for 17 to 22, the
-// locality for 0, zero for the rest.
+// resetValue returns the value of pcr after TPM2_Startup(CLEAR): the startup locality for PCR 0,
+// all ones for PCRs 17 to 22, and zero for the others.
 func (l *Log) resetValue(pcr int) (d digestBuffer) {
 	switch {
 	case pcr == 0:
@@ -55,7 +55,7 @@ func (l *Log) resetValue(pcr int) (d digestBuffer) {
 	return d
 }
 
-// extend is TPM2_PCR_Extend (TPM 2.0 Part 1, "Extend of a PCR").
+// extend updates r as TPM2_PCR_Extend would (TPM 2.0 Part 1, "Extend of a PCR").
 func (l *Log) extend(r *register, digest []byte) {
 	var buf [2 * maxDigestSize]byte
 	n := copy(buf[:], r.value[:l.bank.size])
@@ -64,24 +64,27 @@ func (l *Log) extend(r *register, digest []byte) {
 	r.numEvents++
 }
 
-// Proven is a log that replays to quoted values. What it says holds for the PCRs
-// of that quote alone.
+// VerifiedLog is a log that replays to quoted PCR values. The facts that it reports apply only to
+// the PCRs of that quote.
 type Proven struct {
 	log     *Log
-	covered uint32 // quoted PCRs that the replay explains, as bits
+	covered uint32 // bitmask of the quoted PCRs that were verified by replay
 }
 
-// Against compares the log with quoted values, in the order of the selection.
-// For every selected PCR that must be [Explained] the replay must give the
-// value; one without events must thus still have its reset value.
+// Verify checks the log against quoted PCR values, which must be in the order of the selection. The
+// caller must already have verified that the TPM signed these values. Only the selected PCRs for
+// which [Explained] is true are compared. Verify checks, in order, that:
 //
-// The value may also be the replay extended once more, with [attest.OSSeparator].
-// That digest is a constant which comes after all logged events, so it cannot hide
-// or change any of them. The log itself must not contain the digest: a host could
-// use such an event to pass off later extensions as the firmware's.
+//   - the selection is for the log's bank, and there is one value per selected PCR
+//   - no logged event extends a compared PCR with the digest of [attest.OSSeparator]
+//   - the value of each compared PCR equals the result of the replay, optionally extended once with
+//     [attest.OSSeparator]; a PCR without events replays to its reset value
 //
-// The error is a *[attest.Refusal] with rule event-log. That values are the ones
-// the TPM signed is for the caller to have checked.
+// Allowing the separator is safe, because its digest is a constant that comes after all logged
+// events and cannot hide or change any of them. A logged separator is rejected, because a host
+// could use it to pass off later measurements as the firmware's.
+//
+// All errors are a *[attest.Refusal] with rule event-log.
 func (l *Log) Against(selection attest.Selection, values [][]byte) (*Proven, error) {
 	if selection.Bank != l.bank.name || len(values) != len(selection.PCRs) {
 		return nil, logRefusal("bank %s does not match the %d PCR values", l.bank.name, len(values))
@@ -109,8 +112,9 @@ func (l *Log) Against(selection attest.Selection, values [][]byte) (*Proven, err
 	return p, nil
 }
 
-// checkNoOSSeparator refuses a log that extends a PCR with [attest.OSSeparator]. It checks the
-// PCRs whose bits are set, and compares digests only: the host can forge an event's type and data.
+// checkNoOSSeparator returns an error if a logged event extends one of the PCRs in the bitmask pcrs
+// with [attest.OSSeparator]. It compares only digests, because the host can forge an event's type
+// and data.
 func (l *Log) checkNoOSSeparator(pcrs uint32) error {
 	separator := l.bank.sum([]byte(attest.OSSeparator))
 	for e := range l.Events() {
@@ -121,5 +125,5 @@ func (l *Log) checkNoOSSeparator(pcrs uint32) error {
 	return nil
 }
 
-// Covers reports whether the PCR was quoted and its value is explained.
+// Covers reports whether pcr was quoted and the log was verified against its value.
 func (p *Proven) Covers(pcr int) bool { return pcr >= 0 && p.covered>>pcr&1 == 1 }

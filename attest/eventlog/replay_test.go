@@ -13,8 +13,8 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// compareWithGoAttestation compares the replay of a log with another implementation's, in every
-// PCR that has events.
+// compareWithGoAttestation checks that go-attestation replays raw to the same values and event
+// counts for PCRs 0 to 16.
 func compareWithGoAttestation(t *testing.T, raw []byte, bank string) {
 	t.Helper()
 	l := mustParse(t, raw, bank)
@@ -45,7 +45,7 @@ func TestReplayAgreesWithGoAttestation(t *testing.T) {
 		raw := readLog(t, name)
 		for _, bank := range []string{"sha256", "sha384"} {
 			if _, err := Parse(raw, bank); err != nil {
-				continue // TestRealLogsParse says which
+				continue // TestRealLogsParse checks which logs fail to parse
 			}
 			compared++
 			t.Run(name+"/"+bank, func(t *testing.T) { compareWithGoAttestation(t, raw, bank) })
@@ -56,7 +56,7 @@ func TestReplayAgreesWithGoAttestation(t *testing.T) {
 	}
 }
 
-// PCR 0 of this machine began at locality 3.
+// The log glinux-alex comes from a machine that issued TPM2_Startup from locality 3.
 func TestStartupLocalityChangesPCR0(t *testing.T) {
 	l := mustParse(t, readLog(t, "glinux-alex"), "sha256")
 	if l.locality != 3 {
@@ -73,8 +73,8 @@ func TestStartupLocalityChangesPCR0(t *testing.T) {
 	}
 }
 
-// A root of trust that measures before TPM2_Startup does so from locality 4, whether
-// the firmware says so or not.
+// An H-CRTM measures from locality 4 before TPM2_Startup, whether or not the firmware logs a
+// StartupLocality event.
 func TestHCRTMEventImpliesLocality4(t *testing.T) {
 	locality4 := testEvent{eventType: evNoAction, data: []byte(startupLocalitySignature + "\x04")}
 	crtm := measuredEvent(0, evHCRTM, "HCRTM")
@@ -112,7 +112,7 @@ func TestReplayWithoutEventsReturnsResetValue(t *testing.T) {
 	}
 }
 
-// Known from a TPM that was extended with this log.
+// The expected value was read from a TPM that had been extended with the events of this log.
 func TestReplayMatchesValueFromTPM(t *testing.T) {
 	value, events := mustParse(t, readLog(t, ubuntu2404), "sha256").Replay(0)
 	if got := hex.EncodeToString(value); got[:8] != "50597a27" || events != 3 {
@@ -125,7 +125,7 @@ func TestVerifyComparesReplayWithQuotedValues(t *testing.T) {
 	for _, tt := range []struct {
 		name       string
 		mutate     func(l *testLog, values [][]byte)
-		wantDetail string // none: proven
+		wantDetail string // empty if verification must succeed
 	}{
 		{"as it is", func(*testLog, [][]byte) {}, ""},
 		{"another value in PCR 5", func(_ *testLog, v [][]byte) { v[5][0]++ }, ""},
@@ -175,7 +175,7 @@ func (l *testLog) removePCR(pcr uint32) {
 	l.events = remaining
 }
 
-// A PCR without events is explained by its reset value and by nothing else.
+// A PCR without events must have its reset value. Any other value is rejected.
 func TestVerifyRequiresResetValueForPCRWithoutEvents(t *testing.T) {
 	e := decodeTestLog(t, readLog(t, rhel8))
 	e.removePCR(6)

@@ -4,12 +4,12 @@ package eventlog
 
 import "bytes"
 
-// hasSignature reports whether a signature database has this entry: one whole
-// EFI_SIGNATURE_DATA in one of its EFI_SIGNATURE_LISTs (UEFI, "Signature Database").
+// hasSignature reports whether entry equals a complete EFI_SIGNATURE_DATA in one of the
+// EFI_SIGNATURE_LISTs of database (UEFI, "Signature Database").
 func hasSignature(database, entry []byte) bool {
 	c := &cursor{rest: database}
 	for len(c.rest) > 0 {
-		c.take(16) // type
+		c.take(16) // skip SignatureType
 		listSize, headerSize, entrySize := uint64(c.uint32()), uint64(c.uint32()), uint64(c.uint32())
 		if c.truncated || entrySize == 0 || listSize < 28+headerSize {
 			return false

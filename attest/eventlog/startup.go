@@ -4,22 +4,22 @@ package eventlog
 
 import "bytes"
 
-// startupLocalitySignature begins the data of the event that says from which locality
-// TPM2_Startup came (TCG PC Client Platform Firmware Profile, "StartupLocality
-// Event"): PCR 0 begins with that number instead of zero (TPM 2.0 Part 3, 9.3).
+// startupLocalitySignature is the data prefix of the event that records the locality from which
+// TPM2_Startup was issued (TCG PC Client Platform Firmware Profile, "StartupLocality Event"). The
+// initial value of PCR 0 is that locality instead of zero (TPM 2.0 Part 3, 9.3).
 const startupLocalitySignature = "StartupLocality\x00"
 
-// evHCRTM is EV_EFI_HCRTM_EVENT, the type of what a root of trust measures before
-// TPM2_Startup: from locality 4, so that PCR 0 begins with 4 (TPM 2.0 Part 1, "H-CRTM").
-// Not every firmware has a StartupLocality event beside it.
+// evHCRTM is EV_EFI_HCRTM_EVENT, the type of a measurement that a hardware root of trust makes
+// before TPM2_Startup. The measurement comes from locality 4, so the initial value of PCR 0 is 4
+// (TPM 2.0 Part 1, "H-CRTM"). Not all firmware also logs a StartupLocality event.
 const evHCRTM = 0x80000010
 
-// localityTracker collects the locality. What the log says of it is not measured and need not
-// be: a wrong word gives another replay.
+// localityTracker derives the startup locality from a log's events. The locality in the log is not
+// measured. That is safe, because a false locality changes the result of the replay.
 type localityTracker struct {
 	locality         byte
 	hasLocalityEvent bool
-	pcr0Extended     bool // PCR 0 was extended
+	pcr0Extended     bool // whether an earlier event extended PCR 0
 }
 
 func (t *localityTracker) observe(e Event) error {
@@ -40,7 +40,8 @@ func (t *localityTracker) observe(e Event) error {
 	if t.hasLocalityEvent || t.pcr0Extended {
 		return logRefusal("event %d: StartupLocality is a duplicate or follows an event of PCR 0", e.Index)
 	}
-	// 0 is the usual start, 3 that of a dynamic root, 4 stands for an H-CRTM.
+	// TPM2_Startup is issued from locality 0 (the usual case) or 3. The value 4 indicates an
+	// H-CRTM.
 	if len(rest) != 1 || rest[0] != 0 && rest[0] != 3 && rest[0] != 4 {
 		return logRefusal("event %d: StartupLocality is not 0, 3 or 4", e.Index)
 	}
@@ -48,5 +49,6 @@ func (t *localityTracker) observe(e Event) error {
 	return nil
 }
 
-// Locality is what PCR 0 begins with: the locality that TPM2_Startup came from.
+// Locality returns the locality from which TPM2_Startup was issued, which is the initial value of
+// PCR 0.
 func (l *Log) Locality() byte { return l.locality }

@@ -8,35 +8,37 @@ import (
 	"fmt"
 )
 
-// SecureBootState is what PCR 7 proves about UEFI Secure Boot.
+// SecureBootState is the state of UEFI Secure Boot, as proven by PCR 7.
 type SecureBootState string
 
-// The states. Unknown is never as good as off: nothing is proven then.
+// The Secure Boot states. SecureBootUnknown means that PCR 7 proves nothing, so it must not be
+// treated as SecureBootOff.
 const (
 	SecureBootUnknown SecureBootState = "unknown"
 	SecureBootOn      SecureBootState = "on"
 	SecureBootOff     SecureBootState = "off"
 )
 
-// The variables that hold the keys of Secure Boot (UEFI, "Secure Boot and Driver
-// Signing"), by the names that UEFI gives them.
+// The UEFI names of the variables that hold the Secure Boot keys (UEFI, "Secure Boot and Driver
+// Signing").
 const (
-	PK  = "PK"  // platform key: who may change KEK
-	KEK = "KEK" // who may change db and dbx
-	DB  = "db"  // whose code runs
-	DBX = "dbx" // whose code does not
+	PK  = "PK"  // platform key, which authorizes changes to KEK
+	KEK = "KEK" // key exchange keys, which authorize changes to db and dbx
+	DB  = "db"  // database of allowed signatures
+	DBX = "dbx" // database of forbidden signatures
 )
 
-// SecureBoot is the configuration that PCR 7 proves.
+// SecureBoot is the Secure Boot configuration that was measured into PCR 7.
 type SecureBoot struct {
 	State  SecureBootState
-	Reason string // why it is unknown; holds nothing the host wrote
-	// Keys has the SHA-256 of each key variable's content, whatever the bank. One
-	// that the firmware did not measure is not in it.
+	Reason string // why State is unknown; contains no text from the host
+	// Keys maps the name of each key variable to the SHA-256 of its contents, regardless of the
+	// bank. A variable that the firmware did not measure is omitted.
 	Keys map[string][sha256.Size]byte
 }
 
-// secureBootVariable is one of five, by GUID as it lies in memory and by name.
+// secureBootVariable identifies one of the five Secure Boot variables by its GUID, in UEFI's
+// in-memory byte order, and its name.
 type secureBootVariable struct{ guid, name string }
 
 const (
@@ -54,18 +56,23 @@ var secureBootVariables = [...]secureBootVariable{
 	{imageSecurityDatabaseGUID, DBX},
 }
 
-// SecureBoot reads the configuration from PCR 7: everything before its separator.
-// What comes after, the keys that code was verified with, is no configuration,
-// whatever type it claims.
+// SecureBoot returns the Secure Boot configuration that was measured into PCR 7 before the
+// separator (TCG PC Client Platform Firmware Profile, "PCR[7] – Secure Boot Policy Measurements").
+// Later events record the keys that were used to verify code. They are ignored, whatever type they
+// claim.
 //
-// It is unknown when PCR 7 was not quoted or has no separator, when an event
-// before the separator is not measured by its data or is no variable, and when a
-// variable was measured twice with different content. An entry of the db that was
-// measured before is no other content: so firmware names who vouched for an option ROM. No SecureBoot variable, or
-// an empty one, is off.
+// The state is unknown unless all of these checks pass, in order:
 //
-// Source: TCG PC Client Platform Firmware Profile, "PCR[7] – Secure Boot Policy
-// Measurements".
+//   - PCR 7 was quoted.
+//   - The data of each event before the separator hashes to the event's digest.
+//   - That data is a UEFI variable or the action "DMA Protection Disabled". In particular, it does
+//     not announce a firmware debugger.
+//   - No Secure Boot variable is measured twice with different contents. A single entry of the
+//     already measured db is allowed, because firmware measures the entry that authorized an option
+//     ROM.
+//   - PCR 7 has a separator.
+//   - The SecureBoot variable is 0, 1, empty or missing. If it is empty or missing, Secure Boot is
+//     off.
 func (p *Proven) SecureBoot() SecureBoot {
 	if !p.Covers(7) {
 		return unknownSecureBoot("PCR 7 is not quoted")
@@ -93,19 +100,20 @@ func unknownSecureBoot(reason string) SecureBoot {
 	return SecureBoot{State: SecureBootUnknown, Reason: reason}
 }
 
-// secureBootConfig collects the measured variables.
+// secureBootConfig collects the measured contents of the variables in secureBootVariables.
 type secureBootConfig struct {
 	content [len(secureBootVariables)][]byte
 	seen    [len(secureBootVariables)]bool
 }
 
-// Actions that firmware measures into PCR 7 beside variables.
+// Action strings that firmware may measure into PCR 7 in addition to variables.
 const (
-	debugModeAction   = "UEFI Debug Mode"         // a debugger can change what runs
-	dmaDisabledAction = "DMA Protection Disabled" // says nothing about Secure Boot
+	debugModeAction   = "UEFI Debug Mode"         // a debugger can change which code runs
+	dmaDisabledAction = "DMA Protection Disabled" // irrelevant to Secure Boot
 )
 
-// add takes measured data and says why the configuration is unknown, if it is.
+// add records the data of one measured event. If the event makes the Secure Boot state unknown, add
+// returns the reason. Otherwise it returns "".
 func (c *secureBootConfig) add(data []byte) (reason string) {
 	switch string(data) {
 	case debugModeAction:
@@ -122,7 +130,7 @@ func (c *secureBootConfig) add(data []byte) (reason string) {
 		return ""
 	}
 	if c.seen[i] && secureBootVariables[i].name == DB && hasSignature(c.content[i], v.content) {
-		return "" // who vouched for an option ROM that was started already
+		return "" // the db entry that authorized an option ROM
 	}
 	if c.seen[i] && !bytes.Equal(c.content[i], v.content) {
 		return secureBootVariables[i].name + " was already measured with other content"
@@ -149,14 +157,14 @@ func (c *secureBootConfig) result() SecureBoot {
 	return r
 }
 
-// uefiVariable is a UEFI_VARIABLE_DATA (TCG PC Client Platform Firmware Profile,
-// "UEFI_VARIABLE_DATA Structure"): parts of the log.
+// uefiVariable is a parsed UEFI_VARIABLE_DATA (TCG PC Client Platform Firmware Profile,
+// "UEFI_VARIABLE_DATA Structure"). Its fields are subslices of the log.
 type uefiVariable struct {
-	guid, name []byte // name is UTF-16, little endian
+	guid, name []byte // name is little-endian UTF-16
 	content    []byte
 }
 
-// readVariable reads exactly one, to the last byte.
+// readVariable parses data as a single UEFI_VARIABLE_DATA without trailing bytes.
 func readVariable(data []byte) (v uefiVariable, ok bool) {
 	c := &cursor{rest: data}
 	v.guid = c.take(16)
@@ -169,7 +177,7 @@ func readVariable(data []byte) (v uefiVariable, ok bool) {
 	return v, c.done()
 }
 
-// index is the place among the variables that matter, or -1.
+// index returns the position of v in secureBootVariables, or -1 if v is another variable.
 func (v uefiVariable) index() int {
 	for i, s := range secureBootVariables {
 		if string(v.guid) == s.guid && equalUTF16(v.name, s.name) {

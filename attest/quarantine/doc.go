@@ -1,5 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package quarantine is what a host asks of the auth method when Keylime has failed another host,
-// and what it hears. It is pure, and has no way to enable a host.
+// Package quarantine defines the messages with which a host asks the auth method to quarantine
+// another host that has failed Keylime attestation. Start with [Request] and [Response].
+//
+// The package performs no I/O and provides no way to re-enable a host.
 package quarantine

@@ -9,40 +9,42 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// PerHour is how many hosts the auth method quarantines in an hour at the request of hosts.
+// PerHour is the maximum number of hosts that the auth method quarantines per hour at the request
+// of other hosts.
 const PerHour = 3
 
-// Path returns where a host sends a [Request], below the mount of the auth method.
+// Path returns the API path to which a host sends a [Request], given the auth method's mount.
 func Path(mount string) string { return mount + "/quarantine" }
 
-// Request asks for the quarantine of the host that has a TPM.
+// Request asks the auth method to quarantine the host that owns a TPM.
 type Request struct {
 	TPMID      attest.TPMID `json:"tpm_id"`
 	Reason     string       `json:"reason"`
-	FailingFor int          `json:"failing_for"` // seconds since the first look that was counted
+	FailingFor int          `json:"failing_for"` // seconds since the first failed poll that counted
 }
 
-// Outcome is what has become of a [Request].
+// Outcome is the result of a [Request].
 type Outcome string
 
-// The outcomes. Only the first has changed a host.
+// The possible outcomes. Only Done means that the host's state has changed.
 const (
 	Done     Outcome = "quarantined"
 	Already  Outcome = "already-quarantined"
 	Disabled Outcome = "disabled"
 	Unknown  Outcome = "unknown-tpm"
 	Own      Outcome = "own-tpm"
-	Enabled  Outcome = "just-enabled" // after the first look that was counted
-	Stopped  Outcome = "stopped"      // too many hosts have failed
+	Enabled  Outcome = "just-enabled" // the host was enabled after the failures began
+	Stopped  Outcome = "stopped"      // too many hosts have failed; see PerHour
 )
 
-// Answer is the answer to a [Request].
+// Response is the auth method's response to a [Request].
 type Answer struct {
 	Outcome Outcome `json:"outcome"`
-	Host    string  `json:"host"` // "" if no host has the TPM
+	Host    string  `json:"host"` // empty if no host owns the TPM
 }
 
-// Check refuses an answer that the auth method does not give.
+// Check returns an error unless the outcome is known and the host name is valid. For the outcome
+// Unknown, the host name must be empty.
 func (r *Answer) Check() error {
 	needsHost := slices.Contains([]Outcome{Done, Already, Disabled, Own, Enabled, Stopped}, r.Outcome)
 	if needsHost && attest.CheckHostName(r.Host) == nil || *r == (Answer{Outcome: Unknown}) {

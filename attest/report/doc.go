@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package report is what a host tells OpenBao about itself: its agent, its certificates, and
-// whether services present them. Operators compare it with the fleet file.
+// Package report defines the status report that a host sends to OpenBao. A report describes the
+// host's agent and certificates, and whether services are serving those certificates. Operators
+// compare it with the fleet file. Start with [Report] and [Decode].
 //
-// A report is the host's own word. It gives no rights, and no login is decided by it. This package
-// is pure: it reads no file and asks no clock.
+// A report is not verified. It grants no permissions and never affects a login. This package
+// performs no I/O and does not read the clock.
 package report

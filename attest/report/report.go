@@ -13,68 +13,71 @@ import (
 	"time"
 )
 
-// MaxSize is the longest report, in bytes of JSON.
+// MaxSize is the maximum size of a JSON-encoded report, in bytes.
 const MaxSize = 8 << 10
 
-// The longest time between two check-ins of a running omen-agent that sends reports.
+// The maximum intervals between check-ins of a running omen-agent that sends reports.
 const (
 	CheckInInterval        = 48 * time.Minute
-	SecretsCheckInInterval = 10 * time.Minute // of a host with secrets
+	SecretsCheckInInterval = 10 * time.Minute // applies to hosts that have secrets
 )
 
-// Report has no names and no dates of certificates: the serial number leads to them.
+// Report is a host's description of its own state. It omits the DNS names and validity periods of
+// certificates, which can be looked up by serial number.
 type Report struct {
-	Version       string        `json:"version"`                 // of omen-agent
-	Document      string        `json:"join_document,omitempty"` // its SHA-256; "" if the host was set up by hand
+	Version       string        `json:"version"`                 // omen-agent version
+	Document      string        `json:"join_document,omitempty"` // SHA-256 of the join document; empty after a manual setup
 	Certificates  []Certificate `json:"certificates,omitempty"`
-	Roots         []string      `json:"roots,omitempty"`           // SHA-256 of each root that the installed files trust
-	SystemRoots   []string      `json:"system_roots,omitempty"`    // SHA-256 of each root that was added to the system's trust store
-	TrustsAnyName bool          `json:"trusts_any_name,omitempty"` // that store also takes roots without name limits
+	Roots         []string      `json:"roots,omitempty"`           // SHA-256 of each root CA in the installed files
+	SystemRoots   []string      `json:"system_roots,omitempty"`    // SHA-256 of each root CA added to the system trust store
+	TrustsAnyName bool          `json:"trusts_any_name,omitempty"` // whether roots without name constraints may be added there
 	Secrets       []Secret      `json:"secrets,omitempty"`
-	Quarantines   bool          `json:"quarantines,omitempty"` // it quarantines the hosts that Keylime fails
+	Quarantines   bool          `json:"quarantines,omitempty"` // whether the host quarantines hosts that fail Keylime
 	Alarms        []Alarm       `json:"alarms,omitempty"`
 
-	PushAgent       bool              `json:"push_agent,omitempty"`       // it is configured for Keylime's push model agent
-	KeylimeSettings map[string]string `json:"keylime_settings,omitempty"` // the keylime:KEY=VALUE settings of its join command
+	PushAgent       bool              `json:"push_agent,omitempty"`       // whether the host is configured for Keylime's push agent
+	KeylimeSettings map[string]string `json:"keylime_settings,omitempty"` // keylime:KEY=VALUE settings from the join command
 }
 
-// Certificate is one that the host is configured to have.
+// Certificate is the status of a certificate that the host is configured to have.
 type Certificate struct {
-	Name   string `json:"name"`             // as in its PKI role, <host>.<name>
-	Serial string `json:"serial,omitempty"` // of the installed one; "" if there is none
+	Name   string `json:"name"`             // the <name> in the PKI role <host>.<name>
+	Serial string `json:"serial,omitempty"` // empty if no certificate is installed
 	State  State  `json:"state"`
 }
 
-// State says whether a service presents a certificate.
+// State indicates whether a service is serving a certificate.
 type State string
 
-// The states of a certificate.
+// The possible states of a certificate.
 const (
 	Served    State = "served"
 	NotServed State = "not-served"
-	NotAsked  State = "not-asked" // it is a client's, no address is known, or its service was stopped
+	// NotAsked means that no service was probed, because this is a client certificate, no address
+	// is known, or the service is stopped.
+	NotAsked State = "not-asked"
 )
 
-// Secret is one that the host is configured to have.
+// Secret is the status of a secret that the host is configured to have.
 type Secret struct {
 	Name  string      `json:"name"`
 	State SecretState `json:"state"`
 }
 
-// SecretState says whether the files of a secret are there.
+// SecretState indicates whether the files of a secret exist.
 type SecretState string
 
-// The states of a secret.
+// The possible states of a secret.
 const (
 	SecretPresent SecretState = "present"
-	SecretAbsent  SecretState = "absent" // OpenBao has no value, denies it, or was not asked yet
-	SecretFailed  SecretState = "failed" // the value cannot be used; an earlier one may be there
+	SecretAbsent  SecretState = "absent" // OpenBao has no value, denies access, or was not queried yet
+	SecretFailed  SecretState = "failed" // the value is unusable; an older value may still be installed
 )
 
-// Alarm is the most urgent alarm of one kind.
+// Alarm is the most urgent active alarm of a given kind.
 type Alarm struct {
 	Kind  string    `json:"kind"`
-	Level string    `json:"level"` // info, warning or critical
+	Level string    `json:"level"` // "info", "warning" or "critical"
 	Since time.Time `json:"since"`
 }
 
@@ -86,20 +89,22 @@ var (
 	serialPattern  = regexp.MustCompile(`^([0-9a-f]{2}(:[0-9a-f]{2}){0,31})?$`)
 )
 
-// Decode reads and checks a report. It refuses fields that it does not know.
+// Decode parses a JSON report and validates it with [Report.Check]. It rejects unknown fields and
+// reports larger than MaxSize.
 func Decode(data []byte) (*Report, error) {
 	if len(data) > MaxSize {
 		return nil, fmt.Errorf("report is longer than %d bytes", MaxSize)
 	}
 	r, decoder := new(Report), json.NewDecoder(bytes.NewReader(data))
 	decoder.DisallowUnknownFields()
-	if decoder.Decode(r) != nil || !json.Valid(data) { // the error would quote the host
+	if decoder.Decode(r) != nil || !json.Valid(data) { // drop the error, which may echo host input
 		return nil, errors.New("report has an unknown field, or one of another type")
 	}
 	return r, r.Check()
 }
 
-// Check holds each field against its pattern. Its error names the field, and never quotes it.
+// Check validates the format of each field. The error names the invalid field but never includes
+// its value.
 func (r *Report) Check() error {
 	for _, field := range []struct {
 		name    string
@@ -141,12 +146,13 @@ func (s Secret) invalid() bool {
 }
 
 func (a Alarm) invalid() bool {
-	// The JSON decoder accepts times that the encoder refuses, such as those with the zone +24:00.
+	// The JSON decoder accepts times that the encoder rejects, such as those with the offset
+	// +24:00.
 	_, err := a.Since.MarshalJSON()
 	return !namePattern.MatchString(a.Kind) || !slices.Contains([]string{"info", "warning", "critical"}, a.Level) || a.Since.IsZero() || err != nil
 }
 
-// Find returns the certificate of that name. The report may be nil.
+// Find returns the certificate with the given name and reports whether it exists. r may be nil.
 func (r *Report) Find(name string) (Certificate, bool) {
 	if r != nil {
 		if i := slices.IndexFunc(r.Certificates, func(c Certificate) bool { return c.Name == name }); i >= 0 {
@@ -156,7 +162,7 @@ func (r *Report) Find(name string) (Certificate, bool) {
 	return Certificate{}, false
 }
 
-// Alarm returns the alarm of that kind. The report may be nil.
+// Alarm returns the alarm of the given kind and reports whether it exists. r may be nil.
 func (r *Report) Alarm(kind string) (Alarm, bool) {
 	if r != nil {
 		if i := slices.IndexFunc(r.Alarms, func(a Alarm) bool { return a.Kind == kind }); i >= 0 {
@@ -166,14 +172,14 @@ func (r *Report) Alarm(kind string) (Alarm, bool) {
 	return Alarm{}, false
 }
 
-// HasPushAgent reports whether the host is configured for Keylime's push model agent. The report may be nil.
+// HasPushAgent reports whether the host is configured for Keylime's push model agent. r may be nil.
 func (r *Report) HasPushAgent() bool { return r != nil && r.PushAgent }
 
-// Path returns where a host writes its report, below the mount of the auth method.
+// Path returns the API path to which host writes its report, given the auth method's mount.
 func Path(mount, host string) string { return mount + "/host/" + host + "/report" }
 
-// ValidName reports that a certificate or a secret of that name can be reported.
+// ValidName reports whether s is allowed as the name of a certificate or secret in a report.
 func ValidName(s string) bool { return namePattern.MatchString(s) }
 
-// Digest returns the name that a root has in a report: the SHA-256 of its DER.
+// Digest returns the hex SHA-256 of a DER certificate, which identifies a root CA in a report.
 func Digest(der []byte) string { return fmt.Sprintf("%x", sha256.Sum256(der)) }

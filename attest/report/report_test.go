@@ -37,7 +37,8 @@ func TestDecode(t *testing.T) {
 	}
 }
 
-// FuzzDecode: an accepted report has no character that a terminal, a shell or a path gives a meaning to.
+// FuzzDecode checks that an accepted report contains no characters that have a special meaning in a
+// terminal, a shell or a path.
 func FuzzDecode(f *testing.F) {
 	f.Add([]byte(validReportJSON))
 	f.Add([]byte(`{"version":"dev"}`))

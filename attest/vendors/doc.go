@@ -1,14 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package vendors is the built-in bundle of TPM vendors' certificates: the roots
-// of endorsement key certificates, each under the class of TPM it stands for,
-// and the intermediate ones below them. [Roots] and [Intermediates] give them as
-// PEM, [List] tells what each is and where it comes from.
+// Package vendors embeds the CA certificates of TPM vendors: the roots of EK certificate chains,
+// grouped by TPM class, and their intermediates. [Roots] and [Intermediates] return them as PEM.
+// [List] returns each certificate with its description and origin.
 //
-// The files SOURCES and LEFTOUT say where the certificates were taken and which
-// were left out, and why.
+// The file SOURCES records where the certificates came from. The file LEFTOUT lists the
+// certificates that were omitted, with reasons.
 //
-// This package never decides whether anybody is believed: that is for an
-// operator's configuration and package attest/verify. It never holds an
-// issuer of a software TPM, never fetches anything, and has no state.
+// This package makes no trust decisions. Those depend on the operator's configuration and are made
+// in package attest/verify. The bundle never includes a CA that issues certificates for software
+// TPMs. The package downloads nothing and keeps no state.
 package vendors

@@ -25,8 +25,8 @@ func builtinRoots(t testing.TB) *verify.Roots {
 	return r
 }
 
-// The bundle is enough for certificates of real TPMs. More of them are in the
-// tests of package verify.
+// TestBundleVerifiesRealEKCertificates checks that EK certificates from real TPMs verify with only
+// the built-in bundle. Package verify tests more such certificates.
 func TestBundleVerifiesRealEKCertificates(t *testing.T) {
 	want := map[string]string{
 		"intel-rsa":    "firmware INTC SPT 00020000",

@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// The page for operators names the vendors of each class.
+// TestSecurityDocListsEveryVendor checks that docs/security.md names each vendor in the table row
+// of its class.
 func TestSecurityDocListsEveryVendor(t *testing.T) {
 	doc := readFile(t, "../../docs/security.md")
 	for _, c := range listCertificates(t) {

@@ -3,7 +3,7 @@
 package vendors
 
 import (
-	_ "embed" // the bundle
+	_ "embed" // required by the embed directives
 	"encoding/pem"
 	"errors"
 	"fmt"
@@ -24,9 +24,9 @@ var (
 	intermediatesPEM string
 )
 
-// Roots is the PEM bundle of the built-in roots of one class, words before each
-// certificate included. It begins with a newline, so that it can follow another
-// bundle. The class uncertified and unknown ones have none.
+// Roots returns the built-in roots of class as a PEM bundle, including the metadata lines that
+// precede each certificate. The bundle starts with a newline, so that it can be appended to another
+// bundle. Roots returns nil for ClassUncertified and for unknown classes.
 func Roots(class attest.EKClass) []byte {
 	switch class {
 	case attest.ClassHardware:
@@ -40,27 +40,27 @@ func Roots(class attest.EKClass) []byte {
 	}
 }
 
-// Intermediates is the PEM bundle of the built-in intermediate certificates, in
-// the form of [Roots]. They are believed only as far as a root vouches for them.
+// Intermediates returns the built-in intermediate certificates in the same format as [Roots]. An
+// intermediate is trusted only if it chains to a trusted root.
 func Intermediates() []byte { return []byte("\n" + intermediatesPEM) }
 
-// Certificate is one certificate of the bundle, as the words before it tell.
+// Certificate is a bundled certificate together with the metadata that precedes it in the bundle.
 type Certificate struct {
 	Vendor   string
-	Subject  string         // as [crypto/x509/pkix.Name.String] spells it
-	SHA256   string         // of the DER certificate, 64 lower-case hex digits
+	Subject  string         // as formatted by [crypto/x509/pkix.Name.String]
+	SHA256   string         // hash of DER, as 64 lower-case hex digits
 	Use      string         // "root" or "intermediate"
-	Class    attest.EKClass // of what it stands for
-	NotAfter time.Time      // midnight UTC of the day
-	Source   string         // a source of the file SOURCES
-	Path     string         // of its file in that source
-	AlsoIn   string         // other public sets with the same certificate, or ""
-	Note     string         // what is unusual about it, or ""
+	Class    attest.EKClass // class of the TPMs that the CA certifies
+	NotAfter time.Time      // expiry date, at midnight UTC
+	Source   string         // name of an entry in the file SOURCES
+	Path     string         // path of the certificate file within Source
+	AlsoIn   string         // other public collections that contain it, if any
+	Note     string         // description of anything unusual, if any
 	DER      []byte
 }
 
-// List is the whole bundle: the roots from the strongest class to the weakest,
-// then the intermediate certificates. An error means that the bundle is damaged.
+// List returns all bundled certificates: first the roots, from the strongest class to the weakest,
+// then the intermediates. An error means that the embedded bundle is corrupt.
 func List() ([]Certificate, error) {
 	var list []Certificate
 	for _, bundle := range []string{hardwareRootsPEM, firmwareRootsPEM, virtualRootsPEM, intermediatesPEM} {
@@ -81,7 +81,7 @@ func List() ([]Certificate, error) {
 	return list, nil
 }
 
-// parseMetadata reads the lines "Word: value" that stand before a certificate.
+// parseMetadata parses the "Key: value" lines that precede the PEM block in entry.
 func parseMetadata(entry string) (c Certificate, err error) {
 	var class, notAfter string
 	fields := map[string]*string{

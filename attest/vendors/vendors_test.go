@@ -26,7 +26,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// subjectByVendor are the words by which a vendor's subject is known.
+// subjectByVendor maps each vendor to a string that the subjects of its certificates must contain.
 var subjectByVendor = map[string]string{
 	"AMD": "O=Advanced Micro Devices", "Google": "O=Google LLC", "Infineon": "O=Infineon Technologies AG",
 	"Intel": "CN=www.intel.com", "Microsoft": "O=Microsoft Corporation", "NationZ": "O=Nationz Technologies Inc",
@@ -50,7 +50,8 @@ func parseCertificate(t testing.TB, c vendors.Certificate) *x509.Certificate {
 	return cert
 }
 
-// The words before a certificate are true of it.
+// TestMetadataMatchesCertificates checks that the metadata before each certificate describes that
+// certificate correctly.
 func TestMetadataMatchesCertificates(t *testing.T) {
 	knownSources := readSourceCounts(t)
 	for _, c := range listCertificates(t) {
@@ -75,7 +76,8 @@ func TestMetadataMatchesCertificates(t *testing.T) {
 	}
 }
 
-// Each certificate is a CA's with a sound key, and what is odd about it is noted.
+// TestCertificatesAreCAsWithStrongKeys checks that each certificate is a CA certificate with a
+// strong key, and that its Note mentions any anomaly.
 func TestCertificatesAreCAsWithStrongKeys(t *testing.T) {
 	seen, day := map[string]bool{}, bundleDate(t)
 	for _, c := range listCertificates(t) {
@@ -99,7 +101,7 @@ func TestCertificatesAreCAsWithStrongKeys(t *testing.T) {
 		default:
 			t.Errorf("%s: key %T", c.Subject, k)
 		}
-		selfSigned := cert.CheckSignatureFrom(cert) == nil // false for SHA-1
+		selfSigned := cert.CheckSignatureFrom(cert) == nil // false for a SHA-1 signature
 		if c.Use == "root" && !selfSigned && c.Note == "" {
 			t.Errorf("%s: no note says why a root has no sound signature of its own", c.Subject)
 		}
@@ -112,7 +114,7 @@ func TestCertificatesAreCAsWithStrongKeys(t *testing.T) {
 	}
 }
 
-// Every root stands in the bundle of its class and in no other.
+// TestRootsByClass checks that each root is in the bundle of its class and in no other bundle.
 func TestRootsByClass(t *testing.T) {
 	for _, class := range classes {
 		var want []string
@@ -137,8 +139,8 @@ func fingerprints(bundle []byte) (list []string) {
 	return list
 }
 
-// Every intermediate certificate leads to a root of the class it says, and to no
-// root of another.
+// TestIntermediatesChainOnlyToTheirClass checks that each intermediate chains to a root of its
+// declared class, and to no root of another class.
 func TestIntermediatesChainOnlyToTheirClass(t *testing.T) {
 	want, day := fingerprints(vendors.Intermediates()), bundleDate(t)
 	var got []string
@@ -171,8 +173,9 @@ func newPool(bundle []byte) *x509.CertPool {
 	return p
 }
 
-// A root that another CA signed stands for itself alone: that CA is no root, or
-// it is one and did sign it, but no chain is found since it is named otherwise.
+// TestPinnedRootsDoNotChainToOtherRoots checks the roots that were issued by another CA. Each is a
+// trust anchor on its own: either its issuer is not in the bundle, or the issuer did sign it but
+// encodes its name differently, so that no chain can be built.
 func TestPinnedRootsDoNotChainToOtherRoots(t *testing.T) {
 	pinned, all := map[string]int{}, listCertificates(t)
 	for _, c := range all {
@@ -200,7 +203,6 @@ func TestPinnedRootsDoNotChainToOtherRoots(t *testing.T) {
 	}
 }
 
-// How many certificates there are of each vendor.
 func TestCertificateCountsPerVendor(t *testing.T) {
 	got := map[string][2]int{}
 	for _, c := range listCertificates(t) {
@@ -212,7 +214,7 @@ func TestCertificateCountsPerVendor(t *testing.T) {
 		}
 		got[c.Vendor] = n
 	}
-	want := map[string][2]int{ // roots, intermediate certificates
+	want := map[string][2]int{ // number of roots, number of intermediates
 		"AMD": {5, 66}, "Google": {2, 5}, "Infineon": {6, 136}, "Intel": {2, 54}, "Microsoft": {1, 2},
 		"NationZ": {1, 3}, "NSING": {2, 10}, "Nuvoton": {16, 4}, "STMicroelectronics": {8, 17},
 	}
@@ -221,7 +223,8 @@ func TestCertificateCountsPerVendor(t *testing.T) {
 	}
 }
 
-// The whole bundle can be configured, after another bundle too.
+// TestConcatenatedBundlesParse checks that verify.ParseRoots accepts the built-in bundles, even
+// when they are appended to another bundle.
 func TestConcatenatedBundlesParse(t *testing.T) {
 	bundles := map[attest.EKClass][]byte{}
 	for _, class := range classes {
@@ -232,7 +235,8 @@ func TestConcatenatedBundlesParse(t *testing.T) {
 	must.OK(t, err)
 }
 
-// What the sources hold is either built in or left out for a reason.
+// TestEverySourceCertificateIsBundledOrInLEFTOUT checks that every certificate in the sources is
+// either built in or listed in LEFTOUT with a reason.
 func TestEverySourceCertificateIsBundledOrInLEFTOUT(t *testing.T) {
 	builtin, count := map[string]bool{}, map[string]int{}
 	for _, c := range listCertificates(t) {
@@ -265,7 +269,8 @@ func TestEverySourceCertificateIsBundledOrInLEFTOUT(t *testing.T) {
 	}
 }
 
-// allSources are the sources of a certificate.
+// allSources returns the names of all sources that contain a certificate, given its Source and
+// AlsoIn fields.
 func allSources(source, alsoIn string) []string {
 	if alsoIn == "" {
 		return []string{source}
@@ -286,8 +291,8 @@ var (
 	dateLinePattern    = regexp.MustCompile(`As of (\d{4}-\d\d-\d\d)\.`)
 )
 
-// readSourceCounts are the entries in SOURCES and how many certificates each holds. Each
-// tells its origin, version and licence.
+// readSourceCounts parses SOURCES and returns the number of certificates in each source. It also
+// checks that each entry states its origin, version and license.
 func readSourceCounts(t testing.TB) map[string]int {
 	t.Helper()
 	found := map[string]int{}
@@ -308,7 +313,7 @@ func readSourceCounts(t testing.TB) map[string]int {
 	return found
 }
 
-// bundleDate is the day for which the bundle was put together.
+// bundleDate returns the date on which the bundle was assembled, according to SOURCES.
 func bundleDate(t testing.TB) time.Time {
 	t.Helper()
 	m := dateLinePattern.FindStringSubmatch(readFile(t, "SOURCES"))
@@ -322,7 +327,7 @@ func bundleDate(t testing.TB) time.Time {
 
 type omittedCertificate struct{ sha256, subject, notAfter, source, path, alsoIn, reason string }
 
-// readOmitted reads LEFTOUT.
+// readOmitted parses the file LEFTOUT.
 func readOmitted(t testing.TB) (all []omittedCertificate) {
 	t.Helper()
 	for entry := range strings.SplitSeq(strings.TrimSpace(readFile(t, "LEFTOUT")), "\n\n") {

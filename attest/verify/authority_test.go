@@ -20,7 +20,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// testCA is a certification authority that signs anything.
+// testCA is a certificate authority that signs any template without validating it.
 type testCA struct {
 	certificate *x509.Certificate
 	key         *ecdsa.PrivateKey
@@ -35,7 +35,8 @@ func newTestCA(t testing.TB, curve elliptic.Curve) *testCA {
 	return a
 }
 
-// newIntermediate is an authority that a vouches for.
+// newIntermediate returns a new CA issued by a. If mutate is not nil, it is applied to the
+// template.
 func (a *testCA) newIntermediate(t testing.TB, mutate func(*x509.Certificate)) *testCA {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -49,7 +50,7 @@ func (a *testCA) newIntermediate(t testing.TB, mutate func(*x509.Certificate)) *
 	return child
 }
 
-// crossSign is another certificate of b's name and key, by a.
+// crossSign returns a certificate, issued by a, for the name and key of the CA subject.
 func (a *testCA) crossSign(t testing.TB, subject *testCA, mutate func(*x509.Certificate)) *x509.Certificate {
 	t.Helper()
 	template := a.template(t)
@@ -84,7 +85,8 @@ func (a *testCA) issue(t testing.TB, template *x509.Certificate, public crypto.P
 	return c
 }
 
-// issueEK makes an EK certificate; bend may be nil.
+// issueEK returns a DER EK certificate for public. If mutate is not nil, it is applied to the
+// template.
 func (a *testCA) issueEK(t testing.TB, public crypto.PublicKey, mutate func(*x509.Certificate)) []byte {
 	t.Helper()
 	template := provertest.EKTemplate(t, public)
@@ -96,7 +98,7 @@ func (a *testCA) issueEK(t testing.TB, public crypto.PublicKey, mutate func(*x50
 	return der
 }
 
-// Fields of a TBSCertificate (RFC 5280, 4.1).
+// Indices of the fields of a TBSCertificate (RFC 5280, 4.1).
 const (
 	fieldVersion = iota
 	fieldSerial
@@ -108,8 +110,8 @@ const (
 	fieldExtensions
 )
 
-// resign signs a certificate anew after bend has changed the fields of its
-// TBSCertificate: for certificates that no library makes.
+// resign applies mutate to the fields of a certificate's TBSCertificate and signs the result. It
+// can produce certificates that no library would create.
 func (a *testCA) resign(t testing.TB, der []byte, mutate func(fields []asn1.RawValue) []asn1.RawValue) []byte {
 	t.Helper()
 	var outer struct {
@@ -131,7 +133,8 @@ func (a *testCA) resign(t testing.TB, der []byte, mutate func(fields []asn1.RawV
 	return der
 }
 
-// withSerial gives a certificate these content octets for its serial number.
+// withSerial returns a re-signed copy of a certificate whose serial number has the given content
+// octets.
 func (a *testCA) withSerial(t testing.TB, der []byte, octets ...byte) []byte {
 	t.Helper()
 	return a.resign(t, der, func(fields []asn1.RawValue) []asn1.RawValue {
@@ -147,7 +150,8 @@ func toPEM(list ...*x509.Certificate) (bundle []byte) {
 	return bundle
 }
 
-// A name in subjectAltName, as vendors write it and as they do not.
+// attribute is an attribute of a directoryName. Value may have any type, so that tests can also
+// build invalid names.
 type attribute struct {
 	Type  asn1.ObjectIdentifier
 	Value any
@@ -159,7 +163,7 @@ var (
 	tpmVersion      = attribute{asn1.ObjectIdentifier{2, 23, 133, 2, 3}, "id:00010102"}
 )
 
-// directoryName is a GeneralName with one attribute in each RDN.
+// directoryName returns a GeneralName of the form directoryName, with one attribute in each RDN.
 func directoryName(t testing.TB, attributes ...attribute) asn1.RawValue {
 	t.Helper()
 	var rdns []asn1.RawValue

@@ -20,8 +20,8 @@ var (
 	oidAKCertificate  = asn1.ObjectIdentifier{2, 23, 133, 8, 3} // tcg-kp-AIKCertificate
 )
 
-// parseCertificate reads the one certificate that an NV index holds, and the
-// content octets of its serial number.
+// parseCertificate parses the certificate in the contents of an NV index. It also returns the
+// content octets of the certificate's serial number.
 func parseCertificate(nv []byte) (*x509.Certificate, []byte, error) {
 	der, _, err := attest.CutCertificate(nv)
 	if err != nil {
@@ -41,8 +41,8 @@ func parseCertificate(nv []byte) (*x509.Certificate, []byte, error) {
 	return c, serial, err
 }
 
-// findSerialNumber finds TBSCertificate and the content octets of findSerialNumber in a
-// certificate (RFC 5280, 4.1). Both are parts of der, not copies.
+// findSerialNumber returns the TBSCertificate and the content octets of its serialNumber (RFC 5280,
+// 4.1). Both are subslices of der, not copies.
 func findSerialNumber(der []byte) (tbs, serial []byte, err error) {
 	var outer, inner, field asn1.RawValue
 	if _, err = asn1.Unmarshal(der, &outer); err != nil {
@@ -52,7 +52,7 @@ func findSerialNumber(der []byte) (tbs, serial []byte, err error) {
 		return nil, nil, err
 	}
 	rest, err := asn1.Unmarshal(inner.Bytes, &field)
-	if err == nil && field.Class == asn1.ClassContextSpecific && field.Tag == 0 { // version
+	if err == nil && field.Class == asn1.ClassContextSpecific && field.Tag == 0 { // skip the optional version field
 		_, err = asn1.Unmarshal(rest, &field)
 	}
 	if err != nil {
@@ -64,11 +64,13 @@ func findSerialNumber(der []byte) (tbs, serial []byte, err error) {
 	return inner.FullBytes, field.Bytes, nil
 }
 
-// parseWithNonconformingSerial parses a certificate whose serial number is negative or begins with a
-// superfluous zero, as some TPM vendors' do: they took random bytes for it. Package
-// crypto/x509 refuses both. So the first octet of the number is replaced in a copy,
-// the copy is parsed, and the result is given back the bytes that the issuer signed:
-// signature and hash are over the original.
+// parseWithNonconformingSerial parses a certificate whose serial number is negative or has a
+// redundant leading zero. Some TPM vendors issue such certificates because they use random bytes as
+// the serial number, but crypto/x509 rejects both forms.
+//
+// The function parses a copy in which the first octet of the serial number is replaced. It then
+// restores the original bytes in the result, so that the signature and the hash are computed over
+// what the issuer signed.
 func parseWithNonconformingSerial(der, tbs, serial []byte) (*x509.Certificate, error) {
 	if len(serial) > 1 && serial[0] == 0xff && serial[1] >= 0x80 {
 		return nil, errors.New("serial number is not in DER")
@@ -91,15 +93,24 @@ func parseWithNonconformingSerial(der, tbs, serial []byte) (*x509.Certificate, e
 	return c, nil
 }
 
-// ekKeyUsages are the key usages of which an EK has one. The profile names one for each
-// type of key, but Intel's ECC keys and Microsoft Pluton's RSA keys have the other's.
+// ekKeyUsages are the key usages of which an EK certificate must have at least one. The EK
+// Credential Profile assigns one to each key type, but Intel's ECC keys and Microsoft Pluton's RSA
+// keys have the usage of the other type.
 const ekKeyUsages = x509.KeyUsageKeyEncipherment | x509.KeyUsageKeyAgreement
 
-// checkEKProfile checks what the TCG EK Credential Profile 2.6 section 3.2 says of an EK
-// certificate, as far as something hangs on it: version 3, an issuer, not a CA and
-// says so, for a key that decrypts. Not asked for: a positive serial number, critical
-// marks, an authority key identifier; real vendors lack them, and nothing here relies
-// on them.
+// checkEKProfile enforces the security-relevant requirements of section 3.2 of the TCG EK
+// Credential Profile 2.6. It checks, in order, that the certificate:
+//
+//   - is not an AK certificate
+//   - is X.509 version 3
+//   - has an issuer
+//   - has basic constraints, and is not a CA
+//   - has a public key of a known type
+//   - allows key encipherment or key agreement
+//   - does not allow signing certificates or CRLs
+//
+// It does not require a positive serial number, critical flags or an authority key identifier. Some
+// real certificates lack them, and nothing here relies on them.
 func checkEKProfile(c *x509.Certificate) error {
 	for _, check := range []struct {
 		failed  bool
@@ -121,8 +132,10 @@ func checkEKProfile(c *x509.Certificate) error {
 	return nil
 }
 
-// isAKCertificate recognises the certificate of an attestation key: it says so, or its key
-// signs. Google's say that they are of endorsement keys.
+// isAKCertificate reports whether c certifies an attestation key. That is the case if its extended
+// key usage is for an AK and not for an EK, or if its key signs but does not decrypt and it has no
+// standard extended key usage. The second test is needed because Google's AK certificates have the
+// extended key usage of an EK.
 func isAKCertificate(c *x509.Certificate) bool {
 	if hasExtKeyUsage(c, oidAKCertificate) && !hasExtKeyUsage(c, oidEKCertificate) {
 		return true
@@ -134,9 +147,11 @@ func hasExtKeyUsage(c *x509.Certificate, usage asn1.ObjectIdentifier) bool {
 	return slices.ContainsFunc(c.UnknownExtKeyUsage, usage.Equal)
 }
 
-// extractTPMName reads for which TPM a certificate was made: it has the extended key usage of
-// endorsement keys and names the TPM. It takes subjectAltName off the list of critical
-// extensions that nobody handled; any other stays there and refuses the chain.
+// extractTPMName returns the TPM manufacturer, model and version from the subjectAltName of c,
+// which must have the extended key usage tcg-kp-EKCertificate.
+//
+// On success, it removes subjectAltName from c.UnhandledCriticalExtensions. Any other unhandled
+// critical extension remains there and makes chain verification fail.
 func extractTPMName(c *x509.Certificate) (tpmName, error) {
 	if !hasExtKeyUsage(c, oidEKCertificate) {
 		return tpmName{}, errors.New("lacks the extended key usage tcg-kp-EKCertificate")

@@ -11,9 +11,17 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// checkCertify judges the keys that the host says are in its TPM: each one has a
-// TPM2_Certify by this AK, over this challenge, of the Name that a key of our
-// template with that point has. Every mistake is refused with rule key.
+// checkCertify verifies the TPM2_Certify proof of each key that the host claims to hold in its TPM.
+// For each key that has a certification, it checks, in order, that:
+//
+//   - the key is a canonically encoded P-256 key
+//   - the AK signed the certification
+//   - the signed data is a complete, TPM-generated certify structure
+//   - the signer is the AK as a primary key of the endorsement hierarchy
+//   - extraData binds the certification to this challenge, audience and key
+//   - the certified Name is that of this key with the template [attest.KeyTemplate]
+//
+// All errors are refusals with rule key.
 func checkCertify(m *attest.LoginRequest, c Challenge) error {
 	for i, certification := range m.Certify {
 		if certification == nil {
@@ -42,28 +50,28 @@ func checkCertify(m *attest.LoginRequest, c Challenge) error {
 	return nil
 }
 
-// certifyInfo is what a TPM says in a TPMS_ATTEST of type TPM_ST_ATTEST_CERTIFY.
+// certifyInfo holds the relevant fields of a TPMS_ATTEST of type TPM_ST_ATTEST_CERTIFY.
 type certifyInfo struct {
 	signer, extraData, name []byte
 }
 
-// parseCertify reads a TPMS_ATTEST that holds a TPMS_CERTIFY_INFO (TPM 2.0 Part 2,
-// 10.12.12 and 10.12.3).
+// parseCertify parses a TPMS_ATTEST that contains a TPMS_CERTIFY_INFO (TPM 2.0 Part 2, 10.12.12 and
+// 10.12.3). It reports whether raw is well-formed and has the right magic number and type.
 func parseCertify(raw []byte) (*certifyInfo, bool) {
 	p := parser{rest: raw}
 	tpmGenerated := p.uint32() == uint32(tpm2.TPMGeneratedValue)
 	isCertify := p.uint16() == uint16(tpm2.TPMSTAttestCertify)
 	c := &certifyInfo{signer: p.tpm2b(2 + 64), extraData: p.tpm2b(2 + 64)}
-	p.take(8 + 4 + 4) // clock, resetCount, restartCount
+	p.take(8 + 4 + 4) // skip clock, resetCount and restartCount
 	p.yesNo()
-	p.take(8) // firmwareVersion
+	p.take(8) // skip firmwareVersion
 	c.name = p.tpm2b(2 + 64)
-	p.tpm2b(2 + 64) // qualifiedName: where the key's parent is does not matter
+	p.tpm2b(2 + 64) // skip qualifiedName: the key's parent is irrelevant
 	return c, p.done() && tpmGenerated && isCertify
 }
 
-// ResidentKeys reports which keys of an accepted login are proven to be in the
-// TPM.
+// ResidentKeys reports, for each element of m.Keys, whether the key is proven to reside in the TPM.
+// It verifies nothing itself, so [Login] must already have accepted m.
 func ResidentKeys(m *attest.LoginRequest) []bool {
 	resident := make([]bool, len(m.Keys))
 	for i, c := range m.Certify {

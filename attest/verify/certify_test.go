@@ -16,7 +16,7 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// marshalCertifyInfo is a TPMS_ATTEST of a certification, part by part.
+// marshalCertifyInfo returns a TPMS_ATTEST of type TPM_ST_ATTEST_CERTIFY with the given fields.
 func marshalCertifyInfo(signer, extraData, name, qualified []byte) []byte {
 	be := binary.BigEndian
 	b := be.AppendUint16(be.AppendUint32(nil, uint32(tpm2.TPMGeneratedValue)), uint16(tpm2.TPMSTAttestCertify))
@@ -31,8 +31,8 @@ func marshalCertifyInfo(signer, extraData, name, qualified []byte) []byte {
 	return b
 }
 
-// FuzzCertify reads certifications from anybody: what is accepted says, byte for
-// byte, what its parts say.
+// FuzzCertify checks that the fields that parseCertify returns for an accepted input are consistent
+// with the input's bytes and length.
 func FuzzCertify(f *testing.F) {
 	name := make([]byte, 34)
 	f.Add(marshalCertifyInfo(name, name[:32], name, name))
@@ -54,8 +54,8 @@ func FuzzCertify(f *testing.F) {
 	})
 }
 
-// FuzzKeyName reads keys from anybody: a Name comes of the one encoding of a
-// P-256 key only, and every refusal is for the key.
+// FuzzKeyName checks that attest.KeyName returns a Name only for a P-256 key, and that every error
+// is a refusal with rule key.
 func FuzzKeyName(f *testing.F) {
 	for _, curve := range []elliptic.Curve{elliptic.P256(), elliptic.P384()} {
 		key, err := ecdsa.GenerateKey(curve, rand.Reader)

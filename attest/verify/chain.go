@@ -11,29 +11,35 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// maxChainLength bounds the certificates of an EK's chain: the EK's own, intermediate
-// ones and the root.
+// maxChainLength is the maximum number of certificates in a chain, counting the EK certificate, the
+// intermediates and the root.
 const maxChainLength = 1 + attest.MaxIntermediates + 1
 
-// trustedChain is what vouches for an EK.
+// trustedChain summarizes a verified chain from an EK certificate to a trusted root.
 type trustedChain struct {
 	class               attest.EKClass
 	notBefore, notAfter time.Time
-	issuerKey           []byte              // DER SubjectPublicKeyInfo above the EK certificate
-	hostIntermediates   [][sha256.Size]byte // intermediates of it that are not configured
-	allowsUnnamedTPM    bool                // the root is googleConfidentialVMRoot
+	issuerKey           []byte              // DER SubjectPublicKeyInfo of the EK certificate's issuer
+	hostIntermediates   [][sha256.Size]byte // hashes of the intermediates that only the host supplied
+	allowsUnnamedTPM    bool                // whether the root is googleConfidentialVMRoot
 }
 
-// googleConfidentialVMRoot is the SHA-256 of the DER SubjectPublicKeyInfo of Google's "EK/AK CA Root",
-// which certifies the keys of Confidential VMs. Below it, a certificate neither names the
-// TPM nor has an extended key usage: key usage alone tells endorsement from attestation keys.
+// googleConfidentialVMRoot is the SHA-256 of the DER SubjectPublicKeyInfo of Google's "EK/AK CA
+// Root", which certifies the keys of Confidential VMs. Certificates under this root neither name
+// the TPM nor have an extended key usage, so only the key usage distinguishes an EK from an AK.
 const googleConfidentialVMRoot = "56a613f57126a385dd6949294e93b0b566f96ab0573be0c2368e6f5ca779831f"
 
-// verifyChain finds the chain to believe from an EK certificate to a root, with the
-// help of the intermediates that the host sent. Of several it takes the one to
-// the root of the weakest class, and among equals the one that lasts longest.
-// Unless the host sent what is not configured, the signatures above the issuer of
-// the EK certificate need no check each time, see cachedChains.
+// verifyChain returns a chain from the EK certificate to a trusted root, using the configured
+// intermediates and those that the host sent. It checks, in order, that:
+//
+//   - r has been initialized with a pool of roots
+//   - the intermediates from the host are acceptable, see intermediatePool
+//   - a chain to a trusted root exists in which every certificate is valid at now
+//   - the chain has between two and maxChainLength certificates
+//
+// If there are several chains, selectWeakestChain picks one. If the host sent only configured
+// intermediates, verifyChain first tries cachedChains, which avoids verifying the CA certificates'
+// signatures again.
 func (r *Roots) verifyChain(ek *x509.Certificate, sent [][]byte, now time.Time) (*trustedChain, error) {
 	if r == nil || r.roots == nil {
 		return nil, attest.Refuse(attest.RuleEKCertificate, "no trusted roots are configured: set builtin_roots or hardware_roots in config")
@@ -67,13 +73,16 @@ func (r *Roots) verifyOptions(intermediates *x509.CertPool, now time.Time) x509.
 	}
 }
 
+// selectWeakestChain returns the chain whose root has the weakest class and, among those, the chain
+// that is valid longest. It ignores chains that have an invalid length or do not end at a
+// configured root, and returns nil if no chain remains.
 func (r *Roots) selectWeakestChain(chains [][]*x509.Certificate) *trustedChain {
 	var best *trustedChain
 	lowestRank := len(rootClasses)
 	for _, certificates := range chains {
 		rank, known := r.rootRank[string(certificates[len(certificates)-1].Raw)]
-		// A chain of one is an EK certificate pinned as its own root: no vendor
-		// vouches for it.
+		// A chain of length one is an EK certificate that was configured as its own root. No vendor
+		// has certified it.
 		if !known || len(certificates) < 2 || len(certificates) > maxChainLength || rank > lowestRank {
 			continue
 		}
@@ -86,7 +95,8 @@ func (r *Roots) selectWeakestChain(chains [][]*x509.Certificate) *trustedChain {
 	return best
 }
 
-// unconfiguredHashes are the hashes of those intermediates that are not configured.
+// unconfiguredHashes returns the SHA-256 of each certificate in intermediates that is not a
+// configured intermediate.
 func (r *Roots) unconfiguredHashes(intermediates []*x509.Certificate) (sums [][sha256.Size]byte) {
 	for _, c := range intermediates {
 		if _, known := r.knownIntermediates[string(c.Raw)]; !known {
@@ -96,7 +106,8 @@ func (r *Roots) unconfiguredHashes(intermediates []*x509.Certificate) (sums [][s
 	return sums
 }
 
-// newTrustedChain notes who signed the EK certificate and when all of the certificates are valid.
+// newTrustedChain summarizes a verified chain that starts with the EK certificate. Its validity
+// period is the intersection of the validity periods of all certificates.
 func newTrustedChain(class attest.EKClass, certificates []*x509.Certificate) *trustedChain {
 	root := sha256.Sum256(certificates[len(certificates)-1].RawSubjectPublicKeyInfo)
 	c := &trustedChain{
@@ -115,7 +126,8 @@ func newTrustedChain(class attest.EKClass, certificates []*x509.Certificate) *tr
 	return c
 }
 
-// outlasts compares the ends, then the beginnings.
+// outlasts reports whether c expires later than other or, if both expire at the same time, whether
+// c became valid earlier.
 func (c *trustedChain) outlasts(other *trustedChain) bool {
 	if ends := c.notAfter.Compare(other.notAfter); ends != 0 {
 		return ends > 0
@@ -123,8 +135,11 @@ func (c *trustedChain) outlasts(other *trustedChain) bool {
 	return c.notBefore.Before(other.notBefore)
 }
 
-// intermediatePool is the configured intermediate certificates and those sent. The pool
-// is copied only for one that is not yet in it.
+// intermediatePool returns a pool of the configured intermediates and those that the host sent.
+// Each certificate from the host must be within the size limit. Unless it is already configured, it
+// must also parse and have an allowed key.
+//
+// If the host sent nothing new, the result is r.intermediates itself and not a copy.
 func (r *Roots) intermediatePool(sent [][]byte) (*x509.CertPool, error) {
 	pool := r.intermediates
 	for i, der := range sent {

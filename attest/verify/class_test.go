@@ -39,7 +39,7 @@ func TestCheckEKReturnsClassOfRoot(t *testing.T) {
 	}
 }
 
-// An issuer that several roots vouch for gives no more than the weakest of them.
+// If an issuer chains to roots of several classes, the EK must get the weakest of those classes.
 func TestCheckEKSelectsWeakestChain(t *testing.T) {
 	f := newFixture(t)
 	strong, middle, weak := newTestCA(t, elliptic.P256()), newTestCA(t, elliptic.P256()), newTestCA(t, elliptic.P256())
@@ -121,7 +121,8 @@ func TestCheckEKIssuerSerial(t *testing.T) {
 	}
 }
 
-// SHA-1 signatures count for nothing below a root; a root's own is not looked at.
+// TestCheckEKRejectsSHA1BelowRoot checks that SHA-1 signatures are rejected on intermediates and EK
+// certificates. The signature on a root is not verified, so it may use SHA-1.
 func TestCheckEKRejectsSHA1BelowRoot(t *testing.T) {
 	f, root := newFixture(t), newTestCA(t, elliptic.P256())
 	sha1CA := root.newIntermediate(t, func(x *x509.Certificate) { x.SignatureAlgorithm = x509.ECDSAWithSHA1 })
@@ -145,14 +146,14 @@ func TestCheckEKRejectsSHA1BelowRoot(t *testing.T) {
 	wantRule(t, err, attest.RuleEKCertificate)
 }
 
-// issueSHA1EK is an EK certificate with a SHA-1 signature.
+// issueSHA1EK returns an EK certificate with a SHA-1 signature.
 func issueSHA1EK(t *testing.T, a *testCA, public any) []byte {
 	t.Helper()
 	return a.issueEK(t, public, func(x *x509.Certificate) { x.SignatureAlgorithm = x509.ECDSAWithSHA1 })
 }
 
-// P-521 issuers cost much to check: an operator may configure them, a stranger
-// may not send them.
+// P-521 signatures are expensive to verify. An operator may configure a P-521 issuer, but an
+// unauthenticated client may not introduce one.
 func TestCheckEKAcceptsP521IssuerOnlyIfConfigured(t *testing.T) {
 	f := newFixture(t)
 	root := newTestCA(t, elliptic.P521())
@@ -163,7 +164,7 @@ func TestCheckEKAcceptsP521IssuerOnlyIfConfigured(t *testing.T) {
 	must.OK(t, err)
 	_, err = verify.CheckEK(der, nil, r, time.Now())
 	wantRule(t, err, "")
-	_, err = verify.CheckEK(der, [][]byte{intermediate.certificate.Raw}, r, time.Now()) // known: not parsed again
+	_, err = verify.CheckEK(der, [][]byte{intermediate.certificate.Raw}, r, time.Now()) // already configured, so not parsed again
 	wantRule(t, err, "")
 	_, err = verify.CheckEK(der, [][]byte{intermediate.certificate.Raw}, mustParseRoots(t, string(toPEM(root.certificate))), time.Now())
 	wantRule(t, err, attest.RuleEKCertificate)
@@ -172,7 +173,7 @@ func TestCheckEKAcceptsP521IssuerOnlyIfConfigured(t *testing.T) {
 func TestParseRootsByClass(t *testing.T) {
 	a, b := newTestCA(t, elliptic.P256()), newTestCA(t, elliptic.P256())
 	pemA, pemB := toPEM(a.certificate), toPEM(b.certificate)
-	sameKeyAsA := a.issue(t, a.template(t), a.key.Public()) // the same key under another name
+	sameKeyAsA := a.issue(t, a.template(t), a.key.Public()) // the same key with a different subject
 	smallKey, err := rsa.GenerateKey(rand.Reader, 1024)
 	must.OK(t, err)
 	weak := toPEM(b.issue(t, b.template(t), smallKey.Public()))
@@ -255,8 +256,8 @@ func TestCheckEKPublic(t *testing.T) {
 	}
 }
 
-// appendNullField is a SubjectPublicKeyInfo that encoding/asn1 reads as the same
-// key: it passes over what stands after the last field it knows.
+// appendNullField returns a non-canonical encoding of spki with an extra NULL field at the end. It
+// still parses as the same key, because the parser ignores trailing fields.
 func appendNullField(t *testing.T, spki []byte) []byte {
 	t.Helper()
 	var fields []asn1.RawValue
@@ -270,7 +271,7 @@ func appendNullField(t *testing.T, spki []byte) []byte {
 	return der
 }
 
-// FuzzEKPublic: what is accepted is the one encoding of its key.
+// FuzzEKPublic checks that CheckEKPublic accepts only the canonical encoding of a key.
 func FuzzEKPublic(f *testing.F) {
 	fix := newFixture(f)
 	for _, k := range []any{fix.tpm.EK.Public(), fix.tpm.AK.Key()} {

@@ -11,9 +11,9 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// Credential is TPM2_MakeCredential (TPM 2.0 Part 3, 12.6) in software: it wraps
-// secret, at most 32 bytes, so that only the TPM with this EK can unwrap it, and
-// only if the AK is loaded in that same TPM.
+// Credential implements TPM2_MakeCredential (TPM 2.0 Part 3, 12.6) in software. It encrypts secret,
+// which is at most 32 bytes long, so that only the TPM that holds ek can decrypt it, and only while
+// ak is loaded in that same TPM.
 func Credential(random io.Reader, ek *EK, ak *attest.AK, secret []byte) (*attest.Credential, error) {
 	key, err := tpm2.ImportEncapsulationKey(ek.Public)
 	if err != nil {

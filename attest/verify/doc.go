@@ -1,13 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package verify is the server's half of the protocol of package attest: bytes
-// from a host in, facts or an *attest.Refusal out.
+// Package verify implements the server's side of the protocol that package attest defines. Its
+// functions take data from a host and return either verified facts or an *attest.Refusal.
 //
-// [CheckEK] judges the endorsement key for a challenge, [Credential] wraps the
-// challenge's secret for it, and [Login] plays the whole judgement of a proof;
-// its comment is the list of checks.
+// A server first loads the trusted TPM vendors with [ParseRoots]. To issue a challenge, it verifies
+// the host's endorsement key (EK) with [CheckEK] and encrypts the challenge's secret with
+// [Credential]. It then verifies the host's proof with [Login]. Start reading there: the comments
+// of Login and CheckEK list their checks in order.
 //
-// It does no I/O, makes no network call, reads no file, keeps no state and asks
-// no clock: time and randomness are passed in. It never believes a size, an
-// algorithm or a Name that the host sent. Who may log in is not its business.
+// The package never trusts a size, an algorithm or a Name that the host sent. It does not decide
+// which hosts may log in. It performs no I/O and keeps no state, apart from a cache of CA chains
+// within [Roots]. Callers supply the time and the source of randomness.
 package verify

@@ -15,61 +15,71 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// maxEKPublic bounds a DER SubjectPublicKeyInfo: RSA-4096 has 550 bytes.
+// maxEKPublic is the size limit for an EK's DER SubjectPublicKeyInfo. An RSA-4096 key needs 550
+// bytes.
 const maxEKPublic = 1 << 10
 
-// EK is an endorsement key and who vouches for it. All but TPMID, Class, Key and
-// Public is of the certificate, and zero in one that [CheckEKPublic] returns.
+// EK describes a verified endorsement key. All fields except TPMID, Class, Key and Public come from
+// the certificate, and are zero in an EK that [CheckEKPublic] returns.
 //
-// The strings were written by whoever made the certificate. They are bounded,
-// valid UTF-8 and without control characters; who shows them escapes them all the
-// same, and nobody decides by them.
+// Manufacturer, Model, Firmware and Subject were chosen by the certificate's issuer. They are valid
+// UTF-8 of limited length without control characters. Callers should still escape them for display,
+// and must not base decisions on them.
 type EK struct {
 	TPMID       attest.TPMID
-	Class       attest.EKClass    // of the root; of several chains, the weakest
-	Certificate [sha256.Size]byte // SHA-256 of the DER certificate without trailing NV bytes
-	// Mirror is what Certificate would be with the other signature that anybody can
-	// make of an ECDSA signature: who looks a certificate up by its hash looks for both.
-	// Zero where there is none.
+	Class       attest.EKClass    // class of the root; the weakest if there are several chains
+	Certificate [sha256.Size]byte // SHA-256 of the DER certificate, without NV padding
+	// Mirror is the value that Certificate would have if the certificate's ECDSA signature (r, s)
+	// were replaced by (r, n−s). That signature is equally valid and needs no private key to
+	// compute, so a lookup by certificate hash must try both values. Mirror is zero if the
+	// signature is not ECDSA.
 	Mirror [sha256.Size]byte
 	Key    crypto.PublicKey // *rsa.PublicKey or *ecdsa.PublicKey
-	Public *tpm2.TPMTPublic // rebuilt from Key and the standard template
+	Public *tpm2.TPMTPublic // public area built from Key and the standard template
 
-	// IssuerSerial is SHA-256 over the DER SubjectPublicKeyInfo of the key that signed
-	// the certificate in the accepted chain and the content octets of the serial
-	// number's DER INTEGER. It goes by the key, because another CA could take the name.
+	// IssuerSerial identifies the certificate by its issuer and serial number. It is the SHA-256 of
+	// the issuer's DER SubjectPublicKeyInfo, taken from the accepted chain, followed by the content
+	// octets of the serial number's DER INTEGER. It uses the issuer's key because another CA could
+	// adopt the issuer's name.
 	IssuerSerial [sha256.Size]byte
 
-	// Sent are, as SHA-256 of their DER, the intermediates of the accepted chain that
-	// the host had to send: without one of them, the judgement is another.
+	// Sent holds the SHA-256 of each DER intermediate in the accepted chain that only the host
+	// supplied. The result of the verification depends on the host sending all of them.
 	Sent [][sha256.Size]byte
 
-	// NotBefore and NotAfter are when each certificate of the accepted chain is
-	// valid: outside, the judgement is void.
+	// NotBefore and NotAfter delimit the period in which all certificates of the accepted chain are
+	// valid. The result of the verification does not hold outside this period.
 	NotBefore, NotAfter time.Time
 
-	// What the certificate calls the TPM; empty below Google's CA for Confidential VMs.
-	Manufacturer string // registered in the TCG Vendor ID Registry: "STM"; as certified where it is no such id
-	Model        string // "ST33HTPHAHD4"
-	Firmware     string // hex digits of the certified version: "00010102"
-	Subject      string // RFC 2253; often empty
+	// Manufacturer, Model and Firmware describe the TPM, as stated in the certificate. They are
+	// empty for certificates from Google's CA for Confidential VMs.
+	Manufacturer string // TCG vendor ID such as "STM", or else the value as certified
+	Model        string // for example "ST33HTPHAHD4"
+	Firmware     string // hex digits of the version, for example "00010102"
+	Subject      string // in RFC 2253 format; often empty
 }
 
-// CheckEK judges an endorsement key by its certificate at the time now. The
-// certificate may carry a TCG NV header and trailing NV bytes; intermediates are
-// those that the host sent, each one DER certificate. In this order:
+// CheckEK verifies an EK certificate at the time now and returns the endorsement key. der may
+// include a TCG NV header and trailing NV padding. intermediates are the DER certificates that the
+// host sent.
 //
-//   - certificates within bounds (size)
-//   - the certificate parses, a negative or padded serial number included (ek-certificate)
-//   - it is written as its issuer wrote it, but for the signature's two forms
-//     (ek-certificate)
-//   - it has the shape that the TCG EK Credential Profile 2.6 section 3.2 demands,
-//     see shape and extractTPMName (ek-certificate)
-//   - its key is one of those we know a template for, and not of the generator of
-//     CVE-2017-15361 (ek-weak)
-//   - intermediates parse and have keys within bounds (ek-certificate)
-//   - a chain of two to seven certificates reaches a believed root, each valid at
-//     now (ek-certificate)
+// CheckEK checks the following, in order, and returns a *[attest.Refusal] with the rule in
+// parentheses:
+//
+//   - The certificate's size and the number of intermediates are within their limits (size).
+//   - The certificate parses. A negative or zero-padded serial number is allowed (ek-certificate).
+//   - The certificate is encoded as its issuer wrote it, apart from the two forms of an ECDSA
+//     signature (ek-certificate).
+//   - The certificate conforms to section 3.2 of the TCG EK Credential Profile 2.6, see
+//     checkEKProfile (ek-certificate).
+//   - The key fits a standard EK template and does not have the ROCA fingerprint of CVE-2017-15361
+//     (ek-weak).
+//   - Each intermediate is within the size limit (size). Unless it is configured, it parses and has
+//     an allowed key (ek-certificate).
+//   - A chain of two to seven certificates, all valid at now, leads to a trusted root
+//     (ek-certificate).
+//   - The certificate has the extended key usage of an EK and names its TPM, unless the root is
+//     Google's CA for Confidential VMs (ek-certificate).
 func CheckEK(der []byte, intermediates [][]byte, roots *Roots, now time.Time) (*EK, error) {
 	if len(der) > attest.MaxCertificate || len(intermediates) > attest.MaxIntermediates {
 		return nil, attest.Refuse(attest.RuleSize, "EK certificate has %d bytes, %d intermediates", len(der), len(intermediates))
@@ -91,8 +101,9 @@ func CheckEK(der []byte, intermediates [][]byte, roots *Roots, now time.Time) (*
 	}
 	name, nameErr := extractTPMName(c)
 	chain, err := roots.verifyChain(c, intermediates, now)
-	// Only a chain shows whether the certificate has to name its TPM, so an error of the chain comes
-	// first. The exception is a critical subjectAltName that extractTPMName rejected: that causes the error.
+	// The root determines whether the certificate must name its TPM, so a chain error normally
+	// takes precedence over nameErr. The exception is a critical subjectAltName that extractTPMName
+	// rejected: it remains unhandled and is itself the cause of the chain error.
 	if nameErr != nil && (len(c.UnhandledCriticalExtensions) > 0 || err == nil && !chain.allowsUnnamedTPM) {
 		return nil, attest.Refuse(attest.RuleEKCertificate, "EK certificate: %v", nameErr)
 	}
@@ -111,8 +122,9 @@ func CheckEK(der []byte, intermediates [][]byte, roots *Roots, now time.Time) (*
 	return ek, nil
 }
 
-// CertificateHash is what [EK.Certificate] is of an EK certificate with what an NV
-// index holds around it, without a judgement. It errs on bytes that hold no DER.
+// CertificateHash returns the value that [EK.Certificate] would have for the certificate in nv,
+// which may include an NV header and padding. It does not verify the certificate. It returns an
+// error if nv does not contain a DER structure.
 func CertificateHash(nv []byte) (sum [sha256.Size]byte, err error) {
 	der, _, err := attest.CutCertificate(nv)
 	if err != nil {
@@ -121,8 +133,8 @@ func CertificateHash(nv []byte) (sum [sha256.Size]byte, err error) {
 	return sha256.Sum256(der), nil
 }
 
-// CertificateTPM is the TPM that an EK certificate is of, with what an NV index holds around
-// it, without a judgement of who vouches for it.
+// CertificateTPM returns the TPM ID of the key in an EK certificate, which may include an NV header
+// and padding. It does not verify who issued the certificate.
 func CertificateTPM(nv []byte) (attest.TPMID, error) {
 	c, _, err := parseCertificate(nv)
 	if err != nil {
@@ -131,11 +143,17 @@ func CertificateTPM(nv []byte) (attest.TPMID, error) {
 	return attest.NewTPMID(c.PublicKey)
 }
 
-// CheckEKPublic takes an endorsement key that nobody certifies: a DER
-// SubjectPublicKeyInfo (RFC 5280, 4.1), in the one encoding that this package
-// would give it (size, syntax), under the same rules as a certified one
-// (ek-weak). Its class is uncertified: whether the key is a TPM's is the word of
-// whoever listed it.
+// CheckEKPublic validates an endorsement key that has no certificate, given as a DER
+// SubjectPublicKeyInfo (RFC 5280, 4.1). It checks the following, in order, and returns a
+// *[attest.Refusal] with the rule in parentheses:
+//
+//   - spki is within the size limit (size).
+//   - spki parses (syntax).
+//   - The key meets the same requirements as a certified EK (ek-weak).
+//   - spki is the canonical encoding of the key (syntax).
+//
+// The class of the result is uncertified. The only evidence that the key belongs to a TPM is that
+// an operator listed it.
 func CheckEKPublic(spki []byte) (*EK, error) {
 	if len(spki) > maxEKPublic {
 		return nil, attest.Refuse(attest.RuleSize, "EK public key has %d bytes", len(spki))
@@ -155,7 +173,8 @@ func CheckEKPublic(spki []byte) (*EK, error) {
 	return ek, nil
 }
 
-// newEK is an EK that nobody vouches for yet, if its key is not weak.
+// newEK returns an EK for key, without a class or certificate data. It rejects unsupported keys and
+// ROCA keys with rule ek-weak.
 func newEK(key crypto.PublicKey) (*EK, error) {
 	public, err := attest.EKPublic(key)
 	if err != nil {

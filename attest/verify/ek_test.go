@@ -26,7 +26,8 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// What swtpm's own vendor certifies is accepted, and is the key in the TPM.
+// TestCheckEKAcceptsSWTPMCertificates checks that swtpm's EK certificates are accepted, and that
+// the TPM can activate a credential for the certified key.
 func TestCheckEKAcceptsSWTPMCertificates(t *testing.T) {
 	tpm, ca := tpmsim.Start(t), tpmsim.TestCA(t)
 	trustedRoots, err := verify.ParseRoots(hardwareBundle(ca.PEM()), nil)
@@ -54,8 +55,8 @@ func TestCheckEKAcceptsSWTPMCertificates(t *testing.T) {
 	}
 }
 
-// swtpm makes no certificate for a P-256 endorsement key, so the vendor is asked
-// for one; the TPM makes the key from the same template.
+// swtpm does not provision a certificate for a P-256 EK, so this test creates the key from the
+// standard template and gets a certificate from the test CA.
 func TestCredentialActivatesWithP256EK(t *testing.T) {
 	ca := tpmsim.TestCA(t)
 	device := provertest.P256(t, tpmsim.Start(t), ca.Issue)
@@ -92,7 +93,7 @@ func TestCheckEKAcceptsNVHeaderAndPadding(t *testing.T) {
 	}
 }
 
-// Each row bends one thing of a good certificate.
+// Each case in this test changes one property of a valid certificate.
 func TestCheckEKRejectsInvalidCertificates(t *testing.T) {
 	f := newFixture(t)
 	public := f.tpm.EK.Public()
@@ -164,7 +165,8 @@ func TestCheckEKFailsWithoutRoots(t *testing.T) {
 	}
 }
 
-// A root that is the EK's own certificate is nobody's word for the TPM.
+// An EK certificate that is configured as its own root has not been certified by any vendor, so it
+// must be rejected.
 func TestCheckEKRejectsEKConfiguredAsRoot(t *testing.T) {
 	f := newFixture(t)
 	certificate, err := x509.ParseCertificate(f.tpm.EKCertificate)
@@ -222,8 +224,8 @@ func TestCheckEKIntermediates(t *testing.T) {
 	}
 }
 
-// An EK certificate of Intel's names its issuer with one space less than the issuer
-// does.
+// One of Intel's EK certificates has an issuer name with one space fewer than the subject of the
+// issuing CA.
 func TestCheckEKIgnoresExtraSpacesInIssuerName(t *testing.T) {
 	f, root := newFixture(t), newTestCA(t, elliptic.P256())
 	subject := func(name string) func(*x509.Certificate) {
@@ -295,8 +297,8 @@ func weakIntermediate(t *testing.T) []byte {
 	return provertest.SelfSign(t, crypto.Signer(key))
 }
 
-// rocaModulus makes a modulus the way the flawed generator does: both primes
-// k·M + (65537^a mod M), M being the product of the first 126 primes.
+// rocaModulus generates a modulus in the same way as the flawed ROCA generator. Both primes have
+// the form k·M + (65537^a mod M), where M is the product of the first 126 primes.
 func rocaModulus(t testing.TB) *big.Int {
 	t.Helper()
 	m := big.NewInt(1)

@@ -12,15 +12,16 @@ import (
 	"math/big"
 )
 
-// signedCertificate is a certificate taken apart as far as somebody can write it anew without
-// its issuer: what is signed stands in one piece.
+// signedCertificate is the outer structure of an X.509 certificate. An attacker can re-encode this
+// structure without the issuer's key. The signed part, TBS, is left unparsed.
 type signedCertificate struct {
 	TBS, Algorithm asn1.RawValue
 	Signature      asn1.BitString
 }
 
-// splitCertificate refuses what package x509 overlooks: bits or elements that the issuer
-// did not write. The certificate would be as good with them, under another hash.
+// splitCertificate parses the outer structure of a certificate. It rejects unused bits in the
+// signature and extra elements after it. crypto/x509 ignores both, so an attacker could otherwise
+// use them to give a valid certificate a different hash.
 func splitCertificate(der []byte) (*signedCertificate, error) {
 	c := new(signedCertificate)
 	if _, err := asn1.Unmarshal(der, c); err != nil {
@@ -35,9 +36,9 @@ func splitCertificate(der []byte) (*signedCertificate, error) {
 	return c, nil
 }
 
-// mirrorHash is the SHA-256 of the certificate with the other signature that follows
-// from an ECDSA signature: (r, n-s) verifies where (r, s) does. Zero where the issuer
-// signs with RSA, which has one signature only.
+// mirrorHash returns the SHA-256 that the certificate would have if its ECDSA signature (r, s) were
+// replaced by the equally valid (r, n-s). It returns zero if the issuer's key is not ECDSA. An RSA
+// signature has no such second form.
 func (c *signedCertificate) mirrorHash(issuerKey []byte) (sum [sha256.Size]byte, err error) {
 	issuer, err := x509.ParsePKIXPublicKey(issuerKey)
 	if err != nil {

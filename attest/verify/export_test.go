@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// CountCachedChains is how many chains are found without checking the signatures above the
-// issuer; 0 says that package x509 is asked.
+// CountCachedChains returns the number of chains that cachedChains finds for the certificate ek.
+// Zero means that verification falls back to crypto/x509.
 func (r *Roots) CountCachedChains(ek []byte, now time.Time) (int, error) {
 	c, _, err := parseCertificate(ek)
 	if err != nil {
@@ -20,7 +20,8 @@ func (r *Roots) CountCachedChains(ek []byte, now time.Time) (int, error) {
 	return len(r.cachedChains(c, now)), nil
 }
 
-// HasROCAFingerprint is roca, and ROCAPrimes what it goes by.
+// HasROCAFingerprint exports hasROCAFingerprint for the external tests.
 func HasROCAFingerprint(modulus *big.Int) bool { return hasROCAFingerprint(modulus) }
 
+// ROCAPrimes exports rocaPrimes for the external tests.
 func ROCAPrimes() []uint { return rocaPrimes[:] }

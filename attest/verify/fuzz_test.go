@@ -16,7 +16,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// wantNilOrRefusal fails on an error that has no rule.
+// wantNilOrRefusal fails the test if err is neither nil nor an *attest.Refusal.
 func wantNilOrRefusal(t *testing.T, err error) {
 	t.Helper()
 	var r *attest.Refusal
@@ -25,8 +25,9 @@ func wantNilOrRefusal(t *testing.T, err error) {
 	}
 }
 
-// FuzzLogin signs whatever the fuzzer makes, so that every check behind the
-// signature is reached. Only the one honest quote may pass.
+// FuzzLogin signs each input with the AK, so that the fuzzer reaches the checks that follow
+// signature verification. An accepted quote must have the layout of the honest quote, with
+// extraData at the same offset.
 func FuzzLogin(f *testing.F) {
 	fix := newFixture(f)
 	challenge, serverState := newChallenge(f, attest.KindKnown, nil, fix.tpm.AK, nil)
@@ -46,7 +47,7 @@ func FuzzLogin(f *testing.F) {
 	})
 }
 
-// FuzzSignature must never find a signature that the AK did not make.
+// FuzzSignature checks that Login never accepts a signature that the AK did not create.
 func FuzzSignature(f *testing.F) {
 	fix := newFixture(f)
 	challenge, serverState := newChallenge(f, attest.KindKnown, nil, fix.tpm.AK, nil)
@@ -66,7 +67,7 @@ func FuzzSignature(f *testing.F) {
 	})
 }
 
-// FuzzEK must never find a certificate that no vendor signed.
+// FuzzEK checks that CheckEK never accepts a certificate that the trusted vendor did not sign.
 func FuzzEK(f *testing.F) {
 	fix := newFixture(f)
 	unrelatedVendor := provertest.NewVendor(f)
@@ -90,7 +91,8 @@ func FuzzEK(f *testing.F) {
 	})
 }
 
-// FuzzParseAK must take only what is byte for byte our template.
+// FuzzParseAK checks that attest.ParseAK accepts only public areas that match the AK template byte
+// for byte.
 func FuzzParseAK(f *testing.F) {
 	for _, v := range provertest.Vectors(f, vectorsDir) {
 		f.Add(v.Request.AKPublic)
@@ -104,7 +106,8 @@ func FuzzParseAK(f *testing.F) {
 	})
 }
 
-// FuzzDecodeLogin: what is accepted is within bounds and survives a round trip.
+// FuzzDecodeLogin checks that every accepted login request survives a JSON round trip, and that
+// every error is a refusal.
 func FuzzDecodeLogin(f *testing.F) {
 	for _, v := range provertest.Vectors(f, vectorsDir) {
 		addJSONSeed(f, v.Login)
@@ -118,7 +121,7 @@ func FuzzDecodeLogin(f *testing.F) {
 	})
 }
 
-// FuzzDecodeChallenge is FuzzDecodeLogin for the first message.
+// FuzzDecodeChallenge is like FuzzDecodeLogin, but for challenge requests.
 func FuzzDecodeChallenge(f *testing.F) {
 	for _, v := range provertest.Vectors(f, vectorsDir) {
 		addJSONSeed(f, v.Request)

@@ -11,8 +11,8 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// chainRefusal returns the refusal for an EK certificate that package x509 could not verify. If a
-// CA is missing from the chain, the refusal names it.
+// chainRefusal returns the refusal for an EK certificate that crypto/x509 could not verify. If a CA
+// is missing from the chain, the refusal names that CA.
 func (r *Roots) chainRefusal(ek *x509.Certificate, sent [][]byte, cause error) error {
 	var top *x509.Certificate
 	if errors.As(cause, new(x509.UnknownAuthorityError)) {
@@ -27,9 +27,12 @@ func (r *Roots) chainRefusal(ek *x509.Certificate, sent [][]byte, cause error) e
 	return attest.Refuse(attest.RuleEKCertificate, "chain is incomplete: missing issuer %s", attest.DescribeIssuer(top))
 }
 
-// topOfIncompleteChain follows the issuers of an EK certificate, and returns the last certificate
-// that is configured or was sent. It returns nil if it reaches a trusted root. It goes by names
-// and key IDs, and checks no signature: the result only explains a refusal.
+// topOfIncompleteChain follows the issuers of an EK certificate through the configured certificates
+// and those that the host sent, and returns the last certificate that it finds. It returns nil if
+// it reaches a trusted root.
+//
+// It matches certificates by name and key ID and verifies no signatures, because the result is only
+// used to explain a refusal.
 func (r *Roots) topOfIncompleteChain(ek *x509.Certificate, sent [][]byte) *x509.Certificate {
 	var fromHost []*x509.Certificate
 	for _, der := range sent {
@@ -51,8 +54,8 @@ func (r *Roots) topOfIncompleteChain(ek *x509.Certificate, sent [][]byte) *x509.
 	return nil
 }
 
-// findIssuer returns the first candidate with the name and key ID of a certificate's issuer, or nil.
-// Key IDs tell apart CAs that share a name, as Google's do.
+// findIssuer returns the first candidate whose subject and key ID match the issuer of c, or nil.
+// The key ID distinguishes CAs that share a name, as Google's CAs do.
 func findIssuer(c *x509.Certificate, candidates []*x509.Certificate) *x509.Certificate {
 	name := normalizeName(c.Issuer)
 	for _, candidate := range candidates {

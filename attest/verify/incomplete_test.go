@@ -18,7 +18,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// wantDetail fails unless err is an ek-certificate refusal that contains each text.
+// wantDetail fails the test unless err is an ek-certificate refusal whose message contains all of
+// the given strings.
 func wantDetail(t *testing.T, err error, texts ...string) {
 	t.Helper()
 	wantRule(t, err, attest.RuleEKCertificate)
@@ -29,7 +30,8 @@ func wantDetail(t *testing.T, err error, texts ...string) {
 	}
 }
 
-// The other intermediates stay configured, and two of them have the name of Google's missing one.
+// This test removes only the EK's issuer from the built-in intermediates. Two of the remaining CAs
+// have the same name as Google's missing issuer.
 func TestRefusalNamesMissingIssuerOfRealEKs(t *testing.T) {
 	all, err := vendors.List()
 	must.OK(t, err)

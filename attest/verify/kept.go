@@ -11,31 +11,33 @@ import (
 	"time"
 )
 
-// issuerGroup are the configured intermediate certificates of one subject. Of whole,
-// what is above an EK certificate is for package x509 to find.
+// issuerGroup holds the configured intermediates that share a subject. needsFullVerify is set if a
+// root has that subject too. EK certificates with that issuer then bypass the cache and are
+// verified by crypto/x509.
 type issuerGroup struct {
 	list            []*cachedIssuer
 	needsFullVerify bool
 }
 
-// cachedIssuer is one of them with what was last found above it: the signatures there
-// need no check for every EK.
+// cachedIssuer is a configured intermediate together with its most recently computed chains to the
+// roots. The cache avoids verifying the signatures of those chains for every EK.
 type cachedIssuer struct {
 	certificate *x509.Certificate
 	cache       atomic.Pointer[issuerChains]
 }
 
-// issuerChains is every chain from an issuer to a root, at any time between from and
-// until, the latter excluded. A zero time is no bound.
+// issuerChains holds all chains from an intermediate to a root that are valid during the half-open
+// interval [from, until). A zero time means that the interval is unbounded on that side.
 type issuerChains struct {
 	from, until     time.Time
-	chains          [][]*x509.Certificate // the issuer first
-	needsFullVerify bool                  // as in issuers
+	chains          [][]*x509.Certificate // each chain starts with the intermediate
+	needsFullVerify bool                  // set if a chain has constraints, which bypasses the cache
 }
 
-// constraintExtensions are the extensions by which a certificate restricts what is below
-// it: name constraints, policy mappings, policy constraints, inhibit anyPolicy
-// (RFC 5280, 4.2.1). Package x509 weighs them over the whole chain.
+// constraintExtensions are the extensions with which a CA constrains the certificates below it:
+// name constraints, policy mappings, policy constraints and inhibit anyPolicy (RFC 5280, 4.2.1).
+// crypto/x509 evaluates them over the complete chain, so cached partial chains cannot be used with
+// them.
 var constraintExtensions = [...]asn1.ObjectIdentifier{{2, 5, 29, 30}, {2, 5, 29, 33}, {2, 5, 29, 36}, {2, 5, 29, 54}}
 
 func hasConstraints(c *x509.Certificate) bool {
@@ -47,10 +49,12 @@ func hasConstraints(c *x509.Certificate) bool {
 	return false
 }
 
-// cachedChains are the chains that package x509 would find for an EK certificate
-// with no other intermediates than the configured ones, at the cost of one
-// signature check if all issuers of its name have one key. None means that package
-// x509 must be asked: there may be some all the same.
+// cachedChains returns the chains that crypto/x509 would find for an EK certificate using only the
+// configured intermediates. With a warm cache, it verifies just one signature if all intermediates
+// with the issuer's name share a key.
+//
+// An empty result does not mean that no chain exists. The caller must then fall back to
+// crypto/x509.
 func (r *Roots) cachedChains(ek *x509.Certificate, now time.Time) (chains [][]*x509.Certificate) {
 	group := r.issuersBySubject[string(ek.RawIssuer)]
 	if group == nil || group.needsFullVerify || !r.canUseCache(ek, now) {
@@ -77,16 +81,18 @@ func (r *Roots) cachedChains(ek *x509.Certificate, now time.Time) (chains [][]*x
 	return chains
 }
 
-// canUseCache reports whether an EK certificate is valid for itself and without
-// anything that bears on the certificates above it.
+// canUseCache reports whether cached chains may be used for an EK certificate. The certificate must
+// not be a configured root, must be valid at the non-zero time now, and must have no unhandled
+// critical extensions and no constraint extensions.
 func (r *Roots) canUseCache(ek *x509.Certificate, now time.Time) bool {
 	_, isRoot := r.rootRank[string(ek.Raw)]
 	return !isRoot && !now.IsZero() && !now.Before(ek.NotBefore) && !now.After(ek.NotAfter) &&
 		len(ek.UnhandledCriticalExtensions) == 0 && !hasConstraints(ek)
 }
 
-// issuerChainsAt is what stands above an issuer at a time. Two who ask at once for the
-// first time both find it.
+// issuerChainsAt returns the chains from issuer to the roots at the time now, and recomputes them
+// if the cached result does not cover that time. Concurrent callers that miss the cache each
+// compute the result.
 func (r *Roots) issuerChainsAt(issuer *cachedIssuer, now time.Time) *issuerChains {
 	cached := issuer.cache.Load()
 	if cached == nil || now.Before(cached.from) || !cached.until.IsZero() && !now.Before(cached.until) {
@@ -96,12 +102,14 @@ func (r *Roots) issuerChainsAt(issuer *cachedIssuer, now time.Time) *issuerChain
 	return cached
 }
 
+// buildIssuerChains uses crypto/x509 to find the chains from the intermediate c to the roots at the
+// time now. It drops chains whose path length constraints do not allow an EK certificate below c.
 func (r *Roots) buildIssuerChains(c *x509.Certificate, now time.Time) *issuerChains {
 	result := &issuerChains{}
 	result.from, result.until = r.stableInterval(now)
 	chains, err := c.Verify(r.verifyOptions(r.intermediates, now))
 	if err != nil {
-		return result // nothing above it: no chain leads through it
+		return result // the issuer has no valid chain to a root
 	}
 	for _, chain := range chains {
 		result.needsFullVerify = result.needsFullVerify || slices.ContainsFunc(chain, hasConstraints)
@@ -112,8 +120,8 @@ func (r *Roots) buildIssuerChains(c *x509.Certificate, now time.Time) *issuerCha
 	return result
 }
 
-// satisfiesPathLengths reports whether each CA of a chain allows those below it, an EK
-// certificate below the first (RFC 5280, 4.2.1.9).
+// satisfiesPathLengths reports whether the path length constraint of every CA in chain is met when
+// the first CA issues an EK certificate (RFC 5280, 4.2.1.9).
 func satisfiesPathLengths(chain []*x509.Certificate) bool {
 	for casBelow, c := range chain {
 		if c.BasicConstraintsValid && c.MaxPathLen >= 0 && casBelow > c.MaxPathLen {
@@ -123,8 +131,8 @@ func satisfiesPathLengths(chain []*x509.Certificate) bool {
 	return true
 }
 
-// stableInterval is the time around now in which each configured certificate stays as
-// valid as it is: until is excluded, and zero is no bound.
+// stableInterval returns the interval around now in which no configured certificate becomes valid
+// or expires. until is exclusive, and a zero time means that there is no bound.
 func (r *Roots) stableInterval(now time.Time) (from, until time.Time) {
 	i, exact := slices.BinarySearchFunc(r.validityChanges, now, time.Time.Compare)
 	if exact {
@@ -139,13 +147,13 @@ func (r *Roots) stableInterval(now time.Time) (from, until time.Time) {
 	return from, until
 }
 
-// buildIndex makes the issuers of the configured intermediates, and the times at which
-// a certificate begins or ceases to be valid.
+// buildIndex groups the configured certificates by subject, and records the times at which any of
+// them becomes valid or expires.
 func (r *Roots) buildIndex(roots, intermediates []*x509.Certificate) {
 	r.issuersBySubject, r.subjects = make(map[string]*issuerGroup), make(subjectIndex)
 	register := func(c *x509.Certificate) *issuerGroup {
 		r.subjects.add(c)
-		// Its last valid moment is NotAfter itself.
+		// A certificate is still valid at NotAfter, and expires one nanosecond later.
 		r.validityChanges = append(r.validityChanges, c.NotBefore, c.NotAfter.Add(1))
 		name := string(c.RawSubject)
 		if r.issuersBySubject[name] == nil {

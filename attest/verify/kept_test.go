@@ -22,7 +22,7 @@ import (
 
 type certOption = func(*x509.Certificate)
 
-// newRootWith is a root whose template is bent.
+// newRootWith returns a self-signed root CA whose template has been modified by option.
 func newRootWith(t testing.TB, option certOption) *testCA {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -51,7 +51,7 @@ func withSubjectOf(ca *testCA) certOption {
 func validFrom(at time.Time) certOption  { return func(x *x509.Certificate) { x.NotBefore = at } }
 func validUntil(at time.Time) certOption { return func(x *x509.Certificate) { x.NotAfter = at } }
 
-// newCAChain is authorities one below another, the root first.
+// newCAChain returns length CAs, starting with a root. Each CA issues the next.
 func newCAChain(t testing.TB, length int) (cas []*testCA) {
 	cas = append(cas, newTestCA(t, elliptic.P256()))
 	for len(cas) < length {
@@ -67,14 +67,15 @@ func certificatesOf(list ...*testCA) (all []*x509.Certificate) {
 	return all
 }
 
-// chainCase is what an operator configured and an EK certificate.
+// chainCase is a test case that consists of the configured CAs, an EK certificate and the expected
+// result.
 type chainCase struct {
 	name                        string
 	hardware, firmware, virtual []*x509.Certificate
 	intermediates               []*x509.Certificate
 	ek                          []byte
-	timeOffset                  time.Duration // than now
-	wantCached                  int           // chains
+	timeOffset                  time.Duration // verification time, relative to now
+	wantCached                  int           // expected number of chains from the cache
 	wantClass                   attest.EKClass
 }
 
@@ -87,9 +88,9 @@ func (c chainCase) roots(t testing.TB) *verify.Roots {
 	return r
 }
 
-// What is kept of the configured intermediates changes no verdict: class, validity
-// and refusal are those of package x509, which is asked for everything as soon as
-// a host sends a certificate that is not configured.
+// TestChainCacheMatchesFullVerification checks that the chain cache does not change the class,
+// validity period or refusal that crypto/x509 produces. To bypass the cache, the test sends an
+// intermediate that is not configured.
 func TestChainCacheMatchesFullVerification(t *testing.T) {
 	unknownIntermediate := [][]byte{newTestCA(t, elliptic.P256()).certificate.Raw}
 	now := time.Now()
@@ -107,7 +108,7 @@ func TestChainCacheMatchesFullVerification(t *testing.T) {
 			}
 			uncached, err := verify.CheckEK(tc.ek, unknownIntermediate, r, at)
 			wantRule(t, err, want)
-			for range 2 { // found, then remembered
+			for range 2 { // the second iteration must give the same result
 				got, err := verify.CheckEK(tc.ek, nil, r, at)
 				wantRule(t, err, want)
 				if want == "" && (got.Class != tc.wantClass || !reflect.DeepEqual(chainDependentFields(got), chainDependentFields(uncached))) {
@@ -118,7 +119,8 @@ func TestChainCacheMatchesFullVerification(t *testing.T) {
 	}
 }
 
-// chainDependentFields is what a chain has a say in.
+// chainDependentFields returns a copy of ek with only the fields that identify the certificate or
+// depend on the chain.
 func chainDependentFields(ek *verify.EK) *verify.EK {
 	return &verify.EK{
 		TPMID: ek.TPMID, Class: ek.Class, Certificate: ek.Certificate, IssuerSerial: ek.IssuerSerial, Sent: ek.Sent,
@@ -160,8 +162,8 @@ func linearChainCases(t *testing.T, now time.Time) []chainCase {
 	}
 }
 
-// crossSignedCases have an issuer with several certificates or a name with several
-// issuers.
+// crossSignedCases returns cases in which one issuer has several certificates, or several issuers
+// share a name.
 func crossSignedCases(t *testing.T, now time.Time) []chainCase {
 	public := newFixture(t).tpm.EK.Public()
 	strong, weak := newTestCA(t, elliptic.P256()), newTestCA(t, elliptic.P256())
@@ -200,7 +202,8 @@ func crossSignedCases(t *testing.T, now time.Time) []chainCase {
 	}
 }
 
-// constraintCases have certificates that restrict each other, or are no authority's.
+// constraintCases returns cases with constraints, unusual extensions, or issuers that are not valid
+// CAs.
 func constraintCases(t *testing.T) []chainCase {
 	public := newFixture(t).tpm.EK.Public()
 	root := newTestCA(t, elliptic.P256())
@@ -247,8 +250,8 @@ func constraintCases(t *testing.T) []chainCase {
 	)
 }
 
-// An EK certificate that is a root itself is nobody's word for the TPM, also where
-// a configured intermediate has signed it.
+// An EK certificate that is configured as a root must be rejected, even if a configured
+// intermediate signed it.
 func TestChainCacheRejectsEKConfiguredAsRoot(t *testing.T) {
 	root := newTestCA(t, elliptic.P256())
 	issuer := root.newIntermediate(t, nil)
@@ -261,7 +264,8 @@ func TestChainCacheRejectsEKConfiguredAsRoot(t *testing.T) {
 	wantRule(t, err, attest.RuleEKCertificate)
 }
 
-// A certificate that only the host knows counts as before.
+// An intermediate that only the host supplies must affect the result even when the cache is warm,
+// and must not affect later requests.
 func TestChainCacheIsBypassedForUnknownIntermediates(t *testing.T) {
 	strong, weak := newTestCA(t, elliptic.P256()), newTestCA(t, elliptic.P256())
 	issuer := strong.newIntermediate(t, nil)
@@ -288,8 +292,9 @@ func TestChainCacheIsBypassedForUnknownIntermediates(t *testing.T) {
 	}
 }
 
-// One configuration serves many, each with a clock of his own: what was found at
-// one time is not held for true at another, to the nanosecond.
+// TestChainCacheRespectsValidityPeriods verifies a certificate at different times with one Roots
+// value, both sequentially and concurrently. A cached result must not be used even one nanosecond
+// outside its validity period.
 func TestChainCacheRespectsValidityPeriods(t *testing.T) {
 	strong, weak, now := newTestCA(t, elliptic.P256()), newTestCA(t, elliptic.P256()), time.Now()
 	notBefore, notAfter := now.Add(time.Hour).Truncate(time.Second), now.Add(2*time.Hour).Truncate(time.Second)
@@ -336,7 +341,8 @@ func TestChainCacheRespectsValidityPeriods(t *testing.T) {
 	wg.Wait()
 }
 
-// Of the real EKs below built-in intermediates, none takes the longer way.
+// TestChainCacheIsUsedForRealEKs checks that real EK certificates issued by built-in intermediates
+// do not fall back to full verification.
 func TestChainCacheIsUsedForRealEKs(t *testing.T) {
 	now := time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC)
 	r := builtinRoots(t)

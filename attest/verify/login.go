@@ -9,38 +9,38 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// Challenge is what the server sealed into the challenge that a login answers.
+// Challenge holds the server's state for a login, which the server sealed into the challenge that
+// it issued.
 type Challenge struct {
 	Kind      attest.Kind
 	AK        *attest.AK
-	Secret    []byte // S
+	Secret    []byte // challenge secret S
 	Selection attest.Selection
-	// TakesUnmeasured lets a quote over no PCR pass, as a TPM without the bank gives. The
-	// caller looks at [Quote.Unmeasured] and refuses it where it enforces anything about
-	// the boot.
+	// TakesUnmeasured makes [Login] accept a quote over no PCR, which a TPM produces if the bank is
+	// not active. The caller must then check [Quote.Unmeasured] and reject the login if it enforces
+	// any boot policy.
 	TakesUnmeasured bool
 }
 
-// Login judges a login against the challenge it answers and the audiences the
-// server goes by. In this order, each with the rule that refuses:
+// Login verifies a login request against the challenge that it responds to and the server's
+// audiences, and returns the verified quote. It checks the following, in order, and returns a
+// *[attest.Refusal] with the rule in parentheses:
 //
-//   - the message is complete and within bounds (size, syntax)
-//   - the AK signed the raw quote, algorithm and hash from our template
-//     (signature)
-//   - the signed bytes are one whole quote that a TPM made (quote-type)
-//   - the AK is a primary of the endorsement hierarchy (ak-hierarchy)
-//   - extraData binds the kind, S, the audience, the keys and the event log's
-//     hash: if not, and S was wrapped, the AK is not in the TPM of the EK
-//     (ek-ak); if S was sent in the clear, something is not what was quoted
-//     (freshness)
-//   - the quote is over exactly the PCRs that were asked for, or over none where the
-//     challenge takes that (pcr-selection)
-//   - the audience is one of the server's own (audience)
-//   - each key said to be in the TPM is certified by the AK for this challenge
-//     (key)
+//   - The message is complete and within the size limits (size, syntax).
+//   - The AK signed the raw quote, with the scheme and hash of [attest.AKTemplate] (signature).
+//   - The signed data is exactly one complete, TPM-generated quote (quote-type).
+//   - The AK is a primary key of the endorsement hierarchy (ak-hierarchy).
+//   - extraData binds the challenge's kind and secret, the audience, the keys, the event log hash
+//     and the ticket. If the secret was encrypted, a mismatch means that the AK is not proven to be
+//     in the same TPM as the EK (ek-ak). If it was sent in the clear, a mismatch means that a value
+//     differs from what was quoted (freshness).
+//   - The quote covers exactly the requested PCRs, or no PCR if c.TakesUnmeasured is set
+//     (pcr-selection).
+//   - The request's audience is in audiences (audience).
+//   - Each key that has a certification was certified by the AK for this challenge (key).
 //
-// The caller opens the challenge before and decides about the host after. A key
-// without certification is bound to the quote but not proven: a claim.
+// The caller must unseal the challenge beforehand, and decide afterward whether to admit the host.
+// A key without a certification is bound to the quote, but is not proven to reside in the TPM.
 func Login(m *attest.LoginRequest, c Challenge, audiences []string) (*Quote, error) {
 	if err := m.Check(); err != nil {
 		return nil, err
@@ -65,13 +65,16 @@ func Login(m *attest.LoginRequest, c Challenge, audiences []string) (*Quote, err
 	return q, nil
 }
 
-// loginBinding is what both the quote and the certifications of a login are bound to.
+// loginBinding returns the values that the quote and the key certifications of a login must be
+// bound to.
 func loginBinding(m *attest.LoginRequest, c Challenge) attest.Binding {
 	b := attest.Binding{Kind: c.Kind, Secret: c.Secret, Audience: m.Audience, Keys: m.Keys, Ticket: m.Ticket}
-	copy(b.EventLogHash[:], m.EventLogHash) // 32 bytes, by Check
+	copy(b.EventLogHash[:], m.EventLogHash) // m.Check has ensured a length of 32 bytes
 	return b
 }
 
+// checkBinding compares the quote's extraData with the expected binding in constant time. One hash
+// covers all bound values, so the rule for a mismatch depends only on the kind of the challenge.
 func checkBinding(q *Quote, m *attest.LoginRequest, c Challenge) error {
 	want := attest.QuoteBinding(loginBinding(m, c))
 	if subtle.ConstantTimeCompare(want[:], q.ExtraData) == 1 {

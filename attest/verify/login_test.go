@@ -21,7 +21,8 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// newChallenge makes a challenge as the server would, in both its halves.
+// newChallenge creates a challenge as the server would. It returns the message for the host and the
+// state that the server retains.
 func newChallenge(t testing.TB, kind attest.Kind, ekCertificate []byte, ak *attest.AK, trustedRoots *verify.Roots) (attest.Challenge, verify.Challenge) {
 	t.Helper()
 	secret := make([]byte, attest.SecretSize)
@@ -40,7 +41,8 @@ func newChallenge(t testing.TB, kind attest.Kind, ekCertificate []byte, ak *atte
 	return c, verify.Challenge{Kind: kind, AK: ak, Secret: secret, Selection: selection}
 }
 
-// A real TPM logs in, and go-attestation agrees about each of its quotes.
+// TestLoginAcceptsSWTPMQuotes checks that Login accepts quotes from swtpm, and that go-attestation
+// accepts them too.
 func TestLoginAcceptsSWTPMQuotes(t *testing.T) {
 	tpm, ca := tpmsim.Start(t), tpmsim.TestCA(t)
 	trustedRoots, err := verify.ParseRoots(hardwareBundle(ca.PEM()), nil)
@@ -70,8 +72,8 @@ func TestLoginAcceptsSWTPMQuotes(t *testing.T) {
 	}
 }
 
-// verifyWithGoAttestation has go-attestation judge the same quote against PCRs that are
-// read from the TPM.
+// verifyWithGoAttestation uses go-attestation to verify the quote in m against PCR values that it
+// reads from the TPM.
 func verifyWithGoAttestation(t *testing.T, tpm *tpmsim.TPM, ak *attest.AK, m *attest.LoginRequest, q *verify.Quote) {
 	t.Helper()
 	var pcrs []goattest.PCR
@@ -93,7 +95,8 @@ func verifyWithGoAttestation(t *testing.T, tpm *tpmsim.TPM, ak *attest.AK, m *at
 	}
 }
 
-// A reboot shows in the counters: the AK is where they are true.
+// The TPM does not obfuscate the reset count for an AK in the endorsement hierarchy, so a reboot
+// must increment it by exactly one.
 func TestRebootIncrementsResetCount(t *testing.T) {
 	tpm := tpmsim.Start(t)
 	device := provertest.RSA(t, tpm)
@@ -111,8 +114,8 @@ func TestRebootIncrementsResetCount(t *testing.T) {
 	}
 }
 
-// Each row bends one thing of a good login. What the TPM signs is bent before it
-// is signed, so that only the named check can refuse it.
+// Each case in this test changes one property of a valid login. mutateQuote runs before the quote
+// is signed, so that the signature is valid and only the expected check can reject the login.
 func TestLoginRejectsTamperedRequests(t *testing.T) {
 	type loginInput struct {
 		m         *attest.LoginRequest
@@ -125,7 +128,7 @@ func TestLoginRejectsTamperedRequests(t *testing.T) {
 		name          string
 		mutateQuote   func(*provertest.Attestation)
 		mutateRequest func(loginInput)
-		kind          attest.Kind // of the challenge; both when empty
+		kind          attest.Kind // challenge kind to test, or empty for both
 		want          attest.Rule
 	}{
 		{name: "good", want: ""},
@@ -204,7 +207,7 @@ func TestLoginRejectsTamperedRequests(t *testing.T) {
 	}
 }
 
-// The AK of one TPM with the EK of another: each has the other's half.
+// In this test, a host presents the EK of one TPM and the AK of another.
 func TestLoginRejectsEKAndAKFromDifferentTPMs(t *testing.T) {
 	f := newFixture(t)
 	trustedRoots := mustParseRoots(t, f.vendor.PEM())
@@ -215,14 +218,14 @@ func TestLoginRejectsEKAndAKFromDifferentTPMs(t *testing.T) {
 	_, err := verify.Login(&m, serverState, []string{audience})
 	wantRule(t, err, attest.RuleEKAK)
 
-	// Activation answered for another AK.
+	// Activate the credential for one AK, but sign the quote with another.
 	challenge, serverState = newChallenge(t, attest.KindActivate, f.tpm.EKCertificate, f.tpm.AK, trustedRoots)
 	m = impostor.Answer(t, challenge, "keylime", audience)
 	_, err = verify.Login(&m, serverState, []string{audience})
 	wantRule(t, err, attest.RuleSignature)
 }
 
-// Every cut of a quote and of a signature is refused, never a panic.
+// Every proper prefix of a quote or a signature must be rejected without a panic.
 func TestLoginRejectsTruncatedQuoteAndSignature(t *testing.T) {
 	f := newFixture(t)
 	challenge, serverState := newChallenge(t, attest.KindKnown, nil, f.tpm.AK, nil)
@@ -251,8 +254,8 @@ func ownerQualifiedName(ak *attest.AK) []byte {
 	return append([]byte{0, 0x0b}, h[:]...)
 }
 
-// A TPM without the bank quotes no PCR. That passes where the caller takes it, and nowhere
-// else.
+// A TPM on which the bank is not active quotes no PCR. Login must accept such a quote only if
+// TakesUnmeasured is set.
 func TestLoginAcceptsEmptyQuoteOnlyIfAllowed(t *testing.T) {
 	tpm := tpmsim.Start(t)
 	must.OK(t, tpm.Allocate(tpm2.TPMAlgSHA1))

@@ -8,8 +8,8 @@ import (
 	"github.com/google/go-tpm/tpm2"
 )
 
-// parser takes TPM structures apart, big endian and without padding. After a
-// mistake it gives zeros, and done says so.
+// parser reads TPM structures, which are big-endian and unpadded. After an error, all reads return
+// zero values and done returns false.
 type parser struct {
 	rest   []byte
 	failed bool
@@ -46,7 +46,7 @@ func (p *parser) uint64() uint64 {
 	return 0
 }
 
-// tpm2b reads a TPM2B of at most limit bytes.
+// tpm2b reads a TPM2B and returns its contents, which must be at most limit bytes long.
 func (p *parser) tpm2b(limit int) []byte {
 	n := int(p.uint16())
 	if n > limit {
@@ -56,7 +56,7 @@ func (p *parser) tpm2b(limit int) []byte {
 	return p.take(n)
 }
 
-// yesNo reads a TPMI_YES_NO, which is 0 or 1.
+// yesNo reads a TPMI_YES_NO, which must be 0 or 1.
 func (p *parser) yesNo() bool {
 	b := p.take(1)
 	if b == nil || b[0] > 1 {
@@ -66,7 +66,7 @@ func (p *parser) yesNo() bool {
 	return b[0] == 1
 }
 
-// maxSelections is the number of PCR banks a TPM can have.
+// maxSelections is the maximum number of PCR banks that a TPM can have.
 const maxSelections = 16
 
 // selections reads a TPML_PCR_SELECTION.
@@ -87,5 +87,5 @@ func (p *parser) selections() []pcrSelection {
 	return list
 }
 
-// done reports whether everything was there and nothing is left.
+// done reports whether all reads succeeded and consumed the entire input.
 func (p *parser) done() bool { return !p.failed && len(p.rest) == 0 }

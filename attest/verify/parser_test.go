@@ -11,8 +11,8 @@ import (
 	"funlab.casa/omen/attest/verify/provertest"
 )
 
-// FuzzQuote holds the hand-written parser against go-tpm's: what ours accepts,
-// go-tpm reads alike and writes back byte for byte.
+// FuzzQuote compares parseQuote with go-tpm. For every input that parseQuote accepts, go-tpm must
+// parse the same fields and marshal them back to the same bytes.
 func FuzzQuote(f *testing.F) {
 	for _, v := range provertest.Vectors(f, "../testdata/vectors") {
 		f.Add(v.Login.Quote)

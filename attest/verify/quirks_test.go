@@ -22,7 +22,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// goAttestationAccepts is another judge of the shape of an EK certificate.
+// goAttestationAccepts reports whether go-attestation considers der a well-formed EK certificate.
 func goAttestationAccepts(der []byte) bool {
 	c, err := ekattest.ParseEKCertificate(der)
 	if err != nil {
@@ -32,9 +32,9 @@ func goAttestationAccepts(der []byte) bool {
 	return err == nil && ek.HasEkcExtendedKeyUsage
 }
 
-// What real EK certificates have and what they must not get away with. judge is
-// what go-attestation says: where it is false and rule is "", we take on purpose
-// what it does not.
+// TestCheckEKHandlesVendorQuirks covers the quirks of real EK certificates, which must be accepted,
+// and similar defects, which must be rejected. Each case also records go-attestation's result. If
+// goAttestationOK is false and want is empty, CheckEK is deliberately more lenient.
 func TestCheckEKHandlesVendorQuirks(t *testing.T) {
 	fix, ca := newFixture(t), newTestCA(t, elliptic.P256())
 	public := fix.tpm.EK.Public()
@@ -57,7 +57,7 @@ func TestCheckEKHandlesVendorQuirks(t *testing.T) {
 		x.KeyUsage = 0
 		x.ExtraExtensions = append(x.ExtraExtensions, pkix.Extension{Id: asn1.ObjectIdentifier{2, 5, 29, 15}, Value: []byte{3, 2, 5, 0x20}})
 	})
-	tamperSerial := func(first byte) []byte { // the issuer signed another number
+	tamperSerial := func(first byte) []byte { // changes the serial number after signing
 		der := ca.withSerial(t, valid, 1, 2, 3)
 		der[bytes.Index(der, []byte{asn1.TagInteger, 3, 1, 2, 3})+2] = first
 		return der
@@ -147,8 +147,8 @@ func marshalSingleRDN(t *testing.T, attributes ...attribute) []byte {
 	return der
 }
 
-// markKeyAsOAEP marks the RSA key of a certificate as id-RSAES-OAEP, which crypto/x509
-// does not know.
+// markKeyAsOAEP returns a function that changes the algorithm of a certificate's RSA key to
+// id-RSAES-OAEP, which crypto/x509 does not support.
 func markKeyAsOAEP(t *testing.T) func([]asn1.RawValue) []asn1.RawValue {
 	return func(f []asn1.RawValue) []asn1.RawValue {
 		var key struct {
@@ -165,7 +165,8 @@ func markKeyAsOAEP(t *testing.T) func([]asn1.RawValue) []asn1.RawValue {
 	}
 }
 
-// Text of a certificate is bounded and shows nothing that a terminal would obey.
+// TestCheckEKSanitizesTPMAttributes checks that strings from a certificate are decoded and
+// truncated, and contain no terminal control characters.
 func TestCheckEKSanitizesTPMAttributes(t *testing.T) {
 	f, ca := newFixture(t), newTestCA(t, elliptic.P256())
 	long := string(bytes.Repeat([]byte("é"), 200))
@@ -197,7 +198,8 @@ func TestCheckEKSanitizesTPMAttributes(t *testing.T) {
 	}
 }
 
-// An EK certificate tells its TPM with a serial number that Go does not parse, too.
+// CertificateTPM must return the TPM ID even if crypto/x509 rejects the certificate's serial
+// number.
 func TestCertificateTPMAcceptsNegativeSerial(t *testing.T) {
 	ca := newTestCA(t, elliptic.P256())
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -215,8 +217,8 @@ func TestCertificateTPMAcceptsNegativeSerial(t *testing.T) {
 	}
 }
 
-// Where key usage alone tells endorsement keys, below one CA of Google's, another CA of
-// its name does not get away with it.
+// Only certificates under Google's Confidential VM root may omit the TPM's name and the extended
+// key usage. A different CA that copies Google's name must not get that exemption.
 func TestCheckEKRejectsUnnamedTPMFromGoogleImpostor(t *testing.T) {
 	f, ca := newFixture(t), newTestCA(t, elliptic.P256())
 	google := mustParseCertificate(t, readRealEK(t, "google-confidential-rsa")).Issuer
@@ -231,7 +233,7 @@ func TestCheckEKRejectsUnnamedTPMFromGoogleImpostor(t *testing.T) {
 	}
 }
 
-// The refusal of another certificate of the same TPM says which one it is.
+// If a host sends an AK certificate instead of its EK certificate, the refusal must point that out.
 func TestCheckEKRecognizesAKCertificate(t *testing.T) {
 	f, ca := newFixture(t), newTestCA(t, elliptic.P256())
 	for name, mutate := range map[string]func(*x509.Certificate){

@@ -13,36 +13,36 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// Quote is what a TPM says in a TPMS_ATTEST of type TPM_ST_ATTEST_QUOTE (TPM 2.0
-// Part 2, 10.12.12): signed facts, none of them judged yet but for the four that
-// [CheckQuote] names.
+// Quote holds the fields of a TPMS_ATTEST of type TPM_ST_ATTEST_QUOTE (TPM 2.0 Part 2, 10.12.12).
+// The AK has signed them, but [CheckQuote] validates only the properties that it lists.
 type Quote struct {
 	ExtraData    []byte
-	PCRDigest    [sha256.Size]byte // over the selected PCRs, by the hash of the AK's scheme
-	Clock        uint64            // milliseconds, advisory
+	PCRDigest    [sha256.Size]byte // digest of the selected PCRs, using the hash of the AK's scheme
+	Clock        uint64            // in milliseconds; advisory
 	ResetCount   uint32
 	RestartCount uint32
 	Safe         bool
-	Firmware     uint64 // vendor specific
-	// Unmeasured says that the quote is over no PCR at all. See [Challenge].
+	Firmware     uint64 // vendor-specific firmware version
+	// Unmeasured is set by [Login] if the quote covers no PCR. See [Challenge.TakesUnmeasured].
 	Unmeasured bool
 
 	selections []pcrSelection
 }
 
-// pcrSelection is a TPMS_PCR_SELECTION as it came.
+// pcrSelection is an unvalidated TPMS_PCR_SELECTION from a quote.
 type pcrSelection struct {
 	bank   tpm2.TPMAlgID
 	bitmap []byte
 }
 
-// CheckQuote judges a quote by itself. In this order:
+// CheckQuote verifies a quote independently of any challenge. It checks the following, in order,
+// and returns a *[attest.Refusal] with the rule in parentheses:
 //
-//   - ECDSA signature over the raw bytes, by this AK, algorithm and hash from our
-//     template and not from the message (signature)
-//   - made by a TPM, a quote, nothing missing and nothing trailing (quote-type)
-//   - the signer is this AK as a primary of the endorsement hierarchy
-//     (ak-hierarchy)
+//   - The quote and the signature are within their size limits (size).
+//   - signature is an ECDSA signature by ak over raw. The scheme and hash must be those of
+//     [attest.AKTemplate], so the message cannot choose them (signature).
+//   - raw is a TPM-generated quote without missing or trailing bytes (quote-type).
+//   - The quote's signer is ak as a primary key of the endorsement hierarchy (ak-hierarchy).
 func CheckQuote(raw, signature []byte, ak *attest.AK) (*Quote, error) {
 	if len(raw) > attest.MaxQuote || len(signature) > attest.MaxSignature {
 		return nil, attest.Refuse(attest.RuleSize, "quote has %d bytes, signature has %d", len(raw), len(signature))
@@ -60,7 +60,7 @@ func CheckQuote(raw, signature []byte, ak *attest.AK) (*Quote, error) {
 	return q, nil
 }
 
-// covers reports whether the quote is over exactly this selection.
+// covers reports whether the quote's PCR selection is exactly want.
 func (q *Quote) covers(want attest.Selection) bool {
 	bitmap := want.Bitmap()
 	return len(q.selections) == 1 &&
@@ -68,9 +68,10 @@ func (q *Quote) covers(want attest.Selection) bool {
 		bytes.Equal(q.selections[0].bitmap, bitmap[:])
 }
 
-// coversNothing reports whether the quote is over no PCR, as a TPM answers for a bank that
-// is not active: the selection comes back with every bit cleared (TPM 2.0 Part 4,
-// "FilterPcr"). A TPM that does not know the bank's algorithm is asked for an empty list.
+// coversNothing reports whether the quote covers no PCR, as happens if the bank of want is not
+// active. The TPM then returns the selection with all bits cleared (TPM 2.0 Part 4, "FilterPcr").
+// If the TPM does not implement the bank's algorithm, the host quotes an empty selection list
+// instead. In both cases, pcrDigest must be the hash of empty input.
 func (q *Quote) coversNothing(want attest.Selection) bool {
 	for _, s := range q.selections {
 		if len(q.selections) > 1 || s.bank != want.Algorithm() || !bytes.Equal(s.bitmap, make([]byte, 3)) {
@@ -80,6 +81,8 @@ func (q *Quote) coversNothing(want attest.Selection) bool {
 	return q.PCRDigest == sha256.Sum256(nil)
 }
 
+// checkSignature checks that signature is a well-formed ECDSA signature with SHA-256, and then that
+// ak made it over raw.
 func checkSignature(raw, signature []byte, ak *attest.AK) error {
 	r, s, ok := parseSignature(signature)
 	if !ok {
@@ -92,8 +95,8 @@ func checkSignature(raw, signature []byte, ak *attest.AK) error {
 	return nil
 }
 
-// parseSignature reads a TPMT_SIGNATURE of TPM_ALG_ECDSA with SHA-256 (TPM 2.0
-// Part 2, 11.3.4).
+// parseSignature parses a TPMT_SIGNATURE, which must use TPM_ALG_ECDSA with SHA-256 (TPM 2.0 Part
+// 2, 11.3.4).
 func parseSignature(b []byte) (r, s *big.Int, ok bool) {
 	p := parser{rest: b}
 	ecdsaScheme := p.uint16() == uint16(tpm2.TPMAlgECDSA)
@@ -103,8 +106,8 @@ func parseSignature(b []byte) (r, s *big.Int, ok bool) {
 	return new(big.Int).SetBytes(rBytes), new(big.Int).SetBytes(sBytes), ok
 }
 
-// parseQuote reads a TPMS_ATTEST that holds a TPMS_QUOTE_INFO (TPM 2.0 Part 2,
-// 10.12.12 and 10.12.4) and the qualified name of its signer.
+// parseQuote parses a TPMS_ATTEST that contains a TPMS_QUOTE_INFO (TPM 2.0 Part 2, 10.12.12 and
+// 10.12.4). It returns the quote and the Qualified Name of its signer.
 func parseQuote(raw []byte) (q *Quote, signer []byte, ok bool) {
 	p := parser{rest: raw}
 	tpmGenerated := p.uint32() == uint32(tpm2.TPMGeneratedValue)

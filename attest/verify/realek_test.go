@@ -22,7 +22,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// builtinRoots is what a mount with nothing but the built-in bundle believes.
+// builtinRoots returns the Roots of a mount that trusts only the built-in vendor bundle.
 func builtinRoots(t testing.TB) *verify.Roots {
 	t.Helper()
 	bundles := byClass{}
@@ -45,20 +45,21 @@ func readRealEK(t testing.TB, name string) []byte {
 	return block.Bytes
 }
 
-// Certificates of real TPMs, at a time when all were valid.
+// TestCheckEKWithRealCertificates verifies certificates from real TPMs at a fixed time at which all
+// of them were valid.
 func TestCheckEKWithRealCertificates(t *testing.T) {
 	trusted, now := builtinRoots(t), time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC)
 	for _, tc := range []struct {
 		name   string
 		want   attest.Rule
-		detail string // of the refusal
+		detail string // expected substring of the refusal
 		class  attest.EKClass
 		tpm    string
 	}{
 		{"nuvoton-rsa", "", "", attest.ClassHardware, "NTC NPCT75x 00070002"},
 		{"google-rsa", "", "", attest.ClassVirtual, "GOOG vTPM 20160511"},
 		{"google-p256", "", "", attest.ClassVirtual, "GOOG vTPM 20160511"},
-		// An attestation key with the extended key usage of an endorsement key.
+		// These AK certificates have the extended key usage of an EK.
 		{"google-ak-rsa", attest.RuleEKCertificate, "attestation key's certificate", "", ""},
 		{"google-ak-p256", attest.RuleEKCertificate, "attestation key's certificate", "", ""},
 		// Certificates of Confidential VMs do not name the TPM.
@@ -66,7 +67,7 @@ func TestCheckEKWithRealCertificates(t *testing.T) {
 		{"google-confidential-p256", "", "", attest.ClassVirtual, "  "},
 		{"google-confidential-ak-rsa", attest.RuleEKCertificate, "attestation key's certificate", "", ""},
 		{"google-confidential-ak-p256", attest.RuleEKCertificate, "attestation key's certificate", "", ""},
-		// stm-rsa has the filling of its NV index.
+		// The file stm-rsa includes the padding from its NV index.
 		{"infineon-rsa", "", "", attest.ClassHardware, "IFX SLB 9670 TPM2.0 073f"},
 		{"infineon-p256", "", "", attest.ClassHardware, "IFX SLB 9670 TPM2.0 073f"},
 		{"stm-rsa", "", "", attest.ClassHardware, "STM ST33HTPHAHB4 00490004"},
@@ -91,7 +92,7 @@ func TestCheckEKWithRealCertificates(t *testing.T) {
 	}
 }
 
-// Every certificate file is one that a test names.
+// This test fails when a file is added to testdata/ek, as a reminder to add a test case for it.
 func TestAllRealEKFilesAreTested(t *testing.T) {
 	files, err := filepath.Glob("testdata/ek/*.pem")
 	must.OK(t, err)
@@ -100,8 +101,9 @@ func TestAllRealEKFilesAreTested(t *testing.T) {
 	}
 }
 
-// What the page computes with openssl is what the plugin goes by, for an RSA key
-// and one with a zero before its serial number (8E:71:…) as well.
+// TestIssuerSerialMatchesDocumentedCommand checks that the openssl commands in docs/security.md
+// compute EK.IssuerSerial. The cases include RSA keys and a serial number (8E:71:…) whose DER
+// encoding has a leading zero.
 func TestIssuerSerialMatchesDocumentedCommand(t *testing.T) {
 	doc, err := os.ReadFile("../../docs/security.md")
 	must.OK(t, err)
@@ -135,7 +137,7 @@ func mustParseCertificate(t testing.TB, der []byte) *x509.Certificate {
 	return c
 }
 
-// issuerOf is the built-in certificate that signed an EK certificate.
+// issuerOf returns the built-in CA certificate that signed ek.
 func issuerOf(t testing.TB, ek *x509.Certificate) *x509.Certificate {
 	t.Helper()
 	bundle := vendors.Intermediates()
@@ -152,8 +154,8 @@ func issuerOf(t testing.TB, ek *x509.Certificate) *x509.Certificate {
 	return nil
 }
 
-// A CA that takes another's name, below a believed root, does not take the place of
-// the TPMs that the other certified.
+// A CA under a trusted root must not be able to impersonate another CA's TPMs by copying that CA's
+// name and serial numbers.
 func TestIssuerSerialDependsOnIssuerKey(t *testing.T) {
 	f, hardwareCA, virtualCA := newFixture(t), newTestCA(t, elliptic.P256()), newTestCA(t, elliptic.P256())
 	r, err := verify.ParseRoots(byClass{

@@ -8,16 +8,16 @@ import (
 	"slices"
 )
 
-// rocaPrimes are the small primes that divide the primorial of every RSA key
-// size the flawed generator made.
+// rocaPrimes are the small odd primes that divide the primorial which the flawed ROCA generator
+// uses, for every RSA key size.
 var rocaPrimes = [...]uint{
 	3, 5, 7, 11, 13, 17, 19, 23, 29, 31, 37, 41, 43, 47, 53, 59, 61, 67, 71, 73, 79, 83, 89,
 	97, 101, 103, 107, 109, 113, 127, 131, 137, 139, 149, 151, 157, 163, 167,
 }
 
-// hasROCAFingerprint reports whether a modulus has the fingerprint of the flawed generator of
-// CVE-2017-15361 in some TPMs: modulo each small prime it is a power of 65537.
-// About one honest modulus in 2^27 has it too.
+// hasROCAFingerprint reports whether modulus has the fingerprint of the flawed key generator in
+// some TPMs (CVE-2017-15361): it is a power of 65537 modulo each of rocaPrimes. About one in 2^27
+// properly generated moduli is a false positive.
 func hasROCAFingerprint(modulus *big.Int) bool {
 	for primes := rocaPrimes[:]; len(primes) > 0; {
 		product, n := wordProduct(primes)
@@ -32,8 +32,8 @@ func hasROCAFingerprint(modulus *big.Int) bool {
 	return true
 }
 
-// wordProduct multiplies as many of the first numbers as fit a machine word, so
-// that one long division serves them all.
+// wordProduct returns the product of the longest prefix of numbers that fits into a machine word,
+// and the length of that prefix. One long division by the product then serves all of its factors.
 func wordProduct(numbers []uint) (product uint, n int) {
 	product = 1
 	for _, factor := range numbers {
@@ -46,7 +46,7 @@ func wordProduct(numbers []uint) (product uint, n int) {
 	return product, n
 }
 
-// mod is n modulo m, for n ≥ 0.
+// mod returns n modulo m. n must not be negative.
 func mod(n *big.Int, m uint) (residue uint) {
 	for _, word := range slices.Backward(n.Bits()) {
 		residue = bits.Rem(residue, uint(word), m)

@@ -11,7 +11,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// referenceROCACheck reports the fingerprint by way of package big alone.
+// referenceROCACheck is a simple implementation of the ROCA fingerprint test that uses only
+// math/big.
 func referenceROCACheck(n *big.Int) bool {
 	for _, prime := range verify.ROCAPrimes() {
 		p, power, found := big.NewInt(int64(prime)), big.NewInt(1), false
@@ -34,7 +35,7 @@ func TestROCAFingerprintMatchesReference(t *testing.T) {
 	for _, p := range verify.ROCAPrimes() {
 		product.Mul(product, new(big.Int).SetUint64(uint64(p)))
 	}
-	for _, p := range verify.ROCAPrimes() { // like the flawed one but for one prime
+	for _, p := range verify.ROCAPrimes() { // add numbers that differ from flawed only modulo p
 		step := new(big.Int).Div(product, new(big.Int).SetUint64(uint64(p)))
 		for n := new(big.Int).Add(flawed, step); len(numbers) < 4000 && n.Cmp(flawed) != 0; n = new(big.Int).Add(n, step) {
 			numbers = append(numbers, n)

@@ -17,30 +17,35 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// rootClasses are the classes that a root can stand for, the weakest first.
+// rootClasses lists the classes that a root can have, from weakest to strongest.
 var rootClasses = [...]attest.EKClass{attest.ClassVirtual, attest.ClassFirmware, attest.ClassHardware}
 
-// Roots are the TPM vendors a server believes: root certificates, each for one
-// class of TPMs, and intermediate ones that hosts need not send. The zero value
-// believes nobody. Many may use it at once.
+// Roots holds the TPM vendor CAs that a server trusts: root certificates, each assigned to one TPM
+// class, and intermediates that hosts then need not send. The zero value trusts no CA. Roots is
+// safe for concurrent use.
 type Roots struct {
 	roots              *x509.CertPool
 	intermediates      *x509.CertPool
-	rootRank           map[string]int          // DER root to the place of its class in certifying
-	knownIntermediates map[string]struct{}     // DER intermediates
-	issuersBySubject   map[string]*issuerGroup // intermediates by their DER subject
-	subjects           subjectIndex            // roots and intermediates
-	validityChanges    []time.Time             // when what is valid changes, in order
+	rootRank           map[string]int          // index into rootClasses, keyed by DER root
+	knownIntermediates map[string]struct{}     // set of DER intermediates
+	issuersBySubject   map[string]*issuerGroup // intermediates, keyed by DER subject
+	subjects           subjectIndex            // roots and intermediates, keyed by normalized subject
+	validityChanges    []time.Time             // sorted times at which a certificate's validity changes
 }
 
-// ParseRoots reads PEM bundles of CERTIFICATE blocks: of roots, by the class of
-// TPMs they stand for, and of intermediate certificates. Text before a block is
-// allowed, as vendors' files have it; another kind of block, a damaged one, a
-// certificate that does not parse or has a key below RSA-2048 or on another curve
-// than P-256, P-384 and P-521, or text after the last block is an error. So is
-// one root key in two classes, and a root of class uncertified: nobody vouches
-// there. A certificate may be there twice. Any bundle may be empty; without roots
-// nobody is believed.
+// ParseRoots parses one PEM bundle of roots for each TPM class, and one PEM bundle of
+// intermediates. Text before a block is allowed, because vendors' files contain it. Bundles may be
+// empty or contain duplicates. Without roots, no EK certificate is trusted.
+//
+// ParseRoots returns an error for:
+//
+//   - a damaged PEM block, or a block that is not a CERTIFICATE
+//   - a certificate that does not parse
+//   - a key other than RSA with 2048 to 8192 bits, P-256, P-384 or P-521
+//   - a root key that appears in two classes
+//   - text after the last block
+//   - a class other than hardware, firmware and virtual; in particular, the class uncertified
+//     cannot have roots
 func ParseRoots(roots map[attest.EKClass][]byte, intermediates []byte) (*Roots, error) {
 	r := &Roots{
 		roots: x509.NewCertPool(), intermediates: x509.NewCertPool(),
@@ -95,7 +100,7 @@ func (r *Roots) addRoots(bundles map[attest.EKClass][]byte) (certs []*x509.Certi
 	return certs, nil
 }
 
-// parseBundle hands each certificate of a PEM bundle to add.
+// parseBundle calls add for each certificate in a PEM bundle.
 func parseBundle(bundle []byte, add func(*x509.Certificate) error) error {
 	for n := 1; ; n++ {
 		block, rest := pem.Decode(bundle)
@@ -131,13 +136,15 @@ func parseBlock(block *pem.Block) (*x509.Certificate, error) {
 	return certificate, err
 }
 
-// hasSinglePEMBlock reports whether text is nothing but words and one block: package pem
-// passes over a damaged block without a word.
+// hasSinglePEMBlock reports whether text contains exactly one BEGIN line and one END line. It
+// detects damaged blocks, which encoding/pem skips silently.
 func hasSinglePEMBlock(text []byte) bool {
 	return bytes.Count(text, []byte("-----BEGIN ")) == 1 && bytes.Count(text, []byte("-----END ")) == 1
 }
 
-// isAllowedConfiguredKey is what an operator may configure: what it costs is his to bear.
+// isAllowedConfiguredKey reports whether an operator may configure a CA with this key. It allows
+// keys that are more expensive to verify than isAllowedHostSentKey does, because the operator
+// chooses to bear that cost.
 func isAllowedConfiguredKey(key crypto.PublicKey) bool {
 	if k, ok := key.(*ecdsa.PublicKey); ok && k.Curve == elliptic.P521() {
 		return true
@@ -148,8 +155,9 @@ func isAllowedConfiguredKey(key crypto.PublicKey) bool {
 	return isAllowedHostSentKey(key)
 }
 
-// isAllowedHostSentKey is what a stranger may send: it bounds what a signature check costs
-// as well as what it proves.
+// isAllowedHostSentKey reports whether an unauthenticated client may send an intermediate with this
+// key. The lower limit excludes weak keys, and the upper limit bounds the cost of verifying a
+// signature.
 func isAllowedHostSentKey(key crypto.PublicKey) bool {
 	switch k := key.(type) {
 	case *rsa.PublicKey:

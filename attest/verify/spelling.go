@@ -10,9 +10,9 @@ import (
 	"strings"
 )
 
-// subjectIndex are the configured certificates by what their subjects say. Two names are
-// the same where they differ in white space or in the type of their strings (RFC 5280,
-// 7.1), and vendors do write them so. Package x509 compares bytes.
+// subjectIndex maps normalized subjects to the configured certificates. RFC 5280, section 7.1,
+// treats names as equal if they differ only in white space or in ASN.1 string types, and vendors'
+// certificates do differ in these ways. crypto/x509, however, compares names byte by byte.
 type subjectIndex map[string][]*x509.Certificate
 
 func (s subjectIndex) add(c *x509.Certificate) {
@@ -20,8 +20,9 @@ func (s subjectIndex) add(c *x509.Certificate) {
 	s[name] = append(s[name], c)
 }
 
-// canonicalizeIssuer has c, which nobody else uses yet, name its issuer as the issuer does itself.
-// Who signed it is still for the signature to say.
+// canonicalizeIssuer sets c.RawIssuer to the exact subject of a configured certificate with an
+// equivalent name, so that crypto/x509 can find the issuer. The signature is still verified as
+// usual. c is modified in place and must not be shared yet.
 func (s subjectIndex) canonicalizeIssuer(c *x509.Certificate) {
 	var found *x509.Certificate
 	for _, issuer := range s[normalizeName(c.Issuer)] {
@@ -37,6 +38,8 @@ func (s subjectIndex) canonicalizeIssuer(c *x509.Certificate) {
 	}
 }
 
+// normalizeName returns a representation of name that ignores ASN.1 string types, and that ignores
+// leading, trailing and repeated white space.
 func normalizeName(name pkix.Name) string {
 	var normalized strings.Builder
 	for _, attribute := range name.Names {

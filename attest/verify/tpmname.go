@@ -11,30 +11,30 @@ import (
 	"unicode/utf8"
 )
 
-// Attributes of a TPM in the directoryName of subjectAltName (TCG EK Credential
-// Profile 2.6, 3.2.9).
+// OIDs of the TPM attributes in the directoryName of a subjectAltName (TCG EK Credential Profile
+// 2.6, 3.2.9).
 var (
 	oidTPMManufacturer = asn1.ObjectIdentifier{2, 23, 133, 2, 1}
 	oidTPMModel        = asn1.ObjectIdentifier{2, 23, 133, 2, 2}
 	oidTPMVersion      = asn1.ObjectIdentifier{2, 23, 133, 2, 3}
 )
 
-// maxAttributeLength bounds, in characters, what is kept of one attribute.
+// maxAttributeLength is the number of characters to which an attribute value is truncated.
 const maxAttributeLength = 64
 
-// tpmName is what a certificate calls the TPM it is for.
+// tpmName holds the attributes with which an EK certificate describes its TPM.
 type tpmName struct{ manufacturer, model, firmware string }
 
-// attributeSET is one RelativeDistinguishedName; encoding/asn1 goes by the
-// ending of the name.
+// attributeSET is a RelativeDistinguishedName. encoding/asn1 treats it as a SET OF because the
+// type's name ends in "SET".
 type attributeSET []struct {
 	Type  asn1.ObjectIdentifier
 	Value asn1.RawValue
 }
 
-// parseTPMName reads the one directoryName in the GeneralNames of a
-// subjectAltName (RFC 5280, 4.2.1.6). Names of other forms and attributes of
-// other types are passed over; the three of a TPM must each be there once.
+// parseTPMName parses the GeneralNames of a subjectAltName extension (RFC 5280, 4.2.1.6). There
+// must be exactly one directoryName, and it must contain each of the three TPM attributes exactly
+// once. Other name forms and other attributes are ignored.
 func parseTPMName(extension []byte) (name tpmName, err error) {
 	var names []asn1.RawValue
 	if err = unmarshalAll(extension, &names); err != nil {
@@ -100,7 +100,8 @@ func unmarshalAll(der []byte, dst any) error {
 	return err
 }
 
-// attributeString is the value of an attribute whose type is a string of ASCII or UTF-8.
+// attributeString returns the sanitized value of an attribute, which must be a UTF8String,
+// PrintableString or IA5String.
 func attributeString(v asn1.RawValue) (string, error) {
 	if v.Class == asn1.ClassUniversal {
 		switch v.Tag {
@@ -111,9 +112,9 @@ func attributeString(v asn1.RawValue) (string, error) {
 	return "", errors.New("has a TPM attribute that is not a string")
 }
 
-// decodeManufacturer reads "id:" and the hex digits of the four ASCII characters that
-// the TCG Vendor ID Registry gives a vendor: id:53544D20 is STM. Anything else
-// stays as it is.
+// decodeManufacturer decodes "id:" followed by the hex encoding of a four-character ASCII ID from
+// the TCG Vendor ID Registry. For example, "id:53544D20" becomes "STM". Any other value is returned
+// unchanged.
 func decodeManufacturer(value string) string {
 	digits, found := strings.CutPrefix(value, "id:")
 	ascii, err := hex.DecodeString(digits)
@@ -125,8 +126,9 @@ func decodeManufacturer(value string) string {
 	return name
 }
 
-// decodeFirmwareVersion is the hex digits after "id:", in lower case; vendors read them in
-// different ways.
+// decodeFirmwareVersion returns the hex digits that follow "id:", in lower case. It does not
+// interpret them, because their meaning depends on the vendor. Any other value is returned
+// unchanged.
 func decodeFirmwareVersion(value string) string {
 	digits, found := strings.CutPrefix(value, "id:")
 	if _, err := hex.DecodeString(digits); !found || err != nil {
@@ -135,8 +137,7 @@ func decodeFirmwareVersion(value string) string {
 	return strings.ToLower(digits)
 }
 
-// sanitize replaces what is not a printable character by U+FFFD and cuts after
-// limit characters.
+// sanitize replaces unprintable characters with U+FFFD and truncates s to limit characters.
 func sanitize(s string, limit int) string {
 	count := 0
 	return strings.Map(func(r rune) rune {

@@ -23,7 +23,7 @@ const vectorsDir = "../testdata/vectors"
 
 var update = flag.Bool("update", false, "record the vectors of "+vectorsDir+" anew from swtpm")
 
-// verifyVector plays a recorded conversation from its first byte to its last.
+// verifyVector runs all of the server's checks on a recorded login and returns the outcome.
 func verifyVector(v *provertest.Vector) (provertest.Outcome, error) {
 	var zero provertest.Outcome
 	if err := v.Request.Check(); err != nil {
@@ -68,7 +68,7 @@ func TestVectors(t *testing.T) {
 	}
 }
 
-// recordVectors has swtpm play every conversation anew.
+// recordVectors regenerates all test vectors using swtpm.
 func recordVectors(t *testing.T) {
 	t.Helper()
 	must.OK(t, os.RemoveAll(vectorsDir))
@@ -104,7 +104,7 @@ func recordLogin(t *testing.T, v provertest.Vector, d *provertest.Device, kind a
 	return &v
 }
 
-// recordTamperedVectors bends one thing of a good conversation at a time.
+// recordTamperedVectors writes vectors that each change one property of a valid login.
 func recordTamperedVectors(t *testing.T, valid map[string]*provertest.Vector, otherDevice *provertest.Device) {
 	t.Helper()
 	for _, tc := range []struct {
@@ -138,7 +138,8 @@ func recordTamperedVectors(t *testing.T, valid map[string]*provertest.Vector, ot
 	}
 }
 
-// recordInvalidAttestations records what a real TPM signs that is not a quote for us.
+// recordInvalidAttestations writes vectors whose signatures are valid, but whose signed data is not
+// an acceptable quote.
 func recordInvalidAttestations(t *testing.T, known *provertest.Vector, d *provertest.Device, tpm *tpmsim.TPM) {
 	t.Helper()
 	v := known.Clone(t)

@@ -17,7 +17,8 @@ const audience = "https://spire.funlab.casa:8200||auth/tpm"
 
 var selection = attest.Selection{Bank: "sha256", PCRs: []int{0, 2, 4, 7}}
 
-// wantRule fails unless err is a refusal with this rule; "" wants no error.
+// wantRule fails the test unless err is a refusal with the rule want. If want is empty, err must be
+// nil.
 func wantRule(t testing.TB, err error, want attest.Rule) {
 	t.Helper()
 	var r *attest.Refusal
@@ -32,7 +33,8 @@ func wantRule(t testing.TB, err error, want attest.Rule) {
 	}
 }
 
-// fixture is one vendor with two TPMs, made once: RSA keys take their time.
+// fixture holds a vendor and two TPMs that it has certified. All tests share them, because
+// generating RSA keys is slow.
 type fixture struct {
 	vendor        *provertest.Vendor
 	tpm, otherTPM *provertest.Liar
@@ -50,7 +52,7 @@ func newFixture(t testing.TB) fixture {
 		sharedFixture.tpm = provertest.NewLiar(t, sharedFixture.vendor)
 		sharedFixture.otherTPM = provertest.NewLiar(t, sharedFixture.vendor)
 	})
-	tpm, otherTPM := *sharedFixture.tpm, *sharedFixture.otherTPM // tests may change keys
+	tpm, otherTPM := *sharedFixture.tpm, *sharedFixture.otherTPM // copy them, because tests may replace keys
 	return fixture{vendor: sharedFixture.vendor, tpm: &tpm, otherTPM: &otherTPM}
 }
 
@@ -61,7 +63,7 @@ func mustParseRoots(t testing.TB, pem string) *verify.Roots {
 	return r
 }
 
-// hardwareBundle is a configuration that believes these roots for hardware TPMs.
+// hardwareBundle returns a ParseRoots argument that assigns the roots in pem to the class hardware.
 func hardwareBundle(pem []byte) map[attest.EKClass][]byte {
 	return map[attest.EKClass][]byte{attest.ClassHardware: pem}
 }

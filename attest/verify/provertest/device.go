@@ -15,22 +15,22 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// Device is a host with a real TPM. Each answer makes its keys anew and leaves
-// nothing loaded.
+// Device is a host with a real TPM. Each operation recreates the AK and flushes it afterward, so
+// that no object remains loaded.
 type Device struct {
 	EKCertificate []byte
 	AK            *attest.AK
 	tpm           transport.TPM
 	ek            ekLocation
-	hierarchy     tpm2.TPMHandle // of the AK
+	hierarchy     tpm2.TPMHandle // hierarchy in which the AK is created
 }
 
-// ekLocation is where an endorsement key is and how to satisfy its policy.
+// ekLocation describes where a TPM stores an endorsement key and how to satisfy the key's policy.
 type ekLocation struct {
-	certIndex      tpm2.TPMHandle // of the certificate in NV
-	handle         tpm2.TPMHandle // persistent
+	certIndex      tpm2.TPMHandle // NV index of the EK certificate
+	handle         tpm2.TPMHandle // persistent handle of the EK
 	hash           tpm2.TPMAlgID
-	policyBranches []tpm2.TPM2BDigest // branches of the PolicyOR, if there is one
+	policyBranches []tpm2.TPM2BDigest // branches of TPM2_PolicyOR, if the policy uses it
 }
 
 var (
@@ -41,23 +41,24 @@ var (
 	}
 )
 
-// RSA opens a host by its RSA-2048 endorsement key.
+// RSA returns a Device that uses the TPM's RSA-2048 endorsement key.
 func RSA(t testing.TB, tpm transport.TPM) *Device {
 	t.Helper()
 	return openDevice(t, tpm, rsaEK)
 }
 
-// P384 opens a host by its P-384 endorsement key.
+// P384 returns a Device that uses the TPM's P-384 endorsement key.
 func P384(t testing.TB, tpm transport.TPM) *Device {
 	t.Helper()
 	return openDevice(t, tpm, p384EK)
 }
 
-// p256Handle is where the TCG's handle registry has a second endorsement key.
+// p256Handle is the persistent handle for the P-256 EK. The TCG handle registry reserves it for an
+// additional endorsement key.
 const p256Handle tpm2.TPMHandle = 0x8101000a
 
-// P256 gives a TPM a P-256 endorsement key and has issue certify it: swtpm's
-// manufacture makes neither.
+// P256 creates a persistent P-256 endorsement key, calls issue to certify it, and returns a Device
+// that uses the key. swtpm provisions neither this key nor a certificate for it.
 func P256(t testing.TB, tpm transport.TPM, issue func(*x509.Certificate, crypto.PublicKey) ([]byte, error)) *Device {
 	t.Helper()
 	created, err := tpm2.CreatePrimary{
@@ -92,8 +93,8 @@ func openWithCertificate(t testing.TB, tpm transport.TPM, ek ekLocation, certifi
 	return initAK(t, &Device{tpm: tpm, ek: ek, EKCertificate: certificate, hierarchy: tpm2.TPMRHEndorsement})
 }
 
-// InHierarchy opens a host whose AK is a primary of another hierarchy than the
-// protocol's; it can answer challenges of kind known only.
+// InHierarchy returns a Device whose AK is a primary key of hierarchy instead of the endorsement
+// hierarchy. The Device can only respond to challenges of kind "known".
 func InHierarchy(t testing.TB, tpm transport.TPM, hierarchy tpm2.TPMHandle) *Device {
 	t.Helper()
 	return initAK(t, &Device{tpm: tpm, hierarchy: hierarchy})
@@ -109,12 +110,13 @@ func initAK(t testing.TB, d *Device) *Device {
 	return d
 }
 
-// Request is the message that asks for a challenge.
+// Request returns the device's challenge request for role.
 func (d *Device) Request(role string) attest.ChallengeRequest {
 	return attest.ChallengeRequest{V: 1, Role: role, EKCertificate: d.EKCertificate, AKPublic: d.AK.Public()}
 }
 
-// Answer proves the TPM for a challenge, over keys that may be nil.
+// Answer returns a login request that responds to the challenge c. The quote is bound to keys,
+// which may be nil.
 func (d *Device) Answer(t testing.TB, c attest.Challenge, role, audience string, keys [][]byte) attest.LoginRequest {
 	t.Helper()
 	m := attest.LoginRequest{
@@ -132,14 +134,15 @@ func (d *Device) Answer(t testing.TB, c attest.Challenge, role, audience string,
 	return m
 }
 
-// Unwrap is TPM2_ActivateCredential.
+// Unwrap runs TPM2_ActivateCredential and returns the secret in c.
 func (d *Device) Unwrap(t testing.TB, c *attest.Credential) (secret []byte) {
 	t.Helper()
 	d.withAK(t, func(ak tpm2.NamedHandle, _ []byte) { secret = d.activate(t, ak, c) })
 	return secret
 }
 
-// Certify is TPM2_Certify of the AK by itself: signed like a quote, but none.
+// Certify runs TPM2_Certify with the AK as both object and signer. The result is a validly signed
+// attestation that is not a quote.
 func (d *Device) Certify(t testing.TB, qualifyingData []byte) (raw, signature []byte) {
 	t.Helper()
 	d.withAK(t, func(ak tpm2.NamedHandle, _ []byte) {

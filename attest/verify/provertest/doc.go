@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package provertest plays hosts for the tests of the server's side.
+// Package provertest simulates hosts for tests of the server's side of the protocol.
 //
-// A [Device] proves a real TPM (swtpm) with the few TPM commands that takes. A
-// [Liar] is a TPM in software whose vendor is a [Vendor] of the test: it can
-// answer honestly, or sign whatever a test bends.
+// A [Device] drives a real TPM implementation (swtpm) with the few commands that a login needs. A
+// [FakeTPM] is an in-memory TPM that is certified by a test [Vendor]. It can respond honestly, or
+// sign data that a test has tampered with.
 //
-// No production code imports it. It is no model of a client: it checks nothing
-// that a server says.
+// Production code does not import this package. It is not a model for real clients, because it does
+// not validate the server's responses.
 package provertest

@@ -11,14 +11,14 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// Attestation is a TPMS_ATTEST field by field.
+// Attestation holds the fields of a TPMS_ATTEST.
 type Attestation = attacker.Attestation
 
-// PCRs is one TPMS_PCR_SELECTION.
+// PCRs represents a TPMS_PCR_SELECTION.
 type PCRs = attacker.PCRs
 
-// Liar is a TPM of package attacker with an RSA-2048 endorsement key, for tests
-// of the verifier: what fails, fails the test. It does not change by being used.
+// FakeTPM wraps an [attacker.TPM] that has an RSA-2048 endorsement key. Its methods fail the test
+// instead of returning errors. Responding to a challenge does not change its state.
 type Liar struct {
 	EK            *rsa.PrivateKey
 	EKCertificate []byte
@@ -26,7 +26,7 @@ type Liar struct {
 	tpm           *attacker.TPM
 }
 
-// NewLiar makes a TPM that v certifies.
+// NewFakeTPM returns a FakeTPM whose EK is certified by v.
 func NewLiar(t testing.TB, v *Vendor) *Liar {
 	t.Helper()
 	tpm, err := attacker.NewTPM(nil, attacker.RSA2048)
@@ -47,41 +47,40 @@ func (f *Liar) setAK(t testing.TB) {
 	f.AK = ak
 }
 
-// NewAK gives the TPM another attestation key, as no TPM does by itself.
+// NewAK replaces the attestation key with a new key. A real TPM would derive the same key again.
 func (f *Liar) NewAK(t testing.TB) {
 	t.Helper()
-	f.tpm = f.tpm.Clone() // l may be a copy of a liar that keeps its key
+	f.tpm = f.tpm.Clone() // f may share tpm with a copy that must keep its AK
 	must.OK(t, f.tpm.NewAK())
 	f.setAK(t)
 }
 
-// StealAK makes l sign with the attestation key of another TPM.
+// StealAK makes f present and sign with the attestation key of another TPM.
 func (f *Liar) StealAK(from *Liar) {
 	f.tpm = f.tpm.Clone()
 	f.tpm.AK, f.AK = from.tpm.AK, from.AK
 }
 
-// TPM is a copy of what lies here, for what this type does not offer.
+// TPM returns a clone of the underlying attacker.TPM, for operations that FakeTPM does not provide.
 func (f *Liar) TPM() *attacker.TPM {
 	tpm := f.tpm.Clone()
 	tpm.EKCertificate = f.EKCertificate
 	return tpm
 }
 
-// Request is the message that asks for a challenge.
+// Request returns the TPM's challenge request for role.
 func (f *Liar) Request(role string) attest.ChallengeRequest {
 	return attest.ChallengeRequest{V: 1, Role: role, EKCertificate: f.EKCertificate, AKPublic: f.AK.Public()}
 }
 
-// Answer is the honest answer to a challenge, over no keys.
+// Answer returns an honest login request, without keys, that responds to the challenge c.
 func (f *Liar) Answer(t testing.TB, c attest.Challenge, role, audience string) attest.LoginRequest {
 	t.Helper()
 	return f.AnswerWith(t, c, attest.LoginRequest{V: 1, Role: role, Audience: audience}, nil)
 }
 
-// AnswerWith fills in challenge, quote and signature of a login whose other
-// fields the test has set, after bend, which may be nil, has had its way with
-// what the TPM signs.
+// AnswerWith fills in the challenge, quote and signature of m, whose other fields the test has set.
+// If mutate is not nil, it is applied to the quote before the quote is signed.
 func (f *Liar) AnswerWith(t testing.TB, c attest.Challenge, m attest.LoginRequest, mutate func(*Attestation)) attest.LoginRequest {
 	t.Helper()
 	login := attacker.Login{Role: m.Role, Audience: m.Audience, Keys: m.Keys, Ticket: m.Ticket, Quote: mutate}
@@ -100,8 +99,7 @@ func (f *Liar) AnswerWith(t testing.TB, c attest.Challenge, m attest.LoginReques
 	return m
 }
 
-// Unwrap is TPM2_ActivateCredential; a credential for another EK or AK gives 32
-// zero bytes.
+// Unwrap simulates TPM2_ActivateCredential. It returns 32 zero bytes if c is for another EK or AK.
 func (f *Liar) Unwrap(t testing.TB, c *attest.Credential) []byte {
 	t.Helper()
 	secret, err := f.tpm.Activate(c)
@@ -111,7 +109,7 @@ func (f *Liar) Unwrap(t testing.TB, c *attest.Credential) []byte {
 	return secret
 }
 
-// Sign is the TPMT_SIGNATURE over raw by the attestation key.
+// Sign signs raw with the attestation key and returns a marshaled TPMT_SIGNATURE.
 func (f *Liar) Sign(t testing.TB, raw []byte) []byte {
 	t.Helper()
 	signature, err := f.tpm.AK.Sign(raw)

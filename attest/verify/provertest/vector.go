@@ -13,31 +13,32 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// Vector is one recorded conversation: what the server knew, what the host said,
-// and what must come of it.
+// Vector is a recorded login. It contains the server's state, the host's messages and the expected
+// outcome.
 type Vector struct {
 	About     string                  `json:"about"`
 	Now       time.Time               `json:"now"`
-	Roots     string                  `json:"roots"` // PEM
+	Roots     string                  `json:"roots"` // PEM bundle of trusted roots
 	Audiences []string                `json:"audiences"`
 	Request   attest.ChallengeRequest `json:"request"`
 	Kind      attest.Kind             `json:"kind"`
-	S         []byte                  `json:"s"` // the challenge's secret
+	S         []byte                  `json:"s"` // challenge secret
 	Selection attest.Selection        `json:"pcr_selection"`
 	Login     attest.LoginRequest     `json:"login"`
 	Expect    Outcome                 `json:"expect"`
 }
 
-// Outcome is a rule that refuses, or the facts of a login that is accepted.
+// Outcome is the result of verifying a Vector: the rule if the login is rejected, or the verified
+// facts if it is accepted.
 type Outcome struct {
 	Rule         attest.Rule  `json:"rule,omitempty"`
 	TPMID        attest.TPMID `json:"tpm_id,omitempty"`
-	PCRDigest    string       `json:"pcr_digest,omitempty"` // hex
+	PCRDigest    string       `json:"pcr_digest,omitempty"` // in hex
 	ResetCount   uint32       `json:"reset_count,omitempty"`
 	RestartCount uint32       `json:"restart_count,omitempty"`
 }
 
-// Clone is a copy that shares nothing.
+// Clone returns a deep copy of v.
 func (v *Vector) Clone(t testing.TB) *Vector {
 	t.Helper()
 	b, err := json.Marshal(v)
@@ -47,7 +48,7 @@ func (v *Vector) Clone(t testing.TB) *Vector {
 	return c
 }
 
-// Vectors reads all conversations in a directory, by file name.
+// Vectors reads all vectors in dir and returns them keyed by file name.
 func Vectors(t testing.TB, dir string) map[string]*Vector {
 	t.Helper()
 	paths, err := filepath.Glob(filepath.Join(dir, "*.json"))
@@ -66,7 +67,7 @@ func Vectors(t testing.TB, dir string) map[string]*Vector {
 	return vectors
 }
 
-// Write records a conversation.
+// Write saves v to path as JSON.
 func (v *Vector) Write(t testing.TB, path string) {
 	t.Helper()
 	b, err := json.MarshalIndent(v, "", "  ")

@@ -11,11 +11,11 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// Vendor is a TPM vendor of package attacker with P-256 keys, for tests of the
-// verifier: what fails, fails the test.
+// Vendor wraps an [attacker.Vendor] that has a P-256 key. Its methods fail the test instead of
+// returning errors.
 type Vendor struct{ *attacker.Vendor }
 
-// NewVendor makes a vendor with a self-signed root.
+// NewVendor returns a vendor with a new self-signed root certificate.
 func NewVendor(t testing.TB) *Vendor {
 	t.Helper()
 	v, err := attacker.NewVendor(attacker.P256)
@@ -23,7 +23,7 @@ func NewVendor(t testing.TB) *Vendor {
 	return &Vendor{v}
 }
 
-// Intermediate makes a certification authority below this one.
+// Intermediate returns a new intermediate CA issued by v.
 func (v *Vendor) Intermediate(t testing.TB) *Vendor {
 	t.Helper()
 	intermediate, err := v.Vendor.Intermediate(attacker.P256)
@@ -31,8 +31,8 @@ func (v *Vendor) Intermediate(t testing.TB) *Vendor {
 	return &Vendor{intermediate}
 }
 
-// Certify issues an EK certificate (DER) for a public key after bend, which may
-// be nil, has had its way with the template.
+// Certify issues a DER EK certificate for public. If mutate is not nil, it is applied to the
+// template first.
 func (v *Vendor) Certify(t testing.TB, public crypto.PublicKey, mutate func(*x509.Certificate)) []byte {
 	t.Helper()
 	if mutate == nil {
@@ -43,7 +43,7 @@ func (v *Vendor) Certify(t testing.TB, public crypto.PublicKey, mutate func(*x50
 	return der
 }
 
-// SelfSign issues an EK certificate (DER) by the endorsement key itself.
+// SelfSign returns a DER EK certificate that is signed by the endorsement key itself.
 func SelfSign(t testing.TB, key crypto.Signer) []byte {
 	t.Helper()
 	der, err := attacker.SelfSign(key)
@@ -51,7 +51,7 @@ func SelfSign(t testing.TB, key crypto.Signer) []byte {
 	return der
 }
 
-// EKTemplate is a certificate in the shape of the TCG EK Credential Profile.
+// EKTemplate returns a certificate template that follows the TCG EK Credential Profile.
 func EKTemplate(t testing.TB, public crypto.PublicKey) *x509.Certificate {
 	t.Helper()
 	template, err := attacker.EKTemplate(public)
