@@ -56,7 +56,7 @@ func TestParseAK(t *testing.T) {
 	parsed, err := ParseAK(valid)
 	wantRule(t, err, "")
 	if !bytes.Equal(parsed.Public(), valid) {
-		t.Fatal("public area changed on the way")
+		t.Fatal("public area changed in a round trip")
 	}
 	for name, mutate := range map[string]func([]byte) []byte{
 		"empty":              func([]byte) []byte { return nil },
@@ -243,7 +243,8 @@ func TestChallengeCheckRequiresFieldsMatchingKind(t *testing.T) {
 		{Challenge{Kind: "other", Nonce: nonce}, RuleSyntax},
 		{Challenge{Kind: KindActivate, Credential: &Credential{Blob: make([]byte, 257), Secret: []byte{1}}}, RuleSize},
 	} {
-		tc.c.Challenge, tc.c.PCRSelection = []byte{1}, selection
+		tc.c.Challenge = []byte{1}
+		tc.c.PCRSelection = selection
 		wantRule(t, tc.c.Check(), tc.want)
 	}
 }
@@ -324,7 +325,7 @@ func TestRuleMethodsAndRefusalText(t *testing.T) {
 	}
 	for rule, want := range map[Rule]int{RuleSize: 400, RuleSyntax: 400, RuleInternal: 500, RuleHostUnknown: 403} {
 		if rule.Status() != want {
-			t.Errorf("%s travels as %d", rule, rule.Status())
+			t.Errorf("%s has HTTP status %d", rule, rule.Status())
 		}
 	}
 	r := Refuse(RuleRole, "role %q", "x")

@@ -34,7 +34,8 @@ func Audience(address, namespace, mount string) (string, error) {
 	if port == "" {
 		port = "443"
 	}
-	if namespace = strings.Trim(namespace, "/"); namespace != "" {
+	namespace = strings.Trim(namespace, "/")
+	if namespace != "" {
 		namespace += "/"
 	}
 	mount = strings.Trim(mount, "/")

@@ -21,22 +21,22 @@ func TestCutCertificate(t *testing.T) {
 		nv, wantRest []byte
 		wantOK       bool
 	}{
-		"as it is":                 {der, nil, true},
-		"filled up":                {slices.Concat(der, padding), padding, true},
-		"with the TCG header":      {slices.Concat(header, der, padding), padding, true},
-		"in an OCTET STRING":       {slices.Concat(wrapped, padding), padding, true},
-		"another one behind":       {slices.Concat(der, der), der, true},
-		"header and OCTET STRING":  {slices.Concat([]byte{0x10, 0x01, 0x00, 0x01, 0x08}, wrapped), nil, true},
-		"two OCTET STRINGs":        {slices.Concat([]byte{0x04, 0x82, 0x01, 0x08}, wrapped), nil, false},
-		"header of too many bytes": {slices.Concat(header, der[:200]), nil, false},
-		"cut":                      {der[:200], nil, false},
-		"erased":                   {padding, nil, false},
-		"nothing":                  {nil, nil, false},
-		"a SET":                    {append([]byte{0x31}, der[1:]...), nil, false},
+		"plain DER":                       {der, nil, true},
+		"padded":                          {slices.Concat(der, padding), padding, true},
+		"with the TCG header":             {slices.Concat(header, der, padding), padding, true},
+		"in an OCTET STRING":              {slices.Concat(wrapped, padding), padding, true},
+		"followed by another certificate": {slices.Concat(der, der), der, true},
+		"header and OCTET STRING":         {slices.Concat([]byte{0x10, 0x01, 0x00, 0x01, 0x08}, wrapped), nil, true},
+		"two OCTET STRINGs":               {slices.Concat([]byte{0x04, 0x82, 0x01, 0x08}, wrapped), nil, false},
+		"header of too many bytes":        {slices.Concat(header, der[:200]), nil, false},
+		"cut":                             {der[:200], nil, false},
+		"erased":                          {padding, nil, false},
+		"nothing":                         {nil, nil, false},
+		"a SET":                           {append([]byte{0x31}, der[1:]...), nil, false},
 	} {
 		got, wantRest, err := attest.CutCertificate(tc.nv)
 		if tc.wantOK != (err == nil) || tc.wantOK && (!bytes.Equal(got, der) || !bytes.Equal(wantRest, tc.wantRest)) {
-			t.Errorf("%s: %d bytes, %d behind, %v", name, len(got), len(wantRest), err)
+			t.Errorf("%s: %d bytes, %d remaining, %v", name, len(got), len(wantRest), err)
 		}
 	}
 }

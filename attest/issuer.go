@@ -27,7 +27,8 @@ func DescribeIssuer(c *x509.Certificate) string {
 	}
 	for _, address := range c.IssuingCertificateURL {
 		// Some URLs in Infineon and Nuvoton certificates contain spaces.
-		if address = strings.ReplaceAll(address, " ", "%20"); isPlainURL(address) {
+		address = strings.ReplaceAll(address, " ", "%20")
+		if isPlainURL(address) {
 			return text + ", which the certificate says is at " + address
 		}
 	}

@@ -117,7 +117,8 @@ func cutTPM2B(b []byte) (part, rest []byte, ok bool) {
 		return nil, nil, false
 	}
 	n := int(b[0])<<8 | int(b[1])
-	if b = b[2:]; n > len(b) {
+	b = b[2:]
+	if n > len(b) {
 		return nil, nil, false
 	}
 	return b[:n], b[n:], true
@@ -126,7 +127,9 @@ func cutTPM2B(b []byte) (part, rest []byte, ok bool) {
 // decryptCFB decrypts its input in full-block CFB mode with a zero IV, as the TPM specification
 // requires.
 func decryptCFB(block cipher.Block, in []byte) []byte {
-	out, feedback, pad := make([]byte, len(in)), make([]byte, block.BlockSize()), make([]byte, block.BlockSize())
+	out := make([]byte, len(in))
+	feedback := make([]byte, block.BlockSize())
+	pad := make([]byte, block.BlockSize())
 	for i := range in {
 		n := i % len(pad)
 		if n == 0 {

@@ -70,10 +70,13 @@ func TestHonestTPMLogsIn(t *testing.T) {
 				secondKey, err := attacker.NewKey(nil)
 				must.OK(t, err)
 				for name, change := range map[string]func(){
-					"nothing":  func() {},
-					"reset":    s.Host.Reset,
-					"restart":  s.Host.Restart,
-					"cold":     func() { s.Host.Restart(); s.Host.Reset() },
+					"nothing": func() {},
+					"reset":   s.Host.Reset,
+					"restart": s.Host.Restart,
+					"cold": func() {
+						s.Host.Restart()
+						s.Host.Reset()
+					},
 					"measured": func() { must.OK(t, s.Host.Measure(attacker.PlainBoot()...)) },
 					"extended": func() { s.Host.SetPCR(tpm2.TPMAlgSHA256, 9, sum(nil)) },
 				} {
@@ -139,7 +142,7 @@ func TestAttacksFailOnUnexpectedResponses(t *testing.T) {
 	} {
 		for _, a := range attacker.Attacks() {
 			if a.Judge(resp, scenario.Pinned) == nil {
-				t.Errorf("%s is content with %+v", a.Name, resp)
+				t.Errorf("%s passes with %+v", a.Name, resp)
 			}
 		}
 	}
@@ -153,7 +156,8 @@ func TestActivateRequiresMatchingEKAndAK(t *testing.T) {
 	must.OK(t, err)
 	for _, kind := range keyKinds {
 		t.Run(string(kind), func(t *testing.T) {
-			tpm, otherTPM := newTestTPM(t, vendor, kind), newTestTPM(t, vendor, kind)
+			tpm := newTestTPM(t, vendor, kind)
+			otherTPM := newTestTPM(t, vendor, kind)
 			ek, err := verify.CheckEK(tpm.EKCertificate, nil, roots, time.Now())
 			must.OK(t, err)
 			if id, err := tpm.ID(); err != nil || id != ek.TPMID {
@@ -181,7 +185,7 @@ func TestActivateRequiresMatchingEKAndAK(t *testing.T) {
 				}
 				c.Blob[len(c.Blob)-1] ^= 1
 				if _, err := tpm.Activate(c); err == nil {
-					t.Error("unwrapped a bent credential")
+					t.Error("unwrapped a tampered credential")
 				}
 			}
 			for _, c := range []*attest.Credential{nil, {}, {Blob: []byte{1}, Secret: []byte{0, 1}}, {Secret: make([]byte, 256)}} {
@@ -264,7 +268,8 @@ func TestEventLogReplaysToPCRs(t *testing.T) {
 // and that all TPM IDs differ.
 func TestConcurrentNewTPMYieldsUniqueIDs(t *testing.T) {
 	vendor := newVendor(t)
-	ids, errs := make([]attest.TPMID, 500), make([]error, 500)
+	ids := make([]attest.TPMID, 500)
+	errs := make([]error, 500)
 	var wg sync.WaitGroup
 	for i := range ids {
 		wg.Go(func() {

@@ -48,10 +48,16 @@ func akAttacks() []Attack {
 	return []Attack{
 		attributeAttack("unrestricted", func(a *tpm2.TPMAObject) { a.Restricted = false }),
 		attributeAttack("exportable", func(a *tpm2.TPMAObject) { a.FixedTPM = false }),
-		attributeAttack("parent may change", func(a *tpm2.TPMAObject) { a.FixedTPM, a.FixedParent = false, false }),
+		attributeAttack("parent may change", func(a *tpm2.TPMAObject) {
+			a.FixedTPM = false
+			a.FixedParent = false
+		}),
 		attributeAttack("imported", func(a *tpm2.TPMAObject) { a.SensitiveDataOrigin = false }),
 		attributeAttack("decrypting", func(a *tpm2.TPMAObject) { a.Decrypt = true }),
-		attributeAttack("decrypting only", func(a *tpm2.TPMAObject) { a.Decrypt, a.SignEncrypt = true, false }),
+		attributeAttack("decrypting only", func(a *tpm2.TPMAObject) {
+			a.Decrypt = true
+			a.SignEncrypt = false
+		}),
 		attributeAttack("lost at reset", func(a *tpm2.TPMAObject) { a.STClear = true }),
 		attributeAttack("without userWithAuth", func(a *tpm2.TPMAObject) { a.UserWithAuth = false }),
 		attributeAttack("admin by policy", func(a *tpm2.TPMAObject) { a.AdminWithPolicy = true }),
@@ -156,7 +162,8 @@ func guessedSecretAttack(name string, secret []byte) Attack {
 // certificate together with its own AK.
 func prepareStolenEK(_ context.Context, s *Scene) (Attempt, error) {
 	impostor := s.Stranger.Clone()
-	impostor.EKCertificate, impostor.Intermediates = s.Host.EKCertificate, s.Host.Intermediates
+	impostor.EKCertificate = s.Host.EKCertificate
+	impostor.Intermediates = s.Host.Intermediates
 	return s.loginAttempt(impostor, s.newLogin(func(l *Login) { l.Secret = make([]byte, attest.SecretSize) })), nil
 }
 

@@ -62,9 +62,13 @@ func ekCertificateAttacks() []Attack {
 		templateAttack("not yet valid", func(c *x509.Certificate) { c.NotBefore = time.Now().Add(time.Hour) }),
 		templateAttack("without TCG EKU", func(c *x509.Certificate) { c.UnknownExtKeyUsage = nil }),
 		templateAttack("of a web server", func(c *x509.Certificate) {
-			c.UnknownExtKeyUsage, c.ExtKeyUsage = nil, []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}
+			c.UnknownExtKeyUsage = nil
+			c.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}
 		}),
-		templateAttack("a CA", func(c *x509.Certificate) { c.IsCA, c.KeyUsage = true, c.KeyUsage|x509.KeyUsageCertSign }),
+		templateAttack("a CA", func(c *x509.Certificate) {
+			c.IsCA = true
+			c.KeyUsage |= x509.KeyUsageCertSign
+		}),
 		templateAttack("without subjectAltName", func(c *x509.Certificate) { c.ExtraExtensions = nil }),
 		templateAttack("key usage of a signature", func(c *x509.Certificate) { c.KeyUsage = x509.KeyUsageDigitalSignature }),
 		templateAttack("unknown critical extension", func(c *x509.Certificate) {
@@ -72,7 +76,10 @@ func ekCertificateAttacks() []Attack {
 				Id: asn1.ObjectIdentifier{1, 2, 3}, Critical: true, Value: []byte{5, 0},
 			})
 		}),
-		tbsAttack("version 1", func(c *TBSCertificate) { c.Version, c.Extensions = 0, nil }),
+		tbsAttack("version 1", func(c *TBSCertificate) {
+			c.Version = 0
+			c.Extensions = nil
+		}),
 		tbsAttack("extension twice", func(c *TBSCertificate) { c.Extensions = append(c.Extensions, c.Extensions[0]) }),
 		reencodeAttack("signature moved by a bit", UnusedBit),
 		reencodeAttack("something behind the signature", BehindSignature),
@@ -122,7 +129,10 @@ func chainAttacks() []Attack {
 		issuerAttack("of such a root that is sent", func(s *Scene) (*Vendor, error) { return s.Vendor.Impostor() }, sendIssuer),
 		issuerAttack("intermediate missing", intermediate(), sendNothing),
 		issuerAttack("intermediate expired", intermediate(func(c *x509.Certificate) { c.NotAfter = time.Now().Add(-time.Minute) }), (*Vendor).Chain),
-		issuerAttack("intermediate no CA", intermediate(func(c *x509.Certificate) { c.IsCA, c.KeyUsage = false, x509.KeyUsageDigitalSignature }), (*Vendor).Chain),
+		issuerAttack("intermediate no CA", intermediate(func(c *x509.Certificate) {
+			c.IsCA = false
+			c.KeyUsage = x509.KeyUsageDigitalSignature
+		}), (*Vendor).Chain),
 		issuerAttack("intermediate may not certify", intermediate(func(c *x509.Certificate) { c.KeyUsage = x509.KeyUsageCRLSign }), (*Vendor).Chain),
 		issuerAttack("path longer than allowed", func(s *Scene) (*Vendor, error) {
 			v, err := s.Vendor.Intermediate(P256, func(c *x509.Certificate) { c.MaxPathLenZero = true })
@@ -133,7 +143,7 @@ func chainAttacks() []Attack {
 		}, (*Vendor).Chain),
 		issuerAttack("issued by another EK", func(s *Scene) (*Vendor, error) { return IssuedBy(s.Second.EKCertificate, s.Second.EK, s.Vendor) }, sendIssuer),
 		issuerAttack("intermediate weak", func(s *Scene) (*Vendor, error) {
-			key, err := rsa.GenerateKey(rand.Reader, 1024) //nolint:gosec // weak is the point
+			key, err := rsa.GenerateKey(rand.Reader, 1024) //nolint:gosec // the attack needs a weak key
 			if err != nil {
 				return nil, err
 			}
@@ -198,7 +208,8 @@ func weakEKAttacks() []Attack {
 func uncertifiedAttacks() []Attack {
 	publicKeyAttack := func(name string, rule attest.Rule, spki func(*Scene) ([]byte, error)) Attack {
 		return challengeRequestAttack("ek_public/"+name, threatUncertifiedEK, rule, func(s *Scene, m *attest.ChallengeRequest) (err error) {
-			m.EKCertificate, m.Intermediates = nil, nil
+			m.EKCertificate = nil
+			m.Intermediates = nil
 			m.EKPublic, err = spki(s)
 			return err
 		})
@@ -230,7 +241,9 @@ func uncertifiedAttacks() []Attack {
 		malformedKeyAttack("zeros", func() ([]byte, error) { return make([]byte, 91), nil }),
 		challengeRequestAttack("ek_public/trailing byte", threatUncertifiedEK, attest.RuleSyntax, func(s *Scene, m *attest.ChallengeRequest) error {
 			spki, err := s.Host.EKPublic()
-			m.EKCertificate, m.Intermediates, m.EKPublic = nil, nil, append(spki, 0)
+			m.EKCertificate = nil
+			m.Intermediates = nil
+			m.EKPublic = append(spki, 0)
 			return err
 		}).withAlternativeRules(attest.RuleEKWeak, attest.RuleEKCertificate),
 		challengeRequestAttack("ek_public/beside a certificate", threatUncertifiedEK, attest.RuleSyntax, func(s *Scene, m *attest.ChallengeRequest) (err error) {

@@ -36,7 +36,10 @@ func keyAttacks() []Attack {
 		return residentKeyAttack(name, func(p *tpm2.TPMTPublic) { mutate(&p.ObjectAttributes) }, nil)
 	}
 	return []Attack{
-		attributeAttack("exportable", func(a *tpm2.TPMAObject) { a.FixedTPM, a.FixedParent = false, false }),
+		attributeAttack("exportable", func(a *tpm2.TPMAObject) {
+			a.FixedTPM = false
+			a.FixedParent = false
+		}),
 		attributeAttack("imported", func(a *tpm2.TPMAObject) { a.SensitiveDataOrigin = false }),
 		attributeAttack("restricted", func(a *tpm2.TPMAObject) { a.Restricted = true }),
 		attributeAttack("decrypting", func(a *tpm2.TPMAObject) { a.Decrypt = true }),
@@ -114,7 +117,10 @@ func certificationAttacks() []Attack {
 		}),
 		messageAttack("info bent", func(c *attest.Certification) { c.Info = flipBit(c.Info, -1) }),
 		messageAttack("signature bent", func(c *attest.Certification) { c.Signature = flipBit(c.Signature, -1) }),
-		messageAttack("one byte each", func(c *attest.Certification) { c.Info, c.Signature = []byte{0}, []byte{0} }),
+		messageAttack("one byte each", func(c *attest.Certification) {
+			c.Info = []byte{0}
+			c.Signature = []byte{0}
+		}),
 		attestationAttack("magic of a software key", func(a *Attestation) { a.Magic = 0 }),
 		attestationAttack("creation", func(a *Attestation) { a.Type = uint16(tpm2.TPMSTAttestCreation) }),
 		attestationAttack("quote that says certify", func(a *Attestation) { a.Attested = nil }),

@@ -63,7 +63,8 @@ func pcrDigestAttacks() []Attack {
 				if i == len(v)-1 {
 					n = len(joined)
 				}
-				v[i], joined = joined[:n], joined[n:]
+				v[i] = joined[:n]
+				joined = joined[n:]
 			}
 			return v
 		}),

@@ -39,7 +39,9 @@ func sizeAttacks() []Attack {
 		oversizedRequest("six intermediates", func(m *attest.ChallengeRequest) { m.Intermediates = distinctItems(attest.MaxIntermediates+1, 8) }),
 		oversizedRequest("intermediate", func(m *attest.ChallengeRequest) { m.Intermediates = [][]byte{tooLong(attest.MaxCertificate)} }),
 		oversizedRequest("ek_public", func(m *attest.ChallengeRequest) {
-			m.EKCertificate, m.Intermediates, m.EKPublic = nil, nil, tooLong(attest.MaxEKPublic)
+			m.EKCertificate = nil
+			m.Intermediates = nil
+			m.EKPublic = tooLong(attest.MaxEKPublic)
 		}),
 		oversizedRequest("AK", func(m *attest.ChallengeRequest) { m.AKPublic = tooLong(attest.MaxAKPublic) }),
 		oversizedRequest("role name", func(m *attest.ChallengeRequest) { m.Role = strings.Repeat("a", 129) }),
@@ -62,10 +64,12 @@ func sizeAttacks() []Attack {
 		oversizedLogin("25 PCR values", func(m *attest.LoginRequest) { m.PCRs = distinctItems(attest.MaxPCR+2, 32) }),
 		oversizedLogin("PCR value", func(m *attest.LoginRequest) { m.PCRs = [][]byte{tooLong(attest.MaxPCRValue)} }),
 		oversizedLogin("event log", func(m *attest.LoginRequest) {
-			m.PCRs, m.EventLog = [][]byte{{1}}, tooLong(attest.MaxEventLog)
+			m.PCRs = [][]byte{{1}}
+			m.EventLog = tooLong(attest.MaxEventLog)
 		}),
 		oversizedLogin("whole login", func(m *attest.LoginRequest) {
-			m.PCRs, m.EventLog = [][]byte{{1}}, tooLong(attest.MaxLoginRequest)
+			m.PCRs = [][]byte{{1}}
+			m.EventLog = tooLong(attest.MaxLoginRequest)
 		}),
 		oversizedLogin("wanted name", func(m *attest.LoginRequest) { m.WantedName = strings.Repeat("a", attest.MaxWantedName+1) }),
 	}
@@ -137,7 +141,10 @@ func loginSyntaxAttacks() []Attack {
 		malformedLoginAttack("key twice", setField("keys", []string{b64([]byte{1}), b64([]byte{1})})),
 		malformedLoginAttack("empty key", setField("keys", []string{""})),
 		malformedLoginAttack("certification without key", setField("certify", []any{map[string]any{"info": "AA==", "signature": "AA=="}})),
-		malformedLoginAttack("certification empty", func(m map[string]any) { m["keys"], m["certify"] = []string{b64([]byte{1})}, []any{map[string]any{}} }),
+		malformedLoginAttack("certification empty", func(m map[string]any) {
+			m["keys"] = []string{b64([]byte{1})}
+			m["certify"] = []any{map[string]any{}}
+		}),
 		malformedLoginAttack("certification with a field more", func(m map[string]any) {
 			m["keys"] = []string{b64([]byte{1})}
 			m["certify"] = []any{map[string]any{"info": "AA==", "signature": "AA==", "name": "AA=="}}

@@ -71,7 +71,8 @@ func (t *TPM) newAttestation(kind tpm2.TPMST, extraData []byte) Attestation {
 // Quote returns the structure that TPM2_Quote would sign (TPM 2.0 Part 3, 18.4).
 func (t *TPM) Quote(extraData []byte, s attest.Selection) Attestation {
 	a := t.newAttestation(tpm2.TPMSTAttestQuote, extraData)
-	bitmap, digest := s.Bitmap(), t.Digest(s)
+	bitmap := s.Bitmap()
+	digest := t.Digest(s)
 	a.Selections = []PCRs{{Bank: uint16(s.Algorithm()), Bitmap: bitmap[:]}}
 	a.Digest = digest[:]
 	return a

@@ -74,7 +74,7 @@ func TestHTTPVerifiesServerAndIgnoresRedirects(t *testing.T) {
 	wrongRootsClient, err := attacker.NewHTTP(server.URL, "ns", "auth/tpm", []byte(s.Vendor.PEM()))
 	must.OK(t, err)
 	if _, err := tpm.Challenge(t.Context(), wrongRootsClient, "plain"); err == nil {
-		t.Error("a server that nobody vouches for was believed")
+		t.Error("the client accepted an untrusted server")
 	}
 	if _, err := attacker.NewHTTP(server.URL, "ns", "auth/tpm", nil); err == nil {
 		t.Error("no roots, and no error")

@@ -47,7 +47,8 @@ type Login struct {
 func (t *TPM) Request(role string) (*attest.ChallengeRequest, error) {
 	m := &attest.ChallengeRequest{V: attest.Version, Role: role, AKPublic: bytes.Clone(t.AK.Public)}
 	if t.EKCertificate != nil {
-		m.EKCertificate, m.Intermediates = bytes.Clone(t.EKCertificate), slices.Clone(t.Intermediates)
+		m.EKCertificate = bytes.Clone(t.EKCertificate)
+		m.Intermediates = slices.Clone(t.Intermediates)
 		return m, nil
 	}
 	var err error
@@ -120,7 +121,8 @@ func (t *TPM) addMeasurements(m *attest.LoginRequest, s attest.Selection, l Logi
 		m.EventLogHash = h[:]
 	}
 	if l.Measured {
-		m.PCRs, m.EventLog = slices.Clone(t.pcrValues(s)), log
+		m.PCRs = slices.Clone(t.pcrValues(s))
+		m.EventLog = log
 	}
 	return nil
 }

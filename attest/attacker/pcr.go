@@ -4,7 +4,7 @@ package attacker
 
 import (
 	"bytes"
-	_ "crypto/sha1" //nolint:gosec // old banks are what some attacks are about
+	_ "crypto/sha1" //nolint:gosec // some attacks use the SHA-1 bank
 	"crypto/sha256"
 	"fmt"
 
@@ -62,7 +62,9 @@ func (t *TPM) Boot(log []byte) error {
 	if err != nil {
 		return fmt.Errorf("parse event log: %w", err)
 	}
-	t.pcrs, t.Events, t.RawLog = nil, nil, log
+	t.pcrs = nil
+	t.Events = nil
+	t.RawLog = log
 	for _, algorithm := range parsed.Algs {
 		for _, e := range parsed.Events(algorithm) {
 			if err := t.replayEvent(tpm2.TPMAlgID(algorithm), e); err != nil {

@@ -116,14 +116,17 @@ func (v *fakeServer) challenge(message []byte) (*attest.Challenge, error) {
 	if err != nil {
 		return nil, err
 	}
-	issued.Selection, issued.Secret = role.selection, make([]byte, attest.SecretSize)
+	issued.Selection = role.selection
+	issued.Secret = make([]byte, attest.SecretSize)
 	token := make([]byte, 32)
 	_, _ = rand.Read(issued.Secret)
 	_, _ = rand.Read(token)
 	v.challenges[string(token)] = issued
 	c := &attest.Challenge{Challenge: token, PCRSelection: issued.Selection, Kind: issued.Kind}
 	if h := v.hosts[issued.ek.TPMID]; h != nil && h.ak != nil && string(h.ak.Name()) == string(issued.AK.Name()) {
-		issued.Kind, c.Kind, c.Nonce = attest.KindKnown, attest.KindKnown, issued.Secret
+		issued.Kind = attest.KindKnown
+		c.Kind = attest.KindKnown
+		c.Nonce = issued.Secret
 		return c, nil
 	}
 	c.Credential, err = verify.Credential(rand.Reader, issued.ek, issued.AK, issued.Secret)
@@ -138,7 +141,7 @@ func (v *fakeServer) login(message []byte) error {
 	issued := v.challenges[string(m.Challenge)]
 	switch {
 	case issued == nil || issued.role != m.Role:
-		return attest.Refuse(attest.RuleChallenge, "not one of ours")
+		return attest.Refuse(attest.RuleChallenge, "not issued by this server")
 	case issued.used:
 		return attest.Refuse(attest.RuleFreshness, "used")
 	}
@@ -159,11 +162,11 @@ func (v *fakeServer) admit(m *attest.LoginRequest, issued *issuedChallenge, q *v
 	}
 	switch {
 	case issued.ek.Class == attest.ClassUncertified:
-		return attest.Refuse(attest.RuleEKCertificate, "nobody certified it")
+		return attest.Refuse(attest.RuleEKCertificate, "EK is not certified")
 	case h == nil:
 		return attest.Refuse(attest.RuleHostUnknown, "not listed")
 	case m.Ticket != nil:
-		return attest.Refuse(attest.RuleTicket, "not one of ours")
+		return attest.Refuse(attest.RuleTicket, "not issued by this server")
 	case m.Role == "foreign":
 		return attest.Refuse(attest.RuleRole, "not of this host")
 	case issued.Kind == attest.KindKnown && (h.ak == nil || string(h.ak.Name()) != string(issued.AK.Name())):
@@ -176,7 +179,9 @@ func (v *fakeServer) admit(m *attest.LoginRequest, issued *issuedChallenge, q *v
 			return err
 		}
 	}
-	h.ak, h.lastQuote, h.acceptedDigest = issued.AK, *q, q.PCRDigest
+	h.ak = issued.AK
+	h.lastQuote = *q
+	h.acceptedDigest = q.PCRDigest
 	return nil
 }
 
@@ -192,7 +197,7 @@ func countersWentBack(last, q *verify.Quote) bool {
 
 func checkEventLog(m *attest.LoginRequest, issued *issuedChallenge, q *verify.Quote) error {
 	if m.PCRs == nil {
-		return attest.Refuse(attest.RuleEventLogNeeded, "nothing to judge")
+		return attest.Refuse(attest.RuleEventLogNeeded, "no PCR values")
 	}
 	if h := sum(m.EventLog); m.EventLog == nil || string(h) != string(m.EventLogHash) {
 		return attest.Refuse(attest.RuleEventLog, "not the quoted one")

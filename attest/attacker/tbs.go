@@ -57,7 +57,8 @@ func (v *Vendor) CertifyRaw(public crypto.PublicKey, mutate func(*TBSCertificate
 }
 
 func (v *Vendor) sign(tbs []byte, algorithm pkix.AlgorithmIdentifier) ([]byte, error) {
-	digest, hash := sha256.Sum256(tbs), crypto.SHA256
+	digest := sha256.Sum256(tbs)
+	hash := crypto.SHA256
 	sum := digest[:]
 	if _, ok := v.key.(*rsa.PrivateKey); !ok && len(v.Certificate.RawSubjectPublicKeyInfo) > 100 {
 		hash = crypto.SHA384 // the hash that crypto/x509 uses with P-384

@@ -68,7 +68,8 @@ func NewTPMWithEK(v *Vendor, ek crypto.Signer) (*TPM, error) {
 // WithoutCertificate returns a clone of t that has no EK certificate and no intermediates.
 func (t *TPM) Bare() *TPM {
 	clone := t.Clone()
-	clone.EKCertificate, clone.Intermediates = nil, nil
+	clone.EKCertificate = nil
+	clone.Intermediates = nil
 	return clone
 }
 
@@ -84,8 +85,10 @@ func (t *TPM) Clone() *TPM {
 	c := *t
 	ak := *t.AK
 	c.AK = &ak
-	c.EKCertificate, c.RawLog = bytes.Clone(t.EKCertificate), bytes.Clone(t.RawLog)
-	c.Intermediates, c.Events = slices.Clone(t.Intermediates), slices.Clone(t.Events)
+	c.EKCertificate = bytes.Clone(t.EKCertificate)
+	c.RawLog = bytes.Clone(t.RawLog)
+	c.Intermediates = slices.Clone(t.Intermediates)
+	c.Events = slices.Clone(t.Events)
 	c.pcrs = maps.Clone(t.pcrs) // a shallow copy suffices: values are never modified in place
 	return &c
 }
@@ -114,7 +117,11 @@ func (t *TPM) Restart() {
 
 // Clear simulates TPM2_Clear (TPM 2.0 Part 3, 24.6), which resets the counters and the clock. The
 // endorsement hierarchy, and therefore the AK, is unchanged.
-func (t *TPM) Clear() { t.Counters.Clock, t.Counters.Reset, t.Counters.Restart = 0, 0, 0 }
+func (t *TPM) Clear() {
+	t.Counters.Clock = 0
+	t.Counters.Reset = 0
+	t.Counters.Restart = 0
+}
 
 // pcrKey identifies a PCR by bank and index.
 type pcrKey struct {

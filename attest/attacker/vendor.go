@@ -69,7 +69,8 @@ func (v *Vendor) Intermediate(kind KeyKind, options ...Bend) (*Vendor, error) {
 // key.
 func (v *Vendor) Impostor() (*Vendor, error) {
 	return NewVendor(P256, func(c *x509.Certificate) {
-		c.RawSubject, c.SubjectKeyId = v.Certificate.RawSubject, v.Certificate.SubjectKeyId
+		c.RawSubject = v.Certificate.RawSubject
+		c.SubjectKeyId = v.Certificate.SubjectKeyId
 	})
 }
 
@@ -100,7 +101,8 @@ func newVendorWithKey(key crypto.Signer, parent *Vendor, options []Bend) (*Vendo
 	}
 	issuer, signer := template, key
 	if parent != nil {
-		issuer, signer = parent.Certificate, parent.key
+		issuer = parent.Certificate
+		signer = parent.key
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, issuer, key.Public(), signer)
 	if err != nil {
@@ -155,7 +157,8 @@ func SelfSign(key crypto.Signer) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	template.SubjectKeyId, template.AuthorityKeyId = []byte{1}, []byte{1}
+	template.SubjectKeyId = []byte{1}
+	template.AuthorityKeyId = []byte{1}
 	template.Subject = pkix.Name{CommonName: "self"}
 	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
 	if err != nil {

@@ -16,7 +16,9 @@ func RSAKeyWithout(bits, exponent int) (*rsa.PublicKey, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &rsa.PublicKey{N: n.SetBit(n.SetBit(n, 0, 1), bits-1, 1), E: exponent}, nil
+	n.SetBit(n, 0, 1)      // make it odd
+	n.SetBit(n, bits-1, 1) // give it the full length
+	return &rsa.PublicKey{N: n, E: exponent}, nil
 }
 
 // ROCAKey generates an RSA-2048 public key in the same way as the flawed generator of
@@ -56,7 +58,8 @@ func rocaPrime(m *big.Int) (*big.Int, error) {
 			return nil, err
 		}
 		p := a.Exp(big.NewInt(65537), a, m)
-		if p.Add(p, k.Mul(k, m)); p.BitLen() == 1024 && p.ProbablyPrime(1) {
+		p.Add(p, k.Mul(k, m))
+		if p.BitLen() == 1024 && p.ProbablyPrime(1) {
 			return p, nil
 		}
 	}

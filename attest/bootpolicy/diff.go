@@ -39,7 +39,8 @@ func (ev *evaluator) nearestEntry() (nearest *Entry, changed []int) {
 	for _, e := range ev.allowed.entries {
 		differing, ok := ev.state.differingPCRs(&e.State)
 		if ok && (nearest == nil || len(differing) < len(changed)) {
-			nearest, changed = e, differing
+			nearest = e
+			changed = differing
 		}
 	}
 	return nearest, changed

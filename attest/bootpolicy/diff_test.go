@@ -21,7 +21,8 @@ func findingTexts(v *Verdict) (out []string) {
 // TestFindingsNameClosestEntry uses the logs of two real machines to check the messages that an
 // operator sees when one machine is evaluated against the other's baseline.
 func TestFindingsNameClosestEntry(t *testing.T) {
-	current, previous := observeWithLog(t, noSecureBoot, defaultSelection), observeWithLog(t, noDBX, defaultSelection)
+	current := observeWithLog(t, noSecureBoot, defaultSelection)
+	previous := observeWithLog(t, noDBX, defaultSelection)
 	p := singleCheckPolicy(PCRValues, Enforce, baselineOf(observeWithLog(t, cos101, defaultSelection)), Baseline{Entries: []Entry{{State: *previous, From: "db7"}}})
 	v := p.Judge(current, testTime)
 	want := []string{
@@ -65,13 +66,13 @@ func TestFindingsDescribePCRChanges(t *testing.T) {
 			[]string{"PCR 4: event 77: digest e4c0382f98fe… is new"}},
 		{"unnamed is gone", changePCR(4, func(s *State) { s.Components = s.Components[:2] }), unnamed,
 			[]string{"PCR 4: moved: e4c0382f98fe… is missing"}},
-		{"marks alone", changePCR(4, func(*State) {}), base, []string{"PCR 4: moved, with the same components"}},
+		{"same components", changePCR(4, func(*State) {}), base, []string{"PCR 4: moved, with the same components"}},
 		{"option ROM", changePCR(2, func(s *State) {
 			s.Components = append([]Component{{PCR: 2, Event: 9, Digest: strings.Repeat("a", 64), Name: "PciRoot(0x0)"}}, s.Components...)
 		}), base, []string{"PCR 2: PciRoot(0x0): digest aaaaaaaaaaaa… is new"}},
 		{"Secure Boot and keys", changePCR(7, func(s *State) { s.SecureBoot = "off"; delete(s.Keys, "PK") }), base,
 			[]string{"PCR 7: moved: Secure Boot is off, was on, PK differs"}},
-		{"PCR 7, nothing we know", changePCR(7, func(*State) {}), base, []string{"PCR 7: moved"}},
+		{"PCR 7, cause unknown", changePCR(7, func(*State) {}), base, []string{"PCR 7: moved"}},
 		{"PCR 0", changePCR(0, func(*State) {}), base, []string{"PCR 0: moved"}},
 		{"entry without log", base, changePCR(4, func(s *State) { s.Log = false }), []string{"PCR 4: moved"}},
 		{"state without log", changePCR(4, func(s *State) { s.Log = false }), base, []string{"PCR 4: moved"}},

@@ -51,7 +51,9 @@ func (p *Policy) Judge(state *State, now time.Time) *Verdict {
 		if state.QuotesNothing() {
 			c.run = ev.failNothingQuoted
 		}
-		rejected = v.addResult(c.check, mode, c.run()) || rejected
+		if v.addResult(c.check, mode, c.run()) {
+			rejected = true
+		}
 	}
 	v.Accepted = !rejected
 	if rejected {
@@ -77,7 +79,8 @@ func (ev *evaluator) checkPCRValues() (result checkResult) {
 		if ok {
 			until = laterExpiry(until, e.Expires)
 		} else {
-			until, ok = e.Expires, true
+			until = e.Expires
+			ok = true
 		}
 	}
 	if ok {
@@ -112,7 +115,10 @@ func (ev *evaluator) reportMissingEvidence(result *checkResult, pcr int) bool {
 // checkSecureBoot requires that the event log proves the Secure Boot state, and that Secure Boot is
 // on.
 func (ev *evaluator) checkSecureBoot() (result checkResult) {
-	if !ev.reportMissingEvidence(&result, 7) && ev.state.SecureBoot != eventlog.SecureBootOn {
+	if ev.reportMissingEvidence(&result, 7) {
+		return result
+	}
+	if ev.state.SecureBoot != eventlog.SecureBootOn {
 		result.addFinding(Finding{PCR: new(7), Text: "PCR 7: Secure Boot is " + string(ev.state.SecureBoot)})
 	}
 	return result
@@ -140,7 +146,8 @@ func (ev *evaluator) checkSecureBootKeys() (result checkResult) {
 		digest, measured := ev.state.Keys[name]
 		text := fmt.Sprintf("PCR 7: %s: digest %s is not in any current baseline", name, shortDigest(digest))
 		if !measured {
-			digest, text = notMeasured, fmt.Sprintf("PCR 7: %s was not measured, but current baselines require it", name)
+			digest = notMeasured
+			text = fmt.Sprintf("PCR 7: %s was not measured, but current baselines require it", name)
 		}
 		until, ok := set[digest]
 		if !ok {

@@ -62,7 +62,9 @@ const noRefusal = attest.Rule("") // expected rule for an accepted state
 
 // TestEachCheckInEachMode evaluates every case with only one check enabled, once in each mode.
 func TestEachCheckInEachMode(t *testing.T) {
-	rhel, ubuntu, noLog := observeWithLog(t, rhel8, defaultSelection), observeWithLog(t, noSecureBoot, defaultSelection), observeWithoutLog(t, rhel8, defaultSelection)
+	rhel := observeWithLog(t, rhel8, defaultSelection)
+	ubuntu := observeWithLog(t, noSecureBoot, defaultSelection)
+	noLog := observeWithoutLog(t, rhel8, defaultSelection)
 	onlyPCR7 := observeWithLog(t, rhel8, pcr7Selection)
 	digests := Baseline{PCRDigests: []string{ubuntu.PCRDigest, rhel.PCRDigest}}
 	keyList := func(name, digest string) Baseline { return Baseline{Keys: map[string][]string{name: {digest}}} }
@@ -79,7 +81,7 @@ func TestEachCheckInEachMode(t *testing.T) {
 		{"captured", PCRValues, rhel, []Baseline{baselineOf(ubuntu, rhel)}, noRefusal, ""},
 		{"captured, no log", PCRValues, noLog, []Baseline{baselineOf(rhel)}, noRefusal, ""},
 		{"in a list", PCRValues, rhel, []Baseline{{}, digests}, noRefusal, ""},
-		{"digest alone", PCRValues, mutatedState(noLog, func(s *State) { s.Values = nil }), []Baseline{digests}, noRefusal, ""},
+		{"digest only", PCRValues, mutatedState(noLog, func(s *State) { s.Values = nil }), []Baseline{digests}, noRefusal, ""},
 		{"in none", PCRValues, rhel, []Baseline{baselineOf(ubuntu)}, attest.RuleBootPolicy, "the closest is the entry from web1"},
 		{"no baseline", PCRValues, rhel, nil, attest.RuleBootPolicy, "is not in any current baseline"},
 		{"same digest, other selection", PCRValues, rhel, []Baseline{baselineOf(mutatedState(rhel, func(s *State) { s.PCRs[1] = 6 }))}, attest.RuleBootPolicy, "is not in any current baseline"},
@@ -88,8 +90,11 @@ func TestEachCheckInEachMode(t *testing.T) {
 		{"on", SecureBoot, rhel, nil, noRefusal, ""},
 		{"off", SecureBoot, ubuntu, []Baseline{baselineOf(ubuntu)}, attest.RuleBootPolicy, "Secure Boot is off"},
 		{"no log", SecureBoot, noLog, nil, attest.RuleEventLog, "no event log"},
-		{"unknown", SecureBoot, mutatedState(rhel, func(s *State) { s.SecureBoot, s.SecureBootReason = "unknown", "event 3 is odd" }), nil, attest.RuleEventLog, "event 3 is odd"},
-		{"a word that is none", SecureBoot, mutatedState(rhel, func(s *State) { s.SecureBoot = "" }), nil, attest.RuleEventLog, "unknown"},
+		{"unknown", SecureBoot, mutatedState(rhel, func(s *State) {
+			s.SecureBoot = "unknown"
+			s.SecureBootReason = "event 3 is odd"
+		}), nil, attest.RuleEventLog, "event 3 is odd"},
+		{"unrecognized value", SecureBoot, mutatedState(rhel, func(s *State) { s.SecureBoot = "" }), nil, attest.RuleEventLog, "unknown"},
 		{"PCR 7 not quoted", SecureBoot, observeWithLog(t, rhel8, attest.Selection{Bank: "sha256", PCRs: []int{0, 4}}), nil, attest.RuleEventLog, "PCR 7 is not quoted"},
 
 		{"captured", SecureBootKeys, rhel, []Baseline{baselineOf(ubuntu, rhel)}, noRefusal, ""},
@@ -101,8 +106,8 @@ func TestEachCheckInEachMode(t *testing.T) {
 		{"not measured", SecureBootKeys, mutatedState(rhel, func(s *State) { delete(s.Keys, "dbx") }), []Baseline{baselineOf(rhel)}, attest.RuleBootPolicy, "dbx was not measured"},
 		{"not measured, as captured", SecureBootKeys, mutatedState(rhel, func(s *State) { delete(s.Keys, "dbx") }), []Baseline{baselineOf(mutatedState(rhel, func(s *State) { delete(s.Keys, "dbx") }))}, noRefusal, ""},
 		{"measured, captured without", SecureBootKeys, rhel, []Baseline{baselineOf(mutatedState(rhel, func(s *State) { delete(s.Keys, "dbx") }))}, attest.RuleBootPolicy, "dbx: digest"},
-		{"no statement", SecureBootKeys, rhel, nil, attest.RuleBootPolicy, "no current baseline lists Secure Boot keys"},
-		{"no statement about keys", SecureBootKeys, rhel, []Baseline{digests, shim, baselineOf(noLog)}, attest.RuleBootPolicy, "no current baseline lists Secure Boot keys"},
+		{"nothing listed", SecureBootKeys, rhel, nil, attest.RuleBootPolicy, "no current baseline lists Secure Boot keys"},
+		{"no keys listed", SecureBootKeys, rhel, []Baseline{digests, shim, baselineOf(noLog)}, attest.RuleBootPolicy, "no current baseline lists Secure Boot keys"},
 		{"entry of an unknown state", SecureBootKeys, rhel, []Baseline{baselineOf(mutatedState(rhel, func(s *State) { s.SecureBoot = "unknown" }))}, attest.RuleBootPolicy, "no current baseline lists Secure Boot keys"},
 		{"list of no digests", SecureBootKeys, rhel, []Baseline{{Keys: map[string][]string{"db": {}}}}, attest.RuleBootPolicy, "no current baseline lists Secure Boot keys"},
 		{"no log", SecureBootKeys, noLog, []Baseline{baselineOf(rhel)}, attest.RuleEventLog, "no event log"},
@@ -112,13 +117,18 @@ func TestEachCheckInEachMode(t *testing.T) {
 		{"of list and entry", BootComponents, rhel, []Baseline{shim, baselineOf(mutatedState(rhel, func(s *State) { s.Components = s.Components[1:] }))}, noRefusal, ""},
 		{"one unknown", BootComponents, rhel, []Baseline{loaders}, attest.RuleBootPolicy, "PCR 4: /EFI/redhat/shimx64.efi: digest 40d6cae02973… is not in any current baseline"},
 		{"one unknown and unnamed", BootComponents, rhel, []Baseline{shim}, attest.RuleBootPolicy, "PCR 4: /EFI/redhat/grubx64.efi"},
-		{"no statement", BootComponents, rhel, []Baseline{digests, baselineOf(noLog)}, attest.RuleBootPolicy, "no current baseline lists components"},
+		{"nothing listed", BootComponents, rhel, []Baseline{digests, baselineOf(noLog)}, attest.RuleBootPolicy, "no current baseline lists components"},
 		{"nothing booted", BootComponents, mutatedState(rhel, func(s *State) { s.Components = nil }), []Baseline{baselineOf(rhel)}, attest.RuleEventLog, "PCR 4: no boot loader or kernel was measured"},
-		{"option ROMs alone", BootComponents, mutatedState(rhel, func(s *State) { s.Components[0].PCR, s.Components = 2, s.Components[:1] }), []Baseline{baselineOf(rhel)}, attest.RuleEventLog, "PCR 4: no boot loader or kernel was measured"},
+		{"option ROMs only", BootComponents, mutatedState(rhel, func(s *State) {
+			s.Components = s.Components[:1]
+			s.Components[0].PCR = 2
+		}), []Baseline{baselineOf(rhel)}, attest.RuleEventLog, "PCR 4: no boot loader or kernel was measured"},
 		{"a loader in PCR 2", BootComponents, mutatedState(rhel, func(s *State) {
-			s.Components[0].PCR, s.Components[0].Loader, s.Components = 2, true, s.Components[:1]
+			s.Components = s.Components[:1]
+			s.Components[0].PCR = 2
+			s.Components[0].Loader = true
 		}), []Baseline{baselineOf(rhel)}, noRefusal, ""},
-		{"more than can be judged", BootComponents, mutatedState(rhel, func(s *State) { s.MoreComponents = true }), []Baseline{baselineOf(rhel)}, attest.RuleBootPolicy, "more than 64 components"},
+		{"too many components", BootComponents, mutatedState(rhel, func(s *State) { s.MoreComponents = true }), []Baseline{baselineOf(rhel)}, attest.RuleBootPolicy, "more than 64 components"},
 		{"PCR 4 not quoted", BootComponents, onlyPCR7, []Baseline{baselineOf(rhel)}, attest.RuleEventLog, "PCR 4 is not quoted"},
 		{"no log", BootComponents, noLog, []Baseline{baselineOf(rhel)}, attest.RuleEventLog, "no event log"},
 	} {
@@ -173,7 +183,7 @@ func TestZeroValuesAndUnknownModesReject(t *testing.T) {
 		"zero verdict":  {},
 		"no state":      singleCheckPolicy(PCRValues, Off).Judge(nil, testTime),
 		"zero policy":   new(Policy).Judge(rhel, testTime),
-		"unknown words": (&Policy{PCRValues: "OFF", SecureBoot: "none", SecureBootKeys: "Monitor", BootComponents: " off"}).Judge(rhel, testTime),
+		"unknown modes": (&Policy{PCRValues: "OFF", SecureBoot: "none", SecureBootKeys: "Monitor", BootComponents: " off"}).Judge(rhel, testTime),
 		"zero state":    singleCheckPolicy(PCRValues, Enforce, baselineOf(rhel)).Judge(&State{}, testTime),
 	} {
 		var r *attest.Refusal
@@ -218,8 +228,10 @@ func TestMonitoredAndEnforcedChecksAreIndependent(t *testing.T) {
 }
 
 func TestVerdictExpiresWithBaselineEntry(t *testing.T) {
-	rhel, ubuntu := observeWithLog(t, rhel8, defaultSelection), observeWithLog(t, noSecureBoot, defaultSelection)
-	soon, late := testTime.Add(time.Hour), testTime.Add(48*time.Hour)
+	rhel := observeWithLog(t, rhel8, defaultSelection)
+	ubuntu := observeWithLog(t, noSecureBoot, defaultSelection)
+	soon := testTime.Add(time.Hour)
+	late := testTime.Add(48 * time.Hour)
 	list := Baseline{Components: []string{rhel.Components[0].Digest, rhel.Components[1].Digest}}
 	allChecks := &Policy{Baselines: []Baseline{baselineOf(rhel).expiringAt(late)}}
 	for _, tt := range []struct {
@@ -231,15 +243,15 @@ func TestVerdictExpiresWithBaselineEntry(t *testing.T) {
 	}{
 		{"never", singleCheckPolicy(PCRValues, Enforce, baselineOf(rhel)), testTime, time.Time{}, true},
 		{"soon", singleCheckPolicy(PCRValues, Enforce, baselineOf(rhel).expiringAt(soon)), testTime, soon, true},
-		{"over at that instant", singleCheckPolicy(PCRValues, Enforce, baselineOf(rhel).expiringAt(soon)), soon, time.Time{}, false},
-		{"over", singleCheckPolicy(PCRValues, Enforce, baselineOf(rhel).expiringAt(soon)), late, time.Time{}, false},
+		{"expires at that instant", singleCheckPolicy(PCRValues, Enforce, baselineOf(rhel).expiringAt(soon)), soon, time.Time{}, false},
+		{"expired", singleCheckPolicy(PCRValues, Enforce, baselineOf(rhel).expiringAt(soon)), late, time.Time{}, false},
 		{"the later of two", singleCheckPolicy(PCRValues, Enforce, baselineOf(rhel).expiringAt(late), baselineOf(rhel).expiringAt(soon)), testTime, late, true},
 		{"a list too", singleCheckPolicy(PCRValues, Enforce, baselineOf(rhel).expiringAt(soon), Baseline{PCRDigests: []string{rhel.PCRDigest}}), testTime, time.Time{}, true},
-		{"another's expiry", singleCheckPolicy(PCRValues, Enforce, baselineOf(ubuntu).expiringAt(soon), baselineOf(rhel)), testTime, time.Time{}, true},
+		{"unrelated entry expires", singleCheckPolicy(PCRValues, Enforce, baselineOf(ubuntu).expiringAt(soon), baselineOf(rhel)), testTime, time.Time{}, true},
 		{"keys", singleCheckPolicy(SecureBootKeys, Enforce, baselineOf(rhel).expiringAt(soon)), testTime, soon, true},
-		{"keys over", singleCheckPolicy(SecureBootKeys, Enforce, baselineOf(rhel).expiringAt(soon)), soon, time.Time{}, false},
-		{"one component rests on the entry", singleCheckPolicy(BootComponents, Enforce, baselineOf(rhel).expiringAt(soon), list), testTime, soon, true},
-		{"components over", singleCheckPolicy(BootComponents, Enforce, baselineOf(rhel).expiringAt(soon), list), soon, time.Time{}, false},
+		{"keys expired", singleCheckPolicy(SecureBootKeys, Enforce, baselineOf(rhel).expiringAt(soon)), soon, time.Time{}, false},
+		{"one component relies on the entry", singleCheckPolicy(BootComponents, Enforce, baselineOf(rhel).expiringAt(soon), list), testTime, soon, true},
+		{"components expired", singleCheckPolicy(BootComponents, Enforce, baselineOf(rhel).expiringAt(soon), list), soon, time.Time{}, false},
 		{"the later for components", singleCheckPolicy(BootComponents, Enforce, baselineOf(rhel).expiringAt(soon), baselineOf(rhel).expiringAt(late)), testTime, late, true},
 		{"all checks", allChecks, testTime, late, true},
 		{"monitored", singleCheckPolicy(PCRValues, Monitor, baselineOf(rhel).expiringAt(soon)), testTime, soon, true},

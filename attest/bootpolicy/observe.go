@@ -86,7 +86,8 @@ func checkValues(selection attest.Selection, values [][]byte, want [sha256.Size]
 	if len(values) != len(selection.PCRs) {
 		return attest.Refuse(attest.RulePCRDigest, "%d values for %d PCRs", len(values), len(selection.PCRs))
 	}
-	h, size := sha256.New(), selection.Hash().Size()
+	h := sha256.New()
+	size := selection.Hash().Size()
 	for i, v := range values {
 		if len(v) != size {
 			return attest.Refuse(attest.RulePCRDigest, "PCR %d: value has %d bytes", selection.PCRs[i], len(v))
@@ -104,7 +105,8 @@ func checkValues(selection attest.Selection, values [][]byte, want [sha256.Size]
 func (s *State) addLogFacts(verified *eventlog.Proven) {
 	s.Log = true
 	boot := verified.SecureBoot()
-	s.SecureBoot, s.SecureBootReason = boot.State, boot.Reason
+	s.SecureBoot = boot.State
+	s.SecureBootReason = boot.Reason
 	if len(boot.Keys) > 0 {
 		s.Keys = make(map[string]string, len(boot.Keys))
 	}

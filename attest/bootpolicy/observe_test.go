@@ -52,13 +52,13 @@ func TestObserveRejectsInconsistentInput(t *testing.T) {
 	}{
 		{"no selection", func(s *attest.Selection, v [][]byte, _ *[32]byte, _ *[]byte) [][]byte { s.PCRs = nil; return v }, attest.RulePCRSelection},
 		{"another bank", func(s *attest.Selection, v [][]byte, _ *[32]byte, _ *[]byte) [][]byte { s.Bank = "sha1"; return v }, attest.RulePCRSelection},
-		{"a value more", func(_ *attest.Selection, v [][]byte, _ *[32]byte, _ *[]byte) [][]byte { return append(v, v[0]) }, attest.RulePCRDigest},
+		{"extra value", func(_ *attest.Selection, v [][]byte, _ *[32]byte, _ *[]byte) [][]byte { return append(v, v[0]) }, attest.RulePCRDigest},
 		{"no values", func(*attest.Selection, [][]byte, *[32]byte, *[]byte) [][]byte { return nil }, attest.RulePCRDigest},
-		{"values joined otherwise", func(_ *attest.Selection, v [][]byte, _ *[32]byte, _ *[]byte) [][]byte {
+		{"value boundaries moved", func(_ *attest.Selection, v [][]byte, _ *[32]byte, _ *[]byte) [][]byte {
 			v[0], v[1] = append(bytes.Clone(v[0]), v[1][0]), v[1][1:]
 			return v
 		}, attest.RulePCRDigest},
-		{"a value bent", func(_ *attest.Selection, v [][]byte, _ *[32]byte, _ *[]byte) [][]byte { v[3][0]++; return v }, attest.RulePCRDigest},
+		{"tampered value", func(_ *attest.Selection, v [][]byte, _ *[32]byte, _ *[]byte) [][]byte { v[3][0]++; return v }, attest.RulePCRDigest},
 		{"another digest", func(_ *attest.Selection, v [][]byte, d *[32]byte, _ *[]byte) [][]byte { d[0]++; return v }, attest.RulePCRDigest},
 		{"empty log", func(_ *attest.Selection, v [][]byte, _ *[32]byte, l *[]byte) [][]byte { *l = []byte{}; return v }, attest.RuleEventLog},
 		{"log cut", func(_ *attest.Selection, v [][]byte, _ *[32]byte, l *[]byte) [][]byte {
@@ -93,30 +93,32 @@ func TestStateIDCoversOnlyMeasurements(t *testing.T) {
 		}
 		s := new(State)
 		if err := json.Unmarshal(text, s); err != nil || !reflect.DeepEqual(s, base) {
-			t.Fatalf("JSON there and back: %+v, %v", s, err)
+			t.Fatalf("JSON round trip: %+v, %v", s, err)
 		}
 		return s
 	}
 	relabeled := cloneBase()
-	relabeled.Components[0].Name, relabeled.Components[0].Event, relabeled.SecureBootReason = "x", 99, "y"
+	relabeled.Components[0].Name = "x"
+	relabeled.Components[0].Event = 99
+	relabeled.SecureBootReason = "y"
 	if relabeled.ID() != base.ID() || len(base.ID()) != 64 {
-		t.Error("remarks change the ID")
+		t.Error("informational fields change the ID")
 	}
 	for name, mutate := range map[string]func(*State){
-		"bank":              func(s *State) { s.Bank = "sha384" },
-		"pcrs":              func(s *State) { s.PCRs[0] = 5 },
-		"value":             func(s *State) { s.Values[0] = s.Values[1] },
-		"no values":         func(s *State) { s.Values = nil },
-		"digest":            func(s *State) { s.PCRDigest = s.Values[0] },
-		"log":               func(s *State) { s.Log = false },
-		"secure boot":       func(s *State) { s.SecureBoot = "off" },
-		"key":               func(s *State) { s.Keys["db"] = s.Keys["PK"] },
-		"key gone":          func(s *State) { delete(s.Keys, "db") },
-		"component":         func(s *State) { s.Components[0].Digest = s.Components[1].Digest },
-		"component's PCR":   func(s *State) { s.Components[0].PCR = 2 },
-		"component gone":    func(s *State) { s.Components = s.Components[1:] },
-		"more components":   func(s *State) { s.MoreComponents = true },
-		"components turned": func(s *State) { s.Components[0], s.Components[1] = s.Components[1], s.Components[0] },
+		"bank":               func(s *State) { s.Bank = "sha384" },
+		"pcrs":               func(s *State) { s.PCRs[0] = 5 },
+		"value":              func(s *State) { s.Values[0] = s.Values[1] },
+		"no values":          func(s *State) { s.Values = nil },
+		"digest":             func(s *State) { s.PCRDigest = s.Values[0] },
+		"log":                func(s *State) { s.Log = false },
+		"secure boot":        func(s *State) { s.SecureBoot = "off" },
+		"key":                func(s *State) { s.Keys["db"] = s.Keys["PK"] },
+		"key gone":           func(s *State) { delete(s.Keys, "db") },
+		"component":          func(s *State) { s.Components[0].Digest = s.Components[1].Digest },
+		"component's PCR":    func(s *State) { s.Components[0].PCR = 2 },
+		"component gone":     func(s *State) { s.Components = s.Components[1:] },
+		"more components":    func(s *State) { s.MoreComponents = true },
+		"components swapped": func(s *State) { s.Components[0], s.Components[1] = s.Components[1], s.Components[0] },
 	} {
 		s := cloneBase()
 		mutate(s)
@@ -133,7 +135,8 @@ func TestStateJSONSizeIsBounded(t *testing.T) {
 	s := &State{Bank: "sha384", PCRDigest: digest[:64], Log: true, MoreComponents: true, SecureBoot: "unknown",
 		SecureBootReason: strings.Repeat("r", 80), Keys: map[string]string{}}
 	for pcr := range 24 {
-		s.PCRs, s.Values = append(s.PCRs, pcr), append(s.Values, digest)
+		s.PCRs = append(s.PCRs, pcr)
+		s.Values = append(s.Values, digest)
 	}
 	for _, name := range keyNames {
 		s.Keys[name] = digest[:64]
@@ -150,7 +153,8 @@ func TestStateJSONSizeIsBounded(t *testing.T) {
 	for range MaxEntries {
 		b.Entries = append(b.Entries, Entry{State: *s, From: strings.Repeat("h", 63), Added: testTime, Expires: testTime})
 	}
-	if text, err = json.Marshal(b); err != nil || len(text) > 768<<10 {
+	text, err = json.Marshal(b)
+	if err != nil || len(text) > 768<<10 {
 		t.Fatalf("%d bytes for a baseline, %v", len(text), err)
 	}
 }
@@ -181,7 +185,8 @@ func FuzzObserve(f *testing.F) {
 		if v.Accepted != (v.Err() == nil) {
 			t.Fatalf("%+v", v)
 		}
-		if text, err = json.Marshal(v); err != nil || len(text) > 64<<10 {
+		text, err = json.Marshal(v)
+		if err != nil || len(text) > 64<<10 {
 			t.Fatalf("%d bytes, %v", len(text), err)
 		}
 	})

@@ -56,7 +56,8 @@ func TestPolicyJSONRoundTrip(t *testing.T) {
 }
 
 func TestBaselineCheck(t *testing.T) {
-	d32, d48 := strings.Repeat("ab", 32), strings.Repeat("ab", 48)
+	d32 := strings.Repeat("ab", 32)
+	d48 := strings.Repeat("ab", 48)
 	valid := Baseline{
 		PCRDigests: []string{d32}, Components: []string{d32, d48},
 		Keys: map[string][]string{"PK": {d32}, "KEK": {d32}, "db": {d32}, "dbx": {d32, d32}},

@@ -62,7 +62,8 @@ func TestUnmeasuredDetectsResetPCRs(t *testing.T) {
 // TestEmptyQuoteFailsEveryCheck checks that a quote over no PCR fails every check, even if a
 // baseline contains that state.
 func TestEmptyQuoteFailsEveryCheck(t *testing.T) {
-	emptyDigest, state := sha256.Sum256(nil), NothingQuoted(defaultSelection)
+	emptyDigest := sha256.Sum256(nil)
+	state := NothingQuoted(defaultSelection)
 	baseline := Baseline{Entries: []Entry{{State: *state}}, PCRDigests: []string{"", hex.EncodeToString(emptyDigest[:])}}
 	for _, check := range []Check{PCRValues, SecureBoot, SecureBootKeys, BootComponents} {
 		wantEnforced(t, singleCheckPolicy(check, Enforce, baseline), state, attest.RulePCRSelection, "the quote covers no PCR")
@@ -72,6 +73,6 @@ func TestEmptyQuoteFailsEveryCheck(t *testing.T) {
 		t.Errorf("%+v", moves)
 	}
 	if len(Moves(state, nil))+len(Moves(observeWithLog(t, rhel8, defaultSelection), state)) > 0 {
-		t.Error("something moved from a boot that nobody knows")
+		t.Error("got moves for an unknown previous boot")
 	}
 }

@@ -83,7 +83,8 @@ func (v *Verdict) addResult(check Check, mode Mode, r checkResult) (rejected boo
 		r.findings = append(r.findings[:maxFindings:maxFindings], summary)
 	}
 	for _, f := range r.findings {
-		f.Check, f.Mode = check, mode
+		f.Check = check
+		f.Mode = mode
 		v.Findings = append(v.Findings, f)
 	}
 	return mode == Enforce

@@ -29,11 +29,13 @@ type Component struct {
 // Every event counts as a component unless its digest is that of well-known data or of a partition
 // table. The event type is ignored, so a boot loader cannot hide behind a forged type.
 func (p *Proven) Components(limit int) (components []Component, more bool) {
-	nonCode, separators := p.log.bank.nonCodeDigests(), p.log.bank.separatorDigests()
+	nonCode := p.log.bank.nonCodeDigests()
+	separators := p.log.bank.separatorDigests()
 	var previous, e Event
 	pastSeparator := false
 	for next := range p.log.Events() {
-		previous, e = e, next
+		previous = e
+		e = next
 		if !e.Extends() || e.PCR != 2 && e.PCR != 4 || !p.Covers(e.PCR) {
 			continue
 		}

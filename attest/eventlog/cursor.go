@@ -16,7 +16,8 @@ type cursor struct {
 // bounds-checked as a uint64 before it is used as an index.
 func (c *cursor) take(n uint64) []byte {
 	if n > uint64(len(c.rest)) {
-		c.rest, c.truncated = nil, true
+		c.rest = nil
+		c.truncated = true
 		return nil
 	}
 	taken := c.rest[:n:n]

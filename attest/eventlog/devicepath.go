@@ -37,7 +37,8 @@ func describeDevicePath(path []byte) string {
 	network := ""
 	c := &cursor{rest: path}
 	for range maxNodes {
-		kind, length := c.uint16(), c.uint16()
+		kind := c.uint16()
+		length := c.uint16()
 		if c.truncated || length < 4 || kind&0xff == endType {
 			break
 		}

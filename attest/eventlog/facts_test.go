@@ -15,7 +15,7 @@ import (
 	goattest "github.com/google/go-attestation/attest"
 )
 
-var update = flag.Bool("update", false, "write testdata/facts.json anew")
+var update = flag.Bool("update", false, "regenerate testdata/facts.json")
 
 // facts is the golden-file representation of everything that a verified log reports.
 type facts struct {
@@ -35,7 +35,8 @@ func factsOf(t *testing.T, raw []byte, bank string) facts {
 		f.PCRs[pcr] = hex.EncodeToString(value)
 	}
 	boot := p.SecureBoot()
-	f.SecureBoot, f.Reason = boot.State, boot.Reason
+	f.SecureBoot = boot.State
+	f.Reason = boot.Reason
 	for _, name := range []string{PK, KEK, DB, DBX} {
 		if sum, ok := boot.Keys[name]; ok {
 			f.Keys = append(f.Keys, name+" "+hex.EncodeToString(sum[:]))
@@ -142,7 +143,7 @@ func TestSecureBootStateFromPCR7Events(t *testing.T) {
 		reason string
 		keys   int
 	}{
-		{"as it is", func(*testLog) {}, SecureBootOn, "", 4},
+		{"unmodified", func(*testLog) {}, SecureBootOn, "", 4},
 		{"off", func(l *testLog) { l.events[2] = variable(globalVariableGUID, "SecureBoot", "\x00") }, SecureBootOff, "", 4},
 		{"empty", func(l *testLog) { l.events[2] = variable(globalVariableGUID, "SecureBoot", "") }, SecureBootOff, "", 4},
 		{"absent", func(l *testLog) { l.events = append(l.events[:2:2], l.events[3:]...) }, SecureBootOff, "", 4},
@@ -155,8 +156,8 @@ func TestSecureBootStateFromPCR7Events(t *testing.T) {
 		{"twice, not the same", insertAt(5, variable(globalVariableGUID, "SecureBoot", "\x00")), SecureBootUnknown, "event 6: SecureBoot was already measured", 0},
 		{"db twice", insertAt(3, variable(imageSecurityDatabaseGUID, "db", "")), SecureBootUnknown, "db was already measured", 0},
 		{"an authority of db before the separator", insertAuthority("db", func(s string) string { return s }), SecureBootOn, "", 4},
-		{"one that db has not", insertAuthority("db", func(s string) string { return s[:len(s)-1] + "?" }), SecureBootUnknown, "db was already measured", 0},
-		{"a part of one", insertAuthority("db", func(s string) string { return s[:len(s)-1] }), SecureBootUnknown, "db was already measured", 0},
+		{"authority not in db", insertAuthority("db", func(s string) string { return s[:len(s)-1] + "?" }), SecureBootUnknown, "db was already measured", 0},
+		{"truncated authority", insertAuthority("db", func(s string) string { return s[:len(s)-1] }), SecureBootUnknown, "db was already measured", 0},
 		{"nothing", insertAuthority("db", func(string) string { return "" }), SecureBootUnknown, "db was already measured", 0},
 		{"an authority for another database", insertAuthority("dbx", func(s string) string { return s }), SecureBootUnknown, "dbx was already measured", 0},
 		{"config of another time after the separator", insertAt(8, variable(globalVariableGUID, "SecureBoot", "\x00")), SecureBootOn, "", 4},
@@ -164,8 +165,8 @@ func TestSecureBootStateFromPCR7Events(t *testing.T) {
 		{"DMA protection disabled", insertAt(3, measuredEvent(7, 0x80000007, dmaDisabledAction)), SecureBootOn, "", 4},
 		{"debugger", insertAt(3, measuredEvent(7, 0x80000007, debugModeAction)), SecureBootUnknown, "event 4: a firmware debugger", 0},
 		{"measured text", insertAt(3, measuredEvent(7, 0x80000007, "hello")), SecureBootUnknown, "event 4: its data is not a UEFI variable", 0},
-		{"variable cut", insertAt(3, measuredEvent(7, 0x80000001, variableData(globalVariableGUID, "PK", "x")[:36])), SecureBootUnknown, "not a UEFI variable", 0},
-		{"variable with more", insertAt(3, measuredEvent(7, 0x80000001, variableData(globalVariableGUID, "PK", "x")+"y")), SecureBootUnknown, "not a UEFI variable", 0},
+		{"truncated variable", insertAt(3, measuredEvent(7, 0x80000001, variableData(globalVariableGUID, "PK", "x")[:36])), SecureBootUnknown, "not a UEFI variable", 0},
+		{"variable with trailing data", insertAt(3, measuredEvent(7, 0x80000001, variableData(globalVariableGUID, "PK", "x")+"y")), SecureBootUnknown, "not a UEFI variable", 0},
 		{"name length lies", insertAt(3, measuredEvent(7, 0x80000001, globalVariableGUID+"\x01\x00\x00\x00\x00\x00\x00\x80\x00\x00\x00\x00\x00\x00\x00\x00aa")), SecureBootUnknown, "not a UEFI variable", 0},
 		{"no separator", func(l *testLog) { l.events = append(l.events[:7:7], withoutPCR7(l.events[8:])...) }, SecureBootUnknown, "no separator", 0},
 		{"separator that says error", func(l *testLog) { l.events[7].remeasure([]byte{1, 0, 0, 0}) }, SecureBootUnknown, "event 8: its data is not a UEFI variable", 0},
@@ -209,19 +210,25 @@ func TestForgedEventTypesAndDataAreNotTrusted(t *testing.T) {
 		p := mustVerify(t, l.bytes(), "sha256")
 		for i, v := range replayValues(p.log, firmwarePCRs) {
 			if !bytes.Equal(v, replayValues(original.log, firmwarePCRs)[i]) {
-				t.Fatalf("PCR %d is another", i)
+				t.Fatalf("PCR %d differs", i)
 			}
 		}
 		return p
 	}
 	secureBootOn := []byte(variableData(globalVariableGUID, "SecureBoot", "\x01"))
 	for name, mutate := range map[string]func(*testLog){
-		"claim on":             func(l *testLog) { l.events[2].data = secureBootOn },
-		"claim a separator":    func(l *testLog) { l.events[2].eventType, l.events[2].data = 4, []byte(separatorZeros) },
+		"claim on": func(l *testLog) { l.events[2].data = secureBootOn },
+		"claim a separator": func(l *testLog) {
+			l.events[2].eventType = 4
+			l.events[2].data = []byte(separatorZeros)
+		},
 		"claim nothing":        func(l *testLog) { l.events[2].data = nil },
 		"other dbx":            func(l *testLog) { l.events[6].data = []byte(variableData(imageSecurityDatabaseGUID, "dbx", "")) },
 		"separator relabelled": func(l *testLog) { l.events[7].data = []byte("late") },
-		"action for variable":  func(l *testLog) { l.events[2].eventType, l.events[2].data = 0x80000007, []byte(dmaDisabledAction) },
+		"action for variable": func(l *testLog) {
+			l.events[2].eventType = 0x80000007
+			l.events[2].data = []byte(dmaDisabledAction)
+		},
 	} {
 		boot := rewrite(mutate).SecureBoot()
 		if name == "separator relabelled" {
@@ -239,7 +246,8 @@ func TestForgedEventTypesAndDataAreNotTrusted(t *testing.T) {
 	hidden := rewrite(func(l *testLog) {
 		for i := range l.events {
 			if l.events[i].eventType == 0x80000003 {
-				l.events[i].eventType, l.events[i].data = 4, []byte(separatorZeros)
+				l.events[i].eventType = 4
+				l.events[i].data = []byte(separatorZeros)
 			}
 		}
 	})

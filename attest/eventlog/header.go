@@ -55,7 +55,8 @@ func logRefusal(format string, args ...any) error {
 // readHeader parses the first event of a log. It rejects SHA-1-only logs, which start with an
 // ordinary event or an older Spec ID event.
 func readHeader(c *cursor) (h header, err error) {
-	pcr, eventType := c.uint32(), c.uint32()
+	pcr := c.uint32()
+	eventType := c.uint32()
 	digest := c.take(sha1Size)
 	data := c.take(uint64(c.uint32()))
 	if c.truncated {
@@ -104,7 +105,8 @@ func (h *header) add(id, size uint16) error {
 	case h.index(id) >= 0:
 		return logRefusal("header has algorithm %#04x twice", id)
 	}
-	h.algorithms[h.count].id, h.algorithms[h.count].size = id, size
+	h.algorithms[h.count].id = id
+	h.algorithms[h.count].size = size
 	h.count++
 	return nil
 }

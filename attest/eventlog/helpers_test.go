@@ -52,11 +52,12 @@ func decodeTestLog(t testing.TB, raw []byte) *testLog {
 			e.digests = append(e.digests, algDigest{id, b[2 : 2+sizeByAlgorithm[id]]})
 			b = b[2+sizeByAlgorithm[id]:]
 		}
-		e.data, b = b[4:4+u32(b)], b[4+u32(b):]
+		e.data = b[4 : 4+u32(b)]
+		b = b[4+u32(b):]
 		l.events = append(l.events, e)
 	}
 	if !bytes.Equal(l.bytes(), raw) {
-		t.Fatal("log taken apart does not go together again")
+		t.Fatal("log changed in a decode and encode round trip")
 	}
 	return l
 }
@@ -181,6 +182,6 @@ func wantLogRefusal(t *testing.T, err error, wantDetail string) {
 		t.Fatalf("got %v, want a refusal event-log", err)
 	}
 	if !strings.Contains(r.Detail, wantDetail) {
-		t.Fatalf("detail %q does not say %q", r.Detail, wantDetail)
+		t.Fatalf("detail %q does not contain %q", r.Detail, wantDetail)
 	}
 }

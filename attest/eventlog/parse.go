@@ -122,7 +122,8 @@ func (l *Log) Events() iter.Seq[Event] {
 
 // readEvent parses one TCG_PCR_EVENT2.
 func (l *Log) readEvent(c *cursor, index int) (Event, error) {
-	pcr, eventType := c.uint32(), c.uint32()
+	pcr := c.uint32()
+	eventType := c.uint32()
 	digest, err := l.readDigest(c, index)
 	if err != nil {
 		return Event{}, err

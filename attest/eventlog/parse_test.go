@@ -82,7 +82,7 @@ func TestParseRejectsMalformedEncoding(t *testing.T) {
 	}{
 		{"empty", func([]byte) []byte { return nil }, "truncated in the first event"},
 		{"header cut", func(b []byte) []byte { return b[:40] }, "truncated in the first event"},
-		{"header alone", func(b []byte) []byte { return b[:headerSize] }, "no event extends"},
+		{"header only", func(b []byte) []byte { return b[:headerSize] }, "no event extends"},
 		{"one byte short", func(b []byte) []byte { return b[:len(b)-1] }, "truncated in event 82"},
 		{"cut within a count", func(b []byte) []byte { return b[:headerSize+10] }, "truncated in event 1"},
 		{"cut within a digest", func(b []byte) []byte { return b[:headerSize+20] }, "truncated in event 1"},
@@ -127,11 +127,11 @@ func TestParseRejectsInvalidEvents(t *testing.T) {
 		mutate     func(*testLog)
 		wantDetail string
 	}{
-		{"SHA-1 digest alone", func(l *testLog) { l.events[4].digests = l.events[4].digests[:1] }, "event 5 has no sha256 digest"},
+		{"SHA-1 digest only", func(l *testLog) { l.events[4].digests = l.events[4].digests[:1] }, "event 5 has no sha256 digest"},
 		{"no digest", func(l *testLog) { l.events[4].digests = nil }, "event 5 has no sha256 digest"},
 		{"digest twice", func(l *testLog) { l.events[4].digests[2] = l.events[4].digests[1] }, "duplicate or unannounced algorithm 0x000b"},
 		{"unannounced algorithm", func(l *testLog) { l.events[4].digests[0].id = 0x12 }, "algorithm 0x0012"},
-		{"PCR that is none", func(l *testLog) { l.events[4].pcr = 24 }, "event 5 extends PCR 24"},
+		{"PCR out of range", func(l *testLog) { l.events[4].pcr = 24 }, "event 5 extends PCR 24"},
 		{"PCR 0xffffffff", func(l *testLog) { l.events[4].pcr = 0xffffffff }, "extends PCR 4294967295"},
 		{"nothing measured", func(l *testLog) {
 			for i := range l.events {

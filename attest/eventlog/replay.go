@@ -104,7 +104,7 @@ func (l *Log) Against(selection attest.Selection, values [][]byte) (*Proven, err
 			continue
 		}
 		replayed := registers[pcr].value[:l.bank.size]
-		value := values[i] //nolint:gosec // as many values as PCRs: see above
+		value := values[i] //nolint:gosec // len(values) was checked above
 		if !bytes.Equal(value, replayed) && !bytes.Equal(value, selection.WithOSSeparator(replayed)) {
 			return nil, logRefusal("PCR %d: %d events do not replay to its value", pcr, registers[pcr].numEvents)
 		}

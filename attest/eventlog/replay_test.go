@@ -89,7 +89,7 @@ func TestHCRTMEventImpliesLocality4(t *testing.T) {
 	}
 	locality0 := testEvent{eventType: evNoAction, data: []byte(startupLocalitySignature + "\x00")}
 	if replayPCR0(crtm) == replayPCR0(locality0, crtm) {
-		t.Error("what the firmware says does not count")
+		t.Error("an explicit StartupLocality event was ignored")
 	}
 	versionEvent := measuredEvent(0, 8, "version")
 	if got, want := replayPCR0(versionEvent, crtm), replayPCR0(locality0, versionEvent, crtm); got != want {
@@ -127,7 +127,7 @@ func TestVerifyComparesReplayWithQuotedValues(t *testing.T) {
 		mutate     func(l *testLog, values [][]byte)
 		wantDetail string // empty if verification must succeed
 	}{
-		{"as it is", func(*testLog, [][]byte) {}, ""},
+		{"unmodified", func(*testLog, [][]byte) {}, ""},
 		{"another value in PCR 5", func(_ *testLog, v [][]byte) { v[5][0]++ }, ""},
 		{"another value in PCR 8", func(_ *testLog, v [][]byte) { v[8][0]++ }, ""},
 		{"another value in PCR 0", func(_ *testLog, v [][]byte) { v[0][0]++ }, "PCR 0"},
@@ -146,7 +146,7 @@ func TestVerifyComparesReplayWithQuotedValues(t *testing.T) {
 		{"only SHA-1 left right", func(l *testLog, _ [][]byte) {
 			l.events[2].digests[1].sum = bytes.Repeat([]byte{1}, 32)
 		}, "PCR 7"},
-		{"locality feigned", func(l *testLog, _ [][]byte) {
+		{"forged locality", func(l *testLog, _ [][]byte) {
 			l.events = append([]testEvent{{eventType: evNoAction, data: []byte(startupLocalitySignature + "\x03")}}, l.events...)
 		}, "PCR 0"},
 	} {

@@ -135,7 +135,8 @@ func (c *secureBootConfig) add(data []byte) (reason string) {
 	if c.seen[i] && !bytes.Equal(c.content[i], v.content) {
 		return secureBootVariables[i].name + " was already measured with other content"
 	}
-	c.seen[i], c.content[i] = true, v.content
+	c.seen[i] = true
+	c.content[i] = v.content
 	return ""
 }
 
@@ -168,7 +169,8 @@ type uefiVariable struct {
 func readVariable(data []byte) (v uefiVariable, ok bool) {
 	c := &cursor{rest: data}
 	v.guid = c.take(16)
-	nameLength, dataLength := c.uint64(), c.uint64()
+	nameLength := c.uint64()
+	dataLength := c.uint64()
 	if nameLength > uint64(len(data)) {
 		return v, false
 	}

@@ -10,7 +10,9 @@ func hasSignature(database, entry []byte) bool {
 	c := &cursor{rest: database}
 	for len(c.rest) > 0 {
 		c.take(16) // skip SignatureType
-		listSize, headerSize, entrySize := uint64(c.uint32()), uint64(c.uint32()), uint64(c.uint32())
+		listSize := uint64(c.uint32())
+		headerSize := uint64(c.uint32())
+		entrySize := uint64(c.uint32())
 		if c.truncated || entrySize == 0 || listSize < 28+headerSize {
 			return false
 		}

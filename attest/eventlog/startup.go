@@ -45,7 +45,8 @@ func (t *localityTracker) observe(e Event) error {
 	if len(rest) != 1 || rest[0] != 0 && rest[0] != 3 && rest[0] != 4 {
 		return logRefusal("event %d: StartupLocality is not 0, 3 or 4", e.Index)
 	}
-	t.hasLocalityEvent, t.locality = true, rest[0]
+	t.hasLocalityEvent = true
+	t.locality = rest[0]
 	return nil
 }
 

@@ -95,9 +95,11 @@ func Decode(data []byte) (*Report, error) {
 	if len(data) > MaxSize {
 		return nil, fmt.Errorf("report is longer than %d bytes", MaxSize)
 	}
-	r, decoder := new(Report), json.NewDecoder(bytes.NewReader(data))
+	r := new(Report)
+	decoder := json.NewDecoder(bytes.NewReader(data))
 	decoder.DisallowUnknownFields()
-	if decoder.Decode(r) != nil || !json.Valid(data) { // drop the error, which may echo host input
+	// Do not wrap the decoder's error, because it may echo the host's input.
+	if err := decoder.Decode(r); err != nil || !json.Valid(data) {
 		return nil, errors.New("report has an unknown field, or one of another type")
 	}
 	return r, r.Check()

@@ -74,7 +74,8 @@ func List() ([]Certificate, error) {
 			if err != nil {
 				return nil, fmt.Errorf("certificate %d: %w", len(list)+1, err)
 			}
-			c.DER, rest = block.Bytes, after
+			c.DER = block.Bytes
+			rest = after
 			list = append(list, c)
 		}
 	}

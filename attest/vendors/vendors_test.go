@@ -79,7 +79,8 @@ func TestMetadataMatchesCertificates(t *testing.T) {
 // TestCertificatesAreCAsWithStrongKeys checks that each certificate is a CA certificate with a
 // strong key, and that its Note mentions any anomaly.
 func TestCertificatesAreCAsWithStrongKeys(t *testing.T) {
-	seen, day := map[string]bool{}, bundleDate(t)
+	seen := map[string]bool{}
+	day := bundleDate(t)
 	for _, c := range listCertificates(t) {
 		cert := parseCertificate(t, c)
 		if seen[c.SHA256] {
@@ -142,9 +143,11 @@ func fingerprints(bundle []byte) (list []string) {
 // TestIntermediatesChainOnlyToTheirClass checks that each intermediate chains to a root of its
 // declared class, and to no root of another class.
 func TestIntermediatesChainOnlyToTheirClass(t *testing.T) {
-	want, day := fingerprints(vendors.Intermediates()), bundleDate(t)
+	want := fingerprints(vendors.Intermediates())
+	day := bundleDate(t)
 	var got []string
-	intermediates, roots := newPool(vendors.Intermediates()), map[attest.EKClass]*x509.CertPool{}
+	intermediates := newPool(vendors.Intermediates())
+	roots := map[attest.EKClass]*x509.CertPool{}
 	for _, class := range classes {
 		roots[class] = newPool(vendors.Roots(class))
 	}
@@ -177,7 +180,8 @@ func newPool(bundle []byte) *x509.CertPool {
 // trust anchor on its own: either its issuer is not in the bundle, or the issuer did sign it but
 // encodes its name differently, so that no chain can be built.
 func TestPinnedRootsDoNotChainToOtherRoots(t *testing.T) {
-	pinned, all := map[string]int{}, listCertificates(t)
+	pinned := map[string]int{}
+	all := listCertificates(t)
 	for _, c := range all {
 		cert := parseCertificate(t, c)
 		if c.Use != "root" || bytes.Equal(cert.RawIssuer, cert.RawSubject) {
@@ -238,7 +242,8 @@ func TestConcatenatedBundlesParse(t *testing.T) {
 // TestEverySourceCertificateIsBundledOrInLEFTOUT checks that every certificate in the sources is
 // either built in or listed in LEFTOUT with a reason.
 func TestEverySourceCertificateIsBundledOrInLEFTOUT(t *testing.T) {
-	builtin, count := map[string]bool{}, map[string]int{}
+	builtin := map[string]bool{}
+	count := map[string]int{}
 	for _, c := range listCertificates(t) {
 		builtin[c.SHA256] = true
 		for _, source := range allSources(c.Source, c.AlsoIn) {

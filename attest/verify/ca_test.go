@@ -54,7 +54,8 @@ func (a *testCA) newIntermediate(t testing.TB, mutate func(*x509.Certificate)) *
 func (a *testCA) crossSign(t testing.TB, subject *testCA, mutate func(*x509.Certificate)) *x509.Certificate {
 	t.Helper()
 	template := a.template(t)
-	template.Subject, template.SubjectKeyId = subject.certificate.Subject, subject.certificate.SubjectKeyId
+	template.Subject = subject.certificate.Subject
+	template.SubjectKeyId = subject.certificate.SubjectKeyId
 	if mutate != nil {
 		mutate(template)
 	}

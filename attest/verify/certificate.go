@@ -85,7 +85,8 @@ func parseWithNonconformingSerial(der, tbs, serial []byte) (*x509.Certificate, e
 	if err != nil {
 		return nil, err
 	}
-	c.Raw, c.RawTBSCertificate = der, tbs
+	c.Raw = der
+	c.RawTBSCertificate = tbs
 	c.SerialNumber = new(big.Int).SetBytes(serial)
 	if serial[0] >= 0x80 {
 		c.SerialNumber.Sub(c.SerialNumber, new(big.Int).Lsh(big.NewInt(1), uint(8*len(serial))))

@@ -89,7 +89,8 @@ func (r *Roots) selectWeakestChain(chains [][]*x509.Certificate) *trustedChain {
 		c := newTrustedChain(rootClasses[rank], certificates)
 		c.hostIntermediates = r.unconfiguredHashes(certificates[1 : len(certificates)-1])
 		if rank < lowestRank || c.outlasts(best) {
-			best, lowestRank = c, rank
+			best = c
+			lowestRank = rank
 		}
 	}
 	return best

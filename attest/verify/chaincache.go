@@ -150,7 +150,8 @@ func (r *Roots) stableInterval(now time.Time) (from, until time.Time) {
 // buildIndex groups the configured certificates by subject, and records the times at which any of
 // them becomes valid or expires.
 func (r *Roots) buildIndex(roots, intermediates []*x509.Certificate) {
-	r.issuersBySubject, r.subjects = make(map[string]*issuerGroup), make(subjectIndex)
+	r.issuersBySubject = make(map[string]*issuerGroup)
+	r.subjects = make(subjectIndex)
 	register := func(c *x509.Certificate) *issuerGroup {
 		r.subjects.add(c)
 		// A certificate is still valid at NotAfter, and expires one nanosecond later.

@@ -41,7 +41,10 @@ func withExtension(critical bool, value []byte, id ...int) certOption {
 }
 
 func withPathLength(n int) certOption {
-	return func(x *x509.Certificate) { x.MaxPathLen, x.MaxPathLenZero = n, n == 0 }
+	return func(x *x509.Certificate) {
+		x.MaxPathLen = n
+		x.MaxPathLenZero = n == 0
+	}
 }
 
 func withSubjectOf(ca *testCA) certOption {
@@ -96,11 +99,12 @@ func TestChainCacheMatchesFullVerification(t *testing.T) {
 	now := time.Now()
 	for _, tc := range slices.Concat(linearChainCases(t, now), crossSignedCases(t, now), constraintCases(t)) {
 		t.Run(tc.name, func(t *testing.T) {
-			r, at := tc.roots(t), now.Add(tc.timeOffset)
+			r := tc.roots(t)
+			at := now.Add(tc.timeOffset)
 			cached, err := r.CountCachedChains(tc.ek, at)
 			must.OK(t, err)
 			if cached != tc.wantCached {
-				t.Errorf("%d chains kept, want %d", cached, tc.wantCached)
+				t.Errorf("%d cached chains, want %d", cached, tc.wantCached)
 			}
 			want := attest.Rule("")
 			if tc.wantClass == "" {
@@ -133,10 +137,13 @@ func linearChainCases(t *testing.T, now time.Time) []chainCase {
 	cas := newCAChain(t, 8)
 	certs := certificatesOf(cas...)
 	ek := func(depth int, option certOption) []byte { return cas[depth].issueEK(t, public, option) }
-	root, hardware := certs[:1], attest.ClassHardware
+	root := certs[:1]
+	hardware := attest.ClassHardware
 	soon := now.Add(time.Hour).Truncate(time.Second)
-	expired, expiring := cas[0].newIntermediate(t, validUntil(now.Add(-time.Minute))), cas[0].newIntermediate(t, validUntil(soon))
-	belowExpired, belowExpiring := expired.newIntermediate(t, nil), expiring.newIntermediate(t, nil)
+	expired := cas[0].newIntermediate(t, validUntil(now.Add(-time.Minute)))
+	expiring := cas[0].newIntermediate(t, validUntil(soon))
+	belowExpired := expired.newIntermediate(t, nil)
+	belowExpiring := expiring.newIntermediate(t, nil)
 	impostor := newRootWith(t, withSubjectOf(cas[1]))
 	return []chainCase{
 		{name: "one intermediate", hardware: root, intermediates: certs[1:2], ek: ek(1, nil), wantCached: 1, wantClass: hardware},
@@ -152,7 +159,7 @@ func linearChainCases(t *testing.T, now time.Time) []chainCase {
 		{name: "EK expired", hardware: root, intermediates: certs[1:2], ek: ek(1, validUntil(now.Add(-time.Minute)))},
 		{name: "EK not yet valid", hardware: root, intermediates: certs[1:2], ek: ek(1, validFrom(now.Add(time.Minute)))},
 		{name: "EK signed by another of the name", hardware: root, intermediates: certs[1:2], ek: impostor.issueEK(t, public, nil)},
-		{name: "EK bent", hardware: root, intermediates: certs[1:2], ek: flipBit(ek(1, nil), -1)},
+		{name: "EK tampered", hardware: root, intermediates: certs[1:2], ek: flipBit(ek(1, nil), -1)},
 		{name: "issuer expired", hardware: root, intermediates: certificatesOf(expired), ek: expired.issueEK(t, public, nil)},
 		{name: "upper expired", hardware: root, intermediates: certificatesOf(expired, belowExpired), ek: belowExpired.issueEK(t, public, nil)},
 		{name: "upper expires, before", hardware: root, intermediates: certificatesOf(expiring, belowExpiring), ek: belowExpiring.issueEK(t, public, nil), wantCached: 1, wantClass: hardware},
@@ -166,30 +173,36 @@ func linearChainCases(t *testing.T, now time.Time) []chainCase {
 // share a name.
 func crossSignedCases(t *testing.T, now time.Time) []chainCase {
 	public := newFixture(t).tpm.EK.Public()
-	strong, weak := newTestCA(t, elliptic.P256()), newTestCA(t, elliptic.P256())
+	strong := newTestCA(t, elliptic.P256())
+	weak := newTestCA(t, elliptic.P256())
 	issuer := strong.newIntermediate(t, nil)
 	sameName := strong.newIntermediate(t, withSubjectOf(issuer))
-	ek, sameNameEK := issuer.issueEK(t, public, nil), sameName.issueEK(t, public, nil)
-	strongRoot, weakRoot, issuerCert := certificatesOf(strong), certificatesOf(weak), issuer.certificate
+	ek := issuer.issueEK(t, public, nil)
+	sameNameEK := sameName.issueEK(t, public, nil)
+	strongRoot := certificatesOf(strong)
+	weakRoot := certificatesOf(weak)
+	issuerCert := issuer.certificate
 	notBefore := now.Add(time.Hour).Truncate(time.Second)
 	cross := weak.crossSign(t, issuer, nil)
-	expired, notYetValid := weak.crossSign(t, issuer, validUntil(now.Add(-time.Minute))), weak.crossSign(t, issuer, validFrom(notBefore))
+	expired := weak.crossSign(t, issuer, validUntil(now.Add(-time.Minute)))
+	notYetValid := weak.crossSign(t, issuer, validFrom(notBefore))
 	shortLived := weak.crossSign(t, issuer, validUntil(now.Add(30*time.Minute)))
 	notCA := weak.crossSign(t, issuer, func(x *x509.Certificate) { x.IsCA = false })
 	middle := strong.newIntermediate(t, nil)
 	lower := middle.newIntermediate(t, nil)
 	crossMiddle := weak.crossSign(t, middle, nil)
 	lowerEK := lower.issueEK(t, public, nil)
-	hardware, virtual := attest.ClassHardware, attest.ClassVirtual
+	hardware := attest.ClassHardware
+	virtual := attest.ClassVirtual
 	type list = []*x509.Certificate
 	return []chainCase{
-		{name: "crossed", hardware: strongRoot, virtual: weakRoot, intermediates: list{issuerCert, cross}, ek: ek, wantCached: 2, wantClass: virtual},
-		{name: "crossed by the one that lasts longer", virtual: weakRoot, intermediates: list{shortLived, cross}, ek: ek, wantCached: 2, wantClass: virtual},
-		{name: "crossed higher up", hardware: strongRoot, virtual: weakRoot, intermediates: list{lower.certificate, middle.certificate, crossMiddle}, ek: lowerEK, wantCached: 2, wantClass: virtual},
-		{name: "crossed by one that is not believed", hardware: strongRoot, intermediates: list{issuerCert, cross}, ek: ek, wantCached: 1, wantClass: hardware},
-		{name: "crossed, and that expired", hardware: strongRoot, virtual: weakRoot, intermediates: list{issuerCert, expired}, ek: ek, wantCached: 1, wantClass: hardware},
-		{name: "crossed, not yet", hardware: strongRoot, virtual: weakRoot, intermediates: list{issuerCert, notYetValid}, ek: ek, wantCached: 1, wantClass: hardware},
-		{name: "crossed, now", hardware: strongRoot, virtual: weakRoot, intermediates: list{issuerCert, notYetValid}, ek: ek, timeOffset: notBefore.Sub(now), wantCached: 2, wantClass: virtual},
+		{name: "cross-signed", hardware: strongRoot, virtual: weakRoot, intermediates: list{issuerCert, cross}, ek: ek, wantCached: 2, wantClass: virtual},
+		{name: "cross-signed by the one that lasts longer", virtual: weakRoot, intermediates: list{shortLived, cross}, ek: ek, wantCached: 2, wantClass: virtual},
+		{name: "cross-signed higher up", hardware: strongRoot, virtual: weakRoot, intermediates: list{lower.certificate, middle.certificate, crossMiddle}, ek: lowerEK, wantCached: 2, wantClass: virtual},
+		{name: "cross-signed by an untrusted root", hardware: strongRoot, intermediates: list{issuerCert, cross}, ek: ek, wantCached: 1, wantClass: hardware},
+		{name: "cross-signed, and that expired", hardware: strongRoot, virtual: weakRoot, intermediates: list{issuerCert, expired}, ek: ek, wantCached: 1, wantClass: hardware},
+		{name: "cross-signed, not yet", hardware: strongRoot, virtual: weakRoot, intermediates: list{issuerCert, notYetValid}, ek: ek, wantCached: 1, wantClass: hardware},
+		{name: "cross-signed, now", hardware: strongRoot, virtual: weakRoot, intermediates: list{issuerCert, notYetValid}, ek: ek, timeOffset: notBefore.Sub(now), wantCached: 2, wantClass: virtual},
 		{name: "two keys of a name", hardware: strongRoot, intermediates: list{issuerCert, sameName.certificate}, ek: ek, wantCached: 1, wantClass: hardware},
 		{name: "two keys of a name, the second", hardware: strongRoot, intermediates: list{issuerCert, sameName.certificate}, ek: sameNameEK, wantCached: 1, wantClass: hardware},
 		{name: "two keys of a name, the other one", hardware: strongRoot, intermediates: list{issuerCert}, ek: sameNameEK},
@@ -197,7 +210,7 @@ func crossSignedCases(t *testing.T, now time.Time) []chainCase {
 		{name: "the issuer is a root of another class", hardware: strongRoot, virtual: list{issuerCert}, intermediates: list{issuerCert}, ek: ek, wantClass: virtual},
 		{name: "the issuer's other certificate is a root", hardware: strongRoot, virtual: list{cross}, intermediates: list{issuerCert}, ek: ek, wantClass: virtual},
 		{name: "a root above a root", hardware: strongRoot, virtual: list{middle.certificate}, intermediates: list{lower.certificate, middle.certificate}, ek: lowerEK, wantCached: 2, wantClass: virtual},
-		{name: "crossed, but as no CA", hardware: strongRoot, virtual: weakRoot, intermediates: list{issuerCert, notCA}, ek: ek, wantCached: 1, wantClass: hardware},
+		{name: "cross-signed, but as no CA", hardware: strongRoot, virtual: weakRoot, intermediates: list{issuerCert, notCA}, ek: ek, wantCached: 1, wantClass: hardware},
 		{name: "configured twice", hardware: strongRoot, intermediates: list{issuerCert, issuerCert}, ek: ek, wantCached: 1, wantClass: hardware},
 	}
 }
@@ -207,13 +220,15 @@ func crossSignedCases(t *testing.T, now time.Time) []chainCase {
 func constraintCases(t *testing.T) []chainCase {
 	public := newFixture(t).tpm.EK.Public()
 	root := newTestCA(t, elliptic.P256())
-	rootCerts, hardware := certificatesOf(root), attest.ClassHardware
+	rootCerts := certificatesOf(root)
+	hardware := attest.ClassHardware
 	constraints, err := asn1.Marshal(struct {
 		Skip int `asn1:"tag:0"`
 	}{5})
 	must.OK(t, err)
 	withNameConstraints := func(x *x509.Certificate) {
-		x.PermittedDNSDomainsCritical, x.PermittedDNSDomains = true, []string{"funlab.casa"}
+		x.PermittedDNSDomainsCritical = true
+		x.PermittedDNSDomains = []string{"funlab.casa"}
 	}
 	var cases []chainCase
 	add := func(name string, option certOption, kept int, want attest.EKClass) {
@@ -224,7 +239,10 @@ func constraintCases(t *testing.T) []chainCase {
 		cases = append(cases, chainCase{name: name + ", higher up", hardware: rootCerts, intermediates: certificatesOf(upper, issuer), ek: issuer.issueEK(t, public, nil), wantCached: kept, wantClass: want})
 	}
 	add("not a CA", func(x *x509.Certificate) { x.IsCA = false }, 0, "")
-	add("no basic constraints", func(x *x509.Certificate) { x.BasicConstraintsValid, x.IsCA = false, false }, 0, "")
+	add("no basic constraints", func(x *x509.Certificate) {
+		x.BasicConstraintsValid = false
+		x.IsCA = false
+	}, 0, "")
 	add("may not sign certificates", func(x *x509.Certificate) { x.KeyUsage = x509.KeyUsageDigitalSignature }, 0, "")
 	add("signed with SHA-1", func(x *x509.Certificate) { x.SignatureAlgorithm = x509.ECDSAWithSHA1 }, 0, "")
 	add("unknown critical extension", withExtension(true, []byte{5, 0}, 1, 2, 3), 0, "")
@@ -234,7 +252,8 @@ func constraintCases(t *testing.T) []chainCase {
 	add("path length 1", withPathLength(1), 1, hardware)
 
 	pathLenZeroRoot := newRootWith(t, withPathLength(0))
-	belowPathLenZero, upper := pathLenZeroRoot.newIntermediate(t, nil), root.newIntermediate(t, withPathLength(0))
+	belowPathLenZero := pathLenZeroRoot.newIntermediate(t, nil)
+	upper := root.newIntermediate(t, withPathLength(0))
 	issuer := upper.newIntermediate(t, nil)
 	unconstrained := root.newIntermediate(t, nil)
 	ek := func(option certOption) []byte { return unconstrained.issueEK(t, public, option) }
@@ -267,7 +286,8 @@ func TestChainCacheRejectsEKConfiguredAsRoot(t *testing.T) {
 // An intermediate that only the host supplies must affect the result even when the cache is warm,
 // and must not affect later requests.
 func TestChainCacheIsBypassedForUnknownIntermediates(t *testing.T) {
-	strong, weak := newTestCA(t, elliptic.P256()), newTestCA(t, elliptic.P256())
+	strong := newTestCA(t, elliptic.P256())
+	weak := newTestCA(t, elliptic.P256())
 	issuer := strong.newIntermediate(t, nil)
 	cross := weak.crossSign(t, issuer, nil)
 	der := issuer.issueEK(t, newFixture(t).tpm.EK.Public(), nil)
@@ -296,8 +316,11 @@ func TestChainCacheIsBypassedForUnknownIntermediates(t *testing.T) {
 // value, both sequentially and concurrently. A cached result must not be used even one nanosecond
 // outside its validity period.
 func TestChainCacheRespectsValidityPeriods(t *testing.T) {
-	strong, weak, now := newTestCA(t, elliptic.P256()), newTestCA(t, elliptic.P256()), time.Now()
-	notBefore, notAfter := now.Add(time.Hour).Truncate(time.Second), now.Add(2*time.Hour).Truncate(time.Second)
+	strong := newTestCA(t, elliptic.P256())
+	weak := newTestCA(t, elliptic.P256())
+	now := time.Now()
+	notBefore := now.Add(time.Hour).Truncate(time.Second)
+	notAfter := now.Add(2 * time.Hour).Truncate(time.Second)
 	upper := strong.newIntermediate(t, validUntil(notAfter))
 	issuer := upper.newIntermediate(t, nil)
 	cross := weak.crossSign(t, issuer, validFrom(notBefore))
@@ -318,10 +341,10 @@ func TestChainCacheRespectsValidityPeriods(t *testing.T) {
 		tc := cases[n]
 		cached, err := r.CountCachedChains(der, tc.at)
 		if err != nil || cached != tc.cached {
-			t.Errorf("moment %d: %d chains (%v), want %d", n, cached, err, tc.cached)
+			t.Errorf("case %d: %d chains (%v), want %d", n, cached, err, tc.cached)
 		}
 		if ek, err := verify.CheckEK(der, nil, r, tc.at); err != nil || ek.Class != tc.want {
-			t.Errorf("moment %d: %+v (%v), want %s", n, ek, err, tc.want)
+			t.Errorf("case %d: %+v (%v), want %s", n, ek, err, tc.want)
 		}
 	}
 	for a := range cases {

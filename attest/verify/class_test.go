@@ -42,7 +42,9 @@ func TestCheckEKReturnsClassOfRoot(t *testing.T) {
 // If an issuer chains to roots of several classes, the EK must get the weakest of those classes.
 func TestCheckEKSelectsWeakestChain(t *testing.T) {
 	f := newFixture(t)
-	strong, middle, weak := newTestCA(t, elliptic.P256()), newTestCA(t, elliptic.P256()), newTestCA(t, elliptic.P256())
+	strong := newTestCA(t, elliptic.P256())
+	middle := newTestCA(t, elliptic.P256())
+	weak := newTestCA(t, elliptic.P256())
 	issuer := strong.newIntermediate(t, nil)
 	notAfter := time.Now().Add(2 * time.Hour).Truncate(time.Second)
 	shortLived := weak.crossSign(t, issuer, func(x *x509.Certificate) { x.NotAfter = notAfter.Add(-time.Hour) })
@@ -64,7 +66,7 @@ func TestCheckEKSelectsWeakestChain(t *testing.T) {
 		{"one", allRoots, []*x509.Certificate{issuer.certificate}, attest.ClassHardware},
 		{"two", allRoots, []*x509.Certificate{issuer.certificate, firmwareCross}, attest.ClassFirmware},
 		{"the weaker one is expired", allRoots, []*x509.Certificate{issuer.certificate, expired}, attest.ClassHardware},
-		{"the weaker root is not believed", byClass{attest.ClassHardware: allRoots[attest.ClassHardware]}, []*x509.Certificate{issuer.certificate, longLived}, attest.ClassHardware},
+		{"the weaker root is not trusted", byClass{attest.ClassHardware: allRoots[attest.ClassHardware]}, []*x509.Certificate{issuer.certificate, longLived}, attest.ClassHardware},
 		{"four", allRoots, []*x509.Certificate{shortLived, issuer.certificate, firmwareCross, longLived}, attest.ClassVirtual},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
@@ -93,9 +95,14 @@ func TestCheckEKSelectsWeakestChain(t *testing.T) {
 }
 
 func TestCheckEKReturnsChainValidity(t *testing.T) {
-	f, root := newFixture(t), newTestCA(t, elliptic.P256())
-	notBefore, notAfter := time.Now().Add(-time.Minute).Truncate(time.Second), time.Now().Add(time.Minute).Truncate(time.Second)
-	issuer := root.newIntermediate(t, func(x *x509.Certificate) { x.NotBefore, x.NotAfter = notBefore, notAfter })
+	f := newFixture(t)
+	root := newTestCA(t, elliptic.P256())
+	notBefore := time.Now().Add(-time.Minute).Truncate(time.Second)
+	notAfter := time.Now().Add(time.Minute).Truncate(time.Second)
+	issuer := root.newIntermediate(t, func(x *x509.Certificate) {
+		x.NotBefore = notBefore
+		x.NotAfter = notAfter
+	})
 	der := issuer.issueEK(t, f.tpm.EK.Public(), nil)
 	r, err := verify.ParseRoots(hardwareBundle(toPEM(root.certificate)), toPEM(issuer.certificate))
 	must.OK(t, err)
@@ -109,7 +116,8 @@ func TestCheckEKReturnsChainValidity(t *testing.T) {
 }
 
 func TestCheckEKIssuerSerial(t *testing.T) {
-	f, ca := newFixture(t), newTestCA(t, elliptic.P256())
+	f := newFixture(t)
+	ca := newTestCA(t, elliptic.P256())
 	r := mustParseRoots(t, string(toPEM(ca.certificate)))
 	valid := ca.issueEK(t, f.tpm.EK.Public(), nil)
 	for _, octets := range [][]byte{{1}, {0x80, 1}, {0, 0x80, 1}, {0}} {
@@ -124,7 +132,8 @@ func TestCheckEKIssuerSerial(t *testing.T) {
 // TestCheckEKRejectsSHA1BelowRoot checks that SHA-1 signatures are rejected on intermediates and EK
 // certificates. The signature on a root is not verified, so it may use SHA-1.
 func TestCheckEKRejectsSHA1BelowRoot(t *testing.T) {
-	f, root := newFixture(t), newTestCA(t, elliptic.P256())
+	f := newFixture(t)
+	root := newTestCA(t, elliptic.P256())
 	sha1CA := root.newIntermediate(t, func(x *x509.Certificate) { x.SignatureAlgorithm = x509.ECDSAWithSHA1 })
 	der := sha1CA.issueEK(t, f.tpm.EK.Public(), nil)
 	for name, tc := range map[string]struct {
@@ -171,8 +180,10 @@ func TestCheckEKAcceptsP521IssuerOnlyIfConfigured(t *testing.T) {
 }
 
 func TestParseRootsByClass(t *testing.T) {
-	a, b := newTestCA(t, elliptic.P256()), newTestCA(t, elliptic.P256())
-	pemA, pemB := toPEM(a.certificate), toPEM(b.certificate)
+	a := newTestCA(t, elliptic.P256())
+	b := newTestCA(t, elliptic.P256())
+	pemA := toPEM(a.certificate)
+	pemB := toPEM(b.certificate)
 	sameKeyAsA := a.issue(t, a.template(t), a.key.Public()) // the same key with a different subject
 	smallKey, err := rsa.GenerateKey(rand.Reader, 1024)
 	must.OK(t, err)
@@ -217,7 +228,8 @@ func TestCheckEKPublic(t *testing.T) {
 	must.OK(t, err)
 	ed25519Key, _, err := ed25519.GenerateKey(rand.Reader)
 	must.OK(t, err)
-	valid, p256 := marshalKey(f.tpm.EK.Public()), newECKey(elliptic.P256())
+	valid := marshalKey(f.tpm.EK.Public())
+	p256 := newECKey(elliptic.P256())
 	offCurve := append([]byte{}, p256...)
 	offCurve[len(offCurve)-1] ^= 1
 	for _, tc := range []struct {
@@ -266,7 +278,7 @@ func appendNullField(t *testing.T, spki []byte) []byte {
 	der, err := asn1.Marshal(append(fields, asn1.NullRawValue))
 	must.OK(t, err)
 	if _, err := x509.ParsePKIXPublicKey(der); err != nil {
-		t.Fatalf("shows nothing: %v", err)
+		t.Fatalf("test input does not parse: %v", err)
 	}
 	return der
 }

@@ -110,14 +110,18 @@ func CheckEK(der []byte, intermediates [][]byte, roots *Roots, now time.Time) (*
 	if err != nil {
 		return nil, err
 	}
-	ek.Class, ek.NotBefore, ek.NotAfter = chain.class, chain.notBefore, chain.notAfter
+	ek.Class = chain.class
+	ek.NotBefore = chain.notBefore
+	ek.NotAfter = chain.notAfter
 	ek.Certificate = sha256.Sum256(c.Raw)
 	if ek.Mirror, err = parts.mirrorHash(chain.issuerKey); err != nil {
 		return nil, attest.Refuse(attest.RuleEKCertificate, "signature: %v", err)
 	}
 	ek.IssuerSerial = sha256.Sum256(append(bytes.Clone(chain.issuerKey), serial...))
 	ek.Sent = chain.hostIntermediates
-	ek.Manufacturer, ek.Model, ek.Firmware = name.manufacturer, name.model, name.firmware
+	ek.Manufacturer = name.manufacturer
+	ek.Model = name.model
+	ek.Firmware = name.firmware
 	ek.Subject = sanitize(c.Subject.String(), 256)
 	return ek, nil
 }

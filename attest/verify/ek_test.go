@@ -29,7 +29,8 @@ import (
 // TestCheckEKAcceptsSWTPMCertificates checks that swtpm's EK certificates are accepted, and that
 // the TPM can activate a credential for the certified key.
 func TestCheckEKAcceptsSWTPMCertificates(t *testing.T) {
-	tpm, ca := tpmsim.Start(t), tpmsim.TestCA(t)
+	tpm := tpmsim.Start(t)
+	ca := tpmsim.TestCA(t)
 	trustedRoots, err := verify.ParseRoots(hardwareBundle(ca.PEM()), nil)
 	must.OK(t, err)
 	for name, device := range map[string]*provertest.Device{
@@ -120,14 +121,15 @@ func TestCheckEKRejectsInvalidCertificates(t *testing.T) {
 		{"malformed", []byte{0x30, 0x82, 0xff, 0xff, 0x02}, attest.RuleEKCertificate},
 		{"cut", f.tpm.EKCertificate[:len(f.tpm.EKCertificate)-1], attest.RuleEKCertificate},
 		{"NV header that lies", []byte{0x10, 0x01, 0x00, 0xff, 0xff, 0x30}, attest.RuleEKCertificate},
-		{"signature bent", flipBit(f.tpm.EKCertificate, -1), attest.RuleEKCertificate},
+		{"tampered signature", flipBit(f.tpm.EKCertificate, -1), attest.RuleEKCertificate},
 		{"self-signed", provertest.SelfSign(t, f.tpm.EK), attest.RuleEKCertificate},
 		{"foreign root", provertest.NewVendor(t).Certify(t, public, nil), attest.RuleEKCertificate},
 		{"expired", mutated(func(x *x509.Certificate) { x.NotAfter = time.Now().Add(-time.Minute) }), attest.RuleEKCertificate},
 		{"not yet valid", mutated(func(x *x509.Certificate) { x.NotBefore = time.Now().Add(time.Minute) }), attest.RuleEKCertificate},
 		{"no TCG EKU", mutated(func(x *x509.Certificate) { x.UnknownExtKeyUsage = nil }), attest.RuleEKCertificate},
 		{"server certificate", mutated(func(x *x509.Certificate) {
-			x.UnknownExtKeyUsage, x.ExtKeyUsage = nil, []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}
+			x.UnknownExtKeyUsage = nil
+			x.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}
 		}), attest.RuleEKCertificate},
 		{"CA", mutated(func(x *x509.Certificate) { x.IsCA = true; x.KeyUsage |= x509.KeyUsageCertSign }), attest.RuleEKCertificate},
 		{"no subjectAltName", mutated(func(x *x509.Certificate) { x.ExtraExtensions = nil }), attest.RuleEKCertificate},
@@ -227,7 +229,8 @@ func TestCheckEKIntermediates(t *testing.T) {
 // One of Intel's EK certificates has an issuer name with one space fewer than the subject of the
 // issuing CA.
 func TestCheckEKIgnoresExtraSpacesInIssuerName(t *testing.T) {
-	f, root := newFixture(t), newTestCA(t, elliptic.P256())
+	f := newFixture(t)
+	root := newTestCA(t, elliptic.P256())
 	subject := func(name string) func(*x509.Certificate) {
 		return func(x *x509.Certificate) { x.Subject = pkix.Name{CommonName: name, Organization: []string{"a vendor"}} }
 	}
@@ -263,8 +266,8 @@ func TestParseRoots(t *testing.T) {
 	}{
 		{"empty", "", true},
 		{"one", valid, true},
-		{"two with words before each", "Vendor root\n" + valid + "Vendor root 2\n" + valid, true},
-		{"words after", valid + "rest", false},
+		{"two with text before each", "Vendor root\n" + valid + "Vendor root 2\n" + valid, true},
+		{"trailing text", valid + "rest", false},
 		{"no PEM", "rest", false},
 		{"key", "-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n", false},
 		{"damaged before a good one", strings.Replace(valid, "MII", "M*I", 1) + valid, false},

@@ -38,7 +38,8 @@ func FuzzLogin(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, raw []byte) {
 		m := valid
-		m.Quote, m.Signature = raw, fix.tpm.Sign(t, raw)
+		m.Quote = raw
+		m.Signature = fix.tpm.Sign(t, raw)
 		q, err := verify.Login(&m, serverState, []string{audience})
 		wantNilOrRefusal(t, err)
 		if err == nil && string(q.ExtraData) != string(raw[44:76]) {

@@ -80,7 +80,8 @@ func TestRefusalNamesFirstMissingIssuer(t *testing.T) {
 	forged := slices.Clone(der)
 	forged[len(forged)-1] ^= 1
 	_, err = verify.CheckEK(forged, sent, r, time.Now())
-	if wantDetail(t, err); strings.Contains(err.Error(), "missing issuer") {
+	wantDetail(t, err)
+	if strings.Contains(err.Error(), "missing issuer") {
 		t.Errorf("a wrong signature is reported as %v", err)
 	}
 }

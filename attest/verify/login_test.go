@@ -44,7 +44,8 @@ func newChallenge(t testing.TB, kind attest.Kind, ekCertificate []byte, ak *atte
 // TestLoginAcceptsSWTPMQuotes checks that Login accepts quotes from swtpm, and that go-attestation
 // accepts them too.
 func TestLoginAcceptsSWTPMQuotes(t *testing.T) {
-	tpm, ca := tpmsim.Start(t), tpmsim.TestCA(t)
+	tpm := tpmsim.Start(t)
+	ca := tpmsim.TestCA(t)
 	trustedRoots, err := verify.ParseRoots(hardwareBundle(ca.PEM()), nil)
 	must.OK(t, err)
 	digest := sha256.Sum256([]byte("firmware"))
@@ -122,7 +123,6 @@ func TestLoginRejectsTamperedRequests(t *testing.T) {
 		c         *verify.Challenge
 		audiences *[]string
 	}
-	mutateQuote := func(mutate func(*provertest.Attestation)) func(*provertest.Attestation) { return mutate }
 	f := newFixture(t)
 	for _, tc := range []struct {
 		name          string
@@ -135,8 +135,8 @@ func TestLoginRejectsTamperedRequests(t *testing.T) {
 		{name: "incomplete", mutateRequest: func(l loginInput) { l.m.Quote = nil }, want: attest.RuleSyntax},
 		{name: "long quote", mutateRequest: func(l loginInput) { l.m.Quote = make([]byte, attest.MaxQuote+1) }, want: attest.RuleSize},
 
-		{name: "quote bent", mutateRequest: func(l loginInput) { l.m.Quote = flipBit(l.m.Quote, 60) }, want: attest.RuleSignature},
-		{name: "signature bent", mutateRequest: func(l loginInput) { l.m.Signature = flipBit(l.m.Signature, -1) }, want: attest.RuleSignature},
+		{name: "tampered quote", mutateRequest: func(l loginInput) { l.m.Quote = flipBit(l.m.Quote, 60) }, want: attest.RuleSignature},
+		{name: "tampered signature", mutateRequest: func(l loginInput) { l.m.Signature = flipBit(l.m.Signature, -1) }, want: attest.RuleSignature},
 		{name: "signature by another AK", mutateRequest: func(l loginInput) { l.m.Signature = f.otherTPM.Sign(t, l.m.Quote) }, want: attest.RuleSignature},
 		{name: "signature that says RSASSA", mutateRequest: func(l loginInput) { l.m.Signature[1] = 0x14 }, want: attest.RuleSignature},
 		{name: "signature that says SHA-1", mutateRequest: func(l loginInput) { l.m.Signature[3] = 0x04 }, want: attest.RuleSignature},
@@ -148,20 +148,20 @@ func TestLoginRejectsTamperedRequests(t *testing.T) {
 		}, want: attest.RuleSignature},
 		{name: "signature cut", mutateRequest: func(l loginInput) { l.m.Signature = l.m.Signature[:20] }, want: attest.RuleSignature},
 
-		{name: "magic of a software key", mutateQuote: mutateQuote(func(a *provertest.Attestation) { a.Magic = 0 }), want: attest.RuleQuoteType},
-		{name: "certify sent as quote", mutateQuote: mutateQuote(func(a *provertest.Attestation) { a.Type = uint16(tpm2.TPMSTAttestCertify) }), want: attest.RuleQuoteType},
-		{name: "creation sent as quote", mutateQuote: mutateQuote(func(a *provertest.Attestation) { a.Type = uint16(tpm2.TPMSTAttestCreation) }), want: attest.RuleQuoteType},
-		{name: "trailing byte", mutateQuote: mutateQuote(func(a *provertest.Attestation) { a.Trailing = []byte{0} }), want: attest.RuleQuoteType},
-		{name: "safe is 2", mutateQuote: mutateQuote(func(a *provertest.Attestation) { a.Safe = 2 }), want: attest.RuleQuoteType},
-		{name: "pcrDigest of SHA-1", mutateQuote: mutateQuote(func(a *provertest.Attestation) { a.Digest = a.Digest[:20] }), want: attest.RuleQuoteType},
-		{name: "pcrDigest of SHA-384", mutateQuote: mutateQuote(func(a *provertest.Attestation) { a.Digest = make([]byte, 48) }), want: attest.RuleQuoteType},
-		{name: "17 selections", mutateQuote: mutateQuote(func(a *provertest.Attestation) {
+		{name: "magic of a software key", mutateQuote: func(a *provertest.Attestation) { a.Magic = 0 }, want: attest.RuleQuoteType},
+		{name: "certify sent as quote", mutateQuote: func(a *provertest.Attestation) { a.Type = uint16(tpm2.TPMSTAttestCertify) }, want: attest.RuleQuoteType},
+		{name: "creation sent as quote", mutateQuote: func(a *provertest.Attestation) { a.Type = uint16(tpm2.TPMSTAttestCreation) }, want: attest.RuleQuoteType},
+		{name: "trailing byte", mutateQuote: func(a *provertest.Attestation) { a.Trailing = []byte{0} }, want: attest.RuleQuoteType},
+		{name: "safe is 2", mutateQuote: func(a *provertest.Attestation) { a.Safe = 2 }, want: attest.RuleQuoteType},
+		{name: "pcrDigest of SHA-1", mutateQuote: func(a *provertest.Attestation) { a.Digest = a.Digest[:20] }, want: attest.RuleQuoteType},
+		{name: "pcrDigest of SHA-384", mutateQuote: func(a *provertest.Attestation) { a.Digest = make([]byte, 48) }, want: attest.RuleQuoteType},
+		{name: "17 selections", mutateQuote: func(a *provertest.Attestation) {
 			a.Selections = make([]provertest.PCRs, 17)
-		}), want: attest.RuleQuoteType},
+		}, want: attest.RuleQuoteType},
 
-		{name: "AK in the owner hierarchy", mutateQuote: mutateQuote(func(a *provertest.Attestation) { a.Signer = ownerQualifiedName(f.tpm.AK) }), want: attest.RuleAKHierarchy},
-		{name: "plain Name as signer", mutateQuote: mutateQuote(func(a *provertest.Attestation) { a.Signer = f.tpm.AK.Name() }), want: attest.RuleAKHierarchy},
-		{name: "no signer", mutateQuote: mutateQuote(func(a *provertest.Attestation) { a.Signer = nil }), want: attest.RuleAKHierarchy},
+		{name: "AK in the owner hierarchy", mutateQuote: func(a *provertest.Attestation) { a.Signer = ownerQualifiedName(f.tpm.AK) }, want: attest.RuleAKHierarchy},
+		{name: "plain Name as signer", mutateQuote: func(a *provertest.Attestation) { a.Signer = f.tpm.AK.Name() }, want: attest.RuleAKHierarchy},
+		{name: "no signer", mutateQuote: func(a *provertest.Attestation) { a.Signer = nil }, want: attest.RuleAKHierarchy},
 
 		{name: "S was not unwrapped", kind: attest.KindActivate, mutateRequest: func(l loginInput) { l.c.Secret = flipBit(l.c.Secret, 0) }, want: attest.RuleEKAK},
 		{name: "another nonce", kind: attest.KindKnown, mutateRequest: func(l loginInput) { l.c.Secret = flipBit(l.c.Secret, 0) }, want: attest.RuleFreshness},
@@ -172,16 +172,16 @@ func TestLoginRejectsTamperedRequests(t *testing.T) {
 			l.m.Audience = "https://evil.example:8200||auth/tpm"
 		}, want: attest.RuleFreshness},
 		{name: "answer to a challenge of the other kind", kind: attest.KindActivate, mutateRequest: func(l loginInput) { l.c.Kind = attest.KindKnown }, want: attest.RuleFreshness},
-		{name: "no extraData", kind: attest.KindKnown, mutateQuote: mutateQuote(func(a *provertest.Attestation) { a.ExtraData = nil }), want: attest.RuleFreshness},
-		{name: "extraData with more", kind: attest.KindKnown, mutateQuote: mutateQuote(func(a *provertest.Attestation) { a.ExtraData = append(a.ExtraData, 0) }), want: attest.RuleFreshness},
+		{name: "no extraData", kind: attest.KindKnown, mutateQuote: func(a *provertest.Attestation) { a.ExtraData = nil }, want: attest.RuleFreshness},
+		{name: "extraData with more", kind: attest.KindKnown, mutateQuote: func(a *provertest.Attestation) { a.ExtraData = append(a.ExtraData, 0) }, want: attest.RuleFreshness},
 
-		{name: "no PCRs", mutateQuote: mutateQuote(func(a *provertest.Attestation) { a.Selections = nil }), want: attest.RulePCRSelection},
-		{name: "empty bitmap", mutateQuote: mutateQuote(func(a *provertest.Attestation) { a.Selections[0].Bitmap = make([]byte, 3) }), want: attest.RulePCRSelection},
-		{name: "fewer PCRs", mutateQuote: mutateQuote(func(a *provertest.Attestation) { a.Selections[0].Bitmap[0] &^= 0x80 }), want: attest.RulePCRSelection},
-		{name: "more PCRs", mutateQuote: mutateQuote(func(a *provertest.Attestation) { a.Selections[0].Bitmap[2] |= 1 }), want: attest.RulePCRSelection},
-		{name: "short bitmap", mutateQuote: mutateQuote(func(a *provertest.Attestation) { a.Selections[0].Bitmap = a.Selections[0].Bitmap[:1] }), want: attest.RulePCRSelection},
-		{name: "another bank", mutateQuote: mutateQuote(func(a *provertest.Attestation) { a.Selections[0].Bank = uint16(tpm2.TPMAlgSHA1) }), want: attest.RulePCRSelection},
-		{name: "listed twice", mutateQuote: mutateQuote(func(a *provertest.Attestation) { a.Selections = append(a.Selections, a.Selections[0]) }), want: attest.RulePCRSelection},
+		{name: "no PCRs", mutateQuote: func(a *provertest.Attestation) { a.Selections = nil }, want: attest.RulePCRSelection},
+		{name: "empty bitmap", mutateQuote: func(a *provertest.Attestation) { a.Selections[0].Bitmap = make([]byte, 3) }, want: attest.RulePCRSelection},
+		{name: "fewer PCRs", mutateQuote: func(a *provertest.Attestation) { a.Selections[0].Bitmap[0] &^= 0x80 }, want: attest.RulePCRSelection},
+		{name: "more PCRs", mutateQuote: func(a *provertest.Attestation) { a.Selections[0].Bitmap[2] |= 1 }, want: attest.RulePCRSelection},
+		{name: "short bitmap", mutateQuote: func(a *provertest.Attestation) { a.Selections[0].Bitmap = a.Selections[0].Bitmap[:1] }, want: attest.RulePCRSelection},
+		{name: "another bank", mutateQuote: func(a *provertest.Attestation) { a.Selections[0].Bank = uint16(tpm2.TPMAlgSHA1) }, want: attest.RulePCRSelection},
+		{name: "listed twice", mutateQuote: func(a *provertest.Attestation) { a.Selections = append(a.Selections, a.Selections[0]) }, want: attest.RulePCRSelection},
 
 		{name: "made for another server", mutateRequest: func(l loginInput) { *l.audiences = []string{"https://spire.funlab.casa:8200||auth/other"} }, want: attest.RuleAudience},
 		{name: "no audience configured", mutateRequest: func(l loginInput) { *l.audiences = nil }, want: attest.RuleAudience},
@@ -272,7 +272,8 @@ func TestLoginAcceptsEmptyQuoteOnlyIfAllowed(t *testing.T) {
 	}
 	must.OK(t, tpm.Allocate(tpm2.TPMAlgSHA256))
 	m = device.Answer(t, c, "keylime", audience, nil)
-	if q, err = verify.Login(&m, serverState, []string{audience}); err != nil || q.Unmeasured {
+	q, err = verify.Login(&m, serverState, []string{audience})
+	if err != nil || q.Unmeasured {
 		t.Errorf("with the bank: %+v, %v", q, err)
 	}
 }

@@ -36,7 +36,8 @@ func goAttestationAccepts(der []byte) bool {
 // and similar defects, which must be rejected. Each case also records go-attestation's result. If
 // goAttestationOK is false and want is empty, CheckEK is deliberately more lenient.
 func TestCheckEKHandlesVendorQuirks(t *testing.T) {
-	fix, ca := newFixture(t), newTestCA(t, elliptic.P256())
+	fix := newFixture(t)
+	ca := newTestCA(t, elliptic.P256())
 	public := fix.tpm.EK.Public()
 	valid := ca.issueEK(t, public, nil)
 	withExtensions := func(e ...pkix.Extension) []byte {
@@ -79,12 +80,12 @@ func TestCheckEKHandlesVendorQuirks(t *testing.T) {
 		{"negative serial number of 20 octets", ca.withSerial(t, valid, bytes.Repeat([]byte{0xaa}, 20)...), "", false},
 		{"negative serial number, padded", append(ca.withSerial(t, valid, 0x80, 1), 0xff, 0xff), "", false},
 		{"negative serial number not in DER", ca.withSerial(t, valid, 0xff, 0xff, 1), attest.RuleEKCertificate, false},
-		{"negative serial number, signature bent", flipBit(ca.withSerial(t, valid, 0x80, 1), -1), attest.RuleEKCertificate, false},
+		{"negative serial number, tampered signature", flipBit(ca.withSerial(t, valid, 0x80, 1), -1), attest.RuleEKCertificate, false},
 		{"negative serial number by another issuer", newTestCA(t, elliptic.P256()).withSerial(t, valid, 0x80, 1), attest.RuleEKCertificate, false},
 		{"serial number made negative afterwards", tamperSerial(0x81), attest.RuleEKCertificate, false},
 		{"serial number with a superfluous zero, as Nuvoton has it", ca.withSerial(t, valid, 0, 0x19, 1), "", false},
 		{"serial number 0 of two octets", ca.withSerial(t, valid, 0, 0), "", false},
-		{"superfluous zero, signature bent", flipBit(ca.withSerial(t, valid, 0, 0x19), -1), attest.RuleEKCertificate, false},
+		{"superfluous zero, tampered signature", flipBit(ca.withSerial(t, valid, 0, 0x19), -1), attest.RuleEKCertificate, false},
 		{"superfluous zero written afterwards", tamperSerial(0), attest.RuleEKCertificate, false},
 		{"serial number 0", ca.withSerial(t, valid, 0), "", false},
 		{"serial number empty", ca.withSerial(t, valid), attest.RuleEKCertificate, false},
@@ -168,7 +169,8 @@ func markKeyAsOAEP(t *testing.T) func([]asn1.RawValue) []asn1.RawValue {
 // TestCheckEKSanitizesTPMAttributes checks that strings from a certificate are decoded and
 // truncated, and contain no terminal control characters.
 func TestCheckEKSanitizesTPMAttributes(t *testing.T) {
-	f, ca := newFixture(t), newTestCA(t, elliptic.P256())
+	f := newFixture(t)
+	ca := newTestCA(t, elliptic.P256())
 	long := string(bytes.Repeat([]byte("é"), 200))
 	for _, tc := range []struct {
 		manufacturer, model, version string
@@ -181,8 +183,12 @@ func TestCheckEKSanitizesTPMAttributes(t *testing.T) {
 		{"STM", "a\x1b[2J\nb", "id:xy", [3]string{"STM", "a\ufffd[2J\ufffdb", "id:xy"}},
 		{"id:5354", long, long, [3]string{"id:5354", long[:128], long[:128]}},
 	} {
-		manufacturer, model, version := tpmManufacturer, tpmModel, tpmVersion
-		manufacturer.Value, model.Value, version.Value = tc.manufacturer, tc.model, tc.version
+		manufacturer := tpmManufacturer
+		model := tpmModel
+		version := tpmVersion
+		manufacturer.Value = tc.manufacturer
+		model.Value = tc.model
+		version.Value = tc.version
 		der := ca.issueEK(t, f.tpm.EK.Public(), func(x *x509.Certificate) {
 			x.ExtraExtensions = []pkix.Extension{subjectAltName(t, true, directoryName(t, manufacturer, model, version))}
 			x.Subject.CommonName = "board\x07 1"
@@ -220,10 +226,14 @@ func TestCertificateTPMAcceptsNegativeSerial(t *testing.T) {
 // Only certificates under Google's Confidential VM root may omit the TPM's name and the extended
 // key usage. A different CA that copies Google's name must not get that exemption.
 func TestCheckEKRejectsUnnamedTPMFromGoogleImpostor(t *testing.T) {
-	f, ca := newFixture(t), newTestCA(t, elliptic.P256())
+	f := newFixture(t)
+	ca := newTestCA(t, elliptic.P256())
 	google := mustParseCertificate(t, readRealEK(t, "google-confidential-rsa")).Issuer
 	impostor := ca.newIntermediate(t, func(x *x509.Certificate) { x.Subject = google })
-	der := impostor.issueEK(t, f.tpm.EK.Public(), func(x *x509.Certificate) { x.UnknownExtKeyUsage, x.ExtraExtensions = nil, nil })
+	der := impostor.issueEK(t, f.tpm.EK.Public(), func(x *x509.Certificate) {
+		x.UnknownExtKeyUsage = nil
+		x.ExtraExtensions = nil
+	})
 	r, err := verify.ParseRoots(byClass{attest.ClassVirtual: toPEM(ca.certificate)}, toPEM(impostor.certificate))
 	must.OK(t, err)
 	_, err = verify.CheckEK(der, nil, r, time.Now())
@@ -235,17 +245,20 @@ func TestCheckEKRejectsUnnamedTPMFromGoogleImpostor(t *testing.T) {
 
 // If a host sends an AK certificate instead of its EK certificate, the refusal must point that out.
 func TestCheckEKRecognizesAKCertificate(t *testing.T) {
-	f, ca := newFixture(t), newTestCA(t, elliptic.P256())
+	f := newFixture(t)
+	ca := newTestCA(t, elliptic.P256())
 	for name, mutate := range map[string]func(*x509.Certificate){
 		"by its extended key usage": func(x *x509.Certificate) {
 			x.UnknownExtKeyUsage = []asn1.ObjectIdentifier{{2, 23, 133, 8, 3}}
 		},
 		"as Windows has it": func(x *x509.Certificate) {
-			x.KeyUsage, x.BasicConstraintsValid = x509.KeyUsageDigitalSignature, false
+			x.KeyUsage = x509.KeyUsageDigitalSignature
+			x.BasicConstraintsValid = false
 			x.UnknownExtKeyUsage = []asn1.ObjectIdentifier{{1, 3, 6, 1, 4, 1, 311, 21, 36}, {2, 23, 133, 8, 3}}
 		},
 		"by its key usage": func(x *x509.Certificate) {
-			x.KeyUsage, x.UnknownExtKeyUsage = x509.KeyUsageDigitalSignature, nil
+			x.KeyUsage = x509.KeyUsageDigitalSignature
+			x.UnknownExtKeyUsage = nil
 		},
 	} {
 		_, err := verify.CheckEK(ca.issueEK(t, f.tpm.EK.Public(), mutate), nil, mustParseRoots(t, string(toPEM(ca.certificate))), time.Now())

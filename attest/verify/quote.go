@@ -101,7 +101,8 @@ func parseSignature(b []byte) (r, s *big.Int, ok bool) {
 	p := parser{rest: b}
 	ecdsaScheme := p.uint16() == uint16(tpm2.TPMAlgECDSA)
 	sha256Hash := p.uint16() == uint16(tpm2.TPMAlgSHA256)
-	rBytes, sBytes := p.tpm2b(32), p.tpm2b(32)
+	rBytes := p.tpm2b(32)
+	sBytes := p.tpm2b(32)
 	ok = p.done() && ecdsaScheme && sha256Hash && len(rBytes) > 0 && len(sBytes) > 0
 	return new(big.Int).SetBytes(rBytes), new(big.Int).SetBytes(sBytes), ok
 }

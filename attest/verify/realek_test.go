@@ -48,7 +48,8 @@ func readRealEK(t testing.TB, name string) []byte {
 // TestCheckEKWithRealCertificates verifies certificates from real TPMs at a fixed time at which all
 // of them were valid.
 func TestCheckEKWithRealCertificates(t *testing.T) {
-	trusted, now := builtinRoots(t), time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC)
+	trusted := builtinRoots(t)
+	now := time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC)
 	for _, tc := range []struct {
 		name   string
 		want   attest.Rule
@@ -110,9 +111,10 @@ func TestIssuerSerialMatchesDocumentedCommand(t *testing.T) {
 	_, script, found := strings.Cut(string(doc), "```sh\nserial=")
 	script, _, closed := strings.Cut(script, "```")
 	if !found || !closed {
-		t.Fatal("no such lines in the page")
+		t.Fatal("docs/security.md does not contain the commands")
 	}
-	trusted, now := builtinRoots(t), time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC)
+	trusted := builtinRoots(t)
+	now := time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC)
 	for _, name := range []string{"nuvoton-rsa", "infineon-p256", "infineon-rsa", "stm-p256", "google-rsa"} {
 		der := readRealEK(t, name)
 		ek, err := verify.CheckEK(der, nil, trusted, now)
@@ -150,14 +152,16 @@ func issuerOf(t testing.TB, ek *x509.Certificate) *x509.Certificate {
 			return c
 		}
 	}
-	t.Fatalf("nobody signed %s", ek.Issuer)
+	t.Fatalf("no built-in certificate for issuer %s", ek.Issuer)
 	return nil
 }
 
 // A CA under a trusted root must not be able to impersonate another CA's TPMs by copying that CA's
 // name and serial numbers.
 func TestIssuerSerialDependsOnIssuerKey(t *testing.T) {
-	f, hardwareCA, virtualCA := newFixture(t), newTestCA(t, elliptic.P256()), newTestCA(t, elliptic.P256())
+	f := newFixture(t)
+	hardwareCA := newTestCA(t, elliptic.P256())
+	virtualCA := newTestCA(t, elliptic.P256())
 	r, err := verify.ParseRoots(byClass{
 		attest.ClassHardware: toPEM(hardwareCA.certificate), attest.ClassVirtual: toPEM(virtualCA.certificate),
 	}, nil)
@@ -173,7 +177,7 @@ func TestIssuerSerialDependsOnIssuerKey(t *testing.T) {
 		t.Fatal("the impostor has another name")
 	}
 	if genuineEK.IssuerSerial == forgedEK.IssuerSerial {
-		t.Error("both certificates have one place")
+		t.Error("both certificates have the same IssuerSerial")
 	}
 	if len(genuineEK.Sent) != 0 || len(forgedEK.Sent) != 1 || forgedEK.Sent[0] != sha256.Sum256(impostor.certificate.Raw) {
 		t.Errorf("needed: %x and %x", genuineEK.Sent, forgedEK.Sent)
@@ -181,7 +185,9 @@ func TestIssuerSerialDependsOnIssuerKey(t *testing.T) {
 }
 
 func BenchmarkCheckEK(b *testing.B) {
-	der, r, now := readRealEK(b, "google-rsa"), builtinRoots(b), time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC)
+	der := readRealEK(b, "google-rsa")
+	r := builtinRoots(b)
+	now := time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC)
 	b.ReportAllocs()
 	for b.Loop() {
 		if _, err := verify.CheckEK(der, nil, r, now); err != nil {

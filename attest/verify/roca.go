@@ -41,7 +41,8 @@ func wordProduct(numbers []uint) (product uint, n int) {
 		if high != 0 {
 			break
 		}
-		product, n = low, n+1
+		product = low
+		n++
 	}
 	return product, n
 }
@@ -59,7 +60,8 @@ func isPowerOf65537(n, p uint) bool {
 		if x == n {
 			return true
 		}
-		if x = x * (65537 % p) % p; x == 1 {
+		x = x * (65537 % p) % p
+		if x == 1 {
 			return false
 		}
 	}

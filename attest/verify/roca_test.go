@@ -15,7 +15,9 @@ import (
 // math/big.
 func referenceROCACheck(n *big.Int) bool {
 	for _, prime := range verify.ROCAPrimes() {
-		p, power, found := big.NewInt(int64(prime)), big.NewInt(1), false
+		p := big.NewInt(int64(prime))
+		power := big.NewInt(1)
+		found := false
 		residue := new(big.Int).Mod(n, p)
 		for range prime {
 			found = found || power.Cmp(residue) == 0
@@ -60,7 +62,7 @@ func TestROCAFingerprintMatchesReference(t *testing.T) {
 		}
 	}
 	if numMatches < 10 || numMatches == len(numbers) {
-		t.Errorf("%d of %d numbers have the fingerprint: shows nothing", numMatches, len(numbers))
+		t.Errorf("%d of %d numbers have the fingerprint: the test is vacuous", numMatches, len(numbers))
 	}
 }
 

@@ -88,7 +88,8 @@ func tpmNameFromRDNs(rdns []attributeSET) (name tpmName, err error) {
 	if name.manufacturer == "" || name.model == "" || name.firmware == "" {
 		return name, errors.New("lacks the manufacturer, model or version of the TPM")
 	}
-	name.manufacturer, name.firmware = decodeManufacturer(name.manufacturer), decodeFirmwareVersion(name.firmware)
+	name.manufacturer = decodeManufacturer(name.manufacturer)
+	name.firmware = decodeFirmwareVersion(name.firmware)
 	return name, nil
 }
 

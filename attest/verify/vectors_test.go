@@ -21,7 +21,7 @@ import (
 
 const vectorsDir = "../testdata/vectors"
 
-var update = flag.Bool("update", false, "record the vectors of "+vectorsDir+" anew from swtpm")
+var update = flag.Bool("update", false, "regenerate the vectors in "+vectorsDir+" with swtpm")
 
 // verifyVector runs all of the server's checks on a recorded login and returns the outcome.
 func verifyVector(v *provertest.Vector) (provertest.Outcome, error) {
@@ -61,7 +61,8 @@ func TestVectors(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			got, err := verifyVector(v)
 			wantRule(t, err, v.Expect.Rule)
-			if got.Rule = v.Expect.Rule; got != v.Expect {
+			got.Rule = v.Expect.Rule
+			if got != v.Expect {
 				t.Errorf("got %+v, want %+v", got, v.Expect)
 			}
 		})
@@ -73,8 +74,10 @@ func recordVectors(t *testing.T) {
 	t.Helper()
 	must.OK(t, os.RemoveAll(vectorsDir))
 	must.OK(t, os.MkdirAll(vectorsDir, 0o755))
-	tpm, ca := tpmsim.Start(t), tpmsim.TestCA(t)
-	rsa, p384 := provertest.RSA(t, tpm), provertest.P384(t, tpm)
+	tpm := tpmsim.Start(t)
+	ca := tpmsim.TestCA(t)
+	rsa := provertest.RSA(t, tpm)
+	p384 := provertest.P384(t, tpm)
 	base := provertest.Vector{
 		Now: time.Now().UTC().Truncate(time.Second), Roots: string(ca.PEM()),
 		Audiences: []string{audience}, Selection: selection,
@@ -99,7 +102,10 @@ func recordLogin(t *testing.T, v provertest.Vector, d *provertest.Device, kind a
 	trustedRoots, err := verify.ParseRoots(hardwareBundle([]byte(v.Roots)), nil)
 	must.OK(t, err)
 	c, serverState := newChallenge(t, kind, d.EKCertificate, d.AK, trustedRoots)
-	v.About, v.Kind, v.S, v.Request = about, kind, serverState.Secret, d.Request("keylime")
+	v.About = about
+	v.Kind = kind
+	v.S = serverState.Secret
+	v.Request = d.Request("keylime")
 	v.Login = d.Answer(t, c, "keylime", audience, [][]byte{{1}, {2}})
 	return &v
 }
@@ -170,6 +176,7 @@ func extraData(v *provertest.Vector) []byte {
 
 func writeRejectedVector(t *testing.T, v *provertest.Vector, name, about string, want attest.Rule) {
 	t.Helper()
-	v.About, v.Expect = about, provertest.Outcome{Rule: want}
+	v.About = about
+	v.Expect = provertest.Outcome{Rule: want}
 	v.Write(t, filepath.Join(vectorsDir, "refused-"+name+".json"))
 }

@@ -52,7 +52,9 @@ func newFixture(t testing.TB) fixture {
 		sharedFixture.tpm = provertest.NewLiar(t, sharedFixture.vendor)
 		sharedFixture.otherTPM = provertest.NewLiar(t, sharedFixture.vendor)
 	})
-	tpm, otherTPM := *sharedFixture.tpm, *sharedFixture.otherTPM // copy them, because tests may replace keys
+	// Copy the TPMs, because tests may replace their keys.
+	tpm := *sharedFixture.tpm
+	otherTPM := *sharedFixture.otherTPM
 	return fixture{vendor: sharedFixture.vendor, tpm: &tpm, otherTPM: &otherTPM}
 }
 

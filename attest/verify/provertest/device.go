@@ -154,7 +154,8 @@ func (d *Device) Certify(t testing.TB, qualifyingData []byte) (raw, signature []
 			InScheme:       tpm2.TPMTSigScheme{Scheme: tpm2.TPMAlgNull},
 		}.Execute(d.tpm)
 		must.OK(t, err)
-		raw, signature = resp.CertifyInfo.Bytes(), tpm2.Marshal(resp.Signature)
+		raw = resp.CertifyInfo.Bytes()
+		signature = tpm2.Marshal(resp.Signature)
 	})
 	return raw, signature
 }

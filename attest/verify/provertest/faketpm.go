@@ -58,7 +58,8 @@ func (f *Liar) NewAK(t testing.TB) {
 // StealAK makes f present and sign with the attestation key of another TPM.
 func (f *Liar) StealAK(from *Liar) {
 	f.tpm = f.tpm.Clone()
-	f.tpm.AK, f.AK = from.tpm.AK, from.AK
+	f.tpm.AK = from.tpm.AK
+	f.AK = from.AK
 }
 
 // TPM returns a clone of the underlying attacker.TPM, for operations that FakeTPM does not provide.
@@ -95,7 +96,9 @@ func (f *Liar) AnswerWith(t testing.TB, c attest.Challenge, m attest.LoginReques
 	if m.EventLogHash == nil {
 		m.EventLogHash = proof.EventLogHash
 	}
-	m.Challenge, m.Quote, m.Signature = proof.Challenge, proof.Quote, proof.Signature
+	m.Challenge = proof.Challenge
+	m.Quote = proof.Quote
+	m.Signature = proof.Signature
 	return m
 }
 
