@@ -16,6 +16,8 @@ import (
 	"testing"
 
 	"github.com/google/go-tpm/tpm2"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // wantRule fails the test unless err is a refusal with the rule want. If want is empty, err must be
@@ -37,17 +39,11 @@ func wantRule(t *testing.T, err error, want Rule) {
 func newTestAK(t *testing.T) *AK {
 	t.Helper()
 	k, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	point, err := k.PublicKey.Bytes()
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	ak, err := AKFromPoint([32]byte(point[1:33]), [32]byte(point[33:]))
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	return ak
 }
 
@@ -85,13 +81,9 @@ func TestParseAK(t *testing.T) {
 func TestAKNameMatchesGoTPM(t *testing.T) {
 	ak := newTestAK(t)
 	public, err := tpm2.Unmarshal[tpm2.TPMTPublic](ak.Public())
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	name, err := tpm2.ObjectName(public)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	if !bytes.Equal(name.Buffer, ak.Name()) {
 		t.Fatalf("Name %x, go-tpm says %x", ak.Name(), name.Buffer)
 	}
@@ -110,17 +102,11 @@ func TestEKPolicyB384IsPolicyOROfBothBranches(t *testing.T) {
 
 func TestEKPublicRejectsWeakKeys(t *testing.T) {
 	weak, err := rsa.GenerateKey(rand.Reader, 1024)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	valid, err := rsa.GenerateKey(rand.Reader, 2048)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	p224, err := ecdsa.GenerateKey(elliptic.P224(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	_, err = EKPublic(&weak.PublicKey)
 	wantRule(t, err, RuleEKWeak)
 	_, err = EKPublic(&rsa.PublicKey{N: valid.N, E: 3})
@@ -174,9 +160,7 @@ func TestDecodeLoginRequest(t *testing.T) {
 			m := validLoginRequest()
 			tc.mutate(&m)
 			b, err := json.Marshal(m)
-			if err != nil {
-				t.Fatal(err)
-			}
+			must.OK(t, err)
 			_, err = DecodeLoginRequest(b)
 			wantRule(t, err, tc.want)
 		})
@@ -185,9 +169,7 @@ func TestDecodeLoginRequest(t *testing.T) {
 
 func TestDecodeLoginRequestRejectsMalformedJSON(t *testing.T) {
 	b, err := json.Marshal(validLoginRequest())
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	for name, tc := range map[string]struct {
 		body string
 		want Rule

@@ -12,6 +12,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/eventlog"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // Names of recorded event logs. The two Ubuntu logs come from the same kind of machine, and differ
@@ -33,9 +34,7 @@ var (
 func readLog(t testing.TB, name string) []byte {
 	t.Helper()
 	raw, err := os.ReadFile(filepath.Join("..", "eventlog", "testdata", "logs", name+".bin"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	return raw
 }
 
@@ -44,9 +43,7 @@ func readLog(t testing.TB, name string) []byte {
 func replayQuote(t testing.TB, raw []byte, s attest.Selection) (values [][]byte, digest [32]byte) {
 	t.Helper()
 	l, err := eventlog.Parse(raw, s.Bank)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	for _, pcr := range s.PCRs {
 		v, _ := l.Replay(pcr)
 		values = append(values, v)
@@ -60,9 +57,7 @@ func observeWithLog(t testing.TB, name string, s attest.Selection) *State {
 	raw := readLog(t, name)
 	values, digest := replayQuote(t, raw, s)
 	state, err := Observe(s, values, digest, raw)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	return state
 }
 
@@ -71,8 +66,6 @@ func observeWithoutLog(t testing.TB, name string, s attest.Selection) *State {
 	t.Helper()
 	values, digest := replayQuote(t, readLog(t, name), s)
 	state, err := Observe(s, values, digest, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	return state
 }

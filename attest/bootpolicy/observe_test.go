@@ -13,6 +13,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/eventlog"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 func TestObserve(t *testing.T) {
@@ -88,9 +89,7 @@ func TestStateIDCoversOnlyMeasurements(t *testing.T) {
 	base := observeWithLog(t, rhel8, defaultSelection)
 	cloneBase := func() *State {
 		text, err := json.Marshal(base)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 		s := new(State)
 		if err := json.Unmarshal(text, s); err != nil || !reflect.DeepEqual(s, base) {
 			t.Fatalf("JSON round trip: %+v, %v", s, err)
@@ -174,9 +173,7 @@ func FuzzObserve(f *testing.F) {
 		}
 		values, digest := replayQuote(t, raw, defaultSelection)
 		state, err := Observe(defaultSelection, values, digest, raw)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 		text, err := json.Marshal(state)
 		if err != nil || len(text) > 32<<10 {
 			t.Fatalf("%d bytes, %v", len(text), err)

@@ -7,6 +7,8 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 func TestParseMode(t *testing.T) {
@@ -46,9 +48,7 @@ func TestPolicyJSONRoundTrip(t *testing.T) {
 		Baselines:   []Baseline{baselineOf(observeWithLog(t, rhel8, defaultSelection)).expiringAt(testTime), {PCRDigests: []string{"a"}}},
 		HostDigests: []string{"b"}}
 	text, err := json.Marshal(p)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	got := new(Policy)
 	if err := json.Unmarshal(text, got); err != nil || !reflect.DeepEqual(got, p) {
 		t.Errorf("%+v, %v", got, err)

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // TestUnmeasuredDetectsResetPCRs checks that a state without firmware measurements is recognized,
@@ -22,9 +23,7 @@ func TestUnmeasuredDetectsResetPCRs(t *testing.T) {
 		}
 		mutate(values)
 		s, err := Observe(selection, values, sha256.Sum256(bytes.Join(values, nil)), nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 		return s
 	}
 	firmwarePCRs := attest.Selection{Bank: "sha256", PCRs: []int{0, 1, 2, 3, 4, 5, 6, 7}}

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // BenchmarkVerifyLog measures all the event log processing of one login, for a log of 45 kB with
@@ -75,13 +76,9 @@ func TestVerificationAllocatesLessThanLogSize(t *testing.T) {
 	runtime.ReadMemStats(&before)
 	for range 20 {
 		l, err := Parse(raw, "sha256")
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 		p, err := l.Against(selection, values)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 		p.SecureBoot()
 		p.Components(64)
 	}

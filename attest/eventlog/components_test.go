@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 func TestComponentsAreIdentifiedByDigest(t *testing.T) {
@@ -123,9 +124,7 @@ func TestUnquotedPCRsYieldNoFacts(t *testing.T) {
 	l := mustParse(t, readLog(t, rhel8), "sha256")
 	pcrs := []int{0, 5, 8}
 	p, err := l.Against(attest.Selection{Bank: "sha256", PCRs: pcrs}, replayValues(l, pcrs))
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	wantSecureBoot(t, p.SecureBoot(), SecureBootUnknown, "PCR 7 is not quoted", 0)
 	if c, more := p.Components(64); len(c) != 0 || more {
 		t.Error(c, more)

@@ -13,6 +13,8 @@ import (
 	"testing"
 
 	goattest "github.com/google/go-attestation/attest"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 var update = flag.Bool("update", false, "regenerate testdata/facts.json")
@@ -64,9 +66,7 @@ func TestRealLogsMatchGoldenFacts(t *testing.T) {
 		}
 	}
 	text, err := json.MarshalIndent(got, "", " ")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	text = append(text, '\n')
 	if *update {
 		if err := os.WriteFile("testdata/facts.json", text, 0o600); err != nil {
@@ -90,17 +90,13 @@ func TestSecureBootAgreesWithGoAttestation(t *testing.T) {
 			continue
 		}
 		reference, err := goattest.ParseEventLog(raw)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 		var pcrs []goattest.PCR
 		for i, value := range replayValues(l, firmwarePCRs) {
 			pcrs = append(pcrs, goattest.PCR{Index: i, Digest: value, DigestAlg: crypto.SHA256})
 		}
 		events, err := reference.Verify(pcrs)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 		state, err := goattest.ParseSecurebootState(events)
 		if err != nil {
 			t.Logf("%s: %v", name, err)

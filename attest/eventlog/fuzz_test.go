@@ -11,6 +11,7 @@ import (
 	goattest "github.com/google/go-attestation/attest"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // addSeedLogs adds the recorded logs to the corpus, along with shortened logs that the fuzzer can
@@ -90,9 +91,7 @@ func FuzzFacts(f *testing.F) {
 				continue
 			}
 			p, err := l.Against(attest.Selection{Bank: bank, PCRs: firmwarePCRs}, replayValues(l, firmwarePCRs))
-			if err != nil {
-				t.Fatal(err)
-			}
+			must.OK(t, err)
 			checkFacts(t, p)
 		}
 		if !bytes.Equal(raw, before) {

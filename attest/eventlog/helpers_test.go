@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // testLog is a decoded event log that a test can tamper with and encode again, as root on a host
@@ -123,9 +124,7 @@ const (
 func readLog(t testing.TB, name string) []byte {
 	t.Helper()
 	raw, err := os.ReadFile(filepath.Join("testdata", "logs", name+".bin"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	return raw
 }
 
@@ -144,9 +143,7 @@ func logNames(t testing.TB) []string {
 func mustParse(t testing.TB, raw []byte, bank string) *Log {
 	t.Helper()
 	l, err := Parse(raw, bank)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	return l
 }
 
@@ -167,9 +164,7 @@ func mustVerify(t testing.TB, raw []byte, bank string) *Proven {
 	t.Helper()
 	l := mustParse(t, raw, bank)
 	p, err := l.Against(attest.Selection{Bank: bank, PCRs: firmwarePCRs}, replayValues(l, firmwarePCRs))
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	return p
 }
 

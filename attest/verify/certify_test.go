@@ -14,6 +14,7 @@ import (
 	"github.com/google/go-tpm/tpm2"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // marshalCertifyInfo returns a TPMS_ATTEST of type TPM_ST_ATTEST_CERTIFY with the given fields.
@@ -59,13 +60,9 @@ func FuzzCertify(f *testing.F) {
 func FuzzKeyName(f *testing.F) {
 	for _, curve := range []elliptic.Curve{elliptic.P256(), elliptic.P384()} {
 		key, err := ecdsa.GenerateKey(curve, rand.Reader)
-		if err != nil {
-			f.Fatal(err)
-		}
+		must.OK(f, err)
 		spki, err := x509.MarshalPKIXPublicKey(key.Public())
-		if err != nil {
-			f.Fatal(err)
-		}
+		must.OK(f, err)
 		f.Add(spki)
 	}
 	f.Fuzz(func(t *testing.T, spki []byte) {

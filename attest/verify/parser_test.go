@@ -9,6 +9,7 @@ import (
 	"github.com/google/go-tpm/tpm2"
 
 	"funlab.casa/omen/attest/verify/provertest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // FuzzQuote compares parseQuote with go-tpm. For every input that parseQuote accepts, go-tpm must
@@ -27,9 +28,7 @@ func FuzzQuote(f *testing.F) {
 			t.Fatalf("go-tpm refuses %x: %v", raw, err)
 		}
 		info, err := reference.Attested.Quote()
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 		same := bytes.Equal(reference.QualifiedSigner.Buffer, signer) &&
 			bytes.Equal(reference.ExtraData.Buffer, q.ExtraData) &&
 			reference.ClockInfo.Clock == q.Clock && reference.ClockInfo.ResetCount == q.ResetCount &&
