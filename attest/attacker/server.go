@@ -29,27 +29,27 @@ type Answer struct {
 
 // Challenge parses the response to a challenge request. It returns a *RefusedError if the server
 // rejected the request.
-func (a *Answer) Challenge() (*attest.Challenge, error) {
-	if a.Status != 200 || !isPresent(a.Data) {
-		return nil, &RefusedError{Answer: a}
+func (r *Answer) Challenge() (*attest.Challenge, error) {
+	if r.Status != 200 || !isPresent(r.Data) {
+		return nil, &RefusedError{Answer: r}
 	}
 	c := new(attest.Challenge)
-	if err := json.Unmarshal(a.Data, c); err != nil {
+	if err := json.Unmarshal(r.Data, c); err != nil {
 		return nil, fmt.Errorf("read challenge: %w", err)
 	}
 	return c, c.Check()
 }
 
 // HasToken reports whether the response contains a token.
-func (a *Answer) In() bool { return isPresent(a.Auth) }
+func (r *Answer) In() bool { return isPresent(r.Auth) }
 
 // Rule returns the rule with which the server rejected the request, or "" if the response is not a
 // well-formed refusal.
-func (a *Answer) Rule() attest.Rule {
-	if len(a.Errors) != 1 {
+func (r *Answer) Rule() attest.Rule {
+	if len(r.Errors) != 1 {
 		return ""
 	}
-	rule, hasPrefix := strings.CutPrefix(a.Errors[0], attest.RefusalPrefix)
+	rule, hasPrefix := strings.CutPrefix(r.Errors[0], attest.RefusalPrefix)
 	if !hasPrefix || !attest.Rule(rule).Known() {
 		return ""
 	}

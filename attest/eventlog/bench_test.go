@@ -24,14 +24,14 @@ func BenchmarkVerifyLog(b *testing.B) {
 		if err != nil {
 			b.Fatal(err)
 		}
-		p, err := l.Against(selection, values)
+		verified, err := l.Against(selection, values)
 		if err != nil {
 			b.Fatal(err)
 		}
-		if p.SecureBoot().State != SecureBootOff {
+		if verified.SecureBoot().State != SecureBootOff {
 			b.Fatal("Secure Boot is not off")
 		}
-		if c, _ := p.Components(64); len(c) != 2 {
+		if c, _ := verified.Components(64); len(c) != 2 {
 			b.Fatal(len(c))
 		}
 	}
@@ -77,10 +77,10 @@ func TestVerificationAllocatesLessThanLogSize(t *testing.T) {
 	for range 20 {
 		l, err := Parse(raw, "sha256")
 		must.OK(t, err)
-		p, err := l.Against(selection, values)
+		verified, err := l.Against(selection, values)
 		must.OK(t, err)
-		p.SecureBoot()
-		p.Components(64)
+		verified.SecureBoot()
+		verified.Components(64)
 	}
 	runtime.ReadMemStats(&after)
 	if bytesPerRun := (after.TotalAlloc - before.TotalAlloc) / 20; bytesPerRun > uint64(len(raw))/4 {

@@ -28,19 +28,19 @@ type Component struct {
 //
 // Every event counts as a component unless its digest is that of well-known data or of a partition
 // table. The event type is ignored, so a boot loader cannot hide behind a forged type.
-func (p *Proven) Components(limit int) (components []Component, more bool) {
-	nonCode := p.log.bank.nonCodeDigests()
-	separators := p.log.bank.separatorDigests()
+func (v *Proven) Components(limit int) (components []Component, more bool) {
+	nonCode := v.log.bank.nonCodeDigests()
+	separators := v.log.bank.separatorDigests()
 	var previous, e Event
 	pastSeparator := false
-	for next := range p.log.Events() {
+	for next := range v.log.Events() {
 		previous = e
 		e = next
-		if !e.Extends() || e.PCR != 2 && e.PCR != 4 || !p.Covers(e.PCR) {
+		if !e.Extends() || e.PCR != 2 && e.PCR != 4 || !v.Covers(e.PCR) {
 			continue
 		}
 		pastSeparator = pastSeparator || e.PCR == 2 && separators.contains(e.Digest)
-		if nonCode.contains(e.Digest) || isPartitionTable(e.Data) && p.log.bank.digestMatches(e.Data, e.Digest) {
+		if nonCode.contains(e.Digest) || isPartitionTable(e.Data) && v.log.bank.digestMatches(e.Data, e.Digest) {
 			continue
 		}
 		if len(components) == limit {

@@ -107,12 +107,12 @@ func TestKernelIsNamedAfterPrecedingGRUBEvent(t *testing.T) {
 }
 
 func TestComponentsLimit(t *testing.T) {
-	p := mustVerify(t, readLog(t, rhel8), "sha256") // this log has three components
+	verified := mustVerify(t, readLog(t, rhel8), "sha256") // this log has three components
 	for limit, want := range map[int]struct {
 		n    int
 		more bool
 	}{0: {0, true}, 2: {2, true}, 3: {3, false}, 64: {3, false}} {
-		if got, more := p.Components(limit); len(got) != want.n || more != want.more {
+		if got, more := verified.Components(limit); len(got) != want.n || more != want.more {
 			t.Errorf("limit %d: %d, %v", limit, len(got), more)
 		}
 	}
@@ -123,10 +123,10 @@ func TestComponentsLimit(t *testing.T) {
 func TestUnquotedPCRsYieldNoFacts(t *testing.T) {
 	l := mustParse(t, readLog(t, rhel8), "sha256")
 	pcrs := []int{0, 5, 8}
-	p, err := l.Against(attest.Selection{Bank: "sha256", PCRs: pcrs}, replayValues(l, pcrs))
+	verified, err := l.Against(attest.Selection{Bank: "sha256", PCRs: pcrs}, replayValues(l, pcrs))
 	must.OK(t, err)
-	wantSecureBoot(t, p.SecureBoot(), SecureBootUnknown, "PCR 7 is not quoted", 0)
-	if c, more := p.Components(64); len(c) != 0 || more {
+	wantSecureBoot(t, verified.SecureBoot(), SecureBootUnknown, "PCR 7 is not quoted", 0)
+	if c, more := verified.Components(64); len(c) != 0 || more {
 		t.Error(c, more)
 	}
 }

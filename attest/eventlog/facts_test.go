@@ -30,13 +30,13 @@ type facts struct {
 
 func factsOf(t *testing.T, raw []byte, bank string) facts {
 	t.Helper()
-	p := mustVerify(t, raw, bank)
+	verified := mustVerify(t, raw, bank)
 	f := facts{PCRs: map[int]string{}}
 	for _, pcr := range firmwarePCRs {
-		value, _ := p.log.Replay(pcr)
+		value, _ := verified.log.Replay(pcr)
 		f.PCRs[pcr] = hex.EncodeToString(value)
 	}
-	boot := p.SecureBoot()
+	boot := verified.SecureBoot()
 	f.SecureBoot = boot.State
 	f.Reason = boot.Reason
 	for _, name := range []string{PK, KEK, DB, DBX} {
@@ -44,7 +44,7 @@ func factsOf(t *testing.T, raw []byte, bank string) facts {
 			f.Keys = append(f.Keys, name+" "+hex.EncodeToString(sum[:]))
 		}
 	}
-	components, more := p.Components(1000)
+	components, more := verified.Components(1000)
 	if more {
 		t.Error("more than 1000 components")
 	}
@@ -203,13 +203,13 @@ func TestForgedEventTypesAndDataAreNotTrusted(t *testing.T) {
 	rewrite := func(mutate func(*testLog)) *Proven {
 		l := decodeTestLog(t, readLog(t, ubuntu2404))
 		mutate(l)
-		p := mustVerify(t, l.bytes(), "sha256")
-		for i, v := range replayValues(p.log, firmwarePCRs) {
+		verified := mustVerify(t, l.bytes(), "sha256")
+		for i, v := range replayValues(verified.log, firmwarePCRs) {
 			if !bytes.Equal(v, replayValues(original.log, firmwarePCRs)[i]) {
 				t.Fatalf("PCR %d differs", i)
 			}
 		}
-		return p
+		return verified
 	}
 	secureBootOn := []byte(variableData(globalVariableGUID, "SecureBoot", "\x01"))
 	for name, mutate := range map[string]func(*testLog){

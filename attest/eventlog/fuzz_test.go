@@ -90,9 +90,9 @@ func FuzzFacts(f *testing.F) {
 			if err != nil {
 				continue
 			}
-			p, err := l.Against(attest.Selection{Bank: bank, PCRs: firmwarePCRs}, replayValues(l, firmwarePCRs))
+			verified, err := l.Against(attest.Selection{Bank: bank, PCRs: firmwarePCRs}, replayValues(l, firmwarePCRs))
 			must.OK(t, err)
-			checkFacts(t, p)
+			checkFacts(t, verified)
 		}
 		if !bytes.Equal(raw, before) {
 			t.Fatal("the log was written to")
@@ -100,21 +100,21 @@ func FuzzFacts(f *testing.F) {
 	})
 }
 
-func checkFacts(t *testing.T, p *Proven) {
+func checkFacts(t *testing.T, verified *Proven) {
 	t.Helper()
-	boot := p.SecureBoot()
+	boot := verified.SecureBoot()
 	if (boot.State == SecureBootUnknown) != (boot.Reason != "") || boot.Reason != "" && len(boot.Keys) > 0 {
 		t.Fatalf("%+v", boot)
 	}
 	if !isPrintable(boot.Reason) {
 		t.Fatalf("reason %q", boot.Reason)
 	}
-	components, _ := p.Components(64)
+	components, _ := verified.Components(64)
 	if len(components) > 64 {
 		t.Fatal(len(components))
 	}
 	for _, c := range components {
-		if len(c.Digest) != p.log.bank.size || len(c.Name) > MaxName || !isPrintable(c.Name) || strings.Contains(c.Name, ":") {
+		if len(c.Digest) != verified.log.bank.size || len(c.Name) > MaxName || !isPrintable(c.Name) || strings.Contains(c.Name, ":") {
 			t.Fatalf("%+v", c)
 		}
 	}

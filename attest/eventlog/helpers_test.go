@@ -163,9 +163,9 @@ func replayValues(l *Log, pcrs []int) (values [][]byte) {
 func mustVerify(t testing.TB, raw []byte, bank string) *Proven {
 	t.Helper()
 	l := mustParse(t, raw, bank)
-	p, err := l.Against(attest.Selection{Bank: bank, PCRs: firmwarePCRs}, replayValues(l, firmwarePCRs))
+	verified, err := l.Against(attest.Selection{Bank: bank, PCRs: firmwarePCRs}, replayValues(l, firmwarePCRs))
 	must.OK(t, err)
-	return p
+	return verified
 }
 
 // wantLogRefusal fails the test unless err is an event-log refusal whose detail contains

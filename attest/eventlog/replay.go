@@ -89,16 +89,16 @@ func (l *Log) Against(selection attest.Selection, values [][]byte) (*Proven, err
 	if selection.Bank != l.bank.name || len(values) != len(selection.PCRs) {
 		return nil, logRefusal("bank %s does not match the %d PCR values", l.bank.name, len(values))
 	}
-	p := &Proven{log: l}
+	verified := &Proven{log: l}
 	for _, pcr := range selection.PCRs {
 		if Explained(pcr) {
-			p.covered |= 1 << pcr
+			verified.covered |= 1 << pcr
 		}
 	}
-	if err := l.checkNoOSSeparator(p.covered); err != nil {
+	if err := l.checkNoOSSeparator(verified.covered); err != nil {
 		return nil, err
 	}
-	registers := l.replay(p.covered)
+	registers := l.replay(verified.covered)
 	for i, pcr := range selection.PCRs {
 		if !Explained(pcr) {
 			continue
@@ -109,7 +109,7 @@ func (l *Log) Against(selection attest.Selection, values [][]byte) (*Proven, err
 			return nil, logRefusal("PCR %d: %d events do not replay to its value", pcr, registers[pcr].numEvents)
 		}
 	}
-	return p, nil
+	return verified, nil
 }
 
 // checkNoOSSeparator returns an error if a logged event extends one of the PCRs in the bitmask pcrs
@@ -126,4 +126,4 @@ func (l *Log) checkNoOSSeparator(pcrs uint32) error {
 }
 
 // Covers reports whether pcr was quoted and the log was verified against its value.
-func (p *Proven) Covers(pcr int) bool { return pcr >= 0 && p.covered>>pcr&1 == 1 }
+func (v *Proven) Covers(pcr int) bool { return pcr >= 0 && v.covered>>pcr&1 == 1 }

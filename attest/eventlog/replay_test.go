@@ -155,11 +155,11 @@ func TestVerifyComparesReplayWithQuotedValues(t *testing.T) {
 			l := decodeTestLog(t, readLog(t, rhel8))
 			values := replayValues(mustParse(t, l.bytes(), "sha256"), pcrs)
 			tt.mutate(l, values)
-			p, err := mustParse(t, l.bytes(), "sha256").Against(selection, values)
+			verified, err := mustParse(t, l.bytes(), "sha256").Against(selection, values)
 			if tt.wantDetail != "" {
 				wantLogRefusal(t, err, tt.wantDetail)
-			} else if err != nil || !p.Covers(7) || p.Covers(5) || p.Covers(8) || p.Covers(-1) {
-				t.Fatal(p, err)
+			} else if err != nil || !verified.Covers(7) || verified.Covers(5) || verified.Covers(8) || verified.Covers(-1) {
+				t.Fatal(verified, err)
 			}
 		})
 	}

@@ -73,20 +73,20 @@ var secureBootVariables = [...]secureBootVariable{
 //   - PCR 7 has a separator.
 //   - The SecureBoot variable is 0, 1, empty or missing. If it is empty or missing, Secure Boot is
 //     off.
-func (p *Proven) SecureBoot() SecureBoot {
-	if !p.Covers(7) {
+func (v *Proven) SecureBoot() SecureBoot {
+	if !v.Covers(7) {
 		return unknownSecureBoot("PCR 7 is not quoted")
 	}
-	separators := p.log.bank.separatorDigests()
+	separators := v.log.bank.separatorDigests()
 	var config secureBootConfig
-	for e := range p.log.Events() {
+	for e := range v.log.Events() {
 		if e.PCR != 7 || !e.Extends() {
 			continue
 		}
 		if separators.contains(e.Digest) {
 			return config.result()
 		}
-		if !p.log.bank.digestMatches(e.Data, e.Digest) {
+		if !v.log.bank.digestMatches(e.Data, e.Digest) {
 			return unknownSecureBoot(fmt.Sprintf("event %d: digest does not match its data", e.Index))
 		}
 		if reason := config.add(e.Data); reason != "" {
