@@ -15,72 +15,72 @@ import (
 )
 
 const (
-	aclKey = "system.posix_acl_access"
-	second = 4242 // the user of another program
+	aclXattr = "system.posix_acl_access"
+	aclUID   = 4242 // the user of another program
 )
 
-// allow does what "setfacl -m u:4242:r" does to a file of mode 0600; links are followed.
-func (h *host) allow(name string) {
+// grantACL does what "setfacl -m u:4242:r" does to a file of mode 0600; links are followed.
+func (h *testHost) grantACL(name string) {
 	h.t.Helper()
-	text := []byte{2, 0, 0, 0}
-	for _, e := range [][3]uint32{{1, 6, 1<<32 - 1}, {2, 4, second}, {4, 0, 1<<32 - 1}, {0x10, 4, 1<<32 - 1}, {0x20, 0, 1<<32 - 1}} {
-		text = binary.LittleEndian.AppendUint16(text, uint16(e[0]))
-		text = binary.LittleEndian.AppendUint16(text, uint16(e[1]))
-		text = binary.LittleEndian.AppendUint32(text, e[2])
+	acl := []byte{2, 0, 0, 0}
+	for _, entry := range [][3]uint32{{1, 6, 1<<32 - 1}, {2, 4, aclUID}, {4, 0, 1<<32 - 1}, {0x10, 4, 1<<32 - 1}, {0x20, 0, 1<<32 - 1}} {
+		acl = binary.LittleEndian.AppendUint16(acl, uint16(entry[0]))
+		acl = binary.LittleEndian.AppendUint16(acl, uint16(entry[1]))
+		acl = binary.LittleEndian.AppendUint32(acl, entry[2])
 	}
-	h.must(unix.Setxattr(h.real(name), aclKey, text, 0))
+	h.must(unix.Setxattr(h.resolve(name), aclXattr, acl, 0))
 }
 
-// real follows a link of ours inside the root.
-func (h *host) real(name string) string {
+// resolve follows a link of ours inside the root.
+func (h *testHost) resolve(name string) string {
 	if target, err := filepath.EvalSymlinks(h.path(name)); err == nil {
 		return target
 	}
-	text := make([]byte, 4096)
-	size, err := unix.Readlink(h.path(name), text)
+	buf := make([]byte, 4096)
+	size, err := unix.Readlink(h.path(name), buf)
 	h.must(err)
-	return h.path(string(text[:size]))
+	return h.path(string(buf[:size]))
 }
 
-// reads reports that a user can read a file.
-func (h *host) reads(uid int, name string) bool {
+// canRead reports that a user can read a file.
+func (h *testHost) canRead(uid int, name string) bool {
 	_, err := service.ReadAs(h.root, account.Account{Name: "second", UID: uid, GID: uid}, name, 1<<16)
 	return err == nil
 }
 
-// TestAccessOfAKeyLasts: a second program that may read a key by its ACL may read each next one,
+// TestKeyACLSurvivesRenewalsAndReboots: a second program that may read a key by its ACL may read each next one,
 // wherever it lies, and nobody else may.
-func TestAccessOfAKeyLasts(t *testing.T) {
+func TestKeyACLSurvivesRenewalsAndReboots(t *testing.T) {
 	const key = "etc/web/omen/web.key"
-	h := newHost(t)
+	h := newTestHost(t)
 	h.installer.Open = unseal
-	h.must(h.renew(seal(h.web())))
-	if h.reads(second, key) {
+	h.must(h.renew(seal(h.webItem())))
+	if h.canRead(aclUID, key) {
 		t.Fatal("a key is open")
 	}
-	h.allow(key)
+	h.grantACL(key)
 	for _, step := range []struct {
 		name string
 		do   func() error
 	}{
 		{"as it was given", func() error { return nil }},
-		{"renewed", func() error { return h.renew(seal(h.web())) }},
+		{"renewed", func() error { return h.renew(seal(h.webItem())) }},
 		{"after a boot", func() error {
 			h.reboot()
 			_, err := h.installer.Unseal(t.Context(), unseal)
 			return err
 		}},
-		{"in a file", func() error { return h.renew(h.web()) }},
-		{"sealed again", func() error { return h.renew(seal(h.web())) }},
+		{"in a file", func() error { return h.renew(h.webItem()) }},
+		{"sealed again", func() error { return h.renew(seal(h.webItem())) }},
 		{"repaired", func() error {
-			err := unix.Chown(h.real(key), serviceUID, 0)
-			_, errRepair := h.installer.Repair()
-			return errors.Join(err, errRepair)
+			err := unix.Chown(h.resolve(key), serviceUID, 0)
+			_, repairErr := h.installer.Repair()
+			return errors.Join(err, repairErr)
 		}},
-		{"set before", func() error { return h.comeBack(h.web()) }},
+		{"set before", func() error { return h.returnToPrevious(h.webItem()) }},
 	} {
 		h.must(step.do())
-		if !h.reads(second, key) || h.reads(second+1, key) {
+		if !h.canRead(aclUID, key) || h.canRead(aclUID+1, key) {
 			t.Errorf("%s: the ACL is lost, or too wide", step.name)
 		}
 		if damage, err := h.installer.Damage(); err != nil || len(damage) > 0 {
@@ -89,18 +89,18 @@ func TestAccessOfAKeyLasts(t *testing.T) {
 	}
 }
 
-// TestAccessIsNoted: what people give or take between two renewals holds after a boot.
-func TestAccessIsNoted(t *testing.T) {
+// TestRepairRecordsACLChanges: what people give or take between two renewals holds after a boot.
+func TestRepairRecordsACLChanges(t *testing.T) {
 	const key = "etc/web/omen/web.key"
-	h := newHost(t)
+	h := newTestHost(t)
 	h.installer.Open = unseal
-	h.must(h.renew(seal(h.web())))
-	for _, given := range []bool{true, false} {
-		if given {
-			h.allow(key)
+	h.must(h.renew(seal(h.webItem())))
+	for _, granted := range []bool{true, false} {
+		if granted {
+			h.grantACL(key)
 		} else {
-			h.must(unix.Removexattr(h.real(key), aclKey))
-			h.must(unix.Chmod(h.real(key), 0o600))
+			h.must(unix.Removexattr(h.resolve(key), aclXattr))
+			h.must(unix.Chmod(h.resolve(key), 0o600))
 		}
 		if damage, err := h.installer.Repair(); err != nil || len(damage) > 0 {
 			t.Errorf("%v, %v", damage, err)
@@ -108,31 +108,31 @@ func TestAccessIsNoted(t *testing.T) {
 		h.reboot()
 		_, err := h.installer.Unseal(t.Context(), unseal)
 		h.must(err)
-		if h.reads(second, key) != given {
-			t.Errorf("given %v, and after a boot it is not", given)
+		if h.canRead(aclUID, key) != granted {
+			t.Errorf("given %v, and after a boot it is not", granted)
 		}
 	}
-	_, err := h.installer.Uninstall(t.Context(), []Item{h.web()})
+	_, err := h.installer.Uninstall(t.Context(), []Item{h.webItem()})
 	h.must(err)
 	if left, _ := filepath.Glob(h.path("var/lib/omen-agent*")); len(left) > 0 {
 		t.Errorf("left: %v", left)
 	}
 }
 
-// TestAccessThatPeopleHad: the ACL of the key that people had there is that of the first sealed one.
-func TestAccessThatPeopleHad(t *testing.T) {
+// TestSealedKeyInheritsACLOfOriginal: the ACL of the key that people had there is that of the first sealed one.
+func TestSealedKeyInheritsACLOfOriginal(t *testing.T) {
 	const key = "etc/web/omen/web.key"
-	h := newHost(t)
-	item := seal(h.web())
+	h := newTestHost(t)
+	item := seal(h.webItem())
 	h.write(key, "what people had", 0o600)
-	h.allow(key)
+	h.grantACL(key)
 	h.must(h.renew(item))
-	if !h.reads(second, key) || h.reads(second+1, key) {
+	if !h.canRead(aclUID, key) || h.canRead(aclUID+1, key) {
 		t.Error("the ACL is lost, or too wide")
 	}
 	_, err := h.installer.Uninstall(t.Context(), []Item{item})
 	h.must(err)
-	if !h.reads(second, key) || h.read(key) != "what people had" {
+	if !h.canRead(aclUID, key) || h.read(key) != "what people had" {
 		t.Error("what people had is not back as it was")
 	}
 }

@@ -27,44 +27,44 @@ import (
 
 // originalFiles is a folder that is to be adopted.
 type originalFiles struct {
-	files  []safefs.File
-	folder *record.Folder // its generation is record.None until it is stored
+	files     []safefs.File
+	dirRecord *record.Folder // its generation is record.None until it is stored
 }
 
-// readOriginal reads Keylime's folder and judges it. It changes nothing.
-func readOriginal(f *found) (*originalFiles, error) {
-	folder, err := f.parent.Sub(f.site.Set.base())
+// readOriginalDir reads Keylime's folder and judges it. It changes nothing.
+func readOriginalDir(hs *hostState) (*originalFiles, error) {
+	dir, err := hs.parent.Sub(hs.config.Set.base())
 	if err != nil {
 		return nil, err
 	}
-	defer folder.Close()
-	files, err := generation.ReadPlain(folder)
+	defer dir.Close()
+	files, err := generation.ReadPlain(dir)
 	if err != nil {
-		return nil, errhint.Errorf(f.place().TidyHint(), "%s %w: %w", f.site.Set.Folder, ErrNotAdoptable, err)
+		return nil, errhint.Errorf(hs.setPath().TidyHint(), "%s %w: %w", hs.config.Set.Folder, ErrNotAdoptable, err)
 	}
-	self, err := folder.Self()
+	info, err := dir.Self()
 	if err != nil {
 		return nil, err
 	}
-	o := &originalFiles{files: files, folder: record.Describe(record.None, self, files)}
-	for at := range files {
-		if err := judgeOriginal(f, &files[at]); err != nil {
-			return nil, errhint.Errorf(f.place().TidyHint(), "%s/%s %w: %w", f.site.Set.Folder, files[at].Name, ErrNotAdoptable, err)
+	original := &originalFiles{files: files, dirRecord: record.Describe(record.None, info, files)}
+	for i := range files {
+		if err := validateOriginalFile(hs, &files[i]); err != nil {
+			return nil, errhint.Errorf(hs.setPath().TidyHint(), "%s/%s %w: %w", hs.config.Set.Folder, files[i].Name, ErrNotAdoptable, err)
 		}
 	}
-	return o, o.addStored(f)
+	return original, original.mergeStoredFiles(hs)
 }
 
-// judgeOriginal accepts a file of root or of a service's user, if its certificates parse. It tightens
+// validateOriginalFile accepts a file of root or of a service's user, if its certificates parse. It tightens
 // the mode of the copy: only the owner may write it, and others may not read a key.
-func judgeOriginal(f *found, file *safefs.File) error {
-	ofService := slices.ContainsFunc(f.members, func(m *member) bool { return m.owner.user.UID == file.UID })
-	switch usual, err := keylimeAccount(f.site); {
+func validateOriginalFile(hs *hostState, file *safefs.File) error {
+	ownedByService := slices.ContainsFunc(hs.members, func(m *member) bool { return m.owner.user.UID == file.UID })
+	switch keylimeOwnerAccount, err := keylimeAccount(hs.config); {
 	case strings.HasSuffix(file.Name, fileset.SealedSuffix) || strings.HasSuffix(file.Name, fileset.FormsSuffix):
 		return errors.New("files with this ending are reserved for omen-agent") // their keys would move to the tmpfs
 	case err != nil:
 		return err
-	case file.UID != 0 && file.UID != usual.UID && !ofService:
+	case file.UID != 0 && file.UID != keylimeOwnerAccount.UID && !ownedByService:
 		return fmt.Errorf("it belongs to user %d", file.UID)
 	case len(file.Content) == 0:
 		return errors.New("it is empty")
@@ -80,96 +80,96 @@ func judgeOriginal(f *found, file *safefs.File) error {
 	return nil
 }
 
-// addStored adds the files that an interrupted adoption has already taken out of the folder.
-func (o *originalFiles) addStored(f *found) error {
-	number := f.original.ByHand()
+// mergeStoredFiles adds the files that an interrupted adoption has already taken out of the folder.
+func (o *originalFiles) mergeStoredFiles(hs *hostState) error {
+	number := hs.original.ByHand()
 	if number == record.None {
 		return nil
 	}
-	if _, damage, err := f.store.Inspect(number); err != nil || len(damage) > 0 {
+	if _, damage, err := hs.store.Inspect(number); err != nil || len(damage) > 0 {
 		return safefs.IgnoreAbsent(err)
 	}
-	interrupted := f.current.number == number
-	stored, err := f.store.Read(number)
+	interrupted := hs.current.number == number
+	stored, err := hs.store.Read(number)
 	if err != nil || !interrupted && len(stored) != len(o.files) {
 		return err // the folder was made anew
 	}
 	if fileset.HasAll(stored, o.files) {
-		o.files, o.folder = stored, f.original.Folder
+		o.files, o.dirRecord = stored, hs.original.Folder
 		return nil
 	}
 	for _, file := range stored {
-		if _, there := fileset.Find(o.files, file.Name); !there && interrupted {
+		if _, ok := fileset.Find(o.files, file.Name); !ok && interrupted {
 			o.files = append(o.files, file)
-			file = f.original.Folder.AsFound(file)
-			o.folder.Files = append(o.folder.Files, record.FolderFile{Name: file.Name, Mode: file.Mode, UID: file.UID, GID: file.GID})
+			file = hs.original.Folder.AsFound(file)
+			o.dirRecord.Files = append(o.dirRecord.Files, record.FolderFile{Name: file.Name, Mode: file.Mode, UID: file.UID, GID: file.GID})
 		}
 	}
 	return nil
 }
 
-// adoptFolder moves Keylime's original files into the real folder, and leaves a symlink at their path.
-func adoptFolder(f *found, o *originalFiles) error {
-	recorded, current := f.original, f.current
-	if err := storeOriginal(f, *o.folder, o.files); err != nil {
+// adoptKeylimeDir moves Keylime's original files into the real folder, and leaves a symlink at their path.
+func adoptKeylimeDir(hs *hostState, original *originalFiles) error {
+	recorded, current := hs.original, hs.current
+	if err := storeOriginal(hs, *original.dirRecord, original.files); err != nil {
 		return err
 	}
-	if err := makeFolder(f, f.site.Set.realFolder()); err != nil {
+	if err := createLiveDir(hs, hs.config.Set.liveDir()); err != nil {
 		return err
 	}
-	failed := f.place().TakeOver(o.files)
-	if failed == nil {
+	takeOverErr := hs.setPath().TakeOver(original.files)
+	if takeOverErr == nil {
 		return nil
 	}
-	err := f.place().Mend(o.files, o.folder)
-	if state, unknown := f.place().State(); err == nil && unknown == nil && state == dirlink.Filled { // the folder is whole again
-		err = undoAdoption(f, current, recorded)
+	err := hs.setPath().Mend(original.files, original.dirRecord)
+	if state, stateErr := hs.setPath().State(); err == nil && stateErr == nil && state == dirlink.Filled { // the folder is whole again
+		err = undoAdoption(hs, current, recorded)
 	}
-	return errors.Join(failed, err)
+	return errors.Join(takeOverErr, err)
 }
 
 // undoAdoption restores the current generation and the record from before an adoption, and then
 // removes the real directory. The adopted generation must stay on record as long as it is current.
-func undoAdoption(f *found, current snapshot, recorded *record.Found) error {
-	if err := f.startFrom(current); err != nil {
+func undoAdoption(hs *hostState, current snapshot, recorded *record.Found) error {
+	if err := hs.setBaseline(current); err != nil {
 		return err
 	}
-	if err := f.setOriginal(recorded); err != nil {
+	if err := hs.setOriginal(recorded); err != nil {
 		return err
 	}
-	if err := emptyFolder(f); err != nil {
+	if err := emptyLiveDir(hs); err != nil {
 		return err
 	}
-	return removeFolder(f.site)
+	return removeLiveDir(hs.config)
 }
 
 // adoptFiles stores the files that the first installation replaces. A later installation refuses to
 // replace a file that is not ours.
-func adoptFiles(f *found, c *change) error {
-	if !f.current.exists() && f.original.ByHand() != record.None { // an interrupted installation has stored them
-		if err := storeOriginal(f, *f.original.Folder, nil); err != nil {
+func adoptFiles(hs *hostState, c *change) error {
+	if !hs.current.exists() && hs.original.ByHand() != record.None { // an interrupted installation has stored them
+		if err := storeOriginal(hs, *hs.original.Folder, nil); err != nil {
 			return err
 		}
 	}
-	set := f.site.Set
-	names := slices.DeleteFunc(f.current.lacks(c.next), func(name string) bool {
-		return c.folder.Leads(name, path.Join(DefaultRunDir, set.Name)) // our link to a key, from a store that is lost
+	set := hs.config.Set
+	names := slices.DeleteFunc(hs.current.obsoleteNames(c.next), func(name string) bool {
+		return c.liveDir.Leads(name, path.Join(DefaultRunDir, set.Name)) // our link to a key, from a store that is lost
 	})
-	names, err := withoutLostFiles(f, names)
+	names, err := withoutLostFiles(hs, names)
 	if err != nil {
 		return err
 	}
-	switch files, err := c.folder.Found(names, keypair.MaxFile); {
+	switch files, err := c.liveDir.Found(names, keypair.MaxFile); {
 	case errors.Is(err, livedir.ErrOccupied):
 		return fmt.Errorf("%s %w: %w", set.Folder, ErrNotAdoptable, err)
 	case err != nil:
 		return err
-	case f.original == nil:
-		self, err := c.folder.Self()
+	case hs.original == nil:
+		info, err := c.liveDir.Self()
 		if err != nil {
 			return err
 		}
-		return storeOriginal(f, *record.Describe(record.None, self, files), files)
+		return storeOriginal(hs, *record.Describe(record.None, info, files), files)
 	case len(files) > 0:
 		return errhint.Errorf("move it away, or give the certificate's file another name", "%s/%s was not written by omen-agent", set.Folder, files[0].Name)
 	}
@@ -177,30 +177,30 @@ func adoptFiles(f *found, c *change) error {
 }
 
 // storeOriginal makes the original files the current generation.
-func storeOriginal(f *found, folder record.Folder, files []safefs.File) (err error) {
-	if folder.Generation == record.None {
-		if folder.Generation, err = f.store.Next(); err != nil {
+func storeOriginal(hs *hostState, dirRecord record.Folder, files []safefs.File) (err error) {
+	if dirRecord.Generation == record.None {
+		if dirRecord.Generation, err = hs.store.Next(); err != nil {
 			return err
 		}
-		if err := f.store.Write(folder.Generation, files); err != nil {
+		if err := hs.store.Write(dirRecord.Generation, files); err != nil {
 			return err
 		}
 	}
-	original := copyOriginal(f)
-	original.Folder = &folder
-	if err := f.setOriginal(original); err != nil {
+	original := copyOriginal(hs)
+	original.Folder = &dirRecord
+	if err := hs.setOriginal(original); err != nil {
 		return err
 	}
-	stored, err := f.load(folder.Generation)
+	stored, err := hs.loadGeneration(dirRecord.Generation)
 	if err != nil {
 		return err
 	}
-	return f.startFrom(stored)
+	return hs.setBaseline(stored)
 }
 
-// statOriginal describes a regular file that is not adopted yet, without what its ACL adds to its mode.
-func statOriginal(s site, name string) (safefs.Info, error) {
-	dir, err := safefs.Open(s.Root, s.Set.realFolder())
+// statOriginalFile describes a regular file that is not adopted yet, without what its ACL adds to its mode.
+func statOriginalFile(cfg installerConfig, name string) (safefs.Info, error) {
+	dir, err := safefs.Open(cfg.Root, cfg.Set.liveDir())
 	if err != nil {
 		return safefs.Info{}, safefs.IgnoreAbsent(err)
 	}

@@ -20,9 +20,9 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// byHand fills /etc/keylime/certs as the manual set-up did: everything owned by
+// writeManualSetup fills /etc/keylime/certs as the manual set-up did: everything owned by
 // root, the CA file without its root.
-func (h *host) byHand() {
+func (h *testHost) writeManualSetup() {
 	h.t.Helper()
 	for _, name := range []string{"verifier", "registrar"} {
 		chain, key := h.ca.Issue(h.t, testca.Want{Name: name + ".keylime.test", Usages: append(testca.Server(), testca.Client()...)})
@@ -33,19 +33,19 @@ func (h *host) byHand() {
 	h.write("etc/keylime/certs/ca.crt", string(h.ca.IntermediatePEM), 0o644)
 }
 
-// contents is a folder without its own path.
-func (h *host) contents(dir string) map[string]string {
-	found := map[string]string{}
-	for path, text := range h.snapshot(dir) {
-		found[strings.TrimPrefix(path, h.path(dir))] = text
+// dirContents is a folder without its own path.
+func (h *testHost) dirContents(dir string) map[string]string {
+	contents := map[string]string{}
+	for path, content := range h.snapshot(dir) {
+		contents[strings.TrimPrefix(path, h.path(dir))] = content
 	}
-	delete(found, "/"+generation.ManifestName)
-	return found
+	delete(contents, "/"+generation.ManifestName)
+	return contents
 }
 
-func (h *host) checkAdopted(byHand map[string]string) {
+func (h *testHost) checkAdopted(original map[string]string) {
 	h.t.Helper()
-	if diff := cmp.Diff(byHand, h.contents("var/lib/omen-agent/keylime/gen-000000")); diff != "" {
+	if diff := cmp.Diff(original, h.dirContents("var/lib/omen-agent/keylime/gen-000000")); diff != "" {
 		h.t.Errorf("generation 0 is not what was there:\n%s", diff)
 	}
 	if target, err := os.Readlink(h.path("etc/keylime/certs")); err != nil || target != keylime.LaidDir {
@@ -60,112 +60,112 @@ func (h *host) checkAdopted(byHand map[string]string) {
 	}
 }
 
-func TestFolderFilledByHandBecomesGenerationZero(t *testing.T) {
-	h := newHost(t)
-	h.byHand()
-	before := h.contents("etc/keylime/certs")
+func TestOriginalDirectoryBecomesGenerationZero(t *testing.T) {
+	h := newTestHost(t)
+	h.writeManualSetup()
+	before := h.dirContents("etc/keylime/certs")
 	h.write("etc/keylime/certs/site-ca.pem", string(h.ca.RootPEM), 0o644)
 	before["/site-ca.pem"] = string(h.ca.RootPEM)
-	h.must(h.renew(h.all()...))
+	h.must(h.renew(h.allItems()...))
 	h.checkAdopted(before)
-	if h.read(certs+"/site-ca.pem") != string(h.ca.RootPEM) {
+	if h.read(keylimeLiveDir+"/site-ca.pem") != string(h.ca.RootPEM) {
 		t.Error("a file that somebody's configuration may name is gone")
 	}
-	if mode, uid := h.mode("var/lib/omen-agent/keylime/gen-000000/verifier.key"); mode != 0o600 || uid != 0 {
+	if mode, uid := h.modeAndOwner("var/lib/omen-agent/keylime/gen-000000/verifier.key"); mode != 0o600 || uid != 0 {
 		t.Errorf("key of generation 0: %o of %d", mode, uid)
 	}
 }
 
-func TestRolledBackToWhatWasByHand(t *testing.T) {
-	h := newHost(t)
-	h.byHand()
-	before := h.contents("etc/keylime/certs")
-	items := h.all()
-	h.verifierStart(items, "-cert", "/nonexistent")
+func TestFailedFirstInstallRollsBackToOriginalFiles(t *testing.T) {
+	h := newTestHost(t)
+	h.writeManualSetup()
+	before := h.dirContents("etc/keylime/certs")
+	items := h.allItems()
+	h.addVerifierArgsOnce(items, "-cert", "/nonexistent")
 	if err := h.renew(items...); err == nil {
 		t.Fatal("accepted")
 	}
-	if diff := cmp.Diff(before, h.contents("var/lib/omen-agent/keylime/gen-000000")); diff != "" {
+	if diff := cmp.Diff(before, h.dirContents("var/lib/omen-agent/keylime/gen-000000")); diff != "" {
 		t.Errorf("generation 0:\n%s", diff)
 	}
 	if got, err := h.installer.Current(); err != nil || got.Generation != 0 {
 		t.Errorf("current: %+v, %v", got, err)
 	}
-	h.must(h.renew(h.all()...))
+	h.must(h.renew(h.allItems()...))
 	h.checkAdopted(before)
 }
 
-// TestStrayFilesOfPeople: what stands beside the certificates of a manual set-up is kept with
+// TestAdoptionKeepsUnrelatedFiles: what stands beside the certificates of a manual set-up is kept with
 // them: notes, a serial number of openssl, what an editor has left.
-func TestStrayFilesOfPeople(t *testing.T) {
-	h := newHost(t)
-	h.byHand()
-	for name, text := range map[string]string{"notes.txt": "remember the milk", "ca.srl": "01\n", ".verifier.crt.swp": "b0VIM 9\x00", "verifier.crt~": string(h.ca.RootPEM)} {
-		h.write("etc/keylime/certs/"+name, text, 0o600)
+func TestAdoptionKeepsUnrelatedFiles(t *testing.T) {
+	h := newTestHost(t)
+	h.writeManualSetup()
+	for name, content := range map[string]string{"notes.txt": "remember the milk", "ca.srl": "01\n", ".verifier.crt.swp": "b0VIM 9\x00", "verifier.crt~": string(h.ca.RootPEM)} {
+		h.write("etc/keylime/certs/"+name, content, 0o600)
 	}
-	before := h.contents("etc/keylime/certs")
-	h.must(h.renew(h.tenant()))
+	before := h.dirContents("etc/keylime/certs")
+	h.must(h.renew(h.tenantItem()))
 	if h.read("etc/ssl/omen/keylime/notes.txt") != "remember the milk" {
 		t.Error("the notes are lost")
 	}
-	_, err := h.installer.Uninstall(t.Context(), []Item{h.tenant()})
+	_, err := h.installer.Uninstall(t.Context(), []Item{h.tenantItem()})
 	h.must(err)
-	if diff := cmp.Diff(before, h.contents("etc/keylime/certs")); diff != "" {
+	if diff := cmp.Diff(before, h.dirContents("etc/keylime/certs")); diff != "" {
 		t.Errorf("the folder is not back:\n%s", diff)
 	}
 }
 
-func TestFolderThatIsNotTakenOver(t *testing.T) {
-	for name, bend := range map[string]func(h *host){
-		"stranger's file": func(h *host) { h.chown("etc/keylime/certs/verifier.crt", 12345) },
-		"link":            func(h *host) { h.must(os.Symlink("/etc/shadow", h.path("etc/keylime/certs/x.pem"))) },
-		"hard link": func(h *host) {
+func TestAdoptionRejectsUnsafeDirectory(t *testing.T) {
+	for name, mutate := range map[string]func(h *testHost){
+		"stranger's file": func(h *testHost) { h.chown("etc/keylime/certs/verifier.crt", 12345) },
+		"link":            func(h *testHost) { h.must(os.Symlink("/etc/shadow", h.path("etc/keylime/certs/x.pem"))) },
+		"hard link": func(h *testHost) {
 			h.must(os.Link(h.path("etc/keylime/certs/verifier.key"), h.path("etc/keylime/verifier.key")))
 		},
-		"folder":    func(h *host) { h.mkdir("etc/keylime/certs/old") },
-		"too large": func(h *host) { h.write("etc/keylime/certs/x.pem", strings.Repeat("#", keypair.MaxFile+1), 0o600) },
-		"empty":     func(h *host) { h.write("etc/keylime/certs/verifier.crt.new", "", 0o600) },
-		"bad PEM": func(h *host) {
+		"folder":    func(h *testHost) { h.mkdir("etc/keylime/certs/old") },
+		"too large": func(h *testHost) { h.write("etc/keylime/certs/x.pem", strings.Repeat("#", keypair.MaxFile+1), 0o600) },
+		"empty":     func(h *testHost) { h.write("etc/keylime/certs/verifier.crt.new", "", 0o600) },
+		"bad PEM": func(h *testHost) {
 			h.write("etc/keylime/certs/x.crt", "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n", 0o600)
 		},
-		"named as if ours, sealed": func(h *host) {
+		"named as if ours, sealed": func(h *testHost) {
 			h.write("etc/keylime/certs/verifier.sealed", "-----BEGIN X-----\nAAAA\n-----END X-----\n", 0o600)
 		},
-		"named as if ours, forms": func(h *host) {
+		"named as if ours, forms": func(h *testHost) {
 			h.write("etc/keylime/certs/verifier.forms", "-----BEGIN X-----\nAAAA\n-----END X-----\n", 0o600)
 		},
-		"too many":      func(h *host) { h.many() },
-		"named pipe":    func(h *host) { nstest.Run(h.t, "mkfifo", h.path("etc/keylime/certs/pipe")) },
-		"service's own": func(h *host) { h.chown("etc/keylime/certs/verifier.key", 4712) },
+		"too many":      func(h *testHost) { h.writeTooManyFiles() },
+		"named pipe":    func(h *testHost) { nstest.Run(h.t, "mkfifo", h.path("etc/keylime/certs/pipe")) },
+		"service's own": func(h *testHost) { h.chown("etc/keylime/certs/verifier.key", 4712) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			h := newHost(t)
-			h.byHand()
-			bend(h)
-			before := h.snapshotNames("etc")
-			err := h.renew(h.tenant())
+			h := newTestHost(t)
+			h.writeManualSetup()
+			mutate(h)
+			before := h.listTree("etc")
+			err := h.renew(h.tenantItem())
 			if !errors.Is(err, ErrNotAdoptable) || errhint.Of(err) == "" {
 				t.Fatalf("got %v, hint %q", err, errhint.Of(err))
 			}
 			t.Log(err)
-			if diff := cmp.Diff(before, h.snapshotNames("etc")); diff != "" {
+			if diff := cmp.Diff(before, h.listTree("etc")); diff != "" {
 				t.Errorf("/etc changed:\n%s", diff)
 			}
-			if left := h.snapshotNames("var/lib/omen-agent/keylime"); len(left) != 1 {
+			if left := h.listTree("var/lib/omen-agent/keylime"); len(left) != 1 {
 				t.Errorf("left: %v", left)
 			}
 		})
 	}
 }
 
-func (h *host) many() {
-	for at := range record.MaxFiles {
-		h.write("etc/keylime/certs/"+strings.Repeat("x", at/26+1)+string(rune('a'+at%26)), "x", 0o600)
+func (h *testHost) writeTooManyFiles() {
+	for i := range record.MaxFiles {
+		h.write("etc/keylime/certs/"+strings.Repeat("x", i/26+1)+string(rune('a'+i%26)), "x", 0o600)
 	}
 }
 
-// snapshotNames is a snapshot that opens nothing.
-func (h *host) snapshotNames(dir string) []string {
+// listTree is a snapshot that opens nothing.
+func (h *testHost) listTree(dir string) []string {
 	h.t.Helper()
 	var names []string
 	h.must(filepath.WalkDir(h.path(dir), func(path string, entry os.DirEntry, err error) error {
@@ -175,47 +175,47 @@ func (h *host) snapshotNames(dir string) []string {
 	return names
 }
 
-func TestFolderThatChangesMeanwhileIsPutBack(t *testing.T) {
-	h := newHost(t)
-	h.byHand()
-	f, c := h.planned()
+func TestAdoptionRestoresConcurrentlyModifiedDirectory(t *testing.T) {
+	h := newTestHost(t)
+	h.writeManualSetup()
+	hs, c := h.planInstall()
 	h.write("etc/keylime/certs/verifier.crt", string(h.ca.RootPEM), 0o644)
-	before := h.contents("etc/keylime/certs")
-	if err := c.apply(t.Context(), f); !errors.Is(err, ErrNotAdoptable) {
+	before := h.dirContents("etc/keylime/certs")
+	if err := c.apply(t.Context(), hs); !errors.Is(err, ErrNotAdoptable) {
 		t.Errorf("got %v", err)
 	}
-	if diff := cmp.Diff(before, h.contents("etc/keylime/certs")); diff != "" {
+	if diff := cmp.Diff(before, h.dirContents("etc/keylime/certs")); diff != "" {
 		t.Errorf("the folder is not back:\n%s", diff)
 	}
-	h.must(h.renew(h.all()...))
+	h.must(h.renew(h.allItems()...))
 	h.checkAdopted(before)
 }
 
-// planned is an installation up to where the disk is about to change.
-func (h *host) planned(items ...Item) (*found, *change) {
+// planInstall is an installation up to where the disk is about to change.
+func (h *testHost) planInstall(items ...Item) (*hostState, *change) {
 	h.t.Helper()
 	if len(items) == 0 {
-		items = h.all()
+		items = h.allItems()
 	}
-	f := newFound(h.installer)
-	h.t.Cleanup(f.close)
-	h.must(f.survey(h.t.Context(), items))
-	c, err := plan(h.t.Context(), f, false, nil)
+	hs := newHostState(h.installer)
+	h.t.Cleanup(hs.close)
+	h.must(hs.prepare(h.t.Context(), items))
+	c, err := planChange(h.t.Context(), hs, false, nil)
 	h.must(err)
-	return f, c
+	return hs, c
 }
 
-func TestCrashBetweenTheTwoRenames(t *testing.T) {
-	h := newHost(t)
-	h.byHand()
-	before := h.contents("etc/keylime/certs")
+func TestAdoptionRecoversFromCrashBetweenRenames(t *testing.T) {
+	h := newTestHost(t)
+	h.writeManualSetup()
+	before := h.dirContents("etc/keylime/certs")
 	h.must(os.Rename(h.path("etc/keylime/certs"), h.path("etc/keylime/.certs.omen-old")))
-	h.must(h.renew(h.all()...))
+	h.must(h.renew(h.allItems()...))
 	h.checkAdopted(before)
 }
 
-// scratch is a fresh tmpfs that ends with the cell.
-func scratch(t *testing.T) string {
+// newTmpfs is a fresh tmpfs that ends with the cell.
+func newTmpfs(t *testing.T) string {
 	t.Helper()
 	root := t.TempDir()
 	nstest.Mount(t, "tmpfs", root, "tmpfs", 0, "mode=0755,size=256m")

@@ -22,40 +22,40 @@ import (
 
 // The checks of one of Keylime's agents.
 const (
-	checkAgentPort = "agent serves the certificate that the registrar holds"
-	checkAgent     = "agent is attested"
+	agentPortCheck     = "agent serves the certificate that the registrar holds"
+	agentAttestedCheck = "agent is attested"
 )
 
 const (
-	atOnce   = 8           // agents that are asked about at the same time
-	patience = time.Minute // how long an attestation of an agent is waited for at most
+	maxConcurrentAgentChecks = 8           // agents that are asked about at the same time
+	attestationTimeout       = time.Minute // how long an attestation of an agent is waited for at most
 )
 
 // Attested checks every agent that a tenant's item lists: it must serve the certificate that the
 // registrar holds, and the verifier's count must go up within a minute. An agent that the verifier has
 // given up since certificates last changed, here or there, is reactivated once for each change.
 func (i *Installer) Attested(ctx context.Context, items []Item) []Finding {
-	f := newFound(i)
-	defer f.close()
-	if err := examine(ctx, f, items); errors.Is(err, ErrNotInstalled) {
+	hs := newHostState(i)
+	defer hs.close()
+	if err := loadForInspection(ctx, hs, items); errors.Is(err, ErrNotInstalled) {
 		return nil // Verify reports that
 	} else if err != nil {
-		return []Finding{{Check: checkInstalled, Err: f.site.explainDisk(err)}}
+		return []Finding{{Check: installedCheck, Err: hs.config.addDiskHint(err)}}
 	}
-	m := memberOf(f.members, keylime.Tenant)
+	m := findMember(hs.members, keylime.Tenant)
 	if m == nil || len(m.item.Agents) == 0 {
 		return nil
 	}
-	w, err := newWatch(ctx, f, m)
+	checker, err := newAgentChecker(ctx, hs, m)
 	if err != nil {
-		return []Finding{{Certificate: m.item.Name, Check: checkAgent, Err: err}}
+		return []Finding{{Certificate: m.item.Name, Check: agentAttestedCheck, Err: err}}
 	}
 	findings := make([][]Finding, len(m.item.Agents))
 	var group errgroup.Group
-	group.SetLimit(atOnce)
-	for n, agent := range m.item.Agents {
+	group.SetLimit(maxConcurrentAgentChecks)
+	for idx, agent := range m.item.Agents {
 		group.Go(func() error {
-			findings[n] = w.judge(ctx, agent)
+			findings[idx] = checker.check(ctx, agent)
 			return nil
 		})
 	}
@@ -63,70 +63,70 @@ func (i *Installer) Attested(ctx context.Context, items []Item) []Finding {
 	return slices.Concat(findings...)
 }
 
-// judge runs both checks of one agent. One that pushes its evidence has no port.
-func (w *watch) judge(ctx context.Context, agent string) []Finding {
-	attested := Finding{Certificate: w.tenant, Agent: agent, Check: checkAgent}
-	state, err := w.verifier.AgentState(ctx, agent)
+// check runs both checks of one agent. One that pushes its evidence has no port.
+func (ac *agentChecker) check(ctx context.Context, agent string) []Finding {
+	attested := Finding{Certificate: ac.tenantName, Agent: agent, Check: agentAttestedCheck}
+	state, err := ac.verifier.AgentState(ctx, agent)
 	if err == nil && state.Pushes() {
-		attested.Detail, attested.Err = w.awaitPush(ctx, agent, state)
+		attested.Detail, attested.Err = ac.awaitPushAttestation(ctx, agent, state)
 		return []Finding{attested}
 	}
-	port := Finding{Certificate: w.tenant, Agent: agent, Check: checkAgentPort}
-	target, errPort := w.port(ctx, agent)
-	if port.Err = errPort; errPort == nil {
+	port := Finding{Certificate: ac.tenantName, Agent: agent, Check: agentPortCheck}
+	target, portErr := ac.checkPort(ctx, agent)
+	if port.Err = portErr; portErr == nil {
 		port.Detail = probe.Serial(target.Leaf) + " at " + target.Address
 	}
-	wait := min(state.MaxInterval(), w.patience)
+	timeout := min(state.MaxInterval(), ac.timeout)
 	if err == nil && state.GivenUp() {
 		if port.Err != nil {
 			err = fmt.Errorf("operational_state %s; it is not reactivated before its port answers as it should", state.State)
-		} else if attested.Did, err = w.reactivate(ctx, agent, state, target.Leaf.NotBefore); err == nil {
-			wait *= 2 // the verifier begins anew
+		} else if attested.Did, err = ac.reactivate(ctx, agent, state, target.Leaf.NotBefore); err == nil {
+			timeout *= 2 // the verifier begins anew
 		}
 	}
 	if err == nil {
-		attested.Detail, err = w.awaitCount(ctx, agent, state, wait, attested.Did != "")
+		attested.Detail, err = ac.awaitAttestation(ctx, agent, state, timeout, attested.Did != "")
 	}
 	attested.Err = err
 	return []Finding{port, attested}
 }
 
-// port makes a complete request at the agent's own port, with the tenant's
+// checkPort makes a complete request at the agent's own port, with the tenant's
 // certificate. What is served there must be what the registrar holds.
-func (w *watch) port(ctx context.Context, agent string) (probe.Target, error) {
-	registration, err := w.registrar.Registration(ctx, agent)
+func (ac *agentChecker) checkPort(ctx context.Context, agent string) (probe.Target, error) {
+	registration, err := ac.registrar.Registration(ctx, agent)
 	if err != nil {
 		return probe.Target{}, err
 	}
-	target, err := registration.Target(w.found.current.bundle())
+	target, err := registration.Target(ac.host.current.bundle())
 	if err == nil {
-		err = probe.Agent(ctx, target, w.own)
+		err = probe.Agent(ctx, target, ac.tenantCert)
 	}
 	return target, err
 }
 
-// awaitCount waits until the verifier has counted another attestation. If that may
+// awaitAttestation waits until the verifier has counted another attestation. If that may
 // take too long, the age of the last one has to do.
-func (w *watch) awaitCount(ctx context.Context, agent string, first probe.Attestation, wait time.Duration, revived bool) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, wait)
+func (ac *agentChecker) awaitAttestation(ctx context.Context, agent string, first probe.Attestation, timeout time.Duration, reactivated bool) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	ticker := time.NewTicker(max(wait/20, 200*time.Millisecond))
+	ticker := time.NewTicker(max(timeout/20, 200*time.Millisecond))
 	defer ticker.Stop()
 	for last := first; ; {
-		if !revived && !last.Goes() {
+		if !reactivated && !last.Goes() {
 			return "", last.Healthy(time.Now())
 		}
 		select {
 		case <-ctx.Done():
-			return judgeStalled(first, last, wait)
+			return evaluateStalledCount(first, last, timeout)
 		case <-ticker.C:
 		}
-		now, err := w.verifier.AgentState(ctx, agent)
+		latest, err := ac.verifier.AgentState(ctx, agent)
 		if ctx.Err() == nil && err != nil {
 			return "", err
 		}
 		if err == nil {
-			last = now
+			last = latest
 		}
 		if last.Count != first.Count && last.Healthy(time.Now()) == nil {
 			return fmt.Sprintf("attestation_count %d, then %d; operational_state %s", first.Count, last.Count, last.State), nil
@@ -134,8 +134,8 @@ func (w *watch) awaitCount(ctx context.Context, agent string, first probe.Attest
 	}
 }
 
-// judgeStalled judges a count that did not move for as long as was waited.
-func judgeStalled(first, last probe.Attestation, waited time.Duration) (string, error) {
+// evaluateStalledCount judges a count that did not move for as long as was waited.
+func evaluateStalledCount(first, last probe.Attestation, waited time.Duration) (string, error) {
 	if err := last.Healthy(time.Now()); err != nil {
 		return "", err
 	}
@@ -146,30 +146,30 @@ func judgeStalled(first, last probe.Attestation, waited time.Duration) (string, 
 	return "", errhint.Errorf("look at the verifier's log", "attestation_count stays at %d for %s", first.Count, waited)
 }
 
-// awaitPush waits until the verifier has counted another attestation of a push agent. If that may
+// awaitPushAttestation waits until the verifier has counted another attestation of a push agent. If that may
 // take too long, the verifier's verdict has to do.
-func (w *watch) awaitPush(ctx context.Context, agent string, first probe.Attestation) (string, error) {
-	wait := min(first.MaxInterval(), w.patience)
-	deadline := time.Now().Add(wait)
-	ticker := time.NewTicker(max(wait/20, 200*time.Millisecond))
+func (ac *agentChecker) awaitPushAttestation(ctx context.Context, agent string, first probe.Attestation) (string, error) {
+	timeout := min(first.MaxInterval(), ac.timeout)
+	deadline := time.Now().Add(timeout)
+	ticker := time.NewTicker(max(timeout/20, 200*time.Millisecond))
 	defer ticker.Stop()
 	for {
-		status, err := w.verifier.Agent(ctx, agent)
+		status, err := ac.verifier.Agent(ctx, agent)
 		if err != nil {
 			return "", err
 		}
 		attested, expired := status.Verdict == probe.VerdictAttested, time.Now().After(deadline)
 		switch {
 		case status.Verdict == probe.VerdictFailed:
-			return "", errPushFailed(agent, status.Reason)
+			return "", pushFailedError(agent, status.Reason)
 		case attested && status.Count != first.Count:
 			return fmt.Sprintf("attestation_count %d, then %d; push mode", first.Count, status.Count), nil
-		case attested && expired && wait < first.MaxInterval():
+		case attested && expired && timeout < first.MaxInterval():
 			return fmt.Sprintf("attestation_count %d; push mode; the next is due within %s", status.Count, first.MaxInterval()), nil
 		case !attested && status.Verdict != probe.VerdictPending:
-			return "", errhint.Errorf(silentPushRemedy, "%s", status)
+			return "", errhint.Errorf(silentPushHint, "%s", status)
 		case expired:
-			return "", errhint.Errorf(silentPushRemedy, "attestation_count stays at %d for %s", status.Count, wait)
+			return "", errhint.Errorf(silentPushHint, "attestation_count stays at %d for %s", status.Count, timeout)
 		}
 		select {
 		case <-ctx.Done():
@@ -179,57 +179,57 @@ func (w *watch) awaitPush(ctx context.Context, agent string, first probe.Attesta
 	}
 }
 
-const silentPushRemedy = "check that the host is on and that its Keylime agent is running; the agent's log shows whether it reaches the verifier"
+const silentPushHint = "check that the host is on and that its Keylime agent is running; the agent's log shows whether it reaches the verifier"
 
-// errPushFailed returns the error for a push agent whose evidence was rejected. Reactivating does
+// pushFailedError returns the error for a push agent whose evidence was rejected. Reactivating does
 // not clear its verdict.
-func errPushFailed(agent, reason string) error {
+func pushFailedError(agent, reason string) error {
 	update := termsafe.Command("keylime_tenant", "-c", "update", "--push-model", "--uuid", agent)
 	return errhint.Errorf("fix and reboot the host. If it has attest in fleet.toml, run omen apply HOST. "+
 		"Otherwise add the agent again, and append the options for its policies: "+update, "%s", reason)
 }
 
-// watch asks Keylime about agents, as the tenant of this host.
-type watch struct {
-	found               *found
-	tenant              string // name of its certificate
-	own                 *tls.Certificate
+// agentChecker asks Keylime about agents, as the tenant of this host.
+type agentChecker struct {
+	host                *hostState
+	tenantName          string // name of its certificate
+	tenantCert          *tls.Certificate
 	verifier, registrar *probe.Client
-	changed             time.Time // when this host's set last changed; zero if the verifier is elsewhere
-	patience            time.Duration
+	certsChangedAt      time.Time // when this host's set last changed; zero if the verifier is elsewhere
+	timeout             time.Duration
 	mu                  sync.Mutex
 }
 
-func newWatch(ctx context.Context, f *found, tenant *member) (*watch, error) {
-	own, err := f.current.pair(tenant.item.Name)
+func newAgentChecker(ctx context.Context, hs *hostState, tenant *member) (*agentChecker, error) {
+	own, err := hs.current.pair(tenant.item.Name)
 	if err != nil {
 		return nil, err
 	}
-	w := &watch{found: f, patience: patience, tenant: tenant.item.Name, own: forTLS(ctx, own, oneByOne(f.site.Sign))}
-	if w.verifier, err = w.client(tenant, keylime.Verifier); err == nil {
-		w.registrar, err = w.client(tenant, keylime.Registrar)
+	checker := &agentChecker{host: hs, timeout: attestationTimeout, tenantName: tenant.item.Name, tenantCert: tlsCertificate(ctx, own, serializeSignFunc(hs.config.Sign))}
+	if checker.verifier, err = checker.newClient(tenant, keylime.Verifier); err == nil {
+		checker.registrar, err = checker.newClient(tenant, keylime.Registrar)
 	}
-	if err == nil && memberOf(f.members, keylime.Verifier) != nil {
-		w.changed, err = f.store.Switched()
+	if err == nil && findMember(hs.members, keylime.Verifier) != nil {
+		checker.certsChangedAt, err = hs.store.Switched()
 	}
-	return w, err
+	return checker, err
 }
 
-// client returns a client of this host's verifier or registrar, which must serve what is installed,
+// newClient returns a client of this host's verifier or registrar, which must serve what is installed,
 // or else of the one that the tenant's settings name.
-func (w *watch) client(tenant *member, profile string) (*probe.Client, error) {
-	if p := programOf(w.found.programs, profile); p != nil {
-		return probe.NewClient(p.target(w.found.current), w.own)
+func (ac *agentChecker) newClient(tenant *member, profile string) (*probe.Client, error) {
+	if svc := serviceByProfile(ac.host.services, profile); svc != nil {
+		return probe.NewClient(svc.probeTarget(ac.host.current), ac.tenantCert)
 	}
-	ip, port, err := serverIn(w.found.site, tenant.profile, profile, nil)
+	ip, port, err := loadServerAddress(ac.host.config, tenant.profile, profile, nil)
 	if err != nil {
 		return nil, err
 	}
-	return probe.NewClient(probe.Target{Address: probe.Address(ip, port), Bundle: w.found.current.bundle()}, w.own)
+	return probe.NewClient(probe.Target{Address: probe.Address(ip, port), Bundle: ac.host.current.bundle()}, ac.tenantCert)
 }
 
-// oneByOne makes the TPM sign for one handshake at a time.
-func oneByOne(sign SignFunc) SignFunc {
+// serializeSignFunc makes the TPM sign for one handshake at a time.
+func serializeSignFunc(sign SignFunc) SignFunc {
 	if sign == nil {
 		return nil
 	}
@@ -241,77 +241,77 @@ func oneByOne(sign SignFunc) SignFunc {
 	}
 }
 
-// reactivatedName is the record of agents that were reactivated, beside the generations.
-const reactivatedName = "reactivated"
+// reactivationsFile is the record of agents that were reactivated, beside the generations.
+const reactivationsFile = "reactivated"
 
-// reactivations says for which change of certificates each agent was reactivated.
-type reactivations struct {
+// reactivationRecord says for which change of certificates each agent was reactivated.
+type reactivationRecord struct {
 	Version int                  `json:"version"`
 	Agents  map[string]time.Time `json:"agents"` // by UUID
 }
 
-func (r *reactivations) Check() error {
-	if r.Version != 1 || len(r.Agents) > maxReactivated {
+func (r *reactivationRecord) Check() error {
+	if r.Version != 1 || len(r.Agents) > maxReactivations {
 		return errors.New("record of reactivated agents of another version, or too long")
 	}
 	return nil
 }
 
-// maxReactivated bounds the record.
-const maxReactivated = 4096
+// maxReactivations bounds the record.
+const maxReactivations = 4096
 
 // reactivate makes the verifier ask an agent again that it has given up. The agent must have been
 // attested when its own certificates or the verifier's last changed: an earlier failure is not our
 // doing. An agent that is given up a second time needs an administrator.
-func (w *watch) reactivate(ctx context.Context, agent string, state probe.Attestation, issued time.Time) (string, error) {
-	var change time.Time // the last one that the agent's attestation has outlived
-	for _, at := range []time.Time{w.changed, issued} {
-		if !at.IsZero() && state.WorkedAt(at) && at.After(change) {
-			change = at
+func (ac *agentChecker) reactivate(ctx context.Context, agent string, state probe.Attestation, issuedAt time.Time) (string, error) {
+	var lastChange time.Time // the last one that the agent's attestation has outlived
+	for _, changedAt := range []time.Time{ac.certsChangedAt, issuedAt} {
+		if !changedAt.IsZero() && state.WorkedAt(changedAt) && changedAt.After(lastChange) {
+			lastChange = changedAt
 		}
 	}
-	if change.IsZero() {
-		return "", errGivenUp(agent, "operational_state %s since before certificates changed here or there; last attested %s",
+	if lastChange.IsZero() {
+		return "", needsOperatorError(agent, "operational_state %s since before certificates changed here or there; last attested %s",
 			state.State, time.Unix(state.Last, 0).UTC().Format(time.RFC3339))
 	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if err := w.once(agent, change); err != nil {
+	ac.mu.Lock()
+	defer ac.mu.Unlock()
+	if err := ac.recordReactivation(agent, lastChange); err != nil {
 		return "", err
 	}
-	if err := w.verifier.Reactivate(ctx, agent); err != nil {
-		return "", errGivenUp(agent, "reactivate: %w", err)
+	if err := ac.verifier.Reactivate(ctx, agent); err != nil {
+		return "", needsOperatorError(agent, "reactivate: %w", err)
 	}
-	w.found.site.Log.Info("agent reactivated", "agent", agent, "change", change)
+	ac.host.config.Log.Info("agent reactivated", "agent", agent, "change", lastChange)
 	return fmt.Sprintf("reactivated: the verifier had given it up (%s) since certificates changed at %s",
-		state.Event, change.UTC().Format(time.RFC3339)), nil
+		state.Event, lastChange.UTC().Format(time.RFC3339)), nil
 }
 
-// once records that an agent is about to be reactivated for a change, and refuses
+// recordReactivation records that an agent is about to be reactivated for a change, and refuses
 // where it was before. The lock of this host's installations keeps others out.
-func (w *watch) once(agent string, change time.Time) (err error) {
-	lock, err := w.found.site.takeLock()
+func (ac *agentChecker) recordReactivation(agent string, changedAt time.Time) (err error) {
+	lock, err := ac.host.config.tryLock()
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, lock.Close()) }()
-	done := &reactivations{}
-	there, _, err := record.Recall(w.found.store.Dir, reactivatedName, done, w.found.site.Log)
+	reactivated := &reactivationRecord{}
+	exists, _, err := record.Recall(ac.host.store.Dir, reactivationsFile, reactivated, ac.host.config.Log)
 	if err != nil {
 		return err
 	}
-	if at, known := done.Agents[agent]; there && known && !at.Before(change) {
-		return errGivenUp(agent, "operational_state 7 again: it was reactivated since certificates changed at %s, and is not twice",
-			change.UTC().Format(time.RFC3339))
+	if recordedAt, ok := reactivated.Agents[agent]; exists && ok && !recordedAt.Before(changedAt) {
+		return needsOperatorError(agent, "operational_state 7 again: it was reactivated since certificates changed at %s, and is not twice",
+			changedAt.UTC().Format(time.RFC3339))
 	}
-	if !there || done.Agents == nil || len(done.Agents) >= maxReactivated {
-		done = &reactivations{Version: 1, Agents: map[string]time.Time{}}
+	if !exists || reactivated.Agents == nil || len(reactivated.Agents) >= maxReactivations {
+		reactivated = &reactivationRecord{Version: 1, Agents: map[string]time.Time{}}
 	}
-	done.Agents[agent] = change
-	return record.Write(w.found.store.Dir, reactivatedName, done)
+	reactivated.Agents[agent] = changedAt
+	return record.Write(ac.host.store.Dir, reactivationsFile, reactivated)
 }
 
-// errGivenUp returns the error for an agent that only an administrator can bring back.
-func errGivenUp(agent, format string, args ...any) error {
+// needsOperatorError returns the error for an agent that only an administrator can bring back.
+func needsOperatorError(agent, format string, args ...any) error {
 	return errhint.Errorf("look at the agent, then: "+termsafe.Command("keylime_tenant", "-c", "reactivate", "--uuid", agent), format, args...)
 }

@@ -25,20 +25,20 @@ import (
 
 const testAgent = "d432fbb3-d2f1-4a97-9ef7-75bd81c00000"
 
-// keylimeOf plays verifier and registrar for what the real ones cannot be brought
+// fakeKeylime plays verifier and registrar for what the real ones cannot be brought
 // to within a test: an agent that failed long ago, one that stands still. A test
 // with the real ones and a real agent is test/keylime.
-type keylimeOf struct {
-	mu          sync.Mutex
-	state       probe.Attestation
-	moves       bool   // each question, also the registrar's, finds another attestation
-	pushes      string // attestation_status of an agent that nobody asks
-	reactivated int
-	agent       net.Addr
-	registered  []byte // PEM
+type fakeKeylime struct {
+	mu             sync.Mutex
+	state          probe.Attestation
+	advances       bool   // each question, also the registrar's, finds another attestation
+	pushStatus     string // attestation_status of an agent that nobody asks
+	reactivations  int
+	agentAddr      net.Addr
+	registeredCert []byte // PEM
 }
 
-func (k *keylimeOf) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (k *fakeKeylime) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	var results any
@@ -46,24 +46,24 @@ func (k *keylimeOf) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case "GET /version":
 		results = map[string]any{"current_version": "2.6"}
 	case "GET /v2.6/agents/" + testAgent:
-		if k.moves && (k.state.Goes() || k.pushes != "") {
+		if k.advances && (k.state.Goes() || k.pushStatus != "") {
 			k.state.Count++
 			k.state.Last = time.Now().Unix()
 		}
-		if k.pushes != "" {
+		if k.pushStatus != "" {
 			results = map[string]any{
-				"operational_state": 3, "ip": nil, "port": nil, "attestation_status": k.pushes, "attestation_count": k.state.Count,
+				"operational_state": 3, "ip": nil, "port": nil, "attestation_status": k.pushStatus, "attestation_count": k.state.Count,
 				"last_successful_attestation": k.state.Last, "maximum_attestation_interval": "1s",
 			}
 			break
 		}
-		address := k.agent.(*net.TCPAddr)
+		address := k.agentAddr.(*net.TCPAddr)
 		results = struct {
 			probe.Attestation
 			probe.Registration
-		}{k.state, probe.Registration{IP: address.IP.String(), Port: address.Port, Certificate: string(k.registered)}}
+		}{k.state, probe.Registration{IP: address.IP.String(), Port: address.Port, Certificate: string(k.registeredCert)}}
 	case "PUT /v2.6/agents/" + testAgent + "/reactivate":
-		k.reactivated++
+		k.reactivations++
 		k.state.State = 3
 	default:
 		w.WriteHeader(http.StatusNotFound)
@@ -71,44 +71,44 @@ func (k *keylimeOf) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	_ = json.NewEncoder(w).Encode(map[string]any{"results": results})
 }
 
-// set changes the state and forgets what was asked.
-func (k *keylimeOf) set(state probe.Attestation, moves bool) {
+// reset changes the state and forgets what was asked.
+func (k *fakeKeylime) reset(state probe.Attestation, moves bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.state, k.moves, k.reactivated = state, moves, 0
+	k.state, k.advances, k.reactivations = state, moves, 0
 }
 
-func (k *keylimeOf) asked() int {
+func (k *fakeKeylime) reactivationCount() int {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return k.reactivated
+	return k.reactivations
 }
 
-// newWatchOf is a watch of a host with an installed set, over a played Keylime and
+// newTestAgentChecker is a watch of a host with an installed set, over a played Keylime and
 // an agent that serves what is registered.
-func newWatchOf(t *testing.T) (*host, *watch, *keylimeOf) {
+func newTestAgentChecker(t *testing.T) (*testHost, *agentChecker, *fakeKeylime) {
 	t.Helper()
-	h := newHost(t)
-	h.must(h.renew(h.tenant()))
-	server, client := loaded(t, h.ca, testca.Server()), loaded(t, h.ca, testca.Client())
-	agent := loaded(t, h.ca, testca.Server())
-	k := &keylimeOf{registered: pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: agent.Leaf.Raw})}
-	k.agent = serveTLS(t, agent, k).Addr()
-	address := serveTLS(t, server, k).Addr().String()
-	asks, err := probe.NewClient(probe.Target{Address: address, Leaf: server.Leaf, Bundle: h.ca.Bundle()}, &client)
+	h := newTestHost(t)
+	h.must(h.renew(h.tenantItem()))
+	server, client := issueTLSCertificate(t, h.ca, testca.Server()), issueTLSCertificate(t, h.ca, testca.Client())
+	agent := issueTLSCertificate(t, h.ca, testca.Server())
+	fake := &fakeKeylime{registeredCert: pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: agent.Leaf.Raw})}
+	fake.agentAddr = serveTLS(t, agent, fake).Addr()
+	address := serveTLS(t, server, fake).Addr().String()
+	apiClient, err := probe.NewClient(probe.Target{Address: address, Leaf: server.Leaf, Bundle: h.ca.Bundle()}, &client)
 	h.must(err)
-	f := newFound(h.installer)
-	t.Cleanup(f.close)
-	h.must(f.readInstalled())
-	changed, err := f.store.Switched()
+	hs := newHostState(h.installer)
+	t.Cleanup(hs.close)
+	h.must(hs.readInstalled())
+	changed, err := hs.store.Switched()
 	h.must(err)
-	return h, &watch{
-		found: f, tenant: "tenant", own: &client,
-		verifier: asks, registrar: asks, changed: changed, patience: 3 * time.Second,
-	}, k
+	return h, &agentChecker{
+		host: hs, tenantName: "tenant", tenantCert: &client,
+		verifier: apiClient, registrar: apiClient, certsChangedAt: changed, timeout: 3 * time.Second,
+	}, fake
 }
 
-func loaded(t *testing.T, ca *testca.CA, usages []x509.ExtKeyUsage) tls.Certificate {
+func issueTLSCertificate(t *testing.T, ca *testca.CA, usages []x509.ExtKeyUsage) tls.Certificate {
 	t.Helper()
 	chain, key := ca.Issue(t, testca.Want{Name: "somebody.test", IPs: []string{"127.0.0.1"}, Usages: usages})
 	pair, err := tls.X509KeyPair(chain, key)
@@ -128,59 +128,59 @@ func serveTLS(t *testing.T, pair tls.Certificate, handler http.Handler) net.List
 	return server.Listener
 }
 
-// attested is the answer to the second question about the agent.
-func (w *watch) attested(t *testing.T) Finding {
+// checkAttested is the answer to the second question about the agent.
+func (ac *agentChecker) checkAttested(t *testing.T) Finding {
 	t.Helper()
-	found := w.judge(t.Context(), testAgent)
-	if len(found) != 2 || found[0].Err != nil || found[0].Agent != testAgent {
-		t.Fatalf("found %+v", found)
+	findings := ac.check(t.Context(), testAgent)
+	if len(findings) != 2 || findings[0].Err != nil || findings[0].Agent != testAgent {
+		t.Fatalf("found %+v", findings)
 	}
-	return found[1]
+	return findings[1]
 }
 
-func TestAgentsAreWatched(t *testing.T) {
-	_, w, k := newWatchOf(t)
+func TestAgentCheckReportsAttestationState(t *testing.T) {
+	_, checker, fake := newTestAgentChecker(t)
 	now := time.Now().Unix()
-	const lost = "internal.verifier.not_reachable"
-	for name, c := range map[string]struct {
-		state probe.Attestation
-		moves bool
-		want  string // in the detail, or in the error
-		wrong bool
+	const unreachableEvent = "internal.verifier.not_reachable"
+	for name, tc := range map[string]struct {
+		state    probe.Attestation
+		advances bool
+		want     string // in the detail, or in the error
+		wantErr  bool
 	}{
 		"attested":      {probe.Attestation{State: 3, Count: 41, Interval: "10s"}, true, "; operational_state 3 (Get Quote)", false},
 		"provided":      {probe.Attestation{State: 5, Count: 41, Interval: "10s"}, true, "operational_state 5 (Provide V)", false},
-		"after a fault": {probe.Attestation{State: 3, Count: 41, Interval: "10s", Event: lost}, true, ", then ", false},
+		"after a fault": {probe.Attestation{State: 3, Count: 41, Interval: "10s", Event: unreachableEvent}, true, ", then ", false},
 		"stands still":  {probe.Attestation{State: 3, Count: 41, Interval: "2s", Last: now + 60}, false, "attestation_count stays at 41 for 2s", true},
 		"too long ago":  {probe.Attestation{State: 3, Count: 41, Interval: "1s", Last: now - 60}, false, "last successful attestation", true},
 		"retries":       {probe.Attestation{State: 4, Count: 41, Interval: "1s", Last: now}, false, "operational_state 4 (Get Quote (retry))", true},
 		"refused":       {probe.Attestation{State: 9, Count: 41, Interval: "1h", Last: now, Event: "pcr_validation.invalid_pcr_16"}, false, "operational_state 9 (Invalid Quote)", true},
 		"failed":        {probe.Attestation{State: 7, Count: 41, Interval: "1h", Last: now, Event: "pcr_validation.invalid_pcr_16"}, false, "operational_state 7 (Failed)", true},
 		"slow verifier": {probe.Attestation{State: 3, Count: 41, Interval: "5m", Last: now - 60}, false, "attestation_count 41, 1m", false},
-		"long lost":     {probe.Attestation{State: 7, Event: lost, Interval: "10s", Last: now - 24*3600}, false, "since before certificates changed", true},
+		"long lost":     {probe.Attestation{State: 7, Event: unreachableEvent, Interval: "10s", Last: now - 24*3600}, false, "since before certificates changed", true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			k.set(c.state, c.moves)
-			found := w.attested(t)
-			said := found.Detail
-			if found.Err != nil {
-				said = found.Err.Error()
+			fake.reset(tc.state, tc.advances)
+			finding := checker.checkAttested(t)
+			message := finding.Detail
+			if finding.Err != nil {
+				message = finding.Err.Error()
 			}
-			if (found.Err != nil) != c.wrong || !strings.Contains(said, c.want) {
-				t.Errorf("found %+v", found)
+			if (finding.Err != nil) != tc.wantErr || !strings.Contains(message, tc.want) {
+				t.Errorf("found %+v", finding)
 			}
-			if found.Did != "" || k.asked() != 0 {
-				t.Errorf("reactivated: %s", found.Did)
+			if finding.Did != "" || fake.reactivationCount() != 0 {
+				t.Errorf("reactivated: %s", finding.Did)
 			}
 		})
 	}
 }
 
-func TestPushAgentIsVerified(t *testing.T) {
-	_, w, k := newWatchOf(t)
-	for name, row := range map[string]struct {
+func TestAgentCheckReportsPushAgentStatus(t *testing.T) {
+	_, checker, fake := newTestAgentChecker(t)
+	for name, tc := range map[string]struct {
 		status    string
-		moves     bool
+		advances  bool
 		err, hint string
 	}{
 		"healthy":       {"PASS", true, "", ""},
@@ -189,71 +189,71 @@ func TestPushAgentIsVerified(t *testing.T) {
 		"never started": {"PENDING", false, "attestation_count stays at 5", "agent's log"},
 		"failed":        {"FAIL", true, "attestation failed", "keylime_tenant -c update --push-model --uuid " + testAgent},
 	} {
-		k.set(probe.Attestation{Count: 5, Last: time.Now().Unix()}, row.moves)
-		k.pushes = row.status
-		found := w.judge(t.Context(), testAgent)
-		if len(found) != 1 || k.asked() != 0 || (found[0].Err == nil) != (row.err == "") {
-			t.Fatalf("%s: found %+v", name, found)
+		fake.reset(probe.Attestation{Count: 5, Last: time.Now().Unix()}, tc.advances)
+		fake.pushStatus = tc.status
+		findings := checker.check(t.Context(), testAgent)
+		if len(findings) != 1 || fake.reactivationCount() != 0 || (findings[0].Err == nil) != (tc.err == "") {
+			t.Fatalf("%s: found %+v", name, findings)
 		}
-		if err := found[0].Err; err != nil && (!strings.Contains(err.Error(), row.err) || !strings.Contains(errhint.Of(err), row.hint)) {
+		if err := findings[0].Err; err != nil && (!strings.Contains(err.Error(), tc.err) || !strings.Contains(errhint.Of(err), tc.hint)) {
 			t.Errorf("%s: %v; hint: %s", name, err, errhint.Of(err))
 		}
 	}
 }
 
-// TestLostAgentIsReactivatedOnce: once for each change of certificates, also by two
+// TestUnreachableAgentIsReactivatedOncePerChange: once for each change of certificates, also by two
 // that look at the same time.
-func TestLostAgentIsReactivatedOnce(t *testing.T) {
-	h, w, k := newWatchOf(t)
-	lost := probe.Attestation{State: 7, Event: "internal.verifier.not_reachable", Count: 5, Interval: "2s", Last: time.Now().Unix()}
-	for _, again := range []string{"first change", "next change"} {
-		k.set(lost, true)
-		found := w.attested(t)
-		if found.Err != nil || k.asked() != 1 || !strings.HasPrefix(found.Did, "reactivated: ") || !strings.Contains(found.Detail, "then ") {
-			t.Fatalf("%s: %d times: %+v", again, k.asked(), found)
+func TestUnreachableAgentIsReactivatedOncePerChange(t *testing.T) {
+	h, checker, fake := newTestAgentChecker(t)
+	unreachable := probe.Attestation{State: 7, Event: "internal.verifier.not_reachable", Count: 5, Interval: "2s", Last: time.Now().Unix()}
+	for _, round := range []string{"first change", "next change"} {
+		fake.reset(unreachable, true)
+		finding := checker.checkAttested(t)
+		if finding.Err != nil || fake.reactivationCount() != 1 || !strings.HasPrefix(finding.Did, "reactivated: ") || !strings.Contains(finding.Detail, "then ") {
+			t.Fatalf("%s: %d times: %+v", round, fake.reactivationCount(), finding)
 		}
-		if healthy := w.attested(t); healthy.Err != nil || healthy.Did != "" || k.asked() != 1 {
-			t.Errorf("%s: %d times: %+v", again, k.asked(), healthy)
+		if healthy := checker.checkAttested(t); healthy.Err != nil || healthy.Did != "" || fake.reactivationCount() != 1 {
+			t.Errorf("%s: %d times: %+v", round, fake.reactivationCount(), healthy)
 		}
-		k.set(lost, true)
-		if found = w.attested(t); found.Err == nil || k.asked() != 0 || !strings.Contains(found.Err.Error(), "is not twice") {
-			t.Errorf("%s: %d times: %+v", again, k.asked(), found)
+		fake.reset(unreachable, true)
+		if finding = checker.checkAttested(t); finding.Err == nil || fake.reactivationCount() != 0 || !strings.Contains(finding.Err.Error(), "is not twice") {
+			t.Errorf("%s: %d times: %+v", round, fake.reactivationCount(), finding)
 		}
-		if hint := errhint.Of(found.Err); !strings.Contains(hint, "keylime_tenant -c reactivate --uuid "+testAgent) {
+		if hint := errhint.Of(finding.Err); !strings.Contains(hint, "keylime_tenant -c reactivate --uuid "+testAgent) {
 			t.Errorf("hint: %s", hint)
 		}
-		h.must(h.renew(h.tenant()))
-		changed, err := w.found.store.Switched()
+		h.must(h.renew(h.tenantItem()))
+		changed, err := checker.host.store.Switched()
 		h.must(err)
-		if !changed.After(w.changed) {
-			t.Fatalf("changed %s, then %s", w.changed, changed)
+		if !changed.After(checker.certsChangedAt) {
+			t.Fatalf("changed %s, then %s", checker.certsChangedAt, changed)
 		}
-		w.changed, lost.Last = changed, time.Now().Unix()
+		checker.certsChangedAt, unreachable.Last = changed, time.Now().Unix()
 	}
-	k.set(lost, true)
-	other := &watch{
-		found: w.found, tenant: w.tenant, own: w.own,
-		verifier: w.verifier, registrar: w.registrar, changed: w.changed, patience: w.patience,
+	fake.reset(unreachable, true)
+	secondChecker := &agentChecker{
+		host: checker.host, tenantName: checker.tenantName, tenantCert: checker.tenantCert,
+		verifier: checker.verifier, registrar: checker.registrar, certsChangedAt: checker.certsChangedAt, timeout: checker.timeout,
 	}
 	var group sync.WaitGroup
-	for _, one := range []*watch{w, other} {
-		group.Go(func() { one.judge(t.Context(), testAgent) })
+	for _, c := range []*agentChecker{checker, secondChecker} {
+		group.Go(func() { c.check(t.Context(), testAgent) })
 	}
 	group.Wait()
-	if k.asked() != 1 {
-		t.Errorf("reactivated %d times by two at once", k.asked())
+	if fake.reactivationCount() != 1 {
+		t.Errorf("reactivated %d times by two at once", fake.reactivationCount())
 	}
 }
 
-// TestLostAgentThatServesSomethingElse is not reactivated: it would be lost again.
-func TestLostAgentThatServesSomethingElse(t *testing.T) {
-	h, w, k := newWatchOf(t)
-	k.set(probe.Attestation{State: 7, Event: "internal.verifier.not_reachable", Interval: "2s", Last: time.Now().Unix()}, true)
-	other := loaded(t, h.ca, testca.Server())
-	k.registered = pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: other.Leaf.Raw})
-	found := w.judge(t.Context(), testAgent)
-	var wrong *probe.WrongLeafError
-	if len(found) != 2 || !errors.As(found[0].Err, &wrong) || found[1].Err == nil || k.asked() != 0 {
-		t.Errorf("%d times: %+v", k.asked(), found)
+// TestAgentWithWrongCertificateIsNotReactivated is not reactivated: it would be lost again.
+func TestAgentWithWrongCertificateIsNotReactivated(t *testing.T) {
+	h, checker, fake := newTestAgentChecker(t)
+	fake.reset(probe.Attestation{State: 7, Event: "internal.verifier.not_reachable", Interval: "2s", Last: time.Now().Unix()}, true)
+	other := issueTLSCertificate(t, h.ca, testca.Server())
+	fake.registeredCert = pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: other.Leaf.Raw})
+	findings := checker.check(t.Context(), testAgent)
+	var wrongLeaf *probe.WrongLeafError
+	if len(findings) != 2 || !errors.As(findings[0].Err, &wrongLeaf) || findings[1].Err == nil || fake.reactivationCount() != 0 {
+		t.Errorf("%d times: %+v", fake.reactivationCount(), findings)
 	}
 }

@@ -25,25 +25,25 @@ type AgentSurvey struct {
 // SurveyAgent examines the Keylime agent among the items, and returns nil if there is none. It
 // changes nothing and takes no lock. Items need neither chain nor key.
 func (i *Installer) SurveyAgent(ctx context.Context, items []Item) (*AgentSurvey, error) {
-	f := newFound(i)
-	defer f.close()
-	members, err := judge(withoutBytes(items), f.site.Set)
+	hs := newHostState(i)
+	defer hs.close()
+	members, err := validateItems(withoutPEM(items), hs.config.Set)
 	if err != nil {
 		return nil, err
 	}
-	m := memberOf(members, keylime.Agent)
+	m := findMember(members, keylime.Agent)
 	if m == nil {
-		m = memberOf(members, keylime.PushAgent)
+		m = findMember(members, keylime.PushAgent)
 	}
 	if m == nil {
 		return nil, nil
 	}
-	f.findPrograms(ctx, members)
-	if m.program == nil {
-		return nil, m.missing
+	hs.findServices(ctx, members)
+	if m.service == nil {
+		return nil, m.serviceErr
 	}
-	controller := m.program.controller
-	settings, err := m.profile.LoadWith(f.site.Root, controller.Environment())
+	controller := m.service.controller
+	settings, err := m.profile.LoadWith(hs.config.Root, controller.Environment())
 	if err != nil {
 		return nil, err
 	}
@@ -62,27 +62,27 @@ func (i *Installer) SurveyAgent(ctx context.Context, items []Item) (*AgentSurvey
 const ReregisterRemedy = "on the tenant's host, run keylime_tenant -c regdelete --uuid UUID, unless another host uses that UUID; " +
 	"restart the Keylime agent; then run omen apply HOST, which adds a host with attest to the verifier again"
 
-var errRejected = errors.New("the registrar has another key for this agent's UUID (403): agent_data.json was lost, or two hosts share the UUID")
+var errRegistrationRejected = errors.New("the registrar has another key for this agent's UUID (403): agent_data.json was lost, or two hosts share the UUID")
 
-// registrationResult matches what rust-keylime logs when a registration succeeds or is forbidden.
-var registrationResult = regexp.MustCompile(`SUCCESS: Agent \S+ activated|Registration ?[Ff]orbidden`)
+// registrationLogPattern matches what rust-keylime logs when a registration succeeds or is forbidden.
+var registrationLogPattern = regexp.MustCompile(`SUCCESS: Agent \S+ activated|Registration ?[Ff]orbidden`)
 
 // checkRegistration returns an error if the last registration in an agent's log was forbidden. A
 // log that cannot be read is no error.
 func checkRegistration(ctx context.Context, agent service.Controller) error {
 	log, _ := service.RecentLog(ctx, agent) //nolint:errcheck // the log only adds to a diagnosis
-	results := registrationResult.FindAllString(log, -1)
+	results := registrationLogPattern.FindAllString(log, -1)
 	if len(results) == 0 || strings.HasPrefix(results[len(results)-1], "SUCCESS") {
 		return nil
 	}
-	return &errhint.Error{Err: errRejected, Hint: ReregisterRemedy}
+	return &errhint.Error{Err: errRegistrationRejected, Hint: ReregisterRemedy}
 }
 
 // explainRejection adds the cause and its remedy to the error of a Keylime agent that the
 // registrar has refused. It returns any other error unchanged.
-func explainRejection(ctx context.Context, p *program, err error) error {
-	if p.profile.Component != "agent" || checkRegistration(ctx, p.controller) == nil {
+func explainRejection(ctx context.Context, svc *managedService, err error) error {
+	if svc.profile.Component != "agent" || checkRegistration(ctx, svc.controller) == nil {
 		return err
 	}
-	return &errhint.Error{Err: fmt.Errorf("%w; %w", err, errRejected), Hint: ReregisterRemedy}
+	return &errhint.Error{Err: fmt.Errorf("%w; %w", err, errRegistrationRejected), Hint: ReregisterRemedy}
 }

@@ -28,46 +28,46 @@ type Answers struct {
 // Ask asks all services at once, with one handshake each: unlike Verify it is cheap enough for every
 // few minutes. It takes no lock. It clears the doubts that the answers settle. Nothing installed gives
 // no answers.
-func (i *Installer) Ask(ctx context.Context, items []Item) (a Answers, err error) {
-	f := newFound(i.quiet())
-	defer f.close()
-	if err := examine(ctx, f, items); errors.Is(err, ErrNotInstalled) {
-		return a, nil
+func (i *Installer) Ask(ctx context.Context, items []Item) (results Answers, err error) {
+	hs := newHostState(i.withoutLog())
+	defer hs.close()
+	if err := loadForInspection(ctx, hs, items); errors.Is(err, ErrNotInstalled) {
+		return results, nil
 	} else if err != nil {
-		return a, err
+		return results, err
 	}
-	findings := askAll(ctx, f)
-	doubts, err := readDoubts(f)
+	findings := probeAll(ctx, hs)
+	unverified, err := readUnverified(hs)
 	if err != nil {
-		return a, err
+		return results, err
 	}
-	for at, p := range f.programs {
-		finding := findings[at]
-		if inDoubt(doubts, p.certificate) && (finding != nil && finding.Err == nil || p.address == "" && startedWithCurrent(ctx, f, p)) {
-			doubts = slices.DeleteFunc(doubts, func(d Doubt) bool { return d.Certificate == p.certificate })
-			err = writeDoubts(f, doubts)
+	for idx, svc := range hs.services {
+		finding := findings[idx]
+		if isUnverified(unverified, svc.certificate) && (finding != nil && finding.Err == nil || svc.address == "" && startedAfterInstall(ctx, hs, svc)) {
+			unverified = slices.DeleteFunc(unverified, func(u Doubt) bool { return u.Certificate == svc.certificate })
+			err = writeUnverified(hs, unverified)
 		}
 		switch {
 		case finding == nil:
-		case !inDoubt(doubts, p.certificate):
-			a.Served = append(a.Served, *finding)
+		case !isUnverified(unverified, svc.certificate):
+			results.Served = append(results.Served, *finding)
 		case !finding.PortClosed():
-			a.Unverified = append(a.Unverified, *finding)
+			results.Unverified = append(results.Unverified, *finding)
 		}
 	}
-	a.Stale = staleCertificates(ctx, f, i.site().Log)
-	return a, err
+	results.Stale = staleCertificates(ctx, hs, i.config().Log)
+	return results, err
 }
 
 // CheckPorts makes one handshake with each service that has a port, whatever the state of its unit.
 // It changes nothing and takes no lock.
 func (i *Installer) CheckPorts(ctx context.Context, items []Item) (findings []Finding, err error) {
-	f := newFound(i.quiet())
-	defer f.close()
-	if err := examine(ctx, f, items); err != nil {
+	hs := newHostState(i.withoutLog())
+	defer hs.close()
+	if err := loadForInspection(ctx, hs, items); err != nil {
 		return nil, err
 	}
-	for _, finding := range askAll(ctx, f) {
+	for _, finding := range probeAll(ctx, hs) {
 		if finding != nil {
 			findings = append(findings, *finding)
 		}
@@ -79,72 +79,72 @@ func (i *Installer) CheckPorts(ctx context.Context, items []Item) (findings []Fi
 // serving a wrong certificate there.
 func (f Finding) PortClosed() bool { return errors.Is(f.Err, syscall.ECONNREFUSED) }
 
-// askAll calls askOnce for all services concurrently. The results are in the order of f.programs.
-func askAll(ctx context.Context, f *found) []*Finding {
-	findings := make([]*Finding, len(f.programs))
+// probeAll calls probeOnce for all services concurrently. The results are in the order of f.programs.
+func probeAll(ctx context.Context, hs *hostState) []*Finding {
+	findings := make([]*Finding, len(hs.services))
 	var group sync.WaitGroup
-	for at, p := range f.programs {
-		group.Go(func() { findings[at] = askOnce(ctx, f.current, p) })
+	for i, svc := range hs.services {
+		group.Go(func() { findings[i] = probeOnce(ctx, hs.current, svc) })
 	}
 	group.Wait()
 	return findings
 }
 
-// quiet returns this installer without its log.
-func (i *Installer) quiet() *Installer {
-	own := *i
-	own.Log = nil
-	return &own
+// withoutLog returns this installer without its log.
+func (i *Installer) withoutLog() *Installer {
+	clone := *i
+	clone.Log = nil
+	return &clone
 }
 
-// examine looks up what is configured, and reads what is installed at this moment. An earlier State
+// loadForInspection looks up what is configured, and reads what is installed at this moment. An earlier State
 // would not do: after a renewal by another process, a sound service would seem to serve the wrong one.
-func examine(ctx context.Context, f *found, items []Item) error {
-	errLookUp, errRead := f.lookUp(ctx, withoutBytes(items)), f.readInstalled()
-	if errors.Is(errRead, fs.ErrPermission) {
-		return errRead // without root's rights the look-up takes unreadable files for missing
+func loadForInspection(ctx context.Context, hs *hostState, items []Item) error {
+	lookupErr, readErr := hs.resolveItems(ctx, withoutPEM(items)), hs.readInstalled()
+	if errors.Is(readErr, fs.ErrPermission) {
+		return readErr // without root's rights the look-up takes unreadable files for missing
 	}
-	return cmp.Or(errLookUp, errRead)
+	return cmp.Or(lookupErr, readErr)
 }
 
-// askOnce makes one handshake. It returns nil for a service that is not to be asked.
-func askOnce(ctx context.Context, current snapshot, p *program) *Finding {
-	_, installed := fileset.Find(current.files, p.certificate+".crt")
-	if p.profile.RootOnly || p.address == "" || !installed || p.general() && isAway(ctx, p) {
+// probeOnce makes one handshake. It returns nil for a service that is not to be asked.
+func probeOnce(ctx context.Context, current snapshot, svc *managedService) *Finding {
+	_, installed := fileset.Find(current.files, svc.certificate+".crt")
+	if svc.profile.RootOnly || svc.address == "" || !installed || svc.isGeneral() && isUnmanagedAndDown(ctx, svc) {
 		return nil
 	}
-	finding := handshake(ctx, current, p)
+	finding := checkHandshake(ctx, current, svc)
 	if errors.As(finding.Err, new(*probe.WrongLeafError)) {
-		if stopped := p.controller.Alive(ctx); stopped != nil { // then any program can have its port
-			finding.Err = fmt.Errorf("%w, and something else serves at %s: %s", stopped, p.address, finding.Err.Error())
+		if aliveErr := svc.controller.Alive(ctx); aliveErr != nil { // then any program can have its port
+			finding.Err = fmt.Errorf("%w, and something else serves at %s: %s", aliveErr, svc.address, finding.Err.Error())
 		}
 	}
 	return &finding
 }
 
-// isAway reports whether a service that others start does not listen. It loads the files when it does.
-func isAway(ctx context.Context, p *program) bool {
-	if status, err := service.StatusOf(ctx, p.controller); err != nil || status.Activity != service.Unknown {
+// isUnmanagedAndDown reports whether a service that others start does not listen. It loads the files when it does.
+func isUnmanagedAndDown(ctx context.Context, svc *managedService) bool {
+	if status, err := service.StatusOf(ctx, svc.controller); err != nil || status.Activity != service.Unknown {
 		return false
 	}
-	ctx, cancel := context.WithTimeout(ctx, askTime)
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	return errors.Is(probe.Listens(ctx, p.address), syscall.ECONNREFUSED)
+	return errors.Is(probe.Listens(ctx, svc.address), syscall.ECONNREFUSED)
 }
 
-// startedWithCurrent reports whether a service was started after its certificate was written.
-func startedWithCurrent(ctx context.Context, f *found, p *program) bool {
-	since, unknown := p.controller.Since(ctx)
-	written, missing := f.store.Written(f.current.number, p.certificate)
-	return unknown == nil && missing == nil && since.After(written)
+// startedAfterInstall reports whether a service was started after its certificate was written.
+func startedAfterInstall(ctx context.Context, hs *hostState, svc *managedService) bool {
+	startedAt, startErr := svc.controller.Since(ctx)
+	writtenAt, writtenErr := hs.store.Written(hs.current.number, svc.certificate)
+	return startErr == nil && writtenErr == nil && startedAt.After(writtenAt)
 }
 
 // staleCertificates returns the certificates of stale services, if a renewal could restart these.
-func staleCertificates(ctx context.Context, f *found, log *slog.Logger) (names []string) {
-	for _, p := range f.programs {
-		if isStale(ctx, f, p) && (!p.general() || p.controller.Startable(ctx, nil) == nil) {
-			log.Warn("service runs with older certificates than are installed", "service", p.controller.Name())
-			for _, m := range p.reads {
+func staleCertificates(ctx context.Context, hs *hostState, log *slog.Logger) (names []string) {
+	for _, svc := range hs.services {
+		if isStale(ctx, hs, svc) && (!svc.isGeneral() || svc.controller.Startable(ctx, nil) == nil) {
+			log.Warn("service runs with older certificates than are installed", "service", svc.controller.Name())
+			for _, m := range svc.members {
 				names = append(names, m.item.Name)
 			}
 		}
@@ -155,10 +155,10 @@ func staleCertificates(ctx context.Context, f *found, log *slog.Logger) (names [
 // isStale reports whether a service was started before one of its certificates was written. It then
 // has an older one in memory, which no handshake shows if it is a client certificate. A service that
 // can reload may have done so since.
-func isStale(ctx context.Context, f *found, p *program) bool {
-	since, err := p.controller.Since(ctx)
-	return err == nil && p.action != ActReload && p.action != ActNone && slices.ContainsFunc(p.reads, func(m *member) bool {
-		written, err := f.store.Written(f.current.number, m.item.Name)
-		return err == nil && since.Before(written)
+func isStale(ctx context.Context, hs *hostState, svc *managedService) bool {
+	startedAt, err := svc.controller.Since(ctx)
+	return err == nil && svc.action != ActReload && svc.action != ActNone && slices.ContainsFunc(svc.members, func(m *member) bool {
+		writtenAt, err := hs.store.Written(hs.current.number, m.item.Name)
+		return err == nil && startedAt.Before(writtenAt)
 	})
 }

@@ -16,12 +16,12 @@ import (
 // CheckAttestation returns an error if a setting of the administrator defeats [Installer.Attestation].
 // It changes nothing. An installation only logs such settings, so that certificates are still renewed.
 func (i *Installer) CheckAttestation(ctx context.Context, items []Item) error {
-	f := newFound(i)
-	defer f.close()
-	f.findPrograms(ctx, knownMembers(f, items)) // the installation reports a missing service
+	hs := newHostState(i)
+	defer hs.close()
+	hs.findServices(ctx, knownMembers(hs, items)) // the installation reports a missing service
 	var findings []keylime.Finding
-	for _, m := range f.members {
-		planned, err := planComponent(ctx, f, m.profile)
+	for _, m := range hs.members {
+		planned, err := planComponent(ctx, hs, m.profile)
 		if err != nil {
 			return err
 		}
@@ -32,18 +32,18 @@ func (i *Installer) CheckAttestation(ctx context.Context, items []Item) error {
 
 // EnableAttestation enables the systemd units of the services that [Installer.Attestation] covers.
 func (i *Installer) EnableAttestation(ctx context.Context, items []Item) error {
-	f := newFound(i)
-	defer f.close()
-	f.findPrograms(ctx, knownMembers(f, items))
+	hs := newHostState(i)
+	defer hs.close()
+	hs.findServices(ctx, knownMembers(hs, items))
 	var units []string
-	for _, m := range servers(f.members) {
+	for _, m := range membersWithService(hs.members) {
 		if !i.Attestation.Covers(m.profile.Name) {
 			continue
 		}
-		if m.missing != nil {
-			return m.wrap(m.missing)
+		if m.serviceErr != nil {
+			return m.wrapError(m.serviceErr)
 		}
-		unit, isUnit := m.program.controller.(*service.Unit)
+		unit, isUnit := m.service.controller.(*service.Unit)
 		if !isUnit {
 			continue
 		}
@@ -62,8 +62,8 @@ func (i *Installer) EnableAttestation(ctx context.Context, items []Item) error {
 }
 
 // mustStart reports whether a stopped service is started because attestation needs it.
-func (f *found) mustStart(p *program) bool {
-	return f.site.StartAttestation && f.site.Attestation.Covers(p.profile.Name) && p.before.stopped()
+func (hs *hostState) mustStart(svc *managedService) bool {
+	return hs.config.StartAttestation && hs.config.Attestation.Covers(svc.profile.Name) && svc.before.wasStopped()
 }
 
 // componentPlan holds the changes to one Keylime component that attestation needs.
@@ -73,23 +73,23 @@ type componentPlan struct {
 	newUUID  bool // the agent gets its UUID from the EK
 }
 
-func planComponent(ctx context.Context, f *found, profile keylime.Profile) (plan componentPlan, err error) {
-	if !f.site.Attestation.Covers(profile.Name) {
+func planComponent(ctx context.Context, hs *hostState, profile keylime.Profile) (plan componentPlan, err error) {
+	if !hs.config.Attestation.Covers(profile.Name) {
 		return plan, nil
 	}
 	var environment, local []string
-	p := programOf(f.programs, profile.Service)
-	if p != nil {
-		environment = p.controller.Environment()
+	svc := serviceByProfile(hs.services, profile.Service)
+	if svc != nil {
+		environment = svc.controller.Environment()
 	}
-	for _, m := range f.members {
+	for _, m := range hs.members {
 		local = append(local, m.profile.Name)
 	}
-	plan.settings, plan.findings, err = f.site.Attestation.Settings(f.site.Root, profile, environment, local)
-	if err != nil || p == nil || profile.Name != keylime.Agent && profile.Name != keylime.PushAgent {
+	plan.settings, plan.findings, err = hs.config.Attestation.Settings(hs.config.Root, profile, environment, local)
+	if err != nil || svc == nil || profile.Name != keylime.Agent && profile.Name != keylime.PushAgent {
 		return plan, err
 	}
-	id, err := profile.ReadIdentity(f.site.Root, environment)
+	id, err := profile.ReadIdentity(hs.config.Root, environment)
 	if err != nil {
 		return plan, err
 	}
@@ -100,7 +100,7 @@ func planComponent(ctx context.Context, f *found, profile keylime.Profile) (plan
 		plan.findings = append(plan.findings, stockUUIDFinding())
 	case id.Kept:
 		plan.settings = append(plan.settings, keylime.KeepStockUUID())
-	case mayHaveRegistered(ctx, f, p, id):
+	case mayHaveRegistered(ctx, hs, svc, id):
 		plan.settings = append(plan.settings, keylime.KeepStockUUID())
 		plan.findings = append(plan.findings, stockUUIDFinding())
 	default:
@@ -111,22 +111,22 @@ func planComponent(ctx context.Context, f *found, profile keylime.Profile) (plan
 
 // mayHaveRegistered reports false only for an agent that has never run, or has only tried a
 // registrar on this host that does not exist.
-func mayHaveRegistered(ctx context.Context, f *found, agent *program, id keylime.Identity) bool {
-	if agent.address != "" && mayListen(ctx, agent.address) { // a pull agent listens only after it has registered
+func mayHaveRegistered(ctx context.Context, hs *hostState, agent *managedService, id keylime.Identity) bool {
+	if agent.address != "" && mayBeListening(ctx, agent.address) { // a pull agent listens only after it has registered
 		return true
 	}
 	if !id.HasRun {
 		return false
 	}
-	if !keylime.IsLoopback(id.Registrar) || memberOf(f.members, keylime.Registrar) != nil {
+	if !keylime.IsLoopback(id.Registrar) || findMember(hs.members, keylime.Registrar) != nil {
 		return true
 	}
-	_, port, err := serverIn(f.site, agent.profile, keylime.Registrar, agent.controller.Environment())
-	return err != nil || mayListen(ctx, probe.Address(id.Registrar, port))
+	_, port, err := loadServerAddress(hs.config, agent.profile, keylime.Registrar, agent.controller.Environment())
+	return err != nil || mayBeListening(ctx, probe.Address(id.Registrar, port))
 }
 
-func mayListen(ctx context.Context, address string) bool {
-	ctx, cancel := context.WithTimeout(ctx, askTime)
+func mayBeListening(ctx context.Context, address string) bool {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	return !errors.Is(probe.Listens(ctx, address), syscall.ECONNREFUSED)
 }

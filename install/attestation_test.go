@@ -18,33 +18,33 @@ import (
 )
 
 const (
-	uuidFile     = "etc/keylime/agent.conf.d/" + keylime.UUIDFile
-	agentDropIn  = "etc/keylime/agent.conf.d/" + keylime.DropInFile
-	registrarsIP = "127.0.0.9"
+	uuidFile    = "etc/keylime/agent.conf.d/" + keylime.UUIDFile
+	agentDropIn = "etc/keylime/agent.conf.d/" + keylime.DropInFile
+	registrarIP = "127.0.0.9"
 )
 
 // newAttestedHost returns a host with attestation settings and a registrar that accepts connections.
 // settings are added to the agent's main file.
-func newAttestedHost(t *testing.T, settings string) *host {
+func newAttestedHost(t *testing.T, settings string) *testHost {
 	t.Helper()
-	h := newHost(t)
-	registrar, err := net.Listen("tcp", registrarsIP+":0")
+	h := newTestHost(t)
+	registrar, err := net.Listen("tcp", registrarIP+":0")
 	h.must(err)
 	t.Cleanup(func() { registrar.Close() })
 	port := registrar.Addr().(*net.TCPAddr).Port
 	h.write("etc/keylime/agent.conf", fmt.Sprintf("[agent]\nagent_data_path = \"\"\nregistrar_port = %d\n%s\n", port, settings), 0o644)
-	h.installer.Attestation = keylime.Attestation{Registrar: registrarsIP, Address: "192.0.2.3"}
+	h.installer.Attestation = keylime.Attestation{Registrar: registrarIP, Address: "192.0.2.3"}
 	return h
 }
 
-func (h *host) derivesUUID() bool {
+func (h *testHost) derivesUUID() bool {
 	_, err := os.Stat(h.path(uuidFile))
 	return err == nil
 }
 
 func TestOnlyUnregisteredAgentGetsUUIDFromEK(t *testing.T) {
 	const remote = `registrar_ip = "192.0.2.1"`
-	for name, c := range map[string]struct {
+	for name, tc := range map[string]struct {
 		settings        string
 		hasRun, listens bool
 		want            bool
@@ -52,88 +52,88 @@ func TestOnlyUnregisteredAgentGetsUUIDFromEK(t *testing.T) {
 		"never started":                {settings: remote, want: true},
 		"started without a registrar":  {hasRun: true, want: true},
 		"started with a registrar":     {settings: remote, hasRun: true},
-		"started with a local one":     {settings: `registrar_ip = "` + registrarsIP + `"`, hasRun: true},
+		"started with a local one":     {settings: `registrar_ip = "` + registrarIP + `"`, hasRun: true},
 		"listening":                    {listens: true},
 		"UUID set by an administrator": {settings: `uuid = "11111111-2222-3333-4444-555555555555"`},
 	} {
 		t.Run(name, func(t *testing.T) {
-			h := newAttestedHost(t, c.settings)
-			if c.hasRun {
+			h := newAttestedHost(t, tc.settings)
+			if tc.hasRun {
 				h.write("var/lib/keylime/agent_data.json", "{}", 0o600)
 			}
-			if c.listens {
-				h.plainAgent(plainNew)
+			if tc.listens {
+				h.startPlainAgent(newAgentVersionResponse)
 			}
-			change, err := h.installer.Install(t.Context(), []Item{h.agent("0.2.9")})
+			change, err := h.installer.Install(t.Context(), []Item{h.agentItem("0.2.9")})
 			h.must(err)
 			h.must(change.Close())
-			if got := h.derivesUUID(); got != c.want {
-				t.Errorf("the UUID is derived from the EK: %v, want %v", got, c.want)
+			if got := h.derivesUUID(); got != tc.want {
+				t.Errorf("the UUID is derived from the EK: %v, want %v", got, tc.want)
 			}
 		})
 	}
 }
 
-func TestDerivedUUIDOutlastsTheSettings(t *testing.T) {
+func TestDerivedUUIDSurvivesUninstall(t *testing.T) {
 	h := newAttestedHost(t, "")
-	h.must(h.renew(h.agent("0.2.9")))
-	h.must(h.renew(h.agent("0.2.9"))) // the agent listens now
-	if dropIn := h.read(agentDropIn); strings.Contains(dropIn, "uuid") || !strings.Contains(dropIn, `registrar_ip = "`+registrarsIP+`"`) {
+	h.must(h.renew(h.agentItem("0.2.9")))
+	h.must(h.renew(h.agentItem("0.2.9"))) // the agent listens now
+	if dropIn := h.read(agentDropIn); strings.Contains(dropIn, "uuid") || !strings.Contains(dropIn, `registrar_ip = "`+registrarIP+`"`) {
 		t.Errorf("unexpected drop-in:\n%s", dropIn)
 	}
-	_, err := h.installer.Uninstall(t.Context(), []Item{h.agent("0.2.9")})
+	_, err := h.installer.Uninstall(t.Context(), []Item{h.agentItem("0.2.9")})
 	h.must(err)
 	if !h.derivesUUID() {
 		t.Error("the uninstallation changed the agent's UUID")
 	}
 }
 
-func TestKeptUUIDIsNotReconsidered(t *testing.T) {
-	h := newAttestedHost(t, `registrar_ip = "`+registrarsIP+`"`)
+func TestRenewalDoesNotChangeKeptStockUUID(t *testing.T) {
+	h := newAttestedHost(t, `registrar_ip = "`+registrarIP+`"`)
 	h.write("var/lib/keylime/agent_data.json", "{}", 0o600)
-	h.must(h.renew(h.agent("0.2.9")))
+	h.must(h.renew(h.agentItem("0.2.9")))
 	h.stopAll()
 	h.must(os.Remove(h.path("var/lib/keylime/agent_data.json")))
-	h.must(h.renew(h.agent("0.2.9")))
+	h.must(h.renew(h.agentItem("0.2.9")))
 	if h.derivesUUID() {
 		t.Error("a renewal changed the agent's UUID")
 	}
 }
 
-func TestContradictionIsReportedButStopsNoRenewal(t *testing.T) {
+func TestConflictingSettingIsReportedButDoesNotBlockRenewal(t *testing.T) {
 	for _, setting := range []string{`ip = "localhost"`, `uuid = "generate"`, `uuid = "web3"`} {
 		h := newAttestedHost(t, setting)
-		err := h.installer.CheckAttestation(t.Context(), []Item{h.agent("0.2.9")})
+		err := h.installer.CheckAttestation(t.Context(), []Item{h.agentItem("0.2.9")})
 		if !errors.Is(err, keylime.ErrContradicts) || !strings.Contains(err.Error(), "/etc/keylime/agent.conf") {
 			t.Errorf("%s: got %v", setting, err)
 		}
-		h.must(h.renew(h.agent("0.2.9")))
+		h.must(h.renew(h.agentItem("0.2.9")))
 	}
 }
 
-func TestStockRegistrarAddressIsNamedInTheHint(t *testing.T) {
+func TestHintNamesDefaultRegistrarAddress(t *testing.T) {
 	h := newAttestedHost(t, `registrar_ip = "127.0.0.1"`)
 	h.installer.Attestation = keylime.Attestation{}
-	h.plainAgent(plainNew)
+	h.startPlainAgent(newAgentVersionResponse)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 	defer cancel()
-	_, err := h.installer.Install(ctx, []Item{h.agent("0.2.9")})
+	_, err := h.installer.Install(ctx, []Item{h.agentItem("0.2.9")})
 	if hint := errhint.Of(err); !strings.HasPrefix(hint, "registrar_ip in the Keylime agent's configuration is 127.0.0.1") {
 		t.Errorf("got %v, with the hint %q", err, hint)
 	}
 }
 
-func TestTurningMTLSOnWarnsUnlessAttested(t *testing.T) {
+func TestEnablingMTLSWarnsUnlessAttestationIsManaged(t *testing.T) {
 	const command = "keylime_tenant -c update --uuid " + keylime.StockUUID + " -t agent.keylime.test"
 	for _, attested := range []bool{false, true} {
-		h := newAttestedHost(t, `registrar_ip = "`+registrarsIP+`"`)
+		h := newAttestedHost(t, `registrar_ip = "`+registrarIP+`"`)
 		if !attested {
 			h.installer.Attestation = keylime.Attestation{}
 		}
 		var log strings.Builder
 		h.installer.Log = slog.New(slog.NewTextHandler(&log, nil))
-		h.plainAgent(plainNew)
-		change, err := h.installer.Install(t.Context(), []Item{h.agent("")})
+		h.startPlainAgent(newAgentVersionResponse)
+		change, err := h.installer.Install(t.Context(), []Item{h.agentItem("")})
 		h.must(err)
 		h.must(change.Close())
 		if strings.Contains(log.String(), command) == attested {

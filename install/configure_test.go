@@ -15,19 +15,19 @@ import (
 	"funlab.casa/omen/internal/testutil/testca"
 )
 
-func (h *host) pushItem(root []byte) Item {
+func (h *testHost) pushItem(root []byte) Item {
 	h.t.Helper()
 	return Item{
 		Name: "push-agent", Profile: keylime.PushAgent, CA: root,
 		Service: Service{
-			Start:   []string{h.program("keylime_push_model_agent"), "-idle"},
+			Start:   []string{h.fakeProgram("keylime_push_model_agent"), "-idle"},
 			PIDFile: "/run/keylime_push_model_agent.pid", Log: "/var/log/keylime_push_model_agent.log",
 		},
 	}
 }
 
-// services renews and says what was restarted.
-func (h *host) services(items ...Item) []string {
+// renewAndListRestarts renews and says what was restarted.
+func (h *testHost) renewAndListRestarts(items ...Item) []string {
 	h.t.Helper()
 	change, err := h.installer.Install(h.t.Context(), items)
 	h.must(err)
@@ -38,31 +38,31 @@ func (h *host) services(items ...Item) []string {
 	return names
 }
 
-// TestPushAgent gets one root and nothing else, and restarts when it is another.
-func TestPushAgent(t *testing.T) {
-	h := newHost(t)
+// TestPushAgentRestartsOnlyWhenFirstRootChanges gets one root and nothing else, and restarts when it is another.
+func TestPushAgentRestartsOnlyWhenFirstRootChanges(t *testing.T) {
+	h := newTestHost(t)
 	next := testca.New(t, "next")
-	if got := h.services(h.pushItem(h.ca.RootPEM)); !cmp.Equal(got, []string{keylime.PushAgent}) {
+	if got := h.renewAndListRestarts(h.pushItem(h.ca.RootPEM)); !cmp.Equal(got, []string{keylime.PushAgent}) {
 		t.Errorf("restarted: %v", got)
 	}
-	if got := h.read(certs + "/root.crt"); got != string(h.ca.RootPEM) {
+	if got := h.read(keylimeLiveDir + "/root.crt"); got != string(h.ca.RootPEM) {
 		t.Errorf("root.crt: %s", got)
 	}
-	for name := range h.snapshot(certs + "/") {
+	for name := range h.snapshot(keylimeLiveDir + "/") {
 		if strings.HasSuffix(name, ".key") || strings.HasSuffix(name, "push-agent.crt") {
 			t.Errorf("%s of a host without certificate", name)
 		}
 	}
-	if mode, uid := h.mode("etc/keylime/agent.conf.d/50-omen.conf"); mode != 0o440 || uid != serviceUID {
+	if mode, uid := h.modeAndOwner("etc/keylime/agent.conf.d/50-omen.conf"); mode != 0o440 || uid != serviceUID {
 		t.Errorf("drop-in: %o of %d", mode, uid)
 	}
-	if got := h.services(h.pushItem(append(h.ca.RootPEM, next.RootPEM...))); len(got) > 0 {
+	if got := h.renewAndListRestarts(h.pushItem(append(h.ca.RootPEM, next.RootPEM...))); len(got) > 0 {
 		t.Errorf("a second root that is not read restarted %v", got)
 	}
-	if got := h.services(h.pushItem(append(next.RootPEM, h.ca.RootPEM...))); !cmp.Equal(got, []string{keylime.PushAgent}) {
+	if got := h.renewAndListRestarts(h.pushItem(append(next.RootPEM, h.ca.RootPEM...))); !cmp.Equal(got, []string{keylime.PushAgent}) {
 		t.Errorf("another first root restarted %v", got)
 	}
-	if got := h.read(certs + "/root.crt"); got != string(next.RootPEM) {
+	if got := h.read(keylimeLiveDir + "/root.crt"); got != string(next.RootPEM) {
 		t.Errorf("root.crt: %s", got)
 	}
 	for _, finding := range h.installer.Verify(t.Context(), []Item{h.pushItem(nil)}) {
@@ -70,15 +70,15 @@ func TestPushAgent(t *testing.T) {
 			t.Errorf("%s: %v", finding.Check, finding.Err)
 		}
 	}
-	h.must(os.Remove(h.path(kept + "/root.crt")))
+	h.must(os.Remove(h.path(keylimeCurrent + "/root.crt")))
 	if findings := h.installer.Verify(t.Context(), []Item{h.pushItem(nil)}); len(findings) == 0 || findings[0].Err == nil {
 		t.Errorf("without a root: %v", findings)
 	}
 }
 
-// TestPushAgentThatEnds soon after its start listens nowhere, and is noticed all the same.
-func TestPushAgentThatEnds(t *testing.T) {
-	h := newHost(t)
+// TestPushAgentEarlyExitCausesRollback soon after its start listens nowhere, and is noticed all the same.
+func TestPushAgentEarlyExitCausesRollback(t *testing.T) {
+	h := newTestHost(t)
 	item := h.pushItem(h.ca.RootPEM)
 	item.Service.Start[1] = "-ends"
 	if err := h.renew(item); !errors.Is(err, service.ErrNotRunning) {
@@ -89,12 +89,12 @@ func TestPushAgentThatEnds(t *testing.T) {
 	}
 }
 
-func TestPushAgentIsNoAdministrator(t *testing.T) {
-	h := newHost(t)
+func TestPushAgentRejectsIncompatibleItems(t *testing.T) {
+	h := newTestHost(t)
 	chain, key := h.ca.Issue(t, testca.Want{Name: "push.test"})
 	withPair := h.pushItem(h.ca.RootPEM)
 	withPair.Chain, withPair.Key = chain, key
-	for what, items := range map[string][]Item{
+	for name, items := range map[string][]Item{
 		"a tenant beside it":    {h.pushItem(h.ca.RootPEM), h.item("tenant", keylime.Tenant)},
 		"a verifier's client":   {h.item("verifier", keylime.Verifier), h.item("verifier-client", keylime.VerifierClient), h.pushItem(h.ca.RootPEM)},
 		"another agent":         {h.pushItem(h.ca.RootPEM), h.item("agent", keylime.Agent)},
@@ -102,10 +102,10 @@ func TestPushAgentIsNoAdministrator(t *testing.T) {
 		"an intermediate as CA": {h.pushItem(h.ca.Bundle())},
 	} {
 		if err := h.renew(items...); err == nil {
-			t.Errorf("%s: installed", what)
+			t.Errorf("%s: installed", name)
 		}
 		if _, err := os.Stat(h.path("etc/keylime/certs")); err == nil {
-			t.Errorf("%s: something is installed", what)
+			t.Errorf("%s: something is installed", name)
 		}
 	}
 }

@@ -24,11 +24,11 @@ import (
 // ErrDamaged means that an entry of the state directory has the wrong type. A renewal repairs that.
 var ErrDamaged = generation.ErrDamaged
 
-// explainDamage turns the error of a reader into ErrDamaged if a path is not a directory, and adds
+// addDamageHint turns the error of a reader into ErrDamaged if a path is not a directory, and adds
 // the remedy.
-func (s site) explainDamage(err error) error {
+func (cfg installerConfig) addDamageHint(err error) error {
 	if errors.Is(err, syscall.ENOTDIR) {
-		store := path.Join(s.Root, s.StateDir, s.Set.Name)
+		store := path.Join(cfg.Root, cfg.StateDir, cfg.Set.Name)
 		if info, statErr := os.Lstat(store); statErr == nil && info.Mode()&os.ModeSymlink != 0 {
 			return errhint.Errorf("replace the symlink "+store+" with the directory that it points to", "%w", err)
 		}
@@ -43,67 +43,67 @@ func (s site) explainDamage(err error) error {
 // MoveDamagedAside makes room for the state directory, its lock file and the set's directory, if
 // entries of another type have their names. It leaves symlinks alone: an administrator made those.
 func (i *Installer) MoveDamagedAside() error {
-	s := i.site()
+	cfg := i.config()
 	notDirectory := []safefs.Kind{safefs.Plain, safefs.Other}
-	if err := s.moveAsideIf(s.StateDir, notDirectory...); err != nil {
+	if err := cfg.moveAsideIf(cfg.StateDir, notDirectory...); err != nil {
 		return err
 	}
-	if err := s.moveAsideIf(path.Join(s.StateDir, lockName), safefs.Folder, safefs.Other); err != nil {
+	if err := cfg.moveAsideIf(path.Join(cfg.StateDir, lockFile), safefs.Folder, safefs.Other); err != nil {
 		return err
 	}
-	return s.moveAsideIf(path.Join(s.StateDir, s.Set.Name), notDirectory...)
+	return cfg.moveAsideIf(path.Join(cfg.StateDir, cfg.Set.Name), notDirectory...)
 }
 
-func (s site) moveAsideIf(name string, wrong ...safefs.Kind) error {
-	parent, err := safefs.Open(s.Root, path.Dir(name))
+func (cfg installerConfig) moveAsideIf(name string, wrongKinds ...safefs.Kind) error {
+	parent, err := safefs.Open(cfg.Root, path.Dir(name))
 	if err != nil {
 		return safefs.IgnoreAbsent(err)
 	}
 	defer parent.Close()
-	return safefs.Aside{Into: parent, Log: s.Log}.MoveIf(parent, path.Base(name), wrong...)
+	return safefs.Aside{Into: parent, Log: cfg.Log}.MoveIf(parent, path.Base(name), wrongKinds...)
 }
 
 // moveDamagedAside clears the store of entries that block an installation. The journal and the record
 // of the original are left to [record.Recall], because the caller has to know that they were damaged.
-func moveDamagedAside(f *found) error {
+func moveDamagedAside(hs *hostState) error {
 	records := []string{record.JournalName + ".new", record.FoundName + ".new"}
-	for _, name := range []string{reactivatedName, doubtsName, generation.AccessName} {
+	for _, name := range []string{reactivationsFile, unverifiedFile, generation.AccessName} {
 		records = append(records, name, name+".new")
 	}
-	return f.store.MoveDamagedAside(f.site.Log, records...)
+	return hs.store.MoveDamagedAside(hs.config.Log, records...)
 }
 
-// restoreCurrent repairs a store that has lost its current generation, or the symlink to it. Without
+// repairCurrentGeneration repairs a store that has lost its current generation, or the symlink to it. Without
 // that, the installed files would look like those of another program, which a renewal refuses to replace.
-func restoreCurrent(f *found) error {
-	if f.current.exists() || f.journal != nil && f.journal.From == record.None { // a first installation was interrupted
+func repairCurrentGeneration(hs *hostState) error {
+	if hs.current.exists() || hs.journal != nil && hs.journal.From == record.None { // a first installation was interrupted
 		return nil
 	}
-	number, err := f.store.Current()
+	number, err := hs.store.Current()
 	if err != nil {
 		return err
 	}
-	if number > 0 && number != f.original.ByHand() {
-		f.site.Log.Warn("the stored copy of the installed certificates is lost", "path", f.store.Dir.Path()+"/"+generation.NameOf(number))
-		return f.store.MakeEmpty(number)
+	if number > 0 && number != hs.original.ByHand() {
+		hs.config.Log.Warn("the stored copy of the installed certificates is lost", "path", hs.store.Dir.Path()+"/"+generation.NameOf(number))
+		return hs.store.MakeEmpty(number)
 	}
-	number, err = generationInUse(f)
+	number, err = generationInUse(hs)
 	if err != nil || number == record.None {
 		return err
 	}
-	f.site.Log.Warn("restored the symlink to the installed certificates", "path", f.store.Dir.Path()+"/"+generation.CurrentName, "generation", number)
-	return f.store.SwitchTo(number)
+	hs.config.Log.Warn("restored the symlink to the installed certificates", "path", hs.store.Dir.Path()+"/"+generation.CurrentName, "generation", number)
+	return hs.store.SwitchTo(number)
 }
 
 // generationInUse returns the issued generation that has the most certificates in common with the
 // directory that services read, or record.None if no generation has any.
-func generationInUse(f *found) (int, error) {
+func generationInUse(hs *hostState) (int, error) {
 	best, bestCount := record.None, 1
-	err := f.site.inFolder(func(folder *livedir.Folder) error {
-		all, err := loadAll(f)
-		for _, s := range all {
-			if count := countInUse(f, folder, s); s.ours && count >= bestCount {
-				best, bestCount = s.number, count
+	err := hs.config.withLiveDir(func(dir *livedir.Folder) error {
+		snapshots, err := loadAllGenerations(hs)
+		for _, snap := range snapshots {
+			if count := countFilesInUse(hs, dir, snap); snap.managed && count >= bestCount {
+				best, bestCount = snap.number, count
 			}
 		}
 		return err
@@ -111,14 +111,14 @@ func generationInUse(f *found) (int, error) {
 	return best, err
 }
 
-// countInUse counts the files of a generation that services read, and that contain one of its leaf
+// countFilesInUse counts the files of a generation that services read, and that contain one of its leaf
 // certificates or link to one of its keys. CA files do not count: other generations have the same.
-func countInUse(f *found, folder *livedir.Folder, s snapshot) (count int) {
-	certificates := s.certificates(f.site.Log)
-	for _, file := range f.layout(s) {
-		alone := snapshot{files: []safefs.File{file.File}}
-		hasLeaf := slices.ContainsFunc(certificates, func(c Certificate) bool { return alone.contains(s.leaf(c.Name)) })
-		difference := folder.Differs(file)
+func countFilesInUse(hs *hostState, dir *livedir.Folder, snap snapshot) (count int) {
+	certificates := snap.certificates(hs.config.Log)
+	for _, file := range hs.liveFiles(snap) {
+		singleFile := snapshot{files: []safefs.File{file.File}}
+		hasLeaf := slices.ContainsFunc(certificates, func(c Certificate) bool { return singleFile.contains(snap.leaf(c.Name)) })
+		difference := dir.Differs(file)
 		if (hasLeaf || file.Link != "") && (difference == livedir.Same || difference == livedir.Reowned) {
 			count++
 		}
@@ -128,12 +128,12 @@ func countInUse(f *found, folder *livedir.Folder, s snapshot) (count int) {
 
 // withoutLostFiles removes the names of files that omen-agent has installed, and whose stored copies
 // are lost.
-func withoutLostFiles(f *found, names []string) ([]string, error) {
-	if !f.current.ours {
+func withoutLostFiles(hs *hostState, names []string) ([]string, error) {
+	if !hs.current.managed {
 		return names, nil
 	}
-	manifest, _, err := f.store.Inspect(f.current.number)
-	if err != nil || manifest == nil && len(f.current.files) == 0 { // all are lost
+	manifest, _, err := hs.store.Inspect(hs.current.number)
+	if err != nil || manifest == nil && len(hs.current.files) == 0 { // all are lost
 		return nil, err
 	}
 	return slices.DeleteFunc(names, func(name string) bool { return manifest.Entry(name) != nil }), nil
@@ -141,27 +141,27 @@ func withoutLostFiles(f *found, names []string) ([]string, error) {
 
 // hasLostFiles reports whether an issued generation is known to lack files, or to have changed ones.
 // Such a generation must not be copied over files that work.
-func hasLostFiles(f *found, s snapshot) bool {
-	if !s.ours {
+func hasLostFiles(hs *hostState, snap snapshot) bool {
+	if !snap.managed {
 		return false
 	}
-	_, damage, err := f.store.Inspect(s.number)
+	_, damage, err := hs.store.Inspect(snap.number)
 	return err == nil && slices.ContainsFunc(damage, Damage.Lost)
 }
 
 // checkLostOriginal refuses to remove files that work if the files that they have replaced cannot
 // be restored. An interrupted uninstallation has deleted the stored originals itself, but only after
 // the symlink to the current generation.
-func checkLostOriginal(f *found) error {
-	stored, err := originalIsStored(f)
-	if err != nil || stored || f.original.ByHand() == record.None || !f.current.exists() {
+func checkLostOriginal(hs *hostState) error {
+	stored, err := originalIsStored(hs)
+	if err != nil || stored || hs.original.ByHand() == record.None || !hs.current.exists() {
 		return err
 	}
-	if len(f.original.Folder.Files) == 0 {
-		f.original.Folder = nil // nothing is lost
+	if len(hs.original.Folder.Files) == 0 {
+		hs.original.Folder = nil // nothing is lost
 		return nil
 	}
-	lost := f.store.Dir.Path() + "/" + generation.NameOf(f.original.ByHand())
+	lost := hs.store.Dir.Path() + "/" + generation.NameOf(hs.original.ByHand())
 	return errhint.Errorf("restore it from a backup. To uninstall without those files, first run: "+termsafe.Command("mkdir", lost),
-		"cannot restore the files that were in %s before: their stored copy %s is missing", f.site.Set.Folder, lost)
+		"cannot restore the files that were in %s before: their stored copy %s is missing", hs.config.Set.Folder, lost)
 }

@@ -16,8 +16,8 @@ import (
 
 func TestSymlinksOutOfTheStoreAreMovedAsideNotFollowed(t *testing.T) {
 	for name, target := range map[string]string{"current": "../../../../outside", "gen-000001": "/outside"} {
-		h := newHost(t)
-		h.must(h.renew(h.web()))
+		h := newTestHost(t)
+		h.must(h.renew(h.webItem()))
 		h.write("outside/file", "kept", 0o644)
 		before := h.snapshot("outside")
 		h.must(os.RemoveAll(h.path(webStore + name)))
@@ -25,7 +25,7 @@ func TestSymlinksOutOfTheStoreAreMovedAsideNotFollowed(t *testing.T) {
 		if _, err := h.installer.State(nil); !errors.Is(err, ErrDamaged) {
 			t.Errorf("%s: got %v, want ErrDamaged", name, err)
 		}
-		h.must(h.renew(h.web()))
+		h.must(h.renew(h.webItem()))
 		if moved, err := os.Readlink(h.path(webStore + name + ".bad")); moved != target {
 			t.Errorf("%s was not moved aside: %v", name, err)
 		}
@@ -37,10 +37,10 @@ func TestSymlinksOutOfTheStoreAreMovedAsideNotFollowed(t *testing.T) {
 
 func TestRollbackNeverInstallsDamagedGeneration(t *testing.T) {
 	for _, lost := range []string{"gen-000001", "gen-000001/web.key"} {
-		h := newHost(t)
-		h.must(h.renew(h.web()))
+		h := newTestHost(t)
+		h.must(h.renew(h.webItem()))
 		h.must(os.RemoveAll(h.path(webStore + lost)))
-		item := h.web()
+		item := h.webItem()
 		change, err := h.installer.Install(t.Context(), []Item{item})
 		h.must(err)
 		if err := change.RollBack(t.Context()); !errors.Is(err, ErrNothingBetter) {
@@ -53,10 +53,10 @@ func TestRollbackNeverInstallsDamagedGeneration(t *testing.T) {
 	}
 }
 
-func TestRestoredCopiesOfSealedKeysLeaveTheDisk(t *testing.T) {
-	h := newHost(t)
+func TestUnsealRemovesPlaintextKeysRestoredFromBackup(t *testing.T) {
+	h := newTestHost(t)
 	h.installer.Open = unseal
-	item := seal(h.web())
+	item := seal(h.webItem())
 	h.must(h.renew(item))
 	for _, name := range []string{"current", "gen-000001/web.key"} {
 		h.must(os.Remove(h.path(webStore + name)))
@@ -67,8 +67,8 @@ func TestRestoredCopiesOfSealedKeysLeaveTheDisk(t *testing.T) {
 	if names, err := h.installer.Unseal(t.Context(), unseal); err != nil || len(names) != 1 {
 		t.Errorf("unsealed %v: %v", names, err)
 	}
-	for name, text := range h.snapshot(webStore) {
-		if strings.Contains(text, "PRIVATE KEY") {
+	for name, content := range h.snapshot(webStore) {
+		if strings.Contains(content, "PRIVATE KEY") {
 			t.Errorf("%s has the plaintext key", name)
 		}
 	}
@@ -78,11 +78,11 @@ func TestNewerOrUnreadableStateIsNotMovedAside(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
 	}
-	h := newHost(t)
-	h.must(h.renew(h.web()))
+	h := newTestHost(t)
+	h.must(h.renew(h.webItem()))
 	before := h.snapshot(webStore)
 	restore := nstest.FailReads(t, h.path(webStore+record.FoundName))
-	wantEIO(t, "renewal", h.renew(h.web()))
+	wantEIO(t, "renewal", h.renew(h.webItem()))
 	restore()
 	if diff := cmp.Diff(before, h.snapshot(webStore)); diff != "" {
 		t.Errorf("after an I/O error:\n%s", diff)
@@ -90,7 +90,7 @@ func TestNewerOrUnreadableStateIsNotMovedAside(t *testing.T) {
 
 	h.write(webStore+record.FoundName, `{"version":2,"added":true}`, 0o600)
 	before = h.snapshot(webStore)
-	if err := h.renew(h.web()); !errors.Is(err, record.ErrNewer) {
+	if err := h.renew(h.webItem()); !errors.Is(err, record.ErrNewer) {
 		t.Errorf("got %v, want ErrNewer", err)
 	}
 	if diff := cmp.Diff(before, h.snapshot(webStore)); diff != "" {

@@ -46,11 +46,11 @@ type Delivery struct {
 // Deliver installs sets, makes their services load the new certificates, and asks what each
 // serves. A set that is no longer served is rolled back; the others stay and do not wait for it.
 // An error means that the lock was not taken, and nothing was begun.
-func Deliver(ctx context.Context, orders []Order, tell func(Stage)) (all []*Delivery, err error) {
-	return deliverInTurn(ctx, orders, tell, longWait)
+func Deliver(ctx context.Context, orders []Order, progress func(Stage)) (deliveries []*Delivery, err error) {
+	return deliverOrders(ctx, orders, progress, defaultYieldAfter)
 }
 
-func deliverInTurn(ctx context.Context, orders []Order, tell func(Stage), wait time.Duration) (all []*Delivery, err error) {
+func deliverOrders(ctx context.Context, orders []Order, progress func(Stage), yieldAfter time.Duration) (deliveries []*Delivery, err error) {
 	if len(orders) == 0 {
 		return nil, nil
 	}
@@ -59,111 +59,111 @@ func deliverInTurn(ctx context.Context, orders []Order, tell func(Stage), wait t
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, lock.Close()) }()
-	tell(Installing)
-	t := &turn{wait: wait, sets: map[string]int{}}
-	var quick, slow []func() // a set that needs no restart is proven first
-	for _, o := range orders {
-		f := newFound(o.Installer)
-		defer f.close()
-		c, err := begin(ctx, f, o, t)
-		d := &Delivery{Generation: record.None, From: record.None, Stage: Installing, Err: f.site.explainDisk(err)}
-		if all = append(all, d); err != nil {
+	progress(Installing)
+	scheduler := &restartScheduler{yieldAfter: yieldAfter, setsPerService: map[string]int{}}
+	var withoutRestart, withRestart []func() // a set that needs no restart is proven first
+	for _, order := range orders {
+		hs := newHostState(order.Installer)
+		defer hs.close()
+		c, err := beginChange(ctx, hs, order, scheduler)
+		d := &Delivery{Generation: record.None, From: record.None, Stage: Installing, Err: hs.config.addDiskHint(err)}
+		if deliveries = append(deliveries, d); err != nil {
 			continue
 		}
-		d.From = f.current.number
-		t.count(c.restart)
-		if finish := func() { d.finish(ctx, f, c, tell) }; len(c.restart) == 0 {
-			quick = append(quick, finish)
+		d.From = hs.current.number
+		scheduler.register(c.toRestart)
+		if finish := func() { d.finish(ctx, hs, c, progress) }; len(c.toRestart) == 0 {
+			withoutRestart = append(withoutRestart, finish)
 		} else {
-			slow = append(slow, finish)
+			withRestart = append(withRestart, finish)
 		}
 	}
-	if len(quick)+len(slow) > 0 {
-		tell(Switched)
+	if len(withoutRestart)+len(withRestart) > 0 {
+		progress(Switched)
 	}
-	t.run(append(quick, slow...))
-	return all, nil
+	scheduler.run(append(withoutRestart, withRestart...))
+	return deliveries, nil
 }
 
-// begin puts one set in place. Services go on with what they have loaded.
-func begin(ctx context.Context, f *found, o Order, t *turn) (*change, error) {
-	if err := f.survey(ctx, o.Items); err != nil {
+// beginChange puts one set in place. Services go on with what they have loaded.
+func beginChange(ctx context.Context, hs *hostState, order Order, scheduler *restartScheduler) (*change, error) {
+	if err := hs.prepare(ctx, order.Items); err != nil {
 		return nil, err
 	}
-	c, err := plan(ctx, f, o.Back, t)
+	c, err := planChange(ctx, hs, order.Back, scheduler)
 	if err != nil {
 		return nil, err
 	}
-	return c, c.apply(ctx, f)
+	return c, c.apply(ctx, hs)
 }
 
 // finish makes the services load a set that is in place, then commits it or rolls it back.
-func (d *Delivery) finish(ctx context.Context, f *found, c *change, tell func(Stage)) {
-	tell(Restarting)
-	expectReload(f, c)
-	if d.Stage, d.Err = Restarting, c.restartAll(ctx, f); d.Err == nil {
-		tell(Probing)
-		d.Stage, d.Err = Probing, prove(ctx, f, c)
+func (d *Delivery) finish(ctx context.Context, hs *hostState, c *change, progress func(Stage)) {
+	progress(Restarting)
+	journalUpcomingReload(hs, c)
+	if d.Stage, d.Err = Restarting, c.restartAll(ctx, hs); d.Err == nil {
+		progress(Probing)
+		d.Stage, d.Err = Probing, verifyServices(ctx, hs, c)
 	}
 	d.Generation = c.next.number
-	d.Services = profilesOf(slices.DeleteFunc(slices.Clone(c.touched), func(p *program) bool { return p.action == ActNone }))
+	d.Services = profileNames(slices.DeleteFunc(slices.Clone(c.restarted), func(svc *managedService) bool { return svc.action == ActNone }))
 	switch {
 	case d.Err == nil:
-		d.Stage, d.Err = Installing, c.commit(f)
-	case isUnfinished(d.Err):
-		d.Err = d.postpone(f, c, d.Err)
+		d.Stage, d.Err = Installing, c.commit(hs)
+	case isReloadUnfinished(d.Err):
+		d.Err = d.postpone(hs, c, d.Err)
 	default:
-		err := c.rollBack(ctx, f)
+		err := c.rollBack(ctx, hs)
 		d.RolledBack = err == nil
-		err = d.postpone(f, c, err)
+		err = d.postpone(hs, c, err)
 		d.Err = errors.Join(d.Err, err)
 	}
-	if d.Doubts = c.doubts; d.Err == nil {
-		d.Certificates = c.next.certificates(f.site.Log)
+	if d.Doubts = c.unverified; d.Err == nil {
+		d.Certificates = c.next.certificates(hs.config.Log)
 	}
-	closeErr := c.close(f)
+	closeErr := c.close(hs)
 	d.Err = errors.Join(d.Err, closeErr)
 }
 
-// longWait is how long a service may take before the services of other sets go on.
-const longWait = 15 * time.Second
+// defaultYieldAfter is how long a service may take before the services of other sets go on.
+const defaultYieldAfter = 15 * time.Second
 
-// A turn lets the sets of a delivery restart their services one by one.
-type turn struct {
-	mutex sync.Mutex
-	wait  time.Duration  // before the turn is lent
-	sets  map[string]int // how many sets each service reads
+// A restartScheduler lets the sets of a delivery restart their services one by one.
+type restartScheduler struct {
+	mutex          sync.Mutex
+	yieldAfter     time.Duration  // before the turn is lent
+	setsPerService map[string]int // how many sets each service reads
 }
 
-func (t *turn) count(restart []*program) {
-	for _, p := range restart {
-		t.sets[p.id()]++
+func (s *restartScheduler) register(restart []*managedService) {
+	for _, svc := range restart {
+		s.setsPerService[svc.id()]++
 	}
 }
 
 // run starts each job when the turn is free, and waits for all of them.
-func (t *turn) run(jobs []func()) {
+func (s *restartScheduler) run(jobs []func()) {
 	var group sync.WaitGroup
 	for _, job := range jobs {
-		t.mutex.Lock()
+		s.mutex.Lock()
 		group.Go(func() {
-			defer t.mutex.Unlock()
+			defer s.mutex.Unlock()
 			job()
 		})
 	}
 	group.Wait()
 }
 
-// lend passes the turn to another set if a service takes long; reclaim waits to get it back.
+// yieldIfSlow passes the turn to another set if a service takes long; reclaim waits to get it back.
 // A service that reads several sets keeps the turn, so that only one of them restarts it at a time.
-func (t *turn) lend(p *program) (reclaim func()) {
-	if t == nil || t.sets[p.id()] > 1 {
+func (s *restartScheduler) yieldIfSlow(svc *managedService) (reclaim func()) {
+	if s == nil || s.setsPerService[svc.id()] > 1 {
 		return func() {}
 	}
-	timer := time.AfterFunc(t.wait, t.mutex.Unlock)
+	timer := time.AfterFunc(s.yieldAfter, s.mutex.Unlock)
 	return func() {
 		if !timer.Stop() {
-			t.mutex.Lock()
+			s.mutex.Lock()
 		}
 	}
 }

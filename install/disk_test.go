@@ -19,8 +19,8 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// fill leaves a file system without room.
-func fill(t *testing.T, path string) {
+// fillFileSystem leaves a file system without room.
+func fillFileSystem(t *testing.T, path string) {
 	t.Helper()
 	file, err := os.Create(path)
 	if err != nil {
@@ -36,19 +36,19 @@ func fill(t *testing.T, path string) {
 	}
 }
 
-func TestDiskFull(t *testing.T) {
+func TestFullDiskLeavesOldCertificateInPlace(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
 	}
-	h := newHostIn(t, scratch(t))
+	h := newTestHostIn(t, newTmpfs(t))
 	h.mkdir("var/lib/omen-agent")
 	nstest.Mount(t, "tmpfs", h.path("var/lib/omen-agent"), "tmpfs", 0, "mode=0711,size=256k")
-	h.must(h.renew(h.all()...))
-	h.byHandAgain()
+	h.must(h.renew(h.allItems()...))
+	h.restoreManualSetup()
 	before, verifier := h.snapshot("etc"), h.servedSerial(keylime.Verifier)
-	fill(t, h.path("var/lib/omen-agent/filler"))
+	fillFileSystem(t, h.path("var/lib/omen-agent/filler"))
 
-	err := h.renew(h.all()...)
+	err := h.renew(h.allItems()...)
 	if !errors.Is(err, syscall.ENOSPC) || !strings.Contains(errhint.Of(err), "free some space") {
 		t.Fatalf("got %v", err)
 	}
@@ -60,31 +60,31 @@ func TestDiskFull(t *testing.T) {
 		t.Error("the old certificate is not served any more")
 	}
 	h.must(os.Remove(h.path("var/lib/omen-agent/filler")))
-	h.must(h.renew(h.all()...))
+	h.must(h.renew(h.allItems()...))
 	if h.servedSerial(keylime.Verifier) == verifier {
 		t.Error("not renewed when there is room again")
 	}
 }
 
-// byHandAgain puts a folder back in the link's place, so that an adoption is
+// restoreManualSetup puts a folder back in the link's place, so that an adoption is
 // among what a full disk interrupts.
-func (h *host) byHandAgain() {
+func (h *testHost) restoreManualSetup() {
 	h.must(os.Remove(h.path("etc/keylime/certs")))
-	h.byHand()
+	h.writeManualSetup()
 }
 
-func TestDiskReadOnly(t *testing.T) {
+func TestReadOnlyDiskLeavesOldCertificateInPlace(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
 	}
-	h := newHostIn(t, scratch(t))
-	h.must(h.renew(h.all()...))
+	h := newTestHostIn(t, newTmpfs(t))
+	h.must(h.renew(h.allItems()...))
 	verifier := h.servedSerial(keylime.Verifier)
 	for _, dir := range []string{"var/lib/omen-agent", "etc/keylime"} {
 		path := h.path(dir)
 		h.must(syscall.Mount(path, path, "", syscall.MS_BIND, ""))
 		h.must(syscall.Mount("", path, "", syscall.MS_BIND|syscall.MS_REMOUNT|syscall.MS_RDONLY, ""))
-		items := h.all()
+		items := h.allItems()
 		items[0].Name = "verifier2" // so that the drop-ins change too
 		err := h.renew(items...)
 		if !errors.Is(err, syscall.EROFS) || errhint.Of(err) == "" {
@@ -96,48 +96,48 @@ func TestDiskReadOnly(t *testing.T) {
 			t.Errorf("%s: the old certificate is not in place: %s", dir, got)
 		}
 	}
-	h.must(h.renew(h.all()...))
+	h.must(h.renew(h.allItems()...))
 }
 
-func TestUnusualGenerationNames(t *testing.T) {
-	h := newHost(t)
-	h.must(h.renew(h.tenant()))
+func TestForeignStoreEntriesAreKeptAndNumbersCanRunOut(t *testing.T) {
+	h := newTestHost(t)
+	h.must(h.renew(h.tenantItem()))
 	for _, name := range []string{"gen-1", "gen-0000007", "gen-00000a", "keep"} {
 		h.write("var/lib/omen-agent/keylime/"+name+"/file", "x", 0o600)
 	}
-	h.must(h.renew(h.tenant()))
+	h.must(h.renew(h.tenantItem()))
 	for _, name := range []string{"gen-1", "gen-0000007", "gen-00000a", "keep"} {
 		if _, err := os.Stat(h.path("var/lib/omen-agent/keylime/" + name + "/file")); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
 	h.mkdir("var/lib/omen-agent/keylime/gen-999999")
-	h.must(os.Remove(h.path(kept)))
-	h.must(os.Symlink("gen-999999", h.path(kept)))
-	if err := h.renew(h.tenant()); err == nil || !strings.Contains(err.Error(), "used up") {
+	h.must(os.Remove(h.path(keylimeCurrent)))
+	h.must(os.Symlink("gen-999999", h.path(keylimeCurrent)))
+	if err := h.renew(h.tenantItem()); err == nil || !strings.Contains(err.Error(), "used up") {
 		t.Errorf("got %v", err)
 	}
 }
 
-// TestNotRoot: who may not read or write here is told who may.
-func TestNotRoot(t *testing.T) {
-	h := newHost(t)
-	h.must(h.renew(h.tenant()))
+// TestPermissionErrorHintsAtRoot: who may not read or write here is told who may.
+func TestPermissionErrorHintsAtRoot(t *testing.T) {
+	h := newTestHost(t)
+	h.must(h.renew(h.tenantItem()))
 	h.must(os.Chmod(h.path("etc/keylime"), 0o700))
 	h.must(os.Chmod(h.path("var/lib/omen-agent"), 0o700))
 	runtime.LockOSThread() // a raw call changes the user of this thread alone
 	defer runtime.UnlockOSThread()
-	become := func(uid uintptr) {
-		if _, _, failed := syscall.RawSyscall(syscall.SYS_SETRESUID, ^uintptr(0), uid, ^uintptr(0)); failed != 0 {
-			t.Fatal(failed)
+	setEUID := func(uid uintptr) {
+		if _, _, errno := syscall.RawSyscall(syscall.SYS_SETRESUID, ^uintptr(0), uid, ^uintptr(0)); errno != 0 {
+			t.Fatal(errno)
 		}
 	}
-	become(serviceUID)
-	_, install := h.installer.Install(t.Context(), []Item{h.tenant()})
-	found := h.installer.Verify(t.Context(), []Item{h.tenant()})
-	_, uninstall := h.installer.Uninstall(t.Context(), []Item{h.tenant()})
-	become(0)
-	for _, err := range []error{install, found[0].Err, uninstall} {
+	setEUID(serviceUID)
+	_, installErr := h.installer.Install(t.Context(), []Item{h.tenantItem()})
+	findings := h.installer.Verify(t.Context(), []Item{h.tenantItem()})
+	_, uninstallErr := h.installer.Uninstall(t.Context(), []Item{h.tenantItem()})
+	setEUID(0)
+	for _, err := range []error{installErr, findings[0].Err, uninstallErr} {
 		if !errors.Is(err, fs.ErrPermission) || errors.Is(err, ErrNotInstalled) || errhint.Of(err) != "run it as root" {
 			t.Errorf("%v; hint %q", err, errhint.Of(err))
 		}

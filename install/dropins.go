@@ -16,101 +16,101 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// checkedDropIns returns the settings for Keylime's components. It refuses what would override them,
+// validatedDropIns returns the settings for Keylime's components. It refuses what would override them,
 // and logs other mistakes in Keylime's configuration.
-func checkedDropIns(f *found) ([]keylime.DropIn, error) {
-	drops, findings, err := examineDropIns(f)
+func validatedDropIns(hs *hostState) ([]keylime.DropIn, error) {
+	dropIns, findings, err := buildDropIns(hs)
 	for _, finding := range findings {
 		if !finding.Stops {
-			f.site.Log.Warn("Keylime's configuration", "error", finding.Err, "hint", errhint.Of(finding.Err))
+			hs.config.Log.Warn("Keylime's configuration", "error", finding.Err, "hint", errhint.Of(finding.Err))
 		}
 	}
 	if err != nil {
-		return drops, err
+		return dropIns, err
 	}
-	return drops, keylime.Stopping(findings)
+	return dropIns, keylime.Stopping(findings)
 }
 
-// examineDropIns makes the settings, and examines what else the components would read.
-func examineDropIns(f *found) (drops []keylime.DropIn, findings []keylime.Finding, err error) {
+// buildDropIns makes the settings, and examines what else the components would read.
+func buildDropIns(hs *hostState) (dropIns []keylime.DropIn, findings []keylime.Finding, err error) {
 	var uses []keylime.Use
-	for _, m := range f.members {
-		if user := m.owner.user; m != f.general {
+	for _, m := range hs.members {
+		if user := m.owner.user; m != hs.general {
 			uses = append(uses, keylime.Use{Profile: m.profile, Mode: m.item.Mode, Certificate: m.item.Name, UID: user.UID, GID: user.GID, Groups: user.Groups})
 		}
 	}
 	if err := keylime.CheckModes(uses); err != nil {
 		return nil, nil, err
 	}
-	drops = keylime.DropIns(uses)
-	for _, drop := range drops {
+	dropIns = keylime.DropIns(uses)
+	for _, dropIn := range dropIns {
 		var environment []string
-		if p := programOf(f.programs, drop.Profile.Service); p != nil {
-			environment = p.controller.Environment()
+		if svc := serviceByProfile(hs.services, dropIn.Profile.Service); svc != nil {
+			environment = svc.controller.Environment()
 		}
-		findings = append(findings, drop.Examine(f.site.Root, environment)...)
+		findings = append(findings, dropIn.Examine(hs.config.Root, environment)...)
 	}
-	return drops, findings, nil
+	return dropIns, findings, nil
 }
 
 // storedDropIns returns the settings that went with a generation.
-func storedDropIns(f *found, s snapshot) (drops []keylime.DropIn, err error) {
-	manifest, _, err := f.store.Inspect(s.number)
-	if manifest == nil || !s.ours {
+func storedDropIns(hs *hostState, snap snapshot) (dropIns []keylime.DropIn, err error) {
+	manifest, _, err := hs.store.Inspect(snap.number)
+	if manifest == nil || !snap.managed {
 		return nil, err
 	}
-	for _, told := range manifest.Told {
-		if drop, known := told.Again(); known {
-			drops = append(drops, drop)
+	for _, stored := range manifest.Told {
+		if dropIn, ok := stored.Again(); ok {
+			dropIns = append(dropIns, dropIn)
 		}
 	}
-	return drops, nil
+	return dropIns, nil
 }
 
 // prepareSettings returns the changes that write the drop-ins. Those of the components to reset that
 // get no drop-in return to their original settings.
-func prepareSettings(f *found, drops []keylime.DropIn, reset []string) (all []keylime.Written, err error) {
-	for _, drop := range drops {
-		written, err := drop.Prepare(f.site.Root, f.parent, time.Now())
+func prepareSettings(hs *hostState, dropIns []keylime.DropIn, reset []string) (changes []keylime.Written, err error) {
+	for _, dropIn := range dropIns {
+		written, err := dropIn.Prepare(hs.config.Root, hs.parent, time.Now())
 		if err != nil {
 			return nil, err
 		}
-		all = append(all, written)
+		changes = append(changes, written)
 	}
 	for _, component := range reset {
-		if !hasDropIn(drops, component) {
-			written, err := originalSettings(f, component)
+		if !hasDropIn(dropIns, component) {
+			written, err := prepareOriginalSettings(hs, component)
 			if err != nil {
 				return nil, err
 			}
-			all = append(all, written)
+			changes = append(changes, written)
 		}
 	}
-	return all, nil
+	return changes, nil
 }
 
-func hasDropIn(drops []keylime.DropIn, component string) bool {
-	return slices.ContainsFunc(drops, func(d keylime.DropIn) bool { return d.Profile.Component == component })
+func hasDropIn(dropIns []keylime.DropIn, component string) bool {
+	return slices.ContainsFunc(dropIns, func(d keylime.DropIn) bool { return d.Profile.Component == component })
 }
 
-// maxSettings bounds a configuration file, in bytes.
-const maxSettings = 1 << 20
+// maxConfigSize bounds a configuration file, in bytes.
+const maxConfigSize = 1 << 20
 
 // settingsFile returns the file in which a service finds the names of its certificates.
-func settingsFile(c *change, p *program) string {
-	name := path.Join(keylime.ConfigDir, p.profile.Component+".conf")
-	if hasDropIn(c.dropIns, p.profile.Component) {
+func settingsFile(c *change, svc *managedService) string {
+	name := path.Join(keylime.ConfigDir, svc.profile.Component+".conf")
+	if hasDropIn(c.dropIns, svc.profile.Component) {
 		return path.Join(name+".d", keylime.DropInFile)
 	}
 	return name
 }
 
-// recordDropIn adds to a record the file that has the name of our drop-in, unless it is ours.
-func recordDropIn(f *found, original *record.Found, component string) error {
-	if _, known := original.DropIn(component); known && f.proven.ours {
+// recordOriginalDropIn adds to a record the file that has the name of our drop-in, unless it is ours.
+func recordOriginalDropIn(hs *hostState, original *record.Found, component string) error {
+	if _, ok := original.DropIn(component); ok && hs.verified.managed {
 		return nil
 	}
-	file, err := readDropIn(f.parent, component)
+	file, err := readDropIn(hs.parent, component)
 	if file != nil && keylime.IsOurs(file.Content) {
 		file = nil // from an installation whose records are lost
 	}
@@ -120,53 +120,53 @@ func recordDropIn(f *found, original *record.Found, component string) error {
 }
 
 // configuredComponents returns the components that have settings from us, or may have.
-func configuredComponents(f *found) (all []string) {
-	for _, d := range copyOriginal(f).DropIns {
-		all = append(all, d.Component)
+func configuredComponents(hs *hostState) (components []string) {
+	for _, d := range copyOriginal(hs).DropIns {
+		components = append(components, d.Component)
 	}
-	for _, w := range cmp.Or(f.journal, &record.Journal{}).Written {
-		all = append(all, w.Component)
+	for _, w := range cmp.Or(hs.journal, &record.Journal{}).Written {
+		components = append(components, w.Component)
 	}
-	if len(all) == 0 && f.general == nil { // older versions kept no record
-		for _, m := range f.members {
-			all = append(all, m.profile.Component)
+	if len(components) == 0 && hs.general == nil { // older versions kept no record
+		for _, m := range hs.members {
+			components = append(components, m.profile.Component)
 		}
 	}
-	slices.Sort(all)
-	return slices.Compact(all)
+	slices.Sort(components)
+	return slices.Compact(components)
 }
 
-// originalSettings returns the change that restores a component's settings, including a file that had
+// prepareOriginalSettings returns the change that restores a component's settings, including a file that had
 // the name of our drop-in.
-func originalSettings(f *found, component string) (keylime.Written, error) {
+func prepareOriginalSettings(hs *hostState, component string) (keylime.Written, error) {
 	profiles := keylime.Profiles()
-	at := slices.IndexFunc(profiles, func(p keylime.Profile) bool { return p.Component == component })
-	if at < 0 {
+	i := slices.IndexFunc(profiles, func(p keylime.Profile) bool { return p.Component == component })
+	if i < 0 {
 		return keylime.Written{Component: component}, nil
 	}
-	w, err := keylime.Leave(f.parent, profiles[at])
-	original, _ := f.original.DropIn(component)
+	written, err := keylime.Leave(hs.parent, profiles[i])
+	original, _ := hs.original.DropIn(component)
 	if err != nil || original == nil {
-		return w, err
+		return written, err
 	}
-	folder := component + ".conf.d"
-	w.Places = slices.DeleteFunc(w.Places, func(p keylime.Place) bool { return p.Name == folder || p.Folder == folder })
-	now, err := readDropIn(f.parent, component)
-	if err != nil || now != nil && bytes.Equal(now.Content, original.Content) {
-		return w, err
+	dropInDir := component + ".conf.d"
+	written.Places = slices.DeleteFunc(written.Places, func(p keylime.Place) bool { return p.Name == dropInDir || p.Folder == dropInDir })
+	existing, err := readDropIn(hs.parent, component)
+	if err != nil || existing != nil && bytes.Equal(existing.Content, original.Content) {
+		return written, err
 	}
-	file := keylime.Place{Folder: folder, Name: keylime.DropInFile, Before: now, After: original}
-	dir := keylime.Place{Name: folder, After: &keylime.Entry{IsFolder: true, Mode: 0o500, UID: original.UID, GID: original.GID}}
-	if now != nil {
+	file := keylime.Place{Folder: dropInDir, Name: keylime.DropInFile, Before: existing, After: original}
+	dir := keylime.Place{Name: dropInDir, After: &keylime.Entry{IsFolder: true, Mode: 0o500, UID: original.UID, GID: original.GID}}
+	if existing != nil {
 		dir.Before = dir.After
 	}
-	w.Places, w.Changed = append([]keylime.Place{dir, file}, w.Places...), true
-	return w, nil
+	written.Places, written.Changed = append([]keylime.Place{dir, file}, written.Places...), true
+	return written, nil
 }
 
 // readDropIn returns the file that has the name of our drop-in, or nil.
-func readDropIn(config *safefs.Dir, component string) (*keylime.Entry, error) {
-	dir, err := config.Sub(component + ".conf.d")
+func readDropIn(configDir *safefs.Dir, component string) (*keylime.Entry, error) {
+	dir, err := configDir.Sub(component + ".conf.d")
 	if err != nil {
 		return nil, safefs.IgnoreAbsent(err)
 	}

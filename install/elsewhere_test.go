@@ -11,16 +11,16 @@ import (
 	"funlab.casa/omen/install/keylime"
 )
 
-// TestFoldersElsewhere: root has put the agent's folder and Keylime's on another disk, by
+// TestRenewalFollowsRootOwnedDirectorySymlinks: root has put the agent's folder and Keylime's on another disk, by
 // links. Renewals go on as ever.
-func TestFoldersElsewhere(t *testing.T) {
-	h := newHost(t)
+func TestRenewalFollowsRootOwnedDirectorySymlinks(t *testing.T) {
+	h := newTestHost(t)
 	h.mkdir("data")
-	for _, folder := range []string{"var/lib/omen-agent", "etc/keylime"} {
-		h.mkdir(folder)
-		name := filepath.Base(folder)
-		h.must(os.Rename(h.path(folder), h.path("data/"+name)))
-		h.must(os.Symlink(strings.Repeat("../", strings.Count(folder, "/"))+"data/"+name, h.path(folder)))
+	for _, dir := range []string{"var/lib/omen-agent", "etc/keylime"} {
+		h.mkdir(dir)
+		name := filepath.Base(dir)
+		h.must(os.Rename(h.path(dir), h.path("data/"+name)))
+		h.must(os.Symlink(strings.Repeat("../", strings.Count(dir, "/"))+"data/"+name, h.path(dir)))
 	}
 	for range 2 {
 		h.must(h.renew(h.item("verifier", keylime.Verifier)))

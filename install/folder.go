@@ -11,88 +11,88 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// fillFolder makes a folder hold a generation, and no file of some others. It prefers the very files
+// populateLiveDir makes a folder hold a generation, and no file of some others. It prefers the very files
 // that were there before a change, which needs no space.
-func fillFolder(f *found, folder *livedir.Folder, s snapshot, others ...snapshot) error {
-	files, gone := f.layout(s), s.lacks(others...)
-	if folder.Holds(files, gone) || folder.Back() == nil && folder.Holds(files, gone) {
+func populateLiveDir(hs *hostState, dir *livedir.Folder, snap snapshot, others ...snapshot) error {
+	files, obsolete := hs.liveFiles(snap), snap.obsoleteNames(others...)
+	if dir.Holds(files, obsolete) || dir.Back() == nil && dir.Holds(files, obsolete) {
 		return nil
 	}
-	if err := folder.Stage(files, gone); err != nil {
+	if err := dir.Stage(files, obsolete); err != nil {
 		return err
 	}
-	return folder.Turn(files, gone)
+	return dir.Turn(files, obsolete)
 }
 
-// resetFolder is fillFolder for a folder that an interrupted installation may have left mixed.
-func resetFolder(f *found, folder *livedir.Folder, s snapshot) (err error) {
+// resetLiveDir is populateLiveDir for a folder that an interrupted installation may have left mixed.
+func resetLiveDir(hs *hostState, dir *livedir.Folder, snap snapshot) (err error) {
 	var interrupted snapshot
-	if f.journal != nil {
-		if interrupted, err = f.load(f.journal.To); err != nil {
+	if hs.journal != nil {
+		if interrupted, err = hs.loadGeneration(hs.journal.To); err != nil {
 			return err
 		}
 	}
-	return fillFolder(f, folder, s, f.current, interrupted)
+	return populateLiveDir(hs, dir, snap, hs.current, interrupted)
 }
 
-// makeFolder makes a folder that holds the current generation.
-func makeFolder(f *found, name string) error {
-	folder, err := livedir.Make(f.site.Root, name)
+// createLiveDir makes a folder that holds the current generation.
+func createLiveDir(hs *hostState, name string) error {
+	dir, err := livedir.Make(hs.config.Root, name)
 	if err != nil {
 		return err
 	}
-	defer folder.Close()
-	if err := fillFolder(f, folder, f.current); err != nil {
+	defer dir.Close()
+	if err := populateLiveDir(hs, dir, hs.current); err != nil {
 		return err
 	}
-	return folder.Clear()
+	return dir.Clear()
 }
 
-// emptyFolder removes the files of all generations from the real folder.
-func emptyFolder(f *found) error {
-	return f.site.inFolder(func(folder *livedir.Folder) error {
-		all, err := loadAll(f)
+// emptyLiveDir removes the files of all generations from the real folder.
+func emptyLiveDir(hs *hostState) error {
+	return hs.config.withLiveDir(func(dir *livedir.Folder) error {
+		snapshots, err := loadAllGenerations(hs)
 		if err != nil {
 			return err
 		}
-		if err := folder.Remove(snapshot{}.lacks(all...)); err != nil {
+		if err := dir.Remove(snapshot{}.obsoleteNames(snapshots...)); err != nil {
 			return err
 		}
-		return folder.Clear()
+		return dir.Clear()
 	})
 }
 
-func loadAll(f *found) ([]snapshot, error) {
-	numbers, err := f.store.Numbers()
+func loadAllGenerations(hs *hostState) ([]snapshot, error) {
+	numbers, err := hs.store.Numbers()
 	if err != nil {
 		return nil, err
 	}
-	var all []snapshot
+	var snapshots []snapshot
 	for _, number := range numbers {
-		s, err := f.load(number)
+		snap, err := hs.loadGeneration(number)
 		if err != nil {
 			return nil, err
 		}
-		all = append(all, s)
+		snapshots = append(snapshots, snap)
 	}
-	return all, nil
+	return snapshots, nil
 }
 
-// removeFolder removes the real folder if it is empty.
-func removeFolder(s site) error {
-	err := removeEmpty(s, s.Set.realFolder())
-	if err != nil || !s.Set.linked() {
+// removeLiveDir removes the real folder if it is empty.
+func removeLiveDir(cfg installerConfig) error {
+	err := removeDirIfEmpty(cfg, cfg.Set.liveDir())
+	if err != nil || !cfg.Set.usesSymlink() {
 		return err
 	}
-	err = removeEmpty(s, path.Dir(s.Set.realFolder()))
+	err = removeDirIfEmpty(cfg, path.Dir(cfg.Set.liveDir()))
 	if errors.Is(err, syscall.EROFS) || errors.Is(err, syscall.EBUSY) {
 		return nil // systemd has made it, for the sandbox of our unit
 	}
 	return err
 }
 
-func removeEmpty(s site, name string) error {
-	parent, err := safefs.Open(s.Root, path.Dir(name))
+func removeDirIfEmpty(cfg installerConfig, name string) error {
+	parent, err := safefs.Open(cfg.Root, path.Dir(name))
 	if err != nil {
 		return safefs.IgnoreAbsent(err)
 	}

@@ -13,29 +13,29 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-const plainNew = `{"code":200,"status":"Success","results":{"supported_version":"2.2","supported_versions":["2.1","2.2","2.5"]}}`
+const newAgentVersionResponse = `{"code":200,"status":"Success","results":{"supported_version":"2.2","supported_versions":["2.1","2.2","2.5"]}}`
 
-func (h *host) agent(version string) Item {
+func (h *testHost) agentItem(version string) Item {
 	item := h.item("agent", keylime.Agent)
 	item.AgentVersion = version
 	return item
 }
 
-// plainAgent starts an agent as it is before mTLS is switched on.
-func (h *host) plainAgent(answer string) {
+// startPlainAgent starts an agent as it is before mTLS is switched on.
+func (h *testHost) startPlainAgent(response string) {
 	h.t.Helper()
-	address := h.agent("").Service.Probe
-	command := exec.Command(h.program("keylime_agent"), "-listen", address, "-plain", answer)
+	address := h.agentItem("").Service.Probe
+	command := exec.Command(h.fakeProgram("keylime_agent"), "-listen", address, "-plain", response)
 	h.must(command.Start())
 	h.t.Cleanup(func() {
 		_ = command.Process.Kill() // it may have been stopped by the installation
 		_ = command.Wait()
 	})
-	h.await(address)
+	h.waitForListener(address)
 }
 
-func TestAgentsThatCannotUseAnECKey(t *testing.T) {
-	for name, agent := range map[string]struct{ plain, configured string }{
+func TestECKeyIsRejectedForOldOrUnknownAgent(t *testing.T) {
+	for name, tc := range map[string]struct{ versionResponse, configuredVersion string }{
 		"nothing known":           {"", ""},
 		"old by configuration":    {"", "0.2.8"},
 		"no version":              {"", "latest"},
@@ -47,12 +47,12 @@ func TestAgentsThatCannotUseAnECKey(t *testing.T) {
 		"answer without versions": {`{"results":{}}`, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
-			h := newHost(t)
-			if agent.plain != "" {
-				h.plainAgent(agent.plain)
+			h := newTestHost(t)
+			if tc.versionResponse != "" {
+				h.startPlainAgent(tc.versionResponse)
 			}
-			err := h.renew(h.agent(agent.configured))
-			if err == nil || (agent.configured != "latest" && !errors.Is(err, keylime.ErrOldAgent)) {
+			err := h.renew(h.agentItem(tc.configuredVersion))
+			if err == nil || (tc.configuredVersion != "latest" && !errors.Is(err, keylime.ErrOldAgent)) {
 				t.Fatalf("got %v", err)
 			}
 			t.Log(err)
@@ -66,65 +66,65 @@ func TestAgentsThatCannotUseAnECKey(t *testing.T) {
 	}
 }
 
-func TestAgentsThatCan(t *testing.T) {
-	for name, agent := range map[string]struct{ plain, configured string }{
+func TestECKeyIsAcceptedForRecentAgent(t *testing.T) {
+	for name, tc := range map[string]struct{ versionResponse, configuredVersion string }{
 		"by configuration":   {"", "0.2.9"},
-		"by its list":        {plainNew, ""},
+		"by its list":        {newAgentVersionResponse, ""},
 		"by its version":     {`{"results":{"supported_version":"2.5"}}`, ""},
-		"answer beats words": {plainNew, "0.2.8"},
+		"answer beats words": {newAgentVersionResponse, "0.2.8"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			h := newHost(t)
-			if agent.plain != "" {
-				h.plainAgent(agent.plain)
+			h := newTestHost(t)
+			if tc.versionResponse != "" {
+				h.startPlainAgent(tc.versionResponse)
 			}
-			h.must(h.renew(h.agent(agent.configured)))
+			h.must(h.renew(h.agentItem(tc.configuredVersion)))
 			if h.servedSerial(keylime.Agent) != h.installedSerial("agent") {
 				t.Error("the new certificate is not served")
 			}
-			h.must(h.renew(h.agent(""))) // mTLS is on, and the question settled
+			h.must(h.renew(h.agentItem(""))) // mTLS is on, and the question settled
 		})
 	}
 }
 
 func TestOldAgentMayHaveAnRSAKey(t *testing.T) {
-	h := newHost(t)
-	item := h.agent("0.2.8")
+	h := newTestHost(t)
+	item := h.agentItem("0.2.8")
 	item.Chain, item.Key = h.ca.Issue(t, testca.Want{Name: "agent.keylime.test", Usages: testca.Server(), Key: testca.RSA(t)})
 	h.must(h.renew(item))
-	if err := h.renew(h.agent("0.2.8")); !errors.Is(err, keylime.ErrOldAgent) {
+	if err := h.renew(h.agentItem("0.2.8")); !errors.Is(err, keylime.ErrOldAgent) {
 		t.Errorf("EC after RSA: got %v", err)
 	}
 }
 
 // The seed's own EC certificate on the disk says nothing about the agent.
-func TestECFilesByHandSettleNothing(t *testing.T) {
-	h := newHost(t)
+func TestOriginalECKeyDoesNotSkipAgentVersionCheck(t *testing.T) {
+	h := newTestHost(t)
 	chain, key := h.ca.Issue(t, testca.Want{Name: "agent.keylime.test", Usages: testca.Server()})
 	h.write("etc/keylime/certs/agent.crt", string(chain), 0o644)
 	h.write("etc/keylime/certs/agent.key", string(key), 0o600)
-	before := h.contents("etc/keylime/certs")
-	if err := h.renew(h.agent("")); !errors.Is(err, keylime.ErrOldAgent) {
+	before := h.dirContents("etc/keylime/certs")
+	if err := h.renew(h.agentItem("")); !errors.Is(err, keylime.ErrOldAgent) {
 		t.Errorf("got %v", err)
 	}
-	if got := h.contents("etc/keylime/certs"); len(got) != len(before) || got["/agent.crt"] != string(chain) {
+	if got := h.dirContents("etc/keylime/certs"); len(got) != len(before) || got["/agent.crt"] != string(chain) {
 		t.Error("the folder was touched")
 	}
 }
 
-func TestAgentRunsAs(t *testing.T) {
-	h := newHost(t)
+func TestAgentKeyIsOwnedByRunAsUser(t *testing.T) {
+	h := newTestHost(t)
 	h.write("etc/keylime/agent.conf", "[agent]\nrun_as = \"keylime:tss\"\n", 0o440)
-	h.must(h.renew(h.agent("0.2.9")))
-	if mode, uid := h.mode(certs + "/agent.key"); mode != 0o600 || uid != serviceUID {
+	h.must(h.renew(h.agentItem("0.2.9")))
+	if mode, uid := h.modeAndOwner(keylimeLiveDir + "/agent.key"); mode != 0o600 || uid != serviceUID {
 		t.Errorf("key: %o of %d", mode, uid)
 	}
 	h.write("etc/keylime/agent.conf.d/001-run_as.conf", "[agent]\nrun_as = \"gone:tss\"\n", 0o440)
-	if err := h.renew(h.agent("0.2.9")); !errors.Is(err, ErrMissingUser) {
+	if err := h.renew(h.agentItem("0.2.9")); !errors.Is(err, ErrMissingUser) {
 		t.Errorf("got %v", err)
 	}
 	h.write("etc/keylime/agent.conf.d/001-run_as.conf", "[agent\n", 0o440)
-	if err := h.renew(h.agent("0.2.9")); err == nil || !strings.Contains(err.Error(), "001-run_as.conf") {
+	if err := h.renew(h.agentItem("0.2.9")); err == nil || !strings.Contains(err.Error(), "001-run_as.conf") {
 		t.Errorf("got %v", err)
 	}
 }

@@ -30,8 +30,8 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// web makes a host's installer one of a general set, and gives an item of it.
-func (h *host) web() Item {
+// webItem makes a host's installer one of a general set, and gives an item of it.
+func (h *testHost) webItem() Item {
 	h.t.Helper()
 	h.mkdir("etc/web")
 	h.mkdir("run")
@@ -41,28 +41,28 @@ func (h *host) web() Item {
 	return item
 }
 
-const webSet = "var/lib/omen-agent/web/current"
+const webCurrent = "var/lib/omen-agent/web/current"
 
-// TestFormsOfASealedKey: whatever holds a sealed key is on the tmpfs alone, with the
+// TestAllFormatsOfSealedKeyStayOnTmpfs: whatever holds a sealed key is on the tmpfs alone, with the
 // owner and the mode that are configured, and comes back by an unsealing.
-func TestFormsOfASealedKey(t *testing.T) {
-	h := newHost(t)
+func TestAllFormatsOfSealedKeyStayOnTmpfs(t *testing.T) {
+	h := newTestHost(t)
 	h.installer.Open = unseal
-	item := seal(h.web())
+	item := seal(h.webItem())
 	h.write("etc/web/password", "\ufefflet me in\r\n", 0o600) // as Windows saves it
 	item.Files = Files{
 		Certificate: "tls.crt", Key: "tls.key", Combined: "tls.pem", CA: "clients.crt", PKCS12: "tls.p12", PasswordFile: "/etc/web/password",
 		Owner: "keylime:tss", KeyMode: 0o640,
 	}
 	h.must(h.renew(item))
-	h.checkForms(item)
-	for _, f := range []string{"tls.key", "tls.pem", "tls.p12", "web.key"} {
-		if target, err := os.Readlink(h.path(webSet + "/" + f)); err != nil || target != "/run/omen-agent/web/gen-000001/"+f {
-			t.Errorf("%s: %s, %v", f, target, err)
+	h.checkFormats(item)
+	for _, name := range []string{"tls.key", "tls.pem", "tls.p12", "web.key"} {
+		if target, err := os.Readlink(h.path(webCurrent + "/" + name)); err != nil || target != "/run/omen-agent/web/gen-000001/"+name {
+			t.Errorf("%s: %s, %v", name, target, err)
 		}
 	}
-	for name, text := range h.snapshot("var/lib/omen-agent") {
-		if strings.Contains(text, "PRIVATE KEY") {
+	for name, content := range h.snapshot("var/lib/omen-agent") {
+		if strings.Contains(content, "PRIVATE KEY") {
 			t.Errorf("a key on the disk: %s", name)
 		}
 	}
@@ -70,23 +70,23 @@ func TestFormsOfASealedKey(t *testing.T) {
 	if names, err := h.installer.Unseal(t.Context(), unseal); err != nil || len(names) != 1 || names[0] != "web" {
 		t.Fatalf("unsealed %v, %v", names, err)
 	}
-	h.checkForms(item)
+	h.checkFormats(item)
 	if damage, err := h.installer.Damage(); err != nil || len(damage) > 0 {
 		t.Errorf("damage %v, %v", damage, err)
 	}
-	other := h.web()
-	forms, err := item.Files.Make(h.root, safefs.File{Name: "web.key", Content: other.Key}, other.Chain, nil)
+	otherItem := h.webItem()
+	formats, err := item.Files.Make(h.root, safefs.File{Name: "web.key", Content: otherItem.Key}, otherItem.Chain, nil)
 	h.must(err)
-	strange, _ := fileset.Find(forms, "tls.p12")
-	for name, text := range map[string]string{"tls.pem": "another", "tls.p12": string(strange.Content)} {
-		h.must(os.WriteFile(h.path("run/omen-agent/web/gen-000001/"+name), []byte(text), 0o640))
+	foreign, _ := fileset.Find(formats, "tls.p12")
+	for name, content := range map[string]string{"tls.pem": "another", "tls.p12": string(foreign.Content)} {
+		h.must(os.WriteFile(h.path("run/omen-agent/web/gen-000001/"+name), []byte(content), 0o640))
 		if damage, err := h.installer.Damage(); err != nil || len(damage) != 3 || damage[0].Harm != PlainLost || damage[0].Certificate != "web" {
 			t.Errorf("%s: damage %v, %v", name, damage, err)
 		}
 		if _, err := h.installer.Unseal(t.Context(), unseal); err != nil {
 			t.Error(err)
 		}
-		h.checkForms(item)
+		h.checkFormats(item)
 	}
 	current, err := h.installer.Current()
 	h.must(err)
@@ -95,7 +95,7 @@ func TestFormsOfASealedKey(t *testing.T) {
 	}
 }
 
-func chainOf(t *testing.T, item Item) []*x509.Certificate {
+func parseChain(t *testing.T, item Item) []*x509.Certificate {
 	t.Helper()
 	chain, err := keypair.ParseCertificates(item.Chain)
 	if err != nil {
@@ -104,59 +104,59 @@ func chainOf(t *testing.T, item Item) []*x509.Certificate {
 	return chain
 }
 
-// plain reads a file of the set, inside the root wherever its link leads to.
-func (h *host) plain(name string) (string, os.FileInfo) {
+// readStored reads a file of the set, inside the root wherever its link leads to.
+func (h *testHost) readStored(name string) (string, os.FileInfo) {
 	h.t.Helper()
-	where := h.path(webSet + "/" + name)
-	if target, err := os.Readlink(where); err == nil {
-		where = h.path(target)
+	filePath := h.path(webCurrent + "/" + name)
+	if target, err := os.Readlink(filePath); err == nil {
+		filePath = h.path(target)
 	}
-	text, err := os.ReadFile(where)
+	content, err := os.ReadFile(filePath)
 	h.must(err)
-	info, err := os.Stat(where)
+	info, err := os.Stat(filePath)
 	h.must(err)
-	return string(text), info
+	return string(content), info
 }
 
-func (h *host) checkForms(item Item) {
+func (h *testHost) checkFormats(item Item) {
 	h.t.Helper()
 	for name, want := range map[string]string{
 		"web.crt": string(item.Chain), "tls.crt": string(item.Chain), "web.key": string(item.Key), "tls.key": string(item.Key),
 		"tls.pem": string(item.Key) + string(item.Chain), "clients.crt": string(h.ca.Bundle()), "ca.crt": string(h.ca.Bundle()),
 	} {
-		if got, _ := h.plain(name); got != want {
+		if got, _ := h.readStored(name); got != want {
 			h.t.Errorf("%s is %q", name, got)
 		}
 	}
 	for _, name := range []string{"web.key", "tls.key", "tls.pem", "tls.p12"} {
-		_, info := h.plain(name)
+		_, info := h.readStored(name)
 		if stat := info.Sys().(*syscall.Stat_t); info.Mode().Perm() != 0o640 || stat.Uid != serviceUID || stat.Gid != 4713 {
 			h.t.Errorf("%s: mode %o of %d:%d", name, info.Mode().Perm(), stat.Uid, stat.Gid)
 		}
 	}
-	text, _ := h.plain("tls.p12")
-	_, leaf, above, err := pkcs12.DecodeChain([]byte(text), "let me in")
-	if err != nil || !leaf.Equal(chainOf(h.t, item)[0]) || len(above) != 1 {
-		h.t.Errorf("PKCS#12: not the pair, or %d above, %v", len(above), err)
+	content, _ := h.readStored("tls.p12")
+	_, leaf, intermediates, err := pkcs12.DecodeChain([]byte(content), "let me in")
+	if err != nil || !leaf.Equal(parseChain(h.t, item)[0]) || len(intermediates) != 1 {
+		h.t.Errorf("PKCS#12: not the pair, or %d above, %v", len(intermediates), err)
 	}
 }
 
-// TestFormsFollowTheConfiguration: a form that nobody configures any more goes with
+// TestOutputFormatsFollowConfiguration: a form that nobody configures any more goes with
 // the next set, also of a certificate that is carried over; and the way back has it.
-func TestFormsFollowTheConfiguration(t *testing.T) {
-	h := newHost(t)
+func TestOutputFormatsFollowConfiguration(t *testing.T) {
+	h := newTestHost(t)
 	h.installer.Open = unseal
-	item := seal(h.web())
+	item := seal(h.webItem())
 	item.Files.Combined = "one.pem"
 	h.must(h.renew(item))
 	item.Files.Combined = "two.pem"
 	other := item
 	other.Chain, other.Key = h.ca.Issue(t, testca.Want{Name: "web.test", IPs: []string{"127.0.0.1"}, Usages: testca.Server()})
 	h.must(h.renew(seal(other)))
-	if _, err := os.Lstat(h.path(webSet + "/one.pem")); err == nil {
+	if _, err := os.Lstat(h.path(webCurrent + "/one.pem")); err == nil {
 		t.Error("a form of before is carried on")
 	}
-	if got, _ := h.plain("two.pem"); got != string(other.Key)+string(other.Chain) {
+	if got, _ := h.readStored("two.pem"); got != string(other.Key)+string(other.Chain) {
 		t.Errorf("two.pem is %q", got)
 	}
 	change, err := h.installer.Return(t.Context(), []Item{item})
@@ -164,88 +164,88 @@ func TestFormsFollowTheConfiguration(t *testing.T) {
 	h.must(change.Reload(t.Context()))
 	h.must(change.Probe(t.Context()))
 	h.must(change.Close())
-	if got, _ := h.plain("one.pem"); got != string(item.Key)+string(item.Chain) {
+	if got, _ := h.readStored("one.pem"); got != string(item.Key)+string(item.Chain) {
 		t.Errorf("one.pem is %q", got)
 	}
-	done, err := h.installer.Uninstall(t.Context(), []Item{item})
+	result, err := h.installer.Uninstall(t.Context(), []Item{item})
 	h.must(err)
-	if left, _ := filepath.Glob(h.path("etc/web/*")); len(left) > 0 || done.Folder != "nothing" {
-		t.Errorf("left: %v, %+v", left, done)
+	if left, _ := filepath.Glob(h.path("etc/web/*")); len(left) > 0 || result.Folder != "nothing" {
+		t.Errorf("left: %v, %+v", left, result)
 	}
 }
 
-// TestUninstallWhileStopped: the warning says that the program is stopped.
-func TestUninstallWhileStopped(t *testing.T) {
-	h := newHost(t)
-	item := h.web()
+// TestUninstallWarnsAboutStoppedService: the warning says that the program is stopped.
+func TestUninstallWarnsAboutStoppedService(t *testing.T) {
+	h := newTestHost(t)
+	item := h.webItem()
 	h.write("run/words", "ready", 0o644)
-	program := exec.Command("nohup", "tail", "-f", h.path("run/words")) // it takes a HUP, and is tail when it says so
-	ready, err := program.StdoutPipe()
+	cmd := exec.Command("nohup", "tail", "-f", h.path("run/words")) // it takes a HUP, and is tail when it says so
+	ready, err := cmd.StdoutPipe()
 	h.must(err)
-	h.must(program.Start())
+	h.must(cmd.Start())
 	_, err = ready.Read(make([]byte, 1))
 	h.must(err)
-	h.write("run/web.pid", strconv.Itoa(program.Process.Pid), 0o644)
+	h.write("run/web.pid", strconv.Itoa(cmd.Process.Pid), 0o644)
 	item.Service = Service{Action: ActReload, Signal: "HUP", PIDFile: "/run/web.pid", Program: "tail"}
-	renewed := h.renew(item)
-	h.must(program.Process.Kill())
-	_ = program.Wait() // it was killed
-	h.must(renewed)
-	done, err := h.installer.Uninstall(t.Context(), []Item{item})
+	renewErr := h.renew(item)
+	h.must(cmd.Process.Kill())
+	_ = cmd.Wait() // it was killed
+	h.must(renewErr)
+	result, err := h.installer.Uninstall(t.Context(), []Item{item})
 	h.must(err)
-	if len(done.Warnings) != 1 || !strings.Contains(done.Warnings[0], "is stopped; change its configuration, which names /etc/web/omen") {
-		t.Errorf("warnings %q", done.Warnings)
+	if len(result.Warnings) != 1 || !strings.Contains(result.Warnings[0], "is stopped; change its configuration, which names /etc/web/omen") {
+		t.Errorf("warnings %q", result.Warnings)
 	}
 }
 
-// TestResidentKeyOfAGeneralProgram: the key is in the TPM, and a program of Go that
+// TestGeneralServiceUsesTPMResidentKey: the key is in the TPM, and a program of Go that
 // loads TSS2 keys reads certificate and key at each handshake: nobody tells it.
-func TestResidentKeyOfAGeneralProgram(t *testing.T) {
-	h, c := newHost(t), testtpm.Start(t)
-	h.installer.Sign = c.Sign
+func TestGeneralServiceUsesTPMResidentKey(t *testing.T) {
+	h, tpm := newTestHost(t), testtpm.Start(t)
+	h.installer.Sign = tpm.Sign
 	server := httptest.NewUnstartedServer(http.NotFoundHandler())
 	server.Config.ErrorLog = log.New(io.Discard, "", 0)
 	server.TLS = &tls.Config{MinVersion: tls.VersionTLS13, GetCertificate: func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
-		text, err := os.ReadFile(h.path(webSet + "/web.pem"))
+		content, err := os.ReadFile(h.path(webCurrent + "/web.pem"))
 		if err != nil {
 			return nil, err
 		}
-		at := bytes.Index(text, []byte("-----BEGIN CERTIFICATE-----"))
-		p, err := keypair.Parse(text[at:], text[:at])
+		i := bytes.Index(content, []byte("-----BEGIN CERTIFICATE-----"))
+		pair, err := keypair.Parse(content[i:], content[:i])
 		if err != nil {
 			return nil, err
 		}
-		return forTLS(hello.Context(), p, c.Sign), nil
+		return tlsCertificate(hello.Context(), pair, tpm.Sign), nil
 	}}
 	server.TLS.Certificates = nil
 	server.StartTLS()
 	server.TLS.Certificates = nil
 	t.Cleanup(server.Close)
-	item := h.web()
+	item := h.webItem()
 	item.Files, item.Service = Files{Combined: "web.pem"}, Service{Action: ActNone, Probe: server.Listener.Addr().String()}
 	for range 2 {
-		item = h.inTPM(item, c)
+		item = h.withTPMKey(item, tpm)
 		h.must(h.renew(item))
 	}
-	if got := h.read(webSet + "/web.pem"); got != string(item.Key)+string(item.Chain) {
+	if got := h.read(webCurrent + "/web.pem"); got != string(item.Key)+string(item.Chain) {
 		t.Errorf("combined: %q", got)
 	}
-	for _, f := range h.installer.Verify(t.Context(), []Item{item}) {
-		if f.Err != nil {
-			t.Errorf("%s: %v", f.Check, f.Err)
+	for _, finding := range h.installer.Verify(t.Context(), []Item{item}) {
+		if finding.Err != nil {
+			t.Errorf("%s: %v", finding.Check, finding.Err)
 		}
 	}
 	current, err := h.installer.Current()
 	h.must(err)
-	if c.Signed == 0 || current.Certificates[0].KeyPlace != KeyInTPM {
-		t.Errorf("%d signatures by the TPM, key in %s", c.Signed, current.Certificates[0].KeyPlace)
+	if tpm.Signed == 0 || current.Certificates[0].KeyPlace != KeyInTPM {
+		t.Errorf("%d signatures by the TPM, key in %s", tpm.Signed, current.Certificates[0].KeyPlace)
 	}
 }
 
-// TestGeneralIsASetOfItsOwn: nothing else is in it, and it is in nothing else.
-func TestGeneralIsASetOfItsOwn(t *testing.T) {
-	h := newHost(t)
-	web, registrar := h.web(), h.item("registrar", keylime.Registrar)
+// TestGeneralProfileRequiresOwnSetAndMatchingUsage: nothing else is in it, and it is in nothing else.
+func TestGeneralProfileRequiresOwnSetAndMatchingUsage(t *testing.T) {
+	h := newTestHost(t)
+	web, registrar := h.webItem(), h.item("registrar", keylime.Registrar)
 	for name, items := range map[string][]Item{"beside Keylime": {registrar, web}} {
 		if err := h.renew(items...); err == nil {
 			t.Errorf("%s: installed", name)
@@ -269,11 +269,11 @@ func TestGeneralIsASetOfItsOwn(t *testing.T) {
 	}
 }
 
-// TestHostWithoutOpenSSL: /etc/ssl is there with the first package that needs it, and a folder
+// TestInstallCreatesEtcSSLButNoOtherAncestor: /etc/ssl is there with the first package that needs it, and a folder
 // of a program that is not installed never is.
-func TestHostWithoutOpenSSL(t *testing.T) {
-	h := newHost(t)
-	web := h.web()
+func TestInstallCreatesEtcSSLButNoOtherAncestor(t *testing.T) {
+	h := newTestHost(t)
+	web := h.webItem()
 	h.must(os.Remove(h.path("etc/ssl")))
 	h.installer.Set.Folder = "/etc/wbe/omen/web"
 	if err := h.renew(web); !errors.Is(err, fs.ErrNotExist) {
@@ -283,15 +283,15 @@ func TestHostWithoutOpenSSL(t *testing.T) {
 	h.must(h.renew(web))
 }
 
-// TestPasswordOfOthers: a password that others can read is none.
-func TestPasswordOfOthers(t *testing.T) {
-	h := newHost(t)
-	item := h.web()
+// TestInvalidPKCS12PasswordFileIsRejected: a password that others can read is none.
+func TestInvalidPKCS12PasswordFileIsRejected(t *testing.T) {
+	h := newTestHost(t)
+	item := h.webItem()
 	item.Files = Files{PKCS12: "web.p12", PasswordFile: "/etc/web/password"}
-	for text, mode := range map[string]os.FileMode{"secret\n": 0o644, "": 0o600, "two\nlines\n": 0o600} {
-		h.write("etc/web/password", text, mode)
+	for content, mode := range map[string]os.FileMode{"secret\n": 0o644, "": 0o600, "two\nlines\n": 0o600} {
+		h.write("etc/web/password", content, mode)
 		if err := h.renew(item); err == nil || strings.Contains(err.Error(), "secret") {
-			t.Errorf("%q %o: %v", text, mode, err)
+			t.Errorf("%q %o: %v", content, mode, err)
 		}
 	}
 }

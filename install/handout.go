@@ -24,32 +24,32 @@ type Handout struct {
 // Handout reads a certificate of the current set, without the lock. It must be proven, undamaged and
 // valid now. Its key must fit, be unsealed, and not be in the TPM.
 func (i *Installer) Handout(certificate string) (*Handout, error) {
-	f := newFound(i)
-	defer f.close()
-	if err := f.readInstalled(); err != nil {
+	hs := newHostState(i)
+	defer hs.close()
+	if err := hs.readInstalled(); err != nil {
 		return nil, err
 	}
-	handout, err := handoutOf(f.current, certificate)
+	exported, err := exportCertificate(hs.current, certificate)
 	if err != nil {
 		return nil, err
 	}
-	switch now, err := i.Current(); { // read last: the generation may have been rolled back meanwhile
+	switch current, err := i.Current(); { // read last: the generation may have been rolled back meanwhile
 	case err != nil:
 		return nil, err
-	case now.Unproven || now.Reloading != nil || now.Generation != f.current.number:
+	case current.Unproven || current.Reloading != nil || current.Generation != hs.current.number:
 		return nil, ErrUnproven
-	case damageTo(certificate, now.Damage) != nil:
-		return nil, fmt.Errorf("generation %d was changed by another program", now.Generation)
+	case damageError(certificate, current.Damage) != nil:
+		return nil, fmt.Errorf("generation %d was changed by another program", current.Generation)
 	}
-	return handout, nil
+	return exported, nil
 }
 
-func handoutOf(s snapshot, certificate string) (*Handout, error) {
-	pair, err := s.pair(certificate)
+func exportCertificate(snap snapshot, certificate string) (*Handout, error) {
+	pair, err := snap.pair(certificate)
 	if err != nil {
 		return nil, err
 	}
-	if err := validAt(pair.Leaf(), time.Now()); err != nil {
+	if err := checkValidAt(pair.Leaf(), time.Now()); err != nil {
 		return nil, fmt.Errorf("certificate %s %w", certificate, err)
 	}
 	if _, resident := pair.Signer.(*keypair.Resident); resident {
@@ -59,19 +59,19 @@ func handoutOf(s snapshot, certificate string) (*Handout, error) {
 	if err != nil {
 		return nil, errors.New("the key cannot be encoded as PKCS#8")
 	}
-	authorities, err := keypair.ParseCertificates(s.bundle())
+	authorities, err := keypair.ParseCertificates(snap.bundle())
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", keylime.BundleFile, err)
 	}
-	roots := rawOf(rootsOf(authorities))
+	roots := rawCertificates(rootCertificates(authorities))
 	if len(roots) == 0 {
 		return nil, fmt.Errorf("%s contains no root certificate", keylime.BundleFile)
 	}
 	key := pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der})
-	return &Handout{Leaf: pair.Leaf(), Chain: rawOf(pair.Chain), Key: key, Roots: roots}, nil
+	return &Handout{Leaf: pair.Leaf(), Chain: rawCertificates(pair.Chain), Key: key, Roots: roots}, nil
 }
 
-func validAt(leaf *x509.Certificate, now time.Time) error {
+func checkValidAt(leaf *x509.Certificate, now time.Time) error {
 	switch {
 	case now.After(leaf.NotAfter):
 		return fmt.Errorf("expired %s", leaf.NotAfter.Format(time.RFC3339))
@@ -81,9 +81,9 @@ func validAt(leaf *x509.Certificate, now time.Time) error {
 	return nil
 }
 
-func rawOf(certificates []*x509.Certificate) (raw [][]byte) {
-	for _, one := range certificates {
-		raw = append(raw, one.Raw)
+func rawCertificates(certificates []*x509.Certificate) (raw [][]byte) {
+	for _, cert := range certificates {
+		raw = append(raw, cert.Raw)
 	}
 	return raw
 }

@@ -15,14 +15,14 @@ import (
 	"funlab.casa/omen/internal/testutil/testtpm"
 )
 
-// handed checks a handout against what was installed.
-func (h *host) handed(item Item) {
+// checkExport checks a handout against what was installed.
+func (h *testHost) checkExport(item Item) {
 	h.t.Helper()
 	got, err := h.installer.Handout("web")
 	if err != nil {
 		h.t.Fatal(err)
 	}
-	chain := chainOf(h.t, item)
+	chain := parseChain(h.t, item)
 	if len(got.Chain) != len(chain) || string(got.Chain[0]) != string(chain[0].Raw) || !got.Leaf.Equal(chain[0]) {
 		h.t.Errorf("chain of %d, serial %x", len(got.Chain), got.Leaf.SerialNumber)
 	}
@@ -35,75 +35,75 @@ func (h *host) handed(item Item) {
 	}
 }
 
-// TestHandout: keys in files and sealed ones go out with their certificate, of the set
+// TestExportReturnsCurrentCertificateAndKey: keys in files and sealed ones go out with their certificate, of the set
 // that is current.
-func TestHandout(t *testing.T) {
-	h := newHost(t)
+func TestExportReturnsCurrentCertificateAndKey(t *testing.T) {
+	h := newTestHost(t)
 	h.installer.Open = unseal
 	if _, err := h.installer.Handout("web"); !errors.Is(err, ErrNotInstalled) {
 		t.Errorf("nothing installed: %v", err)
 	}
-	first := h.web()
+	first := h.webItem()
 	h.must(h.renew(first))
-	h.handed(first)
+	h.checkExport(first)
 	if _, err := h.installer.Handout("other"); !errors.Is(err, ErrNotInstalled) {
 		t.Errorf("another: %v", err)
 	}
-	second := seal(h.web())
+	second := seal(h.webItem())
 	h.must(h.renew(second))
-	h.handed(second)
+	h.checkExport(second)
 	h.reboot()
 	if _, err := h.installer.Handout("web"); !errors.Is(err, ErrNoPlainKey) {
 		t.Errorf("sealed: %v", err)
 	}
 }
 
-// TestHandoutOfWhatIsNotProven: nothing goes out between switch and proof, nor of a set
+// TestExportRejectsUnverifiedModifiedOrExpiredSet: nothing goes out between switch and proof, nor of a set
 // that somebody else has changed, that has expired, or whose key is in the TPM.
-func TestHandoutOfWhatIsNotProven(t *testing.T) {
-	h := newHost(t)
-	first := h.web()
+func TestExportRejectsUnverifiedModifiedOrExpiredSet(t *testing.T) {
+	h := newTestHost(t)
+	first := h.webItem()
 	h.must(h.renew(first))
-	change, err := h.installer.Install(t.Context(), []Item{h.web()})
+	change, err := h.installer.Install(t.Context(), []Item{h.webItem()})
 	h.must(err)
 	if _, err := h.installer.Handout("web"); !errors.Is(err, ErrUnproven) {
 		t.Errorf("not proven: %v", err)
 	}
 	h.must(change.RollBack(t.Context()))
 	h.must(change.Close())
-	h.handed(first)
+	h.checkExport(first)
 
-	bundle := h.path(webSet + "/ca.crt")
-	kept := h.read(webSet + "/ca.crt")
-	h.must(os.WriteFile(bundle, append([]byte(kept), testca.New(t, "other").RootPEM...), 0o644))
+	bundle := h.path(webCurrent + "/ca.crt")
+	originalBundle := h.read(webCurrent + "/ca.crt")
+	h.must(os.WriteFile(bundle, append([]byte(originalBundle), testca.New(t, "other").RootPEM...), 0o644))
 	if _, err := h.installer.Handout("web"); err == nil || !strings.Contains(err.Error(), "another program") {
 		t.Errorf("changed: %v", err)
 	}
-	h.must(os.WriteFile(bundle, []byte(kept), 0o644))
-	h.handed(first)
+	h.must(os.WriteFile(bundle, []byte(originalBundle), 0o644))
+	h.checkExport(first)
 
 	chain, key := h.ca.Issue(t, testca.Want{Name: "web.test", Usages: testca.Server(), NotAfter: time.Now().Add(-time.Second)})
-	h.rewrite(1, map[string]string{"web.crt": string(chain), "web.key": string(key)})
+	h.rewriteGeneration(1, map[string]string{"web.crt": string(chain), "web.key": string(key)})
 	if _, err := h.installer.Handout("web"); err == nil || !strings.Contains(err.Error(), "expired") {
 		t.Errorf("expired: %v", err)
 	}
 }
 
-func TestHandoutOfAKeyInTheTPM(t *testing.T) {
-	h, c := newHost(t), testtpm.Start(t)
-	h.installer.Sign = c.Sign
-	h.must(h.renew(h.inTPM(h.web(), c)))
+func TestExportRejectsTPMResidentKey(t *testing.T) {
+	h, tpm := newTestHost(t), testtpm.Start(t)
+	h.installer.Sign = tpm.Sign
+	h.must(h.renew(h.withTPMKey(h.webItem(), tpm)))
 	if _, err := h.installer.Handout("web"); !errors.Is(err, ErrKeyInTPM) {
 		t.Errorf("%v", err)
 	}
 }
 
-func TestValidAt(t *testing.T) {
+func TestCheckValidAt(t *testing.T) {
 	now := time.Now()
 	leaf := &x509.Certificate{NotBefore: now, NotAfter: now.Add(time.Hour)}
-	for ahead, want := range map[time.Duration]bool{-time.Second: false, 0: true, time.Hour: true, time.Hour + time.Second: false} {
-		if err := validAt(leaf, now.Add(ahead)); (err == nil) != want {
-			t.Errorf("after %s: %v", ahead, err)
+	for offset, want := range map[time.Duration]bool{-time.Second: false, 0: true, time.Hour: true, time.Hour + time.Second: false} {
+		if err := checkValidAt(leaf, now.Add(offset)); (err == nil) != want {
+			t.Errorf("after %s: %v", offset, err)
 		}
 	}
 }

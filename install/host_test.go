@@ -26,22 +26,22 @@ import (
 	"funlab.casa/omen/internal/testutil/testca"
 )
 
-// host is a root directory with users, Keylime's main files and programs. Its
+// testHost is a root directory with users, Keylime's main files and programs. Its
 // services are stand-ins on ports of their own.
-type host struct {
+type testHost struct {
 	t         *testing.T
 	root      string
 	ca        *testca.CA
-	clients   *testca.CA // of client certificates; nil: ca
+	clientCA  *testca.CA // of client certificates; nil: ca
 	installer *Installer
 	ports     map[string]int
 	programs  map[string]string
-	extra     map[string][]string // arguments for a stand-in, by profile
+	extraArgs map[string][]string // arguments for a stand-in, by profile
 }
 
 const serviceUID = 4711
 
-func newHost(t *testing.T) *host {
+func newTestHost(t *testing.T) *testHost {
 	t.Helper()
 	if os.Geteuid() != 0 {
 		t.Fatal("this test needs root: sudo make test")
@@ -51,12 +51,12 @@ func newHost(t *testing.T) *host {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { os.RemoveAll(root) })
-	return newHostIn(t, root)
+	return newTestHostIn(t, root)
 }
 
-func newHostIn(t *testing.T, root string) *host {
+func newTestHostIn(t *testing.T, root string) *testHost {
 	t.Helper()
-	h := &host{t: t, root: root, ca: testca.New(t, "book"), ports: map[string]int{}, programs: map[string]string{}, extra: map[string][]string{}}
+	h := &testHost{t: t, root: root, ca: testca.New(t, "book"), ports: map[string]int{}, programs: map[string]string{}, extraArgs: map[string][]string{}}
 	if err := os.Chmod(root, 0o755); err != nil {
 		t.Fatal(err)
 	}
@@ -75,19 +75,19 @@ func newHostIn(t *testing.T, root string) *host {
 	return h
 }
 
-func (h *host) path(name string) string { return filepath.Join(h.root, name) }
+func (h *testHost) path(name string) string { return filepath.Join(h.root, name) }
 
-func (h *host) mkdir(name string) {
+func (h *testHost) mkdir(name string) {
 	h.t.Helper()
 	if err := os.MkdirAll(h.path(name), 0o755); err != nil {
 		h.t.Fatal(err)
 	}
 }
 
-func (h *host) write(name, text string, mode os.FileMode) {
+func (h *testHost) write(name, content string, mode os.FileMode) {
 	h.t.Helper()
 	h.mkdir(filepath.Dir(name))
-	if err := os.WriteFile(h.path(name), []byte(text), mode); err != nil {
+	if err := os.WriteFile(h.path(name), []byte(content), mode); err != nil {
 		h.t.Fatal(err)
 	}
 	if err := os.Chmod(h.path(name), mode); err != nil {
@@ -95,24 +95,24 @@ func (h *host) write(name, text string, mode os.FileMode) {
 	}
 }
 
-func (h *host) read(name string) string {
+func (h *testHost) read(name string) string {
 	h.t.Helper()
-	text, err := os.ReadFile(h.path(name))
+	content, err := os.ReadFile(h.path(name))
 	if err != nil {
 		h.t.Fatal(err)
 	}
-	return string(text)
+	return string(content)
 }
 
-func (h *host) chown(name string, uid int) {
+func (h *testHost) chown(name string, uid int) {
 	h.t.Helper()
 	if err := os.Lchown(h.path(name), uid, uid); err != nil {
 		h.t.Fatal(err)
 	}
 }
 
-// program puts the stand-in where the service user can run it, by link.
-func (h *host) program(name string) string {
+// fakeProgram puts the stand-in where the service user can run it, by link.
+func (h *testHost) fakeProgram(name string) string {
 	h.t.Helper()
 	if h.programs[name] != "" {
 		return h.programs[name]
@@ -152,57 +152,57 @@ func copyExecutable(t *testing.T, to string) {
 // their own.
 var lastPort atomic.Int32
 
-func (h *host) port(profile string) int {
+func (h *testHost) port(profile string) int {
 	if h.ports[profile] == 0 {
 		h.ports[profile] = 10000 + int(lastPort.Add(1))
 	}
 	return h.ports[profile]
 }
 
-// certs is the set as the stand-ins see it: the text of the link to it is a path inside
+// keylimeLiveDir is the set as the stand-ins see it: the text of the link to it is a path inside
 // the root.
-const certs = "etc/ssl/omen/keylime"
+const keylimeLiveDir = "etc/ssl/omen/keylime"
 
-// kept is the same set where sets are kept.
-const kept = "var/lib/omen-agent/keylime/current"
+// keylimeCurrent is the same set where sets are kept.
+const keylimeCurrent = "var/lib/omen-agent/keylime/current"
 
 // item is a freshly issued certificate for a profile, with its service.
-func (h *host) item(name, profile string) Item {
+func (h *testHost) item(name, profile string) Item {
 	h.t.Helper()
-	known, found := keylime.Find(profile)
-	if !found {
+	keylimeProfile, ok := keylime.Find(profile)
+	if !ok {
 		h.t.Fatalf("no profile %s", profile)
 	}
-	want := testca.Want{Name: name + ".keylime.test", IPs: []string{"127.0.0.1"}, Usages: []x509.ExtKeyUsage{known.Usage}}
+	want := testca.Want{Name: name + ".keylime.test", IPs: []string{"127.0.0.1"}, Usages: []x509.ExtKeyUsage{keylimeProfile.Usage}}
 	ca := h.ca
-	if known.Usage == x509.ExtKeyUsageClientAuth && h.clients != nil {
-		ca = h.clients
+	if keylimeProfile.Usage == x509.ExtKeyUsageClientAuth && h.clientCA != nil {
+		ca = h.clientCA
 	}
 	chain, key := ca.Issue(h.t, want)
 	item := Item{Name: name, Profile: profile, Chain: chain, Key: key, CA: ca.RootPEM, AgentVersion: "0.2.9"}
-	if known.Program != "" {
-		item.Service = h.service(name, known)
+	if keylimeProfile.Program != "" {
+		item.Service = h.serviceConfig(name, keylimeProfile)
 	}
 	return item
 }
 
-func (h *host) service(name string, profile keylime.Profile) Service {
+func (h *testHost) serviceConfig(name string, profile keylime.Profile) Service {
 	address := net.JoinHostPort("127.0.0.1", strconv.Itoa(h.port(profile.Name)))
 	start := []string{
-		h.program(profile.Program), "-listen", address, "-ca", h.path(certs + "/" + profile.Bundle()),
-		"-cert", h.path(certs + "/" + name + ".crt"), "-key", h.path(certs + "/" + name + ".key"),
+		h.fakeProgram(profile.Program), "-listen", address, "-ca", h.path(keylimeLiveDir + "/" + profile.Bundle()),
+		"-cert", h.path(keylimeLiveDir + "/" + name + ".crt"), "-key", h.path(keylimeLiveDir + "/" + name + ".key"),
 	}
 	if profile.RunsAs {
 		start = append(start, "-demand")
 	}
 	return Service{
-		Start: append(start, h.extra[profile.Name]...), Probe: address,
+		Start: append(start, h.extraArgs[profile.Name]...), Probe: address,
 		PIDFile: "/run/" + profile.Program + ".pid", Log: "/var/log/" + profile.Program + ".log",
 	}
 }
 
 // renew does what the agent does.
-func (h *host) renew(items ...Item) error {
+func (h *testHost) renew(items ...Item) error {
 	h.t.Helper()
 	ctx := h.t.Context()
 	change, err := h.installer.Install(ctx, items)
@@ -219,20 +219,20 @@ func (h *host) renew(items ...Item) error {
 		err = change.Probe(ctx)
 	}
 	if err != nil {
-		if back := change.RollBack(ctx); back != nil {
-			return joined{err, back}
+		if rollbackErr := change.RollBack(ctx); rollbackErr != nil {
+			return rollbackError{err, rollbackErr}
 		}
 	}
 	return err
 }
 
-// joined keeps both errors apart for tests.
-type joined struct{ cause, back error }
+// rollbackError keeps both errors apart for tests.
+type rollbackError struct{ cause, rollback error }
 
-func (j joined) Error() string   { return j.cause.Error() + "; " + j.back.Error() }
-func (j joined) Unwrap() []error { return []error{j.cause, j.back} }
+func (j rollbackError) Error() string   { return j.cause.Error() + "; " + j.rollback.Error() }
+func (j rollbackError) Unwrap() []error { return []error{j.cause, j.rollback} }
 
-func (h *host) must(err error) {
+func (h *testHost) must(err error) {
 	h.t.Helper()
 	if err != nil {
 		h.t.Fatal(err)
@@ -240,9 +240,9 @@ func (h *host) must(err error) {
 }
 
 // servedSerial is what a service shows to anybody.
-func (h *host) servedSerial(profile string) string {
+func (h *testHost) servedSerial(profile string) string {
 	h.t.Helper()
-	var seen string
+	var serial string
 	config := &tls.Config{
 		MinVersion: tls.VersionTLS12, ServerName: "test", RootCAs: x509.NewCertPool(),
 		VerifyPeerCertificate: nil,
@@ -252,14 +252,14 @@ func (h *host) servedSerial(profile string) string {
 		conn.Close()
 		h.t.Fatal("verified without a root")
 	}
-	var failed *tls.CertificateVerificationError
-	if errors.As(err, &failed) {
-		seen = probe.Serial(failed.UnverifiedCertificates[0])
+	var verifyErr *tls.CertificateVerificationError
+	if errors.As(err, &verifyErr) {
+		serial = probe.Serial(verifyErr.UnverifiedCertificates[0])
 	}
-	return seen
+	return serial
 }
 
-func (h *host) installedSerial(name string) string {
+func (h *testHost) installedSerial(name string) string {
 	h.t.Helper()
 	current, err := h.installer.Current()
 	h.must(err)
@@ -272,20 +272,20 @@ func (h *host) installedSerial(name string) string {
 }
 
 // stopAll ends the stand-ins by the numbers in their pid files.
-func (h *host) stopAll() {
+func (h *testHost) stopAll() {
 	files, err := filepath.Glob(h.path("run/*.pid"))
 	h.must(err)
 	for _, file := range files {
-		text, err := os.ReadFile(file)
+		content, err := os.ReadFile(file)
 		h.must(err)
-		if pid, err := strconv.Atoi(strings.TrimSpace(string(text))); err == nil && pid > 1 {
+		if pid, err := strconv.Atoi(strings.TrimSpace(string(content))); err == nil && pid > 1 {
 			h.killAndWait(pid)
 		}
 	}
 }
 
 // killAndWait kills a process, unless it has exited, and waits until all its threads are gone.
-func (h *host) killAndWait(pid int) {
+func (h *testHost) killAndWait(pid int) {
 	fd, err := unix.PidfdOpen(pid, 0)
 	if err != nil {
 		return
@@ -303,8 +303,8 @@ func (h *host) killAndWait(pid int) {
 	}
 }
 
-// mode describes a file: permissions and owner.
-func (h *host) mode(name string) (os.FileMode, int) {
+// modeAndOwner describes a file: permissions and owner.
+func (h *testHost) modeAndOwner(name string) (os.FileMode, int) {
 	h.t.Helper()
 	info, err := os.Lstat(h.path(name))
 	h.must(err)
@@ -312,37 +312,37 @@ func (h *host) mode(name string) (os.FileMode, int) {
 }
 
 // snapshot is every path below a folder with its content or target.
-func (h *host) snapshot(name string) map[string]string {
+func (h *testHost) snapshot(name string) map[string]string {
 	h.t.Helper()
-	found := map[string]string{}
+	contents := map[string]string{}
 	err := filepath.WalkDir(h.path(name), func(path string, entry os.DirEntry, err error) error {
 		if err != nil {
 			return err
 		}
 		switch {
 		case entry.Type()&os.ModeSymlink != 0:
-			found[path], err = os.Readlink(path)
+			contents[path], err = os.Readlink(path)
 		case entry.Type().IsRegular():
-			var text []byte
-			text, err = os.ReadFile(path)
-			found[path] = string(text)
+			var content []byte
+			content, err = os.ReadFile(path)
+			contents[path] = string(content)
 		default:
-			found[path] = ""
+			contents[path] = ""
 		}
 		return err
 	})
 	h.must(err)
-	return found
+	return contents
 }
 
-func cancelled() context.Context {
+func canceledContext() context.Context {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	return ctx
 }
 
-// await waits until something listens at an address.
-func (h *host) await(address string) {
+// waitForListener waits until something listens at an address.
+func (h *testHost) waitForListener(address string) {
 	h.t.Helper()
 	ctx, cancel := context.WithTimeout(h.t.Context(), 3*time.Minute)
 	defer cancel()

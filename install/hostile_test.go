@@ -23,20 +23,20 @@ import (
 // A key belongs to its service, and every folder on the way lets it pass: what
 // it does to the key must not keep the other certificates of the host from
 // being renewed.
-func TestServiceThatSpoilsItsKeyStopsNoRenewal(t *testing.T) {
-	for name, spoil := range map[string]func(h *host, key string){
-		"second name": func(h *host, key string) { h.must(os.Link(h.path(key), h.path("var/second"))) },
-		"too large":   func(h *host, key string) { h.write(key, strings.Repeat("x", keypair.MaxFile+1), 0o600) },
+func TestKeyDamagedByServiceDoesNotBlockRenewal(t *testing.T) {
+	for name, damage := range map[string]func(h *testHost, key string){
+		"second name": func(h *testHost, key string) { h.must(os.Link(h.path(key), h.path("var/second"))) },
+		"too large":   func(h *testHost, key string) { h.write(key, strings.Repeat("x", keypair.MaxFile+1), 0o600) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			h := newHost(t)
-			h.must(h.renew(h.all()...))
+			h := newTestHost(t)
+			h.must(h.renew(h.allItems()...))
 			before := h.installedSerial("verifier")
-			spoil(h, "var/lib/omen-agent/keylime/gen-000001/verifier.key")
+			damage(h, "var/lib/omen-agent/keylime/gen-000001/verifier.key")
 			if current, err := h.installer.Current(); err != nil || len(current.Certificates) == 0 {
 				t.Errorf("current: %+v, %v", current, err)
 			}
-			h.must(h.renew(h.all()...))
+			h.must(h.renew(h.allItems()...))
 			if h.installedSerial("verifier") == before || h.servedSerial(keylime.Verifier) != h.installedSerial("verifier") {
 				t.Error("not renewed")
 			}
@@ -45,9 +45,9 @@ func TestServiceThatSpoilsItsKeyStopsNoRenewal(t *testing.T) {
 }
 
 // /etc/keylime belongs to Keylime, so that what was a file may be a pipe by now.
-func TestPipeAsConfigurationIsNotWaitedFor(t *testing.T) {
-	h := newHost(t)
-	items := h.all()
+func TestFIFOAsConfigFileDoesNotHang(t *testing.T) {
+	h := newTestHost(t)
+	items := h.allItems()
 	h.must(syscall.Mkfifo(h.path("etc/keylime/agent.conf"), 0o644))
 	items = append(items, h.item("agent", keylime.Agent))
 	done := make(chan error, 1)
@@ -63,14 +63,14 @@ func TestPipeAsConfigurationIsNotWaitedFor(t *testing.T) {
 }
 
 // A folder can hold as many files as a set may, and ours come on top.
-func TestSetThatCouldNotBeReadAgainIsNotWritten(t *testing.T) {
-	h := newHost(t)
-	h.byHand()
-	for n := range record.MaxFiles - 5 { // with the five of byHand: full
+func TestSetWithTooManyFilesIsNotWritten(t *testing.T) {
+	h := newTestHost(t)
+	h.writeManualSetup()
+	for n := range record.MaxFiles - 5 { // with the five of writeManualSetup: full
 		h.write(fmt.Sprintf("etc/keylime/certs/more-%03d.crt", n), string(h.ca.IntermediatePEM), 0o644)
 	}
 	before := h.snapshot("etc")
-	err := h.renew(h.all()...)
+	err := h.renew(h.allItems()...)
 	if err == nil || errhint.Of(err) == "" {
 		t.Errorf("got %v", err)
 	}
@@ -83,16 +83,16 @@ func TestSetThatCouldNotBeReadAgainIsNotWritten(t *testing.T) {
 }
 
 // A set whose CA has come to an end, or is another's, serves nobody.
-func TestSetThatReachesNoRootDoesNotComeBack(t *testing.T) {
+func TestNoRollbackToCertificateFromUntrustedCA(t *testing.T) {
 	t.Parallel()
-	h := newHost(t)
-	h.must(h.renew(h.all()...))
+	h := newTestHost(t)
+	h.must(h.renew(h.allItems()...))
 	chain, key := testca.New(t, "other").Issue(t, testca.Want{Name: "verifier.keylime.test", Usages: testca.Server()})
 	h.write("var/lib/omen-agent/keylime/gen-000001/verifier.crt", string(chain), 0o644)
 	h.write("var/lib/omen-agent/keylime/gen-000001/verifier.key", string(key), 0o600)
 
-	items := h.all()
-	h.verifierStart(items, "-cert", "/nonexistent")
+	items := h.allItems()
+	h.addVerifierArgsOnce(items, "-cert", "/nonexistent")
 	if err := h.renew(items...); !errors.Is(err, ErrNothingBetter) {
 		t.Fatalf("got %v", err)
 	}

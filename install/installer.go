@@ -40,20 +40,20 @@ type Installer struct {
 	Attestation      keylime.Attestation // addresses and mode for Keylime's components; zero: they keep their own
 	StartAttestation bool                // start the services that Attestation covers, even if they were stopped
 
-	held *Lock // see Under; nil: each installation takes the lock
+	heldLock *Lock // see Under; nil: each installation takes the lock
 }
 
 // DefaultStateDir is where the agent keeps what it writes.
 const DefaultStateDir = "/var/lib/omen-agent"
 
-// site is an Installer with its defaults filled in.
-type site Installer
+// installerConfig is an Installer with its defaults filled in.
+type installerConfig Installer
 
-func (i *Installer) site() site {
-	s := site(*i)
-	s.Root, s.StateDir = filepath.Clean(cmp.Or(i.Root, "/")), filepath.Clean(cmp.Or(i.StateDir, DefaultStateDir))
-	s.Set, s.Log = cmp.Or(i.Set, KeylimeSet), cmp.Or(i.Log, slog.New(slog.DiscardHandler))
-	return s
+func (i *Installer) config() installerConfig {
+	cfg := installerConfig(*i)
+	cfg.Root, cfg.StateDir = filepath.Clean(cmp.Or(i.Root, "/")), filepath.Clean(cmp.Or(i.StateDir, DefaultStateDir))
+	cfg.Set, cfg.Log = cmp.Or(i.Set, KeylimeSet), cmp.Or(i.Log, slog.New(slog.DiscardHandler))
+	return cfg
 }
 
 // A Set is certificates that change together: one folder of generations, and one
@@ -69,33 +69,35 @@ var KeylimeSet = Set{Name: keylime.SetName, Folder: keylime.CertsDir}
 func (s Set) parent() string { return path.Dir(s.Folder) }
 func (s Set) base() string   { return path.Base(s.Folder) }
 
-// linked reports whether the set's path is a symlink to the real folder. Keylime's is, because
+// usesSymlink reports whether the set's path is a symlink to the real folder. Keylime's is, because
 // Keylime makes the folders below its configuration unreadable at each boot.
-func (s Set) linked() bool { return s.Folder == keylime.CertsDir }
+func (s Set) usesSymlink() bool { return s.Folder == keylime.CertsDir }
 
-// realFolder returns the folder that holds the files.
-func (s Set) realFolder() string {
-	if s.linked() {
+// liveDir returns the folder that holds the files.
+func (s Set) liveDir() string {
+	if s.usesSymlink() {
 		return keylime.LaidDir
 	}
 	return s.Folder
 }
 
-// inFolder calls act with the real folder, if that exists.
-func (s site) inFolder(act func(*livedir.Folder) error) error {
-	folder, err := livedir.Open(s.Root, s.Set.realFolder())
+// withLiveDir calls act with the real folder, if that exists.
+func (cfg installerConfig) withLiveDir(act func(*livedir.Folder) error) error {
+	dir, err := livedir.Open(cfg.Root, cfg.Set.liveDir())
 	if err != nil {
 		return safefs.IgnoreAbsent(err)
 	}
-	defer folder.Close()
-	return act(folder)
+	defer dir.Close()
+	return act(dir)
 }
 
-// oldTarget returns where the set's path led under omen-agent v0.1: see migrate.go.
-func (s site) oldTarget() string { return path.Join(s.StateDir, s.Set.Name, generation.CurrentName) }
+// legacyTarget returns where the set's path led under omen-agent v0.1: see migrate.go.
+func (cfg installerConfig) legacyTarget() string {
+	return path.Join(cfg.StateDir, cfg.Set.Name, generation.CurrentName)
+}
 
-// lockName is the lock's file in the state directory.
-const lockName = "install.lock"
+// lockFile is the lock's file in the state directory.
+const lockFile = "install.lock"
 
 // Lock is the one lock of this host's installations, held until Close.
 type Lock struct {
@@ -112,35 +114,35 @@ func (l *Lock) Close() error {
 
 // Under returns this installer for a caller that holds the lock already.
 func (i *Installer) Under(lock *Lock) *Installer {
-	own := *i
-	own.held = lock
-	return &own
+	clone := *i
+	clone.heldLock = lock
+	return &clone
 }
 
 // Lock takes the lock for several installations at once, see Under. A taken lock is ErrBusy.
 func (i *Installer) Lock() (*Lock, error) {
-	s := i.site()
-	state, err := generation.MakeState(s.Root, s.StateDir)
+	cfg := i.config()
+	state, err := generation.MakeState(cfg.Root, cfg.StateDir)
 	if err != nil {
-		return nil, s.explainDisk(err)
+		return nil, cfg.addDiskHint(err)
 	}
 	defer state.Close()
-	lock, err := s.takeLock()
-	return lock, s.explainDisk(err)
+	lock, err := cfg.tryLock()
+	return lock, cfg.addDiskHint(err)
 }
 
-func (s site) takeLock() (*Lock, error) {
-	name := filepath.Join(s.Root, s.StateDir, lockName)
+func (cfg installerConfig) tryLock() (*Lock, error) {
+	name := filepath.Join(cfg.Root, cfg.StateDir, lockFile)
 	lock := flock.New(name, flock.SetFlag(os.O_CREATE|os.O_RDWR|syscall.O_NOFOLLOW), flock.SetPermissions(0o600))
-	taken, err := lock.TryLock()
+	acquired, err := lock.TryLock()
 	if err != nil {
 		return nil, fmt.Errorf("lock: %w", err)
 	}
-	if !taken {
+	if !acquired {
 		return nil, errors.Join(errhint.Errorf("wait for it; "+termsafe.Command("fuser", name)+" names the process", "%w (lock %s)", ErrBusy, name), lock.Close())
 	}
-	held, err := lock.Stat()
-	if named, gone := os.Lstat(name); err == nil && (gone != nil || !os.SameFile(held, named)) {
+	lockedInfo, err := lock.Stat()
+	if pathInfo, statErr := os.Lstat(name); err == nil && (statErr != nil || !os.SameFile(lockedInfo, pathInfo)) {
 		err = errhint.Errorf("run again", "%w (lock %s was removed)", ErrBusy, name) // by an uninstallation
 	}
 	if err != nil {
@@ -149,46 +151,46 @@ func (s site) takeLock() (*Lock, error) {
 	return &Lock{file: lock}, nil
 }
 
-// lock makes the set's store, and takes the lock unless the caller holds it.
-func (s site) lock() (*Lock, error) {
-	if err := generation.Make(s.Root, s.StateDir, s.Set.Name); err != nil || s.held != nil {
+// lockSet makes the set's store, and takes the lock unless the caller holds it.
+func (cfg installerConfig) lockSet() (*Lock, error) {
+	if err := generation.Make(cfg.Root, cfg.StateDir, cfg.Set.Name); err != nil || cfg.heldLock != nil {
 		return &Lock{}, err
 	}
-	return s.takeLock()
+	return cfg.tryLock()
 }
 
-// locked runs steps under the lock until one fails. The first step reads what the others need.
-func (i *Installer) locked(steps ...func(*found) error) error {
-	f := newFound(i)
-	defer f.close()
-	lock, err := f.site.lock()
+// runLocked runs steps under the lock until one fails. The first step reads what the others need.
+func (i *Installer) runLocked(steps ...func(*hostState) error) error {
+	hs := newHostState(i)
+	defer hs.close()
+	lock, err := hs.config.lockSet()
 	if err != nil {
-		return f.site.explainDisk(err)
+		return hs.config.addDiskHint(err)
 	}
-	return errors.Join(f.site.explainDisk(f.run(steps...)), lock.Close())
+	return errors.Join(hs.config.addDiskHint(hs.run(steps...)), lock.Close())
 }
 
-// explainDisk adds a remedy to errors of a full or read-only disk, and of missing rights.
-func (s site) explainDisk(err error) error {
-	where := s.StateDir + " and " + s.Set.parent()
-	failed := &fs.PathError{}
-	errors.As(err, &failed)
-	switch below := func(folder string) bool { return strings.HasPrefix(failed.Path, filepath.Join(s.Root, folder)+"/") }; {
-	case below(DefaultRunDir):
-		where = path.Dir(DefaultRunDir) + ", which is in memory"
-	case below(s.Set.realFolder()):
-		where = s.Set.realFolder()
+// addDiskHint adds a remedy to errors of a full or read-only disk, and of missing rights.
+func (cfg installerConfig) addDiskHint(err error) error {
+	location := cfg.StateDir + " and " + cfg.Set.parent()
+	pathErr := &fs.PathError{}
+	errors.As(err, &pathErr)
+	switch failedUnder := func(dir string) bool { return strings.HasPrefix(pathErr.Path, filepath.Join(cfg.Root, dir)+"/") }; {
+	case failedUnder(DefaultRunDir):
+		location = path.Dir(DefaultRunDir) + ", which is in memory"
+	case failedUnder(cfg.Set.liveDir()):
+		location = cfg.Set.liveDir()
 	}
-	protected := safefs.Protected(failed.Path)
+	protected := safefs.Protected(pathErr.Path)
 	switch {
 	case errors.Is(err, fs.ErrPermission) && os.Geteuid() != 0:
 		return &errhint.Error{Err: err, Hint: "run it as root"}
 	case errors.Is(err, syscall.EPERM) && protected != "":
 		return &errhint.Error{Err: err, Hint: termsafe.Command("chattr", "-i", protected) + ", which is protected from changes"}
 	case errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT):
-		return &errhint.Error{Err: err, Hint: "free some space below " + where}
+		return &errhint.Error{Err: err, Hint: "free some space below " + location}
 	case errors.Is(err, syscall.EROFS):
-		return &errhint.Error{Err: err, Hint: "make " + where + " writable: mount it read-write; the sandbox of a unit may need it in ReadWritePaths="}
+		return &errhint.Error{Err: err, Hint: "make " + location + " writable: mount it read-write; the sandbox of a unit may need it in ReadWritePaths="}
 	}
 	return err
 }

@@ -29,26 +29,26 @@ import (
 
 // newKeylimeHost is this machine with private layers over what is written, a
 // user keylime, and Keylime's own main files.
-func newKeylimeHost(t *testing.T) *host {
+func newKeylimeHost(t *testing.T) *testHost {
 	t.Helper()
-	python := venv(t)
-	layers := scratch(t)
+	python := venvPath(t)
+	layers := newTmpfs(t)
 	nstest.Cover(t, "/etc", layers+"/etc")
 	nstest.Cover(t, "/var/lib", layers+"/lib")
 	nstest.Cover(t, "/var/log", layers+"/log")
 	nstest.Mount(t, "tmpfs", "/run", "tmpfs", 0, "mode=0755")
-	h := &host{t: t, root: "/", ca: testca.New(t, "book"), ports: map[string]int{keylime.Verifier: 8881, keylime.Registrar: 8891}, programs: map[string]string{}}
+	h := &testHost{t: t, root: "/", ca: testca.New(t, "book"), ports: map[string]int{keylime.Verifier: 8881, keylime.Registrar: 8891}, programs: map[string]string{}}
 	h.installer = &Installer{}
-	h.append("etc/passwd", "keylime:x:4711:4712::/var/lib/keylime:/bin/false\n")
-	h.append("etc/group", "keylime:x:4712:\n")
+	h.appendFile("etc/passwd", "keylime:x:4711:4712::/var/lib/keylime:/bin/false\n")
+	h.appendFile("etc/group", "keylime:x:4712:\n")
 	h.mkdir("var/lib/keylime")
 	h.chown("var/lib/keylime", serviceUID)
 	h.must(os.Mkdir("/run/keylime", 0o700)) // of its tmpfiles.d; else it takes a folder in /tmp
 	h.chown("run/keylime", serviceUID)
 	for _, name := range []string{"verifier", "registrar", "tenant", "logging", "ca"} {
-		text, err := os.ReadFile(python + "/share/keylime/" + name + ".conf")
+		content, err := os.ReadFile(python + "/share/keylime/" + name + ".conf")
 		h.must(err)
-		h.write("etc/keylime/"+name+".conf", string(text), 0o444)
+		h.write("etc/keylime/"+name+".conf", string(content), 0o444)
 	}
 	for _, name := range []string{"keylime_verifier", "keylime_registrar", "keylime_tenant", "python"} {
 		h.programs[name] = python + "/bin/" + name
@@ -56,38 +56,38 @@ func newKeylimeHost(t *testing.T) *host {
 	return h
 }
 
-func (h *host) append(name, text string) {
+func (h *testHost) appendFile(name, content string) {
 	h.t.Helper()
 	file, err := os.OpenFile(h.path(name), os.O_WRONLY|os.O_APPEND, 0)
 	h.must(err)
-	_, err = io.WriteString(file, text)
+	_, err = io.WriteString(file, content)
 	h.must(err)
 	h.must(file.Close())
 }
 
 // keylimeItems is the set of the seed's first host, with Keylime's own commands.
-func (h *host) keylimeItems() []Item {
-	items := h.all()
-	for at := range items {
-		program := map[string]string{keylime.Verifier: "verifier", keylime.Registrar: "registrar"}[items[at].Profile]
+func (h *testHost) keylimeItems() []Item {
+	items := h.allItems()
+	for i := range items {
+		program := map[string]string{keylime.Verifier: "verifier", keylime.Registrar: "registrar"}[items[i].Profile]
 		if program == "" {
 			continue
 		}
-		items[at].Service = Service{Start: []string{h.programs["keylime_"+program]}, Log: "/var/log/keylime-" + program + ".log"}
+		items[i].Service = Service{Start: []string{h.programs["keylime_"+program]}, Log: "/var/log/keylime-" + program + ".log"}
 	}
 	return items
 }
 
-// tellLogs shows the services' own words when a test has failed.
-func (h *host) tellLogs() {
+// dumpLogsOnFailure shows the services' own words when a test has failed.
+func (h *testHost) dumpLogsOnFailure() {
 	for _, name := range []string{"verifier", "registrar"} {
-		if text, err := os.ReadFile("/var/log/keylime-" + name + ".log"); err == nil && h.t.Failed() {
-			h.t.Logf("%s:\n%s", name, text[max(0, len(text)-3000):])
+		if content, err := os.ReadFile("/var/log/keylime-" + name + ".log"); err == nil && h.t.Failed() {
+			h.t.Logf("%s:\n%s", name, content[max(0, len(content)-3000):])
 		}
 	}
 }
 
-func (h *host) checkVerified(items []Item) {
+func (h *testHost) checkVerified(items []Item) {
 	h.t.Helper()
 	for _, finding := range h.installer.Verify(h.t.Context(), items) {
 		if finding.Err != nil {
@@ -102,7 +102,7 @@ func (h *host) checkVerified(items []Item) {
 }
 
 // checkTenant lets Keylime's own client talk to both services.
-func (h *host) checkTenant() {
+func (h *testHost) checkTenant() {
 	h.t.Helper()
 	for _, command := range []string{"cvlist", "reglist"} {
 		output, err := exec.Command(h.programs["keylime_tenant"], "-c", command, "-v", "127.0.0.1", "-vp", "8881", "-r", "127.0.0.1", "-rp", "8891").CombinedOutput()
@@ -113,9 +113,9 @@ func (h *host) checkTenant() {
 }
 
 // checkOptions asks Keylime's own parser, as the service user, what it reads.
-func (h *host) checkOptions() {
+func (h *testHost) checkOptions() {
 	h.t.Helper()
-	const ask = `
+	const script = `
 from keylime import config, web_util
 for component, client in (("verifier", False), ("verifier", True), ("registrar", False), ("tenant", True)):
     (cert, key, ca, password), verify = web_util.get_tls_options(component, is_client=client)
@@ -124,7 +124,7 @@ for component, client in (("verifier", False), ("verifier", True), ("registrar",
 for component in ("verifier", "tenant"):
     print("=", component, config.getboolean(component, "enable_agent_mtls"))
 `
-	command := exec.Command(h.programs["python"], "-c", ask)
+	command := exec.Command(h.programs["python"], "-c", script)
 	command.Env = []string{"PATH=/usr/bin:/bin"}
 	command.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: serviceUID, Gid: 4712}}
 	output, err := command.Output()
@@ -137,8 +137,8 @@ tenant True
 `
 	got := ""
 	for line := range strings.Lines(string(output)) { // its log goes there too
-		if said, isAnswer := strings.CutPrefix(line, "= "); isAnswer {
-			got += said
+		if value, ok := strings.CutPrefix(line, "= "); ok {
+			got += value
 		}
 	}
 	if err != nil || got != want {
@@ -146,65 +146,65 @@ tenant True
 	}
 }
 
-func TestKeylime(t *testing.T) {
+func TestInstallWithRealKeylime(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
 	}
 	h := newKeylimeHost(t)
-	defer h.tellLogs()
+	defer h.dumpLogsOnFailure()
 	h.must(h.renew(h.keylimeItems()...))
 	h.checkVerified(h.keylimeItems())
 	h.checkTenant()
-	h.checkRefusals()
+	h.checkClientRejection()
 	h.checkOptions()
 }
 
-// edit changes settings of a main file as the manual set-up did, with a remark
+// editMainConfig changes settings of a main file as the manual set-up did, with a remark
 // behind each value, and keeps a backup beside it.
-func (h *host) edit(component string, settings [][2]string) {
+func (h *testHost) editMainConfig(component string, settings [][2]string) {
 	h.t.Helper()
 	name := "etc/keylime/" + component + ".conf"
-	text := h.read(name)
-	h.write(name+".backup-20260210", text, 0o444)
+	content := h.read(name)
+	h.write(name+".backup-20260210", content, 0o444)
 	for _, setting := range settings {
-		line := regexp.MustCompile(`(?m)^` + setting[0] + ` = (.*)$`)
-		if !line.MatchString(text) {
+		pattern := regexp.MustCompile(`(?m)^` + setting[0] + ` = (.*)$`)
+		if !pattern.MatchString(content) {
 			h.t.Fatalf("%s has no %s", name, setting[0])
 		}
-		text = line.ReplaceAllString(text, fmt.Sprintf("%s = %-22s # Changed from: $1", setting[0], setting[1]))
+		content = pattern.ReplaceAllString(content, fmt.Sprintf("%s = %-22s # Changed from: $1", setting[0], setting[1]))
 	}
-	h.write(name, text, 0o444)
+	h.write(name, content, 0o444)
 }
 
-// TestKeylimeSetUpByHand starts where people stand who did it by hand: services
+// TestAdoptManuallyConfiguredKeylime starts where people stand who did it by hand: services
 // of root, started in a shell, running with the configuration from before; main
 // files with remarks behind the values; a CA file without its root.
-func TestKeylimeSetUpByHand(t *testing.T) {
+func TestAdoptManuallyConfiguredKeylime(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
 	}
 	h := newKeylimeHost(t)
-	defer h.tellLogs()
+	defer h.dumpLogsOnFailure()
 	h.chown("var/lib/keylime", 0)
 	h.chown("run/keylime", 0)
-	h.startByHand("verifier") // it makes the CA that the registrar's default settings want
-	h.await("127.0.0.1:8881")
-	h.startByHand("registrar")
-	h.await("127.0.0.1:8891")
-	h.edit("verifier", [][2]string{
+	h.startManually("verifier") // it makes the CA that the registrar's default settings want
+	h.waitForListener("127.0.0.1:8881")
+	h.startManually("registrar")
+	h.waitForListener("127.0.0.1:8891")
+	h.editMainConfig("verifier", [][2]string{
 		{"enable_agent_mtls", "True"}, {"tls_dir", "/etc/keylime/certs"}, {"server_key", "verifier.key"}, {"server_cert", "verifier.crt"},
 		{"client_key", "verifier.key"}, {"client_cert", "verifier.crt"}, {"trusted_client_ca", "ca.crt"}, {"trusted_server_ca", "ca.crt"},
 	})
-	h.edit("registrar", [][2]string{
+	h.editMainConfig("registrar", [][2]string{
 		{"tls_dir", "/etc/keylime/certs"}, {"server_key", "registrar.key"}, {"server_cert", "registrar.crt"}, {"trusted_client_ca", "ca.crt"},
 	})
-	h.byHand()
-	files := h.contents("etc/keylime/certs")
+	h.writeManualSetup()
+	files := h.dirContents("etc/keylime/certs")
 
 	h.must(h.renew(h.keylimeItems()...))
 	h.checkAdopted(files)
 	h.checkVerified(h.keylimeItems())
-	if _, uid := h.mode(certs + "/verifier.key"); uid != 0 {
+	if _, uid := h.modeAndOwner(keylimeLiveDir + "/verifier.key"); uid != 0 {
 		t.Errorf("the key belongs to %d, the verifier runs as root", uid)
 	}
 	if log := h.read("var/log/keylime-verifier.log"); !strings.HasPrefix(log, "started by hand") {
@@ -212,8 +212,8 @@ func TestKeylimeSetUpByHand(t *testing.T) {
 	}
 }
 
-// startByHand is: nohup keylime_verifier > /var/log/keylime-verifier.log 2>&1 &
-func (h *host) startByHand(program string) {
+// startManually is: nohup keylime_verifier > /var/log/keylime-verifier.log 2>&1 &
+func (h *testHost) startManually(program string) {
 	h.t.Helper()
 	log, err := os.OpenFile("/var/log/keylime-"+program+".log", os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o644)
 	h.must(err)
@@ -226,22 +226,22 @@ func (h *host) startByHand(program string) {
 	go func() { _ = command.Wait() }() // reaped whenever it ends
 }
 
-// checkRefusals: Keylime's own verifier and registrar refuse who has no certificate,
+// checkClientRejection: Keylime's own verifier and registrar refuse who has no certificate,
 // and who has one for servers only; that both let anybody shake hands is not taken
 // for a refusal.
-func (h *host) checkRefusals() {
+func (h *testHost) checkClientRejection() {
 	h.t.Helper()
-	right := map[string]bool{}
+	passed := map[string]bool{}
 	for _, finding := range h.installer.Verify(h.t.Context(), h.keylimeItems()) {
-		right[finding.Certificate+": "+finding.Check] = finding.Err == nil
+		passed[finding.Certificate+": "+finding.Check] = finding.Err == nil
 	}
 	for _, name := range []string{"verifier", "registrar"} {
-		for _, check := range []string{checkServed, checkNobody, checkOwn, checkClient} {
-			if !right[name+": "+check] {
+		for _, check := range []string{servedCheck, anonymousClientCheck, serverCertAsClientCheck, clientCertCheck} {
+			if !passed[name+": "+check] {
 				h.t.Errorf("%s: %s: not asked, or wrong", name, check)
 			}
 		}
-		leaf, err := keypair.ParseCertificates([]byte(h.read(certs + "/" + name + ".crt")))
+		leaf, err := keypair.ParseCertificates([]byte(h.read(keylimeLiveDir + "/" + name + ".crt")))
 		h.must(err)
 		address := net.JoinHostPort("127.0.0.1", strconv.Itoa(h.port("keylime-"+name)))
 		target := probe.Target{Address: address, Leaf: leaf[0], Bundle: h.ca.Bundle()}

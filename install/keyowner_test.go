@@ -11,21 +11,21 @@ import (
 	"testing"
 )
 
-const keyFile = "etc/web/omen/web.key"
+const webKeyPath = "etc/web/omen/web.key"
 
-// rights describes a key, wherever it lies.
-func (h *host) rights(name string) string {
+// permissions describes a key, wherever it lies.
+func (h *testHost) permissions(name string) string {
 	h.t.Helper()
-	info, err := os.Stat(h.real(name))
+	info, err := os.Stat(h.resolve(name))
 	h.must(err)
 	stat := info.Sys().(*syscall.Stat_t)
 	return fmt.Sprintf("%d:%d %o", stat.Uid, stat.Gid, info.Mode().Perm())
 }
 
-// TestKeyKeepsItsRights: the first key of ours has owner, group and mode of the one that people had
+// TestKeyInheritsPermissionsOfOriginal: the first key of ours has owner, group and mode of the one that people had
 // there, as far as others get nothing, and so has each later one.
-func TestKeyKeepsItsRights(t *testing.T) {
-	for name, row := range map[string]struct {
+func TestKeyInheritsPermissionsOfOriginal(t *testing.T) {
+	for name, tc := range map[string]struct {
 		uid, gid int
 		mode     os.FileMode
 		files    Files
@@ -40,20 +40,20 @@ func TestKeyKeepsItsRights(t *testing.T) {
 		"another mode is wanted": {serviceUID, 4712, 0o600, Files{KeyMode: 0o640}, "4711:4712 640"},
 		"another user is wanted": {0, 4713, 0o640, Files{Owner: "keylime"}, "4711:4712 600"},
 	} {
-		for kind, kept := range map[string]func(Item) Item{"file": func(i Item) Item { return i }, "sealed": seal} {
+		for kind, prepare := range map[string]func(Item) Item{"file": func(i Item) Item { return i }, "sealed": seal} {
 			t.Run(name+", "+kind, func(t *testing.T) {
-				h := newHost(t)
+				h := newTestHost(t)
 				h.installer.Open = unseal
-				had := "etc/web/omen/web.key"
-				if row.files.Combined != "" {
-					had = "etc/web/omen/" + row.files.Combined
+				originalPath := "etc/web/omen/web.key"
+				if tc.files.Combined != "" {
+					originalPath = "etc/web/omen/" + tc.files.Combined
 				}
-				h.write(had, "what people had", row.mode)
-				h.must(os.Chown(h.path(had), row.uid, row.gid))
-				h.must(os.Chmod(h.path(had), row.mode))
+				h.write(originalPath, "what people had", tc.mode)
+				h.must(os.Chown(h.path(originalPath), tc.uid, tc.gid))
+				h.must(os.Chmod(h.path(originalPath), tc.mode))
 				for _, step := range []string{"first", "second", "after a boot"} {
-					item := kept(h.web())
-					item.Files = row.files
+					item := prepare(h.webItem())
+					item.Files = tc.files
 					if step != "after a boot" {
 						h.must(h.renew(item))
 					} else {
@@ -61,8 +61,8 @@ func TestKeyKeepsItsRights(t *testing.T) {
 						_, err := h.installer.Unseal(t.Context(), unseal)
 						h.must(err)
 					}
-					if got := h.rights(had); got != row.want || h.rights(keyFile) != row.want {
-						t.Errorf("%s: %s, web.key %s", step, got, h.rights(keyFile))
+					if got := h.permissions(originalPath); got != tc.want || h.permissions(webKeyPath) != tc.want {
+						t.Errorf("%s: %s, web.key %s", step, got, h.permissions(webKeyPath))
 					}
 				}
 			})
@@ -70,9 +70,9 @@ func TestKeyKeepsItsRights(t *testing.T) {
 	}
 }
 
-// running starts a program that is known by a pid file of root's, as that of slapd: it was started
+// startProcessAs starts a program that is known by a pid file of root's, as that of slapd: it was started
 // as root, and runs as a user.
-func (h *host) running(uid int) Service {
+func (h *testHost) startProcessAs(uid int) Service {
 	h.t.Helper()
 	command := exec.Command("sleep", "1000")
 	command.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: uint32(uid), Gid: uint32(uid)}}
@@ -85,13 +85,13 @@ func (h *host) running(uid int) Service {
 	return Service{Action: ActReload, Signal: "USR1", PIDFile: "/run/web.pid", Program: "sleep"}
 }
 
-// TestKeyIsTheRunningServices: without an owner in agent.toml, a key belongs to the user that the
+// TestKeyOwnerDefaultsToUserOfRunningService: without an owner in agent.toml, a key belongs to the user that the
 // service runs as, unless that can read the one that was there.
-func TestKeyIsTheRunningServices(t *testing.T) {
-	for name, row := range map[string]struct {
-		user int // of the service
-		had  int // owner of the key before, -1 for no key
-		want string
+func TestKeyOwnerDefaultsToUserOfRunningService(t *testing.T) {
+	for name, tc := range map[string]struct {
+		processUID  int // of the service
+		originalUID int // owner of the key before, -1 for no key
+		want        string
 	}{
 		"no key yet":                {serviceUID, -1, "4711:4711 600"},
 		"its own key":               {serviceUID, serviceUID, "4711:0 600"},
@@ -100,31 +100,31 @@ func TestKeyIsTheRunningServices(t *testing.T) {
 		"root's":                    {0, -1, "0:0 600"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			h := newHost(t)
-			item := h.web()
-			if row.had >= 0 {
-				h.write(keyFile, "what people had", 0o600)
-				h.must(os.Chown(h.path(keyFile), row.had, 0))
+			h := newTestHost(t)
+			item := h.webItem()
+			if tc.originalUID >= 0 {
+				h.write(webKeyPath, "what people had", 0o600)
+				h.must(os.Chown(h.path(webKeyPath), tc.originalUID, 0))
 			}
-			item.Service = h.running(row.user)
+			item.Service = h.startProcessAs(tc.processUID)
 			change, err := h.installer.Install(t.Context(), []Item{item})
 			h.must(err)
 			h.must(change.Close())
-			if got := h.rights(keyFile); got != row.want {
+			if got := h.permissions(webKeyPath); got != tc.want {
 				t.Errorf("while it runs: %s", got)
 			}
 		})
 	}
 }
 
-// TestOwnerThatNobodyKnows: where a service does not run, what is said of it names the setting.
-func TestOwnerThatNobodyKnows(t *testing.T) {
-	h := newHost(t)
-	item := h.web()
+// TestGuessedKeyOwnerAddsHint: where a service does not run, what is said of it names the setting.
+func TestGuessedKeyOwnerAddsHint(t *testing.T) {
+	h := newTestHost(t)
+	item := h.webItem()
 	item.Service = Service{Action: ActReload, Reload: []string{"/bin/false"}, Probe: "127.0.0.1:1"}
-	all, err := Deliver(t.Context(), []Order{{Installer: h.installer, Items: []Item{item}}}, func(Stage) {})
+	deliveries, err := Deliver(t.Context(), []Order{{Installer: h.installer, Items: []Item{item}}}, func(Stage) {})
 	h.must(err)
-	if said := fmt.Sprint(all[0].Err, all[0].Doubts); !strings.Contains(said, `owner = "USER"`) {
-		t.Errorf("nothing says whose the key is: %s", said)
+	if message := fmt.Sprint(deliveries[0].Err, deliveries[0].Doubts); !strings.Contains(message, `owner = "USER"`) {
+		t.Errorf("nothing says whose the key is: %s", message)
 	}
 }

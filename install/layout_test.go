@@ -17,81 +17,81 @@ import (
 	"funlab.casa/omen/install/service"
 )
 
-// asReleased lays a set as omen-agent v0.1 did: its path is a link to where sets are kept.
-func (h *host) asReleased() {
+// useLegacyLayout lays a set as omen-agent v0.1 did: its path is a link to where sets are kept.
+func (h *testHost) useLegacyLayout() {
 	h.t.Helper()
-	set := h.installer.site().Set
-	h.must(os.RemoveAll(h.path(set.realFolder())))
+	set := h.installer.config().Set
+	h.must(os.RemoveAll(h.path(set.liveDir())))
 	h.must(os.RemoveAll(h.path(set.Folder)))
 	h.must(os.Symlink("/var/lib/omen-agent/"+set.Name+"/current", h.path(set.Folder)))
 }
 
-// wantReal expects a real folder with the real files of the current set.
-func (h *host) wantReal(folder, certificate string) {
+// checkLiveDir expects a real folder with the real files of the current set.
+func (h *testHost) checkLiveDir(dir, certificate string) {
 	h.t.Helper()
-	info, err := os.Lstat(h.path(folder))
+	info, err := os.Lstat(h.path(dir))
 	if err != nil || !info.IsDir() {
-		h.t.Fatalf("%s is no folder: %v, %v", folder, info, err)
+		h.t.Fatalf("%s is no folder: %v, %v", dir, info, err)
 	}
-	set := "var/lib/omen-agent/" + h.installer.site().Set.Name + "/current/"
+	set := "var/lib/omen-agent/" + h.installer.config().Set.Name + "/current/"
 	for _, name := range []string{certificate + ".crt", certificate + ".key", "ca.crt"} {
-		file, err := os.Lstat(h.path(folder + "/" + name))
-		if err != nil || !file.Mode().IsRegular() || h.read(folder+"/"+name) != h.read(set+name) {
+		file, err := os.Lstat(h.path(dir + "/" + name))
+		if err != nil || !file.Mode().IsRegular() || h.read(dir+"/"+name) != h.read(set+name) {
 			h.t.Errorf("%s: %v, %v, or not of the current set", name, file, err)
 		}
 	}
-	if _, err := os.Lstat(h.path(folder + "/" + livedir.NextName)); err == nil {
+	if _, err := os.Lstat(h.path(dir + "/" + livedir.NextName)); err == nil {
 		h.t.Error("something waits in the folder still")
 	}
 }
 
-// TestFromTheReleasedLayout: the next renewal makes real files of what v0.1 had installed;
+// TestRenewalMigratesLegacyLayout: the next renewal makes real files of what v0.1 had installed;
 // until then it is all there, and it can be uninstalled as it is.
-func TestFromTheReleasedLayout(t *testing.T) {
-	for name, row := range map[string]struct {
-		items  func(h *host) []Item
-		folder string
+func TestRenewalMigratesLegacyLayout(t *testing.T) {
+	for name, tc := range map[string]struct {
+		items func(h *testHost) []Item
+		dir   string
 	}{
-		"Keylime": {func(h *host) []Item { return []Item{h.item("tenant", keylime.Tenant)} }, keylime.LaidDir},
-		"general": {func(h *host) []Item { return []Item{h.web()} }, "/etc/web/omen"},
+		"Keylime": {func(h *testHost) []Item { return []Item{h.item("tenant", keylime.Tenant)} }, keylime.LaidDir},
+		"general": {func(h *testHost) []Item { return []Item{h.webItem()} }, "/etc/web/omen"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			h := newHost(t)
-			items := row.items(h)
-			etc := h.exactly("etc")
+			h := newTestHost(t)
+			items := tc.items(h)
+			etc := h.snapshotWithModes("etc")
 			h.must(h.renew(items...))
-			h.asReleased()
+			h.useLegacyLayout()
 			if damage, err := h.installer.Damage(); err != nil || len(damage) > 0 {
 				t.Errorf("damage: %v, %v", damage, err)
 			}
-			h.must(h.renew(row.items(h)...))
-			h.wantReal(row.folder, items[0].Name)
-			h.must(h.comeBack(items...)) // to the set that v0.1 had made
-			h.wantReal(row.folder, items[0].Name)
-			h.asReleased()
+			h.must(h.renew(tc.items(h)...))
+			h.checkLiveDir(tc.dir, items[0].Name)
+			h.must(h.returnToPrevious(items...)) // to the set that v0.1 had made
+			h.checkLiveDir(tc.dir, items[0].Name)
+			h.useLegacyLayout()
 			if _, err := h.installer.Uninstall(t.Context(), items); err != nil {
 				t.Fatal(err)
 			}
-			h.wantAsFound(etc)
+			h.checkUninstalled(etc)
 		})
 	}
 }
 
-// TestFolderOfPeople: of a folder that people have filled only the files with our names are
+// TestInstallReplacesOnlyItsOwnFileNames: of a folder that people have filled only the files with our names are
 // replaced, and come back at the end.
-func TestFolderOfPeople(t *testing.T) {
-	h := newHost(t)
-	item := h.web()
+func TestInstallReplacesOnlyItsOwnFileNames(t *testing.T) {
+	h := newTestHost(t)
+	item := h.webItem()
 	item.Files.Combined = "site.pem"
 	h.write("etc/web/omen/site.pem", "what people had, PEM or not", 0o664)
 	h.chown("etc/web/omen/site.pem", serviceUID)
 	h.write("etc/web/omen/conf/more", "a folder in it", 0o644)
 	h.must(os.Symlink("site.pem", h.path("etc/web/omen/link")))
-	etc := h.exactly("etc")
+	etc := h.snapshotWithModes("etc")
 	for range 3 {
 		h.must(h.renew(item))
 	}
-	h.wantReal("/etc/web/omen", "web")
+	h.checkLiveDir("/etc/web/omen", "web")
 	if got := h.read("etc/web/omen/site.pem"); got != string(item.Key)+string(item.Chain) {
 		t.Errorf("site.pem: %q", got)
 	}
@@ -103,22 +103,22 @@ func TestFolderOfPeople(t *testing.T) {
 	h.must(os.Remove(h.path("etc/web/omen/later.pem")))
 	_, err := h.installer.Uninstall(t.Context(), []Item{item})
 	h.must(err)
-	h.wantAsFound(etc)
+	h.checkUninstalled(etc)
 }
 
-// TestWhatPeopleStoppedStays: which services are told of a new certificate, by how they were
+// TestStaysStopped: which services are told of a new certificate, by how they were
 // before it.
-func TestWhatPeopleStoppedStays(t *testing.T) {
-	h := newHost(t)
+func TestStaysStopped(t *testing.T) {
+	h := newTestHost(t)
 	h.must(h.renew(h.item("registrar", keylime.Registrar)))
-	f, _ := h.planned(h.item("registrar", keylime.Registrar))
-	running := f.programs[0]
-	for _, row := range []struct {
-		name   string
-		status service.Status
-		first  bool // it gets its first certificate
-		broken bool // an installation ended in the middle
-		stays  bool
+	hs, _ := h.planInstall(h.item("registrar", keylime.Registrar))
+	running := hs.services[0]
+	for _, tc := range []struct {
+		name             string
+		status           service.Status
+		firstCertificate bool // it gets its first certificate
+		interrupted      bool // an installation ended in the middle
+		wantStopped      bool
 	}{
 		{"runs", service.Status{Activity: service.Running}, false, false, false},
 		{"waits for its next start", service.Status{Activity: service.Starting}, false, false, false},
@@ -129,32 +129,32 @@ func TestWhatPeopleStoppedStays(t *testing.T) {
 		{"never had a certificate", service.Status{Activity: service.Stopped}, true, false, false},
 		{"stopped in the middle of an installation", service.Status{Activity: service.Stopped}, false, true, false},
 	} {
-		bent, p := *f, *running
-		p.controller, p.before.status = service.Untouched{What: "a unit"}, row.status
-		if row.first {
-			bent.current.files = nil
+		state, svc := *hs, *running
+		svc.controller, svc.before.status = service.Untouched{What: "a unit"}, tc.status
+		if tc.firstCertificate {
+			state.current.files = nil
 		}
-		if row.broken {
-			bent.journal = &record.Journal{Services: []string{keylime.Registrar}}
+		if tc.interrupted {
+			state.journal = &record.Journal{Services: []string{keylime.Registrar}}
 		}
-		if got := bent.staysStopped(&p); got != row.stays {
-			t.Errorf("%s: stays %v", row.name, got)
+		if got := state.staysStopped(&svc); got != tc.wantStopped {
+			t.Errorf("%s: stays %v", tc.name, got)
 		}
 	}
 	running.before.status = service.Status{Activity: service.Stopped}
-	if f.staysStopped(running) {
+	if hs.staysStopped(running) {
 		t.Error("a service that only we start is left stopped")
 	}
 }
 
-// TestServiceThatIsDownIsStartedAgain: what does not come back when a set is taken back is
+// TestServiceDownAfterRollbackIsRestartedLater: what does not come back when a set is taken back is
 // told, and comes back at a later look.
-func TestServiceThatIsDownIsStartedAgain(t *testing.T) {
+func TestServiceDownAfterRollbackIsRestartedLater(t *testing.T) {
 	t.Parallel()
-	h := newHost(t)
-	h.must(h.renew(h.all()...))
-	items := h.all()
-	h.verifierStart(items, "-cert", "/nonexistent")
+	h := newTestHost(t)
+	h.must(h.renew(h.allItems()...))
+	items := h.allItems()
+	h.addVerifierArgsOnce(items, "-cert", "/nonexistent")
 	change, err := h.installer.Install(t.Context(), items)
 	h.must(err)
 	if err := change.Reload(t.Context()); !errors.Is(err, service.ErrNotRunning) {
@@ -169,11 +169,11 @@ func TestServiceThatIsDownIsStartedAgain(t *testing.T) {
 	if err != nil || current.Generation != 1 || !cmp.Equal(current.Down, []string{keylime.Registrar, keylime.Verifier}) {
 		t.Fatalf("%+v, %v", current, err)
 	}
-	if errs := h.installer.Revive(t.Context(), h.all()); len(errs) == 0 {
+	if errs := h.installer.Revive(t.Context(), h.allItems()); len(errs) == 0 {
 		t.Error("it cannot have been started")
 	}
 	h.must(os.Chmod(h.path("opt/standin"), 0o755))
-	if errs := h.installer.Revive(t.Context(), h.all()); len(errs) > 0 {
+	if errs := h.installer.Revive(t.Context(), h.allItems()); len(errs) > 0 {
 		t.Fatalf("%v", errs)
 	}
 	if current, err = h.installer.Current(); err != nil || len(current.Down) > 0 || current.Unproven {
@@ -184,32 +184,32 @@ func TestServiceThatIsDownIsStartedAgain(t *testing.T) {
 	}
 }
 
-// TestFolderThatSomebodyChanged: where the set is kept it is whole, so nothing has to be
+// TestRenewalRepairsLiveDirectoryFromStore: where the set is kept it is whole, so nothing has to be
 // issued anew for it.
-func TestFolderThatSomebodyChanged(t *testing.T) {
-	h := newHost(t)
-	h.must(h.renew(h.all()...))
-	h.write(certs+"/tenant.crt", "x", 0o644)
-	h.must(os.Remove(h.path(certs + "/ca.crt")))
+func TestRenewalRepairsLiveDirectoryFromStore(t *testing.T) {
+	h := newTestHost(t)
+	h.must(h.renew(h.allItems()...))
+	h.write(keylimeLiveDir+"/tenant.crt", "x", 0o644)
+	h.must(os.Remove(h.path(keylimeLiveDir + "/ca.crt")))
 	damage, err := h.installer.Damage()
 	if err != nil || len(damage) != 2 {
 		t.Fatalf("%v, %v", damage, err)
 	}
-	h.must(h.renew(carried(h.all(), "registrar")...))
-	h.wantReal(certs, "tenant")
-	if left, err := filepath.Glob(h.path(certs + "/.*")); err != nil || len(left) > 0 {
+	h.must(h.renew(carryAllExcept(h.allItems(), "registrar")...))
+	h.checkLiveDir(keylimeLiveDir, "tenant")
+	if left, err := filepath.Glob(h.path(keylimeLiveDir + "/.*")); err != nil || len(left) > 0 {
 		t.Errorf("left: %v, %v", left, err)
 	}
 }
 
-// TestStateIsLost: without the folder of sets the next renewal installs all the same. The link
+// TestRenewalSucceedsAfterStateDirectoryIsLost: without the folder of sets the next renewal installs all the same. The link
 // to a sealed key is ours, and no file of people.
-func TestStateIsLost(t *testing.T) {
-	h := newHost(t)
+func TestRenewalSucceedsAfterStateDirectoryIsLost(t *testing.T) {
+	h := newTestHost(t)
 	h.installer.Open = unseal
-	h.must(h.renew(seal(h.web())))
+	h.must(h.renew(seal(h.webItem())))
 	h.must(os.RemoveAll(h.path("var/lib/omen-agent")))
-	item := seal(h.web())
+	item := seal(h.webItem())
 	h.must(h.renew(item))
 	plain, err := os.Readlink(h.path("etc/web/omen/web.key"))
 	if err != nil || h.read(plain) != string(item.Key) {

@@ -13,14 +13,14 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// TestWaitLimits: how long a service without a unit may give each wrong answer. docs/operate.md
+// TestProbeTimeouts: how long a service without a unit may give each wrong answer. docs/operate.md
 // promises 75 s to load new files, also after a reload command.
-func TestWaitLimits(t *testing.T) {
+func TestProbeTimeouts(t *testing.T) {
 	const s, m = time.Second, time.Minute
 	running, stopped := service.Status{Activity: service.Running}, service.Status{Activity: service.Stopped}
 	unknown, leaf := service.Status{Activity: service.Unknown}, &x509.Certificate{}
-	ours := snapshot{ours: true, files: []safefs.File{{Name: "web.crt"}}}
-	for name, row := range map[string]struct {
+	issued := snapshot{managed: true, files: []safefs.File{{Name: "web.crt"}}}
+	for name, tc := range map[string]struct {
 		action  string
 		before  observation
 		current snapshot
@@ -28,20 +28,20 @@ func TestWaitLimits(t *testing.T) {
 
 		silent, mute, refused, other time.Duration
 	}{
-		"a reload command":   {ActReload, observation{status: unknown, leaf: leaf}, ours, 0, 5 * m, 75 * s, 15 * s, 75 * s},
-		"a signal":           {ActReload, observation{status: running, leaf: leaf}, ours, 0, 30 * m, 75 * s, 15 * s, 75 * s},
-		"a restart":          {ActRestart, observation{status: running, leaf: leaf}, ours, 0, 30 * m, 75 * s, 15 * s, 75 * s},
-		"by itself":          {ActNone, observation{status: unknown, leaf: leaf}, ours, 0, 5 * m, 75 * s, 15 * s, 75 * s},
-		"it had no TLS":      {ActReload, observation{status: running}, ours, 0, 30 * m, 2 * s, 2 * s, 75 * s},
-		"it did not listen":  {ActReload, observation{status: running, silent: true}, ours, 0, 3 * s, 3 * s, 15 * s, 75 * s},
-		"stopped":            {ActRestart, observation{status: stopped}, ours, 0, 55 * s, 75 * s, 15 * s, 75 * s},
+		"a reload command":   {ActReload, observation{status: unknown, leaf: leaf}, issued, 0, 5 * m, 75 * s, 15 * s, 75 * s},
+		"a signal":           {ActReload, observation{status: running, leaf: leaf}, issued, 0, 30 * m, 75 * s, 15 * s, 75 * s},
+		"a restart":          {ActRestart, observation{status: running, leaf: leaf}, issued, 0, 30 * m, 75 * s, 15 * s, 75 * s},
+		"by itself":          {ActNone, observation{status: unknown, leaf: leaf}, issued, 0, 5 * m, 75 * s, 15 * s, 75 * s},
+		"it had no TLS":      {ActReload, observation{status: running}, issued, 0, 30 * m, 2 * s, 2 * s, 75 * s},
+		"it did not listen":  {ActReload, observation{status: running, portClosed: true}, issued, 0, 3 * s, 3 * s, 15 * s, 75 * s},
+		"stopped":            {ActRestart, observation{status: stopped}, issued, 0, 55 * s, 75 * s, 15 * s, 75 * s},
 		"stopped, the first": {ActRestart, observation{status: stopped}, snapshot{}, 0, 15 * s, 15 * s, 15 * s, 75 * s},
-		"a shorter outage":   {ActReload, observation{status: unknown, leaf: leaf}, ours, 20 * s, 20 * s, 20 * s, 15 * s, 20 * s},
+		"a shorter outage":   {ActReload, observation{status: unknown, leaf: leaf}, issued, 20 * s, 20 * s, 20 * s, 15 * s, 20 * s},
 	} {
-		f := &found{current: row.current}
-		f.site.Outage = row.outage
-		got := waitLimits(t.Context(), f, &program{certificate: "web", controller: service.Untouched{}, action: row.action, before: row.before})
-		want := map[probe.Answer]time.Duration{probe.Silent: row.silent, probe.Mute: row.mute, probe.Refused: row.refused, probe.Other: row.other}
+		hs := &hostState{current: tc.current}
+		hs.config.Outage = tc.outage
+		got := probeTimeouts(t.Context(), hs, &managedService{certificate: "web", controller: service.Untouched{}, action: tc.action, before: tc.before})
+		want := map[probe.Answer]time.Duration{probe.Silent: tc.silent, probe.Mute: tc.mute, probe.Refused: tc.refused, probe.Other: tc.other}
 		if !maps.Equal(got, want) {
 			t.Errorf("%s: %v, not %v", name, got, want)
 		}

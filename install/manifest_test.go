@@ -14,47 +14,47 @@ import (
 	"funlab.casa/omen/install/keylime"
 )
 
-func TestChangesBySomebodyElseAreNamed(t *testing.T) {
-	at := func(name string) string { return "var/lib/omen-agent/keylime/gen-000001/" + name }
-	for name, row := range map[string]struct {
-		bend func(h *host)
-		want Damage
+func TestExternalChangesAreReportedAsDamage(t *testing.T) {
+	storedPath := func(name string) string { return "var/lib/omen-agent/keylime/gen-000001/" + name }
+	for name, tc := range map[string]struct {
+		mutate func(h *testHost)
+		want   Damage
 	}{
-		"changed":   {func(h *host) { h.write(at("tenant.crt"), "x", 0o644) }, Damage{File: "tenant.crt", Certificate: "tenant", Harm: Changed}},
-		"key":       {func(h *host) { h.write(at("tenant.key"), string(h.tenant().Key), 0o600) }, Damage{File: "tenant.key", Certificate: "tenant", Harm: Changed}},
-		"removed":   {func(h *host) { h.must(os.Remove(h.path(at("tenant.key")))) }, Damage{File: "tenant.key", Certificate: "tenant", Harm: Missing}},
-		"added":     {func(h *host) { h.write(at("notes.txt"), "x", 0o644) }, Damage{File: "notes.txt", Certificate: "notes", Harm: Added}},
-		"link":      {func(h *host) { h.swap(at("tenant.key"), "/etc/shadow") }, Damage{File: "tenant.key", Certificate: "tenant", Harm: Changed}},
-		"hard link": {func(h *host) { h.must(os.Link(h.path(at("tenant.key")), h.path("var/x"))) }, Damage{File: "tenant.key", Certificate: "tenant", Harm: Changed}},
-		"CA file":   {func(h *host) { h.write(at(keylime.BundleFile), "", 0o644) }, Damage{File: keylime.BundleFile, Harm: Changed}},
-		"manifest":  {func(h *host) { h.write(at(generation.ManifestName), "{}", 0o600) }, Damage{File: generation.ManifestName, Harm: Changed}},
-		"no list":   {func(h *host) { h.must(os.Remove(h.path(at(generation.ManifestName)))) }, Damage{File: generation.ManifestName, Harm: Missing}},
-		"mode":      {func(h *host) { h.must(os.Chmod(h.path(at("tenant.key")), 0o644)) }, Damage{File: "tenant.key", Certificate: "tenant", Harm: Reowned, Mended: true}},
-		"owner":     {func(h *host) { h.chown(at("tenant.key"), 0) }, Damage{File: "tenant.key", Certificate: "tenant", Harm: Reowned, Mended: true}},
+		"changed":   {func(h *testHost) { h.write(storedPath("tenant.crt"), "x", 0o644) }, Damage{File: "tenant.crt", Certificate: "tenant", Harm: Changed}},
+		"key":       {func(h *testHost) { h.write(storedPath("tenant.key"), string(h.tenantItem().Key), 0o600) }, Damage{File: "tenant.key", Certificate: "tenant", Harm: Changed}},
+		"removed":   {func(h *testHost) { h.must(os.Remove(h.path(storedPath("tenant.key")))) }, Damage{File: "tenant.key", Certificate: "tenant", Harm: Missing}},
+		"added":     {func(h *testHost) { h.write(storedPath("notes.txt"), "x", 0o644) }, Damage{File: "notes.txt", Certificate: "notes", Harm: Added}},
+		"link":      {func(h *testHost) { h.replaceWithSymlink(storedPath("tenant.key"), "/etc/shadow") }, Damage{File: "tenant.key", Certificate: "tenant", Harm: Changed}},
+		"hard link": {func(h *testHost) { h.must(os.Link(h.path(storedPath("tenant.key")), h.path("var/x"))) }, Damage{File: "tenant.key", Certificate: "tenant", Harm: Changed}},
+		"CA file":   {func(h *testHost) { h.write(storedPath(keylime.BundleFile), "", 0o644) }, Damage{File: keylime.BundleFile, Harm: Changed}},
+		"manifest":  {func(h *testHost) { h.write(storedPath(generation.ManifestName), "{}", 0o600) }, Damage{File: generation.ManifestName, Harm: Changed}},
+		"no list":   {func(h *testHost) { h.must(os.Remove(h.path(storedPath(generation.ManifestName)))) }, Damage{File: generation.ManifestName, Harm: Missing}},
+		"mode":      {func(h *testHost) { h.must(os.Chmod(h.path(storedPath("tenant.key")), 0o644)) }, Damage{File: "tenant.key", Certificate: "tenant", Harm: Reowned, Mended: true}},
+		"owner":     {func(h *testHost) { h.chown(storedPath("tenant.key"), 0) }, Damage{File: "tenant.key", Certificate: "tenant", Harm: Reowned, Mended: true}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			h := newHost(t)
-			items := []Item{h.tenant()}
+			h := newTestHost(t)
+			items := []Item{h.tenantItem()}
 			h.must(h.renew(items...))
-			row.bend(h)
+			tc.mutate(h)
 			current, err := h.installer.Current()
-			seen := row.want
-			seen.Mended = false
-			if err != nil || !slices.Contains(current.Damage, seen) {
+			wantUnrepaired := tc.want
+			wantUnrepaired.Mended = false
+			if err != nil || !slices.Contains(current.Damage, wantUnrepaired) {
 				t.Errorf("current: %+v, %v", current, err)
 			}
-			findings := slices.DeleteFunc(h.installer.Verify(t.Context(), items), func(f Finding) bool { return f.Check != checkUntouched })
+			findings := slices.DeleteFunc(h.installer.Verify(t.Context(), items), func(finding Finding) bool { return finding.Check != unmodifiedCheck })
 			if len(findings) != 1 || findings[0].Err == nil {
 				t.Errorf("verify: %v", findings)
 			}
-			if got, err := h.installer.Repair(); err != nil || !slices.Equal(got, []Damage{row.want}) {
+			if got, err := h.installer.Repair(); err != nil || !slices.Equal(got, []Damage{tc.want}) {
 				t.Errorf("repair: %+v, %v", got, err)
 			}
-			if got, err := h.installer.Damage(); err != nil || (len(got) == 0) != row.want.Mended {
+			if got, err := h.installer.Damage(); err != nil || (len(got) == 0) != tc.want.Mended {
 				t.Errorf("afterwards: %+v, %v", got, err)
 			}
-			h.must(h.renew(h.tenant())) // and it stops no renewal
+			h.must(h.renew(h.tenantItem())) // and it stops no renewal
 			if got, err := h.installer.Damage(); err != nil || len(got) > 0 {
 				t.Errorf("after a renewal: %+v, %v", got, err)
 			}
@@ -62,59 +62,59 @@ func TestChangesBySomebodyElseAreNamed(t *testing.T) {
 	}
 }
 
-// swap puts a link in a file's place.
-func (h *host) swap(name, target string) {
+// replaceWithSymlink puts a link in a file's place.
+func (h *testHost) replaceWithSymlink(name, target string) {
 	h.t.Helper()
 	h.must(os.Remove(h.path(name)))
 	h.must(os.Symlink(target, h.path(name)))
 }
 
-func TestChangedCertificateIsNotCarried(t *testing.T) {
-	at := func(name string) string { return kept + "/" + name }
-	for name, row := range map[string]struct {
-		bend func(h *host)
-		want []string // to be issued anew beside the verifier
+func TestDamagedCertificateIsNotCarriedOver(t *testing.T) {
+	i := func(name string) string { return keylimeCurrent + "/" + name }
+	for name, tc := range map[string]struct {
+		mutate func(h *testHost)
+		want   []string // to be issued anew beside the verifier
 	}{
-		"certificate": {func(h *host) { h.write(at("registrar.crt"), string(h.ca.RootPEM), 0o644) }, []string{"registrar"}},
-		"key":         {func(h *host) { h.must(os.Remove(h.path(at("tenant.key")))) }, []string{"tenant"}},
-		"CA file":     {func(h *host) { h.write(at("ca.crt"), string(h.ca.RootPEM), 0o644) }, []string{"verifier-client", "registrar", "tenant"}},
-		"manifest":    {func(h *host) { h.must(os.Remove(h.path(at(generation.ManifestName)))) }, []string{"verifier-client", "registrar", "tenant"}},
-		"mode alone":  {func(h *host) { h.must(os.Chmod(h.path(at("registrar.key")), 0o666)) }, nil},
-		"added":       {func(h *host) { h.write(at("site.pem"), string(h.ca.RootPEM), 0o644) }, nil},
+		"certificate": {func(h *testHost) { h.write(i("registrar.crt"), string(h.ca.RootPEM), 0o644) }, []string{"registrar"}},
+		"key":         {func(h *testHost) { h.must(os.Remove(h.path(i("tenant.key")))) }, []string{"tenant"}},
+		"CA file":     {func(h *testHost) { h.write(i("ca.crt"), string(h.ca.RootPEM), 0o644) }, []string{"verifier-client", "registrar", "tenant"}},
+		"manifest":    {func(h *testHost) { h.must(os.Remove(h.path(i(generation.ManifestName)))) }, []string{"verifier-client", "registrar", "tenant"}},
+		"mode alone":  {func(h *testHost) { h.must(os.Chmod(h.path(i("registrar.key")), 0o666)) }, nil},
+		"added":       {func(h *testHost) { h.write(i("site.pem"), string(h.ca.RootPEM), 0o644) }, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			h := newHost(t)
-			all := h.all()
+			h := newTestHost(t)
+			all := h.allItems()
 			h.must(h.renew(all...))
-			row.bend(h)
-			items := carried(h.all(), "verifier")
-			spoiled, err := h.installer.Spoiled(t.Context(), items)
+			tc.mutate(h)
+			items := carryAllExcept(h.allItems(), "verifier")
+			damaged, err := h.installer.Spoiled(t.Context(), items)
 			h.must(err)
 			var names []string
-			for _, s := range spoiled {
+			for _, s := range damaged {
 				t.Log(s.Err)
 				names = append(names, s.Certificate)
 			}
-			if diff := cmp.Diff(row.want, names); diff != "" {
+			if diff := cmp.Diff(tc.want, names); diff != "" {
 				t.Fatalf("to be issued anew: %s", diff)
 			}
 			before, etc := h.installedSerial("verifier"), h.snapshot("etc")
-			if err := h.renew(items...); errors.Is(err, ErrSpoiled) != (row.want != nil) {
+			if err := h.renew(items...); errors.Is(err, ErrSpoiled) != (tc.want != nil) {
 				t.Fatalf("got %v", err)
 			}
-			if row.want != nil {
+			if tc.want != nil {
 				if h.installedSerial("verifier") != before || cmp.Diff(etc, h.snapshot("etc")) != "" {
 					t.Error("something changed")
 				}
-				for at := range items {
-					if slices.Contains(row.want, items[at].Name) {
-						items[at] = h.item(items[at].Name, items[at].Profile)
+				for i := range items {
+					if slices.Contains(tc.want, items[i].Name) {
+						items[i] = h.item(items[i].Name, items[i].Profile)
 					}
 				}
 				h.must(h.renew(items...))
 			}
-			if mode, uid := h.mode(at("registrar.key")); mode != 0o600 || uid != serviceUID {
+			if mode, uid := h.modeAndOwner(i("registrar.key")); mode != 0o600 || uid != serviceUID {
 				t.Errorf("key: %o of %d", mode, uid)
 			}
 			if h.installedSerial("verifier") == before {

@@ -17,28 +17,28 @@ import (
 	"funlab.casa/omen/internal/testutil/nstest"
 )
 
-// TestMaskedUnitKeepsItsSealedKey: a masked unit names no user, and after a boot no plain key shows
+// TestMaskedUnitKeepsOwnerOfSealedKey: a masked unit names no user, and after a boot no plain key shows
 // one. The next key still gets the owner of the last.
-func TestMaskedUnitKeepsItsSealedKey(t *testing.T) {
+func TestMaskedUnitKeepsOwnerOfSealedKey(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
 	}
-	s := newShop(t, "web", x509.ExtKeyUsageServerAuth)
-	first := seal(s.fresh())
+	s := newSandbox(t, "web", x509.ExtKeyUsageServerAuth)
+	first := seal(s.newItem())
 	first.Files.Owner = "daemon"
 	s.must(s.renew(first))
 	s.must(os.RemoveAll(DefaultRunDir))
 	s.maskUnits()
 	s.item.Service = Service{Action: ActRestart, Unit: "web.service"}
-	s.must(s.renew(seal(s.fresh())))
-	owners := nstest.Run(t, "stat", "-Lc%U:%G", "/srv/web/omen/web.key", "/"+webSet+"/web.sealed")
+	s.must(s.renew(seal(s.newItem())))
+	owners := nstest.Run(t, "stat", "-Lc%U:%G", "/srv/web/omen/web.key", "/"+webCurrent+"/web.sealed")
 	if owners != "daemon:daemon\ndaemon:daemon\n" {
 		t.Errorf("the key and its sealed form belong to %q", owners)
 	}
 }
 
 // maskUnits stands in for a systemd whose units are all masked and stopped.
-func (s *shop) maskUnits() {
+func (s *sandbox) maskUnits() {
 	s.mkdir("/run/systemd/system", 0o755)
 	s.t.Setenv("DBUS_SYSTEM_BUS_ADDRESS", "unix:path=/run/bus")
 	listener, err := net.Listen("unix", "/run/bus")
@@ -46,28 +46,28 @@ func (s *shop) maskUnits() {
 	s.t.Cleanup(func() { listener.Close() })
 	go func() {
 		for conn, err := listener.Accept(); err == nil; conn, err = listener.Accept() {
-			go serveMasked(conn)
+			go serveMaskedUnits(conn)
 		}
 	}()
 }
 
-// serveMasked accepts any client of D-Bus, and answers its calls.
-func serveMasked(conn net.Conn) {
+// serveMaskedUnits accepts any client of D-Bus, and answers its calls.
+func serveMaskedUnits(conn net.Conn) {
 	defer conn.Close()
 	in := bufio.NewReader(conn)
-	answers := map[string]string{"\x00AUTH": "REJECTED EXTERNAL", "AUTH": "OK 0", "NEGOTIATE_UNIX_FD": "AGREE_UNIX_FD"}
+	replies := map[string]string{"\x00AUTH": "REJECTED EXTERNAL", "AUTH": "OK 0", "NEGOTIATE_UNIX_FD": "AGREE_UNIX_FD"}
 	for line, err := in.ReadString('\n'); err == nil && line != "BEGIN\r\n"; line, err = in.ReadString('\n') {
-		fmt.Fprint(conn, answers[strings.Fields(line)[0]]+"\r\n")
+		fmt.Fprint(conn, replies[strings.Fields(line)[0]]+"\r\n")
 	}
 	for {
 		call, err := dbus.DecodeMessage(in)
-		if err != nil || maskedReply(call).EncodeTo(conn, binary.LittleEndian) != nil {
+		if err != nil || maskedUnitReply(call).EncodeTo(conn, binary.LittleEndian) != nil {
 			return
 		}
 	}
 }
 
-func maskedReply(call *dbus.Message) *dbus.Message {
+func maskedUnitReply(call *dbus.Message) *dbus.Message {
 	properties := map[string]string{"Id": "web.service", "LoadState": "masked", "ActiveState": "inactive"}
 	var body any = ":1.1" // the answer to Hello
 	switch call.Headers[dbus.FieldMember].Value() {

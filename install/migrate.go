@@ -12,34 +12,34 @@ import (
 // Under omen-agent v0.1 the path of a set was a symlink into the store. The next renewal puts the
 // same files into a real folder, which takes the symlink's place.
 
-// migrateFolder replaces that symlink. Programs that read by the path see no difference. One that
+// migrateLiveDir replaces that symlink. Programs that read by the path see no difference. One that
 // holds the old folder open, as a container does, must be restarted.
-func migrateFolder(f *found) error {
-	if !f.oldLayout {
+func migrateLiveDir(hs *hostState) error {
+	if !hs.legacyLayout {
 		return nil
 	}
-	set, parked := f.site.Set, f.place().ParkedLink()
-	f.site.Log.Info("the certificates move into a real folder; omen-agent v0.1 cannot renew them there", "path", set.Folder, "folder", set.realFolder())
-	if set.linked() {
-		if err := makeFolder(f, set.realFolder()); err != nil {
+	set, tempName := hs.config.Set, hs.setPath().ParkedLink()
+	hs.config.Log.Info("the certificates move into a real folder; omen-agent v0.1 cannot renew them there", "path", set.Folder, "folder", set.liveDir())
+	if set.usesSymlink() {
+		if err := createLiveDir(hs, set.liveDir()); err != nil {
 			return err
 		}
-		if err := replaceLink(f.parent, set.base(), set.realFolder()); err != nil {
+		if err := retargetLink(hs.parent, set.base(), set.liveDir()); err != nil {
 			return err
 		}
-		return f.parent.Sync()
+		return hs.parent.Sync()
 	}
-	if err := makeFolder(f, path.Join(set.parent(), parked)); err != nil {
+	if err := createLiveDir(hs, path.Join(set.parent(), tempName)); err != nil {
 		return err
 	}
-	if err := moveOverLink(f.parent, parked, set.base()); err != nil {
+	if err := replaceLinkWithDir(hs.parent, tempName, set.base()); err != nil {
 		return err
 	}
-	return f.parent.Sync()
+	return hs.parent.Sync()
 }
 
-// moveOverLink replaces a symlink with a directory, atomically if the file system supports that.
-func moveOverLink(parent *safefs.Dir, dir, link string) error {
+// replaceLinkWithDir replaces a symlink with a directory, atomically if the file system supports that.
+func replaceLinkWithDir(parent *safefs.Dir, dir, link string) error {
 	err := parent.Exchange(dir, link)
 	if err == nil {
 		return parent.Remove(dir) // the symlink has that name now
@@ -54,47 +54,47 @@ func moveOverLink(parent *safefs.Dir, dir, link string) error {
 }
 
 // migrateLinks points the links to CA bundles into the real folder, also after an interrupted migration.
-func migrateLinks(f *found) error {
-	original, changed := copyOriginal(f), false
-	for at, link := range original.Outputs {
-		if path.Dir(link.Target) != f.site.oldTarget() {
+func migrateLinks(hs *hostState) error {
+	original, changed := copyOriginal(hs), false
+	for i, link := range original.Outputs {
+		if path.Dir(link.Target) != hs.config.legacyTarget() {
 			continue
 		}
-		link.Target = path.Join(f.site.Set.realFolder(), path.Base(link.Target))
-		there, err := changeLink(f.site, link, func(dir *safefs.Dir, name string) error { return replaceLink(dir, name, link.Target) })
-		if !there {
+		link.Target = path.Join(hs.config.Set.liveDir(), path.Base(link.Target))
+		exists, err := withManagedLink(hs.config, link, func(dir *safefs.Dir, name string) error { return retargetLink(dir, name, link.Target) })
+		if !exists {
 			continue // it was removed, or is no longer ours
 		}
 		if err != nil {
 			return err
 		}
-		original.Outputs[at], changed = link, true
+		original.Outputs[i], changed = link, true
 	}
 	if !changed {
 		return nil
 	}
-	return f.setOriginal(original)
+	return hs.setOriginal(original)
 }
 
-// replaceLink gives a symlink another target, by one rename.
-func replaceLink(dir *safefs.Dir, name, target string) error {
-	parked := "." + name + ".omen"
-	if err := dir.Remove(parked); err != nil {
+// retargetLink gives a symlink another target, by one rename.
+func retargetLink(dir *safefs.Dir, name, target string) error {
+	tempName := "." + name + ".omen"
+	if err := dir.Remove(tempName); err != nil {
 		return err
 	}
-	if err := dir.Symlink(target, parked); err != nil {
+	if err := dir.Symlink(target, tempName); err != nil {
 		return err
 	}
-	return dir.Rename(parked, name)
+	return dir.Rename(tempName, name)
 }
 
-// guessOriginal stands in for the record that the first versions did not keep: their original is
+// inferOriginal stands in for the record that the first versions did not keep: their original is
 // generation 0.
-func guessOriginal(f *found) (*record.Found, error) {
+func inferOriginal(hs *hostState) (*record.Found, error) {
 	original := &record.Found{Version: record.FoundVersion}
-	s, err := f.load(0)
-	if s.exists() {
-		original.Folder = record.Describe(0, safefs.Info{Mode: 0o755}, s.files)
+	snap, err := hs.loadGeneration(0)
+	if snap.exists() {
+		original.Folder = record.Describe(0, safefs.Info{Mode: 0o755}, snap.files)
 	}
 	return original, err
 }

@@ -17,42 +17,42 @@ import (
 // checkOutdated probes the port of a service that was not verified. What the port presents outranks
 // the state of the unit: a process that runs outside its unit keeps its certificate until that expires.
 // It returns the doubt unchanged unless the port presents a previous certificate of this host.
-func checkOutdated(ctx context.Context, f *found, c *change, p *program, d Doubt) Doubt {
-	installed := c.next.leaf(p.certificate)
-	if p.address == "" || !c.next.issued(p.certificate) || installed == nil {
-		return d
+func checkOutdated(ctx context.Context, hs *hostState, c *change, svc *managedService, unverified Doubt) Doubt {
+	installed := c.next.leaf(svc.certificate)
+	if svc.address == "" || !c.next.hasIssued(svc.certificate) || installed == nil {
+		return unverified
 	}
-	if stoppedMeanwhile(ctx, p) || service.AwaitsConnection(ctx, p.controller) {
-		return d // it may still be shutting down, or the probe would start it
+	if stoppedSinceObserved(ctx, svc) || service.AwaitsConnection(ctx, svc.controller) {
+		return unverified // it may still be shutting down, or the probe would start it
 	}
-	ctx, cancel := context.WithTimeout(ctx, askTime)
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	leaf, err := probe.Presented(ctx, p.address, installed)
-	if err != nil || leaf == nil || leaf.Equal(installed) || !isPrevious(f, c.next, installed, leaf) {
-		return d
+	leaf, err := probe.Presented(ctx, svc.address, installed)
+	if err != nil || leaf == nil || leaf.Equal(installed) || !wasInstalledEarlier(hs, c.next, installed, leaf) {
+		return unverified
 	}
-	d.Outdated = true
-	presents := fmt.Sprintf("%s still presents a previous certificate of this host, which is valid until %s", p.address, leaf.NotAfter.UTC().Format(time.RFC3339))
-	if !p.before.stopped() {
-		d.Reason = presents + ": " + d.Reason
-		return d
+	unverified.Outdated = true
+	message := fmt.Sprintf("%s still presents a previous certificate of this host, which is valid until %s", svc.address, leaf.NotAfter.UTC().Format(time.RFC3339))
+	if !svc.before.wasStopped() {
+		unverified.Reason = message + ": " + unverified.Reason
+		return unverified
 	}
-	process := service.DescribeListener(probe.Port(p.address))
-	d.Reason = fmt.Sprintf("%s: %s is not running, and %s serves outside of it", presents, p.controller.Name(), process)
-	d.Remedy = fmt.Sprintf("stop %s and start %s; or name the unit that runs it with unit in [certificate.service]", process, p.controller.Name())
-	return d
+	process := service.DescribeListener(probe.Port(svc.address))
+	unverified.Reason = fmt.Sprintf("%s: %s is not running, and %s serves outside of it", message, svc.controller.Name(), process)
+	unverified.Remedy = fmt.Sprintf("stop %s and start %s; or name the unit that runs it with unit in [certificate.service]", process, svc.controller.Name())
+	return unverified
 }
 
-// isPrevious reports whether omen-agent has installed leaf earlier. Only the last generations are
+// wasInstalledEarlier reports whether omen-agent has installed leaf earlier. Only the last generations are
 // stored, so an older certificate is recognized by its subject and its issuer.
-func isPrevious(f *found, next snapshot, installed, leaf *x509.Certificate) bool {
-	if f.current.ours && f.current.contains(leaf) || f.proven.ours && f.proven.contains(leaf) {
+func wasInstalledEarlier(hs *hostState, next snapshot, installed, leaf *x509.Certificate) bool {
+	if hs.current.managed && hs.current.contains(leaf) || hs.verified.managed && hs.verified.contains(leaf) {
 		return true
 	}
-	if !f.current.ours && !f.current.contains(leaf) {
+	if !hs.current.managed && !hs.current.contains(leaf) {
 		return false // before the first installation, the service is configured with other files
 	}
-	authorities, err := keypair.ParseCertificates(slices.Concat(next.bundle(), f.current.bundle()))
-	signed := func(ca *x509.Certificate) bool { return leaf.CheckSignatureFrom(ca) == nil }
-	return err == nil && leaf.Subject.CommonName == installed.Subject.CommonName && slices.ContainsFunc(authorities, signed)
+	authorities, err := keypair.ParseCertificates(slices.Concat(next.bundle(), hs.current.bundle()))
+	signedBy := func(ca *x509.Certificate) bool { return leaf.CheckSignatureFrom(ca) == nil }
+	return err == nil && leaf.Subject.CommonName == installed.Subject.CommonName && slices.ContainsFunc(authorities, signedBy)
 }

@@ -30,64 +30,64 @@ type keyOwner struct {
 }
 
 // configuredOwner returns the owner of a key according to agent.toml and the service's settings.
-func configuredOwner(s site, m *member) (account.Account, error) {
-	p := m.program
+func configuredOwner(cfg installerConfig, m *member) (account.Account, error) {
+	svc := m.service
 	switch {
 	case m.profile.Name != General:
-		return keylimeOwner(s, m)
+		return keylimeOwner(cfg, m)
 	case m.item.Files.Owner != "":
-		return s.findUser(m.item.Files.Owner)
-	case p == nil || service.HasDynamicUser(p.controller): // a dynamic user's number is reused
-	case p.action != ActNone || p.controller.Account().UID != 0:
-		return p.controller.Account(), nil
+		return cfg.findUser(m.item.Files.Owner)
+	case svc == nil || service.HasDynamicUser(svc.controller): // a dynamic user's number is reused
+	case svc.action != ActNone || svc.controller.Account().UID != 0:
+		return svc.controller.Account(), nil
 	}
-	return s.accounts().ByUID(os.Geteuid(), os.Getegid()), nil
+	return cfg.accounts().ByUID(os.Geteuid(), os.Getegid()), nil
 }
 
-// finalOwner corrects the configured owner by what the host shows. A masked unit no longer names
+// effectiveOwner corrects the configured owner by what the host shows. A masked unit no longer names
 // its user, so the installed key keeps its owner, and a first one is refused.
-func finalOwner(ctx context.Context, f *found, m *member) (owner keyOwner, err error) {
-	if owner = m.owner; m == f.general && !strings.Contains(m.item.Files.Owner, ":") {
-		owner, err = observedOwner(ctx, f, m)
+func effectiveOwner(ctx context.Context, hs *hostState, m *member) (owner keyOwner, err error) {
+	if owner = m.owner; m == hs.general && !strings.Contains(m.item.Files.Owner, ":") {
+		owner, err = observedOwner(ctx, hs, m)
 	}
-	if err != nil || m.program == nil || m.item.Files.Owner != "" {
+	if err != nil || m.service == nil || m.item.Files.Owner != "" {
 		return owner, err
 	}
-	if masked := service.Masked(ctx, m.program.controller); masked != nil {
+	if maskedErr := service.Masked(ctx, m.service.controller); maskedErr != nil {
 		var installed bool
-		if owner.user, installed = installedOwner(f, m); !installed {
-			return owner, m.wrap(masked)
+		if owner.user, installed = installedOwner(hs, m); !installed {
+			return owner, m.wrapError(maskedErr)
 		}
 	}
 	return owner, nil
 }
 
-// nobody is the user that services without one of their own share.
-const nobody = 65534
+// nobodyUID is the user that services without one of their own share.
+const nobodyUID = 65534
 
 // observedOwner keeps the owner, group and mode of the original key if the service can read such a
 // key. Otherwise the service's user gets the key, with the group of a setgid folder.
-func observedOwner(ctx context.Context, f *found, m *member) (owner keyOwner, err error) {
+func observedOwner(ctx context.Context, hs *hostState, m *member) (owner keyOwner, err error) {
 	var key safefs.Info
 	if owner = m.owner; m.item.Files.Owner == "" {
-		owner = runningUser(ctx, f, m)
-		if key, err = originalKey(f, m.item); err != nil {
+		owner = runningUser(ctx, hs, m)
+		if key, err = originalKeyInfo(hs, m.item); err != nil {
 			return owner, err
 		}
 	}
 	if key.Kind == safefs.Plain && canRead(owner.user, key) {
-		owner = keyOwner{user: f.site.accounts().ByUID(key.UID, key.GID), mode: key.Mode}
+		owner = keyOwner{user: hs.config.accounts().ByUID(key.UID, key.GID), mode: key.Mode}
 	} else {
-		err = f.site.inFolder(func(folder *livedir.Folder) error {
-			self, err := folder.Self()
-			if self.Mode&syscall.S_ISGID != 0 {
-				owner.user.GID = self.GID
+		err = hs.config.withLiveDir(func(dir *livedir.Folder) error {
+			info, err := dir.Self()
+			if info.Mode&syscall.S_ISGID != 0 {
+				owner.user.GID = info.GID
 			}
 			return err
 		})
 	}
-	if owner.user.UID == nobody {
-		f.site.Log.Warn("the key belongs to nobody, so every other service that runs as this user can read it",
+	if owner.user.UID == nobodyUID {
+		hs.config.Log.Warn("the key belongs to nobody, so every other service that runs as this user can read it",
 			"certificate", m.item.Name, "hint", "give the service a user of its own")
 	}
 	return owner, err
@@ -95,32 +95,32 @@ func observedOwner(ctx context.Context, f *found, m *member) (owner keyOwner, er
 
 // runningUser returns the user that reads the key. slapd starts as root and changes its user before
 // it reads the key, so the running process counts. For a stopped service the installed key counts.
-func runningUser(ctx context.Context, f *found, m *member) keyOwner {
-	if m.program == nil || m.owner.user.UID != 0 || service.HasDynamicUser(m.program.controller) {
+func runningUser(ctx context.Context, hs *hostState, m *member) keyOwner {
+	if m.service == nil || m.owner.user.UID != 0 || service.HasDynamicUser(m.service.controller) {
 		return m.owner
 	}
-	if user, runs := service.RunsAs(ctx, m.program.controller, f.site.accounts()); runs {
+	if user, running := service.RunsAs(ctx, m.service.controller, hs.config.accounts()); running {
 		return keyOwner{user: user}
 	}
-	user, _ := installedOwner(f, m)
+	user, _ := installedOwner(hs, m)
 	return keyOwner{user: user, guessed: user.UID == 0 && !m.item.KnownReader}
 }
 
 // installedOwner returns the owner of the installed key, or root if there is none.
-func installedOwner(f *found, m *member) (user account.Account, installed bool) {
+func installedOwner(hs *hostState, m *member) (user account.Account, installed bool) {
 	for _, suffix := range []string{fileset.SealedSuffix, ".key"} { // a sealed key may not be in memory
-		if key, there := fileset.Find(f.current.files, m.item.Name+suffix); there && f.current.ours {
-			return f.site.accounts().ByUID(key.UID, key.GID), true
+		if key, ok := fileset.Find(hs.current.files, m.item.Name+suffix); ok && hs.current.managed {
+			return hs.config.accounts().ByUID(key.UID, key.GID), true
 		}
 	}
-	return f.site.accounts().ByUID(0, 0), false
+	return hs.config.accounts().ByUID(0, 0), false
 }
 
-// originalKey describes the original key, with its mode cut down to one that our keys may have.
-func originalKey(f *found, item Item) (key safefs.Info, err error) {
+// originalKeyInfo describes the original key, with its mode cut down to one that our keys may have.
+func originalKeyInfo(hs *hostState, item Item) (key safefs.Info, err error) {
 	for _, name := range []string{item.Files.Key, item.Files.Combined, item.Files.PKCS12, item.Name + ".key"} {
 		if name != "" && key.Kind == safefs.Absent && err == nil {
-			key, err = originalFile(f, name)
+			key, err = originalFileInfo(hs, name)
 		}
 	}
 	if key.Mode&0o004 != 0 && key.GID == 0 { // it was world-readable: root's group was not meant
@@ -130,35 +130,35 @@ func originalKey(f *found, item Item) (key safefs.Info, err error) {
 	return key, err
 }
 
-// originalFile describes a file as it was before the first installation.
-func originalFile(f *found, name string) (safefs.Info, error) {
-	if f.original == nil {
-		return statOriginal(f.site, name)
+// originalFileInfo describes a file as it was before the first installation.
+func originalFileInfo(hs *hostState, name string) (safefs.Info, error) {
+	if hs.original == nil {
+		return statOriginalFile(hs.config, name)
 	}
-	for _, file := range cmp.Or(f.original.Folder, &record.Folder{}).Files {
+	for _, file := range cmp.Or(hs.original.Folder, &record.Folder{}).Files {
 		if file.Name == name {
-			return safefs.Info{Kind: safefs.Plain, Mode: f.store.Access()[name].Without(file.Mode), UID: file.UID, GID: file.GID}, nil
+			return safefs.Info{Kind: safefs.Plain, Mode: hs.store.Access()[name].Without(file.Mode), UID: file.UID, GID: file.GID}, nil
 		}
 	}
 	return safefs.Info{}, nil
 }
 
-// inheritRights gives a program's certificates and CA files the owner, group and mode of the files
+// inheritPermissions gives a program's certificates and CA files the owner, group and mode of the files
 // that they replace. Only the owner may write them.
-func inheritRights(f *found, old, files []safefs.File) (err error) {
-	for at, file := range files {
-		if f.general == nil || file.Mode&0o004 == 0 || !fileset.IsLaid(files, file.Name) {
+func inheritPermissions(hs *hostState, old, files []safefs.File) (err error) {
+	for i, file := range files {
+		if hs.general == nil || file.Mode&0o004 == 0 || !fileset.IsLaid(files, file.Name) {
 			continue
 		}
-		var was safefs.Info
-		if before, there := fileset.Find(old, file.Name); there && f.current.ours {
-			was = safefs.Info{Kind: safefs.Plain, Mode: before.Mode, UID: before.UID, GID: before.GID}
-		} else if was, err = originalFile(f, file.Name); err != nil {
+		var replaced safefs.Info
+		if before, ok := fileset.Find(old, file.Name); ok && hs.current.managed {
+			replaced = safefs.Info{Kind: safefs.Plain, Mode: before.Mode, UID: before.UID, GID: before.GID}
+		} else if replaced, err = originalFileInfo(hs, file.Name); err != nil {
 			return err
 		}
-		key, _ := fileset.Find(files, f.general.item.Name+".key")
-		if was.Kind == safefs.Plain && mayInherit(file.Name, was, key, f.general.owner.user) {
-			files[at].Mode, files[at].UID, files[at].GID = was.Mode&0o644|0o400, was.UID, was.GID
+		key, _ := fileset.Find(files, hs.general.item.Name+".key")
+		if replaced.Kind == safefs.Plain && mayInherit(file.Name, replaced, key, hs.general.owner.user) {
+			files[i].Mode, files[i].UID, files[i].GID = replaced.Mode&0o644|0o400, replaced.UID, replaced.GID
 		}
 	}
 	return nil
@@ -166,10 +166,10 @@ func inheritRights(f *found, old, files []safefs.File) (err error) {
 
 // mayInherit reports whether the key's readers can read such a file, and its owner is safe. The owner
 // can also write the stored copy, and the agent trusts the CAs in ca.crt and hands them to others.
-func mayInherit(name string, was safefs.Info, key safefs.File, user account.Account) bool {
-	groupReads := key.Mode&0o040 == 0 || was.GID == key.GID && was.Mode&0o040 != 0
-	readable := was.Mode&0o004 != 0 || canRead(user, was) && groupReads
-	return readable && (was.UID == 0 || was.UID == key.UID && name != keylime.BundleFile)
+func mayInherit(name string, replaced safefs.Info, key safefs.File, user account.Account) bool {
+	groupCanRead := key.Mode&0o040 == 0 || replaced.GID == key.GID && replaced.Mode&0o040 != 0
+	readable := replaced.Mode&0o004 != 0 || canRead(user, replaced) && groupCanRead
+	return readable && (replaced.UID == 0 || replaced.UID == key.UID && name != keylime.BundleFile)
 }
 
 // canRead reports whether a user can read a key as root, as its owner or by its group.
@@ -178,18 +178,18 @@ func canRead(user account.Account, key safefs.Info) bool {
 	return user.UID == 0 || user.UID == key.UID || inGroup && key.Mode&0o040 != 0
 }
 
-func (s site) accounts() account.Book { return account.Of(s.Root) }
+func (cfg installerConfig) accounts() account.Book { return account.Of(cfg.Root) }
 
-func (s site) findUser(name string) (account.Account, error) {
-	user, err := s.accounts().Find(name)
-	return user, explainUser(err)
+func (cfg installerConfig) findUser(name string) (account.Account, error) {
+	user, err := cfg.accounts().Find(name)
+	return user, addUserHint(err)
 }
 
-// explainUser turns the error of an unknown user into ErrMissingUser, with a remedy.
-func explainUser(err error) error {
-	unknown, is := errors.AsType[account.UnknownError](err)
-	if !is {
+// addUserHint turns the error of an unknown user into ErrMissingUser, with a remedy.
+func addUserHint(err error) error {
+	unknownErr, ok := errors.AsType[account.UnknownError](err)
+	if !ok {
 		return err
 	}
-	return errhint.Errorf("create it ("+termsafe.Command("useradd", "--system", unknown.Name)+"), or name another user in agent.toml", "%w: %w", ErrMissingUser, err)
+	return errhint.Errorf("create it ("+termsafe.Command("useradd", "--system", unknownErr.Name)+"), or name another user in agent.toml", "%w: %w", ErrMissingUser, err)
 }

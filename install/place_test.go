@@ -15,11 +15,11 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// TestGroupOfTheFolder: a folder that hands its group on gives it to the key, unless the
+// TestKeyInheritsGroupOfSetgidDirectory: a folder that hands its group on gives it to the key, unless the
 // configuration names another.
-func TestGroupOfTheFolder(t *testing.T) {
-	h := newHost(t)
-	item := h.web()
+func TestKeyInheritsGroupOfSetgidDirectory(t *testing.T) {
+	h := newTestHost(t)
+	item := h.webItem()
 	item.Files.KeyMode = 0o640
 	h.mkdir("etc/web/omen")
 	h.must(os.Chown(h.path("etc/web/omen"), 0, 4242))
@@ -39,10 +39,10 @@ func TestGroupOfTheFolder(t *testing.T) {
 	}
 }
 
-// TestFolderBehindALink: root has put the folder elsewhere, and a link in its place.
-func TestFolderBehindALink(t *testing.T) {
-	h := newHost(t)
-	item := h.web()
+// TestInstallIntoSymlinkedDirectory: root has put the folder elsewhere, and a link in its place.
+func TestInstallIntoSymlinkedDirectory(t *testing.T) {
+	h := newTestHost(t)
+	item := h.webItem()
 	h.must(os.Symlink("/srv/certs", h.path("etc/web/omen")))
 	if err := h.renew(item); err == nil || !strings.Contains(err.Error(), "link to /srv/certs") || errhint.Of(err) != "create its target, or remove the link" {
 		t.Errorf("a link to nothing: %v, hint %q", err, errhint.Of(err))
@@ -56,7 +56,7 @@ func TestFolderBehindALink(t *testing.T) {
 	}
 	_, err := h.installer.Uninstall(t.Context(), nil)
 	h.must(err)
-	if names := h.names("srv/certs"); len(names) != 1 || h.read("srv/certs/notes.txt") != "people's" {
+	if names := h.listDir("srv/certs"); len(names) != 1 || h.read("srv/certs/notes.txt") != "people's" {
 		t.Errorf("left: %v", names)
 	}
 	h.must(os.RemoveAll(h.path("srv/certs")))
@@ -68,21 +68,21 @@ func TestFolderBehindALink(t *testing.T) {
 	h.must(h.renew(item))
 	_, err = h.installer.Uninstall(t.Context(), nil)
 	h.must(err)
-	if names := h.names("srv/certs"); len(names) != 1 || h.read("srv/certs/notes.txt") != "people's" {
+	if names := h.listDir("srv/certs"); len(names) != 1 || h.read("srv/certs/notes.txt") != "people's" {
 		t.Errorf("left: %v", names)
 	}
 }
 
-// TestFixedFile: a file that people protect from changes is told, with the command, before
+// TestImmutableFileIsReportedBeforeAnyChange: a file that people protect from changes is told, with the command, before
 // anything is replaced.
-func TestFixedFile(t *testing.T) {
-	h := newHost(t)
-	item := h.web()
+func TestImmutableFileIsReportedBeforeAnyChange(t *testing.T) {
+	h := newTestHost(t)
+	item := h.webItem()
 	h.must(h.renew(item))
 	before := h.snapshot("etc/web")
 	for _, name := range []string{"/etc/web/omen/web.key", "/etc/web/omen"} {
 		nstest.Run(t, "chattr", "+i", h.path(name))
-		err := h.renew(h.web())
+		err := h.renew(h.webItem())
 		nstest.Run(t, "chattr", "-i", h.path(name))
 		if err == nil || errhint.Of(err) != "chattr -i "+h.path(name)+", which is protected from changes" {
 			t.Errorf("%s: %v, hint %q", name, err, errhint.Of(err))
@@ -91,17 +91,17 @@ func TestFixedFile(t *testing.T) {
 			t.Errorf("%s: the folder changed", name)
 		}
 	}
-	h.must(h.renew(h.web()))
+	h.must(h.renew(h.webItem()))
 }
 
-// TestFixedSettings: so is one with Keylime's settings, and the certificates stay as they were.
-func TestFixedSettings(t *testing.T) {
-	h := newHost(t)
-	items := h.all()
+// TestImmutableDropInLeavesCertificatesUnchanged: so is one with Keylime's settings, and the certificates stay as they were.
+func TestImmutableDropInLeavesCertificatesUnchanged(t *testing.T) {
+	h := newTestHost(t)
+	items := h.allItems()
 	h.must(h.renew(items...))
 	const dropIn = "/etc/keylime/verifier.conf.d/50-omen.conf"
 	h.write(dropIn, "[verifier]\n", 0o440) // which the next installation replaces
-	before, next := h.snapshot("etc"), h.all()
+	before, next := h.snapshot("etc"), h.allItems()
 	for _, name := range []string{dropIn, "/etc/keylime/verifier.conf.d"} {
 		nstest.Run(t, "chattr", "+i", h.path(name))
 		err := h.renew(next...)
@@ -116,17 +116,17 @@ func TestFixedSettings(t *testing.T) {
 	h.must(h.renew(next...))
 }
 
-// TestWatchersReadOnceMore: the last that who watches the folder hears of a renewal comes when
+// TestDirectoryWatchersGetDelayedFinalEvent: the last that who watches the folder hears of a renewal comes when
 // it has read what it began to read in the middle.
-func TestWatchersReadOnceMore(t *testing.T) {
-	h := newHost(t)
-	h.must(h.renew(h.web()))
-	h.must(h.renew(h.web()))
-	var certificate, folder unix.Stat_t
+func TestDirectoryWatchersGetDelayedFinalEvent(t *testing.T) {
+	h := newTestHost(t)
+	h.must(h.renew(h.webItem()))
+	h.must(h.renew(h.webItem()))
+	var certificate, dir unix.Stat_t
 	h.must(unix.Stat(h.path("etc/web/omen/web.crt"), &certificate))
-	h.must(unix.Stat(h.path("etc/web/omen"), &folder))
-	placed, last := time.Unix(certificate.Ctim.Unix()), time.Unix(folder.Mtim.Unix())
-	if waited := last.Sub(placed); waited < timeToRead/2 { // the clock of files is a coarse one
+	h.must(unix.Stat(h.path("etc/web/omen"), &dir))
+	certReplaced, dirChanged := time.Unix(certificate.Ctim.Unix()), time.Unix(dir.Mtim.Unix())
+	if waited := dirChanged.Sub(certReplaced); waited < watcherDelay/2 { // the clock of files is a coarse one
 		t.Errorf("the folder's last change came %s after the certificate", waited)
 	}
 }

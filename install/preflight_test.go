@@ -22,52 +22,52 @@ import (
 )
 
 // pid is the number in a service's pid file.
-func (h *host) pid(program string) string {
+func (h *testHost) pid(program string) string {
 	h.t.Helper()
 	return strings.TrimSpace(h.read("run/" + program + ".pid"))
 }
 
-// closed are ways in which a service could not start again, or not read its files.
-var closed = map[string]struct {
-	bend, mend func(h *host)
-	cause      error
-	says       string
+// preflightFailures are ways in which a service could not start again, or not read its files.
+var preflightFailures = map[string]struct {
+	bend, undo func(h *testHost)
+	wantErr    error
+	wantText   string
 }{
 	"a folder on the way": {
-		func(h *host) { h.must(os.Chmod(h.path("etc/ssl"), 0o700)) },
-		func(h *host) { h.must(os.Chmod(h.path("etc/ssl"), 0o755)) },
+		func(h *testHost) { h.must(os.Chmod(h.path("etc/ssl"), 0o700)) },
+		func(h *testHost) { h.must(os.Chmod(h.path("etc/ssl"), 0o755)) },
 		ErrUnreadable, "/etc/keylime/certs/registrar.key as user keylime: permission denied",
 	},
 	"a program for root only": {
-		func(h *host) { h.must(os.Chmod(h.path("opt"), 0o700)) },
-		func(h *host) { h.must(os.Chmod(h.path("opt"), 0o755)) },
+		func(h *testHost) { h.must(os.Chmod(h.path("opt"), 0o700)) },
+		func(h *testHost) { h.must(os.Chmod(h.path("opt"), 0o755)) },
 		service.ErrCannotStart, "keylime_registrar as user keylime: permission denied",
 	},
 	"a log that is a link": {
-		func(h *host) {
+		func(h *testHost) {
 			h.must(os.Rename(h.path("var/log/keylime_verifier.log"), h.path("var/log/old")))
 			h.must(os.Symlink("old", h.path("var/log/keylime_verifier.log")))
 		},
-		func(h *host) { h.must(os.Rename(h.path("var/log/old"), h.path("var/log/keylime_verifier.log"))) },
+		func(h *testHost) { h.must(os.Rename(h.path("var/log/old"), h.path("var/log/keylime_verifier.log"))) },
 		service.ErrCannotStart, "not a regular file with one link",
 	},
 }
 
 // What cannot start again is not stopped, and nothing else is either.
-func TestPreflight(t *testing.T) {
-	h := newHost(t)
+func TestPreflightFailureStopsNoService(t *testing.T) {
+	h := newTestHost(t)
 	items := func() []Item {
 		return []Item{h.item("registrar", keylime.Registrar), h.item("verifier", keylime.Verifier), h.item("verifier-client", keylime.VerifierClient)}
 	}
 	h.must(h.renew(items()...))
-	for name, c := range closed {
+	for name, tc := range preflightFailures {
 		t.Run(name, func(t *testing.T) {
 			h.t = t
 			verifier, registrar, serial := h.pid("keylime_verifier"), h.pid("keylime_registrar"), h.installedSerial("verifier")
-			c.bend(h)
+			tc.bend(h)
 			err := h.renew(items()...)
-			c.mend(h)
-			if !errors.Is(err, c.cause) || !strings.Contains(err.Error(), c.says) {
+			tc.undo(h)
+			if !errors.Is(err, tc.wantErr) || !strings.Contains(err.Error(), tc.wantText) {
 				t.Errorf("got %v", err)
 			}
 			t.Logf("%v; hint %q", err, errhint.Of(err))
@@ -84,14 +84,14 @@ func TestPreflight(t *testing.T) {
 
 // A file that somebody changed between the switch and the restart is no file that a
 // service should read.
-func TestPreflightSeesWhatIsThere(t *testing.T) {
-	h := newHost(t)
+func TestPreflightDetectsFileModifiedAfterSwitch(t *testing.T) {
+	h := newTestHost(t)
 	h.must(h.renew(h.item("registrar", keylime.Registrar)))
 	before := h.pid("keylime_registrar")
 	change, err := h.installer.Install(t.Context(), []Item{h.item("registrar", keylime.Registrar)})
 	h.must(err)
 	other, _ := h.ca.Issue(t, testca.Want{Name: "other.keylime.test", Usages: testca.Server()})
-	h.must(os.WriteFile(h.path(certs+"/registrar.crt"), other, 0o644))
+	h.must(os.WriteFile(h.path(keylimeLiveDir+"/registrar.crt"), other, 0o644))
 	if err := change.Reload(t.Context()); err == nil {
 		t.Error("no error")
 	}
@@ -104,8 +104,8 @@ func TestPreflightSeesWhatIsThere(t *testing.T) {
 // The agent listens only after it has registered: it is not stopped while its
 // registrar is away, and a registrar that restarts is waited for.
 func TestAgentWaitsForItsRegistrar(t *testing.T) {
-	h := newHost(t)
-	h.must(h.renew(h.agent("0.2.9")))
+	h := newTestHost(t)
+	h.must(h.renew(h.agentItem("0.2.9")))
 	before := h.pid("keylime_agent")
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	h.must(err)
@@ -115,45 +115,45 @@ func TestAgentWaitsForItsRegistrar(t *testing.T) {
 	h.must(err)
 	h.write("etc/keylime/agent.conf", "[agent]\nregistrar_ip = \"127.0.0.1\"\nregistrar_port = "+port+"\n", 0o440)
 
-	f := newFound(h.installer)
-	defer f.close()
-	h.must(f.survey(t.Context(), []Item{h.agent("0.2.9")}))
-	impatient, cancel := context.WithTimeout(t.Context(), time.Second)
+	hs := newHostState(h.installer)
+	defer hs.close()
+	h.must(hs.prepare(t.Context(), []Item{h.agentItem("0.2.9")}))
+	shortCtx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
-	_, err = plan(impatient, f, false, nil) // before anything changes
+	_, err = planChange(shortCtx, hs, false, nil) // before anything changes
 	if err == nil || !strings.Contains(err.Error(), "registrar does not answer") || h.pid("keylime_agent") != before {
 		t.Fatalf("got %v", err)
 	}
 
-	back := time.AfterFunc(300*time.Millisecond, func() {
+	timer := time.AfterFunc(300*time.Millisecond, func() {
 		if listener, err = net.Listen("tcp", address); err == nil {
 			t.Cleanup(func() { listener.Close() })
 		}
 	})
-	defer back.Stop()
-	h.must(h.renew(h.agent("0.2.9")))
+	defer timer.Stop()
+	h.must(h.renew(h.agentItem("0.2.9")))
 	if h.pid("keylime_agent") == before {
 		t.Error("the agent was not restarted")
 	}
 }
 
-// TestAgentWithoutCertificateWaitsForNobody: one that does not run, as at boot, gets its files
+// TestStoppedAgentGetsFilesWithoutRegistrar: one that does not run, as at boot, gets its files
 // while the registrar is away.
-func TestAgentWithoutCertificateWaitsForNobody(t *testing.T) {
-	h := newHost(t)
+func TestStoppedAgentGetsFilesWithoutRegistrar(t *testing.T) {
+	h := newTestHost(t)
 	h.write("etc/keylime/agent.conf", "[agent]\nregistrar_ip = \"127.0.0.1\"\nregistrar_port = 1\n", 0o440)
-	change, err := h.installer.Install(t.Context(), []Item{h.agent("0.2.9")})
+	change, err := h.installer.Install(t.Context(), []Item{h.agentItem("0.2.9")})
 	h.must(err)
 	h.must(errors.Join(change.RollBack(t.Context()), change.Close()))
 }
 
-// partly renews the registrar's certificate alone.
-func (h *host) partly() error {
+// renewRegistrarOnly renews the registrar's certificate alone.
+func (h *testHost) renewRegistrarOnly() error {
 	h.t.Helper()
-	return h.renew(h.item("registrar", keylime.Registrar), h.carried("verifier", keylime.Verifier), h.carried("verifier-client", keylime.VerifierClient))
+	return h.renew(h.item("registrar", keylime.Registrar), h.carriedItem("verifier", keylime.Verifier), h.carriedItem("verifier-client", keylime.VerifierClient))
 }
 
-func (h *host) carried(name, profile string) Item {
+func (h *testHost) carriedItem(name, profile string) Item {
 	h.t.Helper()
 	item := h.item(name, profile)
 	item.Chain, item.Key = nil, nil
@@ -163,15 +163,15 @@ func (h *host) carried(name, profile string) Item {
 // A service that has older certificates in memory than the set has is restarted with
 // the next renewal of whatever certificate, before they end; one that has not is left
 // alone.
-func TestServiceBehindItsSet(t *testing.T) {
-	h := newHost(t)
+func TestStaleServiceRestartsOnNextRenewal(t *testing.T) {
+	h := newTestHost(t)
 	all := func() []Item {
 		return []Item{h.item("registrar", keylime.Registrar), h.item("verifier", keylime.Verifier), h.item("verifier-client", keylime.VerifierClient)}
 	}
 	h.must(h.renew(all()...))
 	before := h.pid("keylime_verifier")
 	for round := range 4 { // more than generations are kept
-		h.must(h.partly())
+		h.must(h.renewRegistrarOnly())
 		if h.pid("keylime_verifier") != before {
 			t.Fatalf("round %d: the verifier was restarted", round)
 		}
@@ -182,27 +182,27 @@ func TestServiceBehindItsSet(t *testing.T) {
 	h.must(err)
 	h.must(change.Close())
 	h.must(os.Remove(filepath.Join(h.path("var/lib/omen-agent/keylime"), record.JournalName)))
-	behind, err := h.installer.Behind(t.Context(), all())
-	if err != nil || !slices.Equal(behind, []string{"registrar", "verifier", "verifier-client"}) {
-		t.Fatalf("behind: %v, %v", behind, err)
+	stale, err := h.installer.Behind(t.Context(), all())
+	if err != nil || !slices.Equal(stale, []string{"registrar", "verifier", "verifier-client"}) {
+		t.Fatalf("behind: %v, %v", stale, err)
 	}
-	h.must(h.partly())
+	h.must(h.renewRegistrarOnly())
 	if h.pid("keylime_verifier") == before || h.servedSerial(keylime.Verifier) != h.installedSerial("verifier") {
 		t.Error("the verifier goes on with what it had read")
 	}
 	before = h.pid("keylime_verifier")
-	h.must(h.partly())
-	if behind, err = h.installer.Behind(t.Context(), all()); err != nil || len(behind) != 0 || h.pid("keylime_verifier") != before {
-		t.Errorf("behind: %v, %v", behind, err)
+	h.must(h.renewRegistrarOnly())
+	if stale, err = h.installer.Behind(t.Context(), all()); err != nil || len(stale) != 0 || h.pid("keylime_verifier") != before {
+		t.Errorf("behind: %v, %v", stale, err)
 	}
 }
 
 // Where nothing is installed, or nothing runs, nobody is behind.
-func TestNobodyBehind(t *testing.T) {
-	h := newHost(t)
+func TestStoppedOrUninstalledServiceIsNotStale(t *testing.T) {
+	h := newTestHost(t)
 	items := []Item{h.item("registrar", keylime.Registrar)}
-	if behind, err := h.installer.Behind(t.Context(), items); len(behind) != 0 || err != nil && !errors.Is(err, ErrNotInstalled) {
-		t.Errorf("%v, %v", behind, err)
+	if stale, err := h.installer.Behind(t.Context(), items); len(stale) != 0 || err != nil && !errors.Is(err, ErrNotInstalled) {
+		t.Errorf("%v, %v", stale, err)
 	}
 	h.must(h.renew(items...))
 	pid, err := strconv.Atoi(h.pid("keylime_registrar"))
@@ -210,7 +210,7 @@ func TestNobodyBehind(t *testing.T) {
 	process, err := os.FindProcess(pid)
 	h.must(err)
 	h.must(process.Kill())
-	if behind, err := h.installer.Behind(t.Context(), items); len(behind) != 0 || err != nil {
-		t.Errorf("%v, %v", behind, err)
+	if stale, err := h.installer.Behind(t.Context(), items); len(stale) != 0 || err != nil {
+		t.Errorf("%v, %v", stale, err)
 	}
 }

@@ -17,55 +17,55 @@ import (
 	"funlab.casa/omen/install/service"
 )
 
-// program is a service of this host that reads certificates of the set.
-type program struct {
-	certificate string    // the name of the one that it serves
-	reads       []*member // all that it reads
-	profile     keylime.Profile
-	controller  service.Controller
-	address     string         // where it is asked; "" for nowhere
-	action      string         // of profile General, else ""
-	how         service.Reload // how it is reloaded
-	credentials bool           // systemd hands it the files, by LoadCredential=
-	runAs       string         // the user that it becomes by its own settings; "" for none
-	before      observation
+// managedService is a service of this host that reads certificates of the set.
+type managedService struct {
+	certificate     string    // the name of the one that it serves
+	members         []*member // all that it reads
+	profile         keylime.Profile
+	controller      service.Controller
+	address         string         // where it is asked; "" for nowhere
+	action          string         // of profile General, else ""
+	reload          service.Reload // reload it is reloaded
+	usesCredentials bool           // systemd hands it the files, by LoadCredential=
+	runAs           string         // the user that it becomes by its own settings; "" for none
+	before          observation
 }
 
 // observation is how a service was before anything changed.
 type observation struct {
-	status service.Status
-	silent bool              // it did not listen at its address
-	leaf   *x509.Certificate // that it presented; nil if no handshake succeeded
-	served bool              // that was the installed one
+	status          service.Status
+	portClosed      bool              // it did not listen at its address
+	leaf            *x509.Certificate // that it presented; nil if no handshake succeeded
+	servedInstalled bool              // that was the installed one
 }
 
-// findProgram finds the service that serves a member.
-func findProgram(ctx context.Context, s site, m *member) (p *program, err error) {
-	c := m.item.Service
-	p = &program{certificate: m.item.Name, profile: m.profile, address: c.Probe}
+// findService finds the service that serves a member.
+func findService(ctx context.Context, cfg installerConfig, m *member) (svc *managedService, err error) {
+	configured := m.item.Service
+	svc = &managedService{certificate: m.item.Name, profile: m.profile, address: configured.Probe}
 	spec := service.Spec{
-		Root: s.Root, Unit: c.Unit, Units: m.profile.Units, Program: m.profile.Program, Port: probe.Port(c.Probe),
-		Start: c.Start, User: c.User, Log: c.Log, PIDFile: c.PIDFile, Drops: m.profile.RunsAs, Masked: true,
+		Root: cfg.Root, Unit: configured.Unit, Units: m.profile.Units, Program: m.profile.Program, Port: probe.Port(configured.Probe),
+		Start: configured.Start, User: configured.User, Log: configured.Log, PIDFile: configured.PIDFile, Drops: m.profile.RunsAs, Masked: true,
 	}
 	switch {
-	case !p.general():
-		err = findKeylime(ctx, s, p, spec)
-	case c.Action == ActNone || c.Action == "":
-		p.action, p.controller = ActNone, service.Untouched{What: "what reads " + s.Set.Folder, Reader: userOfUnit(ctx, s, c.Unit)}
+	case !svc.isGeneral():
+		err = findKeylimeService(ctx, cfg, svc, spec)
+	case configured.Action == ActNone || configured.Action == "":
+		svc.action, svc.controller = ActNone, service.Untouched{What: "what reads " + cfg.Set.Folder, Reader: userOfUnit(ctx, cfg, configured.Unit)}
 	default:
-		spec.Reload = service.Reload{Command: c.Reload, Signal: c.Signal}
-		p.action, p.how = c.Action, spec.Reload
-		p.controller, err = service.Find(ctx, spec)
+		spec.Reload = service.Reload{Command: configured.Reload, Signal: configured.Signal}
+		svc.action, svc.reload = configured.Action, spec.Reload
+		svc.controller, err = service.Find(ctx, spec)
 	}
-	return p, explainUser(err)
+	return svc, addUserHint(err)
 }
 
 // userOfUnit returns the user of a unit, or nil if it has no lasting one or is not known.
-func userOfUnit(ctx context.Context, s site, name string) *account.Account {
+func userOfUnit(ctx context.Context, cfg installerConfig, name string) *account.Account {
 	if name == "" {
 		return nil
 	}
-	unit, err := service.Find(ctx, service.Spec{Root: s.Root, Unit: name})
+	unit, err := service.Find(ctx, service.Spec{Root: cfg.Root, Unit: name})
 	if err != nil {
 		return nil
 	}
@@ -76,102 +76,102 @@ func userOfUnit(ctx context.Context, s site, name string) *account.Account {
 	return new(unit.Account())
 }
 
-// credentialsOf reports whether systemd hands a service its files, and returns the action that loads
+// detectCredentials reports whether systemd hands a service its files, and returns the action that loads
 // new ones. systemd copies them at each start, but at a reload only with RefreshOnReload=.
-func credentialsOf(ctx context.Context, set Set, p *program) (handed bool, action string) {
-	paths, err := service.Credentials(ctx, p.controller)
-	handed = err == nil && slices.ContainsFunc(paths, func(name string) bool {
-		return strings.HasPrefix(name+"/", set.Folder+"/") || strings.HasPrefix(name+"/", set.realFolder()+"/")
+func detectCredentials(ctx context.Context, set Set, svc *managedService) (usesCredentials bool, action string) {
+	paths, err := service.Credentials(ctx, svc.controller)
+	usesCredentials = err == nil && slices.ContainsFunc(paths, func(name string) bool {
+		return strings.HasPrefix(name+"/", set.Folder+"/") || strings.HasPrefix(name+"/", set.liveDir()+"/")
 	})
-	if handed && p.action == ActReload && p.how.IsZero() && !service.RefreshesCredentials(ctx, p.controller) {
+	if usesCredentials && svc.action == ActReload && svc.reload.IsZero() && !service.RefreshesCredentials(ctx, svc.controller) {
 		return true, ActRestart
 	}
-	return handed, p.action
+	return usesCredentials, svc.action
 }
 
-// askTime bounds one question to a service.
-const askTime = 10 * time.Second
+// probeTimeout bounds one question to a service.
+const probeTimeout = 10 * time.Second
 
 // observe finds out how a service is. It does not connect to a stopped one: a socket unit would
 // start it, with the old files.
-func observe(ctx context.Context, f *found, p *program) (o observation) {
+func observe(ctx context.Context, hs *hostState, svc *managedService) (o observation) {
 	var err error
-	if o.status, err = service.StatusOf(ctx, p.controller); err != nil {
-		f.site.Log.Warn("cannot tell whether a service runs", "service", p.controller.Name(), "error", err)
+	if o.status, err = service.StatusOf(ctx, svc.controller); err != nil {
+		hs.config.Log.Warn("cannot tell whether a service runs", "service", svc.controller.Name(), "error", err)
 	}
-	if p.address == "" || o.stopped() {
+	if svc.address == "" || o.wasStopped() {
 		return o
 	}
-	ctx, cancel := context.WithTimeout(ctx, askTime)
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	if p.general() {
-		o.leaf, err = presentedBy(ctx, f, p)
+	if svc.isGeneral() {
+		o.leaf, err = presentedCertificate(ctx, hs, svc)
 	} else {
-		err = probe.Listens(ctx, p.address)
+		err = probe.Listens(ctx, svc.address)
 	}
-	o.silent = errors.Is(err, syscall.ECONNREFUSED)
-	o.served = o.leaf != nil && f.current.ours && o.leaf.Equal(f.current.leaf(p.certificate))
+	o.portClosed = errors.Is(err, syscall.ECONNREFUSED)
+	o.servedInstalled = o.leaf != nil && hs.current.managed && o.leaf.Equal(hs.current.leaf(svc.certificate))
 	return o
 }
 
-// presentedBy returns the certificate that a service presents when it is asked for our name.
-func presentedBy(ctx context.Context, f *found, p *program) (*x509.Certificate, error) {
-	var like *x509.Certificate
-	if own := f.current.leaf(p.certificate); own != nil && f.current.ours {
-		switch err := probe.Served(ctx, p.target(f.current)); {
+// presentedCertificate returns the certificate that a service presents when it is asked for our name.
+func presentedCertificate(ctx context.Context, hs *hostState, svc *managedService) (*x509.Certificate, error) {
+	var nameSource *x509.Certificate
+	if installed := hs.current.leaf(svc.certificate); installed != nil && hs.current.managed {
+		switch err := probe.Served(ctx, svc.probeTarget(hs.current)); {
 		case err == nil:
-			return own, nil
+			return installed, nil
 		case probe.AnswerOf(err) == probe.Silent:
 			return nil, err
 		}
-		like = own
-	} else if f.general.fresh != nil {
-		like = f.general.fresh.Leaf()
+		nameSource = installed
+	} else if hs.general.newPair != nil {
+		nameSource = hs.general.newPair.Leaf()
 	}
-	return probe.Presented(ctx, p.address, like)
+	return probe.Presented(ctx, svc.address, nameSource)
 }
 
-// ran reports whether the service ran, as far as that is known.
-func (o observation) ran() bool {
-	return o.status.Activity == service.Running || o.status.Activity == service.Unknown && !o.silent
+// wasRunning reports whether the service ran, as far as that is known.
+func (o observation) wasRunning() bool {
+	return o.status.Activity == service.Running || o.status.Activity == service.Unknown && !o.portClosed
 }
 
-func (o observation) stopped() bool {
+func (o observation) wasStopped() bool {
 	return o.status.Activity == service.Stopped || o.status.Activity == service.Failed
 }
 
-func (p *program) general() bool { return p.profile.Name == General }
+func (svc *managedService) isGeneral() bool { return svc.profile.Name == General }
 
-// byCommand reports whether agent.toml has a start command for the service, instead of a unit.
-func (p *program) byCommand() bool {
-	_, is := p.controller.(*service.Process)
-	return is
+// hasStartCommand reports whether agent.toml has a start command for the service, instead of a unit.
+func (svc *managedService) hasStartCommand() bool {
+	_, ok := svc.controller.(*service.Process)
+	return ok
 }
 
 // id tells the services of this host apart: by the unit, or by the whole reload command.
-func (p *program) id() string {
-	if _, reloadOnly := p.controller.(*service.Told); reloadOnly && len(p.how.Command) > 0 {
-		return strings.Join(p.how.Command, " ")
+func (svc *managedService) id() string {
+	if _, reloadOnly := svc.controller.(*service.Told); reloadOnly && len(svc.reload.Command) > 0 {
+		return strings.Join(svc.reload.Command, " ")
 	}
-	return p.controller.Name()
+	return svc.controller.Name()
 }
 
-// target says what the service has to present with a generation.
-func (p *program) target(s snapshot) probe.Target {
-	return probe.Target{Address: p.address, Leaf: s.leaf(p.certificate), Bundle: s.bundle()}
+// probeTarget says what the service has to present with a generation.
+func (svc *managedService) probeTarget(snap snapshot) probe.Target {
+	return probe.Target{Address: svc.address, Leaf: snap.leaf(svc.certificate), Bundle: snap.bundle()}
 }
 
-// programOf returns the service with a profile, or nil.
-func programOf(programs []*program, profile string) *program {
-	if at := slices.Index(profilesOf(programs), profile); at >= 0 {
-		return programs[at]
+// serviceByProfile returns the service with a profile, or nil.
+func serviceByProfile(services []*managedService, profile string) *managedService {
+	if i := slices.Index(profileNames(services), profile); i >= 0 {
+		return services[i]
 	}
 	return nil
 }
 
-func profilesOf(programs []*program) (names []string) {
-	for _, p := range programs {
-		names = append(names, p.profile.Name)
+func profileNames(services []*managedService) (names []string) {
+	for _, svc := range services {
+		names = append(names, svc.profile.Name)
 	}
 	return names
 }

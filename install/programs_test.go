@@ -27,43 +27,43 @@ import (
 	"funlab.casa/omen/internal/testutil/testca"
 )
 
-// A shop is a machine with real paths, where programs read a general set as they do
+// A sandbox is a machine with real paths, where programs read a general set as they do
 // anywhere: /srv, /run and the state are its own.
-type shop struct {
+type sandbox struct {
 	t         *testing.T
 	ca        *testca.CA
 	item      Item
 	installer *Installer
 }
 
-func newShop(t *testing.T, name string, usage x509.ExtKeyUsage) *shop {
+func newSandbox(t *testing.T, name string, usage x509.ExtKeyUsage) *sandbox {
 	t.Helper()
 	t.Chdir("/") // the mounts may hide the checkout
 	for _, dir := range []string{"/srv", "/run", "/var/lib"} {
 		nstest.Mount(t, "tmpfs", dir, "tmpfs", 0, "mode=0755")
 	}
-	s := &shop{t: t, ca: testca.New(t, "book"), item: Item{Name: name, Profile: General, Usage: usage}}
+	s := &sandbox{t: t, ca: testca.New(t, "book"), item: Item{Name: name, Profile: General, Usage: usage}}
 	s.installer = &Installer{Outage: time.Minute, Set: Set{Name: name, Folder: "/srv/" + name + "/omen"}, Open: unseal}
 	s.mkdir("/srv/"+name, 0o755)
 	return s
 }
 
-func (s *shop) mkdir(name string, mode os.FileMode) {
+func (s *sandbox) mkdir(name string, mode os.FileMode) {
 	s.t.Helper()
 	if err := os.MkdirAll(name, mode); err != nil {
 		s.t.Fatal(err)
 	}
 }
 
-func (s *shop) write(name, text string) {
+func (s *sandbox) write(name, content string) {
 	s.t.Helper()
-	if err := os.WriteFile(name, []byte(text), 0o644); err != nil {
+	if err := os.WriteFile(name, []byte(content), 0o644); err != nil {
 		s.t.Fatal(err)
 	}
 }
 
-// fresh is the item with a new pair.
-func (s *shop) fresh() Item {
+// newItem is the item with a new pair.
+func (s *sandbox) newItem() Item {
 	s.t.Helper()
 	item := s.item
 	item.CA = s.ca.RootPEM
@@ -72,12 +72,12 @@ func (s *shop) fresh() Item {
 }
 
 // renew does what the agent does.
-func (s *shop) renew(item Item) error {
+func (s *sandbox) renew(item Item) error {
 	s.t.Helper()
-	return deliver(s.t, s.installer, item).Err
+	return deliverItem(s.t, s.installer, item).Err
 }
 
-func (s *shop) must(err error) {
+func (s *sandbox) must(err error) {
 	s.t.Helper()
 	if err != nil {
 		s.t.Fatal(err)
@@ -85,7 +85,7 @@ func (s *shop) must(err error) {
 }
 
 // start runs a program until the end of the test, at the latest until the cell's.
-func (s *shop) start(program string, args ...string) *exec.Cmd {
+func (s *sandbox) start(program string, args ...string) *exec.Cmd {
 	s.t.Helper()
 	command := exec.CommandContext(context.WithoutCancel(s.t.Context()), program, args...)
 	log, err := os.Create("/srv/" + filepath.Base(program) + ".log")
@@ -97,8 +97,8 @@ func (s *shop) start(program string, args ...string) *exec.Cmd {
 		timer := time.AfterFunc(20*time.Second, func() { _ = command.Process.Kill() })
 		_ = command.Wait()
 		timer.Stop()
-		if text, err := os.ReadFile(log.Name()); err == nil && s.t.Failed() {
-			s.t.Logf("%s: %s", program, text)
+		if content, err := os.ReadFile(log.Name()); err == nil && s.t.Failed() {
+			s.t.Logf("%s: %s", program, content)
 		}
 		log.Close()
 	})
@@ -109,7 +109,7 @@ func (s *shop) start(program string, args ...string) *exec.Cmd {
 }
 
 // leaf is the serial number of a pair.
-func leafOf(t *testing.T, item Item) string {
+func leafSerial(t *testing.T, item Item) string {
 	t.Helper()
 	chain, err := keypair.ParseCertificates(item.Chain)
 	if err != nil {
@@ -118,15 +118,15 @@ func leafOf(t *testing.T, item Item) string {
 	return probe.Serial(chain[0])
 }
 
-// client makes whole handshakes, with verification.
-func (s *shop) client() *tls.Config {
+// clientTLSConfig makes whole handshakes, with verification.
+func (s *sandbox) clientTLSConfig() *tls.Config {
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(s.ca.RootPEM)
 	return &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: roots, ServerName: "localhost"}
 }
 
-func (s *shop) served() (string, error) {
-	conn, err := tls.DialWithDialer(&net.Dialer{Timeout: 20 * time.Second}, "tcp", s.item.Service.Probe, s.client())
+func (s *sandbox) servedSerial() (string, error) {
+	conn, err := tls.DialWithDialer(&net.Dialer{Timeout: 20 * time.Second}, "tcp", s.item.Service.Probe, s.clientTLSConfig())
 	if err != nil {
 		return "", err
 	}
@@ -134,38 +134,38 @@ func (s *shop) served() (string, error) {
 	return probe.Serial(conn.ConnectionState().PeerCertificates[0]), nil
 }
 
-// crowd shakes hands with a service all the time, and counts.
-type crowd struct {
-	hands, refused atomic.Int64
-	stop           chan struct{}
-	members        sync.WaitGroup
-	first          atomic.Value // the first refusal
+// loadGenerator shakes hands with a service all the time, and counts.
+type loadGenerator struct {
+	handshakes, failures atomic.Int64
+	done                 chan struct{}
+	workers              sync.WaitGroup
+	firstFailure         atomic.Value // the first refusal
 }
 
-func (s *shop) crowd(members int) *crowd {
-	c := &crowd{stop: make(chan struct{})}
-	for range members {
-		c.members.Go(func() {
+func (s *sandbox) startLoad(workers int) *loadGenerator {
+	c := &loadGenerator{done: make(chan struct{})}
+	for range workers {
+		c.workers.Go(func() {
 			for {
 				select {
-				case <-c.stop:
+				case <-c.done:
 					return
 				default:
 				}
-				if _, err := s.served(); err != nil {
-					c.refused.Add(1)
-					c.first.CompareAndSwap(nil, err.Error())
+				if _, err := s.servedSerial(); err != nil {
+					c.failures.Add(1)
+					c.firstFailure.CompareAndSwap(nil, err.Error())
 				}
-				c.hands.Add(1)
+				c.handshakes.Add(1)
 			}
 		})
 	}
 	return c
 }
 
-func (c *crowd) leave() {
-	close(c.stop)
-	c.members.Wait()
+func (c *loadGenerator) stop() {
+	close(c.done)
+	c.workers.Wait()
 }
 
 const nginxConfig = `worker_processes 2;
@@ -186,70 +186,70 @@ http {
 }
 `
 
-// TestNginx: nginx reads its pair out of the combined file of a sealed set and is
+// TestNginxReloadsWithoutDroppingHandshakes: nginx reads its pair out of the combined file of a sealed set and is
 // reloaded by its own command. While three renewals go on, no handshake is refused,
 // and after each the new leaf is served. A set that nginx would not load goes back.
-func TestNginx(t *testing.T) {
+func TestNginxReloadsWithoutDroppingHandshakes(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
 	}
-	nginx := executable(t, "nginx", "apt-get install nginx-light")
-	s := newShop(t, "web", x509.ExtKeyUsageServerAuth)
+	nginx := requireExecutable(t, "nginx", "apt-get install nginx-light")
+	s := newSandbox(t, "web", x509.ExtKeyUsageServerAuth)
 	s.mkdir("/srv/web/tmp", 0o700)
 	s.write("/srv/web/nginx.conf", nginxConfig)
 	s.item.Files = Files{Combined: "web.pem"}
 	arguments := []string{"-c", "/srv/web/nginx.conf", "-e", "/srv/web/error.log"}
 	s.item.Service = Service{Action: ActReload, Probe: "127.0.0.1:8443", Reload: append(append([]string{nginx}, arguments...), "-s", "reload")}
-	s.must(s.renew(seal(s.fresh()))) // it does not run yet
+	s.must(s.renew(seal(s.newItem()))) // it does not run yet
 	s.start(nginx, arguments...)
-	crowd := s.crowd(4)
+	load := s.startLoad(4)
 	var last string
 	for range 3 {
-		item := seal(s.fresh())
+		item := seal(s.newItem())
 		s.must(s.renew(item))
-		last = leafOf(t, item)
-		if got, err := s.served(); err != nil || got != last {
+		last = leafSerial(t, item)
+		if got, err := s.servedSerial(); err != nil || got != last {
 			t.Errorf("served: %s (%v), installed %s", got, err, last)
 		}
 	}
-	crowd.leave()
-	if refused, hands := crowd.refused.Load(), crowd.hands.Load(); refused != 0 || hands < 20 {
-		t.Errorf("%d of %d handshakes refused: %v", refused, hands, crowd.first.Load())
+	load.stop()
+	if refused, handshakes := load.failures.Load(), load.handshakes.Load(); refused != 0 || handshakes < 20 {
+		t.Errorf("%d of %d handshakes refused: %v", refused, handshakes, load.firstFailure.Load())
 	}
-	t.Logf("%d handshakes", crowd.hands.Load())
+	t.Logf("%d handshakes", load.handshakes.Load())
 
-	broken := seal(s.fresh())
+	broken := seal(s.newItem())
 	broken.Files.Combined = "other.pem" // not what nginx is configured to read
 	if err := s.renew(broken); err == nil {
 		t.Error("a set that nginx cannot load is kept")
 	}
-	if got, err := s.served(); err != nil || got != last {
+	if got, err := s.servedSerial(); err != nil || got != last {
 		t.Errorf("served after the way back: %s (%v), before %s", got, err, last)
 	}
-	for _, f := range s.installer.Verify(t.Context(), []Item{s.item}) {
-		if f.Err != nil {
-			t.Errorf("%s: %v", f.Check, f.Err)
+	for _, finding := range s.installer.Verify(t.Context(), []Item{s.item}) {
+		if finding.Err != nil {
+			t.Errorf("%s: %v", finding.Check, finding.Err)
 		}
 	}
 }
 
-// executable is a program of this machine, or the way to get it.
-func executable(t *testing.T, name, get string) string {
+// requireExecutable is a program of this machine, or the way to get it.
+func requireExecutable(t *testing.T, name, installCommand string) string {
 	t.Helper()
 	path, err := exec.LookPath(name)
 	if err != nil {
-		t.Fatalf("%v: %s", err, get)
+		t.Fatalf("%v: %s", err, installCommand)
 	}
 	return path
 }
 
-// openBao is the server that make setup installs.
-func openBao(t *testing.T) string {
+// openBaoPath is the server that make setup installs.
+func openBaoPath(t *testing.T) string {
 	t.Helper()
-	return provided(t, "bao")
+	return setupPath(t, "bao")
 }
 
-const baoListener = `disable_mlock = true
+const baoConfig = `disable_mlock = true
 pid_file = "/srv/bao/bao.pid"
 api_addr = "https://127.0.0.1:8200"
 storage "inmem" {}
@@ -260,51 +260,51 @@ listener "tcp" {
 }
 `
 
-// TestOpenBaoListener: OpenBao's own listener reads a set that people had filled
+// TestOpenBaoListenerReloadsOnSIGHUP: OpenBao's own listener reads a set that people had filled
 // first, and again after a SIGHUP to the process in its pid file, which stays. What
 // was found comes back.
-func TestOpenBaoListener(t *testing.T) {
+func TestOpenBaoListenerReloadsOnSIGHUP(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
 	}
-	server := openBao(t) // the shop hides /srv, where the checkout may be
-	s := newShop(t, "bao", x509.ExtKeyUsageServerAuth)
+	server := openBaoPath(t) // the shop hides /srv, where the checkout may be
+	s := newSandbox(t, "bao", x509.ExtKeyUsageServerAuth)
 	s.item.Service = Service{Action: ActReload, Probe: "127.0.0.1:8200", Signal: "HUP", PIDFile: "/srv/bao/bao.pid", Program: "bao"}
-	hand := s.fresh()
+	original := s.newItem()
 	s.mkdir("/srv/bao/omen", 0o700)
-	s.write("/srv/bao/omen/bao.crt", string(hand.Chain))
-	s.write("/srv/bao/omen/bao.key", string(hand.Key))
-	s.write("/srv/bao/bao.hcl", baoListener)
+	s.write("/srv/bao/omen/bao.crt", string(original.Chain))
+	s.write("/srv/bao/omen/bao.key", string(original.Key))
+	s.write("/srv/bao/bao.hcl", baoConfig)
 	bao := s.start(server, "server", "-config=/srv/bao/bao.hcl")
-	s.awaitFile("/srv/bao/bao.pid")
+	s.waitForFile("/srv/bao/bao.pid")
 	var last string
 	for range 3 {
-		item := s.fresh()
+		item := s.newItem()
 		s.must(s.renew(item))
-		last = leafOf(t, item)
-		if got, err := s.served(); err != nil || got != last {
+		last = leafSerial(t, item)
+		if got, err := s.servedSerial(); err != nil || got != last {
 			t.Errorf("served: %s (%v), installed %s", got, err, last)
 		}
 	}
-	if text, err := os.ReadFile("/srv/bao/bao.pid"); err != nil || strings.TrimSpace(string(text)) != strconv.Itoa(bao.Process.Pid) {
-		t.Errorf("another process: %s, %v", text, err)
+	if content, err := os.ReadFile("/srv/bao/bao.pid"); err != nil || strings.TrimSpace(string(content)) != strconv.Itoa(bao.Process.Pid) {
+		t.Errorf("another process: %s, %v", content, err)
 	}
-	done, err := s.installer.Uninstall(t.Context(), []Item{s.item})
+	result, err := s.installer.Uninstall(t.Context(), []Item{s.item})
 	s.must(err)
-	if info, err := os.Lstat("/srv/bao/omen"); err != nil || !info.IsDir() || len(done.Warnings) > 0 {
-		t.Errorf("folder: %v, %v; %v", info, err, done.Warnings)
+	if info, err := os.Lstat("/srv/bao/omen"); err != nil || !info.IsDir() || len(result.Warnings) > 0 {
+		t.Errorf("folder: %v, %v; %v", info, err, result.Warnings)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
-	chain, err := keypair.ParseCertificates(hand.Chain)
+	chain, err := keypair.ParseCertificates(original.Chain)
 	s.must(err)
 	s.must(probe.AwaitServed(ctx, probe.Target{Address: s.item.Service.Probe, Leaf: chain[0], Bundle: s.ca.Bundle()}))
 }
 
-func (s *shop) awaitFile(name string) {
+func (s *sandbox) waitForFile(name string) {
 	s.t.Helper()
 	for deadline := time.Now().Add(time.Minute); ; {
-		if text, err := os.ReadFile(name); err == nil && len(text) > 0 {
+		if content, err := os.ReadFile(name); err == nil && len(content) > 0 {
 			return
 		}
 		if time.Now().After(deadline) {
@@ -318,16 +318,16 @@ func (s *shop) awaitFile(name string) {
 	}
 }
 
-// TestIntroduced: what a program needs in its own configuration is told with its first certificate,
+// TestAdviceIsShownOnlyForFirstCertificate: what a program needs in its own configuration is told with its first certificate,
 // also where nobody can ask it for the certificate.
-func TestIntroduced(t *testing.T) {
+func TestAdviceIsShownOnlyForFirstCertificate(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
 	}
-	s := newShop(t, "spire", x509.ExtKeyUsageClientAuth)
+	s := newSandbox(t, "spire", x509.ExtKeyUsageClientAuth)
 	s.item.Advice = "add in agent.conf:\ncertificate_path"
 	for _, want := range []int{1, 0} {
-		s.must(s.renew(s.fresh()))
+		s.must(s.renew(s.newItem()))
 		current, err := s.installer.Current()
 		s.must(err)
 		if len(current.Doubts) != want || want > 0 && current.Doubts[0].Remedy != s.item.Advice {
@@ -336,29 +336,29 @@ func TestIntroduced(t *testing.T) {
 	}
 }
 
-// TestSPIREX509PoP: files as SPIRE's agent plugin x509pop reads them: private_key_path
+// TestFilesAreUsableBySPIREX509PoP: files as SPIRE's agent plugin x509pop reads them: private_key_path
 // and certificate_path as a pair, intermediates_path as certificates behind it. SPIRE
 // reads them when it starts, so nobody is told.
-func TestSPIREX509PoP(t *testing.T) {
+func TestFilesAreUsableBySPIREX509PoP(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
 	}
-	s := newShop(t, "spire", x509.ExtKeyUsageClientAuth)
+	s := newSandbox(t, "spire", x509.ExtKeyUsageClientAuth)
 	s.item.Files = Files{Leaf: "agent.crt.pem", Key: "agent.key.pem", Intermediates: "intermediates.pem", CA: "root.pem"}
 	for range 2 {
-		item := s.fresh()
+		item := s.newItem()
 		s.must(s.renew(item))
 		pair, err := tls.LoadX509KeyPair("/srv/spire/omen/agent.crt.pem", "/srv/spire/omen/agent.key.pem")
 		s.must(err)
-		if len(pair.Certificate) != 1 || probe.Serial(pair.Leaf) != leafOf(t, item) {
+		if len(pair.Certificate) != 1 || probe.Serial(pair.Leaf) != leafSerial(t, item) {
 			t.Errorf("certificate_path has %d certificates, the first is %s", len(pair.Certificate), probe.Serial(pair.Leaf))
 		}
-		text, err := os.ReadFile("/srv/spire/omen/intermediates.pem")
+		content, err := os.ReadFile("/srv/spire/omen/intermediates.pem")
 		s.must(err)
-		below, roots := x509.NewCertPool(), x509.NewCertPool()
-		below.AppendCertsFromPEM(text)
+		intermediates, roots := x509.NewCertPool(), x509.NewCertPool()
+		intermediates.AppendCertsFromPEM(content)
 		roots.AppendCertsFromPEM(s.ca.RootPEM)
-		if _, err := pair.Leaf.Verify(x509.VerifyOptions{Roots: roots, Intermediates: below, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}); err != nil {
+		if _, err := pair.Leaf.Verify(x509.VerifyOptions{Roots: roots, Intermediates: intermediates, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}); err != nil {
 			t.Errorf("what the server does: %v", err)
 		}
 		svid, err := x509svid.Load("/srv/spire/omen/spire.crt", "/srv/spire/omen/spire.key")
@@ -369,14 +369,14 @@ func TestSPIREX509PoP(t *testing.T) {
 	}
 }
 
-// venv is the Python environment that make setup prepares.
-func venv(t *testing.T) string {
+// venvPath is the Python environment that make setup prepares.
+func venvPath(t *testing.T) string {
 	t.Helper()
-	return provided(t, "venv")
+	return setupPath(t, "venv")
 }
 
-// provided resolves a symlink that make setup creates in .cache.
-func provided(t *testing.T, name string) string {
+// setupPath resolves a symlink that make setup creates in .cache.
+func setupPath(t *testing.T, name string) string {
 	t.Helper()
 	dir, err := os.Getwd()
 	if err != nil {
@@ -387,9 +387,9 @@ func provided(t *testing.T, name string) string {
 			break
 		}
 	}
-	found, err := filepath.EvalSymlinks(filepath.Join(dir, ".cache", name))
+	resolved, err := filepath.EvalSymlinks(filepath.Join(dir, ".cache", name))
 	if err != nil {
 		t.Fatalf("%v: run make setup", err)
 	}
-	return found
+	return resolved
 }

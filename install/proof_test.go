@@ -14,64 +14,64 @@ import (
 	"funlab.casa/omen/install/probe"
 )
 
-// TestDoorsThatAreOpen: a service that lets in who has no certificate is not served,
+// TestServiceAcceptingAnonymousClientsFailsVerification: a service that lets in who has no certificate is not served,
 // however right its own is.
-func TestDoorsThatAreOpen(t *testing.T) {
-	for name, c := range map[string]struct{ profile, flag string }{
+func TestServiceAcceptingAnonymousClientsFailsVerification(t *testing.T) {
+	for name, tc := range map[string]struct{ profile, flag string }{
 		"verifier":  {keylime.Verifier, "-open"},
 		"registrar": {keylime.Registrar, "-open"},
 		"agent":     {keylime.Agent, "-lax"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			h := newHost(t)
-			items := []Item{h.item(name, c.profile)}
+			h := newTestHost(t)
+			items := []Item{h.item(name, tc.profile)}
 			h.must(h.renew(items...))
-			h.extra[c.profile] = []string{c.flag}
-			if err := h.renew(h.item(name, c.profile)); !errors.Is(err, probe.ErrOpen) {
+			h.extraArgs[tc.profile] = []string{tc.flag}
+			if err := h.renew(h.item(name, tc.profile)); !errors.Is(err, probe.ErrOpen) {
 				t.Errorf("got %v", err)
 			}
 		})
 	}
 }
 
-// TestRefusedSetIsKept: of a set that was not served, certificates are kept to look
+// TestLastRejectedGenerationIsKeptWithoutKeys: of a set that was not served, certificates are kept to look
 // at, and keys are not; one such set at most.
-func TestRefusedSetIsKept(t *testing.T) {
+func TestLastRejectedGenerationIsKeptWithoutKeys(t *testing.T) {
 	t.Parallel()
-	h := newHost(t)
-	h.must(h.renew(h.all()...))
+	h := newTestHost(t)
+	h.must(h.renew(h.allItems()...))
 	for _, want := range []string{"refused-000002", "refused-000003"} {
-		items := h.all()
-		serial := pairOf(t, items[0]).Leaf().SerialNumber
-		h.verifierStart(items, "-cert", "/nonexistent")
+		items := h.allItems()
+		serial := parsePair(t, items[0]).Leaf().SerialNumber
+		h.addVerifierArgsOnce(items, "-cert", "/nonexistent")
 		if err := h.renew(items...); err == nil {
 			t.Fatal("served")
 		}
-		var kept []string
-		for _, name := range h.names("var/lib/omen-agent/keylime") {
+		var rejected []string
+		for _, name := range h.listDir("var/lib/omen-agent/keylime") {
 			if strings.HasPrefix(name, "refused-") {
-				kept = append(kept, name)
+				rejected = append(rejected, name)
 			}
 		}
-		if !slices.Equal(kept, []string{want}) {
-			t.Fatalf("kept: %v", kept)
+		if !slices.Equal(rejected, []string{want}) {
+			t.Fatalf("kept: %v", rejected)
 		}
-		folder := "var/lib/omen-agent/keylime/" + want
-		for path, text := range h.snapshot(folder) {
-			if strings.HasSuffix(path, ".key") || strings.Contains(text, "PRIVATE KEY") {
+		dir := "var/lib/omen-agent/keylime/" + want
+		for path, content := range h.snapshot(dir) {
+			if strings.HasSuffix(path, ".key") || strings.Contains(content, "PRIVATE KEY") {
 				t.Errorf("a key is kept: %s", path)
 			}
 		}
-		chain, err := keypair.ParseCertificates([]byte(h.read(folder + "/" + items[0].Name + ".crt")))
+		chain, err := keypair.ParseCertificates([]byte(h.read(dir + "/" + items[0].Name + ".crt")))
 		if err != nil || len(chain) == 0 || chain[0].SerialNumber.Cmp(serial) != 0 {
 			t.Errorf("%s.crt is not the refused one: %v", items[0].Name, err)
 		}
 	}
-	h.must(h.renew(h.all()...))
+	h.must(h.renew(h.allItems()...))
 }
 
-func pairOf(t *testing.T, item Item) *keypair.Pair {
+func parsePair(t *testing.T, item Item) *keypair.Pair {
 	t.Helper()
 	p, err := keypair.Parse(item.Chain, item.Key)
 	if err != nil {
@@ -80,9 +80,9 @@ func pairOf(t *testing.T, item Item) *keypair.Pair {
 	return p
 }
 
-func (h *host) names(folder string) []string {
+func (h *testHost) listDir(dir string) []string {
 	h.t.Helper()
-	entries, err := os.ReadDir(h.path(folder))
+	entries, err := os.ReadDir(h.path(dir))
 	h.must(err)
 	var names []string
 	for _, entry := range entries {

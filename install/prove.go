@@ -15,162 +15,162 @@ import (
 
 // How long a service may take until it serves new files.
 const (
-	starting     = 30 * time.Minute // to listen, while it runs: another start would take longer
-	unseen       = 5 * time.Minute  // the same, if nothing shows whether it runs
-	rereads      = 75 * time.Second // to load new files: many programs look at theirs once a minute
-	settling     = 15 * time.Second // to stop refusing every client
-	firstMoments = 3 * time.Second  // to exit, if it cannot use its files
-	glance       = 2 * time.Second  // if nothing says that it reads our files
+	runningListenTimeout     = 30 * time.Minute // to listen, while it runs: another start would take longer
+	unmonitoredListenTimeout = 5 * time.Minute  // the same, if nothing shows whether it runs
+	fileReloadTimeout        = 75 * time.Second // to load new files: many programs look at theirs once a minute
+	settleTimeout            = 15 * time.Second // to stop refusing every client
+	earlyExitWindow          = 3 * time.Second  // to exit, if it cannot use its files
+	quickProbeTimeout        = 2 * time.Second  // if nothing says that it reads our files
 )
 
-// awaitNew waits until a service of profile General serves the new certificate. It is an error only
+// awaitNewCertificate waits until a service of profile General serves the new certificate. It is an error only
 // if the service worked better before; otherwise it is a doubt.
-func awaitNew(ctx context.Context, f *found, next snapshot, p *program) (*Doubt, error) {
-	if !p.general() || p.address == "" || !next.issued(p.certificate) {
+func awaitNewCertificate(ctx context.Context, hs *hostState, next snapshot, svc *managedService) (*Doubt, error) {
+	if !svc.isGeneral() || svc.address == "" || !next.hasIssued(svc.certificate) {
 		return nil, nil
 	}
-	readsOurs := p.before.served || p.before.leaf != nil && (f.proven.unreadable != nil || f.proven.contains(p.before.leaf))
-	limits, target := waitLimits(ctx, f, p), p.target(next)
-	if !readsOurs {
-		limits[probe.Other] = glance
+	readsManagedFiles := svc.before.servedInstalled || svc.before.leaf != nil && (hs.verified.readErr != nil || hs.verified.contains(svc.before.leaf))
+	limits, target := probeTimeouts(ctx, hs, svc), svc.probeTarget(next)
+	if !readsManagedFiles {
+		limits[probe.Other] = quickProbeTimeout
 	}
-	switch err := await(ctx, p, limits, func(ctx context.Context) error { return probe.Served(ctx, target) }); {
+	switch err := awaitProbe(ctx, svc, limits, func(ctx context.Context) error { return probe.Served(ctx, target) }); {
 	case err == nil:
 		return nil, nil
-	case p.before.wasBetter(err, readsOurs):
-		return nil, explainSlow(f.site.Set, p, err)
+	case svc.before.isRegression(err, readsManagedFiles):
+		return nil, addTimeoutHint(hs.config.Set, svc, err)
 	default:
-		return notServed(f, p, err), nil
+		return unverifiedNotServed(hs, svc, err), nil
 	}
 }
 
-// waitLimits returns how long a service may keep giving each wrong answer.
-func waitLimits(ctx context.Context, f *found, p *program) map[probe.Answer]time.Duration {
-	reading := rereads
-	if p.action == ActRestart {
-		reading = max(rereads, service.Patience(ctx, p.controller))
+// probeTimeouts returns how long a service may keep giving each wrong answer.
+func probeTimeouts(ctx context.Context, hs *hostState, svc *managedService) map[probe.Answer]time.Duration {
+	loadTimeout := fileReloadTimeout
+	if svc.action == ActRestart {
+		loadTimeout = max(fileReloadTimeout, service.Patience(ctx, svc.controller))
 	}
-	all := map[probe.Answer]time.Duration{
-		probe.Silent: p.before.longestStart(), probe.Mute: reading, probe.Refused: settling, probe.Other: reading,
+	limits := map[probe.Answer]time.Duration{
+		probe.Silent: svc.before.listenTimeout(), probe.Mute: loadTimeout, probe.Refused: settleTimeout, probe.Other: loadTimeout,
 	}
 	switch {
-	case !p.before.ran() && !f.current.issued(p.certificate):
-		all[probe.Silent], all[probe.Mute] = settling, settling
-	case !p.before.ran():
-		all[probe.Silent] = service.Patience(ctx, p.controller)
-	case p.before.silent:
-		all[probe.Silent], all[probe.Mute] = firstMoments, firstMoments
-	case p.before.leaf == nil:
-		all[probe.Mute], all[probe.Refused] = glance, glance
+	case !svc.before.wasRunning() && !hs.current.hasIssued(svc.certificate):
+		limits[probe.Silent], limits[probe.Mute] = settleTimeout, settleTimeout
+	case !svc.before.wasRunning():
+		limits[probe.Silent] = service.Patience(ctx, svc.controller)
+	case svc.before.portClosed:
+		limits[probe.Silent], limits[probe.Mute] = earlyExitWindow, earlyExitWindow
+	case svc.before.leaf == nil:
+		limits[probe.Mute], limits[probe.Refused] = quickProbeTimeout, quickProbeTimeout
 	}
-	for answer := range all {
-		if f.site.Outage > 0 {
-			all[answer] = min(all[answer], f.site.Outage)
+	for outcome := range limits {
+		if hs.config.Outage > 0 {
+			limits[outcome] = min(limits[outcome], hs.config.Outage)
 		}
 	}
-	return all
+	return limits
 }
 
-// longestStart returns how long to wait for a service that listened before.
-func (o observation) longestStart() time.Duration {
+// listenTimeout returns how long to wait for a service that listened before.
+func (o observation) listenTimeout() time.Duration {
 	if o.status.Activity == service.Unknown {
-		return unseen
+		return unmonitoredListenTimeout
 	}
-	return starting
+	return runningListenTimeout
 }
 
-// await asks a service until it answers as it should. It reports the wait to the Waiter of ctx.
-func await(ctx context.Context, p *program, limits map[probe.Answer]time.Duration, ask func(context.Context) error) error {
-	defer service.Tell(ctx, p.controller)()
-	return probe.Await(ctx, ask, p.controller.Alive, limits)
+// awaitProbe asks a service until it answers as it should. It reports the wait to the Waiter of ctx.
+func awaitProbe(ctx context.Context, svc *managedService, limits map[probe.Answer]time.Duration, attempt func(context.Context) error) error {
+	defer service.Tell(ctx, svc.controller)()
+	return probe.Await(ctx, attempt, svc.controller.Alive, limits)
 }
 
-// wasBetter reports whether the service did not have this fault before.
-func (o observation) wasBetter(fault error, readsOurs bool) bool {
-	switch answer := probe.AnswerOf(fault); {
-	case !o.ran():
+// isRegression reports whether the service did not have this fault before.
+func (o observation) isRegression(probeErr error, readsManagedFiles bool) bool {
+	switch outcome := probe.AnswerOf(probeErr); {
+	case !o.wasRunning():
 		return false
-	case errors.Is(fault, service.ErrNotRunning):
+	case errors.Is(probeErr, service.ErrNotRunning):
 		return true
-	case answer == probe.Other:
-		return readsOurs
-	case answer == probe.Silent:
-		return !o.silent
+	case outcome == probe.Other:
+		return readsManagedFiles
+	case outcome == probe.Silent:
+		return !o.portClosed
 	}
 	return o.leaf != nil
 }
 
 // The checks of a service, and of its files.
 const (
-	checkInstalled = "installed"
-	checkUntouched = "files are as they were installed"
-	checkServed    = "installed certificate is served"
-	checkNobody    = "client without certificate refused"
-	checkOwn       = "own certificate refused as client"
-	checkClient    = "request with client certificate"
-	checkAlive     = "service runs"
+	installedCheck          = "installed"
+	unmodifiedCheck         = "files are as they were installed"
+	servedCheck             = "installed certificate is served"
+	anonymousClientCheck    = "client without certificate refused"
+	serverCertAsClientCheck = "own certificate refused as client"
+	clientCertCheck         = "request with client certificate"
+	aliveCheck              = "service runs"
 )
 
-// prove checks every restarted service, and returns the first fault of each. A service that is in
+// verifyServices checks every restarted service, and returns the first fault of each. A service that is in
 // doubt, or has no certificate of ours, only has to run.
-func prove(ctx context.Context, f *found, c *change) (err error) {
-	for _, p := range c.touched {
+func verifyServices(ctx context.Context, hs *hostState, c *change) (err error) {
+	for _, svc := range c.restarted {
 		var findings []Finding
-		switch doubtful := inDoubt(c.doubts, p.certificate); {
-		case !doubtful && c.next.issued(p.certificate):
-			findings = checkService(ctx, f, c.next, p)
-		case doubtful && !p.before.ran():
-		case p.profile.RootOnly: // nothing else shows whether it can use its files
-			findings = []Finding{{Check: checkAlive, Err: staysUp(ctx, p)}}
+		switch unverified := isUnverified(c.unverified, svc.certificate); {
+		case !unverified && c.next.hasIssued(svc.certificate):
+			findings = checkService(ctx, hs, c.next, svc)
+		case unverified && !svc.before.wasRunning():
+		case svc.profile.RootOnly: // nothing else shows whether it can use its files
+			findings = []Finding{{Check: aliveCheck, Err: checkStaysUp(ctx, svc)}}
 		default:
-			findings = []Finding{{Check: checkAlive, Err: p.controller.Alive(ctx)}}
+			findings = []Finding{{Check: aliveCheck, Err: svc.controller.Alive(ctx)}}
 		}
-		if at := slices.IndexFunc(findings, func(one Finding) bool { return one.Err != nil }); at >= 0 {
-			err = errors.Join(err, fmt.Errorf("certificate %s: %s: %w", p.certificate, findings[at].Check, findings[at].Err))
+		if i := slices.IndexFunc(findings, func(finding Finding) bool { return finding.Err != nil }); i >= 0 {
+			err = errors.Join(err, fmt.Errorf("certificate %s: %s: %w", svc.certificate, findings[i].Check, findings[i].Err))
 		}
 	}
 	return err
 }
 
-func inDoubt(doubts []Doubt, certificate string) bool {
-	return slices.ContainsFunc(doubts, func(d Doubt) bool { return d.Certificate == certificate })
+func isUnverified(unverified []Doubt, certificate string) bool {
+	return slices.ContainsFunc(unverified, func(u Doubt) bool { return u.Certificate == certificate })
 }
 
 // checkService checks that a service runs, and serves its certificate under full verification.
-func checkService(ctx context.Context, f *found, s snapshot, p *program) []Finding {
-	alive := Finding{Certificate: p.certificate, Check: checkAlive, Detail: p.controller.Name(), Err: p.controller.Alive(ctx)}
-	if p.profile.RootOnly || p.general() && p.address == "" {
+func checkService(ctx context.Context, hs *hostState, snap snapshot, svc *managedService) []Finding {
+	alive := Finding{Certificate: svc.certificate, Check: aliveCheck, Detail: svc.controller.Name(), Err: svc.controller.Alive(ctx)}
+	if svc.profile.RootOnly || svc.isGeneral() && svc.address == "" {
 		return []Finding{alive}
 	}
-	own, err := s.pair(p.certificate)
+	serverPair, err := snap.pair(svc.certificate)
 	if err != nil {
-		return []Finding{{Certificate: p.certificate, Check: checkServed, Err: err}}
+		return []Finding{{Certificate: svc.certificate, Check: servedCheck, Err: err}}
 	}
-	findings := []Finding{handshake(ctx, s, p)}
-	if !p.general() {
-		findings = append(findings, checkClients(ctx, f, s, p, own)...)
+	findings := []Finding{checkHandshake(ctx, snap, svc)}
+	if !svc.isGeneral() {
+		findings = append(findings, checkClientAuth(ctx, hs, snap, svc, serverPair)...)
 	}
 	return append(findings, alive)
 }
 
-// handshake checks once that a service serves its certificate.
-func handshake(ctx context.Context, s snapshot, p *program) Finding {
-	chain, err := s.chain(p.certificate)
+// checkHandshake checks once that a service serves its certificate.
+func checkHandshake(ctx context.Context, snap snapshot, svc *managedService) Finding {
+	chain, err := snap.chain(svc.certificate)
 	if err != nil {
-		return Finding{Certificate: p.certificate, Check: checkServed, Err: err}
+		return Finding{Certificate: svc.certificate, Check: servedCheck, Err: err}
 	}
-	return Finding{Certificate: p.certificate, Check: checkServed, Detail: probe.Serial(chain[0]), Err: probe.Served(ctx, p.target(s))}
+	return Finding{Certificate: svc.certificate, Check: servedCheck, Detail: probe.Serial(chain[0]), Err: probe.Served(ctx, svc.probeTarget(snap))}
 }
 
-// staysUp watches a service until it listens, or through its first moments.
-func staysUp(ctx context.Context, p *program) error {
-	watched, cancel := context.WithTimeout(ctx, firstMoments)
+// checkStaysUp watches a service until it listens, or through its first moments.
+func checkStaysUp(ctx context.Context, svc *managedService) error {
+	watchCtx, cancel := context.WithTimeout(ctx, earlyExitWindow)
 	defer cancel()
-	if p.address != "" && probe.Ready(watched, p.address, p.controller.Alive) == nil {
+	if svc.address != "" && probe.Ready(watchCtx, svc.address, svc.controller.Alive) == nil {
 		return nil
 	}
-	for watched.Err() == nil && p.controller.Alive(ctx) == nil {
+	for watchCtx.Err() == nil && svc.controller.Alive(ctx) == nil {
 		time.Sleep(100 * time.Millisecond)
 	}
-	return p.controller.Alive(ctx)
+	return svc.controller.Alive(ctx)
 }

@@ -7,40 +7,40 @@ import (
 	"testing"
 )
 
-// TestPublicFilesKeepTheirRights: certificates and CA files have owner, group and mode of the files
+// TestPublicFilesInheritPermissions: certificates and CA files have owner, group and mode of the files
 // that they replace, as far as that is safe and the readers of the key can read them.
-func TestPublicFilesKeepTheirRights(t *testing.T) {
-	own, byGroup := Files{Owner: "keylime"}, Files{Owner: "root:keylime", KeyMode: 0o640}
-	for name, row := range map[string]struct {
+func TestPublicFilesInheritPermissions(t *testing.T) {
+	ownedByService, readableByGroup := Files{Owner: "keylime"}, Files{Owner: "root:keylime", KeyMode: 0o640}
+	for name, tc := range map[string]struct {
 		file     string
 		uid, gid int
 		mode     os.FileMode
 		files    Files
 		want     string
 	}{
-		"a service's own":           {"web.crt", serviceUID, 4712, 0o600, own, "4711:4712 600"},
+		"a service's own":           {"web.crt", serviceUID, 4712, 0o600, ownedByService, "4711:4712 600"},
 		"a group's":                 {"web.crt", 0, 4713, 0o640, Files{}, "0:4713 640"},
-		"read-only":                 {"web.crt", 0, 0, 0o444, own, "0:0 444"},
+		"read-only":                 {"web.crt", 0, 0, 0o444, ownedByService, "0:0 444"},
 		"writable by all":           {"web.crt", 0, 4713, 0o777, Files{}, "0:4713 644"},
 		"another form":              {"chain.pem", serviceUID, 4712, 0o640, Files{Owner: "keylime", Certificate: "chain.pem"}, "4711:4712 640"},
-		"a third user's":            {"web.crt", 4799, 4799, 0o644, own, "0:0 644"},
-		"closed to the key's user":  {"web.crt", 0, 0, 0o600, own, "0:0 644"},
-		"open to the key's group":   {"web.crt", 0, 4712, 0o640, byGroup, "0:4712 640"},
-		"closed to the key's group": {"web.crt", 0, 4713, 0o640, byGroup, "0:0 644"},
-		"CAs of a group":            {"ca.crt", 0, 4712, 0o660, own, "0:4712 640"},
-		"CAs that the agent trusts": {"ca.crt", serviceUID, 4712, 0o600, own, "0:0 644"},
+		"a third user's":            {"web.crt", 4799, 4799, 0o644, ownedByService, "0:0 644"},
+		"closed to the key's user":  {"web.crt", 0, 0, 0o600, ownedByService, "0:0 644"},
+		"open to the key's group":   {"web.crt", 0, 4712, 0o640, readableByGroup, "0:4712 640"},
+		"closed to the key's group": {"web.crt", 0, 4713, 0o640, readableByGroup, "0:0 644"},
+		"CAs of a group":            {"ca.crt", 0, 4712, 0o660, ownedByService, "0:4712 640"},
+		"CAs that the agent trusts": {"ca.crt", serviceUID, 4712, 0o600, ownedByService, "0:0 644"},
 		"CAs of the service":        {"roots.pem", serviceUID, 4712, 0o600, Files{Owner: "keylime", CA: "roots.pem"}, "4711:4712 600"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			h, had := newHost(t), "etc/web/omen/"+row.file
-			h.write(had, "what people had", row.mode)
-			h.must(os.Chown(h.path(had), row.uid, row.gid))
-			h.must(os.Chmod(h.path(had), row.mode))
+			h, originalPath := newTestHost(t), "etc/web/omen/"+tc.file
+			h.write(originalPath, "what people had", tc.mode)
+			h.must(os.Chown(h.path(originalPath), tc.uid, tc.gid))
+			h.must(os.Chmod(h.path(originalPath), tc.mode))
 			for _, step := range []string{"first", "second"} {
-				item := h.web()
-				item.Files = row.files
+				item := h.webItem()
+				item.Files = tc.files
 				h.must(h.renew(item))
-				if got := h.rights(had); got != row.want {
+				if got := h.permissions(originalPath); got != tc.want {
 					t.Errorf("%s: %s", step, got)
 				}
 			}
@@ -48,17 +48,17 @@ func TestPublicFilesKeepTheirRights(t *testing.T) {
 	}
 }
 
-// TestPublicFileStaysOpen: a certificate that everybody could read so far is not closed because the
+// TestWorldReadableCertificateStaysWorldReadable: a certificate that everybody could read so far is not closed because the
 // original was. Earlier versions have opened every one, and other programs may read it by now.
-func TestPublicFileStaysOpen(t *testing.T) {
-	const had = "etc/web/omen/web.crt"
-	h := newHost(t)
-	h.write(had, "what people had", 0o600)
+func TestWorldReadableCertificateStaysWorldReadable(t *testing.T) {
+	const certPath = "etc/web/omen/web.crt"
+	h := newTestHost(t)
+	h.write(certPath, "what people had", 0o600)
 	for _, files := range []Files{{Owner: "keylime"}, {Owner: "root"}} {
-		item := h.web()
+		item := h.webItem()
 		item.Files = files
 		h.must(h.renew(item))
-		if got := h.rights(had); got != "0:0 644" {
+		if got := h.permissions(certPath); got != "0:0 644" {
 			t.Errorf("with the owner %s: %s", files.Owner, got)
 		}
 	}

@@ -10,45 +10,45 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// recoverFolder makes the real folder hold the whole current generation after an interrupted
+// recoverLiveDir makes the real folder hold the whole current generation after an interrupted
 // installation. It runs before the services at boot, needs no network, and can be repeated. The
 // journal stays, because that generation is not proven.
-func recoverFolder(f *found) error {
-	if err := sweep(f); err != nil || f.journal == nil {
+func recoverLiveDir(hs *hostState) error {
+	if err := cleanUpLeftovers(hs); err != nil || hs.journal == nil {
 		return err
 	}
-	return f.site.inFolder(func(folder *livedir.Folder) error {
+	return hs.config.withLiveDir(func(dir *livedir.Folder) error {
 		switch {
-		case !hasLostFiles(f, f.current):
-			return resetFolder(f, folder, f.current)
-		case f.current.number == f.journal.To:
+		case !hasLostFiles(hs, hs.current):
+			return resetLiveDir(hs, dir, hs.current)
+		case hs.current.number == hs.journal.To:
 			return nil // its files were switched before it became current
 		}
-		return safefs.IgnoreAbsent(folder.Back())
+		return safefs.IgnoreAbsent(dir.Back())
 	})
 }
 
-// sweep removes what an interrupted adoption, migration or uninstallation left beside the set's path.
-func sweep(f *found) error {
-	p := f.place()
-	if f.site.Set.linked() && f.current.exists() && !f.current.ours {
-		if err := p.Finish(f.current.files); err != nil { // all files were copied before the first was removed
+// cleanUpLeftovers removes what an interrupted adoption, migration or uninstallation left beside the set's path.
+func cleanUpLeftovers(hs *hostState) error {
+	livePath := hs.setPath()
+	if hs.config.Set.usesSymlink() && hs.current.exists() && !hs.current.managed {
+		if err := livePath.Finish(hs.current.files); err != nil { // all files were copied before the first was removed
 			return err
 		}
 	}
-	if err := p.RemoveIfLink(p.FoundFolder()); err != nil {
+	if err := livePath.RemoveIfLink(livePath.FoundFolder()); err != nil {
 		return err
 	}
-	if err := f.parent.RemoveFlat(p.FoundFolder()); err != nil {
+	if err := hs.parent.RemoveFlat(livePath.FoundFolder()); err != nil {
 		return err
 	}
-	for _, name := range []string{p.ParkedLink(), p.ParkedFolder()} {
-		parked, err := f.parent.Stat(name)
+	for _, name := range []string{livePath.ParkedLink(), livePath.ParkedFolder()} {
+		info, err := hs.parent.Stat(name)
 		switch {
-		case err == nil && parked.Kind == safefs.Link:
-			err = f.parent.Remove(name)
-		case err == nil && parked.Kind == safefs.Folder:
-			err = sweepFolder(f, name)
+		case err == nil && info.Kind == safefs.Link:
+			err = hs.parent.Remove(name)
+		case err == nil && info.Kind == safefs.Folder:
+			err = cleanUpLeftoverDir(hs, name)
 		}
 		if err != nil {
 			return err
@@ -57,56 +57,56 @@ func sweep(f *found) error {
 	return nil
 }
 
-// sweepFolder moves a parked folder to the set's path if that is free. Otherwise it removes the
+// cleanUpLeftoverDir moves a parked folder to the set's path if that is free. Otherwise it removes the
 // folder, but only if a generation has the same files.
-func sweepFolder(f *found, name string) error {
-	set := f.site.Set
-	switch occupant, err := f.parent.Stat(set.base()); {
+func cleanUpLeftoverDir(hs *hostState, name string) error {
+	set := hs.config.Set
+	switch occupant, err := hs.parent.Stat(set.base()); {
 	case err != nil:
 		return err
 	case occupant.Kind == safefs.Absent:
-		if err := f.parent.Rename(name, set.base()); err != nil {
+		if err := hs.parent.Rename(name, set.base()); err != nil {
 			return err
 		}
-		return f.parent.Sync()
+		return hs.parent.Sync()
 	}
-	folder, err := livedir.Open(f.site.Root, path.Join(set.parent(), name))
+	dir, err := livedir.Open(hs.config.Root, path.Join(set.parent(), name))
 	if err != nil {
 		return err
 	}
-	defer folder.Close()
-	all, err := loadAll(f)
+	defer dir.Close()
+	snapshots, err := loadAllGenerations(hs)
 	if err != nil {
 		return err
 	}
-	if err := folder.Clear(); err != nil {
+	if err := dir.Clear(); err != nil {
 		return err
 	}
-	for _, s := range all {
-		if same, err := f.place().Holds(name, s.files); err == nil && same {
-			return f.parent.RemoveFlat(name)
+	for _, snap := range snapshots {
+		if same, err := hs.setPath().Holds(name, snap.files); err == nil && same {
+			return hs.parent.RemoveFlat(name)
 		}
 	}
-	f.site.Log.Warn("folder of an interrupted installation left in place", "path", set.parent()+"/"+name)
+	hs.config.Log.Warn("folder of an interrupted installation left in place", "path", set.parent()+"/"+name)
 	return nil
 }
 
-// lastProven returns the generation that an unproven installation started from, or the current one
+// loadLastVerified returns the generation that an unproven installation started from, or the current one
 // if that is gone. An unreadable one is no error here: only a rollback needs its files.
-func lastProven(f *found) (snapshot, error) {
-	from := f.journal.From
-	switch there, err := f.store.Has(from); {
+func loadLastVerified(hs *hostState) (snapshot, error) {
+	from := hs.journal.From
+	switch exists, err := hs.store.Has(from); {
 	case err != nil:
 		return snapshot{}, err
-	case !there && from != record.None:
-		f.site.Log.Warn("the last proven certificates are missing", "generation", from)
-		return f.current, nil
-	case f.journal.Reload == nil: // otherwise it is only postponed
-		f.site.Log.Warn("an installation ended before it was proven", "current", f.current.number, "proven", from, "services", f.journal.Services)
+	case !exists && from != record.None:
+		hs.config.Log.Warn("the last proven certificates are missing", "generation", from)
+		return hs.current, nil
+	case hs.journal.Reload == nil: // otherwise it is only postponed
+		hs.config.Log.Warn("an installation ended before it was proven", "current", hs.current.number, "proven", from, "services", hs.journal.Services)
 	}
-	proven, err := f.load(from)
+	verified, err := hs.loadGeneration(from)
 	if err != nil {
-		f.site.Log.Warn("cannot read the last proven certificates", "generation", from, "error", err)
+		hs.config.Log.Warn("cannot read the last proven certificates", "generation", from, "error", err)
 	}
-	return proven, nil
+	return verified, nil
 }

@@ -15,145 +15,145 @@ import (
 	"funlab.casa/omen/install/record"
 )
 
-// boots does what comes before the services when the host starts.
-func (h *host) boots() {
+// runBootRecovery does what comes before the services when the host starts.
+func (h *testHost) runBootRecovery() {
 	h.t.Helper()
 	if _, err := h.installer.Unseal(h.t.Context(), unseal); err != nil && !errors.Is(err, ErrNotInstalled) {
 		h.t.Fatal(err)
 	}
 }
 
-// TestMoveFromTheReleasedLayoutInterrupted: what was begun is brought to its end by the next
+// TestRenewalCompletesInterruptedMigration: what was begun is brought to its end by the next
 // renewal, links to CAs included, and nothing is left beside the folder.
-func TestMoveFromTheReleasedLayoutInterrupted(t *testing.T) {
-	h := newHost(t)
+func TestRenewalCompletesInterruptedMigration(t *testing.T) {
+	h := newTestHost(t)
 	item := h.item("tenant", keylime.Tenant)
 	item.Output.PEM = "/etc/trusted.pem"
 	h.must(h.renew(item))
-	h.asReleased()
-	old := "/var/lib/omen-agent/keylime/current/"
+	h.useLegacyLayout()
+	oldDir := "/var/lib/omen-agent/keylime/current/"
 	h.must(os.Remove(h.path("etc/trusted.pem")))
-	h.must(os.Symlink(old+"tenant.bundle.pem", h.path("etc/trusted.pem")))
-	found := "var/lib/omen-agent/keylime/found"
-	h.write(found, strings.ReplaceAll(h.read(found), keylime.LaidDir+"/", old), 0o600)
-	f, _ := h.planned(item)
-	h.must(migrateFolder(f))
+	h.must(os.Symlink(oldDir+"tenant.bundle.pem", h.path("etc/trusted.pem")))
+	recordPath := "var/lib/omen-agent/keylime/found"
+	h.write(recordPath, strings.ReplaceAll(h.read(recordPath), keylime.LaidDir+"/", oldDir), 0o600)
+	hs, _ := h.planInstall(item)
+	h.must(migrateLiveDir(hs))
 	h.must(h.renew(item))
 	if target, err := os.Readlink(h.path("etc/trusted.pem")); err != nil || target != keylime.LaidDir+"/tenant.bundle.pem" {
 		t.Errorf("the CAs are at %s, %v", target, err)
 	}
 }
 
-// TestFolderThatWaitedIsRemoved: a general set moves out of the layout of v0.1 by a folder
+// TestRecoveryRemovesTemporaryMigrationDirectory: a general set moves out of the layout of v0.1 by a folder
 // beside its path, also when that was begun before.
-func TestFolderThatWaitedIsRemoved(t *testing.T) {
-	h := newHost(t)
-	h.must(h.renew(h.web()))
-	h.asReleased()
-	h.write("etc/web/.omen.omen/web.crt", h.read(webSet+"/web.crt"), 0o644)
+func TestRecoveryRemovesTemporaryMigrationDirectory(t *testing.T) {
+	h := newTestHost(t)
+	h.must(h.renew(h.webItem()))
+	h.useLegacyLayout()
+	h.write("etc/web/.omen.omen/web.crt", h.read(webCurrent+"/web.crt"), 0o644)
 	h.write("etc/web/.omen.omen/"+livedir.NextName+"/new.web.key", "half", 0o600)
 	h.must(os.Chmod(h.path("etc/web/.omen.omen/"+livedir.NextName), 0o700))
-	h.boots()
+	h.runBootRecovery()
 	if left, err := os.ReadDir(h.path("etc/web")); err != nil || len(left) != 1 {
 		t.Errorf("after the boot: %v, %v", left, err)
 	}
-	h.must(h.renew(h.web()))
-	h.wantReal("/etc/web/omen", "web")
+	h.must(h.renew(h.webItem()))
+	h.checkLiveDir("/etc/web/omen", "web")
 	if left, err := os.ReadDir(h.path("etc/web")); err != nil || len(left) != 1 {
 		t.Errorf("left: %v, %v", left, err)
 	}
 }
 
-// TestUninstalledInTheMiddle: people have their folder as it was, wherever the installation
+// TestUninstallAfterCrashRestoresOriginalFiles: people have their folder as it was, wherever the installation
 // before had ended.
-func TestUninstalledInTheMiddle(t *testing.T) {
-	for _, before := range []int{0, 1} {
-		for turned := range 5 {
-			h := newHost(t)
-			item := h.web()
+func TestUninstallAfterCrashRestoresOriginalFiles(t *testing.T) {
+	for _, priorRenewals := range []int{0, 1} {
+		for replaced := range 5 {
+			h := newTestHost(t)
+			item := h.webItem()
 			item.Files.Combined = "site.pem"
 			h.write("etc/web/omen/site.pem", "what people had", 0o664)
 			h.write("etc/web/omen/conf/more", "a folder in it", 0o644)
-			etc := h.exactly("etc")
-			for range before {
+			etc := h.snapshotWithModes("etc")
+			for range priorRenewals {
 				h.must(h.renew(item))
 			}
 			item.Files.Leaf = "leaf.pem"
-			h.interruptAfter(turned, item)
+			h.crashAfterReplacing(replaced, item)
 			_, err := h.installer.Uninstall(t.Context(), []Item{item})
 			h.must(err)
-			h.wantAsFound(etc)
+			h.checkUninstalled(etc)
 			if t.Failed() {
-				t.Fatalf("%d sets before, %d files turned", before, turned)
+				t.Fatalf("%d sets before, %d files turned", priorRenewals, replaced)
 			}
 		}
 	}
 }
 
-// interruptAfter begins an installation, and ends it after it has replaced some files.
-func (h *host) interruptAfter(replaced int, item Item) {
+// crashAfterReplacing begins an installation, and ends it after it has replaced some files.
+func (h *testHost) crashAfterReplacing(replaced int, item Item) {
 	h.t.Helper()
-	f, c := h.planned(item)
-	h.must(f.run(c.openFolder, c.store, c.stage))
-	defer c.folder.Close()
-	h.must(c.announce(h.t.Context(), f))
-	files := f.layout(c.next)
-	h.must(c.folder.Turn(files[:min(replaced, len(files))], nil))
+	hs, c := h.planInstall(item)
+	h.must(hs.run(c.prepareLiveDir, c.storeGeneration, c.stageFiles))
+	defer c.liveDir.Close()
+	h.must(c.beginJournal(h.t.Context(), hs))
+	files := hs.liveFiles(c.next)
+	h.must(c.liveDir.Turn(files[:min(replaced, len(files))], nil))
 }
 
 // makeUnreadable gives the first generation of the set "web" more files than are ever read.
-func (h *host) makeUnreadable() {
+func (h *testHost) makeUnreadable() {
 	for n := range record.MaxFiles {
 		h.write("var/lib/omen-agent/web/gen-000001/"+strconv.Itoa(n), "x", 0o600)
 	}
 }
 
-// TestUnreadableProvenSetStopsNoRenewal: only a rollback needs the files of the proven generation.
-func TestUnreadableProvenSetStopsNoRenewal(t *testing.T) {
-	h := newHost(t)
-	h.must(h.renew(h.web()))
-	h.interrupt(h.web())
+// TestUnreadableVerifiedGenerationDoesNotBlockRenewal: only a rollback needs the files of the proven generation.
+func TestUnreadableVerifiedGenerationDoesNotBlockRenewal(t *testing.T) {
+	h := newTestHost(t)
+	h.must(h.renew(h.webItem()))
+	h.installAndCrash(h.webItem())
 	h.makeUnreadable()
-	h.boots()
-	change, err := h.installer.Install(t.Context(), []Item{h.web()})
+	h.runBootRecovery()
+	change, err := h.installer.Install(t.Context(), []Item{h.webItem()})
 	h.must(err)
 	if err := change.RollBack(t.Context()); !errors.Is(err, ErrNothingBetter) {
 		t.Errorf("rolled back: %v", err)
 	}
 	h.must(change.Close())
-	h.must(h.renew(h.web()))
+	h.must(h.renew(h.webItem()))
 }
 
-// TestUnreadableProvenSetIsNotRestored: it must not count as a generation without files.
-func TestUnreadableProvenSetIsNotRestored(t *testing.T) {
-	h := newHost(t)
-	h.must(h.renew(h.web()))
-	item := h.web()
+// TestUnreadableVerifiedGenerationIsNotRestored: it must not count as a generation without files.
+func TestUnreadableVerifiedGenerationIsNotRestored(t *testing.T) {
+	h := newTestHost(t)
+	h.must(h.renew(h.webItem()))
+	item := h.webItem()
 	item.Output.PEM = "/etc/trusted.pem" // the next installation first undoes a change of links
-	h.interrupt(item)
+	h.installAndCrash(item)
 	h.makeUnreadable()
-	etc := h.exactly("etc")
-	if err := h.renew(item); err == nil || !maps.Equal(etc, h.exactly("etc")) {
-		t.Errorf("%v, with %v", err, h.snapshotNames("etc"))
+	etc := h.snapshotWithModes("etc")
+	if err := h.renew(item); err == nil || !maps.Equal(etc, h.snapshotWithModes("etc")) {
+		t.Errorf("%v, with %v", err, h.listTree("etc"))
 	}
 }
 
-// TestResumeKeepsTheOriginal: the original can be stored though no generation is proven.
-func TestResumeKeepsTheOriginal(t *testing.T) {
-	h := newHost(t)
-	item := h.web()
-	h.write(keyFile, "original", 0o600)
+// TestResumeKeepsOriginalFiles: the original can be stored though no generation is proven.
+func TestResumeKeepsOriginalFiles(t *testing.T) {
+	h := newTestHost(t)
+	item := h.webItem()
+	h.write(webKeyPath, "original", 0o600)
 	h.must(h.renew(item))
-	h.must(errors.Join(os.RemoveAll(h.path("etc/web/omen")), os.Remove(h.path(webSet))))
+	h.must(errors.Join(os.RemoveAll(h.path("etc/web/omen")), os.Remove(h.path(webCurrent))))
 	item.Service = Service{Action: ActReload, Reload: []string{"/bin/true"}}
-	f, c := h.planned(item)
-	h.must(c.apply(t.Context(), f))
-	defer c.folder.Close()
-	expectReload(f, c)
+	hs, c := h.planInstall(item)
+	h.must(c.apply(t.Context(), hs))
+	defer c.liveDir.Close()
+	journalUpcomingReload(hs, c)
 	if d, err := h.installer.Resume(t.Context(), []Item{item}, func(Stage) {}); err != nil || d == nil || d.Err != nil {
 		t.Fatalf("%+v, %v", d, err)
 	}
-	if _, err := h.installer.Uninstall(t.Context(), []Item{item}); err != nil || h.read(keyFile) != "original" {
+	if _, err := h.installer.Uninstall(t.Context(), []Item{item}); err != nil || h.read(webKeyPath) != "original" {
 		t.Errorf("the original is not back: %v", err)
 	}
 }

@@ -14,10 +14,10 @@ import (
 	"funlab.casa/omen/tss2"
 )
 
-// inTPM gives an item a key that is in the TPM.
-func (h *host) inTPM(item Item, c *testtpm.TPM) Item {
+// withTPMKey gives an item a key that is in the TPM.
+func (h *testHost) withTPMKey(item Item, tpm *testtpm.TPM) Item {
 	h.t.Helper()
-	item.Key = c.Key()
+	item.Key = tpm.Key()
 	parsed, err := tss2.Parse(item.Key)
 	if err != nil {
 		h.t.Fatal(err)
@@ -34,34 +34,34 @@ func (h *host) inTPM(item Item, c *testtpm.TPM) Item {
 	return item
 }
 
-// TestClientKeyInTheTPM: the tenant's key is in the TPM. Its file is installed as it
+// TestProbeUsesTPMResidentClientKey: the tenant's key is in the TPM. Its file is installed as it
 // is, the probe's client certificate is signed for by the TPM, the status says where
 // the key is, and another certificate's renewal carries it over.
-func TestClientKeyInTheTPM(t *testing.T) {
-	h, c := newHost(t), testtpm.Start(t)
-	h.installer.Sign = c.Sign
-	verifier, tenant := h.item("verifier", keylime.Verifier), h.inTPM(h.item("tenant", keylime.Tenant), c)
+func TestProbeUsesTPMResidentClientKey(t *testing.T) {
+	h, tpm := newTestHost(t), testtpm.Start(t)
+	h.installer.Sign = tpm.Sign
+	verifier, tenant := h.item("verifier", keylime.Verifier), h.withTPMKey(h.item("tenant", keylime.Tenant), tpm)
 	h.must(h.renew(verifier, tenant))
-	if got := h.read(certs + "/tenant.key"); got != string(tenant.Key) {
+	if got := h.read(keylimeLiveDir + "/tenant.key"); got != string(tenant.Key) {
 		t.Error("another key file than was given is installed")
 	}
-	if mode, uid := h.mode(certs + "/tenant.key"); mode != 0o600 || uid != serviceUID {
+	if mode, uid := h.modeAndOwner(keylimeLiveDir + "/tenant.key"); mode != 0o600 || uid != serviceUID {
 		t.Errorf("its file: %o of %d", mode, uid)
 	}
-	if c.Signed == 0 {
+	if tpm.Signed == 0 {
 		t.Error("the service was not asked with the client certificate")
 	}
 	current, err := h.installer.Current()
 	h.must(err)
-	for _, found := range current.Certificates {
-		if want := map[string]string{"tenant": KeyInTPM, "verifier": KeyInFile}[found.Name]; found.KeyPlace != want || found.NotGiven {
-			t.Errorf("%s: key in %q", found.Name, found.KeyPlace)
+	for _, cert := range current.Certificates {
+		if want := map[string]string{"tenant": KeyInTPM, "verifier": KeyInFile}[cert.Name]; cert.KeyPlace != want || cert.NotGiven {
+			t.Errorf("%s: key in %q", cert.Name, cert.KeyPlace)
 		}
 	}
-	before := c.Signed
-	h.must(h.renew(carried([]Item{h.item("verifier", keylime.Verifier), tenant}, "verifier")...))
-	if got := h.read(certs + "/tenant.key"); got != string(tenant.Key) || c.Signed == before {
-		t.Errorf("not carried over, or not used: %d signatures", c.Signed-before)
+	before := tpm.Signed
+	h.must(h.renew(carryAllExcept([]Item{h.item("verifier", keylime.Verifier), tenant}, "verifier")...))
+	if got := h.read(keylimeLiveDir + "/tenant.key"); got != string(tenant.Key) || tpm.Signed == before {
+		t.Errorf("not carried over, or not used: %d signatures", tpm.Signed-before)
 	}
 	for _, finding := range h.installer.Verify(t.Context(), []Item{verifier, tenant}) {
 		if finding.Err != nil {
@@ -70,11 +70,11 @@ func TestClientKeyInTheTPM(t *testing.T) {
 	}
 }
 
-// TestNobodySigns: without a TPM the probe says why it cannot ask, and the set that
+// TestTPMKeyWithoutSignFuncCausesRollback: without a TPM the probe says why it cannot ask, and the set that
 // is not proven is taken back.
-func TestNobodySigns(t *testing.T) {
-	h, c := newHost(t), testtpm.Start(t)
-	err := h.renew(h.item("verifier", keylime.Verifier), h.inTPM(h.item("tenant", keylime.Tenant), c))
+func TestTPMKeyWithoutSignFuncCausesRollback(t *testing.T) {
+	h, tpm := newTestHost(t), testtpm.Start(t)
+	err := h.renew(h.item("verifier", keylime.Verifier), h.withTPMKey(h.item("tenant", keylime.Tenant), tpm))
 	if err == nil || !strings.Contains(err.Error(), keypair.ErrNoTPM.Error()) { // crypto/tls keeps its text only
 		t.Errorf("got %v", err)
 	}

@@ -17,113 +17,113 @@ import (
 // mustRestart reports whether a service has something new to load: a certificate, the CAs of its
 // peers, or settings. A service with older files in memory has too: they may expire before the
 // next renewal that would restart it.
-func mustRestart(ctx context.Context, f *found, c *change, p *program, old []safefs.File) bool {
-	newFiles := slices.ContainsFunc(p.reads, func(m *member) bool {
-		return m.fresh != nil || fileset.OtherCertificates(old, c.next.files, m.profile.Bundle()) ||
+func mustRestart(ctx context.Context, hs *hostState, c *change, svc *managedService, old []safefs.File) bool {
+	newFiles := slices.ContainsFunc(svc.members, func(m *member) bool {
+		return m.newPair != nil || fileset.OtherCertificates(old, c.next.files, m.profile.Bundle()) ||
 			fileset.OtherFile(old, c.next.files, m.item.Name+".crt") || fileset.OtherFile(old, c.next.files, m.item.Name+".key")
 	})
-	newSettings := slices.ContainsFunc(c.settings, func(w keylime.Written) bool { return w.Changed && w.Component == p.profile.Component })
-	if c.newUUID != nil && c.newUUID.Profile.Name == p.profile.Name || f.mustStart(p) {
+	newSettings := slices.ContainsFunc(c.settings, func(w keylime.Written) bool { return w.Changed && w.Component == svc.profile.Component })
+	if c.newUUID != nil && c.newUUID.Profile.Name == svc.profile.Name || hs.mustStart(svc) {
 		return true
 	}
-	return newFiles || newSettings || f.interrupted(p) || c.fresh && f.current.ours && isStale(ctx, f, p)
+	return newFiles || newSettings || hs.wasInterrupted(svc) || c.isNewGeneration && hs.current.managed && isStale(ctx, hs, svc)
 }
 
-// interrupted reports whether an earlier change may have left a service stopped, or with unproven
+// wasInterrupted reports whether an earlier change may have left a service stopped, or with unproven
 // files in memory.
-func (f *found) interrupted(p *program) bool {
-	return f.badJournal || f.journal != nil && slices.Contains(f.journal.Services, p.profile.Name)
+func (hs *hostState) wasInterrupted(svc *managedService) bool {
+	return hs.journalCorrupt || hs.journal != nil && slices.Contains(hs.journal.Services, svc.profile.Name)
 }
 
 // staysStopped reports whether a service was stopped and is left so. A stopped service is started
 // only for its first certificate, if an earlier change may have stopped it, if it has failed though
 // it is enabled, or if it has a start command, which nothing else would run.
-func (f *found) staysStopped(p *program) bool {
-	switch status := p.before.status; {
-	case p.byCommand() || f.mustStart(p):
+func (hs *hostState) staysStopped(svc *managedService) bool {
+	switch status := svc.before.status; {
+	case svc.hasStartCommand() || hs.mustStart(svc):
 		return false
 	case status.Activity == service.Unknown:
-		return p.before.silent // a reload command does not start it
+		return svc.before.portClosed // a reload command does not start it
 	case status.Activity == service.Failed && status.Enabled:
 		return false
 	}
-	return p.before.stopped() && f.current.issued(p.certificate) && !f.interrupted(p)
+	return svc.before.wasStopped() && hs.current.hasIssued(svc.certificate) && !hs.wasInterrupted(svc)
 }
 
-// restart makes one service load the new files, unless it has to be left alone.
-func restart(ctx context.Context, f *found, c *change, p *program) (touched bool, doubt *Doubt, err error) {
+// restartService makes one service load the new files, unless it has to be left alone.
+func restartService(ctx context.Context, hs *hostState, c *change, svc *managedService) (touched bool, unverified *Doubt, err error) {
 	switch {
-	case f.staysStopped(p) || stoppedMeanwhile(ctx, p):
-		return false, notRunning(f, p), nil
-	case c.held[p] != nil:
-		return false, keepsRunning(p, c.held[p]), nil
+	case hs.staysStopped(svc) || stoppedSinceObserved(ctx, svc):
+		return false, unverifiedNotRunning(hs, svc), nil
+	case c.restartBlocked[svc] != nil:
+		return false, unverifiedRestartBlocked(svc, c.restartBlocked[svc]), nil
 	}
-	defer c.turn.lend(p)()
-	if p.profile.Name == keylime.Agent {
-		if err := awaitRegistrar(ctx, f, c, p); err != nil {
+	defer c.scheduler.yieldIfSlow(svc)()
+	if svc.profile.Name == keylime.Agent {
+		if err := awaitRegistrar(ctx, hs, c, svc); err != nil {
 			return false, nil, err
 		}
 	}
-	began, starts := time.Now(), p.general() && p.before.stopped()
-	if starts { // a slow start goes on without us
-		waiting, leave := context.WithCancelCause(ctx)
-		defer time.AfterFunc(settling, func() { leave(errStarting) }).Stop()
-		defer leave(nil)
-		ctx = waiting
+	start, wasStopped := time.Now(), svc.isGeneral() && svc.before.wasStopped()
+	if wasStopped { // a slow start goes on without us
+		startCtx, cancel := context.WithCancelCause(ctx)
+		defer time.AfterFunc(settleTimeout, func() { cancel(errStillStarting) }).Stop()
+		defer cancel(nil)
+		ctx = startCtx
 	}
-	err = bringUp(ctx, f.site, p, func(ctx context.Context) error { return p.load(ctx, c.switched) }, c.next.ours)
+	err = runServiceAction(ctx, hs.config, svc, func(ctx context.Context) error { return svc.loadNewFiles(ctx, c.switchedAt) }, c.next.managed)
 	if err == nil {
-		doubt, err = awaitNew(ctx, f, c.next, p)
+		unverified, err = awaitNewCertificate(ctx, hs, c.next, svc)
 	}
 	switch {
-	case errors.Is(err, service.ErrCanceled) && stoppedMeanwhile(ctx, p):
-		return false, notRunning(f, p), nil
-	case err != nil && starts:
-		return true, notStarted(ctx, p, err), nil
+	case errors.Is(err, service.ErrCanceled) && stoppedSinceObserved(ctx, svc):
+		return false, unverifiedNotRunning(hs, svc), nil
+	case err != nil && wasStopped:
+		return true, unverifiedStartFailed(ctx, svc, err), nil
 	case err != nil:
-		return true, nil, explainUnusable(f, c.next, p, err)
+		return true, nil, addLikelyCauses(hs, c.next, svc, err)
 	}
-	f.site.Log.Info("service restarted", "service", p.controller.Name(), "address", p.address, "took", time.Since(began).Round(time.Millisecond))
-	return true, doubt, nil
+	hs.config.Log.Info("service restarted", "service", svc.controller.Name(), "address", svc.address, "took", time.Since(start).Round(time.Millisecond))
+	return true, unverified, nil
 }
 
-// stoppedMeanwhile reports whether a unit was stopped since it was observed. Other services may have
+// stoppedSinceObserved reports whether a unit was stopped since it was observed. Other services may have
 // taken minutes to restart.
-func stoppedMeanwhile(ctx context.Context, p *program) bool {
-	if p.byCommand() || !p.before.ran() {
+func stoppedSinceObserved(ctx context.Context, svc *managedService) bool {
+	if svc.hasStartCommand() || !svc.before.wasRunning() {
 		return false
 	}
-	status, err := service.StatusOf(ctx, p.controller)
+	status, err := service.StatusOf(ctx, svc.controller)
 	return err == nil && status.Activity == service.Stopped
 }
 
-// load restarts or reloads the service. It skips one that was started after the files were switched,
+// loadNewFiles restarts or reloads the service. It skips one that was started after the files were switched,
 // as at boot: that one has loaded them.
-func (p *program) load(ctx context.Context, switched service.Moment) error {
-	if switched != 0 {
-		if started, err := p.controller.Started(ctx, switched); err != nil || started {
+func (svc *managedService) loadNewFiles(ctx context.Context, switchedAt service.Moment) error {
+	if switchedAt != 0 {
+		if started, err := svc.controller.Started(ctx, switchedAt); err != nil || started {
 			return err
 		}
 	}
-	if p.action == ActReload {
-		return p.controller.Reload(ctx, p.how)
+	if svc.action == ActReload {
+		return svc.controller.Reload(ctx, svc.reload)
 	}
-	return p.controller.Restart(ctx) // does nothing for ActNone
+	return svc.controller.Restart(ctx) // does nothing for ActNone
 }
 
-// bringUp runs act within the allowed outage, and can wait until the service is back. Callers do not
+// runServiceAction runs act within the allowed outage, and can wait until the service is back. Callers do not
 // wait for a service with its original settings, which may listen elsewhere.
-func bringUp(ctx context.Context, s site, p *program, act func(context.Context) error, wait bool) error {
-	if s.Outage > 0 {
-		limited, cancel := context.WithTimeout(ctx, s.Outage)
+func runServiceAction(ctx context.Context, cfg installerConfig, svc *managedService, act func(context.Context) error, wait bool) error {
+	if cfg.Outage > 0 {
+		outageCtx, cancel := context.WithTimeout(ctx, cfg.Outage)
 		defer cancel()
-		ctx = limited
+		ctx = outageCtx
 	}
 	if err := act(ctx); err != nil || !wait {
 		return err
 	}
-	if p.profile.RootOnly || p.address == "" || p.general() { // it listens nowhere, or is asked for its certificate next
-		return p.controller.Alive(ctx)
+	if svc.profile.RootOnly || svc.address == "" || svc.isGeneral() { // it listens nowhere, or is asked for its certificate next
+		return svc.controller.Alive(ctx)
 	}
-	return awaitListening(ctx, p)
+	return awaitListening(ctx, svc)
 }

@@ -16,74 +16,74 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// previous returns the generation that [Installer.Return] goes to, if it can be served.
-func previous(ctx context.Context, f *found) (s snapshot, err error) {
-	number := f.proven.number
-	if !f.undone && number == f.current.number {
-		number, err = f.store.Before(number)
+// previousGeneration returns the generation that [Installer.Return] goes to, if it can be served.
+func previousGeneration(ctx context.Context, hs *hostState) (snap snapshot, err error) {
+	number := hs.verified.number
+	if !hs.undidInterrupted && number == hs.current.number {
+		number, err = hs.store.Before(number)
 	}
 	switch {
 	case err != nil:
-		return s, err
-	case !f.current.exists():
-		return s, fmt.Errorf("%w: %w", ErrNoReturn, ErrNotInstalled)
+		return snap, err
+	case !hs.current.exists():
+		return snap, fmt.Errorf("%w: %w", ErrNoReturn, ErrNotInstalled)
 	case number == record.None:
-		return s, errhint.Errorf("omen-agent uninstall puts this host back as it was found", "%w: there is no set before generation %d", ErrNoReturn, f.current.number)
-	case f.adopts:
-		return s, errhint.Errorf("omen-agent renew takes it over", "%w: %s is a folder again", ErrNoReturn, f.site.Set.Folder)
+		return snap, errhint.Errorf("omen-agent uninstall puts this host back as it was found", "%w: there is no set before generation %d", ErrNoReturn, hs.current.number)
+	case hs.needsAdoption:
+		return snap, errhint.Errorf("omen-agent renew takes it over", "%w: %s is a folder again", ErrNoReturn, hs.config.Set.Folder)
 	}
-	s, err = judgeStored(ctx, f, number, f.members, time.Now())
-	for _, file := range s.files { // the original may have pairs that no item names
-		if name, isKey := strings.CutSuffix(file.Name, ".key"); isKey && !s.ours && err == nil {
-			err = judgeStoredPair(s, name, keylime.Profile{}, time.Now())
+	snap, err = prepareStoredGeneration(ctx, hs, number, hs.members, time.Now())
+	for _, file := range snap.files { // the original may have pairs that no item names
+		if name, isKey := strings.CutSuffix(file.Name, ".key"); isKey && !snap.managed && err == nil {
+			err = validateStoredPair(snap, name, keylime.Profile{}, time.Now())
 		}
 	}
 	if err != nil {
-		return s, fmt.Errorf("%w to generation %d: %w; generation %d stays", ErrNoReturn, number, err, f.current.number)
+		return snap, fmt.Errorf("%w to generation %d: %w; generation %d stays", ErrNoReturn, number, err, hs.current.number)
 	}
-	return s, f.makeParent()
+	return snap, hs.createParent()
 }
 
-// judgeStored prepares a stored generation to be current again: it repairs modes and owners, unseals
+// prepareStoredGeneration prepares a stored generation to be current again: it repairs modes and owners, unseals
 // the keys, and judges the members' certificates like new ones.
-func judgeStored(ctx context.Context, f *found, number int, members []*member, now time.Time) (s snapshot, err error) {
-	damage, err := f.store.Repair(number)
+func prepareStoredGeneration(ctx context.Context, hs *hostState, number int, members []*member, now time.Time) (snap snapshot, err error) {
+	damage, err := hs.store.Repair(number)
 	if err != nil {
-		return s, err
+		return snap, err
 	}
-	if s, err = f.load(number); err != nil {
-		return s, err
+	if snap, err = hs.loadGeneration(number); err != nil {
+		return snap, err
 	}
-	_, sealed := f.store.Unseal(ctx, number, s.files, f.site.Open)
-	if sealed != nil {
-		f.site.Log.Warn("cannot unseal keys", "generation", number, "error", sealed)
+	_, unsealErr := hs.store.Unseal(ctx, number, snap.files, hs.config.Open)
+	if unsealErr != nil {
+		hs.config.Log.Warn("cannot unseal keys", "generation", number, "error", unsealErr)
 	}
-	if s.files, err = f.store.Read(number); err != nil {
-		return s, err
+	if snap.files, err = hs.store.Read(number); err != nil {
+		return snap, err
 	}
 	for _, m := range members {
-		if err = damageTo(m.item.Name, damage); err == nil || !s.ours {
-			err = judgeStoredPair(s, m.item.Name, m.profile, now)
+		if err = damageError(m.item.Name, damage); err == nil || !snap.managed {
+			err = validateStoredPair(snap, m.item.Name, m.profile, now)
 		}
 		if errors.Is(err, ErrNoPlainKey) {
-			err = errors.Join(err, sealed)
+			err = errors.Join(err, unsealErr)
 		}
 		if err != nil {
-			return s, fmt.Errorf("generation %d: %w", number, err)
+			return snap, fmt.Errorf("generation %d: %w", number, err)
 		}
 	}
-	return s, nil
+	return snap, nil
 }
 
-// judgeStoredPair judges a certificate, if s has it. Of the original only key and expiry are judged.
-func judgeStoredPair(s snapshot, name string, profile keylime.Profile, now time.Time) error {
-	switch pair, there, err := fileset.Pair(s.files, name); {
-	case err != nil || !there:
+// validateStoredPair judges a certificate, if s has it. Of the original only key and expiry are judged.
+func validateStoredPair(snap snapshot, name string, profile keylime.Profile, now time.Time) error {
+	switch pair, ok, err := fileset.Pair(snap.files, name); {
+	case err != nil || !ok:
 		return err
 	case now.After(pair.Leaf().NotAfter):
 		return fmt.Errorf("its certificate %s expired %s", name, pair.Leaf().NotAfter.Format(time.RFC3339))
-	case s.ours:
-		return fileset.Vouch(s.files, pair, profile, keypair.Authorities{}, now)
+	case snap.managed:
+		return fileset.Vouch(snap.files, pair, profile, keypair.Authorities{}, now)
 	}
 	return nil
 }

@@ -17,8 +17,8 @@ import (
 	"funlab.casa/omen/internal/testutil/testca"
 )
 
-// comeBack does what omen-agent rollback does.
-func (h *host) comeBack(items ...Item) error {
+// returnToPrevious does what omen-agent rollback does.
+func (h *testHost) returnToPrevious(items ...Item) error {
 	h.t.Helper()
 	ctx := h.t.Context()
 	change, err := h.installer.Return(ctx, items)
@@ -30,36 +30,36 @@ func (h *host) comeBack(items ...Item) error {
 		err = change.Probe(ctx)
 	}
 	if err != nil {
-		if back := change.RollBack(ctx); back != nil {
-			return joined{err, back}
+		if rollbackErr := change.RollBack(ctx); rollbackErr != nil {
+			return rollbackError{err, rollbackErr}
 		}
 	}
 	return err
 }
 
-// byHandServing is byHand as the stand-ins can use it.
-func (h *host) byHandServing() {
-	h.byHand()
+// writeUsableManualSetup is writeManualSetup as the stand-ins can use it.
+func (h *testHost) writeUsableManualSetup() {
+	h.writeManualSetup()
 	h.write("etc/keylime/certs/"+keylime.ClientsBundleFile, string(h.ca.Bundle()), 0o644)
 	for _, name := range []string{"verifier", "registrar"} {
 		h.chown("etc/keylime/certs/"+name+".key", serviceUID)
 	}
 }
 
-func TestReturn(t *testing.T) {
-	h := newHost(t)
-	h.byHandServing()
-	byHand := h.contents("etc/keylime/certs")
-	h.must(h.renew(h.all()...))
+func TestInstallPreviousStepsBackToOriginal(t *testing.T) {
+	h := newTestHost(t)
+	h.writeUsableManualSetup()
+	original := h.dirContents("etc/keylime/certs")
+	h.must(h.renew(h.allItems()...))
 	etc, before := h.snapshot("etc"), h.installedSerial("verifier")
-	items := h.all()
+	items := h.allItems()
 	items[3].Name = "tenant2" // another drop-in
 	h.must(h.renew(items...))
 	if cmp.Diff(etc, h.snapshot("etc")) == "" {
 		t.Fatal("the drop-ins are the same; the test shows less than it should")
 	}
 
-	h.must(h.comeBack(items...))
+	h.must(h.returnToPrevious(items...))
 	if h.installedSerial("verifier") != before || h.servedSerial(keylime.Verifier) != before {
 		t.Error("the set before is not back")
 	}
@@ -70,8 +70,8 @@ func TestReturn(t *testing.T) {
 		t.Errorf("current: %+v, %v", got, err)
 	}
 
-	h.must(h.comeBack(items...))
-	if diff := cmp.Diff(byHand, h.contents("var/lib/omen-agent/keylime/gen-000000")); diff != "" {
+	h.must(h.returnToPrevious(items...))
+	if diff := cmp.Diff(original, h.dirContents("var/lib/omen-agent/keylime/gen-000000")); diff != "" {
 		t.Errorf("what people had is not back:\n%s", diff)
 	}
 	if _, err := os.Stat(h.path("etc/keylime/verifier.conf.d")); err == nil {
@@ -80,25 +80,25 @@ func TestReturn(t *testing.T) {
 	if got, err := h.installer.Current(); err != nil || got.Generation != 0 || got.Unproven {
 		t.Errorf("current: %+v, %v", got, err)
 	}
-	if err := h.comeBack(items...); !errors.Is(err, ErrNoReturn) {
+	if err := h.returnToPrevious(items...); !errors.Is(err, ErrNoReturn) {
 		t.Errorf("before the first: %v", err)
 	}
-	h.must(h.renew(h.all()...))
-	h.checkAdopted(byHand)
+	h.must(h.renew(h.allItems()...))
+	h.checkAdopted(original)
 	if got, err := h.installer.Current(); err != nil || got.Generation != 1 {
 		t.Errorf("current: %+v, %v", got, err)
 	}
 }
 
-func TestReturnAfterAnInterruption(t *testing.T) {
-	h := newHost(t)
-	h.must(h.renew(h.all()...))
-	etc, proven := h.snapshot("etc"), h.installedSerial("registrar")
-	items := h.all()
+func TestInstallPreviousAfterCrashRestoresVerifiedGeneration(t *testing.T) {
+	h := newTestHost(t)
+	h.must(h.renew(h.allItems()...))
+	etc, verifiedSerial := h.snapshot("etc"), h.installedSerial("registrar")
+	items := h.allItems()
 	items[0] = h.item("verifier2", keylime.Verifier)
-	h.interrupt(items...)
-	h.must(h.comeBack(h.all()...))
-	if h.installedSerial("registrar") != proven || h.servedSerial(keylime.Registrar) != proven {
+	h.installAndCrash(items...)
+	h.must(h.returnToPrevious(h.allItems()...))
+	if h.installedSerial("registrar") != verifiedSerial || h.servedSerial(keylime.Registrar) != verifiedSerial {
 		t.Error("the proven set is not back")
 	}
 	if diff := cmp.Diff(etc, h.snapshot("etc")); diff != "" {
@@ -109,38 +109,38 @@ func TestReturnAfterAnInterruption(t *testing.T) {
 	}
 }
 
-func TestNoReturn(t *testing.T) {
-	gen := func(name string) string { return "var/lib/omen-agent/keylime/gen-000001/" + name }
-	for name, row := range map[string]struct {
-		bend func(h *host)
-		want string
+func TestInstallPreviousRejectsUnusableGeneration(t *testing.T) {
+	storedPath := func(name string) string { return "var/lib/omen-agent/keylime/gen-000001/" + name }
+	for name, tc := range map[string]struct {
+		mutate   func(h *testHost)
+		wantText string
 	}{
-		"nothing before": {func(h *host) { h.must(os.RemoveAll(h.path(gen("")))) }, "no set before"},
-		"expired": {func(h *host) {
+		"nothing before": {func(h *testHost) { h.must(os.RemoveAll(h.path(storedPath("")))) }, "no set before"},
+		"expired": {func(h *testHost) {
 			chain, key := h.ca.Issue(t, testca.Want{Name: "tenant.keylime.test", Usages: testca.Client(), NotAfter: time.Now().Add(-time.Minute)})
-			h.rewrite(1, map[string]string{"tenant.crt": string(chain), "tenant.key": string(key)})
+			h.rewriteGeneration(1, map[string]string{"tenant.crt": string(chain), "tenant.key": string(key)})
 		}, "expired"},
-		"another's key": {func(h *host) { h.rewrite(1, map[string]string{"tenant.key": string(h.tenant().Key)}) }, "does not belong"},
-		"another CA": {func(h *host) {
+		"another's key": {func(h *testHost) { h.rewriteGeneration(1, map[string]string{"tenant.key": string(h.tenantItem().Key)}) }, "does not belong"},
+		"another CA": {func(h *testHost) {
 			chain, key := testca.New(t, "other").Issue(t, testca.Want{Name: "tenant.keylime.test", Usages: testca.Client()})
-			h.rewrite(1, map[string]string{"tenant.crt": string(chain), "tenant.key": string(key)})
+			h.rewriteGeneration(1, map[string]string{"tenant.crt": string(chain), "tenant.key": string(key)})
 		}, "does not reach the root"},
-		"changed":     {func(h *host) { h.write(gen("tenant.crt"), "x", 0o644) }, "tenant.crt: changed"},
-		"no manifest": {func(h *host) { h.must(os.Remove(h.path(gen(generation.ManifestName)))) }, "missing"},
-		"folder again": {func(h *host) {
+		"changed":     {func(h *testHost) { h.write(storedPath("tenant.crt"), "x", 0o644) }, "tenant.crt: changed"},
+		"no manifest": {func(h *testHost) { h.must(os.Remove(h.path(storedPath(generation.ManifestName)))) }, "missing"},
+		"folder again": {func(h *testHost) {
 			h.must(os.Remove(h.path("etc/keylime/certs")))
-			h.byHand()
+			h.writeManualSetup()
 		}, "is a folder again"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			h := newHost(t)
-			h.must(h.renew(h.tenant()))
-			h.must(h.renew(h.tenant()))
-			row.bend(h)
+			h := newTestHost(t)
+			h.must(h.renew(h.tenantItem()))
+			h.must(h.renew(h.tenantItem()))
+			tc.mutate(h)
 			etc := h.snapshot("etc")
-			err := h.comeBack(h.tenant())
-			if !errors.Is(err, ErrNoReturn) || !strings.Contains(err.Error(), row.want) {
+			err := h.returnToPrevious(h.tenantItem())
+			if !errors.Is(err, ErrNoReturn) || !strings.Contains(err.Error(), tc.wantText) {
 				t.Fatalf("got %v", err)
 			}
 			t.Log(err)
@@ -154,32 +154,32 @@ func TestNoReturn(t *testing.T) {
 	}
 }
 
-// rewrite makes a generation anew with other contents, manifest and all.
-func (h *host) rewrite(number int, contents map[string]string) {
+// rewriteGeneration makes a generation anew with other contents, manifest and all.
+func (h *testHost) rewriteGeneration(number int, contents map[string]string) {
 	h.t.Helper()
-	s, err := generation.Open(h.root, DefaultStateDir, h.installer.site().Set.Name)
+	store, err := generation.Open(h.root, DefaultStateDir, h.installer.config().Set.Name)
 	h.must(err)
-	defer s.Close()
-	files, err := s.Read(number)
+	defer store.Close()
+	files, err := store.Read(number)
 	h.must(err)
-	for at := range files {
-		if text, other := contents[files[at].Name]; other {
-			files[at].Content = []byte(text)
+	for i := range files {
+		if content, ok := contents[files[i].Name]; ok {
+			files[i].Content = []byte(content)
 		}
 	}
-	h.must(s.Remove(number))
-	h.must(s.Write(number, files))
+	h.must(store.Remove(number))
+	h.must(store.Write(number, files))
 }
 
-func TestReturnThatIsNotServedIsTakenBack(t *testing.T) {
+func TestFailedInstallPreviousIsRolledBack(t *testing.T) {
 	t.Parallel()
-	h := newHost(t)
-	h.must(h.renew(h.all()...))
-	h.must(h.renew(h.all()...))
+	h := newTestHost(t)
+	h.must(h.renew(h.allItems()...))
+	h.must(h.renew(h.allItems()...))
 	etc, verifier := h.snapshot("etc"), h.installedSerial("verifier")
-	items := h.all()
-	h.verifierStart(items, "-cert", "/nonexistent")
-	if err := h.comeBack(items...); !errors.Is(err, service.ErrNotRunning) {
+	items := h.allItems()
+	h.addVerifierArgsOnce(items, "-cert", "/nonexistent")
+	if err := h.returnToPrevious(items...); !errors.Is(err, service.ErrNotRunning) {
 		t.Fatalf("got %v", err)
 	}
 	if h.installedSerial("verifier") != verifier || h.servedSerial(keylime.Verifier) != verifier {
@@ -191,5 +191,5 @@ func TestReturnThatIsNotServedIsTakenBack(t *testing.T) {
 	if _, err := os.Stat(h.path("var/lib/omen-agent/keylime/gen-000001")); err != nil {
 		t.Error("the set before is gone: ", err)
 	}
-	h.must(h.comeBack(h.all()...))
+	h.must(h.returnToPrevious(h.allItems()...))
 }

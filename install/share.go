@@ -12,41 +12,41 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// shareFolder is for a folder of which a program reads every file: HAProxy does not start with a
+// checkSharedDir is for a folder of which a program reads every file: HAProxy does not start with a
 // certificate that has no key beside it. It reports whether the files that agent.toml names can be
 // written alone. If not, it refuses a first installation and warns at later ones.
-func shareFolder(f *found, reader dirscan.Reader, item Item) (alone bool, err error) {
-	if err = checkShared(reader, item); err == nil {
+func checkSharedDir(hs *hostState, reader dirscan.Reader, item Item) (namedFilesOnly bool, err error) {
+	if err = checkSharedFiles(reader, item); err == nil {
 		return true, nil
 	}
-	err = fmt.Errorf("certificate %s: %s reads every file in %s, %w", item.Name, reader.Name, f.site.Set.Folder, err)
-	if !f.current.ours {
+	err = fmt.Errorf("certificate %s: %s reads every file in %s, %w", item.Name, reader.Name, hs.config.Set.Folder, err)
+	if !hs.current.managed {
 		return false, err
 	}
-	f.site.Log.Warn("another program may not start", "error", err, "hint", errhint.Of(err))
+	hs.config.Log.Warn("another program may not start", "error", err, "hint", errhint.Of(err))
 	return false, nil
 }
 
-// checkShared refuses files that such a program cannot use.
-func checkShared(reader dirscan.Reader, item Item) error {
-	f := item.Files
+// checkSharedFiles refuses files that such a program cannot use.
+func checkSharedFiles(reader dirscan.Reader, item Item) error {
+	files := item.Files
 	if reader.Pair {
-		if name, is := strings.CutSuffix(f.Certificate, ".cert"); is && f.Key == name+".key" {
+		if name, ok := strings.CutSuffix(files.Certificate, ".cert"); ok && files.Key == name+".key" {
 			return nil
 		}
 		return errhint.Errorf(fmt.Sprintf("set certificate = %q and key = %q in [certificate.files]", item.Name+".cert", item.Name+".key"),
 			"and needs certificate and key as NAME.cert and NAME.key")
 	}
-	own := fmt.Sprintf(`or use folder = "/etc/haproxy/omen", and in haproxy.cfg: bind :443 ssl crt /etc/haproxy/omen/%s.pem`, item.Name)
-	if f.Combined == "" {
-		return errhint.Errorf(fmt.Sprintf("set combined = %q in [certificate.files]; %s", item.Name+".pem", own), "and needs certificate and key in one file")
+	ownDirHint := fmt.Sprintf(`or use folder = "/etc/haproxy/omen", and in haproxy.cfg: bind :443 ssl crt /etc/haproxy/omen/%s.pem`, item.Name)
+	if files.Combined == "" {
+		return errhint.Errorf(fmt.Sprintf("set combined = %q in [certificate.files]; %s", item.Name+".pem", ownDirHint), "and needs certificate and key in one file")
 	}
-	others := slices.DeleteFunc([]string{f.Certificate, f.Leaf, f.Intermediates, f.CA, f.PKCS12}, func(name string) bool { return name == "" })
-	if f.Key != "" && path.Ext(f.Key) != ".key" { // which is passed over
-		others = append(others, f.Key)
+	unusable := slices.DeleteFunc([]string{files.Certificate, files.Leaf, files.Intermediates, files.CA, files.PKCS12}, func(name string) bool { return name == "" })
+	if files.Key != "" && path.Ext(files.Key) != ".key" { // which is passed over
+		unusable = append(unusable, files.Key)
 	}
-	if len(others) == 0 {
+	if len(unusable) == 0 {
 		return nil
 	}
-	return errhint.Errorf(fmt.Sprintf("remove %s from [certificate.files]; %s", strings.Join(others, " and "), own), "and does not start with %s there", others[0])
+	return errhint.Errorf(fmt.Sprintf("remove %s from [certificate.files]; %s", strings.Join(unusable, " and "), ownDirHint), "and does not start with %s there", unusable[0])
 }

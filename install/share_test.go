@@ -14,22 +14,22 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// TestFolderThatHAProxyReads: a real HAProxy reads every file of a folder, where another site's
+// TestInstallIntoDirectoryScannedByHAProxy: a real HAProxy reads every file of a folder, where another site's
 // certificate is. It starts with ours beside it, and what it could not use is refused.
-func TestFolderThatHAProxyReads(t *testing.T) {
+func TestInstallIntoDirectoryScannedByHAProxy(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
 	}
-	s := newShop(t, "www", x509.ExtKeyUsageServerAuth)
-	const folder = "/etc/haproxy/certs"
+	s := newSandbox(t, "www", x509.ExtKeyUsageServerAuth)
+	const dir = "/etc/haproxy/certs"
 	nstest.Mount(t, "tmpfs", "/etc/haproxy", "tmpfs", 0, "mode=0755")
-	s.mkdir(folder, 0o755)
-	s.installer.Set.Folder = folder
-	other := s.fresh()
-	s.write(folder+"/old.example.pem", string(other.Key)+string(other.Chain))
+	s.mkdir(dir, 0o755)
+	s.installer.Set.Folder = dir
+	other := s.newItem()
+	s.write(dir+"/old.example.pem", string(other.Key)+string(other.Chain))
 	s.write("/etc/haproxy/haproxy.cfg", "defaults\n mode http\n timeout connect 1s\n timeout client 1s\n timeout server 1s\n"+
-		"frontend web\n bind 127.0.0.1:23443 ssl crt "+folder+"/\n")
-	for name, row := range map[string]struct {
+		"frontend web\n bind 127.0.0.1:23443 ssl crt "+dir+"/\n")
+	for name, tc := range map[string]struct {
 		files Files
 		hint  string
 	}{
@@ -37,22 +37,22 @@ func TestFolderThatHAProxyReads(t *testing.T) {
 		"a CA":      {Files{Combined: "www.pem", CA: "roots.pem"}, "remove roots.pem"},
 		"two files": {Files{Certificate: "www.pem", Key: "www.key"}, `folder = "/etc/haproxy/omen"`},
 	} {
-		item := s.fresh()
-		item.Files = row.files
-		if err := s.renew(item); err == nil || !strings.Contains(err.Error(), "HAProxy reads every file") || !strings.Contains(errhint.Of(err), row.hint) {
+		item := s.newItem()
+		item.Files = tc.files
+		if err := s.renew(item); err == nil || !strings.Contains(err.Error(), "HAProxy reads every file") || !strings.Contains(errhint.Of(err), tc.hint) {
 			t.Errorf("%s: %v, hint %q", name, err, errhint.Of(err))
 		}
-		s.starts("refused: " + name)
+		s.checkHAProxyConfig("refused: " + name)
 	}
-	for name, kept := range map[string]func(Item) Item{"file": func(i Item) Item { return i }, "sealed": seal} {
-		item := kept(s.fresh())
+	for name, prepare := range map[string]func(Item) Item{"file": func(i Item) Item { return i }, "sealed": seal} {
+		item := prepare(s.newItem())
 		item.Files = Files{Combined: "www.pem"}
 		s.must(s.renew(item))
-		s.starts(name)
+		s.checkHAProxyConfig(name)
 		if damage, err := s.installer.Damage(); err != nil || len(damage) > 0 {
 			t.Errorf("%s: %v, %v", name, damage, err)
 		}
-		dir, err := safefs.Open("/", folder)
+		dir, err := safefs.Open("/", dir)
 		s.must(err)
 		if names, err := dir.Names(); err != nil || !slices.Equal(names, []string{"old.example.pem", "www.pem"}) {
 			t.Errorf("%s: %v, %v", name, names, err)
@@ -61,10 +61,10 @@ func TestFolderThatHAProxyReads(t *testing.T) {
 	}
 }
 
-// starts has HAProxy read its configuration and every certificate.
-func (s *shop) starts(when string) {
+// checkHAProxyConfig has HAProxy read its configuration and every certificate.
+func (s *sandbox) checkHAProxyConfig(step string) {
 	s.t.Helper()
-	if said, err := exec.Command("haproxy", "-c", "-f", "/etc/haproxy/haproxy.cfg").CombinedOutput(); err != nil {
-		s.t.Errorf("%s: %v: %s", when, err, said)
+	if output, err := exec.Command("haproxy", "-c", "-f", "/etc/haproxy/haproxy.cfg").CombinedOutput(); err != nil {
+		s.t.Errorf("%s: %v: %s", step, err, output)
 	}
 }

@@ -24,38 +24,38 @@ import (
 
 // snapshot is one generation, in memory.
 type snapshot struct {
-	number int // record.None if it is not stored
-	files  []safefs.File
-	ours   bool // it was issued to this host; false for the original, and for no generation
+	number  int // record.None if it is not stored
+	files   []safefs.File
+	managed bool // it was issued to this host; false for the original, and for no generation
 
-	unreadable error // why it has no files: see lastProven
+	readErr error // why it has no files: see loadLastVerified
 }
 
-// load reads a generation; one that is gone counts as none. Only load decides whether stored files
+// loadGeneration reads a generation; one that is gone counts as none. Only load decides whether stored files
 // are ours.
-func (f *found) load(number int) (snapshot, error) {
+func (hs *hostState) loadGeneration(number int) (snapshot, error) {
 	if number == record.None {
 		return snapshot{number: record.None}, nil
 	}
-	files, err := f.store.Read(number)
+	files, err := hs.store.Read(number)
 	if errors.Is(err, fs.ErrNotExist) {
 		return snapshot{number: record.None}, nil
 	}
-	return snapshot{number: number, files: files, ours: number > 0 && number != f.original.ByHand(), unreadable: err}, err
+	return snapshot{number: number, files: files, managed: number > 0 && number != hs.original.ByHand(), readErr: err}, err
 }
 
 func (s snapshot) exists() bool { return s.number != record.None }
 
-// issued reports whether s has a certificate of that name from us.
-func (s snapshot) issued(certificate string) bool {
-	_, there := fileset.Find(s.files, certificate+".crt")
-	return there && s.ours
+// hasIssued reports whether s has a certificate of that name from us.
+func (s snapshot) hasIssued(certificate string) bool {
+	_, ok := fileset.Find(s.files, certificate+".crt")
+	return ok && s.managed
 }
 
 // chain returns a certificate with its intermediates. A missing file is ErrNotInstalled.
 func (s snapshot) chain(certificate string) ([]*x509.Certificate, error) {
-	file, there := fileset.Find(s.files, certificate+".crt")
-	if !there {
+	file, ok := fileset.Find(s.files, certificate+".crt")
+	if !ok {
 		return nil, ErrNotInstalled
 	}
 	chain, err := keypair.ParseCertificates(file.Content)
@@ -75,8 +75,8 @@ func (s snapshot) leaf(certificate string) *x509.Certificate {
 
 // pair returns a certificate with its key. A missing file is ErrNotInstalled.
 func (s snapshot) pair(certificate string) (*keypair.Pair, error) {
-	pair, there, err := fileset.Pair(s.files, certificate)
-	if !there {
+	pair, ok, err := fileset.Pair(s.files, certificate)
+	if !ok {
 		return nil, cmp.Or(err, ErrNotInstalled)
 	}
 	return pair, err
@@ -101,20 +101,20 @@ func (s snapshot) contains(leaf *x509.Certificate) bool {
 }
 
 // certificates describes the leaves. It skips other files: the original may hold anything.
-func (s snapshot) certificates(log *slog.Logger) (all []Certificate) {
+func (s snapshot) certificates(log *slog.Logger) (certs []Certificate) {
 	for _, file := range s.files {
 		name, isCert := strings.CutSuffix(file.Name, ".crt")
-		_, isForm := fileset.FormOf(s.files, file.Name)
-		if !isCert || isForm || file.Name == keylime.BundleFile || file.Name == keylime.ClientsBundleFile {
+		_, isExtraFormat := fileset.FormOf(s.files, file.Name)
+		if !isCert || isExtraFormat || file.Name == keylime.BundleFile || file.Name == keylime.ClientsBundleFile {
 			continue
 		}
 		if chain, err := s.chain(name); err != nil {
 			log.Warn("unreadable certificate", "file", file.Name, "error", err)
 		} else {
-			all = append(all, s.describe(name, chain[0]))
+			certs = append(certs, s.describe(name, chain[0]))
 		}
 	}
-	return all
+	return certs
 }
 
 func (s snapshot) describe(name string, leaf *x509.Certificate) Certificate {
@@ -128,9 +128,9 @@ func (s snapshot) describe(name string, leaf *x509.Certificate) Certificate {
 	return c
 }
 
-// names lists the files that services read, in the order in which they are replaced: a program
+// liveNames lists the files that services read, in the order in which they are replaced: a program
 // that watches only the certificate finds the new key already there.
-func (s snapshot) names() (names []string) {
+func (s snapshot) liveNames() (names []string) {
 	for _, file := range s.files {
 		if fileset.IsLaid(s.files, file.Name) {
 			names = append(names, file.Name)
@@ -140,12 +140,12 @@ func (s snapshot) names() (names []string) {
 	return names
 }
 
-// lacks lists the files that services read of other generations, and not of s.
-func (s snapshot) lacks(others ...snapshot) (names []string) {
-	own := s.names()
+// obsoleteNames lists the files that services read of other generations, and not of s.
+func (s snapshot) obsoleteNames(others ...snapshot) (names []string) {
+	present := s.liveNames()
 	for _, other := range others {
-		for _, name := range other.names() {
-			if !slices.Contains(own, name) && !slices.Contains(names, name) {
+		for _, name := range other.liveNames() {
+			if !slices.Contains(present, name) && !slices.Contains(names, name) {
 				names = append(names, name)
 			}
 		}
@@ -153,18 +153,18 @@ func (s snapshot) lacks(others ...snapshot) (names []string) {
 	return names
 }
 
-// layout returns a generation as the real folder holds it.
-func (f *found) layout(s snapshot) (all []livedir.File) {
-	access := f.store.Access()
-	for _, name := range s.names() {
-		file := livedir.File{Access: access[name]}
-		if file.File, _ = fileset.Find(s.files, name); s.number == f.original.ByHand() {
-			file.File = f.original.Folder.AsFound(file.File)
+// liveFiles returns a generation as the real folder holds it.
+func (hs *hostState) liveFiles(snap snapshot) (files []livedir.File) {
+	acls := hs.store.Access()
+	for _, name := range snap.liveNames() {
+		file := livedir.File{Access: acls[name]}
+		if file.File, _ = fileset.Find(snap.files, name); snap.number == hs.original.ByHand() {
+			file.File = hs.original.Folder.AsFound(file.File)
 		}
-		if fileset.IsSealed(s.files, name) {
-			file.Link = f.store.PlainPath(s.number, name)
+		if fileset.IsSealed(snap.files, name) {
+			file.Link = hs.store.PlainPath(snap.number, name)
 		}
-		all = append(all, file)
+		files = append(files, file)
 	}
-	return all
+	return files
 }

@@ -25,24 +25,24 @@ import (
 // name of one. It reads its files once, as they all do.
 func TestMain(m *testing.M) {
 	if strings.HasPrefix(filepath.Base(os.Args[0]), "keylime_") {
-		if err := standIn(os.Args[1:]); err != nil {
+		if err := runFakeService(os.Args[1:]); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
 		}
 		return
 	}
-	if err := hideOtherProcesses(); err != nil {
+	if err := enterPIDNamespace(); err != nil {
 		fmt.Fprintln(os.Stderr, "make a process namespace:", err)
 		os.Exit(1)
 	}
 	os.Exit(nstest.Main(m))
 }
 
-// hideOtherProcesses starts this program again in a process namespace, unless it is in one.
+// enterPIDNamespace starts this program again in a process namespace, unless it is in one.
 // Each look at a service reads all of /proc, and the machine's takes longer than the tests.
-func hideOtherProcesses() error {
-	const hidden = "OMEN_TEST_PROCESSES"
-	if os.Getenv(hidden) != "" || os.Geteuid() != 0 {
+func enterPIDNamespace() error {
+	const markerEnv = "OMEN_TEST_PROCESSES"
+	if os.Getenv(markerEnv) != "" || os.Geteuid() != 0 {
 		return nil
 	}
 	self, err := os.Executable()
@@ -50,16 +50,16 @@ func hideOtherProcesses() error {
 		return err
 	}
 	unshare := []string{"/usr/bin/unshare", "--pid", "--kill-child", "--mount-proc", self}
-	return syscall.Exec(unshare[0], append(unshare, os.Args[1:]...), append(os.Environ(), hidden+"=hidden"))
+	return syscall.Exec(unshare[0], append(unshare, os.Args[1:]...), append(os.Environ(), markerEnv+"=hidden"))
 }
 
-// standIn serves what verifier, registrar and agent answer to probes.
-func standIn(args []string) error {
-	if at := slices.Index(args, "-once"); at >= 0 { // what follows "-once PATH" counts for the first start only
-		if os.Mkdir(args[at+1], 0o700) == nil {
-			args = slices.Delete(args, at, at+2)
+// runFakeService serves what verifier, registrar and agent answer to probes.
+func runFakeService(args []string) error {
+	if i := slices.Index(args, "-once"); i >= 0 { // what follows "-once PATH" counts for the first start only
+		if os.Mkdir(args[i+1], 0o700) == nil {
+			args = slices.Delete(args, i, i+2)
 		} else {
-			args = args[:at]
+			args = args[:i]
 		}
 	}
 	flags := flag.NewFlagSet("standin", flag.ExitOnError)
@@ -67,65 +67,65 @@ func standIn(args []string) error {
 	certificate := flags.String("cert", "", "")
 	key := flags.String("key", "", "")
 	ca := flags.String("ca", "", "")
-	demand := flags.Bool("demand", false, "a client certificate is demanded (the agent)")
-	lax := flags.Bool("lax", false, "any certificate of the CA opens the door")
+	requireClientCert := flags.Bool("demand", false, "a client certificate is demanded (the agent)")
+	acceptAnyCert := flags.Bool("lax", false, "any certificate of the CA opens the door")
 	idle := flags.Bool("idle", false, "listen nowhere (the agent that pushes)")
-	ends := flags.Bool("ends", false, "end soon after the start, as with a file that it cannot use")
-	open := flags.Bool("open", false, "the list of agents is for everybody")
-	plain := flags.String("plain", "", "answer this to /version, without TLS (the agent before mTLS)")
+	exitEarly := flags.Bool("ends", false, "end soon after the start, as with a file that it cannot use")
+	allowAnonymous := flags.Bool("open", false, "the list of agents is for everybody")
+	plainResponse := flags.String("plain", "", "answer this to /version, without TLS (the agent before mTLS)")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
-	if *ends {
+	if *exitEarly {
 		time.Sleep(500 * time.Millisecond)
 		return errors.New("cannot use its files")
 	}
 	if *idle {
-		ended := make(chan os.Signal, 1)
-		signal.Notify(ended, syscall.SIGTERM)
-		<-ended
+		terminated := make(chan os.Signal, 1)
+		signal.Notify(terminated, syscall.SIGTERM)
+		<-terminated
 		return nil
 	}
-	server := &http.Server{Addr: *listen, Handler: standInRoutes(*plain, *open)}
-	if *plain != "" {
+	server := &http.Server{Addr: *listen, Handler: fakeServiceRoutes(*plainResponse, *allowAnonymous)}
+	if *plainResponse != "" {
 		return server.ListenAndServe()
 	}
-	pool, pair, err := readOnce(*ca, *certificate, *key)
+	pool, pair, err := loadTLSFiles(*ca, *certificate, *key)
 	if err != nil {
 		return err
 	}
 	server.TLSConfig = &tls.Config{Certificates: []tls.Certificate{pair}, ClientCAs: pool, ClientAuth: tls.VerifyClientCertIfGiven}
-	if *demand {
+	if *requireClientCert {
 		server.TLSConfig.ClientAuth = tls.RequireAndVerifyClientCert
 	}
-	if *lax {
+	if *acceptAnyCert {
 		server.TLSConfig.ClientAuth = tls.RequestClientCert
 	}
 	return server.ListenAndServeTLS("", "")
 }
 
-func readOnce(ca, certificate, key string) (*x509.CertPool, tls.Certificate, error) {
+func loadTLSFiles(ca, certificate, key string) (*x509.CertPool, tls.Certificate, error) {
 	pair, err := tls.LoadX509KeyPair(certificate, key)
 	if err != nil {
 		return nil, pair, err
 	}
-	text, err := os.ReadFile(ca)
+	content, err := os.ReadFile(ca)
 	pool := x509.NewCertPool()
-	pool.AppendCertsFromPEM(text)
+	pool.AppendCertsFromPEM(content)
 	return pool, pair, err
 }
 
-func standInRoutes(plain string, open bool) http.Handler {
+func fakeServiceRoutes(plainResponse string, allowAnonymous bool) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /version", func(w http.ResponseWriter, _ *http.Request) {
-		if plain != "" {
-			fmt.Fprint(w, plain)
+		if plainResponse != "" {
+			fmt.Fprint(w, plainResponse)
 			return
 		}
 		fmt.Fprint(w, `{"code":200,"status":"Success","results":{"current_version":"2.6","supported_versions":["2.5","2.6"]}}`)
 	})
 	mux.HandleFunc("GET /v2.6/agents/", func(w http.ResponseWriter, r *http.Request) {
-		if !open && len(r.TLS.VerifiedChains) == 0 {
+		if !allowAnonymous && len(r.TLS.VerifiedChains) == 0 {
 			w.WriteHeader(http.StatusForbidden)
 			return
 		}

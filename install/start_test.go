@@ -11,14 +11,14 @@ import (
 	"funlab.casa/omen/internal/testutil/nstest"
 )
 
-// TestSlowFirstStart: a program that our first certificate starts gets the time of any start
+// TestSlowFirstStartIsVerified: a program that our first certificate starts gets the time of any start
 // until it listens, and is proven then.
-func TestSlowFirstStart(t *testing.T) {
+func TestSlowFirstStartIsVerified(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
 	}
-	nginx := executable(t, "nginx", "apt-get install nginx-light")
-	s := newShop(t, "web", x509.ExtKeyUsageServerAuth)
+	nginx := requireExecutable(t, "nginx", "apt-get install nginx-light")
+	s := newSandbox(t, "web", x509.ExtKeyUsageServerAuth)
 	s.mkdir("/srv/web/tmp", 0o700)
 	s.write("/srv/web/nginx.conf", strings.ReplaceAll(nginxConfig, "web.pem", "both.pem"))
 	s.item.Files = Files{Combined: "both.pem"}
@@ -26,24 +26,24 @@ func TestSlowFirstStart(t *testing.T) {
 		Action: ActRestart, Probe: "127.0.0.1:8443", PIDFile: "/srv/web/sh.pid", Program: "sh",
 		Start: []string{"/bin/sh", "-c", "sleep 4; " + nginx + " -c /srv/web/nginx.conf -e /srv/web/error.log"},
 	}
-	all, err := Deliver(t.Context(), []Order{{Installer: s.installer, Items: []Item{s.fresh()}}}, func(Stage) {})
+	all, err := Deliver(t.Context(), []Order{{Installer: s.installer, Items: []Item{s.newItem()}}}, func(Stage) {})
 	s.must(err)
 	if d := all[0]; d.Err != nil || len(d.Doubts) > 0 {
 		t.Errorf("%v, doubts %v", d.Err, d.Doubts)
 	}
 }
 
-// shortestWait is the least time that a program gets to come back, unless Outage is set.
-const shortestWait = 55 * time.Second
+// minStartTimeout is the least time that a program gets to come back, unless Outage is set.
+const minStartTimeout = 55 * time.Second
 
-// TestProgramThatEnds: neither the new set nor the way back is waited for when the program
+// TestExitedServiceFailsWithoutWaitingForTimeout: neither the new set nor the way back is waited for when the program
 // has ended, and it is told that it does not run.
-func TestProgramThatEnds(t *testing.T) {
+func TestExitedServiceFailsWithoutWaitingForTimeout(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
 	}
-	nginx := executable(t, "nginx", "apt-get install nginx-light")
-	s := newShop(t, "web", x509.ExtKeyUsageServerAuth)
+	nginx := requireExecutable(t, "nginx", "apt-get install nginx-light")
+	s := newSandbox(t, "web", x509.ExtKeyUsageServerAuth)
 	s.installer.Outage = 0
 	s.mkdir("/srv/web/tmp", 0o700)
 	s.write("/srv/web/nginx.conf", nginxConfig)
@@ -52,15 +52,15 @@ func TestProgramThatEnds(t *testing.T) {
 		Action: ActRestart, Probe: "127.0.0.1:8443", PIDFile: "/srv/web/sh.pid", Program: "sh",
 		Start: []string{"/bin/sh", "-c", "sleep 0.5; " + nginx + " -c /srv/web/nginx.conf -e /srv/web/error.log"},
 	}
-	s.must(s.renew(s.fresh()))
+	s.must(s.renew(s.newItem()))
 	s.write("/srv/web/nginx.conf", "nonsense")
-	began := time.Now()
-	all, err := Deliver(t.Context(), []Order{{Installer: s.installer, Items: []Item{s.fresh()}}}, func(Stage) {})
+	start := time.Now()
+	all, err := Deliver(t.Context(), []Order{{Installer: s.installer, Items: []Item{s.newItem()}}}, func(Stage) {})
 	s.must(err)
 	if d := all[0]; d.Err == nil || d.RolledBack || !strings.Contains(d.Err.Error(), "did not come back") {
 		t.Errorf("%v, rolled back %v", d.Err, d.RolledBack)
 	}
-	if took := time.Since(began); took >= shortestWait {
+	if took := time.Since(start); took >= minStartTimeout {
 		t.Errorf("it was waited for: %s", took)
 	}
 }

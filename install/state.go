@@ -36,61 +36,61 @@ type State struct {
 // State reads the current set once. It changes nothing, takes no lock and asks no service. Items
 // come with the configured CAs, without chain and key. Nothing installed is ErrNotInstalled.
 func (i *Installer) State(items []Item) (*State, error) {
-	f := newFound(i)
-	defer f.close()
-	if err := f.readInstalled(); err != nil {
+	hs := newHostState(i)
+	defer hs.close()
+	if err := hs.readInstalled(); err != nil {
 		return nil, err
 	}
-	damage, err := findDamage(f, false)
+	damage, err := findDamage(hs, false)
 	if err != nil {
 		return nil, err
 	}
-	doubts, err := readDoubts(f)
+	unverified, err := readUnverified(hs)
 	if err != nil {
 		return nil, err
 	}
-	s := &State{Installed: Installed{
-		Generation: f.current.number, Certificates: f.current.certificates(f.site.Log), Damage: damage,
-		Doubts: doubts, Down: down(f), Reloading: reloadingIn(f.journal),
+	state := &State{Installed: Installed{
+		Generation: hs.current.number, Certificates: hs.current.certificates(hs.config.Log), Damage: damage,
+		Doubts: unverified, Down: downServices(hs), Reloading: pendingReload(hs.journal),
 	}}
-	s.Unproven = f.badJournal || f.journal != nil && s.Reloading == nil
-	s.ReloadEnded = s.Reloading != nil && awaitReload(context.Background(), f.site, items, 0) == nil
-	s.NoFolder = folderIsMissing(f.site)
-	recorded, errACL := f.store.Remembers(f.current.names())
-	s.NeedsRepair = len(damage) > 0 || !recorded || errACL != nil
-	s.OtherTrust, s.TrustErr = hasOtherTrust(f, items)
-	s.Inspected, s.Roots = inspectAll(f.current, items), trustedRoots(f.current)
-	return s, nil
+	state.Unproven = hs.journalCorrupt || hs.journal != nil && state.Reloading == nil
+	state.ReloadEnded = state.Reloading != nil && awaitReload(context.Background(), hs.config, items, 0) == nil
+	state.NoFolder = setDirIsMissing(hs.config)
+	recorded, aclErr := hs.store.Remembers(hs.current.liveNames())
+	state.NeedsRepair = len(damage) > 0 || !recorded || aclErr != nil
+	state.OtherTrust, state.TrustErr = trustFilesDiffer(hs, items)
+	state.Inspected, state.Roots = inspectAll(hs.current, items), trustedRoots(hs.current)
+	return state, nil
 }
 
 // findDamage returns what other programs have done to the current generation, in the store and in the
 // real folder. It names each file once, and can repair modes and owners.
-func findDamage(f *found, repair bool) (all []Damage, err error) {
+func findDamage(hs *hostState, repair bool) (all []Damage, err error) {
 	if repair {
-		all, err = f.store.Repair(f.current.number)
+		all, err = hs.store.Repair(hs.current.number)
 	} else {
-		_, all, err = f.store.Inspect(f.current.number)
+		_, all, err = hs.store.Inspect(hs.current.number)
 	}
-	if err != nil || !f.current.ours { // original files are the administrator's to change
+	if err != nil || !hs.current.managed { // original files are the administrator's to change
 		return all, err
 	}
-	harms := map[livedir.Difference]Harm{livedir.Missing: Missing, livedir.Changed: Changed, livedir.Reowned: Reowned}
-	err = f.site.inFolder(func(folder *livedir.Folder) error {
-		current, err := f.current, error(nil)
+	kinds := map[livedir.Difference]Harm{livedir.Missing: Missing, livedir.Changed: Changed, livedir.Reowned: Reowned}
+	err = hs.config.withLiveDir(func(dir *livedir.Folder) error {
+		current, err := hs.current, error(nil)
 		if repair { // the modes in the store may have just changed
-			current, err = f.load(current.number)
+			current, err = hs.loadGeneration(current.number)
 		}
 		if err != nil {
 			return err
 		}
-		for _, file := range f.layout(current) {
-			d := Damage{File: file.Name, Certificate: generation.CertificateOf(f.site.Set.Name, file.Name), Harm: harms[folder.Differs(file)]}
+		for _, file := range hs.liveFiles(current) {
+			d := Damage{File: file.Name, Certificate: generation.CertificateOf(hs.config.Set.Name, file.Name), Harm: kinds[dir.Differs(file)]}
 			if repair && d.Harm == Reowned {
-				mendErr := folder.Mend(file) // a failure does not keep the other files from being repaired
-				d.Mended = mendErr == nil
-				err = errors.Join(err, mendErr)
+				repairErr := dir.Mend(file) // a failure does not keep the other files from being repaired
+				d.Mended = repairErr == nil
+				err = errors.Join(err, repairErr)
 			}
-			if d.Harm != "" && !slices.ContainsFunc(all, func(known Damage) bool { return known.File == d.File }) {
+			if d.Harm != "" && !slices.ContainsFunc(all, func(listed Damage) bool { return listed.File == d.File }) {
 				all = append(all, d)
 			}
 		}
@@ -99,57 +99,57 @@ func findDamage(f *found, repair bool) (all []Damage, err error) {
 	return all, err
 }
 
-// folderIsMissing reports whether the set's path leads nowhere. That is no damage for a renewal to
+// setDirIsMissing reports whether the set's path leads nowhere. That is no damage for a renewal to
 // mend at once: its disk may not be mounted yet.
-func folderIsMissing(s site) bool {
-	folder, err := safefs.Open(s.Root, s.Set.Folder)
+func setDirIsMissing(cfg installerConfig) bool {
+	dir, err := safefs.Open(cfg.Root, cfg.Set.Folder)
 	if err == nil {
-		folder.Close()
+		dir.Close()
 	}
 	return errors.Is(err, fs.ErrNotExist)
 }
 
-// down returns the services that did not come back after a rollback.
-func down(f *found) []string {
-	if j := f.journal; j != nil && j.From == f.current.number && f.current.exists() && j.Reload == nil {
+// downServices returns the services that did not come back after a rollback.
+func downServices(hs *hostState) []string {
+	if j := hs.journal; j != nil && j.From == hs.current.number && hs.current.exists() && j.Reload == nil {
 		return j.Services
 	}
 	return nil
 }
 
-func hasOtherTrust(f *found, items []Item) (bool, error) {
-	members, err := judge(items, f.site.Set)
+func trustFilesDiffer(hs *hostState, items []Item) (bool, error) {
+	members, err := validateItems(items, hs.config.Set)
 	if err != nil {
 		return false, err
 	}
-	files, err := trustFiles(f.site, members, f.current.files)
-	differs := func(name string) bool { return fileset.OtherCertificates(f.current.files, files, name) }
+	files, err := buildTrustFiles(hs.config, members, hs.current.files)
+	differs := func(name string) bool { return fileset.OtherCertificates(hs.current.files, files, name) }
 	return err == nil && (differs(keylime.BundleFile) || differs(keylime.ClientsBundleFile)), err
 }
 
 // trustedRoots returns the roots in the CA files. A file that cannot be read trusts none, and is damage.
-func trustedRoots(s snapshot) []*x509.Certificate {
-	servers, _ := fileset.Certificates(s.files, keylime.BundleFile)
-	clients, _ := fileset.Certificates(s.files, keylime.ClientsBundleFile)
-	return rootsOf(slices.Concat(servers, clients))
+func trustedRoots(snap snapshot) []*x509.Certificate {
+	servers, _ := fileset.Certificates(snap.files, keylime.BundleFile)
+	clients, _ := fileset.Certificates(snap.files, keylime.ClientsBundleFile)
+	return rootCertificates(slices.Concat(servers, clients))
 }
 
-func inspectAll(s snapshot, items []Item) (all []Inspected) {
+func inspectAll(snap snapshot, items []Item) (inspected []Inspected) {
 	for _, item := range items {
-		if profile, valid := profileOf(item); valid && !profile.RootOnly {
-			all = append(all, inspect(s, item.Name, profile))
+		if profile, ok := profileOf(item); ok && !profile.RootOnly {
+			inspected = append(inspected, inspect(snap, item.Name, profile))
 		}
 	}
-	return all
+	return inspected
 }
 
-func inspect(s snapshot, name string, profile keylime.Profile) Inspected {
-	chain, err := s.chain(name)
+func inspect(snap snapshot, name string, profile keylime.Profile) Inspected {
+	chain, err := snap.chain(name)
 	if err != nil {
 		return Inspected{Certificate: Certificate{Name: name}, Missing: err}
 	}
 	leaf, now := chain[0], time.Now()
-	result := Inspected{Certificate: s.describe(name, leaf), Presented: chain, DNSNames: leaf.DNSNames}
+	result := Inspected{Certificate: snap.describe(name, leaf), Presented: chain, DNSNames: leaf.DNSNames}
 	for _, ip := range leaf.IPAddresses {
 		result.Addresses = append(result.Addresses, ip.String())
 	}
@@ -159,13 +159,13 @@ func inspect(s snapshot, name string, profile keylime.Profile) Inspected {
 	if !profile.Fits(leaf) {
 		result.Usage = fmt.Errorf("its extended key usages are not exactly the one that profile %s needs", profile.Name)
 	}
-	if _, _, err := fileset.Pair(s.files, name); !errors.Is(err, ErrNoPlainKey) {
+	if _, _, err := fileset.Pair(snap.files, name); !errors.Is(err, ErrNoPlainKey) {
 		result.Pair = err
 	}
 	if now.After(leaf.NotAfter) { // expiry is reported elsewhere
 		now = leaf.NotAfter
 	}
-	result.Chain = fileset.Vouch(s.files, &keypair.Pair{Chain: chain}, profile, keypair.Authorities{}, now)
+	result.Chain = fileset.Vouch(snap.files, &keypair.Pair{Chain: chain}, profile, keypair.Authorities{}, now)
 	return result
 }
 
@@ -177,7 +177,7 @@ func (i *Installed) Keyless(certificate string) bool {
 
 // Sets returns all sets on this host, also those of earlier configurations, sorted by name.
 func (i *Installer) Sets() (sets []Set, err error) {
-	state, err := safefs.Open(i.site().Root, i.site().StateDir)
+	state, err := safefs.Open(i.config().Root, i.config().StateDir)
 	if err != nil {
 		return nil, safefs.IgnoreAbsent(err)
 	}

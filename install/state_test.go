@@ -13,12 +13,12 @@ import (
 
 // TestState: one call tells of files, journal and CAs. CAs that cannot be compared hide nothing else.
 func TestState(t *testing.T) {
-	h := newHost(t)
-	items := withoutPairs([]Item{h.web()})
+	h := newTestHost(t)
+	items := withoutPairs([]Item{h.webItem()})
 	if _, err := h.installer.State(items); !errors.Is(err, ErrNotInstalled) {
 		t.Errorf("nothing is installed: %v", err)
 	}
-	d := deliver(t, h.installer, h.web())
+	d := deliverItem(t, h.installer, h.webItem())
 	s, err := h.installer.State(items)
 	h.must(errors.Join(d.Err, err))
 	want := &State{
@@ -32,40 +32,40 @@ func TestState(t *testing.T) {
 	if diff := cmp.Diff(want, s); diff != "" {
 		t.Error(diff)
 	}
-	h.interrupt(h.web())
+	h.installAndCrash(h.webItem())
 	h.must(os.Remove(h.path("etc/web/omen/ca.crt")))
-	items[0].CA = h.web().Key
+	items[0].CA = h.webItem().Key
 	if s, err = h.installer.State(items); err != nil || s.Generation != 2 || !s.Unproven || len(s.Damage) != 1 || !s.NeedsRepair || s.TrustErr == nil {
 		t.Errorf("%+v, %v", s, err)
 	}
 }
 
-// TestAskSettlesDoubts: a service is left out while it is in doubt, until it serves the certificate.
-func TestAskSettlesDoubts(t *testing.T) {
-	h := newHost(t)
+// TestProbeServicesClearsUnverifiedStatus: a service is left out while it is in doubt, until it serves the certificate.
+func TestProbeServicesClearsUnverifiedStatus(t *testing.T) {
+	h := newTestHost(t)
 	var configured atomic.Bool
-	server := &website{t: t, crt: h.path("etc/web/omen/web.crt"), key: h.path(keyFile), told: h.path("told"), ready: configured.Load}
-	item := server.start(h.web())
-	h.must(deliver(t, h.installer, item).Err)
+	server := &fakeWebServer{t: t, crt: h.path("etc/web/omen/web.crt"), key: h.path(webKeyPath), reloadTrigger: h.path("told"), ready: configured.Load}
+	item := server.start(h.webItem())
+	h.must(deliverItem(t, h.installer, item).Err)
 	for served := range 2 {
 		configured.Store(served == 1)
-		answers, err := h.installer.Ask(t.Context(), []Item{item})
+		results, err := h.installer.Ask(t.Context(), []Item{item})
 		h.must(err)
-		if s, err := h.installer.State(nil); err != nil || len(answers.Served) != served || len(s.Doubts) != 1-served {
-			t.Errorf("%d served: %+v, %+v, %v", served, answers, s, err)
+		if s, err := h.installer.State(nil); err != nil || len(results.Served) != served || len(s.Doubts) != 1-served {
+			t.Errorf("%d served: %+v, %+v, %v", served, results, s, err)
 		}
 	}
 }
 
-// TestViewsOfTheStoreNeedNoFolder: Inspect and OtherTrust answer whatever is at the set's path.
-func TestViewsOfTheStoreNeedNoFolder(t *testing.T) {
-	h := newHost(t)
-	h.must(h.renew(h.web()))
+// TestStoreViewsDoNotNeedLiveDirectory: Inspect and OtherTrust answer whatever is at the set's path.
+func TestStoreViewsDoNotNeedLiveDirectory(t *testing.T) {
+	h := newTestHost(t)
+	h.must(h.renew(h.webItem()))
 	h.must(os.RemoveAll(h.path("etc/web/omen")))
 	h.write("etc/web/omen", "no folder", 0o644)
-	items := withoutPairs([]Item{h.web()})
+	items := withoutPairs([]Item{h.webItem()})
 	if all, err := h.installer.Inspect(items); err != nil || len(all) != 1 || all[0].Missing != nil {
 		t.Errorf("%+v, %v", all, err)
 	}
-	h.otherTrust(false, items)
+	h.checkTrustChanged(false, items)
 }

@@ -13,10 +13,10 @@ import (
 	"funlab.casa/omen/install/keylime"
 )
 
-// TestSurvey finds everything that is in the way, where an installation ends with the
+// TestSurveyReportsEveryProblem finds everything that is in the way, where an installation ends with the
 // first, and changes nothing.
-func TestSurvey(t *testing.T) {
-	h := newHost(t)
+func TestSurveyReportsEveryProblem(t *testing.T) {
+	h := newTestHost(t)
 	registrar, tenant := h.item("registrar", keylime.Registrar), h.item("tenant", keylime.Tenant)
 	h.must(h.renew(registrar, tenant))
 	items := []Item{registrar, tenant, {Name: "verifier", Profile: keylime.Verifier}}
@@ -40,9 +40,9 @@ func TestSurvey(t *testing.T) {
 			t.Errorf("%+v", s)
 		}
 	}
-	for _, f := range bad.Settings {
-		if !f.Stops || !errors.Is(f.Err, keylime.ErrOverridden) {
-			t.Errorf("%+v", f)
+	for _, finding := range bad.Settings {
+		if !finding.Stops || !errors.Is(finding.Err, keylime.ErrOverridden) {
+			t.Errorf("%+v", finding)
 		}
 	}
 	if diff := cmp.Diff(before, h.snapshot(".")); diff != "" {
@@ -52,7 +52,7 @@ func TestSurvey(t *testing.T) {
 
 // TestInspect judges each certificate by itself.
 func TestInspect(t *testing.T) {
-	h := newHost(t)
+	h := newTestHost(t)
 	tenant, client := h.item("tenant", keylime.Tenant), h.item("registrar", keylime.Registrar)
 	if _, err := h.installer.Inspect([]Item{tenant}); !errors.Is(err, ErrNotInstalled) {
 		t.Errorf("nothing is installed: %v", err)
@@ -60,11 +60,11 @@ func TestInspect(t *testing.T) {
 	h.must(h.renew(tenant))
 	inspect := func() Inspected {
 		t.Helper()
-		found, err := h.installer.Inspect([]Item{tenant, client})
-		if err != nil || len(found) != 2 || !errors.Is(found[1].Missing, ErrNotInstalled) {
-			t.Fatalf("%+v, %v", found, err)
+		inspected, err := h.installer.Inspect([]Item{tenant, client})
+		if err != nil || len(inspected) != 2 || !errors.Is(inspected[1].Missing, ErrNotInstalled) {
+			t.Fatalf("%+v, %v", inspected, err)
 		}
-		return found[0]
+		return inspected[0]
 	}
 	if got := inspect(); got.Missing != nil || got.Usage != nil || got.Pair != nil || got.Chain != nil || got.CommonName != "tenant.keylime.test" {
 		t.Errorf("%+v", got)
@@ -80,29 +80,29 @@ func TestInspect(t *testing.T) {
 		t.Errorf("without a root: %+v", got)
 	}
 	h.must(os.WriteFile(h.path("var/lib/omen-agent/keylime/current/tenant.crt"), []byte("x"), 0o644))
-	if found, err := h.installer.Inspect([]Item{tenant}); err != nil || found[0].Missing == nil {
-		t.Errorf("no certificate: %+v, %v", found, err)
+	if inspected, err := h.installer.Inspect([]Item{tenant}); err != nil || inspected[0].Missing == nil {
+		t.Errorf("no certificate: %+v, %v", inspected, err)
 	}
 }
 
-// TestWhereTheEnvironmentSays: a unit's environment counts more than Keylime's files, and what
+// TestServiceSettingsPrecedence: a unit's environment counts more than Keylime's files, and what
 // is configured for us more than both.
-func TestWhereTheEnvironmentSays(t *testing.T) {
-	h := newHost(t)
+func TestServiceSettingsPrecedence(t *testing.T) {
+	h := newTestHost(t)
 	h.write("etc/keylime/agent.conf", "[agent]\nip = \"192.0.2.1\"\nport = 9003\nrun_as = \"a:b\"\n", 0o440)
 	profile, _ := keylime.Find(keylime.Agent)
 	environment := []string{"KEYLIME_AGENT_PORT=9004", "KEYLIME_AGENT_RUN_AS=c:d"}
-	for _, row := range []struct {
-		probed, address, runAs string
-		environment            []string
+	for _, tc := range []struct {
+		configuredAddress, address, runAs string
+		environment                       []string
 	}{
 		{"", "192.0.2.1:9003", "a:b", nil},
 		{"", "192.0.2.1:9004", "c:d", environment},
 		{"192.0.2.2:1", "192.0.2.2:1", "c:d", environment},
 	} {
-		r := program{profile: profile, address: row.probed}
-		if err := readSettings(site{Root: h.root}, &r, row.probed, row.environment); err != nil || r.address != row.address || r.runAs != row.runAs {
-			t.Errorf("%+v: %s as %s, %v", row, r.address, r.runAs, err)
+		svc := managedService{profile: profile, address: tc.configuredAddress}
+		if err := readServiceSettings(installerConfig{Root: h.root}, &svc, tc.configuredAddress, tc.environment); err != nil || svc.address != tc.address || svc.runAs != tc.runAs {
+			t.Errorf("%+v: %s as %s, %v", tc, svc.address, svc.runAs, err)
 		}
 	}
 }

@@ -25,27 +25,27 @@ type Tenant struct {
 // WithTenant calls use with the tenant's certificate as it is installed now. It changes nothing and
 // takes no lock.
 func (i *Installer) WithTenant(ctx context.Context, items []Item, use func(Tenant) error) error {
-	f := newFound(i)
-	defer f.close()
-	if err := examine(ctx, f, items); err != nil {
-		return f.site.explainDisk(err)
+	hs := newHostState(i)
+	defer hs.close()
+	if err := loadForInspection(ctx, hs, items); err != nil {
+		return hs.config.addDiskHint(err)
 	}
-	tenant := memberOf(f.members, keylime.Tenant)
+	tenant := findMember(hs.members, keylime.Tenant)
 	if tenant == nil {
 		return errors.New("this host has no certificate of Keylime's tenant")
 	}
-	w, err := newWatch(ctx, f, tenant)
+	checker, err := newAgentChecker(ctx, hs, tenant)
 	if err != nil {
 		return err
 	}
-	settings, err := tenant.profile.Load(f.site.Root)
+	settings, err := tenant.profile.Load(hs.config.Root)
 	if err != nil {
 		return err
 	}
-	return use(Tenant{Verifier: w.verifier, Registrar: w.registrar, Certificate: w.own, Bundle: f.current.bundle(), Setting: settings.Get})
+	return use(Tenant{Verifier: checker.verifier, Registrar: checker.registrar, Certificate: checker.tenantCert, Bundle: hs.current.bundle(), Setting: settings.Get})
 }
 
 // AsTenant is [Installer.WithTenant] for a caller that only needs the verifier and the registrar.
-func (i *Installer) AsTenant(ctx context.Context, items []Item, ask func(verifier, registrar *probe.Client) error) error {
-	return i.WithTenant(ctx, items, func(t Tenant) error { return ask(t.Verifier, t.Registrar) })
+func (i *Installer) AsTenant(ctx context.Context, items []Item, use func(verifier, registrar *probe.Client) error) error {
+	return i.WithTenant(ctx, items, func(t Tenant) error { return use(t.Verifier, t.Registrar) })
 }

@@ -22,36 +22,36 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// exactly is every path below a folder, with mode, owner and content.
-func (h *host) exactly(name string) map[string]string {
+// snapshotWithModes is every path below a folder, with mode, owner and content.
+func (h *testHost) snapshotWithModes(name string) map[string]string {
 	h.t.Helper()
-	found := h.snapshot(name)
-	for path, text := range found {
+	entries := h.snapshot(name)
+	for path, content := range entries {
 		info, err := os.Lstat(path)
 		h.must(err)
 		stat := info.Sys().(*syscall.Stat_t)
-		found[path] = fmt.Sprintf("%s %d:%d %s", info.Mode(), stat.Uid, stat.Gid, text)
+		entries[path] = fmt.Sprintf("%s %d:%d %s", info.Mode(), stat.Uid, stat.Gid, content)
 	}
-	return found
+	return entries
 }
 
-// byHandOddly is byHand with modes and owners that are not ours.
-func (h *host) byHandOddly() {
-	h.byHand()
+// writeManualSetupWithOddModes is writeManualSetup with modes and owners that are not ours.
+func (h *testHost) writeManualSetupWithOddModes() {
+	h.writeManualSetup()
 	h.must(os.Chmod(h.path("etc/keylime/certs"), 0o750))
 	h.must(os.Lchown(h.path("etc/keylime/certs"), 0, 4712))
 	h.must(os.Chmod(h.path("etc/keylime/certs/verifier.key"), 0o664))
 	h.must(os.Lchown(h.path("etc/keylime/certs/verifier.key"), serviceUID, 4712))
 }
 
-func (h *host) wantAsFound(etc map[string]string) {
+func (h *testHost) checkUninstalled(etc map[string]string) {
 	h.t.Helper()
-	if diff := cmp.Diff(etc, h.exactly("etc")); diff != "" {
+	if diff := cmp.Diff(etc, h.snapshotWithModes("etc")); diff != "" {
 		h.t.Errorf("/etc is not what it was:\n%s", diff)
 	}
 	for _, dir := range []string{"var/lib/omen-agent", "run/omen-agent"} {
 		if _, err := os.Lstat(h.path(dir)); err == nil {
-			h.t.Errorf("left: %v", h.snapshotNames(dir))
+			h.t.Errorf("left: %v", h.listTree(dir))
 		}
 	}
 	if _, err := h.installer.Uninstall(h.t.Context(), nil); !errors.Is(err, ErrNotInstalled) {
@@ -60,14 +60,14 @@ func (h *host) wantAsFound(etc map[string]string) {
 }
 
 func TestUninstall(t *testing.T) {
-	for name, row := range map[string]struct {
-		found  func(h *host)
-		folder string
+	for name, tc := range map[string]struct {
+		setup      func(h *testHost)
+		wantFolder string
 	}{
-		"nothing there": {func(*host) {}, "nothing"},
-		"by hand":       {(*host).byHandOddly, "folder"},
-		"empty folder":  {func(h *host) { h.mkdir("etc/keylime/certs") }, "folder"},
-		"a drop-in of our name": {func(h *host) {
+		"nothing there": {func(*testHost) {}, "nothing"},
+		"by hand":       {(*testHost).writeManualSetupWithOddModes, "folder"},
+		"empty folder":  {func(h *testHost) { h.mkdir("etc/keylime/certs") }, "folder"},
+		"a drop-in of our name": {func(h *testHost) {
 			h.write("etc/keylime/verifier.conf.d/50-omen.conf", "[verifier]\nmine = 1\n", 0o604)
 			h.write("etc/keylime/tenant.conf.d/10-site.conf", "[tenant]\n", 0o400)
 			h.chown("etc/keylime/tenant.conf.d/10-site.conf", serviceUID)
@@ -76,69 +76,73 @@ func TestUninstall(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			h := newHost(t)
-			row.found(h)
-			etc := h.exactly("etc")
+			h := newTestHost(t)
+			tc.setup(h)
+			etc := h.snapshotWithModes("etc")
 			for n := range 2 {
-				items := h.all()
+				items := h.allItems()
 				if n == 1 {
 					items[0] = h.item("verifier2", keylime.Verifier)
 				}
 				h.must(h.renew(items...))
 			}
-			done, err := h.installer.Uninstall(t.Context(), h.all())
-			if err != nil || done.Folder != row.folder || len(done.Warnings) > 0 {
-				t.Fatalf("%+v, %v", done, err)
+			result, err := h.installer.Uninstall(t.Context(), h.allItems())
+			if err != nil || result.Folder != tc.wantFolder || len(result.Warnings) > 0 {
+				t.Fatalf("%+v, %v", result, err)
 			}
-			h.wantAsFound(etc)
+			h.checkUninstalled(etc)
 		})
 	}
 }
 
-func TestUninstallAfter(t *testing.T) {
-	for name, act := range map[string]func(h *host){
-		"a way back":     func(h *host) { h.must(h.comeBack(h.all()...)) },
-		"a roll back":    func(h *host) { items := h.all(); h.verifierStart(items, "-ca", "/dev/null"); _ = h.renew(items...) },
-		"an interrupted": func(h *host) { h.interrupt(h.all()...) },
-		"sealed keys": func(h *host) {
-			items := h.all()
+func TestUninstallRestoresHostFromAnyState(t *testing.T) {
+	for name, setup := range map[string]func(h *testHost){
+		"a way back": func(h *testHost) { h.must(h.returnToPrevious(h.allItems()...)) },
+		"a roll back": func(h *testHost) {
+			items := h.allItems()
+			h.addVerifierArgsOnce(items, "-ca", "/dev/null")
+			_ = h.renew(items...)
+		},
+		"an interrupted": func(h *testHost) { h.installAndCrash(h.allItems()...) },
+		"sealed keys": func(h *testHost) {
+			items := h.allItems()
 			items[3] = seal(items[3])
 			h.must(h.renew(items...))
 		},
-		"half an uninstallation": func(h *host) {
+		"half an uninstallation": func(h *testHost) {
 			h.mkdir("etc/keylime/.certs.omen-found")
 			h.write("etc/keylime/.certs.omen-found/ca.crt", h.read("var/lib/omen-agent/keylime/gen-000000/ca.crt"), 0o644)
 			h.must(os.RemoveAll(h.path("etc/keylime/verifier.conf.d")))
 		},
-		"one without its link": func(h *host) { h.must(os.Remove(h.path("etc/keylime/certs"))) },
-		"one without sets": func(h *host) {
+		"one without its link": func(h *testHost) { h.must(os.Remove(h.path("etc/keylime/certs"))) },
+		"one without sets": func(h *testHost) {
 			h.must(os.Rename(h.path("etc/keylime/certs"), h.path("etc/keylime/x")))
 			h.must(os.Remove(h.path("etc/keylime/x")))
 			h.must(os.CopyFS(h.path("etc/keylime/certs"), os.DirFS(h.path("var/lib/omen-agent/keylime/gen-000000"))))
 			h.must(os.Remove(h.path("etc/keylime/certs/" + generation.ManifestName)))
-			h.byHandModes()
-			h.must(os.Remove(h.path(kept)))
+			h.setManualSetupModes()
+			h.must(os.Remove(h.path(keylimeCurrent)))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			h := newHost(t)
+			h := newTestHost(t)
 			h.mkdir("run")
-			h.byHandServing()
-			etc := h.exactly("etc")
-			h.must(h.renew(h.all()...))
-			act(h)
-			done, err := h.installer.Uninstall(t.Context(), h.all())
+			h.writeUsableManualSetup()
+			etc := h.snapshotWithModes("etc")
+			h.must(h.renew(h.allItems()...))
+			setup(h)
+			result, err := h.installer.Uninstall(t.Context(), h.allItems())
 			if err != nil {
-				t.Fatalf("%+v, %v", done, err)
+				t.Fatalf("%+v, %v", result, err)
 			}
-			h.wantAsFound(etc)
+			h.checkUninstalled(etc)
 		})
 	}
 }
 
-// byHandModes gives a copied folder the modes of byHand.
-func (h *host) byHandModes() {
+// setManualSetupModes gives a copied folder the modes of writeManualSetup.
+func (h *testHost) setManualSetupModes() {
 	h.must(os.Chmod(h.path("etc/keylime/certs"), 0o755))
 	files, err := filepath.Glob(h.path("etc/keylime/certs/*"))
 	h.must(err)
@@ -154,13 +158,13 @@ func (h *host) byHandModes() {
 	}
 }
 
-func TestUninstallPutsServicesBack(t *testing.T) {
-	h := newHost(t)
-	items := h.all()
+func TestUninstallStopsServicesThatWereNotRunning(t *testing.T) {
+	h := newTestHost(t)
+	items := h.allItems()
 	h.must(h.renew(items...)) // nothing ran
-	done, err := h.installer.Uninstall(t.Context(), items)
-	if err != nil || len(done.Stopped) != 2 || len(done.Restarted) != 0 {
-		t.Fatalf("%+v, %v", done, err)
+	result, err := h.installer.Uninstall(t.Context(), items)
+	if err != nil || len(result.Stopped) != 2 || len(result.Restarted) != 0 {
+		t.Fatalf("%+v, %v", result, err)
 	}
 	for _, profile := range []string{"verifier", "registrar"} {
 		if _, err := os.Stat(h.path("run/keylime_" + profile + ".pid")); err == nil {
@@ -169,17 +173,17 @@ func TestUninstallPutsServicesBack(t *testing.T) {
 	}
 }
 
-func TestUninstallLeavesWhatIsNotOurs(t *testing.T) {
-	h := newHost(t)
-	h.byHand()
-	h.must(h.renew(h.tenant()))
+func TestUninstallKeepsUnmanagedFiles(t *testing.T) {
+	h := newTestHost(t)
+	h.writeManualSetup()
+	h.must(h.renew(h.tenantItem()))
 	h.write("var/lib/omen-agent/keylime/keep/file", "x", 0o600)
 	h.mkdir("var/lib/omen-agent/state")
 	h.must(os.Remove(h.path("etc/keylime/certs")))
 	h.must(os.Symlink("/etc/pki", h.path("etc/keylime/certs")))
-	done, err := h.installer.Uninstall(t.Context(), []Item{h.tenant()})
-	if err != nil || done.Folder != "left" || len(done.Warnings) != 2 {
-		t.Fatalf("%+v, %v", done, err)
+	result, err := h.installer.Uninstall(t.Context(), []Item{h.tenantItem()})
+	if err != nil || result.Folder != "left" || len(result.Warnings) != 2 {
+		t.Fatalf("%+v, %v", result, err)
 	}
 	if h.read("var/lib/omen-agent/keylime/keep/file") != "x" {
 		t.Error("removed what is not ours")
@@ -192,42 +196,42 @@ func TestUninstallLeavesWhatIsNotOurs(t *testing.T) {
 	}
 }
 
-// TestUninstallWithoutExchange is on overlayfs with the folder in its lower layer.
-func TestUninstallWithoutExchange(t *testing.T) {
+// TestUninstallWithoutRenameExchange is on overlayfs with the folder in its lower layer.
+func TestUninstallWithoutRenameExchange(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
 	}
-	root := scratch(t)
-	h := newHostIn(t, root)
-	h.byHandOddly()
-	etc := h.exactly("etc")
+	root := newTmpfs(t)
+	h := newTestHostIn(t, root)
+	h.writeManualSetupWithOddModes()
+	etc := h.snapshotWithModes("etc")
 	nstest.Cover(t, h.path("etc"), filepath.Join(root, "layers"))
-	h.must(h.renew(h.tenant()))
-	h.must(h.renew(h.tenant()))
-	_, err := h.installer.Uninstall(t.Context(), []Item{h.tenant()})
+	h.must(h.renew(h.tenantItem()))
+	h.must(h.renew(h.tenantItem()))
+	_, err := h.installer.Uninstall(t.Context(), []Item{h.tenantItem()})
 	h.must(err)
-	h.wantAsFound(etc)
+	h.checkUninstalled(etc)
 }
 
-func TestUninstallOfADirectoryThatWeMade(t *testing.T) {
-	h := newHost(t)
+func TestUninstallRemovesParentDirectoryItCreated(t *testing.T) {
+	h := newTestHost(t)
 	h.must(os.RemoveAll(h.path("etc/keylime")))
-	etc := h.exactly("etc")
+	etc := h.snapshotWithModes("etc")
 	h.must(h.renew(h.item("agent", keylime.Agent)))
 	_, err := h.installer.Uninstall(t.Context(), []Item{h.item("agent", keylime.Agent)})
 	h.must(err)
-	h.wantAsFound(etc)
+	h.checkUninstalled(etc)
 }
 
-func TestFoundIsNeverPruned(t *testing.T) {
-	h := newHost(t)
-	h.byHand()
-	byHand := h.contents("etc/keylime/certs")
+func TestOriginalGenerationIsNeverPruned(t *testing.T) {
+	h := newTestHost(t)
+	h.writeManualSetup()
+	original := h.dirContents("etc/keylime/certs")
 	for range 3 {
-		h.must(h.renew(h.tenant()))
+		h.must(h.renew(h.tenantItem()))
 	}
-	h.must(h.renew(h.all()...))
-	h.checkAdopted(byHand)
+	h.must(h.renew(h.allItems()...))
+	h.checkAdopted(original)
 	names, err := os.ReadDir(h.path("var/lib/omen-agent/keylime"))
 	h.must(err)
 	var left []string
@@ -239,17 +243,17 @@ func TestFoundIsNeverPruned(t *testing.T) {
 	}
 }
 
-func TestSecondAgentDuringReturnAndUninstall(t *testing.T) {
-	h := newHost(t)
-	h.must(h.renew(h.tenant()))
-	h.must(h.renew(h.tenant()))
-	first, err := h.installer.Return(t.Context(), []Item{h.tenant()})
+func TestConcurrentAgentDuringRollbackAndUninstall(t *testing.T) {
+	h := newTestHost(t)
+	h.must(h.renew(h.tenantItem()))
+	h.must(h.renew(h.tenantItem()))
+	first, err := h.installer.Return(t.Context(), []Item{h.tenantItem()})
 	h.must(err)
 	other := &Installer{Root: h.root}
-	_, one := other.Return(t.Context(), []Item{h.tenant()})
-	_, two := other.Uninstall(t.Context(), []Item{h.tenant()})
-	_, three := other.Spoiled(t.Context(), carried([]Item{h.tenant()}, "verifier"))
-	for _, err := range []error{one, two, three} {
+	_, returnErr := other.Return(t.Context(), []Item{h.tenantItem()})
+	_, uninstallErr := other.Uninstall(t.Context(), []Item{h.tenantItem()})
+	_, damagedErr := other.Spoiled(t.Context(), carryAllExcept([]Item{h.tenantItem()}, "verifier"))
+	for _, err := range []error{returnErr, uninstallErr, damagedErr} {
 		if !errors.Is(err, ErrBusy) {
 			t.Errorf("got %v", err)
 		}
@@ -259,67 +263,67 @@ func TestSecondAgentDuringReturnAndUninstall(t *testing.T) {
 
 // The folder of an installed set is not another one all of a sudden: what was found at
 // the first would be put back at the second, and the first would lead nowhere.
-func TestFolderOfAnInstalledSetStays(t *testing.T) {
-	h := newHost(t)
-	item := h.web()
+func TestChangingDirectoryOfInstalledSetIsRejected(t *testing.T) {
+	h := newTestHost(t)
+	item := h.webItem()
 	item.Files = Files{Combined: "web.pem"}
 	h.mkdir("etc/web/omen")
 	h.write("etc/web/omen/web.pem", string(item.Chain), 0o644)
 	h.must(h.renew(item))
-	here := h.installer.Set
+	installedSet := h.installer.Set
 	h.installer.Set.Folder = "/etc/web/other"
-	before := h.snapshotNames("etc")
+	before := h.listTree("etc")
 	err := h.renew(item)
-	_, leave := h.installer.Uninstall(t.Context(), []Item{item})
-	if !errors.Is(err, ErrMoved) || !errors.Is(leave, ErrMoved) || !strings.Contains(errhint.Of(err), "/etc/web/omen") {
-		t.Errorf("renewed: %v; uninstalled: %v", err, leave)
+	_, uninstallErr := h.installer.Uninstall(t.Context(), []Item{item})
+	if !errors.Is(err, ErrMoved) || !errors.Is(uninstallErr, ErrMoved) || !strings.Contains(errhint.Of(err), "/etc/web/omen") {
+		t.Errorf("renewed: %v; uninstalled: %v", err, uninstallErr)
 	}
-	if diff := cmp.Diff(before, h.snapshotNames("etc")); diff != "" {
+	if diff := cmp.Diff(before, h.listTree("etc")); diff != "" {
 		t.Errorf("/etc changed:\n%s", diff)
 	}
-	h.installer.Set = here
+	h.installer.Set = installedSet
 	_, err = h.installer.Uninstall(t.Context(), []Item{item})
 	h.must(err)
-	if text, err := os.ReadFile(h.path("etc/web/omen/web.pem")); err != nil || string(text) != string(item.Chain) {
-		t.Errorf("as found: %q, %v", text, err)
+	if content, err := os.ReadFile(h.path("etc/web/omen/web.pem")); err != nil || string(content) != string(item.Chain) {
+		t.Errorf("as found: %q, %v", content, err)
 	}
 }
 
-// A dying service is started, and ends a moment later.
-type dying struct {
+// A crashingService service is started, and ends a moment later.
+type crashingService struct {
 	service.Untouched
-	until *time.Time
+	exitAt *time.Time
 }
 
-func (d dying) Restart(context.Context) error {
-	*d.until = time.Now().Add(500 * time.Millisecond)
+func (d crashingService) Restart(context.Context) error {
+	*d.exitAt = time.Now().Add(500 * time.Millisecond)
 	return nil
 }
 
-func (d dying) Alive(context.Context) error {
-	if time.Now().After(*d.until) {
+func (d crashingService) Alive(context.Context) error {
+	if time.Now().After(*d.exitAt) {
 		return service.ErrNotRunning
 	}
 	return nil
 }
 
-func startedAndUp(ctx context.Context, r *program) error {
-	if err := r.controller.Restart(ctx); err != nil {
+func restartAndCheck(ctx context.Context, svc *managedService) error {
+	if err := svc.controller.Restart(ctx); err != nil {
 		return err
 	}
-	return staysUp(ctx, r)
+	return checkStaysUp(ctx, svc)
 }
 
-// TestServiceThatDoesNotComeBack: what people had set up need not work any more, and that
+// TestCheckStaysUpDetectsEarlyExit: what people had set up need not work any more, and that
 // it was started says nothing.
-func TestServiceThatDoesNotComeBack(t *testing.T) {
+func TestCheckStaysUpDetectsEarlyExit(t *testing.T) {
 	for _, address := range []string{"", "127.0.0.1:1"} {
-		s := &program{address: address, controller: dying{until: new(time.Time)}}
-		if err := startedAndUp(t.Context(), s); !errors.Is(err, service.ErrNotRunning) {
+		svc := &managedService{address: address, controller: crashingService{exitAt: new(time.Time)}}
+		if err := restartAndCheck(t.Context(), svc); !errors.Is(err, service.ErrNotRunning) {
 			t.Errorf("at %q: %v", address, err)
 		}
-		s.controller = service.Untouched{}
-		if err := startedAndUp(t.Context(), s); err != nil {
+		svc.controller = service.Untouched{}
+		if err := restartAndCheck(t.Context(), svc); err != nil {
 			t.Errorf("one that runs, elsewhere than %q: %v", address, err)
 		}
 	}
@@ -328,20 +332,20 @@ func TestServiceThatDoesNotComeBack(t *testing.T) {
 // TestFailedUninstallLeavesCertificates: Keylime keeps our files as long as its original folder
 // cannot be put back.
 func TestFailedUninstallLeavesCertificates(t *testing.T) {
-	h := newHost(t)
-	h.byHand()
-	etc, items := h.exactly("etc"), []Item{h.tenant()}
+	h := newTestHost(t)
+	h.writeManualSetup()
+	etc, items := h.snapshotWithModes("etc"), []Item{h.tenantItem()}
 	h.must(h.renew(items...))
-	installed, original := h.exactly(certs), h.path("var/lib/omen-agent/keylime/gen-000000")
+	installed, original := h.snapshotWithModes(keylimeLiveDir), h.path("var/lib/omen-agent/keylime/gen-000000")
 	h.must(os.Rename(original, h.path("away")))
 	if _, err := h.installer.Uninstall(t.Context(), items); err == nil {
 		t.Fatal("uninstalled without the original")
 	}
-	if diff := cmp.Diff(installed, h.exactly(certs)); diff != "" {
+	if diff := cmp.Diff(installed, h.snapshotWithModes(keylimeLiveDir)); diff != "" {
 		t.Errorf("the real folder has changed:\n%s", diff)
 	}
 	h.must(os.Rename(h.path("away"), original))
 	_, err := h.installer.Uninstall(t.Context(), items)
 	h.must(err)
-	h.wantAsFound(etc)
+	h.checkUninstalled(etc)
 }

@@ -23,22 +23,22 @@ import (
 
 const webStore = "var/lib/omen-agent/web/"
 
-func wantEIO(t *testing.T, what string, err error) {
+func wantEIO(t *testing.T, operation string, err error) {
 	t.Helper()
 	if !errors.Is(err, syscall.EIO) {
-		t.Errorf("%s: got %v, want EIO", what, err)
+		t.Errorf("%s: got %v, want EIO", operation, err)
 	}
 }
 
 func TestUninstallKeepsOriginalFilesWhileDirectoryIsMissing(t *testing.T) {
 	for _, missing := range []string{"etc/web", "etc/web/omen"} {
 		t.Run(missing, func(t *testing.T) {
-			h := newHost(t)
-			old := h.web()
+			h := newTestHost(t)
+			old := h.webItem()
 			h.write("etc/web/omen/web.crt", string(old.Chain), 0o644)
 			h.write("etc/web/omen/web.key", string(old.Key), 0o600)
-			h.must(h.renew(h.web()))
-			items := []Item{h.web()}
+			h.must(h.renew(h.webItem()))
+			items := []Item{h.webItem()}
 			store := h.snapshot(webStore)
 
 			h.must(os.Rename(h.path(missing), h.path("unmounted")))
@@ -61,9 +61,9 @@ func TestUninstallKeepsOriginalFilesWhileDirectoryIsMissing(t *testing.T) {
 }
 
 func TestUninstallNeedsNoDirectoryWithoutOriginalFiles(t *testing.T) {
-	h := newHost(t)
+	h := newTestHost(t)
 	h.mkdir("etc/web/omen")
-	items := []Item{h.web()}
+	items := []Item{h.webItem()}
 	h.must(h.renew(items...))
 	h.must(os.RemoveAll(h.path("etc/web")))
 	_, err := h.installer.Uninstall(t.Context(), items)
@@ -77,27 +77,27 @@ func TestUnreadableRecordIsAnError(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
 	}
-	h := newHost(t)
-	items := []Item{seal(h.web())}
+	h := newTestHost(t)
+	items := []Item{seal(h.webItem())}
 	h.installer.Open = unseal
 	h.must(h.renew(items...))
 	state := func() error { _, err := h.installer.State(nil); return err }
 	resume := func() error { _, err := h.installer.Resume(t.Context(), items, func(Stage) {}); return err }
 	repair := func() error { _, err := h.installer.Repair(); return err }
-	for _, row := range []struct {
+	for _, tc := range []struct {
 		file string
 		call func() error
 	}{
-		{doubtsName, state},
+		{unverifiedFile, state},
 		{record.JournalName, resume},
 		{generation.AccessName, repair},
 		{"current/" + generation.ManifestName, state},
 	} {
-		h.write(webStore+row.file, "", 0o600)
-		restore := nstest.FailReads(t, h.path(webStore+row.file))
-		wantEIO(t, row.file, row.call())
+		h.write(webStore+tc.file, "", 0o600)
+		restore := nstest.FailReads(t, h.path(webStore+tc.file))
+		wantEIO(t, tc.file, tc.call())
 		restore()
-		h.must(os.Remove(h.path(webStore + row.file)))
+		h.must(os.Remove(h.path(webStore + tc.file)))
 	}
 }
 
@@ -107,26 +107,26 @@ func TestInterruptedAdoptionStopsAtUnreadableFile(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
 	}
-	h := newHost(t)
-	h.byHand()
-	f, c := h.planned(h.tenant())
-	h.must(storeOriginal(f, *c.adopted.folder, c.adopted.files))
-	removed, left := c.adopted.files[0].Name, c.adopted.files[1].Name
+	h := newTestHost(t)
+	h.writeManualSetup()
+	hs, c := h.planInstall(h.tenantItem())
+	h.must(storeOriginal(hs, *c.adopted.dirRecord, c.adopted.files))
+	removed, remaining := c.adopted.files[0].Name, c.adopted.files[1].Name
 	h.must(os.Remove(h.path("etc/keylime/certs/" + removed)))
 
-	restore := nstest.FailReads(t, h.path(kept+"/"+generation.ManifestName))
-	_, err := readOriginal(f)
+	restore := nstest.FailReads(t, h.path(keylimeCurrent+"/"+generation.ManifestName))
+	_, err := readOriginalDir(hs)
 	wantEIO(t, "manifest", err)
 	restore()
 
-	p := f.place()
-	h.must(os.Symlink(p.Target, h.path("etc/keylime/"+p.ParkedLink())))
-	nstest.FailReads(t, h.path("etc/keylime/certs/"+left))
-	wantEIO(t, "file in the directory", p.Finish(c.adopted.files))
+	livePath := hs.setPath()
+	h.must(os.Symlink(livePath.Target, h.path("etc/keylime/"+livePath.ParkedLink())))
+	nstest.FailReads(t, h.path("etc/keylime/certs/"+remaining))
+	wantEIO(t, "file in the directory", livePath.Finish(c.adopted.files))
 }
 
 func TestRemoveLinksReportsUnreadableDirectory(t *testing.T) {
-	h := newHost(t)
+	h := newTestHost(t)
 	link := record.Link{Path: "/etc/private/trusted.pem", Target: "/etc/ssl/omen/keylime/ca.crt"}
 	h.mkdir("etc/private")
 	h.must(os.Symlink(link.Target, h.path(link.Path)))
@@ -137,26 +137,26 @@ func TestRemoveLinksReportsUnreadableDirectory(t *testing.T) {
 		if err := syscall.Setfsuid(serviceUID); err != nil {
 			t.Error(err)
 		}
-		done <- removeLinks(h.installer.site(), []record.Link{link})
+		done <- removeLinks(h.installer.config(), []record.Link{link})
 	}()
 	if err := <-done; !errors.Is(err, os.ErrPermission) {
 		t.Errorf("got %v", err)
 	}
 }
 
-// unanswered is a service whose manager does not respond.
-type unanswered struct{ service.Controller }
+// unresponsiveController is a service whose manager does not respond.
+type unresponsiveController struct{ service.Controller }
 
-func (unanswered) Alive(context.Context) error { return context.DeadlineExceeded }
+func (unresponsiveController) Alive(context.Context) error { return context.DeadlineExceeded }
 
 func TestServiceInUnknownStateIsNotRecordedAsStopped(t *testing.T) {
-	h := newHost(t)
-	f, c := h.planned(h.all()...)
-	verifier := programOf(f.programs, keylime.Verifier)
-	verifier.controller = unanswered{verifier.controller}
-	h.must(recordOriginal(t.Context(), f, c))
+	h := newTestHost(t)
+	hs, c := h.planInstall(h.allItems()...)
+	verifier := serviceByProfile(hs.services, keylime.Verifier)
+	verifier.controller = unresponsiveController{verifier.controller}
+	h.must(recordOriginal(t.Context(), hs, c))
 	original := &record.Found{}
-	h.must(record.Read(f.store.Dir, record.FoundName, original))
+	h.must(record.Read(hs.store.Dir, record.FoundName, original))
 	ran := map[string]bool{}
 	for _, s := range original.Services {
 		ran[s.Profile] = s.Ran

@@ -16,64 +16,64 @@ import (
 // Verify runs every check of the files and the services. It changes nothing and takes no lock.
 // Items need neither chain nor key. See Finding.NotChecked for checks that it cannot make.
 func (i *Installer) Verify(ctx context.Context, items []Item) (findings []Finding) {
-	f := newFound(i)
-	defer f.close()
-	if err := examine(ctx, f, items); err != nil {
-		return []Finding{{Check: checkInstalled, Err: f.site.explainDisk(err)}}
+	hs := newHostState(i)
+	defer hs.close()
+	if err := loadForInspection(ctx, hs, items); err != nil {
+		return []Finding{{Check: installedCheck, Err: hs.config.addDiskHint(err)}}
 	}
-	for _, m := range f.members {
-		detail, err := verifyInstalled(f.current, m)
-		findings = append(findings, Finding{Certificate: m.item.Name, Check: checkInstalled, Detail: detail, Err: err})
+	for _, m := range hs.members {
+		detail, err := verifyInstalled(hs.current, m)
+		findings = append(findings, Finding{Certificate: m.item.Name, Check: installedCheck, Detail: detail, Err: err})
 	}
-	damage, err := findDamage(f, false)
+	damage, err := findDamage(hs, false)
 	if err != nil {
-		findings = append(findings, Finding{Check: checkUntouched, Err: err})
+		findings = append(findings, Finding{Check: unmodifiedCheck, Err: err})
 	}
 	for _, d := range damage {
-		findings = append(findings, Finding{Certificate: d.Certificate, Check: checkUntouched, Err: errors.New(d.String())})
+		findings = append(findings, Finding{Certificate: d.Certificate, Check: unmodifiedCheck, Err: errors.New(d.String())})
 	}
-	for _, p := range f.programs {
-		findings = append(findings, verifyService(ctx, f, p)...)
+	for _, svc := range hs.services {
+		findings = append(findings, verifyService(ctx, hs, svc)...)
 	}
-	return append(findings, attestationNotChecked(f.members)...)
+	return append(findings, attestationNotChecked(hs.members)...)
 }
 
 // verifyService is checkService, with a finding for each check that it cannot make.
-func verifyService(ctx context.Context, f *found, p *program) []Finding {
-	findings := checkService(ctx, f, f.current, p)
-	for n, finding := range findings {
+func verifyService(ctx context.Context, hs *hostState, svc *managedService) []Finding {
+	findings := checkService(ctx, hs, hs.current, svc)
+	for i, finding := range findings {
 		switch {
-		case finding.Err != nil && (finding.Check == checkServed || finding.Check == checkAlive):
-			findings[n].Err = explainRejection(ctx, p, finding.Err)
-		case finding.Check == checkAlive && !service.Observable(p.controller):
-			findings[n] = notChecked(p.certificate, checkAlive, "the service has no unit and no PID file")
+		case finding.Err != nil && (finding.Check == servedCheck || finding.Check == aliveCheck):
+			findings[i].Err = explainRejection(ctx, svc, finding.Err)
+		case finding.Check == aliveCheck && !service.Observable(svc.controller):
+			findings[i] = notChecked(svc.certificate, aliveCheck, "the service has no unit and no PID file")
 		}
 	}
 	switch {
-	case p.profile.RootOnly:
-		findings = append(findings, notChecked(p.certificate, checkRootUsed, "a push agent has no port to connect to"))
-	case p.general() && p.address == "":
-		findings = append(findings, notChecked(p.certificate, checkServed, "[certificate.service] has no probe address"))
+	case svc.profile.RootOnly:
+		findings = append(findings, notChecked(svc.certificate, rootInUseCheck, "a push agent has no port to connect to"))
+	case svc.isGeneral() && svc.address == "":
+		findings = append(findings, notChecked(svc.certificate, servedCheck, "[certificate.service] has no probe address"))
 	}
 	return findings
 }
 
-// checkRootUsed is the counterpart of checkServed for a push agent.
-const checkRootUsed = "installed root is in use"
+// rootInUseCheck is the counterpart of servedCheck for a push agent.
+const rootInUseCheck = "installed root is in use"
 
 // attestationNotChecked returns a finding if this host is part of Keylime, but Attested has no
 // agent to check.
 func attestationNotChecked(members []*member) []Finding {
-	const where = "; omen hosts shows which hosts are attested"
-	if tenant := memberOf(members, keylime.Tenant); tenant != nil {
+	const suffix = "; omen hosts shows which hosts are attested"
+	if tenant := findMember(members, keylime.Tenant); tenant != nil {
 		if len(tenant.item.Agents) > 0 {
 			return nil
 		}
-		return []Finding{notChecked(tenant.item.Name, checkAgent, "agent.toml lists no agents"+where)}
+		return []Finding{notChecked(tenant.item.Name, agentAttestedCheck, "agent.toml lists no agents"+suffix)}
 	}
 	for _, profile := range []string{keylime.Agent, keylime.PushAgent, keylime.Verifier} {
-		if m := memberOf(members, profile); m != nil {
-			return []Finding{notChecked(m.item.Name, checkAgent, "only the tenant's host can query the verifier"+where)}
+		if m := findMember(members, profile); m != nil {
+			return []Finding{notChecked(m.item.Name, agentAttestedCheck, "only the tenant's host can query the verifier"+suffix)}
 		}
 	}
 	return nil
@@ -91,11 +91,11 @@ func verifyInstalled(current snapshot, m *member) (detail string, err error) {
 	if err != nil {
 		return "", err
 	}
-	end := pair.Leaf().NotAfter
-	if time.Now().After(end) {
-		return "", errors.New("expired " + end.Format(time.RFC3339))
+	notAfter := pair.Leaf().NotAfter
+	if time.Now().After(notAfter) {
+		return "", errors.New("expired " + notAfter.Format(time.RFC3339))
 	}
-	return "valid until " + end.Format(time.RFC3339), nil
+	return "valid until " + notAfter.Format(time.RFC3339), nil
 }
 
 // A Survey is what an installation would find on this host, with every obstacle and not only the first.
@@ -121,31 +121,31 @@ type Surveyed struct {
 // Survey examines what is configured. It changes nothing and takes no lock. Items need neither chain
 // nor key.
 func (i *Installer) Survey(ctx context.Context, items []Item) (s Survey) {
-	f := newFound(i)
-	defer f.close()
-	members, err := judge(withoutBytes(items), f.site.Set)
+	hs := newHostState(i)
+	defer hs.close()
+	members, err := validateItems(withoutPEM(items), hs.config.Set)
 	if err != nil {
 		return Survey{Errs: []error{err}}
 	}
-	f.findPrograms(ctx, members)
-	for _, m := range servers(members) {
-		s.Services = append(s.Services, surveyService(ctx, f.site, m))
+	hs.findServices(ctx, members)
+	for _, m := range membersWithService(members) {
+		s.Services = append(s.Services, surveyService(ctx, hs.config, m))
 	}
-	s.Errs = f.findOwners()
-	if _, s.Settings, err = examineDropIns(f); err != nil {
+	s.Errs = hs.resolveOwners()
+	if _, s.Settings, err = buildDropIns(hs); err != nil {
 		s.Errs = append(s.Errs, err)
 	}
 	return s
 }
 
-func surveyService(ctx context.Context, s site, m *member) Surveyed {
-	one := Surveyed{Certificate: m.item.Name, Profile: m.profile.Name, Missing: m.missing}
-	if p := m.program; p != nil {
-		one.Service, one.User, one.Address = p.controller.Name(), p.controller.Account().Name, p.address
-		one.Startable, one.Alive = p.controller.Startable(ctx, []string{s.Set.Folder, s.Set.realFolder()}), p.controller.Alive(ctx)
+func surveyService(ctx context.Context, cfg installerConfig, m *member) Surveyed {
+	result := Surveyed{Certificate: m.item.Name, Profile: m.profile.Name, Missing: m.serviceErr}
+	if svc := m.service; svc != nil {
+		result.Service, result.User, result.Address = svc.controller.Name(), svc.controller.Account().Name, svc.address
+		result.Startable, result.Alive = svc.controller.Startable(ctx, []string{cfg.Set.Folder, cfg.Set.liveDir()}), svc.controller.Alive(ctx)
 		if m.profile.Name == keylime.Agent {
-			one.Version = checkAgentVersion(ctx, s, m)
+			result.Version = checkAgentVersion(ctx, cfg, m)
 		}
 	}
-	return one
+	return result
 }

@@ -10,8 +10,8 @@ import (
 	"funlab.casa/omen/install/keylime"
 )
 
-// checksNotMade installs the items, and returns the checks that Verify reports as not made.
-func (h *host) checksNotMade(items ...Item) (checks []string) {
+// skippedChecks installs the items, and returns the checks that Verify reports as not made.
+func (h *testHost) skippedChecks(items ...Item) (checks []string) {
 	h.t.Helper()
 	h.must(h.renew(items...))
 	for _, finding := range h.installer.Verify(h.t.Context(), items) {
@@ -23,23 +23,23 @@ func (h *host) checksNotMade(items ...Item) (checks []string) {
 	return checks
 }
 
-func TestVerifyNamesTheChecksThatItCannotMake(t *testing.T) {
-	for name, row := range map[string]struct {
-		item func(*host) Item
+func TestVerifyReportsSkippedChecks(t *testing.T) {
+	for name, tc := range map[string]struct {
+		item func(*testHost) Item
 		want []string
 	}{
-		"tenant without agents": {(*host).tenant, []string{checkAgent}},
-		"tenant with agents": {func(h *host) Item {
-			item := h.tenant()
+		"tenant without agents": {(*testHost).tenantItem, []string{agentAttestedCheck}},
+		"tenant with agents": {func(h *testHost) Item {
+			item := h.tenantItem()
 			item.Agents = []string{testAgent}
 			return item
 		}, nil},
-		"registrar":  {func(h *host) Item { return h.item("registrar", keylime.Registrar) }, nil},
-		"push agent": {func(h *host) Item { return h.pushItem(h.ca.RootPEM) }, []string{checkRootUsed, checkAgent}},
+		"registrar":  {func(h *testHost) Item { return h.item("registrar", keylime.Registrar) }, nil},
+		"push agent": {func(h *testHost) Item { return h.pushItem(h.ca.RootPEM) }, []string{rootInUseCheck, agentAttestedCheck}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			h := newHost(t)
-			if diff := cmp.Diff(row.want, h.checksNotMade(row.item(h))); diff != "" {
+			h := newTestHost(t)
+			if diff := cmp.Diff(tc.want, h.skippedChecks(tc.item(h))); diff != "" {
 				t.Error(diff)
 			}
 		})

@@ -24,36 +24,36 @@ func (i *Installer) Damage() ([]Damage, error) {
 
 // Inspect returns that part of [Installer.State]. It reads only the store.
 func (i *Installer) Inspect(items []Item) ([]Inspected, error) {
-	f := newFound(i)
-	defer f.close()
-	if err := f.readInstalled(); err != nil {
+	hs := newHostState(i)
+	defer hs.close()
+	if err := hs.readInstalled(); err != nil {
 		return nil, err
 	}
-	return inspectAll(f.current, items), nil
+	return inspectAll(hs.current, items), nil
 }
 
 // OtherTrust returns that part of [Installer.State]. It reads only the store.
 func (i *Installer) OtherTrust(items []Item) (bool, error) {
-	f := newFound(i)
-	defer f.close()
-	if err := f.readInstalled(); err != nil {
+	hs := newHostState(i)
+	defer hs.close()
+	if err := hs.readInstalled(); err != nil {
 		return false, err
 	}
-	return hasOtherTrust(f, items)
+	return trustFilesDiffer(hs, items)
 }
 
 // Served returns that part of [Installer.Ask]. It logs nothing.
 func (i *Installer) Served(ctx context.Context, items []Item) ([]Finding, error) {
-	answers, err := i.quiet().Ask(ctx, items)
-	return answers.Served, err
+	results, err := i.withoutLog().Ask(ctx, items)
+	return results.Served, err
 }
 
 // Behind returns [Answers.Stale], without any handshake. Nothing installed is ErrNotInstalled.
 func (i *Installer) Behind(ctx context.Context, items []Item) ([]string, error) {
-	f := newFound(i)
-	defer f.close()
-	if err := examine(ctx, f, items); err != nil {
+	hs := newHostState(i)
+	defer hs.close()
+	if err := loadForInspection(ctx, hs, items); err != nil {
 		return nil, err
 	}
-	return staleCertificates(ctx, f, f.site.Log), nil
+	return staleCertificates(ctx, hs, hs.config.Log), nil
 }

@@ -40,7 +40,7 @@ func (w *fileWatcher) certificate(*tls.ClientHelloInfo) (*tls.Certificate, error
 }
 
 // startFileWatcher returns the address of a server that watches the installed certificate.
-func (h *host) startFileWatcher() string {
+func (h *testHost) startFileWatcher() string {
 	inotify, err := unix.InotifyInit1(unix.IN_NONBLOCK | unix.IN_CLOEXEC)
 	h.must(err)
 	h.t.Cleanup(func() { unix.Close(inotify) })
@@ -55,13 +55,13 @@ func (h *host) startFileWatcher() string {
 
 func TestFileWatcherPassesProbeAndCanBeRolledBack(t *testing.T) {
 	t.Parallel()
-	h := newHost(t)
+	h := newTestHost(t)
 	h.installer.Outage = 10 * time.Second
-	h.must(h.renew(h.web()))
+	h.must(h.renew(h.webItem()))
 	watched := Service{Action: ActNone, Probe: h.startFileWatcher()}
-	served, next := h.web(), h.web()
+	served, next := h.webItem(), h.webItem()
 	served.Service, next.Service = watched, watched
-	if d := deliver(t, h.installer, served); d.Err != nil || len(d.Doubts) > 0 {
+	if d := deliverItem(t, h.installer, served); d.Err != nil || len(d.Doubts) > 0 {
 		t.Fatalf("%v, doubts %v", d.Err, d.Doubts)
 	}
 
