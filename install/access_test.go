@@ -16,10 +16,10 @@ import (
 
 const (
 	aclXattr = "system.posix_acl_access"
-	aclUID   = 4242 // the user of another program
+	aclUID   = 4242 // UID of a second program that is granted access
 )
 
-// grantACL does what "setfacl -m u:4242:r" does to a file of mode 0600; links are followed.
+// grantACL lets aclUID read a file of mode 0600, like "setfacl -m u:4242:r". It follows symlinks.
 func (h *testHost) grantACL(name string) {
 	h.t.Helper()
 	acl := []byte{2, 0, 0, 0}
@@ -31,7 +31,8 @@ func (h *testHost) grantACL(name string) {
 	h.must(unix.Setxattr(h.resolve(name), aclXattr, acl, 0))
 }
 
-// resolve follows a link of ours inside the root.
+// resolve returns the real path of name. It interprets an absolute symlink relative to the test
+// root.
 func (h *testHost) resolve(name string) string {
 	if target, err := filepath.EvalSymlinks(h.path(name)); err == nil {
 		return target
@@ -42,14 +43,14 @@ func (h *testHost) resolve(name string) string {
 	return h.path(string(buf[:size]))
 }
 
-// canRead reports that a user can read a file.
+// canRead reports whether the user with the given UID can read the named file.
 func (h *testHost) canRead(uid int, name string) bool {
 	_, err := service.ReadAs(h.root, account.Account{Name: "second", UID: uid, GID: uid}, name, 1<<16)
 	return err == nil
 }
 
-// TestKeyACLSurvivesRenewalsAndReboots: a second program that may read a key by its ACL may read each next one,
-// wherever it lies, and nobody else may.
+// TestKeyACLSurvivesRenewalsAndReboots checks that a user who may read a key through its ACL can
+// also read every later key, whether sealed or not, and that no other user can.
 func TestKeyACLSurvivesRenewalsAndReboots(t *testing.T) {
 	const key = "etc/web/omen/web.key"
 	h := newTestHost(t)
@@ -89,7 +90,8 @@ func TestKeyACLSurvivesRenewalsAndReboots(t *testing.T) {
 	}
 }
 
-// TestRepairRecordsACLChanges: what people give or take between two renewals holds after a boot.
+// TestRepairRecordsACLChanges checks that an ACL that the operator adds or removes between renewals
+// still applies after a reboot.
 func TestRepairRecordsACLChanges(t *testing.T) {
 	const key = "etc/web/omen/web.key"
 	h := newTestHost(t)
@@ -119,7 +121,6 @@ func TestRepairRecordsACLChanges(t *testing.T) {
 	}
 }
 
-// TestSealedKeyInheritsACLOfOriginal: the ACL of the key that people had there is that of the first sealed one.
 func TestSealedKeyInheritsACLOfOriginal(t *testing.T) {
 	const key = "etc/web/omen/web.key"
 	h := newTestHost(t)

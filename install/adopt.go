@@ -21,17 +21,19 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// The original files are stored as a generation of their own, which a rollback or an uninstallation
-// puts back. Keylime's folder is adopted as a whole. In the folder of another program only the files
-// that ours will replace are adopted; the others are never touched.
+// Adoption stores the original files as a generation of their own, so that a rollback or an
+// uninstallation can restore them. Keylime's directory is adopted completely. In the directory of
+// any other program, only the files that the installation will replace are adopted, and the
+// remaining files are never touched.
 
-// originalFiles is a folder that is to be adopted.
+// originalFiles holds the contents and metadata of a directory that is about to be adopted.
 type originalFiles struct {
 	files     []safefs.File
-	dirRecord *record.Folder // its generation is record.None until it is stored
+	dirRecord *record.Folder // Generation is record.None until the files are stored
 }
 
-// readOriginalDir reads Keylime's folder and judges it. It changes nothing.
+// readOriginalDir reads and validates the files in Keylime's existing certificate directory. It
+// changes nothing.
 func readOriginalDir(hs *hostState) (*originalFiles, error) {
 	dir, err := hs.parent.Sub(hs.config.Set.base())
 	if err != nil {
@@ -55,13 +57,15 @@ func readOriginalDir(hs *hostState) (*originalFiles, error) {
 	return original, original.mergeStoredFiles(hs)
 }
 
-// validateOriginalFile accepts a file of root or of a service's user, if its certificates parse. It tightens
-// the mode of the copy: only the owner may write it, and others may not read a key.
+// validateOriginalFile returns an error unless file is owned by root or by a service's user, is not
+// empty, and contains only certificates that parse. It also tightens file.Mode for the stored copy:
+// only the owner may write the copy, and other users may not read a key.
 func validateOriginalFile(hs *hostState, file *safefs.File) error {
 	ownedByService := slices.ContainsFunc(hs.members, func(m *member) bool { return m.owner.user.UID == file.UID })
 	switch keylimeOwnerAccount, err := keylimeAccount(hs.config); {
 	case strings.HasSuffix(file.Name, fileset.SealedSuffix) || strings.HasSuffix(file.Name, fileset.FormsSuffix):
-		return errors.New("files with this ending are reserved for omen-agent") // their keys would move to the tmpfs
+		// The store would treat the matching keys as sealed and move them to the tmpfs.
+		return errors.New("files with this ending are reserved for omen-agent")
 	case err != nil:
 		return err
 	case file.UID != 0 && file.UID != keylimeOwnerAccount.UID && !ownedByService:
@@ -80,7 +84,8 @@ func validateOriginalFile(hs *hostState, file *safefs.File) error {
 	return nil
 }
 
-// mergeStoredFiles adds the files that an interrupted adoption has already taken out of the folder.
+// mergeStoredFiles adds the files that an interrupted adoption has already stored and then removed
+// from the directory.
 func (o *originalFiles) mergeStoredFiles(hs *hostState) error {
 	number := hs.original.ByHand()
 	if number == record.None {
@@ -92,7 +97,7 @@ func (o *originalFiles) mergeStoredFiles(hs *hostState) error {
 	interrupted := hs.current.number == number
 	stored, err := hs.store.Read(number)
 	if err != nil || !interrupted && len(stored) != len(o.files) {
-		return err // the folder was made anew
+		return err // the directory was recreated since the earlier adoption
 	}
 	if fileset.HasAll(stored, o.files) {
 		o.files, o.dirRecord = stored, hs.original.Folder
@@ -108,7 +113,8 @@ func (o *originalFiles) mergeStoredFiles(hs *hostState) error {
 	return nil
 }
 
-// adoptKeylimeDir moves Keylime's original files into the real folder, and leaves a symlink at their path.
+// adoptKeylimeDir moves Keylime's original files into the live directory and replaces their
+// directory with a symlink. If that fails, it restores the directory and undoes the adoption.
 func adoptKeylimeDir(hs *hostState, original *originalFiles) error {
 	recorded, current := hs.original, hs.current
 	if err := storeOriginal(hs, *original.dirRecord, original.files); err != nil {
@@ -122,14 +128,16 @@ func adoptKeylimeDir(hs *hostState, original *originalFiles) error {
 		return nil
 	}
 	err := hs.setPath().Mend(original.files, original.dirRecord)
-	if state, stateErr := hs.setPath().State(); err == nil && stateErr == nil && state == dirlink.Filled { // the folder is whole again
+	// Undo the adoption only if the original directory is complete again.
+	if state, stateErr := hs.setPath().State(); err == nil && stateErr == nil && state == dirlink.Filled {
 		err = undoAdoption(hs, current, recorded)
 	}
 	return errors.Join(takeOverErr, err)
 }
 
-// undoAdoption restores the current generation and the record from before an adoption, and then
-// removes the real directory. The adopted generation must stay on record as long as it is current.
+// undoAdoption restores the current generation and the record of the original state to their values
+// before an adoption, and then removes the live directory. The order matters: the adopted
+// generation must stay in the record for as long as it is current.
 func undoAdoption(hs *hostState, current snapshot, recorded *record.Found) error {
 	if err := hs.setBaseline(current); err != nil {
 		return err
@@ -143,17 +151,19 @@ func undoAdoption(hs *hostState, current snapshot, recorded *record.Found) error
 	return removeLiveDir(hs.config)
 }
 
-// adoptFiles stores the files that the first installation replaces. A later installation refuses to
-// replace a file that is not ours.
+// adoptFiles stores the existing files that the first installation is about to replace. In later
+// installations, it returns an error if an unmanaged file would be replaced.
 func adoptFiles(hs *hostState, c *change) error {
-	if !hs.current.exists() && hs.original.ByHand() != record.None { // an interrupted installation has stored them
+	// An interrupted installation has already stored the original files.
+	if !hs.current.exists() && hs.original.ByHand() != record.None {
 		if err := storeOriginal(hs, *hs.original.Folder, nil); err != nil {
 			return err
 		}
 	}
 	set := hs.config.Set
 	names := slices.DeleteFunc(hs.current.obsoleteNames(c.next), func(name string) bool {
-		return c.liveDir.Leads(name, path.Join(DefaultRunDir, set.Name)) // our link to a key, from a store that is lost
+		// Skip managed symlinks to unsealed keys, which remain after the store was lost.
+		return c.liveDir.Leads(name, path.Join(DefaultRunDir, set.Name))
 	})
 	names, err := withoutLostFiles(hs, names)
 	if err != nil {
@@ -176,7 +186,8 @@ func adoptFiles(hs *hostState, c *change) error {
 	return nil
 }
 
-// storeOriginal makes the original files the current generation.
+// storeOriginal stores the original files, unless dirRecord already names a generation. It then
+// records that generation as the original and makes it current.
 func storeOriginal(hs *hostState, dirRecord record.Folder, files []safefs.File) (err error) {
 	if dirRecord.Generation == record.None {
 		if dirRecord.Generation, err = hs.store.Next(); err != nil {
@@ -198,7 +209,8 @@ func storeOriginal(hs *hostState, dirRecord record.Folder, files []safefs.File) 
 	return hs.setBaseline(stored)
 }
 
-// statOriginalFile describes a regular file that is not adopted yet, without what its ACL adds to its mode.
+// statOriginalFile returns the metadata of a file in the live directory that has not been adopted
+// yet. For a regular file, the mode excludes the permissions that the file's ACL adds.
 func statOriginalFile(cfg installerConfig, name string) (safefs.Info, error) {
 	dir, err := safefs.Open(cfg.Root, cfg.Set.liveDir())
 	if err != nil {

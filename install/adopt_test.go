@@ -20,8 +20,8 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// writeManualSetup fills /etc/keylime/certs as the manual set-up did: everything owned by
-// root, the CA file without its root.
+// writeManualSetup fills /etc/keylime/certs like a manual Keylime setup: root owns all files, and
+// the CA file lacks the root certificate.
 func (h *testHost) writeManualSetup() {
 	h.t.Helper()
 	for _, name := range []string{"verifier", "registrar"} {
@@ -33,7 +33,7 @@ func (h *testHost) writeManualSetup() {
 	h.write("etc/keylime/certs/ca.crt", string(h.ca.IntermediatePEM), 0o644)
 }
 
-// dirContents is a folder without its own path.
+// dirContents returns the files below dir, keyed by relative path and excluding the manifest.
 func (h *testHost) dirContents(dir string) map[string]string {
 	contents := map[string]string{}
 	for path, content := range h.snapshot(dir) {
@@ -95,8 +95,8 @@ func TestFailedFirstInstallRollsBackToOriginalFiles(t *testing.T) {
 	h.checkAdopted(before)
 }
 
-// TestAdoptionKeepsUnrelatedFiles: what stands beside the certificates of a manual set-up is kept with
-// them: notes, a serial number of openssl, what an editor has left.
+// TestAdoptionKeepsUnrelatedFiles checks that adoption preserves the other files in a manually
+// managed directory, such as notes, an OpenSSL serial file and editor backups.
 func TestAdoptionKeepsUnrelatedFiles(t *testing.T) {
 	h := newTestHost(t)
 	h.writeManualSetup()
@@ -164,7 +164,7 @@ func (h *testHost) writeTooManyFiles() {
 	}
 }
 
-// listTree is a snapshot that opens nothing.
+// listTree returns the paths and file types below dir, without opening any file.
 func (h *testHost) listTree(dir string) []string {
 	h.t.Helper()
 	var names []string
@@ -191,7 +191,8 @@ func TestAdoptionRestoresConcurrentlyModifiedDirectory(t *testing.T) {
 	h.checkAdopted(before)
 }
 
-// planInstall is an installation up to where the disk is about to change.
+// planInstall prepares and plans an installation, and stops before applying it. Without items, it
+// uses allItems.
 func (h *testHost) planInstall(items ...Item) (*hostState, *change) {
 	h.t.Helper()
 	if len(items) == 0 {
@@ -214,7 +215,7 @@ func TestAdoptionRecoversFromCrashBetweenRenames(t *testing.T) {
 	h.checkAdopted(before)
 }
 
-// newTmpfs is a fresh tmpfs that ends with the cell.
+// newTmpfs mounts a new tmpfs in the test's mount namespace and returns its path.
 func newTmpfs(t *testing.T) string {
 	t.Helper()
 	root := t.TempDir()

@@ -20,25 +20,28 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// The checks of one of Keylime's agents.
+// Names of the checks that [Installer.Attested] runs for each Keylime agent.
 const (
 	agentPortCheck     = "agent serves the certificate that the registrar holds"
 	agentAttestedCheck = "agent is attested"
 )
 
 const (
-	maxConcurrentAgentChecks = 8           // agents that are asked about at the same time
-	attestationTimeout       = time.Minute // how long an attestation of an agent is waited for at most
+	maxConcurrentAgentChecks = 8
+	attestationTimeout       = time.Minute // longest wait for an agent's next attestation
 )
 
-// Attested checks every agent that a tenant's item lists: it must serve the certificate that the
-// registrar holds, and the verifier's count must go up within a minute. An agent that the verifier has
-// given up since certificates last changed, here or there, is reactivated once for each change.
+// Attested checks every Keylime agent that is listed in the tenant's item. Each agent must serve
+// the certificate that the registrar has for it, and its attestation count at the verifier must
+// increase within a minute.
+//
+// If the verifier has given up on an agent after the certificates of the agent or of the verifier
+// changed, Attested reactivates the agent. It does so at most once per change.
 func (i *Installer) Attested(ctx context.Context, items []Item) []Finding {
 	hs := newHostState(i)
 	defer hs.close()
 	if err := loadForInspection(ctx, hs, items); errors.Is(err, ErrNotInstalled) {
-		return nil // Verify reports that
+		return nil // Verify already reports this error
 	} else if err != nil {
 		return []Finding{{Check: installedCheck, Err: hs.config.addDiskHint(err)}}
 	}
@@ -59,11 +62,12 @@ func (i *Installer) Attested(ctx context.Context, items []Item) []Finding {
 			return nil
 		})
 	}
-	_ = group.Wait() // what goes wrong is a finding
+	_ = group.Wait() // errors are returned as findings
 	return slices.Concat(findings...)
 }
 
-// check runs both checks of one agent. One that pushes its evidence has no port.
+// check runs the port check and the attestation check for one agent. It skips the port check for a
+// push agent, which has no port.
 func (ac *agentChecker) check(ctx context.Context, agent string) []Finding {
 	attested := Finding{Certificate: ac.tenantName, Agent: agent, Check: agentAttestedCheck}
 	state, err := ac.verifier.AgentState(ctx, agent)
@@ -81,7 +85,7 @@ func (ac *agentChecker) check(ctx context.Context, agent string) []Finding {
 		if port.Err != nil {
 			err = fmt.Errorf("operational_state %s; it is not reactivated before its port answers as it should", state.State)
 		} else if attested.Did, err = ac.reactivate(ctx, agent, state, target.Leaf.NotBefore); err == nil {
-			timeout *= 2 // the verifier begins anew
+			timeout *= 2 // the verifier starts over with a reactivated agent
 		}
 	}
 	if err == nil {
@@ -91,8 +95,8 @@ func (ac *agentChecker) check(ctx context.Context, agent string) []Finding {
 	return []Finding{port, attested}
 }
 
-// checkPort makes a complete request at the agent's own port, with the tenant's
-// certificate. What is served there must be what the registrar holds.
+// checkPort sends a complete request to the agent's port, using the tenant's client certificate.
+// The agent must present the certificate that the registrar has for it.
 func (ac *agentChecker) checkPort(ctx context.Context, agent string) (probe.Target, error) {
 	registration, err := ac.registrar.Registration(ctx, agent)
 	if err != nil {
@@ -105,8 +109,8 @@ func (ac *agentChecker) checkPort(ctx context.Context, agent string) (probe.Targ
 	return target, err
 }
 
-// awaitAttestation waits until the verifier has counted another attestation. If that may
-// take too long, the age of the last one has to do.
+// awaitAttestation polls the verifier until the agent's attestation count increases. If the timeout
+// expires first, evaluateStalledCount decides the result.
 func (ac *agentChecker) awaitAttestation(ctx context.Context, agent string, first probe.Attestation, timeout time.Duration, reactivated bool) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -134,7 +138,9 @@ func (ac *agentChecker) awaitAttestation(ctx context.Context, agent string, firs
 	}
 }
 
-// evaluateStalledCount judges a count that did not move for as long as was waited.
+// evaluateStalledCount returns the result for an agent whose attestation count did not increase
+// during the wait. That is not an error if the last attestation is recent enough and the wait was
+// shorter than the verifier's attestation interval.
 func evaluateStalledCount(first, last probe.Attestation, waited time.Duration) (string, error) {
 	if err := last.Healthy(time.Now()); err != nil {
 		return "", err
@@ -146,8 +152,9 @@ func evaluateStalledCount(first, last probe.Attestation, waited time.Duration) (
 	return "", errhint.Errorf("look at the verifier's log", "attestation_count stays at %d for %s", first.Count, waited)
 }
 
-// awaitPushAttestation waits until the verifier has counted another attestation of a push agent. If that may
-// take too long, the verifier's verdict has to do.
+// awaitPushAttestation polls the verifier until the attestation count of a push agent increases. If
+// the attestation interval is longer than the timeout, it falls back to the verifier's current
+// verdict.
 func (ac *agentChecker) awaitPushAttestation(ctx context.Context, agent string, first probe.Attestation) (string, error) {
 	timeout := min(first.MaxInterval(), ac.timeout)
 	deadline := time.Now().Add(timeout)
@@ -181,21 +188,22 @@ func (ac *agentChecker) awaitPushAttestation(ctx context.Context, agent string, 
 
 const silentPushHint = "check that the host is on and that its Keylime agent is running; the agent's log shows whether it reaches the verifier"
 
-// pushFailedError returns the error for a push agent whose evidence was rejected. Reactivating does
-// not clear its verdict.
+// pushFailedError returns the error for a push agent whose evidence the verifier rejected. Its hint
+// is to add the agent again, because reactivation does not clear that verdict.
 func pushFailedError(agent, reason string) error {
 	update := termsafe.Command("keylime_tenant", "-c", "update", "--push-model", "--uuid", agent)
 	return errhint.Errorf("fix and reboot the host. If it has attest in fleet.toml, run omen apply HOST. "+
 		"Otherwise add the agent again, and append the options for its policies: "+update, "%s", reason)
 }
 
-// agentChecker asks Keylime about agents, as the tenant of this host.
+// agentChecker queries Keylime's verifier and registrar about agents. It authenticates with this
+// host's tenant certificate.
 type agentChecker struct {
 	host                *hostState
-	tenantName          string // name of its certificate
+	tenantName          string // name of the tenant's certificate
 	tenantCert          *tls.Certificate
 	verifier, registrar *probe.Client
-	certsChangedAt      time.Time // when this host's set last changed; zero if the verifier is elsewhere
+	certsChangedAt      time.Time // last change of this host's set; zero if the verifier is remote
 	timeout             time.Duration
 	mu                  sync.Mutex
 }
@@ -215,8 +223,9 @@ func newAgentChecker(ctx context.Context, hs *hostState, tenant *member) (*agent
 	return checker, err
 }
 
-// newClient returns a client of this host's verifier or registrar, which must serve what is installed,
-// or else of the one that the tenant's settings name.
+// newClient returns a client for the verifier or registrar. If that service runs on this host, the
+// client requires it to present the installed certificate. Otherwise the client connects to the
+// address in the tenant's configuration.
 func (ac *agentChecker) newClient(tenant *member, profile string) (*probe.Client, error) {
 	if svc := serviceByProfile(ac.host.services, profile); svc != nil {
 		return probe.NewClient(svc.probeTarget(ac.host.current), ac.tenantCert)
@@ -228,7 +237,7 @@ func (ac *agentChecker) newClient(tenant *member, profile string) (*probe.Client
 	return probe.NewClient(probe.Target{Address: probe.Address(ip, port), Bundle: ac.host.current.bundle()}, ac.tenantCert)
 }
 
-// serializeSignFunc makes the TPM sign for one handshake at a time.
+// serializeSignFunc wraps sign in a mutex, so that the TPM signs for one handshake at a time.
 func serializeSignFunc(sign SignFunc) SignFunc {
 	if sign == nil {
 		return nil
@@ -241,13 +250,14 @@ func serializeSignFunc(sign SignFunc) SignFunc {
 	}
 }
 
-// reactivationsFile is the record of agents that were reactivated, beside the generations.
+// reactivationsFile is the name of the file in the store that holds a reactivationRecord.
 const reactivationsFile = "reactivated"
 
-// reactivationRecord says for which change of certificates each agent was reactivated.
+// reactivationRecord stores, for each reactivated agent, the time of the certificate change that
+// led to the reactivation.
 type reactivationRecord struct {
 	Version int                  `json:"version"`
-	Agents  map[string]time.Time `json:"agents"` // by UUID
+	Agents  map[string]time.Time `json:"agents"` // keyed by agent UUID
 }
 
 func (r *reactivationRecord) Check() error {
@@ -257,14 +267,16 @@ func (r *reactivationRecord) Check() error {
 	return nil
 }
 
-// maxReactivations bounds the record.
+// maxReactivations is the maximum number of agents in a reactivationRecord.
 const maxReactivations = 4096
 
-// reactivate makes the verifier ask an agent again that it has given up. The agent must have been
-// attested when its own certificates or the verifier's last changed: an earlier failure is not our
-// doing. An agent that is given up a second time needs an administrator.
+// reactivate tells the verifier to resume polling an agent that it has given up on. It does so only
+// if the agent was still attested when its own certificate or the verifier's certificates changed,
+// because an earlier failure cannot have been caused by a renewal. If the verifier gives up again
+// after the same change, an operator has to step in.
 func (ac *agentChecker) reactivate(ctx context.Context, agent string, state probe.Attestation, issuedAt time.Time) (string, error) {
-	var lastChange time.Time // the last one that the agent's attestation has outlived
+	// lastChange is the latest certificate change at which the agent was still attested.
+	var lastChange time.Time
 	for _, changedAt := range []time.Time{ac.certsChangedAt, issuedAt} {
 		if !changedAt.IsZero() && state.WorkedAt(changedAt) && changedAt.After(lastChange) {
 			lastChange = changedAt
@@ -287,8 +299,9 @@ func (ac *agentChecker) reactivate(ctx context.Context, agent string, state prob
 		state.Event, lastChange.UTC().Format(time.RFC3339)), nil
 }
 
-// recordReactivation records that an agent is about to be reactivated for a change, and refuses
-// where it was before. The lock of this host's installations keeps others out.
+// recordReactivation records that an agent is about to be reactivated because of the change at
+// changedAt. It returns an error if the agent was already reactivated for that change. It takes the
+// host's install lock, so that two processes cannot both reactivate the agent.
 func (ac *agentChecker) recordReactivation(agent string, changedAt time.Time) (err error) {
 	lock, err := ac.host.config.tryLock()
 	if err != nil {
@@ -311,7 +324,7 @@ func (ac *agentChecker) recordReactivation(agent string, changedAt time.Time) (e
 	return record.Write(ac.host.store.Dir, reactivationsFile, reactivated)
 }
 
-// needsOperatorError returns the error for an agent that only an administrator can bring back.
+// needsOperatorError returns the error for an agent that an operator has to reactivate manually.
 func needsOperatorError(agent, format string, args ...any) error {
 	return errhint.Errorf("look at the agent, then: "+termsafe.Command("keylime_tenant", "-c", "reactivate", "--uuid", agent), format, args...)
 }

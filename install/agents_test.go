@@ -25,17 +25,17 @@ import (
 
 const testAgent = "d432fbb3-d2f1-4a97-9ef7-75bd81c00000"
 
-// fakeKeylime plays verifier and registrar for what the real ones cannot be brought
-// to within a test: an agent that failed long ago, one that stands still. A test
-// with the real ones and a real agent is test/keylime.
+// fakeKeylime is a fake verifier and registrar. It simulates states that the real services cannot
+// reach within a test, such as an agent that failed long ago or whose attestation count is stuck.
+// test/keylime covers the real services with a real agent.
 type fakeKeylime struct {
 	mu             sync.Mutex
 	state          probe.Attestation
-	advances       bool   // each question, also the registrar's, finds another attestation
-	pushStatus     string // attestation_status of an agent that nobody asks
+	advances       bool   // whether each agent query, also to the registrar, increments the count
+	pushStatus     string // attestation_status of a push agent; empty for a pull agent
 	reactivations  int
 	agentAddr      net.Addr
-	registeredCert []byte // PEM
+	registeredCert []byte // PEM-encoded
 }
 
 func (k *fakeKeylime) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -71,7 +71,7 @@ func (k *fakeKeylime) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	_ = json.NewEncoder(w).Encode(map[string]any{"results": results})
 }
 
-// reset changes the state and forgets what was asked.
+// reset sets the agent's state and clears the reactivation count.
 func (k *fakeKeylime) reset(state probe.Attestation, moves bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -84,8 +84,8 @@ func (k *fakeKeylime) reactivationCount() int {
 	return k.reactivations
 }
 
-// newTestAgentChecker is a watch of a host with an installed set, over a played Keylime and
-// an agent that serves what is registered.
+// newTestAgentChecker returns a host with an installed tenant certificate, and an agentChecker that
+// talks to a fakeKeylime. It also starts a fake agent that serves the registered certificate.
 func newTestAgentChecker(t *testing.T) (*testHost, *agentChecker, *fakeKeylime) {
 	t.Helper()
 	h := newTestHost(t)
@@ -128,7 +128,8 @@ func serveTLS(t *testing.T, pair tls.Certificate, handler http.Handler) net.List
 	return server.Listener
 }
 
-// checkAttested is the answer to the second question about the agent.
+// checkAttested checks testAgent, requires its port check to pass, and returns the attestation
+// finding.
 func (ac *agentChecker) checkAttested(t *testing.T) Finding {
 	t.Helper()
 	findings := ac.check(t.Context(), testAgent)
@@ -145,7 +146,7 @@ func TestAgentCheckReportsAttestationState(t *testing.T) {
 	for name, tc := range map[string]struct {
 		state    probe.Attestation
 		advances bool
-		want     string // in the detail, or in the error
+		want     string // substring of the finding's detail or error
 		wantErr  bool
 	}{
 		"attested":      {probe.Attestation{State: 3, Count: 41, Interval: "10s"}, true, "; operational_state 3 (Get Quote)", false},
@@ -201,8 +202,8 @@ func TestAgentCheckReportsPushAgentStatus(t *testing.T) {
 	}
 }
 
-// TestUnreachableAgentIsReactivatedOncePerChange: once for each change of certificates, also by two
-// that look at the same time.
+// TestUnreachableAgentIsReactivatedOncePerChange also checks that two concurrent checkers do not
+// both reactivate the agent.
 func TestUnreachableAgentIsReactivatedOncePerChange(t *testing.T) {
 	h, checker, fake := newTestAgentChecker(t)
 	unreachable := probe.Attestation{State: 7, Event: "internal.verifier.not_reachable", Count: 5, Interval: "2s", Last: time.Now().Unix()}
@@ -245,7 +246,8 @@ func TestUnreachableAgentIsReactivatedOncePerChange(t *testing.T) {
 	}
 }
 
-// TestAgentWithWrongCertificateIsNotReactivated is not reactivated: it would be lost again.
+// Reactivating an agent that serves the wrong certificate would be pointless, because the verifier
+// would give up on it again.
 func TestAgentWithWrongCertificateIsNotReactivated(t *testing.T) {
 	h, checker, fake := newTestAgentChecker(t)
 	fake.reset(probe.Attestation{State: 7, Event: "internal.verifier.not_reachable", Interval: "2s", Last: time.Now().Unix()}, true)

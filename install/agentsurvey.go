@@ -14,16 +14,16 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// AgentSurvey describes the Keylime agent of this host.
+// AgentSurvey describes the configuration and state of the Keylime agent on this host.
 type AgentSurvey struct {
 	Push     bool
-	Settings keylime.Settings // effective values, including the service's environment
+	Settings keylime.Settings // effective settings, including overrides from the environment
 	Running  bool
-	Rejected error // set if the registrar refused its last registration, according to its log
+	Rejected error // set if the agent's log shows that its last registration was rejected
 }
 
-// SurveyAgent examines the Keylime agent among the items, and returns nil if there is none. It
-// changes nothing and takes no lock. Items need neither chain nor key.
+// SurveyAgent describes the Keylime agent that items configure. It returns nil if no item has an
+// agent profile. It changes nothing and takes no lock. The items do not need a chain or a key.
 func (i *Installer) SurveyAgent(ctx context.Context, items []Item) (*AgentSurvey, error) {
 	hs := newHostState(i)
 	defer hs.close()
@@ -58,17 +58,19 @@ func (i *Installer) SurveyAgent(ctx context.Context, items []Item) (*AgentSurvey
 	}, nil
 }
 
-// ReregisterRemedy is the hint for a Keylime agent whose keys differ from those in the registrar.
+// ReregisterHint is the hint for a Keylime agent whose keys differ from those that the registrar
+// has stored.
 const ReregisterRemedy = "on the tenant's host, run keylime_tenant -c regdelete --uuid UUID, unless another host uses that UUID; " +
 	"restart the Keylime agent; then run omen apply HOST, which adds a host with attest to the verifier again"
 
 var errRegistrationRejected = errors.New("the registrar has another key for this agent's UUID (403): agent_data.json was lost, or two hosts share the UUID")
 
-// registrationLogPattern matches what rust-keylime logs when a registration succeeds or is forbidden.
+// registrationLogPattern matches the lines that rust-keylime logs when a registration succeeds or
+// is forbidden.
 var registrationLogPattern = regexp.MustCompile(`SUCCESS: Agent \S+ activated|Registration ?[Ff]orbidden`)
 
-// checkRegistration returns an error if the last registration in an agent's log was forbidden. A
-// log that cannot be read is no error.
+// checkRegistration returns an error if the last registration in the agent's log was forbidden. It
+// returns nil if the log cannot be read.
 func checkRegistration(ctx context.Context, agent service.Controller) error {
 	log, _ := service.RecentLog(ctx, agent) //nolint:errcheck // the log only adds to a diagnosis
 	results := registrationLogPattern.FindAllString(log, -1)
@@ -78,8 +80,8 @@ func checkRegistration(ctx context.Context, agent service.Controller) error {
 	return &errhint.Error{Err: errRegistrationRejected, Hint: ReregisterRemedy}
 }
 
-// explainRejection adds the cause and its remedy to the error of a Keylime agent that the
-// registrar has refused. It returns any other error unchanged.
+// explainRejection adds the cause and a hint to err if svc is a Keylime agent whose registration
+// was rejected. Otherwise it returns err unchanged.
 func explainRejection(ctx context.Context, svc *managedService, err error) error {
 	if svc.profile.Component != "agent" || checkRegistration(ctx, svc.controller) == nil {
 		return err

@@ -18,16 +18,19 @@ import (
 	"funlab.casa/omen/install/service"
 )
 
-// Answers is what the services of a set say.
+// ProbeResults holds the results of probing the services of a set.
 type Answers struct {
-	Served     []Finding // one for each service that was asked, and is not in doubt
-	Unverified []Finding // of services in doubt whose port is not closed
-	Stale      []string  // certificates whose service has run since before they were installed
+	Served     []Finding // results for probed services that are not marked unverified
+	Unverified []Finding // results for unverified services, unless their port is closed
+	Stale      []string  // certificates of services that started before the installation
 }
 
-// Ask asks all services at once, with one handshake each: unlike Verify it is cheap enough for every
-// few minutes. It takes no lock. It clears the doubts that the answers settle. Nothing installed gives
-// no answers.
+// ProbeServices probes all services concurrently, with one TLS handshake each. Unlike
+// [Installer.Verify], it is cheap enough to run every few minutes. It takes no lock, and returns
+// empty results if nothing is installed.
+//
+// It clears the unverified mark of a service that now serves its certificate, and of a service
+// without a probe address that has been started since its certificate was written.
 func (i *Installer) Ask(ctx context.Context, items []Item) (results Answers, err error) {
 	hs := newHostState(i.withoutLog())
 	defer hs.close()
@@ -59,8 +62,8 @@ func (i *Installer) Ask(ctx context.Context, items []Item) (results Answers, err
 	return results, err
 }
 
-// CheckPorts makes one handshake with each service that has a port, whatever the state of its unit.
-// It changes nothing and takes no lock.
+// CheckPorts performs one TLS handshake with each service that has a probe address, regardless of
+// the state of its systemd unit. It changes nothing and takes no lock.
 func (i *Installer) CheckPorts(ctx context.Context, items []Item) (findings []Finding, err error) {
 	hs := newHostState(i.withoutLog())
 	defer hs.close()
@@ -75,11 +78,12 @@ func (i *Installer) CheckPorts(ctx context.Context, items []Item) (findings []Fi
 	return findings, nil
 }
 
-// PortClosed reports whether nothing listens at the port. After any other error, something may be
-// serving a wrong certificate there.
+// PortClosed reports whether the check failed because nothing listens on the port. After any other
+// error, a process may be serving a wrong certificate there.
 func (f Finding) PortClosed() bool { return errors.Is(f.Err, syscall.ECONNREFUSED) }
 
-// probeAll calls probeOnce for all services concurrently. The results are in the order of f.programs.
+// probeAll calls probeOnce for all services concurrently. The results are in the order of
+// hs.services.
 func probeAll(ctx context.Context, hs *hostState) []*Finding {
 	findings := make([]*Finding, len(hs.services))
 	var group sync.WaitGroup
@@ -90,24 +94,28 @@ func probeAll(ctx context.Context, hs *hostState) []*Finding {
 	return findings
 }
 
-// withoutLog returns this installer without its log.
+// withoutLog returns a copy of the installer that discards log messages.
 func (i *Installer) withoutLog() *Installer {
 	clone := *i
 	clone.Log = nil
 	return &clone
 }
 
-// loadForInspection looks up what is configured, and reads what is installed at this moment. An earlier State
-// would not do: after a renewal by another process, a sound service would seem to serve the wrong one.
+// loadForInspection resolves the configured items and reads the generation that is installed right
+// now. A [State] that was read earlier cannot be used instead: if another process has renewed in
+// the meantime, a healthy service would appear to serve the wrong certificate.
 func loadForInspection(ctx context.Context, hs *hostState, items []Item) error {
 	lookupErr, readErr := hs.resolveItems(ctx, withoutPEM(items)), hs.readInstalled()
 	if errors.Is(readErr, fs.ErrPermission) {
-		return readErr // without root's rights the look-up takes unreadable files for missing
+		// Prefer this error. Without root privileges, resolveItems reports unreadable files as
+		// missing.
+		return readErr
 	}
 	return cmp.Or(lookupErr, readErr)
 }
 
-// probeOnce makes one handshake. It returns nil for a service that is not to be asked.
+// probeOnce performs one TLS handshake with svc. It returns nil if the service has no port or no
+// installed certificate, or if it is started by other means and is currently down.
 func probeOnce(ctx context.Context, current snapshot, svc *managedService) *Finding {
 	_, installed := fileset.Find(current.files, svc.certificate+".crt")
 	if svc.profile.RootOnly || svc.address == "" || !installed || svc.isGeneral() && isUnmanagedAndDown(ctx, svc) {
@@ -115,14 +123,16 @@ func probeOnce(ctx context.Context, current snapshot, svc *managedService) *Find
 	}
 	finding := checkHandshake(ctx, current, svc)
 	if errors.As(finding.Err, new(*probe.WrongLeafError)) {
-		if aliveErr := svc.controller.Alive(ctx); aliveErr != nil { // then any program can have its port
+		// If the service is not running, an unrelated process may be using its port.
+		if aliveErr := svc.controller.Alive(ctx); aliveErr != nil {
 			finding.Err = fmt.Errorf("%w, and something else serves at %s: %s", aliveErr, svc.address, finding.Err.Error())
 		}
 	}
 	return &finding
 }
 
-// isUnmanagedAndDown reports whether a service that others start does not listen. It loads the files when it does.
+// isUnmanagedAndDown reports whether svc has no unit or PID file that shows its state, and does not
+// listen. Such a service is started by other means, and loads the files when it starts.
 func isUnmanagedAndDown(ctx context.Context, svc *managedService) bool {
 	if status, err := service.StatusOf(ctx, svc.controller); err != nil || status.Activity != service.Unknown {
 		return false
@@ -132,14 +142,15 @@ func isUnmanagedAndDown(ctx context.Context, svc *managedService) bool {
 	return errors.Is(probe.Listens(ctx, svc.address), syscall.ECONNREFUSED)
 }
 
-// startedAfterInstall reports whether a service was started after its certificate was written.
+// startedAfterInstall reports whether svc was started after its current certificate was written.
 func startedAfterInstall(ctx context.Context, hs *hostState, svc *managedService) bool {
 	startedAt, startErr := svc.controller.Since(ctx)
 	writtenAt, writtenErr := hs.store.Written(hs.current.number, svc.certificate)
 	return startErr == nil && writtenErr == nil && startedAt.After(writtenAt)
 }
 
-// staleCertificates returns the certificates of stale services, if a renewal could restart these.
+// staleCertificates returns the names of the certificates that are read by stale services. It omits
+// services that a renewal would not be able to restart.
 func staleCertificates(ctx context.Context, hs *hostState, log *slog.Logger) (names []string) {
 	for _, svc := range hs.services {
 		if isStale(ctx, hs, svc) && (!svc.isGeneral() || svc.controller.Startable(ctx, nil) == nil) {
@@ -152,9 +163,10 @@ func staleCertificates(ctx context.Context, hs *hostState, log *slog.Logger) (na
 	return names
 }
 
-// isStale reports whether a service was started before one of its certificates was written. It then
-// has an older one in memory, which no handshake shows if it is a client certificate. A service that
-// can reload may have done so since.
+// isStale reports whether svc was started before one of its certificates was written. The service
+// then has an older certificate in memory, which a probe cannot detect in the case of a client
+// certificate. A service that reloads or watches its files is never considered stale, because it
+// may have loaded the certificate since it started.
 func isStale(ctx context.Context, hs *hostState, svc *managedService) bool {
 	startedAt, err := svc.controller.Since(ctx)
 	return err == nil && svc.action != ActReload && svc.action != ActNone && slices.ContainsFunc(svc.members, func(m *member) bool {

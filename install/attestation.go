@@ -13,12 +13,13 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// CheckAttestation returns an error if a setting of the administrator defeats [Installer.Attestation].
-// It changes nothing. An installation only logs such settings, so that certificates are still renewed.
+// CheckAttestation returns an error if one of the operator's Keylime settings conflicts with
+// [Installer.Attestation]. It changes nothing. An installation only logs such conflicts, so that
+// certificates are still renewed.
 func (i *Installer) CheckAttestation(ctx context.Context, items []Item) error {
 	hs := newHostState(i)
 	defer hs.close()
-	hs.findServices(ctx, knownMembers(hs, items)) // the installation reports a missing service
+	hs.findServices(ctx, knownMembers(hs, items)) // a missing service is reported by the installation
 	var findings []keylime.Finding
 	for _, m := range hs.members {
 		planned, err := planComponent(ctx, hs, m.profile)
@@ -61,16 +62,17 @@ func (i *Installer) EnableAttestation(ctx context.Context, items []Item) error {
 	return service.Enable(ctx, units)
 }
 
-// mustStart reports whether a stopped service is started because attestation needs it.
+// mustStart reports whether svc is stopped and has to be started because attestation needs it.
 func (hs *hostState) mustStart(svc *managedService) bool {
 	return hs.config.StartAttestation && hs.config.Attestation.Covers(svc.profile.Name) && svc.before.wasStopped()
 }
 
-// componentPlan holds the changes to one Keylime component that attestation needs.
+// componentPlan holds the configuration changes that attestation requires for one Keylime
+// component.
 type componentPlan struct {
 	settings []keylime.Setting
 	findings []keylime.Finding
-	newUUID  bool // the agent gets its UUID from the EK
+	newUUID  bool // whether the agent switches to a UUID derived from the EK
 }
 
 func planComponent(ctx context.Context, hs *hostState, profile keylime.Profile) (plan componentPlan, err error) {
@@ -109,10 +111,12 @@ func planComponent(ctx context.Context, hs *hostState, profile keylime.Profile) 
 	return plan, nil
 }
 
-// mayHaveRegistered reports false only for an agent that has never run, or has only tried a
-// registrar on this host that does not exist.
+// mayHaveRegistered reports whether the agent might already be registered under its current UUID.
+// It returns false only if the agent has never run, or if its configured registrar is on this host
+// and does not exist.
 func mayHaveRegistered(ctx context.Context, hs *hostState, agent *managedService, id keylime.Identity) bool {
-	if agent.address != "" && mayBeListening(ctx, agent.address) { // a pull agent listens only after it has registered
+	// A pull agent listens only after it has registered.
+	if agent.address != "" && mayBeListening(ctx, agent.address) {
 		return true
 	}
 	if !id.HasRun {

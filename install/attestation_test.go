@@ -23,8 +23,8 @@ const (
 	registrarIP = "127.0.0.9"
 )
 
-// newAttestedHost returns a host with attestation settings and a registrar that accepts connections.
-// settings are added to the agent's main file.
+// newAttestedHost returns a host with attestation settings and a registrar that accepts
+// connections. It appends settings to the agent's main configuration file.
 func newAttestedHost(t *testing.T, settings string) *testHost {
 	t.Helper()
 	h := newTestHost(t)
@@ -77,7 +77,7 @@ func TestOnlyUnregisteredAgentGetsUUIDFromEK(t *testing.T) {
 func TestDerivedUUIDSurvivesUninstall(t *testing.T) {
 	h := newAttestedHost(t, "")
 	h.must(h.renew(h.agentItem("0.2.9")))
-	h.must(h.renew(h.agentItem("0.2.9"))) // the agent listens now
+	h.must(h.renew(h.agentItem("0.2.9"))) // the agent is listening during this renewal
 	if dropIn := h.read(agentDropIn); strings.Contains(dropIn, "uuid") || !strings.Contains(dropIn, `registrar_ip = "`+registrarIP+`"`) {
 		t.Errorf("unexpected drop-in:\n%s", dropIn)
 	}

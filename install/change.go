@@ -17,30 +17,32 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// change is what an installation does, and how far it has come. Only this file writes it.
+// change holds the plan for one installation and tracks its progress. Only the code in this file
+// modifies it.
 type change struct {
-	// The plan.
+	// The plan, which is computed by planChange.
 	next            snapshot
-	isNewGeneration bool                      // next is a new generation, not an earlier one
-	adopted         *originalFiles            // the folder that Keylime's symlink replaces; nil for none
-	links           []record.Link             // to CA bundles, still to be made
-	dropIns         []keylime.DropIn          // Keylime's settings that go with next
-	settings        []keylime.Written         // what they change in its configuration
-	newUUID         *keylime.DropIn           // of an agent that gets its UUID from the EK now; nil for none
-	toRestart       []*managedService         // services that have something new to load, in order
-	restartBlocked  map[*managedService]error // why a service may not be restarted
-	scheduler       *restartScheduler         // nil: no other set waits for this one
+	isNewGeneration bool                      // false if next is an earlier generation
+	adopted         *originalFiles            // directory that Keylime's symlink will replace, or nil
+	links           []record.Link             // symlinks to CA bundles that do not exist yet
+	dropIns         []keylime.DropIn          // Keylime drop-ins that belong to next
+	settings        []keylime.Written         // file changes that write the drop-ins
+	newUUID         *keylime.DropIn           // drop-in of an agent that switches to an EK-derived UUID, or nil
+	toRestart       []*managedService         // services that have something new to load, in restart order
+	restartBlocked  map[*managedService]error // services that must not be restarted, with the reason
+	scheduler       *restartScheduler         // nil outside of Deliver, where no other set is waiting
 
-	// The progress.
+	// The progress, which is updated as the steps run.
 	liveDir    *livedir.Folder
-	journal    *record.Journal   // with what an earlier change has left; nil once this one is over
-	ownJournal *record.Journal   // this change alone; nil until the journal is on the disk
-	switchedAt service.Moment    // 0: not known
+	journal    *record.Journal   // includes entries of an interrupted change; nil once finished
+	ownJournal *record.Journal   // entries of this change only; nil until the journal is on disk
+	switchedAt service.Moment    // time at which the files were switched; 0 if unknown
 	restarted  []*managedService // services that were restarted or reloaded
 	unverified []Doubt
 }
 
-// planChange decides what will change, and refuses what would leave a service stopped.
+// planChange decides which files, settings and services the installation will change. It returns an
+// error if the change would leave a service stopped.
 func planChange(ctx context.Context, hs *hostState, toPrevious bool, scheduler *restartScheduler) (c *change, err error) {
 	c = &change{isNewGeneration: !toPrevious, scheduler: scheduler}
 	if links := outputLinks(hs); len(links) > 0 {
@@ -62,7 +64,8 @@ func planChange(ctx context.Context, hs *hostState, toPrevious bool, scheduler *
 	return c, err
 }
 
-// planNewGeneration plans a new generation. It returns the files that this replaces.
+// planNewGeneration computes the files and Keylime settings of a new generation. It returns the
+// files that the new generation replaces.
 func (c *change) planNewGeneration(ctx context.Context, hs *hostState) (old []safefs.File, err error) {
 	if err := checkNewGeneration(ctx, hs); err != nil {
 		return nil, err
@@ -89,8 +92,9 @@ func (c *change) planNewGeneration(ctx context.Context, hs *hostState) (old []sa
 	return old, err
 }
 
-// planAttestation adds the attestation settings to the drop-ins. A contradiction is only logged,
-// because it must not stop a renewal: see [Installer.CheckAttestation].
+// planAttestation adds the attestation settings to the drop-ins. It only logs conflicts with the
+// operator's settings, because they must not block a renewal. [Installer.CheckAttestation] reports
+// them as errors.
 func (c *change) planAttestation(ctx context.Context, hs *hostState) error {
 	for i := range c.dropIns {
 		dropIn := &c.dropIns[i]
@@ -109,7 +113,7 @@ func (c *change) planAttestation(ctx context.Context, hs *hostState) error {
 	return nil
 }
 
-// plannedSettings returns the settings in a component's drop-in after the change.
+// plannedSettings returns the settings that a component's drop-in will contain after the change.
 func (c *change) plannedSettings(component string) []keylime.Setting {
 	for _, dropIn := range c.dropIns {
 		if dropIn.Profile.Component == component {
@@ -119,7 +123,8 @@ func (c *change) plannedSettings(component string) []keylime.Setting {
 	return nil
 }
 
-// planPreviousGeneration plans the return to an earlier generation, with its settings.
+// planPreviousGeneration plans a switch to an earlier generation and to the Keylime settings that
+// were stored with it.
 func (c *change) planPreviousGeneration(ctx context.Context, hs *hostState) (err error) {
 	if c.next, err = previousGeneration(ctx, hs); err != nil {
 		return err
@@ -130,8 +135,9 @@ func (c *change) planPreviousGeneration(ctx context.Context, hs *hostState) (err
 	return err
 }
 
-// apply puts the new files and settings in place. All that needs space is written before services
-// see anything new. After an error everything is as before, except that an original stays adopted.
+// apply installs the new files and settings, without restarting any service. Everything that needs
+// disk space is written before services can see a new file. If a step fails, apply reverts the
+// earlier steps, except that adopted original files stay adopted.
 func (c *change) apply(ctx context.Context, hs *hostState) error {
 	announce := func(hs *hostState) error { return c.beginJournal(ctx, hs) }
 	if err := hs.run(c.prepareLiveDir, c.storeGeneration, c.stageFiles, announce, c.switchFiles, c.applySettings); err != nil {
@@ -146,7 +152,8 @@ func (c *change) apply(ctx context.Context, hs *hostState) error {
 	return nil
 }
 
-// prepareLiveDir frees space, takes over what is at the set's path, and opens the real folder.
+// prepareLiveDir prunes old generations to free disk space, migrates or adopts whatever exists at
+// the set's path, and opens the live directory.
 func (c *change) prepareLiveDir(hs *hostState) error {
 	err := c.prune(hs, hs.current)
 	if err == nil {
@@ -167,8 +174,9 @@ func (c *change) prepareLiveDir(hs *hostState) error {
 	return err
 }
 
-// prune removes generations that are not needed. It keeps the current and the proven one, each with
-// its predecessor, the target of a return, and the original.
+// prune removes the generations that are no longer needed. It keeps the current and the last
+// verified generation, the predecessor of each, the original files, and c.next if that is an
+// earlier generation.
 func (c *change) prune(hs *hostState, current snapshot) error {
 	keep := []int{hs.original.ByHand()}
 	if !c.isNewGeneration {
@@ -184,32 +192,37 @@ func (c *change) prune(hs *hostState, current snapshot) error {
 	return hs.store.Prune(keep...)
 }
 
-// storeGeneration writes the new generation. It first records the ACLs of the files that are replaced, so
-// that their successors get them, also in memory and after a boot.
+// storeGeneration writes the new generation to the store. It first records the ACLs of the files
+// that will be replaced, so that the new files inherit them. That includes unsealed keys on the
+// tmpfs, which have to be recreated after each boot.
 func (c *change) storeGeneration(hs *hostState) error {
 	if err := hs.store.Remember(c.next.liveNames()); err != nil {
 		return err
 	}
 	if !c.isNewGeneration {
-		return hs.store.Admit(c.next.number) // it may be older than the ACLs
+		return hs.store.Admit(c.next.number) // an earlier generation may predate the ACLs
 	}
 	number, err := hs.store.Next()
 	if err != nil {
 		return err
 	}
-	c.next.number = max(number, 1) // 0 is for the original
+	c.next.number = max(number, 1) // generation 0 is reserved for the original files
 	return hs.store.Write(c.next.number, c.next.files, c.dropIns...)
 }
 
-// stageFiles writes the new files beside those that services read.
+// stageFiles writes the new files to a staging directory inside the live directory. Services do not
+// see them yet.
 func (c *change) stageFiles(hs *hostState) error {
 	if slices.ContainsFunc(hs.services, func(svc *managedService) bool { return svc.action == ActNone && svc.address != "" }) {
-		c.liveDir.CopyBackups() // the probe waits for a program that watches its files
+		// The probe will wait for a service that watches its files. A hard-linked backup would keep
+		// the replaced file alive, so the service would not get the inotify event for its deletion.
+		c.liveDir.CopyBackups()
 	}
 	return c.liveDir.Stage(hs.liveFiles(c.next), c.next.obsoleteNames(hs.current))
 }
 
-// beginJournal writes the journal. From here on another process can undo the change.
+// beginJournal updates the record of the original state and then writes the install journal. From
+// this point on, another process can undo the change.
 func (c *change) beginJournal(ctx context.Context, hs *hostState) error {
 	if err := recordOriginal(ctx, hs, c); err != nil {
 		return err
@@ -229,16 +242,19 @@ func (c *change) beginJournal(ctx context.Context, hs *hostState) error {
 	return nil
 }
 
-// activeServices returns the services to restart, without those that stay stopped.
+// activeServices returns the services to restart, excluding those that will stay stopped.
 func (c *change) activeServices(hs *hostState) []*managedService {
 	return slices.DeleteFunc(slices.Clone(c.toRestart), hs.staysStopped)
 }
 
-// watcherDelay is for programs that watch the folder. They begin to read while the files are being
-// replaced, and may get old ones. The staged files are removed later, which makes them read again.
+// watcherDelay is the pause after switching the files of a service that watches its directory. Such
+// a service starts reading while the files are still being replaced, and may get some old ones. The
+// staging directory is removed after the pause, and that event makes the service read the files
+// again.
 const watcherDelay = 20 * time.Millisecond
 
-// switchFiles replaces the files, and makes their generation the current one.
+// switchFiles renames the staged files into the live directory, and then makes their generation
+// current. It also creates the set's symlink if that is missing.
 func (c *change) switchFiles(hs *hostState) error {
 	if err := c.liveDir.Turn(hs.liveFiles(c.next), c.next.obsoleteNames(hs.current)); err != nil {
 		return err
@@ -253,14 +269,16 @@ func (c *change) switchFiles(hs *hostState) error {
 	return err
 }
 
-// applySettings makes the links to CA bundles, and changes Keylime's configuration.
+// applySettings creates the symlinks to CA bundles and writes Keylime's configuration.
 func (c *change) applySettings(hs *hostState) error {
 	for _, link := range c.links {
 		if err := createLink(hs.config, link); err != nil {
 			return err
 		}
 	}
-	if c.newUUID != nil { // first: with the registrar's address alone, the agent would register with the stock UUID
+	// Write the UUID setting first. An agent that had the registrar's address but not this setting
+	// would register with the stock UUID.
+	if c.newUUID != nil {
 		if err := c.newUUID.WriteUUIDFile(hs.parent); err != nil {
 			return err
 		}
@@ -273,14 +291,16 @@ func (c *change) applySettings(hs *hostState) error {
 	return nil
 }
 
-// restartAll makes the services load the new files. Each is back before the next one stops.
+// restartAll makes the services load the new files, one at a time. Each service is running again
+// before the next one is stopped.
 func (c *change) restartAll(ctx context.Context, hs *hostState) error {
 	if err := checkReadable(ctx, hs, c); err != nil {
 		return addOwnerHint(hs, err)
 	}
 	for _, svc := range c.toRestart {
 		touched, unverified, err := restartService(ctx, hs, c, svc)
-		if touched && !slices.Contains(c.restarted, svc) { // a resumed change has it already
+		// A resumed change already lists the service.
+		if touched && !slices.Contains(c.restarted, svc) {
 			c.restarted = append(c.restarted, svc)
 		}
 		if err != nil {
@@ -296,10 +316,14 @@ func (c *change) restartAll(ctx context.Context, hs *hostState) error {
 	return nil
 }
 
-// commit makes the new generation the proven one. Doubts about services that it did not concern stay.
+// commit makes the new generation the last verified one by removing the journal, and then deletes
+// the backups of the old files. It first records which services are unverified. Earlier entries are
+// kept for services that this change did not need to restart.
 func (c *change) commit(hs *hostState) error {
 	earlier, err := readUnverified(hs)
-	if err != nil { // replacing the record repairs it; failing here would fail every later renewal too
+	// Continue, because rewriting the record repairs it. Failing here would make every later
+	// renewal fail too.
+	if err != nil {
 		hs.config.Log.Warn("cannot read which services were not verified earlier", "error", err)
 	}
 	earlier = slices.DeleteFunc(earlier, func(u Doubt) bool {
@@ -311,12 +335,14 @@ func (c *change) commit(hs *hostState) error {
 		return err
 	}
 	if err := c.removeJournal(hs); err != nil {
-		return err // a rollback is still possible, and needs the hard links to the old files
+		// Keep the hard-linked backups of the old files, because a rollback is still possible and
+		// needs them.
+		return err
 	}
 	return c.liveDir.Clear()
 }
 
-// removeJournal removes the journal: the current generation is proven.
+// removeJournal deletes the install journal, which marks the current generation as verified.
 func (c *change) removeJournal(hs *hostState) error {
 	err := writeJournal(hs, nil)
 	if err == nil {
@@ -325,8 +351,8 @@ func (c *change) removeJournal(hs *hostState) error {
 	return err
 }
 
-// close ends the change. Unless it was rolled back, three generations stay: the new one, the one
-// that was proven before, and the original.
+// close releases the live directory. Unless the change was rolled back, it also prunes all
+// generations except the new one, the previously verified one and the original files.
 func (c *change) close(hs *hostState) error {
 	current, err := hs.store.Current()
 	if err == nil && current == c.next.number {
@@ -338,11 +364,12 @@ func (c *change) close(hs *hostState) error {
 	return err
 }
 
-// resumeChange restores a postponed change from its journal.
+// resumeChange reconstructs a postponed change from its journal.
 func resumeChange(hs *hostState) (c *change, err error) {
 	c = &change{next: hs.current, isNewGeneration: hs.journal.Reload.Fresh, toRestart: hs.services, restarted: hs.services, journal: new(*hs.journal)}
 	c.next.number, c.journal.Reload = hs.journal.To, nil
-	hasFolder := hs.current.exists() // a first installation that is rolled back has none
+	// There is no live directory after a first installation was rolled back.
+	hasFolder := hs.current.exists()
 	if err = hs.restoreFromJournal(); err == nil && hasFolder {
 		c.liveDir, err = livedir.Make(hs.config.Root, hs.config.Set.liveDir())
 	}

@@ -26,14 +26,15 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// Spoiled is a certificate that has to be issued anew, and why.
+// DamagedCertificate names a certificate that has to be reissued. Err is the reason.
 type Spoiled struct {
 	Certificate string
 	Err         error
 }
 
-// Spoiled returns the items that Install would refuse to carry over: one of their files has changed,
-// or their key cannot be unsealed. It unseals the other keys.
+// DamagedCertificates returns the certificates among items that an installation would refuse to
+// carry over, because one of their files was modified or their key cannot be unsealed. As a side
+// effect, it unseals the keys of the other carried-over items.
 func (i *Installer) Spoiled(ctx context.Context, items []Item) (damaged []Spoiled, err error) {
 	items = slices.DeleteFunc(slices.Clone(items), func(item Item) bool {
 		profile, _ := profileOf(item)
@@ -62,7 +63,8 @@ func (i *Installer) Spoiled(ctx context.Context, items []Item) (damaged []Spoile
 	return damaged, err
 }
 
-// checkCarryOver refuses to carry over a damaged certificate. It unseals the key if that is needed.
+// checkCarryOver returns an error if the named certificate is damaged and cannot be carried over.
+// It unseals the certificate's key if necessary.
 func checkCarryOver(ctx context.Context, hs *hostState, damage []Damage, name string) error {
 	files, err := hs.current.files, damageError(name, damage)
 	if sealed, ok := fileset.Find(files, name+fileset.SealedSuffix); err == nil && ok && !fileset.PlainFits(files, name) {
@@ -74,7 +76,8 @@ func checkCarryOver(ctx context.Context, hs *hostState, damage []Damage, name st
 	return err
 }
 
-// damageError returns the first damage that makes a certificate unusable, or nil.
+// damageError returns an error for the first entry in damage that makes the certificate unusable,
+// or nil if there is no such entry.
 func damageError(certificate string, damage []Damage) error {
 	if i := slices.IndexFunc(damage, func(d Damage) bool { return d.Spoils(certificate) }); i >= 0 {
 		return errors.New(damage[i].String())
@@ -82,8 +85,8 @@ func damageError(certificate string, damage []Damage) error {
 	return nil
 }
 
-// filesToCarryOver returns the current files with the modes and owners of their manifest. Keys that are
-// carried over get the owner that is configured now.
+// filesToCarryOver returns the files of the current generation, with the modes and owners from its
+// manifest. Keys that are carried over get the owner that is configured now.
 func filesToCarryOver(ctx context.Context, hs *hostState) ([]safefs.File, error) {
 	if !hs.current.exists() {
 		return nil, nil
@@ -107,7 +110,7 @@ func filesToCarryOver(ctx context.Context, hs *hostState) ([]safefs.File, error)
 	}
 	files, err := slices.Clone(hs.current.files), hs.current.readErr
 	if len(owners) > 0 || len(damage) > 0 {
-		files, err = hs.store.Read(hs.current.number) // again, for the keys that were unsealed
+		files, err = hs.store.Read(hs.current.number) // reread to include the keys that were just unsealed
 	}
 	for i := range files {
 		file := &files[i]
@@ -121,8 +124,9 @@ func filesToCarryOver(ctx context.Context, hs *hostState) ([]safefs.File, error)
 	return files, err
 }
 
-// composeGeneration builds the new generation: the CA files, the new certificates, and every old file that is
-// not replaced. Files that are not ours stay too, because a configuration may name them.
+// composeGeneration builds a new generation in memory from the CA files, the new certificates, and
+// every old file that is not replaced. Unmanaged files are kept too, because a service's
+// configuration may refer to them.
 func composeGeneration(hs *hostState, old []safefs.File) (next snapshot, err error) {
 	next = snapshot{number: record.None, managed: true}
 	if next.files, err = buildTrustFiles(hs.config, hs.members, old); err != nil {
@@ -136,20 +140,24 @@ func composeGeneration(hs *hostState, old []safefs.File) (next snapshot, err err
 		next.files = append(next.files, files...)
 	}
 	next.files = append(next.files, carryOver(hs.members, old, next.files)...)
-	slices.SortFunc(next.files, func(a, b safefs.File) int { return cmp.Compare(a.Name, b.Name) }) // as load returns them
+	// Use the same order as loadGeneration.
+	slices.SortFunc(next.files, func(a, b safefs.File) int { return cmp.Compare(a.Name, b.Name) })
 
-	if len(next.files) > record.MaxFiles { // it could be written, but never read again
+	// The store could write such a generation, but would refuse to read it back.
+	if len(next.files) > record.MaxFiles {
 		return next, errhint.Errorf(hs.setPath().TidyHint(), "the set would have %d files, at most %d", len(next.files), record.MaxFiles)
 	}
 	return next, inheritPermissions(hs, old, next.files)
 }
 
-// sealedKeyMode lets the owner of a key read its sealed form, which is useless without this TPM.
+// sealedKeyMode lets the owner of a key read the sealed key file. That file is useless without this
+// host's TPM.
 const sealedKeyMode = 0o400
 
-// newFiles returns a new certificate and its key, in all configured forms.
+// newFiles returns the files for the member's newly issued certificate and key, in all configured
+// formats. For a push agent, it returns only the root certificate.
 func (m *member) newFiles(root string, bundle []byte) ([]safefs.File, error) {
-	if m.profile.RootOnly && len(m.ca) > 0 { // the service reads only the first root
+	if m.profile.RootOnly && len(m.ca) > 0 { // a push agent reads only the first root
 		return []safefs.File{fileset.Public(keylime.RootFile, keypair.EncodeCertificates(m.ca[:1]))}, nil
 	}
 	if m.newPair == nil {
@@ -168,8 +176,10 @@ func (m *member) newFiles(root string, bundle []byte) ([]safefs.File, error) {
 	return append(files, forms...), err
 }
 
-// carryOver returns the old files that are neither replaced nor unreadable. A sealed key goes with its
-// plain form. An output that is no longer configured goes, so that its link leads to no stale CAs.
+// carryOver returns the old files that belong in the new generation, which excludes replaced and
+// unreadable files. A sealed key is dropped if its plaintext key is replaced or missing. Old CA
+// bundle outputs are always dropped, so that the symlink of an output that is no longer configured
+// does not lead to stale CAs.
 func carryOver(members []*member, old, files []safefs.File) []safefs.File {
 	return slices.DeleteFunc(fileset.WithoutForms(old), func(file safefs.File) bool {
 		_, replaced := fileset.Find(files, file.Name)
@@ -185,9 +195,10 @@ func carryOver(members []*member, old, files []safefs.File) []safefs.File {
 	})
 }
 
-// buildTrustFiles makes the CA files of a set, and the files that outputs lead to. Servers are verified
-// by the CAs of this host's server certificates, clients by those of its client certificates. If
-// one side has no CA, it gets those of the other.
+// buildTrustFiles returns the CA files of a set and the targets of its output symlinks. The bundle
+// for verifying servers holds the CAs of this host's server certificates, and the bundle for
+// verifying clients holds the CAs of its client certificates. If one bundle would be empty, it gets
+// the contents of the other.
 func buildTrustFiles(cfg installerConfig, members []*member, old []safefs.File) (files []safefs.File, err error) {
 	casByFile := map[string][]*x509.Certificate{}
 	for _, m := range members {
@@ -211,7 +222,7 @@ func buildTrustFiles(cfg installerConfig, members []*member, old []safefs.File) 
 	}
 	servers, clients := keypair.Bundle(casByFile[keylime.BundleFile]), keypair.Bundle(casByFile[keylime.ClientsBundleFile])
 	switch {
-	case cfg.Set.Name != KeylimeSet.Name: // one certificate has one side
+	case cfg.Set.Name != KeylimeSet.Name: // a general set has one certificate and one bundle
 		return append(files, fileset.Public(keylime.BundleFile, servers)), nil
 	case len(clients) == 0:
 		clients = servers
@@ -221,8 +232,8 @@ func buildTrustFiles(cfg installerConfig, members []*member, old []safefs.File) 
 	return append(files, fileset.Public(keylime.BundleFile, servers), fileset.Public(keylime.ClientsBundleFile, clients)), nil
 }
 
-// authorities returns the CAs of the item, and those above its certificate. A certificate that is
-// carried over keeps its CAs from the old files.
+// authorities returns the item's configured CAs and the CAs that issued its certificate. For a
+// certificate that is carried over, it finds the issuers in the old files.
 func (m *member) authorities(old []safefs.File) ([]*x509.Certificate, error) {
 	if m.newPair != nil {
 		return slices.DeleteFunc(slices.Concat(m.newPair.Chain[1:], m.ca), m.isCrossSignedRoot), nil
@@ -237,15 +248,16 @@ func (m *member) authorities(old []safefs.File) ([]*x509.Certificate, error) {
 	return slices.Concat(m.ca, issuers), cmp.Or(serversErr, clientsErr)
 }
 
-// isCrossSignedRoot reports a cross certificate of one of the item's roots. A CA file must not have both:
-// OpenSSL takes the first of that name, and refuses every peer once the root above it has expired.
+// isCrossSignedRoot reports whether cert is a cross-signed version of one of the item's roots. A CA
+// file must not contain both versions: OpenSSL uses the first certificate with a matching name, and
+// rejects every peer once the root that cross-signed it has expired.
 func (m *member) isCrossSignedRoot(cert *x509.Certificate) bool {
 	return !keypair.IsRoot(cert) && slices.ContainsFunc(rootCertificates(m.ca), func(root *x509.Certificate) bool {
 		return bytes.Equal(root.RawSubject, cert.RawSubject) && bytes.Equal(root.RawSubjectPublicKeyInfo, cert.RawSubjectPublicKeyInfo)
 	})
 }
 
-// The suffixes of the files that outputs lead to.
+// File name suffixes of the CA bundles that [Output] symlinks point to.
 const (
 	pemOutputSuffix    = ".bundle.pem"
 	spiffeOutputSuffix = ".bundle.json"
@@ -273,7 +285,7 @@ func (m *member) outputFiles(authorities []*x509.Certificate) (files []safefs.Fi
 	return append(files, fileset.Public(m.item.Name+spiffeOutputSuffix, data)), err
 }
 
-// outputLinks returns the configured links to CA bundles.
+// outputLinks returns the configured symlinks to CA bundles.
 func outputLinks(hs *hostState) (links []record.Link) {
 	for _, m := range hs.members {
 		target := path.Join(hs.config.Set.liveDir(), m.item.Name)

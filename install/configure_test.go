@@ -26,7 +26,7 @@ func (h *testHost) pushItem(root []byte) Item {
 	}
 }
 
-// renewAndListRestarts renews and says what was restarted.
+// renewAndListRestarts installs items and returns the profiles of the services that were restarted.
 func (h *testHost) renewAndListRestarts(items ...Item) []string {
 	h.t.Helper()
 	change, err := h.installer.Install(h.t.Context(), items)
@@ -38,7 +38,8 @@ func (h *testHost) renewAndListRestarts(items ...Item) []string {
 	return names
 }
 
-// TestPushAgentRestartsOnlyWhenFirstRootChanges gets one root and nothing else, and restarts when it is another.
+// TestPushAgentRestartsOnlyWhenFirstRootChanges also checks that a push agent gets a single root
+// certificate, and no certificate or key of its own.
 func TestPushAgentRestartsOnlyWhenFirstRootChanges(t *testing.T) {
 	h := newTestHost(t)
 	next := testca.New(t, "next")
@@ -76,7 +77,8 @@ func TestPushAgentRestartsOnlyWhenFirstRootChanges(t *testing.T) {
 	}
 }
 
-// TestPushAgentEarlyExitCausesRollback soon after its start listens nowhere, and is noticed all the same.
+// TestPushAgentEarlyExitCausesRollback checks that an exit soon after the start is detected, even
+// though a push agent has no port to probe.
 func TestPushAgentEarlyExitCausesRollback(t *testing.T) {
 	h := newTestHost(t)
 	item := h.pushItem(h.ca.RootPEM)

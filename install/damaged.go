@@ -18,14 +18,16 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// Damaged state must not stop a renewal. Callers that hold the lock move it aside and go on as if it
-// were lost. Readers report it as ErrDamaged. An I/O error is not damage, and changes nothing.
+// Damaged state must not block a renewal. Callers that hold the lock move it aside and continue as
+// if it had been lost. Read-only callers report it as ErrDamaged. An I/O error does not count as
+// damage, and never causes anything to be moved.
 
-// ErrDamaged means that an entry of the state directory has the wrong type. A renewal repairs that.
+// ErrDamaged means that an entry in the state directory has the wrong file type. A renewal repairs
+// it.
 var ErrDamaged = generation.ErrDamaged
 
-// addDamageHint turns the error of a reader into ErrDamaged if a path is not a directory, and adds
-// the remedy.
+// addDamageHint adds a hint to an error from reading the store. It converts ENOTDIR to ErrDamaged,
+// unless the store itself is a symlink, which the operator has to replace.
 func (cfg installerConfig) addDamageHint(err error) error {
 	if errors.Is(err, syscall.ENOTDIR) {
 		store := path.Join(cfg.Root, cfg.StateDir, cfg.Set.Name)
@@ -40,8 +42,9 @@ func (cfg installerConfig) addDamageHint(err error) error {
 	return err
 }
 
-// MoveDamagedAside makes room for the state directory, its lock file and the set's directory, if
-// entries of another type have their names. It leaves symlinks alone: an administrator made those.
+// MoveDamagedAside renames entries of the wrong file type that occupy the paths of the state
+// directory, its lock file or the set's store. It does not move symlinks, because the operator
+// created those.
 func (i *Installer) MoveDamagedAside() error {
 	cfg := i.config()
 	notDirectory := []safefs.Kind{safefs.Plain, safefs.Other}
@@ -63,8 +66,9 @@ func (cfg installerConfig) moveAsideIf(name string, wrongKinds ...safefs.Kind) e
 	return safefs.Aside{Into: parent, Log: cfg.Log}.MoveIf(parent, path.Base(name), wrongKinds...)
 }
 
-// moveDamagedAside clears the store of entries that block an installation. The journal and the record
-// of the original are left to [record.Recall], because the caller has to know that they were damaged.
+// moveDamagedAside renames the entries in the store that would block an installation. It skips the
+// journal and the record of the original state. Those are moved aside when they are read, because
+// the caller needs to know that they were damaged.
 func moveDamagedAside(hs *hostState) error {
 	records := []string{record.JournalName + ".new", record.FoundName + ".new"}
 	for _, name := range []string{reactivationsFile, unverifiedFile, generation.AccessName} {
@@ -73,10 +77,12 @@ func moveDamagedAside(hs *hostState) error {
 	return hs.store.MoveDamagedAside(hs.config.Log, records...)
 }
 
-// repairCurrentGeneration repairs a store that has lost its current generation, or the symlink to it. Without
-// that, the installed files would look like those of another program, which a renewal refuses to replace.
+// repairCurrentGeneration repairs a store that has lost its current generation or the symlink to
+// it. Without this repair, the installed files would appear to be unmanaged, and a renewal would
+// refuse to replace them.
 func repairCurrentGeneration(hs *hostState) error {
-	if hs.current.exists() || hs.journal != nil && hs.journal.From == record.None { // a first installation was interrupted
+	// An interrupted first installation legitimately has no current generation.
+	if hs.current.exists() || hs.journal != nil && hs.journal.From == record.None {
 		return nil
 	}
 	number, err := hs.store.Current()
@@ -95,8 +101,8 @@ func repairCurrentGeneration(hs *hostState) error {
 	return hs.store.SwitchTo(number)
 }
 
-// generationInUse returns the issued generation that has the most certificates in common with the
-// directory that services read, or record.None if no generation has any.
+// generationInUse returns the managed generation that has the most certificates in common with the
+// live directory. It returns record.None if no generation has any in common.
 func generationInUse(hs *hostState) (int, error) {
 	best, bestCount := record.None, 1
 	err := hs.config.withLiveDir(func(dir *livedir.Folder) error {
@@ -111,8 +117,8 @@ func generationInUse(hs *hostState) (int, error) {
 	return best, err
 }
 
-// countFilesInUse counts the files of a generation that services read, and that contain one of its leaf
-// certificates or link to one of its keys. CA files do not count: other generations have the same.
+// countFilesInUse returns how many of a generation's leaf certificate files and key symlinks are in
+// the live directory. It ignores CA files, because those are the same in other generations.
 func countFilesInUse(hs *hostState, dir *livedir.Folder, snap snapshot) (count int) {
 	certificates := snap.certificates(hs.config.Log)
 	for _, file := range hs.liveFiles(snap) {
@@ -126,21 +132,22 @@ func countFilesInUse(hs *hostState, dir *livedir.Folder, snap snapshot) (count i
 	return count
 }
 
-// withoutLostFiles removes the names of files that omen-agent has installed, and whose stored copies
-// are lost.
+// withoutLostFiles filters out the names of files that omen-agent installed, but whose stored
+// copies are lost.
 func withoutLostFiles(hs *hostState, names []string) ([]string, error) {
 	if !hs.current.managed {
 		return names, nil
 	}
 	manifest, _, err := hs.store.Inspect(hs.current.number)
-	if err != nil || manifest == nil && len(hs.current.files) == 0 { // all are lost
+	// The entire generation is lost, so all names count as lost files.
+	if err != nil || manifest == nil && len(hs.current.files) == 0 {
 		return nil, err
 	}
 	return slices.DeleteFunc(names, func(name string) bool { return manifest.Entry(name) != nil }), nil
 }
 
-// hasLostFiles reports whether an issued generation is known to lack files, or to have changed ones.
-// Such a generation must not be copied over files that work.
+// hasLostFiles reports whether a managed generation is known to have missing or modified files.
+// Such a generation must not be copied over working files.
 func hasLostFiles(hs *hostState, snap snapshot) bool {
 	if !snap.managed {
 		return false
@@ -149,16 +156,18 @@ func hasLostFiles(hs *hostState, snap snapshot) bool {
 	return err == nil && slices.ContainsFunc(damage, Damage.Lost)
 }
 
-// checkLostOriginal refuses to remove files that work if the files that they have replaced cannot
-// be restored. An interrupted uninstallation has deleted the stored originals itself, but only after
-// the symlink to the current generation.
+// checkLostOriginal returns an error if the stored copy of the original files is missing, because
+// an uninstallation would then remove working files without restoring the files that they replaced.
+//
+// An interrupted uninstallation may have deleted the copy itself. It removes the symlink to the
+// current generation before that, so a missing copy is accepted if there is no current generation.
 func checkLostOriginal(hs *hostState) error {
 	stored, err := originalIsStored(hs)
 	if err != nil || stored || hs.original.ByHand() == record.None || !hs.current.exists() {
 		return err
 	}
 	if len(hs.original.Folder.Files) == 0 {
-		hs.original.Folder = nil // nothing is lost
+		hs.original.Folder = nil // there were no original files, so nothing is lost
 		return nil
 	}
 	lost := hs.store.Dir.Path() + "/" + generation.NameOf(hs.original.ByHand())

@@ -12,17 +12,20 @@ import (
 	"funlab.casa/omen/install/record"
 )
 
-// An Order is one set to install.
+// An Order is a request to install one certificate set.
 type Order struct {
 	*Installer
 	Items []Item
-	Back  bool // return to the previous generation: Items need neither chain nor key
+	// Back selects the previous generation instead of a new one. Items then do not need a chain or
+	// a key.
+	Back bool
 }
 
-// A Stage is how far a delivery is.
+// A Stage identifies a step of a delivery.
 type Stage string
 
-// The stages. Switched is reported once, after the last set is in place and before any restart.
+// The stages that [Deliver] passes to its progress callback. Switched is reported once, after the
+// files of the last set are in place and before any service is restarted.
 const (
 	Installing Stage = "install"
 	Switched   Stage = "switched"
@@ -30,22 +33,29 @@ const (
 	Probing    Stage = "probe"
 )
 
-// A Delivery is what became of an order.
+// A Delivery is the result of one [Order].
 type Delivery struct {
-	Generation   int      // in use now; -1 for none
-	From         int      // in use before
-	Services     []string // that were restarted or reloaded, by profile
+	Generation   int      // generation that was installed, even if rolled back; -1 for none
+	From         int      // generation that was in use before; -1 for none
+	Services     []string // profiles of the services that were restarted or reloaded
 	Certificates []Certificate
-	Doubts       []Doubt // installed, but not seen served
-	Stage        Stage   // at which it ended with Err
+	Doubts       []Doubt // certificates that were installed but not verified
+	Stage        Stage   // stage in which Err occurred
 	Err          error
-	RolledBack   bool       // the previous set is in place and served
-	Reloading    *Reloading // a reload command still runs, maybe of the rollback: see [Installer.Resume]
+	RolledBack   bool // whether the previous generation is restored and being served
+	// Reloading is set if a reload command is still running, possibly as part of a rollback.
+	// [Installer.Resume] finishes the delivery.
+	Reloading *Reloading
 }
 
-// Deliver installs sets, makes their services load the new certificates, and asks what each
-// serves. A set that is no longer served is rolled back; the others stay and do not wait for it.
-// An error means that the lock was not taken, and nothing was begun.
+// Deliver installs certificate sets, makes their services load the new certificates, and verifies
+// what each service serves. It first switches the files of all sets, and then restarts the
+// services, one set at a time. A set that fails is rolled back. The other sets stay installed, and
+// do not wait for a slow service of another set.
+//
+// Deliver returns one [Delivery] per order, which holds that order's error. It returns an error
+// itself only if it cannot take the install lock, in which case nothing was started, or cannot
+// release the lock.
 func Deliver(ctx context.Context, orders []Order, progress func(Stage)) (deliveries []*Delivery, err error) {
 	return deliverOrders(ctx, orders, progress, defaultYieldAfter)
 }
@@ -61,7 +71,8 @@ func deliverOrders(ctx context.Context, orders []Order, progress func(Stage), yi
 	defer func() { err = errors.Join(err, lock.Close()) }()
 	progress(Installing)
 	scheduler := &restartScheduler{yieldAfter: yieldAfter, setsPerService: map[string]int{}}
-	var withoutRestart, withRestart []func() // a set that needs no restart is proven first
+	// Sets that need no restart are verified first, so that they do not wait for the others.
+	var withoutRestart, withRestart []func()
 	for _, order := range orders {
 		hs := newHostState(order.Installer)
 		defer hs.close()
@@ -85,7 +96,8 @@ func deliverOrders(ctx context.Context, orders []Order, progress func(Stage), yi
 	return deliveries, nil
 }
 
-// beginChange puts one set in place. Services go on with what they have loaded.
+// beginChange plans one order and switches its files. Services keep using the files that they have
+// already loaded.
 func beginChange(ctx context.Context, hs *hostState, order Order, scheduler *restartScheduler) (*change, error) {
 	if err := hs.prepare(ctx, order.Items); err != nil {
 		return nil, err
@@ -97,7 +109,8 @@ func beginChange(ctx context.Context, hs *hostState, order Order, scheduler *res
 	return c, c.apply(ctx, hs)
 }
 
-// finish makes the services load a set that is in place, then commits it or rolls it back.
+// finish makes the services load the switched files and verifies them. It then commits the change,
+// rolls it back, or postpones it if a reload command is still running. It records the outcome in d.
 func (d *Delivery) finish(ctx context.Context, hs *hostState, c *change, progress func(Stage)) {
 	progress(Restarting)
 	journalUpcomingReload(hs, c)
@@ -125,14 +138,26 @@ func (d *Delivery) finish(ctx context.Context, hs *hostState, c *change, progres
 	d.Err = errors.Join(d.Err, closeErr)
 }
 
-// defaultYieldAfter is how long a service may take before the services of other sets go on.
+// defaultYieldAfter is how long one service may take to restart before the services of other sets
+// are allowed to proceed.
 const defaultYieldAfter = 15 * time.Second
 
-// A restartScheduler lets the sets of a delivery restart their services one by one.
+// restartScheduler runs the restart phases of a delivery's sets one at a time, without letting a
+// slow service block the other sets.
+//
+// Each set runs in its own goroutine, and has to hold the scheduler's single slot. It normally
+// holds the slot from start to finish, so that the sets run sequentially and in order. The
+// exception is a slow service: after yieldAfter, a timer releases the slot on the set's behalf. The
+// set keeps waiting for that service while other sets run, and reacquires the slot before it does
+// anything else.
+//
+// As a result, only the restart or restoration of a slow service can overlap with the work of
+// another set. Progress callbacks, journal writes, commits and file rollbacks never run
+// concurrently.
 type restartScheduler struct {
 	mutex          sync.Mutex
-	yieldAfter     time.Duration  // before the turn is lent
-	setsPerService map[string]int // how many sets each service reads
+	yieldAfter     time.Duration  // how long a service may keep the slot
+	setsPerService map[string]int // number of sets that restart each service, keyed by service ID
 }
 
 func (s *restartScheduler) register(restart []*managedService) {
@@ -141,7 +166,9 @@ func (s *restartScheduler) register(restart []*managedService) {
 	}
 }
 
-// run starts each job when the turn is free, and waits for all of them.
+// run starts the jobs in order, each as soon as the slot is free, and waits for all of them to
+// finish. It acquires the slot before it starts a job's goroutine, which preserves the order. The
+// goroutine releases the slot when the job returns.
 func (s *restartScheduler) run(jobs []func()) {
 	var group sync.WaitGroup
 	for _, job := range jobs {
@@ -154,8 +181,12 @@ func (s *restartScheduler) run(jobs []func()) {
 	group.Wait()
 }
 
-// yieldIfSlow passes the turn to another set if a service takes long; reclaim waits to get it back.
-// A service that reads several sets keeps the turn, so that only one of them restarts it at a time.
+// yieldIfSlow starts a timer that releases the caller's slot after s.yieldAfter. The caller must
+// hold the slot, and must call reclaim when it has finished with svc. When reclaim returns, the
+// caller holds the slot again.
+//
+// yieldIfSlow does nothing if s is nil. It also does nothing if several sets restart svc, so that
+// two sets never restart the same service at the same time.
 func (s *restartScheduler) yieldIfSlow(svc *managedService) (reclaim func()) {
 	if s == nil || s.setsPerService[svc.id()] > 1 {
 		return func() {}

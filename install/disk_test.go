@@ -19,7 +19,7 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// fillFileSystem leaves a file system without room.
+// fillFileSystem writes to the file at path until its file system is full.
 func fillFileSystem(t *testing.T, path string) {
 	t.Helper()
 	file, err := os.Create(path)
@@ -66,8 +66,8 @@ func TestFullDiskLeavesOldCertificateInPlace(t *testing.T) {
 	}
 }
 
-// restoreManualSetup puts a folder back in the link's place, so that an adoption is
-// among what a full disk interrupts.
+// restoreManualSetup replaces Keylime's symlink with a manually managed directory, so that the next
+// installation has to adopt it.
 func (h *testHost) restoreManualSetup() {
 	h.must(os.Remove(h.path("etc/keylime/certs")))
 	h.writeManualSetup()
@@ -85,7 +85,7 @@ func TestReadOnlyDiskLeavesOldCertificateInPlace(t *testing.T) {
 		h.must(syscall.Mount(path, path, "", syscall.MS_BIND, ""))
 		h.must(syscall.Mount("", path, "", syscall.MS_BIND|syscall.MS_REMOUNT|syscall.MS_RDONLY, ""))
 		items := h.allItems()
-		items[0].Name = "verifier2" // so that the drop-ins change too
+		items[0].Name = "verifier2" // a new name also changes the drop-ins
 		err := h.renew(items...)
 		if !errors.Is(err, syscall.EROFS) || errhint.Of(err) == "" {
 			t.Fatalf("%s: got %v", dir, err)
@@ -119,13 +119,14 @@ func TestForeignStoreEntriesAreKeptAndNumbersCanRunOut(t *testing.T) {
 	}
 }
 
-// TestPermissionErrorHintsAtRoot: who may not read or write here is told who may.
+// TestPermissionErrorHintsAtRoot checks that an unprivileged caller gets a permission error with
+// the hint to run as root.
 func TestPermissionErrorHintsAtRoot(t *testing.T) {
 	h := newTestHost(t)
 	h.must(h.renew(h.tenantItem()))
 	h.must(os.Chmod(h.path("etc/keylime"), 0o700))
 	h.must(os.Chmod(h.path("var/lib/omen-agent"), 0o700))
-	runtime.LockOSThread() // a raw call changes the user of this thread alone
+	runtime.LockOSThread() // the raw system call changes the UID of this thread only
 	defer runtime.UnlockOSThread()
 	setEUID := func(uid uintptr) {
 		if _, _, errno := syscall.RawSyscall(syscall.SYS_SETRESUID, ^uintptr(0), uid, ^uintptr(0)); errno != 0 {

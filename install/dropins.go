@@ -16,8 +16,8 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// validatedDropIns returns the settings for Keylime's components. It refuses what would override them,
-// and logs other mistakes in Keylime's configuration.
+// validatedDropIns returns the drop-ins for Keylime's components. It returns an error if Keylime's
+// configuration would override them, and logs any other problems in that configuration.
 func validatedDropIns(hs *hostState) ([]keylime.DropIn, error) {
 	dropIns, findings, err := buildDropIns(hs)
 	for _, finding := range findings {
@@ -31,7 +31,8 @@ func validatedDropIns(hs *hostState) ([]keylime.DropIn, error) {
 	return dropIns, keylime.Stopping(findings)
 }
 
-// buildDropIns makes the settings, and examines what else the components would read.
+// buildDropIns returns the drop-ins for Keylime's components, and the problems that it finds in the
+// rest of their configuration.
 func buildDropIns(hs *hostState) (dropIns []keylime.DropIn, findings []keylime.Finding, err error) {
 	var uses []keylime.Use
 	for _, m := range hs.members {
@@ -53,7 +54,7 @@ func buildDropIns(hs *hostState) (dropIns []keylime.DropIn, findings []keylime.F
 	return dropIns, findings, nil
 }
 
-// storedDropIns returns the settings that went with a generation.
+// storedDropIns returns the drop-ins that were recorded in a generation's manifest.
 func storedDropIns(hs *hostState, snap snapshot) (dropIns []keylime.DropIn, err error) {
 	manifest, _, err := hs.store.Inspect(snap.number)
 	if manifest == nil || !snap.managed {
@@ -67,8 +68,8 @@ func storedDropIns(hs *hostState, snap snapshot) (dropIns []keylime.DropIn, err 
 	return dropIns, nil
 }
 
-// prepareSettings returns the changes that write the drop-ins. Those of the components to reset that
-// get no drop-in return to their original settings.
+// prepareSettings returns the file changes that write dropIns. For each component in reset that has
+// no drop-in, it adds a change that restores the component's original settings.
 func prepareSettings(hs *hostState, dropIns []keylime.DropIn, reset []string) (changes []keylime.Written, err error) {
 	for _, dropIn := range dropIns {
 		written, err := dropIn.Prepare(hs.config.Root, hs.parent, time.Now())
@@ -93,10 +94,11 @@ func hasDropIn(dropIns []keylime.DropIn, component string) bool {
 	return slices.ContainsFunc(dropIns, func(d keylime.DropIn) bool { return d.Profile.Component == component })
 }
 
-// maxConfigSize bounds a configuration file, in bytes.
+// maxConfigSize is the maximum size of a configuration file, in bytes.
 const maxConfigSize = 1 << 20
 
-// settingsFile returns the file in which a service finds the names of its certificates.
+// settingsFile returns the path of the configuration file that tells a Keylime service where its
+// certificates are.
 func settingsFile(c *change, svc *managedService) string {
 	name := path.Join(keylime.ConfigDir, svc.profile.Component+".conf")
 	if hasDropIn(c.dropIns, svc.profile.Component) {
@@ -105,21 +107,23 @@ func settingsFile(c *change, svc *managedService) string {
 	return name
 }
 
-// recordOriginalDropIn adds to a record the file that has the name of our drop-in, unless it is ours.
+// recordOriginalDropIn saves, in original, any unmanaged file that exists at the path of a
+// component's drop-in, so that an uninstallation can restore it.
 func recordOriginalDropIn(hs *hostState, original *record.Found, component string) error {
 	if _, ok := original.DropIn(component); ok && hs.verified.managed {
 		return nil
 	}
 	file, err := readDropIn(hs.parent, component)
 	if file != nil && keylime.IsOurs(file.Content) {
-		file = nil // from an installation whose records are lost
+		file = nil // left by an earlier installation whose records are lost
 	}
 	original.DropIns = slices.DeleteFunc(original.DropIns, func(d record.DropIn) bool { return d.Component == component })
 	original.DropIns = append(original.DropIns, record.DropIn{Component: component, File: file})
 	return err
 }
 
-// configuredComponents returns the components that have settings from us, or may have.
+// configuredComponents returns the Keylime components whose settings omen-agent has changed or may
+// have changed.
 func configuredComponents(hs *hostState) (components []string) {
 	for _, d := range copyOriginal(hs).DropIns {
 		components = append(components, d.Component)
@@ -127,7 +131,8 @@ func configuredComponents(hs *hostState) (components []string) {
 	for _, w := range cmp.Or(hs.journal, &record.Journal{}).Written {
 		components = append(components, w.Component)
 	}
-	if len(components) == 0 && hs.general == nil { // older versions kept no record
+	// Older versions did not record the components.
+	if len(components) == 0 && hs.general == nil {
 		for _, m := range hs.members {
 			components = append(components, m.profile.Component)
 		}
@@ -136,8 +141,8 @@ func configuredComponents(hs *hostState) (components []string) {
 	return slices.Compact(components)
 }
 
-// prepareOriginalSettings returns the change that restores a component's settings, including a file that had
-// the name of our drop-in.
+// prepareOriginalSettings returns the change that restores a component's original settings. That
+// includes any original file that the managed drop-in has replaced.
 func prepareOriginalSettings(hs *hostState, component string) (keylime.Written, error) {
 	profiles := keylime.Profiles()
 	i := slices.IndexFunc(profiles, func(p keylime.Profile) bool { return p.Component == component })
@@ -164,7 +169,8 @@ func prepareOriginalSettings(hs *hostState, component string) (keylime.Written, 
 	return written, nil
 }
 
-// readDropIn returns the file that has the name of our drop-in, or nil.
+// readDropIn returns the file at the path of a component's managed drop-in, or nil if it does not
+// exist.
 func readDropIn(configDir *safefs.Dir, component string) (*keylime.Entry, error) {
 	dir, err := configDir.Sub(component + ".conf.d")
 	if err != nil {

@@ -11,8 +11,8 @@ import (
 	"funlab.casa/omen/install/keylime"
 )
 
-// TestRenewalFollowsRootOwnedDirectorySymlinks: root has put the agent's folder and Keylime's on another disk, by
-// links. Renewals go on as ever.
+// TestRenewalFollowsRootOwnedDirectorySymlinks checks that renewals work after root has moved the
+// state directory and /etc/keylime elsewhere and left symlinks behind.
 func TestRenewalFollowsRootOwnedDirectorySymlinks(t *testing.T) {
 	h := newTestHost(t)
 	h.mkdir("data")

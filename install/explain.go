@@ -16,8 +16,8 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// unverifiedNotRunning is the doubt about a service that was left stopped. A service without a unit may run,
-// and only not be configured for the files yet.
+// unverifiedNotRunning describes the certificate of a service that was left stopped. A service
+// without a unit may in fact be running, and merely not be configured to use the files yet.
 func unverifiedNotRunning(hs *hostState, svc *managedService) *Doubt {
 	if svc.before.status.Activity != service.Unknown {
 		return &Doubt{Certificate: svc.certificate, Reason: svc.controller.Name() + " is not running; it will load the new certificate when it starts"}
@@ -29,16 +29,17 @@ func unverifiedNotRunning(hs *hostState, svc *managedService) *Doubt {
 	return &Doubt{Certificate: svc.certificate, Reason: reason, Remedy: findMember(hs.members, svc.profile.Name).item.Advice}
 }
 
-// unverifiedRestartBlocked is the doubt about a service that may not be restarted.
+// unverifiedRestartBlocked describes the certificate of a service that must not be restarted.
 func unverifiedRestartBlocked(svc *managedService, cause error) *Doubt {
 	reason := fmt.Sprintf("%s goes on with the certificate that it has, and loads the new one at its next start: %v", svc.controller.Name(), cause)
 	return &Doubt{Certificate: svc.certificate, Reason: reason, Remedy: errhint.Of(cause)}
 }
 
-// errStillStarting ends the wait for a service that had not run.
+// errStillStarting is the cause with which the wait for a previously stopped service is canceled.
 var errStillStarting = fmt.Errorf("after %s it is still starting", settleTimeout)
 
-// unverifiedStartFailed is the doubt about a service that runs with neither the old nor the new certificate.
+// unverifiedStartFailed describes the certificate of a service that was not running before, and did
+// not start with the new certificate either.
 func unverifiedStartFailed(ctx context.Context, svc *managedService, err error) *Doubt {
 	if errors.Is(context.Cause(ctx), errStillStarting) {
 		err = errStillStarting
@@ -47,7 +48,8 @@ func unverifiedStartFailed(ctx context.Context, svc *managedService, err error) 
 	return &Doubt{Certificate: svc.certificate, Reason: reason, Remedy: errhint.Of(err)}
 }
 
-// unverifiedNotServed is the doubt about a service that gives a wrong answer, as it did before.
+// unverifiedNotServed describes the certificate of a service that fails its probe, but did not work
+// better before the change.
 func unverifiedNotServed(hs *hostState, svc *managedService, err error) *Doubt {
 	unverified := &Doubt{Certificate: svc.certificate, Reason: fmt.Sprintf("cannot ask %s which certificate it serves: %v", svc.address, err)}
 	if errors.As(err, new(*probe.WrongLeafError)) {
@@ -65,15 +67,16 @@ func unverifiedNotServed(hs *hostState, svc *managedService, err error) *Doubt {
 	return unverified
 }
 
-// unverifiedNoProbe is the doubt about the first certificate of a program that cannot be asked.
+// unverifiedNoProbe describes the first certificate of a service that has no probe address.
 func unverifiedNoProbe(item Item) Doubt {
 	return Doubt{Certificate: item.Name, Reason: "nobody can ask the program which certificate it uses", Remedy: item.Advice}
 }
 
-// ownerHint is for a key whose owner was guessed.
+// ownerHint is shown if root owns a key only because the user that reads it is unknown.
 const ownerHint = `the key belongs to root: if the program reads it as another user, set owner = "USER" in [certificate.files]`
 
-// logUnverified completes a doubt and logs it.
+// logUnverified logs a warning about an unverified certificate. It adds ownerHint if the key's
+// owner was guessed, and returns the updated entry.
 func logUnverified(hs *hostState, unverified Doubt) Doubt {
 	if hs.general != nil && hs.general.owner.guessed {
 		unverified.Remedy = strings.TrimPrefix(unverified.Remedy+"\n"+ownerHint, "\n")
@@ -82,7 +85,7 @@ func logUnverified(hs *hostState, unverified Doubt) Doubt {
 	return unverified
 }
 
-// addOwnerHint adds to the error of a service that the owner of its key was guessed.
+// addOwnerHint adds ownerHint to a service's error if the owner of its key was guessed.
 func addOwnerHint(hs *hostState, err error) error {
 	if hs.general == nil || !hs.general.owner.guessed {
 		return err
@@ -90,7 +93,8 @@ func addOwnerHint(hs *hostState, err error) error {
 	return &errhint.Error{Err: err, Hint: strings.TrimPrefix(errhint.Of(err)+"; "+ownerHint, "; ")}
 }
 
-// addTimeoutHint adds a remedy to the error of a service that took too long.
+// addTimeoutHint adds a hint to the error of a service that did not serve its new certificate in
+// time.
 func addTimeoutHint(set Set, svc *managedService, err error) error {
 	const table = " in [certificate.service]"
 	hint := "have its configuration name the files in " + set.Folder
@@ -112,7 +116,8 @@ func addTimeoutHint(set Set, svc *managedService, err error) error {
 	return &errhint.Error{Err: err, Hint: hint}
 }
 
-// addLikelyCauses adds to the error of a service how the new files differ from those that worked.
+// addLikelyCauses extends a service's error with the differences between the old and the new files
+// that could explain it: a different key owner, or a change from RSA to ECDSA.
 func addLikelyCauses(hs *hostState, next snapshot, svc *managedService, err error) error {
 	var causes, hints []string
 	for _, old := range hs.liveFiles(hs.verified) {

@@ -11,8 +11,9 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// populateLiveDir makes a folder hold a generation, and no file of some others. It prefers the very files
-// that were there before a change, which needs no space.
+// populateLiveDir makes dir contain the files of snap, and removes the files that belong only to
+// the other generations. It first tries to restore the backups from before the last change, because
+// that needs no free disk space.
 func populateLiveDir(hs *hostState, dir *livedir.Folder, snap snapshot, others ...snapshot) error {
 	files, obsolete := hs.liveFiles(snap), snap.obsoleteNames(others...)
 	if dir.Holds(files, obsolete) || dir.Back() == nil && dir.Holds(files, obsolete) {
@@ -24,7 +25,8 @@ func populateLiveDir(hs *hostState, dir *livedir.Folder, snap snapshot, others .
 	return dir.Turn(files, obsolete)
 }
 
-// resetLiveDir is populateLiveDir for a folder that an interrupted installation may have left mixed.
+// resetLiveDir is like populateLiveDir, for a directory in which an interrupted installation may
+// have left files from two generations.
 func resetLiveDir(hs *hostState, dir *livedir.Folder, snap snapshot) (err error) {
 	var interrupted snapshot
 	if hs.journal != nil {
@@ -35,7 +37,7 @@ func resetLiveDir(hs *hostState, dir *livedir.Folder, snap snapshot) (err error)
 	return populateLiveDir(hs, dir, snap, hs.current, interrupted)
 }
 
-// createLiveDir makes a folder that holds the current generation.
+// createLiveDir creates the named directory and fills it with the files of the current generation.
 func createLiveDir(hs *hostState, name string) error {
 	dir, err := livedir.Make(hs.config.Root, name)
 	if err != nil {
@@ -48,7 +50,7 @@ func createLiveDir(hs *hostState, name string) error {
 	return dir.Clear()
 }
 
-// emptyLiveDir removes the files of all generations from the real folder.
+// emptyLiveDir removes the files of all generations from the live directory.
 func emptyLiveDir(hs *hostState) error {
 	return hs.config.withLiveDir(func(dir *livedir.Folder) error {
 		snapshots, err := loadAllGenerations(hs)
@@ -78,7 +80,8 @@ func loadAllGenerations(hs *hostState) ([]snapshot, error) {
 	return snapshots, nil
 }
 
-// removeLiveDir removes the real folder if it is empty.
+// removeLiveDir removes the live directory if it is empty. For Keylime's set, it also removes the
+// parent of the live directory if that is empty.
 func removeLiveDir(cfg installerConfig) error {
 	err := removeDirIfEmpty(cfg, cfg.Set.liveDir())
 	if err != nil || !cfg.Set.usesSymlink() {
@@ -86,7 +89,7 @@ func removeLiveDir(cfg installerConfig) error {
 	}
 	err = removeDirIfEmpty(cfg, path.Dir(cfg.Set.liveDir()))
 	if errors.Is(err, syscall.EROFS) || errors.Is(err, syscall.EBUSY) {
-		return nil // systemd has made it, for the sandbox of our unit
+		return nil // systemd created the parent for the sandbox of omen-agent's unit
 	}
 	return err
 }

@@ -13,8 +13,9 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// TestReplacedStagingDirectoryIsDetectedAndRemoved: another program puts a folder of its own in the place of the staged
-// files. The installation removes it, so nothing is left for a person to remove.
+// TestReplacedStagingDirectoryIsDetectedAndRemoved simulates another program that replaces the
+// staging directory with its own. The installation must fail and remove that directory, so that the
+// operator has nothing to clean up.
 func TestReplacedStagingDirectoryIsDetectedAndRemoved(t *testing.T) {
 	const staged = "etc/web/omen/" + livedir.NextName
 	h := newTestHost(t)

@@ -19,38 +19,40 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// hostState is a host as an installation finds it. Only this file writes it, and not after the new
+// hostState is the state of the host as an installation finds it: the store, the set's path, and
+// the configured services. Only the code in this file modifies it, and never after the new
 // generation has been stored.
 type hostState struct {
 	config installerConfig
 
-	// The store.
+	// The contents of the store.
 	store            generation.Store
 	current          snapshot
-	verified         snapshot        // the target of a rollback
-	journal          *record.Journal // of an earlier change that was not proven; nil for none
-	journalCorrupt   bool            // there is such a journal, and it cannot be read
-	undidInterrupted bool            // that change has just been undone, but its services were not restarted
-	original         *record.Found   // the host before the first installation; nil if this is the first
+	verified         snapshot        // last verified generation, which a rollback restores
+	journal          *record.Journal // journal of an earlier, unfinished change, or nil
+	journalCorrupt   bool            // whether a journal existed but could not be read
+	undidInterrupted bool            // whether that change was just undone, without restarting its services
+	original         *record.Found   // state before the first installation; nil during the first one
 
-	// The set's path.
-	parent        *safefs.Dir // the directory that it is in; nil if that is missing
+	// The state of the set's path.
+	parent        *safefs.Dir // directory that contains the path; nil if it is missing
 	createdParent bool
 	pathState     dirlink.State
-	legacyLayout  bool // the symlink of omen-agent v0.1 is there
-	needsAdoption bool // an original folder is where Keylime's symlink belongs
+	legacyLayout  bool // whether the path is the symlink that omen-agent v0.1 created
+	needsAdoption bool // whether an original directory is where Keylime's symlink belongs
 
-	// The configuration.
+	// The resolved configuration.
 	members  []*member
-	general  *member           // the only member of a set that is not Keylime's; else nil
-	services []*managedService // in the order in which they restart
+	general  *member           // only member of a general set; nil for Keylime's set
+	services []*managedService // in restart order
 	dropIns  []keylime.DropIn
 }
 
-// newHostState returns a host of which nothing has been read yet. The caller closes it.
+// newHostState returns an empty hostState, which has not read anything yet. The caller must close
+// it.
 func newHostState(i *Installer) *hostState { return &hostState{config: i.config()} }
 
-// run runs steps until one fails.
+// run calls the steps in order and stops at the first error.
 func (hs *hostState) run(steps ...func(*hostState) error) error {
 	for _, step := range steps {
 		if err := step(hs); err != nil {
@@ -60,8 +62,9 @@ func (hs *hostState) run(steps ...func(*hostState) error) error {
 	return nil
 }
 
-// prepare learns all that an installation has to know, and refuses what cannot be installed. It
-// changes nothing but what an interrupted installation has left half done.
+// prepare gathers everything that an installation needs to know, and rejects items that cannot be
+// installed. Apart from creating and repairing the store, it changes only what an interrupted
+// installation has left unfinished.
 func (hs *hostState) prepare(ctx context.Context, items []Item) error {
 	if err := checkNoReloadRunning(ctx, hs.config, items); err != nil {
 		return err
@@ -81,7 +84,8 @@ func (hs *hostState) prepare(ctx context.Context, items []Item) error {
 	return nil
 }
 
-// readLocked reads the store for a caller that holds the lock. It moves damaged state aside.
+// readLocked reads the store and determines the last verified generation. It moves damaged state
+// aside, so the caller must hold the install lock.
 func (hs *hostState) readLocked() error {
 	err := hs.run((*hostState).openStore, moveDamagedAside, (*hostState).readAndRepair)
 	if err == nil && hs.original == nil && hs.current.exists() {
@@ -99,7 +103,8 @@ func (hs *hostState) readLocked() error {
 	return err
 }
 
-// readAndRepair reads the store, and repairs the symlinks that it has lost.
+// readAndRepair reads the store and recreates its missing symlinks, both to the current generation
+// and to unsealed keys.
 func (hs *hostState) readAndRepair() error {
 	if err := hs.readStore(record.Recall); err != nil {
 		return err
@@ -121,7 +126,8 @@ func (hs *hostState) readAndRepair() error {
 	return err
 }
 
-// readInstalled reads the store without changing it. Nothing installed is ErrNotInstalled.
+// readInstalled reads the store without modifying it. It returns ErrNotInstalled if there is no
+// current generation.
 func (hs *hostState) readInstalled() error {
 	err := hs.readStore(peekRecord)
 	switch {
@@ -141,8 +147,10 @@ func (hs *hostState) openStore() (err error) {
 	return err
 }
 
-// readStore reads the current generation and the records. The number comes first: a reader without the
-// lock then sees the journal of a generation that is not proven.
+// readStore reads the current generation, the journal and the record of the original state. It
+// reads the generation number before the journal. An installation writes the journal before it
+// switches generations, so even a reader without the lock sees the journal of a generation that is
+// still unverified.
 func (hs *hostState) readStore(reader recordReader) (err error) {
 	if err := hs.openStore(); err != nil {
 		return err
@@ -166,10 +174,12 @@ func (hs *hostState) openParent() (err error) {
 	return safefs.IgnoreAbsent(err)
 }
 
-// undoInterruptedSettings returns to the proven generation if an earlier change ended while it wrote settings
-// or links. The journal stays, because services may have something else in memory.
+// undoInterruptedSettings returns to the last verified generation if an earlier change may have
+// been interrupted while it wrote settings or symlinks. It keeps the journal, because services may
+// still have the unverified files in memory.
 func (hs *hostState) undoInterruptedSettings() error {
-	if !hs.journal.Unsettled() || hs.verified.number != hs.journal.From { // or the proven generation is gone
+	// The numbers differ if the last verified generation no longer exists.
+	if !hs.journal.Unsettled() || hs.verified.number != hs.journal.From {
 		return nil
 	}
 	if hs.verified.readErr != nil {
@@ -184,7 +194,8 @@ func (hs *hostState) undoInterruptedSettings() error {
 	return hs.setBaseline(hs.verified)
 }
 
-// recoverIfNeeded recovers if there is a journal, or something is parked beside the set's path.
+// recoverIfNeeded runs crash recovery if there is a journal, or if temporary entries were left next
+// to the set's path.
 func (hs *hostState) recoverIfNeeded() error {
 	if hs.parent == nil {
 		return nil
@@ -197,7 +208,8 @@ func (hs *hostState) recoverIfNeeded() error {
 	return recoverLiveDir(hs)
 }
 
-// resolveForInstall is resolveItems, with what only a caller that writes files has to know.
+// resolveForInstall is like resolveItems, but also determines what is needed to write files: the
+// final key owners, how each service loads its files, and the state of the set's path.
 func (hs *hostState) resolveForInstall(ctx context.Context, items []Item) (err error) {
 	if err := hs.resolveMembers(ctx, items); err != nil {
 		return err
@@ -221,7 +233,7 @@ func (hs *hostState) resolveForInstall(ctx context.Context, items []Item) (err e
 	return hs.run((*hostState).resolveDropIns, (*hostState).readPathState)
 }
 
-// resolveItems finds what is configured: the members and Keylime's settings.
+// resolveItems resolves the configured items into members, services and Keylime drop-ins.
 func (hs *hostState) resolveItems(ctx context.Context, items []Item) error {
 	if err := hs.resolveMembers(ctx, items); err != nil {
 		return err
@@ -229,7 +241,7 @@ func (hs *hostState) resolveItems(ctx context.Context, items []Item) error {
 	return hs.resolveDropIns()
 }
 
-// resolveMembers judges the items, and finds their services and the owners of their keys.
+// resolveMembers validates the items, and finds their services and the owners of their keys.
 func (hs *hostState) resolveMembers(ctx context.Context, items []Item) error {
 	members, err := validateItems(items, hs.config.Set)
 	if err != nil {
@@ -244,7 +256,8 @@ func (hs *hostState) resolveMembers(ctx context.Context, items []Item) error {
 	return errors.Join(hs.resolveOwners()...)
 }
 
-// resolveDropIns makes Keylime's settings. They get the owners of the keys.
+// resolveDropIns builds Keylime's drop-ins. It must run after the key owners are known, because the
+// drop-ins get the same owners.
 func (hs *hostState) resolveDropIns() (err error) {
 	if hs.general == nil {
 		hs.dropIns, err = validatedDropIns(hs)
@@ -252,7 +265,8 @@ func (hs *hostState) resolveDropIns() (err error) {
 	return err
 }
 
-// findServices finds the services that read the members.
+// findServices finds the services that read the members' certificates. If a service cannot be
+// found, the error is stored in its member's serviceErr.
 func (hs *hostState) findServices(ctx context.Context, members []*member) {
 	hs.members, hs.general = members, findMember(members, General)
 	for _, server := range membersWithService(members) {
@@ -279,7 +293,8 @@ func (hs *hostState) resolveOwners() (errs []error) {
 	return errs
 }
 
-// readPathState decides what is at the set's path.
+// readPathState determines whether the set's path is absent, a managed symlink or a directory, and
+// whether it needs to be migrated or adopted.
 func (hs *hostState) readPathState() error {
 	if hs.parent == nil {
 		return nil
@@ -311,8 +326,9 @@ func (hs *hostState) setPath() dirlink.Place {
 	return dirlink.Place{Dir: hs.parent, Folder: hs.config.Set.Folder, Target: hs.config.Set.liveDir()}
 }
 
-// createParent makes the directory that the set's path is in: /etc/keylime is missing if the main
-// files are in /usr/etc. The directory above must exist, except /etc/ssl, which comes with OpenSSL.
+// createParent creates the parent directory of the set's path if necessary. For example,
+// /etc/keylime does not exist if Keylime's main files are in /usr/etc. The grandparent must already
+// exist, unless it is /etc/ssl, which is missing on hosts without OpenSSL.
 func (hs *hostState) createParent() error {
 	if hs.parent != nil {
 		return nil
@@ -334,24 +350,28 @@ func (hs *hostState) createParent() error {
 	return err
 }
 
-// setBaseline makes a generation the current and the proven one, before a change begins.
+// setBaseline makes snap both the current and the last verified generation. It must be called
+// before a change begins.
 func (hs *hostState) setBaseline(snap snapshot) error {
 	hs.current, hs.verified = snap, snap
 	return hs.store.SwitchTo(snap.number)
 }
 
-// setOriginal replaces the record of the original, before a change begins.
+// setOriginal replaces the record of the original state, in memory and on disk. It must be called
+// before a change begins.
 func (hs *hostState) setOriginal(original *record.Found) error {
 	hs.original = original
 	return writeOriginal(hs, original)
 }
 
-// restoreFromJournal restores what a postponed installation had found, from its journal.
+// restoreFromJournal resets hs to the state that a postponed installation started from, as recorded
+// in its journal.
 func (hs *hostState) restoreFromJournal() (err error) {
 	for _, svc := range hs.services {
 		svc.before = observationFromJournal(hs.journal.Reload.Before)
 	}
-	if !hs.verified.exists() && hs.original != nil && hs.original.Folder == nil { // the first installation, into a new folder
+	// The postponed installation was the first one, and created its directory.
+	if !hs.verified.exists() && hs.original != nil && hs.original.Folder == nil {
 		hs.pathState, hs.original = dirlink.Absent, nil
 	}
 	hs.current, err = hs.loadGeneration(hs.journal.Reload.Was)

@@ -21,14 +21,15 @@ func (h *testHost) agentItem(version string) Item {
 	return item
 }
 
-// startPlainAgent starts an agent as it is before mTLS is switched on.
+// startPlainAgent starts a fake Keylime agent that does not use mTLS yet. The agent returns
+// response for /version.
 func (h *testHost) startPlainAgent(response string) {
 	h.t.Helper()
 	address := h.agentItem("").Service.Probe
 	command := exec.Command(h.fakeProgram("keylime_agent"), "-listen", address, "-plain", response)
 	h.must(command.Start())
 	h.t.Cleanup(func() {
-		_ = command.Process.Kill() // it may have been stopped by the installation
+		_ = command.Process.Kill() // the installation may already have stopped it
 		_ = command.Wait()
 	})
 	h.waitForListener(address)
@@ -82,7 +83,7 @@ func TestECKeyIsAcceptedForRecentAgent(t *testing.T) {
 			if h.servedSerial(keylime.Agent) != h.installedSerial("agent") {
 				t.Error("the new certificate is not served")
 			}
-			h.must(h.renew(h.agentItem(""))) // mTLS is on, and the question settled
+			h.must(h.renew(h.agentItem(""))) // the version is not checked again once mTLS is enabled
 		})
 	}
 }
@@ -97,7 +98,7 @@ func TestOldAgentMayHaveAnRSAKey(t *testing.T) {
 	}
 }
 
-// The seed's own EC certificate on the disk says nothing about the agent.
+// An EC certificate from a manual setup is no evidence that the agent can use EC keys.
 func TestOriginalECKeyDoesNotSkipAgentVersionCheck(t *testing.T) {
 	h := newTestHost(t)
 	chain, key := h.ca.Issue(t, testca.Want{Name: "agent.keylime.test", Usages: testca.Server()})

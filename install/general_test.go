@@ -30,7 +30,8 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// webItem makes a host's installer one of a general set, and gives an item of it.
+// webItem switches the host's installer to the general set "web", and returns an item with a newly
+// issued certificate for it.
 func (h *testHost) webItem() Item {
 	h.t.Helper()
 	h.mkdir("etc/web")
@@ -43,13 +44,13 @@ func (h *testHost) webItem() Item {
 
 const webCurrent = "var/lib/omen-agent/web/current"
 
-// TestAllFormatsOfSealedKeyStayOnTmpfs: whatever holds a sealed key is on the tmpfs alone, with the
-// owner and the mode that are configured, and comes back by an unsealing.
+// TestAllFormatsOfSealedKeyStayOnTmpfs checks that every file that contains a sealed key exists
+// only on the tmpfs, has the configured owner and mode, and is recreated by Unseal.
 func TestAllFormatsOfSealedKeyStayOnTmpfs(t *testing.T) {
 	h := newTestHost(t)
 	h.installer.Open = unseal
 	item := seal(h.webItem())
-	h.write("etc/web/password", "\ufefflet me in\r\n", 0o600) // as Windows saves it
+	h.write("etc/web/password", "\ufefflet me in\r\n", 0o600) // with a BOM and CRLF, as saved on Windows
 	item.Files = Files{
 		Certificate: "tls.crt", Key: "tls.key", Combined: "tls.pem", CA: "clients.crt", PKCS12: "tls.p12", PasswordFile: "/etc/web/password",
 		Owner: "keylime:tss", KeyMode: 0o640,
@@ -104,7 +105,8 @@ func parseChain(t *testing.T, item Item) []*x509.Certificate {
 	return chain
 }
 
-// readStored reads a file of the set, inside the root wherever its link leads to.
+// readStored returns the content and metadata of a file in the current generation. It resolves a
+// symlink relative to the test root.
 func (h *testHost) readStored(name string) (string, os.FileInfo) {
 	h.t.Helper()
 	filePath := h.path(webCurrent + "/" + name)
@@ -141,8 +143,8 @@ func (h *testHost) checkFormats(item Item) {
 	}
 }
 
-// TestOutputFormatsFollowConfiguration: a form that nobody configures any more goes with
-// the next set, also of a certificate that is carried over; and the way back has it.
+// TestOutputFormatsFollowConfiguration checks that a format that is no longer configured is missing
+// from the next generation, and that returning to the previous generation restores it.
 func TestOutputFormatsFollowConfiguration(t *testing.T) {
 	h := newTestHost(t)
 	h.installer.Open = unseal
@@ -174,12 +176,12 @@ func TestOutputFormatsFollowConfiguration(t *testing.T) {
 	}
 }
 
-// TestUninstallWarnsAboutStoppedService: the warning says that the program is stopped.
 func TestUninstallWarnsAboutStoppedService(t *testing.T) {
 	h := newTestHost(t)
 	item := h.webItem()
 	h.write("run/words", "ready", 0o644)
-	cmd := exec.Command("nohup", "tail", "-f", h.path("run/words")) // it takes a HUP, and is tail when it says so
+	// nohup makes the process survive SIGHUP. Its first output shows that it has executed tail.
+	cmd := exec.Command("nohup", "tail", "-f", h.path("run/words"))
 	ready, err := cmd.StdoutPipe()
 	h.must(err)
 	h.must(cmd.Start())
@@ -189,7 +191,7 @@ func TestUninstallWarnsAboutStoppedService(t *testing.T) {
 	item.Service = Service{Action: ActReload, Signal: "HUP", PIDFile: "/run/web.pid", Program: "tail"}
 	renewErr := h.renew(item)
 	h.must(cmd.Process.Kill())
-	_ = cmd.Wait() // it was killed
+	_ = cmd.Wait() // reports the kill as an error
 	h.must(renewErr)
 	result, err := h.installer.Uninstall(t.Context(), []Item{item})
 	h.must(err)
@@ -198,8 +200,8 @@ func TestUninstallWarnsAboutStoppedService(t *testing.T) {
 	}
 }
 
-// TestGeneralServiceUsesTPMResidentKey: the key is in the TPM, and a program of Go that
-// loads TSS2 keys reads certificate and key at each handshake: nobody tells it.
+// TestGeneralServiceUsesTPMResidentKey runs a Go server that loads its certificate and TSS2 key
+// file on each handshake, and so needs no reload.
 func TestGeneralServiceUsesTPMResidentKey(t *testing.T) {
 	h, tpm := newTestHost(t), testtpm.Start(t)
 	h.installer.Sign = tpm.Sign
@@ -242,7 +244,6 @@ func TestGeneralServiceUsesTPMResidentKey(t *testing.T) {
 	}
 }
 
-// TestGeneralProfileRequiresOwnSetAndMatchingUsage: nothing else is in it, and it is in nothing else.
 func TestGeneralProfileRequiresOwnSetAndMatchingUsage(t *testing.T) {
 	h := newTestHost(t)
 	web, registrar := h.webItem(), h.item("registrar", keylime.Registrar)
@@ -269,8 +270,9 @@ func TestGeneralProfileRequiresOwnSetAndMatchingUsage(t *testing.T) {
 	}
 }
 
-// TestInstallCreatesEtcSSLButNoOtherAncestor: /etc/ssl is there with the first package that needs it, and a folder
-// of a program that is not installed never is.
+// TestInstallCreatesEtcSSLButNoOtherAncestor checks that a missing /etc/ssl is created, because it
+// exists only once a package needs it. The configuration directory of a program that is not
+// installed is never created.
 func TestInstallCreatesEtcSSLButNoOtherAncestor(t *testing.T) {
 	h := newTestHost(t)
 	web := h.webItem()
@@ -283,7 +285,8 @@ func TestInstallCreatesEtcSSLButNoOtherAncestor(t *testing.T) {
 	h.must(h.renew(web))
 }
 
-// TestInvalidPKCS12PasswordFileIsRejected: a password that others can read is none.
+// TestInvalidPKCS12PasswordFileIsRejected covers a password file that other users can read, that is
+// empty, or that has several lines.
 func TestInvalidPKCS12PasswordFileIsRejected(t *testing.T) {
 	h := newTestHost(t)
 	item := h.webItem()

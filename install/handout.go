@@ -13,16 +13,18 @@ import (
 	"funlab.casa/omen/install/keypair"
 )
 
-// Handout is an installed certificate with its key, to be passed to another program.
+// ExportedCertificate is an installed certificate with its private key, for passing to another
+// program.
 type Handout struct {
 	Leaf  *x509.Certificate
-	Chain [][]byte // DER, leaf first, without a root
-	Key   KeyPEM   // PKCS#8
-	Roots [][]byte // DER, self-signed
+	Chain [][]byte // DER-encoded leaf and intermediates, without the root
+	Key   KeyPEM   // in PKCS#8 format
+	Roots [][]byte // self-signed root certificates, DER
 }
 
-// Handout reads a certificate of the current set, without the lock. It must be proven, undamaged and
-// valid now. Its key must fit, be unsealed, and not be in the TPM.
+// Export returns a certificate of the current generation together with its key. It takes no lock.
+// The generation must be verified and undamaged, and the certificate must be valid now. The key
+// must match the certificate, must be unsealed, and must not be resident in the TPM.
 func (i *Installer) Handout(certificate string) (*Handout, error) {
 	hs := newHostState(i)
 	defer hs.close()
@@ -33,7 +35,9 @@ func (i *Installer) Handout(certificate string) (*Handout, error) {
 	if err != nil {
 		return nil, err
 	}
-	switch current, err := i.Current(); { // read last: the generation may have been rolled back meanwhile
+	// Check the state last, because the generation may have been rolled back while it was being
+	// read.
+	switch current, err := i.Current(); {
 	case err != nil:
 		return nil, err
 	case current.Unproven || current.Reloading != nil || current.Generation != hs.current.number:

@@ -15,7 +15,8 @@ import (
 	"funlab.casa/omen/internal/testutil/testtpm"
 )
 
-// checkExport checks a handout against what was installed.
+// checkExport checks that exporting the certificate "web" returns the chain and key of item, and
+// the host's root.
 func (h *testHost) checkExport(item Item) {
 	h.t.Helper()
 	got, err := h.installer.Handout("web")
@@ -35,8 +36,7 @@ func (h *testHost) checkExport(item Item) {
 	}
 }
 
-// TestExportReturnsCurrentCertificateAndKey: keys in files and sealed ones go out with their certificate, of the set
-// that is current.
+// TestExportReturnsCurrentCertificateAndKey covers both plaintext and sealed keys.
 func TestExportReturnsCurrentCertificateAndKey(t *testing.T) {
 	h := newTestHost(t)
 	h.installer.Open = unseal
@@ -58,8 +58,6 @@ func TestExportReturnsCurrentCertificateAndKey(t *testing.T) {
 	}
 }
 
-// TestExportRejectsUnverifiedModifiedOrExpiredSet: nothing goes out between switch and proof, nor of a set
-// that somebody else has changed, that has expired, or whose key is in the TPM.
 func TestExportRejectsUnverifiedModifiedOrExpiredSet(t *testing.T) {
 	h := newTestHost(t)
 	first := h.webItem()

@@ -26,17 +26,17 @@ import (
 	"funlab.casa/omen/internal/testutil/testca"
 )
 
-// testHost is a root directory with users, Keylime's main files and programs. Its
-// services are stand-ins on ports of their own.
+// testHost is a temporary root directory with user accounts and Keylime's main configuration files.
+// Its services are fakes, and each listens on its own port.
 type testHost struct {
 	t         *testing.T
 	root      string
 	ca        *testca.CA
-	clientCA  *testca.CA // of client certificates; nil: ca
+	clientCA  *testca.CA // issuer of client certificates; if nil, ca is used
 	installer *Installer
 	ports     map[string]int
 	programs  map[string]string
-	extraArgs map[string][]string // arguments for a stand-in, by profile
+	extraArgs map[string][]string // extra arguments for fake services, keyed by profile
 }
 
 const serviceUID = 4711
@@ -46,7 +46,7 @@ func newTestHost(t *testing.T) *testHost {
 	if os.Geteuid() != 0 {
 		t.Fatal("this test needs root: sudo make test")
 	}
-	root, err := os.MkdirTemp("/dev/shm", "omen-host-") // fsync costs nothing there
+	root, err := os.MkdirTemp("/dev/shm", "omen-host-") // a tmpfs makes fsync cheap
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -111,7 +111,8 @@ func (h *testHost) chown(name string, uid int) {
 	}
 }
 
-// fakeProgram puts the stand-in where the service user can run it, by link.
+// fakeProgram installs the test binary under the given name, in a directory where the service user
+// can run it, and returns its path.
 func (h *testHost) fakeProgram(name string) string {
 	h.t.Helper()
 	if h.programs[name] != "" {
@@ -148,8 +149,8 @@ func copyExecutable(t *testing.T, to string) {
 	}
 }
 
-// lastPort is the last port given to a service; the tests have a network of
-// their own.
+// lastPort counts the ports that were assigned to fake services. The tests run in their own network
+// namespace, so all ports are free.
 var lastPort atomic.Int32
 
 func (h *testHost) port(profile string) int {
@@ -159,14 +160,15 @@ func (h *testHost) port(profile string) int {
 	return h.ports[profile]
 }
 
-// keylimeLiveDir is the set as the stand-ins see it: the text of the link to it is a path inside
-// the root.
+// keylimeLiveDir is the live directory of Keylime's set. The fake services use it directly, because
+// the target of /etc/keylime/certs is an absolute path that is valid only inside the test root.
 const keylimeLiveDir = "etc/ssl/omen/keylime"
 
-// keylimeCurrent is the same set where sets are kept.
+// keylimeCurrent is the current generation of Keylime's set in the store.
 const keylimeCurrent = "var/lib/omen-agent/keylime/current"
 
-// item is a freshly issued certificate for a profile, with its service.
+// item returns an item with a newly issued certificate for a Keylime profile, and with a fake
+// service if the profile has a service.
 func (h *testHost) item(name, profile string) Item {
 	h.t.Helper()
 	keylimeProfile, ok := keylime.Find(profile)
@@ -201,7 +203,7 @@ func (h *testHost) serviceConfig(name string, profile keylime.Profile) Service {
 	}
 }
 
-// renew does what the agent does.
+// renew installs items, reloads and probes their services, and rolls back if that fails.
 func (h *testHost) renew(items ...Item) error {
 	h.t.Helper()
 	ctx := h.t.Context()
@@ -226,7 +228,7 @@ func (h *testHost) renew(items ...Item) error {
 	return err
 }
 
-// rollbackError keeps both errors apart for tests.
+// rollbackError is returned if both an installation and its rollback failed.
 type rollbackError struct{ cause, rollback error }
 
 func (j rollbackError) Error() string   { return j.cause.Error() + "; " + j.rollback.Error() }
@@ -239,7 +241,8 @@ func (h *testHost) must(err error) {
 	}
 }
 
-// servedSerial is what a service shows to anybody.
+// servedSerial returns the serial number of the certificate that a service presents to an anonymous
+// client.
 func (h *testHost) servedSerial(profile string) string {
 	h.t.Helper()
 	var serial string
@@ -271,7 +274,7 @@ func (h *testHost) installedSerial(name string) string {
 	return ""
 }
 
-// stopAll ends the stand-ins by the numbers in their pid files.
+// stopAll kills the fake services that are listed in PID files.
 func (h *testHost) stopAll() {
 	files, err := filepath.Glob(h.path("run/*.pid"))
 	h.must(err)
@@ -284,14 +287,15 @@ func (h *testHost) stopAll() {
 	}
 }
 
-// killAndWait kills a process, unless it has exited, and waits until all its threads are gone.
+// killAndWait kills a process, if it is still running, and waits until all of its threads have
+// exited.
 func (h *testHost) killAndWait(pid int) {
 	fd, err := unix.PidfdOpen(pid, 0)
 	if err != nil {
 		return
 	}
 	defer unix.Close(fd)
-	_ = unix.PidfdSendSignal(fd, unix.SIGKILL, nil, 0) // it may have exited
+	_ = unix.PidfdSendSignal(fd, unix.SIGKILL, nil, 0) // the process may already have exited
 	for {
 		ready, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, int(time.Minute.Milliseconds()))
 		if ready == 1 {
@@ -303,7 +307,7 @@ func (h *testHost) killAndWait(pid int) {
 	}
 }
 
-// modeAndOwner describes a file: permissions and owner.
+// modeAndOwner returns the permission bits and the owner's UID of a file.
 func (h *testHost) modeAndOwner(name string) (os.FileMode, int) {
 	h.t.Helper()
 	info, err := os.Lstat(h.path(name))
@@ -311,7 +315,7 @@ func (h *testHost) modeAndOwner(name string) (os.FileMode, int) {
 	return info.Mode().Perm(), int(info.Sys().(*syscall.Stat_t).Uid)
 }
 
-// snapshot is every path below a folder with its content or target.
+// snapshot maps every path below a directory to its content or its symlink target.
 func (h *testHost) snapshot(name string) map[string]string {
 	h.t.Helper()
 	contents := map[string]string{}
@@ -341,7 +345,7 @@ func canceledContext() context.Context {
 	return ctx
 }
 
-// waitForListener waits until something listens at an address.
+// waitForListener waits until address accepts connections.
 func (h *testHost) waitForListener(address string) {
 	h.t.Helper()
 	ctx, cancel := context.WithTimeout(h.t.Context(), 3*time.Minute)

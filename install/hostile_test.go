@@ -20,9 +20,8 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// A key belongs to its service, and every folder on the way lets it pass: what
-// it does to the key must not keep the other certificates of the host from
-// being renewed.
+// A service owns its key file and can reach the copy in the store. Damaging that copy must not
+// block the renewal of the host's certificates.
 func TestKeyDamagedByServiceDoesNotBlockRenewal(t *testing.T) {
 	for name, damage := range map[string]func(h *testHost, key string){
 		"second name": func(h *testHost, key string) { h.must(os.Link(h.path(key), h.path("var/second"))) },
@@ -44,7 +43,7 @@ func TestKeyDamagedByServiceDoesNotBlockRenewal(t *testing.T) {
 	}
 }
 
-// /etc/keylime belongs to Keylime, so that what was a file may be a pipe by now.
+// The keylime user owns /etc/keylime, so it can replace a configuration file with a FIFO.
 func TestFIFOAsConfigFileDoesNotHang(t *testing.T) {
 	h := newTestHost(t)
 	items := h.allItems()
@@ -62,11 +61,12 @@ func TestFIFOAsConfigFileDoesNotHang(t *testing.T) {
 	}
 }
 
-// A folder can hold as many files as a set may, and ours come on top.
+// An adopted directory may already contain the maximum number of files for a set, so that the new
+// files exceed the limit.
 func TestSetWithTooManyFilesIsNotWritten(t *testing.T) {
 	h := newTestHost(t)
 	h.writeManualSetup()
-	for n := range record.MaxFiles - 5 { // with the five of writeManualSetup: full
+	for n := range record.MaxFiles - 5 { // writeManualSetup has written five files
 		h.write(fmt.Sprintf("etc/keylime/certs/more-%03d.crt", n), string(h.ca.IntermediatePEM), 0o644)
 	}
 	before := h.snapshot("etc")
@@ -82,7 +82,8 @@ func TestSetWithTooManyFilesIsNotWritten(t *testing.T) {
 	}
 }
 
-// A set whose CA has come to an end, or is another's, serves nobody.
+// A generation whose certificate does not chain to its CA file is useless, so the new generation
+// must stay.
 func TestNoRollbackToCertificateFromUntrustedCA(t *testing.T) {
 	t.Parallel()
 	h := newTestHost(t)

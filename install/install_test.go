@@ -22,7 +22,7 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// allItems is the set of the host that the seed calls spire.
+// allItems returns the items of a host that runs Keylime's verifier, registrar and tenant.
 func (h *testHost) allItems() []Item {
 	return []Item{
 		h.item("verifier", keylime.Verifier), h.item("verifier-client", keylime.VerifierClient),
@@ -30,7 +30,7 @@ func (h *testHost) allItems() []Item {
 	}
 }
 
-// tenantItem is a certificate of Keylime that needs no service.
+// tenantItem returns an item for Keylime's tenant, which needs no service.
 func (h *testHost) tenantItem() Item { return h.item("tenant", keylime.Tenant) }
 
 func carryAllExcept(items []Item, except string) []Item {
@@ -110,7 +110,7 @@ func TestPartialRenewalCarriesOverOtherCertificates(t *testing.T) {
 	}
 }
 
-// invalidInputs bend the set of a host, or the host, each in one way.
+// invalidInputs returns functions that each introduce one defect into the items or the host.
 func invalidInputs() map[string]func(_ *testHost, items []Item) []Item {
 	return map[string]func(_ *testHost, items []Item) []Item{
 		"wrong key": func(_ *testHost, items []Item) []Item { items[0].Key = items[2].Key; return items },
@@ -195,7 +195,8 @@ func TestInvalidInputIsRejectedBeforeAnyWrite(t *testing.T) {
 	}
 }
 
-// reissueVerifier replaces the verifier's certificate by one of another shape.
+// reissueVerifier replaces the verifier's certificate in items with one that is issued according to
+// want.
 func (h *testHost) reissueVerifier(items []Item, want testca.Want) []Item {
 	want.Name = "verifier.keylime.test"
 	items[0].Chain, items[0].Key = h.ca.Issue(h.t, want)

@@ -25,28 +25,43 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// Installer installs sets of certificates. The zero value works on the running
-// system; it may be used again and again, but not concurrently.
+// Installer installs a certificate set and reports on its state. The zero value installs Keylime's
+// set on the running system. An Installer can be reused, but is not safe for concurrent use.
 type Installer struct {
-	Root     string        // "" for "/"; every path but a start command is inside it
-	StateDir string        // "" for DefaultStateDir
-	Set      Set           // zero for KeylimeSet
-	Trust    Trust         // CAs beside those of the certificates
-	Open     Opener        // unseals keys that are carried over or rolled back to; nil: none can be
-	Sign     SignFunc      // signs with keys in the TPM when services are probed; nil: such a probe fails
-	Log      *slog.Logger  // nil for none
-	Outage   time.Duration // how long one service may take to be back; 0: as long as its own limits allow
+	// Root is the root directory for all paths except those of start commands. The default is "/".
+	Root string
+	// StateDir is the directory for generations and records. The default is DefaultStateDir.
+	StateDir string
+	// Set is the certificate set to install. The default is KeylimeSet.
+	Set Set
+	// Trust holds CAs that services trust in addition to the CAs of their certificates.
+	Trust Trust
+	// Open unseals keys that are carried over or restored by a rollback. If it is nil, no key can
+	// be unsealed.
+	Open Opener
+	// Sign signs with TPM-resident keys during probes. If it is nil, a probe that needs such a key
+	// fails.
+	Sign SignFunc
+	// Log receives log messages. If it is nil, they are discarded.
+	Log *slog.Logger
+	// Outage limits how long one service may take to come back. If it is zero, only the service's
+	// own timeouts apply.
+	Outage time.Duration
 
-	Attestation      keylime.Attestation // addresses and mode for Keylime's components; zero: they keep their own
-	StartAttestation bool                // start the services that Attestation covers, even if they were stopped
+	// Attestation holds the addresses and the mode for Keylime's components. If it is zero, they
+	// keep their own settings.
+	Attestation keylime.Attestation
+	// StartAttestation starts the services that Attestation covers, even if they were stopped.
+	StartAttestation bool
 
-	heldLock *Lock // see Under; nil: each installation takes the lock
+	// heldLock is set by WithLock. If it is nil, each installation takes the lock itself.
+	heldLock *Lock
 }
 
-// DefaultStateDir is where the agent keeps what it writes.
+// DefaultStateDir is the directory in which omen-agent stores its state.
 const DefaultStateDir = "/var/lib/omen-agent"
 
-// installerConfig is an Installer with its defaults filled in.
+// installerConfig is a copy of an Installer with the defaults filled in.
 type installerConfig Installer
 
 func (i *Installer) config() installerConfig {
@@ -56,24 +71,25 @@ func (i *Installer) config() installerConfig {
 	return cfg
 }
 
-// A Set is certificates that change together: one folder of generations, and one
-// folder in which their services read them.
+// A Set identifies a group of certificates that are installed together. Each set has one store of
+// generations, and one directory from which its services read the files.
 type Set struct {
-	Name   string // the folder of generations below the state directory
-	Folder string // the path that services are configured with, absolute on the host
+	Name   string // name of the set's store below the state directory
+	Folder string // absolute path of the directory that services are configured with
 }
 
-// KeylimeSet holds every certificate of Keylime on a host.
+// KeylimeSet is the set that holds all of a host's Keylime certificates.
 var KeylimeSet = Set{Name: keylime.SetName, Folder: keylime.CertsDir}
 
 func (s Set) parent() string { return path.Dir(s.Folder) }
 func (s Set) base() string   { return path.Base(s.Folder) }
 
-// usesSymlink reports whether the set's path is a symlink to the real folder. Keylime's is, because
-// Keylime makes the folders below its configuration unreadable at each boot.
+// usesSymlink reports whether the set's path is a symlink to the live directory. That is the case
+// for Keylime's set, because Keylime makes the directories below /etc/keylime unreadable at each
+// boot.
 func (s Set) usesSymlink() bool { return s.Folder == keylime.CertsDir }
 
-// liveDir returns the folder that holds the files.
+// liveDir returns the path of the directory that actually contains the set's files.
 func (s Set) liveDir() string {
 	if s.usesSymlink() {
 		return keylime.LaidDir
@@ -81,7 +97,8 @@ func (s Set) liveDir() string {
 	return s.Folder
 }
 
-// withLiveDir calls act with the real folder, if that exists.
+// withLiveDir opens the live directory and calls act with it. It does nothing if the directory does
+// not exist.
 func (cfg installerConfig) withLiveDir(act func(*livedir.Folder) error) error {
 	dir, err := livedir.Open(cfg.Root, cfg.Set.liveDir())
 	if err != nil {
@@ -91,17 +108,19 @@ func (cfg installerConfig) withLiveDir(act func(*livedir.Folder) error) error {
 	return act(dir)
 }
 
-// legacyTarget returns where the set's path led under omen-agent v0.1: see migrate.go.
+// legacyTarget returns the target of the set's symlink in the layout of omen-agent v0.1. See
+// migrate.go.
 func (cfg installerConfig) legacyTarget() string {
 	return path.Join(cfg.StateDir, cfg.Set.Name, generation.CurrentName)
 }
 
-// lockFile is the lock's file in the state directory.
+// lockFile is the name of the install lock in the state directory.
 const lockFile = "install.lock"
 
-// Lock is the one lock of this host's installations, held until Close.
+// Lock is the install lock, which serializes all installations on a host. It is held until Close is
+// called.
 type Lock struct {
-	file *flock.Flock // nil: the caller of Under holds it
+	file *flock.Flock // nil if the caller of WithLock holds the lock
 }
 
 // Close releases the lock.
@@ -112,14 +131,15 @@ func (l *Lock) Close() error {
 	return l.file.Close()
 }
 
-// Under returns this installer for a caller that holds the lock already.
+// WithLock returns a copy of the installer for a caller that already holds the install lock.
 func (i *Installer) Under(lock *Lock) *Installer {
 	clone := *i
 	clone.heldLock = lock
 	return &clone
 }
 
-// Lock takes the lock for several installations at once, see Under. A taken lock is ErrBusy.
+// Lock takes the install lock, so that the caller can run several operations under it with
+// [Installer.WithLock]. It returns ErrBusy if the lock is already held.
 func (i *Installer) Lock() (*Lock, error) {
 	cfg := i.config()
 	state, err := generation.MakeState(cfg.Root, cfg.StateDir)
@@ -143,7 +163,8 @@ func (cfg installerConfig) tryLock() (*Lock, error) {
 	}
 	lockedInfo, err := lock.Stat()
 	if pathInfo, statErr := os.Lstat(name); err == nil && (statErr != nil || !os.SameFile(lockedInfo, pathInfo)) {
-		err = errhint.Errorf("run again", "%w (lock %s was removed)", ErrBusy, name) // by an uninstallation
+		// An uninstallation has deleted the lock file, so this lock excludes no other process.
+		err = errhint.Errorf("run again", "%w (lock %s was removed)", ErrBusy, name)
 	}
 	if err != nil {
 		return nil, errors.Join(err, lock.Close())
@@ -151,7 +172,7 @@ func (cfg installerConfig) tryLock() (*Lock, error) {
 	return &Lock{file: lock}, nil
 }
 
-// lockSet makes the set's store, and takes the lock unless the caller holds it.
+// lockSet creates the set's store and takes the install lock, unless the caller already holds it.
 func (cfg installerConfig) lockSet() (*Lock, error) {
 	if err := generation.Make(cfg.Root, cfg.StateDir, cfg.Set.Name); err != nil || cfg.heldLock != nil {
 		return &Lock{}, err
@@ -159,7 +180,8 @@ func (cfg installerConfig) lockSet() (*Lock, error) {
 	return cfg.tryLock()
 }
 
-// runLocked runs steps under the lock until one fails. The first step reads what the others need.
+// runLocked takes the install lock and runs the steps in order, until one fails. The steps share an
+// initially empty hostState, so the first step has to read what the others need.
 func (i *Installer) runLocked(steps ...func(*hostState) error) error {
 	hs := newHostState(i)
 	defer hs.close()
@@ -170,7 +192,8 @@ func (i *Installer) runLocked(steps ...func(*hostState) error) error {
 	return errors.Join(hs.config.addDiskHint(hs.run(steps...)), lock.Close())
 }
 
-// addDiskHint adds a remedy to errors of a full or read-only disk, and of missing rights.
+// addDiskHint adds a hint to errors that are caused by a full or read-only file system, an
+// immutable file, or missing root privileges.
 func (cfg installerConfig) addDiskHint(err error) error {
 	location := cfg.StateDir + " and " + cfg.Set.parent()
 	pathErr := &fs.PathError{}
@@ -195,7 +218,8 @@ func (cfg installerConfig) addDiskHint(err error) error {
 	return err
 }
 
-// isDiskError reports whether the disk is at fault, and not the file.
+// isDiskError reports whether err is caused by the file system, rather than by the contents of a
+// file.
 func isDiskError(err error) bool {
 	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) || errors.Is(err, syscall.EROFS) || errors.Is(err, ErrNotMemory)
 }

@@ -14,107 +14,149 @@ import (
 	"funlab.casa/omen/install/record"
 )
 
-// Item is one configured certificate.
+// Item describes one configured certificate and the service that uses it.
 type Item struct {
-	Name         string           // file name without suffix: "verifier" gives verifier.crt and verifier.key
-	Profile      string           // a name from keylime.Profiles, or General
-	Usage        x509.ExtKeyUsage // of profile General: ServerAuth or ClientAuth
-	Files        Files            // of profile General
-	Chain        []byte           // PEM, leaf first, then intermediates
-	Key          KeyPEM           // PEM, PKCS#8 or SEC 1, or TSS2 of a key in the TPM
-	Sealed       []byte           // Key, sealed by the TPM; nil: Key itself is stored on the disk
-	CA           []byte           // PEM, up to and with the self-signed roots; of a carried item the roots that it shall be known by
-	Output       Output
-	Mode         keylime.Mode // where the settings of its component go; "" for a drop-in
-	Agents       []string
-	AgentVersion string // of rust-keylime, where it cannot be learnt from the agent or its package
+	// Name is the base name of the files. For example, "verifier" results in verifier.crt and
+	// verifier.key.
+	Name string
+	// Profile is a name from keylime.Profiles, or General.
+	Profile string
+	// Usage is ServerAuth or ClientAuth. It applies only to the General profile.
+	Usage x509.ExtKeyUsage
+	// Files selects additional file formats and the key's owner. It applies only to the General
+	// profile.
+	Files Files
+	// Chain is the PEM-encoded leaf, followed by its intermediates.
+	Chain []byte
+	// Key is the PEM-encoded private key in PKCS#8 or SEC 1 format, or a TSS2 key file for a
+	// TPM-resident key.
+	Key KeyPEM
+	// Sealed is Key, sealed by the TPM. If it is nil, Key itself is stored on disk.
+	Sealed []byte
+	// CA holds the PEM-encoded CA certificates, up to and including the self-signed roots. For an
+	// item that is carried over, it holds the roots that should be trusted for the item now.
+	CA     []byte
+	Output Output
+	// Mode selects where the settings of the Keylime component are written. The default is a
+	// drop-in.
+	Mode   keylime.Mode
+	Agents []string
+	// AgentVersion is the version of rust-keylime. It is used if neither the agent nor its package
+	// reveals the version.
+	AgentVersion string
 	Service      Service
-	Judged       Judge  `json:"-"` // nil: the installation verifies the chain
-	KnownReader  bool   // of profile General: without an owner in Files, the user of the service reads the key
-	Advice       string // of profile General: how to configure the program; "" for the general advice
+	// Judged lets the installation skip verifying a chain that the caller has already verified. It
+	// may be nil.
+	Judged Judge `json:"-"`
+	// KnownReader states that the service's user is known to be the one that reads the key, if
+	// Files names no owner. It applies only to the General profile.
+	KnownReader bool
+	// Advice tells the operator how to configure the service. If it is empty, a generic hint is
+	// used. It applies only to the General profile.
+	Advice string
 }
 
-// A Judge reports that it has verified this very chain up to a root of ca.
+// A ChainVerifier reports whether the caller has already verified exactly this chain against a root
+// in ca.
 type Judge func(chain, ca []byte) bool
 
-// Service says what differs from what the profile looks up. All of it is
-// optional where systemd knows the unit.
+// Service overrides how the profile finds and controls a service. All fields are optional if
+// systemd knows the service's unit.
 type Service struct {
 	Unit    string
-	Start   []string // command, Start[0] absolute, where there is no systemd
+	Start   []string // start command for hosts without systemd; Start[0] must be absolute
 	User    string   // "user" or "user:group"
-	Log     string   // output is appended here
+	Log     string   // file to which the start command's output is appended
 	PIDFile string
-	Probe   string // host:port
-	// Of profile General.
+	Probe   string // address for TLS probes, as host:port
+	// The remaining fields apply only to the General profile.
 	Action  string   // ActRestart, ActReload or ActNone
-	Reload  []string // command that reloads it, Reload[0] absolute
-	Signal  string   // "HUP", "USR1" or "USR2" for the same, to the process in PIDFile
-	Program string   // base name of the executable, by which that process is known
+	Reload  []string // reload command; Reload[0] must be absolute
+	Signal  string   // reload signal for the process in PIDFile: "HUP", "USR1" or "USR2"
+	Program string   // base name of the executable, used to identify that process
 }
 
-// General is the profile of a program that is none of Keylime's. An item of it is a
-// set of its own: see [Files] and [Service].
+// General is the profile for any service that is not part of Keylime. An item with this profile
+// must be the only item in its set. See [Files] and [Service].
 const General = "general"
 
-// Actions, by which a program of profile General gets to a new set.
+// Values for [Service.Action], which selects how a service with the General profile loads new
+// files.
 const (
 	ActRestart = "restart"
 	ActReload  = "reload"
-	ActNone    = "none" // it watches its files, or reads them each time
+	ActNone    = "none" // the service watches its files, or reads them on each use
 )
 
-// Files names the further forms of a certificate of profile General, and their owner.
+// Files configures the additional file formats of a certificate with the General profile, and the
+// owner of its key.
 type Files = fileset.Files
 
-// Output says where other programs find the CAs of an item. Both are links into
-// the current set, absolute on the host, so that they change with it; empty: none.
+// Output configures the paths at which other programs can read the CAs of an item. Each path is
+// absolute, and becomes a symlink into the live directory, so that it changes together with the
+// set. An empty path disables that output.
 type Output struct {
-	PEM         string // intermediates, then roots
-	SPIFFE      string // the roots, as the bundle of TrustDomain (SPIFFE Trust Domain and Bundle, section 4)
+	PEM string // path for a PEM bundle of the intermediates and roots
+	// SPIFFE is the path for the roots, formatted as the SPIFFE bundle of TrustDomain (see "SPIFFE
+	// Trust Domain and Bundle", section 4).
+	SPIFFE      string
 	TrustDomain string
 }
 
-// Trust is CAs, in PEM, that the services of a set trust beside those of its certificates.
+// Trust holds PEM-encoded CAs that the services of a set trust in addition to the CAs of the set's
+// own certificates.
 type Trust struct {
-	Servers []byte // CAs of servers: roots, and intermediates that servers do not send
-	Clients []byte // CAs of clients: roots
+	Servers []byte // roots for verifying servers, and intermediates that servers do not send
+	Clients []byte // roots for verifying clients
 }
 
-// KeyPEM is a private key. It does not show itself in text of any kind.
+// KeyPEM is a PEM-encoded private key. It is redacted when it is formatted, logged or marshaled.
 type KeyPEM = keypair.KeyPEM
 
-// Where the private half of an installed key is.
+// Values for [Certificate.KeyPlace], which tells where an installed private key is stored.
 const (
-	KeyInFile = fileset.KeyInFile // in a file on the disk
-	KeySealed = fileset.KeySealed // sealed on the disk, plain on a tmpfs
-	KeyInTPM  = fileset.KeyInTPM  // in the TPM; the file is what it loads the key from
+	KeyInFile = fileset.KeyInFile // in plaintext on disk
+	KeySealed = fileset.KeySealed // sealed on disk, and in plaintext on a tmpfs
+	KeyInTPM  = fileset.KeyInTPM  // in the TPM, which loads it from the key file
 )
 
-// SignFunc signs a SHA-256 digest with the key that is in the TPM and whose key
-// file this is. The signature is ECDSA in ASN.1 (RFC 3279, section 2.2.3).
+// SignFunc signs a SHA-256 digest with the TPM-resident key that the given key file describes. It
+// returns an ASN.1-encoded ECDSA signature (RFC 3279, section 2.2.3).
 type SignFunc = keypair.SignFunc
 
-// Opener unseals the private key of a leaf.
+// Opener unseals the private key of a leaf certificate.
 type Opener = fileset.Opener
 
-// DefaultRunDir holds the unsealed keys, until the next boot.
+// DefaultRunDir is the tmpfs directory that holds unsealed keys until the next boot.
 const DefaultRunDir = generation.RunDir
 
-// Errors that programs tell apart.
+// Errors that callers can test for with errors.Is.
 var (
-	ErrBusy          = errors.New("another omen-agent is installing")
-	ErrKeyInTPM      = errors.New("the key is in the TPM and cannot be handed out")
-	ErrMissingUser   = errors.New("missing service user") // the owner of a key does not exist
-	ErrMoved         = record.ErrMoved                    // a set is installed at another folder than is configured
-	ErrNoPlainKey    = fileset.ErrNoPlainKey              // a sealed key has not been unsealed since the boot
-	ErrNoReturn      = errors.New("cannot go back")       // there is no set before, or it cannot serve; nothing has changed
-	ErrNotAdoptable  = dirlink.ErrNotAdoptable            // the set's folder holds what we would not have put there, so it is left alone
+	ErrBusy     = errors.New("another omen-agent is installing")
+	ErrKeyInTPM = errors.New("the key is in the TPM and cannot be handed out")
+	// ErrMissingUser means that the user who should own a key does not exist.
+	ErrMissingUser = errors.New("missing service user")
+	// ErrMoved means that the set is installed in a different directory than the configured one.
+	ErrMoved = record.ErrMoved
+	// ErrNoPlainKey means that a sealed key has not been unsealed since the last boot.
+	ErrNoPlainKey = fileset.ErrNoPlainKey
+	// ErrNoUsablePrevious means that the previous generation is missing or unusable. Nothing was
+	// changed.
+	ErrNoReturn = errors.New("cannot go back")
+	// ErrNotAdoptable means that the set's directory contains something that cannot be adopted
+	// safely, so it was left unchanged.
+	ErrNotAdoptable  = dirlink.ErrNotAdoptable
 	ErrNothingBetter = errors.New("the previous certificates cannot be used either; the new ones are kept")
-	ErrNotInstalled  = errors.New("not installed") // a certificate is configured, and not there
-	ErrNotMemory     = generation.ErrNotMemory     // plain keys would be written to a disk
-	ErrOccupied      = errors.New("is not a link") // something else is at the path of our link
-	ErrSpoiled       = errors.New("cannot be taken over from the set before")
-	ErrUnproven      = errors.New("the set is not proven yet")    // so it is not handed out
-	ErrUnreadable    = errors.New("not readable for the service") // its user or sandbox cannot open a file
+	// ErrNotInstalled means that a configured set or certificate is not installed.
+	ErrNotInstalled = errors.New("not installed")
+	// ErrNotMemory means that unsealed keys would be written to a disk instead of a tmpfs.
+	ErrNotMemory = generation.ErrNotMemory
+	// ErrOccupied means that an unmanaged entry exists at the path of a managed symlink.
+	ErrOccupied = errors.New("is not a link")
+	ErrSpoiled  = errors.New("cannot be taken over from the set before")
+	// ErrUnverified means that a certificate cannot be exported, because its generation is not
+	// verified yet.
+	ErrUnproven = errors.New("the set is not proven yet")
+	// ErrUnreadable means that a service's user or sandbox cannot open one of its files.
+	ErrUnreadable = errors.New("not readable for the service")
 )

@@ -21,8 +21,8 @@ import (
 	"funlab.casa/omen/internal/testutil/nstest"
 )
 
-// installAndCrash installs and ends there, as a process that is killed before it has
-// restarted anything.
+// installAndCrash installs items and then abandons the change, like a process that is killed before
+// it restarts any service.
 func (h *testHost) installAndCrash(items ...Item) {
 	h.t.Helper()
 	change, err := h.installer.Install(h.t.Context(), items)
@@ -40,12 +40,12 @@ func TestRollbackSkipsUnverifiedGenerations(t *testing.T) {
 	h.must(h.renew(h.allItems()...))
 	etc, verifiedSerial := h.snapshot("etc"), h.installedSerial("verifier")
 	items := h.allItems()
-	items[0] = h.item("verifier2", keylime.Verifier) // so that the drop-ins change too
+	items[0] = h.item("verifier2", keylime.Verifier) // a new name also changes the drop-ins
 	h.installAndCrash(items...)
 	if current, err := h.installer.Current(); err != nil || !current.Unproven || current.Generation != 2 {
 		t.Fatalf("%+v, %v", current, err)
 	}
-	h.installAndCrash(h.allItems()...) // and again
+	h.installAndCrash(h.allItems()...) // crash a second time
 
 	items = h.allItems()
 	h.addVerifierArgsOnce(items, "-cert", "/nonexistent")
@@ -99,8 +99,8 @@ func TestRollbackUndoesInterruptedFirstInstall(t *testing.T) {
 	}
 }
 
-// A copy that is whole takes the place of the files that were removed already,
-// where the folder could not be moved.
+// If the original directory cannot be exchanged atomically, adoption deletes its files one by one.
+// After a crash, the stored copy has to supply the files that were already deleted.
 func TestInterruptedAdoptionLosesNoFiles(t *testing.T) {
 	for name, mutate := range map[string]func(h *testHost){
 		"untouched": func(*testHost) {},
@@ -138,7 +138,7 @@ func TestFailedInstallLeavesUnverifiedSetUnchanged(t *testing.T) {
 	h := newTestHostIn(t, newTmpfs(t))
 	h.must(h.renew(h.allItems()...))
 	h.installAndCrash(h.allItems()...)
-	h.must(os.RemoveAll(h.path(keylimeLiveDir + "/" + livedir.NextName))) // what waits there is nobody's concern
+	h.must(os.RemoveAll(h.path(keylimeLiveDir + "/" + livedir.NextName))) // exclude the staging directory from the comparison
 	journal, etc := h.read(journalPath), h.snapshot("etc")
 	path := h.path("etc/keylime")
 	h.must(syscall.Mount(path, path, "", syscall.MS_BIND, ""))
@@ -219,7 +219,7 @@ func TestJournalContainsNoPrivateKey(t *testing.T) {
 	}
 }
 
-// TestCorruptJournalRestartsEveryService: nothing says what the services have in memory.
+// With a corrupt journal, it is unknown which files the services have in memory.
 func TestCorruptJournalRestartsEveryService(t *testing.T) {
 	h := newTestHost(t)
 	h.must(h.renew(h.item("registrar", keylime.Registrar), h.tenantItem()))
@@ -229,7 +229,8 @@ func TestCorruptJournalRestartsEveryService(t *testing.T) {
 	}
 }
 
-// TestRestartDownServicesKeepsJournalOfInterruptedInstall: an installation may have been interrupted since the caller saw a service down.
+// An installation may have been interrupted after the caller saw that a service was down. Its
+// generation must not be marked as verified.
 func TestRestartDownServicesKeepsJournalOfInterruptedInstall(t *testing.T) {
 	h := newTestHost(t)
 	h.must(h.renew(h.tenantItem()))

@@ -21,8 +21,9 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// checkProfiles refuses profiles that do not go together. A host that pushes its evidence must have
-// no client certificate: Keylime takes the holder of one for an administrator.
+// checkProfiles returns an error for Keylime profiles that cannot be combined on one host. In
+// particular, a host with a push agent must not have a client certificate, because Keylime treats
+// the holder of any client certificate as an administrator.
 func checkProfiles(members []*member) error {
 	if findMember(members, keylime.VerifierClient) != nil && findMember(members, keylime.Verifier) == nil {
 		return fmt.Errorf("profile %s needs a certificate with profile %s beside it", keylime.VerifierClient, keylime.Verifier)
@@ -39,12 +40,15 @@ func checkProfiles(members []*member) error {
 	return nil
 }
 
-// keylimeUser is the user of Keylime's own units and packages.
+// keylimeUser is the user that Keylime's own systemd units and packages use.
 const keylimeUser = "keylime"
 
-// findKeylimeService completes findService for a service of Keylime.
+// findKeylimeService finds the controller and the address of a Keylime service, on behalf of
+// findService.
 func findKeylimeService(ctx context.Context, cfg installerConfig, svc *managedService, spec service.Spec) (err error) {
-	if svc.profile.RunsAs { // it starts as root and then becomes run_as, so its present user is no guide
+	// The service starts as root and then switches to its run_as user, so the user of the running
+	// process is not the user to start it as.
+	if svc.profile.RunsAs {
 		spec.User = cmp.Or(spec.User, "root")
 	} else {
 		spec.Default = keylimeUser
@@ -63,7 +67,8 @@ func findKeylimeService(ctx context.Context, cfg installerConfig, svc *managedSe
 	return err
 }
 
-// readServiceSettings takes a service's user from its settings, and its address unless one is configured.
+// readServiceSettings reads a service's run_as user from its Keylime configuration. It also reads
+// the service's address, unless the configured address is set.
 func readServiceSettings(cfg installerConfig, svc *managedService, configured string, environment []string) error {
 	if configured != "" && !svc.profile.RunsAs {
 		return nil
@@ -87,7 +92,8 @@ func readServiceSettings(cfg installerConfig, svc *managedService, configured st
 	return err
 }
 
-// keylimeOwner returns the user that reads a key of Keylime. The tenant is a command, with no service.
+// keylimeOwner returns the user that reads the key of a Keylime certificate. The tenant is a
+// command rather than a service, so its user comes from the item or defaults to the keylime user.
 func keylimeOwner(cfg installerConfig, m *member) (account.Account, error) {
 	switch svc := m.service; {
 	case svc == nil && m.item.Service.User != "":
@@ -100,7 +106,7 @@ func keylimeOwner(cfg installerConfig, m *member) (account.Account, error) {
 	return m.service.controller.Account(), nil
 }
 
-// keylimeAccount returns the user keylime, or root if there is none.
+// keylimeAccount returns the keylime user, or root if that user does not exist.
 func keylimeAccount(cfg installerConfig) (account.Account, error) {
 	user, err := cfg.findUser(keylimeUser)
 	if errors.Is(err, ErrMissingUser) {
@@ -109,15 +115,17 @@ func keylimeAccount(cfg installerConfig) (account.Account, error) {
 	return user, err
 }
 
-// getsFirstECKey reports whether the agent's version has to be checked. Once it has an EC key of
-// ours, it no longer answers a plain /version, and the question is settled.
+// getsFirstECKey reports whether the agent is about to get its first managed EC key, in which case
+// its version has to be checked. Once the agent has such a key, the check has already passed, and
+// the agent no longer responds to /version over plain HTTP.
 func getsFirstECKey(hs *hostState, agent *member) bool {
 	settled := hs.current.managed && hasKeyAlgorithm(hs.current.leaf(agent.item.Name), x509.ECDSA)
 	return !settled && agent.newPair != nil && hasKeyAlgorithm(agent.newPair.Leaf(), x509.ECDSA)
 }
 
-// checkAgentVersion refuses an agent that is older than rust-keylime 0.2.9, or of unknown version.
-// It asks the agent itself, then the packages, then the configuration.
+// checkAgentVersion returns an error if the agent is older than rust-keylime 0.2.9, or if its
+// version is unknown. It first queries the running agent, then the package manager, and finally
+// falls back to the configured version.
 func checkAgentVersion(ctx context.Context, cfg installerConfig, m *member) error {
 	const hint = keylime.OldAgentRemedy
 	agent := m.service
@@ -145,11 +153,12 @@ func checkAgentVersion(ctx context.Context, cfg installerConfig, m *member) erro
 	return nil
 }
 
-// registrarTimeout is how long a registrar may be away, as when it restarts.
+// registrarTimeout limits the wait for an unreachable registrar, which may just be restarting.
 const registrarTimeout = 20 * time.Second
 
-// awaitRegistrar waits for the registrar that the agent's settings name after the change, if they name
-// one. The agent listens only after it has registered.
+// awaitRegistrar waits until the registrar accepts connections, because a Keylime agent listens
+// only after it has registered. It uses the address that the agent's settings will have after the
+// change, and returns immediately if they have none.
 func awaitRegistrar(ctx context.Context, hs *hostState, c *change, agent *managedService) error {
 	settings, err := agent.profile.LoadPlanned(hs.config.Root, agent.controller.Environment(), c.plannedSettings(agent.profile.Component))
 	if err != nil {
@@ -172,7 +181,8 @@ func awaitRegistrar(ctx context.Context, hs *hostState, c *change, agent *manage
 	return errhint.Errorf(hint, "the agent is not restarted: its registrar does not answer: %w", err)
 }
 
-// loadServerAddress returns the address of the verifier or registrar in the settings of a client.
+// loadServerAddress loads the configuration of a Keylime client, and returns the verifier's or
+// registrar's address from it.
 func loadServerAddress(cfg installerConfig, client keylime.Profile, profile string, environment []string) (ip string, port int, err error) {
 	settings, err := client.LoadWith(cfg.Root, environment)
 	if err != nil {
@@ -191,7 +201,8 @@ func serverAddress(settings keylime.Settings, client keylime.Profile, profile st
 	return settings.Get(server.Component+"_ip", ""), int(number), nil
 }
 
-// awaitListening waits until a service listens. One that listened before gets more time.
+// awaitListening waits until svc accepts connections. A service that was listening before the
+// change gets a longer timeout.
 func awaitListening(ctx context.Context, svc *managedService) error {
 	limit := service.Patience(ctx, svc.controller)
 	if svc.before.wasRunning() && !svc.before.portClosed {
@@ -203,12 +214,13 @@ func awaitListening(ctx context.Context, svc *managedService) error {
 	return probe.Ready(ctx, svc.address, svc.controller.Alive)
 }
 
-// checkClientAuth checks that a service refuses a client without a certificate, and one with the
-// service's own. It must accept a client certificate of this host, if there is one.
+// checkClientAuth checks that a Keylime service rejects a client without a certificate, and a
+// client that presents the service's own server certificate. If this host has a client certificate,
+// it also checks that the service accepts it.
 func checkClientAuth(ctx context.Context, hs *hostState, snap snapshot, svc *managedService, serverPair *keypair.Pair) []Finding {
 	checkAnonymous, sendRequest := probe.Closed, probe.Server
 	if svc.profile.Name == keylime.Agent {
-		checkAnonymous, sendRequest = probe.Demands, probe.Agent // an agent has no public page
+		checkAnonymous, sendRequest = probe.Demands, probe.Agent // an agent has no unauthenticated endpoint
 	}
 	target := svc.probeTarget(snap)
 	target.Apart = fileset.ApartFromClients(snap.files, serverPair.Leaf())
@@ -230,7 +242,8 @@ func checkClientAuth(ctx context.Context, hs *hostState, snap snapshot, svc *man
 	return findings
 }
 
-// tlsCertificate returns a pair for a handshake. A key in the TPM is offered only for what it can sign.
+// tlsCertificate converts a key pair for use with crypto/tls. For a TPM-resident key, it restricts
+// the signature algorithms to the one that the key supports.
 func tlsCertificate(ctx context.Context, pair *keypair.Pair, sign SignFunc) *tls.Certificate {
 	certificate := &tls.Certificate{Certificate: rawCertificates(pair.Chain), PrivateKey: pair.Signer, Leaf: pair.Leaf()}
 	if key, resident := pair.Signer.(*keypair.Resident); resident {

@@ -24,11 +24,11 @@ import (
 	"funlab.casa/omen/internal/testutil/testca"
 )
 
-// These tests have Keylime's own verifier, registrar and tenant as judges, on
-// their real paths and ports, in a cell.
+// These tests run the real Keylime verifier, registrar and tenant, with their real paths and ports,
+// in private namespaces.
 
-// newKeylimeHost is this machine with private layers over what is written, a
-// user keylime, and Keylime's own main files.
+// newKeylimeHost returns a host that uses this machine's root directory, with private overlays on
+// the directories that are written. It adds a keylime user and Keylime's stock configuration files.
 func newKeylimeHost(t *testing.T) *testHost {
 	t.Helper()
 	python := venvPath(t)
@@ -43,7 +43,9 @@ func newKeylimeHost(t *testing.T) *testHost {
 	h.appendFile("etc/group", "keylime:x:4712:\n")
 	h.mkdir("var/lib/keylime")
 	h.chown("var/lib/keylime", serviceUID)
-	h.must(os.Mkdir("/run/keylime", 0o700)) // of its tmpfiles.d; else it takes a folder in /tmp
+	// Keylime's tmpfiles.d entry normally creates this directory. Without it, Keylime falls back to
+	// /tmp.
+	h.must(os.Mkdir("/run/keylime", 0o700))
 	h.chown("run/keylime", serviceUID)
 	for _, name := range []string{"verifier", "registrar", "tenant", "logging", "ca"} {
 		content, err := os.ReadFile(python + "/share/keylime/" + name + ".conf")
@@ -65,7 +67,7 @@ func (h *testHost) appendFile(name, content string) {
 	h.must(file.Close())
 }
 
-// keylimeItems is the set of the seed's first host, with Keylime's own commands.
+// keylimeItems is like allItems, but starts the real Keylime services instead of fakes.
 func (h *testHost) keylimeItems() []Item {
 	items := h.allItems()
 	for i := range items {
@@ -78,7 +80,7 @@ func (h *testHost) keylimeItems() []Item {
 	return items
 }
 
-// dumpLogsOnFailure shows the services' own words when a test has failed.
+// dumpLogsOnFailure prints the end of each service's log if the test has failed.
 func (h *testHost) dumpLogsOnFailure() {
 	for _, name := range []string{"verifier", "registrar"} {
 		if content, err := os.ReadFile("/var/log/keylime-" + name + ".log"); err == nil && h.t.Failed() {
@@ -101,7 +103,7 @@ func (h *testHost) checkVerified(items []Item) {
 	}
 }
 
-// checkTenant lets Keylime's own client talk to both services.
+// checkTenant checks that the real keylime_tenant can query both the verifier and the registrar.
 func (h *testHost) checkTenant() {
 	h.t.Helper()
 	for _, command := range []string{"cvlist", "reglist"} {
@@ -112,7 +114,8 @@ func (h *testHost) checkTenant() {
 	}
 }
 
-// checkOptions asks Keylime's own parser, as the service user, what it reads.
+// checkOptions runs Keylime's own configuration parser as the service user, and checks the TLS
+// options that it finds.
 func (h *testHost) checkOptions() {
 	h.t.Helper()
 	const script = `
@@ -136,7 +139,7 @@ verifier True
 tenant True
 `
 	got := ""
-	for line := range strings.Lines(string(output)) { // its log goes there too
+	for line := range strings.Lines(string(output)) { // skip the log lines that Keylime also writes to stdout
 		if value, ok := strings.CutPrefix(line, "= "); ok {
 			got += value
 		}
@@ -159,8 +162,8 @@ func TestInstallWithRealKeylime(t *testing.T) {
 	h.checkOptions()
 }
 
-// editMainConfig changes settings of a main file as the manual set-up did, with a remark
-// behind each value, and keeps a backup beside it.
+// editMainConfig changes settings in a main configuration file as an operator would: it adds a
+// comment after each value and leaves a backup file next to the original.
 func (h *testHost) editMainConfig(component string, settings [][2]string) {
 	h.t.Helper()
 	name := "etc/keylime/" + component + ".conf"
@@ -176,9 +179,9 @@ func (h *testHost) editMainConfig(component string, settings [][2]string) {
 	h.write(name, content, 0o444)
 }
 
-// TestAdoptManuallyConfiguredKeylime starts where people stand who did it by hand: services
-// of root, started in a shell, running with the configuration from before; main
-// files with remarks behind the values; a CA file without its root.
+// TestAdoptManuallyConfiguredKeylime starts from a typical manual setup. The services were started
+// from a shell as root and still run with their earlier configuration, the main files have comments
+// after their values, and the CA file lacks the root certificate.
 func TestAdoptManuallyConfiguredKeylime(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
@@ -187,7 +190,7 @@ func TestAdoptManuallyConfiguredKeylime(t *testing.T) {
 	defer h.dumpLogsOnFailure()
 	h.chown("var/lib/keylime", 0)
 	h.chown("run/keylime", 0)
-	h.startManually("verifier") // it makes the CA that the registrar's default settings want
+	h.startManually("verifier") // creates the CA that the registrar's default settings need
 	h.waitForListener("127.0.0.1:8881")
 	h.startManually("registrar")
 	h.waitForListener("127.0.0.1:8891")
@@ -212,7 +215,8 @@ func TestAdoptManuallyConfiguredKeylime(t *testing.T) {
 	}
 }
 
-// startManually is: nohup keylime_verifier > /var/log/keylime-verifier.log 2>&1 &
+// startManually starts a Keylime service like "nohup keylime_verifier >
+// /var/log/keylime-verifier.log 2>&1 &".
 func (h *testHost) startManually(program string) {
 	h.t.Helper()
 	log, err := os.OpenFile("/var/log/keylime-"+program+".log", os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o644)
@@ -223,12 +227,12 @@ func (h *testHost) startManually(program string) {
 	command := exec.Command("/usr/bin/nohup", h.programs["keylime_"+program])
 	command.Stdout, command.Stderr = log, log
 	h.must(command.Start())
-	go func() { _ = command.Wait() }() // reaped whenever it ends
+	go func() { _ = command.Wait() }() // reap the process when it exits
 }
 
-// checkClientRejection: Keylime's own verifier and registrar refuse who has no certificate,
-// and who has one for servers only; that both let anybody shake hands is not taken
-// for a refusal.
+// checkClientRejection checks that the real verifier and registrar reject clients that have no
+// certificate, or only a server certificate. Both services complete a handshake without a client
+// certificate, which probe.Demands must not mistake for a rejection.
 func (h *testHost) checkClientRejection() {
 	h.t.Helper()
 	passed := map[string]bool{}

@@ -13,7 +13,7 @@ import (
 
 const webKeyPath = "etc/web/omen/web.key"
 
-// permissions describes a key, wherever it lies.
+// permissions returns the owner, group and mode of a file as "UID:GID MODE". It follows symlinks.
 func (h *testHost) permissions(name string) string {
 	h.t.Helper()
 	info, err := os.Stat(h.resolve(name))
@@ -22,8 +22,8 @@ func (h *testHost) permissions(name string) string {
 	return fmt.Sprintf("%d:%d %o", stat.Uid, stat.Gid, info.Mode().Perm())
 }
 
-// TestKeyInheritsPermissionsOfOriginal: the first key of ours has owner, group and mode of the one that people had
-// there, as far as others get nothing, and so has each later one.
+// TestKeyInheritsPermissionsOfOriginal checks that the first managed key and all later ones have
+// the owner, group and mode of the original key, without any permissions for other users.
 func TestKeyInheritsPermissionsOfOriginal(t *testing.T) {
 	for name, tc := range map[string]struct {
 		uid, gid int
@@ -70,8 +70,8 @@ func TestKeyInheritsPermissionsOfOriginal(t *testing.T) {
 	}
 }
 
-// startProcessAs starts a program that is known by a pid file of root's, as that of slapd: it was started
-// as root, and runs as a user.
+// startProcessAs starts a process with the given UID and writes a PID file that root owns. That
+// mimics slapd, which starts as root and then drops privileges.
 func (h *testHost) startProcessAs(uid int) Service {
 	h.t.Helper()
 	command := exec.Command("sleep", "1000")
@@ -79,18 +79,19 @@ func (h *testHost) startProcessAs(uid int) Service {
 	h.must(command.Start())
 	h.t.Cleanup(func() {
 		h.must(command.Process.Kill())
-		_ = command.Wait() // it was killed
+		_ = command.Wait() // reports the kill as an error
 	})
 	h.write("run/web.pid", fmt.Sprintln(command.Process.Pid), 0o644)
 	return Service{Action: ActReload, Signal: "USR1", PIDFile: "/run/web.pid", Program: "sleep"}
 }
 
-// TestKeyOwnerDefaultsToUserOfRunningService: without an owner in agent.toml, a key belongs to the user that the
-// service runs as, unless that can read the one that was there.
+// TestKeyOwnerDefaultsToUserOfRunningService checks that, without a configured owner, the user of
+// the running service owns the key. If that user can read the original key, the original owner is
+// kept instead.
 func TestKeyOwnerDefaultsToUserOfRunningService(t *testing.T) {
 	for name, tc := range map[string]struct {
-		processUID  int // of the service
-		originalUID int // owner of the key before, -1 for no key
+		processUID  int // UID of the running service
+		originalUID int // owner of the original key; -1 if there is no key
 		want        string
 	}{
 		"no key yet":                {serviceUID, -1, "4711:4711 600"},
@@ -117,7 +118,8 @@ func TestKeyOwnerDefaultsToUserOfRunningService(t *testing.T) {
 	}
 }
 
-// TestGuessedKeyOwnerAddsHint: where a service does not run, what is said of it names the setting.
+// TestGuessedKeyOwnerAddsHint checks that the result mentions the owner setting if the service is
+// not running, so that its user is unknown.
 func TestGuessedKeyOwnerAddsHint(t *testing.T) {
 	h := newTestHost(t)
 	item := h.webItem()

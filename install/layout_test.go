@@ -17,7 +17,8 @@ import (
 	"funlab.casa/omen/install/service"
 )
 
-// useLegacyLayout lays a set as omen-agent v0.1 did: its path is a link to where sets are kept.
+// useLegacyLayout converts the installed set to the layout of omen-agent v0.1, in which its path is
+// a symlink into the store.
 func (h *testHost) useLegacyLayout() {
 	h.t.Helper()
 	set := h.installer.config().Set
@@ -26,7 +27,8 @@ func (h *testHost) useLegacyLayout() {
 	h.must(os.Symlink("/var/lib/omen-agent/"+set.Name+"/current", h.path(set.Folder)))
 }
 
-// checkLiveDir expects a real folder with the real files of the current set.
+// checkLiveDir checks that dir is a real directory with regular files that match the current
+// generation, and that no staged files are left.
 func (h *testHost) checkLiveDir(dir, certificate string) {
 	h.t.Helper()
 	info, err := os.Lstat(h.path(dir))
@@ -45,8 +47,9 @@ func (h *testHost) checkLiveDir(dir, certificate string) {
 	}
 }
 
-// TestRenewalMigratesLegacyLayout: the next renewal makes real files of what v0.1 had installed;
-// until then it is all there, and it can be uninstalled as it is.
+// TestRenewalMigratesLegacyLayout checks that a renewal replaces the symlink of v0.1 with a live
+// directory. A set in the old layout must also count as undamaged, and must be possible to
+// uninstall.
 func TestRenewalMigratesLegacyLayout(t *testing.T) {
 	for name, tc := range map[string]struct {
 		items func(h *testHost) []Item
@@ -66,7 +69,7 @@ func TestRenewalMigratesLegacyLayout(t *testing.T) {
 			}
 			h.must(h.renew(tc.items(h)...))
 			h.checkLiveDir(tc.dir, items[0].Name)
-			h.must(h.returnToPrevious(items...)) // to the set that v0.1 had made
+			h.must(h.returnToPrevious(items...)) // return to the generation from before the migration
 			h.checkLiveDir(tc.dir, items[0].Name)
 			h.useLegacyLayout()
 			if _, err := h.installer.Uninstall(t.Context(), items); err != nil {
@@ -77,8 +80,8 @@ func TestRenewalMigratesLegacyLayout(t *testing.T) {
 	}
 }
 
-// TestInstallReplacesOnlyItsOwnFileNames: of a folder that people have filled only the files with our names are
-// replaced, and come back at the end.
+// TestInstallReplacesOnlyItsOwnFileNames checks that an installation into an existing directory
+// replaces only the files that have the set's names, and that Uninstall restores them.
 func TestInstallReplacesOnlyItsOwnFileNames(t *testing.T) {
 	h := newTestHost(t)
 	item := h.webItem()
@@ -106,7 +109,7 @@ func TestInstallReplacesOnlyItsOwnFileNames(t *testing.T) {
 	h.checkUninstalled(etc)
 }
 
-// TestStaysStopped: which services are told of a new certificate, by how they were
+// TestStaysStopped checks which stopped services an installation starts, depending on their state
 // before it.
 func TestStaysStopped(t *testing.T) {
 	h := newTestHost(t)
@@ -116,8 +119,8 @@ func TestStaysStopped(t *testing.T) {
 	for _, tc := range []struct {
 		name             string
 		status           service.Status
-		firstCertificate bool // it gets its first certificate
-		interrupted      bool // an installation ended in the middle
+		firstCertificate bool // whether this is the service's first certificate
+		interrupted      bool // whether an earlier installation was interrupted
 		wantStopped      bool
 	}{
 		{"runs", service.Status{Activity: service.Running}, false, false, false},
@@ -147,8 +150,8 @@ func TestStaysStopped(t *testing.T) {
 	}
 }
 
-// TestServiceDownAfterRollbackIsRestartedLater: what does not come back when a set is taken back is
-// told, and comes back at a later look.
+// TestServiceDownAfterRollbackIsRestartedLater checks that services that do not come back after a
+// rollback are listed as down, and that RestartDownServices starts them later.
 func TestServiceDownAfterRollbackIsRestartedLater(t *testing.T) {
 	t.Parallel()
 	h := newTestHost(t)
@@ -160,7 +163,7 @@ func TestServiceDownAfterRollbackIsRestartedLater(t *testing.T) {
 	if err := change.Reload(t.Context()); !errors.Is(err, service.ErrNotRunning) {
 		t.Fatalf("got %v", err)
 	}
-	h.must(os.Chmod(h.path("opt/standin"), 0o644)) // now nothing starts
+	h.must(os.Chmod(h.path("opt/standin"), 0o644)) // no service can be started from now on
 	if err := change.RollBack(t.Context()); err == nil || !strings.Contains(err.Error(), "did not come back") {
 		t.Fatalf("got %v", err)
 	}
@@ -184,8 +187,8 @@ func TestServiceDownAfterRollbackIsRestartedLater(t *testing.T) {
 	}
 }
 
-// TestRenewalRepairsLiveDirectoryFromStore: where the set is kept it is whole, so nothing has to be
-// issued anew for it.
+// TestRenewalRepairsLiveDirectoryFromStore checks that damage to the live directory does not
+// require new certificates, because the stored copy is intact.
 func TestRenewalRepairsLiveDirectoryFromStore(t *testing.T) {
 	h := newTestHost(t)
 	h.must(h.renew(h.allItems()...))
@@ -202,8 +205,8 @@ func TestRenewalRepairsLiveDirectoryFromStore(t *testing.T) {
 	}
 }
 
-// TestRenewalSucceedsAfterStateDirectoryIsLost: without the folder of sets the next renewal installs all the same. The link
-// to a sealed key is ours, and no file of people.
+// TestRenewalSucceedsAfterStateDirectoryIsLost checks that the remaining symlink to a sealed key is
+// recognized as managed, and is not mistaken for an original file.
 func TestRenewalSucceedsAfterStateDirectoryIsLost(t *testing.T) {
 	h := newTestHost(t)
 	h.installer.Open = unseal

@@ -13,8 +13,8 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// TestProbeTimeouts: how long a service without a unit may give each wrong answer. docs/operate.md
-// promises 75 s to load new files, also after a reload command.
+// TestProbeTimeouts checks how long a service without a unit may keep failing its probe in each
+// way. docs/operate.md promises 75 seconds for loading new files, even after a reload command.
 func TestProbeTimeouts(t *testing.T) {
 	const s, m = time.Second, time.Minute
 	running, stopped := service.Status{Activity: service.Running}, service.Status{Activity: service.Stopped}

@@ -13,7 +13,8 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// missingLinks returns the links to CA bundles that are still to be made, if all can be.
+// missingLinks returns the symlinks to CA bundles that do not exist yet. It returns an error if one
+// of them cannot be created.
 func missingLinks(cfg installerConfig, links []record.Link) (missing []record.Link, err error) {
 	for _, link := range links {
 		exists, err := withManagedLink(cfg, link, nil)
@@ -36,8 +37,9 @@ func createLink(cfg installerConfig, link record.Link) error {
 	})
 }
 
-// withLinkDir calls act with the folder for a new link. It follows only symlinks that root alone
-// can set: a service's user must not choose where we write.
+// withLinkDir opens the directory in which link will be created, and calls act with it. It follows
+// only symlinks that no user other than root can change, so that a service's user cannot redirect
+// the write.
 func withLinkDir(cfg installerConfig, link record.Link, act func(*safefs.Dir) error) error {
 	resolved, remaining, untrustedErr := safefs.Follow(cfg.Root, path.Dir(link.Path))
 	dir, err := safefs.OpenPlain(path.Join(cfg.Root, resolved, path.Join(remaining...)))
@@ -51,8 +53,10 @@ func withLinkDir(cfg installerConfig, link record.Link, act func(*safefs.Dir) er
 	return act(dir)
 }
 
-// withManagedLink reports whether our link exists; anything else at its path is an error. It calls act,
-// unless nil, with the very folder that it has checked: the path could lead elsewhere by then.
+// withManagedLink reports whether the managed symlink exists, and returns an error if something
+// else is at its path. If the symlink exists and act is not nil, it calls act with the open
+// directory that it has just checked. Opening the path again would be unsafe, because the path
+// could lead elsewhere by then.
 func withManagedLink(cfg installerConfig, link record.Link, act func(dir *safefs.Dir, name string) error) (exists bool, err error) {
 	dir, err := safefs.Open(cfg.Root, path.Dir(link.Path))
 	if err != nil {
@@ -61,7 +65,7 @@ func withManagedLink(cfg installerConfig, link record.Link, act func(dir *safefs
 	defer dir.Close()
 	name := path.Base(link.Path)
 	switch target, err := dir.ReadLink(name); {
-	case err != nil && !errors.Is(err, syscall.EINVAL): // EINVAL: it is no symlink
+	case err != nil && !errors.Is(err, syscall.EINVAL): // EINVAL means that the entry is not a symlink
 		return false, safefs.IgnoreAbsent(err)
 	case err != nil || target != link.Target && target != path.Join(cfg.legacyTarget(), path.Base(link.Target)):
 		return false, errhint.Errorf("move that file away, or configure another path", "%s %w to the CA bundle %s", link.Path, ErrOccupied, link.Target)
@@ -74,8 +78,8 @@ func withManagedLink(cfg installerConfig, link record.Link, act func(dir *safefs
 	return true, dir.Sync()
 }
 
-// removeLinks removes the agent's symlinks, and leaves anything else at their paths. It continues
-// after a failure.
+// removeLinks removes the managed symlinks, and leaves any other entries at their paths in place.
+// It continues after a failure.
 func removeLinks(cfg installerConfig, links []record.Link) error {
 	var errs []error
 	for _, link := range links {
@@ -87,8 +91,8 @@ func removeLinks(cfg installerConfig, links []record.Link) error {
 	return errors.Join(errs...)
 }
 
-// meansLinkAbsent reports whether an error of withManagedLink shows that the agent's symlink is not at its
-// path. After any other error the symlink may still be there.
+// meansLinkAbsent reports whether an error from withManagedLink shows that the managed symlink is
+// not at its path. After any other error, the symlink may still exist.
 func meansLinkAbsent(err error) bool {
 	causes := []error{ErrOccupied, syscall.ENOENT, syscall.ENOTDIR, syscall.ELOOP, syscall.ENAMETOOLONG}
 	return slices.ContainsFunc(causes, func(cause error) bool { return errors.Is(err, cause) })

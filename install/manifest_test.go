@@ -54,7 +54,7 @@ func TestExternalChangesAreReportedAsDamage(t *testing.T) {
 			if got, err := h.installer.Damage(); err != nil || (len(got) == 0) != tc.want.Mended {
 				t.Errorf("afterwards: %+v, %v", got, err)
 			}
-			h.must(h.renew(h.tenantItem())) // and it stops no renewal
+			h.must(h.renew(h.tenantItem())) // the damage must not block a renewal
 			if got, err := h.installer.Damage(); err != nil || len(got) > 0 {
 				t.Errorf("after a renewal: %+v, %v", got, err)
 			}
@@ -62,7 +62,7 @@ func TestExternalChangesAreReportedAsDamage(t *testing.T) {
 	}
 }
 
-// replaceWithSymlink puts a link in a file's place.
+// replaceWithSymlink replaces the named file with a symlink to target.
 func (h *testHost) replaceWithSymlink(name, target string) {
 	h.t.Helper()
 	h.must(os.Remove(h.path(name)))
@@ -73,7 +73,7 @@ func TestDamagedCertificateIsNotCarriedOver(t *testing.T) {
 	i := func(name string) string { return keylimeCurrent + "/" + name }
 	for name, tc := range map[string]struct {
 		mutate func(h *testHost)
-		want   []string // to be issued anew beside the verifier
+		want   []string // certificates that must be reissued, besides the verifier's
 	}{
 		"certificate": {func(h *testHost) { h.write(i("registrar.crt"), string(h.ca.RootPEM), 0o644) }, []string{"registrar"}},
 		"key":         {func(h *testHost) { h.must(os.Remove(h.path(i("tenant.key")))) }, []string{"tenant"}},

@@ -17,8 +17,8 @@ import (
 	"funlab.casa/omen/internal/testutil/nstest"
 )
 
-// TestMaskedUnitKeepsOwnerOfSealedKey: a masked unit names no user, and after a boot no plain key shows
-// one. The next key still gets the owner of the last.
+// systemd does not report the user of a masked unit, and after a reboot there is no plaintext key
+// to take the owner from. The new key must still get the owner of the previous one.
 func TestMaskedUnitKeepsOwnerOfSealedKey(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
@@ -37,7 +37,7 @@ func TestMaskedUnitKeepsOwnerOfSealedKey(t *testing.T) {
 	}
 }
 
-// maskUnits stands in for a systemd whose units are all masked and stopped.
+// maskUnits starts a fake systemd D-Bus service that reports every unit as masked and stopped.
 func (s *sandbox) maskUnits() {
 	s.mkdir("/run/systemd/system", 0o755)
 	s.t.Setenv("DBUS_SYSTEM_BUS_ADDRESS", "unix:path=/run/bus")
@@ -51,7 +51,7 @@ func (s *sandbox) maskUnits() {
 	}()
 }
 
-// serveMaskedUnits accepts any client of D-Bus, and answers its calls.
+// serveMaskedUnits authenticates any D-Bus client on conn, and responds to its method calls.
 func serveMaskedUnits(conn net.Conn) {
 	defer conn.Close()
 	in := bufio.NewReader(conn)
@@ -69,7 +69,7 @@ func serveMaskedUnits(conn net.Conn) {
 
 func maskedUnitReply(call *dbus.Message) *dbus.Message {
 	properties := map[string]string{"Id": "web.service", "LoadState": "masked", "ActiveState": "inactive"}
-	var body any = ":1.1" // the answer to Hello
+	var body any = ":1.1" // the reply to Hello
 	switch call.Headers[dbus.FieldMember].Value() {
 	case "Get":
 		body = dbus.MakeVariant(properties[fmt.Sprint(call.Body[1])])

@@ -15,18 +15,19 @@ import (
 	"funlab.casa/omen/install/probe"
 )
 
-// member is an item with all that was looked up for it.
+// member is an item of a set, together with its resolved profile, service and key owner.
 type member struct {
 	item       Item
 	profile    keylime.Profile
-	ca         []*x509.Certificate // that came with the item
-	newPair    *keypair.Pair       // nil: it is carried over
-	service    *managedService     // the service that reads it; nil for none
-	serviceErr error               // why its service was not found
+	ca         []*x509.Certificate // parsed from item.CA
+	newPair    *keypair.Pair       // newly issued certificate and key; nil if carried over
+	service    *managedService     // service that reads the certificate, or nil
+	serviceErr error               // reason why the service was not found
 	owner      keyOwner
 }
 
-// validateItems finds each item's profile, and judges the new certificates.
+// validateItems resolves the profile of each item and validates the newly issued certificates. It
+// also checks that the items can be combined in one set.
 func validateItems(items []Item, set Set) (members []*member, err error) {
 	authorities := keypair.Authorities{}
 	for _, item := range items {
@@ -72,8 +73,10 @@ func (m *member) validate(authorities keypair.Authorities) (err error) {
 	return m.validatePair(authorities)
 }
 
-// validatePair checks a new certificate: the key fits, the usage is exactly the profile's, it is valid
-// now, and its chain reaches a root of the item's CA. A [Judge] may have verified the last two.
+// validatePair checks a newly issued certificate. The key must match, the extended key usage must
+// be exactly the profile's, the certificate must be valid now, and its chain must lead to a root in
+// the item's CA. The last two checks are skipped if the item's [ChainVerifier] has already
+// performed them.
 func (m *member) validatePair(authorities keypair.Authorities) (err error) {
 	if m.newPair, err = keypair.Parse(m.item.Chain, m.item.Key); err != nil {
 		return err
@@ -90,12 +93,12 @@ func (m *member) validatePair(authorities keypair.Authorities) (err error) {
 	return err
 }
 
-// wrapError names the certificate in an error.
+// wrapError prefixes err with the name of the member's certificate.
 func (m *member) wrapError(err error) error {
 	return fmt.Errorf("certificate %s: %w", m.item.Name, err)
 }
 
-// profileOf returns the profile of an item, and whether it is a valid one.
+// profileOf returns the profile of an item, and reports whether the profile is valid.
 func profileOf(item Item) (keylime.Profile, bool) {
 	if item.Profile != General {
 		return keylime.Find(item.Profile)
@@ -107,10 +110,11 @@ func profileOf(item Item) (keylime.Profile, bool) {
 	return profile, item.Usage == x509.ExtKeyUsageServerAuth || item.Usage == x509.ExtKeyUsageClientAuth
 }
 
-// isCarriedOver reports whether the item is taken over from the current generation.
+// isCarriedOver reports whether the item has no new certificate, so that its files are taken from
+// the current generation.
 func (i Item) isCarriedOver() bool { return len(i.Key) == 0 && len(i.Chain) == 0 }
 
-// withoutPEM returns the items as they are configured: without certificates and keys.
+// withoutPEM returns a copy of items without their chains, keys and CAs.
 func withoutPEM(items []Item) []Item {
 	stripped := slices.Clone(items)
 	for i := range stripped {
@@ -119,7 +123,7 @@ func withoutPEM(items []Item) []Item {
 	return stripped
 }
 
-// findMember returns the member with a profile, or nil.
+// findMember returns the member with the given profile, or nil.
 func findMember(members []*member, profile string) *member {
 	if i := slices.IndexFunc(members, func(m *member) bool { return m.profile.Name == profile }); i >= 0 {
 		return members[i]
@@ -127,7 +131,7 @@ func findMember(members []*member, profile string) *member {
 	return nil
 }
 
-// membersWithService returns the members that have a service of their own, in the order of restarts.
+// membersWithService returns the members that have a service of their own, in restart order.
 func membersWithService(members []*member) (result []*member) {
 	for _, profile := range append(keylime.Profiles(), keylime.Profile{Name: General}) {
 		if m := findMember(members, profile.Name); m != nil && m.profile.Service == profile.Name {

@@ -9,11 +9,12 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// Under omen-agent v0.1 the path of a set was a symlink into the store. The next renewal puts the
-// same files into a real folder, which takes the symlink's place.
+// In omen-agent v0.1, the path of a set was a symlink into the store. The first renewal by a later
+// version copies the same files into a live directory, which replaces that symlink.
 
-// migrateLiveDir replaces that symlink. Programs that read by the path see no difference. One that
-// holds the old folder open, as a container does, must be restarted.
+// migrateLiveDir replaces the symlink of the v0.1 layout. Programs that open the files by path see
+// no difference. A program that holds the old directory open, such as a container, has to be
+// restarted.
 func migrateLiveDir(hs *hostState) error {
 	if !hs.legacyLayout {
 		return nil
@@ -38,11 +39,12 @@ func migrateLiveDir(hs *hostState) error {
 	return hs.parent.Sync()
 }
 
-// replaceLinkWithDir replaces a symlink with a directory, atomically if the file system supports that.
+// replaceLinkWithDir replaces a symlink with a directory. It does so atomically if the file system
+// supports RENAME_EXCHANGE.
 func replaceLinkWithDir(parent *safefs.Dir, dir, link string) error {
 	err := parent.Exchange(dir, link)
 	if err == nil {
-		return parent.Remove(dir) // the symlink has that name now
+		return parent.Remove(dir) // after the exchange, this name refers to the symlink
 	}
 	if !safefs.CannotExchange(err) {
 		return err
@@ -53,7 +55,8 @@ func replaceLinkWithDir(parent *safefs.Dir, dir, link string) error {
 	return parent.Rename(dir, link)
 }
 
-// migrateLinks points the links to CA bundles into the real folder, also after an interrupted migration.
+// migrateLinks retargets the symlinks to CA bundles from the store to the live directory. It also
+// completes an interrupted migration.
 func migrateLinks(hs *hostState) error {
 	original, changed := copyOriginal(hs), false
 	for i, link := range original.Outputs {
@@ -63,7 +66,7 @@ func migrateLinks(hs *hostState) error {
 		link.Target = path.Join(hs.config.Set.liveDir(), path.Base(link.Target))
 		exists, err := withManagedLink(hs.config, link, func(dir *safefs.Dir, name string) error { return retargetLink(dir, name, link.Target) })
 		if !exists {
-			continue // it was removed, or is no longer ours
+			continue // the symlink was removed, or replaced by something unmanaged
 		}
 		if err != nil {
 			return err
@@ -76,7 +79,7 @@ func migrateLinks(hs *hostState) error {
 	return hs.setOriginal(original)
 }
 
-// retargetLink gives a symlink another target, by one rename.
+// retargetLink atomically changes the target of a symlink, by renaming a new symlink over it.
 func retargetLink(dir *safefs.Dir, name, target string) error {
 	tempName := "." + name + ".omen"
 	if err := dir.Remove(tempName); err != nil {
@@ -88,8 +91,8 @@ func retargetLink(dir *safefs.Dir, name, target string) error {
 	return dir.Rename(tempName, name)
 }
 
-// inferOriginal stands in for the record that the first versions did not keep: their original is
-// generation 0.
+// inferOriginal reconstructs the record of the original state, which the earliest versions did not
+// write. Those versions always stored the original files as generation 0.
 func inferOriginal(hs *hostState) (*record.Found, error) {
 	original := &record.Found{Version: record.FoundVersion}
 	snap, err := hs.loadGeneration(0)

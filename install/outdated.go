@@ -14,16 +14,19 @@ import (
 	"funlab.casa/omen/install/service"
 )
 
-// checkOutdated probes the port of a service that was not verified. What the port presents outranks
-// the state of the unit: a process that runs outside its unit keeps its certificate until that expires.
-// It returns the doubt unchanged unless the port presents a previous certificate of this host.
+// checkOutdated probes the port of an unverified service, and marks the entry as outdated if the
+// port still presents one of this host's earlier certificates. Otherwise it returns the entry
+// unchanged. The port is more reliable than the state of the unit, because a process that runs
+// outside its unit keeps serving its old certificate until that expires.
 func checkOutdated(ctx context.Context, hs *hostState, c *change, svc *managedService, unverified Doubt) Doubt {
 	installed := c.next.leaf(svc.certificate)
 	if svc.address == "" || !c.next.hasIssued(svc.certificate) || installed == nil {
 		return unverified
 	}
 	if stoppedSinceObserved(ctx, svc) || service.AwaitsConnection(ctx, svc.controller) {
-		return unverified // it may still be shutting down, or the probe would start it
+		// Do not probe a service that may still be shutting down, or that the connection would
+		// start through socket activation.
+		return unverified
 	}
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
@@ -43,14 +46,16 @@ func checkOutdated(ctx context.Context, hs *hostState, c *change, svc *managedSe
 	return unverified
 }
 
-// wasInstalledEarlier reports whether omen-agent has installed leaf earlier. Only the last generations are
-// stored, so an older certificate is recognized by its subject and its issuer.
+// wasInstalledEarlier reports whether omen-agent installed leaf in an earlier generation. Only the
+// most recent generations are stored, so it recognizes an older certificate by its common name and
+// issuer.
 func wasInstalledEarlier(hs *hostState, next snapshot, installed, leaf *x509.Certificate) bool {
 	if hs.current.managed && hs.current.contains(leaf) || hs.verified.managed && hs.verified.contains(leaf) {
 		return true
 	}
 	if !hs.current.managed && !hs.current.contains(leaf) {
-		return false // before the first installation, the service is configured with other files
+		// This is the first installation, and the service is configured with other files.
+		return false
 	}
 	authorities, err := keypair.ParseCertificates(slices.Concat(next.bundle(), hs.current.bundle()))
 	signedBy := func(ca *x509.Certificate) bool { return leaf.CheckSignatureFrom(ca) == nil }

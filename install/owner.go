@@ -22,14 +22,15 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// keyOwner says who gets a key.
+// keyOwner describes the owner and mode that a key file gets.
 type keyOwner struct {
 	user    account.Account
-	mode    uint32 // of the original key; 0 for none
-	guessed bool   // the user that reads the key is not known, so root owns it
+	mode    uint32 // mode of the original key, or 0 if none is inherited
+	guessed bool   // whether root owns the key only because its reader is unknown
 }
 
-// configuredOwner returns the owner of a key according to agent.toml and the service's settings.
+// configuredOwner returns the owner of a key according to agent.toml and the service's
+// configuration.
 func configuredOwner(cfg installerConfig, m *member) (account.Account, error) {
 	svc := m.service
 	switch {
@@ -37,15 +38,17 @@ func configuredOwner(cfg installerConfig, m *member) (account.Account, error) {
 		return keylimeOwner(cfg, m)
 	case m.item.Files.Owner != "":
 		return cfg.findUser(m.item.Files.Owner)
-	case svc == nil || service.HasDynamicUser(svc.controller): // a dynamic user's number is reused
+	// A systemd dynamic user must not own the key, because its UID is reused.
+	case svc == nil || service.HasDynamicUser(svc.controller):
 	case svc.action != ActNone || svc.controller.Account().UID != 0:
 		return svc.controller.Account(), nil
 	}
 	return cfg.accounts().ByUID(os.Geteuid(), os.Getegid()), nil
 }
 
-// effectiveOwner corrects the configured owner by what the host shows. A masked unit no longer names
-// its user, so the installed key keeps its owner, and a first one is refused.
+// effectiveOwner adjusts the configured owner of a key to the actual state of the host. systemd
+// does not report the user of a masked unit, so in that case the new key gets the owner of the
+// installed key. If no key is installed yet, effectiveOwner returns an error.
 func effectiveOwner(ctx context.Context, hs *hostState, m *member) (owner keyOwner, err error) {
 	if owner = m.owner; m == hs.general && !strings.Contains(m.item.Files.Owner, ":") {
 		owner, err = observedOwner(ctx, hs, m)
@@ -62,11 +65,12 @@ func effectiveOwner(ctx context.Context, hs *hostState, m *member) (owner keyOwn
 	return owner, nil
 }
 
-// nobodyUID is the user that services without one of their own share.
+// nobodyUID is the UID of the Unix account that is shared by services without a user of their own.
 const nobodyUID = 65534
 
-// observedOwner keeps the owner, group and mode of the original key if the service can read such a
-// key. Otherwise the service's user gets the key, with the group of a setgid folder.
+// observedOwner returns the owner, group and mode of the original key, if the service can read a
+// key with those permissions. Otherwise it returns the service's user, with the group of the live
+// directory if that has the setgid bit.
 func observedOwner(ctx context.Context, hs *hostState, m *member) (owner keyOwner, err error) {
 	var key safefs.Info
 	if owner = m.owner; m.item.Files.Owner == "" {
@@ -93,8 +97,9 @@ func observedOwner(ctx context.Context, hs *hostState, m *member) (owner keyOwne
 	return owner, err
 }
 
-// runningUser returns the user that reads the key. slapd starts as root and changes its user before
-// it reads the key, so the running process counts. For a stopped service the installed key counts.
+// runningUser returns the user that reads the key. It prefers the user of the running process,
+// because services such as slapd start as root and drop privileges before they read the key. For a
+// stopped service, it uses the owner of the installed key.
 func runningUser(ctx context.Context, hs *hostState, m *member) keyOwner {
 	if m.service == nil || m.owner.user.UID != 0 || service.HasDynamicUser(m.service.controller) {
 		return m.owner
@@ -106,9 +111,10 @@ func runningUser(ctx context.Context, hs *hostState, m *member) keyOwner {
 	return keyOwner{user: user, guessed: user.UID == 0 && !m.item.KnownReader}
 }
 
-// installedOwner returns the owner of the installed key, or root if there is none.
+// installedOwner returns the owner of the installed key, or root if no key is installed.
 func installedOwner(hs *hostState, m *member) (user account.Account, installed bool) {
-	for _, suffix := range []string{fileset.SealedSuffix, ".key"} { // a sealed key may not be in memory
+	// Try the sealed file first, because the plaintext key may not be on the tmpfs.
+	for _, suffix := range []string{fileset.SealedSuffix, ".key"} {
 		if key, ok := fileset.Find(hs.current.files, m.item.Name+suffix); ok && hs.current.managed {
 			return hs.config.accounts().ByUID(key.UID, key.GID), true
 		}
@@ -116,21 +122,24 @@ func installedOwner(hs *hostState, m *member) (user account.Account, installed b
 	return hs.config.accounts().ByUID(0, 0), false
 }
 
-// originalKeyInfo describes the original key, with its mode cut down to one that our keys may have.
+// originalKeyInfo returns the metadata of the original key, with its mode restricted to the
+// permissions that a managed key may have.
 func originalKeyInfo(hs *hostState, item Item) (key safefs.Info, err error) {
 	for _, name := range []string{item.Files.Key, item.Files.Combined, item.Files.PKCS12, item.Name + ".key"} {
 		if name != "" && key.Kind == safefs.Absent && err == nil {
 			key, err = originalFileInfo(hs, name)
 		}
 	}
-	if key.Mode&0o004 != 0 && key.GID == 0 { // it was world-readable: root's group was not meant
+	// A world-readable key with group root was not meant to be shared with that group in
+	// particular.
+	if key.Mode&0o004 != 0 && key.GID == 0 {
 		key.Mode &= 0o600
 	}
 	key.Mode = key.Mode&0o640 | 0o400
 	return key, err
 }
 
-// originalFileInfo describes a file as it was before the first installation.
+// originalFileInfo returns the metadata that a file had before the first installation.
 func originalFileInfo(hs *hostState, name string) (safefs.Info, error) {
 	if hs.original == nil {
 		return statOriginalFile(hs.config, name)
@@ -143,8 +152,8 @@ func originalFileInfo(hs *hostState, name string) (safefs.Info, error) {
 	return safefs.Info{}, nil
 }
 
-// inheritPermissions gives a program's certificates and CA files the owner, group and mode of the files
-// that they replace. Only the owner may write them.
+// inheritPermissions gives the certificates and CA files of a general set the owner, group and mode
+// of the files that they replace, if mayInherit allows it. Only the owner gets write permission.
 func inheritPermissions(hs *hostState, old, files []safefs.File) (err error) {
 	for i, file := range files {
 		if hs.general == nil || file.Mode&0o004 == 0 || !fileset.IsLaid(files, file.Name) {
@@ -164,15 +173,17 @@ func inheritPermissions(hs *hostState, old, files []safefs.File) (err error) {
 	return nil
 }
 
-// mayInherit reports whether the key's readers can read such a file, and its owner is safe. The owner
-// can also write the stored copy, and the agent trusts the CAs in ca.crt and hands them to others.
+// mayInherit reports whether a public file may take over the permissions of the file that it
+// replaces. Every user who can read the key must be able to read the file, and its owner must be
+// root or the key's owner. ca.crt must be owned by root: the owner can also write the stored copy,
+// and omen-agent trusts the CAs in that file and passes them on to other programs.
 func mayInherit(name string, replaced safefs.Info, key safefs.File, user account.Account) bool {
 	groupCanRead := key.Mode&0o040 == 0 || replaced.GID == key.GID && replaced.Mode&0o040 != 0
 	readable := replaced.Mode&0o004 != 0 || canRead(user, replaced) && groupCanRead
 	return readable && (replaced.UID == 0 || replaced.UID == key.UID && name != keylime.BundleFile)
 }
 
-// canRead reports whether a user can read a key as root, as its owner or by its group.
+// canRead reports whether user can read a key as root, as its owner, or as a member of its group.
 func canRead(user account.Account, key safefs.Info) bool {
 	inGroup := user.GID == key.GID || slices.Contains(user.Groups, key.GID)
 	return user.UID == 0 || user.UID == key.UID || inGroup && key.Mode&0o040 != 0
@@ -185,7 +196,8 @@ func (cfg installerConfig) findUser(name string) (account.Account, error) {
 	return user, addUserHint(err)
 }
 
-// addUserHint turns the error of an unknown user into ErrMissingUser, with a remedy.
+// addUserHint converts an unknown-user error to ErrMissingUser and adds a hint. It returns other
+// errors unchanged.
 func addUserHint(err error) error {
 	unknownErr, ok := errors.AsType[account.UnknownError](err)
 	if !ok {

@@ -15,8 +15,7 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// TestKeyInheritsGroupOfSetgidDirectory: a folder that hands its group on gives it to the key, unless the
-// configuration names another.
+// TestKeyInheritsGroupOfSetgidDirectory also checks that a configured group takes precedence.
 func TestKeyInheritsGroupOfSetgidDirectory(t *testing.T) {
 	h := newTestHost(t)
 	item := h.webItem()
@@ -39,7 +38,8 @@ func TestKeyInheritsGroupOfSetgidDirectory(t *testing.T) {
 	}
 }
 
-// TestInstallIntoSymlinkedDirectory: root has put the folder elsewhere, and a link in its place.
+// TestInstallIntoSymlinkedDirectory covers a set whose directory root has moved elsewhere and
+// replaced with a symlink.
 func TestInstallIntoSymlinkedDirectory(t *testing.T) {
 	h := newTestHost(t)
 	item := h.webItem()
@@ -61,7 +61,7 @@ func TestInstallIntoSymlinkedDirectory(t *testing.T) {
 	}
 	h.must(os.RemoveAll(h.path("srv/certs")))
 	h.must(os.Remove(h.path("etc/web/omen")))
-	h.must(h.renew(item)) // in a folder of ours, which people move later
+	h.must(h.renew(item)) // creates the directory, which is then moved
 	h.must(os.Rename(h.path("etc/web/omen"), h.path("srv/certs")))
 	h.must(os.Symlink("/srv/certs", h.path("etc/web/omen")))
 	h.write("srv/certs/notes.txt", "people's", 0o600)
@@ -73,8 +73,8 @@ func TestInstallIntoSymlinkedDirectory(t *testing.T) {
 	}
 }
 
-// TestImmutableFileIsReportedBeforeAnyChange: a file that people protect from changes is told, with the command, before
-// anything is replaced.
+// TestImmutableFileIsReportedBeforeAnyChange checks that an immutable file or directory causes an
+// error with a chattr hint, before any file is replaced.
 func TestImmutableFileIsReportedBeforeAnyChange(t *testing.T) {
 	h := newTestHost(t)
 	item := h.webItem()
@@ -94,13 +94,12 @@ func TestImmutableFileIsReportedBeforeAnyChange(t *testing.T) {
 	h.must(h.renew(h.webItem()))
 }
 
-// TestImmutableDropInLeavesCertificatesUnchanged: so is one with Keylime's settings, and the certificates stay as they were.
 func TestImmutableDropInLeavesCertificatesUnchanged(t *testing.T) {
 	h := newTestHost(t)
 	items := h.allItems()
 	h.must(h.renew(items...))
 	const dropIn = "/etc/keylime/verifier.conf.d/50-omen.conf"
-	h.write(dropIn, "[verifier]\n", 0o440) // which the next installation replaces
+	h.write(dropIn, "[verifier]\n", 0o440) // the next installation has to rewrite this file
 	before, next := h.snapshot("etc"), h.allItems()
 	for _, name := range []string{dropIn, "/etc/keylime/verifier.conf.d"} {
 		nstest.Run(t, "chattr", "+i", h.path(name))
@@ -116,8 +115,9 @@ func TestImmutableDropInLeavesCertificatesUnchanged(t *testing.T) {
 	h.must(h.renew(next...))
 }
 
-// TestDirectoryWatchersGetDelayedFinalEvent: the last that who watches the folder hears of a renewal comes when
-// it has read what it began to read in the middle.
+// TestDirectoryWatchersGetDelayedFinalEvent checks that the last change to the live directory comes
+// some time after the files were switched. A service that started reading in the middle of the
+// switch then reads the files again.
 func TestDirectoryWatchersGetDelayedFinalEvent(t *testing.T) {
 	h := newTestHost(t)
 	h.must(h.renew(h.webItem()))
@@ -126,7 +126,7 @@ func TestDirectoryWatchersGetDelayedFinalEvent(t *testing.T) {
 	h.must(unix.Stat(h.path("etc/web/omen/web.crt"), &certificate))
 	h.must(unix.Stat(h.path("etc/web/omen"), &dir))
 	certReplaced, dirChanged := time.Unix(certificate.Ctim.Unix()), time.Unix(dir.Mtim.Unix())
-	if waited := dirChanged.Sub(certReplaced); waited < watcherDelay/2 { // the clock of files is a coarse one
+	if waited := dirChanged.Sub(certReplaced); waited < watcherDelay/2 { // allow for the coarse resolution of file timestamps
 		t.Errorf("the folder's last change came %s after the certificate", waited)
 	}
 }

@@ -14,8 +14,9 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// warnIfEnablingMTLS warns if the installation turns mTLS on for a running agent. The verifier keeps
-// using plain HTTP for an agent that was added without mTLS. The tenant's host updates an agent that has attest.
+// warnIfEnablingMTLS logs a warning if the installation enables mTLS for a running Keylime agent,
+// because the verifier keeps using plain HTTP for an agent that was added without mTLS. No warning
+// is needed if the host has attest in fleet.toml, because the tenant's host then updates the agent.
 func warnIfEnablingMTLS(ctx context.Context, hs *hostState, agent *member) {
 	if hs.config.Attestation.Covers(keylime.Agent) {
 		return
@@ -42,7 +43,7 @@ func configuredUUID(hs *hostState, agent *managedService) string {
 
 var agentUUIDPattern = regexp.MustCompile(`^[0-9a-fA-F-]{32,64}$`)
 
-// fetchAgentUUID asks an agent for its UUID over plain HTTP. It returns "" if that fails.
+// fetchAgentUUID requests an agent's UUID over plain HTTP. It returns "" if that fails.
 func fetchAgentUUID(ctx context.Context, address, apiVersion string) string {
 	var info struct {
 		UUID string `json:"agent_uuid"`
@@ -54,7 +55,8 @@ func fetchAgentUUID(ctx context.Context, address, apiVersion string) string {
 	return info.UUID
 }
 
-// contactAddress returns an address in the agent's certificate at which other hosts can reach it.
+// contactAddress returns an address at which other hosts can reach the agent: the first
+// non-loopback IP address in its certificate, or else the common name.
 func contactAddress(leaf *x509.Certificate) string {
 	for _, ip := range leaf.IPAddresses {
 		if !ip.IsLoopback() {

@@ -22,8 +22,9 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// KeepsInMemory returns why the unsealed key of an item cannot be kept in memory, or nil if it can:
-// see [Installer.InMemory]. AppArmor may also confine the service to other folders.
+// KeepsInMemory returns nil if the unsealed key of item can be kept on the tmpfs, and otherwise the
+// reason why it cannot. In addition to the check of [Installer.InMemory], it checks that the
+// service's AppArmor profile allows access to the key there.
 func (i *Installer) KeepsInMemory(ctx context.Context, item Item) error {
 	hs := newHostState(i)
 	defer hs.close()
@@ -32,7 +33,7 @@ func (i *Installer) KeepsInMemory(ctx context.Context, item Item) error {
 		return err
 	}
 	if hs.findServices(ctx, []*member{{item: item, profile: profile}}); len(hs.services) == 0 {
-		return nil // the installation reports a missing service
+		return nil // a missing service is reported by the installation
 	}
 	appArmorProfile := service.Profile(ctx, hs.services[0].controller)
 	if appArmorProfile == "" {
@@ -46,22 +47,25 @@ func (i *Installer) KeepsInMemory(ctx context.Context, item Item) error {
 	return service.CheckProfile(hs.config.Root, account.Account{Name: "root"}, appArmorProfile, path.Join(DefaultRunDir, hs.config.Set.Name))
 }
 
-// InMemory returns [ErrNotMemory] unless the folder above [DefaultRunDir] is in memory.
+// InMemory returns [ErrNotMemory] unless the parent of [DefaultRunDir] is on an in-memory file
+// system.
 func (i *Installer) InMemory() error { return generation.InMemory(i.config().Root) }
 
-// checkNoReloadRunning refuses to touch a set while its reload command runs: that may read the files at any time.
+// checkNoReloadRunning returns ErrReloading if one of the set's reload commands is still running.
+// The set must not change then, because the command may read the files at any time.
 func checkNoReloadRunning(ctx context.Context, cfg installerConfig, items []Item) error {
 	for _, item := range items {
 		reload := service.Reload{Command: item.Service.Reload}
 		if err := reload.Await(ctx, cfg.Root, 0); err != nil {
 			return errhint.Errorf("wait until it has ended; omen-agent status shows it", "certificate %s: %w: %w", item.Name, ErrReloading, err)
 		}
-		_ = reload.Outcome(ctx, cfg.Root) // clears the result of an earlier run, which no longer matters
+		_ = reload.Outcome(ctx, cfg.Root) // discard the result of an earlier run
 	}
 	return nil
 }
 
-// checkNewGeneration refuses a generation with nothing new, or with a key that Keylime's agent cannot use.
+// checkNewGeneration returns an error if there is nothing new to install, or if the Keylime agent
+// would get a key that it cannot use.
 func checkNewGeneration(ctx context.Context, hs *hostState) error {
 	if !slices.ContainsFunc(hs.members, func(m *member) bool { return m.newPair != nil || m.profile.RootOnly }) {
 		return errors.New("nothing to install: no item has a certificate")
@@ -75,9 +79,12 @@ func checkNewGeneration(ctx context.Context, hs *hostState) error {
 	return nil
 }
 
-// checkRestarts refuses a change that would leave a service stopped: a failed start costs a unit of
-// Keylime 120 seconds, and its verifier gives an agent up after 62. It returns the services that need
-// a restart which the administrator forbids. These keep running.
+// checkRestarts returns an error if the change would leave a service stopped. This is checked in
+// advance because a Keylime unit takes 120 seconds to recover from a failed start, while the
+// verifier gives up on an agent after 62 seconds.
+//
+// It also returns the services that need a restart which the operator has forbidden. Those services
+// keep running.
 func checkRestarts(ctx context.Context, hs *hostState, c *change) (map[*managedService]error, error) {
 	blocked := map[*managedService]error{}
 	if !c.next.managed {
@@ -92,7 +99,9 @@ func checkRestarts(ctx context.Context, hs *hostState, c *change) (map[*managedS
 			blocked[svc] = err
 		}
 	}
-	// A registrar on this host restarts first. A stopped agent, as at boot, needs its files at once.
+	// Wait for the registrar only if the agent is running or must be started. A stopped agent, for
+	// example at boot, needs its files immediately. A registrar that is part of this change is
+	// restarted before the agent anyway.
 	agent := serviceByProfile(c.toRestart, keylime.Agent)
 	if agent != nil && (agent.before.wasRunning() || hs.mustStart(agent)) && serviceByProfile(c.toRestart, keylime.Registrar) == nil {
 		return blocked, awaitRegistrar(ctx, hs, c, agent)
@@ -104,7 +113,7 @@ func notRestartedError(svc *managedService, err error) error {
 	return fmt.Errorf("%s is not restarted: %w", svc.controller.Name(), err)
 }
 
-// requiredPaths returns the paths that the sandbox of a service must not hide.
+// requiredPaths returns the paths that must be visible inside the sandbox of a service.
 func requiredPaths(set Set, c *change, svc *managedService) []string {
 	paths := []string{set.Folder, set.liveDir()}
 	if !svc.isGeneral() {
@@ -116,13 +125,14 @@ func requiredPaths(set Set, c *change, svc *managedService) []string {
 	return paths
 }
 
-// checkReadable reads the new files as the user of each service, before the first one is stopped.
+// checkReadable reads the new files as the user of each service. It runs before the first service
+// is stopped.
 func checkReadable(ctx context.Context, hs *hostState, c *change) error {
 	if !c.next.managed {
 		return nil
 	}
 	for _, svc := range c.activeServices(hs) {
-		if !svc.isGeneral() { // the configuration of other programs is not known
+		if !svc.isGeneral() { // only Keylime's configuration files are known
 			if _, err := readAs(hs.config, svc.controller.Account(), settingsFile(c, svc), maxConfigSize); err != nil {
 				return notRestartedError(svc, err)
 			}
@@ -136,13 +146,15 @@ func checkReadable(ctx context.Context, hs *hostState, c *change) error {
 	return nil
 }
 
-// checkMemberFiles reads a member's files the way its service will, and compares them with the generation.
+// checkMemberFiles reads a member's files in the same way as its service will, and compares them
+// with the generation.
 func checkMemberFiles(ctx context.Context, hs *hostState, next snapshot, m *member) error {
 	if m.service.usesCredentials {
-		return nil // systemd reads them, as root
+		return nil // systemd reads the files as root
 	}
 	if controller := m.service.controller; m.item.KnownReader && service.HasDynamicUser(controller) && service.PreparesAsRoot(ctx, controller) {
-		return nil // no file can belong to that user, so the unit copies them as root
+		// A dynamic user cannot own files, so the unit copies them as root.
+		return nil
 	}
 	user, names := m.owner.user, []string{m.item.Name + ".key", m.item.Name + ".crt", m.profile.Bundle()}
 	if m == hs.general && m.service.action != ActNone {
@@ -159,7 +171,7 @@ func checkMemberFiles(ctx context.Context, hs *hostState, next snapshot, m *memb
 			}
 		}
 	}
-	if m.newPair == nil { // a new certificate has been judged
+	if m.newPair == nil { // a newly issued certificate was already validated
 		if err := validateStoredPair(next, m.item.Name, m.profile, time.Now()); err != nil {
 			return err
 		}
@@ -175,19 +187,20 @@ func readAs(cfg installerConfig, user account.Account, name string, limit int64)
 	return content, err
 }
 
-// checkAppArmor returns an error if AppArmor denies a service every file that holds its key.
+// checkAppArmor returns an error if AppArmor denies the service access to all of the files that
+// contain its key.
 func checkAppArmor(ctx context.Context, cfg installerConfig, next snapshot, m *member, user account.Account) error {
 	if len(m.service.reload.Command) > 0 {
-		return nil // the reload command may hand the files over
+		return nil // the reload command may pass the files to the service itself
 	}
 	key, _ := fileset.Find(next.files, m.item.Name+".key")
-	formats, _ := fileset.KeyForms(cfg.Root, next.files, key) // those that can be made
+	formats, _ := fileset.KeyForms(cfg.Root, next.files, key) // use the formats that could be generated
 	appArmorProfile := service.Profile(ctx, m.service.controller)
 	var denied *service.DeniedError
 	for _, file := range append(formats, key) {
 		filePath := path.Join(cfg.Set.Folder, file.Name)
 		if fileset.IsLaid(next.files, file.Name) && !errors.As(service.CheckProfile(cfg.Root, user, appArmorProfile, filePath), &denied) {
-			return nil // checkMemberFiles has covered other errors
+			return nil // errors other than a denial are covered by checkMemberFiles
 		}
 	}
 	const allowHint = "allow it in /etc/apparmor.d/local/ and load the profile again: systemctl reload apparmor"

@@ -21,13 +21,14 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// pid is the number in a service's pid file.
+// pid returns the contents of a service's PID file.
 func (h *testHost) pid(program string) string {
 	h.t.Helper()
 	return strings.TrimSpace(h.read("run/" + program + ".pid"))
 }
 
-// preflightFailures are ways in which a service could not start again, or not read its files.
+// preflightFailures lists conditions under which a service could not restart or could not read its
+// files.
 var preflightFailures = map[string]struct {
 	bend, undo func(h *testHost)
 	wantErr    error
@@ -53,7 +54,7 @@ var preflightFailures = map[string]struct {
 	},
 }
 
-// What cannot start again is not stopped, and nothing else is either.
+// If one service could not be started again, the installation must not stop any service.
 func TestPreflightFailureStopsNoService(t *testing.T) {
 	h := newTestHost(t)
 	items := func() []Item {
@@ -77,13 +78,12 @@ func TestPreflightFailureStopsNoService(t *testing.T) {
 			if h.installedSerial("verifier") != serial || h.servedSerial(keylime.Verifier) != serial {
 				t.Error("the old certificate is not what is installed and served")
 			}
-			h.must(h.renew(items()...)) // mended, and nothing is left behind
+			h.must(h.renew(items()...)) // succeeds once the condition is fixed
 		})
 	}
 }
 
-// A file that somebody changed between the switch and the restart is no file that a
-// service should read.
+// A service must not be restarted with a file that was modified after the switch.
 func TestPreflightDetectsFileModifiedAfterSwitch(t *testing.T) {
 	h := newTestHost(t)
 	h.must(h.renew(h.item("registrar", keylime.Registrar)))
@@ -101,8 +101,8 @@ func TestPreflightDetectsFileModifiedAfterSwitch(t *testing.T) {
 	}
 }
 
-// The agent listens only after it has registered: it is not stopped while its
-// registrar is away, and a registrar that restarts is waited for.
+// A Keylime agent listens only after it has registered. It must not be stopped while its registrar
+// is unreachable, and the installation must wait for a registrar that is restarting.
 func TestAgentWaitsForItsRegistrar(t *testing.T) {
 	h := newTestHost(t)
 	h.must(h.renew(h.agentItem("0.2.9")))
@@ -120,7 +120,7 @@ func TestAgentWaitsForItsRegistrar(t *testing.T) {
 	h.must(hs.prepare(t.Context(), []Item{h.agentItem("0.2.9")}))
 	shortCtx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
-	_, err = planChange(shortCtx, hs, false, nil) // before anything changes
+	_, err = planChange(shortCtx, hs, false, nil) // planning fails before anything changes
 	if err == nil || !strings.Contains(err.Error(), "registrar does not answer") || h.pid("keylime_agent") != before {
 		t.Fatalf("got %v", err)
 	}
@@ -137,8 +137,8 @@ func TestAgentWaitsForItsRegistrar(t *testing.T) {
 	}
 }
 
-// TestStoppedAgentGetsFilesWithoutRegistrar: one that does not run, as at boot, gets its files
-// while the registrar is away.
+// TestStoppedAgentGetsFilesWithoutRegistrar checks that an agent that is not running, for example
+// at boot, gets its files even though the registrar is unreachable.
 func TestStoppedAgentGetsFilesWithoutRegistrar(t *testing.T) {
 	h := newTestHost(t)
 	h.write("etc/keylime/agent.conf", "[agent]\nregistrar_ip = \"127.0.0.1\"\nregistrar_port = 1\n", 0o440)
@@ -147,7 +147,8 @@ func TestStoppedAgentGetsFilesWithoutRegistrar(t *testing.T) {
 	h.must(errors.Join(change.RollBack(t.Context()), change.Close()))
 }
 
-// renewRegistrarOnly renews the registrar's certificate alone.
+// renewRegistrarOnly renews the registrar's certificate and carries over the verifier's
+// certificates.
 func (h *testHost) renewRegistrarOnly() error {
 	h.t.Helper()
 	return h.renew(h.item("registrar", keylime.Registrar), h.carriedItem("verifier", keylime.Verifier), h.carriedItem("verifier-client", keylime.VerifierClient))
@@ -160,9 +161,9 @@ func (h *testHost) carriedItem(name, profile string) Item {
 	return item
 }
 
-// A service that has older certificates in memory than the set has is restarted with
-// the next renewal of whatever certificate, before they end; one that has not is left
-// alone.
+// A service with outdated certificates in memory is restarted by the next renewal of any
+// certificate in the set, before its own certificates expire. A service that is up to date is not
+// restarted.
 func TestStaleServiceRestartsOnNextRenewal(t *testing.T) {
 	h := newTestHost(t)
 	all := func() []Item {
@@ -170,14 +171,14 @@ func TestStaleServiceRestartsOnNextRenewal(t *testing.T) {
 	}
 	h.must(h.renew(all()...))
 	before := h.pid("keylime_verifier")
-	for round := range 4 { // more than generations are kept
+	for round := range 4 { // more rounds than the store keeps generations
 		h.must(h.renewRegistrarOnly())
 		if h.pid("keylime_verifier") != before {
 			t.Fatalf("round %d: the verifier was restarted", round)
 		}
 	}
 
-	// An agent that ended between switch and restart, and whose journal is lost.
+	// Simulate a crash between the switch and the restart, after which the journal is lost.
 	change, err := h.installer.Install(t.Context(), all())
 	h.must(err)
 	h.must(change.Close())
@@ -197,7 +198,6 @@ func TestStaleServiceRestartsOnNextRenewal(t *testing.T) {
 	}
 }
 
-// Where nothing is installed, or nothing runs, nobody is behind.
 func TestStoppedOrUninstalledServiceIsNotStale(t *testing.T) {
 	h := newTestHost(t)
 	items := []Item{h.item("registrar", keylime.Registrar)}

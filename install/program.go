@@ -17,29 +17,29 @@ import (
 	"funlab.casa/omen/install/service"
 )
 
-// managedService is a service of this host that reads certificates of the set.
+// managedService is a service on this host that reads certificates from the set.
 type managedService struct {
-	certificate     string    // the name of the one that it serves
-	members         []*member // all that it reads
+	certificate     string    // name of the certificate that the service serves
+	members         []*member // all certificates that the service reads
 	profile         keylime.Profile
 	controller      service.Controller
-	address         string         // where it is asked; "" for nowhere
-	action          string         // of profile General, else ""
-	reload          service.Reload // reload it is reloaded
-	usesCredentials bool           // systemd hands it the files, by LoadCredential=
-	runAs           string         // the user that it becomes by its own settings; "" for none
+	address         string         // probe address; empty if the service cannot be probed
+	action          string         // an Act constant for the General profile, otherwise empty
+	reload          service.Reload // reload command or signal
+	usesCredentials bool           // whether systemd passes the files with LoadCredential=
+	runAs           string         // user from Keylime's run_as setting, if any
 	before          observation
 }
 
-// observation is how a service was before anything changed.
+// observation is the state of a service before the installation changed anything.
 type observation struct {
 	status          service.Status
-	portClosed      bool              // it did not listen at its address
-	leaf            *x509.Certificate // that it presented; nil if no handshake succeeded
-	servedInstalled bool              // that was the installed one
+	portClosed      bool              // whether connections to its address were refused
+	leaf            *x509.Certificate // certificate that it presented; nil if no handshake succeeded
+	servedInstalled bool              // whether leaf was the installed certificate
 }
 
-// findService finds the service that serves a member.
+// findService finds the service that serves the certificate of m.
 func findService(ctx context.Context, cfg installerConfig, m *member) (svc *managedService, err error) {
 	configured := m.item.Service
 	svc = &managedService{certificate: m.item.Name, profile: m.profile, address: configured.Probe}
@@ -60,7 +60,8 @@ func findService(ctx context.Context, cfg installerConfig, m *member) (svc *mana
 	return svc, addUserHint(err)
 }
 
-// userOfUnit returns the user of a unit, or nil if it has no lasting one or is not known.
+// userOfUnit returns the user of a systemd unit. It returns nil if the unit is unknown or has a
+// dynamic user.
 func userOfUnit(ctx context.Context, cfg installerConfig, name string) *account.Account {
 	if name == "" {
 		return nil
@@ -76,8 +77,10 @@ func userOfUnit(ctx context.Context, cfg installerConfig, name string) *account.
 	return new(unit.Account())
 }
 
-// detectCredentials reports whether systemd hands a service its files, and returns the action that loads
-// new ones. systemd copies them at each start, but at a reload only with RefreshOnReload=.
+// detectCredentials reports whether systemd passes the set's files to svc as credentials, and
+// returns the action that makes svc load new files. systemd copies credentials at each start, but
+// during a reload only if RefreshOnReload= is set. Without that setting, a reload is replaced by a
+// restart.
 func detectCredentials(ctx context.Context, set Set, svc *managedService) (usesCredentials bool, action string) {
 	paths, err := service.Credentials(ctx, svc.controller)
 	usesCredentials = err == nil && slices.ContainsFunc(paths, func(name string) bool {
@@ -89,11 +92,11 @@ func detectCredentials(ctx context.Context, set Set, svc *managedService) (usesC
 	return usesCredentials, svc.action
 }
 
-// probeTimeout bounds one question to a service.
+// probeTimeout is the timeout for a single probe of a service.
 const probeTimeout = 10 * time.Second
 
-// observe finds out how a service is. It does not connect to a stopped one: a socket unit would
-// start it, with the old files.
+// observe returns the current state of a service. It does not connect to a stopped service, because
+// a socket unit would then start the service with the old files.
 func observe(ctx context.Context, hs *hostState, svc *managedService) (o observation) {
 	var err error
 	if o.status, err = service.StatusOf(ctx, svc.controller); err != nil {
@@ -114,7 +117,8 @@ func observe(ctx context.Context, hs *hostState, svc *managedService) (o observa
 	return o
 }
 
-// presentedCertificate returns the certificate that a service presents when it is asked for our name.
+// presentedCertificate returns the certificate that svc presents to a client that requests the name
+// in the managed certificate.
 func presentedCertificate(ctx context.Context, hs *hostState, svc *managedService) (*x509.Certificate, error) {
 	var nameSource *x509.Certificate
 	if installed := hs.current.leaf(svc.certificate); installed != nil && hs.current.managed {
@@ -131,7 +135,8 @@ func presentedCertificate(ctx context.Context, hs *hostState, svc *managedServic
 	return probe.Presented(ctx, svc.address, nameSource)
 }
 
-// wasRunning reports whether the service ran, as far as that is known.
+// wasRunning reports whether the service was running. A service in an unknown state counts as
+// running unless its port was closed.
 func (o observation) wasRunning() bool {
 	return o.status.Activity == service.Running || o.status.Activity == service.Unknown && !o.portClosed
 }
@@ -142,13 +147,15 @@ func (o observation) wasStopped() bool {
 
 func (svc *managedService) isGeneral() bool { return svc.profile.Name == General }
 
-// hasStartCommand reports whether agent.toml has a start command for the service, instead of a unit.
+// hasStartCommand reports whether agent.toml configures a start command for the service instead of
+// a systemd unit.
 func (svc *managedService) hasStartCommand() bool {
 	_, ok := svc.controller.(*service.Process)
 	return ok
 }
 
-// id tells the services of this host apart: by the unit, or by the whole reload command.
+// id returns a string that identifies the service on this host. It is the controller's name, or the
+// full reload command for a service that can only be reloaded.
 func (svc *managedService) id() string {
 	if _, reloadOnly := svc.controller.(*service.Told); reloadOnly && len(svc.reload.Command) > 0 {
 		return strings.Join(svc.reload.Command, " ")
@@ -156,12 +163,13 @@ func (svc *managedService) id() string {
 	return svc.controller.Name()
 }
 
-// probeTarget says what the service has to present with a generation.
+// probeTarget returns the address to probe, and the certificate and CAs to expect there when snap
+// is installed.
 func (svc *managedService) probeTarget(snap snapshot) probe.Target {
 	return probe.Target{Address: svc.address, Leaf: snap.leaf(svc.certificate), Bundle: snap.bundle()}
 }
 
-// serviceByProfile returns the service with a profile, or nil.
+// serviceByProfile returns the service with the given profile, or nil.
 func serviceByProfile(services []*managedService, profile string) *managedService {
 	if i := slices.Index(profileNames(services), profile); i >= 0 {
 		return services[i]

@@ -27,8 +27,8 @@ import (
 	"funlab.casa/omen/internal/testutil/testca"
 )
 
-// A sandbox is a machine with real paths, where programs read a general set as they do
-// anywhere: /srv, /run and the state are its own.
+// A sandbox is a fixture for testing a general set with real programs and real paths. It mounts
+// private file systems on /srv, /run and /var/lib.
 type sandbox struct {
 	t         *testing.T
 	ca        *testca.CA
@@ -62,7 +62,7 @@ func (s *sandbox) write(name, content string) {
 	}
 }
 
-// newItem is the item with a new pair.
+// newItem returns the sandbox's item with a newly issued certificate and key.
 func (s *sandbox) newItem() Item {
 	s.t.Helper()
 	item := s.item
@@ -71,7 +71,7 @@ func (s *sandbox) newItem() Item {
 	return item
 }
 
-// renew does what the agent does.
+// renew installs item with Deliver and returns the delivery's error.
 func (s *sandbox) renew(item Item) error {
 	s.t.Helper()
 	return deliverItem(s.t, s.installer, item).Err
@@ -84,7 +84,7 @@ func (s *sandbox) must(err error) {
 	}
 }
 
-// start runs a program until the end of the test, at the latest until the cell's.
+// start runs a program until the test ends, and waits until it listens on the item's probe address.
 func (s *sandbox) start(program string, args ...string) *exec.Cmd {
 	s.t.Helper()
 	command := exec.CommandContext(context.WithoutCancel(s.t.Context()), program, args...)
@@ -108,7 +108,7 @@ func (s *sandbox) start(program string, args ...string) *exec.Cmd {
 	return command
 }
 
-// leaf is the serial number of a pair.
+// leafSerial returns the serial number of the item's leaf certificate.
 func leafSerial(t *testing.T, item Item) string {
 	t.Helper()
 	chain, err := keypair.ParseCertificates(item.Chain)
@@ -118,7 +118,7 @@ func leafSerial(t *testing.T, item Item) string {
 	return probe.Serial(chain[0])
 }
 
-// clientTLSConfig makes whole handshakes, with verification.
+// clientTLSConfig returns a client configuration that verifies servers against the sandbox's CA.
 func (s *sandbox) clientTLSConfig() *tls.Config {
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(s.ca.RootPEM)
@@ -134,12 +134,13 @@ func (s *sandbox) servedSerial() (string, error) {
 	return probe.Serial(conn.ConnectionState().PeerCertificates[0]), nil
 }
 
-// loadGenerator shakes hands with a service all the time, and counts.
+// loadGenerator continuously performs TLS handshakes with a service, and counts the attempts and
+// failures.
 type loadGenerator struct {
 	handshakes, failures atomic.Int64
 	done                 chan struct{}
 	workers              sync.WaitGroup
-	firstFailure         atomic.Value // the first refusal
+	firstFailure         atomic.Value // text of the first error
 }
 
 func (s *sandbox) startLoad(workers int) *loadGenerator {
@@ -186,9 +187,9 @@ http {
 }
 `
 
-// TestNginxReloadsWithoutDroppingHandshakes: nginx reads its pair out of the combined file of a sealed set and is
-// reloaded by its own command. While three renewals go on, no handshake is refused,
-// and after each the new leaf is served. A set that nginx would not load goes back.
+// TestNginxReloadsWithoutDroppingHandshakes runs nginx with a sealed key in a combined file, and
+// reloads it with its own reload command. During three renewals, no handshake may fail, and nginx
+// must serve each new certificate. A set that nginx cannot load must be rolled back.
 func TestNginxReloadsWithoutDroppingHandshakes(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
@@ -200,7 +201,7 @@ func TestNginxReloadsWithoutDroppingHandshakes(t *testing.T) {
 	s.item.Files = Files{Combined: "web.pem"}
 	arguments := []string{"-c", "/srv/web/nginx.conf", "-e", "/srv/web/error.log"}
 	s.item.Service = Service{Action: ActReload, Probe: "127.0.0.1:8443", Reload: append(append([]string{nginx}, arguments...), "-s", "reload")}
-	s.must(s.renew(seal(s.newItem()))) // it does not run yet
+	s.must(s.renew(seal(s.newItem()))) // nginx is not running yet
 	s.start(nginx, arguments...)
 	load := s.startLoad(4)
 	var last string
@@ -219,7 +220,7 @@ func TestNginxReloadsWithoutDroppingHandshakes(t *testing.T) {
 	t.Logf("%d handshakes", load.handshakes.Load())
 
 	broken := seal(s.newItem())
-	broken.Files.Combined = "other.pem" // not what nginx is configured to read
+	broken.Files.Combined = "other.pem" // nginx is configured to read web.pem
 	if err := s.renew(broken); err == nil {
 		t.Error("a set that nginx cannot load is kept")
 	}
@@ -233,7 +234,8 @@ func TestNginxReloadsWithoutDroppingHandshakes(t *testing.T) {
 	}
 }
 
-// requireExecutable is a program of this machine, or the way to get it.
+// requireExecutable returns the path of a program in PATH. If the program is missing, it fails the
+// test and prints installCommand.
 func requireExecutable(t *testing.T, name, installCommand string) string {
 	t.Helper()
 	path, err := exec.LookPath(name)
@@ -243,7 +245,7 @@ func requireExecutable(t *testing.T, name, installCommand string) string {
 	return path
 }
 
-// openBaoPath is the server that make setup installs.
+// openBaoPath returns the path of the OpenBao binary that "make setup" installs.
 func openBaoPath(t *testing.T) string {
 	t.Helper()
 	return setupPath(t, "bao")
@@ -260,14 +262,15 @@ listener "tcp" {
 }
 `
 
-// TestOpenBaoListenerReloadsOnSIGHUP: OpenBao's own listener reads a set that people had filled
-// first, and again after a SIGHUP to the process in its pid file, which stays. What
-// was found comes back.
+// TestOpenBaoListenerReloadsOnSIGHUP starts OpenBao with manually installed files. After each
+// renewal, the same process must serve the new certificate. After Uninstall, it must serve the
+// original certificate again.
 func TestOpenBaoListenerReloadsOnSIGHUP(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
 	}
-	server := openBaoPath(t) // the shop hides /srv, where the checkout may be
+	// Resolve the path first, because the sandbox hides /srv, which may contain the checkout.
+	server := openBaoPath(t)
 	s := newSandbox(t, "bao", x509.ExtKeyUsageServerAuth)
 	s.item.Service = Service{Action: ActReload, Probe: "127.0.0.1:8200", Signal: "HUP", PIDFile: "/srv/bao/bao.pid", Program: "bao"}
 	original := s.newItem()
@@ -318,8 +321,8 @@ func (s *sandbox) waitForFile(name string) {
 	}
 }
 
-// TestAdviceIsShownOnlyForFirstCertificate: what a program needs in its own configuration is told with its first certificate,
-// also where nobody can ask it for the certificate.
+// TestAdviceIsShownOnlyForFirstCertificate checks that the configuration advice for a service is
+// reported with its first certificate, even if the service cannot be probed.
 func TestAdviceIsShownOnlyForFirstCertificate(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
@@ -336,9 +339,9 @@ func TestAdviceIsShownOnlyForFirstCertificate(t *testing.T) {
 	}
 }
 
-// TestFilesAreUsableBySPIREX509PoP: files as SPIRE's agent plugin x509pop reads them: private_key_path
-// and certificate_path as a pair, intermediates_path as certificates behind it. SPIRE
-// reads them when it starts, so nobody is told.
+// TestFilesAreUsableBySPIREX509PoP reads the files like the SPIRE agent's x509pop plugin:
+// private_key_path and certificate_path as a key pair, and intermediates_path as the rest of the
+// chain. SPIRE reads them at startup, so no reload is configured.
 func TestFilesAreUsableBySPIREX509PoP(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
@@ -369,13 +372,13 @@ func TestFilesAreUsableBySPIREX509PoP(t *testing.T) {
 	}
 }
 
-// venvPath is the Python environment that make setup prepares.
+// venvPath returns the path of the Python environment that "make setup" creates.
 func venvPath(t *testing.T) string {
 	t.Helper()
 	return setupPath(t, "venv")
 }
 
-// setupPath resolves a symlink that make setup creates in .cache.
+// setupPath resolves a symlink that "make setup" creates in .cache.
 func setupPath(t *testing.T, name string) string {
 	t.Helper()
 	dir, err := os.Getwd()

@@ -14,8 +14,8 @@ import (
 	"funlab.casa/omen/install/probe"
 )
 
-// TestServiceAcceptingAnonymousClientsFailsVerification: a service that lets in who has no certificate is not served,
-// however right its own is.
+// A Keylime service that accepts clients without a certificate must fail verification, even if it
+// serves the right certificate itself.
 func TestServiceAcceptingAnonymousClientsFailsVerification(t *testing.T) {
 	for name, tc := range map[string]struct{ profile, flag string }{
 		"verifier":  {keylime.Verifier, "-open"},
@@ -35,8 +35,9 @@ func TestServiceAcceptingAnonymousClientsFailsVerification(t *testing.T) {
 	}
 }
 
-// TestLastRejectedGenerationIsKeptWithoutKeys: of a set that was not served, certificates are kept to look
-// at, and keys are not; one such set at most.
+// TestLastRejectedGenerationIsKeptWithoutKeys checks that the certificates of a rolled-back
+// generation are kept for inspection, that its keys are deleted, and that only one such generation
+// is kept.
 func TestLastRejectedGenerationIsKeptWithoutKeys(t *testing.T) {
 	t.Parallel()
 	h := newTestHost(t)

@@ -13,18 +13,30 @@ import (
 	"funlab.casa/omen/install/service"
 )
 
-// How long a service may take until it serves new files.
+// Timeouts for a service to start serving new files.
 const (
-	runningListenTimeout     = 30 * time.Minute // to listen, while it runs: another start would take longer
-	unmonitoredListenTimeout = 5 * time.Minute  // the same, if nothing shows whether it runs
-	fileReloadTimeout        = 75 * time.Second // to load new files: many programs look at theirs once a minute
-	settleTimeout            = 15 * time.Second // to stop refusing every client
-	earlyExitWindow          = 3 * time.Second  // to exit, if it cannot use its files
-	quickProbeTimeout        = 2 * time.Second  // if nothing says that it reads our files
+	// runningListenTimeout is how long a service that is known to be running may take to listen. It
+	// is generous because starting the service again would take even longer.
+	runningListenTimeout = 30 * time.Minute
+	// unmonitoredListenTimeout replaces runningListenTimeout if there is no way to tell whether the
+	// service is running.
+	unmonitoredListenTimeout = 5 * time.Minute
+	// fileReloadTimeout is how long a service may take to load new files. Many programs check their
+	// files once a minute.
+	fileReloadTimeout = 75 * time.Second
+	// settleTimeout is how long a service may keep rejecting every handshake.
+	settleTimeout = 15 * time.Second
+	// earlyExitWindow is the time within which a service that cannot use its files is expected to
+	// exit.
+	earlyExitWindow = 3 * time.Second
+	// quickProbeTimeout applies if there is no evidence that the service reads the managed files at
+	// all.
+	quickProbeTimeout = 2 * time.Second
 )
 
-// awaitNewCertificate waits until a service of profile General serves the new certificate. It is an error only
-// if the service worked better before; otherwise it is a doubt.
+// awaitNewCertificate waits until a service with the General profile serves its new certificate. If
+// the service does not, that is an error only if it worked better before the change. Otherwise the
+// certificate is returned as unverified.
 func awaitNewCertificate(ctx context.Context, hs *hostState, next snapshot, svc *managedService) (*Doubt, error) {
 	if !svc.isGeneral() || svc.address == "" || !next.hasIssued(svc.certificate) {
 		return nil, nil
@@ -44,7 +56,7 @@ func awaitNewCertificate(ctx context.Context, hs *hostState, next snapshot, svc 
 	}
 }
 
-// probeTimeouts returns how long a service may keep giving each wrong answer.
+// probeTimeouts returns, for each kind of probe failure, how long svc may keep failing in that way.
 func probeTimeouts(ctx context.Context, hs *hostState, svc *managedService) map[probe.Answer]time.Duration {
 	loadTimeout := fileReloadTimeout
 	if svc.action == ActRestart {
@@ -71,7 +83,8 @@ func probeTimeouts(ctx context.Context, hs *hostState, svc *managedService) map[
 	return limits
 }
 
-// listenTimeout returns how long to wait for a service that listened before.
+// listenTimeout returns how long to wait for the port of a service that was listening before the
+// change.
 func (o observation) listenTimeout() time.Duration {
 	if o.status.Activity == service.Unknown {
 		return unmonitoredListenTimeout
@@ -79,13 +92,15 @@ func (o observation) listenTimeout() time.Duration {
 	return runningListenTimeout
 }
 
-// awaitProbe asks a service until it answers as it should. It reports the wait to the Waiter of ctx.
+// awaitProbe repeats attempt until it succeeds, a failure outlasts its limit, or the service exits.
+// While it waits, it reports progress to the callback in ctx.
 func awaitProbe(ctx context.Context, svc *managedService, limits map[probe.Answer]time.Duration, attempt func(context.Context) error) error {
 	defer service.Tell(ctx, svc.controller)()
 	return probe.Await(ctx, attempt, svc.controller.Alive, limits)
 }
 
-// isRegression reports whether the service did not have this fault before.
+// isRegression reports whether probeErr is a failure that the service did not have before the
+// change.
 func (o observation) isRegression(probeErr error, readsManagedFiles bool) bool {
 	switch outcome := probe.AnswerOf(probeErr); {
 	case !o.wasRunning():
@@ -100,7 +115,7 @@ func (o observation) isRegression(probeErr error, readsManagedFiles bool) bool {
 	return o.leaf != nil
 }
 
-// The checks of a service, and of its files.
+// Names of the checks of a service and its files, as they appear in [Finding.Check].
 const (
 	installedCheck          = "installed"
 	unmodifiedCheck         = "files are as they were installed"
@@ -111,8 +126,8 @@ const (
 	aliveCheck              = "service runs"
 )
 
-// verifyServices checks every restarted service, and returns the first fault of each. A service that is in
-// doubt, or has no certificate of ours, only has to run.
+// verifyServices checks every restarted service, and returns the first failure of each. A service
+// that is already marked unverified, or that has no managed certificate, only has to be running.
 func verifyServices(ctx context.Context, hs *hostState, c *change) (err error) {
 	for _, svc := range c.restarted {
 		var findings []Finding
@@ -120,7 +135,8 @@ func verifyServices(ctx context.Context, hs *hostState, c *change) (err error) {
 		case !unverified && c.next.hasIssued(svc.certificate):
 			findings = checkService(ctx, hs, c.next, svc)
 		case unverified && !svc.before.wasRunning():
-		case svc.profile.RootOnly: // nothing else shows whether it can use its files
+		// A push agent has no port, so staying up is the only sign that it can use its files.
+		case svc.profile.RootOnly:
 			findings = []Finding{{Check: aliveCheck, Err: checkStaysUp(ctx, svc)}}
 		default:
 			findings = []Finding{{Check: aliveCheck, Err: svc.controller.Alive(ctx)}}
@@ -136,7 +152,8 @@ func isUnverified(unverified []Doubt, certificate string) bool {
 	return slices.ContainsFunc(unverified, func(u Doubt) bool { return u.Certificate == certificate })
 }
 
-// checkService checks that a service runs, and serves its certificate under full verification.
+// checkService checks that svc is running and that it serves its certificate, with full TLS
+// verification. For a Keylime service, it also checks client authentication.
 func checkService(ctx context.Context, hs *hostState, snap snapshot, svc *managedService) []Finding {
 	alive := Finding{Certificate: svc.certificate, Check: aliveCheck, Detail: svc.controller.Name(), Err: svc.controller.Alive(ctx)}
 	if svc.profile.RootOnly || svc.isGeneral() && svc.address == "" {
@@ -153,7 +170,7 @@ func checkService(ctx context.Context, hs *hostState, snap snapshot, svc *manage
 	return append(findings, alive)
 }
 
-// checkHandshake checks once that a service serves its certificate.
+// checkHandshake performs one TLS handshake to check that svc serves its certificate from snap.
 func checkHandshake(ctx context.Context, snap snapshot, svc *managedService) Finding {
 	chain, err := snap.chain(svc.certificate)
 	if err != nil {
@@ -162,7 +179,8 @@ func checkHandshake(ctx context.Context, snap snapshot, svc *managedService) Fin
 	return Finding{Certificate: svc.certificate, Check: servedCheck, Detail: probe.Serial(chain[0]), Err: probe.Served(ctx, svc.probeTarget(snap))}
 }
 
-// checkStaysUp watches a service until it listens, or through its first moments.
+// checkStaysUp returns an error if svc exits within earlyExitWindow. It returns early once the
+// service listens.
 func checkStaysUp(ctx context.Context, svc *managedService) error {
 	watchCtx, cancel := context.WithTimeout(ctx, earlyExitWindow)
 	defer cancel()

@@ -7,8 +7,9 @@ import (
 	"testing"
 )
 
-// TestPublicFilesInheritPermissions: certificates and CA files have owner, group and mode of the files
-// that they replace, as far as that is safe and the readers of the key can read them.
+// TestPublicFilesInheritPermissions checks that certificates and CA files get the owner, group and
+// mode of the files that they replace, as long as that is safe and the key's readers can still read
+// them.
 func TestPublicFilesInheritPermissions(t *testing.T) {
 	ownedByService, readableByGroup := Files{Owner: "keylime"}, Files{Owner: "root:keylime", KeyMode: 0o640}
 	for name, tc := range map[string]struct {
@@ -48,8 +49,8 @@ func TestPublicFilesInheritPermissions(t *testing.T) {
 	}
 }
 
-// TestWorldReadableCertificateStaysWorldReadable: a certificate that everybody could read so far is not closed because the
-// original was. Earlier versions have opened every one, and other programs may read it by now.
+// Earlier versions made every certificate world-readable, and other programs may rely on that by
+// now. A renewal must not restrict such a file just because the original file was restricted.
 func TestWorldReadableCertificateStaysWorldReadable(t *testing.T) {
 	const certPath = "etc/web/omen/web.crt"
 	h := newTestHost(t)

@@ -15,10 +15,12 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// A recordReader reads a record, and reports whether it is there or corrupt: see [record.Recall].
+// A recordReader reads the named record into r. It reports whether a valid record exists, and
+// whether the file was corrupt.
 type recordReader func(dir *safefs.Dir, name string, r record.Record, log *slog.Logger) (ok, bad bool, err error)
 
-// peekRecord is the recaller that leaves a corrupt record in place, for the next installation to report.
+// peekRecord is a recordReader that leaves a corrupt record in place, so that the next installation
+// reports it.
 func peekRecord(dir *safefs.Dir, name string, r record.Record, _ *slog.Logger) (exists, corrupt bool, err error) {
 	readErr := record.Read(dir, name, r)
 	if errors.Is(readErr, record.ErrNewer) {
@@ -27,7 +29,8 @@ func peekRecord(dir *safefs.Dir, name string, r record.Record, _ *slog.Logger) (
 	return readErr == nil, safefs.IgnoreAbsent(readErr) != nil, nil
 }
 
-// readRecord fills in a record and returns it, or nil if it is missing or corrupt.
+// readRecord reads the named record into empty and returns it. It returns nil if the record is
+// missing or corrupt.
 func readRecord[R record.Record](hs *hostState, reader recordReader, name string, empty R) (r R, corrupt bool, err error) {
 	exists, corrupt, err := reader(hs.store.Dir, name, empty, hs.config.Log)
 	if exists {
@@ -36,7 +39,8 @@ func readRecord[R record.Record](hs *hostState, reader recordReader, name string
 	return r, corrupt, err
 }
 
-// recordOriginal adds the components, links and services that are new to the record of the original.
+// recordOriginal updates the record of the original state with any components, symlinks and
+// services that it does not list yet.
 func recordOriginal(ctx context.Context, hs *hostState, c *change) error {
 	original := copyOriginal(hs)
 	for _, dropIn := range c.dropIns {
@@ -51,7 +55,8 @@ func recordOriginal(ctx context.Context, hs *hostState, c *change) error {
 	}
 	for _, svc := range hs.services {
 		if !slices.ContainsFunc(original.Services, func(s record.Service) bool { return s.Profile == svc.profile.Name }) {
-			// An uninstallation stops a service that did not run, so one whose state is unknown counts as running.
+			// An uninstallation stops the services that were not running originally, so record a
+			// service in an unknown state as running.
 			ran := !errors.Is(svc.controller.Alive(ctx), service.ErrNotRunning)
 			original.Services = append(original.Services, record.Service{Profile: svc.profile.Name, Ran: ran})
 		}
@@ -59,7 +64,8 @@ func recordOriginal(ctx context.Context, hs *hostState, c *change) error {
 	return writeOriginal(hs, original)
 }
 
-// copyOriginal returns a record of the original that the caller may change.
+// copyOriginal returns a copy of the record of the original state that the caller may modify. It
+// returns a new record if there is none yet.
 func copyOriginal(hs *hostState) *record.Found {
 	o := record.Found{Version: record.FoundVersion, MadeRoom: hs.createdParent}
 	if hs.original != nil {
@@ -70,7 +76,7 @@ func copyOriginal(hs *hostState) *record.Found {
 	return &o
 }
 
-// writeOriginal writes the record of the original; nil removes it.
+// writeOriginal writes the record of the original state, or removes it if original is nil.
 func writeOriginal(hs *hostState, original *record.Found) error {
 	if original == nil {
 		return record.Forget(hs.store.Dir, record.FoundName)
@@ -78,7 +84,7 @@ func writeOriginal(hs *hostState, original *record.Found) error {
 	return record.Write(hs.store.Dir, record.FoundName, original)
 }
 
-// writeJournal writes the journal; nil removes it.
+// writeJournal writes the install journal, or removes it if j is nil.
 func writeJournal(hs *hostState, j *record.Journal) error {
 	if j == nil {
 		return record.Forget(hs.store.Dir, record.JournalName)
@@ -86,12 +92,15 @@ func writeJournal(hs *hostState, j *record.Journal) error {
 	return record.Write(hs.store.Dir, record.JournalName, j)
 }
 
-// journalUpcomingReload notes in the journal that a reload command is about to run. The command outlives this
-// process, and another one can then finish the installation: see resume.go.
+// journalUpcomingReload records in the journal that a reload command is about to run. The command
+// can outlive this process, and the entry lets another process finish the installation. See
+// resume.go.
 func journalUpcomingReload(hs *hostState, c *change) {
 	for _, svc := range c.activeServices(hs) {
 		if len(svc.reload.Command) > 0 {
-			_ = journalReload(hs, c, svc, Reloading{svc.reload.Command[0], time.Now()}) // without the note it counts as interrupted
+			// An error is not fatal. Without the entry, a crash just counts as an interrupted
+			// installation.
+			_ = journalReload(hs, c, svc, Reloading{svc.reload.Command[0], time.Now()})
 		}
 	}
 }
@@ -106,14 +115,15 @@ func journalReload(hs *hostState, c *change, svc *managedService, r Reloading) e
 	return writeJournal(hs, &j)
 }
 
-// Reloading returns the reload command of a postponed installation, or nil. It reads only the
-// journal, because every renewal asks.
+// Reloading returns the reload command of a postponed installation, or nil if there is none. It
+// reads only the journal, because it is called for every renewal.
 func (i *Installer) Reloading() *Reloading {
-	j, _ := peekJournal(i.config()) // the installation reports a store that cannot be opened
+	j, _ := peekJournal(i.config()) // an unreadable store is reported by the installation
 	return pendingReload(j)
 }
 
-// peekJournal returns the journal, or nil if it is missing or corrupt.
+// peekJournal returns the install journal without modifying the store. It returns nil if the
+// journal is missing or corrupt.
 func peekJournal(cfg installerConfig) (*record.Journal, error) {
 	store, err := generation.Open(cfg.Root, cfg.StateDir, cfg.Set.Name)
 	if err != nil {
@@ -138,7 +148,8 @@ func pendingReload(j *record.Journal) *Reloading {
 	return &Reloading{Command: j.Reload.Command, Since: j.Reload.Began}
 }
 
-// unverifiedFile is the record of doubts about the current generation.
+// unverifiedFile is the name of the file in the store that lists the unverified certificates of the
+// current generation.
 const unverifiedFile = "doubts"
 
 type unverifiedRecord struct {
@@ -153,8 +164,8 @@ func (r *unverifiedRecord) Check() error {
 	return nil
 }
 
-// readUnverified returns the certificates that are recorded as installed but unverified. A missing or
-// corrupt record lists none.
+// readUnverified returns the certificates that are recorded as installed but unverified. It treats
+// a missing or corrupt record as empty.
 func readUnverified(hs *hostState) ([]Doubt, error) {
 	rec := &unverifiedRecord{}
 	err := record.Read(hs.store.Dir, unverifiedFile, rec)
@@ -167,7 +178,7 @@ func readUnverified(hs *hostState) ([]Doubt, error) {
 	return nil, nil
 }
 
-// writeUnverified writes the record, or removes it if there are none.
+// writeUnverified records the unverified certificates. It removes the record if the list is empty.
 func writeUnverified(hs *hostState, unverified []Doubt) error {
 	if len(unverified) > 0 {
 		return record.Write(hs.store.Dir, unverifiedFile, &unverifiedRecord{Version: 1, Doubts: unverified})

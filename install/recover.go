@@ -10,9 +10,9 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// recoverLiveDir makes the real folder hold the whole current generation after an interrupted
-// installation. It runs before the services at boot, needs no network, and can be repeated. The
-// journal stays, because that generation is not proven.
+// recoverLiveDir restores the live directory to a complete copy of the current generation after an
+// interrupted installation. It runs at boot before the services start, needs no network, and is
+// idempotent. It keeps the journal, because the installation was never verified.
 func recoverLiveDir(hs *hostState) error {
 	if err := cleanUpLeftovers(hs); err != nil || hs.journal == nil {
 		return err
@@ -22,17 +22,22 @@ func recoverLiveDir(hs *hostState) error {
 		case !hasLostFiles(hs, hs.current):
 			return resetLiveDir(hs, dir, hs.current)
 		case hs.current.number == hs.journal.To:
-			return nil // its files were switched before it became current
+			// The stored copy is damaged, but the live files are complete: they were switched
+			// before the generation became current.
+			return nil
 		}
 		return safefs.IgnoreAbsent(dir.Back())
 	})
 }
 
-// cleanUpLeftovers removes what an interrupted adoption, migration or uninstallation left beside the set's path.
+// cleanUpLeftovers removes the temporary entries that an interrupted adoption, migration or
+// uninstallation left next to the set's path.
 func cleanUpLeftovers(hs *hostState) error {
 	livePath := hs.setPath()
 	if hs.config.Set.usesSymlink() && hs.current.exists() && !hs.current.managed {
-		if err := livePath.Finish(hs.current.files); err != nil { // all files were copied before the first was removed
+		// Finishing an interrupted adoption is safe, because it copied all files before it removed
+		// the first one.
+		if err := livePath.Finish(hs.current.files); err != nil {
 			return err
 		}
 	}
@@ -57,8 +62,8 @@ func cleanUpLeftovers(hs *hostState) error {
 	return nil
 }
 
-// cleanUpLeftoverDir moves a parked folder to the set's path if that is free. Otherwise it removes the
-// folder, but only if a generation has the same files.
+// cleanUpLeftoverDir renames a leftover directory to the set's path if nothing is there. Otherwise
+// it removes the directory, but only if a stored generation contains all of its files.
 func cleanUpLeftoverDir(hs *hostState, name string) error {
 	set := hs.config.Set
 	switch occupant, err := hs.parent.Stat(set.base()); {
@@ -91,8 +96,9 @@ func cleanUpLeftoverDir(hs *hostState, name string) error {
 	return nil
 }
 
-// loadLastVerified returns the generation that an unproven installation started from, or the current one
-// if that is gone. An unreadable one is no error here: only a rollback needs its files.
+// loadLastVerified returns the generation that an unfinished installation started from, or the
+// current generation if that one no longer exists. An unreadable generation is not an error here,
+// because only a rollback needs its files.
 func loadLastVerified(hs *hostState) (snapshot, error) {
 	from := hs.journal.From
 	switch exists, err := hs.store.Has(from); {
@@ -101,7 +107,7 @@ func loadLastVerified(hs *hostState) (snapshot, error) {
 	case !exists && from != record.None:
 		hs.config.Log.Warn("the last proven certificates are missing", "generation", from)
 		return hs.current, nil
-	case hs.journal.Reload == nil: // otherwise it is only postponed
+	case hs.journal.Reload == nil: // with a pending reload, the installation is only postponed
 		hs.config.Log.Warn("an installation ended before it was proven", "current", hs.current.number, "proven", from, "services", hs.journal.Services)
 	}
 	verified, err := hs.loadGeneration(from)

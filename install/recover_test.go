@@ -15,7 +15,7 @@ import (
 	"funlab.casa/omen/install/record"
 )
 
-// runBootRecovery does what comes before the services when the host starts.
+// runBootRecovery calls Unseal, as omen-agent does at boot before the services start.
 func (h *testHost) runBootRecovery() {
 	h.t.Helper()
 	if _, err := h.installer.Unseal(h.t.Context(), unseal); err != nil && !errors.Is(err, ErrNotInstalled) {
@@ -23,8 +23,8 @@ func (h *testHost) runBootRecovery() {
 	}
 }
 
-// TestRenewalCompletesInterruptedMigration: what was begun is brought to its end by the next
-// renewal, links to CAs included, and nothing is left beside the folder.
+// TestRenewalCompletesInterruptedMigration interrupts the migration from the v0.1 layout before the
+// symlinks to CA bundles are retargeted.
 func TestRenewalCompletesInterruptedMigration(t *testing.T) {
 	h := newTestHost(t)
 	item := h.item("tenant", keylime.Tenant)
@@ -44,8 +44,9 @@ func TestRenewalCompletesInterruptedMigration(t *testing.T) {
 	}
 }
 
-// TestRecoveryRemovesTemporaryMigrationDirectory: a general set moves out of the layout of v0.1 by a folder
-// beside its path, also when that was begun before.
+// A general set migrates from the v0.1 layout through a temporary directory next to its path.
+// Recovery must remove that directory after a crash, and the next renewal must complete the
+// migration.
 func TestRecoveryRemovesTemporaryMigrationDirectory(t *testing.T) {
 	h := newTestHost(t)
 	h.must(h.renew(h.webItem()))
@@ -64,8 +65,8 @@ func TestRecoveryRemovesTemporaryMigrationDirectory(t *testing.T) {
 	}
 }
 
-// TestUninstallAfterCrashRestoresOriginalFiles: people have their folder as it was, wherever the installation
-// before had ended.
+// TestUninstallAfterCrashRestoresOriginalFiles crashes an installation after each possible number
+// of replaced files.
 func TestUninstallAfterCrashRestoresOriginalFiles(t *testing.T) {
 	for _, priorRenewals := range []int{0, 1} {
 		for replaced := range 5 {
@@ -90,7 +91,8 @@ func TestUninstallAfterCrashRestoresOriginalFiles(t *testing.T) {
 	}
 }
 
-// crashAfterReplacing begins an installation, and ends it after it has replaced some files.
+// crashAfterReplacing starts an installation and abandons it after the given number of live files
+// were replaced.
 func (h *testHost) crashAfterReplacing(replaced int, item Item) {
 	h.t.Helper()
 	hs, c := h.planInstall(item)
@@ -101,14 +103,15 @@ func (h *testHost) crashAfterReplacing(replaced int, item Item) {
 	h.must(c.liveDir.Turn(files[:min(replaced, len(files))], nil))
 }
 
-// makeUnreadable gives the first generation of the set "web" more files than are ever read.
+// makeUnreadable adds so many files to the first generation of the set "web" that the store refuses
+// to read it.
 func (h *testHost) makeUnreadable() {
 	for n := range record.MaxFiles {
 		h.write("var/lib/omen-agent/web/gen-000001/"+strconv.Itoa(n), "x", 0o600)
 	}
 }
 
-// TestUnreadableVerifiedGenerationDoesNotBlockRenewal: only a rollback needs the files of the proven generation.
+// Only a rollback needs the files of the last verified generation.
 func TestUnreadableVerifiedGenerationDoesNotBlockRenewal(t *testing.T) {
 	h := newTestHost(t)
 	h.must(h.renew(h.webItem()))
@@ -124,12 +127,12 @@ func TestUnreadableVerifiedGenerationDoesNotBlockRenewal(t *testing.T) {
 	h.must(h.renew(h.webItem()))
 }
 
-// TestUnreadableVerifiedGenerationIsNotRestored: it must not count as a generation without files.
+// An unreadable generation must not be treated as a generation without files.
 func TestUnreadableVerifiedGenerationIsNotRestored(t *testing.T) {
 	h := newTestHost(t)
 	h.must(h.renew(h.webItem()))
 	item := h.webItem()
-	item.Output.PEM = "/etc/trusted.pem" // the next installation first undoes a change of links
+	item.Output.PEM = "/etc/trusted.pem" // the next installation has to undo this symlink first
 	h.installAndCrash(item)
 	h.makeUnreadable()
 	etc := h.snapshotWithModes("etc")
@@ -138,7 +141,8 @@ func TestUnreadableVerifiedGenerationIsNotRestored(t *testing.T) {
 	}
 }
 
-// TestResumeKeepsOriginalFiles: the original can be stored though no generation is proven.
+// TestResumeKeepsOriginalFiles covers a store that has the original files but no verified
+// generation.
 func TestResumeKeepsOriginalFiles(t *testing.T) {
 	h := newTestHost(t)
 	item := h.webItem()

@@ -13,7 +13,7 @@ import (
 	"funlab.casa/omen/internal/testutil/nstest"
 )
 
-// slowReloadScript stops nginx, waits for the test, and starts nginx again.
+// slowReloadScript stops nginx, waits until the test creates /srv/go-on, and starts nginx again.
 const slowReloadScript = `#!/bin/sh
 echo >>/srv/starts
 [ ! -e /srv/web/nginx.pid ] || kill "$(cat /srv/web/nginx.pid)"
@@ -25,7 +25,7 @@ while [ ! -s /srv/web/nginx.pid ]; do sleep 0.05; done
 [ ! -e /srv/fails ]
 `
 
-// slowReloadFixture is a shop whose service is away as long as its reload command runs.
+// slowReloadFixture is a sandbox whose service is down for as long as its reload command runs.
 type slowReloadFixture struct{ *sandbox }
 
 func newSlowReloadFixture(t *testing.T) slowReloadFixture {
@@ -43,7 +43,8 @@ func newSlowReloadFixture(t *testing.T) slowReloadFixture {
 
 func (s slowReloadFixture) unblockReload() { s.write("/srv/go-on", "") }
 
-// deliver has a second for a reload, as a busy agent has half a minute.
+// deliver installs item with a one-second outage limit, so that a blocked reload is postponed
+// quickly. omen-agent waits for half a minute.
 func (s slowReloadFixture) deliver(item Item) *Delivery {
 	s.t.Helper()
 	shortOutage := *s.installer
@@ -53,7 +54,8 @@ func (s slowReloadFixture) deliver(item Item) *Delivery {
 	return deliveries[0]
 }
 
-// resume finishes a delivery when its command has ended.
+// resume checks that the delivery is still pending, unblocks the reload command, and then resumes
+// the delivery.
 func (s slowReloadFixture) resume() *Delivery {
 	s.t.Helper()
 	if d, err := s.installer.Resume(s.t.Context(), []Item{s.item}, func(Stage) {}); err != nil || d == nil || d.Reloading == nil {
@@ -73,9 +75,9 @@ func (s slowReloadFixture) checkServes(item Item) {
 	}
 }
 
-// TestSlowReloadIsPostponedAndResumed: while a reload command runs, the lock is free, its set cannot change, and the
-// command is not started again. When it has ended, the set is settled, or taken back by the
-// same command.
+// TestSlowReloadIsPostponedAndResumed checks that, while a reload command runs, the lock is free,
+// the set cannot be changed, and the command is not started again. After the command exits, the set
+// is committed, or rolled back with the same command.
 func TestSlowReloadIsPostponedAndResumed(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
@@ -128,7 +130,8 @@ func TestSlowReloadIsPostponedAndResumed(t *testing.T) {
 	}
 }
 
-// checkNothingPending: nothing is left to be finished.
+// checkNothingPending checks that there is no unfinished installation, pending reload or stopped
+// service.
 func (s slowReloadFixture) checkNothingPending() {
 	s.t.Helper()
 	if current, err := s.installer.Current(); err != nil || current.Unproven || current.Reloading != nil || len(current.Down) > 0 {
@@ -139,7 +142,8 @@ func (s slowReloadFixture) checkNothingPending() {
 	}
 }
 
-// TestSlowRollbackOfFirstInstallCompletes: the folder is gone by then, and the rollback still ends.
+// The live directory no longer exists when the rollback of a first installation is resumed. The
+// rollback must still complete.
 func TestSlowRollbackOfFirstInstallCompletes(t *testing.T) {
 	if !nstest.Enter(t) {
 		return

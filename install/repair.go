@@ -11,11 +11,14 @@ import (
 	"funlab.casa/omen/install/service"
 )
 
-// Repair restores the modes and owners of the current generation, records its ACLs, and returns all
-// damage. What is not mended needs new certificates, or Unseal. Nothing installed is no damage.
+// Repair restores the modes and owners of the current generation's files, records their ACLs, and
+// returns all damage that it found. Damage that it could not fix needs new certificates or
+// [Installer.Unseal]. If nothing is installed, Repair returns no damage and no error.
 func (i *Installer) Repair() (damage []Damage, err error) {
 	if s, err := i.State(nil); errors.Is(err, ErrNotInstalled) || err == nil && !s.NeedsRepair {
-		return nil, nil // without the lock, so that a sound set never keeps an installation out
+		// Return without taking the lock, so that checking an intact set never blocks an
+		// installation.
+		return nil, nil
 	}
 	err = i.runLocked((*hostState).readInstalled, func(hs *hostState) (err error) {
 		if err = hs.store.Remember(hs.current.liveNames()); err == nil {
@@ -26,12 +29,14 @@ func (i *Installer) Repair() (damage []Damage, err error) {
 	return damage, err
 }
 
-// Unseal recovers from an interrupted installation, and puts the missing plain keys where their
-// services read them. It first checks each against its certificate and that one's dates. It returns
-// the certificates whose keys it has opened, and the errors of all others.
+// Unseal recovers from an interrupted installation, and then writes any missing plaintext keys to
+// the tmpfs from which services read them. It first checks that each key matches its certificate
+// and that the certificate has not expired. It returns the names of the certificates whose keys it
+// unsealed, and the errors for all others.
 func (i *Installer) Unseal(ctx context.Context, open Opener) (unsealed []string, err error) {
 	err = i.runLocked(func(hs *hostState) error {
-		recoveryErr := hs.run((*hostState).readLocked, (*hostState).openParent, (*hostState).recoverIfNeeded) // its failure withholds no key
+		// Unseal the keys even if recovery fails.
+		recoveryErr := hs.run((*hostState).readLocked, (*hostState).openParent, (*hostState).recoverIfNeeded)
 		err := hs.readInstalled()
 		if err == nil {
 			unsealed, err = hs.store.Unseal(ctx, hs.current.number, hs.current.files, open)
@@ -41,8 +46,8 @@ func (i *Installer) Unseal(ctx context.Context, open Opener) (unsealed []string,
 	return unsealed, err
 }
 
-// Revive starts the services that did not come back after a rollback, and returns why some still do
-// not run. It removes the journal when all of them do.
+// RestartDownServices starts the services that did not come back after a rollback. It returns an
+// error for each service that is still not running, and removes the journal once all of them are.
 func (i *Installer) Revive(ctx context.Context, items []Item) (errs []error) {
 	err := i.runLocked((*hostState).readLocked, func(hs *hostState) error {
 		if err := hs.resolveItems(ctx, withoutPEM(items)); err != nil {
@@ -53,7 +58,9 @@ func (i *Installer) Revive(ctx context.Context, items []Item) (errs []error) {
 				errs = append(errs, fmt.Errorf("%s did not come back: %w", svc.controller.Name(), err))
 			}
 		}
-		if len(errs) > 0 || len(downServices(hs)) == 0 { // or the journal is of a later installation
+		// If no service is listed as down, the journal may belong to a later installation and has
+		// to stay.
+		if len(errs) > 0 || len(downServices(hs)) == 0 {
 			return nil
 		}
 		return writeJournal(hs, nil)

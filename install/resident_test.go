@@ -14,7 +14,7 @@ import (
 	"funlab.casa/omen/tss2"
 )
 
-// withTPMKey gives an item a key that is in the TPM.
+// withTPMKey returns item with a new TPM-resident key and a matching certificate.
 func (h *testHost) withTPMKey(item Item, tpm *testtpm.TPM) Item {
 	h.t.Helper()
 	item.Key = tpm.Key()
@@ -34,9 +34,9 @@ func (h *testHost) withTPMKey(item Item, tpm *testtpm.TPM) Item {
 	return item
 }
 
-// TestProbeUsesTPMResidentClientKey: the tenant's key is in the TPM. Its file is installed as it
-// is, the probe's client certificate is signed for by the TPM, the status says where
-// the key is, and another certificate's renewal carries it over.
+// TestProbeUsesTPMResidentClientKey installs a tenant key that resides in the TPM. The key file
+// must be installed unchanged, the TPM must sign for the probe, the status must report the key's
+// location, and the key must be carried over when another certificate is renewed.
 func TestProbeUsesTPMResidentClientKey(t *testing.T) {
 	h, tpm := newTestHost(t), testtpm.Start(t)
 	h.installer.Sign = tpm.Sign
@@ -70,12 +70,12 @@ func TestProbeUsesTPMResidentClientKey(t *testing.T) {
 	}
 }
 
-// TestTPMKeyWithoutSignFuncCausesRollback: without a TPM the probe says why it cannot ask, and the set that
-// is not proven is taken back.
+// TestTPMKeyWithoutSignFuncCausesRollback checks that the probe's error names the missing TPM, and
+// that the unverified set is rolled back.
 func TestTPMKeyWithoutSignFuncCausesRollback(t *testing.T) {
 	h, tpm := newTestHost(t), testtpm.Start(t)
 	err := h.renew(h.item("verifier", keylime.Verifier), h.withTPMKey(h.item("tenant", keylime.Tenant), tpm))
-	if err == nil || !strings.Contains(err.Error(), keypair.ErrNoTPM.Error()) { // crypto/tls keeps its text only
+	if err == nil || !strings.Contains(err.Error(), keypair.ErrNoTPM.Error()) { // crypto/tls does not wrap the error
 		t.Errorf("got %v", err)
 	}
 	if current, err := h.installer.Current(); !errors.Is(err, ErrNotInstalled) {

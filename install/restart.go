@@ -14,9 +14,9 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// mustRestart reports whether a service has something new to load: a certificate, the CAs of its
-// peers, or settings. A service with older files in memory has too: they may expire before the
-// next renewal that would restart it.
+// mustRestart reports whether svc has something new to load: a certificate, the CAs of its peers,
+// or settings. It also returns true for a service that has older files in memory, because those
+// certificates could expire before the next renewal that would restart it.
 func mustRestart(ctx context.Context, hs *hostState, c *change, svc *managedService, old []safefs.File) bool {
 	newFiles := slices.ContainsFunc(svc.members, func(m *member) bool {
 		return m.newPair != nil || fileset.OtherCertificates(old, c.next.files, m.profile.Bundle()) ||
@@ -29,28 +29,35 @@ func mustRestart(ctx context.Context, hs *hostState, c *change, svc *managedServ
 	return newFiles || newSettings || hs.wasInterrupted(svc) || c.isNewGeneration && hs.current.managed && isStale(ctx, hs, svc)
 }
 
-// wasInterrupted reports whether an earlier change may have left a service stopped, or with unproven
-// files in memory.
+// wasInterrupted reports whether an earlier, unfinished change may have left svc stopped or with
+// unverified files in memory.
 func (hs *hostState) wasInterrupted(svc *managedService) bool {
 	return hs.journalCorrupt || hs.journal != nil && slices.Contains(hs.journal.Services, svc.profile.Name)
 }
 
-// staysStopped reports whether a service was stopped and is left so. A stopped service is started
-// only for its first certificate, if an earlier change may have stopped it, if it has failed though
-// it is enabled, or if it has a start command, which nothing else would run.
+// staysStopped reports whether svc was stopped and should not be started by this installation. A
+// stopped service is started only if:
+//
+//   - it is getting its first certificate,
+//   - an interrupted change may have stopped it,
+//   - it has failed although it is enabled,
+//   - it has a start command, which nothing else would run, or
+//   - attestation needs it.
 func (hs *hostState) staysStopped(svc *managedService) bool {
 	switch status := svc.before.status; {
 	case svc.hasStartCommand() || hs.mustStart(svc):
 		return false
 	case status.Activity == service.Unknown:
-		return svc.before.portClosed // a reload command does not start it
+		return svc.before.portClosed // a reload command would not start the service
 	case status.Activity == service.Failed && status.Enabled:
 		return false
 	}
 	return svc.before.wasStopped() && hs.current.hasIssued(svc.certificate) && !hs.wasInterrupted(svc)
 }
 
-// restartService makes one service load the new files, unless it has to be left alone.
+// restartService makes one service load the new files, unless it has to stay stopped or must not be
+// restarted. It reports whether it acted on the service. It returns an unverified entry if the
+// service was not seen to serve the certificate, but no rollback is needed.
 func restartService(ctx context.Context, hs *hostState, c *change, svc *managedService) (touched bool, unverified *Doubt, err error) {
 	switch {
 	case hs.staysStopped(svc) || stoppedSinceObserved(ctx, svc):
@@ -65,7 +72,9 @@ func restartService(ctx context.Context, hs *hostState, c *change, svc *managedS
 		}
 	}
 	start, wasStopped := time.Now(), svc.isGeneral() && svc.before.wasStopped()
-	if wasStopped { // a slow start goes on without us
+	// Limit the wait for a service that was stopped. If it starts slowly, it continues in the
+	// background.
+	if wasStopped {
 		startCtx, cancel := context.WithCancelCause(ctx)
 		defer time.AfterFunc(settleTimeout, func() { cancel(errStillStarting) }).Stop()
 		defer cancel(nil)
@@ -87,8 +96,8 @@ func restartService(ctx context.Context, hs *hostState, c *change, svc *managedS
 	return true, unverified, nil
 }
 
-// stoppedSinceObserved reports whether a unit was stopped since it was observed. Other services may have
-// taken minutes to restart.
+// stoppedSinceObserved reports whether a unit that was running at the start of the installation has
+// been stopped since. Restarting the other services may have taken minutes.
 func stoppedSinceObserved(ctx context.Context, svc *managedService) bool {
 	if svc.hasStartCommand() || !svc.before.wasRunning() {
 		return false
@@ -97,8 +106,8 @@ func stoppedSinceObserved(ctx context.Context, svc *managedService) bool {
 	return err == nil && status.Activity == service.Stopped
 }
 
-// loadNewFiles restarts or reloads the service. It skips one that was started after the files were switched,
-// as at boot: that one has loaded them.
+// loadNewFiles restarts or reloads the service. It does nothing if the service was started after
+// switchedAt, as happens at boot, because the service has then already loaded the new files.
 func (svc *managedService) loadNewFiles(ctx context.Context, switchedAt service.Moment) error {
 	if switchedAt != 0 {
 		if started, err := svc.controller.Started(ctx, switchedAt); err != nil || started {
@@ -108,11 +117,12 @@ func (svc *managedService) loadNewFiles(ctx context.Context, switchedAt service.
 	if svc.action == ActReload {
 		return svc.controller.Reload(ctx, svc.reload)
 	}
-	return svc.controller.Restart(ctx) // does nothing for ActNone
+	return svc.controller.Restart(ctx) // a no-op for ActNone
 }
 
-// runServiceAction runs act within the allowed outage, and can wait until the service is back. Callers do not
-// wait for a service with its original settings, which may listen elsewhere.
+// runServiceAction calls act and, if wait is true, waits until the service is back. The configured
+// outage limit applies to both steps together. Callers do not wait for a service that has its
+// original settings, because it may listen on a different address.
 func runServiceAction(ctx context.Context, cfg installerConfig, svc *managedService, act func(context.Context) error, wait bool) error {
 	if cfg.Outage > 0 {
 		outageCtx, cancel := context.WithTimeout(ctx, cfg.Outage)
@@ -122,7 +132,8 @@ func runServiceAction(ctx context.Context, cfg installerConfig, svc *managedServ
 	if err := act(ctx); err != nil || !wait {
 		return err
 	}
-	if svc.profile.RootOnly || svc.address == "" || svc.isGeneral() { // it listens nowhere, or is asked for its certificate next
+	// These services either have no port, or are probed for their certificate next.
+	if svc.profile.RootOnly || svc.address == "" || svc.isGeneral() {
 		return svc.controller.Alive(ctx)
 	}
 	return awaitListening(ctx, svc)

@@ -10,51 +10,59 @@ import (
 	"funlab.casa/omen/install/generation"
 )
 
-// Installed is the current set.
+// Installed describes the current generation of a set.
 type Installed struct {
-	Generation   int           `json:"generation"`
-	Unproven     bool          `json:"unproven,omitempty"` // its installation, or the rollback to it, was interrupted
-	Damage       []Damage      `json:"damage,omitempty"`   // what other programs did to its files
+	Generation int `json:"generation"`
+	// Unproven is true if the installation of this generation, or the rollback to it, was
+	// interrupted.
+	Unproven bool `json:"unproven,omitempty"`
+	// Damage lists the files that other programs have modified.
+	Damage       []Damage      `json:"damage,omitempty"`
 	Certificates []Certificate `json:"certificates"`
-	Doubts       []Doubt       `json:"doubts,omitempty"` // installed, but not seen served
-	Down         []string      `json:"down,omitempty"`   // services, by profile, that did not come back after a rollback
-	Reloading    *Reloading    `json:"reloading,omitempty"`
+	// Doubts lists the certificates that are installed but unverified.
+	Doubts []Doubt `json:"doubts,omitempty"`
+	// Down lists the profiles of the services that did not come back after a rollback.
+	Down      []string   `json:"down,omitempty"`
+	Reloading *Reloading `json:"reloading,omitempty"`
 }
 
-// Reloading is a reload command that has not ended yet. Its set is proven or rolled back later.
+// Reloading describes a reload command that is still running. Its set is verified or rolled back
+// after the command exits.
 type Reloading struct {
 	Command string    `json:"command"`
 	Since   time.Time `json:"since"`
 }
 
-// Certificate describes one installed leaf.
+// Certificate describes an installed leaf certificate.
 type Certificate struct {
 	Name       string    `json:"name"`
 	CommonName string    `json:"common_name"`
-	Serial     string    `json:"serial"` // as OpenBao writes it: hexadecimal pairs with colons
+	Serial     string    `json:"serial"` // colon-separated hex bytes, as in OpenBao
 	NotBefore  time.Time `json:"not_before"`
 	NotAfter   time.Time `json:"not_after"`
 	KeyPlace   string    `json:"-"` // KeyInFile, KeySealed or KeyInTPM
-	Sealed     []byte    `json:"-"` // the sealed key
-	NotGiven   bool      `json:"-"` // the sealed key is not unsealed
+	Sealed     []byte    `json:"-"` // sealed key, if any
+	NotGiven   bool      `json:"-"` // whether the key is sealed and not currently unsealed
 }
 
-// A Doubt is a certificate that is installed, but was not seen served. It causes no rollback: the
-// service runs as before.
+// An UnverifiedCertificate is a certificate that is installed, but that its service was not seen to
+// serve. It does not cause a rollback, because the service works no worse than before.
 type Doubt struct {
 	Certificate string `json:"certificate"`
 	Reason      string `json:"reason"`
 	Remedy      string `json:"remedy,omitempty"`
-	Outdated    bool   `json:"-"` // the port presents a previous certificate of this host; only set in a Delivery
+	// Outdated is true if the port still presents an earlier certificate of this host. It is set
+	// only in a Delivery.
+	Outdated bool `json:"-"`
 }
 
-// Damage is one file that is not as Install left it.
+// Damage describes a file that has changed since it was installed.
 type Damage = generation.Damage
 
-// Harm is what another program did to a file of a generation.
+// DamageKind is the way in which a file differs from what was installed.
 type Harm = generation.Harm
 
-// What can have happened.
+// The kinds of damage.
 const (
 	Changed   = generation.Changed
 	Missing   = generation.Missing
@@ -63,38 +71,40 @@ const (
 	PlainLost = generation.PlainLost
 )
 
-// Inspected is one certificate of the current set, and what is wrong with it.
+// Inspected describes one certificate of the current generation, and any problems with it.
 type Inspected struct {
 	Certificate
-	Presented []*x509.Certificate // the certificate, then its intermediates
-	Missing   error               // it is not there, or no certificate; the rest is empty
+	Presented []*x509.Certificate // leaf followed by its intermediates
+	// Missing is set if the file is absent or holds no certificate. All other fields except Name
+	// are then empty.
+	Missing   error
 	DNSNames  []string
-	Addresses []string // IP addresses, as net.IP and netip.Addr write them
+	Addresses []string // IP addresses, in the format of net.IP and netip.Addr
 	URIs      []string
-	Usage     error // it has another usage than its profile's, or more than one
-	Pair      error // its key is another one, or cannot be read
-	Chain     error // it does not reach a root of the set's CA file
+	Usage     error // set unless the only extended key usage is the profile's
+	Pair      error // set if the key does not match or cannot be read
+	Chain     error // set if the chain does not lead to a root in the set's CA file
 }
 
-// Finding is one question put to a service, and what came of it.
+// Finding is the result of one check of a service or its files.
 type Finding struct {
-	Certificate string // name in the configuration; "" for the host as a whole
-	Agent       string // UUID, where an agent of Keylime is asked about
-	Check       string // what was checked, in words
-	Detail      string // what was learnt, when it is right
-	Did         string // what was done about it, in words; mostly nothing
-	Err         error  // what is wrong; nil when it is right, or was not checked
+	Certificate string // configured certificate name; empty for host-wide checks
+	Agent       string // UUID of the Keylime agent that was checked, if any
+	Check       string // human-readable name of the check
+	Detail      string // additional information if the check passed
+	Did         string // corrective action that was taken; usually empty
+	Err         error  // nil if the check passed or was skipped
 }
 
-// notCheckedPrefix begins the Detail of a check that could not be made.
+// notCheckedPrefix starts the Detail of a check that was skipped.
 const notCheckedPrefix = "not checked: "
 
-// notChecked returns the finding for a check that could not be made.
+// notChecked returns the finding for a check that had to be skipped.
 func notChecked(certificate, check, reason string) Finding {
 	return Finding{Certificate: certificate, Check: check, Detail: notCheckedPrefix + reason}
 }
 
-// NotChecked reports whether the check could not be made, and why. Such a finding has no Err.
+// NotChecked reports whether the check was skipped, and why. A skipped check has no Err.
 func (f Finding) NotChecked() (reason string, ok bool) {
 	if f.Err != nil || !strings.HasPrefix(f.Detail, notCheckedPrefix) {
 		return "", false

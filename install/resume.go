@@ -13,16 +13,18 @@ import (
 	"funlab.casa/omen/install/service"
 )
 
-// A reload command may take hours, and is never killed. Its installation is postponed: the journal
-// notes the command, the lock is released, and any process can finish the rest later.
+// A reload command may run for hours, and is never killed. If it takes too long, the installation
+// is postponed: the journal records the command, the lock is released, and any process can finish
+// the installation later.
 
-// ErrReloading means that a set cannot change: the command that reloads its service still runs.
+// ErrReloading means that a set cannot be changed, because the command that reloads its service is
+// still running.
 var ErrReloading = errors.New("its reload command still runs")
 
 func isReloadUnfinished(err error) bool { return errors.As(err, new(*service.UnfinishedError)) }
 
-// postpone postpones the installation if err says that a reload command still runs. It returns any
-// other error unchanged.
+// postpone records a pending reload in the journal and in d if err indicates that a reload command
+// is still running. It returns any other error unchanged.
 func (d *Delivery) postpone(hs *hostState, c *change, err error) error {
 	unfinished, ok := errors.AsType[*service.UnfinishedError](err)
 	if !ok {
@@ -33,7 +35,7 @@ func (d *Delivery) postpone(hs *hostState, c *change, err error) error {
 	return journalReload(hs, c, c.restarted[len(c.restarted)-1], *d.Reloading)
 }
 
-// AwaitReload waits until no reload command of the items runs, or ctx ends.
+// AwaitReload waits until none of the items' reload commands is running, or until ctx is done.
 func (i *Installer) AwaitReload(ctx context.Context, items []Item) error {
 	return awaitReload(ctx, i.config(), items, math.MaxInt64)
 }
@@ -47,8 +49,9 @@ func awaitReload(ctx context.Context, cfg installerConfig, items []Item, timeout
 	return nil
 }
 
-// Resume commits or rolls back a postponed delivery whose reload command has ended. The result says
-// whether the command still runs; it is nil if nothing is postponed. Items need neither chain nor key.
+// Resume commits or rolls back a postponed delivery once its reload command has exited. If the
+// command is still running, the result has Reloading set. The result is nil if no delivery is
+// postponed. The items do not need a chain or a key.
 func (i *Installer) Resume(ctx context.Context, items []Item, progress func(Stage)) (d *Delivery, err error) {
 	err = i.runLocked(func(hs *hostState) (err error) {
 		d, err = resume(ctx, hs, withoutPEM(items), progress)
@@ -72,7 +75,9 @@ func resume(ctx context.Context, hs *hostState, items []Item, progress func(Stag
 	}
 	rolledBack := j.From == hs.current.number
 	if !rolledBack && !hs.current.exists() || hasLostFiles(hs, hs.current) {
-		j.Reload = nil // nothing is left to verify: the installation counts as interrupted, and a renewal follows
+		// There is nothing left to verify. Clear the pending reload, so that the installation
+		// counts as interrupted and a renewal follows.
+		j.Reload = nil
 		return nil, writeJournal(hs, j)
 	}
 	switch c, err := resumeChange(hs); {

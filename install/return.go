@@ -16,7 +16,8 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// previousGeneration returns the generation that [Installer.Return] goes to, if it can be served.
+// previousGeneration returns the generation that [Installer.InstallPrevious] switches to. It
+// returns ErrNoUsablePrevious if that generation is missing or cannot be served.
 func previousGeneration(ctx context.Context, hs *hostState) (snap snapshot, err error) {
 	number := hs.verified.number
 	if !hs.undidInterrupted && number == hs.current.number {
@@ -33,7 +34,8 @@ func previousGeneration(ctx context.Context, hs *hostState) (snap snapshot, err 
 		return snap, errhint.Errorf("omen-agent renew takes it over", "%w: %s is a folder again", ErrNoReturn, hs.config.Set.Folder)
 	}
 	snap, err = prepareStoredGeneration(ctx, hs, number, hs.members, time.Now())
-	for _, file := range snap.files { // the original may have pairs that no item names
+	// The original files may include key pairs that no item refers to.
+	for _, file := range snap.files {
 		if name, isKey := strings.CutSuffix(file.Name, ".key"); isKey && !snap.managed && err == nil {
 			err = validateStoredPair(snap, name, keylime.Profile{}, time.Now())
 		}
@@ -44,8 +46,8 @@ func previousGeneration(ctx context.Context, hs *hostState) (snap snapshot, err 
 	return snap, hs.createParent()
 }
 
-// prepareStoredGeneration prepares a stored generation to be current again: it repairs modes and owners, unseals
-// the keys, and judges the members' certificates like new ones.
+// prepareStoredGeneration prepares a stored generation to become current again. It repairs modes
+// and owners, unseals the keys, and validates the certificates of members with validateStoredPair.
 func prepareStoredGeneration(ctx context.Context, hs *hostState, number int, members []*member, now time.Time) (snap snapshot, err error) {
 	damage, err := hs.store.Repair(number)
 	if err != nil {
@@ -75,7 +77,9 @@ func prepareStoredGeneration(ctx context.Context, hs *hostState, number int, mem
 	return snap, nil
 }
 
-// validateStoredPair judges a certificate, if s has it. Of the original only key and expiry are judged.
+// validateStoredPair validates the named certificate and its key, if snap contains them. For
+// original files, it checks only that the key matches and that the certificate has not expired. For
+// managed files, it also verifies the chain.
 func validateStoredPair(snap snapshot, name string, profile keylime.Profile, now time.Time) error {
 	switch pair, ok, err := fileset.Pair(snap.files, name); {
 	case err != nil || !ok:

@@ -17,7 +17,7 @@ import (
 	"funlab.casa/omen/internal/testutil/testca"
 )
 
-// returnToPrevious does what omen-agent rollback does.
+// returnToPrevious switches to the previous generation, like "omen-agent rollback".
 func (h *testHost) returnToPrevious(items ...Item) error {
 	h.t.Helper()
 	ctx := h.t.Context()
@@ -37,7 +37,8 @@ func (h *testHost) returnToPrevious(items ...Item) error {
 	return err
 }
 
-// writeUsableManualSetup is writeManualSetup as the stand-ins can use it.
+// writeUsableManualSetup is like writeManualSetup, but also lets the fake services start with the
+// files.
 func (h *testHost) writeUsableManualSetup() {
 	h.writeManualSetup()
 	h.write("etc/keylime/certs/"+keylime.ClientsBundleFile, string(h.ca.Bundle()), 0o644)
@@ -53,7 +54,7 @@ func TestInstallPreviousStepsBackToOriginal(t *testing.T) {
 	h.must(h.renew(h.allItems()...))
 	etc, before := h.snapshot("etc"), h.installedSerial("verifier")
 	items := h.allItems()
-	items[3].Name = "tenant2" // another drop-in
+	items[3].Name = "tenant2" // a new name also changes the drop-in
 	h.must(h.renew(items...))
 	if cmp.Diff(etc, h.snapshot("etc")) == "" {
 		t.Fatal("the drop-ins are the same; the test shows less than it should")
@@ -154,7 +155,7 @@ func TestInstallPreviousRejectsUnusableGeneration(t *testing.T) {
 	}
 }
 
-// rewriteGeneration makes a generation anew with other contents, manifest and all.
+// rewriteGeneration replaces some files of a stored generation and updates its manifest to match.
 func (h *testHost) rewriteGeneration(number int, contents map[string]string) {
 	h.t.Helper()
 	store, err := generation.Open(h.root, DefaultStateDir, h.installer.config().Set.Name)

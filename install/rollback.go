@@ -15,9 +15,9 @@ import (
 	"funlab.casa/omen/install/service"
 )
 
-// rollBack makes the proven generation current again, restores the settings byte for byte, and
-// brings the restarted services back. After a first installation it removes folder and settings.
-// It goes on when ctx has ended.
+// rollBack makes the last verified generation current again, restores the settings byte for byte,
+// and brings the restarted services back. After a first installation, it removes the directory and
+// the settings that the installation created. It continues even if ctx is canceled.
 func (c *change) rollBack(ctx context.Context, hs *hostState) error {
 	ctx = context.WithoutCancel(ctx)
 	verified, err := rollbackTarget(ctx, hs, c)
@@ -31,15 +31,17 @@ func (c *change) rollBack(ctx context.Context, hs *hostState) error {
 	if c.isNewGeneration {
 		err = hs.store.Refuse(c.next.number)
 	}
-	pruneErr := c.prune(hs, verified) // also removes the new generation if Refuse has left it half done
+	// Prune even if the previous step failed, to remove what it has left of the new generation.
+	pruneErr := c.prune(hs, verified)
 	if err = errors.Join(err, pruneErr); err != nil {
 		err = fmt.Errorf("roll back: %w", hs.config.addDiskHint(err))
 	}
 	return restoreServices(ctx, hs, c, verified, err)
 }
 
-// rollbackTarget returns the generation to roll back to, if its certificates can be served. One that
-// was served until now can, even if it has expired.
+// rollbackTarget returns the generation to roll back to, or ErrRollbackImpossible if its
+// certificates cannot be served. A certificate that was being served right before the change is
+// accepted even if it has expired.
 func rollbackTarget(ctx context.Context, hs *hostState, c *change) (snapshot, error) {
 	if c.journal == nil || hs.verified.number == c.next.number {
 		return snapshot{}, fmt.Errorf("%w: no other set was ever proven", ErrNothingBetter)
@@ -67,18 +69,22 @@ func rollbackTarget(ctx context.Context, hs *hostState, c *change) (snapshot, er
 	return verified, err
 }
 
-// switchBack undoes what a journal lists, and puts an earlier generation in place. The settings go
-// first, so that the journal stays true until the end.
+// switchBack undoes the changes that j lists and switches to an earlier generation. It undoes the
+// settings before it switches the files, so that the journal stays accurate at every point: the
+// earlier generation never becomes current with the settings of the new one.
 func switchBack(hs *hostState, c *change, target snapshot, j *record.Journal) error {
 	if err := undoSettings(hs, j); err != nil {
 		return err
 	}
 	switchErr := hs.store.SwitchTo(target.number)
 	if current, err := hs.store.Current(); switchErr != nil && (err != nil || current != target.number) {
-		return switchErr // if only the fsync has failed, the files have to follow
+		// Stop only if the switch did not happen. If just its fsync failed, the live files must be
+		// restored to match.
+		return switchErr
 	}
 	var fillErr error
-	if hasLostFiles(hs, target) { // the backups are the files that services had
+	// The stored copy is damaged, so restore the backups of the files that services were using.
+	if hasLostFiles(hs, target) {
 		fillErr = c.liveDir.Back()
 	} else {
 		fillErr = populateLiveDir(hs, c.liveDir, target, c.next)
@@ -89,9 +95,9 @@ func switchBack(hs *hostState, c *change, target snapshot, j *record.Journal) er
 	return unstage(hs, c, target)
 }
 
-// undoSettings undoes the settings and symlinks of a journal. Components and symlinks to CA bundles
-// are independent, so all are tried. The set's symlink is removed only after all have succeeded,
-// because the settings refer to it.
+// undoSettings reverts the settings and symlinks that a journal lists. The components and the
+// symlinks to CA bundles are independent, so it tries all of them even if one fails. It removes the
+// set's symlink only after all have succeeded, because the settings refer to that symlink.
 func undoSettings(hs *hostState, j *record.Journal) error {
 	var errs []error
 	for _, written := range slices.Backward(j.Written) {
@@ -107,7 +113,7 @@ func undoSettings(hs *hostState, j *record.Journal) error {
 	return hs.parent.Sync()
 }
 
-// unstage removes the staged files, and the directory too if this change has created it.
+// unstage removes the staged files. It also removes the live directory if this change created it.
 func unstage(hs *hostState, c *change, current snapshot) error {
 	if err := c.liveDir.Clear(); err != nil {
 		return err
@@ -118,8 +124,9 @@ func unstage(hs *hostState, c *change, current snapshot) error {
 	return removeLiveDir(hs.config)
 }
 
-// restoreServices makes the restarted services load the proven generation. After any error the
-// journal stays, and lists the services that did not come back: see [Installer.Revive].
+// restoreServices makes the restarted services load the last verified generation, and then removes
+// the journal. If a service fails, or if errs holds an earlier error, it keeps the journal instead,
+// and lists the failed services there for [Installer.RestartDownServices].
 func restoreServices(ctx context.Context, hs *hostState, c *change, verified snapshot, errs error) error {
 	remaining := *c.journal
 	remaining.Services = nil
@@ -142,8 +149,8 @@ func restoreServices(ctx context.Context, hs *hostState, c *change, verified sna
 	return c.removeJournal(hs)
 }
 
-// restoreService brings one service back to how it was, and checks that. A service that did not run
-// before is stopped.
+// restoreService returns one service to its state before the change, and verifies the result. It
+// stops a service that was not running before.
 func restoreService(ctx context.Context, hs *hostState, c *change, svc *managedService, verified snapshot) error {
 	defer c.scheduler.yieldIfSlow(svc)()
 	act, useReload := svc.controller.Restore, svc.action == ActReload && svc.before.wasRunning()
@@ -152,7 +159,8 @@ func restoreService(ctx context.Context, hs *hostState, c *change, svc *managedS
 	}
 	err := runServiceAction(ctx, hs.config, svc, act, verified.managed && svc.before.wasRunning())
 	if err != nil && useReload && !isReloadUnfinished(err) && svc.controller.Alive(ctx) == nil {
-		err = nil // it refuses to reload but still runs: what it serves decides
+		// The reload failed but the service is still running, so let the checks below decide.
+		err = nil
 	}
 	switch {
 	case err != nil || !svc.before.wasRunning():
@@ -162,13 +170,13 @@ func restoreService(ctx context.Context, hs *hostState, c *change, svc *managedS
 	case svc.isGeneral() || !verified.managed:
 		return checkStaysUp(ctx, svc)
 	case !verified.hasIssued(svc.certificate):
-		return nil // nothing says what it has to serve
+		return nil // there is no known certificate to expect
 	}
 	return checkHandshake(ctx, verified, svc).Err
 }
 
-// awaitPreviousCertificate waits until a service presents the certificate that it had, or one of the proven
-// generation. If a reload does not achieve that, it tries a restart.
+// awaitPreviousCertificate waits until svc presents the certificate that it had before the change,
+// or one from the last verified generation. If a reload does not achieve that, it tries a restart.
 func awaitPreviousCertificate(ctx context.Context, hs *hostState, c *change, svc *managedService, verified snapshot) error {
 	attempt := func(ctx context.Context) error {
 		leaf, err := probe.Presented(ctx, svc.address, c.next.leaf(svc.certificate))
@@ -188,12 +196,14 @@ func awaitPreviousCertificate(ctx context.Context, hs *hostState, c *change, svc
 			return err
 		}
 	}
-	limits[probe.Refused] = limits[probe.Mute] // there is nothing else to try
+	// This is the last resort, so tolerate rejected handshakes for longer.
+	limits[probe.Refused] = limits[probe.Mute]
 	return awaitProbe(ctx, svc, limits, attempt)
 }
 
 // revert undoes a change that failed before any service was restarted. It returns to the generation
-// that was current, proven or not. If the disk refuses that, the journal stays.
+// that was current before, whether or not that one was verified. If the revert itself fails, the
+// journal stays.
 func revert(hs *hostState, c *change) (err error) {
 	if c.ownJournal != nil {
 		err = switchBack(hs, c, hs.current, c.ownJournal)
@@ -209,8 +219,9 @@ func revert(hs *hostState, c *change) (err error) {
 	return c.prune(hs, hs.current)
 }
 
-// restoreRecords puts back the records that a change found, in the reverse order of announce: as
-// long as the new journal exists, recovery needs the record of the original that goes with it.
+// restoreRecords restores the journal and the record of the original state to their contents before
+// the change. It reverses the order of beginJournal: as long as the new journal exists, recovery
+// needs the matching record of the original state.
 func restoreRecords(hs *hostState) error {
 	if err := writeJournal(hs, hs.journal); err != nil {
 		return err

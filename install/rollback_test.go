@@ -20,7 +20,7 @@ import (
 	"funlab.casa/omen/internal/testutil/testca"
 )
 
-// brokenServices are the ways in which a new set can turn out not to work.
+// brokenServices lists the ways in which a service can fail with a new generation.
 var brokenServices = map[string]struct {
 	bend       func(h *testHost, items []Item)
 	isExpected func(error) bool
@@ -31,7 +31,7 @@ var brokenServices = map[string]struct {
 	},
 	"port dead": {
 		func(h *testHost, items []Item) {
-			h.installer.Outage = 10 * time.Second // it is waited out
+			h.installer.Outage = 10 * time.Second // the test waits for this timeout to expire
 			h.addVerifierArgsOnce(items, "-listen", "127.0.0.2:"+strconv.Itoa(h.port(keylime.Verifier)))
 		},
 		func(err error) bool {
@@ -54,7 +54,8 @@ var brokenServices = map[string]struct {
 	},
 }
 
-// addVerifierArgsOnce adds arguments to the verifier's command, for one start. The last one wins.
+// addVerifierArgsOnce appends arguments to the verifier's start command, for its next start only.
+// They override earlier flags with the same name.
 func (h *testHost) addVerifierArgsOnce(items []Item, args ...string) {
 	i := slices.IndexFunc(items, func(i Item) bool { return i.Profile == keylime.Verifier })
 	dir, err := os.MkdirTemp(h.root, "once")

@@ -25,7 +25,8 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// The installer does not care how a key is sealed; here it is written another way.
+// seal adds a fake sealed key to item. The installer treats sealed keys as opaque, so base64 is
+// enough.
 func seal(item Item) Item {
 	item.Sealed = []byte("sealed " + base64.StdEncoding.EncodeToString(item.Key))
 	return item
@@ -49,7 +50,7 @@ func (h *testHost) sealedItems() []Item {
 
 const keylimeRunDir = "run/omen-agent/keylime"
 
-// reboot empties the tmpfs: the services have ended with it.
+// reboot simulates a reboot by killing the fake services and emptying /run.
 func (h *testHost) reboot() {
 	h.t.Helper()
 	files, err := filepath.Glob(h.path("run/*.pid"))
@@ -64,7 +65,8 @@ func (h *testHost) reboot() {
 	h.mkdir("run")
 }
 
-// killAndAwaitReaped ends a process, and waits until it has.
+// killAndAwaitReaped kills the process with the given PID, and waits until the PID no longer
+// exists.
 func (h *testHost) killAndAwaitReaped(number string) {
 	h.t.Helper()
 	pid, err := strconv.Atoi(number)
@@ -76,8 +78,9 @@ func (h *testHost) killAndAwaitReaped(number string) {
 	}
 }
 
-// useTmpfsKeyPaths has services read their keys where the links in the set lead to on the
-// host: inside its root.
+// useTmpfsKeyPaths points the fake services directly at the unsealed keys of the next generation.
+// The services cannot follow the key symlinks, whose absolute targets are valid only inside the
+// test root.
 func (h *testHost) useTmpfsKeyPaths(items []Item) []Item {
 	number := 1
 	if current, err := h.installer.Current(); err == nil {
@@ -302,8 +305,8 @@ func TestUnusableRunDirectoryChangesNothing(t *testing.T) {
 	}
 }
 
-// TestDetachReplacesKeySymlinksWithFiles: services read their keys from files after a reboot that nothing of ours is part
-// of, also in another form; the next renewal seals them again.
+// TestDetachReplacesKeySymlinksWithFiles checks that detached keys survive a reboot without
+// omen-agent, and that the next renewal seals them again.
 func TestDetachReplacesKeySymlinksWithFiles(t *testing.T) {
 	h := newTestHost(t)
 	h.mkdir("run")

@@ -21,8 +21,8 @@ import (
 	"funlab.casa/omen/install/probe"
 )
 
-// TestServed asks when nothing is there, when all is well, when a service has
-// loaded another set than is installed, and when none runs.
+// TestServed probes the services when nothing is installed, when they serve the installed
+// certificates, when they serve older ones, and when they are stopped.
 func TestServed(t *testing.T) {
 	h := newTestHost(t)
 	items := h.allItems()
@@ -51,7 +51,7 @@ func TestServed(t *testing.T) {
 
 	change, err := h.installer.Install(t.Context(), h.allItems())
 	h.must(err)
-	h.must(change.Close()) // nobody has reloaded
+	h.must(change.Close()) // close without reloading the services
 	for _, finding := range expectServed(map[string]bool{"verifier": false, "registrar": false}) {
 		var wrongLeaf *probe.WrongLeafError
 		if !errors.As(finding.Err, &wrongLeaf) || finding.Detail != wrongLeaf.Installed {
@@ -66,7 +66,7 @@ func TestServed(t *testing.T) {
 	}
 }
 
-// startImpostor listens where a service does not any more, with a certificate of its own.
+// startImpostor starts a TLS server with an unrelated certificate on the port of a stopped service.
 func (h *testHost) startImpostor(profile string) {
 	h.t.Helper()
 	server := httptest.NewUnstartedServer(http.NotFoundHandler())
@@ -74,7 +74,8 @@ func (h *testHost) startImpostor(profile string) {
 	address := net.JoinHostPort("127.0.0.1", strconv.Itoa(h.port(profile)))
 	deadline := time.Now().Add(10 * time.Second)
 	listener, err := net.Listen("tcp", address)
-	for errors.Is(err, syscall.EADDRINUSE) && time.Now().Before(deadline) { // it was told to end, and is about to
+	// Retry, because the killed service may not have released the port yet.
+	for errors.Is(err, syscall.EADDRINUSE) && time.Now().Before(deadline) {
 		listener, err = net.Listen("tcp", address)
 	}
 	h.must(err)

@@ -12,9 +12,10 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// checkSharedDir is for a folder of which a program reads every file: HAProxy does not start with a
-// certificate that has no key beside it. It reports whether the files that agent.toml names can be
-// written alone. If not, it refuses a first installation and warns at later ones.
+// checkSharedDir handles a directory in which a program loads every file. HAProxy, for example,
+// does not start if it finds a certificate without a key there. checkSharedDir reports whether the
+// installation can write only the files that agent.toml names. If those files do not suit the
+// program, it returns an error for a first installation, and logs a warning for later ones.
 func checkSharedDir(hs *hostState, reader dirscan.Reader, item Item) (namedFilesOnly bool, err error) {
 	if err = checkSharedFiles(reader, item); err == nil {
 		return true, nil
@@ -27,7 +28,8 @@ func checkSharedDir(hs *hostState, reader dirscan.Reader, item Item) (namedFiles
 	return false, nil
 }
 
-// checkSharedFiles refuses files that such a program cannot use.
+// checkSharedFiles returns an error if the item's files include one that reader cannot load, or
+// lack one that it needs.
 func checkSharedFiles(reader dirscan.Reader, item Item) error {
 	files := item.Files
 	if reader.Pair {
@@ -42,7 +44,7 @@ func checkSharedFiles(reader dirscan.Reader, item Item) error {
 		return errhint.Errorf(fmt.Sprintf("set combined = %q in [certificate.files]; %s", item.Name+".pem", ownDirHint), "and needs certificate and key in one file")
 	}
 	unusable := slices.DeleteFunc([]string{files.Certificate, files.Leaf, files.Intermediates, files.CA, files.PKCS12}, func(name string) bool { return name == "" })
-	if files.Key != "" && path.Ext(files.Key) != ".key" { // which is passed over
+	if files.Key != "" && path.Ext(files.Key) != ".key" { // HAProxy skips files that end in .key
 		unusable = append(unusable, files.Key)
 	}
 	if len(unusable) == 0 {

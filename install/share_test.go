@@ -14,8 +14,9 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// TestInstallIntoDirectoryScannedByHAProxy: a real HAProxy reads every file of a folder, where another site's
-// certificate is. It starts with ours beside it, and what it could not use is refused.
+// TestInstallIntoDirectoryScannedByHAProxy uses a real HAProxy that loads every file in a
+// directory, which already holds another site's certificate. HAProxy must accept the installed
+// files, and the installer must reject formats that HAProxy could not load.
 func TestInstallIntoDirectoryScannedByHAProxy(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
@@ -61,7 +62,7 @@ func TestInstallIntoDirectoryScannedByHAProxy(t *testing.T) {
 	}
 }
 
-// checkHAProxyConfig has HAProxy read its configuration and every certificate.
+// checkHAProxyConfig runs "haproxy -c", which loads the configuration and every certificate.
 func (s *sandbox) checkHAProxyConfig(step string) {
 	s.t.Helper()
 	if output, err := exec.Command("haproxy", "-c", "-f", "/etc/haproxy/haproxy.cfg").CombinedOutput(); err != nil {

@@ -22,17 +22,17 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// snapshot is one generation, in memory.
+// snapshot is an in-memory copy of one generation.
 type snapshot struct {
-	number  int // record.None if it is not stored
+	number  int // record.None if the generation is not stored
 	files   []safefs.File
-	managed bool // it was issued to this host; false for the original, and for no generation
+	managed bool // whether omen-agent issued the files; false for original files
 
-	readErr error // why it has no files: see loadLastVerified
+	readErr error // error from reading the files; see loadLastVerified
 }
 
-// loadGeneration reads a generation; one that is gone counts as none. Only load decides whether stored files
-// are ours.
+// loadGeneration reads a generation from the store. If the generation does not exist, it returns a
+// snapshot with the number record.None. No other function decides whether stored files are managed.
 func (hs *hostState) loadGeneration(number int) (snapshot, error) {
 	if number == record.None {
 		return snapshot{number: record.None}, nil
@@ -46,13 +46,14 @@ func (hs *hostState) loadGeneration(number int) (snapshot, error) {
 
 func (s snapshot) exists() bool { return s.number != record.None }
 
-// hasIssued reports whether s has a certificate of that name from us.
+// hasIssued reports whether s is managed and contains the named certificate.
 func (s snapshot) hasIssued(certificate string) bool {
 	_, ok := fileset.Find(s.files, certificate+".crt")
 	return ok && s.managed
 }
 
-// chain returns a certificate with its intermediates. A missing file is ErrNotInstalled.
+// chain returns the named certificate and its intermediates. It returns ErrNotInstalled if the file
+// is missing.
 func (s snapshot) chain(certificate string) ([]*x509.Certificate, error) {
 	file, ok := fileset.Find(s.files, certificate+".crt")
 	if !ok {
@@ -65,7 +66,7 @@ func (s snapshot) chain(certificate string) ([]*x509.Certificate, error) {
 	return chain, err
 }
 
-// leaf returns a certificate, or nil if it is missing or unreadable.
+// leaf returns the named certificate, or nil if it is missing or cannot be parsed.
 func (s snapshot) leaf(certificate string) *x509.Certificate {
 	if chain, err := s.chain(certificate); err == nil {
 		return chain[0]
@@ -73,7 +74,8 @@ func (s snapshot) leaf(certificate string) *x509.Certificate {
 	return nil
 }
 
-// pair returns a certificate with its key. A missing file is ErrNotInstalled.
+// pair returns the named certificate and its key. It returns ErrNotInstalled if either file is
+// missing.
 func (s snapshot) pair(certificate string) (*keypair.Pair, error) {
 	pair, ok, err := fileset.Pair(s.files, certificate)
 	if !ok {
@@ -82,13 +84,13 @@ func (s snapshot) pair(certificate string) (*keypair.Pair, error) {
 	return pair, err
 }
 
-// bundle returns the CAs by which servers are verified.
+// bundle returns the PEM-encoded CAs that are used to verify servers.
 func (s snapshot) bundle() []byte {
 	ca, _ := fileset.Find(s.files, keylime.BundleFile)
 	return ca.Content
 }
 
-// contains reports whether a certificate is in any of the files.
+// contains reports whether leaf appears in any of the snapshot's files.
 func (s snapshot) contains(leaf *x509.Certificate) bool {
 	for _, file := range s.files {
 		for block, rest := pem.Decode(file.Content); block != nil; block, rest = pem.Decode(rest) {
@@ -100,7 +102,8 @@ func (s snapshot) contains(leaf *x509.Certificate) bool {
 	return false
 }
 
-// certificates describes the leaves. It skips other files: the original may hold anything.
+// certificates describes the snapshot's leaf certificates. It skips all other files, because the
+// original files can be of any kind.
 func (s snapshot) certificates(log *slog.Logger) (certs []Certificate) {
 	for _, file := range s.files {
 		name, isCert := strings.CutSuffix(file.Name, ".crt")
@@ -128,8 +131,9 @@ func (s snapshot) describe(name string, leaf *x509.Certificate) Certificate {
 	return c
 }
 
-// liveNames lists the files that services read, in the order in which they are replaced: a program
-// that watches only the certificate finds the new key already there.
+// liveNames returns the names of the files that belong in the live directory, in the order in which
+// they are replaced. The certificate comes last, so that a program that watches only the
+// certificate finds the new key already in place.
 func (s snapshot) liveNames() (names []string) {
 	for _, file := range s.files {
 		if fileset.IsLaid(s.files, file.Name) {
@@ -140,7 +144,7 @@ func (s snapshot) liveNames() (names []string) {
 	return names
 }
 
-// obsoleteNames lists the files that services read of other generations, and not of s.
+// obsoleteNames returns the names of the live files that the other generations have and s does not.
 func (s snapshot) obsoleteNames(others ...snapshot) (names []string) {
 	present := s.liveNames()
 	for _, other := range others {
@@ -153,7 +157,8 @@ func (s snapshot) obsoleteNames(others ...snapshot) (names []string) {
 	return names
 }
 
-// liveFiles returns a generation as the real folder holds it.
+// liveFiles returns the files of a generation as they appear in the live directory. Sealed keys are
+// symlinks to the tmpfs, and original files have their original modes and owners.
 func (hs *hostState) liveFiles(snap snapshot) (files []livedir.File) {
 	acls := hs.store.Access()
 	for _, name := range snap.liveNames() {

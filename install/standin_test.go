@@ -21,8 +21,8 @@ import (
 	"funlab.casa/omen/internal/testutil/nstest"
 )
 
-// TestMain makes the test binary a Keylime service when it is started under the
-// name of one. It reads its files once, as they all do.
+// TestMain runs the test binary as a fake Keylime service if it is started under the name of one.
+// Like the real services, the fake reads its files only once.
 func TestMain(m *testing.M) {
 	if strings.HasPrefix(filepath.Base(os.Args[0]), "keylime_") {
 		if err := runFakeService(os.Args[1:]); err != nil {
@@ -38,8 +38,9 @@ func TestMain(m *testing.M) {
 	os.Exit(nstest.Main(m))
 }
 
-// enterPIDNamespace starts this program again in a process namespace, unless it is in one.
-// Each look at a service reads all of /proc, and the machine's takes longer than the tests.
+// enterPIDNamespace re-executes the test binary in a new PID namespace, unless it is already in
+// one. Each check of a service scans /proc, and scanning all of the machine's processes would
+// dominate the test time.
 func enterPIDNamespace() error {
 	const markerEnv = "OMEN_TEST_PROCESSES"
 	if os.Getenv(markerEnv) != "" || os.Geteuid() != 0 {
@@ -53,9 +54,10 @@ func enterPIDNamespace() error {
 	return syscall.Exec(unshare[0], append(unshare, os.Args[1:]...), append(os.Environ(), markerEnv+"=hidden"))
 }
 
-// runFakeService serves what verifier, registrar and agent answer to probes.
+// runFakeService serves the endpoints that probes use on Keylime's verifier, registrar and agent.
 func runFakeService(args []string) error {
-	if i := slices.Index(args, "-once"); i >= 0 { // what follows "-once PATH" counts for the first start only
+	// The arguments after "-once PATH" apply to the first start only.
+	if i := slices.Index(args, "-once"); i >= 0 {
 		if os.Mkdir(args[i+1], 0o700) == nil {
 			args = slices.Delete(args, i, i+2)
 		} else {

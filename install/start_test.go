@@ -11,8 +11,8 @@ import (
 	"funlab.casa/omen/internal/testutil/nstest"
 )
 
-// TestSlowFirstStartIsVerified: a program that our first certificate starts gets the time of any start
-// until it listens, and is proven then.
+// TestSlowFirstStartIsVerified checks that a service that is started for its first certificate gets
+// enough time to listen, and is then verified.
 func TestSlowFirstStartIsVerified(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
@@ -33,11 +33,12 @@ func TestSlowFirstStartIsVerified(t *testing.T) {
 	}
 }
 
-// minStartTimeout is the least time that a program gets to come back, unless Outage is set.
+// minStartTimeout is the minimum time that a service gets to come back, unless Outage is set.
 const minStartTimeout = 55 * time.Second
 
-// TestExitedServiceFailsWithoutWaitingForTimeout: neither the new set nor the way back is waited for when the program
-// has ended, and it is told that it does not run.
+// TestExitedServiceFailsWithoutWaitingForTimeout checks that neither the installation nor the
+// rollback keeps waiting for a service that has exited, and that the error reports the service as
+// down.
 func TestExitedServiceFailsWithoutWaitingForTimeout(t *testing.T) {
 	if !nstest.Enter(t) {
 		return

@@ -21,20 +21,21 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// State is all that the disk says about a set.
+// State describes everything that can be learned about a set from the disk.
 type State struct {
 	Installed
-	Inspected   []Inspected         // one for each item that has a certificate
-	Roots       []*x509.Certificate // in the CA files
-	OtherTrust  bool                // a renewal would write other CA files
-	TrustErr    error               // the CA files could not be compared
-	ReloadEnded bool                // the command in Reloading has ended: see [Installer.Resume]
-	NeedsRepair bool                // there is damage, or an ACL to record: see [Installer.Repair]
-	NoFolder    bool                // the set's folder is missing
+	Inspected   []Inspected         // one entry for each item that has a certificate
+	Roots       []*x509.Certificate // root certificates in the CA files
+	OtherTrust  bool                // whether a renewal would change the CA files
+	TrustErr    error               // set if the CA files could not be compared
+	ReloadEnded bool                // whether the pending reload has exited; see [Installer.Resume]
+	NeedsRepair bool                // whether there is damage or an unrecorded ACL; see [Installer.Repair]
+	NoFolder    bool                // whether the set's directory is missing
 }
 
-// State reads the current set once. It changes nothing, takes no lock and asks no service. Items
-// come with the configured CAs, without chain and key. Nothing installed is ErrNotInstalled.
+// State returns the state of the current generation. It changes nothing, takes no lock and probes
+// no service. The items need their configured CAs, but no chain or key. State returns
+// ErrNotInstalled if nothing is installed.
 func (i *Installer) State(items []Item) (*State, error) {
 	hs := newHostState(i)
 	defer hs.close()
@@ -63,21 +64,22 @@ func (i *Installer) State(items []Item) (*State, error) {
 	return state, nil
 }
 
-// findDamage returns what other programs have done to the current generation, in the store and in the
-// real folder. It names each file once, and can repair modes and owners.
+// findDamage returns the changes that other programs have made to the current generation, both in
+// the store and in the live directory. It lists each file only once. If repair is true, it also
+// restores modes and owners.
 func findDamage(hs *hostState, repair bool) (all []Damage, err error) {
 	if repair {
 		all, err = hs.store.Repair(hs.current.number)
 	} else {
 		_, all, err = hs.store.Inspect(hs.current.number)
 	}
-	if err != nil || !hs.current.managed { // original files are the administrator's to change
+	if err != nil || !hs.current.managed { // the operator is free to change original files
 		return all, err
 	}
 	kinds := map[livedir.Difference]Harm{livedir.Missing: Missing, livedir.Changed: Changed, livedir.Reowned: Reowned}
 	err = hs.config.withLiveDir(func(dir *livedir.Folder) error {
 		current, err := hs.current, error(nil)
-		if repair { // the modes in the store may have just changed
+		if repair { // reload, because the repair may have changed modes in the store
 			current, err = hs.loadGeneration(current.number)
 		}
 		if err != nil {
@@ -86,7 +88,7 @@ func findDamage(hs *hostState, repair bool) (all []Damage, err error) {
 		for _, file := range hs.liveFiles(current) {
 			d := Damage{File: file.Name, Certificate: generation.CertificateOf(hs.config.Set.Name, file.Name), Harm: kinds[dir.Differs(file)]}
 			if repair && d.Harm == Reowned {
-				repairErr := dir.Mend(file) // a failure does not keep the other files from being repaired
+				repairErr := dir.Mend(file) // continue with the other files if this fails
 				d.Mended = repairErr == nil
 				err = errors.Join(err, repairErr)
 			}
@@ -99,8 +101,9 @@ func findDamage(hs *hostState, repair bool) (all []Damage, err error) {
 	return all, err
 }
 
-// setDirIsMissing reports whether the set's path leads nowhere. That is no damage for a renewal to
-// mend at once: its disk may not be mounted yet.
+// setDirIsMissing reports whether the set's path does not resolve to anything. That does not count
+// as damage that a renewal should repair immediately, because the file system may just not be
+// mounted yet.
 func setDirIsMissing(cfg installerConfig) bool {
 	dir, err := safefs.Open(cfg.Root, cfg.Set.Folder)
 	if err == nil {
@@ -109,7 +112,7 @@ func setDirIsMissing(cfg installerConfig) bool {
 	return errors.Is(err, fs.ErrNotExist)
 }
 
-// downServices returns the services that did not come back after a rollback.
+// downServices returns the profiles of the services that did not come back after a rollback.
 func downServices(hs *hostState) []string {
 	if j := hs.journal; j != nil && j.From == hs.current.number && hs.current.exists() && j.Reload == nil {
 		return j.Services
@@ -127,7 +130,8 @@ func trustFilesDiffer(hs *hostState, items []Item) (bool, error) {
 	return err == nil && (differs(keylime.BundleFile) || differs(keylime.ClientsBundleFile)), err
 }
 
-// trustedRoots returns the roots in the CA files. A file that cannot be read trusts none, and is damage.
+// trustedRoots returns the root certificates in the CA files. It skips a file that cannot be
+// parsed, which is reported as damage instead.
 func trustedRoots(snap snapshot) []*x509.Certificate {
 	servers, _ := fileset.Certificates(snap.files, keylime.BundleFile)
 	clients, _ := fileset.Certificates(snap.files, keylime.ClientsBundleFile)
@@ -162,20 +166,24 @@ func inspect(snap snapshot, name string, profile keylime.Profile) Inspected {
 	if _, _, err := fileset.Pair(snap.files, name); !errors.Is(err, ErrNoPlainKey) {
 		result.Pair = err
 	}
-	if now.After(leaf.NotAfter) { // expiry is reported elsewhere
+	// Verify an expired certificate as of its last valid moment, because expiry is reported
+	// separately.
+	if now.After(leaf.NotAfter) {
 		now = leaf.NotAfter
 	}
 	result.Chain = fileset.Vouch(snap.files, &keypair.Pair{Chain: chain}, profile, keypair.Authorities{}, now)
 	return result
 }
 
-// Keyless reports whether the key of a certificate is sealed, and missing or wrong in memory.
+// Keyless reports whether the certificate's key is sealed, and its plaintext on the tmpfs is
+// missing or does not match.
 func (i *Installed) Keyless(certificate string) bool {
 	return slices.ContainsFunc(i.Certificates, func(c Certificate) bool { return c.Name == certificate && c.NotGiven }) ||
 		slices.ContainsFunc(i.Damage, func(d Damage) bool { return d.Certificate == certificate && d.Harm == PlainLost })
 }
 
-// Sets returns all sets on this host, also those of earlier configurations, sorted by name.
+// Sets returns all sets that are installed on this host, sorted by name. That includes sets that
+// are no longer configured.
 func (i *Installer) Sets() (sets []Set, err error) {
 	state, err := safefs.Open(i.config().Root, i.config().StateDir)
 	if err != nil {

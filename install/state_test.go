@@ -11,7 +11,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// TestState: one call tells of files, journal and CAs. CAs that cannot be compared hide nothing else.
+// TestState checks that a single call reports on the files, the journal and the CAs. A failure to
+// compare the CAs must not hide the other results.
 func TestState(t *testing.T) {
 	h := newTestHost(t)
 	items := withoutPairs([]Item{h.webItem()})
@@ -40,7 +41,8 @@ func TestState(t *testing.T) {
 	}
 }
 
-// TestProbeServicesClearsUnverifiedStatus: a service is left out while it is in doubt, until it serves the certificate.
+// TestProbeServicesClearsUnverifiedStatus checks that an unverified service is omitted from Served
+// until it serves its certificate.
 func TestProbeServicesClearsUnverifiedStatus(t *testing.T) {
 	h := newTestHost(t)
 	var configured atomic.Bool
@@ -57,7 +59,8 @@ func TestProbeServicesClearsUnverifiedStatus(t *testing.T) {
 	}
 }
 
-// TestStoreViewsDoNotNeedLiveDirectory: Inspect and OtherTrust answer whatever is at the set's path.
+// TestStoreViewsDoNotNeedLiveDirectory checks that Inspect and TrustChanged work regardless of what
+// is at the set's path.
 func TestStoreViewsDoNotNeedLiveDirectory(t *testing.T) {
 	h := newTestHost(t)
 	h.must(h.renew(h.webItem()))

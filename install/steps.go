@@ -7,25 +7,31 @@ import (
 	"errors"
 )
 
-// Change is an installation that its caller takes through the steps of [Deliver] one by one.
-// Reload, Probe and RollBack are called in that order, Close always.
+// Change is an installation whose caller runs the steps of [Deliver] individually. The caller calls
+// Reload, then Probe, and RollBack if either of them fails. It must always call Close.
 type Change struct {
 	host   *hostState
 	change *change
 	lock   *Lock
 }
 
-// Install writes items as the next generation and makes it current. Services go on with what they
-// have loaded until Reload. An item without chain and key is carried over, if it is installed.
+// Install writes items as a new generation and makes it current. Services keep using the files that
+// they have loaded until [Change.Reload] is called. An item without a chain and a key is carried
+// over if it is already installed.
 //
-// After an error the services' files are unchanged. Otherwise the change holds the lock until Close.
+// If Install returns an error, the files that services read are unchanged. Otherwise the returned
+// Change holds the install lock until it is closed.
 func (i *Installer) Install(ctx context.Context, items []Item) (*Change, error) {
 	return beginStepwise(ctx, Order{Installer: i, Items: items})
 }
 
-// Return makes an earlier generation current again, with its settings: the proven one after an
-// interrupted installation, else the previous one, and at last the original. Items need neither
-// chain nor key. A generation that cannot be served is ErrNoReturn, and nothing has changed.
+// InstallPrevious makes an earlier generation current again, together with its settings. After an
+// interrupted installation, that is the last verified generation. Otherwise it is the generation
+// before the current one, so that repeated calls end at the original files. The items do not need a
+// chain or a key.
+//
+// If the generation cannot be served, InstallPrevious returns ErrNoUsablePrevious and changes
+// nothing.
 func (i *Installer) Return(ctx context.Context, items []Item) (*Change, error) {
 	return beginStepwise(ctx, Order{Installer: i, Items: withoutPEM(items), Back: true})
 }
@@ -47,16 +53,18 @@ func beginStepwise(ctx context.Context, order Order) (*Change, error) {
 // Generation returns the number of the generation that was made current.
 func (c *Change) Generation() int { return c.change.next.number }
 
-// Before returns the number of the generation that RollBack goes to, and whether there is one.
+// Before returns the number of the generation that RollBack would restore, and reports whether
+// there is one.
 func (c *Change) Before() (int, bool) { return c.host.verified.number, c.host.verified.exists() }
 
 // Services returns the profiles of the services that Reload restarts, in order.
 func (c *Change) Services() []string { return profileNames(c.change.toRestart) }
 
-// Reload makes the services load the new files. Each is back before the next one stops.
+// Reload makes the services load the new files, one at a time. Each service is running again before
+// the next one is stopped.
 func (c *Change) Reload(ctx context.Context) error { return c.change.restartAll(ctx, c.host) }
 
-// Probe checks every restarted service. If nothing is wrong, the generation is proven.
+// Probe checks every restarted service. If all checks pass, it commits the generation as verified.
 func (c *Change) Probe(ctx context.Context) error {
 	if err := verifyServices(ctx, c.host, c.change); err != nil {
 		return err
@@ -64,11 +72,11 @@ func (c *Change) Probe(ctx context.Context) error {
 	return c.change.commit(c.host)
 }
 
-// RollBack makes the proven generation current again, restores the settings byte for byte, and
-// brings back the services that Reload has touched. It goes on when ctx has ended.
+// RollBack makes the last verified generation current again, restores the settings byte for byte,
+// and brings back the services that Reload restarted. It continues even if ctx is canceled.
 func (c *Change) RollBack(ctx context.Context) error { return c.change.rollBack(ctx, c.host) }
 
-// Close removes the generations that are no longer needed, and releases the lock.
+// Close removes the generations that are no longer needed, and releases the install lock.
 func (c *Change) Close() error {
 	defer c.host.close()
 	return errors.Join(c.change.close(c.host), c.lock.Close())

@@ -13,8 +13,8 @@ import (
 	"funlab.casa/omen/install/keylime"
 )
 
-// TestSurveyReportsEveryProblem finds everything that is in the way, where an installation ends with the
-// first, and changes nothing.
+// TestSurveyReportsEveryProblem checks that Survey does not stop at the first problem, and that it
+// changes nothing.
 func TestSurveyReportsEveryProblem(t *testing.T) {
 	h := newTestHost(t)
 	registrar, tenant := h.item("registrar", keylime.Registrar), h.item("tenant", keylime.Tenant)
@@ -50,7 +50,7 @@ func TestSurveyReportsEveryProblem(t *testing.T) {
 	}
 }
 
-// TestInspect judges each certificate by itself.
+// TestInspect checks that each certificate's problems are reported separately.
 func TestInspect(t *testing.T) {
 	h := newTestHost(t)
 	tenant, client := h.item("tenant", keylime.Tenant), h.item("registrar", keylime.Registrar)
@@ -85,8 +85,8 @@ func TestInspect(t *testing.T) {
 	}
 }
 
-// TestServiceSettingsPrecedence: a unit's environment counts more than Keylime's files, and what
-// is configured for us more than both.
+// TestServiceSettingsPrecedence checks that a unit's environment overrides Keylime's configuration
+// files, and that the configured probe address overrides both.
 func TestServiceSettingsPrecedence(t *testing.T) {
 	h := newTestHost(t)
 	h.write("etc/keylime/agent.conf", "[agent]\nip = \"192.0.2.1\"\nport = 9003\nrun_as = \"a:b\"\n", 0o440)

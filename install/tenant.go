@@ -11,19 +11,19 @@ import (
 	"funlab.casa/omen/install/probe"
 )
 
-// Tenant holds what a client needs to act as Keylime's tenant.
+// Tenant holds the API clients and credentials for acting as Keylime's tenant.
 type Tenant struct {
 	Verifier, Registrar *probe.Client
 
-	Certificate *tls.Certificate // the tenant's, which agents accept too
-	Bundle      []byte           // the CAs of Keylime's servers and agents
+	Certificate *tls.Certificate // tenant's client certificate, which agents also accept
+	Bundle      []byte           // CAs for verifying Keylime's servers and agents
 
 	// Setting returns a value from tenant.conf and its drop-ins, or fallback if it is not set.
 	Setting func(key, fallback string) string
 }
 
-// WithTenant calls use with the tenant's certificate as it is installed now. It changes nothing and
-// takes no lock.
+// WithTenant calls use with a [Tenant] that has the currently installed tenant certificate. It
+// changes nothing and takes no lock.
 func (i *Installer) WithTenant(ctx context.Context, items []Item, use func(Tenant) error) error {
 	hs := newHostState(i)
 	defer hs.close()
@@ -45,7 +45,8 @@ func (i *Installer) WithTenant(ctx context.Context, items []Item, use func(Tenan
 	return use(Tenant{Verifier: checker.verifier, Registrar: checker.registrar, Certificate: checker.tenantCert, Bundle: hs.current.bundle(), Setting: settings.Get})
 }
 
-// AsTenant is [Installer.WithTenant] for a caller that only needs the verifier and the registrar.
+// AsTenant is like [Installer.WithTenant], for a caller that needs only the verifier and registrar
+// clients.
 func (i *Installer) AsTenant(ctx context.Context, items []Item, use func(verifier, registrar *probe.Client) error) error {
 	return i.WithTenant(ctx, items, func(t Tenant) error { return use(t.Verifier, t.Registrar) })
 }

@@ -21,7 +21,7 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// checkBundles compares the two CA files with what these CAs are, in any order.
+// checkBundles checks that the two CA files contain the given certificates, in any order.
 func (h *testHost) checkBundles(servers, clients []byte) {
 	h.t.Helper()
 	for name, want := range map[string][]byte{keylime.BundleFile: servers, keylime.ClientsBundleFile: clients} {
@@ -31,7 +31,7 @@ func (h *testHost) checkBundles(servers, clients []byte) {
 	}
 }
 
-// sortedPEMBlocks are the PEM blocks of a text, sorted.
+// sortedPEMBlocks splits content into PEM certificates and sorts them.
 func sortedPEMBlocks(content string) []string {
 	list := strings.SplitAfter(strings.TrimSpace(content), "-----END CERTIFICATE-----\n")
 	for i := range list {
@@ -41,7 +41,7 @@ func sortedPEMBlocks(content string) []string {
 	return list
 }
 
-// checkTrustChanged expects that a renewal would write other CA files, or none.
+// checkTrustChanged checks that TrustChanged returns want and does not modify the store.
 func (h *testHost) checkTrustChanged(want bool, items []Item) {
 	h.t.Helper()
 	before := h.snapshot("var/lib/omen-agent")
@@ -53,7 +53,7 @@ func (h *testHost) checkTrustChanged(want bool, items []Item) {
 	}
 }
 
-// withoutPairs is what is configured, and nothing that was issued.
+// withoutPairs returns a copy of items without their chains and keys. It keeps the CAs.
 func withoutPairs(items []Item) []Item {
 	stripped := slices.Clone(items)
 	for i := range stripped {
@@ -71,7 +71,8 @@ func (h *testHost) checkVerifyPasses(items []Item) {
 	}
 }
 
-// requestWithClientCA is what a service says to a client certificate of a CA.
+// requestWithClientCA sends a request to a service with a client certificate that ca has issued,
+// and returns the error.
 func (h *testHost) requestWithClientCA(profile string, ca *testca.CA) error {
 	h.t.Helper()
 	chain, key := ca.Issue(h.t, testca.Want{Name: "somebody.test", Usages: testca.Client()})
@@ -100,8 +101,8 @@ func TestClientsUseSeparateCA(t *testing.T) {
 	}
 }
 
-// A certificate that is carried over is known by what it was known by, and by the
-// anchors of now.
+// The CA file must contain both the CA that issued a carried-over certificate and the currently
+// configured roots.
 func TestCarriedOverCertificateKeepsItsCA(t *testing.T) {
 	h := newTestHost(t)
 	h.must(h.renew(h.allItems()...))
@@ -117,13 +118,13 @@ func TestCarriedOverCertificateKeepsItsCA(t *testing.T) {
 	h.checkBundles(h.ca.Bundle(), append(h.ca.Bundle(), h.clientCA.RootPEM...))
 	h.checkVerifyPasses(items)
 
-	h.must(h.renew(carryAllExcept(items, "registrar")...)) // and again: the tenant's is not forgotten
+	h.must(h.renew(carryAllExcept(items, "registrar")...)) // a second renewal must keep the tenant's CA too
 	h.checkBundles(h.ca.Bundle(), append(h.ca.Bundle(), h.clientCA.RootPEM...))
 	h.must(h.renew(h.allItems()...))
 	h.checkBundles(h.ca.Bundle(), h.clientCA.RootPEM)
 }
 
-// A CA file that changed concerns those that read it and nobody else.
+// A changed CA file must restart only the services that read it.
 func TestChangedBundleRestartsItsReaders(t *testing.T) {
 	h := newTestHost(t)
 	h.clientCA = testca.NewSmall(t, "clients")
@@ -158,7 +159,7 @@ func TestChangedBundleRestartsItsReaders(t *testing.T) {
 	h.checkBundles(append(h.ca.Bundle(), next.Bundle()...), h.clientCA.RootPEM)
 }
 
-// The agent's host has no client certificate, the tenant's none for servers.
+// An agent's host has no client certificate, and a tenant's host has no server certificate.
 func TestCABundlesOfServerOnlyOrClientOnlyHost(t *testing.T) {
 	clientCA, serverCA := testca.NewSmall(t, "clients"), testca.New(t, "servers")
 	for name, tc := range map[string]struct {
@@ -186,7 +187,8 @@ func TestCABundlesOfServerOnlyOrClientOnlyHost(t *testing.T) {
 	}
 }
 
-// Old and new roots first, then leaves of the new CA, then the new root alone.
+// TestCARotation first trusts both the previous and the next roots, then switches to certificates
+// from the next CA, and finally drops the previous roots.
 func TestCARotation(t *testing.T) {
 	h := newTestHost(t)
 	h.clientCA = testca.NewSmall(t, "clients")
@@ -207,7 +209,7 @@ func TestCARotation(t *testing.T) {
 	if h.requestWithClientCA(keylime.Verifier, nextClients) == nil {
 		t.Error("the new CA is known before it is announced")
 	}
-	h.installer.Trust.Servers = next.Bundle() // its intermediate: there are servers that do not send it
+	h.installer.Trust.Servers = next.Bundle() // includes the intermediate, which some servers do not send
 	h.must(h.renew(withBothRoots(h.allItems())...))
 	h.checkTrustChanged(false, withBothRoots(h.allItems()))
 	h.checkBundles(append(previous.Bundle(), next.Bundle()...), append(slices.Clone(clients.RootPEM), nextClients.RootPEM...))
@@ -216,7 +218,7 @@ func TestCARotation(t *testing.T) {
 	}
 
 	h.ca, h.clientCA = next, nextClients
-	h.must(h.renew(carryAllExcept(withBothRoots(h.allItems()), "tenant")...)) // one is there before the others
+	h.must(h.renew(carryAllExcept(withBothRoots(h.allItems()), "tenant")...)) // one certificate switches before the others
 	h.must(h.renew(withBothRoots(h.allItems())...))
 	h.checkVerifyPasses(h.allItems())
 	h.must(h.requestWithClientCA(keylime.Registrar, clients))
@@ -251,7 +253,7 @@ func TestBundleOutputsFollowCurrentGeneration(t *testing.T) {
 	next := testca.New(t, "next")
 	items := h.withOutputs(h.allItems())
 	items[0].CA = append(slices.Clone(items[0].CA), next.RootPEM...)
-	h.must(h.renew(carryAllExcept(items, "tenant")...)) // of one that is carried over too
+	h.must(h.renew(carryAllExcept(items, "tenant")...)) // the item with the outputs is carried over
 	got, err := spiffebundle.Parse(spiffeid.RequireTrustDomainFromString("funlab.casa"), read("book.json"))
 	h.must(err)
 	roots, err := keypair.ParseCertificates(append(slices.Clone(h.ca.RootPEM), next.RootPEM...))
@@ -265,8 +267,9 @@ func TestBundleOutputsFollowCurrentGeneration(t *testing.T) {
 	}
 }
 
-// TestBundleOutputFollowsOnlyRootControlledSymlinks makes the links to CA bundles in folders of a service's user, and
-// wherever root's links lead, but not where that user's links do.
+// TestBundleOutputFollowsOnlyRootControlledSymlinks checks that output symlinks are created in a
+// service user's directory and behind root's symlinks, but not behind a symlink that the user
+// controls.
 func TestBundleOutputFollowsOnlyRootControlledSymlinks(t *testing.T) {
 	const dir, targetDir = "etc/site", "etc/profile.d"
 	for name, tc := range map[string]struct {
@@ -304,8 +307,9 @@ func TestBundleOutputFollowsOnlyRootControlledSymlinks(t *testing.T) {
 	}
 }
 
-// TestRenewalSucceedsAfterOutputDirectoryMoves has a user move a folder with links to CA bundles, and put a link in
-// its place. They are there still, so renewals go on.
+// In TestRenewalSucceedsAfterOutputDirectoryMoves, a service's user replaces the directory that
+// holds the output symlinks with a symlink to its new location. The outputs are still reachable, so
+// the renewal must succeed.
 func TestRenewalSucceedsAfterOutputDirectoryMoves(t *testing.T) {
 	h := newTestHost(t)
 	h.mkdir("srv/site/tls")

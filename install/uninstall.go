@@ -21,25 +21,32 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// Uninstalled tells what Uninstall did.
+// Uninstalled describes the result of [Installer.Uninstall].
 type Uninstalled struct {
-	Folder    string   `json:"folder"`    // what is at the set's path now: "folder", "nothing", or "left" if it is not ours
-	Restarted []string `json:"restarted"` // names of services, as they are called here
-	Stopped   []string `json:"stopped"`   // those that did not run originally
-	Warnings  []string `json:"warnings"`  // what could not be restored
+	// Folder describes the set's path afterwards: "folder" for the original directory, "nothing",
+	// or "left" if an unmanaged entry was left in place.
+	Folder string `json:"folder"`
+	// Restarted lists the unit or command names of the restarted services.
+	Restarted []string `json:"restarted"`
+	// Stopped lists the services that were stopped because they were not running originally.
+	Stopped []string `json:"stopped"`
+	// Warnings describes anything that could not be restored.
+	Warnings []string `json:"warnings"`
 }
 
 func (u *Uninstalled) warn(format string, args ...any) {
 	u.Warnings = append(u.Warnings, fmt.Sprintf(format, args...))
 }
 
-// Uninstall restores the host as it was before the first installation: settings, links to CA
-// bundles, and the directory with its files, modes and owners. It restarts the services that ran then,
-// stops the others, and removes every generation and record. It can be repeated after an
-// interruption. Nothing of ours on the host is ErrNotInstalled.
+// Uninstall restores the host to its state before the first installation. That covers the settings,
+// the symlinks to CA bundles, and the directory with its files, modes and owners. It restarts the
+// services that were running originally, stops the others, and removes all generations and records.
+// It is safe to run again after an interruption. It returns ErrNotInstalled if there is nothing to
+// remove.
 //
-// A service that does not come back is an error, but everything else is done. If original files
-// are stored and their directory is missing, Uninstall changes nothing and returns an error.
+// If a service does not come back, Uninstall completes all other steps and returns an error. If
+// original files are stored but their directory is missing, it changes nothing and returns an
+// error.
 func (i *Installer) Uninstall(ctx context.Context, items []Item) (u *Uninstalled, err error) {
 	if exists, err := hasState(i.config()); err != nil || !exists {
 		return nil, cmp.Or(i.config().addDiskHint(err), ErrNotInstalled)
@@ -48,12 +55,15 @@ func (i *Installer) Uninstall(ctx context.Context, items []Item) (u *Uninstalled
 	err = i.runLocked(requireIdle, (*hostState).readLocked, (*hostState).openParent, checkRestorable, checkLostOriginal, func(hs *hostState) error {
 		u = &Uninstalled{Folder: "nothing"}
 		hs.findServices(ctx, knownMembers(hs, items))
-		if hs.parent != nil { // settings first: what the original ones name exists in our folder too
+		// Restore the settings first. That is safe because the files that the original settings
+		// refer to also exist in the live directory.
+		if hs.parent != nil {
 			if err := hs.run(restoreSettings, cleanUpLeftovers, u.restorePath); err != nil {
 				return err
 			}
 		}
-		// The files are restored, so a service that fails needs nothing from the store.
+		// The files are restored at this point, so the store can be removed even if a service
+		// fails.
 		var errs []error
 		for _, m := range membersWithService(hs.members) {
 			errs = append(errs, u.restoreService(ctx, hs, m))
@@ -64,7 +74,7 @@ func (i *Installer) Uninstall(ctx context.Context, items []Item) (u *Uninstalled
 	return u, err
 }
 
-// hasState reports whether something of an installation is left to remove.
+// hasState reports whether the state directory contains the set's store or the lock file.
 func hasState(cfg installerConfig) (bool, error) {
 	state, err := safefs.Open(cfg.Root, cfg.StateDir)
 	if err != nil {
@@ -75,15 +85,17 @@ func hasState(cfg installerConfig) (bool, error) {
 	return slices.Contains(names, cfg.Set.Name) || slices.Contains(names, lockFile), err
 }
 
-// checkRestorable refuses an uninstallation that would delete the only copy of the original files,
-// because the directory that they belong in is missing. Its file system may just not be mounted.
+// checkRestorable returns an error if the directory that the original files belong in is missing.
+// Its file system may just not be mounted, and the uninstallation would delete the only copy of
+// those files.
 func checkRestorable(hs *hostState) error {
 	stored, err := originalIsStored(hs)
 	if err != nil || !stored || len(hs.original.Folder.Files) == 0 {
 		return err
 	}
 	dir := hs.config.Set.Folder
-	if hs.config.Set.usesSymlink() { // the uninstallation creates Keylime's directory
+	// The uninstallation recreates Keylime's directory, so only its parent has to exist.
+	if hs.config.Set.usesSymlink() {
 		dir = hs.config.Set.parent()
 	}
 	if hs.parent != nil && (hs.config.Set.usesSymlink() || !setDirIsMissing(hs.config)) {
@@ -93,7 +105,7 @@ func checkRestorable(hs *hostState) error {
 		"cannot restore the original files: %s is missing", dir)
 }
 
-// originalIsStored reports whether the store has a generation with the original files.
+// originalIsStored reports whether the store contains a generation with the original files.
 func originalIsStored(hs *hostState) (bool, error) {
 	if hs.original.ByHand() == record.None {
 		return false, nil
@@ -101,7 +113,8 @@ func originalIsStored(hs *hostState) (bool, error) {
 	return hs.store.Has(hs.original.ByHand())
 }
 
-// knownMembers returns the configured members, and one for each service of Keylime that once was.
+// knownMembers returns a member for each configured item, and for each Keylime service that was
+// configured in the past.
 func knownMembers(hs *hostState, items []Item) (members []*member) {
 	for _, item := range items {
 		if profile, ok := profileOf(item); ok {
@@ -117,7 +130,8 @@ func knownMembers(hs *hostState, items []Item) (members []*member) {
 }
 
 func restoreSettings(hs *hostState) error {
-	if j := hs.journal; j != nil { // the set's symlink stays for restorePath
+	// Undo an interrupted change, but leave the set's symlink for restorePath to handle.
+	if j := hs.journal; j != nil {
 		if err := undoSettings(hs, &record.Journal{Written: j.Written, Outputs: j.Outputs}); err != nil {
 			return err
 		}
@@ -134,7 +148,7 @@ func restoreSettings(hs *hostState) error {
 	return removeLinks(hs.config, copyOriginal(hs).Outputs)
 }
 
-// restorePath removes our files from the set's path, and puts the original ones back.
+// restorePath removes the managed files from the set's path and restores the original files.
 func (u *Uninstalled) restorePath(hs *hostState) error {
 	switch err := hs.readPathState(); {
 	case err != nil && !errors.Is(err, ErrNotAdoptable):
@@ -170,9 +184,10 @@ func (u *Uninstalled) restorePath(hs *hostState) error {
 	})
 }
 
-// alreadyRestored reports whether an interrupted uninstallation has restored the original files and
-// begun to delete their stored copy. removeStore deletes the symlink to the current generation
-// first, and of each generation the manifest first.
+// alreadyRestored reports whether an interrupted uninstallation has already restored the original
+// files and begun to delete their stored copy. It relies on the order in which removeStore deletes
+// things: first the symlink to the current generation, and within each generation first the
+// manifest.
 func alreadyRestored(hs *hostState) (bool, error) {
 	if hs.current.exists() {
 		return false, nil
@@ -189,7 +204,8 @@ func alreadyRestored(hs *hostState) (bool, error) {
 	return err == nil && info.Kind == safefs.Absent, err
 }
 
-// replaceLink replaces our symlink by the original folder, or by nothing.
+// replaceLink replaces the set's symlink with the original directory, or just removes it if there
+// was no such directory.
 func (u *Uninstalled) replaceLink(hs *hostState) error {
 	switch {
 	case hs.pathState == dirlink.Filled:
@@ -209,7 +225,8 @@ func (u *Uninstalled) replaceLink(hs *hostState) error {
 	return nil
 }
 
-// loadOriginal returns the original files, and warns of those that have changed in the store.
+// loadOriginal returns the stored original files. It adds a warning for each file that was modified
+// or lost in the store.
 func (u *Uninstalled) loadOriginal(hs *hostState) (snapshot, error) {
 	u.Folder = "folder"
 	_, damage, err := hs.store.Inspect(hs.original.ByHand())
@@ -224,8 +241,8 @@ func (u *Uninstalled) loadOriginal(hs *hostState) (snapshot, error) {
 	return hs.loadGeneration(hs.original.ByHand())
 }
 
-// restoreService restarts a service that ran originally, and stops one that did not. A service that
-// is missing or masked does not stop the uninstallation.
+// restoreService restarts a service that was running originally, and stops one that was not. A
+// missing or masked service only causes a warning.
 func (u *Uninstalled) restoreService(ctx context.Context, hs *hostState, m *member) error {
 	svc, skipReason := m.service, m.serviceErr
 	if skipReason == nil {
@@ -250,8 +267,9 @@ func (u *Uninstalled) restoreService(ctx context.Context, hs *hostState, m *memb
 	return checkStaysUp(ctx, svc)
 }
 
-// restoreGeneralService makes a program load its original files. If there were none, its configuration
-// names files that are gone, so it is left alone.
+// restoreGeneralService makes a service with the General profile load its original files. If there
+// were no original files, it only warns, because the service's configuration now refers to files
+// that no longer exist.
 func (u *Uninstalled) restoreGeneralService(ctx context.Context, hs *hostState, svc *managedService) (err error) {
 	name, running := svc.controller.Name(), svc.controller.Alive(ctx) == nil
 	switch {
@@ -271,8 +289,9 @@ func (u *Uninstalled) restoreGeneralService(ctx context.Context, hs *hostState, 
 	return err
 }
 
-// removeStore removes every generation, unsealed key and record. The record of the original is
-// removed last, and only after everything else: a repeated uninstallation needs it.
+// removeStore removes all generations, unsealed keys and records. It removes the record of the
+// original state last, and only if everything else succeeded, because a repeated uninstallation
+// needs that record.
 func removeStore(hs *hostState) error {
 	if err := hs.store.SwitchTo(record.None); err != nil {
 		return err
@@ -293,8 +312,9 @@ func removeStore(hs *hostState) error {
 	return writeOriginal(hs, nil)
 }
 
-// emptyStore removes everything but the record of the original from a store that has no current
-// generation. Nothing needs these files any more, so each removal is tried even if another fails.
+// emptyStore removes everything except the record of the original state from a store that has no
+// current generation. These files are no longer needed, so it attempts each removal even if another
+// one fails.
 func emptyStore(store generation.Store) error {
 	var errs []error
 	errs = append(errs, store.Prune())
@@ -302,7 +322,8 @@ func emptyStore(store generation.Store) error {
 	errs = append(errs, store.RemoveRun())
 	for _, name := range []string{record.JournalName, reactivationsFile, unverifiedFile, generation.AccessName, record.FoundName} {
 		errs = append(errs, store.Dir.Remove(name+".new"))
-		if err := store.Dir.Remove(name + ".bad"); !errors.Is(err, syscall.EISDIR) { // a directory is not ours
+		// Leave a directory with this name in place, because omen-agent did not write its contents.
+		if err := store.Dir.Remove(name + ".bad"); !errors.Is(err, syscall.EISDIR) {
 			errs = append(errs, err)
 		}
 		if name != record.FoundName {
@@ -313,7 +334,8 @@ func emptyStore(store generation.Store) error {
 	return errors.Join(errs...)
 }
 
-// removeStateDir removes the empty store, and the lock and the state directory after the last set.
+// removeStateDir removes the set's empty store. If that was the last set, it also removes the lock
+// file and the state directory.
 func (u *Uninstalled) removeStateDir(hs *hostState) error {
 	cfg := hs.config
 	state, err := safefs.Open(cfg.Root, cfg.StateDir)
@@ -343,8 +365,9 @@ func (u *Uninstalled) removeStateDir(hs *hostState) error {
 	return removeDirIfEmpty(cfg, cfg.StateDir)
 }
 
-// Detach replaces the links to unsealed keys by files, so that services start after a boot without
-// omen-agent. It returns the links whose keys are not in memory. The next installation seals again.
+// Detach replaces the symlinks to unsealed keys with regular files, so that services can start
+// after a reboot without omen-agent. It returns the paths of the symlinks that remain because their
+// keys are not currently unsealed. The next installation seals the keys again.
 func (i *Installer) Detach() (remaining []string, err error) {
 	err = i.runLocked((*hostState).readInstalled, func(hs *hostState) error {
 		return hs.config.withLiveDir(func(dir *livedir.Folder) error {

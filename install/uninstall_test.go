@@ -22,7 +22,7 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// snapshotWithModes is every path below a folder, with mode, owner and content.
+// snapshotWithModes is like snapshot, but also records the mode and owner of every path.
 func (h *testHost) snapshotWithModes(name string) map[string]string {
 	h.t.Helper()
 	entries := h.snapshot(name)
@@ -35,7 +35,8 @@ func (h *testHost) snapshotWithModes(name string) map[string]string {
 	return entries
 }
 
-// writeManualSetupWithOddModes is writeManualSetup with modes and owners that are not ours.
+// writeManualSetupWithOddModes is like writeManualSetup, with modes and owners that omen-agent
+// would not choose.
 func (h *testHost) writeManualSetupWithOddModes() {
 	h.writeManualSetup()
 	h.must(os.Chmod(h.path("etc/keylime/certs"), 0o750))
@@ -141,7 +142,8 @@ func TestUninstallRestoresHostFromAnyState(t *testing.T) {
 	}
 }
 
-// setManualSetupModes gives a copied folder the modes of writeManualSetup.
+// setManualSetupModes gives a copied directory the modes and owners that writeUsableManualSetup
+// sets.
 func (h *testHost) setManualSetupModes() {
 	h.must(os.Chmod(h.path("etc/keylime/certs"), 0o755))
 	files, err := filepath.Glob(h.path("etc/keylime/certs/*"))
@@ -161,7 +163,7 @@ func (h *testHost) setManualSetupModes() {
 func TestUninstallStopsServicesThatWereNotRunning(t *testing.T) {
 	h := newTestHost(t)
 	items := h.allItems()
-	h.must(h.renew(items...)) // nothing ran
+	h.must(h.renew(items...)) // no service was running before this
 	result, err := h.installer.Uninstall(t.Context(), items)
 	if err != nil || len(result.Stopped) != 2 || len(result.Restarted) != 0 {
 		t.Fatalf("%+v, %v", result, err)
@@ -196,7 +198,8 @@ func TestUninstallKeepsUnmanagedFiles(t *testing.T) {
 	}
 }
 
-// TestUninstallWithoutRenameExchange is on overlayfs with the folder in its lower layer.
+// TestUninstallWithoutRenameExchange runs on overlayfs, which cannot exchange a directory from its
+// lower layer.
 func TestUninstallWithoutRenameExchange(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
@@ -261,8 +264,8 @@ func TestConcurrentAgentDuringRollbackAndUninstall(t *testing.T) {
 	h.must(first.Close())
 }
 
-// The folder of an installed set is not another one all of a sudden: what was found at
-// the first would be put back at the second, and the first would lead nowhere.
+// If the directory of an installed set could change, Uninstall would restore the original files
+// into the new directory, and leave stale entries at the old path.
 func TestChangingDirectoryOfInstalledSetIsRejected(t *testing.T) {
 	h := newTestHost(t)
 	item := h.webItem()
@@ -289,7 +292,8 @@ func TestChangingDirectoryOfInstalledSetIsRejected(t *testing.T) {
 	}
 }
 
-// A crashingService service is started, and ends a moment later.
+// crashingService is a fake controller for a service that starts successfully and exits half a
+// second later.
 type crashingService struct {
 	service.Untouched
 	exitAt *time.Time
@@ -314,8 +318,8 @@ func restartAndCheck(ctx context.Context, svc *managedService) error {
 	return checkStaysUp(ctx, svc)
 }
 
-// TestCheckStaysUpDetectsEarlyExit: what people had set up need not work any more, and that
-// it was started says nothing.
+// The original configuration of a service may no longer work, so a successful start command is not
+// enough.
 func TestCheckStaysUpDetectsEarlyExit(t *testing.T) {
 	for _, address := range []string{"", "127.0.0.1:1"} {
 		svc := &managedService{address: address, controller: crashingService{exitAt: new(time.Time)}}
@@ -329,8 +333,8 @@ func TestCheckStaysUpDetectsEarlyExit(t *testing.T) {
 	}
 }
 
-// TestFailedUninstallLeavesCertificates: Keylime keeps our files as long as its original folder
-// cannot be put back.
+// TestFailedUninstallLeavesCertificates checks that Keylime keeps the managed files for as long as
+// its original directory cannot be restored.
 func TestFailedUninstallLeavesCertificates(t *testing.T) {
 	h := newTestHost(t)
 	h.writeManualSetup()

@@ -101,8 +101,8 @@ func TestUnreadableRecordIsAnError(t *testing.T) {
 	}
 }
 
-// An adoption without RENAME_EXCHANGE was interrupted while it emptied the original directory. The
-// stored generation has the only copy of the removed file.
+// This test simulates an adoption without RENAME_EXCHANGE that was interrupted while it emptied the
+// original directory. The stored generation has the only copy of the removed file.
 func TestInterruptedAdoptionStopsAtUnreadableFile(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
@@ -133,7 +133,7 @@ func TestRemoveLinksReportsUnreadableDirectory(t *testing.T) {
 	h.must(os.Chmod(h.path("etc/private"), 0o700))
 	done := make(chan error)
 	go func() {
-		runtime.LockOSThread() // never unlocked: the thread ends with the goroutine
+		runtime.LockOSThread() // never unlocked, so that the thread exits with the goroutine
 		if err := syscall.Setfsuid(serviceUID); err != nil {
 			t.Error(err)
 		}
@@ -144,7 +144,7 @@ func TestRemoveLinksReportsUnreadableDirectory(t *testing.T) {
 	}
 }
 
-// unresponsiveController is a service whose manager does not respond.
+// unresponsiveController is a fake controller whose service manager times out.
 type unresponsiveController struct{ service.Controller }
 
 func (unresponsiveController) Alive(context.Context) error { return context.DeadlineExceeded }

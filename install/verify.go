@@ -13,8 +13,9 @@ import (
 	"funlab.casa/omen/install/service"
 )
 
-// Verify runs every check of the files and the services. It changes nothing and takes no lock.
-// Items need neither chain nor key. See Finding.NotChecked for checks that it cannot make.
+// Verify runs all checks of the set's files and services. It changes nothing and takes no lock. The
+// items do not need a chain or a key. Checks that had to be skipped are identified by
+// [Finding.NotChecked].
 func (i *Installer) Verify(ctx context.Context, items []Item) (findings []Finding) {
 	hs := newHostState(i)
 	defer hs.close()
@@ -38,7 +39,7 @@ func (i *Installer) Verify(ctx context.Context, items []Item) (findings []Findin
 	return append(findings, attestationNotChecked(hs.members)...)
 }
 
-// verifyService is checkService, with a finding for each check that it cannot make.
+// verifyService is like checkService, but adds a finding for each check that has to be skipped.
 func verifyService(ctx context.Context, hs *hostState, svc *managedService) []Finding {
 	findings := checkService(ctx, hs, hs.current, svc)
 	for i, finding := range findings {
@@ -58,11 +59,11 @@ func verifyService(ctx context.Context, hs *hostState, svc *managedService) []Fi
 	return findings
 }
 
-// rootInUseCheck is the counterpart of servedCheck for a push agent.
+// rootInUseCheck is the equivalent of servedCheck for a push agent.
 const rootInUseCheck = "installed root is in use"
 
-// attestationNotChecked returns a finding if this host is part of Keylime, but Attested has no
-// agent to check.
+// attestationNotChecked returns a skipped-check finding if this host is part of Keylime, but
+// [Installer.Attested] has no agents to check from here.
 func attestationNotChecked(members []*member) []Finding {
 	const suffix = "; omen hosts shows which hosts are attested"
 	if tenant := findMember(members, keylime.Tenant); tenant != nil {
@@ -98,28 +99,29 @@ func verifyInstalled(current snapshot, m *member) (detail string, err error) {
 	return "valid until " + notAfter.Format(time.RFC3339), nil
 }
 
-// A Survey is what an installation would find on this host, with every obstacle and not only the first.
+// A Survey describes what an installation would find on this host. Unlike an installation, it lists
+// every problem instead of stopping at the first.
 type Survey struct {
 	Services []Surveyed
-	Settings []keylime.Finding // of Keylime's configuration
-	Errs     []error           // that keep the rest from being examined
+	Settings []keylime.Finding // problems in Keylime's configuration
+	Errs     []error           // errors that prevented further checks
 }
 
-// Surveyed is one service that reads certificates.
+// Surveyed describes one service in a [Survey].
 type Surveyed struct {
-	Certificate string // name of the one it serves
+	Certificate string // name of the certificate that the service serves
 	Profile     string
-	Service     string // unit or command; "" for none
-	User        string // that it runs as, or is started as
-	Address     string // where it is asked; "" for nowhere
-	Missing     error  // it was not found; the rest is empty
-	Startable   error  // it would not come back if it were stopped now
-	Alive       error  // it does not run
-	Version     error  // of an agent of Keylime: too old for an EC key, or not known
+	Service     string // unit or command name, if any
+	User        string // user that the service runs as, or is started as
+	Address     string // probe address, if any
+	Missing     error  // set if the service was not found; most fields are then empty
+	Startable   error  // set if the service could not be started again after a stop
+	Alive       error  // set if the service is not running
+	Version     error  // set if a Keylime agent's version is unknown or too old for an EC key
 }
 
-// Survey examines what is configured. It changes nothing and takes no lock. Items need neither chain
-// nor key.
+// Survey examines the configured services and Keylime's configuration. It changes nothing and takes
+// no lock. The items do not need a chain or a key.
 func (i *Installer) Survey(ctx context.Context, items []Item) (s Survey) {
 	hs := newHostState(i)
 	defer hs.close()

@@ -10,7 +10,7 @@ import (
 	"funlab.casa/omen/install/keylime"
 )
 
-// skippedChecks installs the items, and returns the checks that Verify reports as not made.
+// skippedChecks installs the items, and returns the checks that Verify reports as skipped.
 func (h *testHost) skippedChecks(items ...Item) (checks []string) {
 	h.t.Helper()
 	h.must(h.renew(items...))

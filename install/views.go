@@ -7,7 +7,7 @@ import (
 	"context"
 )
 
-// Current returns that part of [Installer.State].
+// Current returns only the [Installed] part of [Installer.State].
 func (i *Installer) Current() (*Installed, error) {
 	s, err := i.State(nil)
 	if err != nil {
@@ -16,13 +16,14 @@ func (i *Installer) Current() (*Installed, error) {
 	return &s.Installed, nil
 }
 
-// Damage returns that part of [Installer.State].
+// Damage returns only the Damage field of [Installer.State].
 func (i *Installer) Damage() ([]Damage, error) {
 	s, err := i.State(nil)
 	return cmp.Or(s, &State{}).Damage, err
 }
 
-// Inspect returns that part of [Installer.State]. It reads only the store.
+// Inspect returns only the Inspected field of [Installer.State]. It reads the store, but not the
+// live directory.
 func (i *Installer) Inspect(items []Item) ([]Inspected, error) {
 	hs := newHostState(i)
 	defer hs.close()
@@ -32,7 +33,8 @@ func (i *Installer) Inspect(items []Item) ([]Inspected, error) {
 	return inspectAll(hs.current, items), nil
 }
 
-// OtherTrust returns that part of [Installer.State]. It reads only the store.
+// TrustChanged reports whether a renewal would change the CA files, like the OtherTrust field of
+// [Installer.State]. It reads the store, but not the live directory.
 func (i *Installer) OtherTrust(items []Item) (bool, error) {
 	hs := newHostState(i)
 	defer hs.close()
@@ -42,13 +44,14 @@ func (i *Installer) OtherTrust(items []Item) (bool, error) {
 	return trustFilesDiffer(hs, items)
 }
 
-// Served returns that part of [Installer.Ask]. It logs nothing.
+// Served returns only the Served field of [Installer.ProbeServices]. It logs nothing.
 func (i *Installer) Served(ctx context.Context, items []Item) ([]Finding, error) {
 	results, err := i.withoutLog().Ask(ctx, items)
 	return results.Served, err
 }
 
-// Behind returns [Answers.Stale], without any handshake. Nothing installed is ErrNotInstalled.
+// StaleCertificates returns the same list as [ProbeResults.Stale], without performing any
+// handshake. It returns ErrNotInstalled if nothing is installed.
 func (i *Installer) Behind(ctx context.Context, items []Item) ([]string, error) {
 	hs := newHostState(i)
 	defer hs.close()

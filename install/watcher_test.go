@@ -16,7 +16,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A fileWatcher loads its certificate again only when inotify reports that the file was deleted.
+// A fileWatcher is a fake service that reloads its certificate only when inotify reports that the
+// file was deleted.
 type fileWatcher struct {
 	crt, key string
 	inotify  int
@@ -39,7 +40,7 @@ func (w *fileWatcher) certificate(*tls.ClientHelloInfo) (*tls.Certificate, error
 	return w.pair, err
 }
 
-// startFileWatcher returns the address of a server that watches the installed certificate.
+// startFileWatcher starts a TLS server that uses a fileWatcher, and returns its address.
 func (h *testHost) startFileWatcher() string {
 	inotify, err := unix.InotifyInit1(unix.IN_NONBLOCK | unix.IN_CLOEXEC)
 	h.must(err)
@@ -71,7 +72,7 @@ func TestFileWatcherPassesProbeAndCanBeRolledBack(t *testing.T) {
 	h.must(change.Reload(t.Context()))
 	backup, err := os.Stat(h.path("etc/web/omen/.omen-next/old.web.key"))
 	h.must(err)
-	h.must(change.RollBack(t.Context())) // it waits until the watcher presents the previous certificate
+	h.must(change.RollBack(t.Context())) // waits until the watcher presents the previous certificate
 	restored, err := os.Stat(h.path("etc/web/omen/web.key"))
 	h.must(err)
 	if !os.SameFile(backup, restored) || h.read("etc/web/omen/web.key") != string(served.Key) {

@@ -25,7 +25,7 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// deliverItem does what the agent does.
+// deliverItem installs one item with Deliver and returns the result.
 func deliverItem(t *testing.T, installer *Installer, item Item) *Delivery {
 	t.Helper()
 	all, err := Deliver(t.Context(), []Order{{Installer: installer, Items: []Item{item}}}, func(Stage) {})
@@ -35,8 +35,9 @@ func deliverItem(t *testing.T, installer *Installer, item Item) *Delivery {
 	return all[0]
 }
 
-// TestRSAOnlyCiphersCauseRollbackWithHint: nginx has served a certificate made by hand for long, and its ciphers
-// are for RSA keys. It goes on to serve it, and the message names the cause.
+// TestRSAOnlyCiphersCauseRollbackWithHint runs nginx with a manually installed RSA certificate and
+// only RSA cipher suites. nginx must keep serving that certificate, and the error must name the key
+// type as the cause.
 func TestRSAOnlyCiphersCauseRollbackWithHint(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
@@ -66,15 +67,16 @@ func TestRSAOnlyCiphersCauseRollbackWithHint(t *testing.T) {
 	}
 }
 
-// A fakeWebServer is a server that reads its files when it is told, after a while and as its own user. It
-// goes on without a certificate where it cannot, as some programs do.
+// A fakeWebServer is a TLS server that reloads its files some time after its trigger file is
+// touched. It can read a key only if uid owns it. Like some real programs, it keeps running without
+// a certificate if loading fails.
 type fakeWebServer struct {
 	t             *testing.T
 	crt, key      string
-	reloadTrigger string // a file that is touched
+	reloadTrigger string // file that the reload command touches
 	uid           uint32
 	reloadDelay   time.Duration
-	ready         func() bool // it reads only when this holds; nil: always
+	ready         func() bool // if set, reloading waits until this returns true
 	mu            sync.Mutex
 	loadedAt      time.Time
 	pair          *tls.Certificate
@@ -105,7 +107,8 @@ func (s *fakeWebServer) certificate(*tls.ClientHelloInfo) (*tls.Certificate, err
 	return s.pair, nil
 }
 
-// start has it listen, and gives the item by which it is told.
+// start starts the server, and returns item with a service configuration that probes and reloads
+// it.
 func (s *fakeWebServer) start(item Item) Item {
 	s.load()
 	server := httptest.NewUnstartedServer(http.NotFoundHandler())
@@ -129,17 +132,18 @@ func presentedDER(t *testing.T, address string) string {
 	return string(conn.ConnectionState().PeerCertificates[0].Raw)
 }
 
-// TestFirstInstallKeepsWorkingServiceWorking: whatever certificate a program served before the first one of ours, it serves
-// one afterwards. Only where it cannot use ours its own files come back, as they were.
+// TestFirstInstallKeepsWorkingServiceWorking checks that a service that served any certificate
+// before the first installation still serves one afterwards. Its original files are restored
+// unchanged only if it cannot use the new ones.
 func TestFirstInstallKeepsWorkingServiceWorking(t *testing.T) {
 	const serviceOwner = 4711
 	for name, tc := range map[string]struct {
-		keyUID         uint32        // who owns the old key
-		usesOtherFiles bool          // its configuration names other files
-		after          time.Duration // it needs to read again
-		expired        bool          // its old certificate
-		owner          string        // configured
-		want           string        // in the error; "" for none
+		keyUID         uint32        // owner of the original key
+		usesOtherFiles bool          // whether the service reads files outside the set's directory
+		after          time.Duration // delay before the service reloads
+		expired        bool          // whether the original certificate has expired
+		owner          string        // configured key owner
+		want           string        // substring of the error or hint; empty for success
 		wantUnverified int
 	}{
 		"reads the new files":          {},
@@ -199,7 +203,6 @@ func TestFirstInstallKeepsWorkingServiceWorking(t *testing.T) {
 	}
 }
 
-// TestSlowServiceDoesNotBlockOtherSets: while one program takes its time, the other one has its certificate.
 func TestSlowServiceDoesNotBlockOtherSets(t *testing.T) {
 	t.Parallel()
 	slow, fast := newTestHost(t), newTestHost(t)
@@ -213,7 +216,8 @@ func TestSlowServiceDoesNotBlockOtherSets(t *testing.T) {
 		item.Chain, item.Key = h.ca.Issue(t, testca.Want{Name: "web.test", Usages: testca.Server()})
 		orders, fakes = append(orders, Order{Installer: h.installer, Items: []Item{item}}), append(fakes, server)
 	}
-	// The slow one reads when the quick one has: in turns neither of them would end.
+	// The slow service reloads only after the fast one was reloaded. If the sets ran strictly in
+	// sequence, the delivery would time out.
 	fakes[0].ready = func() bool {
 		_, err := os.Stat(fakes[1].reloadTrigger)
 		return err == nil
@@ -228,8 +232,8 @@ func TestSlowServiceDoesNotBlockOtherSets(t *testing.T) {
 	}
 }
 
-// TestServiceWithoutTLSIsUnverifiedButKeepsRunning: a program that has no certificate in its configuration yet keeps running, and
-// nobody waits for its port.
+// TestServiceWithoutTLSIsUnverifiedButKeepsRunning covers a service that is not configured for TLS
+// yet. The installation must not wait long for its port.
 func TestServiceWithoutTLSIsUnverifiedButKeepsRunning(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
@@ -248,13 +252,12 @@ func TestServiceWithoutTLSIsUnverifiedButKeepsRunning(t *testing.T) {
 		}
 		s.waitForFile("/run/sleep.pid")
 	}
-	s.item.Service.Start = []string{"/bin/sleep", "never"} // it does not start again
+	s.item.Service.Start = []string{"/bin/sleep", "never"} // an invalid argument makes the next start fail
 	if d := deliverItem(t, s.installer, s.newItem()); d.Err == nil {
 		t.Error("a program that ran has ended, and nothing is said")
 	}
 }
 
-// TestOnlyRestartedServicesAreListed: a delivery does not list a service that was left alone.
 func TestOnlyRestartedServicesAreListed(t *testing.T) {
 	for name, tc := range map[string]struct {
 		service    Service
