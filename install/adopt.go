@@ -62,13 +62,14 @@ func readOriginalDir(hs *hostState) (*originalFiles, error) {
 // only the owner may write the copy, and other users may not read a key.
 func validateOriginalFile(hs *hostState, file *safefs.File) error {
 	ownedByService := slices.ContainsFunc(hs.members, func(m *member) bool { return m.owner.user.UID == file.UID })
-	switch keylimeOwnerAccount, err := keylimeAccount(hs.config); {
+	defaultUser, err := keylimeAccount(hs.config)
+	switch {
 	case strings.HasSuffix(file.Name, fileset.SealedSuffix) || strings.HasSuffix(file.Name, fileset.FormsSuffix):
 		// The store would treat the matching keys as sealed and move them to the tmpfs.
 		return errors.New("files with this ending are reserved for omen-agent")
 	case err != nil:
 		return err
-	case file.UID != 0 && file.UID != keylimeOwnerAccount.UID && !ownedByService:
+	case file.UID != 0 && file.UID != defaultUser.UID && !ownedByService:
 		return fmt.Errorf("it belongs to user %d", file.UID)
 	case len(file.Content) == 0:
 		return errors.New("it is empty")
@@ -96,11 +97,15 @@ func (o *originalFiles) mergeStoredFiles(hs *hostState) error {
 	}
 	interrupted := hs.current.number == number
 	stored, err := hs.store.Read(number)
-	if err != nil || !interrupted && len(stored) != len(o.files) {
-		return err // the directory was recreated since the earlier adoption
+	if err != nil {
+		return err
+	}
+	if !interrupted && len(stored) != len(o.files) {
+		return nil // the directory was recreated since the earlier adoption
 	}
 	if fileset.HasAll(stored, o.files) {
-		o.files, o.dirRecord = stored, hs.original.Folder
+		o.files = stored
+		o.dirRecord = hs.original.Folder
 		return nil
 	}
 	for _, file := range stored {
@@ -116,7 +121,8 @@ func (o *originalFiles) mergeStoredFiles(hs *hostState) error {
 // adoptKeylimeDir moves Keylime's original files into the live directory and replaces their
 // directory with a symlink. If that fails, it restores the directory and undoes the adoption.
 func adoptKeylimeDir(hs *hostState, original *originalFiles) error {
-	recorded, current := hs.original, hs.current
+	recorded := hs.original
+	current := hs.current
 	if err := storeOriginal(hs, *original.dirRecord, original.files); err != nil {
 		return err
 	}
@@ -169,7 +175,8 @@ func adoptFiles(hs *hostState, c *change) error {
 	if err != nil {
 		return err
 	}
-	switch files, err := c.liveDir.Found(names, keypair.MaxFile); {
+	files, err := c.liveDir.Found(names, keypair.MaxFile)
+	switch {
 	case errors.Is(err, livedir.ErrOccupied):
 		return fmt.Errorf("%s %w: %w", set.Folder, ErrNotAdoptable, err)
 	case err != nil:

@@ -77,14 +77,16 @@ func (ac *agentChecker) check(ctx context.Context, agent string) []Finding {
 	}
 	port := Finding{Certificate: ac.tenantName, Agent: agent, Check: agentPortCheck}
 	target, portErr := ac.checkPort(ctx, agent)
-	if port.Err = portErr; portErr == nil {
+	port.Err = portErr
+	if portErr == nil {
 		port.Detail = probe.Serial(target.Leaf) + " at " + target.Address
 	}
 	timeout := min(state.MaxInterval(), ac.timeout)
 	if err == nil && state.GivenUp() {
 		if port.Err != nil {
 			err = fmt.Errorf("operational_state %s; it is not reactivated before its port answers as it should", state.State)
-		} else if attested.Did, err = ac.reactivate(ctx, agent, state, target.Leaf.NotBefore); err == nil {
+		} else {
+			attested.Did, err = ac.reactivate(ctx, agent, state, target.Leaf.NotBefore)
 			timeout *= 2 // the verifier starts over with a reactivated agent
 		}
 	}
@@ -165,7 +167,8 @@ func (ac *agentChecker) awaitPushAttestation(ctx context.Context, agent string, 
 		if err != nil {
 			return "", err
 		}
-		attested, expired := status.Verdict == probe.VerdictAttested, time.Now().After(deadline)
+		attested := status.Verdict == probe.VerdictAttested
+		expired := time.Now().After(deadline)
 		switch {
 		case status.Verdict == probe.VerdictFailed:
 			return "", pushFailedError(agent, status.Reason)
@@ -209,18 +212,28 @@ type agentChecker struct {
 }
 
 func newAgentChecker(ctx context.Context, hs *hostState, tenant *member) (*agentChecker, error) {
-	own, err := hs.current.pair(tenant.item.Name)
+	pair, err := hs.current.pair(tenant.item.Name)
 	if err != nil {
 		return nil, err
 	}
-	checker := &agentChecker{host: hs, timeout: attestationTimeout, tenantName: tenant.item.Name, tenantCert: tlsCertificate(ctx, own, serializeSignFunc(hs.config.Sign))}
-	if checker.verifier, err = checker.newClient(tenant, keylime.Verifier); err == nil {
-		checker.registrar, err = checker.newClient(tenant, keylime.Registrar)
+	checker := &agentChecker{
+		host:       hs,
+		timeout:    attestationTimeout,
+		tenantName: tenant.item.Name,
+		tenantCert: tlsCertificate(ctx, pair, serializeSignFunc(hs.config.Sign)),
 	}
-	if err == nil && findMember(hs.members, keylime.Verifier) != nil {
-		checker.certsChangedAt, err = hs.store.Switched()
+	if checker.verifier, err = checker.newClient(tenant, keylime.Verifier); err != nil {
+		return nil, err
 	}
-	return checker, err
+	if checker.registrar, err = checker.newClient(tenant, keylime.Registrar); err != nil {
+		return nil, err
+	}
+	if findMember(hs.members, keylime.Verifier) != nil {
+		if checker.certsChangedAt, err = hs.store.Switched(); err != nil {
+			return nil, err
+		}
+	}
+	return checker, nil
 }
 
 // newClient returns a client for the verifier or registrar. If that service runs on this host, the

@@ -72,7 +72,7 @@ var registrationLogPattern = regexp.MustCompile(`SUCCESS: Agent \S+ activated|Re
 // checkRegistration returns an error if the last registration in the agent's log was forbidden. It
 // returns nil if the log cannot be read.
 func checkRegistration(ctx context.Context, agent service.Controller) error {
-	log, _ := service.RecentLog(ctx, agent) //nolint:errcheck // the log only adds to a diagnosis
+	log, _ := service.RecentLog(ctx, agent) //nolint:errcheck // the log is optional extra information
 	results := registrationLogPattern.FindAllString(log, -1)
 	if len(results) == 0 || strings.HasPrefix(results[len(results)-1], "SUCCESS") {
 		return nil

@@ -30,7 +30,7 @@ type change struct {
 	newUUID         *keylime.DropIn           // drop-in of an agent that switches to an EK-derived UUID, or nil
 	toRestart       []*managedService         // services that have something new to load, in restart order
 	restartBlocked  map[*managedService]error // services that must not be restarted, with the reason
-	scheduler       *restartScheduler         // nil outside of Deliver, where no other set is waiting
+	scheduler       *restartScheduler         // nil for a stepwise Change, which has only one set
 
 	// The progress, which is updated as the steps run.
 	liveDir    *livedir.Folder
@@ -73,16 +73,21 @@ func (c *change) planNewGeneration(ctx context.Context, hs *hostState) (old []sa
 	if err := hs.createParent(); err != nil {
 		return nil, err
 	}
-	if !hs.needsAdoption {
-		old, err = filesToCarryOver(ctx, hs)
-	} else if c.adopted, err = readOriginalDir(hs); err == nil {
+	if hs.needsAdoption {
+		if c.adopted, err = readOriginalDir(hs); err != nil {
+			return nil, err
+		}
 		old = c.adopted.files
+	} else {
+		if old, err = filesToCarryOver(ctx, hs); err != nil {
+			return nil, err
+		}
 	}
-	if err != nil {
+	if c.next, err = composeGeneration(hs, old); err != nil {
 		return nil, err
 	}
-	if c.next, err = composeGeneration(hs, old); err != nil || len(hs.dropIns) == 0 {
-		return old, err
+	if len(hs.dropIns) == 0 {
+		return old, nil
 	}
 	c.dropIns = slices.Clone(hs.dropIns)
 	if err := c.planAttestation(ctx, hs); err != nil {
@@ -129,9 +134,10 @@ func (c *change) planPreviousGeneration(ctx context.Context, hs *hostState) (err
 	if c.next, err = previousGeneration(ctx, hs); err != nil {
 		return err
 	}
-	if c.dropIns, err = storedDropIns(hs, c.next); err == nil {
-		c.settings, err = prepareSettings(hs, c.dropIns, configuredComponents(hs))
+	if c.dropIns, err = storedDropIns(hs, c.next); err != nil {
+		return err
 	}
+	c.settings, err = prepareSettings(hs, c.dropIns, configuredComponents(hs))
 	return err
 }
 
@@ -155,23 +161,33 @@ func (c *change) apply(ctx context.Context, hs *hostState) error {
 // prepareLiveDir prunes old generations to free disk space, migrates or adopts whatever exists at
 // the set's path, and opens the live directory.
 func (c *change) prepareLiveDir(hs *hostState) error {
-	err := c.prune(hs, hs.current)
-	if err == nil {
-		err = hs.store.PruneRefused()
+	if err := c.prune(hs, hs.current); err != nil {
+		return err
 	}
-	if err == nil && (hs.legacyLayout || hs.original != nil && len(hs.original.Outputs) > 0) {
-		err = hs.run(migrateLiveDir, migrateLinks)
+	if err := hs.store.PruneRefused(); err != nil {
+		return err
 	}
-	if err == nil && c.adopted != nil {
-		err = adoptKeylimeDir(hs, c.adopted)
+	hasOutputLinks := hs.original != nil && len(hs.original.Outputs) > 0
+	if hs.legacyLayout || hasOutputLinks {
+		if err := hs.run(migrateLiveDir, migrateLinks); err != nil {
+			return err
+		}
 	}
-	if err == nil {
-		c.liveDir, err = livedir.Make(hs.config.Root, hs.config.Set.liveDir())
+	if c.adopted != nil {
+		if err := adoptKeylimeDir(hs, c.adopted); err != nil {
+			return err
+		}
 	}
-	if err == nil && !hs.config.Set.usesSymlink() && hs.pathState != dirlink.Absent && len(hs.current.obsoleteNames(c.next)) > 0 {
-		err = adoptFiles(hs, c)
+	dir, err := livedir.Make(hs.config.Root, hs.config.Set.liveDir())
+	if err != nil {
+		return err
 	}
-	return err
+	c.liveDir = dir
+	addsFiles := len(hs.current.obsoleteNames(c.next)) > 0
+	if !hs.config.Set.usesSymlink() && hs.pathState != dirlink.Absent && addsFiles {
+		return adoptFiles(hs, c)
+	}
+	return nil
 }
 
 // prune removes the generations that are no longer needed. It keeps the current and the last
@@ -232,7 +248,8 @@ func (c *change) beginJournal(ctx context.Context, hs *hostState) error {
 		LinkMade: hs.config.Set.usesSymlink() && hs.pathState == dirlink.Absent,
 		Written:  record.WayBack(c.settings), Outputs: c.links, Services: profileNames(c.activeServices(hs)),
 	}
-	if c.journal = new(entry); hs.journal != nil {
+	c.journal = new(entry)
+	if hs.journal != nil {
 		c.journal.Continues(hs.journal)
 	}
 	if err := writeJournal(hs, c.journal); err != nil {
@@ -259,11 +276,15 @@ func (c *change) switchFiles(hs *hostState) error {
 	if err := c.liveDir.Turn(hs.liveFiles(c.next), c.next.obsoleteNames(hs.current)); err != nil {
 		return err
 	}
-	if !hs.config.Set.usesSymlink() && !slices.ContainsFunc(hs.services, func(svc *managedService) bool { return svc.action != ActNone }) {
+	needsReload := slices.ContainsFunc(hs.services, func(svc *managedService) bool { return svc.action != ActNone })
+	if !hs.config.Set.usesSymlink() && !needsReload {
 		time.Sleep(watcherDelay)
 	}
-	if err := hs.store.SwitchTo(c.next.number); err != nil || !c.ownJournal.LinkMade {
+	if err := hs.store.SwitchTo(c.next.number); err != nil {
 		return err
+	}
+	if !c.ownJournal.LinkMade {
+		return nil
 	}
 	_, err := hs.setPath().Link()
 	return err
@@ -367,10 +388,14 @@ func (c *change) close(hs *hostState) error {
 // resumeChange reconstructs a postponed change from its journal.
 func resumeChange(hs *hostState) (c *change, err error) {
 	c = &change{next: hs.current, isNewGeneration: hs.journal.Reload.Fresh, toRestart: hs.services, restarted: hs.services, journal: new(*hs.journal)}
-	c.next.number, c.journal.Reload = hs.journal.To, nil
+	c.next.number = hs.journal.To
+	c.journal.Reload = nil
 	// There is no live directory after a first installation was rolled back.
-	hasFolder := hs.current.exists()
-	if err = hs.restoreFromJournal(); err == nil && hasFolder {
+	hasLiveDir := hs.current.exists()
+	if err := hs.restoreFromJournal(); err != nil {
+		return nil, err
+	}
+	if hasLiveDir {
 		c.liveDir, err = livedir.Make(hs.config.Root, hs.config.Set.liveDir())
 	}
 	return c, err

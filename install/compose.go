@@ -66,8 +66,10 @@ func (i *Installer) Spoiled(ctx context.Context, items []Item) (damaged []Spoile
 // checkCarryOver returns an error if the named certificate is damaged and cannot be carried over.
 // It unseals the certificate's key if necessary.
 func checkCarryOver(ctx context.Context, hs *hostState, damage []Damage, name string) error {
-	files, err := hs.current.files, damageError(name, damage)
-	if sealed, ok := fileset.Find(files, name+fileset.SealedSuffix); err == nil && ok && !fileset.PlainFits(files, name) {
+	files := hs.current.files
+	err := damageError(name, damage)
+	sealed, isSealed := fileset.Find(files, name+fileset.SealedSuffix)
+	if err == nil && isSealed && !fileset.PlainFits(files, name) {
 		err = hs.store.UnsealOne(ctx, hs.current.number, files, sealed, hs.config.Open)
 	}
 	if err != nil && !isDiskError(err) {
@@ -106,9 +108,11 @@ func filesToCarryOver(ctx context.Context, hs *hostState) ([]safefs.File, error)
 		if err := checkCarryOver(ctx, hs, damage, m.item.Name); err != nil {
 			return nil, errhint.Errorf("issue it again: "+termsafe.Command("omen-agent", "renew", "--certificate", m.item.Name), "%w", err)
 		}
-		owners[m.item.Name+".key"], owners[m.item.Name+fileset.SealedSuffix] = m.owner.user, m.owner.user
+		owners[m.item.Name+".key"] = m.owner.user
+		owners[m.item.Name+fileset.SealedSuffix] = m.owner.user
 	}
-	files, err := slices.Clone(hs.current.files), hs.current.readErr
+	files := slices.Clone(hs.current.files)
+	err = hs.current.readErr
 	if len(owners) > 0 || len(damage) > 0 {
 		files, err = hs.store.Read(hs.current.number) // reread to include the keys that were just unsealed
 	}
@@ -163,7 +167,8 @@ func (m *member) newFiles(root string, bundle []byte) ([]safefs.File, error) {
 	if m.newPair == nil {
 		return nil, nil
 	}
-	user, mode := m.owner.user, cmp.Or(m.item.Files.KeyMode, m.owner.mode, fileset.KeyMode)
+	user := m.owner.user
+	mode := cmp.Or(m.item.Files.KeyMode, m.owner.mode, fileset.KeyMode)
 	key := safefs.File{Name: m.item.Name + ".key", Mode: mode, UID: user.UID, GID: user.GID, Content: m.newPair.Key}
 	files := []safefs.File{fileset.Public(m.item.Name+".crt", m.newPair.ChainPEM()), key}
 	if m.item.Sealed != nil {
@@ -211,7 +216,8 @@ func buildTrustFiles(cfg installerConfig, members []*member, old []safefs.File) 
 			return nil, m.wrapError(err)
 		}
 		caFile := m.profile.OwnBundle()
-		casByFile[caFile], files = append(casByFile[caFile], authorities...), append(files, outputs...)
+		casByFile[caFile] = append(casByFile[caFile], authorities...)
+		files = append(files, outputs...)
 	}
 	for caFile, pemData := range map[string][]byte{keylime.BundleFile: cfg.Trust.Servers, keylime.ClientsBundleFile: cfg.Trust.Clients} {
 		extra, err := keypair.ParseCertificates(pemData)
@@ -220,7 +226,8 @@ func buildTrustFiles(cfg installerConfig, members []*member, old []safefs.File) 
 		}
 		casByFile[caFile] = append(casByFile[caFile], extra...)
 	}
-	servers, clients := keypair.Bundle(casByFile[keylime.BundleFile]), keypair.Bundle(casByFile[keylime.ClientsBundleFile])
+	servers := keypair.Bundle(casByFile[keylime.BundleFile])
+	clients := keypair.Bundle(casByFile[keylime.ClientsBundleFile])
 	switch {
 	case cfg.Set.Name != KeylimeSet.Name: // a general set has one certificate and one bundle
 		return append(files, fileset.Public(keylime.BundleFile, servers)), nil

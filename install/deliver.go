@@ -78,12 +78,14 @@ func deliverOrders(ctx context.Context, orders []Order, progress func(Stage), yi
 		defer hs.close()
 		c, err := beginChange(ctx, hs, order, scheduler)
 		d := &Delivery{Generation: record.None, From: record.None, Stage: Installing, Err: hs.config.addDiskHint(err)}
-		if deliveries = append(deliveries, d); err != nil {
+		deliveries = append(deliveries, d)
+		if err != nil {
 			continue
 		}
 		d.From = hs.current.number
 		scheduler.register(c.toRestart)
-		if finish := func() { d.finish(ctx, hs, c, progress) }; len(c.toRestart) == 0 {
+		finish := func() { d.finish(ctx, hs, c, progress) }
+		if len(c.toRestart) == 0 {
 			withoutRestart = append(withoutRestart, finish)
 		} else {
 			withRestart = append(withRestart, finish)
@@ -114,15 +116,19 @@ func beginChange(ctx context.Context, hs *hostState, order Order, scheduler *res
 func (d *Delivery) finish(ctx context.Context, hs *hostState, c *change, progress func(Stage)) {
 	progress(Restarting)
 	journalUpcomingReload(hs, c)
-	if d.Stage, d.Err = Restarting, c.restartAll(ctx, hs); d.Err == nil {
+	d.Stage = Restarting
+	d.Err = c.restartAll(ctx, hs)
+	if d.Err == nil {
 		progress(Probing)
-		d.Stage, d.Err = Probing, verifyServices(ctx, hs, c)
+		d.Stage = Probing
+		d.Err = verifyServices(ctx, hs, c)
 	}
 	d.Generation = c.next.number
 	d.Services = profileNames(slices.DeleteFunc(slices.Clone(c.restarted), func(svc *managedService) bool { return svc.action == ActNone }))
 	switch {
 	case d.Err == nil:
-		d.Stage, d.Err = Installing, c.commit(hs)
+		d.Stage = Installing
+		d.Err = c.commit(hs)
 	case isReloadUnfinished(d.Err):
 		d.Err = d.postpone(hs, c, d.Err)
 	default:
@@ -131,7 +137,8 @@ func (d *Delivery) finish(ctx context.Context, hs *hostState, c *change, progres
 		err = d.postpone(hs, c, err)
 		d.Err = errors.Join(d.Err, err)
 	}
-	if d.Doubts = c.unverified; d.Err == nil {
+	d.Doubts = c.unverified
+	if d.Err == nil {
 		d.Certificates = c.next.certificates(hs.config.Log)
 	}
 	closeErr := c.close(hs)

@@ -123,7 +123,7 @@ func (s *fakeWebServer) start(item Item) Item {
 
 func presentedDER(t *testing.T, address string) string {
 	t.Helper()
-	config := &tls.Config{InsecureSkipVerify: true} //nolint:gosec // who issued it does not matter here
+	config := &tls.Config{InsecureSkipVerify: true} //nolint:gosec // the test only compares the presented certificate
 	conn, err := tls.DialWithDialer(&net.Dialer{Timeout: 20 * time.Second}, "tcp", address, config)
 	if err != nil {
 		return err.Error()

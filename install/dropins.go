@@ -36,7 +36,8 @@ func validatedDropIns(hs *hostState) ([]keylime.DropIn, error) {
 func buildDropIns(hs *hostState) (dropIns []keylime.DropIn, findings []keylime.Finding, err error) {
 	var uses []keylime.Use
 	for _, m := range hs.members {
-		if user := m.owner.user; m != hs.general {
+		if m != hs.general {
+			user := m.owner.user
 			uses = append(uses, keylime.Use{Profile: m.profile, Mode: m.item.Mode, Certificate: m.item.Name, UID: user.UID, GID: user.GID, Groups: user.Groups})
 		}
 	}
@@ -165,7 +166,8 @@ func prepareOriginalSettings(hs *hostState, component string) (keylime.Written, 
 	if existing != nil {
 		dir.Before = dir.After
 	}
-	written.Places, written.Changed = append([]keylime.Place{dir, file}, written.Places...), true
+	written.Places = append([]keylime.Place{dir, file}, written.Places...)
+	written.Changed = true
 	return written, nil
 }
 

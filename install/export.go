@@ -37,7 +37,8 @@ func (i *Installer) Handout(certificate string) (*Handout, error) {
 	}
 	// Check the state last, because the generation may have been rolled back while it was being
 	// read.
-	switch current, err := i.Current(); {
+	current, err := i.Current()
+	switch {
 	case err != nil:
 		return nil, err
 	case current.Unproven || current.Reloading != nil || current.Generation != hs.current.number:

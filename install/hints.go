@@ -55,7 +55,8 @@ func unverifiedNotServed(hs *hostState, svc *managedService, err error) *Doubt {
 	if errors.As(err, new(*probe.WrongLeafError)) {
 		unverified.Reason = fmt.Sprintf("%s serves another certificate, as it did before", svc.address)
 	}
-	if unverified.Remedy = hs.general.item.Advice; unverified.Remedy != "" {
+	unverified.Remedy = hs.general.item.Advice
+	if unverified.Remedy != "" {
 		unverified.Reason += "; if it listens elsewhere, set probe in [certificate.service]"
 		return unverified
 	}

@@ -88,16 +88,19 @@ func (hs *hostState) prepare(ctx context.Context, items []Item) error {
 // aside, so the caller must hold the install lock.
 func (hs *hostState) readLocked() error {
 	err := hs.run((*hostState).openStore, moveDamagedAside, (*hostState).readAndRepair)
-	if err == nil && hs.original == nil && hs.current.exists() {
-		hs.original, err = inferOriginal(hs)
-	}
 	if err != nil {
 		return err
+	}
+	if hs.original == nil && hs.current.exists() {
+		if hs.original, err = inferOriginal(hs); err != nil {
+			return err
+		}
 	}
 	if err := hs.original.Moved(hs.config.Set.Folder); err != nil {
 		return err
 	}
-	if hs.verified = hs.current; hs.journal != nil && hs.journal.From != hs.current.number {
+	hs.verified = hs.current
+	if hs.journal != nil && hs.journal.From != hs.current.number {
 		hs.verified, err = loadLastVerified(hs)
 	}
 	return err
@@ -268,16 +271,19 @@ func (hs *hostState) resolveDropIns() (err error) {
 // findServices finds the services that read the members' certificates. If a service cannot be
 // found, the error is stored in its member's serviceErr.
 func (hs *hostState) findServices(ctx context.Context, members []*member) {
-	hs.members, hs.general = members, findMember(members, General)
+	hs.members = members
+	hs.general = findMember(members, General)
 	for _, server := range membersWithService(members) {
 		svc, err := findService(ctx, hs.config, server)
-		if server.serviceErr = err; err != nil {
+		server.serviceErr = err
+		if err != nil {
 			continue
 		}
 		hs.services = append(hs.services, svc)
 		for _, m := range members {
 			if m.profile.Service == svc.profile.Name {
-				m.service, svc.members = svc, append(svc.members, m)
+				m.service = svc
+				svc.members = append(svc.members, m)
 			}
 		}
 	}
@@ -305,12 +311,14 @@ func (hs *hostState) readPathState() error {
 	if err == nil && info.Kind == safefs.Link {
 		target, err = hs.parent.ReadLink(set.base())
 	}
-	if hs.legacyLayout = target == hs.config.legacyTarget(); !path.IsAbs(target) {
+	hs.legacyLayout = target == hs.config.legacyTarget()
+	if !path.IsAbs(target) {
 		target = path.Join(set.parent(), target)
 	}
 	movedByRoot := info.Kind == safefs.Link && !set.usesSymlink() && !strings.HasPrefix(path.Clean(target), hs.config.StateDir+"/")
 	switch {
 	case err != nil:
+	// The state stays unchanged, and the error is returned below.
 	case hs.legacyLayout:
 		hs.pathState = dirlink.Linked
 	case info.Kind == safefs.Folder || movedByRoot:
@@ -353,7 +361,8 @@ func (hs *hostState) createParent() error {
 // setBaseline makes snap both the current and the last verified generation. It must be called
 // before a change begins.
 func (hs *hostState) setBaseline(snap snapshot) error {
-	hs.current, hs.verified = snap, snap
+	hs.current = snap
+	hs.verified = snap
 	return hs.store.SwitchTo(snap.number)
 }
 
@@ -372,7 +381,8 @@ func (hs *hostState) restoreFromJournal() (err error) {
 	}
 	// The postponed installation was the first one, and created its directory.
 	if !hs.verified.exists() && hs.original != nil && hs.original.Folder == nil {
-		hs.pathState, hs.original = dirlink.Absent, nil
+		hs.pathState = dirlink.Absent
+		hs.original = nil
 	}
 	hs.current, err = hs.loadGeneration(hs.journal.Reload.Was)
 	return err

@@ -66,8 +66,10 @@ type installerConfig Installer
 
 func (i *Installer) config() installerConfig {
 	cfg := installerConfig(*i)
-	cfg.Root, cfg.StateDir = filepath.Clean(cmp.Or(i.Root, "/")), filepath.Clean(cmp.Or(i.StateDir, DefaultStateDir))
-	cfg.Set, cfg.Log = cmp.Or(i.Set, KeylimeSet), cmp.Or(i.Log, slog.New(slog.DiscardHandler))
+	cfg.Root = filepath.Clean(cmp.Or(i.Root, "/"))
+	cfg.StateDir = filepath.Clean(cmp.Or(i.StateDir, DefaultStateDir))
+	cfg.Set = cmp.Or(i.Set, KeylimeSet)
+	cfg.Log = cmp.Or(i.Log, slog.New(slog.DiscardHandler))
 	return cfg
 }
 
@@ -159,10 +161,12 @@ func (cfg installerConfig) tryLock() (*Lock, error) {
 		return nil, fmt.Errorf("lock: %w", err)
 	}
 	if !acquired {
-		return nil, errors.Join(errhint.Errorf("wait for it; "+termsafe.Command("fuser", name)+" names the process", "%w (lock %s)", ErrBusy, name), lock.Close())
+		busyErr := errhint.Errorf("wait for it; "+termsafe.Command("fuser", name)+" names the process", "%w (lock %s)", ErrBusy, name)
+		return nil, errors.Join(busyErr, lock.Close())
 	}
 	lockedInfo, err := lock.Stat()
-	if pathInfo, statErr := os.Lstat(name); err == nil && (statErr != nil || !os.SameFile(lockedInfo, pathInfo)) {
+	pathInfo, statErr := os.Lstat(name)
+	if err == nil && (statErr != nil || !os.SameFile(lockedInfo, pathInfo)) {
 		// An uninstallation has deleted the lock file, so this lock excludes no other process.
 		err = errhint.Errorf("run again", "%w (lock %s was removed)", ErrBusy, name)
 	}
@@ -189,7 +193,8 @@ func (i *Installer) runLocked(steps ...func(*hostState) error) error {
 	if err != nil {
 		return hs.config.addDiskHint(err)
 	}
-	return errors.Join(hs.config.addDiskHint(hs.run(steps...)), lock.Close())
+	err = hs.config.addDiskHint(hs.run(steps...))
+	return errors.Join(err, lock.Close())
 }
 
 // addDiskHint adds a hint to errors that are caused by a full or read-only file system, an
@@ -198,7 +203,8 @@ func (cfg installerConfig) addDiskHint(err error) error {
 	location := cfg.StateDir + " and " + cfg.Set.parent()
 	pathErr := &fs.PathError{}
 	errors.As(err, &pathErr)
-	switch failedUnder := func(dir string) bool { return strings.HasPrefix(pathErr.Path, filepath.Join(cfg.Root, dir)+"/") }; {
+	failedUnder := func(dir string) bool { return strings.HasPrefix(pathErr.Path, filepath.Join(cfg.Root, dir)+"/") }
+	switch {
 	case failedUnder(DefaultRunDir):
 		location = path.Dir(DefaultRunDir) + ", which is in memory"
 	case failedUnder(cfg.Set.liveDir()):

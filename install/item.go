@@ -35,16 +35,20 @@ type Item struct {
 	Sealed []byte
 	// CA holds the PEM-encoded CA certificates, up to and including the self-signed roots. For an
 	// item that is carried over, it holds the roots that should be trusted for the item now.
-	CA     []byte
+	CA []byte
+	// Output configures additional paths for the CAs of this item.
 	Output Output
 	// Mode selects where the settings of the Keylime component are written. The default is a
 	// drop-in.
-	Mode   keylime.Mode
+	Mode keylime.Mode
+	// Agents lists the UUIDs of the Keylime agents that [Installer.Attested] checks. It applies only
+	// to the tenant profile.
 	Agents []string
 	// AgentVersion is the version of rust-keylime. It is used if neither the agent nor its package
 	// reveals the version.
 	AgentVersion string
-	Service      Service
+	// Service configures the service that reads the certificate.
+	Service Service
 	// Judged lets the installation skip verifying a chain that the caller has already verified. It
 	// may be nil.
 	Judged Judge `json:"-"`
@@ -132,7 +136,9 @@ const DefaultRunDir = generation.RunDir
 
 // Errors that callers can test for with errors.Is.
 var (
-	ErrBusy     = errors.New("another omen-agent is installing")
+	// ErrBusy means that another process holds the install lock.
+	ErrBusy = errors.New("another omen-agent is installing")
+	// ErrKeyInTPM means that a key cannot be exported, because it is resident in the TPM.
 	ErrKeyInTPM = errors.New("the key is in the TPM and cannot be handed out")
 	// ErrMissingUser means that the user who should own a key does not exist.
 	ErrMissingUser = errors.New("missing service user")
@@ -145,7 +151,8 @@ var (
 	ErrNoReturn = errors.New("cannot go back")
 	// ErrNotAdoptable means that the set's directory contains something that cannot be adopted
 	// safely, so it was left unchanged.
-	ErrNotAdoptable  = dirlink.ErrNotAdoptable
+	ErrNotAdoptable = dirlink.ErrNotAdoptable
+	// ErrRollbackImpossible means that there is no usable generation to roll back to.
 	ErrNothingBetter = errors.New("the previous certificates cannot be used either; the new ones are kept")
 	// ErrNotInstalled means that a configured set or certificate is not installed.
 	ErrNotInstalled = errors.New("not installed")
@@ -153,7 +160,8 @@ var (
 	ErrNotMemory = generation.ErrNotMemory
 	// ErrOccupied means that an unmanaged entry exists at the path of a managed symlink.
 	ErrOccupied = errors.New("is not a link")
-	ErrSpoiled  = errors.New("cannot be taken over from the set before")
+	// ErrCannotCarryOver means that an installed certificate is damaged and has to be reissued.
+	ErrSpoiled = errors.New("cannot be taken over from the set before")
 	// ErrUnverified means that a certificate cannot be exported, because its generation is not
 	// verified yet.
 	ErrUnproven = errors.New("the set is not proven yet")

@@ -28,9 +28,11 @@ func checkProfiles(members []*member) error {
 	if findMember(members, keylime.VerifierClient) != nil && findMember(members, keylime.Verifier) == nil {
 		return fmt.Errorf("profile %s needs a certificate with profile %s beside it", keylime.VerifierClient, keylime.Verifier)
 	}
+	if findMember(members, keylime.PushAgent) == nil {
+		return nil
+	}
 	for _, m := range members {
 		switch {
-		case findMember(members, keylime.PushAgent) == nil:
 		case m.profile.Usage == x509.ExtKeyUsageClientAuth:
 			return errhint.Errorf("keep it on another host", "client certificate %s on a host with profile %s", m.item.Name, keylime.PushAgent)
 		case m.profile.Name == keylime.Agent:
@@ -58,8 +60,11 @@ func findKeylimeService(ctx context.Context, cfg installerConfig, svc *managedSe
 		return err
 	}
 	spec.Port = probe.Port(svc.address)
-	if svc.controller, err = service.Find(ctx, spec); err != nil || !svc.profile.IsOverridden(svc.controller.Environment()) {
+	if svc.controller, err = service.Find(ctx, spec); err != nil {
 		return err
+	}
+	if !svc.profile.IsOverridden(svc.controller.Environment()) {
+		return nil
 	}
 	if err = readServiceSettings(cfg, svc, configured, svc.controller.Environment()); err != nil {
 		svc.controller.Close()
@@ -135,14 +140,17 @@ func checkAgentVersion(ctx context.Context, cfg installerConfig, m *member) erro
 		}
 		return errhint.Errorf(hint, "%w: %s answers with API %q, rust-keylime 0.2.9 begins at 2.5", keylime.ErrOldAgent, agent.address, versions.One)
 	}
-	version, source := m.item.AgentVersion, "agent_version in the configuration"
+	version := m.item.AgentVersion
+	source := "agent_version in the configuration"
 	for _, name := range append(agent.controller.Executables(), "/usr/bin/keylime_agent", "/usr/local/bin/keylime_agent") {
 		if packaged, err := keylime.PackageVersion(ctx, cfg.Root, name); err == nil {
-			version, source = packaged, "the package of "+name
+			version = packaged
+			source = "the package of " + name
 			break
 		}
 	}
-	switch supportsEC, err := keylime.UsesEC(version); {
+	supportsEC, err := keylime.UsesEC(version)
+	switch {
 	case version == "":
 		return errhint.Errorf(keylime.UnknownAgentRemedy, "%w: its version is not known: mTLS is already on, no package owns it, agent_version is not configured", keylime.ErrOldAgent)
 	case err != nil:
@@ -218,9 +226,11 @@ func awaitListening(ctx context.Context, svc *managedService) error {
 // client that presents the service's own server certificate. If this host has a client certificate,
 // it also checks that the service accepts it.
 func checkClientAuth(ctx context.Context, hs *hostState, snap snapshot, svc *managedService, serverPair *keypair.Pair) []Finding {
-	checkAnonymous, sendRequest := probe.Closed, probe.Server
+	checkAnonymous := probe.Closed
+	sendRequest := probe.Server
 	if svc.profile.Name == keylime.Agent {
-		checkAnonymous, sendRequest = probe.Demands, probe.Agent // an agent has no unauthenticated endpoint
+		checkAnonymous = probe.Demands // an agent has no unauthenticated endpoint
+		sendRequest = probe.Agent
 	}
 	target := svc.probeTarget(snap)
 	target.Apart = fileset.ApartFromClients(snap.files, serverPair.Leaf())

@@ -18,12 +18,17 @@ import (
 func missingLinks(cfg installerConfig, links []record.Link) (missing []record.Link, err error) {
 	for _, link := range links {
 		exists, err := withManagedLink(cfg, link, nil)
-		if err == nil && !exists {
-			missing, err = append(missing, link), withLinkDir(cfg, link, func(*safefs.Dir) error { return nil })
-		}
 		if err != nil {
 			return nil, err
 		}
+		if exists {
+			continue
+		}
+		// Check that the directory for the symlink can be opened safely.
+		if err := withLinkDir(cfg, link, func(*safefs.Dir) error { return nil }); err != nil {
+			return nil, err
+		}
+		missing = append(missing, link)
 	}
 	return missing, nil
 }
@@ -64,7 +69,8 @@ func withManagedLink(cfg installerConfig, link record.Link, act func(dir *safefs
 	}
 	defer dir.Close()
 	name := path.Base(link.Path)
-	switch target, err := dir.ReadLink(name); {
+	target, err := dir.ReadLink(name)
+	switch {
 	case err != nil && !errors.Is(err, syscall.EINVAL): // EINVAL means that the entry is not a symlink
 		return false, safefs.IgnoreAbsent(err)
 	case err != nil || target != link.Target && target != path.Join(cfg.legacyTarget(), path.Base(link.Target)):

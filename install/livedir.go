@@ -15,8 +15,13 @@ import (
 // the other generations. It first tries to restore the backups from before the last change, because
 // that needs no free disk space.
 func populateLiveDir(hs *hostState, dir *livedir.Folder, snap snapshot, others ...snapshot) error {
-	files, obsolete := hs.liveFiles(snap), snap.obsoleteNames(others...)
-	if dir.Holds(files, obsolete) || dir.Back() == nil && dir.Holds(files, obsolete) {
+	files := hs.liveFiles(snap)
+	obsolete := snap.obsoleteNames(others...)
+	if dir.Holds(files, obsolete) {
+		return nil
+	}
+	// If the backups are missing or belong to another generation, write the files from the store.
+	if err := dir.Back(); err == nil && dir.Holds(files, obsolete) {
 		return nil
 	}
 	if err := dir.Stage(files, obsolete); err != nil {

@@ -60,7 +60,8 @@ func (m *member) validate(authorities keypair.Authorities) (err error) {
 	if !fileset.IsName(m.item.Name) || slices.Contains(reserved, m.item.Name+".crt") {
 		return errors.New("name is not usable as a file name")
 	}
-	switch m.ca, err = keypair.ParseCertificates(m.item.CA); {
+	m.ca, err = keypair.ParseCertificates(m.item.CA)
+	switch {
 	case err != nil:
 		return fmt.Errorf("CA: %w", err)
 	case m.profile.RootOnly && !m.item.isCarriedOver():
@@ -105,7 +106,8 @@ func profileOf(item Item) (keylime.Profile, bool) {
 	}
 	profile := keylime.Profile{Name: General, Usage: item.Usage}
 	if s := item.Service; s.Action == ActRestart || s.Action == ActReload || s.Probe != "" || s.Unit != "" {
-		profile.Service, profile.Program = General, s.Program
+		profile.Service = General
+		profile.Program = s.Program
 	}
 	return profile, item.Usage == x509.ExtKeyUsageServerAuth || item.Usage == x509.ExtKeyUsageClientAuth
 }

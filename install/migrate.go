@@ -19,7 +19,8 @@ func migrateLiveDir(hs *hostState) error {
 	if !hs.legacyLayout {
 		return nil
 	}
-	set, tempName := hs.config.Set, hs.setPath().ParkedLink()
+	set := hs.config.Set
+	tempName := hs.setPath().ParkedLink()
 	hs.config.Log.Info("the certificates move into a real folder; omen-agent v0.1 cannot renew them there", "path", set.Folder, "folder", set.liveDir())
 	if set.usesSymlink() {
 		if err := createLiveDir(hs, set.liveDir()); err != nil {
@@ -58,7 +59,8 @@ func replaceLinkWithDir(parent *safefs.Dir, dir, link string) error {
 // migrateLinks retargets the symlinks to CA bundles from the store to the live directory. It also
 // completes an interrupted migration.
 func migrateLinks(hs *hostState) error {
-	original, changed := copyOriginal(hs), false
+	original := copyOriginal(hs)
+	changed := false
 	for i, link := range original.Outputs {
 		if path.Dir(link.Target) != hs.config.legacyTarget() {
 			continue
@@ -71,7 +73,8 @@ func migrateLinks(hs *hostState) error {
 		if err != nil {
 			return err
 		}
-		original.Outputs[i], changed = link, true
+		original.Outputs[i] = link
+		changed = true
 	}
 	if !changed {
 		return nil

@@ -38,8 +38,9 @@ func configuredOwner(cfg installerConfig, m *member) (account.Account, error) {
 		return keylimeOwner(cfg, m)
 	case m.item.Files.Owner != "":
 		return cfg.findUser(m.item.Files.Owner)
-	// A systemd dynamic user must not own the key, because its UID is reused.
 	case svc == nil || service.HasDynamicUser(svc.controller):
+		// Fall back to the current user. A systemd dynamic user must not own the key, because its
+		// UID is reused.
 	case svc.action != ActNone || svc.controller.Account().UID != 0:
 		return svc.controller.Account(), nil
 	}
@@ -50,7 +51,8 @@ func configuredOwner(cfg installerConfig, m *member) (account.Account, error) {
 // does not report the user of a masked unit, so in that case the new key gets the owner of the
 // installed key. If no key is installed yet, effectiveOwner returns an error.
 func effectiveOwner(ctx context.Context, hs *hostState, m *member) (owner keyOwner, err error) {
-	if owner = m.owner; m == hs.general && !strings.Contains(m.item.Files.Owner, ":") {
+	owner = m.owner
+	if m == hs.general && !strings.Contains(m.item.Files.Owner, ":") {
 		owner, err = observedOwner(ctx, hs, m)
 	}
 	if err != nil || m.service == nil || m.item.Files.Owner != "" {
@@ -73,7 +75,8 @@ const nobodyUID = 65534
 // directory if that has the setgid bit.
 func observedOwner(ctx context.Context, hs *hostState, m *member) (owner keyOwner, err error) {
 	var key safefs.Info
-	if owner = m.owner; m.item.Files.Owner == "" {
+	owner = m.owner
+	if m.item.Files.Owner == "" {
 		owner = runningUser(ctx, hs, m)
 		if key, err = originalKeyInfo(hs, m.item); err != nil {
 			return owner, err

@@ -4,7 +4,6 @@ package install
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -29,10 +28,14 @@ func (i *Installer) KeepsInMemory(ctx context.Context, item Item) error {
 	hs := newHostState(i)
 	defer hs.close()
 	profile, ok := profileOf(item)
-	if err := i.InMemory(); err != nil || !ok {
+	if err := i.InMemory(); err != nil {
 		return err
 	}
-	if hs.findServices(ctx, []*member{{item: item, profile: profile}}); len(hs.services) == 0 {
+	if !ok {
+		return nil
+	}
+	hs.findServices(ctx, []*member{{item: item, profile: profile}})
+	if len(hs.services) == 0 {
 		return nil // a missing service is reported by the installation
 	}
 	appArmorProfile := service.Profile(ctx, hs.services[0].controller)
@@ -156,7 +159,8 @@ func checkMemberFiles(ctx context.Context, hs *hostState, next snapshot, m *memb
 		// A dynamic user cannot own files, so the unit copies them as root.
 		return nil
 	}
-	user, names := m.owner.user, []string{m.item.Name + ".key", m.item.Name + ".crt", m.profile.Bundle()}
+	user := m.owner.user
+	names := []string{m.item.Name + ".key", m.item.Name + ".crt", m.profile.Bundle()}
 	if m == hs.general && m.service.action != ActNone {
 		user = m.service.controller.Account()
 	}
@@ -166,8 +170,12 @@ func checkMemberFiles(ctx context.Context, hs *hostState, next snapshot, m *memb
 	for _, name := range names {
 		if installed, ok := fileset.Find(next.files, name); ok {
 			filePath := path.Join(hs.config.Set.Folder, name)
-			if content, err := readAs(hs.config, user, filePath, keypair.MaxFile); err != nil || !bytes.Equal(content, installed.Content) {
-				return cmp.Or(err, fmt.Errorf("%s is not what was installed", filePath))
+			content, err := readAs(hs.config, user, filePath, keypair.MaxFile)
+			if err != nil {
+				return err
+			}
+			if !bytes.Equal(content, installed.Content) {
+				return fmt.Errorf("%s is not what was installed", filePath)
 			}
 		}
 	}

@@ -64,7 +64,8 @@ func prepareStoredGeneration(ctx context.Context, hs *hostState, number int, mem
 		return snap, err
 	}
 	for _, m := range members {
-		if err = damageError(m.item.Name, damage); err == nil || !snap.managed {
+		err = damageError(m.item.Name, damage)
+		if err == nil || !snap.managed {
 			err = validateStoredPair(snap, m.item.Name, m.profile, now)
 		}
 		if errors.Is(err, ErrNoPlainKey) {
@@ -81,7 +82,8 @@ func prepareStoredGeneration(ctx context.Context, hs *hostState, number int, mem
 // original files, it checks only that the key matches and that the certificate has not expired. For
 // managed files, it also verifies the chain.
 func validateStoredPair(snap snapshot, name string, profile keylime.Profile, now time.Time) error {
-	switch pair, ok, err := fileset.Pair(snap.files, name); {
+	pair, ok, err := fileset.Pair(snap.files, name)
+	switch {
 	case err != nil || !ok:
 		return err
 	case now.After(pair.Leaf().NotAfter):

@@ -46,7 +46,8 @@ func (i *Installer) Ask(ctx context.Context, items []Item) (results Answers, err
 	}
 	for idx, svc := range hs.services {
 		finding := findings[idx]
-		if isUnverified(unverified, svc.certificate) && (finding != nil && finding.Err == nil || svc.address == "" && startedAfterInstall(ctx, hs, svc)) {
+		served := finding != nil && finding.Err == nil
+		if isUnverified(unverified, svc.certificate) && (served || svc.address == "" && startedAfterInstall(ctx, hs, svc)) {
 			unverified = slices.DeleteFunc(unverified, func(u Doubt) bool { return u.Certificate == svc.certificate })
 			err = writeUnverified(hs, unverified)
 		}
@@ -105,7 +106,8 @@ func (i *Installer) withoutLog() *Installer {
 // now. A [State] that was read earlier cannot be used instead: if another process has renewed in
 // the meantime, a healthy service would appear to serve the wrong certificate.
 func loadForInspection(ctx context.Context, hs *hostState, items []Item) error {
-	lookupErr, readErr := hs.resolveItems(ctx, withoutPEM(items)), hs.readInstalled()
+	lookupErr := hs.resolveItems(ctx, withoutPEM(items))
+	readErr := hs.readInstalled()
 	if errors.Is(readErr, fs.ErrPermission) {
 		// Prefer this error. Without root privileges, resolveItems reports unreadable files as
 		// missing.

@@ -17,7 +17,7 @@ import (
 
 // A recordReader reads the named record into r. It reports whether a valid record exists, and
 // whether the file was corrupt.
-type recordReader func(dir *safefs.Dir, name string, r record.Record, log *slog.Logger) (ok, bad bool, err error)
+type recordReader func(dir *safefs.Dir, name string, r record.Record, log *slog.Logger) (exists, corrupt bool, err error)
 
 // peekRecord is a recordReader that leaves a corrupt record in place, so that the next installation
 // reports it.

@@ -14,8 +14,11 @@ import (
 // interrupted installation. It runs at boot before the services start, needs no network, and is
 // idempotent. It keeps the journal, because the installation was never verified.
 func recoverLiveDir(hs *hostState) error {
-	if err := cleanUpLeftovers(hs); err != nil || hs.journal == nil {
+	if err := cleanUpLeftovers(hs); err != nil {
 		return err
+	}
+	if hs.journal == nil {
+		return nil
 	}
 	return hs.config.withLiveDir(func(dir *livedir.Folder) error {
 		switch {
@@ -66,7 +69,8 @@ func cleanUpLeftovers(hs *hostState) error {
 // it removes the directory, but only if a stored generation contains all of its files.
 func cleanUpLeftoverDir(hs *hostState, name string) error {
 	set := hs.config.Set
-	switch occupant, err := hs.parent.Stat(set.base()); {
+	occupant, err := hs.parent.Stat(set.base())
+	switch {
 	case err != nil:
 		return err
 	case occupant.Kind == safefs.Absent:
@@ -101,7 +105,8 @@ func cleanUpLeftoverDir(hs *hostState, name string) error {
 // because only a rollback needs its files.
 func loadLastVerified(hs *hostState) (snapshot, error) {
 	from := hs.journal.From
-	switch exists, err := hs.store.Has(from); {
+	exists, err := hs.store.Has(from)
+	switch {
 	case err != nil:
 		return snapshot{}, err
 	case !exists && from != record.None:

@@ -65,18 +65,21 @@ func restartService(ctx context.Context, hs *hostState, c *change, svc *managedS
 	case c.restartBlocked[svc] != nil:
 		return false, unverifiedRestartBlocked(svc, c.restartBlocked[svc]), nil
 	}
-	defer c.scheduler.yieldIfSlow(svc)()
+	reclaim := c.scheduler.yieldIfSlow(svc)
+	defer reclaim()
 	if svc.profile.Name == keylime.Agent {
 		if err := awaitRegistrar(ctx, hs, c, svc); err != nil {
 			return false, nil, err
 		}
 	}
-	start, wasStopped := time.Now(), svc.isGeneral() && svc.before.wasStopped()
+	start := time.Now()
+	wasStopped := svc.isGeneral() && svc.before.wasStopped()
 	// Limit the wait for a service that was stopped. If it starts slowly, it continues in the
 	// background.
 	if wasStopped {
 		startCtx, cancel := context.WithCancelCause(ctx)
-		defer time.AfterFunc(settleTimeout, func() { cancel(errStillStarting) }).Stop()
+		timer := time.AfterFunc(settleTimeout, func() { cancel(errStillStarting) })
+		defer timer.Stop()
 		defer cancel(nil)
 		ctx = startCtx
 	}

@@ -68,7 +68,7 @@ func resume(ctx context.Context, hs *hostState, items []Item, progress func(Stag
 	d := &Delivery{Generation: j.To, From: j.From, Stage: Restarting}
 	if awaitReload(ctx, hs.config, items, 0) != nil {
 		d.Reloading = pendingReload(j)
-		return d, nil //nolint:nilerr // the delivery says so
+		return d, nil //nolint:nilerr // d.Reloading reports that the command is still running
 	}
 	if err := hs.run((*hostState).readLocked, (*hostState).openParent, func(hs *hostState) error { return hs.resolveForInstall(ctx, items) }); err != nil {
 		return nil, err
@@ -80,7 +80,8 @@ func resume(ctx context.Context, hs *hostState, items []Item, progress func(Stag
 		j.Reload = nil
 		return nil, writeJournal(hs, j)
 	}
-	switch c, err := resumeChange(hs); {
+	c, err := resumeChange(hs)
+	switch {
 	case err != nil:
 		return nil, err
 	case rolledBack:
@@ -98,7 +99,8 @@ func resume(ctx context.Context, hs *hostState, items []Item, progress func(Stag
 func observationFromJournal(recorded record.Before) observation {
 	o := observation{status: service.Status{Activity: service.Activity(recorded.Activity)}, portClosed: recorded.Silent}
 	if leaf, err := x509.ParseCertificate(recorded.Leaf); err == nil {
-		o.leaf, o.servedInstalled = leaf, recorded.Served
+		o.leaf = leaf
+		o.servedInstalled = recorded.Served
 	}
 	return o
 }

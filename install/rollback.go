@@ -152,8 +152,10 @@ func restoreServices(ctx context.Context, hs *hostState, c *change, verified sna
 // restoreService returns one service to its state before the change, and verifies the result. It
 // stops a service that was not running before.
 func restoreService(ctx context.Context, hs *hostState, c *change, svc *managedService, verified snapshot) error {
-	defer c.scheduler.yieldIfSlow(svc)()
-	act, useReload := svc.controller.Restore, svc.action == ActReload && svc.before.wasRunning()
+	reclaim := c.scheduler.yieldIfSlow(svc)
+	defer reclaim()
+	act := svc.controller.Restore
+	useReload := svc.action == ActReload && svc.before.wasRunning()
 	if useReload {
 		act = func(ctx context.Context) error { return svc.controller.Reload(ctx, svc.reload) }
 	}

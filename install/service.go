@@ -51,10 +51,12 @@ func findService(ctx context.Context, cfg installerConfig, m *member) (svc *mana
 	case !svc.isGeneral():
 		err = findKeylimeService(ctx, cfg, svc, spec)
 	case configured.Action == ActNone || configured.Action == "":
-		svc.action, svc.controller = ActNone, service.Untouched{What: "what reads " + cfg.Set.Folder, Reader: userOfUnit(ctx, cfg, configured.Unit)}
+		svc.action = ActNone
+		svc.controller = service.Untouched{What: "what reads " + cfg.Set.Folder, Reader: userOfUnit(ctx, cfg, configured.Unit)}
 	default:
 		spec.Reload = service.Reload{Command: configured.Reload, Signal: configured.Signal}
-		svc.action, svc.reload = configured.Action, spec.Reload
+		svc.action = configured.Action
+		svc.reload = spec.Reload
 		svc.controller, err = service.Find(ctx, spec)
 	}
 	return svc, addUserHint(err)
@@ -122,7 +124,8 @@ func observe(ctx context.Context, hs *hostState, svc *managedService) (o observa
 func presentedCertificate(ctx context.Context, hs *hostState, svc *managedService) (*x509.Certificate, error) {
 	var nameSource *x509.Certificate
 	if installed := hs.current.leaf(svc.certificate); installed != nil && hs.current.managed {
-		switch err := probe.Served(ctx, svc.probeTarget(hs.current)); {
+		err := probe.Served(ctx, svc.probeTarget(hs.current))
+		switch {
 		case err == nil:
 			return installed, nil
 		case probe.AnswerOf(err) == probe.Silent:

@@ -163,7 +163,8 @@ func (hs *hostState) liveFiles(snap snapshot) (files []livedir.File) {
 	acls := hs.store.Access()
 	for _, name := range snap.liveNames() {
 		file := livedir.File{Access: acls[name]}
-		if file.File, _ = fileset.Find(snap.files, name); snap.number == hs.original.ByHand() {
+		file.File, _ = fileset.Find(snap.files, name)
+		if snap.number == hs.original.ByHand() {
 			file.File = hs.original.Folder.AsFound(file.File)
 		}
 		if fileset.IsSealed(snap.files, name) {

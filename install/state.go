@@ -60,7 +60,8 @@ func (i *Installer) State(items []Item) (*State, error) {
 	recorded, aclErr := hs.store.Remembers(hs.current.liveNames())
 	state.NeedsRepair = len(damage) > 0 || !recorded || aclErr != nil
 	state.OtherTrust, state.TrustErr = trustFilesDiffer(hs, items)
-	state.Inspected, state.Roots = inspectAll(hs.current, items), trustedRoots(hs.current)
+	state.Inspected = inspectAll(hs.current, items)
+	state.Roots = trustedRoots(hs.current)
 	return state, nil
 }
 
@@ -78,7 +79,8 @@ func findDamage(hs *hostState, repair bool) (all []Damage, err error) {
 	}
 	kinds := map[livedir.Difference]Harm{livedir.Missing: Missing, livedir.Changed: Changed, livedir.Reowned: Reowned}
 	err = hs.config.withLiveDir(func(dir *livedir.Folder) error {
-		current, err := hs.current, error(nil)
+		current := hs.current
+		var err error
 		if repair { // reload, because the repair may have changed modes in the store
 			current, err = hs.loadGeneration(current.number)
 		}
@@ -152,7 +154,8 @@ func inspect(snap snapshot, name string, profile keylime.Profile) Inspected {
 	if err != nil {
 		return Inspected{Certificate: Certificate{Name: name}, Missing: err}
 	}
-	leaf, now := chain[0], time.Now()
+	leaf := chain[0]
+	now := time.Now()
 	result := Inspected{Certificate: snap.describe(name, leaf), Presented: chain, DNSNames: leaf.DNSNames}
 	for _, ip := range leaf.IPAddresses {
 		result.Addresses = append(result.Addresses, ip.String())

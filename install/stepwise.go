@@ -45,9 +45,10 @@ func beginStepwise(ctx context.Context, order Order) (*Change, error) {
 	c, err := beginChange(ctx, hs, order, nil)
 	if err != nil {
 		hs.close()
-		return nil, errors.Join(hs.config.addDiskHint(err), lock.Close())
+		err = hs.config.addDiskHint(err)
+		return nil, errors.Join(err, lock.Close())
 	}
-	return &Change{hs, c, lock}, nil
+	return &Change{host: hs, change: c, lock: lock}, nil
 }
 
 // Generation returns the number of the generation that was made current.
@@ -79,5 +80,6 @@ func (c *Change) RollBack(ctx context.Context) error { return c.change.rollBack(
 // Close removes the generations that are no longer needed, and releases the install lock.
 func (c *Change) Close() error {
 	defer c.host.close()
-	return errors.Join(c.change.close(c.host), c.lock.Close())
+	err := c.change.close(c.host)
+	return errors.Join(err, c.lock.Close())
 }

@@ -150,7 +150,8 @@ func restoreSettings(hs *hostState) error {
 
 // restorePath removes the managed files from the set's path and restores the original files.
 func (u *Uninstalled) restorePath(hs *hostState) error {
-	switch err := hs.readPathState(); {
+	err := hs.readPathState()
+	switch {
 	case err != nil && !errors.Is(err, ErrNotAdoptable):
 		return err
 	case hs.config.Set.usesSymlink() && err != nil:
@@ -244,7 +245,8 @@ func (u *Uninstalled) loadOriginal(hs *hostState) (snapshot, error) {
 // restoreService restarts a service that was running originally, and stops one that was not. A
 // missing or masked service only causes a warning.
 func (u *Uninstalled) restoreService(ctx context.Context, hs *hostState, m *member) error {
-	svc, skipReason := m.service, m.serviceErr
+	svc := m.service
+	skipReason := m.serviceErr
 	if skipReason == nil {
 		skipReason = service.Masked(ctx, svc.controller)
 	}
@@ -271,10 +273,12 @@ func (u *Uninstalled) restoreService(ctx context.Context, hs *hostState, m *memb
 // were no original files, it only warns, because the service's configuration now refers to files
 // that no longer exist.
 func (u *Uninstalled) restoreGeneralService(ctx context.Context, hs *hostState, svc *managedService) (err error) {
-	name, running := svc.controller.Name(), svc.controller.Alive(ctx) == nil
+	name := svc.controller.Name()
+	running := svc.controller.Alive(ctx) == nil
 	switch {
 	case hs.original.ByHand() != record.None:
-		if u.Restarted = append(u.Restarted, name); running {
+		u.Restarted = append(u.Restarted, name)
+		if running {
 			err = svc.loadNewFiles(ctx, 0)
 		}
 	case running:

@@ -143,8 +143,11 @@ func (i *Installer) Survey(ctx context.Context, items []Item) (s Survey) {
 func surveyService(ctx context.Context, cfg installerConfig, m *member) Surveyed {
 	result := Surveyed{Certificate: m.item.Name, Profile: m.profile.Name, Missing: m.serviceErr}
 	if svc := m.service; svc != nil {
-		result.Service, result.User, result.Address = svc.controller.Name(), svc.controller.Account().Name, svc.address
-		result.Startable, result.Alive = svc.controller.Startable(ctx, []string{cfg.Set.Folder, cfg.Set.liveDir()}), svc.controller.Alive(ctx)
+		result.Service = svc.controller.Name()
+		result.User = svc.controller.Account().Name
+		result.Address = svc.address
+		result.Startable = svc.controller.Startable(ctx, []string{cfg.Set.Folder, cfg.Set.liveDir()})
+		result.Alive = svc.controller.Alive(ctx)
 		if m.profile.Name == keylime.Agent {
 			result.Version = checkAgentVersion(ctx, cfg, m)
 		}

@@ -42,11 +42,13 @@ func awaitNewCertificate(ctx context.Context, hs *hostState, next snapshot, svc 
 		return nil, nil
 	}
 	readsManagedFiles := svc.before.servedInstalled || svc.before.leaf != nil && (hs.verified.readErr != nil || hs.verified.contains(svc.before.leaf))
-	limits, target := probeTimeouts(ctx, hs, svc), svc.probeTarget(next)
+	limits := probeTimeouts(ctx, hs, svc)
+	target := svc.probeTarget(next)
 	if !readsManagedFiles {
 		limits[probe.Other] = quickProbeTimeout
 	}
-	switch err := awaitProbe(ctx, svc, limits, func(ctx context.Context) error { return probe.Served(ctx, target) }); {
+	err := awaitProbe(ctx, svc, limits, func(ctx context.Context) error { return probe.Served(ctx, target) })
+	switch {
 	case err == nil:
 		return nil, nil
 	case svc.before.isRegression(err, readsManagedFiles):
@@ -135,8 +137,9 @@ func verifyServices(ctx context.Context, hs *hostState, c *change) (err error) {
 		case !unverified && c.next.hasIssued(svc.certificate):
 			findings = checkService(ctx, hs, c.next, svc)
 		case unverified && !svc.before.wasRunning():
-		// A push agent has no port, so staying up is the only sign that it can use its files.
+		// The service was not running before either, so there is nothing to check.
 		case svc.profile.RootOnly:
+			// A push agent has no port, so staying up is the only sign that it can use its files.
 			findings = []Finding{{Check: aliveCheck, Err: checkStaysUp(ctx, svc)}}
 		default:
 			findings = []Finding{{Check: aliveCheck, Err: svc.controller.Alive(ctx)}}
