@@ -70,7 +70,7 @@ func deliverOrders(ctx context.Context, orders []Order, progress func(Stage), yi
 	}
 	defer func() { err = errors.Join(err, lock.Close()) }()
 	progress(Installing)
-	scheduler := &restartScheduler{yieldAfter: yieldAfter, setsPerService: map[string]int{}}
+	scheduler := newRestartScheduler(yieldAfter)
 	// Sets that need no restart are verified first, so that they do not wait for the others.
 	var withoutRestart, withRestart []func()
 	for _, order := range orders {
@@ -162,13 +162,30 @@ const defaultYieldAfter = 15 * time.Second
 // another set. Progress callbacks, journal writes, commits and file rollbacks never run
 // concurrently.
 type restartScheduler struct {
-	mutex          sync.Mutex
+	// slot is a semaphore with capacity one. It is passed between goroutines: run acquires it
+	// for a job, and the job or the job's timer releases it.
+	slot chan struct{}
+
 	yieldAfter     time.Duration  // how long a service may keep the slot
 	setsPerService map[string]int // number of sets that restart each service, keyed by service ID
 }
 
-func (s *restartScheduler) register(restart []*managedService) {
-	for _, svc := range restart {
+func newRestartScheduler(yieldAfter time.Duration) *restartScheduler {
+	return &restartScheduler{
+		slot:           make(chan struct{}, 1),
+		yieldAfter:     yieldAfter,
+		setsPerService: map[string]int{},
+	}
+}
+
+func (s *restartScheduler) acquire() { s.slot <- struct{}{} }
+
+func (s *restartScheduler) release() { <-s.slot }
+
+// register records the services that one set will restart. All sets must be registered before run
+// is called.
+func (s *restartScheduler) register(services []*managedService) {
+	for _, svc := range services {
 		s.setsPerService[svc.id()]++
 	}
 }
@@ -179,9 +196,9 @@ func (s *restartScheduler) register(restart []*managedService) {
 func (s *restartScheduler) run(jobs []func()) {
 	var group sync.WaitGroup
 	for _, job := range jobs {
-		s.mutex.Lock()
+		s.acquire()
 		group.Go(func() {
-			defer s.mutex.Unlock()
+			defer s.release()
 			job()
 		})
 	}
@@ -198,10 +215,13 @@ func (s *restartScheduler) yieldIfSlow(svc *managedService) (reclaim func()) {
 	if s == nil || s.setsPerService[svc.id()] > 1 {
 		return func() {}
 	}
-	timer := time.AfterFunc(s.yieldAfter, s.mutex.Unlock)
+	timer := time.AfterFunc(s.yieldAfter, s.release)
 	return func() {
-		if !timer.Stop() {
-			s.mutex.Lock()
+		if timer.Stop() {
+			return // the timer has not fired, so the caller still holds the slot
 		}
+		// The timer has released the slot or is about to. In the latter case, acquire simply
+		// blocks until that has happened.
+		s.acquire()
 	}
 }
