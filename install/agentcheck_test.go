@@ -38,33 +38,33 @@ type fakeKeylime struct {
 	registeredCert []byte // PEM-encoded
 }
 
-func (k *fakeKeylime) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
+func (f *fakeKeylime) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
 	var results any
 	switch r.Method + " " + r.URL.Path {
 	case "GET /version":
 		results = map[string]any{"current_version": "2.6"}
 	case "GET /v2.6/agents/" + testAgent:
-		if k.advances && (k.state.Goes() || k.pushStatus != "") {
-			k.state.Count++
-			k.state.Last = time.Now().Unix()
+		if f.advances && (f.state.Goes() || f.pushStatus != "") {
+			f.state.Count++
+			f.state.Last = time.Now().Unix()
 		}
-		if k.pushStatus != "" {
+		if f.pushStatus != "" {
 			results = map[string]any{
-				"operational_state": 3, "ip": nil, "port": nil, "attestation_status": k.pushStatus, "attestation_count": k.state.Count,
-				"last_successful_attestation": k.state.Last, "maximum_attestation_interval": "1s",
+				"operational_state": 3, "ip": nil, "port": nil, "attestation_status": f.pushStatus, "attestation_count": f.state.Count,
+				"last_successful_attestation": f.state.Last, "maximum_attestation_interval": "1s",
 			}
 			break
 		}
-		address := k.agentAddr.(*net.TCPAddr)
+		address := f.agentAddr.(*net.TCPAddr)
 		results = struct {
 			probe.Attestation
 			probe.Registration
-		}{k.state, probe.Registration{IP: address.IP.String(), Port: address.Port, Certificate: string(k.registeredCert)}}
+		}{f.state, probe.Registration{IP: address.IP.String(), Port: address.Port, Certificate: string(f.registeredCert)}}
 	case "PUT /v2.6/agents/" + testAgent + "/reactivate":
-		k.reactivations++
-		k.state.State = 3
+		f.reactivations++
+		f.state.State = 3
 	default:
 		w.WriteHeader(http.StatusNotFound)
 	}
@@ -72,16 +72,16 @@ func (k *fakeKeylime) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 // reset sets the agent's state and clears the reactivation count.
-func (k *fakeKeylime) reset(state probe.Attestation, moves bool) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.state, k.advances, k.reactivations = state, moves, 0
+func (f *fakeKeylime) reset(state probe.Attestation, advances bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.state, f.advances, f.reactivations = state, advances, 0
 }
 
-func (k *fakeKeylime) reactivationCount() int {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.reactivations
+func (f *fakeKeylime) reactivationCount() int {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.reactivations
 }
 
 // newTestAgentChecker returns a host with an installed tenant certificate, and an agentChecker that

@@ -70,17 +70,17 @@ func (h *testHost) replaceWithSymlink(name, target string) {
 }
 
 func TestDamagedCertificateIsNotCarriedOver(t *testing.T) {
-	i := func(name string) string { return keylimeCurrent + "/" + name }
+	storedPath := func(name string) string { return keylimeCurrent + "/" + name }
 	for name, tc := range map[string]struct {
 		mutate func(h *testHost)
 		want   []string // certificates that must be reissued, besides the verifier's
 	}{
-		"certificate": {func(h *testHost) { h.write(i("registrar.crt"), string(h.ca.RootPEM), 0o644) }, []string{"registrar"}},
-		"key":         {func(h *testHost) { h.must(os.Remove(h.path(i("tenant.key")))) }, []string{"tenant"}},
-		"CA file":     {func(h *testHost) { h.write(i("ca.crt"), string(h.ca.RootPEM), 0o644) }, []string{"verifier-client", "registrar", "tenant"}},
-		"manifest":    {func(h *testHost) { h.must(os.Remove(h.path(i(generation.ManifestName)))) }, []string{"verifier-client", "registrar", "tenant"}},
-		"mode alone":  {func(h *testHost) { h.must(os.Chmod(h.path(i("registrar.key")), 0o666)) }, nil},
-		"added":       {func(h *testHost) { h.write(i("site.pem"), string(h.ca.RootPEM), 0o644) }, nil},
+		"certificate": {func(h *testHost) { h.write(storedPath("registrar.crt"), string(h.ca.RootPEM), 0o644) }, []string{"registrar"}},
+		"key":         {func(h *testHost) { h.must(os.Remove(h.path(storedPath("tenant.key")))) }, []string{"tenant"}},
+		"CA file":     {func(h *testHost) { h.write(storedPath("ca.crt"), string(h.ca.RootPEM), 0o644) }, []string{"verifier-client", "registrar", "tenant"}},
+		"manifest":    {func(h *testHost) { h.must(os.Remove(h.path(storedPath(generation.ManifestName)))) }, []string{"verifier-client", "registrar", "tenant"}},
+		"mode alone":  {func(h *testHost) { h.must(os.Chmod(h.path(storedPath("registrar.key")), 0o666)) }, nil},
+		"added":       {func(h *testHost) { h.write(storedPath("site.pem"), string(h.ca.RootPEM), 0o644) }, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -114,7 +114,7 @@ func TestDamagedCertificateIsNotCarriedOver(t *testing.T) {
 				}
 				h.must(h.renew(items...))
 			}
-			if mode, uid := h.modeAndOwner(i("registrar.key")); mode != 0o600 || uid != serviceUID {
+			if mode, uid := h.modeAndOwner(storedPath("registrar.key")); mode != 0o600 || uid != serviceUID {
 				t.Errorf("key: %o of %d", mode, uid)
 			}
 			if h.installedSerial("verifier") == before {

@@ -30,9 +30,9 @@ func (h *testHost) pid(program string) string {
 // preflightFailures lists conditions under which a service could not restart or could not read its
 // files.
 var preflightFailures = map[string]struct {
-	bend, undo func(h *testHost)
-	wantErr    error
-	wantText   string
+	mutate, undo func(h *testHost)
+	wantErr      error
+	wantText     string
 }{
 	"a folder on the way": {
 		func(h *testHost) { h.must(os.Chmod(h.path("etc/ssl"), 0o700)) },
@@ -65,7 +65,7 @@ func TestPreflightFailureStopsNoService(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			h.t = t
 			verifier, registrar, serial := h.pid("keylime_verifier"), h.pid("keylime_registrar"), h.installedSerial("verifier")
-			tc.bend(h)
+			tc.mutate(h)
 			err := h.renew(items()...)
 			tc.undo(h)
 			if !errors.Is(err, tc.wantErr) || !strings.Contains(err.Error(), tc.wantText) {

@@ -144,29 +144,29 @@ type loadGenerator struct {
 }
 
 func (s *sandbox) startLoad(workers int) *loadGenerator {
-	c := &loadGenerator{done: make(chan struct{})}
+	load := &loadGenerator{done: make(chan struct{})}
 	for range workers {
-		c.workers.Go(func() {
+		load.workers.Go(func() {
 			for {
 				select {
-				case <-c.done:
+				case <-load.done:
 					return
 				default:
 				}
 				if _, err := s.servedSerial(); err != nil {
-					c.failures.Add(1)
-					c.firstFailure.CompareAndSwap(nil, err.Error())
+					load.failures.Add(1)
+					load.firstFailure.CompareAndSwap(nil, err.Error())
 				}
-				c.handshakes.Add(1)
+				load.handshakes.Add(1)
 			}
 		})
 	}
-	return c
+	return load
 }
 
-func (c *loadGenerator) stop() {
-	close(c.done)
-	c.workers.Wait()
+func (g *loadGenerator) stop() {
+	close(g.done)
+	g.workers.Wait()
 }
 
 const nginxConfig = `worker_processes 2;

@@ -22,7 +22,7 @@ import (
 
 // brokenServices lists the ways in which a service can fail with a new generation.
 var brokenServices = map[string]struct {
-	bend       func(h *testHost, items []Item)
+	mutate     func(h *testHost, items []Item)
 	isExpected func(error) bool
 }{
 	"start fails": {
@@ -72,7 +72,7 @@ func TestBrokenServiceCausesRollback(t *testing.T) {
 			before, verifier := h.snapshot("etc"), h.installedSerial("verifier")
 
 			items := h.allItems()
-			tc.bend(h, items)
+			tc.mutate(h, items)
 			err := h.renew(items...)
 			var rollbackErr rollbackError
 			if errors.As(err, &rollbackErr) {

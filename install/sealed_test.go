@@ -67,9 +67,9 @@ func (h *testHost) reboot() {
 
 // killAndAwaitReaped kills the process with the given PID, and waits until the PID no longer
 // exists.
-func (h *testHost) killAndAwaitReaped(number string) {
+func (h *testHost) killAndAwaitReaped(pidText string) {
 	h.t.Helper()
-	pid, err := strconv.Atoi(number)
+	pid, err := strconv.Atoi(pidText)
 	h.must(err)
 	for until := time.Now().Add(10 * time.Second); syscall.Kill(pid, syscall.SIGKILL) == nil; <-time.After(10 * time.Millisecond) {
 		if time.Now().After(until) {
