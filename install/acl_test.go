@@ -12,6 +12,7 @@ import (
 
 	"funlab.casa/omen/install/account"
 	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 const (
@@ -28,7 +29,7 @@ func (h *testHost) grantACL(name string) {
 		acl = binary.LittleEndian.AppendUint16(acl, uint16(entry[1]))
 		acl = binary.LittleEndian.AppendUint32(acl, entry[2])
 	}
-	h.must(unix.Setxattr(h.resolve(name), aclXattr, acl, 0))
+	must.OK(h.t, unix.Setxattr(h.resolve(name), aclXattr, acl, 0))
 }
 
 // resolve returns the real path of name. It interprets an absolute symlink relative to the test
@@ -39,7 +40,7 @@ func (h *testHost) resolve(name string) string {
 	}
 	buf := make([]byte, 4096)
 	size, err := unix.Readlink(h.path(name), buf)
-	h.must(err)
+	must.OK(h.t, err)
 	return h.path(string(buf[:size]))
 }
 
@@ -55,7 +56,7 @@ func TestKeyACLSurvivesRenewalsAndReboots(t *testing.T) {
 	const key = "etc/web/omen/web.key"
 	h := newTestHost(t)
 	h.installer.Open = unseal
-	h.must(h.renew(seal(h.webItem())))
+	must.OK(t, h.renew(seal(h.webItem())))
 	if h.canRead(aclUID, key) {
 		t.Fatal("a key is open")
 	}
@@ -80,7 +81,7 @@ func TestKeyACLSurvivesRenewalsAndReboots(t *testing.T) {
 		}},
 		{"set before", func() error { return h.returnToPrevious(h.webItem()) }},
 	} {
-		h.must(step.do())
+		must.OK(t, step.do())
 		if !h.canRead(aclUID, key) || h.canRead(aclUID+1, key) {
 			t.Errorf("%s: the ACL is lost, or too wide", step.name)
 		}
@@ -96,26 +97,26 @@ func TestRepairRecordsACLChanges(t *testing.T) {
 	const key = "etc/web/omen/web.key"
 	h := newTestHost(t)
 	h.installer.Open = unseal
-	h.must(h.renew(seal(h.webItem())))
+	must.OK(t, h.renew(seal(h.webItem())))
 	for _, granted := range []bool{true, false} {
 		if granted {
 			h.grantACL(key)
 		} else {
-			h.must(unix.Removexattr(h.resolve(key), aclXattr))
-			h.must(unix.Chmod(h.resolve(key), 0o600))
+			must.OK(t, unix.Removexattr(h.resolve(key), aclXattr))
+			must.OK(t, unix.Chmod(h.resolve(key), 0o600))
 		}
 		if damage, err := h.installer.Repair(); err != nil || len(damage) > 0 {
 			t.Errorf("%v, %v", damage, err)
 		}
 		h.reboot()
 		_, err := h.installer.Unseal(t.Context(), unseal)
-		h.must(err)
+		must.OK(t, err)
 		if h.canRead(aclUID, key) != granted {
 			t.Errorf("given %v, and after a boot it is not", granted)
 		}
 	}
 	_, err := h.installer.Uninstall(t.Context(), []Item{h.webItem()})
-	h.must(err)
+	must.OK(t, err)
 	if left, _ := filepath.Glob(h.path("var/lib/omen-agent*")); len(left) > 0 {
 		t.Errorf("left: %v", left)
 	}
@@ -127,12 +128,12 @@ func TestSealedKeyInheritsACLOfOriginal(t *testing.T) {
 	item := seal(h.webItem())
 	h.write(key, "what people had", 0o600)
 	h.grantACL(key)
-	h.must(h.renew(item))
+	must.OK(t, h.renew(item))
 	if !h.canRead(aclUID, key) || h.canRead(aclUID+1, key) {
 		t.Error("the ACL is lost, or too wide")
 	}
 	_, err := h.installer.Uninstall(t.Context(), []Item{item})
-	h.must(err)
+	must.OK(t, err)
 	if !h.canRead(aclUID, key) || h.read(key) != "what people had" {
 		t.Error("what people had is not back as it was")
 	}

@@ -15,6 +15,7 @@ import (
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/keypair"
 	"funlab.casa/omen/install/record"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nstest"
 	"funlab.casa/omen/internal/testutil/testca"
 	"funlab.casa/omen/internal/util/errhint"
@@ -66,7 +67,7 @@ func TestOriginalDirectoryBecomesGenerationZero(t *testing.T) {
 	before := h.dirContents("etc/keylime/certs")
 	h.write("etc/keylime/certs/site-ca.pem", string(h.ca.RootPEM), 0o644)
 	before["/site-ca.pem"] = string(h.ca.RootPEM)
-	h.must(h.renew(h.allItems()...))
+	must.OK(t, h.renew(h.allItems()...))
 	h.checkAdopted(before)
 	if h.read(keylimeLiveDir+"/site-ca.pem") != string(h.ca.RootPEM) {
 		t.Error("a file that somebody's configuration may name is gone")
@@ -91,7 +92,7 @@ func TestFailedFirstInstallRollsBackToOriginalFiles(t *testing.T) {
 	if got, err := h.installer.Current(); err != nil || got.Generation != 0 {
 		t.Errorf("current: %+v, %v", got, err)
 	}
-	h.must(h.renew(h.allItems()...))
+	must.OK(t, h.renew(h.allItems()...))
 	h.checkAdopted(before)
 }
 
@@ -104,12 +105,12 @@ func TestAdoptionKeepsUnrelatedFiles(t *testing.T) {
 		h.write("etc/keylime/certs/"+name, content, 0o600)
 	}
 	before := h.dirContents("etc/keylime/certs")
-	h.must(h.renew(h.tenantItem()))
+	must.OK(t, h.renew(h.tenantItem()))
 	if h.read("etc/ssl/omen/keylime/notes.txt") != "remember the milk" {
 		t.Error("the notes are lost")
 	}
 	_, err := h.installer.Uninstall(t.Context(), []Item{h.tenantItem()})
-	h.must(err)
+	must.OK(t, err)
 	if diff := cmp.Diff(before, h.dirContents("etc/keylime/certs")); diff != "" {
 		t.Errorf("the folder is not back:\n%s", diff)
 	}
@@ -118,9 +119,9 @@ func TestAdoptionKeepsUnrelatedFiles(t *testing.T) {
 func TestAdoptionRejectsUnsafeDirectory(t *testing.T) {
 	for name, mutate := range map[string]func(h *testHost){
 		"stranger's file": func(h *testHost) { h.chown("etc/keylime/certs/verifier.crt", 12345) },
-		"link":            func(h *testHost) { h.must(os.Symlink("/etc/shadow", h.path("etc/keylime/certs/x.pem"))) },
+		"link":            func(h *testHost) { must.OK(h.t, os.Symlink("/etc/shadow", h.path("etc/keylime/certs/x.pem"))) },
 		"hard link": func(h *testHost) {
-			h.must(os.Link(h.path("etc/keylime/certs/verifier.key"), h.path("etc/keylime/verifier.key")))
+			must.OK(h.t, os.Link(h.path("etc/keylime/certs/verifier.key"), h.path("etc/keylime/verifier.key")))
 		},
 		"folder":    func(h *testHost) { h.mkdir("etc/keylime/certs/old") },
 		"too large": func(h *testHost) { h.write("etc/keylime/certs/x.pem", strings.Repeat("#", keypair.MaxFile+1), 0o600) },
@@ -168,7 +169,7 @@ func (h *testHost) writeTooManyFiles() {
 func (h *testHost) listTree(dir string) []string {
 	h.t.Helper()
 	var names []string
-	h.must(filepath.WalkDir(h.path(dir), func(path string, entry os.DirEntry, err error) error {
+	must.OK(h.t, filepath.WalkDir(h.path(dir), func(path string, entry os.DirEntry, err error) error {
 		names = append(names, path+" "+entry.Type().String())
 		return err
 	}))
@@ -187,7 +188,7 @@ func TestAdoptionRestoresConcurrentlyModifiedDirectory(t *testing.T) {
 	if diff := cmp.Diff(before, h.dirContents("etc/keylime/certs")); diff != "" {
 		t.Errorf("the folder is not back:\n%s", diff)
 	}
-	h.must(h.renew(h.allItems()...))
+	must.OK(t, h.renew(h.allItems()...))
 	h.checkAdopted(before)
 }
 
@@ -200,9 +201,9 @@ func (h *testHost) planInstall(items ...Item) (*hostState, *change) {
 	}
 	hs := newHostState(h.installer)
 	h.t.Cleanup(hs.close)
-	h.must(hs.prepare(h.t.Context(), items))
+	must.OK(h.t, hs.prepare(h.t.Context(), items))
 	c, err := planChange(h.t.Context(), hs, false, nil)
-	h.must(err)
+	must.OK(h.t, err)
 	return hs, c
 }
 
@@ -210,8 +211,8 @@ func TestAdoptionRecoversFromCrashBetweenRenames(t *testing.T) {
 	h := newTestHost(t)
 	h.writeManualSetup()
 	before := h.dirContents("etc/keylime/certs")
-	h.must(os.Rename(h.path("etc/keylime/certs"), h.path("etc/keylime/.certs.omen-old")))
-	h.must(h.renew(h.allItems()...))
+	must.OK(t, os.Rename(h.path("etc/keylime/certs"), h.path("etc/keylime/.certs.omen-old")))
+	must.OK(t, h.renew(h.allItems()...))
 	h.checkAdopted(before)
 }
 
@@ -221,9 +222,7 @@ func newTmpfs(t *testing.T) string {
 	root := t.TempDir()
 	nstest.Mount(t, "tmpfs", root, "tmpfs", 0, "mode=0755,size=256m")
 	for dir := filepath.Dir(root); dir != "/tmp" && dir != "/"; dir = filepath.Dir(dir) {
-		if err := os.Chmod(dir, 0o755); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, os.Chmod(dir, 0o755))
 	}
 	return root
 }

@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/install/probe"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testca"
 	"funlab.casa/omen/internal/util/errhint"
 )
@@ -89,19 +90,19 @@ func (f *fakeKeylime) reactivationCount() int {
 func newTestAgentChecker(t *testing.T) (*testHost, *agentChecker, *fakeKeylime) {
 	t.Helper()
 	h := newTestHost(t)
-	h.must(h.renew(h.tenantItem()))
+	must.OK(t, h.renew(h.tenantItem()))
 	server, client := issueTLSCertificate(t, h.ca, testca.Server()), issueTLSCertificate(t, h.ca, testca.Client())
 	agent := issueTLSCertificate(t, h.ca, testca.Server())
 	fake := &fakeKeylime{registeredCert: pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: agent.Leaf.Raw})}
 	fake.agentAddr = serveTLS(t, agent, fake).Addr()
 	address := serveTLS(t, server, fake).Addr().String()
 	apiClient, err := probe.NewClient(probe.Target{Address: address, Leaf: server.Leaf, Bundle: h.ca.Bundle()}, &client)
-	h.must(err)
+	must.OK(t, err)
 	hs := newHostState(h.installer)
 	t.Cleanup(hs.close)
-	h.must(hs.readInstalled())
+	must.OK(t, hs.readInstalled())
 	changed, err := hs.store.Switched()
-	h.must(err)
+	must.OK(t, err)
 	return h, &agentChecker{
 		host: hs, tenantName: "tenant", tenantCert: &client,
 		verifier: apiClient, registrar: apiClient, certsChangedAt: changed, timeout: 3 * time.Second,
@@ -112,9 +113,7 @@ func issueTLSCertificate(t *testing.T, ca *testca.CA, usages []x509.ExtKeyUsage)
 	t.Helper()
 	chain, key := ca.Issue(t, testca.Want{Name: "somebody.test", IPs: []string{"127.0.0.1"}, Usages: usages})
 	pair, err := tls.X509KeyPair(chain, key)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	return pair
 }
 
@@ -223,9 +222,9 @@ func TestUnreachableAgentIsReactivatedOncePerChange(t *testing.T) {
 		if hint := errhint.Of(finding.Err); !strings.Contains(hint, "keylime_tenant -c reactivate --uuid "+testAgent) {
 			t.Errorf("hint: %s", hint)
 		}
-		h.must(h.renew(h.tenantItem()))
+		must.OK(t, h.renew(h.tenantItem()))
 		changed, err := checker.host.store.Switched()
-		h.must(err)
+		must.OK(t, err)
 		if !changed.After(checker.certsChangedAt) {
 			t.Fatalf("changed %s, then %s", checker.certsChangedAt, changed)
 		}

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/install/keylime"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testca"
 	"funlab.casa/omen/internal/util/errhint"
 )
@@ -27,7 +28,7 @@ func (h *testHost) startPlainAgent(response string) {
 	h.t.Helper()
 	address := h.agentItem("").Service.Probe
 	command := exec.Command(h.fakeProgram("keylime_agent"), "-listen", address, "-plain", response)
-	h.must(command.Start())
+	must.OK(h.t, command.Start())
 	h.t.Cleanup(func() {
 		_ = command.Process.Kill() // the installation may already have stopped it
 		_ = command.Wait()
@@ -79,11 +80,11 @@ func TestECKeyIsAcceptedForRecentAgent(t *testing.T) {
 			if tc.versionResponse != "" {
 				h.startPlainAgent(tc.versionResponse)
 			}
-			h.must(h.renew(h.agentItem(tc.configuredVersion)))
+			must.OK(t, h.renew(h.agentItem(tc.configuredVersion)))
 			if h.servedSerial(keylime.Agent) != h.installedSerial("agent") {
 				t.Error("the new certificate is not served")
 			}
-			h.must(h.renew(h.agentItem(""))) // the version is not checked again once mTLS is enabled
+			must.OK(t, h.renew(h.agentItem(""))) // the version is not checked again once mTLS is enabled
 		})
 	}
 }
@@ -92,7 +93,7 @@ func TestOldAgentMayHaveAnRSAKey(t *testing.T) {
 	h := newTestHost(t)
 	item := h.agentItem("0.2.8")
 	item.Chain, item.Key = h.ca.Issue(t, testca.Want{Name: "agent.keylime.test", Usages: testca.Server(), Key: testca.RSA(t)})
-	h.must(h.renew(item))
+	must.OK(t, h.renew(item))
 	if err := h.renew(h.agentItem("0.2.8")); !errors.Is(err, keylime.ErrOldAgent) {
 		t.Errorf("EC after RSA: got %v", err)
 	}
@@ -116,7 +117,7 @@ func TestOriginalECKeyDoesNotSkipAgentVersionCheck(t *testing.T) {
 func TestAgentKeyIsOwnedByRunAsUser(t *testing.T) {
 	h := newTestHost(t)
 	h.write("etc/keylime/agent.conf", "[agent]\nrun_as = \"keylime:tss\"\n", 0o440)
-	h.must(h.renew(h.agentItem("0.2.9")))
+	must.OK(t, h.renew(h.agentItem("0.2.9")))
 	if mode, uid := h.modeAndOwner(keylimeLiveDir + "/agent.key"); mode != 0o600 || uid != serviceUID {
 		t.Errorf("key: %o of %d", mode, uid)
 	}

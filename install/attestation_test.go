@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/install/keylime"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/util/errhint"
 )
 
@@ -29,7 +30,7 @@ func newAttestedHost(t *testing.T, settings string) *testHost {
 	t.Helper()
 	h := newTestHost(t)
 	registrar, err := net.Listen("tcp", registrarIP+":0")
-	h.must(err)
+	must.OK(t, err)
 	t.Cleanup(func() { registrar.Close() })
 	port := registrar.Addr().(*net.TCPAddr).Port
 	h.write("etc/keylime/agent.conf", fmt.Sprintf("[agent]\nagent_data_path = \"\"\nregistrar_port = %d\n%s\n", port, settings), 0o644)
@@ -65,8 +66,8 @@ func TestOnlyUnregisteredAgentGetsUUIDFromEK(t *testing.T) {
 				h.startPlainAgent(newAgentVersionResponse)
 			}
 			change, err := h.installer.Install(t.Context(), []Item{h.agentItem("0.2.9")})
-			h.must(err)
-			h.must(change.Close())
+			must.OK(t, err)
+			must.OK(t, change.Close())
 			if got := h.derivesUUID(); got != tc.want {
 				t.Errorf("the UUID is derived from the EK: %v, want %v", got, tc.want)
 			}
@@ -76,13 +77,13 @@ func TestOnlyUnregisteredAgentGetsUUIDFromEK(t *testing.T) {
 
 func TestDerivedUUIDSurvivesUninstall(t *testing.T) {
 	h := newAttestedHost(t, "")
-	h.must(h.renew(h.agentItem("0.2.9")))
-	h.must(h.renew(h.agentItem("0.2.9"))) // the agent is listening during this renewal
+	must.OK(t, h.renew(h.agentItem("0.2.9")))
+	must.OK(t, h.renew(h.agentItem("0.2.9"))) // the agent is listening during this renewal
 	if dropIn := h.read(agentDropIn); strings.Contains(dropIn, "uuid") || !strings.Contains(dropIn, `registrar_ip = "`+registrarIP+`"`) {
 		t.Errorf("unexpected drop-in:\n%s", dropIn)
 	}
 	_, err := h.installer.Uninstall(t.Context(), []Item{h.agentItem("0.2.9")})
-	h.must(err)
+	must.OK(t, err)
 	if !h.derivesUUID() {
 		t.Error("the uninstallation changed the agent's UUID")
 	}
@@ -91,10 +92,10 @@ func TestDerivedUUIDSurvivesUninstall(t *testing.T) {
 func TestRenewalDoesNotChangeKeptStockUUID(t *testing.T) {
 	h := newAttestedHost(t, `registrar_ip = "`+registrarIP+`"`)
 	h.write("var/lib/keylime/agent_data.json", "{}", 0o600)
-	h.must(h.renew(h.agentItem("0.2.9")))
+	must.OK(t, h.renew(h.agentItem("0.2.9")))
 	h.stopAll()
-	h.must(os.Remove(h.path("var/lib/keylime/agent_data.json")))
-	h.must(h.renew(h.agentItem("0.2.9")))
+	must.OK(t, os.Remove(h.path("var/lib/keylime/agent_data.json")))
+	must.OK(t, h.renew(h.agentItem("0.2.9")))
 	if h.derivesUUID() {
 		t.Error("a renewal changed the agent's UUID")
 	}
@@ -107,7 +108,7 @@ func TestConflictingSettingIsReportedButDoesNotBlockRenewal(t *testing.T) {
 		if !errors.Is(err, keylime.ErrContradicts) || !strings.Contains(err.Error(), "/etc/keylime/agent.conf") {
 			t.Errorf("%s: got %v", setting, err)
 		}
-		h.must(h.renew(h.agentItem("0.2.9")))
+		must.OK(t, h.renew(h.agentItem("0.2.9")))
 	}
 }
 
@@ -134,8 +135,8 @@ func TestEnablingMTLSWarnsUnlessAttestationIsManaged(t *testing.T) {
 		h.installer.Log = slog.New(slog.NewTextHandler(&log, nil))
 		h.startPlainAgent(newAgentVersionResponse)
 		change, err := h.installer.Install(t.Context(), []Item{h.agentItem("")})
-		h.must(err)
-		h.must(change.Close())
+		must.OK(t, err)
+		must.OK(t, change.Close())
 		if strings.Contains(log.String(), command) == attested {
 			t.Errorf("attested = %v, but the log is:\n%s", attested, &log)
 		}

@@ -11,21 +11,22 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"funlab.casa/omen/install/record"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nstest"
 )
 
 func TestSymlinksOutOfTheStoreAreMovedAsideNotFollowed(t *testing.T) {
 	for name, target := range map[string]string{"current": "../../../../outside", "gen-000001": "/outside"} {
 		h := newTestHost(t)
-		h.must(h.renew(h.webItem()))
+		must.OK(t, h.renew(h.webItem()))
 		h.write("outside/file", "kept", 0o644)
 		before := h.snapshot("outside")
-		h.must(os.RemoveAll(h.path(webStore + name)))
-		h.must(os.Symlink(target, h.path(webStore+name)))
+		must.OK(t, os.RemoveAll(h.path(webStore+name)))
+		must.OK(t, os.Symlink(target, h.path(webStore+name)))
 		if _, err := h.installer.State(nil); !errors.Is(err, ErrDamaged) {
 			t.Errorf("%s: got %v, want ErrDamaged", name, err)
 		}
-		h.must(h.renew(h.webItem()))
+		must.OK(t, h.renew(h.webItem()))
 		if moved, err := os.Readlink(h.path(webStore + name + ".bad")); moved != target {
 			t.Errorf("%s was not moved aside: %v", name, err)
 		}
@@ -38,15 +39,15 @@ func TestSymlinksOutOfTheStoreAreMovedAsideNotFollowed(t *testing.T) {
 func TestRollbackNeverInstallsDamagedGeneration(t *testing.T) {
 	for _, lost := range []string{"gen-000001", "gen-000001/web.key"} {
 		h := newTestHost(t)
-		h.must(h.renew(h.webItem()))
-		h.must(os.RemoveAll(h.path(webStore + lost)))
+		must.OK(t, h.renew(h.webItem()))
+		must.OK(t, os.RemoveAll(h.path(webStore+lost)))
 		item := h.webItem()
 		change, err := h.installer.Install(t.Context(), []Item{item})
-		h.must(err)
+		must.OK(t, err)
 		if err := change.RollBack(t.Context()); !errors.Is(err, ErrNothingBetter) {
 			t.Errorf("%s: got %v, want ErrNothingBetter", lost, err)
 		}
-		h.must(change.Close())
+		must.OK(t, change.Close())
 		if h.read("etc/web/omen/web.key") != string(item.Key) {
 			t.Errorf("%s: the new key is gone", lost)
 		}
@@ -57,12 +58,12 @@ func TestUnsealRemovesPlaintextKeysRestoredFromBackup(t *testing.T) {
 	h := newTestHost(t)
 	h.installer.Open = unseal
 	item := seal(h.webItem())
-	h.must(h.renew(item))
+	must.OK(t, h.renew(item))
 	for _, name := range []string{"current", "gen-000001/web.key"} {
-		h.must(os.Remove(h.path(webStore + name)))
+		must.OK(t, os.Remove(h.path(webStore+name)))
 	}
 	h.write(webStore+"gen-000001/web.key", string(item.Key), 0o600)
-	h.must(os.CopyFS(h.path(webStore+"current"), os.DirFS(h.path(webStore+"gen-000001"))))
+	must.OK(t, os.CopyFS(h.path(webStore+"current"), os.DirFS(h.path(webStore+"gen-000001"))))
 	h.reboot()
 	if names, err := h.installer.Unseal(t.Context(), unseal); err != nil || len(names) != 1 {
 		t.Errorf("unsealed %v: %v", names, err)
@@ -79,7 +80,7 @@ func TestNewerOrUnreadableStateIsNotMovedAside(t *testing.T) {
 		return
 	}
 	h := newTestHost(t)
-	h.must(h.renew(h.webItem()))
+	must.OK(t, h.renew(h.webItem()))
 	before := h.snapshot(webStore)
 	restore := nstest.FailReads(t, h.path(webStore+record.FoundName))
 	wantEIO(t, "renewal", h.renew(h.webItem()))

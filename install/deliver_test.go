@@ -20,6 +20,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nstest"
 	"funlab.casa/omen/internal/testutil/testca"
 	"funlab.casa/omen/internal/util/errhint"
@@ -29,9 +30,7 @@ import (
 func deliverItem(t *testing.T, installer *Installer, item Item) *Delivery {
 	t.Helper()
 	all, err := Deliver(t.Context(), []Order{{Installer: installer, Items: []Item{item}}}, func(Stage) {})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	return all[0]
 }
 
@@ -171,7 +170,7 @@ func TestFirstInstallKeepsWorkingServiceWorking(t *testing.T) {
 			chain, key := testca.New(t, "by hand").Issue(t, want)
 			h.write(dir+"/web.crt", string(chain), 0o644)
 			h.write(dir+"/web.key", string(key), 0o400)
-			h.must(os.Chown(h.path(dir+"/web.key"), int(tc.keyUID), int(tc.keyUID)))
+			must.OK(t, os.Chown(h.path(dir+"/web.key"), int(tc.keyUID), int(tc.keyUID)))
 			server := &fakeWebServer{t: t, crt: h.path(dir + "/web.crt"), key: h.path(dir + "/web.key"), reloadTrigger: h.path("told"), uid: tc.keyUID, reloadDelay: tc.after}
 			item = server.start(item)
 			before, files := presentedDER(t, item.Service.Probe), h.snapshot("etc")
@@ -211,7 +210,7 @@ func TestSlowServiceDoesNotBlockOtherSets(t *testing.T) {
 	for _, h := range []*testHost{slow, fast} {
 		item := h.webItem()
 		server := &fakeWebServer{t: t, crt: h.path("etc/web/omen/web.crt"), key: h.path("etc/web/omen/web.key"), reloadTrigger: h.path("told")}
-		h.must(h.renew(item))
+		must.OK(t, h.renew(item))
 		item = server.start(item)
 		item.Chain, item.Key = h.ca.Issue(t, testca.Want{Name: "web.test", Usages: testca.Server()})
 		orders, fakes = append(orders, Order{Installer: h.installer, Items: []Item{item}}), append(fakes, server)
@@ -224,7 +223,7 @@ func TestSlowServiceDoesNotBlockOtherSets(t *testing.T) {
 	}
 	slow.installer.Outage = time.Minute
 	deliveries, err := deliverOrders(t.Context(), orders, func(Stage) {}, 10*time.Millisecond)
-	slow.must(err)
+	must.OK(t, err)
 	for _, d := range deliveries {
 		if d.Err != nil || len(d.Doubts) > 0 {
 			t.Errorf("%v, doubts %v", d.Err, d.Doubts)

@@ -15,6 +15,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"funlab.casa/omen/install/keylime"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nstest"
 	"funlab.casa/omen/internal/util/errhint"
 )
@@ -23,9 +24,7 @@ import (
 func fillFileSystem(t *testing.T, path string) {
 	t.Helper()
 	file, err := os.Create(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	block := bytes.Repeat([]byte("x"), 4096)
 	for err == nil {
 		_, err = file.Write(block)
@@ -43,7 +42,7 @@ func TestFullDiskLeavesOldCertificateInPlace(t *testing.T) {
 	h := newTestHostIn(t, newTmpfs(t))
 	h.mkdir("var/lib/omen-agent")
 	nstest.Mount(t, "tmpfs", h.path("var/lib/omen-agent"), "tmpfs", 0, "mode=0711,size=256k")
-	h.must(h.renew(h.allItems()...))
+	must.OK(t, h.renew(h.allItems()...))
 	h.restoreManualSetup()
 	before, verifier := h.snapshot("etc"), h.servedSerial(keylime.Verifier)
 	fillFileSystem(t, h.path("var/lib/omen-agent/filler"))
@@ -59,8 +58,8 @@ func TestFullDiskLeavesOldCertificateInPlace(t *testing.T) {
 	if h.servedSerial(keylime.Verifier) != verifier || h.installedSerial("verifier") != verifier {
 		t.Error("the old certificate is not served any more")
 	}
-	h.must(os.Remove(h.path("var/lib/omen-agent/filler")))
-	h.must(h.renew(h.allItems()...))
+	must.OK(t, os.Remove(h.path("var/lib/omen-agent/filler")))
+	must.OK(t, h.renew(h.allItems()...))
 	if h.servedSerial(keylime.Verifier) == verifier {
 		t.Error("not renewed when there is room again")
 	}
@@ -69,7 +68,7 @@ func TestFullDiskLeavesOldCertificateInPlace(t *testing.T) {
 // restoreManualSetup replaces Keylime's symlink with a manually managed directory, so that the next
 // installation has to adopt it.
 func (h *testHost) restoreManualSetup() {
-	h.must(os.Remove(h.path("etc/keylime/certs")))
+	must.OK(h.t, os.Remove(h.path("etc/keylime/certs")))
 	h.writeManualSetup()
 }
 
@@ -78,12 +77,12 @@ func TestReadOnlyDiskLeavesOldCertificateInPlace(t *testing.T) {
 		return
 	}
 	h := newTestHostIn(t, newTmpfs(t))
-	h.must(h.renew(h.allItems()...))
+	must.OK(t, h.renew(h.allItems()...))
 	verifier := h.servedSerial(keylime.Verifier)
 	for _, dir := range []string{"var/lib/omen-agent", "etc/keylime"} {
 		path := h.path(dir)
-		h.must(syscall.Mount(path, path, "", syscall.MS_BIND, ""))
-		h.must(syscall.Mount("", path, "", syscall.MS_BIND|syscall.MS_REMOUNT|syscall.MS_RDONLY, ""))
+		must.OK(t, syscall.Mount(path, path, "", syscall.MS_BIND, ""))
+		must.OK(t, syscall.Mount("", path, "", syscall.MS_BIND|syscall.MS_REMOUNT|syscall.MS_RDONLY, ""))
 		items := h.allItems()
 		items[0].Name = "verifier2" // a new name also changes the drop-ins
 		err := h.renew(items...)
@@ -91,29 +90,29 @@ func TestReadOnlyDiskLeavesOldCertificateInPlace(t *testing.T) {
 			t.Fatalf("%s: got %v", dir, err)
 		}
 		t.Log(err)
-		h.must(syscall.Unmount(path, syscall.MNT_DETACH))
+		must.OK(t, syscall.Unmount(path, syscall.MNT_DETACH))
 		if got := h.installedSerial("verifier"); got != verifier || h.servedSerial(keylime.Verifier) != verifier {
 			t.Errorf("%s: the old certificate is not in place: %s", dir, got)
 		}
 	}
-	h.must(h.renew(h.allItems()...))
+	must.OK(t, h.renew(h.allItems()...))
 }
 
 func TestForeignStoreEntriesAreKeptAndNumbersCanRunOut(t *testing.T) {
 	h := newTestHost(t)
-	h.must(h.renew(h.tenantItem()))
+	must.OK(t, h.renew(h.tenantItem()))
 	for _, name := range []string{"gen-1", "gen-0000007", "gen-00000a", "keep"} {
 		h.write("var/lib/omen-agent/keylime/"+name+"/file", "x", 0o600)
 	}
-	h.must(h.renew(h.tenantItem()))
+	must.OK(t, h.renew(h.tenantItem()))
 	for _, name := range []string{"gen-1", "gen-0000007", "gen-00000a", "keep"} {
 		if _, err := os.Stat(h.path("var/lib/omen-agent/keylime/" + name + "/file")); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
 	h.mkdir("var/lib/omen-agent/keylime/gen-999999")
-	h.must(os.Remove(h.path(keylimeCurrent)))
-	h.must(os.Symlink("gen-999999", h.path(keylimeCurrent)))
+	must.OK(t, os.Remove(h.path(keylimeCurrent)))
+	must.OK(t, os.Symlink("gen-999999", h.path(keylimeCurrent)))
 	if err := h.renew(h.tenantItem()); err == nil || !strings.Contains(err.Error(), "used up") {
 		t.Errorf("got %v", err)
 	}
@@ -123,9 +122,9 @@ func TestForeignStoreEntriesAreKeptAndNumbersCanRunOut(t *testing.T) {
 // the hint to run as root.
 func TestPermissionErrorHintsAtRoot(t *testing.T) {
 	h := newTestHost(t)
-	h.must(h.renew(h.tenantItem()))
-	h.must(os.Chmod(h.path("etc/keylime"), 0o700))
-	h.must(os.Chmod(h.path("var/lib/omen-agent"), 0o700))
+	must.OK(t, h.renew(h.tenantItem()))
+	must.OK(t, os.Chmod(h.path("etc/keylime"), 0o700))
+	must.OK(t, os.Chmod(h.path("var/lib/omen-agent"), 0o700))
 	runtime.LockOSThread() // the raw system call changes the UID of this thread only
 	defer runtime.UnlockOSThread()
 	setEUID := func(uid uintptr) {

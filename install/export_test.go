@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testca"
 	"funlab.casa/omen/internal/testutil/testtpm"
 )
@@ -20,9 +21,7 @@ import (
 func (h *testHost) checkExport(item Item) {
 	h.t.Helper()
 	got, err := h.installer.Handout("web")
-	if err != nil {
-		h.t.Fatal(err)
-	}
+	must.OK(h.t, err)
 	chain := parseChain(h.t, item)
 	if len(got.Chain) != len(chain) || string(got.Chain[0]) != string(chain[0].Raw) || !got.Leaf.Equal(chain[0]) {
 		h.t.Errorf("chain of %d, serial %x", len(got.Chain), got.Leaf.SerialNumber)
@@ -44,13 +43,13 @@ func TestExportReturnsCurrentCertificateAndKey(t *testing.T) {
 		t.Errorf("nothing installed: %v", err)
 	}
 	first := h.webItem()
-	h.must(h.renew(first))
+	must.OK(t, h.renew(first))
 	h.checkExport(first)
 	if _, err := h.installer.Handout("other"); !errors.Is(err, ErrNotInstalled) {
 		t.Errorf("another: %v", err)
 	}
 	second := seal(h.webItem())
-	h.must(h.renew(second))
+	must.OK(t, h.renew(second))
 	h.checkExport(second)
 	h.reboot()
 	if _, err := h.installer.Handout("web"); !errors.Is(err, ErrNoPlainKey) {
@@ -61,23 +60,23 @@ func TestExportReturnsCurrentCertificateAndKey(t *testing.T) {
 func TestExportRejectsUnverifiedModifiedOrExpiredSet(t *testing.T) {
 	h := newTestHost(t)
 	first := h.webItem()
-	h.must(h.renew(first))
+	must.OK(t, h.renew(first))
 	change, err := h.installer.Install(t.Context(), []Item{h.webItem()})
-	h.must(err)
+	must.OK(t, err)
 	if _, err := h.installer.Handout("web"); !errors.Is(err, ErrUnproven) {
 		t.Errorf("not proven: %v", err)
 	}
-	h.must(change.RollBack(t.Context()))
-	h.must(change.Close())
+	must.OK(t, change.RollBack(t.Context()))
+	must.OK(t, change.Close())
 	h.checkExport(first)
 
 	bundle := h.path(webCurrent + "/ca.crt")
 	originalBundle := h.read(webCurrent + "/ca.crt")
-	h.must(os.WriteFile(bundle, append([]byte(originalBundle), testca.New(t, "other").RootPEM...), 0o644))
+	must.OK(t, os.WriteFile(bundle, append([]byte(originalBundle), testca.New(t, "other").RootPEM...), 0o644))
 	if _, err := h.installer.Handout("web"); err == nil || !strings.Contains(err.Error(), "another program") {
 		t.Errorf("changed: %v", err)
 	}
-	h.must(os.WriteFile(bundle, []byte(originalBundle), 0o644))
+	must.OK(t, os.WriteFile(bundle, []byte(originalBundle), 0o644))
 	h.checkExport(first)
 
 	chain, key := h.ca.Issue(t, testca.Want{Name: "web.test", Usages: testca.Server(), NotAfter: time.Now().Add(-time.Second)})
@@ -90,7 +89,7 @@ func TestExportRejectsUnverifiedModifiedOrExpiredSet(t *testing.T) {
 func TestExportRejectsTPMResidentKey(t *testing.T) {
 	h, tpm := newTestHost(t), testtpm.Start(t)
 	h.installer.Sign = tpm.Sign
-	h.must(h.renew(h.withTPMKey(h.webItem(), tpm)))
+	must.OK(t, h.renew(h.withTPMKey(h.webItem(), tpm)))
 	if _, err := h.installer.Handout("web"); !errors.Is(err, ErrKeyInTPM) {
 		t.Errorf("%v", err)
 	}

@@ -22,6 +22,7 @@ import (
 
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/probe"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nstest"
 	"funlab.casa/omen/internal/testutil/testca"
 )
@@ -47,9 +48,7 @@ func newTestHost(t *testing.T) *testHost {
 		t.Fatal("this test needs root: sudo make test")
 	}
 	root, err := os.MkdirTemp("/dev/shm", "omen-host-") // a tmpfs makes fsync cheap
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	t.Cleanup(func() { os.RemoveAll(root) })
 	return newTestHostIn(t, root)
 }
@@ -57,9 +56,7 @@ func newTestHost(t *testing.T) *testHost {
 func newTestHostIn(t *testing.T, root string) *testHost {
 	t.Helper()
 	h := &testHost{t: t, root: root, ca: testca.New(t, "book"), ports: map[string]int{}, programs: map[string]string{}, extraArgs: map[string][]string{}}
-	if err := os.Chmod(root, 0o755); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.Chmod(root, 0o755))
 	h.write("etc/passwd", "root:x:0:0:root:/root:/bin/sh\nkeylime:x:4711:4712::/var/lib/keylime:/bin/false\n", 0o644)
 	h.write("etc/group", "keylime:x:4712:\ntss:x:4713:keylime\n", 0o644)
 	h.mkdir("var/lib")
@@ -79,36 +76,26 @@ func (h *testHost) path(name string) string { return filepath.Join(h.root, name)
 
 func (h *testHost) mkdir(name string) {
 	h.t.Helper()
-	if err := os.MkdirAll(h.path(name), 0o755); err != nil {
-		h.t.Fatal(err)
-	}
+	must.OK(h.t, os.MkdirAll(h.path(name), 0o755))
 }
 
 func (h *testHost) write(name, content string, mode os.FileMode) {
 	h.t.Helper()
 	h.mkdir(filepath.Dir(name))
-	if err := os.WriteFile(h.path(name), []byte(content), mode); err != nil {
-		h.t.Fatal(err)
-	}
-	if err := os.Chmod(h.path(name), mode); err != nil {
-		h.t.Fatal(err)
-	}
+	must.OK(h.t, os.WriteFile(h.path(name), []byte(content), mode))
+	must.OK(h.t, os.Chmod(h.path(name), mode))
 }
 
 func (h *testHost) read(name string) string {
 	h.t.Helper()
 	content, err := os.ReadFile(h.path(name))
-	if err != nil {
-		h.t.Fatal(err)
-	}
+	must.OK(h.t, err)
 	return string(content)
 }
 
 func (h *testHost) chown(name string, uid int) {
 	h.t.Helper()
-	if err := os.Lchown(h.path(name), uid, uid); err != nil {
-		h.t.Fatal(err)
-	}
+	must.OK(h.t, os.Lchown(h.path(name), uid, uid))
 }
 
 // fakeProgram installs the test binary under the given name, in a directory where the service user
@@ -123,9 +110,7 @@ func (h *testHost) fakeProgram(name string) string {
 		h.mkdir("opt")
 		copyExecutable(h.t, shared)
 	}
-	if err := os.Link(shared, h.path("opt/"+name)); err != nil {
-		h.t.Fatal(err)
-	}
+	must.OK(h.t, os.Link(shared, h.path("opt/"+name)))
 	h.programs[name] = h.path("opt/" + name)
 	return h.programs[name]
 }
@@ -133,20 +118,14 @@ func (h *testHost) fakeProgram(name string) string {
 func copyExecutable(t *testing.T, to string) {
 	t.Helper()
 	source, err := os.Open("/proc/self/exe")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	defer source.Close()
 	target, err := os.OpenFile(to, os.O_CREATE|os.O_WRONLY|os.O_EXCL, 0o755)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	if _, err := io.Copy(target, source); err != nil {
 		t.Fatal(err)
 	}
-	if err := target.Close(); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, target.Close())
 }
 
 // lastPort counts the ports that were assigned to fake services. The tests run in their own network
@@ -234,13 +213,6 @@ type rollbackError struct{ cause, rollback error }
 func (j rollbackError) Error() string   { return j.cause.Error() + "; " + j.rollback.Error() }
 func (j rollbackError) Unwrap() []error { return []error{j.cause, j.rollback} }
 
-func (h *testHost) must(err error) {
-	h.t.Helper()
-	if err != nil {
-		h.t.Fatal(err)
-	}
-}
-
 // servedSerial returns the serial number of the certificate that a service presents to an anonymous
 // client.
 func (h *testHost) servedSerial(profile string) string {
@@ -265,7 +237,7 @@ func (h *testHost) servedSerial(profile string) string {
 func (h *testHost) installedSerial(name string) string {
 	h.t.Helper()
 	current, err := h.installer.Current()
-	h.must(err)
+	must.OK(h.t, err)
 	for _, certificate := range current.Certificates {
 		if certificate.Name == name {
 			return certificate.Serial
@@ -277,10 +249,10 @@ func (h *testHost) installedSerial(name string) string {
 // stopAll kills the fake services that are listed in PID files.
 func (h *testHost) stopAll() {
 	files, err := filepath.Glob(h.path("run/*.pid"))
-	h.must(err)
+	must.OK(h.t, err)
 	for _, file := range files {
 		content, err := os.ReadFile(file)
-		h.must(err)
+		must.OK(h.t, err)
 		if pid, err := strconv.Atoi(strings.TrimSpace(string(content))); err == nil && pid > 1 {
 			h.killAndWait(pid)
 		}
@@ -311,7 +283,7 @@ func (h *testHost) killAndWait(pid int) {
 func (h *testHost) modeAndOwner(name string) (os.FileMode, int) {
 	h.t.Helper()
 	info, err := os.Lstat(h.path(name))
-	h.must(err)
+	must.OK(h.t, err)
 	return info.Mode().Perm(), int(info.Sys().(*syscall.Stat_t).Uid)
 }
 
@@ -335,7 +307,7 @@ func (h *testHost) snapshot(name string) map[string]string {
 		}
 		return err
 	})
-	h.must(err)
+	must.OK(h.t, err)
 	return contents
 }
 
@@ -350,5 +322,5 @@ func (h *testHost) waitForListener(address string) {
 	h.t.Helper()
 	ctx, cancel := context.WithTimeout(h.t.Context(), 3*time.Minute)
 	defer cancel()
-	h.must(probe.Ready(ctx, address, nil))
+	must.OK(h.t, probe.Ready(ctx, address, nil))
 }

@@ -25,6 +25,7 @@ import (
 	"funlab.casa/omen/install/fileset"
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/keypair"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testca"
 	"funlab.casa/omen/internal/testutil/testtpm"
 	"funlab.casa/omen/internal/util/safefs"
@@ -55,7 +56,7 @@ func TestAllFormatsOfSealedKeyStayOnTmpfs(t *testing.T) {
 		Certificate: "tls.crt", Key: "tls.key", Combined: "tls.pem", CA: "clients.crt", PKCS12: "tls.p12", PasswordFile: "/etc/web/password",
 		Owner: "keylime:tss", KeyMode: 0o640,
 	}
-	h.must(h.renew(item))
+	must.OK(t, h.renew(item))
 	h.checkFormats(item)
 	for _, name := range []string{"tls.key", "tls.pem", "tls.p12", "web.key"} {
 		if target, err := os.Readlink(h.path(webCurrent + "/" + name)); err != nil || target != "/run/omen-agent/web/gen-000001/"+name {
@@ -77,10 +78,10 @@ func TestAllFormatsOfSealedKeyStayOnTmpfs(t *testing.T) {
 	}
 	otherItem := h.webItem()
 	formats, err := item.Files.Make(h.root, safefs.File{Name: "web.key", Content: otherItem.Key}, otherItem.Chain, nil)
-	h.must(err)
+	must.OK(t, err)
 	foreign, _ := fileset.Find(formats, "tls.p12")
 	for name, content := range map[string]string{"tls.pem": "another", "tls.p12": string(foreign.Content)} {
-		h.must(os.WriteFile(h.path("run/omen-agent/web/gen-000001/"+name), []byte(content), 0o640))
+		must.OK(t, os.WriteFile(h.path("run/omen-agent/web/gen-000001/"+name), []byte(content), 0o640))
 		if damage, err := h.installer.Damage(); err != nil || len(damage) != 3 || damage[0].Harm != PlainLost || damage[0].Certificate != "web" {
 			t.Errorf("%s: damage %v, %v", name, damage, err)
 		}
@@ -90,7 +91,7 @@ func TestAllFormatsOfSealedKeyStayOnTmpfs(t *testing.T) {
 		h.checkFormats(item)
 	}
 	current, err := h.installer.Current()
-	h.must(err)
+	must.OK(t, err)
 	if len(current.Certificates) != 1 || current.Certificates[0].KeyPlace != KeySealed {
 		t.Errorf("status %+v", current.Certificates)
 	}
@@ -99,9 +100,7 @@ func TestAllFormatsOfSealedKeyStayOnTmpfs(t *testing.T) {
 func parseChain(t *testing.T, item Item) []*x509.Certificate {
 	t.Helper()
 	chain, err := keypair.ParseCertificates(item.Chain)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	return chain
 }
 
@@ -114,9 +113,9 @@ func (h *testHost) readStored(name string) (string, os.FileInfo) {
 		filePath = h.path(target)
 	}
 	content, err := os.ReadFile(filePath)
-	h.must(err)
+	must.OK(h.t, err)
 	info, err := os.Stat(filePath)
-	h.must(err)
+	must.OK(h.t, err)
 	return string(content), info
 }
 
@@ -150,11 +149,11 @@ func TestOutputFormatsFollowConfiguration(t *testing.T) {
 	h.installer.Open = unseal
 	item := seal(h.webItem())
 	item.Files.Combined = "one.pem"
-	h.must(h.renew(item))
+	must.OK(t, h.renew(item))
 	item.Files.Combined = "two.pem"
 	other := item
 	other.Chain, other.Key = h.ca.Issue(t, testca.Want{Name: "web.test", IPs: []string{"127.0.0.1"}, Usages: testca.Server()})
-	h.must(h.renew(seal(other)))
+	must.OK(t, h.renew(seal(other)))
 	if _, err := os.Lstat(h.path(webCurrent + "/one.pem")); err == nil {
 		t.Error("a form of before is carried on")
 	}
@@ -162,15 +161,15 @@ func TestOutputFormatsFollowConfiguration(t *testing.T) {
 		t.Errorf("two.pem is %q", got)
 	}
 	change, err := h.installer.Return(t.Context(), []Item{item})
-	h.must(err)
-	h.must(change.Reload(t.Context()))
-	h.must(change.Probe(t.Context()))
-	h.must(change.Close())
+	must.OK(t, err)
+	must.OK(t, change.Reload(t.Context()))
+	must.OK(t, change.Probe(t.Context()))
+	must.OK(t, change.Close())
 	if got, _ := h.readStored("one.pem"); got != string(item.Key)+string(item.Chain) {
 		t.Errorf("one.pem is %q", got)
 	}
 	result, err := h.installer.Uninstall(t.Context(), []Item{item})
-	h.must(err)
+	must.OK(t, err)
 	if left, _ := filepath.Glob(h.path("etc/web/*")); len(left) > 0 || result.Folder != "nothing" {
 		t.Errorf("left: %v, %+v", left, result)
 	}
@@ -183,18 +182,18 @@ func TestUninstallWarnsAboutStoppedService(t *testing.T) {
 	// nohup makes the process survive SIGHUP. Its first output shows that it has executed tail.
 	cmd := exec.Command("nohup", "tail", "-f", h.path("run/words"))
 	ready, err := cmd.StdoutPipe()
-	h.must(err)
-	h.must(cmd.Start())
+	must.OK(t, err)
+	must.OK(t, cmd.Start())
 	_, err = ready.Read(make([]byte, 1))
-	h.must(err)
+	must.OK(t, err)
 	h.write("run/web.pid", strconv.Itoa(cmd.Process.Pid), 0o644)
 	item.Service = Service{Action: ActReload, Signal: "HUP", PIDFile: "/run/web.pid", Program: "tail"}
 	renewErr := h.renew(item)
-	h.must(cmd.Process.Kill())
+	must.OK(t, cmd.Process.Kill())
 	_ = cmd.Wait() // reports the kill as an error
-	h.must(renewErr)
+	must.OK(t, renewErr)
 	result, err := h.installer.Uninstall(t.Context(), []Item{item})
-	h.must(err)
+	must.OK(t, err)
 	if len(result.Warnings) != 1 || !strings.Contains(result.Warnings[0], "is stopped; change its configuration, which names /etc/web/omen") {
 		t.Errorf("warnings %q", result.Warnings)
 	}
@@ -227,7 +226,7 @@ func TestGeneralServiceUsesTPMResidentKey(t *testing.T) {
 	item.Files, item.Service = Files{Combined: "web.pem"}, Service{Action: ActNone, Probe: server.Listener.Addr().String()}
 	for range 2 {
 		item = h.withTPMKey(item, tpm)
-		h.must(h.renew(item))
+		must.OK(t, h.renew(item))
 	}
 	if got := h.read(webCurrent + "/web.pem"); got != string(item.Key)+string(item.Chain) {
 		t.Errorf("combined: %q", got)
@@ -238,7 +237,7 @@ func TestGeneralServiceUsesTPMResidentKey(t *testing.T) {
 		}
 	}
 	current, err := h.installer.Current()
-	h.must(err)
+	must.OK(t, err)
 	if tpm.Signed == 0 || current.Certificates[0].KeyPlace != KeyInTPM {
 		t.Errorf("%d signatures by the TPM, key in %s", tpm.Signed, current.Certificates[0].KeyPlace)
 	}
@@ -276,13 +275,13 @@ func TestGeneralProfileRequiresOwnSetAndMatchingUsage(t *testing.T) {
 func TestInstallCreatesEtcSSLButNoOtherAncestor(t *testing.T) {
 	h := newTestHost(t)
 	web := h.webItem()
-	h.must(os.Remove(h.path("etc/ssl")))
+	must.OK(t, os.Remove(h.path("etc/ssl")))
 	h.installer.Set.Folder = "/etc/wbe/omen/web"
 	if err := h.renew(web); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("got %v", err)
 	}
 	h.installer.Set.Folder = "/etc/ssl/omen/web"
-	h.must(h.renew(web))
+	must.OK(t, h.renew(web))
 }
 
 // TestInvalidPKCS12PasswordFileIsRejected covers a password file that other users can read, that is

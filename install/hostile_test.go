@@ -16,6 +16,7 @@ import (
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/keypair"
 	"funlab.casa/omen/install/record"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testca"
 	"funlab.casa/omen/internal/util/errhint"
 )
@@ -24,18 +25,18 @@ import (
 // block the renewal of the host's certificates.
 func TestKeyDamagedByServiceDoesNotBlockRenewal(t *testing.T) {
 	for name, damage := range map[string]func(h *testHost, key string){
-		"second name": func(h *testHost, key string) { h.must(os.Link(h.path(key), h.path("var/second"))) },
+		"second name": func(h *testHost, key string) { must.OK(h.t, os.Link(h.path(key), h.path("var/second"))) },
 		"too large":   func(h *testHost, key string) { h.write(key, strings.Repeat("x", keypair.MaxFile+1), 0o600) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			h := newTestHost(t)
-			h.must(h.renew(h.allItems()...))
+			must.OK(t, h.renew(h.allItems()...))
 			before := h.installedSerial("verifier")
 			damage(h, "var/lib/omen-agent/keylime/gen-000001/verifier.key")
 			if current, err := h.installer.Current(); err != nil || len(current.Certificates) == 0 {
 				t.Errorf("current: %+v, %v", current, err)
 			}
-			h.must(h.renew(h.allItems()...))
+			must.OK(t, h.renew(h.allItems()...))
 			if h.installedSerial("verifier") == before || h.servedSerial(keylime.Verifier) != h.installedSerial("verifier") {
 				t.Error("not renewed")
 			}
@@ -47,7 +48,7 @@ func TestKeyDamagedByServiceDoesNotBlockRenewal(t *testing.T) {
 func TestFIFOAsConfigFileDoesNotHang(t *testing.T) {
 	h := newTestHost(t)
 	items := h.allItems()
-	h.must(syscall.Mkfifo(h.path("etc/keylime/agent.conf"), 0o644))
+	must.OK(t, syscall.Mkfifo(h.path("etc/keylime/agent.conf"), 0o644))
 	items = append(items, h.item("agent", keylime.Agent))
 	done := make(chan error, 1)
 	go func() { done <- h.renew(items...) }()
@@ -87,7 +88,7 @@ func TestSetWithTooManyFilesIsNotWritten(t *testing.T) {
 func TestNoRollbackToCertificateFromUntrustedCA(t *testing.T) {
 	t.Parallel()
 	h := newTestHost(t)
-	h.must(h.renew(h.allItems()...))
+	must.OK(t, h.renew(h.allItems()...))
 	chain, key := testca.New(t, "other").Issue(t, testca.Want{Name: "verifier.keylime.test", Usages: testca.Server()})
 	h.write("var/lib/omen-agent/keylime/gen-000001/verifier.crt", string(chain), 0o644)
 	h.write("var/lib/omen-agent/keylime/gen-000001/verifier.key", string(key), 0o600)

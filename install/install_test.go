@@ -18,6 +18,7 @@ import (
 
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/keypair"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testca"
 	"funlab.casa/omen/internal/util/errhint"
 )
@@ -46,7 +47,7 @@ func carryAllExcept(items []Item, except string) []Item {
 
 func TestFirstInstallation(t *testing.T) {
 	h := newTestHost(t)
-	h.must(h.renew(h.allItems()...))
+	must.OK(t, h.renew(h.allItems()...))
 	for name, want := range map[string]struct {
 		mode os.FileMode
 		uid  int
@@ -70,7 +71,8 @@ func TestFirstInstallation(t *testing.T) {
 		}
 	}
 	target, err := os.Readlink(h.path("etc/keylime/certs"))
-	if h.must(err); target != keylime.LaidDir {
+	must.OK(t, err)
+	if target != keylime.LaidDir {
 		t.Errorf("link to %q", target)
 	}
 	for _, name := range []string{"/ca.crt", "/clients-ca.crt"} {
@@ -93,12 +95,12 @@ func TestFirstInstallation(t *testing.T) {
 func TestPartialRenewalCarriesOverOtherCertificates(t *testing.T) {
 	h := newTestHost(t)
 	items := h.allItems()
-	h.must(h.renew(items...))
+	must.OK(t, h.renew(items...))
 	verifier, registrar := h.installedSerial("verifier"), h.installedSerial("registrar")
 	pid := h.read("run/keylime_registrar.pid")
 
 	items[0] = h.item("verifier", keylime.Verifier)
-	h.must(h.renew(carryAllExcept(items, "verifier")...))
+	must.OK(t, h.renew(carryAllExcept(items, "verifier")...))
 	if h.installedSerial("verifier") == verifier {
 		t.Error("verifier was not renewed")
 	}
@@ -157,7 +159,7 @@ func invalidInputs() map[string]func(_ *testHost, items []Item) []Item {
 		"no user":         func(_ *testHost, items []Item) []Item { items[0].Service.User = "nobody-here"; return items },
 		"no command":      func(_ *testHost, items []Item) []Item { items[0].Service.Start = nil; return items },
 		"no main file": func(h *testHost, items []Item) []Item {
-			h.must(os.Remove(h.path("etc/keylime/registrar.conf")))
+			must.OK(h.t, os.Remove(h.path("etc/keylime/registrar.conf")))
 			return items
 		},
 		"overridden": func(h *testHost, items []Item) []Item {
@@ -205,7 +207,7 @@ func (h *testHost) reissueVerifier(items []Item, want testca.Want) []Item {
 
 func TestErrorsIncludeHint(t *testing.T) {
 	h := newTestHost(t)
-	h.must(os.Remove(h.path("etc/keylime/registrar.conf")))
+	must.OK(t, os.Remove(h.path("etc/keylime/registrar.conf")))
 	err := h.renew(h.allItems()...)
 	if !errors.Is(err, keylime.ErrNoMainFile) || !strings.Contains(errhint.Of(err), "keylime_upgrade_config") {
 		t.Errorf("%v; hint: %s", err, errhint.Of(err))
@@ -221,13 +223,13 @@ func TestErrorsIncludeHint(t *testing.T) {
 func TestConcurrentInstallReturnsErrBusy(t *testing.T) {
 	h := newTestHost(t)
 	first, err := h.installer.Install(t.Context(), []Item{h.tenantItem()})
-	h.must(err)
+	must.OK(t, err)
 	second := &Installer{Root: h.root}
 	if _, err := second.Install(t.Context(), []Item{h.tenantItem()}); !errors.Is(err, ErrBusy) || errhint.Of(err) == "" {
 		t.Errorf("got %v", err)
 	}
-	h.must(first.Close())
-	h.must(h.renew(h.tenantItem()))
+	must.OK(t, first.Close())
+	must.OK(t, h.renew(h.tenantItem()))
 }
 
 func TestKeyIsRedactedInAllOutputFormats(t *testing.T) {
@@ -237,9 +239,7 @@ func TestKeyIsRedactedInAllOutputFormats(t *testing.T) {
 	slog.New(slog.NewJSONHandler(&logged, nil)).Info("x", "item", item, "key", item.Key)
 	slog.New(slog.NewTextHandler(&logged, nil)).Info("x", "item", item, "key", item.Key)
 	encoded, err := json.Marshal(item)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	texts := []string{logged.String(), string(encoded), item.Key.String()}
 	for _, verb := range []string{"%v", "%+v", "%#v", "%s", "%q", "%x", "%d", "%02X"} {
 		texts = append(texts, fmt.Sprintf(verb, item.Key), fmt.Sprintf(verb, item))
@@ -257,27 +257,27 @@ func TestInstallRejectsUntrustedPaths(t *testing.T) {
 		"link as state to a service's folder": func(h *testHost) {
 			h.mkdir("tmp")
 			h.chown("tmp", serviceUID)
-			h.must(os.Symlink("/tmp", h.path("var/lib/omen-agent")))
+			must.OK(h.t, os.Symlink("/tmp", h.path("var/lib/omen-agent")))
 		},
 		"link as sets": func(h *testHost) {
 			h.mkdir("tmp")
 			h.mkdir("var/lib/omen-agent")
-			h.must(os.Symlink("../../../tmp", h.path("var/lib/omen-agent/keylime")))
+			must.OK(h.t, os.Symlink("../../../tmp", h.path("var/lib/omen-agent/keylime")))
 		},
 		"conf.d is a link": func(h *testHost) {
 			h.mkdir("tmp")
-			h.must(os.Symlink("../../tmp", h.path("etc/keylime/verifier.conf.d")))
+			must.OK(h.t, os.Symlink("../../tmp", h.path("etc/keylime/verifier.conf.d")))
 		},
 		"drop-in is a link": func(h *testHost) {
 			h.write("tmp/victim", "[verifier]\n", 0o644)
 			h.mkdir("etc/keylime/verifier.conf.d")
-			h.must(os.Symlink("../../../tmp/victim", h.path("etc/keylime/verifier.conf.d/50-omen.conf")))
+			must.OK(h.t, os.Symlink("../../../tmp/victim", h.path("etc/keylime/verifier.conf.d/50-omen.conf")))
 		},
-		"certs is another's link": func(h *testHost) { h.must(os.Symlink("/etc/pki", h.path("etc/keylime/certs"))) },
+		"certs is another's link": func(h *testHost) { must.OK(h.t, os.Symlink("/etc/pki", h.path("etc/keylime/certs"))) },
 		"certs is a file":         func(h *testHost) { h.write("etc/keylime/certs", "x", 0o644) },
 		"lock is a link": func(h *testHost) {
 			h.mkdir("var/lib/omen-agent")
-			h.must(os.Symlink("/etc/passwd", h.path("var/lib/omen-agent/install.lock")))
+			must.OK(h.t, os.Symlink("/etc/passwd", h.path("var/lib/omen-agent/install.lock")))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -301,15 +301,15 @@ func TestInstallRejectsUntrustedPaths(t *testing.T) {
 
 func TestCanceledReloadIsRolledBack(t *testing.T) {
 	h := newTestHost(t)
-	h.must(h.renew(h.allItems()...))
+	must.OK(t, h.renew(h.allItems()...))
 	before := h.installedSerial("verifier")
 	change, err := h.installer.Install(t.Context(), h.allItems())
-	h.must(err)
+	must.OK(t, err)
 	if err := change.Reload(canceledContext()); err == nil {
 		t.Fatal("reloaded without time")
 	}
-	h.must(change.RollBack(canceledContext()))
-	h.must(change.Close())
+	must.OK(t, change.RollBack(canceledContext()))
+	must.OK(t, change.Close())
 	if h.installedSerial("verifier") != before || h.servedSerial(keylime.Registrar) != h.installedSerial("registrar") {
 		t.Error("not as before")
 	}

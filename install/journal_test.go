@@ -18,6 +18,7 @@ import (
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/record"
 	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nstest"
 )
 
@@ -26,10 +27,10 @@ import (
 func (h *testHost) installAndCrash(items ...Item) {
 	h.t.Helper()
 	change, err := h.installer.Install(h.t.Context(), items)
-	h.must(err)
-	h.must(change.change.liveDir.Close())
+	must.OK(h.t, err)
+	must.OK(h.t, change.change.liveDir.Close())
 	change.host.close()
-	h.must(change.lock.Close())
+	must.OK(h.t, change.lock.Close())
 }
 
 const journalPath = "var/lib/omen-agent/keylime/journal"
@@ -37,7 +38,7 @@ const journalPath = "var/lib/omen-agent/keylime/journal"
 func TestRollbackSkipsUnverifiedGenerations(t *testing.T) {
 	t.Parallel()
 	h := newTestHost(t)
-	h.must(h.renew(h.allItems()...))
+	must.OK(t, h.renew(h.allItems()...))
 	etc, verifiedSerial := h.snapshot("etc"), h.installedSerial("verifier")
 	items := h.allItems()
 	items[0] = h.item("verifier2", keylime.Verifier) // a new name also changes the drop-ins
@@ -62,7 +63,7 @@ func TestRollbackSkipsUnverifiedGenerations(t *testing.T) {
 	if err != nil || current.Unproven || current.Generation != 1 {
 		t.Errorf("%+v, %v", current, err)
 	}
-	h.must(h.renew(h.allItems()...))
+	must.OK(t, h.renew(h.allItems()...))
 	if left, err := filepath.Glob(h.path(journalPath) + "*"); err != nil || len(left) > 0 {
 		t.Errorf("left: %v, %v", left, err)
 	}
@@ -70,11 +71,11 @@ func TestRollbackSkipsUnverifiedGenerations(t *testing.T) {
 
 func TestRenewalRestartsServicesOfInterruptedChange(t *testing.T) {
 	h := newTestHost(t)
-	h.must(h.renew(h.allItems()...))
+	must.OK(t, h.renew(h.allItems()...))
 	items := h.allItems()
 	h.installAndCrash(items...)
 	items[2] = h.item("registrar", keylime.Registrar)
-	h.must(h.renew(carryAllExcept(items, "registrar")...))
+	must.OK(t, h.renew(carryAllExcept(items, "registrar")...))
 	if got := h.servedSerial(keylime.Verifier); got != h.installedSerial("verifier") {
 		t.Errorf("the verifier was not restarted: it serves %s", got)
 	}
@@ -113,10 +114,10 @@ func TestInterruptedAdoptionLosesNoFiles(t *testing.T) {
 			h.writeManualSetup()
 			hs, c := h.planInstall()
 			copied := c.adopted.files
-			h.must(storeOriginal(hs, *c.adopted.dirRecord, c.adopted.files))
-			h.must(os.Remove(h.path("etc/keylime/certs/verifier.key")))
+			must.OK(t, storeOriginal(hs, *c.adopted.dirRecord, c.adopted.files))
+			must.OK(t, os.Remove(h.path("etc/keylime/certs/verifier.key")))
 			mutate(h)
-			h.must(h.renew(h.tenantItem()))
+			must.OK(t, h.renew(h.tenantItem()))
 			originalGen := "gen-000000"
 			if name != "untouched" {
 				originalGen = "gen-000001"
@@ -136,19 +137,19 @@ func TestFailedInstallLeavesUnverifiedSetUnchanged(t *testing.T) {
 		return
 	}
 	h := newTestHostIn(t, newTmpfs(t))
-	h.must(h.renew(h.allItems()...))
+	must.OK(t, h.renew(h.allItems()...))
 	h.installAndCrash(h.allItems()...)
-	h.must(os.RemoveAll(h.path(keylimeLiveDir + "/" + livedir.NextName))) // exclude the staging directory from the comparison
+	must.OK(t, os.RemoveAll(h.path(keylimeLiveDir+"/"+livedir.NextName))) // exclude the staging directory from the comparison
 	journal, etc := h.read(journalPath), h.snapshot("etc")
 	path := h.path("etc/keylime")
-	h.must(syscall.Mount(path, path, "", syscall.MS_BIND, ""))
-	h.must(syscall.Mount("", path, "", syscall.MS_BIND|syscall.MS_REMOUNT|syscall.MS_RDONLY, ""))
+	must.OK(t, syscall.Mount(path, path, "", syscall.MS_BIND, ""))
+	must.OK(t, syscall.Mount("", path, "", syscall.MS_BIND|syscall.MS_REMOUNT|syscall.MS_RDONLY, ""))
 	items := h.allItems()
 	items[0].Name = "verifier2"
 	if err := h.renew(items...); !errors.Is(err, syscall.EROFS) {
 		t.Fatalf("got %v", err)
 	}
-	h.must(syscall.Unmount(path, syscall.MNT_DETACH))
+	must.OK(t, syscall.Unmount(path, syscall.MNT_DETACH))
 	if got, err := h.installer.Current(); err != nil || got.Generation != 2 || !got.Unproven {
 		t.Errorf("current: %+v, %v", got, err)
 	}
@@ -158,7 +159,7 @@ func TestFailedInstallLeavesUnverifiedSetUnchanged(t *testing.T) {
 	if diff := cmp.Diff(etc, h.snapshot("etc")); diff != "" {
 		t.Errorf("/etc changed:\n%s", diff)
 	}
-	h.must(h.renew(h.allItems()...))
+	must.OK(t, h.renew(h.allItems()...))
 }
 
 func TestCorruptJournalIsMovedAside(t *testing.T) {
@@ -182,17 +183,17 @@ func TestCorruptJournalIsMovedAside(t *testing.T) {
 			h.write(journalPath, `{"version":1,"from":1,"to":2}`, 0o600)
 			h.chown(journalPath, 4711)
 		},
-		"link":      func(h *testHost) { h.must(os.Symlink("/etc/passwd", h.path(journalPath))) },
-		"hard link": func(h *testHost) { h.must(os.Link(h.path("etc/passwd"), h.path(journalPath))) },
-		"pipe":      func(h *testHost) { h.must(syscall.Mkfifo(h.path(journalPath), 0o600)) },
+		"link":      func(h *testHost) { must.OK(h.t, os.Symlink("/etc/passwd", h.path(journalPath))) },
+		"hard link": func(h *testHost) { must.OK(h.t, os.Link(h.path("etc/passwd"), h.path(journalPath))) },
+		"pipe":      func(h *testHost) { must.OK(h.t, syscall.Mkfifo(h.path(journalPath), 0o600)) },
 		"folder":    func(h *testHost) { h.mkdir(journalPath) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			h := newTestHost(t)
-			h.must(h.renew(h.tenantItem()))
+			must.OK(t, h.renew(h.tenantItem()))
 			corrupt(h)
-			h.must(h.renew(h.tenantItem()))
+			must.OK(t, h.renew(h.tenantItem()))
 			if _, err := os.Lstat(h.path(journalPath + ".bad")); err != nil {
 				t.Error(err)
 			}
@@ -205,7 +206,7 @@ func TestCorruptJournalIsMovedAside(t *testing.T) {
 
 func TestJournalContainsNoPrivateKey(t *testing.T) {
 	h := newTestHost(t)
-	h.must(h.renew(h.tenantItem()))
+	must.OK(t, h.renew(h.tenantItem()))
 	items := []Item{h.tenantItem()}
 	h.installAndCrash(items...)
 	if mode, uid := h.modeAndOwner(journalPath); mode != 0o600 || uid != 0 {
@@ -222,7 +223,7 @@ func TestJournalContainsNoPrivateKey(t *testing.T) {
 // With a corrupt journal, it is unknown which files the services have in memory.
 func TestCorruptJournalRestartsEveryService(t *testing.T) {
 	h := newTestHost(t)
-	h.must(h.renew(h.item("registrar", keylime.Registrar), h.tenantItem()))
+	must.OK(t, h.renew(h.item("registrar", keylime.Registrar), h.tenantItem()))
 	h.write(journalPath, "", 0o600)
 	if got := h.renewAndListRestarts(h.carriedItem("registrar", keylime.Registrar), h.tenantItem()); len(got) != 1 {
 		t.Errorf("restarted: %v", got)
@@ -233,9 +234,9 @@ func TestCorruptJournalRestartsEveryService(t *testing.T) {
 // generation must not be marked as verified.
 func TestRestartDownServicesKeepsJournalOfInterruptedInstall(t *testing.T) {
 	h := newTestHost(t)
-	h.must(h.renew(h.tenantItem()))
+	must.OK(t, h.renew(h.tenantItem()))
 	h.installAndCrash(h.tenantItem())
-	h.must(errors.Join(h.installer.Revive(t.Context(), []Item{h.tenantItem()})...))
+	must.OK(t, h.installer.Revive(t.Context(), []Item{h.tenantItem()})...)
 	if current, err := h.installer.Current(); err != nil || !current.Unproven {
 		t.Errorf("%+v, %v", current, err)
 	}

@@ -20,6 +20,7 @@ import (
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/keypair"
 	"funlab.casa/omen/install/probe"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nstest"
 	"funlab.casa/omen/internal/testutil/testca"
 )
@@ -45,11 +46,11 @@ func newKeylimeHost(t *testing.T) *testHost {
 	h.chown("var/lib/keylime", serviceUID)
 	// Keylime's tmpfiles.d entry normally creates this directory. Without it, Keylime falls back to
 	// /tmp.
-	h.must(os.Mkdir("/run/keylime", 0o700))
+	must.OK(t, os.Mkdir("/run/keylime", 0o700))
 	h.chown("run/keylime", serviceUID)
 	for _, name := range []string{"verifier", "registrar", "tenant", "logging", "ca"} {
 		content, err := os.ReadFile(python + "/share/keylime/" + name + ".conf")
-		h.must(err)
+		must.OK(t, err)
 		h.write("etc/keylime/"+name+".conf", string(content), 0o444)
 	}
 	for _, name := range []string{"keylime_verifier", "keylime_registrar", "keylime_tenant", "python"} {
@@ -61,10 +62,10 @@ func newKeylimeHost(t *testing.T) *testHost {
 func (h *testHost) appendFile(name, content string) {
 	h.t.Helper()
 	file, err := os.OpenFile(h.path(name), os.O_WRONLY|os.O_APPEND, 0)
-	h.must(err)
+	must.OK(h.t, err)
 	_, err = io.WriteString(file, content)
-	h.must(err)
-	h.must(file.Close())
+	must.OK(h.t, err)
+	must.OK(h.t, file.Close())
 }
 
 // keylimeItems is like allItems, but starts the real Keylime services instead of fakes.
@@ -155,7 +156,7 @@ func TestInstallWithRealKeylime(t *testing.T) {
 	}
 	h := newKeylimeHost(t)
 	defer h.dumpLogsOnFailure()
-	h.must(h.renew(h.keylimeItems()...))
+	must.OK(t, h.renew(h.keylimeItems()...))
 	h.checkVerified(h.keylimeItems())
 	h.checkTenant()
 	h.checkClientRejection()
@@ -204,7 +205,7 @@ func TestAdoptManuallyConfiguredKeylime(t *testing.T) {
 	h.writeManualSetup()
 	files := h.dirContents("etc/keylime/certs")
 
-	h.must(h.renew(h.keylimeItems()...))
+	must.OK(t, h.renew(h.keylimeItems()...))
 	h.checkAdopted(files)
 	h.checkVerified(h.keylimeItems())
 	if _, uid := h.modeAndOwner(keylimeLiveDir + "/verifier.key"); uid != 0 {
@@ -220,13 +221,13 @@ func TestAdoptManuallyConfiguredKeylime(t *testing.T) {
 func (h *testHost) startManually(program string) {
 	h.t.Helper()
 	log, err := os.OpenFile("/var/log/keylime-"+program+".log", os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o644)
-	h.must(err)
+	must.OK(h.t, err)
 	defer log.Close()
 	_, err = io.WriteString(log, "started by hand\n")
-	h.must(err)
+	must.OK(h.t, err)
 	command := exec.Command("/usr/bin/nohup", h.programs["keylime_"+program])
 	command.Stdout, command.Stderr = log, log
-	h.must(command.Start())
+	must.OK(h.t, command.Start())
 	go func() { _ = command.Wait() }() // reap the process when it exits
 }
 
@@ -246,7 +247,7 @@ func (h *testHost) checkClientRejection() {
 			}
 		}
 		leaf, err := keypair.ParseCertificates([]byte(h.read(keylimeLiveDir + "/" + name + ".crt")))
-		h.must(err)
+		must.OK(h.t, err)
 		address := net.JoinHostPort("127.0.0.1", strconv.Itoa(h.port("keylime-"+name)))
 		target := probe.Target{Address: address, Leaf: leaf[0], Bundle: h.ca.Bundle()}
 		if err := probe.Demands(h.t.Context(), target); !errors.Is(err, probe.ErrOpen) {

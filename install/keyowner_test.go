@@ -9,6 +9,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 const webKeyPath = "etc/web/omen/web.key"
@@ -17,7 +19,7 @@ const webKeyPath = "etc/web/omen/web.key"
 func (h *testHost) permissions(name string) string {
 	h.t.Helper()
 	info, err := os.Stat(h.resolve(name))
-	h.must(err)
+	must.OK(h.t, err)
 	stat := info.Sys().(*syscall.Stat_t)
 	return fmt.Sprintf("%d:%d %o", stat.Uid, stat.Gid, info.Mode().Perm())
 }
@@ -49,17 +51,17 @@ func TestKeyInheritsPermissionsOfOriginal(t *testing.T) {
 					originalPath = "etc/web/omen/" + tc.files.Combined
 				}
 				h.write(originalPath, "what people had", tc.mode)
-				h.must(os.Chown(h.path(originalPath), tc.uid, tc.gid))
-				h.must(os.Chmod(h.path(originalPath), tc.mode))
+				must.OK(t, os.Chown(h.path(originalPath), tc.uid, tc.gid))
+				must.OK(t, os.Chmod(h.path(originalPath), tc.mode))
 				for _, step := range []string{"first", "second", "after a boot"} {
 					item := prepare(h.webItem())
 					item.Files = tc.files
 					if step != "after a boot" {
-						h.must(h.renew(item))
+						must.OK(t, h.renew(item))
 					} else {
 						h.reboot()
 						_, err := h.installer.Unseal(t.Context(), unseal)
-						h.must(err)
+						must.OK(t, err)
 					}
 					if got := h.permissions(originalPath); got != tc.want || h.permissions(webKeyPath) != tc.want {
 						t.Errorf("%s: %s, web.key %s", step, got, h.permissions(webKeyPath))
@@ -76,9 +78,9 @@ func (h *testHost) startProcessAs(uid int) Service {
 	h.t.Helper()
 	command := exec.Command("sleep", "1000")
 	command.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: uint32(uid), Gid: uint32(uid)}}
-	h.must(command.Start())
+	must.OK(h.t, command.Start())
 	h.t.Cleanup(func() {
-		h.must(command.Process.Kill())
+		must.OK(h.t, command.Process.Kill())
 		_ = command.Wait() // reports the kill as an error
 	})
 	h.write("run/web.pid", fmt.Sprintln(command.Process.Pid), 0o644)
@@ -105,12 +107,12 @@ func TestKeyOwnerDefaultsToUserOfRunningService(t *testing.T) {
 			item := h.webItem()
 			if tc.originalUID >= 0 {
 				h.write(webKeyPath, "what people had", 0o600)
-				h.must(os.Chown(h.path(webKeyPath), tc.originalUID, 0))
+				must.OK(t, os.Chown(h.path(webKeyPath), tc.originalUID, 0))
 			}
 			item.Service = h.startProcessAs(tc.processUID)
 			change, err := h.installer.Install(t.Context(), []Item{item})
-			h.must(err)
-			h.must(change.Close())
+			must.OK(t, err)
+			must.OK(t, change.Close())
 			if got := h.permissions(webKeyPath); got != tc.want {
 				t.Errorf("while it runs: %s", got)
 			}
@@ -125,7 +127,7 @@ func TestGuessedKeyOwnerAddsHint(t *testing.T) {
 	item := h.webItem()
 	item.Service = Service{Action: ActReload, Reload: []string{"/bin/false"}, Probe: "127.0.0.1:1"}
 	deliveries, err := Deliver(t.Context(), []Order{{Installer: h.installer, Items: []Item{item}}}, func(Stage) {})
-	h.must(err)
+	must.OK(t, err)
 	if message := fmt.Sprint(deliveries[0].Err, deliveries[0].Doubts); !strings.Contains(message, `owner = "USER"`) {
 		t.Errorf("nothing says whose the key is: %s", message)
 	}

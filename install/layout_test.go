@@ -15,6 +15,7 @@ import (
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/record"
 	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // useLegacyLayout converts the installed set to the layout of omen-agent v0.1, in which its path is
@@ -22,9 +23,9 @@ import (
 func (h *testHost) useLegacyLayout() {
 	h.t.Helper()
 	set := h.installer.config().Set
-	h.must(os.RemoveAll(h.path(set.liveDir())))
-	h.must(os.RemoveAll(h.path(set.Folder)))
-	h.must(os.Symlink("/var/lib/omen-agent/"+set.Name+"/current", h.path(set.Folder)))
+	must.OK(h.t, os.RemoveAll(h.path(set.liveDir())))
+	must.OK(h.t, os.RemoveAll(h.path(set.Folder)))
+	must.OK(h.t, os.Symlink("/var/lib/omen-agent/"+set.Name+"/current", h.path(set.Folder)))
 }
 
 // checkLiveDir checks that dir is a real directory with regular files that match the current
@@ -62,14 +63,14 @@ func TestRenewalMigratesLegacyLayout(t *testing.T) {
 			h := newTestHost(t)
 			items := tc.items(h)
 			etc := h.snapshotWithModes("etc")
-			h.must(h.renew(items...))
+			must.OK(t, h.renew(items...))
 			h.useLegacyLayout()
 			if damage, err := h.installer.Damage(); err != nil || len(damage) > 0 {
 				t.Errorf("damage: %v, %v", damage, err)
 			}
-			h.must(h.renew(tc.items(h)...))
+			must.OK(t, h.renew(tc.items(h)...))
 			h.checkLiveDir(tc.dir, items[0].Name)
-			h.must(h.returnToPrevious(items...)) // return to the generation from before the migration
+			must.OK(t, h.returnToPrevious(items...)) // return to the generation from before the migration
 			h.checkLiveDir(tc.dir, items[0].Name)
 			h.useLegacyLayout()
 			if _, err := h.installer.Uninstall(t.Context(), items); err != nil {
@@ -89,10 +90,10 @@ func TestInstallReplacesOnlyItsOwnFileNames(t *testing.T) {
 	h.write("etc/web/omen/site.pem", "what people had, PEM or not", 0o664)
 	h.chown("etc/web/omen/site.pem", serviceUID)
 	h.write("etc/web/omen/conf/more", "a folder in it", 0o644)
-	h.must(os.Symlink("site.pem", h.path("etc/web/omen/link")))
+	must.OK(t, os.Symlink("site.pem", h.path("etc/web/omen/link")))
 	etc := h.snapshotWithModes("etc")
 	for range 3 {
-		h.must(h.renew(item))
+		must.OK(t, h.renew(item))
 	}
 	h.checkLiveDir("/etc/web/omen", "web")
 	if got := h.read("etc/web/omen/site.pem"); got != string(item.Key)+string(item.Chain) {
@@ -103,9 +104,9 @@ func TestInstallReplacesOnlyItsOwnFileNames(t *testing.T) {
 	if err := h.renew(item); err == nil || h.read("etc/web/omen/later.pem") != "put there later" {
 		t.Errorf("a file that is not ours was replaced: %v", err)
 	}
-	h.must(os.Remove(h.path("etc/web/omen/later.pem")))
+	must.OK(t, os.Remove(h.path("etc/web/omen/later.pem")))
 	_, err := h.installer.Uninstall(t.Context(), []Item{item})
-	h.must(err)
+	must.OK(t, err)
 	h.checkUninstalled(etc)
 }
 
@@ -113,7 +114,7 @@ func TestInstallReplacesOnlyItsOwnFileNames(t *testing.T) {
 // before it.
 func TestStaysStopped(t *testing.T) {
 	h := newTestHost(t)
-	h.must(h.renew(h.item("registrar", keylime.Registrar)))
+	must.OK(t, h.renew(h.item("registrar", keylime.Registrar)))
 	hs, _ := h.planInstall(h.item("registrar", keylime.Registrar))
 	running := hs.services[0]
 	for _, tc := range []struct {
@@ -155,19 +156,19 @@ func TestStaysStopped(t *testing.T) {
 func TestServiceDownAfterRollbackIsRestartedLater(t *testing.T) {
 	t.Parallel()
 	h := newTestHost(t)
-	h.must(h.renew(h.allItems()...))
+	must.OK(t, h.renew(h.allItems()...))
 	items := h.allItems()
 	h.addVerifierArgsOnce(items, "-cert", "/nonexistent")
 	change, err := h.installer.Install(t.Context(), items)
-	h.must(err)
+	must.OK(t, err)
 	if err := change.Reload(t.Context()); !errors.Is(err, service.ErrNotRunning) {
 		t.Fatalf("got %v", err)
 	}
-	h.must(os.Chmod(h.path("opt/standin"), 0o644)) // no service can be started from now on
+	must.OK(t, os.Chmod(h.path("opt/standin"), 0o644)) // no service can be started from now on
 	if err := change.RollBack(t.Context()); err == nil || !strings.Contains(err.Error(), "did not come back") {
 		t.Fatalf("got %v", err)
 	}
-	h.must(change.Close())
+	must.OK(t, change.Close())
 	current, err := h.installer.Current()
 	if err != nil || current.Generation != 1 || !cmp.Equal(current.Down, []string{keylime.Registrar, keylime.Verifier}) {
 		t.Fatalf("%+v, %v", current, err)
@@ -175,7 +176,7 @@ func TestServiceDownAfterRollbackIsRestartedLater(t *testing.T) {
 	if errs := h.installer.Revive(t.Context(), h.allItems()); len(errs) == 0 {
 		t.Error("it cannot have been started")
 	}
-	h.must(os.Chmod(h.path("opt/standin"), 0o755))
+	must.OK(t, os.Chmod(h.path("opt/standin"), 0o755))
 	if errs := h.installer.Revive(t.Context(), h.allItems()); len(errs) > 0 {
 		t.Fatalf("%v", errs)
 	}
@@ -191,14 +192,14 @@ func TestServiceDownAfterRollbackIsRestartedLater(t *testing.T) {
 // require new certificates, because the stored copy is intact.
 func TestRenewalRepairsLiveDirectoryFromStore(t *testing.T) {
 	h := newTestHost(t)
-	h.must(h.renew(h.allItems()...))
+	must.OK(t, h.renew(h.allItems()...))
 	h.write(keylimeLiveDir+"/tenant.crt", "x", 0o644)
-	h.must(os.Remove(h.path(keylimeLiveDir + "/ca.crt")))
+	must.OK(t, os.Remove(h.path(keylimeLiveDir+"/ca.crt")))
 	damage, err := h.installer.Damage()
 	if err != nil || len(damage) != 2 {
 		t.Fatalf("%v, %v", damage, err)
 	}
-	h.must(h.renew(carryAllExcept(h.allItems(), "registrar")...))
+	must.OK(t, h.renew(carryAllExcept(h.allItems(), "registrar")...))
 	h.checkLiveDir(keylimeLiveDir, "tenant")
 	if left, err := filepath.Glob(h.path(keylimeLiveDir + "/.*")); err != nil || len(left) > 0 {
 		t.Errorf("left: %v, %v", left, err)
@@ -210,10 +211,10 @@ func TestRenewalRepairsLiveDirectoryFromStore(t *testing.T) {
 func TestRenewalSucceedsAfterStateDirectoryIsLost(t *testing.T) {
 	h := newTestHost(t)
 	h.installer.Open = unseal
-	h.must(h.renew(seal(h.webItem())))
-	h.must(os.RemoveAll(h.path("var/lib/omen-agent")))
+	must.OK(t, h.renew(seal(h.webItem())))
+	must.OK(t, os.RemoveAll(h.path("var/lib/omen-agent")))
 	item := seal(h.webItem())
-	h.must(h.renew(item))
+	must.OK(t, h.renew(item))
 	plain, err := os.Readlink(h.path("etc/web/omen/web.key"))
 	if err != nil || h.read(plain) != string(item.Key) {
 		t.Errorf("%q, %v: not the new key", plain, err)

@@ -11,6 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"golang.org/x/sys/unix"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nstest"
 	"funlab.casa/omen/internal/util/errhint"
 )
@@ -21,18 +22,18 @@ func TestKeyInheritsGroupOfSetgidDirectory(t *testing.T) {
 	item := h.webItem()
 	item.Files.KeyMode = 0o640
 	h.mkdir("etc/web/omen")
-	h.must(os.Chown(h.path("etc/web/omen"), 0, 4242))
-	h.must(os.Chmod(h.path("etc/web/omen"), 0o750|os.ModeSetgid))
+	must.OK(t, os.Chown(h.path("etc/web/omen"), 0, 4242))
+	must.OK(t, os.Chmod(h.path("etc/web/omen"), 0o750|os.ModeSetgid))
 	for owner, group := range map[string]uint32{"": 4242, "keylime": 4242, "keylime:4243": 4243} {
 		item.Files.Owner = owner
-		h.must(h.renew(item))
+		must.OK(t, h.renew(item))
 		var stat unix.Stat_t
-		h.must(unix.Stat(h.path("etc/web/omen/web.key"), &stat))
+		must.OK(t, unix.Stat(h.path("etc/web/omen/web.key"), &stat))
 		if stat.Gid != group || stat.Mode&0o777 != 0o640 {
 			t.Errorf("owner %q: group %d, mode %o", owner, stat.Gid, stat.Mode)
 		}
 	}
-	h.must(unix.Stat(h.path("etc/web/omen"), new(unix.Stat_t)))
+	must.OK(t, unix.Stat(h.path("etc/web/omen"), new(unix.Stat_t)))
 	if info, err := os.Stat(h.path("etc/web/omen")); err != nil || info.Mode()&os.ModeSetgid == 0 {
 		t.Errorf("the folder: %v, %v", info.Mode(), err)
 	}
@@ -43,31 +44,31 @@ func TestKeyInheritsGroupOfSetgidDirectory(t *testing.T) {
 func TestInstallIntoSymlinkedDirectory(t *testing.T) {
 	h := newTestHost(t)
 	item := h.webItem()
-	h.must(os.Symlink("/srv/certs", h.path("etc/web/omen")))
+	must.OK(t, os.Symlink("/srv/certs", h.path("etc/web/omen")))
 	if err := h.renew(item); err == nil || !strings.Contains(err.Error(), "link to /srv/certs") || errhint.Of(err) != "create its target, or remove the link" {
 		t.Errorf("a link to nothing: %v, hint %q", err, errhint.Of(err))
 	}
 	h.mkdir("srv/certs")
 	h.write("srv/certs/notes.txt", "people's", 0o600)
-	h.must(h.renew(item))
-	h.must(h.renew(item))
+	must.OK(t, h.renew(item))
+	must.OK(t, h.renew(item))
 	if info, err := os.Lstat(h.path("srv/certs/web.crt")); err != nil || !info.Mode().IsRegular() {
 		t.Errorf("%v, %v", info, err)
 	}
 	_, err := h.installer.Uninstall(t.Context(), nil)
-	h.must(err)
+	must.OK(t, err)
 	if names := h.listDir("srv/certs"); len(names) != 1 || h.read("srv/certs/notes.txt") != "people's" {
 		t.Errorf("left: %v", names)
 	}
-	h.must(os.RemoveAll(h.path("srv/certs")))
-	h.must(os.Remove(h.path("etc/web/omen")))
-	h.must(h.renew(item)) // creates the directory, which is then moved
-	h.must(os.Rename(h.path("etc/web/omen"), h.path("srv/certs")))
-	h.must(os.Symlink("/srv/certs", h.path("etc/web/omen")))
+	must.OK(t, os.RemoveAll(h.path("srv/certs")))
+	must.OK(t, os.Remove(h.path("etc/web/omen")))
+	must.OK(t, h.renew(item)) // creates the directory, which is then moved
+	must.OK(t, os.Rename(h.path("etc/web/omen"), h.path("srv/certs")))
+	must.OK(t, os.Symlink("/srv/certs", h.path("etc/web/omen")))
 	h.write("srv/certs/notes.txt", "people's", 0o600)
-	h.must(h.renew(item))
+	must.OK(t, h.renew(item))
 	_, err = h.installer.Uninstall(t.Context(), nil)
-	h.must(err)
+	must.OK(t, err)
 	if names := h.listDir("srv/certs"); len(names) != 1 || h.read("srv/certs/notes.txt") != "people's" {
 		t.Errorf("left: %v", names)
 	}
@@ -78,7 +79,7 @@ func TestInstallIntoSymlinkedDirectory(t *testing.T) {
 func TestImmutableFileIsReportedBeforeAnyChange(t *testing.T) {
 	h := newTestHost(t)
 	item := h.webItem()
-	h.must(h.renew(item))
+	must.OK(t, h.renew(item))
 	before := h.snapshot("etc/web")
 	for _, name := range []string{"/etc/web/omen/web.key", "/etc/web/omen"} {
 		nstest.Run(t, "chattr", "+i", h.path(name))
@@ -91,13 +92,13 @@ func TestImmutableFileIsReportedBeforeAnyChange(t *testing.T) {
 			t.Errorf("%s: the folder changed", name)
 		}
 	}
-	h.must(h.renew(h.webItem()))
+	must.OK(t, h.renew(h.webItem()))
 }
 
 func TestImmutableDropInLeavesCertificatesUnchanged(t *testing.T) {
 	h := newTestHost(t)
 	items := h.allItems()
-	h.must(h.renew(items...))
+	must.OK(t, h.renew(items...))
 	const dropIn = "/etc/keylime/verifier.conf.d/50-omen.conf"
 	h.write(dropIn, "[verifier]\n", 0o440) // the next installation has to rewrite this file
 	before, next := h.snapshot("etc"), h.allItems()
@@ -112,7 +113,7 @@ func TestImmutableDropInLeavesCertificatesUnchanged(t *testing.T) {
 			t.Errorf("%s: /etc changed:\n%s", name, diff)
 		}
 	}
-	h.must(h.renew(next...))
+	must.OK(t, h.renew(next...))
 }
 
 // TestDirectoryWatchersGetDelayedFinalEvent checks that the last change to the live directory comes
@@ -120,11 +121,11 @@ func TestImmutableDropInLeavesCertificatesUnchanged(t *testing.T) {
 // switch then reads the files again.
 func TestDirectoryWatchersGetDelayedFinalEvent(t *testing.T) {
 	h := newTestHost(t)
-	h.must(h.renew(h.webItem()))
-	h.must(h.renew(h.webItem()))
+	must.OK(t, h.renew(h.webItem()))
+	must.OK(t, h.renew(h.webItem()))
 	var certificate, dir unix.Stat_t
-	h.must(unix.Stat(h.path("etc/web/omen/web.crt"), &certificate))
-	h.must(unix.Stat(h.path("etc/web/omen"), &dir))
+	must.OK(t, unix.Stat(h.path("etc/web/omen/web.crt"), &certificate))
+	must.OK(t, unix.Stat(h.path("etc/web/omen"), &dir))
 	certReplaced, dirChanged := time.Unix(certificate.Ctim.Unix()), time.Unix(dir.Mtim.Unix())
 	if waited := dirChanged.Sub(certReplaced); waited < watcherDelay/2 { // allow for the coarse resolution of file timestamps
 		t.Errorf("the folder's last change came %s after the certificate", waited)

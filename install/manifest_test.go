@@ -12,6 +12,7 @@ import (
 
 	"funlab.casa/omen/install/generation"
 	"funlab.casa/omen/install/keylime"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 func TestExternalChangesAreReportedAsDamage(t *testing.T) {
@@ -22,21 +23,21 @@ func TestExternalChangesAreReportedAsDamage(t *testing.T) {
 	}{
 		"changed":   {func(h *testHost) { h.write(storedPath("tenant.crt"), "x", 0o644) }, Damage{File: "tenant.crt", Certificate: "tenant", Harm: Changed}},
 		"key":       {func(h *testHost) { h.write(storedPath("tenant.key"), string(h.tenantItem().Key), 0o600) }, Damage{File: "tenant.key", Certificate: "tenant", Harm: Changed}},
-		"removed":   {func(h *testHost) { h.must(os.Remove(h.path(storedPath("tenant.key")))) }, Damage{File: "tenant.key", Certificate: "tenant", Harm: Missing}},
+		"removed":   {func(h *testHost) { must.OK(h.t, os.Remove(h.path(storedPath("tenant.key")))) }, Damage{File: "tenant.key", Certificate: "tenant", Harm: Missing}},
 		"added":     {func(h *testHost) { h.write(storedPath("notes.txt"), "x", 0o644) }, Damage{File: "notes.txt", Certificate: "notes", Harm: Added}},
 		"link":      {func(h *testHost) { h.replaceWithSymlink(storedPath("tenant.key"), "/etc/shadow") }, Damage{File: "tenant.key", Certificate: "tenant", Harm: Changed}},
-		"hard link": {func(h *testHost) { h.must(os.Link(h.path(storedPath("tenant.key")), h.path("var/x"))) }, Damage{File: "tenant.key", Certificate: "tenant", Harm: Changed}},
+		"hard link": {func(h *testHost) { must.OK(h.t, os.Link(h.path(storedPath("tenant.key")), h.path("var/x"))) }, Damage{File: "tenant.key", Certificate: "tenant", Harm: Changed}},
 		"CA file":   {func(h *testHost) { h.write(storedPath(keylime.BundleFile), "", 0o644) }, Damage{File: keylime.BundleFile, Harm: Changed}},
 		"manifest":  {func(h *testHost) { h.write(storedPath(generation.ManifestName), "{}", 0o600) }, Damage{File: generation.ManifestName, Harm: Changed}},
-		"no list":   {func(h *testHost) { h.must(os.Remove(h.path(storedPath(generation.ManifestName)))) }, Damage{File: generation.ManifestName, Harm: Missing}},
-		"mode":      {func(h *testHost) { h.must(os.Chmod(h.path(storedPath("tenant.key")), 0o644)) }, Damage{File: "tenant.key", Certificate: "tenant", Harm: Reowned, Mended: true}},
+		"no list":   {func(h *testHost) { must.OK(h.t, os.Remove(h.path(storedPath(generation.ManifestName)))) }, Damage{File: generation.ManifestName, Harm: Missing}},
+		"mode":      {func(h *testHost) { must.OK(h.t, os.Chmod(h.path(storedPath("tenant.key")), 0o644)) }, Damage{File: "tenant.key", Certificate: "tenant", Harm: Reowned, Mended: true}},
 		"owner":     {func(h *testHost) { h.chown(storedPath("tenant.key"), 0) }, Damage{File: "tenant.key", Certificate: "tenant", Harm: Reowned, Mended: true}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			h := newTestHost(t)
 			items := []Item{h.tenantItem()}
-			h.must(h.renew(items...))
+			must.OK(t, h.renew(items...))
 			tc.mutate(h)
 			current, err := h.installer.Current()
 			wantUnrepaired := tc.want
@@ -54,7 +55,7 @@ func TestExternalChangesAreReportedAsDamage(t *testing.T) {
 			if got, err := h.installer.Damage(); err != nil || (len(got) == 0) != tc.want.Mended {
 				t.Errorf("afterwards: %+v, %v", got, err)
 			}
-			h.must(h.renew(h.tenantItem())) // the damage must not block a renewal
+			must.OK(t, h.renew(h.tenantItem())) // the damage must not block a renewal
 			if got, err := h.installer.Damage(); err != nil || len(got) > 0 {
 				t.Errorf("after a renewal: %+v, %v", got, err)
 			}
@@ -65,8 +66,8 @@ func TestExternalChangesAreReportedAsDamage(t *testing.T) {
 // replaceWithSymlink replaces the named file with a symlink to target.
 func (h *testHost) replaceWithSymlink(name, target string) {
 	h.t.Helper()
-	h.must(os.Remove(h.path(name)))
-	h.must(os.Symlink(target, h.path(name)))
+	must.OK(h.t, os.Remove(h.path(name)))
+	must.OK(h.t, os.Symlink(target, h.path(name)))
 }
 
 func TestDamagedCertificateIsNotCarriedOver(t *testing.T) {
@@ -76,21 +77,21 @@ func TestDamagedCertificateIsNotCarriedOver(t *testing.T) {
 		want   []string // certificates that must be reissued, besides the verifier's
 	}{
 		"certificate": {func(h *testHost) { h.write(storedPath("registrar.crt"), string(h.ca.RootPEM), 0o644) }, []string{"registrar"}},
-		"key":         {func(h *testHost) { h.must(os.Remove(h.path(storedPath("tenant.key")))) }, []string{"tenant"}},
+		"key":         {func(h *testHost) { must.OK(h.t, os.Remove(h.path(storedPath("tenant.key")))) }, []string{"tenant"}},
 		"CA file":     {func(h *testHost) { h.write(storedPath("ca.crt"), string(h.ca.RootPEM), 0o644) }, []string{"verifier-client", "registrar", "tenant"}},
-		"manifest":    {func(h *testHost) { h.must(os.Remove(h.path(storedPath(generation.ManifestName)))) }, []string{"verifier-client", "registrar", "tenant"}},
-		"mode alone":  {func(h *testHost) { h.must(os.Chmod(h.path(storedPath("registrar.key")), 0o666)) }, nil},
+		"manifest":    {func(h *testHost) { must.OK(h.t, os.Remove(h.path(storedPath(generation.ManifestName)))) }, []string{"verifier-client", "registrar", "tenant"}},
+		"mode alone":  {func(h *testHost) { must.OK(h.t, os.Chmod(h.path(storedPath("registrar.key")), 0o666)) }, nil},
 		"added":       {func(h *testHost) { h.write(storedPath("site.pem"), string(h.ca.RootPEM), 0o644) }, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			h := newTestHost(t)
 			all := h.allItems()
-			h.must(h.renew(all...))
+			must.OK(t, h.renew(all...))
 			tc.mutate(h)
 			items := carryAllExcept(h.allItems(), "verifier")
 			damaged, err := h.installer.Spoiled(t.Context(), items)
-			h.must(err)
+			must.OK(t, err)
 			var names []string
 			for _, s := range damaged {
 				t.Log(s.Err)
@@ -112,7 +113,7 @@ func TestDamagedCertificateIsNotCarriedOver(t *testing.T) {
 						items[i] = h.item(items[i].Name, items[i].Profile)
 					}
 				}
-				h.must(h.renew(items...))
+				must.OK(t, h.renew(items...))
 			}
 			if mode, uid := h.modeAndOwner(storedPath("registrar.key")); mode != 0o600 || uid != serviceUID {
 				t.Errorf("key: %o of %d", mode, uid)

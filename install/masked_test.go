@@ -14,6 +14,7 @@ import (
 
 	"github.com/godbus/dbus/v5"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nstest"
 )
 
@@ -26,11 +27,11 @@ func TestMaskedUnitKeepsOwnerOfSealedKey(t *testing.T) {
 	s := newSandbox(t, "web", x509.ExtKeyUsageServerAuth)
 	first := seal(s.newItem())
 	first.Files.Owner = "daemon"
-	s.must(s.renew(first))
-	s.must(os.RemoveAll(DefaultRunDir))
+	must.OK(t, s.renew(first))
+	must.OK(t, os.RemoveAll(DefaultRunDir))
 	s.maskUnits()
 	s.item.Service = Service{Action: ActRestart, Unit: "web.service"}
-	s.must(s.renew(seal(s.newItem())))
+	must.OK(t, s.renew(seal(s.newItem())))
 	owners := nstest.Run(t, "stat", "-Lc%U:%G", "/srv/web/omen/web.key", "/"+webCurrent+"/web.sealed")
 	if owners != "daemon:daemon\ndaemon:daemon\n" {
 		t.Errorf("the key and its sealed form belong to %q", owners)
@@ -42,7 +43,7 @@ func (s *sandbox) maskUnits() {
 	s.mkdir("/run/systemd/system", 0o755)
 	s.t.Setenv("DBUS_SYSTEM_BUS_ADDRESS", "unix:path=/run/bus")
 	listener, err := net.Listen("unix", "/run/bus")
-	s.must(err)
+	must.OK(s.t, err)
 	s.t.Cleanup(func() { listener.Close() })
 	go func() {
 		for conn, err := listener.Accept(); err == nil; conn, err = listener.Accept() {

@@ -17,6 +17,7 @@ import (
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/record"
 	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testca"
 	"funlab.casa/omen/internal/util/errhint"
 )
@@ -35,21 +36,23 @@ var preflightFailures = map[string]struct {
 	wantText     string
 }{
 	"a folder on the way": {
-		func(h *testHost) { h.must(os.Chmod(h.path("etc/ssl"), 0o700)) },
-		func(h *testHost) { h.must(os.Chmod(h.path("etc/ssl"), 0o755)) },
+		func(h *testHost) { must.OK(h.t, os.Chmod(h.path("etc/ssl"), 0o700)) },
+		func(h *testHost) { must.OK(h.t, os.Chmod(h.path("etc/ssl"), 0o755)) },
 		ErrUnreadable, "/etc/keylime/certs/registrar.key as user keylime: permission denied",
 	},
 	"a program for root only": {
-		func(h *testHost) { h.must(os.Chmod(h.path("opt"), 0o700)) },
-		func(h *testHost) { h.must(os.Chmod(h.path("opt"), 0o755)) },
+		func(h *testHost) { must.OK(h.t, os.Chmod(h.path("opt"), 0o700)) },
+		func(h *testHost) { must.OK(h.t, os.Chmod(h.path("opt"), 0o755)) },
 		service.ErrCannotStart, "keylime_registrar as user keylime: permission denied",
 	},
 	"a log that is a link": {
 		func(h *testHost) {
-			h.must(os.Rename(h.path("var/log/keylime_verifier.log"), h.path("var/log/old")))
-			h.must(os.Symlink("old", h.path("var/log/keylime_verifier.log")))
+			must.OK(h.t, os.Rename(h.path("var/log/keylime_verifier.log"), h.path("var/log/old")))
+			must.OK(h.t, os.Symlink("old", h.path("var/log/keylime_verifier.log")))
 		},
-		func(h *testHost) { h.must(os.Rename(h.path("var/log/old"), h.path("var/log/keylime_verifier.log"))) },
+		func(h *testHost) {
+			must.OK(h.t, os.Rename(h.path("var/log/old"), h.path("var/log/keylime_verifier.log")))
+		},
 		service.ErrCannotStart, "not a regular file with one link",
 	},
 }
@@ -60,7 +63,7 @@ func TestPreflightFailureStopsNoService(t *testing.T) {
 	items := func() []Item {
 		return []Item{h.item("registrar", keylime.Registrar), h.item("verifier", keylime.Verifier), h.item("verifier-client", keylime.VerifierClient)}
 	}
-	h.must(h.renew(items()...))
+	must.OK(t, h.renew(items()...))
 	for name, tc := range preflightFailures {
 		t.Run(name, func(t *testing.T) {
 			h.t = t
@@ -78,7 +81,7 @@ func TestPreflightFailureStopsNoService(t *testing.T) {
 			if h.installedSerial("verifier") != serial || h.servedSerial(keylime.Verifier) != serial {
 				t.Error("the old certificate is not what is installed and served")
 			}
-			h.must(h.renew(items()...)) // succeeds once the condition is fixed
+			must.OK(t, h.renew(items()...)) // succeeds once the condition is fixed
 		})
 	}
 }
@@ -86,16 +89,17 @@ func TestPreflightFailureStopsNoService(t *testing.T) {
 // A service must not be restarted with a file that was modified after the switch.
 func TestPreflightDetectsFileModifiedAfterSwitch(t *testing.T) {
 	h := newTestHost(t)
-	h.must(h.renew(h.item("registrar", keylime.Registrar)))
+	must.OK(t, h.renew(h.item("registrar", keylime.Registrar)))
 	before := h.pid("keylime_registrar")
 	change, err := h.installer.Install(t.Context(), []Item{h.item("registrar", keylime.Registrar)})
-	h.must(err)
+	must.OK(t, err)
 	other, _ := h.ca.Issue(t, testca.Want{Name: "other.keylime.test", Usages: testca.Server()})
-	h.must(os.WriteFile(h.path(keylimeLiveDir+"/registrar.crt"), other, 0o644))
+	must.OK(t, os.WriteFile(h.path(keylimeLiveDir+"/registrar.crt"), other, 0o644))
 	if err := change.Reload(t.Context()); err == nil {
 		t.Error("no error")
 	}
-	h.must(errors.Join(change.RollBack(t.Context()), change.Close()))
+	must.OK(t, change.RollBack(t.Context()))
+	must.OK(t, change.Close())
 	if h.pid("keylime_registrar") != before {
 		t.Error("the registrar was restarted")
 	}
@@ -105,19 +109,19 @@ func TestPreflightDetectsFileModifiedAfterSwitch(t *testing.T) {
 // is unreachable, and the installation must wait for a registrar that is restarting.
 func TestAgentWaitsForItsRegistrar(t *testing.T) {
 	h := newTestHost(t)
-	h.must(h.renew(h.agentItem("0.2.9")))
+	must.OK(t, h.renew(h.agentItem("0.2.9")))
 	before := h.pid("keylime_agent")
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	h.must(err)
+	must.OK(t, err)
 	address := listener.Addr().String()
-	h.must(listener.Close())
+	must.OK(t, listener.Close())
 	_, port, err := net.SplitHostPort(address)
-	h.must(err)
+	must.OK(t, err)
 	h.write("etc/keylime/agent.conf", "[agent]\nregistrar_ip = \"127.0.0.1\"\nregistrar_port = "+port+"\n", 0o440)
 
 	hs := newHostState(h.installer)
 	defer hs.close()
-	h.must(hs.prepare(t.Context(), []Item{h.agentItem("0.2.9")}))
+	must.OK(t, hs.prepare(t.Context(), []Item{h.agentItem("0.2.9")}))
 	shortCtx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
 	_, err = planChange(shortCtx, hs, false, nil) // planning fails before anything changes
@@ -131,7 +135,7 @@ func TestAgentWaitsForItsRegistrar(t *testing.T) {
 		}
 	})
 	defer timer.Stop()
-	h.must(h.renew(h.agentItem("0.2.9")))
+	must.OK(t, h.renew(h.agentItem("0.2.9")))
 	if h.pid("keylime_agent") == before {
 		t.Error("the agent was not restarted")
 	}
@@ -143,8 +147,9 @@ func TestStoppedAgentGetsFilesWithoutRegistrar(t *testing.T) {
 	h := newTestHost(t)
 	h.write("etc/keylime/agent.conf", "[agent]\nregistrar_ip = \"127.0.0.1\"\nregistrar_port = 1\n", 0o440)
 	change, err := h.installer.Install(t.Context(), []Item{h.agentItem("0.2.9")})
-	h.must(err)
-	h.must(errors.Join(change.RollBack(t.Context()), change.Close()))
+	must.OK(t, err)
+	must.OK(t, change.RollBack(t.Context()))
+	must.OK(t, change.Close())
 }
 
 // renewRegistrarOnly renews the registrar's certificate and carries over the verifier's
@@ -169,10 +174,10 @@ func TestStaleServiceRestartsOnNextRenewal(t *testing.T) {
 	all := func() []Item {
 		return []Item{h.item("registrar", keylime.Registrar), h.item("verifier", keylime.Verifier), h.item("verifier-client", keylime.VerifierClient)}
 	}
-	h.must(h.renew(all()...))
+	must.OK(t, h.renew(all()...))
 	before := h.pid("keylime_verifier")
 	for round := range 4 { // more rounds than the store keeps generations
-		h.must(h.renewRegistrarOnly())
+		must.OK(t, h.renewRegistrarOnly())
 		if h.pid("keylime_verifier") != before {
 			t.Fatalf("round %d: the verifier was restarted", round)
 		}
@@ -180,19 +185,19 @@ func TestStaleServiceRestartsOnNextRenewal(t *testing.T) {
 
 	// Simulate a crash between the switch and the restart, after which the journal is lost.
 	change, err := h.installer.Install(t.Context(), all())
-	h.must(err)
-	h.must(change.Close())
-	h.must(os.Remove(filepath.Join(h.path("var/lib/omen-agent/keylime"), record.JournalName)))
+	must.OK(t, err)
+	must.OK(t, change.Close())
+	must.OK(t, os.Remove(filepath.Join(h.path("var/lib/omen-agent/keylime"), record.JournalName)))
 	stale, err := h.installer.Behind(t.Context(), all())
 	if err != nil || !slices.Equal(stale, []string{"registrar", "verifier", "verifier-client"}) {
 		t.Fatalf("behind: %v, %v", stale, err)
 	}
-	h.must(h.renewRegistrarOnly())
+	must.OK(t, h.renewRegistrarOnly())
 	if h.pid("keylime_verifier") == before || h.servedSerial(keylime.Verifier) != h.installedSerial("verifier") {
 		t.Error("the verifier goes on with what it had read")
 	}
 	before = h.pid("keylime_verifier")
-	h.must(h.renewRegistrarOnly())
+	must.OK(t, h.renewRegistrarOnly())
 	if stale, err = h.installer.Behind(t.Context(), all()); err != nil || len(stale) != 0 || h.pid("keylime_verifier") != before {
 		t.Errorf("behind: %v, %v", stale, err)
 	}
@@ -204,12 +209,12 @@ func TestStoppedOrUninstalledServiceIsNotStale(t *testing.T) {
 	if stale, err := h.installer.Behind(t.Context(), items); len(stale) != 0 || err != nil && !errors.Is(err, ErrNotInstalled) {
 		t.Errorf("%v, %v", stale, err)
 	}
-	h.must(h.renew(items...))
+	must.OK(t, h.renew(items...))
 	pid, err := strconv.Atoi(h.pid("keylime_registrar"))
-	h.must(err)
+	must.OK(t, err)
 	process, err := os.FindProcess(pid)
-	h.must(err)
-	h.must(process.Kill())
+	must.OK(t, err)
+	must.OK(t, process.Kill())
 	if stale, err := h.installer.Behind(t.Context(), items); len(stale) != 0 || err != nil {
 		t.Errorf("%v, %v", stale, err)
 	}

@@ -14,6 +14,7 @@ import (
 	"funlab.casa/omen/install/generation"
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testca"
 )
 
@@ -25,7 +26,7 @@ func (h *testHost) returnToPrevious(items ...Item) error {
 	if err != nil {
 		return err
 	}
-	defer func() { h.must(change.Close()) }()
+	defer func() { must.OK(h.t, change.Close()) }()
 	if err = change.Reload(ctx); err == nil {
 		err = change.Probe(ctx)
 	}
@@ -51,16 +52,16 @@ func TestInstallPreviousStepsBackToOriginal(t *testing.T) {
 	h := newTestHost(t)
 	h.writeUsableManualSetup()
 	original := h.dirContents("etc/keylime/certs")
-	h.must(h.renew(h.allItems()...))
+	must.OK(t, h.renew(h.allItems()...))
 	etc, before := h.snapshot("etc"), h.installedSerial("verifier")
 	items := h.allItems()
 	items[3].Name = "tenant2" // a new name also changes the drop-in
-	h.must(h.renew(items...))
+	must.OK(t, h.renew(items...))
 	if cmp.Diff(etc, h.snapshot("etc")) == "" {
 		t.Fatal("the drop-ins are the same; the test shows less than it should")
 	}
 
-	h.must(h.returnToPrevious(items...))
+	must.OK(t, h.returnToPrevious(items...))
 	if h.installedSerial("verifier") != before || h.servedSerial(keylime.Verifier) != before {
 		t.Error("the set before is not back")
 	}
@@ -71,7 +72,7 @@ func TestInstallPreviousStepsBackToOriginal(t *testing.T) {
 		t.Errorf("current: %+v, %v", got, err)
 	}
 
-	h.must(h.returnToPrevious(items...))
+	must.OK(t, h.returnToPrevious(items...))
 	if diff := cmp.Diff(original, h.dirContents("var/lib/omen-agent/keylime/gen-000000")); diff != "" {
 		t.Errorf("what people had is not back:\n%s", diff)
 	}
@@ -84,7 +85,7 @@ func TestInstallPreviousStepsBackToOriginal(t *testing.T) {
 	if err := h.returnToPrevious(items...); !errors.Is(err, ErrNoReturn) {
 		t.Errorf("before the first: %v", err)
 	}
-	h.must(h.renew(h.allItems()...))
+	must.OK(t, h.renew(h.allItems()...))
 	h.checkAdopted(original)
 	if got, err := h.installer.Current(); err != nil || got.Generation != 1 {
 		t.Errorf("current: %+v, %v", got, err)
@@ -93,12 +94,12 @@ func TestInstallPreviousStepsBackToOriginal(t *testing.T) {
 
 func TestInstallPreviousAfterCrashRestoresVerifiedGeneration(t *testing.T) {
 	h := newTestHost(t)
-	h.must(h.renew(h.allItems()...))
+	must.OK(t, h.renew(h.allItems()...))
 	etc, verifiedSerial := h.snapshot("etc"), h.installedSerial("registrar")
 	items := h.allItems()
 	items[0] = h.item("verifier2", keylime.Verifier)
 	h.installAndCrash(items...)
-	h.must(h.returnToPrevious(h.allItems()...))
+	must.OK(t, h.returnToPrevious(h.allItems()...))
 	if h.installedSerial("registrar") != verifiedSerial || h.servedSerial(keylime.Registrar) != verifiedSerial {
 		t.Error("the proven set is not back")
 	}
@@ -116,7 +117,7 @@ func TestInstallPreviousRejectsUnusableGeneration(t *testing.T) {
 		mutate   func(h *testHost)
 		wantText string
 	}{
-		"nothing before": {func(h *testHost) { h.must(os.RemoveAll(h.path(storedPath("")))) }, "no set before"},
+		"nothing before": {func(h *testHost) { must.OK(h.t, os.RemoveAll(h.path(storedPath("")))) }, "no set before"},
 		"expired": {func(h *testHost) {
 			chain, key := h.ca.Issue(t, testca.Want{Name: "tenant.keylime.test", Usages: testca.Client(), NotAfter: time.Now().Add(-time.Minute)})
 			h.rewriteGeneration(1, map[string]string{"tenant.crt": string(chain), "tenant.key": string(key)})
@@ -127,17 +128,17 @@ func TestInstallPreviousRejectsUnusableGeneration(t *testing.T) {
 			h.rewriteGeneration(1, map[string]string{"tenant.crt": string(chain), "tenant.key": string(key)})
 		}, "does not reach the root"},
 		"changed":     {func(h *testHost) { h.write(storedPath("tenant.crt"), "x", 0o644) }, "tenant.crt: changed"},
-		"no manifest": {func(h *testHost) { h.must(os.Remove(h.path(storedPath(generation.ManifestName)))) }, "missing"},
+		"no manifest": {func(h *testHost) { must.OK(h.t, os.Remove(h.path(storedPath(generation.ManifestName)))) }, "missing"},
 		"folder again": {func(h *testHost) {
-			h.must(os.Remove(h.path("etc/keylime/certs")))
+			must.OK(h.t, os.Remove(h.path("etc/keylime/certs")))
 			h.writeManualSetup()
 		}, "is a folder again"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			h := newTestHost(t)
-			h.must(h.renew(h.tenantItem()))
-			h.must(h.renew(h.tenantItem()))
+			must.OK(t, h.renew(h.tenantItem()))
+			must.OK(t, h.renew(h.tenantItem()))
 			tc.mutate(h)
 			etc := h.snapshot("etc")
 			err := h.returnToPrevious(h.tenantItem())
@@ -159,24 +160,24 @@ func TestInstallPreviousRejectsUnusableGeneration(t *testing.T) {
 func (h *testHost) rewriteGeneration(number int, contents map[string]string) {
 	h.t.Helper()
 	store, err := generation.Open(h.root, DefaultStateDir, h.installer.config().Set.Name)
-	h.must(err)
+	must.OK(h.t, err)
 	defer store.Close()
 	files, err := store.Read(number)
-	h.must(err)
+	must.OK(h.t, err)
 	for i := range files {
 		if content, ok := contents[files[i].Name]; ok {
 			files[i].Content = []byte(content)
 		}
 	}
-	h.must(store.Remove(number))
-	h.must(store.Write(number, files))
+	must.OK(h.t, store.Remove(number))
+	must.OK(h.t, store.Write(number, files))
 }
 
 func TestFailedInstallPreviousIsRolledBack(t *testing.T) {
 	t.Parallel()
 	h := newTestHost(t)
-	h.must(h.renew(h.allItems()...))
-	h.must(h.renew(h.allItems()...))
+	must.OK(t, h.renew(h.allItems()...))
+	must.OK(t, h.renew(h.allItems()...))
 	etc, verifier := h.snapshot("etc"), h.installedSerial("verifier")
 	items := h.allItems()
 	h.addVerifierArgsOnce(items, "-cert", "/nonexistent")
@@ -192,5 +193,5 @@ func TestFailedInstallPreviousIsRolledBack(t *testing.T) {
 	if _, err := os.Stat(h.path("var/lib/omen-agent/keylime/gen-000001")); err != nil {
 		t.Error("the set before is gone: ", err)
 	}
-	h.must(h.returnToPrevious(h.allItems()...))
+	must.OK(t, h.returnToPrevious(h.allItems()...))
 }

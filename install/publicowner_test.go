@@ -5,6 +5,8 @@ package install
 import (
 	"os"
 	"testing"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // TestPublicFilesInheritPermissions checks that certificates and CA files get the owner, group and
@@ -35,12 +37,12 @@ func TestPublicFilesInheritPermissions(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			h, originalPath := newTestHost(t), "etc/web/omen/"+tc.file
 			h.write(originalPath, "what people had", tc.mode)
-			h.must(os.Chown(h.path(originalPath), tc.uid, tc.gid))
-			h.must(os.Chmod(h.path(originalPath), tc.mode))
+			must.OK(t, os.Chown(h.path(originalPath), tc.uid, tc.gid))
+			must.OK(t, os.Chmod(h.path(originalPath), tc.mode))
 			for _, step := range []string{"first", "second"} {
 				item := h.webItem()
 				item.Files = tc.files
-				h.must(h.renew(item))
+				must.OK(t, h.renew(item))
 				if got := h.permissions(originalPath); got != tc.want {
 					t.Errorf("%s: %s", step, got)
 				}
@@ -58,7 +60,7 @@ func TestWorldReadableCertificateStaysWorldReadable(t *testing.T) {
 	for _, files := range []Files{{Owner: "keylime"}, {Owner: "root"}} {
 		item := h.webItem()
 		item.Files = files
-		h.must(h.renew(item))
+		must.OK(t, h.renew(item))
 		if got := h.permissions(certPath); got != "0:0 644" {
 			t.Errorf("with the owner %s: %s", files.Owner, got)
 		}

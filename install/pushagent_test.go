@@ -12,6 +12,7 @@ import (
 
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testca"
 )
 
@@ -30,11 +31,11 @@ func (h *testHost) pushItem(root []byte) Item {
 func (h *testHost) renewAndListRestarts(items ...Item) []string {
 	h.t.Helper()
 	change, err := h.installer.Install(h.t.Context(), items)
-	h.must(err)
-	h.must(change.Reload(h.t.Context()))
-	h.must(change.Probe(h.t.Context()))
+	must.OK(h.t, err)
+	must.OK(h.t, change.Reload(h.t.Context()))
+	must.OK(h.t, change.Probe(h.t.Context()))
 	names := change.Services()
-	h.must(change.Close())
+	must.OK(h.t, change.Close())
 	return names
 }
 
@@ -71,7 +72,7 @@ func TestPushAgentRestartsOnlyWhenFirstRootChanges(t *testing.T) {
 			t.Errorf("%s: %v", finding.Check, finding.Err)
 		}
 	}
-	h.must(os.Remove(h.path(keylimeCurrent + "/root.crt")))
+	must.OK(t, os.Remove(h.path(keylimeCurrent+"/root.crt")))
 	if findings := h.installer.Verify(t.Context(), []Item{h.pushItem(nil)}); len(findings) == 0 || findings[0].Err == nil {
 		t.Errorf("without a root: %v", findings)
 	}

@@ -23,8 +23,10 @@ import (
 
 	"funlab.casa/omen/install/keypair"
 	"funlab.casa/omen/install/probe"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nstest"
 	"funlab.casa/omen/internal/testutil/testca"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // A sandbox is a fixture for testing a general set with real programs and real paths. It mounts
@@ -50,16 +52,12 @@ func newSandbox(t *testing.T, name string, usage x509.ExtKeyUsage) *sandbox {
 
 func (s *sandbox) mkdir(name string, mode os.FileMode) {
 	s.t.Helper()
-	if err := os.MkdirAll(name, mode); err != nil {
-		s.t.Fatal(err)
-	}
+	must.OK(s.t, os.MkdirAll(name, mode))
 }
 
 func (s *sandbox) write(name, content string) {
 	s.t.Helper()
-	if err := os.WriteFile(name, []byte(content), 0o644); err != nil {
-		s.t.Fatal(err)
-	}
+	must.OK(s.t, os.WriteFile(name, []byte(content), 0o644))
 }
 
 // newItem returns the sandbox's item with a newly issued certificate and key.
@@ -77,21 +75,14 @@ func (s *sandbox) renew(item Item) error {
 	return deliverItem(s.t, s.installer, item).Err
 }
 
-func (s *sandbox) must(err error) {
-	s.t.Helper()
-	if err != nil {
-		s.t.Fatal(err)
-	}
-}
-
 // start runs a program until the test ends, and waits until it listens on the item's probe address.
 func (s *sandbox) start(program string, args ...string) *exec.Cmd {
 	s.t.Helper()
 	command := exec.CommandContext(context.WithoutCancel(s.t.Context()), program, args...)
 	log, err := os.Create("/srv/" + filepath.Base(program) + ".log")
-	s.must(err)
+	must.OK(s.t, err)
 	command.Stdout, command.Stderr = log, log
-	s.must(command.Start())
+	must.OK(s.t, command.Start())
 	s.t.Cleanup(func() {
 		_ = command.Process.Signal(syscall.SIGTERM)
 		timer := time.AfterFunc(20*time.Second, func() { _ = command.Process.Kill() })
@@ -104,7 +95,7 @@ func (s *sandbox) start(program string, args ...string) *exec.Cmd {
 	})
 	ctx, cancel := context.WithTimeout(s.t.Context(), time.Minute)
 	defer cancel()
-	s.must(probe.Ready(ctx, s.item.Service.Probe, nil))
+	must.OK(s.t, probe.Ready(ctx, s.item.Service.Probe, nil))
 	return command
 }
 
@@ -112,9 +103,7 @@ func (s *sandbox) start(program string, args ...string) *exec.Cmd {
 func leafSerial(t *testing.T, item Item) string {
 	t.Helper()
 	chain, err := keypair.ParseCertificates(item.Chain)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	return probe.Serial(chain[0])
 }
 
@@ -201,13 +190,13 @@ func TestNginxReloadsWithoutDroppingHandshakes(t *testing.T) {
 	s.item.Files = Files{Combined: "web.pem"}
 	arguments := []string{"-c", "/srv/web/nginx.conf", "-e", "/srv/web/error.log"}
 	s.item.Service = Service{Action: ActReload, Probe: "127.0.0.1:8443", Reload: append(append([]string{nginx}, arguments...), "-s", "reload")}
-	s.must(s.renew(seal(s.newItem()))) // nginx is not running yet
+	must.OK(t, s.renew(seal(s.newItem()))) // nginx is not running yet
 	s.start(nginx, arguments...)
 	load := s.startLoad(4)
 	var last string
 	for range 3 {
 		item := seal(s.newItem())
-		s.must(s.renew(item))
+		must.OK(t, s.renew(item))
 		last = leafSerial(t, item)
 		if got, err := s.servedSerial(); err != nil || got != last {
 			t.Errorf("served: %s (%v), installed %s", got, err, last)
@@ -283,7 +272,7 @@ func TestOpenBaoListenerReloadsOnSIGHUP(t *testing.T) {
 	var last string
 	for range 3 {
 		item := s.newItem()
-		s.must(s.renew(item))
+		must.OK(t, s.renew(item))
 		last = leafSerial(t, item)
 		if got, err := s.servedSerial(); err != nil || got != last {
 			t.Errorf("served: %s (%v), installed %s", got, err, last)
@@ -293,32 +282,23 @@ func TestOpenBaoListenerReloadsOnSIGHUP(t *testing.T) {
 		t.Errorf("another process: %s, %v", content, err)
 	}
 	result, err := s.installer.Uninstall(t.Context(), []Item{s.item})
-	s.must(err)
+	must.OK(t, err)
 	if info, err := os.Lstat("/srv/bao/omen"); err != nil || !info.IsDir() || len(result.Warnings) > 0 {
 		t.Errorf("folder: %v, %v; %v", info, err, result.Warnings)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
 	chain, err := keypair.ParseCertificates(original.Chain)
-	s.must(err)
-	s.must(probe.AwaitServed(ctx, probe.Target{Address: s.item.Service.Probe, Leaf: chain[0], Bundle: s.ca.Bundle()}))
+	must.OK(t, err)
+	must.OK(t, probe.AwaitServed(ctx, probe.Target{Address: s.item.Service.Probe, Leaf: chain[0], Bundle: s.ca.Bundle()}))
 }
 
 func (s *sandbox) waitForFile(name string) {
 	s.t.Helper()
-	for deadline := time.Now().Add(time.Minute); ; {
-		if content, err := os.ReadFile(name); err == nil && len(content) > 0 {
-			return
-		}
-		if time.Now().After(deadline) {
-			s.t.Fatalf("%s is not there", name)
-		}
-		select {
-		case <-s.t.Context().Done():
-			s.t.Fatal(s.t.Context().Err())
-		case <-time.After(20 * time.Millisecond):
-		}
-	}
+	wait.For(s.t, time.Minute, name+" to be written", func() bool {
+		content, err := os.ReadFile(name)
+		return err == nil && len(content) > 0
+	})
 }
 
 // TestAdviceIsShownOnlyForFirstCertificate checks that the configuration advice for a service is
@@ -330,9 +310,9 @@ func TestAdviceIsShownOnlyForFirstCertificate(t *testing.T) {
 	s := newSandbox(t, "spire", x509.ExtKeyUsageClientAuth)
 	s.item.Advice = "add in agent.conf:\ncertificate_path"
 	for _, want := range []int{1, 0} {
-		s.must(s.renew(s.newItem()))
+		must.OK(t, s.renew(s.newItem()))
 		current, err := s.installer.Current()
-		s.must(err)
+		must.OK(t, err)
 		if len(current.Doubts) != want || want > 0 && current.Doubts[0].Remedy != s.item.Advice {
 			t.Errorf("doubts %v, want %d", current.Doubts, want)
 		}
@@ -350,14 +330,14 @@ func TestFilesAreUsableBySPIREX509PoP(t *testing.T) {
 	s.item.Files = Files{Leaf: "agent.crt.pem", Key: "agent.key.pem", Intermediates: "intermediates.pem", CA: "root.pem"}
 	for range 2 {
 		item := s.newItem()
-		s.must(s.renew(item))
+		must.OK(t, s.renew(item))
 		pair, err := tls.LoadX509KeyPair("/srv/spire/omen/agent.crt.pem", "/srv/spire/omen/agent.key.pem")
-		s.must(err)
+		must.OK(t, err)
 		if len(pair.Certificate) != 1 || probe.Serial(pair.Leaf) != leafSerial(t, item) {
 			t.Errorf("certificate_path has %d certificates, the first is %s", len(pair.Certificate), probe.Serial(pair.Leaf))
 		}
 		content, err := os.ReadFile("/srv/spire/omen/intermediates.pem")
-		s.must(err)
+		must.OK(t, err)
 		intermediates, roots := x509.NewCertPool(), x509.NewCertPool()
 		intermediates.AppendCertsFromPEM(content)
 		roots.AppendCertsFromPEM(s.ca.RootPEM)
@@ -365,7 +345,7 @@ func TestFilesAreUsableBySPIREX509PoP(t *testing.T) {
 			t.Errorf("what the server does: %v", err)
 		}
 		svid, err := x509svid.Load("/srv/spire/omen/spire.crt", "/srv/spire/omen/spire.key")
-		s.must(err)
+		must.OK(t, err)
 		if got := fmt.Sprint(svid.ID); got != "spiffe://example.org/host/web" || len(svid.Certificates) != 2 {
 			t.Errorf("SVID %s with %d certificates", got, len(svid.Certificates))
 		}
@@ -382,9 +362,7 @@ func venvPath(t *testing.T) string {
 func setupPath(t *testing.T, name string) string {
 	t.Helper()
 	dir, err := os.Getwd()
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	for ; dir != "/"; dir = filepath.Dir(dir) {
 		if _, err := os.Stat(filepath.Join(dir, "go.mod")); err == nil {
 			break

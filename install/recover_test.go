@@ -13,6 +13,7 @@ import (
 	"funlab.casa/omen/install/internal/livedir"
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/record"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // runBootRecovery calls Unseal, as omen-agent does at boot before the services start.
@@ -29,16 +30,16 @@ func TestRenewalCompletesInterruptedMigration(t *testing.T) {
 	h := newTestHost(t)
 	item := h.item("tenant", keylime.Tenant)
 	item.Output.PEM = "/etc/trusted.pem"
-	h.must(h.renew(item))
+	must.OK(t, h.renew(item))
 	h.useLegacyLayout()
 	oldDir := "/var/lib/omen-agent/keylime/current/"
-	h.must(os.Remove(h.path("etc/trusted.pem")))
-	h.must(os.Symlink(oldDir+"tenant.bundle.pem", h.path("etc/trusted.pem")))
+	must.OK(t, os.Remove(h.path("etc/trusted.pem")))
+	must.OK(t, os.Symlink(oldDir+"tenant.bundle.pem", h.path("etc/trusted.pem")))
 	recordPath := "var/lib/omen-agent/keylime/found"
 	h.write(recordPath, strings.ReplaceAll(h.read(recordPath), keylime.LaidDir+"/", oldDir), 0o600)
 	hs, _ := h.planInstall(item)
-	h.must(migrateLiveDir(hs))
-	h.must(h.renew(item))
+	must.OK(t, migrateLiveDir(hs))
+	must.OK(t, h.renew(item))
 	if target, err := os.Readlink(h.path("etc/trusted.pem")); err != nil || target != keylime.LaidDir+"/tenant.bundle.pem" {
 		t.Errorf("the CAs are at %s, %v", target, err)
 	}
@@ -49,16 +50,16 @@ func TestRenewalCompletesInterruptedMigration(t *testing.T) {
 // migration.
 func TestRecoveryRemovesTemporaryMigrationDirectory(t *testing.T) {
 	h := newTestHost(t)
-	h.must(h.renew(h.webItem()))
+	must.OK(t, h.renew(h.webItem()))
 	h.useLegacyLayout()
 	h.write("etc/web/.omen.omen/web.crt", h.read(webCurrent+"/web.crt"), 0o644)
 	h.write("etc/web/.omen.omen/"+livedir.NextName+"/new.web.key", "half", 0o600)
-	h.must(os.Chmod(h.path("etc/web/.omen.omen/"+livedir.NextName), 0o700))
+	must.OK(t, os.Chmod(h.path("etc/web/.omen.omen/"+livedir.NextName), 0o700))
 	h.runBootRecovery()
 	if left, err := os.ReadDir(h.path("etc/web")); err != nil || len(left) != 1 {
 		t.Errorf("after the boot: %v, %v", left, err)
 	}
-	h.must(h.renew(h.webItem()))
+	must.OK(t, h.renew(h.webItem()))
 	h.checkLiveDir("/etc/web/omen", "web")
 	if left, err := os.ReadDir(h.path("etc/web")); err != nil || len(left) != 1 {
 		t.Errorf("left: %v, %v", left, err)
@@ -77,12 +78,12 @@ func TestUninstallAfterCrashRestoresOriginalFiles(t *testing.T) {
 			h.write("etc/web/omen/conf/more", "a folder in it", 0o644)
 			etc := h.snapshotWithModes("etc")
 			for range priorRenewals {
-				h.must(h.renew(item))
+				must.OK(t, h.renew(item))
 			}
 			item.Files.Leaf = "leaf.pem"
 			h.crashAfterReplacing(replaced, item)
 			_, err := h.installer.Uninstall(t.Context(), []Item{item})
-			h.must(err)
+			must.OK(t, err)
 			h.checkUninstalled(etc)
 			if t.Failed() {
 				t.Fatalf("%d sets before, %d files turned", priorRenewals, replaced)
@@ -96,11 +97,11 @@ func TestUninstallAfterCrashRestoresOriginalFiles(t *testing.T) {
 func (h *testHost) crashAfterReplacing(replaced int, item Item) {
 	h.t.Helper()
 	hs, c := h.planInstall(item)
-	h.must(hs.run(c.prepareLiveDir, c.storeGeneration, c.stageFiles))
+	must.OK(h.t, hs.run(c.prepareLiveDir, c.storeGeneration, c.stageFiles))
 	defer c.liveDir.Close()
-	h.must(c.beginJournal(h.t.Context(), hs))
+	must.OK(h.t, c.beginJournal(h.t.Context(), hs))
 	files := hs.liveFiles(c.next)
-	h.must(c.liveDir.Turn(files[:min(replaced, len(files))], nil))
+	must.OK(h.t, c.liveDir.Turn(files[:min(replaced, len(files))], nil))
 }
 
 // makeUnreadable adds so many files to the first generation of the set "web" that the store refuses
@@ -114,23 +115,23 @@ func (h *testHost) makeUnreadable() {
 // Only a rollback needs the files of the last verified generation.
 func TestUnreadableVerifiedGenerationDoesNotBlockRenewal(t *testing.T) {
 	h := newTestHost(t)
-	h.must(h.renew(h.webItem()))
+	must.OK(t, h.renew(h.webItem()))
 	h.installAndCrash(h.webItem())
 	h.makeUnreadable()
 	h.runBootRecovery()
 	change, err := h.installer.Install(t.Context(), []Item{h.webItem()})
-	h.must(err)
+	must.OK(t, err)
 	if err := change.RollBack(t.Context()); !errors.Is(err, ErrNothingBetter) {
 		t.Errorf("rolled back: %v", err)
 	}
-	h.must(change.Close())
-	h.must(h.renew(h.webItem()))
+	must.OK(t, change.Close())
+	must.OK(t, h.renew(h.webItem()))
 }
 
 // An unreadable generation must not be treated as a generation without files.
 func TestUnreadableVerifiedGenerationIsNotRestored(t *testing.T) {
 	h := newTestHost(t)
-	h.must(h.renew(h.webItem()))
+	must.OK(t, h.renew(h.webItem()))
 	item := h.webItem()
 	item.Output.PEM = "/etc/trusted.pem" // the next installation has to undo this symlink first
 	h.installAndCrash(item)
@@ -147,11 +148,12 @@ func TestResumeKeepsOriginalFiles(t *testing.T) {
 	h := newTestHost(t)
 	item := h.webItem()
 	h.write(webKeyPath, "original", 0o600)
-	h.must(h.renew(item))
-	h.must(errors.Join(os.RemoveAll(h.path("etc/web/omen")), os.Remove(h.path(webCurrent))))
+	must.OK(t, h.renew(item))
+	must.OK(t, os.RemoveAll(h.path("etc/web/omen")))
+	must.OK(t, os.Remove(h.path(webCurrent)))
 	item.Service = Service{Action: ActReload, Reload: []string{"/bin/true"}}
 	hs, c := h.planInstall(item)
-	h.must(c.apply(t.Context(), hs))
+	must.OK(t, c.apply(t.Context(), hs))
 	defer c.liveDir.Close()
 	journalUpcomingReload(hs, c)
 	if d, err := h.installer.Resume(t.Context(), []Item{item}, func(Stage) {}); err != nil || d == nil || d.Err != nil {

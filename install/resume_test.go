@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nstest"
 )
 
@@ -35,7 +36,7 @@ func newSlowReloadFixture(t *testing.T) slowReloadFixture {
 	s.mkdir("/srv/web/tmp", 0o700)
 	s.write("/srv/web/nginx.conf", nginxConfig)
 	s.write("/srv/restart-stack", slowReloadScript)
-	s.must(os.Chmod("/srv/restart-stack", 0o755))
+	must.OK(t, os.Chmod("/srv/restart-stack", 0o755))
 	s.item.Files = Files{Combined: "web.pem"}
 	s.item.Service = Service{Action: ActReload, Probe: "127.0.0.1:8443", Reload: []string{"/srv/restart-stack", nginx}}
 	return s
@@ -50,7 +51,7 @@ func (s slowReloadFixture) deliver(item Item) *Delivery {
 	shortOutage := *s.installer
 	shortOutage.Outage = time.Second
 	deliveries, err := Deliver(s.t.Context(), []Order{{Installer: &shortOutage, Items: []Item{item}}}, func(Stage) {})
-	s.must(err)
+	must.OK(s.t, err)
 	return deliveries[0]
 }
 
@@ -62,9 +63,9 @@ func (s slowReloadFixture) resume() *Delivery {
 		s.t.Fatalf("while it runs: %+v, %v", d, err)
 	}
 	s.unblockReload()
-	s.must(s.installer.AwaitReload(s.t.Context(), []Item{s.item}))
+	must.OK(s.t, s.installer.AwaitReload(s.t.Context(), []Item{s.item}))
 	d, err := s.installer.Resume(s.t.Context(), []Item{s.item}, func(Stage) {})
-	s.must(err)
+	must.OK(s.t, err)
 	return d
 }
 
@@ -118,7 +119,7 @@ func TestSlowReloadIsPostponedAndResumed(t *testing.T) {
 	if d := s.resume(); d.Err == nil || !strings.Contains(d.Err.Error(), "exit status 1") || d.Reloading == nil || d.RolledBack {
 		t.Errorf("failed: %+v", d)
 	}
-	s.must(os.Remove("/srv/fails"))
+	must.OK(t, os.Remove("/srv/fails"))
 	s.installer.Outage = savedOutage
 	if d := s.resume(); d.Err != nil || !d.RolledBack {
 		t.Errorf("back: %+v", d)
@@ -150,7 +151,7 @@ func TestSlowRollbackOfFirstInstallCompletes(t *testing.T) {
 	}
 	s := newSlowReloadFixture(t)
 	s.write("/srv/restart-stack", "#!/bin/sh\nwhile [ ! -e /srv/go-on ]; do sleep 0.05; done\nrm /srv/go-on\n! rm /srv/fails\n")
-	s.must(os.Chmod("/srv/restart-stack", 0o755))
+	must.OK(t, os.Chmod("/srv/restart-stack", 0o755))
 	s.write("/srv/fails", "")
 	s.item.Service.Probe, s.installer.Outage = "", time.Second
 	if d := s.deliver(s.newItem()); d.Err != nil || d.Reloading == nil {

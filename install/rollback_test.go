@@ -17,6 +17,7 @@ import (
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/probe"
 	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testca"
 )
 
@@ -59,7 +60,8 @@ var brokenServices = map[string]struct {
 func (h *testHost) addVerifierArgsOnce(items []Item, args ...string) {
 	i := slices.IndexFunc(items, func(i Item) bool { return i.Profile == keylime.Verifier })
 	dir, err := os.MkdirTemp(h.root, "once")
-	h.must(errors.Join(err, os.Chmod(dir, 0o777)))
+	must.OK(h.t, err)
+	must.OK(h.t, os.Chmod(dir, 0o777))
 	items[i].Service.Start = slices.Concat(items[i].Service.Start, []string{"-once", dir + "/started"}, args)
 }
 
@@ -68,7 +70,7 @@ func TestBrokenServiceCausesRollback(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			h := newTestHost(t)
-			h.must(h.renew(h.allItems()...))
+			must.OK(t, h.renew(h.allItems()...))
 			before, verifier := h.snapshot("etc"), h.installedSerial("verifier")
 
 			items := h.allItems()
@@ -126,7 +128,7 @@ func TestRollbackOfFirstInstallRemovesEverything(t *testing.T) {
 func TestNoRollbackToExpiredGeneration(t *testing.T) {
 	t.Parallel()
 	h := newTestHost(t)
-	h.must(h.renew(h.allItems()...))
+	must.OK(t, h.renew(h.allItems()...))
 	chain, key := h.ca.Issue(t, testca.Want{Name: "verifier.keylime.test", Usages: testca.Server(), NotAfter: time.Now().Add(-time.Second)})
 	h.rewriteGeneration(1, map[string]string{"verifier.crt": string(chain), "verifier.key": string(key)})
 
@@ -139,7 +141,7 @@ func TestNoRollbackToExpiredGeneration(t *testing.T) {
 	if got, err := h.installer.Current(); err != nil || got.Generation != 2 {
 		t.Errorf("current: %+v, %v; want the new set kept", got, err)
 	}
-	h.must(h.renew(h.allItems()...))
+	must.OK(t, h.renew(h.allItems()...))
 }
 
 func TestServiceAcceptingServerCertAsClientFailsVerification(t *testing.T) {
@@ -159,7 +161,7 @@ func TestVerifyReportsFailuresAndChangesNothing(t *testing.T) {
 	if len(findings) != 1 || !errors.Is(findings[0].Err, ErrNotInstalled) {
 		t.Fatalf("before the first installation: %+v", findings)
 	}
-	h.must(h.renew(items...))
+	must.OK(t, h.renew(items...))
 	h.stopAll()
 	before := h.snapshot("var/lib")
 	failures := map[string]int{}

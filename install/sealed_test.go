@@ -20,8 +20,10 @@ import (
 
 	"funlab.casa/omen/install/generation"
 	"funlab.casa/omen/install/keylime"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nstest"
 	"funlab.casa/omen/internal/testutil/testca"
+	"funlab.casa/omen/internal/testutil/wait"
 	"funlab.casa/omen/internal/util/errhint"
 )
 
@@ -54,14 +56,14 @@ const keylimeRunDir = "run/omen-agent/keylime"
 func (h *testHost) reboot() {
 	h.t.Helper()
 	files, err := filepath.Glob(h.path("run/*.pid"))
-	h.must(err)
+	must.OK(h.t, err)
 	h.stopAll()
 	for _, file := range files {
 		content, err := os.ReadFile(file)
-		h.must(err)
+		must.OK(h.t, err)
 		h.killAndAwaitReaped(strings.TrimSpace(string(content)))
 	}
-	h.must(os.RemoveAll(h.path("run")))
+	must.OK(h.t, os.RemoveAll(h.path("run")))
 	h.mkdir("run")
 }
 
@@ -69,13 +71,10 @@ func (h *testHost) reboot() {
 // exists.
 func (h *testHost) killAndAwaitReaped(pidText string) {
 	h.t.Helper()
-	pid, err := strconv.Atoi(pidText)
-	h.must(err)
-	for until := time.Now().Add(10 * time.Second); syscall.Kill(pid, syscall.SIGKILL) == nil; <-time.After(10 * time.Millisecond) {
-		if time.Now().After(until) {
-			h.t.Fatalf("process %d does not end", pid)
-		}
-	}
+	pid := must.Get(strconv.Atoi(pidText))(h.t)
+	wait.For(h.t, 10*time.Second, "process "+pidText+" to exit", func() bool {
+		return syscall.Kill(pid, syscall.SIGKILL) != nil
+	})
 }
 
 // useTmpfsKeyPaths points the fake services directly at the unsealed keys of the next generation.
@@ -100,7 +99,7 @@ func TestUnsealedKeysExistOnlyOnTmpfs(t *testing.T) {
 	h := newTestHost(t)
 	h.mkdir("run")
 	items := h.useTmpfsKeyPaths(h.sealedItems())
-	h.must(h.renew(items...))
+	must.OK(t, h.renew(items...))
 	if target, err := os.Readlink(h.path(keylimeLiveDir + "/verifier.key")); err != nil || target != "/"+keylimeRunDir+"/gen-000001/verifier.key" {
 		t.Errorf("link to %q, %v", target, err)
 	}
@@ -145,7 +144,7 @@ func TestSealedKeyIsCarriedOver(t *testing.T) {
 			h := newTestHost(t)
 			h.mkdir("run")
 			items := []Item{seal(h.item("tenant", keylime.Tenant)), h.item("registrar", keylime.Registrar)}
-			h.must(h.renew(items...))
+			must.OK(t, h.renew(items...))
 			key := string(items[0].Key)
 			tc.mutate(h)
 			h.installer.Open = tc.opener
@@ -176,15 +175,15 @@ func TestSealedKeyIsCarriedOver(t *testing.T) {
 func TestSwitchFromSealedKeyToKeyFile(t *testing.T) {
 	h := newTestHost(t)
 	h.mkdir("run")
-	h.must(h.renew(seal(h.item("tenant", keylime.Tenant))))
-	h.must(h.renew(h.item("tenant", keylime.Tenant)))
+	must.OK(t, h.renew(seal(h.item("tenant", keylime.Tenant))))
+	must.OK(t, h.renew(h.item("tenant", keylime.Tenant)))
 	if _, err := os.Lstat(h.path(keylimeLiveDir + "/tenant.sealed")); err == nil {
 		t.Error("what the old key comes back from is carried along")
 	}
 	if info, err := os.Lstat(h.path(keylimeLiveDir + "/tenant.key")); err != nil || !info.Mode().IsRegular() {
 		t.Errorf("%v, %v", info, err)
 	}
-	h.must(h.renew(h.item("tenant", keylime.Tenant)))
+	must.OK(t, h.renew(h.item("tenant", keylime.Tenant)))
 	if left, err := filepath.Glob(h.path(keylimeRunDir + "/*")); err != nil || len(left) > 0 {
 		t.Errorf("plain keys of sets that are gone: %v, %v", left, err)
 	}
@@ -195,7 +194,7 @@ func TestPruneRemovesUnsealedKeys(t *testing.T) {
 	h.mkdir("run")
 	h.write(keylimeRunDir+"/gen-000777/tenant.key", "of a set that is no more", 0o600)
 	for range 4 {
-		h.must(h.renew(seal(h.item("tenant", keylime.Tenant))))
+		must.OK(t, h.renew(seal(h.item("tenant", keylime.Tenant))))
 	}
 	left, err := filepath.Glob(h.path(keylimeRunDir + "/*"))
 	if want := []string{h.path(keylimeRunDir + "/gen-000003"), h.path(keylimeRunDir + "/gen-000004")}; err != nil || cmp.Diff(want, left) != "" {
@@ -209,8 +208,8 @@ func TestInstallPreviousUnsealsKeys(t *testing.T) {
 			h := newTestHost(t)
 			h.mkdir("run")
 			first := seal(h.item("tenant", keylime.Tenant))
-			h.must(h.renew(first))
-			h.must(h.renew(seal(h.item("tenant", keylime.Tenant))))
+			must.OK(t, h.renew(first))
+			must.OK(t, h.renew(seal(h.item("tenant", keylime.Tenant))))
 			if reboot {
 				h.reboot()
 				if err := h.returnToPrevious(Item{Name: "tenant", Profile: keylime.Tenant}); !errors.Is(err, ErrNoReturn) || !errors.Is(err, ErrNoPlainKey) {
@@ -218,7 +217,7 @@ func TestInstallPreviousUnsealsKeys(t *testing.T) {
 				}
 				h.installer.Open = unseal
 			}
-			h.must(h.returnToPrevious(Item{Name: "tenant", Profile: keylime.Tenant}))
+			must.OK(t, h.returnToPrevious(Item{Name: "tenant", Profile: keylime.Tenant}))
 			if h.read(keylimeRunDir+"/gen-000001/tenant.key") != string(first.Key) {
 				t.Error("the key of the set before is not there")
 			}
@@ -230,7 +229,7 @@ func TestRollbackRestoresSealedKeys(t *testing.T) {
 	t.Parallel()
 	h := newTestHost(t)
 	h.mkdir("run")
-	h.must(h.renew(h.useTmpfsKeyPaths(h.sealedItems())...))
+	must.OK(t, h.renew(h.useTmpfsKeyPaths(h.sealedItems())...))
 	verifier := h.installedSerial("verifier")
 	items := h.useTmpfsKeyPaths(h.sealedItems())
 	h.addVerifierArgsOnce(items, "-cert", "/nonexistent")
@@ -254,14 +253,14 @@ func TestUnusableRunDirectoryChangesNothing(t *testing.T) {
 	}
 	root := newTmpfs(t)
 	h := newTestHostIn(t, root)
-	h.must(h.renew(h.allItems()...))
+	must.OK(t, h.renew(h.allItems()...))
 	etc, state, verifier := h.snapshot("etc"), h.snapshot("var/lib/omen-agent"), h.servedSerial(keylime.Verifier)
 	pids := h.read("run/keylime_verifier.pid")
 	tmpfs := func(run string, flags uintptr, options string) {
-		h.must(syscall.Mount("tmpfs", run, "tmpfs", flags, "mode=0755"+options))
+		must.OK(t, syscall.Mount("tmpfs", run, "tmpfs", flags, "mode=0755"+options))
 	}
 	disk := filepath.Join(root, "disk")
-	h.must(os.Mkdir(disk, 0o755))
+	must.OK(t, os.Mkdir(disk, 0o755))
 	for _, tc := range []struct {
 		name   string
 		mutate func(run string)
@@ -269,19 +268,19 @@ func TestUnusableRunDirectoryChangesNothing(t *testing.T) {
 		hint   string
 	}{
 		{"a disk", func(run string) {
-			h.must(syscall.Mount("overlay", run, "overlay", 0, "lowerdir="+h.path("etc")+":"+disk))
+			must.OK(t, syscall.Mount("overlay", run, "overlay", 0, "lowerdir="+h.path("etc")+":"+disk))
 		}, ErrNotMemory, "mount a tmpfs"},
 		{"full", func(run string) {
 			tmpfs(run, 0, ",size=16k,nr_inodes=32")
-			h.must(os.MkdirAll(run+"/omen-agent/keylime", 0o711))
+			must.OK(t, os.MkdirAll(run+"/omen-agent/keylime", 0o711))
 			fillFileSystem(t, run+"/filler")
 		}, syscall.ENOSPC, "in memory"},
 		{"a service's", func(run string) {
 			tmpfs(run, 0, "")
-			h.must(os.Mkdir(run+"/omen-agent", 0o755))
-			h.must(os.Chown(run+"/omen-agent", serviceUID, serviceUID))
+			must.OK(t, os.Mkdir(run+"/omen-agent", 0o755))
+			must.OK(t, os.Chown(run+"/omen-agent", serviceUID, serviceUID))
 		}, nil, "chown -h root"},
-		{"a link", func(run string) { tmpfs(run, 0, ""); h.must(os.Symlink("/etc", run+"/omen-agent")) }, syscall.ENOTDIR, ""},
+		{"a link", func(run string) { tmpfs(run, 0, ""); must.OK(t, os.Symlink("/etc", run+"/omen-agent")) }, syscall.ENOTDIR, ""},
 		{"read-only", func(run string) { tmpfs(run, syscall.MS_RDONLY, "") }, syscall.EROFS, "writable"},
 	} {
 		tc.mutate(h.path("run"))
@@ -292,7 +291,7 @@ func TestUnusableRunDirectoryChangesNothing(t *testing.T) {
 			t.Errorf("%s: %v, hint %q", tc.name, err, errhint.Of(err))
 		}
 		t.Log(tc.name, err)
-		h.must(syscall.Unmount(h.path("run"), syscall.MNT_DETACH))
+		must.OK(t, syscall.Unmount(h.path("run"), syscall.MNT_DETACH))
 		if diff := cmp.Diff(etc, h.snapshot("etc")); diff != "" {
 			t.Errorf("%s: /etc changed:\n%s", tc.name, diff)
 		}
@@ -310,7 +309,7 @@ func TestUnusableRunDirectoryChangesNothing(t *testing.T) {
 func TestDetachReplacesKeySymlinksWithFiles(t *testing.T) {
 	h := newTestHost(t)
 	h.mkdir("run")
-	h.must(h.renew(seal(h.tenantItem())))
+	must.OK(t, h.renew(seal(h.tenantItem())))
 	link := h.path(keylimeLiveDir + "/tenant.key")
 	plain := h.read(keylimeRunDir + "/gen-000001/tenant.key")
 	if left, err := h.installer.Detach(); err != nil || len(left) > 0 {
@@ -326,7 +325,7 @@ func TestDetachReplacesKeySymlinksWithFiles(t *testing.T) {
 	if damage, err := h.installer.Damage(); err != nil || len(damage) == 0 {
 		t.Errorf("the agent does not see it: %v, %v", damage, err)
 	}
-	h.must(h.renew(seal(h.tenantItem())))
+	must.OK(t, h.renew(seal(h.tenantItem())))
 	if target, err := os.Readlink(link); err != nil || !strings.HasPrefix(target, "/"+keylimeRunDir) {
 		t.Errorf("not sealed again: %q, %v", target, err)
 	}

@@ -19,6 +19,8 @@ import (
 
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/probe"
+	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // TestServed probes the services when nothing is installed, when they serve the installed
@@ -29,12 +31,12 @@ func TestServed(t *testing.T) {
 	if findings, err := h.installer.Served(t.Context(), items); len(findings) > 0 || err != nil {
 		t.Fatalf("nothing is installed: %v, %v", findings, err)
 	}
-	h.must(h.renew(items...))
+	must.OK(t, h.renew(items...))
 	before := h.snapshot("var/lib")
 	expectServed := func(want map[string]bool) (all []Finding) {
 		t.Helper()
 		all, err := h.installer.Served(t.Context(), items)
-		h.must(err)
+		must.OK(t, err)
 		got := map[string]bool{}
 		for _, finding := range all {
 			got[finding.Certificate] = finding.Err == nil
@@ -50,8 +52,8 @@ func TestServed(t *testing.T) {
 	}
 
 	change, err := h.installer.Install(t.Context(), h.allItems())
-	h.must(err)
-	h.must(change.Close()) // close without reloading the services
+	must.OK(t, err)
+	must.OK(t, change.Close()) // close without reloading the services
 	for _, finding := range expectServed(map[string]bool{"verifier": false, "registrar": false}) {
 		var wrongLeaf *probe.WrongLeafError
 		if !errors.As(finding.Err, &wrongLeaf) || finding.Detail != wrongLeaf.Installed {
@@ -72,14 +74,15 @@ func (h *testHost) startImpostor(profile string) {
 	server := httptest.NewUnstartedServer(http.NotFoundHandler())
 	server.Config.ErrorLog = log.New(io.Discard, "", 0)
 	address := net.JoinHostPort("127.0.0.1", strconv.Itoa(h.port(profile)))
-	deadline := time.Now().Add(10 * time.Second)
-	listener, err := net.Listen("tcp", address)
+	var listener net.Listener
+	var err error
 	// Retry, because the killed service may not have released the port yet.
-	for errors.Is(err, syscall.EADDRINUSE) && time.Now().Before(deadline) {
+	wait.For(h.t, 10*time.Second, address+" to be free", func() bool {
 		listener, err = net.Listen("tcp", address)
-	}
-	h.must(err)
-	h.must(server.Listener.Close())
+		return !errors.Is(err, syscall.EADDRINUSE)
+	})
+	must.OK(h.t, err)
+	must.OK(h.t, server.Listener.Close())
 	server.Listener = listener
 	server.StartTLS()
 	h.t.Cleanup(server.Close)

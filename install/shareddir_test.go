@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nstest"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/safefs"
@@ -48,17 +49,17 @@ func TestInstallIntoDirectoryScannedByHAProxy(t *testing.T) {
 	for name, prepare := range map[string]func(Item) Item{"file": func(i Item) Item { return i }, "sealed": seal} {
 		item := prepare(s.newItem())
 		item.Files = Files{Combined: "www.pem"}
-		s.must(s.renew(item))
+		must.OK(t, s.renew(item))
 		s.checkHAProxyConfig(name)
 		if damage, err := s.installer.Damage(); err != nil || len(damage) > 0 {
 			t.Errorf("%s: %v, %v", name, damage, err)
 		}
 		dir, err := safefs.Open("/", dir)
-		s.must(err)
+		must.OK(t, err)
 		if names, err := dir.Names(); err != nil || !slices.Equal(names, []string{"old.example.pem", "www.pem"}) {
 			t.Errorf("%s: %v, %v", name, names, err)
 		}
-		s.must(dir.Close())
+		must.OK(t, dir.Close())
 	}
 }
 

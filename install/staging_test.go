@@ -10,6 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"funlab.casa/omen/install/internal/livedir"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/util/errhint"
 )
 
@@ -19,20 +20,20 @@ import (
 func TestReplacedStagingDirectoryIsDetectedAndRemoved(t *testing.T) {
 	const staged = "etc/web/omen/" + livedir.NextName
 	h := newTestHost(t)
-	h.must(h.renew(h.webItem()))
+	must.OK(t, h.renew(h.webItem()))
 	before := h.snapshotWithModes("etc")
 	hs, c := h.planInstall(h.webItem())
-	h.must(hs.run(c.prepareLiveDir, c.storeGeneration, c.stageFiles))
+	must.OK(t, hs.run(c.prepareLiveDir, c.storeGeneration, c.stageFiles))
 	defer c.liveDir.Close()
-	h.must(c.beginJournal(t.Context(), hs))
-	h.must(os.RemoveAll(h.path(staged)))
+	must.OK(t, c.beginJournal(t.Context(), hs))
+	must.OK(t, os.RemoveAll(h.path(staged)))
 	h.write(staged+"/new.web.crt", "theirs", 0o644)
 	if hint := errhint.Of(c.switchFiles(hs)); !strings.HasPrefix(hint, "run again") {
 		t.Errorf("the hint is %q", hint)
 	}
-	h.must(revert(hs, c))
+	must.OK(t, revert(hs, c))
 	if diff := cmp.Diff(before, h.snapshotWithModes("etc")); diff != "" {
 		t.Error(diff)
 	}
-	h.must(h.renew(h.webItem()))
+	must.OK(t, h.renew(h.webItem()))
 }

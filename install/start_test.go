@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nstest"
 )
 
@@ -27,7 +28,7 @@ func TestSlowFirstStartIsVerified(t *testing.T) {
 		Start: []string{"/bin/sh", "-c", "sleep 4; " + nginx + " -c /srv/web/nginx.conf -e /srv/web/error.log"},
 	}
 	all, err := Deliver(t.Context(), []Order{{Installer: s.installer, Items: []Item{s.newItem()}}}, func(Stage) {})
-	s.must(err)
+	must.OK(t, err)
 	if d := all[0]; d.Err != nil || len(d.Doubts) > 0 {
 		t.Errorf("%v, doubts %v", d.Err, d.Doubts)
 	}
@@ -53,11 +54,11 @@ func TestExitedServiceFailsWithoutWaitingForTimeout(t *testing.T) {
 		Action: ActRestart, Probe: "127.0.0.1:8443", PIDFile: "/srv/web/sh.pid", Program: "sh",
 		Start: []string{"/bin/sh", "-c", "sleep 0.5; " + nginx + " -c /srv/web/nginx.conf -e /srv/web/error.log"},
 	}
-	s.must(s.renew(s.newItem()))
+	must.OK(t, s.renew(s.newItem()))
 	s.write("/srv/web/nginx.conf", "nonsense")
 	start := time.Now()
 	all, err := Deliver(t.Context(), []Order{{Installer: s.installer, Items: []Item{s.newItem()}}}, func(Stage) {})
-	s.must(err)
+	must.OK(t, err)
 	if d := all[0]; d.Err == nil || d.RolledBack || !strings.Contains(d.Err.Error(), "did not come back") {
 		t.Errorf("%v, rolled back %v", d.Err, d.RolledBack)
 	}

@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // TestState checks that a single call reports on the files, the journal and the CAs. A failure to
@@ -21,7 +23,7 @@ func TestState(t *testing.T) {
 	}
 	d := deliverItem(t, h.installer, h.webItem())
 	s, err := h.installer.State(items)
-	h.must(errors.Join(d.Err, err))
+	must.OK(t, d.Err, err)
 	want := &State{
 		Installed: Installed{Generation: 1, Certificates: d.Certificates},
 		Inspected: []Inspected{{Certificate: d.Certificates[0], DNSNames: []string{"web.test"}, Addresses: []string{"127.0.0.1"}}},
@@ -34,7 +36,7 @@ func TestState(t *testing.T) {
 		t.Error(diff)
 	}
 	h.installAndCrash(h.webItem())
-	h.must(os.Remove(h.path("etc/web/omen/ca.crt")))
+	must.OK(t, os.Remove(h.path("etc/web/omen/ca.crt")))
 	items[0].CA = h.webItem().Key
 	if s, err = h.installer.State(items); err != nil || s.Generation != 2 || !s.Unproven || len(s.Damage) != 1 || !s.NeedsRepair || s.TrustErr == nil {
 		t.Errorf("%+v, %v", s, err)
@@ -48,11 +50,11 @@ func TestProbeServicesClearsUnverifiedStatus(t *testing.T) {
 	var configured atomic.Bool
 	server := &fakeWebServer{t: t, crt: h.path("etc/web/omen/web.crt"), key: h.path(webKeyPath), reloadTrigger: h.path("told"), ready: configured.Load}
 	item := server.start(h.webItem())
-	h.must(deliverItem(t, h.installer, item).Err)
+	must.OK(t, deliverItem(t, h.installer, item).Err)
 	for served := range 2 {
 		configured.Store(served == 1)
 		results, err := h.installer.Ask(t.Context(), []Item{item})
-		h.must(err)
+		must.OK(t, err)
 		if s, err := h.installer.State(nil); err != nil || len(results.Served) != served || len(s.Doubts) != 1-served {
 			t.Errorf("%d served: %+v, %+v, %v", served, results, s, err)
 		}
@@ -63,8 +65,8 @@ func TestProbeServicesClearsUnverifiedStatus(t *testing.T) {
 // is at the set's path.
 func TestStoreViewsDoNotNeedLiveDirectory(t *testing.T) {
 	h := newTestHost(t)
-	h.must(h.renew(h.webItem()))
-	h.must(os.RemoveAll(h.path("etc/web/omen")))
+	must.OK(t, h.renew(h.webItem()))
+	must.OK(t, os.RemoveAll(h.path("etc/web/omen")))
 	h.write("etc/web/omen", "no folder", 0o644)
 	items := withoutPairs([]Item{h.webItem()})
 	if all, err := h.installer.Inspect(items); err != nil || len(all) != 1 || all[0].Missing != nil {

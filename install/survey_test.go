@@ -11,6 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"funlab.casa/omen/install/keylime"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // TestSurveyReportsEveryProblem checks that Survey does not stop at the first problem, and that it
@@ -18,7 +19,7 @@ import (
 func TestSurveyReportsEveryProblem(t *testing.T) {
 	h := newTestHost(t)
 	registrar, tenant := h.item("registrar", keylime.Registrar), h.item("tenant", keylime.Tenant)
-	h.must(h.renew(registrar, tenant))
+	must.OK(t, h.renew(registrar, tenant))
 	items := []Item{registrar, tenant, {Name: "verifier", Profile: keylime.Verifier}}
 	good := h.installer.Survey(t.Context(), items[:2])
 	if len(good.Services) != 1 || len(good.Settings) != 0 || len(good.Errs) != 0 {
@@ -57,7 +58,7 @@ func TestInspect(t *testing.T) {
 	if _, err := h.installer.Inspect([]Item{tenant}); !errors.Is(err, ErrNotInstalled) {
 		t.Errorf("nothing is installed: %v", err)
 	}
-	h.must(h.renew(tenant))
+	must.OK(t, h.renew(tenant))
 	inspect := func() Inspected {
 		t.Helper()
 		inspected, err := h.installer.Inspect([]Item{tenant, client})
@@ -79,7 +80,7 @@ func TestInspect(t *testing.T) {
 	if got := inspect(); got.Chain == nil || got.Pair == nil || got.Usage != nil {
 		t.Errorf("without a root: %+v", got)
 	}
-	h.must(os.WriteFile(h.path("var/lib/omen-agent/keylime/current/tenant.crt"), []byte("x"), 0o644))
+	must.OK(t, os.WriteFile(h.path("var/lib/omen-agent/keylime/current/tenant.crt"), []byte("x"), 0o644))
 	if inspected, err := h.installer.Inspect([]Item{tenant}); err != nil || inspected[0].Missing == nil {
 		t.Errorf("no certificate: %+v, %v", inspected, err)
 	}

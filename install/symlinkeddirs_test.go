@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/install/keylime"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // TestRenewalFollowsRootOwnedDirectorySymlinks checks that renewals work after root has moved the
@@ -19,11 +20,11 @@ func TestRenewalFollowsRootOwnedDirectorySymlinks(t *testing.T) {
 	for _, dir := range []string{"var/lib/omen-agent", "etc/keylime"} {
 		h.mkdir(dir)
 		name := filepath.Base(dir)
-		h.must(os.Rename(h.path(dir), h.path("data/"+name)))
-		h.must(os.Symlink(strings.Repeat("../", strings.Count(dir, "/"))+"data/"+name, h.path(dir)))
+		must.OK(t, os.Rename(h.path(dir), h.path("data/"+name)))
+		must.OK(t, os.Symlink(strings.Repeat("../", strings.Count(dir, "/"))+"data/"+name, h.path(dir)))
 	}
 	for range 2 {
-		h.must(h.renew(h.item("verifier", keylime.Verifier)))
+		must.OK(t, h.renew(h.item("verifier", keylime.Verifier)))
 		if served, installed := h.servedSerial(keylime.Verifier), h.installedSerial("verifier"); served != installed {
 			t.Errorf("%s is served, %s installed", served, installed)
 		}

@@ -9,6 +9,7 @@ import (
 
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/keypair"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testca"
 	"funlab.casa/omen/internal/testutil/testtpm"
 	"funlab.casa/omen/tss2"
@@ -19,13 +20,9 @@ func (h *testHost) withTPMKey(item Item, tpm *testtpm.TPM) Item {
 	h.t.Helper()
 	item.Key = tpm.Key()
 	parsed, err := tss2.Parse(item.Key)
-	if err != nil {
-		h.t.Fatal(err)
-	}
+	must.OK(h.t, err)
 	public, err := parsed.PublicKey()
-	if err != nil {
-		h.t.Fatal(err)
-	}
+	must.OK(h.t, err)
 	usages := testca.Client()
 	if item.Profile != keylime.Tenant {
 		usages = testca.Server()
@@ -41,7 +38,7 @@ func TestProbeUsesTPMResidentClientKey(t *testing.T) {
 	h, tpm := newTestHost(t), testtpm.Start(t)
 	h.installer.Sign = tpm.Sign
 	verifier, tenant := h.item("verifier", keylime.Verifier), h.withTPMKey(h.item("tenant", keylime.Tenant), tpm)
-	h.must(h.renew(verifier, tenant))
+	must.OK(t, h.renew(verifier, tenant))
 	if got := h.read(keylimeLiveDir + "/tenant.key"); got != string(tenant.Key) {
 		t.Error("another key file than was given is installed")
 	}
@@ -52,14 +49,14 @@ func TestProbeUsesTPMResidentClientKey(t *testing.T) {
 		t.Error("the service was not asked with the client certificate")
 	}
 	current, err := h.installer.Current()
-	h.must(err)
+	must.OK(t, err)
 	for _, cert := range current.Certificates {
 		if want := map[string]string{"tenant": KeyInTPM, "verifier": KeyInFile}[cert.Name]; cert.KeyPlace != want || cert.NotGiven {
 			t.Errorf("%s: key in %q", cert.Name, cert.KeyPlace)
 		}
 	}
 	before := tpm.Signed
-	h.must(h.renew(carryAllExcept([]Item{h.item("verifier", keylime.Verifier), tenant}, "verifier")...))
+	must.OK(t, h.renew(carryAllExcept([]Item{h.item("verifier", keylime.Verifier), tenant}, "verifier")...))
 	if got := h.read(keylimeLiveDir + "/tenant.key"); got != string(tenant.Key) || tpm.Signed == before {
 		t.Errorf("not carried over, or not used: %d signatures", tpm.Signed-before)
 	}

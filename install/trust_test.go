@@ -17,6 +17,7 @@ import (
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/keypair"
 	"funlab.casa/omen/install/probe"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testca"
 	"funlab.casa/omen/internal/util/errhint"
 )
@@ -77,9 +78,9 @@ func (h *testHost) requestWithClientCA(profile string, ca *testca.CA) error {
 	h.t.Helper()
 	chain, key := ca.Issue(h.t, testca.Want{Name: "somebody.test", Usages: testca.Client()})
 	client, err := tls.X509KeyPair(chain, key)
-	h.must(err)
+	must.OK(h.t, err)
 	serverChain, err := keypair.ParseCertificates([]byte(h.read(keylimeLiveDir + "/" + strings.TrimPrefix(profile, "keylime-") + ".crt")))
-	h.must(err)
+	must.OK(h.t, err)
 	keylimeProfile, _ := keylime.Find(profile)
 	target := probe.Target{Address: h.serviceConfig("", keylimeProfile).Probe, Leaf: serverChain[0], Bundle: []byte(h.read(keylimeLiveDir + "/ca.crt"))}
 	return probe.Server(h.t.Context(), target, &client)
@@ -88,7 +89,7 @@ func (h *testHost) requestWithClientCA(profile string, ca *testca.CA) error {
 func TestClientsUseSeparateCA(t *testing.T) {
 	h := newTestHost(t)
 	h.clientCA = testca.NewSmall(t, "clients")
-	h.must(h.renew(h.allItems()...))
+	must.OK(t, h.renew(h.allItems()...))
 	h.checkBundles(h.ca.Bundle(), h.clientCA.RootPEM)
 	h.checkVerifyPasses(h.allItems())
 	for _, profile := range []string{keylime.Verifier, keylime.Registrar} {
@@ -105,7 +106,7 @@ func TestClientsUseSeparateCA(t *testing.T) {
 // configured roots.
 func TestCarriedOverCertificateKeepsItsCA(t *testing.T) {
 	h := newTestHost(t)
-	h.must(h.renew(h.allItems()...))
+	must.OK(t, h.renew(h.allItems()...))
 	h.clientCA = testca.NewSmall(t, "clients")
 	items := h.allItems()
 	for i := range items {
@@ -114,13 +115,13 @@ func TestCarriedOverCertificateKeepsItsCA(t *testing.T) {
 			items[i].CA = h.clientCA.RootPEM
 		}
 	}
-	h.must(h.renew(carryAllExcept(items, "tenant")...))
+	must.OK(t, h.renew(carryAllExcept(items, "tenant")...))
 	h.checkBundles(h.ca.Bundle(), append(h.ca.Bundle(), h.clientCA.RootPEM...))
 	h.checkVerifyPasses(items)
 
-	h.must(h.renew(carryAllExcept(items, "registrar")...)) // a second renewal must keep the tenant's CA too
+	must.OK(t, h.renew(carryAllExcept(items, "registrar")...)) // a second renewal must keep the tenant's CA too
 	h.checkBundles(h.ca.Bundle(), append(h.ca.Bundle(), h.clientCA.RootPEM...))
-	h.must(h.renew(h.allItems()...))
+	must.OK(t, h.renew(h.allItems()...))
 	h.checkBundles(h.ca.Bundle(), h.clientCA.RootPEM)
 }
 
@@ -129,7 +130,7 @@ func TestChangedBundleRestartsItsReaders(t *testing.T) {
 	h := newTestHost(t)
 	h.clientCA = testca.NewSmall(t, "clients")
 	items := h.allItems()
-	h.must(h.renew(items...))
+	must.OK(t, h.renew(items...))
 	next := testca.New(t, "next")
 	for _, tc := range []struct {
 		name     string
@@ -148,13 +149,13 @@ func TestChangedBundleRestartsItsReaders(t *testing.T) {
 		tc.change()
 		items[3] = h.item("tenant", keylime.Tenant)
 		change, err := h.installer.Install(t.Context(), carryAllExcept(items, "tenant"))
-		h.must(err)
+		must.OK(t, err)
 		if got := change.Services(); !slices.Equal(got, tc.services) {
 			t.Errorf("%s: restarts %v, not %v", tc.name, got, tc.services)
 		}
-		h.must(change.Reload(t.Context()))
-		h.must(change.Probe(t.Context()))
-		h.must(change.Close())
+		must.OK(t, change.Reload(t.Context()))
+		must.OK(t, change.Probe(t.Context()))
+		must.OK(t, change.Close())
 	}
 	h.checkBundles(append(h.ca.Bundle(), next.Bundle()...), h.clientCA.RootPEM)
 }
@@ -178,10 +179,10 @@ func TestCABundlesOfServerOnlyOrClientOnlyHost(t *testing.T) {
 			h := newTestHost(t)
 			h.installer.Trust = tc.trust
 			item := h.item(strings.TrimPrefix(tc.profile, "keylime-"), tc.profile)
-			h.must(h.renew(item))
+			must.OK(t, h.renew(item))
 			h.checkBundles(tc.servers(h), tc.clients(h))
 			h.checkVerifyPasses([]Item{item})
-			h.must(h.renew(h.item(item.Name, tc.profile)))
+			must.OK(t, h.renew(h.item(item.Name, tc.profile)))
 			h.checkBundles(tc.servers(h), tc.clients(h))
 		})
 	}
@@ -203,29 +204,29 @@ func TestCARotation(t *testing.T) {
 		}
 		return items
 	}
-	h.must(h.renew(h.allItems()...))
+	must.OK(t, h.renew(h.allItems()...))
 	h.checkTrustChanged(false, h.allItems())
 	h.checkTrustChanged(true, withBothRoots(h.allItems()))
 	if h.requestWithClientCA(keylime.Verifier, nextClients) == nil {
 		t.Error("the new CA is known before it is announced")
 	}
 	h.installer.Trust.Servers = next.Bundle() // includes the intermediate, which some servers do not send
-	h.must(h.renew(withBothRoots(h.allItems())...))
+	must.OK(t, h.renew(withBothRoots(h.allItems())...))
 	h.checkTrustChanged(false, withBothRoots(h.allItems()))
 	h.checkBundles(append(previous.Bundle(), next.Bundle()...), append(slices.Clone(clients.RootPEM), nextClients.RootPEM...))
 	for _, ca := range []*testca.CA{clients, nextClients} {
-		h.must(h.requestWithClientCA(keylime.Verifier, ca))
+		must.OK(t, h.requestWithClientCA(keylime.Verifier, ca))
 	}
 
 	h.ca, h.clientCA = next, nextClients
-	h.must(h.renew(carryAllExcept(withBothRoots(h.allItems()), "tenant")...)) // one certificate switches before the others
-	h.must(h.renew(withBothRoots(h.allItems())...))
+	must.OK(t, h.renew(carryAllExcept(withBothRoots(h.allItems()), "tenant")...)) // one certificate switches before the others
+	must.OK(t, h.renew(withBothRoots(h.allItems())...))
 	h.checkVerifyPasses(h.allItems())
-	h.must(h.requestWithClientCA(keylime.Registrar, clients))
+	must.OK(t, h.requestWithClientCA(keylime.Registrar, clients))
 
 	h.installer.Trust.Servers = nil
 	h.checkTrustChanged(true, h.allItems())
-	h.must(h.renew(h.allItems()...))
+	must.OK(t, h.renew(h.allItems()...))
 	h.checkTrustChanged(false, h.allItems())
 	h.checkBundles(next.Bundle(), nextClients.RootPEM)
 	if err := h.requestWithClientCA(keylime.Registrar, clients); err == nil {
@@ -241,10 +242,10 @@ func (h *testHost) withOutputs(items []Item) []Item {
 func TestBundleOutputsFollowCurrentGeneration(t *testing.T) {
 	h := newTestHost(t)
 	h.mkdir("etc/site")
-	h.must(h.renew(h.withOutputs(h.allItems())...))
+	must.OK(t, h.renew(h.withOutputs(h.allItems())...))
 	read := func(name string) []byte {
 		target, err := os.Readlink(h.path("etc/site/" + name))
-		h.must(err)
+		must.OK(t, err)
 		return []byte(h.read(target))
 	}
 	if got := read("book.pem"); !bytes.Equal(got, h.ca.Bundle()) {
@@ -253,15 +254,15 @@ func TestBundleOutputsFollowCurrentGeneration(t *testing.T) {
 	next := testca.New(t, "next")
 	items := h.withOutputs(h.allItems())
 	items[0].CA = append(slices.Clone(items[0].CA), next.RootPEM...)
-	h.must(h.renew(carryAllExcept(items, "tenant")...)) // the item with the outputs is carried over
+	must.OK(t, h.renew(carryAllExcept(items, "tenant")...)) // the item with the outputs is carried over
 	got, err := spiffebundle.Parse(spiffeid.RequireTrustDomainFromString("funlab.casa"), read("book.json"))
-	h.must(err)
+	must.OK(t, err)
 	roots, err := keypair.ParseCertificates(append(slices.Clone(h.ca.RootPEM), next.RootPEM...))
-	h.must(err)
+	must.OK(t, err)
 	if len(got.X509Authorities()) != 2 || !got.HasX509Authority(roots[0]) || !got.HasX509Authority(roots[1]) {
 		t.Errorf("book.json:\n%s", read("book.json"))
 	}
-	h.must(h.renew(h.allItems()...))
+	must.OK(t, h.renew(h.allItems()...))
 	if _, err := os.Stat(h.path(keylimeLiveDir + "/verifier.bundle.json")); err == nil {
 		t.Error("what nobody configures any more is still there")
 	}
@@ -280,13 +281,13 @@ func TestBundleOutputFollowsOnlyRootControlledSymlinks(t *testing.T) {
 		"root's link": {func(h *testHost) {
 			h.mkdir("srv/site/tls")
 			h.chown("srv/site", serviceUID)
-			h.must(os.Symlink("../srv/site/tls", h.path(dir)))
+			must.OK(h.t, os.Symlink("../srv/site/tls", h.path(dir)))
 		}, false},
 		"the user's link": {func(h *testHost) {
 			h.mkdir("srv/site")
 			h.chown("srv/site", serviceUID)
-			h.must(os.Symlink("../../"+targetDir, h.path("srv/site/tls")))
-			h.must(os.Symlink("../srv/site/tls", h.path(dir)))
+			must.OK(h.t, os.Symlink("../../"+targetDir, h.path("srv/site/tls")))
+			must.OK(h.t, os.Symlink("../srv/site/tls", h.path(dir)))
 		}, true},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -314,19 +315,22 @@ func TestRenewalSucceedsAfterOutputDirectoryMoves(t *testing.T) {
 	h := newTestHost(t)
 	h.mkdir("srv/site/tls")
 	h.chown("srv/site", serviceUID)
-	h.must(os.Symlink("../srv/site/tls", h.path("etc/site")))
-	h.must(h.renew(h.withOutputs([]Item{h.tenantItem()})...))
-	h.must(os.Rename(h.path("srv/site/tls"), h.path("srv/site/new")))
-	h.must(os.Symlink("new", h.path("srv/site/tls")))
-	h.must(h.renew(h.withOutputs([]Item{h.tenantItem()})...))
+	must.OK(t, os.Symlink("../srv/site/tls", h.path("etc/site")))
+	must.OK(t, h.renew(h.withOutputs([]Item{h.tenantItem()})...))
+	must.OK(t, os.Rename(h.path("srv/site/tls"), h.path("srv/site/new")))
+	must.OK(t, os.Symlink("new", h.path("srv/site/tls")))
+	must.OK(t, h.renew(h.withOutputs([]Item{h.tenantItem()})...))
 }
 
 func TestBundleOutputNeverOverwritesExistingPath(t *testing.T) {
 	for name, mutate := range map[string]func(h *testHost){
-		"no folder":      func(*testHost) {},
-		"a file":         func(h *testHost) { h.write("etc/site/book.pem", "mine", 0o644) },
-		"a folder":       func(h *testHost) { h.mkdir("etc/site/book.pem") },
-		"another's link": func(h *testHost) { h.mkdir("etc/site"); h.must(os.Symlink("/etc/passwd", h.path("etc/site/book.pem"))) },
+		"no folder": func(*testHost) {},
+		"a file":    func(h *testHost) { h.write("etc/site/book.pem", "mine", 0o644) },
+		"a folder":  func(h *testHost) { h.mkdir("etc/site/book.pem") },
+		"another's link": func(h *testHost) {
+			h.mkdir("etc/site")
+			must.OK(h.t, os.Symlink("/etc/passwd", h.path("etc/site/book.pem")))
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			h := newTestHost(t)

@@ -18,6 +18,7 @@ import (
 	"funlab.casa/omen/install/generation"
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nstest"
 	"funlab.casa/omen/internal/util/errhint"
 )
@@ -28,7 +29,7 @@ func (h *testHost) snapshotWithModes(name string) map[string]string {
 	entries := h.snapshot(name)
 	for path, content := range entries {
 		info, err := os.Lstat(path)
-		h.must(err)
+		must.OK(h.t, err)
 		stat := info.Sys().(*syscall.Stat_t)
 		entries[path] = fmt.Sprintf("%s %d:%d %s", info.Mode(), stat.Uid, stat.Gid, content)
 	}
@@ -39,10 +40,10 @@ func (h *testHost) snapshotWithModes(name string) map[string]string {
 // would not choose.
 func (h *testHost) writeManualSetupWithOddModes() {
 	h.writeManualSetup()
-	h.must(os.Chmod(h.path("etc/keylime/certs"), 0o750))
-	h.must(os.Lchown(h.path("etc/keylime/certs"), 0, 4712))
-	h.must(os.Chmod(h.path("etc/keylime/certs/verifier.key"), 0o664))
-	h.must(os.Lchown(h.path("etc/keylime/certs/verifier.key"), serviceUID, 4712))
+	must.OK(h.t, os.Chmod(h.path("etc/keylime/certs"), 0o750))
+	must.OK(h.t, os.Lchown(h.path("etc/keylime/certs"), 0, 4712))
+	must.OK(h.t, os.Chmod(h.path("etc/keylime/certs/verifier.key"), 0o664))
+	must.OK(h.t, os.Lchown(h.path("etc/keylime/certs/verifier.key"), serviceUID, 4712))
 }
 
 func (h *testHost) checkUninstalled(etc map[string]string) {
@@ -85,7 +86,7 @@ func TestUninstall(t *testing.T) {
 				if n == 1 {
 					items[0] = h.item("verifier2", keylime.Verifier)
 				}
-				h.must(h.renew(items...))
+				must.OK(t, h.renew(items...))
 			}
 			result, err := h.installer.Uninstall(t.Context(), h.allItems())
 			if err != nil || result.Folder != tc.wantFolder || len(result.Warnings) > 0 {
@@ -98,7 +99,7 @@ func TestUninstall(t *testing.T) {
 
 func TestUninstallRestoresHostFromAnyState(t *testing.T) {
 	for name, setup := range map[string]func(h *testHost){
-		"a way back": func(h *testHost) { h.must(h.returnToPrevious(h.allItems()...)) },
+		"a way back": func(h *testHost) { must.OK(h.t, h.returnToPrevious(h.allItems()...)) },
 		"a roll back": func(h *testHost) {
 			items := h.allItems()
 			h.addVerifierArgsOnce(items, "-ca", "/dev/null")
@@ -108,21 +109,21 @@ func TestUninstallRestoresHostFromAnyState(t *testing.T) {
 		"sealed keys": func(h *testHost) {
 			items := h.allItems()
 			items[3] = seal(items[3])
-			h.must(h.renew(items...))
+			must.OK(h.t, h.renew(items...))
 		},
 		"half an uninstallation": func(h *testHost) {
 			h.mkdir("etc/keylime/.certs.omen-found")
 			h.write("etc/keylime/.certs.omen-found/ca.crt", h.read("var/lib/omen-agent/keylime/gen-000000/ca.crt"), 0o644)
-			h.must(os.RemoveAll(h.path("etc/keylime/verifier.conf.d")))
+			must.OK(h.t, os.RemoveAll(h.path("etc/keylime/verifier.conf.d")))
 		},
-		"one without its link": func(h *testHost) { h.must(os.Remove(h.path("etc/keylime/certs"))) },
+		"one without its link": func(h *testHost) { must.OK(h.t, os.Remove(h.path("etc/keylime/certs"))) },
 		"one without sets": func(h *testHost) {
-			h.must(os.Rename(h.path("etc/keylime/certs"), h.path("etc/keylime/x")))
-			h.must(os.Remove(h.path("etc/keylime/x")))
-			h.must(os.CopyFS(h.path("etc/keylime/certs"), os.DirFS(h.path("var/lib/omen-agent/keylime/gen-000000"))))
-			h.must(os.Remove(h.path("etc/keylime/certs/" + generation.ManifestName)))
+			must.OK(h.t, os.Rename(h.path("etc/keylime/certs"), h.path("etc/keylime/x")))
+			must.OK(h.t, os.Remove(h.path("etc/keylime/x")))
+			must.OK(h.t, os.CopyFS(h.path("etc/keylime/certs"), os.DirFS(h.path("var/lib/omen-agent/keylime/gen-000000"))))
+			must.OK(h.t, os.Remove(h.path("etc/keylime/certs/"+generation.ManifestName)))
 			h.setManualSetupModes()
-			h.must(os.Remove(h.path(keylimeCurrent)))
+			must.OK(h.t, os.Remove(h.path(keylimeCurrent)))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -131,7 +132,7 @@ func TestUninstallRestoresHostFromAnyState(t *testing.T) {
 			h.mkdir("run")
 			h.writeUsableManualSetup()
 			etc := h.snapshotWithModes("etc")
-			h.must(h.renew(h.allItems()...))
+			must.OK(t, h.renew(h.allItems()...))
 			setup(h)
 			result, err := h.installer.Uninstall(t.Context(), h.allItems())
 			if err != nil {
@@ -145,17 +146,17 @@ func TestUninstallRestoresHostFromAnyState(t *testing.T) {
 // setManualSetupModes gives a copied directory the modes and owners that writeUsableManualSetup
 // sets.
 func (h *testHost) setManualSetupModes() {
-	h.must(os.Chmod(h.path("etc/keylime/certs"), 0o755))
+	must.OK(h.t, os.Chmod(h.path("etc/keylime/certs"), 0o755))
 	files, err := filepath.Glob(h.path("etc/keylime/certs/*"))
-	h.must(err)
+	must.OK(h.t, err)
 	for _, file := range files {
 		mode := os.FileMode(0o644)
 		if strings.HasSuffix(file, ".key") {
 			mode = 0o600
 		}
-		h.must(os.Chmod(file, mode))
+		must.OK(h.t, os.Chmod(file, mode))
 		if mode == 0o600 {
-			h.must(os.Lchown(file, serviceUID, serviceUID))
+			must.OK(h.t, os.Lchown(file, serviceUID, serviceUID))
 		}
 	}
 }
@@ -163,7 +164,7 @@ func (h *testHost) setManualSetupModes() {
 func TestUninstallStopsServicesThatWereNotRunning(t *testing.T) {
 	h := newTestHost(t)
 	items := h.allItems()
-	h.must(h.renew(items...)) // no service was running before this
+	must.OK(t, h.renew(items...)) // no service was running before this
 	result, err := h.installer.Uninstall(t.Context(), items)
 	if err != nil || len(result.Stopped) != 2 || len(result.Restarted) != 0 {
 		t.Fatalf("%+v, %v", result, err)
@@ -178,11 +179,11 @@ func TestUninstallStopsServicesThatWereNotRunning(t *testing.T) {
 func TestUninstallKeepsUnmanagedFiles(t *testing.T) {
 	h := newTestHost(t)
 	h.writeManualSetup()
-	h.must(h.renew(h.tenantItem()))
+	must.OK(t, h.renew(h.tenantItem()))
 	h.write("var/lib/omen-agent/keylime/keep/file", "x", 0o600)
 	h.mkdir("var/lib/omen-agent/state")
-	h.must(os.Remove(h.path("etc/keylime/certs")))
-	h.must(os.Symlink("/etc/pki", h.path("etc/keylime/certs")))
+	must.OK(t, os.Remove(h.path("etc/keylime/certs")))
+	must.OK(t, os.Symlink("/etc/pki", h.path("etc/keylime/certs")))
 	result, err := h.installer.Uninstall(t.Context(), []Item{h.tenantItem()})
 	if err != nil || result.Folder != "left" || len(result.Warnings) != 2 {
 		t.Fatalf("%+v, %v", result, err)
@@ -209,20 +210,20 @@ func TestUninstallWithoutRenameExchange(t *testing.T) {
 	h.writeManualSetupWithOddModes()
 	etc := h.snapshotWithModes("etc")
 	nstest.Cover(t, h.path("etc"), filepath.Join(root, "layers"))
-	h.must(h.renew(h.tenantItem()))
-	h.must(h.renew(h.tenantItem()))
+	must.OK(t, h.renew(h.tenantItem()))
+	must.OK(t, h.renew(h.tenantItem()))
 	_, err := h.installer.Uninstall(t.Context(), []Item{h.tenantItem()})
-	h.must(err)
+	must.OK(t, err)
 	h.checkUninstalled(etc)
 }
 
 func TestUninstallRemovesParentDirectoryItCreated(t *testing.T) {
 	h := newTestHost(t)
-	h.must(os.RemoveAll(h.path("etc/keylime")))
+	must.OK(t, os.RemoveAll(h.path("etc/keylime")))
 	etc := h.snapshotWithModes("etc")
-	h.must(h.renew(h.item("agent", keylime.Agent)))
+	must.OK(t, h.renew(h.item("agent", keylime.Agent)))
 	_, err := h.installer.Uninstall(t.Context(), []Item{h.item("agent", keylime.Agent)})
-	h.must(err)
+	must.OK(t, err)
 	h.checkUninstalled(etc)
 }
 
@@ -231,12 +232,12 @@ func TestOriginalGenerationIsNeverPruned(t *testing.T) {
 	h.writeManualSetup()
 	original := h.dirContents("etc/keylime/certs")
 	for range 3 {
-		h.must(h.renew(h.tenantItem()))
+		must.OK(t, h.renew(h.tenantItem()))
 	}
-	h.must(h.renew(h.allItems()...))
+	must.OK(t, h.renew(h.allItems()...))
 	h.checkAdopted(original)
 	names, err := os.ReadDir(h.path("var/lib/omen-agent/keylime"))
-	h.must(err)
+	must.OK(t, err)
 	var left []string
 	for _, entry := range names {
 		left = append(left, entry.Name())
@@ -248,10 +249,10 @@ func TestOriginalGenerationIsNeverPruned(t *testing.T) {
 
 func TestConcurrentAgentDuringRollbackAndUninstall(t *testing.T) {
 	h := newTestHost(t)
-	h.must(h.renew(h.tenantItem()))
-	h.must(h.renew(h.tenantItem()))
+	must.OK(t, h.renew(h.tenantItem()))
+	must.OK(t, h.renew(h.tenantItem()))
 	first, err := h.installer.Return(t.Context(), []Item{h.tenantItem()})
-	h.must(err)
+	must.OK(t, err)
 	other := &Installer{Root: h.root}
 	_, returnErr := other.Return(t.Context(), []Item{h.tenantItem()})
 	_, uninstallErr := other.Uninstall(t.Context(), []Item{h.tenantItem()})
@@ -261,7 +262,7 @@ func TestConcurrentAgentDuringRollbackAndUninstall(t *testing.T) {
 			t.Errorf("got %v", err)
 		}
 	}
-	h.must(first.Close())
+	must.OK(t, first.Close())
 }
 
 // If the directory of an installed set could change, Uninstall would restore the original files
@@ -272,7 +273,7 @@ func TestChangingDirectoryOfInstalledSetIsRejected(t *testing.T) {
 	item.Files = Files{Combined: "web.pem"}
 	h.mkdir("etc/web/omen")
 	h.write("etc/web/omen/web.pem", string(item.Chain), 0o644)
-	h.must(h.renew(item))
+	must.OK(t, h.renew(item))
 	installedSet := h.installer.Set
 	h.installer.Set.Folder = "/etc/web/other"
 	before := h.listTree("etc")
@@ -286,7 +287,7 @@ func TestChangingDirectoryOfInstalledSetIsRejected(t *testing.T) {
 	}
 	h.installer.Set = installedSet
 	_, err = h.installer.Uninstall(t.Context(), []Item{item})
-	h.must(err)
+	must.OK(t, err)
 	if content, err := os.ReadFile(h.path("etc/web/omen/web.pem")); err != nil || string(content) != string(item.Chain) {
 		t.Errorf("as found: %q, %v", content, err)
 	}
@@ -339,17 +340,17 @@ func TestFailedUninstallLeavesCertificates(t *testing.T) {
 	h := newTestHost(t)
 	h.writeManualSetup()
 	etc, items := h.snapshotWithModes("etc"), []Item{h.tenantItem()}
-	h.must(h.renew(items...))
+	must.OK(t, h.renew(items...))
 	installed, original := h.snapshotWithModes(keylimeLiveDir), h.path("var/lib/omen-agent/keylime/gen-000000")
-	h.must(os.Rename(original, h.path("away")))
+	must.OK(t, os.Rename(original, h.path("away")))
 	if _, err := h.installer.Uninstall(t.Context(), items); err == nil {
 		t.Fatal("uninstalled without the original")
 	}
 	if diff := cmp.Diff(installed, h.snapshotWithModes(keylimeLiveDir)); diff != "" {
 		t.Errorf("the real folder has changed:\n%s", diff)
 	}
-	h.must(os.Rename(h.path("away"), original))
+	must.OK(t, os.Rename(h.path("away"), original))
 	_, err := h.installer.Uninstall(t.Context(), items)
-	h.must(err)
+	must.OK(t, err)
 	h.checkUninstalled(etc)
 }

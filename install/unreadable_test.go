@@ -17,6 +17,7 @@ import (
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/record"
 	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nstest"
 	"funlab.casa/omen/internal/util/errhint"
 )
@@ -37,11 +38,11 @@ func TestUninstallKeepsOriginalFilesWhileDirectoryIsMissing(t *testing.T) {
 			old := h.webItem()
 			h.write("etc/web/omen/web.crt", string(old.Chain), 0o644)
 			h.write("etc/web/omen/web.key", string(old.Key), 0o600)
-			h.must(h.renew(h.webItem()))
+			must.OK(t, h.renew(h.webItem()))
 			items := []Item{h.webItem()}
 			store := h.snapshot(webStore)
 
-			h.must(os.Rename(h.path(missing), h.path("unmounted")))
+			must.OK(t, os.Rename(h.path(missing), h.path("unmounted")))
 			_, err := h.installer.Uninstall(t.Context(), items)
 			if !strings.Contains(errhint.Of(err), "create the directory") {
 				t.Fatalf("got %v", err)
@@ -52,7 +53,7 @@ func TestUninstallKeepsOriginalFilesWhileDirectoryIsMissing(t *testing.T) {
 
 			h.mkdir("etc/web/omen")
 			_, err = h.installer.Uninstall(t.Context(), items)
-			h.must(err)
+			must.OK(t, err)
 			if h.read("etc/web/omen/web.key") != string(old.Key) {
 				t.Error("the original key was not restored")
 			}
@@ -64,10 +65,10 @@ func TestUninstallNeedsNoDirectoryWithoutOriginalFiles(t *testing.T) {
 	h := newTestHost(t)
 	h.mkdir("etc/web/omen")
 	items := []Item{h.webItem()}
-	h.must(h.renew(items...))
-	h.must(os.RemoveAll(h.path("etc/web")))
+	must.OK(t, h.renew(items...))
+	must.OK(t, os.RemoveAll(h.path("etc/web")))
 	_, err := h.installer.Uninstall(t.Context(), items)
-	h.must(err)
+	must.OK(t, err)
 	if _, err := os.Lstat(h.path(webStore)); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("the store is left: %v", err)
 	}
@@ -80,7 +81,7 @@ func TestUnreadableRecordIsAnError(t *testing.T) {
 	h := newTestHost(t)
 	items := []Item{seal(h.webItem())}
 	h.installer.Open = unseal
-	h.must(h.renew(items...))
+	must.OK(t, h.renew(items...))
 	state := func() error { _, err := h.installer.State(nil); return err }
 	resume := func() error { _, err := h.installer.Resume(t.Context(), items, func(Stage) {}); return err }
 	repair := func() error { _, err := h.installer.Repair(); return err }
@@ -97,7 +98,7 @@ func TestUnreadableRecordIsAnError(t *testing.T) {
 		restore := nstest.FailReads(t, h.path(webStore+tc.file))
 		wantEIO(t, tc.file, tc.call())
 		restore()
-		h.must(os.Remove(h.path(webStore + tc.file)))
+		must.OK(t, os.Remove(h.path(webStore+tc.file)))
 	}
 }
 
@@ -110,9 +111,9 @@ func TestInterruptedAdoptionStopsAtUnreadableFile(t *testing.T) {
 	h := newTestHost(t)
 	h.writeManualSetup()
 	hs, c := h.planInstall(h.tenantItem())
-	h.must(storeOriginal(hs, *c.adopted.dirRecord, c.adopted.files))
+	must.OK(t, storeOriginal(hs, *c.adopted.dirRecord, c.adopted.files))
 	removed, remaining := c.adopted.files[0].Name, c.adopted.files[1].Name
-	h.must(os.Remove(h.path("etc/keylime/certs/" + removed)))
+	must.OK(t, os.Remove(h.path("etc/keylime/certs/"+removed)))
 
 	restore := nstest.FailReads(t, h.path(keylimeCurrent+"/"+generation.ManifestName))
 	_, err := readOriginalDir(hs)
@@ -120,7 +121,7 @@ func TestInterruptedAdoptionStopsAtUnreadableFile(t *testing.T) {
 	restore()
 
 	livePath := hs.setPath()
-	h.must(os.Symlink(livePath.Target, h.path("etc/keylime/"+livePath.ParkedLink())))
+	must.OK(t, os.Symlink(livePath.Target, h.path("etc/keylime/"+livePath.ParkedLink())))
 	nstest.FailReads(t, h.path("etc/keylime/certs/"+remaining))
 	wantEIO(t, "file in the directory", livePath.Finish(c.adopted.files))
 }
@@ -129,8 +130,8 @@ func TestRemoveLinksReportsUnreadableDirectory(t *testing.T) {
 	h := newTestHost(t)
 	link := record.Link{Path: "/etc/private/trusted.pem", Target: "/etc/ssl/omen/keylime/ca.crt"}
 	h.mkdir("etc/private")
-	h.must(os.Symlink(link.Target, h.path(link.Path)))
-	h.must(os.Chmod(h.path("etc/private"), 0o700))
+	must.OK(t, os.Symlink(link.Target, h.path(link.Path)))
+	must.OK(t, os.Chmod(h.path("etc/private"), 0o700))
 	done := make(chan error)
 	go func() {
 		runtime.LockOSThread() // never unlocked, so that the thread exits with the goroutine
@@ -154,9 +155,9 @@ func TestServiceInUnknownStateIsNotRecordedAsStopped(t *testing.T) {
 	hs, c := h.planInstall(h.allItems()...)
 	verifier := serviceByProfile(hs.services, keylime.Verifier)
 	verifier.controller = unresponsiveController{verifier.controller}
-	h.must(recordOriginal(t.Context(), hs, c))
+	must.OK(t, recordOriginal(t.Context(), hs, c))
 	original := &record.Found{}
-	h.must(record.Read(hs.store.Dir, record.FoundName, original))
+	must.OK(t, record.Read(hs.store.Dir, record.FoundName, original))
 	ran := map[string]bool{}
 	for _, s := range original.Services {
 		ran[s.Profile] = s.Ran

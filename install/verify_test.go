@@ -8,14 +8,15 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"funlab.casa/omen/install/keylime"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // skippedChecks installs the items, and returns the checks that Verify reports as skipped.
 func (h *testHost) skippedChecks(items ...Item) (checks []string) {
 	h.t.Helper()
-	h.must(h.renew(items...))
+	must.OK(h.t, h.renew(items...))
 	for _, finding := range h.installer.Verify(h.t.Context(), items) {
-		h.must(finding.Err)
+		must.OK(h.t, finding.Err)
 		if _, skipped := finding.NotChecked(); skipped {
 			checks = append(checks, finding.Check)
 		}

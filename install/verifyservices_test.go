@@ -12,6 +12,7 @@ import (
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/keypair"
 	"funlab.casa/omen/install/probe"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // A Keylime service that accepts clients without a certificate must fail verification, even if it
@@ -26,7 +27,7 @@ func TestServiceAcceptingAnonymousClientsFailsVerification(t *testing.T) {
 			t.Parallel()
 			h := newTestHost(t)
 			items := []Item{h.item(name, tc.profile)}
-			h.must(h.renew(items...))
+			must.OK(t, h.renew(items...))
 			h.extraArgs[tc.profile] = []string{tc.flag}
 			if err := h.renew(h.item(name, tc.profile)); !errors.Is(err, probe.ErrOpen) {
 				t.Errorf("got %v", err)
@@ -41,7 +42,7 @@ func TestServiceAcceptingAnonymousClientsFailsVerification(t *testing.T) {
 func TestLastRejectedGenerationIsKeptWithoutKeys(t *testing.T) {
 	t.Parallel()
 	h := newTestHost(t)
-	h.must(h.renew(h.allItems()...))
+	must.OK(t, h.renew(h.allItems()...))
 	for _, want := range []string{"refused-000002", "refused-000003"} {
 		items := h.allItems()
 		serial := parsePair(t, items[0]).Leaf().SerialNumber
@@ -69,22 +70,20 @@ func TestLastRejectedGenerationIsKeptWithoutKeys(t *testing.T) {
 			t.Errorf("%s.crt is not the refused one: %v", items[0].Name, err)
 		}
 	}
-	h.must(h.renew(h.allItems()...))
+	must.OK(t, h.renew(h.allItems()...))
 }
 
 func parsePair(t *testing.T, item Item) *keypair.Pair {
 	t.Helper()
 	p, err := keypair.Parse(item.Chain, item.Key)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	return p
 }
 
 func (h *testHost) listDir(dir string) []string {
 	h.t.Helper()
 	entries, err := os.ReadDir(h.path(dir))
-	h.must(err)
+	must.OK(h.t, err)
 	var names []string
 	for _, entry := range entries {
 		names = append(names, entry.Name())

@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // A fileWatcher is a fake service that reloads its certificate only when inotify reports that the
@@ -43,7 +45,7 @@ func (w *fileWatcher) certificate(*tls.ClientHelloInfo) (*tls.Certificate, error
 // startFileWatcher starts a TLS server that uses a fileWatcher, and returns its address.
 func (h *testHost) startFileWatcher() string {
 	inotify, err := unix.InotifyInit1(unix.IN_NONBLOCK | unix.IN_CLOEXEC)
-	h.must(err)
+	must.OK(h.t, err)
 	h.t.Cleanup(func() { unix.Close(inotify) })
 	watcher := &fileWatcher{crt: h.path("etc/web/omen/web.crt"), key: h.path("etc/web/omen/web.key"), inotify: inotify}
 	server := httptest.NewUnstartedServer(http.NotFoundHandler())
@@ -58,7 +60,7 @@ func TestFileWatcherPassesProbeAndCanBeRolledBack(t *testing.T) {
 	t.Parallel()
 	h := newTestHost(t)
 	h.installer.Outage = 10 * time.Second
-	h.must(h.renew(h.webItem()))
+	must.OK(t, h.renew(h.webItem()))
 	watched := Service{Action: ActNone, Probe: h.startFileWatcher()}
 	served, next := h.webItem(), h.webItem()
 	served.Service, next.Service = watched, watched
@@ -67,14 +69,14 @@ func TestFileWatcherPassesProbeAndCanBeRolledBack(t *testing.T) {
 	}
 
 	change, err := h.installer.Install(t.Context(), []Item{next})
-	h.must(err)
+	must.OK(t, err)
 	defer change.Close()
-	h.must(change.Reload(t.Context()))
+	must.OK(t, change.Reload(t.Context()))
 	backup, err := os.Stat(h.path("etc/web/omen/.omen-next/old.web.key"))
-	h.must(err)
-	h.must(change.RollBack(t.Context())) // waits until the watcher presents the previous certificate
+	must.OK(t, err)
+	must.OK(t, change.RollBack(t.Context())) // waits until the watcher presents the previous certificate
 	restored, err := os.Stat(h.path("etc/web/omen/web.key"))
-	h.must(err)
+	must.OK(t, err)
 	if !os.SameFile(backup, restored) || h.read("etc/web/omen/web.key") != string(served.Key) {
 		t.Error("the rollback did not use the backup, so it needs free space")
 	}
