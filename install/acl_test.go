@@ -58,14 +58,14 @@ func TestKeyACLSurvivesRenewalsAndReboots(t *testing.T) {
 	h.installer.Open = unseal
 	must.OK(t, h.renew(seal(h.webItem())))
 	if h.canRead(aclUID, key) {
-		t.Fatal("a key is open")
+		t.Fatal("the key is readable without an ACL")
 	}
 	h.grantACL(key)
 	for _, step := range []struct {
 		name string
 		do   func() error
 	}{
-		{"as it was given", func() error { return nil }},
+		{"after granting", func() error { return nil }},
 		{"renewed", func() error { return h.renew(seal(h.webItem())) }},
 		{"after a boot", func() error {
 			h.reboot()
@@ -79,14 +79,14 @@ func TestKeyACLSurvivesRenewalsAndReboots(t *testing.T) {
 			_, repairErr := h.installer.Repair()
 			return errors.Join(err, repairErr)
 		}},
-		{"set before", func() error { return h.returnToPrevious(h.webItem()) }},
+		{"previous generation", func() error { return h.returnToPrevious(h.webItem()) }},
 	} {
 		must.OK(t, step.do())
 		if !h.canRead(aclUID, key) || h.canRead(aclUID+1, key) {
 			t.Errorf("%s: the ACL is lost, or too wide", step.name)
 		}
 		if damage, err := h.installer.Damage(); err != nil || len(damage) > 0 {
-			t.Errorf("%s: what people gave is taken for damage: %v, %v", step.name, damage, err)
+			t.Errorf("%s: the ACL is reported as damage: %v, %v", step.name, damage, err)
 		}
 	}
 }
@@ -112,7 +112,7 @@ func TestRepairRecordsACLChanges(t *testing.T) {
 		_, err := h.installer.Unseal(t.Context(), unseal)
 		must.OK(t, err)
 		if h.canRead(aclUID, key) != granted {
-			t.Errorf("given %v, and after a boot it is not", granted)
+			t.Errorf("granted = %v was not preserved across a reboot", granted)
 		}
 	}
 	_, err := h.installer.Uninstall(t.Context(), []Item{h.webItem()})
@@ -126,7 +126,7 @@ func TestSealedKeyInheritsACLOfOriginal(t *testing.T) {
 	const key = "etc/web/omen/web.key"
 	h := newTestHost(t)
 	item := seal(h.webItem())
-	h.write(key, "what people had", 0o600)
+	h.write(key, "original content", 0o600)
 	h.grantACL(key)
 	must.OK(t, h.renew(item))
 	if !h.canRead(aclUID, key) || h.canRead(aclUID+1, key) {
@@ -134,7 +134,7 @@ func TestSealedKeyInheritsACLOfOriginal(t *testing.T) {
 	}
 	_, err := h.installer.Uninstall(t.Context(), []Item{item})
 	must.OK(t, err)
-	if !h.canRead(aclUID, key) || h.read(key) != "what people had" {
-		t.Error("what people had is not back as it was")
+	if !h.canRead(aclUID, key) || h.read(key) != "original content" {
+		t.Error("the original key was not restored with its ACL")
 	}
 }

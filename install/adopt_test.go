@@ -70,7 +70,7 @@ func TestOriginalDirectoryBecomesGenerationZero(t *testing.T) {
 	must.OK(t, h.renew(h.allItems()...))
 	h.checkAdopted(before)
 	if h.read(keylimeLiveDir+"/site-ca.pem") != string(h.ca.RootPEM) {
-		t.Error("a file that somebody's configuration may name is gone")
+		t.Error("an unmanaged file was removed")
 	}
 	if mode, uid := h.modeAndOwner("var/lib/omen-agent/keylime/gen-000000/verifier.key"); mode != 0o600 || uid != 0 {
 		t.Errorf("key of generation 0: %o of %d", mode, uid)
@@ -112,27 +112,27 @@ func TestAdoptionKeepsUnrelatedFiles(t *testing.T) {
 	_, err := h.installer.Uninstall(t.Context(), []Item{h.tenantItem()})
 	must.OK(t, err)
 	if diff := cmp.Diff(before, h.dirContents("etc/keylime/certs")); diff != "" {
-		t.Errorf("the folder is not back:\n%s", diff)
+		t.Errorf("the directory was not restored:\n%s", diff)
 	}
 }
 
 func TestAdoptionRejectsUnsafeDirectory(t *testing.T) {
 	for name, mutate := range map[string]func(h *testHost){
-		"stranger's file": func(h *testHost) { h.chown("etc/keylime/certs/verifier.crt", 12345) },
-		"link":            func(h *testHost) { must.OK(h.t, os.Symlink("/etc/shadow", h.path("etc/keylime/certs/x.pem"))) },
+		"file of an unrelated user": func(h *testHost) { h.chown("etc/keylime/certs/verifier.crt", 12345) },
+		"symlink":                   func(h *testHost) { must.OK(h.t, os.Symlink("/etc/shadow", h.path("etc/keylime/certs/x.pem"))) },
 		"hard link": func(h *testHost) {
 			must.OK(h.t, os.Link(h.path("etc/keylime/certs/verifier.key"), h.path("etc/keylime/verifier.key")))
 		},
-		"folder":    func(h *testHost) { h.mkdir("etc/keylime/certs/old") },
+		"directory": func(h *testHost) { h.mkdir("etc/keylime/certs/old") },
 		"too large": func(h *testHost) { h.write("etc/keylime/certs/x.pem", strings.Repeat("#", keypair.MaxFile+1), 0o600) },
 		"empty":     func(h *testHost) { h.write("etc/keylime/certs/verifier.crt.new", "", 0o600) },
 		"bad PEM": func(h *testHost) {
 			h.write("etc/keylime/certs/x.crt", "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n", 0o600)
 		},
-		"named as if ours, sealed": func(h *testHost) {
+		"reserved suffix .sealed": func(h *testHost) {
 			h.write("etc/keylime/certs/verifier.sealed", "-----BEGIN X-----\nAAAA\n-----END X-----\n", 0o600)
 		},
-		"named as if ours, forms": func(h *testHost) {
+		"reserved suffix .forms": func(h *testHost) {
 			h.write("etc/keylime/certs/verifier.forms", "-----BEGIN X-----\nAAAA\n-----END X-----\n", 0o600)
 		},
 		"too many":      func(h *testHost) { h.writeTooManyFiles() },
@@ -186,7 +186,7 @@ func TestAdoptionRestoresConcurrentlyModifiedDirectory(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 	if diff := cmp.Diff(before, h.dirContents("etc/keylime/certs")); diff != "" {
-		t.Errorf("the folder is not back:\n%s", diff)
+		t.Errorf("the directory was not restored:\n%s", diff)
 	}
 	must.OK(t, h.renew(h.allItems()...))
 	h.checkAdopted(before)

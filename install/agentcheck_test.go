@@ -76,7 +76,9 @@ func (f *fakeKeylime) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (f *fakeKeylime) reset(state probe.Attestation, advances bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.state, f.advances, f.reactivations = state, advances, 0
+	f.state = state
+	f.advances = advances
+	f.reactivations = 0
 }
 
 func (f *fakeKeylime) reactivationCount() int {
@@ -111,7 +113,7 @@ func newTestAgentChecker(t *testing.T) (*testHost, *agentChecker, *fakeKeylime) 
 
 func issueTLSCertificate(t *testing.T, ca *testca.CA, usages []x509.ExtKeyUsage) tls.Certificate {
 	t.Helper()
-	chain, key := ca.Issue(t, testca.Want{Name: "somebody.test", IPs: []string{"127.0.0.1"}, Usages: usages})
+	chain, key := ca.Issue(t, testca.Want{Name: "peer.test", IPs: []string{"127.0.0.1"}, Usages: usages})
 	pair, err := tls.X509KeyPair(chain, key)
 	must.OK(t, err)
 	return pair
@@ -148,16 +150,16 @@ func TestAgentCheckReportsAttestationState(t *testing.T) {
 		want     string // substring of the finding's detail or error
 		wantErr  bool
 	}{
-		"attested":      {probe.Attestation{State: 3, Count: 41, Interval: "10s"}, true, "; operational_state 3 (Get Quote)", false},
-		"provided":      {probe.Attestation{State: 5, Count: 41, Interval: "10s"}, true, "operational_state 5 (Provide V)", false},
-		"after a fault": {probe.Attestation{State: 3, Count: 41, Interval: "10s", Event: unreachableEvent}, true, ", then ", false},
-		"stands still":  {probe.Attestation{State: 3, Count: 41, Interval: "2s", Last: now + 60}, false, "attestation_count stays at 41 for 2s", true},
-		"too long ago":  {probe.Attestation{State: 3, Count: 41, Interval: "1s", Last: now - 60}, false, "last successful attestation", true},
-		"retries":       {probe.Attestation{State: 4, Count: 41, Interval: "1s", Last: now}, false, "operational_state 4 (Get Quote (retry))", true},
-		"refused":       {probe.Attestation{State: 9, Count: 41, Interval: "1h", Last: now, Event: "pcr_validation.invalid_pcr_16"}, false, "operational_state 9 (Invalid Quote)", true},
-		"failed":        {probe.Attestation{State: 7, Count: 41, Interval: "1h", Last: now, Event: "pcr_validation.invalid_pcr_16"}, false, "operational_state 7 (Failed)", true},
-		"slow verifier": {probe.Attestation{State: 3, Count: 41, Interval: "5m", Last: now - 60}, false, "attestation_count 41, 1m", false},
-		"long lost":     {probe.Attestation{State: 7, Event: unreachableEvent, Interval: "10s", Last: now - 24*3600}, false, "since before certificates changed", true},
+		"attested":                      {probe.Attestation{State: 3, Count: 41, Interval: "10s"}, true, "; operational_state 3 (Get Quote)", false},
+		"provided":                      {probe.Attestation{State: 5, Count: 41, Interval: "10s"}, true, "operational_state 5 (Provide V)", false},
+		"after a fault":                 {probe.Attestation{State: 3, Count: 41, Interval: "10s", Event: unreachableEvent}, true, ", then ", false},
+		"stalled":                       {probe.Attestation{State: 3, Count: 41, Interval: "2s", Last: now + 60}, false, "attestation_count stays at 41 for 2s", true},
+		"too long ago":                  {probe.Attestation{State: 3, Count: 41, Interval: "1s", Last: now - 60}, false, "last successful attestation", true},
+		"retries":                       {probe.Attestation{State: 4, Count: 41, Interval: "1s", Last: now}, false, "operational_state 4 (Get Quote (retry))", true},
+		"refused":                       {probe.Attestation{State: 9, Count: 41, Interval: "1h", Last: now, Event: "pcr_validation.invalid_pcr_16"}, false, "operational_state 9 (Invalid Quote)", true},
+		"failed":                        {probe.Attestation{State: 7, Count: 41, Interval: "1h", Last: now, Event: "pcr_validation.invalid_pcr_16"}, false, "operational_state 7 (Failed)", true},
+		"slow verifier":                 {probe.Attestation{State: 3, Count: 41, Interval: "5m", Last: now - 60}, false, "attestation_count 41, 1m", false},
+		"unreachable before the change": {probe.Attestation{State: 7, Event: unreachableEvent, Interval: "10s", Last: now - 24*3600}, false, "since before certificates changed", true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			fake.reset(tc.state, tc.advances)

@@ -70,10 +70,10 @@ func TestECKeyIsRejectedForOldOrUnknownAgent(t *testing.T) {
 
 func TestECKeyIsAcceptedForRecentAgent(t *testing.T) {
 	for name, tc := range map[string]struct{ versionResponse, configuredVersion string }{
-		"by configuration":   {"", "0.2.9"},
-		"by its list":        {newAgentVersionResponse, ""},
-		"by its version":     {`{"results":{"supported_version":"2.5"}}`, ""},
-		"answer beats words": {newAgentVersionResponse, "0.2.8"},
+		"by configuration":                 {"", "0.2.9"},
+		"by its list":                      {newAgentVersionResponse, ""},
+		"by its version":                   {`{"results":{"supported_version":"2.5"}}`, ""},
+		"response overrides configuration": {newAgentVersionResponse, "0.2.8"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			h := newTestHost(t)
@@ -110,7 +110,7 @@ func TestOriginalECKeyDoesNotSkipAgentVersionCheck(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 	if got := h.dirContents("etc/keylime/certs"); len(got) != len(before) || got["/agent.crt"] != string(chain) {
-		t.Error("the folder was touched")
+		t.Error("the directory was modified")
 	}
 }
 

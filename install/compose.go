@@ -119,10 +119,13 @@ func filesToCarryOver(ctx context.Context, hs *hostState) ([]safefs.File, error)
 	for i := range files {
 		file := &files[i]
 		if entry := manifest.Entry(file.Name); entry != nil {
-			file.Mode, file.UID, file.GID = entry.Mode, entry.UID, entry.GID
+			file.Mode = entry.Mode
+			file.UID = entry.UID
+			file.GID = entry.GID
 		}
 		if user, carried := owners[file.Name]; carried {
-			file.UID, file.GID = user.UID, user.GID
+			file.UID = user.UID
+			file.GID = user.GID
 		}
 	}
 	return files, err

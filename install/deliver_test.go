@@ -167,11 +167,11 @@ func TestFirstInstallKeepsWorkingServiceWorking(t *testing.T) {
 			if tc.usesOtherFiles {
 				dir = "etc/elsewhere"
 			}
-			chain, key := testca.New(t, "by hand").Issue(t, want)
+			chain, key := testca.New(t, "manual setup").Issue(t, want)
 			h.write(dir+"/web.crt", string(chain), 0o644)
 			h.write(dir+"/web.key", string(key), 0o400)
 			must.OK(t, os.Chown(h.path(dir+"/web.key"), int(tc.keyUID), int(tc.keyUID)))
-			server := &fakeWebServer{t: t, crt: h.path(dir + "/web.crt"), key: h.path(dir + "/web.key"), reloadTrigger: h.path("told"), uid: tc.keyUID, reloadDelay: tc.after}
+			server := &fakeWebServer{t: t, crt: h.path(dir + "/web.crt"), key: h.path(dir + "/web.key"), reloadTrigger: h.path("reload-trigger"), uid: tc.keyUID, reloadDelay: tc.after}
 			item = server.start(item)
 			before, files := presentedDER(t, item.Service.Probe), h.snapshot("etc")
 
@@ -209,11 +209,12 @@ func TestSlowServiceDoesNotBlockOtherSets(t *testing.T) {
 	var fakes []*fakeWebServer
 	for _, h := range []*testHost{slow, fast} {
 		item := h.webItem()
-		server := &fakeWebServer{t: t, crt: h.path("etc/web/omen/web.crt"), key: h.path("etc/web/omen/web.key"), reloadTrigger: h.path("told")}
+		server := &fakeWebServer{t: t, crt: h.path("etc/web/omen/web.crt"), key: h.path("etc/web/omen/web.key"), reloadTrigger: h.path("reload-trigger")}
 		must.OK(t, h.renew(item))
 		item = server.start(item)
 		item.Chain, item.Key = h.ca.Issue(t, testca.Want{Name: "web.test", Usages: testca.Server()})
-		orders, fakes = append(orders, Order{Installer: h.installer, Items: []Item{item}}), append(fakes, server)
+		orders = append(orders, Order{Installer: h.installer, Items: []Item{item}})
+		fakes = append(fakes, server)
 	}
 	// The slow service reloads only after the fast one was reloaded. If the sets ran strictly in
 	// sequence, the delivery would time out.
@@ -253,7 +254,7 @@ func TestServiceWithoutTLSIsUnverifiedButKeepsRunning(t *testing.T) {
 	}
 	s.item.Service.Start = []string{"/bin/sleep", "never"} // an invalid argument makes the next start fail
 	if d := deliverItem(t, s.installer, s.newItem()); d.Err == nil {
-		t.Error("a program that ran has ended, and nothing is said")
+		t.Error("no error although a running service has exited")
 	}
 }
 

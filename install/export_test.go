@@ -64,7 +64,7 @@ func TestExportRejectsUnverifiedModifiedOrExpiredSet(t *testing.T) {
 	change, err := h.installer.Install(t.Context(), []Item{h.webItem()})
 	must.OK(t, err)
 	if _, err := h.installer.Handout("web"); !errors.Is(err, ErrUnproven) {
-		t.Errorf("not proven: %v", err)
+		t.Errorf("unverified: %v", err)
 	}
 	must.OK(t, change.RollBack(t.Context()))
 	must.OK(t, change.Close())

@@ -70,10 +70,10 @@ func runFakeService(args []string) error {
 	key := flags.String("key", "", "")
 	ca := flags.String("ca", "", "")
 	requireClientCert := flags.Bool("demand", false, "a client certificate is demanded (the agent)")
-	acceptAnyCert := flags.Bool("lax", false, "any certificate of the CA opens the door")
+	acceptAnyCert := flags.Bool("lax", false, "accept any client certificate")
 	idle := flags.Bool("idle", false, "listen nowhere (the agent that pushes)")
 	exitEarly := flags.Bool("ends", false, "end soon after the start, as with a file that it cannot use")
-	allowAnonymous := flags.Bool("open", false, "the list of agents is for everybody")
+	allowAnonymous := flags.Bool("open", false, "list agents without a client certificate")
 	plainResponse := flags.String("plain", "", "answer this to /version, without TLS (the agent before mTLS)")
 	if err := flags.Parse(args); err != nil {
 		return err

@@ -155,7 +155,7 @@ func TestOutputFormatsFollowConfiguration(t *testing.T) {
 	other.Chain, other.Key = h.ca.Issue(t, testca.Want{Name: "web.test", IPs: []string{"127.0.0.1"}, Usages: testca.Server()})
 	must.OK(t, h.renew(seal(other)))
 	if _, err := os.Lstat(h.path(webCurrent + "/one.pem")); err == nil {
-		t.Error("a form of before is carried on")
+		t.Error("a format that is no longer configured was carried over")
 	}
 	if got, _ := h.readStored("two.pem"); got != string(other.Key)+string(other.Chain) {
 		t.Errorf("two.pem is %q", got)
@@ -246,7 +246,7 @@ func TestGeneralServiceUsesTPMResidentKey(t *testing.T) {
 func TestGeneralProfileRequiresOwnSetAndMatchingUsage(t *testing.T) {
 	h := newTestHost(t)
 	web, registrar := h.webItem(), h.item("registrar", keylime.Registrar)
-	for name, items := range map[string][]Item{"beside Keylime": {registrar, web}} {
+	for name, items := range map[string][]Item{"with Keylime items": {registrar, web}} {
 		if err := h.renew(items...); err == nil {
 			t.Errorf("%s: installed", name)
 		}

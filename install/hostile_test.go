@@ -25,8 +25,8 @@ import (
 // block the renewal of the host's certificates.
 func TestKeyDamagedByServiceDoesNotBlockRenewal(t *testing.T) {
 	for name, damage := range map[string]func(h *testHost, key string){
-		"second name": func(h *testHost, key string) { must.OK(h.t, os.Link(h.path(key), h.path("var/second"))) },
-		"too large":   func(h *testHost, key string) { h.write(key, strings.Repeat("x", keypair.MaxFile+1), 0o600) },
+		"hard link": func(h *testHost, key string) { must.OK(h.t, os.Link(h.path(key), h.path("var/second"))) },
+		"too large": func(h *testHost, key string) { h.write(key, strings.Repeat("x", keypair.MaxFile+1), 0o600) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			h := newTestHost(t)
@@ -58,7 +58,7 @@ func TestFIFOAsConfigFileDoesNotHang(t *testing.T) {
 			t.Errorf("got %v", err)
 		}
 	case <-time.After(20 * time.Second):
-		t.Fatal("waits for somebody to write into the pipe")
+		t.Fatal("blocked on the FIFO")
 	}
 }
 

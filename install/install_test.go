@@ -254,12 +254,12 @@ func TestKeyIsRedactedInAllOutputFormats(t *testing.T) {
 func TestInstallRejectsUntrustedPaths(t *testing.T) {
 	for name, mutate := range map[string]func(h *testHost){
 		"belongs to the service": func(h *testHost) { h.mkdir("var/lib/omen-agent"); h.chown("var/lib/omen-agent", serviceUID) },
-		"link as state to a service's folder": func(h *testHost) {
+		"state is a symlink to a service's directory": func(h *testHost) {
 			h.mkdir("tmp")
 			h.chown("tmp", serviceUID)
 			must.OK(h.t, os.Symlink("/tmp", h.path("var/lib/omen-agent")))
 		},
-		"link as sets": func(h *testHost) {
+		"store is a symlink": func(h *testHost) {
 			h.mkdir("tmp")
 			h.mkdir("var/lib/omen-agent")
 			must.OK(h.t, os.Symlink("../../../tmp", h.path("var/lib/omen-agent/keylime")))
@@ -273,8 +273,8 @@ func TestInstallRejectsUntrustedPaths(t *testing.T) {
 			h.mkdir("etc/keylime/verifier.conf.d")
 			must.OK(h.t, os.Symlink("../../../tmp/victim", h.path("etc/keylime/verifier.conf.d/50-omen.conf")))
 		},
-		"certs is another's link": func(h *testHost) { must.OK(h.t, os.Symlink("/etc/pki", h.path("etc/keylime/certs"))) },
-		"certs is a file":         func(h *testHost) { h.write("etc/keylime/certs", "x", 0o644) },
+		"certs is an unmanaged symlink": func(h *testHost) { must.OK(h.t, os.Symlink("/etc/pki", h.path("etc/keylime/certs"))) },
+		"certs is a file":               func(h *testHost) { h.write("etc/keylime/certs", "x", 0o644) },
 		"lock is a link": func(h *testHost) {
 			h.mkdir("var/lib/omen-agent")
 			must.OK(h.t, os.Symlink("/etc/passwd", h.path("var/lib/omen-agent/install.lock")))
@@ -306,7 +306,7 @@ func TestCanceledReloadIsRolledBack(t *testing.T) {
 	change, err := h.installer.Install(t.Context(), h.allItems())
 	must.OK(t, err)
 	if err := change.Reload(canceledContext()); err == nil {
-		t.Fatal("reloaded without time")
+		t.Fatal("Reload succeeded with a canceled context")
 	}
 	must.OK(t, change.RollBack(canceledContext()))
 	must.OK(t, change.Close())

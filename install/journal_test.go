@@ -54,7 +54,7 @@ func TestRollbackSkipsUnverifiedGenerations(t *testing.T) {
 		t.Fatalf("got %v", err)
 	}
 	if h.installedSerial("verifier") != verifiedSerial || h.servedSerial(keylime.Verifier) != verifiedSerial {
-		t.Error("the proven set is not back")
+		t.Error("the last verified generation was not restored")
 	}
 	if diff := cmp.Diff(etc, h.snapshot("etc")); diff != "" {
 		t.Errorf("/etc changed:\n%s", diff)
@@ -171,22 +171,22 @@ func TestCorruptJournalIsMovedAside(t *testing.T) {
 		"version":     func(h *testHost) { h.write(journalPath, `{"version":2,"to":1}`, 0o600) },
 		"number":      func(h *testHost) { h.write(journalPath, `{"version":1,"from":1000000,"to":1}`, 0o600) },
 		"service":     func(h *testHost) { h.write(journalPath, `{"version":1,"to":1,"services":["../x"]}`, 0o600) },
-		"way out": func(h *testHost) {
+		"settings path traversal": func(h *testHost) {
 			h.write(journalPath, `{"version":1,"to":1,"written":[{"component":"verifier","places":[{"name":"../passwd"}]}]}`, 0o600)
 		},
-		"link out": func(h *testHost) {
+		"symlink path traversal": func(h *testHost) {
 			h.write(journalPath, `{"version":1,"to":1,"outputs":[{"path":"etc/../passwd","target":"x"}]}`, 0o600)
 		},
 		"huge":   func(h *testHost) { h.write(journalPath, strings.Repeat(" ", record.MaxSize+1), 0o600) },
 		"others": func(h *testHost) { h.write(journalPath, `{"version":1,"from":1,"to":2,"adopted":-1}`, 0o666) },
-		"stranger": func(h *testHost) {
+		"wrong owner": func(h *testHost) {
 			h.write(journalPath, `{"version":1,"from":1,"to":2}`, 0o600)
 			h.chown(journalPath, 4711)
 		},
-		"link":      func(h *testHost) { must.OK(h.t, os.Symlink("/etc/passwd", h.path(journalPath))) },
+		"symlink":   func(h *testHost) { must.OK(h.t, os.Symlink("/etc/passwd", h.path(journalPath))) },
 		"hard link": func(h *testHost) { must.OK(h.t, os.Link(h.path("etc/passwd"), h.path(journalPath))) },
 		"pipe":      func(h *testHost) { must.OK(h.t, syscall.Mkfifo(h.path(journalPath), 0o600)) },
-		"folder":    func(h *testHost) { h.mkdir(journalPath) },
+		"directory": func(h *testHost) { h.mkdir(journalPath) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -50,7 +50,7 @@ func TestKeyInheritsPermissionsOfOriginal(t *testing.T) {
 				if tc.files.Combined != "" {
 					originalPath = "etc/web/omen/" + tc.files.Combined
 				}
-				h.write(originalPath, "what people had", tc.mode)
+				h.write(originalPath, "original content", tc.mode)
 				must.OK(t, os.Chown(h.path(originalPath), tc.uid, tc.gid))
 				must.OK(t, os.Chmod(h.path(originalPath), tc.mode))
 				for _, step := range []string{"first", "second", "after a boot"} {
@@ -106,7 +106,7 @@ func TestKeyOwnerDefaultsToUserOfRunningService(t *testing.T) {
 			h := newTestHost(t)
 			item := h.webItem()
 			if tc.originalUID >= 0 {
-				h.write(webKeyPath, "what people had", 0o600)
+				h.write(webKeyPath, "original content", 0o600)
 				must.OK(t, os.Chown(h.path(webKeyPath), tc.originalUID, 0))
 			}
 			item.Service = h.startProcessAs(tc.processUID)
@@ -129,6 +129,6 @@ func TestGuessedKeyOwnerAddsHint(t *testing.T) {
 	deliveries, err := Deliver(t.Context(), []Order{{Installer: h.installer, Items: []Item{item}}}, func(Stage) {})
 	must.OK(t, err)
 	if message := fmt.Sprint(deliveries[0].Err, deliveries[0].Doubts); !strings.Contains(message, `owner = "USER"`) {
-		t.Errorf("nothing says whose the key is: %s", message)
+		t.Errorf("the owner hint is missing: %s", message)
 	}
 }

@@ -34,7 +34,7 @@ func (h *testHost) checkLiveDir(dir, certificate string) {
 	h.t.Helper()
 	info, err := os.Lstat(h.path(dir))
 	if err != nil || !info.IsDir() {
-		h.t.Fatalf("%s is no folder: %v, %v", dir, info, err)
+		h.t.Fatalf("%s is not a directory: %v, %v", dir, info, err)
 	}
 	set := "var/lib/omen-agent/" + h.installer.config().Set.Name + "/current/"
 	for _, name := range []string{certificate + ".crt", certificate + ".key", "ca.crt"} {
@@ -44,7 +44,7 @@ func (h *testHost) checkLiveDir(dir, certificate string) {
 		}
 	}
 	if _, err := os.Lstat(h.path(dir + "/" + livedir.NextName)); err == nil {
-		h.t.Error("something waits in the folder still")
+		h.t.Error("the staging directory was not removed")
 	}
 }
 
@@ -87,9 +87,9 @@ func TestInstallReplacesOnlyItsOwnFileNames(t *testing.T) {
 	h := newTestHost(t)
 	item := h.webItem()
 	item.Files.Combined = "site.pem"
-	h.write("etc/web/omen/site.pem", "what people had, PEM or not", 0o664)
+	h.write("etc/web/omen/site.pem", "original content, not PEM", 0o664)
 	h.chown("etc/web/omen/site.pem", serviceUID)
-	h.write("etc/web/omen/conf/more", "a folder in it", 0o644)
+	h.write("etc/web/omen/conf/more", "file in a subdirectory", 0o644)
 	must.OK(t, os.Symlink("site.pem", h.path("etc/web/omen/link")))
 	etc := h.snapshotWithModes("etc")
 	for range 3 {
@@ -102,7 +102,7 @@ func TestInstallReplacesOnlyItsOwnFileNames(t *testing.T) {
 	h.write("etc/web/omen/later.pem", "put there later", 0o644)
 	item.Files.Leaf = "later.pem"
 	if err := h.renew(item); err == nil || h.read("etc/web/omen/later.pem") != "put there later" {
-		t.Errorf("a file that is not ours was replaced: %v", err)
+		t.Errorf("an unmanaged file was replaced: %v", err)
 	}
 	must.OK(t, os.Remove(h.path("etc/web/omen/later.pem")))
 	_, err := h.installer.Uninstall(t.Context(), []Item{item})
@@ -147,7 +147,7 @@ func TestStaysStopped(t *testing.T) {
 	}
 	running.before.status = service.Status{Activity: service.Stopped}
 	if hs.staysStopped(running) {
-		t.Error("a service that only we start is left stopped")
+		t.Error("a service with a start command is left stopped")
 	}
 }
 
@@ -174,7 +174,7 @@ func TestServiceDownAfterRollbackIsRestartedLater(t *testing.T) {
 		t.Fatalf("%+v, %v", current, err)
 	}
 	if errs := h.installer.Revive(t.Context(), h.allItems()); len(errs) == 0 {
-		t.Error("it cannot have been started")
+		t.Error("no error although the service cannot start")
 	}
 	must.OK(t, os.Chmod(h.path("opt/standin"), 0o755))
 	if errs := h.installer.Revive(t.Context(), h.allItems()); len(errs) > 0 {

@@ -35,7 +35,7 @@ func TestKeyInheritsGroupOfSetgidDirectory(t *testing.T) {
 	}
 	must.OK(t, unix.Stat(h.path("etc/web/omen"), new(unix.Stat_t)))
 	if info, err := os.Stat(h.path("etc/web/omen")); err != nil || info.Mode()&os.ModeSetgid == 0 {
-		t.Errorf("the folder: %v, %v", info.Mode(), err)
+		t.Errorf("directory: %v, %v", info.Mode(), err)
 	}
 }
 
@@ -46,10 +46,10 @@ func TestInstallIntoSymlinkedDirectory(t *testing.T) {
 	item := h.webItem()
 	must.OK(t, os.Symlink("/srv/certs", h.path("etc/web/omen")))
 	if err := h.renew(item); err == nil || !strings.Contains(err.Error(), "link to /srv/certs") || errhint.Of(err) != "create its target, or remove the link" {
-		t.Errorf("a link to nothing: %v, hint %q", err, errhint.Of(err))
+		t.Errorf("dangling symlink: %v, hint %q", err, errhint.Of(err))
 	}
 	h.mkdir("srv/certs")
-	h.write("srv/certs/notes.txt", "people's", 0o600)
+	h.write("srv/certs/notes.txt", "operator notes", 0o600)
 	must.OK(t, h.renew(item))
 	must.OK(t, h.renew(item))
 	if info, err := os.Lstat(h.path("srv/certs/web.crt")); err != nil || !info.Mode().IsRegular() {
@@ -57,7 +57,7 @@ func TestInstallIntoSymlinkedDirectory(t *testing.T) {
 	}
 	_, err := h.installer.Uninstall(t.Context(), nil)
 	must.OK(t, err)
-	if names := h.listDir("srv/certs"); len(names) != 1 || h.read("srv/certs/notes.txt") != "people's" {
+	if names := h.listDir("srv/certs"); len(names) != 1 || h.read("srv/certs/notes.txt") != "operator notes" {
 		t.Errorf("left: %v", names)
 	}
 	must.OK(t, os.RemoveAll(h.path("srv/certs")))
@@ -65,11 +65,11 @@ func TestInstallIntoSymlinkedDirectory(t *testing.T) {
 	must.OK(t, h.renew(item)) // creates the directory, which is then moved
 	must.OK(t, os.Rename(h.path("etc/web/omen"), h.path("srv/certs")))
 	must.OK(t, os.Symlink("/srv/certs", h.path("etc/web/omen")))
-	h.write("srv/certs/notes.txt", "people's", 0o600)
+	h.write("srv/certs/notes.txt", "operator notes", 0o600)
 	must.OK(t, h.renew(item))
 	_, err = h.installer.Uninstall(t.Context(), nil)
 	must.OK(t, err)
-	if names := h.listDir("srv/certs"); len(names) != 1 || h.read("srv/certs/notes.txt") != "people's" {
+	if names := h.listDir("srv/certs"); len(names) != 1 || h.read("srv/certs/notes.txt") != "operator notes" {
 		t.Errorf("left: %v", names)
 	}
 }
@@ -89,7 +89,7 @@ func TestImmutableFileIsReportedBeforeAnyChange(t *testing.T) {
 			t.Errorf("%s: %v, hint %q", name, err, errhint.Of(err))
 		}
 		if now := h.snapshot("etc/web"); len(now) != len(before) || now["web.key"] != before["web.key"] {
-			t.Errorf("%s: the folder changed", name)
+			t.Errorf("%s: the directory changed", name)
 		}
 	}
 	must.OK(t, h.renew(h.webItem()))
@@ -128,6 +128,6 @@ func TestDirectoryWatchersGetDelayedFinalEvent(t *testing.T) {
 	must.OK(t, unix.Stat(h.path("etc/web/omen"), &dir))
 	certReplaced, dirChanged := time.Unix(certificate.Ctim.Unix()), time.Unix(dir.Mtim.Unix())
 	if waited := dirChanged.Sub(certReplaced); waited < watcherDelay/2 { // allow for the coarse resolution of file timestamps
-		t.Errorf("the folder's last change came %s after the certificate", waited)
+		t.Errorf("the directory's last change came %s after the certificate", waited)
 	}
 }

@@ -25,7 +25,7 @@ func TestExternalChangesAreReportedAsDamage(t *testing.T) {
 		"key":       {func(h *testHost) { h.write(storedPath("tenant.key"), string(h.tenantItem().Key), 0o600) }, Damage{File: "tenant.key", Certificate: "tenant", Harm: Changed}},
 		"removed":   {func(h *testHost) { must.OK(h.t, os.Remove(h.path(storedPath("tenant.key")))) }, Damage{File: "tenant.key", Certificate: "tenant", Harm: Missing}},
 		"added":     {func(h *testHost) { h.write(storedPath("notes.txt"), "x", 0o644) }, Damage{File: "notes.txt", Certificate: "notes", Harm: Added}},
-		"link":      {func(h *testHost) { h.replaceWithSymlink(storedPath("tenant.key"), "/etc/shadow") }, Damage{File: "tenant.key", Certificate: "tenant", Harm: Changed}},
+		"symlink":   {func(h *testHost) { h.replaceWithSymlink(storedPath("tenant.key"), "/etc/shadow") }, Damage{File: "tenant.key", Certificate: "tenant", Harm: Changed}},
 		"hard link": {func(h *testHost) { must.OK(h.t, os.Link(h.path(storedPath("tenant.key")), h.path("var/x"))) }, Damage{File: "tenant.key", Certificate: "tenant", Harm: Changed}},
 		"CA file":   {func(h *testHost) { h.write(storedPath(keylime.BundleFile), "", 0o644) }, Damage{File: keylime.BundleFile, Harm: Changed}},
 		"manifest":  {func(h *testHost) { h.write(storedPath(generation.ManifestName), "{}", 0o600) }, Damage{File: generation.ManifestName, Harm: Changed}},
@@ -98,7 +98,7 @@ func TestDamagedCertificateIsNotCarriedOver(t *testing.T) {
 				names = append(names, s.Certificate)
 			}
 			if diff := cmp.Diff(tc.want, names); diff != "" {
-				t.Fatalf("to be issued anew: %s", diff)
+				t.Fatalf("damaged certificates: %s", diff)
 			}
 			before, etc := h.installedSerial("verifier"), h.snapshot("etc")
 			if err := h.renew(items...); errors.Is(err, ErrSpoiled) != (tc.want != nil) {

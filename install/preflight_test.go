@@ -35,7 +35,7 @@ var preflightFailures = map[string]struct {
 	wantErr      error
 	wantText     string
 }{
-	"a folder on the way": {
+	"inaccessible parent directory": {
 		func(h *testHost) { must.OK(h.t, os.Chmod(h.path("etc/ssl"), 0o700)) },
 		func(h *testHost) { must.OK(h.t, os.Chmod(h.path("etc/ssl"), 0o755)) },
 		ErrUnreadable, "/etc/keylime/certs/registrar.key as user keylime: permission denied",
@@ -45,7 +45,7 @@ var preflightFailures = map[string]struct {
 		func(h *testHost) { must.OK(h.t, os.Chmod(h.path("opt"), 0o755)) },
 		service.ErrCannotStart, "keylime_registrar as user keylime: permission denied",
 	},
-	"a log that is a link": {
+	"log is a symlink": {
 		func(h *testHost) {
 			must.OK(h.t, os.Rename(h.path("var/log/keylime_verifier.log"), h.path("var/log/old")))
 			must.OK(h.t, os.Symlink("old", h.path("var/log/keylime_verifier.log")))
@@ -194,7 +194,7 @@ func TestStaleServiceRestartsOnNextRenewal(t *testing.T) {
 	}
 	must.OK(t, h.renewRegistrarOnly())
 	if h.pid("keylime_verifier") == before || h.servedSerial(keylime.Verifier) != h.installedSerial("verifier") {
-		t.Error("the verifier goes on with what it had read")
+		t.Error("the stale verifier was not restarted")
 	}
 	before = h.pid("keylime_verifier")
 	must.OK(t, h.renewRegistrarOnly())

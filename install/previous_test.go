@@ -63,7 +63,7 @@ func TestInstallPreviousStepsBackToOriginal(t *testing.T) {
 
 	must.OK(t, h.returnToPrevious(items...))
 	if h.installedSerial("verifier") != before || h.servedSerial(keylime.Verifier) != before {
-		t.Error("the set before is not back")
+		t.Error("the previous generation was not restored")
 	}
 	if diff := cmp.Diff(etc, h.snapshot("etc")); diff != "" {
 		t.Errorf("/etc is not what it was with it:\n%s", diff)
@@ -74,10 +74,10 @@ func TestInstallPreviousStepsBackToOriginal(t *testing.T) {
 
 	must.OK(t, h.returnToPrevious(items...))
 	if diff := cmp.Diff(original, h.dirContents("var/lib/omen-agent/keylime/gen-000000")); diff != "" {
-		t.Errorf("what people had is not back:\n%s", diff)
+		t.Errorf("the original files were not restored:\n%s", diff)
 	}
 	if _, err := os.Stat(h.path("etc/keylime/verifier.conf.d")); err == nil {
-		t.Error("a drop-in folder of ours is left")
+		t.Error("a managed drop-in directory was not removed")
 	}
 	if got, err := h.installer.Current(); err != nil || got.Generation != 0 || got.Unproven {
 		t.Errorf("current: %+v, %v", got, err)
@@ -101,7 +101,7 @@ func TestInstallPreviousAfterCrashRestoresVerifiedGeneration(t *testing.T) {
 	h.installAndCrash(items...)
 	must.OK(t, h.returnToPrevious(h.allItems()...))
 	if h.installedSerial("registrar") != verifiedSerial || h.servedSerial(keylime.Registrar) != verifiedSerial {
-		t.Error("the proven set is not back")
+		t.Error("the last verified generation was not restored")
 	}
 	if diff := cmp.Diff(etc, h.snapshot("etc")); diff != "" {
 		t.Errorf("/etc changed:\n%s", diff)
@@ -122,14 +122,14 @@ func TestInstallPreviousRejectsUnusableGeneration(t *testing.T) {
 			chain, key := h.ca.Issue(t, testca.Want{Name: "tenant.keylime.test", Usages: testca.Client(), NotAfter: time.Now().Add(-time.Minute)})
 			h.rewriteGeneration(1, map[string]string{"tenant.crt": string(chain), "tenant.key": string(key)})
 		}, "expired"},
-		"another's key": {func(h *testHost) { h.rewriteGeneration(1, map[string]string{"tenant.key": string(h.tenantItem().Key)}) }, "does not belong"},
+		"mismatched key": {func(h *testHost) { h.rewriteGeneration(1, map[string]string{"tenant.key": string(h.tenantItem().Key)}) }, "does not belong"},
 		"another CA": {func(h *testHost) {
 			chain, key := testca.New(t, "other").Issue(t, testca.Want{Name: "tenant.keylime.test", Usages: testca.Client()})
 			h.rewriteGeneration(1, map[string]string{"tenant.crt": string(chain), "tenant.key": string(key)})
 		}, "does not reach the root"},
 		"changed":     {func(h *testHost) { h.write(storedPath("tenant.crt"), "x", 0o644) }, "tenant.crt: changed"},
 		"no manifest": {func(h *testHost) { must.OK(h.t, os.Remove(h.path(storedPath(generation.ManifestName)))) }, "missing"},
-		"folder again": {func(h *testHost) {
+		"symlink replaced by directory": {func(h *testHost) {
 			must.OK(h.t, os.Remove(h.path("etc/keylime/certs")))
 			h.writeManualSetup()
 		}, "is a folder again"},
@@ -185,13 +185,13 @@ func TestFailedInstallPreviousIsRolledBack(t *testing.T) {
 		t.Fatalf("got %v", err)
 	}
 	if h.installedSerial("verifier") != verifier || h.servedSerial(keylime.Verifier) != verifier {
-		t.Error("the set that was current is not back")
+		t.Error("the generation that was current was not restored")
 	}
 	if diff := cmp.Diff(etc, h.snapshot("etc")); diff != "" {
 		t.Errorf("/etc changed:\n%s", diff)
 	}
 	if _, err := os.Stat(h.path("var/lib/omen-agent/keylime/gen-000001")); err != nil {
-		t.Error("the set before is gone: ", err)
+		t.Error("the previous generation is gone: ", err)
 	}
 	must.OK(t, h.returnToPrevious(h.allItems()...))
 }

@@ -25,7 +25,7 @@ func TestPublicFilesInheritPermissions(t *testing.T) {
 		"a group's":                 {"web.crt", 0, 4713, 0o640, Files{}, "0:4713 640"},
 		"read-only":                 {"web.crt", 0, 0, 0o444, ownedByService, "0:0 444"},
 		"writable by all":           {"web.crt", 0, 4713, 0o777, Files{}, "0:4713 644"},
-		"another form":              {"chain.pem", serviceUID, 4712, 0o640, Files{Owner: "keylime", Certificate: "chain.pem"}, "4711:4712 640"},
+		"additional format":         {"chain.pem", serviceUID, 4712, 0o640, Files{Owner: "keylime", Certificate: "chain.pem"}, "4711:4712 640"},
 		"a third user's":            {"web.crt", 4799, 4799, 0o644, ownedByService, "0:0 644"},
 		"closed to the key's user":  {"web.crt", 0, 0, 0o600, ownedByService, "0:0 644"},
 		"open to the key's group":   {"web.crt", 0, 4712, 0o640, readableByGroup, "0:4712 640"},
@@ -36,7 +36,7 @@ func TestPublicFilesInheritPermissions(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			h, originalPath := newTestHost(t), "etc/web/omen/"+tc.file
-			h.write(originalPath, "what people had", tc.mode)
+			h.write(originalPath, "original content", tc.mode)
 			must.OK(t, os.Chown(h.path(originalPath), tc.uid, tc.gid))
 			must.OK(t, os.Chmod(h.path(originalPath), tc.mode))
 			for _, step := range []string{"first", "second"} {
@@ -56,7 +56,7 @@ func TestPublicFilesInheritPermissions(t *testing.T) {
 func TestWorldReadableCertificateStaysWorldReadable(t *testing.T) {
 	const certPath = "etc/web/omen/web.crt"
 	h := newTestHost(t)
-	h.write(certPath, "what people had", 0o600)
+	h.write(certPath, "original content", 0o600)
 	for _, files := range []Files{{Owner: "keylime"}, {Owner: "root"}} {
 		item := h.webItem()
 		item.Files = files

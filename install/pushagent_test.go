@@ -88,7 +88,7 @@ func TestPushAgentEarlyExitCausesRollback(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 	if _, err := os.Stat(h.path("etc/keylime/agent.conf.d/50-omen.conf")); err == nil {
-		t.Error("the settings with which it ended are left")
+		t.Error("the drop-in was not rolled back")
 	}
 }
 
@@ -98,7 +98,7 @@ func TestPushAgentRejectsIncompatibleItems(t *testing.T) {
 	withPair := h.pushItem(h.ca.RootPEM)
 	withPair.Chain, withPair.Key = chain, key
 	for name, items := range map[string][]Item{
-		"a tenant beside it":    {h.pushItem(h.ca.RootPEM), h.item("tenant", keylime.Tenant)},
+		"with a tenant":         {h.pushItem(h.ca.RootPEM), h.item("tenant", keylime.Tenant)},
 		"a verifier's client":   {h.item("verifier", keylime.Verifier), h.item("verifier-client", keylime.VerifierClient), h.pushItem(h.ca.RootPEM)},
 		"another agent":         {h.pushItem(h.ca.RootPEM), h.item("agent", keylime.Agent)},
 		"a certificate":         {withPair},

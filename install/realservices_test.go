@@ -214,7 +214,7 @@ func TestNginxReloadsWithoutDroppingHandshakes(t *testing.T) {
 		t.Error("a set that nginx cannot load is kept")
 	}
 	if got, err := s.servedSerial(); err != nil || got != last {
-		t.Errorf("served after the way back: %s (%v), before %s", got, err, last)
+		t.Errorf("served after the rollback: %s (%v), want %s", got, err, last)
 	}
 	for _, finding := range s.installer.Verify(t.Context(), []Item{s.item}) {
 		if finding.Err != nil {

@@ -70,7 +70,9 @@ func copyOriginal(hs *hostState) *record.Found {
 	o := record.Found{Version: record.FoundVersion, MadeRoom: hs.createdParent}
 	if hs.original != nil {
 		o = *hs.original
-		o.DropIns, o.Outputs, o.Services = slices.Clone(o.DropIns), slices.Clone(o.Outputs), slices.Clone(o.Services)
+		o.DropIns = slices.Clone(o.DropIns)
+		o.Outputs = slices.Clone(o.Outputs)
+		o.Services = slices.Clone(o.Services)
 	}
 	o.At = hs.config.Set.Folder
 	return &o

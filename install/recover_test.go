@@ -74,8 +74,8 @@ func TestUninstallAfterCrashRestoresOriginalFiles(t *testing.T) {
 			h := newTestHost(t)
 			item := h.webItem()
 			item.Files.Combined = "site.pem"
-			h.write("etc/web/omen/site.pem", "what people had", 0o664)
-			h.write("etc/web/omen/conf/more", "a folder in it", 0o644)
+			h.write("etc/web/omen/site.pem", "original content", 0o664)
+			h.write("etc/web/omen/conf/more", "file in a subdirectory", 0o644)
 			etc := h.snapshotWithModes("etc")
 			for range priorRenewals {
 				must.OK(t, h.renew(item))
@@ -86,7 +86,7 @@ func TestUninstallAfterCrashRestoresOriginalFiles(t *testing.T) {
 			must.OK(t, err)
 			h.checkUninstalled(etc)
 			if t.Failed() {
-				t.Fatalf("%d sets before, %d files turned", priorRenewals, replaced)
+				t.Fatalf("%d prior renewals, %d files replaced", priorRenewals, replaced)
 			}
 		}
 	}
@@ -160,6 +160,6 @@ func TestResumeKeepsOriginalFiles(t *testing.T) {
 		t.Fatalf("%+v, %v", d, err)
 	}
 	if _, err := h.installer.Uninstall(t.Context(), []Item{item}); err != nil || h.read(webKeyPath) != "original" {
-		t.Errorf("the original is not back: %v", err)
+		t.Errorf("the original key was not restored: %v", err)
 	}
 }

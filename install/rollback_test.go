@@ -78,14 +78,14 @@ func TestBrokenServiceCausesRollback(t *testing.T) {
 			err := h.renew(items...)
 			var rollbackErr rollbackError
 			if errors.As(err, &rollbackErr) {
-				t.Fatalf("the way back failed: %v", err)
+				t.Fatalf("the rollback failed: %v", err)
 			}
 			if err == nil || !tc.isExpected(err) {
 				t.Fatalf("got %v", err)
 			}
 			t.Log(err)
 			if h.installedSerial("verifier") != verifier || h.servedSerial(keylime.Verifier) != verifier {
-				t.Error("the old certificate is not back")
+				t.Error("the old certificate was not restored")
 			}
 			if h.servedSerial(keylime.Registrar) != h.installedSerial("registrar") {
 				t.Error("the registrar does not serve what is installed")

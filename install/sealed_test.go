@@ -130,11 +130,11 @@ func TestSealedKeyIsCarriedOver(t *testing.T) {
 		"another key there": {func(h *testHost) {
 			h.write(keylimeRunDir+"/gen-000001/tenant.key", h.read(keylimeLiveDir+"/registrar.key"), 0o600)
 		}, unseal, false},
-		"nobody opens": {(*testHost).reboot, nil, true},
-		"does not come back": {(*testHost).reboot, func(context.Context, []byte, *x509.Certificate) (KeyPEM, error) {
+		"no opener": {(*testHost).reboot, nil, true},
+		"unsealing fails": {(*testHost).reboot, func(context.Context, []byte, *x509.Certificate) (KeyPEM, error) {
 			return nil, errors.New("PCR 7 moved")
 		}, true},
-		"another comes back": {(*testHost).reboot, func(context.Context, []byte, *x509.Certificate) (KeyPEM, error) {
+		"unseals to a different key": {(*testHost).reboot, func(context.Context, []byte, *x509.Certificate) (KeyPEM, error) {
 			_, key := testca.New(t, "other").Issue(t, testca.Want{Name: "x", Usages: testca.Client()})
 			return KeyPEM(key), nil
 		}, true},
@@ -178,7 +178,7 @@ func TestSwitchFromSealedKeyToKeyFile(t *testing.T) {
 	must.OK(t, h.renew(seal(h.item("tenant", keylime.Tenant))))
 	must.OK(t, h.renew(h.item("tenant", keylime.Tenant)))
 	if _, err := os.Lstat(h.path(keylimeLiveDir + "/tenant.sealed")); err == nil {
-		t.Error("what the old key comes back from is carried along")
+		t.Error("the old sealed key was carried over")
 	}
 	if info, err := os.Lstat(h.path(keylimeLiveDir + "/tenant.key")); err != nil || !info.Mode().IsRegular() {
 		t.Errorf("%v, %v", info, err)
@@ -213,13 +213,13 @@ func TestInstallPreviousUnsealsKeys(t *testing.T) {
 			if reboot {
 				h.reboot()
 				if err := h.returnToPrevious(Item{Name: "tenant", Profile: keylime.Tenant}); !errors.Is(err, ErrNoReturn) || !errors.Is(err, ErrNoPlainKey) {
-					t.Errorf("with nobody who opens: %v", err)
+					t.Errorf("without an opener: %v", err)
 				}
 				h.installer.Open = unseal
 			}
 			must.OK(t, h.returnToPrevious(Item{Name: "tenant", Profile: keylime.Tenant}))
 			if h.read(keylimeRunDir+"/gen-000001/tenant.key") != string(first.Key) {
-				t.Error("the key of the set before is not there")
+				t.Error("the key of the previous generation is missing")
 			}
 		})
 	}
@@ -237,7 +237,7 @@ func TestRollbackRestoresSealedKeys(t *testing.T) {
 		t.Fatal("accepted")
 	}
 	if h.installedSerial("verifier") != verifier {
-		t.Error("the set before is not back")
+		t.Error("the previous generation was not restored")
 	}
 	if _, err := os.Stat(h.path(keylimeRunDir + "/gen-000001/verifier.key")); err != nil {
 		t.Error(err)
@@ -280,7 +280,7 @@ func TestUnusableRunDirectoryChangesNothing(t *testing.T) {
 			must.OK(t, os.Mkdir(run+"/omen-agent", 0o755))
 			must.OK(t, os.Chown(run+"/omen-agent", serviceUID, serviceUID))
 		}, nil, "chown -h root"},
-		{"a link", func(run string) { tmpfs(run, 0, ""); must.OK(t, os.Symlink("/etc", run+"/omen-agent")) }, syscall.ENOTDIR, ""},
+		{"symlink", func(run string) { tmpfs(run, 0, ""); must.OK(t, os.Symlink("/etc", run+"/omen-agent")) }, syscall.ENOTDIR, ""},
 		{"read-only", func(run string) { tmpfs(run, syscall.MS_RDONLY, "") }, syscall.EROFS, "writable"},
 	} {
 		tc.mutate(h.path("run"))
@@ -323,7 +323,7 @@ func TestDetachReplacesKeySymlinksWithFiles(t *testing.T) {
 		t.Errorf("the key has mode %o and belongs to %d", mode, uid)
 	}
 	if damage, err := h.installer.Damage(); err != nil || len(damage) == 0 {
-		t.Errorf("the agent does not see it: %v, %v", damage, err)
+		t.Errorf("the detached key is not reported as damage: %v, %v", damage, err)
 	}
 	must.OK(t, h.renew(seal(h.tenantItem())))
 	if target, err := os.Readlink(link); err != nil || !strings.HasPrefix(target, "/"+keylimeRunDir) {
@@ -331,6 +331,6 @@ func TestDetachReplacesKeySymlinksWithFiles(t *testing.T) {
 	}
 	h.reboot()
 	if left, err := h.installer.Detach(); err != nil || len(left) == 0 {
-		t.Errorf("a key that is nowhere is not told: %v, %v", left, err)
+		t.Errorf("a key that is not unsealed was not reported: %v, %v", left, err)
 	}
 }

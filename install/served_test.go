@@ -64,7 +64,7 @@ func TestServed(t *testing.T) {
 	expectServed(map[string]bool{"verifier": false, "registrar": false})
 	h.startImpostor(keylime.Verifier)
 	if all, err := h.installer.Served(t.Context(), items); err == nil || !strings.Contains(err.Error(), "which is not keylime_verifier") {
-		t.Errorf("somebody at the port of a service that does not run is taken for it: %v, %v", all, err)
+		t.Errorf("an impostor on the port was mistaken for the service: %v, %v", all, err)
 	}
 }
 

@@ -48,7 +48,7 @@ func TestState(t *testing.T) {
 func TestProbeServicesClearsUnverifiedStatus(t *testing.T) {
 	h := newTestHost(t)
 	var configured atomic.Bool
-	server := &fakeWebServer{t: t, crt: h.path("etc/web/omen/web.crt"), key: h.path(webKeyPath), reloadTrigger: h.path("told"), ready: configured.Load}
+	server := &fakeWebServer{t: t, crt: h.path("etc/web/omen/web.crt"), key: h.path(webKeyPath), reloadTrigger: h.path("reload-trigger"), ready: configured.Load}
 	item := server.start(h.webItem())
 	must.OK(t, deliverItem(t, h.installer, item).Err)
 	for served := range 2 {

@@ -73,7 +73,7 @@ func TestInspect(t *testing.T) {
 	other := h.item("tenant", keylime.Tenant)
 	h.write("var/lib/omen-agent/keylime/current/tenant.crt", string(client.Chain), 0o644)
 	if got := inspect(); got.Usage == nil || got.Pair == nil {
-		t.Errorf("another's certificate: %+v", got)
+		t.Errorf("wrong certificate: %+v", got)
 	}
 	h.write("var/lib/omen-agent/keylime/current/tenant.crt", string(other.Chain), 0o644)
 	h.write("var/lib/omen-agent/keylime/current/clients-ca.crt", "", 0o644)

@@ -50,7 +50,7 @@ func (h *testHost) checkTrustChanged(want bool, items []Item) {
 		h.t.Errorf("other CAs: %v, %v", got, err)
 	}
 	if diff := cmp.Diff(before, h.snapshot("var/lib/omen-agent")); diff != "" {
-		h.t.Errorf("a look changes:\n%s", diff)
+		h.t.Errorf("a read-only call changed the store:\n%s", diff)
 	}
 }
 
@@ -76,7 +76,7 @@ func (h *testHost) checkVerifyPasses(items []Item) {
 // and returns the error.
 func (h *testHost) requestWithClientCA(profile string, ca *testca.CA) error {
 	h.t.Helper()
-	chain, key := ca.Issue(h.t, testca.Want{Name: "somebody.test", Usages: testca.Client()})
+	chain, key := ca.Issue(h.t, testca.Want{Name: "peer.test", Usages: testca.Client()})
 	client, err := tls.X509KeyPair(chain, key)
 	must.OK(h.t, err)
 	serverChain, err := keypair.ParseCertificates([]byte(h.read(keylimeLiveDir + "/" + strings.TrimPrefix(profile, "keylime-") + ".crt")))
@@ -264,7 +264,7 @@ func TestBundleOutputsFollowCurrentGeneration(t *testing.T) {
 	}
 	must.OK(t, h.renew(h.allItems()...))
 	if _, err := os.Stat(h.path(keylimeLiveDir + "/verifier.bundle.json")); err == nil {
-		t.Error("what nobody configures any more is still there")
+		t.Error("an output that is no longer configured still exists")
 	}
 }
 
@@ -277,7 +277,7 @@ func TestBundleOutputFollowsOnlyRootControlledSymlinks(t *testing.T) {
 		setup   func(h *testHost)
 		wantErr bool
 	}{
-		"the user's folder": {func(h *testHost) { h.mkdir(dir); h.chown(dir, serviceUID) }, false},
+		"user's directory": {func(h *testHost) { h.mkdir(dir); h.chown(dir, serviceUID) }, false},
 		"root's link": {func(h *testHost) {
 			h.mkdir("srv/site/tls")
 			h.chown("srv/site", serviceUID)
@@ -326,8 +326,8 @@ func TestBundleOutputNeverOverwritesExistingPath(t *testing.T) {
 	for name, mutate := range map[string]func(h *testHost){
 		"no folder": func(*testHost) {},
 		"a file":    func(h *testHost) { h.write("etc/site/book.pem", "mine", 0o644) },
-		"a folder":  func(h *testHost) { h.mkdir("etc/site/book.pem") },
-		"another's link": func(h *testHost) {
+		"directory": func(h *testHost) { h.mkdir("etc/site/book.pem") },
+		"unmanaged symlink": func(h *testHost) {
 			h.mkdir("etc/site")
 			must.OK(h.t, os.Symlink("/etc/passwd", h.path("etc/site/book.pem")))
 		},

@@ -66,9 +66,9 @@ func TestUninstall(t *testing.T) {
 		setup      func(h *testHost)
 		wantFolder string
 	}{
-		"nothing there": {func(*testHost) {}, "nothing"},
-		"by hand":       {(*testHost).writeManualSetupWithOddModes, "folder"},
-		"empty folder":  {func(h *testHost) { h.mkdir("etc/keylime/certs") }, "folder"},
+		"nothing there":   {func(*testHost) {}, "nothing"},
+		"manual setup":    {(*testHost).writeManualSetupWithOddModes, "folder"},
+		"empty directory": {func(h *testHost) { h.mkdir("etc/keylime/certs") }, "folder"},
 		"a drop-in of our name": {func(h *testHost) {
 			h.write("etc/keylime/verifier.conf.d/50-omen.conf", "[verifier]\nmine = 1\n", 0o604)
 			h.write("etc/keylime/tenant.conf.d/10-site.conf", "[tenant]\n", 0o400)
@@ -99,13 +99,13 @@ func TestUninstall(t *testing.T) {
 
 func TestUninstallRestoresHostFromAnyState(t *testing.T) {
 	for name, setup := range map[string]func(h *testHost){
-		"a way back": func(h *testHost) { must.OK(h.t, h.returnToPrevious(h.allItems()...)) },
-		"a roll back": func(h *testHost) {
+		"return to previous generation": func(h *testHost) { must.OK(h.t, h.returnToPrevious(h.allItems()...)) },
+		"rollback": func(h *testHost) {
 			items := h.allItems()
 			h.addVerifierArgsOnce(items, "-ca", "/dev/null")
 			_ = h.renew(items...)
 		},
-		"an interrupted": func(h *testHost) { h.installAndCrash(h.allItems()...) },
+		"interrupted installation": func(h *testHost) { h.installAndCrash(h.allItems()...) },
 		"sealed keys": func(h *testHost) {
 			items := h.allItems()
 			items[3] = seal(items[3])
@@ -116,8 +116,8 @@ func TestUninstallRestoresHostFromAnyState(t *testing.T) {
 			h.write("etc/keylime/.certs.omen-found/ca.crt", h.read("var/lib/omen-agent/keylime/gen-000000/ca.crt"), 0o644)
 			must.OK(h.t, os.RemoveAll(h.path("etc/keylime/verifier.conf.d")))
 		},
-		"one without its link": func(h *testHost) { must.OK(h.t, os.Remove(h.path("etc/keylime/certs"))) },
-		"one without sets": func(h *testHost) {
+		"missing symlink": func(h *testHost) { must.OK(h.t, os.Remove(h.path("etc/keylime/certs"))) },
+		"no current generation": func(h *testHost) {
 			must.OK(h.t, os.Rename(h.path("etc/keylime/certs"), h.path("etc/keylime/x")))
 			must.OK(h.t, os.Remove(h.path("etc/keylime/x")))
 			must.OK(h.t, os.CopyFS(h.path("etc/keylime/certs"), os.DirFS(h.path("var/lib/omen-agent/keylime/gen-000000"))))
@@ -189,13 +189,13 @@ func TestUninstallKeepsUnmanagedFiles(t *testing.T) {
 		t.Fatalf("%+v, %v", result, err)
 	}
 	if h.read("var/lib/omen-agent/keylime/keep/file") != "x" {
-		t.Error("removed what is not ours")
+		t.Error("removed an unmanaged file")
 	}
 	if left, err := os.ReadDir(h.path("var/lib/omen-agent/keylime")); err != nil || len(left) != 1 {
 		t.Errorf("left: %v, %v", left, err)
 	}
 	if _, err := os.Stat(h.path("var/lib/omen-agent/state")); err != nil {
-		t.Error("what forget removes is gone: ", err)
+		t.Error("the agent's state directory was removed: ", err)
 	}
 }
 
@@ -347,7 +347,7 @@ func TestFailedUninstallLeavesCertificates(t *testing.T) {
 		t.Fatal("uninstalled without the original")
 	}
 	if diff := cmp.Diff(installed, h.snapshotWithModes(keylimeLiveDir)); diff != "" {
-		t.Errorf("the real folder has changed:\n%s", diff)
+		t.Errorf("the live directory changed:\n%s", diff)
 	}
 	must.OK(t, os.Rename(h.path("away"), original))
 	_, err := h.installer.Uninstall(t.Context(), items)
