@@ -39,8 +39,8 @@ func startOpenBao(t *testing.T) *baotest.Cluster {
 	return c
 }
 
-// types runs omen with this on standard input, and wants this exit code.
-func types(t *testing.T, want int, stdin string, args ...string) (stdout, stderr string) {
+// runOmenExpect runs omen with this on standard input, and wants this exit code.
+func runOmenExpect(t *testing.T, want int, stdin string, args ...string) (stdout, stderr string) {
 	t.Helper()
 	var out, errs strings.Builder
 	if code := run(t.Context(), args, strings.NewReader(stdin), &out, &errs); code != want {
@@ -49,88 +49,88 @@ func types(t *testing.T, want int, stdin string, args ...string) (stdout, stderr
 	return out.String(), errs.String()
 }
 
-// TestAdmit is the way of a host that nobody enrolled: from an OpenBao that knows nothing
+// TestApproveAndDenyPendingHosts is the way of a host that nobody enrolled: from an OpenBao that knows nothing
 // to the operator's yes.
-func TestAdmit(t *testing.T) {
-	c := startOpenBao(t)
+func TestApproveAndDenyPendingHosts(t *testing.T) {
+	cluster := startOpenBao(t)
 	vendor, err := attacker.NewVendor(attacker.P256)
 	must.OK(t, err)
 	roots := filepath.Join(t.TempDir(), "vendor.pem")
 	must.OK(t, os.WriteFile(roots, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: vendor.Certificate.Raw}), 0o600))
 
-	_, errs := types(t, exitOther, "", "join-line", "nginx")
-	if !strings.Contains(errs, "hint: create it with omen init") {
-		t.Errorf("before omen init: %s", errs)
+	_, stderr := runOmenExpect(t, exitOther, "", "join-line", "nginx")
+	if !strings.Contains(stderr, "hint: create it with omen init") {
+		t.Errorf("before omen init: %s", stderr)
 	}
-	arguments := []string{"init", "--address", c.Nodes[0].Address, "--virtual-roots", roots}
-	_, errs = types(t, exitUsage, "y\n", arguments...)
-	if !strings.Contains(errs, "mount it at auth/tpm") || !strings.Contains(errs, "--yes") {
-		t.Errorf("nobody is there to ask: %s", errs)
+	initArgs := []string{"init", "--address", cluster.Nodes[0].Address, "--virtual-roots", roots}
+	_, stderr = runOmenExpect(t, exitUsage, "y\n", initArgs...)
+	if !strings.Contains(stderr, "mount it at auth/tpm") || !strings.Contains(stderr, "--yes") {
+		t.Errorf("nobody is there to ask: %s", stderr)
 	}
-	types(t, 0, "", append(arguments, "--yes")...)
-	out, errs := types(t, 0, "", "init")
-	if strings.Contains(errs, "To do") || !strings.Contains(out, "OpenBao is ready: hosts reach it at "+c.Nodes[0].Address) {
-		t.Errorf("the second time: %s%s", out, errs)
+	runOmenExpect(t, 0, "", append(initArgs, "--yes")...)
+	stdout, stderr := runOmenExpect(t, 0, "", "init")
+	if strings.Contains(stderr, "To do") || !strings.Contains(stdout, "OpenBao is ready: hosts reach it at "+cluster.Nodes[0].Address) {
+		t.Errorf("the second time: %s%s", stdout, stderr)
 	}
 
-	line, errs := types(t, 0, "", "join-line", "nginx", "postgresql")
+	line, stderr := runOmenExpect(t, 0, "", "join-line", "nginx", "postgresql")
 	fields := strings.Fields(line)
-	if len(fields) != 6 || errs != "" || strings.Join(fields[:3], " ") != "omen-agent join "+c.Nodes[0].Address || len(fields[3]) != 64 || strings.Join(fields[4:], " ") != "nginx postgresql" {
-		t.Errorf("the line is %q, and %q", line, errs)
+	if len(fields) != 6 || stderr != "" || strings.Join(fields[:3], " ") != "omen-agent join "+cluster.Nodes[0].Address || len(fields[3]) != 64 || strings.Join(fields[4:], " ") != "nginx postgresql" {
+		t.Errorf("the line is %q, and %q", line, stderr)
 	}
-	types(t, exitOther, "", "join-line", "post fix")
-	types(t, exitOther, "", "join-line", "verifier") // there is no CA for Keylime's clients
+	runOmenExpect(t, exitOther, "", "join-line", "post fix")
+	runOmenExpect(t, exitOther, "", "join-line", "verifier") // there is no CA for Keylime's clients
 
-	web5, stranger := newMachine(t, c, vendor, "web5"), newMachine(t, c, vendor, "web5")
-	web5.waits()
-	stranger.waits()
-	pendingShows(t, web5, stranger)
-	types(t, exitUsage, "", "deny", "1b1d", "--yes")
-	types(t, exitOther, "", "deny", "1b1d-66dd-576f-b066-f05f", "--yes")
-	types(t, 0, "", "deny", strings.ToUpper(stranger.id.Code().String()), "--yes")
-	stranger.refused(attest.RuleHostDisabled)
+	web5, impostor := newJoiningHost(t, cluster, vendor, "web5"), newJoiningHost(t, cluster, vendor, "web5")
+	web5.checkPending()
+	impostor.checkPending()
+	checkPendingList(t, web5, impostor)
+	runOmenExpect(t, exitUsage, "", "deny", "1b1d", "--yes")
+	runOmenExpect(t, exitOther, "", "deny", "1b1d-66dd-576f-b066-f05f", "--yes")
+	runOmenExpect(t, 0, "", "deny", strings.ToUpper(impostor.id.Code().String()), "--yes")
+	impostor.checkRejected(attest.RuleHostDisabled)
 
-	types(t, exitUsage, "who knows\n", "approve", "web5")
-	types(t, exitOther, web5.id.Code().String()+"\n", "approve", "../config")
-	out, _ = types(t, 0, web5.id.Code().String()+"\n", "approve", "web5")
-	if !strings.Contains(out, "web5 is approved") {
-		t.Errorf("approved: %s", out)
+	runOmenExpect(t, exitUsage, "who knows\n", "approve", "web5")
+	runOmenExpect(t, exitOther, web5.id.Code().String()+"\n", "approve", "../config")
+	stdout, _ = runOmenExpect(t, 0, web5.id.Code().String()+"\n", "approve", "web5")
+	if !strings.Contains(stdout, "web5 is approved") {
+		t.Errorf("approved: %s", stdout)
 	}
-	if host := web5.logsIn(); host != "web5" {
+	if host := web5.mustLogin(); host != "web5" {
 		t.Errorf("it is %q", host)
 	}
-	late := newMachine(t, c, vendor, "late")
-	out, _ = types(t, 0, string(late.id.Code())+"\n", "approve", "web6")
-	if !strings.Contains(out, "no machine with this code is waiting yet") {
-		t.Errorf("approved before it came: %s", out)
+	preapproved := newJoiningHost(t, cluster, vendor, "late")
+	stdout, _ = runOmenExpect(t, 0, string(preapproved.id.Code())+"\n", "approve", "web6")
+	if !strings.Contains(stdout, "no machine with this code is waiting yet") {
+		t.Errorf("approved before it came: %s", stdout)
 	}
-	if host := late.logsIn(); host != "web6" {
+	if host := preapproved.mustLogin(); host != "web6" {
 		t.Errorf("it is %q", host)
 	}
 }
 
-// pendingShows wants both machines to be listed, and nothing by which one could approve.
-func pendingShows(t *testing.T, all ...*machine) {
+// checkPendingList wants both machines to be listed, and nothing by which one could approve.
+func checkPendingList(t *testing.T, hosts ...*joiningHost) {
 	t.Helper()
-	for _, form := range []string{"text", "json"} {
-		out, _ := types(t, 0, "", "pending", "--output", form)
-		if strings.Count(out, "web5") != len(all) || !strings.Contains(out, "127.0.0.1") {
+	for _, format := range []string{"text", "json"} {
+		out, _ := runOmenExpect(t, 0, "", "pending", "--output", format)
+		if strings.Count(out, "web5") != len(hosts) || !strings.Contains(out, "127.0.0.1") {
 			t.Errorf("omen pending: %s", out)
 		}
-		for _, m := range all {
-			digits := strings.TrimPrefix(string(m.id), "sha256-")
-			if strings.Contains(out, digits[:8]) || strings.Contains(out, m.id.Code().String()[:9]) {
+		for _, h := range hosts {
+			digits := strings.TrimPrefix(string(h.id), "sha256-")
+			if strings.Contains(out, digits[:8]) || strings.Contains(out, h.id.Code().String()[:9]) {
 				t.Errorf("omen pending shows whom to approve: %s", out)
 			}
 		}
-		if form == "json" && !json.Valid([]byte(out)) {
+		if format == "json" && !json.Valid([]byte(out)) {
 			t.Errorf("no JSON: %s", out)
 		}
 	}
 }
 
-// machine has a TPM in software, and asks as omen-agent join does.
-type machine struct {
+// joiningHost has a TPM in software, and asks as omen-agent join does.
+type joiningHost struct {
 	t      *testing.T
 	name   string
 	id     attest.TPMID
@@ -138,7 +138,7 @@ type machine struct {
 	client *bao.Client
 }
 
-func newMachine(t *testing.T, c *baotest.Cluster, vendor *attacker.Vendor, name string) *machine {
+func newJoiningHost(t *testing.T, c *baotest.Cluster, vendor *attacker.Vendor, name string) *joiningHost {
 	t.Helper()
 	tpm, err := attacker.NewTPM(vendor, attacker.P256)
 	must.OK(t, err)
@@ -147,35 +147,35 @@ func newMachine(t *testing.T, c *baotest.Cluster, vendor *attacker.Vendor, name 
 	client, err := bao.New(bao.Config{Addresses: c.Addresses(), CAFile: c.CAFile, AuthPath: "auth/tpm"})
 	must.OK(t, err)
 	t.Cleanup(client.Close)
-	return &machine{t: t, name: name, id: id, tpm: tpm, client: client}
+	return &joiningHost{t: t, name: name, id: id, tpm: tpm, client: client}
 }
 
-func (m *machine) logIn(ctx context.Context) (*bao.Session, error) {
-	request, err := m.tpm.Request("omen")
-	must.OK(m.t, err)
-	challenge, node, err := m.client.Challenge(ctx, *request)
+func (h *joiningHost) login(ctx context.Context) (*bao.Session, error) {
+	request, err := h.tpm.Request("omen")
+	must.OK(h.t, err)
+	challenge, node, err := h.client.Challenge(ctx, *request)
 	if err != nil {
 		return nil, err
 	}
-	answer, err := m.tpm.Answer(challenge, attacker.Login{Role: "omen", Audience: node.Audience, WantedName: m.name, Measured: true})
-	must.OK(m.t, err)
-	return m.client.Login(ctx, node, *answer)
+	response, err := h.tpm.Answer(challenge, attacker.Login{Role: "omen", Audience: node.Audience, WantedName: h.name, Measured: true})
+	must.OK(h.t, err)
+	return h.client.Login(ctx, node, *response)
 }
 
-func (m *machine) refused(rule attest.Rule) {
-	m.t.Helper()
-	_, err := m.logIn(m.t.Context())
-	var e *bao.Error
-	if !errors.As(err, &e) || e.Rule != rule {
-		m.t.Fatalf("%s: %v, want the refusal %s", m.name, err, rule)
+func (h *joiningHost) checkRejected(rule attest.Rule) {
+	h.t.Helper()
+	_, err := h.login(h.t.Context())
+	var baoErr *bao.Error
+	if !errors.As(err, &baoErr) || baoErr.Rule != rule {
+		h.t.Fatalf("%s: %v, want the refusal %s", h.name, err, rule)
 	}
 }
 
-func (m *machine) waits() { m.t.Helper(); m.refused(attest.RulePending) }
+func (h *joiningHost) checkPending() { h.t.Helper(); h.checkRejected(attest.RulePending) }
 
-func (m *machine) logsIn() (host string) {
-	m.t.Helper()
-	session, err := m.logIn(m.t.Context())
-	must.OK(m.t, err)
+func (h *joiningHost) mustLogin() (host string) {
+	h.t.Helper()
+	session, err := h.login(h.t.Context())
+	must.OK(h.t, err)
 	return session.Host
 }

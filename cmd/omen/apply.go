@@ -27,11 +27,11 @@ import (
 
 type applyCommand struct {
 	fleetFlags `embed:""`
-	Hosts      []string `arg:"" optional:"" help:"Only these hosts, and look at them by ssh in any case, such as after a new installation. Default: all."`
-	Package    []string `type:"existingfile" sep:"none" placeholder:"FILE" help:"Package of omen-agent (.deb or .rpm) for hosts that lack it or have an older one. Give it once for each architecture."`
-	Wait       span     `help:"Then wait this long at most, such as 10m, until all hosts report what the file says, and those with attest are attested; else exit with 10."`
-	Without    []string `placeholder:"HOST" help:"Do not wait for this host."`
-	Yes        bool     `short:"y" help:"Do not ask for confirmation."`
+	Hosts      []string     `arg:"" optional:"" help:"Only these hosts, and look at them by ssh in any case, such as after a new installation. Default: all."`
+	Package    []string     `type:"existingfile" sep:"none" placeholder:"FILE" help:"Package of omen-agent (.deb or .rpm) for hosts that lack it or have an older one. Give it once for each architecture."`
+	Wait       durationFlag `help:"Then wait this long at most, such as 10m, until all hosts report what the file says, and those with attest are attested; else exit with 10."`
+	Without    []string     `placeholder:"HOST" help:"Do not wait for this host."`
+	Yes        bool         `short:"y" help:"Do not ask for confirmation."`
 }
 
 // Help is the longer text of omen apply --help.
@@ -50,49 +50,49 @@ gets the package even if it has a newer version.`
 }
 
 // Run makes OpenBao and the hosts match the file, and then looks.
-func (c *applyCommand) Run(j *job) error {
-	r, err := c.rollout(j)
+func (c *applyCommand) Run(s *session) error {
+	r, err := c.buildRollout(s)
 	if err != nil {
 		return err
 	}
-	bao, done := openbao.Open(j.ctx), &applied{Hosts: []*admin.Result{}}
+	bao, output := openbao.Open(s.ctx), &applyOutput{Hosts: []*admin.Result{}}
 	r.Report = func(r *admin.Result) {
-		if done.Hosts = append(done.Hosts, r); j.cli.Output != "json" && r.Err == nil {
-			resultText(j.stdout, r)
+		if output.Hosts = append(output.Hosts, r); s.cli.Output != "json" && r.Err == nil {
+			printHostResult(s.stdout, r)
 		}
 	}
-	p, diff := admin.Apply(bao, r)
-	if done.Remarks = diff.Remarks; p.Err() != nil {
-		return p.Err()
+	plan, diff := admin.Apply(bao, r)
+	if output.Remarks = diff.Remarks; plan.Err() != nil {
+		return plan.Err()
 	}
-	if diff.Empty() && (len(diff.Migrations()) == 0 || !c.Yes && !j.atTerminal()) { // no script fails for a migration, which is no difference
-		return c.look(j, bao, r, done, diff)
+	if diff.Empty() && (len(diff.Migrations()) == 0 || !c.Yes && !s.isInteractive()) { // no script fails for a migration, which is no difference
+		return c.reportDrift(s, bao, r, output, diff)
 	}
-	if err := termsafe.Show(j.stderr, false, diff, planText); err != nil {
+	if err := termsafe.Show(s.stderr, false, diff, printPlan); err != nil {
 		return err
 	}
-	if err := j.agree(c.Yes, "Continue?"); err != nil {
+	if err := s.confirm(c.Yes, "Continue?"); err != nil {
 		return err
 	}
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // a closed output must not end the run with the lock held
-	if err = p.Do(); errors.As(err, new(*admin.DownloadNeededError)) && !openbao.Unreachable(err) {
-		err = c.offerDownloads(j, bao, r, done)
+	if err = plan.Do(); errors.As(err, new(*admin.DownloadNeededError)) && !openbao.Unreachable(err) {
+		err = c.offerDownloads(s, bao, r, output)
 	}
 	if errors.As(err, new(openbao.ContendedError)) {
 		err = errhint.Errorf("nothing was changed: run the same command again", "%w", err)
 	} else if err != nil {
 		c.Wait = 0
-		defer explain(j.stderr, done.Hosts...)
+		defer printFailures(s.stderr, output.Hosts...)
 	}
 	if err != nil && (openbao.Unreachable(err) || !errors.As(err, new(*admin.Unfinished))) {
-		showErr := show(j, done, func(io.Writer, *applied) {}) // the JSON lists the hosts that are done
+		showErr := showResult(s, output, func(io.Writer, *applyOutput) {}) // the JSON lists the hosts that are done
 		return errors.Join(err, showErr)
 	}
-	lookErr := c.look(j, bao, r, done, nil) // it only reads, and also reports on the hosts that have not failed
-	return cmp.Or(err, lookErr)
+	reportErr := c.reportDrift(s, bao, r, output, nil) // it only reads, and also reports on the hosts that have not failed
+	return cmp.Or(err, reportErr)
 }
 
-func (c *applyCommand) rollout(j *job) (r admin.Rollout, err error) {
+func (c *applyCommand) buildRollout(s *session) (r admin.Rollout, err error) {
 	if r.Fleet, err = readFleet(c.File); err != nil {
 		return r, err
 	}
@@ -101,52 +101,52 @@ func (c *applyCommand) rollout(j *job) (r admin.Rollout, err error) {
 			return r, errhint.Errorf("name hosts as the file does", "%w: %s is not in %s", errUsage, name, c.File)
 		}
 	}
-	packages, err := remote.ReadPackages(j.ctx, c.Package)
+	packages, err := remote.ReadPackages(s.ctx, c.Package)
 	r.Options, r.Only, r.Shell = c.options(), c.Hosts, &remote.Operator{Packages: packages}
 	if r.Options.Named = c.Hosts; len(packages) > 0 {
 		r.Options.Version = packages[0].Version
 		if r.Options.Version == "" {
-			termsafe.Fprintf(j.stderr, "note: no host is upgraded, because this machine has neither dpkg nor rpm to read the package's version. "+
+			termsafe.Fprintf(s.stderr, "note: no host is upgraded, because this machine has neither dpkg nor rpm to read the package's version. "+
 				"The package is only installed on hosts without omen-agent\n")
 		}
 	}
 	return r, err
 }
 
-// look says what the hosts still lack. That changes the exit code only with --wait, or if a host
+// reportDrift says what the hosts still lack. That changes the exit code only with --wait, or if a host
 // has retired the fleet's root. If there was
 // nothing to do, it gets the difference that says so.
-func (c *applyCommand) look(j *job, bao *openbao.Client, r admin.Rollout, done *applied, idle *fleet.Diff) error {
-	diff, behind := admin.Look(bao, r, idle, time.Now().Add(time.Duration(c.Wait)), c.Without)
+func (c *applyCommand) reportDrift(s *session, bao *openbao.Client, r admin.Rollout, output *applyOutput, emptyDiff *fleet.Diff) error {
+	diff, drifted := admin.Look(bao, r, emptyDiff, time.Now().Add(time.Duration(c.Wait)), c.Without)
 	if err := bao.Err(); err != nil && c.Wait > 0 {
 		return err
 	} else if err != nil {
-		termsafe.Fprintf(j.stderr, "omen: cannot read what the hosts report: %s\n", err)
+		termsafe.Fprintf(s.stderr, "omen: cannot read what the hosts report: %s\n", err)
 		diff = new(fleet.Diff)
 	}
-	done.Gaps = diff.Gaps
-	done.Unknown = diff.Unknown
-	done.Attested = diff.Attested
-	err := show(j, done, func(w io.Writer, _ *applied) {
-		if idle != nil {
-			planText(w, diff)
+	output.Gaps = diff.Gaps
+	output.Unknown = diff.Unknown
+	output.Attested = diff.Attested
+	err := showResult(s, output, func(w io.Writer, _ *applyOutput) {
+		if emptyDiff != nil {
+			printPlan(w, diff)
 		} else {
-			gapsText(w, diff.Gaps, diff.Unknown)
+			printDrift(w, diff.Gaps, diff.Unknown)
 		}
-		attestedText(w, diff.Attested)
+		printAttested(w, diff.Attested)
 	})
-	if at := slices.IndexFunc(diff.Gaps, func(g *fleet.Gap) bool { return g.NeedsRoot }); at >= 0 && err == nil {
-		return errhint.Errorf(diff.Gaps[at].Remedy, "%s cannot renew: it %s", diff.Gaps[at].Host, diff.Gaps[at].Problem)
+	if i := slices.IndexFunc(diff.Gaps, func(g *fleet.Gap) bool { return g.NeedsRoot }); i >= 0 && err == nil {
+		return errhint.Errorf(diff.Gaps[i].Remedy, "%s cannot renew: it %s", diff.Gaps[i].Host, diff.Gaps[i].Problem)
 	}
-	if c.Wait > 0 && len(behind) > 0 {
-		termsafe.Fprintf(j.stderr, "omen: not known to be as the fleet file says after %s: %s\n", fleet.Lifetime(time.Duration(c.Wait)), strings.Join(behind, ", "))
+	if c.Wait > 0 && len(drifted) > 0 {
+		termsafe.Fprintf(s.stderr, "omen: not known to be as the fleet file says after %s: %s\n", fleet.Lifetime(time.Duration(c.Wait)), strings.Join(drifted, ", "))
 		return cmp.Or(err, errDifference)
 	}
 	return err
 }
 
-// applied is what omen apply says as JSON.
-type applied struct {
+// applyOutput is what omen apply says as JSON.
+type applyOutput struct {
 	Hosts   []*admin.Result `json:"hosts"`
 	Remarks []string        `json:"remarks"`
 	Gaps    []*fleet.Gap    `json:"gaps,omitempty"`
@@ -155,67 +155,67 @@ type applied struct {
 	Attested []fleet.AttestedHost `json:"attested,omitempty"`
 }
 
-// attestedText writes one line for each policy that Keylime attests hosts with.
-func attestedText(w io.Writer, attested []fleet.AttestedHost) {
+// printAttested writes one line for each policy that Keylime attests hosts with.
+func printAttested(w io.Writer, attested []fleet.AttestedHost) {
 	hosts := map[string][]string{}
 	for _, a := range attested {
 		hosts[a.String()] = append(hosts[a.String()], a.Host)
 	}
 	for _, text := range slices.Sorted(maps.Keys(hosts)) {
-		termsafe.Fprintf(w, "%s  %s\n", some(hosts[text]), text)
+		termsafe.Fprintf(w, "%s  %s\n", abbreviateList(hosts[text]), text)
 	}
 }
 
-// resultText is written as soon as a host is done, with a row for each certificate.
-func resultText(w io.Writer, r *admin.Result) {
-	head := termsafe.Line(r.Host) + "\t"
+// printHostResult is written as soon as a host is done, with a row for each certificate.
+func printHostResult(w io.Writer, r *admin.Result) {
+	prefix := termsafe.Line(r.Host) + "\t"
 	if r.TPM != "" {
-		head += fleet.Short(r.TPM) + "\t"
+		prefix += fleet.Short(r.TPM) + "\t"
 	}
 	rows := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	defer func() { _ = rows.Flush() }() // a closed output must not stop the run
 	if r.Upgraded != nil {
-		termsafe.Fprintf(rows, "%somen-agent %s → %s, and serves as before\n", termsafe.Text(head), r.Upgraded.From, r.Upgraded.To)
+		termsafe.Fprintf(rows, "%somen-agent %s → %s, and serves as before\n", termsafe.Text(prefix), r.Upgraded.From, r.Upgraded.To)
 	}
 	if r.NotReached != "" {
-		termsafe.Fprintf(rows, "%snot done by ssh: %s\n", termsafe.Text(head), r.NotReached)
+		termsafe.Fprintf(rows, "%snot done by ssh: %s\n", termsafe.Text(prefix), r.NotReached)
 	}
-	for _, s := range r.Served {
-		column := head
+	for _, served := range r.Served {
+		column := prefix
 		if len(r.Served) > 1 {
-			column += termsafe.Line(s.Certificate) + "\t"
+			column += termsafe.Line(served.Certificate) + "\t"
 		}
 		margin := strings.Repeat("\t", strings.Count(column, "\t"))
-		termsafe.Fprintf(rows, "%s%s\n", termsafe.Text(column), termsafe.Lines(servedText(s), margin))
+		termsafe.Fprintf(rows, "%s%s\n", termsafe.Text(column), termsafe.Lines(formatServed(served), margin))
 	}
 	switch {
 	case len(r.Joins) > 0:
-		termsafe.Fprintf(rows, "%srun there what this command prints: %s\n", termsafe.Text(head), termsafe.Command(append([]string{"omen", "join-line"}, r.Joins...)...))
+		termsafe.Fprintf(rows, "%srun there what this command prints: %s\n", termsafe.Text(prefix), termsafe.Command(append([]string{"omen", "join-line"}, r.Joins...)...))
 	case r.Later:
-		termsafe.Fprintf(rows, "%sdone in OpenBao; the host follows within the hour, or at once by omen-agent renew there\n", termsafe.Text(head))
+		termsafe.Fprintf(rows, "%sdone in OpenBao; the host follows within the hour, or at once by omen-agent renew there\n", termsafe.Text(prefix))
 	case len(r.Served) == 0 && r.Upgraded == nil && r.NotReached == "":
-		termsafe.Fprintf(rows, "%sdone\n", termsafe.Text(head))
+		termsafe.Fprintf(rows, "%sdone\n", termsafe.Text(prefix))
 	}
 }
 
-// servedText says until when a certificate is served, or what the host says of the lines that its
+// formatServed says until when a certificate is served, or what the host says of the lines that its
 // program still needs.
-func servedText(s remote.Served) string {
-	if s.Doubt == "" {
-		return fmt.Sprintf("%s %s until %s", s.Name, use(s.Certificate), when(s.Until))
+func formatServed(served remote.Served) string {
+	if served.Doubt == "" {
+		return fmt.Sprintf("%s %s until %s", served.Name, certificateUse(served.Certificate), formatLocalTime(served.Until))
 	}
-	if strings.Contains(s.Remedy, "\n") {
-		return "the host says: " + s.Remedy
+	if strings.Contains(served.Remedy, "\n") {
+		return "the host says: " + served.Remedy
 	}
-	text := fmt.Sprintf("%s installed until %s, not proven: %s", s.Name, when(s.Until), s.Doubt)
-	if s.Remedy != "" {
-		text += "\nhint: the host says: " + s.Remedy
+	text := fmt.Sprintf("%s installed until %s, not proven: %s", served.Name, formatLocalTime(served.Until), served.Doubt)
+	if served.Remedy != "" {
+		text += "\nhint: the host says: " + served.Remedy
 	}
 	return text
 }
 
-// use says what becomes of a certificate: a client's is shown to servers, and never served.
-func use(certificate string) string {
+// certificateUse says what becomes of a certificate: a client's is shown to servers, and never served.
+func certificateUse(certificate string) string {
 	if certificate == program.PushAgentName {
 		return "trusted"
 	}
@@ -225,13 +225,13 @@ func use(certificate string) string {
 	return "served"
 }
 
-// explain says which hosts have failed, once for each reason.
-func explain(w io.Writer, results ...*admin.Result) {
+// printFailures says which hosts have failed, once for each reason.
+func printFailures(w io.Writer, results ...*admin.Result) {
 	var reasons []string
 	hosts := map[string][]string{}
 	for _, r := range results {
 		if r.Err != nil {
-			reason := reasonOf(r)
+			reason := formatFailure(r)
 			reasons, hosts[reason] = fleet.Union(reasons, reason), append(hosts[reason], r.Host)
 		}
 	}
@@ -240,7 +240,7 @@ func explain(w io.Writer, results ...*admin.Result) {
 	}
 }
 
-func reasonOf(r *admin.Result) string {
+func formatFailure(r *admin.Result) string {
 	var reason strings.Builder
 	termsafe.Fprintf(&reason, "%s\n", r.Err)
 	if hint := errhint.Of(r.Err); hint != "" {

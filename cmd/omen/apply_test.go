@@ -12,18 +12,18 @@ import (
 )
 
 // A client's certificate is served by nobody, though it may have the name of a server's.
-func TestResultText(t *testing.T) {
+func TestPrintHostResult(t *testing.T) {
 	until := time.Date(2026, 12, 19, 15, 17, 0, 0, time.Local)
-	var said strings.Builder
-	resultText(&said, &admin.Result{Host: "spire", Served: []remote.Served{
+	var output strings.Builder
+	printHostResult(&output, &admin.Result{Host: "spire", Served: []remote.Served{
 		{Certificate: "verifier", Name: "verifier.test", Until: until},
 		{Certificate: "verifier-client", Name: "verifier.test", Until: until},
 		{Certificate: "registrar", Name: "registrar.test", Until: until, Doubt: "it is not running", Remedy: "start it"},
 		{Certificate: "nginx", Name: "www.test", Until: until, Doubt: "nothing listens", Remedy: "add in its server { }:\nssl_certificate a;"},
 	}})
-	resultText(&said, &admin.Result{Host: "web3", TPM: "sha256-fb29aaf4bb", Served: []remote.Served{{Certificate: "nginx", Name: "web3.test", Until: until}}})
-	resultText(&said, &admin.Result{Host: "web4", Joins: []string{"nginx", "shop"}})
-	resultText(&said, &admin.Result{Host: "web5"})
+	printHostResult(&output, &admin.Result{Host: "web3", TPM: "sha256-fb29aaf4bb", Served: []remote.Served{{Certificate: "nginx", Name: "web3.test", Until: until}}})
+	printHostResult(&output, &admin.Result{Host: "web4", Joins: []string{"nginx", "shop"}})
+	printHostResult(&output, &admin.Result{Host: "web5"})
 	const want = `spire  verifier         verifier.test served until 2026-12-19 15:17
 spire  verifier-client  verifier.test for a client until 2026-12-19 15:17
 spire  registrar        registrar.test installed until 2026-12-19 15:17, not proven: it is not running
@@ -34,7 +34,7 @@ web3  sha256-fb29aaf4…  web3.test served until 2026-12-19 15:17
 web4  run there what this command prints: omen join-line nginx shop
 web5  done
 `
-	if said.String() != want {
-		t.Errorf("%s\nwant\n%s", said.String(), want)
+	if output.String() != want {
+		t.Errorf("%s\nwant\n%s", output.String(), want)
 	}
 }

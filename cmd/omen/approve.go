@@ -28,42 +28,42 @@ machine itself, not from a message. If the machine has not asked yet, the approv
 }
 
 // Run makes a host of the machine that shows a code.
-func (c *approveCommand) Run(j *job, bao *openbao.Client) error {
+func (c *approveCommand) Run(s *session, bao *openbao.Client) error {
 	if err := bao.Err(); err != nil { // before the question
 		return err
 	}
-	code, err := j.code(c.Host)
+	code, err := s.promptForCode(c.Host)
 	if err != nil {
 		return err
 	}
-	bao.Fail(c.giveNames(j, bao))
-	p, approval := admin.Approve(bao, c.Host, code)
-	bao.Fail(p.Do())
-	return report(j, bao, approval, approvalText)
+	bao.Fail(c.grantNames(s, bao))
+	plan, approval := admin.Approve(bao, c.Host, code)
+	bao.Fail(plan.Do())
+	return showIfOK(s, bao, approval, printApproval)
 }
 
-// giveNames grants the host its names from the fleet file, before the machine asks for them.
-func (c *approveCommand) giveNames(j *job, bao *openbao.Client) error {
+// grantNames grants the host its names from the fleet file, before the machine asks for them.
+func (c *approveCommand) grantNames(s *session, bao *openbao.Client) error {
 	file, err := readFleet(c.File)
 	switch {
-	case errors.Is(err, fs.ErrNotExist) && c.File == usualFile:
+	case errors.Is(err, fs.ErrNotExist) && c.File == defaultFleetFile:
 		return nil
 	case err != nil:
 		return err
 	case file.Find(c.Host) == nil:
 		return errhint.Errorf("add the host to the file first, with the names for its certificates", "%s is not in %s", c.Host, c.File)
 	}
-	finished := func(r *admin.Result) { explain(j.stderr, r) }
-	p, _ := admin.Apply(bao, admin.Rollout{Fleet: file, Options: fleet.Options{NoSSH: true}, Only: []string{c.Host}, Report: finished})
-	return p.Do()
+	onResult := func(r *admin.Result) { printFailures(s.stderr, r) }
+	plan, _ := admin.Apply(bao, admin.Rollout{Fleet: file, Options: fleet.Options{NoSSH: true}, Only: []string{c.Host}, Report: onResult})
+	return plan.Do()
 }
 
-// code asks for the code that the machine shows.
-func (j *job) code(host string) (attest.Code, error) {
-	if j.atTerminal() {
-		termsafe.Fprintf(j.stderr, "code that %s shows: ", host)
+// promptForCode asks for the code that the machine shows.
+func (s *session) promptForCode(host string) (attest.Code, error) {
+	if s.isInteractive() {
+		termsafe.Fprintf(s.stderr, "code that %s shows: ", host)
 	}
-	text, err := j.line()
+	text, err := s.readLine()
 	if err != nil {
 		return "", err
 	}
@@ -74,7 +74,7 @@ func (j *job) code(host string) (attest.Code, error) {
 	return code, nil
 }
 
-func approvalText(w io.Writer, a *admin.Approval) {
+func printApproval(w io.Writer, a *admin.Approval) {
 	if a.Approved {
 		termsafe.Fprintf(w, "%s is approved and continues by itself within a minute, if its join still waits or it has systemd; %s shows that\n", a.Host, termsafe.Command("omen", "host", a.Host))
 		return

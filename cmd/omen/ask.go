@@ -19,16 +19,16 @@ import (
 // errDeclined means that a person said no. Nothing was changed.
 var errDeclined = errors.New("nothing was changed")
 
-// agree asks once before something is changed. Without a terminal, it needs --yes.
-func (j *job) agree(yes bool, question string) error {
+// confirm asks once before something is changed. Without a terminal, it needs --yes.
+func (s *session) confirm(yes bool, question string) error {
 	if yes {
 		return nil
 	}
-	if !j.atTerminal() {
+	if !s.isInteractive() {
 		return errhint.Errorf("use --yes to skip the question", "%w: cannot ask for confirmation without a terminal", errUsage)
 	}
-	termsafe.Fprintf(j.stderr, "%s [y/N] ", question)
-	line, err := j.line()
+	termsafe.Fprintf(s.stderr, "%s [y/N] ", question)
+	line, err := s.readLine()
 	if err != nil {
 		return err
 	}
@@ -38,21 +38,21 @@ func (j *job) agree(yes bool, question string) error {
 	return nil
 }
 
-// maxLine bounds what is read of an answer.
-const maxLine = 4096
+// maxInputLine bounds what is read of an answer.
+const maxInputLine = 4096
 
-// line is one line of standard input.
-func (j *job) line() (string, error) {
-	text, err := bufio.NewReader(io.LimitReader(j.stdin, maxLine)).ReadString('\n')
+// readLine is one line of standard input.
+func (s *session) readLine() (string, error) {
+	text, err := bufio.NewReader(io.LimitReader(s.stdin, maxInputLine)).ReadString('\n')
 	if err != nil && !errors.Is(err, io.EOF) {
 		return "", fmt.Errorf("read standard input: %w", err)
 	}
 	return strings.TrimSpace(text), nil
 }
 
-// atTerminal reports whether a person types what is read.
-func (j *job) atTerminal() bool {
-	file, ok := j.stdin.(*os.File)
+// isInteractive reports whether a person types what is read.
+func (s *session) isInteractive() bool {
+	file, ok := s.stdin.(*os.File)
 	if !ok {
 		return false
 	}

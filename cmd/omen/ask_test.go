@@ -14,39 +14,39 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// terminal is a pseudo-terminal at which somebody types this.
-func terminal(t *testing.T, typed string) *os.File {
+// openTestTerminal is a pseudo-terminal at which somebody types this.
+func openTestTerminal(t *testing.T, input string) *os.File {
 	t.Helper()
-	keyboard, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY, 0)
+	master, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY, 0)
 	must.OK(t, err)
-	t.Cleanup(func() { _ = keyboard.Close() })
-	must.OK(t, unix.IoctlSetPointerInt(int(keyboard.Fd()), unix.TIOCSPTLCK, 0))
-	number, err := unix.IoctlGetInt(int(keyboard.Fd()), unix.TIOCGPTN)
+	t.Cleanup(func() { _ = master.Close() })
+	must.OK(t, unix.IoctlSetPointerInt(int(master.Fd()), unix.TIOCSPTLCK, 0))
+	number, err := unix.IoctlGetInt(int(master.Fd()), unix.TIOCGPTN)
 	must.OK(t, err)
-	screen, err := os.OpenFile(fmt.Sprintf("/dev/pts/%d", number), os.O_RDWR|unix.O_NOCTTY, 0)
+	tty, err := os.OpenFile(fmt.Sprintf("/dev/pts/%d", number), os.O_RDWR|unix.O_NOCTTY, 0)
 	must.OK(t, err)
-	t.Cleanup(func() { _ = screen.Close() })
-	_, err = keyboard.WriteString(typed)
+	t.Cleanup(func() { _ = tty.Close() })
+	_, err = master.WriteString(input)
 	must.OK(t, err)
-	return screen
+	return tty
 }
 
-func TestAgree(t *testing.T) {
-	for _, c := range []struct {
-		typed string
+func TestConfirm(t *testing.T) {
+	for _, tc := range []struct {
+		input string
 		want  error
 	}{{"y\n", nil}, {"YES\n", nil}, {"n\n", errDeclined}, {"\n", errDeclined}, {"yikes\n", errDeclined}, {"\x04", errDeclined}} {
-		var asked strings.Builder
-		j := &job{ctx: t.Context(), stdin: terminal(t, c.typed), stderr: &asked}
-		if err := j.agree(false, "Continue?"); !errors.Is(err, c.want) || asked.String() != "Continue? [y/N] " {
-			t.Errorf("%q typed: %v, after %q", c.typed, err, asked.String())
+		var prompt strings.Builder
+		s := &session{ctx: t.Context(), stdin: openTestTerminal(t, tc.input), stderr: &prompt}
+		if err := s.confirm(false, "Continue?"); !errors.Is(err, tc.want) || prompt.String() != "Continue? [y/N] " {
+			t.Errorf("%q typed: %v, after %q", tc.input, err, prompt.String())
 		}
 	}
-	j := &job{ctx: t.Context(), stdin: strings.NewReader("y\n"), stderr: new(strings.Builder)}
-	if err := j.agree(false, "Continue?"); !errors.Is(err, errUsage) {
+	s := &session{ctx: t.Context(), stdin: strings.NewReader("y\n"), stderr: new(strings.Builder)}
+	if err := s.confirm(false, "Continue?"); !errors.Is(err, errUsage) {
 		t.Errorf("no terminal: %v", err)
 	}
-	if err := j.agree(true, "Continue?"); err != nil {
+	if err := s.confirm(true, "Continue?"); err != nil {
 		t.Errorf("with --yes: %v", err)
 	}
 }

@@ -25,25 +25,25 @@ Exit code 10 means that there are findings. The token must be allowed to read al
 }
 
 // Run looks for what an operator should mend.
-func (c *auditCommand) Run(j *job) error {
+func (c *auditCommand) Run(s *session) error {
 	file, err := readOptionalFleet(c.File)
 	if err != nil {
 		return err
 	}
-	bao := openbao.Open(j.ctx)
-	found := admin.AuditFleet(bao, cmp.Or(file, new(fleet.Fleet)).Common)
-	if err := report(j, bao, found, auditText); err != nil {
+	bao := openbao.Open(s.ctx)
+	findings := admin.AuditFleet(bao, cmp.Or(file, new(fleet.Fleet)).Common)
+	if err := showIfOK(s, bao, findings, printFindings); err != nil {
 		return err
 	}
-	return differs(len(found.Findings) > 0)
+	return differenceError(len(findings.Findings) > 0)
 }
 
-func auditText(w io.Writer, a admin.Findings) {
-	for _, f := range a.Findings {
+func printFindings(w io.Writer, findings admin.Findings) {
+	for _, f := range findings.Findings {
 		termsafe.Fprintf(w, "%s\n  %s\n", f.Text, f.Remedy)
 	}
-	printEach(w, "note: %s\n", a.Notes)
-	if len(a.Findings) == 0 {
+	printEach(w, "note: %s\n", findings.Notes)
+	if len(findings.Findings) == 0 {
 		termsafe.Fprintf(w, "nothing found\n")
 	}
 }

@@ -37,8 +37,8 @@ the disk alone is not enough. With a virtual TPM, a backup or snapshot that incl
 The shares on paper still work. Run it again after bao operator rotate-keys, and after the TPM was replaced or cleared.`
 }
 
-// unsealing is how OpenBao starts from now on.
-type unsealing struct {
+// autoUnsealOutput is how OpenBao starts from now on.
+type autoUnsealOutput struct {
 	Kept      bool   `json:"shares_kept"`
 	Seal      string `json:"seal,omitempty"`
 	Unit      string `json:"unit,omitempty"`
@@ -46,99 +46,99 @@ type unsealing struct {
 }
 
 // Run keeps, enters or deletes the key shares.
-func (c *autoUnsealCommand) Run(j *job) error {
+func (c *autoUnsealCommand) Run(s *session) error {
 	m := autounseal.Machine{Root: c.root, Unit: c.Unit, Device: c.TPM}
 	switch {
 	case c.Off:
-		if err := m.Off(j.ctx); err != nil {
+		if err := m.Off(s.ctx); err != nil {
 			return err
 		}
-		return showUnsealing(j, unsealing{}, "No key shares are kept on this machine: OpenBao waits for people after its next start.")
+		return showAutoUnsealResult(s, autoUnsealOutput{}, "No key shares are kept on this machine: OpenBao waits for people after its next start.")
 	case c.AtStart:
-		seal, err := m.Open(j.ctx)
+		sealType, err := m.Open(s.ctx)
 		if err != nil {
 			return err
 		}
-		return showUnsealing(j, unsealing{Kept: true, Seal: seal}, "OpenBao is open.")
+		return showAutoUnsealResult(s, autoUnsealOutput{Kept: true, Seal: sealType}, "OpenBao is open.")
 	}
-	return c.setUp(j, m)
+	return c.setUp(s, m)
 }
 
-func (c *autoUnsealCommand) setUp(j *job, m autounseal.Machine) error {
-	s, err := m.Prepare(j.ctx)
+func (c *autoUnsealCommand) setUp(s *session, m autounseal.Machine) error {
+	setup, err := m.Prepare(s.ctx)
 	if err != nil {
 		return err
 	}
-	if s.Seal != autounseal.Shamir {
-		kept, err := m.Keeps()
+	if setup.Seal != autounseal.Shamir {
+		hasShares, err := m.Keeps()
 		if err != nil {
 			return fmt.Errorf("check for stored key shares: %w", err)
 		}
-		return showUnsealing(j, unsealing{Kept: kept, Seal: s.Seal}, "")
+		return showAutoUnsealResult(s, autoUnsealOutput{Kept: hasShares, Seal: setup.Seal}, "")
 	}
-	warnOfUnsealing(j.stderr, s)
-	if err := j.agree(c.Yes, "Continue?"); err != nil {
+	printAutoUnsealWarning(s.stderr, setup)
+	if err := s.confirm(c.Yes, "Continue?"); err != nil {
 		return err
 	}
-	shares, err := j.askShares(s.Threshold)
+	shares, err := s.promptForShares(setup.Threshold)
 	if err != nil {
-		return errhint.Errorf("nothing was changed", "key share %d of %d: %w", shares.Len()+1, s.Threshold, err)
+		return errhint.Errorf("nothing was changed", "key share %d of %d: %w", shares.Len()+1, setup.Threshold, err)
 	}
-	if err := s.Keep(j.ctx, shares); err != nil {
+	if err := setup.Keep(s.ctx, shares); err != nil {
 		return err
 	}
-	return showUnsealing(j, unsealing{Kept: true, Seal: s.Seal, Unit: s.Unit, Restarted: s.Restarts},
+	return showAutoUnsealResult(s, autoUnsealOutput{Kept: true, Seal: setup.Seal, Unit: setup.Unit, Restarted: setup.Restarts},
 		"OpenBao is open, and will open itself whenever it starts.\nKeep the shares: they are needed when the board of this machine is replaced.")
 }
 
-// copiedTPM describes the risk of a virtual TPM.
-const copiedTPM = `  A backup, snapshot or clone of this machine that includes the TPM's state then reveals the key shares,
+// virtualTPMRisk describes the risk of a virtual TPM.
+const virtualTPMRisk = `  A backup, snapshot or clone of this machine that includes the TPM's state then reveals the key shares,
   and so does access to the hypervisor. Protect these as you protect the key shares.
 `
 
-func warnOfUnsealing(w io.Writer, s *autounseal.Setup) {
+func printAutoUnsealWarning(w io.Writer, setup *autounseal.Setup) {
 	termsafe.Fprintf(w, "The TPM of this machine will keep the key shares.\n")
 	termsafe.Fprintf(w, "Whoever has the whole machine can then open OpenBao, with every secret and CA key in it.\n")
-	switch s.TPM {
+	switch setup.TPM {
 	case autounseal.VirtualTPM:
-		termsafe.Fprintf(w, "WARNING: this TPM is virtual, so its state can be copied.\n%s", termsafe.Text(copiedTPM))
+		termsafe.Fprintf(w, "WARNING: this TPM is virtual, so its state can be copied.\n%s", termsafe.Text(virtualTPMRisk))
 	case autounseal.UnknownTPM:
-		termsafe.Fprintf(w, "WARNING: cannot tell whether this TPM is virtual. If it is, its state can be copied.\n%s", termsafe.Text(copiedTPM))
+		termsafe.Fprintf(w, "WARNING: cannot tell whether this TPM is virtual. If it is, its state can be copied.\n%s", termsafe.Text(virtualTPMRisk))
 	}
-	if s.Restarts {
-		termsafe.Fprintf(w, "OpenBao (%s) is restarted to check the key shares: some seconds without new certificates.\n", s.Unit)
+	if setup.Restarts {
+		termsafe.Fprintf(w, "OpenBao (%s) is restarted to check the key shares: some seconds without new certificates.\n", setup.Unit)
 	}
 }
 
-// showUnsealing shows the result. The words are for a seal that key shares open.
-func showUnsealing(j *job, u unsealing, words termsafe.Text) error {
-	return show(j, u, func(w io.Writer, u unsealing) {
-		if cmp.Or(u.Seal, autounseal.Shamir) == autounseal.Shamir {
-			termsafe.Fprintf(w, "%s\n", words)
+// showAutoUnsealResult shows the result. The words are for a seal that key shares open.
+func showAutoUnsealResult(s *session, output autoUnsealOutput, message termsafe.Text) error {
+	return showResult(s, output, func(w io.Writer, output autoUnsealOutput) {
+		if cmp.Or(output.Seal, autounseal.Shamir) == autounseal.Shamir {
+			termsafe.Fprintf(w, "%s\n", message)
 			return
 		}
-		termsafe.Fprintf(w, "OpenBao already opens itself (seal: %s)\n", termsafe.Short(u.Seal, 100))
-		if u.Kept {
+		termsafe.Fprintf(w, "OpenBao already opens itself (seal: %s)\n", termsafe.Short(output.Seal, 100))
+		if output.Kept {
 			termsafe.Fprintf(w, "Delete the key shares that this machine still keeps: omen auto-unseal --off\n")
 		}
 	})
 }
 
-// askShares reads key shares from a terminal, without echo, or from a pipe.
-func (j *job) askShares(count int) (shares autounseal.Shares, err error) {
-	lines, prompts, typed := bufio.NewScanner(j.stdin), io.Discard, j.atTerminal()
-	lines.Buffer(nil, maxLine)
-	if typed {
-		restore, err := hideTyping(int(j.stdin.(*os.File).Fd()))
+// promptForShares reads key shares from a terminal, without echo, or from a pipe.
+func (s *session) promptForShares(count int) (shares autounseal.Shares, err error) {
+	scanner, prompts, interactive := bufio.NewScanner(s.stdin), io.Discard, s.isInteractive()
+	scanner.Buffer(nil, maxInputLine)
+	if interactive {
+		restore, err := disableEcho(int(s.stdin.(*os.File).Fd()))
 		if err != nil {
 			return shares, err
 		}
 		defer restore()
-		prompts = j.stderr
+		prompts = s.stderr
 	}
 	for shares.Len() < count {
 		termsafe.Fprintf(prompts, "Key share %d of %d: ", shares.Len()+1, count)
-		word, err := lastWord(j.ctx, lines)
+		word, err := readLastWord(s.ctx, scanner)
 		termsafe.Fprintf(prompts, "\n")
 		if err != nil {
 			return shares, err
@@ -146,7 +146,7 @@ func (j *job) askShares(count int) (shares autounseal.Shares, err error) {
 		if word == "" {
 			continue
 		}
-		if err := shares.Add(word); err != nil && !typed {
+		if err := shares.Add(word); err != nil && !interactive {
 			return shares, err
 		} else if err != nil {
 			termsafe.Fprintf(prompts, "%v\n", err)
@@ -155,37 +155,37 @@ func (j *job) askShares(count int) (shares autounseal.Shares, err error) {
 	return shares, nil
 }
 
-// lastWord returns the last word of the next line, which may begin with "Unseal Key 1:". It does
+// readLastWord returns the last word of the next line, which may begin with "Unseal Key 1:". It does
 // not wait for the line after an interruption.
-func lastWord(ctx context.Context, lines *bufio.Scanner) (string, error) {
-	read := make(chan bool, 1)
-	go func() { read <- lines.Scan() }()
+func readLastWord(ctx context.Context, scanner *bufio.Scanner) (string, error) {
+	scanned := make(chan bool, 1)
+	go func() { scanned <- scanner.Scan() }()
 	select {
 	case <-ctx.Done():
 		return "", context.Cause(ctx)
-	case more := <-read:
-		if !more {
-			return "", cmp.Or(lines.Err(), errors.New("the input has ended"))
+	case ok := <-scanned:
+		if !ok {
+			return "", cmp.Or(scanner.Err(), errors.New("the input has ended"))
 		}
 	}
-	words := strings.Fields(strings.TrimPrefix(lines.Text(), "\ufeff"))
-	if len(words) == 0 {
+	fields := strings.Fields(strings.TrimPrefix(scanner.Text(), "\ufeff"))
+	if len(fields) == 0 {
 		return "", nil
 	}
-	return words[len(words)-1], nil
+	return fields[len(fields)-1], nil
 }
 
-// hideTyping turns the echo of a terminal off. restore also drops what was not read: the shell
+// disableEcho turns the echo of a terminal off. restore also drops what was not read: the shell
 // would take a spare share for a command, and write it into its history.
-func hideTyping(terminal int) (restore func(), err error) {
-	before, err := unix.IoctlGetTermios(terminal, unix.TCGETS)
+func disableEcho(fd int) (restore func(), err error) {
+	original, err := unix.IoctlGetTermios(fd, unix.TCGETS)
 	if err == nil {
-		hidden := *before
-		hidden.Lflag &^= unix.ECHO | unix.ECHONL
-		err = unix.IoctlSetTermios(terminal, unix.TCSETS, &hidden)
+		noEcho := *original
+		noEcho.Lflag &^= unix.ECHO | unix.ECHONL
+		err = unix.IoctlSetTermios(fd, unix.TCSETS, &noEcho)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("turn the echo off: %w", err)
 	}
-	return func() { _ = unix.IoctlSetTermios(terminal, unix.TCSETSF, before) }, nil
+	return func() { _ = unix.IoctlSetTermios(fd, unix.TCSETSF, original) }, nil
 }

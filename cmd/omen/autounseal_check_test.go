@@ -18,31 +18,31 @@ import (
 
 // The check that omen status uses predicts whether auto-unseal survives a change of the listener's CA.
 func TestAutoUnsealIsCheckedAgainstListenerCAs(t *testing.T) {
-	m := newSealedMachine(t)
-	m.keep()
-	next := testca.New(t, "next")
-	bothPEM := append(m.ca.RootPEM, next.RootPEM...)
-	both, err := pemutil.Certificates(bothPEM)
+	f := newUnsealFixture(t)
+	f.storeShares()
+	nextCA := testca.New(t, "next")
+	bothPEM := append(f.ca.RootPEM, nextCA.RootPEM...)
+	bothCAs, err := pemutil.Certificates(bothPEM)
 	must.OK(t, err)
-	want := func(published []*x509.Certificate, text string) {
+	check := func(published []*x509.Certificate, wantErr string) {
 		t.Helper()
-		err := autounseal.Machine{Root: m.root}.CheckListener(t.Context(), published)
-		if text == "" {
+		err := autounseal.Machine{Root: f.root}.CheckListener(t.Context(), published)
+		if wantErr == "" {
 			must.OK(t, err)
-		} else if err == nil || !strings.Contains(err.Error(), text) || !strings.Contains(errhint.Of(err), "omen auto-unseal") {
-			t.Fatalf("got %v, want %q and a remedy", err, text)
+		} else if err == nil || !strings.Contains(err.Error(), wantErr) || !strings.Contains(errhint.Of(err), "omen auto-unseal") {
+			t.Fatalf("got %v, want %q and a remedy", err, wantErr)
 		}
 	}
-	want(both[:1], "")
-	want(both, `does not trust the published listener CA "next root"`)
-	m.certify(next, time.Time{})
-	want(both[:1], "unknown authority")
+	check(bothCAs[:1], "")
+	check(bothCAs, `does not trust the published listener CA "next root"`)
+	f.issueListenerCert(nextCA, time.Time{})
+	check(bothCAs[:1], "unknown authority")
 
-	must.OK(t, os.WriteFile(m.root+"/ca.pem", bothPEM, 0o600))
-	m.certify(m.ca, time.Time{})
-	m.keep()
-	want(both, "")
-	m.certify(next, time.Time{})
-	m.seal()
-	m.want(autoUnsealCommand{AtStart: true}, "", 0, "OpenBao is open")
+	must.OK(t, os.WriteFile(f.root+"/ca.pem", bothPEM, 0o600))
+	f.issueListenerCert(f.ca, time.Time{})
+	f.storeShares()
+	check(bothCAs, "")
+	f.issueListenerCert(nextCA, time.Time{})
+	f.seal()
+	f.expect(autoUnsealCommand{AtStart: true}, "", 0, "OpenBao is open")
 }

@@ -17,22 +17,22 @@ import (
 // The listener has a certificate with the right CA and name, as each of Keylime's servers does,
 // but it does not belong to OpenBao's unit.
 func TestAutoUnsealSendsNoShareToAnotherService(t *testing.T) {
-	m := newSealedMachine(t)
-	m.keep()
-	m.change(func() { m.received = 0 })
-	shares := strings.Join(paperShares, "\n")
-	refuses := func(words string) {
+	f := newUnsealFixture(t)
+	f.storeShares()
+	f.withLock(func() { f.received = 0 })
+	shares := strings.Join(testShares, "\n")
+	checkRejected := func(wantOutput string) {
 		t.Helper()
-		must.OK(t, os.WriteFile(m.root+"/open", nil, 0o600))
-		m.want(m.piped(), shares, exitOther, words)
-		if m.sealed() {
+		must.OK(t, os.WriteFile(f.root+"/open", nil, 0o600))
+		f.expect(f.nonInteractiveCommand(), shares, exitOther, wantOutput)
+		if f.isSealed() {
 			t.Error("the setup restarted OpenBao before it refused the listener")
 		}
-		m.seal()
-		m.want(autoUnsealCommand{AtStart: true}, "", exitOther, words)
-		m.change(func() {
-			if m.received > 0 {
-				t.Errorf("the listener received %d key shares", m.received)
+		f.seal()
+		f.expect(autoUnsealCommand{AtStart: true}, "", exitOther, wantOutput)
+		f.withLock(func() {
+			if f.received > 0 {
+				t.Errorf("the listener received %d key shares", f.received)
 			}
 		})
 	}
@@ -41,17 +41,17 @@ func TestAutoUnsealSendsNoShareToAnotherService(t *testing.T) {
 	openBao.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 65534, Gid: 65534}}
 	must.OK(t, openBao.Start())
 	t.Cleanup(func() { openBao.Wait() })
-	m.placeInUnit("openbao.service", openBao.Process.Pid)
-	refuses("does not belong to openbao.service")
+	f.placeInUnit("openbao.service", openBao.Process.Pid)
+	checkRejected("does not belong to openbao.service")
 
-	must.OK(t, os.RemoveAll(filepath.Join(m.root, "sys/fs/cgroup/systemd/system.slice/openbao.service")))
-	refuses("cannot tell whether the listener")
+	must.OK(t, os.RemoveAll(filepath.Join(f.root, "sys/fs/cgroup/systemd/system.slice/openbao.service")))
+	checkRejected("cannot tell whether the listener")
 }
 
 func TestAutoUnsealAcceptsRenewedListenerCertificate(t *testing.T) {
-	m := newSealedMachine(t)
-	m.keep()
-	m.seal()
-	m.certify(m.ca, time.Time{})
-	m.want(autoUnsealCommand{AtStart: true}, "", 0, "OpenBao is open")
+	f := newUnsealFixture(t)
+	f.storeShares()
+	f.seal()
+	f.issueListenerCert(f.ca, time.Time{})
+	f.expect(autoUnsealCommand{AtStart: true}, "", 0, "OpenBao is open")
 }

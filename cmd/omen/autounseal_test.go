@@ -33,8 +33,8 @@ import (
 // The real OpenBao and systemd are in internal/operator/autounseal, test/boot and test/vm. These stand in
 // for them where they would be slow, or have to misbehave.
 
-// sealingSystemctl says that all units run. A restart of OpenBao takes away the file open.
-const sealingSystemctl = `#!/bin/sh
+// fakeSystemctl says that all units run. A restart of OpenBao takes away the file open.
+const fakeSystemctl = `#!/bin/sh
 case "$*" in
 *LoadState*) echo loaded ;;
 *ActiveState*) echo active ;;
@@ -43,314 +43,314 @@ case "$*" in
 esac
 `
 
-var paperShares = []string{strings.Repeat("a1", 33), strings.Repeat("b2", 33)}
+var testShares = []string{strings.Repeat("a1", 33), strings.Repeat("b2", 33)}
 
-// A sealedMachine has a TPM, and a server that the shares on paper open.
-type sealedMachine struct {
+// A unsealFixture has a TPM, and a server that the shares on paper open.
+type unsealFixture struct {
 	t    *testing.T
 	root string
 	tpm  *tpmsim.TPM
 	ca   *testca.CA
 
 	sync.Mutex
-	certificate tls.Certificate
-	status      map[string]any // beside sealed and progress
-	listener    map[string]any
-	entered     []string
-	received    int              // shares
-	instead     http.HandlerFunc // of taking a share
+	certificate    tls.Certificate
+	status         map[string]any // beside sealed and progress
+	listenerConfig map[string]any
+	entered        []string
+	received       int              // shares
+	unsealHandler  http.HandlerFunc // of taking a share
 }
 
-func newSealedMachine(t *testing.T) *sealedMachine {
+func newUnsealFixture(t *testing.T) *unsealFixture {
 	t.Helper()
-	m := &sealedMachine{t: t, root: t.TempDir(), tpm: tpmsim.Start(t), ca: testca.New(t, "listener")}
-	m.certify(m.ca, time.Time{})
-	server := httptest.NewUnstartedServer(m)
+	f := &unsealFixture{t: t, root: t.TempDir(), tpm: tpmsim.Start(t), ca: testca.New(t, "listener")}
+	f.issueListenerCert(f.ca, time.Time{})
+	server := httptest.NewUnstartedServer(f)
 	server.Config.ErrorLog = log.New(io.Discard, "", 0)
 	server.TLS = &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
-		m.Lock()
-		defer m.Unlock()
-		return &tls.Config{Certificates: []tls.Certificate{m.certificate}}, nil
+		f.Lock()
+		defer f.Unlock()
+		return &tls.Config{Certificates: []tls.Certificate{f.certificate}}, nil
 	}}
-	m.status = map[string]any{"type": "shamir", "initialized": true, "t": 2}
-	m.listener = map[string]any{"address": strings.Replace(server.Listener.Addr().String(), "127.0.0.1", "0.0.0.0", 1)}
+	f.status = map[string]any{"type": "shamir", "initialized": true, "t": 2}
+	f.listenerConfig = map[string]any{"address": strings.Replace(server.Listener.Addr().String(), "127.0.0.1", "0.0.0.0", 1)}
 	server.StartTLS()
 	t.Cleanup(server.Close)
-	must.OK(t, os.WriteFile(m.root+"/systemctl", []byte(sealingSystemctl), 0o700))
-	must.OK(t, os.WriteFile(m.root+"/ca.pem", m.ca.RootPEM, 0o600))
-	m.placeInUnit("openbao.service", os.Getpid())
-	m.placeInUnit("other.service", os.Getpid())
-	for name, value := range map[string]string{"PATH": m.root + ":" + os.Getenv("PATH"), "BAO_ADDR": server.URL, "BAO_CACERT": m.root + "/ca.pem", "BAO_TOKEN": "s.test"} {
+	must.OK(t, os.WriteFile(f.root+"/systemctl", []byte(fakeSystemctl), 0o700))
+	must.OK(t, os.WriteFile(f.root+"/ca.pem", f.ca.RootPEM, 0o600))
+	f.placeInUnit("openbao.service", os.Getpid())
+	f.placeInUnit("other.service", os.Getpid())
+	for name, value := range map[string]string{"PATH": f.root + ":" + os.Getenv("PATH"), "BAO_ADDR": server.URL, "BAO_CACERT": f.root + "/ca.pem", "BAO_TOKEN": "s.test"} {
 		t.Setenv(name, value)
 	}
-	return m
+	return f
 }
 
 // placeInUnit lists a process as the only one of a unit, in the layout of version 1 cgroups.
-func (m *sealedMachine) placeInUnit(unit string, pid int) {
-	m.t.Helper()
-	group := filepath.Join(m.root, "sys/fs/cgroup/systemd/system.slice", unit)
-	must.OK(m.t, os.MkdirAll(group, 0o755))
-	must.OK(m.t, os.WriteFile(group+"/cgroup.procs", []byte(strconv.Itoa(pid)+"\n"), 0o644))
+func (f *unsealFixture) placeInUnit(unit string, pid int) {
+	f.t.Helper()
+	group := filepath.Join(f.root, "sys/fs/cgroup/systemd/system.slice", unit)
+	must.OK(f.t, os.MkdirAll(group, 0o755))
+	must.OK(f.t, os.WriteFile(group+"/cgroup.procs", []byte(strconv.Itoa(pid)+"\n"), 0o644))
 }
 
-func (m *sealedMachine) change(do func()) { m.Lock(); defer m.Unlock(); do() }
+func (f *unsealFixture) withLock(fn func()) { f.Lock(); defer f.Unlock(); fn() }
 
-func (m *sealedMachine) certify(ca *testca.CA, until time.Time) {
-	pair, err := tls.X509KeyPair(ca.Issue(m.t, testca.Want{Name: "bao", IPs: []string{"127.0.0.1"}, Usages: testca.Server(), NotAfter: until}))
-	must.OK(m.t, err)
-	m.change(func() { m.certificate = pair })
+func (f *unsealFixture) issueListenerCert(ca *testca.CA, notAfter time.Time) {
+	pair, err := tls.X509KeyPair(ca.Issue(f.t, testca.Want{Name: "bao", IPs: []string{"127.0.0.1"}, Usages: testca.Server(), NotAfter: notAfter}))
+	must.OK(f.t, err)
+	f.withLock(func() { f.certificate = pair })
 }
 
-func (m *sealedMachine) sealed() bool { _, err := os.Stat(m.root + "/open"); return err != nil }
+func (f *unsealFixture) isSealed() bool { _, err := os.Stat(f.root + "/open"); return err != nil }
 
-func (m *sealedMachine) seal() { _ = os.Remove(m.root + "/open") }
+func (f *unsealFixture) seal() { _ = os.Remove(f.root + "/open") }
 
-func (m *sealedMachine) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	m.Lock()
-	defer m.Unlock()
+func (f *unsealFixture) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	f.Lock()
+	defer f.Unlock()
 	switch {
 	case r.URL.Path == "/v1/sys/config/state/sanitized":
-		json.NewEncoder(w).Encode(map[string]any{"data": map[string]any{"listeners": []any{map[string]any{"type": "tcp", "config": m.listener}}}})
-	case r.Method == http.MethodPut && m.instead != nil:
-		m.instead(w, r)
-	case r.Method == http.MethodPut && !m.take(r):
+		json.NewEncoder(w).Encode(map[string]any{"data": map[string]any{"listeners": []any{map[string]any{"type": "tcp", "config": f.listenerConfig}}}})
+	case r.Method == http.MethodPut && f.unsealHandler != nil:
+		f.unsealHandler(w, r)
+	case r.Method == http.MethodPut && !f.acceptShare(r):
 		http.Error(w, `{"errors":["cipher: message authentication failed"]}`, http.StatusBadRequest)
 	default:
-		m.status["sealed"], m.status["progress"] = m.sealed(), len(m.entered)
-		json.NewEncoder(w).Encode(m.status)
+		f.status["sealed"], f.status["progress"] = f.isSealed(), len(f.entered)
+		json.NewEncoder(w).Encode(f.status)
 	}
 }
 
-func (m *sealedMachine) take(r *http.Request) bool {
+func (f *unsealFixture) acceptShare(r *http.Request) bool {
 	var body struct{ Key string }
 	if json.NewDecoder(r.Body).Decode(&body); body.Key == "" {
-		m.entered = nil
+		f.entered = nil
 		return true
 	}
-	m.received++
-	if m.entered = append(m.entered, body.Key); len(m.entered) < len(paperShares) {
+	f.received++
+	if f.entered = append(f.entered, body.Key); len(f.entered) < len(testShares) {
 		return true
 	}
-	right := slices.Equal(m.entered, paperShares)
-	m.entered = nil
-	return right && os.WriteFile(m.root+"/open", nil, 0o600) == nil
+	correct := slices.Equal(f.entered, testShares)
+	f.entered = nil
+	return correct && os.WriteFile(f.root+"/open", nil, 0o600) == nil
 }
 
 // run runs the command, and fails the test if it prints a share.
-func (m *sealedMachine) run(ctx context.Context, c autoUnsealCommand, stdin io.Reader, output string) (code int, said string) {
-	m.t.Helper()
+func (f *unsealFixture) run(ctx context.Context, c autoUnsealCommand, stdin io.Reader, format string) (code int, output string) {
+	f.t.Helper()
 	var out strings.Builder
-	c.root = m.root
-	code = complain(&out, c.Run(&job{ctx: ctx, cli: &cli{Output: output}, stdin: stdin, stdout: &out, stderr: &out}))
-	m.wantNoShare(out.String())
+	c.root = f.root
+	code = handleError(&out, c.Run(&session{ctx: ctx, cli: &cli{Output: format}, stdin: stdin, stdout: &out, stderr: &out}))
+	f.checkNoShareLeaked(out.String())
 	return code, out.String()
 }
 
-func (m *sealedMachine) wantNoShare(text string) {
-	m.t.Helper()
-	for _, share := range paperShares {
+func (f *unsealFixture) checkNoShareLeaked(text string) {
+	f.t.Helper()
+	for _, share := range testShares {
 		if raw, _ := hex.DecodeString(share); strings.Contains(text, share[:16]) || strings.Contains(text, base64.StdEncoding.EncodeToString(raw)[:16]) {
-			m.t.Errorf("a share is in %s", text)
+			f.t.Errorf("a share is in %s", text)
 		}
 	}
 }
 
-func (m *sealedMachine) want(c autoUnsealCommand, piped string, code int, words string) {
-	m.t.Helper()
-	if got, said := m.run(m.t.Context(), c, strings.NewReader(piped), "text"); got != code || !strings.Contains(said, words) {
-		m.t.Fatalf("exit code %d, want %d and %q:\n%s", got, code, words, said)
+func (f *unsealFixture) expect(c autoUnsealCommand, input string, code int, wantOutput string) {
+	f.t.Helper()
+	if got, output := f.run(f.t.Context(), c, strings.NewReader(input), "text"); got != code || !strings.Contains(output, wantOutput) {
+		f.t.Fatalf("exit code %d, want %d and %q:\n%s", got, code, wantOutput, output)
 	}
 }
 
-func (m *sealedMachine) piped() autoUnsealCommand {
-	return autoUnsealCommand{Yes: true, TPM: m.tpm.Device()}
+func (f *unsealFixture) nonInteractiveCommand() autoUnsealCommand {
+	return autoUnsealCommand{Yes: true, TPM: f.tpm.Device()}
 }
 
-func (m *sealedMachine) keep() {
-	m.t.Helper()
-	m.want(m.piped(), strings.Join(paperShares, "\n"), 0, "will open itself")
+func (f *unsealFixture) storeShares() {
+	f.t.Helper()
+	f.expect(f.nonInteractiveCommand(), strings.Join(testShares, "\n"), 0, "will open itself")
 }
 
-func (m *sealedMachine) kept() string {
-	text, _ := os.ReadFile(filepath.Join(m.root, autounseal.File))
+func (f *unsealFixture) readSharesFile() string {
+	text, _ := os.ReadFile(filepath.Join(f.root, autounseal.File))
 	return string(text)
 }
 
-func TestAutoUnsealKeepsAndEnters(t *testing.T) {
-	m := newSealedMachine(t)
-	t.Setenv("HOME", m.root)
+func TestAutoUnsealStoresAndSubmitsShares(t *testing.T) {
+	f := newUnsealFixture(t)
+	t.Setenv("HOME", f.root)
 	t.Setenv("BAO_TOKEN", "") // nobody can log in while it is sealed
-	m.want(m.piped(), "\ufeff"+paperShares[0]+" \r\n\r\nUnseal Key 2: "+strings.ToUpper(paperShares[1])+"\r\nspare\r\n", 0, "will open itself")
-	m.wantNoShare(m.kept())
-	m.want(m.piped(), "", exitOther, "bao login")
+	f.expect(f.nonInteractiveCommand(), "\ufeff"+testShares[0]+" \r\n\r\nUnseal Key 2: "+strings.ToUpper(testShares[1])+"\r\nspare\r\n", 0, "will open itself")
+	f.checkNoShareLeaked(f.readSharesFile())
+	f.expect(f.nonInteractiveCommand(), "", exitOther, "bao login")
 	t.Setenv("BAO_TOKEN", "s.test")
-	m.change(func() { m.listener["address"] = "192.0.2.1:8200" }) // of the active node
-	code, said := m.run(t.Context(), autoUnsealCommand{Yes: true}, strings.NewReader(strings.Join(paperShares, "\n")), "json")
-	if code != 0 || !strings.Contains(said, `"shares_kept": true`) || !strings.Contains(said, `"restarted": true`) || !strings.Contains(m.kept(), `"version": 1`) {
-		t.Errorf("%d: %s\n%s", code, said, m.kept())
+	f.withLock(func() { f.listenerConfig["address"] = "192.0.2.1:8200" }) // of the active node
+	code, output := f.run(t.Context(), autoUnsealCommand{Yes: true}, strings.NewReader(strings.Join(testShares, "\n")), "json")
+	if code != 0 || !strings.Contains(output, `"shares_kept": true`) || !strings.Contains(output, `"restarted": true`) || !strings.Contains(f.readSharesFile(), `"version": 1`) {
+		t.Errorf("%d: %s\n%s", code, output, f.readSharesFile())
 	}
-	m.seal()
-	m.change(func() { m.entered = []string{"of somebody who has begun to type"} })
-	m.want(autoUnsealCommand{AtStart: true}, "", 0, "OpenBao is open")
-	if m.sealed() {
+	f.seal()
+	f.withLock(func() { f.entered = []string{"of somebody who has begun to type"} })
+	f.expect(autoUnsealCommand{AtStart: true}, "", 0, "OpenBao is open")
+	if f.isSealed() {
 		t.Error("it is sealed")
 	}
-	m.change(func() { m.status["type"] = "static" })
-	m.want(m.piped(), "", 0, "omen auto-unseal --off")
-	m.want(autoUnsealCommand{Off: true}, "", 0, "waits for people")
-	m.change(func() { m.status["type"] = "shamir" })
-	m.want(autoUnsealCommand{AtStart: true}, "", exitOther, "hint: run omen auto-unseal")
-	m.keep()
+	f.withLock(func() { f.status["type"] = "static" })
+	f.expect(f.nonInteractiveCommand(), "", 0, "omen auto-unseal --off")
+	f.expect(autoUnsealCommand{Off: true}, "", 0, "waits for people")
+	f.withLock(func() { f.status["type"] = "shamir" })
+	f.expect(autoUnsealCommand{AtStart: true}, "", exitOther, "hint: run omen auto-unseal")
+	f.storeShares()
 }
 
-func TestAutoUnsealAtTerminal(t *testing.T) {
-	m := newSealedMachine(t)
-	c := autoUnsealCommand{TPM: m.tpm.Device()}
-	code, said := m.run(t.Context(), c, terminal(t, "n\n"), "text")
-	if !strings.Contains(said, "can then open OpenBao, with every secret and CA key in it.\n") || code != exitOther || m.kept() != "" {
-		t.Errorf("declined: %d: %s", code, said)
+func TestAutoUnsealPromptsAtTerminal(t *testing.T) {
+	f := newUnsealFixture(t)
+	c := autoUnsealCommand{TPM: f.tpm.Device()}
+	code, output := f.run(t.Context(), c, openTestTerminal(t, "n\n"), "text")
+	if !strings.Contains(output, "can then open OpenBao, with every secret and CA key in it.\n") || code != exitOther || f.readSharesFile() != "" {
+		t.Errorf("declined: %d: %s", code, output)
 	}
-	typed := terminal(t, "y\n"+paperShares[0]+"\n"+paperShares[0]+"\noops\n"+paperShares[1]+"\nspare\n")
-	code, said = m.run(t.Context(), c, typed, "text")
-	if code != 0 || strings.Count(said, "Key share 2 of 2: ") != 3 || !strings.Contains(said, "entered before") {
-		t.Errorf("%d: %s", code, said)
+	tty := openTestTerminal(t, "y\n"+testShares[0]+"\n"+testShares[0]+"\noops\n"+testShares[1]+"\nspare\n")
+	code, output = f.run(t.Context(), c, tty, "text")
+	if code != 0 || strings.Count(output, "Key share 2 of 2: ") != 3 || !strings.Contains(output, "entered before") {
+		t.Errorf("%d: %s", code, output)
 	}
-	if left, err := unix.IoctlGetInt(int(typed.Fd()), unix.TIOCINQ); left != 0 || err != nil {
-		t.Errorf("%d bytes are left for the shell, %v", left, err)
+	if unread, err := unix.IoctlGetInt(int(tty.Fd()), unix.TIOCINQ); unread != 0 || err != nil {
+		t.Errorf("%d bytes are left for the shell, %v", unread, err)
 	}
 }
 
-// onWrite is a writer that calls a function.
-type onWrite func()
+// writeHook is a writer that calls a function.
+type writeHook func()
 
-func (do onWrite) Write(p []byte) (int, error) { do(); return len(p), nil }
+func (fn writeHook) Write(p []byte) (int, error) { fn(); return len(p), nil }
 
 func TestSharesAreNotEchoed(t *testing.T) {
-	typed := terminal(t, "")
-	echoes := func() bool {
-		now, err := unix.IoctlGetTermios(int(typed.Fd()), unix.TCGETS)
+	tty := openTestTerminal(t, "")
+	echoEnabled := func() bool {
+		termios, err := unix.IoctlGetTermios(int(tty.Fd()), unix.TCGETS)
 		must.OK(t, err)
-		return now.Lflag&unix.ECHO != 0
+		return termios.Lflag&unix.ECHO != 0
 	}
 	ctx, interrupt := context.WithCancel(t.Context())
-	asked := true
-	j := &job{ctx: ctx, stdin: typed, stderr: onWrite(func() { asked = echoes(); interrupt() })}
-	if _, err := j.askShares(2); err == nil || asked || !echoes() {
-		t.Errorf("%v; echo at the question: %v, after an interruption: %v", err, asked, echoes())
+	echoAtPrompt := true
+	s := &session{ctx: ctx, stdin: tty, stderr: writeHook(func() { echoAtPrompt = echoEnabled(); interrupt() })}
+	if _, err := s.promptForShares(2); err == nil || echoAtPrompt || !echoEnabled() {
+		t.Errorf("%v; echo at the question: %v, after an interruption: %v", err, echoAtPrompt, echoEnabled())
 	}
 }
 
 // None of these changes what is kept.
-func TestAutoUnsealRefuses(t *testing.T) {
-	m := newSealedMachine(t)
-	m.keep()
-	before, both := m.kept(), strings.Join(paperShares, "\n")
-	m.want(autoUnsealCommand{}, both, exitUsage, "--yes")
-	m.want(m.piped(), paperShares[0], exitOther, "key share 2 of 2: the input has ended")
-	m.want(m.piped(), paperShares[0]+"\n"+paperShares[1][1:], exitOther, "key share 2 of 2: this is not a key share")
-	m.want(m.piped(), strings.Repeat("a", 2*maxLine), exitOther, "too long")
-	m.want(autoUnsealCommand{TPM: "unix:" + m.root + "/none"}, both, exitOther, "this machine has no TPM 2.0")
-	m.want(autoUnsealCommand{Unit: "dev-sda.device"}, both, exitOther, "--unit NAME")
-	m.want(autoUnsealCommand{Yes: true, Unit: "other.service"}, both, exitOther, "OpenBao is open after a restart of other.service")
-	for _, c := range []struct {
-		in    map[string]any
-		field string
-		value any
-		code  int
-		words string
+func TestAutoUnsealFailureKeepsStoredShares(t *testing.T) {
+	f := newUnsealFixture(t)
+	f.storeShares()
+	before, allShares := f.readSharesFile(), strings.Join(testShares, "\n")
+	f.expect(autoUnsealCommand{}, allShares, exitUsage, "--yes")
+	f.expect(f.nonInteractiveCommand(), testShares[0], exitOther, "key share 2 of 2: the input has ended")
+	f.expect(f.nonInteractiveCommand(), testShares[0]+"\n"+testShares[1][1:], exitOther, "key share 2 of 2: this is not a key share")
+	f.expect(f.nonInteractiveCommand(), strings.Repeat("a", 2*maxInputLine), exitOther, "too long")
+	f.expect(autoUnsealCommand{TPM: "unix:" + f.root + "/none"}, allShares, exitOther, "this machine has no TPM 2.0")
+	f.expect(autoUnsealCommand{Unit: "dev-sda.device"}, allShares, exitOther, "--unit NAME")
+	f.expect(autoUnsealCommand{Yes: true, Unit: "other.service"}, allShares, exitOther, "OpenBao is open after a restart of other.service")
+	for _, tc := range []struct {
+		target     map[string]any
+		field      string
+		value      any
+		wantCode   int
+		wantOutput string
 	}{
-		{m.status, "type", "static", 0, "OpenBao already opens itself (seal: static)\nDelete the key shares"},
-		{m.status, "initialized", false, exitOther, "not initialized"},
-		{m.status, "storage_type", "inmem", exitOther, "loses them at each start"},
-		{m.status, "t", 1 << 20, exitOther, "expected 1 to 255"},
-		{m.listener, "tls_disable", "true", exitOther, "no listener with TLS"},
-		{m.listener, "tls_disable", 1, exitOther, "no listener with TLS"},
+		{f.status, "type", "static", 0, "OpenBao already opens itself (seal: static)\nDelete the key shares"},
+		{f.status, "initialized", false, exitOther, "not initialized"},
+		{f.status, "storage_type", "inmem", exitOther, "loses them at each start"},
+		{f.status, "t", 1 << 20, exitOther, "expected 1 to 255"},
+		{f.listenerConfig, "tls_disable", "true", exitOther, "no listener with TLS"},
+		{f.listenerConfig, "tls_disable", 1, exitOther, "no listener with TLS"},
 	} {
-		m.change(func() { c.in[c.field], c.value = c.value, c.in[c.field] })
-		m.want(m.piped(), both, c.code, c.words)
-		m.change(func() { c.in[c.field] = c.value })
+		f.withLock(func() { tc.target[tc.field], tc.value = tc.value, tc.target[tc.field] })
+		f.expect(f.nonInteractiveCommand(), allShares, tc.wantCode, tc.wantOutput)
+		f.withLock(func() { tc.target[tc.field] = tc.value })
 	}
-	if m.sealed() {
+	if f.isSealed() {
 		t.Error("OpenBao was restarted")
 	}
-	m.want(m.piped(), paperShares[1]+"\n"+paperShares[0], exitRefused, "hint: OpenBao is sealed; enter them again: omen auto-unseal")
+	f.expect(f.nonInteractiveCommand(), testShares[1]+"\n"+testShares[0], exitRefused, "hint: OpenBao is sealed; enter them again: omen auto-unseal")
 
 	ctx, interrupt := context.WithCancel(t.Context())
-	m.change(func() {
-		m.instead = func(_ http.ResponseWriter, r *http.Request) { io.ReadAll(r.Body); interrupt(); <-r.Context().Done() }
+	f.withLock(func() {
+		f.unsealHandler = func(_ http.ResponseWriter, r *http.Request) { io.ReadAll(r.Body); interrupt(); <-r.Context().Done() }
 	})
-	if code, said := m.run(ctx, m.piped(), strings.NewReader(both), "text"); code == 0 || !strings.Contains(said, "OpenBao may be sealed") || m.kept() != before {
-		t.Errorf("%d: %s\nkept: %s", code, said, m.kept())
+	if wantCode, output := f.run(ctx, f.nonInteractiveCommand(), strings.NewReader(allShares), "text"); wantCode == 0 || !strings.Contains(output, "OpenBao may be sealed") || f.readSharesFile() != before {
+		t.Errorf("%d: %s\nkept: %s", wantCode, output, f.readSharesFile())
 	}
 }
 
 // In none of these is a share sent.
-func TestAutoUnsealAtStartRefuses(t *testing.T) {
-	m, atStart := newSealedMachine(t), autoUnsealCommand{AtStart: true}
-	m.keep()
-	m.seal()
-	good, file := m.kept(), filepath.Join(m.root, autounseal.File)
-	for text, words := range map[string]string{
-		"": "hint: run omen auto-unseal", "{}": "incomplete", good[:len(good)/2]: "hint: run omen auto-unseal",
-		`{"version": 2, "shares": "other"}`:                       "has version 2",
-		strings.Replace(good, `"127.0.0.1",`, `"other.test",`, 1): "not other.test",
-		strings.Replace(good, m.tpm.Socket(), m.root+"/none", 1):  "OpenBao goes on waiting for key shares",
+func TestAutoUnsealAtStartSendsNoShareIfChecksFail(t *testing.T) {
+	f, atStart := newUnsealFixture(t), autoUnsealCommand{AtStart: true}
+	f.storeShares()
+	f.seal()
+	validFile, file := f.readSharesFile(), filepath.Join(f.root, autounseal.File)
+	for text, wantOutput := range map[string]string{
+		"": "hint: run omen auto-unseal", "{}": "incomplete", validFile[:len(validFile)/2]: "hint: run omen auto-unseal",
+		`{"version": 2, "shares": "other"}`:                            "has version 2",
+		strings.Replace(validFile, `"127.0.0.1",`, `"other.test",`, 1): "not other.test",
+		strings.Replace(validFile, f.tpm.Socket(), f.root+"/none", 1):  "OpenBao goes on waiting for key shares",
 	} {
 		must.OK(t, os.WriteFile(file, []byte(text), 0o600))
-		code, said := m.run(t.Context(), atStart, nil, "text")
-		if code == 0 || !strings.Contains(said, words) {
-			t.Errorf("want %q: %d: %s", words, code, said)
+		code, output := f.run(t.Context(), atStart, nil, "text")
+		if code == 0 || !strings.Contains(output, wantOutput) {
+			t.Errorf("want %q: %d: %s", wantOutput, code, output)
 		}
 	}
-	must.OK(t, os.WriteFile(file, []byte(good), 0o600))
+	must.OK(t, os.WriteFile(file, []byte(validFile), 0o600))
 	must.OK(t, os.Chmod(file, 0o666))
-	m.want(atStart, "", exitOther, "hint: run omen auto-unseal")
+	f.expect(atStart, "", exitOther, "hint: run omen auto-unseal")
 	must.OK(t, os.Chmod(file, 0o600))
-	m.change(func() { m.status["t"] = 3 })
-	m.want(atStart, "", exitOther, "the key shares were changed")
-	m.change(func() { m.status["t"], m.status["type"] = 2, "transit" })
-	m.want(atStart, "", 0, "already opens itself")
-	m.change(func() { m.status["type"] = "shamir" })
-	m.certify(m.ca, time.Now().Add(-time.Minute))
-	m.want(atStart, "", exitUnreachable, "expired")
+	f.withLock(func() { f.status["t"] = 3 })
+	f.expect(atStart, "", exitOther, "the key shares were changed")
+	f.withLock(func() { f.status["t"], f.status["type"] = 2, "transit" })
+	f.expect(atStart, "", 0, "already opens itself")
+	f.withLock(func() { f.status["type"] = "shamir" })
+	f.issueListenerCert(f.ca, time.Now().Add(-time.Minute))
+	f.expect(atStart, "", exitUnreachable, "expired")
 	next := testca.New(t, "next")
-	m.certify(next, time.Time{})
-	m.want(atStart, "", exitUnreachable, "run omen auto-unseal with BAO_CACERT")
-	if m.change(func() { m.received -= len(paperShares) }); m.received != 0 {
-		t.Errorf("%d shares were sent", m.received)
+	f.issueListenerCert(next, time.Time{})
+	f.expect(atStart, "", exitUnreachable, "run omen auto-unseal with BAO_CACERT")
+	if f.withLock(func() { f.received -= len(testShares) }); f.received != 0 {
+		t.Errorf("%d shares were sent", f.received)
 	}
 
-	must.OK(t, os.WriteFile(m.root+"/ca.pem", slices.Concat(m.ca.RootPEM, next.RootPEM), 0o600))
-	m.keep()
-	m.seal()
-	m.certify(m.ca, time.Time{}) // each CA of the file is good
-	m.want(atStart, "", 0, "OpenBao is open")
+	must.OK(t, os.WriteFile(f.root+"/ca.pem", slices.Concat(f.ca.RootPEM, next.RootPEM), 0o600))
+	f.storeShares()
+	f.seal()
+	f.issueListenerCert(f.ca, time.Time{}) // each CA of the file is good
+	f.expect(atStart, "", 0, "OpenBao is open")
 }
 
 // What a server says stays text, and a share that it repeats is not shown.
-func TestAutoUnsealHostileServer(t *testing.T) {
-	m, judge := newSealedMachine(t), termtest.New(t)
-	m.keep()
-	try := func(what string, commands ...autoUnsealCommand) {
+func TestAutoUnsealSanitizesHostileServerOutput(t *testing.T) {
+	f, checker := newUnsealFixture(t), termtest.New(t)
+	f.storeShares()
+	check := func(name string, commands ...autoUnsealCommand) {
 		for _, c := range commands {
-			_, said := m.run(t.Context(), c, strings.NewReader(strings.Join(paperShares, "\n")), "text")
-			judge.Read(what, said)
+			_, output := f.run(t.Context(), c, strings.NewReader(strings.Join(testShares, "\n")), "text")
+			checker.Read(name, output)
 		}
 	}
-	m.change(func() { m.listener["address"] = termtest.Hostile + ":8200" })
-	m.seal()
-	m.change(func() {
-		m.instead = func(w http.ResponseWriter, r *http.Request) {
+	f.withLock(func() { f.listenerConfig["address"] = termtest.Hostile + ":8200" })
+	f.seal()
+	f.withLock(func() {
+		f.unsealHandler = func(w http.ResponseWriter, r *http.Request) {
 			sent, _ := io.ReadAll(r.Body)
 			w.Header().Set("Location", "/elsewhere")
 			w.WriteHeader(http.StatusTemporaryRedirect)
 			json.NewEncoder(w).Encode(map[string]any{"errors": []string{termtest.Hostile, string(sent)}})
 		}
 	})
-	try("error", m.piped(), autoUnsealCommand{AtStart: true})
-	must.OK(t, os.WriteFile(m.root+"/open", nil, 0o600))
-	try("address", m.piped())
-	m.change(func() { m.status["type"] = termtest.Hostile })
-	try("type", m.piped(), autoUnsealCommand{AtStart: true})
+	check("error", f.nonInteractiveCommand(), autoUnsealCommand{AtStart: true})
+	must.OK(t, os.WriteFile(f.root+"/open", nil, 0o600))
+	check("address", f.nonInteractiveCommand())
+	f.withLock(func() { f.status["type"] = termtest.Hostile })
+	check("type", f.nonInteractiveCommand(), autoUnsealCommand{AtStart: true})
 }

@@ -15,11 +15,11 @@ type baselineCommand struct {
 }
 
 type promoteCommand struct {
-	Name     string `arg:"" help:"Name of the host."`
-	Role     string `help:"Role of the auth method whose verdict to use, if there are several."`
-	Baseline string `help:"Baseline to add it to. Default: the role's baseline, or the host's own list."`
-	For      span   `help:"How long the baseline accepts it, such as 30d. Default: until it is removed."`
-	Yes      bool   `short:"y" help:"Do not ask for confirmation."`
+	Name     string       `arg:"" help:"Name of the host."`
+	Role     string       `help:"Role of the auth method whose verdict to use, if there are several."`
+	Baseline string       `help:"Baseline to add it to. Default: the role's baseline, or the host's own list."`
+	For      durationFlag `help:"How long the baseline accepts it, such as 30d. Default: until it is removed."`
+	Yes      bool         `short:"y" help:"Do not ask for confirmation."`
 }
 
 // Help is the longer text of omen baseline promote --help.
@@ -28,11 +28,11 @@ func (*promoteCommand) Help() string {
 }
 
 // Run accepts what a host booted last.
-func (c *promoteCommand) Run(j *job, bao *openbao.Client) error {
+func (c *promoteCommand) Run(s *session, bao *openbao.Client) error {
 	p, boot := admin.Promote(bao, c.Name, admin.Promotion{Role: c.Role, Baseline: c.Baseline, TTL: time.Duration(c.For)})
 	if p.Err() == nil {
-		termsafe.Fprintf(j.stderr, "Boot state of %s, as of %s:\n", c.Name, when(boot.At))
-		printEach(j.stderr, "  %s\n", append(complaints(boot), changes(boot)...))
+		termsafe.Fprintf(s.stderr, "Boot state of %s, as of %s:\n", c.Name, formatLocalTime(boot.At))
+		printEach(s.stderr, "  %s\n", append(describeBootFindings(boot), describeBootChanges(boot)...))
 	}
-	return j.do(p, c.Yes)
+	return s.runPlan(p, c.Yes)
 }

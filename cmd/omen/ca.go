@@ -32,25 +32,25 @@ func (*caShowCommand) Help() string {
 }
 
 // Run shows the CAs.
-func (c *caShowCommand) Run(j *job, bao *openbao.Client) error {
+func (c *caShowCommand) Run(s *session, bao *openbao.Client) error {
 	if c.PEM {
-		return report(j, bao, map[string]string{"pem": admin.RootPEM(bao)}, func(w io.Writer, root map[string]string) {
+		return showIfOK(s, bao, map[string]string{"pem": admin.RootPEM(bao)}, func(w io.Writer, root map[string]string) {
 			termsafe.Fprintf(w, "%s", termsafe.Text(root["pem"]))
 		})
 	}
-	all := admin.CAs(bao)
-	if err := report(j, bao, all, authoritiesText); err != nil {
+	cas := admin.CAs(bao)
+	if err := showIfOK(s, bao, cas, printCAs); err != nil {
 		return err
 	}
-	return differs(all.Unknown())
+	return differenceError(cas.Unknown())
 }
 
-func authoritiesText(w io.Writer, a admin.Authorities) {
+func printCAs(w io.Writer, a admin.Authorities) {
 	var root admin.CA // the newest of the hosts' certificates
 	for _, ca := range a.CAs {
-		termsafe.Fprintf(w, "%s\tuntil %s  %s\n", ca.Name, ca.Ends.Local().Format(time.DateOnly), strings.Join(purposes(ca), "; "))
+		termsafe.Fprintf(w, "%s\tuntil %s  %s\n", ca.Name, ca.Ends.Local().Format(time.DateOnly), strings.Join(describeCA(ca), "; "))
 		if ca.Root {
-			termsafe.Fprintf(w, "\tSHA-256 %s\n", inGroups(ca.SHA256))
+			termsafe.Fprintf(w, "\tSHA-256 %s\n", groupHexDigits(ca.SHA256))
 			termsafe.Fprintf(w, "\tkey in %s\n", cmp.Or(ca.KeyMount, "no mount that this token can read"))
 		}
 		if ca.Root && !ca.Keylime {
@@ -66,65 +66,65 @@ func authoritiesText(w io.Writer, a admin.Authorities) {
 	} else {
 		termsafe.Fprintf(w, "\tJava and Erlang ignore the root's domain limit. Mbed TLS cannot load this root.\n")
 	}
-	trustText(w, a.Hosts)
+	printTrust(w, a.Hosts)
 	for _, s := range a.Strays {
-		strayText(w, s)
+		printStrayRoot(w, s)
 	}
 }
 
-func purposes(ca admin.CA) (words []string) {
-	whose := map[bool]string{false: "hosts", true: "Keylime's clients"}[ca.Keylime]
+func describeCA(ca admin.CA) (phrases []string) {
+	subjects := map[bool]string{false: "hosts", true: "Keylime's clients"}[ca.Keylime]
 	switch {
 	case ca.Issues:
-		words = append(words, "issues the certificates of "+whose)
+		phrases = append(phrases, "issues the certificates of "+subjects)
 	case ca.Next && (!ca.Root || ca.Keylime):
-		words = append(words, "will issue the certificates of "+whose)
+		phrases = append(phrases, "will issue the certificates of "+subjects)
 	}
 	switch {
 	case !ca.Root || ca.Keylime:
 	case len(ca.Domains) == 0:
-		words = append(words, "any name")
+		phrases = append(phrases, "any name")
 	default:
-		words = append(words, "only "+strings.Join(ca.Domains, ", "), "addresses are not limited")
+		phrases = append(phrases, "only "+strings.Join(ca.Domains, ", "), "addresses are not limited")
 	}
 	if ca.Root && ca.Next {
-		words = append(words, "the successor: omen ca replace continues")
+		phrases = append(phrases, "the successor: omen ca replace continues")
 	}
-	return words
+	return phrases
 }
 
-func trustText(w io.Writer, t admin.Trust) {
+func printTrust(w io.Writer, t admin.Trust) {
 	label := "hosts:"
-	line := func(hosts []string, format string) {
+	printLine := func(hosts []string, format string) {
 		if len(hosts) > 0 {
-			termsafe.Fprintf(w, "%s\t"+format+"\n", label, some(hosts))
+			termsafe.Fprintf(w, "%s\t"+format+"\n", label, abbreviateList(hosts))
 			label = ""
 		}
 	}
-	line(t.System, "in the system trust store of %s")
-	line(t.Agent, "trusted only by the programs of omen-agent on %s; for the system trust store: trust = true in fleet.toml")
-	line(t.Neither, "not trusted on %s")
-	line(t.Silent, "not reported by %s")
+	printLine(t.System, "in the system trust store of %s")
+	printLine(t.Agent, "trusted only by the programs of omen-agent on %s; for the system trust store: trust = true in fleet.toml")
+	printLine(t.Neither, "not trusted on %s")
+	printLine(t.Silent, "not reported by %s")
 }
 
-func strayText(w io.Writer, s *admin.Stray) {
+func printStrayRoot(w io.Writer, s *admin.Stray) {
 	if s.Announcer != "" {
 		termsafe.Fprintf(w, "%s announces %s %s\n", s.Announcer, map[bool]string{false: "an UNKNOWN root", true: "an earlier root"}[s.Earlier], s.SHA256)
 	}
-	switch trust := map[bool]string{false: "trust", true: "trusts"}[len(s.Hosts) == 1]; {
+	switch verb := map[bool]string{false: "trust", true: "trusts"}[len(s.Hosts) == 1]; {
 	case len(s.Hosts) == 0:
 	case s.Earlier:
-		termsafe.Fprintf(w, "%s still %s an earlier root %s\n", some(s.Hosts), trust, s.SHA256)
+		termsafe.Fprintf(w, "%s still %s an earlier root %s\n", abbreviateList(s.Hosts), verb, s.SHA256)
 	default:
-		termsafe.Fprintf(w, "%s %s an UNKNOWN root %s\n", some(s.Hosts), trust, s.SHA256)
+		termsafe.Fprintf(w, "%s %s an UNKNOWN root %s\n", abbreviateList(s.Hosts), verb, s.SHA256)
 	}
 	if !s.Earlier {
 		termsafe.Fprintf(w, "  Unless you added it, another token has written to a PKI mount. omen audit lists the policies that allow that\n")
 	}
 }
 
-// inGroups splits hex digits into groups of four, which are easier to compare.
-func inGroups(digits string) string {
+// groupHexDigits splits hex digits into groups of four, which are easier to compare.
+func groupHexDigits(digits string) string {
 	var groups []string
 	for group := range slices.Chunk([]byte(digits), 4) {
 		groups = append(groups, string(group))
@@ -137,22 +137,22 @@ const domainHelp = `--domain gives the root X.509 name constraints, which can be
 OpenSSL, GnuTLS, Go and browsers then reject certificates for other names. Java and Erlang ignore
 the constraints of a root, and Mbed TLS cannot load such a root at all. IP addresses are not limited.`
 
-// domain is a DNS name on the command line. It stands for the names below it too.
-type domain string
+// domainFlag is a DNS name on the command line. It stands for the names below it too.
+type domainFlag string
 
 // UnmarshalText reads a domain.
-func (d *domain) UnmarshalText(text []byte) error {
-	name, wrong := fleet.Literal(string(text))
+func (d *domainFlag) UnmarshalText(text []byte) error {
+	name, problem := fleet.Literal(string(text))
 	if _, err := netip.ParseAddr(name); err == nil {
-		wrong = "is an address, and addresses cannot be limited"
+		problem = "is an address, and addresses cannot be limited"
 	}
-	if *d = domain(name); wrong != "" {
-		return fmt.Errorf("%q %s: name a domain such as example.test, which includes all names below it", text, wrong)
+	if *d = domainFlag(name); problem != "" {
+		return fmt.Errorf("%q %s: name a domain such as example.test, which includes all names below it", text, problem)
 	}
 	return nil
 }
 
-func namesOf(domains []domain) (names []string) {
+func domainNames(domains []domainFlag) (names []string) {
 	for _, d := range domains {
 		names = append(names, string(d))
 	}

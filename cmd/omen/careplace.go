@@ -12,9 +12,9 @@ import (
 )
 
 type caReplaceCommand struct {
-	Without []string `placeholder:"HOST" help:"Do not wait for this host. Can be repeated."`
-	Domain  []domain `placeholder:"NAME" help:"Limit the new root to the DNS names in this domain; see above. Can be repeated. Default: the limits of the old root."`
-	Yes     bool     `short:"y" help:"Do not ask for confirmation."`
+	Without []string     `placeholder:"HOST" help:"Do not wait for this host. Can be repeated."`
+	Domain  []domainFlag `placeholder:"NAME" help:"Limit the new root to the DNS names in this domain; see above. Can be repeated. Default: the limits of the old root."`
+	Yes     bool         `short:"y" help:"Do not ask for confirmation."`
 }
 
 // Help is the longer text of omen ca replace --help.
@@ -31,68 +31,68 @@ with omen init --pki NAME, and have every host join again.
 the new certificates between the second and the third run.`
 }
 
-// progress is what omen ca replace says at last.
-type progress struct {
+// caReplaceOutput is what omen ca replace says at last.
+type caReplaceOutput struct {
 	Made     []*admin.Step      `json:"steps"`
 	Finished bool               `json:"finished"`
 	Next     *admin.Replacement `json:"next,omitempty"`
 }
 
 // Run makes the next stage if it is due, and says what the one after it waits for.
-func (c *caReplaceCommand) Run(j *job, bao *openbao.Client) error {
-	choice := admin.Succession{Without: c.Without, Domains: namesOf(c.Domain)}
-	r := admin.ReplaceCA(bao, choice)
-	p := progress{Made: append([]*admin.Step{}, r.Steps...), Next: r}
-	if len(r.Steps) > 0 {
-		if err := j.carryOut(r.Plan, c.Yes, "Continue?"); err != nil {
+func (c *caReplaceCommand) Run(s *session, bao *openbao.Client) error {
+	options := admin.Succession{Without: c.Without, Domains: domainNames(c.Domain)}
+	rotation := admin.ReplaceCA(bao, options)
+	progress := caReplaceOutput{Made: append([]*admin.Step{}, rotation.Steps...), Next: rotation}
+	if len(rotation.Steps) > 0 {
+		if err := s.executePlan(rotation.Plan, c.Yes, "Continue?"); err != nil {
 			return err
 		}
-		if p.Finished, p.Next = r.Stage == admin.StageDelete, nil; !p.Finished {
-			p.Next = admin.ReplaceCA(bao, choice)
+		if progress.Finished, progress.Next = rotation.Stage == admin.StageDelete, nil; !progress.Finished {
+			progress.Next = admin.ReplaceCA(bao, options)
 		}
 	}
-	if err := report(j, bao, p, progressText); err != nil {
+	if err := showIfOK(s, bao, progress, printRotationProgress); err != nil {
 		return err
 	}
-	return differs(!p.Finished)
+	return differenceError(!progress.Finished)
 }
 
-func progressText(w io.Writer, p progress) {
-	switch r := p.Next; {
-	case p.Finished:
+func printRotationProgress(w io.Writer, progress caReplaceOutput) {
+	switch rotation := progress.Next; {
+	case progress.Finished:
 		termsafe.Fprintf(w, "The CAs are replaced. Hosts drop the old roots within an hour.\n")
-	case len(r.Missing) > 0:
-		missingText(w, r)
-	case r.InForce > 0:
-		termsafe.Fprintf(w, "The new CAs issue. Certificates of the old ones that are in force: %d. Run omen ca replace again after %s.\n", r.InForce, when(r.Last.Ends.Add(time.Minute)))
-		termsafe.Fprintf(w, "The last to end is for %s. If it is not in use: %s\n", some(r.Last.Names), r.Last.Revoke().String())
-		restartText(w)
-	case r.Stage == admin.StageDelete:
+	case len(rotation.Missing) > 0:
+		printPendingHosts(w, rotation)
+	case rotation.InForce > 0:
+		termsafe.Fprintf(w, "The new CAs issue. Certificates of the old ones that are in force: %d. Run omen ca replace again after %s.\n", rotation.InForce, formatLocalTime(rotation.Last.Ends.Add(time.Minute)))
+		termsafe.Fprintf(w, "The last to end is for %s. If it is not in use: %s\n", abbreviateList(rotation.Last.Names), rotation.Last.Revoke().String())
+		printRestartWarning(w)
+	case rotation.Stage == admin.StageDelete:
 		termsafe.Fprintf(w, "No certificate of the old CAs is in force. Run omen ca replace again to delete them.\n")
-		restartText(w)
-	case r.Stage == admin.StageSwitch:
+		printRestartWarning(w)
+	case rotation.Stage == admin.StageSwitch:
 		termsafe.Fprintf(w, "No host is waited for. Run omen ca replace again to issue from the new CAs.\n")
 	default:
 		termsafe.Fprintf(w, "Run omen ca replace again to continue.\n")
 	}
 }
 
-// restartText warns that the last run ends the cross certificate, on which programs with only the old root depend.
-func restartText(w io.Writer) {
+// printRestartWarning warns that the last run ends the cross certificate, on which programs with only the old root depend.
+func printRestartWarning(w io.Writer) {
 	termsafe.Fprintf(w, "Before the last run, restart the programs that use the system trust store: they see the new root only after a restart.\n")
 }
 
-func missingText(w io.Writer, r *admin.Replacement) {
-	termsafe.Fprintf(w, "%d of %d hosts trust the new roots. Waiting for:\n", r.Hosts-len(r.Missing), r.Hosts)
-	for _, m := range r.Missing {
-		why := "it follows within an hour, or at once by omen-agent renew there"
+func printPendingHosts(w io.Writer, rotation *admin.Replacement) {
+	termsafe.Fprintf(w, "%d of %d hosts trust the new roots. Waiting for:\n", rotation.Hosts-len(rotation.Missing), rotation.Hosts)
+	for _, m := range rotation.Missing {
+		reason := "it follows within an hour, or at once by omen-agent renew there"
 		switch {
 		case m.State != openbao.Active:
-			why = "it is " + m.State
+			reason = "it is " + m.State
 		case m.Silent:
-			why = "its omen-agent reports no roots: upgrade it, or give a push agent's host push_agent = true in fleet.toml"
+			reason = "its omen-agent reports no roots: upgrade it, or give a push agent's host push_agent = true in fleet.toml"
 		}
-		termsafe.Fprintf(w, "  %s\tseen %s\t%s\n", m.Host, ago(m.LastSeen, time.Now()), why)
+		termsafe.Fprintf(w, "  %s\tseen %s\t%s\n", m.Host, formatAgo(m.LastSeen, time.Now()), reason)
 	}
 	termsafe.Fprintf(w, "Run omen ca replace again to continue. To go on without a host: omen ca replace --without HOST\n")
 }

@@ -45,39 +45,39 @@ type cli struct {
 	Completion clidoc.CompletionCommand `cmd:"" hidden:"" help:"Print the completion for a shell."`
 }
 
-// job is what every command needs to do its work.
-type job struct {
+// session is what every command needs to do its work.
+type session struct {
 	ctx            context.Context
 	cli            *cli
 	stdin          io.Reader
 	stdout, stderr io.Writer
 }
 
-// show prints a value as JSON, or as text.
-func show[T any](j *job, value T, text func(io.Writer, T)) error {
-	return termsafe.Show(j.stdout, j.cli.Output == "json", value, text)
+// showResult prints a value as JSON, or as text.
+func showResult[T any](s *session, value T, printText func(io.Writer, T)) error {
+	return termsafe.Show(s.stdout, s.cli.Output == "json", value, printText)
 }
 
-// report shows what was read from OpenBao, unless a request has failed.
-func report[T any](j *job, bao *openbao.Client, value T, text func(io.Writer, T)) error {
+// showIfOK shows what was read from OpenBao, unless a request has failed.
+func showIfOK[T any](s *session, bao *openbao.Client, value T, printText func(io.Writer, T)) error {
 	if err := bao.Err(); err != nil {
 		return err
 	}
-	return show(j, value, text)
+	return showResult(s, value, printText)
 }
 
 // printEach prints each text in the same format.
-func printEach(w io.Writer, format string, texts []string) {
-	for _, text := range texts {
-		termsafe.Fprintf(w, format, text)
+func printEach(w io.Writer, format string, items []string) {
+	for _, item := range items {
+		termsafe.Fprintf(w, format, item)
 	}
 }
 
 type versionCommand struct{}
 
 // Run shows the version.
-func (*versionCommand) Run(j *job) error {
-	return show(j, map[string]string{"version": version}, func(w io.Writer, _ map[string]string) {
+func (*versionCommand) Run(s *session) error {
+	return showResult(s, map[string]string{"version": version}, func(w io.Writer, _ map[string]string) {
 		termsafe.Fprintf(w, "omen %s\n", version)
 	})
 }

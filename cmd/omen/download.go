@@ -18,38 +18,38 @@ import (
 // offerDownloads shows a second plan for the hosts whose EK certificate has to be downloaded, and
 // applies it if the operator agrees. The first plan cannot name these hosts, because it is made
 // before omen has read the TPM of any machine. The result covers the hosts of both plans.
-func (c *applyCommand) offerDownloads(j *job, bao *openbao.Client, r admin.Rollout, done *applied) error {
+func (c *applyCommand) offerDownloads(s *session, bao *openbao.Client, r admin.Rollout, output *applyOutput) error {
 	r.Downloads = map[string]string{}
-	for _, result := range done.Hosts {
+	for _, result := range output.Hosts {
 		if needed, ok := errors.AsType[*admin.DownloadNeededError](result.Err); ok {
 			r.Downloads[result.Host] = needed.URL
 		}
 	}
 	r.Only = slices.Sorted(maps.Keys(r.Downloads))
-	p, diff := admin.Apply(bao, r)
-	if err := p.Err(); err != nil {
+	plan, diff := admin.Apply(bao, r)
+	if err := plan.Err(); err != nil {
 		return err
 	}
-	err := termsafe.Show(j.stderr, false, diff, func(w io.Writer, diff *fleet.Diff) { downloadsText(w, diff, r.Downloads) })
+	err := termsafe.Show(s.stderr, false, diff, func(w io.Writer, diff *fleet.Diff) { printDownloads(w, diff, r.Downloads) })
 	if err != nil {
 		return err
 	}
-	if j.agree(c.Yes, "Download?") != nil {
-		return admin.Outcome(done.Hosts) // each host's error says that its download was not confirmed
+	if s.confirm(c.Yes, "Download?") != nil {
+		return admin.Outcome(output.Hosts) // each host's error says that its download was not confirmed
 	}
 	for _, d := range diff.Hosts { // these hosts get a new result
-		done.Hosts = slices.DeleteFunc(done.Hosts, func(result *admin.Result) bool { return result.Host == d.Host })
+		output.Hosts = slices.DeleteFunc(output.Hosts, func(result *admin.Result) bool { return result.Host == d.Host })
 	}
-	switch err := p.Do(); {
+	switch err := plan.Do(); {
 	case errors.As(err, new(openbao.ContendedError)): // not wrapped: the caller would claim that nothing was changed
 		return errors.New("no EK certificate was downloaded: " + err.Error())
 	case err != nil && !errors.As(err, new(*admin.Unfinished)):
 		return err
 	}
-	return admin.Outcome(done.Hosts)
+	return admin.Outcome(output.Hosts)
 }
 
-func downloadsText(w io.Writer, diff *fleet.Diff, downloads map[string]string) {
+func printDownloads(w io.Writer, diff *fleet.Diff, downloads map[string]string) {
 	for _, d := range diff.Hosts {
 		termsafe.Fprintf(w, "%s %s\t%s\n", d.Sign(), d.Host, d)
 		termsafe.Fprintf(w, "\tits TPM stores no EK certificate: this machine will download it from %s\n", downloads[d.Host])
@@ -57,8 +57,8 @@ func downloadsText(w io.Writer, diff *fleet.Diff, downloads map[string]string) {
 	termsafe.Fprintf(w, "note: the vendor learns this machine's IP address, and which TPMs you have\n")
 }
 
-// noteDownloads adds a note to a plan if applying it can lead to the offer of a download.
-func noteDownloads(file *fleet.Fleet, diff *fleet.Diff) {
+// warnAboutDownloads adds a note to a plan if applying it can lead to the offer of a download.
+func warnAboutDownloads(file *fleet.Fleet, diff *fleet.Diff) {
 	mayOffer := func(d *fleet.Difference) bool { return d.Joins && !d.Again && !file.Find(d.Host).Uncertified }
 	if slices.ContainsFunc(diff.Hosts, mayOffer) {
 		diff.Remarks = append(diff.Remarks, "if a new host's TPM stores no EK certificate, applying this plan offers to download it from "+

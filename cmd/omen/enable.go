@@ -18,6 +18,6 @@ func (*enableCommand) Help() string {
 }
 
 // Run lets a host log in again.
-func (c *enableCommand) Run(j *job, bao *openbao.Client) error {
-	return j.do(admin.Enable(bao, admin.Expand(bao, c.Names)...), c.Yes)
+func (c *enableCommand) Run(s *session, bao *openbao.Client) error {
+	return s.runPlan(admin.Enable(bao, admin.Expand(bao, c.Names)...), c.Yes)
 }

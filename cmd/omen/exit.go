@@ -32,15 +32,15 @@ var (
 	errDifference = errors.New("the fleet file and OpenBao differ")
 )
 
-// complain prints an error and its remedy and returns the exit code.
-func complain(stderr io.Writer, err error) int {
+// handleError prints an error and its remedy and returns the exit code.
+func handleError(stderr io.Writer, err error) int {
 	if err == nil {
 		return 0
 	}
 	if errors.Is(err, errDifference) {
 		return exitDifference
 	}
-	for _, line := range linesOf(err) {
+	for _, line := range errorLines(err) {
 		termsafe.Fprintf(stderr, "omen: error: %s\n", line)
 	}
 	hint := errhint.Of(err)
@@ -53,8 +53,8 @@ func complain(stderr io.Writer, err error) int {
 	return exitCode(err)
 }
 
-// linesOf are those of an error: a fleet file's has one for each fault, any other one line.
-func linesOf(err error) []string {
+// errorLines are those of an error: a fleet file's has one for each fault, any other one line.
+func errorLines(err error) []string {
 	if errors.As(err, new(*fleet.Error)) {
 		return strings.Split(err.Error(), "\n")
 	}
@@ -76,9 +76,9 @@ func exitCode(err error) int {
 	}
 }
 
-// differs returns errDifference if that is so.
-func differs(is bool) error {
-	if is {
+// differenceError returns errDifference if that is so.
+func differenceError(hasDifference bool) error {
+	if hasDifference {
 		return errDifference
 	}
 	return nil

@@ -13,7 +13,7 @@ import (
 )
 
 // An interrupted request has got no answer, and has the exit code for that.
-func TestInterruptedRequest(t *testing.T) {
+func TestInterruptedRequestExitsAsUnreachable(t *testing.T) {
 	for _, command := range []string{"hosts", "audit", "init"} {
 		ctx, interrupt := context.WithCancelCause(t.Context())
 		server := httptest.NewTLSServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
@@ -25,9 +25,9 @@ func TestInterruptedRequest(t *testing.T) {
 		t.Setenv("BAO_CACERT", "")
 		t.Setenv("BAO_CACERT_BYTES", string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})))
 		t.Setenv("BAO_TOKEN", "s.test")
-		var said strings.Builder
-		if code := run(ctx, []string{command}, nil, &said, &said); code != exitUnreachable || !strings.Contains(said.String(), "interrupt") {
-			t.Errorf("omen %s: exit code %d: %s", command, code, &said)
+		var output strings.Builder
+		if code := run(ctx, []string{command}, nil, &output, &output); code != exitUnreachable || !strings.Contains(output.String(), "interrupt") {
+			t.Errorf("omen %s: exit code %d: %s", command, code, &output)
 		}
 	}
 }

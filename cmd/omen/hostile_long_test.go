@@ -6,4 +6,6 @@ package main
 
 import "testing"
 
-func TestHostileServerSlow(t *testing.T) { tryHostile(t, slowLines) }
+func TestHostileServerOutputIsSanitizedInSlowCommands(t *testing.T) {
+	runAgainstHostileServer(t, slowCommands)
+}

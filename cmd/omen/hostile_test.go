@@ -23,8 +23,8 @@ import (
 // The lines that are tried, in their order. FILE is a fleet file, and CODE that of a machine that waits.
 // The tests with the tag long try the slow ones.
 var (
-	quickLines = []string{"version", "schema", "hosts", "pending", "release", "join-line nginx tenant", "ca show --pem"}
-	slowLines  = []string{
+	quickCommands = []string{"version", "schema", "hosts", "pending", "release", "join-line nginx tenant", "ca show --pem"}
+	slowCommands  = []string{
 		"status -f FILE", "hosts --problems", "hosts --output json", "host web", "host gone", "audit -f FILE", "ca show",
 		"init --commands", "init --commands --auth-path auth/new --pki pki_new_int --keylime --domain example.test", "init --yes", "init --policies",
 		"plan -f FILE", "plan --prune --commands -f FILE", "import -f -", "baseline promote web --baseline fleet --yes", "replace db CODE --yes", "deny CODE --yes",
@@ -33,57 +33,57 @@ var (
 	}
 )
 
-func TestHostileServer(t *testing.T) { tryHostile(t, quickLines) }
+func TestHostileServerOutputIsSanitized(t *testing.T) { runAgainstHostileServer(t, quickCommands) }
 
-// tryHostile has whoever answers as OpenBao put such a text into each field of each answer, one at
+// runAgainstHostileServer has whoever answers as OpenBao put such a text into each field of each answer, one at
 // a time. It stays text: no character of it reaches the terminal as a control, no line is its own,
 // and no shell finds a command in it.
-func tryHostile(t *testing.T, lines []string) {
+func runAgainstHostileServer(t *testing.T, commands []string) {
 	server, err := fleettest.Start(t.Context())
 	must.OK(t, err)
 	t.Cleanup(func() { must.OK(t, server.Close()) })
-	code, file := furnish(t, server.New(t))
-	judge := termtest.New(t)
-	tape := record(t)
-	for _, line := range lines {
+	code, file := populateFleet(t, server.New(t))
+	checker := termtest.New(t)
+	proxy := startReplayProxy(t)
+	for _, line := range commands {
 		args := strings.Fields(strings.NewReplacer("FILE", file, "CODE", code).Replace(line))
-		tape.each(t, args, code, func(field, out, errs string) {
+		proxy.tamperEachField(t, args, code, func(field, stdout, stderr string) {
 			if slices.Contains(args, "--commands") || slices.Contains(args, "--policies") || args[0] == "join-line" {
-				judge.Run(line+", "+field, out)
-				out = ""
+				checker.Run(line+", "+field, stdout)
+				stdout = ""
 			}
-			judge.Read(line+", "+field, out+errs)
+			checker.Read(line+", "+field, stdout+stderr)
 		})
 	}
 }
 
 // Every command meets the hostile server. auto-unseal needs a TPM and systemd, and has tests of its own.
-func TestHostileLines(t *testing.T) {
-	lines := slices.Concat(quickLines, slowLines, []string{"auto-unseal"})
-	eachCommand(model(t).Node, nil, func(words []string) {
-		if !slices.ContainsFunc(lines, func(line string) bool { return strings.HasPrefix(line+" ", strings.Join(words, " ")+" ") }) {
-			t.Errorf("omen %s is not tried", strings.Join(words, " "))
+func TestHostileServerTestsCoverAllCommands(t *testing.T) {
+	commands := slices.Concat(quickCommands, slowCommands, []string{"auto-unseal"})
+	visitCommands(commandModel(t).Node, nil, func(path []string) {
+		if !slices.ContainsFunc(commands, func(line string) bool { return strings.HasPrefix(line+" ", strings.Join(path, " ")+" ") }) {
+			t.Errorf("omen %s is not tried", strings.Join(path, " "))
 		}
 	})
 }
 
-// eachCommand gives those that people see.
-func eachCommand(n *kong.Node, above []string, try func(words []string)) {
+// visitCommands gives those that people see.
+func visitCommands(n *kong.Node, parentPath []string, visit func(path []string)) {
 	for _, child := range n.Children {
-		words := append(slices.Clone(above), child.Name)
+		path := append(slices.Clone(parentPath), child.Name)
 		if !child.Hidden && len(child.Children) == 0 {
-			try(words)
+			visit(path)
 		}
-		eachCommand(child, words, try)
+		visitCommands(child, path, visit)
 	}
 }
 
-// furnish has something to tell in every command. It gives the code of a machine that waits,
+// populateFleet has something to tell in every command. It gives the code of a machine that waits,
 // and a fleet file.
-func furnish(t *testing.T, f *fleettest.Fleet) (code, file string) {
+func populateFleet(t *testing.T, f *fleettest.Fleet) (code, file string) {
 	t.Helper()
 	f.Write(fleettest.Auth+"/role/"+fleettest.Role, map[string]any{"secure_boot": "monitor"})
-	web, db, gone := f.Enrol("web", "nginx", "web.example.test", "www.example.test"), f.Enrol("db", "nginx", "www.example.test"), f.Enrol("gone", "nginx", "gone.example.test")
+	web, db, removed := f.Enrol("web", "nginx", "web.example.test", "www.example.test"), f.Enrol("db", "nginx", "www.example.test"), f.Enrol("gone", "nginx", "gone.example.test")
 	f.Ready()
 	must.OK(t, web.TPM.Measure(attacker.PlainBoot()...))
 	web.Renew(fleettest.PKI, "web.nginx", "web.example.test")
@@ -95,20 +95,20 @@ func furnish(t *testing.T, f *fleettest.Fleet) (code, file string) {
 	f.Share(db, "ada")
 	f.Write("sys/policies/acl/helpdesk", map[string]any{"policy": `path "pki_int/sign/db.nginx" { capabilities = ["update"] }`})
 	f.Write(fleettest.Auth+"/host/gone/quarantine", nil)
-	gone.Try()
+	removed.Try()
 	f.Delete(fleettest.Auth + "/host/gone")
 	f.Write(fleettest.Auth+"/role/"+fleettest.Role, map[string]any{"way_in": "pending"})
-	late := f.Host("late")
-	late.Try()
-	newer(t)
+	pending := f.Host("late")
+	pending.Try()
+	registerNewerPlugin(t)
 	file = filepath.Join(t.TempDir(), "fleet.toml")
 	must.OK(t, os.WriteFile(file, []byte("server = \""+os.Getenv("BAO_ADDR")+"\"\nshared = [\"www.example.test\"]\n[host.web]\nnginx = [\"web.example.test\"]\nboot = \"enforce\"\n"+
 		"[host.db]\napache = [\"db.example.test\"]\n[host.late]\nnginx = [\"late.example.test\"]\n"), 0o600))
-	return late.ID.Code().String(), file
+	return pending.ID.Code().String(), file
 }
 
-// newer has OpenBao know a newer plugin, to which omen init would move.
-func newer(t *testing.T) {
+// registerNewerPlugin has OpenBao know a newer plugin, to which omen init would move.
+func registerNewerPlugin(t *testing.T) {
 	t.Helper()
 	root := openbao.Connect(t.Context()).In("")
 	const name = "openbao-plugin-auth-tpm-v9.0.0"

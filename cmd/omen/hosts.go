@@ -19,46 +19,46 @@ import (
 )
 
 type hostsCommand struct {
-	Names      []string `arg:"" optional:"" help:"Hosts to show, or patterns such as web*. Default: all."`
-	State      []string `help:"Only hosts in these states: active, disabled, quarantined." enum:"active,disabled,quarantined"`
-	Unseen     span     `help:"Only hosts that have not logged in for this long, such as 7d."`
-	EndsWithin span     `help:"Only hosts without a certificate, or with one that expires within this time, such as 12h."`
-	Ends       bool     `help:"Also look up when certificates expire if there are more than a thousand hosts."`
-	Problems   bool     `help:"Only print the problems and warnings of omen status for each host, and exit with 10 if there are any."`
+	Names      []string     `arg:"" optional:"" help:"Hosts to show, or patterns such as web*. Default: all."`
+	State      []string     `help:"Only hosts in these states: active, disabled, quarantined." enum:"active,disabled,quarantined"`
+	Unseen     durationFlag `help:"Only hosts that have not logged in for this long, such as 7d."`
+	EndsWithin durationFlag `help:"Only hosts without a certificate, or with one that expires within this time, such as 12h."`
+	Ends       bool         `help:"Also look up when certificates expire if there are more than a thousand hosts."`
+	Problems   bool         `help:"Only print the problems and warnings of omen status for each host, and exit with 10 if there are any."`
 }
 
-// manyHosts are too many to look up their certificates without being asked to: that is a
+// maxHostsForExpiryLookup are too many to look up their certificates without being asked to: that is a
 // request for each.
-const manyHosts = 1000
+const maxHostsForExpiryLookup = 1000
 
 // Run lists hosts.
-func (c *hostsCommand) Run(j *job, bao *openbao.Client) error {
+func (c *hostsCommand) Run(s *session, bao *openbao.Client) error {
 	hosts, now := admin.Hosts(bao, admin.Query{Names: c.Names, States: c.State, Unseen: time.Duration(c.Unseen)}), time.Now()
-	if err := c.checkPKI(j, bao, hosts); err != nil {
+	if err := c.checkPKI(s, bao, hosts); err != nil {
 		return err
 	}
-	if c.Ends || c.Problems || c.EndsWithin > 0 || len(hosts) <= manyHosts {
+	if c.Ends || c.Problems || c.EndsWithin > 0 || len(hosts) <= maxHostsForExpiryLookup {
 		admin.Certify(bao, hosts)
 	} else {
-		termsafe.Fprintf(j.stderr, "omen: %d hosts: use --ends to look up when their certificates expire\n", len(hosts))
+		termsafe.Fprintf(s.stderr, "omen: %d hosts: use --ends to look up when their certificates expire\n", len(hosts))
 	}
 	if c.EndsWithin > 0 {
-		last := now.Add(time.Duration(c.EndsWithin))
+		cutoff := now.Add(time.Duration(c.EndsWithin))
 		hosts = slices.DeleteFunc(hosts, func(h *admin.Host) bool {
-			first := h.FirstToEnd()
-			return first == nil || first.Live() && (first.Ends.IsZero() || first.Ends.After(last))
+			earliest := h.FirstToEnd()
+			return earliest == nil || earliest.Live() && (earliest.Ends.IsZero() || earliest.Ends.After(cutoff))
 		})
 	}
 	if c.Problems {
-		return problems(j, bao, hosts, now)
+		return showProblems(s, bao, hosts, now)
 	}
 	admin.AddAttestations(bao, hosts)
-	return report(j, bao, hosts, func(w io.Writer, hosts []*admin.Host) { hostsText(w, hosts, now) })
+	return showIfOK(s, bao, hosts, func(w io.Writer, hosts []*admin.Host) { printHosts(w, hosts, now) })
 }
 
 // checkPKI handles PKI mounts that cannot be read. A plain list gets a warning. A filter on
 // certificates fails, because its empty result would look like a healthy fleet.
-func (c *hostsCommand) checkPKI(j *job, bao *openbao.Client, hosts []*admin.Host) error {
+func (c *hostsCommand) checkPKI(s *session, bao *openbao.Client, hosts []*admin.Host) error {
 	if len(hosts) == 0 {
 		return nil
 	}
@@ -69,12 +69,12 @@ func (c *hostsCommand) checkPKI(j *job, bao *openbao.Client, hosts []*admin.Host
 	if c.Problems || c.EndsWithin > 0 {
 		return fmt.Errorf("cannot check certificates: %w", err)
 	}
-	termsafe.Fprintf(j.stderr, "omen: certificates may be missing from this list: %s\n", err)
+	termsafe.Fprintf(s.stderr, "omen: certificates may be missing from this list: %s\n", err)
 	return nil
 }
 
-// problems prints the hosts that need a person.
-func problems(j *job, bao *openbao.Client, hosts []*admin.Host, now time.Time) error {
+// showProblems prints the hosts that need a person.
+func showProblems(s *session, bao *openbao.Client, hosts []*admin.Host, now time.Time) error {
 	var messages map[string][]string
 	if len(hosts) > 0 {
 		messages = health.CheckHosts(bao, hosts, health.Options{Now: now}).ByHost()
@@ -83,7 +83,7 @@ func problems(j *job, bao *openbao.Client, hosts []*admin.Host, now time.Time) e
 		h.Needs = messages[h.Name]
 		return len(h.Needs) == 0
 	})
-	err := report(j, bao, hosts, func(w io.Writer, hosts []*admin.Host) {
+	err := showIfOK(s, bao, hosts, func(w io.Writer, hosts []*admin.Host) {
 		for _, h := range hosts {
 			termsafe.Fprintf(w, "%s\t%s\n", h.Name, strings.Join(h.Needs, " "))
 		}
@@ -91,10 +91,10 @@ func problems(j *job, bao *openbao.Client, hosts []*admin.Host, now time.Time) e
 	if err != nil {
 		return err
 	}
-	return differs(len(hosts) > 0)
+	return differenceError(len(hosts) > 0)
 }
 
-func hostsText(w io.Writer, hosts []*admin.Host, now time.Time) {
+func printHosts(w io.Writer, hosts []*admin.Host, now time.Time) {
 	if len(hosts) == 0 {
 		termsafe.Fprintf(w, "no such host\n")
 		return
@@ -106,7 +106,7 @@ func hostsText(w io.Writer, hosts []*admin.Host, now time.Time) {
 	}
 	termsafe.Fprintf(w, "%s\n", termsafe.Text(heading))
 	for _, h := range hosts {
-		termsafe.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s", h.Name, h.State, seenText(h, now), agentText(h), bootText(h), endsText(h, now))
+		termsafe.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s", h.Name, h.State, formatLastSeen(h, now), formatAgentVersion(h), formatBootVerdict(h), formatCertificates(h, now))
 		if hasKeylime {
 			termsafe.Fprintf(w, "\t%s", keylimeState(h))
 		}
@@ -121,43 +121,43 @@ func keylimeState(h *admin.Host) string {
 	return string(h.Keylime.State)
 }
 
-func seenText(h *admin.Host, now time.Time) string {
-	seen := ago(h.LastSeen, now)
+func formatLastSeen(h *admin.Host, now time.Time) string {
+	seen := formatAgo(h.LastSeen, now)
 	if h.Seen() && h.LastSeen.IsZero() {
 		seen = "unknown"
 	}
 	if h.LastRefusal == nil {
 		return seen
 	}
-	return fmt.Sprintf("%s, refused %s: %s", seen, ago(h.LastRefusal.At, now), h.LastRefusal.Rule)
+	return fmt.Sprintf("%s, refused %s: %s", seen, formatAgo(h.LastRefusal.At, now), h.LastRefusal.Rule)
 }
 
-func agentText(h *admin.Host) string {
+func formatAgentVersion(h *admin.Host) string {
 	if h.Report == nil {
 		return "unknown"
 	}
 	return h.Report.Version
 }
 
-// missed says what is wrong with a boot that did not pass a check.
-var missed = map[bootpolicy.Check]string{
+// bootCheckMessages says what is wrong with a boot that did not pass a check.
+var bootCheckMessages = map[bootpolicy.Check]string{
 	bootpolicy.PCRValues:      "PCRs match no baseline",
 	bootpolicy.SecureBoot:     "Secure Boot is not on",
 	bootpolicy.SecureBootKeys: "Secure Boot keys match no baseline",
 	bootpolicy.BootComponents: "boot components match no baseline",
 }
 
-// bootText is how the last boot that logged in was judged.
-func bootText(h *admin.Host) string {
+// formatBootVerdict is how the last boot that logged in was judged.
+func formatBootVerdict(h *admin.Host) string {
 	switch {
 	case h.Boot == "not-checked":
 		return "not measured"
 	case len(h.WouldRefuse) > 0:
-		said := make([]string, len(h.WouldRefuse))
+		messages := make([]string, len(h.WouldRefuse))
 		for i, check := range h.WouldRefuse {
-			said[i] = cmp.Or(missed[bootpolicy.Check(check)], check)
+			messages[i] = cmp.Or(bootCheckMessages[bootpolicy.Check(check)], check)
 		}
-		return strings.Join(said, ", ")
+		return strings.Join(messages, ", ")
 	case h.Boot != "":
 		return "as expected"
 	default:
@@ -165,23 +165,23 @@ func bootText(h *admin.Host) string {
 	}
 }
 
-// endsText is about the certificate that the host needs first, and about others that are not served.
-func endsText(h *admin.Host, now time.Time) string {
-	first := h.FirstToEnd()
-	if first == nil {
+// formatCertificates is about the certificate that the host needs first, and about others that are not served.
+func formatCertificates(h *admin.Host, now time.Time) string {
+	earliest := h.FirstToEnd()
+	if earliest == nil {
 		return "-"
 	}
-	texts := []string{first.Name + " " + endText(first, now) + stateText(first)}
+	parts := []string{earliest.Name + " " + formatExpiry(earliest, now) + formatCertificateState(earliest)}
 	for _, c := range h.Certificates {
-		if c != first && (c.State == hostreport.NotServed || c.NotInstalled != "") {
-			texts = append(texts, c.Name+" "+endText(c, now)+stateText(c))
+		if c != earliest && (c.State == hostreport.NotServed || c.NotInstalled != "") {
+			parts = append(parts, c.Name+" "+formatExpiry(c, now)+formatCertificateState(c))
 		}
 	}
-	return strings.Join(texts, "; ")
+	return strings.Join(parts, "; ")
 }
 
-// stateText says what the host reports of a certificate. Without a report it is only known as issued.
-func stateText(c *admin.Certificate) (text string) {
+// formatCertificateState says what the host reports of a certificate. Without a report it is only known as issued.
+func formatCertificateState(c *admin.Certificate) (text string) {
 	if c.Live() {
 		text = map[hostreport.State]string{"": ", as issued", hostreport.Served: ", served", hostreport.NotServed: ", not served", hostreport.NotAsked: ", installed"}[c.State]
 	}
@@ -191,7 +191,7 @@ func stateText(c *admin.Certificate) (text string) {
 	return text
 }
 
-func endText(c *admin.Certificate, now time.Time) string {
+func formatExpiry(c *admin.Certificate, now time.Time) string {
 	switch {
 	case c.Unrecorded:
 		return "is not on record in OpenBao"
@@ -200,10 +200,10 @@ func endText(c *admin.Certificate, now time.Time) string {
 	case c.Ends.IsZero():
 		return "not known"
 	case c.Ends.Before(now):
-		return "expired " + ago(c.Ends, now)
+		return "expired " + formatAgo(c.Ends, now)
 	case c.AtLatest:
-		return "ends in " + short(c.Ends.Sub(now)) + " at the latest"
+		return "ends in " + formatShortDuration(c.Ends.Sub(now)) + " at the latest"
 	default:
-		return "ends in " + short(c.Ends.Sub(now))
+		return "ends in " + formatShortDuration(c.Ends.Sub(now))
 	}
 }

@@ -12,25 +12,25 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 )
 
-func TestHostsText(t *testing.T) {
+func TestPrintHosts(t *testing.T) {
 	now := time.Now()
 	at := func(d time.Duration) time.Time { return now.Add(d) }
-	nginx := func(ends time.Duration, latest bool) *admin.Certificate {
-		return &admin.Certificate{Name: "nginx", Ends: at(ends), AtLatest: latest}
+	nginxCert := func(expiresIn time.Duration, atLatest bool) *admin.Certificate {
+		return &admin.Certificate{Name: "nginx", Ends: at(expiresIn), AtLatest: atLatest}
 	}
 	for want, h := range map[string]*admin.Host{
 		"web3 active unknown unknown not judged -":                                         {Host: openbao.Host{State: "active", AKName: "00"}},
 		"web3 active never unknown not judged -":                                           {Host: openbao.Host{State: "active"}},
-		"web3 active 12m ago unknown as expected nginx ends in 21h, as issued":             {Host: openbao.Host{State: "active", LastSeen: at(-12*time.Minute - time.Second), Boot: "accepted"}, Certificates: []*admin.Certificate{nginx(21*time.Hour+time.Minute, false)}},
-		"web3 active 3d ago unknown as expected nginx ends in 5s at the latest, as issued": {Host: openbao.Host{State: "active", LastSeen: at(-80 * time.Hour), Boot: "monitored"}, Certificates: []*admin.Certificate{nginx(2*time.Hour, false), nginx(5*time.Second+time.Millisecond, true)}},
+		"web3 active 12m ago unknown as expected nginx ends in 21h, as issued":             {Host: openbao.Host{State: "active", LastSeen: at(-12*time.Minute - time.Second), Boot: "accepted"}, Certificates: []*admin.Certificate{nginxCert(21*time.Hour+time.Minute, false)}},
+		"web3 active 3d ago unknown as expected nginx ends in 5s at the latest, as issued": {Host: openbao.Host{State: "active", LastSeen: at(-80 * time.Hour), Boot: "monitored"}, Certificates: []*admin.Certificate{nginxCert(2*time.Hour, false), nginxCert(5*time.Second+time.Millisecond, true)}},
 		"web3 active 3d ago unknown not measured -":                                        {Host: openbao.Host{State: "active", LastSeen: at(-80 * time.Hour), Boot: "not-checked", WouldRefuse: []string{"secure-boot"}}},
-		"web3 active 3d ago unknown not judged client has none":                            {Host: openbao.Host{State: "active", LastSeen: at(-80 * time.Hour)}, Certificates: []*admin.Certificate{nginx(time.Hour, false), {Name: "client"}}},
+		"web3 active 3d ago unknown not judged client has none":                            {Host: openbao.Host{State: "active", LastSeen: at(-80 * time.Hour)}, Certificates: []*admin.Certificate{nginxCert(time.Hour, false), {Name: "client"}}},
 		"web3 active 3d ago unknown not judged client not known, as issued":                {Host: openbao.Host{State: "active", LastSeen: at(-80 * time.Hour)}, Certificates: []*admin.Certificate{{Name: "client", AtLatest: true}}},
 		"web3 disabled 2h ago, refused 1h ago: clone unknown Secure Boot is not on -":      {Host: openbao.Host{State: "disabled", LastSeen: at(-2 * time.Hour), Boot: "monitored", WouldRefuse: []string{"secure-boot"}, LastRefusal: &openbao.Refusal{At: at(-time.Hour), Rule: "clone"}}},
 	} {
 		h.Name = "web3"
 		var out strings.Builder
-		hostsText(&out, []*admin.Host{h}, now)
+		printHosts(&out, []*admin.Host{h}, now)
 		_, line, _ := strings.Cut(strings.TrimSpace(out.String()), "\n")
 		if got := strings.Join(strings.Split(line, "\t"), " "); got != want {
 			t.Errorf("got  %s\nwant %s", got, want)
@@ -38,17 +38,17 @@ func TestHostsText(t *testing.T) {
 	}
 }
 
-func TestSpan(t *testing.T) {
+func TestDurationFlag(t *testing.T) {
 	for text, want := range map[string]time.Duration{"7d": 7 * day, "12h": 12 * time.Hour, "1h30m": 90 * time.Minute, "": 0, "7": 0, "-1h": 0, "0s": 0, "99999d": 0, "d": 0} {
-		var s span
+		var s durationFlag
 		if err := s.UnmarshalText([]byte(text)); time.Duration(s) != want || (err == nil) != (want != 0) {
 			t.Errorf("%q: %s, %v", text, time.Duration(s), err)
 		}
 	}
 }
 
-func TestBootInWords(t *testing.T) {
-	four, eight := 4, 8
+func TestDescribeBootNamesPCRContents(t *testing.T) {
+	pcr4, pcr8 := 4, 8
 	b := &openbao.Boot{
 		Moved: []bootpolicy.Move{
 			{PCR: 0, Text: "PCR 0: moved"},
@@ -56,14 +56,14 @@ func TestBootInWords(t *testing.T) {
 			{PCR: 4, Component: "/EFI/a.efi", Text: "PCR 4: /EFI/a.efi: digest 00…, was /EFI/b.efi 11…"},
 			{PCR: 23, Text: "PCR 23: moved"},
 		},
-		Findings: []bootpolicy.Finding{{PCR: &four, Text: "no event log"}, {Text: "no current baseline lists components"}, {PCR: &eight, Text: "PCR 8: moved"}},
+		Findings: []bootpolicy.Finding{{PCR: &pcr4, Text: "no event log"}, {Text: "no current baseline lists components"}, {PCR: &pcr8, Text: "PCR 8: moved"}},
 	}
 	want := []string{
 		"the firmware changed (PCR 0)", "Secure Boot or its keys (PCR 7): Secure Boot is off, was on",
 		"the boot loader or the kernel (PCR 4): /EFI/a.efi: digest 00…, was /EFI/b.efi 11…", "PCR 23: moved",
 		"no event log", "no current baseline lists components", "commands of GRUB, or the kernel's command line changed (PCR 8)",
 	}
-	for i, got := range append(changes(b), complaints(b)...) {
+	for i, got := range append(describeBootChanges(b), describeBootFindings(b)...) {
 		if got != want[i] {
 			t.Errorf("got %q, want %q", got, want[i])
 		}

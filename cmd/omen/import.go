@@ -35,73 +35,73 @@ In both cases the exit code is 10. Run omen plan before omen apply.`
 }
 
 // Run writes the fleet file.
-func (c *importCommand) Run(j *job) error {
-	found, err := c.find(j)
+func (c *importCommand) Run(s *session) error {
+	inv, err := c.loadInventory(s)
 	if err != nil {
 		return err
 	}
 	if len(c.Server) > 0 {
-		found.Servers = c.Server
+		inv.Servers = c.Server
 	}
-	text := found.Text()
-	if err := c.write(j, text); err != nil {
+	text := inv.Text()
+	if err := c.writeFleetFile(s, text); err != nil {
 		return err
 	}
 	if c.File == "-" {
-		j.stdout = j.stderr
+		s.stdout = s.stderr
 	}
-	done := imported{File: c.File, Hosts: len(found.Hosts), Unfinished: found.Open(), Remarks: append([]string{}, found.Remarks...)}
-	if err := show(j, done, importedText); err != nil {
+	output := importOutput{File: c.File, Hosts: len(inv.Hosts), Unfinished: inv.Open(), Remarks: append([]string{}, inv.Remarks...)}
+	if err := showResult(s, output, printImportResult); err != nil {
 		return err
 	}
 	if _, err := fleet.Parse(c.File, []byte(text)); err != nil {
 		return err
 	}
-	return differs(len(done.Unfinished)+found.LeftOut > 0)
+	return differenceError(len(output.Unfinished)+inv.LeftOut > 0)
 }
 
-// find reads the list, or asks OpenBao.
-func (c *importCommand) find(j *job) (*inventory.Found, error) {
+// loadInventory reads the list, or asks OpenBao.
+func (c *importCommand) loadInventory(s *session) (*inventory.Found, error) {
 	if c.Program != "" && !program.IsBuiltIn(c.Program) {
 		return nil, fmt.Errorf("%w: --program is one of %s", errUsage, strings.Join(program.Words(), ", "))
 	}
-	wish := inventory.Wish{Program: c.Program, Domain: c.Domain}
+	defaults := inventory.Wish{Program: c.Program, Domain: c.Domain}
 	if c.List == "" {
-		bao := openbao.Open(j.ctx)
-		return inventory.OpenBao(bao, wish), bao.Err()
+		bao := openbao.Open(s.ctx)
+		return inventory.OpenBao(bao, defaults), bao.Err()
 	}
-	text, err := c.read(j)
+	text, err := c.readList(s)
 	if err != nil {
 		return nil, err
 	}
-	found, err := inventory.List(c.List, text, wish)
+	inv, err := inventory.List(c.List, text, defaults)
 	if err != nil || len(c.Server) > 0 {
-		return found, err
+		return inv, err
 	}
-	bao := openbao.Open(j.ctx)
-	if found.Servers = inventory.Servers(bao); bao.Err() != nil {
+	bao := openbao.Open(s.ctx)
+	if inv.Servers = inventory.Servers(bao); bao.Err() != nil {
 		return nil, errhint.Errorf("name the address at which hosts reach OpenBao: --server https://HOST:PORT", "%w", bao.Err())
 	}
-	return found, nil
+	return inv, nil
 }
 
-func (c *importCommand) read(j *job) ([]byte, error) {
-	from := j.stdin
+func (c *importCommand) readList(s *session) ([]byte, error) {
+	input := s.stdin
 	if c.List != "-" {
 		file, err := os.Open(c.List)
 		if err != nil {
 			return nil, fmt.Errorf("%w: %w", errUsage, err)
 		}
 		defer func() { _ = file.Close() }()
-		from = file
+		input = file
 	}
-	return io.ReadAll(io.LimitReader(from, inventory.MaxSize+1))
+	return io.ReadAll(io.LimitReader(input, inventory.MaxSize+1))
 }
 
-// write makes a new file, and never touches one that is there.
-func (c *importCommand) write(j *job, text string) error {
+// writeFleetFile makes a new file, and never touches one that is there.
+func (c *importCommand) writeFleetFile(s *session, text string) error {
 	if c.File == "-" {
-		_, err := io.WriteString(j.stdout, text)
+		_, err := io.WriteString(s.stdout, text)
 		return err
 	}
 	file, err := os.OpenFile(c.File, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o644)
@@ -115,21 +115,21 @@ func (c *importCommand) write(j *job, text string) error {
 	return errors.Join(err, file.Close())
 }
 
-// imported is what omen import says.
-type imported struct {
+// importOutput is what omen import says.
+type importOutput struct {
 	File       string   `json:"file"`
 	Hosts      int      `json:"hosts"`
 	Unfinished []string `json:"unfinished"`
 	Remarks    []string `json:"remarks"`
 }
 
-func importedText(w io.Writer, i imported) {
-	printEach(w, "note: %s\n", i.Remarks)
-	if i.File != "-" {
-		termsafe.Fprintf(w, "hosts in %s: %d\n", i.File, i.Hosts)
+func printImportResult(w io.Writer, output importOutput) {
+	printEach(w, "note: %s\n", output.Remarks)
+	if output.File != "-" {
+		termsafe.Fprintf(w, "hosts in %s: %d\n", output.File, output.Hosts)
 	}
-	if len(i.Unfinished) > 0 {
-		termsafe.Fprintf(w, "incomplete, see the lines with PROGRAM or NAME: %s\n", strings.Join(i.Unfinished, ", "))
+	if len(output.Unfinished) > 0 {
+		termsafe.Fprintf(w, "incomplete, see the lines with PROGRAM or NAME: %s\n", strings.Join(output.Unfinished, ", "))
 		return
 	}
 	termsafe.Fprintf(w, "next: omen plan\n")

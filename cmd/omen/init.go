@@ -15,20 +15,20 @@ import (
 )
 
 type initCommand struct {
-	Address   []string `placeholder:"URL" help:"Address at which hosts reach OpenBao, such as https://bao.example.test:8200. Can be repeated. Default: as reported by its nodes."`
-	PKI       string   `name:"pki" placeholder:"MOUNT" help:"PKI mount that issues certificates for hosts. It is created if it does not exist. Default: a new pki_int."`
-	PKIRoot   pemFile  `name:"pki-root" placeholder:"FILE" help:"PEM file with the root of that mount. Needed if OpenBao does not have it, or if you replaced a root by hand."`
-	CAName    string   `name:"ca-name" default:"Omen" placeholder:"NAME" help:"Prefix for the names of new CAs."`
-	Domain    []domain `placeholder:"NAME" help:"Limit a new root to the DNS names in this domain. Not all clients support or enforce that; see above. Can be repeated."`
-	Keylime   bool     `help:"Create a CA for Keylime's clients. Default if this machine has Keylime."`
-	Virtual   pemFile  `name:"virtual-roots" placeholder:"FILE" help:"PEM file with the root certificates for TPMs of virtual machines."`
-	Listener  pemFile  `name:"listener-ca" placeholder:"FILE" help:"PEM file with the CAs that hosts are to trust for OpenBao's listener, besides the CA in use. Use it to publish the next CA in advance, and to withdraw the old CA afterwards."`
-	AuthPath  string   `default:"auth/tpm" placeholder:"auth/NAME" help:"Mount path of the auth method."`
-	Plugin    string   `type:"existingfile" placeholder:"FILE" help:"Plugin binary, if this machine is not a node of OpenBao."`
-	Installed bool     `name:"plugin-installed" help:"The plugin is installed on every node. Needed if omen cannot ask each of them."`
-	Commands  bool     `help:"Only print the changes, as bao commands."`
-	Policies  bool     `help:"Only print the policies for an operator, a person on call and omen status, as bao commands."`
-	Yes       bool     `short:"y" help:"Do not ask for confirmation."`
+	Address   []string     `placeholder:"URL" help:"Address at which hosts reach OpenBao, such as https://bao.example.test:8200. Can be repeated. Default: as reported by its nodes."`
+	PKI       string       `name:"pki" placeholder:"MOUNT" help:"PKI mount that issues certificates for hosts. It is created if it does not exist. Default: a new pki_int."`
+	PKIRoot   pemFile      `name:"pki-root" placeholder:"FILE" help:"PEM file with the root of that mount. Needed if OpenBao does not have it, or if you replaced a root by hand."`
+	CAName    string       `name:"ca-name" default:"Omen" placeholder:"NAME" help:"Prefix for the names of new CAs."`
+	Domain    []domainFlag `placeholder:"NAME" help:"Limit a new root to the DNS names in this domain. Not all clients support or enforce that; see above. Can be repeated."`
+	Keylime   bool         `help:"Create a CA for Keylime's clients. Default if this machine has Keylime."`
+	Virtual   pemFile      `name:"virtual-roots" placeholder:"FILE" help:"PEM file with the root certificates for TPMs of virtual machines."`
+	Listener  pemFile      `name:"listener-ca" placeholder:"FILE" help:"PEM file with the CAs that hosts are to trust for OpenBao's listener, besides the CA in use. Use it to publish the next CA in advance, and to withdraw the old CA afterwards."`
+	AuthPath  string       `default:"auth/tpm" placeholder:"auth/NAME" help:"Mount path of the auth method."`
+	Plugin    string       `type:"existingfile" placeholder:"FILE" help:"Plugin binary, if this machine is not a node of OpenBao."`
+	Installed bool         `name:"plugin-installed" help:"The plugin is installed on every node. Needed if omen cannot ask each of them."`
+	Commands  bool         `help:"Only print the changes, as bao commands."`
+	Policies  bool         `help:"Only print the policies for an operator, a person on call and omen status, as bao commands."`
+	Yes       bool         `short:"y" help:"Do not ask for confirmation."`
 }
 
 // Help is the longer text of omen init --help.
@@ -45,57 +45,57 @@ into one file. In a cloud, ask the provider for the CAs of its endorsement key c
 }
 
 // Run makes OpenBao ready.
-func (c *initCommand) Run(j *job) error {
-	bao := openbao.Connect(j.ctx)
+func (c *initCommand) Run(s *session) error {
+	bao := openbao.Connect(s.ctx)
 	if bao.Auth = c.AuthPath; c.Policies {
-		return j.printCommands(admin.Policies(bao))
+		return s.printCommands(admin.Policies(bao))
 	}
-	_, noKeylime := os.Stat("/etc/keylime")
-	p, server := admin.Init(bao, admin.Setup{
+	_, keylimeErr := os.Stat("/etc/keylime")
+	plan, server := admin.Init(bao, admin.Setup{
 		AuthPath: c.AuthPath, Addresses: c.Address, Program: c.Plugin, Installed: c.Installed, VirtualRoots: string(c.Virtual),
-		PKI: c.PKI, PKIRoot: string(c.PKIRoot), CAName: c.CAName, Domains: namesOf(c.Domain), Keylime: c.Keylime || noKeylime == nil,
+		PKI: c.PKI, PKIRoot: string(c.PKIRoot), CAName: c.CAName, Domains: domainNames(c.Domain), Keylime: c.Keylime || keylimeErr == nil,
 		ListenerCAs: string(c.Listener),
 	})
-	if err := p.Err(); err != nil {
+	if err := plan.Err(); err != nil {
 		return err
 	}
-	if printEach(j.stderr, "note: %s\n", p.Notes); c.Commands {
-		return j.printCommands(p)
+	if printEach(s.stderr, "note: %s\n", plan.Notes); c.Commands {
+		return s.printCommands(plan)
 	}
-	if len(p.Steps) > 0 {
-		termsafe.Fprintf(j.stderr, "OpenBao %s, %s\n", server.Version, server.Nodes)
-		if err := c.confirmAndDo(j, p); err != nil {
+	if len(plan.Steps) > 0 {
+		termsafe.Fprintf(s.stderr, "OpenBao %s, %s\n", server.Version, server.Nodes)
+		if err := c.confirmAndExecute(s, plan); err != nil {
 			return err
 		}
 	}
-	done := p.Done
-	if rest := p.Rest; rest != nil {
-		termsafe.Fprintf(j.stderr, "The plugin is repaired. The rest of the setup needs changes too.\n")
-		printEach(j.stderr, "note: %s\n", rest.Notes)
-		if err := c.confirmAndDo(j, rest); err != nil {
+	stepsDone := plan.Done
+	if remaining := plan.Rest; remaining != nil {
+		termsafe.Fprintf(s.stderr, "The plugin is repaired. The rest of the setup needs changes too.\n")
+		printEach(s.stderr, "note: %s\n", remaining.Notes)
+		if err := c.confirmAndExecute(s, remaining); err != nil {
 			return err
 		}
-		done += rest.Done
+		stepsDone += remaining.Done
 	}
 	f := bao.Fleet()
-	return report(j, bao, readiness{server.Version, f.Addresses, f.PKI.Path, f.Digest, done, server.Seal}, readyText)
+	return showIfOK(s, bao, initOutput{server.Version, f.Addresses, f.PKI.Path, f.Digest, stepsDone, server.Seal}, printInitResult)
 }
 
-// confirmAndDo shows the steps of a plan, and carries them out if the operator agrees.
-func (c *initCommand) confirmAndDo(j *job, p *admin.Plan) error {
-	termsafe.Fprintf(j.stderr, "To do:\n")
-	printEach(j.stderr, "  %s\n", wordsOf(p))
-	if err := j.agree(c.Yes, "Continue?"); err != nil {
+// confirmAndExecute shows the steps of a plan, and carries them out if the operator agrees.
+func (c *initCommand) confirmAndExecute(s *session, plan *admin.Plan) error {
+	termsafe.Fprintf(s.stderr, "To do:\n")
+	printEach(s.stderr, "  %s\n", stepDescriptions(plan))
+	if err := s.confirm(c.Yes, "Continue?"); err != nil {
 		return err
 	}
-	if err := p.Do(); err != nil {
-		return fmt.Errorf("%s: %w (%d of %d steps are done and kept)", p.Steps[p.Done].Words, err, p.Done, len(p.Steps))
+	if err := plan.Do(); err != nil {
+		return fmt.Errorf("%s: %w (%d of %d steps are done and kept)", plan.Steps[plan.Done].Words, err, plan.Done, len(plan.Steps))
 	}
 	return nil
 }
 
-// readiness is what omen init says at last.
-type readiness struct {
+// initOutput is what omen init says at last.
+type initOutput struct {
 	Version      string   `json:"openbao"`
 	Addresses    []string `json:"addresses"`
 	PKI          string   `json:"pki"`
@@ -104,10 +104,10 @@ type readiness struct {
 	Seal         string   `json:"seal"`
 }
 
-func readyText(w io.Writer, r readiness) {
+func printInitResult(w io.Writer, r initOutput) {
 	termsafe.Fprintf(w, "OpenBao is ready: hosts reach it at %s, and %s signs their certificates.\n", strings.Join(r.Addresses, ", "), r.PKI)
 	termsafe.Fprintf(w, "Next: list the hosts in fleet.toml, then run omen plan. For a host without ssh: omen join-line nginx\n")
-	if unsealsItself, _ := (autounseal.Machine{}).Keeps(); r.Seal == autounseal.Shamir && !unsealsItself {
+	if hasAutoUnseal, _ := (autounseal.Machine{}).Keeps(); r.Seal == autounseal.Shamir && !hasAutoUnseal {
 		termsafe.Fprintf(w, "After a power cut OpenBao waits for its key shares, and certificates run out within about 8 hours: omen auto-unseal\n")
 	}
 }

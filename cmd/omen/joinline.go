@@ -27,7 +27,7 @@ agent_version in fleet.toml: omen plan prints the whole command for such a host.
 }
 
 // Run prints the line, and nothing else on standard output.
-func (c *joinLineCommand) Run(j *job, bao *openbao.Client) error {
-	line := termsafe.Command(admin.JoinLine(bao, c.Word)...)
-	return report(j, bao, map[string]string{"line": line}, func(w io.Writer, _ map[string]string) { termsafe.Fprintf(w, "%s\n", line) })
+func (c *joinLineCommand) Run(s *session, bao *openbao.Client) error {
+	command := termsafe.Command(admin.JoinLine(bao, c.Word)...)
+	return showIfOK(s, bao, map[string]string{"line": command}, func(w io.Writer, _ map[string]string) { termsafe.Fprintf(w, "%s\n", command) })
 }

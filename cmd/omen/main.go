@@ -39,25 +39,25 @@ func main() {
 func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 	// A core dump is a file that others get, with the operator's token in it.
 	if err := unix.Prctl(unix.PR_SET_DUMPABLE, 0, 0, 0, 0); err != nil {
-		return complain(stderr, fmt.Errorf("forbid core dumps: %w", err))
+		return handleError(stderr, fmt.Errorf("forbid core dumps: %w", err))
 	}
 	c := new(cli)
 	parser, err := newParser(c, stdout, stderr)
 	if err != nil {
-		return complain(stderr, err)
+		return handleError(stderr, err)
 	}
 	parsed, err := clidoc.Parse(parser, args)
 	if err != nil {
-		return complain(stderr, fmt.Errorf("%w: %w", errUsage, err))
+		return handleError(stderr, fmt.Errorf("%w: %w", errUsage, err))
 	}
 	if parsed == nil { // help was shown
 		return 0
 	}
 	// A command that has a client as a parameter is connected when it runs.
 	if err := parsed.BindToProvider(func() *openbao.Client { return openbao.Open(ctx) }); err != nil {
-		return complain(stderr, err)
+		return handleError(stderr, err)
 	}
-	return complain(stderr, parsed.Run(&job{ctx: ctx, cli: c, stdin: stdin, stdout: stdout, stderr: stderr}))
+	return handleError(stderr, parsed.Run(&session{ctx: ctx, cli: c, stdin: stdin, stdout: stdout, stderr: stderr}))
 }
 
 func newParser(c *cli, stdout, stderr io.Writer) (*kong.Kong, error) {
@@ -65,7 +65,7 @@ func newParser(c *cli, stdout, stderr io.Writer) (*kong.Kong, error) {
 		kong.Name("omen"),
 		kong.Description("Manages a fleet of hosts in one file: each with its TPM and the certificates that it may have."),
 		kong.Writers(stdout, stderr),
-		kong.Bind(clidoc.Describe(about)),
+		kong.Bind(clidoc.Describe(manPageInfo)),
 		kong.ConfigureHelp(kong.HelpOptions{Compact: true}),
 	)
 }

@@ -11,8 +11,8 @@ import (
 	"funlab.casa/omen/internal/util/clidoc"
 )
 
-// about is what the page says beside commands and flags.
-func about(date time.Time) clidoc.About {
+// manPageInfo is what the page says beside commands and flags.
+func manPageInfo(date time.Time) clidoc.About {
 	return clidoc.About{
 		Date: date, Version: version, Summary: "manage the certificates of a fleet of hosts in OpenBao",
 		Description: `omen sets up OpenBao for hosts that log in with their TPM, adds hosts, defines which names each may have in its certificates,

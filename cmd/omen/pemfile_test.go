@@ -21,9 +21,9 @@ func sparseFile(t *testing.T) string {
 	return path
 }
 
-func TestInitRefusesOversizedFiles(t *testing.T) {
+func TestInitRejectsOversizedFiles(t *testing.T) {
 	for _, flag := range []string{"--virtual-roots", "--pki-root"} {
-		code, _, stderr := command(t, "init", flag, sparseFile(t))
+		code, _, stderr := runOmen(t, "init", flag, sparseFile(t))
 		if code != exitUsage || !strings.Contains(stderr, flag) || !strings.Contains(stderr, "more than 1048576 bytes") {
 			t.Errorf("%s: exit code %d: %s", flag, code, stderr)
 		}
@@ -50,7 +50,7 @@ func TestInitReadsPEMFromFileAndStandardInput(t *testing.T) {
 	}
 }
 
-func TestOversizedTLSFilesAreRefused(t *testing.T) {
+func TestOversizedTLSFilesAreRejected(t *testing.T) {
 	huge := sparseFile(t)
 	for variable, path := range map[string]string{
 		"BAO_CACERT": huge, "VAULT_CACERT": huge, "BAO_CAPATH": filepath.Dir(huge), "BAO_CLIENT_CERT": huge, "BAO_CLIENT_KEY": os.DevNull,
@@ -58,7 +58,7 @@ func TestOversizedTLSFilesAreRefused(t *testing.T) {
 		t.Run(variable, func(t *testing.T) {
 			t.Setenv("BAO_ADDR", "invalid")
 			t.Setenv(variable, path)
-			code, _, stderr := command(t, "hosts")
+			code, _, stderr := runOmen(t, "hosts")
 			if code != exitOther || !strings.Contains(stderr, "is not a regular file of at most 16 MiB") {
 				t.Errorf("exit code %d: %s", code, stderr)
 			}
@@ -66,14 +66,14 @@ func TestOversizedTLSFilesAreRefused(t *testing.T) {
 	}
 }
 
-func TestOversizedOutputOfTokenHelperIsRefused(t *testing.T) {
+func TestOversizedTokenHelperOutputIsRejected(t *testing.T) {
 	home := t.TempDir()
 	must.OK(t, os.WriteFile(home+"/helper", []byte("#!/bin/sh\nhead -c 9000000 /dev/zero >&2\nexec head -c 9000000 /dev/zero\n"), 0o700))
 	must.OK(t, os.WriteFile(home+"/.bao", []byte(`token_helper = "`+home+`/helper"`), 0o600))
 	t.Setenv("HOME", home)
 	t.Setenv("BAO_ADDR", "https://bao.example.test:8200")
 	t.Setenv("BAO_TOKEN", "")
-	code, _, stderr := command(t, "hosts")
+	code, _, stderr := runOmen(t, "hosts")
 	if code != exitOther || !strings.Contains(stderr, "more than 65536 bytes") || len(stderr) > 1<<16 {
 		t.Errorf("exit code %d, %d bytes: %.200s", code, len(stderr), stderr)
 	}

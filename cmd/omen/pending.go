@@ -22,22 +22,22 @@ the one that the machine itself shows.`
 }
 
 // Run lists the machines that wait for approval.
-func (*pendingCommand) Run(j *job, bao *openbao.Client) error {
-	return report(j, bao, bao.Pending(""), pendingText)
+func (*pendingCommand) Run(s *session, bao *openbao.Client) error {
+	return showIfOK(s, bao, bao.Pending(""), printPending)
 }
 
-func pendingText(w io.Writer, all []openbao.Waiting) {
-	if len(all) == 0 {
+func printPending(w io.Writer, waiting []openbao.Waiting) {
+	if len(waiting) == 0 {
 		termsafe.Fprintf(w, "no machine is waiting\n")
 		return
 	}
 	termsafe.Fprintf(w, "CALLS ITSELF\tTPM\tFROM\tSINCE\n")
-	for _, m := range all {
-		termsafe.Fprintf(w, "%s\t%s\t%s\t%s\n", m.WantedName, tpmOf(m), m.Address, m.FirstSeen)
+	for _, m := range waiting {
+		termsafe.Fprintf(w, "%s\t%s\t%s\t%s\n", m.WantedName, describeTPM(m), m.Address, m.FirstSeen)
 	}
 }
 
-func tpmOf(m openbao.Waiting) string {
+func describeTPM(m openbao.Waiting) string {
 	return strings.Join(strings.Fields(m.Manufacturer+" "+m.Model+" ("+m.Class+")"), " ")
 }
 
@@ -52,16 +52,16 @@ func (*denyCommand) Help() string {
 }
 
 // Run bans a waiting machine.
-func (c *denyCommand) Run(j *job) error {
+func (c *denyCommand) Run(s *session) error {
 	code, err := attest.ParseCode(c.Code)
 	if err != nil {
 		return fmt.Errorf("%w: %w", errUsage, err)
 	}
-	bao := openbao.Open(j.ctx)
-	p, machine := admin.Deny(bao, code)
-	if p.Err() == nil {
-		bao.Fail(j.agree(c.Yes, fmt.Sprintf("%s, from %s, suggested name %s: ban it?", tpmOf(machine), machine.Address, machine.WantedName)))
+	bao := openbao.Open(s.ctx)
+	plan, machine := admin.Deny(bao, code)
+	if plan.Err() == nil {
+		bao.Fail(s.confirm(c.Yes, fmt.Sprintf("%s, from %s, suggested name %s: ban it?", describeTPM(machine), machine.Address, machine.WantedName)))
 	}
-	bao.Fail(p.Do())
-	return report(j, bao, machine, func(w io.Writer, _ openbao.Waiting) { printEach(w, "%s\n", wordsOf(p)) })
+	bao.Fail(plan.Do())
+	return showIfOK(s, bao, machine, func(w io.Writer, _ openbao.Waiting) { printEach(w, "%s\n", stepDescriptions(plan)) })
 }

@@ -21,8 +21,8 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// usualFile is the default fleet file.
-const usualFile = "fleet.toml"
+// defaultFleetFile is the default fleet file.
+const defaultFleetFile = "fleet.toml"
 
 // fleetFlags say which fleet file holds, and how far.
 type fleetFlags struct {
@@ -50,7 +50,7 @@ func readFleet(path string) (*fleet.Fleet, error) {
 // readOptionalFleet reads the fleet file at path. If path is empty, it reads the default file, and
 // returns nil if that does not exist.
 func readOptionalFleet(path string) (*fleet.Fleet, error) {
-	file, err := readFleet(cmp.Or(path, usualFile))
+	file, err := readFleet(cmp.Or(path, defaultFleetFile))
 	if path == "" && errors.Is(err, os.ErrNotExist) {
 		return nil, nil //nolint:nilnil // the file is optional
 	}
@@ -70,71 +70,71 @@ not serve, or has never reported does not change the exit code.`
 }
 
 // Run says what would change.
-func (c *planCommand) Run(j *job) error {
+func (c *planCommand) Run(s *session) error {
 	file, err := readFleet(c.File)
 	if err != nil {
 		return err
 	}
-	bao := openbao.Open(j.ctx)
-	p, diff := admin.Apply(bao, admin.Rollout{Fleet: file, Options: c.options(), Shell: new(remote.Operator)})
-	noteDownloads(file, diff)
+	bao := openbao.Open(s.ctx)
+	plan, diff := admin.Apply(bao, admin.Rollout{Fleet: file, Options: c.options(), Shell: new(remote.Operator)})
+	warnAboutDownloads(file, diff)
 	if c.Commands {
-		err = j.printCommands(p)
+		err = s.printCommands(plan)
 	} else {
-		err = report(j, bao, diff, planText)
+		err = showIfOK(s, bao, diff, printPlan)
 	}
 	if err != nil {
 		return err
 	}
-	return differs(diff.Differs())
+	return differenceError(diff.Differs())
 }
 
 func (f *fleetFlags) options() fleet.Options {
 	return fleet.Options{Prune: f.Prune, NoSSH: f.NoSSH, IsHere: remote.IsHere, TrustRoots: joindoc.Digests(f.TrustRoot)}
 }
 
-func planText(w io.Writer, p *fleet.Diff) {
-	for _, d := range p.Hosts {
+func printPlan(w io.Writer, diff *fleet.Diff) {
+	for _, d := range diff.Hosts {
 		termsafe.Fprintf(w, "%s %s\t%s\n", d.Sign(), d.Host, d)
 	}
-	printEach(w, "note: %s\n", p.Remarks)
-	if len(p.Rules) > 0 {
-		termsafe.Fprintf(w, "note: omen apply adds the rules for reports to the policy of %s\n", some(slices.Sorted(maps.Keys(p.Rules))))
+	printEach(w, "note: %s\n", diff.Remarks)
+	if len(diff.Rules) > 0 {
+		termsafe.Fprintf(w, "note: omen apply adds the rules for reports to the policy of %s\n", abbreviateList(slices.Sorted(maps.Keys(diff.Rules))))
 	}
-	if len(p.Markers) > 0 {
-		termsafe.Fprintf(w, "note: applying this plan makes a ttl above 24h take effect for %s\n", some(slices.Sorted(maps.Keys(p.Markers))))
+	if len(diff.Markers) > 0 {
+		termsafe.Fprintf(w, "note: applying this plan makes a ttl above 24h take effect for %s\n", abbreviateList(slices.Sorted(maps.Keys(diff.Markers))))
 	}
-	if !p.Differs() {
+	if !diff.Differs() {
 		termsafe.Fprintf(w, "nothing to do: OpenBao matches the fleet file\n")
 	}
-	changing := map[string]bool{} // their line says what they lack
-	for _, d := range p.Hosts {
-		changing[d.Host] = d.New || len(d.Gains)+len(d.Losses) > 0
+	hasPlanLine := map[string]bool{} // their line says what they lack
+	for _, d := range diff.Hosts {
+		hasPlanLine[d.Host] = d.New || len(d.Gains)+len(d.Losses) > 0
 	}
-	gapsText(w, slices.DeleteFunc(slices.Clone(p.Gaps), func(g *fleet.Gap) bool { return changing[g.Host] }), p.Unknown)
+	printDrift(w, slices.DeleteFunc(slices.Clone(diff.Gaps), func(drift *fleet.Gap) bool { return hasPlanLine[drift.Host] }), diff.Unknown)
 }
 
-// gapsText names each gap once, with all hosts that have it.
-func gapsText(w io.Writer, gaps []*fleet.Gap, unknown []string) {
+// printDrift names each gap once, with all hosts that have it.
+func printDrift(w io.Writer, drifts []*fleet.Gap, unreported []string) {
 	hosts := map[[2]string][]string{}
-	for _, g := range gaps {
-		hosts[[2]string{g.Problem, g.Remedy}] = append(hosts[[2]string{g.Problem, g.Remedy}], g.Host)
+	for _, drift := range drifts {
+		hosts[[2]string{drift.Problem, drift.Remedy}] = append(hosts[[2]string{drift.Problem, drift.Remedy}], drift.Host)
 	}
-	for _, g := range gaps {
-		if all := hosts[[2]string{g.Problem, g.Remedy}]; all[0] == g.Host {
-			termsafe.Fprintf(w, "! %s  %s: %s\n", strings.Join(all, ", "), g.Problem, termsafe.Lines(g.Remedy, "    "))
+	for _, drift := range drifts {
+		if affected := hosts[[2]string{drift.Problem, drift.Remedy}]; affected[0] == drift.Host {
+			termsafe.Fprintf(w, "! %s  %s: %s\n", strings.Join(affected, ", "), drift.Problem, termsafe.Lines(drift.Remedy, "    "))
 		}
 	}
-	if len(unknown) > 0 {
-		termsafe.Fprintf(w, "unknown what is served, since there is no report from %s\n", some(unknown))
+	if len(unreported) > 0 {
+		termsafe.Fprintf(w, "unknown what is served, since there is no report from %s\n", abbreviateList(unreported))
 	}
 }
 
-// some lists the first names, and counts the others.
-func some(names []string) string {
-	const most = 10
-	if len(names) <= most {
+// abbreviateList lists the first names, and counts the others.
+func abbreviateList(names []string) string {
+	const maxShown = 10
+	if len(names) <= maxShown {
 		return strings.Join(names, ", ")
 	}
-	return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), len(names)-most)
+	return fmt.Sprintf("%s and %d more", strings.Join(names[:maxShown], ", "), len(names)-maxShown)
 }

@@ -25,48 +25,48 @@ omen-operator. Otherwise they expire within 15 minutes. Its record, names and po
 again. With --revoke, exit code 10 means that some certificates were not revoked: check them yourself.`
 }
 
-// stopped is what became of a host and of its certificates.
-type stopped struct {
+// quarantineOutput is what became of a host and of its certificates.
+type quarantineOutput struct {
 	*admin.Plan
 	*admin.Revocation
 }
 
 // Run puts hosts in quarantine.
-func (c *quarantineCommand) Run(j *job, bao *openbao.Client) error {
+func (c *quarantineCommand) Run(s *session, bao *openbao.Client) error {
 	names := admin.Expand(bao, c.Names)
-	p := admin.Quarantine(bao, names...)
+	plan := admin.Quarantine(bao, names...)
 	if !c.Revoke {
-		return j.do(p, c.Yes)
+		return s.runPlan(plan, c.Yes)
 	}
-	err := j.carryOut(p, c.Yes, "Continue, and revoke its certificates?")
-	if p.Done == 0 {
+	err := s.executePlan(plan, c.Yes, "Continue, and revoke its certificates?")
+	if plan.Done == 0 {
 		return err
 	}
-	live := admin.LiveTokens(bao, names...)  // before the certificates are listed
-	revoke, r := admin.Revoke(bao, names...) // only now, when the hosts get no more
-	r.Missing = append(r.Missing, live...)
-	if failed := revoke.Do(); failed != nil {
-		r.Missing, err = append(r.Missing, failed.Error()), cmp.Or(err, failed)
+	liveTokens := admin.LiveTokens(bao, names...)         // before the certificates are listed
+	revokePlan, revocation := admin.Revoke(bao, names...) // only now, when the hosts get no more
+	revocation.Missing = append(revocation.Missing, liveTokens...)
+	if revokeErr := revokePlan.Do(); revokeErr != nil {
+		revocation.Missing, err = append(revocation.Missing, revokeErr.Error()), cmp.Or(err, revokeErr)
 	}
-	showErr := show(j, stopped{p, r}, revokedText) // also after a failure: it lists what was revoked
+	showErr := showResult(s, quarantineOutput{plan, revocation}, printRevocation) // also after a failure: it lists what was revoked
 	if err := cmp.Or(err, showErr); err != nil {
 		return err
 	}
-	return differs(len(r.Shared)+len(r.Missing) > 0)
+	return differenceError(len(revocation.Shared)+len(revocation.Missing) > 0)
 }
 
-func revokedText(w io.Writer, s stopped) {
-	if s.Done == len(s.Steps) {
+func printRevocation(w io.Writer, output quarantineOutput) {
+	if output.Done == len(output.Steps) {
 		termsafe.Fprintf(w, "logins are refused from now on\n")
 	}
-	for _, c := range s.Revoked {
+	for _, c := range output.Revoked {
 		termsafe.Fprintf(w, "revoked: %s, serial number %s\n", strings.Join(c.Names, ", "), c.Serial)
 	}
-	for _, c := range s.Shared {
+	for _, c := range output.Shared {
 		termsafe.Fprintf(w, "not revoked: %s may belong to %s. If it does not: %s\n", strings.Join(c.Names, ", "), strings.Join(c.Hosts, " or "), c.Revoke())
 	}
-	printEach(w, "not revoked: %s\n", s.Missing)
-	if len(s.Revoked)+len(s.Shared)+len(s.Missing) == 0 {
+	printEach(w, "not revoked: %s\n", output.Missing)
+	if len(output.Revoked)+len(output.Shared)+len(output.Missing) == 0 {
 		termsafe.Fprintf(w, "the host has no valid certificate\n")
 	}
 }

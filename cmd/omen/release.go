@@ -24,20 +24,20 @@ enrolled again. It does not get any access by that alone.`
 }
 
 // Run lifts bans, or lists them.
-func (c *releaseCommand) Run(j *job, bao *openbao.Client) error {
+func (c *releaseCommand) Run(s *session, bao *openbao.Client) error {
 	if c.Who == "" {
-		return report(j, bao, bao.Bans(), bannedText)
+		return showIfOK(s, bao, bao.Bans(), printBans)
 	}
-	return j.do(admin.Release(bao, c.Who), c.Yes)
+	return s.runPlan(admin.Release(bao, c.Who), c.Yes)
 }
 
-func bannedText(w io.Writer, all []*openbao.Ban) {
-	if len(all) == 0 {
+func printBans(w io.Writer, bans []*openbao.Ban) {
+	if len(bans) == 0 {
 		termsafe.Fprintf(w, "no TPM is banned\n")
 		return
 	}
 	termsafe.Fprintf(w, "BANNED\tHOST\tWHY\tSINCE\n")
-	for _, b := range all {
-		termsafe.Fprintf(w, "%s\t%s\t%s\t%s\n", b.Name, cmp.Or(b.Host, "-"), b.Reason, ago(b.At, time.Now()))
+	for _, b := range bans {
+		termsafe.Fprintf(w, "%s\t%s\t%s\t%s\n", b.Name, cmp.Or(b.Host, "-"), b.Reason, formatAgo(b.At, time.Now()))
 	}
 }

@@ -19,6 +19,6 @@ remain valid until they expire. To revoke them, run omen quarantine NAME --revok
 }
 
 // Run takes a host out of OpenBao.
-func (c *removeCommand) Run(j *job, bao *openbao.Client) error {
-	return j.do(admin.Remove(bao, admin.Expand(bao, c.Names)...), c.Yes)
+func (c *removeCommand) Run(s *session, bao *openbao.Client) error {
+	return s.runPlan(admin.Remove(bao, admin.Expand(bao, c.Names)...), c.Yes)
 }

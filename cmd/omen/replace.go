@@ -19,6 +19,6 @@ func (*replaceCommand) Help() string {
 }
 
 // Run gives a host another board.
-func (c *replaceCommand) Run(j *job, bao *openbao.Client) error {
-	return j.do(admin.Replace(bao, c.Name, c.TPM), c.Yes)
+func (c *replaceCommand) Run(s *session, bao *openbao.Client) error {
+	return s.runPlan(admin.Replace(bao, c.Name, c.TPM), c.Yes)
 }

@@ -19,8 +19,8 @@ func (*schemaCommand) Help() string {
 }
 
 // Run prints it.
-func (*schemaCommand) Run(j *job) error {
-	encoder := json.NewEncoder(j.stdout)
+func (*schemaCommand) Run(s *session) error {
+	encoder := json.NewEncoder(s.stdout)
 	encoder.SetEscapeHTML(false)
 	encoder.SetIndent("", "  ")
 	return encoder.Encode(fleet.Schema())

@@ -31,23 +31,23 @@ Example, for cron: omen status --quiet --file /etc/omen/fleet.toml`
 }
 
 // Run checks the health of the fleet.
-func (c *statusCommand) Run(j *job) error {
+func (c *statusCommand) Run(s *session) error {
 	file, err := readOptionalFleet(c.File)
 	if err != nil {
 		return err
 	}
-	result, err := health.Check(openbao.Open(j.ctx), health.Options{Now: time.Now(), File: file})
+	result, err := health.Check(openbao.Open(s.ctx), health.Options{Now: time.Now(), File: file})
 	if err != nil || result.OK && c.Quiet {
 		return err
 	}
-	if err := show(j, result, statusText); err != nil {
+	if err := showResult(s, result, printStatus); err != nil {
 		return err
 	}
-	return differs(!result.OK)
+	return differenceError(!result.OK)
 }
 
-// statusText prints each finding once, with all hosts that have it.
-func statusText(w io.Writer, r *health.Report) {
+// printStatus prints each finding once, with all hosts that have it.
+func printStatus(w io.Writer, r *health.Report) {
 	type key struct {
 		level                    health.Level
 		message, remedy, command string
@@ -58,8 +58,8 @@ func statusText(w io.Writer, r *health.Report) {
 		hosts[keyOf(f)] = append(hosts[keyOf(f)], f.Host)
 	}
 	for _, f := range r.Findings {
-		if same := hosts[keyOf(f)]; same[0] == f.Host {
-			findingText(w, f, slices.Compact(same))
+		if affected := hosts[keyOf(f)]; affected[0] == f.Host {
+			printFinding(w, f, slices.Compact(affected))
 		}
 	}
 	switch {
@@ -70,7 +70,7 @@ func statusText(w io.Writer, r *health.Report) {
 	}
 }
 
-func findingText(w io.Writer, f *health.Finding, hosts []string) {
+func printFinding(w io.Writer, f *health.Finding, hosts []string) {
 	level := string(f.Level)
 	if f.Level == health.NotChecked {
 		level = "not checked"
@@ -84,7 +84,7 @@ func findingText(w io.Writer, f *health.Finding, hosts []string) {
 	}
 	termsafe.Fprintf(w, "%s\t%s\t%s\n", subject, level, f.Message)
 	if len(hosts) > 1 {
-		termsafe.Fprintf(w, "\t\tHosts: %s\n", some(hosts))
+		termsafe.Fprintf(w, "\t\tHosts: %s\n", abbreviateList(hosts))
 	}
 	if f.Remedy != "" {
 		termsafe.Fprintf(w, "\t\t%s\n", termsafe.Lines(f.Remedy, "\t\t"))

@@ -25,37 +25,37 @@ import (
 	"funlab.casa/omen/internal/testutil/termtest"
 )
 
-// tape records what OpenBao answers to a command, and plays it again with one field bent.
-type tape struct {
+// replayProxy records what OpenBao answers to a command, and plays it again with one field bent.
+type replayProxy struct {
 	*httptest.Server
-	t       *testing.T
-	address string // of OpenBao
-	web     *http.Client
+	t        *testing.T
+	upstream string // of OpenBao
+	client   *http.Client
 
-	lock    sync.Mutex
-	answers map[string][]answer // by request
-	asked   map[string]int
-	last    string          // request of a command
-	ends    map[string]bool // fields without which some command ended early
-	bent    []string        // fields, and a request that is refused
+	mu             sync.Mutex
+	responses      map[string][]recordedResponse // by request
+	requestCounts  map[string]int
+	lastRequest    string          // request of a command
+	abortingFields map[string]bool // fields without which some command ended early
+	tampered       []string        // fields, and a request that is refused
 }
 
-type answer struct {
+type recordedResponse struct {
 	status int
 	body   any // JSON
 }
 
-// record stands before the OpenBao of the environment.
-func record(t *testing.T) *tape {
+// startReplayProxy stands before the OpenBao of the environment.
+func startReplayProxy(t *testing.T) *replayProxy {
 	t.Helper()
 	ca, err := os.ReadFile(os.Getenv("BAO_CACERT"))
 	must.OK(t, err)
 	pool := x509.NewCertPool()
 	pool.AppendCertsFromPEM(ca)
-	p := &tape{t: t, ends: map[string]bool{}, address: os.Getenv("BAO_ADDR"), web: &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: pool}}}}
-	vouches, err := listenerca.New("tape")
+	p := &replayProxy{t: t, abortingFields: map[string]bool{}, upstream: os.Getenv("BAO_ADDR"), client: &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: pool}}}}
+	proxyCA, err := listenerca.New("tape")
 	must.OK(t, err)
-	certificate, key, err := vouches.ServerPair("127.0.0.1", nil, []net.IP{net.IPv4(127, 0, 0, 1)})
+	certificate, key, err := proxyCA.ServerPair("127.0.0.1", nil, []net.IP{net.IPv4(127, 0, 0, 1)})
 	must.OK(t, err)
 	pair, err := tls.X509KeyPair(certificate, key)
 	must.OK(t, err)
@@ -63,9 +63,9 @@ func record(t *testing.T) *tape {
 	p.TLS = &tls.Config{Certificates: []tls.Certificate{pair}}
 	p.StartTLS()
 	t.Cleanup(p.Close)
-	both := filepath.Join(t.TempDir(), "ca.pem")
-	must.OK(t, os.WriteFile(both, append(ca, vouches.PEM()...), 0o600))
-	t.Setenv("BAO_CACERT", both)
+	bundle := filepath.Join(t.TempDir(), "ca.pem")
+	must.OK(t, os.WriteFile(bundle, append(ca, proxyCA.PEM()...), 0o600))
+	t.Setenv("BAO_CACERT", bundle)
 	socket := filepath.Join(t.TempDir(), "bao") // a thousand handshakes take a minute
 	listener, err := net.Listen("unix", socket)
 	must.OK(t, err)
@@ -75,144 +75,144 @@ func record(t *testing.T) *tape {
 	return p
 }
 
-// each runs a command with the true answers, and then with each field bent that it reads.
-func (p *tape) each(t *testing.T, args []string, stdin string, judge func(bent, stdout, stderr string)) {
+// tamperEachField runs a command with the true answers, and then with each field bent that it reads.
+func (p *replayProxy) tamperEachField(t *testing.T, args []string, stdin string, check func(tampered, stdout, stderr string)) {
 	t.Helper()
-	p.play(t, args, stdin, nil)
-	asked, fields := p.requests(), p.fields()
-	var halve func(fields []string)
-	halve = func(fields []string) {
+	p.runCommand(t, args, stdin, nil)
+	baseline, fields := p.copyRequestCounts(), p.fieldNames()
+	var bisect func(fields []string)
+	bisect = func(fields []string) {
 		if len(fields) == 0 {
 			return
 		}
-		out, errs := p.play(t, args, stdin, fields)
-		judge(strings.Join(fields, ", "), out, errs)
+		out, errs := p.runCommand(t, args, stdin, fields)
+		check(strings.Join(fields, ", "), out, errs)
 		switch {
-		case maps.Equal(p.requests(), asked):
+		case maps.Equal(p.copyRequestCounts(), baseline):
 		case len(fields) == 1: // with it a command comes less far, and reads no others
-			p.ends[fields[0]] = true
+			p.abortingFields[fields[0]] = true
 		default:
-			halve(fields[:len(fields)/2])
-			halve(fields[len(fields)/2:])
+			bisect(fields[:len(fields)/2])
+			bisect(fields[len(fields)/2:])
 		}
 	}
-	halve(slices.DeleteFunc(slices.Clone(fields), func(name string) bool { return p.ends[name] }))
+	bisect(slices.DeleteFunc(slices.Clone(fields), func(name string) bool { return p.abortingFields[name] }))
 	for _, name := range fields {
-		if p.ends[name] {
-			halve([]string{name})
+		if p.abortingFields[name] {
+			bisect([]string{name})
 		}
 	}
 }
 
-// play runs a command with some fields bent; with none, the answers are recorded.
-func (p *tape) play(t *testing.T, args []string, stdin string, bent []string) (stdout, stderr string) {
+// runCommand runs a command with some fields bent; with none, the answers are recorded.
+func (p *replayProxy) runCommand(t *testing.T, args []string, stdin string, tampered []string) (stdout, stderr string) {
 	t.Helper()
-	p.lock.Lock()
-	if p.asked, p.bent = map[string]int{}, bent; bent == nil {
-		p.answers = map[string][]answer{}
+	p.mu.Lock()
+	if p.requestCounts, p.tampered = map[string]int{}, tampered; tampered == nil {
+		p.responses = map[string][]recordedResponse{}
 	}
-	p.lock.Unlock()
+	p.mu.Unlock()
 	var out, errs strings.Builder
 	run(t.Context(), args, strings.NewReader(stdin), &out, &errs)
 	return out.String(), errs.String()
 }
 
-// fields are those of all answers, and what stands for warnings and for the last request.
-func (p *tape) fields() []string {
-	p.lock.Lock()
-	defer p.lock.Unlock()
-	names := map[string]bool{"warnings": true, p.last: true}
-	for _, all := range p.answers {
-		for _, a := range all {
-			walk("", a.body, func(name, text string) string { names[name] = true; return text })
+// fieldNames are those of all answers, and what stands for warnings and for the last request.
+func (p *replayProxy) fieldNames() []string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	names := map[string]bool{"warnings": true, p.lastRequest: true}
+	for _, responses := range p.responses {
+		for _, recorded := range responses {
+			mapStrings("", recorded.body, func(name, text string) string { names[name] = true; return text })
 		}
 	}
 	return slices.Sorted(maps.Keys(names))
 }
 
-// requests are those of the last command, and how often it made each.
-func (p *tape) requests() map[string]int {
-	p.lock.Lock()
-	defer p.lock.Unlock()
-	return maps.Clone(p.asked)
+// copyRequestCounts are those of the last command, and how often it made each.
+func (p *replayProxy) copyRequestCounts() map[string]int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return maps.Clone(p.requestCounts)
 }
 
 // ServeHTTP answers as OpenBao did, but for one field. What it was never asked is not there.
-func (p *tape) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	p.lock.Lock()
-	defer p.lock.Unlock()
+func (p *replayProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	request := r.Method + " " + r.Header.Get("X-Vault-Namespace") + r.URL.String()
-	if p.bent == nil {
-		p.answers[request], p.last = append(p.answers[request], p.forward(r)), request
+	if p.tampered == nil {
+		p.responses[request], p.lastRequest = append(p.responses[request], p.forward(r)), request
 	}
-	a := answer{http.StatusNotFound, map[string]any{"errors": []any{}}}
-	if all := p.answers[request]; len(all) > 0 {
-		a = all[min(p.asked[request], len(all)-1)]
+	recorded := recordedResponse{http.StatusNotFound, map[string]any{"errors": []any{}}}
+	if responses := p.responses[request]; len(responses) > 0 {
+		recorded = responses[min(p.requestCounts[request], len(responses)-1)]
 	}
-	p.asked[request]++
+	p.requestCounts[request]++
 	switch {
-	case slices.Contains(p.bent, request):
-		a = answer{http.StatusBadRequest, map[string]any{"errors": []string{"no" + termtest.Hostile}}}
-	case slices.Contains(p.bent, "warnings") && r.Method != http.MethodGet:
-		fields, _ := a.body.(map[string]any)
+	case slices.Contains(p.tampered, request):
+		recorded = recordedResponse{http.StatusBadRequest, map[string]any{"errors": []string{"no" + termtest.Hostile}}}
+	case slices.Contains(p.tampered, "warnings") && r.Method != http.MethodGet:
+		fields, _ := recorded.body.(map[string]any)
 		fields = maps.Clone(fields)
 		fields["warnings"] = []string{"ignored" + termtest.Hostile}
-		a = answer{http.StatusOK, fields}
+		recorded = recordedResponse{http.StatusOK, fields}
 	default:
-		a.body = walk("", a.body, func(name, text string) string {
-			if slices.Contains(p.bent, name) {
+		recorded.body = mapStrings("", recorded.body, func(name, text string) string {
+			if slices.Contains(p.tampered, name) {
 				return text + termtest.Hostile
 			}
 			return text
 		})
 	}
-	w.WriteHeader(a.status)
-	_ = json.NewEncoder(w).Encode(a.body)
+	w.WriteHeader(recorded.status)
+	_ = json.NewEncoder(w).Encode(recorded.body)
 }
 
 // forward asks OpenBao.
-func (p *tape) forward(r *http.Request) answer {
-	request, err := http.NewRequestWithContext(context.WithoutCancel(r.Context()), r.Method, p.address+r.URL.String(), r.Body)
+func (p *replayProxy) forward(r *http.Request) recordedResponse {
+	request, err := http.NewRequestWithContext(context.WithoutCancel(r.Context()), r.Method, p.upstream+r.URL.String(), r.Body)
 	must.OK(p.t, err)
 	request.Header = r.Header.Clone()
-	response, err := p.web.Do(request)
+	response, err := p.client.Do(request)
 	must.OK(p.t, err)
 	defer func() { _ = response.Body.Close() }()
-	text, err := io.ReadAll(response.Body)
+	body, err := io.ReadAll(response.Body)
 	must.OK(p.t, err)
 	if strings.HasSuffix(r.URL.Path, "/sys/ha-status") { // the nodes are asked through here too
-		text = bytes.ReplaceAll(text, []byte(p.address), []byte(p.URL))
+		body = bytes.ReplaceAll(body, []byte(p.upstream), []byte(p.URL))
 	}
-	a := answer{status: response.StatusCode, body: map[string]any{}}
-	if len(text) > 0 {
-		decoder := json.NewDecoder(bytes.NewReader(text))
+	recorded := recordedResponse{status: response.StatusCode, body: map[string]any{}}
+	if len(body) > 0 {
+		decoder := json.NewDecoder(bytes.NewReader(body))
 		decoder.UseNumber()
-		must.OK(p.t, decoder.Decode(&a.body))
+		must.OK(p.t, decoder.Decode(&recorded.body))
 	}
-	return a
+	return recorded
 }
 
-// walk gives each text of a value by the name of its field, and makes a value of what comes
+// mapStrings gives each text of a value by the name of its field, and makes a value of what comes
 // back. Keys are texts as well: hosts and mounts are.
-func walk(name string, value any, each func(name, text string) string) any {
+func mapStrings(name string, value any, transform func(name, text string) string) any {
 	switch v := value.(type) {
 	case string:
-		return each(name, v)
+		return transform(name, v)
 	case []any:
-		all := make([]any, len(v))
+		result := make([]any, len(v))
 		for i, item := range v {
-			all[i] = walk(name, item, each)
+			result[i] = mapStrings(name, item, transform)
 		}
-		return all
+		return result
 	case map[string]any:
-		all, keys := map[string]any{}, "a key of "+name
+		result, keyName := map[string]any{}, "a key of "+name
 		if name == "key_info" { // of a list, which has them as well
-			keys = "keys"
+			keyName = "keys"
 		}
 		for key, item := range v {
-			all[each(keys, key)] = walk(key, item, each)
+			result[transform(keyName, key)] = mapStrings(key, item, transform)
 		}
-		return all
+		return result
 	default:
 		return value
 	}

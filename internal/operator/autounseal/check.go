@@ -15,17 +15,17 @@ import (
 // listener, either now or after the listener has switched to one of the published CAs. It uses
 // neither the TPM nor the shares.
 func (m Machine) CheckListener(ctx context.Context, published []*x509.Certificate) error {
-	k, err := m.read()
+	file, err := m.readSharesFile()
 	if err != nil {
 		return err
 	}
-	if _, err := k.status(ctx); err != nil {
-		return errhint.Errorf("with the listener's CA in BAO_CACERT, run "+m.command(), "%w", err)
+	if _, err := file.fetchStatus(ctx); err != nil {
+		return errhint.Errorf("with the listener's CA in BAO_CACERT, run "+m.setupCommand(), "%w", err)
 	}
-	trusted, _ := pemutil.Certificates([]byte(k.CA)) // the connection above has used them
+	trusted, _ := pemutil.Certificates([]byte(file.CA)) // the connection above has used them
 	for _, ca := range published {
 		if !slices.ContainsFunc(trusted, ca.Equal) {
-			return errhint.Errorf("unless that CA is being withdrawn, put all of the listener's CAs into BAO_CACERT, and run "+m.command(),
+			return errhint.Errorf("unless that CA is being withdrawn, put all of the listener's CAs into BAO_CACERT, and run "+m.setupCommand(),
 				"it does not trust the published listener CA %q", ca.Subject.CommonName)
 		}
 	}

@@ -32,8 +32,8 @@ import (
 
 func TestMain(m *testing.M) { testnet.Main(m.Run) } // the ports are ours in there
 
-// quietSystemctl says that all units run. The test starts the nodes itself; test/boot has a real systemd.
-const quietSystemctl = `#!/bin/sh
+// fakeSystemctl says that all units run. The test starts the nodes itself; test/boot has a real systemd.
+const fakeSystemctl = `#!/bin/sh
 case "$*" in
 *LoadState*) echo loaded ;;
 *ActiveState*) echo active ;;
@@ -57,74 +57,74 @@ storage "raft" {
 }
 `
 
-const joinFirst = `retry_join {
+const retryJoinConfig = `retry_join {
     leader_api_addr     = "https://127.0.0.1:8200"
     leader_ca_cert_file = "ca.pem"
   }`
 
-// A node is a machine with an OpenBao and a TPM.
-type node struct {
+// A testNode is a machine with an OpenBao and a TPM.
+type testNode struct {
 	Machine
-	t       *testing.T
-	dir     string // of all nodes
-	tpm     *tpmsim.TPM
-	api     *api.Client
-	process *exec.Cmd
-	log     strings.Builder
+	t         *testing.T
+	sharedDir string // of all nodes
+	tpm       *tpmsim.TPM
+	api       *api.Client
+	process   *exec.Cmd
+	log       strings.Builder
 }
 
-func TestThreeNodes(t *testing.T) {
+func TestClusterUnsealsAfterPowerCut(t *testing.T) {
 	runtime.LockOSThread() // the servers end with this thread
-	nodes := newNodes(t)
-	paper := found(t, nodes)
+	nodes := startNodes(t)
+	shares := initCluster(t, nodes)
 
 	t.Log("a power cut")
-	powerCut(t, nodes, "", "", "")
-	serves(t, nodes...)
+	simulatePowerCut(t, nodes, "", "", "")
+	waitUntilReplicating(t, nodes...)
 	for _, n := range nodes {
-		if s := n.prepare(); !s.Restarts || "https://"+s.kept.Address != n.api.Address() {
-			t.Errorf("%s is found at %s", n.api.Address(), s.kept.Address)
+		if s := n.prepare(); !s.Restarts || "https://"+s.file.Address != n.api.Address() {
+			t.Errorf("%s is found at %s", n.api.Address(), s.file.Address)
 		}
 	}
 
 	t.Log("another TPM, then wrong shares, then the right ones")
 	must.OK(t, nodes[1].tpm.Stop())
-	board, err := tpmsim.DeviceState(t, 3).Start(tpmsim.Options{Dir: filepath.Dir(nodes[1].tpm.Socket())})
+	newTPM, err := tpmsim.DeviceState(t, 3).Start(tpmsim.Options{Dir: filepath.Dir(nodes[1].tpm.Socket())})
 	must.OK(t, err)
-	t.Cleanup(func() { must.OK(t, board.Stop()) })
-	nodes[1].tpm = board
-	powerCut(t, nodes, "", "kept by another TPM", "")
-	serves(t, nodes[0], nodes[2])
-	_, err = nodes[1].api.Sys().Unseal(paper[2]) // somebody has begun to type
+	t.Cleanup(func() { must.OK(t, newTPM.Stop()) })
+	nodes[1].tpm = newTPM
+	simulatePowerCut(t, nodes, "", "kept by another TPM", "")
+	waitUntilReplicating(t, nodes[0], nodes[2])
+	_, err = nodes[1].api.Sys().Unseal(shares[2]) // somebody has begun to type
 	must.OK(t, err)
-	if err := nodes[1].prepare().Keep(t.Context(), sharesOf(t, paper[0], strings.Repeat("00", 32)+"01")); !errors.Is(err, errWrong) {
+	if err := nodes[1].prepare().Keep(t.Context(), parseShares(t, shares[0], strings.Repeat("00", 32)+"01")); !errors.Is(err, errWrongShares) {
 		t.Fatalf("a right share and a wrong one: %v", err)
 	}
-	nodes[1].keep(paper)
-	serves(t, nodes...)
+	nodes[1].storeShares(shares)
+	waitUntilReplicating(t, nodes...)
 
 	t.Log("rotated shares")
-	paper = rotate(t, active(t, nodes).api, paper)
-	serves(t, nodes...)
-	powerCut(t, nodes, "were changed", "were changed", "were changed")
+	shares = rotateShares(t, waitForLeader(t, nodes).api, shares)
+	waitUntilReplicating(t, nodes...)
+	simulatePowerCut(t, nodes, "were changed", "were changed", "were changed")
 	for _, n := range nodes {
-		n.keep(paper)
+		n.storeShares(shares)
 	}
-	powerCut(t, nodes, "", "", "")
-	serves(t, nodes...)
+	simulatePowerCut(t, nodes, "", "", "")
+	waitUntilReplicating(t, nodes...)
 }
 
-// found initializes the first node, and opens each with the shares that it is to keep.
-func found(t *testing.T, nodes []*node) (paper []string) {
+// initCluster initializes the first node, and opens each with the shares that it is to keep.
+func initCluster(t *testing.T, nodes []*testNode) (shares []string) {
 	t.Helper()
 	await(t, func() (err error) { _, err = nodes[0].api.Sys().SealStatus(); return err })
-	made, err := nodes[0].api.Sys().Init(&api.InitRequest{SecretShares: 3, SecretThreshold: 2})
+	initResponse, err := nodes[0].api.Sys().Init(&api.InitRequest{SecretShares: 3, SecretThreshold: 2})
 	must.OK(t, err)
-	t.Setenv("BAO_TOKEN", made.RootToken)
+	t.Setenv("BAO_TOKEN", initResponse.RootToken)
 	for _, n := range nodes {
-		n.api.SetToken(made.RootToken)
-		await(t, func() error { _, err := n.ask(); return err })
-		n.keep(made.KeysB64)
+		n.api.SetToken(initResponse.RootToken)
+		await(t, func() error { _, err := n.tryPrepare(); return err })
+		n.storeShares(initResponse.KeysB64)
 	}
 	await(t, func() error {
 		state, err := nodes[0].api.Sys().RaftAutopilotState()
@@ -133,15 +133,15 @@ func found(t *testing.T, nodes []*node) (paper []string) {
 		}
 		return err
 	})
-	return made.KeysB64
+	return initResponse.KeysB64
 }
 
-// active returns the leader. A standby begins a rotation itself, and cannot store its result.
-func active(t *testing.T, nodes []*node) (leader *node) {
+// waitForLeader returns the leader. A standby begins a rotation itself, and cannot store its result.
+func waitForLeader(t *testing.T, nodes []*testNode) (leader *testNode) {
 	t.Helper()
 	await(t, func() error {
 		for _, leader = range nodes {
-			if said, err := leader.api.Sys().Leader(); err == nil && said.IsSelf {
+			if response, err := leader.api.Sys().Leader(); err == nil && response.IsSelf {
 				return nil
 			}
 		}
@@ -150,19 +150,19 @@ func active(t *testing.T, nodes []*node) (leader *node) {
 	return leader
 }
 
-func rotate(t *testing.T, client *api.Client, paper []string) []string {
+func rotateShares(t *testing.T, client *api.Client, shares []string) []string {
 	t.Helper()
-	begun, err := client.Sys().RotateRootInit(&api.RotateInitRequest{SecretShares: 3, SecretThreshold: 2})
+	rotation, err := client.Sys().RotateRootInit(&api.RotateInitRequest{SecretShares: 3, SecretThreshold: 2})
 	must.OK(t, err)
-	_, err = client.Sys().RotateRootUpdate(paper[0], begun.Nonce)
+	_, err = client.Sys().RotateRootUpdate(shares[0], rotation.Nonce)
 	must.OK(t, err)
-	done, err := client.Sys().RotateRootUpdate(paper[1], begun.Nonce)
+	result, err := client.Sys().RotateRootUpdate(shares[1], rotation.Nonce)
 	must.OK(t, err)
-	return done.KeysB64
+	return result.KeysB64
 }
 
-// powerCut kills all nodes at once and starts them. Each opens, or fails with these words.
-func powerCut(t *testing.T, nodes []*node, failures ...string) {
+// simulatePowerCut kills all nodes at once and starts them. Each opens, or fails with these words.
+func simulatePowerCut(t *testing.T, nodes []*testNode, wantErrors ...string) {
 	t.Helper()
 	for _, n := range nodes {
 		must.OK(t, n.process.Process.Kill())
@@ -172,103 +172,103 @@ func powerCut(t *testing.T, nodes []*node, failures ...string) {
 		must.OK(t, n.tpm.Reboot())
 		n.start()
 	}
-	for i, err := range openbao.Each(nodes, func(n *node) error { _, err := n.Open(t.Context()); return err }) {
-		s, asked := nodes[i].api.Sys().SealStatus()
-		must.OK(t, asked)
-		fails := failures[i] != ""
-		explained := err != nil && strings.Contains(err.Error(), failures[i]) && strings.HasPrefix(errhint.Of(err), "run omen auto-unseal")
-		if s.Sealed != fails || s.Progress != 0 || fails && !explained || !fails && err != nil {
+	for i, err := range openbao.Each(nodes, func(n *testNode) error { _, err := n.Open(t.Context()); return err }) {
+		s, statusErr := nodes[i].api.Sys().SealStatus()
+		must.OK(t, statusErr)
+		wantFailure := wantErrors[i] != ""
+		hasExpectedError := err != nil && strings.Contains(err.Error(), wantErrors[i]) && strings.HasPrefix(errhint.Of(err), "run omen auto-unseal")
+		if s.Sealed != wantFailure || s.Progress != 0 || wantFailure && !hasExpectedError || !wantFailure && err != nil {
 			t.Fatalf("node %d: %v, %+v", i, err, s)
 		}
 	}
 }
 
-// serves waits until each node takes a write, and all have it.
-func serves(t *testing.T, nodes ...*node) {
+// waitUntilReplicating waits until each node takes a write, and all have it.
+func waitUntilReplicating(t *testing.T, nodes ...*testNode) {
 	t.Helper()
 	for _, n := range nodes {
 		await(t, func() error { return n.api.Sys().PutPolicy("test", "# "+time.Now().String()) })
 	}
 	await(t, func() error {
-		applied := map[uint64]bool{}
+		appliedIndexes := map[uint64]bool{}
 		for _, n := range nodes {
 			leader, err := n.api.Sys().Leader()
 			if err != nil {
 				return err
 			}
-			applied[leader.RaftAppliedIndex] = true
+			appliedIndexes[leader.RaftAppliedIndex] = true
 		}
-		if len(applied) > 1 {
-			return fmt.Errorf("the nodes are at %v", applied)
+		if len(appliedIndexes) > 1 {
+			return fmt.Errorf("the nodes are at %v", appliedIndexes)
 		}
 		return nil
 	})
 }
 
-func newNodes(t *testing.T) (nodes []*node) {
+func startNodes(t *testing.T) (nodes []*testNode) {
 	t.Helper()
 	dir := t.TempDir()
 	ca, err := listenerca.New("listener")
 	must.OK(t, err)
 	certificate, key, err := ca.ServerPair("bao", nil, []net.IP{net.IPv4(127, 0, 0, 1)})
 	must.OK(t, err)
-	for name, content := range map[string][]byte{"ca.pem": ca.PEM(), "tls.crt": certificate, "tls.key": key, "systemctl": []byte(quietSystemctl)} {
+	for name, content := range map[string][]byte{"ca.pem": ca.PEM(), "tls.crt": certificate, "tls.key": key, "systemctl": []byte(fakeSystemctl)} {
 		must.OK(t, os.WriteFile(filepath.Join(dir, name), content, 0o700))
 	}
 	t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
 	t.Setenv("BAO_CACERT", filepath.Join(dir, "ca.pem"))
 	for i := range 3 {
-		nodes = append(nodes, newNode(t, dir, i))
+		nodes = append(nodes, startNode(t, dir, i))
 	}
 	return nodes
 }
 
-func newNode(t *testing.T, dir string, i int) *node {
+func startNode(t *testing.T, dir string, i int) *testNode {
 	t.Helper()
-	chip, err := tpmsim.DeviceState(t, i).Start(tpmsim.Options{Dir: t.TempDir()})
+	sim, err := tpmsim.DeviceState(t, i).Start(tpmsim.Options{Dir: t.TempDir()})
 	must.OK(t, err)
-	n := &node{Machine: Machine{Root: t.TempDir(), Device: chip.Device()}, t: t, dir: dir, tpm: chip}
-	config := strings.NewReplacer("{n}", fmt.Sprint(i), "{root}", n.Root, "{join}", map[bool]string{true: joinFirst}[i > 0])
+	n := &testNode{Machine: Machine{Root: t.TempDir(), Device: sim.Device()}, t: t, sharedDir: dir, tpm: sim}
+	config := strings.NewReplacer("{n}", fmt.Sprint(i), "{root}", n.Root, "{join}", map[bool]string{true: retryJoinConfig}[i > 0])
 	must.OK(t, os.WriteFile(n.Root+"/node.hcl", []byte(config.Replace(nodeConfig)), 0o600))
 	n.api, err = api.NewClient(nil)
 	must.OK(t, errors.Join(err, n.api.SetAddress(fmt.Sprintf("https://127.0.0.1:82%d0", i))))
 	n.start()
 	t.Cleanup(func() {
 		_, _ = n.process.Process.Kill(), n.process.Wait()
-		if said := n.log.String(); t.Failed() {
-			t.Log(said[max(0, len(said)-2000):])
+		if output := n.log.String(); t.Failed() {
+			t.Log(output[max(0, len(output)-2000):])
 		}
-		must.OK(t, chip.Stop())
+		must.OK(t, sim.Stop())
 	})
 	return n
 }
 
-func (n *node) start() {
+func (n *testNode) start() {
 	n.t.Helper()
 	bao, err := baotest.FindBao()
 	must.OK(n.t, err)
 	n.process = exec.Command(bao, "server", "-log-level=error", "-config="+n.Root+"/node.hcl")
-	n.process.Dir, n.process.Stderr = n.dir, &n.log
+	n.process.Dir, n.process.Stderr = n.sharedDir, &n.log
 	n.process.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	must.OK(n.t, n.process.Start())
 	placeInUnit(n.t, n.Root, n.process.Process.Pid)
 }
 
-func (n *node) ask() (*Setup, error) {
+func (n *testNode) tryPrepare() (*Setup, error) {
 	n.t.Setenv("BAO_ADDR", n.api.Address())
 	return n.Prepare(n.t.Context())
 }
 
-func (n *node) prepare() *Setup {
+func (n *testNode) prepare() *Setup {
 	n.t.Helper()
-	s, err := n.ask()
+	s, err := n.tryPrepare()
 	must.OK(n.t, err)
 	return s
 }
 
-func (n *node) keep(paper []string) {
+func (n *testNode) storeShares(shares []string) {
 	n.t.Helper()
-	must.OK(n.t, n.prepare().Keep(n.t.Context(), sharesOf(n.t, paper[:2]...)))
+	must.OK(n.t, n.prepare().Keep(n.t.Context(), parseShares(n.t, shares[:2]...)))
 }
 
 func await(t *testing.T, ask func() error) {

@@ -24,11 +24,11 @@ const File = "/var/lib/omen/auto-unseal.json"
 
 const (
 	fileVersion = 1
-	maxFile     = 1 << 20
+	maxFileSize = 1 << 20
 )
 
-// kept is the content of [File].
-type kept struct {
+// sharesFile is the content of [File].
+type sharesFile struct {
 	Version int    `json:"version"`
 	Unit    string `json:"unit"`
 	Device  string `json:"tpm"`
@@ -36,10 +36,10 @@ type kept struct {
 	Shares []tpm.Blob `json:"shares"`
 }
 
-func (m Machine) file() string { return filepath.Join(m.Root, File) }
+func (m Machine) sharesPath() string { return filepath.Join(m.Root, File) }
 
 // Keeps reports whether the machine has a file of key shares.
-func (m Machine) Keeps() (bool, error) { return exists(m.file()) }
+func (m Machine) Keeps() (bool, error) { return exists(m.sharesPath()) }
 
 // exists reports whether there is a file or symlink at path.
 func exists(path string) (bool, error) {
@@ -50,23 +50,23 @@ func exists(path string) (bool, error) {
 	return err == nil, safefs.IgnoreAbsent(err)
 }
 
-// read reads the file. Whoever can write to it says where the shares are sent, so that must be root.
-func (m Machine) read() (k kept, err error) {
-	text, _, err := safefs.ReadVetted(m.file(), maxFile, func(info os.FileInfo) error { return safefs.OwnedByRoot(m.file(), info) })
+// readSharesFile reads the file. Whoever can write to it says where the shares are sent, so that must be root.
+func (m Machine) readSharesFile() (file sharesFile, err error) {
+	data, _, err := safefs.ReadVetted(m.sharesPath(), maxFileSize, func(info os.FileInfo) error { return safefs.OwnedByRoot(m.sharesPath(), info) })
 	if err == nil {
-		err = json.Unmarshal(text, &k)
+		err = json.Unmarshal(data, &file)
 	}
 	switch {
-	case k.Version > fileVersion:
-		return kept{}, errhint.Errorf("upgrade omen, or run "+m.command(), "%s has version %d, and this omen reads version %d", File, k.Version, fileVersion)
-	case err == nil && (k.Version != fileVersion || k.Address == "" || k.Name == "" || len(k.Shares) == 0):
+	case file.Version > fileVersion:
+		return sharesFile{}, errhint.Errorf("upgrade omen, or run "+m.setupCommand(), "%s has version %d, and this omen reads version %d", File, file.Version, fileVersion)
+	case err == nil && (file.Version != fileVersion || file.Address == "" || file.Name == "" || len(file.Shares) == 0):
 		err = errors.New("the file is incomplete")
 	}
 	if err != nil {
-		return kept{}, errhint.Errorf("run "+m.command(), "read %s: %w", File, err)
+		return sharesFile{}, errhint.Errorf("run "+m.setupCommand(), "read %s: %w", File, err)
 	}
-	k.owner = owner{root: m.Root, unit: k.Unit}
-	return k, nil
+	file.owner = unitOwner{root: m.Root, unit: file.Unit}
+	return file, nil
 }
 
 // writeDurably replaces a file in one step, which a power cut does not undo.
@@ -74,12 +74,12 @@ func writeDurably(path string, content []byte, mode uint32) error {
 	if err := safefs.WriteFileSynced(path, content, mode); err != nil {
 		return err
 	}
-	return syncFolder(filepath.Dir(path))
+	return syncDir(filepath.Dir(path))
 }
 
-// remove durably deletes a file, and the temporary copies that a killed [writeDurably] has left.
+// removeDurably durably deletes a file, and the temporary copies that a killed [writeDurably] has left.
 // It also deletes the directory if that is empty afterwards.
-func remove(path string) error {
+func removeDurably(path string) error {
 	dir := filepath.Dir(path)
 	name := filepath.Base(path)
 	entries, err := os.ReadDir(dir)
@@ -94,31 +94,31 @@ func remove(path string) error {
 			return err
 		}
 	}
-	if err := syncFolder(dir); err != nil {
+	if err := syncDir(dir); err != nil {
 		return err
 	}
 	_ = unix.Rmdir(dir) // fails if it holds other files
 	return nil
 }
 
-// removeAll calls [remove] for each path in order, and stops at the first error.
-func removeAll(paths ...string) error {
+// removeAllDurably calls [remove] for each path in order, and stops at the first error.
+func removeAllDurably(paths ...string) error {
 	for _, path := range paths {
-		if err := remove(path); err != nil {
+		if err := removeDurably(path); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// syncFolder makes the entries of a folder durable, and its own, since it may be new.
-func syncFolder(path string) error {
+// syncDir makes the entries of a folder durable, and its own, since it may be new.
+func syncDir(path string) error {
 	for _, name := range []string{path, filepath.Dir(path)} {
-		folder, err := os.Open(name)
+		dir, err := os.Open(name)
 		if err != nil {
 			return err
 		}
-		if err := errors.Join(folder.Sync(), folder.Close()); err != nil {
+		if err := errors.Join(dir.Sync(), dir.Close()); err != nil {
 			return err
 		}
 	}
@@ -128,16 +128,16 @@ func syncFolder(path string) error {
 // lock waits until nobody else enters shares or changes the file. The lock is on the folder, which
 // only root can open. It ends when the result is closed, or with the process.
 func (m Machine) lock(ctx context.Context) (*os.File, error) {
-	folder, err := os.Open(filepath.Dir(m.file()))
+	dir, err := os.Open(filepath.Dir(m.sharesPath()))
 	for err == nil {
-		if err = unix.Flock(int(folder.Fd()), unix.LOCK_EX|unix.LOCK_NB); err == nil {
-			return folder, nil
+		if err = unix.Flock(int(dir.Fd()), unix.LOCK_EX|unix.LOCK_NB); err == nil {
+			return dir, nil
 		}
 		if errors.Is(err, unix.EWOULDBLOCK) {
-			openbao.Sleep(ctx, pause)
+			openbao.Sleep(ctx, pollInterval)
 			err = context.Cause(ctx)
 		}
 	}
-	folder.Close()
+	dir.Close()
 	return nil, fmt.Errorf("lock the key shares: %w", err)
 }

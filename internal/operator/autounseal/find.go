@@ -23,46 +23,46 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-const elsewhere = "run this on the machine of OpenBao, with BAO_ADDR set to the address of that node"
+const wrongMachineHint = "run this on the machine of OpenBao, with BAO_ADDR set to the address of that node"
 
 // findListener finds the listener of this machine's OpenBao, and asks it for its status.
-func findListener(ctx context.Context, bao *openbao.Client, unit owner, sealed bool) (l listener, s status, err error) {
+func findListener(ctx context.Context, bao *openbao.Client, unit unitOwner, sealed bool) (l listener, s sealStatus, err error) {
 	server, err := url.Parse(bao.Address)
 	if err != nil || server.Scheme != "https" {
 		return l, s, errhint.Errorf("set BAO_ADDR, such as https://bao.example.test:8200", "key shares are only sent by TLS, not to %s", bao.Address)
 	}
-	l = listener{Name: cmp.Or(openbao.ServerName(), server.Hostname()), CA: roots(bao), owner: unit}
+	l = listener{Name: cmp.Or(openbao.ServerName(), server.Hostname()), CA: listenerCAs(bao), owner: unit}
 	var addresses []string
 	port := cmp.Or(server.Port(), "443")
 	if !sealed { // a sealed OpenBao does not show its configuration
-		operator := openbao.Connect(ctx).In("")
-		addresses = here(ctx, configured(operator, port)...)
-		bao.Fail(operator.Err())
+		authenticated := openbao.Connect(ctx).In("")
+		addresses = localAddresses(ctx, configuredTLSAddresses(authenticated, port)...)
+		bao.Fail(authenticated.Err())
 	}
 	if len(addresses) == 0 { // a standby may show that of the active node
-		addresses = here(ctx, net.JoinHostPort(server.Hostname(), port))
+		addresses = localAddresses(ctx, net.JoinHostPort(server.Hostname(), port))
 	}
 	if err := bao.Err(); err != nil {
 		return l, s, err
 	}
-	return l.among(ctx, addresses)
+	return l.firstResponding(ctx, addresses)
 }
 
-// among returns the listener at the first of the addresses that answers.
-func (l listener) among(ctx context.Context, addresses []string) (listener, status, error) {
-	var first error
+// firstResponding returns the listener at the first of the addresses that answers.
+func (l listener) firstResponding(ctx context.Context, addresses []string) (listener, sealStatus, error) {
+	var firstErr error
 	for _, l.Address = range addresses {
-		s, err := l.status(ctx)
+		s, err := l.fetchStatus(ctx)
 		if err == nil {
 			return l, s, nil
 		}
-		first = cmp.Or(first, err)
+		firstErr = cmp.Or(firstErr, err)
 	}
-	return l, status{}, &errhint.Error{Hint: cmp.Or(errhint.Of(first), elsewhere), Err: cmp.Or(first, errors.New("the OpenBao at BAO_ADDR runs on another machine"))}
+	return l, sealStatus{}, &errhint.Error{Hint: cmp.Or(errhint.Of(firstErr), wrongMachineHint), Err: cmp.Or(firstErr, errors.New("the OpenBao at BAO_ADDR runs on another machine"))}
 }
 
-// configured returns the addresses of the listeners with TLS. Those with this port come first.
-func configured(bao *openbao.Client, port string) (addresses []string) {
+// configuredTLSAddresses returns the addresses of the listeners with TLS. Those with this port come first.
+func configuredTLSAddresses(bao *openbao.Client, port string) (addresses []string) {
 	type entry struct {
 		Type   string
 		Config map[string]any
@@ -85,8 +85,8 @@ func configured(bao *openbao.Client, port string) (addresses []string) {
 	return addresses
 }
 
-// here returns the addresses of this machine that each HOST:PORT stands for.
-func here(ctx context.Context, addresses ...string) (local []string) {
+// localAddresses returns the addresses of this machine that each HOST:PORT stands for.
+func localAddresses(ctx context.Context, addresses ...string) (local []string) {
 	for _, address := range addresses {
 		host, port, _ := net.SplitHostPort(address)
 		if _, err := strconv.ParseUint(port, 10, 16); err != nil {
@@ -106,34 +106,34 @@ func here(ctx context.Context, addresses ...string) (local []string) {
 	return local
 }
 
-// roots returns the CAs to verify the listener by: the one of today, and all of BAO_CACERT, which
+// listenerCAs returns the CAs to verify the listener by: the one of today, and all of BAO_CACERT, which
 // may have its successor.
-func roots(bao *openbao.Client) (text string) {
-	var all [][]byte
+func listenerCAs(bao *openbao.Client) (bundle string) {
+	var certs [][]byte
 	for _, chain := range bao.Served() {
-		all = append(all, chain[len(chain)-1].Raw)
+		certs = append(certs, chain[len(chain)-1].Raw)
 	}
 	if path := api.ReadBaoVariable(api.EnvVaultCACert); path != "" {
-		content, err := safefs.ReadFile(path, maxFile/2)
+		content, err := safefs.ReadFile(path, maxFileSize/2)
 		if err == nil {
-			named, _ := pemutil.Blocks(content)
-			all = append(all, named...)
+			fromFile, _ := pemutil.Blocks(content)
+			certs = append(certs, fromFile...)
 		} else if !errors.Is(err, safefs.ErrTooLarge) { // such a bundle would not fit into the file
 			bao.To("read BAO_CACERT").Fail(err)
 		}
 	}
 	seen := map[string]bool{}
-	for _, der := range all {
+	for _, der := range certs {
 		if !seen[string(der)] {
 			seen[string(der)] = true
-			text += string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
+			bundle += string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
 		}
 	}
-	return text
+	return bundle
 }
 
-// check refuses an OpenBao for which no key shares can be entered.
-func (s status) check() error {
+// validate refuses an OpenBao for which no key shares can be entered.
+func (s sealStatus) validate() error {
 	switch {
 	case !s.Initialized:
 		return errhint.Errorf("initialize it (bao operator init), or have it join its cluster", "OpenBao is not initialized")

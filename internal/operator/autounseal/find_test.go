@@ -9,25 +9,25 @@ import (
 	"time"
 )
 
-func TestHere(t *testing.T) {
+func TestLocalAddresses(t *testing.T) {
 	for address, want := range map[string]string{
 		"0.0.0.0:8200": "127.0.0.1:8200 [::1]:8200", "[::]:8200": "127.0.0.1:8200 [::1]:8200", ":8200": "127.0.0.1:8200 [::1]:8200",
 		"127.0.1.1:8300": "127.0.1.1:8300", "192.0.2.1:8200": "", "{{ GetPrivateIP }}:8200": "", "127.0.0.1": "", "127.0.0.1:1/x": "", "": "",
 	} {
-		if got := strings.Join(here(t.Context(), address), " "); got != want {
+		if got := strings.Join(localAddresses(t.Context(), address), " "); got != want {
 			t.Errorf("%q: %q, want %q", address, got, want)
 		}
 	}
-	if _, _, err := (listener{}).among(t.Context(), nil); err == nil || !strings.Contains(err.Error(), "another machine") {
+	if _, _, err := (listener{}).firstResponding(t.Context(), nil); err == nil || !strings.Contains(err.Error(), "another machine") {
 		t.Errorf("no address of this machine: %v", err)
 	}
 }
 
 // A clock that is behind is waited for; a certificate that has expired is not.
-func TestEarly(t *testing.T) {
-	for from, want := range map[time.Duration]bool{time.Hour: true, -time.Hour: false} {
-		if early(x509.CertificateInvalidError{Reason: x509.Expired, Cert: &x509.Certificate{NotBefore: time.Now().Add(from)}}) != want {
-			t.Errorf("valid in %s: want %v", from, want)
+func TestIsNotYetValid(t *testing.T) {
+	for validIn, want := range map[time.Duration]bool{time.Hour: true, -time.Hour: false} {
+		if isNotYetValid(x509.CertificateInvalidError{Reason: x509.Expired, Cert: &x509.Certificate{NotBefore: time.Now().Add(validIn)}}) != want {
+			t.Errorf("valid in %s: want %v", validIn, want)
 		}
 	}
 }

@@ -30,15 +30,15 @@ const (
 type driverWait struct {
 	device  latetpm.Device
 	timeout time.Duration
-	// settled means that the driver was loaded before this process began, long after boot. A restart
+	// loadedEarlier means that the driver was loaded before this process began, long after boot. A restart
 	// would not help then: the sandbox does not admit this device.
-	settled bool
+	loadedEarlier bool
 }
 
 // newDriverWait must be called before anything else that waits.
 func (m Machine) newDriverWait(path string) driverWait {
 	device := latetpm.Watch(m.Root, path)
-	return driverWait{device: device, timeout: driverTimeout, settled: device.InKernel() && !justBooted()}
+	return driverWait{device: device, timeout: driverTimeout, loadedEarlier: device.InKernel() && !justBooted()}
 }
 
 func justBooted() bool {
@@ -47,19 +47,19 @@ func justBooted() bool {
 	return err == nil && time.Duration(uptime.Nano()) < bootWindow
 }
 
-// await returns [ErrLateTPM] as soon as the kernel has a TPM that could not be opened. It returns
+// wait returns [ErrLateTPM] as soon as the kernel has a TPM that could not be opened. It returns
 // failure if that has another cause, or if the driver does not load in time.
-func (w driverWait) await(ctx context.Context, failure error) error {
+func (w driverWait) wait(ctx context.Context, cause error) error {
 	// The TPM is denied if it appeared after systemd resolved DeviceAllow=, but before BindPaths=.
-	inaccessible := errors.Is(failure, tpm.ErrAbsent) || errors.Is(failure, tpm.ErrDenied)
-	if !inaccessible || w.device.Path == "" || w.settled {
-		return failure
+	inaccessible := errors.Is(cause, tpm.ErrAbsent) || errors.Is(cause, tpm.ErrDenied)
+	if !inaccessible || w.device.Path == "" || w.loadedEarlier {
+		return cause
 	}
 	ctx, cancel := context.WithTimeout(ctx, w.timeout)
 	defer cancel()
 	for !w.device.InKernel() {
-		if !openbao.Sleep(ctx, pause) {
-			return failure
+		if !openbao.Sleep(ctx, pollInterval) {
+			return cause
 		}
 	}
 	return fmt.Errorf("%s %w", w.device.Path, ErrLateTPM)

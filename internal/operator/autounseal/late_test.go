@@ -13,35 +13,35 @@ import (
 	"funlab.casa/omen/internal/tpm/latetpm"
 )
 
-func TestLateDriverRestartsTheUnit(t *testing.T) {
-	for name, row := range map[string]struct {
-		failure error
-		loads   bool
-		settled bool
-		want    error
+func TestLateTPMDriverRestartsUnit(t *testing.T) {
+	for name, tc := range map[string]struct {
+		cause         error
+		driverLoads   bool
+		loadedEarlier bool
+		want          error
 	}{
-		"the driver loads":                 {failure: tpm.ErrAbsent, loads: true, want: ErrLateTPM},
-		"DeviceAllow= came too early":      {failure: tpm.ErrDenied, loads: true, want: ErrLateTPM},
-		"the driver never loads":           {failure: tpm.ErrAbsent, want: tpm.ErrAbsent},
-		"the sandbox never admits the TPM": {failure: tpm.ErrAbsent, loads: true, settled: true, want: tpm.ErrAbsent},
-		"another TPM":                      {failure: tpm.ErrStorage, loads: true, want: tpm.ErrStorage},
-		"success":                          {loads: true},
+		"the driver loads":                 {cause: tpm.ErrAbsent, driverLoads: true, want: ErrLateTPM},
+		"DeviceAllow= came too early":      {cause: tpm.ErrDenied, driverLoads: true, want: ErrLateTPM},
+		"the driver never loads":           {cause: tpm.ErrAbsent, want: tpm.ErrAbsent},
+		"the sandbox never admits the TPM": {cause: tpm.ErrAbsent, driverLoads: true, loadedEarlier: true, want: tpm.ErrAbsent},
+		"another TPM":                      {cause: tpm.ErrStorage, driverLoads: true, want: tpm.ErrStorage},
+		"success":                          {driverLoads: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			device := latetpm.Device{Path: "/dev/tpmrm7", Classes: t.TempDir()}
-			wait := driverWait{device: device, timeout: time.Millisecond, settled: row.settled}
-			if row.loads {
-				wait.timeout = time.Minute
+			waiter := driverWait{device: device, timeout: time.Millisecond, loadedEarlier: tc.loadedEarlier}
+			if tc.driverLoads {
+				waiter.timeout = time.Minute
 			}
 			result := make(chan error)
-			go func() { result <- wait.await(t.Context(), row.failure) }()
-			if row.loads {
+			go func() { result <- waiter.wait(t.Context(), tc.cause) }()
+			if tc.driverLoads {
 				if err := os.MkdirAll(filepath.Join(device.Classes, "tpmrm", "tpmrm7"), 0o755); err != nil {
 					t.Error(err)
 				}
 			}
-			if err := <-result; !errors.Is(err, row.want) {
-				t.Errorf("got %v, want %v", err, row.want)
+			if err := <-result; !errors.Is(err, tc.want) {
+				t.Errorf("got %v, want %v", err, tc.want)
 			}
 		})
 	}

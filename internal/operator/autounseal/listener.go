@@ -30,11 +30,11 @@ type listener struct {
 	Name    string `json:"name"`    // in its certificate
 	CA      string `json:"ca"`      // PEM
 
-	owner owner
+	owner unitOwner
 }
 
-// status is OpenBao's answer about its seal.
-type status struct {
+// sealStatus is OpenBao's answer about its seal.
+type sealStatus struct {
 	Type        string
 	Initialized bool
 	Sealed      bool
@@ -47,21 +47,21 @@ type status struct {
 const Shamir = "shamir"
 
 const (
-	pause      = 200 * time.Millisecond
-	startTime  = 10 * time.Minute // for OpenBao to listen, and again to open: it may read much data
-	answerTime = time.Minute
-	maxAnswer  = 64 << 10
+	pollInterval    = 200 * time.Millisecond
+	startTimeout    = 10 * time.Minute // for OpenBao to listen, and again to open: it may read much data
+	responseTimeout = time.Minute
+	maxResponseSize = 64 << 10
 )
 
 var (
-	errWrong = errors.New("these key shares do not open OpenBao")
-	errOpen  = errors.New("OpenBao was opened by somebody else, so the key shares could not be checked")
+	errWrongShares     = errors.New("these key shares do not open OpenBao")
+	errAlreadyUnsealed = errors.New("OpenBao was opened by somebody else, so the key shares could not be checked")
 )
 
-// client returns a transport that uses no proxy, follows no redirects, and ignores the environment.
+// transport returns a transport that uses no proxy, follows no redirects, and ignores the environment.
 // It opens and verifies a new connection for each request.
-func (l listener) client() *http.Transport {
-	return &http.Transport{DialTLSContext: l.dial, DisableKeepAlives: true, MaxResponseHeaderBytes: maxAnswer}
+func (l listener) transport() *http.Transport {
+	return &http.Transport{DialTLSContext: l.dial, DisableKeepAlives: true, MaxResponseHeaderBytes: maxResponseSize}
 }
 
 // dial connects to the listener, and verifies both its certificate and the owner of the socket at
@@ -84,12 +84,12 @@ func (l listener) dial(ctx context.Context, network, address string) (net.Conn, 
 }
 
 // call sends one request, once.
-func (l listener) call(ctx context.Context, method, path string, body []byte) (s status, err error) {
+func (l listener) call(ctx context.Context, method, path string, body []byte) (s sealStatus, err error) {
 	request, err := http.NewRequestWithContext(ctx, method, "https://"+l.Address+"/v1/"+path, bytes.NewReader(body))
 	if err != nil {
 		return s, err
 	}
-	response, err := l.client().RoundTrip(request)
+	response, err := l.transport().RoundTrip(request)
 	if err != nil {
 		return s, err
 	}
@@ -97,109 +97,111 @@ func (l listener) call(ctx context.Context, method, path string, body []byte) (s
 	return readStatus(response)
 }
 
-func readStatus(response *http.Response) (status, error) {
-	var answer struct {
-		status
+func readStatus(response *http.Response) (sealStatus, error) {
+	var body struct {
+		sealStatus
 		Errors []string
 	}
-	text, err := safefs.ReadAll(response.Body, maxAnswer)
+	data, err := safefs.ReadAll(response.Body, maxResponseSize)
 	if err == nil {
-		err = json.Unmarshal(text, &answer)
+		err = json.Unmarshal(data, &body)
 	}
 	if response.StatusCode != http.StatusOK {
-		err = &api.ResponseError{StatusCode: response.StatusCode, Errors: answer.Errors}
-	} else if err == nil && answer.Type == "" {
+		err = &api.ResponseError{StatusCode: response.StatusCode, Errors: body.Errors}
+	} else if err == nil && body.Type == "" {
 		err = errors.New("the answer is not that of OpenBao")
 	}
-	return answer.status, err
+	return body.sealStatus, err
 }
 
-func (l listener) status(ctx context.Context) (status, error) {
-	ctx, cancel := context.WithTimeout(ctx, answerTime)
+func (l listener) fetchStatus(ctx context.Context) (sealStatus, error) {
+	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
 	defer cancel()
 	s, err := l.call(ctx, http.MethodGet, "sys/seal-status", nil)
-	if err == nil || errors.Is(err, errOwner) {
+	if err == nil || errors.Is(err, errUnverifiedOwner) {
 		return s, err
 	}
 	return s, &openbao.Error{Verb: "ask", Path: "OpenBao at " + l.Address, Err: err}
 }
 
-// await returns the first status that OpenBao gives.
-func (l listener) await(ctx context.Context) (status, error) {
-	ctx, cancel := context.WithTimeout(ctx, startTime)
+// waitForStatus returns the first status that OpenBao gives.
+func (l listener) waitForStatus(ctx context.Context) (sealStatus, error) {
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	for {
-		s, err := l.status(ctx)
-		if err == nil || errors.Is(err, errOwner) || untrusted(err) && !early(err) || !openbao.Sleep(ctx, pause) {
+		s, err := l.fetchStatus(ctx)
+		if err == nil || errors.Is(err, errUnverifiedOwner) || isVerificationError(err) && !isNotYetValid(err) || !openbao.Sleep(ctx, pollInterval) {
 			return s, err
 		}
 	}
 }
 
-func untrusted(err error) bool { return errors.As(err, new(*tls.CertificateVerificationError)) }
-
-// early reports that a certificate is not valid yet. After a power cut the clock may be set late.
-func early(err error) bool {
-	invalid, is := errors.AsType[x509.CertificateInvalidError](err)
-	return is && invalid.Reason == x509.Expired && time.Now().Before(invalid.Cert.NotBefore)
+func isVerificationError(err error) bool {
+	return errors.As(err, new(*tls.CertificateVerificationError))
 }
 
-// enter enters the shares. It succeeds if they, and no others, have opened OpenBao.
-func (l listener) enter(ctx context.Context, s status, shares Shares) (err error) {
+// isNotYetValid reports that a certificate is not valid yet. After a power cut the clock may be set late.
+func isNotYetValid(err error) bool {
+	invalidErr, ok := errors.AsType[x509.CertificateInvalidError](err)
+	return ok && invalidErr.Reason == x509.Expired && time.Now().Before(invalidErr.Cert.NotBefore)
+}
+
+// submitShares enters the shares. It succeeds if they, and no others, have opened OpenBao.
+func (l listener) submitShares(ctx context.Context, s sealStatus, shares Shares) (err error) {
 	if s.Sealed && s.Threshold != shares.Len() {
-		return fmt.Errorf("%w: it needs %d, not %d", errWrong, s.Threshold, shares.Len())
+		return fmt.Errorf("%w: it needs %d, not %d", errWrongShares, s.Threshold, shares.Len())
 	}
-	ctx, cancel := context.WithTimeout(ctx, startTime)
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	if s.Sealed && s.Progress > 0 { // shares of somebody else would spoil these, or hide a wrong one
-		s, err = l.put(ctx, `{"reset":true}`, "")
+		s, err = l.putUnseal(ctx, `{"reset":true}`, "")
 	}
 	for _, share := range shares.list() {
 		if err != nil {
 			return err
 		}
 		if !s.Sealed {
-			return errOpen
+			return errAlreadyUnsealed
 		}
-		text := hex.EncodeToString(share)
-		s, err = l.put(ctx, `{"key":"`+text+`"}`, text)
+		encoded := hex.EncodeToString(share)
+		s, err = l.putUnseal(ctx, `{"key":"`+encoded+`"}`, encoded)
 	}
 	if err != nil {
 		return err
 	}
-	return l.awaitOpen(ctx, s)
+	return l.waitUntilUnsealed(ctx, s)
 }
 
-// awaitOpen waits for a node that joins a cluster: it opens some time after its last share.
-func (l listener) awaitOpen(ctx context.Context, s status) (err error) {
-	for until := time.Now().Add(answerTime); err == nil && s.Sealed; s, err = l.status(ctx) {
-		if s.Progress > 0 || time.Now().After(until) {
-			return errWrong
+// waitUntilUnsealed waits for a node that joins a cluster: it opens some time after its last share.
+func (l listener) waitUntilUnsealed(ctx context.Context, s sealStatus) (err error) {
+	for deadline := time.Now().Add(responseTimeout); err == nil && s.Sealed; s, err = l.fetchStatus(ctx) {
+		if s.Progress > 0 || time.Now().After(deadline) {
+			return errWrongShares
 		}
-		openbao.Sleep(ctx, pause)
+		openbao.Sleep(ctx, pollInterval)
 	}
 	return err
 }
 
-// put writes to sys/unseal. Its error does not have the secret, even if the server repeats it.
-func (l listener) put(ctx context.Context, body, secret string) (status, error) {
+// putUnseal writes to sys/unseal. Its error does not have the secret, even if the server repeats it.
+func (l listener) putUnseal(ctx context.Context, body, secret string) (sealStatus, error) {
 	s, err := l.call(ctx, http.MethodPut, "sys/unseal", []byte(body))
-	if err == nil || errors.Is(err, errOwner) {
+	if err == nil || errors.Is(err, errUnverifiedOwner) {
 		return s, err
 	}
-	failure := &openbao.Error{Verb: "write", Path: "sys/unseal", Err: err}
-	answer, answered := errors.AsType[*api.ResponseError](err)
-	if answered && secret != "" {
-		answer.Errors = []string{strings.ReplaceAll(strings.Join(answer.Errors, "; "), secret, "[key share]")}
+	requestErr := &openbao.Error{Verb: "write", Path: "sys/unseal", Err: err}
+	responseErr, isResponseErr := errors.AsType[*api.ResponseError](err)
+	if isResponseErr && secret != "" {
+		responseErr.Errors = []string{strings.ReplaceAll(strings.Join(responseErr.Errors, "; "), secret, "[key share]")}
 	}
-	if answered && wrongKey(failure.Error()) {
-		return s, fmt.Errorf("%w: %w", errWrong, failure)
+	if isResponseErr && isWrongKeyMessage(requestErr.Error()) {
+		return s, fmt.Errorf("%w: %w", errWrongShares, requestErr)
 	}
-	return s, failure
+	return s, requestErr
 }
 
-// wrongKey tells a refusal of the key from other failures, such as those of the storage.
-func wrongKey(said string) bool {
+// isWrongKeyMessage tells a refusal of the key from other failures, such as those of the storage.
+func isWrongKeyMessage(message string) bool {
 	reasons := []string{"message authentication failed", "invalid key", "failed to compute combined key", "key is shorter", "key is longer"}
-	return slices.ContainsFunc(reasons, func(reason string) bool { return strings.Contains(said, reason) })
+	return slices.ContainsFunc(reasons, func(reason string) bool { return strings.Contains(message, reason) })
 }

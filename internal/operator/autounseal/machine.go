@@ -21,69 +21,69 @@ type Machine struct {
 	Device string // of the TPM
 }
 
-// command returns the command that sets this machine up again.
-func (m Machine) command() string {
-	words := []string{"omen", "auto-unseal"}
+// setupCommand returns the command that sets this machine up again.
+func (m Machine) setupCommand() string {
+	args := []string{"omen", "auto-unseal"}
 	if m.Unit != "" {
-		words = append(words, "--unit", m.Unit)
+		args = append(args, "--unit", m.Unit)
 	}
 	if m.Device != "" {
-		words = append(words, "--tpm", m.Device)
+		args = append(args, "--tpm", m.Device)
 	}
-	return termsafe.Command(words...)
+	return termsafe.Command(args...)
 }
 
 // Open waits until OpenBao listens, and enters the kept shares if it is sealed. It returns the type
 // of the seal: only one of the type [Shamir] is given shares. If the TPM's driver has not
 // loaded yet, Open waits for it and returns [ErrLateTPM].
-func (m Machine) Open(ctx context.Context) (seal string, err error) {
+func (m Machine) Open(ctx context.Context) (sealType string, err error) {
 	lock, err := m.lock(ctx) // a person may be checking new shares
 	if err != nil {
-		return "", errhint.Errorf("run "+m.command()+" as root", "%w", err)
+		return "", errhint.Errorf("run "+m.setupCommand()+" as root", "%w", err)
 	}
 	defer lock.Close()
-	k, err := m.read()
+	file, err := m.readSharesFile()
 	if err != nil {
 		return "", err
 	}
-	driver := m.newDriverWait(k.Device)
-	seal, err = k.open(ctx)
-	err = driver.await(ctx, err)
+	driver := m.newDriverWait(file.Device)
+	sealType, err = file.unsealServer(ctx)
+	err = driver.wait(ctx, err)
 	switch {
-	case errors.Is(err, errOpen):
-		return seal, nil
-	case errors.Is(err, errWrong):
-		return seal, errhint.Errorf("run "+m.command(), "the key shares were changed: %w", err)
+	case errors.Is(err, errAlreadyUnsealed):
+		return sealType, nil
+	case errors.Is(err, errWrongShares):
+		return sealType, errhint.Errorf("run "+m.setupCommand(), "the key shares were changed: %w", err)
 	}
-	return seal, m.explain(k, err)
+	return sealType, m.addHint(file, err)
 }
 
-// open asks the TPM also if OpenBao is open, so that a run of the unit always checks it.
-func (k kept) open(ctx context.Context) (seal string, err error) {
-	s, err := k.await(ctx)
+// unsealServer asks the TPM also if OpenBao is open, so that a run of the unit always checks it.
+func (file sharesFile) unsealServer(ctx context.Context) (sealType string, err error) {
+	s, err := file.waitForStatus(ctx)
 	if err != nil || s.Type != Shamir {
 		return s.Type, err
 	}
-	if err := s.check(); err != nil {
+	if err := s.validate(); err != nil {
 		return s.Type, err
 	}
-	shares, err := unseal(ctx, k.Device, k.Shares)
+	shares, err := unsealShares(ctx, file.Device, file.Shares)
 	if err != nil {
 		return s.Type, err
 	}
-	return s.Type, k.enter(ctx, s, shares)
+	return s.Type, file.submitShares(ctx, s, shares)
 }
 
-// explain adds what a failure of the TPM or of TLS means, and its remedy.
-func (m Machine) explain(k kept, err error) error {
+// addHint adds what a failure of the TPM or of TLS means, and its remedy.
+func (m Machine) addHint(file sharesFile, err error) error {
 	switch {
 	case errors.Is(err, tpm.ErrAbsent):
 		return errhint.Errorf("enable the TPM in the firmware, or enter the shares: bao operator unseal",
-			"this machine has no TPM 2.0 (%s): OpenBao goes on waiting for key shares", k.Device)
+			"this machine has no TPM 2.0 (%s): OpenBao goes on waiting for key shares", file.Device)
 	case errors.Is(err, tpm.ErrStorage):
-		return errhint.Errorf("run "+m.command(), "the key shares were kept by another TPM, or this one was cleared")
-	case untrusted(err):
-		return errhint.Errorf("renew the listener's certificate if it has expired, then run "+m.command()+" with BAO_CACERT", "%w", err)
+		return errhint.Errorf("run "+m.setupCommand(), "the key shares were kept by another TPM, or this one was cleared")
+	case isVerificationError(err):
+		return errhint.Errorf("renew the listener's certificate if it has expired, then run "+m.setupCommand()+" with BAO_CACERT", "%w", err)
 	}
 	return err
 }
@@ -91,7 +91,7 @@ func (m Machine) explain(k kept, err error) error {
 // Off deletes the stored key shares, and stops our unit from running when OpenBao starts. It does
 // not seal or restart OpenBao.
 func (m Machine) Off(ctx context.Context) error {
-	if err := needRoot(); err != nil {
+	if err := requireRoot(); err != nil {
 		return err
 	}
 	// The unit is stopped first, because it holds the lock while it waits for OpenBao. The shares
@@ -101,7 +101,7 @@ func (m Machine) Off(ctx context.Context) error {
 		return errors.Join(fmt.Errorf("delete the key shares: %w", err), disableErr)
 	}
 	if disableErr != nil {
-		return fmt.Errorf("the key shares are deleted, but %s may still be enabled: %w", ownUnit, disableErr)
+		return fmt.Errorf("the key shares are deleted, but %s may still be enabled: %w", autoUnsealUnit, disableErr)
 	}
 	return nil
 }
@@ -112,5 +112,5 @@ func (m Machine) deleteShares(ctx context.Context) error {
 		return safefs.IgnoreAbsent(err)
 	}
 	defer lock.Close()
-	return remove(m.file())
+	return removeDurably(m.sharesPath())
 }

@@ -17,18 +17,18 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// An owner is the systemd unit that must own OpenBao's listener. A certificate is not enough to
+// An unitOwner is the systemd unit that must own OpenBao's listener. A certificate is not enough to
 // identify OpenBao: other services on the node may have one from the same CA for the same address.
 //
 // The check reads the cgroup file system and does not call systemd, because the sandbox of
 // omen-auto-unseal.service has no access to D-Bus.
-type owner struct {
+type unitOwner struct {
 	root string // see [Machine.Root]
 	unit string
 }
 
-// errOwner marks a connection that is not known to end in OpenBao's unit.
-var errOwner = errors.New("refusing to send key shares")
+// errUnverifiedOwner marks a connection that is not known to end in OpenBao's unit.
+var errUnverifiedOwner = errors.New("refusing to send key shares")
 
 const (
 	cgroupMount  = "/sys/fs/cgroup"
@@ -36,7 +36,7 @@ const (
 )
 
 // verify returns an error unless the socket at the other end of conn belongs to the unit.
-func (o owner) verify(conn *net.TCPConn) error {
+func (o unitOwner) verify(conn *net.TCPConn) error {
 	const hint = "name OpenBao's unit with --unit. OpenBao must run in that unit and listen in this machine's network namespace, " +
 		"without a proxy or port forwarding in between"
 	owns := false
@@ -45,11 +45,11 @@ func (o owner) verify(conn *net.TCPConn) error {
 		owns, err = o.owns(peer)
 	}
 	if err != nil {
-		return errhint.Errorf(hint, "%w: cannot tell whether the listener at %s belongs to %s: %w", errOwner, conn.RemoteAddr(), o.unit, err)
+		return errhint.Errorf(hint, "%w: cannot tell whether the listener at %s belongs to %s: %w", errUnverifiedOwner, conn.RemoteAddr(), o.unit, err)
 	}
 	if !owns {
 		return errhint.Errorf("stop the other program at that port, or "+hint,
-			"%w: the listener at %s (user ID %d) does not belong to %s", errOwner, conn.RemoteAddr(), peer.uid, o.unit)
+			"%w: the listener at %s (user ID %d) does not belong to %s", errUnverifiedOwner, conn.RemoteAddr(), peer.uid, o.unit)
 	}
 	return nil
 }
@@ -59,13 +59,13 @@ func (o owner) verify(conn *net.TCPConn) error {
 // The kernel does not report a socket's cgroup before Linux 5.8, or if systemd uses only version 1
 // of cgroups. In the hybrid layout it may report the root cgroup for every socket. In these cases
 // owns reports whether the socket belongs to a user that one of the unit's processes runs as.
-func (o owner) owns(peer peerSocket) (bool, error) {
+func (o unitOwner) owns(peer peerSocket) (bool, error) {
 	hierarchy, version2 := o.hierarchy()
-	groups, err := unitCgroups(hierarchy, o.unit)
+	cgroups, err := unitCgroups(hierarchy, o.unit)
 	if err != nil {
 		return false, err
 	}
-	if len(groups) == 0 {
+	if len(cgroups) == 0 {
 		// Without systemd there are no units to compare. Root is then the only safe owner: it can
 		// unseal the shares with the TPM anyway.
 		_, err := os.Stat(filepath.Join(hierarchy, "system.slice"))
@@ -74,12 +74,12 @@ func (o owner) owns(peer peerSocket) (bool, error) {
 		}
 		return false, fmt.Errorf("the unit has no cgroup in %s", hierarchy)
 	}
-	for _, group := range groups {
+	for _, cgroup := range cgroups {
 		var ok bool
 		if version2 && peer.cgroup > rootCgroupID {
-			ok, err = hasID(group, peer.cgroup)
+			ok, err = cgroupHasID(cgroup, peer.cgroup)
 		} else {
-			ok, err = hasUser(group, peer.uid)
+			ok, err = cgroupHasUser(cgroup, peer.uid)
 		}
 		if ok || safefs.IgnoreAbsent(err) != nil { // a cgroup below the unit's may have been removed
 			return ok, err
@@ -89,7 +89,7 @@ func (o owner) owns(peer peerSocket) (bool, error) {
 }
 
 // hierarchy returns the mount point of the cgroup hierarchy in which systemd tracks its units.
-func (o owner) hierarchy() (path string, version2 bool) {
+func (o unitOwner) hierarchy() (path string, version2 bool) {
 	mount := filepath.Join(o.root, cgroupMount)
 	for _, path := range []string{mount, filepath.Join(mount, "unified")} {
 		var info unix.Statfs_t
@@ -104,7 +104,7 @@ func (o owner) hierarchy() (path string, version2 bool) {
 // unitCgroups returns the cgroup of a system unit and all cgroups below it. It only searches
 // slices, which root controls. Below any other unit, such as user@1000.service, an unprivileged
 // user can create a cgroup with any name.
-func unitCgroups(slice, unit string) (groups []string, err error) {
+func unitCgroups(slice, unit string) (cgroups []string, err error) {
 	entries, err := os.ReadDir(slice)
 	if err != nil {
 		return nil, safefs.IgnoreAbsent(err)
@@ -123,9 +123,9 @@ func unitCgroups(slice, unit string) (groups []string, err error) {
 		if err != nil {
 			return nil, err
 		}
-		groups = append(groups, found...)
+		cgroups = append(cgroups, found...)
 	}
-	return groups, nil
+	return cgroups, nil
 }
 
 // subtree returns a directory and all directories below it.
@@ -139,18 +139,18 @@ func subtree(top string) (dirs []string, err error) {
 	return dirs, err
 }
 
-// hasID reports whether a version 2 cgroup has this ID, which is the inode number of its directory.
-func hasID(group string, id uint64) (bool, error) {
+// cgroupHasID reports whether a version 2 cgroup has this ID, which is the inode number of its directory.
+func cgroupHasID(cgroup string, id uint64) (bool, error) {
 	var info unix.Stat_t
-	if err := unix.Stat(group, &info); err != nil {
-		return false, &fs.PathError{Op: "stat", Path: group, Err: err}
+	if err := unix.Stat(cgroup, &info); err != nil {
+		return false, &fs.PathError{Op: "stat", Path: cgroup, Err: err}
 	}
 	return info.Ino == id, nil
 }
 
-// hasUser reports whether a process in the cgroup has this effective user ID.
-func hasUser(group string, uid uint32) (bool, error) {
-	pids, err := safefs.ReadFile(filepath.Join(group, "cgroup.procs"), maxFile)
+// cgroupHasUser reports whether a process in the cgroup has this effective user ID.
+func cgroupHasUser(cgroup string, uid uint32) (bool, error) {
+	pids, err := safefs.ReadFile(filepath.Join(cgroup, "cgroup.procs"), maxFileSize)
 	if err != nil {
 		return false, err
 	}

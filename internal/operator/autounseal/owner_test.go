@@ -24,25 +24,25 @@ import (
 	"funlab.casa/omen/internal/testutil/testca"
 )
 
-// cgroupTree creates a version 2 cgroup below the test's own, and returns its directory and a
+// createCgroupTree creates a version 2 cgroup below the test's own, and returns its directory and a
 // machine root in which it appears as /sys/fs/cgroup.
-func cgroupTree(t *testing.T) (top, root string) {
+func createCgroupTree(t *testing.T) (top, root string) {
 	t.Helper()
-	mount, version2 := owner{}.hierarchy()
+	mount, version2 := unitOwner{}.hierarchy()
 	if !version2 {
 		t.Fatal("this test needs a mounted cgroup2 file system, and root")
 	}
-	own, err := os.ReadFile("/proc/self/cgroup")
+	selfCgroup, err := os.ReadFile("/proc/self/cgroup")
 	must.OK(t, err)
-	_, path, _ := strings.Cut("\n"+string(own), "\n0::")
+	_, path, _ := strings.Cut("\n"+string(selfCgroup), "\n0::")
 	path, _, _ = strings.Cut(path, "\n")
 	top, err = os.MkdirTemp(filepath.Join(mount, path), "omen-test-")
 	must.OK(t, err)
 	t.Cleanup(func() {
-		groups, err := subtree(top)
+		cgroups, err := subtree(top)
 		must.OK(t, err)
-		for _, group := range slices.Backward(groups) {
-			must.OK(t, syscall.Rmdir(group))
+		for _, cgroup := range slices.Backward(cgroups) {
+			must.OK(t, syscall.Rmdir(cgroup))
 		}
 	})
 	root = t.TempDir()
@@ -53,14 +53,14 @@ func cgroupTree(t *testing.T) (top, root string) {
 
 // listenInCgroup starts a copy of the test binary in a cgroup, and returns a connection that it
 // has accepted.
-func listenInCgroup(t *testing.T, group, listen, dial string) *net.TCPConn {
+func listenInCgroup(t *testing.T, cgroup, listen, dial string) *net.TCPConn {
 	t.Helper()
-	must.OK(t, os.MkdirAll(group, 0o755))
-	dir, err := os.Open(group)
+	must.OK(t, os.MkdirAll(cgroup, 0o755))
+	dir, err := os.Open(cgroup)
 	must.OK(t, err)
 	defer dir.Close()
 	server := exec.Command("/proc/self/exe", "-test.run=^TestOwnerIsTheCgroupOfTheListener$")
-	server.Env = append(os.Environ(), listenKey+"="+listen)
+	server.Env = append(os.Environ(), listenEnv+"="+listen)
 	server.SysProcAttr = &syscall.SysProcAttr{UseCgroupFD: true, CgroupFD: int(dir.Fd())}
 	output, err := server.StdoutPipe()
 	must.OK(t, err)
@@ -76,8 +76,8 @@ func listenInCgroup(t *testing.T, group, listen, dial string) *net.TCPConn {
 	return conn.(*net.TCPConn)
 }
 
-// listenKey names the variable that makes the test binary a server for one connection.
-const listenKey = "OMEN_TEST_LISTEN"
+// listenEnv names the variable that makes the test binary a server for one connection.
+const listenEnv = "OMEN_TEST_LISTEN"
 
 func serveOneConnection(t *testing.T, address string) {
 	listener, err := net.Listen("tcp", address)
@@ -91,15 +91,15 @@ func serveOneConnection(t *testing.T, address string) {
 
 // All listeners run as root, so only their cgroups tell them apart.
 func TestOwnerIsTheCgroupOfTheListener(t *testing.T) {
-	if address := os.Getenv(listenKey); address != "" {
+	if address := os.Getenv(listenEnv); address != "" {
 		serveOneConnection(t, address)
 		return
 	}
-	top, root := cgroupTree(t)
+	top, root := createCgroupTree(t)
 	must.OK(t, os.MkdirAll(filepath.Join(top, "system.slice/openbao.service"), 0o755))
-	for _, c := range []struct {
-		group, listen, dial string
-		owns                bool
+	for _, tc := range []struct {
+		cgroup, listen, dial string
+		wantOwned            bool
 	}{
 		{"system.slice/openbao.service", "127.0.0.1:0", "127.0.0.1", true},
 		{"system.slice/openbao.service", "[::1]:0", "::1", true},
@@ -110,10 +110,10 @@ func TestOwnerIsTheCgroupOfTheListener(t *testing.T) {
 		{"system.slice/keylime_verifier.service", "[::1]:0", "::1", false},
 		{"user.slice/user-1000.slice/user@1000.service/app.slice/openbao.service", "127.0.0.1:0", "127.0.0.1", false},
 	} {
-		err := owner{root: root, unit: "openbao.service"}.verify(listenInCgroup(t, filepath.Join(top, c.group), c.listen, c.dial))
-		refused := errors.Is(err, errOwner) && strings.Contains(err.Error(), "does not belong to openbao.service")
-		if c.owns && err != nil || !c.owns && !refused {
-			t.Errorf("listener at %s in %s: %v", c.listen, c.group, err)
+		err := unitOwner{root: root, unit: "openbao.service"}.verify(listenInCgroup(t, filepath.Join(top, tc.cgroup), tc.listen, tc.dial))
+		rejected := errors.Is(err, errUnverifiedOwner) && strings.Contains(err.Error(), "does not belong to openbao.service")
+		if tc.wantOwned && err != nil || !tc.wantOwned && !rejected {
+			t.Errorf("listener at %s in %s: %v", tc.listen, tc.cgroup, err)
 		}
 	}
 }
@@ -121,13 +121,13 @@ func TestOwnerIsTheCgroupOfTheListener(t *testing.T) {
 // placeInUnit lists a process as the only one of openbao.service, in the layout of version 1 cgroups.
 func placeInUnit(t *testing.T, root string, pid int) {
 	t.Helper()
-	group := filepath.Join(root, cgroupMount, "systemd/system.slice/openbao.service")
-	must.OK(t, os.MkdirAll(group, 0o755))
-	must.OK(t, os.WriteFile(filepath.Join(group, "cgroup.procs"), fmt.Appendln(nil, pid), 0o644))
+	cgroup := filepath.Join(root, cgroupMount, "systemd/system.slice/openbao.service")
+	must.OK(t, os.MkdirAll(cgroup, 0o755))
+	must.OK(t, os.WriteFile(filepath.Join(cgroup, "cgroup.procs"), fmt.Appendln(nil, pid), 0o644))
 }
 
-// processOfNobody starts a process that does not run as root, and returns its ID.
-func processOfNobody(t *testing.T) int {
+// startUnprivilegedProcess starts a process that does not run as root, and returns its ID.
+func startUnprivilegedProcess(t *testing.T) int {
 	t.Helper()
 	process := exec.CommandContext(t.Context(), "sleep", "600")
 	process.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 65534, Gid: 65534}}
@@ -141,12 +141,12 @@ func processOfNobody(t *testing.T) int {
 func TestOwnerIsVerifiedForEachShare(t *testing.T) {
 	root := t.TempDir()
 	placeInUnit(t, root, os.Getpid())
-	other := processOfNobody(t)
+	otherPID := startUnprivilegedProcess(t)
 	var received atomic.Int32
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodPut {
 			received.Add(1)
-			placeInUnit(t, root, other)
+			placeInUnit(t, root, otherPID)
 		}
 		io.WriteString(w, `{"type": "shamir", "sealed": true, "t": 2}`)
 	}))
@@ -157,17 +157,17 @@ func TestOwnerIsVerifiedForEachShare(t *testing.T) {
 	server.StartTLS()
 	defer server.Close()
 
-	l := listener{Address: server.Listener.Addr().String(), Name: "127.0.0.1", CA: string(ca.RootPEM), owner: owner{root: root, unit: "openbao.service"}}
-	s, err := l.status(t.Context())
+	l := listener{Address: server.Listener.Addr().String(), Name: "127.0.0.1", CA: string(ca.RootPEM), owner: unitOwner{root: root, unit: "openbao.service"}}
+	s, err := l.fetchStatus(t.Context())
 	must.OK(t, err)
-	err = l.enter(t.Context(), s, sharesOf(t, strings.Repeat("a1", 33), strings.Repeat("b2", 33)))
-	if !errors.Is(err, errOwner) || received.Load() != 1 {
+	err = l.submitShares(t.Context(), s, parseShares(t, strings.Repeat("a1", 33), strings.Repeat("b2", 33)))
+	if !errors.Is(err, errUnverifiedOwner) || received.Load() != 1 {
 		t.Errorf("the listener received %d shares: %v", received.Load(), err)
 	}
 }
 
 // When the connection does not exist, the kernel describes the listener at that port instead.
-func TestListenerIsNotMistakenForThePeer(t *testing.T) {
+func TestFindPeerRejectsListeningSocket(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	must.OK(t, err)
 	defer listener.Close()
@@ -188,7 +188,7 @@ func TestListenerIsNotMistakenForThePeer(t *testing.T) {
 }
 
 func TestOnlyRootIsTrustedWithoutSystemd(t *testing.T) {
-	unit := owner{root: t.TempDir(), unit: "openbao.service"}
+	unit := unitOwner{root: t.TempDir(), unit: "openbao.service"}
 	if owns, err := unit.owns(peerSocket{uid: 0}); !owns {
 		t.Errorf("without systemd, root's listener is refused: %v", err)
 	}

@@ -27,86 +27,86 @@ type Setup struct {
 	TPM       TPMKind
 
 	machine Machine
-	kept    kept
+	file    sharesFile
 }
 
 // Prepare checks all that can be checked without key shares. It changes nothing. OpenBao is
 // the one of BAO_ADDR; a token is only needed if it is open.
 func (m Machine) Prepare(ctx context.Context) (*Setup, error) {
 	bao := openbao.ConnectAnonymously(ctx).In("")
-	first := openbao.Get[status](bao, "sys/seal-status")
-	if err := bao.Err(); err != nil || first.Type != Shamir && first.Type != "" {
-		return &Setup{Seal: first.Type}, err
+	initial := openbao.Get[sealStatus](bao, "sys/seal-status")
+	if err := bao.Err(); err != nil || initial.Type != Shamir && initial.Type != "" {
+		return &Setup{Seal: initial.Type}, err
 	}
-	if err := first.check(); err != nil {
+	if err := initial.validate(); err != nil {
 		return nil, err
 	}
-	if err := needRoot(); err != nil {
+	if err := requireRoot(); err != nil {
 		return nil, err
 	}
-	k, err := m.survey(ctx)
+	file, err := m.findTPMAndUnit(ctx)
 	if err != nil {
 		return nil, err
 	}
-	var s status // of this node: BAO_ADDR may lead to another
-	if k.listener, s, err = findListener(ctx, bao, owner{root: m.Root, unit: k.Unit}, first.Sealed); err != nil {
+	var s sealStatus // of this node: BAO_ADDR may lead to another
+	if file.listener, s, err = findListener(ctx, bao, unitOwner{root: m.Root, unit: file.Unit}, initial.Sealed); err != nil {
 		return nil, err
 	}
-	setup := &Setup{Seal: s.Type, Threshold: s.Threshold, Unit: k.Unit, Restarts: !s.Sealed, machine: m, kept: k}
-	setup.TPM = detectTPMKind(ctx, k.Device)
-	return setup, s.check()
+	setup := &Setup{Seal: s.Type, Threshold: s.Threshold, Unit: file.Unit, Restarts: !s.Sealed, machine: m, file: file}
+	setup.TPM = detectTPMKind(ctx, file.Device)
+	return setup, s.validate()
 }
 
-func needRoot() error {
+func requireRoot() error {
 	if os.Geteuid() != 0 {
 		return errhint.Errorf("run it as root", "only root can change how OpenBao starts")
 	}
 	return nil
 }
 
-// survey finds the TPM and OpenBao's unit.
-func (m Machine) survey(ctx context.Context) (k kept, err error) {
+// findTPMAndUnit finds the TPM and OpenBao's unit.
+func (m Machine) findTPMAndUnit(ctx context.Context) (file sharesFile, err error) {
 	// A missing or damaged file is replaced. An unreadable one may name another TPM or unit than
 	// the defaults.
-	last, err := m.read()
+	previous, err := m.readSharesFile()
 	if errno, ok := errors.AsType[syscall.Errno](err); ok && errno != syscall.ENOENT && errno != syscall.ELOOP {
-		return k, errhint.Errorf("check the disk; if the file stays unreadable, delete it and run the same command again", "%w", err)
+		return file, errhint.Errorf("check the disk; if the file stays unreadable, delete it and run the same command again", "%w", err)
 	}
-	k = kept{Version: fileVersion, Device: cmp.Or(m.Device, last.Device, tpm.DefaultDevice)}
-	if err := withStorage(ctx, k.Device, func(*tpm.Storage) error { return nil }); err != nil {
-		return k, m.explain(k, err)
+	file = sharesFile{Version: fileVersion, Device: cmp.Or(m.Device, previous.Device, tpm.DefaultDevice)}
+	if err := withStorage(ctx, file.Device, func(*tpm.Storage) error { return nil }); err != nil {
+		return file, m.addHint(file, err)
 	}
-	k.Unit, err = findUnit(ctx, cmp.Or(m.Unit, last.Unit, defaultUnit))
-	return k, err
+	file.Unit, err = findUnit(ctx, cmp.Or(m.Unit, previous.Unit, defaultOpenBaoUnit))
+	return file, err
 }
 
 // Keep has the TPM seal the shares, and opens OpenBao with what it gives back. Only then are they
 // kept, and entered at each start.
 func (s *Setup) Keep(ctx context.Context, shares Shares) (err error) {
-	if s.kept.Shares, err = seal(ctx, s.kept.Device, shares); err == nil {
-		shares, err = unseal(ctx, s.kept.Device, s.kept.Shares)
+	if s.file.Shares, err = sealShares(ctx, s.file.Device, shares); err == nil {
+		shares, err = unsealShares(ctx, s.file.Device, s.file.Shares)
 	}
 	if err != nil {
 		return errhint.Errorf("nothing was changed", "the TPM does not keep the key shares: %w", err)
 	}
-	if err := s.replace(ctx, shares); err != nil {
-		return &errhint.Error{Err: err, Hint: s.aftermath(ctx, err)}
+	if err := s.replaceShares(ctx, shares); err != nil {
+		return &errhint.Error{Err: err, Hint: s.failureHint(ctx, err)}
 	}
-	if _, err := systemctl(ctx, "restart", ownUnit); err != nil { // it finds TPM and listener from its sandbox
-		return errhint.Errorf("read why: journalctl -u "+ownUnit, "OpenBao is open, but will not open itself: %w", err)
+	if _, err := systemctl(ctx, "restart", autoUnsealUnit); err != nil { // it finds TPM and listener from its sandbox
+		return errhint.Errorf("read why: journalctl -u "+autoUnsealUnit, "OpenBao is open, but will not open itself: %w", err)
 	}
 	return nil
 }
 
-// replace holds the lock while it tries the shares. The unit, which starts with OpenBao, waits
+// replaceShares holds the lock while it tries the shares. The unit, which starts with OpenBao, waits
 // meanwhile. So it enters the previous shares if these are wrong, or this process is killed.
-func (s *Setup) replace(ctx context.Context, shares Shares) error {
+func (s *Setup) replaceShares(ctx context.Context, shares Shares) error {
 	m := s.machine
-	folder := filepath.Dir(m.file())
-	if err := os.MkdirAll(folder, 0o700); err != nil {
+	dir := filepath.Dir(m.sharesPath())
+	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
-	if err := os.Chmod(folder, 0o700); err != nil {
+	if err := os.Chmod(dir, 0o700); err != nil {
 		return err
 	}
 	lock, err := m.lock(ctx)
@@ -114,12 +114,12 @@ func (s *Setup) replace(ctx context.Context, shares Shares) error {
 		return err
 	}
 	defer lock.Close()
-	if err := s.try(ctx, shares); err != nil {
+	if err := s.testShares(ctx, shares); err != nil {
 		return err
 	}
-	text, err := json.MarshalIndent(s.kept, "", "  ")
+	data, err := json.MarshalIndent(s.file, "", "  ")
 	if err == nil {
-		err = writeDurably(m.file(), append(text, '\n'), 0o600)
+		err = writeDurably(m.sharesPath(), append(data, '\n'), 0o600)
 	}
 	if err != nil {
 		return err
@@ -127,41 +127,41 @@ func (s *Setup) replace(ctx context.Context, shares Shares) error {
 	return m.enable(context.WithoutCancel(ctx), s.Unit)
 }
 
-func (s *Setup) try(ctx context.Context, shares Shares) error {
+func (s *Setup) testShares(ctx context.Context, shares Shares) error {
 	if s.Restarts {
-		if err := restart(ctx, s.Unit); err != nil {
+		if err := restartUnit(ctx, s.Unit); err != nil {
 			return err
 		}
 	}
-	now, err := s.kept.await(ctx)
+	current, err := s.file.waitForStatus(ctx)
 	if err != nil {
 		return err
 	}
-	if s.Restarts && !now.Sealed {
+	if s.Restarts && !current.Sealed {
 		return errhint.Errorf("name the unit of OpenBao with --unit, and stop other programs that unseal it",
 			"OpenBao is open after a restart of %s, so the key shares could not be checked", s.Unit)
 	}
-	return s.kept.enter(ctx, now, shares)
+	return s.file.submitShares(ctx, current, shares)
 }
 
-// aftermath says how OpenBao is after a failure, and what to do.
-func (s *Setup) aftermath(ctx context.Context, failure error) string {
-	next := cmp.Or(errhint.Of(failure), "enter them again: "+s.machine.command())
-	previous, _ := s.machine.Keeps() // if that is unknown, the result does not mention previous shares
-	if s.Restarts && errors.Is(failure, errWrong) && previous {
-		_, _ = systemctl(ctx, "start", ownUnit) // waits for it; the status below is its result
+// failureHint says how OpenBao is after a failure, and what to do.
+func (s *Setup) failureHint(ctx context.Context, cause error) string {
+	nextStep := cmp.Or(errhint.Of(cause), "enter them again: "+s.machine.setupCommand())
+	hasPrevious, _ := s.machine.Keeps() // if that is unknown, the result does not mention previous shares
+	if s.Restarts && errors.Is(cause, errWrongShares) && hasPrevious {
+		_, _ = systemctl(ctx, "start", autoUnsealUnit) // waits for it; the status below is its result
 	}
-	switch now, err := s.kept.status(ctx); {
+	switch current, err := s.file.fetchStatus(ctx); {
 	case err != nil && ctx.Err() != nil:
-		return "OpenBao may be sealed (bao status); " + next
-	case errors.Is(err, errOwner):
-		return "OpenBao may be sealed; " + next
+		return "OpenBao may be sealed (bao status); " + nextStep
+	case errors.Is(err, errUnverifiedOwner):
+		return "OpenBao may be sealed; " + nextStep
 	case err != nil:
-		return "OpenBao does not answer (" + termsafe.Command("journalctl", "-u", s.Unit) + " says why); when it does, " + next
-	case now.Sealed:
-		return "OpenBao is sealed; " + next
-	case errors.Is(failure, errWrong) && previous:
-		return "OpenBao is open, and the previous key shares are still kept; to replace them, " + next
+		return "OpenBao does not answer (" + termsafe.Command("journalctl", "-u", s.Unit) + " says why); when it does, " + nextStep
+	case current.Sealed:
+		return "OpenBao is sealed; " + nextStep
+	case errors.Is(cause, errWrongShares) && hasPrevious:
+		return "OpenBao is open, and the previous key shares are still kept; to replace them, " + nextStep
 	}
-	return "OpenBao is open; " + next
+	return "OpenBao is open; " + nextStep
 }

@@ -17,11 +17,11 @@ import (
 
 // Shares are key shares of OpenBao. They do not print, log or serialise.
 type Shares struct {
-	all *[][]byte // fmt shows a pointer as an address, also where it cannot call Format
+	values *[][]byte // fmt shows a pointer as an address, also where it cannot call Format
 }
 
 // A share is an AES key, followed by one byte if the key was split.
-const minShare, maxShare = 16, 33
+const minShareSize, maxShareSize = 16, 33
 
 // Add adds a share in base64 or hexadecimal, as OpenBao prints it.
 func (s *Shares) Add(text string) error {
@@ -30,7 +30,7 @@ func (s *Shares) Add(text string) error {
 		share, err = base64.StdEncoding.DecodeString(text)
 	}
 	switch {
-	case err != nil || len(share) < minShare || len(share) > maxShare:
+	case err != nil || len(share) < minShareSize || len(share) > maxShareSize:
 		return errors.New("this is not a key share: expected 44 characters of base64, or hexadecimal")
 	case slices.ContainsFunc(s.list(), func(other []byte) bool { return bytes.Equal(share, other) }):
 		return errors.New("this key share was entered before")
@@ -39,13 +39,13 @@ func (s *Shares) Add(text string) error {
 	return nil
 }
 
-func (s *Shares) add(share []byte) { s.all = new(append(s.list(), share)) }
+func (s *Shares) add(share []byte) { s.values = new(append(s.list(), share)) }
 
 func (s Shares) list() [][]byte {
-	if s.all == nil {
+	if s.values == nil {
 		return nil
 	}
-	return *s.all
+	return *s.values
 }
 
 // Len returns the number of shares.
@@ -54,9 +54,9 @@ func (s Shares) Len() int { return len(s.list()) }
 // Format hides the shares from every verb.
 func (Shares) Format(f fmt.State, _ rune) { _, _ = io.WriteString(f, "[key shares]") }
 
-// seal has a TPM seal each share. There is no PCR policy: a firmware update takes effect at the
+// sealShares has a TPM seal each share. There is no PCR policy: a firmware update takes effect at the
 // next boot, and that may be the one after a power cut.
-func seal(ctx context.Context, device string, shares Shares) (blobs []tpm.Blob, err error) {
+func sealShares(ctx context.Context, device string, shares Shares) (blobs []tpm.Blob, err error) {
 	err = withStorage(ctx, device, func(storage *tpm.Storage) error {
 		for _, share := range shares.list() {
 			blob, err := storage.Seal(ctx, share, tpm.SealPolicy{})
@@ -70,8 +70,8 @@ func seal(ctx context.Context, device string, shares Shares) (blobs []tpm.Blob, 
 	return blobs, err
 }
 
-// unseal gets the shares back from the TPM that sealed them.
-func unseal(ctx context.Context, device string, blobs []tpm.Blob) (shares Shares, err error) {
+// unsealShares gets the shares back from the TPM that sealed them.
+func unsealShares(ctx context.Context, device string, blobs []tpm.Blob) (shares Shares, err error) {
 	err = withStorage(ctx, device, func(storage *tpm.Storage) error {
 		for _, blob := range blobs {
 			share, err := storage.Unseal(ctx, blob, tpm.SealPolicy{})
@@ -85,16 +85,16 @@ func unseal(ctx context.Context, device string, blobs []tpm.Blob) (shares Shares
 	return shares, err
 }
 
-func withStorage(ctx context.Context, device string, use func(*tpm.Storage) error) error {
-	chip, err := tpm.Open(ctx, tpm.Config{Device: device})
+func withStorage(ctx context.Context, device string, fn func(*tpm.Storage) error) error {
+	conn, err := tpm.Open(ctx, tpm.Config{Device: device})
 	if err != nil {
 		return err
 	}
-	storage, err := chip.Storage(ctx, nil)
+	storage, err := conn.Storage(ctx, nil)
 	if err == nil {
-		useErr := use(storage)
+		useErr := fn(storage)
 		closeErr := storage.Close(ctx)
 		err = errors.Join(useErr, closeErr)
 	}
-	return errors.Join(err, chip.Close())
+	return errors.Join(err, conn.Close())
 }

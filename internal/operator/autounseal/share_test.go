@@ -21,7 +21,7 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-func sharesOf(t *testing.T, texts ...string) (shares Shares) {
+func parseShares(t *testing.T, texts ...string) (shares Shares) {
 	t.Helper()
 	for _, text := range texts {
 		must.OK(t, shares.Add(text))
@@ -29,60 +29,60 @@ func sharesOf(t *testing.T, texts ...string) (shares Shares) {
 	return shares
 }
 
-func TestAdd(t *testing.T) {
-	one, two := bytes.Repeat([]byte{0xfb}, 33), bytes.Repeat([]byte{2}, 32)
-	shares := sharesOf(t, base64.StdEncoding.EncodeToString(one), hex.EncodeToString(two))
+func TestSharesAddRejectsInvalidAndDuplicate(t *testing.T) {
+	firstShare, secondShare := bytes.Repeat([]byte{0xfb}, 33), bytes.Repeat([]byte{2}, 32)
+	shares := parseShares(t, base64.StdEncoding.EncodeToString(firstShare), hex.EncodeToString(secondShare))
 	for text, want := range map[string]string{
-		hex.EncodeToString(one):                    "entered before",
-		hex.EncodeToString(one)[1:]:                "not a key share",
-		base64.StdEncoding.EncodeToString(one)[1:]: "not a key share",
-		hex.EncodeToString(append(one, 1)):         "not a key share",
-		"s.0123456789abcdefghijklmn":               "not a key share",
-		"abcd":                                     "not a key share",
+		hex.EncodeToString(firstShare):                    "entered before",
+		hex.EncodeToString(firstShare)[1:]:                "not a key share",
+		base64.StdEncoding.EncodeToString(firstShare)[1:]: "not a key share",
+		hex.EncodeToString(append(firstShare, 1)):         "not a key share",
+		"s.0123456789abcdefghijklmn":                      "not a key share",
+		"abcd":                                            "not a key share",
 	} {
 		if err := shares.Add(text); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), text) {
 			t.Errorf("%s: %v", text, err)
 		}
 	}
-	if !reflect.DeepEqual(shares.list(), [][]byte{one, two}) {
+	if !reflect.DeepEqual(shares.list(), [][]byte{firstShare, secondShare}) {
 		t.Errorf("%x", shares.list())
 	}
 }
 
 func TestSharesDoNotPrint(t *testing.T) {
-	shares := sharesOf(t, strings.Repeat("41", 33))
-	var shown strings.Builder
+	shares := parseShares(t, strings.Repeat("41", 33))
+	var output strings.Builder
 	for _, value := range []any{shares, &shares, struct{ hidden Shares }{shares}} {
-		fmt.Fprintf(&shown, "%[1]v %+[1]v %#[1]v %[1]x", value)
-		slog.New(slog.NewTextHandler(&shown, nil)).Info("", "shares", value)
-		must.OK(t, json.NewEncoder(&shown).Encode(value))
+		fmt.Fprintf(&output, "%[1]v %+[1]v %#[1]v %[1]x", value)
+		slog.New(slog.NewTextHandler(&output, nil)).Info("", "shares", value)
+		must.OK(t, json.NewEncoder(&output).Encode(value))
 	}
-	if regexp.MustCompile(`AAAA|41414141|65 65|0x41,|QUFB`).MatchString(shown.String()) {
-		t.Error(shown.String())
+	if regexp.MustCompile(`AAAA|41414141|65 65|0x41,|QUFB`).MatchString(output.String()) {
+		t.Error(output.String())
 	}
 }
 
-func TestOnlyItsTPMGivesSharesBack(t *testing.T) {
-	chip, shares := tpmsim.Start(t), sharesOf(t, strings.Repeat("41", 33), strings.Repeat("42", 33))
-	blobs, err := seal(t.Context(), chip.Device(), shares)
+func TestOnlySealingTPMUnsealsShares(t *testing.T) {
+	sim, shares := tpmsim.Start(t), parseShares(t, strings.Repeat("41", 33), strings.Repeat("42", 33))
+	blobs, err := sealShares(t.Context(), sim.Device(), shares)
 	must.OK(t, err)
-	must.OK(t, chip.Reboot())
-	back, err := unseal(t.Context(), chip.Device(), blobs)
-	if err != nil || !reflect.DeepEqual(back.list(), shares.list()) {
-		t.Errorf("%x, %v", back.list(), err)
+	must.OK(t, sim.Reboot())
+	unsealed, err := unsealShares(t.Context(), sim.Device(), blobs)
+	if err != nil || !reflect.DeepEqual(unsealed.list(), shares.list()) {
+		t.Errorf("%x, %v", unsealed.list(), err)
 	}
-	if left, err := chip.Leaks(); err != nil || len(left) > 0 {
-		t.Errorf("left in the TPM: %v, %v", left, err)
+	if leaked, err := sim.Leaks(); err != nil || len(leaked) > 0 {
+		t.Errorf("left in the TPM: %v, %v", leaked, err)
 	}
-	if _, err := unseal(t.Context(), tpmsim.Device(t, 1).Device(), blobs); !errors.Is(err, tpm.ErrStorage) {
+	if _, err := unsealShares(t.Context(), tpmsim.Device(t, 1).Device(), blobs); !errors.Is(err, tpm.ErrStorage) {
 		t.Errorf("another TPM: %v", err)
 	}
 }
 
-// TestSandbox has systemd judge the unit. What is open has its reason there.
-func TestSandbox(t *testing.T) {
-	said, err := exec.Command("systemd-analyze", "security", "--offline=true", "--no-pager", "--threshold=20", "../../../dist/systemd/"+ownUnit).CombinedOutput()
-	if err != nil || !strings.Contains(string(said), "Overall exposure") {
-		t.Errorf("%v\n%s", err, said)
+// TestUnitSandboxExposureScore has systemd judge the unit. What is open has its reason there.
+func TestUnitSandboxExposureScore(t *testing.T) {
+	output, err := exec.Command("systemd-analyze", "security", "--offline=true", "--no-pager", "--threshold=20", "../../../dist/systemd/"+autoUnsealUnit).CombinedOutput()
+	if err != nil || !strings.Contains(string(output), "Overall exposure") {
+		t.Errorf("%v\n%s", err, output)
 	}
 }

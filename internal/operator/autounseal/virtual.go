@@ -31,12 +31,12 @@ var (
 
 // detectTPMKind classifies the TPM at device. Any failure makes the result less certain.
 func detectTPMKind(ctx context.Context, device string) TPMKind {
-	chip, err := tpm.Open(ctx, tpm.Config{Device: device})
+	conn, err := tpm.Open(ctx, tpm.Config{Device: device})
 	if err != nil {
 		return UnknownTPM
 	}
-	defer func() { _ = chip.Close() }() // nothing was loaded
-	properties, err := chip.Properties(ctx)
+	defer func() { _ = conn.Close() }() // nothing was loaded
+	properties, err := conn.Properties(ctx)
 	if err != nil {
 		return UnknownTPM
 	}

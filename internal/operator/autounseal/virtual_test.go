@@ -5,7 +5,7 @@ package autounseal
 import "testing"
 
 func TestClassifyTPM(t *testing.T) {
-	for _, c := range []struct {
+	for _, tc := range []struct {
 		vendor, hypervisor string
 		want               TPMKind
 	}{
@@ -21,8 +21,8 @@ func TestClassifyTPM(t *testing.T) {
 		{"MSFT", "none", UnknownTPM},
 		{"", "none", UnknownTPM},
 	} {
-		if got := classifyTPM(c.vendor, c.hypervisor); got != c.want {
-			t.Errorf("vendor %q, hypervisor %q: got %d, want %d", c.vendor, c.hypervisor, got, c.want)
+		if got := classifyTPM(tc.vendor, tc.hypervisor); got != tc.want {
+			t.Errorf("vendor %q, hypervisor %q: got %d, want %d", tc.vendor, tc.hypervisor, got, tc.want)
 		}
 	}
 }

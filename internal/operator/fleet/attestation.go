@@ -33,10 +33,10 @@ func (a *Attestation) String() string {
 	return "attested by Keylime"
 }
 
-func (a *Attestation) advise(remedy, command string) { a.Remedy, a.Command = remedy, command }
+func (a *Attestation) setHint(hint, command string) { a.Remedy, a.Command = hint, command }
 
-func (a *Attestation) adviseOnHost(remedy, command string) {
-	a.advise(remedy, command)
+func (a *Attestation) setHintOnHost(hint, command string) {
+	a.setHint(hint, command)
 	a.OnHost = true
 }
 
@@ -48,33 +48,33 @@ type Attestations struct {
 
 // NewAttestations indexes the stored records, which may be nil.
 func NewAttestations(stored *keylimestate.Fleet) *Attestations {
-	all := &Attestations{byName: map[string]keylimestate.Host{}}
+	index := &Attestations{byName: map[string]keylimestate.Host{}}
 	if stored != nil {
-		all.Fleet = *stored
+		index.Fleet = *stored
 	}
-	for _, h := range all.Hosts {
-		all.byName[h.Name] = h
+	for _, h := range index.Hosts {
+		index.byName[h.Name] = h
 	}
-	return all
+	return index
 }
 
 // Record returns the zero record for a host that has none.
-func (all *Attestations) Record(host string) keylimestate.Record { return all.byName[host].Record }
+func (index *Attestations) Record(host string) keylimestate.Record { return index.byName[host].Record }
 
 // Outage explains why the states of all hosts are unknown. It returns nil if they are known.
-func (all *Attestations) Outage() *Attestation {
+func (index *Attestations) Outage() *Attestation {
 	a := &Attestation{State: keylimestate.Unknown}
-	switch poll := all.Poll; {
+	switch poll := index.Poll; {
 	case poll == nil:
 		a.Detail = "no host has reported on Keylime yet"
-		a.advise("omen-agent.service on the tenant's host reports within a minute of its start. "+
+		a.setHint("omen-agent.service on the tenant's host reports within a minute of its start. "+
 			"If it does not, upgrade it and the plugin, and then grant it the permission.", "omen apply")
 	case poll.Stale:
 		a.Detail = fmt.Sprintf("%s has not reported on Keylime since %s", poll.By, poll.At.Format("2006-01-02 15:04 MST"))
-		a.advise("Check that omen-agent.service runs on "+poll.By+", and reaches OpenBao.", "")
+		a.setHint("Check that omen-agent.service runs on "+poll.By+", and reaches OpenBao.", "")
 	case poll.Error != "":
 		a.Detail = poll.By + " " + poll.Error
-		a.advise("Check that Keylime's verifier and registrar are running. Their journals have the cause.", "")
+		a.setHint("Check that Keylime's verifier and registrar are running. Their journals have the cause.", "")
 	default:
 		return nil
 	}
@@ -83,16 +83,16 @@ func (all *Attestations) Outage() *Attestation {
 
 // Of describes one host. hasAgent is whether the host is configured to run a Keylime agent. Of
 // returns nil for a host that has nothing to do with Keylime.
-func (all *Attestations) Of(host string, hasAgent bool) *Attestation {
-	record := all.Record(host)
+func (index *Attestations) Of(host string, hasAgent bool) *Attestation {
+	record := index.Record(host)
 	if !hasAgent && record.Settings == nil && record.Status.UUID == "" {
 		return nil
 	}
-	if outage := all.Outage(); outage != nil {
+	if outage := index.Outage(); outage != nil {
 		outage.UUID = record.Status.UUID
 		return outage
 	}
-	e := explainer{Record: record, host: host, active: all.byName[host].Active}
+	e := attestationExplainer{Record: record, host: host, active: index.byName[host].Active}
 	a := &Attestation{State: e.state(), UUID: record.Status.UUID}
 	if record.Binding != nil && record.Binding.Managed && record.Settings != nil && !record.NeedsAdd() {
 		a.Policy = cmp.Or(record.Binding.Kept.Runtime, record.Settings.Policy)
@@ -102,14 +102,14 @@ func (all *Attestations) Of(host string, hasAgent bool) *Attestation {
 	return a
 }
 
-// explainer turns a host's record into advice.
-type explainer struct {
+// attestationExplainer turns a host's record into advice.
+type attestationExplainer struct {
 	keylimestate.Record
 	host   string
 	active bool
 }
 
-func (e explainer) state() keylimestate.State {
+func (e attestationExplainer) state() keylimestate.State {
 	switch {
 	case e.Status.State != "":
 		return e.Status.State
@@ -119,77 +119,77 @@ func (e explainer) state() keylimestate.State {
 	return keylimestate.Missing
 }
 
-func (e explainer) applyCommand() string { return termsafe.Command("omen", "apply", e.host) }
+func (e attestationExplainer) applyCommand() string { return termsafe.Command("omen", "apply", e.host) }
 
 func tenantCommand(command, uuid string) string {
 	return termsafe.Command("keylime_tenant", "-c", command, "--uuid", uuid)
 }
 
 const (
-	onTenant     = "On the tenant's host, "
-	doctorAdvice = "Check that the host is on, and that its Keylime agent runs."
-	doctorLine   = "omen-agent doctor"
+	onTenantHostPrefix = "On the tenant's host, "
+	agentDownHint      = "Check that the host is on, and that its Keylime agent runs."
+	doctorCommand      = "omen-agent doctor"
 )
 
-func (e explainer) explainState(a *Attestation) {
+func (e attestationExplainer) explainState(a *Attestation) {
 	switch a.State {
 	case keylimestate.Attested:
-		if keepsOwnPolicy(e.Record) {
+		if keepsManualPolicy(e.Record) {
 			a.Detail = fmt.Sprintf("its agent has kept the runtime policy that it was added with by hand, and does not use %q", e.Settings.Policy)
-			a.advise("Switch it to the policy in the fleet file, or set attest = true to keep its own.", e.applyCommand())
+			a.setHint("Switch it to the policy in the fleet file, or set attest = true to keep its own.", e.applyCommand())
 		}
 	case keylimestate.Pending:
 		a.Detail = "the verifier has no verdict on its agent yet"
-		a.adviseOnHost("This takes up to three minutes. If it lasts longer, check its Keylime agent.", doctorLine)
+		a.setHintOnHost("This takes up to three minutes. If it lasts longer, check its Keylime agent.", doctorCommand)
 	case keylimestate.Failing:
 		e.explainFailure(a)
 	case keylimestate.Unreachable, keylimestate.GivenUp:
 		e.explainUnreachable(a)
 	case keylimestate.TimedOut:
 		a.Detail = "its push agent has stopped sending evidence"
-		a.adviseOnHost(doctorAdvice+" Attestation resumes by itself.", doctorLine)
+		a.setHintOnHost(agentDownHint+" Attestation resumes by itself.", doctorCommand)
 	case keylimestate.Missing:
 		a.Detail = "no Keylime agent with its TPM has registered"
-		a.adviseOnHost("Check that its Keylime agent runs, has a UUID of its own, and reaches the registrar.", doctorLine)
+		a.setHintOnHost("Check that its Keylime agent runs, has a UUID of its own, and reaches the registrar.", doctorCommand)
 	case keylimestate.NotAdded:
 		a.Detail = "its agent has registered, but the verifier does not have it"
 		if e.Settings == nil {
-			a.advise(`Set attest = "POLICY" or attest = true for the host in the fleet file.`, "omen apply")
+			a.setHint(`Set attest = "POLICY" or attest = true for the host in the fleet file.`, "omen apply")
 		} else {
-			a.advise("Omen adds it at its next poll, if the host is active and has logged in.", "")
+			a.setHint("Omen adds it at its next poll, if the host is active and has logged in.", "")
 		}
 	case keylimestate.Deleted:
 		a.Detail = "its agent was deleted from the verifier"
-		a.advise("Set attest = false for the host in the fleet file, or add the agent again.", e.applyCommand())
+		a.setHint("Set attest = false for the host in the fleet file, or add the agent again.", e.applyCommand())
 	case keylimestate.Duplicate:
 		a.Detail = fmt.Sprintf("its TPM has registered two agents, %s and %s", e.Status.UUID, e.Status.Extra)
-		a.advise("A host may be trying to start over under a new UUID. "+onTenant+"delete the registration that is not in use, probably this one.",
+		a.setHint("A host may be trying to start over under a new UUID. "+onTenantHostPrefix+"delete the registration that is not in use, probably this one.",
 			tenantCommand("regdelete", e.Status.Extra))
 	case keylimestate.Unknown:
 		a.Detail = cmp.Or(e.Status.Reason, "the verifier attests its UUID")
 	}
 }
 
-// keepsOwnPolicy reports whether an agent uses the runtime policy that it was added with by hand,
+// keepsManualPolicy reports whether an agent uses the runtime policy that it was added with by hand,
 // although the fleet file names one.
-func keepsOwnPolicy(r keylimestate.Record) bool {
+func keepsManualPolicy(r keylimestate.Record) bool {
 	return r.Settings != nil && r.Settings.Policy != "" && !r.NeedsAdd() && r.Binding.Kept.Runtime != ""
 }
 
-func (e explainer) explainFailure(a *Attestation) {
+func (e attestationExplainer) explainFailure(a *Attestation) {
 	a.Detail = "it fails attestation: " + e.Status.Reason
-	const repair = "Find the cause in the verifier's log. Repair and reboot the host, or correct the policy. "
+	const repairHint = "Find the cause in the verifier's log. Repair and reboot the host, or correct the policy. "
 	switch {
 	case e.Settings != nil && !e.active:
-		a.advise(repair+"Then enable the host, which also adds its agent again.", termsafe.Command("omen", "enable", e.host))
+		a.setHint(repairHint+"Then enable the host, which also adds its agent again.", termsafe.Command("omen", "enable", e.host))
 	case e.Settings != nil:
-		a.advise(repair+"Then add its agent again.", e.applyCommand())
+		a.setHint(repairHint+"Then add its agent again.", e.applyCommand())
 	default:
-		a.advise(repair+updateAdvice(e.Status.Agent), UpdateCommand(e.Status.Agent))
+		a.setHint(repairHint+updateHint(e.Status.Agent), UpdateCommand(e.Status.Agent))
 	}
 }
 
-func (e explainer) explainUnreachable(a *Attestation) {
+func (e attestationExplainer) explainUnreachable(a *Attestation) {
 	a.Detail = "the verifier cannot reach its agent at " + e.Status.Address
 	if a.State == keylimestate.GivenUp {
 		a.Detail = "the verifier has given up on reaching its agent at " + e.Status.Address
@@ -197,18 +197,18 @@ func (e explainer) explainUnreachable(a *Attestation) {
 	switch {
 	case e.Status.NoMTLS && e.Settings == nil:
 		a.Detail += ". The agent was added with mTLS off, so the verifier still uses plain HTTP"
-		a.advise(updateAdvice(e.Status.Agent), UpdateCommand(e.Status.Agent))
+		a.setHint(updateHint(e.Status.Agent), UpdateCommand(e.Status.Agent))
 	case e.Settings != nil:
-		a.adviseOnHost(doctorAdvice+" Attestation resumes by itself when the agent responds.", doctorLine)
+		a.setHintOnHost(agentDownHint+" Attestation resumes by itself when the agent responds.", doctorCommand)
 	case a.State == keylimestate.Unreachable:
-		a.adviseOnHost(doctorAdvice, doctorLine)
+		a.setHintOnHost(agentDownHint, doctorCommand)
 	default:
-		a.advise(doctorAdvice+" "+updateAdvice(e.Status.Agent)+" With attest in the fleet file, Omen does that for you.", UpdateCommand(e.Status.Agent))
+		a.setHint(agentDownHint+" "+updateHint(e.Status.Agent)+" With attest in the fleet file, Omen does that for you.", UpdateCommand(e.Status.Agent))
 	}
 }
 
 // explainCause adds why Omen has not added the agent, or does not trust its verdict.
-func (e explainer) explainCause(a *Attestation) {
+func (e attestationExplainer) explainCause(a *Attestation) {
 	cause := e.Status.Cause
 	if cause == "" || cause == keylimestate.CauseUnreachable && e.Status.State == keylimestate.GivenUp {
 		return
@@ -225,10 +225,10 @@ func (e explainer) explainCause(a *Attestation) {
 	default:
 		a.Detail += "; " + detail
 	}
-	e.adviseOnCause(a)
+	e.setHintForCause(a)
 }
 
-func (e explainer) adviseOnCause(a *Attestation) {
+func (e attestationExplainer) setHintForCause(a *Attestation) {
 	// An agent that is down can be neither added nor verified. The advice for its state applies then.
 	isDown := a.State == keylimestate.Unreachable || a.State == keylimestate.GivenUp || a.State == keylimestate.TimedOut || a.State == keylimestate.Pending
 	cause := e.Status.Cause
@@ -238,36 +238,36 @@ func (e explainer) adviseOnCause(a *Attestation) {
 	a.OnHost = false
 	switch cause {
 	case keylimestate.CauseNoPolicy:
-		a.advise("Name a runtime policy with attest in the fleet file.", "omen apply")
+		a.setHint("Name a runtime policy with attest in the fleet file.", "omen apply")
 		if e.Settings != nil && e.Settings.Policy != "" {
-			a.advise("Correct attest in the fleet file. Or, on the tenant's host, store the policy; Omen then adds the agent by itself.",
+			a.setHint("Correct attest in the fleet file. Or, on the tenant's host, store the policy; Omen then adds the agent by itself.",
 				termsafe.Command("keylime_tenant", "-c", "addruntimepolicy", "--runtime-policy-name", e.Settings.Policy, "--runtime-policy", "POLICY.json"))
 		}
 	case keylimestate.CauseAddress:
-		a.advise("Correct address in the fleet file, or contact_ip in the host's /etc/keylime/agent.conf.", "")
+		a.setHint("Correct address in the fleet file, or contact_ip in the host's /etc/keylime/agent.conf.", "")
 	case keylimestate.CauseUnreachable:
-		a.adviseOnHost("Check address in the fleet file, and that the tenant's host reaches the agent's port.", doctorLine)
+		a.setHintOnHost("Check address in the fleet file, and that the tenant's host reaches the agent's port.", doctorCommand)
 	case keylimestate.CauseNoMTLS:
-		a.advise("The host has to join, which turns mTLS on.", "omen apply")
+		a.setHint("The host has to join, which turns mTLS on.", "omen apply")
 	case keylimestate.CauseUnsafeClock:
-		a.advise("Wait. Omen adds the agent when the clock is safe, which can take about an hour.", "")
+		a.setHint("Wait. Omen adds the agent when the clock is safe, which can take about an hour.", "")
 	case keylimestate.CauseMode:
-		a.advise("Correct mode in the verifier's configuration, or push_agent in the fleet file.", "")
+		a.setHint("Correct mode in the verifier's configuration, or push_agent in the fleet file.", "")
 	case keylimestate.CauseOtherEK:
-		a.advise("Make tpm_encryption_alg in the host's /etc/keylime/agent.conf match the key that omen-agent logs in with.", "")
+		a.setHint("Make tpm_encryption_alg in the host's /etc/keylime/agent.conf match the key that omen-agent logs in with.", "")
 	case keylimestate.CauseNewAK:
 		if e.Settings != nil {
-			a.advise("If the agent was reinstalled, add it again with its new key.", e.applyCommand())
+			a.setHint("If the agent was reinstalled, add it again with its new key.", e.applyCommand())
 		} else {
-			a.advise(updateAdvice(e.Status.Agent), UpdateCommand(e.Status.Agent))
+			a.setHint(updateHint(e.Status.Agent), UpdateCommand(e.Status.Agent))
 		}
 	case keylimestate.CauseUUIDTaken, keylimestate.CauseUnverified:
-		a.advise(`If two machines share this UUID, set uuid = "hash_ek" in /etc/keylime/agent.conf of the one that registered last, `+
+		a.setHint(`If two machines share this UUID, set uuid = "hash_ek" in /etc/keylime/agent.conf of the one that registered last, `+
 			"delete the registration, and restart both agents. Otherwise check that the tenant's host reaches the agent.", tenantCommand("regdelete", e.Status.UUID))
 	case keylimestate.CauseOwnPolicies:
-		a.advise(updateAdvice(e.Status.Agent)+" Then set attest = false for the host.", UpdateCommand(e.Status.Agent))
+		a.setHint(updateHint(e.Status.Agent)+" Then set attest = false for the host.", UpdateCommand(e.Status.Agent))
 	case keylimestate.CauseRefused:
-		a.advise("The journals of Keylime's verifier and registrar have the cause.", "")
+		a.setHint("The journals of Keylime's verifier and registrar have the cause.", "")
 	}
 }
 
@@ -275,28 +275,28 @@ func (e explainer) adviseOnCause(a *Attestation) {
 // verdict and deletes the policies that were given as files, so it has to name them again. The
 // command reactivate is shorter, but after it Keylime no longer records a failure of that agent.
 func UpdateCommand(agent keylimestate.Agent) string {
-	words := []string{"keylime_tenant", "-c", "update", "--uuid", agent.UUID}
+	args := []string{"keylime_tenant", "-c", "update", "--uuid", agent.UUID}
 	if agent.Push {
-		words = append(words, "--push-model")
+		args = append(args, "--push-model")
 	} else if agent.Address != "" {
-		words = append(words, "-t", agent.Address)
+		args = append(args, "-t", agent.Address)
 	}
 	if agent.TPMPolicy != "" {
-		words = append(words, "--tpm_policy", agent.TPMPolicy)
+		args = append(args, "--tpm_policy", agent.TPMPolicy)
 	}
 	if agent.HasRuntimePolicy {
-		words = append(words, "--runtime-policy", "POLICY.json")
+		args = append(args, "--runtime-policy", "POLICY.json")
 	}
 	if agent.HasBootPolicy {
-		words = append(words, "--mb-policy", "BOOT-POLICY.json")
+		args = append(args, "--mb-policy", "BOOT-POLICY.json")
 	}
-	return termsafe.Command(words...)
+	return termsafe.Command(args...)
 }
 
-func updateAdvice(agent keylimestate.Agent) string {
-	advice := onTenant + "add the agent again."
+func updateHint(agent keylimestate.Agent) string {
+	hint := onTenantHostPrefix + "add the agent again."
 	if agent.HasRuntimePolicy || agent.HasBootPolicy {
-		advice += " Give the policies that you added it with."
+		hint += " Give the policies that you added it with."
 	}
-	return advice
+	return hint
 }

@@ -18,82 +18,82 @@ func (h *Host) UsesKeylime() bool { return h.Runs("agent") || h.Push || h.Runs("
 // controllerRule returns the rule that lets a host report on Keylime, or "" if that is not its job.
 // With several verifiers no host sees all agents, so none reports.
 func (c *comparison) controllerRule(h *Host) string {
-	if !h.Runs("tenant") || h != c.fleet.Controller() || len(c.fleet.running("verifier")) > 1 {
+	if !h.Runs("tenant") || h != c.fleet.Controller() || len(c.fleet.hostsRunning("verifier")) > 1 {
 		return ""
 	}
 	return fmt.Sprintf("path %q {\n  capabilities = [\"read\", \"update\"]\n}\n", keylimestate.Path(c.observed.AuthPath))
 }
 
-// checkKeylimeRecords refuses attest if the plugin cannot store it.
-func (c *comparison) checkKeylimeRecords() {
-	attested := c.fleet.attested()
+// checkKeylimeSupport refuses attest if the plugin cannot store it.
+func (c *comparison) checkKeylimeSupport() {
+	attested := c.fleet.attestedHosts()
 	if len(attested) > 0 && c.observed.KeylimeUnsupported {
-		c.add(attested[0].line("attest"), "upgrade the plugin: install its package on every node, then run omen init", "attest needs a newer plugin")
+		c.add(attested[0].lineOf("attest"), "upgrade the plugin: install its package on every node, then run omen init", "attest needs a newer plugin")
 	}
 }
 
 // planAttestation compares a host's attest with its settings in OpenBao.
 func (c *comparison) planAttestation(d *Difference, h *Host, record openbao.Host) {
 	name := cmp.Or(d.Was, h.Name)
-	stored := c.observed.Keylime.Record(name)
+	keylimeRecord := c.observed.Keylime.Record(name)
 	path := keylimestate.SettingsPath(c.observed.AuthPath, h.Name)
-	c.warnOfMTLS(h, record, stored)
+	c.warnAboutMTLS(h, record, keylimeRecord)
 	switch {
-	case h.Attest == On && h.Push && h.Policy == "" && !stored.Status.Added && stored.Settings == nil:
+	case h.Attest == On && h.Push && h.Policy == "" && !keylimeRecord.Status.Added && keylimeRecord.Settings == nil:
 		// Only an agent that was added by hand has policies of its own.
-		c.add(h.line("attest"), `name a runtime policy, such as attest = "base"`, "%s: a verifier in push mode requests no quote from an agent without a policy", h.Name)
+		c.add(h.lineOf("attest"), `name a runtime policy, such as attest = "base"`, "%s: a verifier in push mode requests no quote from an agent without a policy", h.Name)
 	case h.Attest == On && d.New && h.TPM == "" && d.SSH == "":
-		c.remark("%s will be added to Keylime by the next omen apply after it has joined", h.Name)
+		c.warnf("%s will be added to Keylime by the next omen apply after it has joined", h.Name)
 	case h.Attest == On:
-		c.planSettings(d, h, stored, path)
-		c.noteAttestation(d, h, record, name)
-	case stored.Settings == nil:
+		c.planKeylimeSettings(d, h, keylimeRecord, path)
+		c.recordAttestationDrift(d, h, record, name)
+	case keylimeRecord.Settings == nil:
 	case h.Attest == Off || c.options.Prune:
-		d.other("is no longer managed in Keylime; its agent stays in the verifier")
+		d.addDetail("is no longer managed in Keylime; its agent stays in the verifier")
 		d.Attest = []openbao.Change{openbao.Delete(path)}
 	default:
-		c.remark("%s is still managed in Keylime: attest = false or omen apply --prune ends that", h.Name)
+		c.warnf("%s is still managed in Keylime: attest = false or omen apply --prune ends that", h.Name)
 	}
 }
 
-// planSettings writes the host's settings if they differ, or if the operator has named a host whose
+// planKeylimeSettings writes the host's settings if they differ, or if the operator has named a host whose
 // agent has to be added again. Only a new policy or such a command clears a failed attestation.
-func (c *comparison) planSettings(d *Difference, h *Host, stored keylimestate.Record, path string) {
-	wanted := keylimestate.Settings{Policy: h.Policy}
+func (c *comparison) planKeylimeSettings(d *Difference, h *Host, stored keylimestate.Record, path string) {
+	desired := keylimestate.Settings{Policy: h.Policy}
 	if !h.Push {
-		wanted.Address = h.KeylimeAddress("agent")
+		desired.Address = h.KeylimeAddress("agent")
 	}
-	before, status := stored.Settings, stored.Status
-	named := slices.Contains(c.options.Named, h.Name)
+	previous, status := stored.Settings, stored.Status
+	isNamed := slices.Contains(c.options.Named, h.Name)
 	switch {
-	case before == nil:
-		d.other("is attested by Keylime%s", withPolicy(h.Policy))
+	case previous == nil:
+		d.addDetail("is attested by Keylime%s", policySuffix(h.Policy))
 		if slices.ContainsFunc(c.candidateAgents(h, stored), func(a keylimestate.Agent) bool { return a.Added }) {
-			d.other("its agent keeps the policies that it was added with")
+			d.addDetail("its agent keeps the policies that it was added with")
 		}
-	case before.Policy != wanted.Policy:
-		wanted.Reset = named || status.State != keylimestate.Deleted
-		wanted.ReplacePolicy = true
-		d.other("is attested by Keylime%s from now on", withPolicy(h.Policy))
-	case named && needsReset(stored):
-		wanted.Reset = true
-		wanted.ReplacePolicy = true
-		d.other("is added to Keylime's verifier again%s", withPolicy(h.Policy))
-	case before.Address != wanted.Address:
-		wanted.ReplacePolicy = before.ReplacePolicy
-		d.other("is attested by Keylime at %s", cmp.Or(wanted.Address, "no address, in push mode"))
+	case previous.Policy != desired.Policy:
+		desired.Reset = isNamed || status.State != keylimestate.Deleted
+		desired.ReplacePolicy = true
+		d.addDetail("is attested by Keylime%s from now on", policySuffix(h.Policy))
+	case isNamed && needsReset(stored):
+		desired.Reset = true
+		desired.ReplacePolicy = true
+		d.addDetail("is added to Keylime's verifier again%s", policySuffix(h.Policy))
+	case previous.Address != desired.Address:
+		desired.ReplacePolicy = previous.ReplacePolicy
+		d.addDetail("is attested by Keylime at %s", cmp.Or(desired.Address, "no address, in push mode"))
 	default:
 		return
 	}
-	if wanted.Reset && status.State == keylimestate.Failing {
-		d.other("its failed attestation is cleared")
+	if desired.Reset && status.State == keylimestate.Failing {
+		d.addDetail("its failed attestation is cleared")
 	}
 	d.Attest = []openbao.Change{openbao.Write(path, openbao.Fields{
-		"policy": wanted.Policy, "address": wanted.Address, "reset": wanted.Reset, "replace_policy": wanted.ReplacePolicy,
+		"policy": desired.Policy, "address": desired.Address, "reset": desired.Reset, "replace_policy": desired.ReplacePolicy,
 	})}
 }
 
-func withPolicy(policy string) string {
+func policySuffix(policy string) string {
 	if policy == "" {
 		return " with no policy from the fleet file"
 	}
@@ -103,32 +103,32 @@ func withPolicy(policy string) string {
 // needsReset reports whether only an operator's command can bring a host to the state that the file asks for.
 func needsReset(stored keylimestate.Record) bool {
 	status := stored.Status
-	stuck := []keylimestate.State{
+	stuckStates := []keylimestate.State{
 		keylimestate.Failing, keylimestate.Deleted, keylimestate.Duplicate, keylimestate.GivenUp, keylimestate.TimedOut,
 		keylimestate.Pending, keylimestate.Unknown,
 	}
-	return slices.Contains(stuck, status.State) || status.Cause == keylimestate.CauseNewAK || keepsOwnPolicy(stored)
+	return slices.Contains(stuckStates, status.State) || status.Cause == keylimestate.CauseNewAK || keepsManualPolicy(stored)
 }
 
-// noteAttestation adds a gap for a host that is not attested with its current settings.
-func (c *comparison) noteAttestation(d *Difference, h *Host, record openbao.Host, name string) {
+// recordAttestationDrift adds a gap for a host that is not attested with its current settings.
+func (c *comparison) recordAttestationDrift(d *Difference, h *Host, record openbao.Host, name string) {
 	if !record.Seen() || record.Blocked() {
 		return // it has a gap already
 	}
 	a := c.observed.Keylime.Of(name, true)
-	current := len(d.Attest) == 0 && !c.observed.Keylime.Record(name).NeedsAdd()
-	if a.State == keylimestate.Attested && current {
+	upToDate := len(d.Attest) == 0 && !c.observed.Keylime.Record(name).NeedsAdd()
+	if a.State == keylimestate.Attested && upToDate {
 		c.diff.Attested = append(c.diff.Attested, AttestedHost{Host: h.Name, Attestation: a})
 		return
 	}
 	if len(d.Attest) > 0 {
 		return // the host's own line says what changes
 	}
-	gap := &Gap{Host: h.Name, Problem: "is not attested by Keylime: " + a.Detail, Remedy: strings.TrimSpace(a.Remedy + "\n" + a.Command)}
+	drift := &Gap{Host: h.Name, Problem: "is not attested by Keylime: " + a.Detail, Remedy: strings.TrimSpace(a.Remedy + "\n" + a.Command)}
 	if a.Detail == "" {
-		gap.Problem, gap.Remedy = "is not attested with its current settings yet", "Omen adds its agent again at its next poll"
+		drift.Problem, drift.Remedy = "is not attested with its current settings yet", "Omen adds its agent again at its next poll"
 	}
-	c.diff.Gaps = append(c.diff.Gaps, gap)
+	c.diff.Gaps = append(c.diff.Gaps, drift)
 }
 
 // AttestedHost is a host that Keylime attests as the fleet file asks.
@@ -137,25 +137,25 @@ type AttestedHost struct {
 	*Attestation
 }
 
-// warnOfMTLS warns if a host's first Keylime certificate is about to end its attestation. The
+// warnAboutMTLS warns if a host's first Keylime certificate is about to end its attestation. The
 // verifier keeps using plain HTTP for an agent that was added with mTLS off.
-func (c *comparison) warnOfMTLS(h *Host, record openbao.Host, stored keylimestate.Record) {
+func (c *comparison) warnAboutMTLS(h *Host, record openbao.Host, stored keylimestate.Record) {
 	installed, _ := record.Reported().Find("agent")
 	hasCertificate := installed.Serial != "" || record.Seen() && record.Report == nil
 	if !h.Runs("agent") || hasCertificate {
 		return
 	}
-	const warning = "WARNING: %s: %s mTLS off. Once the host has its certificate, the verifier no longer attests it until you run this on the tenant's host: %s"
+	const warningFormat = "WARNING: %s: %s mTLS off. Once the host has its certificate, the verifier no longer attests it until you run this on the tenant's host: %s"
 	if c.observed.Keylime.Outage() != nil {
 		if h.Attest != On {
-			c.remark(warning, h.Name, "check whether Keylime's verifier has its agent with",
+			c.warnf(warningFormat, h.Name, "check whether Keylime's verifier has its agent with",
 				UpdateCommand(keylimestate.Agent{UUID: "UUID", Address: h.KeylimeAddress("agent")})+", with the agent's policies")
 		}
 		return
 	}
 	for _, agent := range c.candidateAgents(h, stored) {
 		if agent.Added && agent.NoMTLS && (h.Attest != On || agent.Failing) {
-			c.remark(warning, h.Name, "the agent "+agent.UUID+" was added to Keylime's verifier with", UpdateCommand(agent))
+			c.warnf(warningFormat, h.Name, "the agent "+agent.UUID+" was added to Keylime's verifier with", UpdateCommand(agent))
 		}
 	}
 }
@@ -166,12 +166,12 @@ func (c *comparison) candidateAgents(h *Host, stored keylimestate.Record) (agent
 	if stored.Status.UUID != "" {
 		return []keylimestate.Agent{stored.Status.Agent}
 	}
-	for _, machine := range c.observed.Keylime.Unknown {
-		if machine.TPMID == h.TPM && h.TPM != "" || machine.Address == h.KeylimeAddress("agent") {
-			return []keylimestate.Agent{machine.Agent}
+	for _, unknown := range c.observed.Keylime.Unknown {
+		if unknown.TPMID == h.TPM && h.TPM != "" || unknown.Address == h.KeylimeAddress("agent") {
+			return []keylimestate.Agent{unknown.Agent}
 		}
-		if h.TPM == "" && !slices.ContainsFunc(c.fleet.Hosts, func(other *Host) bool { return other.Address == machine.Address }) {
-			agents = append(agents, machine.Agent)
+		if h.TPM == "" && !slices.ContainsFunc(c.fleet.Hosts, func(other *Host) bool { return other.Address == unknown.Address }) {
+			agents = append(agents, unknown.Agent)
 		}
 	}
 	const maxCandidates = 3

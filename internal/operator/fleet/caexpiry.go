@@ -13,22 +13,22 @@ import (
 // checkCAExpiry warns, once for each PKI mount, if a CA expires before a new certificate would. It
 // does not refuse the file, because omen apply is needed while the CA is replaced.
 func (c *comparison) checkCAExpiry() {
-	longest := map[string]time.Duration{} // by mount
+	longestTTL := map[string]time.Duration{} // by mount
 	for _, h := range c.fleet.Hosts {
 		for _, cert := range h.Certificates() {
-			mount := c.observed.mount(cert.Certificate)
-			longest[mount] = max(longest[mount], cert.TTL)
+			mount := c.observed.mountFor(cert.Certificate)
+			longestTTL[mount] = max(longestTTL[mount], cert.TTL)
 		}
 	}
-	for _, mount := range slices.Sorted(maps.Keys(longest)) {
+	for _, mount := range slices.Sorted(maps.Keys(longestTTL)) {
 		chain := c.observed.Authorities[mount]
 		if len(chain) == 0 {
 			continue
 		}
 		ca := slices.MinFunc(chain, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) })
-		if ca.NotAfter.Before(c.observed.Time.Add(longest[mount])) {
-			c.remark("certificates from %s cannot be valid for %s, because the CA %q expires on %s. Replace the CA, or set a shorter ttl",
-				mount, Lifetime(longest[mount]), cmp.Or(ca.Subject.CommonName, ca.Subject.String()), ca.NotAfter.Local().Format(time.DateOnly))
+		if ca.NotAfter.Before(c.observed.Time.Add(longestTTL[mount])) {
+			c.warnf("certificates from %s cannot be valid for %s, because the CA %q expires on %s. Replace the CA, or set a shorter ttl",
+				mount, Lifetime(longestTTL[mount]), cmp.Or(ca.Subject.CommonName, ca.Subject.String()), ca.NotAfter.Local().Format(time.DateOnly))
 		}
 	}
 }

@@ -25,13 +25,13 @@ type Certificate struct {
 
 // Certificates are all that the host may have signed.
 func (h *Host) Certificates() []Certificate {
-	var all []Certificate
+	var certs []Certificate
 	for _, p := range h.Programs {
 		for _, c := range p.Certificates {
-			all = append(all, Certificate{Certificate: c, Program: p.Word, Host: h.Name, Names: h.namesFor(c, p.Names), TTL: h.TTL})
+			certs = append(certs, Certificate{Certificate: c, Program: p.Word, Host: h.Name, Names: h.namesFor(c, p.Names), TTL: h.TTL})
 		}
 	}
-	return all
+	return certs
 }
 
 // namesFor returns the listed names. Keylime's servers are also reached at the host's address

@@ -11,44 +11,44 @@ import (
 // library of TOML keeps each key with all those above it: a megabyte of deeper or longer
 // ones takes more memory than machines have.
 const (
-	maxDepth = 8
-	maxWord  = 512
-	maxLine  = 64 << 10 // a hundred of the longest names are less than half
+	maxDepth       = 8
+	maxTokenLength = 512
+	maxLineLength  = 64 << 10 // a hundred of the longest names are less than half
 )
 
-// depth refuses a file that is nested deeper, or has longer words, before it is parsed.
-func (r *reader) depth(text string) {
-	open := 0
+// checkLimits refuses a file that is nested deeper, or has longer words, before it is parsed.
+func (p *parser) checkLimits(text string) {
+	depth := 0
 	for i, line := range strings.Split(text, "\n") {
-		if len(line) >= maxLine && len(r.faults) == 0 {
-			r.add(i+1, "split the line", "line is longer than %d bytes", maxLine)
+		if len(line) >= maxLineLength && len(p.errorList) == 0 {
+			p.add(i+1, "split the line", "line is longer than %d bytes", maxLineLength)
 		}
-		for dots := 0; len(r.faults) == 0; {
-			at := token.FindStringIndex(line)
-			if at == nil {
+		for dots := 0; len(p.errorList) == 0; {
+			match := tokenPattern.FindStringIndex(line)
+			if match == nil {
 				break
 			}
-			switch word := line[at[0]:at[1]]; word {
+			switch token := line[match[0]:match[1]]; token {
 			case "[", "{":
-				open++
+				depth++
 			case "]", "}":
-				open--
+				depth--
 			case ".":
 				dots++
 			case `"`, `'`, `"""`, `'''`:
-				r.add(i+1, "put each text into one pair of quotes, on one line", "missing closing quote")
+				p.add(i+1, "put each text into one pair of quotes, on one line", "missing closing quote")
 			default:
-				if len(word) > maxWord && word[0] != '#' {
-					r.add(i+1, "", "word is longer than %d bytes", maxWord)
+				if len(token) > maxTokenLength && token[0] != '#' {
+					p.add(i+1, "", "word is longer than %d bytes", maxTokenLength)
 				}
 			}
-			if line = line[at[1]:]; open > maxDepth || dots > maxDepth {
-				r.add(i+1, "write [host.NAME], with its programs below", "more than %d nested tables or lists", maxDepth)
+			if line = line[match[1]:]; depth > maxDepth || dots > maxDepth {
+				p.add(i+1, "write [host.NAME], with its programs below", "more than %d nested tables or lists", maxDepth)
 			}
 		}
 	}
 }
 
-// token is a comment, a text in quotes on one line, a bare word, or a mark. Triple quotes and a
+// tokenPattern is a comment, a text in quotes on one line, a bare word, or a mark. Triple quotes and a
 // quote without its end are tokens by themselves.
-var token = regexp.MustCompile(`#.*|"""|'''|"(?:[^"\\]|\\.)*"|'[^']*'|[^"'#\[\]{}., \t=\r\n]+|["'\[\]{}.]`)
+var tokenPattern = regexp.MustCompile(`#.*|"""|'''|"(?:[^"\\]|\\.)*"|'[^']*'|[^"'#\[\]{}., \t=\r\n]+|["'\[\]{}.]`)

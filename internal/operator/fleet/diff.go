@@ -67,11 +67,11 @@ type Difference struct {
 	// Attest changes its Keylime settings. It comes after the join, which may create the host's record.
 	Attest []openbao.Change `json:"-"`
 
-	first   bool                // it has not been seen to serve yet
-	had     []program.Extra     // the rights that its policy has, besides those for certificates
-	rights  []program.Extra     // the same after the changes
-	renamed []string            // certificates that it keeps, with other names
-	names   map[string][]string // of each certificate that it may have after the changes
+	firstJoin           bool                // it has not been seen to serve yet
+	oldGrants           []program.Extra     // the rights that its policy has, besides those for certificates
+	newGrants           []program.Extra     // the same after the changes
+	renamedCertificates []string            // certificates that it keeps, with other names
+	certificateNames    map[string][]string // of each certificate that it may have after the changes
 }
 
 // Names are what a host may have for one certificate.
@@ -85,7 +85,7 @@ func (diff *Diff) Empty() bool { return len(diff.Hosts) == 0 }
 
 // Differs reports whether OpenBao or a host has other programs, names or settings than the file.
 func (diff *Diff) Differs() bool {
-	return !diff.Empty() || slices.ContainsFunc(diff.Gaps, func(g *Gap) bool { return g.Differs })
+	return !diff.Empty() || slices.ContainsFunc(diff.Gaps, func(drift *Gap) bool { return drift.Differs })
 }
 
 // Behind returns the hosts that are not known to be as the file says, sorted.
@@ -94,8 +94,8 @@ func (diff *Diff) Behind() []string {
 	for _, d := range diff.Hosts {
 		names = append(names, d.Host)
 	}
-	for _, g := range diff.Gaps {
-		names = append(names, g.Host)
+	for _, drift := range diff.Gaps {
+		names = append(names, drift.Host)
 	}
 	slices.Sort(names)
 	return slices.Compact(names)
@@ -103,13 +103,13 @@ func (diff *Diff) Behind() []string {
 
 // Only leaves out all other hosts.
 func (diff *Diff) Only(names []string) {
-	other := func(name string) bool { return !slices.Contains(names, name) }
-	diff.Hosts = slices.DeleteFunc(diff.Hosts, func(d *Difference) bool { return other(d.Host) })
-	diff.Gaps = slices.DeleteFunc(diff.Gaps, func(g *Gap) bool { return other(g.Host) })
-	diff.Unknown = slices.DeleteFunc(diff.Unknown, other)
-	diff.Attested = slices.DeleteFunc(diff.Attested, func(a AttestedHost) bool { return other(a.Host) })
-	maps.DeleteFunc(diff.Rules, func(name string, _ openbao.Change) bool { return other(name) })
-	maps.DeleteFunc(diff.Markers, func(name string, _ []openbao.Change) bool { return other(name) })
+	excluded := func(name string) bool { return !slices.Contains(names, name) }
+	diff.Hosts = slices.DeleteFunc(diff.Hosts, func(d *Difference) bool { return excluded(d.Host) })
+	diff.Gaps = slices.DeleteFunc(diff.Gaps, func(drift *Gap) bool { return excluded(drift.Host) })
+	diff.Unknown = slices.DeleteFunc(diff.Unknown, excluded)
+	diff.Attested = slices.DeleteFunc(diff.Attested, func(a AttestedHost) bool { return excluded(a.Host) })
+	maps.DeleteFunc(diff.Rules, func(name string, _ openbao.Change) bool { return excluded(name) })
+	maps.DeleteFunc(diff.Markers, func(name string, _ []openbao.Change) bool { return excluded(name) })
 }
 
 // BySSH returns the hosts that omen apply visits.
@@ -119,13 +119,13 @@ func (diff *Diff) BySSH() []*Difference {
 
 // Changes returns all requests, in an order in which two hosts never have the same name.
 func (diff *Diff) Changes() []openbao.Change {
-	var frees, others []openbao.Change
+	var releases, changes []openbao.Change
 	for _, d := range diff.Hosts {
-		frees = append(frees, d.Frees...)
-		others = append(others, d.Changes...)
-		others = append(others, d.Attest...)
+		releases = append(releases, d.Frees...)
+		changes = append(changes, d.Changes...)
+		changes = append(changes, d.Attest...)
 	}
-	return slices.Concat(frees, others, diff.Migrations())
+	return slices.Concat(releases, changes, diff.Migrations())
 }
 
 // Sign is + for a host that OpenBao does not know yet, and ~ for one that changes.
@@ -138,22 +138,22 @@ func (d *Difference) Sign() string {
 
 // String says what would change, in one line.
 func (d *Difference) String() string {
-	said := slices.Concat([]string{d.becomes(), d.upgrades()}, phrases("may have", d.Gains), phrases("may no longer have", d.Losses), d.Others)
+	phrases := slices.Concat([]string{d.describeAction(), d.describeUpgrade()}, describeNames("may have", d.Gains), describeNames("may no longer have", d.Losses), d.Others)
 	if d.Was != "" {
-		said = slices.Insert(said, 0, "is the new name of "+d.Was)
+		phrases = slices.Insert(phrases, 0, "is the new name of "+d.Was)
 	}
-	return strings.Join(slices.DeleteFunc(said, func(phrase string) bool { return phrase == "" }), "; ")
+	return strings.Join(slices.DeleteFunc(phrases, func(phrase string) bool { return phrase == "" }), "; ")
 }
 
-// becomes says how the machine is enrolled, or what it does by ssh.
-func (d *Difference) becomes() string {
-	way := " by ssh to " + d.SSH
+// describeAction says how the machine is enrolled, or what it does by ssh.
+func (d *Difference) describeAction() string {
+	via := " by ssh to " + d.SSH
 	if d.Here {
-		way = ", and is this machine"
+		via = ", and is this machine"
 	}
 	switch {
 	case d.TPM != "" && d.Joins:
-		return "becomes the TPM " + Short(d.TPM) + way
+		return "becomes the TPM " + Short(d.TPM) + via
 	case d.TPM != "":
 		return "becomes the TPM " + Short(d.TPM)
 	case d.New && d.Here:
@@ -165,22 +165,22 @@ func (d *Difference) becomes() string {
 	case d.SSH == "":
 		return ""
 	case d.Again:
-		return "joins again" + way
-	case d.first && d.Here:
-		return "has not joined yet" + way
-	case d.first:
-		return "has not joined yet, and will do so" + way
+		return "joins again" + via
+	case d.firstJoin && d.Here:
+		return "has not joined yet" + via
+	case d.firstJoin:
+		return "has not joined yet, and will do so" + via
 	case len(d.Renews) > 0:
-		return "renews " + strings.Join(d.Renews, ", ") + way
+		return "renews " + strings.Join(d.Renews, ", ") + via
 	case d.Must:
-		return "is looked at" + way
+		return "is looked at" + via
 	}
 	return ""
 }
 
-func (d *Difference) upgrades() string {
+func (d *Difference) describeUpgrade() string {
 	switch {
-	case d.Upgrade == nil || d.first:
+	case d.Upgrade == nil || d.firstJoin:
 		return ""
 	case d.Upgrade.From == "":
 		return "gets omen-agent " + d.Upgrade.To + " if it has an older one"
@@ -194,15 +194,15 @@ func (d *Difference) upgrades() string {
 // Short is as much of a TPM ID as tells it from others of a fleet.
 func Short(id attest.TPMID) string { return string(id[:min(len(id), 15)]) + "…" }
 
-// phrases leave out what every host may have of itself, unless there is nothing else.
-func phrases(verb string, all []Names) []string {
-	said := make([]string, 0, len(all))
-	for _, n := range all {
+// describeNames leave out what every host may have of itself, unless there is nothing else.
+func describeNames(verb string, certs []Names) []string {
+	phrases := make([]string, 0, len(certs))
+	for _, n := range certs {
 		names := slices.DeleteFunc(slices.Clone(n.Names), Everywhere)
 		if len(names) == 0 {
 			names = n.Names
 		}
-		said = append(said, fmt.Sprintf("%s %s for %s", verb, strings.Join(names, ", "), n.Certificate))
+		phrases = append(phrases, fmt.Sprintf("%s %s for %s", verb, strings.Join(names, ", "), n.Certificate))
 	}
-	return said
+	return phrases
 }

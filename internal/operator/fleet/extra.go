@@ -13,12 +13,12 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-// anyName is the value of trust that accepts a root without name limits.
-const anyName = "any name"
+// trustAnyName is the value of trust that accepts a root without name limits.
+const trustAnyName = "any name"
 
 // extras returns the words of the host's join line that are no programs.
 func (h *Host) extras() []program.Extra {
-	return append(extrasOf(h.Secrets, h.Trust == On, h.AnyName, h.Quarantine == On), keylimeExtras(h.Push, h.keylimeSettings)...)
+	return append(buildExtras(h.Secrets, h.Trust == On, h.AnyName, h.Quarantine == On), keylimeExtras(h.Push, h.keylimeSettings)...)
 }
 
 // reportedExtras returns those that a host says it has.
@@ -30,23 +30,23 @@ func reportedExtras(r *report.Report) []program.Extra {
 	for _, s := range r.Secrets {
 		secrets = append(secrets, s.Name)
 	}
-	return append(extrasOf(secrets, len(r.SystemRoots) > 0, r.TrustsAnyName, r.Quarantines), keylimeExtras(r.PushAgent, r.KeylimeSettings)...)
+	return append(buildExtras(secrets, len(r.SystemRoots) > 0, r.TrustsAnyName, r.Quarantines), keylimeExtras(r.PushAgent, r.KeylimeSettings)...)
 }
 
-func extrasOf(secrets []string, trusts, anyName, quarantines bool) (all []program.Extra) {
+func buildExtras(secrets []string, trust, anyName, quarantine bool) (extras []program.Extra) {
 	for _, name := range secrets {
-		all = append(all, program.Extra{Kind: program.Secret, Name: name})
+		extras = append(extras, program.Extra{Kind: program.Secret, Name: name})
 	}
 	switch {
-	case trusts && anyName:
-		all = append(all, program.Extra{Kind: program.TrustAnyName})
-	case trusts:
-		all = append(all, program.Extra{Kind: program.Trust})
+	case trust && anyName:
+		extras = append(extras, program.Extra{Kind: program.TrustAnyName})
+	case trust:
+		extras = append(extras, program.Extra{Kind: program.Trust})
 	}
-	if quarantines {
-		all = append(all, program.Extra{Kind: program.Quarantine})
+	if quarantine {
+		extras = append(extras, program.Extra{Kind: program.Quarantine})
 	}
-	return all
+	return extras
 }
 
 func isTrust(e program.Extra) bool { return e.Kind == program.Trust || e.Kind == program.TrustAnyName }
@@ -55,41 +55,41 @@ func isTrust(e program.Extra) bool { return e.Kind == program.Trust || e.Kind ==
 // while its limited successor is there.
 func (c *comparison) checkTrust() {
 	roots := c.observed.PKI.Roots()
-	at := slices.IndexFunc(c.fleet.Hosts, func(h *Host) bool { return h.Trust == On && !h.AnyName })
-	if at >= 0 && len(roots) > 0 && !slices.ContainsFunc(roots, issuer.LimitsNames) {
-		h := c.fleet.Hosts[at]
-		c.add(h.line("trust"), `limit it to your domain with omen ca replace --domain DOMAIN; or accept that, with trust = "any name"`,
+	i := slices.IndexFunc(c.fleet.Hosts, func(h *Host) bool { return h.Trust == On && !h.AnyName })
+	if i >= 0 && len(roots) > 0 && !slices.ContainsFunc(roots, issuer.LimitsNames) {
+		h := c.fleet.Hosts[i]
+		c.add(h.lineOf("trust"), `limit it to your domain with omen ca replace --domain DOMAIN; or accept that, with trust = "any name"`,
 			"%s cannot trust a root that may sign for any name: %s", h.Name, program.AnyNameWarning)
 	}
 }
 
-// drops returns the words that take back what a host has and the file does not list. It remarks on
+// negatedArgs returns the words that take back what a host has and the file does not list. It remarks on
 // what stays, unless the host's rights say so already.
-func (c *comparison) drops(d *Difference, h *Host, r *report.Report) (words []string) {
+func (c *comparison) negatedArgs(d *Difference, h *Host, r *report.Report) (args []string) {
 	for _, e := range Minus(reportedExtras(r), h.extras()...) {
 		switch {
 		case r.Document == "": // its agent.toml decides
 		case isTrust(e) && h.Trust == On: // the other word for trust replaces it
 		case e.Kind == program.KeylimeSetting && h.keylimeSettings[e.Name] != "": // the new value replaces it
 		case e.Kind == program.PushAgent && !h.dropsPushAgent(): // the administrator may have added it by hand
-		case e.Kind == program.PushAgent || c.takes(h, e):
+		case e.Kind == program.PushAgent || c.shouldRemove(h, e):
 			e.Off = true
-			words = append(words, e.String())
+			args = append(args, e.String())
 			if isTrust(e) {
 				c.diff.Remarks = Union(c.diff.Remarks, "trust: "+program.TrustChangeNote)
 			}
 			if e.Kind == program.KeylimeSetting && e.Name != program.KeyAgentVersion {
 				c.diff.Remarks = Union(c.diff.Remarks, h.Name+": "+settingsRemovedNote)
 			}
-		case !slices.Contains(d.rights, e):
-			c.remark("%s has also joined with %s: omen apply --prune takes that back", h.Name, e)
+		case !slices.Contains(d.newGrants, e):
+			c.warnf("%s has also joined with %s: omen apply --prune takes that back", h.Name, e)
 		}
 	}
-	return words
+	return args
 }
 
-// noteTrust says in the plan that a host begins to trust the root, and what that does and does not protect.
-func (c *comparison) noteTrust(d *Difference, h *Host, r *report.Report) {
+// describeNewTrust says in the plan that a host begins to trust the root, and what that does and does not protect.
+func (c *comparison) describeNewTrust(d *Difference, h *Host, r *report.Report) {
 	if !d.Joins && !d.New || !slices.ContainsFunc(Minus(h.extras(), reportedExtras(r)...), isTrust) {
 		return
 	}
@@ -97,7 +97,7 @@ func (c *comparison) noteTrust(d *Difference, h *Host, r *report.Report) {
 	if h.AnyName && slices.ContainsFunc(c.observed.PKI.Roots(), func(root *x509.Certificate) bool { return !issuer.LimitsNames(root) }) {
 		warning = fmt.Sprintf(", for any name (%s)", program.AnyNameWarning)
 	}
-	d.other("adds the root to the system trust store%s", warning)
+	d.addDetail("adds the root to the system trust store%s", warning)
 	c.diff.Remarks = Union(c.diff.Remarks, "trust: "+program.TrustReachNote)
 	if slices.ContainsFunc(c.observed.PKI.Roots(), issuer.LimitsNames) {
 		c.diff.Remarks = Union(c.diff.Remarks, "trust: "+program.TrustLimitNote)
@@ -105,11 +105,11 @@ func (c *comparison) noteTrust(d *Difference, h *Host, r *report.Report) {
 }
 
 // compareExtras has a host join again for the words that it lacks, or is to give up.
-func (l *lag) compareExtras(r *report.Report, drops []string) {
-	if lacks := Minus(l.host.extras(), reportedExtras(r)...); len(lacks) > 0 {
-		l.joinGap(true, "lacks %s", strings.Join(program.WordsOf(lacks), ", "))
+func (dc *driftCollector) compareExtras(r *report.Report, negated []string) {
+	if missing := Minus(dc.host.extras(), reportedExtras(r)...); len(missing) > 0 {
+		dc.addJoinDrift(true, "lacks %s", strings.Join(program.WordsOf(missing), ", "))
 	}
-	for _, word := range drops {
-		l.joinGap(true, "still has %s", strings.TrimPrefix(word, program.Not))
+	for _, arg := range negated {
+		dc.addJoinDrift(true, "still has %s", strings.TrimPrefix(arg, program.Not))
 	}
 }

@@ -11,8 +11,8 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// maxTold is how many faults are told at once.
-const maxTold = 20
+// maxShownErrors is how many faults are told at once.
+const maxShownErrors = 20
 
 // Fault is one thing that is wrong in a fleet file.
 type Fault struct {
@@ -29,9 +29,9 @@ type Error struct {
 
 // Error has a line for each fault: place, fault and remedy.
 func (e *Error) Error() string {
-	told := e.Faults[:min(len(e.Faults), maxTold)]
-	lines := make([]string, len(told))
-	for i, f := range told {
+	shown := e.Faults[:min(len(e.Faults), maxShownErrors)]
+	lines := make([]string, len(shown))
+	for i, f := range shown {
 		lines[i] = e.File + ": " + f.What
 		if f.Line > 0 {
 			lines[i] = fmt.Sprintf("%s:%d: %s", e.File, f.Line, f.What)
@@ -41,21 +41,21 @@ func (e *Error) Error() string {
 		}
 		lines[i] = termsafe.Line(lines[i]) // some of it is OpenBao's
 	}
-	if more := len(e.Faults) - len(told); more > 0 {
-		lines = append(lines, fmt.Sprintf("%s: and %d more errors", e.File, more))
+	if omitted := len(e.Faults) - len(shown); omitted > 0 {
+		lines = append(lines, fmt.Sprintf("%s: and %d more errors", e.File, omitted))
 	}
 	return strings.Join(lines, "\n")
 }
 
-// faults are collected, so that a long file is mended at once.
-type faults []Fault
+// errorList are collected, so that a long file is mended at once.
+type errorList []Fault
 
-func (f *faults) add(line int, remedy, format string, args ...any) {
-	*f = append(*f, Fault{Line: line, What: fmt.Sprintf(format, args...), Remedy: remedy})
+func (f *errorList) add(line int, hint, format string, args ...any) {
+	*f = append(*f, Fault{Line: line, What: fmt.Sprintf(format, args...), Remedy: hint})
 }
 
 // err is nil where nothing is wrong.
-func (f faults) err(file string) error {
+func (f errorList) err(file string) error {
 	if len(f) == 0 {
 		return nil
 	}

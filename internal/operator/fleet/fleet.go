@@ -21,7 +21,7 @@ type Fleet struct {
 	Shared  []string // names that several hosts may have
 	Hosts   []*Host  // by name
 
-	servers value
+	serverValue value
 }
 
 // Host is one machine, with what its group and the defaults say.
@@ -49,7 +49,7 @@ type Host struct {
 	AgentVersion string // of a pull agent that no package owns
 
 	keylimeSettings map[string]string // of its join command, by key
-	places          map[string]value  // of its keys
+	values          map[string]value  // of its keys
 }
 
 // Program is one that the host runs.
@@ -101,8 +101,8 @@ func (t Target) String() string {
 
 // Find returns the host of that name, or nil.
 func (f *Fleet) Find(name string) *Host {
-	if at, found := slices.BinarySearchFunc(f.Hosts, name, func(h *Host, name string) int { return cmp.Compare(h.Name, name) }); found {
-		return f.Hosts[at]
+	if i, found := slices.BinarySearchFunc(f.Hosts, name, func(h *Host, name string) int { return cmp.Compare(h.Name, name) }); found {
+		return f.Hosts[i]
 	}
 	return nil
 }
@@ -112,17 +112,17 @@ func (h *Host) Words() []string { return append(h.ProgramWords(), program.WordsO
 
 // ProgramWords returns those words that are programs.
 func (h *Host) ProgramWords() []string {
-	words := make([]string, len(h.Programs))
+	names := make([]string, len(h.Programs))
 	for i, p := range h.Programs {
-		words[i] = p.Word
+		names[i] = p.Word
 	}
-	return words
+	return names
 }
 
-// line is where a key of the host stands, or the host.
-func (h *Host) line(key string) int {
-	if place, ok := h.places[key]; ok {
-		return place.line()
+// lineOf is where a key of the host stands, or the host.
+func (h *Host) lineOf(key string) int {
+	if v, ok := h.values[key]; ok {
+		return v.line()
 	}
-	return h.places[""].line()
+	return h.values[""].line()
 }

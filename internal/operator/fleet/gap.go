@@ -33,159 +33,159 @@ type Gap struct {
 	unrecorded bool // the host has a certificate that OpenBao does not know
 }
 
-// lag collects the gaps of one host, and what would close them.
-type lag struct {
+// driftCollector collects the gaps of one host, and what would close them.
+type driftCollector struct {
 	*comparison
-	host   *Host
-	words  []string // of its join line
-	joins  bool     // it has to join again
-	renews []string // certificates that differ from their roles
+	host      *Host
+	joinArgs  []string // of its join line
+	needsJoin bool     // it has to join again
+	renewals  []string // certificates that differ from their roles
 
-	needsRoot bool // it must be left alone until the operator names the root that it has retired
+	needsTrustRoot bool // it must be left alone until the operator names the root that it has retired
 }
 
-// lagOf compares a host's report with the file. The names are those of its PKI roles after the plan.
-func (c *comparison) lagOf(d *Difference, h *Host, record openbao.Host) *lag {
-	d.Drops = c.drops(d, h, record.Reported())
-	l := &lag{comparison: c, host: h, words: append(h.Words(), d.Drops...)}
+// collectDrift compares a host's report with the file. The names are those of its PKI roles after the plan.
+func (c *comparison) collectDrift(d *Difference, h *Host, record openbao.Host) *driftCollector {
+	d.Drops = c.negatedArgs(d, h, record.Reported())
+	dc := &driftCollector{comparison: c, host: h, joinArgs: append(h.Words(), d.Drops...)}
 	switch {
 	case record.Blocked():
-		l.gap(false, termsafe.Command("omen", "enable", h.Name)+" allows it again", "is %s", record.State)
+		dc.addDrift(false, termsafe.Command("omen", "enable", h.Name)+" allows it again", "is %s", record.State)
 	case !record.Seen():
-		l.joinGap(false, "has not joined")
+		dc.addJoinDrift(false, "has not joined")
 	case record.Report == nil:
 		if c.diff.Unknown = append(c.diff.Unknown, h.Name); len(h.extras()) > 0 {
-			l.joinGap(true, "is not known to have joined with %s", strings.Join(program.WordsOf(h.extras()), " "))
+			dc.addJoinDrift(true, "is not known to have joined with %s", strings.Join(program.WordsOf(h.extras()), " "))
 		}
 	default:
 		if record.Report.Document != "" { // else its agent.toml decides about programs and names
-			l.compareRoots(&record.Report.Report)
-			if l.needsRoot {
-				return l // the remedies of other gaps would not work
+			dc.compareRoots(&record.Report.Report)
+			if dc.needsTrustRoot {
+				return dc // the remedies of other gaps would not work
 			}
-			l.compareDocument(&record.Report.Report)
-			l.compareCertificates(record.Report, d.names)
+			dc.compareDocument(&record.Report.Report)
+			dc.compareCertificates(record.Report, d.certificateNames)
 		}
-		l.compareExtras(&record.Report.Report, d.Drops)
-		l.compareServed(record)
+		dc.compareExtras(&record.Report.Report, d.Drops)
+		dc.compareServed(record)
 	}
-	l.compareValues(record.Reported())
-	return l
+	dc.compareSecrets(record.Reported())
+	return dc
 }
 
-func (l *lag) gap(differs bool, remedy, format string, args ...any) *Gap {
-	g := &Gap{Host: l.host.Name, Problem: fmt.Sprintf(format, args...), Remedy: remedy, Differs: differs}
-	l.diff.Gaps = append(l.diff.Gaps, g)
-	return g
+func (dc *driftCollector) addDrift(differs bool, hint, format string, args ...any) *Gap {
+	drift := &Gap{Host: dc.host.Name, Problem: fmt.Sprintf(format, args...), Remedy: hint, Differs: differs}
+	dc.diff.Gaps = append(dc.diff.Gaps, drift)
+	return drift
 }
 
-func (l *lag) joinGap(differs bool, format string, args ...any) {
-	l.joins = l.joins || differs
-	l.gap(differs, "run on it what "+joinLine(l.words)+" prints", format, args...).Join = l.words
+func (dc *driftCollector) addJoinDrift(differs bool, format string, args ...any) {
+	dc.needsJoin = dc.needsJoin || differs
+	dc.addDrift(differs, "run on it what "+joinLineCommand(dc.joinArgs)+" prints", format, args...).Join = dc.joinArgs
 }
 
 // compareDocument ignores roots that the host follows by itself, and a CA for Keylime's clients on a
 // host without Keylime.
-func (l *lag) compareDocument(r *report.Report) {
-	if r.Document == l.observed.Digest {
+func (dc *driftCollector) compareDocument(r *report.Report) {
+	if r.Document == dc.observed.Digest {
 		return
 	}
-	if old := l.observed.Earlier[r.Document]; old != nil {
-		same, now := *old, l.observed.Document
-		if follows(r, &same.PKI, &now.PKI) {
-			same.PKI = now.PKI
+	if previous := dc.observed.Earlier[r.Document]; previous != nil {
+		adjusted, current := *previous, dc.observed.Document
+		if followsRotation(r, &adjusted.PKI, &current.PKI) {
+			adjusted.PKI = current.PKI
 		}
-		if follows(r, same.KeylimeClients, now.KeylimeClients) || !slices.ContainsFunc(l.host.Certificates(), func(c Certificate) bool { return c.Keylime }) {
-			same.KeylimeClients = now.KeylimeClients
+		if followsRotation(r, adjusted.KeylimeClients, current.KeylimeClients) || !slices.ContainsFunc(dc.host.Certificates(), func(c Certificate) bool { return c.Keylime }) {
+			adjusted.KeylimeClients = current.KeylimeClients
 		}
-		if reflect.DeepEqual(same, now) {
+		if reflect.DeepEqual(adjusted, current) {
 			return
 		}
-		for _, ca := range now.ServerCAs() {
-			if !slices.ContainsFunc(old.ServerCAs(), ca.Equal) {
-				l.joinGap(true, "lacks the listener CA %q (SHA-256 %s)", ca.Subject.CommonName, report.Digest(ca.Raw))
+		for _, ca := range current.ServerCAs() {
+			if !slices.ContainsFunc(previous.ServerCAs(), ca.Equal) {
+				dc.addJoinDrift(true, "lacks the listener CA %q (SHA-256 %s)", ca.Subject.CommonName, report.Digest(ca.Raw))
 				return
 			}
 		}
 	}
-	l.joinGap(true, "has other addresses or CAs of OpenBao than the fleet")
+	dc.addJoinDrift(true, "has other addresses or CAs of OpenBao than the fleet")
 }
 
-// follows reports whether a host trusts a current root of the same mount, where it learns of the
+// followsRotation reports whether a host trusts a current root of the same mount, where it learns of the
 // others. One that uses no root needs none.
-func follows(r *report.Report, old, now *joindoc.Mount) bool {
+func followsRotation(r *report.Report, previous, current *joindoc.Mount) bool {
 	trusted := slices.Concat(r.Roots, r.SystemRoots)
-	return old != nil && now != nil && old.Path == now.Path && (len(trusted) == 0 || slices.ContainsFunc(now.Roots(), func(root *x509.Certificate) bool {
+	return previous != nil && current != nil && previous.Path == current.Path && (len(trusted) == 0 || slices.ContainsFunc(current.Roots(), func(root *x509.Certificate) bool {
 		return slices.Contains(trusted, report.Digest(root.Raw))
 	}))
 }
 
-func (l *lag) compareCertificates(r *openbao.Report, names map[string][]string) {
-	for _, cert := range l.host.Certificates() {
-		said, configured := r.Find(cert.Name)
-		switch installed := l.observed.Installed[said.Serial]; {
+func (dc *driftCollector) compareCertificates(r *openbao.Report, names map[string][]string) {
+	for _, cert := range dc.host.Certificates() {
+		reported, configured := r.Find(cert.Name)
+		switch installed := dc.observed.Installed[reported.Serial]; {
 		case !configured:
-			l.joinGap(true, "has no certificate for %s", cert.Name)
-		case said.Serial == "":
-			l.renews = append(l.renews, cert.Name)
-			l.gap(true, "omen-agent status there says why", "has no certificate for %s", cert.Name)
+			dc.addJoinDrift(true, "has no certificate for %s", cert.Name)
+		case reported.Serial == "":
+			dc.renewals = append(dc.renewals, cert.Name)
+			dc.addDrift(true, "omen-agent status there says why", "has no certificate for %s", cert.Name)
 		case installed != nil:
-			l.compareNames(cert.Name, namesIn(installed), names[cert.Name])
-			l.compareLifetime(cert, installed)
-		case l.isUnrecorded(r, cert, said.Serial):
-			l.renews = append(l.renews, cert.Name)
-			l.gap(true, "OpenBao cannot revoke it; omen-agent renew there replaces it", "has a certificate for %s that OpenBao has no record of", cert.Name).unrecorded = true
+			dc.compareNames(cert.Name, subjectAltNames(installed), names[cert.Name])
+			dc.compareLifetime(cert, installed)
+		case dc.isUnrecorded(r, cert, reported.Serial):
+			dc.renewals = append(dc.renewals, cert.Name)
+			dc.addDrift(true, "OpenBao cannot revoke it; omen-agent renew there replaces it", "has a certificate for %s that OpenBao has no record of", cert.Name).unrecorded = true
 		}
 	}
-	for _, said := range r.Certificates {
-		if _, allowed := names[said.Name]; !allowed && said.Serial != "" && !l.isForeign(said.Name) {
-			l.gap(true, removal(said.Name), "still has %s, which is not renewed any more", said.Name)
+	for _, reported := range r.Certificates {
+		if _, allowed := names[reported.Name]; !allowed && reported.Serial != "" && !dc.isUnmanaged(reported.Name) {
+			dc.addDrift(true, removalHint(reported.Name), "still has %s, which is not renewed any more", reported.Name)
 		}
 	}
 }
 
-// isForeign reports whether a certificate of the host is one that omen does not manage: it has a
+// isUnmanaged reports whether a certificate of the host is one that omen does not manage: it has a
 // PKI role that an operator made, or is of no program.
-func (l *lag) isForeign(name string) bool {
+func (dc *driftCollector) isUnmanaged(name string) bool {
 	cert, known := program.ByName(name)
-	path := l.observed.rolePath(Certificate{Certificate: cert, Host: l.host.Name})
-	return !known || l.observed.Roles[path] != nil && !slices.Contains(l.roles[l.host.Name], path)
+	path := dc.observed.rolePath(Certificate{Certificate: cert, Host: dc.host.Name})
+	return !known || dc.observed.Roles[path] != nil && !slices.Contains(dc.managedRoles[dc.host.Name], path)
 }
 
-func (l *lag) compareNames(certificate string, has, wants []string) {
-	lacks, keeps := Minus(wants, has...), Minus(has, wants...)
+func (dc *driftCollector) compareNames(certificate string, actual, desired []string) {
+	missing, extra := Minus(desired, actual...), Minus(actual, desired...)
 	switch {
-	case len(lacks) > 0:
-		l.gap(true, "it follows within the hour, or at once by omen-agent renew there", "has no %s in its certificate for %s", strings.Join(lacks, ", "), certificate)
-	case len(keeps) > 0:
-		l.gap(true, "it follows at its next renewal, or at once by omen-agent renew there", "still has %s in its certificate for %s", strings.Join(keeps, ", "), certificate)
+	case len(missing) > 0:
+		dc.addDrift(true, "it follows within the hour, or at once by omen-agent renew there", "has no %s in its certificate for %s", strings.Join(missing, ", "), certificate)
+	case len(extra) > 0:
+		dc.addDrift(true, "it follows at its next renewal, or at once by omen-agent renew there", "still has %s in its certificate for %s", strings.Join(extra, ", "), certificate)
 	default:
 		return
 	}
-	l.renews = append(l.renews, certificate)
+	dc.renewals = append(dc.renewals, certificate)
 }
 
 // compareServed does not believe the last report of a host that has gone silent. OpenBao forgets
 // expired certificates, but none is issued without a login.
-func (l *lag) compareServed(record openbao.Host) {
-	for _, said := range record.Report.Certificates {
-		ends := record.LastSeen.Add(maxTTL)
-		if installed := l.observed.Installed[said.Serial]; installed != nil {
-			ends = installed.NotAfter
+func (dc *driftCollector) compareServed(record openbao.Host) {
+	for _, reported := range record.Report.Certificates {
+		expiry := record.LastSeen.Add(maxTTL)
+		if installed := dc.observed.Installed[reported.Serial]; installed != nil {
+			expiry = installed.NotAfter
 		} else if record.Report.Document != "" {
-			ends = record.LastSeen.Add(l.host.TTL)
+			expiry = record.LastSeen.Add(dc.host.TTL)
 		}
 		switch {
-		case said.Serial == "":
-		case l.observed.Time.After(ends):
-			l.gap(false, "omen-agent status there says why", "has an expired certificate for %s", said.Name)
-		case said.State == report.NotServed:
-			l.gap(false, "omen-agent status there says why", "does not serve its certificate for %s", said.Name)
+		case reported.Serial == "":
+		case dc.observed.Time.After(expiry):
+			dc.addDrift(false, "omen-agent status there says why", "has an expired certificate for %s", reported.Name)
+		case reported.State == report.NotServed:
+			dc.addDrift(false, "omen-agent status there says why", "does not serve its certificate for %s", reported.Name)
 		}
 	}
 }
 
-func namesIn(cert *x509.Certificate) (names []string) {
+func subjectAltNames(cert *x509.Certificate) (names []string) {
 	for _, name := range cert.DNSNames {
 		names = append(names, strings.ToLower(name))
 	}
@@ -195,15 +195,15 @@ func namesIn(cert *x509.Certificate) (names []string) {
 	return names
 }
 
-// removal says how a program leaves a host. The lines go first, or it would not start without the files.
-func removal(word string) string {
-	const then = "remove its [[certificate]] from /etc/omen-agent/agent.toml there, and run systemctl reload omen-agent. Its files stay"
+// removalHint says how a program leaves a host. The lines go first, or it would not start without the files.
+func removalHint(profile string) string {
+	const finalStep = "remove its [[certificate]] from /etc/omen-agent/agent.toml there, and run systemctl reload omen-agent. Its files stay"
 	var data struct{ Add string }
-	_, _ = toml.Decode(string(program.Data(word)), &data) // one that is not built in has no lines here
+	_, _ = toml.Decode(string(program.Data(profile)), &data) // one that is not built in has no lines here
 	_, lines, _ := strings.Cut(strings.TrimSpace(data.Add), "\n")
 	if lines == "" {
-		return "take the certificate out of the program's own configuration; then " + then
+		return "take the certificate out of the program's own configuration; then " + finalStep
 	}
-	lines = strings.NewReplacer("{folder}", "…", "{name}", word, "{combined}", word+".pem").Replace(lines)
-	return "take these lines out of its own configuration first:\n" + lines + "\nthen " + then
+	lines = strings.NewReplacer("{folder}", "…", "{name}", profile, "{combined}", profile+".pem").Replace(lines)
+	return "take these lines out of its own configuration first:\n" + lines + "\nthen " + finalStep
 }

@@ -18,101 +18,101 @@ import (
 
 // Bounds of what a certificate's lifetime can be, as the agent has them.
 const (
-	minTTL = 5 * time.Minute
-	maxTTL = 90 * 24 * time.Hour
-	dayTTL = 24 * time.Hour
+	minTTL     = 5 * time.Minute
+	maxTTL     = 90 * 24 * time.Hour
+	defaultTTL = 24 * time.Hour
 )
 
-// host reads one host. Its own settings override those of its group, and those the defaults.
-func (r *reader) host(name string, v value, defaults map[string]value) *Host {
-	h := &Host{Name: name, TTL: dayTTL, SSH: Target{User: "root", Host: name}, places: map[string]value{"": v}}
+// parseHost reads one host. Its own settings override those of its group, and those the defaults.
+func (p *parser) parseHost(name string, v value, defaults map[string]value) *Host {
+	h := &Host{Name: name, TTL: defaultTTL, SSH: Target{User: "root", Host: name}, values: map[string]value{"": v}}
 	if attest.CheckHostName(name) != nil {
-		r.add(v.line(), "use 1 to 63 characters of a-z, 0-9 and -, such as web3; DNS names belong to its programs", "%q is not a host name", name)
+		p.add(v.line(), "use 1 to 63 characters of a-z, 0-9 and -, such as web3; DNS names belong to its programs", "%q is not a host name", name)
 	}
-	own, ok := v.table()
+	table, ok := v.asTable()
 	if !ok {
-		r.add(v.line(), "write [host."+name+"], with its programs below", "host %q is not a table", name)
+		p.add(v.line(), "write [host."+name+"], with its programs below", "host %q is not a table", name)
 	}
-	maps.Copy(h.places, own)
-	r.set(h, defaults, namesOf(commonKeys)...)
-	r.set(h, own, "group", "ssh_user", "boot", "ttl", "trust", "secrets", "quarantine", "tpm", "was", "address", "ssh") // later ones override earlier ones
-	r.set(h, own, "attest", "agent_version", "push_agent")
-	r.programs(h, own)
-	r.checkKeylimeAgent(h, own)
+	maps.Copy(h.values, table)
+	p.applySettings(h, defaults, keyNames(commonKeys)...)
+	p.applySettings(h, table, "group", "ssh_user", "boot", "ttl", "trust", "secrets", "quarantine", "tpm", "was", "address", "ssh") // later ones override earlier ones
+	p.applySettings(h, table, "attest", "agent_version", "push_agent")
+	p.parsePrograms(h, table)
+	p.checkKeylimeAgent(h, table)
 	if h.Quarantine == On && !slices.Contains(h.ProgramWords(), "tenant") {
-		r.add(h.line("quarantine"), "move it to the host that has tenant = […]", "quarantine needs the certificate of Keylime's tenant, to ask the verifier")
+		p.add(h.lineOf("quarantine"), "move it to the host that has tenant = […]", "quarantine needs the certificate of Keylime's tenant, to ask the verifier")
 	}
 	return h
 }
 
-// set gives a host those of some settings that a table has.
-func (r *reader) set(h *Host, table map[string]value, keys ...string) {
+// applySettings gives a host those of some settings that a table has.
+func (p *parser) applySettings(h *Host, table map[string]value, keys ...string) {
 	for _, key := range keys {
-		if v, there := table[key]; there {
-			if valid, fault, remedy := r.setting(h, key, v); !valid {
-				r.add(v.line(), remedy, "%s", fault)
+		if v, ok := table[key]; ok {
+			if valid, message, hint := p.applySetting(h, key, v); !valid {
+				p.add(v.line(), hint, "%s", message)
 			}
 		}
 	}
 }
 
-// setting gives a host one setting. It returns whether that is valid, and what to say if not.
-func (r *reader) setting(h *Host, key string, v value) (valid bool, fault, remedy string) {
-	word, isText := v.text()
+// applySetting gives a host one setting. It returns whether that is valid, and what to say if not.
+func (p *parser) applySetting(h *Host, key string, v value) (valid bool, message, hint string) {
+	text, isString := v.asString()
 	switch key {
 	case "trust":
-		if h.Trust, h.AnyName = v.onOrOff(), word == anyName; h.AnyName {
+		if h.Trust, h.AnyName = v.asSwitch(), text == trustAnyName; h.AnyName {
 			h.Trust = On
 		}
 		return h.Trust != Unsaid, "invalid value for trust", `use true, false or "any name"`
 	case "quarantine":
-		h.Quarantine = v.onOrOff()
+		h.Quarantine = v.asSwitch()
 		return h.Quarantine != Unsaid, "invalid value for quarantine", "use true or false"
 	case "secrets":
-		return h.readSecrets(v)
+		return h.parseSecrets(v)
 	case "attest", "agent_version", "push_agent":
-		return h.readKeylimeSetting(key, v)
+		return h.parseKeylimeSetting(key, v)
 	case "group":
-		if !isText {
+		if !isString {
 			return false, "group is not one name", `a host has one group, such as group = "web"`
 		}
-		if _, valid = r.groups[word]; !valid {
-			remedy = near(word, slices.Sorted(maps.Keys(r.groups)))
+		if _, valid = p.groups[text]; !valid {
+			hint = suggestKey(text, slices.Sorted(maps.Keys(p.groups)))
 		}
-		r.set(h, r.tableOf(r.groups, word), namesOf(commonKeys)...)
-		return valid, "[group." + word + "] does not exist", remedy
+		p.applySettings(h, p.subtable(p.groups, text), keyNames(commonKeys)...)
+		return valid, "[group." + text + "] does not exist", hint
 	case "ssh_user":
-		h.SSH.User, h.SSH.UserNamed = word, true
-		return userName.MatchString(word), "invalid ssh_user", "give the name of a user on the hosts"
+		h.SSH.User, h.SSH.UserNamed = text, true
+		return userNamePattern.MatchString(text), "invalid ssh_user", "give the name of a user on the hosts"
 	case "boot":
-		h.Boot = Boot(word)
+		h.Boot = Boot(text)
 		return h.Boot == BootWatch || h.Boot == BootEnforce, "invalid value for boot", `use "watch" or "enforce"`
 	case "ttl":
-		h.TTL = ParseDuration(word)
+		h.TTL = ParseDuration(text)
 		return ValidTTL(h.TTL), "invalid ttl", `use 5m to 2160h, such as "24h"`
 	case "tpm":
-		word, h.Uncertified = strings.CutPrefix(word, attest.UncertifiedPrefix)
-		h.TPM = ParseTPM(word)
+		text, h.Uncertified = strings.CutPrefix(text, attest.UncertifiedPrefix)
+		h.TPM = ParseTPM(text)
 		return h.TPM != "", "tpm is not a TPM ID", "use sha256- followed by 64 hex digits, as omen-agent identity shows on the host"
 	case "was":
-		h.Was = word
-		return attest.CheckHostName(word) == nil, "was is not a host name", "give the name that this host has in OpenBao, such as web3"
+		h.Was = text
+		return attest.CheckHostName(text) == nil, "was is not a host name", "give the name that this host has in OpenBao, such as web3"
 	case "address":
-		h.Address, fault = Literal(word)
+		h.Address, message = Literal(text)
 		h.SSH.Host = h.Address
-		return fault == "", fmt.Sprintf("address %q %s", word, fault), "give one IP address or DNS name; put port and user into ssh"
+		return message == "", fmt.Sprintf("address %q %s", text, message), "give one IP address or DNS name; put port and user into ssh"
 	default:
-		return h.SSH.read(word), fmt.Sprintf("invalid ssh address %q", word), `use "[user@]host[:port]"`
+		return h.SSH.parse(text), fmt.Sprintf("invalid ssh address %q", text), `use "[user@]host[:port]"`
 	}
 }
 
 // ParseDuration parses a duration that may also be in days: 12h, 7d. It returns 0 for other texts.
-func ParseDuration(word string) time.Duration {
-	days, inDays := strings.CutSuffix(word, "d")
+func ParseDuration(text string) time.Duration {
+	days, inDays := strings.CutSuffix(text, "d")
 	if n, err := strconv.ParseUint(days, 10, 16); inDays && err == nil {
-		return time.Duration(n) * dayTTL
+		return time.Duration(n) * defaultTTL
 	}
-	d, _ := time.ParseDuration(word)
+	d, _ := time.ParseDuration(text)
 	return max(d, 0)
 }
 
@@ -121,55 +121,55 @@ func ValidTTL(ttl time.Duration) bool { return ttl >= minTTL && ttl <= maxTTL &&
 
 // ParseTPM parses a TPM ID, and returns "" for other texts. Like the auth method it accepts the
 // hash alone, which other programs print.
-func ParseTPM(word string) attest.TPMID {
-	if id := attest.TPMID("sha256-" + strings.TrimPrefix(strings.ToLower(word), "sha256-")); id.Check() == nil {
+func ParseTPM(text string) attest.TPMID {
+	if id := attest.TPMID("sha256-" + strings.TrimPrefix(strings.ToLower(text), "sha256-")); id.Check() == nil {
 		return id
 	}
 	return ""
 }
 
 var (
-	userName = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9_.-]{0,63}$`)
-	// aliasName is what ssh's own configuration can call a host. It begins with no dash, and
+	userNamePattern = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9_.-]{0,63}$`)
+	// sshHostPattern is what ssh's own configuration can call a host. It begins with no dash, and
 	// so is never an option of ssh.
-	aliasName = regexp.MustCompile(`^[A-Za-z0-9_]([A-Za-z0-9_.-]{0,251}[A-Za-z0-9_])?$`)
+	sshHostPattern = regexp.MustCompile(`^[A-Za-z0-9_]([A-Za-z0-9_.-]{0,251}[A-Za-z0-9_])?$`)
 )
 
-func (t *Target) read(word string) bool {
-	if user, rest, found := strings.Cut(word, "@"); found {
-		t.User, t.UserNamed, word = user, true, rest
+func (t *Target) parse(text string) bool {
+	if user, rest, found := strings.Cut(text, "@"); found {
+		t.User, t.UserNamed, text = user, true, rest
 	}
-	if at, err := netip.ParseAddrPort(word); err == nil {
-		t.Host, t.Port = at.Addr().String(), int(at.Port())
-	} else if ip, err := netip.ParseAddr(strings.Trim(word, "[]")); err == nil {
+	if addrPort, err := netip.ParseAddrPort(text); err == nil {
+		t.Host, t.Port = addrPort.Addr().String(), int(addrPort.Port())
+	} else if ip, err := netip.ParseAddr(strings.Trim(text, "[]")); err == nil {
 		t.Host = ip.String()
 	} else {
-		host, port, found := strings.Cut(word, ":")
+		host, port, found := strings.Cut(text, ":")
 		n, err := strconv.ParseUint(port, 10, 16)
-		if found && (err != nil || n == 0) || !aliasName.MatchString(host) {
+		if found && (err != nil || n == 0) || !sshHostPattern.MatchString(host) {
 			return false
 		}
 		t.Host, t.Port = host, int(n)
 	}
-	return userName.MatchString(t.User)
+	return userNamePattern.MatchString(t.User)
 }
 
-func (r *reader) programs(h *Host, own map[string]value) {
-	for _, word := range r.wordsOf(own) {
-		v := own[word]
-		p, _ := program.Find(word)
-		names := r.names(own, word)
-		h.Programs = append(h.Programs, Program{p, names})
-		if len(names) > 0 && !slices.ContainsFunc(names, subject) {
-			r.add(v.line(), "add a DNS name of at most 64 characters", "%s: none of the names can be the common name of a certificate", word)
+func (p *parser) parsePrograms(h *Host, table map[string]value) {
+	for _, name := range p.programKeys(table) {
+		v := table[name]
+		profile, _ := program.Find(name)
+		names := p.parseNames(table, name)
+		h.Programs = append(h.Programs, Program{profile, names})
+		if len(names) > 0 && !slices.ContainsFunc(names, canBeCommonName) {
+			p.add(v.line(), "add a DNS name of at most 64 characters", "%s: none of the names can be the common name of a certificate", name)
 		}
 	}
-	if all := h.Certificates(); len(all) > attest.MaxKeys {
-		r.add(h.line(""), "a host can have at most 16", "too many certificates for the programs of %s: %d", h.Name, len(all))
+	if certs := h.Certificates(); len(certs) > attest.MaxKeys {
+		p.add(h.lineOf(""), "a host can have at most 16", "too many certificates for the programs of %s: %d", h.Name, len(certs))
 	}
 	for _, c := range h.Certificates() {
 		if len(c.Names) > maxNames {
-			r.add(h.line(c.Program), "a certificate has at most 100", "too many names for %s: %d names and addresses", c.Program, len(c.Names))
+			p.add(h.lineOf(c.Program), "a certificate has at most 100", "too many names for %s: %d names and addresses", c.Program, len(c.Names))
 		}
 	}
 }

@@ -11,18 +11,18 @@ import (
 )
 
 // Runs reports whether the host lists a program, such as "verifier".
-func (h *Host) Runs(word string) bool {
-	return slices.ContainsFunc(h.Programs, func(p Program) bool { return p.Word == word })
+func (h *Host) Runs(programName string) bool {
+	return slices.ContainsFunc(h.Programs, func(p Program) bool { return p.Word == programName })
 }
 
 // KeylimeAddress returns the address at which other hosts reach one of this host's Keylime services:
 // Address, or else the first name listed for the program. It returns "" if the host has neither.
-func (h *Host) KeylimeAddress(word string) string {
+func (h *Host) KeylimeAddress(programName string) string {
 	if h.Address != "" {
 		return h.Address
 	}
 	for _, p := range h.Programs {
-		if p.Word == word && len(p.Names) > 0 {
+		if p.Word == programName && len(p.Names) > 0 {
 			return p.Names[0]
 		}
 	}
@@ -32,36 +32,36 @@ func (h *Host) KeylimeAddress(word string) string {
 // Controller returns the host that polls Keylime, or nil if no host has a tenant certificate.
 // It prefers the tenant host with quarantine = true, then the one that runs the verifier.
 func (f *Fleet) Controller() *Host {
-	tenants := f.running("tenant")
+	tenants := f.hostsRunning("tenant")
 	if len(tenants) == 0 {
 		return nil
 	}
-	if at := slices.IndexFunc(tenants, func(h *Host) bool { return h.Quarantine == On }); at >= 0 {
-		return tenants[at]
+	if i := slices.IndexFunc(tenants, func(h *Host) bool { return h.Quarantine == On }); i >= 0 {
+		return tenants[i]
 	}
-	if at := slices.IndexFunc(tenants, func(h *Host) bool { return h.Runs("verifier") }); at >= 0 {
-		return tenants[at]
+	if i := slices.IndexFunc(tenants, func(h *Host) bool { return h.Runs("verifier") }); i >= 0 {
+		return tenants[i]
 	}
 	return tenants[0]
 }
 
-// running returns the hosts that list a program, sorted by name.
-func (f *Fleet) running(word string) []*Host {
-	return Where(f.Hosts, func(h *Host) bool { return h.Runs(word) })
+// hostsRunning returns the hosts that list a program, sorted by name.
+func (f *Fleet) hostsRunning(programName string) []*Host {
+	return Where(f.Hosts, func(h *Host) bool { return h.Runs(programName) })
 }
 
-// attested returns the hosts that have attest, sorted by name.
-func (f *Fleet) attested() []*Host {
+// attestedHosts returns the hosts that have attest, sorted by name.
+func (f *Fleet) attestedHosts() []*Host {
 	return Where(f.Hosts, func(h *Host) bool { return h.Attest == On })
 }
 
-// readKeylimeSetting parses attest, agent_version or push_agent.
-func (h *Host) readKeylimeSetting(key string, v value) (valid bool, fault, hint string) {
-	text, isText := v.text()
+// parseKeylimeSetting parses attest, agent_version or push_agent.
+func (h *Host) parseKeylimeSetting(key string, v value) (valid bool, message, hint string) {
+	text, isString := v.asString()
 	switch key {
 	case "attest":
-		h.Attest, h.Policy = v.onOrOff(), ""
-		if isText && keylimestate.ValidPolicyName(text) {
+		h.Attest, h.Policy = v.asSwitch(), ""
+		if isString && keylimestate.ValidPolicyName(text) {
 			h.Attest, h.Policy = On, text
 		}
 		return h.Attest != Unsaid, "invalid value for attest",
@@ -73,66 +73,66 @@ func (h *Host) readKeylimeSetting(key string, v value) (valid bool, fault, hint 
 		h.AgentVersion = text
 		return true, "", ""
 	default:
-		h.Push = v.onOrOff() == On
-		return v.onOrOff() != Unsaid, "invalid value for push_agent", "use true or false"
+		h.Push = v.asSwitch() == On
+		return v.asSwitch() != Unsaid, "invalid value for push_agent", "use true or false"
 	}
 }
 
 // checkKeylimeAgent validates the host's own Keylime keys, and clears inherited ones that do not apply to it.
-func (r *reader) checkKeylimeAgent(h *Host, own map[string]value) {
-	pulls := h.Runs("agent")
-	if h.Push && pulls {
-		r.add(h.line("push_agent"), "keep agent for pull mode, or push_agent for push mode", "%s has both agent and push_agent", h.Name)
+func (p *parser) checkKeylimeAgent(h *Host, table map[string]value) {
+	hasPullAgent := h.Runs("agent")
+	if h.Push && hasPullAgent {
+		p.add(h.lineOf("push_agent"), "keep agent for pull mode, or push_agent for push mode", "%s has both agent and push_agent", h.Name)
 	}
 	for _, client := range []string{"verifier", "tenant"} {
 		if h.Push && h.Runs(client) {
-			r.add(h.line("push_agent"), "run the push agent and the "+client+" on different hosts",
+			p.add(h.lineOf("push_agent"), "run the push agent and the "+client+" on different hosts",
 				"push_agent cannot be combined with %s: Keylime treats the holder of a client certificate as an administrator", client)
 		}
 	}
-	if !pulls && !h.Push {
-		if _, set := own["attest"]; set && h.Attest == On {
-			r.add(h.line("attest"), `add agent = ["NAME"] for pull mode, or push_agent = true for push mode`, "%s has attest but no Keylime agent", h.Name)
+	if !hasPullAgent && !h.Push {
+		if _, ok := table["attest"]; ok && h.Attest == On {
+			p.add(h.lineOf("attest"), `add agent = ["NAME"] for pull mode, or push_agent = true for push mode`, "%s has attest but no Keylime agent", h.Name)
 		}
 		h.Attest, h.Policy = Unsaid, ""
 	}
-	if !pulls {
-		if _, set := own["agent_version"]; set {
-			r.add(h.line("agent_version"), "remove it: only a pull agent needs it", "%s has agent_version but no agent", h.Name)
+	if !hasPullAgent {
+		if _, ok := table["agent_version"]; ok {
+			p.add(h.lineOf("agent_version"), "remove it: only a pull agent needs it", "%s has agent_version but no agent", h.Name)
 		}
 		h.AgentVersion = ""
 	}
 }
 
 // checkAttestation validates what attest needs from the rest of the fleet.
-func (r *reader) checkAttestation() {
-	attested := r.fleet.attested()
+func (p *parser) checkAttestation() {
+	attested := p.fleet.attestedHosts()
 	if len(attested) == 0 {
 		return
 	}
-	line := attested[0].line("attest")
-	for _, word := range []string{"verifier", "registrar", "tenant"} {
-		switch hosts := r.fleet.running(word); {
+	line := attested[0].lineOf("attest")
+	for _, programName := range []string{"verifier", "registrar", "tenant"} {
+		switch hosts := p.fleet.hostsRunning(programName); {
 		case len(hosts) == 0:
-			r.add(line, "add "+word+` = ["NAME"] to the host that runs Keylime's `+word, "attest needs a host with %s", word)
-		case len(hosts) > 1 && word != "tenant":
-			r.add(hosts[1].line(word), "use one fleet file for each Keylime deployment", "attest needs exactly one %s, but it is listed for %s", word, hostNames(hosts))
+			p.add(line, "add "+programName+` = ["NAME"] to the host that runs Keylime's `+programName, "attest needs a host with %s", programName)
+		case len(hosts) > 1 && programName != "tenant":
+			p.add(hosts[1].lineOf(programName), "use one fleet file for each Keylime deployment", "attest needs exactly one %s, but it is listed for %s", programName, hostNames(hosts))
 		}
 	}
-	r.checkOneMode(attested)
-	r.checkAgentAddresses(attested)
+	p.checkSingleMode(attested)
+	p.checkAgentAddresses(attested)
 }
 
-// checkOneMode rejects a fleet that has attested agents of one mode and any agent of the other.
-func (r *reader) checkOneMode(attested []*Host) {
+// checkSingleMode rejects a fleet that has attested agents of one mode and any agent of the other.
+func (p *parser) checkSingleMode(attested []*Host) {
 	first := attested[0]
-	for _, h := range r.fleet.Hosts {
+	for _, h := range p.fleet.Hosts {
 		pull, push, key := h, first, "agent"
 		if !first.Push {
 			pull, push, key = first, h, "push_agent"
 		}
 		if pull.Runs("agent") && push.Push {
-			r.add(h.line(key), "use agent on all hosts, or push_agent on all hosts",
+			p.add(h.lineOf(key), "use agent on all hosts, or push_agent on all hosts",
 				"%s has a pull agent and %s a push agent, but a verifier runs in one mode", pull.Name, push.Name)
 			return
 		}
@@ -140,15 +140,15 @@ func (r *reader) checkOneMode(attested []*Host) {
 }
 
 // checkAgentAddresses rejects two attested pull agents at one address. The verifier never connects to a push agent.
-func (r *reader) checkAgentAddresses(attested []*Host) {
+func (p *parser) checkAgentAddresses(attested []*Host) {
 	owners := map[string]string{}
 	for _, h := range attested {
 		if h.Push {
 			continue
 		}
 		address := h.KeylimeAddress("agent")
-		if other, taken := owners[address]; taken {
-			r.add(h.line("address"), "give each host its own address", "the verifier would reach both %s and %s at %s", other, h.Name, address)
+		if ownerName, taken := owners[address]; taken {
+			p.add(h.lineOf("address"), "give each host its own address", "the verifier would reach both %s and %s at %s", ownerName, h.Name, address)
 		}
 		owners[address] = h.Name
 	}

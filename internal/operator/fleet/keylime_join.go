@@ -13,12 +13,12 @@ func (f *Fleet) assignKeylimeSettings() {
 	for _, h := range f.Hosts {
 		h.keylimeSettings = map[string]string{program.KeyAgentVersion: h.AgentVersion}
 	}
-	attested := f.attested()
+	attested := f.attestedHosts()
 	if len(attested) == 0 {
 		return
 	}
-	registrar := f.running("registrar")[0].KeylimeAddress("registrar")
-	verifier := f.running("verifier")[0].KeylimeAddress("verifier")
+	registrar := f.hostsRunning("registrar")[0].KeylimeAddress("registrar")
+	verifier := f.hostsRunning("verifier")[0].KeylimeAddress("verifier")
 	mode := program.ModePull
 	if attested[0].Push {
 		mode = program.ModePush
@@ -50,6 +50,6 @@ func keylimeExtras(push bool, settings map[string]string) (extras []program.Extr
 
 // dropsPushAgent reports whether the file rules out a push agent: it has push_agent = false, or a pull agent.
 func (h *Host) dropsPushAgent() bool {
-	_, set := h.places["push_agent"]
-	return !h.Push && (set || h.Runs("agent"))
+	_, isSet := h.values["push_agent"]
+	return !h.Push && (isSet || h.Runs("agent"))
 }

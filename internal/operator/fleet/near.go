@@ -4,12 +4,12 @@ package fleet
 
 import "strings"
 
-// near suggests the known word that is closest to a misspelled one.
-func near(word string, known []string) string {
-	best, least := "", 3 // two slips of the finger
+// suggestKey suggests the known word that is closest to a misspelled one.
+func suggestKey(input string, known []string) string {
+	best, bestDistance := "", 3 // two slips of the finger
 	for _, candidate := range known {
-		if d := distance(strings.ToLower(word), candidate); d < least {
-			best, least = candidate, d
+		if d := editDistance(strings.ToLower(input), candidate); d < bestDistance {
+			best, bestDistance = candidate, d
 		}
 	}
 	if best == "" {
@@ -18,8 +18,8 @@ func near(word string, known []string) string {
 	return "did you mean " + best + "?"
 }
 
-// distance is how many letters have to be changed, added or left out (Levenshtein).
-func distance(a, b string) int {
+// editDistance is how many letters have to be changed, added or left out (Levenshtein).
+func editDistance(a, b string) int {
 	if len(a) > 64 {
 		return len(a)
 	}
@@ -31,12 +31,12 @@ func distance(a, b string) int {
 		diagonal := row[0]
 		row[0] = i + 1
 		for j := range len(b) {
-			change := diagonal
+			substitution := diagonal
 			if a[i] != b[j] {
-				change++
+				substitution++
 			}
 			diagonal = row[j+1]
-			row[j+1] = min(change, row[j]+1, row[j+1]+1)
+			row[j+1] = min(substitution, row[j]+1, row[j+1]+1)
 		}
 	}
 	return row[len(b)]

@@ -68,10 +68,10 @@ func (o *Observed) Enrol(host string, id attest.TPMID) openbao.Change {
 
 func (o *Observed) hostPath(host string) string { return o.AuthPath + "/host/" + host }
 
-// mount returns the PKI mount that signs a certificate, or "" if the fleet has none for it.
-func (o *Observed) mount(c program.Certificate) string { return mountIn(&o.Document, c) }
+// mountFor returns the PKI mount that signs a certificate, or "" if the fleet has none for it.
+func (o *Observed) mountFor(c program.Certificate) string { return mountInDocument(&o.Document, c) }
 
-func mountIn(d *joindoc.Document, c program.Certificate) string {
+func mountInDocument(d *joindoc.Document, c program.Certificate) string {
 	if c.Keylime && c.Usage == program.Client {
 		return cmp.Or(d.KeylimeClients, new(joindoc.Mount)).Path
 	}
@@ -84,15 +84,15 @@ func (o *Observed) MountOf(name string) string { return MountOf(&o.Document, nam
 // MountOf returns the PKI mount of a join document that signs the certificate of that name.
 func MountOf(d *joindoc.Document, name string) string {
 	cert, _ := program.ByName(name)
-	return cmp.Or(mountIn(d, cert), d.PKI.Path)
+	return cmp.Or(mountInDocument(d, cert), d.PKI.Path)
 }
 
 func (o *Observed) rolePath(c Certificate) string {
-	return o.mount(c.Certificate) + "/roles/" + c.Role(c.Host)
+	return o.mountFor(c.Certificate) + "/roles/" + c.Role(c.Host)
 }
 
-// owner returns the host that a PKI role is named after.
-func owner(rolePath string) string {
+// roleOwner returns the host that a PKI role is named after.
+func roleOwner(rolePath string) string {
 	host, _, _ := strings.Cut(path.Base(rolePath), ".")
 	return host
 }

@@ -19,104 +19,104 @@ const MaxSize = 1 << 20
 
 // Parse reads the fleet file that errors call by this name. Every error is an *Error.
 func Parse(file string, text []byte) (*Fleet, error) {
-	r := &reader{fleet: &Fleet{File: file}}
+	p := &parser{fleet: &Fleet{File: file}}
 	if len(text) > MaxSize {
-		r.add(0, "split the fleet into several files", "longer than %d bytes", MaxSize)
-	} else if r.depth(string(text)); len(r.faults) == 0 {
-		r.decode(string(pemutil.Unmarked(text)))
+		p.add(0, "split the fleet into several files", "longer than %d bytes", MaxSize)
+	} else if p.checkLimits(string(text)); len(p.errorList) == 0 {
+		p.decode(string(pemutil.Unmarked(text)))
 	}
-	if len(r.faults) == 0 {
-		r.together()
-		r.checkAttestation()
+	if len(p.errorList) == 0 {
+		p.checkUniqueness()
+		p.checkAttestation()
 	}
-	if err := r.err(file); err != nil {
+	if err := p.err(file); err != nil {
 		return nil, err
 	}
-	r.fleet.assignKeylimeSettings()
-	return r.fleet, nil
+	p.fleet.assignKeylimeSettings()
+	return p.fleet, nil
 }
 
-func (r *reader) decode(text string) {
+func (p *parser) decode(text string) {
 	top := map[string]toml.Primitive{}
 	meta, err := toml.Decode(text, &top)
-	switch at, placed := errors.AsType[toml.ParseError](err); {
-	case placed:
-		r.add(at.Position.Line, "correct this line; the format is TOML", "%s", strings.TrimSuffix(at.Message, "."))
+	switch parseErr, isParseErr := errors.AsType[toml.ParseError](err); {
+	case isParseErr:
+		p.add(parseErr.Position.Line, "correct this line; the format is TOML", "%s", strings.TrimSuffix(parseErr.Message, "."))
 	case err != nil:
-		r.add(0, "the format is TOML", "%v", err)
+		p.add(0, "the format is TOML", "%v", err)
 	default:
-		r.document(valuesOf(&meta, top))
+		p.parseDocument(wrapValues(&meta, top))
 	}
 }
 
-// reader fills a fleet and collects what is wrong.
-type reader struct {
-	faults
+// parser fills a fleet and collects what is wrong.
+type parser struct {
+	errorList
 	fleet  *Fleet
 	groups map[string]value
 }
 
-func (r *reader) document(table map[string]value) {
-	r.known(table, topKeys)
-	r.fleet.servers = table["server"]
-	r.fleet.Servers = r.server(table)
-	r.fleet.Shared = r.names(table, "shared")
-	defaults := r.tableOf(table, "defaults")
-	r.common(defaults)
-	r.groups = r.tableOf(table, "group")
-	for name := range r.groups {
-		r.common(r.tableOf(r.groups, name))
+func (p *parser) parseDocument(table map[string]value) {
+	p.rejectUnknownKeys(table, topLevelKeys)
+	p.fleet.serverValue = table["server"]
+	p.fleet.Servers = p.parseServers(table)
+	p.fleet.Shared = p.parseNames(table, "shared")
+	defaults := p.subtable(table, "defaults")
+	p.checkCommonTable(defaults)
+	p.groups = p.subtable(table, "group")
+	for name := range p.groups {
+		p.checkCommonTable(p.subtable(p.groups, name))
 	}
-	hosts := r.tableOf(table, "host")
+	hosts := p.subtable(table, "host")
 	for _, name := range slices.Sorted(maps.Keys(hosts)) {
-		r.fleet.Hosts = append(r.fleet.Hosts, r.host(name, hosts[name], defaults))
+		p.fleet.Hosts = append(p.fleet.Hosts, p.parseHost(name, hosts[name], defaults))
 	}
 }
 
-// common checks the defaults or a group, even if no host uses them.
-func (r *reader) common(table map[string]value) {
-	r.known(table, commonKeys)
-	r.set(new(Host), table, namesOf(commonKeys)...)
+// checkCommonTable checks the defaults or a group, even if no host uses them.
+func (p *parser) checkCommonTable(table map[string]value) {
+	p.rejectUnknownKeys(table, commonKeys)
+	p.applySettings(new(Host), table, keyNames(commonKeys)...)
 }
 
-// known refuses a key that is none, by the nearest that is.
-func (r *reader) known(table map[string]value, keys []key) {
+// rejectUnknownKeys refuses a key that is none, by the nearest that is.
+func (p *parser) rejectUnknownKeys(table map[string]value, keys []keySpec) {
 	for name, v := range table {
-		if !slices.ContainsFunc(keys, func(k key) bool { return k.name == name }) {
-			r.add(v.line(), near(name, namesOf(keys)), "unknown key %q", name)
+		if !slices.ContainsFunc(keys, func(k keySpec) bool { return k.name == name }) {
+			p.add(v.line(), suggestKey(name, keyNames(keys)), "unknown key %q", name)
 		}
 	}
 }
 
-// tableOf is the table of that name; none is an empty one.
-func (r *reader) tableOf(outer map[string]value, name string) map[string]value {
-	v, there := outer[name]
-	if !there {
+// subtable is the table of that name; none is an empty one.
+func (p *parser) subtable(parent map[string]value, name string) map[string]value {
+	v, found := parent[name]
+	if !found {
 		return nil
 	}
-	table, ok := v.table()
+	table, ok := v.asTable()
 	if !ok {
-		r.add(v.line(), "use a table: ["+name+"]", "%s is not a table", name)
+		p.add(v.line(), "use a table: ["+name+"]", "%s is not a table", name)
 	}
 	return table
 }
 
-func (r *reader) server(table map[string]value) []string {
-	v, there := table["server"]
-	if !there {
-		r.add(1, "add server = \"https://…\", the address at which hosts reach OpenBao", "server is missing")
+func (p *parser) parseServers(table map[string]value) []string {
+	v, found := table["server"]
+	if !found {
+		p.add(1, "add server = \"https://…\", the address at which hosts reach OpenBao", "server is missing")
 		return nil
 	}
-	addresses, ok := v.texts()
+	addresses, ok := v.asStrings()
 	if !ok || len(addresses) == 0 {
-		r.add(v.line(), "use \"https://host:port\", or a list of them", "server is not an address")
+		p.add(v.line(), "use \"https://host:port\", or a list of them", "server is not an address")
 	}
 	for i, address := range addresses {
-		plain, err := Address(address)
+		normalized, err := Address(address)
 		if err != nil {
-			r.add(v.line(), "use https://host:port", "server %q: %v", address, err)
+			p.add(v.line(), "use https://host:port", "server %q: %v", address, err)
 		}
-		addresses[i] = plain
+		addresses[i] = normalized
 	}
 	return addresses
 }

@@ -16,11 +16,11 @@ import (
 )
 
 const (
-	tpmA = "sha256-aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa"
-	head = "server = \"https://bao.example.test:8200\"\n"
+	tpmA       = "sha256-aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa"
+	serverLine = "server = \"https://bao.example.test:8200\"\n"
 )
 
-func parsed(t testing.TB, text string) *Fleet {
+func mustParse(t testing.TB, text string) *Fleet {
 	t.Helper()
 	f, err := Parse("fleet.toml", []byte(text))
 	if err != nil {
@@ -29,7 +29,7 @@ func parsed(t testing.TB, text string) *Fleet {
 	return f
 }
 
-const whole = head + `
+const fullExampleFile = serverLine + `
 shared = ["www.example.test"]
 
 [defaults]
@@ -56,7 +56,7 @@ spire.verifier = ["verifier.example.test"]
 `
 
 func TestParse(t *testing.T) {
-	f := parsed(t, whole)
+	f := mustParse(t, fullExampleFile)
 	web3, web4, spire := f.Find("web3"), f.Find("web4"), f.Find("spire")
 	if len(f.Hosts) != 3 || web3 == nil || web4 == nil || spire == nil {
 		t.Fatalf("hosts %v", f.Hosts)
@@ -85,80 +85,80 @@ func TestParse(t *testing.T) {
 }
 
 // People write files in all editors.
-func TestTexts(t *testing.T) {
+func TestParseAcceptsFormattingVariants(t *testing.T) {
 	for name, text := range map[string]string{
-		"as Windows writes it": "\ufeff" + strings.ReplaceAll(whole, "\n", "\r\n"),
-		"no last line end":     strings.TrimSpace(whole),
-		"tables in lines":      head + "host.web3 = { nginx = [\"a.test\"] }\nhost.web4 = {}\nhost.web5.tpm = \"" + tpmA + "\"\n",
+		"as Windows writes it": "\ufeff" + strings.ReplaceAll(fullExampleFile, "\n", "\r\n"),
+		"no last line end":     strings.TrimSpace(fullExampleFile),
+		"tables in lines":      serverLine + "host.web3 = { nginx = [\"a.test\"] }\nhost.web4 = {}\nhost.web5.tpm = \"" + tpmA + "\"\n",
 	} {
-		if f := parsed(t, text); len(f.Hosts) != 3 {
+		if f := mustParse(t, text); len(f.Hosts) != 3 {
 			t.Errorf("%s: %d hosts", name, len(f.Hosts))
 		}
 	}
 }
 
-func TestFaults(t *testing.T) {
-	many := make([]string, 101)
-	for i := range many {
-		many[i] = fmt.Sprintf("%q", fmt.Sprintf("n%d.test", i))
+func TestParseRejectsInvalidFiles(t *testing.T) {
+	manyNames := make([]string, 101)
+	for i := range manyNames {
+		manyNames[i] = fmt.Sprintf("%q", fmt.Sprintf("n%d.test", i))
 	}
-	var seventeen strings.Builder
+	var manyPrograms strings.Builder
 	for i := range 17 {
-		fmt.Fprintf(&seventeen, "shop%d = \"a.test\"\n", i)
+		fmt.Fprintf(&manyPrograms, "shop%d = \"a.test\"\n", i)
 	}
-	for name, c := range map[string]struct{ text, want string }{
+	for name, tc := range map[string]struct{ text, want string }{
 		"no server":            {"[host.a]\n", `fleet.toml:1: server is missing: add server = "https://…"`},
 		"a server without TLS": {"server = \"http://b\"\n", `fleet.toml:1: server "http://b"`},
-		"no TOML":              {head + "[host.a]]\n", "fleet.toml:2: "},
-		"a table twice":        {head + "[host.a]\n[host.a]\n", "fleet.toml:3: "},
-		"unknown at the top":   {head + "[hosts.a]\n", `fleet.toml:2: unknown key "hosts": did you mean host?`},
-		"unknown program":      {head + "[host.a]\nngnix = [\"a.test\"]\n", `fleet.toml:3: unknown key "ngnix": did you mean nginx?`},
-		"misspelled key":       {head + "[host.a]\nadddress = \"10.0.0.1\"\n", `fleet.toml:3: unknown key "adddress": did you mean address?`},
-		"no word":              {head + "[host.a]\nmy_shop = [\"a.test\"]\n", `fleet.toml:3: unknown key "my_shop": valid keys are group, address`},
-		"key of another table": {head + "[host.a]\nshared = [\"a.test\"]\n", `fleet.toml:3: unknown key "shared": valid keys are group, address`},
-		"part of a program":    {head + "[host.a]\nverifier-client = [\"a.test\"]\n", `fleet.toml:3: unknown key "verifier-client": valid keys are group, address`},
-		"address of many":      {head + "[defaults]\naddress = \"10.0.0.1\"\n", `fleet.toml:3: unknown key "address": valid keys are ssh_user, boot, ttl`},
-		"a name with a dot":    {head + "[host.\"a.test\"]\n", `fleet.toml:2: "a.test" is not a host name: use 1 to 63`},
-		"a host that is none":  {head + "host.a = 3\n", `fleet.toml:2: host "a" is not a table`},
-		"two groups":           {head + "[group.web]\n[group.dmz]\n[host.a]\ngroup = [\"web\", \"dmz\"]\n", "fleet.toml:5: group is not one name: a host has one group"},
-		"no such group":        {head + "[group.web]\n[host.a]\ngroup = \"wep\"\n", "fleet.toml:4: [group.wep] does not exist: did you mean web"},
-		"unused group":         {head + "[group.web]\nttl = \"soon\"\n", "fleet.toml:3: invalid ttl"},
-		"a long life":          {head + "[host.a]\nttl = \"91d\"\n", "fleet.toml:3: invalid ttl"},
-		"boot":                 {head + "[host.a]\nboot = true\n", "fleet.toml:3: invalid value for boot"},
-		"half a TPM ID":        {head + "[host.a]\ntpm = \"sha256-aa\"\n", "fleet.toml:3: tpm is not a TPM ID"},
-		"an option of ssh":     {head + "[host.a]\nssh = \"-oProxyCommand=reboot\"\n", "fleet.toml:3: invalid ssh address"},
-		"an option as user":    {head + "[host.a]\nssh = \"-l@a\"\n", "fleet.toml:3: invalid ssh address"},
-		"a port of none":       {head + "[host.a]\nssh = \"a:0\"\n", "fleet.toml:3: invalid ssh address"},
-		"a command as user":    {head + "[defaults]\nssh_user = \"root;reboot\"\n", "fleet.toml:3: invalid ssh_user"},
-		"address with a port":  {head + "[host.a]\naddress = \"10.0.0.1:22\"\n", `fleet.toml:3: address "10.0.0.1:22" is not a DNS name`},
-		"a pattern":            {head + "[host.a]\nnginx = [\"*.test\"]\n", `fleet.toml:3: nginx: "*.test" is a pattern: use literal`},
-		"a network":            {head + "[host.a]\nnginx = [\"a.test\", \"10.0.0.0/24\"]\n", `fleet.toml:3: nginx: "10.0.0.0/24" is a network`},
-		"a slip":               {head + "[host.a]\nnginx = [\"a.test\", \"10.0.0.256\"]\n", `fleet.toml:3: nginx: "10.0.0.256" is not a DNS name`},
-		"umlauts":              {head + "[host.a]\nnginx = [\"bücher.test\"]\n", `fleet.toml:3: nginx: "bücher.test" has non-ASCII letters: use the form xn--…`},
-		"one name twice":       {head + "[host.a]\nnginx = [\"a.test\", \"A.test\"]\n", `fleet.toml:3: nginx: "A.test" is listed twice`},
-		"no names":             {head + "[host.a]\nnginx = []\n", "fleet.toml:3: nginx is not a list of names"},
-		"numbers":              {head + "[host.a]\nnginx = [1]\n", "fleet.toml:3: nginx is not a list of names"},
-		"no subject":           {head + "[host.a]\nnginx = [\"10.0.0.1\"]\n", "fleet.toml:3: nginx: none of the names can be the common name of a certificate"},
-		"101 names":            {head + "[host.a]\nnginx = [" + strings.Join(many, ",") + "]\n", "fleet.toml:3: too many names for nginx: 101 names and addresses: a certificate has at most 100"},
-		"one TPM":              {head + "[host.a]\ntpm = \"" + tpmA + "\"\n[host.b]\ntpm = \"" + tpmA + "\"\n", "fleet.toml:5: host b has the same TPM as host a: check each machine"},
-		"seventeen programs":   {head + "[host.a]\n" + seventeen.String(), "fleet.toml:2: too many certificates for the programs of a: 17: a host can have at most 16"},
-		"one name, two usages": {head + "[host.a]\nshop-peer = [\"x.test\"]\n[host.b]\nnginx = [\"x.test\"]\n", "fleet.toml:5: nginx: x.test already belongs to host a: remove it from one"},
-		"one name":             {head + "[host.a]\nnginx = [\"x.test\"]\n[host.b]\napache = [\"X.test\"]\n", "fleet.toml:5: apache: x.test already belongs to host a: remove it from one"},
-		"one address": {head + "[host.a]\naddress = \"10.0.0.1\"\nagent = [\"a.test\"]\n[host.b]\naddress = \"10.0.0.1\"\nagent = [\"b.test\"]\n",
+		"no TOML":              {serverLine + "[host.a]]\n", "fleet.toml:2: "},
+		"a table twice":        {serverLine + "[host.a]\n[host.a]\n", "fleet.toml:3: "},
+		"unknown at the top":   {serverLine + "[hosts.a]\n", `fleet.toml:2: unknown key "hosts": did you mean host?`},
+		"unknown program":      {serverLine + "[host.a]\nngnix = [\"a.test\"]\n", `fleet.toml:3: unknown key "ngnix": did you mean nginx?`},
+		"misspelled key":       {serverLine + "[host.a]\nadddress = \"10.0.0.1\"\n", `fleet.toml:3: unknown key "adddress": did you mean address?`},
+		"no word":              {serverLine + "[host.a]\nmy_shop = [\"a.test\"]\n", `fleet.toml:3: unknown key "my_shop": valid keys are group, address`},
+		"key of another table": {serverLine + "[host.a]\nshared = [\"a.test\"]\n", `fleet.toml:3: unknown key "shared": valid keys are group, address`},
+		"part of a program":    {serverLine + "[host.a]\nverifier-client = [\"a.test\"]\n", `fleet.toml:3: unknown key "verifier-client": valid keys are group, address`},
+		"address of many":      {serverLine + "[defaults]\naddress = \"10.0.0.1\"\n", `fleet.toml:3: unknown key "address": valid keys are ssh_user, boot, ttl`},
+		"a name with a dot":    {serverLine + "[host.\"a.test\"]\n", `fleet.toml:2: "a.test" is not a host name: use 1 to 63`},
+		"a host that is none":  {serverLine + "host.a = 3\n", `fleet.toml:2: host "a" is not a table`},
+		"two groups":           {serverLine + "[group.web]\n[group.dmz]\n[host.a]\ngroup = [\"web\", \"dmz\"]\n", "fleet.toml:5: group is not one name: a host has one group"},
+		"no such group":        {serverLine + "[group.web]\n[host.a]\ngroup = \"wep\"\n", "fleet.toml:4: [group.wep] does not exist: did you mean web"},
+		"unused group":         {serverLine + "[group.web]\nttl = \"soon\"\n", "fleet.toml:3: invalid ttl"},
+		"a long life":          {serverLine + "[host.a]\nttl = \"91d\"\n", "fleet.toml:3: invalid ttl"},
+		"boot":                 {serverLine + "[host.a]\nboot = true\n", "fleet.toml:3: invalid value for boot"},
+		"half a TPM ID":        {serverLine + "[host.a]\ntpm = \"sha256-aa\"\n", "fleet.toml:3: tpm is not a TPM ID"},
+		"an option of ssh":     {serverLine + "[host.a]\nssh = \"-oProxyCommand=reboot\"\n", "fleet.toml:3: invalid ssh address"},
+		"an option as user":    {serverLine + "[host.a]\nssh = \"-l@a\"\n", "fleet.toml:3: invalid ssh address"},
+		"a port of none":       {serverLine + "[host.a]\nssh = \"a:0\"\n", "fleet.toml:3: invalid ssh address"},
+		"a command as user":    {serverLine + "[defaults]\nssh_user = \"root;reboot\"\n", "fleet.toml:3: invalid ssh_user"},
+		"address with a port":  {serverLine + "[host.a]\naddress = \"10.0.0.1:22\"\n", `fleet.toml:3: address "10.0.0.1:22" is not a DNS name`},
+		"a pattern":            {serverLine + "[host.a]\nnginx = [\"*.test\"]\n", `fleet.toml:3: nginx: "*.test" is a pattern: use literal`},
+		"a network":            {serverLine + "[host.a]\nnginx = [\"a.test\", \"10.0.0.0/24\"]\n", `fleet.toml:3: nginx: "10.0.0.0/24" is a network`},
+		"a slip":               {serverLine + "[host.a]\nnginx = [\"a.test\", \"10.0.0.256\"]\n", `fleet.toml:3: nginx: "10.0.0.256" is not a DNS name`},
+		"umlauts":              {serverLine + "[host.a]\nnginx = [\"bücher.test\"]\n", `fleet.toml:3: nginx: "bücher.test" has non-ASCII letters: use the form xn--…`},
+		"one name twice":       {serverLine + "[host.a]\nnginx = [\"a.test\", \"A.test\"]\n", `fleet.toml:3: nginx: "A.test" is listed twice`},
+		"no names":             {serverLine + "[host.a]\nnginx = []\n", "fleet.toml:3: nginx is not a list of names"},
+		"numbers":              {serverLine + "[host.a]\nnginx = [1]\n", "fleet.toml:3: nginx is not a list of names"},
+		"no subject":           {serverLine + "[host.a]\nnginx = [\"10.0.0.1\"]\n", "fleet.toml:3: nginx: none of the names can be the common name of a certificate"},
+		"101 names":            {serverLine + "[host.a]\nnginx = [" + strings.Join(manyNames, ",") + "]\n", "fleet.toml:3: too many names for nginx: 101 names and addresses: a certificate has at most 100"},
+		"one TPM":              {serverLine + "[host.a]\ntpm = \"" + tpmA + "\"\n[host.b]\ntpm = \"" + tpmA + "\"\n", "fleet.toml:5: host b has the same TPM as host a: check each machine"},
+		"seventeen programs":   {serverLine + "[host.a]\n" + manyPrograms.String(), "fleet.toml:2: too many certificates for the programs of a: 17: a host can have at most 16"},
+		"one name, two usages": {serverLine + "[host.a]\nshop-peer = [\"x.test\"]\n[host.b]\nnginx = [\"x.test\"]\n", "fleet.toml:5: nginx: x.test already belongs to host a: remove it from one"},
+		"one name":             {serverLine + "[host.a]\nnginx = [\"x.test\"]\n[host.b]\napache = [\"X.test\"]\n", "fleet.toml:5: apache: x.test already belongs to host a: remove it from one"},
+		"one address": {serverLine + "[host.a]\naddress = \"10.0.0.1\"\nagent = [\"a.test\"]\n[host.b]\naddress = \"10.0.0.1\"\nagent = [\"b.test\"]\n",
 			"fleet.toml:7: agent: 10.0.0.1 already belongs to host a"},
-		"too long": {head + strings.Repeat("#", MaxSize), "fleet.toml: longer than"},
+		"too long": {serverLine + strings.Repeat("#", MaxSize), "fleet.toml: longer than"},
 	} {
-		_, err := Parse("fleet.toml", []byte(c.text))
-		var faults *Error
-		if !errors.As(err, &faults) || !strings.HasPrefix(err.Error(), c.want) || strings.Contains(err.Error(), "\n") {
-			t.Errorf("%s:\ngot  %v\nwant %s", name, err, c.want)
+		_, err := Parse("fleet.toml", []byte(tc.text))
+		var parseErr *Error
+		if !errors.As(err, &parseErr) || !strings.HasPrefix(err.Error(), tc.want) || strings.Contains(err.Error(), "\n") {
+			t.Errorf("%s:\ngot  %v\nwant %s", name, err, tc.want)
 		}
 	}
 }
 
 // A file of the size that is allowed took 18 GB. These are short enough to do no harm where
 // nobody refuses them.
-func TestDeepFilesTakeNoMemory(t *testing.T) {
+func TestParseRejectsDeepNestingWithBoundedMemory(t *testing.T) {
 	const n = 2_000
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
@@ -168,54 +168,54 @@ func TestDeepFilesTakeNoMemory(t *testing.T) {
 		"tables in a line":  "a = " + strings.Repeat("{a=", n) + "1" + strings.Repeat("}", n) + "\n",
 		"lists in lines":    "a = " + strings.Repeat("[\n", n) + strings.Repeat("]\n", n),
 		"behind a text":     `a = ["""a"b""", {` + strings.Repeat("a.", n) + "a = \"\"}]\n",
-		"a long line":       "#" + strings.Repeat("a", maxLine) + "\n",
+		"a long line":       "#" + strings.Repeat("a", maxLineLength) + "\n",
 		"a long word":       "[" + strings.Repeat("a", n) + "]\n" + strings.Repeat("a = 1\n", n/8),
 		"a long word of \"": "['" + strings.Repeat("[", n) + "']\n",
 	} {
-		var faults *Error
-		if _, err := Parse("f", []byte(head+text)); !errors.As(err, &faults) || len(faults.Faults) != 1 {
+		var parseErr *Error
+		if _, err := Parse("f", []byte(serverLine+text)); !errors.As(err, &parseErr) || len(parseErr.Faults) != 1 {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
 	runtime.ReadMemStats(&after)
-	if taken := (after.TotalAlloc - before.TotalAlloc) >> 20; taken > 50 {
-		t.Errorf("took %d MB", taken)
+	if allocatedMB := (after.TotalAlloc - before.TotalAlloc) >> 20; allocatedMB > 50 {
+		t.Errorf("took %d MB", allocatedMB)
 	}
 }
 
 // A long list is mended at once.
-func TestFaultsTogether(t *testing.T) {
-	text := head
+func TestParseReportsMultipleErrors(t *testing.T) {
+	text := serverLine
 	for i := range 30 {
 		text += fmt.Sprintf("[host.h%d]\nngnix = [\"a.test\"]\n", i)
 	}
 	_, err := Parse("f", []byte(text))
 	lines := strings.Split(fmt.Sprint(err), "\n")
-	if len(lines) != maxTold+1 || !strings.HasPrefix(lines[0], "f:3: ") || !strings.HasPrefix(lines[1], "f:5: ") || lines[maxTold] != "f: and 10 more errors" {
+	if len(lines) != maxShownErrors+1 || !strings.HasPrefix(lines[0], "f:3: ") || !strings.HasPrefix(lines[1], "f:5: ") || lines[maxShownErrors] != "f: and 10 more errors" {
 		t.Errorf("%v", err)
 	}
 }
 
 func FuzzParse(f *testing.F) {
-	f.Add([]byte(whole))
-	f.Add([]byte(head + "host.web3 = { nginx = [\"a.test\"] }\n"))
+	f.Add([]byte(fullExampleFile))
+	f.Add([]byte(serverLine + "host.web3 = { nginx = [\"a.test\"] }\n"))
 	f.Add([]byte("\xff\xfes\x00"))
 	f.Fuzz(func(t *testing.T, text []byte) {
 		fleet, err := Parse("f", text)
 		if err != nil {
 			return
 		}
-		owner := map[string]string{}
+		owners := map[string]string{}
 		for _, h := range fleet.Hosts {
 			if attest.CheckHostName(h.Name) != nil || strings.HasPrefix(h.SSH.String(), "-") || strings.HasPrefix(h.SSH.Host, "-") {
 				t.Errorf("host %q, ssh %q", h.Name, h.SSH)
 			}
 			for _, c := range h.Certificates() {
 				for _, name := range c.Names {
-					if other, there := owner[c.Usage+name]; there && other != h.Name && !fleet.Common(name) {
-						t.Errorf("%s is %s's and %s's", name, other, h.Name)
+					if ownerName, ok := owners[c.Usage+name]; ok && ownerName != h.Name && !fleet.Common(name) {
+						t.Errorf("%s is %s's and %s's", name, ownerName, h.Name)
 					}
-					owner[c.Usage+name] = h.Name
+					owners[c.Usage+name] = h.Name
 				}
 			}
 		}

@@ -15,61 +15,61 @@ import (
 	"funlab.casa/omen/internal/shared/keylimestate"
 )
 
-// joining stands above the policy of a host that omen apply has join, until it serves: a
+// joiningMarker stands above the policy of a host that omen apply has join, until it serves: a
 // host that has logged in once may have come no further.
-const joining = "# omen apply has this host join, and has not seen it serve yet\n"
+const joiningMarker = "# omen apply has this host join, and has not seen it serve yet\n"
 
-// policy lets the host use its PKI roles, and no others of ours. A renamed host keeps what
+// planPolicy lets the host use its PKI roles, and no others of ours. A renamed host keeps what
 // operators have added to its policy.
-func (c *comparison) policy(d *Difference, h *Host, keep []string) {
-	stored, mark := c.observed.Policies[h.Name], ""
-	before, marked := strings.CutPrefix(stored, joining)
-	if marked || d.Joins && (d.first || d.Again) {
-		mark = joining
+func (c *comparison) planPolicy(d *Difference, h *Host, keptRoles []string) {
+	stored, marker := c.observed.Policies[h.Name], ""
+	before, marked := strings.CutPrefix(stored, joiningMarker)
+	if marked || d.Joins && (d.firstJoin || d.Again) {
+		marker = joiningMarker
 	}
-	roles, after, err := c.policyText(d, h, keep)
+	withoutReports, after, err := c.renderPolicy(d, h, keptRoles)
 	write := func(text string) openbao.Change {
 		return openbao.Write(openbao.PolicyPath(attest.HostPolicy(h.Name)), map[string]any{"policy": text})
 	}
 	switch {
 	case err != nil:
-		c.add(h.line(""), "rewrite it in HCL, or delete it", "cannot extend policy %s: %v", attest.HostPolicy(h.Name), err)
-	case mark+after == stored:
+		c.add(h.lineOf(""), "rewrite it in HCL, or delete it", "cannot extend policy %s: %v", attest.HostPolicy(h.Name), err)
+	case marker+after == stored:
 	case after == "":
-		d.change(openbao.Delete(write("").Path))
-	case mark+roles == stored && d.SSH == "":
-		c.diff.Rules[h.Name] = write(mark + after)
+		d.addChange(openbao.Delete(write("").Path))
+	case marker+withoutReports == stored && d.SSH == "":
+		c.diff.Rules[h.Name] = write(marker + after)
 	default:
-		d.change(write(mark + after))
+		d.addChange(write(marker + after))
 	}
 	if d.Joins {
 		d.Joined = write(after)
 	}
-	if roles != before && after != before && d.Was == "" && len(d.Gains) == 0 && len(d.Losses) == 0 && SameSet(d.had, d.rights) {
-		d.other("policy %s is corrected", attest.HostPolicy(h.Name))
+	if withoutReports != before && after != before && d.Was == "" && len(d.Gains) == 0 && len(d.Losses) == 0 && SameSet(d.oldGrants, d.newGrants) {
+		d.addDetail("policy %s is corrected", attest.HostPolicy(h.Name))
 	}
 }
 
-// policyText returns a host's policy with the rules for its PKI roles and its rights, and the same with the rules
+// renderPolicy returns a host's policy with the rules for its PKI roles and its rights, and the same with the rules
 // for its reports.
-func (c *comparison) policyText(d *Difference, h *Host, keep []string) (roles, whole string, err error) {
-	wanted := rules(keep...) + c.rightRules(h.Name, d.rights...)
-	rights, _ := openbao.ParseRules(c.rightRules(cmp.Or(d.Was, h.Name), d.had...) + c.rightRules(h.Name, d.rights...)) // they were made here
-	roles, err = withRules(c.basePolicy(d), wanted, func(r openbao.Rule) bool {
+func (c *comparison) renderPolicy(d *Difference, h *Host, keptRoles []string) (withoutReports, complete string, err error) {
+	desired := pkiRoleRules(keptRoles...) + c.grantRules(h.Name, d.newGrants...)
+	grantRules, _ := openbao.ParseRules(c.grantRules(cmp.Or(d.Was, h.Name), d.oldGrants...) + c.grantRules(h.Name, d.newGrants...)) // they were made here
+	withoutReports, err = replaceManagedRules(c.basePolicy(d), desired, func(r openbao.Rule) bool {
 		path := strings.Replace(r.Path, "/sign/", "/roles/", 1)
-		_, ours := c.certificate(path)
-		return ours && (owner(path) == h.Name || owner(path) == d.Was) || slices.ContainsFunc(rights, r.Equal)
+		_, managed := c.managedCertificate(path)
+		return managed && (roleOwner(path) == h.Name || roleOwner(path) == d.Was) || slices.ContainsFunc(grantRules, r.Equal)
 	})
 	if err != nil {
 		return "", "", err
 	}
-	path, reports := report.Path(c.observed.AuthPath, h.Name), ""
-	if wanted != "" || h.Trust == On || h.Push {
-		reports = rule(path, "update")
+	path, reportRule := report.Path(c.observed.AuthPath, h.Name), ""
+	if desired != "" || h.Trust == On || h.Push {
+		reportRule = formatRule(path, "update")
 	}
 	reportPaths := []string{path, report.Path(c.observed.AuthPath, d.Was), keylimestate.Path(c.observed.AuthPath)}
-	whole, err = withRules(roles, reports+c.controllerRule(h), func(r openbao.Rule) bool { return slices.Contains(reportPaths, r.Path) })
-	return roles, whole, err
+	complete, err = replaceManagedRules(withoutReports, reportRule+c.controllerRule(h), func(r openbao.Rule) bool { return slices.Contains(reportPaths, r.Path) })
+	return withoutReports, complete, err
 }
 
 // basePolicy returns the text that a host's policy is made from. What a new or renamed host has
@@ -79,50 +79,50 @@ func (c *comparison) basePolicy(d *Difference) string {
 	if d.New || d.Was != "" {
 		name = d.Was
 	}
-	return strings.TrimPrefix(c.observed.Policies[name], joining)
+	return strings.TrimPrefix(c.observed.Policies[name], joiningMarker)
 }
 
-// rules returns the part of a host's policy for its PKI roles: to sign, and to read their names.
-func rules(rolePaths ...string) (text string) {
+// pkiRoleRules returns the part of a host's policy for its PKI roles: to sign, and to read their names.
+func pkiRoleRules(rolePaths ...string) (text string) {
 	for _, path := range rolePaths {
-		text += fmt.Sprintf(signRule, strings.Replace(path, "/roles/", "/sign/", 1)) + rule(path, "read")
+		text += fmt.Sprintf(signRuleFormat, strings.Replace(path, "/roles/", "/sign/", 1)) + formatRule(path, "read")
 	}
 	return text
 }
 
-const signRule = `path "%s" {
+const signRuleFormat = `path "%s" {
   capabilities        = ["update"]
   required_parameters = ["csr"]
   allowed_parameters  = { "csr" = [], "ttl" = [], "format" = [] }
 }
 `
 
-func rule(path, capability string) string {
+func formatRule(path, capability string) string {
 	return fmt.Sprintf("path %q {\n  capabilities = [%q]\n}\n", path, capability)
 }
 
-// withRules replaces our rules by the wanted ones. All other text stays, and so do
+// replaceManagedRules replaces our rules by the wanted ones. All other text stays, and so do
 // rules of ours that were only formatted.
-func withRules(text, wanted string, ours func(openbao.Rule) bool) (string, error) {
+func replaceManagedRules(text, desired string, isManaged func(openbao.Rule) bool) (string, error) {
 	if strings.HasPrefix(strings.TrimSpace(text), "{") {
 		return "", errors.New("it is in JSON")
 	}
-	own, err := openbao.ParseRules(text)
-	own = Where(own, ours)
-	if len(own) == strings.Count(wanted, "path \"") && hasRules(own, wanted) {
+	existing, err := openbao.ParseRules(text)
+	existing = Where(existing, isManaged)
+	if len(existing) == strings.Count(desired, "path \"") && hasRules(existing, desired) {
 		return text, err
 	}
-	for _, rule := range slices.Backward(own) {
+	for _, rule := range slices.Backward(existing) {
 		text = text[:rule.From] + text[rule.To:]
 	}
 	if text = strings.TrimSpace(text); text != "" {
 		text += "\n"
 	}
-	return text + wanted, err
+	return text + desired, err
 }
 
 // hasRules reports whether a policy has these rules, however they are formatted.
 func hasRules(policy openbao.Rules, text string) bool {
-	wanted, err := openbao.ParseRules(text)
-	return err == nil && !slices.ContainsFunc(wanted, func(r openbao.Rule) bool { return !slices.ContainsFunc(policy, r.Equal) })
+	desired, err := openbao.ParseRules(text)
+	return err == nil && !slices.ContainsFunc(desired, func(r openbao.Rule) bool { return !slices.ContainsFunc(policy, r.Equal) })
 }

@@ -9,26 +9,26 @@ import (
 
 // A policy that was only formatted is no difference, and its roles are still ours. One that allows
 // something else is corrected.
-func TestFormattedPolicy(t *testing.T) {
-	there := empty()
-	for _, c := range compared(t, parsed(t, shop), there, Options{}).Changes() {
-		there.make(c)
+func TestReformattedPolicyIsNotADifference(t *testing.T) {
+	observed := newEmptyObserved()
+	for _, change := range mustCompare(t, mustParse(t, customProgramsFile), observed, Options{}).Changes() {
+		observed.applyChange(change)
 	}
-	formatted := strings.NewReplacer("        =", " =", `{ "csr" = [], "ttl" = [],`, "{\n ttl = []\n csr = []\n", "}\npath", "}\n\n# ours\npath").Replace(there.Policies["web3"])
-	for text, differs := range map[string]bool{
+	formatted := strings.NewReplacer("        =", " =", `{ "csr" = [], "ttl" = [],`, "{\n ttl = []\n csr = []\n", "}\npath", "}\n\n# ours\npath").Replace(observed.Policies["web3"])
+	for text, wantDiffers := range map[string]bool{
 		formatted: false,
 		formatted + `path "secret/a" { capabilities = ["read"] }`:                  false,
 		formatted + `path "pki_int/roles/web3.shop" { capabilities = ["update"] }`: true,
 		strings.Replace(formatted, "ttl =", "alt_names =", 1):                      true,
 		strings.Replace(formatted, `required_parameters = ["csr"]`, "", 1):         true,
 	} {
-		there.Policies["web3"] = text
-		if diff := compared(t, parsed(t, shop), there, Options{}); diff.Empty() == differs {
-			t.Errorf("%q for\n%s", said(diff), text)
+		observed.Policies["web3"] = text
+		if diff := mustCompare(t, mustParse(t, customProgramsFile), observed, Options{}); diff.Empty() == wantDiffers {
+			t.Errorf("%q for\n%s", planLines(diff), text)
 		}
 	}
-	there.Policies["web3"] = formatted
-	if diff := compared(t, parsed(t, head+"[host.web3]\ntpm = \""+tpmA+"\"\n"), there, Options{Prune: true}); diff.Empty() || len(diff.Hosts[0].Losses) != 2 {
-		t.Errorf("pruned: %q", said(diff))
+	observed.Policies["web3"] = formatted
+	if diff := mustCompare(t, mustParse(t, serverLine+"[host.web3]\ntpm = \""+tpmA+"\"\n"), observed, Options{Prune: true}); diff.Empty() || len(diff.Hosts[0].Losses) != 2 {
+		t.Errorf("pruned: %q", planLines(diff))
 	}
 }

@@ -32,28 +32,28 @@ const (
 
 // RootCheck compares the roots that hosts report with the issuing CA of one PKI mount.
 type RootCheck struct {
-	listed     []*x509.Certificate // the mount's roots in the join document
-	accepted   []*x509.Certificate // those of them that the issuing CA leads to
-	digest     string
-	knownRoots func() []string
+	listedRoots []*x509.Certificate // the mount's roots in the join document
+	issuerRoots []*x509.Certificate // those of them that the issuing CA leads to
+	digest      string
+	knownRoots  func() []string
 }
 
 // NewRootCheck returns the check for a mount of the join document with this digest. chain is that
 // of the issuing CA. knownRoots returns the fingerprints of the roots in all stored join documents;
 // it is only called for a host that lacks a root.
 func NewRootCheck(mount joindoc.Mount, chain []*x509.Certificate, digest string, knownRoots func() []string) RootCheck {
-	return RootCheck{listed: mount.Roots(), accepted: mount.RootsAbove(chain), digest: digest, knownRoots: knownRoots}
+	return RootCheck{listedRoots: mount.Roots(), issuerRoots: mount.RootsAbove(chain), digest: digest, knownRoots: knownRoots}
 }
 
 // Compare returns the state of a host's roots, and the root that the host lacks, if any.
 func (c RootCheck) Compare(r *report.Report) (RootState, *x509.Certificate) {
 	trusted := slices.Concat(r.Roots, r.SystemRoots)
 	isTrusted := func(root *x509.Certificate) bool { return slices.Contains(trusted, report.Digest(root.Raw)) }
-	if len(trusted) == 0 || len(c.accepted) == 0 || slices.ContainsFunc(c.accepted, isTrusted) {
+	if len(trusted) == 0 || len(c.issuerRoots) == 0 || slices.ContainsFunc(c.issuerRoots, isTrusted) {
 		return RootsMatch, nil
 	}
-	missing := c.accepted[len(c.accepted)-1]
-	if r.Document == c.digest || slices.ContainsFunc(c.listed, isTrusted) || len(Minus(trusted, c.knownRoots()...)) > 0 {
+	missing := c.issuerRoots[len(c.issuerRoots)-1]
+	if r.Document == c.digest || slices.ContainsFunc(c.listedRoots, isTrusted) || len(Minus(trusted, c.knownRoots()...)) > 0 {
 		return RootsAhead, missing
 	}
 	return RootsBehind, missing
@@ -80,19 +80,19 @@ func TrustRootCommand(document *joindoc.Document) string {
 
 // compareRoots finds a host that would reject the certificates which OpenBao issues now. An equal
 // join document is no proof, because hosts follow a CA replacement without joining again.
-func (l *lag) compareRoots(r *report.Report) {
-	if len(l.options.TrustRoots) > 0 {
-		l.joins = true // after a restore, the stored report is also from the snapshot
+func (dc *driftCollector) compareRoots(r *report.Report) {
+	if len(dc.options.TrustRoots) > 0 {
+		dc.needsJoin = true // after a restore, the stored report is also from the snapshot
 	}
-	for _, mount := range l.mountsOf(l.host) {
-		state, root := l.roots[mount].Compare(r)
+	for _, mount := range dc.requiredMounts(dc.host) {
+		state, root := dc.rootChecks[mount].Compare(r)
 		switch {
 		case state == RootsMatch:
-		case state == RootsBehind || l.isNewMount(r, mount) || slices.Contains(l.options.TrustRoots, report.Digest(root.Raw)):
-			l.joinGap(true, "does not trust the root %q", root.Subject.CommonName)
+		case state == RootsBehind || dc.isNewMount(r, mount) || slices.Contains(dc.options.TrustRoots, report.Digest(root.Raw)):
+			dc.addJoinDrift(true, "does not trust the root %q", root.Subject.CommonName)
 		default:
-			l.needsRoot = true
-			l.gap(true, "if OpenBao was restored from an older snapshot, and no key of its roots was stolen, run "+TrustRootCommand(&l.observed.Document),
+			dc.needsTrustRoot = true
+			dc.addDrift(true, "if OpenBao was restored from an older snapshot, and no key of its roots was stolen, run "+TrustRootCommand(&dc.observed.Document),
 				"has retired the root %q, from which OpenBao issues", root.Subject.CommonName).NeedsRoot = true
 		}
 	}
@@ -101,12 +101,12 @@ func (l *lag) compareRoots(r *report.Report) {
 // isNewMount reports whether the fleet has moved to a mount since the host joined. The host cannot
 // have retired a root of a mount that it has never used.
 func (c *comparison) isNewMount(r *report.Report, mount string) bool {
-	joined := c.observed.Earlier[r.Document]
-	return joined != nil && !slices.Contains(openbao.Fleet{Document: *joined}.Mounts(), mount)
+	joinedWith := c.observed.Earlier[r.Document]
+	return joinedWith != nil && !slices.Contains(openbao.Fleet{Document: *joinedWith}.Mounts(), mount)
 }
 
-// mountsOf returns the PKI mounts whose roots a host needs.
-func (c *comparison) mountsOf(h *Host) (mounts []string) {
+// requiredMounts returns the PKI mounts whose roots a host needs.
+func (c *comparison) requiredMounts(h *Host) (mounts []string) {
 	if h.Trust == On {
 		mounts = append(mounts, c.observed.PKI.Path)
 	}
@@ -117,18 +117,18 @@ func (c *comparison) mountsOf(h *Host) (mounts []string) {
 }
 
 // isUnrecorded reports whether a host has a certificate that OpenBao should know, but does not.
-func (l *lag) isUnrecorded(r *openbao.Report, cert Certificate, serial string) bool {
-	if l.isNewMount(&r.Report, l.observed.MountOf(cert.Name)) {
+func (dc *driftCollector) isUnrecorded(r *openbao.Report, cert Certificate, serial string) bool {
+	if dc.isNewMount(&r.Report, dc.observed.MountOf(cert.Name)) {
 		return false // the certificate is in the mount that the fleet used before
 	}
-	role := l.observed.Roles[l.observed.rolePath(cert)]
-	return (role == nil || !role.NoStore) && openbao.IsSerialNumber(serial) && r.ExpectsRecords(l.observed.Time)
+	role := dc.observed.Roles[dc.observed.rolePath(cert)]
+	return (role == nil || !role.NoStore) && openbao.IsSerialNumber(serial) && r.ExpectsRecords(dc.observed.Time)
 }
 
-// noteRestore warns once if any host shows that OpenBao has gone back in time.
-func (c *comparison) noteRestore() {
-	if slices.ContainsFunc(c.diff.Gaps, func(g *Gap) bool { return g.NeedsRoot || g.unrecorded }) {
-		c.remark("OpenBao seems to have been restored from an older snapshot. %s", RestoreWarning)
+// warnAboutRestore warns once if any host shows that OpenBao has gone back in time.
+func (c *comparison) warnAboutRestore() {
+	if slices.ContainsFunc(c.diff.Gaps, func(drift *Gap) bool { return drift.NeedsRoot || drift.unrecorded }) {
+		c.warnf("OpenBao seems to have been restored from an older snapshot. %s", RestoreWarning)
 	}
 }
 

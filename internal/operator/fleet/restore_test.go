@@ -28,7 +28,7 @@ func TestRootCheck(t *testing.T) {
 	}
 	mount := joindoc.Mount{Root: string(cas["current"].RootPEM) + string(cas["next"].RootPEM)}
 	check := NewRootCheck(mount, chain, "now", func() []string { return []string{digests["old"], digests["current"], digests["next"]} })
-	for _, c := range []struct {
+	for _, tc := range []struct {
 		name, document, root string
 		want                 RootState
 	}{
@@ -38,26 +38,26 @@ func TestRootCheck(t *testing.T) {
 		{"joined again after that replacement", "later", "future", RootsAhead},
 		{"finished a replacement that the snapshot interrupts", "earlier", "next", RootsAhead},
 	} {
-		state, missing := check.Compare(&report.Report{Document: c.document, Roots: []string{digests[c.root]}})
-		if state != c.want || state != RootsMatch && report.Digest(missing.Raw) != digests["current"] {
-			t.Errorf("%s: got state %d, want %d", c.name, state, c.want)
+		state, missing := check.Compare(&report.Report{Document: tc.document, Roots: []string{digests[tc.root]}})
+		if state != tc.want || state != RootsMatch && report.Digest(missing.Raw) != digests["current"] {
+			t.Errorf("%s: got state %d, want %d", tc.name, state, tc.want)
 		}
 	}
 }
 
-func TestLifetimeLags(t *testing.T) {
+func TestIsLifetimeOutdated(t *testing.T) {
 	const backdated = time.Minute
-	for _, c := range []struct {
-		actual, wanted time.Duration
-		lags           bool
+	for _, tc := range []struct {
+		actual, desired time.Duration
+		want            bool
 	}{
-		{dayTTL + backdated, dayTTL, false},
-		{dayTTL + backdated, 7 * dayTTL, true},
-		{dayTTL + backdated, time.Hour, true},
-		{8*time.Hour + backdated, dayTTL, false}, // the host's own ttl
+		{defaultTTL + backdated, defaultTTL, false},
+		{defaultTTL + backdated, 7 * defaultTTL, true},
+		{defaultTTL + backdated, time.Hour, true},
+		{8*time.Hour + backdated, defaultTTL, false}, // the host's own ttl
 	} {
-		if got := LifetimeLags(c.actual, c.wanted); got != c.lags {
-			t.Errorf("LifetimeLags(%s, %s) = %t", c.actual, c.wanted, got)
+		if got := LifetimeLags(tc.actual, tc.desired); got != tc.want {
+			t.Errorf("LifetimeLags(%s, %s) = %t", tc.actual, tc.desired, got)
 		}
 	}
 }

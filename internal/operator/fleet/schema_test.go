@@ -12,7 +12,7 @@ import (
 	"github.com/santhosh-tekuri/jsonschema/v6"
 )
 
-func schema(t *testing.T) *jsonschema.Schema {
+func compileSchema(t *testing.T) *jsonschema.Schema {
 	t.Helper()
 	text, err := json.Marshal(Schema())
 	if err != nil {
@@ -33,8 +33,8 @@ func schema(t *testing.T) *jsonschema.Schema {
 	return compiled
 }
 
-// judged is what an editor says of a fleet file.
-func judged(t *testing.T, s *jsonschema.Schema, text string) error {
+// validateWithSchema is what an editor says of a fleet file.
+func validateWithSchema(t *testing.T, s *jsonschema.Schema, text string) error {
 	t.Helper()
 	var tables map[string]any
 	if _, err := toml.Decode(text, &tables); err != nil {
@@ -53,39 +53,39 @@ func judged(t *testing.T, s *jsonschema.Schema, text string) error {
 
 // An editor shows no error where omen takes a file, and shows those that need no
 // comparison of two hosts.
-func TestSchema(t *testing.T) {
-	s := schema(t)
-	for _, text := range []string{whole, head, head + "[host.a]\nboot = \"watch\"\nttl = \"24h\"\nshop = [\"a.test\"]\n"} {
-		parsed(t, text)
-		if err := judged(t, s, text); err != nil {
+func TestSchemaAgreesWithParser(t *testing.T) {
+	s := compileSchema(t)
+	for _, text := range []string{fullExampleFile, serverLine, serverLine + "[host.a]\nboot = \"watch\"\nttl = \"24h\"\nshop = [\"a.test\"]\n"} {
+		mustParse(t, text)
+		if err := validateWithSchema(t, s, text); err != nil {
 			t.Errorf("%v in\n%s", err, text)
 		}
 	}
 	for _, text := range []string{
-		"", "server = 1\n", head + "hosts = 1\n", head + "[defaults]\naddress = \"10.0.0.1\"\n", head + "[host.\"a.test\"]\n",
-		head + "[host.a]\nMy-Shop = [\"a.test\"]\n", head + "[host.a]\nnginx = []\n", head + "[host.a]\nnginx = [1]\n",
-		head + "[host.a]\nboot = \"always\"\n", head + "[host.a]\ntpm = \"sha256-aa\"\n", head + "[group.a]\nttl = \"soon\"\n",
+		"", "server = 1\n", serverLine + "hosts = 1\n", serverLine + "[defaults]\naddress = \"10.0.0.1\"\n", serverLine + "[host.\"a.test\"]\n",
+		serverLine + "[host.a]\nMy-Shop = [\"a.test\"]\n", serverLine + "[host.a]\nnginx = []\n", serverLine + "[host.a]\nnginx = [1]\n",
+		serverLine + "[host.a]\nboot = \"always\"\n", serverLine + "[host.a]\ntpm = \"sha256-aa\"\n", serverLine + "[group.a]\nttl = \"soon\"\n",
 	} {
 		if _, err := Parse("f", []byte(text)); err == nil {
 			t.Errorf("omen takes\n%s", text)
 		}
-		if judged(t, s, text) == nil {
+		if validateWithSchema(t, s, text) == nil {
 			t.Errorf("an editor takes\n%s", text)
 		}
 	}
 }
 
 // Every key has a help, which is what editors show, and one place.
-func TestKeys(t *testing.T) {
-	for _, keys := range [][]key{topKeys, commonKeys, allHostKeys()} {
-		names := namesOf(keys)
+func TestKeysAreUniqueAndDocumented(t *testing.T) {
+	for _, keys := range [][]keySpec{topLevelKeys, commonKeys, allHostKeys()} {
+		names := keyNames(keys)
 		slices.Sort(names)
 		if len(slices.Compact(names)) != len(keys) {
-			t.Errorf("a key stands twice in %v", namesOf(keys))
+			t.Errorf("a key stands twice in %v", keyNames(keys))
 		}
 		for _, k := range keys {
-			if !strings.HasSuffix(k.help, ".") || len(k.form) == 0 {
-				t.Errorf("%s: help %q, form %v", k.name, k.help, k.form)
+			if !strings.HasSuffix(k.help, ".") || len(k.schema) == 0 {
+				t.Errorf("%s: help %q, form %v", k.name, k.help, k.schema)
 			}
 		}
 	}

@@ -18,8 +18,8 @@ func OwnSecret(host, name string) string { return "hosts/" + host + "/" + name }
 // SharedSecret returns the path of the secret for hosts without one of their own, below kv/.
 func SharedSecret(name string) string { return "shared/" + name }
 
-func (h *Host) readSecrets(v value) (valid bool, fault, hint string) {
-	names, valid := v.texts()
+func (h *Host) parseSecrets(v value) (valid bool, message, hint string) {
+	names, valid := v.asStrings()
 	for _, name := range names {
 		if err := program.CheckSecret(name); err != nil {
 			return false, err.Error(), program.NameRule
@@ -34,9 +34,9 @@ func (h *Host) readSecrets(v value) (valid bool, fault, hint string) {
 
 // ToAsk returns the paths below kv/ whose values a comparison with this host depends on.
 func (o *Observed) ToAsk(h *Host) (paths []string) {
-	_, renames := o.Hosts[h.Was]
+	_, isRenamed := o.Hosts[h.Was]
 	for _, name := range h.Secrets {
-		if renames {
+		if isRenamed {
 			paths = append(paths, OwnSecret(h.Was, name))
 		}
 		if SecretState(o.Hosts[h.Name].Reported(), name) != report.SecretPresent {
@@ -50,17 +50,17 @@ func (o *Observed) ToAsk(h *Host) (paths []string) {
 // a secret that the host does not ask for.
 func SecretState(r *report.Report, name string) report.SecretState {
 	if r != nil {
-		if at := slices.IndexFunc(r.Secrets, func(s report.Secret) bool { return s.Name == name }); at >= 0 {
-			return r.Secrets[at].State
+		if i := slices.IndexFunc(r.Secrets, func(s report.Secret) bool { return s.Name == name }); i >= 0 {
+			return r.Secrets[i].State
 		}
 	}
 	return ""
 }
 
-// lacks reports that a path below kv/ is known to have no value.
-func (o *Observed) lacks(path string) bool {
-	has, known := o.Values[path]
-	return known && !has
+// isKnownMissing reports that a path below kv/ is known to have no value.
+func (o *Observed) isKnownMissing(path string) bool {
+	hasValue, known := o.Values[path]
+	return known && !hasValue
 }
 
 // checkSecrets refuses secrets without KV version 2, and a renaming that would lose a host's own.
@@ -70,40 +70,40 @@ func (c *comparison) checkSecrets() {
 			from, to := OwnSecret(h.Was, name), OwnSecret(h.Name, name)
 			switch {
 			case c.observed.KV == openbao.KVMissing:
-				c.add(h.line("secrets"), "bao secrets enable -path=kv kv-v2", "%s: secrets: there is no KV mount at kv/", h.Name)
+				c.add(h.lineOf("secrets"), "bao secrets enable -path=kv kv-v2", "%s: secrets: there is no KV mount at kv/", h.Name)
 				return
 			case c.observed.KV == openbao.KVVersion1:
-				c.add(h.line("secrets"), "bao kv enable-versioning kv", "%s: secrets: the KV mount at kv/ has version 1", h.Name)
+				c.add(h.lineOf("secrets"), "bao kv enable-versioning kv", "%s: secrets: the KV mount at kv/ has version 1", h.Name)
 				return
-			case c.observed.Values[from] && c.observed.lacks(to):
-				c.add(h.line("was"), termsafe.Command("bao", "kv", "get", "-format=json", "-field=data", "kv/"+from)+" | "+termsafe.Command("bao", "kv", "put", "kv/"+to, "-"),
+			case c.observed.Values[from] && c.observed.isKnownMissing(to):
+				c.add(h.lineOf("was"), termsafe.Command("bao", "kv", "get", "-format=json", "-field=data", "kv/"+from)+" | "+termsafe.Command("bao", "kv", "put", "kv/"+to, "-"),
 					"%s would lose the secret %s: copy it to the new name first", h.Name, name)
-			case c.observed.mayLose(h, name):
-				c.add(h.line("was"), "log in with a token that may read kv/subkeys/hosts/*, which reveals no values",
+			case c.observed.mayLoseSecret(h, name):
+				c.add(h.lineOf("was"), "log in with a token that may read kv/subkeys/hosts/*, which reveals no values",
 					"cannot tell whether %s would lose the secret %s by its new name", h.Name, name)
 			}
 		}
 	}
 }
 
-// mayLose reports whether a host is about to be renamed, and the token may not check that its own
+// mayLoseSecret reports whether a host is about to be renamed, and the token may not check that its own
 // secret has been copied to the new name. The host deletes a secret that has no value.
-func (o *Observed) mayLose(h *Host, secret string) bool {
+func (o *Observed) mayLoseSecret(h *Host, secret string) bool {
 	_, oldExists := o.Hosts[h.Was]
 	_, newExists := o.Hosts[h.Name]
-	return oldExists && !newExists && !o.lacks(OwnSecret(h.Was, secret)) && !o.Values[OwnSecret(h.Name, secret)]
+	return oldExists && !newExists && !o.isKnownMissing(OwnSecret(h.Was, secret)) && !o.Values[OwnSecret(h.Name, secret)]
 }
 
-// compareValues names the secrets that have no value, or that the host has not got. The report may be nil.
-func (l *lag) compareValues(r *report.Report) {
-	for _, name := range l.host.Secrets {
-		switch own := OwnSecret(l.host.Name, name); {
-		case l.observed.lacks(own) && l.observed.lacks(SharedSecret(name)):
-			l.gap(false, termsafe.Command("bao", "kv", "put", "kv/"+own, "KEY=VALUE"), "has no value for the secret %s yet", name)
+// compareSecrets names the secrets that have no value, or that the host has not got. The report may be nil.
+func (dc *driftCollector) compareSecrets(r *report.Report) {
+	for _, name := range dc.host.Secrets {
+		switch hostPath := OwnSecret(dc.host.Name, name); {
+		case dc.observed.isKnownMissing(hostPath) && dc.observed.isKnownMissing(SharedSecret(name)):
+			dc.addDrift(false, termsafe.Command("bao", "kv", "put", "kv/"+hostPath, "KEY=VALUE"), "has no value for the secret %s yet", name)
 		case SecretState(r, name) == report.SecretFailed:
-			l.gap(false, "omen-agent status there says why", "cannot use the secret %s", name)
+			dc.addDrift(false, "omen-agent status there says why", "cannot use the secret %s", name)
 		case SecretState(r, name) == report.SecretAbsent:
-			l.gap(false, "it follows within ten minutes, or at once by omen-agent secrets there", "has not fetched the secret %s", name)
+			dc.addDrift(false, "it follows within ten minutes, or at once by omen-agent secrets there", "has not fetched the secret %s", name)
 		}
 	}
 }

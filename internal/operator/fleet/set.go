@@ -24,6 +24,6 @@ func Minus[T comparable](list []T, items ...T) []T {
 func SameSet[T comparable](a, b []T) bool { return len(Minus(a, b...))+len(Minus(b, a...)) == 0 }
 
 // Where returns a copy of a list with the items that fit.
-func Where[T any](list []T, fits func(T) bool) []T {
-	return slices.DeleteFunc(slices.Clone(list), func(item T) bool { return !fits(item) })
+func Where[T any](list []T, keep func(T) bool) []T {
+	return slices.DeleteFunc(slices.Clone(list), func(item T) bool { return !keep(item) })
 }

@@ -14,46 +14,46 @@ import (
 
 func fleetWithTPM(t *testing.T, value string) *Fleet {
 	t.Helper()
-	return parsed(t, fmt.Sprintf("%s[host.web3]\ntpm = %q\nnginx = [\"web3.test\"]\n", head, value))
+	return mustParse(t, fmt.Sprintf("%s[host.web3]\ntpm = %q\nnginx = [\"web3.test\"]\n", serverLine, value))
 }
 
-func TestUncertifiedIsGrantedOnlyByItsPrefix(t *testing.T) {
+func TestUncertifiedIsGrantedOnlyByPrefix(t *testing.T) {
 	const (
-		role    = "\nauth/tpm/role/omen ek_classes"
-		host    = "\nauth/tpm/host/web3 allow_uncertified_ek"
-		warning = "WARNING: is admitted without an EK certificate"
-		note    = "may log in without an EK certificate, but the file does not say so"
+		roleChange = "\nauth/tpm/role/omen ek_classes"
+		hostChange = "\nauth/tpm/host/web3 allow_uncertified_ek"
+		warning    = "WARNING: is admitted without an EK certificate"
+		note       = "may log in without an EK certificate, but the file does not say so"
 	)
-	id, other := tpm("a"), tpm("b")
+	id, otherID := testTPMID("a"), testTPMID("b")
 	for name, tt := range map[string]struct {
-		value          string // of tpm
-		allowed, class bool   // by the record, by the role
-		want           []string
+		value                   string // of tpm
+		hostAllows, roleAccepts bool   // by the record, by the role
+		want                    []string
 	}{
 		"plain ID":                     {value: id},
-		"plain ID, role accepts":       {value: id, class: true},
-		"plain ID, allowed with bao":   {value: id, allowed: true, class: true, want: []string{note}},
-		"plain ID of a new board":      {value: other, allowed: true, class: true},
-		"prefix":                       {value: "uncertified:" + id, want: []string{role, host, warning}},
-		"prefix, role accepts":         {value: "uncertified:" + id, class: true, want: []string{host, warning}},
-		"prefix, role lost the class":  {value: "uncertified:" + id, allowed: true, want: []string{role, warning}},
-		"prefix, applied":              {value: "uncertified:" + id, allowed: true, class: true},
-		"prefix and ID of a new board": {value: "uncertified:" + other, allowed: true, class: true, want: []string{host, warning}},
+		"plain ID, role accepts":       {value: id, roleAccepts: true},
+		"plain ID, allowed with bao":   {value: id, hostAllows: true, roleAccepts: true, want: []string{note}},
+		"plain ID of a new board":      {value: otherID, hostAllows: true, roleAccepts: true},
+		"prefix":                       {value: "uncertified:" + id, want: []string{roleChange, hostChange, warning}},
+		"prefix, role accepts":         {value: "uncertified:" + id, roleAccepts: true, want: []string{hostChange, warning}},
+		"prefix, role lost the class":  {value: "uncertified:" + id, hostAllows: true, want: []string{roleChange, warning}},
+		"prefix, applied":              {value: "uncertified:" + id, hostAllows: true, roleAccepts: true},
+		"prefix and ID of a new board": {value: "uncertified:" + otherID, hostAllows: true, roleAccepts: true, want: []string{hostChange, warning}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			there := empty()
-			for _, change := range compared(t, fleetWithTPM(t, id), there, Options{NoSSH: true}).Changes() {
-				there.make(change)
+			observed := newEmptyObserved()
+			for _, change := range mustCompare(t, fleetWithTPM(t, id), observed, Options{NoSSH: true}).Changes() {
+				observed.applyChange(change)
 			}
-			there.Hosts["web3"] = openbao.Host{
-				TPMIDs: []attest.TPMID{attest.TPMID(id)}, Roles: []string{"omen"}, LastSeen: time.Now(), AllowUncertifiedEK: tt.allowed,
+			observed.Hosts["web3"] = openbao.Host{
+				TPMIDs: []attest.TPMID{attest.TPMID(id)}, Roles: []string{"omen"}, LastSeen: time.Now(), AllowUncertifiedEK: tt.hostAllows,
 			}
-			there.EKClasses = []string{"hardware"}
-			if tt.class {
-				there.EKClasses = append(there.EKClasses, "uncertified")
+			observed.EKClasses = []string{"hardware"}
+			if tt.roleAccepts {
+				observed.EKClasses = append(observed.EKClasses, "uncertified")
 			}
-			diff := compared(t, fleetWithTPM(t, tt.value), there, Options{NoSSH: true, Prune: true})
-			text := strings.Join(said(diff), "\n")
+			diff := mustCompare(t, fleetWithTPM(t, tt.value), observed, Options{NoSSH: true, Prune: true})
+			text := strings.Join(planLines(diff), "\n")
 			for _, change := range diff.Changes() {
 				for field := range change.Data {
 					text += "\n" + change.Path + " " + field
@@ -62,7 +62,7 @@ func TestUncertifiedIsGrantedOnlyByItsPrefix(t *testing.T) {
 					t.Errorf("ek_classes becomes %v", classes)
 				}
 			}
-			for _, part := range Minus([]string{role, host, warning, note}, tt.want...) {
+			for _, part := range Minus([]string{roleChange, hostChange, warning, note}, tt.want...) {
 				if strings.Contains(text, part) {
 					t.Errorf("unexpected %q in\n%s", part, text)
 				}
@@ -79,15 +79,15 @@ func TestUncertifiedIsGrantedOnlyByItsPrefix(t *testing.T) {
 	}
 }
 
-func TestUncertifiedNeedsATPMID(t *testing.T) {
-	s := schema(t)
+func TestUncertifiedPrefixRequiresTPMID(t *testing.T) {
+	s := compileSchema(t)
 	for value, valid := range map[string]bool{
-		"uncertified:" + tpm("a"): true, "uncertified:": false, "uncertified": false,
-		"uncertified:uncertified:" + tpm("a"): false, "certified:" + tpm("a"): false,
+		"uncertified:" + testTPMID("a"): true, "uncertified:": false, "uncertified": false,
+		"uncertified:uncertified:" + testTPMID("a"): false, "certified:" + testTPMID("a"): false,
 	} {
-		text := fmt.Sprintf("%s[host.a]\ntpm = %q\n", head, value)
+		text := fmt.Sprintf("%s[host.a]\ntpm = %q\n", serverLine, value)
 		_, parseErr := Parse("fleet.toml", []byte(text))
-		schemaErr := judged(t, s, text)
+		schemaErr := validateWithSchema(t, s, text)
 		if (parseErr == nil) != valid || (schemaErr == nil) != valid {
 			t.Errorf("%s: parser: %v; schema: %v", value, parseErr, schemaErr)
 		}

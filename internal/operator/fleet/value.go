@@ -14,13 +14,13 @@ type value struct {
 	raw  toml.Primitive
 }
 
-// text is the value, if it is a text.
-func (v value) text() (text string, ok bool) {
+// asString is the value, if it is a text.
+func (v value) asString() (text string, ok bool) {
 	return text, v.meta.PrimitiveDecode(v.raw, &text) == nil
 }
 
-// onOrOff is the value, if it is true or false.
-func (v value) onOrOff() Switch {
+// asSwitch is the value, if it is true or false.
+func (v value) asSwitch() Switch {
 	var on bool
 	switch err := v.meta.PrimitiveDecode(v.raw, &on); {
 	case err != nil:
@@ -31,27 +31,27 @@ func (v value) onOrOff() Switch {
 	return Off
 }
 
-// texts is the value, if it is a list of texts or a single one.
-func (v value) texts() (texts []string, ok bool) {
-	if text, ok := v.text(); ok {
+// asStrings is the value, if it is a list of texts or a single one.
+func (v value) asStrings() (list []string, ok bool) {
+	if text, ok := v.asString(); ok {
 		return []string{text}, true
 	}
-	if v.meta.PrimitiveDecode(v.raw, &texts) != nil {
+	if v.meta.PrimitiveDecode(v.raw, &list) != nil {
 		return nil, false
 	}
-	return texts, true
+	return list, true
 }
 
-// table is the value, if it is a table.
-func (v value) table() (table map[string]value, ok bool) {
+// asTable is the value, if it is a table.
+func (v value) asTable() (table map[string]value, ok bool) {
 	var raw map[string]toml.Primitive
 	if v.meta.PrimitiveDecode(v.raw, &raw) != nil || raw == nil { // which is how the library passes over a number
 		return nil, false
 	}
-	return valuesOf(v.meta, raw), true
+	return wrapValues(v.meta, raw), true
 }
 
-func valuesOf(meta *toml.MetaData, raw map[string]toml.Primitive) map[string]value {
+func wrapValues(meta *toml.MetaData, raw map[string]toml.Primitive) map[string]value {
 	table := make(map[string]value, len(raw))
 	for key, primitive := range raw {
 		table[key] = value{meta, primitive}
@@ -59,25 +59,25 @@ func valuesOf(meta *toml.MetaData, raw map[string]toml.Primitive) map[string]val
 	return table
 }
 
-// refusing takes no value, and has the library say on which line it stands.
-type refusing struct{}
+// failingUnmarshaler takes no value, and has the library say on which line it stands.
+type failingUnmarshaler struct{}
 
 // UnmarshalTOML refuses.
-func (*refusing) UnmarshalTOML(any) error { return errors.New("refused") }
+func (*failingUnmarshaler) UnmarshalTOML(any) error { return errors.New("refused") }
 
 // line is where the value begins. A table that no line of its own opens begins with its
 // first value.
 func (v value) line() int {
-	var at toml.ParseError
-	if errors.As(v.meta.PrimitiveDecode(v.raw, new(refusing)), &at) && at.Position.Line > 0 {
-		return at.Position.Line
+	var parseErr toml.ParseError
+	if errors.As(v.meta.PrimitiveDecode(v.raw, new(failingUnmarshaler)), &parseErr) && parseErr.Position.Line > 0 {
+		return parseErr.Position.Line
 	}
-	first := 0
-	table, _ := v.table()
+	firstLine := 0
+	table, _ := v.asTable()
 	for _, inner := range table {
-		if line := inner.line(); first == 0 || line > 0 && line < first {
-			first = line
+		if line := inner.line(); firstLine == 0 || line > 0 && line < firstLine {
+			firstLine = line
 		}
 	}
-	return first
+	return firstLine
 }

@@ -11,30 +11,30 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 )
 
-// visit decides what omen apply does on a host by ssh: have it join, renew, or upgrade its agent.
-func (c *comparison) visit(d *Difference, h *Host, record openbao.Host, l *lag) {
-	named := slices.Contains(c.options.Named, h.Name)
-	d.first = !record.Seen() || strings.HasPrefix(c.observed.Policies[h.Name], joining)
-	byHand := record.Report != nil && record.Report.Document == ""
-	upgrades := c.upgrade(d, h, record, named)
-	if l.needsRoot || !c.reaches(h, record, named) {
+// planSSH decides what omen apply does on a host by ssh: have it join, renew, or upgrade its agent.
+func (c *comparison) planSSH(d *Difference, h *Host, record openbao.Host, dc *driftCollector) {
+	isNamed := slices.Contains(c.options.Named, h.Name)
+	d.firstJoin = !record.Seen() || strings.HasPrefix(c.observed.Policies[h.Name], joiningMarker)
+	manualConfig := record.Report != nil && record.Report.Document == ""
+	needsUpgrade := c.planUpgrade(d, h, record, isNamed)
+	if dc.needsTrustRoot || !c.usesSSH(h, record, isNamed) {
 		d.Upgrade = nil
 		return
 	}
-	if !d.first && !byHand {
-		d.Again, d.Renews = d.Again || l.joins, Union(l.renews, d.renamed...)
+	if !d.firstJoin && !manualConfig {
+		d.Again, d.Renews = d.Again || dc.needsJoin, Union(dc.renewals, d.renamedCertificates...)
 	}
-	d.Joins, d.Must = d.first || d.Again || named && !byHand, d.first && !d.Again && !h.Uncertified || named
-	if d.Joins || len(d.Renews) > 0 || upgrades || named {
+	d.Joins, d.Must = d.firstJoin || d.Again || isNamed && !manualConfig, d.firstJoin && !d.Again && !h.Uncertified || isNamed
+	if d.Joins || len(d.Renews) > 0 || needsUpgrade || isNamed {
 		d.SSH, d.Here = h.SSH.String(), c.options.IsHere != nil && c.options.IsHere(h.SSH)
 	}
 }
 
-// reaches reports whether ssh is used for a host. One with a TPM ID in the file is enrolled without
+// usesSSH reports whether ssh is used for a host. One with a TPM ID in the file is enrolled without
 // ssh, unless that TPM is uncertified and needs a setting on the host. A blocked host cannot log in.
-func (c *comparison) reaches(h *Host, record openbao.Host, named bool) bool {
-	_, hasSSH := h.places["ssh"]
-	return !c.options.NoSSH && (named || !record.Blocked() && (h.TPM == "" || h.Uncertified || hasSSH && record.Seen()))
+func (c *comparison) usesSSH(h *Host, record openbao.Host, isNamed bool) bool {
+	_, hasSSH := h.values["ssh"]
+	return !c.options.NoSSH && (isNamed || !record.Blocked() && (h.TPM == "" || h.Uncertified || hasSSH && record.Seen()))
 }
 
 // Upgrade is the installation of a package on a host.
@@ -43,14 +43,14 @@ type Upgrade struct {
 	To   string `json:"to"`
 }
 
-// upgrade notes that a host may need the package. A newer agent is only replaced on a named host.
-func (c *comparison) upgrade(d *Difference, h *Host, record openbao.Host, named bool) bool {
+// planUpgrade notes that a host may need the package. A newer agent is only replaced on a named host.
+func (c *comparison) planUpgrade(d *Difference, h *Host, record openbao.Host, isNamed bool) bool {
 	u := &Upgrade{To: c.options.Version}
 	if record.Report != nil {
 		u.From = record.Report.Version
 	}
 	order, known := CompareVersions(u.From, u.To)
-	if u.To == "" || u.From != "" && !named && (!known || order >= 0) {
+	if u.To == "" || u.From != "" && !isNamed && (!known || order >= 0) {
 		return false
 	}
 	if d.Upgrade = u; known && order < 0 {
@@ -62,10 +62,10 @@ func (c *comparison) upgrade(d *Difference, h *Host, record openbao.Host, named 
 // CompareVersions orders two versions as programs and packages write them: v0.3.0-rc1, 0.3.0~rc1.
 // It reports false if one is no version.
 func CompareVersions(a, b string) (order int, known bool) {
-	first, errA := version.NewSemver(strings.ReplaceAll(a, "~", "-"))
-	second, errB := version.NewSemver(strings.ReplaceAll(b, "~", "-"))
+	versionA, errA := version.NewSemver(strings.ReplaceAll(a, "~", "-"))
+	versionB, errB := version.NewSemver(strings.ReplaceAll(b, "~", "-"))
 	if errA != nil || errB != nil {
 		return 0, false
 	}
-	return first.Compare(second), true
+	return versionA.Compare(versionB), true
 }

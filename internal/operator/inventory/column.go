@@ -22,9 +22,9 @@ const (
 	portColumn    column = "port"
 )
 
-// titles are how lists call the columns, without blanks and signs, also where a spreadsheet
+// columnHeaders are how lists call the columns, without blanks and signs, also where a spreadsheet
 // puts semicolons. Where a list has two of them, the first counts.
-var titles = map[column][]string{
+var columnHeaders = map[column][]string{
 	hostColumn: {"host", "hostname", "inventoryhostname", "servername", "computername", "machinename", "devicename", "nodename", "vmname", "rechnername", "nomdhôte",
 		"server", "computer", "machine", "node", "vm", "name", "fqdn", "dnsname"},
 	namesColumn:   {"names", "fqdn", "fqdns", "dnsname", "dnsnames", "domains", "domainnames", "sans", "san", "subjectalternativenames", "aliases", "certificatenames", "servernames", "vhosts"},
@@ -36,28 +36,28 @@ var titles = map[column][]string{
 	portColumn:    {"sshport", "ansibleport", "ansiblesshport"},
 }
 
-// order is in which columns choose their titles.
-var order = []column{hostColumn, namesColumn, addressColumn, programColumn, tpmColumn, ekColumn, userColumn, portColumn}
+// columnPriority is in which columns choose their titles.
+var columnPriority = []column{hostColumn, namesColumn, addressColumn, programColumn, tpmColumn, ekColumn, userColumn, portColumn}
 
-// columnsOf says what each title of a list stands for, and which titles stand for nothing.
-func columnsOf(said []string) (columns []column, unused []string) {
-	columns = make([]column, len(said))
-	plain := make([]string, len(said))
-	for i, title := range said {
-		plain[i] = strings.Join(partsOf(title), "")
-		columns[i] = column(programOf(title))
+// matchColumns says what each title of a list stands for, and which titles stand for nothing.
+func matchColumns(headers []string) (columns []column, unused []string) {
+	columns = make([]column, len(headers))
+	normalized := make([]string, len(headers))
+	for i, header := range headers {
+		normalized[i] = strings.Join(tokenize(header), "")
+		columns[i] = column(exactProgram(header))
 	}
-	for _, c := range order {
-		for _, title := range titles[c] {
-			if at := slices.Index(plain, title); at >= 0 && columns[at] == noColumn {
-				columns[at] = c
+	for _, col := range columnPriority {
+		for _, header := range columnHeaders[col] {
+			if index := slices.Index(normalized, header); index >= 0 && columns[index] == noColumn {
+				columns[index] = col
 				break
 			}
 		}
 	}
-	for i, title := range said {
-		if columns[i] == noColumn && plain[i] != "" {
-			unused = append(unused, title)
+	for i, header := range headers {
+		if columns[i] == noColumn && normalized[i] != "" {
+			unused = append(unused, header)
 		}
 	}
 	return columns, unused

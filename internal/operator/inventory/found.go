@@ -47,45 +47,45 @@ type Wish struct {
 	Domain  string // of hosts that are listed by one label
 }
 
-func (f *Found) remark(format string, args ...any) {
-	f.Remarks = append(f.Remarks, fmt.Sprintf(format, args...))
+func (inv *Found) warnf(format string, args ...any) {
+	inv.Remarks = append(inv.Remarks, fmt.Sprintf(format, args...))
 }
 
 // Open returns the hosts that the operator has to finish in the file.
-func (f *Found) Open() []string {
-	open := []string{}
-	for _, h := range f.Hosts {
-		for word, names := range h.Names {
-			if word == "" || len(names) == 0 {
-				open = append(open, h.Name)
+func (inv *Found) Open() []string {
+	unfinished := []string{}
+	for _, h := range inv.Hosts {
+		for programName, names := range h.Names {
+			if programName == "" || len(names) == 0 {
+				unfinished = append(unfinished, h.Name)
 			}
 		}
 	}
-	return slices.Compact(open)
+	return slices.Compact(unfinished)
 }
 
-// add gives the host names for a program, each once.
-func (h *Host) add(word string, names ...string) {
+// addNames gives the host names for a program, each once.
+func (h *Host) addNames(programName string, names ...string) {
 	if h.Names == nil {
 		h.Names = map[string][]string{}
 	}
-	h.Names[word] = fleet.Union(h.Names[word], names...)
+	h.Names[programName] = fleet.Union(h.Names[programName], names...)
 }
 
-// sayShared has a person look at names of several hosts: each can show them.
-func (f *Found) sayShared() {
-	if shared := f.shared(); len(shared) > 0 {
-		f.remark("several hosts have these names, so they are listed as shared: %s", strings.Join(shared, ", "))
+// warnAboutSharedNames has a person look at names of several hosts: each can show them.
+func (inv *Found) warnAboutSharedNames() {
+	if shared := inv.sharedNames(); len(shared) > 0 {
+		inv.warnf("several hosts have these names, so they are listed as shared: %s", strings.Join(shared, ", "))
 	}
 }
 
-// shared are names that several hosts have.
-func (f *Found) shared() []string {
+// sharedNames are names that several hosts have.
+func (inv *Found) sharedNames() []string {
 	owners, shared := map[string]string{}, map[string]bool{}
-	for _, h := range f.Hosts {
+	for _, h := range inv.Hosts {
 		for _, names := range h.Names {
 			for _, name := range names {
-				if other, taken := owners[name]; taken && other != h.Name && !fleet.Everywhere(name) {
+				if ownerName, ok := owners[name]; ok && ownerName != h.Name && !fleet.Everywhere(name) {
 					shared[name] = true
 				}
 				owners[name] = h.Name

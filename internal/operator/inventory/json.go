@@ -20,7 +20,7 @@ import (
 func readJSON(text string) (*sheet, *fleet.Fault) {
 	d := json.NewDecoder(strings.NewReader(text))
 	d.UseNumber()
-	var all []any
+	var values []any
 	for {
 		var value any
 		err := d.Decode(&value)
@@ -28,106 +28,106 @@ func readJSON(text string) (*sheet, *fleet.Fault) {
 			break
 		}
 		if err != nil {
-			return nil, badJSON(text, int(d.InputOffset()), err)
+			return nil, jsonError(text, int(d.InputOffset()), err)
 		}
-		all = append(all, value)
+		values = append(values, value)
 	}
-	machines, total := pages(all)
-	s := sheetOf(machines)
-	if total > int64(len(machines)) {
-		s.gaps = []fleet.Fault{{What: fmt.Sprintf("these are %d of %d machines", len(machines), total), Remedy: "put all pages into the file, one after the other"}}
+	objects, total := joinPages(values)
+	s := newSheet(objects)
+	if total > int64(len(objects)) {
+		s.omissions = []fleet.Fault{{What: fmt.Sprintf("these are %d of %d machines", len(objects), total), Remedy: "put all pages into the file, one after the other"}}
 	}
-	if knownIn(s.titles) == 0 {
+	if countKnownColumns(s.headers) == 0 {
 		return nil, &fleet.Fault{What: "not a list of machines", Remedy: "use a form such as [{\"host\": " +
 			"\"web3.example.test\", \"address\": \"10.0.0.3\", \"program\": \"nginx\"}]"}
 	}
 	return s, nil
 }
 
-// fromAnsible makes a list of what only Ansible reads, as INI and YAML.
-const fromAnsible = "convert an Ansible inventory with ansible-inventory -i FILE --list"
+// ansibleHint makes a list of what only Ansible reads, as INI and YAML.
+const ansibleHint = "convert an Ansible inventory with ansible-inventory -i FILE --list"
 
-func badJSON(text string, at int, err error) *fleet.Fault {
-	var wrong *json.SyntaxError
-	if errors.As(err, &wrong) {
-		at = int(wrong.Offset)
+func jsonError(text string, offset int, err error) *fleet.Fault {
+	var syntaxErr *json.SyntaxError
+	if errors.As(err, &syntaxErr) {
+		offset = int(syntaxErr.Offset)
 	}
-	return &fleet.Fault{Line: 1 + strings.Count(text[:min(at, len(text))], "\n"), What: "invalid JSON: " + err.Error(), Remedy: fromAnsible}
+	return &fleet.Fault{Line: 1 + strings.Count(text[:min(offset, len(text))], "\n"), What: "invalid JSON: " + err.Error(), Remedy: ansibleHint}
 }
 
-// machine is what JSON says of one, by its keys.
-type machine = map[string]any
+// hostObject is what JSON says of one, by its keys.
+type hostObject = map[string]any
 
-// lists are keys at which exports have their machines.
-var lists = []string{"hosts", "machines", "servers", "nodes", "computers", "devices", "results", "items", "data", "value"}
+// hostListKeys are keys at which exports have their machines.
+var hostListKeys = []string{"hosts", "machines", "servers", "nodes", "computers", "devices", "results", "items", "data", "value"}
 
-func machinesIn(value any) []machine {
+func findHostObjects(value any) []hostObject {
 	switch v := value.(type) {
 	case []any:
-		return each(v)
+		return objectsFromList(v)
 	case map[string]any:
 		if meta, ok := v["_meta"].(map[string]any); ok {
-			return ansible(v, meta)
+			return objectsFromAnsible(v, meta)
 		}
-		for _, key := range lists {
+		for _, key := range hostListKeys {
 			if list, ok := v[key].([]any); ok {
-				return each(list)
+				return objectsFromList(list)
 			}
-			if named, ok := v[key].(map[string]any); ok {
-				return byName(named)
+			if byName, ok := v[key].(map[string]any); ok {
+				return objectsFromMap(byName)
 			}
 		}
-		return byName(v)
+		return objectsFromMap(v)
 	}
 	return nil
 }
 
-func each(list []any) []machine {
-	var all []machine
+func objectsFromList(list []any) []hostObject {
+	var objects []hostObject
 	for _, item := range list {
 		fields, ok := item.(map[string]any)
 		if !ok { // its name alone
-			fields = machine{string(hostColumn): item}
+			fields = hostObject{string(hostColumn): item}
 		}
-		all = append(all, fields)
+		objects = append(objects, fields)
 	}
-	return all
+	return objects
 }
 
-// unwrapped is what a resource of Kubernetes says of a machine, as a MachineInventory of
+// unwrapKubernetesResource is what a resource of Kubernetes says of a machine, as a MachineInventory of
 // Elemental does. Others are as they are.
-func unwrapped(m machine) machine {
-	metadata, named := m["metadata"].(map[string]any)
-	spec, specified := m["spec"].(map[string]any)
-	if !named || !specified {
-		return m
+func unwrapKubernetesResource(object hostObject) hostObject {
+	metadata, hasMetadata := object["metadata"].(map[string]any)
+	spec, hasSpec := object["spec"].(map[string]any)
+	if !hasMetadata || !hasSpec {
+		return object
 	}
-	m = maps.Clone(spec)
-	m[string(hostColumn)] = metadata["name"]
-	return m
+	object = maps.Clone(spec)
+	object[string(hostColumn)] = metadata["name"]
+	return object
 }
 
-// byName is an object with a key for each machine, or one machine.
-func byName(object map[string]any) []machine {
-	var all []machine
+// objectsFromMap is an object with a key for each machine, or one machine.
+func objectsFromMap(object map[string]any) []hostObject {
+	var objects []hostObject
 	for _, name := range slices.Sorted(maps.Keys(object)) {
 		fields, ok := object[name].(map[string]any)
 		if !ok {
-			return []machine{object}
+			return []hostObject{object}
 		}
 		fields = maps.Clone(fields)
 		fields["inventory_hostname"] = name
-		all = append(all, fields)
+		objects = append(objects, fields)
 	}
-	return all
+	return objects
 }
 
-// ansible is what ansible-inventory --list prints: variables by machine, and machines by
+// objectsFromAnsible is what ansible-inventory --list prints: variables by machine, and machines by
 // group. A group that is called as a program runs it.
-func ansible(top, meta map[string]any) []machine {
-	vars, _ := meta["hostvars"].(map[string]any)
+func objectsFromAnsible(top, meta map[string]any) []hostObject {
+	allVars, _ := meta["hostvars"].(map[string]any)
 	groups := map[string][]any{}
-	for name := range vars {
+	for name := range allVars {
 		groups[name] = nil
 	}
 	for _, group := range slices.Sorted(maps.Keys(top)) {
@@ -139,83 +139,83 @@ func ansible(top, meta map[string]any) []machine {
 			}
 		}
 	}
-	var all []machine
+	var objects []hostObject
 	for _, name := range slices.Sorted(maps.Keys(groups)) {
-		fields := machine{"inventory_hostname": name, "groups": groups[name]}
-		said, _ := vars[name].(map[string]any)
-		for _, key := range slices.Sorted(maps.Keys(said)) {
+		fields := hostObject{"inventory_hostname": name, "groups": groups[name]}
+		hostVars, _ := allVars[name].(map[string]any)
+		for _, key := range slices.Sorted(maps.Keys(hostVars)) {
 			if strings.HasPrefix(key, "ansible_") { // others belong to playbooks
-				fields[key] = ownName.ReplaceAllLiteralString(first(textsIn(said[key])), name)
+				fields[key] = inventoryHostnameTemplate.ReplaceAllLiteralString(firstValue(flattenToStrings(hostVars[key])), name)
 			}
 		}
-		all = append(all, fields)
+		objects = append(objects, fields)
 	}
-	return all
+	return objects
 }
 
-// sheetOf gives machines the same columns.
-func sheetOf(machines []machine) *sheet {
-	titles := map[string]bool{}
-	for i, m := range machines {
-		m = unwrapped(m)
-		machines[i] = m
-		for key := range m {
-			titles[key] = true
+// newSheet gives machines the same columns.
+func newSheet(objects []hostObject) *sheet {
+	headers := map[string]bool{}
+	for i, object := range objects {
+		object = unwrapKubernetesResource(object)
+		objects[i] = object
+		for key := range object {
+			headers[key] = true
 		}
 	}
-	s := &sheet{titles: slices.Sorted(maps.Keys(titles))}
-	for i, m := range machines {
-		w := row{place: fmt.Sprintf("machine %d: ", i+1), cells: make([][]string, len(s.titles))}
-		for at, title := range s.titles {
-			w.cells[at] = textsIn(m[title])
+	s := &sheet{headers: slices.Sorted(maps.Keys(headers))}
+	for i, object := range objects {
+		row := sheetRow{errorPrefix: fmt.Sprintf("machine %d: ", i+1), cells: make([][]string, len(s.headers))}
+		for col, header := range s.headers {
+			row.cells[col] = flattenToStrings(object[header])
 		}
-		s.rows = append(s.rows, w)
+		s.rows = append(s.rows, row)
 	}
 	return s
 }
 
-// textsIn are the texts of a value. Of an object the one that names it counts, as in
+// flattenToStrings are the texts of a value. Of an object the one that names it counts, as in
 // {"id": 7, "address": "10.0.0.3/24"}.
-func textsIn(value any) []string {
+func flattenToStrings(value any) []string {
 	switch v := value.(type) {
 	case []any:
-		var all []string
+		var result []string
 		for _, item := range v {
-			all = append(all, textsIn(item)...)
+			result = append(result, flattenToStrings(item)...)
 		}
-		return all
+		return result
 	case map[string]any:
 		for _, key := range []string{"address", "name", "value", "__ansible_unsafe"} {
 			if text, ok := v[key].(string); ok {
-				return textsIn(text)
+				return flattenToStrings(text)
 			}
 		}
 		return nil
 	case nil:
 		return nil
 	default:
-		if text := strings.TrimSpace(fmt.Sprint(v)); !isNothing(text) {
+		if text := strings.TrimSpace(fmt.Sprint(v)); !isPlaceholder(text) {
 			return []string{text}
 		}
 		return nil
 	}
 }
 
-// ownName is the one template of Ansible whose value the inventory itself has.
-var ownName = regexp.MustCompile(`\{\{\s*inventory_hostname\s*\}\}`)
+// inventoryHostnameTemplate is the one template of Ansible whose value the inventory itself has.
+var inventoryHostnameTemplate = regexp.MustCompile(`\{\{\s*inventory_hostname\s*\}\}`)
 
-// pages joins the pages of an API such as NetBox's, and returns how many machines it has in all.
+// joinPages joins the pages of an API such as NetBox's, and returns how many machines it has in all.
 // Other values are one list, or one machine each.
-func pages(values []any) (machines []machine, total int64) {
+func joinPages(values []any) (objects []hostObject, total int64) {
 	for _, value := range values {
 		page, _ := value.(map[string]any)
-		count, counted := page["count"].(json.Number)
-		if paged := counted && page["results"] != nil; paged {
+		count, hasCount := page["count"].(json.Number)
+		if isPage := hasCount && page["results"] != nil; isPage {
 			total, _ = count.Int64() // anything else is no count
 		} else if len(values) > 1 {
-			return each(values), 0
+			return objectsFromList(values), 0
 		}
-		machines = append(machines, machinesIn(value)...)
+		objects = append(objects, findHostObjects(value)...)
 	}
-	return machines, total
+	return objects, total
 }

@@ -23,24 +23,24 @@ const MaxSize = 16 << 20
 
 // List reads the list that errors call by this name. A host with a faulty row is left out, with a
 // remark. If no host remains, the error is a *fleet.Error.
-func List(file string, text []byte, wish Wish) (*Found, error) {
-	s, wrong := readSheet(text)
-	if wrong != nil {
-		return nil, &fleet.Error{File: file, Faults: []fleet.Fault{*wrong}}
+func List(file string, text []byte, defaults Wish) (*Found, error) {
+	s, sheetErr := readSheet(text)
+	if sheetErr != nil {
+		return nil, &fleet.Error{File: file, Faults: []fleet.Fault{*sheetErr}}
 	}
-	r := &reader{wish: wish, found: new(Found), hosts: map[string]*Host{}, full: map[string]string{}}
-	if r.read(s); len(r.hosts)+len(r.faults) == 0 {
-		r.fault(row{}, "the list is empty", "")
+	r := &listParser{defaults: defaults, inventory: new(Found), hosts: map[string]*Host{}, fqdns: map[string]string{}}
+	if r.parseSheet(s); len(r.hosts)+len(r.errs) == 0 {
+		r.addError(sheetRow{}, "the list is empty", "")
 	}
-	if len(r.found.Hosts) == 0 {
-		return nil, &fleet.Error{File: file, Faults: r.faults}
+	if len(r.inventory.Hosts) == 0 {
+		return nil, &fleet.Error{File: file, Faults: r.errs}
 	}
-	for _, fault := range slices.Concat(s.gaps, r.faults) {
-		r.found.LeftOut++
-		r.found.remark("left out: %v", &fleet.Error{File: file, Faults: []fleet.Fault{fault}})
+	for _, listErr := range slices.Concat(s.omissions, r.errs) {
+		r.inventory.LeftOut++
+		r.inventory.warnf("left out: %v", &fleet.Error{File: file, Faults: []fleet.Fault{listErr}})
 	}
-	r.found.sayShared()
-	return r.found, nil
+	r.inventory.warnAboutSharedNames()
+	return r.inventory, nil
 }
 
 func readSheet(content []byte) (*sheet, *fleet.Fault) {
@@ -51,108 +51,108 @@ func readSheet(content []byte) (*sheet, *fleet.Fault) {
 	if strings.HasPrefix(text, "[") || strings.HasPrefix(text, "{") {
 		return readJSON(text)
 	}
-	return readTable(text)
+	return readCSV(text)
 }
 
-// read finds the hosts whose rows have no fault.
-func (r *reader) read(s *sheet) {
+// parseSheet finds the hosts whose rows have no fault.
+func (r *listParser) parseSheet(s *sheet) {
 	var unused []string
-	if r.columns, unused = columnsOf(s.titles); len(unused) > 0 {
-		r.found.remark("ignored columns: %s", strings.Join(unused, ", "))
+	if r.columns, unused = matchColumns(s.headers); len(unused) > 0 {
+		r.inventory.warnf("ignored columns: %s", strings.Join(unused, ", "))
 	}
-	s.dropTemplates(r.columns)
-	faulty, rows := map[*Host]bool{}, map[*Host]row{}
-	for _, w := range s.rows {
-		before := len(r.faults)
-		h := r.row(w)
-		faulty[h], rows[h] = faulty[h] || len(r.faults) > before, w
+	s.clearTemplateCells(r.columns)
+	hasErrors, rows := map[*Host]bool{}, map[*Host]sheetRow{}
+	for _, row := range s.rows {
+		errorCount := len(r.errs)
+		h := r.parseRow(row)
+		hasErrors[h], rows[h] = hasErrors[h] || len(r.errs) > errorCount, row
 	}
 	owners := map[attest.TPMID]*Host{}
 	for _, name := range slices.Sorted(maps.Keys(r.hosts)) {
 		h := r.hosts[name]
 		if other := owners[h.TPM]; other != nil && h.TPM != "" {
-			r.fault(rows[h], "host "+name+" has the same TPM as host "+other.Name, "check both machines: omen-agent identity")
-			faulty[h], faulty[other] = true, true
+			r.addError(rows[h], "host "+name+" has the same TPM as host "+other.Name, "check both machines: omen-agent identity")
+			hasErrors[h], hasErrors[other] = true, true
 		}
-		owners[h.TPM], r.found.Hosts = h, append(r.found.Hosts, h)
+		owners[h.TPM], r.inventory.Hosts = h, append(r.inventory.Hosts, h)
 	}
-	r.found.Hosts = slices.DeleteFunc(r.found.Hosts, func(h *Host) bool { return faulty[h] || !r.valid(rows[h], h) })
+	r.inventory.Hosts = slices.DeleteFunc(r.inventory.Hosts, func(h *Host) bool { return hasErrors[h] || !r.validateHost(rows[h], h) })
 }
 
-// valid reports whether a fleet file can have this host. What it cannot have is a fault of the row.
-func (r *reader) valid(w row, h *Host) bool {
-	alone := Found{Servers: []string{"https://bao.example.test"}, Hosts: []*Host{h}}
-	_, err := fleet.Parse("", []byte(alone.Text()))
-	if invalid, is := errors.AsType[*fleet.Error](err); is {
+// validateHost reports whether a fleet file can have this host. What it cannot have is a fault of the row.
+func (r *listParser) validateHost(row sheetRow, h *Host) bool {
+	singleHost := Found{Servers: []string{"https://bao.example.test"}, Hosts: []*Host{h}}
+	_, err := fleet.Parse("", []byte(singleHost.Text()))
+	if invalid, ok := errors.AsType[*fleet.Error](err); ok {
 		for _, f := range invalid.Faults {
-			r.fault(w, f.What, f.Remedy)
+			r.addError(row, f.What, f.Remedy)
 		}
 	}
 	return err == nil
 }
 
-// reader makes hosts of rows.
-type reader struct {
-	wish    Wish
-	columns []column
-	found   *Found
-	hosts   map[string]*Host
-	full    map[string]string // the name in DNS by which a host was listed
-	faults  []fleet.Fault
+// listParser makes hosts of rows.
+type listParser struct {
+	defaults  Wish
+	columns   []column
+	inventory *Found
+	hosts     map[string]*Host
+	fqdns     map[string]string // the name in DNS by which a host was listed
+	errs      []fleet.Fault
 }
 
-func (r *reader) fault(w row, what, remedy string) {
-	r.faults = append(r.faults, fleet.Fault{Line: w.line, What: w.place + what, Remedy: remedy})
+func (r *listParser) addError(row sheetRow, message, hint string) {
+	r.errs = append(r.errs, fleet.Fault{Line: row.line, What: row.errorPrefix + message, Remedy: hint})
 }
 
-// row reads a row, and returns its host. A host may have several.
-func (r *reader) row(w row) *Host {
-	if w.broken {
-		r.fault(w, "a quote is not closed, or text follows it", `enclose the cell in quotes, and write a quote inside it as ""`)
+// parseRow reads a row, and returns its host. A host may have several.
+func (r *listParser) parseRow(row sheetRow) *Host {
+	if row.malformed {
+		r.addError(row, "a quote is not closed, or text follows it", `enclose the cell in quotes, and write a quote inside it as ""`)
 	}
-	said := map[column][]string{}
-	for i, cell := range w.cells {
+	cells := map[column][]string{}
+	for i, cell := range row.cells {
 		if i < len(r.columns) && r.columns[i] != noColumn {
-			said[r.columns[i]] = cell
+			cells[r.columns[i]] = cell
 		}
 	}
-	if len(slices.Concat(slices.Collect(maps.Values(said))...)) == 0 {
+	if len(slices.Concat(slices.Collect(maps.Values(cells))...)) == 0 {
 		return nil
 	}
-	h := r.host(w, said[hostColumn])
+	h := r.hostForRow(row, cells[hostColumn])
 	if h == nil {
 		return nil
 	}
-	r.address(w, h, said[addressColumn])
-	r.ssh(h, said)
-	r.tpm(w, h, cmp.Or(first(said[tpmColumn]), r.certified(w, first(said[ekColumn]))))
-	r.programs(w, h, said)
+	r.parseAddress(row, h, cells[addressColumn])
+	r.parseSSH(h, cells)
+	r.parseTPM(row, h, cmp.Or(firstValue(cells[tpmColumn]), r.tpmFromEKCertificate(row, firstValue(cells[ekColumn]))))
+	r.parsePrograms(row, h, cells)
 	return h
 }
 
-// host is the one that a row is about: by one label, which a name in DNS begins with.
-func (r *reader) host(w row, cell []string) *Host {
+// hostForRow is the one that a row is about: by one label, which a name in DNS begins with.
+func (r *listParser) hostForRow(row sheetRow, cell []string) *Host {
 	if len(cell) != 1 {
-		r.fault(w, "the host name is missing", "add a column host with the name of each machine")
+		r.addError(row, "the host name is missing", "add a column host with the name of each machine")
 		return nil
 	}
-	full := strings.TrimSuffix(strings.ToLower(cell[0]), ".")
-	name, _, qualified := strings.Cut(full, ".")
-	if _, err := netip.ParseAddr(full); err == nil || attest.CheckHostName(name) != nil {
-		r.fault(w, quoted(cell[0])+" is not a host name", "use 1 to 63 characters of a-z, 0-9 and -, such as web3, or a DNS "+
+	fqdn := strings.TrimSuffix(strings.ToLower(cell[0]), ".")
+	name, _, isQualified := strings.Cut(fqdn, ".")
+	if _, err := netip.ParseAddr(fqdn); err == nil || attest.CheckHostName(name) != nil {
+		r.addError(row, quoteTruncated(cell[0])+" is not a host name", "use 1 to 63 characters of a-z, 0-9 and -, such as web3, or a DNS "+
 			"name, such as web3.example.test")
 		return nil
 	}
-	if !qualified {
-		full = r.qualified(name)
-		qualified = full != name
+	if !isQualified {
+		fqdn = r.qualify(name)
+		isQualified = fqdn != name
 	}
-	if other := r.full[name]; qualified && other != "" && other != full {
-		r.fault(w, full+" and "+other+" would both be host "+name, "give one of them another name in the column host, and "+
+	if existing := r.fqdns[name]; isQualified && existing != "" && existing != fqdn {
+		r.addError(row, fqdn+" and "+existing+" would both be host "+name, "give one of them another name in the column host, and "+
 			"its DNS name in a column names")
 	}
-	if qualified {
-		r.full[name] = full
+	if isQualified {
+		r.fqdns[name] = fqdn
 	}
 	if r.hosts[name] == nil {
 		r.hosts[name] = &Host{Name: name}
@@ -160,77 +160,77 @@ func (r *reader) host(w row, cell []string) *Host {
 	return r.hosts[name]
 }
 
-// qualified is a name of one label in the domain that was wished for.
-func (r *reader) qualified(label string) string {
-	return strings.TrimSuffix(label+"."+strings.ToLower(strings.Trim(r.wish.Domain, ".")), ".")
+// qualify is a name of one label in the domain that was wished for.
+func (r *listParser) qualify(label string) string {
+	return strings.TrimSuffix(label+"."+strings.ToLower(strings.Trim(r.defaults.Domain, ".")), ".")
 }
 
-// address takes the first address of a host. An interface's has the length of its network
+// parseAddress takes the first address of a host. An interface's has the length of its network
 // behind it.
-func (r *reader) address(w row, h *Host, cell []string) {
-	all := wordsOf(cell)
-	for i, word := range all {
-		if prefix, err := netip.ParsePrefix(word); err == nil {
-			word = prefix.Addr().String()
+func (r *listParser) parseAddress(row sheetRow, h *Host, cell []string) {
+	addresses := splitCell(cell)
+	for i, text := range addresses {
+		if prefix, err := netip.ParsePrefix(text); err == nil {
+			text = prefix.Addr().String()
 		}
-		address, wrong := fleet.Literal(word)
-		if wrong != "" {
-			r.fault(w, "the address "+quoted(word)+" "+wrong, "use one IP address or DNS name")
+		address, problem := fleet.Literal(text)
+		if problem != "" {
+			r.addError(row, "the address "+quoteTruncated(text)+" "+problem, "use one IP address or DNS name")
 			return
 		}
-		all[i] = address
+		addresses[i] = address
 	}
-	if len(all) == 0 {
+	if len(addresses) == 0 {
 		return
 	}
 	if h.Address == "" {
-		h.Address = all[0]
+		h.Address = addresses[0]
 	}
-	if more := slices.DeleteFunc(all, func(a string) bool { return a == h.Address }); len(more) > 0 {
-		r.found.remark("%s: using %s as the address, not %s", h.Name, h.Address, strings.Join(more, ", "))
+	if ignored := slices.DeleteFunc(addresses, func(a string) bool { return a == h.Address }); len(ignored) > 0 {
+		r.inventory.warnf("%s: using %s as the address, not %s", h.Name, h.Address, strings.Join(ignored, ", "))
 	}
 }
 
-func (r *reader) ssh(h *Host, said map[column][]string) {
-	if user := first(said[userColumn]); user != "root" {
+func (r *listParser) parseSSH(h *Host, cells map[column][]string) {
+	if user := firstValue(cells[userColumn]); user != "root" {
 		h.SSHUser = cmp.Or(user, h.SSHUser)
 	}
-	if port := strings.TrimSuffix(first(said[portColumn]), ".0"); port != "" && port != "22" {
-		at := cmp.Or(h.Address, h.Name)
-		if strings.Contains(at, ":") {
-			at = "[" + at + "]"
+	if port := strings.TrimSuffix(firstValue(cells[portColumn]), ".0"); port != "" && port != "22" {
+		host := cmp.Or(h.Address, h.Name)
+		if strings.Contains(host, ":") {
+			host = "[" + host + "]"
 		}
-		h.SSH = at + ":" + port
+		h.SSH = host + ":" + port
 	}
 }
 
-func (r *reader) tpm(w row, h *Host, text string) {
+func (r *listParser) parseTPM(row sheetRow, h *Host, text string) {
 	switch id := fleet.ParseTPM(text); {
 	case text == "":
 	case id == "":
-		r.fault(w, quoted(text)+" is not a TPM ID", "use sha256- followed by 64 hex digits, as omen-agent identity shows on the host")
+		r.addError(row, quoteTruncated(text)+" is not a TPM ID", "use sha256- followed by 64 hex digits, as omen-agent identity shows on the host")
 	case h.TPM != "" && h.TPM != id:
-		r.fault(w, "host "+h.Name+" is listed above with another TPM", "keep only the current one")
+		r.addError(row, "host "+h.Name+" is listed above with another TPM", "keep only the current one")
 	default:
 		h.TPM = id
 	}
 }
 
-// certified is the TPM ID of an endorsement key by its certificate, in PEM or base64, as
+// tpmFromEKCertificate is the TPM ID of an endorsement key by its certificate, in PEM or base64, as
 // Keylime's registrar has it, which calls a TPM in software "emulator".
-func (r *reader) certified(w row, text string) string {
+func (r *listParser) tpmFromEKCertificate(row sheetRow, text string) string {
 	if text == "" || text == "emulator" {
 		return ""
 	}
-	id, err := tpmOf(text)
+	id, err := decodeEKCertificateTPM(text)
 	if err != nil {
-		r.fault(w, "cannot read its EK certificate: "+err.Error(), "use PEM or base64, or add a column tpm with the TPM "+
+		r.addError(row, "cannot read its EK certificate: "+err.Error(), "use PEM or base64, or add a column tpm with the TPM "+
 			"ID that omen-agent identity shows on the host")
 	}
 	return string(id)
 }
 
-func tpmOf(text string) (attest.TPMID, error) {
+func decodeEKCertificateTPM(text string) (attest.TPMID, error) {
 	if der, err := base64.StdEncoding.DecodeString(text); err == nil {
 		return verify.CertificateTPM(der)
 	}
@@ -241,43 +241,43 @@ func tpmOf(text string) (attest.TPMID, error) {
 	return verify.CertificateTPM(blocks[0])
 }
 
-// programs gives the names of a row to the programs of that row, or to the one that was
+// parsePrograms gives the names of a row to the programs of that row, or to the one that was
 // wished for, or to none yet.
-func (r *reader) programs(w row, h *Host, said map[column][]string) {
-	names := r.names(w, said[namesColumn])
-	if full := r.full[h.Name]; len(names) == 0 && full != "" {
-		names = []string{full}
+func (r *listParser) parsePrograms(row sheetRow, h *Host, cells map[column][]string) {
+	names := r.parseNames(row, cells[namesColumn])
+	if fqdn := r.fqdns[h.Name]; len(names) == 0 && fqdn != "" {
+		names = []string{fqdn}
 	}
-	words := programsIn(strings.Join(said[programColumn], " "))
-	for _, word := range program.Words() {
-		cell := said[column(word)]
-		switch strings.ToLower(first(cell)) {
+	programs := findPrograms(strings.Join(cells[programColumn], " "))
+	for _, name := range program.Words() {
+		cell := cells[column(name)]
+		switch strings.ToLower(firstValue(cell)) {
 		case "", "no", "false", "0":
 		case "yes", "true", "1", "x", "✓":
-			words = append(words, word)
+			programs = append(programs, name)
 		default:
-			h.add(word, r.names(w, cell)...)
+			h.addNames(name, r.parseNames(row, cell)...)
 		}
 	}
-	if len(words) == 0 && len(h.Names) == 0 {
-		words = []string{r.wish.Program}
+	if len(programs) == 0 && len(h.Names) == 0 {
+		programs = []string{r.defaults.Program}
 	}
-	for _, word := range words {
-		h.add(word, names...)
+	for _, name := range programs {
+		h.addNames(name, names...)
 	}
 }
 
-func (r *reader) names(w row, cell []string) []string {
+func (r *listParser) parseNames(row sheetRow, cell []string) []string {
 	var names []string
-	for _, word := range wordsOf(cell) {
-		name, wrong := fleet.Literal(strings.TrimSuffix(word, "."))
-		if wrong != "" {
-			r.fault(w, quoted(word)+" "+wrong, "use literal DNS names and IP addresses")
+	for _, text := range splitCell(cell) {
+		name, problem := fleet.Literal(strings.TrimSuffix(text, "."))
+		if problem != "" {
+			r.addError(row, quoteTruncated(text)+" "+problem, "use literal DNS names and IP addresses")
 			continue
 		}
 		if _, err := netip.ParseAddr(name); err != nil && !strings.Contains(name, ".") {
-			if name = r.qualified(name); !strings.Contains(name, ".") {
-				r.fault(w, quoted(word)+" has no domain", "use its DNS name, or add --domain example.test")
+			if name = r.qualify(name); !strings.Contains(name, ".") {
+				r.addError(row, quoteTruncated(text)+" has no domain", "use its DNS name, or add --domain example.test")
 			}
 		}
 		names = append(names, name)
@@ -285,13 +285,13 @@ func (r *reader) names(w row, cell []string) []string {
 	return names
 }
 
-// wordsOf are the items of a cell: a blank, a comma or a semicolon parts two.
-func wordsOf(cell []string) []string {
-	words := strings.FieldsFunc(strings.Join(cell, " "), func(r rune) bool { return strings.ContainsRune(" ,;|\n\t\u00a0", r) })
-	return slices.DeleteFunc(words, func(word string) bool { return len(partsOf(word)) == 0 }) // as in a / b
+// splitCell are the items of a cell: a blank, a comma or a semicolon parts two.
+func splitCell(cell []string) []string {
+	items := strings.FieldsFunc(strings.Join(cell, " "), func(r rune) bool { return strings.ContainsRune(" ,;|\n\t\u00a0", r) })
+	return slices.DeleteFunc(items, func(item string) bool { return len(tokenize(item)) == 0 }) // as in a / b
 }
 
-func first(cell []string) string {
+func firstValue(cell []string) string {
 	if len(cell) == 0 {
 		return ""
 	}

@@ -16,25 +16,25 @@ import (
 	"funlab.casa/omen/internal/testutil/testca"
 )
 
-const server = "https://bao.example.test:8200"
+const testServer = "https://bao.example.test:8200"
 
-// written is the hosts' part of the fleet file that a list becomes, which omen must take.
-func written(t *testing.T, text string, wish Wish) string {
+// importList is the hosts' part of the fleet file that a list becomes, which omen must take.
+func importList(t *testing.T, text string, defaults Wish) string {
 	t.Helper()
-	found, err := List("list", []byte(text), wish)
+	inventory, err := List("list", []byte(text), defaults)
 	if err != nil {
 		t.Fatalf("%v in\n%s", err, text)
 	}
-	found.Servers = []string{server}
-	file := found.Text()
+	inventory.Servers = []string{testServer}
+	file := inventory.Text()
 	if _, err := fleet.Parse("fleet.toml", []byte(file)); err != nil {
 		t.Errorf("%v in\n%s", err, file)
 	}
-	_, hosts, _ := strings.Cut(file, "server = \""+server+"\"\n")
+	_, hosts, _ := strings.Cut(file, "server = \""+testServer+"\"\n")
 	return strings.TrimSpace(hosts)
 }
 
-func inUTF16(text string) string {
+func encodeUTF16(text string) string {
 	file := []byte{0xff, 0xfe}
 	for _, unit := range utf16.Encode([]rune(text)) {
 		file = append(file, byte(unit), byte(unit>>8))
@@ -43,22 +43,22 @@ func inUTF16(text string) string {
 }
 
 // Lists as people keep them say the same, whatever saved them.
-func TestForms(t *testing.T) {
+func TestListFormatsProduceSameFleetFile(t *testing.T) {
 	const want = "[host.db1]\naddress = \"10.0.0.5\"\npostgresql = [\"db1.example.test\"]\n\n" +
 		"[host.web3]\naddress = \"10.0.0.3\"\nnginx = [\"web3.example.test\", \"www.example.test\"]"
 	const table = "Hostname,IP Address,Service,DNS Names\nweb3,10.0.0.3,nginx,web3.example.test www.example.test\ndb1,10.0.0.5,PostgreSQL 15,db1.example.test\n"
-	replaced := func(pairs ...string) string { return strings.NewReplacer(pairs...).Replace(table) }
-	for what, text := range map[string]string{
+	replace := func(pairs ...string) string { return strings.NewReplacer(pairs...).Replace(table) }
+	for name, text := range map[string]string{
 		"table":          table,
-		"of Windows":     "\ufeff" + replaced("\n", "\r\n"),
-		"of a Macintosh": replaced("\n", "\r"),
-		"UTF-16":         inUTF16(table),
-		"semicolons":     replaced(",", ";"),
-		"tabs":           replaced(",", "\t"),
-		"Excel":          "sep=;\r\n" + replaced(",", ";", "\n", ";;\r\n"),
+		"of Windows":     "\ufeff" + replace("\n", "\r\n"),
+		"of a Macintosh": replace("\n", "\r"),
+		"UTF-16":         encodeUTF16(table),
+		"semicolons":     replace(",", ";"),
+		"tabs":           replace(",", "\t"),
+		"Excel":          "sep=;\r\n" + replace(",", ";", "\n", ";;\r\n"),
 		"a title above":  "Servers of Berlin,,,\n,,,\n" + table + ",,,\n",
-		"titles again":   replaced("\ndb1", "\nHostname,IP Address,Service,DNS Names\ndb1"),
-		"quotes":         replaced("web3.example.test www.example.test", "\"web3.example.test, www.example.test\"", "Hostname", "\"Hostname\""),
+		"titles again":   replace("\ndb1", "\nHostname,IP Address,Service,DNS Names\ndb1"),
+		"quotes":         replace("web3.example.test www.example.test", "\"web3.example.test, www.example.test\"", "Hostname", "\"Hostname\""),
 		"other order":    "service;rack;names;ip;host\nnginx;7;web3.example.test,WWW.example.test.;10.0.0.3;WEB3\npostgres;8;db1.example.test;10.0.0.5;DB1\n",
 		"German":         "Nr.;Rechnername;IP-Adresse;Service;Names\n1;web3;10.0.0.3 / 10.0.0.3;nginx;web3.example.test / www.example.test\n2;db1;10.0.0.5;Postgres;db1.example.test\n",
 		"two lines each": "host,address,program,names\nweb3,10.0.0.3,nginx,web3.example.test\nweb3,-,nginx,www.example.test\ndb1,10.0.0.5,postgresql,db1.example.test\n",
@@ -72,17 +72,17 @@ func TestForms(t *testing.T) {
 			"all": {"children": ["nginx", "postgresql"]}, "nginx": {"hosts": ["web3"]}, "postgresql": {"hosts": ["db1.example.test"]}}`,
 	} {
 		expected := want
-		if what == "Ansible" { // which has no list of names
+		if name == "Ansible" { // which has no list of names
 			expected = strings.Replace(want, ", \"www.example.test\"", "", 1)
 		}
-		if got := written(t, text, Wish{Domain: "example.test"}); got != expected {
-			t.Errorf("%s:\n%s\nwant\n%s", what, got, expected)
+		if got := importList(t, text, Wish{Domain: "example.test"}); got != expected {
+			t.Errorf("%s:\n%s\nwant\n%s", name, got, expected)
 		}
 	}
 }
 
 // A TPM is the same one by its ID, by the hash alone, and by its certificate.
-func TestTPMs(t *testing.T) {
+func TestListAcceptsTPMIDHashOrCertificate(t *testing.T) {
 	chain, _ := testca.New(t, "vendor").Issue(t, testca.Want{Name: "ek", Usages: testca.Server()})
 	block, _ := pem.Decode(chain)
 	certificate, err := x509.ParseCertificate(block.Bytes)
@@ -93,49 +93,49 @@ func TestTPMs(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	hash, inPEM, inBase64 := strings.TrimPrefix(string(id), "sha256-"), string(pem.EncodeToMemory(block)), base64.StdEncoding.EncodeToString(block.Bytes)
-	for what, text := range map[string]string{
+	hash, certPEM, certBase64 := strings.TrimPrefix(string(id), "sha256-"), string(pem.EncodeToMemory(block)), base64.StdEncoding.EncodeToString(block.Bytes)
+	for name, text := range map[string]string{
 		"ID":             "host,tpm\nm1," + string(id) + "\n",
 		"hash":           "host,TPM hash\nm1," + strings.ToUpper(hash) + "\n",
-		"certificate":    "host,EK certificate\nm1,\"" + inPEM + "\"\n",
+		"certificate":    "host,EK certificate\nm1,\"" + certPEM + "\"\n",
 		"Elemental":      `{"kind": "List", "items": [{"kind": "MachineInventory", "metadata": {"name": "m1"}, "spec": {"tpmHash": "` + hash + `"}}]}`,
 		"Elemental, one": `{"kind": "MachineInventory", "metadata": {"name": "m1"}, "spec": {"tpmHash": "` + hash + `"}}`,
-		"Keylime":        `{"code": 200, "results": {"m1": {"ekcert": "` + inBase64 + `", "port": 9002}}}`,
+		"Keylime":        `{"code": 200, "results": {"m1": {"ekcert": "` + certBase64 + `", "port": 9002}}}`,
 	} {
-		if got := written(t, text, Wish{Program: "agent"}); got != "[host.m1]\ntpm = \""+string(id)+"\"\n# agent = [\"NAME\"]" {
-			t.Errorf("%s:\n%s", what, got)
+		if got := importList(t, text, Wish{Program: "agent"}); got != "[host.m1]\ntpm = \""+string(id)+"\"\n# agent = [\"NAME\"]" {
+			t.Errorf("%s:\n%s", name, got)
 		}
 	}
-	if got := written(t, `{"results": {"m1": {"ekcert": "emulator"}}}`, Wish{Program: "agent"}); got != "[host.m1]\n# agent = [\"NAME\"]" {
+	if got := importList(t, `{"results": {"m1": {"ekcert": "emulator"}}}`, Wish{Program: "agent"}); got != "[host.m1]\n# agent = [\"NAME\"]" {
 		t.Errorf("a TPM in software:\n%s", got)
 	}
 }
 
 // What nobody said is a comment, until somebody says it.
-func TestUnsaid(t *testing.T) {
+func TestMissingValuesBecomeComments(t *testing.T) {
 	const list = "host,role,keylime agent,agent\nweb3,proxy,,Zabbix\nkl.example.test,,agent.example.test,Zabbix\n"
-	for _, c := range []struct {
-		wish Wish
-		want string
+	for _, tc := range []struct {
+		defaults Wish
+		want     string
 	}{
 		{Wish{}, "# PROGRAM = [\"NAME\"]"},
 		{Wish{Program: "nginx"}, "# nginx = [\"NAME\"]"},
 		{Wish{Domain: "Example.test."}, "# PROGRAM = [\"web3.example.test\"]"},
 		{Wish{Program: "nginx", Domain: "example.test"}, "nginx = [\"web3.example.test\"]"},
 	} {
-		if got := written(t, list, c.wish); got != "[host.kl]\nagent = [\"agent.example.test\"]\n\n[host.web3]\n"+c.want {
-			t.Errorf("%+v:\n%s", c.wish, got)
+		if got := importList(t, list, tc.defaults); got != "[host.kl]\nagent = [\"agent.example.test\"]\n\n[host.web3]\n"+tc.want {
+			t.Errorf("%+v:\n%s", tc.defaults, got)
 		}
 	}
-	found, err := List("list", []byte(list), Wish{})
-	if err != nil || len(found.Open()) != 1 || len(found.Remarks) != 1 || !strings.HasSuffix(found.Remarks[0], "ignored columns: agent") {
-		t.Errorf("%+v, %v", found, err)
+	inventory, err := List("list", []byte(list), Wish{})
+	if err != nil || len(inventory.Open()) != 1 || len(inventory.Remarks) != 1 || !strings.HasSuffix(inventory.Remarks[0], "ignored columns: agent") {
+		t.Errorf("%+v, %v", inventory, err)
 	}
 }
 
 // What cannot be is refused by its line, all of it at once.
-func TestRefused(t *testing.T) {
-	for text, says := range map[string]string{
+func TestListRejectsInvalidInput(t *testing.T) {
+	for text, want := range map[string]string{
 		"":                                 "list:1: the column names are missing",
 		"web3\nweb4\n":                     "list:1: the column names are missing",
 		"host\n":                           "the list is empty",
@@ -156,9 +156,9 @@ func TestRefused(t *testing.T) {
 		`[{"host": ["a", "b"]}]`:                     "machine 1: the host name is missing",
 		strings.Repeat(" ", MaxSize+1):               "longer than 16 MiB",
 	} {
-		found, err := List("list", []byte(text), Wish{})
-		if err == nil || !strings.Contains(err.Error(), says) || !errors.As(err, new(*fleet.Error)) {
-			t.Errorf("%.60q: %+v, %v\nwant %s", text, found, err, says)
+		inventory, err := List("list", []byte(text), Wish{})
+		if err == nil || !strings.Contains(err.Error(), want) || !errors.As(err, new(*fleet.Error)) {
+			t.Errorf("%.60q: %+v, %v\nwant %s", text, inventory, err, want)
 		}
 	}
 }
@@ -168,14 +168,14 @@ func FuzzList(f *testing.F) {
 	f.Add("host;ip;ssh user;tpm\nweb3;10.0.0.3;\"a\n\";-\n", "example.test")
 	f.Add(`{"_meta": {"hostvars": {"a": {"ansible_port": "1\n[host.b]"}}}, "g": {"hosts": ["a", 1]}}`, "")
 	f.Fuzz(func(t *testing.T, text, domain string) {
-		found, err := List("list", []byte(text), Wish{Domain: domain})
+		inventory, err := List("list", []byte(text), Wish{Domain: domain})
 		if err != nil {
 			return
 		}
-		found.Servers = []string{server}
-		parsed, err := fleet.Parse("f", []byte(found.Text()))
-		if err == nil && len(parsed.Hosts) != len(found.Hosts) {
-			t.Errorf("%d hosts became %d in\n%s", len(found.Hosts), len(parsed.Hosts), found.Text())
+		inventory.Servers = []string{testServer}
+		parsed, err := fleet.Parse("f", []byte(inventory.Text()))
+		if err == nil && len(parsed.Hosts) != len(inventory.Hosts) {
+			t.Errorf("%d hosts became %d in\n%s", len(inventory.Hosts), len(parsed.Hosts), inventory.Text())
 		}
 	})
 }

@@ -14,52 +14,52 @@ import (
 	"funlab.casa/omen/internal/shared/program"
 )
 
-// usualTTL is what a fleet file need not say.
-const usualTTL = 24 * time.Hour
+// defaultTTL is what a fleet file need not say.
+const defaultTTL = 24 * time.Hour
 
 // Text is the fleet file.
-func (f *Found) Text() string {
+func (inv *Found) Text() string {
 	out := new(strings.Builder)
 	fmt.Fprint(out, "#:schema file:///usr/share/omen/fleet.schema.json\n")
-	if len(f.Open()) > 0 {
+	if len(inv.Open()) > 0 {
 		fmt.Fprintf(out, "# To be finished are the lines with PROGRAM, which is one of %s,\n# or NAME, a DNS name of its certificate. Then take away their #.\n", strings.Join(program.Words(), ", "))
 	}
 	fmt.Fprint(out, "\n")
-	setting(out, "server", f.Servers...)
-	if shared := f.shared(); len(shared) > 0 {
-		list(out, "shared", shared)
+	writeSetting(out, "server", inv.Servers...)
+	if shared := inv.sharedNames(); len(shared) > 0 {
+		writeList(out, "shared", shared)
 	}
-	common := f.ttl()
-	if common != usualTTL {
+	commonTTL := inv.commonTTL()
+	if commonTTL != defaultTTL {
 		fmt.Fprint(out, "\n[defaults]\n")
-		setting(out, "ttl", fleet.Lifetime(common))
+		writeSetting(out, "ttl", fleet.Lifetime(commonTTL))
 	}
-	for _, h := range f.Hosts {
+	for _, h := range inv.Hosts {
 		fmt.Fprintf(out, "\n[host.%s]\n", h.Name)
-		h.write(out, common)
+		h.writeSettings(out, commonTTL)
 	}
 	return out.String()
 }
 
-// ttl returns the lifetime that all hosts have, or the usual one if they differ.
-func (f *Found) ttl() time.Duration {
-	if len(f.Hosts) == 0 || slices.ContainsFunc(f.Hosts, func(h *Host) bool { return h.TTL != f.Hosts[0].TTL }) {
-		return usualTTL
+// commonTTL returns the lifetime that all hosts have, or the usual one if they differ.
+func (inv *Found) commonTTL() time.Duration {
+	if len(inv.Hosts) == 0 || slices.ContainsFunc(inv.Hosts, func(h *Host) bool { return h.TTL != inv.Hosts[0].TTL }) {
+		return defaultTTL
 	}
-	return cmp.Or(f.Hosts[0].TTL, usualTTL)
+	return cmp.Or(inv.Hosts[0].TTL, defaultTTL)
 }
 
-func (h *Host) write(out *strings.Builder, common time.Duration) {
+func (h *Host) writeSettings(out *strings.Builder, commonTTL time.Duration) {
 	for _, s := range [][2]string{{"address", h.Address}, {"ssh", h.SSH}, {"ssh_user", h.SSHUser}, {"tpm", string(h.TPM)}} {
 		if s[1] != "" {
-			setting(out, s[0], s[1])
+			writeSetting(out, s[0], s[1])
 		}
 	}
 	if h.Enforce {
-		setting(out, "boot", "enforce")
+		writeSetting(out, "boot", "enforce")
 	}
 	if len(h.Secrets) > 0 {
-		list(out, "secrets", h.Secrets)
+		writeList(out, "secrets", h.Secrets)
 	}
 	if h.Quarantine {
 		fmt.Fprint(out, "quarantine = true\n")
@@ -68,36 +68,36 @@ func (h *Host) write(out *strings.Builder, common time.Duration) {
 		fmt.Fprint(out, "push_agent = true\n")
 	}
 	if h.AgentVersion != "" {
-		setting(out, "agent_version", h.AgentVersion)
+		writeSetting(out, "agent_version", h.AgentVersion)
 	}
-	if ttl := cmp.Or(h.TTL, usualTTL); ttl != common {
-		setting(out, "ttl", fleet.Lifetime(ttl))
+	if ttl := cmp.Or(h.TTL, defaultTTL); ttl != commonTTL {
+		writeSetting(out, "ttl", fleet.Lifetime(ttl))
 	}
-	for _, word := range append(program.Words(), "") {
-		names, there := h.Names[word]
-		if !there {
+	for _, programName := range append(program.Words(), "") {
+		names, ok := h.Names[programName]
+		if !ok {
 			continue
 		}
-		if word == "" || len(names) == 0 {
+		if programName == "" || len(names) == 0 {
 			fmt.Fprint(out, "# ")
 		}
 		if len(names) == 0 {
 			names = []string{"NAME"}
 		}
-		list(out, cmp.Or(word, "PROGRAM"), names)
+		writeList(out, cmp.Or(programName, "PROGRAM"), names)
 	}
 }
 
-// setting writes one value, or a list of several.
-func setting(out *strings.Builder, key string, values ...string) {
+// writeSetting writes one value, or a list of several.
+func writeSetting(out *strings.Builder, key string, values ...string) {
 	if len(values) == 1 {
 		fmt.Fprintf(out, "%s = %s\n", key, strconv.Quote(values[0]))
 		return
 	}
-	list(out, key, values)
+	writeList(out, key, values)
 }
 
-func list(out *strings.Builder, key string, values []string) {
+func writeList(out *strings.Builder, key string, values []string) {
 	quoted := make([]string, len(values))
 	for i, value := range values {
 		quoted[i] = strconv.Quote(value)

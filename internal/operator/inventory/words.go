@@ -11,45 +11,45 @@ import (
 	"funlab.casa/omen/internal/shared/program"
 )
 
-// otherNames are other common names of programs.
-var otherNames = map[string]string{"apache2": "apache", "httpd": "apache", "postgres": "postgresql", "pgsql": "postgresql"}
+// programAliases are other common names of programs.
+var programAliases = map[string]string{"apache2": "apache", "httpd": "apache", "postgres": "postgresql", "pgsql": "postgresql"}
 
-const keylime = "keylime"
+const keylimeWord = "keylime"
 
-// partsOf are the words and numbers of a text, in lower case.
-func partsOf(text string) []string {
+// tokenize are the words and numbers of a text, in lower case.
+func tokenize(text string) []string {
 	return strings.FieldsFunc(strings.ToLower(text), func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) })
 }
 
-// programsIn are the programs that a text names. Agent, tenant, verifier and registrar are
+// findPrograms are the programs that a text names. Agent, tenant, verifier and registrar are
 // common words: they count beside the word Keylime alone.
-func programsIn(text string) []string {
-	parts, words := partsOf(text), []string{}
-	for _, part := range parts {
-		if word, renamed := otherNames[part]; renamed {
-			part = word
+func findPrograms(text string) []string {
+	tokens, programs := tokenize(text), []string{}
+	for _, token := range tokens {
+		if canonical, isAlias := programAliases[token]; isAlias {
+			token = canonical
 		}
-		p, _ := program.Find(part)
-		if program.IsBuiltIn(part) && (!p.Certificates[0].Keylime || slices.Contains(parts, keylime)) && !slices.Contains(words, part) {
-			words = append(words, part)
+		p, _ := program.Find(token)
+		if program.IsBuiltIn(token) && (!p.Certificates[0].Keylime || slices.Contains(tokens, keylimeWord)) && !slices.Contains(programs, token) {
+			programs = append(programs, token)
 		}
 	}
-	return words
+	return programs
 }
 
-// programOf is the program that a text names and says nothing else of; "" if there is none.
-func programOf(text string) string {
-	words := programsIn(text)
-	if len(words) != 1 {
+// exactProgram is the program that a text names and says nothing else of; "" if there is none.
+func exactProgram(text string) string {
+	programs := findPrograms(text)
+	if len(programs) != 1 {
 		return ""
 	}
-	for _, part := range partsOf(text) {
-		if part != keylime && len(programsIn(keylime+" "+part)) == 0 {
+	for _, token := range tokenize(text) {
+		if token != keylimeWord && len(findPrograms(keylimeWord+" "+token)) == 0 {
 			return ""
 		}
 	}
-	return words[0]
+	return programs[0]
 }
 
-// quoted cuts and quotes a text of the list for an error.
-func quoted(text string) string { return fmt.Sprintf("%.60q", text) }
+// quoteTruncated cuts and quotes a text of the list for an error.
+func quoteTruncated(text string) string { return fmt.Sprintf("%.60q", text) }

@@ -4,35 +4,35 @@ package remote
 
 import "errors"
 
-var errTooLong = errors.New("the output of omen-agent is too long")
+var errOutputTooLong = errors.New("the output of omen-agent is too long")
 
-// head takes so many bytes, and no more.
-type head struct {
-	text []byte
-	most int
+// limitedBuffer takes so many bytes, and no more.
+type limitedBuffer struct {
+	data  []byte
+	limit int
 }
 
 // Write is of io.Writer.
-func (h *head) Write(b []byte) (int, error) {
-	if len(h.text)+len(b) > h.most {
-		return 0, errTooLong
+func (h *limitedBuffer) Write(p []byte) (int, error) {
+	if len(h.data)+len(p) > h.limit {
+		return 0, errOutputTooLong
 	}
-	h.text = append(h.text, b...)
-	return len(b), nil
+	h.data = append(h.data, p...)
+	return len(p), nil
 }
 
-// tail keeps the last bytes.
-type tail struct {
-	text []byte
-	most int
+// tailBuffer keeps the last bytes.
+type tailBuffer struct {
+	data  []byte
+	limit int
 }
 
 // Write is of io.Writer.
-func (t *tail) Write(b []byte) (int, error) {
-	t.text = append(t.text, b...)
-	t.text = t.text[max(0, len(t.text)-t.most):]
-	return len(b), nil
+func (t *tailBuffer) Write(p []byte) (int, error) {
+	t.data = append(t.data, p...)
+	t.data = t.data[max(0, len(t.data)-t.limit):]
+	return len(p), nil
 }
 
 // String is what is kept.
-func (t *tail) String() string { return string(t.text) }
+func (t *tailBuffer) String() string { return string(t.data) }

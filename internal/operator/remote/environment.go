@@ -15,10 +15,10 @@ var publicSettings = []string{
 	"CLIENT_CERT", "CLIENT_KEY", "CONFIG_PATH", "TOKEN_PATH", // paths of files
 }
 
-// environment returns the environment for ssh and for commands on this machine. It leaves out every
+// filteredEnvironment returns the environment for ssh and for commands on this machine. It leaves out every
 // variable of OpenBao and Vault that may hold a secret, such as BAO_TOKEN. A broad SendEnv would
 // send these to each host, and no option of ssh overrides SendEnv.
-func environment() []string {
+func filteredEnvironment() []string {
 	return slices.DeleteFunc(os.Environ(), func(variable string) bool {
 		name, _, _ := strings.Cut(variable, "=")
 		prefix, setting, _ := strings.Cut(name, "_")

@@ -13,15 +13,15 @@ import (
 )
 
 func TestTokensDoNotReachHosts(t *testing.T) {
-	r := startRemote(t)
-	r.known(t)
-	r.configure(t, "SendEnv BAO_* VAULT_*\n")
+	server := startSSHServer(t)
+	server.addToKnownHosts(t)
+	server.appendClientConfig(t, "SendEnv BAO_* VAULT_*\n")
 	for _, name := range []string{"BAO_TOKEN", "VAULT_TOKEN", "BAO_MFA", "BAO_CLIENT_KEY_BYTES", "VAULT_SECRET_ID"} {
 		t.Setenv(name, "s.secret")
 	}
 	t.Setenv("BAO_NAMESPACE", "public")
-	for _, host := range []*fleet.Host{r.host, {SSH: fleet.Target{Host: "localhost"}}} {
-		output, err := machineOf(host).script(t.Context(), nil, "env | grep -E '^(BAO|VAULT)_'")
+	for _, host := range []*fleet.Host{server.host, {SSH: fleet.Target{Host: "localhost"}}} {
+		output, err := newHostRunner(host).runScript(t.Context(), nil, "env | grep -E '^(BAO|VAULT)_'")
 		must.OK(t, err)
 		if strings.Contains(string(output), "s.secret") || !strings.Contains(string(output), "BAO_NAMESPACE=public") {
 			t.Errorf("%s has the variables:\n%s", host.SSH, output)
@@ -30,12 +30,12 @@ func TestTokensDoNotReachHosts(t *testing.T) {
 }
 
 // ssh -G prints the settings that result from the configuration and omen's options.
-func TestOptionsOverrideForwardingInConfiguration(t *testing.T) {
-	r := &sshd{keys: t.TempDir()}
-	r.login(t)
-	r.configure(t, "GSSAPIDelegateCredentials yes\nForwardAgent yes\nForwardX11 yes\nTunnel yes\nRemoteForward 8200 127.0.0.1:8200\n")
-	line := machineOf(&fleet.Host{SSH: fleet.Target{User: "root", Host: "web3.example.test"}}).line([]string{"true"})
-	output, err := exec.Command(line[0], slices.Insert(line[1:], 0, "-G")...).Output()
+func TestSSHOptionsOverrideConfiguredForwarding(t *testing.T) {
+	server := &testSSHServer{configDir: t.TempDir()}
+	server.setUpClient(t)
+	server.appendClientConfig(t, "GSSAPIDelegateCredentials yes\nForwardAgent yes\nForwardX11 yes\nTunnel yes\nRemoteForward 8200 127.0.0.1:8200\n")
+	argv := newHostRunner(&fleet.Host{SSH: fleet.Target{User: "root", Host: "web3.example.test"}}).commandLine([]string{"true"})
+	output, err := exec.Command(argv[0], slices.Insert(argv[1:], 0, "-G")...).Output()
 	must.OK(t, err)
 	settings := strings.Split(string(output), "\n")
 	for _, want := range []string{"gssapidelegatecredentials no", "forwardagent no", "forwardx11 no", "tunnel false"} {

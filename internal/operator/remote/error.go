@@ -27,62 +27,62 @@ func (e *Error) Error() string {
 
 // Is reports whether the machine has to join by hand, since no command of ours could run there.
 func (e *Error) Is(target error) bool {
-	return target == ErrByHand && (e.Code == byHand || e.Code == 255 || bySudo(e.Said))
+	return target == ErrByHand && (e.Code == exitManualConfig || e.Code == 255 || isSudoMessage(e.Said))
 }
 
-// wantsTerminal reports whether sudo has refused the command because of requiretty.
-func (e *Error) wantsTerminal() bool {
-	return e.Code == 1 && bySudo(e.Said) && strings.Contains(strings.ToLower(e.Said), "tty")
+// needsTerminal reports whether sudo has refused the command because of requiretty.
+func (e *Error) needsTerminal() bool {
+	return e.Code == 1 && isSudoMessage(e.Said) && strings.Contains(strings.ToLower(e.Said), "tty")
 }
 
-func bySudo(line string) bool {
+func isSudoMessage(line string) bool {
 	return strings.HasPrefix(line, "sudo: ") || strings.HasPrefix(line, "sudo-rs: ")
 }
 
-// failed finds reason and hint in the standard error of a command. omen-agent and sudo mark their
+// newCommandError finds reason and hint in the standard error of a command. omen-agent and sudo mark their
 // reason. That of other programs is somewhere in their last lines.
-func failed(m *machine, code int, complaint string) error {
-	e, hint, others := &Error{Machine: m.String(), Code: code}, "", []string{}
-	for line := range strings.Lines(complaint) {
-		switch line = termsafe.Short(line, maxSaid); {
+func newCommandError(runner *hostRunner, code int, stderr string) error {
+	e, hint, otherLines := &Error{Machine: runner.String(), Code: code}, "", []string{}
+	for line := range strings.Lines(stderr) {
+		switch line = termsafe.Short(line, maxMessageBytes); {
 		case line == "", strings.HasPrefix(line, "** "), strings.Contains(line, "unable to resolve host"): // warnings of ssh and sudo
 		case strings.HasPrefix(line, "omen-agent: hint: "):
-			hint = m.String() + " says: " + strings.TrimPrefix(line, "omen-agent: hint: ")
-		case strings.HasPrefix(line, "omen-agent: error: "), code == 1 && bySudo(line):
+			hint = runner.String() + " says: " + strings.TrimPrefix(line, "omen-agent: hint: ")
+		case strings.HasPrefix(line, "omen-agent: error: "), code == 1 && isSudoMessage(line):
 			e.Said = strings.TrimPrefix(line, "omen-agent: error: ")
 		default:
-			others = append(others, line)
+			otherLines = append(otherLines, line)
 		}
 	}
-	e.Said = cmp.Or(e.Said, strings.Join(others[max(0, len(others)-maxLines):], "; "))
-	return &errhint.Error{Err: e, Hint: cmp.Or(hint, hintFor(m, e))}
+	e.Said = cmp.Or(e.Said, strings.Join(otherLines[max(0, len(otherLines)-maxMessageLines):], "; "))
+	return &errhint.Error{Err: e, Hint: cmp.Or(hint, hintFor(runner, e))}
 }
 
 // Bounds of what is shown of a machine's output: bytes of a line, and lines.
-const maxSaid, maxLines = 2000, 10
+const maxMessageBytes, maxMessageLines = 2000, 10
 
-func hintFor(m *machine, e *Error) string {
+func hintFor(runner *hostRunner, e *Error) string {
 	switch {
-	case e.wantsTerminal():
-		return "omen needs the program script of util-linux there to give sudo a terminal. Install it, or add the line Defaults:" + m.target.User + " !requiretty there with visudo"
-	case bySudo(e.Said):
-		return "allow " + m.target.User + " to use sudo there without a password, or set ssh_user = \"root\" in the fleet file"
-	case m.here || e.Code != 255:
+	case e.needsTerminal():
+		return "omen needs the program script of util-linux there to give sudo a terminal. Install it, or add the line Defaults:" + runner.target.User + " !requiretty there with visudo"
+	case isSudoMessage(e.Said):
+		return "allow " + runner.target.User + " to use sudo there without a password, or set ssh_user = \"root\" in the fleet file"
+	case runner.local || e.Code != 255:
 		return ""
 	case strings.Contains(e.Said, "Host key verification failed"):
-		return "log in once yourself, and check the host key: " + login(m.target)
+		return "log in once yourself, and check the host key: " + sshLoginCommand(runner.target)
 	case strings.Contains(e.Said, "Permission denied"):
 		return "set up ssh with a key, so that it asks for no password: ssh-copy-id, ssh-add. For another user, set ssh_user in the fleet file"
 	default:
-		return "check that you can log in: " + login(m.target)
+		return "check that you can log in: " + sshLoginCommand(runner.target)
 	}
 }
 
-// login is what a person types to look.
-func login(t fleet.Target) string {
-	words := []string{"ssh", t.User + "@" + t.Host}
+// sshLoginCommand is what a person types to look.
+func sshLoginCommand(t fleet.Target) string {
+	args := []string{"ssh", t.User + "@" + t.Host}
 	if t.Port != 0 {
-		words = slices.Insert(words, 1, "-p", strconv.Itoa(t.Port))
+		args = slices.Insert(args, 1, "-p", strconv.Itoa(t.Port))
 	}
-	return termsafe.Command(words...)
+	return termsafe.Command(args...)
 }

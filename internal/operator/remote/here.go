@@ -19,19 +19,19 @@ func IsHere(t fleet.Target) bool {
 		return false
 	}
 	if ip := net.ParseIP(t.Host); ip != nil {
-		own, err := net.InterfaceAddrs()
-		return err == nil && slices.ContainsFunc(own, func(a net.Addr) bool {
+		addrs, err := net.InterfaceAddrs()
+		return err == nil && slices.ContainsFunc(addrs, func(a net.Addr) bool {
 			network, ok := a.(*net.IPNet)
 			return ok && network.IP.Equal(ip)
 		})
 	}
 	name, err := os.Hostname()
-	return t.Host == "localhost" || err == nil && isNamed(name, t.Host)
+	return t.Host == "localhost" || err == nil && matchesHostname(name, t.Host)
 }
 
-// isNamed reports whether a machine with this host name is meant by a name, which may leave out
+// matchesHostname reports whether a machine with this host name is meant by a name, which may leave out
 // the domain.
-func isNamed(hostname, name string) bool {
-	short, _, _ := strings.Cut(hostname, ".")
-	return strings.EqualFold(name, hostname) || strings.EqualFold(name, short)
+func matchesHostname(hostname, name string) bool {
+	shortName, _, _ := strings.Cut(hostname, ".")
+	return strings.EqualFold(name, hostname) || strings.EqualFold(name, shortName)
 }

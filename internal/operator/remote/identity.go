@@ -33,6 +33,6 @@ func (o *Operator) SetEKCertificate(ctx context.Context, h *fleet.Host, der []by
 	if der != nil {
 		value = base64.StdEncoding.EncodeToString(der)
 	}
-	_, err := o.machine(h).run(ctx, nil, []string{"omen-agent", "set-ek-certificate", value})
+	_, err := o.runnerFor(h).run(ctx, nil, []string{"omen-agent", "set-ek-certificate", value})
 	return err
 }

@@ -17,58 +17,58 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// behindJumpHost makes the machine its own jump host.
-func (r *sshd) behindJumpHost(t *testing.T) {
+// useAsJumpHost makes the machine its own jump host.
+func (server *testSSHServer) useAsJumpHost(t *testing.T) {
 	t.Helper()
-	r.configure(t, fmt.Sprintf("Host behind\nProxyJump jump\nHost behind jump\nHostName 127.0.0.1\nPort %d\n", r.host.SSH.Port))
-	r.host.SSH.Host = "behind"
+	server.appendClientConfig(t, fmt.Sprintf("Host behind\nProxyJump jump\nHost behind jump\nHostName 127.0.0.1\nPort %d\n", server.host.SSH.Port))
+	server.host.SSH.Host = "behind"
 }
 
 // Input and output of a command pass a jump host.
-func TestJumpHost(t *testing.T) {
-	r := startRemote(t)
-	r.known(t)
-	r.behindJumpHost(t)
-	if said, err := machineOf(r.host).run(t.Context(), strings.NewReader("a package"), []string{"cat"}); err != nil || string(said) != "a package" {
-		t.Errorf("%q, %v", said, err)
+func TestRunThroughJumpHost(t *testing.T) {
+	server := startSSHServer(t)
+	server.addToKnownHosts(t)
+	server.useAsJumpHost(t)
+	if output, err := newHostRunner(server.host).run(t.Context(), strings.NewReader("a package"), []string{"cat"}); err != nil || string(output) != "a package" {
+		t.Errorf("%q, %v", output, err)
 	}
 }
 
 // The ssh to an unknown jump host does not ask on the operator's terminal. The test runs itself
 // on a terminal, where a question would add the host key to known_hosts.
-func TestNoQuestionOnTerminal(t *testing.T) {
-	const inside = "OMEN_TEST_ON_TERMINAL"
-	if os.Getenv(inside) != "" {
-		_, err := machineOf(&fleet.Host{SSH: fleet.Target{User: "root", Host: "behind"}}).run(t.Context(), nil, []string{"true"})
-		wants(t, err, "Host key verification failed", "check the host key")
+func TestUnknownJumpHostDoesNotPromptOnTerminal(t *testing.T) {
+	const childEnv = "OMEN_TEST_ON_TERMINAL"
+	if os.Getenv(childEnv) != "" {
+		_, err := newHostRunner(&fleet.Host{SSH: fleet.Target{User: "root", Host: "behind"}}).run(t.Context(), nil, []string{"true"})
+		checkError(t, err, "Host key verification failed", "check the host key")
 		return
 	}
-	r := startRemote(t)
-	r.behindJumpHost(t)
-	self := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$")
-	self.Env, self.Stdin = append(os.Environ(), inside+"=1", "DISPLAY=", "SSH_ASKPASS_REQUIRE="), terminal(t)
-	self.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
-	said, err := self.CombinedOutput()
-	if known, _ := os.ReadFile(r.keys + "/known_hosts"); err != nil || len(known) > 0 {
-		t.Errorf("%v, known hosts %q\n%s", err, known, said)
+	server := startSSHServer(t)
+	server.useAsJumpHost(t)
+	child := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$")
+	child.Env, child.Stdin = append(os.Environ(), childEnv+"=1", "DISPLAY=", "SSH_ASKPASS_REQUIRE="), openTerminalAnsweringYes(t)
+	child.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
+	output, err := child.CombinedOutput()
+	if knownHosts, _ := os.ReadFile(server.configDir + "/known_hosts"); err != nil || len(knownHosts) > 0 {
+		t.Errorf("%v, known hosts %q\n%s", err, knownHosts, output)
 	}
 }
 
-// terminal returns a terminal with a person who answers "yes" to the first question.
-func terminal(t *testing.T) *os.File {
+// openTerminalAnsweringYes returns a terminal with a person who answers "yes" to the first question.
+func openTerminalAnsweringYes(t *testing.T) *os.File {
 	t.Helper()
-	keys, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY, 0)
+	master, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY, 0)
 	must.OK(t, err)
-	t.Cleanup(func() { _ = keys.Close() })
-	must.OK(t, unix.IoctlSetPointerInt(int(keys.Fd()), unix.TIOCSPTLCK, 0))
-	number, err := unix.IoctlGetInt(int(keys.Fd()), unix.TIOCGPTN)
+	t.Cleanup(func() { _ = master.Close() })
+	must.OK(t, unix.IoctlSetPointerInt(int(master.Fd()), unix.TIOCSPTLCK, 0))
+	number, err := unix.IoctlGetInt(int(master.Fd()), unix.TIOCGPTN)
 	must.OK(t, err)
 	tty, err := os.OpenFile(fmt.Sprint("/dev/pts/", number), os.O_RDWR|unix.O_NOCTTY, 0)
 	must.OK(t, err)
 	t.Cleanup(func() { _ = tty.Close() })
 	go func() {
-		if _, err := bufio.NewReader(keys).ReadString('?'); err == nil {
-			_, _ = keys.WriteString("yes\n")
+		if _, err := bufio.NewReader(master).ReadString('?'); err == nil {
+			_, _ = master.WriteString("yes\n")
 		}
 	}()
 	return tty

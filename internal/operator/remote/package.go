@@ -23,49 +23,49 @@ import (
 type Package struct {
 	File    string
 	Version string // without the package's revision; "" if this machine cannot read that
-	form    string // deb or rpm
+	format  string // deb or rpm
 	arch    string
 	digest  string // SHA-256 of the omen-agent binary in it; "" if Version is ""
 
-	first  sync.Mutex // is held while the first host is upgraded
-	proven bool       // a host serves with it
+	canaryMu sync.Mutex // is held while the first host is upgraded
+	verified bool       // a host serves with it
 }
 
 // ReadPackages reads which machines each file is for. All must have one version.
-func ReadPackages(ctx context.Context, files []string) (all []*Package, err error) {
+func ReadPackages(ctx context.Context, files []string) (packages []*Package, err error) {
 	for _, file := range files {
 		p := &Package{File: file}
-		if err := p.read(ctx); err != nil {
+		if err := p.readMetadata(ctx); err != nil {
 			return nil, err
 		}
-		switch all = append(all, p); {
+		switch packages = append(packages, p); {
 		case len(files) > 1 && p.Version == "":
 			return nil, errhint.Errorf("install dpkg or rpm here, or give one package", "cannot read the version and architecture of %s", file)
-		case p.Version != all[0].Version:
-			return nil, errhint.Errorf("give one package of the same version for each architecture", "%s has the version %s, and %s has %s", all[0].File, all[0].Version, file, p.Version)
+		case p.Version != packages[0].Version:
+			return nil, errhint.Errorf("give one package of the same version for each architecture", "%s has the version %s, and %s has %s", packages[0].File, packages[0].Version, file, p.Version)
 		}
 	}
-	return all, nil
+	return packages, nil
 }
 
-// read tells Debian's packages from RPM's by their first bytes, and asks their tool for the rest.
-func (p *Package) read(ctx context.Context) error {
+// readMetadata tells Debian's packages from RPM's by their first bytes, and asks their tool for the rest.
+func (p *Package) readMetadata(ctx context.Context) error {
 	file, err := os.Open(p.File)
 	if err != nil {
 		return err
 	}
 	defer file.Close()
-	begin := make([]byte, 8)
-	_, err = file.ReadAt(begin, 0)
+	magic := make([]byte, 8)
+	_, err = file.ReadAt(magic, 0)
 	if err != nil && !errors.Is(err, io.EOF) { // a shorter file is rejected below
 		return err
 	}
 	var query *exec.Cmd
 	switch {
-	case string(begin) == "!<arch>\n":
-		p.form, query = "deb", exec.CommandContext(ctx, "dpkg-deb", "--show", "--showformat=${Package} ${Version} ${Architecture}", "--", p.File)
-	case string(begin[:4]) == "\xed\xab\xee\xdb":
-		p.form, query = "rpm", exec.CommandContext(ctx, "rpm", "-qp", "--nosignature", "--qf", "%{NAME} %{VERSION}-%{RELEASE} %{ARCH}", "--", p.File)
+	case string(magic) == "!<arch>\n":
+		p.format, query = "deb", exec.CommandContext(ctx, "dpkg-deb", "--show", "--showformat=${Package} ${Version} ${Architecture}", "--", p.File)
+	case string(magic[:4]) == "\xed\xab\xee\xdb":
+		p.format, query = "rpm", exec.CommandContext(ctx, "rpm", "-qp", "--nosignature", "--qf", "%{NAME} %{VERSION}-%{RELEASE} %{ARCH}", "--", p.File)
 	default:
 		return errhint.Errorf("use the .deb or .rpm of omen-agent", "%s is not a package", p.File)
 	}
@@ -91,22 +91,22 @@ func (p *Package) read(ctx context.Context) error {
 	return nil
 }
 
-// survey prints which packages a machine takes, and the checksum and version of its omen-agent.
-const survey = `! command -v apt-get >/dev/null || echo "deb $(dpkg --print-architecture)"
+// surveyScript prints which packages a machine takes, and the checksum and version of its omen-agent.
+const surveyScript = `! command -v apt-get >/dev/null || echo "deb $(dpkg --print-architecture)"
 ! command -v rpm >/dev/null || echo "rpm $(uname -m)"
 agent=$(command -v omen-agent) || exit 0
 echo "sha256 $(sha256sum <"$agent")"
-omen-agent version 2>/dev/null || echo omen-agent ` + brokenAgent
+omen-agent version 2>/dev/null || echo omen-agent ` + brokenAgentVersion
 
-// brokenAgent stands for the version of an omen-agent that does not run.
-const brokenAgent = "broken"
+// brokenAgentVersion stands for the version of an omen-agent that does not run.
+const brokenAgentVersion = "broken"
 
 // installedAgent is the omen-agent in a machine's PATH. Its version is "" if there is none.
 type installedAgent struct{ version, digest string }
 
-// choose returns the package for a machine, and the omen-agent that the machine has.
-func (o *Operator) choose(ctx context.Context, m *machine) (*Package, installedAgent, error) {
-	output, err := m.script(ctx, nil, survey)
+// choosePackage returns the package for a machine, and the omen-agent that the machine has.
+func (o *Operator) choosePackage(ctx context.Context, runner *hostRunner) (*Package, installedAgent, error) {
+	output, err := runner.runScript(ctx, nil, surveyScript)
 	if err != nil {
 		return nil, installedAgent{}, err
 	}
@@ -114,19 +114,19 @@ func (o *Operator) choose(ctx context.Context, m *machine) (*Package, installedA
 	formats, checksum, _ := strings.Cut(rest, "sha256 ")
 	digest, _, _ := strings.Cut(checksum, " ")
 	agent := installedAgent{version: termsafe.Short(version, 64), digest: digest}
-	kinds := strings.Split(strings.TrimSpace(formats), "\n")
-	at := slices.IndexFunc(o.Packages, func(p *Package) bool { return p.arch == "" || slices.Contains(kinds, p.form+" "+p.arch) })
-	if at < 0 {
-		return nil, agent, errhint.Errorf("give --package once for each format and architecture", "%w of %s: %s", errNoPackage, m, termsafe.Short(strings.Join(kinds, ", "), 100))
+	platforms := strings.Split(strings.TrimSpace(formats), "\n")
+	i := slices.IndexFunc(o.Packages, func(p *Package) bool { return p.arch == "" || slices.Contains(platforms, p.format+" "+p.arch) })
+	if i < 0 {
+		return nil, agent, errhint.Errorf("give --package once for each format and architecture", "%w of %s: %s", errNoPackage, runner, termsafe.Short(strings.Join(platforms, ", "), 100))
 	}
-	return o.Packages[at], agent, nil
+	return o.Packages[i], agent, nil
 }
 
 var errNoPackage = errors.New("no package has the format and architecture")
 
-// setup installs the package from its standard input, even if the same version is installed. It
+// installScript installs the package from its standard input, even if the same version is installed. It
 // waits for dpkg's lock, because a new machine spends minutes installing its updates.
-const setup = `set -e
+const installScript = `set -e
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT
 chmod 0755 "$folder"
@@ -140,10 +140,10 @@ rpm)
 esac >&2
 `
 
-// upgrade is setup, after which all must work that worked before.
-const upgrade = `omen-agent verify </dev/null >/dev/null 2>&1 && served=yes || served=
+// upgradeScript is setup, after which all must work that worked before.
+const upgradeScript = `omen-agent verify </dev/null >/dev/null 2>&1 && served=yes || served=
 systemctl is-active --quiet omen-agent.service 2>/dev/null && ran=yes || ran=
-` + setup + `fails() { echo "omen-agent: error: $1" >&2; exit 1; }
+` + installScript + `fails() { echo "omen-agent: error: $1" >&2; exit 1; }
 omen-agent version >/dev/null || fails "the new omen-agent does not run"
 seconds=0
 while [ "$ran" ] && ! systemctl is-active --quiet omen-agent.service; do
@@ -152,31 +152,31 @@ while [ "$ran" ] && ! systemctl is-active --quiet omen-agent.service; do
 done
 [ -z "$served" ] || omen-agent verify >/dev/null`
 
-func (p *Package) send(ctx context.Context, m *machine, script string) error {
+func (p *Package) runInstaller(ctx context.Context, runner *hostRunner, script string) error {
 	file, err := os.Open(p.File)
 	if err != nil {
 		return err
 	}
 	defer file.Close()
-	_, err = m.script(ctx, file, script, p.form)
+	_, err = runner.runScript(ctx, file, script, p.format)
 	return err
 }
 
 // install gives omen-agent to a machine that lacks it, or has one that is too old for its programs.
-func (o *Operator) install(ctx context.Context, m *machine, why int, h *fleet.Host) error {
+func (o *Operator) install(ctx context.Context, runner *hostRunner, exitCode int, h *fleet.Host) error {
 	switch {
 	case len(o.Packages) > 0:
-	case why == old:
-		later := slices.DeleteFunc(h.Words(), program.KnownToV02)
-		return errhint.Errorf("install a newer one with omen apply --package FILE", "omen-agent on %s is too old for %s", m, strings.Join(program.Summarize(later), ", "))
+	case exitCode == exitAgentTooOld:
+		newerPrograms := slices.DeleteFunc(h.Words(), program.KnownToV02)
+		return errhint.Errorf("install a newer one with omen apply --package FILE", "omen-agent on %s is too old for %s", runner, strings.Join(program.Summarize(newerPrograms), ", "))
 	default:
-		return errhint.Errorf("install it with omen apply --package FILE", "omen-agent is not installed on %s", m)
+		return errhint.Errorf("install it with omen apply --package FILE", "omen-agent is not installed on %s", runner)
 	}
-	p, _, err := o.choose(ctx, m)
+	p, _, err := o.choosePackage(ctx, runner)
 	if err != nil {
 		return err
 	}
-	return p.send(ctx, m, setup)
+	return p.runInstaller(ctx, runner, installScript)
 }
 
 // ErrNoAgent means that a machine has no omen-agent to upgrade.
@@ -188,45 +188,45 @@ var ErrNoAgent = errors.New("omen-agent is not installed")
 //
 // The first machine of each package is upgraded alone. No machine is upgraded after a failure.
 func (o *Operator) Upgrade(ctx context.Context, h *fleet.Host, exact bool) (from string, err error) {
-	m := o.machine(h)
-	p, agent, err := o.choose(ctx, m)
+	runner := o.runnerFor(h)
+	p, agent, err := o.choosePackage(ctx, runner)
 	order, known := fleet.CompareVersions(agent.version, o.Packages[0].Version)
-	byName := termsafe.Command("omen", "apply", h.Name, "--package", o.Packages[0].File)
+	applyCommand := termsafe.Command("omen", "apply", h.Name, "--package", o.Packages[0].File)
 	switch {
 	case err != nil && !errors.Is(err, errNoPackage):
 		return "", err
 	case agent.version == "":
-		return "", errhint.Errorf("if it was installed anew, bring it back with "+byName, "%s: %w", m, ErrNoAgent)
+		return "", errhint.Errorf("if it was installed anew, bring it back with "+applyCommand, "%s: %w", runner, ErrNoAgent)
 	case !exact && known && order > 0:
 		return "", nil
 	case err != nil:
 		return "", err
 	case known && order == 0 && agent.digest == p.digest:
 		return "", nil
-	case !exact && !known && agent.version != brokenAgent:
-		return "", errhint.Errorf("to install the package anyway, name the host: "+byName,
-			"not upgraded: cannot tell whether omen-agent on %s (version: %s) is older than %s", m, agent.version, p.Version)
+	case !exact && !known && agent.version != brokenAgentVersion:
+		return "", errhint.Errorf("to install the package anyway, name the host: "+applyCommand,
+			"not upgraded: cannot tell whether omen-agent on %s (version: %s) is older than %s", runner, agent.version, p.Version)
 	}
-	done := p.awaitFirst()
+	done := p.waitForCanary()
 	defer func() { done(err == nil) }()
-	if failed := o.failed.Load(); failed != nil {
-		return "", fmt.Errorf("not upgraded, since the upgrade of %s has failed", *failed)
+	if failedHost := o.failedHost.Load(); failedHost != nil {
+		return "", fmt.Errorf("not upgraded, since the upgrade of %s has failed", *failedHost)
 	}
-	if err := p.send(ctx, m, upgrade); err != nil {
-		o.failed.CompareAndSwap(nil, &h.Name)
-		back := "to go back, run " + termsafe.Command("omen", "apply", h.Name, "--package", "FILE") + " with the package of " + agent.version
-		return "", errhint.Errorf(back, "upgrade to omen-agent %s: %s", p.Version, err.Error()) // it is no machine out of reach
+	if err := p.runInstaller(ctx, runner, upgradeScript); err != nil {
+		o.failedHost.CompareAndSwap(nil, &h.Name)
+		rollbackHint := "to go back, run " + termsafe.Command("omen", "apply", h.Name, "--package", "FILE") + " with the package of " + agent.version
+		return "", errhint.Errorf(rollbackHint, "upgrade to omen-agent %s: %s", p.Version, err.Error()) // it is no machine out of reach
 	}
-	if err := o.checkUpgraded(ctx, m, p); err != nil {
-		o.failed.CompareAndSwap(nil, &h.Name)
+	if err := o.checkUpgraded(ctx, runner, p); err != nil {
+		o.failedHost.CompareAndSwap(nil, &h.Name)
 		return "", err
 	}
 	return agent.version, nil
 }
 
 // checkUpgraded verifies that a machine now runs the package's version of omen-agent.
-func (o *Operator) checkUpgraded(ctx context.Context, m *machine, p *Package) error {
-	_, agent, err := o.choose(ctx, m)
+func (o *Operator) checkUpgraded(ctx context.Context, runner *hostRunner, p *Package) error {
+	_, agent, err := o.choosePackage(ctx, runner)
 	if err != nil {
 		return err
 	}
@@ -235,17 +235,17 @@ func (o *Operator) checkUpgraded(ctx context.Context, m *machine, p *Package) er
 		return nil
 	}
 	return errhint.Errorf("remove the omen-agent that comes before /usr/bin in PATH, usually in /usr/local/bin",
-		"the package of %s is installed, but the version of omen-agent on %s is %s", p.Version, m, agent.version)
+		"the package of %s is installed, but the version of omen-agent on %s is %s", p.Version, runner, agent.version)
 }
 
-// awaitFirst waits until a host serves with this package, or this one is the first to try.
-func (p *Package) awaitFirst() (done func(serves bool)) {
-	if p.first.Lock(); p.proven {
-		p.first.Unlock()
+// waitForCanary waits until a host serves with this package, or this one is the first to try.
+func (p *Package) waitForCanary() (done func(succeeded bool)) {
+	if p.canaryMu.Lock(); p.verified {
+		p.canaryMu.Unlock()
 		return func(bool) {}
 	}
-	return func(serves bool) {
-		p.proven = serves
-		p.first.Unlock()
+	return func(succeeded bool) {
+		p.verified = succeeded
+		p.canaryMu.Unlock()
 	}
 }

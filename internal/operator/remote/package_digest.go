@@ -21,7 +21,7 @@ var errNoAgentInPackage = errors.New("the package does not contain " + agentPath
 
 // agentDigest returns the SHA-256 of the omen-agent binary in the package.
 func (p *Package) agentDigest(ctx context.Context) (string, error) {
-	if p.form == "rpm" {
+	if p.format == "rpm" {
 		return digestInRPM(ctx, p.File)
 	}
 	return digestInDeb(ctx, p.File)

@@ -14,8 +14,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// deb builds a package whose /usr/bin/omen-agent has the given content.
-func deb(t *testing.T, name, version, arch, binary string) string {
+// buildDeb builds a package whose /usr/bin/omen-agent has the given content.
+func buildDeb(t *testing.T, name, version, arch, binary string) string {
 	t.Helper()
 	dir := t.TempDir()
 	must.OK(t, os.Mkdir(dir+"/DEBIAN", 0o755))
@@ -28,9 +28,9 @@ func deb(t *testing.T, name, version, arch, binary string) string {
 	return file
 }
 
-func agentDeb(t *testing.T, version, arch, binary string) string {
+func buildAgentDeb(t *testing.T, version, arch, binary string) string {
 	t.Helper()
-	return deb(t, "omen-agent", version, arch, binary)
+	return buildDeb(t, "omen-agent", version, arch, binary)
 }
 
 // fakeAgent returns a script that prints a version, and runs a command for verify.
@@ -38,29 +38,29 @@ func fakeAgent(version, verify string) string {
 	return "#!/bin/sh\ncase $1 in version) echo omen-agent " + version + ";; verify) " + verify + ";; esac"
 }
 
-func TestReadPackages(t *testing.T) {
-	_, err := ReadPackages(t.Context(), []string{deb(t, "omen", "0.3.0", "amd64", "")})
-	wants(t, err, "is the package omen", "of omen-agent")
-	_, err = ReadPackages(t.Context(), []string{agentDeb(t, "0.3.0", "amd64", ""), agentDeb(t, "0.4.0", "arm64", "")})
-	wants(t, err, "has the version 0.3.0", "of the same version")
+func TestReadPackagesRejectsWrongNameOrMixedVersions(t *testing.T) {
+	_, err := ReadPackages(t.Context(), []string{buildDeb(t, "omen", "0.3.0", "amd64", "")})
+	checkError(t, err, "is the package omen", "of omen-agent")
+	_, err = ReadPackages(t.Context(), []string{buildAgentDeb(t, "0.3.0", "amd64", ""), buildAgentDeb(t, "0.4.0", "arm64", "")})
+	checkError(t, err, "has the version 0.3.0", "of the same version")
 }
 
 // upgradeTarget is a machine whose apt-get unpacks omen-agent into its PATH.
-type upgradeTarget struct{ *sshd }
+type upgradeTarget struct{ *testSSHServer }
 
 func newUpgradeTarget(t *testing.T) upgradeTarget {
 	t.Helper()
-	r := startRemote(t)
-	r.known(t)
-	r.program(t, "systemctl", "exit 3")
-	r.program(t, "apt-get", `for file; do :; done; dpkg-deb -f "$file" Architecture >>"$0.log"
+	server := startSSHServer(t)
+	server.addToKnownHosts(t)
+	server.installScript(t, "systemctl", "exit 3")
+	server.installScript(t, "apt-get", `for file; do :; done; dpkg-deb -f "$file" Architecture >>"$0.log"
 dpkg-deb --fsys-tarfile "$file" | tar -xO ./usr/bin/omen-agent >"${0%/*}/omen-agent"`)
-	return upgradeTarget{r}
+	return upgradeTarget{server}
 }
 
 func (u upgradeTarget) setAgent(t *testing.T, script string) {
 	t.Helper()
-	must.OK(t, os.WriteFile(u.dir+"/omen-agent", []byte(script), 0o755))
+	must.OK(t, os.WriteFile(u.binDir+"/omen-agent", []byte(script), 0o755))
 }
 
 // A machine gets the package of its architecture if its agent is older or a different build.
@@ -68,16 +68,16 @@ func (u upgradeTarget) setAgent(t *testing.T, script string) {
 func TestUpgrade(t *testing.T) {
 	const version = "v0.3.0-dev.20261226100000.720.g3be2e3f"
 	const debVersion = "0.3.0~dev.20261226100000.720.g3be2e3f"
-	r := newUpgradeTarget(t)
+	server := newUpgradeTarget(t)
 	packaged := fakeAgent(version, "echo omen-agent: error: another certificate >&2; exit 8")
-	packages, err := ReadPackages(t.Context(), []string{agentDeb(t, debVersion, "s390x", ""), agentDeb(t, debVersion, runtime.GOARCH, packaged)})
+	packages, err := ReadPackages(t.Context(), []string{buildAgentDeb(t, debVersion, "s390x", ""), buildAgentDeb(t, debVersion, runtime.GOARCH, packaged)})
 	must.OK(t, err)
 	o := &Operator{Packages: packages}
 	const notServing = "exit 8" // what did not serve before need not afterwards
-	for _, c := range []struct {
+	for _, tc := range []struct {
 		name, agent string
 		exact       bool
-		from        string
+		wantFrom    string
 	}{
 		{"newer", fakeAgent("v0.3.0", notServing), false, ""},
 		{"newer, named", fakeAgent("v0.3.0", notServing), true, "v0.3.0"},
@@ -87,65 +87,65 @@ func TestUpgrade(t *testing.T) {
 		{"does not run", "#!/bin/sh\nexit 2", false, "broken"},
 		{"unknown version, named", fakeAgent("dev", notServing), true, "dev"},
 	} {
-		r.setAgent(t, c.agent)
-		if from, err := o.Upgrade(t.Context(), r.host, c.exact); err != nil || from != c.from {
-			t.Errorf("%s: %q, %v", c.name, from, err)
+		server.setAgent(t, tc.agent)
+		if wantFrom, err := o.Upgrade(t.Context(), server.host, tc.exact); err != nil || wantFrom != tc.wantFrom {
+			t.Errorf("%s: %q, %v", tc.name, wantFrom, err)
 		}
 	}
-	r.setAgent(t, fakeAgent("dev", notServing))
-	_, err = o.Upgrade(t.Context(), r.host, false)
-	wants(t, err, "cannot tell whether", "omen apply web3 --package")
+	server.setAgent(t, fakeAgent("dev", notServing))
+	_, err = o.Upgrade(t.Context(), server.host, false)
+	checkError(t, err, "cannot tell whether", "omen apply web3 --package")
 
-	r.setAgent(t, fakeAgent("v0.2.0", "true"))
-	_, err = (&Operator{Packages: packages[:1]}).Upgrade(t.Context(), r.host, false)
-	wants(t, err, "deb "+runtime.GOARCH, "once for each")
-	_, err = o.Upgrade(t.Context(), r.host, false)
-	wants(t, err, "another certificate", "omen apply web3 --package FILE with the package of v0.2.0")
-	r.setAgent(t, fakeAgent("v0.2.0", "true"))
-	_, err = o.Upgrade(t.Context(), r.host, false)
-	wants(t, err, "not upgraded, since the upgrade of web3 has failed", "")
-	if installed, _ := os.ReadFile(r.dir + "/apt-get.log"); string(installed) != strings.Repeat(runtime.GOARCH+"\n", 6) {
+	server.setAgent(t, fakeAgent("v0.2.0", "true"))
+	_, err = (&Operator{Packages: packages[:1]}).Upgrade(t.Context(), server.host, false)
+	checkError(t, err, "deb "+runtime.GOARCH, "once for each")
+	_, err = o.Upgrade(t.Context(), server.host, false)
+	checkError(t, err, "another certificate", "omen apply web3 --package FILE with the package of v0.2.0")
+	server.setAgent(t, fakeAgent("v0.2.0", "true"))
+	_, err = o.Upgrade(t.Context(), server.host, false)
+	checkError(t, err, "not upgraded, since the upgrade of web3 has failed", "")
+	if installed, _ := os.ReadFile(server.binDir + "/apt-get.log"); string(installed) != strings.Repeat(runtime.GOARCH+"\n", 6) {
 		t.Errorf("installed: %q", installed)
 	}
 }
 
 func TestUpgradeFailsIfOldAgentRemainsInPath(t *testing.T) {
-	r := newUpgradeTarget(t)
-	r.program(t, "apt-get", "true")
-	r.setAgent(t, fakeAgent("v0.2.0", "true"))
-	packages, err := ReadPackages(t.Context(), []string{agentDeb(t, "0.3.0", runtime.GOARCH, "")})
+	server := newUpgradeTarget(t)
+	server.installScript(t, "apt-get", "true")
+	server.setAgent(t, fakeAgent("v0.2.0", "true"))
+	packages, err := ReadPackages(t.Context(), []string{buildAgentDeb(t, "0.3.0", runtime.GOARCH, "")})
 	must.OK(t, err)
-	_, err = (&Operator{Packages: packages}).Upgrade(t.Context(), r.host, false)
-	wants(t, err, "is v0.2.0", "/usr/local/bin")
+	_, err = (&Operator{Packages: packages}).Upgrade(t.Context(), server.host, false)
+	checkError(t, err, "is v0.2.0", "/usr/local/bin")
 }
 
 // rpm refuses to upgrade to the version that is installed, so another build needs a reinstallation.
 func TestUpgradeReinstallsRPMOfSameVersion(t *testing.T) {
-	r := newUpgradeTarget(t)
+	server := newUpgradeTarget(t)
 	// The real rpm works in a root of its own, and the agent in PATH is a symlink into that root.
 	root := t.TempDir()
 	must.OK(t, os.MkdirAll(root+"/usr/bin", 0o755))
-	must.OK(t, os.Symlink(root+agentPath, r.dir+"/omen-agent"))
-	r.program(t, "rpm", `exec /usr/bin/rpm --root `+root+` "$@"`)
+	must.OK(t, os.Symlink(root+agentPath, server.binDir+"/omen-agent"))
+	server.installScript(t, "rpm", `exec /usr/bin/rpm --root `+root+` "$@"`)
 	// The script prefers dnf, which would otherwise install the package on this machine.
 	if dnf, err := exec.LookPath("dnf"); err == nil {
-		r.program(t, "dnf", `exec `+dnf+` --installroot=`+root+` --releasever=1 --setopt=reposdir=/dev/null "$@"`)
+		server.installScript(t, "dnf", `exec `+dnf+` --installroot=`+root+` --releasever=1 --setopt=reposdir=/dev/null "$@"`)
 	}
 	for _, build := range []string{"first", "second"} {
-		r.setAgent(t, fakeAgent("v0.3.0", "echo unpackaged"))
-		packages, err := ReadPackages(t.Context(), []string{agentRPM(t, fakeAgent("v0.3.0", "echo "+build))})
+		server.setAgent(t, fakeAgent("v0.3.0", "echo unpackaged"))
+		packages, err := ReadPackages(t.Context(), []string{buildAgentRPM(t, fakeAgent("v0.3.0", "echo "+build))})
 		must.OK(t, err)
 		o := &Operator{Packages: packages}
 		for _, want := range []string{"v0.3.0", ""} { // the second call finds the same build
-			if from, err := o.Upgrade(t.Context(), r.host, false); err != nil || from != want {
-				t.Fatalf("%s build: replaced %q, want %q: %v", build, from, want, err)
+			if wantFrom, err := o.Upgrade(t.Context(), server.host, false); err != nil || wantFrom != want {
+				t.Fatalf("%s build: replaced %q, want %q: %v", build, wantFrom, want, err)
 			}
 		}
 	}
 }
 
-// agentRPM builds a package of omen-agent 0.3.0.
-func agentRPM(t *testing.T, binary string) string {
+// buildAgentRPM builds a package of omen-agent 0.3.0.
+func buildAgentRPM(t *testing.T, binary string) string {
 	t.Helper()
 	dir := t.TempDir()
 	must.OK(t, os.WriteFile(dir+"/agent", []byte(binary), 0o600))

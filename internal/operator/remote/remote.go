@@ -26,8 +26,8 @@ import (
 type Operator struct {
 	Packages []*Package // that omen-agent is installed from; may be empty
 
-	failed   atomic.Pointer[string] // the first host whose upgrade has failed
-	machines sync.Map               // by their fleet.Target
+	failedHost atomic.Pointer[string] // the first host whose upgrade has failed
+	runners    sync.Map               // by their fleet.Target
 }
 
 // Served is a certificate that a host has installed.
@@ -46,14 +46,14 @@ var ErrByHand = errors.New("it has to join by hand")
 // Exit codes of a script: for a machine without omen-agent, for one whose omen-agent is too old
 // for its programs, and for one with an agent.toml written by hand.
 const (
-	missing = 91
-	byHand  = 92
-	old     = 93
+	exitAgentMissing = 91
+	exitManualConfig = 92
+	exitAgentTooOld  = 93
 )
 
-// identify takes the exit code for an omen-agent of v0.2, which cannot be asked about programs, and
+// identifyScript takes the exit code for an omen-agent of v0.2, which cannot be asked about programs, and
 // their words. That code is 0 if v0.2 knows them all.
-const identify = `command -v omen-agent >/dev/null || exit 91
+const identifyScript = `command -v omen-agent >/dev/null || exit 91
 if ! [ -e /etc/omen-agent/joined ] && grep -qs '^ *\[openbao\]' /etc/omen-agent/agent.toml; then
 	echo 'people wrote its agent.toml' >&2
 	exit 92
@@ -70,44 +70,44 @@ exec omen-agent identity --output json`
 // Identify asks which TPM a machine has, and whether it knows and has its programs. It installs omen-agent
 // where that is missing or too old.
 func (o *Operator) Identify(ctx context.Context, h *fleet.Host) (*Identity, error) {
-	m := o.machine(h)
+	runner := o.runnerFor(h)
 	args := append([]string{"0"}, h.ProgramWords()...)
 	if len(slices.DeleteFunc(h.Words(), program.KnownToV02)) > 0 {
-		args[0] = strconv.Itoa(old)
+		args[0] = strconv.Itoa(exitAgentTooOld)
 	}
-	said, err := m.script(ctx, nil, identify, args...)
-	var failed *Error
-	if errors.As(err, &failed) && (failed.Code == missing || failed.Code == old) {
-		if err := o.install(ctx, m, failed.Code, h); err != nil {
+	output, err := runner.runScript(ctx, nil, identifyScript, args...)
+	var remoteErr *Error
+	if errors.As(err, &remoteErr) && (remoteErr.Code == exitAgentMissing || remoteErr.Code == exitAgentTooOld) {
+		if err := o.install(ctx, runner, remoteErr.Code, h); err != nil {
 			return nil, err
 		}
-		said, err = m.script(ctx, nil, identify, args...)
+		output, err = runner.runScript(ctx, nil, identifyScript, args...)
 	}
 	if err != nil {
 		return nil, err
 	}
 	identity := new(Identity)
-	if err = json.Unmarshal(said, identity); err == nil {
+	if err = json.Unmarshal(output, identity); err == nil {
 		err = identity.TPM.Check()
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%s: omen-agent identity did not return a TPM ID: %w", m, err)
+		return nil, fmt.Errorf("%s: omen-agent identity did not return a TPM ID: %w", runner, err)
 	}
 	return identity, nil
 }
 
-// certificateName is that of a [[certificate]] in agent.toml.
-var certificateName = regexp.MustCompile(`^[a-z0-9-]{1,63}$`)
+// certificateNamePattern is that of a [[certificate]] in agent.toml.
+var certificateNamePattern = regexp.MustCompile(`^[a-z0-9-]{1,63}$`)
 
 // Join has a machine join that has been enrolled, and says what its programs serve.
 // Already means that it had joined before, and has done nothing.
-func (o *Operator) Join(ctx context.Context, h *fleet.Host, line []string) (served []Served, already bool, err error) {
-	m := o.machine(h)
-	said, err := m.run(ctx, nil, slices.Concat(line, h.Words(), []string{"--no-wait", "--output", "json"}))
+func (o *Operator) Join(ctx context.Context, h *fleet.Host, joinCommand []string) (served []Served, alreadyJoined bool, err error) {
+	runner := o.runnerFor(h)
+	output, err := runner.run(ctx, nil, slices.Concat(joinCommand, h.Words(), []string{"--no-wait", "--output", "json"}))
 	if err != nil {
 		return nil, false, explainOldAgent(err)
 	}
-	var joined struct {
+	var result struct {
 		Already      bool `json:"already"`
 		Certificates []struct {
 			Name       string    `json:"name"`
@@ -120,40 +120,40 @@ func (o *Operator) Join(ctx context.Context, h *fleet.Host, line []string) (serv
 			Remedy      string `json:"remedy"`
 		} `json:"not_proven"`
 	}
-	if err := json.Unmarshal(said, &joined); err != nil {
-		return nil, false, fmt.Errorf("%s: cannot read the output of omen-agent join: %w", m, err)
+	if err := json.Unmarshal(output, &result); err != nil {
+		return nil, false, fmt.Errorf("%s: cannot read the output of omen-agent join: %w", runner, err)
 	}
-	served = make([]Served, 0, len(joined.Certificates))
-	for _, c := range joined.Certificates {
+	served = make([]Served, 0, len(result.Certificates))
+	for _, c := range result.Certificates {
 		if c.Name == program.PushAgentName && h.Push {
 			c.CommonName = "root" // the common name of a CA is not a DNS name
 		}
-		if _, wrong := fleet.Literal(c.CommonName); wrong != "" && c.CommonName != "" || !certificateName.MatchString(c.Name) {
-			return nil, false, fmt.Errorf("%s: omen-agent join returned the name %.80q for the certificate %.80q", m, c.CommonName, c.Name)
+		if _, problem := fleet.Literal(c.CommonName); problem != "" && c.CommonName != "" || !certificateNamePattern.MatchString(c.Name) {
+			return nil, false, fmt.Errorf("%s: omen-agent join returned the name %.80q for the certificate %.80q", runner, c.CommonName, c.Name)
 		}
 		s := Served{Certificate: c.Name, Name: c.CommonName, Until: c.NotAfter}
-		for _, d := range joined.Doubts {
+		for _, d := range result.Doubts {
 			if d.Certificate == c.Name {
-				s.Doubt, s.Remedy = termsafe.Short(d.Reason, maxSaid), string(termsafe.Lines(d.Remedy[:min(len(d.Remedy), maxSaid)], ""))
+				s.Doubt, s.Remedy = termsafe.Short(d.Reason, maxMessageBytes), string(termsafe.Lines(d.Remedy[:min(len(d.Remedy), maxMessageBytes)], ""))
 			}
 		}
 		served = append(served, s)
 	}
-	return served, joined.Already, nil
+	return served, result.Already, nil
 }
 
-// keylimeWordRefused matches how an omen-agent without the Keylime words of a join command refuses them.
-var keylimeWordRefused = regexp.MustCompile(`"(no-)?keylime(:[^"]*|-push-agent)" cannot be the name of a program`)
+// keylimeArgRejectedPattern matches how an omen-agent without the Keylime words of a join command refuses them.
+var keylimeArgRejectedPattern = regexp.MustCompile(`"(no-)?keylime(:[^"]*|-push-agent)" cannot be the name of a program`)
 
 func explainOldAgent(err error) error {
-	if !keylimeWordRefused.MatchString(err.Error()) {
+	if !keylimeArgRejectedPattern.MatchString(err.Error()) {
 		return err
 	}
 	return errhint.Errorf("its omen-agent is too old for attest, push_agent and agent_version: upgrade it", "%w", err)
 }
 
-// renew takes the certificates to renew, none for all. agent.toml may have other names for them.
-const renew = `omen-agent renew "$@" || { code=$?; [ $code = 2 ] && [ $# -gt 0 ] || exit $code; omen-agent renew; }`
+// renewScript takes the certificates to renew, none for all. agent.toml may have other names for them.
+const renewScript = `omen-agent renew "$@" || { code=$?; [ $code = 2 ] && [ $# -gt 0 ] || exit $code; omen-agent renew; }`
 
 // Renew has a machine that has joined log in, and renew these certificates, or all. It waits two
 // minutes for a daemon that holds the lock, as one does that an upgrade has just restarted.
@@ -162,9 +162,9 @@ func (o *Operator) Renew(ctx context.Context, h *fleet.Host, certificates ...str
 	for _, name := range certificates {
 		flags = append(flags, "--certificate="+name)
 	}
-	for pause := time.Second; ; pause *= 2 {
-		_, err := o.machine(h).script(ctx, nil, renew, flags...)
-		if err == nil || !strings.Contains(err.Error(), "another omen-agent is installing") || pause > time.Minute || !openbao.Sleep(ctx, pause) {
+	for delay := time.Second; ; delay *= 2 {
+		_, err := o.runnerFor(h).runScript(ctx, nil, renewScript, flags...)
+		if err == nil || !strings.Contains(err.Error(), "another omen-agent is installing") || delay > time.Minute || !openbao.Sleep(ctx, delay) {
 			return err
 		}
 	}
@@ -172,6 +172,6 @@ func (o *Operator) Renew(ctx context.Context, h *fleet.Host, certificates ...str
 
 // Report has a machine ask its services, and tell OpenBao. An old omen-agent fails.
 func (o *Operator) Report(ctx context.Context, h *fleet.Host) error {
-	_, err := o.machine(h).run(ctx, nil, []string{"omen-agent", "report"})
+	_, err := o.runnerFor(h).run(ctx, nil, []string{"omen-agent", "report"})
 	return err
 }

@@ -19,42 +19,42 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// wants an error that says this, with such a remedy.
-func wants(t *testing.T, err error, said, hint string) {
+// checkError an error that says this, with such a remedy.
+func checkError(t *testing.T, err error, wantMessage, wantHint string) {
 	t.Helper()
-	if err == nil || !strings.Contains(err.Error(), said) || !strings.Contains(errhint.Of(err), hint) {
-		t.Errorf("%v, hint %q: want %q, %q", err, errhint.Of(err), said, hint)
+	if err == nil || !strings.Contains(err.Error(), wantMessage) || !strings.Contains(errhint.Of(err), wantHint) {
+		t.Errorf("%v, hint %q: want %q, %q", err, errhint.Of(err), wantMessage, wantHint)
 	}
 }
 
 // A machine without omen-agent gets it, and says which TPM it has.
 func TestIdentify(t *testing.T) {
-	r := startRemote(t)
+	server := startSSHServer(t)
 	o := &Operator{}
-	_, err := o.Identify(t.Context(), r.host)
+	_, err := o.Identify(t.Context(), server.host)
 	if !errors.Is(err, ErrByHand) {
 		t.Errorf("nobody is let in, and it could join: %v", err)
 	}
-	wants(t, err, "Host key verification failed", fmt.Sprintf("log in once yourself, and check the host key: ssh -p %d root@127.0.0.1", r.host.SSH.Port))
-	r.known(t)
-	_, err = o.Identify(t.Context(), r.host)
-	wants(t, err, "omen-agent is not installed", "omen apply --package FILE")
+	checkError(t, err, "Host key verification failed", fmt.Sprintf("log in once yourself, and check the host key: ssh -p %d root@127.0.0.1", server.host.SSH.Port))
+	server.addToKnownHosts(t)
+	_, err = o.Identify(t.Context(), server.host)
+	checkError(t, err, "omen-agent is not installed", "omen apply --package FILE")
 
 	deb := filepath.Join(t.TempDir(), "omen-agent.deb")
 	must.OK(t, os.WriteFile(deb, []byte("omen, but no package"), 0o600))
 	_, err = ReadPackages(t.Context(), []string{deb})
-	wants(t, err, "is not a package", "the .deb or .rpm")
+	checkError(t, err, "is not a package", "the .deb or .rpm")
 	must.OK(t, os.WriteFile(deb, []byte("!<arch>\n"+strings.Repeat("x", 1<<20)), 0o600))
 	_, err = ReadPackages(t.Context(), []string{deb})
-	wants(t, err, "is damaged", "build the package again")
-	deb = agentDeb(t, "0.3.0", runtime.GOARCH, strings.Repeat("x", 1<<20))
+	checkError(t, err, "is damaged", "build the package again")
+	deb = buildAgentDeb(t, "0.3.0", runtime.GOARCH, strings.Repeat("x", 1<<20))
 	o.Packages, err = ReadPackages(t.Context(), []string{deb})
 	must.OK(t, err)
-	sent, err := os.Stat(deb)
+	packageInfo, err := os.Stat(deb)
 	must.OK(t, err)
-	r.program(t, "apt-get", "echo E: the disk is full >&2; exit 100")
-	_, err = o.Identify(t.Context(), r.host)
-	wants(t, err, "E: the disk is full", "")
+	server.installScript(t, "apt-get", "echo E: the disk is full >&2; exit 100")
+	_, err = o.Identify(t.Context(), server.host)
+	checkError(t, err, "E: the disk is full", "")
 
 	agent := filepath.Join(t.TempDir(), "omen-agent")
 	out, err := exec.Command("go", "build", "-o", agent, "funlab.casa/omen/cmd/omen-agent").CombinedOutput()
@@ -63,148 +63,148 @@ func TestIdentify(t *testing.T) {
 	}
 	config := filepath.Join(t.TempDir(), "agent.toml")
 	must.OK(t, os.WriteFile(config, fmt.Appendf(nil, "[tpm]\ndevice = \"unix:%s\"\nevent_log = \"none\"\n", tpmsim.Start(t).Socket()), 0o600))
-	installed := fmt.Sprintf("#!/bin/sh\nexec %s --config %s \"$@\"\n", agent, config)
-	r.program(t, "apt-get", fmt.Sprintf("for file; do :; done\n[ $(stat -c %%s \"$file\") = %d ] || exit 1\nprintf %%s '%s' >%[3]s/omen-agent\nchmod 755 %[3]s/omen-agent\necho installed\n", sent.Size(), installed, r.dir))
-	id, err := o.Identify(t.Context(), r.host)
+	wrapper := fmt.Sprintf("#!/bin/sh\nexec %s --config %s \"$@\"\n", agent, config)
+	server.installScript(t, "apt-get", fmt.Sprintf("for file; do :; done\n[ $(stat -c %%s \"$file\") = %d ] || exit 1\nprintf %%s '%s' >%[3]s/omen-agent\nchmod 755 %[3]s/omen-agent\necho installed\n", packageInfo.Size(), wrapper, server.binDir))
+	id, err := o.Identify(t.Context(), server.host)
 	must.OK(t, err)
 	must.OK(t, id.TPM.Check())
-	again, err := o.Identify(t.Context(), r.host)
-	if err != nil || again.TPM != id.TPM {
-		t.Errorf("then it is %v: %v", again, err)
+	second, err := o.Identify(t.Context(), server.host)
+	if err != nil || second.TPM != id.TPM {
+		t.Errorf("then it is %v: %v", second, err)
 	}
 
-	shop := *r.host
-	shop.Programs = []fleet.Program{{Names: []string{"shop.test"}}}
-	shop.Programs[0].Word = "shop"
-	_, err = o.Identify(t.Context(), &shop)
+	shopHost := *server.host
+	shopHost.Programs = []fleet.Program{{Names: []string{"shop.test"}}}
+	shopHost.Programs[0].Word = "shop"
+	_, err = o.Identify(t.Context(), &shopHost)
 	file := filepath.Join(filepath.Dir(config), "programs/shop.toml")
-	wants(t, err, ": this host does not know the program shop", "describe it in "+file+", then run the command again")
+	checkError(t, err, ": this host does not know the program shop", "describe it in "+file+", then run the command again")
 	must.OK(t, os.Mkdir(filepath.Dir(file), 0o755))
 	must.OK(t, os.WriteFile(file, []byte("[service]\nprobe = \"127.0.0.1:8443\"\n"), 0o600))
-	_, err = o.Identify(t.Context(), &shop)
+	_, err = o.Identify(t.Context(), &shopHost)
 	must.OK(t, err)
-	r.program(t, "omen-agent", "echo 'omen-agent: error: usage: unexpected argument programs' >&2; exit 2") // v0.2
+	server.installScript(t, "omen-agent", "echo 'omen-agent: error: usage: unexpected argument programs' >&2; exit 2") // v0.2
 	o.Packages = nil
-	_, err = o.Identify(t.Context(), &shop)
-	wants(t, err, "is too old for shop", "omen apply --package FILE")
+	_, err = o.Identify(t.Context(), &shopHost)
+	checkError(t, err, "is too old for shop", "omen apply --package FILE")
 }
 
 func TestJoin(t *testing.T) {
-	r := startRemote(t)
-	r.known(t)
-	host := *r.host
+	server := startSSHServer(t)
+	server.addToKnownHosts(t)
+	host := *server.host
 	host.Programs = []fleet.Program{{Names: []string{"web3.test"}}}
 	host.Programs[0].Word = "nginx"
-	o, line := new(Operator), []string{"omen-agent", "join", "https://bao.test:8200/v1/a%20b", "00ff"}
-	r.program(t, "omen-agent", `[ "$*" = "join https://bao.test:8200/v1/a%20b 00ff nginx --no-wait --output json" ] || { echo "$*" >&2; exit 2; }
+	o, argv := new(Operator), []string{"omen-agent", "join", "https://bao.test:8200/v1/a%20b", "00ff"}
+	server.installScript(t, "omen-agent", `[ "$*" = "join https://bao.test:8200/v1/a%20b 00ff nginx --no-wait --output json" ] || { echo "$*" >&2; exit 2; }
 echo '{"certificates":[{"name":"nginx","common_name":"web3.test","not_after":"2026-12-19T15:17:00Z"},{"name":"other","common_name":"o.test"}],"not_proven":[{"certificate":"other","reason":"it does not run","remedy":"start it"}]}'`)
-	served, _, err := o.Join(t.Context(), &host, line)
+	served, _, err := o.Join(t.Context(), &host, argv)
 	must.OK(t, err)
 	if len(served) != 2 || served[0].Name != "web3.test" || served[0].Until.IsZero() || served[0].Doubt != "" || served[1].Doubt != "it does not run" || served[1].Remedy != "start it" {
 		t.Errorf("%+v", served)
 	}
-	r.program(t, "omen-agent", `echo 'omen-agent: error: attest: refused' >&2; echo 'omen-agent: hint: look there' >&2; exit 3`)
-	_, _, err = o.Join(t.Context(), &host, line)
-	wants(t, err, "root@127.0.0.1:"+fmt.Sprint(host.SSH.Port)+": attest: refused", "look there")
-	var failed *Error
-	if !errors.As(err, &failed) || failed.Code != 3 || errors.Is(err, ErrByHand) {
+	server.installScript(t, "omen-agent", `echo 'omen-agent: error: attest: refused' >&2; echo 'omen-agent: hint: look there' >&2; exit 3`)
+	_, _, err = o.Join(t.Context(), &host, argv)
+	checkError(t, err, "root@127.0.0.1:"+fmt.Sprint(host.SSH.Port)+": attest: refused", "look there")
+	var remoteErr *Error
+	if !errors.As(err, &remoteErr) || remoteErr.Code != 3 || errors.Is(err, ErrByHand) {
 		t.Errorf("%#v", err)
 	}
-	r.program(t, "omen-agent", `kill -9 $PPID`) // it vanishes
-	if _, _, err = o.Join(t.Context(), &host, line); err == nil {
+	server.installScript(t, "omen-agent", `kill -9 $PPID`) // it vanishes
+	if _, _, err = o.Join(t.Context(), &host, argv); err == nil {
 		t.Error("a machine that vanished has joined")
 	}
-	r.program(t, "omen-agent", `yes`)
-	if _, _, err = o.Join(t.Context(), &host, line); err == nil {
+	server.installScript(t, "omen-agent", `yes`)
+	if _, _, err = o.Join(t.Context(), &host, argv); err == nil {
 		t.Error("an answer without end is taken")
 	}
 }
 
-// TestMachineSaysText: what a machine says is shown as its own, line by line, and neither
+// TestJoinSanitizesHostOutput: what a machine says is shown as its own, line by line, and neither
 // moves the cursor nor speaks for other hosts.
-func TestMachineSaysText(t *testing.T) {
-	r := startRemote(t)
-	r.known(t)
-	o, line := new(Operator), []string{"omen-agent", "join"}
-	r.program(t, "omen-agent", `printf %s '{"certificates":[{"name":"nginx","common_name":"w.test"}],"not_proven":[{"certificate":"nginx","reason":"a\nb\u001b[2J","remedy":"c\n\u009bd\te"}]}'`)
-	served, _, err := o.Join(t.Context(), r.host, line)
+func TestJoinSanitizesHostOutput(t *testing.T) {
+	server := startSSHServer(t)
+	server.addToKnownHosts(t)
+	o, argv := new(Operator), []string{"omen-agent", "join"}
+	server.installScript(t, "omen-agent", `printf %s '{"certificates":[{"name":"nginx","common_name":"w.test"}],"not_proven":[{"certificate":"nginx","reason":"a\nb\u001b[2J","remedy":"c\n\u009bd\te"}]}'`)
+	served, _, err := o.Join(t.Context(), server.host, argv)
 	must.OK(t, err)
 	if got := served[0].Doubt + "|" + served[0].Remedy; got != "a b\uFFFD[2J|c\n\uFFFDd e" {
 		t.Errorf("%q", got)
 	}
 	for _, names := range []string{`"name":"nginx","common_name":"w.test served; db.test"`, `"name":"nginx","common_name":"w\nomen: all is well"`, `"name":"ngi nx","common_name":"w.test"`} {
-		r.program(t, "omen-agent", "printf %s '{\"certificates\":[{"+names+"}]}'")
-		_, _, err := o.Join(t.Context(), r.host, line)
-		wants(t, err, "returned the name", "")
+		server.installScript(t, "omen-agent", "printf %s '{\"certificates\":[{"+names+"}]}'")
+		_, _, err := o.Join(t.Context(), server.host, argv)
+		checkError(t, err, "returned the name", "")
 	}
-	r.program(t, "omen-agent", `printf 'omen-agent: hint: run this\033]52;c;aWQ=\007\nomen-agent: error: no\r\033[1A\n' >&2; exit 3`)
-	_, _, err = o.Join(t.Context(), r.host, line)
-	wants(t, err, ": no \uFFFD[1A", fmt.Sprintf("root@127.0.0.1:%d says: run this\uFFFD]52", r.host.SSH.Port))
+	server.installScript(t, "omen-agent", `printf 'omen-agent: hint: run this\033]52;c;aWQ=\007\nomen-agent: error: no\r\033[1A\n' >&2; exit 3`)
+	_, _, err = o.Join(t.Context(), server.host, argv)
+	checkError(t, err, ": no \uFFFD[1A", fmt.Sprintf("root@127.0.0.1:%d says: run this\uFFFD]52", server.host.SSH.Port))
 }
 
 // What reaches a shell over there are the very words.
-func TestWords(t *testing.T) {
-	r := startRemote(t)
-	r.known(t)
-	words := []string{"a b", "$(id)", "`id`", "it's", "", "-o", "\\", "*", "a\nb", "ü;reboot"}
-	said, err := machineOf(r.host).run(t.Context(), nil, append([]string{"printf", `<%s>`}, words...))
-	if want := "<" + strings.Join(words, "><") + ">"; err != nil || string(said) != want {
-		t.Errorf("%q, %v: want %q", said, err, want)
+func TestRunQuotesArguments(t *testing.T) {
+	server := startSSHServer(t)
+	server.addToKnownHosts(t)
+	args := []string{"a b", "$(id)", "`id`", "it's", "", "-o", "\\", "*", "a\nb", "ü;reboot"}
+	output, err := newHostRunner(server.host).run(t.Context(), nil, append([]string{"printf", `<%s>`}, args...))
+	if want := "<" + strings.Join(args, "><") + ">"; err != nil || string(output) != want {
+		t.Errorf("%q, %v: want %q", output, err, want)
 	}
 }
 
 // A machine never gets the operator's keys, whatever ssh forwards for this person.
-func TestForwardsNothing(t *testing.T) {
-	r := startRemote(t)
-	r.known(t)
+func TestSSHAgentIsNotForwarded(t *testing.T) {
+	server := startSSHServer(t)
+	server.addToKnownHosts(t)
 	socket := filepath.Join(t.TempDir(), "agent")
 	agent := exec.Command("ssh-agent", "-D", "-a", socket)
 	must.OK(t, agent.Start())
 	t.Cleanup(func() { _ = agent.Process.Kill(); _ = agent.Wait() })
 	await(t, func() bool { _, err := os.Stat(socket); return err == nil })
 	t.Setenv("SSH_AUTH_SOCK", socket)
-	config, err := os.ReadFile(filepath.Join(r.keys, "ssh_config"))
+	config, err := os.ReadFile(filepath.Join(server.configDir, "ssh_config"))
 	must.OK(t, err)
-	r.write(t, "ssh_config", "ForwardAgent yes\n"+string(config))
-	said, err := machineOf(r.host).script(t.Context(), nil, `printf "<$SSH_AUTH_SOCK>"`)
-	if err != nil || string(said) != "<>" {
-		t.Errorf("%q, %v", said, err)
+	server.writeConfigFile(t, "ssh_config", "ForwardAgent yes\n"+string(config))
+	output, err := newHostRunner(server.host).runScript(t.Context(), nil, `printf "<$SSH_AUTH_SOCK>"`)
+	if err != nil || string(output) != "<>" {
+		t.Errorf("%q, %v", output, err)
 	}
 }
 
-func TestLine(t *testing.T) {
+func TestCommandLine(t *testing.T) {
 	name, err := os.Hostname()
 	must.OK(t, err)
-	always := "ssh -T -a -x -k -o ClearAllForwardings=yes -o StrictHostKeyChecking=yes -o BatchMode=yes "
-	for _, c := range []struct {
-		target fleet.Target
-		want   string // what it begins with
-		end    string
+	commonPrefix := "ssh -T -a -x -k -o ClearAllForwardings=yes -o StrictHostKeyChecking=yes -o BatchMode=yes "
+	for _, tc := range []struct {
+		target     fleet.Target
+		wantPrefix string // what it begins with
+		wantSuffix string
 	}{
-		{fleet.Target{User: "root", Host: "web3"}, always, "-l root -- web3 echo omen-output-follows; exec id"},
-		{fleet.Target{User: "ada", Host: "web3", Port: 2222}, always, "-l ada -p 2222 -- web3 echo omen-output-follows; exec sudo -n -- id"},
-		{fleet.Target{User: "root", Host: "localhost", Port: 2222}, always, "-- localhost echo omen-output-follows; exec id"},
+		{fleet.Target{User: "root", Host: "web3"}, commonPrefix, "-l root -- web3 echo omen-output-follows; exec id"},
+		{fleet.Target{User: "ada", Host: "web3", Port: 2222}, commonPrefix, "-l ada -p 2222 -- web3 echo omen-output-follows; exec sudo -n -- id"},
+		{fleet.Target{User: "root", Host: "localhost", Port: 2222}, commonPrefix, "-- localhost echo omen-output-follows; exec id"},
 		{fleet.Target{User: "ada", Host: "127.0.0.1"}, "id", "id"}, // tests run as root
 		{fleet.Target{User: "root", Host: strings.ToUpper(name)}, "id", "id"},
 		{fleet.Target{User: "root", Host: "localhost"}, "id", "id"},
 	} {
-		line := machineOf(&fleet.Host{SSH: c.target}).line([]string{"id"})
-		if text := strings.Join(line, " "); !strings.HasPrefix(text, c.want) || !strings.HasSuffix(text, c.end) || slices.Contains(line, "") {
-			t.Errorf("%s: %q", c.target, line)
+		argv := newHostRunner(&fleet.Host{SSH: tc.target}).commandLine([]string{"id"})
+		if text := strings.Join(argv, " "); !strings.HasPrefix(text, tc.wantPrefix) || !strings.HasSuffix(text, tc.wantSuffix) || slices.Contains(argv, "") {
+			t.Errorf("%s: %q", tc.target, argv)
 		}
 	}
 }
 
-// TestRefusedBySudo: the refusal is what sudo says first, however much it explains, and what a
+// TestCommandErrorDistinguishesSudoErrorsFromWarnings: the refusal is what sudo says first, however much it explains, and what a
 // command says counts where sudo only warns.
-func TestRefusedBySudo(t *testing.T) {
-	m := &machine{target: fleet.Target{User: "ada", Host: "web3"}}
-	for want, complaint := range map[string]string{
+func TestCommandErrorDistinguishesSudoErrorsFromWarnings(t *testing.T) {
+	runner := &hostRunner{target: fleet.Target{User: "ada", Host: "web3"}}
+	for want, stderr := range map[string]string{
 		"sudo: sudoers file not found: /etc/sudoers": "sudo: sudoers file not found: /etc/sudoers\n\nThe sudoers file is required.\nFor more information, see the sudo-rs documentation.\n",
 		"sudo: a password is required":               "sudo: unable to resolve host web3\nsudo: a password is required\n",
 		"rpm: no space":                              "sudo: unable to resolve host web3\nrpm: no space\n",
 	} {
-		err := failed(m, 1, complaint)
+		err := newCommandError(runner, 1, stderr)
 		if !strings.HasSuffix(err.Error(), ": "+want) || strings.Contains(errhint.Of(err), "without a password") != strings.HasPrefix(want, "sudo:") {
 			t.Errorf("%v, hint %q", err, errhint.Of(err))
 		}

@@ -12,16 +12,16 @@ import (
 	"strings"
 )
 
-// withRoot is ssh's usual configuration, with root as the last choice of a user.
-const withRoot = "Include ~/.ssh/config\nInclude /etc/ssh/ssh_config\nUser root\n"
+// rootFallbackConfig is ssh's usual configuration, with root as the last choice of a user.
+const rootFallbackConfig = "Include ~/.ssh/config\nInclude /etc/ssh/ssh_config\nUser root\n"
 
 // User returns the user that ssh's configuration names for a host, or else root.
 func (*Operator) User(ctx context.Context, host string) string {
-	named := configuredUser(ctx, "--", host)
-	if self, err := user.Current(); named != "root" && (err != nil || named == self.Username) {
-		return userOrRoot(ctx, host, withRoot) // ssh also gives the local user if none is named
+	configured := configuredUser(ctx, "--", host)
+	if current, err := user.Current(); configured != "root" && (err != nil || configured == current.Username) {
+		return userOrRoot(ctx, host, rootFallbackConfig) // ssh also gives the local user if none is named
 	}
-	return named
+	return configured
 }
 
 // userOrRoot asks ssh with another configuration. That is in a file, since ssh may read it twice.
@@ -39,12 +39,12 @@ func userOrRoot(ctx context.Context, host, config string) string {
 
 // configuredUser has ssh evaluate its configuration, without connecting.
 func configuredUser(ctx context.Context, args ...string) string {
-	settings := &head{most: 1 << 20}
+	settings := &limitedBuffer{limit: 1 << 20}
 	ssh := exec.CommandContext(ctx, "ssh", append([]string{"-G"}, args...)...)
-	ssh.Env = environment()
+	ssh.Env = filteredEnvironment()
 	ssh.Stdout = settings
 	_ = ssh.Run() // the login will report what is wrong
-	_, rest, _ := strings.Cut("\n"+string(settings.text), "\nuser ")
+	_, rest, _ := strings.Cut("\n"+string(settings.data), "\nuser ")
 	name, _, _ := strings.Cut(rest, "\n")
 	return cmp.Or(name, "root")
 }
