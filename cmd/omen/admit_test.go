@@ -19,8 +19,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// startOpenBao starts a server that knows nothing but its configuration, and has the
-// plugin's package; the environment is a logged-in operator's.
+// startOpenBao starts a fresh OpenBao with the plugin binary installed but not registered. It sets
+// the environment variables of a logged-in operator.
 func startOpenBao(t *testing.T) *baotest.Cluster {
 	t.Helper()
 	plugin, err := baotest.BuildPlugin(t.Context(), t.TempDir(), "v0.2.0")
@@ -39,7 +39,8 @@ func startOpenBao(t *testing.T) *baotest.Cluster {
 	return c
 }
 
-// runOmenExpect runs omen with this on standard input, and wants this exit code.
+// runOmenExpect runs omen with the given standard input, and fails the test unless the exit code is
+// want.
 func runOmenExpect(t *testing.T, want int, stdin string, args ...string) (stdout, stderr string) {
 	t.Helper()
 	var out, errs strings.Builder
@@ -49,8 +50,8 @@ func runOmenExpect(t *testing.T, want int, stdin string, args ...string) (stdout
 	return out.String(), errs.String()
 }
 
-// TestApproveAndDenyPendingHosts is the way of a host that nobody enrolled: from an OpenBao that knows nothing
-// to the operator's yes.
+// TestApproveAndDenyPendingHosts covers hosts that were not enrolled in advance, from omen init on
+// a fresh OpenBao to the operator's approval or denial.
 func TestApproveAndDenyPendingHosts(t *testing.T) {
 	cluster := startOpenBao(t)
 	vendor, err := attacker.NewVendor(attacker.P256)
@@ -79,7 +80,7 @@ func TestApproveAndDenyPendingHosts(t *testing.T) {
 		t.Errorf("the line is %q, and %q", line, stderr)
 	}
 	runOmenExpect(t, exitOther, "", "join-line", "post fix")
-	runOmenExpect(t, exitOther, "", "join-line", "verifier") // there is no CA for Keylime's clients
+	runOmenExpect(t, exitOther, "", "join-line", "verifier") // the fleet has no CA for Keylime's clients
 
 	web5, impostor := newJoiningHost(t, cluster, vendor, "web5"), newJoiningHost(t, cluster, vendor, "web5")
 	web5.checkPending()
@@ -109,7 +110,8 @@ func TestApproveAndDenyPendingHosts(t *testing.T) {
 	}
 }
 
-// checkPendingList wants both machines to be listed, and nothing by which one could approve.
+// checkPendingList checks that omen pending lists all hosts without revealing their TPM IDs or
+// approval codes.
 func checkPendingList(t *testing.T, hosts ...*joiningHost) {
 	t.Helper()
 	for _, format := range []string{"text", "json"} {
@@ -129,7 +131,7 @@ func checkPendingList(t *testing.T, hosts ...*joiningHost) {
 	}
 }
 
-// joiningHost has a TPM in software, and asks as omen-agent join does.
+// joiningHost simulates a host with a software TPM that logs in the way omen-agent join does.
 type joiningHost struct {
 	t      *testing.T
 	name   string

@@ -34,7 +34,7 @@ type applyCommand struct {
 	Yes        bool         `short:"y" help:"Do not ask for confirmation."`
 }
 
-// Help is the longer text of omen apply --help.
+// Help returns the long description for omen apply --help.
 func (*applyCommand) Help() string {
 	return `It shows the changes, as omen plan does, and asks for confirmation once. If it is interrupted, run it again to
 continue. It never removes a host. At the end it reads what hosts report, and prints what to type for the rest.
@@ -49,7 +49,7 @@ A package is installed on one host first, and on no more after one that does not
 gets the package even if it has a newer version.`
 }
 
-// Run makes OpenBao and the hosts match the file, and then looks.
+// Run changes OpenBao and the hosts to match the fleet file, and then reports any remaining drift.
 func (c *applyCommand) Run(s *session) error {
 	r, err := c.buildRollout(s)
 	if err != nil {
@@ -65,7 +65,9 @@ func (c *applyCommand) Run(s *session) error {
 	if output.Remarks = diff.Remarks; plan.Err() != nil {
 		return plan.Err()
 	}
-	if diff.Empty() && (len(diff.Migrations()) == 0 || !c.Yes && !s.isInteractive()) { // no script fails for a migration, which is no difference
+	// Migrations are not differences. Skip them if they cannot be confirmed, so that scripts do not
+	// fail.
+	if diff.Empty() && (len(diff.Migrations()) == 0 || !c.Yes && !s.isInteractive()) {
 		return c.reportDrift(s, bao, r, output, diff)
 	}
 	if err := termsafe.Show(s.stderr, false, diff, printPlan); err != nil {
@@ -74,7 +76,8 @@ func (c *applyCommand) Run(s *session) error {
 	if err := s.confirm(c.Yes, "Continue?"); err != nil {
 		return err
 	}
-	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // a closed output must not end the run with the lock held
+	// Catch SIGPIPE, so that a closed stdout cannot kill the process while it holds the fleet lock.
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 	if err = plan.Do(); errors.As(err, new(*admin.DownloadNeededError)) && !openbao.Unreachable(err) {
 		err = c.offerDownloads(s, bao, r, output)
 	}
@@ -85,10 +88,10 @@ func (c *applyCommand) Run(s *session) error {
 		defer printFailures(s.stderr, output.Hosts...)
 	}
 	if err != nil && (openbao.Unreachable(err) || !errors.As(err, new(*admin.Unfinished))) {
-		showErr := showResult(s, output, func(io.Writer, *applyOutput) {}) // the JSON lists the hosts that are done
+		showErr := showResult(s, output, func(io.Writer, *applyOutput) {}) // the JSON output lists the finished hosts
 		return errors.Join(err, showErr)
 	}
-	reportErr := c.reportDrift(s, bao, r, output, nil) // it only reads, and also reports on the hosts that have not failed
+	reportErr := c.reportDrift(s, bao, r, output, nil) // read-only, and useful for the hosts that succeeded
 	return cmp.Or(err, reportErr)
 }
 
@@ -113,9 +116,9 @@ func (c *applyCommand) buildRollout(s *session) (r admin.Rollout, err error) {
 	return r, err
 }
 
-// reportDrift says what the hosts still lack. That changes the exit code only with --wait, or if a host
-// has retired the fleet's root. If there was
-// nothing to do, it gets the difference that says so.
+// reportDrift prints how the hosts still differ from the fleet file. Drift affects the exit code
+// only with --wait, or if a host has retired the fleet's root. If the plan had no changes, the
+// caller passes its diff as emptyDiff; otherwise emptyDiff is nil.
 func (c *applyCommand) reportDrift(s *session, bao *openbao.Client, r admin.Rollout, output *applyOutput, emptyDiff *fleet.Diff) error {
 	diff, drifted := admin.Look(bao, r, emptyDiff, time.Now().Add(time.Duration(c.Wait)), c.Without)
 	if err := bao.Err(); err != nil && c.Wait > 0 {
@@ -145,7 +148,7 @@ func (c *applyCommand) reportDrift(s *session, bao *openbao.Client, r admin.Roll
 	return err
 }
 
-// applyOutput is what omen apply says as JSON.
+// applyOutput is the JSON output of omen apply.
 type applyOutput struct {
 	Hosts   []*admin.Result `json:"hosts"`
 	Remarks []string        `json:"remarks"`
@@ -155,7 +158,7 @@ type applyOutput struct {
 	Attested []fleet.AttestedHost `json:"attested,omitempty"`
 }
 
-// printAttested writes one line for each policy that Keylime attests hosts with.
+// printAttested prints one line per runtime policy, listing the hosts that Keylime attests with it.
 func printAttested(w io.Writer, attested []fleet.AttestedHost) {
 	hosts := map[string][]string{}
 	for _, a := range attested {
@@ -166,14 +169,15 @@ func printAttested(w io.Writer, attested []fleet.AttestedHost) {
 	}
 }
 
-// printHostResult is written as soon as a host is done, with a row for each certificate.
+// printHostResult prints the result for one host, with one row per certificate. It is called as
+// soon as the host is finished.
 func printHostResult(w io.Writer, r *admin.Result) {
 	prefix := termsafe.Line(r.Host) + "\t"
 	if r.TPM != "" {
 		prefix += fleet.Short(r.TPM) + "\t"
 	}
 	rows := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	defer func() { _ = rows.Flush() }() // a closed output must not stop the run
+	defer func() { _ = rows.Flush() }() // a closed stdout must not stop the rollout
 	if r.Upgraded != nil {
 		termsafe.Fprintf(rows, "%somen-agent %s → %s, and serves as before\n", termsafe.Text(prefix), r.Upgraded.From, r.Upgraded.To)
 	}
@@ -198,8 +202,9 @@ func printHostResult(w io.Writer, r *admin.Result) {
 	}
 }
 
-// formatServed says until when a certificate is served, or what the host says of the lines that its
-// program still needs.
+// formatServed describes an installed certificate and its expiry. If the host could not verify that
+// it is served, the result includes the host's hint, such as configuration lines that the program
+// still needs.
 func formatServed(served remote.Served) string {
 	if served.Doubt == "" {
 		return fmt.Sprintf("%s %s until %s", served.Name, certificateUse(served.Certificate), formatLocalTime(served.Until))
@@ -214,7 +219,8 @@ func formatServed(served remote.Served) string {
 	return text
 }
 
-// certificateUse says what becomes of a certificate: a client's is shown to servers, and never served.
+// certificateUse returns a phrase for how the named certificate is used. A client certificate is
+// presented to servers, so it is never described as served.
 func certificateUse(certificate string) string {
 	if certificate == program.PushAgentName {
 		return "trusted"
@@ -225,7 +231,7 @@ func certificateUse(certificate string) string {
 	return "served"
 }
 
-// printFailures says which hosts have failed, once for each reason.
+// printFailures prints the hosts that failed, grouped by reason.
 func printFailures(w io.Writer, results ...*admin.Result) {
 	var reasons []string
 	hosts := map[string][]string{}
@@ -246,7 +252,7 @@ func formatFailure(r *admin.Result) string {
 	if hint := errhint.Of(r.Err); hint != "" {
 		termsafe.Fprintf(&reason, "  hint: %s\n", termsafe.Lines(hint, "    "))
 	}
-	if len(r.Left) > 0 && openbao.Answered(r.Err) { // else it is every host's, and omen plan says it
+	if len(r.Left) > 0 && openbao.Answered(r.Err) { // otherwise all hosts are affected; omen plan lists the changes
 		termsafe.Fprintf(&reason, "  not done: %s\n", strings.Join(r.Left, ", "))
 	}
 	return reason.String()

@@ -11,7 +11,8 @@ import (
 	"funlab.casa/omen/internal/operator/remote"
 )
 
-// A client's certificate is served by nobody, though it may have the name of a server's.
+// A client certificate must not be described as served, even if it has the same name as a server
+// certificate.
 func TestPrintHostResult(t *testing.T) {
 	until := time.Date(2026, 12, 19, 15, 17, 0, 0, time.Local)
 	var output strings.Builder

@@ -21,15 +21,15 @@ type approveCommand struct {
 	File string `short:"f" default:"fleet.toml" placeholder:"FILE" help:"The fleet file, if you have one. The host gets the names listed there."`
 }
 
-// Help is the longer text of omen approve --help.
+// Help returns the long description for omen approve --help.
 func (*approveCommand) Help() string {
 	return `It asks for the code that the machine shows (omen-agent join), or reads it from standard input. Read the code on the
 machine itself, not from a message. If the machine has not asked yet, the approval is valid for an hour.`
 }
 
-// Run makes a host of the machine that shows a code.
+// Run prompts for the code that a machine displays, and approves that machine as a new host.
 func (c *approveCommand) Run(s *session, bao *openbao.Client) error {
-	if err := bao.Err(); err != nil { // before the question
+	if err := bao.Err(); err != nil { // fail before prompting for the code
 		return err
 	}
 	code, err := s.promptForCode(c.Host)
@@ -42,7 +42,8 @@ func (c *approveCommand) Run(s *session, bao *openbao.Client) error {
 	return showIfOK(s, bao, approval, printApproval)
 }
 
-// grantNames grants the host its names from the fleet file, before the machine asks for them.
+// grantNames applies the host's entry in the fleet file, so that its PKI roles exist before it
+// requests certificates.
 func (c *approveCommand) grantNames(s *session, bao *openbao.Client) error {
 	file, err := readFleet(c.File)
 	switch {
@@ -58,7 +59,7 @@ func (c *approveCommand) grantNames(s *session, bao *openbao.Client) error {
 	return plan.Do()
 }
 
-// promptForCode asks for the code that the machine shows.
+// promptForCode reads the approval code that the machine displays from standard input.
 func (s *session) promptForCode(host string) (attest.Code, error) {
 	if s.isInteractive() {
 		termsafe.Fprintf(s.stderr, "code that %s shows: ", host)

@@ -16,10 +16,11 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// errDeclined means that a person said no. Nothing was changed.
+// errDeclined means that the operator declined the confirmation prompt.
 var errDeclined = errors.New("nothing was changed")
 
-// confirm asks once before something is changed. Without a terminal, it needs --yes.
+// confirm asks the operator to confirm a change, unless yes is true. It fails if standard input is
+// not a terminal, in which case --yes is required.
 func (s *session) confirm(yes bool, question string) error {
 	if yes {
 		return nil
@@ -38,10 +39,10 @@ func (s *session) confirm(yes bool, question string) error {
 	return nil
 }
 
-// maxInputLine bounds what is read of an answer.
+// maxInputLine is the maximum length of a line read from standard input.
 const maxInputLine = 4096
 
-// readLine is one line of standard input.
+// readLine reads one line from standard input, and trims surrounding white space.
 func (s *session) readLine() (string, error) {
 	text, err := bufio.NewReader(io.LimitReader(s.stdin, maxInputLine)).ReadString('\n')
 	if err != nil && !errors.Is(err, io.EOF) {
@@ -50,7 +51,7 @@ func (s *session) readLine() (string, error) {
 	return strings.TrimSpace(text), nil
 }
 
-// isInteractive reports whether a person types what is read.
+// isInteractive reports whether standard input is a terminal.
 func (s *session) isInteractive() bool {
 	file, ok := s.stdin.(*os.File)
 	if !ok {

@@ -14,7 +14,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// openTestTerminal is a pseudo-terminal at which somebody types this.
+// openTestTerminal returns a pseudo-terminal on which input has already been typed.
 func openTestTerminal(t *testing.T, input string) *os.File {
 	t.Helper()
 	master, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY, 0)

@@ -16,7 +16,7 @@ type auditCommand struct {
 	File string `short:"f" placeholder:"FILE" help:"The fleet file, which lists names that several hosts may share. Default: fleet.toml, if it exists."`
 }
 
-// Help is the longer text of omen audit --help.
+// Help returns the long description for omen audit --help.
 func (*auditCommand) Help() string {
 	return `It finds hosts and users that could get a certificate in another host's name, PKI roles that allow more than they
 list, hosts that share an identity, CAs that expire soon or whose root another token could replace, OpenBao nodes
@@ -24,7 +24,7 @@ without the plugin, and a plugin binary that no longer matches its checksum. It 
 Exit code 10 means that there are findings. The token must be allowed to read all policies, PKI roles and identities.`
 }
 
-// Run looks for what an operator should mend.
+// Run audits OpenBao's configuration and prints the findings.
 func (c *auditCommand) Run(s *session) error {
 	file, err := readOptionalFleet(c.File)
 	if err != nil {

@@ -26,10 +26,10 @@ type autoUnsealCommand struct {
 	AtStart bool   `xor:"mode" hidden:"" help:"Enter the kept key shares, as omen-auto-unseal.service does."`
 	TPM     string `name:"tpm" hidden:"" help:"Another TPM than /dev/tpmrm0. The unit's sandbox must be opened for it."`
 
-	root string // above /var and /etc, in tests
+	root string // prefix for /var and /etc; set only by tests
 }
 
-// Help is the longer text of omen auto-unseal --help.
+// Help returns the long description for omen auto-unseal --help.
 func (*autoUnsealCommand) Help() string {
 	return `Run it as root on each node of OpenBao, standbys first. It asks for the key shares, or with --yes reads one from each line
 of a pipe. An open OpenBao is restarted to check them. Whoever has the whole machine can then open OpenBao. With a physical TPM,
@@ -37,7 +37,7 @@ the disk alone is not enough. With a virtual TPM, a backup or snapshot that incl
 The shares on paper still work. Run it again after bao operator rotate-keys, and after the TPM was replaced or cleared.`
 }
 
-// autoUnsealOutput is how OpenBao starts from now on.
+// autoUnsealOutput is the JSON output of omen auto-unseal.
 type autoUnsealOutput struct {
 	Kept      bool   `json:"shares_kept"`
 	Seal      string `json:"seal,omitempty"`
@@ -45,7 +45,8 @@ type autoUnsealOutput struct {
 	Restarted bool   `json:"restarted"`
 }
 
-// Run keeps, enters or deletes the key shares.
+// Run stores the key shares. With --at-start it submits the stored shares instead, and with --off
+// it deletes them.
 func (c *autoUnsealCommand) Run(s *session) error {
 	m := autounseal.Machine{Root: c.root, Unit: c.Unit, Device: c.TPM}
 	switch {
@@ -91,7 +92,7 @@ func (c *autoUnsealCommand) setUp(s *session, m autounseal.Machine) error {
 		"OpenBao is open, and will open itself whenever it starts.\nKeep the shares: they are needed when the board of this machine is replaced.")
 }
 
-// virtualTPMRisk describes the risk of a virtual TPM.
+// virtualTPMRisk is the part of the warning that explains the risk of a virtual TPM.
 const virtualTPMRisk = `  A backup, snapshot or clone of this machine that includes the TPM's state then reveals the key shares,
   and so does access to the hypervisor. Protect these as you protect the key shares.
 `
@@ -110,7 +111,8 @@ func printAutoUnsealWarning(w io.Writer, setup *autounseal.Setup) {
 	}
 }
 
-// showAutoUnsealResult shows the result. The words are for a seal that key shares open.
+// showAutoUnsealResult prints the result. The text format prints message only for a Shamir seal,
+// because other seal types need no key shares.
 func showAutoUnsealResult(s *session, output autoUnsealOutput, message termsafe.Text) error {
 	return showResult(s, output, func(w io.Writer, output autoUnsealOutput) {
 		if cmp.Or(output.Seal, autounseal.Shamir) == autounseal.Shamir {
@@ -124,7 +126,8 @@ func showAutoUnsealResult(s *session, output autoUnsealOutput, message termsafe.
 	})
 }
 
-// promptForShares reads key shares from a terminal, without echo, or from a pipe.
+// promptForShares reads count key shares from a pipe, or from a terminal with echo disabled. At a
+// terminal, it prompts again after an invalid share.
 func (s *session) promptForShares(count int) (shares autounseal.Shares, err error) {
 	scanner, prompts, interactive := bufio.NewScanner(s.stdin), io.Discard, s.isInteractive()
 	scanner.Buffer(nil, maxInputLine)
@@ -155,8 +158,8 @@ func (s *session) promptForShares(count int) (shares autounseal.Shares, err erro
 	return shares, nil
 }
 
-// readLastWord returns the last word of the next line, which may begin with "Unseal Key 1:". It does
-// not wait for the line after an interruption.
+// readLastWord returns the last word of the next line, so that a prefix such as "Unseal Key 1:" is
+// ignored. It stops waiting for input when ctx is canceled.
 func readLastWord(ctx context.Context, scanner *bufio.Scanner) (string, error) {
 	scanned := make(chan bool, 1)
 	go func() { scanned <- scanner.Scan() }()
@@ -175,8 +178,9 @@ func readLastWord(ctx context.Context, scanner *bufio.Scanner) (string, error) {
 	return fields[len(fields)-1], nil
 }
 
-// disableEcho turns the echo of a terminal off. restore also drops what was not read: the shell
-// would take a spare share for a command, and write it into its history.
+// disableEcho turns off echo on a terminal. The returned function restores the settings and
+// discards unread input. Otherwise the shell would run a surplus share as a command and save it in
+// its history.
 func disableEcho(fd int) (restore func(), err error) {
 	original, err := unix.IoctlGetTermios(fd, unix.TCGETS)
 	if err == nil {

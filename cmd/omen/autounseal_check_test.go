@@ -16,7 +16,8 @@ import (
 	"funlab.casa/omen/internal/util/pemutil"
 )
 
-// The check that omen status uses predicts whether auto-unseal survives a change of the listener's CA.
+// CheckListener, which omen status calls, must predict whether auto-unseal will keep working after
+// the listener's CA changes.
 func TestAutoUnsealIsCheckedAgainstListenerCAs(t *testing.T) {
 	f := newUnsealFixture(t)
 	f.storeShares()

@@ -14,8 +14,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// The listener has a certificate with the right CA and name, as each of Keylime's servers does,
-// but it does not belong to OpenBao's unit.
+// In this test, the listener has a certificate with the right CA and name, as each of Keylime's
+// servers does, but it does not belong to OpenBao's unit.
 func TestAutoUnsealSendsNoShareToAnotherService(t *testing.T) {
 	f := newUnsealFixture(t)
 	f.storeShares()

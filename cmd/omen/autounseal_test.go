@@ -30,10 +30,12 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// The real OpenBao and systemd are in internal/operator/autounseal, test/boot and test/vm. These stand in
-// for them where they would be slow, or have to misbehave.
+// These tests use a fake OpenBao and a fake systemctl, for cases in which the real programs would
+// be slow or would have to misbehave. The tests in internal/operator/autounseal, test/boot and
+// test/vm use the real programs.
 
-// fakeSystemctl says that all units run. A restart of OpenBao takes away the file open.
+// fakeSystemctl reports every unit as active. Restarting openbao.service deletes the file "open",
+// which seals the fake server.
 const fakeSystemctl = `#!/bin/sh
 case "$*" in
 *LoadState*) echo loaded ;;
@@ -45,7 +47,7 @@ esac
 
 var testShares = []string{strings.Repeat("a1", 33), strings.Repeat("b2", 33)}
 
-// A unsealFixture has a TPM, and a server that the shares on paper open.
+// An unsealFixture is a machine with a software TPM and a fake OpenBao that testShares unseal.
 type unsealFixture struct {
 	t    *testing.T
 	root string
@@ -54,11 +56,11 @@ type unsealFixture struct {
 
 	sync.Mutex
 	certificate    tls.Certificate
-	status         map[string]any // beside sealed and progress
+	status         map[string]any // seal status; ServeHTTP sets "sealed" and "progress"
 	listenerConfig map[string]any
 	entered        []string
-	received       int              // shares
-	unsealHandler  http.HandlerFunc // of taking a share
+	received       int              // total number of shares received
+	unsealHandler  http.HandlerFunc // if set, handles unseal requests
 }
 
 func newUnsealFixture(t *testing.T) *unsealFixture {
@@ -86,7 +88,7 @@ func newUnsealFixture(t *testing.T) *unsealFixture {
 	return f
 }
 
-// placeInUnit lists a process as the only one of a unit, in the layout of version 1 cgroups.
+// placeInUnit creates a fake cgroup v1 hierarchy in which pid is the only process of unit.
 func (f *unsealFixture) placeInUnit(unit string, pid int) {
 	f.t.Helper()
 	group := filepath.Join(f.root, "sys/fs/cgroup/systemd/system.slice", unit)
@@ -137,7 +139,8 @@ func (f *unsealFixture) acceptShare(r *http.Request) bool {
 	return correct && os.WriteFile(f.root+"/open", nil, 0o600) == nil
 }
 
-// run runs the command, and fails the test if it prints a share.
+// run runs the command and returns its exit code and output. It fails the test if the output
+// contains a share.
 func (f *unsealFixture) run(ctx context.Context, c autoUnsealCommand, stdin io.Reader, format string) (code int, output string) {
 	f.t.Helper()
 	var out strings.Builder
@@ -180,12 +183,12 @@ func (f *unsealFixture) readSharesFile() string {
 func TestAutoUnsealStoresAndSubmitsShares(t *testing.T) {
 	f := newUnsealFixture(t)
 	t.Setenv("HOME", f.root)
-	t.Setenv("BAO_TOKEN", "") // nobody can log in while it is sealed
+	t.Setenv("BAO_TOKEN", "") // an operator cannot log in while OpenBao is sealed
 	f.expect(f.nonInteractiveCommand(), "\ufeff"+testShares[0]+" \r\n\r\nUnseal Key 2: "+strings.ToUpper(testShares[1])+"\r\nspare\r\n", 0, "will open itself")
 	f.checkNoShareLeaked(f.readSharesFile())
 	f.expect(f.nonInteractiveCommand(), "", exitOther, "bao login")
 	t.Setenv("BAO_TOKEN", "s.test")
-	f.withLock(func() { f.listenerConfig["address"] = "192.0.2.1:8200" }) // of the active node
+	f.withLock(func() { f.listenerConfig["address"] = "192.0.2.1:8200" }) // address of a different, active node
 	code, output := f.run(t.Context(), autoUnsealCommand{Yes: true}, strings.NewReader(strings.Join(testShares, "\n")), "json")
 	if code != 0 || !strings.Contains(output, `"shares_kept": true`) || !strings.Contains(output, `"restarted": true`) || !strings.Contains(f.readSharesFile(), `"version": 1`) {
 		t.Errorf("%d: %s\n%s", code, output, f.readSharesFile())
@@ -221,7 +224,7 @@ func TestAutoUnsealPromptsAtTerminal(t *testing.T) {
 	}
 }
 
-// writeHook is a writer that calls a function.
+// writeHook is an io.Writer that calls itself on each write and discards the data.
 type writeHook func()
 
 func (fn writeHook) Write(p []byte) (int, error) { fn(); return len(p), nil }
@@ -241,7 +244,8 @@ func TestSharesAreNotEchoed(t *testing.T) {
 	}
 }
 
-// None of these changes what is kept.
+// TestAutoUnsealFailureKeepsStoredShares checks that a rejected or interrupted setup leaves the
+// stored shares unchanged.
 func TestAutoUnsealFailureKeepsStoredShares(t *testing.T) {
 	f := newUnsealFixture(t)
 	f.storeShares()
@@ -285,7 +289,6 @@ func TestAutoUnsealFailureKeepsStoredShares(t *testing.T) {
 	}
 }
 
-// In none of these is a share sent.
 func TestAutoUnsealAtStartSendsNoShareIfChecksFail(t *testing.T) {
 	f, atStart := newUnsealFixture(t), autoUnsealCommand{AtStart: true}
 	f.storeShares()
@@ -324,11 +327,12 @@ func TestAutoUnsealAtStartSendsNoShareIfChecksFail(t *testing.T) {
 	must.OK(t, os.WriteFile(f.root+"/ca.pem", slices.Concat(f.ca.RootPEM, next.RootPEM), 0o600))
 	f.storeShares()
 	f.seal()
-	f.issueListenerCert(f.ca, time.Time{}) // each CA of the file is good
+	f.issueListenerCert(f.ca, time.Time{}) // every CA in the bundle is trusted
 	f.expect(atStart, "", 0, "OpenBao is open")
 }
 
-// What a server says stays text, and a share that it repeats is not shown.
+// TestAutoUnsealSanitizesHostileServerOutput checks that text from the server cannot control the
+// terminal, and that a share which the server echoes is not printed.
 func TestAutoUnsealSanitizesHostileServerOutput(t *testing.T) {
 	f, checker := newUnsealFixture(t), termtest.New(t)
 	f.storeShares()

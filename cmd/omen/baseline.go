@@ -22,12 +22,12 @@ type promoteCommand struct {
 	Yes      bool         `short:"y" help:"Do not ask for confirmation."`
 }
 
-// Help is the longer text of omen baseline promote --help.
+// Help returns the long description for omen baseline promote --help.
 func (*promoteCommand) Help() string {
 	return `A baseline applies to all hosts that boot the same software. Earlier states stay accepted, so that a host can boot them again.`
 }
 
-// Run accepts what a host booted last.
+// Run adds a host's most recent boot state to the accepted states.
 func (c *promoteCommand) Run(s *session, bao *openbao.Client) error {
 	p, boot := admin.Promote(bao, c.Name, admin.Promotion{Role: c.Role, Baseline: c.Baseline, TTL: time.Duration(c.For)})
 	if p.Err() == nil {

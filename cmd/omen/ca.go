@@ -26,12 +26,12 @@ type caShowCommand struct {
 	PEM bool `name:"pem" help:"Only print the root of the hosts' certificates, as PEM. While it is replaced, both roots."`
 }
 
-// Help is the longer text of omen ca show --help.
+// Help returns the long description for omen ca show --help.
 func (*caShowCommand) Help() string {
 	return `It changes nothing. Exit code 10 means that a host trusts, or OpenBao announces, a root that the fleet does not have.`
 }
 
-// Run shows the CAs.
+// Run prints the fleet's CAs and which hosts trust them, or only the root with --pem.
 func (c *caShowCommand) Run(s *session, bao *openbao.Client) error {
 	if c.PEM {
 		return showIfOK(s, bao, map[string]string{"pem": admin.RootPEM(bao)}, func(w io.Writer, root map[string]string) {
@@ -46,7 +46,7 @@ func (c *caShowCommand) Run(s *session, bao *openbao.Client) error {
 }
 
 func printCAs(w io.Writer, a admin.Authorities) {
-	var root admin.CA // the newest of the hosts' certificates
+	var root admin.CA // newest root for host certificates
 	for _, ca := range a.CAs {
 		termsafe.Fprintf(w, "%s\tuntil %s  %s\n", ca.Name, ca.Ends.Local().Format(time.DateOnly), strings.Join(describeCA(ca), "; "))
 		if ca.Root {
@@ -123,7 +123,7 @@ func printStrayRoot(w io.Writer, s *admin.Stray) {
 	}
 }
 
-// groupHexDigits splits hex digits into groups of four, which are easier to compare.
+// groupHexDigits splits hex digits into groups of four, which are easier to compare by eye.
 func groupHexDigits(digits string) string {
 	var groups []string
 	for group := range slices.Chunk([]byte(digits), 4) {
@@ -132,15 +132,16 @@ func groupHexDigits(digits string) string {
 	return strings.Join(groups, " ")
 }
 
-// domainHelp explains the limits of --domain in the help of the commands that have the flag.
+// domainHelp explains the limitations of --domain. It is part of the help of every command that has
+// that flag.
 const domainHelp = `--domain gives the root X.509 name constraints, which can be narrowed later but never removed.
 OpenSSL, GnuTLS, Go and browsers then reject certificates for other names. Java and Erlang ignore
 the constraints of a root, and Mbed TLS cannot load such a root at all. IP addresses are not limited.`
 
-// domainFlag is a DNS name on the command line. It stands for the names below it too.
+// domainFlag is a DNS domain on the command line. The domain includes its subdomains.
 type domainFlag string
 
-// UnmarshalText reads a domain.
+// UnmarshalText implements encoding.TextUnmarshaler. It rejects anything but a DNS name.
 func (d *domainFlag) UnmarshalText(text []byte) error {
 	name, problem := fleet.Literal(string(text))
 	if _, err := netip.ParseAddr(name); err == nil {

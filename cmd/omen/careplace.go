@@ -17,7 +17,7 @@ type caReplaceCommand struct {
 	Yes     bool         `short:"y" help:"Do not ask for confirmation."`
 }
 
-// Help is the longer text of omen ca replace --help.
+// Help returns the long description for omen ca replace --help.
 func (*caReplaceCommand) Help() string {
 	return `The first run creates new CAs, also for Keylime's clients, and has the old roots sign the new ones. Hosts add them
 within an hour. The second run issues from the new CAs, once all hosts trust them. The third deletes the old CAs and
@@ -31,14 +31,15 @@ with omen init --pki NAME, and have every host join again.
 the new certificates between the second and the third run.`
 }
 
-// caReplaceOutput is what omen ca replace says at last.
+// caReplaceOutput is the JSON output of omen ca replace.
 type caReplaceOutput struct {
 	Made     []*admin.Step      `json:"steps"`
 	Finished bool               `json:"finished"`
 	Next     *admin.Replacement `json:"next,omitempty"`
 }
 
-// Run makes the next stage if it is due, and says what the one after it waits for.
+// Run executes the next stage of the CA rotation if it is ready, and prints what the following
+// stage is waiting for.
 func (c *caReplaceCommand) Run(s *session, bao *openbao.Client) error {
 	options := admin.Succession{Without: c.Without, Domains: domainNames(c.Domain)}
 	rotation := admin.ReplaceCA(bao, options)
@@ -77,7 +78,8 @@ func printRotationProgress(w io.Writer, progress caReplaceOutput) {
 	}
 }
 
-// printRestartWarning warns that the last run ends the cross certificate, on which programs with only the old root depend.
+// printRestartWarning reminds the operator to restart programs before the last stage. That stage
+// removes the cross-signed certificate, which programs that trust only the old root depend on.
 func printRestartWarning(w io.Writer) {
 	termsafe.Fprintf(w, "Before the last run, restart the programs that use the system trust store: they see the new root only after a restart.\n")
 }

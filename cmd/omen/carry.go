@@ -11,7 +11,7 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// runPlan carries out a plan, and says that it is done.
+// runPlan confirms and executes a plan, and then prints the result.
 func (s *session) runPlan(plan *admin.Plan, yes bool) error {
 	if err := s.executePlan(plan, yes, "Continue?"); err != nil {
 		return err
@@ -19,7 +19,8 @@ func (s *session) runPlan(plan *admin.Plan, yes bool) error {
 	return showResult(s, plan, printDone)
 }
 
-// executePlan shows a plan, asks once, and does it. After a failure it says which steps were made.
+// executePlan prints a plan, asks once for confirmation, and executes it. After a failure, it
+// prints which steps were completed.
 func (s *session) executePlan(plan *admin.Plan, yes bool, question string) error {
 	if err := plan.Err(); err != nil {
 		return err
@@ -54,7 +55,8 @@ func printDone(w io.Writer, plan *admin.Plan) {
 	termsafe.Fprintf(w, "done\n")
 }
 
-// printCommands prints a plan for an operator who has only bao, or wants to see each request.
+// printCommands prints a plan as bao commands, for operators who have only the bao CLI or want to
+// review each request.
 func (s *session) printCommands(plan *admin.Plan) error {
 	if err := plan.Err(); err != nil {
 		return err

@@ -11,7 +11,7 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// cli is the command line: commands, flags and their help.
+// cli defines the commands and flags. kong derives their names from the field names.
 type cli struct {
 	Output string `help:"Output format: text or json." enum:"text,json" default:"text"`
 
@@ -45,7 +45,8 @@ type cli struct {
 	Completion clidoc.CompletionCommand `cmd:"" hidden:"" help:"Print the completion for a shell."`
 }
 
-// session is what every command needs to do its work.
+// session holds the context, the parsed flags and the standard streams. kong passes it to each
+// command's Run method.
 type session struct {
 	ctx            context.Context
 	cli            *cli
@@ -53,12 +54,13 @@ type session struct {
 	stdout, stderr io.Writer
 }
 
-// showResult prints a value as JSON, or as text.
+// showResult prints value as JSON if --output is json, and with printText otherwise.
 func showResult[T any](s *session, value T, printText func(io.Writer, T)) error {
 	return termsafe.Show(s.stdout, s.cli.Output == "json", value, printText)
 }
 
-// showIfOK shows what was read from OpenBao, unless a request has failed.
+// showIfOK calls showResult, unless a request to OpenBao has failed. In that case it returns the
+// request's error.
 func showIfOK[T any](s *session, bao *openbao.Client, value T, printText func(io.Writer, T)) error {
 	if err := bao.Err(); err != nil {
 		return err
@@ -66,7 +68,7 @@ func showIfOK[T any](s *session, bao *openbao.Client, value T, printText func(io
 	return showResult(s, value, printText)
 }
 
-// printEach prints each text in the same format.
+// printEach prints each item with the same format string.
 func printEach(w io.Writer, format string, items []string) {
 	for _, item := range items {
 		termsafe.Fprintf(w, format, item)
@@ -75,7 +77,7 @@ func printEach(w io.Writer, format string, items []string) {
 
 type versionCommand struct{}
 
-// Run shows the version.
+// Run prints the version.
 func (*versionCommand) Run(s *session) error {
 	return showResult(s, map[string]string{"version": version}, func(w io.Writer, _ map[string]string) {
 		termsafe.Fprintf(w, "omen %s\n", version)

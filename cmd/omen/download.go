@@ -16,8 +16,8 @@ import (
 )
 
 // offerDownloads shows a second plan for the hosts whose EK certificate has to be downloaded, and
-// applies it if the operator agrees. The first plan cannot name these hosts, because it is made
-// before omen has read the TPM of any machine. The result covers the hosts of both plans.
+// applies it if the operator confirms. The first plan cannot list these hosts, because it is
+// computed before omen has read any host's TPM. The returned error covers the hosts of both plans.
 func (c *applyCommand) offerDownloads(s *session, bao *openbao.Client, r admin.Rollout, output *applyOutput) error {
 	r.Downloads = map[string]string{}
 	for _, result := range output.Hosts {
@@ -35,13 +35,13 @@ func (c *applyCommand) offerDownloads(s *session, bao *openbao.Client, r admin.R
 		return err
 	}
 	if s.confirm(c.Yes, "Download?") != nil {
-		return admin.Outcome(output.Hosts) // each host's error says that its download was not confirmed
+		return admin.Outcome(output.Hosts) // each host's error explains that the download was not confirmed
 	}
-	for _, d := range diff.Hosts { // these hosts get a new result
+	for _, d := range diff.Hosts { // the second plan replaces these hosts' results
 		output.Hosts = slices.DeleteFunc(output.Hosts, func(result *admin.Result) bool { return result.Host == d.Host })
 	}
 	switch err := plan.Do(); {
-	case errors.As(err, new(openbao.ContendedError)): // not wrapped: the caller would claim that nothing was changed
+	case errors.As(err, new(openbao.ContendedError)): // not wrapped, or the caller would report that nothing was changed
 		return errors.New("no EK certificate was downloaded: " + err.Error())
 	case err != nil && !errors.As(err, new(*admin.Unfinished)):
 		return err
@@ -57,7 +57,8 @@ func printDownloads(w io.Writer, diff *fleet.Diff, downloads map[string]string) 
 	termsafe.Fprintf(w, "note: the vendor learns this machine's IP address, and which TPMs you have\n")
 }
 
-// warnAboutDownloads adds a note to a plan if applying it can lead to the offer of a download.
+// warnAboutDownloads adds a warning to a plan if applying it may lead to an offer to download an EK
+// certificate.
 func warnAboutDownloads(file *fleet.Fleet, diff *fleet.Diff) {
 	mayOffer := func(d *fleet.Difference) bool { return d.Joins && !d.Again && !file.Find(d.Host).Uncertified }
 	if slices.ContainsFunc(diff.Hosts, mayOffer) {

@@ -12,12 +12,12 @@ type enableCommand struct {
 	Yes   bool     `short:"y" help:"Do not ask for confirmation."`
 }
 
-// Help is the longer text of omen enable --help.
+// Help returns the long description for omen enable --help.
 func (*enableCommand) Help() string {
 	return `It gets new certificates at its next renewal. Revoked ones stay revoked.`
 }
 
-// Run lets a host log in again.
+// Run allows quarantined or disabled hosts to log in again.
 func (c *enableCommand) Run(s *session, bao *openbao.Client) error {
 	return s.runPlan(admin.Enable(bao, admin.Expand(bao, c.Names)...), c.Yes)
 }

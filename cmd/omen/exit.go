@@ -14,25 +14,26 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// Exit codes. Documentation and scripts depend on them; where omen-agent has the same
-// case, it has the same code.
+// Exit codes. The documentation and users' scripts depend on these values. Where omen-agent has the
+// same kind of failure, it uses the same code.
 const (
 	exitOther       = 1
-	exitUsage       = 2 // command line or fleet file
-	exitRefused     = 3 // OpenBao said no
-	exitUnreachable = 4 // OpenBao could not be asked
+	exitUsage       = 2 // invalid command line or fleet file
+	exitRefused     = 3 // OpenBao rejected a request
+	exitUnreachable = 4 // OpenBao could not be reached
 	exitDifference  = 10
-	exitRestart     = 75 // only for omen-auto-unseal.service, which then restarts
+	exitRestart     = 75 // makes systemd restart omen-auto-unseal.service
 )
 
 var (
-	// errUsage marks a command line that means nothing.
+	// errUsage marks an invalid command line.
 	errUsage = errors.New("usage")
-	// errDifference ends a plan that has something to do. It is no failure, and prints nothing.
+	// errDifference makes omen exit with exitDifference when a command finds differences or
+	// problems. It is not a failure, so no error message is printed.
 	errDifference = errors.New("the fleet file and OpenBao differ")
 )
 
-// handleError prints an error and its remedy and returns the exit code.
+// handleError prints err and its hint to stderr, and returns the exit code for err.
 func handleError(stderr io.Writer, err error) int {
 	if err == nil {
 		return 0
@@ -53,7 +54,8 @@ func handleError(stderr io.Writer, err error) int {
 	return exitCode(err)
 }
 
-// errorLines are those of an error: a fleet file's has one for each fault, any other one line.
+// errorLines splits an error message for printing. A fleet file error has one line per validation
+// error, and any other error is treated as a single line.
 func errorLines(err error) []string {
 	if errors.As(err, new(*fleet.Error)) {
 		return strings.Split(err.Error(), "\n")
@@ -76,7 +78,7 @@ func exitCode(err error) int {
 	}
 }
 
-// differenceError returns errDifference if that is so.
+// differenceError returns errDifference if hasDifference is true, and nil otherwise.
 func differenceError(hasDifference bool) error {
 	if hasDifference {
 		return errDifference

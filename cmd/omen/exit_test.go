@@ -12,7 +12,7 @@ import (
 	"testing"
 )
 
-// An interrupted request has got no answer, and has the exit code for that.
+// An interrupted request never received a response, so omen must exit with exitUnreachable.
 func TestInterruptedRequestExitsAsUnreachable(t *testing.T) {
 	for _, command := range []string{"hosts", "audit", "init"} {
 		ctx, interrupt := context.WithCancelCause(t.Context())

@@ -35,7 +35,8 @@ func TestGoldenExitCodes(t *testing.T) {
 	golden.Check(t, "exit-codes.golden", got, *update)
 }
 
-// The schema and the parser of fleet.toml use the same lists of keys.
+// The parser of fleet.toml uses the same key lists as the schema, so this also pins the accepted
+// keys.
 func TestGoldenFleetSchema(t *testing.T) {
 	schema := fleet.Schema()
 	delete(schema, "title")

@@ -20,15 +20,15 @@ type hostCommand struct {
 	Name string `arg:"" help:"Name of the host."`
 }
 
-// Run shows one host.
+// Run prints the details of one host.
 func (c *hostCommand) Run(s *session, bao *openbao.Client) error {
 	return showIfOK(s, bao, admin.Describe(bao, c.Name), func(w io.Writer, d *admin.Detail) { printHostDetail(rowWriter{w}, d, time.Now()) })
 }
 
-// rowWriter are lines of text behind labels.
+// rowWriter writes two-column output with a label on the left.
 type rowWriter struct{ w io.Writer }
 
-// writeRow writes a label and its lines.
+// writeRow writes each line as a row, and prints label only on the first row.
 func (r rowWriter) writeRow(label string, lines ...string) {
 	for _, line := range lines {
 		termsafe.Fprintf(r.w, "%s\t%s\n", label, line)
@@ -90,7 +90,8 @@ func formatLogin(h *admin.Host, now time.Time) string {
 	return fmt.Sprintf("logged in %s (%s)", formatAgo(h.LastSeen, now), formatLocalTime(h.LastSeen))
 }
 
-// formatCertificateDetail is about the installed certificate, or else the last one that was signed.
+// formatCertificateDetail describes the expiry, serial number and state of the installed
+// certificate or, if that is unknown, of the most recently issued certificate.
 func formatCertificateDetail(c *admin.Certificate, now time.Time) string {
 	text := formatExpiry(c, now)
 	if !c.Ends.IsZero() {
@@ -102,7 +103,7 @@ func formatCertificateDetail(c *admin.Certificate, now time.Time) string {
 	return text + formatCertificateState(c)
 }
 
-// printBoot say how the last boot was judged, and what changed since the one before.
+// printBoot prints the verdict on a host's last boot, and what changed since the previous boot.
 func printBoot(r rowWriter, b *openbao.Boot, now time.Time) {
 	verdict := "as expected"
 	switch {
@@ -116,8 +117,9 @@ func printBoot(r rowWriter, b *openbao.Boot, now time.Time) {
 	r.writeRow("moved "+formatAgo(b.MovedAt, now), describeBootChanges(b)...)
 }
 
-// pcrDescriptions is what firmware and boot loaders measure into a PCR: TCG PC Client Platform
-// Firmware Profile, and the UAPI group's registry for those of Linux.
+// pcrDescriptions describes what firmware and boot loaders measure into each PCR. The sources are
+// the TCG PC Client Platform Firmware Profile and, for the PCRs that Linux uses, the UAPI Group's
+// registry.
 var pcrDescriptions = map[int]string{
 	0: "the firmware", 1: "the firmware's settings", 2: "the firmware of a card", 3: "the settings of a card",
 	4: "the boot loader or the kernel", 5: "the partition table, or settings of the boot loader", 6: "what the machine's maker measures",
@@ -125,7 +127,7 @@ var pcrDescriptions = map[int]string{
 	11: "the unified kernel image", 12: "the kernel's command line", 13: "system extensions", 14: "the keys of shim", 15: "the machine's identity or disks",
 }
 
-// describeBootChanges says what changed since the boot before.
+// describeBootChanges returns one line for each measurement that changed since the previous boot.
 func describeBootChanges(b *openbao.Boot) (lines []string) {
 	for _, m := range b.Moved {
 		lines = append(lines, describePCR(m.PCR, m.Text))
@@ -133,7 +135,7 @@ func describeBootChanges(b *openbao.Boot) (lines []string) {
 	return lines
 }
 
-// describeBootFindings says what the checks of a boot have found.
+// describeBootFindings returns one line for each finding of the boot checks.
 func describeBootFindings(b *openbao.Boot) (lines []string) {
 	for _, f := range b.Findings {
 		if f.PCR != nil {
@@ -144,7 +146,8 @@ func describeBootFindings(b *openbao.Boot) (lines []string) {
 	return lines
 }
 
-// describePCR puts what is measured in the place of its number: PCR 4: moved.
+// describePCR rewrites a message such as "PCR 4: moved" to name what that PCR measures. It returns
+// text unchanged if the PCR or the format is unknown.
 func describePCR(pcr int, text string) string {
 	description, known := pcrDescriptions[pcr]
 	detail, found := strings.CutPrefix(text, fmt.Sprintf("PCR %d: ", pcr))
@@ -158,8 +161,8 @@ func describePCR(pcr int, text string) string {
 	}
 }
 
-// unquoteIfQuoted is a text that the auth method put in quotation marks, so that a terminal does
-// not obey it. What is printed here is plain anyway.
+// unquoteIfQuoted removes the Go quoting that the auth method adds to escape terminal control
+// characters. That is safe here, because all output is sanitized when it is printed.
 func unquoteIfQuoted(text string) string {
 	if unquoted, err := strconv.Unquote(text); err == nil {
 		return unquoted

@@ -20,8 +20,9 @@ import (
 	"funlab.casa/omen/internal/testutil/termtest"
 )
 
-// The lines that are tried, in their order. FILE is a fleet file, and CODE that of a machine that waits.
-// The tests with the tag long try the slow ones.
+// The commands to run against the hostile server, in order. FILE is replaced by a fleet file, and
+// CODE by the approval code of a pending machine. The slow commands run only with the build tag
+// "long".
 var (
 	quickCommands = []string{"version", "schema", "hosts", "pending", "release", "join-line nginx tenant", "ca show --pem"}
 	slowCommands  = []string{
@@ -35,9 +36,9 @@ var (
 
 func TestHostileServerOutputIsSanitized(t *testing.T) { runAgainstHostileServer(t, quickCommands) }
 
-// runAgainstHostileServer has whoever answers as OpenBao put such a text into each field of each answer, one at
-// a time. It stays text: no character of it reaches the terminal as a control, no line is its own,
-// and no shell finds a command in it.
+// runAgainstHostileServer runs each command against a proxy that injects hostile text into every
+// field of OpenBao's responses. The text must remain inert in omen's output: it must not send
+// control characters to the terminal, start a line, or inject a shell command.
 func runAgainstHostileServer(t *testing.T, commands []string) {
 	server, err := fleettest.Start(t.Context())
 	must.OK(t, err)
@@ -57,7 +58,8 @@ func runAgainstHostileServer(t *testing.T, commands []string) {
 	}
 }
 
-// Every command meets the hostile server. auto-unseal needs a TPM and systemd, and has tests of its own.
+// TestHostileServerTestsCoverAllCommands checks that every command is in one of the lists.
+// auto-unseal is exempt, because it needs a TPM and systemd and has its own tests.
 func TestHostileServerTestsCoverAllCommands(t *testing.T) {
 	commands := slices.Concat(quickCommands, slowCommands, []string{"auto-unseal"})
 	visitCommands(commandModel(t).Node, nil, func(path []string) {
@@ -67,7 +69,7 @@ func TestHostileServerTestsCoverAllCommands(t *testing.T) {
 	})
 }
 
-// visitCommands gives those that people see.
+// visitCommands calls visit with the path of each leaf command below n that is not hidden.
 func visitCommands(n *kong.Node, parentPath []string, visit func(path []string)) {
 	for _, child := range n.Children {
 		path := append(slices.Clone(parentPath), child.Name)
@@ -78,8 +80,8 @@ func visitCommands(n *kong.Node, parentPath []string, visit func(path []string))
 	}
 }
 
-// populateFleet has something to tell in every command. It gives the code of a machine that waits,
-// and a fleet file.
+// populateFleet creates enough hosts, problems and history that every command has something to
+// print. It returns the approval code of a pending machine and the path of a fleet file.
 func populateFleet(t *testing.T, f *fleettest.Fleet) (code, file string) {
 	t.Helper()
 	f.Write(fleettest.Auth+"/role/"+fleettest.Role, map[string]any{"secure_boot": "monitor"})
@@ -107,7 +109,8 @@ func populateFleet(t *testing.T, f *fleettest.Fleet) (code, file string) {
 	return pending.ID.Code().String(), file
 }
 
-// registerNewerPlugin has OpenBao know a newer plugin, to which omen init would move.
+// registerNewerPlugin registers a newer plugin version in OpenBao's catalog, so that omen init
+// plans an upgrade.
 func registerNewerPlugin(t *testing.T) {
 	t.Helper()
 	root := openbao.Connect(t.Context()).In("")

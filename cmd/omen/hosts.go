@@ -27,11 +27,11 @@ type hostsCommand struct {
 	Problems   bool         `help:"Only print the problems and warnings of omen status for each host, and exit with 10 if there are any."`
 }
 
-// maxHostsForExpiryLookup are too many to look up their certificates without being asked to: that is a
-// request for each.
+// maxHostsForExpiryLookup is the largest number of hosts whose certificates omen hosts looks up by
+// default. Each lookup costs one request.
 const maxHostsForExpiryLookup = 1000
 
-// Run lists hosts.
+// Run lists the hosts that match the flags.
 func (c *hostsCommand) Run(s *session, bao *openbao.Client) error {
 	hosts, now := admin.Hosts(bao, admin.Query{Names: c.Names, States: c.State, Unseen: time.Duration(c.Unseen)}), time.Now()
 	if err := c.checkPKI(s, bao, hosts); err != nil {
@@ -56,8 +56,9 @@ func (c *hostsCommand) Run(s *session, bao *openbao.Client) error {
 	return showIfOK(s, bao, hosts, func(w io.Writer, hosts []*admin.Host) { printHosts(w, hosts, now) })
 }
 
-// checkPKI handles PKI mounts that cannot be read. A plain list gets a warning. A filter on
-// certificates fails, because its empty result would look like a healthy fleet.
+// checkPKI checks that the PKI mounts are readable. If they are not, an unfiltered listing only
+// prints a warning. A listing that filters on certificates fails, because its empty result would
+// look like a healthy fleet.
 func (c *hostsCommand) checkPKI(s *session, bao *openbao.Client, hosts []*admin.Host) error {
 	if len(hosts) == 0 {
 		return nil
@@ -73,7 +74,7 @@ func (c *hostsCommand) checkPKI(s *session, bao *openbao.Client, hosts []*admin.
 	return nil
 }
 
-// showProblems prints the hosts that need a person.
+// showProblems prints the hosts that need the operator's attention.
 func showProblems(s *session, bao *openbao.Client, hosts []*admin.Host, now time.Time) error {
 	var messages map[string][]string
 	if len(hosts) > 0 {
@@ -139,7 +140,7 @@ func formatAgentVersion(h *admin.Host) string {
 	return h.Report.Version
 }
 
-// bootCheckMessages says what is wrong with a boot that did not pass a check.
+// bootCheckMessages maps each boot check to the message for its failure.
 var bootCheckMessages = map[bootpolicy.Check]string{
 	bootpolicy.PCRValues:      "PCRs match no baseline",
 	bootpolicy.SecureBoot:     "Secure Boot is not on",
@@ -147,7 +148,7 @@ var bootCheckMessages = map[bootpolicy.Check]string{
 	bootpolicy.BootComponents: "boot components match no baseline",
 }
 
-// formatBootVerdict is how the last boot that logged in was judged.
+// formatBootVerdict returns the verdict on the boot state at the host's last login.
 func formatBootVerdict(h *admin.Host) string {
 	switch {
 	case h.Boot == "not-checked":
@@ -165,7 +166,8 @@ func formatBootVerdict(h *admin.Host) string {
 	}
 }
 
-// formatCertificates is about the certificate that the host needs first, and about others that are not served.
+// formatCertificates describes the host's certificate that expires first, followed by any others
+// that are not served or whose replacement is not installed.
 func formatCertificates(h *admin.Host, now time.Time) string {
 	earliest := h.FirstToEnd()
 	if earliest == nil {
@@ -180,7 +182,8 @@ func formatCertificates(h *admin.Host, now time.Time) string {
 	return strings.Join(parts, "; ")
 }
 
-// formatCertificateState says what the host reports of a certificate. Without a report it is only known as issued.
+// formatCertificateState returns a suffix with the state that the host reports for c. Without a
+// report, the certificate is described only as issued.
 func formatCertificateState(c *admin.Certificate) (text string) {
 	if c.Live() {
 		text = map[hostreport.State]string{"": ", as issued", hostreport.Served: ", served", hostreport.NotServed: ", not served", hostreport.NotAsked: ", installed"}[c.State]

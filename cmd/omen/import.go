@@ -26,7 +26,7 @@ type importCommand struct {
 	Server  []string `placeholder:"URL" help:"Address at which hosts reach OpenBao. Default: as reported by OpenBao."`
 }
 
-// Help is the longer text of omen import --help.
+// Help returns the long description for omen import --help.
 func (*importCommand) Help() string {
 	return `It changes nothing in OpenBao. The list needs a column host, and may have address, names (for the certificate),
 program and tpm. Column names of Ansible, NetBox and common spreadsheets are understood, and a column nginx contains the
@@ -34,7 +34,7 @@ names for nginx. Missing values are marked with a comment in the file, and hosts
 In both cases the exit code is 10. Run omen plan before omen apply.`
 }
 
-// Run writes the fleet file.
+// Run generates a fleet file from a host list or from OpenBao.
 func (c *importCommand) Run(s *session) error {
 	inv, err := c.loadInventory(s)
 	if err != nil {
@@ -60,7 +60,7 @@ func (c *importCommand) Run(s *session) error {
 	return differenceError(len(output.Unfinished)+inv.LeftOut > 0)
 }
 
-// loadInventory reads the list, or asks OpenBao.
+// loadInventory imports the host list if one was given, and the hosts in OpenBao otherwise.
 func (c *importCommand) loadInventory(s *session) (*inventory.Found, error) {
 	if c.Program != "" && !program.IsBuiltIn(c.Program) {
 		return nil, fmt.Errorf("%w: --program is one of %s", errUsage, strings.Join(program.Words(), ", "))
@@ -98,7 +98,8 @@ func (c *importCommand) readList(s *session) ([]byte, error) {
 	return io.ReadAll(io.LimitReader(input, inventory.MaxSize+1))
 }
 
-// writeFleetFile makes a new file, and never touches one that is there.
+// writeFleetFile writes text to a new file, or to standard output for "-". It never overwrites an
+// existing file.
 func (c *importCommand) writeFleetFile(s *session, text string) error {
 	if c.File == "-" {
 		_, err := io.WriteString(s.stdout, text)
@@ -115,7 +116,7 @@ func (c *importCommand) writeFleetFile(s *session, text string) error {
 	return errors.Join(err, file.Close())
 }
 
-// importOutput is what omen import says.
+// importOutput is the JSON output of omen import.
 type importOutput struct {
 	File       string   `json:"file"`
 	Hosts      int      `json:"hosts"`

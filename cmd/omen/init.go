@@ -31,7 +31,7 @@ type initCommand struct {
 	Yes       bool         `short:"y" help:"Do not ask for confirmation."`
 }
 
-// Help is the longer text of omen init --help.
+// Help returns the long description for omen init --help.
 func (*initCommand) Help() string {
 	return `It checks OpenBao, shows what is missing, and asks for confirmation once. Existing settings are
 kept. If it is interrupted, run it again to continue. It connects to OpenBao like bao, with
@@ -44,7 +44,7 @@ into one file. In a cloud, ask the provider for the CAs of its endorsement key c
 ` + domainHelp
 }
 
-// Run makes OpenBao ready.
+// Run configures OpenBao so that hosts can log in and request certificates.
 func (c *initCommand) Run(s *session) error {
 	bao := openbao.Connect(s.ctx)
 	if bao.Auth = c.AuthPath; c.Policies {
@@ -81,7 +81,7 @@ func (c *initCommand) Run(s *session) error {
 	return showIfOK(s, bao, initOutput{server.Version, f.Addresses, f.PKI.Path, f.Digest, stepsDone, server.Seal}, printInitResult)
 }
 
-// confirmAndExecute shows the steps of a plan, and carries them out if the operator agrees.
+// confirmAndExecute prints the steps of a plan, and executes them if the operator confirms.
 func (c *initCommand) confirmAndExecute(s *session, plan *admin.Plan) error {
 	termsafe.Fprintf(s.stderr, "To do:\n")
 	printEach(s.stderr, "  %s\n", stepDescriptions(plan))
@@ -94,7 +94,7 @@ func (c *initCommand) confirmAndExecute(s *session, plan *admin.Plan) error {
 	return nil
 }
 
-// initOutput is what omen init says at last.
+// initOutput is the JSON output of omen init.
 type initOutput struct {
 	Version      string   `json:"openbao"`
 	Addresses    []string `json:"addresses"`

@@ -14,7 +14,7 @@ type joinLineCommand struct {
 	Word []string `arg:"" help:"Programs on the host, such as nginx; omen-agent programs lists them there. Other words: trust, secret:NAME, quarantine, keylime-push-agent, keylime:KEY=VALUE; with no- before it, such a word is taken back."`
 }
 
-// Help is the longer text of omen join-line --help.
+// Help returns the long description for omen join-line --help.
 func (*joinLineCommand) Help() string {
 	return `Run the printed command on the host as root, or put it into cloud-init or Ansible. It contains no secret, and is the
 same for all hosts with these programs. The host shows a code, which you enter in omen approve HOST.
@@ -26,7 +26,7 @@ keylime-push-agent is for Keylime's push model agent. The keylime:KEY=VALUE sett
 agent_version in fleet.toml: omen plan prints the whole command for such a host.`
 }
 
-// Run prints the line, and nothing else on standard output.
+// Run prints the join command. It writes nothing else to standard output.
 func (c *joinLineCommand) Run(s *session, bao *openbao.Client) error {
 	command := termsafe.Command(admin.JoinLine(bao, c.Word)...)
 	return showIfOK(s, bao, map[string]string{"line": command}, func(w io.Writer, _ map[string]string) { termsafe.Fprintf(w, "%s\n", command) })

@@ -1,7 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Command omen keeps a fleet's hosts in OpenBao by one file: it makes OpenBao ready,
-// enrols hosts, says which names each may have, and shows how they are.
+// Command omen is the operator's tool for managing a fleet of hosts in OpenBao from one file,
+// fleet.toml. It sets up OpenBao, enrols hosts, defines which names each host may have in its
+// certificates, and reports the hosts' state.
+//
+// This package holds only flags, output and exit codes; the logic is in internal/operator. Start
+// with cli.go, which lists the commands. Each command is a struct with a Run method that kong
+// calls.
 package main
 
 import (
@@ -26,7 +31,7 @@ var version = buildinfo.Unsaid
 func main() {
 	version = buildinfo.Version(version)
 	signals := []os.Signal{os.Interrupt, syscall.SIGTERM}
-	if !signal.Ignored(syscall.SIGHUP) { // as by nohup
+	if !signal.Ignored(syscall.SIGHUP) { // nohup sets SIGHUP to be ignored
 		signals = append(signals, syscall.SIGHUP)
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), signals...)
@@ -35,9 +40,10 @@ func main() {
 	os.Exit(code)
 }
 
-// run is the program without its process: it returns the exit code.
+// run executes omen with the given arguments and streams, and returns the exit code.
 func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
-	// A core dump is a file that others get, with the operator's token in it.
+	// Disable core dumps. A core dump would contain the operator's token and may be shared with
+	// others.
 	if err := unix.Prctl(unix.PR_SET_DUMPABLE, 0, 0, 0, 0); err != nil {
 		return handleError(stderr, fmt.Errorf("forbid core dumps: %w", err))
 	}
@@ -50,10 +56,10 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 	if err != nil {
 		return handleError(stderr, fmt.Errorf("%w: %w", errUsage, err))
 	}
-	if parsed == nil { // help was shown
+	if parsed == nil { // the parser has printed the help
 		return 0
 	}
-	// A command that has a client as a parameter is connected when it runs.
+	// Connect to OpenBao lazily, only for commands whose Run method has a client parameter.
 	if err := parsed.BindToProvider(func() *openbao.Client { return openbao.Open(ctx) }); err != nil {
 		return handleError(stderr, err)
 	}

@@ -11,7 +11,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// runOmen runs omen as a person types it.
+// runOmen runs omen in this process with empty standard input, and returns its exit code and
+// output.
 func runOmen(t *testing.T, args ...string) (code int, stdout, stderr string) {
 	t.Helper()
 	var out, errs strings.Builder

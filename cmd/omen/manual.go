@@ -11,7 +11,7 @@ import (
 	"funlab.casa/omen/internal/util/clidoc"
 )
 
-// manPageInfo is what the page says beside commands and flags.
+// manPageInfo returns the parts of the manual page that are not generated from commands and flags.
 func manPageInfo(date time.Time) clidoc.About {
 	return clidoc.About{
 		Date: date, Version: version, Summary: "manage the certificates of a fleet of hosts in OpenBao",

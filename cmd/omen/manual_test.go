@@ -49,8 +49,8 @@ func TestCompletions(t *testing.T) {
 	}
 }
 
-// TestSchemaCommandPrintsFleetSchema: what is printed is the schema that tests of internal/operator/fleet hold against the
-// parser.
+// The tests in internal/operator/fleet compare the schema with the parser. This test checks only
+// that omen schema prints it.
 func TestSchemaCommandPrintsFleetSchema(t *testing.T) {
 	code, stdout, stderr := runOmen(t, "schema")
 	var schema struct{ Title string }

@@ -11,11 +11,11 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// maxPEMFile is the size of the largest bundle of certificates that the auth method accepts.
+// maxPEMFile is the size of the largest certificate bundle that the auth method accepts.
 const maxPEMFile = 1 << 20
 
-// pemFile is the content of the file that a flag names. The file may be a pipe, or - for standard
-// input. Unlike kong's type filecontent, it has a size limit.
+// pemFile is a flag value that holds the content of the named file. The file may be a pipe, or "-"
+// for standard input. Unlike kong's filecontent type, pemFile has a size limit.
 type pemFile []byte
 
 // Decode implements kong.MapperValue.
@@ -24,7 +24,7 @@ func (f *pemFile) Decode(ctx *kong.DecodeContext) error {
 	if err := ctx.Scan.PopValueInto("file", &path); err != nil {
 		return err
 	}
-	if ctx.Value.Set { // the first of several flags wins, as with filecontent
+	if ctx.Value.Set { // if the flag is repeated, the first value wins, as with filecontent
 		return nil
 	}
 	file := os.Stdin

@@ -12,7 +12,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// sparseFile returns the path of a file of 64 MiB.
+// sparseFile creates a sparse file of 64 MiB and returns its path.
 func sparseFile(t *testing.T) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "huge.pem")

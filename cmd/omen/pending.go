@@ -15,13 +15,13 @@ import (
 
 type pendingCommand struct{}
 
-// Help is the longer text of omen pending --help.
+// Help returns the long description for omen pending --help.
 func (*pendingCommand) Help() string {
 	return `Each of them has proven its TPM. The name is only a suggestion by the machine. To identify it, compare the code with
 the one that the machine itself shows.`
 }
 
-// Run lists the machines that wait for approval.
+// Run lists the machines that are waiting for approval.
 func (*pendingCommand) Run(s *session, bao *openbao.Client) error {
 	return showIfOK(s, bao, bao.Pending(""), printPending)
 }
@@ -46,12 +46,12 @@ type denyCommand struct {
 	Yes  bool   `short:"y" help:"Do not ask for confirmation."`
 }
 
-// Help is the longer text of omen deny --help.
+// Help returns the long description for omen deny --help.
 func (*denyCommand) Help() string {
 	return `The machine's TPM is banned until you run omen release.`
 }
 
-// Run bans a waiting machine.
+// Run denies a machine that is waiting for approval, and bans its TPM.
 func (c *denyCommand) Run(s *session) error {
 	code, err := attest.ParseCode(c.Code)
 	if err != nil {

@@ -21,10 +21,10 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// defaultFleetFile is the default fleet file.
+// defaultFleetFile is the fleet file that is used without --file.
 const defaultFleetFile = "fleet.toml"
 
-// fleetFlags say which fleet file holds, and how far.
+// fleetFlags holds the flags that omen plan and omen apply share.
 type fleetFlags struct {
 	File  string `short:"f" default:"fleet.toml" placeholder:"FILE" help:"The fleet file."`
 	Prune bool   `help:"Also remove names and programs that are no longer in the file. Hosts are never removed."`
@@ -33,7 +33,7 @@ type fleetFlags struct {
 	TrustRoot []joindoc.Fingerprint `placeholder:"SHA256" help:"After a restore of an older snapshot, make every host trust this retired root again. Do not use it if the root's key was stolen."`
 }
 
-// readFleet reads no more of a file than one can have.
+// readFleet reads and parses the fleet file at path. It stops reading just past fleet.MaxSize.
 func readFleet(path string) (*fleet.Fleet, error) {
 	file, err := os.Open(path)
 	if err != nil {
@@ -48,7 +48,7 @@ func readFleet(path string) (*fleet.Fleet, error) {
 }
 
 // readOptionalFleet reads the fleet file at path. If path is empty, it reads the default file, and
-// returns nil if that does not exist.
+// returns nil if that file does not exist.
 func readOptionalFleet(path string) (*fleet.Fleet, error) {
 	file, err := readFleet(cmp.Or(path, defaultFleetFile))
 	if path == "" && errors.Is(err, os.ErrNotExist) {
@@ -62,14 +62,14 @@ type planCommand struct {
 	Commands   bool `help:"Print the changes as bao commands."`
 }
 
-// Help is the longer text of omen plan --help.
+// Help returns the long description for omen plan --help.
 func (*planCommand) Help() string {
 	return `It compares the file with OpenBao, and with what hosts report. It changes nothing. Exit code 0: they match. 10: OpenBao
 or a host has other programs, names, addresses or CAs. A line with ! is what a host lacks; one that has not joined, does
 not serve, or has never reported does not change the exit code.`
 }
 
-// Run says what would change.
+// Run prints the changes that omen apply would make.
 func (c *planCommand) Run(s *session) error {
 	file, err := readFleet(c.File)
 	if err != nil {
@@ -107,14 +107,15 @@ func printPlan(w io.Writer, diff *fleet.Diff) {
 	if !diff.Differs() {
 		termsafe.Fprintf(w, "nothing to do: OpenBao matches the fleet file\n")
 	}
-	hasPlanLine := map[string]bool{} // their line says what they lack
+	hasPlanLine := map[string]bool{} // hosts whose plan line already explains their drift
 	for _, d := range diff.Hosts {
 		hasPlanLine[d.Host] = d.New || len(d.Gains)+len(d.Losses) > 0
 	}
 	printDrift(w, slices.DeleteFunc(slices.Clone(diff.Gaps), func(drift *fleet.Gap) bool { return hasPlanLine[drift.Host] }), diff.Unknown)
 }
 
-// printDrift names each gap once, with all hosts that have it.
+// printDrift prints each distinct drift once, with all affected hosts, followed by the hosts that
+// have not reported.
 func printDrift(w io.Writer, drifts []*fleet.Gap, unreported []string) {
 	hosts := map[[2]string][]string{}
 	for _, drift := range drifts {
@@ -130,7 +131,7 @@ func printDrift(w io.Writer, drifts []*fleet.Gap, unreported []string) {
 	}
 }
 
-// abbreviateList lists the first names, and counts the others.
+// abbreviateList joins the first ten names with commas, and appends the number of remaining names.
 func abbreviateList(names []string) string {
 	const maxShown = 10
 	if len(names) <= maxShown {

@@ -18,20 +18,20 @@ type quarantineCommand struct {
 	Yes    bool     `short:"y" help:"Do not ask for confirmation."`
 }
 
-// Help is the longer text of omen quarantine --help.
+// Help returns the long description for omen quarantine --help.
 func (*quarantineCommand) Help() string {
 	return `The host can no longer log in. Its tokens stop working at once if you may disable identities, as with the policy
 omen-operator. Otherwise they expire within 15 minutes. Its record, names and policy are kept: omen enable allows it
 again. With --revoke, exit code 10 means that some certificates were not revoked: check them yourself.`
 }
 
-// quarantineOutput is what became of a host and of its certificates.
+// quarantineOutput is the JSON output of omen quarantine --revoke.
 type quarantineOutput struct {
 	*admin.Plan
 	*admin.Revocation
 }
 
-// Run puts hosts in quarantine.
+// Run quarantines hosts and, with --revoke, revokes their certificates.
 func (c *quarantineCommand) Run(s *session, bao *openbao.Client) error {
 	names := admin.Expand(bao, c.Names)
 	plan := admin.Quarantine(bao, names...)
@@ -42,13 +42,15 @@ func (c *quarantineCommand) Run(s *session, bao *openbao.Client) error {
 	if plan.Done == 0 {
 		return err
 	}
-	liveTokens := admin.LiveTokens(bao, names...)         // before the certificates are listed
-	revokePlan, revocation := admin.Revoke(bao, names...) // only now, when the hosts get no more
+	// The order matters. Look for live tokens before listing the certificates, and revoke only
+	// after the quarantine, when the hosts can no longer get new certificates.
+	liveTokens := admin.LiveTokens(bao, names...)
+	revokePlan, revocation := admin.Revoke(bao, names...)
 	revocation.Missing = append(revocation.Missing, liveTokens...)
 	if revokeErr := revokePlan.Do(); revokeErr != nil {
 		revocation.Missing, err = append(revocation.Missing, revokeErr.Error()), cmp.Or(err, revokeErr)
 	}
-	showErr := showResult(s, quarantineOutput{plan, revocation}, printRevocation) // also after a failure: it lists what was revoked
+	showErr := showResult(s, quarantineOutput{plan, revocation}, printRevocation) // even after a failure, list what was revoked
 	if err := cmp.Or(err, showErr); err != nil {
 		return err
 	}

@@ -17,13 +17,13 @@ type releaseCommand struct {
 	Yes bool   `short:"y" help:"Do not ask for confirmation."`
 }
 
-// Help is the longer text of omen release --help.
+// Help returns the long description for omen release --help.
 func (*releaseCommand) Help() string {
 	return `A TPM is banned when its host is removed or gets another TPM, or when the machine is denied. After a release it can be
 enrolled again. It does not get any access by that alone.`
 }
 
-// Run lifts bans, or lists them.
+// Run lifts the ban on a TPM. Without an argument, it lists the banned TPMs.
 func (c *releaseCommand) Run(s *session, bao *openbao.Client) error {
 	if c.Who == "" {
 		return showIfOK(s, bao, bao.Bans(), printBans)

@@ -12,13 +12,13 @@ type removeCommand struct {
 	Yes   bool     `short:"y" help:"Do not ask for confirmation."`
 }
 
-// Help is the longer text of omen remove --help.
+// Help returns the long description for omen remove --help.
 func (*removeCommand) Help() string {
 	return `This removes its PKI roles, policy, record and identity, and bans its TPM until you run omen release. Its certificates
 remain valid until they expire. To revoke them, run omen quarantine NAME --revoke first. Also remove the host from fleet.toml.`
 }
 
-// Run takes a host out of OpenBao.
+// Run removes hosts from OpenBao and bans their TPMs.
 func (c *removeCommand) Run(s *session, bao *openbao.Client) error {
 	return s.runPlan(admin.Remove(bao, admin.Expand(bao, c.Names)...), c.Yes)
 }

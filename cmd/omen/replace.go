@@ -13,12 +13,12 @@ type replaceCommand struct {
 	Yes  bool   `short:"y" help:"Do not ask for confirmation."`
 }
 
-// Help is the longer text of omen replace --help.
+// Help returns the long description for omen replace --help.
 func (*replaceCommand) Help() string {
 	return `The host keeps its name and permissions. Its old TPM is banned.`
 }
 
-// Run gives a host another board.
+// Run assigns a new TPM to a host and bans its old TPM.
 func (c *replaceCommand) Run(s *session, bao *openbao.Client) error {
 	return s.runPlan(admin.Replace(bao, c.Name, c.TPM), c.Yes)
 }

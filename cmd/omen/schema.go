@@ -10,7 +10,7 @@ import (
 
 type schemaCommand struct{}
 
-// Help is the longer text of omen schema --help.
+// Help returns the long description for omen schema --help.
 func (*schemaCommand) Help() string {
 	return `With it, an editor completes and explains keys, and marks mistakes. The package installs it as
 /usr/share/omen/fleet.schema.json. Refer to it in the first line of fleet.toml:
@@ -18,7 +18,7 @@ func (*schemaCommand) Help() string {
 #:schema file:///usr/share/omen/fleet.schema.json`
 }
 
-// Run prints it.
+// Run prints the JSON schema of the fleet file.
 func (*schemaCommand) Run(s *session) error {
 	encoder := json.NewEncoder(s.stdout)
 	encoder.SetEscapeHTML(false)

@@ -18,7 +18,7 @@ type statusCommand struct {
 	Quiet bool   `short:"q" help:"Print nothing if the exit code is 0: for cron."`
 }
 
-// Help is the longer text of omen status --help.
+// Help returns the long description for omen status --help.
 func (*statusCommand) Help() string {
 	return `It follows the path of a renewal: OpenBao's addresses and listener certificates, the plugin, roles, policies, issuers,
 CRLs, secrets, and what each host reports. It changes nothing.
@@ -46,7 +46,7 @@ func (c *statusCommand) Run(s *session) error {
 	return differenceError(!result.OK)
 }
 
-// printStatus prints each finding once, with all hosts that have it.
+// printStatus prints each distinct finding once, with all affected hosts, followed by a summary.
 func printStatus(w io.Writer, r *health.Report) {
 	type key struct {
 		level                    health.Level

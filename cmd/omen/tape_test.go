@@ -25,27 +25,29 @@ import (
 	"funlab.casa/omen/internal/testutil/termtest"
 )
 
-// replayProxy records what OpenBao answers to a command, and plays it again with one field bent.
+// replayProxy records OpenBao's responses to a command, and then replays them with hostile text
+// appended to selected fields.
 type replayProxy struct {
 	*httptest.Server
 	t        *testing.T
-	upstream string // of OpenBao
+	upstream string // address of the real OpenBao
 	client   *http.Client
 
 	mu             sync.Mutex
-	responses      map[string][]recordedResponse // by request
+	responses      map[string][]recordedResponse // keyed by request
 	requestCounts  map[string]int
-	lastRequest    string          // request of a command
-	abortingFields map[string]bool // fields without which some command ended early
-	tampered       []string        // fields, and a request that is refused
+	lastRequest    string          // last request of the recorded command
+	abortingFields map[string]bool // fields whose tampering made a command exit early
+	tampered       []string        // fields to tamper with, or a request to reject; nil while recording
 }
 
 type recordedResponse struct {
 	status int
-	body   any // JSON
+	body   any // decoded JSON
 }
 
-// startReplayProxy stands before the OpenBao of the environment.
+// startReplayProxy starts a proxy in front of the OpenBao at BAO_ADDR, and points the environment
+// at the proxy.
 func startReplayProxy(t *testing.T) *replayProxy {
 	t.Helper()
 	ca, err := os.ReadFile(os.Getenv("BAO_CACERT"))
@@ -66,16 +68,19 @@ func startReplayProxy(t *testing.T) *replayProxy {
 	bundle := filepath.Join(t.TempDir(), "ca.pem")
 	must.OK(t, os.WriteFile(bundle, append(ca, proxyCA.PEM()...), 0o600))
 	t.Setenv("BAO_CACERT", bundle)
-	socket := filepath.Join(t.TempDir(), "bao") // a thousand handshakes take a minute
+	// Use a Unix socket, because a thousand TLS handshakes would take a minute.
+	socket := filepath.Join(t.TempDir(), "bao")
 	listener, err := net.Listen("unix", socket)
 	must.OK(t, err)
-	go func() { _ = http.Serve(listener, p) }() // until the listener is closed
+	go func() { _ = http.Serve(listener, p) }() // returns when the listener is closed
 	t.Cleanup(func() { _ = listener.Close() })
 	t.Setenv("BAO_ADDR", "unix://"+socket)
 	return p
 }
 
-// tamperEachField runs a command with the true answers, and then with each field bent that it reads.
+// tamperEachField records one run of a command, replays it with tampered fields, and passes the
+// output of each replay to check. It tampers with many fields at once, and bisects them if that
+// changes which requests the command sends.
 func (p *replayProxy) tamperEachField(t *testing.T, args []string, stdin string, check func(tampered, stdout, stderr string)) {
 	t.Helper()
 	p.runCommand(t, args, stdin, nil)
@@ -89,7 +94,7 @@ func (p *replayProxy) tamperEachField(t *testing.T, args []string, stdin string,
 		check(strings.Join(fields, ", "), out, errs)
 		switch {
 		case maps.Equal(p.copyRequestCounts(), baseline):
-		case len(fields) == 1: // with it a command comes less far, and reads no others
+		case len(fields) == 1: // tampering with this field keeps the command from reading others
 			p.abortingFields[fields[0]] = true
 		default:
 			bisect(fields[:len(fields)/2])
@@ -104,7 +109,8 @@ func (p *replayProxy) tamperEachField(t *testing.T, args []string, stdin string,
 	}
 }
 
-// runCommand runs a command with some fields bent; with none, the answers are recorded.
+// runCommand runs a command with the given fields tampered with. If tampered is nil, it records
+// OpenBao's responses instead.
 func (p *replayProxy) runCommand(t *testing.T, args []string, stdin string, tampered []string) (stdout, stderr string) {
 	t.Helper()
 	p.mu.Lock()
@@ -117,7 +123,8 @@ func (p *replayProxy) runCommand(t *testing.T, args []string, stdin string, tamp
 	return out.String(), errs.String()
 }
 
-// fieldNames are those of all answers, and what stands for warnings and for the last request.
+// fieldNames returns the names of all string fields in the recorded responses. It adds two
+// pseudo-fields: "warnings", which injects a warning, and the last request, which is then rejected.
 func (p *replayProxy) fieldNames() []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -130,14 +137,15 @@ func (p *replayProxy) fieldNames() []string {
 	return slices.Sorted(maps.Keys(names))
 }
 
-// copyRequestCounts are those of the last command, and how often it made each.
+// copyRequestCounts returns how often the most recent run sent each request.
 func (p *replayProxy) copyRequestCounts() map[string]int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return maps.Clone(p.requestCounts)
 }
 
-// ServeHTTP answers as OpenBao did, but for one field. What it was never asked is not there.
+// ServeHTTP replays the recorded response, with the selected fields tampered with. It returns 404
+// for a request that was not recorded.
 func (p *replayProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -170,7 +178,7 @@ func (p *replayProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	_ = json.NewEncoder(w).Encode(recorded.body)
 }
 
-// forward asks OpenBao.
+// forward sends the request to the real OpenBao and decodes the response.
 func (p *replayProxy) forward(r *http.Request) recordedResponse {
 	request, err := http.NewRequestWithContext(context.WithoutCancel(r.Context()), r.Method, p.upstream+r.URL.String(), r.Body)
 	must.OK(p.t, err)
@@ -180,7 +188,7 @@ func (p *replayProxy) forward(r *http.Request) recordedResponse {
 	defer func() { _ = response.Body.Close() }()
 	body, err := io.ReadAll(response.Body)
 	must.OK(p.t, err)
-	if strings.HasSuffix(r.URL.Path, "/sys/ha-status") { // the nodes are asked through here too
+	if strings.HasSuffix(r.URL.Path, "/sys/ha-status") { // route requests to individual nodes through the proxy too
 		body = bytes.ReplaceAll(body, []byte(p.upstream), []byte(p.URL))
 	}
 	recorded := recordedResponse{status: response.StatusCode, body: map[string]any{}}
@@ -192,8 +200,9 @@ func (p *replayProxy) forward(r *http.Request) recordedResponse {
 	return recorded
 }
 
-// mapStrings gives each text of a value by the name of its field, and makes a value of what comes
-// back. Keys are texts as well: hosts and mounts are.
+// mapStrings returns a copy of a JSON value in which every string is replaced by the result of
+// transform, which also receives the name of the string's field. Object keys are transformed too,
+// because host and mount names appear as keys.
 func mapStrings(name string, value any, transform func(name, text string) string) any {
 	switch v := value.(type) {
 	case string:
@@ -206,7 +215,7 @@ func mapStrings(name string, value any, transform func(name, text string) string
 		return result
 	case map[string]any:
 		result, keyName := map[string]any{}, "a key of "+name
-		if name == "key_info" { // of a list, which has them as well
+		if name == "key_info" { // a list response repeats these keys in its "keys" field
 			keyName = "keys"
 		}
 		for key, item := range v {

@@ -9,12 +9,13 @@ import (
 	"funlab.casa/omen/internal/operator/fleet"
 )
 
-// durationFlag is a duration on the command line, which also knows days: 12h, 7d.
+// durationFlag is a duration on the command line. It accepts Go durations such as 12h, and days
+// such as 7d.
 type durationFlag time.Duration
 
 const day = 24 * time.Hour
 
-// UnmarshalText reads a duration.
+// UnmarshalText implements encoding.TextUnmarshaler.
 func (d *durationFlag) UnmarshalText(text []byte) error {
 	if *d = durationFlag(fleet.ParseDuration(string(text))); *d == 0 && string(text) != "0d" {
 		return fmt.Errorf("%q is not a duration such as 12h or 7d", text)
@@ -22,7 +23,7 @@ func (d *durationFlag) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// formatShortDuration is a duration in its largest unit, for a column of a table.
+// formatShortDuration formats d in a single unit, such as "3d" or "12m", for a table column.
 func formatShortDuration(d time.Duration) string {
 	switch {
 	case d >= 2*day:
@@ -36,7 +37,8 @@ func formatShortDuration(d time.Duration) string {
 	}
 }
 
-// formatAgo says when something was.
+// formatAgo formats a past time relative to now, such as "12m ago". It returns "never" for the zero
+// time.
 func formatAgo(at, now time.Time) string {
 	if at.IsZero() {
 		return "never"
@@ -44,5 +46,5 @@ func formatAgo(at, now time.Time) string {
 	return formatShortDuration(now.Sub(at)) + " ago"
 }
 
-// formatLocalTime formats a moment in the time zone of this machine.
+// formatLocalTime formats a time to the minute, in the local time zone.
 func formatLocalTime(at time.Time) string { return at.Local().Format("2006-01-02 15:04") }

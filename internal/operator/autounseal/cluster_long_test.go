@@ -30,9 +30,10 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-func TestMain(m *testing.M) { testnet.Main(m.Run) } // the ports are ours in there
+func TestMain(m *testing.M) { testnet.Main(m.Run) } // a private network namespace makes fixed ports safe
 
-// fakeSystemctl says that all units run. The test starts the nodes itself; test/boot has a real systemd.
+// fakeSystemctl reports every unit as active. This test starts the nodes itself; test/boot uses a
+// real systemd.
 const fakeSystemctl = `#!/bin/sh
 case "$*" in
 *LoadState*) echo loaded ;;
@@ -62,11 +63,11 @@ const retryJoinConfig = `retry_join {
     leader_ca_cert_file = "ca.pem"
   }`
 
-// A testNode is a machine with an OpenBao and a TPM.
+// A testNode is one OpenBao node with its own software TPM.
 type testNode struct {
 	Machine
 	t         *testing.T
-	sharedDir string // of all nodes
+	sharedDir string // directory with the TLS files that all nodes use
 	tpm       *tpmsim.TPM
 	api       *api.Client
 	process   *exec.Cmd
@@ -74,7 +75,7 @@ type testNode struct {
 }
 
 func TestClusterUnsealsAfterPowerCut(t *testing.T) {
-	runtime.LockOSThread() // the servers end with this thread
+	runtime.LockOSThread() // Pdeathsig kills the servers when this thread exits
 	nodes := startNodes(t)
 	shares := initCluster(t, nodes)
 
@@ -95,7 +96,7 @@ func TestClusterUnsealsAfterPowerCut(t *testing.T) {
 	nodes[1].tpm = newTPM
 	simulatePowerCut(t, nodes, "", "kept by another TPM", "")
 	waitUntilReplicating(t, nodes[0], nodes[2])
-	_, err = nodes[1].api.Sys().Unseal(shares[2]) // somebody has begun to type
+	_, err = nodes[1].api.Sys().Unseal(shares[2]) // simulate an operator who has entered one share
 	must.OK(t, err)
 	if err := nodes[1].prepare().Keep(t.Context(), parseShares(t, shares[0], strings.Repeat("00", 32)+"01")); !errors.Is(err, errWrongShares) {
 		t.Fatalf("a right share and a wrong one: %v", err)
@@ -114,7 +115,8 @@ func TestClusterUnsealsAfterPowerCut(t *testing.T) {
 	waitUntilReplicating(t, nodes...)
 }
 
-// initCluster initializes the first node, and opens each with the shares that it is to keep.
+// initCluster initializes the first node, then stores the key shares on every node, which unseals
+// it. It returns the shares once all nodes are Raft voters.
 func initCluster(t *testing.T, nodes []*testNode) (shares []string) {
 	t.Helper()
 	await(t, func() (err error) { _, err = nodes[0].api.Sys().SealStatus(); return err })
@@ -136,7 +138,8 @@ func initCluster(t *testing.T, nodes []*testNode) (shares []string) {
 	return initResponse.KeysB64
 }
 
-// waitForLeader returns the leader. A standby begins a rotation itself, and cannot store its result.
+// waitForLeader returns the active node. Key rotation needs it, because a standby would start the
+// rotation itself and fail to store the result.
 func waitForLeader(t *testing.T, nodes []*testNode) (leader *testNode) {
 	t.Helper()
 	await(t, func() error {
@@ -161,7 +164,8 @@ func rotateShares(t *testing.T, client *api.Client, shares []string) []string {
 	return result.KeysB64
 }
 
-// simulatePowerCut kills all nodes at once and starts them. Each opens, or fails with these words.
+// simulatePowerCut kills all nodes at once, restarts them and runs auto-unseal. Each node must
+// unseal if its entry in wantErrors is empty, and must fail with that message otherwise.
 func simulatePowerCut(t *testing.T, nodes []*testNode, wantErrors ...string) {
 	t.Helper()
 	for _, n := range nodes {
@@ -183,7 +187,8 @@ func simulatePowerCut(t *testing.T, nodes []*testNode, wantErrors ...string) {
 	}
 }
 
-// waitUntilReplicating waits until each node takes a write, and all have it.
+// waitUntilReplicating waits until every node accepts a write and all nodes have applied the same
+// Raft index.
 func waitUntilReplicating(t *testing.T, nodes ...*testNode) {
 	t.Helper()
 	for _, n := range nodes {

@@ -1,9 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package autounseal has the TPM of a machine keep the key shares of its OpenBao, and enters them
-// whenever OpenBao starts. OpenBao's seal stays as it is, so the shares on paper still work.
+// Package autounseal seals OpenBao's key shares to the local TPM, and submits them whenever OpenBao
+// starts. It does not change OpenBao's seal configuration, so the operators' own copies of the
+// shares still work.
 //
-// It never writes a share in the clear, never sends one to a listener that it has not verified to
-// be OpenBao's, and never replaces kept shares before the new ones have opened OpenBao.
-// It enters a set of shares once: a second attempt would mix with what people type meanwhile.
+// Start with [Machine.Prepare] and [Setup.StoreShares], which set up auto-unseal, and
+// [Machine.Unseal], which omen-auto-unseal.service runs at each start.
+//
+// The package never writes a share to disk in plaintext, never sends a share to a listener that it
+// has not verified to be OpenBao's, and never replaces the stored shares before the new shares have
+// unsealed OpenBao. It submits a set of shares only once, because a second attempt could mix with
+// shares that operators enter in the meantime.
 package autounseal

@@ -19,7 +19,7 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// File is where the sealed shares are kept.
+// SharesPath is the path of the file that stores the TPM-sealed key shares.
 const File = "/var/lib/omen/auto-unseal.json"
 
 const (
@@ -27,7 +27,7 @@ const (
 	maxFileSize = 1 << 20
 )
 
-// sharesFile is the content of [File].
+// sharesFile is the JSON content of the file at [SharesPath].
 type sharesFile struct {
 	Version int    `json:"version"`
 	Unit    string `json:"unit"`
@@ -38,7 +38,7 @@ type sharesFile struct {
 
 func (m Machine) sharesPath() string { return filepath.Join(m.Root, File) }
 
-// Keeps reports whether the machine has a file of key shares.
+// HasShares reports whether the machine has a key shares file.
 func (m Machine) Keeps() (bool, error) { return exists(m.sharesPath()) }
 
 // exists reports whether there is a file or symlink at path.
@@ -50,7 +50,8 @@ func exists(path string) (bool, error) {
 	return err == nil, safefs.IgnoreAbsent(err)
 }
 
-// readSharesFile reads the file. Whoever can write to it says where the shares are sent, so that must be root.
+// readSharesFile reads and validates the key shares file. The file determines where the shares are
+// sent, so only root may be able to write to it, which safefs.CheckRootOwned checks.
 func (m Machine) readSharesFile() (file sharesFile, err error) {
 	data, _, err := safefs.ReadVetted(m.sharesPath(), maxFileSize, func(info os.FileInfo) error { return safefs.OwnedByRoot(m.sharesPath(), info) })
 	if err == nil {
@@ -69,7 +70,8 @@ func (m Machine) readSharesFile() (file sharesFile, err error) {
 	return file, nil
 }
 
-// writeDurably replaces a file in one step, which a power cut does not undo.
+// writeDurably replaces a file atomically, and syncs its directory so that the change survives a
+// power cut.
 func writeDurably(path string, content []byte, mode uint32) error {
 	if err := safefs.WriteFileSynced(path, content, mode); err != nil {
 		return err
@@ -77,8 +79,8 @@ func writeDurably(path string, content []byte, mode uint32) error {
 	return syncDir(filepath.Dir(path))
 }
 
-// removeDurably durably deletes a file, and the temporary copies that a killed [writeDurably] has left.
-// It also deletes the directory if that is empty afterwards.
+// removeDurably deletes a file, along with any temporary copies that a killed [writeDurably] left
+// behind, and syncs the directory. It also deletes the directory if it is empty afterwards.
 func removeDurably(path string) error {
 	dir := filepath.Dir(path)
 	name := filepath.Base(path)
@@ -97,11 +99,11 @@ func removeDurably(path string) error {
 	if err := syncDir(dir); err != nil {
 		return err
 	}
-	_ = unix.Rmdir(dir) // fails if it holds other files
+	_ = unix.Rmdir(dir) // fails if the directory holds other files
 	return nil
 }
 
-// removeAllDurably calls [remove] for each path in order, and stops at the first error.
+// removeAllDurably calls [removeDurably] for each path in order, and stops at the first error.
 func removeAllDurably(paths ...string) error {
 	for _, path := range paths {
 		if err := removeDurably(path); err != nil {
@@ -111,7 +113,7 @@ func removeAllDurably(paths ...string) error {
 	return nil
 }
 
-// syncDir makes the entries of a folder durable, and its own, since it may be new.
+// syncDir calls fsync on a directory and on its parent, because the directory itself may be new.
 func syncDir(path string) error {
 	for _, name := range []string{path, filepath.Dir(path)} {
 		dir, err := os.Open(name)
@@ -125,8 +127,9 @@ func syncDir(path string) error {
 	return nil
 }
 
-// lock waits until nobody else enters shares or changes the file. The lock is on the folder, which
-// only root can open. It ends when the result is closed, or with the process.
+// lock takes an exclusive flock on the directory of the key shares file, and waits while another
+// process is submitting shares or changing the file. Only root can open that directory. The lock is
+// released when the returned file is closed or the process exits.
 func (m Machine) lock(ctx context.Context) (*os.File, error) {
 	dir, err := os.Open(filepath.Dir(m.sharesPath()))
 	for err == nil {

@@ -25,7 +25,8 @@ import (
 
 const wrongMachineHint = "run this on the machine of OpenBao, with BAO_ADDR set to the address of that node"
 
-// findListener finds the listener of this machine's OpenBao, and asks it for its status.
+// findListener finds the listener of the OpenBao on this machine, and returns it with its seal
+// status.
 func findListener(ctx context.Context, bao *openbao.Client, unit unitOwner, sealed bool) (l listener, s sealStatus, err error) {
 	server, err := url.Parse(bao.Address)
 	if err != nil || server.Scheme != "https" {
@@ -34,12 +35,12 @@ func findListener(ctx context.Context, bao *openbao.Client, unit unitOwner, seal
 	l = listener{Name: cmp.Or(openbao.ServerName(), server.Hostname()), CA: listenerCAs(bao), owner: unit}
 	var addresses []string
 	port := cmp.Or(server.Port(), "443")
-	if !sealed { // a sealed OpenBao does not show its configuration
+	if !sealed { // a sealed OpenBao does not serve its configuration
 		authenticated := openbao.Connect(ctx).In("")
 		addresses = localAddresses(ctx, configuredTLSAddresses(authenticated, port)...)
 		bao.Fail(authenticated.Err())
 	}
-	if len(addresses) == 0 { // a standby may show that of the active node
+	if len(addresses) == 0 { // a standby may return the active node's configuration
 		addresses = localAddresses(ctx, net.JoinHostPort(server.Hostname(), port))
 	}
 	if err := bao.Err(); err != nil {
@@ -48,7 +49,8 @@ func findListener(ctx context.Context, bao *openbao.Client, unit unitOwner, seal
 	return l.firstResponding(ctx, addresses)
 }
 
-// firstResponding returns the listener at the first of the addresses that answers.
+// firstResponding tries each address in order, and returns a copy of l with the first address that
+// returns a seal status.
 func (l listener) firstResponding(ctx context.Context, addresses []string) (listener, sealStatus, error) {
 	var firstErr error
 	for _, l.Address = range addresses {
@@ -61,7 +63,8 @@ func (l listener) firstResponding(ctx context.Context, addresses []string) (list
 	return l, sealStatus{}, &errhint.Error{Hint: cmp.Or(errhint.Of(firstErr), wrongMachineHint), Err: cmp.Or(firstErr, errors.New("the OpenBao at BAO_ADDR runs on another machine"))}
 }
 
-// configuredTLSAddresses returns the addresses of the listeners with TLS. Those with this port come first.
+// configuredTLSAddresses returns the addresses of OpenBao's TCP listeners that use TLS. Addresses
+// with the given port come first.
 func configuredTLSAddresses(bao *openbao.Client, port string) (addresses []string) {
 	type entry struct {
 		Type   string
@@ -85,7 +88,8 @@ func configuredTLSAddresses(bao *openbao.Client, port string) (addresses []strin
 	return addresses
 }
 
-// localAddresses returns the addresses of this machine that each HOST:PORT stands for.
+// localAddresses resolves each HOST:PORT and returns the results that belong to this machine. A
+// wildcard address yields the IPv4 and IPv6 loopback addresses.
 func localAddresses(ctx context.Context, addresses ...string) (local []string) {
 	for _, address := range addresses {
 		host, port, _ := net.SplitHostPort(address)
@@ -106,8 +110,8 @@ func localAddresses(ctx context.Context, addresses ...string) (local []string) {
 	return local
 }
 
-// listenerCAs returns the CAs to verify the listener by: the one of today, and all of BAO_CACERT, which
-// may have its successor.
+// listenerCAs returns the PEM bundle for verifying the listener. It contains the CA that the
+// listener currently chains to, and every CA in BAO_CACERT, which may include the next CA.
 func listenerCAs(bao *openbao.Client) (bundle string) {
 	var certs [][]byte
 	for _, chain := range bao.Served() {
@@ -118,7 +122,7 @@ func listenerCAs(bao *openbao.Client) (bundle string) {
 		if err == nil {
 			fromFile, _ := pemutil.Blocks(content)
 			certs = append(certs, fromFile...)
-		} else if !errors.Is(err, safefs.ErrTooLarge) { // such a bundle would not fit into the file
+		} else if !errors.Is(err, safefs.ErrTooLarge) { // skip a bundle that would not fit in the shares file
 			bao.To("read BAO_CACERT").Fail(err)
 		}
 	}
@@ -132,7 +136,7 @@ func listenerCAs(bao *openbao.Client) (bundle string) {
 	return bundle
 }
 
-// validate refuses an OpenBao for which no key shares can be entered.
+// validate returns an error if OpenBao cannot be unsealed with stored key shares.
 func (s sealStatus) validate() error {
 	switch {
 	case !s.Initialized:

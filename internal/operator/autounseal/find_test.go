@@ -23,7 +23,8 @@ func TestLocalAddresses(t *testing.T) {
 	}
 }
 
-// A clock that is behind is waited for; a certificate that has expired is not.
+// Auto-unseal waits if the certificate is not valid yet, because the clock may be behind. It does
+// not wait if the certificate has expired.
 func TestIsNotYetValid(t *testing.T) {
 	for validIn, want := range map[time.Duration]bool{time.Hour: true, -time.Hour: false} {
 		if isNotYetValid(x509.CertificateInvalidError{Reason: x509.Expired, Cert: &x509.Certificate{NotBefore: time.Now().Add(validIn)}}) != want {

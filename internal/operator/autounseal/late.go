@@ -15,27 +15,30 @@ import (
 	"funlab.casa/omen/internal/tpm/latetpm"
 )
 
-// ErrLateTPM means that the TPM appeared after systemd had set up the sandbox of our unit. The unit
-// must restart to get access to it.
+// ErrLateTPM means that the TPM device appeared after systemd had set up the sandbox of
+// omen-auto-unseal.service. The unit must restart to gain access to the device.
 var ErrLateTPM = errors.New("appeared after this unit was started; restarting to use it")
 
 const (
-	// driverTimeout is how long the unit waits for the TPM's driver.
+	// driverTimeout limits how long the unit waits for the TPM driver to load.
 	driverTimeout = 5 * time.Minute
-	// bootWindow is the time after boot in which a driver may load just as the unit starts.
+	// bootWindow is the period after boot during which a driver may load at the same time as the
+	// unit starts.
 	bootWindow = 10 * time.Minute
 )
 
-// A driverWait decides whether a TPM that cannot be opened is merely late.
+// A driverWait determines whether a TPM cannot be opened only because its driver loads late.
 type driverWait struct {
 	device  latetpm.Device
 	timeout time.Duration
-	// loadedEarlier means that the driver was loaded before this process began, long after boot. A restart
-	// would not help then: the sandbox does not admit this device.
+	// loadedEarlier is true if the driver was already loaded when this process started, and the
+	// machine booted long ago. A restart would not help in that case, because the sandbox does not
+	// allow this device.
 	loadedEarlier bool
 }
 
-// newDriverWait must be called before anything else that waits.
+// newDriverWait records whether the driver for the TPM at path is already loaded. Call it before
+// waiting for OpenBao, so that a driver that loads during that wait counts as late.
 func (m Machine) newDriverWait(path string) driverWait {
 	device := latetpm.Watch(m.Root, path)
 	return driverWait{device: device, timeout: driverTimeout, loadedEarlier: device.InKernel() && !justBooted()}
@@ -47,10 +50,12 @@ func justBooted() bool {
 	return err == nil && time.Duration(uptime.Nano()) < bootWindow
 }
 
-// wait returns [ErrLateTPM] as soon as the kernel has a TPM that could not be opened. It returns
-// failure if that has another cause, or if the driver does not load in time.
+// wait blocks until the kernel has loaded the driver for a TPM that could not be opened, and then
+// returns [ErrLateTPM]. It returns cause unchanged if the failure has a different reason, or if the
+// driver does not load in time.
 func (w driverWait) wait(ctx context.Context, cause error) error {
-	// The TPM is denied if it appeared after systemd resolved DeviceAllow=, but before BindPaths=.
+	// Access is denied if the TPM appeared after systemd resolved DeviceAllow= but before it
+	// applied BindPaths=.
 	inaccessible := errors.Is(cause, tpm.ErrAbsent) || errors.Is(cause, tpm.ErrDenied)
 	if !inaccessible || w.device.Path == "" || w.loadedEarlier {
 		return cause

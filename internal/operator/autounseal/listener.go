@@ -23,17 +23,17 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// A listener is where the OpenBao of this machine answers, and how it is verified. While OpenBao
-// is down, any user can listen at its port.
+// A listener holds the address of the local OpenBao and the data needed to verify it. Verification
+// is necessary because any local user can bind the port while OpenBao is down.
 type listener struct {
-	Address string `json:"address"` // IP:PORT: name servers may be down after a power cut
-	Name    string `json:"name"`    // in its certificate
-	CA      string `json:"ca"`      // PEM
+	Address string `json:"address"` // IP:PORT, because DNS may be down after a power cut
+	Name    string `json:"name"`    // name to verify in the server certificate
+	CA      string `json:"ca"`      // trusted CAs in PEM format
 
 	owner unitOwner
 }
 
-// sealStatus is OpenBao's answer about its seal.
+// sealStatus is the response of sys/seal-status and sys/unseal.
 type sealStatus struct {
 	Type        string
 	Initialized bool
@@ -43,12 +43,14 @@ type sealStatus struct {
 	Storage     string `json:"storage_type"`
 }
 
-// Shamir is the type of the seal that key shares open.
+// Shamir is the seal type that is unsealed with key shares.
 const Shamir = "shamir"
 
 const (
-	pollInterval    = 200 * time.Millisecond
-	startTimeout    = 10 * time.Minute // for OpenBao to listen, and again to open: it may read much data
+	pollInterval = 200 * time.Millisecond
+	// startTimeout limits the wait for OpenBao to listen and, separately, to unseal. OpenBao may
+	// have to read a lot of data.
+	startTimeout    = 10 * time.Minute
 	responseTimeout = time.Minute
 	maxResponseSize = 64 << 10
 )
@@ -58,8 +60,8 @@ var (
 	errAlreadyUnsealed = errors.New("OpenBao was opened by somebody else, so the key shares could not be checked")
 )
 
-// transport returns a transport that uses no proxy, follows no redirects, and ignores the environment.
-// It opens and verifies a new connection for each request.
+// transport returns an HTTP transport that uses no proxy, follows no redirects, and ignores the
+// environment. It opens and verifies a new connection for each request.
 func (l listener) transport() *http.Transport {
 	return &http.Transport{DialTLSContext: l.dial, DisableKeepAlives: true, MaxResponseHeaderBytes: maxResponseSize}
 }
@@ -83,7 +85,7 @@ func (l listener) dial(ctx context.Context, network, address string) (net.Conn, 
 	return conn, nil
 }
 
-// call sends one request, once.
+// call sends one request, without retries, and parses the response as a seal status.
 func (l listener) call(ctx context.Context, method, path string, body []byte) (s sealStatus, err error) {
 	request, err := http.NewRequestWithContext(ctx, method, "https://"+l.Address+"/v1/"+path, bytes.NewReader(body))
 	if err != nil {
@@ -124,7 +126,9 @@ func (l listener) fetchStatus(ctx context.Context) (sealStatus, error) {
 	return s, &openbao.Error{Verb: "ask", Path: "OpenBao at " + l.Address, Err: err}
 }
 
-// waitForStatus returns the first status that OpenBao gives.
+// waitForStatus polls until OpenBao returns its seal status or startTimeout expires. It gives up
+// immediately if the owner check or certificate verification fails, unless the certificate is
+// merely not valid yet.
 func (l listener) waitForStatus(ctx context.Context) (sealStatus, error) {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
@@ -140,20 +144,24 @@ func isVerificationError(err error) bool {
 	return errors.As(err, new(*tls.CertificateVerificationError))
 }
 
-// isNotYetValid reports that a certificate is not valid yet. After a power cut the clock may be set late.
+// isNotYetValid reports whether err means that a certificate's validity period has not started.
+// After a power cut, the clock may be behind until it is synchronized.
 func isNotYetValid(err error) bool {
 	invalidErr, ok := errors.AsType[x509.CertificateInvalidError](err)
 	return ok && invalidErr.Reason == x509.Expired && time.Now().Before(invalidErr.Cert.NotBefore)
 }
 
-// submitShares enters the shares. It succeeds if they, and no others, have opened OpenBao.
+// submitShares sends the shares to OpenBao, whose current status is s. It succeeds only if these
+// shares, without any others, unsealed OpenBao.
 func (l listener) submitShares(ctx context.Context, s sealStatus, shares Shares) (err error) {
 	if s.Sealed && s.Threshold != shares.Len() {
 		return fmt.Errorf("%w: it needs %d, not %d", errWrongShares, s.Threshold, shares.Len())
 	}
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
-	if s.Sealed && s.Progress > 0 { // shares of somebody else would spoil these, or hide a wrong one
+	// Discard shares that an operator has already entered. They could make these shares fail, or
+	// hide that one of them is wrong.
+	if s.Sealed && s.Progress > 0 {
 		s, err = l.putUnseal(ctx, `{"reset":true}`, "")
 	}
 	for _, share := range shares.list() {
@@ -172,7 +180,9 @@ func (l listener) submitShares(ctx context.Context, s sealStatus, shares Shares)
 	return l.waitUntilUnsealed(ctx, s)
 }
 
-// waitUntilUnsealed waits for a node that joins a cluster: it opens some time after its last share.
+// waitUntilUnsealed polls until OpenBao is unsealed. A node that is joining a cluster unseals some
+// time after it receives the last share. It returns errWrongShares if OpenBao expects more shares
+// or is still sealed after responseTimeout.
 func (l listener) waitUntilUnsealed(ctx context.Context, s sealStatus) (err error) {
 	for deadline := time.Now().Add(responseTimeout); err == nil && s.Sealed; s, err = l.fetchStatus(ctx) {
 		if s.Progress > 0 || time.Now().After(deadline) {
@@ -183,7 +193,8 @@ func (l listener) waitUntilUnsealed(ctx context.Context, s sealStatus) (err erro
 	return err
 }
 
-// putUnseal writes to sys/unseal. Its error does not have the secret, even if the server repeats it.
+// putUnseal sends body to sys/unseal. It redacts secret from the returned error, in case the server
+// echoes it.
 func (l listener) putUnseal(ctx context.Context, body, secret string) (sealStatus, error) {
 	s, err := l.call(ctx, http.MethodPut, "sys/unseal", []byte(body))
 	if err == nil || errors.Is(err, errUnverifiedOwner) {
@@ -200,7 +211,8 @@ func (l listener) putUnseal(ctx context.Context, body, secret string) (sealStatu
 	return s, requestErr
 }
 
-// isWrongKeyMessage tells a refusal of the key from other failures, such as those of the storage.
+// isWrongKeyMessage reports whether an error message from OpenBao means that it rejected the key,
+// as opposed to another failure such as a storage error.
 func isWrongKeyMessage(message string) bool {
 	reasons := []string{"message authentication failed", "invalid key", "failed to compute combined key", "key is shorter", "key is longer"}
 	return slices.ContainsFunc(reasons, func(reason string) bool { return strings.Contains(message, reason) })

@@ -13,15 +13,16 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// Machine is a machine on which OpenBao runs. Unit and Device may be empty: then they are those of
-// the last time, or openbao.service and /dev/tpmrm0.
+// Machine represents the local machine, on which OpenBao runs. If Unit or Device is empty, the
+// value from the previous setup is used, or else openbao.service and /dev/tpmrm0.
 type Machine struct {
-	Root   string // above /var, /etc and /sys; "" is /
-	Unit   string // of OpenBao
-	Device string // of the TPM
+	Root   string // prefix for /var, /etc and /sys; "" means /
+	Unit   string // systemd unit of OpenBao
+	Device string // TPM device
 }
 
-// setupCommand returns the command that sets this machine up again.
+// setupCommand returns the command that sets up auto-unseal again with the same options, for use in
+// hints.
 func (m Machine) setupCommand() string {
 	args := []string{"omen", "auto-unseal"}
 	if m.Unit != "" {
@@ -33,11 +34,11 @@ func (m Machine) setupCommand() string {
 	return termsafe.Command(args...)
 }
 
-// Open waits until OpenBao listens, and enters the kept shares if it is sealed. It returns the type
-// of the seal: only one of the type [Shamir] is given shares. If the TPM's driver has not
-// loaded yet, Open waits for it and returns [ErrLateTPM].
+// Unseal waits until OpenBao listens, and submits the stored key shares if it is sealed. It returns
+// OpenBao's seal type, and sends shares only if that type is [Shamir]. If the TPM driver has not
+// loaded yet, Unseal waits for the driver and returns [ErrLateTPM].
 func (m Machine) Open(ctx context.Context) (sealType string, err error) {
-	lock, err := m.lock(ctx) // a person may be checking new shares
+	lock, err := m.lock(ctx) // an operator may be testing new shares
 	if err != nil {
 		return "", errhint.Errorf("run "+m.setupCommand()+" as root", "%w", err)
 	}
@@ -58,7 +59,9 @@ func (m Machine) Open(ctx context.Context) (sealType string, err error) {
 	return sealType, m.addHint(file, err)
 }
 
-// unsealServer asks the TPM also if OpenBao is open, so that a run of the unit always checks it.
+// unsealServer recovers the key shares from the TPM and submits them to OpenBao. It uses the TPM
+// even if OpenBao is already unsealed, so that every run of the unit checks that the TPM still
+// releases the shares.
 func (file sharesFile) unsealServer(ctx context.Context) (sealType string, err error) {
 	s, err := file.waitForStatus(ctx)
 	if err != nil || s.Type != Shamir {
@@ -74,7 +77,7 @@ func (file sharesFile) unsealServer(ctx context.Context) (sealType string, err e
 	return s.Type, file.submitShares(ctx, s, shares)
 }
 
-// addHint adds what a failure of the TPM or of TLS means, and its remedy.
+// addHint adds an explanation and a hint to a TPM or TLS error. It returns other errors unchanged.
 func (m Machine) addHint(file sharesFile, err error) error {
 	switch {
 	case errors.Is(err, tpm.ErrAbsent):
@@ -88,14 +91,14 @@ func (m Machine) addHint(file sharesFile, err error) error {
 	return err
 }
 
-// Off deletes the stored key shares, and stops our unit from running when OpenBao starts. It does
-// not seal or restart OpenBao.
+// TurnOff deletes the stored key shares, and stops omen-auto-unseal.service from running when
+// OpenBao starts. It does not seal or restart OpenBao.
 func (m Machine) Off(ctx context.Context) error {
 	if err := requireRoot(); err != nil {
 		return err
 	}
-	// The unit is stopped first, because it holds the lock while it waits for OpenBao. The shares
-	// are deleted even if that fails: without them the unit does nothing.
+	// Stop the unit first, because it holds the lock while it waits for OpenBao. Delete the shares
+	// even if that fails, because the unit can do nothing without them.
 	disableErr := m.disable(ctx)
 	if err := m.deleteShares(ctx); err != nil {
 		return errors.Join(fmt.Errorf("delete the key shares: %w", err), disableErr)

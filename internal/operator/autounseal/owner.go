@@ -17,17 +17,19 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// An unitOwner is the systemd unit that must own OpenBao's listener. A certificate is not enough to
-// identify OpenBao: other services on the node may have one from the same CA for the same address.
+// A unitOwner identifies the systemd unit that must own OpenBao's listener. A certificate is not
+// enough to identify OpenBao, because other services on the node may have a certificate from the
+// same CA for the same address.
 //
-// The check reads the cgroup file system and does not call systemd, because the sandbox of
+// The check reads the cgroup file system instead of calling systemd, because the sandbox of
 // omen-auto-unseal.service has no access to D-Bus.
 type unitOwner struct {
 	root string // see [Machine.Root]
 	unit string
 }
 
-// errUnverifiedOwner marks a connection that is not known to end in OpenBao's unit.
+// errUnverifiedOwner means that the other end of a connection could not be verified to belong to
+// OpenBao's unit.
 var errUnverifiedOwner = errors.New("refusing to send key shares")
 
 const (
@@ -56,9 +58,9 @@ func (o unitOwner) verify(conn *net.TCPConn) error {
 
 // owns reports whether the socket was created in the unit's cgroup or in a cgroup below it.
 //
-// The kernel does not report a socket's cgroup before Linux 5.8, or if systemd uses only version 1
-// of cgroups. In the hybrid layout it may report the root cgroup for every socket. In these cases
-// owns reports whether the socket belongs to a user that one of the unit's processes runs as.
+// The kernel does not report a socket's cgroup before Linux 5.8, or if systemd uses only cgroup v1.
+// In the hybrid layout it may report the root cgroup for every socket. In these cases, owns reports
+// whether the socket belongs to a user that one of the unit's processes runs as.
 func (o unitOwner) owns(peer peerSocket) (bool, error) {
 	hierarchy, version2 := o.hierarchy()
 	cgroups, err := unitCgroups(hierarchy, o.unit)
@@ -66,8 +68,8 @@ func (o unitOwner) owns(peer peerSocket) (bool, error) {
 		return false, err
 	}
 	if len(cgroups) == 0 {
-		// Without systemd there are no units to compare. Root is then the only safe owner: it can
-		// unseal the shares with the TPM anyway.
+		// Without systemd, there is no unit to compare with. Root is then the only safe owner,
+		// because root can unseal the shares with the TPM anyway.
 		_, err := os.Stat(filepath.Join(hierarchy, "system.slice"))
 		if errors.Is(err, fs.ErrNotExist) && peer.uid == 0 {
 			return true, nil
@@ -101,7 +103,7 @@ func (o unitOwner) hierarchy() (path string, version2 bool) {
 	return filepath.Join(mount, "systemd"), false
 }
 
-// unitCgroups returns the cgroup of a system unit and all cgroups below it. It only searches
+// unitCgroups returns the cgroup of a system unit and all cgroups below it. It descends only into
 // slices, which root controls. Below any other unit, such as user@1000.service, an unprivileged
 // user can create a cgroup with any name.
 func unitCgroups(slice, unit string) (cgroups []string, err error) {
@@ -139,7 +141,8 @@ func subtree(top string) (dirs []string, err error) {
 	return dirs, err
 }
 
-// cgroupHasID reports whether a version 2 cgroup has this ID, which is the inode number of its directory.
+// cgroupHasID reports whether a v2 cgroup has the given ID, which is the inode number of its
+// directory.
 func cgroupHasID(cgroup string, id uint64) (bool, error) {
 	var info unix.Stat_t
 	if err := unix.Stat(cgroup, &info); err != nil {
@@ -148,7 +151,7 @@ func cgroupHasID(cgroup string, id uint64) (bool, error) {
 	return info.Ino == id, nil
 }
 
-// cgroupHasUser reports whether a process in the cgroup has this effective user ID.
+// cgroupHasUser reports whether any process in the cgroup has the given effective user ID.
 func cgroupHasUser(cgroup string, uid uint32) (bool, error) {
 	pids, err := safefs.ReadFile(filepath.Join(cgroup, "cgroup.procs"), maxFileSize)
 	if err != nil {

@@ -24,8 +24,8 @@ import (
 	"funlab.casa/omen/internal/testutil/testca"
 )
 
-// createCgroupTree creates a version 2 cgroup below the test's own, and returns its directory and a
-// machine root in which it appears as /sys/fs/cgroup.
+// createCgroupTree creates a v2 cgroup below the test's own cgroup. It returns the new cgroup's
+// directory, and a [Machine.Root] in which that directory appears as /sys/fs/cgroup.
 func createCgroupTree(t *testing.T) (top, root string) {
 	t.Helper()
 	mount, version2 := unitOwner{}.hierarchy()
@@ -51,8 +51,8 @@ func createCgroupTree(t *testing.T) (top, root string) {
 	return top, root
 }
 
-// listenInCgroup starts a copy of the test binary in a cgroup, and returns a connection that it
-// has accepted.
+// listenInCgroup starts a copy of the test binary as a server in cgroup, and returns a connection
+// that the server has accepted.
 func listenInCgroup(t *testing.T, cgroup, listen, dial string) *net.TCPConn {
 	t.Helper()
 	must.OK(t, os.MkdirAll(cgroup, 0o755))
@@ -76,7 +76,8 @@ func listenInCgroup(t *testing.T, cgroup, listen, dial string) *net.TCPConn {
 	return conn.(*net.TCPConn)
 }
 
-// listenEnv names the variable that makes the test binary a server for one connection.
+// listenEnv is the environment variable that makes the test binary serve one connection at the
+// given address.
 const listenEnv = "OMEN_TEST_LISTEN"
 
 func serveOneConnection(t *testing.T, address string) {
@@ -89,7 +90,7 @@ func serveOneConnection(t *testing.T, address string) {
 	io.Copy(io.Discard, conn)
 }
 
-// All listeners run as root, so only their cgroups tell them apart.
+// All listeners in this test run as root, so they differ only in their cgroups.
 func TestOwnerIsTheCgroupOfTheListener(t *testing.T) {
 	if address := os.Getenv(listenEnv); address != "" {
 		serveOneConnection(t, address)
@@ -118,7 +119,8 @@ func TestOwnerIsTheCgroupOfTheListener(t *testing.T) {
 	}
 }
 
-// placeInUnit lists a process as the only one of openbao.service, in the layout of version 1 cgroups.
+// placeInUnit creates a fake cgroup v1 hierarchy in which pid is the only process of
+// openbao.service.
 func placeInUnit(t *testing.T, root string, pid int) {
 	t.Helper()
 	cgroup := filepath.Join(root, cgroupMount, "systemd/system.slice/openbao.service")
@@ -126,7 +128,7 @@ func placeInUnit(t *testing.T, root string, pid int) {
 	must.OK(t, os.WriteFile(filepath.Join(cgroup, "cgroup.procs"), fmt.Appendln(nil, pid), 0o644))
 }
 
-// startUnprivilegedProcess starts a process that does not run as root, and returns its ID.
+// startUnprivilegedProcess starts a process as UID 65534 and returns its PID.
 func startUnprivilegedProcess(t *testing.T) int {
 	t.Helper()
 	process := exec.CommandContext(t.Context(), "sleep", "600")
@@ -136,8 +138,8 @@ func startUnprivilegedProcess(t *testing.T) int {
 	return process.Process.Pid
 }
 
-// The listener passes the check for the status and for the first share, and then no longer belongs
-// to the unit. Its certificate stays valid.
+// In this test, the listener passes the owner check for the status request and the first share, and
+// then stops belonging to the unit. Its certificate stays valid.
 func TestOwnerIsVerifiedForEachShare(t *testing.T) {
 	root := t.TempDir()
 	placeInUnit(t, root, os.Getpid())
@@ -166,7 +168,8 @@ func TestOwnerIsVerifiedForEachShare(t *testing.T) {
 	}
 }
 
-// When the connection does not exist, the kernel describes the listener at that port instead.
+// If the queried connection does not exist, sock_diag returns the listening socket on that port
+// instead.
 func TestFindPeerRejectsListeningSocket(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	must.OK(t, err)
@@ -179,7 +182,7 @@ func TestFindPeerRejectsListeningSocket(t *testing.T) {
 	_, err = findPeer(conn.(*net.TCPConn))
 	must.OK(t, err)
 
-	must.OK(t, accepted.(*net.TCPConn).SetLinger(0)) // a reset leaves no socket behind
+	must.OK(t, accepted.(*net.TCPConn).SetLinger(0)) // close with RST, so that no socket remains
 	must.OK(t, accepted.Close())
 	conn.Read(make([]byte, 1))
 	if peer, err := findPeer(conn.(*net.TCPConn)); !errors.Is(err, errRemotePeer) {

@@ -12,22 +12,22 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A peerSocket is the server's end of a TCP connection within this machine.
+// A peerSocket describes the server's end of a TCP connection within this machine.
 type peerSocket struct {
-	uid    uint32 // of the process that accepted the connection
-	cgroup uint64 // ID of the version 2 cgroup in which the listener was created; 0 before Linux 5.8
+	uid    uint32 // user ID of the process that accepted the connection
+	cgroup uint64 // ID of the v2 cgroup in which the listener was created; 0 before Linux 5.8
 }
 
 var errRemotePeer = errors.New("the other end of the connection is not in this network namespace")
 
-// Constants of linux/inet_diag.h and net/tcp_states.h.
+// Constants from linux/inet_diag.h and net/tcp_states.h.
 const (
 	diagCgroupID   = 21         // INET_DIAG_CGROUP_ID
 	diagNoCookie   = ^uint32(0) // INET_DIAG_NOCOOKIE
 	tcpEstablished = 1
 )
 
-// diagSocketID is struct inet_diag_sockid. Ports and addresses are in network byte order.
+// diagSocketID mirrors struct inet_diag_sockid. Ports and addresses are in network byte order.
 type diagSocketID struct {
 	LocalPort, RemotePort [2]byte
 	Local, Remote         [16]byte
@@ -43,7 +43,7 @@ type diagRequest struct {
 	ID                              diagSocketID
 }
 
-// diagResponse is struct inet_diag_msg. Netlink attributes follow it.
+// diagResponse mirrors struct inet_diag_msg. Netlink attributes follow it in the response.
 type diagResponse struct {
 	Family, State, Timer, Retransmits          uint8
 	ID                                         diagSocketID
@@ -71,7 +71,8 @@ func findPeer(conn *net.TCPConn) (peerSocket, error) {
 	if err != nil {
 		return peerSocket{}, fmt.Errorf("parse the response of sock_diag: %w", err)
 	}
-	// If no connection matches, as behind a NAT rule, the kernel returns a listener on that port.
+	// If no connection matches, for example behind a NAT rule, the kernel returns the listening
+	// socket on that port.
 	if response.State != tcpEstablished || response.ID.RemotePort != request.ID.RemotePort {
 		return peerSocket{}, errRemotePeer
 	}
@@ -102,14 +103,14 @@ func querySockDiag(query []byte) ([]byte, error) {
 		return nil, err
 	}
 	defer unix.Close(fd)
-	// Connecting to the kernel keeps other processes from sending to this socket.
+	// Connecting to the kernel prevents other processes from sending to this socket.
 	if err := unix.Connect(fd, &unix.SockaddrNetlink{Family: unix.AF_NETLINK}); err != nil {
 		return nil, err
 	}
 	if err := unix.Send(fd, query, 0); err != nil {
 		return nil, err
 	}
-	// The kernel queues its response before send returns.
+	// The kernel queues its response before send returns, so the read does not need to block.
 	buffer := make([]byte, 8<<10)
 	size, from, err := unix.Recvfrom(fd, buffer, unix.MSG_DONTWAIT)
 	if err != nil {

@@ -17,21 +17,23 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// Setup is what was found on a machine before it is given key shares. If Seal is not [Shamir],
-// there is nothing to do, and the other fields are empty.
+// Setup holds the result of [Machine.Prepare]. If Seal is not [Shamir], OpenBao needs no key shares
+// and the other fields are empty.
 type Setup struct {
 	Seal      string
-	Threshold int    // how many shares open OpenBao
-	Unit      string // of OpenBao
-	Restarts  bool   // OpenBao is open, so only a restart can check the shares
-	TPM       TPMKind
+	Threshold int    // number of shares needed to unseal OpenBao
+	Unit      string // systemd unit of OpenBao
+	// NeedsRestart is true if OpenBao is currently unsealed, so that the shares can be tested only
+	// by restarting it.
+	Restarts bool
+	TPM      TPMKind
 
 	machine Machine
 	file    sharesFile
 }
 
-// Prepare checks all that can be checked without key shares. It changes nothing. OpenBao is
-// the one of BAO_ADDR; a token is only needed if it is open.
+// Prepare runs every check that is possible without the key shares, and changes nothing. It
+// connects to the OpenBao at BAO_ADDR, and needs a token only if OpenBao is unsealed.
 func (m Machine) Prepare(ctx context.Context) (*Setup, error) {
 	bao := openbao.ConnectAnonymously(ctx).In("")
 	initial := openbao.Get[sealStatus](bao, "sys/seal-status")
@@ -48,7 +50,7 @@ func (m Machine) Prepare(ctx context.Context) (*Setup, error) {
 	if err != nil {
 		return nil, err
 	}
-	var s sealStatus // of this node: BAO_ADDR may lead to another
+	var s sealStatus // status of the local node; BAO_ADDR may reach a different node
 	if file.listener, s, err = findListener(ctx, bao, unitOwner{root: m.Root, unit: file.Unit}, initial.Sealed); err != nil {
 		return nil, err
 	}
@@ -64,10 +66,11 @@ func requireRoot() error {
 	return nil
 }
 
-// findTPMAndUnit finds the TPM and OpenBao's unit.
+// findTPMAndUnit checks that the TPM is usable and that OpenBao's unit is running. It returns a
+// sharesFile with the device and the unit filled in.
 func (m Machine) findTPMAndUnit(ctx context.Context) (file sharesFile, err error) {
-	// A missing or damaged file is replaced. An unreadable one may name another TPM or unit than
-	// the defaults.
+	// A missing or corrupt file is simply replaced. An unreadable file is an error, because it may
+	// specify a TPM or unit other than the defaults.
 	previous, err := m.readSharesFile()
 	if errno, ok := errors.AsType[syscall.Errno](err); ok && errno != syscall.ENOENT && errno != syscall.ELOOP {
 		return file, errhint.Errorf("check the disk; if the file stays unreadable, delete it and run the same command again", "%w", err)
@@ -80,8 +83,9 @@ func (m Machine) findTPMAndUnit(ctx context.Context) (file sharesFile, err error
 	return file, err
 }
 
-// Keep has the TPM seal the shares, and opens OpenBao with what it gives back. Only then are they
-// kept, and entered at each start.
+// StoreShares seals the shares to the TPM, recovers them again, and unseals OpenBao with the
+// recovered copies. Only if that succeeds does it store the sealed shares and enable the unit that
+// submits them at each start.
 func (s *Setup) Keep(ctx context.Context, shares Shares) (err error) {
 	if s.file.Shares, err = sealShares(ctx, s.file.Device, shares); err == nil {
 		shares, err = unsealShares(ctx, s.file.Device, s.file.Shares)
@@ -92,14 +96,16 @@ func (s *Setup) Keep(ctx context.Context, shares Shares) (err error) {
 	if err := s.replaceShares(ctx, shares); err != nil {
 		return &errhint.Error{Err: err, Hint: s.failureHint(ctx, err)}
 	}
-	if _, err := systemctl(ctx, "restart", autoUnsealUnit); err != nil { // it finds TPM and listener from its sandbox
+	// Run the unit once, to check that it can reach the TPM and the listener from its sandbox.
+	if _, err := systemctl(ctx, "restart", autoUnsealUnit); err != nil {
 		return errhint.Errorf("read why: journalctl -u "+autoUnsealUnit, "OpenBao is open, but will not open itself: %w", err)
 	}
 	return nil
 }
 
-// replaceShares holds the lock while it tries the shares. The unit, which starts with OpenBao, waits
-// meanwhile. So it enters the previous shares if these are wrong, or this process is killed.
+// replaceShares tests the new shares and then stores them, holding the lock throughout. The
+// auto-unseal unit starts with OpenBao and waits for that lock. It therefore submits the previous
+// shares if the new shares are wrong or this process is killed.
 func (s *Setup) replaceShares(ctx context.Context, shares Shares) error {
 	m := s.machine
 	dir := filepath.Dir(m.sharesPath())
@@ -144,12 +150,13 @@ func (s *Setup) testShares(ctx context.Context, shares Shares) error {
 	return s.file.submitShares(ctx, current, shares)
 }
 
-// failureHint says how OpenBao is after a failure, and what to do.
+// failureHint returns a hint that describes OpenBao's state after a failed setup, and what the
+// operator should do next.
 func (s *Setup) failureHint(ctx context.Context, cause error) string {
 	nextStep := cmp.Or(errhint.Of(cause), "enter them again: "+s.machine.setupCommand())
-	hasPrevious, _ := s.machine.Keeps() // if that is unknown, the result does not mention previous shares
+	hasPrevious, _ := s.machine.Keeps() // on error, the hint does not mention previous shares
 	if s.Restarts && errors.Is(cause, errWrongShares) && hasPrevious {
-		_, _ = systemctl(ctx, "start", autoUnsealUnit) // waits for it; the status below is its result
+		_, _ = systemctl(ctx, "start", autoUnsealUnit) // blocks until the unit is done; the status below shows the result
 	}
 	switch current, err := s.file.fetchStatus(ctx); {
 	case err != nil && ctx.Err() != nil:

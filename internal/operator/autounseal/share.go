@@ -15,15 +15,18 @@ import (
 	"funlab.casa/omen/internal/tpm"
 )
 
-// Shares are key shares of OpenBao. They do not print, log or serialise.
+// Shares holds OpenBao key shares. Their values never appear in formatted output, logs or JSON.
 type Shares struct {
-	values *[][]byte // fmt shows a pointer as an address, also where it cannot call Format
+	// values is a pointer so that fmt prints only an address, even where it cannot call Format.
+	values *[][]byte
 }
 
-// A share is an AES key, followed by one byte if the key was split.
+// Size limits of a share in bytes. A share has the size of an AES key, plus one byte if the key was
+// split.
 const minShareSize, maxShareSize = 16, 33
 
-// Add adds a share in base64 or hexadecimal, as OpenBao prints it.
+// Add decodes a share in base64 or hexadecimal, as OpenBao prints it, and adds it. It rejects
+// duplicates.
 func (s *Shares) Add(text string) error {
 	share, err := hex.DecodeString(text)
 	if err != nil {
@@ -51,11 +54,11 @@ func (s Shares) list() [][]byte {
 // Len returns the number of shares.
 func (s Shares) Len() int { return len(s.list()) }
 
-// Format hides the shares from every verb.
+// Format implements fmt.Formatter. It prints a placeholder instead of the shares for every verb.
 func (Shares) Format(f fmt.State, _ rune) { _, _ = io.WriteString(f, "[key shares]") }
 
-// sealShares has a TPM seal each share. There is no PCR policy: a firmware update takes effect at the
-// next boot, and that may be the one after a power cut.
+// sealShares seals each share to the TPM. It deliberately uses no PCR policy, because a firmware
+// update takes effect at the next boot, and that may be the unattended boot after a power cut.
 func sealShares(ctx context.Context, device string, shares Shares) (blobs []tpm.Blob, err error) {
 	err = withStorage(ctx, device, func(storage *tpm.Storage) error {
 		for _, share := range shares.list() {
@@ -70,7 +73,7 @@ func sealShares(ctx context.Context, device string, shares Shares) (blobs []tpm.
 	return blobs, err
 }
 
-// unsealShares gets the shares back from the TPM that sealed them.
+// unsealShares recovers the shares from the TPM that sealed them.
 func unsealShares(ctx context.Context, device string, blobs []tpm.Blob) (shares Shares, err error) {
 	err = withStorage(ctx, device, func(storage *tpm.Storage) error {
 		for _, blob := range blobs {

@@ -79,7 +79,8 @@ func TestOnlySealingTPMUnsealsShares(t *testing.T) {
 	}
 }
 
-// TestUnitSandboxExposureScore has systemd judge the unit. What is open has its reason there.
+// TestUnitSandboxExposureScore checks the unit's sandbox with systemd-analyze security. The unit
+// file explains each remaining exposure.
 func TestUnitSandboxExposureScore(t *testing.T) {
 	output, err := exec.Command("systemd-analyze", "security", "--offline=true", "--no-pager", "--threshold=20", "../../../dist/systemd/"+autoUnsealUnit).CombinedOutput()
 	if err != nil || !strings.Contains(string(output), "Overall exposure") {

@@ -25,8 +25,9 @@ const (
 	dropInPath         = autoUnsealUnit + ".d/openbao.conf"
 )
 
-// dropInTemplate ties our unit to OpenBao's. With PartOf= ours would stay active after a crash of
-// OpenBao, and would not run when somebody starts OpenBao again.
+// dropInTemplate binds omen-auto-unseal.service to OpenBao's unit. It uses BindsTo= because with
+// PartOf= the auto-unseal unit would stay active after OpenBao crashes, and would not run when
+// OpenBao is started again.
 const dropInTemplate = `# Written by omen auto-unseal.
 [Unit]
 BindsTo=%[1]s
@@ -49,7 +50,8 @@ func unitProperty(ctx context.Context, unit, name string) (string, error) {
 	return systemctl(ctx, "show", "--value", "--property="+name, "--", unit)
 }
 
-// findUnit returns the full name of OpenBao's unit, if that runs and ours is installed.
+// findUnit returns the full name of OpenBao's unit. It returns an error unless that unit is active
+// and omen-auto-unseal.service is installed.
 func findUnit(ctx context.Context, name string) (string, error) {
 	if loadState, err := unitProperty(ctx, autoUnsealUnit, "LoadState"); err != nil {
 		return "", errhint.Errorf("omen auto-unseal needs systemd", "%w", err)
@@ -67,7 +69,8 @@ func findUnit(ctx context.Context, name string) (string, error) {
 	return id, err
 }
 
-// restartUnit restarts OpenBao. Its unit allows three starts a minute, and a fourth would leave it stopped.
+// restartUnit restarts OpenBao's unit. It resets the start rate limit first, because the unit
+// allows three starts per minute and a fourth would leave it stopped.
 func restartUnit(ctx context.Context, unit string) error {
 	_, err := systemctl(ctx, "reset-failed", unit)
 	if err == nil {
@@ -76,8 +79,9 @@ func restartUnit(ctx context.Context, unit string) error {
 	return err
 }
 
-// enable makes systemd start our unit whenever it starts OpenBao's unit, and with no other unit.
-// The symlink of a previous unit is removed only after the new symlink is durable.
+// enable makes systemd start omen-auto-unseal.service whenever it starts the given OpenBao unit,
+// and with no other unit. It removes the symlink of a previous unit only after the new symlink is
+// durable.
 func (m Machine) enable(ctx context.Context, unit string) error {
 	path := filepath.Join(m.Root, unitDir, dropInPath)
 	symlink := filepath.Join(m.Root, unitDir, unit+".wants", autoUnsealUnit)
@@ -107,8 +111,8 @@ func (m Machine) enable(ctx context.Context, unit string) error {
 	return err
 }
 
-// wantsSymlinks returns the symlinks that start our unit. It does not use filepath.Glob, which ignores
-// I/O errors.
+// wantsSymlinks returns the symlinks in .wants directories that start omen-auto-unseal.service. It
+// does not use filepath.Glob, which ignores I/O errors.
 func (m Machine) wantsSymlinks() (symlinks []string, err error) {
 	dir := filepath.Join(m.Root, unitDir)
 	entries, err := os.ReadDir(dir)
@@ -131,8 +135,8 @@ func (m Machine) wantsSymlinks() (symlinks []string, err error) {
 	return symlinks, nil
 }
 
-// disable undoes enable, even one that was interrupted. It removes the drop-in last: a symlink
-// without the drop-in would start our unit without waiting for OpenBao.
+// disable undoes enable, even if enable was interrupted. It removes the drop-in last, because a
+// symlink without the drop-in would start omen-auto-unseal.service without waiting for OpenBao.
 func (m Machine) disable(ctx context.Context) error {
 	path := filepath.Join(m.Root, unitDir, dropInPath)
 	hasDropIn, err := exists(path)
@@ -144,9 +148,10 @@ func (m Machine) disable(ctx context.Context) error {
 		return err
 	}
 	if !hasDropIn && len(symlinks) == 0 {
-		return removeDurably(path) // systemd is not involved, but a temporary file may be left
+		return removeDurably(path) // nothing is enabled, but a temporary file may remain
 	}
-	// These fail if systemd has not loaded the unit, and then there is nothing to stop.
+	// These commands fail if systemd has not loaded the unit, in which case there is nothing to
+	// stop.
 	_, _ = systemctl(ctx, "stop", autoUnsealUnit)
 	_, _ = systemctl(ctx, "reset-failed", autoUnsealUnit)
 	if err := removeAllDurably(append(symlinks, path)...); err != nil {

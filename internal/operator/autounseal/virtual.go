@@ -11,31 +11,32 @@ import (
 	"funlab.casa/omen/internal/tpm"
 )
 
-// TPMKind says whether the state of a TPM can be copied. Whoever has a copy of that state and of
-// [File] can recover the key shares.
+// TPMKind classifies a TPM by whether its state can be copied. An attacker who has a copy of that
+// state and of the file at [SharesPath] can recover the key shares.
 type TPMKind int
 
-// The kinds of TPM. They rest on what the TPM and the machine report about themselves, so they
-// are good for a warning and prove nothing.
+// The kinds of TPM. The classification relies on what the TPM and the machine report about
+// themselves, so it is suitable for a warning but proves nothing.
 const (
-	UnknownTPM  TPMKind = iota // it may be virtual
-	VirtualTPM                 // a hypervisor or an emulator stores its state
-	PhysicalTPM                // a chip or the firmware of a physical machine
+	UnknownTPM  TPMKind = iota // the TPM may be virtual
+	VirtualTPM                 // a hypervisor or an emulator stores the TPM's state
+	PhysicalTPM                // a discrete or firmware TPM in a physical machine
 )
 
-// TCG vendor IDs. MSFT is in neither list: it stands for Hyper-V as well as for Pluton.
+// TCG vendor IDs. MSFT is in neither list, because both Hyper-V and Pluton use it.
 var (
 	emulatorVendors = []string{"IBM", "VMW", "AMZN"}
 	physicalVendors = []string{"AMD", "ATML", "IFX", "INTC", "NSG", "NTC", "NTZ", "QCOM", "STM"}
 )
 
-// detectTPMKind classifies the TPM at device. Any failure makes the result less certain.
+// detectTPMKind classifies the TPM at device. It returns [UnknownTPM] if it cannot read the TPM's
+// properties.
 func detectTPMKind(ctx context.Context, device string) TPMKind {
 	conn, err := tpm.Open(ctx, tpm.Config{Device: device})
 	if err != nil {
 		return UnknownTPM
 	}
-	defer func() { _ = conn.Close() }() // nothing was loaded
+	defer func() { _ = conn.Close() }() // no objects were loaded, so the error does not matter
 	properties, err := conn.Properties(ctx)
 	if err != nil {
 		return UnknownTPM
@@ -43,17 +44,17 @@ func detectTPMKind(ctx context.Context, device string) TPMKind {
 	return classifyTPM(properties.Manufacturer, detectHypervisor(ctx))
 }
 
-// noHypervisor is what systemd-detect-virt prints on a physical machine.
+// noHypervisor is the output of systemd-detect-virt on a physical machine.
 const noHypervisor = "none"
 
 // detectHypervisor returns the name of the hypervisor, [noHypervisor], or "" if it is not known.
 func detectHypervisor(ctx context.Context) string {
-	name, _ := exec.CommandContext(ctx, "systemd-detect-virt", "--vm").Output() // it exits with 1 after "none"
+	name, _ := exec.CommandContext(ctx, "systemd-detect-virt", "--vm").Output() // exits with status 1 when it prints "none"
 	return strings.TrimSpace(string(name))
 }
 
-// classifyTPM combines the vendor ID of a TPM with the result of [detectHypervisor]. A chip in a
-// virtual machine is unknown, because it may be passed through or imitated.
+// classifyTPM combines a TPM's vendor ID with the result of [detectHypervisor]. A hardware vendor's
+// TPM in a virtual machine is classified as unknown, because it may be passed through or emulated.
 func classifyTPM(vendor, hypervisor string) TPMKind {
 	physical := slices.Contains(physicalVendors, vendor)
 	inVM := hypervisor != "" && hypervisor != noHypervisor

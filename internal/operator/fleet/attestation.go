@@ -10,19 +10,21 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// Attestation says whether Keylime attests a host, and what to do if it does not.
+// Attestation describes whether Keylime attests a host and, if it does not, what the operator
+// should do.
 type Attestation struct {
-	State  keylimestate.State `json:"state"`
-	UUID   string             `json:"uuid,omitempty"`
-	Policy string             `json:"policy,omitempty"` // the runtime policy that Omen added the agent with
-	Detail string             `json:"detail,omitempty"` // what is wrong; empty if nothing is
+	State keylimestate.State `json:"state"`
+	UUID  string             `json:"uuid,omitempty"`
+	// runtime policy with which Omen added the agent to the verifier
+	Policy string `json:"policy,omitempty"`
+	Detail string `json:"detail,omitempty"` // description of the problem, if any
 
 	Remedy  string `json:"remedy,omitempty"`
 	Command string `json:"command,omitempty"`
-	OnHost  bool   `json:"-"` // Command is to be run on the host itself
+	OnHost  bool   `json:"-"` // whether Command must run on the host itself
 }
 
-// String returns the state, with the policy of an attested host.
+// String returns the state for display. For an attested host, it includes the runtime policy.
 func (a *Attestation) String() string {
 	switch {
 	case a.State != keylimestate.Attested:
@@ -40,13 +42,13 @@ func (a *Attestation) setHintOnHost(hint, command string) {
 	a.OnHost = true
 }
 
-// Attestations answers questions about Keylime from what OpenBao stores.
+// Attestations provides the Keylime state of each host, based on the records that OpenBao stores.
 type Attestations struct {
 	keylimestate.Fleet
 	byName map[string]keylimestate.Host
 }
 
-// NewAttestations indexes the stored records, which may be nil.
+// NewAttestations indexes the stored records by host name. stored may be nil.
 func NewAttestations(stored *keylimestate.Fleet) *Attestations {
 	index := &Attestations{byName: map[string]keylimestate.Host{}}
 	if stored != nil {
@@ -58,10 +60,11 @@ func NewAttestations(stored *keylimestate.Fleet) *Attestations {
 	return index
 }
 
-// Record returns the zero record for a host that has none.
+// Record returns the Keylime record of host, or the zero record if it has none.
 func (index *Attestations) Record(host string) keylimestate.Record { return index.byName[host].Record }
 
-// Outage explains why the states of all hosts are unknown. It returns nil if they are known.
+// Outage explains why the states of all hosts are unknown: the last poll of Keylime is missing,
+// stale or failed. It returns nil if the states are known.
 func (index *Attestations) Outage() *Attestation {
 	a := &Attestation{State: keylimestate.Unknown}
 	switch poll := index.Poll; {
@@ -81,8 +84,9 @@ func (index *Attestations) Outage() *Attestation {
 	return a
 }
 
-// Of describes one host. hasAgent is whether the host is configured to run a Keylime agent. Of
-// returns nil for a host that has nothing to do with Keylime.
+// ForHost returns the attestation state of one host, with a hint if there is a problem. hasAgent
+// specifies whether the host is configured to run a Keylime agent. ForHost returns nil for a host
+// that does not use Keylime.
 func (index *Attestations) Of(host string, hasAgent bool) *Attestation {
 	record := index.Record(host)
 	if !hasAgent && record.Settings == nil && record.Status.UUID == "" {
@@ -102,7 +106,7 @@ func (index *Attestations) Of(host string, hasAgent bool) *Attestation {
 	return a
 }
 
-// attestationExplainer turns a host's record into advice.
+// attestationExplainer derives a problem description and a hint from a host's Keylime record.
 type attestationExplainer struct {
 	keylimestate.Record
 	host   string
@@ -113,7 +117,7 @@ func (e attestationExplainer) state() keylimestate.State {
 	switch {
 	case e.Status.State != "":
 		return e.Status.State
-	case e.Settings != nil: // the controller has not polled since omen apply
+	case e.Settings != nil: // the controller has not polled since omen apply ran
 		return keylimestate.Pending
 	}
 	return keylimestate.Missing
@@ -170,8 +174,8 @@ func (e attestationExplainer) explainState(a *Attestation) {
 	}
 }
 
-// keepsManualPolicy reports whether an agent uses the runtime policy that it was added with by hand,
-// although the fleet file names one.
+// keepsManualPolicy reports whether an agent still uses the runtime policy with which an operator
+// added it manually, although the fleet file specifies a policy.
 func keepsManualPolicy(r keylimestate.Record) bool {
 	return r.Settings != nil && r.Settings.Policy != "" && !r.NeedsAdd() && r.Binding.Kept.Runtime != ""
 }
@@ -207,7 +211,8 @@ func (e attestationExplainer) explainUnreachable(a *Attestation) {
 	}
 }
 
-// explainCause adds why Omen has not added the agent, or does not trust its verdict.
+// explainCause adds to a the reason why Omen has not added the agent or does not trust the
+// verifier's verdict.
 func (e attestationExplainer) explainCause(a *Attestation) {
 	cause := e.Status.Cause
 	if cause == "" || cause == keylimestate.CauseUnreachable && e.Status.State == keylimestate.GivenUp {
@@ -229,7 +234,8 @@ func (e attestationExplainer) explainCause(a *Attestation) {
 }
 
 func (e attestationExplainer) setHintForCause(a *Attestation) {
-	// An agent that is down can be neither added nor verified. The advice for its state applies then.
+	// An agent that is down can be neither added nor verified, so keep the hint that explainState
+	// chose.
 	isDown := a.State == keylimestate.Unreachable || a.State == keylimestate.GivenUp || a.State == keylimestate.TimedOut || a.State == keylimestate.Pending
 	cause := e.Status.Cause
 	if isDown && (cause == keylimestate.CauseUnverified || cause == keylimestate.CauseUnreachable) {
@@ -271,9 +277,10 @@ func (e attestationExplainer) setHintForCause(a *Attestation) {
 	}
 }
 
-// UpdateCommand returns the command that adds an agent to the verifier again. It clears the agent's
-// verdict and deletes the policies that were given as files, so it has to name them again. The
-// command reactivate is shorter, but after it Keylime no longer records a failure of that agent.
+// UpdateCommand returns the keylime_tenant command that adds an agent to the verifier again. The
+// update command clears the agent's verdict and deletes the policies that were passed as files, so
+// the command line has to specify them again. The reactivate command would be shorter, but
+// afterwards Keylime no longer records failures of that agent.
 func UpdateCommand(agent keylimestate.Agent) string {
 	args := []string{"keylime_tenant", "-c", "update", "--uuid", agent.UUID}
 	if agent.Push {

@@ -12,11 +12,13 @@ import (
 	"funlab.casa/omen/internal/shared/keylimestate"
 )
 
-// UsesKeylime reports whether a comparison with the host needs [Observed.Keylime].
+// UsesKeylime reports whether the host runs a Keylime agent or the tenant. Comparing such a host
+// requires [Observed.Keylime].
 func (h *Host) UsesKeylime() bool { return h.Runs("agent") || h.Push || h.Runs("tenant") }
 
-// controllerRule returns the rule that lets a host report on Keylime, or "" if that is not its job.
-// With several verifiers no host sees all agents, so none reports.
+// controllerRule returns the policy rule that allows h to report Keylime's state to OpenBao, or ""
+// if h is not the controller. If the fleet has several verifiers, no host can see all agents, so no
+// host gets the rule.
 func (c *comparison) controllerRule(h *Host) string {
 	if !h.Runs("tenant") || h != c.fleet.Controller() || len(c.fleet.hostsRunning("verifier")) > 1 {
 		return ""
@@ -24,7 +26,7 @@ func (c *comparison) controllerRule(h *Host) string {
 	return fmt.Sprintf("path %q {\n  capabilities = [\"read\", \"update\"]\n}\n", keylimestate.Path(c.observed.AuthPath))
 }
 
-// checkKeylimeSupport refuses attest if the plugin cannot store it.
+// checkKeylimeSupport rejects the attest key if the plugin is too old to store Keylime settings.
 func (c *comparison) checkKeylimeSupport() {
 	attested := c.fleet.attestedHosts()
 	if len(attested) > 0 && c.observed.KeylimeUnsupported {
@@ -32,7 +34,8 @@ func (c *comparison) checkKeylimeSupport() {
 	}
 }
 
-// planAttestation compares a host's attest with its settings in OpenBao.
+// planAttestation compares a host's attest key with its Keylime settings in OpenBao, and adds the
+// necessary changes to d.
 func (c *comparison) planAttestation(d *Difference, h *Host, record openbao.Host) {
 	name := cmp.Or(d.Was, h.Name)
 	keylimeRecord := c.observed.Keylime.Record(name)
@@ -40,7 +43,7 @@ func (c *comparison) planAttestation(d *Difference, h *Host, record openbao.Host
 	c.warnAboutMTLS(h, record, keylimeRecord)
 	switch {
 	case h.Attest == On && h.Push && h.Policy == "" && !keylimeRecord.Status.Added && keylimeRecord.Settings == nil:
-		// Only an agent that was added by hand has policies of its own.
+		// Only an agent that was added manually can already have policies in the verifier.
 		c.add(h.lineOf("attest"), `name a runtime policy, such as attest = "base"`, "%s: a verifier in push mode requests no quote from an agent without a policy", h.Name)
 	case h.Attest == On && d.New && h.TPM == "" && d.SSH == "":
 		c.warnf("%s will be added to Keylime by the next omen apply after it has joined", h.Name)
@@ -56,8 +59,9 @@ func (c *comparison) planAttestation(d *Difference, h *Host, record openbao.Host
 	}
 }
 
-// planKeylimeSettings writes the host's settings if they differ, or if the operator has named a host whose
-// agent has to be added again. Only a new policy or such a command clears a failed attestation.
+// planKeylimeSettings plans a write of the host's Keylime settings if they differ from the file, or
+// if the operator named the host on the command line and its agent has to be added again. A failed
+// attestation is cleared only by a new policy or by naming the host.
 func (c *comparison) planKeylimeSettings(d *Difference, h *Host, stored keylimestate.Record, path string) {
 	desired := keylimestate.Settings{Policy: h.Policy}
 	if !h.Push {
@@ -100,7 +104,8 @@ func policySuffix(policy string) string {
 	return fmt.Sprintf(" with policy %q", policy)
 }
 
-// needsReset reports whether only an operator's command can bring a host to the state that the file asks for.
+// needsReset reports whether the host is in a state that Omen does not leave without an explicit
+// command from the operator.
 func needsReset(stored keylimestate.Record) bool {
 	status := stored.Status
 	stuckStates := []keylimestate.State{
@@ -110,10 +115,11 @@ func needsReset(stored keylimestate.Record) bool {
 	return slices.Contains(stuckStates, status.State) || status.Cause == keylimestate.CauseNewAK || keepsManualPolicy(stored)
 }
 
-// recordAttestationDrift adds a gap for a host that is not attested with its current settings.
+// recordAttestationDrift adds the host to the attested hosts if Keylime attests it with its current
+// settings, and records a drift otherwise.
 func (c *comparison) recordAttestationDrift(d *Difference, h *Host, record openbao.Host, name string) {
 	if !record.Seen() || record.Blocked() {
-		return // it has a gap already
+		return // collectDrift has already recorded a drift for this host
 	}
 	a := c.observed.Keylime.Of(name, true)
 	upToDate := len(d.Attest) == 0 && !c.observed.Keylime.Record(name).NeedsAdd()
@@ -122,7 +128,7 @@ func (c *comparison) recordAttestationDrift(d *Difference, h *Host, record openb
 		return
 	}
 	if len(d.Attest) > 0 {
-		return // the host's own line says what changes
+		return // the plan already describes the change for this host
 	}
 	drift := &Gap{Host: h.Name, Problem: "is not attested by Keylime: " + a.Detail, Remedy: strings.TrimSpace(a.Remedy + "\n" + a.Command)}
 	if a.Detail == "" {
@@ -131,14 +137,15 @@ func (c *comparison) recordAttestationDrift(d *Difference, h *Host, record openb
 	c.diff.Gaps = append(c.diff.Gaps, drift)
 }
 
-// AttestedHost is a host that Keylime attests as the fleet file asks.
+// AttestedHost is a host that Keylime attests with the settings in the fleet file.
 type AttestedHost struct {
 	Host string `json:"host"`
 	*Attestation
 }
 
-// warnAboutMTLS warns if a host's first Keylime certificate is about to end its attestation. The
-// verifier keeps using plain HTTP for an agent that was added with mTLS off.
+// warnAboutMTLS warns if installing the host's first Keylime certificate will stop its attestation.
+// That happens because the verifier keeps using plain HTTP for an agent that was added with mTLS
+// off.
 func (c *comparison) warnAboutMTLS(h *Host, record openbao.Host, stored keylimestate.Record) {
 	installed, _ := record.Reported().Find("agent")
 	hasCertificate := installed.Serial != "" || record.Seen() && record.Report == nil
@@ -160,8 +167,9 @@ func (c *comparison) warnAboutMTLS(h *Host, record openbao.Host, stored keylimes
 	}
 }
 
-// candidateAgents returns the agents that may be the host's. Before a host is enrolled, its agent is
-// an unknown machine, and only its address tells which one.
+// candidateAgents returns the Keylime agents that may belong to the host. Until a host is enrolled,
+// its agent is listed as an unknown machine, which can be matched only by TPM ID or address.
+// Without a match, it returns up to three agents whose addresses belong to no host in the file.
 func (c *comparison) candidateAgents(h *Host, stored keylimestate.Record) (agents []keylimestate.Agent) {
 	if stored.Status.UUID != "" {
 		return []keylimestate.Agent{stored.Status.Agent}

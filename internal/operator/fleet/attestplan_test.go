@@ -34,7 +34,7 @@ func TestAttestationResetNeedsNamedHostOrNewPolicy(t *testing.T) {
 		line    string
 		state   keylimestate.State
 		options Options
-		want    string // "" for no write
+		want    string // expected change; "" if nothing is written
 	}{
 		{`attest = "base"`, keylimestate.Attested, Options{}, ""},
 		{`attest = "base"`, keylimestate.Attested, namedHost, ""},

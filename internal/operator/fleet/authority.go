@@ -9,7 +9,8 @@ import (
 	"strings"
 )
 
-// constraintsAllow reports whether the name constraints of all CAs allow a name (RFC 5280, 4.2.1.10).
+// constraintsAllow reports whether the name constraints of every CA in chain allow name (RFC 5280,
+// section 4.2.1.10).
 func constraintsAllow(chain []*x509.Certificate, name string) bool {
 	return !slices.ContainsFunc(chain, func(ca *x509.Certificate) bool {
 		if ip := net.ParseIP(name); ip != nil {
@@ -23,8 +24,8 @@ func violatesConstraint[T any](permitted, excluded []T, matches func(T) bool) bo
 	return len(permitted) > 0 && !slices.ContainsFunc(permitted, matches) || slices.ContainsFunc(excluded, matches)
 }
 
-// isInDomain reports whether a name is the domain or below it; with a dot before the domain,
-// only what is below.
+// isInDomain reports whether name equals domain or is a subdomain of it. A domain with a leading
+// dot matches only subdomains.
 func isInDomain(name, domain string) bool {
 	domain = strings.ToLower(domain)
 	if domain == "" || name == domain {
@@ -33,7 +34,8 @@ func isInDomain(name, domain string) bool {
 	return strings.HasSuffix(name, "."+strings.TrimPrefix(domain, "."))
 }
 
-// permittedDomainsSuffix says which domains the CAs are for, "" if they name none.
+// permittedDomainsSuffix returns a suffix for an error message that lists the permitted DNS domains
+// of the first constrained CA in chain. It returns "" if no CA lists a domain other than localhost.
 func permittedDomainsSuffix(chain []*x509.Certificate) string {
 	for _, ca := range chain {
 		if domains := Minus(ca.PermittedDNSDomains, "localhost"); len(domains) > 0 {

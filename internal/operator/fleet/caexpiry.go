@@ -10,10 +10,10 @@ import (
 	"time"
 )
 
-// checkCAExpiry warns, once for each PKI mount, if a CA expires before a new certificate would. It
-// does not refuse the file, because omen apply is needed while the CA is replaced.
+// checkCAExpiry warns, once per PKI mount, if a CA expires before a newly issued certificate would.
+// This is not an error, because the operator needs omen apply while replacing the CA.
 func (c *comparison) checkCAExpiry() {
-	longestTTL := map[string]time.Duration{} // by mount
+	longestTTL := map[string]time.Duration{} // keyed by PKI mount
 	for _, h := range c.fleet.Hosts {
 		for _, cert := range h.Certificates() {
 			mount := c.observed.mountFor(cert.Certificate)

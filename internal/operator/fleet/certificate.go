@@ -14,16 +14,16 @@ import (
 	"funlab.casa/omen/internal/shared/program"
 )
 
-// Certificate is one that a host may have signed, by a PKI role of its own.
+// Certificate describes a certificate that a host is allowed to request. Each has its own PKI role.
 type Certificate struct {
 	program.Certificate
-	Program string // the word that asks for it
+	Program string // name of the program that uses the certificate
 	Host    string
-	Names   []string // DNS names and literal addresses
+	Names   []string // DNS names and IP addresses
 	TTL     time.Duration
 }
 
-// Certificates are all that the host may have signed.
+// Certificates returns all certificates that the host is allowed to request.
 func (h *Host) Certificates() []Certificate {
 	var certs []Certificate
 	for _, p := range h.Programs {
@@ -34,8 +34,8 @@ func (h *Host) Certificates() []Certificate {
 	return certs
 }
 
-// namesFor returns the listed names. Keylime's servers are also reached at the host's address
-// and on the loopback.
+// namesFor returns the names for certificate c. These are the listed names and, for Keylime's
+// servers, also the host's address and the loopback names.
 func (h *Host) namesFor(c program.Certificate, listed []string) []string {
 	if c.Keylime && c.Usage == program.Server {
 		listed = Union(listed, cmp.Or(h.Address, "localhost"), "localhost", "127.0.0.1", "::1")
@@ -43,8 +43,9 @@ func (h *Host) namesFor(c program.Certificate, listed []string) []string {
 	return slices.Clone(listed)
 }
 
-// Fields are the certificate's PKI role as OpenBao reads it back. All that keeps hosts apart
-// is given: what OpenBao takes for a field that is left out allows more.
+// RoleFields returns the fields of the certificate's PKI role, in the representation that OpenBao
+// returns. It sets every field that isolates hosts from each other, because OpenBao's defaults for
+// omitted fields are more permissive.
 func (c Certificate) Fields() map[string]any {
 	fields := nameFields(c.Names)
 	lifetime := int64(c.TTL / time.Second)
@@ -60,25 +61,27 @@ func (c Certificate) Fields() map[string]any {
 		"not_after_bound": "forbid", "not_before_bound": "forbid",
 		"no_store": false, "generate_lease": false,
 	})
-	if c.TTL > pkirole.DefaultTTL { // max_ttl enforces a shorter lifetime, also for older agents
+	// A shorter lifetime needs no marker, because max_ttl enforces it even for older agents.
+	if c.TTL > pkirole.DefaultTTL {
 		fields[pkirole.TTLMarker] = true
 	}
 	return fields
 }
 
-// nameFields are those of a PKI role that say which names it allows.
+// nameFields returns the PKI role fields that allow the given DNS names and IP addresses.
 func nameFields(names []string) map[string]any {
 	domains, networks := []string{}, []string{}
 	for _, name := range names {
 		if ip, err := netip.ParseAddr(name); err == nil {
 			name += "/" + strconv.Itoa(ip.BitLen())
 		}
-		if _, err := netip.ParsePrefix(name); err == nil { // also one that omen did not write
+		if _, err := netip.ParsePrefix(name); err == nil { // including networks that an operator added
 			networks = append(networks, name)
 		} else {
 			domains = append(domains, name)
 		}
 	}
-	// An empty list of networks allows every address.
+	// An empty allowed_ip_sans_cidr allows every address, so allow_ip_sans must be false in that
+	// case.
 	return map[string]any{"allowed_domains": domains, "allow_ip_sans": len(networks) > 0, "allowed_ip_sans_cidr": networks}
 }

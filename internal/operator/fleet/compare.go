@@ -13,22 +13,24 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// Options say how far a plan goes.
+// Options control which changes [Compare] plans.
 type Options struct {
-	Prune bool // take names and programs away that the file no longer has
-	NoSSH bool // leave hosts alone that have to be asked for their TPM
+	Prune bool // remove names and programs that the file no longer lists
+	NoSSH bool // do not use SSH, so hosts without a TPM ID are not enrolled
 
-	Named   []string // hosts that are looked at by ssh in any case
-	Version string   // of the package that hosts are to have; "" if there is none
+	Named   []string // hosts that are visited over SSH even if nothing differs
+	Version string   // version of the omen-agent package to install, or ""
 
-	// TrustRoots are the fingerprints of retired roots that hosts are to trust again.
+	// TrustRoots lists the fingerprints of retired roots that hosts should trust again.
 	TrustRoots []string
 
-	IsHere func(Target) bool // whether that is this machine; nil: none is
+	// IsLocal reports whether an SSH target is the local machine. If it is nil, all targets are
+	// remote.
+	IsHere func(Target) bool
 }
 
-// Compare returns what has to change so that OpenBao matches the file. Every error is an *Error:
-// the file asks for something that this OpenBao cannot have.
+// Compare returns the changes that make OpenBao match the fleet file. Every error is an *[Error],
+// and means that the file requests something that this OpenBao cannot provide.
 func Compare(f *Fleet, observed *Observed, o Options) (*Diff, error) {
 	c := &comparison{
 		fleet: f, observed: observed, options: o, claimOwners: map[Claim]*Host{}, managedRoles: map[string][]string{}, byPreviousName: map[string]*Host{},
@@ -60,10 +62,11 @@ func Compare(f *Fleet, observed *Observed, o Options) (*Diff, error) {
 	return c.diff, c.err(f.File)
 }
 
-// Claim is a name for one usage. It belongs to one host, unless the name is shared.
+// Claim is a DNS name or IP address combined with one key usage (server or client). A claim belongs
+// to a single host unless the name is shared.
 type Claim struct{ Usage, Name string }
 
-// Claims returns each name for each usage.
+// Claims returns a claim for every combination of usage and name.
 func Claims(usages, names []string) (claims []Claim) {
 	for _, name := range names {
 		for _, usage := range usages {
@@ -79,14 +82,14 @@ type comparison struct {
 	observed       *Observed
 	options        Options
 	diff           *Diff
-	claimOwners    map[Claim]*Host      // the owner of each name, by the file
-	managedRoles   map[string][]string  // existing PKI roles of ours, by host
-	byPreviousName map[string]*Host     // by the name that it had
-	rootChecks     map[string]RootCheck // by PKI mount
+	claimOwners    map[Claim]*Host      // host to which the file assigns each claim
+	managedRoles   map[string][]string  // paths of existing managed PKI roles, keyed by host name
+	byPreviousName map[string]*Host     // renamed hosts, keyed by their previous name
+	rootChecks     map[string]RootCheck // keyed by PKI mount
 }
 
-// checkServers holds the file's addresses against those by which hosts reach this OpenBao, so that
-// no fleet is made of another's file.
+// checkServers verifies that each server address in the file is one of the addresses that this
+// OpenBao publishes for hosts. This prevents an operator from applying a file to the wrong OpenBao.
 func (c *comparison) checkServers() {
 	var published []string
 	for _, address := range c.observed.Addresses {
@@ -103,7 +106,8 @@ func (c *comparison) checkServers() {
 	}
 }
 
-// collectClaims notes the owner of each name in the file, and refuses names that the CA may not sign.
+// collectClaims records which host owns each name in the file, and rejects names that the CA is not
+// allowed to sign.
 func (c *comparison) collectClaims() {
 	for _, h := range c.fleet.Hosts {
 		for _, cert := range c.desiredCertificates(h) {
@@ -127,8 +131,9 @@ func (c *comparison) collectClaims() {
 	}
 }
 
-// desiredCertificates are the host's, without the names that Keylime's servers have beside the
-// listed ones where no chain with them would be believed.
+// desiredCertificates returns the host's certificates. It omits the loopback names of a Keylime
+// certificate if the CA's name constraints forbid them, because clients would reject the resulting
+// chain.
 func (c *comparison) desiredCertificates(h *Host) []Certificate {
 	certs := h.Certificates()
 	for i, cert := range certs {
@@ -139,7 +144,8 @@ func (c *comparison) desiredCertificates(h *Host) []Certificate {
 	return certs
 }
 
-// checkConflicts refuses TPMs and names of hosts that the file cannot take them from.
+// checkConflicts rejects TPMs and names that belong to another host in OpenBao and that this plan
+// cannot take from that host. It also fills c.managedRoles.
 func (c *comparison) checkConflicts() {
 	tpmOwners := c.observed.Owners()
 	for _, h := range c.fleet.Hosts {
@@ -158,7 +164,9 @@ func (c *comparison) checkConflicts() {
 	}
 }
 
-// checkRoleConflict refuses names that a host keeps, because the file does not know it or its role.
+// checkRoleConflict rejects names that the file assigns to one host while role still allows them
+// for a different host. The plan cannot change that role, because its host is not in the file or
+// because omen does not manage it.
 func (c *comparison) checkRoleConflict(host, path string, role *pkirole.Role) {
 	for _, claim := range Claims(role.Usages(), role.Names()) {
 		if h := c.claimOwners[claim]; h != nil && h.Name != host && h != c.renamedTo(host) {
@@ -168,7 +176,8 @@ func (c *comparison) checkRoleConflict(host, path string, role *pkirole.Role) {
 	}
 }
 
-// managedCertificate is the one that a PKI role of ours is for.
+// managedCertificate returns the certificate that the PKI role at path is for, and reports whether
+// omen manages that role.
 func (c *comparison) managedCertificate(path string) (program.Certificate, bool) {
 	_, role, _ := strings.Cut(path, "/roles/")
 	host, name, _ := strings.Cut(role, ".")
@@ -176,22 +185,22 @@ func (c *comparison) managedCertificate(path string) (program.Certificate, bool)
 	return cert, ok && c.observed.mountFor(cert)+"/roles/"+role == path && (c.listsCertificate(host, name) || c.isManagedRole(path, cert))
 }
 
-// listsCertificate reports whether the file gives a host this certificate.
+// listsCertificate reports whether the file assigns the named certificate to host.
 func (c *comparison) listsCertificate(host, name string) bool {
 	h := c.fleet.Find(host)
 	return h != nil && slices.ContainsFunc(h.Certificates(), func(cert Certificate) bool { return cert.Name == name })
 }
 
-// isManagedRole reports whether omen made a PKI role. Operators have their own, such as web3.backup:
-// ours are those with the rules that omen writes into the host's policy, and all that v0.2 took
-// for its own.
+// isManagedRole reports whether omen created the PKI role at path. Operators may have their own
+// roles with similar names, such as web3.backup. A role is managed if the host's policy has the
+// rules that omen writes for it, or if omen v0.2 treated that role name as managed.
 func (c *comparison) isManagedRole(path string, cert program.Certificate) bool {
-	policy, _ := openbao.ParseRules(c.observed.Policies[roleOwner(path)]) // one that is invalid has no rules of ours
+	policy, _ := openbao.ParseRules(c.observed.Policies[roleOwner(path)]) // an invalid policy has no managed rules
 	return cert.Keylime || program.KnownToV02(cert.Name) || hasRules(policy, pkiRoleRules(path))
 }
 
-// warnAboutOldAgents remarks on hosts that have to join for a program which omen-agent of v0.2 refuses. An
-// agent that reports is newer.
+// warnAboutOldAgents warns about hosts that have to join with a program that omen-agent v0.2
+// rejects. It skips hosts that have sent a report, because only newer agents send reports.
 func (c *comparison) warnAboutOldAgents() {
 	var hosts, programs []string
 	for _, d := range c.diff.Hosts {
@@ -205,7 +214,8 @@ func (c *comparison) warnAboutOldAgents() {
 	}
 }
 
-// warnAboutUnlistedHosts remarks on hosts that only OpenBao has. Only omen remove removes them.
+// warnAboutUnlistedHosts warns about hosts that exist in OpenBao but not in the file. A plan never
+// removes them; that requires omen remove.
 func (c *comparison) warnAboutUnlistedHosts() {
 	unlisted := slices.DeleteFunc(slices.Sorted(maps.Keys(c.observed.Hosts)), func(name string) bool { return c.fleet.Find(name) != nil || c.renamedTo(name) != nil })
 	if len(unlisted) > 0 {

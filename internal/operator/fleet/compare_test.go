@@ -22,7 +22,7 @@ import (
 	"funlab.casa/omen/internal/shared/pkirole"
 )
 
-// newEmptyObserved is an OpenBao that omen init made ready.
+// newEmptyObserved returns the state of an OpenBao after omen init, without any hosts.
 func newEmptyObserved() *Observed {
 	return NewObserved(openbao.Fleet{Document: joindoc.Document{
 		Addresses: []string{"https://bao.example.test:8200"}, AuthPath: "auth/tpm", Role: "omen",
@@ -35,12 +35,12 @@ func (o *Observed) setRole(path string, fields map[string]any) {
 	o.Roles[path], _ = pkirole.ReadRole(mount, name, fields)
 }
 
-// applyChange makes a change as OpenBao does, as far as a plan goes by it.
+// applyChange simulates how OpenBao applies a change. It models only the fields that Compare reads.
 func (o *Observed) applyChange(c openbao.Change) {
 	encoded, _ := json.Marshal(c.Data)
 	data := map[string]any{}
 	decoder := json.NewDecoder(strings.NewReader(string(encoded)))
-	decoder.UseNumber() // as OpenBao's client
+	decoder.UseNumber() // OpenBao's client also decodes numbers as json.Number
 	_ = decoder.Decode(&data)
 	kind, name, _ := strings.Cut(strings.TrimPrefix(c.Path, "auth/tpm/"), "/")
 	switch {
@@ -82,7 +82,8 @@ func (o *Observed) applyChange(c openbao.Change) {
 	}
 }
 
-// claimHolders are names with their hosts, by usage: what hosts that are enrolled can have signed.
+// claimHolders returns, for each claim, the enrolled hosts whose PKI roles and policy allow them to
+// request it.
 func (o *Observed) claimHolders() map[Claim][]string {
 	holders := map[Claim][]string{}
 	for _, path := range slices.Sorted(maps.Keys(o.Roles)) {
@@ -144,7 +145,8 @@ nginx = ["web5.example.test"]
 
 func isLocal(t Target) bool { return t.Host == "localhost" }
 
-// stories are files one after the other, applied whole. The last step finds nothing to do.
+// TestCompareScenarios applies sequences of fleet files. After each step it checks that a second
+// comparison plans no further changes.
 func TestCompareScenarios(t *testing.T) {
 	for name, steps := range map[string][]struct {
 		file    string
@@ -234,7 +236,7 @@ func TestCompareScenarios(t *testing.T) {
 				observed.Hosts["web3"] = openbao.Host{TPMIDs: []attest.TPMID{tpmA}, Roles: []string{"omen"}, LastSeen: time.Now()}
 				observed.setRole("pki_int/roles/web3.backup", map[string]any{"server_flag": true, "allowed_domains": []any{"backup.test"}})
 				observed.Policies["web3"] = "path \"pki_int/sign/web3.backup\" { capabilities = [\"update\"] }\n"
-			}, []string{"~ web3  may have web3.test for shop; may have web3.test for shop-client"}}, // set up without omen, and not to join
+			}, []string{"~ web3  may have web3.test for shop; may have web3.test for shop-client"}}, // the host was set up manually, so it does not join again
 			{serverLine + "[host.web3]\ntpm = \"" + tpmA + "\"\nshop = \"web3.test\"\n", Options{}, nil, []string{
 				"web3 may still have web3.test for shop-client: omen apply --prune removes it",
 			}},
@@ -293,7 +295,8 @@ func TestCompareScenarios(t *testing.T) {
 	}
 }
 
-// Wherever the changes stop, no name is two hosts', and the next plan goes on from there.
+// TestInterruptedPlanNeverSharesNameAndResumes stops a plan after every possible number of changes.
+// No name may belong to two hosts at any point, and the next plan must complete the work.
 func TestInterruptedPlanNeverSharesNameAndResumes(t *testing.T) {
 	fleetFile := func(a, b, change string) string {
 		return serverLine + fmt.Sprintf("[host.a]\ntpm=%q\nnginx=[%s]\n[host.b]\ntpm=%q\napache=[%s]\n[host.c]\ntpm=%q\naddress=\"10.0.0.3\"\nverifier=[%s]\n", testTPMID("a"), a, testTPMID("b"), b, testTPMID("c"), change)
@@ -325,7 +328,7 @@ func TestInterruptedPlanNeverSharesNameAndResumes(t *testing.T) {
 	}
 }
 
-// withChanges is a copy of what is there, with some changes made.
+// withChanges returns a copy of observed with the changes applied.
 func withChanges(t *testing.T, observed *Observed, changes []openbao.Change) *Observed {
 	t.Helper()
 	next := *observed
@@ -376,7 +379,8 @@ func TestCompareRejectsConflicts(t *testing.T) {
 	}
 }
 
-// What people wrote into a host's policy stays, and what omen wrote is there once.
+// TestPolicyKeepsOperatorRules checks that rules which an operator added to a host's policy are
+// preserved, and that each managed rule appears exactly once.
 func TestPolicyKeepsOperatorRules(t *testing.T) {
 	observed := newEmptyObserved()
 	observed.Hosts["web3"] = openbao.Host{TPMIDs: []attest.TPMID{tpmA}, Roles: []string{"omen"}, LastSeen: time.Now()}

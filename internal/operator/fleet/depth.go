@@ -7,16 +7,18 @@ import (
 	"strings"
 )
 
-// What a fleet file needs is [host.web3] with a list below it, and names of 253 bytes. The
-// library of TOML keeps each key with all those above it: a megabyte of deeper or longer
-// ones takes more memory than machines have.
+// Limits on the structure of a fleet file. A valid file needs only [host.NAME] tables that contain
+// lists, and names of up to 253 bytes. The TOML library stores each key together with all of its
+// parent keys, so one megabyte of deeply nested or very long keys could exhaust the machine's
+// memory.
 const (
 	maxDepth       = 8
 	maxTokenLength = 512
-	maxLineLength  = 64 << 10 // a hundred of the longest names are less than half
+	maxLineLength  = 64 << 10 // more than twice the length of 100 maximum-length names
 )
 
-// checkLimits refuses a file that is nested deeper, or has longer words, before it is parsed.
+// checkLimits rejects a file that is nested too deeply or has overlong lines or tokens. It must run
+// before the TOML library sees the file.
 func (p *parser) checkLimits(text string) {
 	depth := 0
 	for i, line := range strings.Split(text, "\n") {
@@ -49,6 +51,6 @@ func (p *parser) checkLimits(text string) {
 	}
 }
 
-// tokenPattern is a comment, a text in quotes on one line, a bare word, or a mark. Triple quotes and a
-// quote without its end are tokens by themselves.
+// tokenPattern matches a comment, a single-line quoted string, a bare word, a bracket or a dot.
+// Triple quotes and unterminated quotes match as separate tokens.
 var tokenPattern = regexp.MustCompile(`#.*|"""|'''|"(?:[^"\\]|\\.)*"|'[^']*'|[^"'#\[\]{}., \t=\r\n]+|["'\[\]{}.]`)

@@ -13,22 +13,26 @@ import (
 	"funlab.casa/omen/internal/shared/program"
 )
 
-// Diff is what a fleet file asks for and OpenBao does not have.
+// Diff describes how OpenBao and the hosts differ from a fleet file, and holds the changes that
+// resolve the differences.
 type Diff struct {
-	Hosts   []*Difference `json:"hosts"`   // those that would change, sorted by name
-	Remarks []string      `json:"remarks"` // what stays, although the file says otherwise
-	Gaps    []*Gap        `json:"gaps"`    // what hosts lack now, sorted by host
-	Unknown []string      `json:"unknown"` // hosts that have never reported
+	Hosts   []*Difference `json:"hosts"`   // hosts that would change, sorted by name
+	Remarks []string      `json:"remarks"` // notes, such as differences that the plan leaves in place
+	Gaps    []*Gap        `json:"gaps"`    // how hosts currently differ from the file, sorted by host
+	Unknown []string      `json:"unknown"` // hosts that have never sent a report
 
-	Attested []AttestedHost `json:"attested,omitempty"` // sorted by name
+	Attested []AttestedHost `json:"attested,omitempty"` // sorted by host name
 
-	// Rules add the rules for reports to policies that lack nothing else, by host. They are no difference.
+	// ReportRuleChanges add the rules for reports to policies that are otherwise up to date. The
+	// map is keyed by host name. These are migrations and do not count as differences.
 	Rules map[string]openbao.Change `json:"-"`
-	// Markers add [pkirole.TTLMarker] to PKI roles that lack nothing else, by host. They are no difference.
+	// TTLMarkerChanges add [pkirole.TTLMarker] to PKI roles that are otherwise up to date. The map
+	// is keyed by host name. These are migrations and do not count as differences.
 	Markers map[string][]openbao.Change `json:"-"`
 }
 
-// Migrations returns the changes that bring what an earlier omen wrote up to date.
+// Migrations returns the changes that update policies and PKI roles written by an earlier version
+// of omen.
 func (diff *Diff) Migrations() (changes []openbao.Change) {
 	for _, host := range slices.Sorted(maps.Keys(diff.Rules)) {
 		changes = append(changes, diff.Rules[host])
@@ -39,56 +43,63 @@ func (diff *Diff) Migrations() (changes []openbao.Change) {
 	return changes
 }
 
-// Difference is what would change for one host.
+// HostDiff describes the planned changes for one host.
 type Difference struct {
 	Host    string       `json:"host"`
-	New     bool         `json:"new"`               // OpenBao does not know it yet
-	TPM     attest.TPMID `json:"tpm_id,omitempty"`  // that it becomes
-	SSH     string       `json:"ssh,omitempty"`     // where the machine is asked for its TPM, and joins
-	Here    bool         `json:"here,omitempty"`    // that is this machine, which needs no ssh
-	Again   bool         `json:"again,omitempty"`   // it has joined, and has to join again for a program or a document
-	Was     string       `json:"was,omitempty"`     // the name that it has in OpenBao, if it is renamed
-	Renews  []string     `json:"renews,omitempty"`  // certificates that it renews by ssh, for their names
-	Upgrade *Upgrade     `json:"upgrade,omitempty"` // by ssh
+	New     bool         `json:"new"`               // whether the host is not enrolled in OpenBao yet
+	TPM     attest.TPMID `json:"tpm_id,omitempty"`  // TPM ID that the plan assigns to the host
+	SSH     string       `json:"ssh,omitempty"`     // SSH target to visit; "" if the plan needs no visit
+	Here    bool         `json:"here,omitempty"`    // whether the target is the local machine
+	Again   bool         `json:"again,omitempty"`   // whether it must join again, as for a new program
+	Was     string       `json:"was,omitempty"`     // current name in OpenBao, if the host is renamed
+	Renews  []string     `json:"renews,omitempty"`  // certificates to renew over SSH
+	Upgrade *Upgrade     `json:"upgrade,omitempty"` // package to install over SSH
 	Gains   []Names      `json:"gains,omitempty"`
 	Losses  []Names      `json:"losses,omitempty"`
-	Others  []string     `json:"others,omitempty"` // what else changes, in words
+	Others  []string     `json:"others,omitempty"` // descriptions of all other changes
 
-	Joins bool     `json:"-"` // it runs the join line by ssh
-	Drops []string `json:"-"` // words of that line which take something back
-	Must  bool     `json:"-"` // it is a failure if ssh does not reach it; else omen says what to type there
+	Joins bool     `json:"-"` // whether omen runs the join command over SSH
+	Drops []string `json:"-"` // join arguments that remove a setting, such as no-trust
+	// SSHRequired makes it an error if the host cannot be reached over SSH. Otherwise omen prints
+	// the command to run on the host.
+	Must bool `json:"-"`
 
-	// Frees takes names away that another host gets: all hosts' go first.
+	// NameReleases remove names that move to another host. The releases of all hosts are applied
+	// before any other change.
 	Frees []openbao.Change `json:"-"`
-	// Changes are all others, in their order: the PKI roles, the policy, the record.
+	// Changes holds the remaining changes in the order in which they must be applied: the PKI
+	// roles, the policy, and then the host record.
 	Changes []openbao.Change `json:"-"`
-	// Joined is the last one where the host joins over ssh: it is made when the host serves.
+	// AfterJoin is the final change for a host that joins over SSH. It removes joiningMarker from
+	// the policy, and is applied once the host serves its certificates.
 	Joined openbao.Change `json:"-"`
-	// Attest changes its Keylime settings. It comes after the join, which may create the host's record.
+	// AttestChanges update the host's Keylime settings. They are applied after the join, which may
+	// create the host's record.
 	Attest []openbao.Change `json:"-"`
 
-	firstJoin           bool                // it has not been seen to serve yet
-	oldGrants           []program.Extra     // the rights that its policy has, besides those for certificates
-	newGrants           []program.Extra     // the same after the changes
-	renamedCertificates []string            // certificates that it keeps, with other names
-	certificateNames    map[string][]string // of each certificate that it may have after the changes
+	firstJoin           bool                // whether the host has never completed a join
+	oldGrants           []program.Extra     // secret and quarantine grants in the current policy
+	newGrants           []program.Extra     // secret and quarantine grants after the changes
+	renamedCertificates []string            // existing certificates whose names change
+	certificateNames    map[string][]string // allowed names after the changes, keyed by certificate
 }
 
-// Names are what a host may have for one certificate.
+// CertificateNames lists DNS names and IP addresses of one certificate.
 type Names struct {
 	Certificate string   `json:"certificate"`
 	Names       []string `json:"names"`
 }
 
-// Empty reports whether there is nothing to do.
+// Empty reports whether no host needs a change. It ignores migrations and drift.
 func (diff *Diff) Empty() bool { return len(diff.Hosts) == 0 }
 
-// Differs reports whether OpenBao or a host has other programs, names or settings than the file.
+// Differs reports whether the programs, names or settings in OpenBao or on a host differ from the
+// file.
 func (diff *Diff) Differs() bool {
 	return !diff.Empty() || slices.ContainsFunc(diff.Gaps, func(drift *Gap) bool { return drift.Differs })
 }
 
-// Behind returns the hosts that are not known to be as the file says, sorted.
+// OutOfSyncHosts returns the sorted names of the hosts that are not known to match the file.
 func (diff *Diff) Behind() []string {
 	names := slices.Clone(diff.Unknown)
 	for _, d := range diff.Hosts {
@@ -101,7 +112,7 @@ func (diff *Diff) Behind() []string {
 	return slices.Compact(names)
 }
 
-// Only leaves out all other hosts.
+// KeepOnly removes all hosts except the named ones from the diff.
 func (diff *Diff) Only(names []string) {
 	excluded := func(name string) bool { return !slices.Contains(names, name) }
 	diff.Hosts = slices.DeleteFunc(diff.Hosts, func(d *Difference) bool { return excluded(d.Host) })
@@ -112,12 +123,13 @@ func (diff *Diff) Only(names []string) {
 	maps.DeleteFunc(diff.Markers, func(name string, _ []openbao.Change) bool { return excluded(name) })
 }
 
-// BySSH returns the hosts that omen apply visits.
+// SSHHosts returns the hosts that omen apply visits over SSH.
 func (diff *Diff) BySSH() []*Difference {
 	return Where(diff.Hosts, func(d *Difference) bool { return d.SSH != "" })
 }
 
-// Changes returns all requests, in an order in which two hosts never have the same name.
+// Changes returns all requests to OpenBao, ordered so that a name never belongs to two hosts at the
+// same time.
 func (diff *Diff) Changes() []openbao.Change {
 	var releases, changes []openbao.Change
 	for _, d := range diff.Hosts {
@@ -128,7 +140,8 @@ func (diff *Diff) Changes() []openbao.Change {
 	return slices.Concat(releases, changes, diff.Migrations())
 }
 
-// Sign is + for a host that OpenBao does not know yet, and ~ for one that changes.
+// Symbol returns the prefix for the host's line in a plan: "+" for a new host and "~" for a changed
+// host.
 func (d *Difference) Sign() string {
 	if d.New {
 		return "+"
@@ -136,7 +149,7 @@ func (d *Difference) Sign() string {
 	return "~"
 }
 
-// String says what would change, in one line.
+// String describes the changes in one line.
 func (d *Difference) String() string {
 	phrases := slices.Concat([]string{d.describeAction(), d.describeUpgrade()}, describeNames("may have", d.Gains), describeNames("may no longer have", d.Losses), d.Others)
 	if d.Was != "" {
@@ -145,7 +158,7 @@ func (d *Difference) String() string {
 	return strings.Join(slices.DeleteFunc(phrases, func(phrase string) bool { return phrase == "" }), "; ")
 }
 
-// describeAction says how the machine is enrolled, or what it does by ssh.
+// describeAction describes how the host is enrolled, or what omen does on it over SSH.
 func (d *Difference) describeAction() string {
 	via := " by ssh to " + d.SSH
 	if d.Here {
@@ -191,10 +204,12 @@ func (d *Difference) describeUpgrade() string {
 	return "omen-agent " + d.Upgrade.From + " → " + d.Upgrade.To
 }
 
-// Short is as much of a TPM ID as tells it from others of a fleet.
+// ShortTPMID abbreviates a TPM ID to a prefix that is long enough to distinguish the TPMs of a
+// fleet.
 func Short(id attest.TPMID) string { return string(id[:min(len(id), 15)]) + "…" }
 
-// describeNames leave out what every host may have of itself, unless there is nothing else.
+// describeNames returns one phrase per certificate, starting with verb. It omits loopback names
+// unless the certificate has no other names.
 func describeNames(verb string, certs []Names) []string {
 	phrases := make([]string, 0, len(certs))
 	for _, n := range certs {

@@ -16,8 +16,9 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// planHost returns what would change for one host. An enrolled host keeps what its PKI roles allow.
-// Those of a new host are written as if none existed.
+// planHost returns the changes for one host. Without pruning, an enrolled host keeps the names that
+// its PKI roles already allow. A new host inherits nothing from PKI roles that exist under its
+// name.
 func (c *comparison) planHost(h *Host) *Difference {
 	record, enrolled := c.hostRecord(h)
 	d := &Difference{Host: h.Name, New: !enrolled, certificateNames: map[string][]string{}}
@@ -52,7 +53,7 @@ func (c *comparison) planHost(h *Host) *Difference {
 
 func (d *Difference) addChange(change openbao.Change) { d.Changes = append(d.Changes, change) }
 
-// recordNameChanges notes which names a certificate gains and loses.
+// recordNameChanges records which names are added to and removed from a certificate.
 func (d *Difference) recordNameChanges(certificate string, before, after []string) {
 	if len(before) > 0 && len(after) > 0 && !SameSet(before, after) {
 		d.renamedCertificates = append(d.renamedCertificates, certificate)
@@ -73,7 +74,8 @@ func (c *comparison) warnf(format string, args ...any) {
 	c.diff.Remarks = append(c.diff.Remarks, fmt.Sprintf(format, args...))
 }
 
-// planTPMReplacement gives a host another board before it gets anything else.
+// planTPMReplacement replaces the host's TPM if the file specifies a new one. It must be the host's
+// first change, so that the old TPM receives no new permissions.
 func (c *comparison) planTPMReplacement(d *Difference, h *Host, record openbao.Host) {
 	if !hasNewTPM(h, record) {
 		return
@@ -83,12 +85,14 @@ func (c *comparison) planTPMReplacement(d *Difference, h *Host, record openbao.H
 	d.addChange(openbao.Write(c.observed.hostPath(cmp.Or(d.Was, h.Name))+"/replace", map[string]any{"tpm_ids": string(h.TPM)}))
 }
 
-// hasNewTPM reports whether the file gives an enrolled host a TPM that its record does not list.
+// hasNewTPM reports whether the file assigns a TPM to an enrolled host that its record does not
+// list.
 func hasNewTPM(h *Host, record openbao.Host) bool {
 	return h.TPM != "" && len(record.TPMIDs) > 0 && !slices.Contains(record.TPMIDs, h.TPM)
 }
 
-// planListedRoles writes the PKI roles that the file asks for, and returns their paths.
+// planListedRoles creates or updates the PKI roles that the file lists for the host, and returns
+// their paths.
 func (c *comparison) planListedRoles(d *Difference, h *Host) (paths []string) {
 	for _, cert := range c.desiredCertificates(h) {
 		path := c.observed.rolePath(cert)
@@ -108,7 +112,8 @@ func (c *comparison) planListedRoles(d *Difference, h *Host) (paths []string) {
 	return paths
 }
 
-// retainedNames returns the unlisted names that a host keeps: all, unless it is new or they are pruned.
+// retainedNames returns the names that a host keeps although the file no longer lists them, and
+// warns about them. A host keeps no such names if it is new or renamed, or if pruning is enabled.
 func (c *comparison) retainedNames(d *Difference, certificate string, names []string) []string {
 	if len(names) == 0 || d.New || d.Was != "" || c.options.Prune {
 		return nil
@@ -117,8 +122,8 @@ func (c *comparison) retainedNames(d *Difference, certificate string, names []st
 	return names
 }
 
-// releaseNames removes the names that go to another host from a role. It returns the names and the fields
-// that the role has then.
+// releaseNames plans to remove from role the names that the file assigns to another host. It
+// returns the role's remaining names and its fields after that change.
 func (c *comparison) releaseNames(d *Difference, cert program.Certificate, role *pkirole.Role) ([]string, openbao.Fields) {
 	fields := maps.Clone(role.Fields)
 	remaining := slices.DeleteFunc(role.Names(), func(name string) bool {
@@ -133,7 +138,9 @@ func (c *comparison) releaseNames(d *Difference, cert program.Certificate, role 
 	return remaining, fields
 }
 
-// fieldEquals reports whether a field of a PKI role has the wanted value. Numbers come as json.Number.
+// fieldEquals reports whether a PKI role field has the desired value. It ignores the order of a
+// list decoded from JSON, and compares other values as strings because OpenBao's client returns
+// numbers as json.Number.
 func fieldEquals(want, got any) bool {
 	list, isList := want.([]string)
 	if items, decoded := got.([]any); isList && (decoded || got == nil) {
@@ -142,8 +149,8 @@ func fieldEquals(want, got any) bool {
 	return fmt.Sprint(want) == fmt.Sprint(got)
 }
 
-// planRolePatch sets the fields of a PKI role that are not as they should be. All others stay,
-// those of later versions of OpenBao among them.
+// planRolePatch patches the fields of a PKI role that differ from their desired values. It leaves
+// all other fields unchanged, including any that later versions of OpenBao add.
 func (c *comparison) planRolePatch(d *Difference, cert Certificate, path string, role map[string]any) {
 	data, desired := map[string]any{}, cert.Fields()
 	for _, field := range slices.Sorted(maps.Keys(desired)) {
@@ -167,7 +174,8 @@ func (c *comparison) planRolePatch(d *Difference, cert Certificate, path string,
 	}
 }
 
-// Lifetime formats a duration without trailing zeros: 24h.
+// FormatLifetime formats a duration without trailing zero units, for example "24h" instead of
+// "24h0m0s".
 func Lifetime(ttl time.Duration) string {
 	text := ttl.String()
 	for _, suffix := range []string{"m0s", "h0m"} {
@@ -178,8 +186,8 @@ func Lifetime(ttl time.Duration) string {
 	return text
 }
 
-// planUnlistedRoles handles the PKI roles of programs that the file does not give the host. It deletes
-// those that keep no name, and returns the paths of the others.
+// planUnlistedRoles handles the managed PKI roles of programs that the file no longer lists for the
+// host. It deletes the roles that retain no name, and returns the paths of the others.
 func (c *comparison) planUnlistedRoles(d *Difference, h *Host, listedRoles []string) (keptRoles []string) {
 	for _, path := range slices.Sorted(slices.Values(Minus(c.managedRoles[h.Name], listedRoles...))) {
 		cert, _ := c.managedCertificate(path)
@@ -198,8 +206,9 @@ func (c *comparison) planUnlistedRoles(d *Difference, h *Host, listedRoles []str
 	return keptRoles
 }
 
-// gainsProgram reports whether the host may have no certificate yet of one of its programs, while it has
-// those of others: one that was set up without omen has none. The name is that of its record.
+// gainsProgram reports whether the file adds a program to a host, that is, whether one of its
+// certificates has no PKI role yet. It returns false for a host without any managed role, such as a
+// host that was set up manually. name is the host's current name in OpenBao.
 func (c *comparison) gainsProgram(h *Host, name string) bool {
 	return len(c.managedRoles[name]) > 0 && slices.ContainsFunc(h.Certificates(), func(cert Certificate) bool {
 		cert.Host = name
@@ -207,12 +216,12 @@ func (c *comparison) gainsProgram(h *Host, name string) bool {
 	})
 }
 
-// joinLineCommand is the command that prints the line by which a host joins.
+// joinLineCommand returns the omen join-line command that prints the join command for args.
 func joinLineCommand(args []string) string {
 	return termsafe.Command(append([]string{"omen", "join-line"}, args...)...)
 }
 
-// planHostRecord corrects the record of an enrolled host.
+// planHostRecord updates the auth roles and the pinned boot state in an enrolled host's record.
 func (c *comparison) planHostRecord(d *Difference, h *Host, record openbao.Host) {
 	data, role := openbao.Fields{}, c.observed.Role
 	if !slices.Contains(record.Roles, role) {

@@ -13,15 +13,17 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-// trustAnyName is the value of trust that accepts a root without name limits.
+// trustAnyName is the value of the trust key that accepts a root without name constraints.
 const trustAnyName = "any name"
 
-// extras returns the words of the host's join line that are no programs.
+// extras returns the arguments of the host's join command other than program names: secrets, trust,
+// quarantine and Keylime settings.
 func (h *Host) extras() []program.Extra {
 	return append(buildExtras(h.Secrets, h.Trust == On, h.AnyName, h.Quarantine == On), keylimeExtras(h.Push, h.keylimeSettings)...)
 }
 
-// reportedExtras returns those that a host says it has.
+// reportedExtras returns the extra join arguments that a host currently has, according to its
+// report. r may be nil.
 func reportedExtras(r *report.Report) []program.Extra {
 	if r == nil {
 		return nil
@@ -51,8 +53,9 @@ func buildExtras(secrets []string, trust, anyName, quarantine bool) (extras []pr
 
 func isTrust(e program.Extra) bool { return e.Kind == program.Trust || e.Kind == program.TrustAnyName }
 
-// checkTrust refuses trust = true, once, if all roots may sign for any name. A host leaves out such a root
-// while its limited successor is there.
+// checkTrust rejects trust = true if none of the roots has name constraints. It reports only the
+// first such host. One constrained root is enough, because a host skips an unconstrained root while
+// its constrained successor exists.
 func (c *comparison) checkTrust() {
 	roots := c.observed.PKI.Roots()
 	i := slices.IndexFunc(c.fleet.Hosts, func(h *Host) bool { return h.Trust == On && !h.AnyName })
@@ -63,15 +66,16 @@ func (c *comparison) checkTrust() {
 	}
 }
 
-// negatedArgs returns the words that take back what a host has and the file does not list. It remarks on
-// what stays, unless the host's rights say so already.
+// negatedArgs returns the join arguments, such as no-trust, that remove settings which the host
+// reports but the file does not list. It warns about each setting that stays, unless planGrants has
+// already warned about the matching grant.
 func (c *comparison) negatedArgs(d *Difference, h *Host, r *report.Report) (args []string) {
 	for _, e := range Minus(reportedExtras(r), h.extras()...) {
 		switch {
-		case r.Document == "": // its agent.toml decides
-		case isTrust(e) && h.Trust == On: // the other word for trust replaces it
-		case e.Kind == program.KeylimeSetting && h.keylimeSettings[e.Name] != "": // the new value replaces it
-		case e.Kind == program.PushAgent && !h.dropsPushAgent(): // the administrator may have added it by hand
+		case r.Document == "": // the host is configured manually in agent.toml
+		case isTrust(e) && h.Trust == On: // the new trust argument replaces the old one
+		case e.Kind == program.KeylimeSetting && h.keylimeSettings[e.Name] != "": // the new value replaces the old one
+		case e.Kind == program.PushAgent && !h.dropsPushAgent(): // the administrator may have added it manually
 		case e.Kind == program.PushAgent || c.shouldRemove(h, e):
 			e.Off = true
 			args = append(args, e.String())
@@ -88,7 +92,8 @@ func (c *comparison) negatedArgs(d *Difference, h *Host, r *report.Report) (args
 	return args
 }
 
-// describeNewTrust says in the plan that a host begins to trust the root, and what that does and does not protect.
+// describeNewTrust adds a line to the plan if the host will start to trust the fleet's root, with
+// warnings about the limits of that trust.
 func (c *comparison) describeNewTrust(d *Difference, h *Host, r *report.Report) {
 	if !d.Joins && !d.New || !slices.ContainsFunc(Minus(h.extras(), reportedExtras(r)...), isTrust) {
 		return
@@ -104,7 +109,8 @@ func (c *comparison) describeNewTrust(d *Difference, h *Host, r *report.Report) 
 	}
 }
 
-// compareExtras has a host join again for the words that it lacks, or is to give up.
+// compareExtras records a drift, which requires a new join, for each extra argument that the host
+// lacks and for each that must be removed.
 func (dc *driftCollector) compareExtras(r *report.Report, negated []string) {
 	if missing := Minus(dc.host.extras(), reportedExtras(r)...); len(missing) > 0 {
 		dc.addJoinDrift(true, "lacks %s", strings.Join(program.WordsOf(missing), ", "))

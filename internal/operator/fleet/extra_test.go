@@ -20,7 +20,8 @@ import (
 	"funlab.casa/omen/internal/testutil/listenerca"
 )
 
-// planAndDriftLines returns the lines of a plan, its gaps with their join lines, and its remarks.
+// planAndDriftLines returns the lines and warnings of a plan, followed by each drift with its join
+// arguments.
 func planAndDriftLines(diff *Diff) []string {
 	lines := planLines(diff)
 	for _, drift := range diff.Gaps {
@@ -29,7 +30,8 @@ func planAndDriftLines(diff *Diff) []string {
 	return lines
 }
 
-// newObservedWithSettings is an OpenBao whose host a has all that these lines of the file give it.
+// newObservedWithSettings returns a state in which host "a" already has the settings that lines
+// adds to its entry in the fleet file.
 func newObservedWithSettings(t *testing.T, lines string) *Observed {
 	t.Helper()
 	observed := newServingObserved(t)
@@ -133,7 +135,8 @@ func TestParseSecretsTrustAndQuarantine(t *testing.T) {
 	}
 }
 
-// A host that trusts one of the fleet's roots learns of the others without joining again.
+// A host that trusts one of the fleet's current roots discovers the other roots without joining
+// again.
 func TestRootRotationNeedsRejoinOnlyIfMissed(t *testing.T) {
 	oldRoot, nextRoot := newTestRoot(t), newTestRoot(t)
 	for name, tc := range map[string]struct {

@@ -11,23 +11,23 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// maxShownErrors is how many faults are told at once.
+// maxShownErrors is the maximum number of validation errors that [Error.Error] prints.
 const maxShownErrors = 20
 
-// Fault is one thing that is wrong in a fleet file.
+// ValidationError describes one problem in a fleet file.
 type Fault struct {
-	Line   int // 0 where none is to blame
+	Line   int // line number, or 0 if the problem has no specific line
 	What   string
 	Remedy string
 }
 
-// Error is a fleet file that means nothing, or nothing that can be.
+// Error holds the reasons why a fleet file is invalid or cannot be applied.
 type Error struct {
 	File   string
-	Faults []Fault // by line
+	Faults []Fault // sorted by line
 }
 
-// Error has a line for each fault: place, fault and remedy.
+// Error returns one line per validation error, with its position, message and hint.
 func (e *Error) Error() string {
 	shown := e.Faults[:min(len(e.Faults), maxShownErrors)]
 	lines := make([]string, len(shown))
@@ -39,7 +39,7 @@ func (e *Error) Error() string {
 		if f.Remedy != "" {
 			lines[i] += ": " + f.Remedy
 		}
-		lines[i] = termsafe.Line(lines[i]) // some of it is OpenBao's
+		lines[i] = termsafe.Line(lines[i]) // the message may contain text from OpenBao
 	}
 	if omitted := len(e.Faults) - len(shown); omitted > 0 {
 		lines = append(lines, fmt.Sprintf("%s: and %d more errors", e.File, omitted))
@@ -47,18 +47,18 @@ func (e *Error) Error() string {
 	return strings.Join(lines, "\n")
 }
 
-// errorList are collected, so that a long file is mended at once.
+// errorList collects validation errors, so that the operator can fix all of them in one edit.
 type errorList []Fault
 
 func (f *errorList) add(line int, hint, format string, args ...any) {
 	*f = append(*f, Fault{Line: line, What: fmt.Sprintf(format, args...), Remedy: hint})
 }
 
-// err is nil where nothing is wrong.
+// err returns the collected errors as an *[Error], sorted by line, or nil if there are none.
 func (f errorList) err(file string) error {
 	if len(f) == 0 {
 		return nil
 	}
 	slices.SortStableFunc(f, func(a, b Fault) int { return cmp.Or(a.Line-b.Line, strings.Compare(a.What, b.What)) })
-	return &Error{File: file, Faults: slices.Compact(f)} // what groups say is read once for each host
+	return &Error{File: file, Faults: slices.Compact(f)} // an error in a group is recorded once per host
 }

@@ -14,80 +14,85 @@ import (
 	"funlab.casa/omen/internal/shared/program"
 )
 
-// Fleet is what a fleet file says.
+// Fleet is a parsed and validated fleet file.
 type Fleet struct {
-	File    string   // as errors name it
-	Servers []string // addresses of OpenBao
-	Shared  []string // names that several hosts may have
-	Hosts   []*Host  // by name
+	File    string   // file name for error messages
+	Servers []string // addresses at which hosts reach OpenBao
+	Shared  []string // names that several hosts may have in their certificates
+	Hosts   []*Host  // sorted by name
 
 	serverValue value
 }
 
-// Host is one machine, with what its group and the defaults say.
+// Host holds the settings of one host, including those inherited from its group and from the
+// defaults.
 type Host struct {
 	Name       string
-	Was        string       // the name that it had; "" if the file has none
-	Address    string       // name or address in the network; "" where the file has none
-	SSH        Target       // where the operator reaches it
-	TPM        attest.TPMID // "" where ssh, or a person, says which it is
+	Was        string       // value of the was key; "" if the host is not renamed
+	Address    string       // DNS name or IP address; "" if the file has none
+	SSH        Target       // where omen connects to the host
+	TPM        attest.TPMID // "" if the TPM ID comes from SSH or from an approval
 	Boot       Boot
-	TTL        time.Duration // of its certificates
-	Programs   []Program     // in the order of program.Sorted
-	Secrets    []string      // sorted
-	Trust      Switch        // the fleet's roots are in the system's trust store
-	AnyName    bool          // even those without name limits
-	Quarantine Switch        // it quarantines the hosts that Keylime fails
+	TTL        time.Duration // lifetime of the host's certificates
+	Programs   []Program     // in the order of program.SortNames
+	Secrets    []string      // secret names, sorted
+	Trust      Switch        // whether the system trust store has the fleet's roots
+	AnyName    bool          // whether that includes roots without name constraints
+	Quarantine Switch        // whether it quarantines hosts that fail attestation
 
-	// Uncertified admits TPM without an EK certificate. It is only set together with TPM.
+	// Uncertified admits the TPM although it has no EK certificate. It is set only if the TPM field
+	// is set.
 	Uncertified bool
 
-	// The Keylime agent's settings. They are zero for a host that has no Keylime agent.
-	Push         bool   // the host runs the push model agent
-	Attest       Switch // Omen configures the agent and adds it to the verifier
-	Policy       string // name of a runtime policy in the verifier; "" means TPM quotes only
-	AgentVersion string // of a pull agent that no package owns
+	// The following fields configure the Keylime agent. They are zero for a host without a Keylime
+	// agent.
+	Push         bool   // whether the host runs the push model agent
+	Attest       Switch // whether Omen configures the agent and adds it to the verifier
+	Policy       string // runtime policy in the verifier; "" checks only TPM quotes
+	AgentVersion string // version of a pull agent that was not installed from a package
 
-	keylimeSettings map[string]string // of its join command, by key
-	values          map[string]value  // of its keys
+	keylimeSettings map[string]string // Keylime settings for the join command
+	values          map[string]value  // raw TOML values by key, used for line numbers in errors
 }
 
-// Program is one that the host runs.
+// Program is a program that runs on a host, with the names for its certificates.
 type Program struct {
 	program.Program
-	Names []string // DNS names and literal addresses, in the file's order
+	Names []string // DNS names and IP addresses, in the order of the file
 }
 
-// Boot says what becomes of a host that boots something else than before.
+// BootMode specifies what happens when a host's boot measurements change.
 type Boot string
 
-// What a file can say of a boot.
+// Values of the boot key.
 const (
-	BootUnsaid  Boot = ""        // what OpenBao has stays
-	BootWatch   Boot = "watch"   // it is recorded, and the host may log in
-	BootEnforce Boot = "enforce" // the host is refused
+	BootUnsaid  Boot = ""        // keep the current setting in OpenBao
+	BootWatch   Boot = "watch"   // record the change and allow the login
+	BootEnforce Boot = "enforce" // reject the login
 )
 
-// Switch is a setting that a file may leave out.
+// Switch is an optional boolean setting.
 type Switch int
 
-// What a file can say of a [Switch].
+// Values of a [Switch].
 const (
-	Unsaid Switch = iota // what the host has stays, unless it is pruned
+	Unsaid Switch = iota // keep the host's current setting, unless pruning
 	On
 	Off
 )
 
-// Target is where ssh reaches a host.
+// SSHTarget specifies how to reach a host over SSH.
 type Target struct {
 	User string
-	Host string // name, alias of ssh's configuration, or address
-	Port int    // 0: ssh knows
+	Host string // DNS name, IP address or ssh_config alias
+	Port int    // 0 leaves the port to the SSH configuration
 
-	UserNamed bool // by the fleet file; otherwise ssh's configuration may replace root
+	// ExplicitUser is true if the fleet file sets User. Otherwise the SSH configuration may
+	// override the default, root.
+	UserNamed bool
 }
 
-// String is the target as the fleet file has it: user@host:port.
+// String formats the target as in the fleet file: user@host, or user@host:port.
 func (t Target) String() string {
 	switch {
 	case t.Port != 0:
@@ -99,7 +104,7 @@ func (t Target) String() string {
 	}
 }
 
-// Find returns the host of that name, or nil.
+// Find returns the host with the given name, or nil if the file does not list it.
 func (f *Fleet) Find(name string) *Host {
 	if i, found := slices.BinarySearchFunc(f.Hosts, name, func(h *Host, name string) int { return cmp.Compare(h.Name, name) }); found {
 		return f.Hosts[i]
@@ -107,10 +112,11 @@ func (f *Fleet) Find(name string) *Host {
 	return nil
 }
 
-// Words returns the words of the line by which the host joins.
+// JoinArgs returns the arguments of the host's join command: its program names, followed by extras
+// such as trust and secret:NAME.
 func (h *Host) Words() []string { return append(h.ProgramWords(), program.WordsOf(h.extras())...) }
 
-// ProgramWords returns those words that are programs.
+// ProgramNames returns the names of the host's programs.
 func (h *Host) ProgramWords() []string {
 	names := make([]string, len(h.Programs))
 	for i, p := range h.Programs {
@@ -119,7 +125,8 @@ func (h *Host) ProgramWords() []string {
 	return names
 }
 
-// lineOf is where a key of the host stands, or the host.
+// lineOf returns the line number of the given key in the host's table. If the key is not set there,
+// it returns the line of the table itself.
 func (h *Host) lineOf(key string) int {
 	if v, ok := h.values[key]; ok {
 		return v.line()

@@ -18,33 +18,39 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// Gap is something in which a host is not as the file says, by its record or its own report.
+// Drift describes one way in which a host differs from the fleet file, according to its record in
+// OpenBao or its own report.
 type Gap struct {
 	Host    string `json:"host"`
 	Problem string `json:"problem"`
 	Remedy  string `json:"remedy"`
-	Differs bool   `json:"differs"` // it has other programs, names, addresses or CAs than the file
+	// Differs is true if the host's programs, names, addresses or CAs differ from the file, and
+	// false for problems such as an expired certificate.
+	Differs bool `json:"differs"`
 
-	Join []string `json:"-"` // the programs of the join line, if that is the remedy
+	Join []string `json:"-"` // arguments of the join command, if joining fixes the drift
 
-	// NeedsRoot is set if only [Options.TrustRoots] can close the gap.
+	// NeedsTrustRoot is true if only [Options.TrustRoots] can fix the drift.
 	NeedsRoot bool `json:"-"`
 
-	unrecorded bool // the host has a certificate that OpenBao does not know
+	unrecorded bool // whether OpenBao has no record of the host's certificate
 }
 
-// driftCollector collects the gaps of one host, and what would close them.
+// driftCollector records the drift of one host, and the actions that would fix it.
 type driftCollector struct {
 	*comparison
 	host      *Host
-	joinArgs  []string // of its join line
-	needsJoin bool     // it has to join again
-	renewals  []string // certificates that differ from their roles
+	joinArgs  []string // arguments of the host's join command
+	needsJoin bool     // whether the host has to join again
+	renewals  []string // certificates that no longer match their PKI roles
 
-	needsTrustRoot bool // it must be left alone until the operator names the root that it has retired
+	// needsTrustRoot is true if the host has retired the issuing root. omen must not visit the host
+	// until the operator passes that root to --trust-root.
+	needsTrustRoot bool
 }
 
-// collectDrift compares a host's report with the file. The names are those of its PKI roles after the plan.
+// collectDrift compares a host's report with the file. It checks certificates against the names
+// that the host's PKI roles will allow after the plan is applied.
 func (c *comparison) collectDrift(d *Difference, h *Host, record openbao.Host) *driftCollector {
 	d.Drops = c.negatedArgs(d, h, record.Reported())
 	dc := &driftCollector{comparison: c, host: h, joinArgs: append(h.Words(), d.Drops...)}
@@ -58,10 +64,10 @@ func (c *comparison) collectDrift(d *Difference, h *Host, record openbao.Host) *
 			dc.addJoinDrift(true, "is not known to have joined with %s", strings.Join(program.WordsOf(h.extras()), " "))
 		}
 	default:
-		if record.Report.Document != "" { // else its agent.toml decides about programs and names
+		if record.Report.Document != "" { // otherwise agent.toml defines the programs and names
 			dc.compareRoots(&record.Report.Report)
 			if dc.needsTrustRoot {
-				return dc // the remedies of other gaps would not work
+				return dc // the hints for any other drift would not work
 			}
 			dc.compareDocument(&record.Report.Report)
 			dc.compareCertificates(record.Report, d.certificateNames)
@@ -84,8 +90,9 @@ func (dc *driftCollector) addJoinDrift(differs bool, format string, args ...any)
 	dc.addDrift(differs, "run on it what "+joinLineCommand(dc.joinArgs)+" prints", format, args...).Join = dc.joinArgs
 }
 
-// compareDocument ignores roots that the host follows by itself, and a CA for Keylime's clients on a
-// host without Keylime.
+// compareDocument records a drift if the host joined with an outdated join document. It ignores
+// root changes that the host picks up by itself, and ignores the CA for Keylime's clients if the
+// host has no Keylime certificate.
 func (dc *driftCollector) compareDocument(r *report.Report) {
 	if r.Document == dc.observed.Digest {
 		return
@@ -111,8 +118,9 @@ func (dc *driftCollector) compareDocument(r *report.Report) {
 	dc.addJoinDrift(true, "has other addresses or CAs of OpenBao than the fleet")
 }
 
-// followsRotation reports whether a host trusts a current root of the same mount, where it learns of the
-// others. One that uses no root needs none.
+// followsRotation reports whether a host picks up the roots of current without joining again. That
+// requires an unchanged mount path, and that the host trusts one of the current roots or uses no
+// roots at all.
 func followsRotation(r *report.Report, previous, current *joindoc.Mount) bool {
 	trusted := slices.Concat(r.Roots, r.SystemRoots)
 	return previous != nil && current != nil && previous.Path == current.Path && (len(trusted) == 0 || slices.ContainsFunc(current.Roots(), func(root *x509.Certificate) bool {
@@ -144,8 +152,8 @@ func (dc *driftCollector) compareCertificates(r *openbao.Report, names map[strin
 	}
 }
 
-// isUnmanaged reports whether a certificate of the host is one that omen does not manage: it has a
-// PKI role that an operator made, or is of no program.
+// isUnmanaged reports whether omen does not manage the named certificate of the host, because an
+// operator created its PKI role or because it belongs to no program.
 func (dc *driftCollector) isUnmanaged(name string) bool {
 	cert, known := program.ByName(name)
 	path := dc.observed.rolePath(Certificate{Certificate: cert, Host: dc.host.Name})
@@ -165,8 +173,10 @@ func (dc *driftCollector) compareNames(certificate string, actual, desired []str
 	dc.renewals = append(dc.renewals, certificate)
 }
 
-// compareServed does not believe the last report of a host that has gone silent. OpenBao forgets
-// expired certificates, but none is issued without a login.
+// compareServed records a drift for each certificate that has expired or is not served. The last
+// report of a host that has stopped reporting may be outdated, and OpenBao deletes expired
+// certificates. If a certificate is unknown, its expiry is therefore bounded by the host's last
+// login, since issuing requires a login.
 func (dc *driftCollector) compareServed(record openbao.Host) {
 	for _, reported := range record.Report.Certificates {
 		expiry := record.LastSeen.Add(maxTTL)
@@ -195,11 +205,13 @@ func subjectAltNames(cert *x509.Certificate) (names []string) {
 	return names
 }
 
-// removalHint says how a program leaves a host. The lines go first, or it would not start without the files.
+// removalHint explains how to remove a program from a host. The operator must remove the lines from
+// the program's configuration first, because the program would not start without the certificate
+// files.
 func removalHint(profile string) string {
 	const finalStep = "remove its [[certificate]] from /etc/omen-agent/agent.toml there, and run systemctl reload omen-agent. Its files stay"
 	var data struct{ Add string }
-	_, _ = toml.Decode(string(program.Data(profile)), &data) // one that is not built in has no lines here
+	_, _ = toml.Decode(string(program.Data(profile)), &data) // a program without a built-in profile yields no lines
 	_, lines, _ := strings.Cut(strings.TrimSpace(data.Add), "\n")
 	if lines == "" {
 		return "take the certificate out of the program's own configuration; then " + finalStep

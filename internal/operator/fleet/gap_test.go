@@ -18,7 +18,8 @@ import (
 
 const oneHostFile = serverLine + "[host.a]\nnginx = [\"a.test\"]\n"
 
-// newServingObserved is an OpenBao whose host a reports that it serves what oneHostFile says.
+// newServingObserved returns a state in which host "a" reports that it serves the certificate from
+// oneHostFile.
 func newServingObserved(t *testing.T) *Observed {
 	t.Helper()
 	observed := newEmptyObserved()
@@ -39,7 +40,7 @@ func TestCompareReportsDrift(t *testing.T) {
 	const wantRejoin, wantRenewal = "~ a  joins again by ssh to root@a", "~ a  renews nginx by ssh to root@a"
 	type record = *openbao.Host
 	for name, c := range map[string]struct {
-		file        string // more lines for the host
+		file        string // lines to append to the host's table
 		options     Options
 		mutate      func(*Observed, record)
 		want        []string
@@ -137,7 +138,9 @@ func TestRemovalHintListsConfigLines(t *testing.T) {
 	}
 }
 
-// Wherever a renaming stops, no name is two hosts', and the next plan ends in the same records.
+// TestInterruptedRenameNeverSharesNameAndResumes stops a rename after every possible number of
+// changes. No name may belong to two hosts at any point, and the next plan must reach the same
+// final state.
 func TestInterruptedRenameNeverSharesNameAndResumes(t *testing.T) {
 	const operatorRule = "path \"kv/web\" { capabilities = [\"read\"] }\n"
 	file := mustParse(t, serverLine+"[host.db]\nwas = \"a\"\nnginx = [\"db.test\"]\n[host.b]\ntpm = \""+testTPMID("b")+"\"\nnginx = [\"a.test\"]\n")

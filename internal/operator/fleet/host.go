@@ -16,14 +16,15 @@ import (
 	"funlab.casa/omen/internal/shared/program"
 )
 
-// Bounds of what a certificate's lifetime can be, as the agent has them.
+// Limits and default for the lifetime of a certificate. The limits match those of omen-agent.
 const (
 	minTTL     = 5 * time.Minute
 	maxTTL     = 90 * 24 * time.Hour
 	defaultTTL = 24 * time.Hour
 )
 
-// parseHost reads one host. Its own settings override those of its group, and those the defaults.
+// parseHost parses one host table. The host's own settings override those of its group, which
+// override the defaults.
 func (p *parser) parseHost(name string, v value, defaults map[string]value) *Host {
 	h := &Host{Name: name, TTL: defaultTTL, SSH: Target{User: "root", Host: name}, values: map[string]value{"": v}}
 	if attest.CheckHostName(name) != nil {
@@ -35,7 +36,7 @@ func (p *parser) parseHost(name string, v value, defaults map[string]value) *Hos
 	}
 	maps.Copy(h.values, table)
 	p.applySettings(h, defaults, keyNames(commonKeys)...)
-	p.applySettings(h, table, "group", "ssh_user", "boot", "ttl", "trust", "secrets", "quarantine", "tpm", "was", "address", "ssh") // later ones override earlier ones
+	p.applySettings(h, table, "group", "ssh_user", "boot", "ttl", "trust", "secrets", "quarantine", "tpm", "was", "address", "ssh") // later keys override earlier keys
 	p.applySettings(h, table, "attest", "agent_version", "push_agent")
 	p.parsePrograms(h, table)
 	p.checkKeylimeAgent(h, table)
@@ -45,7 +46,7 @@ func (p *parser) parseHost(name string, v value, defaults map[string]value) *Hos
 	return h
 }
 
-// applySettings gives a host those of some settings that a table has.
+// applySettings applies to h each of the given keys that is present in table, in order.
 func (p *parser) applySettings(h *Host, table map[string]value, keys ...string) {
 	for _, key := range keys {
 		if v, ok := table[key]; ok {
@@ -56,7 +57,8 @@ func (p *parser) applySettings(h *Host, table map[string]value, keys ...string) 
 	}
 }
 
-// applySetting gives a host one setting. It returns whether that is valid, and what to say if not.
+// applySetting applies one setting to h and reports whether it is valid. message and hint are
+// meaningful only if it is invalid.
 func (p *parser) applySetting(h *Host, key string, v value) (valid bool, message, hint string) {
 	text, isString := v.asString()
 	switch key {
@@ -106,7 +108,8 @@ func (p *parser) applySetting(h *Host, key string, v value) (valid bool, message
 	}
 }
 
-// ParseDuration parses a duration that may also be in days: 12h, 7d. It returns 0 for other texts.
+// ParseDuration parses a Go duration such as "12h" or a number of days such as "7d". It returns 0
+// if text is invalid or negative.
 func ParseDuration(text string) time.Duration {
 	days, inDays := strings.CutSuffix(text, "d")
 	if n, err := strconv.ParseUint(days, 10, 16); inDays && err == nil {
@@ -116,11 +119,12 @@ func ParseDuration(text string) time.Duration {
 	return max(d, 0)
 }
 
-// ValidTTL reports whether certificates can have this lifetime.
+// ValidTTL reports whether ttl is a valid certificate lifetime: a whole number of seconds between 5
+// minutes and 90 days.
 func ValidTTL(ttl time.Duration) bool { return ttl >= minTTL && ttl <= maxTTL && ttl%time.Second == 0 }
 
-// ParseTPM parses a TPM ID, and returns "" for other texts. Like the auth method it accepts the
-// hash alone, which other programs print.
+// ParseTPM parses a TPM ID. It returns "" if text is invalid. Like the auth method, it accepts the
+// hash without the "sha256-" prefix, because other tools print it that way.
 func ParseTPM(text string) attest.TPMID {
 	if id := attest.TPMID("sha256-" + strings.TrimPrefix(strings.ToLower(text), "sha256-")); id.Check() == nil {
 		return id
@@ -130,8 +134,8 @@ func ParseTPM(text string) attest.TPMID {
 
 var (
 	userNamePattern = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9_.-]{0,63}$`)
-	// sshHostPattern is what ssh's own configuration can call a host. It begins with no dash, and
-	// so is never an option of ssh.
+	// sshHostPattern matches a host name or an alias from ssh_config. A match cannot start with a
+	// dash, so ssh never interprets it as an option.
 	sshHostPattern = regexp.MustCompile(`^[A-Za-z0-9_]([A-Za-z0-9_.-]{0,251}[A-Za-z0-9_])?$`)
 )
 

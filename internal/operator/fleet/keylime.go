@@ -10,13 +10,14 @@ import (
 	"funlab.casa/omen/internal/shared/program"
 )
 
-// Runs reports whether the host lists a program, such as "verifier".
+// Runs reports whether the file lists the given program, such as "verifier", for the host.
 func (h *Host) Runs(programName string) bool {
 	return slices.ContainsFunc(h.Programs, func(p Program) bool { return p.Word == programName })
 }
 
-// KeylimeAddress returns the address at which other hosts reach one of this host's Keylime services:
-// Address, or else the first name listed for the program. It returns "" if the host has neither.
+// KeylimeAddress returns the address at which other hosts reach one of this host's Keylime
+// services. That is h.Address if it is set, and otherwise the first name listed for the program. It
+// returns "" if the host has neither.
 func (h *Host) KeylimeAddress(programName string) string {
 	if h.Address != "" {
 		return h.Address
@@ -29,8 +30,8 @@ func (h *Host) KeylimeAddress(programName string) string {
 	return ""
 }
 
-// Controller returns the host that polls Keylime, or nil if no host has a tenant certificate.
-// It prefers the tenant host with quarantine = true, then the one that runs the verifier.
+// Controller returns the host that polls Keylime, or nil if no host has a tenant certificate. It
+// prefers a tenant host with quarantine = true, then a tenant host that also runs the verifier.
 func (f *Fleet) Controller() *Host {
 	tenants := f.hostsRunning("tenant")
 	if len(tenants) == 0 {
@@ -45,17 +46,17 @@ func (f *Fleet) Controller() *Host {
 	return tenants[0]
 }
 
-// hostsRunning returns the hosts that list a program, sorted by name.
+// hostsRunning returns the hosts that list the given program, sorted by name.
 func (f *Fleet) hostsRunning(programName string) []*Host {
 	return Where(f.Hosts, func(h *Host) bool { return h.Runs(programName) })
 }
 
-// attestedHosts returns the hosts that have attest, sorted by name.
+// attestedHosts returns the hosts for which attest is enabled, sorted by name.
 func (f *Fleet) attestedHosts() []*Host {
 	return Where(f.Hosts, func(h *Host) bool { return h.Attest == On })
 }
 
-// parseKeylimeSetting parses attest, agent_version or push_agent.
+// parseKeylimeSetting parses the key attest, agent_version or push_agent.
 func (h *Host) parseKeylimeSetting(key string, v value) (valid bool, message, hint string) {
 	text, isString := v.asString()
 	switch key {
@@ -78,7 +79,8 @@ func (h *Host) parseKeylimeSetting(key string, v value) (valid bool, message, hi
 	}
 }
 
-// checkKeylimeAgent validates the host's own Keylime keys, and clears inherited ones that do not apply to it.
+// checkKeylimeAgent validates the Keylime keys in the host's own table, and clears inherited
+// settings that do not apply to the host.
 func (p *parser) checkKeylimeAgent(h *Host, table map[string]value) {
 	hasPullAgent := h.Runs("agent")
 	if h.Push && hasPullAgent {
@@ -104,7 +106,8 @@ func (p *parser) checkKeylimeAgent(h *Host, table map[string]value) {
 	}
 }
 
-// checkAttestation validates what attest needs from the rest of the fleet.
+// checkAttestation validates the fleet-wide requirements of attest, such as having exactly one
+// verifier and one registrar.
 func (p *parser) checkAttestation() {
 	attested := p.fleet.attestedHosts()
 	if len(attested) == 0 {
@@ -123,7 +126,8 @@ func (p *parser) checkAttestation() {
 	p.checkAgentAddresses(attested)
 }
 
-// checkSingleMode rejects a fleet that has attested agents of one mode and any agent of the other.
+// checkSingleMode rejects a fleet that has both attested agents of one mode (pull or push) and any
+// agent of the other mode.
 func (p *parser) checkSingleMode(attested []*Host) {
 	first := attested[0]
 	for _, h := range p.fleet.Hosts {
@@ -139,7 +143,8 @@ func (p *parser) checkSingleMode(attested []*Host) {
 	}
 }
 
-// checkAgentAddresses rejects two attested pull agents at one address. The verifier never connects to a push agent.
+// checkAgentAddresses rejects two attested pull agents with the same address. Push agents are
+// exempt, because the verifier never connects to them.
 func (p *parser) checkAgentAddresses(attested []*Host) {
 	owners := map[string]string{}
 	for _, h := range attested {

@@ -4,11 +4,13 @@ package fleet
 
 import "funlab.casa/omen/internal/shared/program"
 
-// settingsRemovedNote warns of what omen apply --prune does to a host that no longer needs the settings for attest.
+// settingsRemovedNote is the warning shown when omen apply --prune removes the Keylime settings
+// that a host had for attest.
 const settingsRemovedNote = "Keylime returns to the addresses and the mode in its own configuration files. " +
 	"To keep attestation going, copy them there from 50-omen.conf first. An agent keeps its UUID"
 
-// assignKeylimeSettings gives each host of a valid fleet the Keylime settings of its join command.
+// assignKeylimeSettings computes the Keylime settings for each host's join command. The fleet must
+// already be validated.
 func (f *Fleet) assignKeylimeSettings() {
 	for _, h := range f.Hosts {
 		h.keylimeSettings = map[string]string{program.KeyAgentVersion: h.AgentVersion}
@@ -40,7 +42,7 @@ func (f *Fleet) assignKeylimeSettings() {
 	}
 }
 
-// keylimeExtras returns the words of a join command for a push agent and for Keylime's settings.
+// keylimeExtras returns the join arguments for a push agent and for the given Keylime settings.
 func keylimeExtras(push bool, settings map[string]string) (extras []program.Extra) {
 	if push {
 		extras = append(extras, program.Extra{Kind: program.PushAgent})
@@ -48,7 +50,8 @@ func keylimeExtras(push bool, settings map[string]string) (extras []program.Extr
 	return append(extras, program.KeylimeExtras(settings)...)
 }
 
-// dropsPushAgent reports whether the file rules out a push agent: it has push_agent = false, or a pull agent.
+// dropsPushAgent reports whether the file explicitly rules out a push agent on the host, by setting
+// push_agent = false or by listing a pull agent.
 func (h *Host) dropsPushAgent() bool {
 	_, isSet := h.values["push_agent"]
 	return !h.Push && (isSet || h.Runs("agent"))

@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// keylimeServerFile takes lines 1 to 6 of a fleet file.
+// keylimeServerFile defines the host that runs Keylime's servers. It occupies lines 1 to 6 of a
+// fleet file.
 const keylimeServerFile = serverLine + `[host.spire]
 address = "10.0.0.1"
 verifier = ["verifier.test"]
@@ -75,7 +76,8 @@ func TestKeylimeKeysAreValidated(t *testing.T) {
 			t.Errorf("got %v, want %q for\n%s", err, tc.want, tc.text)
 		}
 	}
-	mustParse(t, keylimeServerFile+pullHost+pushHost) // without attest, Omen does not set the verifier's mode
+	// Mixed modes are valid without attest, because Omen then does not set the verifier's mode.
+	mustParse(t, keylimeServerFile+pullHost+pushHost)
 }
 
 func TestControllerPrefersQuarantineThenVerifier(t *testing.T) {

@@ -12,11 +12,12 @@ import (
 	"funlab.casa/omen/internal/shared/program"
 )
 
-// keySpec is one that a table of the file can have. Parser and schema go by the same lists.
+// keySpec describes a key of the fleet file. The parser and the JSON schema use the same lists of
+// keys.
 type keySpec struct {
 	name   string
 	help   string
-	schema map[string]any // in JSON schema
+	schema map[string]any // JSON schema of the value
 }
 
 var (
@@ -34,7 +35,7 @@ var topLevelKeys = []keySpec{
 	{"host", "The hosts, by name: 1 to 63 characters of a-z, 0-9 and -.", tableSchema},
 }
 
-// commonKeys are what defaults, groups and hosts can say.
+// commonKeys lists the keys that are valid in the defaults, in a group and in a host.
 var commonKeys = []keySpec{
 	{"ssh_user", "User for ssh: root, or a user with passwordless sudo. Default: the User of ssh's configuration, else root.", stringSchema},
 	{"boot", "What to do if a host boots another state than before: watch records it, enforce refuses the host.",
@@ -52,7 +53,7 @@ var commonKeys = []keySpec{
 		map[string]any{"type": "string", "pattern": program.AgentVersionPattern}},
 }
 
-// hostKeys are a host's alone.
+// hostKeys lists the keys that are valid only in a host.
 var hostKeys = []keySpec{
 	{"group", "Group of the host.", stringSchema},
 	{"address", "Name or address of the host, for ssh and for certificates of Keylime's servers.", stringSchema},
@@ -65,10 +66,10 @@ var hostKeys = []keySpec{
 		map[string]any{"type": "string", "pattern": "^(uncertified:)?([Ss][Hh][Aa]256-)?[0-9a-fA-F]{64}$"}},
 }
 
-// settingKeys are the keys of a host that are no programs.
+// settingKeys returns all keys of a host except the program names.
 func settingKeys() []keySpec { return slices.Concat(hostKeys, commonKeys) }
 
-// allHostKeys are the keys of a host that are known, the words of programs among them.
+// allHostKeys returns all known keys of a host, including the names of the built-in profiles.
 func allHostKeys() []keySpec {
 	keys := settingKeys()
 	for _, name := range program.Words() {
@@ -77,8 +78,8 @@ func allHostKeys() []keySpec {
 	return keys
 }
 
-// programKeys returns the keys of a host that are programs. It refuses those that misspell a known
-// key, and those that cannot name a program.
+// programKeys returns the keys of a host table that name programs. It rejects keys that look like a
+// misspelling of a known key, and keys that are not valid program names.
 func (p *parser) programKeys(table map[string]value) (programs []string) {
 	known := keyNames(allHostKeys())
 	for _, name := range Minus(slices.Collect(maps.Keys(table)), keyNames(settingKeys())...) {
@@ -103,7 +104,8 @@ func keyNames(keys []keySpec) []string {
 	return names
 }
 
-// Describe passes each key of a fleet file to add, with its text for the manual page.
+// DescribeKeys calls add for each key of a fleet file, with the key's description for the manual
+// page.
 func Describe(add func(key, text string)) {
 	titles := map[string]string{"defaults": "[defaults]", "group": "[group.NAME]", "host": "[host.NAME]"}
 	for _, k := range topLevelKeys {

@@ -7,22 +7,24 @@ import (
 	"time"
 )
 
-// lifetimeTolerance covers the time by which OpenBao backdates a certificate.
+// lifetimeTolerance allows for OpenBao backdating the start of a certificate's validity.
 const lifetimeTolerance = 5 * time.Minute
 
-// LifetimeRemedy explains a certificate for which [LifetimeLags] holds even after a renewal.
+// LifetimeHint is the hint for a certificate for which [IsLifetimeOutdated] is still true after a
+// renewal.
 const LifetimeRemedy = "If a renewal does not change that, remove ttl from the host's agent.toml, or upgrade omen-agent v0.2."
 
-// LifetimeLags reports whether a certificate's lifetime shows that the host has not picked up the
-// wanted lifetime: the certificate lives longer, or it still has the default of a day. Any other
-// shorter lifetime is taken to be the host's own choice in agent.toml.
+// IsLifetimeOutdated reports whether a certificate's actual lifetime shows that the host has not
+// picked up the desired lifetime. That is the case if the actual lifetime is longer, or if it is
+// shorter and still the default of one day. Any other shorter lifetime is assumed to be configured
+// in the host's agent.toml.
 func LifetimeLags(actual, desired time.Duration) bool {
 	hasDefaultTTL := (actual - defaultTTL).Abs() <= lifetimeTolerance
 	return actual > desired+lifetimeTolerance || hasDefaultTTL && desired > actual+lifetimeTolerance
 }
 
-// compareLifetime makes a host renew if its certificate lags behind the file's ttl, or if this plan
-// changes the ttl.
+// compareLifetime schedules a renewal if the certificate's lifetime does not match the file's ttl,
+// or if this plan changes the ttl.
 func (dc *driftCollector) compareLifetime(cert Certificate, installed *x509.Certificate) {
 	actual := installed.NotAfter.Sub(installed.NotBefore)
 	outdated := LifetimeLags(actual, cert.TTL)

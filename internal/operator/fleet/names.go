@@ -10,13 +10,14 @@ import (
 )
 
 const (
-	maxNames            = 100 // that an agent takes over from its PKI role
-	maxCommonNameLength = 64  // RFC 5280, ub-common-name
+	maxNames            = 100 // maximum number of names that omen-agent reads from a PKI role
+	maxCommonNameLength = 64  // ub-common-name in RFC 5280
 )
 
 var dnsNamePattern = regexp.MustCompile(`^([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?\.)*[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$`)
 
-// parseNames is a list of names and literal addresses, each once.
+// parseNames parses the value of key as a list of DNS names and IP addresses. It rejects
+// duplicates.
 func (p *parser) parseNames(table map[string]value, key string) []string {
 	v, found := table[key]
 	if !found {
@@ -40,8 +41,8 @@ func (p *parser) parseNames(table map[string]value, key string) []string {
 	return names
 }
 
-// Literal is a DNS name in lower case, or an address as OpenBao writes it; or says why it
-// is neither.
+// NormalizeName returns a DNS name in lower case, or an IP address in the format that OpenBao uses.
+// If text is neither, problem describes why.
 func Literal(text string) (name, problem string) {
 	if ip, err := netip.ParseAddr(text); err == nil {
 		if ip.Zone() != "" || ip.IsUnspecified() || ip.IsMulticast() {
@@ -64,22 +65,24 @@ func Literal(text string) (name, problem string) {
 	return name, ""
 }
 
-// hasNumericLastLabel reports whether a name ends as an address does: 10.0.0.256 is a slip, no name.
+// hasNumericLastLabel reports whether the last label of name consists of digits. A name such as
+// 10.0.0.256 is a mistyped address rather than a DNS name.
 func hasNumericLastLabel(name string) bool {
 	last := name[strings.LastIndex(name, ".")+1:]
 	return strings.Trim(last, "0123456789") == ""
 }
 
-// IsAddress reports whether a name is an IP address.
+// IsIPAddress reports whether name is an IP address.
 func IsAddress(name string) bool {
 	_, err := netip.ParseAddr(name)
 	return err == nil
 }
 
-// canBeCommonName reports whether a name can be a certificate's common name.
+// canBeCommonName reports whether name can be used as a certificate's common name.
 func canBeCommonName(name string) bool { return !IsAddress(name) && len(name) <= maxCommonNameLength }
 
-// Everywhere reports whether a name is each host's own, as localhost is.
+// IsLoopback reports whether name is "localhost" or a loopback address. Every host may have such a
+// name.
 func Everywhere(name string) bool {
 	ip, err := netip.ParseAddr(name)
 	return name == "localhost" || err == nil && ip.IsLoopback()

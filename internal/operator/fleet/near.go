@@ -4,9 +4,10 @@ package fleet
 
 import "strings"
 
-// suggestKey suggests the known word that is closest to a misspelled one.
+// suggestKey returns a hint with the known key that is closest to input. If no key is close, the
+// hint lists all known keys.
 func suggestKey(input string, known []string) string {
-	best, bestDistance := "", 3 // two slips of the finger
+	best, bestDistance := "", 3 // tolerate up to two typos
 	for _, candidate := range known {
 		if d := editDistance(strings.ToLower(input), candidate); d < bestDistance {
 			best, bestDistance = candidate, d
@@ -18,7 +19,8 @@ func suggestKey(input string, known []string) string {
 	return "did you mean " + best + "?"
 }
 
-// editDistance is how many letters have to be changed, added or left out (Levenshtein).
+// editDistance returns the Levenshtein distance between a and b. If a is longer than 64 bytes, it
+// skips the computation and returns len(a).
 func editDistance(a, b string) int {
 	if len(a) > 64 {
 		return len(a)

@@ -17,22 +17,31 @@ import (
 	"funlab.casa/omen/internal/shared/program"
 )
 
-// Observed is what OpenBao has of a fleet at one revision.
+// Observed is the state of a fleet in OpenBao at one revision.
 type Observed struct {
 	openbao.Fleet
-	Time        time.Time // of the reading
+	Time        time.Time // when the state was read
 	Hosts       map[string]openbao.Host
-	Booted      map[string]*bootpolicy.State   // the last boot of hosts with boot = "enforce"
-	Roles       map[string]*pkirole.Role       // PKI roles of hosts, by path
-	Policies    map[string]string              // by host
-	Authorities map[string][]*x509.Certificate // the CA of each mount, with its chain
-	Installed   map[string]*x509.Certificate   // what hosts report, by serial number, if OpenBao keeps it
-	Earlier     map[string]*joindoc.Document   // other documents that hosts report, by digest, if OpenBao keeps them
-	EKClasses   []string                       // that the hosts' role accepts; only read if the file has an uncertified TPM
-	KV          openbao.KV                     // is only read if the file has secrets
-	Values      map[string]bool                // whether a path below kv/ has a value, as far as it was asked and answered
+	Booted      map[string]*bootpolicy.State   // last boot state of each host with boot = "enforce"
+	Roles       map[string]*pkirole.Role       // PKI roles of hosts, keyed by path
+	Policies    map[string]string              // policy text, keyed by host name
+	Authorities map[string][]*x509.Certificate // issuing CA and its chain, keyed by PKI mount
+	// InstalledCerts holds the certificates that hosts report and that OpenBao still stores, keyed
+	// by serial number.
+	Installed map[string]*x509.Certificate
+	// PreviousDocuments holds the older join documents that hosts report and that OpenBao still
+	// stores, keyed by digest.
+	Earlier map[string]*joindoc.Document
+	// EKClasses lists the EK classes that the hosts' auth role accepts. It is read only if the file
+	// has an uncertified TPM.
+	EKClasses []string
+	KV        openbao.KV // state of the kv/ mount; read only if the file has secrets
+	// SecretExists records whether each path below kv/ has a value. A path is absent if it was not
+	// checked or the check failed.
+	Values map[string]bool
 
-	// Keylime is only read if the file has Keylime hosts. KeylimeUnsupported is set if the plugin is too old for that.
+	// Keylime is read only if the file has Keylime hosts. KeylimeUnsupported is true if the plugin
+	// is too old to store Keylime records.
 	Keylime            *Attestations
 	KeylimeUnsupported bool
 
@@ -40,7 +49,7 @@ type Observed struct {
 	KnownRoots func() []string
 }
 
-// NewObserved returns a fleet without hosts.
+// NewObserved returns the state of a fleet that has no hosts.
 func NewObserved(f openbao.Fleet) *Observed {
 	return &Observed{
 		Fleet: f, Hosts: map[string]openbao.Host{}, Booted: map[string]*bootpolicy.State{},
@@ -50,7 +59,7 @@ func NewObserved(f openbao.Fleet) *Observed {
 	}
 }
 
-// Owners returns the host of each enrolled TPM.
+// TPMOwners maps each enrolled TPM ID to the name of its host.
 func (o *Observed) Owners() map[attest.TPMID]string {
 	owners := map[attest.TPMID]string{}
 	for name, record := range o.Hosts {
@@ -61,14 +70,14 @@ func (o *Observed) Owners() map[attest.TPMID]string {
 	return owners
 }
 
-// Enrol returns the change that makes a host of a TPM.
+// Enrol returns the change that enrols the TPM id as the named host.
 func (o *Observed) Enrol(host string, id attest.TPMID) openbao.Change {
 	return openbao.Write(o.hostPath(host), openbao.Fields{"tpm_ids": string(id), "roles": o.Role})
 }
 
 func (o *Observed) hostPath(host string) string { return o.AuthPath + "/host/" + host }
 
-// mountFor returns the PKI mount that signs a certificate, or "" if the fleet has none for it.
+// mountFor returns the PKI mount that issues c, or "" if the fleet has no such mount.
 func (o *Observed) mountFor(c program.Certificate) string { return mountInDocument(&o.Document, c) }
 
 func mountInDocument(d *joindoc.Document, c program.Certificate) string {
@@ -78,10 +87,11 @@ func mountInDocument(d *joindoc.Document, c program.Certificate) string {
 	return d.PKI.Path
 }
 
-// MountOf returns the PKI mount that signs the certificate of that name.
+// MountOf returns the PKI mount that issues the named certificate.
 func (o *Observed) MountOf(name string) string { return MountOf(&o.Document, name) }
 
-// MountOf returns the PKI mount of a join document that signs the certificate of that name.
+// MountOf returns the PKI mount that issues the named certificate, according to the join document
+// d.
 func MountOf(d *joindoc.Document, name string) string {
 	cert, _ := program.ByName(name)
 	return cmp.Or(mountInDocument(d, cert), d.PKI.Path)
@@ -91,7 +101,8 @@ func (o *Observed) rolePath(c Certificate) string {
 	return o.mountFor(c.Certificate) + "/roles/" + c.Role(c.Host)
 }
 
-// roleOwner returns the host that a PKI role is named after.
+// roleOwner returns the host name that prefixes a PKI role's name, such as web3 for
+// pki_int/roles/web3.nginx.
 func roleOwner(rolePath string) string {
 	host, _, _ := strings.Cut(path.Base(rolePath), ".")
 	return host

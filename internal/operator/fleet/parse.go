@@ -14,10 +14,11 @@ import (
 	"funlab.casa/omen/internal/util/pemutil"
 )
 
-// MaxSize is how long a fleet file can be: about 8,000 hosts.
+// MaxSize is the maximum size of a fleet file in bytes, which is enough for about 8,000 hosts.
 const MaxSize = 1 << 20
 
-// Parse reads the fleet file that errors call by this name. Every error is an *Error.
+// Parse parses and validates the content of a fleet file. The file name is used only in messages.
+// Every error is an *[Error].
 func Parse(file string, text []byte) (*Fleet, error) {
 	p := &parser{fleet: &Fleet{File: file}}
 	if len(text) > MaxSize {
@@ -49,7 +50,7 @@ func (p *parser) decode(text string) {
 	}
 }
 
-// parser fills a fleet and collects what is wrong.
+// parser builds a Fleet from TOML values and collects validation errors.
 type parser struct {
 	errorList
 	fleet  *Fleet
@@ -73,13 +74,14 @@ func (p *parser) parseDocument(table map[string]value) {
 	}
 }
 
-// checkCommonTable checks the defaults or a group, even if no host uses them.
+// checkCommonTable validates the defaults or a group, even if no host uses them.
 func (p *parser) checkCommonTable(table map[string]value) {
 	p.rejectUnknownKeys(table, commonKeys)
 	p.applySettings(new(Host), table, keyNames(commonKeys)...)
 }
 
-// rejectUnknownKeys refuses a key that is none, by the nearest that is.
+// rejectUnknownKeys records an error for each key of table that is not in keys, and suggests the
+// closest valid key.
 func (p *parser) rejectUnknownKeys(table map[string]value, keys []keySpec) {
 	for name, v := range table {
 		if !slices.ContainsFunc(keys, func(k keySpec) bool { return k.name == name }) {
@@ -88,7 +90,7 @@ func (p *parser) rejectUnknownKeys(table map[string]value, keys []keySpec) {
 	}
 }
 
-// subtable is the table of that name; none is an empty one.
+// subtable returns the named table in parent, or nil if it does not exist.
 func (p *parser) subtable(parent map[string]value, name string) map[string]value {
 	v, found := parent[name]
 	if !found {
@@ -121,10 +123,10 @@ func (p *parser) parseServers(table map[string]value) []string {
 	return addresses
 }
 
-// Address is an address of OpenBao in the spelling by which two are compared: in lower
-// case, and with its port.
+// NormalizeServerAddress returns an OpenBao address in a canonical format for comparison: in lower
+// case and with an explicit port.
 func Address(address string) (string, error) {
-	const mount = "auth/tpm" // any will do to judge an address
+	const mount = "auth/tpm" // any mount works, since only the address is used
 	audience, err := attest.Audience(address, "", mount)
 	return strings.TrimSuffix(audience, "||"+mount), err
 }

@@ -84,7 +84,7 @@ func TestParse(t *testing.T) {
 	}
 }
 
-// People write files in all editors.
+// Operators write fleet files with different editors and in different TOML styles.
 func TestParseAcceptsFormattingVariants(t *testing.T) {
 	for name, text := range map[string]string{
 		"as Windows writes it": "\ufeff" + strings.ReplaceAll(fullExampleFile, "\n", "\r\n"),
@@ -156,8 +156,8 @@ func TestParseRejectsInvalidFiles(t *testing.T) {
 	}
 }
 
-// A file of the size that is allowed took 18 GB. These are short enough to do no harm where
-// nobody refuses them.
+// Without the limits, a deeply nested file of the maximum size takes 18 GB to parse. These inputs
+// are small enough to be harmless if the limits stop working.
 func TestParseRejectsDeepNestingWithBoundedMemory(t *testing.T) {
 	const n = 2_000
 	var before, after runtime.MemStats
@@ -183,7 +183,8 @@ func TestParseRejectsDeepNestingWithBoundedMemory(t *testing.T) {
 	}
 }
 
-// A long list is mended at once.
+// TestParseReportsMultipleErrors checks that errors are sorted by line and truncated after
+// maxShownErrors.
 func TestParseReportsMultipleErrors(t *testing.T) {
 	text := serverLine
 	for i := range 30 {

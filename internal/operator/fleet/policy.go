@@ -15,12 +15,13 @@ import (
 	"funlab.casa/omen/internal/shared/keylimestate"
 )
 
-// joiningMarker stands above the policy of a host that omen apply has join, until it serves: a
-// host that has logged in once may have come no further.
+// joiningMarker is the first line of a host's policy from the time omen apply starts to join the
+// host until the host serves its certificates. A successful login is not enough, because the join
+// may have failed after it. OpenBao stores this text, so it must not be reworded.
 const joiningMarker = "# omen apply has this host join, and has not seen it serve yet\n"
 
-// planPolicy lets the host use its PKI roles, and no others of ours. A renamed host keeps what
-// operators have added to its policy.
+// planPolicy updates the host's policy so that it grants keptRoles and no other managed PKI role. A
+// renamed host keeps the rules that operators added to its policy.
 func (c *comparison) planPolicy(d *Difference, h *Host, keptRoles []string) {
 	stored, marker := c.observed.Policies[h.Name], ""
 	before, marked := strings.CutPrefix(stored, joiningMarker)
@@ -50,11 +51,11 @@ func (c *comparison) planPolicy(d *Difference, h *Host, keptRoles []string) {
 	}
 }
 
-// renderPolicy returns a host's policy with the rules for its PKI roles and its rights, and the same with the rules
-// for its reports.
+// renderPolicy returns two versions of the host's new policy. withoutReports has the updated rules
+// for its PKI roles and grants. complete also has the updated rules for its reports.
 func (c *comparison) renderPolicy(d *Difference, h *Host, keptRoles []string) (withoutReports, complete string, err error) {
 	desired := pkiRoleRules(keptRoles...) + c.grantRules(h.Name, d.newGrants...)
-	grantRules, _ := openbao.ParseRules(c.grantRules(cmp.Or(d.Was, h.Name), d.oldGrants...) + c.grantRules(h.Name, d.newGrants...)) // they were made here
+	grantRules, _ := openbao.ParseRules(c.grantRules(cmp.Or(d.Was, h.Name), d.oldGrants...) + c.grantRules(h.Name, d.newGrants...)) // generated rules always parse
 	withoutReports, err = replaceManagedRules(c.basePolicy(d), desired, func(r openbao.Rule) bool {
 		path := strings.Replace(r.Path, "/sign/", "/roles/", 1)
 		_, managed := c.managedCertificate(path)
@@ -72,8 +73,9 @@ func (c *comparison) renderPolicy(d *Difference, h *Host, keptRoles []string) (w
 	return withoutReports, complete, err
 }
 
-// basePolicy returns the text that a host's policy is made from. What a new or renamed host has
-// under its name is of a host that had the name before.
+// basePolicy returns the existing policy text on which the host's new policy is based. For a new or
+// renamed host, it ignores any policy under the host's new name, because that belonged to an
+// earlier host with the same name.
 func (c *comparison) basePolicy(d *Difference) string {
 	name := d.Host
 	if d.New || d.Was != "" {
@@ -82,7 +84,8 @@ func (c *comparison) basePolicy(d *Difference) string {
 	return strings.TrimPrefix(c.observed.Policies[name], joiningMarker)
 }
 
-// pkiRoleRules returns the part of a host's policy for its PKI roles: to sign, and to read their names.
+// pkiRoleRules returns the policy rules that allow a host to request certificates from the given
+// PKI roles and to read the roles' allowed names.
 func pkiRoleRules(rolePaths ...string) (text string) {
 	for _, path := range rolePaths {
 		text += fmt.Sprintf(signRuleFormat, strings.Replace(path, "/roles/", "/sign/", 1)) + formatRule(path, "read")
@@ -101,8 +104,9 @@ func formatRule(path, capability string) string {
 	return fmt.Sprintf("path %q {\n  capabilities = [%q]\n}\n", path, capability)
 }
 
-// replaceManagedRules replaces our rules by the wanted ones. All other text stays, and so do
-// rules of ours that were only formatted.
+// replaceManagedRules replaces the managed rules in the policy text with the desired rules, and
+// preserves all other text. If the managed rules differ only in formatting, it returns text
+// unchanged.
 func replaceManagedRules(text, desired string, isManaged func(openbao.Rule) bool) (string, error) {
 	if strings.HasPrefix(strings.TrimSpace(text), "{") {
 		return "", errors.New("it is in JSON")
@@ -121,7 +125,7 @@ func replaceManagedRules(text, desired string, isManaged func(openbao.Rule) bool
 	return text + desired, err
 }
 
-// hasRules reports whether a policy has these rules, however they are formatted.
+// hasRules reports whether policy contains every rule in text, regardless of formatting.
 func hasRules(policy openbao.Rules, text string) bool {
 	desired, err := openbao.ParseRules(text)
 	return err == nil && !slices.ContainsFunc(desired, func(r openbao.Rule) bool { return !slices.ContainsFunc(policy, r.Equal) })

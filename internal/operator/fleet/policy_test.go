@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// A policy that was only formatted is no difference, and its roles are still ours. One that allows
-// something else is corrected.
+// TestReformattedPolicyIsNotADifference checks that reformatting a policy causes no change and
+// leaves its PKI roles managed, and that a policy with different permissions is corrected.
 func TestReformattedPolicyIsNotADifference(t *testing.T) {
 	observed := newEmptyObserved()
 	for _, change := range mustCompare(t, mustParse(t, customProgramsFile), observed, Options{}).Changes() {

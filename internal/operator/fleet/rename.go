@@ -11,7 +11,8 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// hostRecord returns the record of a host: under its name, or still under the one that it had.
+// hostRecord returns the record of h in OpenBao. It looks up the current name first, and then the
+// previous name.
 func (c *comparison) hostRecord(h *Host) (record openbao.Host, enrolled bool) {
 	if record, enrolled = c.observed.Hosts[h.Name]; !enrolled {
 		record, enrolled = c.observed.Hosts[h.Was]
@@ -19,20 +20,21 @@ func (c *comparison) hostRecord(h *Host) (record openbao.Host, enrolled bool) {
 	return record, enrolled
 }
 
-// renamedTo returns the host of the file that takes over an earlier name's record and permissions, or nil.
+// renamedTo returns the host in the file that takes over the record and permissions of the given
+// previous name, or nil if there is no such host.
 func (c *comparison) renamedTo(name string) *Host {
 	_, oldExists := c.observed.Hosts[name]
 	h := c.byPreviousName[name]
 	if h == nil {
 		return nil
 	}
-	if _, newExists := c.observed.Hosts[h.Name]; oldExists && newExists { // two machines
+	if _, newExists := c.observed.Hosts[h.Name]; oldExists && newExists { // both names are enrolled, so they are different hosts
 		return nil
 	}
 	return h
 }
 
-// previousNames returns the names that a host has for a certificate under its old name.
+// previousNames returns the names that the PKI role for cert allows under the host's previous name.
 func (c *comparison) previousNames(d *Difference, cert Certificate) []string {
 	cert.Host = d.Was
 	if role := c.observed.Roles[c.observed.rolePath(cert)]; role != nil {
@@ -41,8 +43,9 @@ func (c *comparison) previousNames(d *Difference, cert Certificate) []string {
 	return nil
 }
 
-// planRename gives the record its new name once the roles and the policy of that name exist. Then it
-// deletes those of the old name, also if an earlier run has stopped in between.
+// planRename renames the host record, and must run after the PKI roles and the policy for the new
+// name are planned. It then deletes the roles and the policy of the previous name, including any
+// that an interrupted run left behind.
 func (c *comparison) planRename(d *Difference, h *Host) {
 	switch {
 	case h.Was == "":
@@ -57,7 +60,7 @@ func (c *comparison) planRename(d *Difference, h *Host) {
 	for _, path := range slices.Sorted(slices.Values(c.managedRoles[h.Was])) {
 		cert, _ := c.managedCertificate(path)
 		c.releaseNames(d, cert, c.observed.Roles[path])
-		if d.Was != "" && d.certificateNames[cert.Name] == nil { // the file does not give it this program
+		if d.Was != "" && d.certificateNames[cert.Name] == nil { // the file no longer lists this program
 			d.recordNameChanges(cert.Name, c.observed.Roles[path].Names(), nil)
 		}
 		d.addChange(openbao.Delete(path))
@@ -73,7 +76,8 @@ func (c *comparison) planRename(d *Difference, h *Host) {
 	}
 }
 
-// unmanagedRoles returns the PKI roles that are named after a host, and that operators have made.
+// unmanagedRoles returns the sorted paths of the PKI roles that are named after host but were
+// created by an operator.
 func (c *comparison) unmanagedRoles(host string) (paths []string) {
 	for path := range c.observed.Roles {
 		if roleOwner(path) == host && !slices.Contains(c.managedRoles[host], path) {

@@ -12,40 +12,45 @@ import (
 	"funlab.casa/omen/internal/shared/joindoc"
 )
 
-// RestoreWarning lists what an operator has to repeat after OpenBao was restored from a snapshot.
+// RestoreWarning lists the actions that an operator has to repeat after restoring OpenBao from a
+// snapshot.
 const RestoreWarning = "A restore undoes all changes since the snapshot. Repeat any quarantines, host removals, TPM replacements and bans, " +
 	"certificate revocations, changes of secrets, policies and boot baselines, and CA replacements."
 
-// RootState says how the roots that a host reports relate to the CA that issues its certificates.
+// RootState describes how the roots that a host trusts relate to the CA that issues its
+// certificates.
 type RootState int
 
-// The states of a host's roots.
+// Values of [RootState].
 const (
-	// RootsMatch means that the host accepts the issuing CA, or that there is nothing to compare.
+	// RootsMatch means that the host trusts the issuing CA, or that there is nothing to compare.
 	RootsMatch RootState = iota
-	// RootsBehind means that the host has missed a change of the fleet's roots. A join repairs that.
+	// RootsBehind means that the host has missed a change of the fleet's roots. Joining again fixes
+	// that.
 	RootsBehind
-	// RootsAhead means that the host has moved on from the root that OpenBao issues from, as after a
-	// restore of an older snapshot. That root may have been retired because it was stolen.
+	// RootsAhead means that the host has already retired the root from which OpenBao issues, which
+	// happens after an older snapshot is restored. The root may have been retired because its key
+	// was stolen.
 	RootsAhead
 )
 
 // RootCheck compares the roots that hosts report with the issuing CA of one PKI mount.
 type RootCheck struct {
 	listedRoots []*x509.Certificate // the mount's roots in the join document
-	issuerRoots []*x509.Certificate // those of them that the issuing CA leads to
+	issuerRoots []*x509.Certificate // the listed roots to which the issuing CA chains
 	digest      string
 	knownRoots  func() []string
 }
 
-// NewRootCheck returns the check for a mount of the join document with this digest. chain is that
-// of the issuing CA. knownRoots returns the fingerprints of the roots in all stored join documents;
-// it is only called for a host that lacks a root.
+// NewRootCheck returns the check for one mount of the join document with the given digest. chain is
+// the chain of the mount's issuing CA. knownRoots returns the fingerprints of the roots in all
+// stored join documents, and is called only for a host that lacks the issuing root.
 func NewRootCheck(mount joindoc.Mount, chain []*x509.Certificate, digest string, knownRoots func() []string) RootCheck {
 	return RootCheck{listedRoots: mount.Roots(), issuerRoots: mount.RootsAbove(chain), digest: digest, knownRoots: knownRoots}
 }
 
-// Compare returns the state of a host's roots, and the root that the host lacks, if any.
+// Compare returns the state of the roots in a host's report. Unless the state is [RootsMatch], it
+// also returns the root that the host lacks.
 func (c RootCheck) Compare(r *report.Report) (RootState, *x509.Certificate) {
 	trusted := slices.Concat(r.Roots, r.SystemRoots)
 	isTrusted := func(root *x509.Certificate) bool { return slices.Contains(trusted, report.Digest(root.Raw)) }
@@ -59,7 +64,7 @@ func (c RootCheck) Compare(r *report.Report) (RootState, *x509.Certificate) {
 	return RootsBehind, missing
 }
 
-// rootChecks returns the check for each PKI mount of the fleet.
+// rootChecks returns a [RootCheck] for each PKI mount of the fleet, keyed by mount path.
 func (o *Observed) rootChecks() map[string]RootCheck {
 	checks := map[string]RootCheck{}
 	for _, mount := range o.PKIs() {
@@ -68,8 +73,8 @@ func (o *Observed) rootChecks() map[string]RootCheck {
 	return checks
 }
 
-// TrustRootCommand returns the command by which an operator makes hosts trust the roots of a join
-// document, although they have retired them.
+// TrustRootCommand returns the omen apply command that makes hosts trust the roots of document
+// again after they have retired them.
 func TrustRootCommand(document *joindoc.Document) string {
 	var flags []string
 	for _, fingerprint := range RootDigests(document) {
@@ -78,11 +83,12 @@ func TrustRootCommand(document *joindoc.Document) string {
 	return "omen apply " + strings.Join(flags, " ")
 }
 
-// compareRoots finds a host that would reject the certificates which OpenBao issues now. An equal
-// join document is no proof, because hosts follow a CA replacement without joining again.
+// compareRoots records a drift if the host would reject the certificates that OpenBao now issues. A
+// matching join document does not rule that out, because hosts follow a CA rotation without joining
+// again.
 func (dc *driftCollector) compareRoots(r *report.Report) {
 	if len(dc.options.TrustRoots) > 0 {
-		dc.needsJoin = true // after a restore, the stored report is also from the snapshot
+		dc.needsJoin = true // after a restore, the stored report is outdated too
 	}
 	for _, mount := range dc.requiredMounts(dc.host) {
 		state, root := dc.rootChecks[mount].Compare(r)
@@ -98,14 +104,14 @@ func (dc *driftCollector) compareRoots(r *report.Report) {
 	}
 }
 
-// isNewMount reports whether the fleet has moved to a mount since the host joined. The host cannot
+// isNewMount reports whether the fleet has switched to mount since the host joined. A host cannot
 // have retired a root of a mount that it has never used.
 func (c *comparison) isNewMount(r *report.Report, mount string) bool {
 	joinedWith := c.observed.Earlier[r.Document]
 	return joinedWith != nil && !slices.Contains(openbao.Fleet{Document: *joinedWith}.Mounts(), mount)
 }
 
-// requiredMounts returns the PKI mounts whose roots a host needs.
+// requiredMounts returns the PKI mounts whose roots the host has to trust.
 func (c *comparison) requiredMounts(h *Host) (mounts []string) {
 	if h.Trust == On {
 		mounts = append(mounts, c.observed.PKI.Path)
@@ -116,30 +122,34 @@ func (c *comparison) requiredMounts(h *Host) (mounts []string) {
 	return mounts
 }
 
-// isUnrecorded reports whether a host has a certificate that OpenBao should know, but does not.
+// isUnrecorded reports whether OpenBao should have stored the certificate with this serial number.
+// The caller has already found that OpenBao does not have it.
 func (dc *driftCollector) isUnrecorded(r *openbao.Report, cert Certificate, serial string) bool {
 	if dc.isNewMount(&r.Report, dc.observed.MountOf(cert.Name)) {
-		return false // the certificate is in the mount that the fleet used before
+		return false // the certificate is stored in the previous mount
 	}
 	role := dc.observed.Roles[dc.observed.rolePath(cert)]
 	return (role == nil || !role.NoStore) && openbao.IsSerialNumber(serial) && r.ExpectsRecords(dc.observed.Time)
 }
 
-// warnAboutRestore warns once if any host shows that OpenBao has gone back in time.
+// warnAboutRestore adds one warning if any drift indicates that OpenBao was restored from an older
+// snapshot.
 func (c *comparison) warnAboutRestore() {
 	if slices.ContainsFunc(c.diff.Gaps, func(drift *Gap) bool { return drift.NeedsRoot || drift.unrecorded }) {
 		c.warnf("OpenBao seems to have been restored from an older snapshot. %s", RestoreWarning)
 	}
 }
 
-// checkTrustRoots refuses a fingerprint that is not that of a root of the fleet.
+// checkTrustRoots rejects each --trust-root fingerprint that does not belong to one of the fleet's
+// roots.
 func (c *comparison) checkTrustRoots() {
 	for _, fingerprint := range Minus(c.options.TrustRoots, RootDigests(&c.observed.Document)...) {
 		c.add(0, "omen ca shows the fingerprints", "--trust-root: the fleet has no root with the SHA-256 %s", fingerprint)
 	}
 }
 
-// RootDigests returns the fingerprints of the roots that join documents list.
+// RootDigests returns the fingerprints of all roots in the given join documents, without
+// duplicates.
 func RootDigests(documents ...*joindoc.Document) (digests []string) {
 	for _, document := range documents {
 		for _, mount := range document.PKIs() {

@@ -54,7 +54,7 @@ func TestIsLifetimeOutdated(t *testing.T) {
 		{defaultTTL + backdated, defaultTTL, false},
 		{defaultTTL + backdated, 7 * defaultTTL, true},
 		{defaultTTL + backdated, time.Hour, true},
-		{8*time.Hour + backdated, defaultTTL, false}, // the host's own ttl
+		{8*time.Hour + backdated, defaultTTL, false}, // a shorter ttl from the host's agent.toml
 	} {
 		if got := LifetimeLags(tc.actual, tc.desired); got != tc.want {
 			t.Errorf("LifetimeLags(%s, %s) = %t", tc.actual, tc.desired, got)

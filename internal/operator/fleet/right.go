@@ -12,7 +12,8 @@ import (
 	"funlab.casa/omen/internal/shared/program"
 )
 
-// grantRules returns the part of a host's policy that its secrets need, and its right to quarantine.
+// grantRules returns the policy rules for the given grants. A grant allows the host either to read
+// a secret or to quarantine other hosts.
 func (c *comparison) grantRules(host string, grants ...program.Extra) (text string) {
 	for _, e := range grants {
 		if e.Kind == program.Secret {
@@ -24,14 +25,16 @@ func (c *comparison) grantRules(host string, grants ...program.Extra) (text stri
 	return text
 }
 
-// currentGrants returns the rights that omen has given a host. Other rules for these paths are an operator's.
+// currentGrants returns the grants that omen has written to the host's policy. Rules for the same
+// paths with different content belong to an operator and are ignored.
 func (c *comparison) currentGrants(d *Difference) []program.Extra {
-	policy, _ := openbao.ParseRules(c.basePolicy(d)) // one that is invalid has no rules of ours
+	policy, _ := openbao.ParseRules(c.basePolicy(d)) // an invalid policy has no managed rules
 	host := cmp.Or(d.Was, d.Host)
 	return Where(buildExtras(SecretsIn(policy, host), false, false, true), func(e program.Extra) bool { return hasRules(policy, c.grantRules(host, e)) })
 }
 
-// SecretsIn returns the sorted names of a host's own secrets that a policy has a rule for.
+// SecretsInPolicy returns the sorted names of the secrets below kv/data/hosts/HOST for which policy
+// has a rule.
 func SecretsIn(policy openbao.Rules, host string) (names []string) {
 	for _, rule := range policy {
 		if name, ok := strings.CutPrefix(rule.Path, "kv/data/"+OwnSecret(host, "")); ok && program.CheckSecret(name) == nil {
@@ -42,7 +45,8 @@ func SecretsIn(policy openbao.Rules, host string) (names []string) {
 	return names
 }
 
-// planGrants decides which rights a host has after the changes. It keeps unlisted ones unless they are pruned.
+// planGrants determines which grants the host has after the changes. The host keeps grants that the
+// file does not list, unless shouldRemove returns true for them.
 func (c *comparison) planGrants(d *Difference, h *Host) {
 	d.oldGrants, d.newGrants = c.currentGrants(d), buildExtras(h.Secrets, false, false, h.Quarantine == On)
 	for _, e := range Minus(d.newGrants, d.oldGrants...) {
@@ -58,7 +62,8 @@ func (c *comparison) planGrants(d *Difference, h *Host) {
 	}
 }
 
-// shouldRemove reports whether a host loses something that the file does not list.
+// shouldRemove reports whether the host should lose e, which the file does not list. That requires
+// pruning, or an explicit false for trust or quarantine.
 func (c *comparison) shouldRemove(h *Host, e program.Extra) bool {
 	return c.options.Prune || isTrust(e) && h.Trust == Off || e.Kind == program.Quarantine && h.Quarantine == Off
 }

@@ -7,14 +7,14 @@ import (
 	"slices"
 )
 
-// Schema is the form of a fleet file as editors read it (JSON schema, draft 7), from the
-// lists that the parser goes by.
+// Schema returns the JSON schema (draft 7) of a fleet file, for use in editors. It is generated
+// from the same key lists that the parser uses.
 func Schema() map[string]any {
 	top := propertySchemas(topLevelKeys)
 	top["defaults"] = objectSchema(commonKeys, "defaults")
 	top["group"] = namedTablesSchema(objectSchema(commonKeys, "group"), nil)
 	host := objectSchema(allHostKeys(), "host")
-	host["additionalProperties"] = stringListSchema // other programs
+	host["additionalProperties"] = stringListSchema // programs without a built-in profile
 	host["propertyNames"] = map[string]any{"pattern": "^[a-z][a-z0-9_-]*$"}
 	top["host"] = namedTablesSchema(host, map[string]any{"pattern": "^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$"})
 	return map[string]any{
@@ -27,7 +27,8 @@ func objectSchema(keys []keySpec, name string) map[string]any {
 	return map[string]any{"type": "object", "description": topLevelHelp(name), "properties": propertySchemas(keys), "additionalProperties": false}
 }
 
-// namedTablesSchema is a table of tables, whose names the operator chooses.
+// namedTablesSchema returns the schema of a table whose keys the operator chooses and whose values
+// match item. If nameSchema is not nil, the keys must match it.
 func namedTablesSchema(item, nameSchema map[string]any) map[string]any {
 	schema := map[string]any{"type": "object", "description": item["description"], "additionalProperties": item}
 	if nameSchema != nil {

@@ -33,7 +33,7 @@ func compileSchema(t *testing.T) *jsonschema.Schema {
 	return compiled
 }
 
-// validateWithSchema is what an editor says of a fleet file.
+// validateWithSchema validates a fleet file against the JSON schema, as an editor would.
 func validateWithSchema(t *testing.T, s *jsonschema.Schema, text string) error {
 	t.Helper()
 	var tables map[string]any
@@ -51,8 +51,8 @@ func validateWithSchema(t *testing.T, s *jsonschema.Schema, text string) error {
 	return s.Validate(document)
 }
 
-// An editor shows no error where omen takes a file, and shows those that need no
-// comparison of two hosts.
+// TestSchemaAgreesWithParser checks that the schema accepts files that the parser accepts, and
+// rejects invalid files whose error does not involve a comparison of two hosts.
 func TestSchemaAgreesWithParser(t *testing.T) {
 	s := compileSchema(t)
 	for _, text := range []string{fullExampleFile, serverLine, serverLine + "[host.a]\nboot = \"watch\"\nttl = \"24h\"\nshop = [\"a.test\"]\n"} {
@@ -75,7 +75,8 @@ func TestSchemaAgreesWithParser(t *testing.T) {
 	}
 }
 
-// Every key has a help, which is what editors show, and one place.
+// TestKeysAreUniqueAndDocumented checks that no key is listed twice, and that every key has a
+// schema and a help text for editors.
 func TestKeysAreUniqueAndDocumented(t *testing.T) {
 	for _, keys := range [][]keySpec{topLevelKeys, commonKeys, allHostKeys()} {
 		names := keyNames(keys)

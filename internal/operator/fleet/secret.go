@@ -12,10 +12,11 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// OwnSecret returns the path of a host's own secret, below kv/.
+// HostSecretPath returns the path of a host-specific secret, relative to kv/.
 func OwnSecret(host, name string) string { return "hosts/" + host + "/" + name }
 
-// SharedSecret returns the path of the secret for hosts without one of their own, below kv/.
+// SharedSecretPath returns the path of a shared secret, relative to kv/. A host falls back to this
+// path if it has no host-specific secret of that name.
 func SharedSecret(name string) string { return "shared/" + name }
 
 func (h *Host) parseSecrets(v value) (valid bool, message, hint string) {
@@ -32,7 +33,8 @@ func (h *Host) parseSecrets(v value) (valid bool, message, hint string) {
 	return valid, "secrets is not a list of names", `use secrets = ["NAME"]`
 }
 
-// ToAsk returns the paths below kv/ whose values a comparison with this host depends on.
+// SecretPathsToCheck returns the paths below kv/ that the caller must look up in
+// [Observed.SecretExists] before comparing h.
 func (o *Observed) ToAsk(h *Host) (paths []string) {
 	_, isRenamed := o.Hosts[h.Was]
 	for _, name := range h.Secrets {
@@ -46,8 +48,8 @@ func (o *Observed) ToAsk(h *Host) (paths []string) {
 	return paths
 }
 
-// SecretState returns the state of a secret in a report, which may be nil. It returns "" for
-// a secret that the host does not ask for.
+// SecretState returns the state of the named secret in r. It returns "" if r is nil or the host is
+// not configured to fetch that secret.
 func SecretState(r *report.Report, name string) report.SecretState {
 	if r != nil {
 		if i := slices.IndexFunc(r.Secrets, func(s report.Secret) bool { return s.Name == name }); i >= 0 {
@@ -57,13 +59,14 @@ func SecretState(r *report.Report, name string) report.SecretState {
 	return ""
 }
 
-// isKnownMissing reports that a path below kv/ is known to have no value.
+// isKnownMissing reports whether a path below kv/ was checked and has no value.
 func (o *Observed) isKnownMissing(path string) bool {
 	hasValue, known := o.Values[path]
 	return known && !hasValue
 }
 
-// checkSecrets refuses secrets without KV version 2, and a renaming that would lose a host's own.
+// checkSecrets rejects secrets unless kv/ is a KV version 2 mount. It also rejects a rename that
+// would make a host lose a host-specific secret.
 func (c *comparison) checkSecrets() {
 	for _, h := range c.fleet.Hosts {
 		for _, name := range h.Secrets {
@@ -86,15 +89,17 @@ func (c *comparison) checkSecrets() {
 	}
 }
 
-// mayLoseSecret reports whether a host is about to be renamed, and the token may not check that its own
-// secret has been copied to the new name. The host deletes a secret that has no value.
+// mayLoseSecret reports whether h is about to be renamed and omen cannot confirm that its
+// host-specific secret was copied to the new name, for example because the token lacks permission.
+// This matters because the host deletes its copy of a secret that has no value.
 func (o *Observed) mayLoseSecret(h *Host, secret string) bool {
 	_, oldExists := o.Hosts[h.Was]
 	_, newExists := o.Hosts[h.Name]
 	return oldExists && !newExists && !o.isKnownMissing(OwnSecret(h.Was, secret)) && !o.Values[OwnSecret(h.Name, secret)]
 }
 
-// compareSecrets names the secrets that have no value, or that the host has not got. The report may be nil.
+// compareSecrets records a drift for each secret that has no value, or that the host has not
+// fetched or cannot use. r may be nil.
 func (dc *driftCollector) compareSecrets(r *report.Report) {
 	for _, name := range dc.host.Secrets {
 		switch hostPath := OwnSecret(dc.host.Name, name); {

@@ -4,7 +4,7 @@ package fleet
 
 import "slices"
 
-// Union returns a list followed by those of the items that it lacks.
+// Union returns list followed by the items that it does not contain yet. It does not modify list.
 func Union[T comparable](list []T, items ...T) []T {
 	list = slices.Clip(list)
 	for _, item := range items {
@@ -15,15 +15,15 @@ func Union[T comparable](list []T, items ...T) []T {
 	return list
 }
 
-// Minus returns a copy of a list without these items.
+// Subtract returns a copy of list without the given items.
 func Minus[T comparable](list []T, items ...T) []T {
 	return slices.DeleteFunc(slices.Clone(list), func(item T) bool { return slices.Contains(items, item) })
 }
 
-// SameSet reports whether two lists have the same items, in any order.
+// SameSet reports whether a and b contain the same items, ignoring order and duplicates.
 func SameSet[T comparable](a, b []T) bool { return len(Minus(a, b...))+len(Minus(b, a...)) == 0 }
 
-// Where returns a copy of a list with the items that fit.
+// Filter returns a copy of list with only the items for which keep returns true.
 func Where[T any](list []T, keep func(T) bool) []T {
 	return slices.DeleteFunc(slices.Clone(list), func(item T) bool { return !keep(item) })
 }

@@ -8,8 +8,9 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// checkUniqueness judges what no host is wrong in by itself: two with one TPM, or with one name.
-// A name counts by usage: a host that may serve it for apache can show it as nginx.
+// checkUniqueness rejects conflicts between hosts: two hosts with the same TPM, previous name or
+// certificate name. Certificate names are compared by key usage rather than by program, because a
+// host could use a server certificate for apache to impersonate another host's nginx.
 func (p *parser) checkUniqueness() {
 	tpmOwners, claimOwners := map[attest.TPMID]string{}, map[Claim]string{}
 	previousNames := map[string]bool{}
@@ -37,5 +38,5 @@ func (p *parser) checkUniqueness() {
 	}
 }
 
-// Common reports whether several hosts may have the name.
+// IsShared reports whether several hosts may have name in their certificates.
 func (f *Fleet) Common(name string) bool { return Everywhere(name) || slices.Contains(f.Shared, name) }

@@ -11,16 +11,17 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// UncertifiedLine returns the line of a fleet file that admits a TPM without an EK certificate.
+// UncertifiedLine returns the fleet file line that admits a TPM without an EK certificate.
 func UncertifiedLine(id attest.TPMID) string {
 	return fmt.Sprintf("tpm = %q", attest.UncertifiedPrefix+string(id))
 }
 
-// planUncertified lets a host log in without an EK certificate, if the file says so. Both the role and
-// the host's record must allow that, so the role's change admits no other TPM.
+// planUncertified allows a host to log in without an EK certificate if the file marks its TPM as
+// uncertified. Both the auth role and the host record must allow such a login, so changing the role
+// admits no other TPM.
 //
-// It never withdraws the permission, but notes it: the operator may have granted it with bao, and
-// the host could not renew without it.
+// It never withdraws the permission and only warns about it, because the operator may have granted
+// it with the bao CLI, and the host could not renew without it.
 func (c *comparison) planUncertified(d *Difference, h *Host, record openbao.Host) {
 	const class = string(attest.ClassUncertified)
 	path := c.observed.hostPath(h.Name)
@@ -45,8 +46,8 @@ func (c *comparison) planUncertified(d *Difference, h *Host, record openbao.Host
 	}
 }
 
-// getsUncertifiedTPM reports whether a host gets a new TPM without an EK certificate. The host has
-// to join again, because its agent.toml needs a setting for that.
+// getsUncertifiedTPM reports whether the host's TPM is being replaced by a TPM without an EK
+// certificate. The host then has to join again, because its agent.toml needs an additional setting.
 func getsUncertifiedTPM(h *Host, record openbao.Host) bool {
 	return h.Uncertified && hasNewTPM(h, record)
 }

@@ -26,8 +26,8 @@ func TestUncertifiedIsGrantedOnlyByPrefix(t *testing.T) {
 	)
 	id, otherID := testTPMID("a"), testTPMID("b")
 	for name, tt := range map[string]struct {
-		value                   string // of tpm
-		hostAllows, roleAccepts bool   // by the record, by the role
+		value                   string // value of the tpm key
+		hostAllows, roleAccepts bool   // state of the host record and the auth role
 		want                    []string
 	}{
 		"plain ID":                     {value: id},

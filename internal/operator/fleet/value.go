@@ -8,18 +8,18 @@ import (
 	"github.com/BurntSushi/toml"
 )
 
-// value is one of the file, which knows its place.
+// value is an undecoded TOML value that can report its line number.
 type value struct {
 	meta *toml.MetaData
 	raw  toml.Primitive
 }
 
-// asString is the value, if it is a text.
+// asString decodes the value as a string.
 func (v value) asString() (text string, ok bool) {
 	return text, v.meta.PrimitiveDecode(v.raw, &text) == nil
 }
 
-// asSwitch is the value, if it is true or false.
+// asSwitch decodes the value as a boolean. It returns [Unset] for any other type.
 func (v value) asSwitch() Switch {
 	var on bool
 	switch err := v.meta.PrimitiveDecode(v.raw, &on); {
@@ -31,7 +31,7 @@ func (v value) asSwitch() Switch {
 	return Off
 }
 
-// asStrings is the value, if it is a list of texts or a single one.
+// asStrings decodes the value as a list of strings. It treats a single string as a list of one.
 func (v value) asStrings() (list []string, ok bool) {
 	if text, ok := v.asString(); ok {
 		return []string{text}, true
@@ -42,10 +42,10 @@ func (v value) asStrings() (list []string, ok bool) {
 	return list, true
 }
 
-// asTable is the value, if it is a table.
+// asTable decodes the value as a table.
 func (v value) asTable() (table map[string]value, ok bool) {
 	var raw map[string]toml.Primitive
-	if v.meta.PrimitiveDecode(v.raw, &raw) != nil || raw == nil { // which is how the library passes over a number
+	if v.meta.PrimitiveDecode(v.raw, &raw) != nil || raw == nil { // a number decodes to nil without an error
 		return nil, false
 	}
 	return wrapValues(v.meta, raw), true
@@ -59,14 +59,15 @@ func wrapValues(meta *toml.MetaData, raw map[string]toml.Primitive) map[string]v
 	return table
 }
 
-// failingUnmarshaler takes no value, and has the library say on which line it stands.
+// failingUnmarshaler always fails to decode. The resulting error from the TOML library contains the
+// value's line number.
 type failingUnmarshaler struct{}
 
-// UnmarshalTOML refuses.
+// UnmarshalTOML implements toml.Unmarshaler. It always returns an error.
 func (*failingUnmarshaler) UnmarshalTOML(any) error { return errors.New("refused") }
 
-// line is where the value begins. A table that no line of its own opens begins with its
-// first value.
+// line returns the line number on which the value starts. For an implicit table, which has no
+// header line, it returns the line of the table's first value.
 func (v value) line() int {
 	var parseErr toml.ParseError
 	if errors.As(v.meta.PrimitiveDecode(v.raw, new(failingUnmarshaler)), &parseErr) && parseErr.Position.Line > 0 {

@@ -11,7 +11,8 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 )
 
-// planSSH decides what omen apply does on a host by ssh: have it join, renew, or upgrade its agent.
+// planSSH decides whether omen apply connects to the host over SSH, and whether the host then
+// joins, renews or upgrades omen-agent.
 func (c *comparison) planSSH(d *Difference, h *Host, record openbao.Host, dc *driftCollector) {
 	isNamed := slices.Contains(c.options.Named, h.Name)
 	d.firstJoin = !record.Seen() || strings.HasPrefix(c.observed.Policies[h.Name], joiningMarker)
@@ -30,20 +31,26 @@ func (c *comparison) planSSH(d *Difference, h *Host, record openbao.Host, dc *dr
 	}
 }
 
-// usesSSH reports whether ssh is used for a host. One with a TPM ID in the file is enrolled without
-// ssh, unless that TPM is uncertified and needs a setting on the host. A blocked host cannot log in.
+// usesSSH reports whether omen may connect to the host over SSH. With [Options.NoSSH] it never
+// does. Otherwise it always connects to a host that the operator named, and skips a blocked host,
+// which could not log in.
+//
+// A host with a TPM ID in the file is enrolled without SSH, unless the TPM is uncertified, which
+// needs a setting on the host. After its first login, omen connects to such a host if the file sets
+// "ssh" for it.
 func (c *comparison) usesSSH(h *Host, record openbao.Host, isNamed bool) bool {
 	_, hasSSH := h.values["ssh"]
 	return !c.options.NoSSH && (isNamed || !record.Blocked() && (h.TPM == "" || h.Uncertified || hasSSH && record.Seen()))
 }
 
-// Upgrade is the installation of a package on a host.
+// Upgrade describes the installation of an omen-agent package on a host.
 type Upgrade struct {
 	From string `json:"from,omitempty"` // "" if the host has not reported its version
 	To   string `json:"to"`
 }
 
-// planUpgrade notes that a host may need the package. A newer agent is only replaced on a named host.
+// planUpgrade sets d.Upgrade and returns true if the host may need the package. An agent whose
+// reported version is not known to be older is replaced only if the operator named the host.
 func (c *comparison) planUpgrade(d *Difference, h *Host, record openbao.Host, isNamed bool) bool {
 	u := &Upgrade{To: c.options.Version}
 	if record.Report != nil {
@@ -59,8 +66,8 @@ func (c *comparison) planUpgrade(d *Difference, h *Host, record openbao.Host, is
 	return true
 }
 
-// CompareVersions orders two versions as programs and packages write them: v0.3.0-rc1, 0.3.0~rc1.
-// It reports false if one is no version.
+// CompareVersions compares two versions and returns -1, 0 or 1. It accepts both the binary's format
+// (v0.3.0-rc1) and the package format (0.3.0~rc1). known is false if either version is invalid.
 func CompareVersions(a, b string) (order int, known bool) {
 	versionA, errA := version.NewSemver(strings.ReplaceAll(a, "~", "-"))
 	versionB, errB := version.NewSemver(strings.ReplaceAll(b, "~", "-"))

@@ -7,7 +7,8 @@ import (
 	"strings"
 )
 
-// A column is what a list says of a host. Programs have columns by their own words.
+// A column identifies the meaning of a column in a host list. In addition to these constants, the
+// name of a program is a valid column.
 type column string
 
 const (
@@ -22,8 +23,9 @@ const (
 	portColumn    column = "port"
 )
 
-// columnHeaders are how lists call the columns, without blanks and signs, also where a spreadsheet
-// puts semicolons. Where a list has two of them, the first counts.
+// columnHeaders lists the accepted headers for each column, in lower case and without spaces or
+// punctuation. It includes German and French headers, from locales whose spreadsheets use
+// semicolons. If a list has several headers for one column, the header that comes first here wins.
 var columnHeaders = map[column][]string{
 	hostColumn: {"host", "hostname", "inventoryhostname", "servername", "computername", "machinename", "devicename", "nodename", "vmname", "rechnername", "nomdhôte",
 		"server", "computer", "machine", "node", "vm", "name", "fqdn", "dnsname"},
@@ -36,10 +38,11 @@ var columnHeaders = map[column][]string{
 	portColumn:    {"sshport", "ansibleport", "ansiblesshport"},
 }
 
-// columnPriority is in which columns choose their titles.
+// columnPriority is the order in which columns are matched, which matters for headers that fit more
+// than one column.
 var columnPriority = []column{hostColumn, namesColumn, addressColumn, programColumn, tpmColumn, ekColumn, userColumn, portColumn}
 
-// matchColumns says what each title of a list stands for, and which titles stand for nothing.
+// matchColumns returns the column for each header, and the headers that it does not recognize.
 func matchColumns(headers []string) (columns []column, unused []string) {
 	columns = make([]column, len(headers))
 	normalized := make([]string, len(headers))

@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package inventory makes a fleet file of what exists already: an OpenBao that was
-// set up by hand, or a list of machines, as a table or in JSON.
+// Package inventory generates a fleet file from existing data, for omen import. [FromOpenBao] reads
+// the hosts of an OpenBao that was set up manually. [FromList] parses a list of machines in CSV or
+// JSON. Both return an [Inventory], and [Inventory.FleetFile] renders it as TOML.
 //
-// It guesses nothing. What a list does not say stands in the file as a comment, for a
-// person to finish, and a faulty row is named by its line. It changes nothing in
-// OpenBao, and writes no file.
+// The package does not guess. A value that the source lacks becomes a comment in the file, for the
+// operator to complete, and an invalid row is reported with its line number. The package changes
+// nothing in OpenBao and writes no files.
 package inventory

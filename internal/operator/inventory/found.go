@@ -13,45 +13,47 @@ import (
 	"funlab.casa/omen/internal/operator/fleet"
 )
 
-// Found is a fleet as far as a list or OpenBao describes it.
+// Inventory is a possibly incomplete description of a fleet, imported from a host list or from
+// OpenBao.
 type Found struct {
-	Servers []string // addresses of OpenBao
-	Hosts   []*Host  // by name
-	Remarks []string // what was left out, or is to be looked at
-	LeftOut int      // how many parts of a list could not be used
+	Servers []string // addresses at which hosts reach OpenBao
+	Hosts   []*Host  // sorted by name
+	Remarks []string // skipped data, and settings that the operator should review
+	LeftOut int      // number of entries in the list that could not be used
 }
 
-// Host is a machine that was found.
+// Host holds the imported settings of one host.
 type Host struct {
 	Name       string
 	Address    string
-	SSH        string // [user@]host:port, where it is neither root's nor port 22
+	SSH        string // host:port; set only if the port is not 22
 	SSHUser    string
 	TPM        attest.TPMID
-	Enforce    bool     // it is held to what it boots
-	Secrets    []string // that its policy lets it read
-	Quarantine bool     // its policy lets it quarantine others
+	Enforce    bool     // whether its boot state is pinned in OpenBao
+	Secrets    []string // secrets that its policy allows it to read
+	Quarantine bool     // whether its policy allows it to quarantine other hosts
 	TTL        time.Duration
 
-	PushAgent    bool   // it reports Keylime's push model agent
-	AgentVersion string // of its Keylime agent, as it reports it
+	PushAgent    bool   // whether it reports Keylime's push model agent
+	AgentVersion string // reported version of its Keylime agent
 
-	// Names are the certificates' names, by the word of their program. Those without
-	// a known program are at "".
+	// Names holds the certificate names, keyed by program name. Names whose program is unknown are
+	// stored under the empty key.
 	Names map[string][]string
 }
 
-// Wish is what an operator says where a list does not.
+// Defaults holds the values that the operator supplies for data that the source lacks.
 type Wish struct {
-	Program string // that shows names of which nothing says the program
-	Domain  string // of hosts that are listed by one label
+	Program string // program for names that have no known program
+	Domain  string // domain to append to names without a dot
 }
 
 func (inv *Found) warnf(format string, args ...any) {
 	inv.Remarks = append(inv.Remarks, fmt.Sprintf(format, args...))
 }
 
-// Open returns the hosts that the operator has to finish in the file.
+// IncompleteHosts returns the hosts whose entries the operator has to complete, because a program
+// or its names are unknown.
 func (inv *Found) Open() []string {
 	unfinished := []string{}
 	for _, h := range inv.Hosts {
@@ -64,7 +66,7 @@ func (inv *Found) Open() []string {
 	return slices.Compact(unfinished)
 }
 
-// addNames gives the host names for a program, each once.
+// addNames adds names to one of the host's programs, skipping duplicates.
 func (h *Host) addNames(programName string, names ...string) {
 	if h.Names == nil {
 		h.Names = map[string][]string{}
@@ -72,14 +74,15 @@ func (h *Host) addNames(programName string, names ...string) {
 	h.Names[programName] = fleet.Union(h.Names[programName], names...)
 }
 
-// warnAboutSharedNames has a person look at names of several hosts: each can show them.
+// warnAboutSharedNames asks the operator to review names that belong to several hosts, because each
+// of those hosts can present a certificate for them.
 func (inv *Found) warnAboutSharedNames() {
 	if shared := inv.sharedNames(); len(shared) > 0 {
 		inv.warnf("several hosts have these names, so they are listed as shared: %s", strings.Join(shared, ", "))
 	}
 }
 
-// sharedNames are names that several hosts have.
+// sharedNames returns the sorted names that more than one host has, except for loopback names.
 func (inv *Found) sharedNames() []string {
 	owners, shared := map[string]string{}, map[string]bool{}
 	for _, h := range inv.Hosts {

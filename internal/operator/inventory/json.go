@@ -15,8 +15,9 @@ import (
 	"funlab.casa/omen/internal/operator/fleet"
 )
 
-// readJSON reads a list of objects, one for each machine: alone, in an object beside
-// something else, by the machines' names, one on each line, or as Ansible prints it.
+// readJSON parses a host list in JSON, with one object per host. It accepts a top-level array, an
+// array inside a wrapper object, an object keyed by host name, one object per line, and the output
+// of ansible-inventory --list.
 func readJSON(text string) (*sheet, *fleet.Fault) {
 	d := json.NewDecoder(strings.NewReader(text))
 	d.UseNumber()
@@ -44,7 +45,7 @@ func readJSON(text string) (*sheet, *fleet.Fault) {
 	return s, nil
 }
 
-// ansibleHint makes a list of what only Ansible reads, as INI and YAML.
+// ansibleHint is the hint for inventories in INI or YAML format, which only Ansible can read.
 const ansibleHint = "convert an Ansible inventory with ansible-inventory -i FILE --list"
 
 func jsonError(text string, offset int, err error) *fleet.Fault {
@@ -55,10 +56,10 @@ func jsonError(text string, offset int, err error) *fleet.Fault {
 	return &fleet.Fault{Line: 1 + strings.Count(text[:min(offset, len(text))], "\n"), What: "invalid JSON: " + err.Error(), Remedy: ansibleHint}
 }
 
-// hostObject is what JSON says of one, by its keys.
+// hostObject is the JSON object that describes one host.
 type hostObject = map[string]any
 
-// hostListKeys are keys at which exports have their machines.
+// hostListKeys are the keys under which common export formats store their hosts.
 var hostListKeys = []string{"hosts", "machines", "servers", "nodes", "computers", "devices", "results", "items", "data", "value"}
 
 func findHostObjects(value any) []hostObject {
@@ -86,7 +87,7 @@ func objectsFromList(list []any) []hostObject {
 	var objects []hostObject
 	for _, item := range list {
 		fields, ok := item.(map[string]any)
-		if !ok { // its name alone
+		if !ok { // the item is only a host name
 			fields = hostObject{string(hostColumn): item}
 		}
 		objects = append(objects, fields)
@@ -94,8 +95,8 @@ func objectsFromList(list []any) []hostObject {
 	return objects
 }
 
-// unwrapKubernetesResource is what a resource of Kubernetes says of a machine, as a MachineInventory of
-// Elemental does. Others are as they are.
+// unwrapKubernetesResource flattens a Kubernetes resource, such as an Elemental MachineInventory,
+// to its spec and name. It returns any other object unchanged.
 func unwrapKubernetesResource(object hostObject) hostObject {
 	metadata, hasMetadata := object["metadata"].(map[string]any)
 	spec, hasSpec := object["spec"].(map[string]any)
@@ -107,7 +108,8 @@ func unwrapKubernetesResource(object hostObject) hostObject {
 	return object
 }
 
-// objectsFromMap is an object with a key for each machine, or one machine.
+// objectsFromMap converts an object keyed by host name to a list of hosts. If any value is not an
+// object, it treats the whole object as a single host.
 func objectsFromMap(object map[string]any) []hostObject {
 	var objects []hostObject
 	for _, name := range slices.Sorted(maps.Keys(object)) {
@@ -122,8 +124,9 @@ func objectsFromMap(object map[string]any) []hostObject {
 	return objects
 }
 
-// objectsFromAnsible is what ansible-inventory --list prints: variables by machine, and machines by
-// group. A group that is called as a program runs it.
+// objectsFromAnsible converts the output of ansible-inventory --list, which has variables per host
+// and hosts per group. Membership in a group that is named after a program assigns that program to
+// the host.
 func objectsFromAnsible(top, meta map[string]any) []hostObject {
 	allVars, _ := meta["hostvars"].(map[string]any)
 	groups := map[string][]any{}
@@ -144,7 +147,7 @@ func objectsFromAnsible(top, meta map[string]any) []hostObject {
 		fields := hostObject{"inventory_hostname": name, "groups": groups[name]}
 		hostVars, _ := allVars[name].(map[string]any)
 		for _, key := range slices.Sorted(maps.Keys(hostVars)) {
-			if strings.HasPrefix(key, "ansible_") { // others belong to playbooks
+			if strings.HasPrefix(key, "ansible_") { // other variables belong to playbooks
 				fields[key] = inventoryHostnameTemplate.ReplaceAllLiteralString(firstValue(flattenToStrings(hostVars[key])), name)
 			}
 		}
@@ -153,7 +156,7 @@ func objectsFromAnsible(top, meta map[string]any) []hostObject {
 	return objects
 }
 
-// newSheet gives machines the same columns.
+// newSheet converts host objects to a sheet that has a column for every key in any of them.
 func newSheet(objects []hostObject) *sheet {
 	headers := map[string]bool{}
 	for i, object := range objects {
@@ -174,8 +177,8 @@ func newSheet(objects []hostObject) *sheet {
 	return s
 }
 
-// flattenToStrings are the texts of a value. Of an object the one that names it counts, as in
-// {"id": 7, "address": "10.0.0.3/24"}.
+// flattenToStrings returns the strings in a JSON value. From an object it takes only the
+// identifying field, such as the address in {"id": 7, "address": "10.0.0.3/24"}.
 func flattenToStrings(value any) []string {
 	switch v := value.(type) {
 	case []any:
@@ -201,17 +204,19 @@ func flattenToStrings(value any) []string {
 	}
 }
 
-// inventoryHostnameTemplate is the one template of Ansible whose value the inventory itself has.
+// inventoryHostnameTemplate matches {{ inventory_hostname }}, the only Ansible template that can be
+// evaluated from the inventory itself.
 var inventoryHostnameTemplate = regexp.MustCompile(`\{\{\s*inventory_hostname\s*\}\}`)
 
-// joinPages joins the pages of an API such as NetBox's, and returns how many machines it has in all.
-// Other values are one list, or one machine each.
+// joinPages concatenates the hosts from the pages of a paginated API, such as NetBox's, and returns
+// the total count that the API reports. If the values are not pages, a single value is treated as a
+// host list, and several values as one host each.
 func joinPages(values []any) (objects []hostObject, total int64) {
 	for _, value := range values {
 		page, _ := value.(map[string]any)
 		count, hasCount := page["count"].(json.Number)
 		if isPage := hasCount && page["results"] != nil; isPage {
-			total, _ = count.Int64() // anything else is no count
+			total, _ = count.Int64() // a non-integer count is ignored
 		} else if len(values) > 1 {
 			return objectsFromList(values), 0
 		}

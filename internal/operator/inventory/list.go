@@ -18,11 +18,11 @@ import (
 	"funlab.casa/omen/internal/util/pemutil"
 )
 
-// MaxSize is how long a list can be.
+// MaxSize is the maximum size of a host list in bytes.
 const MaxSize = 16 << 20
 
-// List reads the list that errors call by this name. A host with a faulty row is left out, with a
-// remark. If no host remains, the error is a *fleet.Error.
+// FromList parses a host list in CSV or JSON. The file name is used only in messages. A host with
+// an invalid row is skipped with a warning. If no host remains, FromList returns a *fleet.Error.
 func List(file string, text []byte, defaults Wish) (*Found, error) {
 	s, sheetErr := readSheet(text)
 	if sheetErr != nil {
@@ -54,7 +54,7 @@ func readSheet(content []byte) (*sheet, *fleet.Fault) {
 	return readCSV(text)
 }
 
-// parseSheet finds the hosts whose rows have no fault.
+// parseSheet parses all rows, and adds the hosts that have no errors to the inventory.
 func (r *listParser) parseSheet(s *sheet) {
 	var unused []string
 	if r.columns, unused = matchColumns(s.headers); len(unused) > 0 {
@@ -79,7 +79,8 @@ func (r *listParser) parseSheet(s *sheet) {
 	r.inventory.Hosts = slices.DeleteFunc(r.inventory.Hosts, func(h *Host) bool { return hasErrors[h] || !r.validateHost(rows[h], h) })
 }
 
-// validateHost reports whether a fleet file can have this host. What it cannot have is a fault of the row.
+// validateHost reports whether h is valid in a fleet file. It records any validation errors against
+// row.
 func (r *listParser) validateHost(row sheetRow, h *Host) bool {
 	singleHost := Found{Servers: []string{"https://bao.example.test"}, Hosts: []*Host{h}}
 	_, err := fleet.Parse("", []byte(singleHost.Text()))
@@ -91,13 +92,13 @@ func (r *listParser) validateHost(row sheetRow, h *Host) bool {
 	return err == nil
 }
 
-// listParser makes hosts of rows.
+// listParser converts the rows of a sheet to hosts.
 type listParser struct {
 	defaults  Wish
 	columns   []column
 	inventory *Found
 	hosts     map[string]*Host
-	fqdns     map[string]string // the name in DNS by which a host was listed
+	fqdns     map[string]string // fully qualified name of each host, keyed by host name
 	errs      []fleet.Fault
 }
 
@@ -105,7 +106,8 @@ func (r *listParser) addError(row sheetRow, message, hint string) {
 	r.errs = append(r.errs, fleet.Fault{Line: row.line, What: row.errorPrefix + message, Remedy: hint})
 }
 
-// parseRow reads a row, and returns its host. A host may have several.
+// parseRow parses one row and returns its host, or nil if the row has no valid host name. Several
+// rows may describe the same host.
 func (r *listParser) parseRow(row sheetRow) *Host {
 	if row.malformed {
 		r.addError(row, "a quote is not closed, or text follows it", `enclose the cell in quotes, and write a quote inside it as ""`)
@@ -130,7 +132,8 @@ func (r *listParser) parseRow(row sheetRow) *Host {
 	return h
 }
 
-// hostForRow is the one that a row is about: by one label, which a name in DNS begins with.
+// hostForRow returns the host named in cell, and creates it if necessary. If the cell holds a DNS
+// name, its first label is the host name.
 func (r *listParser) hostForRow(row sheetRow, cell []string) *Host {
 	if len(cell) != 1 {
 		r.addError(row, "the host name is missing", "add a column host with the name of each machine")
@@ -160,13 +163,13 @@ func (r *listParser) hostForRow(row sheetRow, cell []string) *Host {
 	return r.hosts[name]
 }
 
-// qualify is a name of one label in the domain that was wished for.
+// qualify appends the default domain, if there is one, to label.
 func (r *listParser) qualify(label string) string {
 	return strings.TrimSuffix(label+"."+strings.ToLower(strings.Trim(r.defaults.Domain, ".")), ".")
 }
 
-// parseAddress takes the first address of a host. An interface's has the length of its network
-// behind it.
+// parseAddress sets the host's address to the first address in cell, unless it already has one. It
+// strips a prefix length, as in the interface address 10.0.0.3/24.
 func (r *listParser) parseAddress(row sheetRow, h *Host, cell []string) {
 	addresses := splitCell(cell)
 	for i, text := range addresses {
@@ -216,8 +219,8 @@ func (r *listParser) parseTPM(row sheetRow, h *Host, text string) {
 	}
 }
 
-// tpmFromEKCertificate is the TPM ID of an endorsement key by its certificate, in PEM or base64, as
-// Keylime's registrar has it, which calls a TPM in software "emulator".
+// tpmFromEKCertificate returns the TPM ID for an EK certificate in PEM or base64. It returns "" for
+// "emulator", which Keylime's registrar stores in place of a certificate for a software TPM.
 func (r *listParser) tpmFromEKCertificate(row sheetRow, text string) string {
 	if text == "" || text == "emulator" {
 		return ""
@@ -241,8 +244,8 @@ func decodeEKCertificateTPM(text string) (attest.TPMID, error) {
 	return verify.CertificateTPM(blocks[0])
 }
 
-// parsePrograms gives the names of a row to the programs of that row, or to the one that was
-// wished for, or to none yet.
+// parsePrograms assigns the row's names to the row's programs. If the host has no program, it
+// assigns them to the default program, which may be empty.
 func (r *listParser) parsePrograms(row sheetRow, h *Host, cells map[column][]string) {
 	names := r.parseNames(row, cells[namesColumn])
 	if fqdn := r.fqdns[h.Name]; len(names) == 0 && fqdn != "" {
@@ -285,10 +288,10 @@ func (r *listParser) parseNames(row sheetRow, cell []string) []string {
 	return names
 }
 
-// splitCell are the items of a cell: a blank, a comma or a semicolon parts two.
+// splitCell splits a cell into items at white space, commas, semicolons and vertical bars.
 func splitCell(cell []string) []string {
 	items := strings.FieldsFunc(strings.Join(cell, " "), func(r rune) bool { return strings.ContainsRune(" ,;|\n\t\u00a0", r) })
-	return slices.DeleteFunc(items, func(item string) bool { return len(tokenize(item)) == 0 }) // as in a / b
+	return slices.DeleteFunc(items, func(item string) bool { return len(tokenize(item)) == 0 }) // drop separators, as in "a / b"
 }
 
 func firstValue(cell []string) string {

@@ -18,7 +18,8 @@ import (
 
 const testServer = "https://bao.example.test:8200"
 
-// importList is the hosts' part of the fleet file that a list becomes, which omen must take.
+// importList converts a host list to a fleet file, checks that the file is valid, and returns its
+// host tables.
 func importList(t *testing.T, text string, defaults Wish) string {
 	t.Helper()
 	inventory, err := List("list", []byte(text), defaults)
@@ -42,7 +43,8 @@ func encodeUTF16(text string) string {
 	return string(file)
 }
 
-// Lists as people keep them say the same, whatever saved them.
+// TestListFormatsProduceSameFleetFile imports the same two hosts from the formats of various
+// spreadsheets and tools.
 func TestListFormatsProduceSameFleetFile(t *testing.T) {
 	const want = "[host.db1]\naddress = \"10.0.0.5\"\npostgresql = [\"db1.example.test\"]\n\n" +
 		"[host.web3]\naddress = \"10.0.0.3\"\nnginx = [\"web3.example.test\", \"www.example.test\"]"
@@ -72,7 +74,7 @@ func TestListFormatsProduceSameFleetFile(t *testing.T) {
 			"all": {"children": ["nginx", "postgresql"]}, "nginx": {"hosts": ["web3"]}, "postgresql": {"hosts": ["db1.example.test"]}}`,
 	} {
 		expected := want
-		if name == "Ansible" { // which has no list of names
+		if name == "Ansible" { // an Ansible inventory has no column for names
 			expected = strings.Replace(want, ", \"www.example.test\"", "", 1)
 		}
 		if got := importList(t, text, Wish{Domain: "example.test"}); got != expected {
@@ -81,7 +83,6 @@ func TestListFormatsProduceSameFleetFile(t *testing.T) {
 	}
 }
 
-// A TPM is the same one by its ID, by the hash alone, and by its certificate.
 func TestListAcceptsTPMIDHashOrCertificate(t *testing.T) {
 	chain, _ := testca.New(t, "vendor").Issue(t, testca.Want{Name: "ek", Usages: testca.Server()})
 	block, _ := pem.Decode(chain)
@@ -111,7 +112,8 @@ func TestListAcceptsTPMIDHashOrCertificate(t *testing.T) {
 	}
 }
 
-// What nobody said is a comment, until somebody says it.
+// TestMissingValuesBecomeComments checks that a missing program or name is written as a comment,
+// unless a default supplies it.
 func TestMissingValuesBecomeComments(t *testing.T) {
 	const list = "host,role,keylime agent,agent\nweb3,proxy,,Zabbix\nkl.example.test,,agent.example.test,Zabbix\n"
 	for _, tc := range []struct {
@@ -133,7 +135,8 @@ func TestMissingValuesBecomeComments(t *testing.T) {
 	}
 }
 
-// What cannot be is refused by its line, all of it at once.
+// TestListRejectsInvalidInput checks that all errors are reported together, each with its line
+// number.
 func TestListRejectsInvalidInput(t *testing.T) {
 	for text, want := range map[string]string{
 		"":                                 "list:1: the column names are missing",
@@ -163,7 +166,7 @@ func TestListRejectsInvalidInput(t *testing.T) {
 	}
 }
 
-// Whatever a list says, its text is no more than values in the fleet file.
+// FuzzList checks that the content of a list cannot inject additional hosts into the fleet file.
 func FuzzList(f *testing.F) {
 	f.Add("host;ip;ssh user;tpm\nweb3;10.0.0.3;\"a\n\";-\n", "example.test")
 	f.Add(`{"_meta": {"hostvars": {"a": {"ansible_port": "1\n[host.b]"}}}, "g": {"hosts": ["a", 1]}}`, "")

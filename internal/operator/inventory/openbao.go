@@ -17,10 +17,13 @@ import (
 	"funlab.casa/omen/internal/shared/program"
 )
 
-// OpenBao finds the hosts that an OpenBao knows, and the names that each may have.
+// FromOpenBao imports the hosts that are enrolled in OpenBao, and the names that each host may
+// request.
 func OpenBao(bao *openbao.Client, defaults Wish) *Found {
 	inv, hosts := &Found{Servers: Servers(bao)}, bao.Hosts()
-	if len(hosts) > 0 { // a file without some of their programs would have omen apply --prune delete those
+	// Fail if a PKI mount is unreadable. The file would lack some programs, and omen apply --prune
+	// would then delete them.
+	if len(hosts) > 0 {
 		bao.Fail(bao.CheckPKI())
 	}
 	rolesByHost := bao.RolesOf(hosts)
@@ -38,8 +41,9 @@ func OpenBao(bao *openbao.Client, defaults Wish) *Found {
 	return inv
 }
 
-// importKeylimeSettings takes a host's Keylime settings from its report, which may be nil. The report has no runtime
-// policy, and attest = true would ask for less than the host may have now.
+// importKeylimeSettings copies a host's Keylime settings from its report, which may be nil. It only
+// warns about attest, because the report does not include the runtime policy, and attest = true
+// might weaken the host's current attestation.
 func (inv *Found) importKeylimeSettings(h *Host, r *report.Report) {
 	if r == nil {
 		return
@@ -54,7 +58,8 @@ func (inv *Found) importKeylimeSettings(h *Host, r *report.Report) {
 	}
 }
 
-// addGrantedRoles adds the PKI roles that a host's policy lets it use, whatever their names are.
+// addGrantedRoles appends to roles the PKI roles from which policy allows signing, regardless of
+// how they are named.
 func addGrantedRoles(bao *openbao.Client, policy openbao.Rules, roles []*pkirole.Role) []*pkirole.Role {
 	for _, rule := range policy {
 		mount, name, _ := strings.Cut(rule.Path, "/sign/")
@@ -66,8 +71,9 @@ func addGrantedRoles(bao *openbao.Client, policy openbao.Rules, roles []*pkirole
 	return roles
 }
 
-// Servers returns the addresses at which hosts reach an OpenBao: those of its join document, else
-// those at which the auth method lets them log in, else the operator's own.
+// ServerAddresses returns the addresses at which hosts reach OpenBao. It prefers the addresses in
+// the join document, then the audiences that the auth method accepts, and finally the address that
+// the operator uses.
 func Servers(bao *openbao.Client) (addresses []string) {
 	if f := bao.Fleet(); f.Digest != "" {
 		return f.Addresses
@@ -82,8 +88,8 @@ func Servers(bao *openbao.Client) (addresses []string) {
 	return addresses
 }
 
-// importHost is a host of the auth method. Its TPM is named where it has not logged in yet:
-// of others OpenBao knows it, and omen replace may change it.
+// importHost converts a host record and its PKI roles. It includes the TPM ID only if the host has
+// not logged in yet. For other hosts OpenBao already has the ID, and omen replace may change it.
 func (inv *Found) importHost(record openbao.Host, roles []*pkirole.Role, defaults Wish) *Host {
 	h := &Host{Name: record.Name, Enforce: len(record.PCRDigests) > 0}
 	if record.LastSeen.IsZero() && len(record.TPMIDs) > 0 {
@@ -95,7 +101,8 @@ func (inv *Found) importHost(record openbao.Host, roles []*pkirole.Role, default
 	return h
 }
 
-// importRole gives the host what a PKI role lists. In a role of Keylime's, an address is the host's own.
+// importRole adds the names that a PKI role allows to the host. An IP address in a Keylime role
+// becomes the host's address instead.
 func (inv *Found) importRole(h *Host, role *pkirole.Role, defaults Wish) {
 	if broadGrants := role.Wide(); len(broadGrants) > 0 {
 		inv.warnf("%s: %s allows %s; a fleet file can only list literal names", h.Name, role.Path(), strings.Join(broadGrants, ", "))
@@ -128,9 +135,9 @@ func hasKeylimeProgram(programs map[string]string) bool {
 	return false
 }
 
-// programsForRole says which program shows a name of a role: at "" the one of all of them, if the
-// role is called after it, or else those of Keylime's that are called as what they are, as
-// verifier.keylime.example.test.
+// programsForRole maps the names of a role to programs. If the role is named after a program, the
+// empty key maps to that program and applies to all names. Otherwise the result has only the names
+// that identify a Keylime service, such as verifier.keylime.example.test.
 func programsForRole(role *pkirole.Role) map[string]string {
 	programs := map[string]string{}
 	for _, programName := range program.Words() {
@@ -148,7 +155,8 @@ func programsForRole(role *pkirole.Role) map[string]string {
 	return programs
 }
 
-// importTTL takes over how long certificates live, where that is the same for all of a host.
+// importTTL sets the host's ttl from the first role that has a valid lifetime. It warns about a
+// role whose lifetime is invalid or different.
 func (inv *Found) importTTL(h *Host, role *pkirole.Role) {
 	ttl := time.Duration(cmp.Or(role.TTL, role.MaxTTL)) * time.Second
 	switch {

@@ -7,7 +7,6 @@ import (
 	"testing"
 )
 
-// What cannot be used of a list is named, and the rest is imported.
 func TestListSkipsInvalidRowsWithWarning(t *testing.T) {
 	tpmHash := strings.Repeat("2a", 32)
 	ansibleList := func(vars string) string { return `{"_meta": {"hostvars": {"a.test": {` + vars + `}}}}` }

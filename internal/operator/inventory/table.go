@@ -12,14 +12,15 @@ import (
 	"funlab.casa/omen/internal/operator/fleet"
 )
 
-// sheet is a list of machines, whatever its form was.
+// sheet is a host list as headers and rows, independent of its source format.
 type sheet struct {
 	headers   []string
 	rows      []sheetRow
-	omissions []fleet.Fault // what it lacks, without a row being wrong
+	omissions []fleet.Fault // missing data that is not the error of a specific row
 }
 
-// clearTemplateCells empties the cells in use that only Ansible can evaluate.
+// clearTemplateCells clears the cells of recognized columns that contain a template, which only
+// Ansible can evaluate. It records each template as an omission.
 func (s *sheet) clearTemplateCells(columns []column) {
 	for _, row := range s.rows {
 		for i, cell := range row.cells[:min(len(row.cells), len(columns))] {
@@ -31,19 +32,19 @@ func (s *sheet) clearTemplateCells(columns []column) {
 	}
 }
 
-// sheetRow is what a list says of one machine: a cell for each title.
+// sheetRow describes one host, with one cell per header.
 type sheetRow struct {
-	line        int // 0 in JSON
+	line        int // line number; 0 for JSON input
 	errorPrefix string
 	cells       [][]string
-	malformed   bool // its cells cannot be told apart
+	malformed   bool // whether the row could not be split into cells
 }
 
-// maxHeaderLine is how many lines may stand above the titles of the columns.
+// maxHeaderLine is the last line on which the header row may appear.
 const maxHeaderLine = 20
 
-// readCSV reads what a spreadsheet saves as CSV. The separator is the one that makes the most
-// titles known.
+// readCSV parses a CSV export from a spreadsheet. It tries each common separator and picks the one
+// that yields the most recognized headers.
 func readCSV(text string) (best *sheet, problem *fleet.Fault) {
 	text = strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(text)
 	bestCount := 0
@@ -59,12 +60,13 @@ func readCSV(text string) (best *sheet, problem *fleet.Fault) {
 	return best, nil
 }
 
-// readCSVWithSeparator reads a table with this separator. It returns nil if it finds no titles.
+// readCSVWithSeparator parses CSV with the given separator. It returns nil if it finds no header
+// row.
 func readCSVWithSeparator(text []byte, separator rune) (s *sheet) {
 	for line := 1; len(text) > 0 && (s != nil || line <= maxHeaderLine); {
 		cells, length := readRecord(text, separator)
 		switch {
-		case s != nil && !slices.Equal(cells, s.headers): // they stand above each printed page
+		case s != nil && !slices.Equal(cells, s.headers): // skip headers that repeat on each printed page
 			s.rows = append(s.rows, newRow(line, cells))
 		case s == nil && countKnownColumns(cells) > 0:
 			s = &sheet{headers: cells}
@@ -74,12 +76,14 @@ func readCSVWithSeparator(text []byte, separator rune) (s *sheet) {
 	return s
 }
 
-// maxStrayQuotes bounds the stray quotes of a record, each of which has it read again.
+// maxStrayQuotes limits the number of stray quotes in a record, because the record is parsed again
+// for each of them.
 const maxStrayQuotes = 20
 
-// readRecord reads the first record of a text, and returns its length. A stray quote, as in
-// 19" rack, becomes an apostrophe. A record that cannot be read has no cells, and ends with its
-// first line. LazyQuotes would read all lines after an open quote as one cell.
+// readRecord parses the first CSV record in text, and returns its cells and its length in bytes. It
+// replaces a stray quote, as in 19" rack, with an apostrophe. For a record that cannot be parsed,
+// it returns nil and the length of the first line. It does not use LazyQuotes, which would merge
+// all lines after an unclosed quote into one cell.
 func readRecord(text []byte, separator rune) (cells []string, length int) {
 	if text[0] == '\n' {
 		return []string{}, 1
@@ -101,8 +105,8 @@ func readRecord(text []byte, separator rune) (cells []string, length int) {
 	return nil, min(len(firstLine)+1, len(text))
 }
 
-// countKnownColumns counts the titles that are known; without one for the machines' names there is
-// none.
+// countKnownColumns returns the number of recognized headers in cells. It returns 0 if there is no
+// column for the host name.
 func countKnownColumns(cells []string) int {
 	columns, _ := matchColumns(cells)
 	if !slices.Contains(columns, hostColumn) {
@@ -121,7 +125,7 @@ func newRow(line int, cells []string) sheetRow {
 	return row
 }
 
-// isPlaceholder reports whether a cell is there to say that there is nothing to say.
+// isPlaceholder reports whether cell is empty or a placeholder for no value, such as "n/a".
 func isPlaceholder(cell string) bool {
 	return slices.Contains([]string{"", "-", "–", "—", "n/a", "none", "null", "nil"}, strings.ToLower(cell))
 }

@@ -14,10 +14,10 @@ import (
 	"funlab.casa/omen/internal/shared/program"
 )
 
-// defaultTTL is what a fleet file need not say.
+// defaultTTL is the certificate lifetime that applies if a fleet file sets no ttl.
 const defaultTTL = 24 * time.Hour
 
-// Text is the fleet file.
+// FleetFile renders the inventory as a fleet file.
 func (inv *Found) Text() string {
 	out := new(strings.Builder)
 	fmt.Fprint(out, "#:schema file:///usr/share/omen/fleet.schema.json\n")
@@ -41,7 +41,7 @@ func (inv *Found) Text() string {
 	return out.String()
 }
 
-// commonTTL returns the lifetime that all hosts have, or the usual one if they differ.
+// commonTTL returns the lifetime that all hosts share, or defaultTTL if their lifetimes differ.
 func (inv *Found) commonTTL() time.Duration {
 	if len(inv.Hosts) == 0 || slices.ContainsFunc(inv.Hosts, func(h *Host) bool { return h.TTL != inv.Hosts[0].TTL }) {
 		return defaultTTL
@@ -88,7 +88,7 @@ func (h *Host) writeSettings(out *strings.Builder, commonTTL time.Duration) {
 	}
 }
 
-// writeSetting writes one value, or a list of several.
+// writeSetting writes a key with a string value, or with a list if there is not exactly one value.
 func writeSetting(out *strings.Builder, key string, values ...string) {
 	if len(values) == 1 {
 		fmt.Fprintf(out, "%s = %s\n", key, strconv.Quote(values[0]))

@@ -11,18 +11,18 @@ import (
 	"funlab.casa/omen/internal/shared/program"
 )
 
-// programAliases are other common names of programs.
+// programAliases maps common alternative names to the names of built-in profiles.
 var programAliases = map[string]string{"apache2": "apache", "httpd": "apache", "postgres": "postgresql", "pgsql": "postgresql"}
 
 const keylimeWord = "keylime"
 
-// tokenize are the words and numbers of a text, in lower case.
+// tokenize splits text into lower-case runs of letters and digits.
 func tokenize(text string) []string {
 	return strings.FieldsFunc(strings.ToLower(text), func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) })
 }
 
-// findPrograms are the programs that a text names. Agent, tenant, verifier and registrar are
-// common words: they count beside the word Keylime alone.
+// findPrograms returns the built-in programs that text mentions. Agent, tenant, verifier and
+// registrar are ordinary words, so they count only if text also contains "keylime".
 func findPrograms(text string) []string {
 	tokens, programs := tokenize(text), []string{}
 	for _, token := range tokens {
@@ -37,7 +37,8 @@ func findPrograms(text string) []string {
 	return programs
 }
 
-// exactProgram is the program that a text names and says nothing else of; "" if there is none.
+// exactProgram returns the program that text names, or "" if text names no single program or
+// contains any unrelated word.
 func exactProgram(text string) string {
 	programs := findPrograms(text)
 	if len(programs) != 1 {
@@ -51,5 +52,5 @@ func exactProgram(text string) string {
 	return programs[0]
 }
 
-// quoteTruncated cuts and quotes a text of the list for an error.
+// quoteTruncated quotes up to 60 characters of text for an error message.
 func quoteTruncated(text string) string { return fmt.Sprintf("%.60q", text) }

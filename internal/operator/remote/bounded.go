@@ -6,13 +6,13 @@ import "errors"
 
 var errOutputTooLong = errors.New("the output of omen-agent is too long")
 
-// limitedBuffer takes so many bytes, and no more.
+// limitedBuffer is a buffer that holds at most limit bytes.
 type limitedBuffer struct {
 	data  []byte
 	limit int
 }
 
-// Write is of io.Writer.
+// Write implements io.Writer. It returns errOutputTooLong if p would exceed the limit.
 func (h *limitedBuffer) Write(p []byte) (int, error) {
 	if len(h.data)+len(p) > h.limit {
 		return 0, errOutputTooLong
@@ -21,18 +21,18 @@ func (h *limitedBuffer) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// tailBuffer keeps the last bytes.
+// tailBuffer is a buffer that retains only the last limit bytes.
 type tailBuffer struct {
 	data  []byte
 	limit int
 }
 
-// Write is of io.Writer.
+// Write implements io.Writer. It discards the oldest bytes and never fails.
 func (t *tailBuffer) Write(p []byte) (int, error) {
 	t.data = append(t.data, p...)
 	t.data = t.data[max(0, len(t.data)-t.limit):]
 	return len(p), nil
 }
 
-// String is what is kept.
+// String returns the retained bytes.
 func (t *tailBuffer) String() string { return string(t.data) }

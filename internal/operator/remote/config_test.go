@@ -14,7 +14,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// appendClientConfig puts lines at the end of the operator's configuration of ssh.
+// appendClientConfig appends lines to the operator's ssh_config.
 func (server *testSSHServer) appendClientConfig(t *testing.T, lines string) {
 	t.Helper()
 	config, err := os.ReadFile(filepath.Join(server.configDir, "ssh_config"))
@@ -22,7 +22,8 @@ func (server *testSSHServer) appendClientConfig(t *testing.T, lines string) {
 	server.writeConfigFile(t, "ssh_config", string(config)+lines)
 }
 
-// A RemoteCommand here and a shell that prints there do not change what a command returns.
+// Neither a RemoteCommand in ssh_config nor a login shell that prints a banner may change a
+// command's output.
 func TestRunIgnoresRemoteCommandAndLoginBanner(t *testing.T) {
 	server := startSSHServer(t)
 	server.addToKnownHosts(t)
@@ -35,13 +36,16 @@ func TestRunIgnoresRemoteCommandAndLoginBanner(t *testing.T) {
 	}
 }
 
-// With requiretty a command gets all its input, keeps its streams apart, and has its exit code. sudo refuses once.
+// TestRunRetriesWithTerminalForRequireTTY checks that under sudo's requiretty a command still
+// receives all of its input, keeps stdout and stderr separate, and returns its exit code. Only the
+// first command may be rejected by sudo.
 func TestRunRetriesWithTerminalForRequireTTY(t *testing.T) {
 	server := startSSHServer(t)
 	server.addToKnownHosts(t)
 	server.installScript(t, "sudo", `true 2>/dev/null </dev/tty || { echo >>"$0.refused"; head -c 9 >/dev/null; echo "sudo: you must have a TTY" >&2; exit 1; }
 shift 2; exec "$@"`)
-	wrapperDir := t.TempDir() // the test's server only has root
+	// The test server accepts only root, so an ssh wrapper overrides the user.
+	wrapperDir := t.TempDir()
 	must.OK(t, os.WriteFile(wrapperDir+"/ssh", []byte("#!/bin/sh\nexec /usr/bin/ssh -F "+server.configDir+"/ssh_config -l root \"$@\"\n"), 0o755))
 	t.Setenv("PATH", wrapperDir+":"+os.Getenv("PATH"))
 	server.host.SSH.User = "ada"
@@ -58,7 +62,8 @@ shift 2; exec "$@"`)
 	}
 }
 
-// The ssh to a jump host gets none of our options. It must not ask either, and its reason is shown.
+// The ssh process for a jump host does not inherit omen's options. It still must not prompt, and
+// its error must be reported.
 func TestUnknownJumpHostFailsWithoutPrompt(t *testing.T) {
 	server := startSSHServer(t)
 	server.appendClientConfig(t, fmt.Sprintf("Host behind\nHostName 127.0.0.1\nProxyJump jump\nHost jump\nHostName localhost\nAddressFamily inet\nPort %d\n", server.host.SSH.Port))
@@ -110,7 +115,8 @@ func TestMatchesHostname(t *testing.T) {
 	}
 }
 
-// A daemon that an upgrade has restarted holds the lock while it looks at its certificates.
+// A daemon that was just restarted by an upgrade holds the install lock while it checks its
+// certificates.
 func TestRenewRetriesWhileDaemonHoldsLock(t *testing.T) {
 	server := startSSHServer(t)
 	server.addToKnownHosts(t)

@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package remote has machines do what omen apply wants of them: by the operator's own ssh, or
-// here where a host is this machine.
+// Package remote runs omen-agent on hosts on behalf of omen apply. It uses the operator's own ssh
+// command and configuration, or runs commands directly if the host is the local machine. Start with
+// [Client] in remote.go; runner.go builds the ssh command line.
 //
-// It only connects to machines that are in the operator's known_hosts, and never asks
-// for a password. What runs there is omen-agent, and a script of this package that installs
-// it; names out of a fleet file reach a shell as quoted words alone.
+// The package connects only to hosts in the operator's known_hosts, and never prompts for a
+// password. On a host it runs omen-agent and the fixed shell scripts of this package, such as the
+// one that installs omen-agent. Values from the fleet file reach a shell only as quoted arguments.
 package remote

@@ -13,24 +13,25 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// Error is a command that failed on a machine.
+// Error describes a command that failed on a host.
 type Error struct {
 	Machine string
-	Code    int    // its exit code; 255 is ssh's own
-	Said    string // its reason, in one line
+	Code    int    // exit code; 255 means that ssh itself failed
+	Said    string // reason from stderr, as a single line
 }
 
-// Error names the machine and the reason.
+// Error returns the host and the reason, or the exit code if there is no reason.
 func (e *Error) Error() string {
 	return e.Machine + ": " + cmp.Or(e.Said, "exit code "+strconv.Itoa(e.Code))
 }
 
-// Is reports whether the machine has to join by hand, since no command of ours could run there.
+// Is makes the error match [ErrManualJoin] if ssh failed, sudo rejected the command, or the host's
+// agent.toml was written manually.
 func (e *Error) Is(target error) bool {
 	return target == ErrByHand && (e.Code == exitManualConfig || e.Code == 255 || isSudoMessage(e.Said))
 }
 
-// needsTerminal reports whether sudo has refused the command because of requiretty.
+// needsTerminal reports whether sudo rejected the command because of its requiretty option.
 func (e *Error) needsTerminal() bool {
 	return e.Code == 1 && isSudoMessage(e.Said) && strings.Contains(strings.ToLower(e.Said), "tty")
 }
@@ -39,13 +40,14 @@ func isSudoMessage(line string) bool {
 	return strings.HasPrefix(line, "sudo: ") || strings.HasPrefix(line, "sudo-rs: ")
 }
 
-// newCommandError finds reason and hint in the standard error of a command. omen-agent and sudo mark their
-// reason. That of other programs is somewhere in their last lines.
+// newCommandError builds an error with a hint from a failed command's stderr. It recognizes the
+// messages of omen-agent and sudo by their prefixes. For other programs, it uses the last lines of
+// the output.
 func newCommandError(runner *hostRunner, code int, stderr string) error {
 	e, hint, otherLines := &Error{Machine: runner.String(), Code: code}, "", []string{}
 	for line := range strings.Lines(stderr) {
 		switch line = termsafe.Short(line, maxMessageBytes); {
-		case line == "", strings.HasPrefix(line, "** "), strings.Contains(line, "unable to resolve host"): // warnings of ssh and sudo
+		case line == "", strings.HasPrefix(line, "** "), strings.Contains(line, "unable to resolve host"): // warnings from ssh and sudo
 		case strings.HasPrefix(line, "omen-agent: hint: "):
 			hint = runner.String() + " says: " + strings.TrimPrefix(line, "omen-agent: hint: ")
 		case strings.HasPrefix(line, "omen-agent: error: "), code == 1 && isSudoMessage(line):
@@ -58,7 +60,7 @@ func newCommandError(runner *hostRunner, code int, stderr string) error {
 	return &errhint.Error{Err: e, Hint: cmp.Or(hint, hintFor(runner, e))}
 }
 
-// Bounds of what is shown of a machine's output: bytes of a line, and lines.
+// Limits on how much of a host's output is shown: bytes per line, and number of lines.
 const maxMessageBytes, maxMessageLines = 2000, 10
 
 func hintFor(runner *hostRunner, e *Error) string {
@@ -78,7 +80,7 @@ func hintFor(runner *hostRunner, e *Error) string {
 	}
 }
 
-// sshLoginCommand is what a person types to look.
+// sshLoginCommand returns the command with which the operator can test the login manually.
 func sshLoginCommand(t fleet.Target) string {
 	args := []string{"ssh", t.User + "@" + t.Host}
 	if t.Port != 0 {

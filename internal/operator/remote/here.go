@@ -11,9 +11,10 @@ import (
 	"funlab.casa/omen/internal/operator/fleet"
 )
 
-// IsHere reports whether a target is the machine that this program runs on, which has no ssh
-// to itself. A port of its own leads somewhere else, as into a virtual machine. What a name
-// server says counts for nothing: it could have this machine join as another.
+// IsLocal reports whether t refers to the local machine, which omen reaches without SSH. A target
+// with an explicit port is never local, because the port may be forwarded elsewhere, for example to
+// a virtual machine. IsLocal does not resolve names, because a DNS server could otherwise make the
+// local machine join as a different host.
 func IsHere(t fleet.Target) bool {
 	if t.Port != 0 {
 		return false
@@ -29,8 +30,7 @@ func IsHere(t fleet.Target) bool {
 	return t.Host == "localhost" || err == nil && matchesHostname(name, t.Host)
 }
 
-// matchesHostname reports whether a machine with this host name is meant by a name, which may leave out
-// the domain.
+// matchesHostname reports whether name equals hostname or its first label, ignoring case.
 func matchesHostname(hostname, name string) bool {
 	shortName, _, _ := strings.Cut(hostname, ".")
 	return strings.EqualFold(name, hostname) || strings.EqualFold(name, shortName)

@@ -10,24 +10,25 @@ import (
 	"funlab.casa/omen/internal/operator/fleet"
 )
 
-// Identity is what a machine claims about its TPM. Only a login proves it.
+// Identity holds a host's claims about its TPM. The claims are unverified until the host logs in.
 type Identity struct {
 	TPM           attest.TPMID `json:"tpm_id"`
 	Manufacturer  string       `json:"manufacturer"`
-	EKPublic      []byte       `json:"ek_public"`        // DER SubjectPublicKeyInfo
-	EKCertificate []byte       `json:"ek_certificate"`   // DER; nil if the machine has none
-	Intermediates [][]byte     `json:"ek_intermediates"` // DER
+	EKPublic      []byte       `json:"ek_public"`        // DER-encoded SubjectPublicKeyInfo
+	EKCertificate []byte       `json:"ek_certificate"`   // DER; nil if the host has no EK certificate
+	Intermediates [][]byte     `json:"ek_intermediates"` // DER-encoded intermediate CAs
 
-	// CertificateMissing means that the TPM stores no EK certificate, and that agent.toml has no
-	// ek_certificate yet. The machine cannot log in before [Operator.SetEKCertificate].
+	// CertificateMissing is true if the TPM stores no EK certificate and agent.toml does not set
+	// ek_certificate yet. The host cannot log in until [Client.SetEKCertificate] is called.
 	CertificateMissing bool `json:"certificate_missing"`
 }
 
-// Uncertified reports whether the machine has an endorsement key without a certificate.
+// Uncertified reports whether the host has an EK but no certificate for it.
 func (i *Identity) Uncertified() bool { return len(i.EKPublic) > 0 && len(i.EKCertificate) == 0 }
 
-// SetEKCertificate configures a machine to log in with this DER certificate from now on, or with
-// its bare endorsement key if der is nil. The certificate is public, so it can be an argument.
+// SetEKCertificate configures a host to log in with the given DER certificate from now on, or with
+// only its EK if der is nil. The certificate is public, so it is safe to pass as a command-line
+// argument.
 func (o *Operator) SetEKCertificate(ctx context.Context, h *fleet.Host, der []byte) error {
 	value := "none"
 	if der != nil {

@@ -17,14 +17,14 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// useAsJumpHost makes the machine its own jump host.
+// useAsJumpHost configures ssh to reach the server through itself as a jump host.
 func (server *testSSHServer) useAsJumpHost(t *testing.T) {
 	t.Helper()
 	server.appendClientConfig(t, fmt.Sprintf("Host behind\nProxyJump jump\nHost behind jump\nHostName 127.0.0.1\nPort %d\n", server.host.SSH.Port))
 	server.host.SSH.Host = "behind"
 }
 
-// Input and output of a command pass a jump host.
+// TestRunThroughJumpHost checks that a command's input and output pass through a jump host.
 func TestRunThroughJumpHost(t *testing.T) {
 	server := startSSHServer(t)
 	server.addToKnownHosts(t)
@@ -34,8 +34,8 @@ func TestRunThroughJumpHost(t *testing.T) {
 	}
 }
 
-// The ssh to an unknown jump host does not ask on the operator's terminal. The test runs itself
-// on a terminal, where a question would add the host key to known_hosts.
+// TestUnknownJumpHostDoesNotPromptOnTerminal runs a copy of the test binary with a controlling
+// terminal that answers "yes". If ssh prompted, the jump host's key would be added to known_hosts.
 func TestUnknownJumpHostDoesNotPromptOnTerminal(t *testing.T) {
 	const childEnv = "OMEN_TEST_ON_TERMINAL"
 	if os.Getenv(childEnv) != "" {
@@ -54,7 +54,7 @@ func TestUnknownJumpHostDoesNotPromptOnTerminal(t *testing.T) {
 	}
 }
 
-// openTerminalAnsweringYes returns a terminal with a person who answers "yes" to the first question.
+// openTerminalAnsweringYes returns a pseudo-terminal that answers "yes" to the first prompt.
 func openTerminalAnsweringYes(t *testing.T) *os.File {
 	t.Helper()
 	master, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY, 0)

@@ -18,25 +18,26 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// hostRunner is one that commands run on, as root.
+// hostRunner runs commands as root on one host, either over SSH or locally.
 type hostRunner struct {
 	target fleet.Target
 	local  bool
 
-	requireTTY atomic.Bool // its sudo has refused a command for want of a terminal
+	requireTTY atomic.Bool // set once sudo has demanded a terminal
 }
 
 func newHostRunner(h *fleet.Host) *hostRunner {
 	return &hostRunner{target: h.SSH, local: IsHere(h.SSH)}
 }
 
-// runnerFor returns the machine of a host, with what earlier commands have found out about it.
+// runnerFor returns the cached runner for h, which remembers from earlier commands whether sudo
+// needs a terminal.
 func (o *Operator) runnerFor(h *fleet.Host) *hostRunner {
 	runner, _ := o.runners.LoadOrStore(h.SSH, newHostRunner(h))
 	return runner.(*hostRunner)
 }
 
-// String is what errors call the machine.
+// String returns the name of the host for error messages.
 func (runner *hostRunner) String() string {
 	if runner.local {
 		return "this machine"
@@ -44,12 +45,13 @@ func (runner *hostRunner) String() string {
 	return runner.target.String()
 }
 
-// runScript runs a script of this package, with arguments.
+// runScript runs one of this package's shell scripts with the given positional arguments.
 func (runner *hostRunner) runScript(ctx context.Context, input io.ReadSeeker, script string, args ...string) ([]byte, error) {
 	return runner.run(ctx, input, append([]string{"sh", "-c", script, "omen"}, args...))
 }
 
-// run runs a command, and returns what it prints. If sudo wants a terminal, it runs it again with one.
+// run runs a command and returns its stdout. The first time that sudo demands a terminal, run
+// rewinds input and retries with a terminal.
 func (runner *hostRunner) run(ctx context.Context, input io.ReadSeeker, args []string) ([]byte, error) {
 	output, err := runner.runOnce(ctx, input, args)
 	if e, ok := errors.AsType[*Error](err); !ok || !e.needsTerminal() || runner.requireTTY.Swap(true) {
@@ -84,23 +86,27 @@ func (runner *hostRunner) runOnce(ctx context.Context, input io.Reader, args []s
 	return parts[len(parts)-1], err
 }
 
-// outputMarker separates the output of a command from what the user's shell prints at its start.
+// outputMarker is printed before a remote command starts. It separates the command's output from
+// anything that the login shell prints.
 const outputMarker = "omen-output-follows"
 
-// detachFromTerminal keeps ssh from asking questions. BatchMode does not reach the ssh to a jump host, so
-// neither gets a terminal or a program to ask with.
+// detachFromTerminal prevents ssh from prompting. BatchMode does not apply to the ssh process for a
+// jump host, so both processes run in a new session without a controlling terminal, and with
+// SSH_ASKPASS set to a program that fails. Cancellation kills the whole process group.
 func detachFromTerminal(ssh *exec.Cmd) {
 	ssh.Env = append(ssh.Env, "SSH_ASKPASS=false")
 	ssh.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	ssh.Cancel = func() error { return syscall.Kill(-ssh.Process.Pid, syscall.SIGKILL) }
 }
 
-// withTerminalScript runs a command with a terminal that only sudo sees. The three streams pass beside it:
-// the terminal of ssh -t would mix the output with the errors, and change the bytes of a package.
+// withTerminalScript uses script(1) to give sudo a controlling terminal, while stdin, stdout and
+// stderr bypass that terminal. The terminal of ssh -t is unsuitable, because it would merge stdout
+// with stderr and alter the bytes of a package.
 const withTerminalScript = `command -v script >/dev/null || exec sh -c "$1"
 SHELL=/bin/sh exec script -qec "$1 <&3 >&4 2>&5" /dev/null 3<&0 4>&1 5>&2 </dev/null >/dev/null`
 
-// commandLine is the whole command. What ssh gets is read by a shell there.
+// commandLine returns the argv that runs args as root on the host. The remote part is quoted,
+// because ssh passes it to a shell.
 func (runner *hostRunner) commandLine(args []string) []string {
 	isRoot := runner.target.User == "root"
 	if runner.local {
@@ -116,11 +122,12 @@ func (runner *hostRunner) commandLine(args []string) []string {
 		return args
 	}
 	ssh := []string{
-		// Whatever the operator's configuration says, forward no agent, display, Kerberos ticket, port or tunnel.
+		// Disable forwarding of the SSH agent, X11, Kerberos tickets, ports and tunnels, regardless
+		// of the operator's configuration.
 		"ssh", "-T", "-a", "-x", "-k", "-o", "ClearAllForwardings=yes",
 		"-o", "StrictHostKeyChecking=yes", "-o", "BatchMode=yes", "-o", "RemoteCommand=none",
-		"-o", "ConnectTimeout=60", // with the exchange of keys, which takes six round trips
-		"-o", "ServerAliveInterval=10", "-o", "ServerAliveCountMax=6", // so that one that vanishes is missed
+		"-o", "ConnectTimeout=60", // includes the key exchange, which takes six round trips
+		"-o", "ServerAliveInterval=10", "-o", "ServerAliveCountMax=6", // detect a host that stops responding
 		"-l", runner.target.User,
 	}
 	if runner.target.Port != 0 {
@@ -129,7 +136,7 @@ func (runner *hostRunner) commandLine(args []string) []string {
 	return append(ssh, "--", runner.target.Host, "echo "+outputMarker+"; "+shellExecCommand(args))
 }
 
-// shellExecCommand returns the line by which a shell becomes a command.
+// shellExecCommand returns a shell command that replaces the shell with args, each of them quoted.
 func shellExecCommand(args []string) string {
 	line := "exec"
 	for _, arg := range args {

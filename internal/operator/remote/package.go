@@ -19,19 +19,20 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// Package is a file of omen-agent's package.
+// Package is a .deb or .rpm file that contains omen-agent.
 type Package struct {
 	File    string
-	Version string // without the package's revision; "" if this machine cannot read that
-	format  string // deb or rpm
+	Version string // without the package revision; "" if dpkg-deb or rpm is missing locally
+	format  string // "deb" or "rpm"
 	arch    string
-	digest  string // SHA-256 of the omen-agent binary in it; "" if Version is ""
+	digest  string // SHA-256 of the omen-agent binary; "" if Version is ""
 
-	canaryMu sync.Mutex // is held while the first host is upgraded
-	verified bool       // a host serves with it
+	canaryMu sync.Mutex // held while the first host is upgraded
+	verified bool       // whether one host has been upgraded successfully
 }
 
-// ReadPackages reads which machines each file is for. All must have one version.
+// ReadPackages reads the format, architecture and version of each package file. All packages must
+// have the same version.
 func ReadPackages(ctx context.Context, files []string) (packages []*Package, err error) {
 	for _, file := range files {
 		p := &Package{File: file}
@@ -48,7 +49,8 @@ func ReadPackages(ctx context.Context, files []string) (packages []*Package, err
 	return packages, nil
 }
 
-// readMetadata tells Debian's packages from RPM's by their first bytes, and asks their tool for the rest.
+// readMetadata detects the package format from the file's magic bytes, and queries dpkg-deb or rpm
+// for the remaining metadata.
 func (p *Package) readMetadata(ctx context.Context) error {
 	file, err := os.Open(p.File)
 	if err != nil {
@@ -71,7 +73,8 @@ func (p *Package) readMetadata(ctx context.Context) error {
 	}
 	output, err := query.Output()
 	if errors.Is(err, exec.ErrNotFound) {
-		return nil // the package can still be installed where omen-agent is missing
+		// Without a version, the package can still be installed on hosts that lack omen-agent.
+		return nil
 	}
 	fields := strings.Fields(string(output))
 	if err != nil || len(fields) != 3 {
@@ -91,20 +94,23 @@ func (p *Package) readMetadata(ctx context.Context) error {
 	return nil
 }
 
-// surveyScript prints which packages a machine takes, and the checksum and version of its omen-agent.
+// surveyScript prints the package formats and architecture that a host supports, followed by the
+// checksum and version of its omen-agent.
 const surveyScript = `! command -v apt-get >/dev/null || echo "deb $(dpkg --print-architecture)"
 ! command -v rpm >/dev/null || echo "rpm $(uname -m)"
 agent=$(command -v omen-agent) || exit 0
 echo "sha256 $(sha256sum <"$agent")"
 omen-agent version 2>/dev/null || echo omen-agent ` + brokenAgentVersion
 
-// brokenAgentVersion stands for the version of an omen-agent that does not run.
+// brokenAgentVersion is the version that surveyScript prints for an omen-agent that fails to run.
 const brokenAgentVersion = "broken"
 
-// installedAgent is the omen-agent in a machine's PATH. Its version is "" if there is none.
+// installedAgent describes the omen-agent in a host's PATH. Its version is "" if omen-agent is not
+// installed.
 type installedAgent struct{ version, digest string }
 
-// choosePackage returns the package for a machine, and the omen-agent that the machine has.
+// choosePackage returns the package that matches the host's format and architecture, and the
+// omen-agent that the host currently has.
 func (o *Operator) choosePackage(ctx context.Context, runner *hostRunner) (*Package, installedAgent, error) {
 	output, err := runner.runScript(ctx, nil, surveyScript)
 	if err != nil {
@@ -124,8 +130,8 @@ func (o *Operator) choosePackage(ctx context.Context, runner *hostRunner) (*Pack
 
 var errNoPackage = errors.New("no package has the format and architecture")
 
-// installScript installs the package from its standard input, even if the same version is installed. It
-// waits for dpkg's lock, because a new machine spends minutes installing its updates.
+// installScript installs the package from its standard input, even if the same version is already
+// installed. It waits for dpkg's lock, because a new machine may spend minutes installing updates.
 const installScript = `set -e
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT
@@ -140,7 +146,9 @@ rpm)
 esac >&2
 `
 
-// upgradeScript is setup, after which all must work that worked before.
+// upgradeScript runs installScript and then checks that the new omen-agent runs. If
+// omen-agent.service was active or omen-agent verify succeeded before the upgrade, the same must be
+// true afterwards.
 const upgradeScript = `omen-agent verify </dev/null >/dev/null 2>&1 && served=yes || served=
 systemctl is-active --quiet omen-agent.service 2>/dev/null && ran=yes || ran=
 ` + installScript + `fails() { echo "omen-agent: error: $1" >&2; exit 1; }
@@ -162,7 +170,8 @@ func (p *Package) runInstaller(ctx context.Context, runner *hostRunner, script s
 	return err
 }
 
-// install gives omen-agent to a machine that lacks it, or has one that is too old for its programs.
+// install installs omen-agent on a host that lacks it or whose version is too old for its programs.
+// exitCode is the exit code of identifyScript.
 func (o *Operator) install(ctx context.Context, runner *hostRunner, exitCode int, h *fleet.Host) error {
 	switch {
 	case len(o.Packages) > 0:
@@ -179,14 +188,15 @@ func (o *Operator) install(ctx context.Context, runner *hostRunner, exitCode int
 	return p.runInstaller(ctx, runner, installScript)
 }
 
-// ErrNoAgent means that a machine has no omen-agent to upgrade.
+// ErrNoAgent means that a host cannot be upgraded because omen-agent is not installed.
 var ErrNoAgent = errors.New("omen-agent is not installed")
 
-// Upgrade installs the package on a machine whose omen-agent is older, does not run, or is a
-// different build of the same version. With exact, it also replaces a newer or unknown version.
-// It returns the version that was replaced, or "" if the machine needs no upgrade.
+// Upgrade installs the package on a host whose omen-agent is older, fails to run, or is a different
+// build of the same version. If exact is true, it also replaces a newer or unknown version. It
+// returns the version that was replaced, or "" if the host needs no upgrade.
 //
-// The first machine of each package is upgraded alone. No machine is upgraded after a failure.
+// For each package, the first host is upgraded as a canary while the other hosts wait. No further
+// upgrade starts after one has failed.
 func (o *Operator) Upgrade(ctx context.Context, h *fleet.Host, exact bool) (from string, err error) {
 	runner := o.runnerFor(h)
 	p, agent, err := o.choosePackage(ctx, runner)
@@ -215,7 +225,8 @@ func (o *Operator) Upgrade(ctx context.Context, h *fleet.Host, exact bool) (from
 	if err := p.runInstaller(ctx, runner, upgradeScript); err != nil {
 		o.failedHost.CompareAndSwap(nil, &h.Name)
 		rollbackHint := "to go back, run " + termsafe.Command("omen", "apply", h.Name, "--package", "FILE") + " with the package of " + agent.version
-		return "", errhint.Errorf(rollbackHint, "upgrade to omen-agent %s: %s", p.Version, err.Error()) // it is no machine out of reach
+		// The cause is not wrapped, so that the caller does not mistake it for an unreachable host.
+		return "", errhint.Errorf(rollbackHint, "upgrade to omen-agent %s: %s", p.Version, err.Error())
 	}
 	if err := o.checkUpgraded(ctx, runner, p); err != nil {
 		o.failedHost.CompareAndSwap(nil, &h.Name)
@@ -224,7 +235,7 @@ func (o *Operator) Upgrade(ctx context.Context, h *fleet.Host, exact bool) (from
 	return agent.version, nil
 }
 
-// checkUpgraded verifies that a machine now runs the package's version of omen-agent.
+// checkUpgraded verifies that the omen-agent in the host's PATH now has the package's version.
 func (o *Operator) checkUpgraded(ctx context.Context, runner *hostRunner, p *Package) error {
 	_, agent, err := o.choosePackage(ctx, runner)
 	if err != nil {
@@ -238,7 +249,9 @@ func (o *Operator) checkUpgraded(ctx context.Context, runner *hostRunner, p *Pac
 		"the package of %s is installed, but the version of omen-agent on %s is %s", p.Version, runner, agent.version)
 }
 
-// waitForCanary waits until a host serves with this package, or this one is the first to try.
+// waitForCanary blocks until another host has been upgraded successfully with this package, or
+// until the caller becomes the canary. The caller must call done with the result of its upgrade. A
+// canary holds canaryMu until then.
 func (p *Package) waitForCanary() (done func(succeeded bool)) {
 	if p.canaryMu.Lock(); p.verified {
 		p.canaryMu.Unlock()

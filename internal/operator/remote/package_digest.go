@@ -14,7 +14,7 @@ import (
 	"strings"
 )
 
-// agentPath is where the packages install omen-agent.
+// agentPath is the path at which the packages install omen-agent.
 const agentPath = "/usr/bin/omen-agent"
 
 var errNoAgentInPackage = errors.New("the package does not contain " + agentPath)

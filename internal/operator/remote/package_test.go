@@ -14,7 +14,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// buildDeb builds a package whose /usr/bin/omen-agent has the given content.
+// buildDeb builds a Debian package whose /usr/bin/omen-agent has the given content.
 func buildDeb(t *testing.T, name, version, arch, binary string) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -33,7 +33,8 @@ func buildAgentDeb(t *testing.T, version, arch, binary string) string {
 	return buildDeb(t, "omen-agent", version, arch, binary)
 }
 
-// fakeAgent returns a script that prints a version, and runs a command for verify.
+// fakeAgent returns a fake omen-agent script. Its version subcommand prints version, and its verify
+// subcommand runs the given shell command.
 func fakeAgent(version, verify string) string {
 	return "#!/bin/sh\ncase $1 in version) echo omen-agent " + version + ";; verify) " + verify + ";; esac"
 }
@@ -45,7 +46,7 @@ func TestReadPackagesRejectsWrongNameOrMixedVersions(t *testing.T) {
 	checkError(t, err, "has the version 0.3.0", "of the same version")
 }
 
-// upgradeTarget is a machine whose apt-get unpacks omen-agent into its PATH.
+// upgradeTarget is a test host with a fake apt-get that unpacks omen-agent into the host's PATH.
 type upgradeTarget struct{ *testSSHServer }
 
 func newUpgradeTarget(t *testing.T) upgradeTarget {
@@ -63,8 +64,9 @@ func (u upgradeTarget) setAgent(t *testing.T, script string) {
 	must.OK(t, os.WriteFile(u.binDir+"/omen-agent", []byte(script), 0o755))
 }
 
-// A machine gets the package of its architecture if its agent is older or a different build.
-// After a machine that served before and does not afterwards, no other machine is touched.
+// TestUpgrade checks that a host receives the package for its architecture if its agent is older or
+// a different build. It also checks that upgrades stop after one host passes verification before
+// the upgrade and fails it afterwards.
 func TestUpgrade(t *testing.T) {
 	const version = "v0.3.0-dev.20261226100000.720.g3be2e3f"
 	const debVersion = "0.3.0~dev.20261226100000.720.g3be2e3f"
@@ -73,7 +75,8 @@ func TestUpgrade(t *testing.T) {
 	packages, err := ReadPackages(t.Context(), []string{buildAgentDeb(t, debVersion, "s390x", ""), buildAgentDeb(t, debVersion, runtime.GOARCH, packaged)})
 	must.OK(t, err)
 	o := &Operator{Packages: packages}
-	const notServing = "exit 8" // what did not serve before need not afterwards
+	// If verification fails before an upgrade, it may also fail afterwards.
+	const notServing = "exit 8"
 	for _, tc := range []struct {
 		name, agent string
 		exact       bool
@@ -119,15 +122,18 @@ func TestUpgradeFailsIfOldAgentRemainsInPath(t *testing.T) {
 	checkError(t, err, "is v0.2.0", "/usr/local/bin")
 }
 
-// rpm refuses to upgrade to the version that is installed, so another build needs a reinstallation.
+// rpm refuses to upgrade to the version that is already installed, so a different build has to be
+// reinstalled.
 func TestUpgradeReinstallsRPMOfSameVersion(t *testing.T) {
 	server := newUpgradeTarget(t)
-	// The real rpm works in a root of its own, and the agent in PATH is a symlink into that root.
+	// The real rpm runs with a separate root directory, and the omen-agent in PATH is a symlink
+	// into that root.
 	root := t.TempDir()
 	must.OK(t, os.MkdirAll(root+"/usr/bin", 0o755))
 	must.OK(t, os.Symlink(root+agentPath, server.binDir+"/omen-agent"))
 	server.installScript(t, "rpm", `exec /usr/bin/rpm --root `+root+` "$@"`)
-	// The script prefers dnf, which would otherwise install the package on this machine.
+	// The install script prefers dnf, so redirect dnf too. Otherwise it would install the package
+	// on the test machine.
 	if dnf, err := exec.LookPath("dnf"); err == nil {
 		server.installScript(t, "dnf", `exec `+dnf+` --installroot=`+root+` --releasever=1 --setopt=reposdir=/dev/null "$@"`)
 	}
@@ -144,7 +150,7 @@ func TestUpgradeReinstallsRPMOfSameVersion(t *testing.T) {
 	}
 }
 
-// buildAgentRPM builds a package of omen-agent 0.3.0.
+// buildAgentRPM builds an RPM package of omen-agent 0.3.0 that contains binary.
 func buildAgentRPM(t *testing.T, binary string) string {
 	t.Helper()
 	dir := t.TempDir()

@@ -22,37 +22,40 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// Operator runs omen-agent on machines, with the ssh of this program's user.
+// Client runs omen-agent on hosts, using the ssh configuration of the current user.
 type Operator struct {
-	Packages []*Package // that omen-agent is installed from; may be empty
+	Packages []*Package // packages from which omen-agent is installed; may be empty
 
-	failedHost atomic.Pointer[string] // the first host whose upgrade has failed
-	runners    sync.Map               // by their fleet.Target
+	failedHost atomic.Pointer[string] // first host whose upgrade failed
+	runners    sync.Map               // maps fleet.SSHTarget to *hostRunner
 }
 
-// Served is a certificate that a host has installed.
+// InstalledCertificate describes a certificate that a host has installed.
 type Served struct {
-	Certificate string    `json:"certificate"` // nginx
+	Certificate string    `json:"certificate"` // certificate name, such as nginx
 	Name        string    `json:"common_name"`
 	Until       time.Time `json:"until"`
 	Doubt       string    `json:"not_proven,omitempty"` // why the host could not verify that it is served
-	Remedy      string    `json:"remedy,omitempty"`     // for that, such as lines for the program's configuration
+	Remedy      string    `json:"remedy,omitempty"`     // suggested fix, such as configuration lines to add
 }
 
-// ErrByHand means that a machine cannot join by ssh: it is not reached, or its agent.toml was
-// written by hand. The join line, typed there, says what to do.
+// ErrManualJoin means that omen cannot join a host over SSH, because it cannot run commands there
+// or because the host's agent.toml was written manually. The operator has to run the join command
+// on the host, which then explains what to do.
 var ErrByHand = errors.New("it has to join by hand")
 
-// Exit codes of a script: for a machine without omen-agent, for one whose omen-agent is too old
-// for its programs, and for one with an agent.toml written by hand.
+// Exit codes of identifyScript. They mean that omen-agent is not installed, that agent.toml was
+// written manually, and that omen-agent is too old for the host's programs.
 const (
 	exitAgentMissing = 91
 	exitManualConfig = 92
 	exitAgentTooOld  = 93
 )
 
-// identifyScript takes the exit code for an omen-agent of v0.2, which cannot be asked about programs, and
-// their words. That code is 0 if v0.2 knows them all.
+// identifyScript checks that omen-agent supports the host's programs, and prints the TPM's identity
+// as JSON. omen-agent v0.2 cannot be queried about programs, so the first argument is the exit code
+// to use for that version, or 0 if v0.2 supports all of them. The remaining arguments are the
+// program names.
 const identifyScript = `command -v omen-agent >/dev/null || exit 91
 if ! [ -e /etc/omen-agent/joined ] && grep -qs '^ *\[openbao\]' /etc/omen-agent/agent.toml; then
 	echo 'people wrote its agent.toml' >&2
@@ -67,8 +70,9 @@ elif [ "$old" != 0 ]; then
 fi
 exec omen-agent identity --output json`
 
-// Identify asks which TPM a machine has, and whether it knows and has its programs. It installs omen-agent
-// where that is missing or too old.
+// Identify returns the identity of the host's TPM, after checking that omen-agent supports the
+// host's programs and that the host has them. It first installs omen-agent if that is missing or
+// too old.
 func (o *Operator) Identify(ctx context.Context, h *fleet.Host) (*Identity, error) {
 	runner := o.runnerFor(h)
 	args := append([]string{"0"}, h.ProgramWords()...)
@@ -96,11 +100,11 @@ func (o *Operator) Identify(ctx context.Context, h *fleet.Host) (*Identity, erro
 	return identity, nil
 }
 
-// certificateNamePattern is that of a [[certificate]] in agent.toml.
+// certificateNamePattern matches a valid name of a [[certificate]] entry in agent.toml.
 var certificateNamePattern = regexp.MustCompile(`^[a-z0-9-]{1,63}$`)
 
-// Join has a machine join that has been enrolled, and says what its programs serve.
-// Already means that it had joined before, and has done nothing.
+// Join runs joinCommand on an enrolled host and returns the certificates that the host has
+// installed. alreadyJoined is true if the host had joined before and changed nothing.
 func (o *Operator) Join(ctx context.Context, h *fleet.Host, joinCommand []string) (served []Served, alreadyJoined bool, err error) {
 	runner := o.runnerFor(h)
 	output, err := runner.run(ctx, nil, slices.Concat(joinCommand, h.Words(), []string{"--no-wait", "--output", "json"}))
@@ -126,7 +130,7 @@ func (o *Operator) Join(ctx context.Context, h *fleet.Host, joinCommand []string
 	served = make([]Served, 0, len(result.Certificates))
 	for _, c := range result.Certificates {
 		if c.Name == program.PushAgentName && h.Push {
-			c.CommonName = "root" // the common name of a CA is not a DNS name
+			c.CommonName = "root" // a CA's common name is not a DNS name
 		}
 		if _, problem := fleet.Literal(c.CommonName); problem != "" && c.CommonName != "" || !certificateNamePattern.MatchString(c.Name) {
 			return nil, false, fmt.Errorf("%s: omen-agent join returned the name %.80q for the certificate %.80q", runner, c.CommonName, c.Name)
@@ -142,7 +146,8 @@ func (o *Operator) Join(ctx context.Context, h *fleet.Host, joinCommand []string
 	return served, result.Already, nil
 }
 
-// keylimeArgRejectedPattern matches how an omen-agent without the Keylime words of a join command refuses them.
+// keylimeArgRejectedPattern matches the error with which an older omen-agent rejects the Keylime
+// arguments of a join command.
 var keylimeArgRejectedPattern = regexp.MustCompile(`"(no-)?keylime(:[^"]*|-push-agent)" cannot be the name of a program`)
 
 func explainOldAgent(err error) error {
@@ -152,11 +157,14 @@ func explainOldAgent(err error) error {
 	return errhint.Errorf("its omen-agent is too old for attest, push_agent and agent_version: upgrade it", "%w", err)
 }
 
-// renewScript takes the certificates to renew, none for all. agent.toml may have other names for them.
+// renewScript passes its arguments, which select certificates, to omen-agent renew. If that fails
+// with a usage error, it renews all certificates, because agent.toml may use different names for
+// them.
 const renewScript = `omen-agent renew "$@" || { code=$?; [ $code = 2 ] && [ $# -gt 0 ] || exit $code; omen-agent renew; }`
 
-// Renew has a machine that has joined log in, and renew these certificates, or all. It waits two
-// minutes for a daemon that holds the lock, as one does that an upgrade has just restarted.
+// Renew makes a joined host log in and renew the named certificates, or all certificates if none
+// are named. While a daemon holds the install lock, which happens just after an upgrade has
+// restarted it, Renew retries with delays that add up to about a minute.
 func (o *Operator) Renew(ctx context.Context, h *fleet.Host, certificates ...string) error {
 	var flags []string
 	for _, name := range certificates {
@@ -170,7 +178,8 @@ func (o *Operator) Renew(ctx context.Context, h *fleet.Host, certificates ...str
 	}
 }
 
-// Report has a machine ask its services, and tell OpenBao. An old omen-agent fails.
+// Report makes a host probe its services and report the result to OpenBao. It fails if omen-agent
+// is too old to send reports.
 func (o *Operator) Report(ctx context.Context, h *fleet.Host) error {
 	_, err := o.runnerFor(h).run(ctx, nil, []string{"omen-agent", "report"})
 	return err

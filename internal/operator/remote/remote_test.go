@@ -19,7 +19,7 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// checkError an error that says this, with such a remedy.
+// checkError fails the test unless err contains wantMessage and its hint contains wantHint.
 func checkError(t *testing.T, err error, wantMessage, wantHint string) {
 	t.Helper()
 	if err == nil || !strings.Contains(err.Error(), wantMessage) || !strings.Contains(errhint.Of(err), wantHint) {
@@ -27,7 +27,8 @@ func checkError(t *testing.T, err error, wantMessage, wantHint string) {
 	}
 }
 
-// A machine without omen-agent gets it, and says which TPM it has.
+// TestIdentify checks that Identify installs omen-agent on a host that lacks it, and returns the
+// host's TPM ID.
 func TestIdentify(t *testing.T) {
 	server := startSSHServer(t)
 	o := &Operator{}
@@ -83,7 +84,7 @@ func TestIdentify(t *testing.T) {
 	must.OK(t, os.WriteFile(file, []byte("[service]\nprobe = \"127.0.0.1:8443\"\n"), 0o600))
 	_, err = o.Identify(t.Context(), &shopHost)
 	must.OK(t, err)
-	server.installScript(t, "omen-agent", "echo 'omen-agent: error: usage: unexpected argument programs' >&2; exit 2") // v0.2
+	server.installScript(t, "omen-agent", "echo 'omen-agent: error: usage: unexpected argument programs' >&2; exit 2") // behaves like v0.2
 	o.Packages = nil
 	_, err = o.Identify(t.Context(), &shopHost)
 	checkError(t, err, "is too old for shop", "omen apply --package FILE")
@@ -110,7 +111,7 @@ echo '{"certificates":[{"name":"nginx","common_name":"web3.test","not_after":"20
 	if !errors.As(err, &remoteErr) || remoteErr.Code != 3 || errors.Is(err, ErrByHand) {
 		t.Errorf("%#v", err)
 	}
-	server.installScript(t, "omen-agent", `kill -9 $PPID`) // it vanishes
+	server.installScript(t, "omen-agent", `kill -9 $PPID`) // simulates a dropped connection
 	if _, _, err = o.Join(t.Context(), &host, argv); err == nil {
 		t.Error("a machine that vanished has joined")
 	}
@@ -120,8 +121,8 @@ echo '{"certificates":[{"name":"nginx","common_name":"web3.test","not_after":"20
 	}
 }
 
-// TestJoinSanitizesHostOutput: what a machine says is shown as its own, line by line, and neither
-// moves the cursor nor speaks for other hosts.
+// TestJoinSanitizesHostOutput checks that a host's output is attributed to that host and sanitized
+// line by line, so that it can neither move the cursor nor pose as output about other hosts.
 func TestJoinSanitizesHostOutput(t *testing.T) {
 	server := startSSHServer(t)
 	server.addToKnownHosts(t)
@@ -142,7 +143,8 @@ func TestJoinSanitizesHostOutput(t *testing.T) {
 	checkError(t, err, ": no \uFFFD[1A", fmt.Sprintf("root@127.0.0.1:%d says: run this\uFFFD]52", server.host.SSH.Port))
 }
 
-// What reaches a shell over there are the very words.
+// TestRunQuotesArguments checks that arguments with shell metacharacters reach the remote command
+// unchanged.
 func TestRunQuotesArguments(t *testing.T) {
 	server := startSSHServer(t)
 	server.addToKnownHosts(t)
@@ -153,7 +155,8 @@ func TestRunQuotesArguments(t *testing.T) {
 	}
 }
 
-// A machine never gets the operator's keys, whatever ssh forwards for this person.
+// A host must never get access to the operator's SSH agent, even if ssh_config enables
+// ForwardAgent.
 func TestSSHAgentIsNotForwarded(t *testing.T) {
 	server := startSSHServer(t)
 	server.addToKnownHosts(t)
@@ -178,13 +181,13 @@ func TestCommandLine(t *testing.T) {
 	commonPrefix := "ssh -T -a -x -k -o ClearAllForwardings=yes -o StrictHostKeyChecking=yes -o BatchMode=yes "
 	for _, tc := range []struct {
 		target     fleet.Target
-		wantPrefix string // what it begins with
+		wantPrefix string
 		wantSuffix string
 	}{
 		{fleet.Target{User: "root", Host: "web3"}, commonPrefix, "-l root -- web3 echo omen-output-follows; exec id"},
 		{fleet.Target{User: "ada", Host: "web3", Port: 2222}, commonPrefix, "-l ada -p 2222 -- web3 echo omen-output-follows; exec sudo -n -- id"},
 		{fleet.Target{User: "root", Host: "localhost", Port: 2222}, commonPrefix, "-- localhost echo omen-output-follows; exec id"},
-		{fleet.Target{User: "ada", Host: "127.0.0.1"}, "id", "id"}, // tests run as root
+		{fleet.Target{User: "ada", Host: "127.0.0.1"}, "id", "id"}, // no sudo, because tests run as root
 		{fleet.Target{User: "root", Host: strings.ToUpper(name)}, "id", "id"},
 		{fleet.Target{User: "root", Host: "localhost"}, "id", "id"},
 	} {
@@ -195,8 +198,9 @@ func TestCommandLine(t *testing.T) {
 	}
 }
 
-// TestCommandErrorDistinguishesSudoErrorsFromWarnings: the refusal is what sudo says first, however much it explains, and what a
-// command says counts where sudo only warns.
+// TestCommandErrorDistinguishesSudoErrorsFromWarnings checks that sudo's error line is reported
+// without the explanation that follows it, and that the command's own message is reported if sudo
+// only printed a warning.
 func TestCommandErrorDistinguishesSudoErrorsFromWarnings(t *testing.T) {
 	runner := &hostRunner{target: fleet.Target{User: "ada", Host: "web3"}}
 	for want, stderr := range map[string]string{

@@ -15,10 +15,10 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// testSSHServer is a machine that ssh reaches: a server of its own on the loopback, whose sessions
-// find programs in a folder of the test first.
+// testSSHServer is an sshd on a loopback port. Its sessions have binDir at the front of PATH, so
+// tests can install fake programs.
 type testSSHServer struct {
-	binDir    string // of programs
+	binDir    string // directory for fake programs
 	configDir string
 	host      *fleet.Host
 }
@@ -33,7 +33,7 @@ func startSSHServer(t *testing.T) *testSSHServer {
 	s.host = &fleet.Host{Name: "web3", SSH: fleet.Target{User: "root", Host: "127.0.0.1", Port: port}}
 	s.writeConfigFile(t, "sshd_config", fmt.Sprintf("ListenAddress 127.0.0.1:%d\nHostKey %[2]s/server\nAuthorizedKeysFile %[2]s/operator.pub\n"+
 		"StrictModes no\nUsePAM no\nAcceptEnv BAO_* VAULT_*\nPidFile none\nPermitRootLogin prohibit-password\nSetEnv PATH=%[3]s:/usr/bin:/bin\n", port, s.configDir, s.binDir))
-	must.OK(t, os.MkdirAll("/run/sshd", 0o755)) // as the unit does
+	must.OK(t, os.MkdirAll("/run/sshd", 0o755)) // normally created by sshd's systemd unit
 	sshd := exec.Command("/usr/sbin/sshd", "-D", "-e", "-f", filepath.Join(s.configDir, "sshd_config"))
 	sshd.Stderr = t.Output()
 	must.OK(t, sshd.Start())
@@ -49,12 +49,13 @@ func startSSHServer(t *testing.T) *testSSHServer {
 	return s
 }
 
-// setUpClient gives the operator a key, and a known_hosts that does not know the machine yet.
+// setUpClient configures ssh with the operator's key and an empty known_hosts file.
 func (s *testSSHServer) setUpClient(t *testing.T) {
 	t.Helper()
 	s.writeConfigFile(t, "known_hosts", "")
 	s.writeConfigFile(t, "ssh_config", fmt.Sprintf("IdentityFile %[1]s/operator\nIdentitiesOnly yes\nUserKnownHostsFile %[1]s/known_hosts\nGlobalKnownHostsFile none\n", s.configDir))
-	wrapperDir := t.TempDir() // ssh takes its files from the user's home, whatever HOME says
+	// ssh ignores $HOME when it looks for its configuration, so use a wrapper that passes -F.
+	wrapperDir := t.TempDir()
 	must.OK(t, os.WriteFile(filepath.Join(wrapperDir, "ssh"), fmt.Appendf(nil, "#!/bin/sh\nexec /usr/bin/ssh -F %s/ssh_config \"$@\"\n", s.configDir), 0o755))
 	t.Setenv("PATH", wrapperDir+":"+os.Getenv("PATH"))
 }
@@ -71,7 +72,7 @@ func (s *testSSHServer) writeConfigFile(t *testing.T, name, text string) {
 	must.OK(t, os.WriteFile(filepath.Join(s.configDir, name), []byte(text), 0o600))
 }
 
-// installScript is a script that the machine has.
+// installScript installs a shell script in the server's PATH.
 func (s *testSSHServer) installScript(t *testing.T, name, script string) {
 	t.Helper()
 	must.OK(t, os.WriteFile(filepath.Join(s.binDir, name), []byte("#!/bin/sh\n"+script), 0o755))

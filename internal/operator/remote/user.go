@@ -12,19 +12,22 @@ import (
 	"strings"
 )
 
-// rootFallbackConfig is ssh's usual configuration, with root as the last choice of a user.
+// rootFallbackConfig is an ssh_config that includes the standard configuration files, and sets the
+// user to root if they specify none.
 const rootFallbackConfig = "Include ~/.ssh/config\nInclude /etc/ssh/ssh_config\nUser root\n"
 
-// User returns the user that ssh's configuration names for a host, or else root.
+// User returns the user that the SSH configuration specifies for host, or "root" if it specifies
+// none.
 func (*Operator) User(ctx context.Context, host string) string {
 	configured := configuredUser(ctx, "--", host)
 	if current, err := user.Current(); configured != "root" && (err != nil || configured == current.Username) {
-		return userOrRoot(ctx, host, rootFallbackConfig) // ssh also gives the local user if none is named
+		return userOrRoot(ctx, host, rootFallbackConfig) // ssh also prints the local user if none is configured
 	}
 	return configured
 }
 
-// userOrRoot asks ssh with another configuration. That is in a file, since ssh may read it twice.
+// userOrRoot returns the user that ssh selects for host with the given configuration, or "root" on
+// any error. The configuration is written to a temporary file, because ssh may read it twice.
 func userOrRoot(ctx context.Context, host, config string) string {
 	file, err := os.CreateTemp("", "omen-ssh-")
 	if err != nil {
@@ -37,13 +40,14 @@ func userOrRoot(ctx context.Context, host, config string) string {
 	return configuredUser(ctx, "-F", file.Name(), "--", host)
 }
 
-// configuredUser has ssh evaluate its configuration, without connecting.
+// configuredUser runs ssh -G, which evaluates the configuration without connecting, and returns the
+// resulting user. It returns "root" if ssh prints no user.
 func configuredUser(ctx context.Context, args ...string) string {
 	settings := &limitedBuffer{limit: 1 << 20}
 	ssh := exec.CommandContext(ctx, "ssh", append([]string{"-G"}, args...)...)
 	ssh.Env = filteredEnvironment()
 	ssh.Stdout = settings
-	_ = ssh.Run() // the login will report what is wrong
+	_ = ssh.Run() // the actual login will report any configuration error
 	_, rest, _ := strings.Cut("\n"+string(settings.data), "\nuser ")
 	name, _, _ := strings.Cut(rest, "\n")
 	return cmp.Or(name, "root")
