@@ -55,14 +55,17 @@ func (c *applyCommand) Run(s *session) error {
 	if err != nil {
 		return err
 	}
-	bao, output := openbao.Open(s.ctx), &applyOutput{Hosts: []*admin.Result{}}
+	bao := openbao.Open(s.ctx)
+	output := &applyOutput{Hosts: []*admin.Result{}}
 	r.Report = func(r *admin.Result) {
-		if output.Hosts = append(output.Hosts, r); s.cli.Output != "json" && r.Err == nil {
+		output.Hosts = append(output.Hosts, r)
+		if s.cli.Output != "json" && r.Err == nil {
 			printHostResult(s.stdout, r)
 		}
 	}
 	plan, diff := admin.Apply(bao, r)
-	if output.Remarks = diff.Remarks; plan.Err() != nil {
+	output.Remarks = diff.Remarks
+	if plan.Err() != nil {
 		return plan.Err()
 	}
 	// Migrations are not differences. Skip them if they cannot be confirmed, so that scripts do not
@@ -78,7 +81,8 @@ func (c *applyCommand) Run(s *session) error {
 	}
 	// Catch SIGPIPE, so that a closed stdout cannot kill the process while it holds the fleet lock.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
-	if err = plan.Do(); errors.As(err, new(*admin.DownloadNeededError)) && !openbao.Unreachable(err) {
+	err = plan.Do()
+	if errors.As(err, new(*admin.DownloadNeededError)) && !openbao.Unreachable(err) {
 		err = c.offerDownloads(s, bao, r, output)
 	}
 	if errors.As(err, new(openbao.ContendedError)) {
@@ -105,8 +109,11 @@ func (c *applyCommand) buildRollout(s *session) (r admin.Rollout, err error) {
 		}
 	}
 	packages, err := remote.ReadPackages(s.ctx, c.Package)
-	r.Options, r.Only, r.Shell = c.options(), c.Hosts, &remote.Operator{Packages: packages}
-	if r.Options.Named = c.Hosts; len(packages) > 0 {
+	r.Options = c.options()
+	r.Only = c.Hosts
+	r.Shell = &remote.Operator{Packages: packages}
+	r.Options.Named = c.Hosts
+	if len(packages) > 0 {
 		r.Options.Version = packages[0].Version
 		if r.Options.Version == "" {
 			termsafe.Fprintf(s.stderr, "note: no host is upgraded, because this machine has neither dpkg nor rpm to read the package's version. "+
@@ -238,7 +245,8 @@ func printFailures(w io.Writer, results ...*admin.Result) {
 	for _, r := range results {
 		if r.Err != nil {
 			reason := formatFailure(r)
-			reasons, hosts[reason] = fleet.Union(reasons, reason), append(hosts[reason], r.Host)
+			reasons = fleet.Union(reasons, reason)
+			hosts[reason] = append(hosts[reason], r.Host)
 		}
 	}
 	for _, reason := range reasons {

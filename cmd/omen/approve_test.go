@@ -82,7 +82,8 @@ func TestApproveAndDenyPendingHosts(t *testing.T) {
 	runOmenExpect(t, exitOther, "", "join-line", "post fix")
 	runOmenExpect(t, exitOther, "", "join-line", "verifier") // the fleet has no CA for Keylime's clients
 
-	web5, impostor := newJoiningHost(t, cluster, vendor, "web5"), newJoiningHost(t, cluster, vendor, "web5")
+	web5 := newJoiningHost(t, cluster, vendor, "web5")
+	impostor := newJoiningHost(t, cluster, vendor, "web5")
 	web5.checkPending()
 	impostor.checkPending()
 	checkPendingList(t, web5, impostor)

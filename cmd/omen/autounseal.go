@@ -129,7 +129,9 @@ func showAutoUnsealResult(s *session, output autoUnsealOutput, message termsafe.
 // promptForShares reads count key shares from a pipe, or from a terminal with echo disabled. At a
 // terminal, it prompts again after an invalid share.
 func (s *session) promptForShares(count int) (shares autounseal.Shares, err error) {
-	scanner, prompts, interactive := bufio.NewScanner(s.stdin), io.Discard, s.isInteractive()
+	scanner := bufio.NewScanner(s.stdin)
+	prompts := io.Discard
+	interactive := s.isInteractive()
 	scanner.Buffer(nil, maxInputLine)
 	if interactive {
 		restore, err := disableEcho(int(s.stdin.(*os.File).Fd()))
@@ -149,9 +151,11 @@ func (s *session) promptForShares(count int) (shares autounseal.Shares, err erro
 		if word == "" {
 			continue
 		}
-		if err := shares.Add(word); err != nil && !interactive {
+		err = shares.Add(word)
+		if err != nil && !interactive {
 			return shares, err
-		} else if err != nil {
+		}
+		if err != nil {
 			termsafe.Fprintf(prompts, "%v\n", err)
 		}
 	}

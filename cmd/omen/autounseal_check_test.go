@@ -31,7 +31,7 @@ func TestAutoUnsealIsCheckedAgainstListenerCAs(t *testing.T) {
 		if wantErr == "" {
 			must.OK(t, err)
 		} else if err == nil || !strings.Contains(err.Error(), wantErr) || !strings.Contains(errhint.Of(err), "omen auto-unseal") {
-			t.Fatalf("got %v, want %q and a remedy", err, wantErr)
+			t.Fatalf("got %v, want %q and a hint", err, wantErr)
 		}
 	}
 	check(bothCAs[:1], "")

@@ -96,7 +96,11 @@ func (f *unsealFixture) placeInUnit(unit string, pid int) {
 	must.OK(f.t, os.WriteFile(group+"/cgroup.procs", []byte(strconv.Itoa(pid)+"\n"), 0o644))
 }
 
-func (f *unsealFixture) withLock(fn func()) { f.Lock(); defer f.Unlock(); fn() }
+func (f *unsealFixture) withLock(fn func()) {
+	f.Lock()
+	defer f.Unlock()
+	fn()
+}
 
 func (f *unsealFixture) issueListenerCert(ca *testca.CA, notAfter time.Time) {
 	pair, err := tls.X509KeyPair(ca.Issue(f.t, testca.Want{Name: "bao", IPs: []string{"127.0.0.1"}, Usages: testca.Server(), NotAfter: notAfter}))
@@ -119,19 +123,22 @@ func (f *unsealFixture) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case r.Method == http.MethodPut && !f.acceptShare(r):
 		http.Error(w, `{"errors":["cipher: message authentication failed"]}`, http.StatusBadRequest)
 	default:
-		f.status["sealed"], f.status["progress"] = f.isSealed(), len(f.entered)
+		f.status["sealed"] = f.isSealed()
+		f.status["progress"] = len(f.entered)
 		json.NewEncoder(w).Encode(f.status)
 	}
 }
 
 func (f *unsealFixture) acceptShare(r *http.Request) bool {
 	var body struct{ Key string }
-	if json.NewDecoder(r.Body).Decode(&body); body.Key == "" {
+	json.NewDecoder(r.Body).Decode(&body)
+	if body.Key == "" {
 		f.entered = nil
 		return true
 	}
 	f.received++
-	if f.entered = append(f.entered, body.Key); len(f.entered) < len(testShares) {
+	f.entered = append(f.entered, body.Key)
+	if len(f.entered) < len(testShares) {
 		return true
 	}
 	correct := slices.Equal(f.entered, testShares)
@@ -249,7 +256,8 @@ func TestSharesAreNotEchoed(t *testing.T) {
 func TestAutoUnsealFailureKeepsStoredShares(t *testing.T) {
 	f := newUnsealFixture(t)
 	f.storeShares()
-	before, allShares := f.readSharesFile(), strings.Join(testShares, "\n")
+	before := f.readSharesFile()
+	allShares := strings.Join(testShares, "\n")
 	f.expect(autoUnsealCommand{}, allShares, exitUsage, "--yes")
 	f.expect(f.nonInteractiveCommand(), testShares[0], exitOther, "key share 2 of 2: the input has ended")
 	f.expect(f.nonInteractiveCommand(), testShares[0]+"\n"+testShares[1][1:], exitOther, "key share 2 of 2: this is not a key share")
@@ -290,10 +298,12 @@ func TestAutoUnsealFailureKeepsStoredShares(t *testing.T) {
 }
 
 func TestAutoUnsealAtStartSendsNoShareIfChecksFail(t *testing.T) {
-	f, atStart := newUnsealFixture(t), autoUnsealCommand{AtStart: true}
+	f := newUnsealFixture(t)
+	atStart := autoUnsealCommand{AtStart: true}
 	f.storeShares()
 	f.seal()
-	validFile, file := f.readSharesFile(), filepath.Join(f.root, autounseal.File)
+	validFile := f.readSharesFile()
+	file := filepath.Join(f.root, autounseal.File)
 	for text, wantOutput := range map[string]string{
 		"": "hint: run omen auto-unseal", "{}": "incomplete", validFile[:len(validFile)/2]: "hint: run omen auto-unseal",
 		`{"version": 2, "shares": "other"}`:                            "has version 2",
@@ -320,7 +330,8 @@ func TestAutoUnsealAtStartSendsNoShareIfChecksFail(t *testing.T) {
 	next := testca.New(t, "next")
 	f.issueListenerCert(next, time.Time{})
 	f.expect(atStart, "", exitUnreachable, "run omen auto-unseal with BAO_CACERT")
-	if f.withLock(func() { f.received -= len(testShares) }); f.received != 0 {
+	f.withLock(func() { f.received -= len(testShares) })
+	if f.received != 0 {
 		t.Errorf("%d shares were sent", f.received)
 	}
 
@@ -334,7 +345,8 @@ func TestAutoUnsealAtStartSendsNoShareIfChecksFail(t *testing.T) {
 // TestAutoUnsealSanitizesHostileServerOutput checks that text from the server cannot control the
 // terminal, and that a share which the server echoes is not printed.
 func TestAutoUnsealSanitizesHostileServerOutput(t *testing.T) {
-	f, checker := newUnsealFixture(t), termtest.New(t)
+	f := newUnsealFixture(t)
+	checker := termtest.New(t)
 	f.storeShares()
 	check := func(name string, commands ...autoUnsealCommand) {
 		for _, c := range commands {

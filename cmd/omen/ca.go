@@ -73,7 +73,10 @@ func printCAs(w io.Writer, a admin.Authorities) {
 }
 
 func describeCA(ca admin.CA) (phrases []string) {
-	subjects := map[bool]string{false: "hosts", true: "Keylime's clients"}[ca.Keylime]
+	subjects := "hosts"
+	if ca.Keylime {
+		subjects = "Keylime's clients"
+	}
 	switch {
 	case ca.Issues:
 		phrases = append(phrases, "issues the certificates of "+subjects)
@@ -109,9 +112,17 @@ func printTrust(w io.Writer, t admin.Trust) {
 
 func printStrayRoot(w io.Writer, s *admin.Stray) {
 	if s.Announcer != "" {
-		termsafe.Fprintf(w, "%s announces %s %s\n", s.Announcer, map[bool]string{false: "an UNKNOWN root", true: "an earlier root"}[s.Earlier], s.SHA256)
+		kind := "an UNKNOWN root"
+		if s.Earlier {
+			kind = "an earlier root"
+		}
+		termsafe.Fprintf(w, "%s announces %s %s\n", s.Announcer, kind, s.SHA256)
 	}
-	switch verb := map[bool]string{false: "trust", true: "trusts"}[len(s.Hosts) == 1]; {
+	verb := "trust"
+	if len(s.Hosts) == 1 {
+		verb = "trusts"
+	}
+	switch {
 	case len(s.Hosts) == 0:
 	case s.Earlier:
 		termsafe.Fprintf(w, "%s still %s an earlier root %s\n", abbreviateList(s.Hosts), verb, s.SHA256)
@@ -147,7 +158,8 @@ func (d *domainFlag) UnmarshalText(text []byte) error {
 	if _, err := netip.ParseAddr(name); err == nil {
 		problem = "is an address, and addresses cannot be limited"
 	}
-	if *d = domainFlag(name); problem != "" {
+	*d = domainFlag(name)
+	if problem != "" {
 		return fmt.Errorf("%q %s: name a domain such as example.test, which includes all names below it", text, problem)
 	}
 	return nil

@@ -21,7 +21,8 @@ func TestDomainFlagRejectsInvalidNames(t *testing.T) {
 func TestInitSuggestsAutoUnseal(t *testing.T) {
 	for seal, want := range map[string]bool{"shamir": true, "static": false} {
 		var out strings.Builder
-		if printInitResult(&out, initOutput{Seal: seal}); strings.HasSuffix(out.String(), ": omen auto-unseal\n") != want {
+		printInitResult(&out, initOutput{Seal: seal})
+		if strings.HasSuffix(out.String(), ": omen auto-unseal\n") != want {
 			t.Errorf("with the seal %s it says\n%s", seal, &out)
 		}
 	}

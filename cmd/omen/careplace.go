@@ -48,7 +48,9 @@ func (c *caReplaceCommand) Run(s *session, bao *openbao.Client) error {
 		if err := s.executePlan(rotation.Plan, c.Yes, "Continue?"); err != nil {
 			return err
 		}
-		if progress.Finished, progress.Next = rotation.Stage == admin.StageDelete, nil; !progress.Finished {
+		progress.Finished = rotation.Stage == admin.StageDelete
+		progress.Next = nil
+		if !progress.Finished {
 			progress.Next = admin.ReplaceCA(bao, options)
 		}
 	}

@@ -40,7 +40,8 @@ func (c *applyCommand) offerDownloads(s *session, bao *openbao.Client, r admin.R
 	for _, d := range diff.Hosts { // the second plan replaces these hosts' results
 		output.Hosts = slices.DeleteFunc(output.Hosts, func(result *admin.Result) bool { return result.Host == d.Host })
 	}
-	switch err := plan.Do(); {
+	err = plan.Do()
+	switch {
 	case errors.As(err, new(openbao.ContendedError)): // not wrapped, or the caller would report that nothing was changed
 		return errors.New("no EK certificate was downloaded: " + err.Error())
 	case err != nil && !errors.As(err, new(*admin.Unfinished)):

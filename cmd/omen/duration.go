@@ -17,7 +17,8 @@ const day = 24 * time.Hour
 
 // UnmarshalText implements encoding.TextUnmarshaler.
 func (d *durationFlag) UnmarshalText(text []byte) error {
-	if *d = durationFlag(fleet.ParseDuration(string(text))); *d == 0 && string(text) != "0d" {
+	*d = durationFlag(fleet.ParseDuration(string(text)))
+	if *d == 0 && string(text) != "0d" {
 		return fmt.Errorf("%q is not a duration such as 12h or 7d", text)
 	}
 	return nil

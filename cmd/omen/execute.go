@@ -33,7 +33,11 @@ func (s *session) executePlan(plan *admin.Plan, yes bool, question string) error
 	plan.Waiting = func() { termsafe.Fprintf(s.stderr, "another operator is changing the fleet; waiting for that\n") }
 	if err := plan.Do(); err != nil {
 		for _, step := range plan.Steps {
-			termsafe.Fprintf(s.stderr, "  %s: %s\n", map[bool]string{true: "done", false: "not done"}[step.Made], step.Words)
+			state := "not done"
+			if step.Made {
+				state = "done"
+			}
+			termsafe.Fprintf(s.stderr, "  %s: %s\n", state, step.Words)
 		}
 		return errhint.Errorf(cmp.Or(errhint.Of(err), "fix this")+", then run the same command again to continue", "%w", err)
 	}

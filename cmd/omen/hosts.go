@@ -33,7 +33,8 @@ const maxHostsForExpiryLookup = 1000
 
 // Run lists the hosts that match the flags.
 func (c *hostsCommand) Run(s *session, bao *openbao.Client) error {
-	hosts, now := admin.Hosts(bao, admin.Query{Names: c.Names, States: c.State, Unseen: time.Duration(c.Unseen)}), time.Now()
+	hosts := admin.Hosts(bao, admin.Query{Names: c.Names, States: c.State, Unseen: time.Duration(c.Unseen)})
+	now := time.Now()
 	if err := c.checkPKI(s, bao, hosts); err != nil {
 		return err
 	}

@@ -79,7 +79,8 @@ func (c *importCommand) loadInventory(s *session) (*inventory.Found, error) {
 		return inv, err
 	}
 	bao := openbao.Open(s.ctx)
-	if inv.Servers = inventory.Servers(bao); bao.Err() != nil {
+	inv.Servers = inventory.Servers(bao)
+	if bao.Err() != nil {
 		return nil, errhint.Errorf("name the address at which hosts reach OpenBao: --server https://HOST:PORT", "%w", bao.Err())
 	}
 	return inv, nil

@@ -47,19 +47,22 @@ into one file. In a cloud, ask the provider for the CAs of its endorsement key c
 // Run configures OpenBao so that hosts can log in and request certificates.
 func (c *initCommand) Run(s *session) error {
 	bao := openbao.Connect(s.ctx)
-	if bao.Auth = c.AuthPath; c.Policies {
+	bao.Auth = c.AuthPath
+	if c.Policies {
 		return s.printCommands(admin.Policies(bao))
 	}
-	_, keylimeErr := os.Stat("/etc/keylime")
+	_, statErr := os.Stat("/etc/keylime")
+	hasKeylime := statErr == nil
 	plan, server := admin.Init(bao, admin.Setup{
 		AuthPath: c.AuthPath, Addresses: c.Address, Program: c.Plugin, Installed: c.Installed, VirtualRoots: string(c.Virtual),
-		PKI: c.PKI, PKIRoot: string(c.PKIRoot), CAName: c.CAName, Domains: domainNames(c.Domain), Keylime: c.Keylime || keylimeErr == nil,
+		PKI: c.PKI, PKIRoot: string(c.PKIRoot), CAName: c.CAName, Domains: domainNames(c.Domain), Keylime: c.Keylime || hasKeylime,
 		ListenerCAs: string(c.Listener),
 	})
 	if err := plan.Err(); err != nil {
 		return err
 	}
-	if printEach(s.stderr, "note: %s\n", plan.Notes); c.Commands {
+	printEach(s.stderr, "note: %s\n", plan.Notes)
+	if c.Commands {
 		return s.printCommands(plan)
 	}
 	if len(plan.Steps) > 0 {

@@ -48,7 +48,8 @@ func (c *quarantineCommand) Run(s *session, bao *openbao.Client) error {
 	revokePlan, revocation := admin.Revoke(bao, names...)
 	revocation.Missing = append(revocation.Missing, liveTokens...)
 	if revokeErr := revokePlan.Do(); revokeErr != nil {
-		revocation.Missing, err = append(revocation.Missing, revokeErr.Error()), cmp.Or(err, revokeErr)
+		revocation.Missing = append(revocation.Missing, revokeErr.Error())
+		err = cmp.Or(err, revokeErr)
 	}
 	showErr := showResult(s, quarantineOutput{plan, revocation}, printRevocation) // even after a failure, list what was revoked
 	if err := cmp.Or(err, showErr); err != nil {

@@ -84,7 +84,8 @@ func startReplayProxy(t *testing.T) *replayProxy {
 func (p *replayProxy) tamperEachField(t *testing.T, args []string, stdin string, check func(tampered, stdout, stderr string)) {
 	t.Helper()
 	p.runCommand(t, args, stdin, nil)
-	baseline, fields := p.copyRequestCounts(), p.fieldNames()
+	baseline := p.copyRequestCounts()
+	fields := p.fieldNames()
 	var bisect func(fields []string)
 	bisect = func(fields []string) {
 		if len(fields) == 0 {
@@ -114,7 +115,9 @@ func (p *replayProxy) tamperEachField(t *testing.T, args []string, stdin string,
 func (p *replayProxy) runCommand(t *testing.T, args []string, stdin string, tampered []string) (stdout, stderr string) {
 	t.Helper()
 	p.mu.Lock()
-	if p.requestCounts, p.tampered = map[string]int{}, tampered; tampered == nil {
+	p.requestCounts = map[string]int{}
+	p.tampered = tampered
+	if tampered == nil {
 		p.responses = map[string][]recordedResponse{}
 	}
 	p.mu.Unlock()
@@ -151,7 +154,8 @@ func (p *replayProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer p.mu.Unlock()
 	request := r.Method + " " + r.Header.Get("X-Vault-Namespace") + r.URL.String()
 	if p.tampered == nil {
-		p.responses[request], p.lastRequest = append(p.responses[request], p.forward(r)), request
+		p.responses[request] = append(p.responses[request], p.forward(r))
+		p.lastRequest = request
 	}
 	recorded := recordedResponse{http.StatusNotFound, map[string]any{"errors": []any{}}}
 	if responses := p.responses[request]; len(responses) > 0 {
@@ -214,7 +218,8 @@ func mapStrings(name string, value any, transform func(name, text string) string
 		}
 		return result
 	case map[string]any:
-		result, keyName := map[string]any{}, "a key of "+name
+		result := map[string]any{}
+		keyName := "a key of " + name
 		if name == "key_info" { // a list response repeats these keys in its "keys" field
 			keyName = "keys"
 		}

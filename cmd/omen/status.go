@@ -49,8 +49,8 @@ func (c *statusCommand) Run(s *session) error {
 // printStatus prints each distinct finding once, with all affected hosts, followed by a summary.
 func printStatus(w io.Writer, r *health.Report) {
 	type key struct {
-		level                    health.Level
-		message, remedy, command string
+		level                  health.Level
+		message, hint, command string
 	}
 	keyOf := func(f *health.Finding) key { return key{f.Level, f.Message, f.Remedy, f.Command} }
 	hosts := map[key][]string{}

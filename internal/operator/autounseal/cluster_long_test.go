@@ -233,13 +233,19 @@ func startNode(t *testing.T, dir string, i int) *testNode {
 	sim, err := tpmsim.DeviceState(t, i).Start(tpmsim.Options{Dir: t.TempDir()})
 	must.OK(t, err)
 	n := &testNode{Machine: Machine{Root: t.TempDir(), Device: sim.Device()}, t: t, sharedDir: dir, tpm: sim}
-	config := strings.NewReplacer("{n}", fmt.Sprint(i), "{root}", n.Root, "{join}", map[bool]string{true: retryJoinConfig}[i > 0])
+	retryJoin := ""
+	if i > 0 {
+		retryJoin = retryJoinConfig
+	}
+	config := strings.NewReplacer("{n}", fmt.Sprint(i), "{root}", n.Root, "{join}", retryJoin)
 	must.OK(t, os.WriteFile(n.Root+"/node.hcl", []byte(config.Replace(nodeConfig)), 0o600))
 	n.api, err = api.NewClient(nil)
-	must.OK(t, errors.Join(err, n.api.SetAddress(fmt.Sprintf("https://127.0.0.1:82%d0", i))))
+	must.OK(t, err)
+	must.OK(t, n.api.SetAddress(fmt.Sprintf("https://127.0.0.1:82%d0", i)))
 	n.start()
 	t.Cleanup(func() {
-		_, _ = n.process.Process.Kill(), n.process.Wait()
+		_ = n.process.Process.Kill()
+		_ = n.process.Wait()
 		if output := n.log.String(); t.Failed() {
 			t.Log(output[max(0, len(output)-2000):])
 		}
@@ -253,7 +259,8 @@ func (n *testNode) start() {
 	bao, err := baotest.FindBao()
 	must.OK(n.t, err)
 	n.process = exec.Command(bao, "server", "-log-level=error", "-config="+n.Root+"/node.hcl")
-	n.process.Dir, n.process.Stderr = n.sharedDir, &n.log
+	n.process.Dir = n.sharedDir
+	n.process.Stderr = &n.log
 	n.process.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	must.OK(n.t, n.process.Start())
 	placeInUnit(n.t, n.Root, n.process.Process.Pid)

@@ -120,7 +120,9 @@ func syncDir(path string) error {
 		if err != nil {
 			return err
 		}
-		if err := errors.Join(dir.Sync(), dir.Close()); err != nil {
+		syncErr := dir.Sync()
+		closeErr := dir.Close()
+		if err := errors.Join(syncErr, closeErr); err != nil {
 			return err
 		}
 	}
@@ -133,7 +135,8 @@ func syncDir(path string) error {
 func (m Machine) lock(ctx context.Context) (*os.File, error) {
 	dir, err := os.Open(filepath.Dir(m.sharesPath()))
 	for err == nil {
-		if err = unix.Flock(int(dir.Fd()), unix.LOCK_EX|unix.LOCK_NB); err == nil {
+		err = unix.Flock(int(dir.Fd()), unix.LOCK_EX|unix.LOCK_NB)
+		if err == nil {
 			return dir, nil
 		}
 		if errors.Is(err, unix.EWOULDBLOCK) {

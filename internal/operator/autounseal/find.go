@@ -53,7 +53,8 @@ func findListener(ctx context.Context, bao *openbao.Client, unit unitOwner, seal
 // returns a seal status.
 func (l listener) firstResponding(ctx context.Context, addresses []string) (listener, sealStatus, error) {
 	var firstErr error
-	for _, l.Address = range addresses {
+	for _, address := range addresses {
+		l.Address = address
 		s, err := l.fetchStatus(ctx)
 		if err == nil {
 			return l, s, nil
@@ -98,7 +99,8 @@ func localAddresses(ctx context.Context, addresses ...string) (local []string) {
 		}
 		ips, _ := net.DefaultResolver.LookupNetIP(ctx, "ip", cmp.Or(host, "0.0.0.0"))
 		for _, ip := range ips {
-			if ip = ip.Unmap(); ip.IsUnspecified() {
+			ip = ip.Unmap()
+			if ip.IsUnspecified() {
 				local = append(local, net.JoinHostPort("127.0.0.1", port), net.JoinHostPort("::1", port))
 				break
 			}

@@ -134,7 +134,10 @@ func (l listener) waitForStatus(ctx context.Context) (sealStatus, error) {
 	defer cancel()
 	for {
 		s, err := l.fetchStatus(ctx)
-		if err == nil || errors.Is(err, errUnverifiedOwner) || isVerificationError(err) && !isNotYetValid(err) || !openbao.Sleep(ctx, pollInterval) {
+		if err == nil || errors.Is(err, errUnverifiedOwner) || isVerificationError(err) && !isNotYetValid(err) {
+			return s, err
+		}
+		if !openbao.Sleep(ctx, pollInterval) {
 			return s, err
 		}
 	}
@@ -184,11 +187,13 @@ func (l listener) submitShares(ctx context.Context, s sealStatus, shares Shares)
 // time after it receives the last share. It returns errWrongShares if OpenBao expects more shares
 // or is still sealed after responseTimeout.
 func (l listener) waitUntilUnsealed(ctx context.Context, s sealStatus) (err error) {
-	for deadline := time.Now().Add(responseTimeout); err == nil && s.Sealed; s, err = l.fetchStatus(ctx) {
+	deadline := time.Now().Add(responseTimeout)
+	for err == nil && s.Sealed {
 		if s.Progress > 0 || time.Now().After(deadline) {
 			return errWrongShares
 		}
 		openbao.Sleep(ctx, pollInterval)
+		s, err = l.fetchStatus(ctx)
 	}
 	return err
 }

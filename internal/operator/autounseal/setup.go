@@ -51,7 +51,8 @@ func (m Machine) Prepare(ctx context.Context) (*Setup, error) {
 		return nil, err
 	}
 	var s sealStatus // status of the local node; BAO_ADDR may reach a different node
-	if file.listener, s, err = findListener(ctx, bao, unitOwner{root: m.Root, unit: file.Unit}, initial.Sealed); err != nil {
+	file.listener, s, err = findListener(ctx, bao, unitOwner{root: m.Root, unit: file.Unit}, initial.Sealed)
+	if err != nil {
 		return nil, err
 	}
 	setup := &Setup{Seal: s.Type, Threshold: s.Threshold, Unit: file.Unit, Restarts: !s.Sealed, machine: m, file: file}
@@ -87,7 +88,8 @@ func (m Machine) findTPMAndUnit(ctx context.Context) (file sharesFile, err error
 // recovered copies. Only if that succeeds does it store the sealed shares and enable the unit that
 // submits them at each start.
 func (s *Setup) Keep(ctx context.Context, shares Shares) (err error) {
-	if s.file.Shares, err = sealShares(ctx, s.file.Device, shares); err == nil {
+	s.file.Shares, err = sealShares(ctx, s.file.Device, shares)
+	if err == nil {
 		shares, err = unsealShares(ctx, s.file.Device, s.file.Shares)
 	}
 	if err != nil {
@@ -158,7 +160,8 @@ func (s *Setup) failureHint(ctx context.Context, cause error) string {
 	if s.Restarts && errors.Is(cause, errWrongShares) && hasPrevious {
 		_, _ = systemctl(ctx, "start", autoUnsealUnit) // blocks until the unit is done; the status below shows the result
 	}
-	switch current, err := s.file.fetchStatus(ctx); {
+	current, err := s.file.fetchStatus(ctx)
+	switch {
 	case err != nil && ctx.Err() != nil:
 		return "OpenBao may be sealed (bao status); " + nextStep
 	case errors.Is(err, errUnverifiedOwner):

@@ -30,7 +30,8 @@ func parseShares(t *testing.T, texts ...string) (shares Shares) {
 }
 
 func TestSharesAddRejectsInvalidAndDuplicate(t *testing.T) {
-	firstShare, secondShare := bytes.Repeat([]byte{0xfb}, 33), bytes.Repeat([]byte{2}, 32)
+	firstShare := bytes.Repeat([]byte{0xfb}, 33)
+	secondShare := bytes.Repeat([]byte{2}, 32)
 	shares := parseShares(t, base64.StdEncoding.EncodeToString(firstShare), hex.EncodeToString(secondShare))
 	for text, want := range map[string]string{
 		hex.EncodeToString(firstShare):                    "entered before",
@@ -63,7 +64,8 @@ func TestSharesDoNotPrint(t *testing.T) {
 }
 
 func TestOnlySealingTPMUnsealsShares(t *testing.T) {
-	sim, shares := tpmsim.Start(t), parseShares(t, strings.Repeat("41", 33), strings.Repeat("42", 33))
+	sim := tpmsim.Start(t)
+	shares := parseShares(t, strings.Repeat("41", 33), strings.Repeat("42", 33))
 	blobs, err := sealShares(t.Context(), sim.Device(), shares)
 	must.OK(t, err)
 	must.OK(t, sim.Reboot())

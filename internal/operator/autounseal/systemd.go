@@ -53,9 +53,11 @@ func unitProperty(ctx context.Context, unit, name string) (string, error) {
 // findUnit returns the full name of OpenBao's unit. It returns an error unless that unit is active
 // and omen-auto-unseal.service is installed.
 func findUnit(ctx context.Context, name string) (string, error) {
-	if loadState, err := unitProperty(ctx, autoUnsealUnit, "LoadState"); err != nil {
+	loadState, err := unitProperty(ctx, autoUnsealUnit, "LoadState")
+	if err != nil {
 		return "", errhint.Errorf("omen auto-unseal needs systemd", "%w", err)
-	} else if loadState != "loaded" {
+	}
+	if loadState != "loaded" {
 		return "", errhint.Errorf("install the package omen, and unmask its unit if it is masked", "%s is %s", autoUnsealUnit, loadState)
 	}
 	id, err := unitProperty(ctx, name, "Id")

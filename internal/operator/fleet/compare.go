@@ -205,8 +205,11 @@ func (c *comparison) warnAboutOldAgents() {
 	var hosts, programs []string
 	for _, d := range c.diff.Hosts {
 		record, _ := c.hostRecord(c.fleet.Find(d.Host))
-		if newerPrograms := slices.DeleteFunc(c.fleet.Find(d.Host).Words(), program.KnownToV02); (d.Again || !record.Seen()) && record.Report == nil && len(newerPrograms) > 0 {
-			hosts, programs = append(hosts, d.Host), append(programs, program.Summarize(newerPrograms)...)
+		newerPrograms := slices.DeleteFunc(c.fleet.Find(d.Host).Words(), program.KnownToV02)
+		hasToJoin := d.Again || !record.Seen()
+		if hasToJoin && record.Report == nil && len(newerPrograms) > 0 {
+			hosts = append(hosts, d.Host)
+			programs = append(programs, program.Summarize(newerPrograms)...)
 		}
 	}
 	if len(hosts) > 0 {

@@ -70,7 +70,7 @@ func (o *Observed) applyChange(c openbao.Change) {
 		}
 		if roles, ok := data["roles"].(string); ok {
 			record.Roles = []string{roles}
-		} else if ok := data["roles"] != nil; ok {
+		} else if data["roles"] != nil {
 			record.Roles = c.Data["roles"].([]string)
 		}
 		if data["pcr_digests"] != nil {
@@ -332,7 +332,9 @@ func TestInterruptedPlanNeverSharesNameAndResumes(t *testing.T) {
 func withChanges(t *testing.T, observed *Observed, changes []openbao.Change) *Observed {
 	t.Helper()
 	next := *observed
-	next.Hosts, next.Roles, next.Policies = maps.Clone(observed.Hosts), maps.Clone(observed.Roles), maps.Clone(observed.Policies)
+	next.Hosts = maps.Clone(observed.Hosts)
+	next.Roles = maps.Clone(observed.Roles)
+	next.Policies = maps.Clone(observed.Policies)
 	for _, c := range changes {
 		next.applyChange(c)
 	}
@@ -368,7 +370,8 @@ func TestCompareRejectsConflicts(t *testing.T) {
 		"no CA for Keylime's clients": {serverLine + "[host.a]\ntenant=[\"a.test\"]\n", func(observed *Observed) { observed.KeylimeClients = nil },
 			"fleet.toml:3: tenant: this OpenBao has no CA for Keylime's clients: create it with omen init --keylime"},
 		"a policy in JSON": {twoHostsFile, func(observed *Observed) {
-			observed.Hosts["web4"], observed.Policies["web4"] = openbao.Host{}, `{"path": {"secret/*": {"capabilities": ["read"]}}}`
+			observed.Hosts["web4"] = openbao.Host{}
+			observed.Policies["web4"] = `{"path": {"secret/*": {"capabilities": ["read"]}}}`
 		}, "fleet.toml:6: cannot extend policy omen-host-web4: it is in JSON: rewrite it in HCL"},
 	} {
 		observed := newEmptyObserved()

@@ -60,7 +60,8 @@ func (c *comparison) collectDrift(d *Difference, h *Host, record openbao.Host) *
 	case !record.Seen():
 		dc.addJoinDrift(false, "has not joined")
 	case record.Report == nil:
-		if c.diff.Unknown = append(c.diff.Unknown, h.Name); len(h.extras()) > 0 {
+		c.diff.Unknown = append(c.diff.Unknown, h.Name)
+		if len(h.extras()) > 0 {
 			dc.addJoinDrift(true, "is not known to have joined with %s", strings.Join(program.WordsOf(h.extras()), " "))
 		}
 	default:
@@ -87,7 +88,8 @@ func (dc *driftCollector) addDrift(differs bool, hint, format string, args ...an
 
 func (dc *driftCollector) addJoinDrift(differs bool, format string, args ...any) {
 	dc.needsJoin = dc.needsJoin || differs
-	dc.addDrift(differs, "run on it what "+joinLineCommand(dc.joinArgs)+" prints", format, args...).Join = dc.joinArgs
+	drift := dc.addDrift(differs, "run on it what "+joinLineCommand(dc.joinArgs)+" prints", format, args...)
+	drift.Join = dc.joinArgs
 }
 
 // compareDocument records a drift if the host joined with an outdated join document. It ignores
@@ -98,7 +100,8 @@ func (dc *driftCollector) compareDocument(r *report.Report) {
 		return
 	}
 	if previous := dc.observed.Earlier[r.Document]; previous != nil {
-		adjusted, current := *previous, dc.observed.Document
+		adjusted := *previous
+		current := dc.observed.Document
 		if followsRotation(r, &adjusted.PKI, &current.PKI) {
 			adjusted.PKI = current.PKI
 		}
@@ -142,7 +145,8 @@ func (dc *driftCollector) compareCertificates(r *openbao.Report, names map[strin
 			dc.compareLifetime(cert, installed)
 		case dc.isUnrecorded(r, cert, reported.Serial):
 			dc.renewals = append(dc.renewals, cert.Name)
-			dc.addDrift(true, "OpenBao cannot revoke it; omen-agent renew there replaces it", "has a certificate for %s that OpenBao has no record of", cert.Name).unrecorded = true
+			drift := dc.addDrift(true, "OpenBao cannot revoke it; omen-agent renew there replaces it", "has a certificate for %s that OpenBao has no record of", cert.Name)
+			drift.unrecorded = true
 		}
 	}
 	for _, reported := range r.Certificates {
@@ -161,7 +165,8 @@ func (dc *driftCollector) isUnmanaged(name string) bool {
 }
 
 func (dc *driftCollector) compareNames(certificate string, actual, desired []string) {
-	missing, extra := Minus(desired, actual...), Minus(actual, desired...)
+	missing := Minus(desired, actual...)
+	extra := Minus(actual, desired...)
 	switch {
 	case len(missing) > 0:
 		dc.addDrift(true, "it follows within the hour, or at once by omen-agent renew there", "has no %s in its certificate for %s", strings.Join(missing, ", "), certificate)

@@ -26,7 +26,8 @@ func newServingObserved(t *testing.T) *Observed {
 	for _, c := range mustCompare(t, mustParse(t, oneHostFile), observed, Options{NoSSH: true}).Changes() {
 		observed.applyChange(c)
 	}
-	observed.Digest, observed.Installed["01"] = "now", &x509.Certificate{DNSNames: []string{"a.test"}}
+	observed.Digest = "now"
+	observed.Installed["01"] = &x509.Certificate{DNSNames: []string{"a.test"}}
 	observed.Hosts["a"] = openbao.Host{
 		Name: "a", State: openbao.Active, TPMIDs: []attest.TPMID{tpmA}, Roles: []string{"omen"}, LastSeen: time.Now(),
 		Report: &openbao.Report{Report: report.Report{
@@ -89,7 +90,9 @@ func TestCompareReportsDrift(t *testing.T) {
 		},
 		"only a CA for Keylime is new": {mutate: func(o *Observed, h record) {
 			previous := o.Document
-			previous.KeylimeClients, h.Report.Document, o.Earlier["before"] = nil, "before", &previous
+			previous.KeylimeClients = nil
+			h.Report.Document = "before"
+			o.Earlier["before"] = &previous
 		}},
 		"quarantined": {
 			options: Options{Version: "0.4.0"}, mutate: func(_ *Observed, h record) { h.State = "quarantined" },
@@ -110,7 +113,8 @@ func TestCompareReportsDrift(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			observed := newServingObserved(t)
-			if h := observed.Hosts["a"]; c.mutate != nil {
+			if c.mutate != nil {
+				h := observed.Hosts["a"]
 				c.mutate(observed, &h)
 				observed.Hosts["a"] = h
 			}
@@ -162,7 +166,8 @@ func TestInterruptedRenameNeverSharesNameAndResumes(t *testing.T) {
 				}
 			}
 		}
-		remaining, policy := mustCompare(t, file, observed, Options{NoSSH: true}), observed.Policies["db"]
+		remaining := mustCompare(t, file, observed, Options{NoSSH: true})
+		policy := observed.Policies["db"]
 		if !remaining.Empty() || len(observed.Roles) != 2 || observed.Policies["a"] != "" || !strings.Contains(policy, operatorRule) || strings.Contains(policy, "/a") {
 			t.Errorf("stopped after %d: %q, roles %v, policies %q", applied, planLines(remaining), observed.Roles, observed.Policies)
 		}

@@ -40,12 +40,14 @@ func newObservedWithSettings(t *testing.T, lines string) *Observed {
 	for _, c := range mustCompare(t, file, observed, Options{NoSSH: true}).Changes() {
 		observed.applyChange(c)
 	}
-	h, r := file.Hosts[0], observed.Hosts["a"].Report
+	h := file.Hosts[0]
+	r := observed.Hosts["a"].Report
 	for _, name := range h.Secrets {
 		r.Secrets = append(r.Secrets, report.Secret{Name: name, State: report.SecretPresent})
 	}
 	if h.Trust == On {
-		r.SystemRoots, r.TrustsAnyName = []string{"root"}, h.AnyName
+		r.SystemRoots = []string{"root"}
+		r.TrustsAnyName = h.AnyName
 	}
 	return observed
 }
@@ -149,8 +151,11 @@ func TestRootRotationNeedsRejoinOnlyIfMissed(t *testing.T) {
 		"missed":    {[]*x509.Certificate{nextRoot}, oldRoot, true},
 	} {
 		observed := newServingObserved(t)
-		previous, r := observed.Document, observed.Hosts["a"].Report
-		r.Document, r.Roots, observed.Earlier["before"] = "before", []string{fmt.Sprintf("%x", sha256.Sum256(tc.hostRoot.Raw))}, &previous
+		previous := observed.Document
+		r := observed.Hosts["a"].Report
+		r.Document = "before"
+		r.Roots = []string{fmt.Sprintf("%x", sha256.Sum256(tc.hostRoot.Raw))}
+		observed.Earlier["before"] = &previous
 		previous.PKI.Root = encodePEM(oldRoot)
 		observed.PKI.Root = encodePEM(tc.fleetRoots...)
 		if diff := mustCompare(t, mustParse(t, oneHostFile), observed, Options{}); diff.Differs() != tc.wantRejoin {

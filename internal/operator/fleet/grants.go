@@ -48,7 +48,8 @@ func SecretsIn(policy openbao.Rules, host string) (names []string) {
 // planGrants determines which grants the host has after the changes. The host keeps grants that the
 // file does not list, unless shouldRemove returns true for them.
 func (c *comparison) planGrants(d *Difference, h *Host) {
-	d.oldGrants, d.newGrants = c.currentGrants(d), buildExtras(h.Secrets, false, false, h.Quarantine == On)
+	d.oldGrants = c.currentGrants(d)
+	d.newGrants = buildExtras(h.Secrets, false, false, h.Quarantine == On)
 	for _, e := range Minus(d.newGrants, d.oldGrants...) {
 		d.addDetail("may %s", describeGrant(e))
 	}

@@ -63,7 +63,9 @@ func (p *parser) applySetting(h *Host, key string, v value) (valid bool, message
 	text, isString := v.asString()
 	switch key {
 	case "trust":
-		if h.Trust, h.AnyName = v.asSwitch(), text == trustAnyName; h.AnyName {
+		h.Trust = v.asSwitch()
+		h.AnyName = text == trustAnyName
+		if h.AnyName {
 			h.Trust = On
 		}
 		return h.Trust != Unsaid, "invalid value for trust", `use true, false or "any name"`
@@ -78,13 +80,15 @@ func (p *parser) applySetting(h *Host, key string, v value) (valid bool, message
 		if !isString {
 			return false, "group is not one name", `a host has one group, such as group = "web"`
 		}
-		if _, valid = p.groups[text]; !valid {
+		_, valid = p.groups[text]
+		if !valid {
 			hint = suggestKey(text, slices.Sorted(maps.Keys(p.groups)))
 		}
 		p.applySettings(h, p.subtable(p.groups, text), keyNames(commonKeys)...)
 		return valid, "[group." + text + "] does not exist", hint
 	case "ssh_user":
-		h.SSH.User, h.SSH.UserNamed = text, true
+		h.SSH.User = text
+		h.SSH.UserNamed = true
 		return userNamePattern.MatchString(text), "invalid ssh_user", "give the name of a user on the hosts"
 	case "boot":
 		h.Boot = Boot(text)
@@ -141,10 +145,13 @@ var (
 
 func (t *Target) parse(text string) bool {
 	if user, rest, found := strings.Cut(text, "@"); found {
-		t.User, t.UserNamed, text = user, true, rest
+		t.User = user
+		t.UserNamed = true
+		text = rest
 	}
 	if addrPort, err := netip.ParseAddrPort(text); err == nil {
-		t.Host, t.Port = addrPort.Addr().String(), int(addrPort.Port())
+		t.Host = addrPort.Addr().String()
+		t.Port = int(addrPort.Port())
 	} else if ip, err := netip.ParseAddr(strings.Trim(text, "[]")); err == nil {
 		t.Host = ip.String()
 	} else {
@@ -153,7 +160,8 @@ func (t *Target) parse(text string) bool {
 		if found && (err != nil || n == 0) || !sshHostPattern.MatchString(host) {
 			return false
 		}
-		t.Host, t.Port = host, int(n)
+		t.Host = host
+		t.Port = int(n)
 	}
 	return userNamePattern.MatchString(t.User)
 }

@@ -61,9 +61,11 @@ func (h *Host) parseKeylimeSetting(key string, v value) (valid bool, message, hi
 	text, isString := v.asString()
 	switch key {
 	case "attest":
-		h.Attest, h.Policy = v.asSwitch(), ""
+		h.Attest = v.asSwitch()
+		h.Policy = ""
 		if isString && keylimestate.ValidPolicyName(text) {
-			h.Attest, h.Policy = On, text
+			h.Attest = On
+			h.Policy = text
 		}
 		return h.Attest != Unsaid, "invalid value for attest",
 			`use true, false or the name of a runtime policy, such as "base": up to 80 letters, digits, dots, hyphens and underscores`
@@ -96,7 +98,8 @@ func (p *parser) checkKeylimeAgent(h *Host, table map[string]value) {
 		if _, ok := table["attest"]; ok && h.Attest == On {
 			p.add(h.lineOf("attest"), `add agent = ["NAME"] for pull mode, or push_agent = true for push mode`, "%s has attest but no Keylime agent", h.Name)
 		}
-		h.Attest, h.Policy = Unsaid, ""
+		h.Attest = Unsaid
+		h.Policy = ""
 	}
 	if !hasPullAgent {
 		if _, ok := table["agent_version"]; ok {

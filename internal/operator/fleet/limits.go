@@ -44,7 +44,8 @@ func (p *parser) checkLimits(text string) {
 					p.add(i+1, "", "word is longer than %d bytes", maxTokenLength)
 				}
 			}
-			if line = line[match[1]:]; depth > maxDepth || dots > maxDepth {
+			line = line[match[1]:]
+			if depth > maxDepth || dots > maxDepth {
 				p.add(i+1, "write [host.NAME], with its programs below", "more than %d nested tables or lists", maxDepth)
 			}
 		}

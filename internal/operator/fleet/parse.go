@@ -23,7 +23,10 @@ func Parse(file string, text []byte) (*Fleet, error) {
 	p := &parser{fleet: &Fleet{File: file}}
 	if len(text) > MaxSize {
 		p.add(0, "split the fleet into several files", "longer than %d bytes", MaxSize)
-	} else if p.checkLimits(string(text)); len(p.errorList) == 0 {
+	} else {
+		p.checkLimits(string(text))
+	}
+	if len(p.errorList) == 0 {
 		p.decode(string(pemutil.Unmarked(text)))
 	}
 	if len(p.errorList) == 0 {
@@ -40,7 +43,8 @@ func Parse(file string, text []byte) (*Fleet, error) {
 func (p *parser) decode(text string) {
 	top := map[string]toml.Primitive{}
 	meta, err := toml.Decode(text, &top)
-	switch parseErr, isParseErr := errors.AsType[toml.ParseError](err); {
+	parseErr, isParseErr := errors.AsType[toml.ParseError](err)
+	switch {
 	case isParseErr:
 		p.add(parseErr.Position.Line, "correct this line; the format is TOML", "%s", strings.TrimSuffix(parseErr.Message, "."))
 	case err != nil:

@@ -67,7 +67,8 @@ func (c *comparison) planKeylimeSettings(d *Difference, h *Host, stored keylimes
 	if !h.Push {
 		desired.Address = h.KeylimeAddress("agent")
 	}
-	previous, status := stored.Settings, stored.Status
+	previous := stored.Settings
+	status := stored.Status
 	isNamed := slices.Contains(c.options.Named, h.Name)
 	switch {
 	case previous == nil:
@@ -132,7 +133,8 @@ func (c *comparison) recordAttestationDrift(d *Difference, h *Host, record openb
 	}
 	drift := &Gap{Host: h.Name, Problem: "is not attested by Keylime: " + a.Detail, Remedy: strings.TrimSpace(a.Remedy + "\n" + a.Command)}
 	if a.Detail == "" {
-		drift.Problem, drift.Remedy = "is not attested with its current settings yet", "Omen adds its agent again at its next poll"
+		drift.Problem = "is not attested with its current settings yet"
+		drift.Remedy = "Omen adds its agent again at its next poll"
 	}
 	c.diff.Gaps = append(c.diff.Gaps, drift)
 }

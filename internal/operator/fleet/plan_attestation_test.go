@@ -56,7 +56,8 @@ func TestAttestationResetNeedsNamedHostOrNewPolicy(t *testing.T) {
 		observed.Hosts["auth"] = openbao.Host{TPMIDs: []attest.TPMID{tpmA}, LastSeen: time.Now()}
 		got := ""
 		for _, change := range mustCompare(t, mustParse(t, keylimeFleetFile+tc.line), observed, tc.options).Hosts[0].Attest {
-			if got = string(change.Verb); change.Data["reset"] == true {
+			got = string(change.Verb)
+			if change.Data["reset"] == true {
 				got = "reset"
 			}
 		}
@@ -69,7 +70,8 @@ func TestAttestationResetNeedsNamedHostOrNewPolicy(t *testing.T) {
 func TestPlanWarnsBeforeMTLSEndsAttestation(t *testing.T) {
 	const wantCommand = `keylime_tenant -c update --uuid u -t 10.0.0.2 --tpm_policy '{"15":["00"]}' --runtime-policy POLICY.json`
 	passingAgent := keylimestate.Agent{UUID: "u", Added: true, Address: "10.0.0.2", NoMTLS: true, HasRuntimePolicy: true, TPMPolicy: `{"15":["00"]}`}
-	failingAgent, mtlsAgent := passingAgent, passingAgent
+	failingAgent := passingAgent
+	mtlsAgent := passingAgent
 	failingAgent.Failing = true
 	mtlsAgent.NoMTLS = false
 	for name, tc := range map[string]struct {

@@ -98,7 +98,8 @@ func (c *comparison) planListedRoles(d *Difference, h *Host) (paths []string) {
 		path := c.observed.rolePath(cert)
 		paths = append(paths, path)
 		role := c.observed.Roles[path]
-		if d.certificateNames[cert.Name] = cert.Names; role == nil {
+		d.certificateNames[cert.Name] = cert.Names
+		if role == nil {
 			d.recordNameChanges(cert.Name, c.previousNames(d, cert), cert.Names)
 			d.addChange(openbao.Write(path, cert.Fields()))
 			continue
@@ -152,7 +153,8 @@ func fieldEquals(want, got any) bool {
 // planRolePatch patches the fields of a PKI role that differ from their desired values. It leaves
 // all other fields unchanged, including any that later versions of OpenBao add.
 func (c *comparison) planRolePatch(d *Difference, cert Certificate, path string, role map[string]any) {
-	data, desired := map[string]any{}, cert.Fields()
+	data := map[string]any{}
+	desired := cert.Fields()
 	for _, field := range slices.Sorted(maps.Keys(desired)) {
 		if fieldEquals(desired[field], role[field]) {
 			continue
@@ -191,12 +193,15 @@ func Lifetime(ttl time.Duration) string {
 func (c *comparison) planUnlistedRoles(d *Difference, h *Host, listedRoles []string) (keptRoles []string) {
 	for _, path := range slices.Sorted(slices.Values(Minus(c.managedRoles[h.Name], listedRoles...))) {
 		cert, _ := c.managedCertificate(path)
-		role, releaseCount := c.observed.Roles[path], len(d.Frees)
+		role := c.observed.Roles[path]
+		releaseCount := len(d.Frees)
 		remaining, _ := c.releaseNames(d, cert, role)
 		remaining = c.retainedNames(d, cert.Name, remaining)
-		switch d.recordNameChanges(cert.Name, role.Names(), remaining); {
+		d.recordNameChanges(cert.Name, role.Names(), remaining)
+		switch {
 		case len(remaining) > 0:
-			keptRoles, d.certificateNames[cert.Name] = append(keptRoles, path), remaining
+			keptRoles = append(keptRoles, path)
+			d.certificateNames[cert.Name] = remaining
 		case len(d.Frees) > releaseCount:
 			d.Frees[releaseCount] = openbao.Delete(path)
 		default:
@@ -223,7 +228,8 @@ func joinLineCommand(args []string) string {
 
 // planHostRecord updates the auth roles and the pinned boot state in an enrolled host's record.
 func (c *comparison) planHostRecord(d *Difference, h *Host, record openbao.Host) {
-	data, role := openbao.Fields{}, c.observed.Role
+	data := openbao.Fields{}
+	role := c.observed.Role
 	if !slices.Contains(record.Roles, role) {
 		data["roles"] = Union(record.Roles, role)
 		d.addDetail("may log in with role %s", role)

@@ -23,11 +23,14 @@ func (c *comparison) planSSH(d *Difference, h *Host, record openbao.Host, dc *dr
 		return
 	}
 	if !d.firstJoin && !manualConfig {
-		d.Again, d.Renews = d.Again || dc.needsJoin, Union(dc.renewals, d.renamedCertificates...)
+		d.Again = d.Again || dc.needsJoin
+		d.Renews = Union(dc.renewals, d.renamedCertificates...)
 	}
-	d.Joins, d.Must = d.firstJoin || d.Again || isNamed && !manualConfig, d.firstJoin && !d.Again && !h.Uncertified || isNamed
+	d.Joins = d.firstJoin || d.Again || isNamed && !manualConfig
+	d.Must = d.firstJoin && !d.Again && !h.Uncertified || isNamed
 	if d.Joins || len(d.Renews) > 0 || needsUpgrade || isNamed {
-		d.SSH, d.Here = h.SSH.String(), c.options.IsHere != nil && c.options.IsHere(h.SSH)
+		d.SSH = h.SSH.String()
+		d.Here = c.options.IsHere != nil && c.options.IsHere(h.SSH)
 	}
 }
 
@@ -60,7 +63,8 @@ func (c *comparison) planUpgrade(d *Difference, h *Host, record openbao.Host, is
 	if u.To == "" || u.From != "" && !isNamed && (!known || order >= 0) {
 		return false
 	}
-	if d.Upgrade = u; known && order < 0 {
+	d.Upgrade = u
+	if known && order < 0 {
 		c.diff.Gaps = append(c.diff.Gaps, &Gap{Host: h.Name, Problem: "has omen-agent " + u.From, Remedy: "install the package of " + u.To + " there"})
 	}
 	return true

@@ -23,7 +23,8 @@ const joiningMarker = "# omen apply has this host join, and has not seen it serv
 // planPolicy updates the host's policy so that it grants keptRoles and no other managed PKI role. A
 // renamed host keeps the rules that operators added to its policy.
 func (c *comparison) planPolicy(d *Difference, h *Host, keptRoles []string) {
-	stored, marker := c.observed.Policies[h.Name], ""
+	stored := c.observed.Policies[h.Name]
+	marker := ""
 	before, marked := strings.CutPrefix(stored, joiningMarker)
 	if marked || d.Joins && (d.firstJoin || d.Again) {
 		marker = joiningMarker
@@ -64,7 +65,8 @@ func (c *comparison) renderPolicy(d *Difference, h *Host, keptRoles []string) (w
 	if err != nil {
 		return "", "", err
 	}
-	path, reportRule := report.Path(c.observed.AuthPath, h.Name), ""
+	path := report.Path(c.observed.AuthPath, h.Name)
+	reportRule := ""
 	if desired != "" || h.Trust == On || h.Push {
 		reportRule = formatRule(path, "update")
 	}
@@ -119,7 +121,8 @@ func replaceManagedRules(text, desired string, isManaged func(openbao.Rule) bool
 	for _, rule := range slices.Backward(existing) {
 		text = text[:rule.From] + text[rule.To:]
 	}
-	if text = strings.TrimSpace(text); text != "" {
+	text = strings.TrimSpace(text)
+	if text != "" {
 		text += "\n"
 	}
 	return text + desired, err

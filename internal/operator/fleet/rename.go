@@ -14,7 +14,8 @@ import (
 // hostRecord returns the record of h in OpenBao. It looks up the current name first, and then the
 // previous name.
 func (c *comparison) hostRecord(h *Host) (record openbao.Host, enrolled bool) {
-	if record, enrolled = c.observed.Hosts[h.Name]; !enrolled {
+	record, enrolled = c.observed.Hosts[h.Name]
+	if !enrolled {
 		record, enrolled = c.observed.Hosts[h.Was]
 	}
 	return record, enrolled

@@ -98,8 +98,9 @@ func (dc *driftCollector) compareRoots(r *report.Report) {
 			dc.addJoinDrift(true, "does not trust the root %q", root.Subject.CommonName)
 		default:
 			dc.needsTrustRoot = true
-			dc.addDrift(true, "if OpenBao was restored from an older snapshot, and no key of its roots was stolen, run "+TrustRootCommand(&dc.observed.Document),
-				"has retired the root %q, from which OpenBao issues", root.Subject.CommonName).NeedsRoot = true
+			drift := dc.addDrift(true, "if OpenBao was restored from an older snapshot, and no key of its roots was stolen, run "+TrustRootCommand(&dc.observed.Document),
+				"has retired the root %q, from which OpenBao issues", root.Subject.CommonName)
+			drift.NeedsRoot = true
 		}
 	}
 }

@@ -70,7 +70,8 @@ func (o *Observed) isKnownMissing(path string) bool {
 func (c *comparison) checkSecrets() {
 	for _, h := range c.fleet.Hosts {
 		for _, name := range h.Secrets {
-			from, to := OwnSecret(h.Was, name), OwnSecret(h.Name, name)
+			from := OwnSecret(h.Was, name)
+			to := OwnSecret(h.Name, name)
 			switch {
 			case c.observed.KV == openbao.KVMissing:
 				c.add(h.lineOf("secrets"), "bao secrets enable -path=kv kv-v2", "%s: secrets: there is no KV mount at kv/", h.Name)

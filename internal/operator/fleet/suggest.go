@@ -7,7 +7,8 @@ import "strings"
 // suggestKey returns a hint with the known key that is closest to input. If no key is close, the
 // hint lists all known keys.
 func suggestKey(input string, known []string) string {
-	best, bestDistance := "", 3 // tolerate up to two typos
+	best := ""
+	bestDistance := 3 // tolerate up to two typos
 	for _, candidate := range known {
 		if d := editDistance(strings.ToLower(input), candidate); d < bestDistance {
 			best, bestDistance = candidate, d

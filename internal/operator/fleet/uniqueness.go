@@ -12,7 +12,8 @@ import (
 // certificate name. Certificate names are compared by key usage rather than by program, because a
 // host could use a server certificate for apache to impersonate another host's nginx.
 func (p *parser) checkUniqueness() {
-	tpmOwners, claimOwners := map[attest.TPMID]string{}, map[Claim]string{}
+	tpmOwners := map[attest.TPMID]string{}
+	claimOwners := map[Claim]string{}
 	previousNames := map[string]bool{}
 	for _, h := range p.fleet.Hosts {
 		if h.Was != "" && (previousNames[h.Was] || p.fleet.Find(h.Was) != nil) {

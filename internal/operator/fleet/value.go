@@ -22,7 +22,8 @@ func (v value) asString() (text string, ok bool) {
 // asSwitch decodes the value as a boolean. It returns [Unset] for any other type.
 func (v value) asSwitch() Switch {
 	var on bool
-	switch err := v.meta.PrimitiveDecode(v.raw, &on); {
+	err := v.meta.PrimitiveDecode(v.raw, &on)
+	switch {
 	case err != nil:
 		return Unsaid
 	case on:

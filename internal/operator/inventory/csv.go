@@ -50,7 +50,8 @@ func readCSV(text string) (best *sheet, problem *fleet.Fault) {
 	bestCount := 0
 	for _, separator := range ",;\t|" {
 		if s := readCSVWithSeparator([]byte(text), separator); s != nil && countKnownColumns(s.headers) > bestCount {
-			best, bestCount = s, countKnownColumns(s.headers)
+			best = s
+			bestCount = countKnownColumns(s.headers)
 		}
 	}
 	if best == nil {
@@ -71,7 +72,8 @@ func readCSVWithSeparator(text []byte, separator rune) (s *sheet) {
 		case s == nil && countKnownColumns(cells) > 0:
 			s = &sheet{headers: cells}
 		}
-		line, text = line+bytes.Count(text[:length], []byte("\n")), text[length:]
+		line += bytes.Count(text[:length], []byte("\n"))
+		text = text[length:]
 	}
 	return s
 }
@@ -90,7 +92,8 @@ func readRecord(text []byte, separator rune) (cells []string, length int) {
 	}
 	for range maxStrayQuotes {
 		r := csv.NewReader(bytes.NewReader(text))
-		r.Comma, r.TrimLeadingSpace = separator, separator != '\t'
+		r.Comma = separator
+		r.TrimLeadingSpace = separator != '\t'
 		cells, err := r.Read()
 		if err == nil {
 			return cells, int(r.InputOffset())
@@ -118,7 +121,8 @@ func countKnownColumns(cells []string) int {
 func newRow(line int, cells []string) sheetRow {
 	row := sheetRow{line: line, malformed: cells == nil, cells: make([][]string, len(cells))}
 	for i, cell := range cells {
-		if cell = strings.TrimSpace(cell); !isPlaceholder(cell) {
+		cell = strings.TrimSpace(cell)
+		if !isPlaceholder(cell) {
 			row.cells[i] = []string{cell}
 		}
 	}

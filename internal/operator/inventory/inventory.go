@@ -84,7 +84,8 @@ func (inv *Found) warnAboutSharedNames() {
 
 // sharedNames returns the sorted names that more than one host has, except for loopback names.
 func (inv *Found) sharedNames() []string {
-	owners, shared := map[string]string{}, map[string]bool{}
+	owners := map[string]string{}
+	shared := map[string]bool{}
 	for _, h := range inv.Hosts {
 		for _, names := range h.Names {
 			for _, name := range names {

@@ -215,7 +215,8 @@ func joinPages(values []any) (objects []hostObject, total int64) {
 	for _, value := range values {
 		page, _ := value.(map[string]any)
 		count, hasCount := page["count"].(json.Number)
-		if isPage := hasCount && page["results"] != nil; isPage {
+		isPage := hasCount && page["results"] != nil
+		if isPage {
 			total, _ = count.Int64() // a non-integer count is ignored
 		} else if len(values) > 1 {
 			return objectsFromList(values), 0

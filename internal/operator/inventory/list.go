@@ -29,7 +29,8 @@ func List(file string, text []byte, defaults Wish) (*Found, error) {
 		return nil, &fleet.Error{File: file, Faults: []fleet.Fault{*sheetErr}}
 	}
 	r := &listParser{defaults: defaults, inventory: new(Found), hosts: map[string]*Host{}, fqdns: map[string]string{}}
-	if r.parseSheet(s); len(r.hosts)+len(r.errs) == 0 {
+	r.parseSheet(s)
+	if len(r.hosts)+len(r.errs) == 0 {
 		r.addError(sheetRow{}, "the list is empty", "")
 	}
 	if len(r.inventory.Hosts) == 0 {
@@ -56,16 +57,19 @@ func readSheet(content []byte) (*sheet, *fleet.Fault) {
 
 // parseSheet parses all rows, and adds the hosts that have no errors to the inventory.
 func (r *listParser) parseSheet(s *sheet) {
-	var unused []string
-	if r.columns, unused = matchColumns(s.headers); len(unused) > 0 {
+	columns, unused := matchColumns(s.headers)
+	r.columns = columns
+	if len(unused) > 0 {
 		r.inventory.warnf("ignored columns: %s", strings.Join(unused, ", "))
 	}
 	s.clearTemplateCells(r.columns)
-	hasErrors, rows := map[*Host]bool{}, map[*Host]sheetRow{}
+	hasErrors := map[*Host]bool{}
+	rows := map[*Host]sheetRow{}
 	for _, row := range s.rows {
 		errorCount := len(r.errs)
 		h := r.parseRow(row)
-		hasErrors[h], rows[h] = hasErrors[h] || len(r.errs) > errorCount, row
+		hasErrors[h] = hasErrors[h] || len(r.errs) > errorCount
+		rows[h] = row
 	}
 	owners := map[attest.TPMID]*Host{}
 	for _, name := range slices.Sorted(maps.Keys(r.hosts)) {
@@ -74,7 +78,8 @@ func (r *listParser) parseSheet(s *sheet) {
 			r.addError(rows[h], "host "+name+" has the same TPM as host "+other.Name, "check both machines: omen-agent identity")
 			hasErrors[h], hasErrors[other] = true, true
 		}
-		owners[h.TPM], r.inventory.Hosts = h, append(r.inventory.Hosts, h)
+		owners[h.TPM] = h
+		r.inventory.Hosts = append(r.inventory.Hosts, h)
 	}
 	r.inventory.Hosts = slices.DeleteFunc(r.inventory.Hosts, func(h *Host) bool { return hasErrors[h] || !r.validateHost(rows[h], h) })
 }
@@ -279,7 +284,8 @@ func (r *listParser) parseNames(row sheetRow, cell []string) []string {
 			continue
 		}
 		if _, err := netip.ParseAddr(name); err != nil && !strings.Contains(name, ".") {
-			if name = r.qualify(name); !strings.Contains(name, ".") {
+			name = r.qualify(name)
+			if !strings.Contains(name, ".") {
 				r.addError(row, quoteTruncated(text)+" has no domain", "use its DNS name, or add --domain example.test")
 			}
 		}

@@ -94,7 +94,9 @@ func TestListAcceptsTPMIDHashOrCertificate(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	hash, certPEM, certBase64 := strings.TrimPrefix(string(id), "sha256-"), string(pem.EncodeToMemory(block)), base64.StdEncoding.EncodeToString(block.Bytes)
+	hash := strings.TrimPrefix(string(id), "sha256-")
+	certPEM := string(pem.EncodeToMemory(block))
+	certBase64 := base64.StdEncoding.EncodeToString(block.Bytes)
 	for name, text := range map[string]string{
 		"ID":             "host,tpm\nm1," + string(id) + "\n",
 		"hash":           "host,TPM hash\nm1," + strings.ToUpper(hash) + "\n",

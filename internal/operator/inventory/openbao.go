@@ -20,7 +20,8 @@ import (
 // FromOpenBao imports the hosts that are enrolled in OpenBao, and the names that each host may
 // request.
 func OpenBao(bao *openbao.Client, defaults Wish) *Found {
-	inv, hosts := &Found{Servers: Servers(bao)}, bao.Hosts()
+	inv := &Found{Servers: Servers(bao)}
+	hosts := bao.Hosts()
 	// Fail if a PKI mount is unreadable. The file would lack some programs, and omen apply --prune
 	// would then delete them.
 	if len(hosts) > 0 {
@@ -30,9 +31,14 @@ func OpenBao(bao *openbao.Client, defaults Wish) *Found {
 	policies := openbao.Each(hosts, func(h openbao.Host) openbao.Rules { return bao.Policy(attest.HostPolicy(h.Name)) })
 	for i, record := range hosts {
 		h := inv.importHost(record, addGrantedRoles(bao, policies[i], rolesByHost[record.Name]), defaults)
-		h.Secrets, h.Quarantine = fleet.SecretsIn(policies[i], h.Name), h.Names["tenant"] != nil && policies[i].Write(quarantine.Path(bao.Auth))
+		h.Secrets = fleet.SecretsIn(policies[i], h.Name)
+		h.Quarantine = h.Names["tenant"] != nil && policies[i].Write(quarantine.Path(bao.Auth))
 		if r := record.Reported(); r != nil && len(r.SystemRoots) > 0 {
-			inv.warnf("%s reports the root in its system trust store: add trust = %s to keep that", h.Name, map[bool]string{false: "true", true: `"any name"`}[r.TrustsAnyName])
+			trust := "true"
+			if r.TrustsAnyName {
+				trust = `"any name"`
+			}
+			inv.warnf("%s reports the root in its system trust store: add trust = %s to keep that", h.Name, trust)
 		}
 		inv.importKeylimeSettings(h, record.Reported())
 		inv.Hosts = append(inv.Hosts, h)

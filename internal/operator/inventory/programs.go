@@ -24,7 +24,8 @@ func tokenize(text string) []string {
 // findPrograms returns the built-in programs that text mentions. Agent, tenant, verifier and
 // registrar are ordinary words, so they count only if text also contains "keylime".
 func findPrograms(text string) []string {
-	tokens, programs := tokenize(text), []string{}
+	tokens := tokenize(text)
+	programs := []string{}
 	for _, token := range tokens {
 		if canonical, isAlias := programAliases[token]; isAlias {
 			token = canonical

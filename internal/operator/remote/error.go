@@ -44,9 +44,12 @@ func isSudoMessage(line string) bool {
 // messages of omen-agent and sudo by their prefixes. For other programs, it uses the last lines of
 // the output.
 func newCommandError(runner *hostRunner, code int, stderr string) error {
-	e, hint, otherLines := &Error{Machine: runner.String(), Code: code}, "", []string{}
+	e := &Error{Machine: runner.String(), Code: code}
+	hint := ""
+	otherLines := []string{}
 	for line := range strings.Lines(stderr) {
-		switch line = termsafe.Short(line, maxMessageBytes); {
+		line = termsafe.Short(line, maxMessageBytes)
+		switch {
 		case line == "", strings.HasPrefix(line, "** "), strings.Contains(line, "unable to resolve host"): // warnings from ssh and sudo
 		case strings.HasPrefix(line, "omen-agent: hint: "):
 			hint = runner.String() + " says: " + strings.TrimPrefix(line, "omen-agent: hint: ")

@@ -46,7 +46,8 @@ func TestUnknownJumpHostDoesNotPromptOnTerminal(t *testing.T) {
 	server := startSSHServer(t)
 	server.useAsJumpHost(t)
 	child := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$")
-	child.Env, child.Stdin = append(os.Environ(), childEnv+"=1", "DISPLAY=", "SSH_ASKPASS_REQUIRE="), openTerminalAnsweringYes(t)
+	child.Env = append(os.Environ(), childEnv+"=1", "DISPLAY=", "SSH_ASKPASS_REQUIRE=")
+	child.Stdin = openTerminalAnsweringYes(t)
 	child.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
 	output, err := child.CombinedOutput()
 	if knownHosts, _ := os.ReadFile(server.configDir + "/known_hosts"); err != nil || len(knownHosts) > 0 {

@@ -39,7 +39,8 @@ func ReadPackages(ctx context.Context, files []string) (packages []*Package, err
 		if err := p.readMetadata(ctx); err != nil {
 			return nil, err
 		}
-		switch packages = append(packages, p); {
+		packages = append(packages, p)
+		switch {
 		case len(files) > 1 && p.Version == "":
 			return nil, errhint.Errorf("install dpkg or rpm here, or give one package", "cannot read the version and architecture of %s", file)
 		case p.Version != packages[0].Version:
@@ -65,9 +66,11 @@ func (p *Package) readMetadata(ctx context.Context) error {
 	var query *exec.Cmd
 	switch {
 	case string(magic) == "!<arch>\n":
-		p.format, query = "deb", exec.CommandContext(ctx, "dpkg-deb", "--show", "--showformat=${Package} ${Version} ${Architecture}", "--", p.File)
+		p.format = "deb"
+		query = exec.CommandContext(ctx, "dpkg-deb", "--show", "--showformat=${Package} ${Version} ${Architecture}", "--", p.File)
 	case string(magic[:4]) == "\xed\xab\xee\xdb":
-		p.format, query = "rpm", exec.CommandContext(ctx, "rpm", "-qp", "--nosignature", "--qf", "%{NAME} %{VERSION}-%{RELEASE} %{ARCH}", "--", p.File)
+		p.format = "rpm"
+		query = exec.CommandContext(ctx, "rpm", "-qp", "--nosignature", "--qf", "%{NAME} %{VERSION}-%{RELEASE} %{ARCH}", "--", p.File)
 	default:
 		return errhint.Errorf("use the .deb or .rpm of omen-agent", "%s is not a package", p.File)
 	}
@@ -83,7 +86,8 @@ func (p *Package) readMetadata(ctx context.Context) error {
 	if fields[0] != "omen-agent" {
 		return errhint.Errorf("use the .deb or .rpm of omen-agent", "%s is the package %s", p.File, fields[0])
 	}
-	p.Version, p.arch = fields[1], fields[2]
+	p.Version = fields[1]
+	p.arch = fields[2]
 	if revision := strings.LastIndex(p.Version, "-"); revision >= 0 {
 		p.Version = p.Version[:revision]
 	}
@@ -253,7 +257,8 @@ func (o *Operator) checkUpgraded(ctx context.Context, runner *hostRunner, p *Pac
 // until the caller becomes the canary. The caller must call done with the result of its upgrade. A
 // canary holds canaryMu until then.
 func (p *Package) waitForCanary() (done func(succeeded bool)) {
-	if p.canaryMu.Lock(); p.verified {
+	p.canaryMu.Lock()
+	if p.verified {
 		p.canaryMu.Unlock()
 		return func(bool) {}
 	}

@@ -91,7 +91,8 @@ func (o *Operator) Identify(ctx context.Context, h *fleet.Host) (*Identity, erro
 		return nil, err
 	}
 	identity := new(Identity)
-	if err = json.Unmarshal(output, identity); err == nil {
+	err = json.Unmarshal(output, identity)
+	if err == nil {
 		err = identity.TPM.Check()
 	}
 	if err != nil {
@@ -118,10 +119,10 @@ func (o *Operator) Join(ctx context.Context, h *fleet.Host, joinCommand []string
 			CommonName string    `json:"common_name"`
 			NotAfter   time.Time `json:"not_after"`
 		} `json:"certificates"`
-		Doubts []struct {
+		Unverified []struct {
 			Certificate string `json:"certificate"`
 			Reason      string `json:"reason"`
-			Remedy      string `json:"remedy"`
+			Hint        string `json:"remedy"`
 		} `json:"not_proven"`
 	}
 	if err := json.Unmarshal(output, &result); err != nil {
@@ -136,9 +137,10 @@ func (o *Operator) Join(ctx context.Context, h *fleet.Host, joinCommand []string
 			return nil, false, fmt.Errorf("%s: omen-agent join returned the name %.80q for the certificate %.80q", runner, c.CommonName, c.Name)
 		}
 		s := Served{Certificate: c.Name, Name: c.CommonName, Until: c.NotAfter}
-		for _, d := range result.Doubts {
+		for _, d := range result.Unverified {
 			if d.Certificate == c.Name {
-				s.Doubt, s.Remedy = termsafe.Short(d.Reason, maxMessageBytes), string(termsafe.Lines(d.Remedy[:min(len(d.Remedy), maxMessageBytes)], ""))
+				s.Doubt = termsafe.Short(d.Reason, maxMessageBytes)
+				s.Remedy = string(termsafe.Lines(d.Hint[:min(len(d.Hint), maxMessageBytes)], ""))
 			}
 		}
 		served = append(served, s)
@@ -172,7 +174,10 @@ func (o *Operator) Renew(ctx context.Context, h *fleet.Host, certificates ...str
 	}
 	for delay := time.Second; ; delay *= 2 {
 		_, err := o.runnerFor(h).runScript(ctx, nil, renewScript, flags...)
-		if err == nil || !strings.Contains(err.Error(), "another omen-agent is installing") || delay > time.Minute || !openbao.Sleep(ctx, delay) {
+		if err == nil || !strings.Contains(err.Error(), "another omen-agent is installing") || delay > time.Minute {
+			return err
+		}
+		if !openbao.Sleep(ctx, delay) {
 			return err
 		}
 	}

@@ -96,7 +96,8 @@ func TestJoin(t *testing.T) {
 	host := *server.host
 	host.Programs = []fleet.Program{{Names: []string{"web3.test"}}}
 	host.Programs[0].Word = "nginx"
-	o, argv := new(Operator), []string{"omen-agent", "join", "https://bao.test:8200/v1/a%20b", "00ff"}
+	o := new(Operator)
+	argv := []string{"omen-agent", "join", "https://bao.test:8200/v1/a%20b", "00ff"}
 	server.installScript(t, "omen-agent", `[ "$*" = "join https://bao.test:8200/v1/a%20b 00ff nginx --no-wait --output json" ] || { echo "$*" >&2; exit 2; }
 echo '{"certificates":[{"name":"nginx","common_name":"web3.test","not_after":"2026-12-19T15:17:00Z"},{"name":"other","common_name":"o.test"}],"not_proven":[{"certificate":"other","reason":"it does not run","remedy":"start it"}]}'`)
 	served, _, err := o.Join(t.Context(), &host, argv)
@@ -126,7 +127,8 @@ echo '{"certificates":[{"name":"nginx","common_name":"web3.test","not_after":"20
 func TestJoinSanitizesHostOutput(t *testing.T) {
 	server := startSSHServer(t)
 	server.addToKnownHosts(t)
-	o, argv := new(Operator), []string{"omen-agent", "join"}
+	o := new(Operator)
+	argv := []string{"omen-agent", "join"}
 	server.installScript(t, "omen-agent", `printf %s '{"certificates":[{"name":"nginx","common_name":"w.test"}],"not_proven":[{"certificate":"nginx","reason":"a\nb\u001b[2J","remedy":"c\n\u009bd\te"}]}'`)
 	served, _, err := o.Join(t.Context(), server.host, argv)
 	must.OK(t, err)

@@ -54,7 +54,11 @@ func (runner *hostRunner) runScript(ctx context.Context, input io.ReadSeeker, sc
 // rewinds input and retries with a terminal.
 func (runner *hostRunner) run(ctx context.Context, input io.ReadSeeker, args []string) ([]byte, error) {
 	output, err := runner.runOnce(ctx, input, args)
-	if e, ok := errors.AsType[*Error](err); !ok || !e.needsTerminal() || runner.requireTTY.Swap(true) {
+	if e, ok := errors.AsType[*Error](err); !ok || !e.needsTerminal() {
+		return output, err
+	}
+	alreadyRequired := runner.requireTTY.Swap(true)
+	if alreadyRequired {
 		return output, err
 	}
 	if input != nil {
@@ -73,10 +77,14 @@ func (runner *hostRunner) runOnce(ctx context.Context, input io.Reader, args []s
 	if !runner.local {
 		detachFromTerminal(cmd)
 	}
-	stdout, stderr := &limitedBuffer{limit: 1 << 20}, &tailBuffer{limit: 16 << 10}
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = input, stdout, stderr
+	stdout := &limitedBuffer{limit: 1 << 20}
+	stderr := &tailBuffer{limit: 16 << 10}
+	cmd.Stdin = input
+	cmd.Stdout = stdout
+	cmd.Stderr = stderr
 	err := cmd.Run()
-	switch exitErr, exited := errors.AsType[*exec.ExitError](err); {
+	exitErr, exited := errors.AsType[*exec.ExitError](err)
+	switch {
 	case ctx.Err() != nil:
 		return nil, context.Cause(ctx)
 	case exited:

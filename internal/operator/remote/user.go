@@ -5,7 +5,6 @@ package remote
 import (
 	"cmp"
 	"context"
-	"errors"
 	"os"
 	"os/exec"
 	"os/user"
@@ -34,7 +33,9 @@ func userOrRoot(ctx context.Context, host, config string) string {
 		return "root"
 	}
 	defer func() { _ = os.Remove(file.Name()) }()
-	if _, err = file.WriteString(config); errors.Join(err, file.Close()) != nil {
+	_, writeErr := file.WriteString(config)
+	closeErr := file.Close()
+	if writeErr != nil || closeErr != nil {
 		return "root"
 	}
 	return configuredUser(ctx, "-F", file.Name(), "--", host)
