@@ -11,6 +11,7 @@ import (
 
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/testutil/golden"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 var update = flag.Bool("update", false, "rewrite the golden files")
@@ -19,9 +20,7 @@ var update = flag.Bool("update", false, "rewrite the golden files")
 // rename a flag.
 func TestGoldenCommandLine(t *testing.T) {
 	parser, err := newParser(new(cli), io.Discard, io.Discard)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	golden.Check(t, "command-line.golden", golden.CommandLine(parser.Model), *update)
 }
 
@@ -41,9 +40,7 @@ func TestGoldenFleetSchema(t *testing.T) {
 	schema := fleet.Schema()
 	delete(schema, "title")
 	got, err := json.MarshalIndent(withoutDescriptions(schema), "", " ")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	golden.Check(t, "fleet-schema.golden", string(got)+"\n", *update)
 }
 

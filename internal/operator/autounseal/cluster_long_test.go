@@ -42,6 +42,9 @@ case "$*" in
 esac
 `
 
+// clusterTimeout limits each wait for the cluster to reach a state.
+const clusterTimeout = 3 * time.Minute
+
 const nodeConfig = `api_addr     = "https://127.0.0.1:82{n}0"
 cluster_addr = "https://127.0.0.1:82{n}1"
 listener "tcp" {
@@ -119,16 +122,22 @@ func TestClusterUnsealsAfterPowerCut(t *testing.T) {
 // it. It returns the shares once all nodes are Raft voters.
 func initCluster(t *testing.T, nodes []*testNode) (shares []string) {
 	t.Helper()
-	await(t, func() (err error) { _, err = nodes[0].api.Sys().SealStatus(); return err })
+	wait.ForSuccess(t, clusterTimeout, func(context.Context) error {
+		_, err := nodes[0].api.Sys().SealStatus()
+		return err
+	})
 	initResponse, err := nodes[0].api.Sys().Init(&api.InitRequest{SecretShares: 3, SecretThreshold: 2})
 	must.OK(t, err)
 	t.Setenv("BAO_TOKEN", initResponse.RootToken)
 	for _, n := range nodes {
 		n.api.SetToken(initResponse.RootToken)
-		await(t, func() error { _, err := n.tryPrepare(); return err })
+		wait.ForSuccess(t, clusterTimeout, func(context.Context) error {
+			_, err := n.tryPrepare()
+			return err
+		})
 		n.storeShares(initResponse.KeysB64)
 	}
-	await(t, func() error {
+	wait.ForSuccess(t, clusterTimeout, func(context.Context) error {
 		state, err := nodes[0].api.Sys().RaftAutopilotState()
 		if err == nil && (state == nil || len(state.Voters) != len(nodes)) {
 			err = fmt.Errorf("not all nodes vote: %v", state)
@@ -142,7 +151,7 @@ func initCluster(t *testing.T, nodes []*testNode) (shares []string) {
 // rotation itself and fail to store the result.
 func waitForLeader(t *testing.T, nodes []*testNode) (leader *testNode) {
 	t.Helper()
-	await(t, func() error {
+	wait.ForSuccess(t, clusterTimeout, func(context.Context) error {
 		for _, leader = range nodes {
 			if response, err := leader.api.Sys().Leader(); err == nil && response.IsSelf {
 				return nil
@@ -192,9 +201,9 @@ func simulatePowerCut(t *testing.T, nodes []*testNode, wantErrors ...string) {
 func waitUntilReplicating(t *testing.T, nodes ...*testNode) {
 	t.Helper()
 	for _, n := range nodes {
-		await(t, func() error { return n.api.Sys().PutPolicy("test", "# "+time.Now().String()) })
+		wait.ForSuccess(t, clusterTimeout, func(context.Context) error { return n.api.Sys().PutPolicy("test", "# "+time.Now().String()) })
 	}
-	await(t, func() error {
+	wait.ForSuccess(t, clusterTimeout, func(context.Context) error {
 		appliedIndexes := map[uint64]bool{}
 		for _, n := range nodes {
 			leader, err := n.api.Sys().Leader()
@@ -281,11 +290,4 @@ func (n *testNode) prepare() *Setup {
 func (n *testNode) storeShares(shares []string) {
 	n.t.Helper()
 	must.OK(n.t, n.prepare().Keep(n.t.Context(), parseShares(n.t, shares[:2]...)))
-}
-
-func await(t *testing.T, ask func() error) {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
-	defer cancel()
-	must.OK(t, wait.Poll(ctx, func(context.Context) error { return ask() }))
 }

@@ -20,6 +20,7 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/shared/pkirole"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // newEmptyObserved returns the state of an OpenBao after omen init, without any hosts.
@@ -106,9 +107,7 @@ func (o *Observed) claimHolders() map[Claim][]string {
 func mustCompare(t *testing.T, f *Fleet, observed *Observed, o Options) *Diff {
 	t.Helper()
 	plan, err := Compare(f, observed, o)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	return plan
 }
 
@@ -417,9 +416,7 @@ path "auth/tpm/host/web3/report" {
 
 func TestNameConstraints(t *testing.T) {
 	_, network, err := net.ParseCIDR("10.0.0.0/8")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	dnsCA := &x509.Certificate{PermittedDNSDomains: []string{"example.test"}, ExcludedDNSDomains: []string{".secret.example.test"}}
 	ipCA := &x509.Certificate{PermittedIPRanges: []*net.IPNet{network}}
 	for name, want := range map[string]bool{

@@ -18,6 +18,7 @@ import (
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/testutil/listenerca"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // planAndDriftLines returns the lines and warnings of a plan, followed by each drift with its join
@@ -179,14 +180,10 @@ func TestTrustRequiresNameConstraints(t *testing.T) {
 func TestTrustCaveatsAppearOncePerPlan(t *testing.T) {
 	observed := newServingObserved(t)
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	template := &x509.Certificate{IsCA: true, BasicConstraintsValid: true, PermittedDNSDomains: []string{"example.test"}}
 	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	observed.PKI.Root = string(listenerca.CertificatePEM(der))
 	file := mustParse(t, oneHostFile+"trust = true\n[host.b]\nnginx = \"b.example.test\"\ntrust = true\n")
 	want := []string{"trust: " + program.TrustReachNote, "trust: " + program.TrustLimitNote}
@@ -199,9 +196,7 @@ func TestTrustCaveatsAppearOncePerPlan(t *testing.T) {
 func newTestRoot(t *testing.T) *x509.Certificate {
 	t.Helper()
 	ca, err := listenerca.New("root")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	return (&joindoc.Mount{Root: string(ca.PEM())}).Roots()[0]
 }
 

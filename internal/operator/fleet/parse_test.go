@@ -13,6 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 const (
@@ -23,9 +24,7 @@ const (
 func mustParse(t testing.TB, text string) *Fleet {
 	t.Helper()
 	f, err := Parse("fleet.toml", []byte(text))
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	return f
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testca"
 	"funlab.casa/omen/internal/util/pemutil"
 )
@@ -17,15 +18,11 @@ func TestRootCheck(t *testing.T) {
 	digests := map[string]string{}
 	for name, ca := range cas {
 		roots, err := pemutil.Certificates(ca.RootPEM)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 		digests[name] = report.Digest(roots[0].Raw)
 	}
 	chain, err := pemutil.Certificates(cas["current"].Bundle())
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	mount := joindoc.Mount{Root: string(cas["current"].RootPEM) + string(cas["next"].RootPEM)}
 	check := NewRootCheck(mount, chain, "now", func() []string { return []string{digests["old"], digests["current"], digests["next"]} })
 	for _, tc := range []struct {

@@ -10,26 +10,20 @@ import (
 
 	"github.com/BurntSushi/toml"
 	"github.com/santhosh-tekuri/jsonschema/v6"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 func compileSchema(t *testing.T) *jsonschema.Schema {
 	t.Helper()
 	text, err := json.Marshal(Schema())
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	document, err := jsonschema.UnmarshalJSON(strings.NewReader(string(text)))
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	c := jsonschema.NewCompiler()
-	if err := c.AddResource("fleet.json", document); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, c.AddResource("fleet.json", document))
 	compiled, err := c.Compile("fleet.json")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	return compiled
 }
 
@@ -41,13 +35,9 @@ func validateWithSchema(t *testing.T, s *jsonschema.Schema, text string) error {
 		t.Fatal(err)
 	}
 	asJSON, err := json.Marshal(tables)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	document, err := jsonschema.UnmarshalJSON(strings.NewReader(string(asJSON)))
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	return s.Validate(document)
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testca"
 )
 
@@ -87,13 +88,9 @@ func TestListAcceptsTPMIDHashOrCertificate(t *testing.T) {
 	chain, _ := testca.New(t, "vendor").Issue(t, testca.Want{Name: "ek", Usages: testca.Server()})
 	block, _ := pem.Decode(chain)
 	certificate, err := x509.ParseCertificate(block.Bytes)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	id, err := attest.NewTPMID(certificate.PublicKey)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	hash := strings.TrimPrefix(string(id), "sha256-")
 	certPEM := string(pem.EncodeToMemory(block))
 	certBase64 := base64.StdEncoding.EncodeToString(block.Bytes)

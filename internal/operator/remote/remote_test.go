@@ -12,9 +12,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/wait"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/tpmsim"
 )
@@ -166,7 +168,10 @@ func TestSSHAgentIsNotForwarded(t *testing.T) {
 	agent := exec.Command("ssh-agent", "-D", "-a", socket)
 	must.OK(t, agent.Start())
 	t.Cleanup(func() { _ = agent.Process.Kill(); _ = agent.Wait() })
-	await(t, func() bool { _, err := os.Stat(socket); return err == nil })
+	wait.For(t, time.Minute, "the socket of ssh-agent", func() bool {
+		_, err := os.Stat(socket)
+		return err == nil
+	})
 	t.Setenv("SSH_AUTH_SOCK", socket)
 	config, err := os.ReadFile(filepath.Join(server.configDir, "ssh_config"))
 	must.OK(t, err)

@@ -13,6 +13,7 @@ import (
 
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // testSSHServer is an sshd on a loopback port. Its sessions have binDir at the front of PATH, so
@@ -38,7 +39,7 @@ func startSSHServer(t *testing.T) *testSSHServer {
 	sshd.Stderr = t.Output()
 	must.OK(t, sshd.Start())
 	t.Cleanup(func() { _ = sshd.Process.Kill(); _ = sshd.Wait() })
-	await(t, func() bool {
+	wait.For(t, time.Minute, "sshd to listen", func() bool {
 		conn, err := net.Dial("tcp", fmt.Sprintf("127.0.0.1:%d", port))
 		if err == nil {
 			_ = conn.Close()
@@ -84,13 +85,4 @@ func freePort(t *testing.T) int {
 	must.OK(t, err)
 	defer func() { _ = listener.Close() }()
 	return listener.Addr().(*net.TCPAddr).Port
-}
-
-func await(t *testing.T, done func() bool) {
-	t.Helper()
-	for end := time.Now().Add(time.Minute); !done(); time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("waited a minute")
-		}
-	}
 }
