@@ -66,7 +66,7 @@ func TestApproveAndDenyPendingHosts(t *testing.T) {
 	initArgs := []string{"init", "--address", cluster.Nodes[0].Address, "--virtual-roots", roots}
 	_, stderr = runOmenExpect(t, exitUsage, "y\n", initArgs...)
 	if !strings.Contains(stderr, "mount it at auth/tpm") || !strings.Contains(stderr, "--yes") {
-		t.Errorf("nobody is there to ask: %s", stderr)
+		t.Errorf("without a terminal: %s", stderr)
 	}
 	runOmenExpect(t, 0, "", append(initArgs, "--yes")...)
 	stdout, stderr := runOmenExpect(t, 0, "", "init")
@@ -77,7 +77,7 @@ func TestApproveAndDenyPendingHosts(t *testing.T) {
 	line, stderr := runOmenExpect(t, 0, "", "join-line", "nginx", "postgresql")
 	fields := strings.Fields(line)
 	if len(fields) != 6 || stderr != "" || strings.Join(fields[:3], " ") != "omen-agent join "+cluster.Nodes[0].Address || len(fields[3]) != 64 || strings.Join(fields[4:], " ") != "nginx postgresql" {
-		t.Errorf("the line is %q, and %q", line, stderr)
+		t.Errorf("join command %q, stderr %q", line, stderr)
 	}
 	runOmenExpect(t, exitOther, "", "join-line", "post fix")
 	runOmenExpect(t, exitOther, "", "join-line", "verifier") // the fleet has no CA for Keylime's clients
@@ -99,15 +99,15 @@ func TestApproveAndDenyPendingHosts(t *testing.T) {
 		t.Errorf("approved: %s", stdout)
 	}
 	if host := web5.mustLogin(); host != "web5" {
-		t.Errorf("it is %q", host)
+		t.Errorf("logged in as %q", host)
 	}
 	preapproved := newJoiningHost(t, cluster, vendor, "late")
 	stdout, _ = runOmenExpect(t, 0, string(preapproved.id.Code())+"\n", "approve", "web6")
 	if !strings.Contains(stdout, "no machine with this code is waiting yet") {
-		t.Errorf("approved before it came: %s", stdout)
+		t.Errorf("approved before the first login: %s", stdout)
 	}
 	if host := preapproved.mustLogin(); host != "web6" {
-		t.Errorf("it is %q", host)
+		t.Errorf("logged in as %q", host)
 	}
 }
 
@@ -123,7 +123,7 @@ func checkPendingList(t *testing.T, hosts ...*joiningHost) {
 		for _, h := range hosts {
 			digits := strings.TrimPrefix(string(h.id), "sha256-")
 			if strings.Contains(out, digits[:8]) || strings.Contains(out, h.id.Code().String()[:9]) {
-				t.Errorf("omen pending shows whom to approve: %s", out)
+				t.Errorf("omen pending reveals an approval code: %s", out)
 			}
 		}
 		if format == "json" && !json.Valid([]byte(out)) {

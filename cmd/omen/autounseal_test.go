@@ -201,7 +201,7 @@ func TestAutoUnsealStoresAndSubmitsShares(t *testing.T) {
 		t.Errorf("%d: %s\n%s", code, output, f.readSharesFile())
 	}
 	f.seal()
-	f.withLock(func() { f.entered = []string{"of somebody who has begun to type"} })
+	f.withLock(func() { f.entered = []string{"a share that an operator has entered"} })
 	f.expect(autoUnsealCommand{AtStart: true}, "", 0, "OpenBao is open")
 	if f.isSealed() {
 		t.Error("it is sealed")

@@ -33,7 +33,7 @@ func TestManualPage(t *testing.T) {
 		}
 	}
 	if code, _, _ := runOmen(t, "manual", "--date", "today"); code != exitUsage {
-		t.Errorf("a date that is none: exit code %d", code)
+		t.Errorf("invalid date: exit code %d", code)
 	}
 }
 

@@ -184,7 +184,7 @@ func TestCompareScenarios(t *testing.T) {
 				"+ web4  becomes the TPM sha256-bbbbbbbb…; may have www.example.test for nginx",
 			}},
 		},
-		"a name goes": {
+		"a name is removed": {
 			{twoHostsFile, Options{NoSSH: true}, nil, nil},
 			{strings.Replace(twoHostsFile, `, "www.example.test"`, "", 1), Options{NoSSH: true}, nil, []string{
 				"web3 may still have www.example.test for nginx: omen apply --prune removes it",
@@ -195,7 +195,7 @@ func TestCompareScenarios(t *testing.T) {
 				"web4 has no TPM yet: run on it what omen join-line nginx prints",
 			}},
 		},
-		"a program goes": {
+		"a program is removed": {
 			{twoHostsFile, Options{NoSSH: true}, nil, nil},
 			{serverLine + "[host.web3]\ntpm = \"" + tpmA + "\"\n", Options{}, nil, []string{
 				"web3 may still have web3.example.test, www.example.test, 10.0.0.3 for nginx: omen apply --prune removes it",
@@ -205,14 +205,14 @@ func TestCompareScenarios(t *testing.T) {
 			}},
 			{serverLine, Options{Prune: true}, nil, []string{"not in fleet.toml and not changed: web3"}},
 		},
-		"somebody changed a role": {
+		"an operator changed a role": {
 			{twoHostsFile, Options{NoSSH: true}, nil, nil},
 			{twoHostsFile, Options{NoSSH: true}, func(observed *Observed) { observed.Roles["pki_int/roles/web3.nginx"].Fields["client_flag"] = true }, []string{
 				"~ web3  client_flag for nginx changes to false",
 				"web4 has no TPM yet: run on it what omen join-line nginx prints",
 			}},
 		},
-		"another lifetime and board, boot states": {
+		"changed lifetime, TPM and boot mode": {
 			{serverLine + "[host.a]\ntpm=\"" + tpmA + "\"\nnginx=[\"a.test\"]\n", Options{}, nil, nil},
 			{serverLine + "[host.a]\ntpm=\"" + testTPMID("b") + "\"\nttl=\"90m\"\nboot=\"enforce\"\nnginx=[\"a.test\"]\n", Options{}, nil, []string{
 				"~ a  becomes the TPM sha256-bbbbbbbb…; sha256-aaaaaaaa… is banned; certificates for nginx are valid for 1h30m",
@@ -230,7 +230,7 @@ func TestCompareScenarios(t *testing.T) {
 			{serverLine + "[host.a]\nnginx=[\"a.test\"]\n", Options{}, nil, []string{}},
 			{serverLine + "[host.a]\nboot=\"watch\"\nnginx=[\"a.test\"]\n", Options{}, nil, []string{"~ a  is accepted with any boot state; changes are recorded"}},
 		},
-		"programs of their own": {
+		"custom programs": {
 			{customProgramsFile, Options{}, func(observed *Observed) {
 				observed.Hosts["web3"] = openbao.Host{TPMIDs: []attest.TPMID{tpmA}, Roles: []string{"omen"}, LastSeen: time.Now()}
 				observed.setRole("pki_int/roles/web3.backup", map[string]any{"server_flag": true, "allowed_domains": []any{"backup.test"}})
@@ -244,11 +244,11 @@ func TestCompareScenarios(t *testing.T) {
 			}},
 			{serverLine + "[host.web3]\ntpm = \"" + tpmA + "\"\n", Options{Prune: true}, func(observed *Observed) {
 				if observed.Roles["pki_int/roles/web3.backup"] == nil || observed.Policies["web3"] != "path \"pki_int/sign/web3.backup\" { capabilities = [\"update\"] }\n" {
-					t.Errorf("a role of people's own is gone: %v, %s", observed.Roles, observed.Policies["web3"])
+					t.Errorf("the operator's role was removed: %v, %s", observed.Roles, observed.Policies["web3"])
 				}
 			}, []string{}},
 		},
-		"a program more": {
+		"a program is added": {
 			{serverLine + "[host.a]\nnginx=[\"a.test\"]\n", Options{}, nil, nil},
 			{serverLine + "[host.a]\nnginx=[\"a.test\"]\napache=[\"a.test\"]\n", Options{}, func(observed *Observed) {
 				observed.Hosts["a"] = openbao.Host{TPMIDs: []attest.TPMID{tpmA}, Roles: []string{"omen"}, LastSeen: time.Now()}
@@ -260,7 +260,7 @@ func TestCompareScenarios(t *testing.T) {
 				"a: omen-agent must be newer than v0.2 for shop; OpenBao does not know which version it is",
 			}},
 		},
-		"a name of a host before": {
+		"a host name is reused": {
 			{twoHostsFile, Options{NoSSH: true}, nil, nil},
 			{serverLine + "[host.web3]\ntpm=\"" + testTPMID("b") + "\"\nnginx=[\"new.test\"]\n", Options{}, func(observed *Observed) {
 				observed.Policies["web3"] += "path \"*\" { capabilities = [\"sudo\"] }\n"
@@ -286,7 +286,7 @@ func TestCompareScenarios(t *testing.T) {
 				}
 				for _, d := range mustCompare(t, f, observed, step.options).Hosts {
 					if len(d.Changes)+len(d.Frees) > 0 {
-						t.Errorf("again there is to do: %s  %s %v", d.Host, d, d.Changes)
+						t.Errorf("a second plan still has changes: %s  %s %v", d.Host, d, d.Changes)
 					}
 				}
 			}
@@ -316,12 +316,12 @@ func TestInterruptedPlanNeverSharesNameAndResumes(t *testing.T) {
 				observed.applyChange(change)
 				for claim, hosts := range observed.claimHolders() {
 					if len(hosts) > 1 && !Everywhere(claim.Name) {
-						t.Fatalf("stopped after %d: %s is of %v", applied, claim.Name, hosts)
+						t.Fatalf("stopped after %d changes: %s belongs to %v", applied, claim.Name, hosts)
 					}
 				}
 			}
 			if plan := mustCompare(t, newFleet, observed, options); len(plan.Changes()) > 0 {
-				t.Errorf("stopped after %d there is left to do: %v", applied, plan.Changes())
+				t.Errorf("stopped after %d changes: the second plan left: %v", applied, plan.Changes())
 			}
 		}
 	}
@@ -359,7 +359,7 @@ func TestCompareRejectsConflicts(t *testing.T) {
 			observed.Hosts["old"] = openbao.Host{}
 			observed.setRole("pki_int/roles/old.nginx", map[string]any{"server_flag": true, "allowed_domains": []any{"web4.example.test"}})
 		}, "fleet.toml:6: web4.example.test is listed for host web4, but belongs to host old by pki_int/roles/old.nginx"},
-		"a name by a role that people wrote": {twoHostsFile, func(observed *Observed) {
+		"a name in an operator's role": {twoHostsFile, func(observed *Observed) {
 			observed.Hosts["web3"] = openbao.Host{}
 			observed.setRole("pki_int/roles/web3.server", map[string]any{"server_flag": true, "allowed_domains": []any{"web4.example.test"}})
 		}, "fleet.toml:6: web4.example.test is listed for host web4, but belongs to host web3 by pki_int/roles/web3.server"},

@@ -40,16 +40,16 @@ func newServingObserved(t *testing.T) *Observed {
 func TestCompareReportsDrift(t *testing.T) {
 	const wantRejoin, wantRenewal = "~ a  joins again by ssh to root@a", "~ a  renews nginx by ssh to root@a"
 	type record = *openbao.Host
-	for name, c := range map[string]struct {
+	for name, tc := range map[string]struct {
 		file        string // lines to append to the host's table
 		options     Options
 		mutate      func(*Observed, record)
 		want        []string
 		wantDiffers bool
 	}{
-		"as the file says": {},
+		"matches the file": {},
 		"no report":        {mutate: func(_ *Observed, h record) { h.Report = nil }, want: []string{"unknown a"}},
-		"its login was lost": {
+		"login time was lost": {
 			mutate: func(_ *Observed, h record) { h.Report, h.LastSeen, h.AKName = nil, time.Time{}, "00" }, want: []string{"unknown a"},
 		},
 		"not served": {
@@ -64,7 +64,7 @@ func TestCompareReportsDrift(t *testing.T) {
 			mutate: func(_ *Observed, h record) { h.Report.Certificates = nil },
 			want:   []string{wantRejoin, "! has no certificate for nginx"}, wantDiffers: true,
 		},
-		"the same without ssh": {
+		"a program is missing, without ssh": {
 			file: "tpm = \"" + tpmA + "\"\n", mutate: func(_ *Observed, h record) { h.Report.Certificates = nil },
 			want: []string{"! has no certificate for nginx"}, wantDiffers: true,
 		},
@@ -73,12 +73,12 @@ func TestCompareReportsDrift(t *testing.T) {
 			mutate: func(o *Observed, _ record) { o.Installed["01"].DNSNames = []string{"old.test"} },
 			want:   []string{wantRenewal, "! has no a.test in its certificate for nginx"}, wantDiffers: true,
 		},
-		"a name too many": {
+		"an extra name": {
 			mutate: func(o *Observed, _ record) { o.Installed["01"].DNSNames = []string{"a.test", "old.test"} },
 			want:   []string{wantRenewal, "! still has old.test in its certificate for nginx"}, wantDiffers: true,
 		},
-		"a certificate that OpenBao does not keep": {mutate: func(o *Observed, _ record) { clear(o.Installed) }},
-		"a program was taken away": {
+		"a certificate that OpenBao does not store": {mutate: func(o *Observed, _ record) { clear(o.Installed) }},
+		"a program was removed": {
 			mutate: func(_ *Observed, h record) {
 				h.Report.Certificates = append(h.Report.Certificates, report.Certificate{Name: "haproxy", Serial: "02", State: report.Served})
 			},
@@ -113,12 +113,12 @@ func TestCompareReportsDrift(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			observed := newServingObserved(t)
-			if c.mutate != nil {
+			if tc.mutate != nil {
 				h := observed.Hosts["a"]
-				c.mutate(observed, &h)
+				tc.mutate(observed, &h)
 				observed.Hosts["a"] = h
 			}
-			diff := mustCompare(t, mustParse(t, oneHostFile+c.file), observed, c.options)
+			diff := mustCompare(t, mustParse(t, oneHostFile+tc.file), observed, tc.options)
 			got := planLines(diff)
 			for _, drift := range diff.Gaps {
 				got = append(got, "! "+drift.Problem)
@@ -129,7 +129,7 @@ func TestCompareReportsDrift(t *testing.T) {
 			for host := range diff.Rules {
 				got = append(got, "rule "+host)
 			}
-			if !slices.Equal(got, c.want) || diff.Differs() != c.wantDiffers {
+			if !slices.Equal(got, tc.want) || diff.Differs() != tc.wantDiffers {
 				t.Errorf("%q, differs %t", got, diff.Differs())
 			}
 		})
@@ -162,7 +162,7 @@ func TestInterruptedRenameNeverSharesNameAndResumes(t *testing.T) {
 			observed.applyChange(change)
 			for claim, hosts := range observed.claimHolders() {
 				if len(hosts) > 1 {
-					t.Fatalf("stopped after %d: %s is of %v", applied, claim.Name, hosts)
+					t.Fatalf("stopped after %d changes: %s belongs to %v", applied, claim.Name, hosts)
 				}
 			}
 		}

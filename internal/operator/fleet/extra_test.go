@@ -71,19 +71,19 @@ func TestCompareSecretsAndTrust(t *testing.T) {
 		mutate         func(*Observed)
 		want           []string
 	}{
-		"as the file says":           {previous: secretLine + trustLine, file: secretLine + trustLine},
-		"a new secret":               {file: secretLine, want: []string{wantRejoin + "; may read the secret restic", "! lacks secret:restic nginx secret:restic"}},
-		"new trust":                  {file: trustLine, want: []string{wantRejoin + "; adds the root to the system trust store", trustReachNote, "! lacks trust nginx trust"}},
-		"any name, as the file says": {previous: trustAnyNameLine, file: trustAnyNameLine},
-		"narrower trust":             {previous: trustAnyNameLine, file: trustLine, prune: true, want: []string{wantRejoin + "; adds the root to the system trust store", trustReachNote, "! lacks trust nginx trust"}},
-		"wider trust":                {previous: trustLine, file: trustAnyNameLine, want: []string{wantRejoin + "; adds the root to the system trust store", trustReachNote, "! lacks trust-any-name nginx trust-any-name"}},
-		"any name is taken back":     {previous: trustAnyNameLine, file: "trust = false\n", want: []string{wantRejoin, trustChangeNote, "! still has trust-any-name nginx no-trust-any-name"}},
+		"matches the file":          {previous: secretLine + trustLine, file: secretLine + trustLine},
+		"a new secret":              {file: secretLine, want: []string{wantRejoin + "; may read the secret restic", "! lacks secret:restic nginx secret:restic"}},
+		"new trust":                 {file: trustLine, want: []string{wantRejoin + "; adds the root to the system trust store", trustReachNote, "! lacks trust nginx trust"}},
+		"any name matches the file": {previous: trustAnyNameLine, file: trustAnyNameLine},
+		"narrower trust":            {previous: trustAnyNameLine, file: trustLine, prune: true, want: []string{wantRejoin + "; adds the root to the system trust store", trustReachNote, "! lacks trust nginx trust"}},
+		"wider trust":               {previous: trustLine, file: trustAnyNameLine, want: []string{wantRejoin + "; adds the root to the system trust store", trustReachNote, "! lacks trust-any-name nginx trust-any-name"}},
+		"any name is removed":       {previous: trustAnyNameLine, file: "trust = false\n", want: []string{wantRejoin, trustChangeNote, "! still has trust-any-name nginx no-trust-any-name"}},
 		"an agent without reports": {
 			file: trustLine, mutate: func(o *Observed) { h := o.Hosts["a"]; h.Report = nil; o.Hosts["a"] = h },
 			want: []string{wantRejoin + "; adds the root to the system trust store", trustReachNote,
 				"a: omen-agent must be newer than v0.2 for trust; OpenBao does not know which version it is", "! is not known to have joined with trust nginx trust"},
 		},
-		"lines are gone": {previous: secretLine + trustLine, want: []string{
+		"settings are removed from the file": {previous: secretLine + trustLine, want: []string{
 			"a may still read the secret restic: omen apply --prune removes it", "a has also joined with trust: omen apply --prune takes that back",
 		}},
 		"pruned": {previous: secretLine, prune: true, want: []string{

@@ -87,8 +87,8 @@ func TestParse(t *testing.T) {
 func TestParseAcceptsFormattingVariants(t *testing.T) {
 	for name, text := range map[string]string{
 		"as Windows writes it": "\ufeff" + strings.ReplaceAll(fullExampleFile, "\n", "\r\n"),
-		"no last line end":     strings.TrimSpace(fullExampleFile),
-		"tables in lines":      serverLine + "host.web3 = { nginx = [\"a.test\"] }\nhost.web4 = {}\nhost.web5.tpm = \"" + tpmA + "\"\n",
+		"no final newline":     strings.TrimSpace(fullExampleFile),
+		"inline tables":        serverLine + "host.web3 = { nginx = [\"a.test\"] }\nhost.web4 = {}\nhost.web5.tpm = \"" + tpmA + "\"\n",
 	} {
 		if f := mustParse(t, text); len(f.Hosts) != 3 {
 			t.Errorf("%s: %d hosts", name, len(f.Hosts))
@@ -106,44 +106,44 @@ func TestParseRejectsInvalidFiles(t *testing.T) {
 		fmt.Fprintf(&manyPrograms, "shop%d = \"a.test\"\n", i)
 	}
 	for name, tc := range map[string]struct{ text, want string }{
-		"no server":            {"[host.a]\n", `fleet.toml:1: server is missing: add server = "https://…"`},
-		"a server without TLS": {"server = \"http://b\"\n", `fleet.toml:1: server "http://b"`},
-		"no TOML":              {serverLine + "[host.a]]\n", "fleet.toml:2: "},
-		"a table twice":        {serverLine + "[host.a]\n[host.a]\n", "fleet.toml:3: "},
-		"unknown at the top":   {serverLine + "[hosts.a]\n", `fleet.toml:2: unknown key "hosts": did you mean host?`},
-		"unknown program":      {serverLine + "[host.a]\nngnix = [\"a.test\"]\n", `fleet.toml:3: unknown key "ngnix": did you mean nginx?`},
-		"misspelled key":       {serverLine + "[host.a]\nadddress = \"10.0.0.1\"\n", `fleet.toml:3: unknown key "adddress": did you mean address?`},
-		"no word":              {serverLine + "[host.a]\nmy_shop = [\"a.test\"]\n", `fleet.toml:3: unknown key "my_shop": valid keys are group, address`},
-		"key of another table": {serverLine + "[host.a]\nshared = [\"a.test\"]\n", `fleet.toml:3: unknown key "shared": valid keys are group, address`},
-		"part of a program":    {serverLine + "[host.a]\nverifier-client = [\"a.test\"]\n", `fleet.toml:3: unknown key "verifier-client": valid keys are group, address`},
-		"address of many":      {serverLine + "[defaults]\naddress = \"10.0.0.1\"\n", `fleet.toml:3: unknown key "address": valid keys are ssh_user, boot, ttl`},
-		"a name with a dot":    {serverLine + "[host.\"a.test\"]\n", `fleet.toml:2: "a.test" is not a host name: use 1 to 63`},
-		"a host that is none":  {serverLine + "host.a = 3\n", `fleet.toml:2: host "a" is not a table`},
-		"two groups":           {serverLine + "[group.web]\n[group.dmz]\n[host.a]\ngroup = [\"web\", \"dmz\"]\n", "fleet.toml:5: group is not one name: a host has one group"},
-		"no such group":        {serverLine + "[group.web]\n[host.a]\ngroup = \"wep\"\n", "fleet.toml:4: [group.wep] does not exist: did you mean web"},
-		"unused group":         {serverLine + "[group.web]\nttl = \"soon\"\n", "fleet.toml:3: invalid ttl"},
-		"a long life":          {serverLine + "[host.a]\nttl = \"91d\"\n", "fleet.toml:3: invalid ttl"},
-		"boot":                 {serverLine + "[host.a]\nboot = true\n", "fleet.toml:3: invalid value for boot"},
-		"half a TPM ID":        {serverLine + "[host.a]\ntpm = \"sha256-aa\"\n", "fleet.toml:3: tpm is not a TPM ID"},
-		"an option of ssh":     {serverLine + "[host.a]\nssh = \"-oProxyCommand=reboot\"\n", "fleet.toml:3: invalid ssh address"},
-		"an option as user":    {serverLine + "[host.a]\nssh = \"-l@a\"\n", "fleet.toml:3: invalid ssh address"},
-		"a port of none":       {serverLine + "[host.a]\nssh = \"a:0\"\n", "fleet.toml:3: invalid ssh address"},
-		"a command as user":    {serverLine + "[defaults]\nssh_user = \"root;reboot\"\n", "fleet.toml:3: invalid ssh_user"},
-		"address with a port":  {serverLine + "[host.a]\naddress = \"10.0.0.1:22\"\n", `fleet.toml:3: address "10.0.0.1:22" is not a DNS name`},
-		"a pattern":            {serverLine + "[host.a]\nnginx = [\"*.test\"]\n", `fleet.toml:3: nginx: "*.test" is a pattern: use literal`},
-		"a network":            {serverLine + "[host.a]\nnginx = [\"a.test\", \"10.0.0.0/24\"]\n", `fleet.toml:3: nginx: "10.0.0.0/24" is a network`},
-		"a slip":               {serverLine + "[host.a]\nnginx = [\"a.test\", \"10.0.0.256\"]\n", `fleet.toml:3: nginx: "10.0.0.256" is not a DNS name`},
-		"umlauts":              {serverLine + "[host.a]\nnginx = [\"bücher.test\"]\n", `fleet.toml:3: nginx: "bücher.test" has non-ASCII letters: use the form xn--…`},
-		"one name twice":       {serverLine + "[host.a]\nnginx = [\"a.test\", \"A.test\"]\n", `fleet.toml:3: nginx: "A.test" is listed twice`},
-		"no names":             {serverLine + "[host.a]\nnginx = []\n", "fleet.toml:3: nginx is not a list of names"},
-		"numbers":              {serverLine + "[host.a]\nnginx = [1]\n", "fleet.toml:3: nginx is not a list of names"},
-		"no subject":           {serverLine + "[host.a]\nnginx = [\"10.0.0.1\"]\n", "fleet.toml:3: nginx: none of the names can be the common name of a certificate"},
-		"101 names":            {serverLine + "[host.a]\nnginx = [" + strings.Join(manyNames, ",") + "]\n", "fleet.toml:3: too many names for nginx: 101 names and addresses: a certificate has at most 100"},
-		"one TPM":              {serverLine + "[host.a]\ntpm = \"" + tpmA + "\"\n[host.b]\ntpm = \"" + tpmA + "\"\n", "fleet.toml:5: host b has the same TPM as host a: check each machine"},
-		"seventeen programs":   {serverLine + "[host.a]\n" + manyPrograms.String(), "fleet.toml:2: too many certificates for the programs of a: 17: a host can have at most 16"},
-		"one name, two usages": {serverLine + "[host.a]\nshop-peer = [\"x.test\"]\n[host.b]\nnginx = [\"x.test\"]\n", "fleet.toml:5: nginx: x.test already belongs to host a: remove it from one"},
-		"one name":             {serverLine + "[host.a]\nnginx = [\"x.test\"]\n[host.b]\napache = [\"X.test\"]\n", "fleet.toml:5: apache: x.test already belongs to host a: remove it from one"},
-		"one address": {serverLine + "[host.a]\naddress = \"10.0.0.1\"\nagent = [\"a.test\"]\n[host.b]\naddress = \"10.0.0.1\"\nagent = [\"b.test\"]\n",
+		"no server":                  {"[host.a]\n", `fleet.toml:1: server is missing: add server = "https://…"`},
+		"a server without TLS":       {"server = \"http://b\"\n", `fleet.toml:1: server "http://b"`},
+		"no TOML":                    {serverLine + "[host.a]]\n", "fleet.toml:2: "},
+		"a table twice":              {serverLine + "[host.a]\n[host.a]\n", "fleet.toml:3: "},
+		"unknown at the top":         {serverLine + "[hosts.a]\n", `fleet.toml:2: unknown key "hosts": did you mean host?`},
+		"unknown program":            {serverLine + "[host.a]\nngnix = [\"a.test\"]\n", `fleet.toml:3: unknown key "ngnix": did you mean nginx?`},
+		"misspelled key":             {serverLine + "[host.a]\nadddress = \"10.0.0.1\"\n", `fleet.toml:3: unknown key "adddress": did you mean address?`},
+		"invalid program name":       {serverLine + "[host.a]\nmy_shop = [\"a.test\"]\n", `fleet.toml:3: unknown key "my_shop": valid keys are group, address`},
+		"key of another table":       {serverLine + "[host.a]\nshared = [\"a.test\"]\n", `fleet.toml:3: unknown key "shared": valid keys are group, address`},
+		"part of a program":          {serverLine + "[host.a]\nverifier-client = [\"a.test\"]\n", `fleet.toml:3: unknown key "verifier-client": valid keys are group, address`},
+		"address in the defaults":    {serverLine + "[defaults]\naddress = \"10.0.0.1\"\n", `fleet.toml:3: unknown key "address": valid keys are ssh_user, boot, ttl`},
+		"a name with a dot":          {serverLine + "[host.\"a.test\"]\n", `fleet.toml:2: "a.test" is not a host name: use 1 to 63`},
+		"a host that is not a table": {serverLine + "host.a = 3\n", `fleet.toml:2: host "a" is not a table`},
+		"two groups":                 {serverLine + "[group.web]\n[group.dmz]\n[host.a]\ngroup = [\"web\", \"dmz\"]\n", "fleet.toml:5: group is not one name: a host has one group"},
+		"no such group":              {serverLine + "[group.web]\n[host.a]\ngroup = \"wep\"\n", "fleet.toml:4: [group.wep] does not exist: did you mean web"},
+		"unused group":               {serverLine + "[group.web]\nttl = \"soon\"\n", "fleet.toml:3: invalid ttl"},
+		"ttl too long":               {serverLine + "[host.a]\nttl = \"91d\"\n", "fleet.toml:3: invalid ttl"},
+		"boot":                       {serverLine + "[host.a]\nboot = true\n", "fleet.toml:3: invalid value for boot"},
+		"half a TPM ID":              {serverLine + "[host.a]\ntpm = \"sha256-aa\"\n", "fleet.toml:3: tpm is not a TPM ID"},
+		"an option of ssh":           {serverLine + "[host.a]\nssh = \"-oProxyCommand=reboot\"\n", "fleet.toml:3: invalid ssh address"},
+		"an option as user":          {serverLine + "[host.a]\nssh = \"-l@a\"\n", "fleet.toml:3: invalid ssh address"},
+		"port zero":                  {serverLine + "[host.a]\nssh = \"a:0\"\n", "fleet.toml:3: invalid ssh address"},
+		"a command as user":          {serverLine + "[defaults]\nssh_user = \"root;reboot\"\n", "fleet.toml:3: invalid ssh_user"},
+		"address with a port":        {serverLine + "[host.a]\naddress = \"10.0.0.1:22\"\n", `fleet.toml:3: address "10.0.0.1:22" is not a DNS name`},
+		"a pattern":                  {serverLine + "[host.a]\nnginx = [\"*.test\"]\n", `fleet.toml:3: nginx: "*.test" is a pattern: use literal`},
+		"a network":                  {serverLine + "[host.a]\nnginx = [\"a.test\", \"10.0.0.0/24\"]\n", `fleet.toml:3: nginx: "10.0.0.0/24" is a network`},
+		"a mistyped address":         {serverLine + "[host.a]\nnginx = [\"a.test\", \"10.0.0.256\"]\n", `fleet.toml:3: nginx: "10.0.0.256" is not a DNS name`},
+		"umlauts":                    {serverLine + "[host.a]\nnginx = [\"bücher.test\"]\n", `fleet.toml:3: nginx: "bücher.test" has non-ASCII letters: use the form xn--…`},
+		"one name twice":             {serverLine + "[host.a]\nnginx = [\"a.test\", \"A.test\"]\n", `fleet.toml:3: nginx: "A.test" is listed twice`},
+		"no names":                   {serverLine + "[host.a]\nnginx = []\n", "fleet.toml:3: nginx is not a list of names"},
+		"numbers":                    {serverLine + "[host.a]\nnginx = [1]\n", "fleet.toml:3: nginx is not a list of names"},
+		"no subject":                 {serverLine + "[host.a]\nnginx = [\"10.0.0.1\"]\n", "fleet.toml:3: nginx: none of the names can be the common name of a certificate"},
+		"101 names":                  {serverLine + "[host.a]\nnginx = [" + strings.Join(manyNames, ",") + "]\n", "fleet.toml:3: too many names for nginx: 101 names and addresses: a certificate has at most 100"},
+		"duplicate TPM":              {serverLine + "[host.a]\ntpm = \"" + tpmA + "\"\n[host.b]\ntpm = \"" + tpmA + "\"\n", "fleet.toml:5: host b has the same TPM as host a: check each machine"},
+		"seventeen programs":         {serverLine + "[host.a]\n" + manyPrograms.String(), "fleet.toml:2: too many certificates for the programs of a: 17: a host can have at most 16"},
+		"one name, two usages":       {serverLine + "[host.a]\nshop-peer = [\"x.test\"]\n[host.b]\nnginx = [\"x.test\"]\n", "fleet.toml:5: nginx: x.test already belongs to host a: remove it from one"},
+		"duplicate name":             {serverLine + "[host.a]\nnginx = [\"x.test\"]\n[host.b]\napache = [\"X.test\"]\n", "fleet.toml:5: apache: x.test already belongs to host a: remove it from one"},
+		"duplicate address": {serverLine + "[host.a]\naddress = \"10.0.0.1\"\nagent = [\"a.test\"]\n[host.b]\naddress = \"10.0.0.1\"\nagent = [\"b.test\"]\n",
 			"fleet.toml:7: agent: 10.0.0.1 already belongs to host a"},
 		"too long": {serverLine + strings.Repeat("#", MaxSize), "fleet.toml: longer than"},
 	} {
@@ -162,14 +162,14 @@ func TestParseRejectsDeepNestingWithBoundedMemory(t *testing.T) {
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
 	for name, text := range map[string]string{
-		"one key":           strings.Repeat("a.", n) + "a = 1\n",
-		"a table's name":    "[" + strings.Repeat("a.", n) + "a]\n",
-		"tables in a line":  "a = " + strings.Repeat("{a=", n) + "1" + strings.Repeat("}", n) + "\n",
-		"lists in lines":    "a = " + strings.Repeat("[\n", n) + strings.Repeat("]\n", n),
-		"behind a text":     `a = ["""a"b""", {` + strings.Repeat("a.", n) + "a = \"\"}]\n",
-		"a long line":       "#" + strings.Repeat("a", maxLineLength) + "\n",
-		"a long word":       "[" + strings.Repeat("a", n) + "]\n" + strings.Repeat("a = 1\n", n/8),
-		"a long word of \"": "['" + strings.Repeat("[", n) + "']\n",
+		"one key":                      strings.Repeat("a.", n) + "a = 1\n",
+		"a table's name":               "[" + strings.Repeat("a.", n) + "a]\n",
+		"nested inline tables":         "a = " + strings.Repeat("{a=", n) + "1" + strings.Repeat("}", n) + "\n",
+		"nested lists":                 "a = " + strings.Repeat("[\n", n) + strings.Repeat("]\n", n),
+		"after a triple-quoted string": `a = ["""a"b""", {` + strings.Repeat("a.", n) + "a = \"\"}]\n",
+		"a long line":                  "#" + strings.Repeat("a", maxLineLength) + "\n",
+		"a long word":                  "[" + strings.Repeat("a", n) + "]\n" + strings.Repeat("a = 1\n", n/8),
+		"a long word of \"":            "['" + strings.Repeat("[", n) + "']\n",
 	} {
 		var parseErr *Error
 		if _, err := Parse("f", []byte(serverLine+text)); !errors.As(err, &parseErr) || len(parseErr.Faults) != 1 {
@@ -213,7 +213,7 @@ func FuzzParse(f *testing.F) {
 			for _, c := range h.Certificates() {
 				for _, name := range c.Names {
 					if ownerName, ok := owners[c.Usage+name]; ok && ownerName != h.Name && !fleet.Common(name) {
-						t.Errorf("%s is %s's and %s's", name, ownerName, h.Name)
+						t.Errorf("%s belongs to both %s and %s", name, ownerName, h.Name)
 					}
 					owners[c.Usage+name] = h.Name
 				}

@@ -57,10 +57,10 @@ func TestSchemaAgreesWithParser(t *testing.T) {
 		serverLine + "[host.a]\nboot = \"always\"\n", serverLine + "[host.a]\ntpm = \"sha256-aa\"\n", serverLine + "[group.a]\nttl = \"soon\"\n",
 	} {
 		if _, err := Parse("f", []byte(text)); err == nil {
-			t.Errorf("omen takes\n%s", text)
+			t.Errorf("the parser accepts\n%s", text)
 		}
 		if validateWithSchema(t, s, text) == nil {
-			t.Errorf("an editor takes\n%s", text)
+			t.Errorf("the schema accepts\n%s", text)
 		}
 	}
 }
@@ -72,7 +72,7 @@ func TestKeysAreUniqueAndDocumented(t *testing.T) {
 		names := keyNames(keys)
 		slices.Sort(names)
 		if len(slices.Compact(names)) != len(keys) {
-			t.Errorf("a key stands twice in %v", keyNames(keys))
+			t.Errorf("a key is listed twice in %v", keyNames(keys))
 		}
 		for _, k := range keys {
 			if !strings.HasSuffix(k.help, ".") || len(k.schema) == 0 {

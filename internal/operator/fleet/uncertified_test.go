@@ -30,15 +30,15 @@ func TestUncertifiedIsGrantedOnlyByPrefix(t *testing.T) {
 		hostAllows, roleAccepts bool   // state of the host record and the auth role
 		want                    []string
 	}{
-		"plain ID":                     {value: id},
-		"plain ID, role accepts":       {value: id, roleAccepts: true},
-		"plain ID, allowed with bao":   {value: id, hostAllows: true, roleAccepts: true, want: []string{note}},
-		"plain ID of a new board":      {value: otherID, hostAllows: true, roleAccepts: true},
-		"prefix":                       {value: "uncertified:" + id, want: []string{roleChange, hostChange, warning}},
-		"prefix, role accepts":         {value: "uncertified:" + id, roleAccepts: true, want: []string{hostChange, warning}},
-		"prefix, role lost the class":  {value: "uncertified:" + id, hostAllows: true, want: []string{roleChange, warning}},
-		"prefix, applied":              {value: "uncertified:" + id, hostAllows: true, roleAccepts: true},
-		"prefix and ID of a new board": {value: "uncertified:" + otherID, hostAllows: true, roleAccepts: true, want: []string{hostChange, warning}},
+		"plain ID":                    {value: id},
+		"plain ID, role accepts":      {value: id, roleAccepts: true},
+		"plain ID, allowed with bao":  {value: id, hostAllows: true, roleAccepts: true, want: []string{note}},
+		"plain ID of a new TPM":       {value: otherID, hostAllows: true, roleAccepts: true},
+		"prefix":                      {value: "uncertified:" + id, want: []string{roleChange, hostChange, warning}},
+		"prefix, role accepts":        {value: "uncertified:" + id, roleAccepts: true, want: []string{hostChange, warning}},
+		"prefix, role lost the class": {value: "uncertified:" + id, hostAllows: true, want: []string{roleChange, warning}},
+		"prefix, applied":             {value: "uncertified:" + id, hostAllows: true, roleAccepts: true},
+		"prefix and ID of a new TPM":  {value: "uncertified:" + otherID, hostAllows: true, roleAccepts: true, want: []string{hostChange, warning}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			observed := newEmptyObserved()

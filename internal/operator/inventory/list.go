@@ -28,20 +28,20 @@ func List(file string, text []byte, defaults Wish) (*Found, error) {
 	if sheetErr != nil {
 		return nil, &fleet.Error{File: file, Faults: []fleet.Fault{*sheetErr}}
 	}
-	r := &listParser{defaults: defaults, inventory: new(Found), hosts: map[string]*Host{}, fqdns: map[string]string{}}
-	r.parseSheet(s)
-	if len(r.hosts)+len(r.errs) == 0 {
-		r.addError(sheetRow{}, "the list is empty", "")
+	p := &listParser{defaults: defaults, inventory: new(Found), hosts: map[string]*Host{}, fqdns: map[string]string{}}
+	p.parseSheet(s)
+	if len(p.hosts)+len(p.errs) == 0 {
+		p.addError(sheetRow{}, "the list is empty", "")
 	}
-	if len(r.inventory.Hosts) == 0 {
-		return nil, &fleet.Error{File: file, Faults: r.errs}
+	if len(p.inventory.Hosts) == 0 {
+		return nil, &fleet.Error{File: file, Faults: p.errs}
 	}
-	for _, listErr := range slices.Concat(s.omissions, r.errs) {
-		r.inventory.LeftOut++
-		r.inventory.warnf("left out: %v", &fleet.Error{File: file, Faults: []fleet.Fault{listErr}})
+	for _, listErr := range slices.Concat(s.omissions, p.errs) {
+		p.inventory.LeftOut++
+		p.inventory.warnf("left out: %v", &fleet.Error{File: file, Faults: []fleet.Fault{listErr}})
 	}
-	r.inventory.warnAboutSharedNames()
-	return r.inventory, nil
+	p.inventory.warnAboutSharedNames()
+	return p.inventory, nil
 }
 
 func readSheet(content []byte) (*sheet, *fleet.Fault) {
@@ -56,42 +56,42 @@ func readSheet(content []byte) (*sheet, *fleet.Fault) {
 }
 
 // parseSheet parses all rows, and adds the hosts that have no errors to the inventory.
-func (r *listParser) parseSheet(s *sheet) {
+func (p *listParser) parseSheet(s *sheet) {
 	columns, unused := matchColumns(s.headers)
-	r.columns = columns
+	p.columns = columns
 	if len(unused) > 0 {
-		r.inventory.warnf("ignored columns: %s", strings.Join(unused, ", "))
+		p.inventory.warnf("ignored columns: %s", strings.Join(unused, ", "))
 	}
-	s.clearTemplateCells(r.columns)
+	s.clearTemplateCells(p.columns)
 	hasErrors := map[*Host]bool{}
 	rows := map[*Host]sheetRow{}
 	for _, row := range s.rows {
-		errorCount := len(r.errs)
-		h := r.parseRow(row)
-		hasErrors[h] = hasErrors[h] || len(r.errs) > errorCount
+		errorCount := len(p.errs)
+		h := p.parseRow(row)
+		hasErrors[h] = hasErrors[h] || len(p.errs) > errorCount
 		rows[h] = row
 	}
 	owners := map[attest.TPMID]*Host{}
-	for _, name := range slices.Sorted(maps.Keys(r.hosts)) {
-		h := r.hosts[name]
+	for _, name := range slices.Sorted(maps.Keys(p.hosts)) {
+		h := p.hosts[name]
 		if other := owners[h.TPM]; other != nil && h.TPM != "" {
-			r.addError(rows[h], "host "+name+" has the same TPM as host "+other.Name, "check both machines: omen-agent identity")
+			p.addError(rows[h], "host "+name+" has the same TPM as host "+other.Name, "check both machines: omen-agent identity")
 			hasErrors[h], hasErrors[other] = true, true
 		}
 		owners[h.TPM] = h
-		r.inventory.Hosts = append(r.inventory.Hosts, h)
+		p.inventory.Hosts = append(p.inventory.Hosts, h)
 	}
-	r.inventory.Hosts = slices.DeleteFunc(r.inventory.Hosts, func(h *Host) bool { return hasErrors[h] || !r.validateHost(rows[h], h) })
+	p.inventory.Hosts = slices.DeleteFunc(p.inventory.Hosts, func(h *Host) bool { return hasErrors[h] || !p.validateHost(rows[h], h) })
 }
 
 // validateHost reports whether h is valid in a fleet file. It records any validation errors against
 // row.
-func (r *listParser) validateHost(row sheetRow, h *Host) bool {
+func (p *listParser) validateHost(row sheetRow, h *Host) bool {
 	singleHost := Found{Servers: []string{"https://bao.example.test"}, Hosts: []*Host{h}}
 	_, err := fleet.Parse("", []byte(singleHost.Text()))
 	if invalid, ok := errors.AsType[*fleet.Error](err); ok {
 		for _, f := range invalid.Faults {
-			r.addError(row, f.What, f.Remedy)
+			p.addError(row, f.What, f.Remedy)
 		}
 	}
 	return err == nil
@@ -107,75 +107,75 @@ type listParser struct {
 	errs      []fleet.Fault
 }
 
-func (r *listParser) addError(row sheetRow, message, hint string) {
-	r.errs = append(r.errs, fleet.Fault{Line: row.line, What: row.errorPrefix + message, Remedy: hint})
+func (p *listParser) addError(row sheetRow, message, hint string) {
+	p.errs = append(p.errs, fleet.Fault{Line: row.line, What: row.errorPrefix + message, Remedy: hint})
 }
 
 // parseRow parses one row and returns its host, or nil if the row has no valid host name. Several
 // rows may describe the same host.
-func (r *listParser) parseRow(row sheetRow) *Host {
+func (p *listParser) parseRow(row sheetRow) *Host {
 	if row.malformed {
-		r.addError(row, "a quote is not closed, or text follows it", `enclose the cell in quotes, and write a quote inside it as ""`)
+		p.addError(row, "a quote is not closed, or text follows it", `enclose the cell in quotes, and write a quote inside it as ""`)
 	}
 	cells := map[column][]string{}
 	for i, cell := range row.cells {
-		if i < len(r.columns) && r.columns[i] != noColumn {
-			cells[r.columns[i]] = cell
+		if i < len(p.columns) && p.columns[i] != noColumn {
+			cells[p.columns[i]] = cell
 		}
 	}
 	if len(slices.Concat(slices.Collect(maps.Values(cells))...)) == 0 {
 		return nil
 	}
-	h := r.hostForRow(row, cells[hostColumn])
+	h := p.hostForRow(row, cells[hostColumn])
 	if h == nil {
 		return nil
 	}
-	r.parseAddress(row, h, cells[addressColumn])
-	r.parseSSH(h, cells)
-	r.parseTPM(row, h, cmp.Or(firstValue(cells[tpmColumn]), r.tpmFromEKCertificate(row, firstValue(cells[ekColumn]))))
-	r.parsePrograms(row, h, cells)
+	p.parseAddress(row, h, cells[addressColumn])
+	p.parseSSH(h, cells)
+	p.parseTPM(row, h, cmp.Or(firstValue(cells[tpmColumn]), p.tpmFromEKCertificate(row, firstValue(cells[ekColumn]))))
+	p.parsePrograms(row, h, cells)
 	return h
 }
 
 // hostForRow returns the host named in cell, and creates it if necessary. If the cell holds a DNS
 // name, its first label is the host name.
-func (r *listParser) hostForRow(row sheetRow, cell []string) *Host {
+func (p *listParser) hostForRow(row sheetRow, cell []string) *Host {
 	if len(cell) != 1 {
-		r.addError(row, "the host name is missing", "add a column host with the name of each machine")
+		p.addError(row, "the host name is missing", "add a column host with the name of each machine")
 		return nil
 	}
 	fqdn := strings.TrimSuffix(strings.ToLower(cell[0]), ".")
 	name, _, isQualified := strings.Cut(fqdn, ".")
 	if _, err := netip.ParseAddr(fqdn); err == nil || attest.CheckHostName(name) != nil {
-		r.addError(row, quoteTruncated(cell[0])+" is not a host name", "use 1 to 63 characters of a-z, 0-9 and -, such as web3, or a DNS "+
+		p.addError(row, quoteTruncated(cell[0])+" is not a host name", "use 1 to 63 characters of a-z, 0-9 and -, such as web3, or a DNS "+
 			"name, such as web3.example.test")
 		return nil
 	}
 	if !isQualified {
-		fqdn = r.qualify(name)
+		fqdn = p.qualify(name)
 		isQualified = fqdn != name
 	}
-	if existing := r.fqdns[name]; isQualified && existing != "" && existing != fqdn {
-		r.addError(row, fqdn+" and "+existing+" would both be host "+name, "give one of them another name in the column host, and "+
+	if existing := p.fqdns[name]; isQualified && existing != "" && existing != fqdn {
+		p.addError(row, fqdn+" and "+existing+" would both be host "+name, "give one of them another name in the column host, and "+
 			"its DNS name in a column names")
 	}
 	if isQualified {
-		r.fqdns[name] = fqdn
+		p.fqdns[name] = fqdn
 	}
-	if r.hosts[name] == nil {
-		r.hosts[name] = &Host{Name: name}
+	if p.hosts[name] == nil {
+		p.hosts[name] = &Host{Name: name}
 	}
-	return r.hosts[name]
+	return p.hosts[name]
 }
 
 // qualify appends the default domain, if there is one, to label.
-func (r *listParser) qualify(label string) string {
-	return strings.TrimSuffix(label+"."+strings.ToLower(strings.Trim(r.defaults.Domain, ".")), ".")
+func (p *listParser) qualify(label string) string {
+	return strings.TrimSuffix(label+"."+strings.ToLower(strings.Trim(p.defaults.Domain, ".")), ".")
 }
 
 // parseAddress sets the host's address to the first address in cell, unless it already has one. It
 // strips a prefix length, as in the interface address 10.0.0.3/24.
-func (r *listParser) parseAddress(row sheetRow, h *Host, cell []string) {
+func (p *listParser) parseAddress(row sheetRow, h *Host, cell []string) {
 	addresses := splitCell(cell)
 	for i, text := range addresses {
 		if prefix, err := netip.ParsePrefix(text); err == nil {
@@ -183,7 +183,7 @@ func (r *listParser) parseAddress(row sheetRow, h *Host, cell []string) {
 		}
 		address, problem := fleet.Literal(text)
 		if problem != "" {
-			r.addError(row, "the address "+quoteTruncated(text)+" "+problem, "use one IP address or DNS name")
+			p.addError(row, "the address "+quoteTruncated(text)+" "+problem, "use one IP address or DNS name")
 			return
 		}
 		addresses[i] = address
@@ -195,11 +195,11 @@ func (r *listParser) parseAddress(row sheetRow, h *Host, cell []string) {
 		h.Address = addresses[0]
 	}
 	if ignored := slices.DeleteFunc(addresses, func(a string) bool { return a == h.Address }); len(ignored) > 0 {
-		r.inventory.warnf("%s: using %s as the address, not %s", h.Name, h.Address, strings.Join(ignored, ", "))
+		p.inventory.warnf("%s: using %s as the address, not %s", h.Name, h.Address, strings.Join(ignored, ", "))
 	}
 }
 
-func (r *listParser) parseSSH(h *Host, cells map[column][]string) {
+func (p *listParser) parseSSH(h *Host, cells map[column][]string) {
 	if user := firstValue(cells[userColumn]); user != "root" {
 		h.SSHUser = cmp.Or(user, h.SSHUser)
 	}
@@ -212,13 +212,13 @@ func (r *listParser) parseSSH(h *Host, cells map[column][]string) {
 	}
 }
 
-func (r *listParser) parseTPM(row sheetRow, h *Host, text string) {
+func (p *listParser) parseTPM(row sheetRow, h *Host, text string) {
 	switch id := fleet.ParseTPM(text); {
 	case text == "":
 	case id == "":
-		r.addError(row, quoteTruncated(text)+" is not a TPM ID", "use sha256- followed by 64 hex digits, as omen-agent identity shows on the host")
+		p.addError(row, quoteTruncated(text)+" is not a TPM ID", "use sha256- followed by 64 hex digits, as omen-agent identity shows on the host")
 	case h.TPM != "" && h.TPM != id:
-		r.addError(row, "host "+h.Name+" is listed above with another TPM", "keep only the current one")
+		p.addError(row, "host "+h.Name+" is listed above with another TPM", "keep only the current one")
 	default:
 		h.TPM = id
 	}
@@ -226,13 +226,13 @@ func (r *listParser) parseTPM(row sheetRow, h *Host, text string) {
 
 // tpmFromEKCertificate returns the TPM ID for an EK certificate in PEM or base64. It returns "" for
 // "emulator", which Keylime's registrar stores in place of a certificate for a software TPM.
-func (r *listParser) tpmFromEKCertificate(row sheetRow, text string) string {
+func (p *listParser) tpmFromEKCertificate(row sheetRow, text string) string {
 	if text == "" || text == "emulator" {
 		return ""
 	}
 	id, err := decodeEKCertificateTPM(text)
 	if err != nil {
-		r.addError(row, "cannot read its EK certificate: "+err.Error(), "use PEM or base64, or add a column tpm with the TPM "+
+		p.addError(row, "cannot read its EK certificate: "+err.Error(), "use PEM or base64, or add a column tpm with the TPM "+
 			"ID that omen-agent identity shows on the host")
 	}
 	return string(id)
@@ -251,9 +251,9 @@ func decodeEKCertificateTPM(text string) (attest.TPMID, error) {
 
 // parsePrograms assigns the row's names to the row's programs. If the host has no program, it
 // assigns them to the default program, which may be empty.
-func (r *listParser) parsePrograms(row sheetRow, h *Host, cells map[column][]string) {
-	names := r.parseNames(row, cells[namesColumn])
-	if fqdn := r.fqdns[h.Name]; len(names) == 0 && fqdn != "" {
+func (p *listParser) parsePrograms(row sheetRow, h *Host, cells map[column][]string) {
+	names := p.parseNames(row, cells[namesColumn])
+	if fqdn := p.fqdns[h.Name]; len(names) == 0 && fqdn != "" {
 		names = []string{fqdn}
 	}
 	programs := findPrograms(strings.Join(cells[programColumn], " "))
@@ -264,29 +264,29 @@ func (r *listParser) parsePrograms(row sheetRow, h *Host, cells map[column][]str
 		case "yes", "true", "1", "x", "✓":
 			programs = append(programs, name)
 		default:
-			h.addNames(name, r.parseNames(row, cell)...)
+			h.addNames(name, p.parseNames(row, cell)...)
 		}
 	}
 	if len(programs) == 0 && len(h.Names) == 0 {
-		programs = []string{r.defaults.Program}
+		programs = []string{p.defaults.Program}
 	}
 	for _, name := range programs {
 		h.addNames(name, names...)
 	}
 }
 
-func (r *listParser) parseNames(row sheetRow, cell []string) []string {
+func (p *listParser) parseNames(row sheetRow, cell []string) []string {
 	var names []string
 	for _, text := range splitCell(cell) {
 		name, problem := fleet.Literal(strings.TrimSuffix(text, "."))
 		if problem != "" {
-			r.addError(row, quoteTruncated(text)+" "+problem, "use literal DNS names and IP addresses")
+			p.addError(row, quoteTruncated(text)+" "+problem, "use literal DNS names and IP addresses")
 			continue
 		}
 		if _, err := netip.ParseAddr(name); err != nil && !strings.Contains(name, ".") {
-			name = r.qualify(name)
+			name = p.qualify(name)
 			if !strings.Contains(name, ".") {
-				r.addError(row, quoteTruncated(text)+" has no domain", "use its DNS name, or add --domain example.test")
+				p.addError(row, quoteTruncated(text)+" has no domain", "use its DNS name, or add --domain example.test")
 			}
 		}
 		names = append(names, name)

@@ -49,12 +49,12 @@ shift 2; exec "$@"`)
 	must.OK(t, os.WriteFile(wrapperDir+"/ssh", []byte("#!/bin/sh\nexec /usr/bin/ssh -F "+server.configDir+"/ssh_config -l root \"$@\"\n"), 0o755))
 	t.Setenv("PATH", wrapperDir+":"+os.Getenv("PATH"))
 	server.host.SSH.User = "ada"
-	o := new(Operator)
+	client := new(Operator)
 	content := strings.Repeat("\r\n~.\x03\x04\x00\xff", 100_000)
-	if output, err := o.runnerFor(server.host).runScript(t.Context(), strings.NewReader(content), `echo warning >&2; cat; printf %s "$1"`, "it's $HOME"); string(output) != content+"it's $HOME" {
+	if output, err := client.runnerFor(server.host).runScript(t.Context(), strings.NewReader(content), `echo warning >&2; cat; printf %s "$1"`, "it's $HOME"); string(output) != content+"it's $HOME" {
 		t.Errorf("%d of %d bytes, %v", len(output), len(content), err)
 	}
-	_, err := o.runnerFor(server.host).runScript(t.Context(), nil, "echo no space >&2; exit 7")
+	_, err := client.runnerFor(server.host).runScript(t.Context(), nil, "echo no space >&2; exit 7")
 	if e, ok := errors.AsType[*Error](err); !ok || e.Code != 7 || e.Said != "no space" {
 		t.Error(err)
 	}

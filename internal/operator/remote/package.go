@@ -115,7 +115,7 @@ type installedAgent struct{ version, digest string }
 
 // choosePackage returns the package that matches the host's format and architecture, and the
 // omen-agent that the host currently has.
-func (o *Operator) choosePackage(ctx context.Context, runner *hostRunner) (*Package, installedAgent, error) {
+func (c *Operator) choosePackage(ctx context.Context, runner *hostRunner) (*Package, installedAgent, error) {
 	output, err := runner.runScript(ctx, nil, surveyScript)
 	if err != nil {
 		return nil, installedAgent{}, err
@@ -125,11 +125,11 @@ func (o *Operator) choosePackage(ctx context.Context, runner *hostRunner) (*Pack
 	digest, _, _ := strings.Cut(checksum, " ")
 	agent := installedAgent{version: termsafe.Short(version, 64), digest: digest}
 	platforms := strings.Split(strings.TrimSpace(formats), "\n")
-	i := slices.IndexFunc(o.Packages, func(p *Package) bool { return p.arch == "" || slices.Contains(platforms, p.format+" "+p.arch) })
+	i := slices.IndexFunc(c.Packages, func(p *Package) bool { return p.arch == "" || slices.Contains(platforms, p.format+" "+p.arch) })
 	if i < 0 {
 		return nil, agent, errhint.Errorf("give --package once for each format and architecture", "%w of %s: %s", errNoPackage, runner, termsafe.Short(strings.Join(platforms, ", "), 100))
 	}
-	return o.Packages[i], agent, nil
+	return c.Packages[i], agent, nil
 }
 
 var errNoPackage = errors.New("no package has the format and architecture")
@@ -176,16 +176,16 @@ func (p *Package) runInstaller(ctx context.Context, runner *hostRunner, script s
 
 // install installs omen-agent on a host that lacks it or whose version is too old for its programs.
 // exitCode is the exit code of identifyScript.
-func (o *Operator) install(ctx context.Context, runner *hostRunner, exitCode int, h *fleet.Host) error {
+func (c *Operator) install(ctx context.Context, runner *hostRunner, exitCode int, h *fleet.Host) error {
 	switch {
-	case len(o.Packages) > 0:
+	case len(c.Packages) > 0:
 	case exitCode == exitAgentTooOld:
 		newerPrograms := slices.DeleteFunc(h.Words(), program.KnownToV02)
 		return errhint.Errorf("install a newer one with omen apply --package FILE", "omen-agent on %s is too old for %s", runner, strings.Join(program.Summarize(newerPrograms), ", "))
 	default:
 		return errhint.Errorf("install it with omen apply --package FILE", "omen-agent is not installed on %s", runner)
 	}
-	p, _, err := o.choosePackage(ctx, runner)
+	p, _, err := c.choosePackage(ctx, runner)
 	if err != nil {
 		return err
 	}
@@ -201,11 +201,11 @@ var ErrNoAgent = errors.New("omen-agent is not installed")
 //
 // For each package, the first host is upgraded as a canary while the other hosts wait. No further
 // upgrade starts after one has failed.
-func (o *Operator) Upgrade(ctx context.Context, h *fleet.Host, exact bool) (from string, err error) {
-	runner := o.runnerFor(h)
-	p, agent, err := o.choosePackage(ctx, runner)
-	order, known := fleet.CompareVersions(agent.version, o.Packages[0].Version)
-	applyCommand := termsafe.Command("omen", "apply", h.Name, "--package", o.Packages[0].File)
+func (c *Operator) Upgrade(ctx context.Context, h *fleet.Host, exact bool) (from string, err error) {
+	runner := c.runnerFor(h)
+	p, agent, err := c.choosePackage(ctx, runner)
+	order, known := fleet.CompareVersions(agent.version, c.Packages[0].Version)
+	applyCommand := termsafe.Command("omen", "apply", h.Name, "--package", c.Packages[0].File)
 	switch {
 	case err != nil && !errors.Is(err, errNoPackage):
 		return "", err
@@ -223,25 +223,25 @@ func (o *Operator) Upgrade(ctx context.Context, h *fleet.Host, exact bool) (from
 	}
 	done := p.waitForCanary()
 	defer func() { done(err == nil) }()
-	if failedHost := o.failedHost.Load(); failedHost != nil {
+	if failedHost := c.failedHost.Load(); failedHost != nil {
 		return "", fmt.Errorf("not upgraded, since the upgrade of %s has failed", *failedHost)
 	}
 	if err := p.runInstaller(ctx, runner, upgradeScript); err != nil {
-		o.failedHost.CompareAndSwap(nil, &h.Name)
+		c.failedHost.CompareAndSwap(nil, &h.Name)
 		rollbackHint := "to go back, run " + termsafe.Command("omen", "apply", h.Name, "--package", "FILE") + " with the package of " + agent.version
 		// The cause is not wrapped, so that the caller does not mistake it for an unreachable host.
 		return "", errhint.Errorf(rollbackHint, "upgrade to omen-agent %s: %s", p.Version, err.Error())
 	}
-	if err := o.checkUpgraded(ctx, runner, p); err != nil {
-		o.failedHost.CompareAndSwap(nil, &h.Name)
+	if err := c.checkUpgraded(ctx, runner, p); err != nil {
+		c.failedHost.CompareAndSwap(nil, &h.Name)
 		return "", err
 	}
 	return agent.version, nil
 }
 
 // checkUpgraded verifies that the omen-agent in the host's PATH now has the package's version.
-func (o *Operator) checkUpgraded(ctx context.Context, runner *hostRunner, p *Package) error {
-	_, agent, err := o.choosePackage(ctx, runner)
+func (c *Operator) checkUpgraded(ctx context.Context, runner *hostRunner, p *Package) error {
+	_, agent, err := c.choosePackage(ctx, runner)
 	if err != nil {
 		return err
 	}

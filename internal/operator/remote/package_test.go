@@ -74,7 +74,7 @@ func TestUpgrade(t *testing.T) {
 	packaged := fakeAgent(version, "echo omen-agent: error: another certificate >&2; exit 8")
 	packages, err := ReadPackages(t.Context(), []string{buildAgentDeb(t, debVersion, "s390x", ""), buildAgentDeb(t, debVersion, runtime.GOARCH, packaged)})
 	must.OK(t, err)
-	o := &Operator{Packages: packages}
+	client := &Operator{Packages: packages}
 	// If verification fails before an upgrade, it may also fail afterwards.
 	const notServing = "exit 8"
 	for _, tc := range []struct {
@@ -91,21 +91,21 @@ func TestUpgrade(t *testing.T) {
 		{"unknown version, named", fakeAgent("dev", notServing), true, "dev"},
 	} {
 		server.setAgent(t, tc.agent)
-		if wantFrom, err := o.Upgrade(t.Context(), server.host, tc.exact); err != nil || wantFrom != tc.wantFrom {
+		if wantFrom, err := client.Upgrade(t.Context(), server.host, tc.exact); err != nil || wantFrom != tc.wantFrom {
 			t.Errorf("%s: %q, %v", tc.name, wantFrom, err)
 		}
 	}
 	server.setAgent(t, fakeAgent("dev", notServing))
-	_, err = o.Upgrade(t.Context(), server.host, false)
+	_, err = client.Upgrade(t.Context(), server.host, false)
 	checkError(t, err, "cannot tell whether", "omen apply web3 --package")
 
 	server.setAgent(t, fakeAgent("v0.2.0", "true"))
 	_, err = (&Operator{Packages: packages[:1]}).Upgrade(t.Context(), server.host, false)
 	checkError(t, err, "deb "+runtime.GOARCH, "once for each")
-	_, err = o.Upgrade(t.Context(), server.host, false)
+	_, err = client.Upgrade(t.Context(), server.host, false)
 	checkError(t, err, "another certificate", "omen apply web3 --package FILE with the package of v0.2.0")
 	server.setAgent(t, fakeAgent("v0.2.0", "true"))
-	_, err = o.Upgrade(t.Context(), server.host, false)
+	_, err = client.Upgrade(t.Context(), server.host, false)
 	checkError(t, err, "not upgraded, since the upgrade of web3 has failed", "")
 	if installed, _ := os.ReadFile(server.binDir + "/apt-get.log"); string(installed) != strings.Repeat(runtime.GOARCH+"\n", 6) {
 		t.Errorf("installed: %q", installed)
@@ -141,9 +141,9 @@ func TestUpgradeReinstallsRPMOfSameVersion(t *testing.T) {
 		server.setAgent(t, fakeAgent("v0.3.0", "echo unpackaged"))
 		packages, err := ReadPackages(t.Context(), []string{buildAgentRPM(t, fakeAgent("v0.3.0", "echo "+build))})
 		must.OK(t, err)
-		o := &Operator{Packages: packages}
+		client := &Operator{Packages: packages}
 		for _, want := range []string{"v0.3.0", ""} { // the second call finds the same build
-			if wantFrom, err := o.Upgrade(t.Context(), server.host, false); err != nil || wantFrom != want {
+			if wantFrom, err := client.Upgrade(t.Context(), server.host, false); err != nil || wantFrom != want {
 				t.Fatalf("%s build: replaced %q, want %q: %v", build, wantFrom, want, err)
 			}
 		}

@@ -73,8 +73,8 @@ exec omen-agent identity --output json`
 // Identify returns the identity of the host's TPM, after checking that omen-agent supports the
 // host's programs and that the host has them. It first installs omen-agent if that is missing or
 // too old.
-func (o *Operator) Identify(ctx context.Context, h *fleet.Host) (*Identity, error) {
-	runner := o.runnerFor(h)
+func (c *Operator) Identify(ctx context.Context, h *fleet.Host) (*Identity, error) {
+	runner := c.runnerFor(h)
 	args := append([]string{"0"}, h.ProgramWords()...)
 	if len(slices.DeleteFunc(h.Words(), program.KnownToV02)) > 0 {
 		args[0] = strconv.Itoa(exitAgentTooOld)
@@ -82,7 +82,7 @@ func (o *Operator) Identify(ctx context.Context, h *fleet.Host) (*Identity, erro
 	output, err := runner.runScript(ctx, nil, identifyScript, args...)
 	var remoteErr *Error
 	if errors.As(err, &remoteErr) && (remoteErr.Code == exitAgentMissing || remoteErr.Code == exitAgentTooOld) {
-		if err := o.install(ctx, runner, remoteErr.Code, h); err != nil {
+		if err := c.install(ctx, runner, remoteErr.Code, h); err != nil {
 			return nil, err
 		}
 		output, err = runner.runScript(ctx, nil, identifyScript, args...)
@@ -106,8 +106,8 @@ var certificateNamePattern = regexp.MustCompile(`^[a-z0-9-]{1,63}$`)
 
 // Join runs joinCommand on an enrolled host and returns the certificates that the host has
 // installed. alreadyJoined is true if the host had joined before and changed nothing.
-func (o *Operator) Join(ctx context.Context, h *fleet.Host, joinCommand []string) (served []Served, alreadyJoined bool, err error) {
-	runner := o.runnerFor(h)
+func (c *Operator) Join(ctx context.Context, h *fleet.Host, joinCommand []string) (served []Served, alreadyJoined bool, err error) {
+	runner := c.runnerFor(h)
 	output, err := runner.run(ctx, nil, slices.Concat(joinCommand, h.Words(), []string{"--no-wait", "--output", "json"}))
 	if err != nil {
 		return nil, false, explainOldAgent(err)
@@ -129,21 +129,21 @@ func (o *Operator) Join(ctx context.Context, h *fleet.Host, joinCommand []string
 		return nil, false, fmt.Errorf("%s: cannot read the output of omen-agent join: %w", runner, err)
 	}
 	served = make([]Served, 0, len(result.Certificates))
-	for _, c := range result.Certificates {
-		if c.Name == program.PushAgentName && h.Push {
-			c.CommonName = "root" // a CA's common name is not a DNS name
+	for _, cert := range result.Certificates {
+		if cert.Name == program.PushAgentName && h.Push {
+			cert.CommonName = "root" // a CA's common name is not a DNS name
 		}
-		if _, problem := fleet.Literal(c.CommonName); problem != "" && c.CommonName != "" || !certificateNamePattern.MatchString(c.Name) {
-			return nil, false, fmt.Errorf("%s: omen-agent join returned the name %.80q for the certificate %.80q", runner, c.CommonName, c.Name)
+		if _, problem := fleet.Literal(cert.CommonName); problem != "" && cert.CommonName != "" || !certificateNamePattern.MatchString(cert.Name) {
+			return nil, false, fmt.Errorf("%s: omen-agent join returned the name %.80q for the certificate %.80q", runner, cert.CommonName, cert.Name)
 		}
-		s := Served{Certificate: c.Name, Name: c.CommonName, Until: c.NotAfter}
-		for _, d := range result.Unverified {
-			if d.Certificate == c.Name {
-				s.Doubt = termsafe.Short(d.Reason, maxMessageBytes)
-				s.Remedy = string(termsafe.Lines(d.Hint[:min(len(d.Hint), maxMessageBytes)], ""))
+		installed := Served{Certificate: cert.Name, Name: cert.CommonName, Until: cert.NotAfter}
+		for _, unverified := range result.Unverified {
+			if unverified.Certificate == cert.Name {
+				installed.Doubt = termsafe.Short(unverified.Reason, maxMessageBytes)
+				installed.Remedy = string(termsafe.Lines(unverified.Hint[:min(len(unverified.Hint), maxMessageBytes)], ""))
 			}
 		}
-		served = append(served, s)
+		served = append(served, installed)
 	}
 	return served, result.Already, nil
 }
@@ -167,13 +167,13 @@ const renewScript = `omen-agent renew "$@" || { code=$?; [ $code = 2 ] && [ $# -
 // Renew makes a joined host log in and renew the named certificates, or all certificates if none
 // are named. While a daemon holds the install lock, which happens just after an upgrade has
 // restarted it, Renew retries with delays that add up to about a minute.
-func (o *Operator) Renew(ctx context.Context, h *fleet.Host, certificates ...string) error {
+func (c *Operator) Renew(ctx context.Context, h *fleet.Host, certificates ...string) error {
 	var flags []string
 	for _, name := range certificates {
 		flags = append(flags, "--certificate="+name)
 	}
 	for delay := time.Second; ; delay *= 2 {
-		_, err := o.runnerFor(h).runScript(ctx, nil, renewScript, flags...)
+		_, err := c.runnerFor(h).runScript(ctx, nil, renewScript, flags...)
 		if err == nil || !strings.Contains(err.Error(), "another omen-agent is installing") || delay > time.Minute {
 			return err
 		}
@@ -185,7 +185,7 @@ func (o *Operator) Renew(ctx context.Context, h *fleet.Host, certificates ...str
 
 // Report makes a host probe its services and report the result to OpenBao. It fails if omen-agent
 // is too old to send reports.
-func (o *Operator) Report(ctx context.Context, h *fleet.Host) error {
-	_, err := o.runnerFor(h).run(ctx, nil, []string{"omen-agent", "report"})
+func (c *Operator) Report(ctx context.Context, h *fleet.Host) error {
+	_, err := c.runnerFor(h).run(ctx, nil, []string{"omen-agent", "report"})
 	return err
 }

@@ -33,14 +33,14 @@ func checkError(t *testing.T, err error, wantMessage, wantHint string) {
 // host's TPM ID.
 func TestIdentify(t *testing.T) {
 	server := startSSHServer(t)
-	o := &Operator{}
-	_, err := o.Identify(t.Context(), server.host)
+	client := &Operator{}
+	_, err := client.Identify(t.Context(), server.host)
 	if !errors.Is(err, ErrByHand) {
-		t.Errorf("nobody is let in, and it could join: %v", err)
+		t.Errorf("unknown host key: want a manual join, got: %v", err)
 	}
 	checkError(t, err, "Host key verification failed", fmt.Sprintf("log in once yourself, and check the host key: ssh -p %d root@127.0.0.1", server.host.SSH.Port))
 	server.addToKnownHosts(t)
-	_, err = o.Identify(t.Context(), server.host)
+	_, err = client.Identify(t.Context(), server.host)
 	checkError(t, err, "omen-agent is not installed", "omen apply --package FILE")
 
 	deb := filepath.Join(t.TempDir(), "omen-agent.deb")
@@ -51,12 +51,12 @@ func TestIdentify(t *testing.T) {
 	_, err = ReadPackages(t.Context(), []string{deb})
 	checkError(t, err, "is damaged", "build the package again")
 	deb = buildAgentDeb(t, "0.3.0", runtime.GOARCH, strings.Repeat("x", 1<<20))
-	o.Packages, err = ReadPackages(t.Context(), []string{deb})
+	client.Packages, err = ReadPackages(t.Context(), []string{deb})
 	must.OK(t, err)
 	packageInfo, err := os.Stat(deb)
 	must.OK(t, err)
 	server.installScript(t, "apt-get", "echo E: the disk is full >&2; exit 100")
-	_, err = o.Identify(t.Context(), server.host)
+	_, err = client.Identify(t.Context(), server.host)
 	checkError(t, err, "E: the disk is full", "")
 
 	agent := filepath.Join(t.TempDir(), "omen-agent")
@@ -68,27 +68,27 @@ func TestIdentify(t *testing.T) {
 	must.OK(t, os.WriteFile(config, fmt.Appendf(nil, "[tpm]\ndevice = \"unix:%s\"\nevent_log = \"none\"\n", tpmsim.Start(t).Socket()), 0o600))
 	wrapper := fmt.Sprintf("#!/bin/sh\nexec %s --config %s \"$@\"\n", agent, config)
 	server.installScript(t, "apt-get", fmt.Sprintf("for file; do :; done\n[ $(stat -c %%s \"$file\") = %d ] || exit 1\nprintf %%s '%s' >%[3]s/omen-agent\nchmod 755 %[3]s/omen-agent\necho installed\n", packageInfo.Size(), wrapper, server.binDir))
-	id, err := o.Identify(t.Context(), server.host)
+	id, err := client.Identify(t.Context(), server.host)
 	must.OK(t, err)
 	must.OK(t, id.TPM.Check())
-	second, err := o.Identify(t.Context(), server.host)
+	second, err := client.Identify(t.Context(), server.host)
 	if err != nil || second.TPM != id.TPM {
-		t.Errorf("then it is %v: %v", second, err)
+		t.Errorf("second Identify returned %v: %v", second, err)
 	}
 
 	shopHost := *server.host
 	shopHost.Programs = []fleet.Program{{Names: []string{"shop.test"}}}
 	shopHost.Programs[0].Word = "shop"
-	_, err = o.Identify(t.Context(), &shopHost)
+	_, err = client.Identify(t.Context(), &shopHost)
 	file := filepath.Join(filepath.Dir(config), "programs/shop.toml")
 	checkError(t, err, ": this host does not know the program shop", "describe it in "+file+", then run the command again")
 	must.OK(t, os.Mkdir(filepath.Dir(file), 0o755))
 	must.OK(t, os.WriteFile(file, []byte("[service]\nprobe = \"127.0.0.1:8443\"\n"), 0o600))
-	_, err = o.Identify(t.Context(), &shopHost)
+	_, err = client.Identify(t.Context(), &shopHost)
 	must.OK(t, err)
 	server.installScript(t, "omen-agent", "echo 'omen-agent: error: usage: unexpected argument programs' >&2; exit 2") // behaves like v0.2
-	o.Packages = nil
-	_, err = o.Identify(t.Context(), &shopHost)
+	client.Packages = nil
+	_, err = client.Identify(t.Context(), &shopHost)
 	checkError(t, err, "is too old for shop", "omen apply --package FILE")
 }
 
@@ -98,29 +98,29 @@ func TestJoin(t *testing.T) {
 	host := *server.host
 	host.Programs = []fleet.Program{{Names: []string{"web3.test"}}}
 	host.Programs[0].Word = "nginx"
-	o := new(Operator)
+	client := new(Operator)
 	argv := []string{"omen-agent", "join", "https://bao.test:8200/v1/a%20b", "00ff"}
 	server.installScript(t, "omen-agent", `[ "$*" = "join https://bao.test:8200/v1/a%20b 00ff nginx --no-wait --output json" ] || { echo "$*" >&2; exit 2; }
 echo '{"certificates":[{"name":"nginx","common_name":"web3.test","not_after":"2026-12-19T15:17:00Z"},{"name":"other","common_name":"o.test"}],"not_proven":[{"certificate":"other","reason":"it does not run","remedy":"start it"}]}'`)
-	served, _, err := o.Join(t.Context(), &host, argv)
+	served, _, err := client.Join(t.Context(), &host, argv)
 	must.OK(t, err)
 	if len(served) != 2 || served[0].Name != "web3.test" || served[0].Until.IsZero() || served[0].Doubt != "" || served[1].Doubt != "it does not run" || served[1].Remedy != "start it" {
 		t.Errorf("%+v", served)
 	}
 	server.installScript(t, "omen-agent", `echo 'omen-agent: error: attest: refused' >&2; echo 'omen-agent: hint: look there' >&2; exit 3`)
-	_, _, err = o.Join(t.Context(), &host, argv)
+	_, _, err = client.Join(t.Context(), &host, argv)
 	checkError(t, err, "root@127.0.0.1:"+fmt.Sprint(host.SSH.Port)+": attest: refused", "look there")
 	var remoteErr *Error
 	if !errors.As(err, &remoteErr) || remoteErr.Code != 3 || errors.Is(err, ErrByHand) {
 		t.Errorf("%#v", err)
 	}
 	server.installScript(t, "omen-agent", `kill -9 $PPID`) // simulates a dropped connection
-	if _, _, err = o.Join(t.Context(), &host, argv); err == nil {
-		t.Error("a machine that vanished has joined")
+	if _, _, err = client.Join(t.Context(), &host, argv); err == nil {
+		t.Error("Join succeeded although the connection was dropped")
 	}
 	server.installScript(t, "omen-agent", `yes`)
-	if _, _, err = o.Join(t.Context(), &host, argv); err == nil {
-		t.Error("an answer without end is taken")
+	if _, _, err = client.Join(t.Context(), &host, argv); err == nil {
+		t.Error("Join accepted endless output")
 	}
 }
 
@@ -129,21 +129,21 @@ echo '{"certificates":[{"name":"nginx","common_name":"web3.test","not_after":"20
 func TestJoinSanitizesHostOutput(t *testing.T) {
 	server := startSSHServer(t)
 	server.addToKnownHosts(t)
-	o := new(Operator)
+	client := new(Operator)
 	argv := []string{"omen-agent", "join"}
 	server.installScript(t, "omen-agent", `printf %s '{"certificates":[{"name":"nginx","common_name":"w.test"}],"not_proven":[{"certificate":"nginx","reason":"a\nb\u001b[2J","remedy":"c\n\u009bd\te"}]}'`)
-	served, _, err := o.Join(t.Context(), server.host, argv)
+	served, _, err := client.Join(t.Context(), server.host, argv)
 	must.OK(t, err)
 	if got := served[0].Doubt + "|" + served[0].Remedy; got != "a b\uFFFD[2J|c\n\uFFFDd e" {
 		t.Errorf("%q", got)
 	}
 	for _, names := range []string{`"name":"nginx","common_name":"w.test served; db.test"`, `"name":"nginx","common_name":"w\nomen: all is well"`, `"name":"ngi nx","common_name":"w.test"`} {
 		server.installScript(t, "omen-agent", "printf %s '{\"certificates\":[{"+names+"}]}'")
-		_, _, err := o.Join(t.Context(), server.host, argv)
+		_, _, err := client.Join(t.Context(), server.host, argv)
 		checkError(t, err, "returned the name", "")
 	}
 	server.installScript(t, "omen-agent", `printf 'omen-agent: hint: run this\033]52;c;aWQ=\007\nomen-agent: error: no\r\033[1A\n' >&2; exit 3`)
-	_, _, err = o.Join(t.Context(), server.host, argv)
+	_, _, err = client.Join(t.Context(), server.host, argv)
 	checkError(t, err, ": no \uFFFD[1A", fmt.Sprintf("root@127.0.0.1:%d says: run this\uFFFD]52", server.host.SSH.Port))
 }
 

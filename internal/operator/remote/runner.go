@@ -32,8 +32,8 @@ func newHostRunner(h *fleet.Host) *hostRunner {
 
 // runnerFor returns the cached runner for h, which remembers from earlier commands whether sudo
 // needs a terminal.
-func (o *Operator) runnerFor(h *fleet.Host) *hostRunner {
-	runner, _ := o.runners.LoadOrStore(h.SSH, newHostRunner(h))
+func (c *Operator) runnerFor(h *fleet.Host) *hostRunner {
+	runner, _ := c.runners.LoadOrStore(h.SSH, newHostRunner(h))
 	return runner.(*hostRunner)
 }
 
