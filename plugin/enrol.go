@@ -6,6 +6,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
+	"errors"
 	"slices"
 
 	"github.com/openbao/openbao/sdk/v2/logical"
@@ -96,8 +97,13 @@ func (b *backend) findHostByTPMID(ctx context.Context, rd recordReader, p proof,
 func (b *backend) findHostByCertificate(ctx context.Context, rd recordReader, p proof, keys []string) (found *admission, err error) {
 	for _, key := range keys {
 		a, err := b.bindTPMID(ctx, rd, p, key)
+		refusal, ok := errors.AsType[*attest.Refusal](err)
+		belongsToOtherTPM := ok && refusal.Rule == attest.RuleTPMTaken
 		switch {
-		case found == nil && err != nil:
+		case found != nil && belongsToOtherTPM:
+			// The state of that record does not apply to this TPM.
+		case err != nil:
+			// Even after a match, an unreadable record must fail the login: it may be quarantined.
 			return nil, err
 		case found == nil:
 			found = a

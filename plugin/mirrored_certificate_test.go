@@ -78,3 +78,20 @@ func TestQuarantineOfEitherMatchingRecordBlocksTPM(t *testing.T) {
 		f.wantLoginRejected(tpm, loginAs(methodAllowList), attest.RuleHostDisabled)
 	}
 }
+
+// The second record is read after the first has already matched. If that read fails, the plugin
+// cannot know whether the TPM is quarantined.
+func TestUnreadableSecondRecordBlocksTPM(t *testing.T) {
+	f := newTxFleetFixture(t)
+	tpm := f.newTPM()
+	sum, serial := f.certificateHashes(tpm.EKCertificate)
+	f.write("host/spire", map[string]any{"ek_certificate_sha256": sum, "roles": allRoles})
+	f.write("host/auth", map[string]any{"ek_issuer_serial": serial, "roles": allRoles})
+	f.write("host/auth/quarantine", nil)
+	must.OK(t, f.storage.Put(t.Context(), &logical.StorageEntry{Key: hostPrefix + "auth", Value: []byte("{")}))
+	f.dropCache()
+
+	if f.tryLogin(tpm, loginAs(methodAllowList)).In() {
+		t.Error("the TPM got a token")
+	}
+}
