@@ -79,9 +79,12 @@ func OpenPlain(path string) (*Dir, error) {
 // openByComponent is the fallback for [OpenNoSymlinks] if openat2 is blocked. It opens one
 // component at a time and rejects symlinks.
 func openByComponent(path string) (int, error) {
+	if !strings.HasPrefix(path, "/") {
+		return -1, unix.EINVAL
+	}
 	dirFD, err := unix.Open("/", unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
-	if err != nil || !strings.HasPrefix(path, "/") {
-		return -1, errors.Join(unix.EINVAL, err)
+	if err != nil {
+		return -1, err
 	}
 	for name := range strings.SplitSeq(strings.Trim(path, "/"), "/") {
 		next, err := openComponent(dirFD, name, unix.O_RDONLY|unix.O_DIRECTORY, 0)
