@@ -287,6 +287,7 @@ func TestQuoteBindingCoversEveryPart(t *testing.T) {
 		"keys joined":    func(b *Binding) { b.Keys = [][]byte{{1, 2}} },
 		"no keys":        func(b *Binding) { b.Keys = nil },
 		"event log hash": func(b *Binding) { b.EventLogHash[0] = 1 },
+		"ticket":         func(b *Binding) { b.Ticket = Ticket{1} },
 	} {
 		b := valid
 		mutate(&b)

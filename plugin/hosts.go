@@ -52,7 +52,6 @@ const (
 	maxTPMIDs     = 8
 	maxHostRoles  = 64
 	maxPCRDigests = 256
-	maxSerialText = 512
 )
 
 // userError is an error caused by an operator's input. Its text is returned to the operator.

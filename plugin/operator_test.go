@@ -11,7 +11,6 @@ import (
 	"testing"
 
 	"github.com/openbao/openbao/sdk/v2/framework"
-	"github.com/openbao/openbao/sdk/v2/helper/consts"
 	"github.com/openbao/openbao/sdk/v2/logical"
 
 	"funlab.casa/omen/attest"
@@ -332,9 +331,6 @@ func TestPathsFollowOpenBaoConventions(t *testing.T) {
 		if path != challengePath && path != loginPath && path != joinPath+"*" {
 			t.Errorf("%s needs no token", path)
 		}
-	}
-	if got := consts.ReplicationPerformanceStandby; !got.HasState(consts.ReplicationPerformanceStandby) {
-		t.Error(got)
 	}
 }
 
