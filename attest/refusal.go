@@ -24,7 +24,7 @@ const (
 	RuleFreshness     Rule = "freshness"
 	RuleSignature     Rule = "signature"      // the quote is not signed by the AK
 	RuleEKCertificate Rule = "ek-certificate" // the EK certificate is invalid or not trusted by the role
-	RuleEKWeak        Rule = "ek-weak"        // the EK has a weak size, exponent or curve
+	RuleEKWeak        Rule = "ek-weak"        // the EK's size, exponent or curve is weak or unsupported
 	RuleAKShape       Rule = "ak-shape"       // the AK does not match [AKTemplate] exactly
 	RuleInternal      Rule = "internal"       // the server had an internal error
 
@@ -35,13 +35,13 @@ const (
 	RulePCRSelection Rule = "pcr-selection" // the quoted PCRs differ from those that the role requires
 	RuleBootPolicy   Rule = "boot-policy"   // the boot state is not accepted for this host
 	RuleHostUnknown  Rule = "host-unknown"  // no host record lists this TPM
-	RuleState        Rule = "state"         // the role or pinned AK changed after the challenge
+	RuleState        Rule = "state"         // the role, config or records changed during the login
 	RuleTPMTaken     Rule = "tpm-taken"     // the TPM or AK belongs to another host or TPM
 
 	RulePending        Rule = "pending"          // the host is waiting for an operator's approval
-	RuleHostDisabled   Rule = "host-disabled"    // the host is disabled or quarantined, or its TPM was removed
-	RuleTicket         Rule = "ticket"           // the ticket is missing, or invalid for this host and role
-	RuleNameTaken      Rule = "name-taken"       // the ticket's host name belongs to another host
+	RuleHostDisabled   Rule = "host-disabled"    // the host is disabled or quarantined, or its TPM is blocked
+	RuleTicket         Rule = "ticket"           // the ticket is unknown, expired, used, or for another TPM or role
+	RuleNameTaken      Rule = "name-taken"       // the host named in the ticket or approval already exists
 	RuleKey            Rule = "key"              // a key is not proven to reside in the TPM as claimed
 	RuleClone          Rule = "clone"            // the TPM's counters went backward, which suggests a clone
 	RulePCRDigest      Rule = "pcr-digest"       // the PCR values do not hash to the quoted digest
@@ -65,8 +65,9 @@ func (r Rule) Known() bool { return knownRules[r] }
 // Rules returns all rules of this protocol version, in sorted order.
 func Rules() []Rule { return slices.Sorted(maps.Keys(knownRules)) }
 
-// Retryable reports whether the login may succeed with a fresh challenge. A client retries once per
-// attempt. All other refusals are permanent until an operator changes something.
+// Retryable reports whether the login may succeed with a fresh challenge. Within one login attempt,
+// a client retries at most once for each such rule. All other refusals are permanent until an
+// operator changes something.
 func (r Rule) StartOver() bool {
 	return r == RuleChallenge || r == RuleFreshness || r == RuleState || r == RuleEventLogNeeded
 }

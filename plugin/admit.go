@@ -145,7 +145,7 @@ func (b *backend) decideAndEnrol(ctx context.Context, s logical.Storage, p proof
 	return a, decisionErr
 }
 
-// conflictToRefusal converts a transaction conflict into a refusal with the rule state, which makes
+// conflictToRefusal converts a transaction conflict into an [attest.RuleState] refusal, which makes
 // the host start over. A conflict means that another request changed a record that this request had
 // read. The error is matched by text, because error types do not survive the plugin protocol.
 func conflictToRefusal(err error) error {

@@ -168,10 +168,10 @@ func (b *backend) paths() []*framework.Path {
 	}
 }
 
-// HandleRequest is the entry point for all requests. It turns a panic into a refusal with the rule
-// internal. For challenge and login requests, it also enforces the size and concurrency limits, and
-// replaces the framework's validation errors with the rule syntax, because their text quotes the
-// client's input.
+// HandleRequest is the entry point for all requests. It turns a panic into an [attest.RuleInternal]
+// refusal. For challenge and login requests, it also enforces the size and concurrency limits, and
+// replaces the framework's validation errors, which quote the client's input, with an
+// [attest.RuleSyntax] refusal.
 func (b *backend) HandleRequest(ctx context.Context, req *logical.Request) (resp *logical.Response, err error) {
 	defer func() {
 		if p := recover(); p != nil {

@@ -22,7 +22,7 @@ import (
 const (
 	bootAccepted   = "accepted"    // an enforced check accepted the boot
 	bootMonitored  = "monitored"   // the boot was checked, but no check is enforced
-	bootNotChecked = "not-checked" // no check is enabled, or the TPM measured nothing
+	bootNotChecked = "not-checked" // no check is enabled, or the quote covers no PCR
 )
 
 // baseline is a stored list of boot states that hosts are allowed to have.

@@ -23,8 +23,9 @@ func withChangedField(fields map[string]*framework.FieldSchema) map[string]*fram
 	return fields
 }
 
-// changeTime returns the modification time to store with a record. It returns previous if the
-// record still encodes to bytes with the hash stored, and the current time otherwise.
+// changeTime returns the modification time to store with a record. stored is the SHA-256 of the
+// record as it was loaded. If the record is unchanged, changeTime returns previous. Otherwise it
+// returns the current time.
 func (b *backend) changeTime(record any, stored [sha256.Size]byte, previous time.Time) time.Time {
 	entry, err := logical.StorageEntryJSON("", record)
 	if err == nil && sha256.Sum256(entry.Value) == stored {

@@ -16,7 +16,7 @@ import (
 //
 // If another login of the same TPM was accepted after this login's challenge was issued, this quote
 // may simply be the older of the two. In that case a lower clock is tolerated, and lower counts
-// make the host start over (state) without an alarm.
+// cause an [attest.RuleState] refusal without an alarm, so the host starts over.
 func (b *backend) checkCounters(ctx context.Context, rd recordReader, a *admission, p proof) error {
 	q := p.quote
 	last, wasSeen, err := b.lastSeen.get(ctx, rd.storage, a.tpmID)

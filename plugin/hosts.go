@@ -225,8 +225,9 @@ func (b *backend) releaseIndexKeys(ctx context.Context, tx *hostTx, name string,
 	return nil
 }
 
-// removeHost deletes a host record with its index entries, verdicts and report, and leaves
-// tombstones.
+// removeHost deletes a host record and everything that belongs to it: index entries, pins,
+// verdicts, the report and the Keylime record. It leaves a tombstone for each of the host's
+// identifiers.
 func (b *backend) removeHost(ctx context.Context, tx *hostTx, name string) error {
 	h, err := load[host](ctx, tx, hostPrefix+name)
 	if err != nil || h == nil {

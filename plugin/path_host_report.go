@@ -58,7 +58,7 @@ func (b *backend) pathHostReport() *framework.Path {
 }
 
 // writeReport stores a host's report, and responds only after the commit. Reports have their own
-// limiter and their own transactions, so logins never queue behind them.
+// limiter and their own batchWriter, so logins do not queue behind them in either.
 func (b *backend) writeReport(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
 	name := d.Get("name").(string)
 	r, err := decodeReport(req.Data)

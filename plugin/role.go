@@ -66,8 +66,8 @@ var bootCheckFields = map[bootpolicy.Check]string{
 	bootpolicy.BootComponents: "boot_components",
 }
 
-// Limits and defaults of a role. Token lifetimes are short, because a token is needed for only one
-// renewal.
+// Limits and defaults of a role. Token lifetimes are short, because a host uses a token for a
+// single task and logs in again for the next task.
 const (
 	defaultTokenTTL   = 2 * time.Minute
 	maxTokenTTL       = 15 * time.Minute

@@ -81,8 +81,9 @@ func (b *backend) createTombstone(ctx context.Context, tx *hostTx, indexKey, hos
 	return save(ctx, tx, tombstonePrefix+tombstoneName(indexKey), t)
 }
 
-// createDenialTombstone stores a tombstone for a pending TPM that an operator has denied. It also blocks
-// the AK that the TPM proved, unless that AK has been pinned to another TPM ID in the meantime.
+// createDenialTombstone stores a tombstone for a pending TPM that an operator has denied. It also
+// blocks the AK that the TPM proved, unless that AK has been pinned to another TPM ID in the
+// meantime.
 func (b *backend) createDenialTombstone(ctx context.Context, tx *hostTx, id attest.TPMID, akName string) error {
 	t := tombstone{Reason: "denied", At: b.wallClock().UTC().Truncate(time.Second)}
 	if akName != "" {

@@ -23,11 +23,12 @@ type Component struct {
 	Name string
 }
 
-// Components returns up to limit components from those of PCRs 2 and 4 that the quote covers, in
-// log order. more reports whether any were omitted.
+// Components returns up to limit components, in log order. It considers PCRs 2 and 4, each only if
+// the quote covers it. more reports whether any components were omitted because of the limit.
 //
-// Every event counts as a component unless its digest is that of well-known data or of a partition
-// table. The event type is ignored, so a boot loader cannot hide behind a forged type.
+// Every event that extends one of these PCRs counts as a component, unless its digest is that of
+// well-known data or of a partition table. The type that such an event claims is ignored, so a boot
+// loader cannot hide behind a forged type.
 func (v *Proven) Components(limit int) (components []Component, more bool) {
 	nonCode := v.log.bank.nonCodeDigests()
 	separators := v.log.bank.separatorDigests()

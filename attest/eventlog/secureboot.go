@@ -67,9 +67,9 @@ var secureBootVariables = [...]secureBootVariable{
 //   - The data of each event before the separator hashes to the event's digest.
 //   - That data is a UEFI variable or the action "DMA Protection Disabled". In particular, it does
 //     not announce a firmware debugger.
-//   - No Secure Boot variable is measured twice with different contents. A single entry of the
-//     already measured db is allowed, because firmware measures the entry that authorized an option
-//     ROM.
+//   - No Secure Boot variable is measured twice with different contents. An event that repeats
+//     one entry of the measured db does not count, because firmware measures the db entry that
+//     authorized an option ROM.
 //   - PCR 7 has a separator.
 //   - The SecureBoot variable is 0, 1, empty or missing. If it is empty or missing, Secure Boot is
 //     off.

@@ -30,7 +30,7 @@ type Report struct {
 	Certificates  []Certificate `json:"certificates,omitempty"`
 	Roots         []string      `json:"roots,omitempty"`           // SHA-256 of each root CA in the installed files
 	SystemRoots   []string      `json:"system_roots,omitempty"`    // SHA-256 of each root CA added to the system trust store
-	TrustsAnyName bool          `json:"trusts_any_name,omitempty"` // whether roots without name constraints may be added there
+	TrustsAnyName bool          `json:"trusts_any_name,omitempty"` // whether SystemRoots may lack name constraints
 	Secrets       []Secret      `json:"secrets,omitempty"`
 	Quarantines   bool          `json:"quarantines,omitempty"` // whether the host quarantines hosts that fail Keylime
 	Alarms        []Alarm       `json:"alarms,omitempty"`

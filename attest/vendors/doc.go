@@ -8,6 +8,6 @@
 // certificates that were omitted, with reasons.
 //
 // This package makes no trust decisions. Those depend on the operator's configuration and are made
-// in package attest/verify. The bundle never includes a CA that issues certificates for software
-// TPMs. The package downloads nothing and keeps no state.
+// in package attest/verify. The bundle never includes the CA of a TPM emulator such as swtpm. The
+// package downloads nothing and keeps no state.
 package vendors

@@ -32,7 +32,7 @@ const googleConfidentialVMRoot = "56a613f57126a385dd6949294e93b0b566f96ab0573be0
 // verifyChain returns a chain from the EK certificate to a trusted root, using the configured
 // intermediates and those that the host sent. It checks, in order, that:
 //
-//   - r has been initialized with a pool of roots
+//   - r is not nil or the zero value
 //   - the intermediates from the host are acceptable, see intermediatePool
 //   - a chain to a trusted root exists in which every certificate is valid at now
 //   - the chain has between two and maxChainLength certificates
