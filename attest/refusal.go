@@ -65,7 +65,7 @@ func (r Rule) Known() bool { return knownRules[r] }
 // Rules returns all rules of this protocol version, in sorted order.
 func Rules() []Rule { return slices.Sorted(maps.Keys(knownRules)) }
 
-// Retryable reports whether the login may succeed with a fresh challenge. Within one login attempt,
+// NeedsNewChallenge reports whether the login may succeed with a fresh challenge. Within one login attempt,
 // a client retries at most once for each such rule. All other refusals are permanent until an
 // operator changes something.
 func (r Rule) StartOver() bool {
