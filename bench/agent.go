@@ -22,154 +22,154 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// own are the steps in which the agent itself works: no network, no restart, no
+// localSteps are the steps in which the agent itself works: no network, no restart, no
 // service that is asked.
-var own = []agent.Step{agent.StepTPM, agent.StepKey, agent.StepCheck, agent.StepInstall}
+var localSteps = []agent.Step{agent.StepTPM, agent.StepKey, agent.StepCheck, agent.StepInstall}
 
 // The arguments with which this program measures the agent, in a world of its own.
 const (
-	agentPart      = "agent"
-	agentShortPart = "agent-short"
+	agentSubcommand      = "agent"
+	agentShortSubcommand = "agent-short"
 )
 
-// pairs is how often a renewal and its bare parts are timed in turn. One ratio scatters from 1.3 to 3.
-const pairs = 21
+// renewalPairs is how often a renewal and its bare parts are timed in turn. One ratio scatters from 1.3 to 3.
+const renewalPairs = 21
 
-// agentGroup measures the group "agent".
-func agentGroup(ctx context.Context, b *bench) (map[string]float64, error) {
+// measureAgentGroup measures the group "agent".
+func measureAgentGroup(ctx context.Context, b *bench) (map[string]float64, error) {
 	if b.short {
-		return inWorld(ctx, b, agentShortPart)
+		return runInTestNetwork(ctx, b, agentShortSubcommand)
 	}
-	return inWorld(ctx, b, agentPart)
+	return runInTestNetwork(ctx, b, agentSubcommand)
 }
 
-// inWorld has this program start itself again in a world, as a part of it: the
+// runInTestNetwork has this program start itself again in a world, as a part of it: the
 // servers of other groups keep their data on a disk, which a world does not have.
-func inWorld(ctx context.Context, b *bench, part string) (map[string]float64, error) {
+func runInTestNetwork(ctx context.Context, b *bench, subcommand string) (map[string]float64, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, err
 	}
-	cmd := exec.CommandContext(ctx, self, part)
+	cmd := exec.CommandContext(ctx, self, subcommand)
 	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
 	cmd.Stderr = os.Stderr
 	cmd.Dir = filepath.Join(b.tools.Module, "bench")
-	text, err := cmd.Output()
+	output, err := cmd.Output()
 	if err != nil {
 		return nil, err
 	}
-	figures := map[string]float64{}
-	return figures, json.Unmarshal(text, &figures)
+	metrics := map[string]float64{}
+	return metrics, json.Unmarshal(output, &metrics)
 }
 
-// keylimePart is the argument with which this program measures the Keylime controller.
-const keylimePart = "keylime"
+// keylimeSubcommand is the argument with which this program measures the Keylime controller.
+const keylimeSubcommand = "keylime"
 
-// A part is a measurement that runs in a world, after some steps of the story.
-type part struct {
+// A networkBenchmark is a measurement that runs in a world, after some steps of the story.
+type networkBenchmark struct {
 	setup   []scenarios.Step
 	measure func(context.Context, *scenarios.Story) (map[string]float64, error)
 }
 
-// untilFirstRenewal leaves spire with its AK pinned and persisted, and its services running.
-var untilFirstRenewal = scenarios.Steps()[:5]
+// stepsThroughFirstRenewal leaves spire with its AK pinned and persisted, and its services running.
+var stepsThroughFirstRenewal = scenarios.Steps()[:5]
 
-var parts = map[string]*part{
-	agentPart:      agentPartOf(100),
-	agentShortPart: agentPartOf(20),
-	servicesPart: {untilFirstRenewal, func(ctx context.Context, s *scenarios.Story) (map[string]float64, error) {
-		return restarts(ctx, s.Spire)
+var networkBenchmarks = map[string]*networkBenchmark{
+	agentSubcommand:      newAgentBenchmark(100),
+	agentShortSubcommand: newAgentBenchmark(20),
+	servicesSubcommand: {stepsThroughFirstRenewal, func(ctx context.Context, s *scenarios.Story) (map[string]float64, error) {
+		return measureRestarts(ctx, s.Spire)
 	}},
-	tracePart:   {scenarios.FleetSteps()[:2], traceAgent},
-	keylimePart: pollingPart(1000),
+	traceSubcommand:   {scenarios.FleetSteps()[:2], traceAgent},
+	keylimeSubcommand: newPollingBenchmark(1000),
 }
 
-// agentPartOf returns the part that reads the agent's memory after this many renewals.
-func agentPartOf(renewals int) *part {
-	untilEnrolled := scenarios.Steps()[:4]
-	setup := slices.Concat(untilEnrolled, []scenarios.Step{
+// newAgentBenchmark returns the part that reads the agent's memory after this many renewals.
+func newAgentBenchmark(renewals int) *networkBenchmark {
+	enrolmentSteps := scenarios.Steps()[:4]
+	setup := slices.Concat(enrolmentSteps, []scenarios.Step{
 		{Name: "omen-agent renews on spire", Run: startStubs},
 		{Name: "omen-agent renews on auth", Run: scenarios.RenewAuth},
 	})
-	return &part{setup, func(ctx context.Context, s *scenarios.Story) (map[string]float64, error) {
+	return &networkBenchmark{setup, func(ctx context.Context, s *scenarios.Story) (map[string]float64, error) {
 		return measureAgent(ctx, s, renewals)
 	}}
 }
 
-func pollingPart(agents int) *part {
-	untilOpenBaoRuns := scenarios.FleetSteps()[:2]
-	return &part{untilOpenBaoRuns, func(ctx context.Context, s *scenarios.Story) (map[string]float64, error) {
+func newPollingBenchmark(agents int) *networkBenchmark {
+	startOpenBaoSteps := scenarios.FleetSteps()[:2]
+	return &networkBenchmark{startOpenBaoSteps, func(ctx context.Context, s *scenarios.Story) (map[string]float64, error) {
 		return polling.Measure(ctx, s.World, agents)
 	}}
 }
 
-// inside measures in the world and prints the figures.
-func inside(name string) (err error) {
+// runNetworkBenchmark measures in the world and prints the figures.
+func runNetworkBenchmark(name string) (err error) {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	s := &scenarios.Story{}
 	defer func() { _ = s.Close() }() // the kernel ends what is left
-	if err := s.Play(ctx, io.Discard, parts[name].setup); err != nil {
+	if err := s.Play(ctx, io.Discard, networkBenchmarks[name].setup); err != nil {
 		return err
 	}
-	figures, err := parts[name].measure(ctx, s)
+	metrics, err := networkBenchmarks[name].measure(ctx, s)
 	if err != nil {
 		return err
 	}
-	return json.NewEncoder(os.Stdout).Encode(figures)
+	return json.NewEncoder(os.Stdout).Encode(metrics)
 }
 
 // measureAgent measures default settings first, because the later steps change spire's
 // agent.toml and persist its storage root key.
 func measureAgent(ctx context.Context, s *scenarios.Story, renewals int) (map[string]float64, error) {
-	f := map[string]float64{}
+	metrics := map[string]float64{}
 	for _, step := range []func() error{
-		func() error { return measureSealedKeys(ctx, f, s.Auth, 1) },
-		func() error { return measureSealedKeys(ctx, f, s.Spire, 4) },
-		func() error { return measureMemory(ctx, f, s.Auth, renewals) },
-		func() error { return measureFileKeys(ctx, f, s.Spire) },
-		func() error { return measureGeneral(ctx, f, s.Spire) },
-		func() error { return binarySize(f, s.Spire) },
+		func() error { return measureSealedKeys(ctx, metrics, s.Auth, 1) },
+		func() error { return measureSealedKeys(ctx, metrics, s.Spire, 4) },
+		func() error { return measureMemory(ctx, metrics, s.Auth, renewals) },
+		func() error { return measureFileKeys(ctx, metrics, s.Spire) },
+		func() error { return measureGeneral(ctx, metrics, s.Spire) },
+		func() error { return measureBinarySize(metrics, s.Spire) },
 	} {
 		if err := step(); err != nil {
 			return nil, err
 		}
 	}
-	return f, nil
+	return metrics, nil
 }
 
 // measureFileKeys switches the host to key = "file", which is what the bare parts do. It
 // counts the TPM commands of one renewal, and times further ones against their bare parts.
-func measureFileKeys(ctx context.Context, f map[string]float64, h *testnet.Host) (err error) {
+func measureFileKeys(ctx context.Context, metrics map[string]float64, h *testnet.Host) (err error) {
 	certificates := stubbedCertificates("file")
 	if err := h.WriteAgentConfig(certificates); err != nil {
 		return err
 	}
-	f["tpm_commands_renewal_file"], err = countTPMCommands(ctx, h, func() error {
+	metrics["tpm_commands_renewal_file"], err = countTPMCommands(ctx, h, func() error {
 		return renewAll(ctx, h, len(certificates))
 	})
 	if err != nil {
 		return err
 	}
-	var perCertificate, ratio []float64
-	for range pairs {
+	var perCertificate, ratios []float64
+	for range renewalPairs {
 		outcome, err := renew(ctx, h)
 		if err != nil {
 			return err
 		}
-		parts, err := barely(ctx, h)
+		baseline, err := runBaselineOnHost(ctx, h)
 		if err != nil {
 			return err
 		}
-		var spent time.Duration
-		for _, step := range own {
-			spent += outcome.Spent[step]
+		var localTime time.Duration
+		for _, step := range localSteps {
+			localTime += outcome.Spent[step]
 		}
-		perCertificate = append(perCertificate, spent.Seconds()*1000/float64(len(outcome.Renewed)))
-		ratio = append(ratio, spent.Seconds()/parts.Seconds())
+		perCertificate = append(perCertificate, localTime.Seconds()*1000/float64(len(outcome.Renewed)))
+		ratios = append(ratios, localTime.Seconds()/baseline.Seconds())
 	}
-	f["agent_own_ms_per_certificate"] = load.Median(perCertificate)
-	f["agent_own_over_bare_parts"] = load.Median(ratio)
+	metrics["agent_own_ms_per_certificate"] = load.Median(perCertificate)
+	metrics["agent_own_over_bare_parts"] = load.Median(ratios)
 	return nil
 }
 
@@ -185,8 +185,8 @@ func renew(ctx context.Context, h *testnet.Host) (*agent.Outcome, error) {
 	return o, nil
 }
 
-// barely runs this program's bare parts on the host: same TPM, same disk.
-func barely(ctx context.Context, h *testnet.Host) (time.Duration, error) {
+// runBaselineOnHost runs this program's bare parts on the host: same TPM, same disk.
+func runBaselineOnHost(ctx context.Context, h *testnet.Host) (time.Duration, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return 0, err
@@ -198,11 +198,11 @@ func barely(ctx context.Context, h *testnet.Host) (time.Duration, error) {
 	return time.ParseDuration(r.Stdout)
 }
 
-func binarySize(f map[string]float64, h *testnet.Host) error {
+func measureBinarySize(metrics map[string]float64, h *testnet.Host) error {
 	info, err := h.Stat("/usr/bin/omen-agent")
 	if err != nil {
 		return err
 	}
-	f["agent_binary_mib"] = float64(info.Size()) / (1 << 20)
+	metrics["agent_binary_mib"] = float64(info.Size()) / (1 << 20)
 	return nil
 }

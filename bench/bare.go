@@ -27,37 +27,37 @@ import (
 	"funlab.casa/omen/install/keylime"
 )
 
-// bare does what a renewal cannot do without, and nothing else: one quote; a key
+// baselineMain does what a renewal cannot do without, and nothing else: one quote; a key
 // and a CSR, and a chain check, for each certificate; the same files written and
 // fsynced, where sets are kept and where services read them. It prints how long that took.
-func bare(socket, sets string) int {
-	spent, err := timeParts(socket, sets)
+func baselineMain(socket, setsDir string) int {
+	elapsed, err := timeBaseline(socket, setsDir)
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "bare:", err)
 		return 1
 	}
-	fmt.Print(spent)
+	fmt.Print(elapsed)
 	return 0
 }
 
-func timeParts(socket, sets string) (time.Duration, error) {
-	files, err := readSet(filepath.Join(sets, "current"))
+func timeBaseline(socket, setsDir string) (time.Duration, error) {
+	files, err := readSet(filepath.Join(setsDir, "current"))
 	if err != nil {
 		return 0, err
 	}
-	connection, err := net.Dial("unix", socket)
+	conn, err := net.Dial("unix", socket)
 	if err != nil {
 		return 0, err
 	}
-	defer connection.Close() //nolint:errcheck // nothing is left to lose
-	tpm := transport.FromReadWriter(connection)
+	defer conn.Close() //nolint:errcheck // nothing is left to lose
+	tpm := transport.FromReadWriter(conn)
 	public, err := tpm2.ReadPublic{ObjectHandle: attest.AKHandle}.Execute(tpm)
 	if err != nil {
 		return 0, err
 	}
-	began := time.Now()
-	err = errors.Join(quote(tpm, public.Name), keysAndChains(files), writeSet(sets, files), writeSet(keylime.LaidDir, files))
-	return time.Since(began), err
+	start := time.Now()
+	err = errors.Join(quote(tpm, public.Name), generateKeysAndVerifyChains(files), writeSet(setsDir, files), writeSet(keylime.LaidDir, files))
+	return time.Since(start), err
 }
 
 func quote(tpm transport.TPM, name tpm2.TPM2BName) error {
@@ -70,19 +70,19 @@ func quote(tpm transport.TPM, name tpm2.TPM2BName) error {
 	return err
 }
 
-// file is one file of the installed set.
-type file struct {
+// setFile is one file of the installed set.
+type setFile struct {
 	name    string
 	content []byte
 	info    os.FileInfo
 }
 
-func readSet(dir string) ([]file, error) {
+func readSet(dir string) ([]setFile, error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return nil, err
 	}
-	var files []file
+	var files []setFile
 	for _, e := range entries {
 		content, err := os.ReadFile(filepath.Join(dir, e.Name()))
 		if err != nil {
@@ -92,14 +92,14 @@ func readSet(dir string) ([]file, error) {
 		if err != nil {
 			return nil, err
 		}
-		files = append(files, file{e.Name(), content, info})
+		files = append(files, setFile{e.Name(), content, info})
 	}
 	return files, nil
 }
 
-func keysAndChains(files []file) error {
+func generateKeysAndVerifyChains(files []setFile) error {
 	var bundle []byte
-	isBundle := func(f file) bool { return f.name == "ca.crt" || f.name == "clients-ca.crt" }
+	isBundle := func(f setFile) bool { return f.name == "ca.crt" || f.name == "clients-ca.crt" }
 	for _, f := range files {
 		if isBundle(f) {
 			bundle = append(bundle, f.content...)
@@ -107,7 +107,7 @@ func keysAndChains(files []file) error {
 	}
 	for _, f := range files {
 		if strings.HasSuffix(f.name, ".crt") && !isBundle(f) {
-			if err := errors.Join(keyAndCSR(), checkChain(f.content, bundle)); err != nil {
+			if err := errors.Join(generateKeyAndCSR(), verifyChain(f.content, bundle)); err != nil {
 				return fmt.Errorf("%s: %w", f.name, err)
 			}
 		}
@@ -115,7 +115,7 @@ func keysAndChains(files []file) error {
 	return nil
 }
 
-func keyAndCSR() error {
+func generateKeyAndCSR() error {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return err
@@ -126,9 +126,9 @@ func keyAndCSR() error {
 	return err
 }
 
-// checkChain verifies from the leaf to a root of the bundle.
-func checkChain(leaf, bundle []byte) error {
-	certificates, err := parse(append(slices.Clone(leaf), bundle...))
+// verifyChain verifies from the leaf to a root of the bundle.
+func verifyChain(leaf, bundle []byte) error {
+	certificates, err := parseCertificates(append(slices.Clone(leaf), bundle...))
 	if err != nil {
 		return err
 	}
@@ -146,8 +146,8 @@ func checkChain(leaf, bundle []byte) error {
 	return err
 }
 
-func parse(text []byte) (certificates []*x509.Certificate, err error) {
-	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
+func parseCertificates(data []byte) (certificates []*x509.Certificate, err error) {
+	for block, rest := pem.Decode(data); block != nil; block, rest = pem.Decode(rest) {
 		c, err := x509.ParseCertificate(block.Bytes)
 		if err != nil {
 			return nil, err
@@ -158,8 +158,8 @@ func parse(text []byte) (certificates []*x509.Certificate, err error) {
 }
 
 // writeSet writes the files as a set of its own, makes it durable, and removes it.
-func writeSet(sets string, files []file) (err error) {
-	dir, err := os.MkdirTemp(sets, "bare-*")
+func writeSet(setsDir string, files []setFile) (err error) {
+	dir, err := os.MkdirTemp(setsDir, "bare-*")
 	if err != nil {
 		return err
 	}
@@ -173,18 +173,18 @@ func writeSet(sets string, files []file) (err error) {
 	if err := os.Symlink(dir, link); err != nil {
 		return err
 	}
-	return errors.Join(os.Rename(link, link+"-current"), syncDir(dir), syncDir(sets))
+	return errors.Join(os.Rename(link, link+"-current"), syncDir(dir), syncDir(setsDir))
 }
 
-func writeFile(path string, f file) error {
+func writeFile(path string, f setFile) error {
 	out, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_WRONLY, f.info.Mode().Perm())
 	if err != nil {
 		return err
 	}
 	owner := f.info.Sys().(*syscall.Stat_t)
 	err = out.Chown(int(owner.Uid), int(owner.Gid))
-	_, written := out.Write(f.content)
-	return errors.Join(err, written, out.Sync(), out.Close())
+	_, writeErr := out.Write(f.content)
+	return errors.Join(err, writeErr, out.Sync(), out.Close())
 }
 
 func syncDir(path string) error {

@@ -14,63 +14,63 @@ import (
 )
 
 // Groups are chosen by their names, in the order that was asked for.
-func TestChoose(t *testing.T) {
+func TestSelectGroups(t *testing.T) {
 	for only, want := range map[string]string{
-		"":                  strings.TrimSuffix(names(), ", scale"),
+		"":                  strings.TrimSuffix(groupNames(), ", scale"),
 		"scale":             "scale",
 		"herd":              "herd",
 		"herd,verification": "herd, verification",
 	} {
-		chosen, err := choose(only)
+		selected, err := selectGroups(only)
 		var got []string
-		for _, g := range chosen {
+		for _, g := range selected {
 			got = append(got, g.name)
 		}
 		if err != nil || strings.Join(got, ", ") != want {
 			t.Errorf("%q chooses %q: %v", only, got, err)
 		}
 	}
-	if _, err := choose("herd,null"); err == nil || !strings.Contains(err.Error(), names()) {
+	if _, err := selectGroups("herd,null"); err == nil || !strings.Contains(err.Error(), groupNames()) {
 		t.Errorf("a group that is not there: %v", err)
 	}
 }
 
 // A bound belongs to what meets it; a figure that was not taken has no line.
-func TestTables(t *testing.T) {
-	b := &bench{figures: map[string]float64{"low": 0.5, "high": 3, "plain": 123456, "zero": 0}}
-	var page strings.Builder
-	b.table(&page, section{title: "T", intro: "I.", figures: []named{
-		{"low", atLeast(0.85, "a")}, {"high", atMost(4, "b")}, {"plain", plain("c")}, {"zero", atMost(0, "d")}, {"absent", plain("e")},
+func TestWriteTableShowsTargetsAndOmitsUnmeasured(t *testing.T) {
+	b := &bench{metrics: map[string]float64{"low": 0.5, "high": 3, "plain": 123456, "zero": 0}}
+	var out strings.Builder
+	b.writeTable(&out, section{title: "T", intro: "I.", metrics: []namedMetric{
+		{"low", atLeast(0.85, "a")}, {"high", atMost(4, "b")}, {"plain", noTarget("c")}, {"zero", atMost(0, "d")}, {"absent", noTarget("e")},
 	}})
 	want := "\n## T\n\nI.\n\n| figure | value | wanted | meaning |\n|---|---|---|---|\n" +
 		"| `low` | 0.5 | ≥ 0.85: **missed** | a |\n| `high` | 3 | ≤ 4: met | b |\n| `plain` | 123000 |  | c |\n| `zero` | 0 | ≤ 0: met | d |\n"
-	if page.String() != want {
-		t.Errorf("table\n%s\nwant\n%s", page.String(), want)
+	if out.String() != want {
+		t.Errorf("table\n%s\nwant\n%s", out.String(), want)
 	}
 }
 
 // A run of some groups keeps the figures of the others, and says so.
-func TestRecall(t *testing.T) {
-	b := &bench{figures: map[string]float64{}, tools: testnet.Tools{Module: t.TempDir()}}
+func TestPartialRunKeepsPreviousResults(t *testing.T) {
+	b := &bench{metrics: map[string]float64{}, tools: testnet.Tools{Module: t.TempDir()}}
 	file := filepath.Join(b.tools.Module, "bench", "results.json")
 	if err := errors.Join(os.Mkdir(filepath.Dir(file), 0o755), os.WriteFile(file, []byte(`{"herd_10000_seconds": 33}`), 0o644)); err != nil {
 		t.Fatal(err)
 	}
-	most, err := choose("verification,single,raft3,reports,plan,steady,agent,services,keylime,firsthour")
+	selected, err := selectGroups("verification,single,raft3,reports,plan,steady,agent,services,keylime,firsthour")
 	if err == nil {
-		err = b.recall(most)
+		err = b.loadPreviousResults(selected)
 	}
-	if err != nil || b.figures["herd_10000_seconds"] != 33 || !slices.Equal(b.remarks, []string{"of an earlier run: herd"}) {
-		t.Errorf("%v, %v, %v", b.figures, b.remarks, err)
+	if err != nil || b.metrics["herd_10000_seconds"] != 33 || !slices.Equal(b.notes, []string{"of an earlier run: herd"}) {
+		t.Errorf("%v, %v, %v", b.metrics, b.notes, err)
 	}
 }
 
 // No two figures have one name: results.json is flat.
-func TestFigureNames(t *testing.T) {
+func TestMetricsHaveUniqueNamesAndDescriptions(t *testing.T) {
 	seen := map[string]bool{}
 	for _, s := range sections {
-		for _, f := range s.figures {
-			if seen[f.name] || f.about == "" {
+		for _, f := range s.metrics {
+			if seen[f.name] || f.description == "" {
 				t.Errorf("%q stands twice, or says nothing", f.name)
 			}
 			seen[f.name] = true

@@ -108,7 +108,7 @@ func (c *bootClock) serve(ctx context.Context) error {
 			return nil
 		}
 		if fds[0].Revents&unix.POLLIN != 0 {
-			err = c.answer()
+			err = c.handleCall()
 		}
 		// ENOENT and ESRCH mean that the caller has exited, or got a signal and will call again.
 		if err != nil && !errors.Is(err, unix.EINTR) && !errors.Is(err, unix.ENOENT) && !errors.Is(err, unix.ESRCH) {
@@ -118,8 +118,8 @@ func (c *bootClock) serve(ctx context.Context) error {
 	return nil
 }
 
-// answer completes one pending call.
-func (c *bootClock) answer() error {
+// handleCall completes one pending call.
+func (c *bootClock) handleCall() error {
 	var call seccompNotif
 	if err := ioctl(c.listener, unix.SECCOMP_IOCTL_NOTIF_RECV, &call); err != nil {
 		return err

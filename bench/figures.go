@@ -10,47 +10,47 @@ import (
 	"funlab.casa/omen/bench/logins"
 )
 
-// A figure is what is said about a number beside its value.
-type figure struct {
-	about string
-	least float64 // wanted: at least; 0 is no bound
-	most  float64 // wanted: at most; +Inf is no bound
+// A metric is what is said about a number beside its value.
+type metric struct {
+	description string
+	min         float64 // wanted: at least; 0 is no bound
+	max         float64 // wanted: at most; +Inf is no bound
 }
 
 var unbounded = math.Inf(1)
 
-func atLeast(bound float64, about string) figure { return figure{about, bound, unbounded} }
+func atLeast(bound float64, description string) metric { return metric{description, bound, unbounded} }
 
-func atMost(bound float64, about string) figure { return figure{about, 0, bound} }
+func atMost(bound float64, description string) metric { return metric{description, 0, bound} }
 
-func plain(about string) figure { return figure{about, 0, unbounded} }
+func noTarget(description string) metric { return metric{description, 0, unbounded} }
 
-func (f figure) bounded() bool { return f.least > 0 || f.most < unbounded }
+func (m metric) hasTarget() bool { return m.min > 0 || m.max < unbounded }
 
-func (f figure) met(value float64) bool { return value >= f.least && value <= f.most }
+func (m metric) meetsTarget(value float64) bool { return value >= m.min && value <= m.max }
 
 // A section is figures that stand in one table.
 type section struct {
 	title, intro string
-	figures      []named
+	metrics      []namedMetric
 }
 
-type named struct {
+type namedMetric struct {
 	name string
-	figure
+	metric
 }
 
 // sections are everything that is measured.
-var sections = append(always, section{
+var sections = append(defaultSections, section{
 	"Large fleets",
 	"One node, one mount. Hosts are imported in parts of 1,000, while one host logs in all the time; lists are read whole; the server is stopped and started again. Measured by `make bench-scale`.",
-	scale(),
+	scaleMetrics(),
 })
 
-// scale are the figures of large fleets, size by size.
-func scale() (list []named) {
+// scaleMetrics are the figures of large fleets, size by size.
+func scaleMetrics() (metrics []namedMetric) {
 	for _, size := range logins.Sizes {
-		for _, row := range []struct{ what, about string }{
+		for _, row := range []struct{ suffix, description string }{
 			{"import_seconds", "seconds until all are imported"},
 			{"import_login_ms", "ms of the slowest login meanwhile"},
 			{"list_seconds", "seconds to list their names"},
@@ -61,30 +61,30 @@ func scale() (list []named) {
 			{"storage_mib", "MiB of storage"},
 			{"snapshot_mib", "MiB of a snapshot"},
 		} {
-			list = append(list, named{fmt.Sprintf("scale_%d_%s", size, row.what), plain(row.about)})
+			metrics = append(metrics, namedMetric{fmt.Sprintf("scale_%d_%s", size, row.suffix), noTarget(row.description)})
 		}
 	}
-	return list
+	return metrics
 }
 
-// herdFigures returns the figures of a herd, which is compared with a tenth of its hosts.
-func herdFigures(hosts int) []named {
+// herdMetrics returns the figures of a herd, which is compared with a tenth of its hosts.
+func herdMetrics(hosts int) []namedMetric {
 	prefix := fmt.Sprintf("herd_%d_", hosts)
-	return []named{
-		{prefix + "seconds", plain("seconds until every host has logged in")},
-		{prefix + "p99_seconds", plain("seconds until 99 % have logged in")},
+	return []namedMetric{
+		{prefix + "seconds", noTarget("seconds until every host has logged in")},
+		{prefix + "p99_seconds", noTarget("seconds until 99 % have logged in")},
 		{prefix + "refused", atMost(0, "hosts that got a refusal or an HTTP error")},
 		{fmt.Sprintf("herd_cost_growth_%d_to_%d", hosts/10, hosts), atMost(1.1, "seconds per host ÷ the same for a tenth of the hosts")},
 	}
 }
 
-var always = []section{
+var defaultSections = []section{
 	{
 		"Verification, by itself",
 		"Processor time of one process, garbage collection included, in slices of 40 ms taken in turn; the same proof of a TPM " +
 			"(RSA-2048 EK with a chain of two RSA-3072 certificates, 16 PCRs, an event log of 45 kB with 116 events) for each verifier. " +
 			"Omen's share includes the verdict of a boot policy and the Secure Boot state, go-tpm-tools' its machine state; go-attestation is not asked for its Secure Boot state.",
-		[]named{
+		[]namedMetric{
 			{"verify_renewal_over_ecdsa", atMost(1.15, "all that a renewal makes the server compute ÷ one bare ECDSA P-256 verification")},
 			{"verify_login_over_goattestation", atMost(0.8, "a first login (EK chain, credential, quote, event log) ÷ the same by go-attestation v0.6.4")},
 			{"verify_login_over_gotpmtools", atMost(0.8, "the same ÷ the same by go-tpm-tools v0.4.7")},
@@ -96,24 +96,24 @@ var always = []section{
 		"Rate of the tpm method's logins, challenge and login counted as one, ÷ the rate of the other's on the same server, in slices taken in turn. " +
 			"The null plugin is served by the same code as the TPM method, and returns responses of the same size, but checks nothing. The difference is the check of the quote's signature and the strict decoding of both requests. single is one node, raft3 the leader of three; c1 and c16 are the callers. " +
 			"The servers keep their data on a disk and write an audit log; servers and callers share the machine. A caller keeps its connection and signs with a key in memory.",
-		[]named{
+		[]namedMetric{
 			{"login_over_null_single_c1", atLeast(0.9, "over the null plugin")},
 			{"login_over_null_single_c16", atLeast(0.9, "over the null plugin")},
 			{"login_over_null_raft3_c1", atLeast(0.9, "over the null plugin")},
 			{"login_over_null_raft3_c16", atLeast(0.9, "over the null plugin")},
-			{"login_over_approle_raft3_c16", plain("over AppRole with its default service tokens")},
-			{"login_over_cert_raft3_c16", plain("over cert auth with its default service tokens")},
-			{"login_over_approle_batch_raft3_c16", plain("over AppRole with batch tokens")},
-			{"login_over_cert_batch_raft3_c16", plain("over cert auth with batch tokens")},
+			{"login_over_approle_raft3_c16", noTarget("over AppRole with its default service tokens")},
+			{"login_over_cert_raft3_c16", noTarget("over cert auth with its default service tokens")},
+			{"login_over_approle_batch_raft3_c16", noTarget("over AppRole with batch tokens")},
+			{"login_over_cert_batch_raft3_c16", noTarget("over cert auth with batch tokens")},
 			{"raft_writes_per_login", atMost(0, "raft writes over 1,000 renewals, less those of an idle span of the same length and the bulk of last-seen times, ÷ 1,000")},
-			{"raft_last_seen_writes", plain("bulk writes of last-seen times during those 1,000 renewals")},
+			{"raft_last_seen_writes", noTarget("bulk writes of last-seen times during those 1,000 renewals")},
 		},
 	},
 	{
 		"Reports and plans",
 		"One node. Logins are measured as above, while one report of each of 10,000 hosts arrives, evenly over the slices of both plugins. " +
 			"The plan is of 1,000 hosts that have reported one certificate each, in turn with a reading of each host's record and PKI role; both make 16 requests at a time. omen status checks the same hosts, with the fleet file.",
-		[]named{
+		[]namedMetric{
 			{"login_over_null_reports_c1", atLeast(0.9, "over the null plugin, while reports arrive")},
 			{"login_over_null_reports_c16", atLeast(0.9, "the same with 16 callers")},
 			{"plan_over_records", atMost(2, "seconds of a plan ÷ seconds to read the records")},
@@ -125,13 +125,13 @@ var always = []section{
 		"Rate of whole renewals ÷ rate of the same with AppRole. A renewal is a challenge, a login and two calls of pki/sign for P-256 keys that the host created beforehand. " +
 			"With AppRole it is a login and two calls of pki/issue for P-256. The TPM method returns batch tokens, so the rows with `batch` are the fair comparison. " +
 			"The other rows use AppRole's default service tokens, each of which costs raft writes. Three nodes, 16 callers, alternating slices of one run.",
-		[]named{
-			{"renewal_over_approle_batch_issue_raft3_c16", plain("over AppRole with batch tokens; certificates are stored, and all calls go to the leader")},
+		[]namedMetric{
+			{"renewal_over_approle_batch_issue_raft3_c16", noTarget("over AppRole with batch tokens; certificates are stored, and all calls go to the leader")},
 			{"renewal_over_approle_issue_raft3_c16", atLeast(1.2, "the same over AppRole with service tokens")},
-			{"renewal_null_over_approle_issue_raft3_c16", plain("the null plugin over AppRole with service tokens")},
-			{"renewal_no_store_over_approle_batch_issue_raft3_c16", plain("over AppRole with batch tokens; no_store on both sides, and callers spread over the nodes")},
-			{"renewal_no_store_over_approle_issue_raft3_c16", plain("the same over AppRole with service tokens")},
-			{"renewal_no_store_null_over_approle_issue_raft3_c16", plain("the null plugin over AppRole with service tokens")},
+			{"renewal_null_over_approle_issue_raft3_c16", noTarget("the null plugin over AppRole with service tokens")},
+			{"renewal_no_store_over_approle_batch_issue_raft3_c16", noTarget("over AppRole with batch tokens; no_store on both sides, and callers spread over the nodes")},
+			{"renewal_no_store_over_approle_issue_raft3_c16", noTarget("the same over AppRole with service tokens")},
+			{"renewal_no_store_null_over_approle_issue_raft3_c16", noTarget("the null plugin over AppRole with service tokens")},
 		},
 	},
 	{
@@ -142,7 +142,7 @@ var always = []section{
 			"The seconds do not carry over to another machine. They depend on the speed and number of its cores, which the three nodes and all hosts share here, " +
 			"on the disk's sync time, because each boot is a raft write, and on the key type of the listener's certificate (P-256 here). They grow linearly with the number of hosts. " +
 			"A real TPM adds its own time to each host, but not to the queue. Signing certificates is not included.",
-		slices.Concat(herdFigures(1000), herdFigures(10_000), []named{{"plugin_rss_mib", plain("peak resident MiB of the plugin on any node")}}),
+		slices.Concat(herdMetrics(1000), herdMetrics(10_000), []namedMetric{{"plugin_rss_mib", noTarget("peak resident MiB of the plugin on any node")}}),
 	},
 	{
 		"A running fleet",
@@ -152,12 +152,12 @@ var always = []section{
 			"A full run stores 3,000 hosts without secrets and 1,000 with one shared secret. OpenBao restarts before each measurement, and each host comes only once, " +
 			"so that no host's records are cached, as in a very large fleet. The figures are therefore about CPU time: they do not show the memory that 100,000 stored hosts need, " +
 			"nor the cost of tidying expired certificates. The simulated hosts share the cores with OpenBao, so the capacities are lower bounds.",
-		[]named{
-			{"steady_check_in_requests", plain("requests of a check-in: CA chain, challenge, login, PKI role, and the certificate's record")},
-			{"steady_check_in_requests_secrets", plain("the same with one shared secret")},
-			{"steady_renewal_requests", plain("requests of a renewal with its report")},
-			{"steady_max_hosts", plain("hosts without secrets whose check-ins and renewals saturate this machine")},
-			{"steady_max_hosts_secrets", plain("the same for hosts with one shared secret")},
+		[]namedMetric{
+			{"steady_check_in_requests", noTarget("requests of a check-in: CA chain, challenge, login, PKI role, and the certificate's record")},
+			{"steady_check_in_requests_secrets", noTarget("the same with one shared secret")},
+			{"steady_renewal_requests", noTarget("requests of a renewal with its report")},
+			{"steady_max_hosts", noTarget("hosts without secrets whose check-ins and renewals saturate this machine")},
+			{"steady_max_hosts_secrets", noTarget("the same for hosts with one shared secret")},
 			{"steady_100000_share", atMost(0.5, "100,000 ÷ `steady_max_hosts`")},
 			{"steady_100000_cores", atMost(1, "cores that OpenBao and the plugin use at the request rate of 100,000 hosts without secrets, over 70 seconds (7 in a short run)")},
 		},
@@ -169,11 +169,11 @@ var always = []section{
 			"Memory is read from /proc/PID/status of one `omen-agent run` with one certificate, after it has renewed 100 times (20 in a short run), while it waits and the values have not changed for a second. " +
 			"The agent returns freed memory to the kernel before each wait, so it uses more during a renewal. " +
 			"Each renewal is caused by a changed `ttl` and SIGHUP; the benchmark advances the process's CLOCK_BOOTTIME to skip the minute between renewals.",
-		[]named{
+		[]namedMetric{
 			{"tpm_commands_renewal_default_1", atMost(7, "TPM commands of a renewal of one certificate, default settings")},
 			{"tpm_commands_renewal_default_4", atMost(12, "TPM commands of a renewal of four certificates, default settings")},
-			{"tpm_commands_unseal_default_1", plain("TPM commands of unsealing one key at boot, default settings")},
-			{"tpm_commands_unseal_default_4", plain("TPM commands of unsealing four keys at boot, default settings")},
+			{"tpm_commands_unseal_default_1", noTarget("TPM commands of unsealing one key at boot, default settings")},
+			{"tpm_commands_unseal_default_4", noTarget("TPM commands of unsealing four keys at boot, default settings")},
 			{"tpm_commands_renewal_file", atMost(1, `TPM commands of a renewal of four certificates, key = "file"`)},
 			{"tpm_commands_renewal_tpm", atMost(5, `TPM commands of a renewal of one certificate, key = "tpm" and a persistent storage root key`)},
 			{"reload_handshakes_refused", atMost(0, "handshakes that nginx refused to four clients while its certificate was renewed five times, default settings but a persistent storage root key")},
@@ -187,29 +187,29 @@ var always = []section{
 	{
 		"Services that restart",
 		"In a world of its own, with Keylime's own verifier and registrar: the longest time in which nobody completes a TLS handshake, while omen-agent renews the service's certificate (stop, start, probes) ÷ while the service is only stopped by TERM and started again. In turn.",
-		[]named{
+		[]namedMetric{
 			{"restart_over_bare_verifier", atMost(1.1, "the verifier")},
 			{"restart_over_bare_registrar", atMost(1.1, "the registrar")},
-			{"restart_seconds_verifier", plain("seconds without the verifier, of a renewal")},
-			{"restart_seconds_registrar", plain("seconds without the registrar, of a renewal")},
+			{"restart_seconds_verifier", noTarget("seconds without the verifier, of a renewal")},
+			{"restart_seconds_registrar", noTarget("seconds without the registrar, of a renewal")},
 		},
 	},
 	{
 		"Polling Keylime",
 		"omen-agent run polls a real verifier and registrar (SQLite) with 1,000 push agents, and reports to OpenBao, all on one machine. " +
 			"Each agent belongs to a host with attest and is attested. Polls alternate with downloads of the verifier's list (GET /v2.1/agents/?bulk=True).",
-		[]named{
+		[]namedMetric{
 			{"keylime_poll_over_list", atMost(2, "seconds of a poll ÷ seconds of the list")},
-			{"keylime_first_poll_over_list", plain("the same for the first poll after omen-agent starts")},
-			{"keylime_poll_seconds", plain("seconds of a poll")},
-			{"keylime_list_seconds", plain("seconds of the list")},
-			{"keylime_add_seconds", plain("seconds of the polls that add the 1,000 agents to the verifier")},
+			{"keylime_first_poll_over_list", noTarget("the same for the first poll after omen-agent starts")},
+			{"keylime_poll_seconds", noTarget("seconds of a poll")},
+			{"keylime_list_seconds", noTarget("seconds of the list")},
+			{"keylime_add_seconds", noTarget("seconds of the polls that add the 1,000 agents to the verifier")},
 		},
 	},
 	{
 		"The first hour",
 		"What the README says, typed on fresh machines with a real systemd, nginx and software TPMs: from an OpenBao that runs to certificates that nginx serves on two hosts. Installing the packages counts.",
-		[]named{
+		[]namedMetric{
 			{"first_host_commands", atMost(5, "commands typed until the first host serves, the server's part included")},
 			{"next_host_commands", atMost(0, "commands typed on a further host that ssh reaches")},
 			{"next_host_commands_no_ssh", atMost(2, "commands for one that ssh does not reach: the line by which hosts join, and the approval")},

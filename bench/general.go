@@ -16,17 +16,17 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// reloads is how often the certificate of a program that reloads is renewed.
-const reloads = 5
+// nginxRenewals is how often the certificate of a program that reloads is renewed.
+const nginxRenewals = 5
 
-// handshakers shake hands with it meanwhile.
-const handshakers = 4
+// handshakeClients shake hands with it meanwhile.
+const handshakeClients = 4
 
 const webAddress = testnet.SpireIP + ":8443"
 
-// webTables are two certificates of profile general: nginx's, and one whose key lives
+// webCertificatesTOML are two certificates of profile general: nginx's, and one whose key lives
 // in the TPM.
-const webTables = `
+const webCertificatesTOML = `
 [[certificate]]
 name = "web"
 profile = "general"
@@ -51,7 +51,7 @@ loads_tss2 = true
 folder = "/etc/web/resident"
 `
 
-const webServer = `worker_processes 2;
+const nginxConfig = `worker_processes 2;
 daemon off;
 pid /etc/web/nginx.pid;
 error_log /etc/web/error.log;
@@ -72,29 +72,29 @@ http {
 // measureGeneral measures what profile general promises: nginx refuses nobody while it
 // gets new certificates, and what a key in the TPM costs the TPM, with a persistent
 // storage root key.
-func measureGeneral(ctx context.Context, f map[string]float64, h *testnet.Host) (err error) {
+func measureGeneral(ctx context.Context, metrics map[string]float64, h *testnet.Host) (err error) {
 	if _, err := h.TPM.Persist(tpm2.TPMRHOwner, 0x81000001, tpm2.ECCSRKTemplate); err != nil {
 		return err
 	}
 	if _, err := h.Must(ctx, "install", "-d", "/etc/web/tmp"); err != nil {
 		return err
 	}
-	if err := h.WriteFile("/etc/web/nginx.conf", []byte(webServer), 0o644); err != nil {
+	if err := h.WriteFile("/etc/web/nginx.conf", []byte(nginxConfig), 0o644); err != nil {
 		return err
 	}
-	config := h.AgentTOML(stubbedCertificates("")) + webTables
+	config := h.AgentTOML(stubbedCertificates("")) + webCertificatesTOML
 	if err := h.WriteFile(testnet.AgentConfig, []byte(config), 0o644); err != nil {
 		return err
 	}
 	if err := renewOne(ctx, h, "resident"); err != nil { // finds the new storage root key
 		return err
 	}
-	f["tpm_commands_renewal_tpm"], err = countTPMCommands(ctx, h, func() error { return renewOne(ctx, h, "resident") })
+	metrics["tpm_commands_renewal_tpm"], err = countTPMCommands(ctx, h, func() error { return renewOne(ctx, h, "resident") })
 	if err != nil {
 		return err
 	}
-	refused, err := refusedByNginx(ctx, h)
-	f["reload_handshakes_refused"] = float64(refused)
+	refused, err := countFailedHandshakes(ctx, h)
+	metrics["reload_handshakes_refused"] = float64(refused)
 	return err
 }
 
@@ -103,7 +103,7 @@ func renewOne(ctx context.Context, h *testnet.Host, certificate string) error {
 	return err
 }
 
-func refusedByNginx(ctx context.Context, h *testnet.Host) (refused int64, err error) {
+func countFailedHandshakes(ctx context.Context, h *testnet.Host) (failed int64, err error) {
 	if err := renewOne(ctx, h, "web"); err != nil { // nginx needs one to start
 		return 0, err
 	}
@@ -115,47 +115,47 @@ func refusedByNginx(ctx context.Context, h *testnet.Host) (refused int64, err er
 	if err := nginx.Await(ctx, handshake); err != nil {
 		return 0, err
 	}
-	shaking, stop := context.WithCancel(ctx)
+	clientCtx, stop := context.WithCancel(ctx)
 	defer stop()
-	var count, wrong atomic.Int64
-	var crowd sync.WaitGroup
-	for range handshakers {
-		crowd.Go(func() {
-			for shaking.Err() == nil {
+	var attempts, failures atomic.Int64
+	var wg sync.WaitGroup
+	for range handshakeClients {
+		wg.Go(func() {
+			for clientCtx.Err() == nil {
 				if handshake(ctx) != nil {
-					wrong.Add(1)
+					failures.Add(1)
 				}
-				count.Add(1)
+				attempts.Add(1)
 			}
 		})
 	}
-	for range reloads {
+	for range nginxRenewals {
 		if err = renewOne(ctx, h, "web"); err != nil {
 			break
 		}
 	}
 	stop()
-	crowd.Wait()
-	if err == nil && count.Load() < 100 {
-		err = fmt.Errorf("%d handshakes are too few to say anything", count.Load())
+	wg.Wait()
+	if err == nil && attempts.Load() < 100 {
+		err = fmt.Errorf("%d handshakes are too few to say anything", attempts.Load())
 	}
-	return wrong.Load(), err
+	return failures.Load(), err
 }
 
 // handshake tries one with nginx.
 func handshake(ctx context.Context) error {
-	connection, err := dial(ctx, webAddress, 10*time.Second)
+	conn, err := dial(ctx, webAddress, 10*time.Second)
 	if err != nil {
 		return err
 	}
-	return connection.Close()
+	return conn.Close()
 }
 
 // dial makes one handshake. Whose certificate it is does not matter: omen-agent's own
 // probes look at that.
-func dial(ctx context.Context, address string, limit time.Duration) (net.Conn, error) {
-	dialing, cancel := context.WithTimeout(ctx, limit)
+func dial(ctx context.Context, address string, timeout time.Duration) (net.Conn, error) {
+	dialCtx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	dialer := tls.Dialer{Config: &tls.Config{MinVersion: tls.VersionTLS12, InsecureSkipVerify: true}} //nolint:gosec // nothing is sent
-	return dialer.DialContext(dialing, "tcp", address)
+	return dialer.DialContext(dialCtx, "tcp", address)
 }

@@ -23,8 +23,8 @@ import (
 // figures includes a restart, and the real services take seconds for each one. The
 // group "services" measures those restarts.
 const (
-	stubArgument = "keylime-stub" // makes this program the stub
-	stubProgram  = "/usr/bin/keylime-stub"
+	stubSubcommand = "keylime-stub" // makes this program the stub
+	stubProgram    = "/usr/bin/keylime-stub"
 
 	registrarPlainAddress = testnet.SpireIP + ":8890"
 )
@@ -36,7 +36,7 @@ func stubbedCertificates(key string) []testnet.Certificate {
 	for i, c := range certificates {
 		certificates[i].Key = key
 		if c.Service != nil {
-			c.Service.Start = []string{stubProgram, stubArgument, c.Name, c.Service.Probe}
+			c.Service.Start = []string{stubProgram, stubSubcommand, c.Name, c.Service.Probe}
 		}
 	}
 	return certificates
@@ -79,7 +79,7 @@ func serveStub(name, address string) error {
 		defer listener.Close() //nolint:errcheck // it accepts no connection
 	}
 	server := &http.Server{
-		Addr: address, Handler: http.HandlerFunc(answerProbe), ReadHeaderTimeout: 10 * time.Second,
+		Addr: address, Handler: http.HandlerFunc(handleProbe), ReadHeaderTimeout: 10 * time.Second,
 		TLSConfig: &tls.Config{
 			Certificates: []tls.Certificate{pair}, ClientCAs: clientCAs, ClientAuth: tls.VerifyClientCertIfGiven, MinVersion: tls.VersionTLS12,
 		},
@@ -87,8 +87,8 @@ func serveStub(name, address string) error {
 	return server.ListenAndServeTLS("", "")
 }
 
-// answerProbe serves the API version to everyone, and other paths only with a client certificate.
-func answerProbe(w http.ResponseWriter, r *http.Request) {
+// handleProbe serves the API version to everyone, and other paths only with a client certificate.
+func handleProbe(w http.ResponseWriter, r *http.Request) {
 	if r.URL.Path != "/version" && len(r.TLS.VerifiedChains) == 0 {
 		w.WriteHeader(http.StatusForbidden)
 		return

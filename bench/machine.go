@@ -18,24 +18,24 @@ import (
 	"funlab.casa/omen/internal/testutil/baotest"
 )
 
-// machine says where and with what was measured.
-func machine(ctx context.Context, dir string) string {
+// describeMachine says where and with what was measured.
+func describeMachine(ctx context.Context, dir string) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s, %d cores of %s, Linux %s, %s", time.Now().UTC().Format(time.DateOnly),
-		runtime.NumCPU(), processor(), kernel(), runtime.Version())
+		runtime.NumCPU(), cpuModel(), kernelRelease(), runtime.Version())
 	if bao, err := baotest.FindBao(); err == nil {
 		if version, err := exec.CommandContext(ctx, bao, "version").Output(); err == nil {
 			fmt.Fprintf(&b, ", %s", strings.Join(strings.Fields(string(version))[:2], " "))
 		}
 	}
-	if sync, err := syncTime(dir); err == nil {
-		fmt.Fprintf(&b, ", a disk that syncs 4 KiB in %.2f ms (median)", sync.Seconds()*1000)
+	if latency, err := measureSyncLatency(dir); err == nil {
+		fmt.Fprintf(&b, ", a disk that syncs 4 KiB in %.2f ms (median)", latency.Seconds()*1000)
 	}
 	b.WriteString(".\n")
 	return b.String()
 }
 
-func processor() string {
+func cpuModel() string {
 	info, err := os.ReadFile("/proc/cpuinfo")
 	if err != nil {
 		return runtime.GOARCH
@@ -48,7 +48,7 @@ func processor() string {
 	return runtime.GOARCH
 }
 
-func kernel() string {
+func kernelRelease() string {
 	var name unix.Utsname
 	if err := unix.Uname(&name); err != nil {
 		return "unknown"
@@ -56,15 +56,15 @@ func kernel() string {
 	return unix.ByteSliceToString(name.Release[:])
 }
 
-// syncTime is how long the disk takes to make one page durable: what a service
+// measureSyncLatency is how long the disk takes to make one page durable: what a service
 // token costs depends on it, a batch token's does not.
-func syncTime(dir string) (time.Duration, error) {
-	place, err := os.MkdirTemp(dir, "omen-bench-")
+func measureSyncLatency(dir string) (time.Duration, error) {
+	tmpDir, err := os.MkdirTemp(dir, "omen-bench-")
 	if err != nil {
 		return 0, err
 	}
-	defer func() { _ = os.RemoveAll(place) }()
-	file, err := os.Create(filepath.Join(place, "page"))
+	defer func() { _ = os.RemoveAll(tmpDir) }()
+	file, err := os.Create(filepath.Join(tmpDir, "page"))
 	if err != nil {
 		return 0, err
 	}
@@ -74,11 +74,11 @@ func syncTime(dir string) (time.Duration, error) {
 		if _, err := file.WriteAt(page, int64(i%32)*4096); err != nil {
 			return 0, err
 		}
-		began := time.Now()
+		start := time.Now()
 		if err := unix.Fdatasync(int(file.Fd())); err != nil {
 			return 0, err
 		}
-		times[i] = time.Since(began)
+		times[i] = time.Since(start)
 	}
 	slices.Sort(times)
 	return times[len(times)/2], nil

@@ -17,31 +17,31 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// limit is how long everything may take together.
-const limit = 90 * time.Minute
+// totalTimeout is how long everything may take together.
+const totalTimeout = 90 * time.Minute
 
 func main() {
 	switch {
 	case len(os.Args) == 4 && os.Args[1] == "bare":
-		os.Exit(bare(os.Args[2], os.Args[3]))
-	case len(os.Args) == 4 && os.Args[1] == stubArgument:
-		os.Exit(report(serveStub(os.Args[2], os.Args[3])))
+		os.Exit(baselineMain(os.Args[2], os.Args[3]))
+	case len(os.Args) == 4 && os.Args[1] == stubSubcommand:
+		os.Exit(exitCode(serveStub(os.Args[2], os.Args[3])))
 	case len(os.Args) == 5 && os.Args[1] == "restart":
-		os.Exit(bareRestart(os.Args[2], os.Args[3], os.Args[4]))
+		os.Exit(restartMain(os.Args[2], os.Args[3], os.Args[4]))
 	case len(os.Args) == 3 && os.Args[1] == steady.TraceCommand:
-		os.Exit(report(steady.TraceThisHost(context.Background(), os.Args[2], os.Stdout)))
-	case len(os.Args) == 2 && parts[os.Args[1]] != nil:
+		os.Exit(exitCode(steady.TraceThisHost(context.Background(), os.Args[2], os.Stdout)))
+	case len(os.Args) == 2 && networkBenchmarks[os.Args[1]] != nil:
 		code, done := testnet.Enter()
 		if !done {
-			code = report(inside(os.Args[1]))
+			code = exitCode(runNetworkBenchmark(os.Args[1]))
 		}
 		os.Exit(code)
 	default:
-		os.Exit(report(measure()))
+		os.Exit(exitCode(runBenchmarks()))
 	}
 }
 
-func report(err error) int {
+func exitCode(err error) int {
 	if err == nil {
 		return 0
 	}
@@ -49,63 +49,63 @@ func report(err error) int {
 	return 1
 }
 
-func measure() error {
+func runBenchmarks() error {
 	short := flag.Bool("short", false, "fewer pairs and hosts; print, and write no file")
-	only := flag.String("only", "", "groups to measure, comma-separated, of "+names()+"; print, and write no file")
+	only := flag.String("only", "", "groups to measure, comma-separated, of "+groupNames()+"; print, and write no file")
 	update := flag.Bool("update", false, "with -only: write the files, too, and keep there what was not measured")
 	dir := flag.String("dir", "", "where the servers keep their data; the system's directory for temporary files by default")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	ctx, cancel := context.WithTimeout(ctx, limit)
+	ctx, cancel := context.WithTimeout(ctx, totalTimeout)
 	defer cancel()
 	b, err := newBench(*short, *dir)
 	if err != nil {
 		return err
 	}
 	defer b.Close()
-	chosen, err := choose(*only)
+	selected, err := selectGroups(*only)
 	if err != nil {
 		return err
 	}
 	if *short && *only == "" {
-		chosen = slices.DeleteFunc(chosen, func(g group) bool { return g.fullOnly })
+		selected = slices.DeleteFunc(selected, func(g group) bool { return g.fullOnly })
 	}
 	if *update {
-		if err := b.recall(chosen); err != nil {
+		if err := b.loadPreviousResults(selected); err != nil {
 			return err
 		}
 	}
-	failed := b.run(ctx, chosen)
-	page := b.page(ctx)
-	fmt.Print(page)
-	if failed != nil || *short || *only != "" && !*update {
-		return failed
+	runErr := b.run(ctx, selected)
+	markdown := b.renderMarkdown(ctx)
+	fmt.Print(markdown)
+	if runErr != nil || *short || *only != "" && !*update {
+		return runErr
 	}
-	return b.write(page)
+	return b.writeResults(markdown)
 }
 
-// choose finds groups by their names; no names are all that need not be asked for.
-func choose(only string) ([]group, error) {
-	var chosen []group
+// selectGroups finds groups by their names; no names are all that need not be asked for.
+func selectGroups(only string) ([]group, error) {
+	var selected []group
 	if only == "" {
 		for _, g := range groups {
-			if !g.asked {
-				chosen = append(chosen, g)
+			if !g.optIn {
+				selected = append(selected, g)
 			}
 		}
-		return chosen, nil
+		return selected, nil
 	}
 	for name := range strings.SplitSeq(only, ",") {
 		found := false
 		for _, g := range groups {
 			if g.name == name {
-				chosen, found = append(chosen, g), true
+				selected, found = append(selected, g), true
 			}
 		}
 		if !found {
-			return nil, fmt.Errorf("no group is called %q: they are %s", name, names())
+			return nil, fmt.Errorf("no group is called %q: they are %s", name, groupNames())
 		}
 	}
-	return chosen, nil
+	return selected, nil
 }

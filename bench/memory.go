@@ -34,7 +34,7 @@ type memoryUsage struct {
 
 // measureMemory starts omen-agent run, has that process renew n times, and reads its
 // memory while it waits for the next renewal.
-func measureMemory(ctx context.Context, f map[string]float64, h *testnet.Host, n int) (err error) {
+func measureMemory(ctx context.Context, metrics map[string]float64, h *testnet.Host, n int) (err error) {
 	if err := changeTTL(h, 0); err != nil {
 		return err
 	}
@@ -46,13 +46,13 @@ func measureMemory(ctx context.Context, f map[string]float64, h *testnet.Host, n
 	if err != nil {
 		return err
 	}
-	serving, stopServing := context.WithCancel(ctx)
-	served := make(chan error, 1)
-	go func() { served <- clock.serve(serving) }()
+	serveCtx, stopServing := context.WithCancel(ctx)
+	serveDone := make(chan error, 1)
+	go func() { serveDone <- clock.serve(serveCtx) }()
 	defer func() {
 		_, stopErr := daemon.Terminate(ctx)
 		stopServing()
-		serveErr := <-served
+		serveErr := <-serveDone
 		err = errors.Join(err, stopErr, serveErr)
 	}()
 	if err := driveRenewals(ctx, h, daemon, clock, n); err != nil {
@@ -62,15 +62,15 @@ func measureMemory(ctx context.Context, f map[string]float64, h *testnet.Host, n
 	if err != nil {
 		return err
 	}
-	f["agent_private_mib"] = float64(usage.private) / 1024
-	f["agent_resident_mib"] = float64(usage.resident) / 1024
+	metrics["agent_private_mib"] = float64(usage.private) / 1024
+	metrics["agent_resident_mib"] = float64(usage.resident) / 1024
 	return nil
 }
 
 // driveRenewals waits for the daemon's first renewal, and causes n-1 more.
 func driveRenewals(ctx context.Context, h *testnet.Host, daemon *testnet.Daemon, clock *bootClock, n int) error {
 	for done := 1; done < n; done++ {
-		if err := awaitRenewals(ctx, h, done); err != nil {
+		if err := waitForRenewals(ctx, h, done); err != nil {
 			return err
 		}
 		if err := changeTTL(h, done); err != nil {
@@ -81,7 +81,7 @@ func driveRenewals(ctx context.Context, h *testnet.Host, daemon *testnet.Daemon,
 			return err
 		}
 	}
-	return awaitRenewals(ctx, h, n)
+	return waitForRenewals(ctx, h, n)
 }
 
 // changeTTL writes an agent.toml whose ttl differs for each round, which makes a renewal due.
@@ -95,8 +95,8 @@ func changeTTL(h *testnet.Host, round int) error {
 	return os.Rename(h.Root()+next, h.Root()+testnet.AgentConfig)
 }
 
-// awaitRenewals waits until the daemon has logged n successful renewals.
-func awaitRenewals(ctx context.Context, h *testnet.Host, n int) error {
+// waitForRenewals waits until the daemon has logged n successful renewals.
+func waitForRenewals(ctx context.Context, h *testnet.Host, n int) error {
 	ctx, cancel := context.WithTimeout(ctx, agentTimeout)
 	defer cancel()
 	return wait.Poll(ctx, func(context.Context) error {

@@ -13,73 +13,73 @@ import (
 	"strings"
 )
 
-// write writes both forms of the results below the module.
-func (b *bench) write(page string) error {
-	text, err := json.MarshalIndent(b.figures, "", "  ")
+// writeResults writes both forms of the results below the module.
+func (b *bench) writeResults(markdown string) error {
+	data, err := json.MarshalIndent(b.metrics, "", "  ")
 	if err != nil {
 		return err
 	}
 	dir := filepath.Join(b.tools.Module, "bench")
-	if err := os.WriteFile(filepath.Join(dir, "results.json"), append(text, '\n'), 0o644); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, "results.json"), append(data, '\n'), 0o644); err != nil {
 		return err
 	}
-	return os.WriteFile(filepath.Join(dir, "RESULTS.md"), []byte(page), 0o644)
+	return os.WriteFile(filepath.Join(dir, "RESULTS.md"), []byte(markdown), 0o644)
 }
 
-// recall takes the figures of the run before, and says which groups they are of.
-func (b *bench) recall(measured []group) error {
-	text, err := os.ReadFile(filepath.Join(b.tools.Module, "bench", "results.json"))
+// loadPreviousResults takes the figures of the run before, and says which groups they are of.
+func (b *bench) loadPreviousResults(measured []group) error {
+	data, err := os.ReadFile(filepath.Join(b.tools.Module, "bench", "results.json"))
 	if err != nil {
 		return err
 	}
-	var kept []string
+	var reused []string
 	for _, g := range groups {
-		if !g.asked && !slices.ContainsFunc(measured, func(m group) bool { return m.name == g.name }) {
-			kept = append(kept, g.name)
+		if !g.optIn && !slices.ContainsFunc(measured, func(m group) bool { return m.name == g.name }) {
+			reused = append(reused, g.name)
 		}
 	}
-	if len(kept) > 0 {
-		b.remarks = append(b.remarks, "of an earlier run: "+strings.Join(kept, ", "))
+	if len(reused) > 0 {
+		b.notes = append(b.notes, "of an earlier run: "+strings.Join(reused, ", "))
 	}
-	return json.Unmarshal(text, &b.figures)
+	return json.Unmarshal(data, &b.metrics)
 }
 
-// page is the results for people.
-func (b *bench) page(ctx context.Context) string {
-	var page strings.Builder
-	page.WriteString("# Measurements\n\n")
-	page.WriteString(machine(ctx, b.data))
-	page.WriteString("\nRepeat with `make bench`, or a part of it in minutes with `make bench-short`. " +
+// renderMarkdown is the results for people.
+func (b *bench) renderMarkdown(ctx context.Context) string {
+	var out strings.Builder
+	out.WriteString("# Measurements\n\n")
+	out.WriteString(describeMachine(ctx, b.dataDir))
+	out.WriteString("\nRepeat with `make bench`, or a part of it in minutes with `make bench-short`. " +
 		"Each ratio is the median of pairs taken in turn in one run; absolute figures belong to this machine.\n")
 	if b.short {
-		page.WriteString("\nThis was a short run: fewer groups, pairs and hosts. Its ratios vary more than those of a full run.\n")
+		out.WriteString("\nThis was a short run: fewer groups, pairs and hosts. Its ratios vary more than those of a full run.\n")
 	}
 	for _, s := range sections {
-		b.table(&page, s)
+		b.writeTable(&out, s)
 	}
-	if len(b.remarks) > 0 {
-		page.WriteString("\n## Beside the figures\n\n")
+	if len(b.notes) > 0 {
+		out.WriteString("\n## Beside the figures\n\n")
 	}
-	for _, line := range b.remarks {
-		fmt.Fprintf(&page, "- %s\n", line)
+	for _, line := range b.notes {
+		fmt.Fprintf(&out, "- %s\n", line)
 	}
-	return page.String()
+	return out.String()
 }
 
-func (b *bench) table(page *strings.Builder, s section) {
-	head := fmt.Sprintf("\n## %s\n\n%s\n\n| figure | value | wanted | meaning |\n|---|---|---|---|\n", s.title, s.intro)
-	for _, f := range s.figures {
-		value, measured := b.figures[f.name]
+func (b *bench) writeTable(out *strings.Builder, s section) {
+	header := fmt.Sprintf("\n## %s\n\n%s\n\n| figure | value | wanted | meaning |\n|---|---|---|---|\n", s.title, s.intro)
+	for _, m := range s.metrics {
+		value, measured := b.metrics[m.name]
 		if !measured {
 			continue
 		}
-		fmt.Fprintf(page, "%s| `%s` | %s | %s | %s |\n", head, f.name, format(value), f.wanted(value), f.about)
-		head = ""
+		fmt.Fprintf(out, "%s| `%s` | %s | %s | %s |\n", header, m.name, formatValue(value), m.formatTarget(value), m.description)
+		header = ""
 	}
 }
 
-// format rounds a value to three significant digits, without an exponent.
-func format(value float64) string {
+// formatValue rounds a value to three significant digits, without an exponent.
+func formatValue(value float64) string {
 	rounded, err := strconv.ParseFloat(fmt.Sprintf("%.3g", value), 64)
 	if err != nil {
 		return fmt.Sprint(value)
@@ -87,18 +87,18 @@ func format(value float64) string {
 	return strconv.FormatFloat(rounded, 'f', -1, 64)
 }
 
-// wanted is the bound of a figure and whether its value is within.
-func (f figure) wanted(value float64) string {
+// formatTarget is the bound of a figure and whether its value is within.
+func (m metric) formatTarget(value float64) string {
 	verdict := "met"
-	if !f.met(value) {
+	if !m.meetsTarget(value) {
 		verdict = "**missed**"
 	}
 	switch {
-	case !f.bounded():
+	case !m.hasTarget():
 		return ""
-	case f.least > 0:
-		return fmt.Sprintf("≥ %g: %s", f.least, verdict)
+	case m.min > 0:
+		return fmt.Sprintf("≥ %g: %s", m.min, verdict)
 	default:
-		return fmt.Sprintf("≤ %g: %s", f.most, verdict)
+		return fmt.Sprintf("≤ %g: %s", m.max, verdict)
 	}
 }

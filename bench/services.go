@@ -13,16 +13,16 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// servicesPart is the argument with which this program measures restarts, in a world
+// servicesSubcommand is the argument with which this program measures restarts, in a world
 // of its own.
-const servicesPart = "services"
+const servicesSubcommand = "services"
 
 // restartPairs is how often a renewal and a bare restart are timed in turn, for each
 // service.
 const restartPairs = 5
 
-// limitOfOutage is more than any restart takes that is worth measuring.
-const limitOfOutage = time.Minute
+// maxOutage is more than any restart takes that is worth measuring.
+const maxOutage = time.Minute
 
 // keylimeService is one whose interruption is measured.
 type keylimeService struct{ certificate, program, port, pidFile, log string }
@@ -32,28 +32,28 @@ var keylimeServices = []keylimeService{
 	{"registrar", "/usr/bin/keylime_registrar", "8891", "/run/omen-agent/registrar.pid", "/var/log/keylime/registrar.log"},
 }
 
-// restarts times, for each service, how long nobody gets through a handshake while
+// measureRestarts times, for each service, how long nobody gets through a handshake while
 // its certificate is renewed, and while it is only restarted.
-func restarts(ctx context.Context, h *testnet.Host) (map[string]float64, error) {
-	f := map[string]float64{}
+func measureRestarts(ctx context.Context, h *testnet.Host) (map[string]float64, error) {
+	metrics := map[string]float64{}
 	for _, s := range keylimeServices {
 		var ratios, seconds []float64
 		for range restartPairs {
-			renewal, err := s.interruption(ctx, h, s.renew)
+			renewal, err := s.measureOutage(ctx, h, s.renew)
 			if err != nil {
 				return nil, fmt.Errorf("renew %s: %w", s.certificate, err)
 			}
-			bare, err := s.interruption(ctx, h, s.restart)
+			baseline, err := s.measureOutage(ctx, h, s.restart)
 			if err != nil {
 				return nil, fmt.Errorf("restart %s: %w", s.certificate, err)
 			}
-			ratios = append(ratios, renewal.Seconds()/bare.Seconds())
+			ratios = append(ratios, renewal.Seconds()/baseline.Seconds())
 			seconds = append(seconds, renewal.Seconds())
 		}
-		f["restart_over_bare_"+s.certificate] = load.Median(ratios)
-		f["restart_seconds_"+s.certificate] = load.Median(seconds)
+		metrics["restart_over_bare_"+s.certificate] = load.Median(ratios)
+		metrics["restart_seconds_"+s.certificate] = load.Median(seconds)
 	}
-	return f, nil
+	return metrics, nil
 }
 
 func (s keylimeService) renew(ctx context.Context, h *testnet.Host) error {
@@ -71,76 +71,76 @@ func (s keylimeService) restart(ctx context.Context, h *testnet.Host) error {
 	return err
 }
 
-// interruption is the longest time between two handshakes that were completed, from
+// measureOutage is the longest time between two handshakes that were completed, from
 // before act to after it.
-func (s keylimeService) interruption(ctx context.Context, h *testnet.Host, act func(context.Context, *testnet.Host) error) (time.Duration, error) {
-	ctx, cancel := context.WithTimeout(ctx, 2*limitOfOutage)
+func (s keylimeService) measureOutage(ctx context.Context, h *testnet.Host, action func(context.Context, *testnet.Host) error) (time.Duration, error) {
+	ctx, cancel := context.WithTimeout(ctx, 2*maxOutage)
 	defer cancel()
-	w := &watch{address: h.IP + ":" + s.port}
-	if err := w.until(ctx, time.Now()); err != nil { // it serves
+	monitor := &outageMonitor{address: h.IP + ":" + s.port}
+	if err := monitor.waitForHandshakeAfter(ctx, time.Now()); err != nil { // it serves
 		return 0, err
 	}
 	done := make(chan error, 1)
-	watching, stop := context.WithCancel(ctx)
+	monitorCtx, stop := context.WithCancel(ctx)
 	defer stop()
-	go func() { done <- w.keep(watching) }()
-	err := act(ctx, h)
-	back := time.Now()
+	go func() { done <- monitor.run(monitorCtx) }()
+	err := action(ctx, h)
+	actionDone := time.Now()
 	stop()
 	if err = errors.Join(err, <-done); err != nil {
 		return 0, err
 	}
-	return w.longest, w.until(ctx, back)
+	return monitor.longestGap, monitor.waitForHandshakeAfter(ctx, actionDone)
 }
 
-// watch completes one handshake after the other.
-type watch struct {
-	address string
-	last    time.Time
-	longest time.Duration
+// outageMonitor completes one handshake after the other.
+type outageMonitor struct {
+	address     string
+	lastSuccess time.Time
+	longestGap  time.Duration
 }
 
-// keep goes on until ctx ends.
-func (w *watch) keep(ctx context.Context) error {
+// run goes on until ctx ends.
+func (m *outageMonitor) run(ctx context.Context) error {
 	for ctx.Err() == nil {
-		if err := w.once(context.WithoutCancel(ctx)); err != nil {
+		if err := m.tryHandshake(context.WithoutCancel(ctx)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// until goes on until a handshake was completed after a time.
-func (w *watch) until(ctx context.Context, after time.Time) error {
-	for !w.last.After(after) {
-		if err := errors.Join(ctx.Err(), w.once(ctx)); err != nil {
+// waitForHandshakeAfter goes on until a handshake was completed after a time.
+func (m *outageMonitor) waitForHandshakeAfter(ctx context.Context, after time.Time) error {
+	for !m.lastSuccess.After(after) {
+		if err := errors.Join(ctx.Err(), m.tryHandshake(ctx)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// poll is how often is tried: a hundredth of the shortest interruption.
-const poll = 10 * time.Millisecond
+// retryInterval is how often is tried: a hundredth of the shortest interruption.
+const retryInterval = 10 * time.Millisecond
 
-// once tries one handshake.
-func (w *watch) once(ctx context.Context) error {
-	connection, err := dial(ctx, w.address, time.Second)
+// tryHandshake tries one handshake.
+func (m *outageMonitor) tryHandshake(ctx context.Context) error {
+	conn, err := dial(ctx, m.address, time.Second)
 	now := time.Now()
 	if err == nil {
-		if !w.last.IsZero() {
-			w.longest = max(w.longest, now.Sub(w.last))
+		if !m.lastSuccess.IsZero() {
+			m.longestGap = max(m.longestGap, now.Sub(m.lastSuccess))
 		}
-		w.last = now
-		connection.Close() // it may be cut off already: the service stops
+		m.lastSuccess = now
+		conn.Close() // it may be cut off already: the service stops
 		return nil
 	}
-	if !w.last.IsZero() && now.Sub(w.last) > limitOfOutage {
-		return fmt.Errorf("%s does not come back: %w", w.address, err)
+	if !m.lastSuccess.IsZero() && now.Sub(m.lastSuccess) > maxOutage {
+		return fmt.Errorf("%s does not come back: %w", m.address, err)
 	}
 	select {
 	case <-ctx.Done():
-	case <-time.After(poll):
+	case <-time.After(retryInterval):
 	}
 	return nil
 }

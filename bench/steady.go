@@ -9,21 +9,21 @@ import (
 	"funlab.casa/omen/internal/testutil/scenarios"
 )
 
-// tracePart is the argument with which this program records the agent's requests in a world.
-const tracePart = "trace"
+// traceSubcommand is the argument with which this program records the agent's requests in a world.
+const traceSubcommand = "trace"
 
 func traceAgent(ctx context.Context, s *scenarios.Story) (map[string]float64, error) {
 	return steady.TraceAgent(ctx, s.World)
 }
 
-// steadyState records the requests of the real agent, and then has a simulated fleet send them.
-func steadyState(ctx context.Context, b *bench) (map[string]float64, error) {
-	trace, err := inWorld(ctx, b, tracePart)
+// measureSteadyState records the requests of the real agent, and then has a simulated fleet send them.
+func measureSteadyState(ctx context.Context, b *bench) (map[string]float64, error) {
+	trace, err := runInTestNetwork(ctx, b, traceSubcommand)
 	if err != nil {
 		return nil, err
 	}
 	return steady.Measure(ctx, steady.Options{
-		Plugin: b.tpm(), Version: b.version, Parent: b.data, Agent: trace, Report: b.remark,
-		Hosts: b.pick(3000, 300), HostsWithSecrets: b.pick(1000, 100), Rounds: b.pick(3, 1),
+		Plugin: b.tpmPluginPath(), Version: b.version, Parent: b.dataDir, Agent: trace, Report: b.notef,
+		Hosts: b.fullOrShort(3000, 300), HostsWithSecrets: b.fullOrShort(1000, 100), Rounds: b.fullOrShort(3, 1),
 	})
 }

@@ -47,14 +47,14 @@ func countTPMCommands(ctx context.Context, h *testnet.Host, run func() error) (f
 
 // measureSealedKeys counts the TPM commands of a renewal and of unsealing at boot. The
 // host has renewed its n certificates before, with default settings.
-func measureSealedKeys(ctx context.Context, f map[string]float64, h *testnet.Host, n int) (err error) {
-	f[fmt.Sprintf("tpm_commands_renewal_default_%d", n)], err = countTPMCommands(ctx, h, func() error {
+func measureSealedKeys(ctx context.Context, metrics map[string]float64, h *testnet.Host, n int) (err error) {
+	metrics[fmt.Sprintf("tpm_commands_renewal_default_%d", n)], err = countTPMCommands(ctx, h, func() error {
 		return renewAll(ctx, h, n)
 	})
 	if err != nil {
 		return err
 	}
-	f[fmt.Sprintf("tpm_commands_unseal_default_%d", n)], err = countTPMCommands(ctx, h, func() error {
+	metrics[fmt.Sprintf("tpm_commands_unseal_default_%d", n)], err = countTPMCommands(ctx, h, func() error {
 		return unsealAsAtBoot(ctx, h, n)
 	})
 	return err

@@ -47,8 +47,8 @@ func writeFiles(t *testing.T, files map[string]string) string {
 	return dir
 }
 
-// database writes a vulnerability database with one advisory and returns its URL.
-func database(t *testing.T, fixed string) string {
+// writeDatabase writes a vulnerability database with one advisory and returns its URL.
+func writeDatabase(t *testing.T, fixed string) string {
 	t.Helper()
 	return "file://" + writeFiles(t, map[string]string{
 		"index/db.json":        `{"modified": "2026-01-01T00:00:00Z"}`,
@@ -57,9 +57,9 @@ func database(t *testing.T, fixed string) string {
 	})
 }
 
-// smallCheckout has the real Makefile, script and modules, with one small program in each module.
+// newMinimalCheckout has the real Makefile, script and modules, with one small program in each module.
 // Analyzing the real code takes minutes.
-func smallCheckout(t *testing.T) string {
+func newMinimalCheckout(t *testing.T) string {
 	t.Helper()
 	dir := writeFiles(t, map[string]string{"main.go": program, "tools/main.go": program, "bench/main.go": program})
 	copyFiles := exec.CommandContext(t.Context(), "cp", "--parents", "-t", dir,
@@ -80,7 +80,7 @@ func TestVulncheck(t *testing.T) {
 	stopped.Close()
 
 	const modules = 3
-	checkout := smallCheckout(t)
+	checkout := newMinimalCheckout(t)
 	for _, tt := range []struct {
 		name, database string
 		pass           bool
@@ -91,8 +91,8 @@ func TestVulncheck(t *testing.T) {
 		{"unavailable server", unavailable.URL, false, "was not checked", 1},
 		{"missing directory", "file://" + t.TempDir() + "/missing", false, "is not a vulnerability database", 1},
 		{"empty directory", "file://" + t.TempDir(), false, "is not a vulnerability database", 1},
-		{"fixed", database(t, "1.1.0"), true, "No vulnerabilities found", modules},
-		{"vulnerable", database(t, "1.999.0"), false, "Vulnerability #1: GO-0000-0001", modules},
+		{"fixed", writeDatabase(t, "1.1.0"), true, "No vulnerabilities found", modules},
+		{"vulnerable", writeDatabase(t, "1.999.0"), false, "Vulnerability #1: GO-0000-0001", modules},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			output, err := exec.CommandContext(t.Context(), "make", "-C", checkout, "vulncheck", "VERSION=v1.2.3", "VULNDB="+tt.database).CombinedOutput()

@@ -19,15 +19,15 @@ import (
 
 // A fleet is all hosts and the cluster that knows them.
 type fleet struct {
-	cluster *baotest.Cluster
-	leader  *baotest.Node
-	vendor  string // PEM
-	hosts   []*host
+	cluster   *baotest.Cluster
+	leader    *baotest.Node
+	vendorPEM string // PEM
+	hosts     []*host
 }
 
-// multiplier of raft's time-outs, twice OpenBao's own: three nodes and ten
+// raftMultiplier of raft's time-outs, twice OpenBao's own: three nodes and ten
 // thousand callers share the machine's processors.
-const multiplier = 10
+const raftMultiplier = 10
 
 // newFleet makes the hosts, which nobody has heard of yet, and starts three nodes.
 func newFleet(ctx context.Context, o Options) (*fleet, error) {
@@ -35,13 +35,13 @@ func newFleet(ctx context.Context, o Options) (*fleet, error) {
 	if err != nil {
 		return nil, err
 	}
-	f := &fleet{vendor: vendor.PEM(), hosts: make([]*host, o.Hosts)}
-	wires := make(chan struct{}, maxConnecting)
+	f := &fleet{vendorPEM: vendor.PEM(), hosts: make([]*host, o.Hosts)}
+	connectSlots := make(chan struct{}, maxConnecting)
 	group := errgroup.Group{}
 	group.SetLimit(runtime.NumCPU())
 	for i := range f.hosts {
 		group.Go(func() (err error) {
-			f.hosts[i] = &host{name: fmt.Sprintf("bench-%05d", i), wires: wires}
+			f.hosts[i] = &host{name: fmt.Sprintf("bench-%05d", i), connectSlots: connectSlots}
 			f.hosts[i].tpm, err = attacker.NewTPM(vendor, attacker.P256)
 			return err
 		})
@@ -49,21 +49,21 @@ func newFleet(ctx context.Context, o Options) (*fleet, error) {
 	if err := group.Wait(); err != nil {
 		return nil, err
 	}
-	f.cluster, err = baotest.Start(ctx, baotest.Config{Parent: o.Parent, LogLevel: "warn", Multiplier: multiplier, Plugins: []baotest.Plugin{
+	f.cluster, err = baotest.Start(ctx, baotest.Config{Parent: o.Parent, LogLevel: "warn", Multiplier: raftMultiplier, Plugins: []baotest.Plugin{
 		{Name: "tpm", Version: o.Version, Binary: o.Plugin},
 	}})
 	if err != nil {
 		return nil, err
 	}
-	if err := f.introduce(ctx); err != nil {
+	if err := f.createClients(ctx); err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
 	return f, nil
 }
 
-// introduce gives each host a client. Hosts prefer different nodes, as a fleet does
+// createClients gives each host a client. Hosts prefer different nodes, as a fleet does
 // whose configurations list them in different orders.
-func (f *fleet) introduce(ctx context.Context) (err error) {
+func (f *fleet) createClients(ctx context.Context) (err error) {
 	if f.leader, err = f.cluster.Leader(ctx); err != nil {
 		return err
 	}
@@ -71,7 +71,7 @@ func (f *fleet) introduce(ctx context.Context) (err error) {
 	for i, h := range f.hosts {
 		first := i % len(addresses)
 		h.client, err = bao.New(bao.Config{
-			Addresses: slices.Concat(addresses[first:], addresses[:first]), CAFile: f.cluster.CAFile, AuthPath: path,
+			Addresses: slices.Concat(addresses[first:], addresses[:first]), CAFile: f.cluster.CAFile, AuthPath: authPath,
 		})
 		if err != nil {
 			return err
@@ -88,25 +88,25 @@ const importSize = 1000
 
 // enrol makes the mount and lists all hosts.
 func (f *fleet) enrol(ctx context.Context) error {
-	if err := f.mount(ctx); err != nil {
+	if err := f.mountAuthMethod(ctx); err != nil {
 		return err
 	}
-	for part := range slices.Chunk(f.hosts, importSize) {
-		if err := f.list(ctx, part); err != nil {
+	for batch := range slices.Chunk(f.hosts, importSize) {
+		if err := f.importHosts(ctx, batch); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// pin has each host log in once, however often it has to try.
-func (f *fleet) pin(ctx context.Context) error {
+// pinAKs has each host log in once, however often it has to try.
+func (f *fleet) pinAKs(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(32)
 	for _, h := range f.hosts {
 		group.Go(func() error {
 			defer h.client.Close()
-			if err := h.getIn(ctx, new(course)); err != nil {
+			if err := h.loginWithRetry(ctx, new(loginHistory)); err != nil {
 				return fmt.Errorf("first login of %s: %w", h.name, err)
 			}
 			return nil
@@ -115,7 +115,7 @@ func (f *fleet) pin(ctx context.Context) error {
 	return group.Wait()
 }
 
-func (f *fleet) mount(ctx context.Context) error {
+func (f *fleet) mountAuthMethod(ctx context.Context) error {
 	var audiences []string
 	for _, node := range f.hosts[0].client.Nodes() {
 		audiences = append(audiences, node.Audience)
@@ -124,9 +124,9 @@ func (f *fleet) mount(ctx context.Context) error {
 		path string
 		data map[string]any
 	}{
-		{"sys/" + path, map[string]any{"type": "tpm"}},
-		{path + "/config", map[string]any{"hardware_roots": f.vendor, "audiences": audiences}},
-		{path + "/role/" + role, map[string]any{
+		{"sys/" + authPath, map[string]any{"type": "tpm"}},
+		{authPath + "/config", map[string]any{"hardware_roots": f.vendorPEM, "audiences": audiences}},
+		{authPath + "/role/" + role, map[string]any{
 			"pcr_bank": "sha256", "pcrs": "0,1,2,3,4,5,6,7", "token_no_default_policy": true,
 			"way_in": "allow-list", "ek_classes": "hardware",
 		}},
@@ -138,25 +138,25 @@ func (f *fleet) mount(ctx context.Context) error {
 	return nil
 }
 
-// list adds hosts to the allow-list with one import.
-func (f *fleet) list(ctx context.Context, hosts []*host) error {
-	lines := make([]map[string]any, len(hosts))
+// importHosts adds hosts to the allow-list with one import.
+func (f *fleet) importHosts(ctx context.Context, hosts []*host) error {
+	entries := make([]map[string]any, len(hosts))
 	for i, h := range hosts {
 		id, err := h.tpm.ID()
 		if err != nil {
 			return err
 		}
-		lines[i] = map[string]any{"name": h.name, "tpm_ids": []string{string(id)}, "roles": []string{role}}
+		entries[i] = map[string]any{"name": h.name, "tpm_ids": []string{string(id)}, "roles": []string{role}}
 	}
-	text, err := json.Marshal(lines)
+	data, err := json.Marshal(entries)
 	if err != nil {
 		return err
 	}
-	answer, err := f.leader.Write(ctx, path+"/inventory", map[string]any{"hosts": string(text)})
+	resp, err := f.leader.Write(ctx, authPath+"/inventory", map[string]any{"hosts": string(data)})
 	if err != nil {
 		return err
 	}
-	if refused, _ := answer.Data["refused"].(map[string]any); len(refused) > 0 {
+	if refused, _ := resp.Data["refused"].(map[string]any); len(refused) > 0 {
 		return fmt.Errorf("inventory refused: %v", refused)
 	}
 	return nil

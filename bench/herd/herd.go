@@ -25,84 +25,84 @@ type Options struct {
 }
 
 // Measure returns the figures of this package. Their names contain the number of hosts.
-func Measure(ctx context.Context, o Options) (figures map[string]float64, err error) {
+func Measure(ctx context.Context, o Options) (metrics map[string]float64, err error) {
 	f, err := newFleet(ctx, o)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
-	began := time.Now()
+	start := time.Now()
 	if err := f.enrol(ctx); err != nil {
 		return nil, err
 	}
-	o.Report("herd: %d hosts imported in %.1f s", o.Hosts, time.Since(began).Seconds())
-	began = time.Now()
-	if err := f.pin(ctx); err != nil {
+	o.Report("herd: %d hosts imported in %.1f s", o.Hosts, time.Since(start).Seconds())
+	start = time.Now()
+	if err := f.pinAKs(ctx); err != nil {
 		return nil, err
 	}
-	o.Report("herd: %d first logins, 32 at once, in %.0f s", o.Hosts, time.Since(began).Seconds())
-	rounds := &rounds{}
-	rounds.rss, err = peak(ctx, f.cluster, func() error { return rounds.play(ctx, f, o) })
-	return rounds.figures(o.Hosts, o.Part), err
+	o.Report("herd: %d first logins, 32 at once, in %.0f s", o.Hosts, time.Since(start).Seconds())
+	results := &roundResults{}
+	results.peakRSS, err = measurePeakRSS(ctx, f.cluster, func() error { return results.run(ctx, f, o) })
+	return results.metrics(o.Hosts, o.Part), err
 }
 
-// rounds gathers what each round gave.
-type rounds struct {
+// roundResults gathers what each round gave.
+type roundResults struct {
 	seconds, p99, growth, refused []float64
-	rss                           float64
+	peakRSS                       float64
 }
 
-// play has a small herd and the whole one come back in turn.
-func (r *rounds) play(ctx context.Context, f *fleet, o Options) error {
+// run has a small herd and the whole one come back in turn.
+func (r *roundResults) run(ctx context.Context, f *fleet, o Options) error {
 	for range o.Rounds {
-		part, err := f.stampede(ctx, o.Part, o.Report)
+		small, err := f.rebootAndLogin(ctx, o.Part, o.Report)
 		if err != nil {
 			return err
 		}
-		whole, err := f.stampede(ctx, o.Hosts, o.Report)
+		full, err := f.rebootAndLogin(ctx, o.Hosts, o.Report)
 		if err != nil {
 			return err
 		}
-		r.add(part, whole)
+		r.add(small, full)
 	}
 	return nil
 }
 
 // add keeps what one round gave.
-func (r *rounds) add(part, whole *stampede) {
-	r.seconds = append(r.seconds, whole.took.Seconds())
-	r.p99 = append(r.p99, whole.percentile(99).Seconds())
-	r.refused = append(r.refused, float64(whole.refused))
-	r.growth = append(r.growth, whole.perHost()/part.perHost())
+func (r *roundResults) add(small, full *herdResult) {
+	r.seconds = append(r.seconds, full.elapsed.Seconds())
+	r.p99 = append(r.p99, full.percentile(99).Seconds())
+	r.refused = append(r.refused, float64(full.refused))
+	r.growth = append(r.growth, full.secondsPerHost()/small.secondsPerHost())
 }
 
-// stampede has the first of the fleet's hosts come back.
-func (f *fleet) stampede(ctx context.Context, hosts int, report func(string, ...any)) (*stampede, error) {
+// rebootAndLogin has the first of the fleet's hosts come back.
+func (f *fleet) rebootAndLogin(ctx context.Context, hosts int, logf func(string, ...any)) (*herdResult, error) {
 	before, err := load.ProcessorTime(f.cluster)
 	if err != nil {
 		return nil, err
 	}
-	s, failed := run(ctx, f.hosts[:hosts])
+	result, runErr := runHerd(ctx, f.hosts[:hosts])
 	after, err := load.ProcessorTime(f.cluster)
-	s.cpu = after - before
-	report("%s", s)
-	if failed != nil {
-		err = errors.Join(fmt.Errorf("herd of %d: %w", hosts, failed), err)
+	result.cpuTime = after - before
+	logf("%s", result)
+	if runErr != nil {
+		err = errors.Join(fmt.Errorf("herd of %d: %w", hosts, runErr), err)
 	}
-	return s, err
+	return result, err
 }
 
-func (r *rounds) figures(hosts, part int) map[string]float64 {
+func (r *roundResults) metrics(hosts, smallHosts int) map[string]float64 {
 	if len(r.seconds) == 0 {
 		return nil
 	}
 	prefix := fmt.Sprintf("herd_%d_", hosts)
-	growth := fmt.Sprintf("herd_cost_growth_%d_to_%d", part, hosts)
+	growthName := fmt.Sprintf("herd_cost_growth_%d_to_%d", smallHosts, hosts)
 	return map[string]float64{
 		prefix + "seconds":     load.Median(r.seconds),
 		prefix + "p99_seconds": load.Median(r.p99),
 		prefix + "refused":     slices.Max(r.refused),
-		growth:                 load.Median(r.growth),
-		"plugin_rss_mib":       r.rss,
+		growthName:             load.Median(r.growth),
+		"plugin_rss_mib":       r.peakRSS,
 	}
 }

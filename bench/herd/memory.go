@@ -10,35 +10,35 @@ import (
 	"funlab.casa/omen/internal/testutil/baotest"
 )
 
-// peak is the most memory that the plugin of any node has while do runs, in MiB.
-func peak(ctx context.Context, c *baotest.Cluster, do func() error) (mib float64, err error) {
+// measurePeakRSS is the most memory that the plugin of any node has while do runs, in MiB.
+func measurePeakRSS(ctx context.Context, c *baotest.Cluster, fn func() error) (mib float64, err error) {
 	ctx, stop := context.WithCancel(ctx)
-	found := make(chan float64, 1)
-	go func() { found <- watch(ctx, c) }()
-	err = do()
+	result := make(chan float64, 1)
+	go func() { result <- samplePeakRSS(ctx, c) }()
+	err = fn()
 	stop()
-	if mib = <-found; mib == 0 {
+	if mib = <-result; mib == 0 {
 		err = errors.Join(err, errors.New("the plugin's process was not found"))
 	}
 	return mib, err
 }
 
-// watch looks four times a second until ctx is over, and once more.
-func watch(ctx context.Context, c *baotest.Cluster) (most float64) {
-	tick := time.NewTicker(250 * time.Millisecond)
-	defer tick.Stop()
+// samplePeakRSS looks four times a second until ctx is over, and once more.
+func samplePeakRSS(ctx context.Context, c *baotest.Cluster) (peakMiB float64) {
+	ticker := time.NewTicker(250 * time.Millisecond)
+	defer ticker.Stop()
 	for {
-		most = max(most, memory(c))
+		peakMiB = max(peakMiB, maxPluginRSS(c))
 		select {
 		case <-ctx.Done():
-			return max(most, memory(c))
-		case <-tick.C:
+			return max(peakMiB, maxPluginRSS(c))
+		case <-ticker.C:
 		}
 	}
 }
 
-// memory is that of the largest plugin.
-func memory(c *baotest.Cluster) (most float64) {
+// maxPluginRSS is that of the largest plugin.
+func maxPluginRSS(c *baotest.Cluster) (maxMiB float64) {
 	for _, node := range c.Nodes {
 		processes, err := node.Plugins()
 		if err != nil {
@@ -46,9 +46,9 @@ func memory(c *baotest.Cluster) (most float64) {
 		}
 		for _, p := range processes {
 			if rss, err := p.RSS(); err == nil {
-				most = max(most, float64(rss)/(1<<20))
+				maxMiB = max(maxMiB, float64(rss)/(1<<20))
 			}
 		}
 	}
-	return most
+	return maxMiB
 }

@@ -30,10 +30,10 @@ func (c *Caller) Traffic() Traffic { return c.traffic }
 
 // NewCaller makes a client of the server at https://host:port. The identity is
 // its TLS certificate, which only some auth methods ask for; nil is none.
-func NewCaller(address string, roots *x509.CertPool, identity *tls.Certificate) *Caller {
+func NewCaller(address string, roots *x509.CertPool, clientCert *tls.Certificate) *Caller {
 	config := &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS13}
-	if identity != nil {
-		config.Certificates = []tls.Certificate{*identity}
+	if clientCert != nil {
+		config.Certificates = []tls.Certificate{*clientCert}
 	}
 	return &Caller{address: address, http: &http.Client{
 		Timeout: 60 * time.Second,
@@ -61,17 +61,17 @@ func (e *StatusError) Error() string { return fmt.Sprintf("HTTP %d: %s", e.Statu
 
 // Write sends body to path (auth/tpm/login) and reads the answer into answer,
 // which may be nil. Anything but 200 is a [*StatusError].
-func (c *Caller) Write(ctx context.Context, path string, body, answer any) error {
-	return c.WriteAs(ctx, "", path, body, answer)
+func (c *Caller) Write(ctx context.Context, path string, body, result any) error {
+	return c.WriteAs(ctx, "", path, body, result)
 }
 
 // WriteAs is Write with a token.
-func (c *Caller) WriteAs(ctx context.Context, token, path string, body, answer any) error {
-	text, err := json.Marshal(body)
+func (c *Caller) WriteAs(ctx context.Context, token, path string, body, result any) error {
+	data, err := json.Marshal(body)
 	if err != nil {
 		return err
 	}
-	request, err := http.NewRequestWithContext(ctx, http.MethodPost, c.address+"/v1/"+path, bytes.NewReader(text))
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, c.address+"/v1/"+path, bytes.NewReader(data))
 	if err != nil {
 		return err
 	}
@@ -83,17 +83,17 @@ func (c *Caller) WriteAs(ctx context.Context, token, path string, body, answer a
 		return err
 	}
 	defer func() { _ = response.Body.Close() }()
-	text, err = io.ReadAll(io.LimitReader(response.Body, 1<<20))
+	data, err = io.ReadAll(io.LimitReader(response.Body, 1<<20))
 	if err != nil {
 		return err
 	}
 	c.traffic.Sent += int(request.ContentLength)
-	c.traffic.Received += len(text)
+	c.traffic.Received += len(data)
 	if response.StatusCode != http.StatusOK {
-		return &StatusError{Status: response.StatusCode, Body: string(text)}
+		return &StatusError{Status: response.StatusCode, Body: string(data)}
 	}
-	if answer == nil {
+	if result == nil {
 		return nil
 	}
-	return json.Unmarshal(text, answer)
+	return json.Unmarshal(data, result)
 }

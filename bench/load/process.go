@@ -16,13 +16,13 @@ import (
 // ProcessorTime returns the CPU time that the servers of a cluster and their plugins have used.
 func ProcessorTime(c *baotest.Cluster) (sum time.Duration, err error) {
 	for _, node := range c.Nodes {
-		server, failed := node.Server()
-		plugins, failedToo := node.Plugins()
-		if err := errors.Join(failed, failedToo); err != nil {
+		server, serverErr := node.Server()
+		plugins, pluginsErr := node.Plugins()
+		if err := errors.Join(serverErr, pluginsErr); err != nil {
 			return 0, err
 		}
 		for _, p := range append(plugins, server) {
-			used, err := processorTimeOf(p.PID)
+			used, err := processCPUTime(p.PID)
 			if err != nil {
 				return 0, err
 			}
@@ -32,10 +32,10 @@ func ProcessorTime(c *baotest.Cluster) (sum time.Duration, err error) {
 	return sum, nil
 }
 
-// tick is the unit of /proc/PID/stat, everywhere but on Alpha and IA-64.
-const tick = 10 * time.Millisecond
+// clockTick is the unit of /proc/PID/stat, everywhere but on Alpha and IA-64.
+const clockTick = 10 * time.Millisecond
 
-func processorTimeOf(pid int) (time.Duration, error) {
+func processCPUTime(pid int) (time.Duration, error) {
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
 		return 0, err
@@ -45,12 +45,12 @@ func processorTimeOf(pid int) (time.Duration, error) {
 
 // parseStat reads user and system time, fields 14 and 15 of proc_pid_stat(5). The
 // second field is the program's name in brackets and may hold anything.
-func parseStat(text string) (time.Duration, error) {
-	fields := strings.Fields(text[strings.LastIndexByte(text, ')')+1:])
+func parseStat(stat string) (time.Duration, error) {
+	fields := strings.Fields(stat[strings.LastIndexByte(stat, ')')+1:])
 	if len(fields) < 13 {
 		return 0, errors.New("too few fields in the state of a process")
 	}
-	user, err := strconv.ParseUint(fields[11], 10, 48)
-	system, failed := strconv.ParseUint(fields[12], 10, 48)
-	return time.Duration(user+system) * tick, errors.Join(err, failed)
+	user, userErr := strconv.ParseUint(fields[11], 10, 48)
+	system, systemErr := strconv.ParseUint(fields[12], 10, 48)
+	return time.Duration(user+system) * clockTick, errors.Join(userErr, systemErr)
 }

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-func TestProcessorTime(t *testing.T) {
+func TestProcessCPUTime(t *testing.T) {
 	used, err := parseStat("12 (a) b (c) S 1 12 12 0 -1 4194560 100 0 0 0 250 50 7 7 20 0 1 0 100 0 0")
 	if err != nil || used != 3*time.Second {
 		t.Errorf("%s: %v, want 3s", used, err)
@@ -18,10 +18,10 @@ func TestProcessorTime(t *testing.T) {
 			t.Errorf("%q is read", text)
 		}
 	}
-	before, err := processorTimeOf(os.Getpid())
+	before, err := processCPUTime(os.Getpid())
 	for deadline := time.Now().Add(20 * time.Second); err == nil && time.Now().Before(deadline); {
 		var after time.Duration
-		if after, err = processorTimeOf(os.Getpid()); after > before {
+		if after, err = processCPUTime(os.Getpid()); after > before {
 			return
 		}
 	}

@@ -22,15 +22,15 @@ type Subject struct {
 
 // Rate is how many logins a second so many callers get in a slice of time. A
 // login counts if it began within the slice; the time is that of all of them.
-func Rate(ctx context.Context, s Subject, callers int, slice time.Duration) (perSecond float64, err error) {
+func Rate(ctx context.Context, m Subject, clients int, slice time.Duration) (perSecond float64, err error) {
 	group, ctx := errgroup.WithContext(ctx)
 	var count atomic.Int64
-	began := time.Now()
-	for i := range callers {
+	start := time.Now()
+	for i := range clients {
 		group.Go(func() error {
-			for time.Since(began) < slice {
-				if err := s.Login(ctx, i); err != nil {
-					return fmt.Errorf("%s: %w", s.Name, err)
+			for time.Since(start) < slice {
+				if err := m.Login(ctx, i); err != nil {
+					return fmt.Errorf("%s: %w", m.Name, err)
 				}
 				count.Add(1)
 			}
@@ -40,7 +40,7 @@ func Rate(ctx context.Context, s Subject, callers int, slice time.Duration) (per
 	if err := group.Wait(); err != nil {
 		return 0, err
 	}
-	return float64(count.Load()) / time.Since(began).Seconds(), nil
+	return float64(count.Load()) / time.Since(start).Seconds(), nil
 }
 
 // Plan says how subjects are compared.
@@ -52,24 +52,24 @@ type Plan struct {
 
 // Compare has the subjects take turns and returns, by name, the rate of each
 // slice: entry i of each list is of round i, whose slices lie side by side.
-func (p Plan) Compare(ctx context.Context, subjects []Subject) (map[string][]float64, error) {
-	for _, s := range subjects { // caches and connections
-		if _, err := Rate(ctx, s, p.Callers, p.Slice/4); err != nil {
+func (p Plan) Compare(ctx context.Context, methods []Subject) (map[string][]float64, error) {
+	for _, m := range methods { // caches and connections
+		if _, err := Rate(ctx, m, p.Callers, p.Slice/4); err != nil {
 			return nil, err
 		}
 	}
 	rates := map[string][]float64{}
 	for round := range p.Rounds {
-		order := slices.Clone(subjects)
+		order := slices.Clone(methods)
 		if round%2 == 1 {
 			slices.Reverse(order)
 		}
-		for _, s := range order {
-			rate, err := Rate(ctx, s, p.Callers, p.Slice)
+		for _, m := range order {
+			rate, err := Rate(ctx, m, p.Callers, p.Slice)
 			if err != nil {
 				return nil, err
 			}
-			rates[s.Name] = append(rates[s.Name], rate)
+			rates[m.Name] = append(rates[m.Name], rate)
 		}
 	}
 	return rates, nil

@@ -8,25 +8,25 @@ import (
 	"funlab.casa/omen/bench/load"
 )
 
-// approle has the same callers log in with AppRole, with secret IDs that do not
+// appRoleMethod has the same callers log in with AppRole, with secret IDs that do not
 // wear out, for tokens of a type: "default" is what a role gives that says
 // nothing, a service token.
-func (s *server) approle(ctx context.Context, name, tokenType string, callers int) (load.Subject, error) {
-	bodies, err := s.secretIDs(ctx, name, map[string]any{"token_type": tokenType}, callers)
+func (s *server) appRoleMethod(ctx context.Context, name, tokenType string, clients int) (load.Subject, error) {
+	bodies, err := s.createAppRole(ctx, name, map[string]any{"token_type": tokenType}, clients)
 	if err != nil {
 		return load.Subject{}, err
 	}
-	connections := make([]*load.Caller, callers)
-	for i := range callers {
-		connections[i] = load.NewCaller(s.leader.Address, s.roots, nil)
+	conns := make([]*load.Caller, clients)
+	for i := range clients {
+		conns[i] = load.NewCaller(s.leader.Address, s.roots, nil)
 	}
 	return load.Subject{Name: name, Login: func(ctx context.Context, i int) error {
-		return connections[i].Write(ctx, "auth/approle/login", bodies[i], nil)
+		return conns[i].Write(ctx, "auth/approle/login", bodies[i], nil)
 	}}, nil
 }
 
-// secretIDs makes a role and gives each caller what it logs in with.
-func (s *server) secretIDs(ctx context.Context, name string, settings map[string]any, callers int) ([]map[string]any, error) {
+// createAppRole makes a role and gives each caller what it logs in with.
+func (s *server) createAppRole(ctx context.Context, name string, settings map[string]any, clients int) ([]map[string]any, error) {
 	path := "auth/approle/role/" + name
 	if err := s.write(ctx, path, settings); err != nil {
 		return nil, err
@@ -39,8 +39,8 @@ func (s *server) secretIDs(ctx context.Context, name string, settings map[string
 	if err != nil {
 		return nil, err
 	}
-	bodies := make([]map[string]any, callers)
-	for i := range callers {
+	bodies := make([]map[string]any, clients)
+	for i := range clients {
 		secret, err := admin.Logical().WriteWithContext(ctx, path+"/secret-id", nil)
 		if err != nil {
 			return nil, err

@@ -18,33 +18,33 @@ import (
 	"funlab.casa/omen/bench/load"
 )
 
-// cert has the same callers log in with cert auth, each with a certificate of
+// certMethod has the same callers log in with cert auth, each with a certificate of
 // its own, for tokens of a type; see approle.
-func (s *server) cert(ctx context.Context, name, tokenType string, callers int) (load.Subject, error) {
-	authority, err := newIdentity("authority", nil)
+func (s *server) certMethod(ctx context.Context, name, tokenType string, clients int) (load.Subject, error) {
+	ca, err := newCertificate("authority", nil)
 	if err != nil {
 		return load.Subject{}, err
 	}
-	trusted := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: authority.Certificate[0]})
-	err = s.write(ctx, "auth/cert/certs/"+name, map[string]any{"certificate": string(trusted), "token_type": tokenType})
+	caPEM := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: ca.Certificate[0]})
+	err = s.write(ctx, "auth/cert/certs/"+name, map[string]any{"certificate": string(caPEM), "token_type": tokenType})
 	if err != nil {
 		return load.Subject{}, err
 	}
-	connections := make([]*load.Caller, callers)
-	for i := range callers {
-		identity, err := newIdentity(fmt.Sprintf("bench-%04d", i), authority)
+	conns := make([]*load.Caller, clients)
+	for i := range clients {
+		clientCert, err := newCertificate(fmt.Sprintf("bench-%04d", i), ca)
 		if err != nil {
 			return load.Subject{}, err
 		}
-		connections[i] = load.NewCaller(s.leader.Address, s.roots, identity)
+		conns[i] = load.NewCaller(s.leader.Address, s.roots, clientCert)
 	}
 	return load.Subject{Name: name, Login: func(ctx context.Context, i int) error {
-		return connections[i].Write(ctx, "auth/cert/login", map[string]any{"name": name}, nil)
+		return conns[i].Write(ctx, "auth/cert/login", map[string]any{"name": name}, nil)
 	}}, nil
 }
 
-// newIdentity makes a certificate and its key: an authority, or by one a client.
-func newIdentity(name string, issuer *tls.Certificate) (*tls.Certificate, error) {
+// newCertificate makes a certificate and its key: an authority, or by one a client.
+func newCertificate(name string, issuer *tls.Certificate) (*tls.Certificate, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return nil, err

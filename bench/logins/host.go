@@ -17,8 +17,8 @@ const role = "bench"
 // A fleet is a number of hosts with honest TPMs in software, whose endorsement
 // keys one vendor certifies.
 type fleet struct {
-	vendor string // PEM
-	tpms   []*attacker.TPM
+	vendorPEM string // PEM
+	tpms      []*attacker.TPM
 }
 
 func newFleet(hosts int) (*fleet, error) {
@@ -26,7 +26,7 @@ func newFleet(hosts int) (*fleet, error) {
 	if err != nil {
 		return nil, err
 	}
-	f := &fleet{vendor: vendor.PEM()}
+	f := &fleet{vendorPEM: vendor.PEM()}
 	for range hosts {
 		tpm, err := attacker.NewTPM(vendor, attacker.P256)
 		if err != nil {
@@ -37,32 +37,32 @@ func newFleet(hosts int) (*fleet, error) {
 	return f, nil
 }
 
-// loggedIn is what matters of the answer to a login.
-type loggedIn struct {
+// loginResponse is what matters of the answer to a login.
+type loginResponse struct {
 	Auth struct {
 		Token string `json:"client_token"`
 	} `json:"auth"`
 }
 
-// conversation is a login of the tpm method, or of the plugin that takes its
+// challengeAndLogin is a login of the tpm method, or of the plugin that takes its
 // place: the caller does the same work for both. It gives the token.
-func conversation(ctx context.Context, caller *load.Caller, mount, audience string, tpm *attacker.TPM) (string, error) {
+func challengeAndLogin(ctx context.Context, client *load.Caller, mount, audience string, tpm *attacker.TPM) (string, error) {
 	request, err := tpm.Request(role)
 	if err != nil {
 		return "", err
 	}
-	var challenged struct {
+	var challengeResp struct {
 		Data attest.Challenge `json:"data"`
 	}
-	if err := caller.Write(ctx, mount+"/challenge", request, &challenged); err != nil {
+	if err := client.Write(ctx, mount+"/challenge", request, &challengeResp); err != nil {
 		return "", fmt.Errorf("challenge: %w", err)
 	}
-	answer, err := tpm.Answer(&challenged.Data, attacker.Login{Role: role, Audience: audience})
+	loginReq, err := tpm.Answer(&challengeResp.Data, attacker.Login{Role: role, Audience: audience})
 	if err != nil {
 		return "", fmt.Errorf("answer: %w", err)
 	}
-	var login loggedIn
-	if err := caller.Write(ctx, mount+"/login", answer, &login); err != nil {
+	var login loginResponse
+	if err := client.Write(ctx, mount+"/login", loginReq, &login); err != nil {
 		return "", fmt.Errorf("login: %w", err)
 	}
 	return login.Auth.Token, nil

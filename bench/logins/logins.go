@@ -25,85 +25,85 @@ type Options struct {
 const Many = 16
 
 // Single measures on one node.
-func Single(ctx context.Context, o Options) (figures map[string]float64, err error) {
+func Single(ctx context.Context, o Options) (metrics map[string]float64, err error) {
 	return measure(ctx, o, 1, "single", false)
 }
 
 // Raft3 measures on the leader of three nodes, against AppRole and cert auth too,
 // counts what renewals write, and compares whole renewals with certificates.
-func Raft3(ctx context.Context, o Options) (figures map[string]float64, err error) {
+func Raft3(ctx context.Context, o Options) (metrics map[string]float64, err error) {
 	return measure(ctx, o, 3, "raft3", true)
 }
 
-func measure(ctx context.Context, o Options, nodes int, where string, all bool) (figures map[string]float64, err error) {
-	s, err := start(ctx, nodes, o)
+func measure(ctx context.Context, o Options, nodes int, label string, extended bool) (metrics map[string]float64, err error) {
+	s, err := startServer(ctx, nodes, o)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, s.Close()) }()
-	hosts, subjects, err := s.pair(ctx)
+	hosts, methods, err := s.tpmAndNullMethods(ctx)
 	if err != nil {
 		return nil, err
 	}
-	figures = map[string]float64{}
-	if err := o.compare(ctx, where, 1, subjects, figures); err != nil {
+	metrics = map[string]float64{}
+	if err := o.compare(ctx, label, 1, methods, metrics); err != nil {
 		return nil, err
 	}
-	if !all {
-		return figures, o.compare(ctx, where, Many, subjects, figures)
+	if !extended {
+		return metrics, o.compare(ctx, label, Many, methods, metrics)
 	}
-	if err := s.writes(ctx, subjects[0], o, figures); err != nil {
+	if err := s.measureRaftWrites(ctx, methods[0], o, metrics); err != nil {
 		return nil, err
 	}
-	others, err := s.builtin(ctx)
+	builtins, err := s.builtinMethods(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if err := o.compare(ctx, where, Many, append(subjects, others...), figures); err != nil {
+	if err := o.compare(ctx, label, Many, append(methods, builtins...), metrics); err != nil {
 		return nil, err
 	}
-	return figures, s.renewals(ctx, o, hosts, figures)
+	return metrics, s.measureRenewals(ctx, o, hosts, metrics)
 }
 
-// pair enrols hosts, and returns their logins with the tpm method and with the null plugin.
-func (s *server) pair(ctx context.Context) (*fleet, []load.Subject, error) {
+// tpmAndNullMethods enrols hosts, and returns their logins with the tpm method and with the null plugin.
+func (s *server) tpmAndNullMethods(ctx context.Context) (*fleet, []load.Subject, error) {
 	hosts, err := newFleet(Many)
 	if err != nil {
 		return nil, nil, err
 	}
-	tpm, err := s.tpm(ctx, hosts)
+	tpm, err := s.tpmMethod(ctx, hosts)
 	if err != nil {
 		return nil, nil, err
 	}
-	null, err := s.null(ctx, hosts)
+	null, err := s.nullMethod(ctx, hosts)
 	return hosts, []load.Subject{tpm, null}, err
 }
 
-// builtin are OpenBao's own methods, with the tokens they give by default and
+// builtinMethods are OpenBao's own methods, with the tokens they give by default and
 // with batch tokens.
-func (s *server) builtin(ctx context.Context) (subjects []load.Subject, err error) {
-	add := func(subject load.Subject, failed error) {
-		subjects, err = append(subjects, subject), errors.Join(err, failed)
+func (s *server) builtinMethods(ctx context.Context) (methods []load.Subject, err error) {
+	add := func(method load.Subject, addErr error) {
+		methods, err = append(methods, method), errors.Join(err, addErr)
 	}
-	add(s.approle(ctx, "approle", "default", Many))
-	add(s.approle(ctx, "approle_batch", "batch", Many))
-	add(s.cert(ctx, "cert", "default", Many))
-	add(s.cert(ctx, "cert_batch", "batch", Many))
-	return subjects, err
+	add(s.appRoleMethod(ctx, "approle", "default", Many))
+	add(s.appRoleMethod(ctx, "approle_batch", "batch", Many))
+	add(s.certMethod(ctx, "cert", "default", Many))
+	add(s.certMethod(ctx, "cert_batch", "batch", Many))
+	return methods, err
 }
 
 // compare adds login_over_<subject>_<where>_c<callers> for each but the first.
-func (o Options) compare(ctx context.Context, where string, callers int, subjects []load.Subject, figures map[string]float64) error {
-	plan := load.Plan{Callers: callers, Rounds: o.Rounds, Slice: o.Slice}
-	rates, err := plan.Compare(ctx, subjects)
+func (o Options) compare(ctx context.Context, label string, clients int, methods []load.Subject, metrics map[string]float64) error {
+	plan := load.Plan{Callers: clients, Rounds: o.Rounds, Slice: o.Slice}
+	rates, err := plan.Compare(ctx, methods)
 	if err != nil {
-		return fmt.Errorf("%s, %d callers: %w", where, callers, err)
+		return fmt.Errorf("%s, %d callers: %w", label, clients, err)
 	}
-	ours := rates[subjects[0].Name]
-	for _, s := range subjects {
-		o.Report("%s c%d: %s %.0f logins/s", where, callers, s.Name, load.Median(rates[s.Name]))
-		if s.Name != subjects[0].Name {
-			figures[fmt.Sprintf("login_over_%s_%s_c%d", s.Name, where, callers)] = load.Ratio(ours, rates[s.Name])
+	tpmRates := rates[methods[0].Name]
+	for _, m := range methods {
+		o.Report("%s c%d: %s %.0f logins/s", label, clients, m.Name, load.Median(rates[m.Name]))
+		if m.Name != methods[0].Name {
+			metrics[fmt.Sprintf("login_over_%s_%s_c%d", m.Name, label, clients)] = load.Ratio(tpmRates, rates[m.Name])
 		}
 	}
 	return nil

@@ -22,28 +22,28 @@ import (
 
 // Planning compares what omen plan does for hosts that have all reported with reading their records,
 // and with omen status.
-func Planning(ctx context.Context, o Options, count int) (figures map[string]float64, err error) {
-	s, err := start(ctx, 1, o)
+func Planning(ctx context.Context, o Options, count int) (metrics map[string]float64, err error) {
+	s, err := startServer(ctx, 1, o)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, s.Close()) }()
-	bao, r, err := s.applied(ctx, count)
+	bao, rollout, err := s.setUpReportedFleet(ctx, count)
 	if err != nil {
 		return nil, err
 	}
 	var plans, reads, checks []float64
 	for range 5 {
-		began := time.Now()
-		if _, diff := admin.Apply(bao, r); len(diff.Behind()) > 0 {
+		start := time.Now()
+		if _, diff := admin.Apply(bao, rollout); len(diff.Behind()) > 0 {
 			bao.Failf("", "%d hosts are not as the file says", len(diff.Behind()))
 		}
-		plans, began = append(plans, time.Since(began).Seconds()), time.Now()
-		openbao.Each(r.Fleet.Hosts, func(h *file.Host) bool {
-			return bao.Read(bao.HostPath(h.Name)) != nil && bao.Read(planned+"/roles/"+h.Name+".nginx") != nil
+		plans, start = append(plans, time.Since(start).Seconds()), time.Now()
+		openbao.Each(rollout.Fleet.Hosts, func(h *file.Host) bool {
+			return bao.Read(bao.HostPath(h.Name)) != nil && bao.Read(pkiMount+"/roles/"+h.Name+".nginx") != nil
 		})
-		reads = append(reads, time.Since(began).Seconds())
-		checks = append(checks, timeStatus(bao, r.Fleet))
+		reads = append(reads, time.Since(start).Seconds())
+		checks = append(checks, timeStatus(bao, rollout.Fleet))
 	}
 	o.Report("%d hosts: a plan takes %.2f s, reading their records %.2f s, omen status %.2f s", count, load.Median(plans), load.Median(reads), load.Median(checks))
 	return map[string]float64{"plan_over_records": load.Ratio(plans, reads), "status_over_plan": load.Ratio(checks, plans)}, bao.Err()
@@ -52,9 +52,9 @@ func Planning(ctx context.Context, o Options, count int) (figures map[string]flo
 // timeStatus returns the seconds that omen status takes. Every host must be healthy, because the
 // checks of a host end early after some findings.
 func timeStatus(bao *openbao.Client, fleet *file.Fleet) float64 {
-	began := time.Now()
-	result, err := health.Check(bao, health.Options{Now: began, File: fleet})
-	seconds := time.Since(began).Seconds()
+	start := time.Now()
+	result, err := health.Check(bao, health.Options{Now: start, File: fleet})
+	seconds := time.Since(start).Seconds()
 	bao.Fail(err)
 	if !result.OK {
 		bao.Failf("", "%d of %d hosts are healthy: %s", result.Healthy, len(fleet.Hosts), result.Findings[0].Message)
@@ -62,40 +62,40 @@ func timeStatus(bao *openbao.Client, fleet *file.Fleet) float64 {
 	return seconds
 }
 
-// planned is the PKI mount of the fleet.
-const planned = "pki_int"
+// pkiMount is the PKI mount of the fleet.
+const pkiMount = "pki_int"
 
-// applied makes a fleet whose hosts have a certificate each, and have reported it.
-func (s *server) applied(ctx context.Context, count int) (bao *openbao.Client, r admin.Rollout, err error) {
-	bao, digest, err := s.operator(ctx)
+// setUpReportedFleet makes a fleet whose hosts have a certificate each, and have reported it.
+func (s *server) setUpReportedFleet(ctx context.Context, count int) (bao *openbao.Client, rollout admin.Rollout, err error) {
+	bao, digest, err := s.initAsOperator(ctx)
 	if err != nil {
-		return nil, r, err
+		return nil, rollout, err
 	}
-	var text strings.Builder
-	fmt.Fprintf(&text, "server = %q\n", s.leader.Address)
+	var fleetTOML strings.Builder
+	fmt.Fprintf(&fleetTOML, "server = %q\n", s.leader.Address)
 	for i := range count {
-		fmt.Fprintf(&text, "[host.web%d]\ntpm = \"sha256-%064x\"\nnginx = \"web%[1]d.example.test\"\n", i, i)
+		fmt.Fprintf(&fleetTOML, "[host.web%d]\ntpm = \"sha256-%064x\"\nnginx = \"web%[1]d.example.test\"\n", i, i)
 	}
-	r.Report = func(*admin.Result) {}
-	if r.Fleet, err = file.Parse("fleet.toml", []byte(text.String())); err != nil {
-		return nil, r, err
+	rollout.Report = func(*admin.Result) {}
+	if rollout.Fleet, err = file.Parse("fleet.toml", []byte(fleetTOML.String())); err != nil {
+		return nil, rollout, err
 	}
-	p, _ := admin.Apply(bao, r)
-	bao.Fail(p.Do())
+	plan, _ := admin.Apply(bao, rollout)
+	bao.Fail(plan.Do())
 	roots := file.RootDigests(bao.Document(digest))
-	openbao.Each(r.Fleet.Hosts, func(h *file.Host) bool {
-		serial, _ := bao.Make(openbao.Write(planned+"/issue/"+h.Name+".nginx", openbao.Fields{"common_name": h.Programs[0].Names[0]}))["serial_number"].(string)
-		said := reportOf(digest, serial)
-		said.Roots = roots
+	openbao.Each(rollout.Fleet.Hosts, func(h *file.Host) bool {
+		serial, _ := bao.Make(openbao.Write(pkiMount+"/issue/"+h.Name+".nginx", openbao.Fields{"common_name": h.Programs[0].Names[0]}))["serial_number"].(string)
+		hostReport := newReport(digest, serial)
+		hostReport.Roots = roots
 		bao.Make(openbao.Write("identity/entity-alias", openbao.Fields{"name": h.TPM, "mount_accessor": bao.Accessor})) // as a login does
-		bao.Make(openbao.Write(report.Path(bao.Auth, h.Name), openbao.Fields{"version": said.Version, "join_document": digest, "certificates": said.Certificates, "roots": said.Roots}))
+		bao.Make(openbao.Write(report.Path(bao.Auth, h.Name), openbao.Fields{"version": hostReport.Version, "join_document": digest, "certificates": hostReport.Certificates, "roots": hostReport.Roots}))
 		return true
 	})
-	return bao, r, bao.Err()
+	return bao, rollout, bao.Err()
 }
 
-// operator connects as omen does, and stores what omen init would. It returns the document's digest.
-func (s *server) operator(ctx context.Context) (*openbao.Client, string, error) {
+// initAsOperator connects as omen does, and stores what omen init would. It returns the document's digest.
+func (s *server) initAsOperator(ctx context.Context) (*openbao.Client, string, error) {
 	ca, err := os.ReadFile(s.cluster.CAFile)
 	if err != nil {
 		return nil, "", err
@@ -112,11 +112,11 @@ func (s *server) operator(ctx context.Context) (*openbao.Client, string, error) 
 	audience, err := attest.Audience(s.leader.Address, "", bao.Auth)
 	bao.Fail(err)
 	bao.Make(openbao.Write(bao.Auth+"/config", openbao.Fields{"builtin_roots": true, "audiences": audience}))
-	bao.Make(openbao.Write("sys/mounts/"+planned, openbao.Fields{"type": "pki"}))
-	bao.PKI = []string{planned} // Open ran before this mount existed
-	anchor, _ := bao.Make(openbao.Write(planned+"/root/generate/internal", openbao.Fields{"common_name": "root", "key_type": "ec"}))["certificate"].(string)
+	bao.Make(openbao.Write("sys/mounts/"+pkiMount, openbao.Fields{"type": "pki"}))
+	bao.PKI = []string{pkiMount} // Open ran before this mount existed
+	anchor, _ := bao.Make(openbao.Write(pkiMount+"/root/generate/internal", openbao.Fields{"common_name": "root", "key_type": "ec"}))["certificate"].(string)
 	text, err := joindoc.Document{
-		Addresses: []string{s.leader.Address}, AuthPath: bao.Auth, Role: role, ServerCA: string(ca), PKI: joindoc.Mount{Path: planned, Root: anchor},
+		Addresses: []string{s.leader.Address}, AuthPath: bao.Auth, Role: role, ServerCA: string(ca), PKI: joindoc.Mount{Path: pkiMount, Root: anchor},
 	}.Encode()
 	bao.Fail(err)
 	bao.Make(openbao.Write(bao.Auth+"/join-document", openbao.Fields{"document": string(text)}))

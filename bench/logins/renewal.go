@@ -15,15 +15,15 @@ import (
 	"funlab.casa/omen/bench/load"
 )
 
-// perRenewal is how many certificates a renewal gets: a host of Keylime has a server's
+// certsPerRenewal is how many certificates a renewal gets: a host of Keylime has a server's
 // and a client's.
-const perRenewal = 2
+const certsPerRenewal = 2
 
-// renewals compares whole renewals with AppRole and pki/issue, both with AppRole's default service
+// measureRenewals compares whole renewals with AppRole and pki/issue, both with AppRole's default service
 // tokens and with batch tokens. It measures once with stored certificates on the leader, and once
 // with no_store and callers spread over the nodes.
-func (s *server) renewals(ctx context.Context, o Options, f *fleet, figures map[string]float64) error {
-	if err := s.authority(ctx, f); err != nil {
+func (s *server) measureRenewals(ctx context.Context, o Options, f *fleet, metrics map[string]float64) error {
+	if err := s.setUpPKI(ctx, f); err != nil {
 		return err
 	}
 	leader := []string{s.leader.Address}
@@ -31,44 +31,44 @@ func (s *server) renewals(ctx context.Context, o Options, f *fleet, figures map[
 		name, role string
 		nodes      []string
 	}{{"renewal", "stored", leader}, {"renewal_no_store", "unstored", s.cluster.Addresses()}} {
-		approle, err := s.issued(ctx, "approle", "default", row.role, row.nodes)
+		approle, err := s.issueRenewalMethod(ctx, "approle", "default", row.role, row.nodes)
 		if err != nil {
 			return err
 		}
-		batch, err := s.issued(ctx, "approle_batch", "batch", row.role, row.nodes)
+		batch, err := s.issueRenewalMethod(ctx, "approle_batch", "batch", row.role, row.nodes)
 		if err != nil {
 			return err
 		}
-		subjects := []load.Subject{approle, batch}
-		for _, method := range []string{"tpm", "null"} {
-			subject, err := s.signed(method, row.role, row.nodes, f)
+		methods := []load.Subject{approle, batch}
+		for _, pluginName := range []string{"tpm", "null"} {
+			method, err := s.signRenewalMethod(pluginName, row.role, row.nodes, f)
 			if err != nil {
 				return err
 			}
-			subjects = append(subjects, subject)
+			methods = append(methods, method)
 		}
 		plan := load.Plan{Callers: Many, Rounds: o.Rounds, Slice: o.Slice}
-		rates, err := plan.Compare(ctx, subjects)
+		rates, err := plan.Compare(ctx, methods)
 		if err != nil {
 			return fmt.Errorf("%s: %w", row.name, err)
 		}
-		for _, subject := range subjects {
-			o.Report("raft3 c%d: %s by %s %.0f/s", Many, row.name, subject.Name, load.Median(rates[subject.Name]))
+		for _, method := range methods {
+			o.Report("raft3 c%d: %s by %s %.0f/s", Many, row.name, method.Name, load.Median(rates[method.Name]))
 		}
-		figures[row.name+"_over_approle_issue_raft3_c16"] = load.Ratio(rates["tpm"], rates["approle"])
-		figures[row.name+"_over_approle_batch_issue_raft3_c16"] = load.Ratio(rates["tpm"], rates["approle_batch"])
-		figures[row.name+"_null_over_approle_issue_raft3_c16"] = load.Ratio(rates["null"], rates["approle"])
+		metrics[row.name+"_over_approle_issue_raft3_c16"] = load.Ratio(rates["tpm"], rates["approle"])
+		metrics[row.name+"_over_approle_batch_issue_raft3_c16"] = load.Ratio(rates["tpm"], rates["approle_batch"])
+		metrics[row.name+"_null_over_approle_issue_raft3_c16"] = load.Ratio(rates["null"], rates["approle"])
 	}
 	return nil
 }
 
-// authority makes a CA with a role that stores certificates and one that does not, and
+// setUpPKI makes a CA with a role that stores certificates and one that does not, and
 // lets each host use them.
-func (s *server) authority(ctx context.Context, f *fleet) error {
-	leaf := map[string]any{"allow_any_name": true, "key_type": "ec", "key_bits": 256, "ttl": "24h"}
-	unstored := map[string]any{"no_store": true}
-	for name, value := range leaf {
-		unstored[name] = value
+func (s *server) setUpPKI(ctx context.Context, f *fleet) error {
+	storedRole := map[string]any{"allow_any_name": true, "key_type": "ec", "key_bits": 256, "ttl": "24h"}
+	noStoreRole := map[string]any{"no_store": true}
+	for name, value := range storedRole {
+		noStoreRole[name] = value
 	}
 	type request struct {
 		path string
@@ -77,8 +77,8 @@ func (s *server) authority(ctx context.Context, f *fleet) error {
 	requests := []request{
 		{"sys/mounts/pki", map[string]any{"type": "pki"}},
 		{"pki/root/generate/internal", map[string]any{"common_name": "bench", "key_type": "ec", "key_bits": 256, "ttl": "700h"}},
-		{"pki/roles/stored", leaf},
-		{"pki/roles/unstored", unstored},
+		{"pki/roles/stored", storedRole},
+		{"pki/roles/unstored", noStoreRole},
 	}
 	for i := range f.tpms {
 		requests = append(requests, request{"sys/policies/acl/" + hostPolicy(i), map[string]any{
@@ -95,34 +95,34 @@ func (s *server) authority(ctx context.Context, f *fleet) error {
 
 func hostPolicy(i int) string { return fmt.Sprintf("omen-host-bench-%04d", i) }
 
-// callers are as many as there are hosts, spread over the nodes.
-func (s *server) callers(nodes []string) []*load.Caller {
-	list := make([]*load.Caller, Many)
-	for i := range list {
-		list[i] = load.NewCaller(nodes[i%len(nodes)], s.roots, nil)
+// newClients are as many as there are hosts, spread over the nodes.
+func (s *server) newClients(nodes []string) []*load.Caller {
+	clients := make([]*load.Caller, Many)
+	for i := range clients {
+		clients[i] = load.NewCaller(nodes[i%len(nodes)], s.roots, nil)
 	}
-	return list
+	return clients
 }
 
-// signed are renewals as omen-agent makes them: it proves itself and has the keys signed
+// signRenewalMethod are renewals as omen-agent makes them: it proves itself and has the keys signed
 // that it made. It makes them beforehand: that is work of the host, which here would take
 // the servers' processor time.
-func (s *server) signed(method, role string, nodes []string, f *fleet) (load.Subject, error) {
-	callers, audience := s.callers(nodes), s.leader.Address+"||auth/"+method
-	var requests [perRenewal]string
-	for i := range requests {
+func (s *server) signRenewalMethod(method, role string, nodes []string, f *fleet) (load.Subject, error) {
+	clients, audience := s.newClients(nodes), s.leader.Address+"||auth/"+method
+	var csrs [certsPerRenewal]string
+	for i := range csrs {
 		var err error
-		if requests[i], err = signingRequest(); err != nil {
+		if csrs[i], err = newCSR(); err != nil {
 			return load.Subject{}, err
 		}
 	}
 	return load.Subject{Name: method, Login: func(ctx context.Context, i int) error {
-		token, err := conversation(ctx, callers[i], "auth/"+method, audience, f.tpms[i])
+		token, err := challengeAndLogin(ctx, clients[i], "auth/"+method, audience, f.tpms[i])
 		if err != nil {
 			return err
 		}
-		for _, csr := range requests {
-			if err := callers[i].WriteAs(ctx, token, "pki/sign/"+role, map[string]any{"csr": csr}, nil); err != nil {
+		for _, csr := range csrs {
+			if err := clients[i].WriteAs(ctx, token, "pki/sign/"+role, map[string]any{"csr": csr}, nil); err != nil {
 				return fmt.Errorf("sign: %w", err)
 			}
 		}
@@ -130,7 +130,7 @@ func (s *server) signed(method, role string, nodes []string, f *fleet) (load.Sub
 	}}, nil
 }
 
-func signingRequest() (string, error) {
+func newCSR() (string, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return "", err
@@ -139,19 +139,19 @@ func signingRequest() (string, error) {
 	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: der})), err
 }
 
-// issued are renewals with AppRole and pki/issue.
-func (s *server) issued(ctx context.Context, name, tokenType, role string, nodes []string) (load.Subject, error) {
+// issueRenewalMethod are renewals with AppRole and pki/issue.
+func (s *server) issueRenewalMethod(ctx context.Context, name, tokenType, role string, nodes []string) (load.Subject, error) {
 	settings := map[string]any{"token_policies": hostPolicy(0), "token_type": tokenType}
-	bodies, err := s.secretIDs(ctx, name+"-"+role, settings, Many)
-	callers := s.callers(nodes)
+	bodies, err := s.createAppRole(ctx, name+"-"+role, settings, Many)
+	clients := s.newClients(nodes)
 	return load.Subject{Name: name, Login: func(ctx context.Context, i int) error {
-		var login loggedIn
-		if err := callers[i].Write(ctx, "auth/approle/login", bodies[i], &login); err != nil {
+		var login loginResponse
+		if err := clients[i].Write(ctx, "auth/approle/login", bodies[i], &login); err != nil {
 			return err
 		}
-		for range perRenewal {
+		for range certsPerRenewal {
 			body := map[string]any{"common_name": "bench.example"}
-			if err := callers[i].WriteAs(ctx, login.Auth.Token, "pki/issue/"+role, body, nil); err != nil {
+			if err := clients[i].WriteAs(ctx, login.Auth.Token, "pki/issue/"+role, body, nil); err != nil {
 				return fmt.Errorf("issue: %w", err)
 			}
 		}

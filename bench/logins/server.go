@@ -24,7 +24,7 @@ type server struct {
 	roots   *x509.CertPool
 }
 
-func start(ctx context.Context, nodes int, o Options) (*server, error) {
+func startServer(ctx context.Context, nodes int, o Options) (*server, error) {
 	c, err := baotest.Start(ctx, baotest.Config{Nodes: nodes, Parent: o.Parent, LogLevel: "warn", Plugins: []baotest.Plugin{
 		{Name: "tpm", Version: o.Plugins.TPMVersion, Binary: o.Plugins.TPM},
 		{Name: "null", Version: "v0.1.0", Binary: o.Plugins.Null},
@@ -33,13 +33,13 @@ func start(ctx context.Context, nodes int, o Options) (*server, error) {
 		return nil, err
 	}
 	s := &server{cluster: c, roots: x509.NewCertPool()}
-	if err := s.prepare(ctx); err != nil {
+	if err := s.enableAuthMethods(ctx); err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
 	return s, nil
 }
 
-func (s *server) prepare(ctx context.Context) (err error) {
+func (s *server) enableAuthMethods(ctx context.Context) (err error) {
 	ca, err := os.ReadFile(s.cluster.CAFile)
 	if err != nil {
 		return err

@@ -14,76 +14,76 @@ import (
 	"funlab.casa/omen/bench/load"
 )
 
-// renewals is how many logins are counted for raft_writes_per_login.
-const renewals = 1000
+// countedLogins is how many logins are counted for raft_writes_per_login.
+const countedLogins = 1000
 
-// tally is what a leader has written: all of it, and what of it was the bulk of
+// writeCounts is what a leader has written: all of it, and what of it was the bulk of
 // last-seen times, which the plugin counts itself.
-type tally struct{ applied, lastSeen float64 }
+type writeCounts struct{ applied, lastSeen float64 }
 
-func (s *server) tally(ctx context.Context) (t tally, err error) {
+func (s *server) readWriteCounts(ctx context.Context) (counts writeCounts, err error) {
 	applied, err := s.leader.RaftApplies(ctx)
 	if err != nil {
-		return t, err
+		return counts, err
 	}
 	admin, err := s.leader.Admin()
 	if err != nil {
-		return t, err
+		return counts, err
 	}
 	statistics, err := admin.Logical().ReadWithContext(ctx, "auth/tpm/statistics")
 	if err != nil {
-		return t, err
+		return counts, err
 	}
 	number, ok := statistics.Data["last_seen_writes"].(json.Number)
 	if !ok {
-		return t, fmt.Errorf("auth/tpm/statistics has no last_seen_writes: %v", statistics.Data)
+		return counts, fmt.Errorf("auth/tpm/statistics has no last_seen_writes: %v", statistics.Data)
 	}
 	if applied == 0 { // enrolment wrote
-		return t, errors.New("the leader counts no raft writes")
+		return counts, errors.New("the leader counts no raft writes")
 	}
-	t.applied = float64(applied)
-	t.lastSeen, err = number.Float64()
-	return t, err
+	counts.applied = float64(applied)
+	counts.lastSeen, err = number.Float64()
+	return counts, err
 }
 
-// during is what was written while do ran.
-func (s *server) during(ctx context.Context, do func() error) (t tally, took time.Duration, err error) {
-	before, err := s.tally(ctx)
+// countWritesDuring is what was written while do ran.
+func (s *server) countWritesDuring(ctx context.Context, fn func() error) (counts writeCounts, elapsed time.Duration, err error) {
+	before, err := s.readWriteCounts(ctx)
 	if err != nil {
-		return t, 0, err
+		return counts, 0, err
 	}
-	began := time.Now()
-	if err := do(); err != nil {
-		return t, 0, err
+	start := time.Now()
+	if err := fn(); err != nil {
+		return counts, 0, err
 	}
-	took = time.Since(began)
-	after, err := s.tally(ctx)
-	return tally{after.applied - before.applied, after.lastSeen - before.lastSeen}, took, err
+	elapsed = time.Since(start)
+	after, err := s.readWriteCounts(ctx)
+	return writeCounts{after.applied - before.applied, after.lastSeen - before.lastSeen}, elapsed, err
 }
 
-// writes counts the raft writes of renewals, less those of an idle span of the
+// measureRaftWrites counts the raft writes of renewals, less those of an idle span of the
 // same length and the bulk writes of last-seen times.
-func (s *server) writes(ctx context.Context, tpm load.Subject, o Options, figures map[string]float64) error {
-	busy, took, err := s.during(ctx, func() error { return renew(ctx, tpm) })
+func (s *server) measureRaftWrites(ctx context.Context, tpm load.Subject, o Options, metrics map[string]float64) error {
+	busy, elapsed, err := s.countWritesDuring(ctx, func() error { return runCountedLogins(ctx, tpm) })
 	if err != nil {
 		return err
 	}
-	idle, _, err := s.during(ctx, func() error { return pause(ctx, took) })
+	idle, _, err := s.countWritesDuring(ctx, func() error { return sleep(ctx, elapsed) })
 	if err != nil {
 		return err
 	}
 	o.Report("%d renewals in %.1f s: %.0f raft writes, of them %.0f of last-seen times in bulk; idle for as long: %.0f and %.0f",
-		renewals, took.Seconds(), busy.applied, busy.lastSeen, idle.applied, idle.lastSeen)
-	figures["raft_writes_per_login"] = (busy.applied - busy.lastSeen - (idle.applied - idle.lastSeen)) / renewals
-	figures["raft_last_seen_writes"] = busy.lastSeen
+		countedLogins, elapsed.Seconds(), busy.applied, busy.lastSeen, idle.applied, idle.lastSeen)
+	metrics["raft_writes_per_login"] = (busy.applied - busy.lastSeen - (idle.applied - idle.lastSeen)) / countedLogins
+	metrics["raft_last_seen_writes"] = busy.lastSeen
 	return nil
 }
 
-func renew(ctx context.Context, tpm load.Subject) error {
+func runCountedLogins(ctx context.Context, tpm load.Subject) error {
 	group, ctx := errgroup.WithContext(ctx)
 	for i := range Many {
 		group.Go(func() error {
-			for n := i; n < renewals; n += Many {
+			for n := i; n < countedLogins; n += Many {
 				if err := tpm.Login(ctx, i); err != nil {
 					return err
 				}
@@ -94,7 +94,7 @@ func renew(ctx context.Context, tpm load.Subject) error {
 	return group.Wait()
 }
 
-func pause(ctx context.Context, d time.Duration) error {
+func sleep(ctx context.Context, d time.Duration) error {
 	select {
 	case <-time.After(d):
 		return nil

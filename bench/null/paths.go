@@ -21,7 +21,7 @@ func challengePath() *framework.Path {
 			"ak_public":      {Type: framework.TypeString},
 		},
 		Operations: map[logical.Operation]framework.OperationHandler{
-			logical.UpdateOperation: forwarded(challenge),
+			logical.UpdateOperation: forwardedOperation(handleChallenge),
 		},
 	}
 }
@@ -40,14 +40,14 @@ func loginPath() *framework.Path {
 			"keys":           {Type: framework.TypeSlice},
 		},
 		Operations: map[logical.Operation]framework.OperationHandler{
-			logical.UpdateOperation:         forwarded(login),
-			logical.AliasLookaheadOperation: forwarded(lookAhead),
-			logical.ResolveRoleOperation:    &framework.PathOperation{Callback: resolveRole},
+			logical.UpdateOperation:         forwardedOperation(handleLogin),
+			logical.AliasLookaheadOperation: forwardedOperation(handleAliasLookahead),
+			logical.ResolveRoleOperation:    &framework.PathOperation{Callback: handleResolveRole},
 		},
 	}
 }
 
-func forwarded(callback framework.OperationFunc) *framework.PathOperation {
+func forwardedOperation(callback framework.OperationFunc) *framework.PathOperation {
 	return &framework.PathOperation{
 		Callback:                  callback,
 		ForwardPerformanceStandby: true, ForwardPerformanceSecondary: true,
@@ -57,46 +57,46 @@ func forwarded(callback framework.OperationFunc) *framework.PathOperation {
 // challengeSize is the length of a sealed challenge of the tpm method in base64.
 const challengeSize = 492
 
-// challenge answers as the tpm method answers a known host.
-func challenge(_ context.Context, req *logical.Request, _ *framework.FieldData) (*logical.Response, error) {
-	caller, _ := req.Data["ak_public"].(string)
+// handleChallenge answers as the tpm method answers a known host.
+func handleChallenge(_ context.Context, req *logical.Request, _ *framework.FieldData) (*logical.Response, error) {
+	akPublic, _ := req.Data["ak_public"].(string)
 	return &logical.Response{Data: map[string]any{
-		"challenge":     (name(caller) + strings.Repeat("c", challengeSize))[:challengeSize],
+		"challenge":     (callerID(akPublic) + strings.Repeat("c", challengeSize))[:challengeSize],
 		"kind":          "known",
 		"nonce":         strings.Repeat("n", 43) + "=", // 32 bytes
 		"pcr_selection": map[string]any{"bank": "sha256", "pcrs": []any{0, 1, 2, 3, 4, 5, 6, 7}},
 	}}, nil
 }
 
-// login gives every caller a token, as the tpm method's in size and kind.
-func login(_ context.Context, req *logical.Request, _ *framework.FieldData) (*logical.Response, error) {
+// handleLogin gives every caller a token, as the tpm method's in size and kind.
+func handleLogin(_ context.Context, req *logical.Request, _ *framework.FieldData) (*logical.Response, error) {
 	return &logical.Response{Auth: &logical.Auth{
 		DisplayName: "bench-0000",
 		Policies:    []string{"omen-host-bench-0000"},
 		Metadata: map[string]string{
 			"host": "bench-0000", "role": "bench", "ek_class": "virtual", "boot": "not-checked",
 		},
-		Alias:           &logical.Alias{Name: alias(req), Metadata: map[string]string{"host": "bench-0000"}},
+		Alias:           &logical.Alias{Name: aliasName(req), Metadata: map[string]string{"host": "bench-0000"}},
 		TokenType:       logical.TokenTypeBatch,
 		NoDefaultPolicy: true,
 		LeaseOptions:    logical.LeaseOptions{TTL: 2 * time.Minute},
 	}}, nil
 }
 
-func lookAhead(_ context.Context, req *logical.Request, _ *framework.FieldData) (*logical.Response, error) {
-	return &logical.Response{Auth: &logical.Auth{Alias: &logical.Alias{Name: alias(req)}}}, nil
+func handleAliasLookahead(_ context.Context, req *logical.Request, _ *framework.FieldData) (*logical.Response, error) {
+	return &logical.Response{Auth: &logical.Auth{Alias: &logical.Alias{Name: aliasName(req)}}}, nil
 }
 
-// name tells callers apart: the end of an attestation key's point, in base64.
-func name(akPublic string) string { return akPublic[max(0, len(akPublic)-64):] }
+// callerID tells callers apart: the end of an attestation key's point, in base64.
+func callerID(akPublic string) string { return akPublic[max(0, len(akPublic)-64):] }
 
-// alias is the caller's, as long as a TPM ID.
-func alias(req *logical.Request) string {
+// aliasName is the caller's, as long as a TPM ID.
+func aliasName(req *logical.Request) string {
 	challenge, _ := req.Data["challenge"].(string)
 	return "sha256-" + challenge[:min(64, len(challenge))]
 }
 
-func resolveRole(_ context.Context, req *logical.Request, _ *framework.FieldData) (*logical.Response, error) {
+func handleResolveRole(_ context.Context, req *logical.Request, _ *framework.FieldData) (*logical.Response, error) {
 	role, _ := req.Data["role"].(string)
 	return logical.ResolveRoleResponse(role)
 }

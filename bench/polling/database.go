@@ -31,7 +31,7 @@ func (f *fleet) execute(ctx context.Context, database, statement string) (int, e
 	if err := f.spire.WriteFile(file, []byte(statement), 0o644); err != nil {
 		return 0, err
 	}
-	python := filepath.Join(f.world.Tools.Venv, "bin", "python")
+	python := filepath.Join(f.network.Tools.Venv, "bin", "python")
 	result, err := f.spire.Must(ctx, "setpriv", "--reuid=keylime", "--regid=keylime", "--clear-groups", python, "-c", runSQL, database, file)
 	if err != nil {
 		return 0, err

@@ -37,7 +37,7 @@ quarantine = true
 
 // A fleet is the host spire, with OpenBao and Keylime, and the TPMs of the attested hosts.
 type fleet struct {
-	world    *testnet.World
+	network  *testnet.World
 	spire    *testnet.Host
 	operator *testnet.Operator
 	agents   int
@@ -50,7 +50,7 @@ func newFleet(ctx context.Context, w *testnet.World, agents int) (*fleet, error)
 	if err != nil {
 		return nil, err
 	}
-	f := &fleet{world: w, spire: w.Host(testnet.Spire), operator: operator, agents: agents}
+	f := &fleet{network: w, spire: w.Host(testnet.Spire), operator: operator, agents: agents}
 	for _, step := range []func(context.Context) error{f.createTPMs, f.installKeylime, f.apply, f.logIn, f.register} {
 		if err := step(ctx); err != nil {
 			return nil, err
@@ -84,7 +84,7 @@ func (f *fleet) createTPMs(context.Context) error {
 }
 
 func (f *fleet) installKeylime(ctx context.Context) error {
-	if err := f.world.InstallStockKeylime(ctx, f.spire, testnet.Verifier, testnet.Registrar, testnet.Tenant); err != nil {
+	if err := f.network.InstallStockKeylime(ctx, f.spire, testnet.Verifier, testnet.Registrar, testnet.Tenant); err != nil {
 		return err
 	}
 	if err := f.spire.WriteFile("/etc/keylime/verifier.conf.d/10-bench.conf", []byte(verifierDropIn), 0o644); err != nil {
@@ -110,7 +110,7 @@ func (f *fleet) apply(ctx context.Context) error {
 	if _, err := f.run(ctx, "cat fleet-vendor.pem >>"+testnet.VendorFile+" && omen init --yes --virtual-roots "+testnet.VendorFile); err != nil {
 		return err
 	}
-	if err := f.world.LearnRoots(ctx); err != nil {
+	if err := f.network.LearnRoots(ctx); err != nil {
 		return err
 	}
 	_, err := f.run(ctx, "omen apply --yes")

@@ -24,8 +24,8 @@ import (
 
 const (
 	pairs = 7
-	// interval leaves time for a list between two polls.
-	interval = 15 * time.Second
+	// pollInterval leaves time for a list between two polls.
+	pollInterval = 15 * time.Second
 )
 
 // Measure sets up a fleet with this many agents, and returns the figures. A new OpenBao must be
@@ -40,7 +40,7 @@ func Measure(ctx context.Context, w *testnet.World, agents int) (map[string]floa
 		return nil, err
 	}
 
-	c, err := startController(f.spire, interval)
+	c, err := startController(f.spire, pollInterval)
 	if err != nil {
 		return nil, err
 	}
@@ -90,7 +90,7 @@ func (f *fleet) timePairs(ctx context.Context, c *controller) (polls, lists []fl
 			return polls, lists, nil
 		}
 	}
-	return nil, nil, fmt.Errorf("a poll and a list do not fit into %s: the machine is too busy", interval)
+	return nil, nil, fmt.Errorf("a poll and a list do not fit into %s: the machine is too busy", pollInterval)
 }
 
 // timeList returns how long it takes to download the verifier's bulk list. Decoding is not counted.
@@ -100,7 +100,7 @@ func (f *fleet) timeList(ctx context.Context) (time.Duration, error) {
 		return 0, err
 	}
 	roots := x509.NewCertPool()
-	roots.AppendCertsFromPEM(f.world.RootPEM())
+	roots.AppendCertsFromPEM(f.network.RootPEM())
 	client := &http.Client{Transport: &http.Transport{
 		DisableKeepAlives: true,
 		TLSClientConfig:   &tls.Config{Certificates: []tls.Certificate{tenant}, RootCAs: roots, ServerName: verifierName},

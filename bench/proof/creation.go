@@ -30,8 +30,8 @@ func (m *Machine) Creation() (c *Creation, err error) {
 		return nil, err
 	}
 	defer func() {
-		_, flushed := tpm2.FlushContext{FlushHandle: ak.ObjectHandle}.Execute(m.tpm)
-		err = errors.Join(err, flushed)
+		_, flushErr := tpm2.FlushContext{FlushHandle: ak.ObjectHandle}.Execute(m.tpm)
+		err = errors.Join(err, flushErr)
 	}()
 	certified, err := tpm2.CertifyCreation{
 		SignHandle:     tpm2.AuthHandle{Handle: ak.ObjectHandle, Name: ak.Name, Auth: tpm2.PasswordAuth(nil)},

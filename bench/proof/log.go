@@ -22,12 +22,12 @@ const (
 func UbuntuLog(ctx context.Context) ([]byte, error) {
 	cmd := exec.CommandContext(ctx, "go", "mod", "download", "-json", ubuntuModule)
 	cmd.Dir = os.TempDir() // no module: the log is not among what is linked
-	text, err := cmd.Output()
+	output, err := cmd.Output()
 	if err != nil {
-		return nil, fmt.Errorf("download %s: %w: %s", ubuntuModule, err, text)
+		return nil, fmt.Errorf("download %s: %w: %s", ubuntuModule, err, output)
 	}
 	var module struct{ Dir string }
-	if err := json.Unmarshal(text, &module); err != nil {
+	if err := json.Unmarshal(output, &module); err != nil {
 		return nil, fmt.Errorf("download %s: %w", ubuntuModule, err)
 	}
 	return os.ReadFile(filepath.Join(module.Dir, ubuntuFile))

@@ -56,14 +56,14 @@ func (m *Machine) logFile() string { return filepath.Join(m.dir, "log") }
 
 // Close switches the TPM off and removes it.
 func (m *Machine) Close() error {
-	var stopped error
+	var stopErr error
 	if m.tpm != nil {
-		stopped = m.tpm.Stop()
+		stopErr = m.tpm.Stop()
 	}
-	return errors.Join(stopped, os.RemoveAll(m.dir))
+	return errors.Join(stopErr, os.RemoveAll(m.dir))
 }
 
-// open is the agent's own prover, on this machine.
-func (m *Machine) open(ctx context.Context) (*host.Prover, error) {
+// openProver is the agent's own prover, on this machine.
+func (m *Machine) openProver(ctx context.Context) (*host.Prover, error) {
 	return host.Open(ctx, host.Config{Device: m.tpm.Device(), EK: "rsa2048", EventLog: m.logFile()})
 }

@@ -27,9 +27,9 @@ type Proof struct {
 	Roots     *verify.Roots // the vendor's, as an operator configures them
 }
 
-// selection is what the quotes are over: the PCRs of firmware, boot loader and
+// pcrSelection is what the quotes are over: the PCRs of firmware, boot loader and
 // kernel.
-var selection = attest.Selection{Bank: "sha256", PCRs: []int{0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15}}
+var pcrSelection = attest.Selection{Bank: "sha256", PCRs: []int{0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15}}
 
 // First is a host's first login: the EK is activated, and PCR values and event
 // log travel with the quote.
@@ -39,7 +39,7 @@ func (m *Machine) First(ctx context.Context) (*Proof, error) {
 		return nil, err
 	}
 	p.Login.EventLog = m.Log
-	for _, pcr := range selection.PCRs {
+	for _, pcr := range pcrSelection.PCRs {
 		value, err := m.tpm.PCR(pcr, tpm2.TPMAlgSHA256)
 		if err != nil {
 			return nil, err
@@ -55,7 +55,7 @@ func (m *Machine) Renewal(ctx context.Context) (*Proof, error) {
 }
 
 func (m *Machine) prove(ctx context.Context, kind attest.Kind) (p *Proof, err error) {
-	prover, err := m.open(ctx)
+	prover, err := m.openProver(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -65,7 +65,7 @@ func (m *Machine) prove(ctx context.Context, kind attest.Kind) (p *Proof, err er
 		return nil, err
 	}
 	p = &Proof{Request: *request}
-	challenge, err := p.challenge(m, kind)
+	challenge, err := p.issueChallenge(m, kind)
 	if err != nil {
 		return nil, err
 	}
@@ -77,10 +77,10 @@ func (m *Machine) prove(ctx context.Context, kind attest.Kind) (p *Proof, err er
 	return p, nil
 }
 
-// challenge is the server's part.
-func (p *Proof) challenge(m *Machine, kind attest.Kind) (*attest.Challenge, error) {
+// issueChallenge is the server's part.
+func (p *Proof) issueChallenge(m *Machine, kind attest.Kind) (*attest.Challenge, error) {
 	var err error
-	if p.Roots, err = m.roots(); err != nil {
+	if p.Roots, err = m.vendorRoots(); err != nil {
 		return nil, err
 	}
 	ak, err := attest.ParseAK(p.Request.AKPublic)
@@ -89,8 +89,8 @@ func (p *Proof) challenge(m *Machine, kind attest.Kind) (*attest.Challenge, erro
 	}
 	secret := make([]byte, attest.SecretSize)
 	_, _ = rand.Read(secret)
-	p.Challenge = verify.Challenge{Kind: kind, AK: ak, Secret: secret, Selection: selection}
-	c := &attest.Challenge{Challenge: make([]byte, sha256.Size), PCRSelection: selection, Kind: kind, Nonce: secret}
+	p.Challenge = verify.Challenge{Kind: kind, AK: ak, Secret: secret, Selection: pcrSelection}
+	c := &attest.Challenge{Challenge: make([]byte, sha256.Size), PCRSelection: pcrSelection, Kind: kind, Nonce: secret}
 	if kind == attest.KindKnown {
 		return c, nil
 	}
@@ -103,11 +103,11 @@ func (p *Proof) challenge(m *Machine, kind attest.Kind) (*attest.Challenge, erro
 	return c, err
 }
 
-// roots are the vendor's, for emulated TPMs.
-func (m *Machine) roots() (*verify.Roots, error) {
-	return verify.ParseRoots(map[attest.EKClass][]byte{attest.ClassVirtual: encode(m.Root.Raw)}, encode(m.Issuer.Raw))
+// vendorRoots are the vendor's, for emulated TPMs.
+func (m *Machine) vendorRoots() (*verify.Roots, error) {
+	return verify.ParseRoots(map[attest.EKClass][]byte{attest.ClassVirtual: encodePEM(m.Root.Raw)}, encodePEM(m.Issuer.Raw))
 }
 
-func encode(der []byte) []byte {
+func encodePEM(der []byte) []byte {
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
 }

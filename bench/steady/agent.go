@@ -37,7 +37,7 @@ func TraceAgent(ctx context.Context, w *testnet.World) (Trace, error) {
 	if err != nil {
 		return nil, err
 	}
-	file := fmt.Sprintf("server = %q\n[host.%s]\naddress = %q\n%s = \"host.example.test\"\n", testnet.BaoAddress, host.Name, host.IP, program)
+	file := fmt.Sprintf("server = %q\n[host.%s]\naddress = %q\n%s = \"host.example.test\"\n", testnet.BaoAddress, host.Name, host.IP, profile)
 	trace := Trace{}
 	for _, step := range []struct{ file, command string }{
 		{file, "omen init --yes --virtual-roots " + testnet.VendorFile + " && omen apply --yes"},

@@ -20,8 +20,8 @@ import (
 )
 
 const (
-	// program is a built-in profile with one certificate, and no service that would have to run.
-	program = "spire-client"
+	// profile is a built-in profile with one certificate, and no service that would have to run.
+	profile = "spire-client"
 
 	secretName  = "app"
 	secretsLine = `secrets = ["` + secretName + `"]` + "\n"
@@ -33,9 +33,9 @@ const (
 
 // A fleet is one OpenBao node and its hosts.
 type fleet struct {
-	cluster        *baotest.Cluster
-	node           *baotest.Node
-	plain, secrets []*host // without and with secrets
+	cluster                     *baotest.Cluster
+	node                        *baotest.Node
+	withoutSecrets, withSecrets []*host // without and with secrets
 }
 
 // enrol sets up the node with the code of omen init and omen apply, and has each host renew once.
@@ -51,12 +51,12 @@ func (f *fleet) enrol(ctx context.Context, o Options) error {
 		}
 		h.hasSecrets = i >= o.Hosts
 		if h.hasSecrets {
-			f.secrets = append(f.secrets, h)
+			f.withSecrets = append(f.withSecrets, h)
 		} else {
-			f.plain = append(f.plain, h)
+			f.withoutSecrets = append(f.withoutSecrets, h)
 		}
 	}
-	hosts := slices.Concat(f.plain, f.secrets)
+	hosts := slices.Concat(f.withoutSecrets, f.withSecrets)
 	var document string
 	var roots []string
 	err = load.AsOperator(f.node, f.cluster.CAFile, func() (err error) {
@@ -101,7 +101,7 @@ func (f *fleet) apply(ctx context.Context, vendor *attacker.Vendor, hosts []*hos
 	}
 	// A new client sees the mounts that the plan has created.
 	operator = openbao.Open(ctx)
-	file, err := f.file(hosts)
+	file, err := f.fleetFile(hosts)
 	if err != nil {
 		return "", nil, err
 	}
@@ -115,8 +115,8 @@ func (f *fleet) apply(ctx context.Context, vendor *attacker.Vendor, hosts []*hos
 	return document, roots, operator.Err()
 }
 
-// file returns the fleet.toml that lists the hosts.
-func (f *fleet) file(hosts []*host) (*fleetfile.Fleet, error) {
+// fleetFile returns the fleet.toml that lists the hosts.
+func (f *fleet) fleetFile(hosts []*host) (*fleetfile.Fleet, error) {
 	var text strings.Builder
 	fmt.Fprintf(&text, "server = %q\n", f.node.Address)
 	for _, h := range hosts {
@@ -124,7 +124,7 @@ func (f *fleet) file(hosts []*host) (*fleetfile.Fleet, error) {
 		if err != nil {
 			return nil, err
 		}
-		fmt.Fprintf(&text, "[host.%s]\ntpm = %q\n%s = %q\n", h.name, id, program, h.dnsName())
+		fmt.Fprintf(&text, "[host.%s]\ntpm = %q\n%s = %q\n", h.name, id, profile, h.dnsName())
 		if h.hasSecrets {
 			text.WriteString(secretsLine)
 		}

@@ -32,7 +32,7 @@ type host struct {
 
 func (h *host) dnsName() string { return h.name + ".example.test" }
 
-func (h *host) pkiRole() string { return h.name + "." + program }
+func (h *host) pkiRole() string { return h.name + "." + profile }
 
 // prepareKey creates one key for all renewals, because key generation would take CPU time from the server.
 func (h *host) prepareKey(ctx context.Context) error {
@@ -41,7 +41,7 @@ func (h *host) prepareKey(ctx context.Context) error {
 		return err
 	}
 	h.publicKey = key.SPKI()
-	h.csr, err = key.CSR(issuer.Request{Name: program, CommonName: h.dnsName(), Usage: issuer.ServerAuth, TTL: pkirole.DefaultTTL})
+	h.csr, err = key.CSR(issuer.Request{Name: profile, CommonName: h.dnsName(), Usage: issuer.ServerAuth, TTL: pkirole.DefaultTTL})
 	return err
 }
 
@@ -93,12 +93,12 @@ func (h *host) renew(ctx context.Context) error {
 	if _, err := h.client.CRLEnds(ctx, pkiMount); err != nil {
 		return err
 	}
-	h.report.Certificates = []report.Certificate{{Name: program, Serial: serialOf(leaf[0]), State: report.NotAsked}}
+	h.report.Certificates = []report.Certificate{{Name: profile, Serial: formatSerial(leaf[0]), State: report.NotAsked}}
 	return h.client.Report(ctx, session, &h.report)
 }
 
-// serialOf formats a serial number as OpenBao does.
-func serialOf(certificate *x509.Certificate) string {
+// formatSerial formats a serial number as OpenBao does.
+func formatSerial(certificate *x509.Certificate) string {
 	return strings.ReplaceAll(fmt.Sprintf("% x", certificate.SerialNumber.Bytes()), " ", ":")
 }
 
@@ -114,11 +114,11 @@ func (h *host) login(ctx context.Context, options attacker.Login) (*bao.Session,
 	}
 	options.Role = loginRole
 	options.Audience = node.Audience
-	answer, err := h.tpm.Answer(challenge, options)
+	loginReq, err := h.tpm.Answer(challenge, options)
 	if err != nil {
 		return nil, err
 	}
-	session, err := h.client.Login(ctx, node, *answer)
+	session, err := h.client.Login(ctx, node, *loginReq)
 	if refusal, ok := errors.AsType[*bao.Error](err); ok && refusal.Rule == attest.RuleEventLogNeeded && !options.Measured {
 		options.Measured = true
 		return h.login(ctx, options)

@@ -33,7 +33,7 @@ type Options struct {
 }
 
 // Measure starts one OpenBao node, enrols the hosts, and returns the figures whose names begin with steady_.
-func Measure(ctx context.Context, o Options) (figures map[string]float64, err error) {
+func Measure(ctx context.Context, o Options) (metrics map[string]float64, err error) {
 	c, err := baotest.Start(ctx, baotest.Config{Nodes: 1, Parent: o.Parent, LogLevel: "warn", Multiplier: 2, Plugins: []baotest.Plugin{
 		{Name: "tpm", Version: o.Version, Binary: o.Plugin},
 	}})
@@ -48,22 +48,22 @@ func Measure(ctx context.Context, o Options) (figures map[string]float64, err er
 	if err := f.compareWithAgent(ctx, o.Agent); err != nil {
 		return nil, err
 	}
-	plain := workload{f, f.plain, checkInInterval}
-	secrets := workload{f, f.secrets, secretsCheckInInterval}
-	figures = map[string]float64{
+	withoutSecrets := workload{f, f.withoutSecrets, checkInInterval}
+	secrets := workload{f, f.withSecrets, secretsCheckInInterval}
+	metrics = map[string]float64{
 		"steady_check_in_requests":         o.Agent.requests(checkIn),
 		"steady_check_in_requests_secrets": o.Agent.requests(checkIn + withSecrets),
 		"steady_renewal_requests":          o.Agent.requests(renewal),
 	}
-	if figures["steady_max_hosts"], err = o.capacity(ctx, plain); err != nil {
+	if metrics["steady_max_hosts"], err = o.capacity(ctx, withoutSecrets); err != nil {
 		return nil, err
 	}
-	if figures["steady_max_hosts_secrets"], err = o.capacity(ctx, secrets); err != nil {
+	if metrics["steady_max_hosts_secrets"], err = o.capacity(ctx, secrets); err != nil {
 		return nil, err
 	}
-	figures["steady_100000_share"] = targetFleet / figures["steady_max_hosts"]
-	figures["steady_100000_cores"], err = plain.pace(ctx, targetFleet)
-	return figures, err
+	metrics["steady_100000_share"] = targetFleet / metrics["steady_max_hosts"]
+	metrics["steady_100000_cores"], err = withoutSecrets.runPaced(ctx, targetFleet)
+	return metrics, err
 }
 
 // capacity returns the median number of hosts that saturate the server.
@@ -82,7 +82,7 @@ func (o Options) capacity(ctx context.Context, w workload) (float64, error) {
 // compareWithAgent returns an error unless simulated hosts send the same requests as the real agent.
 func (f *fleet) compareWithAgent(ctx context.Context, agent Trace) error {
 	simulated := Trace{}
-	for _, h := range []*host{f.plain[0], f.secrets[0]} {
+	for _, h := range []*host{f.withoutSecrets[0], f.withSecrets[0]} {
 		t := tracer{auditFile: f.node.AuditFile(), host: h.name, hasSecrets: h.hasSecrets}
 		if err := t.record(ctx, simulated, checkIn, h.checkIn); err != nil {
 			return err

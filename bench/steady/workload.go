@@ -30,13 +30,13 @@ type workload struct {
 	interval time.Duration
 }
 
-// visitsPerHost returns how many visits one host makes per second.
-func (w workload) visitsPerHost() float64 {
+// sessionsPerSecond returns how many visits one host makes per second.
+func (w workload) sessionsPerSecond() float64 {
 	return 1/w.interval.Seconds() + 1/renewalInterval.Seconds()
 }
 
-// visit makes the i-th visit. Renewals are at least as frequent as in a real fleet.
-func (w workload) visit(ctx context.Context, i int, h *host) error {
+// runSession makes the i-th visit. Renewals are at least as frequent as in a real fleet.
+func (w workload) runSession(ctx context.Context, i int, h *host) error {
 	if i%int(renewalInterval/w.interval) == 0 {
 		return h.renew(ctx)
 	}
@@ -45,31 +45,31 @@ func (w workload) visit(ctx context.Context, i int, h *host) error {
 
 // saturate has each host visit once, as fast as the server responds. It returns the size of the fleet
 // that would make visits at that rate.
-func (w workload) saturate(ctx context.Context, report func(string, ...any)) (hosts float64, err error) {
-	elapsed, cpu, err := w.measure(ctx, func() error { return forEach(ctx, w.hosts, w.visit) })
+func (w workload) saturate(ctx context.Context, logf func(string, ...any)) (hosts float64, err error) {
+	elapsed, cpu, err := w.measure(ctx, func() error { return forEach(ctx, w.hosts, w.runSession) })
 	if err != nil {
 		return 0, err
 	}
-	visits := float64(len(w.hosts))
-	rate := visits / elapsed.Seconds()
-	report("steady state, a check-in every %s: at most %.0f check-ins and renewals per second, each with %.1f ms of CPU time in OpenBao and the plugin",
-		w.interval, rate, 1000*cpu.Seconds()/visits)
-	return rate / w.visitsPerHost(), nil
+	sessions := float64(len(w.hosts))
+	rate := sessions / elapsed.Seconds()
+	logf("steady state, a check-in every %s: at most %.0f check-ins and renewals per second, each with %.1f ms of CPU time in OpenBao and the plugin",
+		w.interval, rate, 1000*cpu.Seconds()/sessions)
+	return rate / w.sessionsPerSecond(), nil
 }
 
-// pace has each host visit once, at the rate of a fleet of the given size. It returns the number of
+// runPaced has each host visit once, at the rate of a fleet of the given size. It returns the number of
 // cores that OpenBao and the plugin used.
-func (w workload) pace(ctx context.Context, fleetSize int) (cores float64, err error) {
-	gap := time.Duration(float64(time.Second) / (float64(fleetSize) * w.visitsPerHost()))
-	duration := time.Duration(len(w.hosts)) * gap
+func (w workload) runPaced(ctx context.Context, fleetSize int) (cores float64, err error) {
+	spacing := time.Duration(float64(time.Second) / (float64(fleetSize) * w.sessionsPerSecond()))
+	duration := time.Duration(len(w.hosts)) * spacing
 	_, cpu, err := w.measure(ctx, func() error {
-		ticker := time.NewTicker(gap)
+		ticker := time.NewTicker(spacing)
 		defer ticker.Stop()
 		group, ctx := errgroup.WithContext(ctx)
 		for i, h := range w.hosts {
 			select {
 			case <-ticker.C:
-				group.Go(func() error { return w.visit(ctx, i, h) })
+				group.Go(func() error { return w.runSession(ctx, i, h) })
 			case <-ctx.Done():
 				_ = group.Wait() // its error is the context's cause
 				return context.Cause(ctx)

@@ -13,18 +13,18 @@ import (
 	"funlab.casa/omen/bench/proof"
 )
 
-// bareECDSA is one verification of the quote's signature with all else done
+// newECDSABaseline is one verification of the quote's signature with all else done
 // beforehand: no renewal can cost less.
-func bareECDSA(p *proof.Proof) (func() error, error) {
+func newECDSABaseline(p *proof.Proof) (func() error, error) {
 	signature, err := tpm2.Unmarshal[tpm2.TPMTSignature](p.Login.Signature)
 	if err != nil {
 		return nil, err
 	}
-	parts, err := signature.Signature.ECDSA()
+	ecdsaSig, err := signature.Signature.ECDSA()
 	if err != nil {
 		return nil, err
 	}
-	r, s := new(big.Int).SetBytes(parts.SignatureR.Buffer), new(big.Int).SetBytes(parts.SignatureS.Buffer)
+	r, s := new(big.Int).SetBytes(ecdsaSig.SignatureR.Buffer), new(big.Int).SetBytes(ecdsaSig.SignatureS.Buffer)
 	digest := sha256.Sum256(p.Login.Quote)
 	key := p.Challenge.AK.Key()
 	return func() error {

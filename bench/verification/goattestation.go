@@ -16,18 +16,18 @@ import (
 // goAttestation verifies the same proof with go-attestation, by the functions
 // that its documentation names for each step.
 type goAttestation struct {
-	chain  x509.VerifyOptions
-	ek     []byte
-	ak     attest.AttestationParameters
-	quote  attest.Quote
-	nonce  []byte
-	values [][]byte
-	log    []byte
+	verifyOptions x509.VerifyOptions
+	ek            []byte
+	ak            attest.AttestationParameters
+	quote         attest.Quote
+	nonce         []byte
+	pcrValues     [][]byte
+	log           []byte
 }
 
 func newGoAttestation(m *proof.Machine, p *proof.Proof, c *proof.Creation, nonce []byte) *goAttestation {
 	g := &goAttestation{
-		chain: x509.VerifyOptions{
+		verifyOptions: x509.VerifyOptions{
 			Roots: x509.NewCertPool(), Intermediates: x509.NewCertPool(),
 			KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny},
 		},
@@ -36,13 +36,13 @@ func newGoAttestation(m *proof.Machine, p *proof.Proof, c *proof.Creation, nonce
 			Public: p.Request.AKPublic, CreateData: c.Data,
 			CreateAttestation: c.Attestation, CreateSignature: c.Signature,
 		},
-		quote:  attest.Quote{Quote: p.Login.Quote, Signature: p.Login.Signature},
-		nonce:  nonce,
-		values: p.Login.PCRs,
-		log:    p.Login.EventLog,
+		quote:     attest.Quote{Quote: p.Login.Quote, Signature: p.Login.Signature},
+		nonce:     nonce,
+		pcrValues: p.Login.PCRs,
+		log:       p.Login.EventLog,
 	}
-	g.chain.Roots.AddCert(m.Root)
-	g.chain.Intermediates.AddCert(m.Issuer)
+	g.verifyOptions.Roots.AddCert(m.Root)
+	g.verifyOptions.Intermediates.AddCert(m.Issuer)
 	return g
 }
 
@@ -59,8 +59,8 @@ func (g *goAttestation) verify() error {
 	if err != nil {
 		return err
 	}
-	pcrs := make([]attest.PCR, len(g.values))
-	for i, value := range g.values {
+	pcrs := make([]attest.PCR, len(g.pcrValues))
+	for i, value := range g.pcrValues {
 		pcrs[i] = attest.PCR{Index: i, Digest: value, DigestAlg: crypto.SHA256}
 	}
 	if err := ak.VerifyAll([]attest.Quote{g.quote}, pcrs, g.nonce); err != nil {
@@ -86,6 +86,6 @@ func (g *goAttestation) checkEK() (crypto.PublicKey, error) {
 	if !ek.HasEkcExtendedKeyUsage {
 		return nil, errors.New("no extended key usage of an EK")
 	}
-	_, err = ek.Verify(g.chain)
+	_, err = ek.Verify(g.verifyOptions)
 	return ek.PublicKey, err
 }

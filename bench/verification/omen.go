@@ -17,11 +17,11 @@ import (
 
 var audiences = []string{proof.Audience}
 
-// omenFirst is what Omen's server computes for a host's first login, from the
+// omenFirstLogin is what Omen's server computes for a host's first login, from the
 // decoded messages on: EK chain, attestation key, credential, quote, PCR values,
 // event log, and the verdict of a policy that names PCR values, boot loader and
 // kernel.
-func omenFirst(p *proof.Proof, policy *bootpolicy.Policy) error {
+func omenFirstLogin(p *proof.Proof, policy *bootpolicy.Policy) error {
 	ak, err := attest.ParseAK(p.Request.AKPublic)
 	if err != nil {
 		return err
@@ -39,7 +39,7 @@ func omenFirst(p *proof.Proof, policy *bootpolicy.Policy) error {
 	if err != nil {
 		return err
 	}
-	state, err := observe(p, quote)
+	state, err := observeBoot(p, quote)
 	if err != nil {
 		return err
 	}
@@ -49,8 +49,8 @@ func omenFirst(p *proof.Proof, policy *bootpolicy.Policy) error {
 	return nil
 }
 
-// observe is what the server learns of the boot.
-func observe(p *proof.Proof, quote *verify.Quote) (*bootpolicy.State, error) {
+// observeBoot is what the server learns of the boot.
+func observeBoot(p *proof.Proof, quote *verify.Quote) (*bootpolicy.State, error) {
 	if sha256.Sum256(p.Login.EventLog) != [sha256.Size]byte(p.Login.EventLogHash) {
 		return nil, errors.New("the event log is not the quoted one")
 	}
@@ -63,7 +63,7 @@ func policyFor(p *proof.Proof) (*bootpolicy.Policy, error) {
 	if err != nil {
 		return nil, err
 	}
-	state, err := observe(p, quote)
+	state, err := observeBoot(p, quote)
 	if err != nil {
 		return nil, err
 	}
@@ -82,10 +82,10 @@ func omenRenewal(p *proof.Proof) error {
 	if err != nil || hash == [sha256.Size]byte{} {
 		return err
 	}
-	opened := p.Challenge
-	if opened.AK, err = attest.AKFromPoint(ak.Point()); err != nil { // as the sealed challenge holds it
+	challenge := p.Challenge
+	if challenge.AK, err = attest.AKFromPoint(ak.Point()); err != nil { // as the sealed challenge holds it
 		return err
 	}
-	_, err = verify.Login(&p.Login, opened, audiences)
+	_, err = verify.Login(&p.Login, challenge, audiences)
 	return err
 }

@@ -10,12 +10,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// slice is the processor time that one measurement of one side takes: short,
+// sampleDuration is the processor time that one measurement of one side takes: short,
 // so that what else the machine does falls on both sides of a pair.
-const slice = 40 * time.Millisecond
+const sampleDuration = 40 * time.Millisecond
 
-// processor is the processor time this process has used.
-func processor() time.Duration {
+// cpuTime is the processor time this process has used.
+func cpuTime() time.Duration {
 	var t unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_PROCESS_CPUTIME_ID, &t); err != nil {
 		return 0
@@ -23,35 +23,35 @@ func processor() time.Duration {
 	return time.Duration(t.Nano())
 }
 
-// cost runs work for about a slice and returns the processor time of one run.
-func cost(work func() error) (time.Duration, error) {
+// cpuTimePerRun runs work for about a slice and returns the processor time of one run.
+func cpuTimePerRun(work func() error) (time.Duration, error) {
 	runs := 0
-	began := processor()
+	start := cpuTime()
 	for {
 		if err := work(); err != nil {
 			return 0, err
 		}
 		runs++
-		if spent := processor() - began; spent >= slice {
-			return spent / time.Duration(runs), nil
+		if elapsed := cpuTime() - start; elapsed >= sampleDuration {
+			return elapsed / time.Duration(runs), nil
 		}
 	}
 }
 
-// ratio is the median over pairs of the cost of ours ÷ that of theirs.
-func ratio(pairs int, ours, theirs func() error) (float64, error) {
+// medianCostRatio is the median over pairs of the cost of ours ÷ that of theirs.
+func medianCostRatio(pairs int, subject, baseline func() error) (float64, error) {
 	runtime.GC()
 	ratios := make([]float64, pairs)
 	for i := range ratios {
-		first, second := ours, theirs
+		first, second := subject, baseline
 		if i%2 == 1 {
-			first, second = theirs, ours
+			first, second = baseline, subject
 		}
-		a, err := cost(first)
+		a, err := cpuTimePerRun(first)
 		if err != nil {
 			return 0, err
 		}
-		b, err := cost(second)
+		b, err := cpuTimePerRun(second)
 		if err != nil {
 			return 0, err
 		}
@@ -64,8 +64,8 @@ func ratio(pairs int, ours, theirs func() error) (float64, error) {
 	return ratios[pairs/2], nil
 }
 
-// allocated is how many bytes one run of work allocates.
-func allocated(work func() error) (float64, error) {
+// bytesPerRun is how many bytes one run of work allocates.
+func bytesPerRun(work func() error) (float64, error) {
 	const runs = 200
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)

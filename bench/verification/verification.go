@@ -12,7 +12,7 @@ import (
 )
 
 // Measure takes every figure of this package, each ratio from so many pairs.
-func Measure(ctx context.Context, pairs int) (figures map[string]float64, err error) {
+func Measure(ctx context.Context, pairs int) (metrics map[string]float64, err error) {
 	log, err := proof.UbuntuLog(ctx)
 	if err != nil {
 		return nil, err
@@ -22,17 +22,17 @@ func Measure(ctx context.Context, pairs int) (figures map[string]float64, err er
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, machine.Close()) }()
-	figures = map[string]float64{}
-	if err := firstLogin(ctx, machine, pairs, figures); err != nil {
+	metrics = map[string]float64{}
+	if err := measureFirstLogin(ctx, machine, pairs, metrics); err != nil {
 		return nil, fmt.Errorf("first login: %w", err)
 	}
-	if err := renewal(ctx, machine, pairs, figures); err != nil {
+	if err := measureRenewal(ctx, machine, pairs, metrics); err != nil {
 		return nil, fmt.Errorf("renewal: %w", err)
 	}
-	return figures, nil
+	return metrics, nil
 }
 
-func firstLogin(ctx context.Context, m *proof.Machine, pairs int, figures map[string]float64) error {
+func measureFirstLogin(ctx context.Context, m *proof.Machine, pairs int, metrics map[string]float64) error {
 	p, err := m.First(ctx)
 	if err != nil {
 		return err
@@ -41,28 +41,28 @@ func firstLogin(ctx context.Context, m *proof.Machine, pairs int, figures map[st
 	if err != nil {
 		return err
 	}
-	nonce := nonceOf(p)
+	nonce := quoteNonce(p)
 	policy, err := policyFor(p)
 	if err != nil {
 		return err
 	}
-	ours := func() error { return omenFirst(p, policy) }
-	for name, theirs := range map[string]func() error{
+	omen := func() error { return omenFirstLogin(p, policy) }
+	for name, baseline := range map[string]func() error{
 		"verify_login_over_goattestation": newGoAttestation(m, p, creation, nonce).verify,
 		"verify_login_over_gotpmtools":    newGoTPMTools(m, p, nonce).verify,
 	} {
-		if figures[name], err = ratio(pairs, ours, theirs); err != nil {
+		if metrics[name], err = medianCostRatio(pairs, omen, baseline); err != nil {
 			return fmt.Errorf("%s: %w", name, err)
 		}
 	}
-	bytes, err := allocated(ours)
-	figures["verify_login_alloc_over_log"] = bytes / float64(len(m.Log))
+	bytes, err := bytesPerRun(omen)
+	metrics["verify_login_alloc_over_log"] = bytes / float64(len(m.Log))
 	return err
 }
 
-// nonceOf is what the other verifiers take for the quote's nonce: our binding of
+// quoteNonce is what the other verifiers take for the quote's nonce: our binding of
 // the whole login.
-func nonceOf(p *proof.Proof) []byte {
+func quoteNonce(p *proof.Proof) []byte {
 	b := attest.Binding{
 		Kind: p.Challenge.Kind, Secret: p.Challenge.Secret,
 		Audience: p.Login.Audience, Keys: p.Login.Keys, EventLogHash: [32]byte(p.Login.EventLogHash),
@@ -71,15 +71,15 @@ func nonceOf(p *proof.Proof) []byte {
 	return nonce[:]
 }
 
-func renewal(ctx context.Context, m *proof.Machine, pairs int, figures map[string]float64) error {
+func measureRenewal(ctx context.Context, m *proof.Machine, pairs int, metrics map[string]float64) error {
 	p, err := m.Renewal(ctx)
 	if err != nil {
 		return err
 	}
-	bare, err := bareECDSA(p)
+	baseline, err := newECDSABaseline(p)
 	if err != nil {
 		return err
 	}
-	figures["verify_renewal_over_ecdsa"], err = ratio(pairs, func() error { return omenRenewal(p) }, bare)
+	metrics["verify_renewal_over_ecdsa"], err = medianCostRatio(pairs, func() error { return omenRenewal(p) }, baseline)
 	return err
 }

@@ -15,14 +15,14 @@ func (w *writer) inline(node ast.Node) string {
 	for child := node.FirstChild(); child != nil; child = child.NextSibling() {
 		switch n := child.(type) {
 		case *ast.Text:
-			out.WriteString(escape(unescaped(string(n.Segment.Value(w.source)))))
+			out.WriteString(escapeRoff(unescapeMarkdown(string(n.Segment.Value(w.source)))))
 			if n.SoftLineBreak() || n.HardLineBreak() {
 				out.WriteString(" ")
 			}
 		case *ast.String:
-			out.WriteString(escape(string(n.Value)))
+			out.WriteString(escapeRoff(string(n.Value)))
 		case *ast.CodeSpan:
-			out.WriteString(`\fB` + w.code(n) + `\fR`)
+			out.WriteString(`\fB` + w.codeSpan(n) + `\fR`)
 		case *ast.Emphasis:
 			font := `\fI`
 			if n.Level == 2 {
@@ -32,7 +32,7 @@ func (w *writer) inline(node ast.Node) string {
 		case *ast.Link:
 			out.WriteString(w.inline(n))
 		case *ast.AutoLink:
-			out.WriteString(escape(string(n.URL(w.source))))
+			out.WriteString(escapeRoff(string(n.URL(w.source))))
 		default:
 			w.err = fmt.Errorf("no way to say a %s in a manual page", child.Kind())
 		}
@@ -40,45 +40,45 @@ func (w *writer) inline(node ast.Node) string {
 	return out.String()
 }
 
-func (w *writer) code(n *ast.CodeSpan) string {
+func (w *writer) codeSpan(n *ast.CodeSpan) string {
 	var out strings.Builder
 	for child := n.FirstChild(); child != nil; child = child.NextSibling() {
 		if part, ok := child.(*ast.Text); ok {
-			out.WriteString(escape(string(part.Segment.Value(w.source))))
+			out.WriteString(escapeRoff(string(part.Segment.Value(w.source))))
 		}
 	}
 	return out.String()
 }
 
-// unescaped takes away the backslash before what would have a meaning.
-func unescaped(words string) string {
-	return strings.NewReplacer(`\|`, "|", `\*`, "*", `\_`, "_", `\<`, "<", `\[`, "[", `\]`, "]", "\\`", "`").Replace(words)
+// unescapeMarkdown takes away the backslash before what would have a meaning.
+func unescapeMarkdown(s string) string {
+	return strings.NewReplacer(`\|`, "|", `\*`, "*", `\_`, "_", `\<`, "<", `\[`, "[", `\]`, "]", "\\`", "`").Replace(s)
 }
 
-// maxLine is how long lines of running text are, in bytes.
-const maxLine = 78
+// maxLineLength is how long lines of running text are, in bytes.
+const maxLineLength = 78
 
-// flow writes running text.
-func (w *writer) flow(words string) {
+// wrap writes running text.
+func (w *writer) wrap(s string) {
 	line := ""
-	for _, word := range strings.Fields(words) {
-		if line != "" && len(line)+1+len(word) > maxLine {
-			w.text(line)
+	for _, word := range strings.Fields(s) {
+		if line != "" && len(line)+1+len(word) > maxLineLength {
+			w.textLine(line)
 			line = ""
 		}
 		line = strings.TrimSpace(line + " " + word)
 	}
-	w.text(line)
+	w.textLine(line)
 }
 
-func (w *writer) text(line string) {
+func (w *writer) textLine(line string) {
 	if strings.HasPrefix(line, ".") {
 		line = `\&` + line
 	}
 	w.line("%s", line)
 }
 
-// escape is text with what roff would take for its own.
-func escape(words string) string {
-	return strings.NewReplacer(`\`, `\e`, "-", `\-`, "`", `\(ga`, "'", `\(aq`, "^", `\(ha`, "~", `\(ti`, "…", "...").Replace(words)
+// escapeRoff is text with what roff would take for its own.
+func escapeRoff(s string) string {
+	return strings.NewReplacer(`\`, `\e`, "-", `\-`, "`", `\(ga`, "'", `\(aq`, "^", `\(ha`, "~", `\(ti`, "…", "...").Replace(s)
 }

@@ -25,12 +25,12 @@ type Title struct {
 }
 
 // Manual is a page in roff, with the macros of man(7).
-func Manual(source []byte, title Title) ([]byte, error) {
+func Manual(source []byte, header Title) ([]byte, error) {
 	w := writer{source: source}
-	w.line(`.TH %s %d %s %q`, escape(strings.ToUpper(title.Name)), title.Section, title.Date.UTC().Format(time.DateOnly), title.Version)
-	w.line(".SH NAME\n%s \\- %s", escape(title.Name), escape(title.Summary))
+	w.line(`.TH %s %d %s %q`, escapeRoff(strings.ToUpper(header.Name)), header.Section, header.Date.UTC().Format(time.DateOnly), header.Version)
+	w.line(".SH NAME\n%s \\- %s", escapeRoff(header.Name), escapeRoff(header.Summary))
 	w.line(".SH DESCRIPTION")
-	w.fresh = true
+	w.afterHeading = true
 	document := goldmark.New(goldmark.WithExtensions(extension.Table)).Parser().Parse(text.NewReader(source))
 	for node := document.FirstChild(); node != nil; node = node.NextSibling() {
 		if err := w.block(node); err != nil {
@@ -38,18 +38,18 @@ func Manual(source []byte, title Title) ([]byte, error) {
 		}
 	}
 	w.line(".SH SEE ALSO")
-	for n, page := range title.SeeAlso {
+	for n, page := range header.SeeAlso {
 		name, section, _ := strings.Cut(strings.TrimSuffix(page, ")"), "(")
-		w.line(".BR %s (%s)%s", escape(name), section, strings.Repeat(",", min(1, len(title.SeeAlso)-1-n)))
+		w.line(".BR %s (%s)%s", escapeRoff(name), section, strings.Repeat(",", min(1, len(header.SeeAlso)-1-n)))
 	}
 	return []byte(w.out.String()), w.err
 }
 
 type writer struct {
-	source []byte
-	out    strings.Builder
-	fresh  bool // behind a heading, where a paragraph begins by itself
-	err    error
+	source       []byte
+	out          strings.Builder
+	afterHeading bool // behind a heading, where a paragraph begins by itself
+	err          error
 }
 
 func (w *writer) line(format string, args ...any) { fmt.Fprintf(&w.out, format+"\n", args...) }
@@ -61,18 +61,18 @@ func (w *writer) block(node ast.Node) error {
 		w.heading(n)
 		return w.err
 	case *ast.Paragraph, *ast.TextBlock:
-		w.begin()
-		w.flow(w.inline(n))
+		w.startParagraph()
+		w.wrap(w.inline(n))
 	case *ast.List:
 		return w.list(n)
 	case *ast.FencedCodeBlock, *ast.CodeBlock:
-		w.example(n)
+		w.codeBlock(n)
 	case *table.Table:
 		w.table(n)
 	default:
 		return fmt.Errorf("no way to say a %s in a manual page", node.Kind())
 	}
-	w.fresh = false
+	w.afterHeading = false
 	return w.err
 }
 
@@ -84,11 +84,11 @@ func (w *writer) heading(n *ast.Heading) {
 	case n.Level > 2:
 		w.line(".SS %s", w.inline(n))
 	}
-	w.fresh = true
+	w.afterHeading = true
 }
 
-func (w *writer) begin() {
-	if !w.fresh {
+func (w *writer) startParagraph() {
+	if !w.afterHeading {
 		w.line(".PP")
 	}
 }
@@ -99,18 +99,18 @@ func (w *writer) list(n *ast.List) error {
 			return fmt.Errorf("no way to say a %s with numbers or more than one paragraph", n.Kind())
 		}
 		w.line(`.IP \(bu 2`)
-		w.flow(w.inline(item.FirstChild()))
+		w.wrap(w.inline(item.FirstChild()))
 	}
-	w.fresh = false
+	w.afterHeading = false
 	return w.err
 }
 
-func (w *writer) example(n ast.Node) {
-	w.begin()
+func (w *writer) codeBlock(n ast.Node) {
+	w.startParagraph()
 	w.line(".RS 4\n.nf")
 	for i := range n.Lines().Len() {
-		at := n.Lines().At(i)
-		line := escape(strings.TrimRight(string(at.Value(w.source)), "\n"))
+		segment := n.Lines().At(i)
+		line := escapeRoff(strings.TrimRight(string(segment.Value(w.source)), "\n"))
 		if strings.HasPrefix(line, ".") {
 			line = `\&` + line
 		}

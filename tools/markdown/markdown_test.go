@@ -11,11 +11,11 @@ import (
 	"time"
 )
 
-const page = "# Title\n\nOne file, `/etc/a-b.toml`; see [there](x.md#y).\n\n## [table]\n\n" +
+const testMarkdown = "# Title\n\nOne file, `/etc/a-b.toml`; see [there](x.md#y).\n\n## [table]\n\n" +
 	"| Key | Default | Meaning |\n|---|---|---|\n| `name` | required | A **bold** word\\|. |\n| `ttl` | `24h` | Life. |\n\n" +
 	"### Below\n\n* one\n* .two, *three* and it's four\n\n```toml\n[a]\n.b = 'c\\d'\n```\n\nThe end.\n"
 
-const want = `.TH AGENT.TOML 5 2026-11-24 "x v1"
+const wantRoff = `.TH AGENT.TOML 5 2026-11-24 "x v1"
 .SH NAME
 agent.toml \- words
 .SH DESCRIPTION
@@ -46,14 +46,14 @@ The end.
 .BR y (5)
 `
 
-var title = Title{
+var testHeader = Title{
 	Name: "agent.toml", Section: 5, Date: time.Date(2026, 11, 24, 0, 0, 0, 0, time.UTC), Version: "x v1",
 	Summary: "words", SeeAlso: []string{"x(1)", "y(5)"},
 }
 
-func TestManual(t *testing.T) {
-	got, err := Manual([]byte(page), title)
-	if err != nil || string(got) != want {
+func TestToManPage(t *testing.T) {
+	got, err := Manual([]byte(testMarkdown), testHeader)
+	if err != nil || string(got) != wantRoff {
 		t.Errorf("%v\n%s", err, got)
 	}
 	file := filepath.Join(t.TempDir(), "agent.toml.5")
@@ -65,10 +65,10 @@ func TestManual(t *testing.T) {
 	}
 }
 
-// TestUnsayable: what would be lost is an error.
-func TestUnsayable(t *testing.T) {
+// TestToManPageRejectsUnsupportedMarkdown: what would be lost is an error.
+func TestToManPageRejectsUnsupportedMarkdown(t *testing.T) {
 	for _, text := range []string{"![picture](x.png)\n", "<div>x</div>\n", "> quoted\n", "1. first\n2. second\n", "a <b>c</b>\n", "| a |\n|---|\n| ![x](y) |\n"} {
-		if got, err := Manual([]byte(text), title); err == nil || !strings.Contains(err.Error(), "no way to say") {
+		if got, err := Manual([]byte(text), testHeader); err == nil || !strings.Contains(err.Error(), "no way to say") {
 			t.Errorf("%q: %v\n%s", text, err, got)
 		}
 	}

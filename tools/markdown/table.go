@@ -12,25 +12,25 @@ import (
 // table writes a row as a term and what is said of it. The last column is the text;
 // those between are told by their heading.
 func (w *writer) table(n *table.Table) {
-	var head []string
+	var header []string
 	for row := n.FirstChild(); row != nil; row = row.NextSibling() {
 		cells := w.cells(row)
-		if head == nil {
-			head = cells
+		if header == nil {
+			header = cells
 			continue
 		}
 		w.line(".TP\n\\fB%s\\fR", strings.ReplaceAll(strings.ReplaceAll(cells[0], `\fB`, ""), `\fR`, ""))
-		words := []string{cells[len(cells)-1]}
-		for at := 1; at < len(cells)-1; at++ {
-			switch cells[at] {
+		sentences := []string{cells[len(cells)-1]}
+		for i := 1; i < len(cells)-1; i++ {
+			switch cells[i] {
 			case "":
 			case "required":
-				words = append(words, "Required.")
+				sentences = append(sentences, "Required.")
 			default:
-				words = append(words, head[at]+": "+cells[at]+".")
+				sentences = append(sentences, header[i]+": "+cells[i]+".")
 			}
 		}
-		w.flow(strings.Join(words, " "))
+		w.wrap(strings.Join(sentences, " "))
 	}
 }
 

@@ -27,10 +27,10 @@ type Order struct {
 }
 
 // Main is the process of a maker: it ends with code 1 where that fails.
-func Main(name string, make func(context.Context, Order) error) {
+func Main(name string, build func(context.Context, Order) error) {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
-	if err := Run(ctx, name, os.Args[1:], make); err != nil {
+	if err := Run(ctx, name, os.Args[1:], build); err != nil {
 		fmt.Fprintf(os.Stderr, "%s: error: %v\n", name, err)
 		stop()
 		os.Exit(1)
@@ -38,7 +38,7 @@ func Main(name string, make func(context.Context, Order) error) {
 }
 
 // Run reads the command line and has the order made.
-func Run(ctx context.Context, name string, args []string, make func(context.Context, Order) error) (err error) {
+func Run(ctx context.Context, name string, args []string, build func(context.Context, Order) error) (err error) {
 	var o Order
 	flags := flag.NewFlagSet(name, flag.ContinueOnError)
 	flags.StringVar(&o.Version, "version", "", "version of what is made, a semantic version with v")
@@ -58,16 +58,16 @@ func Run(ctx context.Context, name string, args []string, make func(context.Cont
 	if o.Key, err = signing.Load(*keyFile, *passphraseFile); err != nil {
 		return err
 	}
-	return make(ctx, o)
+	return build(ctx, o)
 }
 
 // Clear makes the folder, and removes from it what an earlier run left: files, and the
 // checksums of whatever version.
-func (o Order) Clear(files []string, checksums string) error {
+func (o Order) Clear(files []string, checksumPrefix string) error {
 	if err := os.MkdirAll(o.Out, 0o755); err != nil {
 		return err
 	}
-	old, err := filepath.Glob(filepath.Join(o.Out, checksums+"v*.txt*")) // with its signature
+	old, err := filepath.Glob(filepath.Join(o.Out, checksumPrefix+"v*.txt*")) // with its signature
 	if err != nil {
 		return err
 	}
@@ -86,7 +86,7 @@ func (o Order) Write(name string, content []byte) error {
 
 // WriteChecksums writes the SHA-256 of files, in the form that `sha256sum -c` reads.
 // With a key, it also signs the list.
-func (o Order) WriteChecksums(files []string, checksums string) error {
+func (o Order) WriteChecksums(files []string, checksumPrefix string) error {
 	var out bytes.Buffer
 	for _, file := range files {
 		content, err := os.ReadFile(file)
@@ -95,7 +95,7 @@ func (o Order) WriteChecksums(files []string, checksums string) error {
 		}
 		fmt.Fprintf(&out, "%x  %s\n", sha256.Sum256(content), filepath.Base(file))
 	}
-	name := checksums + o.Version + ".txt"
+	name := checksumPrefix + o.Version + ".txt"
 	if err := o.Write(name, out.Bytes()); err != nil {
 		return err
 	}

@@ -7,14 +7,14 @@ import (
 	"strings"
 )
 
-// A call is a script of the .rpm, with the number of versions that are installed afterwards.
-type call struct {
+// A scriptCall is a script of the .rpm, with the number of versions that are installed afterwards.
+type scriptCall struct {
 	script string
 	count  int
 }
 
 // pacmanCalls are the scripts that rpm would run at each of pacman's moments.
-var pacmanCalls = map[string][]call{
+var pacmanCalls = map[string][]scriptCall{
 	"preinst":     {{"preinst", 1}},
 	"postinst":    {{"postinst", 1}, {"posttrans", 1}},
 	"preupgrade":  {{"preinst", 2}, {"prerm", 1}},
@@ -23,14 +23,14 @@ var pacmanCalls = map[string][]call{
 	"postrm":      {{"postrm", 0}},
 }
 
-// forPacman makes the functions of an Arch package from the scripts of the .rpm. Each script has
+// pacmanFunctions makes the functions of an Arch package from the scripts of the .rpm. Each script has
 // a shell of its own, as with rpm.
-func forPacman(scripts map[string]string) map[string]string {
+func pacmanFunctions(scripts map[string]string) map[string]string {
 	functions := map[string]string{}
-	for when, calls := range pacmanCalls {
+	for phase, calls := range pacmanCalls {
 		for _, c := range calls {
 			if text := scripts[c.script]; text != "" {
-				functions[when] += fmt.Sprintf("(\nset -- %d\n%s)\n", c.count, text)
+				functions[phase] += fmt.Sprintf("(\nset -- %d\n%s)\n", c.count, text)
 			}
 		}
 	}
@@ -39,9 +39,9 @@ func forPacman(scripts map[string]string) map[string]string {
 
 // pacmanVersion returns a version without dashes. For pacman 1.2.3rc.1 is older than 1.2.3.
 func pacmanVersion(version string) string {
-	release, before, _ := strings.Cut(strings.TrimPrefix(version, "v"), "-")
-	if strings.IndexAny(before, "0123456789") == 0 {
-		before = "pre" + before
+	release, prerelease, _ := strings.Cut(strings.TrimPrefix(version, "v"), "-")
+	if strings.IndexAny(prerelease, "0123456789") == 0 {
+		prerelease = "pre" + prerelease
 	}
-	return release + strings.ReplaceAll(before, "-", "_")
+	return release + strings.ReplaceAll(prerelease, "-", "_")
 }

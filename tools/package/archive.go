@@ -27,8 +27,8 @@ func (archive) ConventionalFileName(info *nfpm.Info) string {
 
 // Package writes the archive.
 func (archive) Package(info *nfpm.Info, out io.Writer) error {
-	packed := gzip.NewWriter(out)
-	w := tar.NewWriter(packed)
+	gz := gzip.NewWriter(out)
+	w := tar.NewWriter(gz)
 	byName := func(a, b *files.Content) int { return cmp.Compare(a.Destination, b.Destination) }
 	for _, entry := range slices.SortedFunc(slices.Values(info.Contents), byName) {
 		if err := writeEntry(w, entry); err != nil {
@@ -38,7 +38,7 @@ func (archive) Package(info *nfpm.Info, out io.Writer) error {
 	if err := w.Close(); err != nil {
 		return err
 	}
-	return packed.Close()
+	return gz.Close()
 }
 
 func writeEntry(w *tar.Writer, entry *files.Content) (err error) {

@@ -13,51 +13,51 @@ import (
 	"funlab.casa/omen/tools/program"
 )
 
-// A saying is what a program says of itself.
-type saying struct{ page, configuration, operate, schema, bash, zsh, fish []byte }
+// A generatedFiles is what a program says of itself.
+type generatedFiles struct{ manPage, configManPage, operateManPage, schema, bash, zsh, fish []byte }
 
-func (b batch) askAgent(ctx context.Context) (s saying, err error) {
-	if s, err = b.ask(ctx, program.Agent); err != nil {
-		return s, err
+func (b builder) generateAgentFiles(ctx context.Context) (generated generatedFiles, err error) {
+	if generated, err = b.generateFiles(ctx, program.Agent); err != nil {
+		return generated, err
 	}
-	if s.configuration, err = b.configurationPage(); err != nil {
-		return s, err
+	if generated.configManPage, err = b.configManPage(); err != nil {
+		return generated, err
 	}
-	s.operate, err = b.operatePage()
-	return s, err
+	generated.operateManPage, err = b.operateManPage()
+	return generated, err
 }
 
-func (b batch) askOperator(ctx context.Context) (s saying, err error) {
-	if s, err = b.ask(ctx, program.Operator); err != nil {
-		return s, err
+func (b builder) generateOperatorFiles(ctx context.Context) (generated generatedFiles, err error) {
+	if generated, err = b.generateFiles(ctx, program.Operator); err != nil {
+		return generated, err
 	}
-	s.schema, err = b.answer(ctx, program.Operator, "schema")
-	return s, err
+	generated.schema, err = b.runProgram(ctx, program.Operator, "schema")
+	return generated, err
 }
 
-// ask builds a program for this machine and has it say what its packages hold.
-func (b batch) ask(ctx context.Context, name string) (s saying, err error) {
-	if _, err := program.Build(ctx, b.Source, name, b.Version, runtime.GOARCH, filepath.Join(b.work, name)); err != nil {
-		return s, err
+// generateFiles builds a program for this machine and has it say what its packages hold.
+func (b builder) generateFiles(ctx context.Context, name string) (generated generatedFiles, err error) {
+	if _, err := program.Build(ctx, b.Source, name, b.Version, runtime.GOARCH, filepath.Join(b.workDir, name)); err != nil {
+		return generated, err
 	}
-	for _, question := range []struct {
-		answer *[]byte
-		args   []string
+	for _, step := range []struct {
+		dst  *[]byte
+		args []string
 	}{
-		{&s.page, []string{"manual", "--date", b.Date.Format(time.DateOnly)}},
-		{&s.bash, []string{"completion", "bash"}},
-		{&s.zsh, []string{"completion", "zsh"}},
-		{&s.fish, []string{"completion", "fish"}},
+		{&generated.manPage, []string{"manual", "--date", b.Date.Format(time.DateOnly)}},
+		{&generated.bash, []string{"completion", "bash"}},
+		{&generated.zsh, []string{"completion", "zsh"}},
+		{&generated.fish, []string{"completion", "fish"}},
 	} {
-		if *question.answer, err = b.answer(ctx, name, question.args...); err != nil {
-			return s, err
+		if *step.dst, err = b.runProgram(ctx, name, step.args...); err != nil {
+			return generated, err
 		}
 	}
-	return s, nil
+	return generated, nil
 }
 
-func (b batch) answer(ctx context.Context, name string, args ...string) ([]byte, error) {
-	out, err := exec.CommandContext(ctx, filepath.Join(b.work, name), args...).Output()
+func (b builder) runProgram(ctx context.Context, name string, args ...string) ([]byte, error) {
+	out, err := exec.CommandContext(ctx, filepath.Join(b.workDir, name), args...).Output()
 	if err != nil {
 		return nil, fmt.Errorf("%s %v: %w", name, args, err)
 	}

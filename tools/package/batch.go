@@ -15,8 +15,8 @@ import (
 	"funlab.casa/omen/tools/repo"
 )
 
-// checksums begins the name of the file with the packages' checksums.
-const checksums = "package-checksums-"
+// checksumPrefix begins the name of the file with the packages' checksums.
+const checksumPrefix = "package-checksums-"
 
 // repoDir is the directory of the apt and dnf repository, below the output directory.
 const repoDir = "repo"
@@ -24,40 +24,40 @@ const repoDir = "repo"
 // architectures are those of Go; all formats know them by these names.
 var architectures = []string{"amd64", "arm64"}
 
-// A batch is all packages of one version, made from a checkout.
-type batch struct {
+// A builder is all packages of one version, made from a checkout.
+type builder struct {
 	output.Order
-	work string // where files of packages are laid out, while it is made
+	workDir string // where files of packages are laid out, while it is made
 }
 
-// make writes all packages.
-func (b batch) make(ctx context.Context) (err error) {
-	old, err := b.files("*") // with signatures
+// buildAll writes all packages.
+func (b builder) buildAll(ctx context.Context) (err error) {
+	old, err := b.packageFiles("*") // with signatures
 	if err != nil {
 		return err
 	}
-	if err := b.Clear(old, checksums); err != nil {
+	if err := b.Clear(old, checksumPrefix); err != nil {
 		return err
 	}
 	// A build that fails must not leave the previous repository to be published as the new one.
 	if err := os.RemoveAll(filepath.Join(b.Out, repoDir)); err != nil {
 		return err
 	}
-	if b.work, err = os.MkdirTemp("", "package-"); err != nil {
+	if b.workDir, err = os.MkdirTemp("", "package-"); err != nil {
 		return err
 	}
-	defer func() { _ = os.RemoveAll(b.work) }()
-	agent, err := b.askAgent(ctx)
+	defer func() { _ = os.RemoveAll(b.workDir) }()
+	agent, err := b.generateAgentFiles(ctx)
 	if err != nil {
 		return err
 	}
-	operator, err := b.askOperator(ctx)
+	operator, err := b.generateOperatorFiles(ctx)
 	if err != nil {
 		return err
 	}
 	for _, arch := range architectures {
-		for _, d := range packages(b.Version, agent, operator) {
-			if err := b.pack(ctx, arch, d); err != nil {
+		for _, spec := range packageSpecs(b.Version, agent, operator) {
+			if err := b.buildProgram(ctx, arch, spec); err != nil {
 				return err
 			}
 		}
@@ -66,71 +66,71 @@ func (b batch) make(ctx context.Context) (err error) {
 }
 
 // writeIndexes writes the checksums and the repository of the packages in the output directory.
-func (b batch) writeIndexes() error {
-	made, err := b.files("")
+func (b builder) writeIndexes() error {
+	paths, err := b.packageFiles("")
 	if err != nil {
 		return err
 	}
-	if err := b.WriteChecksums(made, checksums); err != nil {
+	if err := b.WriteChecksums(paths, checksumPrefix); err != nil {
 		return err
 	}
-	if err := repo.Write(filepath.Join(b.Out, repoDir), made, b.Date, b.Key); err != nil {
+	if err := repo.Write(filepath.Join(b.Out, repoDir), paths, b.Date, b.Key); err != nil {
 		return fmt.Errorf("write the repository: %w", err)
 	}
 	return nil
 }
 
-// pack builds a program for an architecture and writes its packages and its list of
+// buildProgram builds a program for an architecture and writes its packages and its list of
 // parts.
-func (b batch) pack(ctx context.Context, arch string, d description) error {
-	target := filepath.Join(b.work, d.program+"-"+arch)
-	p, err := program.Build(ctx, b.Source, d.program, b.Version, arch, target)
+func (b builder) buildProgram(ctx context.Context, arch string, spec packageSpec) error {
+	target := filepath.Join(b.workDir, spec.program+"-"+arch)
+	p, err := program.Build(ctx, b.Source, spec.program, b.Version, arch, target)
 	if err != nil {
 		return err
 	}
 	bom, err := p.BOM(b.Date)
 	if err == nil {
-		err = b.Write(fmt.Sprintf("%s_linux_%s.cdx.json", d.program, arch), bom)
+		err = b.Write(fmt.Sprintf("%s_linux_%s.cdx.json", spec.program, arch), bom)
 	}
 	if err != nil {
-		return fmt.Errorf("list the parts of %s: %w", d.program, err)
+		return fmt.Errorf("list the parts of %s: %w", spec.program, err)
 	}
-	licences, err := p.Licences(ctx, b.Source)
+	licenses, err := p.Licences(ctx, b.Source)
 	if err != nil {
 		return err
 	}
-	return b.writeFormats(d, arch, target, licences)
+	return b.writeFormats(spec, arch, target, licenses)
 }
 
 // writeFormats writes the packages of the program in the file built.
-func (b batch) writeFormats(d description, arch, built string, licences []byte) error {
-	binary, err := os.ReadFile(built)
+func (b builder) writeFormats(spec packageSpec, arch, binaryPath string, licenses []byte) error {
+	binary, err := os.ReadFile(binaryPath)
 	if err != nil {
 		return err
 	}
 	checksum := fmt.Sprintf("%x", sha256.Sum256(binary))
 	for _, format := range formats {
-		contents, err := b.layOut(built, licences, d, format)
+		contents, err := b.stageContents(binaryPath, licenses, spec, format)
 		if err != nil {
-			return fmt.Errorf("%s of %s: %w", format.name, d.program, err)
+			return fmt.Errorf("%s of %s: %w", format.name, spec.program, err)
 		}
-		if err := b.writePackage(d, arch, format, contents, checksum); err != nil {
-			return fmt.Errorf("%s of %s: %w", format.name, d.program, err)
+		if err := b.writePackage(spec, arch, format, contents, checksum); err != nil {
+			return fmt.Errorf("%s of %s: %w", format.name, spec.program, err)
 		}
 	}
 	return nil
 }
 
-// files are the packages, sorted. The pattern more follows their names.
-func (b batch) files(more string) ([]string, error) {
+// packageFiles are the packages, sorted. The pattern more follows their names.
+func (b builder) packageFiles(suffix string) ([]string, error) {
 	var all []string
-	for _, d := range packages(b.Version, saying{}, saying{}) {
+	for _, spec := range packageSpecs(b.Version, generatedFiles{}, generatedFiles{}) {
 		for _, pattern := range []string{"_*.deb", "-[0-9]*.rpm", "-[0-9]*.pkg.tar.zst", "-[0-9]*-linux-*.tar.gz"} {
-			found, err := filepath.Glob(filepath.Join(b.Out, d.program+pattern+more))
+			matches, err := filepath.Glob(filepath.Join(b.Out, spec.program+pattern+suffix))
 			if err != nil {
 				return nil, err
 			}
-			all = append(all, found...)
+			all = append(all, matches...)
 		}
 	}
 	slices.Sort(all)

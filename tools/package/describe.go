@@ -4,112 +4,112 @@ package main
 
 import "funlab.casa/omen/tools/program"
 
-// A description is what one package is and holds.
-type description struct {
-	program    string
-	section    string // of Debian
-	summary    string // one line
-	text       string // more lines
-	where      string // of the program
-	files      []file // beside it, in all formats
-	links      []link
-	folders    []string
-	depends    map[string][]string            // by format
-	recommends map[string][]string            // by format
-	more       map[string][]file              // by format
-	ghosts     []string                       // files that rpm leaves alone when an older version had them
-	scripts    map[string]map[string][]string // by format, then by phase: files of the checkout, which are concatenated
-	override   string                         // lintian's, a file of the checkout
+// A packageSpec is what one package is and holds.
+type packageSpec struct {
+	program          string
+	section          string // of Debian
+	summary          string // one line
+	description      string // more lines
+	binaryPath       string // of the program
+	files            []file // beside it, in all formats
+	symlinks         []symlink
+	dirs             []string
+	depends          map[string][]string            // by format
+	recommends       map[string][]string            // by format
+	formatFiles      map[string][]file              // by format
+	ghosts           []string                       // files that rpm leaves alone when an older version had them
+	scripts          map[string]map[string][]string // by format, then by phase: files of the checkout, which are concatenated
+	lintianOverrides string                         // lintian's, a file of the checkout
 }
 
 // A file of a package comes from the checkout, or is content.
 type file struct {
-	path    string
-	from    string // of the checkout
-	content []byte
-	packed  bool // by gzip
+	path     string
+	source   string // of the checkout
+	content  []byte
+	compress bool // by gzip
 }
 
-type link struct{ path, to string }
+type symlink struct{ path, target string }
 
-// packages are all that are made of one version.
-func packages(version string, agent, operator saying) []description {
-	return []description{agentPackage(agent), operatorPackage(operator), pluginPackage(version)}
+// packageSpecs are all that are made of one version.
+func packageSpecs(version string, agent, operator generatedFiles) []packageSpec {
+	return []packageSpec{agentPackage(agent), operatorPackage(operator), pluginPackage(version)}
 }
 
 // agentPackage is the agent, with what it says of itself.
-func agentPackage(said saying) description {
+func agentPackage(generated generatedFiles) packageSpec {
 	const units = "/usr/lib/systemd/system/"
-	return description{
-		program: program.Agent, section: "admin", where: "/usr/bin/" + program.Agent,
+	return packageSpec{
+		program: program.Agent, section: "admin", binaryPath: "/usr/bin/" + program.Agent,
 		summary: "certificates for Keylime and others, by TPM attestation to OpenBao",
-		text: `omen-agent proves the host's TPM to OpenBao, has keys signed that never leave
+		description: `omen-agent proves the host's TPM to OpenBao, has keys signed that never leave
 the host, installs the certificates for Keylime or any other service, restarts
 what reads them, proves what is served, and goes back if it is not. Keys can
 be sealed to the TPM and come back at boot without a network.`,
 		files: []file{
-			{path: units + "omen-agent.service", from: "dist/systemd/omen-agent.service"},
-			{path: units + "omen-agent-unseal.service", from: "dist/systemd/omen-agent-unseal.service"},
-			{path: units + "omen-agent-join.service", from: "dist/systemd/omen-agent-join.service"},
-			{path: "/usr/lib/udev/rules.d/60-omen-agent.rules", from: "dist/udev/60-omen-agent.rules"},
-			{path: "/usr/share/man/man1/omen-agent.1.gz", content: said.page, packed: true},
-			{path: "/usr/share/man/man5/agent.toml.5.gz", content: said.configuration, packed: true},
-			{path: "/usr/share/man/man7/omen-agent.7.gz", content: said.operate, packed: true},
-			{path: "/usr/share/bash-completion/completions/omen-agent", content: said.bash},
-			{path: "/usr/share/fish/vendor_completions.d/omen-agent.fish", content: said.fish},
-			{path: "/usr/share/doc/omen-agent/examples/agent.toml", from: "dist/agent.toml"},
+			{path: units + "omen-agent.service", source: "dist/systemd/omen-agent.service"},
+			{path: units + "omen-agent-unseal.service", source: "dist/systemd/omen-agent-unseal.service"},
+			{path: units + "omen-agent-join.service", source: "dist/systemd/omen-agent-join.service"},
+			{path: "/usr/lib/udev/rules.d/60-omen-agent.rules", source: "dist/udev/60-omen-agent.rules"},
+			{path: "/usr/share/man/man1/omen-agent.1.gz", content: generated.manPage, compress: true},
+			{path: "/usr/share/man/man5/agent.toml.5.gz", content: generated.configManPage, compress: true},
+			{path: "/usr/share/man/man7/omen-agent.7.gz", content: generated.operateManPage, compress: true},
+			{path: "/usr/share/bash-completion/completions/omen-agent", content: generated.bash},
+			{path: "/usr/share/fish/vendor_completions.d/omen-agent.fish", content: generated.fish},
+			{path: "/usr/share/doc/omen-agent/examples/agent.toml", source: "dist/agent.toml"},
 		},
-		more: map[string][]file{
-			"deb": {{path: "/usr/share/zsh/vendor-completions/_omen-agent", content: said.zsh}},
+		formatFiles: map[string][]file{
+			"deb": {{path: "/usr/share/zsh/vendor-completions/_omen-agent", content: generated.zsh}},
 			"rpm": {
-				{path: "/usr/share/zsh/site-functions/_omen-agent", content: said.zsh},
-				{path: "/usr/share/selinux/packages/omen-agent.cil", from: "dist/rpm/omen-agent.cil"},
+				{path: "/usr/share/zsh/site-functions/_omen-agent", content: generated.zsh},
+				{path: "/usr/share/selinux/packages/omen-agent.cil", source: "dist/rpm/omen-agent.cil"},
 			},
 		},
-		links:   []link{{path: "/usr/lib/systemd/system-generators/omen-agent-generator", to: "../../../bin/omen-agent"}},
-		folders: []string{"/etc/omen-agent", "/etc/omen-agent/programs"},
-		depends: map[string][]string{"rpm": {"systemd"}},
+		symlinks: []symlink{{path: "/usr/lib/systemd/system-generators/omen-agent-generator", target: "../../../bin/omen-agent"}},
+		dirs:     []string{"/etc/omen-agent", "/etc/omen-agent/programs"},
+		depends:  map[string][]string{"rpm": {"systemd"}},
 		scripts: map[string]map[string][]string{
 			"deb": {"postinst": {"dist/deb/postinst.sh"}, "prerm": {"dist/deb/prerm.sh"}, "postrm": {"dist/deb/postrm.sh"}},
 			"rpm": {"postinst": {"dist/rpm/post.sh"}, "prerm": {"dist/rpm/preun.sh"}, "postrm": {"dist/rpm/postun.sh"}},
 		},
-		override: "dist/deb/omen-agent.lintian-overrides",
+		lintianOverrides: "dist/deb/omen-agent.lintian-overrides",
 	}
 }
 
-// pluginFolder is where OpenBao's plugin_directory leads to.
-const pluginFolder = "/usr/lib/openbao/plugins"
+// pluginDir is where OpenBao's plugin_directory leads to.
+const pluginDir = "/usr/lib/openbao/plugins"
 
 // pluginPackage is the auth plugin. OpenBao starts it, as its own user: it has neither
 // unit nor account, and no state but OpenBao's. The program has its version in its name,
 // and none is ever removed with a package: the nodes of a cluster run one of them until an
 // operator has them run another.
-func pluginPackage(version string) description {
+func pluginPackage(version string) packageSpec {
 	const (
 		guard   = "dist/plugin/guard.sh"
 		keep    = "dist/plugin/keep.sh"
 		post    = "dist/plugin/post.sh"
 		restore = "dist/plugin/restore.sh"
 	)
-	var pages []file
+	var docs []file
 	for _, name := range []string{"auth-method", "auth-method-api", "operate", "protocol", "security"} {
-		pages = append(pages, file{path: "/usr/share/doc/" + program.Plugin + "/" + name + ".md.gz", from: "docs/" + name + ".md", packed: true})
+		docs = append(docs, file{path: "/usr/share/doc/" + program.Plugin + "/" + name + ".md.gz", source: "docs/" + name + ".md", compress: true})
 	}
-	return description{
-		program: program.Plugin, section: "admin", where: pluginFolder + "/" + program.Plugin + "-" + version,
+	return packageSpec{
+		program: program.Plugin, section: "admin", binaryPath: pluginDir + "/" + program.Plugin + "-" + version,
 		summary: "auth method of OpenBao for hosts that prove their TPM",
-		text: `This plugin lets hosts log in to OpenBao by what their TPM proves. OpenBao goes
+		description: `This plugin lets hosts log in to OpenBao by what their TPM proves. OpenBao goes
 on with the version that it runs until it is told to run this one: the package
 says how when it is installed, and operate.md has more.`,
-		files:   pages,
-		folders: []string{"/usr/lib/openbao", pluginFolder},
-		ghosts:  []string{pluginFolder + "/" + program.Plugin}, // of v0.1.0
+		files:  docs,
+		dirs:   []string{"/usr/lib/openbao", pluginDir},
+		ghosts: []string{pluginDir + "/" + program.Plugin}, // of v0.1.0
 		scripts: map[string]map[string][]string{
 			"deb": {"preinst": {guard, "dist/deb/plugin-preinst.sh"}, "postinst": {post}, "prerm": {keep}, "postrm": {restore}},
 			"rpm": {"preinst": {guard, keep}, "postinst": {post}, "prerm": {keep}, "postrm": {restore}, "posttrans": {restore}},
 			// A script cannot stop pacman, so the previous binary is restored afterwards.
 			"arch": {"preinst": {keep}, "postinst": {restore, post}, "prerm": {keep}, "postrm": {restore}},
 		},
-		override: "dist/deb/openbao-plugin-auth-tpm.lintian-overrides",
+		lintianOverrides: "dist/deb/openbao-plugin-auth-tpm.lintian-overrides",
 	}
 }

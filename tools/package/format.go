@@ -24,24 +24,24 @@ const (
 
 // A format is one kind of package.
 type format struct {
-	name   string
-	like   string // the format whose files and scripts it has
-	packer nfpm.Packager
-	papers func(b batch, d description, licences []byte) []file // changelog and terms
-	kind   func(path string) string                             // of a file, for the format
+	name       string
+	baseFormat string // the format whose files and scripts it has
+	packager   nfpm.Packager
+	docs       func(b builder, spec packageSpec, licenses []byte) []file // changelog and terms
+	fileType   func(path string) string                                  // of a file, for the format
 }
 
 var formats = []format{
-	{"deb", "deb", deb.Default, debianPapers, plainKind},
-	{"rpm", "rpm", rpm.DefaultRPM, rpmPapers, rpmKind},
-	{"arch", "rpm", arch.Default, rpmPapers, plainKind},
-	{"tar", "rpm", archive{}, rpmPapers, plainKind},
+	{"deb", "deb", deb.Default, debianDocs, regularFileType},
+	{"rpm", "rpm", rpm.DefaultRPM, rpmDocs, rpmFileType},
+	{"arch", "rpm", arch.Default, rpmDocs, regularFileType},
+	{"tar", "rpm", archive{}, rpmDocs, regularFileType},
 }
 
-func plainKind(string) string { return files.TypeFile }
+func regularFileType(string) string { return files.TypeFile }
 
-// rpmKind marks what an installation may leave out, and terms.
-func rpmKind(path string) string {
+// rpmFileType marks what an installation may leave out, and terms.
+func rpmFileType(path string) string {
 	switch {
 	case strings.HasPrefix(path, "/usr/share/doc/"), strings.HasPrefix(path, "/usr/share/man/"):
 		return files.TypeRPMDoc
@@ -51,20 +51,20 @@ func rpmKind(path string) string {
 	return files.TypeFile
 }
 
-func (b batch) writePackage(d description, architecture string, f format, contents files.Contents, checksum string) error {
-	scripts, err := b.scripts(d, f, checksum)
+func (b builder) writePackage(spec packageSpec, architecture string, f format, contents files.Contents, checksum string) error {
+	scripts, err := b.writeScripts(spec, f, checksum)
 	if err != nil {
 		return err
 	}
 	info := nfpm.WithDefaults(&nfpm.Info{
-		Name: d.program, Arch: architecture, Version: b.Version, Release: revision,
-		Section: d.section, Priority: "optional", Maintainer: maintainer, Homepage: homepage,
-		Description: d.summary + "\n" + d.text, MTime: b.Date, DisableGlobbing: true,
+		Name: spec.program, Arch: architecture, Version: b.Version, Release: revision,
+		Section: spec.section, Priority: "optional", Maintainer: maintainer, Homepage: homepage,
+		Description: spec.summary + "\n" + spec.description, MTime: b.Date, DisableGlobbing: true,
 		Overridables: nfpm.Overridables{
-			Contents: contents, Depends: d.depends[f.like], Recommends: d.recommends[f.like],
+			Contents: contents, Depends: spec.depends[f.baseFormat], Recommends: spec.recommends[f.baseFormat],
 			Scripts: nfpm.Scripts{PreInstall: scripts["preinst"], PostInstall: scripts["postinst"], PreRemove: scripts["prerm"], PostRemove: scripts["postrm"]},
 			RPM: nfpm.RPM{
-				Summary: strings.ToUpper(d.summary[:1]) + d.summary[1:], Group: "System Environment/Daemons", BuildHost: "omen", Packager: maintainer,
+				Summary: strings.ToUpper(spec.summary[:1]) + spec.summary[1:], Group: "System Environment/Daemons", BuildHost: "omen", Packager: maintainer,
 				Scripts: nfpm.RPMScripts{PostTrans: scripts["posttrans"]},
 			},
 			ArchLinux: nfpm.ArchLinux{Packager: maintainer, Scripts: nfpm.ArchLinuxScripts{PreUpgrade: scripts["preupgrade"], PostUpgrade: scripts["postupgrade"]}},
@@ -77,72 +77,72 @@ func (b batch) writePackage(d description, architecture string, f format, conten
 		info.License = "Apache-2.0"
 	}
 	if f.name == "arch" {
-		info.Version, info.Prerelease, info.Description = pacmanVersion(b.Version), "", d.summary
+		info.Version, info.Prerelease, info.Description = pacmanVersion(b.Version), "", spec.summary
 	}
 	var out bytes.Buffer
-	if err := f.packer.Package(info, &out); err != nil {
+	if err := f.packager.Package(info, &out); err != nil {
 		return err
 	}
-	name := f.packer.ConventionalFileName(info)
+	name := f.packager.ConventionalFileName(info)
 	if err := b.Write(name, out.Bytes()); err != nil || f.name != "arch" {
 		return err
 	}
 	return b.WriteSignature(name, out.Bytes()) // where pacman looks for it
 }
 
-// scripts writes the package's scripts and returns their paths by phase. It replaces {version}
+// writeScripts writes the package's scripts and returns their paths by phase. It replaces {version}
 // and {sha256} in them with the version and checksum of the packaged binary.
-func (b batch) scripts(d description, f format, checksum string) (map[string]string, error) {
-	sources, ok := d.scripts[f.name]
+func (b builder) writeScripts(spec packageSpec, f format, checksum string) (map[string]string, error) {
+	sources, ok := spec.scripts[f.name]
 	if !ok {
-		sources = d.scripts[f.like]
+		sources = spec.scripts[f.baseFormat]
 	}
 	placeholders := strings.NewReplacer("{version}", b.Version, "{sha256}", checksum)
-	all := map[string]string{}
-	for when, parts := range sources {
+	scripts := map[string]string{}
+	for phase, parts := range sources {
 		for _, part := range parts {
 			text, err := os.ReadFile(filepath.Join(b.Source, part))
 			if err != nil {
 				return nil, err
 			}
-			all[when] += placeholders.Replace(string(text))
+			scripts[phase] += placeholders.Replace(string(text))
 		}
 	}
 	if f.name == "arch" {
-		all = forPacman(all)
+		scripts = pacmanFunctions(scripts)
 	}
-	for when, text := range all {
+	for phase, text := range scripts {
 		var err error
-		if all[when], err = b.lay(d, f, when, []byte(text)); err != nil {
+		if scripts[phase], err = b.writeStaged(spec, f, phase, []byte(text)); err != nil {
 			return nil, err
 		}
 	}
-	return all, nil
+	return scripts, nil
 }
 
-// debianPapers are what Debian's policy wants (chapters 4.4, 12.5 and 12.7).
-func debianPapers(b batch, d description, licences []byte) []file {
-	doc := "/usr/share/doc/" + d.program
+// debianDocs are what Debian's policy wants (chapters 4.4, 12.5 and 12.7).
+func debianDocs(b builder, spec packageSpec, licenses []byte) []file {
+	docDir := "/usr/share/doc/" + spec.program
 	version := strings.Replace(strings.TrimPrefix(b.Version, "v"), "-", "~", 1)
 	changelog := fmt.Sprintf("%s (%s-%s) unstable; urgency=medium\n\n  * Version %s, see changelog.gz.\n\n -- %s  %s\n",
-		d.program, version, revision, b.Version, maintainer, b.Date.Format("Mon, 02 Jan 2006 15:04:05 -0700"))
-	papers := []file{
-		{path: doc + "/changelog.Debian.gz", content: []byte(changelog), packed: true},
-		{path: doc + "/changelog.gz", from: "CHANGELOG.md", packed: true},
-		{path: doc + "/copyright", from: "dist/deb/copyright"},
-		{path: doc + "/THIRD_PARTY_LICENSES.gz", content: licences, packed: true},
+		spec.program, version, revision, b.Version, maintainer, b.Date.Format("Mon, 02 Jan 2006 15:04:05 -0700"))
+	docs := []file{
+		{path: docDir + "/changelog.Debian.gz", content: []byte(changelog), compress: true},
+		{path: docDir + "/changelog.gz", source: "CHANGELOG.md", compress: true},
+		{path: docDir + "/copyright", source: "dist/deb/copyright"},
+		{path: docDir + "/THIRD_PARTY_LICENSES.gz", content: licenses, compress: true},
 	}
-	if d.override != "" {
-		papers = append(papers, file{path: "/usr/share/lintian/overrides/" + d.program, from: d.override})
+	if spec.lintianOverrides != "" {
+		docs = append(docs, file{path: "/usr/share/lintian/overrides/" + spec.program, source: spec.lintianOverrides})
 	}
-	return papers
+	return docs
 }
 
-func rpmPapers(_ batch, d description, licences []byte) []file {
-	terms := "/usr/share/licenses/" + d.program
+func rpmDocs(_ builder, spec packageSpec, licenses []byte) []file {
+	licenseDir := "/usr/share/licenses/" + spec.program
 	return []file{
-		{path: terms + "/LICENSE", from: "LICENSE"},
-		{path: terms + "/THIRD_PARTY_LICENSES", content: licences},
-		{path: "/usr/share/doc/" + d.program + "/CHANGELOG.md", from: "CHANGELOG.md"},
+		{path: licenseDir + "/LICENSE", source: "LICENSE"},
+		{path: licenseDir + "/THIRD_PARTY_LICENSES", content: licenses},
+		{path: "/usr/share/doc/" + spec.program + "/CHANGELOG.md", source: "CHANGELOG.md"},
 	}
 }

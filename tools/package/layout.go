@@ -14,77 +14,77 @@ import (
 	"github.com/goreleaser/nfpm/v2/files"
 )
 
-// layOut lists what a package holds. What is no file yet is made in the working folder.
-func (b batch) layOut(built string, licences []byte, d description, f format) (files.Contents, error) {
-	all := slices.Concat(d.files, d.more[f.like], f.papers(b, d, licences))
-	contents := files.Contents{b.entry(d.where, built, 0o755)}
+// stageContents lists what a package holds. What is no file yet is made in the working folder.
+func (b builder) stageContents(binaryPath string, licenses []byte, spec packageSpec, f format) (files.Contents, error) {
+	all := slices.Concat(spec.files, spec.formatFiles[f.baseFormat], f.docs(b, spec, licenses))
+	contents := files.Contents{b.fileEntry(spec.binaryPath, binaryPath, 0o755)}
 	for _, one := range all {
-		from, err := b.laid(d, f, one)
+		staged, err := b.stageFile(spec, f, one)
 		if err != nil {
 			return nil, err
 		}
-		entry := b.entry(one.path, from, 0o644)
-		entry.Type = f.kind(one.path)
+		entry := b.fileEntry(one.path, staged, 0o644)
+		entry.Type = f.fileType(one.path)
 		contents = append(contents, entry)
 	}
-	for _, one := range d.links {
-		contents = append(contents, &files.Content{Source: one.to, Destination: one.path, Type: files.TypeSymlink, FileInfo: &files.ContentFileInfo{MTime: b.Date}})
+	for _, one := range spec.symlinks {
+		contents = append(contents, &files.Content{Source: one.target, Destination: one.path, Type: files.TypeSymlink, FileInfo: &files.ContentFileInfo{MTime: b.Date}})
 	}
-	for _, path := range d.ghosts { // nfpm leaves them out where the format has none
+	for _, path := range spec.ghosts { // nfpm leaves them out where the format has none
 		contents = append(contents, &files.Content{Destination: path, Type: files.TypeRPMGhost, FileInfo: &files.ContentFileInfo{Mode: 0o755, MTime: b.Date}})
 	}
-	for _, folder := range slices.Concat(d.folders, d.ownFolders(all)) {
-		contents = append(contents, &files.Content{Destination: folder, Type: files.TypeDir, FileInfo: &files.ContentFileInfo{Mode: 0o755, MTime: b.Date}})
+	for _, dir := range slices.Concat(spec.dirs, spec.ownedDirs(all)) {
+		contents = append(contents, &files.Content{Destination: dir, Type: files.TypeDir, FileInfo: &files.ContentFileInfo{Mode: 0o755, MTime: b.Date}})
 	}
 	return contents, nil
 }
 
-// ownFolders are those that are named as the package and made for its files: rpm takes
+// ownedDirs are those that are named as the package and made for its files: rpm takes
 // away only what a package says that it has.
-func (d description) ownFolders(all []file) (folders []string) {
-	for _, one := range all {
-		for folder := path.Dir(one.path); strings.Contains(folder, "/"+d.program); folder = path.Dir(folder) {
-			if !slices.Contains(folders, folder) {
-				folders = append(folders, folder)
+func (spec packageSpec) ownedDirs(all []file) (dirs []string) {
+	for _, f := range all {
+		for dir := path.Dir(f.path); strings.Contains(dir, "/"+spec.program); dir = path.Dir(dir) {
+			if !slices.Contains(dirs, dir) {
+				dirs = append(dirs, dir)
 			}
 		}
 	}
-	return folders
+	return dirs
 }
 
-func (b batch) entry(path, from string, mode os.FileMode) *files.Content {
-	return &files.Content{Source: from, Destination: path, Type: files.TypeFile, FileInfo: &files.ContentFileInfo{Mode: mode, MTime: b.Date}}
+func (b builder) fileEntry(path, source string, mode os.FileMode) *files.Content {
+	return &files.Content{Source: source, Destination: path, Type: files.TypeFile, FileInfo: &files.ContentFileInfo{Mode: mode, MTime: b.Date}}
 }
 
-// laid is a file of the package on the disk.
-func (b batch) laid(d description, f format, one file) (string, error) {
-	content := one.content
-	if one.from != "" {
+// stageFile is a file of the package on the disk.
+func (b builder) stageFile(spec packageSpec, f format, packageFile file) (string, error) {
+	content := packageFile.content
+	if packageFile.source != "" {
 		var err error
-		if content, err = os.ReadFile(filepath.Join(b.Source, one.from)); err != nil {
+		if content, err = os.ReadFile(filepath.Join(b.Source, packageFile.source)); err != nil {
 			return "", err
 		}
 	}
-	if one.packed {
+	if packageFile.compress {
 		var err error
-		if content, err = packed(content); err != nil {
+		if content, err = gzipBytes(content); err != nil {
 			return "", err
 		}
 	}
-	return b.lay(d, f, one.path, content)
+	return b.writeStaged(spec, f, packageFile.path, content)
 }
 
-// lay writes what a package of this format gets into the working folder.
-func (b batch) lay(d description, f format, name string, content []byte) (string, error) {
-	path := filepath.Join(b.work, f.name, d.program, name)
+// writeStaged writes what a package of this format gets into the working folder.
+func (b builder) writeStaged(spec packageSpec, f format, name string, content []byte) (string, error) {
+	path := filepath.Join(b.workDir, f.name, spec.program, name)
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return "", err
 	}
 	return path, os.WriteFile(path, content, 0o600) //nolint:gosec // paths are our own
 }
 
-// packed is by gzip, without name and time.
-func packed(content []byte) ([]byte, error) {
+// gzipBytes is by gzip, without name and time.
+func gzipBytes(content []byte) ([]byte, error) {
 	var out bytes.Buffer
 	w, err := gzip.NewWriterLevel(&out, gzip.BestCompression)
 	if err != nil {

@@ -8,6 +8,8 @@ import (
 	"funlab.casa/omen/tools/output"
 )
 
-func main() { output.Main("package", makePackages) }
+func main() { output.Main("package", buildPackagesMain) }
 
-func makePackages(ctx context.Context, o output.Order) error { return batch{Order: o}.make(ctx) }
+func buildPackagesMain(ctx context.Context, o output.Order) error {
+	return builder{Order: o}.buildAll(ctx)
+}

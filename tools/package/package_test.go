@@ -23,8 +23,8 @@ import (
 	"funlab.casa/omen/tools/program"
 )
 
-// repository is the checkout, seen from this package.
-const repository = "../.."
+// repoRoot is the checkout, seen from this package.
+const repoRoot = "../.."
 
 // A version that the source does not say of itself, in the forms that it takes.
 const (
@@ -34,8 +34,8 @@ const (
 
 var testDate = time.Date(2026, 11, 23, 4, 5, 6, 0, time.UTC)
 
-// maxAgent is how large the agent may be, in bytes.
-const maxAgent = 19 << 20
+// maxAgentSize is how large the agent may be, in bytes.
+const maxAgentSize = 19 << 20
 
 func check(t *testing.T, err error) {
 	t.Helper()
@@ -47,51 +47,51 @@ func check(t *testing.T, err error) {
 // TestPackages makes the packages twice and looks at them from all sides.
 func TestPackages(t *testing.T) {
 	tool := filepath.Join(t.TempDir(), "package")
-	outputOf(t, "go", "build", "-o", tool, ".") // without the race detector, which makes packing slow
-	b := made(t, tool, repository)
-	t.Run("files", b.testFiles)
+	mustRun(t, "go", "build", "-o", tool, ".") // without the race detector, which makes packing slow
+	b := runPackageTool(t, tool, repoRoot)
+	t.Run("files", b.testOutputFiles)
 	t.Run("contents", b.testContents)
-	t.Run("programs", b.testPrograms)
+	t.Run("programs", b.testBinaries)
 	t.Run("lintian", b.testLintian)
-	t.Run("rpmlint", b.testRPM)
-	t.Run("rpm", b.testRPMInstalled)
-	t.Run("same files", b.testSameFiles)
-	t.Run("pages", b.testPages)
+	t.Run("rpmlint", b.testRPMLint)
+	t.Run("rpm", b.testRPMInstall)
+	t.Run("same files", b.testFormatsInstallSameFiles)
+	t.Run("pages", b.testManPages)
 	t.Run("again elsewhere", func(t *testing.T) {
 		t.Setenv("TZ", "Pacific/Kiritimati")
 		t.Setenv("GOFLAGS", "-buildvcs=true -mod=mod")
 		t.Setenv("CGO_ENABLED", "1")
 		t.Setenv("GOAMD64", "v3")
-		again := made(t, tool, checkout.Copy(t, repository))
-		if first, second := b.sums(t), again.sums(t); !maps.Equal(first, second) {
+		again := runPackageTool(t, tool, checkout.Copy(t, repoRoot))
+		if first, second := b.outputChecksums(t), again.outputChecksums(t); !maps.Equal(first, second) {
 			t.Errorf("two builds of one source:\n%v\n%v", first, second)
 		}
 	})
 }
 
-// made makes the packages of a checkout in a folder of their own.
-func made(t *testing.T, tool, source string) batch {
+// runPackageTool makes the packages of a checkout in a folder of their own.
+func runPackageTool(t *testing.T, tool, source string) builder {
 	t.Helper()
 	out := t.TempDir()
-	for _, earlier := range []string{
+	for _, stale := range []string{
 		"omen-agent_0.0.1-1_amd64.deb", "omen-0.0.1-1-x86_64.pkg.tar.zst.sig", "package-checksums-v0.0.1.txt.sig",
 		"repo/omen.asc", "repo/apt/InRelease", "repo/apt/omen_0.0.1-1_amd64.deb", "repo/rpm/repodata/repomd.xml.asc",
 	} {
-		check(t, os.MkdirAll(filepath.Dir(filepath.Join(out, earlier)), 0o700))
-		check(t, os.WriteFile(filepath.Join(out, earlier), nil, 0o600))
+		check(t, os.MkdirAll(filepath.Dir(filepath.Join(out, stale)), 0o700))
+		check(t, os.WriteFile(filepath.Join(out, stale), nil, 0o600))
 	}
 	command := exec.Command(tool, "-version", testVersion, "-source", source, "-out", out)
 	command.Env = append(os.Environ(), fmt.Sprintf("SOURCE_DATE_EPOCH=%d", testDate.Unix()))
-	if said, err := command.CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, said)
+	if out, err := command.CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
 	}
-	return batch{Order: output.Order{Version: testVersion, Date: testDate, Source: source, Out: out}}
+	return builder{Order: output.Order{Version: testVersion, Date: testDate, Source: source, Out: out}}
 }
 
-// described are the packages without what the programs say of themselves.
-func described() []description { return packages(testVersion, saying{}, saying{}) }
+// testSpecs are the packages without what the programs say of themselves.
+func testSpecs() []packageSpec { return packageSpecs(testVersion, generatedFiles{}, generatedFiles{}) }
 
-func outputOf(t *testing.T, name string, args ...string) string {
+func mustRun(t *testing.T, name string, args ...string) string {
 	t.Helper()
 	out, err := exec.Command(name, args...).CombinedOutput()
 	if err != nil {
@@ -100,8 +100,8 @@ func outputOf(t *testing.T, name string, args ...string) string {
 	return string(out)
 }
 
-// sums are the files that were made, by hash.
-func (b batch) sums(t *testing.T) map[string]string {
+// outputChecksums are the files that were made, by hash.
+func (b builder) outputChecksums(t *testing.T) map[string]string {
 	t.Helper()
 	sums := map[string]string{}
 	out := os.DirFS(b.Out)
@@ -110,55 +110,55 @@ func (b batch) sums(t *testing.T) map[string]string {
 			return err
 		}
 		content, err := fs.ReadFile(out, name)
-		sums[name] = digest(content)
+		sums[name] = sha256Hex(content)
 		return err
 	}))
 	return sums
 }
 
-func digest(content []byte) string {
+func sha256Hex(content []byte) string {
 	sum := sha256.Sum256(content)
 	return hex.EncodeToString(sum[:])
 }
 
 func debFile(name, arch string) string { return name + "_" + debianVersion + "_" + arch + ".deb" }
 
-// testFiles has coreutils judge the checksums, of all packages and nothing else.
-func (b batch) testFiles(t *testing.T) {
-	var packages, lists []string
+// testOutputFiles has coreutils judge the checksums, of all packages and nothing else.
+func (b builder) testOutputFiles(t *testing.T) {
+	var packages, sboms []string
 	repo := []string{
 		"repo/apt/Packages", "repo/apt/Packages.gz", "repo/apt/Release",
 		"repo/rpm/repodata/repomd.xml", "repo/rpm/repodata/primary.xml.gz", "repo/rpm/repodata/filelists.xml.gz",
 	}
-	for _, d := range described() {
+	for _, spec := range testSpecs() {
 		for arch, machine := range map[string]string{"amd64": "x86_64", "arm64": "aarch64"} {
-			packages = append(packages, debFile(d.program, arch), d.program+"-9.8.7~rc.1-1."+machine+".rpm",
-				d.program+"-9.8.7rc.1-1-"+machine+".pkg.tar.zst", d.program+"-9.8.7-rc.1-linux-"+arch+".tar.gz")
-			lists = append(lists, d.program+"_linux_"+arch+".cdx.json")
-			repo = append(repo, "repo/apt/"+debFile(d.program, arch), "repo/rpm/"+d.program+"-9.8.7~rc.1-1."+machine+".rpm")
+			packages = append(packages, debFile(spec.program, arch), spec.program+"-9.8.7~rc.1-1."+machine+".rpm",
+				spec.program+"-9.8.7rc.1-1-"+machine+".pkg.tar.zst", spec.program+"-9.8.7-rc.1-linux-"+arch+".tar.gz")
+			sboms = append(sboms, spec.program+"_linux_"+arch+".cdx.json")
+			repo = append(repo, "repo/apt/"+debFile(spec.program, arch), "repo/rpm/"+spec.program+"-9.8.7~rc.1-1."+machine+".rpm")
 		}
 	}
 	sums := "package-checksums-" + testVersion + ".txt"
-	all := slices.Sorted(slices.Values(slices.Concat(packages, lists, repo, []string{sums})))
+	want := slices.Sorted(slices.Values(slices.Concat(packages, sboms, repo, []string{sums})))
 	var got []string
 	checksumPrefix := regexp.MustCompile(`[0-9a-f]{64}-`)
-	for name := range b.sums(t) {
+	for name := range b.outputChecksums(t) {
 		got = append(got, checksumPrefix.ReplaceAllString(name, ""))
 	}
 	slices.Sort(got)
-	if !slices.Equal(got, all) {
-		t.Errorf("files %v, want %v", got, all)
+	if !slices.Equal(got, want) {
+		t.Errorf("files %v, want %v", got, want)
 	}
-	judge := exec.Command("sha256sum", "--check", "--strict", sums)
-	judge.Dir = b.Out
-	if out, err := judge.CombinedOutput(); err != nil || strings.Count(string(out), ": OK\n") != len(packages) {
+	cmd := exec.Command("sha256sum", "--check", "--strict", sums)
+	cmd.Dir = b.Out
+	if out, err := cmd.CombinedOutput(); err != nil || strings.Count(string(out), ": OK\n") != len(packages) {
 		t.Errorf("sha256sum: %v\n%s", err, out)
 	}
 }
 
 // testContents: what is in a package, of both formats and architectures, root's and
 // written by nobody else.
-func (b batch) testContents(t *testing.T) {
+func (b builder) testContents(t *testing.T) {
 	common := []string{
 		"/usr/bin/omen-agent", "/usr/lib/systemd/system/omen-agent.service", "/usr/lib/systemd/system/omen-agent-unseal.service",
 		"/usr/lib/systemd/system-generators/omen-agent-generator", "/usr/share/man/man1/omen-agent.1.gz", "/usr/share/man/man5/agent.toml.5.gz",
@@ -167,7 +167,7 @@ func (b batch) testContents(t *testing.T) {
 		"/usr/lib/udev/rules.d/60-omen-agent.rules", "/usr/share/doc/omen-agent/examples/agent.toml", "/etc/omen-agent",
 	}
 	for _, arch := range architectures {
-		list := outputOf(t, "dpkg-deb", "--contents", filepath.Join(b.Out, debFile(program.Agent, arch)))
+		list := mustRun(t, "dpkg-deb", "--contents", filepath.Join(b.Out, debFile(program.Agent, arch)))
 		for _, want := range append(common, "/usr/share/zsh/vendor-completions/_omen-agent", "/usr/share/doc/omen-agent/copyright") {
 			if !regexp.MustCompile(`(?m) \.` + regexp.QuoteMeta(want) + `/?( -> .*)?$`).MatchString(list) {
 				t.Errorf("%s: no %s in\n%s", arch, want, list)
@@ -177,13 +177,13 @@ func (b batch) testContents(t *testing.T) {
 			t.Errorf("%s: %s", arch, bad)
 		}
 	}
-	list := outputOf(t, "rpm", "--query", "--list", "--package", "--nosignature", filepath.Join(b.Out, "omen-agent-9.8.7~rc.1-1.aarch64.rpm"))
+	list := mustRun(t, "rpm", "--query", "--list", "--package", "--nosignature", filepath.Join(b.Out, "omen-agent-9.8.7~rc.1-1.aarch64.rpm"))
 	for _, want := range append(common, "/usr/share/zsh/site-functions/_omen-agent", "/usr/share/licenses/omen-agent/LICENSE") {
 		if !slices.Contains(strings.Split(list, "\n"), want) {
 			t.Errorf("rpm: no %s in\n%s", want, list)
 		}
 	}
-	list = outputOf(t, "dpkg-deb", "--contents", filepath.Join(b.Out, debFile(program.Operator, "amd64")))
+	list = mustRun(t, "dpkg-deb", "--contents", filepath.Join(b.Out, debFile(program.Operator, "amd64")))
 	for _, want := range []string{
 		"/usr/bin/omen", "/usr/share/man/man1/omen.1.gz", "/usr/share/bash-completion/completions/omen", "/usr/share/zsh/vendor-completions/_omen",
 		"/usr/share/fish/vendor_completions.d/omen.fish", "/usr/share/omen/fleet.schema.json", "/usr/share/doc/omen/examples/fleet.toml",
@@ -193,52 +193,52 @@ func (b batch) testContents(t *testing.T) {
 			t.Errorf("omen: no %s in\n%s", want, list)
 		}
 	}
-	if list = outputOf(t, "dpkg-deb", "--contents", filepath.Join(b.Out, debFile(program.Plugin, "arm64"))); !strings.Contains(list, "./usr/lib/openbao/plugins/openbao-plugin-auth-tpm-"+testVersion+"\n") {
+	if list = mustRun(t, "dpkg-deb", "--contents", filepath.Join(b.Out, debFile(program.Plugin, "arm64"))); !strings.Contains(list, "./usr/lib/openbao/plugins/openbao-plugin-auth-tpm-"+testVersion+"\n") {
 		t.Errorf("plugin: %s", list)
 	}
 }
 
-// testPrograms: static, of their architecture, as the list of parts says, and small.
-func (b batch) testPrograms(t *testing.T) {
-	for _, d := range described() {
+// testBinaries: static, of their architecture, as the list of parts says, and small.
+func (b builder) testBinaries(t *testing.T) {
+	for _, spec := range testSpecs() {
 		for arch, machine := range map[string]elf.Machine{"amd64": elf.EM_X86_64, "arm64": elf.EM_AARCH64} {
-			content := b.unpacked(t, debFile(d.program, arch), d.where)
+			content := b.extractFromDeb(t, debFile(spec.program, arch), spec.binaryPath)
 			file, err := elf.NewFile(strings.NewReader(string(content)))
 			check(t, err)
 			if file.Machine != machine {
-				t.Errorf("%s, %s: %v", d.program, arch, file.Machine)
+				t.Errorf("%s, %s: %v", spec.program, arch, file.Machine)
 			}
-			for _, part := range file.Progs {
-				if part.Type == elf.PT_INTERP || part.Type == elf.PT_DYNAMIC {
-					t.Errorf("%s, %s wants a dynamic linker", d.program, arch)
+			for _, segment := range file.Progs {
+				if segment.Type == elf.PT_INTERP || segment.Type == elf.PT_DYNAMIC {
+					t.Errorf("%s, %s wants a dynamic linker", spec.program, arch)
 				}
 			}
-			if d.program == program.Agent && len(content) > maxAgent {
+			if spec.program == program.Agent && len(content) > maxAgentSize {
 				t.Errorf("%s: the agent has %d bytes", arch, len(content))
 			}
-			parts, err := os.ReadFile(filepath.Join(b.Out, d.program+"_linux_"+arch+".cdx.json"))
+			sbom, err := os.ReadFile(filepath.Join(b.Out, spec.program+"_linux_"+arch+".cdx.json"))
 			check(t, err)
-			if !strings.Contains(string(parts), digest(content)) || !strings.Contains(string(content), testVersion) {
-				t.Errorf("%s, %s: another program than the list of parts is of, or without its version", d.program, arch)
+			if !strings.Contains(string(sbom), sha256Hex(content)) || !strings.Contains(string(content), testVersion) {
+				t.Errorf("%s, %s: another program than the list of parts is of, or without its version", spec.program, arch)
 			}
 		}
 	}
 }
 
-// unpacked is a file of a package for Debian.
-func (b batch) unpacked(t *testing.T, name, path string) []byte {
+// extractFromDeb is a file of a package for Debian.
+func (b builder) extractFromDeb(t *testing.T, name, path string) []byte {
 	t.Helper()
 	dir := t.TempDir()
-	outputOf(t, "dpkg-deb", "--extract", filepath.Join(b.Out, name), dir)
+	mustRun(t, "dpkg-deb", "--extract", filepath.Join(b.Out, name), dir)
 	content, err := os.ReadFile(filepath.Join(dir, path))
 	check(t, err)
 	return content
 }
 
 // testLintian: neither error nor warning, and each override has its reason.
-func (b batch) testLintian(t *testing.T) {
-	for _, d := range described() {
-		name := d.program
+func (b builder) testLintian(t *testing.T) {
+	for _, spec := range testSpecs() {
+		name := spec.program
 		for _, arch := range architectures {
 			lintian := exec.Command("lintian", "--allow-root", "--tag-display-limit", "0", "--show-overrides", filepath.Join(b.Out, debFile(name, arch)))
 			out, err := lintian.CombinedOutput()
@@ -246,7 +246,7 @@ func (b batch) testLintian(t *testing.T) {
 				t.Errorf("%v\n%s", err, out)
 			}
 		}
-		overrides, err := os.ReadFile(filepath.Join(repository, "dist/deb", name+".lintian-overrides"))
+		overrides, err := os.ReadFile(filepath.Join(repoRoot, "dist/deb", name+".lintian-overrides"))
 		check(t, err)
 		lines := strings.Split(strings.TrimSpace(string(overrides)), "\n")
 		for n, line := range lines {
@@ -257,26 +257,26 @@ func (b batch) testLintian(t *testing.T) {
 	}
 }
 
-// beside runs a command that may write below TMPDIR, and nowhere else: rpmlint unpacks
+// readOnlyRootScript runs a command that may write below TMPDIR, and nowhere else: rpmlint unpacks
 // files to where they belong on the machine.
-const beside = `mount -o bind,remount,ro /
+const readOnlyRootScript = `mount -o bind,remount,ro /
 mount -t tmpfs none "$TMPDIR"
 exec "$@"`
 
-// testRPM: rpmlint finds nothing but what rpmlint.toml answers, and a shell reads the
+// testRPMLint: rpmlint finds nothing but what rpmlint.toml answers, and a shell reads the
 // scripts.
-func (b batch) testRPM(t *testing.T) {
-	for _, d := range described() {
-		name := d.program
+func (b builder) testRPMLint(t *testing.T) {
+	for _, spec := range testSpecs() {
+		name := spec.program
 		file := filepath.Join(b.Out, name+"-9.8.7~rc.1-1.x86_64.rpm")
-		judge := exec.Command("unshare", "--mount", "sh", "-ec", beside, "sh", "rpmlint", "--config", filepath.Join(repository, "dist/rpm/rpmlint.toml"), file)
-		judge.Env = append(os.Environ(), "TMPDIR="+t.TempDir())
-		out, err := judge.CombinedOutput()
+		cmd := exec.Command("unshare", "--mount", "sh", "-ec", readOnlyRootScript, "sh", "rpmlint", "--config", filepath.Join(repoRoot, "dist/rpm/rpmlint.toml"), file)
+		cmd.Env = append(os.Environ(), "TMPDIR="+t.TempDir())
+		out, err := cmd.CombinedOutput()
 		if err != nil || !strings.Contains(string(out), "0 errors, 0 warnings") {
 			t.Errorf("%s: %v\n%s", name, err, out)
 		}
 	}
-	scripts := outputOf(t, "rpm", "--query", "--scripts", "--package", "--nosignature", filepath.Join(b.Out, "omen-agent-9.8.7~rc.1-1.x86_64.rpm"))
+	scripts := mustRun(t, "rpm", "--query", "--scripts", "--package", "--nosignature", filepath.Join(b.Out, "omen-agent-9.8.7~rc.1-1.x86_64.rpm"))
 	for _, want := range []string{"postinstall scriptlet (using /bin/sh)", "preuninstall scriptlet (using /bin/sh)", "postuninstall scriptlet (using /bin/sh)"} {
 		if !strings.Contains(scripts, want) {
 			t.Errorf("no %s in\n%s", want, scripts)
@@ -284,33 +284,33 @@ func (b batch) testRPM(t *testing.T) {
 	}
 }
 
-// testPages: the manual pages are clean and say what they are for.
-func (b batch) testPages(t *testing.T) {
-	for _, c := range []struct{ program, page, want string }{
+// testManPages: the manual pages are clean and say what they are for.
+func (b builder) testManPages(t *testing.T) {
+	for _, tc := range []struct{ program, page, want string }{
 		{program.Agent, "man1/omen-agent.1", "renew"}, {program.Agent, "man5/agent.toml.5", "pkcs12_password_file"},
 		{program.Agent, "man7/omen-agent.7", "Replace a CA"}, {program.Operator, "man1/omen.1", "fleet.toml"},
 	} {
-		file := filepath.Join(t.TempDir(), filepath.Base(c.page)+".gz")
-		check(t, os.WriteFile(file, b.unpacked(t, debFile(c.program, "amd64"), "/usr/share/man/"+c.page+".gz"), 0o644))
-		if said := outputOf(t, "mandoc", "-T", "lint", "-W", "warning", file); said != "" {
-			t.Errorf("%s", said)
+		file := filepath.Join(t.TempDir(), filepath.Base(tc.page)+".gz")
+		check(t, os.WriteFile(file, b.extractFromDeb(t, debFile(tc.program, "amd64"), "/usr/share/man/"+tc.page+".gz"), 0o644))
+		if out := mustRun(t, "mandoc", "-T", "lint", "-W", "warning", file); out != "" {
+			t.Errorf("%s", out)
 		}
-		if shown := outputOf(t, "mandoc", "-T", "html", file); !strings.Contains(shown, c.want) {
-			t.Errorf("%s does not say %s", c.page, c.want)
+		if html := mustRun(t, "mandoc", "-T", "html", file); !strings.Contains(html, tc.want) {
+			t.Errorf("%s does not say %s", tc.page, tc.want)
 		}
 	}
 }
 
-// TestRefusals: nothing is made from a version or a date that is none.
-func TestRefusals(t *testing.T) {
+// TestInvalidVersionOrDateIsRejected: nothing is made from a version or a date that is none.
+func TestInvalidVersionOrDateIsRejected(t *testing.T) {
 	out := t.TempDir()
 	for _, v := range []string{"", "0.1.0", "v1.2.3+meta"} {
-		if err := output.Run(t.Context(), "package", []string{"-version", v, "-out", out}, makePackages); err == nil || !strings.Contains(err.Error(), "version") {
+		if err := output.Run(t.Context(), "package", []string{"-version", v, "-out", out}, buildPackagesMain); err == nil || !strings.Contains(err.Error(), "version") {
 			t.Errorf("version %q: %v", v, err)
 		}
 	}
 	t.Setenv("SOURCE_DATE_EPOCH", "today")
-	if err := output.Run(t.Context(), "package", []string{"-version", "v1.2.3", "-out", out}, makePackages); err == nil || !strings.Contains(err.Error(), "SOURCE_DATE_EPOCH") {
+	if err := output.Run(t.Context(), "package", []string{"-version", "v1.2.3", "-out", out}, buildPackagesMain); err == nil || !strings.Contains(err.Error(), "SOURCE_DATE_EPOCH") {
 		t.Errorf("date: %v", err)
 	}
 	if files, err := os.ReadDir(out); err != nil || len(files) != 0 {

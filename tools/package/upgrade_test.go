@@ -14,12 +14,12 @@ import (
 	"funlab.casa/omen/tools/program"
 )
 
-// buildPackages packages a stand-in binary in all formats, and returns their directory.
-func buildPackages(t *testing.T, version string, d description, binary string) string {
+// buildFakePackages packages a stand-in binary in all formats, and returns their directory.
+func buildFakePackages(t *testing.T, version string, spec packageSpec, binary string) string {
 	t.Helper()
-	b := batch{Order: output.Order{Version: version, Date: testDate, Source: repository, Out: t.TempDir()}, work: t.TempDir()}
-	check(t, os.WriteFile(b.work+"/program", []byte(binary), 0o600))
-	check(t, b.writeFormats(d, runtime.GOARCH, b.work+"/program", nil))
+	b := builder{Order: output.Order{Version: version, Date: testDate, Source: repoRoot, Out: t.TempDir()}, workDir: t.TempDir()}
+	check(t, os.WriteFile(b.workDir+"/program", []byte(binary), 0o600))
+	check(t, b.writeFormats(spec, runtime.GOARCH, b.workDir+"/program", nil))
 	return b.Out
 }
 
@@ -47,11 +47,11 @@ func forEachManager(t *testing.T, test func(t *testing.T, s sandbox)) {
 		t.Run(manager.name, func(t *testing.T) {
 			s := sandbox{manager, t, t.TempDir()}
 			// An overlay cannot keep its changes on another overlay, which the temporary directory may be.
-			outputOf(t, "mount", "-t", "tmpfs", "none", s.dir)
-			t.Cleanup(func() { outputOf(t, "umount", s.dir) })
-			s.must(`mkdir "$db/info" "$db/updates"; touch "$db/status"; printf '[options]\nArchitecture = auto\nSigLevel = Never\n' >"$db/pacman.conf"`)
+			mustRun(t, "mount", "-t", "tmpfs", "none", s.dir)
+			t.Cleanup(func() { mustRun(t, "umount", s.dir) })
+			s.mustRun(`mkdir "$db/info" "$db/updates"; touch "$db/status"; printf '[options]\nArchitecture = auto\nSigLevel = Never\n' >"$db/pacman.conf"`)
 			if manager.name == "pacman" {
-				s.must("ln -sf bash /usr/bin/sh") // as on Arch
+				s.mustRun("ln -sf bash /usr/bin/sh") // as on Arch
 			}
 			test(t, s)
 		})
@@ -71,7 +71,7 @@ func (s sandbox) run(script string) (string, error) {
 	return string(output), err
 }
 
-func (s sandbox) must(script string) string {
+func (s sandbox) mustRun(script string) string {
 	s.t.Helper()
 	output, err := s.run(script)
 	if err != nil {
@@ -80,8 +80,8 @@ func (s sandbox) must(script string) string {
 	return output
 }
 
-// installing returns the command that installs a package from a directory.
-func (s sandbox) installing(dir, name string) string {
+// installCommand returns the command that installs a package from a directory.
+func (s sandbox) installCommand(dir, name string) string {
 	s.t.Helper()
 	return s.install + " " + onlyFile(s.t, dir, name+"*"+s.suffix)
 }
@@ -89,18 +89,18 @@ func (s sandbox) installing(dir, name string) string {
 // pluginChecksums lists everything in the plugin directory. It fails on a leftover directory.
 func (s sandbox) pluginChecksums() string {
 	s.t.Helper()
-	return s.must("cd " + pluginFolder + " && sha256sum $(ls -A)")
+	return s.mustRun("cd " + pluginDir + " && sha256sum $(ls -A)")
 }
 
 func TestPackageNeverReplacesPluginBinary(t *testing.T) {
-	first := buildPackages(t, "v1.0.0", pluginPackage("v1.0.0"), "first build")
-	second := buildPackages(t, "v1.0.0", pluginPackage("v1.0.0"), "second build")
-	later := buildPackages(t, "v1.0.1", pluginPackage("v1.0.1"), "later version")
+	first := buildFakePackages(t, "v1.0.0", pluginPackage("v1.0.0"), "first build")
+	second := buildFakePackages(t, "v1.0.0", pluginPackage("v1.0.0"), "second build")
+	later := buildFakePackages(t, "v1.0.1", pluginPackage("v1.0.1"), "later version")
 	forEachManager(t, func(t *testing.T, s sandbox) {
 		wantKept := func(state string) {
 			t.Helper()
 			before := s.pluginChecksums()
-			output, err := s.run(s.installing(second, program.Plugin))
+			output, err := s.run(s.installCommand(second, program.Plugin))
 			if err == nil && s.name != "pacman" {
 				t.Errorf("%s: the installation succeeded", state)
 			}
@@ -111,19 +111,19 @@ func TestPackageNeverReplacesPluginBinary(t *testing.T) {
 				t.Errorf("%s: the plugin directory changed from\n%sto\n%s", state, before, after)
 			}
 		}
-		s.must(s.installing(first, program.Plugin))
-		if output := s.must(s.installing(first, program.Plugin)); !strings.Contains(output, digest([]byte("first build"))) {
+		s.mustRun(s.installCommand(first, program.Plugin))
+		if output := s.mustRun(s.installCommand(first, program.Plugin)); !strings.Contains(output, sha256Hex([]byte("first build"))) {
 			t.Errorf("reinstalling the same build printed:\n%s", output)
 		}
 		wantKept("same version installed")
-		s.must(s.installing(later, program.Plugin))
+		s.mustRun(s.installCommand(later, program.Plugin))
 		wantKept("later version installed")
-		s.must(s.remove + " " + program.Plugin)
+		s.mustRun(s.remove + " " + program.Plugin)
 		wantKept("package removed")
 
-		s.must("rm " + pluginFolder + "/*-v1.0.0") // as the message suggests
-		s.must(s.installing(second, program.Plugin))
-		if got := s.pluginChecksums(); !strings.Contains(got, digest([]byte("second build"))) {
+		s.mustRun("rm " + pluginDir + "/*-v1.0.0") // as the message suggests
+		s.mustRun(s.installCommand(second, program.Plugin))
+		if got := s.pluginChecksums(); !strings.Contains(got, sha256Hex([]byte("second build"))) {
 			t.Errorf("after deleting the old binary:\n%s", got)
 		}
 	})
@@ -131,9 +131,9 @@ func TestPackageNeverReplacesPluginBinary(t *testing.T) {
 
 func TestReleasedPluginBinarySurvivesUpgradeAndRemoval(t *testing.T) {
 	const version = "v0.3.0-dev.20261226100000.720.g3be2e3f"
-	next := buildPackages(t, version, pluginPackage(version), "next")
+	next := buildFakePackages(t, version, pluginPackage(version), "next")
 	for _, commit := range []string{"e329787", "9b9d1d4"} {
-		build := exec.Command(filepath.Join(repository, "test/setup/released-packages.sh"), commit)
+		build := exec.Command(filepath.Join(repoRoot, "test/setup/released-packages.sh"), commit)
 		build.Stderr = t.Output()
 		released, err := build.Output()
 		check(t, err)
@@ -142,13 +142,13 @@ func TestReleasedPluginBinarySurvivesUpgradeAndRemoval(t *testing.T) {
 				dir := strings.TrimSpace(string(released))
 				if commit == "e329787" && s.name == "pacman" {
 					// That commit has no Arch package, so its binary was installed by hand.
-					s.must("dpkg-deb --fsys-tarfile " + onlyFile(t, dir, program.Plugin+"*.deb") + " | tar -x -C / ." + pluginFolder)
+					s.mustRun("dpkg-deb --fsys-tarfile " + onlyFile(t, dir, program.Plugin+"*.deb") + " | tar -x -C / ." + pluginDir)
 				} else {
-					s.must(s.installing(dir, program.Plugin))
+					s.mustRun(s.installCommand(dir, program.Plugin))
 				}
-				want := s.pluginChecksums() + digest([]byte("next")) + "  " + program.Plugin + "-" + version + "\n"
-				for _, command := range []string{s.installing(next, program.Plugin), s.remove + " " + program.Plugin} {
-					s.must(command)
+				want := s.pluginChecksums() + sha256Hex([]byte("next")) + "  " + program.Plugin + "-" + version + "\n"
+				for _, command := range []string{s.installCommand(next, program.Plugin), s.remove + " " + program.Plugin} {
+					s.mustRun(command)
 					if got := s.pluginChecksums(); got != want {
 						t.Errorf("after %s:\n%swant:\n%s", command, got, want)
 					}
@@ -159,10 +159,10 @@ func TestReleasedPluginBinarySurvivesUpgradeAndRemoval(t *testing.T) {
 }
 
 func TestAgentRemovalReportsFailedCleanup(t *testing.T) {
-	failing := buildPackages(t, "v1.0.0", agentPackage(saying{}), "#!/bin/sh\nexit 1\n")
+	failing := buildFakePackages(t, "v1.0.0", agentPackage(generatedFiles{}), "#!/bin/sh\nexit 1\n")
 	forEachManager(t, func(t *testing.T, s sandbox) {
-		s.must(s.installing(failing, program.Agent))
-		output := s.must(s.remove + " " + program.Agent)
+		s.mustRun(s.installCommand(failing, program.Agent))
+		output := s.mustRun(s.remove + " " + program.Agent)
 		_, commands, ok := strings.Cut(output, "remove the roots by hand:\n")
 		if !ok {
 			t.Fatalf("the removal printed:\n%s", output)
@@ -172,6 +172,6 @@ func TestAgentRemovalReportsFailedCleanup(t *testing.T) {
 		}
 		const root = "/usr/local/share/ca-certificates/omen-0123abcd.crt"
 		command, _, _ := strings.Cut(commands, "\n")
-		s.must("touch " + root + "; " + command + "; test ! -e " + root)
+		s.mustRun("touch " + root + "; " + command + "; test ! -e " + root)
 	})
 }

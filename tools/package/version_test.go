@@ -24,7 +24,7 @@ func newRepository(t *testing.T) sourceTree {
 	t.Helper()
 	s := sourceTree{t, t.TempDir()}
 	copyFiles := exec.Command("cp", "--parents", "-t", s.dir, "Makefile", ".gitattributes", ".gitignore", "tools/version.sh", "internal/util/buildinfo/build.go")
-	copyFiles.Dir = repository
+	copyFiles.Dir = repoRoot
 	check(t, copyFiles.Run())
 	s.shell("git init -q")
 	return s
@@ -59,9 +59,9 @@ func (s sourceTree) version(args ...string) string {
 // derive runs a script that fills the directory $to, and returns that tree.
 func (s sourceTree) derive(script string) sourceTree {
 	s.t.Helper()
-	other := sourceTree{s.t, s.t.TempDir()}
-	s.shell("to=" + other.dir + "; " + script)
-	return other
+	derived := sourceTree{s.t, s.t.TempDir()}
+	s.shell("to=" + derived.dir + "; " + script)
+	return derived
 }
 
 func TestEveryToolOrdersVersionsByCommit(t *testing.T) {
@@ -91,8 +91,8 @@ func TestEveryToolOrdersVersionsByCommit(t *testing.T) {
 		later := packagedVersions(t, version)
 		for tool, isOlder := range map[string]bool{
 			"dpkg":   exec.Command("dpkg", "--compare-versions", earlier["dpkg"], "lt", later["dpkg"]).Run() == nil,
-			"rpm":    outputOf(t, "rpm", "--eval", `%{lua: print(rpm.vercmp("`+earlier["rpm"]+`", "`+later["rpm"]+`"))}`) == "-1\n",
-			"pacman": outputOf(t, "vercmp", earlier["pacman"], later["pacman"]) == "-1\n",
+			"rpm":    mustRun(t, "rpm", "--eval", `%{lua: print(rpm.vercmp("`+earlier["rpm"]+`", "`+later["rpm"]+`"))}`) == "-1\n",
+			"pacman": mustRun(t, "vercmp", earlier["pacman"], later["pacman"]) == "-1\n",
 			// OpenBao and omen both use this library.
 			"semver": semver.Must(semver.NewSemver(earlier["semver"])).LessThan(semver.Must(semver.NewSemver(later["semver"]))),
 		} {
@@ -107,13 +107,13 @@ func TestEveryToolOrdersVersionsByCommit(t *testing.T) {
 // packagedVersions builds packages, and returns the version that each tool reads from its package.
 func packagedVersions(t *testing.T, version string) map[string]string {
 	t.Helper()
-	out := buildPackages(t, version, description{program: "omen", summary: "a test", where: "/usr/bin/omen"}, noting)
-	pacman := append(pacmanIn(t, t.TempDir(), "SigLevel = Never"), "--query", "--file", onlyFile(t, out, "*.zst"))
-	listed := strings.Fields(outputOf(t, "pacman", pacman...))
+	out := buildFakePackages(t, version, packageSpec{program: "omen", summary: "a test", binaryPath: "/usr/bin/omen"}, fakeProgram)
+	pacman := append(pacmanArgs(t, t.TempDir(), "SigLevel = Never"), "--query", "--file", onlyFile(t, out, "*.zst"))
+	listed := strings.Fields(mustRun(t, "pacman", pacman...))
 	return map[string]string{
 		"semver": version,
-		"dpkg":   strings.TrimSpace(outputOf(t, "dpkg-deb", "--field", onlyFile(t, out, "*.deb"), "Version")),
-		"rpm":    outputOf(t, "rpm", "-qp", "--nosignature", "--qf", "%{VERSION}-%{RELEASE}", onlyFile(t, out, "*.rpm")),
+		"dpkg":   strings.TrimSpace(mustRun(t, "dpkg-deb", "--field", onlyFile(t, out, "*.deb"), "Version")),
+		"rpm":    mustRun(t, "rpm", "-qp", "--nosignature", "--qf", "%{VERSION}-%{RELEASE}", onlyFile(t, out, "*.rpm")),
 		"pacman": listed[len(listed)-1],
 	}
 }
@@ -128,8 +128,8 @@ func TestDifferentSourcesHaveDifferentVersions(t *testing.T) {
 		for _, change := range []string{"true", "echo a >tracked", "echo b >tracked", "echo a >new", "echo b >new", "mv new renamed", "rm tracked"} {
 			tree.shell(change)
 			version := tree.version()
-			if other, taken := seen[version]; taken {
-				t.Errorf("%q and %q both give %s", other, change, version)
+			if previous, taken := seen[version]; taken {
+				t.Errorf("%q and %q both give %s", previous, change, version)
 			}
 			seen[version] = change
 
@@ -168,9 +168,9 @@ func TestVersionCanBeOverridden(t *testing.T) {
 
 func onlyFile(t *testing.T, dir, pattern string) string {
 	t.Helper()
-	found, err := filepath.Glob(filepath.Join(dir, pattern))
-	if err != nil || len(found) != 1 {
-		t.Fatalf("%s in %s: %v, %v", pattern, dir, found, err)
+	matches, err := filepath.Glob(filepath.Join(dir, pattern))
+	if err != nil || len(matches) != 1 {
+		t.Fatalf("%s in %s: %v, %v", pattern, dir, matches, err)
 	}
-	return found[0]
+	return matches[0]
 }

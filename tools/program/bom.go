@@ -20,15 +20,15 @@ import (
 // The list has no serial number, which would have to be random.
 func (p Program) BOM(date time.Time) ([]byte, error) {
 	bom := cdx.NewBOM()
-	application := p.application()
+	application := p.applicationComponent()
 	bom.Metadata = &cdx.Metadata{
 		Timestamp:  date.Format(time.RFC3339),
 		Lifecycles: &[]cdx.Lifecycle{{Phase: cdx.LifecyclePhaseBuild}},
 		Component:  &application,
 	}
-	components := []cdx.Component{standardLibrary(p.Info)}
-	for _, module := range linked(p.Info) {
-		library, err := library(module)
+	components := []cdx.Component{stdlibComponent(p.Info)}
+	for _, module := range linkedModules(p.Info) {
+		library, err := libraryComponent(module)
 		if err != nil {
 			return nil, err
 		}
@@ -46,18 +46,18 @@ func (p Program) BOM(date time.Time) ([]byte, error) {
 	return out.Bytes(), err
 }
 
-func (p Program) application() cdx.Component {
+func (p Program) applicationComponent() cdx.Component {
 	sum := sha256.Sum256(p.Content)
 	reference := fmt.Sprintf("pkg:golang/%s@%s?goarch=%s&goos=linux#cmd/%s", p.Info.Main.Path, p.Version, p.Arch, p.Name)
 	return cdx.Component{
 		BOMRef: reference, PackageURL: reference, Type: cdx.ComponentTypeApplication, Name: p.Name, Version: p.Version,
 		Hashes:   &[]cdx.Hash{{Algorithm: cdx.HashAlgoSHA256, Value: hex.EncodeToString(sum[:])}},
-		Licenses: &cdx.Licenses{{License: &cdx.License{ID: licence}}},
+		Licenses: &cdx.Licenses{{License: &cdx.License{ID: license}}},
 	}
 }
 
-// standardLibrary is called as vulnerability databases call it.
-func standardLibrary(info *buildinfo.BuildInfo) cdx.Component {
+// stdlibComponent is called as vulnerability databases call it.
+func stdlibComponent(info *buildinfo.BuildInfo) cdx.Component {
 	version := strings.TrimPrefix(info.GoVersion, "go")
 	reference := "pkg:golang/stdlib@" + version
 	return cdx.Component{
@@ -66,9 +66,9 @@ func standardLibrary(info *buildinfo.BuildInfo) cdx.Component {
 	}
 }
 
-// library is a module; its hash is the one of go.sum, over the module's files
+// libraryComponent is a module; its hash is the one of go.sum, over the module's files
 // (golang.org/x/mod/sumdb/dirhash, Hash1).
-func library(module *debug.Module) (cdx.Component, error) {
+func libraryComponent(module *debug.Module) (cdx.Component, error) {
 	encoded, found := strings.CutPrefix(module.Sum, "h1:")
 	sum, err := base64.StdEncoding.DecodeString(encoded)
 	if err != nil || !found || len(sum) != sha256.Size {
@@ -88,8 +88,8 @@ func packageURL(path, version string) string {
 	return "pkg:golang/" + strings.ToLower(path) + "@" + strings.ReplaceAll(version, "+", "%2B")
 }
 
-// linked are the modules in a binary, replaced ones as what replaces them.
-func linked(info *buildinfo.BuildInfo) []*debug.Module {
+// linkedModules are the modules in a binary, replaced ones as what replaces them.
+func linkedModules(info *buildinfo.BuildInfo) []*debug.Module {
 	var modules []*debug.Module
 	for _, module := range info.Deps {
 		if module.Replace != nil {

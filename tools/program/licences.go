@@ -14,47 +14,47 @@ import (
 	"strings"
 )
 
-// licenceFile is how the files are called in which modules state their terms.
-var licenceFile = regexp.MustCompile(`(?i)^(licen[cs]e|copying|notice|patents)([._-].*)?$`)
+// licenseFilePattern is how the files are called in which modules state their terms.
+var licenseFilePattern = regexp.MustCompile(`(?i)^(licen[cs]e|copying|notice|patents)([._-].*)?$`)
 
 // Licences are the terms of everything that is linked into the program, Go's standard
 // library included: their licences want them beside the binary. They are found by the
 // checkout source.
 func (p Program) Licences(ctx context.Context, source string) ([]byte, error) {
 	var out bytes.Buffer
-	root, err := ask(ctx, source, "env", "GOROOT")
+	root, err := goOutput(ctx, source, "env", "GOROOT")
 	if err != nil {
 		return nil, err
 	}
-	if err := appendLicences(&out, "Go, "+p.Info.GoVersion, root); err != nil {
+	if err := appendLicenses(&out, "Go, "+p.Info.GoVersion, root); err != nil {
 		return nil, err
 	}
-	modules, question := linked(p.Info), []string{"list", "-m", "-f", "{{.Dir}}"}
+	modules, args := linkedModules(p.Info), []string{"list", "-m", "-f", "{{.Dir}}"}
 	for _, module := range modules {
-		question = append(question, module.Path)
+		args = append(args, module.Path)
 	}
-	answer, err := ask(ctx, source, question...)
+	dirs, err := goOutput(ctx, source, args...)
 	if err != nil {
 		return nil, err
 	}
 	for _, module := range modules {
 		var dir string
-		dir, answer, _ = strings.Cut(answer, "\n")
-		if err := appendLicences(&out, module.Path+" "+module.Version, dir); err != nil {
+		dir, dirs, _ = strings.Cut(dirs, "\n")
+		if err := appendLicenses(&out, module.Path+" "+module.Version, dir); err != nil {
 			return nil, err
 		}
 	}
 	return out.Bytes(), nil
 }
 
-func appendLicences(out *bytes.Buffer, name, dir string) error {
+func appendLicenses(out *bytes.Buffer, name, dir string) error {
 	files, err := os.ReadDir(dir)
 	if err != nil {
 		return err
 	}
 	before := out.Len()
 	for _, file := range files {
-		if file.IsDir() || !licenceFile.MatchString(file.Name()) {
+		if file.IsDir() || !licenseFilePattern.MatchString(file.Name()) {
 			continue
 		}
 		text, err := os.ReadFile(filepath.Join(dir, file.Name()))
@@ -69,8 +69,8 @@ func appendLicences(out *bytes.Buffer, name, dir string) error {
 	return nil
 }
 
-// ask asks the go command about the checkout.
-func ask(ctx context.Context, source string, args ...string) (string, error) {
+// goOutput asks the go command about the checkout.
+func goOutput(ctx context.Context, source string, args ...string) (string, error) {
 	command := exec.CommandContext(ctx, "go", args...)
 	command.Dir = source
 	out, err := command.Output()

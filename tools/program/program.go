@@ -19,11 +19,11 @@ const (
 	Plugin   = "openbao-plugin-auth-tpm"
 )
 
-// versionIn is where each program has its version.
-var versionIn = map[string]string{Agent: "main.version", Operator: "main.version", Plugin: "funlab.casa/omen/plugin.Version"}
+// versionSymbols is where each program has its version.
+var versionSymbols = map[string]string{Agent: "main.version", Operator: "main.version", Plugin: "funlab.casa/omen/plugin.Version"}
 
-// licence is that of all programs, by SPDX.
-const licence = "Apache-2.0"
+// license is that of all programs, by SPDX.
+const license = "Apache-2.0"
 
 // A Program is one of ours, compiled for Linux.
 type Program struct {
@@ -43,9 +43,9 @@ func Build(ctx context.Context, source, name, version, arch, target string) (Pro
 		return p, err
 	}
 	build := exec.CommandContext(ctx, "go", "build", "-trimpath", "-buildvcs=false",
-		"-ldflags", "-s -w -X "+versionIn[name]+"="+version, "-o", target, "./cmd/"+name)
+		"-ldflags", "-s -w -X "+versionSymbols[name]+"="+version, "-o", target, "./cmd/"+name)
 	build.Dir = source
-	build.Env = append(os.Environ(), environment(arch)...)
+	build.Env = append(os.Environ(), buildEnv(arch)...)
 	if out, err := build.CombinedOutput(); err != nil {
 		return p, fmt.Errorf("go build: %w\n%s", err, out)
 	}
@@ -56,8 +56,8 @@ func Build(ctx context.Context, source, name, version, arch, target string) (Pro
 	return p, err
 }
 
-// environment settles what a machine may have set and what changes the compiled bytes.
-func environment(arch string) []string {
+// buildEnv settles what a machine may have set and what changes the compiled bytes.
+func buildEnv(arch string) []string {
 	return []string{
 		"GOOS=linux", "GOARCH=" + arch, "CGO_ENABLED=0",
 		"GOAMD64=v1", "GOARM64=v8.0", "GOEXPERIMENT=", "GOFIPS140=off",

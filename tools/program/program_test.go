@@ -11,22 +11,22 @@ import (
 
 // TestSourceDate: the date of the last commit, unless another is given.
 func TestSourceDate(t *testing.T) {
-	given, err := SourceDate(t.Context(), "../..", "86400")
-	if err != nil || given.Format(time.RFC3339) != "1970-01-02T00:00:00Z" {
-		t.Errorf("given: %v, %v", given, err)
+	fromEpoch, err := SourceDate(t.Context(), "../..", "86400")
+	if err != nil || fromEpoch.Format(time.RFC3339) != "1970-01-02T00:00:00Z" {
+		t.Errorf("given: %v, %v", fromEpoch, err)
 	}
-	last, err := SourceDate(t.Context(), "../..", "")
-	if err != nil || last.Year() < 2026 || last.After(time.Now()) {
-		t.Errorf("last commit: %v, %v", last, err)
+	fromCommit, err := SourceDate(t.Context(), "../..", "")
+	if err != nil || fromCommit.Year() < 2026 || fromCommit.After(time.Now()) {
+		t.Errorf("last commit: %v, %v", fromCommit, err)
 	}
 	if _, err := SourceDate(t.Context(), t.TempDir(), ""); err == nil || !strings.Contains(err.Error(), "SOURCE_DATE_EPOCH") {
 		t.Errorf("no clone: %v", err)
 	}
 }
 
-// TestNoLicence: a module that states no terms stops the release.
-func TestNoLicence(t *testing.T) {
-	if err := appendLicences(new(bytes.Buffer), "example.org/none v1.0.0", t.TempDir()); err == nil {
+// TestModuleWithoutLicenseIsRejected: a module that states no terms stops the release.
+func TestModuleWithoutLicenseIsRejected(t *testing.T) {
+	if err := appendLicenses(new(bytes.Buffer), "example.org/none v1.0.0", t.TempDir()); err == nil {
 		t.Error("a module without a licence goes out")
 	}
 }

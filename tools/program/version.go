@@ -12,12 +12,12 @@ import (
 	"time"
 )
 
-// version is a semantic version that is a tag of an image as well: no "+".
-var version = regexp.MustCompile(`^v(0|[1-9]\d*)\.(0|[1-9]\d*)\.(0|[1-9]\d*)(-[0-9A-Za-z.-]+)?$`)
+// versionPattern is a semantic version that is a tag of an image as well: no "+".
+var versionPattern = regexp.MustCompile(`^v(0|[1-9]\d*)\.(0|[1-9]\d*)\.(0|[1-9]\d*)(-[0-9A-Za-z.-]+)?$`)
 
 // CheckVersion refuses what is no semantic version with v.
 func CheckVersion(v string) error {
-	if !version.MatchString(v) || len(v) > 64 {
+	if !versionPattern.MatchString(v) || len(v) > 64 {
 		return fmt.Errorf("version %q: want vMAJOR.MINOR.PATCH, with -PRERELEASE perhaps", v)
 	}
 	return nil

@@ -23,11 +23,11 @@ type entry struct {
 
 // writeArchive packs a binary, its licences and the operator's pages.
 func (r release) writeArchive(ctx context.Context, b binary) error {
-	licences, err := b.Licences(ctx, r.Source)
+	licenses, err := b.Licences(ctx, r.Source)
 	if err != nil {
 		return err
 	}
-	entries := []entry{{plugin, 0o755, b.Content}, {"THIRD_PARTY_LICENSES", 0o644, licences}}
+	entries := []entry{{pluginName, 0o755, b.Content}, {"THIRD_PARTY_LICENSES", 0o644, licenses}}
 	for _, pattern := range []string{"LICENSE", "docs/auth-method*.md", "docs/operate.md", "docs/protocol.md", "docs/security.md"} {
 		files, err := filepath.Glob(filepath.Join(r.Source, pattern))
 		if err != nil {
@@ -41,11 +41,11 @@ func (r release) writeArchive(ctx context.Context, b binary) error {
 			entries = append(entries, entry{filepath.Join(filepath.Dir(pattern), filepath.Base(file)), 0o644, content})
 		}
 	}
-	packed, err := compress(packTar(entries, r.Date))
+	compressed, err := gzipBytes(packTar(entries, r.Date))
 	if err != nil {
 		return err
 	}
-	return r.Write(b.name+".tar.gz", packed)
+	return r.Write(b.name+".tar.gz", compressed)
 }
 
 // packTar is the tar file of these entries, the same bytes for the same
@@ -70,8 +70,8 @@ func packTar(entries []entry, date time.Time) ([]byte, error) {
 	return out.Bytes(), err
 }
 
-// compress has gzip's header empty: no name, no time.
-func compress(content []byte, err error) ([]byte, error) {
+// gzipBytes has gzip's header empty: no name, no time.
+func gzipBytes(content []byte, err error) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}

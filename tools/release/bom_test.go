@@ -21,18 +21,18 @@ import (
 func (r release) testBOM(t *testing.T) {
 	schema := bomSchema(t)
 	for _, arch := range []string{"amd64", "arm64"} {
-		name := plugin + "_linux_" + arch
+		name := pluginName + "_linux_" + arch
 		content := r.read(t, name+".cdx.json")
 		instance, err := jsonschema.UnmarshalJSON(bytes.NewReader(content))
 		check(t, err)
 		if err := schema.Validate(instance); err != nil {
 			t.Errorf("%s: %v", arch, err)
 		}
-		r.checkParts(t, name, content)
+		r.checkComponents(t, name, content)
 	}
 }
 
-func (r release) checkParts(t *testing.T, name string, content []byte) {
+func (r release) checkComponents(t *testing.T, name string, content []byte) {
 	t.Helper()
 	var bom struct {
 		SerialNumber string
@@ -51,14 +51,14 @@ func (r release) checkParts(t *testing.T, name string, content []byte) {
 	if bom.SerialNumber != "" || bom.Metadata.Timestamp != testDate.Format(time.RFC3339) {
 		t.Errorf("%s: serial number %q, time %s", name, bom.SerialNumber, bom.Metadata.Timestamp)
 	}
-	if program.Name != plugin || program.Version != testVersion || program.Hashes[0].Content != r.checksums(t)[name] {
+	if program.Name != pluginName || program.Version != testVersion || program.Hashes[0].Content != r.checksums(t)[name] {
 		t.Errorf("%s: component %+v", name, program)
 	}
 	var got []string
-	for _, part := range bom.Components {
-		got = append(got, part.Name+" "+part.Version)
+	for _, component := range bom.Components {
+		got = append(got, component.Name+" "+component.Version)
 	}
-	if want := partsOf(t, filepath.Join(r.Out, name)); !slices.Equal(got, want) || len(want) < 20 {
+	if want := linkedModules(t, filepath.Join(r.Out, name)); !slices.Equal(got, want) || len(want) < 20 {
 		t.Errorf("%s: parts\n%v, want\n%v", name, got, want)
 	}
 	if len(bom.Dependencies) != 1 || len(bom.Dependencies[0].DependsOn) != len(got) {
@@ -66,20 +66,20 @@ func (r release) checkParts(t *testing.T, name string, content []byte) {
 	}
 }
 
-// partsOf asks the go command.
-func partsOf(t *testing.T, file string) []string {
+// linkedModules asks the go command.
+func linkedModules(t *testing.T, file string) []string {
 	t.Helper()
 	out, err := exec.Command("go", "version", "-m", file).Output()
 	check(t, err)
 	lines := strings.Split(string(out), "\n")
 	_, version, _ := strings.Cut(lines[0], ": go")
-	parts := []string{"stdlib " + version}
+	modules := []string{"stdlib " + version}
 	for _, line := range lines {
 		if fields := strings.Fields(line); len(fields) == 4 && fields[0] == "dep" {
-			parts = append(parts, fields[1]+" "+fields[2])
+			modules = append(modules, fields[1]+" "+fields[2])
 		}
 	}
-	return parts
+	return modules
 }
 
 // bomSchema is the schema that the CycloneDX library is tested with.

@@ -18,7 +18,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/types"
 )
 
-const licence = "Apache-2.0" // SPDX
+const license = "Apache-2.0" // SPDX
 
 // imageSuffix ends the name of the image's file.
 const imageSuffix = "_oci.tar"
@@ -29,7 +29,7 @@ const imageSuffix = "_oci.tar"
 func (r release) writeImage(binaries []binary) error {
 	index := mutate.IndexMediaType(empty.Index, types.OCIImageIndex)
 	for _, b := range binaries {
-		image, err := r.image(b)
+		image, err := r.buildImage(b)
 		if err != nil {
 			return err
 		}
@@ -41,21 +41,21 @@ func (r release) writeImage(binaries []binary) error {
 	if !ok {
 		panic("an index with annotations is an index")
 	}
-	entries, err := r.layout(annotated)
+	entries, err := r.layoutEntries(annotated)
 	if err != nil {
 		return err
 	}
-	packed, err := packTar(entries, r.Date)
+	archive, err := packTar(entries, r.Date)
 	if err != nil {
 		return err
 	}
-	return r.Write(plugin+imageSuffix, packed)
+	return r.Write(pluginName+imageSuffix, archive)
 }
 
-// image has the binary in its root and nothing else: OpenBao takes the file that
+// buildImage has the binary in its root and nothing else: OpenBao takes the file that
 // the entry point names.
-func (r release) image(b binary) (v1.Image, error) {
-	files, err := packTar([]entry{{plugin, 0o755, b.Content}}, r.Date)
+func (r release) buildImage(b binary) (v1.Image, error) {
+	files, err := packTar([]entry{{pluginName, 0o755, b.Content}}, r.Date)
 	if err != nil {
 		return nil, err
 	}
@@ -67,7 +67,7 @@ func (r release) image(b binary) (v1.Image, error) {
 	}
 	image := mutate.ConfigMediaType(mutate.MediaType(empty.Image, types.OCIManifestSchema1), types.OCIConfigJSON)
 	if image, err = mutate.Append(image, mutate.Addendum{
-		Layer: layer, History: v1.History{Created: v1.Time{Time: r.Date}, CreatedBy: "COPY " + plugin + " /"},
+		Layer: layer, History: v1.History{Created: v1.Time{Time: r.Date}, CreatedBy: "COPY " + pluginName + " /"},
 	}); err != nil {
 		return nil, err
 	}
@@ -78,22 +78,22 @@ func (r release) image(b binary) (v1.Image, error) {
 	config = config.DeepCopy()
 	config.OS, config.Architecture, config.Variant = b.platform.OS, b.platform.Architecture, b.platform.Variant
 	config.Created = v1.Time{Time: r.Date}
-	config.Config = v1.Config{Entrypoint: []string{"/" + plugin}, Labels: r.annotations()}
+	config.Config = v1.Config{Entrypoint: []string{"/" + pluginName}, Labels: r.annotations()}
 	return mutate.ConfigFile(image, config)
 }
 
 func (r release) annotations() map[string]string {
 	return map[string]string{
-		"org.opencontainers.image.title":       plugin,
+		"org.opencontainers.image.title":       pluginName,
 		"org.opencontainers.image.description": "OpenBao auth method for hosts that prove their TPM",
 		"org.opencontainers.image.version":     r.Version,
 		"org.opencontainers.image.created":     r.Date.Format(time.RFC3339),
-		"org.opencontainers.image.licenses":    licence,
+		"org.opencontainers.image.licenses":    license,
 	}
 }
 
-// layout are the files of the layout with this index.
-func (r release) layout(index v1.ImageIndex) (entries []entry, err error) {
+// layoutEntries are the files of the layout with this index.
+func (r release) layoutEntries(index v1.ImageIndex) (entries []entry, err error) {
 	dir, err := os.MkdirTemp("", "release-")
 	if err != nil {
 		return nil, err

@@ -23,15 +23,15 @@ import (
 // testImage pulls the image as OpenBao does on each kind of machine: by its
 // exact variant, and without one.
 func (r release) testImage(t *testing.T) {
-	pushed, _ := r.push(t)
+	pushed, _ := r.pushImage(t)
 	reference, err := name.ParseReference(pushed + ":" + testVersion)
 	check(t, err)
 	for platform, arch := range map[string]string{
 		"linux/amd64": "amd64", "linux/arm64": "arm64", "linux/arm64/v8": "arm64",
 	} {
-		wanted, err := v1.ParsePlatform(platform)
+		parsed, err := v1.ParsePlatform(platform)
 		check(t, err)
-		image, err := remote.Image(reference, remote.WithPlatform(*wanted))
+		image, err := remote.Image(reference, remote.WithPlatform(*parsed))
 		if err != nil {
 			t.Errorf("%s: %v", platform, err)
 			continue
@@ -45,15 +45,15 @@ func (r release) checkImage(t *testing.T, image v1.Image, arch string) {
 	config, err := image.ConfigFile()
 	check(t, err)
 	if config.Architecture != arch || config.OS != "linux" || !config.Created.Equal(testDate) ||
-		!slices.Equal(config.Config.Entrypoint, []string{"/" + plugin}) {
+		!slices.Equal(config.Config.Entrypoint, []string{"/" + pluginName}) {
 		t.Errorf("%s: %+v", arch, config)
 	}
 	content, err := io.ReadAll(mutate.Extract(image))
 	check(t, err)
 	files := 0
-	for header, program := range unpack(t, content) {
+	for header, program := range tarEntries(t, content) {
 		files++
-		if header.Name != plugin || header.Mode != 0o755 || header.Uid != 0 || digest(program) != r.checksums(t)[plugin+"_linux_"+arch] {
+		if header.Name != pluginName || header.Mode != 0o755 || header.Uid != 0 || sha256Hex(program) != r.checksums(t)[pluginName+"_linux_"+arch] {
 			t.Errorf("%s: %+v", arch, header)
 		}
 	}
@@ -62,15 +62,15 @@ func (r release) checkImage(t *testing.T, image v1.Image, arch string) {
 	}
 }
 
-// push starts a registry on this machine, puts the layout's only index there
+// pushImage starts a registry on this machine, puts the layout's only index there
 // under the name it has in the layout, and gives the image's name and how to
 // end the registry.
-func (r release) push(t *testing.T) (image string, unplug func()) {
+func (r release) pushImage(t *testing.T) (image string, stopRegistry func()) {
 	t.Helper()
 	server := httptest.NewServer(registry.New(registry.Logger(log.New(io.Discard, "", 0))))
 	t.Cleanup(server.Close)
 	dir := t.TempDir()
-	for header, content := range unpack(t, r.read(t, plugin+"_oci.tar")) {
+	for header, content := range tarEntries(t, r.read(t, pluginName+"_oci.tar")) {
 		path := filepath.Join(dir, header.Name)
 		check(t, os.MkdirAll(filepath.Dir(path), 0o700))
 		check(t, os.WriteFile(path, content, 0o600))
@@ -84,7 +84,7 @@ func (r release) push(t *testing.T) (image string, unplug func()) {
 	}
 	index, err := all.ImageIndex(manifest.Manifests[0].Digest)
 	check(t, err)
-	image = strings.TrimPrefix(server.URL, "http://") + "/" + plugin
+	image = strings.TrimPrefix(server.URL, "http://") + "/" + pluginName
 	reference, err := name.ParseReference(image + ":" + manifest.Manifests[0].Annotations["org.opencontainers.image.ref.name"])
 	check(t, err)
 	check(t, remote.WriteIndex(reference, index))

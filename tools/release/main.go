@@ -8,6 +8,6 @@ import (
 	"funlab.casa/omen/tools/output"
 )
 
-func main() { output.Main("release", makeRelease) }
+func main() { output.Main("release", buildRelease) }
 
-func makeRelease(ctx context.Context, o output.Order) error { return release{o}.make(ctx) }
+func buildRelease(ctx context.Context, o output.Order) error { return release{o}.buildAll(ctx) }

@@ -29,12 +29,12 @@ type node struct {
 	token   string // root's, once started
 
 	process *exec.Cmd
-	ended   chan error
+	exited  chan error
 }
 
 func newNode(t *testing.T) *node {
 	t.Helper()
-	bao, err := filepath.EvalSymlinks(filepath.Join(repository, ".cache/bao"))
+	bao, err := filepath.EvalSymlinks(filepath.Join(repoRoot, ".cache/bao"))
 	if err != nil {
 		t.Fatalf("find OpenBao: %v: run make setup", err)
 	}
@@ -42,12 +42,12 @@ func newNode(t *testing.T) *node {
 	check(t, err)
 	dir := t.TempDir()
 	n := &node{t: t, bao: program, dir: dir, plugins: filepath.Join(dir, "plugins"), config: filepath.Join(dir, "openbao.hcl"),
-		log: filepath.Join(dir, "log"), address: freePort(t)}
+		log: filepath.Join(dir, "log"), address: freeAddress(t)}
 	check(t, os.Mkdir(n.plugins, 0o700))
 	return n
 }
 
-func freePort(t *testing.T) string {
+func freeAddress(t *testing.T) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	check(t, err)
@@ -78,8 +78,8 @@ func (n *node) launch() {
 	n.process.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	check(n.t, n.process.Start())
 	check(n.t, log.Close())
-	n.ended = make(chan error, 1)
-	go func() { n.ended <- n.process.Wait(); close(n.ended) }()
+	n.exited = make(chan error, 1)
+	go func() { n.exited <- n.process.Wait(); close(n.exited) }()
 	n.t.Cleanup(n.stop)
 }
 
@@ -87,7 +87,7 @@ func (n *node) stop() {
 	group := -n.process.Process.Pid
 	_ = syscall.Kill(group, syscall.SIGTERM)
 	select {
-	case <-n.ended:
+	case <-n.exited:
 	case <-time.After(20 * time.Second):
 		n.t.Error("bao does not end")
 	}
@@ -102,29 +102,29 @@ func (n *node) start(config string) {
 	n.t.Helper()
 	n.configure(config)
 	n.launch()
-	n.await(func() bool {
+	n.waitUntil(func() bool {
 		status, _ := n.call(http.MethodGet, "sys/seal-status", nil)
 		return status == http.StatusOK
 	})
-	var made struct {
+	var initResp struct {
 		Keys  []string
 		Token string `json:"root_token"`
 	}
-	n.must(http.MethodPut, "sys/init", map[string]int{"secret_shares": 1, "secret_threshold": 1}, &made)
-	n.must(http.MethodPut, "sys/unseal", map[string]string{"key": made.Keys[0]}, nil)
-	n.token = made.Token
-	n.await(func() bool { status, _ := n.call(http.MethodGet, "sys/health", nil); return status == http.StatusOK })
+	n.mustCall(http.MethodPut, "sys/init", map[string]int{"secret_shares": 1, "secret_threshold": 1}, &initResp)
+	n.mustCall(http.MethodPut, "sys/unseal", map[string]string{"key": initResp.Keys[0]}, nil)
+	n.token = initResp.Token
+	n.waitUntil(func() bool { status, _ := n.call(http.MethodGet, "sys/health", nil); return status == http.StatusOK })
 }
 
-// wantEnd starts a server that must give up, saying why.
-func (n *node) wantEnd(why string) {
+// wantStartupFailure starts a server that must give up, saying why.
+func (n *node) wantStartupFailure(wantLog string) {
 	n.t.Helper()
 	n.launch()
 	select {
-	case err := <-n.ended:
+	case err := <-n.exited:
 		text, readErr := os.ReadFile(n.log)
 		check(n.t, readErr)
-		if err == nil || !strings.Contains(string(text), why) {
+		if err == nil || !strings.Contains(string(text), wantLog) {
 			n.t.Errorf("bao ends with %v", err)
 		}
 	case <-time.After(30 * time.Second):
@@ -132,7 +132,7 @@ func (n *node) wantEnd(why string) {
 	}
 }
 
-func (n *node) await(ready func() bool) {
+func (n *node) waitUntil(ready func() bool) {
 	n.t.Helper()
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
@@ -140,7 +140,7 @@ func (n *node) await(ready func() bool) {
 	for !ready() {
 		select {
 		case <-tick.C:
-		case err := <-n.ended:
+		case err := <-n.exited:
 			n.t.Fatalf("bao ends: %v", err)
 		case <-deadline:
 			n.t.Fatal("bao is not ready within a minute")
@@ -149,7 +149,7 @@ func (n *node) await(ready func() bool) {
 }
 
 // call makes one request; without an answer the status is 0.
-func (n *node) call(method, path string, body any) (status int, answer []byte) {
+func (n *node) call(method, path string, body any) (status int, respBody []byte) {
 	n.t.Helper()
 	text, err := json.Marshal(body)
 	check(n.t, err)
@@ -167,14 +167,14 @@ func (n *node) call(method, path string, body any) (status int, answer []byte) {
 	return response.StatusCode, out.Bytes()
 }
 
-func (n *node) must(method, path string, body, answer any) {
+func (n *node) mustCall(method, path string, body, result any) {
 	n.t.Helper()
 	status, text := n.call(method, path, body)
 	if status < 200 || status > 299 {
 		n.t.Fatalf("%s %s: status %d: %s", method, path, status, text)
 	}
-	if answer != nil {
-		check(n.t, json.Unmarshal(text, answer))
+	if result != nil {
+		check(n.t, json.Unmarshal(text, result))
 	}
 }
 
@@ -192,8 +192,8 @@ func (n *node) shell(dir, block string) string {
 	return string(out)
 }
 
-// checkRuns: the mount runs this program, and it answers.
-func (n *node) checkRuns(version, sum string) {
+// checkRunningPlugin: the mount runs this program, and it answers.
+func (n *node) checkRunningPlugin(version, sum string) {
 	n.t.Helper()
 	var mounts struct {
 		Data map[string]struct {
@@ -202,13 +202,13 @@ func (n *node) checkRuns(version, sum string) {
 			Sum     string `json:"running_sha256"`
 		}
 	}
-	n.must(http.MethodGet, "sys/auth", nil, &mounts)
+	n.mustCall(http.MethodGet, "sys/auth", nil, &mounts)
 	if m := mounts.Data["tpm/"]; m.Type != "tpm" || m.Version != version || m.Sum != sum {
 		n.t.Errorf("mount %+v", m)
 	}
 	var config struct{ Data map[string]any }
-	n.must(http.MethodPost, "auth/tpm/config", map[string]any{"audiences": "https://bao.example.org:8200||auth/tpm"}, nil)
-	n.must(http.MethodGet, "auth/tpm/config", nil, &config)
+	n.mustCall(http.MethodPost, "auth/tpm/config", map[string]any{"audiences": "https://bao.example.org:8200||auth/tpm"}, nil)
+	n.mustCall(http.MethodGet, "auth/tpm/config", nil, &config)
 	if fmt.Sprint(config.Data["audiences"]) != "[https://bao.example.org:8200||auth/tpm]" {
 		n.t.Errorf("config %v", config.Data)
 	}

@@ -15,8 +15,8 @@ import (
 	"funlab.casa/omen/tools/program"
 )
 
-// plugin is the program that is released, and how every file's name begins.
-const plugin = program.Plugin
+// pluginName is the program that is released, and how every file's name begins.
+const pluginName = program.Plugin
 
 // platforms are what the plugin is built for. OpenBao asks a registry for the
 // exact variant of its processor, which on arm64 is v8: without it in the index
@@ -36,24 +36,24 @@ type binary struct {
 }
 
 func (r release) build(ctx context.Context, platform v1.Platform) (b binary, err error) {
-	b = binary{platform: platform, name: fmt.Sprintf("%s_%s_%s", plugin, platform.OS, platform.Architecture)}
-	b.Program, err = program.Build(ctx, r.Source, plugin, r.Version, platform.Architecture, filepath.Join(r.Out, b.name))
+	b = binary{platform: platform, name: fmt.Sprintf("%s_%s_%s", pluginName, platform.OS, platform.Architecture)}
+	b.Program, err = program.Build(ctx, r.Source, pluginName, r.Version, platform.Architecture, filepath.Join(r.Out, b.name))
 	return b, err
 }
 
-// checksums begins the name of the file with the checksums.
-const checksums = "checksums-"
+// checksumPrefix begins the name of the file with the checksums.
+const checksumPrefix = "checksums-"
 
 // A release is one version of the plugin, made from a checkout.
 type release struct{ output.Order }
 
-// make writes the whole release.
-func (r release) make(ctx context.Context) error {
-	old, err := r.files()
+// buildAll writes the whole release.
+func (r release) buildAll(ctx context.Context) error {
+	old, err := r.outputFiles()
 	if err != nil {
 		return err
 	}
-	if err := r.Clear(old, checksums); err != nil {
+	if err := r.Clear(old, checksumPrefix); err != nil {
 		return err
 	}
 	var binaries []binary
@@ -77,20 +77,20 @@ func (r release) make(ctx context.Context) error {
 	if err := r.writeImage(binaries); err != nil {
 		return fmt.Errorf("make the image: %w", err)
 	}
-	made, err := r.files()
+	paths, err := r.outputFiles()
 	if err != nil {
 		return err
 	}
-	return r.WriteChecksums(made, checksums)
+	return r.WriteChecksums(paths, checksumPrefix)
 }
 
-// files are the released files but the checksums, sorted.
-func (r release) files() ([]string, error) {
-	files, err := filepath.Glob(filepath.Join(r.Out, plugin+"_linux_*"))
+// outputFiles are the released files but the checksums, sorted.
+func (r release) outputFiles() ([]string, error) {
+	files, err := filepath.Glob(filepath.Join(r.Out, pluginName+"_linux_*"))
 	if err != nil {
 		return nil, err
 	}
-	image := filepath.Join(r.Out, plugin+imageSuffix)
+	image := filepath.Join(r.Out, pluginName+imageSuffix)
 	_, err = os.Stat(image)
 	if errors.Is(err, os.ErrNotExist) {
 		return files, nil

@@ -27,8 +27,8 @@ import (
 	"funlab.casa/omen/tools/output"
 )
 
-// repository is the checkout, seen from this package.
-const repository = "../.."
+// repoRoot is the checkout, seen from this package.
+const repoRoot = "../.."
 
 // Versions that the source does not say of itself.
 const (
@@ -38,92 +38,92 @@ const (
 
 var testDate = time.Date(2026, 11, 23, 4, 5, 6, 0, time.UTC)
 
-// A tool is the command, built without the race detector: packing takes
+// A releaseTool is the command, built without the race detector: packing takes
 // minutes with it.
-type tool string
+type releaseTool string
 
-func buildTool(t *testing.T) tool {
+func buildTool(t *testing.T) releaseTool {
 	t.Helper()
 	program := filepath.Join(t.TempDir(), "release")
 	if out, err := exec.Command("go", "build", "-o", program, ".").CombinedOutput(); err != nil {
 		t.Fatalf("build: %v\n%s", err, out)
 	}
-	return tool(program)
+	return releaseTool(program)
 }
 
-// make makes the release of a checkout.
-func (program tool) make(t *testing.T, source, out string) release {
+// run makes the release of a checkout.
+func (tool releaseTool) run(t *testing.T, source, out string) release {
 	t.Helper()
-	command := exec.Command(string(program), "-version", testVersion, "-source", source, "-out", out)
+	command := exec.Command(string(tool), "-version", testVersion, "-source", source, "-out", out)
 	command.Env = append(os.Environ(), fmt.Sprintf("SOURCE_DATE_EPOCH=%d", testDate.Unix()))
-	if said, err := command.CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, said)
+	if output, err := command.CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, output)
 	}
 	return release{output.Order{Version: testVersion, Date: testDate, Source: source, Out: out}}
 }
 
 // TestRelease makes the files twice and looks at them from all sides.
 func TestRelease(t *testing.T) {
-	program, out := buildTool(t), t.TempDir()
+	tool, out := buildTool(t), t.TempDir()
 	stale := filepath.Join(out, "checksums-v0.0.1.txt")
 	check(t, os.WriteFile(stale, nil, 0o600))
-	r := program.make(t, repository, out)
+	r := tool.run(t, repoRoot, out)
 	if _, err := os.Stat(stale); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("an earlier release's checksums: %v", err)
 	}
-	t.Run("files", r.testFiles)
+	t.Run("files", r.testOutputFiles)
 	t.Run("binaries", r.testBinaries)
 	t.Run("archives", r.testArchives)
 	t.Run("parts", r.testBOM)
 	t.Run("image", r.testImage)
-	t.Run("again elsewhere", func(t *testing.T) { r.testAgain(t, program) })
+	t.Run("again elsewhere", func(t *testing.T) { r.testReproducible(t, tool) })
 	t.Run("OpenBao, by archive", r.testArchiveInOpenBao)
-	t.Run("OpenBao, registered", r.testRegistered)
+	t.Run("OpenBao, registered", r.testManualRegistration)
 	t.Run("OpenBao, upgraded", r.testUpgrade)
 	t.Run("OpenBao, by image", r.testImageInOpenBao)
-	t.Run("OpenBao, downloaded first", r.testDownloadFirst)
-	t.Run("OpenBao, another checksum", r.testOtherChecksum)
+	t.Run("OpenBao, downloaded first", r.testPreDownloadedImage)
+	t.Run("OpenBao, another checksum", r.testChecksumMismatch)
 }
 
-// testFiles has coreutils judge the checksums, of all files and no other.
-func (r release) testFiles(t *testing.T) {
+// testOutputFiles has coreutils judge the checksums, of all files and no other.
+func (r release) testOutputFiles(t *testing.T) {
 	var want []string
 	for _, suffix := range []string{"amd64", "amd64.cdx.json", "amd64.tar.gz", "arm64", "arm64.cdx.json", "arm64.tar.gz"} {
-		want = append(want, plugin+"_linux_"+suffix)
+		want = append(want, pluginName+"_linux_"+suffix)
 	}
-	want = append(want, plugin+"_oci.tar")
+	want = append(want, pluginName+"_oci.tar")
 	if got := slices.Sorted(maps.Keys(r.checksums(t))); !slices.Equal(got, want) {
 		t.Errorf("checksums of %v", got)
 	}
-	sum := exec.Command("sha256sum", "--check", "--strict", "checksums-"+testVersion+".txt")
-	sum.Dir = r.Out
-	if out, err := sum.CombinedOutput(); err != nil || strings.Count(string(out), ": OK\n") != len(want) {
+	cmd := exec.Command("sha256sum", "--check", "--strict", "checksums-"+testVersion+".txt")
+	cmd.Dir = r.Out
+	if out, err := cmd.CombinedOutput(); err != nil || strings.Count(string(out), ": OK\n") != len(want) {
 		t.Errorf("sha256sum: %v\n%s", err, out)
 	}
-	all, err := os.ReadDir(r.Out)
+	entries, err := os.ReadDir(r.Out)
 	check(t, err)
-	if len(all) != len(want)+1 {
-		t.Errorf("files %v", all)
+	if len(entries) != len(want)+1 {
+		t.Errorf("files %v", entries)
 	}
 }
 
 // testBinaries: static, of their architecture, and nothing of this machine.
 func (r release) testBinaries(t *testing.T) {
-	here, err := filepath.Abs(repository)
+	sourceDir, err := filepath.Abs(repoRoot)
 	check(t, err)
 	for arch, machine := range map[string]elf.Machine{"amd64": elf.EM_X86_64, "arm64": elf.EM_AARCH64} {
-		content := r.read(t, plugin+"_linux_"+arch)
+		content := r.read(t, pluginName+"_linux_"+arch)
 		file, err := elf.NewFile(bytes.NewReader(content))
 		check(t, err)
 		if file.Class != elf.ELFCLASS64 || file.Machine != machine || file.Type != elf.ET_EXEC {
 			t.Errorf("%s: %v", arch, file.FileHeader)
 		}
-		for _, program := range file.Progs {
-			if program.Type == elf.PT_INTERP || program.Type == elf.PT_DYNAMIC {
+		for _, segment := range file.Progs {
+			if segment.Type == elf.PT_INTERP || segment.Type == elf.PT_DYNAMIC {
 				t.Errorf("%s wants a dynamic linker", arch)
 			}
 		}
-		if bytes.Contains(content, []byte(here)) || bytes.Contains(content, []byte("vcs.revision")) {
+		if bytes.Contains(content, []byte(sourceDir)) || bytes.Contains(content, []byte("vcs.revision")) {
 			t.Errorf("%s names this checkout", arch)
 		}
 		if !bytes.Contains(content, []byte(testVersion)) {
@@ -134,14 +134,14 @@ func (r release) testBinaries(t *testing.T) {
 
 func (r release) testArchives(t *testing.T) {
 	for _, arch := range []string{"amd64", "arm64"} {
-		name := plugin + "_linux_" + arch
+		name := pluginName + "_linux_" + arch
 		files := map[string][]byte{}
 		var order []string
-		for header, content := range unpack(t, r.read(t, name+".tar.gz")) {
+		for header, content := range tarEntries(t, r.read(t, name+".tar.gz")) {
 			order = append(order, header.Name)
 			files[header.Name] = content
 			mode := int64(0o644)
-			if header.Name == plugin {
+			if header.Name == pluginName {
 				mode = 0o755
 			}
 			if header.Mode != mode || header.Uid != 0 || header.Gid != 0 || !header.ModTime.Equal(testDate) {
@@ -151,7 +151,7 @@ func (r release) testArchives(t *testing.T) {
 		if !slices.IsSorted(order) {
 			t.Errorf("%s: order %v", arch, order)
 		}
-		if digest(files[plugin]) != r.checksums(t)[name] {
+		if sha256Hex(files[pluginName]) != r.checksums(t)[name] {
 			t.Errorf("%s: another program than the one beside it", arch)
 		}
 		for file, text := range map[string]string{
@@ -165,30 +165,30 @@ func (r release) testArchives(t *testing.T) {
 	}
 }
 
-// testAgain makes the release again: from a copy of the checkout in another
+// testReproducible makes the release again: from a copy of the checkout in another
 // folder with other modes, in another time zone, with other habits of building.
-func (r release) testAgain(t *testing.T, program tool) {
+func (r release) testReproducible(t *testing.T, tool releaseTool) {
 	t.Setenv("TZ", "Pacific/Kiritimati")
 	t.Setenv("GOFLAGS", "-buildvcs=true -mod=mod")
 	t.Setenv("CGO_ENABLED", "1")
 	t.Setenv("GOAMD64", "v3")
-	again := program.make(t, checkout.Copy(t, repository), t.TempDir())
+	again := tool.run(t, checkout.Copy(t, repoRoot), t.TempDir())
 	if first, second := r.checksums(t), again.checksums(t); !maps.Equal(first, second) {
 		t.Errorf("two releases of one source:\n%v\n%v", first, second)
 	}
 }
 
-// TestRefusals: nothing is made from a version or a date that is none.
-func TestRefusals(t *testing.T) {
+// TestInvalidVersionOrDateIsRejected: nothing is made from a version or a date that is none.
+func TestInvalidVersionOrDateIsRejected(t *testing.T) {
 	out := t.TempDir()
 	for _, v := range []string{"", "0.1.0", "v1", "v1.2", "v01.2.3", "v1.2.3+meta", "v1.2.3 -X main.x=y", "v1.2.3\n", "v1.2.3-" + strings.Repeat("a", 64)} {
-		if err := output.Run(t.Context(), "release", []string{"-version", v, "-out", out}, makeRelease); err == nil || !strings.Contains(err.Error(), "version") {
+		if err := output.Run(t.Context(), "release", []string{"-version", v, "-out", out}, buildRelease); err == nil || !strings.Contains(err.Error(), "version") {
 			t.Errorf("version %q: %v", v, err)
 		}
 	}
 	for _, epoch := range []string{"-1", "today", "1.5"} {
 		t.Setenv("SOURCE_DATE_EPOCH", epoch)
-		if err := output.Run(t.Context(), "release", []string{"-version", "v1.2.3", "-out", out}, makeRelease); err == nil || !strings.Contains(err.Error(), "SOURCE_DATE_EPOCH") {
+		if err := output.Run(t.Context(), "release", []string{"-version", "v1.2.3", "-out", out}, buildRelease); err == nil || !strings.Contains(err.Error(), "SOURCE_DATE_EPOCH") {
 			t.Errorf("date %q: %v", epoch, err)
 		}
 	}
@@ -218,8 +218,8 @@ func (r release) checksums(t *testing.T) map[string]string {
 	return sums
 }
 
-// unpack reads a tar file, gzipped or not, whose names must be plain.
-func unpack(t *testing.T, content []byte) iter.Seq2[*tar.Header, []byte] {
+// tarEntries reads a tar file, gzipped or not, whose names must be plain.
+func tarEntries(t *testing.T, content []byte) iter.Seq2[*tar.Header, []byte] {
 	t.Helper()
 	var source io.Reader = bytes.NewReader(content)
 	if zipped, err := gzip.NewReader(bytes.NewReader(content)); err == nil {
@@ -244,7 +244,7 @@ func unpack(t *testing.T, content []byte) iter.Seq2[*tar.Header, []byte] {
 	}
 }
 
-func digest(content []byte) string {
+func sha256Hex(content []byte) string {
 	sum := sha256.Sum256(content)
 	return hex.EncodeToString(sum[:])
 }

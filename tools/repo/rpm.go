@@ -76,11 +76,11 @@ func indexRPM(rpms []file, date time.Time, key *signing.Key) ([]file, error) {
 // encodeMetadata returns a compressed metadata file and its entry in repomd.xml. The file is named
 // after its checksum, so that a cache never serves it with another release's repomd.xml.
 func encodeMetadata(kind string, document any, date time.Time) (file, repomdData, error) {
-	plain, err := encodeXML(kind+".xml", document)
+	uncompressed, err := encodeXML(kind+".xml", document)
 	if err != nil {
 		return file{}, repomdData{}, err
 	}
-	compressed, err := compress(plain)
+	compressed, err := compress(uncompressed)
 	if err != nil {
 		return file{}, repomdData{}, err
 	}
@@ -88,11 +88,11 @@ func encodeMetadata(kind string, document any, date time.Time) (file, repomdData
 	return compressed, repomdData{
 		Type:         kind,
 		Checksum:     checksum{Type: "sha256", Value: compressed.checksum()},
-		OpenChecksum: checksum{Type: "sha256", Value: plain.checksum()},
+		OpenChecksum: checksum{Type: "sha256", Value: uncompressed.checksum()},
 		Location:     location{compressed.name},
 		Timestamp:    date.Unix(),
 		Size:         len(compressed.content),
-		OpenSize:     len(plain.content),
+		OpenSize:     len(uncompressed.content),
 	}, nil
 }
 

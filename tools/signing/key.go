@@ -51,8 +51,8 @@ func readKey(file string) (*openpgp.Entity, error) {
 
 // unlock decrypts the part of a key that signs.
 func unlock(key *openpgp.Entity, passphraseFile string) error {
-	signing, found := key.SigningKey(time.Now())
-	switch secret := signing.PrivateKey; {
+	signingKey, found := key.SigningKey(time.Now())
+	switch secret := signingKey.PrivateKey; {
 	case !found:
 		return errors.New("it has expired, or is not for signing")
 	case secret == nil || secret.Dummy():
@@ -63,7 +63,7 @@ func unlock(key *openpgp.Entity, passphraseFile string) error {
 		return errors.New("it has a passphrase: name a file that holds it, with PASSPHRASE_FILE")
 	}
 	passphrase, err := os.ReadFile(passphraseFile)
-	if err == nil && signing.PrivateKey.Decrypt(bytes.TrimRight(passphrase, "\r\n")) != nil {
+	if err == nil && signingKey.PrivateKey.Decrypt(bytes.TrimRight(passphrase, "\r\n")) != nil {
 		return fmt.Errorf("the passphrase in %s is wrong", passphraseFile)
 	}
 	return err

@@ -27,7 +27,7 @@ func (k *Key) Sign(message io.Reader) ([]byte, error) {
 
 // SignArmored returns a detached ASCII-armored signature.
 func (k *Key) SignArmored(message []byte) ([]byte, error) {
-	return armored(openpgp.SignatureType, func(w io.Writer) error {
+	return writeArmored(openpgp.SignatureType, func(w io.Writer) error {
 		return openpgp.DetachSign(w, k.entity, bytes.NewReader(message), config())
 	})
 }
@@ -39,7 +39,7 @@ func (k *Key) SignArmored(message []byte) ([]byte, error) {
 // signature whose base64 form needs no padding.
 func (k *Key) ClearSign(text []byte) ([]byte, error) {
 	signed := bytes.TrimSuffix(text, []byte("\n")) // RFC 9580, section 7.1
-	signature, err := armored(openpgp.SignatureType, func(w io.Writer) error {
+	signature, err := writeArmored(openpgp.SignatureType, func(w io.Writer) error {
 		return openpgp.DetachSignText(w, k.entity, bytes.NewReader(signed), config())
 	})
 	if err != nil {
@@ -51,10 +51,10 @@ func (k *Key) ClearSign(text []byte) ([]byte, error) {
 
 // Public returns the ASCII-armored public key.
 func (k *Key) Public() ([]byte, error) {
-	return armored(openpgp.PublicKeyType, k.entity.Serialize)
+	return writeArmored(openpgp.PublicKeyType, k.entity.Serialize)
 }
 
-func armored(blockType string, write func(io.Writer) error) ([]byte, error) {
+func writeArmored(blockType string, write func(io.Writer) error) ([]byte, error) {
 	var out bytes.Buffer
 	w, err := armor.Encode(&out, blockType, nil)
 	if err != nil {

@@ -12,13 +12,13 @@ import (
 type status string
 
 const (
-	builtIn      status = "built in"
-	leftOut      status = "left out"
-	belowLeftOut status = "issued by a CA that is left out"
-	reissued     status = "built in with the same name and key"
-	notCA        status = "not a CA"
-	unreadable   status = "unreadable"
-	missing      status = "missing"
+	builtIn        status = "built in"
+	excluded       status = "left out"
+	issuerExcluded status = "issued by a CA that is left out"
+	reissued       status = "built in with the same name and key"
+	notCA          status = "not a CA"
+	unreadable     status = "unreadable"
+	missing        status = "missing"
 )
 
 // needsDecision reports whether a maintainer has to add the certificate to the bundle or to LEFTOUT.
@@ -26,29 +26,29 @@ func (s status) needsDecision() bool { return s == missing || s == unreadable }
 
 // bundle is what the directory attest/vendors says about certificates.
 type bundle struct {
-	listed  map[string]status // by SHA-256
-	keys    map[string]bool   // name and key of each built-in certificate
-	without map[string]bool   // names of CAs that are left out with all that they certified
+	listed          map[string]status // by SHA-256
+	keys            map[string]bool   // name and key of each built-in certificate
+	excludedIssuers map[string]bool   // names of CAs that are left out with all that they certified
 }
 
 var (
-	sums    = regexp.MustCompile(`(?m)^[0-9a-f]{64}$`)
-	withAll = regexp.MustCompile(`(?m)^  subject (.+)\n  with all that it certified$`)
+	fingerprintPattern    = regexp.MustCompile(`(?m)^[0-9a-f]{64}$`)
+	excludedIssuerPattern = regexp.MustCompile(`(?m)^  subject (.+)\n  with all that it certified$`)
 )
 
-func readBundle(folder string) (bundle, error) {
-	b := bundle{listed: map[string]status{}, keys: map[string]bool{}, without: map[string]bool{}}
-	reasons, err := os.ReadFile(filepath.Join(folder, "LEFTOUT"))
+func readBundle(dir string) (bundle, error) {
+	b := bundle{listed: map[string]status{}, keys: map[string]bool{}, excludedIssuers: map[string]bool{}}
+	reasons, err := os.ReadFile(filepath.Join(dir, "LEFTOUT"))
 	if err != nil {
 		return b, err
 	}
-	for _, sum := range sums.FindAllString(string(reasons), -1) {
-		b.listed[sum] = leftOut
+	for _, sum := range fingerprintPattern.FindAllString(string(reasons), -1) {
+		b.listed[sum] = excluded
 	}
-	for _, match := range withAll.FindAllStringSubmatch(string(reasons), -1) {
-		b.without[match[1]] = true
+	for _, match := range excludedIssuerPattern.FindAllStringSubmatch(string(reasons), -1) {
+		b.excludedIssuers[match[1]] = true
 	}
-	files, err := filepath.Glob(filepath.Join(folder, "*.pem"))
+	files, err := filepath.Glob(filepath.Join(dir, "*.pem"))
 	if err != nil {
 		return b, err
 	}
@@ -57,11 +57,11 @@ func readBundle(folder string) (bundle, error) {
 		if err != nil {
 			return b, err
 		}
-		for _, c := range certificates(file, text) {
+		for _, c := range parseCertificates(file, text) {
 			if c.err != nil {
 				return b, c.err
 			}
-			b.listed[c.sum] = builtIn
+			b.listed[c.fingerprint] = builtIn
 			b.keys[c.nameAndKey()] = true
 		}
 	}
@@ -70,8 +70,8 @@ func readBundle(folder string) (bundle, error) {
 
 // statusOf classifies a certificate. A CA of an unknown organisation is missing like any other:
 // vendors change their names.
-func (b bundle) statusOf(c found) status {
-	if s, ok := b.listed[c.sum]; ok {
+func (b bundle) statusOf(c candidate) status {
+	if s, ok := b.listed[c.fingerprint]; ok {
 		return s
 	}
 	switch {
@@ -79,8 +79,8 @@ func (b bundle) statusOf(c found) status {
 		return unreadable
 	case b.keys[c.nameAndKey()]:
 		return reissued
-	case b.without[c.Issuer.String()]:
-		return belowLeftOut
+	case b.excludedIssuers[c.Issuer.String()]:
+		return issuerExcluded
 	case !c.IsCA:
 		return notCA
 	}

@@ -18,41 +18,41 @@ import (
 	"strings"
 )
 
-// found is a certificate in a file, or something that should be a certificate.
-type found struct {
+// candidate is a certificate in a file, or something that should be a certificate.
+type candidate struct {
 	*x509.Certificate        // nil if err is set
 	err               error  // why it cannot be parsed
-	sum               string // SHA-256 of its DER
+	fingerprint       string // SHA-256 of its DER
 	path              string
 	status            status
 }
 
-func (c found) nameAndKey() string { return c.Subject.String() + string(c.RawSubjectPublicKeyInfo) }
+func (c candidate) nameAndKey() string { return c.Subject.String() + string(c.RawSubjectPublicKeyInfo) }
 
 // description returns the subject, or why the certificate cannot be parsed.
-func (c found) description() string {
+func (c candidate) description() string {
 	if c.err != nil {
 		return c.err.Error()
 	}
 	return c.Subject.String()
 }
 
-// collection reads every certificate of a directory or file. It fails if there is no certificate.
-func collection(path string) (list []found, err error) {
+// readCollection reads every certificate of a directory or file. It fails if there is no certificate.
+func readCollection(path string) (list []candidate, err error) {
 	if path, err = filepath.Abs(path); err != nil {
 		return nil, err
 	}
-	folder := os.DirFS(filepath.Dir(path))
-	err = fs.WalkDir(folder, filepath.Base(path), func(name string, entry fs.DirEntry, err error) error {
+	fsys := os.DirFS(filepath.Dir(path))
+	err = fs.WalkDir(fsys, filepath.Base(path), func(name string, entry fs.DirEntry, err error) error {
 		if err != nil || entry.IsDir() {
 			return err
 		}
-		content, err := fs.ReadFile(folder, name) // follows a symlink, and fails if its target is not a file
+		content, err := fs.ReadFile(fsys, name) // follows a symlink, and fails if its target is not a file
 		if err != nil {
-			list = append(list, unparsed(name, []byte(name), err))
+			list = append(list, invalidCandidate(name, []byte(name), err))
 			return nil
 		}
-		list = append(list, certificates(name, content)...)
+		list = append(list, parseCertificates(name, content)...)
 		return nil
 	})
 	if err == nil && len(list) == 0 {
@@ -69,9 +69,9 @@ var (
 	certificateExtensions = []string{".cer", ".crt", ".der", ".pem", ".p7b", ".p7c"}
 )
 
-// certificates returns those of a file: DER, or PEM in any text, including source code. A damaged
+// parseCertificates returns those of a file: DER, or PEM in any text, including source code. A damaged
 // certificate is returned with its error.
-func certificates(path string, content []byte) (list []found) {
+func parseCertificates(path string, content []byte) (list []candidate) {
 	blocks := pemBegin.Split(string(content), -1)[1:]
 	for _, block := range blocks {
 		list = append(list, parsePEM(path, block))
@@ -84,20 +84,20 @@ func certificates(path string, content []byte) (list []found) {
 }
 
 // parsePEM parses the text that follows a BEGIN line.
-func parsePEM(path, block string) found {
+func parsePEM(path, block string) candidate {
 	encoded, _, ok := strings.Cut(block, "-----END ")
 	if !ok {
-		return unparsed(path, []byte(block), errors.New("PEM block has no END line"))
+		return invalidCandidate(path, []byte(block), errors.New("PEM block has no END line"))
 	}
 	der, err := base64.StdEncoding.DecodeString(notBase64.ReplaceAllString(encoded, ""))
 	if err != nil {
-		return unparsed(path, []byte(encoded), err)
+		return invalidCandidate(path, []byte(encoded), err)
 	}
 	return parseDER(path, der)
 }
 
 // parseDER parses a certificate. It ignores padding after it, which some of AMD's files have.
-func parseDER(path string, der []byte) found {
+func parseDER(path string, der []byte) candidate {
 	var first asn1.RawValue
 	rest, err := asn1.Unmarshal(der, &first)
 	if err == nil && len(bytes.Trim(rest, "\x00\xff\r\n")) == 0 {
@@ -105,16 +105,16 @@ func parseDER(path string, der []byte) found {
 	}
 	c, err := x509.ParseCertificate(der)
 	if err != nil {
-		return unparsed(path, der, err)
+		return invalidCandidate(path, der, err)
 	}
-	return found{Certificate: c, sum: hash(der), path: path}
+	return candidate{Certificate: c, fingerprint: sha256Hex(der), path: path}
 }
 
-func unparsed(path string, content []byte, err error) found {
-	return found{err: err, sum: hash(content), path: path}
+func invalidCandidate(path string, content []byte, err error) candidate {
+	return candidate{err: err, fingerprint: sha256Hex(content), path: path}
 }
 
-func hash(content []byte) string {
+func sha256Hex(content []byte) string {
 	sum := sha256.Sum256(content)
 	return hex.EncodeToString(sum[:])
 }

@@ -34,22 +34,22 @@ func main() {
 }
 
 // compare returns each distinct certificate below paths, with its status in the bundle in folder.
-func compare(folder string, paths []string) (all []found, err error) {
-	b, err := readBundle(folder)
+func compare(dir string, paths []string) (all []candidate, err error) {
+	b, err := readBundle(dir)
 	if err != nil {
 		return nil, err
 	}
 	seen := map[string]bool{}
 	for _, path := range paths {
-		list, err := collection(path)
+		list, err := readCollection(path)
 		if err != nil {
 			return nil, err
 		}
 		for _, c := range list {
-			if seen[c.sum] {
+			if seen[c.fingerprint] {
 				continue
 			}
-			seen[c.sum] = true
+			seen[c.fingerprint] = true
 			c.status = b.statusOf(c)
 			all = append(all, c)
 		}
@@ -58,15 +58,15 @@ func compare(folder string, paths []string) (all []found, err error) {
 }
 
 // report prints the result of compare, and returns how many certificates need a decision.
-func report(w io.Writer, all []found) (undecided int) {
+func report(w io.Writer, all []candidate) (undecided int) {
 	counts := map[status]int{}
 	for _, c := range all {
 		counts[c.status]++
 		if c.status.needsDecision() {
 			undecided++
 		}
-		if c.status != builtIn && c.status != leftOut {
-			fmt.Fprintf(w, "%s: %s  %s  %s\n", c.status, c.sum, c.description(), c.path)
+		if c.status != builtIn && c.status != excluded {
+			fmt.Fprintf(w, "%s: %s  %s  %s\n", c.status, c.fingerprint, c.description(), c.path)
 		}
 	}
 	for _, s := range slices.Sorted(maps.Keys(counts)) {

@@ -18,7 +18,7 @@ import (
 	"time"
 )
 
-const folder = "../../attest/vendors"
+const bundleDir = "../../attest/vendors"
 
 func check(t *testing.T, err error) {
 	t.Helper()
@@ -27,14 +27,14 @@ func check(t *testing.T, err error) {
 	}
 }
 
-// certified makes a certificate with these names by some key.
-func certified(t *testing.T, subject, issuer pkix.Name, ca bool) []byte {
+// newCertificate makes a certificate with these names by some key.
+func newCertificate(t *testing.T, subject, issuer pkix.Name, isCA bool) []byte {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	check(t, err)
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(1), Subject: subject, NotAfter: time.Now().Add(time.Hour),
-		BasicConstraintsValid: true, IsCA: ca,
+		BasicConstraintsValid: true, IsCA: isCA,
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, &x509.Certificate{Subject: issuer}, key.Public(), key)
 	check(t, err)
@@ -46,7 +46,7 @@ func asPEM(der []byte) string {
 }
 
 // Every certificate of a collection is either built in or printed, once, whatever its format.
-func TestCompare(t *testing.T) {
+func TestCompareClassifiesEveryCertificate(t *testing.T) {
 	infineon := func(name string) pkix.Name {
 		return pkix.Name{CommonName: name, Organization: []string{"Infineon Technologies AG"}}
 	}
@@ -54,31 +54,31 @@ func TestCompare(t *testing.T) {
 		CommonName: "Microsoft TPM Root Certificate Authority 2014", Organization: []string{"Microsoft Corporation"},
 		Locality: []string{"Redmond"}, Province: []string{"Washington"}, Country: []string{"US"},
 	}
-	inText, inSource := certified(t, infineon("in a text"), infineon("root"), true), certified(t, infineon("in source code"), infineon("root"), true)
-	bundled, err := os.ReadFile(filepath.Join(folder, "intermediates.pem"))
+	inText, inSource := newCertificate(t, infineon("in a text"), infineon("root"), true), newCertificate(t, infineon("in source code"), infineon("root"), true)
+	bundled, err := os.ReadFile(filepath.Join(bundleDir, "intermediates.pem"))
 	check(t, err)
 	dir := t.TempDir()
 	for name, content := range map[string]string{
 		"built-in.pem": string(bundled),
-		"der.cer":      string(certified(t, infineon("in DER"), infineon("root"), true)),
+		"der.cer":      string(newCertificate(t, infineon("in DER"), infineon("root"), true)),
 		"joined.pem":   strings.TrimSpace(asPEM(inText)) + asPEM(inText),
 		"list.h":       `"` + strings.ReplaceAll(asPEM(inSource), "\n", "\\n\"\n\"") + `"`,
-		"leaf.cer":     string(certified(t, infineon("of a chip"), infineon("root"), false)),
-		"stranger.cer": string(certified(t, pkix.Name{CommonName: "a CA"}, pkix.Name{}, true)),
-		"windows.cer":  string(certified(t, pkix.Name{CommonName: "keys of Windows", Organization: windows.Organization}, windows, true)),
+		"leaf.cer":     string(newCertificate(t, infineon("of a chip"), infineon("root"), false)),
+		"stranger.cer": string(newCertificate(t, pkix.Name{CommonName: "a CA"}, pkix.Name{}, true)),
+		"windows.cer":  string(newCertificate(t, pkix.Name{CommonName: "keys of Windows", Organization: windows.Organization}, windows, true)),
 		"cut.cer":      string(inText[:100]),
 		"two":          string(inText) + string(inSource),
-		"padded":       string(certified(t, infineon("padded"), infineon("root"), true)) + "\x00\x00",
+		"padded":       string(newCertificate(t, infineon("padded"), infineon("root"), true)) + "\x00\x00",
 		"no-end.txt":   "-----BEGIN CERTIFICATE-----\nMIIB\n",
 		"page.crt":     "<html>not found</html>",
 		"notes.txt":    "no certificate",
 	} {
 		check(t, os.WriteFile(filepath.Join(dir, name), []byte(content), 0o600))
 	}
-	elsewhere := filepath.Join(t.TempDir(), "target")
-	check(t, os.WriteFile(elsewhere, certified(t, infineon("behind a symlink"), infineon("root"), true), 0o600))
-	check(t, os.Symlink(elsewhere, filepath.Join(dir, "symlink")))
-	all, err := compare(folder, []string{dir})
+	target := filepath.Join(t.TempDir(), "target")
+	check(t, os.WriteFile(target, newCertificate(t, infineon("behind a symlink"), infineon("root"), true), 0o600))
+	check(t, os.Symlink(target, filepath.Join(dir, "symlink")))
+	all, err := compare(bundleDir, []string{dir})
 	check(t, err)
 	var out strings.Builder
 	if undecided := report(&out, all); undecided != 10 {
@@ -91,26 +91,26 @@ func TestCompare(t *testing.T) {
 		}
 		name := filepath.Base(c.path)
 		got[name] = append(got[name], c.status)
-		if !strings.Contains(out.String(), string(c.status)+": "+c.sum) {
+		if !strings.Contains(out.String(), string(c.status)+": "+c.fingerprint) {
 			t.Errorf("%s is not printed", name)
 		}
 	}
 	want := map[string][]status{
 		"der.cer": {missing}, "joined.pem": {missing}, "list.h": {missing}, "stranger.cer": {missing}, "symlink": {missing},
 		"cut.cer": {unreadable}, "padded": {missing}, "two": {unreadable}, "no-end.txt": {unreadable}, "page.crt": {unreadable},
-		"leaf.cer": {notCA}, "windows.cer": {belowLeftOut},
+		"leaf.cer": {notCA}, "windows.cer": {issuerExcluded},
 	}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 }
 
-func TestCompareWithNothing(t *testing.T) {
+func TestCompareRejectsEmptyInput(t *testing.T) {
 	if _, err := compare(t.TempDir(), nil); err == nil {
 		t.Error("a folder without a bundle lacks nothing")
 	}
 	for _, path := range []string{"no such folder", t.TempDir()} {
-		if _, err := compare(folder, []string{path}); err == nil {
+		if _, err := compare(bundleDir, []string{path}); err == nil {
 			t.Errorf("%s has no certificates, and nothing is missing", path)
 		}
 	}

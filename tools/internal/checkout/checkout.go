@@ -18,9 +18,9 @@ import (
 func Copy(t *testing.T, source string) string {
 	t.Helper()
 	dir := t.TempDir()
-	list := exec.Command("git", "ls-files", "-z", "--cached", "--others", "--exclude-standard") //nolint:noctx // ends by itself
-	list.Dir = source
-	names, err := list.Output()
+	cmd := exec.Command("git", "ls-files", "-z", "--cached", "--others", "--exclude-standard") //nolint:noctx // ends by itself
+	cmd.Dir = source
+	names, err := cmd.Output()
 	check(t, err)
 	for name := range strings.SplitSeq(strings.Trim(string(names), "\x00"), "\x00") {
 		info, err := os.Lstat(filepath.Join(source, name))
