@@ -22,20 +22,21 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// localSteps are the steps in which the agent itself works: no network, no restart, no
-// service that is asked.
+// localSteps are the steps of a renewal that count as the agent's own work. They exclude network
+// requests, service restarts and probes.
 var localSteps = []agent.Step{agent.StepTPM, agent.StepKey, agent.StepCheck, agent.StepInstall}
 
-// The arguments with which this program measures the agent, in a world of its own.
+// Subcommands that measure the agent inside a test network, for a full and for a short run.
 const (
 	agentSubcommand      = "agent"
 	agentShortSubcommand = "agent-short"
 )
 
-// renewalPairs is how often a renewal and its bare parts are timed in turn. One ratio scatters from 1.3 to 3.
+// renewalPairs is the number of times that a renewal and its baseline are timed alternately. Many
+// pairs are needed because the ratio of a single pair varies from 1.3 to 3.
 const renewalPairs = 21
 
-// measureAgentGroup measures the group "agent".
+// measureAgentGroup measures the benchmark group "agent".
 func measureAgentGroup(ctx context.Context, b *bench) (map[string]float64, error) {
 	if b.short {
 		return runInTestNetwork(ctx, b, agentShortSubcommand)
@@ -43,8 +44,9 @@ func measureAgentGroup(ctx context.Context, b *bench) (map[string]float64, error
 	return runInTestNetwork(ctx, b, agentSubcommand)
 }
 
-// runInTestNetwork has this program start itself again in a world, as a part of it: the
-// servers of other groups keep their data on a disk, which a world does not have.
+// runInTestNetwork re-executes this program with a subcommand that runs inside a test network, and
+// returns the metrics that the child prints. The main process stays outside, because the servers of
+// other groups store their data on a disk, and a test network has no disk.
 func runInTestNetwork(ctx context.Context, b *bench, subcommand string) (map[string]float64, error) {
 	self, err := os.Executable()
 	if err != nil {
@@ -62,16 +64,17 @@ func runInTestNetwork(ctx context.Context, b *bench, subcommand string) (map[str
 	return metrics, json.Unmarshal(output, &metrics)
 }
 
-// keylimeSubcommand is the argument with which this program measures the Keylime controller.
+// keylimeSubcommand is the subcommand that measures the Keylime controller.
 const keylimeSubcommand = "keylime"
 
-// A networkBenchmark is a measurement that runs in a world, after some steps of the story.
+// A networkBenchmark is a measurement that runs inside a test network after some setup steps.
 type networkBenchmark struct {
 	setup   []scenarios.Step
 	measure func(context.Context, *scenarios.Story) (map[string]float64, error)
 }
 
-// stepsThroughFirstRenewal leaves spire with its AK pinned and persisted, and its services running.
+// stepsThroughFirstRenewal leaves the host spire with its AK pinned and persisted, and with its
+// services running.
 var stepsThroughFirstRenewal = scenarios.Steps()[:5]
 
 var networkBenchmarks = map[string]*networkBenchmark{
@@ -84,7 +87,8 @@ var networkBenchmarks = map[string]*networkBenchmark{
 	keylimeSubcommand: newPollingBenchmark(1000),
 }
 
-// newAgentBenchmark returns the part that reads the agent's memory after this many renewals.
+// newAgentBenchmark returns the agent benchmark. It samples the agent's memory after the given
+// number of renewals.
 func newAgentBenchmark(renewals int) *networkBenchmark {
 	enrolmentSteps := scenarios.Steps()[:4]
 	setup := slices.Concat(enrolmentSteps, []scenarios.Step{
@@ -103,12 +107,14 @@ func newPollingBenchmark(agents int) *networkBenchmark {
 	}}
 }
 
-// runNetworkBenchmark measures in the world and prints the figures.
+// runNetworkBenchmark runs the named benchmark and prints its metrics as JSON. The process must
+// already be inside the test network.
 func runNetworkBenchmark(name string) (err error) {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	s := &scenarios.Story{}
-	defer func() { _ = s.Close() }() // the kernel ends what is left
+	// The error does not matter: the kernel kills any remaining processes when this one exits.
+	defer func() { _ = s.Close() }()
 	if err := s.Play(ctx, io.Discard, networkBenchmarks[name].setup); err != nil {
 		return err
 	}
@@ -119,8 +125,8 @@ func runNetworkBenchmark(name string) (err error) {
 	return json.NewEncoder(os.Stdout).Encode(metrics)
 }
 
-// measureAgent measures default settings first, because the later steps change spire's
-// agent.toml and persist its storage root key.
+// measureAgent runs all measurements of the agent. Those for default settings come first, because
+// the later steps change spire's agent.toml and persist its storage root key.
 func measureAgent(ctx context.Context, s *scenarios.Story, renewals int) (map[string]float64, error) {
 	metrics := map[string]float64{}
 	for _, step := range []func() error{
@@ -138,8 +144,9 @@ func measureAgent(ctx context.Context, s *scenarios.Story, renewals int) (map[st
 	return metrics, nil
 }
 
-// measureFileKeys switches the host to key = "file", which is what the bare parts do. It
-// counts the TPM commands of one renewal, and times further ones against their bare parts.
+// measureFileKeys switches the host to key = "file", which is the key mode that the baseline
+// imitates. It counts the TPM commands of one renewal, and then times further renewals against the
+// baseline.
 func measureFileKeys(ctx context.Context, metrics map[string]float64, h *testnet.Host) (err error) {
 	certificates := stubbedCertificates("file")
 	if err := h.WriteAgentConfig(certificates); err != nil {
@@ -185,7 +192,8 @@ func renew(ctx context.Context, h *testnet.Host) (*agent.Outcome, error) {
 	return o, nil
 }
 
-// runBaselineOnHost runs this program's bare parts on the host: same TPM, same disk.
+// runBaselineOnHost runs baselineMain on h, so that the baseline uses the same TPM and disk as the
+// agent. It returns the duration that the baseline prints.
 func runBaselineOnHost(ctx context.Context, h *testnet.Host) (time.Duration, error) {
 	self, err := os.Executable()
 	if err != nil {

@@ -27,9 +27,12 @@ import (
 	"funlab.casa/omen/install/keylime"
 )
 
-// baselineMain does what a renewal cannot do without, and nothing else: one quote; a key
-// and a CSR, and a chain check, for each certificate; the same files written and
-// fsynced, where sets are kept and where services read them. It prints how long that took.
+// baselineMain implements the "bare" subcommand, which does only the unavoidable work of a renewal
+// and prints how long that took. The work is:
+//
+//   - one TPM quote
+//   - a key, a CSR and a chain verification for each certificate
+//   - writing and fsyncing the set's files, both in setsDir and in the live directory
 func baselineMain(socket, setsDir string) int {
 	elapsed, err := timeBaseline(socket, setsDir)
 	if err != nil {
@@ -70,7 +73,7 @@ func quote(tpm transport.TPM, name tpm2.TPM2BName) error {
 	return err
 }
 
-// setFile is one file of the installed set.
+// setFile is one file of the installed certificate set.
 type setFile struct {
 	name    string
 	content []byte
@@ -126,7 +129,7 @@ func generateKeyAndCSR() error {
 	return err
 }
 
-// verifyChain verifies from the leaf to a root of the bundle.
+// verifyChain verifies that leaf chains to a self-signed certificate in bundle.
 func verifyChain(leaf, bundle []byte) error {
 	certificates, err := parseCertificates(append(slices.Clone(leaf), bundle...))
 	if err != nil {
@@ -157,7 +160,8 @@ func parseCertificates(data []byte) (certificates []*x509.Certificate, err error
 	return certificates, nil
 }
 
-// writeSet writes the files as a set of its own, makes it durable, and removes it.
+// writeSet writes the files to a new directory in setsDir, fsyncs them, and removes the directory
+// again.
 func writeSet(setsDir string, files []setFile) (err error) {
 	dir, err := os.MkdirTemp(setsDir, "bare-*")
 	if err != nil {

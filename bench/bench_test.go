@@ -13,7 +13,7 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// Groups are chosen by their names, in the order that was asked for.
+// TestSelectGroups checks that groups are selected by name, in the order given.
 func TestSelectGroups(t *testing.T) {
 	for only, want := range map[string]string{
 		"":                  strings.TrimSuffix(groupNames(), ", scale"),
@@ -35,7 +35,6 @@ func TestSelectGroups(t *testing.T) {
 	}
 }
 
-// A bound belongs to what meets it; a figure that was not taken has no line.
 func TestWriteTableShowsTargetsAndOmitsUnmeasured(t *testing.T) {
 	b := &bench{metrics: map[string]float64{"low": 0.5, "high": 3, "plain": 123456, "zero": 0}}
 	var out strings.Builder
@@ -49,7 +48,8 @@ func TestWriteTableShowsTargetsAndOmitsUnmeasured(t *testing.T) {
 	}
 }
 
-// A run of some groups keeps the figures of the others, and says so.
+// TestPartialRunKeepsPreviousResults checks that a run of only some groups keeps the stored metrics
+// of the other groups, and adds a note that names those groups.
 func TestPartialRunKeepsPreviousResults(t *testing.T) {
 	b := &bench{metrics: map[string]float64{}, tools: testnet.Tools{Module: t.TempDir()}}
 	file := filepath.Join(b.tools.Module, "bench", "results.json")
@@ -65,7 +65,7 @@ func TestPartialRunKeepsPreviousResults(t *testing.T) {
 	}
 }
 
-// No two figures have one name: results.json is flat.
+// Metric names must be unique across sections, because results.json is a flat map.
 func TestMetricsHaveUniqueNamesAndDescriptions(t *testing.T) {
 	seen := map[string]bool{}
 	for _, s := range sections {

@@ -14,15 +14,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A bootClock is a CLOCK_BOOTTIME that the benchmark can advance for its own child
-// processes. omen-agent run waits a minute of that clock between renewals, so this is
-// how the unmodified binary renews a hundred times in seconds.
+// A bootClock is a CLOCK_BOOTTIME that the benchmark can advance for its own child processes.
+// omen-agent run waits a minute of that clock between renewals, so advancing it lets the unmodified
+// binary renew a hundred times in seconds.
 //
-// It answers the children's clock_gettime calls through seccomp_unotify(2). A time
-// namespace would not do: its offsets are fixed once it has a process.
+// It handles the children's clock_gettime calls through seccomp_unotify(2). A time namespace would
+// not work, because its offsets are fixed once it contains a process.
 //
-// The start times of processes do not move with it, so the agent takes a service that it
-// has just restarted for an old one. That costs a warning and one extra renewal.
+// Process start times do not advance with the clock, so the agent mistakes a service that it has
+// just restarted for an old process. That causes a warning and one extra renewal.
 type bootClock struct {
 	listener int          // seccomp notification descriptor
 	offset   atomic.Int64 // nanoseconds ahead of the real clock
@@ -45,14 +45,14 @@ type seccompNotifResp struct {
 	flags uint32
 }
 
-// startWithBootClock calls start, and returns the clock of the processes that start
-// creates. They block on reading it until serve runs.
+// startWithBootClock calls start, and returns the clock of the processes that start creates. Those
+// processes block when they read the clock until serve is running.
 func startWithBootClock(start func() error) (*bootClock, error) {
 	clock := &bootClock{}
 	done := make(chan error)
 	go func() {
-		// The filter applies to this thread and its children. The thread stays locked, so
-		// the runtime discards it when the goroutine ends.
+		// The filter applies to this thread and its children. The thread stays locked, so the
+		// runtime discards it when the goroutine exits.
 		runtime.LockOSThread()
 		if err := clock.installFilter(); err != nil {
 			done <- err
@@ -98,7 +98,8 @@ func (c *bootClock) installFilter() error {
 // advance moves the clock forward by d.
 func (c *bootClock) advance(d time.Duration) { c.offset.Add(int64(d)) }
 
-// serve answers calls until ctx is done or all processes have exited. Later calls fail.
+// serve handles clock_gettime calls until ctx is done or all processes have exited. Calls that
+// arrive after serve has returned fail.
 func (c *bootClock) serve(ctx context.Context) error {
 	defer unix.Close(c.listener) //nolint:errcheck // nothing was written to it
 	for ctx.Err() == nil {
@@ -118,7 +119,8 @@ func (c *bootClock) serve(ctx context.Context) error {
 	return nil
 }
 
-// handleCall completes one pending call.
+// handleCall completes one pending clock_gettime call by writing the shifted time into the caller's
+// memory.
 func (c *bootClock) handleCall() error {
 	var call seccompNotif
 	if err := ioctl(c.listener, unix.SECCOMP_IOCTL_NOTIF_RECV, &call); err != nil {

@@ -10,11 +10,11 @@ import (
 	"funlab.casa/omen/bench/logins"
 )
 
-// A metric is what is said about a number beside its value.
+// A metric holds the description and the target range of a measured value.
 type metric struct {
 	description string
-	min         float64 // wanted: at least; 0 is no bound
-	max         float64 // wanted: at most; +Inf is no bound
+	min         float64 // lower target, or 0 if the metric has no lower target
+	max         float64 // upper target, or +Inf if the metric has no upper target
 }
 
 var unbounded = math.Inf(1)
@@ -29,7 +29,7 @@ func (m metric) hasTarget() bool { return m.min > 0 || m.max < unbounded }
 
 func (m metric) meetsTarget(value float64) bool { return value >= m.min && value <= m.max }
 
-// A section is figures that stand in one table.
+// A section is a list of metrics that RESULTS.md shows in one table.
 type section struct {
 	title, intro string
 	metrics      []namedMetric
@@ -40,14 +40,14 @@ type namedMetric struct {
 	metric
 }
 
-// sections are everything that is measured.
+// sections lists every metric, in the order of RESULTS.md.
 var sections = append(defaultSections, section{
 	"Large fleets",
 	"One node, one mount. Hosts are imported in parts of 1,000, while one host logs in all the time; lists are read whole; the server is stopped and started again. Measured by `make bench-scale`.",
 	scaleMetrics(),
 })
 
-// scaleMetrics are the figures of large fleets, size by size.
+// scaleMetrics returns the metrics of the "scale" group for each fleet size.
 func scaleMetrics() (metrics []namedMetric) {
 	for _, size := range logins.Sizes {
 		for _, row := range []struct{ suffix, description string }{
@@ -67,7 +67,8 @@ func scaleMetrics() (metrics []namedMetric) {
 	return metrics
 }
 
-// herdMetrics returns the figures of a herd, which is compared with a tenth of its hosts.
+// herdMetrics returns the metrics for a herd of the given size. Its cost per host is compared with
+// that of a herd a tenth as large.
 func herdMetrics(hosts int) []namedMetric {
 	prefix := fmt.Sprintf("herd_%d_", hosts)
 	return []namedMetric{

@@ -11,7 +11,8 @@ import (
 	"path/filepath"
 )
 
-// measureFirstHour runs the one test that types the README's commands, and returns the figures that it writes.
+// measureFirstHour runs TestFirstHour, which executes the README's commands, and returns the
+// metrics that the test writes.
 func measureFirstHour(ctx context.Context, b *bench) (map[string]float64, error) {
 	path := filepath.Join(b.buildDir, "firsthour.json")
 	cmd := exec.CommandContext(ctx, "go", "test", "-trimpath", "-vet=off", "-count=1", "-tags=long", "-run=^TestFirstHour$", "./test/quickstart")

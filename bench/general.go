@@ -16,16 +16,16 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// nginxRenewals is how often the certificate of a program that reloads is renewed.
+// nginxRenewals is the number of times that nginx's certificate is renewed under load.
 const nginxRenewals = 5
 
-// handshakeClients shake hands with it meanwhile.
+// handshakeClients is the number of clients that connect to nginx during those renewals.
 const handshakeClients = 4
 
 const webAddress = testnet.SpireIP + ":8443"
 
-// webCertificatesTOML are two certificates of profile general: nginx's, and one whose key lives
-// in the TPM.
+// webCertificatesTOML configures two certificates with the profile "general": one for nginx, and
+// one with a TPM-resident key.
 const webCertificatesTOML = `
 [[certificate]]
 name = "web"
@@ -69,9 +69,9 @@ http {
 }
 `
 
-// measureGeneral measures what profile general promises: nginx refuses nobody while it
-// gets new certificates, and what a key in the TPM costs the TPM, with a persistent
-// storage root key.
+// measureGeneral measures two properties of the profile "general", on a TPM with a persistent
+// storage root key: the number of TPM commands needed to renew a TPM-resident key, and the number
+// of handshakes that fail while nginx reloads new certificates.
 func measureGeneral(ctx context.Context, metrics map[string]float64, h *testnet.Host) (err error) {
 	if _, err := h.TPM.Persist(tpm2.TPMRHOwner, 0x81000001, tpm2.ECCSRKTemplate); err != nil {
 		return err
@@ -86,7 +86,8 @@ func measureGeneral(ctx context.Context, metrics map[string]float64, h *testnet.
 	if err := h.WriteFile(testnet.AgentConfig, []byte(config), 0o644); err != nil {
 		return err
 	}
-	if err := renewOne(ctx, h, "resident"); err != nil { // finds the new storage root key
+	// This first renewal discovers the new storage root key, so its commands are not counted.
+	if err := renewOne(ctx, h, "resident"); err != nil {
 		return err
 	}
 	metrics["tpm_commands_renewal_tpm"], err = countTPMCommands(ctx, h, func() error { return renewOne(ctx, h, "resident") })
@@ -104,14 +105,16 @@ func renewOne(ctx context.Context, h *testnet.Host, certificate string) error {
 }
 
 func countFailedHandshakes(ctx context.Context, h *testnet.Host) (failed int64, err error) {
-	if err := renewOne(ctx, h, "web"); err != nil { // nginx needs one to start
+	// nginx cannot start without a certificate.
+	if err := renewOne(ctx, h, "web"); err != nil {
 		return 0, err
 	}
 	nginx, err := h.Start("/etc/web/nginx.log", "/usr/sbin/nginx", "-c", "/etc/web/nginx.conf", "-e", "/etc/web/error.log")
 	if err != nil {
 		return 0, err
 	}
-	defer func() { _ = nginx.Stop(10 * time.Second) }() // the world ends with it
+	// The error does not matter, because the test network is torn down afterwards.
+	defer func() { _ = nginx.Stop(10 * time.Second) }()
 	if err := nginx.Await(ctx, handshake); err != nil {
 		return 0, err
 	}
@@ -142,7 +145,7 @@ func countFailedHandshakes(ctx context.Context, h *testnet.Host) (failed int64, 
 	return failures.Load(), err
 }
 
-// handshake tries one with nginx.
+// handshake performs one TLS handshake with nginx.
 func handshake(ctx context.Context) error {
 	conn, err := dial(ctx, webAddress, 10*time.Second)
 	if err != nil {
@@ -151,8 +154,8 @@ func handshake(ctx context.Context) error {
 	return conn.Close()
 }
 
-// dial makes one handshake. Whose certificate it is does not matter: omen-agent's own
-// probes look at that.
+// dial opens a TLS connection without verifying the server's certificate. omen-agent's own probes
+// already check which certificate is served.
 func dial(ctx context.Context, address string, timeout time.Duration) (net.Conn, error) {
 	dialCtx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

@@ -19,18 +19,18 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// A group is figures that are measured together.
+// A group is a set of metrics that are measured together.
 type group struct {
 	name    string
 	measure func(context.Context, *bench) (map[string]float64, error)
-	optIn   bool // measured only when -only names it
+	optIn   bool // run only if the -only flag names the group
 
-	// fullOnly leaves the group out of a short run, in which its figures would mean little.
+	// fullOnly excludes the group from a short run, where its results would mean little.
 	fullOnly bool
 }
 
-// groups in the order in which they are measured: what a busy machine disturbs
-// most comes first.
+// groups lists the groups in the order in which they run. Those that are most sensitive to a busy
+// machine come first.
 var groups = []group{
 	{name: "verification", measure: func(ctx context.Context, b *bench) (map[string]float64, error) {
 		return verification.Measure(ctx, b.fullOrShort(31, 11))
@@ -72,15 +72,15 @@ func groupNames() string {
 	return strings.Join(list, ", ")
 }
 
-// bench is one run: how long to measure, with what, and what came of it.
+// bench holds the settings and the results of one benchmark run.
 type bench struct {
 	short    bool
-	dataDir  string // where servers keep their data
+	dataDir  string // parent directory for the servers' data
 	tools    testnet.Tools
-	version  string // of the programs in bin/
-	buildDir string // of programs built for this run
+	version  string // version of the binaries in bin/
+	buildDir string // temporary directory for binaries built for this run
 	metrics  map[string]float64
-	notes    []string // what was measured beside the figures
+	notes    []string // additional observations, listed after the tables
 }
 
 func newBench(short bool, data string) (*bench, error) {
@@ -98,7 +98,7 @@ func newBench(short bool, data string) (*bench, error) {
 	return b, nil
 }
 
-// Close removes what was built.
+// Close removes the binaries that were built for this run.
 func (b *bench) Close() { _ = os.RemoveAll(b.buildDir) }
 
 func (b *bench) run(ctx context.Context, selected []group) error {
@@ -117,7 +117,7 @@ func (b *bench) run(ctx context.Context, selected []group) error {
 	return nil
 }
 
-// buildNullPlugin builds the plugin that does nothing as the real one is built.
+// buildNullPlugin builds the null plugin with the same build mode as the real plugin.
 func (b *bench) buildNullPlugin(ctx context.Context) error {
 	cmd := exec.CommandContext(ctx, "go", "build", "-trimpath", "-ldflags", "-s -w", "-o", b.nullPluginPath(), "./null")
 	cmd.Dir = filepath.Join(b.tools.Module, "bench")
@@ -132,7 +132,7 @@ func (b *bench) nullPluginPath() string { return filepath.Join(b.buildDir, "null
 
 func (b *bench) tpmPluginPath() string { return filepath.Join(b.tools.Bin, testnet.PluginName) }
 
-// fullOrShort is a number of the whole run or of the short one.
+// fullOrShort returns short in a short run, and full otherwise.
 func (b *bench) fullOrShort(full, short int) int {
 	if b.short {
 		return short
@@ -140,7 +140,7 @@ func (b *bench) fullOrShort(full, short int) int {
 	return full
 }
 
-// notef notes what is worth knowing beside the figures.
+// notef records an observation for the report and prints it to stderr.
 func (b *bench) notef(format string, args ...any) {
 	line := fmt.Sprintf(format, args...)
 	b.notes = append(b.notes, line)

@@ -19,18 +19,18 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// The group "agent" replaces Keylime's verifier and registrar with a stub. None of its
-// figures includes a restart, and the real services take seconds for each one. The
-// group "services" measures those restarts.
+// The group "agent" replaces Keylime's verifier and registrar with a stub. None of its metrics
+// includes a restart, and the real services take seconds to restart. The group "services" measures
+// those restarts.
 const (
-	stubSubcommand = "keylime-stub" // makes this program the stub
+	stubSubcommand = "keylime-stub" // runs this program as the stub
 	stubProgram    = "/usr/bin/keylime-stub"
 
 	registrarPlainAddress = testnet.SpireIP + ":8890"
 )
 
-// stubbedCertificates returns spire's four certificates, with the stub as their services.
-// An empty key is the default.
+// stubbedCertificates returns spire's four certificates, with the stub as their service. The key
+// argument is the key mode, or "" for the default mode.
 func stubbedCertificates(key string) []testnet.Certificate {
 	certificates := testnet.SpireCertificates()
 	for i, c := range certificates {
@@ -42,7 +42,7 @@ func stubbedCertificates(key string) []testnet.Certificate {
 	return certificates
 }
 
-// startStubs installs the stub on spire, and has the first renewal start it.
+// startStubs installs the stub on spire and runs the first renewal, which starts the stub.
 func startStubs(ctx context.Context, s *scenarios.Story) (string, error) {
 	self, err := os.Executable()
 	if err != nil {
@@ -57,7 +57,7 @@ func startStubs(ctx context.Context, s *scenarios.Story) (string, error) {
 	return scenarios.RenewSpire(ctx, s)
 }
 
-// serveStub answers omen-agent's probes as the verifier or registrar does, until it is killed.
+// serveStub responds to omen-agent's probes like the verifier or registrar, until it is killed.
 func serveStub(name, address string) error {
 	pair, err := tls.LoadX509KeyPair(path.Join(testnet.CertsDir, name+".crt"), path.Join(testnet.CertsDir, name+".key"))
 	if err != nil {
@@ -71,7 +71,8 @@ func serveStub(name, address string) error {
 	if !clientCAs.AppendCertsFromPEM(bundle) {
 		return fmt.Errorf("%s has no certificate", keylime.ClientsBundleFile)
 	}
-	if name == "registrar" { // omen-agent waits for this port before it restarts a Keylime agent
+	// omen-agent waits for this port before it restarts a Keylime agent.
+	if name == "registrar" {
 		listener, err := new(net.ListenConfig).Listen(context.Background(), "tcp", registrarPlainAddress)
 		if err != nil {
 			return err
@@ -87,7 +88,7 @@ func serveStub(name, address string) error {
 	return server.ListenAndServeTLS("", "")
 }
 
-// handleProbe serves the API version to everyone, and other paths only with a client certificate.
+// handleProbe serves the API version to any client. Other paths require a client certificate.
 func handleProbe(w http.ResponseWriter, r *http.Request) {
 	if r.URL.Path != "/version" && len(r.TLS.VerifiedChains) == 0 {
 		w.WriteHeader(http.StatusForbidden)

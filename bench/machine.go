@@ -18,7 +18,8 @@ import (
 	"funlab.casa/omen/internal/testutil/baotest"
 )
 
-// describeMachine says where and with what was measured.
+// describeMachine returns one line with the date, the hardware and the software versions of this
+// run.
 func describeMachine(ctx context.Context, dir string) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s, %d cores of %s, Linux %s, %s", time.Now().UTC().Format(time.DateOnly),
@@ -56,8 +57,8 @@ func kernelRelease() string {
 	return unix.ByteSliceToString(name.Release[:])
 }
 
-// measureSyncLatency is how long the disk takes to make one page durable: what a service
-// token costs depends on it, a batch token's does not.
+// measureSyncLatency returns the median time to fdatasync one 4 KiB page in dir. The cost of a
+// service token depends on this latency, while the cost of a batch token does not.
 func measureSyncLatency(dir string) (time.Duration, error) {
 	tmpDir, err := os.MkdirTemp(dir, "omen-bench-")
 	if err != nil {

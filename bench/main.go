@@ -17,7 +17,7 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// totalTimeout is how long everything may take together.
+// totalTimeout bounds the whole benchmark run.
 const totalTimeout = 90 * time.Minute
 
 func main() {
@@ -85,7 +85,8 @@ func runBenchmarks() error {
 	return b.writeResults(markdown)
 }
 
-// selectGroups finds groups by their names; no names are all that need not be asked for.
+// selectGroups returns the groups in the comma-separated list only. If the list is empty, it
+// returns all groups that are not opt-in.
 func selectGroups(only string) ([]group, error) {
 	var selected []group
 	if only == "" {

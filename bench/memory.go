@@ -16,24 +16,24 @@ import (
 )
 
 const (
-	// daemonPIDFile is where [testnet.Host.StartDaemon] writes the PID.
+	// daemonPIDFile is the file to which [testnet.Host.StartDaemon] writes the PID.
 	daemonPIDFile = "/run/run.pid"
-	// renewalInterval is the least time that omen-agent run leaves between two renewals.
+	// renewalInterval is the minimum time that omen-agent run waits between two renewals.
 	renewalInterval = time.Minute
 	// agentTimeout bounds the wait for one renewal, and for the agent to become idle.
 	agentTimeout = 30 * time.Second
-	// idleTime is how long the agent's memory must stay the same before it is reported.
+	// idleTime is the time for which the agent's memory usage must be stable before it is recorded.
 	idleTime = time.Second
 )
 
 // memoryUsage is the memory of a process, in KiB.
 type memoryUsage struct {
-	private  int // RssAnon + VmSwap: all that is not backed by a file or shared
+	private  int // RssAnon + VmSwap, which is neither file-backed nor shared
 	resident int // VmRSS, which includes the mapped pages of the binary
 }
 
-// measureMemory starts omen-agent run, has that process renew n times, and reads its
-// memory while it waits for the next renewal.
+// measureMemory starts omen-agent run, triggers n renewals in that process, and reads its memory
+// usage while it waits for the next renewal.
 func measureMemory(ctx context.Context, metrics map[string]float64, h *testnet.Host, n int) (err error) {
 	if err := changeTTL(h, 0); err != nil {
 		return err
@@ -86,7 +86,8 @@ func driveRenewals(ctx context.Context, h *testnet.Host, daemon *testnet.Daemon,
 
 // changeTTL writes an agent.toml whose ttl differs for each round, which makes a renewal due.
 func changeTTL(h *testnet.Host, round int) error {
-	const next = testnet.AgentConfig + ".new" // renamed, because the daemon may be reading the file
+	// Write a new file and rename it, because the daemon may be reading the configuration.
+	const next = testnet.AgentConfig + ".new"
 	ttl := 23*time.Hour + time.Duration(round)*time.Second
 	config := strings.ReplaceAll(h.AgentTOML(testnet.AuthCertificates()), `ttl = "24h"`, fmt.Sprintf("ttl = %q", ttl))
 	if err := h.WriteFile(next, []byte(config), 0o644); err != nil {

@@ -15,9 +15,9 @@ import (
 	"time"
 )
 
-// restartMain restarts a service and does nothing else: TERM to every process of the
-// session that the pid file names, the same command again as the user keylime, as
-// soon as they have ended.
+// restartMain implements the "restart" subcommand, the baseline for a service restart. It sends
+// SIGTERM to every process in the session of the PID in pidFile. As soon as they have exited, it
+// starts program again as the user keylime.
 func restartMain(pidFile, log, program string) int {
 	if err := restartService(pidFile, log, program); err != nil {
 		fmt.Fprintln(os.Stderr, "restart:", err)
@@ -38,8 +38,8 @@ func restartService(pidFile, log, program string) error {
 	return startService(pidFile, log, program)
 }
 
-// terminateSession waits as long as Keylime takes; what ignores TERM for ten seconds is
-// killed.
+// terminateSession sends SIGTERM to the processes of a session and waits for them to exit. It sends
+// SIGKILL after 10 seconds, and fails after 20.
 func terminateSession(session string) error {
 	start := time.Now()
 	pids := sessionPIDs(session)
@@ -48,7 +48,7 @@ func terminateSession(session string) error {
 	}
 	signalAll := func(signalAll syscall.Signal) {
 		for _, pid := range sessionPIDs(session) {
-			_ = syscall.Kill(pid, signalAll) // it may have ended
+			_ = syscall.Kill(pid, signalAll) // the process may have exited already
 		}
 	}
 	signalAll(syscall.SIGTERM)
@@ -59,12 +59,13 @@ func terminateSession(session string) error {
 		if time.Since(start) > 10*time.Second {
 			signalAll(syscall.SIGKILL)
 		}
-		time.Sleep(time.Millisecond) // nobody tells of the end of another's processes
+		// Poll, because wait(2) works only for child processes.
+		time.Sleep(time.Millisecond)
 	}
 	return nil
 }
 
-// sessionPIDs lists the processes of a session that have not ended.
+// sessionPIDs returns the PIDs of a session's processes, excluding zombies.
 func sessionPIDs(session string) []int {
 	paths, err := filepath.Glob("/proc/[0-9]*/stat")
 	if err != nil {
@@ -77,7 +78,7 @@ func sessionPIDs(session string) []int {
 			continue
 		}
 		_, rest, _ := strings.Cut(string(stat), ") ")
-		fields := strings.Fields(rest) // state, parent, group, session
+		fields := strings.Fields(rest) // state, ppid, pgrp, session
 		if len(fields) < 4 || fields[3] != session || fields[0] == "Z" {
 			continue
 		}
@@ -99,8 +100,9 @@ func startService(pidFile, log, program string) error {
 	if err = errors.Join(errUID, errGID, err); err != nil {
 		return err
 	}
-	defer out.Close()                                                                            //nolint:errcheck // the service has its own
-	cmd := &exec.Cmd{Path: program, Args: []string{program}, Dir: "/", Stdout: out, Stderr: out} // it outlives this program
+	defer out.Close() //nolint:errcheck // the service has its own
+	// The command has no context, because the service must outlive this program.
+	cmd := &exec.Cmd{Path: program, Args: []string{program}, Dir: "/", Stdout: out, Stderr: out}
 	cmd.Env = []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "LANG=C.UTF-8", "HOME=" + account.HomeDir, "USER=keylime", "LOGNAME=keylime"}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Credential: &syscall.Credential{Uid: uint32(uid), Gid: uint32(gid)}}
 	if err := cmd.Start(); err != nil {

@@ -13,7 +13,7 @@ import (
 	"strings"
 )
 
-// writeResults writes both forms of the results below the module.
+// writeResults writes bench/results.json and bench/RESULTS.md.
 func (b *bench) writeResults(markdown string) error {
 	data, err := json.MarshalIndent(b.metrics, "", "  ")
 	if err != nil {
@@ -26,7 +26,8 @@ func (b *bench) writeResults(markdown string) error {
 	return os.WriteFile(filepath.Join(dir, "RESULTS.md"), []byte(markdown), 0o644)
 }
 
-// loadPreviousResults takes the figures of the run before, and says which groups they are of.
+// loadPreviousResults loads the metrics in results.json, and adds a note that names the groups that
+// this run does not measure again.
 func (b *bench) loadPreviousResults(measured []group) error {
 	data, err := os.ReadFile(filepath.Join(b.tools.Module, "bench", "results.json"))
 	if err != nil {
@@ -44,7 +45,7 @@ func (b *bench) loadPreviousResults(measured []group) error {
 	return json.Unmarshal(data, &b.metrics)
 }
 
-// renderMarkdown is the results for people.
+// renderMarkdown returns the results in the format of RESULTS.md.
 func (b *bench) renderMarkdown(ctx context.Context) string {
 	var out strings.Builder
 	out.WriteString("# Measurements\n\n")
@@ -78,7 +79,7 @@ func (b *bench) writeTable(out *strings.Builder, s section) {
 	}
 }
 
-// formatValue rounds a value to three significant digits, without an exponent.
+// formatValue rounds a value to three significant digits, and formats it without an exponent.
 func formatValue(value float64) string {
 	rounded, err := strconv.ParseFloat(fmt.Sprintf("%.3g", value), 64)
 	if err != nil {
@@ -87,7 +88,8 @@ func formatValue(value float64) string {
 	return strconv.FormatFloat(rounded, 'f', -1, 64)
 }
 
-// formatTarget is the bound of a figure and whether its value is within.
+// formatTarget returns the metric's target and whether value meets it, or "" if the metric has no
+// target.
 func (m metric) formatTarget(value float64) string {
 	verdict := "met"
 	if !m.meetsTarget(value) {

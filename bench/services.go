@@ -13,18 +13,17 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// servicesSubcommand is the argument with which this program measures restarts, in a world
-// of its own.
+// servicesSubcommand is the subcommand that measures service restarts inside a test network.
 const servicesSubcommand = "services"
 
-// restartPairs is how often a renewal and a bare restart are timed in turn, for each
-// service.
+// restartPairs is the number of times that a renewal and a plain restart are timed alternately for
+// each service.
 const restartPairs = 5
 
-// maxOutage is more than any restart takes that is worth measuring.
+// maxOutage is the time after which a service is assumed to have failed to restart.
 const maxOutage = time.Minute
 
-// keylimeService is one whose interruption is measured.
+// keylimeService describes a Keylime service whose outage is measured.
 type keylimeService struct{ certificate, program, port, pidFile, log string }
 
 var keylimeServices = []keylimeService{
@@ -32,8 +31,8 @@ var keylimeServices = []keylimeService{
 	{"registrar", "/usr/bin/keylime_registrar", "8891", "/run/omen-agent/registrar.pid", "/var/log/keylime/registrar.log"},
 }
 
-// measureRestarts times, for each service, how long nobody gets through a handshake while
-// its certificate is renewed, and while it is only restarted.
+// measureRestarts compares each service's outage during a certificate renewal with its outage
+// during a plain restart.
 func measureRestarts(ctx context.Context, h *testnet.Host) (map[string]float64, error) {
 	metrics := map[string]float64{}
 	for _, s := range keylimeServices {
@@ -61,7 +60,7 @@ func (s keylimeService) renew(ctx context.Context, h *testnet.Host) error {
 	return err
 }
 
-// restart has this program do it on the host.
+// restart runs restartMain for the service on h.
 func (s keylimeService) restart(ctx context.Context, h *testnet.Host) error {
 	self, err := os.Executable()
 	if err != nil {
@@ -71,13 +70,14 @@ func (s keylimeService) restart(ctx context.Context, h *testnet.Host) error {
 	return err
 }
 
-// measureOutage is the longest time between two handshakes that were completed, from
-// before act to after it.
+// measureOutage runs action, and returns the longest gap between two successful TLS handshakes with
+// the service meanwhile.
 func (s keylimeService) measureOutage(ctx context.Context, h *testnet.Host, action func(context.Context, *testnet.Host) error) (time.Duration, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*maxOutage)
 	defer cancel()
 	monitor := &outageMonitor{address: h.IP + ":" + s.port}
-	if err := monitor.waitForHandshakeAfter(ctx, time.Now()); err != nil { // it serves
+	// Wait until the service is up.
+	if err := monitor.waitForHandshakeAfter(ctx, time.Now()); err != nil {
 		return 0, err
 	}
 	done := make(chan error, 1)
@@ -93,14 +93,15 @@ func (s keylimeService) measureOutage(ctx context.Context, h *testnet.Host, acti
 	return monitor.longestGap, monitor.waitForHandshakeAfter(ctx, actionDone)
 }
 
-// outageMonitor completes one handshake after the other.
+// An outageMonitor performs TLS handshakes in a loop and tracks the longest gap between successful
+// ones.
 type outageMonitor struct {
 	address     string
 	lastSuccess time.Time
 	longestGap  time.Duration
 }
 
-// run goes on until ctx ends.
+// run performs handshakes until ctx is done.
 func (m *outageMonitor) run(ctx context.Context) error {
 	for ctx.Err() == nil {
 		if err := m.tryHandshake(context.WithoutCancel(ctx)); err != nil {
@@ -110,7 +111,7 @@ func (m *outageMonitor) run(ctx context.Context) error {
 	return nil
 }
 
-// waitForHandshakeAfter goes on until a handshake was completed after a time.
+// waitForHandshakeAfter performs handshakes until one succeeds later than the given time.
 func (m *outageMonitor) waitForHandshakeAfter(ctx context.Context, after time.Time) error {
 	for !m.lastSuccess.After(after) {
 		if err := errors.Join(ctx.Err(), m.tryHandshake(ctx)); err != nil {
@@ -120,10 +121,11 @@ func (m *outageMonitor) waitForHandshakeAfter(ctx context.Context, after time.Ti
 	return nil
 }
 
-// retryInterval is how often is tried: a hundredth of the shortest interruption.
+// retryInterval is the delay after a failed handshake. It is a hundredth of the shortest outage.
 const retryInterval = 10 * time.Millisecond
 
-// tryHandshake tries one handshake.
+// tryHandshake attempts one handshake, and waits for retryInterval if that fails. It returns an
+// error only if the service has been down for longer than maxOutage.
 func (m *outageMonitor) tryHandshake(ctx context.Context) error {
 	conn, err := dial(ctx, m.address, time.Second)
 	now := time.Now()
@@ -132,7 +134,7 @@ func (m *outageMonitor) tryHandshake(ctx context.Context) error {
 			m.longestGap = max(m.longestGap, now.Sub(m.lastSuccess))
 		}
 		m.lastSuccess = now
-		conn.Close() // it may be cut off already: the service stops
+		conn.Close() // may fail, because the service may be stopping
 		return nil
 	}
 	if !m.lastSuccess.IsZero() && now.Sub(m.lastSuccess) > maxOutage {

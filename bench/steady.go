@@ -9,14 +9,15 @@ import (
 	"funlab.casa/omen/internal/testutil/scenarios"
 )
 
-// traceSubcommand is the argument with which this program records the agent's requests in a world.
+// traceSubcommand is the subcommand that records the agent's requests inside a test network.
 const traceSubcommand = "trace"
 
 func traceAgent(ctx context.Context, s *scenarios.Story) (map[string]float64, error) {
 	return steady.TraceAgent(ctx, s.World)
 }
 
-// measureSteadyState records the requests of the real agent, and then has a simulated fleet send them.
+// measureSteadyState records the requests of the real agent, and then measures a simulated fleet
+// that sends the same requests.
 func measureSteadyState(ctx context.Context, b *bench) (map[string]float64, error) {
 	trace, err := runInTestNetwork(ctx, b, traceSubcommand)
 	if err != nil {

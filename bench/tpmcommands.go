@@ -15,8 +15,8 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// countTPMCommands returns how many commands reach the host's TPM while run runs. For
-// that time it points agent.toml at a proxy in front of the TPM's socket.
+// countTPMCommands calls run and returns the number of commands that reached the host's TPM. To
+// count them, it temporarily points agent.toml at a proxy in front of the TPM's socket.
 func countTPMCommands(ctx context.Context, h *testnet.Host, run func() error) (float64, error) {
 	config, err := h.ReadFile(testnet.AgentConfig)
 	if err != nil {
@@ -45,8 +45,8 @@ func countTPMCommands(ctx context.Context, h *testnet.Host, run func() error) (f
 	return float64(counter.Total()), h.WriteFile(testnet.AgentConfig, config, 0o644)
 }
 
-// measureSealedKeys counts the TPM commands of a renewal and of unsealing at boot. The
-// host has renewed its n certificates before, with default settings.
+// measureSealedKeys counts the TPM commands of a renewal and of unsealing at boot. The host must
+// already have renewed its n certificates with default settings.
 func measureSealedKeys(ctx context.Context, metrics map[string]float64, h *testnet.Host, n int) (err error) {
 	metrics[fmt.Sprintf("tpm_commands_renewal_default_%d", n)], err = countTPMCommands(ctx, h, func() error {
 		return renewAll(ctx, h, n)
@@ -60,7 +60,7 @@ func measureSealedKeys(ctx context.Context, metrics map[string]float64, h *testn
 	return err
 }
 
-// renewAll renews the host's certificates, and checks that there were n.
+// renewAll renews the host's certificates, and fails unless exactly n were renewed.
 func renewAll(ctx context.Context, h *testnet.Host, n int) error {
 	outcome, err := renew(ctx, h)
 	if err != nil {
@@ -72,7 +72,7 @@ func renewAll(ctx context.Context, h *testnet.Host, n int) error {
 	return nil
 }
 
-// unsealAsAtBoot removes the plain keys, as a reboot does, runs the command of
+// unsealAsAtBoot removes the unsealed keys as a reboot would, runs the command of
 // omen-agent-unseal.service, and checks that it unsealed n keys.
 func unsealAsAtBoot(ctx context.Context, h *testnet.Host, n int) error {
 	if _, err := h.Must(ctx, "rm", "-r", path.Join(generation.RunDir, "keylime")); err != nil {

@@ -13,8 +13,8 @@ import (
 	"testing"
 )
 
-// advisory is a made-up vulnerability in os.ReadFile. The argument is the Go version that
-// fixes it.
+// advisory is a fake vulnerability in os.ReadFile. Its format argument is the Go version that fixes
+// the vulnerability.
 const advisory = `{
   "id": "GO-0000-0001", "modified": "2026-01-01T00:00:00Z", "summary": "Test advisory",
   "affected": [{
@@ -57,8 +57,8 @@ func writeDatabase(t *testing.T, fixed string) string {
 	})
 }
 
-// newMinimalCheckout has the real Makefile, script and modules, with one small program in each module.
-// Analyzing the real code takes minutes.
+// newMinimalCheckout creates a tree with the real Makefile, script and go.mod files, but only one
+// small program in each module. Analyzing the real code would take minutes.
 func newMinimalCheckout(t *testing.T) string {
 	t.Helper()
 	dir := writeFiles(t, map[string]string{"main.go": program, "tools/main.go": program, "bench/main.go": program})

@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package herd measures what happens when every machine of a fleet comes back
-// from a power cut at the same moment: TPMs in software, each known to the server
-// and with a reset counter one higher, attest against three nodes of a raft
-// cluster, each with the agent's own client.
+// Package herd measures a thundering herd: every host of a fleet logs in at the same time after a
+// power cut. Start reading at [Measure].
 //
-// Enrolment and the first login, which pins a host's key, lie before the clock
-// starts. Machines that need as long to boot as others do not exist; a real fleet
-// is kinder than this.
+// Each host has an in-memory TPM and its own instance of the agent's OpenBao client. The server
+// already knows each TPM, and sees its reset counter increase by one. The hosts log in to a raft
+// cluster of three nodes.
+//
+// Enrolment and the first login, which pins a host's AK, happen before timing starts. This is a
+// worst case, because real machines take different times to boot.
 package herd

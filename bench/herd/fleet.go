@@ -17,19 +17,19 @@ import (
 	"funlab.casa/omen/internal/testutil/baotest"
 )
 
-// A fleet is all hosts and the cluster that knows them.
+// A fleet is the simulated hosts and the cluster that they log in to.
 type fleet struct {
 	cluster   *baotest.Cluster
 	leader    *baotest.Node
-	vendorPEM string // PEM
+	vendorPEM string // CA certificate of the hosts' TPM vendor
 	hosts     []*host
 }
 
-// raftMultiplier of raft's time-outs, twice OpenBao's own: three nodes and ten
-// thousand callers share the machine's processors.
+// raftMultiplier sets raft's timeouts to twice OpenBao's default, because three nodes and ten
+// thousand clients share this machine's CPUs.
 const raftMultiplier = 10
 
-// newFleet makes the hosts, which nobody has heard of yet, and starts three nodes.
+// newFleet creates the hosts and starts three nodes. It does not enrol the hosts.
 func newFleet(ctx context.Context, o Options) (*fleet, error) {
 	vendor, err := attacker.NewVendor(attacker.P256)
 	if err != nil {
@@ -61,8 +61,9 @@ func newFleet(ctx context.Context, o Options) (*fleet, error) {
 	return f, nil
 }
 
-// createClients gives each host a client. Hosts prefer different nodes, as a fleet does
-// whose configurations list them in different orders.
+// createClients creates an OpenBao client for each host. It rotates the list of addresses so that
+// hosts prefer different nodes, as in a fleet whose configurations list the nodes in different
+// orders.
 func (f *fleet) createClients(ctx context.Context) (err error) {
 	if f.leader, err = f.cluster.Leader(ctx); err != nil {
 		return err
@@ -80,13 +81,13 @@ func (f *fleet) createClients(ctx context.Context) (err error) {
 	return nil
 }
 
-// Close ends the servers.
+// Close stops the servers.
 func (f *fleet) Close() error { return f.cluster.Close() }
 
 // importSize keeps each import well within the client's timeout on a slow machine.
 const importSize = 1000
 
-// enrol makes the mount and lists all hosts.
+// enrol mounts the auth method and adds all hosts to the allow-list.
 func (f *fleet) enrol(ctx context.Context) error {
 	if err := f.mountAuthMethod(ctx); err != nil {
 		return err
@@ -99,7 +100,7 @@ func (f *fleet) enrol(ctx context.Context) error {
 	return nil
 }
 
-// pinAKs has each host log in once, however often it has to try.
+// pinAKs logs each host in once, which pins its AK. Failed logins are retried.
 func (f *fleet) pinAKs(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(32)
@@ -138,7 +139,7 @@ func (f *fleet) mountAuthMethod(ctx context.Context) error {
 	return nil
 }
 
-// importHosts adds hosts to the allow-list with one import.
+// importHosts adds hosts to the allow-list with a single request.
 func (f *fleet) importHosts(ctx context.Context, hosts []*host) error {
 	entries := make([]map[string]any, len(hosts))
 	for i, h := range hosts {

@@ -12,19 +12,20 @@ import (
 	"funlab.casa/omen/bench/load"
 )
 
-// Options say how large a herd to make.
+// Options configures [Measure].
 type Options struct {
-	Plugin  string // the tpm plugin's binary
-	Version string // the version that Plugin reports
-	Parent  string // directory for the servers' data; "" is the system's for temporary files
+	Plugin  string // path of the TPM plugin's binary
+	Version string // version that the plugin reports
+	Parent  string // parent of the servers' data directories; "" for the default temporary directory
 	Hosts   int
-	Part    int // how many of them are a small herd
+	Part    int // size of the smaller herd that the full herd is compared with
 	Rounds  int
-	// Report hears what was measured beside the figures.
+	// Logf receives details that are not part of the metrics.
 	Report func(format string, args ...any)
 }
 
-// Measure returns the figures of this package. Their names contain the number of hosts.
+// Measure starts a cluster, enrols the hosts, and measures o.Rounds power cuts. The names of the
+// returned metrics include the number of hosts.
 func Measure(ctx context.Context, o Options) (metrics map[string]float64, err error) {
 	f, err := newFleet(ctx, o)
 	if err != nil {
@@ -46,13 +47,13 @@ func Measure(ctx context.Context, o Options) (metrics map[string]float64, err er
 	return results.metrics(o.Hosts, o.Part), err
 }
 
-// roundResults gathers what each round gave.
+// roundResults accumulates the results of all rounds.
 type roundResults struct {
 	seconds, p99, growth, refused []float64
 	peakRSS                       float64
 }
 
-// run has a small herd and the whole one come back in turn.
+// run measures the small herd and then the full herd, o.Rounds times.
 func (r *roundResults) run(ctx context.Context, f *fleet, o Options) error {
 	for range o.Rounds {
 		small, err := f.rebootAndLogin(ctx, o.Part, o.Report)
@@ -68,7 +69,7 @@ func (r *roundResults) run(ctx context.Context, f *fleet, o Options) error {
 	return nil
 }
 
-// add keeps what one round gave.
+// add records the results of one round.
 func (r *roundResults) add(small, full *herdResult) {
 	r.seconds = append(r.seconds, full.elapsed.Seconds())
 	r.p99 = append(r.p99, full.percentile(99).Seconds())
@@ -76,7 +77,8 @@ func (r *roundResults) add(small, full *herdResult) {
 	r.growth = append(r.growth, full.secondsPerHost()/small.secondsPerHost())
 }
 
-// rebootAndLogin has the first of the fleet's hosts come back.
+// rebootAndLogin simulates a power cut for the given number of hosts, and measures their logins and
+// the CPU time that the servers spend on them.
 func (f *fleet) rebootAndLogin(ctx context.Context, hosts int, logf func(string, ...any)) (*herdResult, error) {
 	before, err := load.ProcessorTime(f.cluster)
 	if err != nil {

@@ -11,7 +11,8 @@ import (
 	"funlab.casa/omen/internal/host/bao"
 )
 
-// A stampede counts hosts, not calls, and says of each call why it brought nothing.
+// TestHerdResultCountsHostsAndErrors checks that the counters count hosts rather than requests, and
+// that the summary names the error of each failed request.
 func TestHerdResultCountsHostsAndErrors(t *testing.T) {
 	result := &herdResult{errorCounts: map[string]int{}, elapsed: 2 * time.Second}
 	for i := range 100 {
@@ -37,7 +38,8 @@ func TestHerdResultCountsHostsAndErrors(t *testing.T) {
 	}
 }
 
-// The figures are medians over the rounds, but the worst of what was refused.
+// TestMetricsAggregateRounds checks that the metrics are medians over the rounds, except for the
+// number of rejected hosts, which is the maximum.
 func TestMetricsAggregateRounds(t *testing.T) {
 	r := roundResults{}
 	if r.metrics(10_000, 1000) != nil {

@@ -22,38 +22,38 @@ const (
 	authPath = "auth/tpm"
 )
 
-// A host is one machine: its TPM and its client of the cluster.
+// A host is a simulated machine with a TPM and an OpenBao client.
 type host struct {
 	name         string
 	tpm          *attacker.TPM
 	client       *bao.Client
-	connectSlots chan struct{} // of all hosts together
+	connectSlots chan struct{} // semaphore for maxConnecting, shared by all hosts
 }
 
-// maxConnecting is how many hosts make their request and its connection at once.
-// One process is not ten thousand computers: if it had as many TLS handshakes in
-// work, each host would take its own slowness for the server's. What a host waits
-// for here counts, and how many have asked and wait for an answer is not bounded.
+// maxConnecting limits how many hosts prepare their request and connect at the same time. All hosts
+// share one process. With ten thousand concurrent TLS handshakes, that process would be so slow
+// that each host would blame the server.
+//
+// The wait for a slot counts toward a host's latency. The number of connected hosts that wait for a
+// response is not limited.
 const maxConnecting = 256
 
-// simulatePowerCut is what a host goes through: its TPM counts one more reset, and its
-// connections are gone.
+// simulatePowerCut increments the TPM's reset counter and closes the host's connections.
 func (h *host) simulatePowerCut() {
 	h.tpm.Reset()
 	h.client.Close()
 }
 
-// A loginHistory is how a host got in: how often it began, and what the server had
-// against it.
+// A loginHistory records the retries and errors of one host until it has logged in.
 type loginHistory struct {
-	attempts        int      // of the agent: the first, and those after a pause
-	restarts        int      // conversations that were begun again within an attempt
-	httpErrors      []string // refusals and HTTP errors that a call ended with
-	transportErrors []string // calls that ended without an answer
+	attempts        int      // first attempt plus retries after a backoff
+	restarts        int      // logins that were restarted within an attempt
+	httpErrors      []string // rejections and other HTTP errors
+	transportErrors []string // errors of requests that got no response
 }
 
-// loginWithRetry attempts until the host is in or ctx is over. The agent waits for a
-// minute or more between attempts, which would be kinder.
+// loginWithRetry retries until the host has logged in or ctx is done. It backs off for 5 to 15
+// seconds, which is harder on the server than the real agent's minute or more.
 func (h *host) loginWithRetry(ctx context.Context, history *loginHistory) error {
 	for {
 		history.attempts++
@@ -70,12 +70,12 @@ func (h *host) loginWithRetry(ctx context.Context, history *loginHistory) error 
 	}
 }
 
-// restartWindow is the agent's: how long a login is begun again at a cluster whose
-// nodes come and go.
+// restartWindow is the time for which the agent keeps restarting a login while cluster nodes are
+// unavailable.
 const restartWindow = 30 * time.Second
 
-// attemptLogin is one attempt as the agent makes it. It starts over for each rule that
-// asks for it once, and for half a minute where a login got no answer.
+// attemptLogin mirrors one login attempt of the agent. It restarts the login once for each
+// rejection rule that calls for a restart, and for up to restartWindow if a login gets no response.
 func (h *host) attemptLogin(ctx context.Context, history *loginHistory) error {
 	seenRules := map[attest.Rule]bool{}
 	var deadline time.Time
@@ -83,7 +83,7 @@ func (h *host) attemptLogin(ctx context.Context, history *loginHistory) error {
 		err := h.loginOnce(ctx)
 		var e *bao.Error
 		if !errors.As(err, &e) || ctx.Err() != nil {
-			return err // in, or the measurement is over
+			return err // logged in, or the measurement is over
 		}
 		history.recordError(e)
 		switch {
@@ -103,13 +103,14 @@ func (h *host) attemptLogin(ctx context.Context, history *loginHistory) error {
 	}
 }
 
-// recordError keeps what a call ended with.
+// recordError records the error of a failed request.
 func (h *loginHistory) recordError(e *bao.Error) {
 	if e.Status != 0 {
 		h.httpErrors = append(h.httpErrors, fmt.Sprintf("%s: %s (HTTP %d) %s", e.Op, e.Kind, e.Status, e.Rule))
 		return
 	}
-	cause := e.Message[strings.LastIndex(e.Message, ": ")+1:] // without the addresses
+	// Strip the addresses, so that equal causes are counted together.
+	cause := e.Message[strings.LastIndex(e.Message, ": ")+1:]
 	h.transportErrors = append(h.transportErrors, e.Op+": "+strings.TrimSpace(cause))
 }
 
@@ -126,7 +127,8 @@ func (h *host) loginOnce(ctx context.Context) error {
 	return err
 }
 
-// requestChallenge gives its place back as soon as the host is connected.
+// requestChallenge requests a login challenge. It holds a connection slot only until the connection
+// is established.
 func (h *host) requestChallenge(ctx context.Context) (*attest.Challenge, bao.Node, error) {
 	h.connectSlots <- struct{}{}
 	release := sync.OnceFunc(func() { <-h.connectSlots })

@@ -10,7 +10,8 @@ import (
 	"funlab.casa/omen/internal/testutil/baotest"
 )
 
-// measurePeakRSS is the most memory that the plugin of any node has while do runs, in MiB.
+// measurePeakRSS runs fn and returns the highest RSS that the plugin reached on any node meanwhile,
+// in MiB.
 func measurePeakRSS(ctx context.Context, c *baotest.Cluster, fn func() error) (mib float64, err error) {
 	ctx, stop := context.WithCancel(ctx)
 	result := make(chan float64, 1)
@@ -23,7 +24,8 @@ func measurePeakRSS(ctx context.Context, c *baotest.Cluster, fn func() error) (m
 	return mib, err
 }
 
-// samplePeakRSS looks four times a second until ctx is over, and once more.
+// samplePeakRSS samples the plugins' RSS every 250 ms until ctx is done, and once more after that.
+// It returns the maximum.
 func samplePeakRSS(ctx context.Context, c *baotest.Cluster) (peakMiB float64) {
 	ticker := time.NewTicker(250 * time.Millisecond)
 	defer ticker.Stop()
@@ -37,12 +39,12 @@ func samplePeakRSS(ctx context.Context, c *baotest.Cluster) (peakMiB float64) {
 	}
 }
 
-// maxPluginRSS is that of the largest plugin.
+// maxPluginRSS returns the RSS of the largest plugin process, in MiB.
 func maxPluginRSS(c *baotest.Cluster) (maxMiB float64) {
 	for _, node := range c.Nodes {
 		processes, err := node.Plugins()
 		if err != nil {
-			continue // seen at the end, if it stays so
+			continue // measurePeakRSS fails if no sample ever succeeds
 		}
 		for _, p := range processes {
 			if rss, err := p.RSS(); err == nil {

@@ -12,28 +12,28 @@ import (
 	"time"
 )
 
-// A herdResult is what came of many hosts that began at the same moment.
+// A herdResult describes the logins of many hosts that all started at the same time.
 type herdResult struct {
-	elapsed     time.Duration   // until the last was in
-	latencies   []time.Duration // of each host until it was in, ascending
-	refused     int             // hosts that a refusal or an HTTP error was told, at the end of a call
-	retried     int             // hosts that were not in by their first conversation
-	backedOff   int             // hosts that were not in by their first attempt
-	errorCounts map[string]int  // why calls ended that brought nothing
-	cpuTime     time.Duration   // of the servers and their plugins
+	elapsed     time.Duration   // time until the last host had logged in
+	latencies   []time.Duration // time until each host had logged in, sorted ascending
+	refused     int             // hosts that got a rejection or another HTTP error
+	retried     int             // hosts whose first login failed
+	backedOff   int             // hosts that needed another attempt after a backoff
+	errorCounts map[string]int  // number of failed requests, keyed by error
+	cpuTime     time.Duration   // CPU time of the servers and their plugins
 }
 
 func (r *herdResult) percentile(p int) time.Duration {
 	return r.latencies[min(len(r.latencies)*p/100, len(r.latencies)-1)]
 }
 
-// herdTimeout is how long hosts may take to come in, by far.
+// herdTimeout returns a generous limit for the time that a herd may take to log in.
 func herdTimeout(hosts int) time.Duration {
 	return 2*time.Minute + time.Duration(hosts)*30*time.Millisecond
 }
 
-// runHerd cuts the power of the hosts and lets them begin together. It is an error
-// when one is not in when time is up.
+// runHerd simulates a power cut on the hosts and starts all their logins at once. It returns an
+// error if any host has not logged in within herdTimeout.
 func runHerd(ctx context.Context, hosts []*host) (*herdResult, error) {
 	ctx, cancel := context.WithTimeout(ctx, herdTimeout(len(hosts)))
 	defer cancel()
@@ -73,7 +73,7 @@ func runHerd(ctx context.Context, hosts []*host) (*herdResult, error) {
 	return result, nil
 }
 
-// add counts one host's way in.
+// add counts the retries and errors of one host.
 func (r *herdResult) add(history *loginHistory) {
 	if len(history.httpErrors) > 0 {
 		r.refused++
@@ -91,7 +91,7 @@ func (r *herdResult) add(history *loginHistory) {
 
 func (r *herdResult) secondsPerHost() float64 { return r.elapsed.Seconds() / float64(len(r.latencies)) }
 
-// String is the stampede on one line.
+// String returns a one-line summary.
 func (r *herdResult) String() string {
 	var text strings.Builder
 	fmt.Fprintf(&text, "herd of %d: all in after %.2f s, half after %.2f s, 99 of 100 after %.2f s; "+

@@ -14,22 +14,21 @@ import (
 	"time"
 )
 
-// A Caller is one client of one server, with a connection of its own.
+// A Client is a minimal OpenBao client with a single connection to one server.
 type Caller struct {
 	http    *http.Client
 	address string
 	traffic Traffic
 }
 
-// Traffic is the bytes of bodies that a caller has sent and received.
+// Traffic counts the bytes of the request and response bodies of a client.
 type Traffic struct{ Sent, Received int }
 
-// Traffic is what went over the connection so far. It is for the goroutine that
-// calls Write.
+// Traffic returns the byte counts so far. It must not be called concurrently with Write.
 func (c *Caller) Traffic() Traffic { return c.traffic }
 
-// NewCaller makes a client of the server at https://host:port. The identity is
-// its TLS certificate, which only some auth methods ask for; nil is none.
+// NewClient returns a client for the server at address, which has the form https://host:port.
+// clientCert is the TLS client certificate, and may be nil if the auth method does not need one.
 func NewCaller(address string, roots *x509.CertPool, clientCert *tls.Certificate) *Caller {
 	config := &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS13}
 	if clientCert != nil {
@@ -48,10 +47,10 @@ func NewCaller(address string, roots *x509.CertPool, clientCert *tls.Certificate
 	}}
 }
 
-// Close ends the connection.
+// Close closes the client's connection.
 func (c *Caller) Close() { c.http.CloseIdleConnections() }
 
-// A StatusError is an answer that is none.
+// A StatusError is a response with a status other than 200.
 type StatusError struct {
 	Status int
 	Body   string
@@ -59,13 +58,13 @@ type StatusError struct {
 
 func (e *StatusError) Error() string { return fmt.Sprintf("HTTP %d: %s", e.Status, e.Body) }
 
-// Write sends body to path (auth/tpm/login) and reads the answer into answer,
-// which may be nil. Anything but 200 is a [*StatusError].
+// Write posts body as JSON to an API path such as auth/tpm/login, and decodes the response into
+// result unless result is nil. It returns a [*StatusError] for any status other than 200.
 func (c *Caller) Write(ctx context.Context, path string, body, result any) error {
 	return c.WriteAs(ctx, "", path, body, result)
 }
 
-// WriteAs is Write with a token.
+// WriteWithToken is like Write, but authenticates with token.
 func (c *Caller) WriteAs(ctx context.Context, token, path string, body, result any) error {
 	data, err := json.Marshal(body)
 	if err != nil {

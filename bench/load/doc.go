@@ -1,9 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package load has callers log in to an OpenBao as fast as it lets them and
-// says how many get in a second. Two subjects are compared by slices taken in
-// turn on the same server, so that whatever else the machine does falls on both.
+// Package load generates login load on an OpenBao server and measures logins per second. Start
+// reading at [Plan.Compare].
 //
-// Callers keep their connection, each its own, as hosts of a fleet have their
-// own; making a connection is not part of a login here.
+// Login methods are compared in short, alternating time slices on the same server, so that other
+// load on the machine affects all methods equally.
+//
+// Each client keeps its own connection open, just as each host of a fleet has its own. The measured
+// time of a login therefore excludes connection setup.
 package load

@@ -8,8 +8,8 @@ import (
 	"funlab.casa/omen/internal/testutil/baotest"
 )
 
-// AsOperator calls run with the environment of an operator who is logged in to a node as its
-// administrator. The code of omen reads that environment whenever it opens a connection.
+// AsOperator calls run with BAO_ADDR, BAO_CACERT and BAO_TOKEN set for an administrator of node.
+// The code of omen reads these variables whenever it opens a connection.
 func AsOperator(node *baotest.Node, caFile string, run func() error) error {
 	admin, err := node.Admin()
 	if err != nil {

@@ -32,7 +32,7 @@ func ProcessorTime(c *baotest.Cluster) (sum time.Duration, err error) {
 	return sum, nil
 }
 
-// clockTick is the unit of /proc/PID/stat, everywhere but on Alpha and IA-64.
+// clockTick is the unit of the times in /proc/PID/stat on all architectures except Alpha and IA-64.
 const clockTick = 10 * time.Millisecond
 
 func processCPUTime(pid int) (time.Duration, error) {
@@ -43,8 +43,9 @@ func processCPUTime(pid int) (time.Duration, error) {
 	return parseStat(string(text))
 }
 
-// parseStat reads user and system time, fields 14 and 15 of proc_pid_stat(5). The
-// second field is the program's name in brackets and may hold anything.
+// parseStat returns the sum of user and system time, fields 14 and 15 of proc_pid_stat(5). It
+// counts fields from the last parenthesis, because field 2 is the program name and may contain any
+// character.
 func parseStat(stat string) (time.Duration, error) {
 	fields := strings.Fields(stat[strings.LastIndexByte(stat, ')')+1:])
 	if len(fields) < 13 {

@@ -12,16 +12,17 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// A Subject is a way to log in.
+// A Method is a login method whose throughput is measured.
 type Subject struct {
 	Name string
-	// Login logs caller number i in, once: challenge and login where the method
-	// has both. Different callers run at the same time.
+	// Login performs one complete login as client i, including the challenge if the method has one.
+	// It is called concurrently for different clients.
 	Login func(ctx context.Context, i int) error
 }
 
-// Rate is how many logins a second so many callers get in a slice of time. A
-// login counts if it began within the slice; the time is that of all of them.
+// Rate runs the given number of clients concurrently for one time slice, and returns their logins
+// per second. Logins that start within the slice run to completion, and the elapsed time includes
+// them.
 func Rate(ctx context.Context, m Subject, clients int, slice time.Duration) (perSecond float64, err error) {
 	group, ctx := errgroup.WithContext(ctx)
 	var count atomic.Int64
@@ -43,17 +44,18 @@ func Rate(ctx context.Context, m Subject, clients int, slice time.Duration) (per
 	return float64(count.Load()) / time.Since(start).Seconds(), nil
 }
 
-// Plan says how subjects are compared.
+// Plan configures a comparison of login methods.
 type Plan struct {
 	Callers int
-	Rounds  int // of slices, one for each subject
+	Rounds  int // number of time slices for each method
 	Slice   time.Duration
 }
 
-// Compare has the subjects take turns and returns, by name, the rate of each
-// slice: entry i of each list is of round i, whose slices lie side by side.
+// Compare measures the methods in alternating time slices. It returns the rates keyed by method
+// name, with one entry per round, so entries with the same index were measured back to back.
 func (p Plan) Compare(ctx context.Context, methods []Subject) (map[string][]float64, error) {
-	for _, m := range methods { // caches and connections
+	// Warm up caches and connections.
+	for _, m := range methods {
 		if _, err := Rate(ctx, m, p.Callers, p.Slice/4); err != nil {
 			return nil, err
 		}
@@ -75,7 +77,7 @@ func (p Plan) Compare(ctx context.Context, methods []Subject) (map[string][]floa
 	return rates, nil
 }
 
-// Ratio is the median over rounds of a's rate ÷ b's.
+// MedianRatio returns the median of a[i]/b[i].
 func Ratio(a, b []float64) float64 {
 	ratios := make([]float64, len(a))
 	for i := range a {
@@ -84,7 +86,7 @@ func Ratio(a, b []float64) float64 {
 	return Median(ratios)
 }
 
-// Median is the middle value.
+// Median returns the median of values. For an even count, it returns the upper middle value.
 func Median(values []float64) float64 {
 	sorted := slices.Sorted(slices.Values(values))
 	return sorted[len(sorted)/2]

@@ -8,9 +8,8 @@ import (
 	"funlab.casa/omen/bench/load"
 )
 
-// appRoleMethod has the same callers log in with AppRole, with secret IDs that do not
-// wear out, for tokens of a type: "default" is what a role gives that says
-// nothing, a service token.
+// appRoleMethod returns a method that logs in with AppRole and reusable secret IDs. A tokenType of
+// "default" yields service tokens.
 func (s *server) appRoleMethod(ctx context.Context, name, tokenType string, clients int) (load.Subject, error) {
 	bodies, err := s.createAppRole(ctx, name, map[string]any{"token_type": tokenType}, clients)
 	if err != nil {
@@ -25,7 +24,7 @@ func (s *server) appRoleMethod(ctx context.Context, name, tokenType string, clie
 	}}, nil
 }
 
-// createAppRole makes a role and gives each caller what it logs in with.
+// createAppRole creates an AppRole role and returns a login request body for each client.
 func (s *server) createAppRole(ctx context.Context, name string, settings map[string]any, clients int) ([]map[string]any, error) {
 	path := "auth/approle/role/" + name
 	if err := s.write(ctx, path, settings); err != nil {

@@ -18,8 +18,8 @@ import (
 	"funlab.casa/omen/bench/load"
 )
 
-// certMethod has the same callers log in with cert auth, each with a certificate of
-// its own, for tokens of a type; see approle.
+// certMethod returns a method that logs in with cert auth, using a separate certificate for each
+// client. tokenType has the same meaning as in appRoleMethod.
 func (s *server) certMethod(ctx context.Context, name, tokenType string, clients int) (load.Subject, error) {
 	ca, err := newCertificate("authority", nil)
 	if err != nil {
@@ -43,7 +43,8 @@ func (s *server) certMethod(ctx context.Context, name, tokenType string, clients
 	}}, nil
 }
 
-// newCertificate makes a certificate and its key: an authority, or by one a client.
+// newCertificate creates a key and a client certificate signed by issuer. If issuer is nil, it
+// creates a self-signed CA instead.
 func newCertificate(name string, issuer *tls.Certificate) (*tls.Certificate, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {

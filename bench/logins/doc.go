@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package logins measures logins through real OpenBao servers, one node and
-// three of a raft cluster, over TLS: the tpm method against a plugin that does
-// nothing (bench/null), and against AppRole and cert auth. A login of the tpm
-// method is counted whole, challenge and login.
+// Package logins measures login throughput over TLS on real OpenBao servers, with a single node or
+// a raft cluster of three. It compares the tpm method with a plugin that checks nothing
+// (bench/null), with AppRole and with cert auth. For the tpm method, the challenge and the login
+// together count as one login. Start reading at [MeasureSingleNode].
 //
-// The hosts are TPMs in software, whose answer costs the caller one signature, 36
-// µs. They sign as much for the plugin that does nothing, so that what the caller
-// spends is the same on both sides.
+// The hosts have in-memory TPMs, so a login costs the client one signature, about 36 µs. Clients
+// compute that signature for the null plugin too, which makes their own cost the same on both sides
+// of the comparison.
 package logins

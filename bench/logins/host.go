@@ -11,13 +11,12 @@ import (
 	"funlab.casa/omen/bench/load"
 )
 
-// role is the role of every method here.
+// role is the name of the auth role that the simulated hosts log in with.
 const role = "bench"
 
-// A fleet is a number of hosts with honest TPMs in software, whose endorsement
-// keys one vendor certifies.
+// A fleet is a set of well-behaved in-memory TPMs whose EKs are certified by one vendor.
 type fleet struct {
-	vendorPEM string // PEM
+	vendorPEM string // CA certificate of the TPM vendor
 	tpms      []*attacker.TPM
 }
 
@@ -37,15 +36,15 @@ func newFleet(hosts int) (*fleet, error) {
 	return f, nil
 }
 
-// loginResponse is what matters of the answer to a login.
+// loginResponse is the part of a login response that the benchmark needs.
 type loginResponse struct {
 	Auth struct {
 		Token string `json:"client_token"`
 	} `json:"auth"`
 }
 
-// challengeAndLogin is a login of the tpm method, or of the plugin that takes its
-// place: the caller does the same work for both. It gives the token.
+// challengeAndLogin logs in to the tpm method or the null plugin at mount, and returns the token.
+// The client does the same work for both.
 func challengeAndLogin(ctx context.Context, client *load.Caller, mount, audience string, tpm *attacker.TPM) (string, error) {
 	request, err := tpm.Request(role)
 	if err != nil {

@@ -11,26 +11,27 @@ import (
 	"funlab.casa/omen/bench/load"
 )
 
-// Options say how long to measure.
+// Options configures a measurement.
 type Options struct {
 	Plugins Plugins
-	Parent  string // directory for the servers' data; "" is the system's for temporary files
+	Parent  string // parent of the servers' data directories; "" for the default temporary directory
 	Rounds  int
 	Slice   time.Duration
-	// Report hears what was measured beside the figures: absolute rates.
+	// Logf receives details that are not part of the metrics, such as absolute rates.
 	Report func(format string, args ...any)
 }
 
-// Many is the number of callers of the figures named c16.
+// Concurrency is the number of clients for the metrics whose names end in c16.
 const Many = 16
 
-// Single measures on one node.
+// MeasureSingleNode compares the tpm method with the null plugin on a single node.
 func Single(ctx context.Context, o Options) (metrics map[string]float64, err error) {
 	return measure(ctx, o, 1, "single", false)
 }
 
-// Raft3 measures on the leader of three nodes, against AppRole and cert auth too,
-// counts what renewals write, and compares whole renewals with certificates.
+// MeasureRaftCluster compares the tpm method with the null plugin, AppRole and cert auth on the
+// leader of three nodes. It also counts the raft writes of logins, and compares complete renewals
+// that include signing certificates.
 func Raft3(ctx context.Context, o Options) (metrics map[string]float64, err error) {
 	return measure(ctx, o, 3, "raft3", true)
 }
@@ -65,7 +66,8 @@ func measure(ctx context.Context, o Options, nodes int, label string, extended b
 	return metrics, s.measureRenewals(ctx, o, hosts, metrics)
 }
 
-// tpmAndNullMethods enrols hosts, and returns their logins with the tpm method and with the null plugin.
+// tpmAndNullMethods enrols a fleet, and returns it with its login methods for the TPM plugin and
+// the null plugin, in that order.
 func (s *server) tpmAndNullMethods(ctx context.Context) (*fleet, []load.Subject, error) {
 	hosts, err := newFleet(Many)
 	if err != nil {
@@ -79,8 +81,8 @@ func (s *server) tpmAndNullMethods(ctx context.Context) (*fleet, []load.Subject,
 	return hosts, []load.Subject{tpm, null}, err
 }
 
-// builtinMethods are OpenBao's own methods, with the tokens they give by default and
-// with batch tokens.
+// builtinMethods returns OpenBao's AppRole and cert methods, each with default tokens and with
+// batch tokens.
 func (s *server) builtinMethods(ctx context.Context) (methods []load.Subject, err error) {
 	add := func(method load.Subject, addErr error) {
 		methods, err = append(methods, method), errors.Join(err, addErr)
@@ -92,7 +94,8 @@ func (s *server) builtinMethods(ctx context.Context) (methods []load.Subject, er
 	return methods, err
 }
 
-// compare adds login_over_<subject>_<where>_c<callers> for each but the first.
+// compare measures the first method against each of the others, and stores the ratios as
+// login_over_<method>_<label>_c<clients>.
 func (o Options) compare(ctx context.Context, label string, clients int, methods []load.Subject, metrics map[string]float64) error {
 	plan := load.Plan{Callers: clients, Rounds: o.Rounds, Slice: o.Slice}
 	rates, err := plan.Compare(ctx, methods)

@@ -20,8 +20,8 @@ import (
 	"funlab.casa/omen/internal/shared/joindoc"
 )
 
-// Planning compares what omen plan does for hosts that have all reported with reading their records,
-// and with omen status.
+// MeasurePlan times omen plan for a fleet of count hosts that have all sent a report. It compares
+// that time with reading the hosts' records, and with omen status.
 func Planning(ctx context.Context, o Options, count int) (metrics map[string]float64, err error) {
 	s, err := startServer(ctx, 1, o)
 	if err != nil {
@@ -49,8 +49,8 @@ func Planning(ctx context.Context, o Options, count int) (metrics map[string]flo
 	return map[string]float64{"plan_over_records": load.Ratio(plans, reads), "status_over_plan": load.Ratio(checks, plans)}, bao.Err()
 }
 
-// timeStatus returns the seconds that omen status takes. Every host must be healthy, because the
-// checks of a host end early after some findings.
+// timeStatus returns the duration of omen status in seconds. Every host must be healthy, because
+// some findings cut the checks of a host short.
 func timeStatus(bao *openbao.Client, fleet *file.Fleet) float64 {
 	start := time.Now()
 	result, err := health.Check(bao, health.Options{Now: start, File: fleet})
@@ -62,10 +62,11 @@ func timeStatus(bao *openbao.Client, fleet *file.Fleet) float64 {
 	return seconds
 }
 
-// pkiMount is the PKI mount of the fleet.
+// pkiMount is the path of the fleet's PKI mount.
 const pkiMount = "pki_int"
 
-// setUpReportedFleet makes a fleet whose hosts have a certificate each, and have reported it.
+// setUpReportedFleet applies a fleet of count hosts. It issues one certificate for each host and
+// stores the host's report of that certificate.
 func (s *server) setUpReportedFleet(ctx context.Context, count int) (bao *openbao.Client, rollout admin.Rollout, err error) {
 	bao, digest, err := s.initAsOperator(ctx)
 	if err != nil {
@@ -87,14 +88,16 @@ func (s *server) setUpReportedFleet(ctx context.Context, count int) (bao *openba
 		serial, _ := bao.Make(openbao.Write(pkiMount+"/issue/"+h.Name+".nginx", openbao.Fields{"common_name": h.Programs[0].Names[0]}))["serial_number"].(string)
 		hostReport := newReport(digest, serial)
 		hostReport.Roots = roots
-		bao.Make(openbao.Write("identity/entity-alias", openbao.Fields{"name": h.TPM, "mount_accessor": bao.Accessor})) // as a login does
+		// A real login would create this alias.
+		bao.Make(openbao.Write("identity/entity-alias", openbao.Fields{"name": h.TPM, "mount_accessor": bao.Accessor}))
 		bao.Make(openbao.Write(report.Path(bao.Auth, h.Name), openbao.Fields{"version": hostReport.Version, "join_document": digest, "certificates": hostReport.Certificates, "roots": hostReport.Roots}))
 		return true
 	})
 	return bao, rollout, bao.Err()
 }
 
-// initAsOperator connects as omen does, and stores what omen init would. It returns the document's digest.
+// initAsOperator connects like omen and writes the configuration that omen init would write. It
+// returns the client and the digest of the join document.
 func (s *server) initAsOperator(ctx context.Context) (*openbao.Client, string, error) {
 	ca, err := os.ReadFile(s.cluster.CAFile)
 	if err != nil {

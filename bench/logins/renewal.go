@@ -15,13 +15,13 @@ import (
 	"funlab.casa/omen/bench/load"
 )
 
-// certsPerRenewal is how many certificates a renewal gets: a host of Keylime has a server's
-// and a client's.
+// certsPerRenewal is the number of certificates in one renewal. A Keylime host has a server
+// certificate and a client certificate.
 const certsPerRenewal = 2
 
-// measureRenewals compares whole renewals with AppRole and pki/issue, both with AppRole's default service
-// tokens and with batch tokens. It measures once with stored certificates on the leader, and once
-// with no_store and callers spread over the nodes.
+// measureRenewals compares complete renewals against AppRole plus pki/issue, both with AppRole's
+// default service tokens and with batch tokens. It measures once with stored certificates on the
+// leader, and once with no_store and clients spread over the nodes.
 func (s *server) measureRenewals(ctx context.Context, o Options, f *fleet, metrics map[string]float64) error {
 	if err := s.setUpPKI(ctx, f); err != nil {
 		return err
@@ -62,8 +62,8 @@ func (s *server) measureRenewals(ctx context.Context, o Options, f *fleet, metri
 	return nil
 }
 
-// setUpPKI makes a CA with a role that stores certificates and one that does not, and
-// lets each host use them.
+// setUpPKI creates a CA with one role that stores certificates and one that does not, and writes a
+// policy that allows each host to use them.
 func (s *server) setUpPKI(ctx context.Context, f *fleet) error {
 	storedRole := map[string]any{"allow_any_name": true, "key_type": "ec", "key_bits": 256, "ttl": "24h"}
 	noStoreRole := map[string]any{"no_store": true}
@@ -95,7 +95,7 @@ func (s *server) setUpPKI(ctx context.Context, f *fleet) error {
 
 func hostPolicy(i int) string { return fmt.Sprintf("omen-host-bench-%04d", i) }
 
-// newClients are as many as there are hosts, spread over the nodes.
+// newClients returns one client per host, distributed round-robin over nodes.
 func (s *server) newClients(nodes []string) []*load.Caller {
 	clients := make([]*load.Caller, Many)
 	for i := range clients {
@@ -104,9 +104,9 @@ func (s *server) newClients(nodes []string) []*load.Caller {
 	return clients
 }
 
-// signRenewalMethod are renewals as omen-agent makes them: it proves itself and has the keys signed
-// that it made. It makes them beforehand: that is work of the host, which here would take
-// the servers' processor time.
+// signRenewalMethod returns a method that renews like omen-agent: it logs in with the TPM and sends
+// its own CSRs to pki/sign. The CSRs are created in advance, because generating keys is the host's
+// work and would take CPU time from the servers here.
 func (s *server) signRenewalMethod(method, role string, nodes []string, f *fleet) (load.Subject, error) {
 	clients, audience := s.newClients(nodes), s.leader.Address+"||auth/"+method
 	var csrs [certsPerRenewal]string
@@ -139,7 +139,7 @@ func newCSR() (string, error) {
 	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: der})), err
 }
 
-// issueRenewalMethod are renewals with AppRole and pki/issue.
+// issueRenewalMethod returns a method that renews with an AppRole login and pki/issue.
 func (s *server) issueRenewalMethod(ctx context.Context, name, tokenType, role string, nodes []string) (load.Subject, error) {
 	settings := map[string]any{"token_policies": hostPolicy(0), "token_type": tokenType}
 	bodies, err := s.createAppRole(ctx, name+"-"+role, settings, Many)

@@ -16,10 +16,11 @@ import (
 	"funlab.casa/omen/bench/load"
 )
 
-// reportConnections is how many connections reports come by.
+// reportConnections is the number of connections over which reports are sent.
 const reportConnections = 64
 
-// Reports compares logins with those of the null plugin while the reports of so many hosts arrive.
+// MeasureWithReports compares the tpm method with the null plugin while count hosts send their
+// reports.
 func Reports(ctx context.Context, o Options, count int) (metrics map[string]float64, err error) {
 	s, err := startServer(ctx, 1, o)
 	if err != nil {
@@ -47,7 +48,7 @@ func Reports(ctx context.Context, o Options, count int) (metrics map[string]floa
 	return metrics, err
 }
 
-// sendReports sends one report for each imported host, evenly over a time.
+// sendReports sends one report for each imported host, spread evenly over duration.
 func (s *server) sendReports(ctx context.Context, count int, duration time.Duration) error {
 	admin, err := s.leader.Admin()
 	if err != nil {

@@ -19,14 +19,14 @@ import (
 	"funlab.casa/omen/bench/load"
 )
 
-// Sizes are the fleets of [Scale]: numbers of hosts.
+// FleetSizes lists the numbers of hosts for [MeasureScale].
 var Sizes = []int{1000, 10_000, 100_000}
 
-// importBatchSize is how many hosts one request lists.
+// importBatchSize is the number of hosts in one import request.
 const importBatchSize = 1000
 
-// Scale measures what a mount costs with so many hosts, on one node, one size after the
-// other on the same mount. Its figures are named scale_<hosts>_<what>.
+// MeasureScale grows one mount on a single node to each of the given sizes, and measures latency,
+// memory and storage at each size. The metrics are named scale_<hosts>_<suffix>.
 func Scale(ctx context.Context, o Options, sizes []int) (metrics map[string]float64, err error) {
 	s, err := startServer(ctx, 1, o)
 	if err != nil {
@@ -66,8 +66,8 @@ func Scale(ctx context.Context, o Options, sizes []int) (metrics map[string]floa
 
 func milliseconds(d time.Duration) float64 { return float64(d.Microseconds()) / 1000 }
 
-// importDuringLogins lists hosts number from to to, while one that is a host already logs in all
-// the time. longest is what its slowest login took.
+// importDuringLogins imports the hosts numbered [from, to) while an enrolled host logs in
+// continuously. It returns the duration of the import and of the slowest login.
 func (s *server) importDuringLogins(ctx context.Context, host load.Subject, from, to int) (elapsed, slowestLogin time.Duration, err error) {
 	loginCtx, stop := context.WithCancel(ctx)
 	var wg sync.WaitGroup
@@ -102,7 +102,8 @@ func (s *server) importHosts(ctx context.Context, from, to int) error {
 	return s.write(ctx, "auth/tpm/inventory", map[string]any{"hosts": string(data)})
 }
 
-// measureMount measures a mount as it is.
+// measureMount measures listing, login latency, sizes and restart time with the hosts imported so
+// far.
 func (s *server) measureMount(ctx context.Context, host load.Subject, record func(string, float64)) error {
 	admin, err := s.leader.Admin()
 	if err != nil {
@@ -134,7 +135,8 @@ func (s *server) measureMount(ctx context.Context, host load.Subject, record fun
 	if err := errors.Join(s.leader.Stop(), s.leader.Start(ctx)); err != nil {
 		return err
 	}
-	for host.Login(ctx, 0) != nil { // until it is the leader, and has its plugin
+	// Logins fail until the node is the leader again and has started the plugin.
+	for host.Login(ctx, 0) != nil {
 		if err := sleep(ctx, 50*time.Millisecond); err != nil {
 			return err
 		}
@@ -143,7 +145,7 @@ func (s *server) measureMount(ctx context.Context, host load.Subject, record fun
 	return nil
 }
 
-// readDetailedList reads the detailed list to its end.
+// readDetailedList reads all pages of the detailed host list.
 func readDetailedList(ctx context.Context, admin *api.Client) error {
 	for after := ""; ; {
 		page, err := admin.Logical().ReadWithDataWithContext(ctx, "auth/tpm/hosts/detailed", map[string][]string{"list": {"true"}, "after": {after}})
@@ -158,7 +160,7 @@ func readDetailedList(ctx context.Context, admin *api.Client) error {
 	}
 }
 
-// measureSizes are those of the plugin's memory, the storage and a snapshot of it, in MiB.
+// measureSizes records the size of the plugin's memory, the storage and a raft snapshot, in MiB.
 func (s *server) measureSizes(ctx context.Context, admin *api.Client, record func(string, float64)) error {
 	plugins, err := s.leader.Plugins()
 	if err != nil {
@@ -196,7 +198,7 @@ func (s *server) measureSizes(ctx context.Context, admin *api.Client, record fun
 
 func mebibytes(n uint64) float64 { return float64(n) / (1 << 20) }
 
-// countingWriter is a writer that counts.
+// countingWriter counts the bytes written to it and discards them.
 type countingWriter uint64
 
 func (c *countingWriter) Write(b []byte) (int, error) {

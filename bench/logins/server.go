@@ -11,13 +11,13 @@ import (
 	"funlab.casa/omen/internal/testutil/baotest"
 )
 
-// Plugins are the binaries that the servers run.
+// Plugins holds the paths of the plugin binaries that the servers run.
 type Plugins struct {
 	TPM, Null  string
-	TPMVersion string // the version that TPM reports
+	TPMVersion string // version that the TPM plugin reports
 }
 
-// A server is a cluster with every auth method that is compared.
+// A server is an OpenBao cluster on which all of the compared auth methods are enabled.
 type server struct {
 	cluster *baotest.Cluster
 	leader  *baotest.Node
@@ -61,5 +61,5 @@ func (s *server) write(ctx context.Context, path string, data map[string]any) er
 	return err
 }
 
-// Close ends the servers.
+// Close stops the cluster.
 func (s *server) Close() error { return s.cluster.Close() }

@@ -9,8 +9,8 @@ import (
 	"funlab.casa/omen/bench/load"
 )
 
-// tpmMethod enrols the fleet and has each host log in once, which pins its key: from
-// then on a login is a renewal.
+// tpmMethod enrols the fleet and returns its login method for the TPM plugin. It logs each host in
+// once to pin its AK, so the measured logins are those of known hosts.
 func (s *server) tpmMethod(ctx context.Context, f *fleet) (load.Subject, error) {
 	audience := s.leader.Address + "||auth/tpm"
 	writes := []struct {
@@ -45,7 +45,8 @@ func (s *server) tpmMethod(ctx context.Context, f *fleet) (load.Subject, error) 
 	return method, nil
 }
 
-// newHostMethod are the fleet as callers of a method, each with its own connection.
+// newHostMethod returns a method that logs the fleet's hosts in to a plugin, each over its own
+// connection.
 func (s *server) newHostMethod(method, audience string, f *fleet) load.Subject {
 	clients := make([]*load.Caller, len(f.tpms))
 	for i := range clients {
@@ -57,8 +58,8 @@ func (s *server) newHostMethod(method, audience string, f *fleet) load.Subject {
 	}}
 }
 
-// nullMethod are the same hosts as callers of the plugin that does nothing, once it is
-// sure that its bodies have the size of the tpm method's.
+// nullMethod returns the fleet's login method for the null plugin. It fails unless the null
+// plugin's request and response bodies are about as large as those of the tpm method.
 func (s *server) nullMethod(ctx context.Context, f *fleet) (load.Subject, error) {
 	audience := s.leader.Address + "||auth/"
 	tpmTraffic, err := s.measureTraffic(ctx, "tpm", audience+"tpm", f)
@@ -75,7 +76,7 @@ func (s *server) nullMethod(ctx context.Context, f *fleet) (load.Subject, error)
 	return s.newHostMethod("null", audience+"null", f), nil
 }
 
-// measureTraffic is the size of one login's bodies.
+// measureTraffic returns the size of the request and response bodies of one login.
 func (s *server) measureTraffic(ctx context.Context, method, audience string, f *fleet) (load.Traffic, error) {
 	client := load.NewCaller(s.leader.Address, s.roots, nil)
 	defer client.Close()
@@ -83,5 +84,5 @@ func (s *server) measureTraffic(ctx context.Context, method, audience string, f 
 	return client.Traffic(), err
 }
 
-// withinFivePercent reports whether two sizes differ by less than a twentieth.
+// withinFivePercent reports whether b differs from a by less than 5%.
 func withinFivePercent(a, b int) bool { return 20*max(a-b, b-a) < a }

@@ -14,11 +14,11 @@ import (
 	"funlab.casa/omen/bench/load"
 )
 
-// countedLogins is how many logins are counted for raft_writes_per_login.
+// countedLogins is the number of logins over which raft_writes_per_login is measured.
 const countedLogins = 1000
 
-// writeCounts is what a leader has written: all of it, and what of it was the bulk of
-// last-seen times, which the plugin counts itself.
+// writeCounts holds the leader's total number of raft writes, and how many of them were batches of
+// last-seen times. The plugin counts those batches itself.
 type writeCounts struct{ applied, lastSeen float64 }
 
 func (s *server) readWriteCounts(ctx context.Context) (counts writeCounts, err error) {
@@ -38,7 +38,8 @@ func (s *server) readWriteCounts(ctx context.Context) (counts writeCounts, err e
 	if !ok {
 		return counts, fmt.Errorf("auth/tpm/statistics has no last_seen_writes: %v", statistics.Data)
 	}
-	if applied == 0 { // enrolment wrote
+	// Enrolment has caused writes, so a count of zero means that the counter is broken.
+	if applied == 0 {
 		return counts, errors.New("the leader counts no raft writes")
 	}
 	counts.applied = float64(applied)
@@ -46,7 +47,7 @@ func (s *server) readWriteCounts(ctx context.Context) (counts writeCounts, err e
 	return counts, err
 }
 
-// countWritesDuring is what was written while do ran.
+// countWritesDuring runs fn, and returns the writes that happened meanwhile and the duration of fn.
 func (s *server) countWritesDuring(ctx context.Context, fn func() error) (counts writeCounts, elapsed time.Duration, err error) {
 	before, err := s.readWriteCounts(ctx)
 	if err != nil {
@@ -61,8 +62,8 @@ func (s *server) countWritesDuring(ctx context.Context, fn func() error) (counts
 	return writeCounts{after.applied - before.applied, after.lastSeen - before.lastSeen}, elapsed, err
 }
 
-// measureRaftWrites counts the raft writes of renewals, less those of an idle span of the
-// same length and the bulk writes of last-seen times.
+// measureRaftWrites counts the raft writes per login of a known host. It subtracts the batched
+// writes of last-seen times, and the writes of an idle period of the same length.
 func (s *server) measureRaftWrites(ctx context.Context, tpm load.Subject, o Options, metrics map[string]float64) error {
 	busy, elapsed, err := s.countWritesDuring(ctx, func() error { return runCountedLogins(ctx, tpm) })
 	if err != nil {

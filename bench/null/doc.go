@@ -4,5 +4,5 @@
 // login in OpenBao without the TPM auth method's own work. It is served by the same code as that
 // method, handles the same operations, and returns responses and batch tokens of the same size.
 //
-// It gives a token to every caller, so it must run only in the benchmark's servers on 127.0.0.1.
+// It issues a token to every client, so it must run only in the benchmark's servers on 127.0.0.1.
 package main

@@ -54,21 +54,22 @@ func forwardedOperation(callback framework.OperationFunc) *framework.PathOperati
 	}
 }
 
-// challengeSize is the length of a sealed challenge of the tpm method in base64.
+// challengeSize is the base64 length of the tpm method's sealed challenge.
 const challengeSize = 492
 
-// handleChallenge answers as the tpm method answers a known host.
+// handleChallenge returns a response shaped like the tpm method's challenge for a known host.
 func handleChallenge(_ context.Context, req *logical.Request, _ *framework.FieldData) (*logical.Response, error) {
 	akPublic, _ := req.Data["ak_public"].(string)
 	return &logical.Response{Data: map[string]any{
 		"challenge":     (callerID(akPublic) + strings.Repeat("c", challengeSize))[:challengeSize],
 		"kind":          "known",
-		"nonce":         strings.Repeat("n", 43) + "=", // 32 bytes
+		"nonce":         strings.Repeat("n", 43) + "=", // base64 length of a 32-byte nonce
 		"pcr_selection": map[string]any{"bank": "sha256", "pcrs": []any{0, 1, 2, 3, 4, 5, 6, 7}},
 	}}, nil
 }
 
-// handleLogin gives every caller a token, as the tpm method's in size and kind.
+// handleLogin issues a token to any client. The token has the same type and size as the tpm
+// method's.
 func handleLogin(_ context.Context, req *logical.Request, _ *framework.FieldData) (*logical.Response, error) {
 	return &logical.Response{Auth: &logical.Auth{
 		DisplayName: "bench-0000",
@@ -87,10 +88,11 @@ func handleAliasLookahead(_ context.Context, req *logical.Request, _ *framework.
 	return &logical.Response{Auth: &logical.Auth{Alias: &logical.Alias{Name: aliasName(req)}}}, nil
 }
 
-// callerID tells callers apart: the end of an attestation key's point, in base64.
+// callerID returns a string that is unique to a client: the last 64 base64 characters of its AK,
+// which are part of the EC point.
 func callerID(akPublic string) string { return akPublic[max(0, len(akPublic)-64):] }
 
-// aliasName is the caller's, as long as a TPM ID.
+// aliasName returns an identity alias that is unique to the client and as long as a TPM ID.
 func aliasName(req *logical.Request) string {
 	challenge, _ := req.Data["challenge"].(string)
 	return "sha256-" + challenge[:min(64, len(challenge))]

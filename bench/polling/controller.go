@@ -15,11 +15,11 @@ import (
 // pollTimeout bounds the wait for one poll, which may add every agent.
 const pollTimeout = 10 * time.Minute
 
-// A controller is a running omen-agent run, whose debug log reports each poll.
+// A controller is a running omen-agent run process whose debug log records each poll of Keylime.
 type controller struct {
 	host     *testnet.Host
 	process  *testnet.Process
-	consumed int // polls that nextPoll has returned
+	consumed int // number of polls that nextPoll has returned
 }
 
 // A poll is the controller's log record of one poll.
@@ -45,7 +45,7 @@ func startController(h *testnet.Host, interval time.Duration) (*controller, erro
 	return &controller{host: h, process: process}, nil
 }
 
-// nextPoll waits for the first poll that it has not returned yet.
+// nextPoll returns the next poll in the log, waiting for it if necessary.
 func (c *controller) nextPoll(ctx context.Context) (poll, error) {
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()

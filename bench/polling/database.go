@@ -39,7 +39,7 @@ func (f *fleet) execute(ctx context.Context, database, statement string) (int, e
 	return strconv.Atoi(strings.TrimSpace(result.Stdout))
 }
 
-// register gives each TPM an activated registration.
+// register inserts an activated registration for each TPM into the registrar's database.
 func (f *fleet) register(ctx context.Context) error {
 	encode := base64.StdEncoding.EncodeToString
 	var rows []string

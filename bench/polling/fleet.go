@@ -144,8 +144,8 @@ func (f *fleet) logIn(ctx context.Context) error {
 	return nil
 }
 
-// attestAll lets the controller add every agent to the verifier, and then marks the agents as
-// passing. It returns the seconds of the polls that added agents.
+// attestAll waits until the controller has added every agent to the verifier, and marks the agents
+// as passing. It returns the total duration of those polls in seconds.
 func (f *fleet) attestAll(ctx context.Context) (seconds float64, err error) {
 	c, err := startController(f.spire, time.Second)
 	if err != nil {
@@ -168,7 +168,8 @@ func (f *fleet) attestAll(ctx context.Context) (seconds float64, err error) {
 			return 0, fmt.Errorf("the controller has added only %d agents: %w", added, f.checkAttested(ctx))
 		}
 	}
-	for range 2 { // the first of these polls may have begun before the last agent was marked
+	// Wait for two polls, because the first may have started before the last agent was marked.
+	for range 2 {
 		if _, err := c.nextPoll(ctx); err != nil {
 			return 0, err
 		}
@@ -179,7 +180,7 @@ func (f *fleet) attestAll(ctx context.Context) (seconds float64, err error) {
 	return seconds, c.process.Stop(time.Minute)
 }
 
-// checkAttested returns an error unless omen hosts shows every host but spire as attested.
+// checkAttested returns an error unless omen hosts shows every host except spire as attested.
 func (f *fleet) checkAttested(ctx context.Context) error {
 	output, err := f.run(ctx, "omen hosts --output json")
 	if err != nil {

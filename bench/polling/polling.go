@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package polling compares a poll of omen-agent's Keylime controller with the verifier's own list
-// of its agents.
+// Package polling compares the duration of a poll by omen-agent's Keylime controller with the time
+// that the verifier needs to list its agents. Start reading at [Measure].
 //
 // OpenBao, the verifier, the registrar and omen-agent are real. The hosts are software TPMs that
 // log in to OpenBao once. Their agents are in push mode, so the verifier never contacts them.
@@ -24,12 +24,12 @@ import (
 
 const (
 	pairs = 7
-	// pollInterval leaves time for a list between two polls.
+	// pollInterval is long enough to download the verifier's list between two polls.
 	pollInterval = 15 * time.Second
 )
 
-// Measure sets up a fleet with this many agents, and returns the figures. A new OpenBao must be
-// running in the world.
+// Measure sets up a fleet with the given number of agents, and returns the metrics. An OpenBao that
+// has not been set up for Omen yet must be running in w.
 func Measure(ctx context.Context, w *testnet.World, agents int) (map[string]float64, error) {
 	f, err := newFleet(ctx, w, agents)
 	if err != nil {
@@ -65,8 +65,8 @@ func Measure(ctx context.Context, w *testnet.World, agents int) (map[string]floa
 	}, nil
 }
 
-// timePairs alternates between a list and a poll, and returns the seconds of each. It drops a
-// pair that overlaps, because the two would slow each other down.
+// timePairs alternates between downloading the verifier's list and waiting for a poll, and returns
+// their durations in seconds. It discards pairs that overlap, because the two slow each other down.
 func (f *fleet) timePairs(ctx context.Context, c *controller) (polls, lists []float64, err error) {
 	for range 2 * pairs {
 		list, err := f.timeList(ctx)

@@ -10,17 +10,16 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// A Creation is the TPM's word on how the attestation key was made, by that key
-// itself (TPM2_CertifyCreation). Omen does not need it, for it rebuilds the key
-// from its own template; go-attestation asks for it.
+// A Creation is the result of TPM2_CertifyCreation, in which the AK certifies its own creation
+// data. go-attestation requires it. Omen does not, because it reconstructs the AK's public area
+// from its own template.
 type Creation struct {
 	Data        []byte // TPMS_CREATION_DATA
 	Attestation []byte // TPMS_ATTEST
 	Signature   []byte // TPMT_SIGNATURE
 }
 
-// Creation makes the attestation key again, which gives the same key, and has
-// its making certified.
+// CertifyCreation recreates the AK, which yields the same primary key, and certifies its creation.
 func (m *Machine) Creation() (c *Creation, err error) {
 	ak, err := tpm2.CreatePrimary{
 		PrimaryHandle: tpm2.TPMRHEndorsement,

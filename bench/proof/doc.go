@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package proof makes one host's proof of its TPM with a real swtpm that has
-// booted with a real event log, so that quote, PCR values and log fit together.
-// It is the one input that every verifier in this module is measured with.
+// Package proof creates the TPM proof that all verifiers in this module are benchmarked with. It
+// replays a real event log into swtpm, so that the quote, the PCR values and the log are
+// consistent. Start reading at [Boot].
 //
-// The server's part of the conversation is played here, by the library itself:
-// no server runs, and nothing is decided about the proof.
+// No server runs. The package creates the challenge itself with Omen's verification library, and
+// does not verify the resulting login.
 package proof

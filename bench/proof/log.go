@@ -11,8 +11,8 @@ import (
 	"path/filepath"
 )
 
-// ubuntu is a real event log of 45 kB with 116 events: firmware, shim, GRUB and
-// kernel of an Ubuntu 24.04.
+// The location of a real Ubuntu 24.04 event log. It has 116 events in 45 kB, and covers firmware,
+// shim, GRUB and kernel.
 const (
 	ubuntuModule = "github.com/google/go-eventlog@v0.0.2"
 	ubuntuFile   = "testdata/eventlogs/tpm/ubuntu-2404-amd-sevsnp.bin"
@@ -21,7 +21,8 @@ const (
 // UbuntuLog reads a real event log from the Go module cache.
 func UbuntuLog(ctx context.Context) ([]byte, error) {
 	cmd := exec.CommandContext(ctx, "go", "mod", "download", "-json", ubuntuModule)
-	cmd.Dir = os.TempDir() // no module: the log is not among what is linked
+	// Run outside the module, because the log is not a build dependency.
+	cmd.Dir = os.TempDir()
 	output, err := cmd.Output()
 	if err != nil {
 		return nil, fmt.Errorf("download %s: %w: %s", ubuntuModule, err, output)

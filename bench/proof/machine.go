@@ -13,19 +13,19 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// Audience is the server for which every proof here is made.
+// Audience identifies the server that the proofs are addressed to.
 const Audience = "https://bao.example.org:8200||auth/tpm"
 
-// A Machine is a host with a TPM of its own vendor, booted with a given log.
+// A Machine is a host with a software TPM that has booted with a given event log.
 type Machine struct {
-	Root, Issuer *x509.Certificate // the vendor's
-	Log          []byte            // the event log, as firmware gives it
+	Root, Issuer *x509.Certificate // CA certificates of the TPM's vendor
+	Log          []byte            // raw event log, as the firmware provides it
 
 	tpm *tpmsim.TPM
 	dir string
 }
 
-// Boot makes a TPM and boots it with the event log: each event is extended.
+// Boot manufactures a TPM under a new vendor CA, and extends its PCRs with each event of log.
 func Boot(log []byte) (m *Machine, err error) {
 	dir, err := os.MkdirTemp("", "proof")
 	if err != nil {
@@ -54,7 +54,7 @@ func Boot(log []byte) (m *Machine, err error) {
 
 func (m *Machine) logFile() string { return filepath.Join(m.dir, "log") }
 
-// Close switches the TPM off and removes it.
+// Close stops the TPM and removes its state.
 func (m *Machine) Close() error {
 	var stopErr error
 	if m.tpm != nil {
@@ -63,7 +63,7 @@ func (m *Machine) Close() error {
 	return errors.Join(stopErr, os.RemoveAll(m.dir))
 }
 
-// openProver is the agent's own prover, on this machine.
+// openProver opens the agent's prover on this machine's TPM.
 func (m *Machine) openProver(ctx context.Context) (*host.Prover, error) {
 	return host.Open(ctx, host.Config{Device: m.tpm.Device(), EK: "rsa2048", EventLog: m.logFile()})
 }

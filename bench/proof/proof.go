@@ -18,21 +18,19 @@ import (
 	"funlab.casa/omen/attest/verify"
 )
 
-// A Proof is one login: what the host said, and what the server remembers of its
-// challenge.
+// A Proof holds one login: the host's two requests, and the server's state of the challenge.
 type Proof struct {
 	Request   attest.ChallengeRequest
 	Challenge verify.Challenge
 	Login     attest.LoginRequest
-	Roots     *verify.Roots // the vendor's, as an operator configures them
+	Roots     *verify.Roots // vendor CAs, as an operator would configure them
 }
 
-// pcrSelection is what the quotes are over: the PCRs of firmware, boot loader and
-// kernel.
+// pcrSelection lists the quoted PCRs, which cover firmware, boot loader and kernel.
 var pcrSelection = attest.Selection{Bank: "sha256", PCRs: []int{0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15}}
 
-// First is a host's first login: the EK is activated, and PCR values and event
-// log travel with the quote.
+// FirstLogin returns the proof of a host's first login. It uses credential activation with the EK,
+// and sends the PCR values and the event log with the quote.
 func (m *Machine) First(ctx context.Context) (*Proof, error) {
 	p, err := m.prove(ctx, attest.KindActivate)
 	if err != nil {
@@ -49,7 +47,7 @@ func (m *Machine) First(ctx context.Context) (*Proof, error) {
 	return p, nil
 }
 
-// Renewal is a login of a host that is known: a quote and nothing else.
+// Renewal returns the proof of a known host's login, which contains only a quote.
 func (m *Machine) Renewal(ctx context.Context) (*Proof, error) {
 	return m.prove(ctx, attest.KindKnown)
 }
@@ -77,7 +75,8 @@ func (m *Machine) prove(ctx context.Context, kind attest.Kind) (p *Proof, err er
 	return p, nil
 }
 
-// issueChallenge is the server's part.
+// issueChallenge creates the challenge that the server would send, and stores the server's state in
+// p.
 func (p *Proof) issueChallenge(m *Machine, kind attest.Kind) (*attest.Challenge, error) {
 	var err error
 	if p.Roots, err = m.vendorRoots(); err != nil {
@@ -103,7 +102,7 @@ func (p *Proof) issueChallenge(m *Machine, kind attest.Kind) (*attest.Challenge,
 	return c, err
 }
 
-// vendorRoots are the vendor's, for emulated TPMs.
+// vendorRoots returns the vendor's CAs as roots for virtual TPMs.
 func (m *Machine) vendorRoots() (*verify.Roots, error) {
 	return verify.ParseRoots(map[attest.EKClass][]byte{attest.ClassVirtual: encodePEM(m.Root.Raw)}, encodePEM(m.Issuer.Raw))
 }

@@ -15,11 +15,12 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// TraceCommand is the argument with which the benchmark must call [TraceThisHost].
+// TraceCommand is the subcommand for which the benchmark's main function must call [TraceThisHost].
 const TraceCommand = "trace-agent"
 
-// TraceAgent has the host of OpenBao join the fleet, and records the requests of its agent: first
-// without secrets, then with a secret. The world must have a running OpenBao that is not set up yet.
+// TraceAgent joins the host that runs OpenBao to the fleet, and records the requests of its agent:
+// first without secrets, then with a secret. An OpenBao that has not been set up for Omen yet must
+// be running in w.
 func TraceAgent(ctx context.Context, w *testnet.World) (Trace, error) {
 	host := w.Bao.Host
 	operator, err := w.NewOperator(ctx)
@@ -64,8 +65,8 @@ func TraceAgent(ctx context.Context, w *testnet.World) (Trace, error) {
 	return trace, nil
 }
 
-// TraceThisHost prints the Trace of one check-in and one renewal. It calls the agent as omen-agent run
-// does, which would wait for more than half an hour between two check-ins.
+// TraceThisHost prints the Trace of one check-in and one renewal. It calls the agent's methods
+// directly, because omen-agent run would wait for more than half an hour between two check-ins.
 func TraceThisHost(ctx context.Context, version string, out io.Writer) error {
 	settings, err := config.Load(testnet.AgentConfig)
 	if err != nil {
@@ -77,7 +78,8 @@ func TraceThisHost(ctx context.Context, version string, out io.Writer) error {
 	}
 	a.Version = version
 	a.Lasting = true
-	// The first check-in of a process may fetch a new secret and send a new report.
+	// The first check-in of a process is not traced, because it may fetch a new secret and send a
+	// new report.
 	if err := a.CheckIn(ctx); err != nil {
 		return err
 	}

@@ -20,7 +20,7 @@ import (
 )
 
 const (
-	// profile is a built-in profile with one certificate, and no service that would have to run.
+	// profile is a built-in profile that has one certificate and needs no running service.
 	profile = "spire-client"
 
 	secretName  = "app"
@@ -35,10 +35,11 @@ const (
 type fleet struct {
 	cluster                     *baotest.Cluster
 	node                        *baotest.Node
-	withoutSecrets, withSecrets []*host // without and with secrets
+	withoutSecrets, withSecrets []*host
 }
 
-// enrol sets up the node with the code of omen init and omen apply, and has each host renew once.
+// enrol sets up the node with the code of omen init and omen apply, and runs one renewal for each
+// host.
 func (f *fleet) enrol(ctx context.Context, o Options) error {
 	vendor, err := attacker.NewVendor(attacker.P256)
 	if err != nil {
@@ -132,9 +133,10 @@ func (f *fleet) fleetFile(hosts []*host) (*fleetfile.Fleet, error) {
 	return fleetfile.Parse("fleet.toml", []byte(text.String()))
 }
 
-// emptyCaches restarts the node, and waits until the plugin runs. In a fleet of 100,000, a host's
-// records have left the caches of OpenBao and the plugin by its next check-in. A smaller fleet would
-// be served from those caches, so each measurement starts without them and uses each host only once.
+// emptyCaches restarts the node, and waits until the plugin is running. In a fleet of 100,000, a
+// host's records have been evicted from the caches of OpenBao and the plugin by its next check-in.
+// A smaller fleet would be served from those caches, so each measurement starts with cold caches
+// and uses each host only once.
 func (f *fleet) emptyCaches(ctx context.Context) error {
 	if err := f.node.Stop(); err != nil {
 		return err

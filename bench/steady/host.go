@@ -18,15 +18,15 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-// A host sends the requests of an agent that has one certificate, and perhaps one shared secret. Like
-// the agent, it opens a new TLS connection for each check-in and each renewal.
+// A host simulates an agent that has one certificate and, optionally, one shared secret. Like the
+// agent, it opens a new TLS connection for each check-in and each renewal.
 type host struct {
 	name       string
 	hasSecrets bool
 	tpm        *attacker.TPM
 	client     *bao.Client
 	csr        []byte
-	publicKey  []byte // of the CSR
+	publicKey  []byte // public key in csr
 	report     report.Report
 }
 
@@ -102,7 +102,8 @@ func formatSerial(certificate *x509.Certificate) string {
 	return strings.ReplaceAll(fmt.Sprintf("% x", certificate.SerialNumber.Bytes()), " ", ":")
 }
 
-// login sends the event log only if the server asks for it, which it does once per boot.
+// login logs the host in. It sends the event log only if the server requests it, which happens once
+// per boot.
 func (h *host) login(ctx context.Context, options attacker.Login) (*bao.Session, error) {
 	request, err := h.tpm.Request(loginRole)
 	if err != nil {
@@ -126,7 +127,7 @@ func (h *host) login(ctx context.Context, options attacker.Login) (*bao.Session,
 	return session, err
 }
 
-// readSecret looks for the host's own value, and then reads the shared value.
+// readSecret tries the host-specific path of the secret, and then reads the shared value.
 func (h *host) readSecret(ctx context.Context, session *bao.Session) error {
 	if !h.hasSecrets {
 		return nil

@@ -13,26 +13,28 @@ import (
 	"funlab.casa/omen/internal/testutil/baotest"
 )
 
-// targetFleet is the number of hosts without secrets that must take at most half of two cores.
+// targetFleet is the number of hosts without secrets that a two-core server must handle at no more
+// than half its capacity.
 const targetFleet = 100_000
 
 // Options configure a measurement.
 type Options struct {
 	Plugin  string // path of the plugin's binary
-	Version string // the version that the plugin reports
-	Parent  string // directory for the server's data; "" is the default temporary directory
-	Agent   Trace  // the result of TraceAgent
+	Version string // version that the plugin reports
+	Parent  string // parent of the server's data directory; "" for the default temporary directory
+	Agent   Trace  // requests of the real agent, from TraceAgent
 
 	// Hosts must be at least 2,700 for the paced run to include the plugin's write of last-seen
 	// times, which happens once a minute.
 	Hosts, HostsWithSecrets int
 	Rounds                  int
 
-	// Report receives details that are not figures.
+	// Logf receives details that are not part of the metrics.
 	Report func(format string, args ...any)
 }
 
-// Measure starts one OpenBao node, enrols the hosts, and returns the figures whose names begin with steady_.
+// Measure starts one OpenBao node, enrols the hosts, and returns the metrics whose names begin with
+// steady_.
 func Measure(ctx context.Context, o Options) (metrics map[string]float64, err error) {
 	c, err := baotest.Start(ctx, baotest.Config{Nodes: 1, Parent: o.Parent, LogLevel: "warn", Multiplier: 2, Plugins: []baotest.Plugin{
 		{Name: "tpm", Version: o.Version, Binary: o.Plugin},

@@ -18,7 +18,7 @@ import (
 // path, as in "check-in: read pki_int/ca_chain". Host names and serial numbers are placeholders.
 type Trace map[string]float64
 
-// The activities of a host. A host with secrets has the suffix withSecrets.
+// The activities that are traced. For a host with secrets, withSecrets is appended to the activity.
 const (
 	checkIn     = "check-in"
 	renewal     = "renewal"

@@ -22,20 +22,21 @@ const (
 // concurrency is the number of hosts that talk to the server at once while it is saturated.
 const concurrency = 16
 
-// A workload is the mix of check-ins and renewals of hosts with the same check-in interval. Either of
-// the two is called a visit.
+// A workload is the mix of check-ins and renewals of hosts with the same check-in interval. A
+// session is one check-in or one renewal.
 type workload struct {
 	fleet    *fleet
 	hosts    []*host
 	interval time.Duration
 }
 
-// sessionsPerSecond returns how many visits one host makes per second.
+// sessionsPerSecond returns the average rate of sessions of a single host.
 func (w workload) sessionsPerSecond() float64 {
 	return 1/w.interval.Seconds() + 1/renewalInterval.Seconds()
 }
 
-// runSession makes the i-th visit. Renewals are at least as frequent as in a real fleet.
+// runSession runs the i-th session of the workload on h. Renewals are at least as frequent as in a
+// real fleet.
 func (w workload) runSession(ctx context.Context, i int, h *host) error {
 	if i%int(renewalInterval/w.interval) == 0 {
 		return h.renew(ctx)
@@ -43,8 +44,8 @@ func (w workload) runSession(ctx context.Context, i int, h *host) error {
 	return h.checkIn(ctx)
 }
 
-// saturate has each host visit once, as fast as the server responds. It returns the size of the fleet
-// that would make visits at that rate.
+// saturate runs one session for each host, as fast as the server responds. It returns the size of
+// the fleet that would generate sessions at that rate.
 func (w workload) saturate(ctx context.Context, logf func(string, ...any)) (hosts float64, err error) {
 	elapsed, cpu, err := w.measure(ctx, func() error { return forEach(ctx, w.hosts, w.runSession) })
 	if err != nil {
@@ -57,8 +58,8 @@ func (w workload) saturate(ctx context.Context, logf func(string, ...any)) (host
 	return rate / w.sessionsPerSecond(), nil
 }
 
-// runPaced has each host visit once, at the rate of a fleet of the given size. It returns the number of
-// cores that OpenBao and the plugin used.
+// runPaced runs one session for each host, at the rate of a fleet of the given size. It returns the
+// number of cores that OpenBao and the plugin used.
 func (w workload) runPaced(ctx context.Context, fleetSize int) (cores float64, err error) {
 	spacing := time.Duration(float64(time.Second) / (float64(fleetSize) * w.sessionsPerSecond()))
 	duration := time.Duration(len(w.hosts)) * spacing
@@ -71,7 +72,7 @@ func (w workload) runPaced(ctx context.Context, fleetSize int) (cores float64, e
 			case <-ticker.C:
 				group.Go(func() error { return w.runSession(ctx, i, h) })
 			case <-ctx.Done():
-				_ = group.Wait() // its error is the context's cause
+				_ = group.Wait() // context.Cause returns the same error
 				return context.Cause(ctx)
 			}
 		}
@@ -81,7 +82,8 @@ func (w workload) runPaced(ctx context.Context, fleetSize int) (cores float64, e
 	return cpu.Seconds() / duration.Seconds(), err
 }
 
-// measure empties the caches, and returns the duration of run and the server's CPU time in it.
+// measure empties the caches and calls run. It returns the duration of run and the CPU time that
+// the server used meanwhile.
 func (w workload) measure(ctx context.Context, run func() error) (elapsed, cpu time.Duration, err error) {
 	if err := w.fleet.emptyCaches(ctx); err != nil {
 		return 0, 0, err

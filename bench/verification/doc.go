@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package verification measures what it costs to verify a proof, by itself:
-// Omen's verifier, those of go-attestation and go-tpm-tools on the same proof,
-// and one bare ECDSA verification. It counts the processor time of this process,
-// garbage collection included, in short slices taken in turn.
+// Package verification measures the CPU cost of verifying a TPM proof. It compares Omen's verifier
+// with go-attestation and go-tpm-tools on the same proof, and with a single ECDSA verification.
+// Start reading at [Measure].
 //
-// It starts no server and makes no network call.
+// It samples the CPU time of this process, including garbage collection, in short alternating
+// slices. The measurements involve no server and no network calls.
 package verification

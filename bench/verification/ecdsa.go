@@ -13,8 +13,8 @@ import (
 	"funlab.casa/omen/bench/proof"
 )
 
-// newECDSABaseline is one verification of the quote's signature with all else done
-// beforehand: no renewal can cost less.
+// newECDSABaseline returns a function that only verifies the quote's signature, with all parsing
+// and hashing done in advance. Its cost is the lower bound for verifying a renewal.
 func newECDSABaseline(p *proof.Proof) (func() error, error) {
 	signature, err := tpm2.Unmarshal[tpm2.TPMTSignature](p.Login.Signature)
 	if err != nil {

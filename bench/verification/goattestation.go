@@ -13,8 +13,8 @@ import (
 	"funlab.casa/omen/bench/proof"
 )
 
-// goAttestation verifies the same proof with go-attestation, by the functions
-// that its documentation names for each step.
+// goAttestation verifies a proof with go-attestation, using the functions that its documentation
+// recommends for each step.
 type goAttestation struct {
 	verifyOptions x509.VerifyOptions
 	ek            []byte

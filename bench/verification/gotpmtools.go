@@ -16,8 +16,8 @@ import (
 	"funlab.casa/omen/bench/proof"
 )
 
-// goTPMTools verifies the same proof with go-tpm-tools. The credential is made
-// by go-tpm's own function, on which that library stands: it has none itself.
+// goTPMTools verifies a proof with go-tpm-tools. That library cannot create an activation
+// credential, so the credential comes from go-tpm, on which it is built.
 type goTPMTools struct {
 	root, issuer *x509.Certificate
 	ek           []byte

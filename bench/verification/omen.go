@@ -17,10 +17,10 @@ import (
 
 var audiences = []string{proof.Audience}
 
-// omenFirstLogin is what Omen's server computes for a host's first login, from the
-// decoded messages on: EK chain, attestation key, credential, quote, PCR values,
-// event log, and the verdict of a policy that names PCR values, boot loader and
-// kernel.
+// omenFirstLogin does the server's work for a host's first login, starting from the decoded
+// requests. It parses the AK, verifies the EK chain, creates the credential, verifies the quote,
+// the PCR values and the event log, and evaluates a boot policy that pins PCR values, boot loader
+// and kernel.
 func omenFirstLogin(p *proof.Proof, policy *bootpolicy.Policy) error {
 	ak, err := attest.ParseAK(p.Request.AKPublic)
 	if err != nil {
@@ -49,7 +49,8 @@ func omenFirstLogin(p *proof.Proof, policy *bootpolicy.Policy) error {
 	return nil
 }
 
-// observeBoot is what the server learns of the boot.
+// observeBoot checks the event log against its quoted hash, and returns the boot state that the log
+// describes.
 func observeBoot(p *proof.Proof, quote *verify.Quote) (*bootpolicy.State, error) {
 	if sha256.Sum256(p.Login.EventLog) != [sha256.Size]byte(p.Login.EventLogHash) {
 		return nil, errors.New("the event log is not the quoted one")
@@ -57,7 +58,7 @@ func observeBoot(p *proof.Proof, quote *verify.Quote) (*bootpolicy.State, error)
 	return bootpolicy.Observe(p.Challenge.Selection, p.Login.PCRs, quote.PCRDigest, p.Login.EventLog)
 }
 
-// policyFor accepts this proof's boot and no other.
+// policyFor returns a boot policy that accepts only the boot in p.
 func policyFor(p *proof.Proof) (*bootpolicy.Policy, error) {
 	quote, err := verify.Login(&p.Login, p.Challenge, audiences)
 	if err != nil {
@@ -74,8 +75,9 @@ func policyFor(p *proof.Proof) (*bootpolicy.Policy, error) {
 	}, nil
 }
 
-// omenRenewal is what Omen's server computes for the login of a known host, from
-// the decoded messages on. The EK was judged before and is found by its hash.
+// omenRenewal does the server's work for the login of a known host, starting from the decoded
+// requests. It only hashes the EK certificate, because the server caches the result of verifying it
+// under that hash.
 func omenRenewal(p *proof.Proof) error {
 	hash := sha256.Sum256(p.Request.EKCertificate)
 	ak, err := attest.ParseAK(p.Request.AKPublic)
@@ -83,7 +85,8 @@ func omenRenewal(p *proof.Proof) error {
 		return err
 	}
 	challenge := p.Challenge
-	if challenge.AK, err = attest.AKFromPoint(ak.Point()); err != nil { // as the sealed challenge holds it
+	// The sealed challenge stores only the AK's point, so the server has to rebuild the key.
+	if challenge.AK, err = attest.AKFromPoint(ak.Point()); err != nil {
 		return err
 	}
 	_, err = verify.Login(&p.Login, challenge, audiences)

@@ -10,11 +10,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// sampleDuration is the processor time that one measurement of one side takes: short,
-// so that what else the machine does falls on both sides of a pair.
+// sampleDuration is the CPU time of one sample. It is short, so that other load on the machine
+// affects both samples of a pair equally.
 const sampleDuration = 40 * time.Millisecond
 
-// cpuTime is the processor time this process has used.
+// cpuTime returns the CPU time that this process has used.
 func cpuTime() time.Duration {
 	var t unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_PROCESS_CPUTIME_ID, &t); err != nil {
@@ -23,7 +23,8 @@ func cpuTime() time.Duration {
 	return time.Duration(t.Nano())
 }
 
-// cpuTimePerRun runs work for about a slice and returns the processor time of one run.
+// cpuTimePerRun calls work repeatedly for about sampleDuration, and returns the mean CPU time of
+// one call.
 func cpuTimePerRun(work func() error) (time.Duration, error) {
 	runs := 0
 	start := cpuTime()
@@ -38,7 +39,8 @@ func cpuTimePerRun(work func() error) (time.Duration, error) {
 	}
 }
 
-// medianCostRatio is the median over pairs of the cost of ours ÷ that of theirs.
+// medianCostRatio returns the median ratio of the CPU time of subject to that of baseline. It
+// alternates which of the two runs first.
 func medianCostRatio(pairs int, subject, baseline func() error) (float64, error) {
 	runtime.GC()
 	ratios := make([]float64, pairs)
@@ -64,7 +66,7 @@ func medianCostRatio(pairs int, subject, baseline func() error) (float64, error)
 	return ratios[pairs/2], nil
 }
 
-// bytesPerRun is how many bytes one run of work allocates.
+// bytesPerRun returns the mean number of bytes that one call of work allocates.
 func bytesPerRun(work func() error) (float64, error) {
 	const runs = 200
 	var before, after runtime.MemStats

@@ -11,7 +11,8 @@ import (
 	"funlab.casa/omen/bench/proof"
 )
 
-// Measure takes every figure of this package, each ratio from so many pairs.
+// Measure returns all metrics of this package. Each ratio is the median over the given number of
+// pairs.
 func Measure(ctx context.Context, pairs int) (metrics map[string]float64, err error) {
 	log, err := proof.UbuntuLog(ctx)
 	if err != nil {
@@ -60,8 +61,8 @@ func measureFirstLogin(ctx context.Context, m *proof.Machine, pairs int, metrics
 	return err
 }
 
-// quoteNonce is what the other verifiers take for the quote's nonce: our binding of
-// the whole login.
+// quoteNonce returns the nonce that the other verifiers must expect in the quote, which is Omen's
+// binding of the whole login.
 func quoteNonce(p *proof.Proof) []byte {
 	b := attest.Binding{
 		Kind: p.Challenge.Kind, Secret: p.Challenge.Secret,

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package markdown makes a manual page of one of the repository's pages, so that there
-// is one text and not two. Tables become lists: of each row the first cell is the term.
+// Package markdown converts a Markdown document to a manual page, so that both come from one
+// source. Start reading at [ToManPage].
 //
-// What it does not know how to say it refuses; it drops nothing but where links lead.
+// Tables become definition lists, with the first cell of each row as the term. Link targets are
+// dropped. Any other construct that cannot be converted is an error.
 package markdown

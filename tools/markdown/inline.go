@@ -9,7 +9,7 @@ import (
 	"github.com/yuin/goldmark/ast"
 )
 
-// inline is the text of a node, as roff in one line.
+// inline renders the inline children of node as a single line of roff.
 func (w *writer) inline(node ast.Node) string {
 	var out strings.Builder
 	for child := node.FirstChild(); child != nil; child = child.NextSibling() {
@@ -50,15 +50,15 @@ func (w *writer) codeSpan(n *ast.CodeSpan) string {
 	return out.String()
 }
 
-// unescapeMarkdown takes away the backslash before what would have a meaning.
+// unescapeMarkdown removes Markdown's backslash escapes.
 func unescapeMarkdown(s string) string {
 	return strings.NewReplacer(`\|`, "|", `\*`, "*", `\_`, "_", `\<`, "<", `\[`, "[", `\]`, "]", "\\`", "`").Replace(s)
 }
 
-// maxLineLength is how long lines of running text are, in bytes.
+// maxLineLength is the length in bytes at which wrap breaks lines.
 const maxLineLength = 78
 
-// wrap writes running text.
+// wrap writes s with lines wrapped at maxLineLength.
 func (w *writer) wrap(s string) {
 	line := ""
 	for _, word := range strings.Fields(s) {
@@ -78,7 +78,7 @@ func (w *writer) textLine(line string) {
 	w.line("%s", line)
 }
 
-// escapeRoff is text with what roff would take for its own.
+// escapeRoff escapes the characters that roff would interpret or replace.
 func escapeRoff(s string) string {
 	return strings.NewReplacer(`\`, `\e`, "-", `\-`, "`", `\(ga`, "'", `\(aq`, "^", `\(ha`, "~", `\(ti`, "…", "...").Replace(s)
 }

@@ -14,17 +14,17 @@ import (
 	"github.com/yuin/goldmark/text"
 )
 
-// Title is what a manual page says of itself.
+// Header holds the metadata of a manual page.
 type Title struct {
 	Name    string
 	Section int
 	Date    time.Time
 	Version string
 	Summary string
-	SeeAlso []string // "name(section)"
+	SeeAlso []string // references of the form "name(section)"
 }
 
-// Manual is a page in roff, with the macros of man(7).
+// ToManPage converts Markdown source to roff with the macros of man(7).
 func Manual(source []byte, header Title) ([]byte, error) {
 	w := writer{source: source}
 	w.line(`.TH %s %d %s %q`, escapeRoff(strings.ToUpper(header.Name)), header.Section, header.Date.UTC().Format(time.DateOnly), header.Version)
@@ -48,13 +48,13 @@ func Manual(source []byte, header Title) ([]byte, error) {
 type writer struct {
 	source       []byte
 	out          strings.Builder
-	afterHeading bool // behind a heading, where a paragraph begins by itself
+	afterHeading bool // the next paragraph follows a heading and needs no .PP
 	err          error
 }
 
 func (w *writer) line(format string, args ...any) { fmt.Fprintf(&w.out, format+"\n", args...) }
 
-// block writes a heading, paragraph, list, table or example.
+// block writes a heading, paragraph, list, table or code block.
 func (w *writer) block(node ast.Node) error {
 	switch n := node.(type) {
 	case *ast.Heading:
@@ -76,7 +76,8 @@ func (w *writer) block(node ast.Node) error {
 	return w.err
 }
 
-// heading leaves out the page's own, which NAME says.
+// heading writes a section or subsection heading. It skips the document's title, which the NAME
+// section replaces.
 func (w *writer) heading(n *ast.Heading) {
 	switch {
 	case n.Level == 2:

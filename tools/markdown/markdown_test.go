@@ -65,7 +65,7 @@ func TestToManPage(t *testing.T) {
 	}
 }
 
-// TestToManPageRejectsUnsupportedMarkdown: what would be lost is an error.
+// Unsupported constructs must fail rather than disappear from the manual page.
 func TestToManPageRejectsUnsupportedMarkdown(t *testing.T) {
 	for _, text := range []string{"![picture](x.png)\n", "<div>x</div>\n", "> quoted\n", "1. first\n2. second\n", "a <b>c</b>\n", "| a |\n|---|\n| ![x](y) |\n"} {
 		if got, err := Manual([]byte(text), testHeader); err == nil || !strings.Contains(err.Error(), "no way to say") {

@@ -9,8 +9,8 @@ import (
 	table "github.com/yuin/goldmark/extension/ast"
 )
 
-// table writes a row as a term and what is said of it. The last column is the text;
-// those between are told by their heading.
+// table writes each row as a tagged paragraph. The first column is the tag and the last column is
+// the description. Other columns are appended as "Heading: value."
 func (w *writer) table(n *table.Table) {
 	var header []string
 	for row := n.FirstChild(); row != nil; row = row.NextSibling() {

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package output is what the makers of files to ship have in common: the command line,
-// the folder that files are written to, their checksums and signatures.
+// Package output holds the code that the package and release commands share: flag parsing, the
+// output directory, checksums and signatures. Start reading at [Run].
 //
-// It removes nothing but what a maker names, and asks nobody for anything but git for the
-// time of a commit.
+// It removes only old checksum files and the files that the caller names. The only program that it
+// runs is git, to get the time of the last commit.
 package output

@@ -17,16 +17,17 @@ import (
 	"funlab.casa/omen/tools/signing"
 )
 
-// Order says what is to be made, of what, and where.
+// Options holds the parsed command line of a build.
 type Order struct {
-	Version string       // checked
-	Date    time.Time    // of every file
-	Source  string       // the checkout
-	Out     string       // the folder that gets the files
+	Version string       // validated semantic version with a leading "v"
+	Date    time.Time    // timestamp for all generated files
+	Source  string       // root of the source tree
+	Out     string       // directory to write the files to
 	Key     *signing.Key // nil for an unsigned build
 }
 
-// Main is the process of a maker: it ends with code 1 where that fails.
+// Main calls [Run] with the process's arguments. If that fails, it prints the error and exits with
+// status 1.
 func Main(name string, build func(context.Context, Order) error) {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
@@ -37,7 +38,7 @@ func Main(name string, build func(context.Context, Order) error) {
 	}
 }
 
-// Run reads the command line and has the order made.
+// Run parses and validates args, and calls build with the result.
 func Run(ctx context.Context, name string, args []string, build func(context.Context, Order) error) (err error) {
 	var o Order
 	flags := flag.NewFlagSet(name, flag.ContinueOnError)
@@ -61,13 +62,13 @@ func Run(ctx context.Context, name string, args []string, build func(context.Con
 	return build(ctx, o)
 }
 
-// Clear makes the folder, and removes from it what an earlier run left: files, and the
-// checksums of whatever version.
+// Clear creates the output directory and removes the results of an earlier run from it: the given
+// files, and the checksum files of any version.
 func (o Order) Clear(files []string, checksumPrefix string) error {
 	if err := os.MkdirAll(o.Out, 0o755); err != nil {
 		return err
 	}
-	old, err := filepath.Glob(filepath.Join(o.Out, checksumPrefix+"v*.txt*")) // with its signature
+	old, err := filepath.Glob(filepath.Join(o.Out, checksumPrefix+"v*.txt*")) // also matches the .sig file
 	if err != nil {
 		return err
 	}
@@ -79,13 +80,13 @@ func (o Order) Clear(files []string, checksumPrefix string) error {
 	return nil
 }
 
-// Write puts a file into place.
+// Write writes a world-readable file to the output directory.
 func (o Order) Write(name string, content []byte) error {
 	return os.WriteFile(filepath.Join(o.Out, name), content, 0o644) //nolint:gosec // public
 }
 
-// WriteChecksums writes the SHA-256 of files, in the form that `sha256sum -c` reads.
-// With a key, it also signs the list.
+// WriteChecksums writes the SHA-256 of files in the format that `sha256sum -c` reads. If a key is
+// set, it also signs the list.
 func (o Order) WriteChecksums(files []string, checksumPrefix string) error {
 	var out bytes.Buffer
 	for _, file := range files {

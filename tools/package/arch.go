@@ -7,13 +7,15 @@ import (
 	"strings"
 )
 
-// A scriptCall is a script of the .rpm, with the number of versions that are installed afterwards.
+// A scriptCall is an invocation of an rpm scriptlet. count is its argument, the number of versions
+// of the package that are installed after the transaction.
 type scriptCall struct {
 	script string
 	count  int
 }
 
-// pacmanCalls are the scripts that rpm would run at each of pacman's moments.
+// pacmanCalls maps each of pacman's install phases to the scriptlets that rpm would run at that
+// point.
 var pacmanCalls = map[string][]scriptCall{
 	"preinst":     {{"preinst", 1}},
 	"postinst":    {{"postinst", 1}, {"posttrans", 1}},
@@ -23,8 +25,8 @@ var pacmanCalls = map[string][]scriptCall{
 	"postrm":      {{"postrm", 0}},
 }
 
-// pacmanFunctions makes the functions of an Arch package from the scripts of the .rpm. Each script has
-// a shell of its own, as with rpm.
+// pacmanFunctions converts rpm scriptlets to the bodies of an Arch package's install functions.
+// Each scriptlet runs in its own subshell, just as rpm runs each in its own shell.
 func pacmanFunctions(scripts map[string]string) map[string]string {
 	functions := map[string]string{}
 	for phase, calls := range pacmanCalls {
@@ -37,7 +39,8 @@ func pacmanFunctions(scripts map[string]string) map[string]string {
 	return functions
 }
 
-// pacmanVersion returns a version without dashes. For pacman 1.2.3rc.1 is older than 1.2.3.
+// pacmanVersion converts a semantic version to one without dashes, such as 1.2.3rc.1, which pacman
+// sorts before 1.2.3.
 func pacmanVersion(version string) string {
 	release, prerelease, _ := strings.Cut(strings.TrimPrefix(version, "v"), "-")
 	if strings.IndexAny(prerelease, "0123456789") == 0 {

@@ -14,7 +14,8 @@ import (
 	"funlab.casa/omen/tools/program"
 )
 
-// pacmanArgs returns the arguments with which pacman works in a root of its own.
+// pacmanArgs returns the arguments that make pacman install into root, with a temporary database.
+// options is added to pacman.conf.
 func pacmanArgs(t *testing.T, root, options string) []string {
 	t.Helper()
 	dbDir := t.TempDir()
@@ -23,7 +24,8 @@ func pacmanArgs(t *testing.T, root, options string) []string {
 	return []string{"--config", config, "--root", root, "--dbpath", dbDir, "--cachedir", dbDir, "--logfile", dbDir + "/log", "--noconfirm"}
 }
 
-// testFormatsInstallSameFiles installs the packages with rpm, pacman and tar, and compares what they leave.
+// testFormatsInstallSameFiles installs the packages with rpm, pacman and tar, and compares the
+// resulting trees.
 func (b builder) testFormatsInstallSameFiles(t *testing.T) {
 	for arch, machine := range map[string]string{"amd64": "x86_64", "arm64": "aarch64"} {
 		rpmRoot, pacmanRoot, tarRoot := t.TempDir(), t.TempDir(), t.TempDir()
@@ -54,7 +56,8 @@ func (b builder) testFormatsInstallSameFiles(t *testing.T) {
 	}
 }
 
-// An archRoot is a root in which pacman runs the scripts. Its systemctl notes what it is asked.
+// An archRoot is a chroot in which pacman can run install scripts. Its systemctl is a fake that
+// prints its arguments.
 type archRoot struct {
 	path   string
 	pacman []string
@@ -74,10 +77,10 @@ func newArchRoot(t *testing.T) archRoot {
 	return archRoot{root, pacmanArgs(t, root, "SigLevel = Never")}
 }
 
-// fakeProgram is a program that says how it was called.
+// fakeProgram is a shell script that prints its name and arguments.
 const fakeProgram = "#!/bin/sh\necho \"called: ${0##*/} $*\"\n"
 
-// run runs pacman, and returns the calls that the scripts made.
+// run runs pacman, and returns the calls that the install scripts made to fake programs.
 func (r archRoot) run(t *testing.T, args ...string) (calls []string) {
 	t.Helper()
 	out := mustRun(t, "pacman", slices.Concat(r.pacman, args)...)
@@ -90,7 +93,8 @@ func (r archRoot) run(t *testing.T, args ...string) (calls []string) {
 	return calls
 }
 
-// install installs a package whose program only says how it was called.
+// install builds and installs a package whose binary is fakeProgram, and returns the calls that its
+// scripts made.
 func (r archRoot) install(t *testing.T, version string, spec packageSpec) []string {
 	t.Helper()
 	b := builder{Order: output.Order{Version: version, Date: testDate, Source: repoRoot, Out: t.TempDir()}, workDir: t.TempDir()}
@@ -99,7 +103,8 @@ func (r archRoot) install(t *testing.T, version string, spec packageSpec) []stri
 	return r.run(t, "--upgrade", "-dd", filepath.Join(b.Out, spec.program+"-"+pacmanVersion(version)+"-1-x86_64.pkg.tar.zst"))
 }
 
-// The scripts of the agent's Arch package do what those of its .rpm do, which run in test/systemd.
+// TestArchAgentScriptsManageUnits checks that the agent's Arch package behaves like its .rpm, whose
+// scripts are tested in test/systemd.
 func TestArchAgentScriptsManageUnits(t *testing.T) {
 	r, spec := newArchRoot(t), agentPackage(generatedFiles{})
 	const units, reload = "omen-agent.service omen-agent-unseal.service", "systemctl daemon-reload"
@@ -115,7 +120,8 @@ func TestArchAgentScriptsManageUnits(t *testing.T) {
 		"systemctl --no-reload disable --now "+units, "omen-agent --log-level=error detach", reload)
 }
 
-// A removal of omen says that OpenBao no longer opens itself. An upgrade does not, and starts nothing.
+// TestArchOperatorWarnsOnlyOnRemoval checks that removing omen warns that OpenBao is no longer
+// unsealed automatically. An upgrade must not warn, and must not start the unit.
 func TestArchOperatorWarnsOnlyOnRemoval(t *testing.T) {
 	r, spec := newArchRoot(t), operatorPackage(generatedFiles{})
 	if calls := r.install(t, "v1.0.0", spec); len(calls) > 0 {
@@ -123,7 +129,8 @@ func TestArchOperatorWarnsOnlyOnRemoval(t *testing.T) {
 	}
 	check(t, os.MkdirAll(r.path+"/var/lib/omen", 0o700))
 	check(t, os.WriteFile(r.path+"/var/lib/omen/auto-unseal.json", nil, 0o600))
-	if calls := r.install(t, "v1.0.1", spec); len(calls) > 0 { // the output of daemon-reload is dropped
+	// The script calls daemon-reload, but discards its output, so that call is not listed.
+	if calls := r.install(t, "v1.0.1", spec); len(calls) > 0 {
 		t.Errorf("upgrade: %q", calls)
 	}
 	out := mustRun(t, "pacman", append(r.pacman, "--remove", spec.program)...)
@@ -135,7 +142,8 @@ func TestArchOperatorWarnsOnlyOnRemoval(t *testing.T) {
 	}
 }
 
-// OpenBao finds the program that it runs after an upgrade, and after the package is removed.
+// OpenBao may still be running an old plugin binary, so neither an upgrade nor a removal may delete
+// it.
 func TestArchPluginBinariesSurviveUpgradeAndRemoval(t *testing.T) {
 	r, versions := newArchRoot(t), []string{"v1.0.0", "v1.0.1"}
 	for _, version := range versions {
@@ -147,7 +155,6 @@ func TestArchPluginBinariesSurviveUpgradeAndRemoval(t *testing.T) {
 	}
 }
 
-// For pacman a release is newer than its candidates.
 func TestPacmanSortsPrereleaseBeforeRelease(t *testing.T) {
 	for _, prerelease := range []string{"v1.2.3-rc.1", "v1.2.3-1", "v1.2.3-a-b"} {
 		r := archRoot{pacman: pacmanArgs(t, t.TempDir(), "SigLevel = Never")}

@@ -16,8 +16,9 @@ import (
 	"github.com/klauspost/compress/gzip"
 )
 
-// archive packs the files of a package for tar -C / -xf. It has no entries for folders such as
-// /usr: tar would change their modes, and replace those that are links.
+// archive is an nfpm.Packager that writes a tarball to be unpacked with tar -C / -xf. The tarball
+// has no entries for system directories such as /usr, because tar would change their modes and
+// replace those that are symlinks.
 type archive struct{}
 
 // ConventionalFileName returns a name such as omen-agent-0.2.0-linux-amd64.tar.gz.

@@ -13,7 +13,8 @@ import (
 	"funlab.casa/omen/tools/program"
 )
 
-// A generatedFiles is what a program says of itself.
+// generatedFiles holds the manual pages, shell completions and schema that are generated for a
+// program's packages.
 type generatedFiles struct{ manPage, configManPage, operateManPage, schema, bash, zsh, fish []byte }
 
 func (b builder) generateAgentFiles(ctx context.Context) (generated generatedFiles, err error) {
@@ -35,7 +36,8 @@ func (b builder) generateOperatorFiles(ctx context.Context) (generated generated
 	return generated, err
 }
 
-// generateFiles builds a program for this machine and has it say what its packages hold.
+// generateFiles builds a program for this machine, and runs it to generate its manual page and
+// shell completions.
 func (b builder) generateFiles(ctx context.Context, name string) (generated generatedFiles, err error) {
 	if _, err := program.Build(ctx, b.Source, name, b.Version, runtime.GOARCH, filepath.Join(b.workDir, name)); err != nil {
 		return generated, err

@@ -15,31 +15,33 @@ import (
 	"funlab.casa/omen/tools/repo"
 )
 
-// checksumPrefix begins the name of the file with the packages' checksums.
+// checksumPrefix is the prefix of the name of the packages' checksum file.
 const checksumPrefix = "package-checksums-"
 
 // repoDir is the directory of the apt and dnf repository, below the output directory.
 const repoDir = "repo"
 
-// architectures are those of Go; all formats know them by these names.
+// architectures lists the GOARCH values to build for. nfpm accepts these names for all formats.
 var architectures = []string{"amd64", "arm64"}
 
-// A builder is all packages of one version, made from a checkout.
+// A builder builds all packages of one version from a source tree.
 type builder struct {
 	output.Order
-	workDir string // where files of packages are laid out, while it is made
+	workDir string // temporary directory in which package contents are staged
 }
 
-// buildAll writes all packages.
+// buildAll removes the output of earlier runs, and writes all packages, their checksums and the
+// repository.
 func (b builder) buildAll(ctx context.Context) (err error) {
-	old, err := b.packageFiles("*") // with signatures
+	old, err := b.packageFiles("*") // "*" also matches the signatures
 	if err != nil {
 		return err
 	}
 	if err := b.Clear(old, checksumPrefix); err != nil {
 		return err
 	}
-	// A build that fails must not leave the previous repository to be published as the new one.
+	// Remove the old repository first, so that a failed build cannot leave it to be published as
+	// the new one.
 	if err := os.RemoveAll(filepath.Join(b.Out, repoDir)); err != nil {
 		return err
 	}
@@ -80,8 +82,7 @@ func (b builder) writeIndexes() error {
 	return nil
 }
 
-// buildProgram builds a program for an architecture and writes its packages and its list of
-// parts.
+// buildProgram compiles a program for one architecture, and writes its packages and its SBOM.
 func (b builder) buildProgram(ctx context.Context, arch string, spec packageSpec) error {
 	target := filepath.Join(b.workDir, spec.program+"-"+arch)
 	p, err := program.Build(ctx, b.Source, spec.program, b.Version, arch, target)
@@ -102,7 +103,7 @@ func (b builder) buildProgram(ctx context.Context, arch string, spec packageSpec
 	return b.writeFormats(spec, arch, target, licenses)
 }
 
-// writeFormats writes the packages of the program in the file built.
+// writeFormats packages the binary at binaryPath in every format.
 func (b builder) writeFormats(spec packageSpec, arch, binaryPath string, licenses []byte) error {
 	binary, err := os.ReadFile(binaryPath)
 	if err != nil {
@@ -121,7 +122,8 @@ func (b builder) writeFormats(spec packageSpec, arch, binaryPath string, license
 	return nil
 }
 
-// packageFiles are the packages, sorted. The pattern more follows their names.
+// packageFiles returns the sorted paths of the packages in the output directory. suffix is appended
+// to each glob pattern.
 func (b builder) packageFiles(suffix string) ([]string, error) {
 	var all []string
 	for _, spec := range packageSpecs(b.Version, generatedFiles{}, generatedFiles{}) {

@@ -4,40 +4,43 @@ package main
 
 import "funlab.casa/omen/tools/program"
 
-// A packageSpec is what one package is and holds.
+// A packageSpec describes the metadata and the contents of one package.
 type packageSpec struct {
-	program          string
-	section          string // of Debian
-	summary          string // one line
-	description      string // more lines
-	binaryPath       string // of the program
-	files            []file // beside it, in all formats
-	symlinks         []symlink
-	dirs             []string
-	depends          map[string][]string            // by format
-	recommends       map[string][]string            // by format
-	formatFiles      map[string][]file              // by format
-	ghosts           []string                       // files that rpm leaves alone when an older version had them
-	scripts          map[string]map[string][]string // by format, then by phase: files of the checkout, which are concatenated
-	lintianOverrides string                         // lintian's, a file of the checkout
+	program     string
+	section     string // Debian archive section
+	summary     string // one-line summary
+	description string // long description
+	binaryPath  string // installed path of the binary
+	files       []file // other files, included in every format
+	symlinks    []symlink
+	dirs        []string
+	depends     map[string][]string // keyed by format
+	recommends  map[string][]string // keyed by format
+	formatFiles map[string][]file   // additional files, keyed by format
+	ghosts      []string            // paths that rpm must keep if an older version owned them
+	// scripts lists source files by format and then by phase. The files of a phase are concatenated
+	// into one script.
+	scripts          map[string]map[string][]string
+	lintianOverrides string // path relative to the source tree
 }
 
-// A file of a package comes from the checkout, or is content.
+// A file is a regular file in a package. It is read from source if that is set, and otherwise has
+// the given content.
 type file struct {
 	path     string
-	source   string // of the checkout
+	source   string // path relative to the source tree
 	content  []byte
-	compress bool // by gzip
+	compress bool // whether to gzip the file
 }
 
 type symlink struct{ path, target string }
 
-// packageSpecs are all that are made of one version.
+// packageSpecs returns the specs of all packages of a version.
 func packageSpecs(version string, agent, operator generatedFiles) []packageSpec {
 	return []packageSpec{agentPackage(agent), operatorPackage(operator), pluginPackage(version)}
 }
 
-// agentPackage is the agent, with what it says of itself.
+// agentPackage returns the spec of the omen-agent package.
 func agentPackage(generated generatedFiles) packageSpec {
 	const units = "/usr/lib/systemd/system/"
 	return packageSpec{
@@ -77,13 +80,15 @@ be sealed to the TPM and come back at boot without a network.`,
 	}
 }
 
-// pluginDir is where OpenBao's plugin_directory leads to.
+// pluginDir is the directory that OpenBao's plugin_directory setting must point to.
 const pluginDir = "/usr/lib/openbao/plugins"
 
-// pluginPackage is the auth plugin. OpenBao starts it, as its own user: it has neither
-// unit nor account, and no state but OpenBao's. The program has its version in its name,
-// and none is ever removed with a package: the nodes of a cluster run one of them until an
-// operator has them run another.
+// pluginPackage returns the spec of the auth plugin's package. OpenBao starts the plugin as its own
+// user and stores its state, so the package has no unit, account or state directory.
+//
+// The binary's name includes its version, and upgrading or removing the package never deletes a
+// binary. The nodes of a cluster keep running the registered version until an operator switches to
+// another.
 func pluginPackage(version string) packageSpec {
 	const (
 		guard   = "dist/plugin/guard.sh"
@@ -103,11 +108,12 @@ on with the version that it runs until it is told to run this one: the package
 says how when it is installed, and operate.md has more.`,
 		files:  docs,
 		dirs:   []string{"/usr/lib/openbao", pluginDir},
-		ghosts: []string{pluginDir + "/" + program.Plugin}, // of v0.1.0
+		ghosts: []string{pluginDir + "/" + program.Plugin}, // unversioned binary of v0.1.0
 		scripts: map[string]map[string][]string{
 			"deb": {"preinst": {guard, "dist/deb/plugin-preinst.sh"}, "postinst": {post}, "prerm": {keep}, "postrm": {restore}},
 			"rpm": {"preinst": {guard, keep}, "postinst": {post}, "prerm": {keep}, "postrm": {restore}, "posttrans": {restore}},
-			// A script cannot stop pacman, so the previous binary is restored afterwards.
+			// A failing script cannot abort pacman, so the previous binary is restored afterwards
+			// instead.
 			"arch": {"preinst": {keep}, "postinst": {restore, post}, "prerm": {keep}, "postrm": {restore}},
 		},
 		lintianOverrides: "dist/deb/openbao-plugin-auth-tpm.lintian-overrides",

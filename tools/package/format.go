@@ -19,16 +19,16 @@ import (
 const (
 	maintainer = "Omen maintainers <omen@funlab.casa>"
 	homepage   = "https://funlab.casa/omen"
-	revision   = "1" // of the package, for one version of the program
+	revision   = "1" // package revision, appended to the program's version
 )
 
-// A format is one kind of package.
+// A format is a package format, such as deb or rpm.
 type format struct {
 	name       string
-	baseFormat string // the format whose files and scripts it has
+	baseFormat string // format whose files and scripts this format uses
 	packager   nfpm.Packager
-	docs       func(b builder, spec packageSpec, licenses []byte) []file // changelog and terms
-	fileType   func(path string) string                                  // of a file, for the format
+	docs       func(b builder, spec packageSpec, licenses []byte) []file // returns the changelog and license files
+	fileType   func(path string) string                                  // returns the nfpm content type of a file
 }
 
 var formats = []format{
@@ -40,7 +40,7 @@ var formats = []format{
 
 func regularFileType(string) string { return files.TypeFile }
 
-// rpmFileType marks what an installation may leave out, and terms.
+// rpmFileType marks documentation, which an installation may exclude, and license files.
 func rpmFileType(path string) string {
 	switch {
 	case strings.HasPrefix(path, "/usr/share/doc/"), strings.HasPrefix(path, "/usr/share/man/"):
@@ -73,7 +73,8 @@ func (b builder) writePackage(spec packageSpec, architecture string, f format, c
 	if b.Key != nil {
 		info.RPM.Signature.SignFn = b.Key.Sign
 	}
-	if f.name != "deb" { // Debian has no such field
+	// Debian's control file has no License field.
+	if f.name != "deb" {
 		info.License = "Apache-2.0"
 	}
 	if f.name == "arch" {
@@ -87,7 +88,8 @@ func (b builder) writePackage(spec packageSpec, architecture string, f format, c
 	if err := b.Write(name, out.Bytes()); err != nil || f.name != "arch" {
 		return err
 	}
-	return b.WriteSignature(name, out.Bytes()) // where pacman looks for it
+	// pacman expects a detached signature next to the package.
+	return b.WriteSignature(name, out.Bytes())
 }
 
 // writeScripts writes the package's scripts and returns their paths by phase. It replaces {version}
@@ -120,7 +122,8 @@ func (b builder) writeScripts(spec packageSpec, f format, checksum string) (map[
 	return scripts, nil
 }
 
-// debianDocs are what Debian's policy wants (chapters 4.4, 12.5 and 12.7).
+// debianDocs returns the changelog and copyright files that the Debian Policy Manual requires
+// (sections 4.4, 12.5 and 12.7).
 func debianDocs(b builder, spec packageSpec, licenses []byte) []file {
 	docDir := "/usr/share/doc/" + spec.program
 	version := strings.Replace(strings.TrimPrefix(b.Version, "v"), "-", "~", 1)

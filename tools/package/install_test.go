@@ -12,9 +12,9 @@ import (
 	"funlab.casa/omen/tools/program"
 )
 
-// testRPMInstall has rpm install the packages of each architecture into a root of
-// their own, check what is there by its books, and take it away. Their scripts run in
-// test/systemd.
+// testRPMInstall installs each architecture's .rpm files into a temporary root, verifies them
+// against the rpm database, runs the binaries, and erases the packages. It skips the scriptlets,
+// which are tested in test/systemd.
 func (b builder) testRPMInstall(t *testing.T) {
 	for arch, emulator := range map[string][]string{
 		"x86_64": nil, "aarch64": {filepath.Join(repoRoot, ".cache/qemu-aarch64-static")},
@@ -38,7 +38,7 @@ func (b builder) testRPMInstall(t *testing.T) {
 	}
 }
 
-// leftoverFiles lists what is no folder that packages share, and none of rpm's books.
+// leftoverFiles lists everything below root except shared directories and the rpm database.
 func leftoverFiles(t *testing.T, root string) (leftovers []string) {
 	t.Helper()
 	check(t, filepath.WalkDir(root, func(path string, entry fs.DirEntry, err error) error {
@@ -46,7 +46,9 @@ func leftoverFiles(t *testing.T, root string) (leftovers []string) {
 		switch {
 		case err != nil:
 			return err
-		case name == "/root/.rpmdb" || name == "/var/lib/rpm": // of Debian's rpm, and of others
+		// The first path is the database of Debian's rpm, and the second that of other
+		// distributions.
+		case name == "/root/.rpmdb" || name == "/var/lib/rpm":
 			return fs.SkipDir
 		case !entry.IsDir() || strings.Contains(name, "omen") || strings.Contains(name, "openbao"):
 			leftovers = append(leftovers, name)

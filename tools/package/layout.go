@@ -14,7 +14,8 @@ import (
 	"github.com/goreleaser/nfpm/v2/files"
 )
 
-// stageContents lists what a package holds. What is no file yet is made in the working folder.
+// stageContents writes a package's files to the work directory, and returns the list of contents
+// for nfpm.
 func (b builder) stageContents(binaryPath string, licenses []byte, spec packageSpec, f format) (files.Contents, error) {
 	all := slices.Concat(spec.files, spec.formatFiles[f.baseFormat], f.docs(b, spec, licenses))
 	contents := files.Contents{b.fileEntry(spec.binaryPath, binaryPath, 0o755)}
@@ -30,7 +31,8 @@ func (b builder) stageContents(binaryPath string, licenses []byte, spec packageS
 	for _, one := range spec.symlinks {
 		contents = append(contents, &files.Content{Source: one.target, Destination: one.path, Type: files.TypeSymlink, FileInfo: &files.ContentFileInfo{MTime: b.Date}})
 	}
-	for _, path := range spec.ghosts { // nfpm leaves them out where the format has none
+	// nfpm omits ghost files from formats that do not support them.
+	for _, path := range spec.ghosts {
 		contents = append(contents, &files.Content{Destination: path, Type: files.TypeRPMGhost, FileInfo: &files.ContentFileInfo{Mode: 0o755, MTime: b.Date}})
 	}
 	for _, dir := range slices.Concat(spec.dirs, spec.ownedDirs(all)) {
@@ -39,8 +41,8 @@ func (b builder) stageContents(binaryPath string, licenses []byte, spec packageS
 	return contents, nil
 }
 
-// ownedDirs are those that are named as the package and made for its files: rpm takes
-// away only what a package says that it has.
+// ownedDirs returns the parent directories of the files that are named after the package, or are
+// below such a directory. rpm removes a directory only if the package lists it.
 func (spec packageSpec) ownedDirs(all []file) (dirs []string) {
 	for _, f := range all {
 		for dir := path.Dir(f.path); strings.Contains(dir, "/"+spec.program); dir = path.Dir(dir) {
@@ -56,7 +58,8 @@ func (b builder) fileEntry(path, source string, mode os.FileMode) *files.Content
 	return &files.Content{Source: source, Destination: path, Type: files.TypeFile, FileInfo: &files.ContentFileInfo{Mode: mode, MTime: b.Date}}
 }
 
-// stageFile is a file of the package on the disk.
+// stageFile reads and optionally compresses a file, writes it to the work directory, and returns
+// its path there.
 func (b builder) stageFile(spec packageSpec, f format, packageFile file) (string, error) {
 	content := packageFile.content
 	if packageFile.source != "" {
@@ -74,7 +77,8 @@ func (b builder) stageFile(spec packageSpec, f format, packageFile file) (string
 	return b.writeStaged(spec, f, packageFile.path, content)
 }
 
-// writeStaged writes what a package of this format gets into the working folder.
+// writeStaged writes content to the staging directory for this package and format, and returns the
+// file's path.
 func (b builder) writeStaged(spec packageSpec, f format, name string, content []byte) (string, error) {
 	path := filepath.Join(b.workDir, f.name, spec.program, name)
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
@@ -83,7 +87,8 @@ func (b builder) writeStaged(spec packageSpec, f format, name string, content []
 	return path, os.WriteFile(path, content, 0o600) //nolint:gosec // paths are our own
 }
 
-// gzipBytes is by gzip, without name and time.
+// gzipBytes compresses content. The gzip header has no file name or time, so the output is
+// reproducible.
 func gzipBytes(content []byte) ([]byte, error) {
 	var out bytes.Buffer
 	w, err := gzip.NewWriterLevel(&out, gzip.BestCompression)

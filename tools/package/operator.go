@@ -4,8 +4,8 @@ package main
 
 import "funlab.casa/omen/tools/program"
 
-// operatorPackage is what operators type, with what it says of itself. Its unit does nothing
-// until somebody runs omen auto-unseal.
+// operatorPackage returns the spec of the omen package. Its systemd unit is inactive until an
+// operator runs omen auto-unseal.
 func operatorPackage(generated generatedFiles) packageSpec {
 	return packageSpec{
 		program: program.Operator, section: "admin", binaryPath: "/usr/bin/" + program.Operator,

@@ -23,10 +23,10 @@ import (
 	"funlab.casa/omen/tools/program"
 )
 
-// repoRoot is the checkout, seen from this package.
+// repoRoot is the root of the repository, relative to this package.
 const repoRoot = "../.."
 
-// A version that the source does not say of itself, in the forms that it takes.
+// A version that does not appear in the source, and its Debian form.
 const (
 	testVersion   = "v9.8.7-rc.1"
 	debianVersion = "9.8.7~rc.1-1"
@@ -34,7 +34,7 @@ const (
 
 var testDate = time.Date(2026, 11, 23, 4, 5, 6, 0, time.UTC)
 
-// maxAgentSize is how large the agent may be, in bytes.
+// maxAgentSize is the size limit of the omen-agent binary, in bytes.
 const maxAgentSize = 19 << 20
 
 func check(t *testing.T, err error) {
@@ -44,10 +44,12 @@ func check(t *testing.T, err error) {
 	}
 }
 
-// TestPackages makes the packages twice and looks at them from all sides.
+// TestPackages builds the real packages and inspects them. It then builds them again in a different
+// environment to check that they are reproducible.
 func TestPackages(t *testing.T) {
 	tool := filepath.Join(t.TempDir(), "package")
-	mustRun(t, "go", "build", "-o", tool, ".") // without the race detector, which makes packing slow
+	// Build the tool separately, because the race detector would make packaging slow.
+	mustRun(t, "go", "build", "-o", tool, ".")
 	b := runPackageTool(t, tool, repoRoot)
 	t.Run("files", b.testOutputFiles)
 	t.Run("contents", b.testContents)
@@ -69,7 +71,8 @@ func TestPackages(t *testing.T) {
 	})
 }
 
-// runPackageTool makes the packages of a checkout in a folder of their own.
+// runPackageTool builds the packages of source into a new directory. It first puts stale files
+// there, which the tool must remove.
 func runPackageTool(t *testing.T, tool, source string) builder {
 	t.Helper()
 	out := t.TempDir()
@@ -88,7 +91,7 @@ func runPackageTool(t *testing.T, tool, source string) builder {
 	return builder{Order: output.Order{Version: testVersion, Date: testDate, Source: source, Out: out}}
 }
 
-// testSpecs are the packages without what the programs say of themselves.
+// testSpecs returns the package specs without generated files.
 func testSpecs() []packageSpec { return packageSpecs(testVersion, generatedFiles{}, generatedFiles{}) }
 
 func mustRun(t *testing.T, name string, args ...string) string {
@@ -100,7 +103,7 @@ func mustRun(t *testing.T, name string, args ...string) string {
 	return string(out)
 }
 
-// outputChecksums are the files that were made, by hash.
+// outputChecksums returns the SHA-256 of each file in the output directory, keyed by relative path.
 func (b builder) outputChecksums(t *testing.T) map[string]string {
 	t.Helper()
 	sums := map[string]string{}
@@ -123,7 +126,8 @@ func sha256Hex(content []byte) string {
 
 func debFile(name, arch string) string { return name + "_" + debianVersion + "_" + arch + ".deb" }
 
-// testOutputFiles has coreutils judge the checksums, of all packages and nothing else.
+// testOutputFiles checks the list of output files, and uses sha256sum to verify that the checksum
+// file covers exactly the packages.
 func (b builder) testOutputFiles(t *testing.T) {
 	var packages, sboms []string
 	repo := []string{
@@ -156,8 +160,8 @@ func (b builder) testOutputFiles(t *testing.T) {
 	}
 }
 
-// testContents: what is in a package, of both formats and architectures, root's and
-// written by nobody else.
+// testContents checks that the .deb and .rpm packages contain the expected files. In the agent's
+// .deb, all files must be owned by root and writable only by root.
 func (b builder) testContents(t *testing.T) {
 	common := []string{
 		"/usr/bin/omen-agent", "/usr/lib/systemd/system/omen-agent.service", "/usr/lib/systemd/system/omen-agent-unseal.service",
@@ -198,7 +202,8 @@ func (b builder) testContents(t *testing.T) {
 	}
 }
 
-// testBinaries: static, of their architecture, as the list of parts says, and small.
+// testBinaries checks that each binary is statically linked, has the right architecture, and
+// matches its SBOM. The agent must also be within its size limit.
 func (b builder) testBinaries(t *testing.T) {
 	for _, spec := range testSpecs() {
 		for arch, machine := range map[string]elf.Machine{"amd64": elf.EM_X86_64, "arm64": elf.EM_AARCH64} {
@@ -225,7 +230,7 @@ func (b builder) testBinaries(t *testing.T) {
 	}
 }
 
-// extractFromDeb is a file of a package for Debian.
+// extractFromDeb returns the content of the file at path in the named .deb.
 func (b builder) extractFromDeb(t *testing.T, name, path string) []byte {
 	t.Helper()
 	dir := t.TempDir()
@@ -235,7 +240,8 @@ func (b builder) extractFromDeb(t *testing.T, name, path string) []byte {
 	return content
 }
 
-// testLintian: neither error nor warning, and each override has its reason.
+// testLintian checks that lintian reports no errors or warnings, and that a comment explains each
+// override.
 func (b builder) testLintian(t *testing.T) {
 	for _, spec := range testSpecs() {
 		name := spec.program
@@ -257,14 +263,14 @@ func (b builder) testLintian(t *testing.T) {
 	}
 }
 
-// readOnlyRootScript runs a command that may write below TMPDIR, and nowhere else: rpmlint unpacks
-// files to where they belong on the machine.
+// readOnlyRootScript runs a command with a read-only root file system and a writable TMPDIR.
+// rpmlint needs this, because it unpacks files to their absolute paths on this machine.
 const readOnlyRootScript = `mount -o bind,remount,ro /
 mount -t tmpfs none "$TMPDIR"
 exec "$@"`
 
-// testRPMLint: rpmlint finds nothing but what rpmlint.toml answers, and a shell reads the
-// scripts.
+// testRPMLint checks that rpmlint reports nothing that rpmlint.toml does not filter, and that the
+// scriptlets are interpreted by /bin/sh.
 func (b builder) testRPMLint(t *testing.T) {
 	for _, spec := range testSpecs() {
 		name := spec.program
@@ -284,7 +290,7 @@ func (b builder) testRPMLint(t *testing.T) {
 	}
 }
 
-// testManPages: the manual pages are clean and say what they are for.
+// testManPages checks that the manual pages pass mandoc's lint and contain an expected phrase.
 func (b builder) testManPages(t *testing.T) {
 	for _, tc := range []struct{ program, page, want string }{
 		{program.Agent, "man1/omen-agent.1", "renew"}, {program.Agent, "man5/agent.toml.5", "pkcs12_password_file"},
@@ -301,7 +307,6 @@ func (b builder) testManPages(t *testing.T) {
 	}
 }
 
-// TestInvalidVersionOrDateIsRejected: nothing is made from a version or a date that is none.
 func TestInvalidVersionOrDateIsRejected(t *testing.T) {
 	out := t.TempDir()
 	for _, v := range []string{"", "0.1.0", "v1.2.3+meta"} {

@@ -13,7 +13,7 @@ import (
 	"funlab.casa/omen/tools/signing"
 )
 
-// A testKey is the files of a key that gpg has made.
+// A testKey holds the paths of an OpenPGP key that gpg has generated.
 type testKey struct{ home, secret, public, passphrase string }
 
 func newTestKey(t *testing.T, algorithm, passphrase string) testKey {
@@ -33,7 +33,7 @@ func (k testKey) gpg(t *testing.T, args ...string) {
 	mustRun(t, "gpg", append([]string{"--homedir", k.home, "--batch", "--pinentry-mode", "loopback", "--passphrase-file", k.passphrase}, args...)...)
 }
 
-// wantCommandFails fails unless a command fails and says why.
+// wantCommandFails fails the test unless the command fails and its output contains want.
 func wantCommandFails(t *testing.T, want, name string, args ...string) {
 	t.Helper()
 	if out, err := exec.Command(name, args...).CombinedOutput(); err == nil || !strings.Contains(string(out), want) {
@@ -41,8 +41,8 @@ func wantCommandFails(t *testing.T, want, name string, args ...string) {
 	}
 }
 
-// TestPackageSignaturesVerify has rpm and pacman insist on signatures, as rpm 6 does by itself. The packages hold
-// one small file.
+// TestPackageSignaturesVerify configures rpm and pacman to require signatures, as rpm 6 does by
+// default. For speed, the packages contain only one small file.
 func TestPackageSignaturesVerify(t *testing.T) {
 	for algorithm, passphrase := range map[string]string{"rsa3072": "", "ed25519": "two words"} {
 		t.Run(algorithm, func(t *testing.T) {
@@ -74,7 +74,8 @@ func TestPackageSignaturesVerify(t *testing.T) {
 	}
 }
 
-// buildMinimalPackages makes a package in all formats, and returns their folder.
+// buildMinimalPackages builds a small package in all formats, signed if key is not nil, and returns
+// the output directory.
 func buildMinimalPackages(t *testing.T, key *signing.Key) string {
 	t.Helper()
 	b := builder{Order: output.Order{Version: "v1.2.3", Date: testDate, Source: repoRoot, Out: t.TempDir(), Key: key}, workDir: t.TempDir()}
@@ -84,7 +85,8 @@ func buildMinimalPackages(t *testing.T, key *signing.Key) string {
 	return b.Out
 }
 
-// A key that cannot sign is refused before the packages of an earlier run are removed.
+// TestUnusableKeyIsRejectedBeforeCleanup checks that a key that cannot sign is rejected before the
+// packages of an earlier run are removed.
 func TestUnusableKeyIsRejectedBeforeCleanup(t *testing.T) {
 	k, out := newTestKey(t, "ed25519", "two words"), t.TempDir()
 	oldPackage := filepath.Join(out, "omen_0.0.1-1_amd64.deb")

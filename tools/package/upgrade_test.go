@@ -14,7 +14,8 @@ import (
 	"funlab.casa/omen/tools/program"
 )
 
-// buildFakePackages packages a stand-in binary in all formats, and returns their directory.
+// buildFakePackages packages a fake binary with the given content in all formats, and returns the
+// output directory.
 func buildFakePackages(t *testing.T, version string, spec packageSpec, binary string) string {
 	t.Helper()
 	b := builder{Order: output.Order{Version: version, Date: testDate, Source: repoRoot, Out: t.TempDir()}, workDir: t.TempDir()}
@@ -23,7 +24,8 @@ func buildFakePackages(t *testing.T, version string, spec packageSpec, binary st
 	return b.Out
 }
 
-// packageManager has the shell commands of one format. $db is its database.
+// packageManager holds the shell commands that install and remove packages of one format. In these
+// commands, $db is the database directory.
 type packageManager struct{ name, suffix, install, remove string }
 
 const pacmanOptions = `pacman --config "$db/pacman.conf" --dbpath "$db" --cachedir "$db" --logfile "$db/log" --hookdir "$db" --noconfirm -dd`
@@ -34,7 +36,8 @@ var packageManagers = []packageManager{
 	{"pacman", ".zst", pacmanOptions + ` --overwrite '*' --upgrade`, pacmanOptions + " --remove"},
 }
 
-// sandbox is this machine with private changes to /usr, /etc and /var, and with an empty package database.
+// A sandbox runs scripts with private overlays on /usr, /etc and /var, and with an empty package
+// database.
 type sandbox struct {
 	packageManager
 	t   *testing.T
@@ -46,7 +49,8 @@ func forEachManager(t *testing.T, test func(t *testing.T, s sandbox)) {
 	for _, manager := range packageManagers {
 		t.Run(manager.name, func(t *testing.T) {
 			s := sandbox{manager, t, t.TempDir()}
-			// An overlay cannot keep its changes on another overlay, which the temporary directory may be.
+			// Use a tmpfs, because the temporary directory may be on overlayfs, which cannot serve
+			// as the upper layer of another overlay.
 			mustRun(t, "mount", "-t", "tmpfs", "none", s.dir)
 			t.Cleanup(func() { mustRun(t, "umount", s.dir) })
 			s.mustRun(`mkdir "$db/info" "$db/updates"; touch "$db/status"; printf '[options]\nArchitecture = auto\nSigLevel = Never\n' >"$db/pacman.conf"`)
@@ -80,13 +84,14 @@ func (s sandbox) mustRun(script string) string {
 	return output
 }
 
-// installCommand returns the command that installs a package from a directory.
+// installCommand returns the shell command that installs the named package from dir.
 func (s sandbox) installCommand(dir, name string) string {
 	s.t.Helper()
 	return s.install + " " + onlyFile(s.t, dir, name+"*"+s.suffix)
 }
 
-// pluginChecksums lists everything in the plugin directory. It fails on a leftover directory.
+// pluginChecksums returns the sha256sum output for the plugin directory. It fails the test if a
+// subdirectory was left behind.
 func (s sandbox) pluginChecksums() string {
 	s.t.Helper()
 	return s.mustRun("cd " + pluginDir + " && sha256sum $(ls -A)")
@@ -121,7 +126,7 @@ func TestPackageNeverReplacesPluginBinary(t *testing.T) {
 		s.mustRun(s.remove + " " + program.Plugin)
 		wantKept("package removed")
 
-		s.mustRun("rm " + pluginDir + "/*-v1.0.0") // as the message suggests
+		s.mustRun("rm " + pluginDir + "/*-v1.0.0") // as the error message suggests
 		s.mustRun(s.installCommand(second, program.Plugin))
 		if got := s.pluginChecksums(); !strings.Contains(got, sha256Hex([]byte("second build"))) {
 			t.Errorf("after deleting the old binary:\n%s", got)
@@ -168,7 +173,7 @@ func TestAgentRemovalReportsFailedCleanup(t *testing.T) {
 			t.Fatalf("the removal printed:\n%s", output)
 		}
 		if s.name != "dpkg" {
-			return // the other commands are for other distributions
+			return // the other suggested commands are for other distributions
 		}
 		const root = "/usr/local/share/ca-certificates/omen-0123abcd.crt"
 		command, _, _ := strings.Cut(commands, "\n")

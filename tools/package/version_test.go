@@ -56,7 +56,8 @@ func (s sourceTree) version(args ...string) string {
 	return version
 }
 
-// derive runs a script that fills the directory $to, and returns that tree.
+// derive runs a script that fills the new directory $to, and returns that directory as a source
+// tree.
 func (s sourceTree) derive(script string) sourceTree {
 	s.t.Helper()
 	derived := sourceTree{s.t, s.t.TempDir()}
@@ -71,11 +72,12 @@ func TestEveryToolOrdersVersionsByCommit(t *testing.T) {
 
 	s.shell("echo change >file")
 	versions = append(versions, s.version())
-	for range 10 { // a rebase gives its commits one time, and the count gets another digit
+	// As after a rebase, these commits share one time. The commit count also gains a digit.
+	for range 10 {
 		s.commit("2026-12-26T10:00:00Z")
 		versions = append(versions, s.version())
 	}
-	s.commit("2026-01-01T00:00:00Z") // a wrong clock
+	s.commit("2026-01-01T00:00:00Z") // committed with a wrong clock
 	versions = append(versions, s.version())
 	s.commit("2026-12-27T00:00:00Z")
 	versions = append(versions, s.derive("git clone -q --depth 1 file://$PWD $to").version())
@@ -157,7 +159,8 @@ func TestVersionOfAnotherUsersCheckout(t *testing.T) {
 }
 
 func TestVersionCanBeOverridden(t *testing.T) {
-	s := newRepository(t) // it has no commit, so no version can be derived
+	// The repository has no commit, so no version can be derived.
+	s := newRepository(t)
 	if got := s.version("VERSION=v1.2.3"); got != "v1.2.3" {
 		t.Errorf("got %s, want v1.2.3", got)
 	}

@@ -16,8 +16,8 @@ import (
 	cdx "github.com/CycloneDX/cyclonedx-go"
 )
 
-// BOM lists what is linked into a program, as the program itself says it, in CycloneDX.
-// The list has no serial number, which would have to be random.
+// BOM returns a CycloneDX SBOM of the modules that are listed in the program's build info. It omits
+// the serial number, which would have to be random.
 func (p Program) BOM(date time.Time) ([]byte, error) {
 	bom := cdx.NewBOM()
 	application := p.applicationComponent()
@@ -56,7 +56,7 @@ func (p Program) applicationComponent() cdx.Component {
 	}
 }
 
-// stdlibComponent is called as vulnerability databases call it.
+// stdlibComponent describes Go's standard library under the name that vulnerability databases use.
 func stdlibComponent(info *buildinfo.BuildInfo) cdx.Component {
 	version := strings.TrimPrefix(info.GoVersion, "go")
 	reference := "pkg:golang/stdlib@" + version
@@ -66,8 +66,8 @@ func stdlibComponent(info *buildinfo.BuildInfo) cdx.Component {
 	}
 }
 
-// libraryComponent is a module; its hash is the one of go.sum, over the module's files
-// (golang.org/x/mod/sumdb/dirhash, Hash1).
+// libraryComponent describes a module. Its hash is the go.sum hash of the module's files (Hash1 in
+// golang.org/x/mod/sumdb/dirhash).
 func libraryComponent(module *debug.Module) (cdx.Component, error) {
 	encoded, found := strings.CutPrefix(module.Sum, "h1:")
 	sum, err := base64.StdEncoding.DecodeString(encoded)
@@ -82,13 +82,13 @@ func libraryComponent(module *debug.Module) (cdx.Component, error) {
 	}, nil
 }
 
-// packageURL is in lower case and escaped as the type golang of
-// https://github.com/package-url/purl-spec has it.
+// packageURL returns a module's purl, lowercased and escaped as
+// https://github.com/package-url/purl-spec requires for the type golang.
 func packageURL(path, version string) string {
 	return "pkg:golang/" + strings.ToLower(path) + "@" + strings.ReplaceAll(version, "+", "%2B")
 }
 
-// linkedModules are the modules in a binary, replaced ones as what replaces them.
+// linkedModules returns the modules that are linked into a binary, with replace directives applied.
 func linkedModules(info *buildinfo.BuildInfo) []*debug.Module {
 	var modules []*debug.Module
 	for _, module := range info.Deps {

@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package program compiles the programs of this repository as they are shipped, and
-// says what is linked into them and under which licences.
+// Package program compiles Omen's programs for release, and lists the modules that are linked into
+// them and their licenses. Start reading at [Build].
 //
-// The same checkout, version and Go release give the same bytes, on any machine and in
-// any folder. It never asks the network for anything but what go build asks, and writes
-// nothing but the program.
+// The same source, version and Go release produce the same bytes on any machine and in any
+// directory. The package uses the network only through the go command, and writes only the binary.
 package program

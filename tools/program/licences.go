@@ -14,12 +14,12 @@ import (
 	"strings"
 )
 
-// licenseFilePattern is how the files are called in which modules state their terms.
+// licenseFilePattern matches the names of the files that hold a module's license terms.
 var licenseFilePattern = regexp.MustCompile(`(?i)^(licen[cs]e|copying|notice|patents)([._-].*)?$`)
 
-// Licences are the terms of everything that is linked into the program, Go's standard
-// library included: their licences want them beside the binary. They are found by the
-// checkout source.
+// Licenses returns the license texts of all modules that are linked into the program, including
+// Go's standard library. The licenses require these texts to be distributed with the binary. source
+// is the source tree in which the modules are resolved.
 func (p Program) Licences(ctx context.Context, source string) ([]byte, error) {
 	var out bytes.Buffer
 	root, err := goOutput(ctx, source, "env", "GOROOT")
@@ -69,7 +69,7 @@ func appendLicenses(out *bytes.Buffer, name, dir string) error {
 	return nil
 }
 
-// goOutput asks the go command about the checkout.
+// goOutput runs the go command in source and returns its trimmed output.
 func goOutput(ctx context.Context, source string, args ...string) (string, error) {
 	command := exec.CommandContext(ctx, "go", args...)
 	command.Dir = source

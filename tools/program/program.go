@@ -12,30 +12,30 @@ import (
 	"path/filepath"
 )
 
-// The programs that are shipped.
+// The names of the programs that are shipped.
 const (
 	Agent    = "omen-agent"
 	Operator = "omen"
 	Plugin   = "openbao-plugin-auth-tpm"
 )
 
-// versionSymbols is where each program has its version.
+// versionSymbols maps each program to the variable that the linker sets to its version.
 var versionSymbols = map[string]string{Agent: "main.version", Operator: "main.version", Plugin: "funlab.casa/omen/plugin.Version"}
 
-// license is that of all programs, by SPDX.
+// license is the SPDX identifier of the license of all programs.
 const license = "Apache-2.0"
 
-// A Program is one of ours, compiled for Linux.
+// A Program is one of Omen's programs, compiled for Linux.
 type Program struct {
 	Name, Version string
-	Arch          string // as Go calls it
+	Arch          string // GOARCH value
 	Content       []byte
-	Info          *buildinfo.BuildInfo // what is linked into it
+	Info          *buildinfo.BuildInfo // Go version and linked modules
 }
 
-// Build compiles a program of the checkout source into the file target: static, without
-// paths of this machine, and without the state of the checkout, which a source archive
-// would not have.
+// Build compiles the named program from the tree at source into the file target. The binary is
+// static and contains no local paths. It has no VCS information either, because a build from a
+// source archive could not reproduce that.
 func Build(ctx context.Context, source, name, version, arch, target string) (Program, error) {
 	p := Program{Name: name, Version: version, Arch: arch}
 	target, err := filepath.Abs(target)
@@ -56,7 +56,8 @@ func Build(ctx context.Context, source, name, version, arch, target string) (Pro
 	return p, err
 }
 
-// buildEnv settles what a machine may have set and what changes the compiled bytes.
+// buildEnv pins the environment variables that affect the compiler's output, overriding any local
+// settings.
 func buildEnv(arch string) []string {
 	return []string{
 		"GOOS=linux", "GOARCH=" + arch, "CGO_ENABLED=0",

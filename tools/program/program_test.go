@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// TestSourceDate: the date of the last commit, unless another is given.
+// TestSourceDate checks that the date is that of the last commit unless an epoch is given.
 func TestSourceDate(t *testing.T) {
 	fromEpoch, err := SourceDate(t.Context(), "../..", "86400")
 	if err != nil || fromEpoch.Format(time.RFC3339) != "1970-01-02T00:00:00Z" {
@@ -24,14 +24,13 @@ func TestSourceDate(t *testing.T) {
 	}
 }
 
-// TestModuleWithoutLicenseIsRejected: a module that states no terms stops the release.
 func TestModuleWithoutLicenseIsRejected(t *testing.T) {
 	if err := appendLicenses(new(bytes.Buffer), "example.org/none v1.0.0", t.TempDir()); err == nil {
 		t.Error("a module without a licence goes out")
 	}
 }
 
-// TestPackageURL: escaped and in lower case, as the purl type golang wants.
+// TestPackageURL checks that URLs are lowercased and escaped as the purl type golang requires.
 func TestPackageURL(t *testing.T) {
 	for want, module := range map[string][2]string{
 		"pkg:golang/github.com/burntsushi/toml@v1.6.0":             {"github.com/BurntSushi/toml", "v1.6.0"},

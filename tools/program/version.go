@@ -12,10 +12,12 @@ import (
 	"time"
 )
 
-// versionPattern is a semantic version that is a tag of an image as well: no "+".
+// versionPattern matches a semantic version without build metadata. The version is also an image
+// tag, which cannot contain "+".
 var versionPattern = regexp.MustCompile(`^v(0|[1-9]\d*)\.(0|[1-9]\d*)\.(0|[1-9]\d*)(-[0-9A-Za-z.-]+)?$`)
 
-// CheckVersion refuses what is no semantic version with v.
+// CheckVersion returns an error unless v is a semantic version with a leading "v", without build
+// metadata, and at most 64 bytes long.
 func CheckVersion(v string) error {
 	if !versionPattern.MatchString(v) || len(v) > 64 {
 		return fmt.Errorf("version %q: want vMAJOR.MINOR.PATCH, with -PRERELEASE perhaps", v)
@@ -23,12 +25,13 @@ func CheckVersion(v string) error {
 	return nil
 }
 
-// SourceDate is the time that every file that is made of the checkout source gets:
-// epoch, in seconds, where there is one, else that of the last commit. See
+// SourceDate returns the timestamp for all files that are built from source. That is epoch, in Unix
+// seconds, or the time of the last commit if epoch is empty. See
 // https://reproducible-builds.org/specs/source-date-epoch/.
 func SourceDate(ctx context.Context, source, epoch string) (time.Time, error) {
 	if epoch == "" {
-		// The checkout may belong to another user. Whoever builds it runs its code anyway.
+		// The checkout may belong to another user. Trusting it is safe, because the user who builds
+		// it runs its code anyway.
 		git := exec.CommandContext(ctx, "git", "-c", "safe.directory=*", "-C", source, "log", "-1", "--format=%ct")
 		out, err := git.Output()
 		if err != nil {

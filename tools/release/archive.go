@@ -21,7 +21,7 @@ type entry struct {
 	content []byte
 }
 
-// writeArchive packs a binary, its licences and the operator's pages.
+// writeArchive writes a .tar.gz with the binary, its licenses and the operator documentation.
 func (r release) writeArchive(ctx context.Context, b binary) error {
 	licenses, err := b.Licences(ctx, r.Source)
 	if err != nil {
@@ -48,8 +48,8 @@ func (r release) writeArchive(ctx context.Context, b binary) error {
 	return r.Write(b.name+".tar.gz", compressed)
 }
 
-// packTar is the tar file of these entries, the same bytes for the same
-// entries and date, in whatever order they are given.
+// packTar returns a tar archive of entries. It sorts them in place, so that the output does not
+// depend on their order.
 func packTar(entries []entry, date time.Time) ([]byte, error) {
 	var out bytes.Buffer
 	w := tar.NewWriter(&out)
@@ -70,7 +70,8 @@ func packTar(entries []entry, date time.Time) ([]byte, error) {
 	return out.Bytes(), err
 }
 
-// gzipBytes has gzip's header empty: no name, no time.
+// gzipBytes compresses content, or returns err if that is not nil. The gzip header has no file name
+// or time, so the output is reproducible.
 func gzipBytes(content []byte, err error) ([]byte, error) {
 	if err != nil {
 		return nil, err

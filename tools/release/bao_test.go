@@ -17,7 +17,8 @@ import (
 	"funlab.casa/omen/tools/output"
 )
 
-// The pages are played word for word, but for names that are no one's.
+// The documents and headings whose code blocks the tests run. The blocks run verbatim, except that
+// placeholders are replaced.
 const (
 	methodDoc  = repoRoot + "/docs/auth-method.md"
 	operateDoc = repoRoot + "/docs/operate.md"
@@ -27,7 +28,7 @@ const (
 	imageHeading        = "### By image"
 )
 
-// testArchiveInOpenBao installs from the archive, with the stanza.
+// testArchiveInOpenBao installs the plugin from the archive and declares it with a plugin stanza.
 func (r release) testArchiveInOpenBao(t *testing.T) {
 	n := newNode(t)
 	doc := r.loadMethodDoc(t, n, "")
@@ -41,7 +42,7 @@ func (r release) testArchiveInOpenBao(t *testing.T) {
 	n.checkRunningPlugin(testVersion, r.nativeChecksum(t))
 }
 
-// testManualRegistration installs from the archive and registers by hand.
+// testManualRegistration installs the plugin from the archive and registers it on the command line.
 func (r release) testManualRegistration(t *testing.T) {
 	n := newNode(t)
 	doc := r.loadMethodDoc(t, n, "")
@@ -54,7 +55,7 @@ func (r release) testManualRegistration(t *testing.T) {
 	n.checkRunningPlugin(testVersion, r.nativeChecksum(t))
 }
 
-// testUpgrade moves a mount to a second version while the server runs.
+// testUpgrade switches a mount to a second plugin version while the server is running.
 func (r release) testUpgrade(t *testing.T) {
 	n := newNode(t)
 	doc := r.loadMethodDoc(t, n, "")
@@ -68,7 +69,7 @@ func (r release) testUpgrade(t *testing.T) {
 	b, err := next.build(t.Context(), v1.Platform{OS: "linux", Architecture: runtime.GOARCH})
 	check(t, err)
 	check(t, os.WriteFile(filepath.Join(n.plugins, pluginName+"-"+nextVersion), b.Content, 0o700))
-	_, second, _ := strings.Cut(first, "\n\n") // the stanza alone
+	_, second, _ := strings.Cut(first, "\n\n") // keep only the plugin stanza
 	second = strings.NewReplacer(testVersion, nextVersion, r.nativeChecksum(t), sha256Hex(b.Content)).Replace(second)
 	n.configure(first + second)
 	check(t, n.process.Process.Signal(syscall.SIGHUP))
@@ -80,7 +81,7 @@ func (r release) testUpgrade(t *testing.T) {
 	n.checkRunningPlugin(nextVersion, sha256Hex(b.Content))
 }
 
-// testImageInOpenBao has the server download the image itself.
+// testImageInOpenBao checks that the server can download the plugin's image by itself.
 func (r release) testImageInOpenBao(t *testing.T) {
 	n := newNode(t)
 	image, _ := r.pushImage(t)
@@ -91,7 +92,8 @@ func (r release) testImageInOpenBao(t *testing.T) {
 	r.checkPluginSymlink(n)
 }
 
-// testPreDownloadedImage has the registry gone when the server starts.
+// testPreDownloadedImage checks that the server starts without the registry if the image was
+// downloaded beforehand.
 func (r release) testPreDownloadedImage(t *testing.T) {
 	n := newNode(t)
 	image, stopRegistry := r.pushImage(t)
@@ -105,7 +107,8 @@ func (r release) testPreDownloadedImage(t *testing.T) {
 	n.checkRunningPlugin(testVersion, r.nativeChecksum(t))
 }
 
-// testChecksumMismatch: what the registry has is not what the server was told.
+// testChecksumMismatch checks that the server fails to start, and caches nothing, if the image's
+// binary does not match the configured checksum.
 func (r release) testChecksumMismatch(t *testing.T) {
 	n := newNode(t)
 	image, _ := r.pushImage(t)
@@ -117,7 +120,8 @@ func (r release) testChecksumMismatch(t *testing.T) {
 	}
 }
 
-// checkPluginSymlink: the page says where the program is.
+// checkPluginSymlink checks that the downloaded plugin is at the documented path, as a symlink into
+// the OCI cache.
 func (r release) checkPluginSymlink(n *node) {
 	n.t.Helper()
 	link := filepath.Join(n.plugins, "auth-tpm-"+testVersion)
@@ -130,7 +134,7 @@ func (r release) checkPluginSymlink(n *node) {
 	}
 }
 
-// nativeChecksum is the checksum of the plugin for this machine.
+// nativeChecksum returns the SHA-256 of the plugin for this machine's architecture.
 func (r release) nativeChecksum(t *testing.T) string {
 	t.Helper()
 	sum := r.checksums(t)[pluginName+"_linux_"+runtime.GOARCH]
@@ -140,7 +144,8 @@ func (r release) nativeChecksum(t *testing.T) string {
 	return sum
 }
 
-// copyToTempDir is a folder with the released files.
+// copyToTempDir copies the release files to a new directory, as if they had been downloaded, and
+// returns the directory.
 func (r release) copyToTempDir(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -148,7 +153,8 @@ func (r release) copyToTempDir(t *testing.T) string {
 	return dir
 }
 
-// A document is one of docs/ for one release, node and registry.
+// A document is a Markdown file from docs/, with its placeholders replaced for one release, node
+// and registry.
 type document struct {
 	t    *testing.T
 	text string
@@ -169,7 +175,8 @@ func (r release) loadDoc(t *testing.T, name string, n *node, image string) docum
 	).Replace(string(text))}
 }
 
-// codeBlock is one of the code blocks below a heading.
+// codeBlock returns the code block with the given language and zero-based index in the section
+// below heading.
 func (d document) codeBlock(heading, language string, index int) string {
 	d.t.Helper()
 	_, section, found := strings.Cut("\n"+d.text, "\n"+heading+"\n")

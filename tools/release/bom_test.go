@@ -16,8 +16,8 @@ import (
 	"github.com/santhosh-tekuri/jsonschema/v6"
 )
 
-// testBOM: each list is valid by CycloneDX's own schema and names what
-// `go version -m` finds in the program.
+// testBOM checks that each SBOM validates against the CycloneDX schema and lists the modules that
+// `go version -m` finds in the binary.
 func (r release) testBOM(t *testing.T) {
 	schema := bomSchema(t)
 	for _, arch := range []string{"amd64", "arm64"} {
@@ -66,7 +66,8 @@ func (r release) checkComponents(t *testing.T, name string, content []byte) {
 	}
 }
 
-// linkedModules asks the go command.
+// linkedModules returns the name and version of each module in a binary, according to `go version
+// -m`.
 func linkedModules(t *testing.T, file string) []string {
 	t.Helper()
 	out, err := exec.Command("go", "version", "-m", file).Output()
@@ -82,7 +83,7 @@ func linkedModules(t *testing.T, file string) []string {
 	return modules
 }
 
-// bomSchema is the schema that the CycloneDX library is tested with.
+// bomSchema compiles the JSON schema that ships with the CycloneDX library.
 func bomSchema(t *testing.T) *jsonschema.Schema {
 	t.Helper()
 	dir, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "github.com/CycloneDX/cyclonedx-go").Output()

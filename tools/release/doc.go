@@ -1,14 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Command release makes the files that operators of OpenBao download: the auth
-// plugin for each architecture as binary and as archive, what is linked into it
-// (CycloneDX), an OCI image for the server's `image` setting, and the checksums
-// of them all.
+// Command release builds the files that operators of OpenBao download: the auth plugin for each
+// architecture as a binary and as an archive, a CycloneDX SBOM for each binary, an OCI image for
+// the server's `image` setting, and a list of checksums. Start reading at release.go.
 //
-// The same commit, version and Go release give the same bytes, on any machine
-// and in any folder: times are those of the commit (or of SOURCE_DATE_EPOCH),
-// lists are sorted, owners are root, and nothing is random.
+// The output is reproducible: the same commit, version and Go release produce the same bytes on any
+// machine and in any directory. Timestamps come from the commit or from SOURCE_DATE_EPOCH, lists
+// are sorted, root owns all files, and nothing is random.
 //
-// With -key it signs the checksums. It never publishes anything, and removes no
-// file but those it would write.
+// With -key, the command signs the checksums. It never publishes anything, and removes only the
+// kinds of files that it writes.
 package main

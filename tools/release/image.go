@@ -20,12 +20,12 @@ import (
 
 const license = "Apache-2.0" // SPDX
 
-// imageSuffix ends the name of the image's file.
+// imageSuffix is the suffix of the name of the image file.
 const imageSuffix = "_oci.tar"
 
-// writeImage packs an OCI image layout with one image per platform, all under
-// one index with the version as its name (OCI image specification 1.1, image
-// layout and annotations).
+// writeImage writes a tar archive of an OCI image layout. The layout has a single index, which is
+// named after the version and lists one image per platform. See "Image Layout" and "Annotations" in
+// the OCI image specification 1.1.
 func (r release) writeImage(binaries []binary) error {
 	index := mutate.IndexMediaType(empty.Index, types.OCIImageIndex)
 	for _, b := range binaries {
@@ -52,8 +52,8 @@ func (r release) writeImage(binaries []binary) error {
 	return r.Write(pluginName+imageSuffix, archive)
 }
 
-// buildImage has the binary in its root and nothing else: OpenBao takes the file that
-// the entry point names.
+// buildImage returns an image that contains only the binary, in its root directory. OpenBao
+// extracts the file that the entry point names.
 func (r release) buildImage(b binary) (v1.Image, error) {
 	files, err := packTar([]entry{{pluginName, 0o755, b.Content}}, r.Date)
 	if err != nil {
@@ -92,7 +92,7 @@ func (r release) annotations() map[string]string {
 	}
 }
 
-// layoutEntries are the files of the layout with this index.
+// layoutEntries returns the files of an OCI image layout that contains index.
 func (r release) layoutEntries(index v1.ImageIndex) (entries []entry, err error) {
 	dir, err := os.MkdirTemp("", "release-")
 	if err != nil {

@@ -20,8 +20,8 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 )
 
-// testImage pulls the image as OpenBao does on each kind of machine: by its
-// exact variant, and without one.
+// testImage pulls the image for each platform as OpenBao does, both with and without the CPU
+// variant.
 func (r release) testImage(t *testing.T) {
 	pushed, _ := r.pushImage(t)
 	reference, err := name.ParseReference(pushed + ":" + testVersion)
@@ -62,9 +62,8 @@ func (r release) checkImage(t *testing.T, image v1.Image, arch string) {
 	}
 }
 
-// pushImage starts a registry on this machine, puts the layout's only index there
-// under the name it has in the layout, and gives the image's name and how to
-// end the registry.
+// pushImage starts a local registry and pushes the layout's only index to it, tagged with its name
+// in the layout. It returns the image's name and a function that stops the registry.
 func (r release) pushImage(t *testing.T) (image string, stopRegistry func()) {
 	t.Helper()
 	server := httptest.NewServer(registry.New(registry.Logger(log.New(io.Discard, "", 0))))

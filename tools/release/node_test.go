@@ -17,16 +17,16 @@ import (
 	"time"
 )
 
-// A node is a real OpenBao server on this machine, storage in memory.
+// A node is a real OpenBao server on this machine, with in-memory storage.
 type node struct {
 	t       *testing.T
-	bao     string // the program
+	bao     string // path of the bao binary
 	dir     string
 	plugins string
 	config  string
 	log     string
 	address string
-	token   string // root's, once started
+	token   string // root token, set by start
 
 	process *exec.Cmd
 	exited  chan error
@@ -67,13 +67,14 @@ listener "tcp" {
 `, n.address), 0o600))
 }
 
-// launch starts the server; the test's end is its end, and its plugins'.
+// launch starts the server process. The server and its plugins are killed when the test finishes.
 func (n *node) launch() {
 	n.t.Helper()
 	log, err := os.Create(n.log)
 	check(n.t, err)
 	n.process = exec.Command(n.bao, "server", "-config", n.config)
-	n.process.Env = []string{"HOME=" + n.dir, "TMPDIR=" + n.dir, "PATH=" + os.Getenv("PATH")} // for sockets of plugins
+	// Plugins create their sockets in TMPDIR.
+	n.process.Env = []string{"HOME=" + n.dir, "TMPDIR=" + n.dir, "PATH=" + os.Getenv("PATH")}
 	n.process.Stdout, n.process.Stderr = log, log
 	n.process.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	check(n.t, n.process.Start())
@@ -91,13 +92,13 @@ func (n *node) stop() {
 	case <-time.After(20 * time.Second):
 		n.t.Error("bao does not end")
 	}
-	_ = syscall.Kill(group, syscall.SIGKILL) // a plugin that outlives it
+	_ = syscall.Kill(group, syscall.SIGKILL) // kill any plugin that outlived the server
 	if text, err := os.ReadFile(n.log); err == nil && n.t.Failed() {
 		n.t.Logf("bao says:\n%s", text)
 	}
 }
 
-// start brings the server up with this in its configuration, unsealed.
+// start launches the server with config added to its configuration, and initializes and unseals it.
 func (n *node) start(config string) {
 	n.t.Helper()
 	n.configure(config)
@@ -116,7 +117,7 @@ func (n *node) start(config string) {
 	n.waitUntil(func() bool { status, _ := n.call(http.MethodGet, "sys/health", nil); return status == http.StatusOK })
 }
 
-// wantStartupFailure starts a server that must give up, saying why.
+// wantStartupFailure launches the server, and checks that it exits with an error and logs wantLog.
 func (n *node) wantStartupFailure(wantLog string) {
 	n.t.Helper()
 	n.launch()
@@ -148,7 +149,7 @@ func (n *node) waitUntil(ready func() bool) {
 	}
 }
 
-// call makes one request; without an answer the status is 0.
+// call sends one API request. It returns status 0 if the server does not respond.
 func (n *node) call(method, path string, body any) (status int, respBody []byte) {
 	n.t.Helper()
 	text, err := json.Marshal(body)
@@ -178,7 +179,7 @@ func (n *node) mustCall(method, path string, body, result any) {
 	}
 }
 
-// shell runs a block of the page as an operator of this node.
+// shell runs a code block with bash in dir, logged in to this node, and returns its output.
 func (n *node) shell(dir, block string) string {
 	n.t.Helper()
 	command := exec.Command("bash", "-euo", "pipefail", "-c", block)
@@ -192,7 +193,8 @@ func (n *node) shell(dir, block string) string {
 	return string(out)
 }
 
-// checkRunningPlugin: the mount runs this program, and it answers.
+// checkRunningPlugin checks that the mount runs the plugin with the given version and checksum, and
+// that the plugin handles requests.
 func (n *node) checkRunningPlugin(version, sum string) {
 	n.t.Helper()
 	var mounts struct {

@@ -15,12 +15,12 @@ import (
 	"funlab.casa/omen/tools/program"
 )
 
-// pluginName is the program that is released, and how every file's name begins.
+// pluginName is the name of the released program, and the prefix of the names of its files.
 const pluginName = program.Plugin
 
-// platforms are what the plugin is built for. OpenBao asks a registry for the
-// exact variant of its processor, which on arm64 is v8: without it in the index
-// it finds no image.
+// platforms returns the platforms that the plugin is built for. OpenBao requests the exact variant
+// of its CPU from a registry, which is v8 on arm64, and finds no image unless the index lists that
+// variant.
 func platforms() []v1.Platform {
 	return []v1.Platform{
 		{OS: "linux", Architecture: "amd64"},
@@ -32,7 +32,7 @@ func platforms() []v1.Platform {
 type binary struct {
 	program.Program
 	platform v1.Platform
-	name     string // of the released file
+	name     string // name of the released file
 }
 
 func (r release) build(ctx context.Context, platform v1.Platform) (b binary, err error) {
@@ -41,13 +41,13 @@ func (r release) build(ctx context.Context, platform v1.Platform) (b binary, err
 	return b, err
 }
 
-// checksumPrefix begins the name of the file with the checksums.
+// checksumPrefix is the prefix of the name of the checksum file.
 const checksumPrefix = "checksums-"
 
-// A release is one version of the plugin, made from a checkout.
+// A release builds the files of one plugin version from a source tree.
 type release struct{ output.Order }
 
-// buildAll writes the whole release.
+// buildAll removes the output of earlier runs and writes all release files.
 func (r release) buildAll(ctx context.Context) error {
 	old, err := r.outputFiles()
 	if err != nil {
@@ -84,7 +84,8 @@ func (r release) buildAll(ctx context.Context) error {
 	return r.WriteChecksums(paths, checksumPrefix)
 }
 
-// outputFiles are the released files but the checksums, sorted.
+// outputFiles returns the sorted paths of the release files in the output directory, excluding the
+// checksum file.
 func (r release) outputFiles() ([]string, error) {
 	files, err := filepath.Glob(filepath.Join(r.Out, pluginName+"_linux_*"))
 	if err != nil {

@@ -27,10 +27,10 @@ import (
 	"funlab.casa/omen/tools/output"
 )
 
-// repoRoot is the checkout, seen from this package.
+// repoRoot is the root of the repository, relative to this package.
 const repoRoot = "../.."
 
-// Versions that the source does not say of itself.
+// Versions that do not appear in the source.
 const (
 	testVersion = "v9.8.7-rc.1"
 	nextVersion = "v9.8.7"
@@ -38,8 +38,8 @@ const (
 
 var testDate = time.Date(2026, 11, 23, 4, 5, 6, 0, time.UTC)
 
-// A releaseTool is the command, built without the race detector: packing takes
-// minutes with it.
+// A releaseTool is the path of the release command. The tests build it separately, because
+// packaging takes minutes with the race detector.
 type releaseTool string
 
 func buildTool(t *testing.T) releaseTool {
@@ -51,7 +51,7 @@ func buildTool(t *testing.T) releaseTool {
 	return releaseTool(program)
 }
 
-// run makes the release of a checkout.
+// run builds the release of the tree at source into out.
 func (tool releaseTool) run(t *testing.T, source, out string) release {
 	t.Helper()
 	command := exec.Command(string(tool), "-version", testVersion, "-source", source, "-out", out)
@@ -62,7 +62,8 @@ func (tool releaseTool) run(t *testing.T, source, out string) release {
 	return release{output.Order{Version: testVersion, Date: testDate, Source: source, Out: out}}
 }
 
-// TestRelease makes the files twice and looks at them from all sides.
+// TestRelease builds the real release files, inspects them, and installs them in OpenBao. It also
+// builds them a second time to check that they are reproducible.
 func TestRelease(t *testing.T) {
 	tool, out := buildTool(t), t.TempDir()
 	stale := filepath.Join(out, "checksums-v0.0.1.txt")
@@ -85,7 +86,8 @@ func TestRelease(t *testing.T) {
 	t.Run("OpenBao, another checksum", r.testChecksumMismatch)
 }
 
-// testOutputFiles has coreutils judge the checksums, of all files and no other.
+// testOutputFiles checks the list of output files, and uses sha256sum to verify that the checksum
+// file covers exactly those files.
 func (r release) testOutputFiles(t *testing.T) {
 	var want []string
 	for _, suffix := range []string{"amd64", "amd64.cdx.json", "amd64.tar.gz", "arm64", "arm64.cdx.json", "arm64.tar.gz"} {
@@ -107,7 +109,8 @@ func (r release) testOutputFiles(t *testing.T) {
 	}
 }
 
-// testBinaries: static, of their architecture, and nothing of this machine.
+// testBinaries checks that each binary is statically linked, has the right architecture and
+// version, and contains no local paths or VCS information.
 func (r release) testBinaries(t *testing.T) {
 	sourceDir, err := filepath.Abs(repoRoot)
 	check(t, err)
@@ -165,8 +168,8 @@ func (r release) testArchives(t *testing.T) {
 	}
 }
 
-// testReproducible makes the release again: from a copy of the checkout in another
-// folder with other modes, in another time zone, with other habits of building.
+// testReproducible checks that the release is identical when it is built from a copy of the
+// repository with different file modes, in another time zone and with different Go settings.
 func (r release) testReproducible(t *testing.T, tool releaseTool) {
 	t.Setenv("TZ", "Pacific/Kiritimati")
 	t.Setenv("GOFLAGS", "-buildvcs=true -mod=mod")
@@ -178,7 +181,6 @@ func (r release) testReproducible(t *testing.T, tool releaseTool) {
 	}
 }
 
-// TestInvalidVersionOrDateIsRejected: nothing is made from a version or a date that is none.
 func TestInvalidVersionOrDateIsRejected(t *testing.T) {
 	out := t.TempDir()
 	for _, v := range []string{"", "0.1.0", "v1", "v1.2", "v01.2.3", "v1.2.3+meta", "v1.2.3 -X main.x=y", "v1.2.3\n", "v1.2.3-" + strings.Repeat("a", 64)} {
@@ -204,7 +206,7 @@ func (r release) read(t *testing.T, name string) []byte {
 	return content
 }
 
-// checksums is the checksums file: name → SHA-256.
+// checksums parses the checksum file into a map from file name to SHA-256.
 func (r release) checksums(t *testing.T) map[string]string {
 	t.Helper()
 	sums := map[string]string{}
@@ -218,7 +220,8 @@ func (r release) checksums(t *testing.T) map[string]string {
 	return sums
 }
 
-// tarEntries reads a tar file, gzipped or not, whose names must be plain.
+// tarEntries iterates over a tar archive, which may be gzipped. It fails the test on an entry that
+// is not a regular file with a local path.
 func tarEntries(t *testing.T, content []byte) iter.Seq2[*tar.Header, []byte] {
 	t.Helper()
 	var source io.Reader = bytes.NewReader(content)

@@ -52,8 +52,9 @@ func packagesIndex(debs []file) (file, error) {
 	return file{"Packages", out.Bytes()}, nil
 }
 
-// releaseIndex has no Valid-Until field, which would stop installations between two releases.
-// Origin and Label must never change: apt would ask every host to confirm the change.
+// releaseIndex returns the Release file. It has no Valid-Until field, because the index could
+// expire between two releases and block installations. Origin and Label must never change, or apt
+// would require confirmation on every host.
 func releaseIndex(date time.Time, indexes ...file) file {
 	var out bytes.Buffer
 	fmt.Fprintf(&out, "Origin: Omen\nLabel: Omen\nDate: %s\nSHA256:\n", date.UTC().Format(time.RFC1123))

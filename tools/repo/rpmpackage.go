@@ -132,7 +132,8 @@ func dependencies(all []rpm.Dependency) []dependency {
 	var entries []dependency
 	for _, d := range all {
 		if strings.HasPrefix(d.Name(), "rpmlib(") {
-			continue // rpm itself provides these, so dnf could not resolve them
+			// rpm itself provides these capabilities, so dnf could not resolve them.
+			continue
 		}
 		comparison := d.Flags() & (rpm.DepFlagLesser | rpm.DepFlagEqual | rpm.DepFlagGreater)
 		entries = append(entries, dependency{d.Name(), comparisons[comparison], version{d.Epoch(), d.Version(), d.Release()}})

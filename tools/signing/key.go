@@ -49,7 +49,8 @@ func readKey(file string) (*openpgp.Entity, error) {
 	return keys[0], nil
 }
 
-// unlock decrypts the part of a key that signs.
+// unlock decrypts the signing key or subkey with the passphrase in passphraseFile, if it is
+// encrypted.
 func unlock(key *openpgp.Entity, passphraseFile string) error {
 	signingKey, found := key.SigningKey(time.Now())
 	switch secret := signingKey.PrivateKey; {

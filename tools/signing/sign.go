@@ -13,7 +13,8 @@ import (
 	"github.com/ProtonMail/go-crypto/openpgp/packet"
 )
 
-// config limits a signature to what gpg would write, so that every rpm version can read it.
+// config restricts signatures to the features that gpg uses, so that every rpm version can read
+// them.
 func config() *packet.Config {
 	return &packet.Config{DefaultHash: crypto.SHA256, NonDeterministicSignaturesViaNotation: new(false)}
 }
@@ -38,7 +39,8 @@ func (k *Key) SignArmored(message []byte) ([]byte, error) {
 // The library's clearsign package omits the armor checksum. Without it, gpgv 2.2 rejects every
 // signature whose base64 form needs no padding.
 func (k *Key) ClearSign(text []byte) ([]byte, error) {
-	signed := bytes.TrimSuffix(text, []byte("\n")) // RFC 9580, section 7.1
+	// The final newline is not signed (RFC 9580, section 7.1).
+	signed := bytes.TrimSuffix(text, []byte("\n"))
 	signature, err := writeArmored(openpgp.SignatureType, func(w io.Writer) error {
 		return openpgp.DetachSignText(w, k.entity, bytes.NewReader(signed), config())
 	})

@@ -8,7 +8,7 @@ import (
 	"regexp"
 )
 
-// A status says how a certificate of a collection relates to the bundle.
+// A status describes how a certificate from a collection relates to the built-in bundle.
 type status string
 
 const (
@@ -24,11 +24,11 @@ const (
 // needsDecision reports whether a maintainer has to add the certificate to the bundle or to LEFTOUT.
 func (s status) needsDecision() bool { return s == missing || s == unreadable }
 
-// bundle is what the directory attest/vendors says about certificates.
+// bundle indexes the built-in and the excluded certificates in attest/vendors.
 type bundle struct {
-	listed          map[string]status // by SHA-256
-	keys            map[string]bool   // name and key of each built-in certificate
-	excludedIssuers map[string]bool   // names of CAs that are left out with all that they certified
+	listed          map[string]status // keyed by SHA-256 fingerprint
+	keys            map[string]bool   // subject and public key of each built-in certificate
+	excludedIssuers map[string]bool   // subjects of CAs that are excluded along with all that they issued
 }
 
 var (
@@ -68,8 +68,8 @@ func readBundle(dir string) (bundle, error) {
 	return b, nil
 }
 
-// statusOf classifies a certificate. A CA of an unknown organisation is missing like any other:
-// vendors change their names.
+// statusOf classifies a certificate. A CA from an unknown organization counts as missing too,
+// because vendors change their names.
 func (b bundle) statusOf(c candidate) status {
 	if s, ok := b.listed[c.fingerprint]; ok {
 		return s

@@ -18,18 +18,19 @@ import (
 	"strings"
 )
 
-// candidate is a certificate in a file, or something that should be a certificate.
+// A candidate is a certificate found in a collection, or data that should have been a certificate
+// but cannot be parsed.
 type candidate struct {
 	*x509.Certificate        // nil if err is set
-	err               error  // why it cannot be parsed
-	fingerprint       string // SHA-256 of its DER
+	err               error  // parse error, if any
+	fingerprint       string // SHA-256 of the DER encoding, in hex
 	path              string
 	status            status
 }
 
 func (c candidate) nameAndKey() string { return c.Subject.String() + string(c.RawSubjectPublicKeyInfo) }
 
-// description returns the subject, or why the certificate cannot be parsed.
+// description returns the certificate's subject, or the parse error.
 func (c candidate) description() string {
 	if c.err != nil {
 		return c.err.Error()
@@ -37,7 +38,8 @@ func (c candidate) description() string {
 	return c.Subject.String()
 }
 
-// readCollection reads every certificate of a directory or file. It fails if there is no certificate.
+// readCollection reads every certificate in a directory tree or file. It fails if it finds no
+// certificates.
 func readCollection(path string) (list []candidate, err error) {
 	if path, err = filepath.Abs(path); err != nil {
 		return nil, err
@@ -65,12 +67,13 @@ var (
 	pemBegin  = regexp.MustCompile(`-----BEGIN (?:X509 |TRUSTED )?CERTIFICATE-----`)
 	notBase64 = regexp.MustCompile(`\\[nr]|[^0-9A-Za-z+/=]`)
 
-	// certificateExtensions are those of files that should contain certificates.
+	// certificateExtensions lists the extensions of files that are expected to contain
+	// certificates.
 	certificateExtensions = []string{".cer", ".crt", ".der", ".pem", ".p7b", ".p7c"}
 )
 
-// parseCertificates returns those of a file: DER, or PEM in any text, including source code. A damaged
-// certificate is returned with its error.
+// parseCertificates returns the certificates in a file. It accepts DER, and PEM embedded in any
+// text, including source code. A corrupt certificate is returned with its error.
 func parseCertificates(path string, content []byte) (list []candidate) {
 	blocks := pemBegin.Split(string(content), -1)[1:]
 	for _, block := range blocks {

@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Command vendors compares the built-in certificates of TPM vendors with public
-// collections, which attest/vendors/SOURCES names:
+// Command vendors compares the built-in certificates of TPM vendors with the public collections
+// that attest/vendors/SOURCES lists:
 //
-//	cd tools && go run ./vendors FOLDER...
+//	cd tools && go run ./vendors DIR...
 //
-// It prints every certificate that is neither built in nor listed in LEFTOUT, with the
-// reason, and then counts all certificates. It exits with 1 if a CA is missing or a
-// certificate cannot be read. It changes nothing.
+// It prints every certificate that is neither built in nor listed in LEFTOUT, with its status,
+// followed by the number of certificates for each status. It exits with status 1 if a CA is missing
+// or a certificate cannot be read. It does not modify any files.
 package main
 
 import (
@@ -33,7 +33,8 @@ func main() {
 	}
 }
 
-// compare returns each distinct certificate below paths, with its status in the bundle in folder.
+// compare returns each distinct certificate below paths, with its status relative to the bundle in
+// dir.
 func compare(dir string, paths []string) (all []candidate, err error) {
 	b, err := readBundle(dir)
 	if err != nil {

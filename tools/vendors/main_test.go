@@ -27,7 +27,8 @@ func check(t *testing.T, err error) {
 	}
 }
 
-// newCertificate makes a certificate with these names by some key.
+// newCertificate returns a DER certificate with the given subject and issuer names, signed by a
+// throwaway key.
 func newCertificate(t *testing.T, subject, issuer pkix.Name, isCA bool) []byte {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -45,7 +46,8 @@ func asPEM(der []byte) string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
 }
 
-// Every certificate of a collection is either built in or printed, once, whatever its format.
+// TestCompareClassifiesEveryCertificate checks that every certificate in a collection is either
+// built in or reported exactly once, regardless of its format.
 func TestCompareClassifiesEveryCertificate(t *testing.T) {
 	infineon := func(name string) pkix.Name {
 		return pkix.Name{CommonName: name, Organization: []string{"Infineon Technologies AG"}}

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package checkout copies the repository, for tests that make something of it a second
-// time and elsewhere. It never writes into the checkout.
+// Package checkout copies the repository, so that tests can check that a build is reproducible in
+// another directory. It never writes to the original.
 package checkout
 
 import (
@@ -14,7 +14,8 @@ import (
 	"testing"
 )
 
-// Copy copies what git knows or would take, as private files.
+// Copy copies the tracked and the untracked, non-ignored files of the repository at source to a
+// temporary directory, and returns that directory. The copies have mode 0600.
 func Copy(t *testing.T, source string) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -25,7 +26,7 @@ func Copy(t *testing.T, source string) string {
 	for name := range strings.SplitSeq(strings.Trim(string(names), "\x00"), "\x00") {
 		info, err := os.Lstat(filepath.Join(source, name))
 		if errors.Is(err, fs.ErrNotExist) || err == nil && !info.Mode().IsRegular() {
-			continue // deleted and not yet committed, or a link of this machine
+			continue // an uncommitted deletion, or a local symlink
 		}
 		check(t, err)
 		content, err := os.ReadFile(filepath.Join(source, name))
