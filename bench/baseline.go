@@ -52,15 +52,26 @@ func timeBaseline(socket, setsDir string) (time.Duration, error) {
 	if err != nil {
 		return 0, err
 	}
-	defer conn.Close() //nolint:errcheck // nothing is left to lose
+	defer conn.Close() //nolint:errcheck // the measurement is complete by then
 	tpm := transport.FromReadWriter(conn)
 	public, err := tpm2.ReadPublic{ObjectHandle: attest.AKHandle}.Execute(tpm)
 	if err != nil {
 		return 0, err
 	}
 	start := time.Now()
-	err = errors.Join(quote(tpm, public.Name), generateKeysAndVerifyChains(files), writeSet(setsDir, files), writeSet(keylime.LaidDir, files))
-	return time.Since(start), err
+	if err := quote(tpm, public.Name); err != nil {
+		return 0, err
+	}
+	if err := generateKeysAndVerifyChains(files); err != nil {
+		return 0, err
+	}
+	if err := writeSet(setsDir, files); err != nil {
+		return 0, err
+	}
+	if err := writeSet(keylime.LaidDir, files); err != nil {
+		return 0, err
+	}
+	return time.Since(start), nil
 }
 
 func quote(tpm transport.TPM, name tpm2.TPM2BName) error {
@@ -110,7 +121,10 @@ func generateKeysAndVerifyChains(files []setFile) error {
 	}
 	for _, f := range files {
 		if strings.HasSuffix(f.name, ".crt") && !isBundle(f) {
-			if err := errors.Join(generateKeyAndCSR(), verifyChain(f.content, bundle)); err != nil {
+			if err := generateKeyAndCSR(); err != nil {
+				return fmt.Errorf("%s: %w", f.name, err)
+			}
+			if err := verifyChain(f.content, bundle); err != nil {
 				return fmt.Errorf("%s: %w", f.name, err)
 			}
 		}
@@ -177,18 +191,29 @@ func writeSet(setsDir string, files []setFile) (err error) {
 	if err := os.Symlink(dir, link); err != nil {
 		return err
 	}
-	return errors.Join(os.Rename(link, link+"-current"), syncDir(dir), syncDir(setsDir))
+	if err := os.Rename(link, link+"-current"); err != nil {
+		return err
+	}
+	if err := syncDir(dir); err != nil {
+		return err
+	}
+	return syncDir(setsDir)
 }
 
-func writeFile(path string, f setFile) error {
+func writeFile(path string, f setFile) (err error) {
 	out, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_WRONLY, f.info.Mode().Perm())
 	if err != nil {
 		return err
 	}
+	defer func() { err = errors.Join(err, out.Close()) }()
 	owner := f.info.Sys().(*syscall.Stat_t)
-	err = out.Chown(int(owner.Uid), int(owner.Gid))
-	_, writeErr := out.Write(f.content)
-	return errors.Join(err, writeErr, out.Sync(), out.Close())
+	if err := out.Chown(int(owner.Uid), int(owner.Gid)); err != nil {
+		return err
+	}
+	if _, err := out.Write(f.content); err != nil {
+		return err
+	}
+	return out.Sync()
 }
 
 func syncDir(path string) error {

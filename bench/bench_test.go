@@ -3,13 +3,13 @@
 package main
 
 import (
-	"errors"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -53,9 +53,8 @@ func TestWriteTableShowsTargetsAndOmitsUnmeasured(t *testing.T) {
 func TestPartialRunKeepsPreviousResults(t *testing.T) {
 	b := &bench{metrics: map[string]float64{}, tools: testnet.Tools{Module: t.TempDir()}}
 	file := filepath.Join(b.tools.Module, "bench", "results.json")
-	if err := errors.Join(os.Mkdir(filepath.Dir(file), 0o755), os.WriteFile(file, []byte(`{"herd_10000_seconds": 33}`), 0o644)); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.Mkdir(filepath.Dir(file), 0o755))
+	must.OK(t, os.WriteFile(file, []byte(`{"herd_10000_seconds": 33}`), 0o644))
 	selected, err := selectGroups("verification,single,raft3,reports,plan,steady,agent,services,keylime,firsthour")
 	if err == nil {
 		err = b.loadPreviousResults(selected)

@@ -159,6 +159,6 @@ func handshake(ctx context.Context) error {
 func dial(ctx context.Context, address string, timeout time.Duration) (net.Conn, error) {
 	dialCtx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	dialer := tls.Dialer{Config: &tls.Config{MinVersion: tls.VersionTLS12, InsecureSkipVerify: true}} //nolint:gosec // nothing is sent
+	dialer := tls.Dialer{Config: &tls.Config{MinVersion: tls.VersionTLS12, InsecureSkipVerify: true}} //nolint:gosec // no data is sent over the connection
 	return dialer.DialContext(dialCtx, "tcp", address)
 }

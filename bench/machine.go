@@ -70,7 +70,8 @@ func measureSyncLatency(dir string) (time.Duration, error) {
 		return 0, err
 	}
 	defer func() { _ = file.Close() }()
-	page, times := make([]byte, 4096), make([]time.Duration, 101)
+	page := make([]byte, 4096)
+	times := make([]time.Duration, 101)
 	for i := range times {
 		if _, err := file.WriteAt(page, int64(i%32)*4096); err != nil {
 			return 0, err

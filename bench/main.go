@@ -101,7 +101,8 @@ func selectGroups(only string) ([]group, error) {
 		found := false
 		for _, g := range groups {
 			if g.name == name {
-				selected, found = append(selected, g), true
+				selected = append(selected, g)
+				found = true
 			}
 		}
 		if !found {

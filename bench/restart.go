@@ -100,7 +100,7 @@ func startService(pidFile, log, program string) error {
 	if err = errors.Join(errUID, errGID, err); err != nil {
 		return err
 	}
-	defer out.Close() //nolint:errcheck // the service has its own
+	defer out.Close() //nolint:errcheck // the service has its own copy of the descriptor
 	// The command has no context, because the service must outlive this program.
 	cmd := &exec.Cmd{Path: program, Args: []string{program}, Dir: "/", Stdout: out, Stderr: out}
 	cmd.Env = []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "LANG=C.UTF-8", "HOME=" + account.HomeDir, "USER=keylime", "LOGNAME=keylime"}

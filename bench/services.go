@@ -90,7 +90,8 @@ func (s keylimeService) measureOutage(ctx context.Context, h *testnet.Host, acti
 	if err = errors.Join(err, <-done); err != nil {
 		return 0, err
 	}
-	return monitor.longestGap, monitor.waitForHandshakeAfter(ctx, actionDone)
+	err = monitor.waitForHandshakeAfter(ctx, actionDone)
+	return monitor.longestGap, err
 }
 
 // An outageMonitor performs TLS handshakes in a loop and tracks the longest gap between successful
@@ -114,7 +115,10 @@ func (m *outageMonitor) run(ctx context.Context) error {
 // waitForHandshakeAfter performs handshakes until one succeeds later than the given time.
 func (m *outageMonitor) waitForHandshakeAfter(ctx context.Context, after time.Time) error {
 	for !m.lastSuccess.After(after) {
-		if err := errors.Join(ctx.Err(), m.tryHandshake(ctx)); err != nil {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		if err := m.tryHandshake(ctx); err != nil {
 			return err
 		}
 	}

@@ -61,7 +61,7 @@ func (h *host) loginWithRetry(ctx context.Context, history *loginHistory) error 
 		if err == nil || ctx.Err() != nil {
 			return err
 		}
-		backoff := time.Duration((5 + 10*rand.Float64()) * float64(time.Second)) //nolint:gosec // spreads requests, hides nothing
+		backoff := time.Duration((5 + 10*rand.Float64()) * float64(time.Second)) //nolint:gosec // jitter needs no secure randomness
 		select {
 		case <-time.After(backoff):
 		case <-ctx.Done():

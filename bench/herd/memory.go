@@ -18,7 +18,8 @@ func measurePeakRSS(ctx context.Context, c *baotest.Cluster, fn func() error) (m
 	go func() { result <- samplePeakRSS(ctx, c) }()
 	err = fn()
 	stop()
-	if mib = <-result; mib == 0 {
+	mib = <-result
+	if mib == 0 {
 		err = errors.Join(err, errors.New("the plugin's process was not found"))
 	}
 	return mib, err

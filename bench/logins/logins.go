@@ -85,7 +85,8 @@ func (s *server) tpmAndNullMethods(ctx context.Context) (*fleet, []load.Subject,
 // batch tokens.
 func (s *server) builtinMethods(ctx context.Context) (methods []load.Subject, err error) {
 	add := func(method load.Subject, addErr error) {
-		methods, err = append(methods, method), errors.Join(err, addErr)
+		methods = append(methods, method)
+		err = errors.Join(err, addErr)
 	}
 	add(s.appRoleMethod(ctx, "approle", "default", Many))
 	add(s.appRoleMethod(ctx, "approle_batch", "batch", Many))

@@ -38,7 +38,8 @@ func Planning(ctx context.Context, o Options, count int) (metrics map[string]flo
 		if _, diff := admin.Apply(bao, rollout); len(diff.Behind()) > 0 {
 			bao.Failf("", "%d hosts are not as the file says", len(diff.Behind()))
 		}
-		plans, start = append(plans, time.Since(start).Seconds()), time.Now()
+		plans = append(plans, time.Since(start).Seconds())
+		start = time.Now()
 		openbao.Each(rollout.Fleet.Hosts, func(h *file.Host) bool {
 			return bao.Read(bao.HostPath(h.Name)) != nil && bao.Read(pkiMount+"/roles/"+h.Name+".nginx") != nil
 		})
@@ -116,7 +117,7 @@ func (s *server) initAsOperator(ctx context.Context) (*openbao.Client, string, e
 	bao.Fail(err)
 	bao.Make(openbao.Write(bao.Auth+"/config", openbao.Fields{"builtin_roots": true, "audiences": audience}))
 	bao.Make(openbao.Write("sys/mounts/"+pkiMount, openbao.Fields{"type": "pki"}))
-	bao.PKI = []string{pkiMount} // Open ran before this mount existed
+	bao.PKI = []string{pkiMount} // openbao.Open ran before this mount existed
 	anchor, _ := bao.Make(openbao.Write(pkiMount+"/root/generate/internal", openbao.Fields{"common_name": "root", "key_type": "ec"}))["certificate"].(string)
 	text, err := joindoc.Document{
 		Addresses: []string{s.leader.Address}, AuthPath: bao.Auth, Role: role, ServerCA: string(ca), PKI: joindoc.Mount{Path: pkiMount, Root: anchor},

@@ -108,7 +108,8 @@ func (s *server) newClients(nodes []string) []*load.Caller {
 // its own CSRs to pki/sign. The CSRs are created in advance, because generating keys is the host's
 // work and would take CPU time from the servers here.
 func (s *server) signRenewalMethod(method, role string, nodes []string, f *fleet) (load.Subject, error) {
-	clients, audience := s.newClients(nodes), s.leader.Address+"||auth/"+method
+	clients := s.newClients(nodes)
+	audience := s.leader.Address + "||auth/" + method
 	var csrs [certsPerRenewal]string
 	for i := range csrs {
 		var err error

@@ -28,14 +28,16 @@ func Reports(ctx context.Context, o Options, count int) (metrics map[string]floa
 	}
 	defer func() { err = errors.Join(err, s.Close()) }()
 	_, methods, err := s.tpmAndNullMethods(ctx)
-	for from := 0; from < count && err == nil; from += importBatchSize {
-		err = s.importHosts(ctx, from, min(from+importBatchSize, count))
+	if err != nil {
+		return nil, err
+	}
+	for from := 0; from < count; from += importBatchSize {
+		if err := s.importHosts(ctx, from, min(from+importBatchSize, count)); err != nil {
+			return nil, err
+		}
 	}
 	metrics = map[string]float64{}
 	for _, clients := range []int{1, Many} {
-		if err != nil {
-			return nil, err
-		}
 		start := time.Now()
 		group, ctx := errgroup.WithContext(ctx)
 		group.Go(func() error { return o.compare(ctx, "reports", clients, methods, metrics) })
@@ -43,9 +45,11 @@ func Reports(ctx context.Context, o Options, count int) (metrics map[string]floa
 			defer func() { o.Report("reports c%d: %d were stored in %.0f s", clients, count, time.Since(start).Seconds()) }()
 			return s.sendReports(ctx, count, 2*time.Duration(o.Rounds)*o.Slice+o.Slice/2)
 		})
-		err = group.Wait()
+		if err := group.Wait(); err != nil {
+			return nil, err
+		}
 	}
-	return metrics, err
+	return metrics, nil
 }
 
 // sendReports sends one report for each imported host, spread evenly over duration.
@@ -58,15 +62,20 @@ func (s *server) sendReports(ctx context.Context, count int, duration time.Durat
 	group, ctx := errgroup.WithContext(ctx)
 	start := time.Now()
 	for range reportConnections {
-		group.Go(func() (err error) {
+		group.Go(func() error {
 			client := load.NewCaller(s.leader.Address, s.roots, nil)
 			defer client.Close()
-			for i := next.Add(1) - 1; i < int64(count) && err == nil; i = next.Add(1) - 1 {
-				if err = sleep(ctx, time.Until(start.Add(duration*time.Duration(i)/time.Duration(count)))); err == nil {
-					err = client.WriteAs(ctx, admin.Token(), report.Path("auth/tpm", fmt.Sprintf("host-%06d", i)), newReport(strings.Repeat("d", 64), "01"), nil)
+			for i := next.Add(1) - 1; i < int64(count); i = next.Add(1) - 1 {
+				due := start.Add(duration * time.Duration(i) / time.Duration(count))
+				if err := sleep(ctx, time.Until(due)); err != nil {
+					return err
+				}
+				path := report.Path("auth/tpm", fmt.Sprintf("host-%06d", i))
+				if err := client.WriteAs(ctx, admin.Token(), path, newReport(strings.Repeat("d", 64), "01"), nil); err != nil {
+					return err
 				}
 			}
-			return err
+			return nil
 		})
 	}
 	return group.Wait()

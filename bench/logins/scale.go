@@ -132,7 +132,10 @@ func (s *server) measureMount(ctx context.Context, host load.Subject, record fun
 		return err
 	}
 	start := time.Now()
-	if err := errors.Join(s.leader.Stop(), s.leader.Start(ctx)); err != nil {
+	if err := s.leader.Stop(); err != nil {
+		return err
+	}
+	if err := s.leader.Start(ctx); err != nil {
 		return err
 	}
 	// Logins fail until the node is the leader again and has started the plugin.

@@ -49,7 +49,10 @@ func Boot(log []byte) (m *Machine, err error) {
 	if m.tpm, err = state.Start(tpmsim.Options{}); err != nil {
 		return m, err
 	}
-	return m, errors.Join(m.tpm.Replay(log), os.WriteFile(m.logFile(), log, 0o600))
+	if err := m.tpm.Replay(log); err != nil {
+		return m, err
+	}
+	return m, os.WriteFile(m.logFile(), log, 0o600)
 }
 
 func (m *Machine) logFile() string { return filepath.Join(m.dir, "log") }

@@ -82,7 +82,7 @@ func (o Order) Clear(files []string, checksumPrefix string) error {
 
 // Write writes a world-readable file to the output directory.
 func (o Order) Write(name string, content []byte) error {
-	return os.WriteFile(filepath.Join(o.Out, name), content, 0o644) //nolint:gosec // public
+	return os.WriteFile(filepath.Join(o.Out, name), content, 0o644) //nolint:gosec // release files are public
 }
 
 // WriteChecksums writes the SHA-256 of files in the format that `sha256sum -c` reads. If a key is

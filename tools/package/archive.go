@@ -49,9 +49,12 @@ func writeEntry(w *tar.Writer, entry *files.Content) (err error) {
 	case files.TypeRPMGhost:
 		return nil
 	case files.TypeDir:
-		header.Typeflag, header.Name = tar.TypeDir, header.Name+"/"
+		header.Typeflag = tar.TypeDir
+		header.Name += "/"
 	case files.TypeSymlink:
-		header.Typeflag, header.Linkname, header.Mode = tar.TypeSymlink, entry.Source, 0o777
+		header.Typeflag = tar.TypeSymlink
+		header.Linkname = entry.Source
+		header.Mode = 0o777
 	default:
 		if content, err = os.ReadFile(entry.Source); err != nil {
 			return err

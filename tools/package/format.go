@@ -78,15 +78,20 @@ func (b builder) writePackage(spec packageSpec, architecture string, f format, c
 		info.License = "Apache-2.0"
 	}
 	if f.name == "arch" {
-		info.Version, info.Prerelease, info.Description = pacmanVersion(b.Version), "", spec.summary
+		info.Version = pacmanVersion(b.Version)
+		info.Prerelease = ""
+		info.Description = spec.summary
 	}
 	var out bytes.Buffer
 	if err := f.packager.Package(info, &out); err != nil {
 		return err
 	}
 	name := f.packager.ConventionalFileName(info)
-	if err := b.Write(name, out.Bytes()); err != nil || f.name != "arch" {
+	if err := b.Write(name, out.Bytes()); err != nil {
 		return err
+	}
+	if f.name != "arch" {
+		return nil
 	}
 	// pacman expects a detached signature next to the package.
 	return b.WriteSignature(name, out.Bytes())

@@ -30,6 +30,7 @@ func (b builder) renderManPage(name string, header markdown.Title) ([]byte, erro
 	if err != nil {
 		return nil, err
 	}
-	header.Date, header.Version = b.Date, "omen-agent "+b.Version
+	header.Date = b.Date
+	header.Version = "omen-agent " + b.Version
 	return markdown.Manual(text, header)
 }

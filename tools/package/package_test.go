@@ -197,7 +197,8 @@ func (b builder) testContents(t *testing.T) {
 			t.Errorf("omen: no %s in\n%s", want, list)
 		}
 	}
-	if list = mustRun(t, "dpkg-deb", "--contents", filepath.Join(b.Out, debFile(program.Plugin, "arm64"))); !strings.Contains(list, "./usr/lib/openbao/plugins/openbao-plugin-auth-tpm-"+testVersion+"\n") {
+	list = mustRun(t, "dpkg-deb", "--contents", filepath.Join(b.Out, debFile(program.Plugin, "arm64")))
+	if !strings.Contains(list, "./usr/lib/openbao/plugins/openbao-plugin-auth-tpm-"+testVersion+"\n") {
 		t.Errorf("plugin: %s", list)
 	}
 }

@@ -98,7 +98,8 @@ func TestUnusableKeyIsRejectedBeforeCleanup(t *testing.T) {
 		"is wrong":              {"-key", k.secret, "-passphrase-file", oldPackage},
 	} {
 		err := output.Run(t.Context(), "package", append(args, "-version", "v1.2.3", "-source", repoRoot, "-out", out), buildPackagesMain)
-		if _, statErr := os.Stat(oldPackage); err == nil || !strings.Contains(err.Error(), want) || statErr != nil {
+		_, statErr := os.Stat(oldPackage)
+		if err == nil || !strings.Contains(err.Error(), want) || statErr != nil {
 			t.Errorf("%v: %v, want %q; %v", args, err, want, statErr)
 		}
 	}

@@ -84,7 +84,7 @@ func (b builder) writeStaged(spec packageSpec, f format, name string, content []
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return "", err
 	}
-	return path, os.WriteFile(path, content, 0o600) //nolint:gosec // paths are our own
+	return path, os.WriteFile(path, content, 0o600) //nolint:gosec // the paths come from the package specs
 }
 
 // gzipBytes compresses content. The gzip header has no file name or time, so the output is

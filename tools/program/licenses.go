@@ -29,7 +29,8 @@ func (p Program) Licences(ctx context.Context, source string) ([]byte, error) {
 	if err := appendLicenses(&out, "Go, "+p.Info.GoVersion, root); err != nil {
 		return nil, err
 	}
-	modules, args := linkedModules(p.Info), []string{"list", "-m", "-f", "{{.Dir}}"}
+	modules := linkedModules(p.Info)
+	args := []string{"list", "-m", "-f", "{{.Dir}}"}
 	for _, module := range modules {
 		args = append(args, module.Path)
 	}

@@ -41,7 +41,11 @@ func (r release) writeArchive(ctx context.Context, b binary) error {
 			entries = append(entries, entry{filepath.Join(filepath.Dir(pattern), filepath.Base(file)), 0o644, content})
 		}
 	}
-	compressed, err := gzipBytes(packTar(entries, r.Date))
+	archive, err := packTar(entries, r.Date)
+	if err != nil {
+		return err
+	}
+	compressed, err := gzipBytes(archive)
 	if err != nil {
 		return err
 	}
@@ -70,12 +74,9 @@ func packTar(entries []entry, date time.Time) ([]byte, error) {
 	return out.Bytes(), err
 }
 
-// gzipBytes compresses content, or returns err if that is not nil. The gzip header has no file name
-// or time, so the output is reproducible.
-func gzipBytes(content []byte, err error) ([]byte, error) {
-	if err != nil {
-		return nil, err
-	}
+// gzipBytes compresses content. The gzip header has no file name or time, so the output is
+// reproducible.
+func gzipBytes(content []byte) ([]byte, error) {
 	var out bytes.Buffer
 	w, err := gzip.NewWriterLevel(&out, gzip.BestCompression)
 	if err != nil {

@@ -18,7 +18,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/types"
 )
 
-const license = "Apache-2.0" // SPDX
+const license = "Apache-2.0" // an SPDX identifier
 
 // imageSuffix is the suffix of the name of the image file.
 const imageSuffix = "_oci.tar"
@@ -76,7 +76,9 @@ func (r release) buildImage(b binary) (v1.Image, error) {
 		return nil, err
 	}
 	config = config.DeepCopy()
-	config.OS, config.Architecture, config.Variant = b.platform.OS, b.platform.Architecture, b.platform.Variant
+	config.OS = b.platform.OS
+	config.Architecture = b.platform.Architecture
+	config.Variant = b.platform.Variant
 	config.Created = v1.Time{Time: r.Date}
 	config.Config = v1.Config{Entrypoint: []string{"/" + pluginName}, Labels: r.annotations()}
 	return mutate.ConfigFile(image, config)

@@ -80,7 +80,10 @@ func (n *node) launch() {
 	check(n.t, n.process.Start())
 	check(n.t, log.Close())
 	n.exited = make(chan error, 1)
-	go func() { n.exited <- n.process.Wait(); close(n.exited) }()
+	go func() {
+		n.exited <- n.process.Wait()
+		close(n.exited)
+	}()
 	n.t.Cleanup(n.stop)
 }
 
@@ -114,7 +117,10 @@ func (n *node) start(config string) {
 	n.mustCall(http.MethodPut, "sys/init", map[string]int{"secret_shares": 1, "secret_threshold": 1}, &initResp)
 	n.mustCall(http.MethodPut, "sys/unseal", map[string]string{"key": initResp.Keys[0]}, nil)
 	n.token = initResp.Token
-	n.waitUntil(func() bool { status, _ := n.call(http.MethodGet, "sys/health", nil); return status == http.StatusOK })
+	n.waitUntil(func() bool {
+		status, _ := n.call(http.MethodGet, "sys/health", nil)
+		return status == http.StatusOK
+	})
 }
 
 // wantStartupFailure launches the server, and checks that it exits with an error and logs wantLog.

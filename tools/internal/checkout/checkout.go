@@ -19,7 +19,7 @@ import (
 func Copy(t *testing.T, source string) string {
 	t.Helper()
 	dir := t.TempDir()
-	cmd := exec.Command("git", "ls-files", "-z", "--cached", "--others", "--exclude-standard") //nolint:noctx // ends by itself
+	cmd := exec.Command("git", "ls-files", "-z", "--cached", "--others", "--exclude-standard") //nolint:noctx // a short-lived local command
 	cmd.Dir = source
 	names, err := cmd.Output()
 	check(t, err)
@@ -32,7 +32,7 @@ func Copy(t *testing.T, source string) string {
 		content, err := os.ReadFile(filepath.Join(source, name))
 		check(t, err)
 		check(t, os.MkdirAll(filepath.Join(dir, filepath.Dir(name)), 0o700))
-		check(t, os.WriteFile(filepath.Join(dir, name), content, 0o600)) //nolint:gosec // names are git's
+		check(t, os.WriteFile(filepath.Join(dir, name), content, 0o600)) //nolint:gosec // the names come from git
 	}
 	return dir
 }
