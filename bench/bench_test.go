@@ -27,11 +27,11 @@ func TestSelectGroups(t *testing.T) {
 			got = append(got, g.name)
 		}
 		if err != nil || strings.Join(got, ", ") != want {
-			t.Errorf("%q chooses %q: %v", only, got, err)
+			t.Errorf("selectGroups(%q) = %q, %v", only, got, err)
 		}
 	}
 	if _, err := selectGroups("herd,null"); err == nil || !strings.Contains(err.Error(), groupNames()) {
-		t.Errorf("a group that is not there: %v", err)
+		t.Errorf("unknown group: got error %v", err)
 	}
 }
 
@@ -70,7 +70,7 @@ func TestMetricsHaveUniqueNamesAndDescriptions(t *testing.T) {
 	for _, s := range sections {
 		for _, f := range s.metrics {
 			if seen[f.name] || f.description == "" {
-				t.Errorf("%q stands twice, or says nothing", f.name)
+				t.Errorf("metric %q is a duplicate or has no description", f.name)
 			}
 			seen[f.name] = true
 		}

@@ -26,14 +26,14 @@ func TestHerdResultCountsHostsAndErrors(t *testing.T) {
 		result.add(history)
 	}
 	if result.refused != 1 || result.retried != 2 || result.backedOff != 1 || len(result.errorCounts) != 3 {
-		t.Errorf("%d refused, %d again, %d twice, %v", result.refused, result.retried, result.backedOff, result.errorCounts)
+		t.Errorf("got %d refused, %d retried, %d backed off, errors %v", result.refused, result.retried, result.backedOff, result.errorCounts)
 	}
 	if result.percentile(50) != 510*time.Millisecond || result.percentile(99) != time.Second || result.percentile(100) != time.Second || result.secondsPerHost() != 0.02 {
-		t.Errorf("half %s, 99 %s, all %s, %f s a host", result.percentile(50), result.percentile(99), result.percentile(100), result.secondsPerHost())
+		t.Errorf("got p50 %s, p99 %s, p100 %s, %f s per host", result.percentile(50), result.percentile(99), result.percentile(100), result.secondsPerHost())
 	}
 	for _, want := range []string{"all in after 2.00 s", "1 told an error", "1 × login: refused (HTTP 403) freshness", "1 × login: no answer in time"} {
 		if !strings.Contains(result.String(), want) {
-			t.Errorf("%q does not say %q", result, want)
+			t.Errorf("%q does not contain %q", result, want)
 		}
 	}
 }
@@ -43,7 +43,7 @@ func TestHerdResultCountsHostsAndErrors(t *testing.T) {
 func TestMetricsAggregateRounds(t *testing.T) {
 	r := roundResults{}
 	if r.metrics(10_000, 1000) != nil {
-		t.Error("figures of nothing")
+		t.Error("got metrics without any rounds")
 	}
 	for _, seconds := range []int{30, 90, 40} {
 		smallHerd := &herdResult{elapsed: 3 * time.Second, latencies: make([]time.Duration, 1000)}
@@ -52,12 +52,12 @@ func TestMetricsAggregateRounds(t *testing.T) {
 	}
 	got := r.metrics(10_000, 1000)
 	if got["herd_10000_seconds"] != 40 || got["herd_10000_refused"] != 1 {
-		t.Errorf("figures %v", got)
+		t.Errorf("got metrics %v", got)
 	}
 	if growth := got["herd_cost_growth_1000_to_10000"]; growth < 1.33 || growth > 1.34 {
 		t.Errorf("growth %f, want 4/3", growth)
 	}
 	if small := r.metrics(1000, 100); small["herd_1000_seconds"] != 40 || small["herd_10000_seconds"] != 0 {
-		t.Errorf("the names do not say the size of the herd: %v", small)
+		t.Errorf("metric names do not include the size of the herd: %v", small)
 	}
 }

@@ -15,7 +15,7 @@ func TestProcessCPUTime(t *testing.T) {
 	}
 	for _, text := range []string{"", "12 (a) S 1", "12 (a) S 1 12 12 0 -1 4194560 100 0 0 0 x 50 7"} {
 		if _, err := parseStat(text); err == nil {
-			t.Errorf("%q is read", text)
+			t.Errorf("parseStat(%q) succeeded, want an error", text)
 		}
 	}
 	before, err := processCPUTime(os.Getpid())
@@ -25,5 +25,5 @@ func TestProcessCPUTime(t *testing.T) {
 			return
 		}
 	}
-	t.Errorf("no time passes: %v", err)
+	t.Errorf("CPU time did not increase: %v", err)
 }

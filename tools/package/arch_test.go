@@ -151,7 +151,7 @@ func TestArchPluginBinariesSurviveUpgradeAndRemoval(t *testing.T) {
 	}
 	r.run(t, "--remove", program.Plugin)
 	if got, want := mustRun(t, "ls", "-A", r.path+pluginDir), program.Plugin+"-v1.0.0\n"+program.Plugin+"-v1.0.1\n"; got != want {
-		t.Errorf("the folder has\n%s", got)
+		t.Errorf("the plugin directory contains\n%s", got)
 	}
 }
 

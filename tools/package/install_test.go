@@ -28,12 +28,12 @@ func (b builder) testRPMInstall(t *testing.T) {
 		for _, name := range []string{program.Agent, program.Operator} {
 			out, err := exec.Command("env", append(emulator, filepath.Join(root, "usr/bin", name), "version")...).CombinedOutput()
 			if err != nil || strings.TrimSpace(string(out)) != name+" "+testVersion {
-				t.Errorf("%s: version: %v\n%s (make setup brings qemu)", arch, err, out)
+				t.Errorf("%s: version: %v\n%s (make setup installs qemu)", arch, err, out)
 			}
 		}
 		rpm("--erase", "--nodeps", "--noscripts", program.Agent, program.Operator, program.Plugin)
 		for _, path := range leftoverFiles(t, root) {
-			t.Errorf("%s: %s is left", arch, path)
+			t.Errorf("%s: %s was left behind", arch, path)
 		}
 	}
 }

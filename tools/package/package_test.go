@@ -53,20 +53,20 @@ func TestPackages(t *testing.T) {
 	b := runPackageTool(t, tool, repoRoot)
 	t.Run("files", b.testOutputFiles)
 	t.Run("contents", b.testContents)
-	t.Run("programs", b.testBinaries)
+	t.Run("binaries", b.testBinaries)
 	t.Run("lintian", b.testLintian)
 	t.Run("rpmlint", b.testRPMLint)
 	t.Run("rpm", b.testRPMInstall)
 	t.Run("same files", b.testFormatsInstallSameFiles)
-	t.Run("pages", b.testManPages)
-	t.Run("again elsewhere", func(t *testing.T) {
+	t.Run("manual pages", b.testManPages)
+	t.Run("reproducible", func(t *testing.T) {
 		t.Setenv("TZ", "Pacific/Kiritimati")
 		t.Setenv("GOFLAGS", "-buildvcs=true -mod=mod")
 		t.Setenv("CGO_ENABLED", "1")
 		t.Setenv("GOAMD64", "v3")
 		again := runPackageTool(t, tool, checkout.Copy(t, repoRoot))
 		if first, second := b.outputChecksums(t), again.outputChecksums(t); !maps.Equal(first, second) {
-			t.Errorf("two builds of one source:\n%v\n%v", first, second)
+			t.Errorf("two builds of the same source differ:\n%v\n%v", first, second)
 		}
 	})
 }
@@ -216,7 +216,7 @@ func (b builder) testBinaries(t *testing.T) {
 			}
 			for _, segment := range file.Progs {
 				if segment.Type == elf.PT_INTERP || segment.Type == elf.PT_DYNAMIC {
-					t.Errorf("%s, %s wants a dynamic linker", spec.program, arch)
+					t.Errorf("%s, %s is dynamically linked", spec.program, arch)
 				}
 			}
 			if spec.program == program.Agent && len(content) > maxAgentSize {
@@ -225,7 +225,7 @@ func (b builder) testBinaries(t *testing.T) {
 			sbom, err := os.ReadFile(filepath.Join(b.Out, spec.program+"_linux_"+arch+".cdx.json"))
 			check(t, err)
 			if !strings.Contains(string(sbom), sha256Hex(content)) || !strings.Contains(string(content), testVersion) {
-				t.Errorf("%s, %s: another program than the list of parts is of, or without its version", spec.program, arch)
+				t.Errorf("%s, %s: the binary does not match the SBOM, or lacks its version", spec.program, arch)
 			}
 		}
 	}
@@ -303,7 +303,7 @@ func (b builder) testManPages(t *testing.T) {
 			t.Errorf("%s", out)
 		}
 		if html := mustRun(t, "mandoc", "-T", "html", file); !strings.Contains(html, tc.want) {
-			t.Errorf("%s does not say %s", tc.page, tc.want)
+			t.Errorf("%s does not contain %s", tc.page, tc.want)
 		}
 	}
 }

@@ -26,7 +26,7 @@ func TestSourceDate(t *testing.T) {
 
 func TestModuleWithoutLicenseIsRejected(t *testing.T) {
 	if err := appendLicenses(new(bytes.Buffer), "example.org/none v1.0.0", t.TempDir()); err == nil {
-		t.Error("a module without a licence goes out")
+		t.Error("a module without a license was accepted")
 	}
 }
 

@@ -34,7 +34,7 @@ func (r release) testArchiveInOpenBao(t *testing.T) {
 	doc := r.loadMethodDoc(t, n, "")
 	downloads := r.copyToTempDir(t)
 	if out := n.shell(downloads, doc.codeBlock(releaseFilesHeading, "sh", 0)+"echo; echo \"$SHA256\"\n"); !strings.HasSuffix(out, "\n"+r.nativeChecksum(t)+"\n") {
-		t.Errorf("the page's command says %q", out)
+		t.Errorf("the documented command printed %q", out)
 	}
 	n.shell(downloads, doc.codeBlock(releaseFilesHeading, "sh", 1))
 	n.start(doc.codeBlock(releaseFilesHeading, "hcl", 0))
@@ -130,7 +130,7 @@ func (r release) checkPluginSymlink(n *node) {
 	content, err := os.ReadFile(link)
 	check(n.t, err)
 	if !strings.HasPrefix(target, ".oci-cache/") || sha256Hex(content) != r.nativeChecksum(n.t) {
-		n.t.Errorf("%s leads to %s, sum %s", link, target, sha256Hex(content))
+		n.t.Errorf("%s points to %s, sum %s", link, target, sha256Hex(content))
 	}
 }
 

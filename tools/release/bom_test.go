@@ -59,7 +59,7 @@ func (r release) checkComponents(t *testing.T, name string, content []byte) {
 		got = append(got, component.Name+" "+component.Version)
 	}
 	if want := linkedModules(t, filepath.Join(r.Out, name)); !slices.Equal(got, want) || len(want) < 20 {
-		t.Errorf("%s: parts\n%v, want\n%v", name, got, want)
+		t.Errorf("%s: components\n%v, want\n%v", name, got, want)
 	}
 	if len(bom.Dependencies) != 1 || len(bom.Dependencies[0].DependsOn) != len(got) {
 		t.Errorf("%s: dependencies %v", name, bom.Dependencies)

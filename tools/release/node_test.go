@@ -93,11 +93,11 @@ func (n *node) stop() {
 	select {
 	case <-n.exited:
 	case <-time.After(20 * time.Second):
-		n.t.Error("bao does not end")
+		n.t.Error("bao did not exit")
 	}
 	_ = syscall.Kill(group, syscall.SIGKILL) // kill any plugin that outlived the server
 	if text, err := os.ReadFile(n.log); err == nil && n.t.Failed() {
-		n.t.Logf("bao says:\n%s", text)
+		n.t.Logf("bao log:\n%s", text)
 	}
 }
 
@@ -132,7 +132,7 @@ func (n *node) wantStartupFailure(wantLog string) {
 		text, readErr := os.ReadFile(n.log)
 		check(n.t, readErr)
 		if err == nil || !strings.Contains(string(text), wantLog) {
-			n.t.Errorf("bao ends with %v", err)
+			n.t.Errorf("bao exited with %v", err)
 		}
 	case <-time.After(30 * time.Second):
 		n.t.Error("bao keeps running")
@@ -148,7 +148,7 @@ func (n *node) waitUntil(ready func() bool) {
 		select {
 		case <-tick.C:
 		case err := <-n.exited:
-			n.t.Fatalf("bao ends: %v", err)
+			n.t.Fatalf("bao exited: %v", err)
 		case <-deadline:
 			n.t.Fatal("bao is not ready within a minute")
 		}

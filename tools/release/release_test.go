@@ -75,15 +75,15 @@ func TestRelease(t *testing.T) {
 	t.Run("files", r.testOutputFiles)
 	t.Run("binaries", r.testBinaries)
 	t.Run("archives", r.testArchives)
-	t.Run("parts", r.testBOM)
+	t.Run("SBOM", r.testBOM)
 	t.Run("image", r.testImage)
-	t.Run("again elsewhere", func(t *testing.T) { r.testReproducible(t, tool) })
-	t.Run("OpenBao, by archive", r.testArchiveInOpenBao)
-	t.Run("OpenBao, registered", r.testManualRegistration)
-	t.Run("OpenBao, upgraded", r.testUpgrade)
-	t.Run("OpenBao, by image", r.testImageInOpenBao)
-	t.Run("OpenBao, downloaded first", r.testPreDownloadedImage)
-	t.Run("OpenBao, another checksum", r.testChecksumMismatch)
+	t.Run("reproducible", func(t *testing.T) { r.testReproducible(t, tool) })
+	t.Run("OpenBao installs from archive", r.testArchiveInOpenBao)
+	t.Run("OpenBao with manual registration", r.testManualRegistration)
+	t.Run("OpenBao upgrades plugin", r.testUpgrade)
+	t.Run("OpenBao downloads image", r.testImageInOpenBao)
+	t.Run("OpenBao uses pre-downloaded image", r.testPreDownloadedImage)
+	t.Run("OpenBao rejects checksum mismatch", r.testChecksumMismatch)
 }
 
 // testOutputFiles checks the list of output files, and uses sha256sum to verify that the checksum
@@ -123,14 +123,14 @@ func (r release) testBinaries(t *testing.T) {
 		}
 		for _, segment := range file.Progs {
 			if segment.Type == elf.PT_INTERP || segment.Type == elf.PT_DYNAMIC {
-				t.Errorf("%s wants a dynamic linker", arch)
+				t.Errorf("%s is dynamically linked", arch)
 			}
 		}
 		if bytes.Contains(content, []byte(sourceDir)) || bytes.Contains(content, []byte("vcs.revision")) {
-			t.Errorf("%s names this checkout", arch)
+			t.Errorf("%s contains a local path or VCS information", arch)
 		}
 		if !bytes.Contains(content, []byte(testVersion)) {
-			t.Errorf("%s does not know its version", arch)
+			t.Errorf("%s does not contain its version", arch)
 		}
 	}
 }
@@ -155,14 +155,14 @@ func (r release) testArchives(t *testing.T) {
 			t.Errorf("%s: order %v", arch, order)
 		}
 		if sha256Hex(files[pluginName]) != r.checksums(t)[name] {
-			t.Errorf("%s: another program than the one beside it", arch)
+			t.Errorf("%s: the archived binary differs from the released binary", arch)
 		}
 		for file, text := range map[string]string{
 			"LICENSE": "Apache License", "THIRD_PARTY_LICENSES": "Mozilla Public License",
 			"docs/operate.md": "bao plugin register", "docs/auth-method.md": "auth/tpm",
 		} {
 			if !bytes.Contains(files[file], []byte(text)) {
-				t.Errorf("%s: %s does not say %q", arch, file, text)
+				t.Errorf("%s: %s does not contain %q", arch, file, text)
 			}
 		}
 	}
@@ -177,7 +177,7 @@ func (r release) testReproducible(t *testing.T, tool releaseTool) {
 	t.Setenv("GOAMD64", "v3")
 	again := tool.run(t, checkout.Copy(t, repoRoot), t.TempDir())
 	if first, second := r.checksums(t), again.checksums(t); !maps.Equal(first, second) {
-		t.Errorf("two releases of one source:\n%v\n%v", first, second)
+		t.Errorf("two releases of the same source differ:\n%v\n%v", first, second)
 	}
 }
 

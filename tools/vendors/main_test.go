@@ -109,11 +109,11 @@ func TestCompareClassifiesEveryCertificate(t *testing.T) {
 
 func TestCompareRejectsEmptyInput(t *testing.T) {
 	if _, err := compare(t.TempDir(), nil); err == nil {
-		t.Error("a folder without a bundle lacks nothing")
+		t.Error("compare accepted a directory without a bundle")
 	}
 	for _, path := range []string{"no such folder", t.TempDir()} {
 		if _, err := compare(bundleDir, []string{path}); err == nil {
-			t.Errorf("%s has no certificates, and nothing is missing", path)
+			t.Errorf("compare accepted %s, which has no certificates", path)
 		}
 	}
 }
