@@ -23,7 +23,8 @@ linters:
     - unused
   settings:
     errcheck:
-      exclude-functions: # of what was only read, or is durable by fsync before; printing for people
+      # These close files that were only read or already fsynced, or print messages for the user.
+      exclude-functions:
         - (*os.File).Close
         - (net.Conn).Close
         - (io.Closer).Close
@@ -39,12 +40,12 @@ linters:
       ignore-comments: true
     gosec:
       excludes:
-        - G104 # errcheck's
-        - G301 # folders on the way to certificates are passed by service users
-        - G302 # pid files and certificates are public
-        - G204 # programs are started by configuration, without a shell
-        - G304 # paths come from root's own configuration
-        - G115 # sizes are bounded before conversion
+        - G104 # errcheck already reports unhandled errors
+        - G301 # service users must traverse the directories above their certificates
+        - G302 # PID files and certificates are meant to be world-readable
+        - G204 # commands come from the configuration and run without a shell
+        - G304 # paths come from a configuration file that root owns
+        - G115 # sizes are bounds-checked before conversion
     misspell:
       ignore-rules: [mosquitto]
     revive:

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 GO      ?= go
-# A release names its version: make packages VERSION=v0.3.0. Other builds derive one from git.
+# Set VERSION for a release, as in make packages VERSION=v0.3.0. Other builds derive it from git.
 ifndef VERSION
 override VERSION := $(or $(shell tools/version.sh),$(error cannot derive a version from git: set VERSION))
 endif
@@ -8,26 +8,26 @@ LDFLAGS  = -s -w -X main.version=$(VERSION) -X funlab.casa/omen/plugin.Version=$
 BUILD    = CGO_ENABLED=0 $(GO) build -trimpath -buildvcs=false -ldflags '$(LDFLAGS)'
 TOOL     = $(GO) tool -modfile=tools/go.mod
 FUZZTIME ?= 20s
-# Only the command line sets it: a KEY in the environment may be another program's secret.
+# Accept KEY only from the command line. A KEY in the environment may be another program's secret.
 KEY      =
 SIGN     = -key '$(abspath $(KEY))' -passphrase-file '$(abspath $(PASSPHRASE_FILE))'
 VULNDB  ?= https://vuln.go.dev
-# An OpenBao binary for the demo and the tests. Setup links it as .cache/bao, where they all look.
+# BAO is an OpenBao binary for the demo and the tests. Setup symlinks it as .cache/bao for them.
 export BAO ?= $(OMEN_BAO)
 unexport OMEN_BAO
-# With the race detector each program waits for a second before it ends, by default.
+# By default, the race detector makes each program sleep for a second before it exits.
 export GORACE ?= atexit_sleep_ms=10
 
 .DEFAULT_GOAL := help
 .PHONY: help setup servers demo-servers corpus demo quick test test-long test-openssl-provider test-keylime-agent test-spire lint vulncheck fuzz bench bench-short bench-scale build release packages clean
 
-help: ## show these targets
+help: ## list these targets
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 32
 
 setup: servers ## install what the demo, the tests and the linters need, and compile the dependencies
 	@test/setup/go.sh
 
-# System packages, OpenBao and Keylime: the part of setup that Go does not fetch by itself.
+# Installs the dependencies that Go does not fetch by itself: system packages, OpenBao and Keylime.
 servers:
 	@GO='$(GO)' test/setup/setup.sh test
 
@@ -44,21 +44,21 @@ release: ## write the plugin's release files for VERSION into dist/out/; sign th
 packages: $(if $(KEY),release) ## write .deb, .rpm, Arch packages, archives and an apt and dnf repository for VERSION into dist/out/; sign with KEY=file [PASSPHRASE_FILE=file]
 	@cd tools && $(GO) run ./package -version '$(VERSION)' -source .. -out ../dist/out $(SIGN)
 
-demo: demo-servers build ## list and install what the demo needs, then run it; needs no TPM (root) [BAO=/path/to/bao]
+demo: demo-servers build ## install the demo's dependencies and run the demo; needs root, but no TPM [BAO=/path/to/bao]
 	@$(BUILD) -o bin/ ./test/cmd/demo ./test/cmd/fake-keylime-agent
 	@bin/demo
 
-quick: ## build, and test the packages that differ from the last commit, and their importers
+quick: ## build, then test the packages changed since the last commit and their importers
 	@test/quick.sh
 
-test: servers build ## run the tests, race detector on (root, about a quarter of an hour on two cores)
+test: servers build ## run the tests with the race detector (needs root; about 15 minutes on two cores)
 	@$(BUILD) -o bin/ ./test/cmd/demo ./test/cmd/fake-keylime-agent
 	@test/run.sh
 
-# Computers are made on amd64 alone.
+# The VM tests run only on amd64.
 VM = $(filter amd64,$(shell $(GO) env GOARCH))
 
-test-long: servers build packages ## what takes longer: a real systemd, leaders killed, more crashes, outages at each step (root, several hours)
+test-long: servers build packages ## run the slow tests: real systemd, leader failures, more crashes, outages at each step (needs root; several hours)
 	@$(BUILD) -o bin/ ./test/cmd/fake-keylime-agent ./test/soak/soaker
 	@test/setup/debian-root.sh >/dev/null
 	@$(if $(VM),test/setup/confined-disk.sh >/dev/null)
@@ -68,43 +68,43 @@ test-long: servers build packages ## what takes longer: a real systemd, leaders 
 	@cd bench && go test -trimpath -count=1 ./...
 
 test-openssl-provider: export PROVIDER := $(PROVIDER)
-test-openssl-provider: servers ## have Python's ssl use keys in a TPM, with PROVIDER=/path/tpm2.so (tpm2-openssl 1.3 or newer)
+test-openssl-provider: servers ## test TPM-resident keys with Python's ssl module; needs PROVIDER=/path/tpm2.so (tpm2-openssl 1.3 or newer)
 	@$(GO) test -race -count=1 -tags provider -timeout 10m ./test/openssl
 
 test-keylime-agent: export KEYLIME_AGENT := $(KEYLIME_AGENT)
 test-keylime-agent: export KEYLIME_PUSH_AGENT := $(KEYLIME_PUSH_AGENT)
-test-keylime-agent: servers build packages ## test with the Rust agents (0.2.9 or newer), with KEYLIME_AGENT=/path/keylime_agent [KEYLIME_PUSH_AGENT=/path] (root)
+test-keylime-agent: servers build packages ## test with Keylime's Rust agents (0.2.9 or newer); needs root and KEYLIME_AGENT=/path/keylime_agent [KEYLIME_PUSH_AGENT=/path]
 	@$(BUILD) -o bin/ ./test/cmd/fake-keylime-agent
 	@test/setup/debian-root.sh >/dev/null
 	@test/keylime-agent.sh
 
 test-spire: export SPIRE := $(SPIRE)
-test-spire: servers build ## have SPIRE's agent keep its ID over renewals, with SPIRE=/path, a folder with spire-server and spire-agent
+test-spire: servers build ## test that SPIRE's agent keeps its ID across renewals; needs SPIRE=/path, a directory with spire-server and spire-agent
 	@$(GO) test -race -count=1 -tags spire -timeout 10m ./test/spire
 
-corpus: ## compare with files of other people's machines, with DIR=/path (a folder for each kind, LIST.tsv in each)
+corpus: ## test against files collected from real machines; needs DIR=/path, with one subdirectory per kind, each with a LIST.tsv
 	@$(GO) run ./test/cmd/corpus '$(DIR)'
 
-lint: ## judge the code: gofmt, go vet, golangci-lint, shellcheck, tidy modules
+lint: ## run gofmt, go vet, golangci-lint, shellcheck and go mod tidy -diff
 	@test/lint.sh
 
 vulncheck: ## check all Go modules for known vulnerabilities; needs the online database, or VULNDB=url
 	@tools/vulncheck.sh '$(VULNDB)'
 
-fuzz: ## fuzz every parser the network reaches, FUZZTIME each (20s)
+fuzz: ## fuzz every parser of network input, each for FUZZTIME (default 20s)
 	@test/fuzz.sh $(FUZZTIME)
 
-bench: servers build packages ## measure all, or ONLY=raft3,agent, and write bench/RESULTS.md and bench/results.json (root, under 40 minutes)
+bench: servers build packages ## run all benchmarks, or ONLY=raft3,agent, and write bench/RESULTS.md and bench/results.json (needs root; under 40 minutes)
 	@$(BUILD) -o bin/ ./test/cmd/fake-keylime-agent
 	@test/setup/debian-root.sh debian-web >/dev/null
 	@cd bench && $(GO) run . $(if $(ONLY),-update -only '$(ONLY)')
 
-bench-short: servers build packages ## measure less, and print only (root, about six minutes on two cores once the packages are built)
+bench-short: servers build packages ## run a shorter benchmark and only print the results (needs root; about six minutes on two cores once the packages are built)
 	@$(BUILD) -o bin/ ./test/cmd/fake-keylime-agent
 	@test/setup/debian-root.sh debian-web >/dev/null
 	@cd bench && $(GO) run . -short
 
-bench-scale: servers build ## measure one mount with 1,000, 10,000 and 100,000 hosts, and print only (root, half an hour)
+bench-scale: servers build ## benchmark one mount with 1,000, 10,000 and 100,000 hosts, and only print the results (needs root; 30 minutes)
 	@cd bench && $(GO) run . -only scale
 
 clean: ## remove bin/, dist/out/ and the caches of this checkout

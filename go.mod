@@ -5,33 +5,33 @@ go 1.26.0
 toolchain go1.26.8
 
 require (
-	github.com/BurntSushi/toml v1.6.0 // TOML that knows which keys it did not use, and lines
-	github.com/alecthomas/kong v1.17.0 // command line as a structure; help, manual page and completions come from the same source
-	github.com/cenkalti/backoff/v5 v5.0.3 // pauses with jitter; final errors are marked
-	github.com/coreos/go-systemd/v22 v22.7.0 // restart of units over D-Bus, with the job's result; the journal's own protocol; sd_notify; names of device units
-	github.com/godbus/dbus/v5 v5.1.0 // values of D-Bus, the connection of go-systemd: properties of a transient unit, a descriptor among them
-	github.com/gofrs/flock v0.13.2 // one installation at a time; one program at a TPM socket
-	github.com/google/go-attestation v0.6.4 // EK certificates as TPMs hold them, and their shape by the TCG profile; second judge of quotes in tests. v0.6.4 is newer than the module's version list shows
-	github.com/google/go-cmp v0.7.0 // differences of structures, in tests
-	github.com/google/go-tpm v0.9.8 // TPM commands, sessions, templates, MakeCredential. Package tpm2, never legacy
-	github.com/hashicorp/go-hclog v1.6.3 // the logger that OpenBao's plugin protocol speaks (MPL-2.0, linked)
-	github.com/hashicorp/go-plugin v1.8.0 // how OpenBao starts a plugin and speaks with it; its SDK's own way asks more questions in each login (MPL-2.0, linked)
-	github.com/hashicorp/go-version v1.9.0 // versions of the plugin, ordered as OpenBao orders them (MPL-2.0, linked)
-	github.com/hashicorp/golang-lru/v2 v2.0.7 // bounded caches of records and of judged endorsement keys; OpenBao's SDK links it as well (MPL-2.0, linked)
-	github.com/hashicorp/hcl v1.0.1-vault-7 // policies, and the file in which bao is told its token helper, as OpenBao reads them; its client links it as well (MPL-2.0, linked)
-	github.com/openbao/openbao/api/v2 v2.7.1 // OpenBao client with consistency across nodes. Its environment, retries and redirects are switched off
-	github.com/openbao/openbao/sdk/v2 v2.6.0 // framework of the auth method
-	github.com/prometheus/client_golang v1.25.0 // counters and gauges as Prometheus means them. Its HTTP handler is not used
-	github.com/prometheus/client_model v0.6.3 // reading figures back, in tests
-	github.com/prometheus/common v0.72.0 // Prometheus' text format
-	github.com/prometheus/procfs v0.22.0 // processes as /proc tells them; client_golang links it as well
-	github.com/rogpeppe/go-internal v1.16.0 // testscript: commands tested as a person types them
-	github.com/ryanuber/go-glob v1.0.0 // patterns in PKI roles, matched as OpenBao matches them; its client links it as well
-	github.com/santhosh-tekuri/jsonschema/v6 v6.0.3 // judges fleet files by the schema that editors get, in tests
-	github.com/spiffe/go-spiffe/v2 v2.9.0 // SPIFFE IDs; judgement of X.509-SVIDs; in tests an unmodified client of the Workload API
-	golang.org/x/sync v0.24.0 // all nodes, or several agents, asked at once; turns at the TPM
-	golang.org/x/sys v0.49.0 // openat2, renameat2, pidfd, device nodes, free space, terminals, whose a connection is
-	software.sslmate.com/src/go-pkcs12 v0.7.4 // PKCS#12 files for programs that read nothing else; the standard library has none
+	github.com/BurntSushi/toml v1.6.0 // TOML parser that reports unknown keys and line numbers
+	github.com/alecthomas/kong v1.17.0 // command-line parser; help, manual pages and completions are generated from its model
+	github.com/cenkalti/backoff/v5 v5.0.3 // retry backoff with jitter and permanent errors
+	github.com/coreos/go-systemd/v22 v22.7.0 // restarts units over D-Bus and reports the job's result; native journal protocol; sd_notify; device unit names
+	github.com/godbus/dbus/v5 v5.1.0 // D-Bus types for go-systemd, such as the properties and file descriptors of transient units
+	github.com/gofrs/flock v0.13.2 // file locks that serialize installations and access to a TPM socket
+	github.com/google/go-attestation v0.6.4 // parses EK certificates as stored in TPMs and checks them against the TCG profile; test oracle for quotes. v0.6.4 is newer than the module's version list shows
+	github.com/google/go-cmp v0.7.0 // diffs of structs, in tests
+	github.com/google/go-tpm v0.9.8 // TPM commands, sessions, templates and MakeCredential. Use package tpm2, never legacy
+	github.com/hashicorp/go-hclog v1.6.3 // the logger of OpenBao's plugin protocol (MPL-2.0, linked)
+	github.com/hashicorp/go-plugin v1.8.0 // OpenBao's plugin protocol, used directly because the SDK's server makes more RPCs per login (MPL-2.0, linked)
+	github.com/hashicorp/go-version v1.9.0 // orders plugin versions as OpenBao does (MPL-2.0, linked)
+	github.com/hashicorp/golang-lru/v2 v2.0.7 // bounded caches of records and of verified EKs; OpenBao's SDK links it too (MPL-2.0, linked)
+	github.com/hashicorp/hcl v1.0.1-vault-7 // parses policies and bao's token helper configuration as OpenBao does; its client links it too (MPL-2.0, linked)
+	github.com/openbao/openbao/api/v2 v2.7.1 // OpenBao client with consistency across nodes. Its environment variables, retries and redirects are disabled
+	github.com/openbao/openbao/sdk/v2 v2.6.0 // framework for the auth method
+	github.com/prometheus/client_golang v1.25.0 // Prometheus counters and gauges. Its HTTP handler is not used
+	github.com/prometheus/client_model v0.6.3 // decodes metrics, in tests
+	github.com/prometheus/common v0.72.0 // Prometheus text format
+	github.com/prometheus/procfs v0.22.0 // reads process information from /proc; client_golang links it too
+	github.com/rogpeppe/go-internal v1.16.0 // testscript, for command-line tests
+	github.com/ryanuber/go-glob v1.0.0 // matches patterns in PKI roles as OpenBao does; its client links it too
+	github.com/santhosh-tekuri/jsonschema/v6 v6.0.3 // validates fleet files against the published schema, in tests
+	github.com/spiffe/go-spiffe/v2 v2.9.0 // SPIFFE IDs and X.509-SVID validation; an unmodified Workload API client in tests
+	golang.org/x/sync v0.24.0 // concurrent requests to nodes and agents; serializes TPM access
+	golang.org/x/sys v0.49.0 // openat2, renameat2, pidfd, device nodes, free space, terminals and peer credentials
+	software.sslmate.com/src/go-pkcs12 v0.7.4 // PKCS#12 files for programs that accept no other format; the standard library cannot write them
 )
 
 require (
@@ -70,12 +70,12 @@ require (
 	github.com/openbao/go-kms-wrapping/v2 v2.8.0 // indirect
 	github.com/stretchr/testify v1.12.1 // indirect
 	go.yaml.in/yaml/v3 v3.0.5 // indirect
-	golang.org/x/crypto v0.57.0 // cryptobyte: DER read strictly, for TSS2 files
-	golang.org/x/net v0.60.0 // netutil: a bound on the connections of a listener
+	golang.org/x/crypto v0.57.0 // cryptobyte, for strict DER parsing of TSS2 files
+	golang.org/x/net v0.60.0 // netutil, to limit a listener's connections
 	golang.org/x/text v0.42.0 // indirect
 	golang.org/x/time v0.15.0 // indirect
 	golang.org/x/tools v0.49.0 // indirect
 	google.golang.org/genproto/googleapis/rpc v0.0.0-20260921155816-b14227669459 // indirect
-	google.golang.org/grpc v1.86.0 // the server of the auth method; status codes and a bare client of the Workload API, in tests. Never in the agent: it would be a quarter more of it
-	google.golang.org/protobuf v1.36.12 // protowire: the wire format of two messages
+	google.golang.org/grpc v1.86.0 // gRPC server of the auth method; status codes and a raw Workload API client in tests. The agent must not link it, because it would grow by a quarter
+	google.golang.org/protobuf v1.36.12 // protowire, to encode two messages by hand
 )

@@ -6,14 +6,14 @@ toolchain go1.26.8
 
 require (
 	funlab.casa/omen v0.0.0
-	github.com/google/go-attestation v0.6.4 // verification of the same login, to compare with
-	github.com/google/go-tpm v0.9.8 // TPM commands as such, without the agent, to compare with
-	github.com/google/go-tpm-tools v0.4.7 // verification of the same login, to compare with
-	github.com/hashicorp/go-hclog v1.6.3 // logger of the do-nothing plugin
-	github.com/openbao/openbao/api/v2 v2.7.1 // operator's calls
-	github.com/openbao/openbao/sdk/v2 v2.6.0 // framework of the do-nothing plugin
-	golang.org/x/sync v0.24.0 // many callers, one error
-	golang.org/x/sys v0.49.0 // CPU time and sync time of the machine
+	github.com/google/go-attestation v0.6.4 // baseline for verifying a login
+	github.com/google/go-tpm v0.9.8 // raw TPM commands for the baseline of a renewal
+	github.com/google/go-tpm-tools v0.4.7 // baseline for verifying a login
+	github.com/hashicorp/go-hclog v1.6.3 // logger of the null plugin
+	github.com/openbao/openbao/api/v2 v2.7.1 // client for administrative requests
+	github.com/openbao/openbao/sdk/v2 v2.6.0 // framework for the null plugin
+	golang.org/x/sync v0.24.0 // errgroup, for concurrent clients
+	golang.org/x/sys v0.49.0 // CPU time and fsync latency
 )
 
 require (

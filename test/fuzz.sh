@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # SPDX-License-Identifier: Apache-2.0
-# Runs every fuzz target of the module for the time given: fuzz.sh 20s
+# Runs each fuzz target of the module for the given duration. Example: fuzz.sh 20s
 set -euo pipefail
 cd "$(dirname "$0")/.."
 

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # SPDX-License-Identifier: Apache-2.0
-# Runs test/keylime and all tests with the build tag keylimeagent, race detector on. Arguments
-# limit that to some directories.
+# Runs test/keylime and all tests with the build tag keylimeagent, with the race detector. Arguments
+# limit the run to the given directories.
 # KEYLIME_AGENT and KEYLIME_PUSH_AGENT are the paths of the Rust agents. By default, the push agent
 # is in the same directory as the pull agent.
 set -euo pipefail
@@ -25,7 +25,7 @@ if ((${#directories[@]} == 0)); then
 	mapfile -t directories < <(tagged_files test | xargs dirname | sort -u)
 fi
 
-# One package at a time: Keylime gives up on an agent that a busy machine starves.
+# Run one package at a time, because Keylime times out an agent that is starved of CPU.
 for directory in "${directories[@]}"; do
 	tests='.*' # test/keylime uses the Rust agent in place of the Python agent in all its tests
 	if [[ $directory != test/keylime ]]; then

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # SPDX-License-Identifier: Apache-2.0
-# Runs the tests that make test leaves out, race detector on: those in files with the build tag
-# long, and all tests of the packages that test/whole.txt names.
+# Runs the tests that make test skips, with the race detector: those in files with the build tag
+# long, and all tests of the packages that test/whole.txt lists.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 export GOFLAGS="${GOFLAGS-} -trimpath" # shares its cache with make test
@@ -19,10 +19,10 @@ mapfile -t files < <(
 	test_files -tags long | grep -Ff <(sed -n 's|^[^#].*|./&/|p' test/whole.txt)
 )
 tests=$(sed -n 's/^func \(\(Test\|Fuzz\|Example\)[A-Za-z0-9_]*\)(.*/\1/p' "${files[@]}" | sort -u | paste -sd '|')
-# The longest come first, else the last minutes are one package's alone.
+# Start the slowest packages first, so that the run does not finish with a single package running.
 longest=(./test/{breakage,takeover,boot,systemd,vm,lsm,quickstart,crash,faults,soak,e2e})
 found=$(dirname "${files[@]}" | sort -u)
 mapfile -t packages < <(printf '%s\n' "${longest[@]}" | grep -Fx "$found"; echo "$found")
 
-# The timeout is for a package that hangs. Tests have their own deadlines.
+# The timeout only catches a package that hangs. Tests have their own deadlines.
 go test -exec "env CGO_ENABLED=0" -vet=off -race -json -count=1 -tags long -timeout 4h -run "^($tests)\$" "${packages[@]}" | go run ./test/cmd/testsummary

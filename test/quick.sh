@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
 # SPDX-License-Identifier: Apache-2.0
-# For the minute between two edits. It builds everything, and tests the packages that differ from
-# the last commit, the rules about imports and pages, and the packages that import a changed one.
-# Of an importer it runs only the tests that start no server: no OpenBao, host or service.
+# A fast check to run between edits. It builds everything, runs the import and documentation checks,
+# and tests the packages that have changed since the last commit. In packages that import a changed
+# package, it runs only the tests that start no OpenBao, host or service.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 export CGO_ENABLED=0 GOFLAGS="${GOFLAGS-} -trimpath" # shares its cache with make build
 module=$(go list -m)
-kits='(test/crash|internal/testutil/(baotest|fleettest|nspawn|nstest|scenarios|testnet))' # these start servers
+kits='(test/crash|internal/testutil/(baotest|fleettest|nspawn|nstest|scenarios|testnet))' # packages that start servers
 
 # changed_packages prints the package of each changed file. Test data and embedded files belong
 # to the nearest package above them.
@@ -21,8 +21,9 @@ changed_packages() {
 	done | sort -u
 }
 
-# tests_without_server prints the names of such tests in a folder, joined by "|". A function needs
-# a server if it uses a kit, or calls a function that needs one. If TestMain does, all tests do.
+# tests_without_server prints the tests in a directory that need no server, joined by "|". A
+# function needs a server if it uses one of $kits, or calls a function that needs a server.
+# If TestMain needs a server, so do all tests.
 tests_without_server() {
 	# shellcheck disable=SC2016 # awk's variables
 	{ grep -sL '^//go:build' "$1"/*_test.go || true; } | xargs -r awk -v kits="$module/$kits\"" '

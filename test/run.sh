@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # SPDX-License-Identifier: Apache-2.0
-# Runs the Go tests, race detector on, but for those of the packages in test/whole.txt.
+# Runs the Go tests with the race detector, except for the packages in test/whole.txt.
 # The last line is "N passed, N failed".
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -9,12 +9,13 @@ if [[ $(id -u) != 0 ]]; then
 	echo "make test: root is needed (it makes namespaces, mounts and users of its own); try sudo make test" >&2
 	exit 1
 fi
-# Packages are compiled as make build and make lint have them, wherever the checkout is, and so
-# are the programs that tests build. With the race detector a test has to be compiled once more.
-export GOFLAGS="${GOFLAGS-} -trimpath" GOGC=400 # memory is there, processors are not
-# Many tests wait for services: with one package for each core, half of the time nothing runs.
-# The longest come first, else the last minutes are one package's alone.
+# -trimpath matches make build and make lint, so the build cache is shared with them and between
+# checkouts, also for the programs that tests build. The race detector still needs its own build.
+export GOFLAGS="${GOFLAGS-} -trimpath" GOGC=400 # trade memory for CPU time
+# Many tests wait for services, so with one package per core the CPUs would be idle half the time.
+# Start the slowest packages first, so that the run does not finish with a single package running.
 longest=(./test/e2e ./install ./plugin ./test/{takeover,operator,compat} ./internal/operator/admin ./internal/host/{agent,doctor} ./cmd/... ./attest/attacker)
-# make lint has vetted all. Fuzz targets run their seeds here; make fuzz lets them search.
+# make lint already runs go vet. Fuzz targets run only their seed corpus here; make fuzz does the
+# fuzzing.
 go list "${longest[@]}" ./... | grep -vxFf <(sed "s|^|$(go list -m)/|" test/whole.txt) |
 	xargs go test -exec "env CGO_ENABLED=0" -vet=off -race -json -count=1 -p 6 -timeout 45m | go run ./test/cmd/testsummary

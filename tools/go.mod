@@ -4,21 +4,21 @@ go 1.26.0
 
 toolchain go1.26.8
 
-tool github.com/golangci/golangci-lint/v2/cmd/golangci-lint // linters, by .golangci.yml
+tool github.com/golangci/golangci-lint/v2/cmd/golangci-lint // linters, configured in .golangci.yml
 
-tool golang.org/x/vuln/cmd/govulncheck // govulncheck: known vulnerabilities in what is linked. It needs access to the Go vulnerability database
+tool golang.org/x/vuln/cmd/govulncheck // finds known vulnerabilities in linked code; needs access to the Go vulnerability database
 
 require (
-	github.com/CycloneDX/cyclonedx-go v0.12.0 // SBOMs in the standard's form
-	github.com/ProtonMail/go-crypto v1.3.0 // signs packages; nfpm has it too
-	github.com/blakesmith/ar v0.0.0-20190502131153-809d4375e1fb // reads .deb files for the apt index; nfpm has it too
+	github.com/CycloneDX/cyclonedx-go v0.12.0 // writes SBOMs in CycloneDX format
+	github.com/ProtonMail/go-crypto v1.3.0 // signs packages; nfpm depends on it too
+	github.com/blakesmith/ar v0.0.0-20190502131153-809d4375e1fb // reads .deb files for the apt index; nfpm depends on it too
 	github.com/cavaliergopher/rpm v1.3.0 // reads .rpm headers for the dnf index
-	github.com/google/go-containerregistry v0.21.9 // the OCI image layout, and a registry for its test
-	github.com/goreleaser/nfpm/v2 v2.45.0 // writes .deb, .rpm and Arch packages without their tools, the same bytes each time
+	github.com/google/go-containerregistry v0.21.9 // writes the OCI image layout; provides a registry for its test
+	github.com/goreleaser/nfpm/v2 v2.45.0 // writes reproducible .deb, .rpm and Arch packages without the distributions' tools
 	github.com/hashicorp/go-version v1.9.0 // orders versions as OpenBao does, in tests
-	github.com/klauspost/compress v1.19.1 // a faster gzip for the archives; nfpm has it too
-	github.com/santhosh-tekuri/jsonschema/v6 v6.0.3 // judges the SBOMs by CycloneDX's schema, in tests
-	github.com/yuin/goldmark v1.8.7 // reads docs/configuration.md, of which agent.toml(5) is made
+	github.com/klauspost/compress v1.19.1 // faster gzip for the archives; nfpm depends on it too
+	github.com/santhosh-tekuri/jsonschema/v6 v6.0.3 // validates the SBOMs against the CycloneDX schema, in tests
+	github.com/yuin/goldmark v1.8.7 // parses the Markdown documents from which manual pages are generated
 )
 
 require (

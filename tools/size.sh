@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # SPDX-License-Identifier: Apache-2.0
-# Prints how much there is to read: the files whose code one renewal of nginx's certificate
-# runs, each with the statements that ran, and the lines of the product. The product is every
-# package that the three programs import, without tests. Needs root and make setup.
+# Prints two measures of code size. The first lists the files that run during one renewal of nginx's
+# certificate, each with its number of executed statements. The second is the number of lines in all
+# of Omen's packages that the three programs import, excluding tests. Needs root and make setup.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 export CGO_ENABLED=0 GOFLAGS="${GOFLAGS-} -trimpath" OMEN_BIN=$PWD/.cache/size

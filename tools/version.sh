@@ -8,10 +8,10 @@
 #   v0.3.0-dev.TIME.0.gCOMMIT.DIGEST.nogit        unpacked from git archive
 #   v0.3.0-dev.0.0.unknown.DIGEST.nogit           any other copy without git
 #
-# TIME is the latest commit time in the history, in UTC. It comes first because shallow clones
-# and archives know it too. COUNT is the number of commits. It orders commits that share a time,
-# as they do after a rebase. DIGEST tells different contents apart. It is decimal and precedes
-# the last word, because OpenBao would otherwise sort a modified tree below its commit.
+# TIME is the latest commit time in the history, in UTC. It comes first because it is also available
+# in shallow clones and archives. COUNT is the number of commits. It orders commits that share a
+# time, as they do after a rebase. DIGEST distinguishes different contents. It is decimal and comes
+# before the last identifier, because OpenBao would otherwise sort a modified tree below its commit.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 export LC_ALL=C
@@ -20,7 +20,8 @@ export LC_ALL=C
 # shellcheck disable=SC2016
 archived='$Format:%ct %H$'
 
-# The checkout may belong to another user. Whoever builds it runs its code anyway.
+# The checkout may belong to another user. Trusting it is safe, because the user who builds it runs
+# its code anyway.
 git() { command git -c safe.directory="$(pwd -P)" -c log.showSignature=false "$@"; }
 
 utc() { date -u -d "@$1" +%Y%m%d%H%M%S; }

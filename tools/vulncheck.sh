@@ -11,7 +11,7 @@ cd "$(dirname "$0")/.."
 database=${1:?usage: tools/vulncheck.sh DATABASE_URL}
 export CGO_ENABLED=0 # as in the shipped programs
 
-# govulncheck would take any directory for a database without entries, and find nothing.
+# govulncheck would treat any other directory as an empty database, and report no findings.
 if [[ $database == file://* && ! -s ${database#file://}/index/modules.json ]]; then
 	echo "vulncheck: error: $database is not a vulnerability database: it has no index/modules.json" >&2
 	echo "vulncheck: hint: set VULNDB to the top directory of a copy of the Go vulnerability database" >&2

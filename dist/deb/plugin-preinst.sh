@@ -1,8 +1,9 @@
 #!/bin/sh
 # SPDX-License-Identifier: Apache-2.0
-# dpkg takes away what the new version does not have. OpenBao runs the program before until
-# somebody tells it to run another, and a node that restarts without it takes the cluster
-# down: dpkg gets another name to take away.
+# On an upgrade, dpkg deletes the files that the new version does not contain. But OpenBao keeps
+# using the old binary until an operator switches versions, and a node that restarts without that
+# binary takes the cluster down. Divert each old binary, so that dpkg deletes a different path
+# instead.
 set -e
 
 if [ "$1" = upgrade ]; then

@@ -1,7 +1,8 @@
 #!/bin/sh
 # SPDX-License-Identifier: Apache-2.0
-# What debhelper would write, but that nothing starts before it is configured, and that
-# the unsealing, which belongs to the boot, never does.
+# Equivalent to the script that debhelper generates, with two exceptions. The agent is not started
+# before it is configured, and omen-agent-unseal.service is never started, because it is meant to
+# run at boot.
 set -e
 
 switch_on() {
@@ -9,13 +10,13 @@ switch_on() {
 	if deb-systemd-helper --quiet was-enabled "$1"; then
 		deb-systemd-helper enable "$1" >/dev/null || true
 	else
-		# An administrator has disabled it: only what the links would be is noted.
+		# The administrator has disabled the unit. Only record its symlinks, without creating them.
 		deb-systemd-helper update-state "$1" >/dev/null || true
 	fi
 }
 
-# systemd 247 and older look for generators below /lib alone, which is a folder of its own
-# where /usr is not merged.
+# systemd 247 and older search for generators only in /lib, which is a separate directory on systems
+# without a merged /usr.
 generator=systemd/system-generators/omen-agent-generator
 if [ ! -L /lib ] && [ -d /lib/systemd ]; then
 	mkdir -p "/lib/${generator%/*}"
@@ -28,7 +29,8 @@ configure | abort-upgrade | abort-deconfigure | abort-remove)
 	switch_on omen-agent-unseal.service
 	if [ -d /run/systemd/system ]; then
 		systemctl --system daemon-reload >/dev/null || true
-		# With [tpm] alone it has nothing to do before the host has joined.
+		# Until the host has joined, agent.toml has at most a [tpm] table, and the agent has nothing to
+		# do.
 		if grep -qs '^[^#]*openbao' /etc/omen-agent/agent.toml; then
 			deb-systemd-invoke restart omen-agent.service >/dev/null || true
 		fi

@@ -1,7 +1,7 @@
 #!/bin/sh
 # SPDX-License-Identifier: Apache-2.0
-# A purge takes what the package made: links that enable units, and folders with nothing
-# in them. Certificates that services read stay, and so does agent.toml.
+# A purge removes the symlinks that enable the units, and the package's directories if they are
+# empty. It keeps agent.toml and the certificates that services read.
 set -e
 
 if [ "$1" = remove ] && [ ! -L /lib ]; then

@@ -2,14 +2,14 @@
 # SPDX-License-Identifier: Apache-2.0
 set -e
 
-# A step that fails does not keep the package installed.
+# A failing step must not prevent the removal of the package.
 if [ "$1" = remove ]; then
 	if [ -d /run/systemd/system ]; then
-		# A join that is undone may start the agent, so it stops first.
+		# Stop the join first, because rolling it back may start the agent.
 		deb-systemd-invoke stop omen-agent-join.service >/dev/null || true
 		deb-systemd-invoke stop omen-agent.service omen-agent-unseal.service >/dev/null || true
 	fi
-	# omen-agent join has enabled it, so deb-systemd-helper does not know the link.
+	# omen-agent join enabled this unit, so deb-systemd-helper has no record of the symlink.
 	rm -f /etc/systemd/system/multi-user.target.wants/omen-agent-join.service
 	if ! omen-agent --log-level=error detach >&2; then
 		cat >&2 <<'END'

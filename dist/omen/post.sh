@@ -1,6 +1,6 @@
 #!/bin/sh
 # SPDX-License-Identifier: Apache-2.0
-# The unit is not started here: that would open an OpenBao that somebody has sealed on purpose.
+# Do not start the unit here. It would unseal an OpenBao that an operator has sealed on purpose.
 set -e
 
 if [ -e /var/lib/omen/auto-unseal.json ] && [ -d /run/systemd/system ]; then

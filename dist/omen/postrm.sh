@@ -1,6 +1,6 @@
 #!/bin/sh
 # SPDX-License-Identifier: Apache-2.0
-# Only a purge deletes the key shares, since they may be the last ones that anybody has.
+# Only a purge deletes the key shares, because they may be the only remaining copy.
 set -e
 
 kept=/var/lib/omen/auto-unseal.json
@@ -15,7 +15,7 @@ if [ "$1" = remove ] && [ -e "$kept" ]; then
 fi
 if [ "$1" = purge ]; then
 	units=/etc/systemd/system
-	rm -f /var/lib/omen/.auto-unseal.json.new-* "$units"/omen-auto-unseal.service.d/.openbao.conf.new-* # left by a killed setup
+	rm -f /var/lib/omen/.auto-unseal.json.new-* "$units"/omen-auto-unseal.service.d/.openbao.conf.new-* # temporary files of an interrupted setup
 	rm -f "$kept" "$units"/*.service.wants/omen-auto-unseal.service "$units/omen-auto-unseal.service.d/openbao.conf"
 	for folder in /var/lib/omen "$units/omen-auto-unseal.service.d"; do
 		[ ! -d "$folder" ] || rmdir --ignore-fail-on-non-empty "$folder"

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 # shellcheck shell=sh
-# The key shares stay, since they may be the last ones that anybody has.
+# Keep the key shares, because they may be the only remaining copy.
 kept=/var/lib/omen/auto-unseal.json
 if [ "$1" -eq 0 ] && [ -e "$kept" ]; then
 	if [ -d /run/systemd/system ]; then

@@ -1,9 +1,9 @@
 #!/bin/sh
 # SPDX-License-Identifier: Apache-2.0
-# Before files of a package are removed: by dpkg, and by rpm at an upgrade too. OpenBao runs
-# a program until somebody tells it to run another one, and a node that restarts without it
-# can take the cluster down. So each program gets a second name here, by which restore.sh
-# brings it back.
+# Runs before dpkg or rpm removes the package's files, and before rpm upgrades the package. OpenBao
+# keeps using a plugin binary until an operator switches versions, and a node that restarts without
+# that binary can take the cluster down. This script therefore hard-links each binary into .kept,
+# from where restore.sh restores it.
 set -e
 
 plugins=/usr/lib/openbao/plugins

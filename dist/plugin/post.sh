@@ -1,13 +1,13 @@
 #!/bin/sh
 # SPDX-License-Identifier: Apache-2.0
-# After an installation, by dpkg and by rpm: says what to do next. OpenBao runs no program
-# that nobody has registered, and a package has no token to do it.
+# Runs after the package is installed, and prints the next steps. OpenBao runs only registered
+# plugins, and a package script has no token with which to register the plugin.
 set -e
 
 plugins=/usr/lib/openbao/plugins
 name=openbao-plugin-auth-tpm
 if [ "${DPKG_MAINTSCRIPT_NAME:-}" = postinst ]; then
-	# The programs that dpkg was to pass over are in no package now.
+	# Remove the diversions of plugin-preinst.sh. The old binaries no longer belong to any package.
 	for program in "$plugins/$name"*; do
 		dpkg-divert --quiet --local --no-rename --remove "$program"
 	done

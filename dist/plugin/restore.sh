@@ -3,7 +3,7 @@
 # Runs after a package has removed or unpacked files. It restores each binary that keep.sh saved
 # and that is now missing or different. A binary can differ because pacman ignores a failing
 # script, so guard.sh cannot stop it, and because older packages have no guard.
-# The directory always stays: OpenBao does not start without its plugin_directory.
+# The directory is never removed, because OpenBao does not start without its plugin_directory.
 set -e
 
 plugins=/usr/lib/openbao/plugins
@@ -36,5 +36,5 @@ case "${DPKG_MAINTSCRIPT_NAME:-} $1" in
 		dpkg-divert --quiet --local --no-rename --remove "$program"
 	done
 	;;
-"postrm purge") touch "$plugins/.keep" ;; # dpkg removes an empty folder after this
+"postrm purge") touch "$plugins/.keep" ;; # otherwise dpkg would remove the empty directory
 esac

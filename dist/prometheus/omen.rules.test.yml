@@ -1,12 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
 #
-# promtool test rules: each alert fires for what it is about, and all are silent
-# on a host where all is just well enough. Time is in seconds since 1970: a
-# certificate of a day that began an hour before is valid from -3600 to 82800.
+# Tests for promtool test rules. Each alert must fire in its own scenario, and no alert may fire on
+# a host that is just within all thresholds. Test time starts at Unix time 0, so a one-day
+# certificate that was issued an hour earlier is valid from -3600 to 82800.
 rule_files: [omen.rules.yml]
 evaluation_interval: 1m
 tests:
-  - name: all is well
+  - name: a healthy host
     interval: 1m
     input_series:
       - {series: 'omen_certificate_not_before_timestamp_seconds{certificate="verifier",instance="spire"}', values: '-3600x600'}
@@ -175,7 +175,7 @@ tests:
       - {eval_time: 20m, alertname: OmenClock, exp_alerts: []}
       - {eval_time: 20m, alertname: OmenTPMLockout, exp_alerts: []}
       - {eval_time: 20m, alertname: OmenAgentNotSeen, exp_alerts: []}
-  - name: another certificate than the installed one is served
+  - name: the served certificate differs from the installed one
     interval: 1m
     input_series:
       - {series: 'omen_certificate_not_before_timestamp_seconds{certificate="verifier",instance="spire"}', values: '-3600x600'}
@@ -437,7 +437,7 @@ tests:
       - {eval_time: 3h, alertname: OmenClock, exp_alerts: []}
       - {eval_time: 3h, alertname: OmenTPMLockout, exp_alerts: []}
       - {eval_time: 3h, alertname: OmenAgentNotSeen, exp_alerts: []}
-  - name: a key was not given out after the boot
+  - name: a key was not unsealed after boot
     interval: 1m
     input_series:
       - {series: 'omen_certificate_not_before_timestamp_seconds{certificate="verifier",instance="spire"}', values: '-3600x600'}
@@ -474,7 +474,7 @@ tests:
       - {eval_time: 20m, alertname: OmenClock, exp_alerts: []}
       - {eval_time: 20m, alertname: OmenTPMLockout, exp_alerts: []}
       - {eval_time: 20m, alertname: OmenAgentNotSeen, exp_alerts: []}
-  - name: an installation ended in the middle
+  - name: an installation was interrupted
     interval: 1m
     input_series:
       - {series: 'omen_certificate_not_before_timestamp_seconds{certificate="verifier",instance="spire"}', values: '-3600x600'}
@@ -656,7 +656,7 @@ tests:
               summary: "somebody fails to authorise at the TPM of spire"
               runbook: docs/operate.md#prometheus
       - {eval_time: 20m, alertname: OmenAgentNotSeen, exp_alerts: []}
-  - name: the agent does not run any more
+  - name: the agent has stopped
     interval: 1m
     input_series:
       - {series: 'omen_certificate_not_before_timestamp_seconds{certificate="verifier",instance="spire"}', values: '-3600x600'}

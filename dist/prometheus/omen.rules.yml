@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 #
-# Alerts for hosts that run omen-agent, with [metrics] textfile or listen. Each
-# leads to its remedy in docs/operate.md.
+# Alerts for hosts that run omen-agent with textfile or listen set in [metrics]. Each alert links to
+# its runbook in docs/operate.md.
 groups:
   - name: omen
     rules:
@@ -36,8 +36,9 @@ groups:
         annotations:
           summary: "{{ $labels.certificate }} on {{ $labels.instance }}: what is served is not what is installed"
           runbook: docs/operate.md#prometheus
-      # The last condition is for a refusal from before the first scrape, of which no
-      # counter rises. The alarm has the same level where renewals are held back.
+      # The last condition catches a rejection that happened before the first scrape, and so shows
+      # no counter increase. It excludes hosts whose renewals are paused, because those have the
+      # same alarm level.
       - alert: OmenRefused
         expr: |
           increase(omen_attestation_refused_total[2h]) > 0

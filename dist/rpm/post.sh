@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 # shellcheck shell=sh
-# What systemd's macros would write: the distribution's presets say whether it is enabled.
+# Equivalent to systemd's rpm macros: the distribution's presets decide whether the units are
+# enabled.
 if [ "$1" -eq 1 ] && [ -x /usr/bin/systemctl ]; then
 	systemctl --no-reload preset omen-agent.service omen-agent-unseal.service || :
 fi

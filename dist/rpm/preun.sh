@@ -2,7 +2,7 @@
 # shellcheck shell=sh
 if [ "$1" -eq 0 ]; then
 	if [ -d /run/systemd/system ]; then
-		# A join that is undone may start the agent, so it stops first.
+		# Stop the join first, because rolling it back may start the agent.
 		systemctl --no-reload disable --now omen-agent-join.service || :
 		systemctl --no-reload disable --now omen-agent.service omen-agent-unseal.service || :
 	elif [ -x /usr/bin/systemctl ]; then

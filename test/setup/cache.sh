@@ -6,7 +6,7 @@
 checkout=$(realpath "$(dirname "${BASH_SOURCE[0]}")/../..")
 cache=$(realpath -m "${OMEN_CACHE:-/var/cache/omen}")
 
-# die MESSAGE [HINT]
+# die MESSAGE [HINT] prints an error and exits.
 die() {
     echo "setup: error: $1" >&2
     [[ -z ${2:-} ]] || echo "setup: hint: $2" >&2

@@ -1,12 +1,13 @@
 #!/bin/bash
 # SPDX-License-Identifier: Apache-2.0
 #
-# Makes the disk that test/lsm boots, once: a Debian 12 with SELinux's policy and
-# AppArmor's profiles, every file labelled. .cache/debian-confined is a link to the folder
-# with disk and kernel (2 GB, of which 600 MB are used). Needs root, and a Debian mirror
-# the first time; debian-root.sh installs the tools.
+# Builds and caches the disk image that test/lsm boots: Debian 12 with the SELinux policy and
+# AppArmor profiles, and with every file labeled. .cache/debian-confined is a symlink to the
+# directory with the image and the kernel. The image has 2 GB, of which 600 MB are used.
 #
-# OMEN_CACHE  where it is kept (default /var/cache/omen).
+# Needs root, and a Debian mirror on the first run. debian-root.sh installs the required tools.
+#
+# OMEN_CACHE  the cache directory (default /var/cache/omen).
 set -euo pipefail
 umask 022
 
@@ -16,7 +17,8 @@ module=$root/dist/rpm/omen-agent.cil
 packages="systemd,systemd-sysv,dbus,udev,kmod,procps,iproute2,linux-image-cloud-amd64"
 packages+=",selinux-policy-default,policycoreutils,apparmor,nginx-light,unbound,bind9"
 
-# The job comes on the second disk; what it says goes out by the second serial line.
+# This unit runs a job from a tar archive on the second disk, and sends its output to the second
+# serial port.
 unit='[Unit]
 Description=The job of the second disk
 After=basic.target
@@ -42,12 +44,13 @@ make_disk() {
     ln -s ../job.service "$work/root/etc/systemd/system/multi-user.target.wants/job.service"
     rm -f "$work"/root/etc/systemd/system/multi-user.target.wants/{nginx,named,unbound}.service
     sed -i 's/^SELINUX=.*/SELINUX=enforcing/; s/^SELINUXTYPE=.*/SELINUXTYPE=default/' "$work/root/etc/selinux/config"
-    # As the rpm does; and denials are told that the policy keeps quiet about.
+    # Install the module as the rpm does. -D disables dontaudit rules, so that every denial is
+    # logged.
     cp "$module" "$work/root/omen-agent.cil"
     chroot "$work/root" semodule -n -D -i /omen-agent.cil
     mkdir "$work/made"
     cp -L "$work/root/vmlinuz" "$work/made/kernel"
-    # It sets labels by way of /proc.
+    # setfiles needs /proc to set labels.
     # shellcheck disable=SC2016
     unshare --mount sh -ec 'mount --bind /proc "$1/proc" && chroot "$1" setfiles /etc/selinux/default/contexts/files/file_contexts /' sh "$work/root"
     mke2fs -q -t ext4 -d "$work/root" "$work/made/disk" 2G 2>/dev/null

@@ -1,22 +1,27 @@
 #!/bin/bash
 # SPDX-License-Identifier: Apache-2.0
 #
-# Makes the Debian roots that the tests boot, once: .cache/debian-root.tar for a
-# container (200 MB), .cache/debian-services.tar and .cache/debian-programs.tar for ones with
-# the programs that agent.toml has a word for (500 and 700 MB), .cache/debian-web.tar for one
-# with nginx that ssh reaches (250 MB), and .cache/debian-vm.tar for a computer (300 MB), with a
-# kernel: all of them are Debian 12.
-# .cache/debian-11.tar and .cache/debian-13.tar have nginx and PostgreSQL, .cache/debian-exim.tar
-# has Exim, which cannot be installed beside Postfix (200 MB each), .cache/debian-java.tar has Java
-# with its own trust store. .cache/debian-11-profiles.tar and .cache/debian-13-profiles.tar have
-# every program of that release that has a built-in profile (1.3 GB each). All are links into the cache.
-# .cache/debian-12-fresh.tar and .cache/debian-13-fresh.tar are minimal systems for make demo.
-# .cache/debian-automate.tar is debian-web.tar with Ansible, cloud-init and dnf (400 MB).
-# Needs root and a Debian mirror the first time; with nothing missing it takes a moment.
+# Builds and caches the Debian root file systems that the tests boot. Each is available as the
+# symlink .cache/NAME.tar, and is Debian 12 unless stated otherwise.
+#
+#   debian-root          a basic container (200 MB)
+#   debian-services      servers that have a built-in profile (500 MB)
+#   debian-programs      more servers that have a built-in profile (700 MB)
+#   debian-exim          Exim, which conflicts with Postfix (200 MB)
+#   debian-web           nginx and an SSH server (250 MB)
+#   debian-automate      debian-web plus Ansible, cloud-init and dnf (400 MB)
+#   debian-java          Java, which has its own trust store
+#   debian-vm            a system with a kernel, for a VM (300 MB)
+#   debian-podman        Debian 13 with a kernel, nginx and Podman, for a VM
+#   debian-11, -13       nginx and PostgreSQL on those releases (200 MB each)
+#   debian-NN-profiles   every program of Debian 11 or 13 with a built-in profile (1.3 GB each)
+#   debian-NN-fresh      minimal Debian 12 or 13, for make demo
+#
+# Needs root, and a Debian mirror on the first run. Later runs are quick.
 #
 # Arguments such as debian-web limit the script to those roots.
 #
-# OMEN_CACHE  where the tars are kept (default /var/cache/omen).
+# OMEN_CACHE  the cache directory (default /var/cache/omen).
 set -euo pipefail
 umask 022
 
@@ -24,15 +29,15 @@ root=$(cd "$(dirname "$0")/../.." && pwd)
 cache=${OMEN_CACHE:-/var/cache/omen}
 packages=(mmdebstrap systemd-container util-linux dnf) # test/install reads the rpm repository with dnf
 wanted=("$@")
-# The computer is one with UEFI firmware that measures: on amd64 only.
+# The VM needs UEFI firmware with measured boot, so it is built only on amd64.
 with_computer=$([ "$(dpkg --print-architecture)" != amd64 ] || echo yes)
 [ -z "$with_computer" ] || packages+=(qemu-system-x86 ovmf e2fsprogs)
 # Keylime, in the virtual environment of setup.sh, needs python3 and tpm2-tools.
-# rpm is for the package of the other format.
+# rpm is needed to test the .rpm packages.
 container="systemd,dbus,python3,python3-gpg,rpm,tpm2-tools"
 web="systemd,dbus,apt,ca-certificates,curl,iproute2,nginx-light,openssh-server,openssh-client,sudo,python3,python3-gpg,tpm2-tools"
 services="$container,nginx-light,apache2,haproxy,postgresql,mosquitto"
-# Programs that are known by a word, beside those of services.
+# The programs with a built-in profile that are not already in $services.
 programs="systemd,dbus,tpm2-tools,lighttpd,lighttpd-mod-openssl,caddy,mosquitto,dovecot-imapd,postfix,bind9,unbound,slapd,redis-server,mariadb-server,docker-registry,cockpit-ws,prometheus,prometheus-node-exporter,nats-server,rabbitmq-server"
 java="systemd,dbus,ca-certificates,curl,nginx-light,default-jre-headless"
 exim="systemd,dbus,tpm2-tools,exim4-daemon-light"
@@ -40,10 +45,10 @@ other_release="systemd,dbus,nginx-light,postgresql"
 # Debian 11 has no Caddy and no NATS, and its BIND has no TLS.
 profiles_11="$other_release,openssl,apache2,haproxy,lighttpd,lighttpd-mod-openssl,mosquitto,dovecot-imapd,postfix,unbound,slapd,redis-server,mariadb-server,docker-registry,cockpit-ws,prometheus,prometheus-node-exporter,rabbitmq-server"
 profiles_13="$profiles_11,bind9,caddy,nats-server,p11-kit"
-# Exim cannot be installed beside Postfix, so its packages wait in /opt/exim.
+# Exim conflicts with Postfix, so its packages are only downloaded, to /opt/exim.
 # shellcheck disable=SC2016 # mmdebstrap sets $1 and the variable.
 download_exim='--customize-hook=mkdir -p "$1/opt/exim/partial" && APT_CONFIG=$MMDEBSTRAP_APT_CONFIG apt-get -y install --download-only -o Dir::Cache::archives="$1/opt/exim" exim4-daemon-light'
-# All that a newcomer needs for make demo, apart from Go. Debian 12 is tested as a container, without systemd.
+# The prerequisites of make demo, except for Go. Debian 12 is tested as a container without systemd.
 fresh="apt,ca-certificates,make"
 computer="systemd,dbus,udev,kmod,tpm2-tools,qemu-guest-agent,linux-image-cloud-amd64"
 recipe=(--variant=essential
@@ -69,7 +74,8 @@ install_packages() {
         die "the packages cannot be installed" "as root: apt-get install --no-install-recommends ${missing[*]}"
 }
 
-# Called under the lock: somebody else may have been here in between.
+# make_tar runs under the lock. It checks again for the file, which another process may have built
+# meanwhile.
 make_tar() {
     local tar=$1 work
     shift
@@ -82,7 +88,8 @@ make_tar() {
     rm -rf "$work"
 }
 
-# lay NAME PACKAGES [RELEASE [OPTION]] makes a root where there is none yet, and the link to it.
+# lay NAME PACKAGES [RELEASE [OPTION]] builds a root unless it is cached, and creates its
+# symlink.
 lay() {
     local how tar
     [[ ${#wanted[@]} == 0 || " ${wanted[*]} " == *" $1 "* ]] || return 0
@@ -110,7 +117,7 @@ main() {
     lay debian-automate "$web,ansible-core,python3-apt,cloud-init,dnf,rpm,createrepo-c,gpg,gpg-agent" bookworm '--customize-hook=echo "datasource_list: [NoCloud]" >"$1/etc/cloud/cloud.cfg.d/99-nocloud.cfg" && touch "$1/etc/cloud/cloud-init.disabled"'
     lay debian-services "$services"
     lay debian-programs "$programs"
-    # shellcheck disable=SC2016 # mmdebstrap gives $1. Java's package needs the folder for its links.
+    # shellcheck disable=SC2016 # mmdebstrap sets $1. Java's package needs this directory for its symlinks.
     lay debian-java "$java" bookworm '--essential-hook=mkdir -p "$1/usr/share/man/man1"'
     lay debian-exim "$exim"
     lay debian-11 "$other_release" bullseye
@@ -119,7 +126,8 @@ main() {
     lay debian-13-profiles "$profiles_13" trixie "$download_exim"
     lay debian-12-fresh "$fresh"
     lay debian-13-fresh "$fresh,systemd" trixie
-    # A hint turns the time service on. Its package must have the very version of systemd's.
+    # A hint under test enables systemd-timesyncd, whose package must match systemd's version
+    # exactly.
     [ -z "$with_computer" ] || lay debian-vm "$computer,systemd-timesyncd"
     [ -z "$with_computer" ] || lay debian-podman "$computer,nginx-light,podman,podman-docker" trixie
 }

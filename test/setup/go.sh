@@ -6,7 +6,7 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 export GOFLAGS="${GOFLAGS-} -trimpath" GOGC=400
 
-# dependencies prints the packages of others that ours and their tests import.
+# dependencies prints the packages outside this module that its code and tests import.
 dependencies() {
     go list -tags long -f '{{join .Imports "\n"}}
 {{join .TestImports "\n"}}

@@ -22,7 +22,8 @@ find_python() {
     return 1
 }
 
-# check_python accepts a system without any Python: the package list covers that case.
+# check_python fails if the system's Python is unsupported. A missing Python is fine, because the
+# package list installs it.
 check_python() {
     if find_python >/dev/null || [[ ! -e /usr/bin/python3 ]]; then return; fi
     die "$(/usr/bin/python3 -V) is not supported; nothing was changed" "$python_hint"
@@ -36,7 +37,7 @@ check_packaged_python() {
     is_supported_python "$version" || die "apt offers Python $version, which is not supported" "$python_hint"
 }
 
-# venv_directory prints the environment's path. Raise the layout number when build_venv changes.
+# venv_directory prints the environment's path. Increment the layout number when build_venv changes.
 venv_directory() {
     local python
     python=$(find_python) || return
@@ -55,7 +56,7 @@ install_keylime() {
     link "$venv" venv
 }
 
-# run_pip COMMAND REQUIREMENTS [OPTION...] accepts only files with a pinned hash.
+# run_pip COMMAND REQUIREMENTS [OPTION...] runs pip, and requires a pinned hash for every file.
 run_pip() {
     "$venv/bin/pip" "$1" --quiet --disable-pip-version-check --no-input --require-hashes -r "$2" "${@:3}" ||
         die "pip cannot $1 $2" "check the network and pip's configuration, then try again"

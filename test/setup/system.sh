@@ -24,7 +24,7 @@ is_installed() {
     esac
 }
 
-# find_missing_packages LIST...
+# find_missing_packages LIST... stores the lines for packages that are not installed in $missing.
 find_missing_packages() {
     local package probe reason
     missing=()
@@ -69,7 +69,8 @@ update_package_lists() {
 
 has_unit() { [[ -e /lib/systemd/system/$1 || -e /usr/lib/systemd/system/$1 ]]; }
 
-# install_without_services PACKAGE... leaves services that were installed before as they are.
+# install_without_services PACKAGE... installs packages without starting or enabling their services.
+# It does not touch services that were already installed.
 install_without_services() (
     local unit new=() policy=/usr/sbin/policy-rc.d status=0
     for unit in "${units[@]}"; do
@@ -108,7 +109,8 @@ install_program() {
     link "$path" "$program"
 }
 
-# extract_program PROGRAM PACKAGE DIRECTORY. apt verifies the download.
+# extract_program PROGRAM PACKAGE DIRECTORY extracts PROGRAM from PACKAGE. apt verifies the
+# download.
 extract_program() {
     local program=$1 package=$2 directory=$3 work=$3/work archive
     local packages=("$package")

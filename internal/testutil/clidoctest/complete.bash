@@ -1,11 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
-# Completes the lines of its input, for a program whose completion is in a file, and prints
-# for each what is offered, then "=". The words are cut as readline does it.
+# Usage: complete.bash COMPLETION_FILE PROGRAM
+#
+# For each command line on stdin, prints the completion candidates and then a line with "=". Lines
+# are split into words in the same way as readline splits them.
 # shellcheck shell=bash source=/dev/null
 source "$1"
 complete=$(complete -p "$2")
 complete=${complete#*-F }
-compopt() { :; } # bash has it only while it completes
+compopt() { :; } # the builtin works only during an interactive completion
 while IFS= read -r COMP_LINE; do
     IFS=' ' read -r -a COMP_WORDS <<<"${COMP_LINE//=/ = }"
     [[ $COMP_LINE != *[\ =] ]] || COMP_WORDS+=('')

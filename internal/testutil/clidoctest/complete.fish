@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-# Completes the lines of its input, for a program whose completion is in a file, and prints
-# for each what is offered, then "=".
+# Usage: complete.fish COMPLETION_FILE PROGRAM
+#
+# For each command line on stdin, prints the completion candidates and then a line with "=".
 source $argv[1]
 while read --local --delimiter=\n line
     complete -C "$line"

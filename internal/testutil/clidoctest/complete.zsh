@@ -1,9 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
-# Completes the lines of its input, for a program whose completion is in a file, and prints
-# for each what is offered, then "=". An interactive zsh in a terminal does it.
+# Usage: complete.zsh COMPLETION_FILE PROGRAM
+#
+# For each command line on stdin, prints the completion candidates and then a line with "=". The
+# completion runs in an interactive zsh on a pseudo-terminal.
 zmodload zsh/zpty && zmodload zsh/zselect || exit
 
-# expect waits until the terminal shows a text, and leaves all of it in REPLY.
+# expect waits until the terminal's output contains $1, and stores that output in REPLY.
 expect() {
     local part
     integer until=$((SECONDS + 20))
@@ -21,7 +23,7 @@ expect() {
 }
 
 zpty typist zsh -f -i
-# All that is offered goes through compadd, which then says it between < and >.
+# Every candidate passes through compadd, so wrap compadd to print each one between < and >.
 zpty -w typist "PS1= PS2= RPS1=; stty -echo
 autoload -Uz compinit; compinit -u -D
 fpath=(${1:h} \$fpath); autoload -Uz ${1:t}; compdef ${1:t} $2

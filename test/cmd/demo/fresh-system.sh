@@ -14,14 +14,15 @@ fi
 root=$(realpath "$1")
 shift
 
-# share PATH [OPTIONS] mounts PATH at the same place in the root, if it exists.
+# share PATH [OPTIONS] bind-mounts PATH at the same path in the root, if it exists.
 share() {
     [[ -e $1 ]] || return 0
     if [[ -d $1 ]]; then mkdir -p "$root$1"; else install -D /dev/null "$root$1"; fi
     mount --bind -o "${2:-ro}" "$1" "$root$1"
 }
 
-# copy PATH... is for /etc. The demo's hosts see it through an overlay, which hides mounts.
+# copy PATH... copies files into the root. Files in /etc cannot be bind-mounted, because the demo's
+# hosts see /etc through an overlay, which hides mounts.
 copy() {
     local path
     for path; do

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Shows a client certificate: client.py CHAIN KEY CA PORT. Prints what the server says."""
+"""Connects with a client certificate and prints the response. Usage: client.py CHAIN KEY CA PORT"""
 import socket
 import ssl
 import sys

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Serves "served by Python" over TLS 1.3: server.py CHAIN KEY. It knows nothing of TPMs."""
+"""Serves a fixed response over TLS 1.3, with no TPM-specific code. Usage: server.py CHAIN KEY"""
 import socket
 import ssl
 import sys

@@ -1,6 +1,10 @@
 #!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
-"""files.py look FOLDER prints what is there; files.py grant USER FILE lets USER read FILE, by an ACL."""
+"""Inspects and changes file permissions for the takeover tests.
+
+files.py look DIR         prints the type, mode, owner, hash and ACL of each file in DIR
+files.py grant USER FILE  adds an ACL entry that allows USER to read FILE
+"""
 
 import hashlib
 import os
@@ -20,7 +24,7 @@ def acl_of(path: str) -> str:
 
 
 def look(folder: str) -> None:
-    """A link is what it leads to: whose file that is, and what is in it."""
+    """Prints one line per file. For a symlink, the metadata and hash are those of its target."""
     for name in sorted(os.listdir(folder)):
         path = os.path.join(folder, name)
         found = os.stat(path)
@@ -33,7 +37,7 @@ def look(folder: str) -> None:
 def grant(user: str, path: str) -> None:
     mode = os.stat(path).st_mode
     group = mode >> 3 & 7
-    # Entries are kind, rights, and whose: owner, user, group, mask, others.
+    # Each entry is (tag, permissions, ID). The tags are owner, named user, group, mask and others.
     entries = [(1, mode >> 6 & 7, -1), (2, 4, pwd.getpwnam(user).pw_uid), (4, group, -1), (16, group | 4, -1), (32, mode & 7, -1)]
     os.setxattr(path, ACL, struct.pack("<I", 2) + b"".join(struct.pack("<HHi", *entry) for entry in entries))
 

@@ -1,12 +1,14 @@
 #!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
-"""A small server: server.py PORT CERTIFICATE KEY [WORD…], without TLS if CERTIFICATE is "-".
+"""A minimal TLS server. Usage: server.py PORT CERTIFICATE KEY [OPTION...]
 
-It reads its files again at a HUP, and keeps the pair that it has if they are no use.
-user=NAME  it becomes that user before it reads its files
-wait=N     it listens N seconds after its start
-watch      it reads its files again when one of them changes
-rsa        it offers ciphers for RSA keys only
+If CERTIFICATE is "-", it does not use TLS. On SIGHUP it reloads its files, and keeps the current
+key pair if the new files are invalid.
+
+user=NAME  switch to that user before reading the files
+wait=N     wait for N seconds before listening
+watch      reload the files whenever one of them changes
+rsa        offer only cipher suites for RSA keys
 """
 
 import os
