@@ -7,9 +7,9 @@ cd "$(dirname "$0")/.."
 export CGO_ENABLED=0 GOFLAGS="${GOFLAGS-} -trimpath"
 export GOGC=400 GOMEMLIMIT=4GiB # trade memory for CPU time
 
-bad=$(git ls-files -z --cached --others --exclude-standard '*.go' | xargs -0 gofmt -l)
-if [[ -n $bad ]]; then
-	echo "gofmt would change: $bad" >&2
+unformatted=$(git ls-files -z --cached --others --exclude-standard '*.go' | xargs -0 gofmt -l)
+if [[ -n $unformatted ]]; then
+	echo "gofmt would change: $unformatted" >&2
 	exit 1
 fi
 go tool -modfile=tools/go.mod golangci-lint run ./... # includes go vet

@@ -20,9 +20,9 @@ mapfile -t files < <(
 )
 tests=$(sed -n 's/^func \(\(Test\|Fuzz\|Example\)[A-Za-z0-9_]*\)(.*/\1/p' "${files[@]}" | sort -u | paste -sd '|')
 # Start the slowest packages first, so that the run does not finish with a single package running.
-longest=(./test/{breakage,takeover,boot,systemd,vm,lsm,quickstart,crash,faults,soak,e2e})
+slowest=(./test/{breakage,takeover,boot,systemd,vm,lsm,quickstart,crash,faults,soak,e2e})
 found=$(dirname "${files[@]}" | sort -u)
-mapfile -t packages < <(printf '%s\n' "${longest[@]}" | grep -Fx "$found"; echo "$found")
+mapfile -t packages < <(printf '%s\n' "${slowest[@]}" | grep -Fx "$found"; echo "$found")
 
 # The timeout only catches a package that hangs. Tests have their own deadlines.
 go test -exec "env CGO_ENABLED=0" -vet=off -race -json -count=1 -tags long -timeout 4h -run "^($tests)\$" "${packages[@]}" | go run ./test/cmd/testsummary

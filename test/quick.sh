@@ -7,7 +7,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 export CGO_ENABLED=0 GOFLAGS="${GOFLAGS-} -trimpath" # shares its cache with make build
 module=$(go list -m)
-kits='(test/crash|internal/testutil/(baotest|fleettest|nspawn|nstest|scenarios|testnet))' # packages that start servers
+server_helpers='(test/crash|internal/testutil/(baotest|fleettest|nspawn|nstest|scenarios|testnet))' # packages that start servers
 
 # changed_packages prints the package of each changed file. Test data and embedded files belong
 # to the nearest package above them.
@@ -22,24 +22,24 @@ changed_packages() {
 }
 
 # tests_without_server prints the tests in a directory that need no server, joined by "|". A
-# function needs a server if it uses one of $kits, or calls a function that needs a server.
+# function needs a server if it uses one of server_helpers, or calls a function that needs a server.
 # If TestMain needs a server, so do all tests.
 tests_without_server() {
 	# shellcheck disable=SC2016 # awk's variables
-	{ grep -sL '^//go:build' "$1"/*_test.go || true; } | xargs -r awk -v kits="$module/$kits\"" '
+	{ grep -sL '^//go:build' "$1"/*_test.go || true; } | xargs -r awk -v server_helpers="$module/$server_helpers\"" '
 		FNR == 1 { used = "\n"; name = "" }
-		$0 ~ kits { kit = $0; gsub(/.*\/|"/, "", kit); used = used "|[^.[:alnum:]]" kit "\\." }
+		$0 ~ server_helpers { helper = $0; gsub(/.*\/|"/, "", helper); used = used "|[^.[:alnum:]]" helper "\\." }
 		/^func / { name = $0; sub(/^func (\([^)]*\) )?/, "", name); sub(/[[(].*/, "", name) }
-		name != "" { body[name] = body[name] $0; if ($0 ~ used) heavy[name] }
+		name != "" { body[name] = body[name] $0; if ($0 ~ used) needs_server[name] }
 		/^}/ { name = "" }
 		END {
 			do {
-				calls = "\n"; more = 0
-				for (name in heavy) calls = calls "|[^[:alnum:]]" name "\\("
-				for (name in body) if (!(name in heavy) && body[name] ~ calls) { heavy[name]; more = 1 }
-			} while (more)
-			if ("TestMain" in heavy) exit
-			for (name in body) if (name ~ /^(Test|Fuzz)/ && !(name in heavy)) print name
+				calls = "\n"; grew = 0
+				for (name in needs_server) calls = calls "|[^[:alnum:]]" name "\\("
+				for (name in body) if (!(name in needs_server) && body[name] ~ calls) { needs_server[name]; grew = 1 }
+			} while (grew)
+			if ("TestMain" in needs_server) exit
+			for (name in body) if (name ~ /^(Test|Fuzz)/ && !(name in needs_server)) print name
 		}' | paste -sd '|'
 }
 
@@ -49,7 +49,7 @@ imports=$(go list -f '{{.ImportPath}} {{join .Imports " "}} {{join .TestImports 
 while read -r package imported; do
 	for name in "${changed[@]}"; do
 		[[ " $imported " == *" $name "* && " ${tested[*]} " != *" $package "* ]] || continue
-		[[ ! $package =~ /$kits$ ]] || break
+		[[ ! $package =~ /$server_helpers$ ]] || break
 		tests=$(tests_without_server "${package#"$module"/}")
 		[[ -z $tests ]] || importers+=("$package" "-run=^($tests)\$")
 		break

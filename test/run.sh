@@ -14,8 +14,8 @@ fi
 export GOFLAGS="${GOFLAGS-} -trimpath" GOGC=400 # trade memory for CPU time
 # Many tests wait for services, so with one package per core the CPUs would be idle half the time.
 # Start the slowest packages first, so that the run does not finish with a single package running.
-longest=(./test/e2e ./install ./plugin ./test/{takeover,operator,compat} ./internal/operator/admin ./internal/host/{agent,doctor} ./cmd/... ./attest/attacker)
+slowest=(./test/e2e ./install ./plugin ./test/{takeover,operator,compat} ./internal/operator/admin ./internal/host/{agent,doctor} ./cmd/... ./attest/attacker)
 # make lint already runs go vet. Fuzz targets run only their seed corpus here; make fuzz does the
 # fuzzing.
-go list "${longest[@]}" ./... | grep -vxFf <(sed "s|^|$(go list -m)/|" test/whole.txt) |
+go list "${slowest[@]}" ./... | grep -vxFf <(sed "s|^|$(go list -m)/|" test/whole.txt) |
 	xargs go test -exec "env CGO_ENABLED=0" -vet=off -race -json -count=1 -p 6 -timeout 45m | go run ./test/cmd/testsummary

@@ -5,7 +5,7 @@
 # run at boot.
 set -e
 
-switch_on() {
+enable_unit() {
 	deb-systemd-helper unmask "$1" >/dev/null || true
 	if deb-systemd-helper --quiet was-enabled "$1"; then
 		deb-systemd-helper enable "$1" >/dev/null || true
@@ -25,8 +25,8 @@ fi
 
 case "$1" in
 configure | abort-upgrade | abort-deconfigure | abort-remove)
-	switch_on omen-agent.service
-	switch_on omen-agent-unseal.service
+	enable_unit omen-agent.service
+	enable_unit omen-agent-unseal.service
 	if [ -d /run/systemd/system ]; then
 		systemctl --system daemon-reload >/dev/null || true
 		# Until the host has joined, agent.toml has at most a [tpm] table, and the agent has nothing to

@@ -15,8 +15,8 @@ if [ "$1" = purge ]; then
 		deb-systemd-helper purge omen-agent.service omen-agent-unseal.service >/dev/null || true
 		deb-systemd-helper unmask omen-agent.service omen-agent-unseal.service >/dev/null || true
 	fi
-	for folder in /run/omen-agent /var/lib/omen-agent /etc/omen-agent/programs /etc/omen-agent; do
-		[ ! -d "$folder" ] || rmdir --ignore-fail-on-non-empty "$folder"
+	for dir in /run/omen-agent /var/lib/omen-agent /etc/omen-agent/programs /etc/omen-agent; do
+		[ ! -d "$dir" ] || rmdir --ignore-fail-on-non-empty "$dir"
 	done
 	if [ -d /var/lib/omen-agent ]; then
 		echo "omen-agent: /var/lib/omen-agent stays: sealed keys come back from there if you install it again." >&2

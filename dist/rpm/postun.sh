@@ -11,8 +11,8 @@ if [ "$1" -eq 0 ]; then
 	if [ -x /usr/sbin/semodule ] && [ -e /etc/selinux/config ]; then
 		/usr/sbin/semodule -X 200 -r omen-agent || :
 	fi
-	for folder in /run/omen-agent /var/lib/omen-agent; do
-		[ ! -d "$folder" ] || rmdir --ignore-fail-on-non-empty "$folder" || :
+	for dir in /run/omen-agent /var/lib/omen-agent; do
+		[ ! -d "$dir" ] || rmdir --ignore-fail-on-non-empty "$dir" || :
 	done
 	if [ -d /var/lib/omen-agent ]; then
 		echo "omen-agent: /var/lib/omen-agent stays: sealed keys come back from there if you install it again." >&2

@@ -30,8 +30,8 @@ cache=${OMEN_CACHE:-/var/cache/omen}
 packages=(mmdebstrap systemd-container util-linux dnf) # test/install reads the rpm repository with dnf
 wanted=("$@")
 # The VM needs UEFI firmware with measured boot, so it is built only on amd64.
-with_computer=$([ "$(dpkg --print-architecture)" != amd64 ] || echo yes)
-[ -z "$with_computer" ] || packages+=(qemu-system-x86 ovmf e2fsprogs)
+with_vm=$([ "$(dpkg --print-architecture)" != amd64 ] || echo yes)
+[ -z "$with_vm" ] || packages+=(qemu-system-x86 ovmf e2fsprogs)
 # Keylime, in the virtual environment of setup.sh, needs python3 and tpm2-tools.
 # rpm is needed to test the .rpm packages.
 container="systemd,dbus,python3,python3-gpg,rpm,tpm2-tools"
@@ -50,8 +50,8 @@ profiles_13="$profiles_11,bind9,caddy,nats-server,p11-kit"
 download_exim='--customize-hook=mkdir -p "$1/opt/exim/partial" && APT_CONFIG=$MMDEBSTRAP_APT_CONFIG apt-get -y install --download-only -o Dir::Cache::archives="$1/opt/exim" exim4-daemon-light'
 # The prerequisites of make demo, except for Go. Debian 12 is tested as a container without systemd.
 fresh="apt,ca-certificates,make"
-computer="systemd,dbus,udev,kmod,tpm2-tools,qemu-guest-agent,linux-image-cloud-amd64"
-recipe=(--variant=essential
+vm="systemd,dbus,udev,kmod,tpm2-tools,qemu-guest-agent,linux-image-cloud-amd64"
+base_options=(--variant=essential
     --dpkgopt=path-exclude=/usr/share/doc/* --dpkgopt=path-exclude=/usr/share/man/*
     --dpkgopt=path-exclude=/usr/share/locale/*)
 
@@ -88,18 +88,18 @@ make_tar() {
     rm -rf "$work"
 }
 
-# lay NAME PACKAGES [RELEASE [OPTION]] builds a root unless it is cached, and creates its
+# build_root NAME PACKAGES [RELEASE [OPTION]] builds a root unless it is cached, and creates its
 # symlink.
-lay() {
-    local how tar
+build_root() {
+    local options tar
     [[ ${#wanted[@]} == 0 || " ${wanted[*]} " == *" $1 "* ]] || return 0
-    how=("${recipe[0]}" "--include=$2" "${recipe[@]:1}" "${@:4}" "${3:-bookworm}")
-    tar=$(realpath -m "$cache")/$1-$(echo "${how[*]}" | sha256sum | cut -c1-16).tar
+    options=("${base_options[0]}" "--include=$2" "${base_options[@]:1}" "${@:4}" "${3:-bookworm}")
+    tar=$(realpath -m "$cache")/$1-$(echo "${options[*]}" | sha256sum | cut -c1-16).tar
     if [ ! -e "$tar" ]; then
         mkdir -p "$cache"
         exec 9>"$cache/.debian-root.lock"
         flock -w 900 9 || die "another set-up holds $cache/.debian-root.lock for 15 minutes" "wait for it, or end it"
-        make_tar "$tar" "${how[@]}"
+        make_tar "$tar" "${options[@]}"
         exec 9>&-
     fi
     mkdir -p "$root/.cache"
@@ -110,26 +110,26 @@ lay() {
 main() {
     [ "$(id -u)" = 0 ] || die "root is needed: a system is unpacked and booted" "sudo make test-long"
     install_packages
-    lay debian-root "$container"
-    lay debian-web "$web"
+    build_root debian-root "$container"
+    build_root debian-web "$web"
     # Ansible's package modules need python3-apt and dnf. The test signs a copy of the repository with gpg, rpm and createrepo-c.
     # shellcheck disable=SC2016 # mmdebstrap sets $1. With only NoCloud, cloud-init contacts no metadata service.
-    lay debian-automate "$web,ansible-core,python3-apt,cloud-init,dnf,rpm,createrepo-c,gpg,gpg-agent" bookworm '--customize-hook=echo "datasource_list: [NoCloud]" >"$1/etc/cloud/cloud.cfg.d/99-nocloud.cfg" && touch "$1/etc/cloud/cloud-init.disabled"'
-    lay debian-services "$services"
-    lay debian-programs "$programs"
+    build_root debian-automate "$web,ansible-core,python3-apt,cloud-init,dnf,rpm,createrepo-c,gpg,gpg-agent" bookworm '--customize-hook=echo "datasource_list: [NoCloud]" >"$1/etc/cloud/cloud.cfg.d/99-nocloud.cfg" && touch "$1/etc/cloud/cloud-init.disabled"'
+    build_root debian-services "$services"
+    build_root debian-programs "$programs"
     # shellcheck disable=SC2016 # mmdebstrap sets $1. Java's package needs this directory for its symlinks.
-    lay debian-java "$java" bookworm '--essential-hook=mkdir -p "$1/usr/share/man/man1"'
-    lay debian-exim "$exim"
-    lay debian-11 "$other_release" bullseye
-    lay debian-13 "$other_release" trixie
-    lay debian-11-profiles "$profiles_11,ldap-utils" bullseye "$download_exim"
-    lay debian-13-profiles "$profiles_13" trixie "$download_exim"
-    lay debian-12-fresh "$fresh"
-    lay debian-13-fresh "$fresh,systemd" trixie
+    build_root debian-java "$java" bookworm '--essential-hook=mkdir -p "$1/usr/share/man/man1"'
+    build_root debian-exim "$exim"
+    build_root debian-11 "$other_release" bullseye
+    build_root debian-13 "$other_release" trixie
+    build_root debian-11-profiles "$profiles_11,ldap-utils" bullseye "$download_exim"
+    build_root debian-13-profiles "$profiles_13" trixie "$download_exim"
+    build_root debian-12-fresh "$fresh"
+    build_root debian-13-fresh "$fresh,systemd" trixie
     # A hint under test enables systemd-timesyncd, whose package must match systemd's version
     # exactly.
-    [ -z "$with_computer" ] || lay debian-vm "$computer,systemd-timesyncd"
-    [ -z "$with_computer" ] || lay debian-podman "$computer,nginx-light,podman,podman-docker" trixie
+    [ -z "$with_vm" ] || build_root debian-vm "$vm,systemd-timesyncd"
+    [ -z "$with_vm" ] || build_root debian-podman "$vm,nginx-light,podman,podman-docker" trixie
 }
 
 main

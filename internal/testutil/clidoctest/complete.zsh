@@ -8,10 +8,10 @@ zmodload zsh/zpty && zmodload zsh/zselect || exit
 # expect waits until the terminal's output contains $1, and stores that output in REPLY.
 expect() {
     local part
-    integer until=$((SECONDS + 20))
+    integer deadline=$((SECONDS + 20))
     REPLY=''
-    while ((SECONDS < until)); do
-        if zpty -r -t typist part; then
+    while ((SECONDS < deadline)); do
+        if zpty -r -t terminal part; then
             REPLY+=$part
             [[ $REPLY != *$1* ]] || return 0
         else
@@ -22,9 +22,9 @@ expect() {
     exit 1
 }
 
-zpty typist zsh -f -i
+zpty terminal zsh -f -i
 # Every candidate passes through compadd, so wrap compadd to print each one between < and >.
-zpty -w typist "PS1= PS2= RPS1=; stty -echo
+zpty -w terminal "PS1= PS2= RPS1=; stty -echo
 autoload -Uz compinit; compinit -u -D
 fpath=(${1:h} \$fpath); autoload -Uz ${1:t}; compdef ${1:t} $2
 compadd() {
@@ -39,9 +39,9 @@ show() { LISTMAX=9999; zle list-choices; print -r -- 'all-li''sted'; zle kill-wh
 zle -N show; bindkey '^O' show; print -r -- rea''dy"
 expect ready
 while IFS= read -r line; do
-    zpty -w -n typist "$line"$'\x0f'
+    zpty -w -n terminal "$line"$'\x0f'
     expect all-listed
     print -r -- "$REPLY" | grep -o '<[^<>]*>' | tr -d '<>' | sort -u
     print '\n='
 done
-zpty -d typist
+zpty -d terminal

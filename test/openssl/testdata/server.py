@@ -10,9 +10,9 @@ context.load_cert_chain(sys.argv[1], sys.argv[2])
 listener = socket.create_server(("127.0.0.1", 0))
 print("ACCEPT %s:%d" % listener.getsockname(), flush=True)
 while True:
-    plain, _ = listener.accept()
+    sock, _ = listener.accept()
     try:
-        with context.wrap_socket(plain, server_side=True) as conn:
+        with context.wrap_socket(sock, server_side=True) as conn:
             conn.recv(4096)
             text = b"served by Python"
             conn.sendall(b"HTTP/1.0 200 OK\r\nContent-Length: %d\r\n\r\n%s" % (len(text), text))

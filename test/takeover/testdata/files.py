@@ -23,15 +23,15 @@ def acl_of(path: str) -> str:
         return "-"
 
 
-def look(folder: str) -> None:
+def describe(directory: str) -> None:
     """Prints one line per file. For a symlink, the metadata and hash are those of its target."""
-    for name in sorted(os.listdir(folder)):
-        path = os.path.join(folder, name)
-        found = os.stat(path)
+    for name in sorted(os.listdir(directory)):
+        path = os.path.join(directory, name)
+        info = os.stat(path)
         with open(path, "rb") as file:
             digest = hashlib.sha256(file.read()).hexdigest()[:16]
         kind = "link" if os.path.islink(path) else "file"
-        print(name, kind, oct(stat.S_IMODE(found.st_mode)), found.st_uid, found.st_gid, digest, acl_of(path))
+        print(name, kind, oct(stat.S_IMODE(info.st_mode)), info.st_uid, info.st_gid, digest, acl_of(path))
 
 
 def grant(user: str, path: str) -> None:
@@ -42,4 +42,4 @@ def grant(user: str, path: str) -> None:
     os.setxattr(path, ACL, struct.pack("<I", 2) + b"".join(struct.pack("<HHi", *entry) for entry in entries))
 
 
-{"look": look, "grant": grant}[sys.argv[1]](*sys.argv[2:])
+{"look": describe, "grant": grant}[sys.argv[1]](*sys.argv[2:])

@@ -21,7 +21,7 @@ import threading
 import time
 
 
-def become(name: str) -> None:
+def drop_privileges(name: str) -> None:
     account = pwd.getpwnam(name)
     os.setgroups([])
     os.setgid(account.pw_gid)
@@ -38,10 +38,10 @@ def load(files: list[str], only_rsa: bool) -> ssl.SSLContext:
 
 
 class Server:
-    def __init__(self, port: int, files: list[str], words: dict[str, str]) -> None:
-        self.files, self.only_rsa = files, "rsa" in words
+    def __init__(self, port: int, files: list[str], options: dict[str, str]) -> None:
+        self.files, self.only_rsa = files, "rsa" in options
         self.context = load(files, self.only_rsa) if files else None
-        time.sleep(float(words.get("wait", "0")))
+        time.sleep(float(options.get("wait", "0")))
         self.socket = socket.create_server(("127.0.0.1", port))
 
     def reload(self, *_: object) -> None:
@@ -55,15 +55,15 @@ class Server:
         def state() -> list[tuple[int, int]]:
             return [(s.st_ino, s.st_mtime_ns) for s in map(os.stat, self.files)]
 
-        known = state()
+        previous = state()
         while True:
             time.sleep(0.3)
             try:
-                now = state()
+                current = state()
             except OSError:
                 continue
-            if now != known:
-                known = now
+            if current != previous:
+                previous = current
                 self.reload()
 
     def serve(self) -> None:
@@ -79,13 +79,13 @@ class Server:
 
 
 def main() -> None:
-    words = dict((word + "=").split("=")[:2] for word in sys.argv[4:])
-    if "user" in words:
-        become(words["user"])
+    options = dict((arg + "=").split("=")[:2] for arg in sys.argv[4:])
+    if "user" in options:
+        drop_privileges(options["user"])
     files = [] if sys.argv[2] == "-" else sys.argv[2:4]
-    server = Server(int(sys.argv[1]), files, words)
+    server = Server(int(sys.argv[1]), files, options)
     signal.signal(signal.SIGHUP, server.reload)
-    if "watch" in words and files:
+    if "watch" in options and files:
         threading.Thread(target=server.watch, daemon=True).start()
     server.serve()
 

@@ -34,9 +34,9 @@ def patch_registration():
         self.session.headers["Content-Type"] = "application/json"
 
     def register(ip, port, agent, ek_tpm, *args, **kwargs):
-        def post(self, url, data, **more):
+        def post(self, url, data, **post_kwargs):
             body = {**json.loads(data), "ek_tpm": ek_tpm}
-            return original_post(self, url, data=keylime_json.dumps(body), **more)
+            return original_post(self, url, data=keylime_json.dumps(body), **post_kwargs)
 
         requests_client.RequestsClient.post = post
         return original_register(ip, port, agent, ek_tpm, *args, **kwargs)
@@ -77,7 +77,7 @@ def patch_config():
 
 
 def run(*command):
-    subprocess.run([str(word) for word in command], check=True, stdout=subprocess.DEVNULL)
+    subprocess.run([str(arg) for arg in command], check=True, stdout=subprocess.DEVNULL)
 
 
 def load_ak(context):
