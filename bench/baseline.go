@@ -221,5 +221,6 @@ func syncDir(path string) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(d.Sync(), d.Close())
+	syncErr := d.Sync()
+	return errors.Join(syncErr, d.Close())
 }

@@ -50,7 +50,7 @@ var sections = append(defaultSections, section{
 // scaleMetrics returns the metrics of the "scale" group for each fleet size.
 func scaleMetrics() (metrics []namedMetric) {
 	for _, size := range logins.Sizes {
-		for _, row := range []struct{ suffix, description string }{
+		for _, entry := range []struct{ suffix, description string }{
 			{"import_seconds", "seconds until all are imported"},
 			{"import_login_ms", "ms of the slowest login meanwhile"},
 			{"list_seconds", "seconds to list their names"},
@@ -61,7 +61,7 @@ func scaleMetrics() (metrics []namedMetric) {
 			{"storage_mib", "MiB of storage"},
 			{"snapshot_mib", "MiB of a snapshot"},
 		} {
-			metrics = append(metrics, namedMetric{fmt.Sprintf("scale_%d_%s", size, row.suffix), noTarget(row.description)})
+			metrics = append(metrics, namedMetric{fmt.Sprintf("scale_%d_%s", size, entry.suffix), noTarget(entry.description)})
 		}
 	}
 	return metrics

@@ -119,11 +119,11 @@ func (s *server) initAsOperator(ctx context.Context) (*openbao.Client, string, e
 	bao.Make(openbao.Write("sys/mounts/"+pkiMount, openbao.Fields{"type": "pki"}))
 	bao.PKI = []string{pkiMount} // openbao.Open ran before this mount existed
 	anchor, _ := bao.Make(openbao.Write(pkiMount+"/root/generate/internal", openbao.Fields{"common_name": "root", "key_type": "ec"}))["certificate"].(string)
-	text, err := joindoc.Document{
+	document, err := joindoc.Document{
 		Addresses: []string{s.leader.Address}, AuthPath: bao.Auth, Role: role, ServerCA: string(ca), PKI: joindoc.Mount{Path: pkiMount, Root: anchor},
 	}.Encode()
 	bao.Fail(err)
-	bao.Make(openbao.Write(bao.Auth+"/join-document", openbao.Fields{"document": string(text)}))
-	bao.Make(openbao.Write(bao.Auth+"/fleet", openbao.Fields{"revision": bao.Read(bao.Auth + "/fleet")["revision"], "join_document": joindoc.Digest(text)}))
-	return bao, joindoc.Digest(text), bao.Err()
+	bao.Make(openbao.Write(bao.Auth+"/join-document", openbao.Fields{"document": string(document)}))
+	bao.Make(openbao.Write(bao.Auth+"/fleet", openbao.Fields{"revision": bao.Read(bao.Auth + "/fleet")["revision"], "join_document": joindoc.Digest(document)}))
+	return bao, joindoc.Digest(document), bao.Err()
 }

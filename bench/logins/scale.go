@@ -49,14 +49,14 @@ func Scale(ctx context.Context, o Options, sizes []int) (metrics map[string]floa
 			metrics[fmt.Sprintf("scale_%d_%s", size, suffix)] = value
 			o.Report("%d hosts: %s %.3g", size, suffix, value)
 		}
-		elapsed, longest, err := s.importDuringLogins(ctx, host, imported, size)
+		elapsed, slowestLogin, err := s.importDuringLogins(ctx, host, imported, size)
 		if err != nil {
 			return nil, fmt.Errorf("import up to %d hosts: %w", size, err)
 		}
 		importTime += elapsed
 		imported = size
 		record("import_seconds", importTime.Seconds())
-		record("import_login_ms", milliseconds(longest))
+		record("import_login_ms", milliseconds(slowestLogin))
 		if err := s.measureMount(ctx, host, record); err != nil {
 			return nil, fmt.Errorf("%d hosts: %w", size, err)
 		}

@@ -106,9 +106,9 @@ func (b builder) writeScripts(spec packageSpec, f format, checksum string) (map[
 	}
 	placeholders := strings.NewReplacer("{version}", b.Version, "{sha256}", checksum)
 	scripts := map[string]string{}
-	for phase, parts := range sources {
-		for _, part := range parts {
-			text, err := os.ReadFile(filepath.Join(b.Source, part))
+	for phase, sourceFiles := range sources {
+		for _, sourceFile := range sourceFiles {
+			text, err := os.ReadFile(filepath.Join(b.Source, sourceFile))
 			if err != nil {
 				return nil, err
 			}

@@ -19,17 +19,17 @@ import (
 func (b builder) stageContents(binaryPath string, licenses []byte, spec packageSpec, f format) (files.Contents, error) {
 	all := slices.Concat(spec.files, spec.formatFiles[f.baseFormat], f.docs(b, spec, licenses))
 	contents := files.Contents{b.fileEntry(spec.binaryPath, binaryPath, 0o755)}
-	for _, one := range all {
-		staged, err := b.stageFile(spec, f, one)
+	for _, item := range all {
+		staged, err := b.stageFile(spec, f, item)
 		if err != nil {
 			return nil, err
 		}
-		entry := b.fileEntry(one.path, staged, 0o644)
-		entry.Type = f.fileType(one.path)
+		entry := b.fileEntry(item.path, staged, 0o644)
+		entry.Type = f.fileType(item.path)
 		contents = append(contents, entry)
 	}
-	for _, one := range spec.symlinks {
-		contents = append(contents, &files.Content{Source: one.target, Destination: one.path, Type: files.TypeSymlink, FileInfo: &files.ContentFileInfo{MTime: b.Date}})
+	for _, item := range spec.symlinks {
+		contents = append(contents, &files.Content{Source: item.target, Destination: item.path, Type: files.TypeSymlink, FileInfo: &files.ContentFileInfo{MTime: b.Date}})
 	}
 	// nfpm omits ghost files from formats that do not support them.
 	for _, path := range spec.ghosts {
