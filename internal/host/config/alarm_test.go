@@ -10,29 +10,29 @@ import (
 	"testing"
 )
 
-func TestAlarmAndQuarantine(t *testing.T) {
-	open := filepath.Join(folder(t), "tell")
-	write(t, open, "#!/bin/sh\n", 0o755)
-	if err := os.Chmod(open, 0o757); err != nil {
+func TestValidateAlarmAndQuarantine(t *testing.T) {
+	worldWritable := filepath.Join(newConfigDir(t), "tell")
+	writeFile(t, worldWritable, "#!/bin/sh\n", 0o755)
+	if err := os.Chmod(worldWritable, 0o757); err != nil {
 		t.Fatal(err)
 	}
 	const quarantine = "\n[keylime]\nquarantine = true\n"
-	for name, row := range map[string]struct{ text, fault string }{
-		"a program":                     {spire + "[alarm]\ncommand = [\"/bin/true\", \"\"]\n", ""},
-		"a missing one stops nothing":   {spire + "[alarm]\ncommand = [\"/usr/bin/nothing-here\"]\n", ""},
-		"none":                          {spire + "[alarm]\ncommand = []\n", ""},
-		"a name":                        {spire + "[alarm]\ncommand = [\"mail\"]\n", `command = ["mail"]`},
-		"an empty name":                 {spire + "[alarm]\ncommand = [\"\"]\n", `command = [""]`},
-		"a zero":                        {spire + "[alarm]\ncommand = [\"/bin/true\", \"\\u0000\"]\n", "command = "},
-		"others can write it":           {spire + "[alarm]\ncommand = [\"" + open + "\"]\n", "command: " + open},
-		"quarantine":                    {spire + quarantine, ""},
-		"quarantine without the tenant": {strings.Replace(spire, "keylime-tenant", "keylime-verifier-client", 1) + quarantine, "without profile keylime-tenant"},
+	for name, tc := range map[string]struct{ text, wantErr string }{
+		"a program":                     {baseConfig + "[alarm]\ncommand = [\"/bin/true\", \"\"]\n", ""},
+		"a missing one stops nothing":   {baseConfig + "[alarm]\ncommand = [\"/usr/bin/nothing-here\"]\n", ""},
+		"none":                          {baseConfig + "[alarm]\ncommand = []\n", ""},
+		"a name":                        {baseConfig + "[alarm]\ncommand = [\"mail\"]\n", `command = ["mail"]`},
+		"an empty name":                 {baseConfig + "[alarm]\ncommand = [\"\"]\n", `command = [""]`},
+		"a zero":                        {baseConfig + "[alarm]\ncommand = [\"/bin/true\", \"\\u0000\"]\n", "command = "},
+		"others can write it":           {baseConfig + "[alarm]\ncommand = [\"" + worldWritable + "\"]\n", "command: " + worldWritable},
+		"quarantine":                    {baseConfig + quarantine, ""},
+		"quarantine without the tenant": {strings.Replace(baseConfig, "keylime-tenant", "keylime-verifier-client", 1) + quarantine, "without profile keylime-tenant"},
 	} {
-		_, err := load(t, row.text)
-		if row.fault == "" && err == nil {
+		_, err := loadText(t, tc.text)
+		if tc.wantErr == "" && err == nil {
 			continue
 		}
-		if e, is := errors.AsType[*Error](err); !is || row.fault == "" || !strings.Contains(e.Error(), row.fault) || e.Hint == "" || e.Line != strings.Count(row.text, "\n") {
+		if e, ok := errors.AsType[*Error](err); !ok || tc.wantErr == "" || !strings.Contains(e.Error(), tc.wantErr) || e.Hint == "" || e.Line != strings.Count(tc.text, "\n") {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

@@ -29,10 +29,10 @@ func (k *Keylime) Settings() map[string]string {
 	return settings
 }
 
-func (k *Keylime) checkSettings() *fault {
+func (k *Keylime) checkSettings() *validationError {
 	for _, setting := range program.KeylimeExtras(k.Settings()) {
 		if err := program.CheckKeylimeSetting(setting.Name, setting.Value); err != nil {
-			return in("keylime", 0)(setting.Name, errhint.Of(err), "%w", err)
+			return errorsIn("keylime", 0)(setting.Name, errhint.Of(err), "%w", err)
 		}
 	}
 	return nil
@@ -44,5 +44,5 @@ func (k *Keylime) clearSettings() {
 
 // HasPushAgent reports whether the host is configured for Keylime's push model agent.
 func (c *Config) HasPushAgent() bool {
-	return slices.ContainsFunc(c.Certificates, func(one Certificate) bool { return one.Profile == keylime.PushAgent })
+	return slices.ContainsFunc(c.Certificates, func(cert Certificate) bool { return cert.Profile == keylime.PushAgent })
 }

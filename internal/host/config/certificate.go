@@ -19,119 +19,119 @@ import (
 )
 
 var (
-	certName  = regexp.MustCompile(`^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$`)
-	mountPath = regexp.MustCompile(`^[A-Za-z0-9_-]+(/[A-Za-z0-9_-]+)*$`)
-	pkiRole   = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9_.-]{0,126}$`)
-	version   = regexp.MustCompile(`^[0-9]+\.[0-9]+\.[0-9]+([+^][0-9A-Za-z.]+)?$`)
+	certNamePattern  = regexp.MustCompile(`^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$`)
+	mountPathPattern = regexp.MustCompile(`^[A-Za-z0-9_-]+(/[A-Za-z0-9_-]+)*$`)
+	pkiRolePattern   = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9_.-]{0,126}$`)
+	versionPattern   = regexp.MustCompile(`^[0-9]+\.[0-9]+\.[0-9]+([+^][0-9A-Za-z.]+)?$`)
 )
 
-func (c *Certificate) check(i int) *fault {
-	at := in("certificate", i)
+func (c *Certificate) check(i int) *validationError {
+	errorAt := errorsIn("certificate", i)
 	switch {
-	case !certName.MatchString(c.Name) || c.Name == "ca" || c.Name == "clients-ca" || c.Name == "root":
-		return at("name", "use lower-case letters, digits and hyphens. The name is also the file name; ca, clients-ca and root are reserved", "name = %q", c.Name)
-	case c.Profile == "" || c.unknown != nil || c.isTrust():
+	case !certNamePattern.MatchString(c.Name) || c.Name == "ca" || c.Name == "clients-ca" || c.Name == "root":
+		return errorAt("name", "use lower-case letters, digits and hyphens. The name is also the file name; ca, clients-ca and root are reserved", "name = %q", c.Name)
+	case c.Profile == "" || c.profileErr != nil || c.isTrust():
 		return c.checkProgram(i)
 	case c.Profile != General && c.Mode != "drop-in" && c.Mode != "edit":
-		return at("mode", "use \"drop-in\", which is the default, or \"edit\"", "mode = %q", c.Mode)
+		return errorAt("mode", "use \"drop-in\", which is the default, or \"edit\"", "mode = %q", c.Mode)
 	case c.Usage() == Root:
-		return c.checkRoot(i, at)
+		return c.checkRootOnly(i, errorAt)
 	case !validTTL(c.TTL.Duration):
-		return at("ttl", "use 5m to 2160h; usually 24h", "ttl = %s", c.TTL.Duration)
-	case !mountPath.MatchString(c.Path):
-		return at("path", "name the PKI mount of the issuing CA, for example \"pki_int\"", "path = %q", c.Path)
-	case c.Role != "" && !pkiRole.MatchString(c.Role):
-		return at("role", "remove it: the default, <host>.<usage>, is what OpenBao allows", "role = %q", c.Role)
-	case c.AgentVersion != "" && !version.MatchString(c.AgentVersion):
-		return at("agent_version", "use a version such as agent_version = \"0.2.9\"", "agent_version = %q", c.AgentVersion)
+		return errorAt("ttl", "use 5m to 2160h; usually 24h", "ttl = %s", c.TTL.Duration)
+	case !mountPathPattern.MatchString(c.Path):
+		return errorAt("path", "name the PKI mount of the issuing CA, for example \"pki_int\"", "path = %q", c.Path)
+	case c.Role != "" && !pkiRolePattern.MatchString(c.Role):
+		return errorAt("role", "remove it: the default, <host>.<usage>, is what OpenBao allows", "role = %q", c.Role)
+	case c.AgentVersion != "" && !versionPattern.MatchString(c.AgentVersion):
+		return errorAt("agent_version", "use a version such as agent_version = \"0.2.9\"", "agent_version = %q", c.AgentVersion)
 	}
-	if f := c.checkProgram(i); f != nil {
-		return f
+	if verr := c.checkProgram(i); verr != nil {
+		return verr
 	}
-	if f := c.checkNames(at); f != nil {
-		return f
+	if verr := c.checkNames(errorAt); verr != nil {
+		return verr
 	}
-	if f := c.checkBundles(at); f != nil {
-		return f
+	if verr := c.checkBundles(errorAt); verr != nil {
+		return verr
 	}
-	return at.file("anchor", &c.Anchor, required, "name a PEM file with the root certificate for this certificate's chain")
+	return errorAt.checkFile("anchor", &c.Anchor, fileRequired, "name a PEM file with the root certificate for this certificate's chain")
 }
 
 // checkProgram looks at what is said of the program: its profile, its files, and how it is told.
-func (c *Certificate) checkProgram(i int) *fault {
-	at := in("certificate", i)
+func (c *Certificate) checkProgram(i int) *validationError {
+	errorAt := errorsIn("certificate", i)
 	switch {
 	case c.Profile == "":
-		return at("profile", "omen-agent programs lists the programs", "profile is missing")
-	case c.unknown != nil:
-		return at("profile", errhint.Of(c.unknown), "%w", c.unknown)
+		return errorAt("profile", "omen-agent programs lists the programs", "profile is missing")
+	case c.profileErr != nil:
+		return errorAt("profile", errhint.Of(c.profileErr), "%w", c.profileErr)
 	case c.isTrust():
 		return nil
 	}
-	if f := c.checkProfile(i, at); f != nil {
-		return f
+	if verr := c.checkProfile(i, errorAt); verr != nil {
+		return verr
 	}
-	if f := c.checkKey(at); f != nil && c.Usage() != Root { // a root has no key
-		return f
+	if verr := c.checkKey(errorAt); verr != nil && c.Usage() != Root { // a root has no key
+		return verr
 	}
 	return c.Service.check(i)
 }
 
-func (c *Certificate) checkProfile(i int, at table) *fault {
+func (c *Certificate) checkProfile(i int, errorAt errorFunc) *validationError {
 	if c.Profile == General {
-		return c.checkGeneral(i, at)
+		return c.checkGeneral(i, errorAt)
 	}
 	switch {
 	case c.ForUsage != "":
-		return at("usage", "remove the line: the profile defines the usage", "usage is not supported for profile %s", c.Profile)
+		return errorAt("usage", "remove the line: the profile defines the usage", "usage is not supported for profile %s", c.Profile)
 	case c.Files != Files{}:
-		return in("certificate.files", i)("folder", "remove the table: Keylime's settings name the files", "files is not supported for profile %s", c.Profile)
+		return errorsIn("certificate.files", i)("folder", "remove the table: Keylime's settings name the files", "files is not supported for profile %s", c.Profile)
 	case c.Service.Action != "" || len(c.Service.Reload) > 0 || c.Service.Signal != "" || c.Service.Program != "":
-		return in("certificate.service", i)("action", "remove action, reload, signal and program: Keylime's services must "+
+		return errorsIn("certificate.service", i)("action", "remove action, reload, signal and program: Keylime's services must "+
 			"be restarted to read a certificate", "action is not supported for profile %s", c.Profile)
 	}
 	return nil
 }
 
-// checkRoot checks a table that installs only a root. It refuses the keys of a certificate, which
+// checkRootOnly checks a table that installs only a root. It refuses the keys of a certificate, which
 // would suggest that one is issued.
-func (c *Certificate) checkRoot(i int, at table) *fault {
-	for _, about := range []struct {
+func (c *Certificate) checkRootOnly(i int, errorAt errorFunc) *validationError {
+	for _, setting := range []struct {
 		key   string
 		value any
 	}{
 		{"common_name", c.CommonName}, {"dns", c.DNS}, {"ip", c.IP}, {"uri", c.URI}, {"key", c.Key}, {"ttl", c.TTL}, {"path", c.Path},
 		{"role", c.Role}, {"agents", c.Agents}, {"loads_tss2", c.LoadsTSS2}, {"agent_version", c.AgentVersion}, {"spiffe_bundle_file", c.SPIFFEBundleFile},
 	} {
-		if !reflect.ValueOf(about.value).IsZero() {
-			return at(about.key, "remove the line: profile "+c.Profile+" has no certificate, it only installs the root", "%s is not supported in a table without a certificate", about.key)
+		if !reflect.ValueOf(setting.value).IsZero() {
+			return errorAt(setting.key, "remove the line: profile "+c.Profile+" has no certificate, it only installs the root", "%s is not supported in a table without a certificate", setting.key)
 		}
 	}
-	if f := c.checkProfile(i, at); f != nil {
-		return f
+	if verr := c.checkProfile(i, errorAt); verr != nil {
+		return verr
 	}
-	if f := c.Service.check(i); f != nil {
-		return f
+	if verr := c.Service.check(i); verr != nil {
+		return verr
 	}
-	if f := c.checkBundles(at); f != nil {
-		return f
+	if verr := c.checkBundles(errorAt); verr != nil {
+		return verr
 	}
-	return at.file("anchor", &c.Anchor, required, "name a PEM file with the root of the servers' certificates")
+	return errorAt.checkFile("anchor", &c.Anchor, fileRequired, "name a PEM file with the root of the servers' certificates")
 }
 
 // maxNames bounds the further names, and the addresses, of one certificate.
 const maxNames = 32
 
-func (c *Certificate) checkNames(at table) *fault {
-	if err := checkHostName(c.CommonName, 64); err != nil && !c.fromRole {
+func (c *Certificate) checkNames(errorAt errorFunc) *validationError {
+	if err := checkHostName(c.CommonName, 64); err != nil && !c.namesFromRole {
 		hint := "use a host name of at most 64 characters, without wildcard"
-		if _, known := program.ByProfile(c.ProfileName()); known && c.CommonName == "" {
+		if _, isProgram := program.ByProfile(c.ProfileName()); isProgram && c.CommonName == "" {
 			hint += "; or remove dns, ip and usage too, to take the names and addresses from the PKI role"
 		}
-		return at("common_name", hint, "common_name = %q: %w", c.CommonName, err)
+		return errorAt("common_name", hint, "common_name = %q: %w", c.CommonName, err)
 	}
 	if len(c.DNS) > maxNames || len(c.IP) > maxNames {
-		return at("dns", "remove some: a certificate is for one service", "more than %d names or addresses", maxNames)
+		return errorAt("dns", "remove some: a certificate is for one service", "more than %d names or addresses", maxNames)
 	}
 	for i, name := range c.DNS {
 		err := checkHostName(name, 253)
@@ -139,22 +139,22 @@ func (c *Certificate) checkNames(at table) *fault {
 			err = errors.New("it is listed twice")
 		}
 		if err != nil {
-			return at("dns", "use host names without wildcards, each once", "invalid dns name %q: %w", name, err)
+			return errorAt("dns", "use host names without wildcards, each once", "invalid dns name %q: %w", name, err)
 		}
 	}
 	for _, ip := range c.IP {
 		switch {
 		case ip.Zone() != "":
-			return at("ip", "write the address without "+"%"+ip.Zone(), "%q has a zone, which no certificate can have", ip)
+			return errorAt("ip", "write the address without "+"%"+ip.Zone(), "%q has a zone, which no certificate can have", ip)
 		case ip.IsUnspecified() || ip.IsMulticast():
-			return at("ip", "use addresses of this host", "%q is not the address of a host", ip)
+			return errorAt("ip", "use addresses of this host", "%q is not the address of a host", ip)
 		}
 	}
 	if c.URI == "" {
 		return nil
 	}
 	if _, err := spiffeid.FromString(c.URI); err != nil {
-		return at("uri", "use a SPIFFE ID, spiffe://trust-domain/path", "uri = %q: %w", c.URI, err)
+		return errorAt("uri", "use a SPIFFE ID, spiffe://trust-domain/path", "uri = %q: %w", c.URI, err)
 	}
 	return nil
 }
@@ -180,87 +180,87 @@ func (c *Certificate) NoTPMKey() string {
 	return "loads_tss2 is not set, so the program is not known to support TSS2 keys"
 }
 
-func (c *Certificate) checkKey(at table) *fault {
+func (c *Certificate) checkKey(errorAt errorFunc) *validationError {
 	switch {
 	case c.Profile == keylime.Agent && c.LoadsTSS2:
-		return at("loads_tss2", "remove the line", "loads_tss2: %s", c.NoTPMKey())
+		return errorAt("loads_tss2", "remove the line", "loads_tss2: %s", c.NoTPMKey())
 	case c.Key == "tpm" && c.NoTPMKey() != "":
 		hint := "use key = \"sealed\" to keep it off the disk"
 		if c.Profile != keylime.Agent {
 			hint += "; if the program supports keys in a TPM, set loads_tss2 = true"
 		}
-		return at("key", hint, `key = "tpm": %s`, c.NoTPMKey())
+		return errorAt("key", hint, `key = "tpm": %s`, c.NoTPMKey())
 	case c.Key == "sealed", c.Key == "file", c.Key == "tpm", c.Key == "auto":
 		return nil
 	}
-	return at("key", "use \"tpm\", \"sealed\", \"file\" or \"auto\"; the default is sealed", "key = %q", c.Key)
+	return errorAt("key", "use \"tpm\", \"sealed\", \"file\" or \"auto\"; the default is sealed", "key = %q", c.Key)
 }
 
 // A bundleFile is a path of the configuration that a CA bundle is written to.
 type bundleFile struct{ key, path string }
 
-// bundles are those of a certificate; an empty path is none.
-func (c *Certificate) bundles() []bundleFile {
+// bundleFiles are those of a certificate; an empty path is none.
+func (c *Certificate) bundleFiles() []bundleFile {
 	return []bundleFile{{"bundle_file", c.BundleFile}, {"spiffe_bundle_file", c.SPIFFEBundleFile}}
 }
 
 // checkBundles looks at where the CA bundles of a certificate shall be found.
-func (c *Certificate) checkBundles(at table) *fault {
-	for _, out := range c.bundles() {
-		if out.path != "" && checkFolder(out.path) != nil {
-			return at(out.key, "use an absolute path in an existing folder", "%s = %q", out.key, out.path)
+func (c *Certificate) checkBundles(errorAt errorFunc) *validationError {
+	for _, bundle := range c.bundleFiles() {
+		if bundle.path != "" && checkAbsPath(bundle.path) != nil {
+			return errorAt(bundle.key, "use an absolute path in an existing folder", "%s = %q", bundle.key, bundle.path)
 		}
-		if isReserved(out.path) {
-			return at(out.key, "use a folder of the program that reads it", "%s = %q is in a folder that is reserved for omen-agent", out.key, out.path)
+		if isReserved(bundle.path) {
+			return errorAt(bundle.key, "use a folder of the program that reads it", "%s = %q is in a folder that is reserved for omen-agent", bundle.key, bundle.path)
 		}
 	}
 	if c.SPIFFEBundleFile != "" && c.URI == "" {
-		return at("spiffe_bundle_file", "add uri to this certificate: the bundle is for its trust domain", "spiffe_bundle_file requires uri")
+		return errorAt("spiffe_bundle_file", "add uri to this certificate: the bundle is for its trust domain", "spiffe_bundle_file requires uri")
 	}
 	return nil
 }
 
 // isReserved reports whether a path is in one of the agent's own folders.
 func isReserved(path string) bool {
-	own := []string{"/var/lib/omen-agent", runFolder, keylime.CertsDir}
-	return slices.ContainsFunc(own, func(folder string) bool { return strings.HasPrefix(path, folder+"/") })
+	reservedDirs := []string{"/var/lib/omen-agent", runDir, keylime.CertsDir}
+	return slices.ContainsFunc(reservedDirs, func(dir string) bool { return strings.HasPrefix(path, dir+"/") })
 }
 
-func (s Service) check(i int) *fault {
-	at := in("certificate.service", i)
+func (s Service) check(i int) *validationError {
+	errorAt := errorsIn("certificate.service", i)
 	switch {
 	case len(s.Start) > 0 && s.Unit != "":
-		return at("start", "remove one of them", "unit and start are mutually exclusive")
+		return errorAt("start", "remove one of them", "unit and start are mutually exclusive")
 	case len(s.Start) > 0 && !filepath.IsAbs(s.Start[0]):
-		return at("start", "use the full path of the program, then its arguments; it is not run by a shell", "start = %q", s.Start)
+		return errorAt("start", "use the full path of the program, then its arguments; it is not run by a shell", "start = %q", s.Start)
 	case len(s.Start) > 0 && !filepath.IsAbs(s.PIDFile):
-		return at("pid_file", "add pid_file, an absolute path below /run", "start requires pid_file")
+		return errorAt("pid_file", "add pid_file, an absolute path below /run", "start requires pid_file")
 	case s.Log != "" && !filepath.IsAbs(s.Log):
-		return at("log", "use an absolute path", "log = %q", s.Log)
-	case pathIn.MatchString(s.Unit):
-		return at("unit", "name the unit", "unit = %q: this host has none of these paths, or several", s.Unit)
+		return errorAt("log", "use an absolute path", "log = %q", s.Log)
+	case pathConditionPattern.MatchString(s.Unit):
+		return errorAt("unit", "name the unit", "unit = %q: this host has none of these paths, or several", s.Unit)
 	case s.Unit != "" && !strings.HasSuffix(s.Unit, ".service"):
-		return at("unit", "use the full name, ending in .service", "unit = %q", s.Unit)
+		return errorAt("unit", "use the full name, ending in .service", "unit = %q", s.Unit)
 	case s.User != "" && checkUser(s.User) != nil:
-		return at("user", "use \"user\" or \"user:group\"", "user = %q: %w", s.User, checkUser(s.User))
-	case s.Probe != "" && checkAddress(s.Probe) != nil:
-		return at("probe", "use host:port, such as \"127.0.0.1:443\"", "probe = %q: %w", s.Probe, checkAddress(s.Probe))
+		return errorAt("user", "use \"user\" or \"user:group\"", "user = %q: %w", s.User, checkUser(s.User))
+	case s.Probe != "" && checkProbeAddress(s.Probe) != nil:
+		return errorAt("probe", "use host:port, such as \"127.0.0.1:443\"", "probe = %q: %w", s.Probe, checkProbeAddress(s.Probe))
 	}
-	return s.checkPrograms(at)
+	return s.checkExecutables(errorAt)
 }
 
-// checkPrograms refuses a program that root runs and another user can write. The arguments of an
+// checkExecutables refuses a program that root runs and another user can write. The arguments of an
 // interpreter or wrapper are not checked.
-func (s Service) checkPrograms(at table) *fault {
+func (s Service) checkExecutables(errorAt errorFunc) *validationError {
 	const hint = "run chown root: and chmod go-w on the path in the message"
 	if len(s.Reload) > 0 && filepath.IsAbs(s.Reload[0]) {
-		if err := untrusted(trustedProgram(s.Reload[0])); err != nil {
-			return at("reload", hint+": root runs it at each renewal", "reload = %q: %w", s.Reload[0], err)
+		if err := onlyErrUntrusted(resolveTrustedExecutable(s.Reload[0])); err != nil {
+			return errorAt("reload", hint+": root runs it at each renewal", "reload = %q: %w", s.Reload[0], err)
 		}
 	}
 	if len(s.Start) > 0 && filepath.IsAbs(s.Start[0]) && runsAsRoot(s.User) {
-		if err := untrusted(trustedProgram(s.Start[0])); err != nil {
-			return at("start", hint+"; or set user to the user that it runs as", "start = %q: %w", s.Start[0], err)
+		if err := onlyErrUntrusted(resolveTrustedExecutable(s.Start[0])); err != nil {
+			return errorAt("start", hint+"; or set user to the user that it runs as", "start = %q: %w", s.Start[0], err)
 		}
 	}
 	return nil
@@ -270,6 +270,6 @@ func (s Service) checkPrograms(at table) *fault {
 // one it is.
 func runsAsRoot(user string) bool {
 	name, _, _ := strings.Cut(user, ":")
-	number, err := strconv.Atoi(name)
-	return name == "" || name == "root" || err == nil && number == 0
+	uid, err := strconv.Atoi(name)
+	return name == "" || name == "root" || err == nil && uid == 0
 }

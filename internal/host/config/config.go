@@ -31,7 +31,7 @@ type Config struct {
 	Secrets      []Secret      `toml:"secret"`
 	Alarm        Alarm         `toml:"alarm"`
 
-	trust string // see [Config.SystemTrust]
+	trustProfile string // see [Config.SystemTrust]
 
 	path string // of agent.toml, and what it says: for faults
 	text []byte
@@ -100,10 +100,10 @@ type Certificate struct {
 	Files            Files   `toml:"files"` // of profile general
 	Service          Service `toml:"service"`
 
-	word     string   // that agent.toml has for profile general; "" for none
-	program  *Program // that the word stands for
-	unknown  error    // why the profile stands for nothing
-	fromRole bool     // see [Certificate.NamesFromRole]
+	programName   string   // that agent.toml has for profile general; "" for none
+	program       *Program // that the word stands for
+	profileErr    error    // why the profile stands for nothing
+	namesFromRole bool     // see [Certificate.NamesFromRole]
 
 	ttlFromRole bool // see [Certificate.TTLFromRole]
 }
@@ -132,7 +132,7 @@ type Boot struct {
 // How long a boot is held.
 const (
 	defaultHold = 90 * time.Second
-	mostHold    = 8 * time.Minute // TimeoutStartSec= of our unit is longer
+	maxHold     = 8 * time.Minute // TimeoutStartSec= of our unit is longer
 )
 
 // DefaultClientPath is the usual PKI mount of Keylime's clients.
@@ -157,9 +157,9 @@ type Keylime struct {
 	AgentVersion string `toml:"agent_version"` // unless the agent's certificate has its own
 }
 
-// fill puts the defaults of an absent key in place.
-func (c *Config) fill() {
-	c.tidy()
+// applyDefaults puts the defaults of an absent key in place.
+func (c *Config) applyDefaults() {
+	c.normalize()
 	setDefault(&c.OpenBao.AuthPath, "auth/tpm")
 	setDefault(&c.TPM.Device, "/dev/tpmrm0")
 	setDefault(&c.TPM.EK, "auto")
@@ -178,15 +178,15 @@ func (c *Config) fill() {
 	setDefault(&c.PKI.Path, "pki_int")
 	setDefault(&c.Keylime.ClientPath, DefaultClientPath)
 	for i := range c.Secrets {
-		c.Secrets[i].fill()
+		c.Secrets[i].applyDefaults()
 	}
 	for i := range c.Certificates {
 		cert := &c.Certificates[i]
-		cert.spellOut(c.path)
-		cert.leaveNames()
+		cert.expandProfile(c.path)
+		cert.detectNamesFromRole()
 		setDefault(&cert.Anchor, c.PKI.Anchor)
 		if cert.Profile == General {
-			cert.fillGeneral()
+			cert.applyGeneralDefaults()
 		} else {
 			setDefault(&cert.Mode, "drop-in")
 		}
@@ -200,63 +200,63 @@ func (c *Config) fill() {
 	}
 }
 
-func setDefault[T comparable](key *T, value T) { *key = cmp.Or(*key, value) }
+func setDefault[T comparable](field *T, value T) { *field = cmp.Or(*field, value) }
 
-// tidy normalises values that have several spellings.
-func (c *Config) tidy() {
-	tidyHost(&c.OpenBao.WantedName)
+// normalize normalises values that have several spellings.
+func (c *Config) normalize() {
+	normalizeHost(&c.OpenBao.WantedName)
 	c.Metrics.Listen = strings.Replace(c.Metrics.Listen, "localhost:", "127.0.0.1:", 1)
-	tidyPath(&c.Metrics.Textfile)
-	tidyMount(&c.PKI.Path)
-	tidyMount(&c.Keylime.ClientPath)
-	tidyHost(&c.Keylime.Registrar)
-	tidyHost(&c.Keylime.Verifier)
-	tidyHost(&c.Keylime.Address)
+	normalizePath(&c.Metrics.Textfile)
+	normalizeMount(&c.PKI.Path)
+	normalizeMount(&c.Keylime.ClientPath)
+	normalizeHost(&c.Keylime.Registrar)
+	normalizeHost(&c.Keylime.Verifier)
+	normalizeHost(&c.Keylime.Address)
 	for i := range c.Certificates {
-		c.Certificates[i].tidy()
+		c.Certificates[i].normalize()
 	}
 }
 
-func (c *Certificate) tidy() {
-	tidyHost(&c.CommonName)
+func (c *Certificate) normalize() {
+	normalizeHost(&c.CommonName)
 	for i := range c.DNS {
-		tidyHost(&c.DNS[i])
+		normalizeHost(&c.DNS[i])
 	}
-	tidyMount(&c.Path)
-	tidyPath(&c.Files.Folder)
-	tidyUser(&c.Files.Owner)
-	tidyUser(&c.Service.User)
-	tidyUnit(&c.Service.Unit)
+	normalizeMount(&c.Path)
+	normalizePath(&c.Files.Folder)
+	normalizeUser(&c.Files.Owner)
+	normalizeUser(&c.Service.User)
+	normalizeUnit(&c.Service.Unit)
 	c.Service.Signal = strings.TrimPrefix(strings.ToUpper(c.Service.Signal), "SIG")
 	if len(c.Files.KeyMode) == 3 {
 		c.Files.KeyMode = "0" + c.Files.KeyMode
 	}
 }
 
-// unitTypes are the endings of units (systemd.unit(5)).
-var unitTypes = []string{".service", ".socket", ".device", ".mount", ".automount", ".swap", ".target", ".path", ".timer", ".slice", ".scope"}
+// unitSuffixes are the endings of units (systemd.unit(5)).
+var unitSuffixes = []string{".service", ".socket", ".device", ".mount", ".automount", ".swap", ".target", ".path", ".timer", ".slice", ".scope"}
 
-// tidyUnit adds ".service" to a name without a type, as systemctl does.
-func tidyUnit(name *string) {
-	if *name != "" && !slices.Contains(unitTypes, filepath.Ext(*name)) {
+// normalizeUnit adds ".service" to a name without a type, as systemctl does.
+func normalizeUnit(name *string) {
+	if *name != "" && !slices.Contains(unitSuffixes, filepath.Ext(*name)) {
 		*name += ".service"
 	}
 }
 
-// tidyHost removes upper case and a final dot, which mean nothing in a host name.
-func tidyHost(name *string) { *name = strings.ToLower(strings.TrimSuffix(*name, ".")) }
+// normalizeHost removes upper case and a final dot, which mean nothing in a host name.
+func normalizeHost(name *string) { *name = strings.ToLower(strings.TrimSuffix(*name, ".")) }
 
-var slashes = regexp.MustCompile(`//+`)
+var repeatedSlashes = regexp.MustCompile(`//+`)
 
-// tidyPath removes double and final slashes.
-func tidyPath(path *string) {
-	if *path = slashes.ReplaceAllString(*path, "/"); len(*path) > 1 {
+// normalizePath removes double and final slashes.
+func normalizePath(path *string) {
+	if *path = repeatedSlashes.ReplaceAllString(*path, "/"); len(*path) > 1 {
 		*path = strings.TrimSuffix(*path, "/")
 	}
 }
 
-// tidyMount removes the slash that bao secrets list prints behind a mount.
-func tidyMount(path *string) { *path = strings.Trim(*path, "/") }
+// normalizeMount removes the slash that bao secrets list prints behind a mount.
+func normalizeMount(path *string) { *path = strings.Trim(*path, "/") }
 
-// tidyUser reads "user:" as the user with the primary group, as chown does.
-func tidyUser(spec *string) { *spec = strings.TrimSuffix(*spec, ":") }
+// normalizeUser reads "user:" as the user with the primary group, as chown does.
+func normalizeUser(spec *string) { *spec = strings.TrimSuffix(*spec, ":") }

@@ -11,18 +11,18 @@ import (
 	"time"
 )
 
-// folder returns a folder that root alone can write, with the two PEM files that
+// newConfigDir returns a folder that root alone can write, with the two PEM files that
 // the configuration names.
-func folder(t *testing.T) string {
+func newConfigDir(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
 	for _, name := range []string{"ca.pem", "root.pem"} {
-		write(t, filepath.Join(dir, name), "x", 0o644)
+		writeFile(t, filepath.Join(dir, name), "x", 0o644)
 	}
 	return dir
 }
 
-func write(t *testing.T, path, text string, mode os.FileMode) {
+func writeFile(t *testing.T, path, text string, mode os.FileMode) {
 	t.Helper()
 	if err := os.WriteFile(path, []byte(text), mode); err != nil {
 		t.Fatal(err)
@@ -32,7 +32,7 @@ func write(t *testing.T, path, text string, mode os.FileMode) {
 	}
 }
 
-const spire = `[openbao]
+const baseConfig = `[openbao]
 addresses = ["https://spire.funlab.casa:8200"]
 ca_file   = "DIR/ca.pem"
 role      = "keylime"
@@ -56,31 +56,31 @@ common_name = "tenant.keylime.funlab.casa"
 probe = "127.0.0.1:8881"
 `
 
-func load(t *testing.T, text string) (*Config, error) {
+func loadText(t *testing.T, text string) (*Config, error) {
 	t.Helper()
-	dir := folder(t)
+	dir := newConfigDir(t)
 	path := filepath.Join(dir, "agent.toml")
-	write(t, path, strings.ReplaceAll(text, "DIR", dir), 0o644)
+	writeFile(t, path, strings.ReplaceAll(text, "DIR", dir), 0o644)
 	return Load(path)
 }
 
-func TestDefaults(t *testing.T) {
-	c, err := load(t, spire)
+func TestLoadAppliesDefaults(t *testing.T) {
+	c, err := loadText(t, baseConfig)
 	if err != nil {
 		t.Fatal(err)
 	}
-	v := c.Certificates[0]
-	if c.TPM.Device != "/dev/tpmrm0" || c.OpenBao.AuthPath != "auth/tpm" || v.Path != "pki_int" ||
-		v.TTL.Duration != 24*time.Hour || v.Anchor != c.PKI.Anchor {
+	verifier := c.Certificates[0]
+	if c.TPM.Device != "/dev/tpmrm0" || c.OpenBao.AuthPath != "auth/tpm" || verifier.Path != "pki_int" ||
+		verifier.TTL.Duration != 24*time.Hour || verifier.Anchor != c.PKI.Anchor {
 		t.Errorf("defaults: %+v", c)
 	}
 	if c.Boot.Hold.Duration != 90*time.Second {
 		t.Errorf("boot held for %s", c.Boot.Hold)
 	}
-	if c, err := load(t, spire+"[boot]\nhold = \"0s\"\n"); err != nil || c.Boot.Hold.Duration != 0 {
+	if c, err := loadText(t, baseConfig+"[boot]\nhold = \"0s\"\n"); err != nil || c.Boot.Hold.Duration != 0 {
 		t.Errorf("nothing to hold: %v", err)
 	}
-	if got := v.PKIRole("spire"); got != "spire.server" {
+	if got := verifier.PKIRole("spire"); got != "spire.server" {
 		t.Errorf("role %q", got)
 	}
 	if got := c.Certificates[1].PKIRole("spire"); got != "spire.client" {
@@ -89,23 +89,23 @@ func TestDefaults(t *testing.T) {
 }
 
 // What says who this host is, where the TPM does not say it itself.
-func TestKeysAboutTheHost(t *testing.T) {
-	c, err := load(t, strings.Replace(spire, "[pki]", "wanted_name = \"spire\"\n[tpm]\nek_certificate = \"DIR/ca.pem\"\nek_intermediates = \"DIR/root.pem\"\n[pki]", 1))
+func TestLoadHostIdentityKeys(t *testing.T) {
+	c, err := loadText(t, strings.Replace(baseConfig, "[pki]", "wanted_name = \"spire\"\n[tpm]\nek_certificate = \"DIR/ca.pem\"\nek_intermediates = \"DIR/root.pem\"\n[pki]", 1))
 	if err != nil {
 		t.Fatal(err)
 	}
 	if c.OpenBao.WantedName != "spire" || !strings.HasSuffix(c.TPM.EKCertificate, "/ca.pem") || !strings.HasSuffix(c.TPM.EKIntermediates, "/root.pem") {
 		t.Errorf("%+v, %+v", c.OpenBao, c.TPM)
 	}
-	if c, err = load(t, strings.Replace(spire, "[pki]", "[tpm]\nek_certificate = \"none\"\n[pki]", 1)); err != nil || c.TPM.EKCertificate != NoCertificate {
+	if c, err = loadText(t, strings.Replace(baseConfig, "[pki]", "[tpm]\nek_certificate = \"none\"\n[pki]", 1)); err != nil || c.TPM.EKCertificate != NoCertificate {
 		t.Errorf("%v", err)
 	}
-	if c, err = load(t, spire); err != nil || c.TPM.EKCertificate != "" {
+	if c, err = loadText(t, baseConfig); err != nil || c.TPM.EKCertificate != "" {
 		t.Errorf("the default is %q (%v)", c.TPM.EKCertificate, err)
 	}
 }
 
-const pushing = `[openbao]
+const pushAgentConfig = `[openbao]
 addresses = ["https://spire.funlab.casa:8200"]
 ca_file   = "DIR/ca.pem"
 role      = "keylime"
@@ -121,14 +121,14 @@ profile = "keylime-push-agent"
 // A host that pushes its evidence gets the root, and can be given nothing with
 // which it would be an administrator.
 func TestPushAgentHasNoCertificate(t *testing.T) {
-	c, err := load(t, pushing)
+	c, err := loadText(t, pushAgentConfig)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if got := c.Certificates[0]; got.Usage() != Root || got.Key != "" || got.TTL.Duration != 0 || got.Anchor != c.PKI.Anchor || got.Mode != "drop-in" {
 		t.Errorf("%+v", got)
 	}
-	for more, fault := range map[string]string{
+	for extra, wantErr := range map[string]string{
 		"common_name = \"agent.funlab.casa\"": "common_name is not supported", "dns = [\"x\"]": "dns is not supported", "ttl = \"24h\"": "ttl is not supported", "key = \"file\"": "key is not supported",
 		"role = \"x\"": "role is not supported", "path = \"pki_int\"": "path is not supported", "ip = [\"192.0.2.1\"]": "ip is not supported", "uri = \"spiffe://x/y\"": "uri is not supported", "agents = [\"x\"]": "agents is not supported",
 		"[[certificate]]\nname = \"tenant\"\nprofile = \"keylime-tenant\"\ncommon_name = \"t.x\"":                                                                                           "keylime-tenant together with keylime-push-agent",
@@ -136,24 +136,24 @@ func TestPushAgentHasNoCertificate(t *testing.T) {
 		"[[certificate]]\nname = \"agent\"\nprofile = \"keylime-agent\"\ncommon_name = \"t.x\"":                                                                                             "keylime-push-agent together with keylime-agent",
 		"[[certificate]]\nname = \"root\"\nprofile = \"keylime-registrar\"\ncommon_name = \"t.x\"":                                                                                          `name = "root"`,
 	} {
-		_, err := load(t, pushing+more+"\n")
+		_, err := loadText(t, pushAgentConfig+extra+"\n")
 		var e *Error
-		if !errors.As(err, &e) || !strings.Contains(e.Error(), fault) || e.Hint == "" || e.Line == 0 {
-			t.Errorf("%s: %v", more, err)
+		if !errors.As(err, &e) || !strings.Contains(e.Error(), wantErr) || e.Hint == "" || e.Line == 0 {
+			t.Errorf("%s: %v", extra, err)
 		}
 	}
-	if _, err := load(t, pushing+"[[certificate]]\nname = \"registrar\"\nprofile = \"keylime-registrar\"\ncommon_name = \"r.x\"\n"); err != nil {
+	if _, err := loadText(t, pushAgentConfig+"[[certificate]]\nname = \"registrar\"\nprofile = \"keylime-registrar\"\ncommon_name = \"r.x\"\n"); err != nil {
 		t.Errorf("a server certificate beside it: %v", err)
 	}
 }
 
 // Each row bends one line of a good file and expects the fault, its line and a
 // remedy.
-func TestFaultsNameLineAndRemedy(t *testing.T) {
-	for _, row := range []struct {
+func TestErrorsIncludeLineAndHint(t *testing.T) {
+	for _, tc := range []struct {
 		name, old, new string
-		line           int
-		fault          string
+		wantLine       int
+		wantErr        string
 	}{
 		{"syntax", `role      = "keylime"`, `role = keylime`, 4, "expected value"},
 		{"unknown key", `role      = "keylime"`, `rolle = "keylime"`, 4, `unknown key "openbao.rolle"`},
@@ -210,35 +210,35 @@ func TestFaultsNameLineAndRemedy(t *testing.T) {
 		{"no EK certificate, but intermediates", "[pki]", "[tpm]\nek_certificate = \"none\"\nek_intermediates = \"DIR/ca.pem\"\n[pki]", 8, "together with ek_certificate"},
 		{"ek", "[pki]", "[tpm]\nek = \"rsa1024\"\n[pki]", 7, "ek ="},
 	} {
-		t.Run(row.name, func(t *testing.T) {
-			_, err := load(t, strings.Replace(spire, row.old, row.new, 1))
+		t.Run(tc.name, func(t *testing.T) {
+			_, err := loadText(t, strings.Replace(baseConfig, tc.old, tc.new, 1))
 			var e *Error
 			if !errors.As(err, &e) {
 				t.Fatalf("got %v", err)
 			}
-			if e.Line != row.line && row.line != 0 || !strings.Contains(e.Error(), row.fault) || e.Hint == "" {
-				t.Errorf("line %d: %v (hint %q), want line %d with %q", e.Line, e, e.Hint, row.line, row.fault)
+			if e.Line != tc.wantLine && tc.wantLine != 0 || !strings.Contains(e.Error(), tc.wantErr) || e.Hint == "" {
+				t.Errorf("line %d: %v (hint %q), want line %d with %q", e.Line, e, e.Hint, tc.wantLine, tc.wantErr)
 			}
 		})
 	}
 }
 
-func TestLoadTrustsOnlyWhatRootWrote(t *testing.T) {
-	dir := folder(t)
+func TestLoadRejectsUntrustedOrUnreadableFile(t *testing.T) {
+	dir := newConfigDir(t)
 	path := filepath.Join(dir, "agent.toml")
-	text := strings.ReplaceAll(spire, "DIR", dir)
-	wantError := func(what string) {
+	text := strings.ReplaceAll(baseConfig, "DIR", dir)
+	wantError := func(description string) {
 		t.Helper()
 		if _, err := Load(path); err == nil {
-			t.Errorf("%s: loaded", what)
+			t.Errorf("%s: loaded", description)
 		} else if !strings.Contains(err.Error(), dir) {
-			t.Errorf("%s: %v does not say which file", what, err)
+			t.Errorf("%s: %v does not say which file", description, err)
 		}
 	}
 	wantError("absent")
-	write(t, path, text, 0o666)
+	writeFile(t, path, text, 0o666)
 	wantError("world-writable file")
-	write(t, path, text, 0o644)
+	writeFile(t, path, text, 0o644)
 	if err := os.Chmod(dir, 0o777); err != nil {
 		t.Fatal(err)
 	}
@@ -249,7 +249,7 @@ func TestLoadTrustsOnlyWhatRootWrote(t *testing.T) {
 	if _, err := Load(path); err != nil {
 		t.Errorf("good file: %v", err)
 	}
-	write(t, path, strings.Repeat("#", maxFile+1), 0o644)
+	writeFile(t, path, strings.Repeat("#", maxFileSize+1), 0o644)
 	wantError("too large")
 	if err := os.Remove(path); err != nil {
 		t.Fatal(err)
@@ -261,7 +261,7 @@ func TestLoadTrustsOnlyWhatRootWrote(t *testing.T) {
 }
 
 func FuzzParse(f *testing.F) {
-	f.Add([]byte(spire))
+	f.Add([]byte(baseConfig))
 	f.Add([]byte("[[certificate]]\n[certificate.service]\nstart=[]\n"))
 	f.Fuzz(func(t *testing.T, text []byte) {
 		c, err := parse("agent.toml", text)

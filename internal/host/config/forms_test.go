@@ -13,21 +13,21 @@ import (
 )
 
 // What people write in several ways is taken, and becomes one.
-func TestForms(t *testing.T) {
+func TestLoadNormalizesValues(t *testing.T) {
 	text := strings.NewReplacer(
 		`"tenant.keylime.funlab.casa"`, "\"Tenant.Keylime.FunLab.casa.\"\nttl = \"7d\"", `["localhost"]`, `"LOCALHOST"`, `"127.0.0.1"]`, `"[::1]"]`,
 		`"127.0.0.1:8881"`, `"[::1]:8881"`, `[pki]`, "[metrics]\nlisten = \"localhost:9464\"\n[pki]\npath = \"pki_hosts/\"",
 		`["https://spire.funlab.casa:8200"]`, "\"https://spire.funlab.casa:8200\"\u00a0",
-	).Replace(spire) + strings.NewReplacer(`"/etc/nginx/omen"`, `"/etc//nginx/omen/"`, `"root:www-data"`, `"web@funlab.casa:domain users"`, `"0640"`, `"640"`, `"nginx.service"`, `"postgresql@15-main"`,
-		`"127.0.0.1:443"`, `"postgres://db:5432"`).Replace(web)
+	).Replace(baseConfig) + strings.NewReplacer(`"/etc/nginx/omen"`, `"/etc//nginx/omen/"`, `"root:www-data"`, `"web@funlab.casa:domain users"`, `"0640"`, `"640"`, `"nginx.service"`, `"postgresql@15-main"`,
+		`"127.0.0.1:443"`, `"postgres://db:5432"`).Replace(webTable)
 	for name, text := range map[string]string{"": text, "of Windows": "\ufeff" + strings.ReplaceAll(text, "\n", "\r\n")} {
-		c, err := load(t, text)
+		c, err := loadText(t, text)
 		if err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
-		verifier, tenant, web := c.Certificates[0], c.Certificates[1], c.Certificates[2]
-		if tenant.CommonName != "tenant.keylime.funlab.casa" || tenant.TTL.Duration != 7*24*time.Hour || tenant.Service.Probe != "[::1]:8881" || web.Files.Folder != "/etc/nginx/omen" ||
-			web.Path != "pki_hosts" || web.Service.Unit != "postgresql@15-main.service" || web.Files.Mode() != 0o640 {
+		verifier, tenant, webCert := c.Certificates[0], c.Certificates[1], c.Certificates[2]
+		if tenant.CommonName != "tenant.keylime.funlab.casa" || tenant.TTL.Duration != 7*24*time.Hour || tenant.Service.Probe != "[::1]:8881" || webCert.Files.Folder != "/etc/nginx/omen" ||
+			webCert.Path != "pki_hosts" || webCert.Service.Unit != "postgresql@15-main.service" || webCert.Files.Mode() != 0o640 {
 			t.Errorf("%s: %+v", name, c.Certificates)
 		}
 		if !slices.Equal(verifier.IP, []netip.Addr{netip.MustParseAddr("10.10.2.62"), netip.IPv6Loopback()}) || c.Metrics.Listen != "127.0.0.1:9464" || verifier.DNS[0] != "localhost" {
@@ -37,33 +37,33 @@ func TestForms(t *testing.T) {
 }
 
 // Whatever install/probe can speak may be named.
-func TestGreetings(t *testing.T) {
-	for _, first := range []string{probe.Proxy, probe.Postgres, probe.SMTP, probe.MySQL} {
-		c, err := load(t, spire+strings.Replace(web, `"127.0.0.1:443"`, `"`+first+`[::1]:443"`, 1))
-		if err != nil || c.Certificates[2].Service.Probe != first+"[::1]:443" {
-			t.Errorf("%s: %v", first, err)
+func TestProbeSchemesAreAccepted(t *testing.T) {
+	for _, scheme := range []string{probe.Proxy, probe.Postgres, probe.SMTP, probe.MySQL} {
+		c, err := loadText(t, baseConfig+strings.Replace(webTable, `"127.0.0.1:443"`, `"`+scheme+`[::1]:443"`, 1))
+		if err != nil || c.Certificates[2].Service.Probe != scheme+"[::1]:443" {
+			t.Errorf("%s: %v", scheme, err)
 		}
 	}
 }
 
 // What a program's people write of how it gets to its certificate is taken as systemd and chown
 // take it.
-func TestFormsOfASignal(t *testing.T) {
+func TestSignalAndOwnerAreNormalized(t *testing.T) {
 	for _, signal := range []string{"HUP", "SIGHUP", "hup"} {
-		c, err := load(t, spire+strings.NewReplacer(`"root:www-data"`, `"www-data:"`, `unit = "nginx.service"`, `signal = "`+signal+`"
+		c, err := loadText(t, baseConfig+strings.NewReplacer(`"root:www-data"`, `"www-data:"`, `unit = "nginx.service"`, `signal = "`+signal+`"
 pid_file = "/run/nginx.pid"
-program = "nginx"`).Replace(web))
+program = "nginx"`).Replace(webTable))
 		if err != nil {
 			t.Errorf("%s: %v", signal, err)
-		} else if web := c.Certificates[2]; web.Service.Signal != "HUP" || web.Files.Owner != "www-data" {
-			t.Errorf("%s: %+v", signal, web)
+		} else if webCert := c.Certificates[2]; webCert.Service.Signal != "HUP" || webCert.Files.Owner != "www-data" {
+			t.Errorf("%s: %+v", signal, webCert)
 		}
 	}
 }
 
 // A refusal says what is wrong with the very text.
-func TestWhatIsWrongIsSaid(t *testing.T) {
-	for _, row := range []struct{ old, new, says string }{
+func TestErrorsExplainInvalidValue(t *testing.T) {
+	for _, tc := range []struct{ old, new, wantErr string }{
 		{`"tenant.keylime`, `"tenant_1.keylime`, `common_name = "tenant_1.keylime.funlab.casa": '_' is not allowed`},
 		{`["localhost"]`, `["müller.test"]`, `dns name "müller.test": 'ü' is not allowed`},
 		{`["localhost"]`, `["10.0.0.1"]`, "it is an address: list it under ip"},
@@ -86,8 +86,8 @@ func TestWhatIsWrongIsSaid(t *testing.T) {
 		{`name    = "tenant"`, "name = \"tenant\"\nttl = \"1 fortnight\"", `"1 fortnight" is not a duration`},
 		{`name    = "tenant"`, "name = \"tenant\"\nttl = 86400", "is not a duration"},
 	} {
-		if _, err := load(t, strings.Replace(spire, row.old, row.new, 1)); err == nil || !strings.Contains(err.Error(), row.says) {
-			t.Errorf("%s: %v", row.new, err)
+		if _, err := loadText(t, strings.Replace(baseConfig, tc.old, tc.new, 1)); err == nil || !strings.Contains(err.Error(), tc.wantErr) {
+			t.Errorf("%s: %v", tc.new, err)
 		}
 	}
 }

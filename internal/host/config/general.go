@@ -49,16 +49,16 @@ func (f Files) Mode() uint32 {
 	return uint32(mode)
 }
 
-// names are the configured names, by key.
-func (f Files) names() [][2]string {
+// fileNames are the configured names, by key.
+func (f Files) fileNames() [][2]string {
 	return [][2]string{
 		{"certificate", f.Certificate}, {"key", f.Key}, {"combined", f.Combined}, {"leaf", f.Leaf},
 		{"intermediates", f.Intermediates}, {"ca", f.CA}, {"pkcs12", f.PKCS12},
 	}
 }
 
-// fillGeneral puts the defaults of profile general in place.
-func (c *Certificate) fillGeneral() {
+// applyGeneralDefaults puts the defaults of profile general in place.
+func (c *Certificate) applyGeneralDefaults() {
 	s := &c.Service
 	switch {
 	case s.Action != "":
@@ -71,121 +71,121 @@ func (c *Certificate) fillGeneral() {
 	}
 }
 
-// reservedSets are names in the state folder that are no general set's.
-var reservedSets = []string{"keylime", "state"}
+// reservedSetNames are names in the state folder that are no general set's.
+var reservedSetNames = []string{"keylime", "state"}
 
-func (c *Certificate) checkGeneral(i int, at table) *fault {
+func (c *Certificate) checkGeneral(i int, errorAt errorFunc) *validationError {
 	switch {
 	case !slices.Contains(generalUsages, c.ForUsage):
-		return at("usage", "use \"server\", \"client\" or \"both\"", "usage = %q", c.ForUsage)
-	case slices.Contains(reservedSets, c.Name):
-		return at("name", "choose another name: the agent needs a state folder of this name itself", "reserved name %q", c.Name)
+		return errorAt("usage", "use \"server\", \"client\" or \"both\"", "usage = %q", c.ForUsage)
+	case slices.Contains(reservedSetNames, c.Name):
+		return errorAt("name", "choose another name: the agent needs a state folder of this name itself", "reserved name %q", c.Name)
 	case c.Mode != "":
-		return at("mode", "remove the line: the agent does not change the program's configuration", "mode is not supported for profile general")
+		return errorAt("mode", "remove the line: the agent does not change the program's configuration", "mode is not supported for profile general")
 	case len(c.Agents) > 0:
-		return at("agents", "remove the line: it is only for profile keylime-tenant", "agents is not supported for profile general")
+		return errorAt("agents", "remove the line: it is only for profile keylime-tenant", "agents is not supported for profile general")
 	case c.AgentVersion != "":
-		return at("agent_version", "remove the line: it is only for profile keylime-agent", "agent_version is not supported for profile general")
+		return errorAt("agent_version", "remove the line: it is only for profile keylime-agent", "agent_version is not supported for profile general")
 	}
-	if f := c.checkFiles(i); f != nil {
-		return f
+	if verr := c.checkFiles(i); verr != nil {
+		return verr
 	}
 	return c.checkAction(i)
 }
 
 var (
-	fileName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,126}$`)
-	keyModes = []string{"", "0400", "0440", "0600", "0640"}
+	fileNamePattern = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,126}$`)
+	keyModes        = []string{"", "0400", "0440", "0600", "0640"}
 )
 
-func (c *Certificate) checkFiles(i int) *fault {
-	f := &c.Files
-	at := in("certificate.files", i)
+func (c *Certificate) checkFiles(i int) *validationError {
+	files := &c.Files
+	errorAt := errorsIn("certificate.files", i)
 	switch {
-	case checkFolder(f.Folder) != nil:
-		return at("folder", "use a separate folder for this certificate, such as \"/etc/nginx/omen\"", "folder = %q: %w", f.Folder, checkFolder(f.Folder))
-	case isReserved(f.Folder + "/"):
-		return at("folder", "use a folder of the program that reads the certificate", "folder %q is reserved for omen-agent", f.Folder)
-	case !slices.Contains(keyModes, f.KeyMode):
-		return at("key_mode", "use \"0600\", or \"0640\" for a group; others must not have access", "key_mode = %q", f.KeyMode)
-	case f.Owner != "" && checkUser(f.Owner) != nil:
-		return at("owner", "use \"user\" or \"user:group\"", "owner = %q: %w", f.Owner, checkUser(f.Owner))
-	case (f.PKCS12 == "") != (f.PasswordFile == ""):
-		return at("pkcs12", "set both or none", "pkcs12 and pkcs12_password_file require each other")
+	case checkAbsPath(files.Folder) != nil:
+		return errorAt("folder", "use a separate folder for this certificate, such as \"/etc/nginx/omen\"", "folder = %q: %w", files.Folder, checkAbsPath(files.Folder))
+	case isReserved(files.Folder + "/"):
+		return errorAt("folder", "use a folder of the program that reads the certificate", "folder %q is reserved for omen-agent", files.Folder)
+	case !slices.Contains(keyModes, files.KeyMode):
+		return errorAt("key_mode", "use \"0600\", or \"0640\" for a group; others must not have access", "key_mode = %q", files.KeyMode)
+	case files.Owner != "" && checkUser(files.Owner) != nil:
+		return errorAt("owner", "use \"user\" or \"user:group\"", "owner = %q: %w", files.Owner, checkUser(files.Owner))
+	case (files.PKCS12 == "") != (files.PasswordFile == ""):
+		return errorAt("pkcs12", "set both or none", "pkcs12 and pkcs12_password_file require each other")
 	}
 	// There root makes the folder, and replaces files in it.
-	if err := untrusted(trustedWay(f.Folder)); err != nil {
-		return at("folder", "use a folder that only root can change, such as \"/etc/nginx/omen\"; or chown root: and chmod go-w what the message names", "folder %q: %w", f.Folder, err)
+	if err := onlyErrUntrusted(resolveTrusted(files.Folder)); err != nil {
+		return errorAt("folder", "use a folder that only root can change, such as \"/etc/nginx/omen\"; or chown root: and chmod go-w what the message names", "folder %q: %w", files.Folder, err)
 	}
-	if invalid := c.checkFileNames(at); invalid != nil {
-		return invalid
+	if verr := c.checkFileNames(errorAt); verr != nil {
+		return verr
 	}
-	return at.file("pkcs12_password_file", &f.PasswordFile, optional|secret, "name a file that contains only the password, mode 0600")
+	return errorAt.checkFile("pkcs12_password_file", &files.PasswordFile, fileOptional|fileSecret, "name a file that contains only the password, mode 0600")
 }
 
 // checkFileNames refuses names that would meet one another, or what is in every set.
-func (c *Certificate) checkFileNames(at table) *fault {
-	taken := map[string]string{
+func (c *Certificate) checkFileNames(errorAt errorFunc) *validationError {
+	keyByName := map[string]string{
 		c.Name + ".crt": "certificate", c.Name + ".key": "key", "ca.crt": "ca",
 		c.Name + ".sealed": "", c.Name + ".forms": "", c.Name + ".bundle.pem": "", c.Name + ".bundle.json": "",
 	}
-	for _, one := range c.Files.names() {
-		key, name := one[0], one[1]
+	for _, entry := range c.Files.fileNames() {
+		key, name := entry[0], entry[1]
 		if name == "" {
 			continue
 		}
 		if strings.Contains(name, "/") {
-			return at(key, linkHint(c.Files.Folder, name), "%s = %q: not a file name", key, name)
+			return errorAt(key, symlinkHint(c.Files.Folder, name), "%s = %q: not a file name", key, name)
 		}
-		if !fileName.MatchString(name) || strings.HasSuffix(name, ".sealed") || strings.HasSuffix(name, ".forms") {
-			return at(key, "use a file name without a folder that does not end in .sealed or .forms", "%s = %q", key, name)
+		if !fileNamePattern.MatchString(name) || strings.HasSuffix(name, ".sealed") || strings.HasSuffix(name, ".forms") {
+			return errorAt(key, "use a file name without a folder that does not end in .sealed or .forms", "%s = %q", key, name)
 		}
-		if other, there := taken[name]; there && other != key {
-			return at(key, "give each file a unique name", "%s = %q: another file has the same name", key, name)
+		if otherKey, ok := keyByName[name]; ok && otherKey != key {
+			return errorAt(key, "give each file a unique name", "%s = %q: another file has the same name", key, name)
 		}
-		taken[name] = key
+		keyByName[name] = key
 	}
 	return nil
 }
 
-// linkHint says how a program finds a file that it expects in another folder.
-func linkHint(folder, name string) string {
+// symlinkHint says how a program finds a file that it expects in another folder.
+func symlinkHint(dir, name string) string {
 	file := filepath.Base(name)
-	if !filepath.IsAbs(name) || !filepath.IsAbs(folder) || !fileName.MatchString(file) {
+	if !filepath.IsAbs(name) || !filepath.IsAbs(dir) || !fileNamePattern.MatchString(file) {
 		return "use a file name without a folder"
 	}
-	return fmt.Sprintf("use only the name, %q; where the program expects the file elsewhere, a link lasts over renewals: %s", file, termsafe.Command("ln", "-sb", folder+"/"+file, name))
+	return fmt.Sprintf("use only the name, %q; where the program expects the file elsewhere, a link lasts over renewals: %s", file, termsafe.Command("ln", "-sb", dir+"/"+file, name))
 }
 
 // checkAction looks at how a program gets to its new certificate.
-func (c *Certificate) checkAction(i int) *fault {
+func (c *Certificate) checkAction(i int) *validationError {
 	s := &c.Service
-	at := in("certificate.service", i)
-	managed := s.Unit != "" || len(s.Start) > 0
-	told := len(s.Reload) > 0 || s.Signal != ""
+	errorAt := errorsIn("certificate.service", i)
+	hasUnitOrStart := s.Unit != "" || len(s.Start) > 0
+	hasReloadOrSignal := len(s.Reload) > 0 || s.Signal != ""
 	switch {
 	case s.Action != Restart && s.Action != Reload && s.Action != NoAct:
-		return at("action", "use \"restart\", \"reload\" or \"none\"", "action = %q", s.Action)
-	case s.Action == Restart && !managed:
-		return at("action", "add unit, or start with the command that starts the program", "action = \"restart\" requires unit or start")
-	case s.Action == Reload && !managed && !told:
-		return at("action", "add unit, reload or signal", "action = \"reload\" requires unit, reload or signal")
-	case told && s.Action != Reload:
-		return at("action", "use action = \"reload\"", "reload and signal do not work with action = %q", s.Action)
+		return errorAt("action", "use \"restart\", \"reload\" or \"none\"", "action = %q", s.Action)
+	case s.Action == Restart && !hasUnitOrStart:
+		return errorAt("action", "add unit, or start with the command that starts the program", "action = \"restart\" requires unit or start")
+	case s.Action == Reload && !hasUnitOrStart && !hasReloadOrSignal:
+		return errorAt("action", "add unit, reload or signal", "action = \"reload\" requires unit, reload or signal")
+	case hasReloadOrSignal && s.Action != Reload:
+		return errorAt("action", "use action = \"reload\"", "reload and signal do not work with action = %q", s.Action)
 	case len(s.Reload) > 0 && s.Signal != "":
-		return at("signal", "remove one of them", "reload and signal are mutually exclusive")
+		return errorAt("signal", "remove one of them", "reload and signal are mutually exclusive")
 	case len(s.Reload) > 0 && !filepath.IsAbs(s.Reload[0]):
-		return at("reload", "use the full path of the program, then its arguments; it is not run by a shell", "reload = %q", s.Reload)
+		return errorAt("reload", "use the full path of the program, then its arguments; it is not run by a shell", "reload = %q", s.Reload)
 	case s.Signal != "" && s.Unit != "":
-		return at("signal", "remove signal: a unit is reloaded by its ExecReload=, or by reload", "signal and unit are mutually exclusive")
+		return errorAt("signal", "remove signal: a unit is reloaded by its ExecReload=, or by reload", "signal and unit are mutually exclusive")
 	case s.Signal != "" && !slices.Contains([]string{"HUP", "USR1", "USR2"}, s.Signal):
-		return at("signal", "use \"HUP\", \"USR1\" or \"USR2\"", "signal = %q", s.Signal)
-	case s.Signal != "" && (s.PIDFile == "" || !managed && s.Program == ""):
-		return at("signal", "add pid_file, and program with the base name of the executable", "signal requires pid_file and program")
+		return errorAt("signal", "use \"HUP\", \"USR1\" or \"USR2\"", "signal = %q", s.Signal)
+	case s.Signal != "" && (s.PIDFile == "" || !hasUnitOrStart && s.Program == ""):
+		return errorAt("signal", "add pid_file, and program with the base name of the executable", "signal requires pid_file and program")
 	case s.PIDFile != "" && !filepath.IsAbs(s.PIDFile):
-		return at("pid_file", "use an absolute path", "pid_file = %q", s.PIDFile)
+		return errorAt("pid_file", "use an absolute path", "pid_file = %q", s.PIDFile)
 	case s.Probe != "" && c.ForUsage == Client:
-		return at("probe", "remove the line: a client does not listen", "probe is not supported for a client certificate")
+		return errorAt("probe", "remove the line: a client does not listen", "probe is not supported for a client certificate")
 	}
 	return nil
 }

@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-const web = `
+const webTable = `
 [[certificate]]
 name = "web"
 profile = "general"
@@ -27,28 +27,28 @@ action = "reload"
 probe = "127.0.0.1:443"
 `
 
-func TestGeneral(t *testing.T) {
-	c, err := load(t, spire+web+strings.NewReplacer(`"web"`, `"spire"`, "/etc/nginx", "/etc/spire", `"server"`, `"client"`, "probe", "# probe").Replace(web))
+func TestGeneralProfileDefaults(t *testing.T) {
+	c, err := loadText(t, baseConfig+webTable+strings.NewReplacer(`"web"`, `"spire"`, "/etc/nginx", "/etc/spire", `"server"`, `"client"`, "probe", "# probe").Replace(webTable))
 	if err != nil {
 		t.Fatal(err)
 	}
-	one, two := c.Certificates[2], c.Certificates[3]
-	if one.PKIRole("h") != "h.server" || two.PKIRole("h") != "h.client" || one.Files.Mode() != 0o640 || one.Key != "sealed" || one.Mode != "" {
-		t.Errorf("%+v %+v", one, two)
+	serverCert, clientCert := c.Certificates[2], c.Certificates[3]
+	if serverCert.PKIRole("h") != "h.server" || clientCert.PKIRole("h") != "h.client" || serverCert.Files.Mode() != 0o640 || serverCert.Key != "sealed" || serverCert.Mode != "" {
+		t.Errorf("%+v %+v", serverCert, clientCert)
 	}
 	for text, want := range map[string]string{
 		"": NoAct, `unit = "a.service"`: Restart, `reload = ["/bin/true"]`: Reload, "signal = \"HUP\"\npid_file = \"/run/a.pid\"\nprogram = \"a\"": Reload,
 	} {
-		head, _, _ := strings.Cut(web, "unit =")
-		c, err := load(t, spire+head+text+"\n")
+		head, _, _ := strings.Cut(webTable, "unit =")
+		c, err := loadText(t, baseConfig+head+text+"\n")
 		if err != nil || c.Certificates[2].Service.Action != want {
 			t.Errorf("%q: %v, want %s", text, err, want)
 		}
 	}
 }
 
-func TestGeneralRefused(t *testing.T) {
-	for _, bend := range []struct{ from, to, key string }{
+func TestGeneralProfileRejectsInvalidKeys(t *testing.T) {
+	for _, tc := range []struct{ from, to, wantKey string }{
 		{`"server"`, `"root"`, "usage"},
 		{`usage = "server"`, "", "usage"},
 		{`name = "web"`, `name = "keylime"`, "name"},
@@ -82,35 +82,35 @@ func TestGeneralRefused(t *testing.T) {
 		{`unit = "nginx.service"`, `signal = "HUP"`, "signal"},
 		{`"server"`, `"client"`, "probe"},
 	} {
-		if !strings.Contains(web, bend.from) {
-			t.Fatalf("nothing to bend: %s", bend.from)
+		if !strings.Contains(webTable, tc.from) {
+			t.Fatalf("nothing to bend: %s", tc.from)
 		}
-		_, err := load(t, spire+strings.Replace(web, bend.from, bend.to, 1))
-		if err == nil || !strings.Contains(err.Error(), bend.key) {
-			t.Errorf("%s → %s: %v, want one about %s", bend.from, bend.to, err, bend.key)
+		_, err := loadText(t, baseConfig+strings.Replace(webTable, tc.from, tc.to, 1))
+		if err == nil || !strings.Contains(err.Error(), tc.wantKey) {
+			t.Errorf("%s → %s: %v, want one about %s", tc.from, tc.to, err, tc.wantKey)
 		}
 	}
 	for _, keys := range []string{"usage = \"server\"", "[certificate.files]\nfolder = \"/etc/a/b\"", "[certificate.service]\naction = \"reload\"", "[certificate.service]\nprogram = \"a\""} {
-		head, _, _ := strings.Cut(spire, "[certificate.service]")
-		if _, err := load(t, head+keys+"\n"); err == nil {
+		head, _, _ := strings.Cut(baseConfig, "[certificate.service]")
+		if _, err := loadText(t, head+keys+"\n"); err == nil {
 			t.Errorf("accepted for Keylime: %s", keys)
 		}
 	}
-	two := strings.Replace(web, `"web"`, `"other"`, 1)
-	if _, err := load(t, spire+web+two); err == nil || !strings.Contains(err.Error(), "folder") {
+	secondTable := strings.Replace(webTable, `"web"`, `"other"`, 1)
+	if _, err := loadText(t, baseConfig+webTable+secondTable); err == nil || !strings.Contains(err.Error(), "folder") {
 		t.Errorf("two sets in one folder: %v", err)
 	}
 }
 
-// TestFileOfAnotherFolder: a program that wants certificate and key in two folders gets a link, which
+// TestPathAsFileNameSuggestsSymlink: a program that wants certificate and key in two folders gets a link, which
 // is told as it can be typed.
-func TestFileOfAnotherFolder(t *testing.T) {
+func TestPathAsFileNameSuggestsSymlink(t *testing.T) {
 	for name, hint := range map[string]string{
 		"/etc/pki/tls/private/web.pem": "ln -sb /etc/nginx/omen/web.pem /etc/pki/tls/private/web.pem",
 		"/etc/$(reboot)/web.pem":       "ln -sb /etc/nginx/omen/web.pem '/etc/$(reboot)/web.pem'",
 		"private/web.pem":              "use a file name without a folder",
 	} {
-		_, err := load(t, spire+strings.Replace(web, `"web.pem"`, `"`+name+`"`, 1))
+		_, err := loadText(t, baseConfig+strings.Replace(webTable, `"web.pem"`, `"`+name+`"`, 1))
 		var e *Error
 		if !errors.As(err, &e) || !strings.Contains(e.Hint, hint) {
 			t.Errorf("%s: %v, want the hint %q", name, err, hint)
@@ -118,19 +118,19 @@ func TestFileOfAnotherFolder(t *testing.T) {
 	}
 }
 
-// TestGeneralPassword: a password is root's alone.
-func TestGeneralPassword(t *testing.T) {
+// TestPKCS12RequiresPrivatePasswordAndExportableKey: a password is root's alone.
+func TestPKCS12RequiresPrivatePasswordAndExportableKey(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "password")
-	text := strings.Replace(web, "combined =", "pkcs12_password_file = \""+file+"\"\npkcs12 =", 1)
-	for mode, good := range map[os.FileMode]bool{0o600: true, 0o640: false} {
-		write(t, file, "secret", mode)
-		if _, err := load(t, spire+text); (err == nil) != good {
+	text := strings.Replace(webTable, "combined =", "pkcs12_password_file = \""+file+"\"\npkcs12 =", 1)
+	for mode, wantOK := range map[os.FileMode]bool{0o600: true, 0o640: false} {
+		writeFile(t, file, "secret", mode)
+		if _, err := loadText(t, baseConfig+text); (err == nil) != wantOK {
 			t.Errorf("mode %o: %v", mode, err)
 		}
 	}
-	tpm := strings.Replace(text, "usage =", "key = \"tpm\"\nloads_tss2 = true\nusage =", 1)
-	write(t, file, "secret", 0o600)
-	if _, err := load(t, spire+tpm); err == nil || !strings.Contains(err.Error(), "PKCS#12") {
+	withTPMKey := strings.Replace(text, "usage =", "key = \"tpm\"\nloads_tss2 = true\nusage =", 1)
+	writeFile(t, file, "secret", 0o600)
+	if _, err := loadText(t, baseConfig+withTPMKey); err == nil || !strings.Contains(err.Error(), "PKCS#12") {
 		t.Errorf("PKCS#12 of a key in the TPM: %v", err)
 	}
 }

@@ -17,7 +17,7 @@ func (c *Certificate) WithFleetTTL(ttl time.Duration) *Certificate {
 	if !c.ttlFromRole || !validTTL(ttl) {
 		return c
 	}
-	changed := *c
-	changed.TTL.Duration = ttl
-	return &changed
+	updated := *c
+	updated.TTL.Duration = ttl
+	return &updated
 }

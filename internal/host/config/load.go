@@ -15,8 +15,8 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// maxFile bounds agent.toml, in bytes.
-const maxFile = 256 << 10
+// maxFileSize bounds agent.toml, in bytes.
+const maxFileSize = 256 << 10
 
 // Load reads and checks the configuration at path. Every error is an *Error.
 func Load(path string) (*Config, error) { return LoadNew(path, path) }
@@ -32,9 +32,9 @@ func LoadNew(file, path string) (*Config, error) {
 
 // parse reads text as the configuration at path, and returns its first fault.
 func parse(path string, text []byte) (*Config, error) {
-	c, faults := parseSound(path, text)
-	if len(faults) > 0 {
-		return nil, faults[0]
+	c, errs := parsePartial(path, text)
+	if len(errs) > 0 {
+		return nil, errs[0]
 	}
 	return c, nil
 }
@@ -44,23 +44,23 @@ func parse(path string, text []byte) (*Config, error) {
 func Sound(path string) (*Config, []error) {
 	text, err := readTrusted(path)
 	if err != nil {
-		return empty(), []error{err}
+		return defaultConfig(), []error{err}
 	}
-	return parseSound(path, text)
+	return parsePartial(path, text)
 }
 
-func parseSound(path string, text []byte) (*Config, []error) {
+func parsePartial(path string, text []byte) (*Config, []error) {
 	c, unknown, err := decode(path, text)
 	if err != nil {
-		return empty(), []error{err}
+		return defaultConfig(), []error{err}
 	}
-	return c, append(unknown, c.keepSound()...)
+	return c, append(unknown, c.validateAndPrune()...)
 }
 
-// empty returns the defaults.
-func empty() *Config {
+// defaultConfig returns the defaults.
+func defaultConfig() *Config {
 	c := new(Config)
-	c.fill()
+	c.applyDefaults()
 	return c
 }
 
@@ -81,12 +81,12 @@ func Read(path string) (*Config, error) {
 func LoadTPM(path string) (*TPM, error) {
 	c, err := Read(path)
 	if errors.Is(err, os.ErrNotExist) {
-		c = empty()
+		c = defaultConfig()
 	} else if err != nil {
 		return nil, err
 	}
-	if f := c.checkTPM(); f != nil {
-		return nil, c.errorOf(f)
+	if verr := c.checkTPM(); verr != nil {
+		return nil, c.withLocation(verr)
 	}
 	return &c.TPM, nil
 }
@@ -100,35 +100,35 @@ func Draft(path string, text []byte) (*Config, error) {
 		return nil, err
 	}
 	for i := range c.Certificates {
-		if f := c.Certificates[i].checkProgram(i); f != nil {
-			return nil, c.errorOf(f)
+		if verr := c.Certificates[i].checkProgram(i); verr != nil {
+			return nil, c.withLocation(verr)
 		}
 	}
 	return c, nil
 }
 
 // decode reads a text as the agent.toml at path, and fills in its defaults.
-func decode(path string, text []byte) (c *Config, unknown []error, err error) {
+func decode(path string, text []byte) (c *Config, unknownKeyErrs []error, err error) {
 	c = &Config{path: path, text: text}
 	meta, err := toml.Decode(string(text), c)
 	if err != nil {
 		return nil, nil, syntaxError(path, err)
 	}
 	for _, key := range meta.Undecoded() {
-		unknown = append(unknown, unknownKey(path, text, key))
+		unknownKeyErrs = append(unknownKeyErrs, unknownKeyError(path, text, key))
 	}
-	c.fill()
-	return c, unknown, nil
+	c.applyDefaults()
+	return c, unknownKeyErrs, nil
 }
 
-// errReadable says that a secret is there for others than root.
-var errReadable = errors.New("can be read by other users than its owner")
+// errReadableByOthers says that a secret is there for others than root.
+var errReadableByOthers = errors.New("can be read by other users than its owner")
 
 // readTrusted reads a file that only root can have written or redirected. A failure is an *Error.
 func readTrusted(path string) (text []byte, err error) {
-	real, err := trustedWay(path)
+	resolved, err := resolveTrusted(path)
 	if err == nil {
-		text, _, err = safefs.ReadVetted(real, maxFile, func(info os.FileInfo) error { return safefs.OwnedByRoot(real, info) })
+		text, _, err = safefs.ReadVetted(resolved, maxFileSize, func(info os.FileInfo) error { return safefs.OwnedByRoot(resolved, info) })
 	}
 	if err != nil {
 		return nil, &Error{File: path, Err: err, Hint: trustHint(path, err)}
@@ -136,54 +136,54 @@ func readTrusted(path string) (text []byte, err error) {
 	return bytes.ReplaceAll(pemutil.Unmarked(text), []byte("\u00a0"), []byte(" ")), nil // copied from a web page
 }
 
-// trustedWay returns a path without links, if only root can redirect it.
-func trustedWay(path string) (string, error) {
+// resolveTrusted returns a path without links, if only root can redirect it.
+func resolveTrusted(path string) (string, error) {
 	if !filepath.IsAbs(path) {
-		here, err := os.Getwd()
+		cwd, err := os.Getwd()
 		if err != nil {
 			return "", err
 		}
-		path = here + "/" + path
+		path = cwd + "/" + path
 	}
-	real, _, err := safefs.Follow("/", path)
-	return real, err
+	resolved, _, err := safefs.Follow("/", path)
+	return resolved, err
 }
 
-// trustedFile is trustedWay for a regular file that only root can write. Only its owner may read a
+// resolveTrustedFile is resolveTrusted for a regular file that only root can write. Only its owner may read a
 // secret.
-func trustedFile(path string, secret bool) (string, error) {
-	real, err := trustedWay(path)
+func resolveTrustedFile(path string, isSecret bool) (string, error) {
+	resolved, err := resolveTrusted(path)
 	if err != nil {
 		return "", err
 	}
-	info, err := os.Lstat(real)
+	info, err := os.Lstat(resolved)
 	switch {
 	case err != nil:
 		return "", err
 	case !info.Mode().IsRegular():
 		return "", fmt.Errorf("%s is not a file", path)
-	case secret && info.Mode().Perm()&0o077 != 0:
-		return "", fmt.Errorf("%s %w", real, errReadable)
+	case isSecret && info.Mode().Perm()&0o077 != 0:
+		return "", fmt.Errorf("%s %w", resolved, errReadableByOthers)
 	}
-	return real, safefs.OwnedByRoot(real, info)
+	return resolved, safefs.OwnedByRoot(resolved, info)
 }
 
-// trustedProgram is trustedWay for an entry of any kind that only root can write.
-func trustedProgram(path string) (string, error) {
-	real, err := trustedWay(path)
+// resolveTrustedExecutable is resolveTrusted for an entry of any kind that only root can write.
+func resolveTrustedExecutable(path string) (string, error) {
+	resolved, err := resolveTrusted(path)
 	if err != nil {
 		return "", err
 	}
-	info, err := os.Lstat(real)
+	info, err := os.Lstat(resolved)
 	if err != nil {
 		return "", err
 	}
-	return real, safefs.OwnedByRoot(real, info)
+	return resolved, safefs.OwnedByRoot(resolved, info)
 }
 
-// untrusted takes the results of trustedWay or trustedProgram, and keeps only safefs.ErrUntrusted. A
+// onlyErrUntrusted takes the results of resolveTrusted or resolveTrustedExecutable, and keeps only safefs.ErrUntrusted. A
 // missing path is no fault: the part of it that exists is root's.
-func untrusted(_ string, err error) error {
+func onlyErrUntrusted(_ string, err error) error {
 	if errors.Is(err, safefs.ErrUntrusted) {
 		return err
 	}
@@ -196,7 +196,7 @@ func trustHint(path string, err error) string {
 		return "create it with omen-agent join, or name another file with --config; man agent.toml has an example"
 	case errors.Is(err, safefs.ErrUntrusted):
 		return "run chown root: and chmod go-w on the path in the message"
-	case errors.Is(err, errReadable):
+	case errors.Is(err, errReadableByOthers):
 		return "run chmod go= on the path in the message"
 	default:
 		return "make " + path + " readable"

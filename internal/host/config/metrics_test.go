@@ -10,31 +10,31 @@ import (
 )
 
 func withMetrics(line string) string {
-	return strings.Replace(spire, "[[certificate]]", "[metrics]\n"+line+"\n\n[[certificate]]", 1)
+	return strings.Replace(baseConfig, "[[certificate]]", "[metrics]\n"+line+"\n\n[[certificate]]", 1)
 }
 
 func TestMetricsAreOffByDefault(t *testing.T) {
-	c, err := load(t, spire)
+	c, err := loadText(t, baseConfig)
 	if err != nil || c.Metrics != (Metrics{}) {
 		t.Errorf("%+v, %v", c.Metrics, err)
 	}
 }
 
-func TestMetrics(t *testing.T) {
+func TestValidMetricsSettingsAreAccepted(t *testing.T) {
 	for line, want := range map[string]Metrics{
 		`textfile = "/var/lib/prometheus/node-exporter/omen-agent.prom"`: {Textfile: "/var/lib/prometheus/node-exporter/omen-agent.prom"},
 		`listen = "127.0.0.1:9464"`:                                      {Listen: "127.0.0.1:9464"},
 		`listen = "127.8.0.1:1"`:                                         {Listen: "127.8.0.1:1"},
 		`listen = "[::1]:9464"`:                                          {Listen: "[::1]:9464"},
 	} {
-		if c, err := load(t, withMetrics(line)); err != nil || c.Metrics != want {
+		if c, err := loadText(t, withMetrics(line)); err != nil || c.Metrics != want {
 			t.Errorf("%s: %v", line, err)
 		}
 	}
 }
 
-func TestMetricsThatAreRefused(t *testing.T) {
-	for line, fault := range map[string]string{
+func TestInvalidMetricsSettingsAreRejected(t *testing.T) {
+	for line, wantErr := range map[string]string{
 		`listen = "0.0.0.0:9464"`:                       "can be reached from other hosts",
 		`listen = "[::]:9464"`:                          "can be reached from other hosts",
 		`listen = "10.10.2.62:9464"`:                    "can be reached from other hosts",
@@ -49,21 +49,21 @@ func TestMetricsThatAreRefused(t *testing.T) {
 		`textfile = "/var/lib/omen-agent/state/o.prom"`: "reserved for omen-agent",
 		`listener = "127.0.0.1:9464"`:                   "unknown key",
 	} {
-		_, err := load(t, withMetrics(line))
+		_, err := loadText(t, withMetrics(line))
 		var e *Error
-		if !errors.As(err, &e) || !strings.Contains(e.Error(), fault) || e.Hint == "" || e.Line != 10 {
+		if !errors.As(err, &e) || !strings.Contains(e.Error(), wantErr) || e.Hint == "" || e.Line != 10 {
 			t.Errorf("%s: %v", line, err)
 		}
 	}
 }
 
 // Who looks at a host learns of it too, and everything else is looked at.
-func TestWrongMetricsAreAFault(t *testing.T) {
-	dir := folder(t)
+func TestLoadPartialDropsInvalidMetrics(t *testing.T) {
+	dir := newConfigDir(t)
 	path := filepath.Join(dir, "agent.toml")
-	write(t, path, strings.ReplaceAll(withMetrics(`listen = "0.0.0.0:9464"`), "DIR", dir), 0o644)
-	c, faults := Sound(path)
-	if len(faults) != 1 || !strings.Contains(faults[0].Error(), "can be reached from other hosts") || c.Metrics != (Metrics{}) || len(c.Certificates) != 2 {
-		t.Errorf("%v, %+v", faults, c.Metrics)
+	writeFile(t, path, strings.ReplaceAll(withMetrics(`listen = "0.0.0.0:9464"`), "DIR", dir), 0o644)
+	c, errs := Sound(path)
+	if len(errs) != 1 || !strings.Contains(errs[0].Error(), "can be reached from other hosts") || c.Metrics != (Metrics{}) || len(c.Certificates) != 2 {
+		t.Errorf("%v, %+v", errs, c.Metrics)
 	}
 }

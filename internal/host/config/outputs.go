@@ -24,21 +24,21 @@ type Metrics struct {
 // textfileSuffix is what node_exporter reads; other names it passes over.
 const textfileSuffix = ".prom"
 
-func (c *Config) checkMetrics() *fault {
+func (c *Config) checkMetrics() *validationError {
 	const hint = "use an absolute path without links, ending in .prom, in the folder that node_exporter reads: textfile = " +
 		"\"/var/lib/prometheus/node-exporter/omen-agent.prom\""
-	m, at := c.Metrics, in("metrics", 0)
-	collected := strings.HasSuffix(m.Textfile, textfileSuffix) && !strings.HasPrefix(filepath.Base(m.Textfile), ".")
+	m, errorAt := c.Metrics, errorsIn("metrics", 0)
+	isCollected := strings.HasSuffix(m.Textfile, textfileSuffix) && !strings.HasPrefix(filepath.Base(m.Textfile), ".")
 	switch address, err := netip.ParseAddrPort(m.Listen); {
-	case m.Textfile != "" && (checkFolder(m.Textfile) != nil || !collected):
-		return at("textfile", hint, "textfile = %q", m.Textfile)
+	case m.Textfile != "" && (checkAbsPath(m.Textfile) != nil || !isCollected):
+		return errorAt("textfile", hint, "textfile = %q", m.Textfile)
 	case isReserved(m.Textfile):
-		return at("textfile", hint, "textfile = %q is in a folder that is reserved for omen-agent", m.Textfile)
+		return errorAt("textfile", hint, "textfile = %q is in a folder that is reserved for omen-agent", m.Textfile)
 	case m.Listen == "":
 	case err != nil || address.Port() == 0:
-		return at("listen", "use an IP address and a port, for example listen = \"127.0.0.1:9464\"", "listen = %q", m.Listen)
+		return errorAt("listen", "use an IP address and a port, for example listen = \"127.0.0.1:9464\"", "listen = %q", m.Listen)
 	case !address.Addr().IsLoopback() || address.Addr().Zone() != "":
-		return at("listen", "use 127.0.0.1 or ::1, since there is neither authentication nor encryption. "+
+		return errorAt("listen", "use 127.0.0.1 or ::1, since there is neither authentication nor encryption. "+
 			"For a server elsewhere use textfile and node_exporter",
 			"listen = %q can be reached from other hosts", m.Listen)
 	}
@@ -55,25 +55,25 @@ type Sink struct {
 // maxSinks bounds the tokens that are kept fresh: each costs a login every few minutes.
 const maxSinks = 8
 
-// loginRole is what the auth method takes for a role's name.
-var loginRole = regexp.MustCompile(`^[A-Za-z0-9_]([A-Za-z0-9_.-]{0,126}[A-Za-z0-9_])?$`)
+// loginRolePattern is what the auth method takes for a role's name.
+var loginRolePattern = regexp.MustCompile(`^[A-Za-z0-9_]([A-Za-z0-9_.-]{0,126}[A-Za-z0-9_])?$`)
 
-// runFolder is the agent's own folder in memory. Its folders are sets, whose names have
+// runDir is the agent's own folder in memory. Its folders are sets, whose names have
 // no dot.
-const runFolder = "/run/omen-agent"
+const runDir = "/run/omen-agent"
 
-func (c *Config) checkSinks() *fault {
+func (c *Config) checkSinks() *validationError {
 	if len(c.Sinks) > maxSinks {
-		return in("sink", maxSinks)("", "a host can have at most 8", "too many sinks: %d", len(c.Sinks))
+		return errorsIn("sink", maxSinks)("", "a host can have at most 8", "too many sinks: %d", len(c.Sinks))
 	}
-	files := map[string]bool{}
+	seenFiles := map[string]bool{}
 	for i, s := range c.Sinks {
-		if files[s.File] {
-			return in("sink", i)("file", "give each sink a separate file", "duplicate file %q", s.File)
+		if seenFiles[s.File] {
+			return errorsIn("sink", i)("file", "give each sink a separate file", "duplicate file %q", s.File)
 		}
-		files[s.File] = true
-		if f := s.check(i, c.OpenBao.Role); f != nil {
-			return f
+		seenFiles[s.File] = true
+		if verr := s.check(i, c.OpenBao.Role); verr != nil {
+			return verr
 		}
 	}
 	return nil
@@ -81,35 +81,35 @@ func (c *Config) checkSinks() *fault {
 
 // Check says what is wrong with a sink that the command line names: *Error, or nil.
 func (s Sink) Check(c *Config) error {
-	if f := s.check(0, c.OpenBao.Role); f != nil {
-		return &Error{File: "login", Err: f.err, Hint: f.hint}
+	if verr := s.check(0, c.OpenBao.Role); verr != nil {
+		return &Error{File: "login", Err: verr.err, Hint: verr.hint}
 	}
 	return nil
 }
 
 // check refuses the role that signs certificates: a reader of the file could get this host's names
 // signed for any key.
-func (s Sink) check(i int, signs string) *fault {
-	at := in("sink", i)
+func (s Sink) check(i int, signingRole string) *validationError {
+	errorAt := errorsIn("sink", i)
 	switch {
-	case !loginRole.MatchString(s.Role):
-		return at("role", "set role to the role of the auth method for this token", "role = %q", s.Role)
-	case s.Role == signs:
-		return at("role", "use a separate role that signs nothing: bao write auth/tpm/role/<name> way_in=allow-list pcrs=… host_policy=false token_policies=…",
+	case !loginRolePattern.MatchString(s.Role):
+		return errorAt("role", "set role to the role of the auth method for this token", "role = %q", s.Role)
+	case s.Role == signingRole:
+		return errorAt("role", "use a separate role that signs nothing: bao write auth/tpm/role/<name> way_in=allow-list pcrs=… host_policy=false token_policies=…",
 			"role %q is also used in [openbao], whose tokens can sign this host's certificates", s.Role)
 	case s.Owner != "" && checkUser(s.Owner) != nil:
-		return at("owner", "use \"user\" or \"user:group\"", "owner = %q: %w", s.Owner, checkUser(s.Owner))
+		return errorAt("owner", "use \"user\" or \"user:group\"", "owner = %q: %w", s.Owner, checkUser(s.Owner))
 	}
 	if err := checkRunFile(s.File); err != nil {
-		return at("file", "use an absolute path on a tmpfs, in a folder of root's, such as \"/run/omen-agent/bao-agent.token\"", "file = %q: %w", s.File, err)
+		return errorAt("file", "use an absolute path on a tmpfs, in a folder of root's, such as \"/run/omen-agent/bao-agent.token\"", "file = %q: %w", s.File, err)
 	}
 	return nil
 }
 
-func (c *Config) checkSecrets() *fault {
+func (c *Config) checkSecrets() *validationError {
 	for i := range c.Secrets {
-		if f := c.checkSecret(i); f != nil {
-			return f
+		if verr := c.checkSecret(i); verr != nil {
+			return verr
 		}
 	}
 	return nil
@@ -118,16 +118,16 @@ func (c *Config) checkSecrets() *fault {
 // checkRunFile checks a path at which root creates a token or socket. Other users must not be able
 // to redirect it.
 func checkRunFile(path string) error {
-	folder := filepath.Dir(path)
+	dir := filepath.Dir(path)
 	switch {
-	case checkFolder(path) != nil:
-		return checkFolder(path)
-	case folder == runFolder && !strings.Contains(filepath.Base(path), "."):
+	case checkAbsPath(path) != nil:
+		return checkAbsPath(path)
+	case dir == runDir && !strings.Contains(filepath.Base(path), "."):
 		return fmt.Errorf("names without a dot are reserved for certificates there")
-	case folder != runFolder && isReserved(path):
+	case dir != runDir && isReserved(path):
 		return fmt.Errorf("this folder is reserved for omen-agent")
 	}
-	return untrusted(trustedWay(folder + "/."))
+	return onlyErrUntrusted(resolveTrusted(dir + "/."))
 }
 
 // WorkloadAPI says which certificate processes of this host get by the SPIFFE Workload
@@ -161,58 +161,58 @@ func (u User) Number() (uid uint32, ok bool) {
 }
 
 const (
-	defaultSocket = runFolder + "/workload.sock"
-	maxSocket     = 107 // sun_path of unix(7), less its final zero
+	defaultSocket = runDir + "/workload.sock"
+	maxSocketPath = 107 // sun_path of unix(7), less its final zero
 	maxUsers      = 32
 )
 
 // On reports that it is configured.
 func (w *WorkloadAPI) On() bool { return w.Socket != "" || w.Certificate != "" || len(w.Users) > 0 }
 
-func (c *Config) checkWorkloadAPI() *fault {
+func (c *Config) checkWorkloadAPI() *validationError {
 	w := &c.WorkloadAPI
-	at := in("workload_api", 0)
+	errorAt := errorsIn("workload_api", 0)
 	if !w.On() {
 		return nil
 	}
 	if err := checkRunFile(w.Socket); err != nil {
-		return at("socket", "use an absolute path in a folder of root's, such as \""+defaultSocket+"\"", "socket = %q: %w", w.Socket, err)
+		return errorAt("socket", "use an absolute path in a folder of root's, such as \""+defaultSocket+"\"", "socket = %q: %w", w.Socket, err)
 	}
 	switch {
-	case len(w.Socket) > maxSocket:
-		return at("socket", "use a path of at most 107 bytes", "socket = %q", w.Socket)
+	case len(w.Socket) > maxSocketPath:
+		return errorAt("socket", "use a path of at most 107 bytes", "socket = %q", w.Socket)
 	case slices.ContainsFunc(c.Sinks, func(s Sink) bool { return s.File == w.Socket }):
-		return at("socket", "use another path", "socket %q is also the file of a sink", w.Socket)
+		return errorAt("socket", "use another path", "socket %q is also the file of a sink", w.Socket)
 	case len(w.Users) == 0:
-		return at("users", "list the users whose processes may get certificate and key; root is not included by default", "users is missing")
+		return errorAt("users", "list the users whose processes may get certificate and key; root is not included by default", "users is missing")
 	case len(w.Users) > maxUsers:
-		return at("users", "list at most 32", "too many users: %d", len(w.Users))
+		return errorAt("users", "list at most 32", "too many users: %d", len(w.Users))
 	}
 	for _, u := range w.Users {
 		if checkUser(string(u)) != nil || strings.Contains(string(u), ":") {
-			return at("users", "use names or numbers, such as [\"www-data\", 998]", "invalid users entry %q", string(u))
+			return errorAt("users", "use names or numbers, such as [\"www-data\", 998]", "invalid users entry %q", string(u))
 		}
 	}
-	if err := c.checkGiven(); err != nil {
-		return at("certificate", "name a [[certificate]] of profile general with a uri, whose key is not in the TPM", "certificate = %q: %w", w.Certificate, err)
+	if err := c.checkWorkloadCertificate(); err != nil {
+		return errorAt("certificate", "name a [[certificate]] of profile general with a uri, whose key is not in the TPM", "certificate = %q: %w", w.Certificate, err)
 	}
 	return nil
 }
 
-// checkGiven refuses a certificate that cannot or must not be served. A key of Keylime makes its
+// checkWorkloadCertificate refuses a certificate that cannot or must not be served. A key of Keylime makes its
 // holder a part of Keylime, or its administrator.
-func (c *Config) checkGiven() error {
-	i := slices.IndexFunc(c.Certificates, func(one Certificate) bool { return one.Name == c.WorkloadAPI.Certificate })
+func (c *Config) checkWorkloadCertificate() error {
+	i := slices.IndexFunc(c.Certificates, func(cert Certificate) bool { return cert.Name == c.WorkloadAPI.Certificate })
 	if i < 0 {
 		return errors.New("there is no certificate with this name")
 	}
-	switch one := c.Certificates[i]; {
-	case one.Profile != General:
-		return fmt.Errorf("profile %s: its key is only for Keylime", one.Profile)
-	case one.URI == "":
+	switch cert := c.Certificates[i]; {
+	case cert.Profile != General:
+		return fmt.Errorf("profile %s: its key is only for Keylime", cert.Profile)
+	case cert.URI == "":
 		return errors.New("it has no uri, which is the SPIFFE ID")
-	case one.Key == "tpm" || one.Key == "auto" && one.LoadsTSS2:
-		return fmt.Errorf("key = %q: a key in the TPM cannot be served", one.Key)
+	case cert.Key == "tpm" || cert.Key == "auto" && cert.LoadsTSS2:
+		return fmt.Errorf("key = %q: a key in the TPM cannot be served", cert.Key)
 	}
 	return nil
 }

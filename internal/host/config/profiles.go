@@ -28,15 +28,15 @@ func (c *Certificate) Usage() string {
 	if c.Profile == General && slices.Contains(generalUsages, c.ForUsage) {
 		return c.ForUsage
 	}
-	p, ofKeylime := keylime.Find(c.Profile)
+	profile, isKeylime := keylime.Find(c.Profile)
 	switch {
 	case c.isTrust():
 		return Root
-	case !ofKeylime:
+	case !isKeylime:
 		return ""
-	case p.RootOnly:
+	case profile.RootOnly:
 		return Root
-	case p.Usage == x509.ExtKeyUsageClientAuth:
+	case profile.Usage == x509.ExtKeyUsageClientAuth:
 		return Client
 	default:
 		return Server
@@ -50,18 +50,18 @@ func (c *Certificate) isTrust() bool {
 
 // SystemTrust returns program.Trust or program.TrustAnyName if a table has that profile, else "".
 // That table is not among the Certificates of a checked configuration.
-func (c *Config) SystemTrust() string { return c.trust }
+func (c *Config) SystemTrust() string { return c.trustProfile }
 
 // splitTrust takes the table of the system's store out of the certificates, and returns its profile.
-func splitTrust(all []Certificate) (others []Certificate, profile string) {
-	for _, c := range all {
+func splitTrust(tables []Certificate) (certs []Certificate, profile string) {
+	for _, c := range tables {
 		if c.isTrust() {
 			profile = c.Profile
 		} else {
-			others = append(others, c)
+			certs = append(certs, c)
 		}
 	}
-	return others, profile
+	return certs, profile
 }
 
 // Mounts are the PKI mounts that certificates are issued by, each once.
@@ -80,28 +80,28 @@ func (c *Certificate) PKIRole(host string) string {
 	if c.Role != "" {
 		return c.Role
 	}
-	if known, _ := program.ByProfile(c.ProfileName()); c.fromRole {
-		return known.Role(host)
+	if programCert, _ := program.ByProfile(c.ProfileName()); c.namesFromRole {
+		return programCert.Role(host)
 	}
 	return host + "." + c.Usage()
 }
 
-// leaveNames notes that names are left out, where a PKI role of this very certificate can
+// detectNamesFromRole notes that names are left out, where a PKI role of this very certificate can
 // have them: a program's own is for one usage.
-func (c *Certificate) leaveNames() {
-	own, known := program.ByProfile(c.ProfileName())
-	c.fromRole = known && (c.Role != "" || c.Usage() == own.Usage) && c.CommonName == "" && len(c.DNS) == 0 && len(c.IP) == 0
+func (c *Certificate) detectNamesFromRole() {
+	programCert, ok := program.ByProfile(c.ProfileName())
+	c.namesFromRole = ok && (c.Role != "" || c.Usage() == programCert.Usage) && c.CommonName == "" && len(c.DNS) == 0 && len(c.IP) == 0
 }
 
 // NamesFromRole reports that agent.toml leaves names and addresses out: they are those of
 // the PKI role, also of a certificate that [Certificate.Named] has filled in.
-func (c *Certificate) NamesFromRole() bool { return c.fromRole }
+func (c *Certificate) NamesFromRole() bool { return c.namesFromRole }
 
 // Named is the certificate with the names and addresses of its PKI role.
 func (c *Certificate) Named(commonName string, dns []string, ip []netip.Addr) *Certificate {
-	named := *c
-	named.CommonName, named.DNS, named.IP = commonName, dns, ip
-	return &named
+	updated := *c
+	updated.CommonName, updated.DNS, updated.IP = commonName, dns, ip
+	return &updated
 }
 
 // Serves names what reads this certificate: a unit, a command, or Keylime's

@@ -45,16 +45,16 @@ type Program struct {
 	File string `toml:"-"` // of the host; "": it is built in
 	Text []byte `toml:"-"`
 
-	supplied supplied // to the certificate that uses this profile
+	fromProfile profileOrigin // to the certificate that uses this profile
 }
 
 // FindProgram returns what the host with this agent.toml knows of a program: its own data file
 // replaces one that is built in.
-func FindProgram(agentFile, word string) (*Program, error) {
-	if p, can := program.Find(word); !can || p.Certificates[0].Keylime {
-		return nil, unknownProgram(agentFile, word)
+func FindProgram(configPath, name string) (*Program, error) {
+	if p, ok := program.Find(name); !ok || p.Certificates[0].Keylime {
+		return nil, unknownProgramError(configPath, name)
 	}
-	path := programFile(agentFile, word)
+	path := programFile(configPath, name)
 	text, err := readTrusted(path)
 	switch {
 	case err == nil:
@@ -62,14 +62,14 @@ func FindProgram(agentFile, word string) (*Program, error) {
 	case !errors.Is(err, fs.ErrNotExist):
 		return nil, err
 	}
-	if text = program.Data(word); text == nil {
-		return nil, unknownProgram(agentFile, word)
+	if text = program.Data(name); text == nil {
+		return nil, unknownProgramError(configPath, name)
 	}
 	return parseProgram("", text)
 }
 
-func programFile(agentFile, word string) string {
-	return filepath.Join(filepath.Dir(agentFile), ProgramsFolder, word+".toml")
+func programFile(configPath, name string) string {
+	return filepath.Join(filepath.Dir(configPath), ProgramsFolder, name+".toml")
 }
 
 func parseProgram(path string, text []byte) (*Program, error) {
@@ -80,7 +80,7 @@ func parseProgram(path string, text []byte) (*Program, error) {
 		return nil, syntaxError(path, err)
 	}
 	if unknown := meta.Undecoded(); len(unknown) > 0 {
-		return nil, unknownKey(path, text, unknown[0])
+		return nil, unknownKeyError(path, text, unknown[0])
 	}
 	if len(meta.Keys()) == 0 {
 		return nil, &Error{File: path, Err: errors.New("it is empty"), Hint: "omen-agent programs nginx prints an example"}
@@ -91,59 +91,59 @@ func parseProgram(path string, text []byte) (*Program, error) {
 // ErrUnknownProgram is said of a word that stands for nothing on this host.
 var ErrUnknownProgram = errors.New("this host does not know the program")
 
-// unknownProgram returns an error that suggests a similar word, or where to describe the program.
-func unknownProgram(agentFile, word string) error {
+// unknownProgramError returns an error that suggests a similar word, or where to describe the program.
+func unknownProgramError(configPath, name string) error {
 	profiles := append(program.Words(), General, program.Trust, program.TrustAnyName)
 	for _, p := range keylime.Profiles() {
 		profiles = append(profiles, p.Name)
 	}
-	meant := program.Meant(word, profiles)
-	if slices.Contains(profiles, "keylime-"+word) {
-		meant = "keylime-" + word
+	suggestion := program.Meant(name, profiles)
+	if slices.Contains(profiles, "keylime-"+name) {
+		suggestion = "keylime-" + name
 	}
-	hint := "describe it in " + programFile(agentFile, word) + ", then run the command again. omen-agent programs nginx prints an example"
-	if meant != "" {
-		hint = "did you mean " + meant + "?"
-	} else if _, can := program.Find(word); !can {
-		hint = errhint.Of(program.Check(word))
+	hint := "describe it in " + programFile(configPath, name) + ", then run the command again. omen-agent programs nginx prints an example"
+	if suggestion != "" {
+		hint = "did you mean " + suggestion + "?"
+	} else if _, ok := program.Find(name); !ok {
+		hint = errhint.Of(program.Check(name))
 	}
-	return errhint.Errorf(hint, "%w %s", ErrUnknownProgram, word)
+	return errhint.Errorf(hint, "%w %s", ErrUnknownProgram, name)
 }
 
 // ProgramWords are the programs that the host with this agent.toml knows: all that are built in,
 // and all that have a data file.
-func ProgramWords(agentFile string) []string {
-	files, _ := filepath.Glob(programFile(agentFile, "*")) // the pattern is one
-	words := program.Words()
+func ProgramWords(configPath string) []string {
+	files, _ := filepath.Glob(programFile(configPath, "*")) // the pattern is one
+	names := program.Words()
 	for _, file := range files {
-		words = append(words, strings.TrimSuffix(filepath.Base(file), ".toml"))
+		names = append(names, strings.TrimSuffix(filepath.Base(file), ".toml"))
 	}
-	return program.Sorted(words)
+	return program.Sorted(names)
 }
 
-// spellOut replaces a program's word by profile general with that program's keys. Keys in
+// expandProfile replaces a program's word by profile general with that program's keys. Keys in
 // agent.toml take precedence.
-func (c *Certificate) spellOut(agentFile string) {
-	if _, ofKeylime := keylime.Find(c.Profile); ofKeylime || c.Profile == General || c.Profile == "" {
+func (c *Certificate) expandProfile(configPath string) {
+	if _, isKeylime := keylime.Find(c.Profile); isKeylime || c.Profile == General || c.Profile == "" {
 		return
 	}
-	if c.isTrust() && !host("").has(programFile(agentFile, c.Profile)) { // a host may have had a program of that name before
-		c.unknown = c.onlyNamed()
+	if c.isTrust() && !hostRoot("").exists(programFile(configPath, c.Profile)) { // a host may have had a program of that name before
+		c.profileErr = c.checkTrustTable()
 		return
 	}
-	if c.program, c.unknown = FindProgram(agentFile, c.Profile); c.unknown != nil {
+	if c.program, c.profileErr = FindProgram(configPath, c.Profile); c.profileErr != nil {
 		return
 	}
-	known, _ := program.ByProfile(c.Profile)
-	c.Profile, c.word = General, c.Profile
-	setDefault(&c.ForUsage, known.Usage)
-	own := *c
-	c.complete(c.program.on(""))
-	c.program.supplied = suppliedTo(&own, c)
+	programCert, _ := program.ByProfile(c.Profile)
+	c.Profile, c.programName = General, c.Profile
+	setDefault(&c.ForUsage, programCert.Usage)
+	explicit := *c
+	c.applyProfile(c.program.resolve(""))
+	c.program.fromProfile = diffProfileOrigin(&explicit, c)
 }
 
-// onlyNamed refuses any other key in the table of the system's store, and any other name.
-func (c *Certificate) onlyNamed() error {
+// checkTrustTable refuses any other key in the table of the system's store, and any other name.
+func (c *Certificate) checkTrustTable() error {
 	if reflect.DeepEqual(*c, Certificate{Name: program.Trust, Profile: c.Profile}) {
 		return nil
 	}
@@ -151,14 +151,14 @@ func (c *Certificate) onlyNamed() error {
 		"profile %s has a fixed name, and no other keys", c.Profile)
 }
 
-// complete gives a certificate the keys of its program that agent.toml does not say.
-func (c *Certificate) complete(p Certificate) {
-	setDefault(&p.Files.Folder, "/etc/ssl/omen/{name}")
-	setDefault(&c.Key, p.Key)
-	supply(&c.Files, p.Files, strings.NewReplacer("{name}", c.Name))
-	defaults := p.Service.defaultsFor(c.Service, c.ForUsage)
-	setDefault(&c.Service.Unit, c.filler().Replace(defaults.Unit)) // first, since reload can refer to it
-	supply(&c.Service, defaults, c.filler())
+// applyProfile gives a certificate the keys of its program that agent.toml does not say.
+func (c *Certificate) applyProfile(profile Certificate) {
+	setDefault(&profile.Files.Folder, "/etc/ssl/omen/{name}")
+	setDefault(&c.Key, profile.Key)
+	fillUnsetFields(&c.Files, profile.Files, strings.NewReplacer("{name}", c.Name))
+	defaults := profile.Service.defaultsFor(c.Service, c.ForUsage)
+	setDefault(&c.Service.Unit, c.placeholders().Replace(defaults.Unit)) // first, since reload can refer to it
+	fillUnsetFields(&c.Service, defaults, c.placeholders())
 	if s := c.Service; s.Unit != "" || len(s.Start) > 0 || len(s.Reload) > 0 || s.Signal != "" {
 		setDefault(&c.Service.Action, Reload)
 	}
@@ -166,41 +166,41 @@ func (c *Certificate) complete(p Certificate) {
 
 // defaultsFor returns the defaults that fit the keys in agent.toml. A start, reload or signal there
 // replaces the program's whole way of reloading, and a client has no probe.
-func (s Service) defaultsFor(own Service, usage string) Service {
+func (s Service) defaultsFor(explicit Service, usage string) Service {
 	if usage == Client {
 		s.Probe = ""
 	}
-	if len(own.Start) > 0 || len(own.Reload) > 0 || own.Signal != "" {
+	if len(explicit.Start) > 0 || len(explicit.Reload) > 0 || explicit.Signal != "" {
 		return Service{Probe: s.Probe}
 	}
-	if own.Action != "" && own.Action != Reload {
+	if explicit.Action != "" && explicit.Action != Reload {
 		s.Reload, s.Signal = nil, ""
 	}
 	return s
 }
 
-// supply gives a table the keys that it lacks, with what stands for {name} and the like filled in.
-func supply[T any](table *T, defaults T, fill *strings.Replacer) {
-	to, from := reflect.ValueOf(table).Elem(), reflect.ValueOf(defaults)
-	for i := range to.NumField() {
-		if !to.Field(i).IsZero() {
+// fillUnsetFields gives a table the keys that it lacks, with what stands for {name} and the like filled in.
+func fillUnsetFields[T any](target *T, defaults T, placeholders *strings.Replacer) {
+	dst, src := reflect.ValueOf(target).Elem(), reflect.ValueOf(defaults)
+	for i := range dst.NumField() {
+		if !dst.Field(i).IsZero() {
 			continue
 		}
-		switch value := from.Field(i).Interface().(type) {
+		switch value := src.Field(i).Interface().(type) {
 		case string:
-			to.Field(i).SetString(fill.Replace(value))
+			dst.Field(i).SetString(placeholders.Replace(value))
 		case []string:
-			filled := slices.Clone(value)
-			for j := range filled {
-				filled[j] = fill.Replace(filled[j])
+			expanded := slices.Clone(value)
+			for j := range expanded {
+				expanded[j] = placeholders.Replace(expanded[j])
 			}
-			to.Field(i).Set(reflect.ValueOf(filled))
+			dst.Field(i).Set(reflect.ValueOf(expanded))
 		}
 	}
 }
 
-// filler fills in what a data file cannot know.
-func (c *Certificate) filler() *strings.Replacer {
+// placeholders fills in what a data file cannot know.
+func (c *Certificate) placeholders() *strings.Replacer {
 	return strings.NewReplacer("{folder}", c.Files.Folder, "{combined}", c.Files.Combined, "{name}", c.Name, "{unit}", c.Service.Unit, "{agent}", agentPath())
 }
 
@@ -214,7 +214,7 @@ func agentPath() string {
 }
 
 // ProfileName returns the profile as written in agent.toml, where Profile has general for a word.
-func (c *Certificate) ProfileName() string { return cmp.Or(c.word, c.Profile) }
+func (c *Certificate) ProfileName() string { return cmp.Or(c.programName, c.Profile) }
 
 // IsBuiltIn reports whether the program is one that was tried with omen-agent.
 func (c *Certificate) IsBuiltIn() bool { return c.program != nil && c.program.File == "" }
@@ -235,7 +235,7 @@ func (c *Certificate) LinesToAdd() string {
 	if c.program == nil || len(c.program.Add) == 0 {
 		return ""
 	}
-	return c.fillHint("add " + host("").pick(c.program.Add, always))
+	return c.expandHint("add " + hostRoot("").pick(c.program.Add, acceptAny))
 }
 
 // NotServedHint returns the profile's remedy for a program that presents another certificate, or "".
@@ -243,94 +243,94 @@ func (c *Certificate) NotServedHint() string {
 	if c.program == nil {
 		return ""
 	}
-	return c.fillHint(c.program.NotServed)
+	return c.expandHint(c.program.NotServed)
 }
 
-// fillHint fills in the placeholders of a text from a data file.
-func (c *Certificate) fillHint(text string) string {
+// expandHint fills in the placeholders of a text from a data file.
+func (c *Certificate) expandHint(text string) string {
 	if c.Service.Unit == "" {
 		text = strings.NewReplacer("systemctl reload {unit}", "reload the program", "systemctl restart {unit}", "restart the program", "{unit}", "its unit").Replace(text)
 	}
-	return c.filler().Replace(strings.TrimSpace(text))
+	return c.placeholders().Replace(strings.TrimSpace(text))
 }
 
-// on returns what a program's data file says of the host below root, which is "" for this one.
-func (p *Program) on(root string) Certificate {
-	h := host(root)
+// resolve returns what a program's data file says of the host below root, which is "" for this one.
+func (p *Program) resolve(root string) Certificate {
+	h := hostRoot(root)
 	c := Certificate{Files: p.Files.Files, Service: p.Service.Service}
-	c.Key = h.pick(p.Key, always)
-	c.Files.Folder = h.pick(p.Files.Folder, func(folder string) bool { return h.has(filepath.Dir(folder)) })
+	c.Key = h.pick(p.Key, acceptAny)
+	c.Files.Folder = h.pick(p.Files.Folder, func(dir string) bool { return h.exists(filepath.Dir(dir)) })
 	c.Files.Owner = h.pick(p.Files.Owner, h.hasUser)
 	c.Service.Unit = h.pick(p.Service.Unit, h.hasUnit)
-	c.tidy()
+	c.normalize()
 	return c
 }
 
-// A host is the root folder of one.
-type host string
+// A hostRoot is the root folder of one.
+type hostRoot string
 
-func always(string) bool { return true }
+func acceptAny(string) bool { return true }
 
 // pick returns the first entry of a list that the host has, else the last.
-func (h host) pick(list Names, has func(entry string) bool) string {
-	for _, entry := range list {
-		if filled, conditional, met := h.fill(entry); met && (conditional || has(filled)) {
-			return filled
+func (h hostRoot) pick(candidates Names, isPresent func(entry string) bool) string {
+	for _, entry := range candidates {
+		if expanded, hasCondition, satisfied := h.evalPathCondition(entry); satisfied && (hasCondition || isPresent(expanded)) {
+			return expanded
 		}
 	}
-	if len(list) == 0 {
+	if len(candidates) == 0 {
 		return ""
 	}
-	return list[len(list)-1]
+	return candidates[len(candidates)-1]
 }
 
-// pathIn is a path in braces, which may be a pattern.
-var pathIn = regexp.MustCompile(`\{(/[^{}]*)\}`)
+// pathConditionPattern is a path in braces, which may be a pattern.
+var pathConditionPattern = regexp.MustCompile(`\{(/[^{}]*)\}`)
 
-// fill looks for the path in braces that an entry may have. Exactly one must be there, and the
+// evalPathCondition looks for the path in braces that an entry may have. Exactly one must be there, and the
 // parts of it that the pattern leaves open take the place of the braces, joined by a hyphen.
-func (h host) fill(entry string) (filled string, conditional, met bool) {
-	braces := pathIn.FindStringSubmatch(entry)
-	if braces == nil {
+func (h hostRoot) evalPathCondition(entry string) (expanded string, hasCondition, satisfied bool) {
+	condition := pathConditionPattern.FindStringSubmatch(entry)
+	if condition == nil {
 		return entry, false, true
 	}
-	found, err := filepath.Glob(string(h) + braces[1])
-	if err != nil || len(found) != 1 {
+	matches, err := filepath.Glob(string(h) + condition[1])
+	if err != nil || len(matches) != 1 {
 		return "", true, false
 	}
-	var open []string
-	parts := strings.Split(strings.TrimPrefix(found[0], string(h)), "/")
-	for i, part := range strings.Split(braces[1], "/") {
+	var wildcardParts []string
+	parts := strings.Split(strings.TrimPrefix(matches[0], string(h)), "/")
+	for i, part := range strings.Split(condition[1], "/") {
 		if strings.Contains(part, "*") {
-			open = append(open, parts[i])
+			wildcardParts = append(wildcardParts, parts[i])
 		}
 	}
-	filled = strings.Replace(entry, braces[0], strings.Join(open, "-"), 1)
-	return filled, true, len(open) == 0 || unitName.MatchString(filled)
+	expanded = strings.Replace(entry, condition[0], strings.Join(wildcardParts, "-"), 1)
+	return expanded, true, len(wildcardParts) == 0 || unitNamePattern.MatchString(expanded)
 }
 
-func (h host) has(path string) bool {
+func (h hostRoot) exists(path string) bool {
 	_, err := os.Stat(string(h) + path)
 	return err == nil
 }
 
 // hasUnit reports whether there is a file of a unit, or of the template of an instance.
-func (h host) hasUnit(name string) bool {
-	tidyUnit(&name)
-	if slices.ContainsFunc(unitfile.Folders, func(folder string) bool { return h.has(folder + "/" + name) }) {
+func (h hostRoot) hasUnit(name string) bool {
+	normalizeUnit(&name)
+	if slices.ContainsFunc(unitfile.Folders, func(dir string) bool { return h.exists(dir + "/" + name) }) {
 		return true
 	}
 	template, _ := unitfile.Template(name)
 	return template != "" && h.hasUnit(template)
 }
 
-// maxPasswd bounds /etc/passwd, in bytes.
-const maxPasswd = 16 << 20
+// maxPasswdSize bounds /etc/passwd, in bytes.
+const maxPasswdSize = 16 << 20
 
 // hasUser reports whether /etc/passwd has a user, of "user" or "user:group": packages add theirs
 // there.
-func (h host) hasUser(owner string) bool {
-	text, err := safefs.ReadFile(string(h)+"/etc/passwd", maxPasswd)
+func (h hostRoot) hasUser(owner string) bool {
+	text, err := safefs.ReadFile(string(h)+"/etc/passwd", maxPasswdSize)
 	name, _, _ := strings.Cut(owner, ":")
 	return err == nil && strings.Contains("\n"+string(text), "\n"+name+":")
 }

@@ -16,7 +16,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-const shop = `add = """
+const shopProfile = `add = """
 in its server { }, then systemctl reload {unit}:
 ssl_certificate {folder}/{name}.crt;
 """
@@ -31,71 +31,71 @@ reload = ["/bin/true", "{folder}/{name}.crt"]
 probe  = "127.0.0.1:8443"
 `
 
-// withPrograms loads a certificate by a word on a host with data files of its own.
-func withPrograms(t *testing.T, files map[string]string, more string) (*Config, string, error) {
+// loadWithPrograms loads a certificate by a word on a host with data files of its own.
+func loadWithPrograms(t *testing.T, files map[string]string, extra string) (*Config, string, error) {
 	t.Helper()
-	dir := folder(t)
+	dir := newConfigDir(t)
 	must.OK(t, os.Mkdir(filepath.Join(dir, ProgramsFolder), 0o755))
 	for name, text := range files {
-		write(t, filepath.Join(dir, ProgramsFolder, name), text, 0o644)
+		writeFile(t, filepath.Join(dir, ProgramsFolder, name), text, 0o644)
 	}
 	path := filepath.Join(dir, "agent.toml")
-	write(t, path, strings.ReplaceAll(spire+more, "DIR", dir), 0o644)
+	writeFile(t, path, strings.ReplaceAll(baseConfig+extra, "DIR", dir), 0o644)
 	c, err := Load(path)
 	return c, dir, err
 }
 
-// TestOwnProgram: a host describes a program with the keys of [[certificate]], and its file
+// TestCustomProfileIsAppliedAndReplacesBuiltIn: a host describes a program with the keys of [[certificate]], and its file
 // replaces one that is built in.
-func TestOwnProgram(t *testing.T) {
-	c, _, err := withPrograms(t, map[string]string{"shop.toml": "\ufeff" + strings.ReplaceAll(shop, "\n", "\r\n"), "nginx.toml": "[service]\nunit = \"my-nginx\"\n"},
+func TestCustomProfileIsAppliedAndReplacesBuiltIn(t *testing.T) {
+	c, _, err := loadWithPrograms(t, map[string]string{"shop.toml": "\ufeff" + strings.ReplaceAll(shopProfile, "\n", "\r\n"), "nginx.toml": "[service]\nunit = \"my-nginx\"\n"},
 		"\n[[certificate]]\nname = \"shop\"\nprofile = \"shop\"\n\n[[certificate]]\nname = \"web\"\nprofile = \"nginx\"\n")
 	must.OK(t, err)
 	got := c.Certificates[2]
 	want := Service{Unit: "shop.service", Reload: []string{"/bin/true", "/etc/ssl/omen/shop/shop.crt"}, Probe: "127.0.0.1:8443", Action: Reload}
-	if d := cmp.Diff(Files{Folder: "/etc/ssl/omen/shop", Owner: "root:adm"}, got.Files) + cmp.Diff(want, got.Service); d != "" {
-		t.Error(d)
+	if diff := cmp.Diff(Files{Folder: "/etc/ssl/omen/shop", Owner: "root:adm"}, got.Files) + cmp.Diff(want, got.Service); diff != "" {
+		t.Error(diff)
 	}
 	if got.Key != "file" || got.Usage() != Server || !got.NamesFromRole() || got.PKIRole("web3") != "web3.shop" {
 		t.Errorf("%+v", got)
 	}
-	if advice := got.Advice(); !strings.HasPrefix(advice, "add in its server { }, then systemctl reload shop.service:\n") || !strings.HasSuffix(advice, ":\nssl_certificate /etc/ssl/omen/shop/shop.crt;") {
-		t.Error(advice)
+	if hint := got.Advice(); !strings.HasPrefix(hint, "add in its server { }, then systemctl reload shop.service:\n") || !strings.HasSuffix(hint, ":\nssl_certificate /etc/ssl/omen/shop/shop.crt;") {
+		t.Error(hint)
 	}
-	if web := c.Certificates[3]; web.Service.Unit != "my-nginx.service" || web.Service.Probe != "" || web.Files.Folder != "/etc/ssl/omen/web" {
-		t.Errorf("nginx is not replaced whole: %+v", web)
+	if webCert := c.Certificates[3]; webCert.Service.Unit != "my-nginx.service" || webCert.Service.Probe != "" || webCert.Files.Folder != "/etc/ssl/omen/web" {
+		t.Errorf("nginx is not replaced whole: %+v", webCert)
 	}
 }
 
-// TestLinesOfThisHost: versions and distributions can need other lines.
-func TestLinesOfThisHost(t *testing.T) {
+// TestLinesToAddDependOnExistingPaths: versions and distributions can need other lines.
+func TestLinesToAddDependOnExistingPaths(t *testing.T) {
 	const lines = "add = [\"{/nowhere}in a:\\nold\", \"{/etc}in b { }:\\nnew {name}\", \"in c:\\nlast\"]\n"
-	c, _, err := withPrograms(t, map[string]string{"shop.toml": lines}, "\n[[certificate]]\nname = \"shop\"\nprofile = \"shop\"\n")
+	c, _, err := loadWithPrograms(t, map[string]string{"shop.toml": lines}, "\n[[certificate]]\nname = \"shop\"\nprofile = \"shop\"\n")
 	must.OK(t, err)
 	if got, want := c.Certificates[2].Advice(), "add in b { }:\nnew shop"; got != want {
 		t.Errorf("%q, want %q", got, want)
 	}
 }
 
-// TestOwnKeysBesideProgram: how a program is told is said in agent.toml, or in its data file.
-func TestOwnKeysBesideProgram(t *testing.T) {
-	for beside, want := range map[string]Service{
+// TestServiceKeysOverrideCustomProfile: how a program is told is said in agent.toml, or in its data file.
+func TestServiceKeysOverrideCustomProfile(t *testing.T) {
+	for serviceKeys, want := range map[string]Service{
 		"action = \"restart\"":              {Unit: "shop.service", Action: Restart, Probe: "127.0.0.1:8443"},
 		"reload = [\"/bin/false\"]":         {Reload: []string{"/bin/false"}, Action: Reload, Probe: "127.0.0.1:8443"},
 		"unit = \"x\"\nprobe = \"[::1]:1\"": {Unit: "x.service", Reload: []string{"/bin/true", "/etc/ssl/omen/shop/shop.crt"}, Action: Reload, Probe: "[::1]:1"},
 	} {
-		c, _, err := withPrograms(t, map[string]string{"shop.toml": shop}, "\n[[certificate]]\nname = \"shop\"\nprofile = \"shop\"\n[certificate.service]\n"+beside+"\n")
+		c, _, err := loadWithPrograms(t, map[string]string{"shop.toml": shopProfile}, "\n[[certificate]]\nname = \"shop\"\nprofile = \"shop\"\n[certificate.service]\n"+serviceKeys+"\n")
 		must.OK(t, err)
-		if d := cmp.Diff(want, c.Certificates[2].Service); d != "" {
-			t.Errorf("%s: %s", beside, d)
+		if diff := cmp.Diff(want, c.Certificates[2].Service); diff != "" {
+			t.Errorf("%s: %s", serviceKeys, diff)
 		}
 	}
 }
 
-// TestProgramFaults: each fault is told with file, line and remedy.
-func TestProgramFaults(t *testing.T) {
+// TestProfileErrorsIncludeFileLineAndHint: each fault is told with file, line and remedy.
+func TestProfileErrorsIncludeFileLineAndHint(t *testing.T) {
 	const certificate = "\n[[certificate]]\nname = \"shop\"\nprofile = \"shop\"\n"
-	for name, row := range map[string]struct{ file, more, where, fault, hint string }{
+	for name, tc := range map[string]struct{ profile, extra, wantLocation, wantErr, wantHint string }{
 		"no such program":       {"", certificate, "/agent.toml:26", "this host does not know the program shop", "/programs/shop.toml, then run the command again"},
 		"no word":               {"", strings.ReplaceAll(certificate, "profile = \"shop", "profile = \"my_shop"), "/agent.toml:26", "this host does not know the program my_shop", "use another word"},
 		"misspelled":            {"", strings.ReplaceAll(certificate, "shop", "ngnix"), "/agent.toml:26", "this host does not know the program ngnix", "did you mean nginx?"},
@@ -109,31 +109,31 @@ func TestProgramFaults(t *testing.T) {
 		"a folder of ours":      {"[files]\nfolder = \"/run/omen-agent/x\"\n", certificate, "/programs/shop.toml:2", "reserved for omen-agent", "folder of the program"},
 		"no key of that kind":   {"key = \"usb\"\n", certificate, "/programs/shop.toml:1", `key = "usb"`, "sealed"},
 		"no path for the unit":  {"[service]\nunit = \"shop@{/nowhere/*}.service\"\n", certificate, "/programs/shop.toml:2", "none of these paths", "name the unit"},
-		"wrong beside the word": {shop, certificate + "[certificate.service]\naction = \"bounce\"\n", "/agent.toml:28", `action = "bounce"`, "restart"},
+		"wrong beside the word": {shopProfile, certificate + "[certificate.service]\naction = \"bounce\"\n", "/agent.toml:28", `action = "bounce"`, "restart"},
 		"OpenBao itself":        {"[service]\nprobe = \"spire.funlab.casa:8200\"\n", certificate, "/programs/shop.toml:2", "hosts log in to OpenBao", "another listener"},
 	} {
 		files := map[string]string{}
-		if row.file != "" {
-			files["shop.toml"] = row.file
+		if tc.profile != "" {
+			files["shop.toml"] = tc.profile
 		}
-		_, dir, err := withPrograms(t, files, row.more)
+		_, dir, err := loadWithPrograms(t, files, tc.extra)
 		var e *Error
-		if !errors.As(err, &e) || !strings.HasPrefix(e.Error(), dir+row.where+": ") || !strings.Contains(e.Error(), row.fault) || !strings.Contains(e.Hint, row.hint) {
-			t.Errorf("%s: %v, hint %q", name, err, remedyOf(e))
+		if !errors.As(err, &e) || !strings.HasPrefix(e.Error(), dir+tc.wantLocation+": ") || !strings.Contains(e.Error(), tc.wantErr) || !strings.Contains(e.Hint, tc.wantHint) {
+			t.Errorf("%s: %v, hint %q", name, err, hintOf(e))
 		}
 	}
 }
 
-func remedyOf(e *Error) string {
+func hintOf(e *Error) string {
 	if e == nil {
 		return ""
 	}
 	return e.Hint
 }
 
-// TestProgramsAreRoots: who may write a data file, or the folder, decides what root runs.
-func TestProgramsAreRoots(t *testing.T) {
-	_, dir, err := withPrograms(t, map[string]string{"shop.toml": shop}, "\n[[certificate]]\nname = \"shop\"\nprofile = \"shop\"\n")
+// TestProfileWritableByOthersIsRejected: who may write a data file, or the folder, decides what root runs.
+func TestProfileWritableByOthersIsRejected(t *testing.T) {
+	_, dir, err := loadWithPrograms(t, map[string]string{"shop.toml": shopProfile}, "\n[[certificate]]\nname = \"shop\"\nprofile = \"shop\"\n")
 	must.OK(t, err)
 	for _, path := range []string{filepath.Join(dir, ProgramsFolder, "shop.toml"), filepath.Join(dir, ProgramsFolder)} {
 		info, err := os.Stat(path)
@@ -148,20 +148,20 @@ func TestProgramsAreRoots(t *testing.T) {
 	}
 }
 
-// TestBuiltIn: every data file that is built in says what this version takes, and where its lines go.
-func TestBuiltIn(t *testing.T) {
-	for _, word := range program.Words() {
-		if program.Data(word) == nil {
+// TestBuiltInProfilesAreValid: every data file that is built in says what this version takes, and where its lines go.
+func TestBuiltInProfilesAreValid(t *testing.T) {
+	for _, name := range program.Words() {
+		if program.Data(name) == nil {
 			continue
 		}
-		c, err := Draft("/nowhere/agent.toml", fmt.Appendf(nil, "[[certificate]]\nname = %[1]q\nprofile = %[1]q\n", word))
+		c, err := Draft("/nowhere/agent.toml", fmt.Appendf(nil, "[[certificate]]\nname = %[1]q\nprofile = %[1]q\n", name))
 		if err != nil {
-			t.Errorf("%s: %v", word, err)
+			t.Errorf("%s: %v", name, err)
 			continue
 		}
-		advice := c.Certificates[0].LinesToAdd()
-		if where, lines, _ := strings.Cut(advice, "\n"); advice != "" && (!strings.HasSuffix(where, ":") || lines == "" || strings.Contains(advice, "{name}")) {
-			t.Errorf("%s: %s", word, advice)
+		hint := c.Certificates[0].LinesToAdd()
+		if instruction, lines, _ := strings.Cut(hint, "\n"); hint != "" && (!strings.HasSuffix(instruction, ":") || lines == "" || strings.Contains(hint, "{name}")) {
+			t.Errorf("%s: %s", name, hint)
 		}
 	}
 }

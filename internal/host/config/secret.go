@@ -11,7 +11,7 @@ import (
 )
 
 // SecretsFolder has a folder for each secret, with a file for each key.
-const SecretsFolder = runFolder + "/secrets"
+const SecretsFolder = runDir + "/secrets"
 
 // Secret is one secret of OpenBao's KV that is kept as files.
 type Secret struct {
@@ -34,9 +34,9 @@ func (s *Secret) Folder() string { return SecretsFolder + "/" + s.Name }
 // Mode returns KeyMode as a number.
 func (s *Secret) Mode() uint32 { return Files{KeyMode: s.KeyMode}.Mode() }
 
-func (s *Secret) fill() {
-	tidyUser(&s.Owner)
-	tidyUnit(&s.Service.Unit)
+func (s *Secret) applyDefaults() {
+	normalizeUser(&s.Owner)
+	normalizeUnit(&s.Service.Unit)
 	if setDefault(&s.KeyMode, "0600"); len(s.KeyMode) == 3 {
 		s.KeyMode = "0" + s.KeyMode
 	}
@@ -51,37 +51,37 @@ func (s *Secret) fill() {
 }
 
 // checkSecret checks a secret, by its index, and that it fits the rest of this host.
-func (c *Config) checkSecret(i int) *fault {
-	s, at := &c.Secrets[i], in("secret", i)
+func (c *Config) checkSecret(i int) *validationError {
+	s, errorAt := &c.Secrets[i], errorsIn("secret", i)
 	switch {
 	case i >= program.MaxSecrets:
-		return at("", "a host can have at most 32; a secret can have many keys", "too many secrets: %d", len(c.Secrets))
+		return errorAt("", "a host can have at most 32; a secret can have many keys", "too many secrets: %d", len(c.Secrets))
 	case !report.ValidName(s.Name):
-		return at("name", "use the last part of its path in OpenBao: up to 64 lower-case letters, digits, dots, hyphens and underscores", "name = %q", s.Name)
+		return errorAt("name", "use the last part of its path in OpenBao: up to 64 lower-case letters, digits, dots, hyphens and underscores", "name = %q", s.Name)
 	case slices.ContainsFunc(c.Secrets[:i], func(other Secret) bool { return other.Name == s.Name }):
-		return at("name", "remove one of the tables", "duplicate name %q", s.Name)
-	case slices.ContainsFunc(c.Certificates, func(one Certificate) bool { return one.Name == filepath.Base(SecretsFolder) }):
-		return at("", "give that certificate another name", "a certificate is named secrets, and has the folder %s", SecretsFolder)
+		return errorAt("name", "remove one of the tables", "duplicate name %q", s.Name)
+	case slices.ContainsFunc(c.Certificates, func(cert Certificate) bool { return cert.Name == filepath.Base(SecretsFolder) }):
+		return errorAt("", "give that certificate another name", "a certificate is named secrets, and has the folder %s", SecretsFolder)
 	case s.Owner != "" && checkUser(s.Owner) != nil:
-		return at("owner", "use \"user\" or \"user:group\"", "owner = %q: %w", s.Owner, checkUser(s.Owner))
+		return errorAt("owner", "use \"user\" or \"user:group\"", "owner = %q: %w", s.Owner, checkUser(s.Owner))
 	case !slices.Contains(keyModes, s.KeyMode):
-		return at("key_mode", "use \"0600\", or \"0640\" for a group; others must not have access", "key_mode = %q", s.KeyMode)
+		return errorAt("key_mode", "use \"0600\", or \"0640\" for a group; others must not have access", "key_mode = %q", s.KeyMode)
 	}
-	return s.Service.check(in("secret.service", i))
+	return s.Service.check(errorsIn("secret.service", i))
 }
 
-func (s SecretService) check(at table) *fault {
-	switch told := len(s.Reload) > 0; {
-	case s.Unit != "" && (!unitName.MatchString(s.Unit) || filepath.Ext(s.Unit) != ".service"):
-		return at("unit", "use the full name, ending in .service", "unit = %q", s.Unit)
+func (s SecretService) check(errorAt errorFunc) *validationError {
+	switch hasReloadCommand := len(s.Reload) > 0; {
+	case s.Unit != "" && (!unitNamePattern.MatchString(s.Unit) || filepath.Ext(s.Unit) != ".service"):
+		return errorAt("unit", "use the full name, ending in .service", "unit = %q", s.Unit)
 	case s.Action != Restart && s.Action != Reload && s.Action != NoAct:
-		return at("action", "use \"restart\", \"reload\" or \"none\"", "action = %q", s.Action)
-	case told && s.Action != Reload:
-		return at("action", "use action = \"reload\"", "reload does not work with action = %q", s.Action)
-	case s.Action != NoAct && s.Unit == "" && !told:
-		return at("action", "add unit, or remove the line", "action = %q requires unit", s.Action)
-	case told && !filepath.IsAbs(s.Reload[0]):
-		return at("reload", "use the full path of the program, then its arguments; it is not run by a shell", "reload = %q", s.Reload)
+		return errorAt("action", "use \"restart\", \"reload\" or \"none\"", "action = %q", s.Action)
+	case hasReloadCommand && s.Action != Reload:
+		return errorAt("action", "use action = \"reload\"", "reload does not work with action = %q", s.Action)
+	case s.Action != NoAct && s.Unit == "" && !hasReloadCommand:
+		return errorAt("action", "add unit, or remove the line", "action = %q requires unit", s.Action)
+	case hasReloadCommand && !filepath.IsAbs(s.Reload[0]):
+		return errorAt("reload", "use the full path of the program, then its arguments; it is not run by a shell", "reload = %q", s.Reload)
 	}
-	return Service{Reload: s.Reload}.checkPrograms(at)
+	return Service{Reload: s.Reload}.checkExecutables(errorAt)
 }

@@ -21,9 +21,9 @@ key_mode = "640"
 unit     = "restic"
 `
 
-func TestSecret(t *testing.T) {
-	head, _, _ := strings.Cut(spire, "[[certificate]]")
-	c, err := load(t, head+secretTable+"[[secret]]\nname = \"wifi\"\n[[secret]]\nname = \"k3s.token\"\nservice.reload = [\"/bin/true\"]\n")
+func TestSecretDefaults(t *testing.T) {
+	head, _, _ := strings.Cut(baseConfig, "[[certificate]]")
+	c, err := loadText(t, head+secretTable+"[[secret]]\nname = \"wifi\"\n[[secret]]\nname = \"k3s.token\"\nservice.reload = [\"/bin/true\"]\n")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -38,17 +38,17 @@ func TestSecret(t *testing.T) {
 }
 
 // Each row bends the table, or adds one, and expects the fault at its line.
-func TestSecretRefused(t *testing.T) {
+func TestInvalidSecretIsRejected(t *testing.T) {
 	const unit = `unit     = "restic"`
-	var many strings.Builder
+	var manySecrets strings.Builder
 	for i := range program.MaxSecrets {
-		fmt.Fprintf(&many, "\n[[secret]]\nname = \"s%d\"", i)
+		fmt.Fprintf(&manySecrets, "\n[[secret]]\nname = \"s%d\"", i)
 	}
-	first := strings.Count(spire, "\n") + 2 // the line of [[secret]]
-	for name, row := range map[string]struct {
-		old, new string
-		line     int
-		fault    string
+	headerLine := strings.Count(baseConfig, "\n") + 2 // the line of [[secret]]
+	for name, tc := range map[string]struct {
+		old, new   string
+		lineOffset int
+		wantErr    string
 	}{
 		"no name":            {`name     = "restic"`, "", 0, `name = ""`},
 		"name is a path":     {`"restic"`, `"../restic"`, 1, "name = "},
@@ -62,13 +62,13 @@ func TestSecretRefused(t *testing.T) {
 		"relative command":   {unit, `reload = ["true"]`, 5, "reload = "},
 		"a key of others":    {unit, `probe = "a:1"`, 5, "unknown key"},
 		"twice":              {unit, "[[secret]]\nname = \"restic\"", 6, "duplicate name"},
-		"too many":           {unit, many.String(), 4 + 2*program.MaxSecrets, "too many secrets: 33"},
+		"too many":           {unit, manySecrets.String(), 4 + 2*program.MaxSecrets, "too many secrets: 33"},
 		"its folder is taken": {unit, "[[certificate]]\nname = \"secrets\"\nprofile = \"general\"\nusage = \"client\"\ncommon_name = \"a.test\"\nfiles.folder = \"/etc/a\"",
 			0, "a certificate is named secrets"},
 	} {
-		_, err := load(t, spire+strings.Replace(secretTable, row.old, row.new, 1))
-		if e, is := errors.AsType[*Error](err); !is || !strings.Contains(e.Error(), row.fault) || e.Hint == "" || e.Line != first+row.line {
-			t.Errorf("%s: wanted line %d: %v", name, first+row.line, err)
+		_, err := loadText(t, baseConfig+strings.Replace(secretTable, tc.old, tc.new, 1))
+		if e, ok := errors.AsType[*Error](err); !ok || !strings.Contains(e.Error(), tc.wantErr) || e.Hint == "" || e.Line != headerLine+tc.lineOffset {
+			t.Errorf("%s: wanted line %d: %v", name, headerLine+tc.lineOffset, err)
 		}
 	}
 }

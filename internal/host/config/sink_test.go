@@ -11,15 +11,15 @@ import (
 	"testing"
 )
 
-const sink = `
+const sinkTable = `
 [[sink]]
 role  = "bao-agent"
 file  = "/run/omen-agent/bao-agent.token"
 owner = "openbao:openbao"
 `
 
-func TestSink(t *testing.T) {
-	c, err := load(t, spire+sink)
+func TestLoadAndCheckSink(t *testing.T) {
+	c, err := loadText(t, baseConfig+sinkTable)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -38,50 +38,50 @@ func TestSink(t *testing.T) {
 }
 
 // Each row bends the table, or adds one, and expects the fault at its line.
-func TestSinkRefused(t *testing.T) {
-	open := filepath.Join(t.TempDir(), "open")
-	if err := os.Mkdir(open, 0o755); err != nil {
+func TestInvalidSinkIsRejected(t *testing.T) {
+	worldWritable := filepath.Join(t.TempDir(), "open")
+	if err := os.Mkdir(worldWritable, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Chmod(open, 0o777); err != nil {
+	if err := os.Chmod(worldWritable, 0o777); err != nil {
 		t.Fatal(err)
 	}
-	first := strings.Count(spire, "\n") + 2 // the line of [[sink]]
-	for name, row := range map[string]struct {
+	headerLine := strings.Count(baseConfig, "\n") + 2 // the line of [[sink]]
+	for name, tc := range map[string]struct {
 		old, new string
-		line     int
-		fault    string
+		wantLine int
+		wantErr  string
 	}{
-		"role that signs": {`"bao-agent"`, `"keylime"`, first + 1, "sign this host's certificates"},
-		"no role":         {`role  = "bao-agent"`, "", first, `role = ""`},
-		"role is a path":  {`"bao-agent"`, `"../x"`, first + 1, "role = "},
-		"relative":        {`"/run/omen-agent/bao-agent.token"`, `"token"`, first + 2, "file = "},
-		"climbs":          {`/run/omen-agent/bao-agent.token`, `/run/omen-agent/../x`, first + 2, "file = "},
-		"in a set's way":  {`bao-agent.token`, `web`, first + 2, "for certificates"},
-		"in a set":        {`/run/omen-agent/`, `/run/omen-agent/web/`, first + 2, "reserved for omen-agent"},
-		"in the state":    {`/run/omen-agent/`, `/var/lib/omen-agent/`, first + 2, "reserved for omen-agent"},
-		"others' folder":  {`/run/omen-agent`, open, first + 2, "written by other users"},
-		"owner":           {`"openbao:openbao"`, `"a/b"`, first + 3, "owner = "},
-		"unknown key":     {`owner =`, `mode =`, first + 3, "unknown key"},
-		"twice":           {`"openbao:openbao"`, `"openbao"` + "\n[[sink]]\nrole = \"other\"\nfile = \"/run/omen-agent/bao-agent.token\"", first + 6, "duplicate file"},
-		"second is bad":   {`"openbao:openbao"`, `"openbao"` + "\n[[sink]]\nrole = \"keylime\"\nfile = \"/run/x/y\"", first + 5, "sign this host's"},
-		"too many":        {`owner =`, "owner = \"root\"\n" + strings.Repeat("[[sink]]\n", 8) + "owner =", first + 11, "too many sinks"},
+		"role that signs": {`"bao-agent"`, `"keylime"`, headerLine + 1, "sign this host's certificates"},
+		"no role":         {`role  = "bao-agent"`, "", headerLine, `role = ""`},
+		"role is a path":  {`"bao-agent"`, `"../x"`, headerLine + 1, "role = "},
+		"relative":        {`"/run/omen-agent/bao-agent.token"`, `"token"`, headerLine + 2, "file = "},
+		"climbs":          {`/run/omen-agent/bao-agent.token`, `/run/omen-agent/../x`, headerLine + 2, "file = "},
+		"in a set's way":  {`bao-agent.token`, `web`, headerLine + 2, "for certificates"},
+		"in a set":        {`/run/omen-agent/`, `/run/omen-agent/web/`, headerLine + 2, "reserved for omen-agent"},
+		"in the state":    {`/run/omen-agent/`, `/var/lib/omen-agent/`, headerLine + 2, "reserved for omen-agent"},
+		"others' folder":  {`/run/omen-agent`, worldWritable, headerLine + 2, "written by other users"},
+		"owner":           {`"openbao:openbao"`, `"a/b"`, headerLine + 3, "owner = "},
+		"unknown key":     {`owner =`, `mode =`, headerLine + 3, "unknown key"},
+		"twice":           {`"openbao:openbao"`, `"openbao"` + "\n[[sink]]\nrole = \"other\"\nfile = \"/run/omen-agent/bao-agent.token\"", headerLine + 6, "duplicate file"},
+		"second is bad":   {`"openbao:openbao"`, `"openbao"` + "\n[[sink]]\nrole = \"keylime\"\nfile = \"/run/x/y\"", headerLine + 5, "sign this host's"},
+		"too many":        {`owner =`, "owner = \"root\"\n" + strings.Repeat("[[sink]]\n", 8) + "owner =", headerLine + 11, "too many sinks"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bent := strings.Replace(sink, row.old, row.new, 1)
-			if bent == sink {
+			mutated := strings.Replace(sinkTable, tc.old, tc.new, 1)
+			if mutated == sinkTable {
 				t.Fatal("nothing bent")
 			}
-			_, err := load(t, spire+bent)
+			_, err := loadText(t, baseConfig+mutated)
 			var e *Error
-			if !errors.As(err, &e) || !strings.Contains(e.Error(), row.fault) || e.Hint == "" || e.Line != row.line {
-				t.Errorf("wanted line %d: %v", row.line, err)
+			if !errors.As(err, &e) || !strings.Contains(e.Error(), tc.wantErr) || e.Hint == "" || e.Line != tc.wantLine {
+				t.Errorf("wanted line %d: %v", tc.wantLine, err)
 			}
 		})
 	}
 }
 
-const workload = `
+const workloadTables = `
 [[certificate]]
 name        = "web"
 profile     = "general"
@@ -95,8 +95,8 @@ certificate = "web"
 users       = ["www-data", 998]
 `
 
-func TestWorkloadAPI(t *testing.T) {
-	c, err := load(t, spire+workload)
+func TestWorkloadAPIDefaults(t *testing.T) {
+	c, err := loadText(t, baseConfig+workloadTables)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -106,13 +106,13 @@ func TestWorkloadAPI(t *testing.T) {
 	if uid, ok := c.WorkloadAPI.Users[1].Number(); !ok || uid != 998 {
 		t.Errorf("%d, %t", uid, ok)
 	}
-	if c, err = load(t, spire); err != nil || c.WorkloadAPI.On() || c.WorkloadAPI.Socket != "" {
+	if c, err = loadText(t, baseConfig); err != nil || c.WorkloadAPI.On() || c.WorkloadAPI.Socket != "" {
 		t.Errorf("on by default: %+v, %v", c, err)
 	}
 }
 
-func TestWorkloadAPIRefused(t *testing.T) {
-	for name, row := range map[string]struct{ old, new, fault string }{
+func TestInvalidWorkloadAPIIsRejected(t *testing.T) {
+	for name, tc := range map[string]struct{ old, new, wantErr string }{
 		"nobody":          {`["www-data", 998]`, `[]`, "users is missing"},
 		"the last number": {`998`, `4294967295`, "invalid users entry "},
 		"below zero":      {`998`, `-1`, "invalid users entry "},
@@ -129,13 +129,13 @@ func TestWorkloadAPIRefused(t *testing.T) {
 		"file of a sink":  {`users `, "socket = \"/run/omen-agent/t.x\"\nusers = [1]\n[[sink]]\nrole = \"r\"\nfile = \"/run/omen-agent/t.x\"\nowner = \"x\"\n#", "file of a sink"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bent := strings.Replace(workload, row.old, row.new, 1)
-			if bent == workload {
+			mutated := strings.Replace(workloadTables, tc.old, tc.new, 1)
+			if mutated == workloadTables {
 				t.Fatal("nothing bent")
 			}
-			_, err := load(t, spire+bent)
+			_, err := loadText(t, baseConfig+mutated)
 			var e *Error
-			if !errors.As(err, &e) || !strings.Contains(e.Error(), row.fault) || e.Hint == "" || e.Line == 0 {
+			if !errors.As(err, &e) || !strings.Contains(e.Error(), tc.wantErr) || e.Hint == "" || e.Line == 0 {
 				t.Errorf("%v", err)
 			}
 		})

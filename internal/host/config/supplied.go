@@ -4,19 +4,19 @@ package config
 
 import "slices"
 
-// supplied records which settings of a certificate came from its profile and not from agent.toml.
-type supplied struct {
+// profileOrigin records which settings of a certificate came from its profile and not from agent.toml.
+type profileOrigin struct {
 	key, unit, action, reload bool
 }
 
-// suppliedTo compares a certificate as agent.toml has it with the same certificate after its profile
+// diffProfileOrigin compares a certificate as agent.toml has it with the same certificate after its profile
 // was applied.
-func suppliedTo(own, complete *Certificate) supplied {
-	return supplied{
-		key:    own.Key != complete.Key,
-		unit:   own.Service.Unit != complete.Service.Unit,
-		action: own.Service.Action != complete.Service.Action,
-		reload: !slices.Equal(own.Service.Reload, complete.Service.Reload),
+func diffProfileOrigin(explicit, merged *Certificate) profileOrigin {
+	return profileOrigin{
+		key:    explicit.Key != merged.Key,
+		unit:   explicit.Service.Unit != merged.Service.Unit,
+		action: explicit.Service.Action != merged.Service.Action,
+		reload: !slices.Equal(explicit.Service.Reload, merged.Service.Reload),
 	}
 }
 
@@ -26,9 +26,9 @@ func (c *Certificate) ReloadsByProfile() bool {
 		return false
 	}
 	if len(c.Service.Reload) > 0 {
-		return c.program.supplied.reload
+		return c.program.fromProfile.reload
 	}
-	return c.program.supplied.action && c.Service.Unit != ""
+	return c.program.fromProfile.action && c.Service.Unit != ""
 }
 
 // UnitsMoved reports whether a profile now resolves to a different unit than when the configuration
@@ -36,10 +36,10 @@ func (c *Certificate) ReloadsByProfile() bool {
 func (c *Config) UnitsMoved() bool {
 	for i := range c.Certificates {
 		cert := &c.Certificates[i]
-		if cert.program == nil || !cert.program.supplied.unit {
+		if cert.program == nil || !cert.program.fromProfile.unit {
 			continue
 		}
-		if cert.filler().Replace(cert.program.on("").Service.Unit) != cert.Service.Unit {
+		if cert.placeholders().Replace(cert.program.resolve("").Service.Unit) != cert.Service.Unit {
 			return true
 		}
 	}
@@ -62,14 +62,14 @@ func (c *Config) ForFingerprint() *Config {
 
 // useReleasedSettings undoes later changes to a built-in profile. The result is hashed, never run.
 func (c *Certificate) useReleasedSettings() {
-	switch from := c.program.supplied; {
-	case c.word == "redis" && from.reload:
+	switch fromProfile := c.program.fromProfile; {
+	case c.programName == "redis" && fromProfile.reload:
 		const script = `sed -n 's/^requirepass //p' /etc/redis/redis.conf | redis-cli --askpass -e config set tls-cert-file "$0" tls-key-file "$1"`
 		base := c.Files.Folder + "/" + c.Name
 		c.Service.Reload = []string{"/bin/sh", "-c", script, base + ".crt", base + ".key"}
-	case c.word == "mariadb" && from.reload:
+	case c.programName == "mariadb" && fromProfile.reload:
 		c.Service.Reload = []string{"/usr/bin/mariadb-admin", "flush-ssl"}
-	case c.word == "slapd" && from.key:
+	case c.programName == "slapd" && fromProfile.key:
 		c.Key = "sealed"
 	}
 }

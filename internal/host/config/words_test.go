@@ -14,26 +14,26 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// brief is all that a program by a word needs.
-const brief = "\n[[certificate]]\nname = \"NAME\"\nprofile = \"NAME\"\ncommon_name = \"web.example\"\n"
+// minimalTable is all that a program by a word needs.
+const minimalTable = "\n[[certificate]]\nname = \"NAME\"\nprofile = \"NAME\"\ncommon_name = \"web.example\"\n"
 
-// by loads a certificate by a word, with more lines below it.
-func by(t *testing.T, word, more string) *Certificate {
+// loadProfile loads a certificate by a word, with more lines below it.
+func loadProfile(t *testing.T, profile, extra string) *Certificate {
 	t.Helper()
-	c, err := load(t, spire+strings.ReplaceAll(brief, "NAME", word)+more)
+	c, err := loadText(t, baseConfig+strings.ReplaceAll(minimalTable, "NAME", profile)+extra)
 	if err != nil {
-		t.Fatalf("%s: %v", word, err)
+		t.Fatalf("%s: %v", profile, err)
 	}
 	return &c.Certificates[2]
 }
 
-// TestWords: a word is what profile general would be told, and whoever reads a
+// TestBuiltInProfileExpandsToGeneral: a word is what profile general would be told, and whoever reads a
 // configuration sees nothing else.
-func TestWords(t *testing.T) {
-	for word, want := range map[string]struct {
-		files   Files
-		service Service
-		advice  string
+func TestBuiltInProfileExpandsToGeneral(t *testing.T) {
+	for profile, want := range map[string]struct {
+		files      Files
+		service    Service
+		linesToAdd string
 	}{
 		"nginx": {
 			Files{Folder: "/etc/nginx/omen", Combined: "nginx.pem"}, Service{Unit: "nginx.service", Probe: "127.0.0.1:443", Action: Reload},
@@ -52,18 +52,18 @@ func TestWords(t *testing.T) {
 			"ssl_cert_file = '/etc/ssl/postgresql/postgresql.crt'\nssl_key_file  = '/etc/ssl/postgresql/postgresql.key'",
 		},
 	} {
-		c := by(t, word, "")
-		if word == "postgresql" { // which one depends on the clusters of this machine
+		c := loadProfile(t, profile, "")
+		if profile == "postgresql" { // which one depends on the clusters of this machine
 			c.Service.Unit, _, _ = strings.Cut(strings.TrimSuffix(c.Service.Unit, ".service"), "@")
 		}
 		if diff := cmp.Diff(want.files, c.Files) + cmp.Diff(want.service, c.Service); diff != "" {
-			t.Errorf("%s: %s", word, diff)
+			t.Errorf("%s: %s", profile, diff)
 		}
-		if c.Profile != General || c.ProfileName() != word || c.Usage() != Server || c.Key != "sealed" {
-			t.Errorf("%s: %+v", word, c)
+		if c.Profile != General || c.ProfileName() != profile || c.Usage() != Server || c.Key != "sealed" {
+			t.Errorf("%s: %+v", profile, c)
 		}
-		if !strings.HasSuffix(c.Advice(), ":\n"+want.advice) {
-			t.Errorf("%s: %s", word, c.Advice())
+		if !strings.HasSuffix(c.Advice(), ":\n"+want.linesToAdd) {
+			t.Errorf("%s: %s", profile, c.Advice())
 		}
 	}
 	if general := (&Certificate{Profile: General}); general.Advice() != "" || general.ProfileName() != General {
@@ -71,9 +71,9 @@ func TestWords(t *testing.T) {
 	}
 }
 
-// TestRootsOwnKeysWin: what stands beside a word counts, and the lines to add go by it.
-func TestRootsOwnKeysWin(t *testing.T) {
-	c := by(t, "nginx", `usage = "both"
+// TestExplicitKeysOverrideBuiltInProfile: what stands beside a word counts, and the lines to add go by it.
+func TestExplicitKeysOverrideBuiltInProfile(t *testing.T) {
+	c := loadProfile(t, "nginx", `usage = "both"
 [certificate.files]
 folder = "/srv/web/omen"
 combined = "both.pem"
@@ -95,57 +95,57 @@ probe = "10.0.0.3:8443"
 		"reload = [\"/bin/true\"]": Reload, "signal = \"HUP\"\npid_file = \"/run/nginx.pid\"\nprogram = \"nginx\"": Reload,
 		"start = [\"/bin/true\"]\npid_file = \"/run/nginx.pid\"\nprogram = \"nginx\"": Reload,
 	} {
-		if s := by(t, "nginx", "[certificate.service]\n"+text+"\n").Service; s.Unit != "" || s.Action != action {
+		if s := loadProfile(t, "nginx", "[certificate.service]\n"+text+"\n").Service; s.Unit != "" || s.Action != action {
 			t.Errorf("%s: %+v", text, s)
 		}
 	}
-	if s := by(t, "nginx", "usage = \"client\"\n").Service; s.Probe != "" {
+	if s := loadProfile(t, "nginx", "usage = \"client\"\n").Service; s.Probe != "" {
 		t.Errorf("a client is asked at %s", s.Probe)
 	}
 }
 
-// TestHomes: a word means what the host's distribution has, and names that others choose lead
+// TestProfileAdaptsToDistribution: a word means what the host's distribution has, and names that others choose lead
 // to no other unit.
-func TestHomes(t *testing.T) {
-	type home struct{ folder, unit, key string }
+func TestProfileAdaptsToDistribution(t *testing.T) {
+	type resolved struct{ folder, unit, key string }
 	const ssl, units = "/etc/ssl/postgresql", "/usr/lib/systemd/system/"
-	for name, row := range map[string]struct {
-		word string
-		has  []string
-		want home
+	for name, tc := range map[string]struct {
+		profile  string
+		existing []string
+		want     resolved
 	}{
-		"apache on Fedora":             {"apache", []string{"/etc/httpd"}, home{"/etc/httpd/omen", "httpd.service", ""}},
-		"apache":                       {"apache", []string{"/etc/apache2"}, home{"/etc/apache2/omen", "apache2.service", ""}},
-		"haproxy":                      {"haproxy", nil, home{"/etc/haproxy/omen", "haproxy.service", "sealed"}},
-		"haproxy on openSUSE":          {"haproxy", []string{"/etc/apparmor.d/usr.sbin.haproxy"}, home{"/etc/ssl/haproxy", "haproxy.service", "auto"}},
-		"haproxy, served by us before": {"haproxy", []string{"/etc/apparmor.d/usr.sbin.haproxy", "/etc/haproxy/omen"}, home{"/etc/haproxy/omen", "haproxy.service", "sealed"}},
-		"nothing":                      {"postgresql", nil, home{ssl, "postgresql.service", ""}},
-		"Debian's only cluster":        {"postgresql", []string{"/etc/postgresql/15/main", units + "postgresql.service"}, home{ssl, "postgresql@15-main.service", ""}},
-		"a cluster's odd name":         {"postgresql", []string{"/etc/postgresql/15/ma in"}, home{ssl, "postgresql.service", ""}},
-		"two clusters":                 {"postgresql", []string{"/etc/postgresql/15/main", "/etc/postgresql/17/main"}, home{ssl, "postgresql.service", ""}},
-		"PostgreSQL's own packages":    {"postgresql", []string{units + "postgresql-17.service"}, home{ssl, "postgresql-17.service", ""}},
-		"Fedora's beside them":         {"postgresql", []string{units + "postgresql-17.service", units + "postgresql.service"}, home{ssl, "postgresql.service", ""}},
-		"an alias of root's":           {"postgresql", []string{units + "postgresql-17.service", "/etc/systemd/system/postgresql.service"}, home{ssl, "postgresql.service", ""}},
+		"apache on Fedora":             {"apache", []string{"/etc/httpd"}, resolved{"/etc/httpd/omen", "httpd.service", ""}},
+		"apache":                       {"apache", []string{"/etc/apache2"}, resolved{"/etc/apache2/omen", "apache2.service", ""}},
+		"haproxy":                      {"haproxy", nil, resolved{"/etc/haproxy/omen", "haproxy.service", "sealed"}},
+		"haproxy on openSUSE":          {"haproxy", []string{"/etc/apparmor.d/usr.sbin.haproxy"}, resolved{"/etc/ssl/haproxy", "haproxy.service", "auto"}},
+		"haproxy, served by us before": {"haproxy", []string{"/etc/apparmor.d/usr.sbin.haproxy", "/etc/haproxy/omen"}, resolved{"/etc/haproxy/omen", "haproxy.service", "sealed"}},
+		"nothing":                      {"postgresql", nil, resolved{ssl, "postgresql.service", ""}},
+		"Debian's only cluster":        {"postgresql", []string{"/etc/postgresql/15/main", units + "postgresql.service"}, resolved{ssl, "postgresql@15-main.service", ""}},
+		"a cluster's odd name":         {"postgresql", []string{"/etc/postgresql/15/ma in"}, resolved{ssl, "postgresql.service", ""}},
+		"two clusters":                 {"postgresql", []string{"/etc/postgresql/15/main", "/etc/postgresql/17/main"}, resolved{ssl, "postgresql.service", ""}},
+		"PostgreSQL's own packages":    {"postgresql", []string{units + "postgresql-17.service"}, resolved{ssl, "postgresql-17.service", ""}},
+		"Fedora's beside them":         {"postgresql", []string{units + "postgresql-17.service", units + "postgresql.service"}, resolved{ssl, "postgresql.service", ""}},
+		"an alias of root's":           {"postgresql", []string{units + "postgresql-17.service", "/etc/systemd/system/postgresql.service"}, resolved{ssl, "postgresql.service", ""}},
 	} {
 		root := t.TempDir()
-		for _, path := range row.has {
+		for _, path := range tc.existing {
 			must.OK(t, os.MkdirAll(root+path, 0o755))
 		}
-		p, err := FindProgram("/nowhere/agent.toml", row.word)
+		p, err := FindProgram("/nowhere/agent.toml", tc.profile)
 		must.OK(t, err)
-		c := p.on(root)
-		if got := (home{c.Files.Folder, c.Service.Unit, c.Key}); got != row.want {
+		c := p.resolve(root)
+		if got := (resolved{c.Files.Folder, c.Service.Unit, c.Key}); got != tc.want {
 			t.Errorf("%s: %+v", name, got)
 		}
 	}
 }
 
-// TestNamesFromTheRole: who leaves names out, leaves them all to one role of this very
+// TestOmittedNamesComeFromPKIRole: who leaves names out, leaves them all to one role of this very
 // certificate.
-func TestNamesFromTheRole(t *testing.T) {
-	const named = "common_name = \"web.example\"\n"
-	unnamed := strings.ReplaceAll(strings.Replace(brief, named, "", 1), "NAME", "nginx")
-	c, err := load(t, strings.Replace(spire, `common_name = "tenant.keylime.funlab.casa"`, "", 1)+unnamed)
+func TestOmittedNamesComeFromPKIRole(t *testing.T) {
+	const commonNameLine = "common_name = \"web.example\"\n"
+	tableWithoutNames := strings.ReplaceAll(strings.Replace(minimalTable, commonNameLine, "", 1), "NAME", "nginx")
+	c, err := loadText(t, strings.Replace(baseConfig, `common_name = "tenant.keylime.funlab.casa"`, "", 1)+tableWithoutNames)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -154,27 +154,27 @@ func TestNamesFromTheRole(t *testing.T) {
 			t.Errorf("%s: %s, want %s", c.Certificates[i].Name, got, role)
 		}
 	}
-	full := c.Certificates[2].Named("a.example", []string{"b.example"}, nil)
-	if full.PKIRole("web3") != "web3.nginx" || full.CommonName != "a.example" || c.Certificates[2].CommonName != "" {
-		t.Errorf("with its names: %+v", full)
+	withNames := c.Certificates[2].Named("a.example", []string{"b.example"}, nil)
+	if withNames.PKIRole("web3") != "web3.nginx" || withNames.CommonName != "a.example" || c.Certificates[2].CommonName != "" {
+		t.Errorf("with its names: %+v", withNames)
 	}
-	full.CommonName, full.DNS = "", nil
-	if !reflect.DeepEqual(*full, c.Certificates[2]) {
-		t.Errorf("a role has changed more than names: %+v", full)
+	withNames.CommonName, withNames.DNS = "", nil
+	if !reflect.DeepEqual(*withNames, c.Certificates[2]) {
+		t.Errorf("a role has changed more than names: %+v", withNames)
 	}
-	if c, err := load(t, spire+unnamed+"usage = \"both\"\nrole = \"web3.both\"\n"); err != nil || !c.Certificates[2].NamesFromRole() {
+	if c, err := loadText(t, baseConfig+tableWithoutNames+"usage = \"both\"\nrole = \"web3.both\"\n"); err != nil || !c.Certificates[2].NamesFromRole() {
 		t.Errorf("a role of root's own: %v", err)
 	}
-	for text, key := range map[string]string{
-		spire + unnamed + "dns = [\"localhost\"]\n":                                  "remove dns, ip and usage too",
-		spire + unnamed + "usage = \"client\"\n":                                     "remove dns, ip and usage too",
-		spire + strings.Replace(web, `common_name = "web.example"`, "", 1):           "without wildcard",
-		spire + strings.Replace(unnamed, "profile", "ip = \"10.0.0.3\"\nprofile", 1): "remove dns, ip and usage too",
+	for text, wantHint := range map[string]string{
+		baseConfig + tableWithoutNames + "dns = [\"localhost\"]\n":                                  "remove dns, ip and usage too",
+		baseConfig + tableWithoutNames + "usage = \"client\"\n":                                     "remove dns, ip and usage too",
+		baseConfig + strings.Replace(webTable, `common_name = "web.example"`, "", 1):                "without wildcard",
+		baseConfig + strings.Replace(tableWithoutNames, "profile", "ip = \"10.0.0.3\"\nprofile", 1): "remove dns, ip and usage too",
 	} {
-		_, err := load(t, text)
-		var fault *Error
-		if !errors.As(err, &fault) || !strings.Contains(fault.Hint, key) || !strings.Contains(fault.Error(), "common_name") {
-			t.Errorf("%v, want one about %s in\n%s", err, key, text)
+		_, err := loadText(t, text)
+		var configErr *Error
+		if !errors.As(err, &configErr) || !strings.Contains(configErr.Hint, wantHint) || !strings.Contains(configErr.Error(), "common_name") {
+			t.Errorf("%v, want one about %s in\n%s", err, wantHint, text)
 		}
 	}
 }

@@ -25,101 +25,101 @@ import (
 // How long to wait between logins: it begins with seconds and comes to a minute at most,
 // but for what a server asks for.
 const (
-	firstPause = 2 * time.Second
-	mostPause  = time.Minute
-	mostAsked  = time.Hour
+	initialRetryDelay = 2 * time.Second
+	maxRetryDelay     = time.Minute
+	maxRetryAfter     = time.Hour
 )
 
-// admitted proves this host to OpenBao until it is let in. Nothing is kept of it, on the
+// obtainAdmission proves this host to OpenBao until it is let in. Nothing is kept of it, on the
 // disk or in the TPM, and its tokens end by themselves.
 //
 // If the TPM has no EK certificate, the host tries again with the bare key. OpenBao accepts that
 // only if an operator has allowed it for this TPM ID.
-func (j *Join) admitted(ctx context.Context, p *plan) error {
+func (j *Join) obtainAdmission(ctx context.Context, p *plan) error {
 	err := j.awaitAdmission(ctx, p.document, p.tpm)
 	j.noEKCert = agent.LacksEKCertificate(ctx, &p.tpm, err)
 	if j.noEKCert {
 		err = j.awaitAdmission(ctx, p.document, *agent.Uncertified(p.tpm))
 	}
-	step, ok := errors.AsType[*agent.StepError](err)
+	stepErr, ok := errors.AsType[*agent.StepError](err)
 	switch {
 	case !ok || serverError(err).Rule != attest.RuleEKCertificate:
 		return err
 	case j.noEKCert || p.tpm.EKCertificate == config.NoCertificate:
-		return fmt.Errorf("%w: this TPM has no EK certificate; fleet.toml can admit it with tpm = %q", err, attest.UncertifiedPrefix+string(step.TPMID))
+		return fmt.Errorf("%w: this TPM has no EK certificate; fleet.toml can admit it with tpm = %q", err, attest.UncertifiedPrefix+string(stepErr.TPMID))
 	}
 	return fmt.Errorf("%w%s", err, agent.IssuerNote(ctx, &p.tpm))
 }
 
 // awaitAdmission logs in with these TPM settings, and waits for an approval if one is needed.
 func (j *Join) awaitAdmission(ctx context.Context, document *joindoc.Document, tpm config.TPM) error {
-	a, err := j.candidate(document, tpm)
+	a, err := j.newLoginAgent(document, tpm)
 	if err != nil {
 		return err
 	}
-	told := false
-	return j.patiently(ctx, "not approved yet; trying again", func() error {
+	codeShown := false
+	return j.retry(ctx, "not approved yet; trying again", func() error {
 		_, id, err := a.TryLogin(ctx)
 		if serverError(err).Kind == bao.KindUnknownCA {
 			return fmt.Errorf("%w: %w", ErrOutdated, err)
 		}
-		if server := serverError(err); server.Kind != bao.KindRefused || server.Rule != attest.RulePending {
+		if serverErr := serverError(err); serverErr.Kind != bao.KindRefused || serverErr.Rule != attest.RulePending {
 			return err
 		}
 		err = ErrWaiting
-		if !told {
+		if !codeShown {
 			showErr := j.Waiting(id.Code(), j.Wait)
 			err = errors.Join(err, showErr)
 		}
-		told = true
+		codeShown = true
 		return err
 	})
 }
 
-// patiently does something again while that may help. A join that does not wait for an operator
+// retry does something again while that may help. A join that does not wait for an operator
 // still gives the network as long as a renewal does.
-func (j *Join) patiently(ctx context.Context, what string, do func() error) error {
-	pace := &backoff.ExponentialBackOff{InitialInterval: firstPause, MaxInterval: mostPause * 2 / 3, Multiplier: 1.5, RandomizationFactor: 0.5}
-	pace.Reset()
-	for began := time.Now(); ; {
-		err := do()
-		waits := errors.Is(err, ErrWaiting)
-		if err == nil || ctx.Err() != nil || !waits && !passes(err) {
+func (j *Join) retry(ctx context.Context, logMessage string, attempt func() error) error {
+	delays := &backoff.ExponentialBackOff{InitialInterval: initialRetryDelay, MaxInterval: maxRetryDelay * 2 / 3, Multiplier: 1.5, RandomizationFactor: 0.5}
+	delays.Reset()
+	for start := time.Now(); ; {
+		err := attempt()
+		isPending := errors.Is(err, ErrWaiting)
+		if err == nil || ctx.Err() != nil || !isPending && !isRetryable(err) {
 			return err
 		}
-		pause := max(pace.NextBackOff(), min(serverError(err).RetryAfter, mostAsked))
-		if !j.Wait && (waits || time.Since(began)+pause > dial.Away) {
+		delay := max(delays.NextBackOff(), min(serverError(err).RetryAfter, maxRetryAfter))
+		if !j.Wait && (isPending || time.Since(start)+delay > dial.Away) {
 			return err
 		}
-		if !waits {
-			j.Log.Warn(what, "error", err, "next", pause.Round(time.Second))
+		if !isPending {
+			j.Log.Warn(logMessage, "error", err, "next", delay.Round(time.Second))
 		}
 		select {
 		case <-ctx.Done():
 			return err
-		case <-time.After(pause):
+		case <-time.After(delay):
 		}
 	}
 }
 
-// candidate is an agent that only logs in. The CAs are in a file for as long as it takes to
+// newLoginAgent is an agent that only logs in. The CAs are in a file for as long as it takes to
 // read them.
-func (j *Join) candidate(d *joindoc.Document, tpm config.TPM) (*agent.Agent, error) {
+func (j *Join) newLoginAgent(document *joindoc.Document, tpm config.TPM) (*agent.Agent, error) {
 	file, err := os.CreateTemp("", "omen-agent-join-")
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = os.Remove(file.Name()) }()
-	_, err = file.WriteString(d.ServerCA)
+	_, err = file.WriteString(document.ServerCA)
 	if err := errors.Join(err, file.Close()); err != nil {
 		return nil, err
 	}
 	c := &config.Config{TPM: tpm, OpenBao: config.OpenBao{
-		Addresses: joindoc.Distinct(d.Addresses), CAFile: file.Name(), AuthPath: d.AuthPath, Role: d.Role, Namespace: d.Namespace, TLSServerName: d.TLSServerName,
+		Addresses: joindoc.Distinct(document.Addresses), CAFile: file.Name(), AuthPath: document.AuthPath, Role: document.Role, Namespace: document.Namespace, TLSServerName: document.TLSServerName,
 		WantedName: wantedName(),
 	}}
-	a, faults := agent.Examine(c, "", j.Log)
-	return a, errors.Join(faults...)
+	a, errs := agent.Examine(c, "", j.Log)
+	return a, errors.Join(errs...)
 }
 
 // wantedName is what this machine calls itself, for the operator; "" where no host can
@@ -133,19 +133,19 @@ func wantedName() string {
 	return name
 }
 
-// passes reports that the same may succeed later.
-func passes(err error) bool {
-	var server *bao.Error
-	if errors.As(err, &server) {
-		return !server.Final()
+// isRetryable reports that the same may succeed later.
+func isRetryable(err error) bool {
+	var serverErr *bao.Error
+	if errors.As(err, &serverErr) {
+		return !serverErr.Final()
 	}
 	return errors.Is(err, host.ErrBusy) || errors.Is(err, install.ErrBusy)
 }
 
 // serverError returns the error of the server within err, or an empty one.
 func serverError(err error) *bao.Error {
-	if server, ok := errors.AsType[*bao.Error](err); ok {
-		return server
+	if serverErr, ok := errors.AsType[*bao.Error](err); ok {
+		return serverErr
 	}
 	return new(bao.Error)
 }

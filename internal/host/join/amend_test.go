@@ -14,29 +14,29 @@ import (
 	"funlab.casa/omen/internal/shared/program"
 )
 
-func someTables(t testing.TB, words ...string) []table {
+func testEdits(t testing.TB, programs ...string) []tableEdit {
 	t.Helper()
 	d := &joindoc.Document{
 		Addresses: []string{"https://bao.example.test:8200", "https://BAO.example.test:8200"}, AuthPath: "auth/tpm", Role: "omen", Namespace: "a\"b\n[tpm]",
 		PKI: joindoc.Mount{Path: "pki_int"}, KeylimeClients: &joindoc.Mount{Path: "pki_keylime_clients"},
 	}
-	made, err := tablesOf(d, words, "/etc/omen-agent/joined")
+	edits, err := documentEdits(d, programs, "/etc/omen-agent/joined")
 	if err != nil {
 		t.Fatal(err)
 	}
-	return made
+	return edits
 }
 
-func TestAmend(t *testing.T) {
-	ours := someTables(t, "nginx")
-	ours[0].keys[3].value = ""
+func TestApplyEditsPreservesOtherText(t *testing.T) {
+	edits := testEdits(t, "nginx")
+	edits[0].keys[3].value = ""
 	const openbao = `[openbao]
 addresses = ["https://bao.example.test:8200"]
 ca_file = "/etc/omen-agent/joined/openbao-ca.pem"
 auth_path = "auth/tpm"
 role = "omen"
 `
-	const rest = `
+	const otherTables = `
 [pki]
 path = "pki_int"
 anchor = "/etc/omen-agent/joined/root.pem"
@@ -45,11 +45,11 @@ anchor = "/etc/omen-agent/joined/root.pem"
 name = "nginx"
 profile = "nginx"
 `
-	for name, row := range map[string]struct{ before, after string }{
-		"no file":             {"", openbao + rest},
-		"how the machine is":  {"# of rack 7\n[tpm]\nek = \"p256\" # the other one is slow", "# of rack 7\n[tpm]\nek = \"p256\" # the other one is slow\n\n" + openbao + rest},
-		"what join has said":  {openbao + rest, openbao + rest},
-		"said in other words": {"[openbao] # ours\nrole='omen'\n\"auth_path\" = \"auth/tpm\"\n  ca_file = \"/etc/omen-agent/joined/openbao-ca.pem\"\naddresses = [\n \"https://bao.example.test:8200\",\n]\nwanted_name=\"x\"\n" + rest, ""},
+	for name, tc := range map[string]struct{ before, after string }{
+		"no file":             {"", openbao + otherTables},
+		"how the machine is":  {"# of rack 7\n[tpm]\nek = \"p256\" # the other one is slow", "# of rack 7\n[tpm]\nek = \"p256\" # the other one is slow\n\n" + openbao + otherTables},
+		"what join has said":  {openbao + otherTables, openbao + otherTables},
+		"said in other words": {"[openbao] # ours\nrole='omen'\n\"auth_path\" = \"auth/tpm\"\n  ca_file = \"/etc/omen-agent/joined/openbao-ca.pem\"\naddresses = [\n \"https://bao.example.test:8200\",\n]\nwanted_name=\"x\"\n" + otherTables, ""},
 		"another server": {
 			"[openbao]\naddresses = [\n  \"https://old.example.test\",\n]\nnamespace = \"old\"\nrole = \"omen\" # stays\n\n[[certificate]]\nname = \"web\"\nprofile = \"nginx\"\n[certificate.service]\nunit = \"x.service\"\n",
 			"[openbao]\naddresses = [\"https://bao.example.test:8200\"]\nrole = \"omen\" # stays\nca_file = \"/etc/omen-agent/joined/openbao-ca.pem\"\nauth_path = \"auth/tpm\"\n\n[[certificate]]\nname = \"web\"\nprofile = \"nginx\"\n[certificate.service]\nunit = \"x.service\"\n\n[pki]\npath = \"pki_int\"\nanchor = \"/etc/omen-agent/joined/root.pem\"\n",
@@ -59,18 +59,18 @@ profile = "nginx"
 			"[[certificate]]\nprofile = \"nginx\"\nname = \"nginx\"\n[certificate.service]\nunit = \"x.service\"\n\n" + openbao + "\n[pki]\npath = \"pki_int\"\nanchor = \"/etc/omen-agent/joined/root.pem\"\n",
 		},
 	} {
-		got := amend(row.before, ours...)
-		if row.after == "" {
-			row.after = row.before
+		got := applyEdits(tc.before, edits...)
+		if tc.after == "" {
+			tc.after = tc.before
 		}
-		if got != row.after {
-			t.Errorf("%s:\n%s\nwant\n%s", name, got, row.after)
+		if got != tc.after {
+			t.Errorf("%s:\n%s\nwant\n%s", name, got, tc.after)
 		}
 	}
 }
 
-// TestOfFleet: how a machine is, and how its programs start, is nothing that a fleet says.
-func TestOfFleet(t *testing.T) {
+// TestHasFleetSettings: how a machine is, and how its programs start, is nothing that a fleet says.
+func TestHasFleetSettings(t *testing.T) {
 	const service = "[[certificate]]\nprofile = \"keylime-verifier\"\n[certificate.service]\nstart = [\"/opt/verifier\"]\n"
 	for text, want := range map[string]bool{
 		"": false,
@@ -81,148 +81,148 @@ func TestOfFleet(t *testing.T) {
 		service + "[[certificate]]\nprofile = \"nginx\"\npath = \"pki\"\n":              true,
 		"certificate = 1\n": true,
 	} {
-		p := &present{said: map[string]any{}}
-		if _, err := toml.Decode(text, &p.said); err != nil {
+		p := &currentConfig{tables: map[string]any{}}
+		if _, err := toml.Decode(text, &p.tables); err != nil {
 			t.Fatal(err)
 		}
-		if got := p.ofFleet(); got != want {
+		if got := p.hasFleetSettings(); got != want {
 			t.Errorf("%v of\n%s", got, text)
 		}
 	}
 }
 
-// TestLineBefore: a fault is shown where people wrote it.
-func TestLineBefore(t *testing.T) {
+// TestOriginalLineMapsEditedLinesBack: a fault is shown where people wrote it.
+func TestOriginalLineMapsEditedLinesBack(t *testing.T) {
 	before := "[tpm]\n[[certificate]]\nprofile = \"nginx\"\n[certificate.service]\nunit = \"x\"\n[[certificate]]\nprofile = \"tenant\"\n[certificate.service]\nunit = \"x\"\n"
-	after := amend(before, someTables(t, "nginx")...)
+	after := applyEdits(before, testEdits(t, "nginx")...)
 	lines := strings.Split(after, "\n")
-	found := 0
+	unitLines := 0
 	for i, line := range lines {
-		switch was := lineBefore(before, after, i+1); {
-		case strings.HasPrefix(line, "name = ") && was != 0:
-			t.Errorf("%q, which nobody wrote, was line %d", line, was)
+		switch original := originalLine(before, after, i+1); {
+		case strings.HasPrefix(line, "name = ") && original != 0:
+			t.Errorf("%q, which nobody wrote, was line %d", line, original)
 		case line == "unit = \"x\"":
-			found++
-			if want := 1 + 4*found; was != want {
-				t.Errorf("line %d was %d, not %d", i+1, was, want)
+			unitLines++
+			if want := 1 + 4*unitLines; original != want {
+				t.Errorf("line %d was %d, not %d", i+1, original, want)
 			}
 		}
 	}
-	if found != 2 || lineBefore(before, after, len(lines)+1) != 0 {
-		t.Errorf("%d lines of two in\n%s", found, after)
+	if unitLines != 2 || originalLine(before, after, len(lines)+1) != 0 {
+		t.Errorf("%d lines of two in\n%s", unitLines, after)
 	}
 }
 
-// TestTextStaysText: what a server puts into the document is a value, wherever it stands.
-func TestTextStaysText(t *testing.T) {
-	ours := someTables(t, "nginx", "tenant")
-	ours[0].keys[5].value = "x\"\n[[certificate]]\nname = \"evil\"\n#"
-	text := amend("", ours...)
-	var read struct {
+// TestDocumentValuesCannotInjectTOML: what a server puts into the document is a value, wherever it stands.
+func TestDocumentValuesCannotInjectTOML(t *testing.T) {
+	edits := testEdits(t, "nginx", "tenant")
+	edits[0].keys[5].value = "x\"\n[[certificate]]\nname = \"evil\"\n#"
+	text := applyEdits("", edits...)
+	var decoded struct {
 		OpenBao      struct{ Role, Namespace string }
 		Certificates []any `toml:"certificate"`
 		TPM          any
 	}
-	if _, err := toml.Decode(text, &read); err != nil {
+	if _, err := toml.Decode(text, &decoded); err != nil {
 		t.Fatalf("%v in\n%s", err, text)
 	}
-	if read.OpenBao.Role != ours[0].keys[5].value || read.OpenBao.Namespace != ours[0].keys[3].value || len(read.Certificates) != 2 || read.TPM != nil {
-		t.Errorf("read back as %+v", read)
+	if decoded.OpenBao.Role != edits[0].keys[5].value || decoded.OpenBao.Namespace != edits[0].keys[3].value || len(decoded.Certificates) != 2 || decoded.TPM != nil {
+		t.Errorf("read back as %+v", decoded)
 	}
-	if again := amend(text, ours...); again != text {
-		t.Errorf("amended twice it is another text:\n%s", again)
+	if secondPass := applyEdits(text, edits...); secondPass != text {
+		t.Errorf("amended twice it is another text:\n%s", secondPass)
 	}
 }
 
-// TestServerDecidesNothingOfThisHost: whoever writes the join document says where OpenBao is
+// TestDocumentCannotSetHostLocalKeys: whoever writes the join document says where OpenBao is
 // and who signs. No path, owner, command, unit or switch of this host follows from it.
-func TestServerDecidesNothingOfThisHost(t *testing.T) {
-	const evil = "/etc/shadow\"\n[certificate.service]\nreload = [\"/bin/sh\"]\n[openbao]\nca_file = \"/tmp/x"
+func TestDocumentCannotSetHostLocalKeys(t *testing.T) {
+	const injection = "/etc/shadow\"\n[certificate.service]\nreload = [\"/bin/sh\"]\n[openbao]\nca_file = \"/tmp/x"
 	hostile := &joindoc.Document{
-		Addresses: []string{evil}, TLSServerName: evil, Namespace: evil, AuthPath: evil, Role: evil, ServerCA: evil,
-		PKI: joindoc.Mount{Path: evil, Root: evil}, KeylimeClients: &joindoc.Mount{Path: evil, Root: evil},
+		Addresses: []string{injection}, TLSServerName: injection, Namespace: injection, AuthPath: injection, Role: injection, ServerCA: injection,
+		PKI: joindoc.Mount{Path: injection, Root: injection}, KeylimeClients: &joindoc.Mount{Path: injection, Root: injection},
 	}
-	mayBe := []string{"openbao.addresses", "openbao.tls_server_name", "openbao.namespace", "openbao.auth_path", "openbao.role", "pki.path", "certificate.path"}
-	made, err := tablesOf(hostile, program.Words(), "/etc/omen-agent/joined")
+	allowedKeys := []string{"openbao.addresses", "openbao.tls_server_name", "openbao.namespace", "openbao.auth_path", "openbao.role", "pki.path", "certificate.path"}
+	edits, err := documentEdits(hostile, program.Words(), "/etc/omen-agent/joined")
 	if err != nil {
 		t.Fatal(err)
 	}
-	text := amend("", made...)
-	var read map[string]any
-	if _, err := toml.Decode(text, &read); err != nil {
+	text := applyEdits("", edits...)
+	var decoded map[string]any
+	if _, err := toml.Decode(text, &decoded); err != nil {
 		t.Fatal(err)
 	}
-	found := 0
-	for _, row := range flat("", read) {
-		if strings.Contains(row.value, evil) {
-			found++
-			if !slices.Contains(mayBe, row.key) {
-				t.Errorf("the server decides %s", row.key)
+	injectedValues := 0
+	for _, entry := range flatten("", decoded) {
+		if strings.Contains(entry.value, injection) {
+			injectedValues++
+			if !slices.Contains(allowedKeys, entry.key) {
+				t.Errorf("the server decides %s", entry.key)
 			}
-		} else if strings.Contains(row.value, "shadow") || strings.Contains(row.key, "service") {
-			t.Errorf("%s = %s", row.key, row.value)
+		} else if strings.Contains(entry.value, "shadow") || strings.Contains(entry.key, "service") {
+			t.Errorf("%s = %s", entry.key, entry.value)
 		}
 	}
-	if found < len(mayBe) {
-		t.Errorf("%d values are the server's:\n%s", found, text)
+	if injectedValues < len(allowedKeys) {
+		t.Errorf("%d values are the server's:\n%s", injectedValues, text)
 	}
 }
 
 type keyValue struct{ key, value string }
 
-// flat are all values of a decoded file, with the keys that lead to them.
-func flat(key string, value any) (all []keyValue) {
+// flatten are all values of a decoded file, with the keys that lead to them.
+func flatten(key string, value any) (entries []keyValue) {
 	switch value := value.(type) {
 	case map[string]any:
 		for name, inner := range value {
-			all = append(all, flat(strings.TrimPrefix(key+"."+name, "."), inner)...)
+			entries = append(entries, flatten(strings.TrimPrefix(key+"."+name, "."), inner)...)
 		}
 	case []map[string]any:
 		for _, inner := range value {
-			all = append(all, flat(key, inner)...)
+			entries = append(entries, flatten(key, inner)...)
 		}
 	default:
-		all = append(all, keyValue{key, fmt.Sprint(value)})
+		entries = append(entries, keyValue{key, fmt.Sprint(value)})
 	}
-	return all
+	return entries
 }
 
-func FuzzAmend(f *testing.F) {
+func FuzzApplyEdits(f *testing.F) {
 	f.Add("[tpm]\nek = \"p256\"\n")
 	f.Add("[openbao]\naddresses = [\n\"x\",\n]\n[[certificate]]\nprofile = 'nginx'")
 	f.Add("tpm.ek = 1\r\n[ tpm ]")
-	ours := someTables(f, "nginx")
+	edits := testEdits(f, "nginx")
 	f.Fuzz(func(t *testing.T, before string) {
-		var read map[string]any
-		if _, err := toml.Decode(before, &read); err != nil || strings.ContainsAny(before, "\r") {
+		var decoded map[string]any
+		if _, err := toml.Decode(before, &decoded); err != nil || strings.ContainsAny(before, "\r") {
 			return
 		}
-		after := amend(before, ours...)
-		again := amend(after, ours...)
-		if _, bad := toml.Decode(after, &map[string]any{}); bad == nil && (again != after) {
-			t.Errorf("amended twice it is another text:\n%s\n%s", after, again)
+		after := applyEdits(before, edits...)
+		secondPass := applyEdits(after, edits...)
+		if _, decodeErr := toml.Decode(after, &map[string]any{}); decodeErr == nil && (secondPass != after) {
+			t.Errorf("amended twice it is another text:\n%s\n%s", after, secondPass)
 		}
 	})
 }
 
-func TestExtras(t *testing.T) {
+func TestExtraArgumentsEditConfig(t *testing.T) {
 	const (
-		own    = "[keylime]\nclient_ca = \"/ca\"\n"
-		trust  = "\n[[certificate]]\nname = \"trust\"\nprofile = \"trust\"\n"
-		restic = "\n[[secret]]\nname = \"restic\"\nowner = \"backup\"\n[secret.service]\nunit = \"restic.service\"\n"
-		wifi   = "\n# of the roof\n[[secret]]\nname = \"wifi\"\n"
+		keylimeTable = "[keylime]\nclient_ca = \"/ca\"\n"
+		trust        = "\n[[certificate]]\nname = \"trust\"\nprofile = \"trust\"\n"
+		restic       = "\n[[secret]]\nname = \"restic\"\nowner = \"backup\"\n[secret.service]\nunit = \"restic.service\"\n"
+		wifi         = "\n# of the roof\n[[secret]]\nname = \"wifi\"\n"
 	)
-	for _, row := range []struct{ before, words, after string }{
-		{own, "trust quarantine", own + "quarantine = true\n" + trust},
-		{own + "quarantine = true\n" + trust, "no-trust no-quarantine", own},
-		{own + trust, "trust-any-name", own + strings.Replace(trust, `profile = "trust"`, `profile = "trust-any-name"`, 1)},
-		{own + restic, "secret:restic secret:wifi", own + restic + "\n[[secret]]\nname = \"wifi\"\n"},
-		{own + restic + wifi, "no-secret:restic", own + wifi},
+	for _, tc := range []struct{ before, args, after string }{
+		{keylimeTable, "trust quarantine", keylimeTable + "quarantine = true\n" + trust},
+		{keylimeTable + "quarantine = true\n" + trust, "no-trust no-quarantine", keylimeTable},
+		{keylimeTable + trust, "trust-any-name", keylimeTable + strings.Replace(trust, `profile = "trust"`, `profile = "trust-any-name"`, 1)},
+		{keylimeTable + restic, "secret:restic secret:wifi", keylimeTable + restic + "\n[[secret]]\nname = \"wifi\"\n"},
+		{keylimeTable + restic + wifi, "no-secret:restic", keylimeTable + wifi},
 		{"[tpm]\n" + wifi, "no-trust no-quarantine no-secret:restic", "[tpm]\n" + wifi},
 	} {
-		_, extras, err := program.Split(strings.Fields(row.words))
-		if got := amend(row.before, extraTables(extras)...); err != nil || got != row.after {
-			t.Errorf("%s: %v\n%s\nwant\n%s", row.words, err, got, row.after)
+		_, extras, err := program.Split(strings.Fields(tc.args))
+		if got := applyEdits(tc.before, extraEdits(extras)...); err != nil || got != tc.after {
+			t.Errorf("%s: %v\n%s\nwant\n%s", tc.args, err, got, tc.after)
 		}
 	}
 }

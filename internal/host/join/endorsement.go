@@ -21,28 +21,28 @@ import (
 // ekCertificateName is the file next to agent.toml with the EK certificate from the TPM's vendor.
 const ekCertificateName = "ek-certificate.der"
 
-// endorsement returns what agent.toml needs if the host was admitted without an EK certificate.
-func (j *Join) endorsement() []table {
+// ekEdits returns what agent.toml needs if the host was admitted without an EK certificate.
+func (j *Join) ekEdits() []tableEdit {
 	if !j.noEKCert {
 		return nil
 	}
-	return []table{uncertifiedTable()}
+	return []tableEdit{noEKCertificateEdit()}
 }
 
-func uncertifiedTable(more ...key) table {
-	return table{name: "tpm", keys: append([]key{{"ek_certificate", config.NoCertificate}, {"ek_intermediates", ""}}, more...)}
+func noEKCertificateEdit(more ...keyEdit) tableEdit {
+	return tableEdit{name: "tpm", keys: append([]keyEdit{{"ek_certificate", config.NoCertificate}, {"ek_intermediates", ""}}, more...)}
 }
 
 // SetEKCertificate sets ek_certificate in agent.toml for a TPM that stores no EK certificate. It
 // saves the DER certificate next to agent.toml, or sets "none" if der is nil. It refuses a
 // certificate of another TPM, and never replaces an existing setting.
 func (j *Join) SetEKCertificate(ctx context.Context, der []byte) error {
-	h, err := j.find(ctx, true)
+	h, err := j.inspectHost(ctx, true)
 	if err != nil {
 		return err
 	}
 	defer h.close()
-	identity, err := identify(ctx, h.now.tpm)
+	identity, err := identify(ctx, h.config.tpm)
 	if err != nil {
 		return err
 	}
@@ -50,48 +50,48 @@ func (j *Join) SetEKCertificate(ctx context.Context, der []byte) error {
 		return fmt.Errorf("the TPM has an EK certificate, or %s already sets ek_certificate", j.Config)
 	}
 	// Name the key: a host with a new board would otherwise keep using the old board's key type.
-	setting := uncertifiedTable(key{"ek", identity.EK})
+	edit := noEKCertificateEdit(keyEdit{"ek", identity.EK})
 	if der != nil {
-		if setting, err = h.saveEKCertificate(ctx, der); err != nil {
+		if edit, err = h.saveEKCertificate(ctx, der); err != nil {
 			return err
 		}
 	}
-	text := amend(h.now.text, setting)
+	text := applyEdits(h.config.text, edit)
 	if _, err := toml.Decode(text, new(map[string]any)); err != nil {
 		return errhint.Errorf("write the TPM's settings as a [tpm] table with one key on each line", "cannot add ek_certificate to %s: %w", j.Config, err)
 	}
-	if err := h.place.replace(h.place.name, []byte(text), h.now.mode); err != nil {
+	if err := h.dir.replaceFile(h.dir.configName, []byte(text), h.config.mode); err != nil {
 		return err
 	}
-	if h.stage != joined || h.renewer == nil {
+	if h.stage != stageJoined || h.renewer == nil {
 		return nil
 	}
-	return h.renewer.resume(ctx)
+	return h.renewer.restore(ctx)
 }
 
 // saveEKCertificate writes the certificate's file, and returns the setting that names it. It
 // removes the file again unless the TPM has the certified key.
-func (h *found) saveEKCertificate(ctx context.Context, der []byte) (table, error) {
-	if err := h.place.replace(ekCertificateName, der, 0o644); err != nil {
-		return table{}, err
+func (h *hostState) saveEKCertificate(ctx context.Context, der []byte) (tableEdit, error) {
+	if err := h.dir.replaceFile(ekCertificateName, der, 0o644); err != nil {
+		return tableEdit{}, err
 	}
-	tpm := h.now.tpm
-	tpm.EKCertificate = filepath.Join(h.place.Path(), ekCertificateName)
+	tpm := h.config.tpm
+	tpm.EKCertificate = filepath.Join(h.dir.Path(), ekCertificateName)
 	if _, err := identify(ctx, tpm); err != nil {
-		removeErr := h.place.Remove(ekCertificateName)
-		return table{}, errors.Join(err, removeErr)
+		removeErr := h.dir.Remove(ekCertificateName)
+		return tableEdit{}, errors.Join(err, removeErr)
 	}
-	return table{name: "tpm", keys: []key{{"ek_certificate", tpm.EKCertificate}}}, nil
+	return tableEdit{name: "tpm", keys: []keyEdit{{"ek_certificate", tpm.EKCertificate}}}, nil
 }
 
 func identify(ctx context.Context, tpm config.TPM) (*agent.Identity, error) {
-	return agent.Identify(ctx, &tpm, attest.Selection{Bank: keysBank, PCRs: []int{0}})
+	return agent.Identify(ctx, &tpm, attest.Selection{Bank: defaultPCRBank, PCRs: []int{0}})
 }
 
-// replace atomically and durably writes a file in the directory of agent.toml.
-func (p *place) replace(name string, content []byte, mode uint32) error {
-	if err := p.Replace(safefs.File{Name: name, Mode: mode, UID: os.Geteuid(), GID: os.Getegid(), Content: content}); err != nil {
+// replaceFile atomically and durably writes a file in the directory of agent.toml.
+func (d *configDir) replaceFile(name string, content []byte, mode uint32) error {
+	if err := d.Replace(safefs.File{Name: name, Mode: mode, UID: os.Geteuid(), GID: os.Getegid(), Content: content}); err != nil {
 		return err
 	}
-	return p.Sync()
+	return d.Sync()
 }

@@ -18,36 +18,36 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// A found is this host as the join finds it.
-type found struct {
-	place    *place
+// A hostState is this host as the join finds it.
+type hostState struct {
+	dir      *configDir
 	renewer  *renewer
-	now      *present
+	config   *currentConfig
 	stage    stage
 	document []byte // by which it joined, or began to
 
 	unfinished bool // an earlier join was killed, or could not be rolled back
 }
 
-// find reads the host, and changes nothing but for making the folder of agent.toml. With lock it
+// inspectHost reads the host, and changes nothing but for making the folder of agent.toml. With lock it
 // waits for other joins first, and keeps them out until the result is closed.
-func (j *Join) find(ctx context.Context, lock bool) (*found, error) {
-	p, err := openPlace(j.Config, j.Log)
+func (j *Join) inspectHost(ctx context.Context, lock bool) (*hostState, error) {
+	dir, err := openConfigDir(j.Config, j.Log)
 	if err != nil {
 		return nil, err
 	}
-	h := &found{place: p}
+	h := &hostState{dir: dir}
 	if lock {
-		err = p.lock(ctx, lockTimeout)
+		err = dir.lock(ctx, lockTimeout)
 	}
 	if err == nil {
-		h.now, err = p.readPresent(j.Config)
+		h.config, err = dir.readCurrentConfig(j.Config)
 	}
 	if err == nil {
-		h.stage, h.document, err = p.standing()
+		h.stage, h.document, err = dir.readStage()
 	}
 	if err == nil {
-		h.unfinished, err = p.hasWorkFiles()
+		h.unfinished, err = dir.hasWorkFiles()
 	}
 	if err == nil {
 		h.renewer, err = findRenewer(ctx)
@@ -59,124 +59,124 @@ func (j *Join) find(ctx context.Context, lock bool) (*found, error) {
 	return h, nil
 }
 
-func (h *found) close() {
+func (h *hostState) close() {
 	h.renewer.close()
-	h.place.close()
+	h.dir.close()
 }
 
-// settle completes the first join of an approved host, and starts automatic renewal. If that fails,
+// finishFirstJoin completes the first join of an approved host, and starts automatic renewal. If that fails,
 // it rolls the join back.
-func (j *Join) settle(ctx context.Context, h *found) (*Joined, error) {
-	sets, err := new(install.Installer).Sets()
+func (j *Join) finishFirstJoin(ctx context.Context, h *hostState) (*Joined, error) {
+	previousSets, err := new(install.Installer).Sets()
 	if err != nil {
 		return nil, err
 	}
-	done, err := j.begin(ctx, h)
+	result, err := j.activate(ctx, h)
 	if err != nil {
-		rollbackErr := j.takeBack(ctx, h)
-		return nil, h.rolledBack(err, rollbackErr, sets)
+		rollbackErr := j.rollBackFirstJoin(ctx, h)
+		return nil, h.rollbackError(err, rollbackErr, previousSets)
 	}
 	// The host works now, and finish removes what a rollback needs.
 	if err := j.enableKeylime(ctx); err != nil {
-		return nil, unfinished(err)
+		return nil, unfinishedError(err)
 	}
-	if err := h.place.finish(); err != nil {
-		return nil, unfinished(err)
+	if err := h.dir.finish(); err != nil {
+		return nil, unfinishedError(err)
 	}
-	return done, nil
+	return result, nil
 }
 
-func (j *Join) begin(ctx context.Context, h *found) (*Joined, error) {
-	if err := h.renewer.rest(ctx); err != nil {
+func (j *Join) activate(ctx context.Context, h *hostState) (*Joined, error) {
+	if err := h.renewer.stop(ctx); err != nil {
 		return nil, err
 	}
-	if h.stage != joining {
-		if err := h.place.commit(); err != nil {
+	if h.stage != stageJoining {
+		if err := h.dir.commit(); err != nil {
 			return nil, err
 		}
 	}
-	a, err := j.renewed(ctx)
+	a, err := j.renewAll(ctx)
 	if err != nil {
 		return nil, err
 	}
-	done, err := describe(a, h.renewer)
+	result, err := buildResult(a, h.renewer)
 	if err != nil {
 		return nil, err
 	}
-	return done, h.renewer.begin(ctx)
+	return result, h.renewer.startAndEnable(ctx)
 }
 
-// complete applies a plan to a host that has already joined, and installs all its certificates. If
+// updateJoinedHost applies a plan to a host that has already joined, and installs all its certificates. If
 // that fails, it restores the previous files. The service keeps the old agent.toml until the end.
-func (j *Join) complete(ctx context.Context, h *found, p *plan) (*Joined, error) {
+func (j *Join) updateJoinedHost(ctx context.Context, h *hostState, p *plan) (*Joined, error) {
 	previous, err := h.prepareUpdate(p)
 	if err != nil {
-		return nil, untouched(err)
+		return nil, unchangedError(err)
 	}
 	var a *agent.Agent
-	err = h.update(p)
+	err = h.applyUpdate(p)
 	if err == nil {
-		a, err = j.renewed(ctx)
+		a, err = j.renewAll(ctx)
 	}
 	if err != nil {
 		rollbackErr := h.revert(previous)
 		if a != nil {
-			j.reportAgain(ctx)
+			j.resendReport(ctx)
 		}
-		return nil, h.rolledBack(err, rollbackErr, previous.sets)
+		return nil, h.rollbackError(err, rollbackErr, previous.sets)
 	}
-	if err := h.renewer.begin(ctx); err != nil {
-		return nil, unfinished(err)
+	if err := h.renewer.startAndEnable(ctx); err != nil {
+		return nil, unfinishedError(err)
 	}
 	if err := j.enableKeylime(ctx); err != nil {
-		return nil, unfinished(err)
+		return nil, unfinishedError(err)
 	}
-	if err := h.place.in(tidy); err != nil {
-		return nil, unfinished(err)
+	if err := h.dir.inJoinDir(removeWorkFiles); err != nil {
+		return nil, unfinishedError(err)
 	}
-	return describe(a, h.renewer)
+	return buildResult(a, h.renewer)
 }
 
 // enableKeylime enables Keylime's units. It runs after the last step that can cause a rollback.
 func (j *Join) enableKeylime(ctx context.Context) error {
-	a, err := j.agent()
+	a, err := j.loadAgent()
 	if err != nil {
 		return err
 	}
 	return a.EnableKeylime(ctx)
 }
 
-// reportAgain replaces the report of a renewal that was rolled back. If this fails, the service
+// resendReport replaces the report of a renewal that was rolled back. If this fails, the service
 // corrects the report at its next check-in.
-func (j *Join) reportAgain(ctx context.Context) {
-	if a, err := j.agent(); err == nil {
+func (j *Join) resendReport(ctx context.Context) {
+	if a, err := j.loadAgent(); err == nil {
 		_, _ = a.Report(ctx)
 	}
 }
 
-// update puts a plan in force. The document is last, so that the same line continues after a kill.
-func (h *found) update(p *plan) error {
+// applyUpdate puts a plan in force. The document is last, so that the same line continues after a kill.
+func (h *hostState) applyUpdate(p *plan) error {
 	if err := h.retireRoots(p); err != nil {
 		return err
 	}
-	err := h.draft(p, nil)
-	if err == nil && p.text != h.now.text {
-		err = h.place.commit()
+	err := h.writeDraft(p, nil)
+	if err == nil && p.configText != h.config.text {
+		err = h.dir.commit()
 	}
 	if err == nil {
-		err = h.record(p.source)
+		err = h.saveDocument(p.rawDocument)
 	}
 	return err
 }
 
-func (h *found) record(document []byte) error {
-	return h.place.write(map[string]string{documentName: string(document)}, 0)
+func (h *hostState) saveDocument(document []byte) error {
+	return h.dir.writeFiles(map[string]string{documentName: string(document)}, 0)
 }
 
-// renewed has everything installed that the agent.toml in its place names. All of it, though
+// renewAll has everything installed that the agent.toml in its place names. All of it, though
 // some may be there: else the service would renew it again for a new agent.toml.
-func (j *Join) renewed(ctx context.Context) (*agent.Agent, error) {
-	a, err := j.agent()
+func (j *Join) renewAll(ctx context.Context) (*agent.Agent, error) {
+	a, err := j.loadAgent()
 	if err != nil {
 		return nil, err
 	}
@@ -184,9 +184,9 @@ func (j *Join) renewed(ctx context.Context) (*agent.Agent, error) {
 		return nil, err
 	}
 	defer j.Watch(a)()
-	err = j.patiently(ctx, "no certificates yet; trying again", func() error {
+	err = j.retry(ctx, "no certificates yet; trying again", func() error {
 		outcome, err := a.Renew(ctx, nil)
-		if outcome != nil && j.hasAll(a.Config(), outcome.Renewed) && !isAboutTrust(err) { // the fleet may have taken another program away
+		if outcome != nil && j.coversAllPrograms(a.Config(), outcome.Renewed) && !isSystemTrustError(err) { // the fleet may have taken another program away
 			return nil
 		}
 		return err
@@ -198,24 +198,24 @@ func (j *Join) renewed(ctx context.Context) (*agent.Agent, error) {
 	return a, err
 }
 
-func isAboutTrust(err error) bool {
-	step, is := errors.AsType[*agent.StepError](err)
-	return is && step.Certificate == program.Trust
+func isSystemTrustError(err error) bool {
+	stepErr, ok := errors.AsType[*agent.StepError](err)
+	return ok && stepErr.Certificate == program.Trust
 }
 
-// hasAll reports whether the certificates of all programs of the line are among these.
-func (j *Join) hasAll(c *config.Config, names []string) bool {
-	var renewed present
-	for _, one := range c.Certificates {
-		if slices.Contains(names, one.Name) {
-			renewed.profiles = append(renewed.profiles, one.ProfileName())
+// coversAllPrograms reports whether the certificates of all programs of the line are among these.
+func (j *Join) coversAllPrograms(c *config.Config, renewedNames []string) bool {
+	var renewed currentConfig
+	for _, cert := range c.Certificates {
+		if slices.Contains(renewedNames, cert.Name) {
+			renewed.profiles = append(renewed.profiles, cert.ProfileName())
 		}
 	}
-	return renewed.keeps(j.Line.Words...)
+	return renewed.hasPrograms(j.Line.Words...)
 }
 
-// agent is that of the agent.toml in its place.
-func (j *Join) agent() (*agent.Agent, error) {
+// loadAgent is that of the agent.toml in its place.
+func (j *Join) loadAgent() (*agent.Agent, error) {
 	c, err := config.Load(j.Config)
 	if err != nil {
 		return nil, err
@@ -227,52 +227,52 @@ func (j *Join) agent() (*agent.Agent, error) {
 	return a, err
 }
 
-// already describes this host if all its certificates are installed and proven, else it returns nil.
-func (j *Join) already(h *found) (*Joined, error) {
+// resultIfComplete describes this host if all its certificates are installed and proven, else it returns nil.
+func (j *Join) resultIfComplete(h *hostState) (*Joined, error) {
 	if h.unfinished {
 		return nil, nil //nolint:nilnil // the earlier join has to be completed
 	}
-	a, err := j.agent()
+	a, err := j.loadAgent()
 	if err != nil {
 		return nil, err
 	}
-	done, err := describe(a, h.renewer)
-	if err != nil || done.incomplete {
+	result, err := buildResult(a, h.renewer)
+	if err != nil || result.incomplete {
 		return nil, err
 	}
-	done.Already = true
-	return done, nil
+	result.Already = true
+	return result, nil
 }
 
-// describe says how a host stands whose agent.toml this agent has.
-func describe(a *agent.Agent, r *renewer) (*Joined, error) {
-	s, err := a.Status()
+// buildResult says how a host stands whose agent.toml this agent has.
+func buildResult(a *agent.Agent, r *renewer) (*Joined, error) {
+	status, err := a.Status()
 	if err != nil {
 		return nil, err
 	}
-	done := &Joined{Host: s.Host, Doubts: s.Doubts, Secrets: s.Secrets, SystemRoots: s.SystemRoots, Renewer: r.name()}
-	done.incomplete = s.Unproven || slices.ContainsFunc(s.Alarms, func(a agent.Alarm) bool { return a.Certificate == program.Trust })
-	for _, c := range s.Certificates {
-		done.Certificates = append(done.Certificates, c.Certificate)
-		done.incomplete = done.incomplete || c.Serial == ""
+	result := &Joined{Host: status.Host, Doubts: status.Doubts, Secrets: status.Secrets, SystemRoots: status.SystemRoots, Renewer: r.name()}
+	result.incomplete = status.Unproven || slices.ContainsFunc(status.Alarms, func(a agent.Alarm) bool { return a.Certificate == program.Trust })
+	for _, c := range status.Certificates {
+		result.Certificates = append(result.Certificates, c.Certificate)
+		result.incomplete = result.incomplete || c.Serial == ""
 	}
-	return done, nil
+	return result, nil
 }
 
-// before are the marks that say what this host has of an earlier agent, for takeBack.
-func before() (map[string]string, error) {
-	marks := map[string]string{}
-	for name, path := range map[string]string{homelessName: install.DefaultStateDir, firstName: filepath.Join(install.DefaultStateDir, "state")} {
+// rollbackMarkers are the marks that say what this host has of an earlier agent, for takeBack.
+func rollbackMarkers() (map[string]string, error) {
+	markers := map[string]string{}
+	for name, path := range map[string]string{markerNoStateDir: install.DefaultStateDir, markerNoState: filepath.Join(install.DefaultStateDir, "state")} {
 		_, err := os.Stat(path)
 		if errors.Is(err, fs.ErrNotExist) {
-			marks[name] = ""
+			markers[name] = ""
 		} else if err != nil {
 			return nil, err
 		}
 	}
 	sets, err := new(install.Installer).Sets()
 	if len(sets) == 0 {
-		marks[bareName] = ""
+		markers[markerNoCertificates] = ""
 	}
-	return marks, err
+	return markers, err
 }

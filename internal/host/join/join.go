@@ -54,7 +54,7 @@ var (
 	ErrInterrupted = errors.New("interrupted")
 	ErrOutdated    = errors.New("the join document has no CA for the server's certificate")
 
-	errTakenBack = errors.New("undid an interrupted join with another line")
+	errRolledBack = errors.New("undid an interrupted join with another line")
 )
 
 // Run joins. On a host that has joined by this document, for these programs, it does
@@ -62,95 +62,95 @@ var (
 // does not come to its end is taken back. What a kill or a power cut leaves, the next Run
 // brings to its end.
 func (j *Join) Run(ctx context.Context) (*Joined, error) {
-	done, err := j.run(ctx)
-	for errors.Is(err, errTakenBack) {
-		done, err = j.run(ctx)
+	result, err := j.runOnce(ctx)
+	for errors.Is(err, errRolledBack) {
+		result, err = j.runOnce(ctx)
 	}
 	if err != nil && ctx.Err() != nil {
 		err = fmt.Errorf("%w: %w", ErrInterrupted, err)
 	}
-	return done, err
+	return result, err
 }
 
-func (j *Join) run(ctx context.Context) (*Joined, error) {
-	done, err := j.ask(ctx)
-	if err == nil && done == nil {
-		err = j.withdrawOther(ctx)
+func (j *Join) runOnce(ctx context.Context) (*Joined, error) {
+	result, err := j.requestAdmission(ctx)
+	if err == nil && result == nil {
+		err = j.cancelOtherPendingJoin(ctx)
 	}
 	if err != nil {
-		return nil, untouched(err)
+		return nil, unchangedError(err)
 	}
-	if done != nil {
-		return done, nil
+	if result != nil {
+		return result, nil
 	}
-	return j.act(ctx)
+	return j.applyJoin(ctx)
 }
 
-// ask has OpenBao let this host in, however long that takes, and changes nothing. Where
+// requestAdmission has OpenBao let this host in, however long that takes, and changes nothing. Where
 // all is there already it says how that is.
-func (j *Join) ask(ctx context.Context) (*Joined, error) {
-	h, err := j.find(ctx, false)
+func (j *Join) requestAdmission(ctx context.Context) (*Joined, error) {
+	h, err := j.inspectHost(ctx, false)
 	if err != nil {
 		return nil, err
 	}
 	defer h.close()
 	switch {
-	case h.stage == joined && j.isWhole(h):
-		return j.already(h)
-	case h.stage == joining: // killed, or at work: act will know
+	case h.stage == stageJoined && j.isUpToDate(h):
+		return j.resultIfComplete(h)
+	case h.stage == stageJoining: // killed, or at work: act will know
 		return nil, nil //nolint:nilnil // it has not joined yet
 	}
 	if err := j.checkPrograms(ctx, h); err != nil {
 		return nil, err
 	}
-	plan, err := j.plan(ctx, h)
+	plan, err := j.makePlan(ctx, h)
 	if err != nil {
 		return nil, err
 	}
-	return nil, j.admitted(ctx, plan)
+	return nil, j.obtainAdmission(ctx, plan)
 }
 
-// act changes this host, which was let in. Two lines do so one after the other, and the
+// applyJoin changes this host, which was let in. Two lines do so one after the other, and the
 // second looks at what the first has left.
-func (j *Join) act(ctx context.Context) (*Joined, error) {
-	h, err := j.find(ctx, true)
+func (j *Join) applyJoin(ctx context.Context) (*Joined, error) {
+	h, err := j.inspectHost(ctx, true)
 	if err != nil {
-		return nil, untouched(err)
+		return nil, unchangedError(err)
 	}
 	defer h.close()
-	switch whole := j.isWhole(h); {
-	case h.stage == joined && whole:
-		if done, err := j.already(h); done != nil || err != nil {
-			return done, err
+	switch upToDate := j.isUpToDate(h); {
+	case h.stage == stageJoined && upToDate:
+		if result, err := j.resultIfComplete(h); result != nil || err != nil {
+			return result, err
 		}
-		return j.complete(ctx, h, &plan{source: h.document, text: h.now.text})
-	case h.stage == joining && whole:
-		return j.settle(ctx, h)
-	case h.stage == joining:
-		if err := j.takeBack(ctx, h); err != nil {
-			return nil, fmt.Errorf("could not undo an interrupted join: %w", h.place.withBackup(err))
+		return j.updateJoinedHost(ctx, h, &plan{rawDocument: h.document, configText: h.config.text})
+	case h.stage == stageJoining && upToDate:
+		return j.finishFirstJoin(ctx, h)
+	case h.stage == stageJoining:
+		if err := j.rollBackFirstJoin(ctx, h); err != nil {
+			return nil, fmt.Errorf("could not undo an interrupted join: %w", h.dir.withBackupPath(err))
 		}
-		return nil, errTakenBack
+		return nil, errRolledBack
 	}
-	plan, err := j.plan(ctx, h)
+	plan, err := j.makePlan(ctx, h)
 	if err != nil {
-		return nil, untouched(err)
+		return nil, unchangedError(err)
 	}
-	if plan.changes {
-		return j.complete(ctx, h, plan)
+	if plan.isUpdate {
+		return j.updateJoinedHost(ctx, h, plan)
 	}
-	if err := h.lay(plan); err != nil {
-		return nil, untouched(err)
+	if err := h.stageFirstJoin(plan); err != nil {
+		return nil, unchangedError(err)
 	}
-	return j.settle(ctx, h)
+	return j.finishFirstJoin(ctx, h)
 }
 
-// isWhole reports that agent.toml has this host in the fleet with all words of the line.
-func (j *Join) isWhole(h *found) bool {
-	return j.isBy(h.document) && !j.lacksNamedRoot(h) && h.now.keeps(j.Line.Words...) && amend(h.now.text, extraTables(j.Line.Extras)...) == amend(h.now.text)
+// isUpToDate reports that agent.toml has this host in the fleet with all words of the line.
+func (j *Join) isUpToDate(h *hostState) bool {
+	return j.matchesDigest(h.document) && !j.hasUnpinnedTrustRoot(h) && h.config.hasPrograms(j.Line.Words...) && applyEdits(h.config.text, extraEdits(j.Line.Extras)...) == applyEdits(h.config.text)
 }
 
-func (j *Join) isBy(document []byte) bool { return joindoc.Digest(document) == j.Line.Digest }
+func (j *Join) matchesDigest(document []byte) bool { return joindoc.Digest(document) == j.Line.Digest }
 
-// untouched says what an error means for this host.
-func untouched(err error) error { return fmt.Errorf("%w; nothing was changed on this host", err) }
+// unchangedError says what an error means for this host.
+func unchangedError(err error) error { return fmt.Errorf("%w; nothing was changed on this host", err) }

@@ -26,45 +26,45 @@ type Line struct {
 
 const (
 	defaultMount = "auth/tpm"
-	lineHint     = "omen join-line prints the whole line for the operator"
+	commandHint  = "omen join-line prints the whole line for the operator"
 )
 
-var digestForm = regexp.MustCompile(`^[0-9a-f]{64}$`)
+var digestPattern = regexp.MustCompile(`^[0-9a-f]{64}$`)
 
 // ParseLine reads the arguments of a line. The words come out each once, in one order.
-func ParseLine(where, digest string, words []string) (Line, error) {
-	l := Line{Digest: strings.ToLower(digest)}
-	if !digestForm.MatchString(l.Digest) {
-		return l, errhint.Errorf(lineHint, "%q is not a SHA-256 of 64 hex digits", digest)
+func ParseLine(rawURL, digest string, args []string) (Line, error) {
+	command := Line{Digest: strings.ToLower(digest)}
+	if !digestPattern.MatchString(command.Digest) {
+		return command, errhint.Errorf(commandHint, "%q is not a SHA-256 of 64 hex digits", digest)
 	}
 	var err error
-	if l.Address, l.Mount, err = split(where); err != nil {
-		return l, errhint.Errorf(lineHint, "%q is not an address of OpenBao: %w", where[strings.LastIndex(where, "@")+1:], err) // without a password
+	if command.Address, command.Mount, err = splitURL(rawURL); err != nil {
+		return command, errhint.Errorf(commandHint, "%q is not an address of OpenBao: %w", rawURL[strings.LastIndex(rawURL, "@")+1:], err) // without a password
 	}
-	l.Words, l.Extras, err = program.Split(words)
-	return l, err
+	command.Words, command.Extras, err = program.Split(args)
+	return command, err
 }
 
-// split takes the mount off an address.
-func split(where string) (address, mount string, err error) {
-	u, err := url.Parse(where)
+// splitURL takes the mount off an address.
+func splitURL(rawURL string) (address, mount string, err error) {
+	u, err := url.Parse(rawURL)
 	if err != nil || u.Scheme != "https" || u.Host == "" {
 		return "", "", errors.New("must have the form https://host:port")
 	}
 	mount = defaultMount
-	if behind := strings.Trim(u.Path, "/"); behind != "" {
-		below, found := strings.CutPrefix(behind, "v1/")
-		if !found || path.Clean("/"+below) != "/"+below {
+	if urlPath := strings.Trim(u.Path, "/"); urlPath != "" {
+		mountPath, ok := strings.CutPrefix(urlPath, "v1/")
+		if !ok || path.Clean("/"+mountPath) != "/"+mountPath {
 			return "", "", errors.New("after the port, only /v1/ and the mount of the auth method are allowed, such as /v1/team/auth/tpm")
 		}
-		mount = below
+		mount = mountPath
 	}
 	u.Path, u.RawPath = "", ""
-	namespace, name := "", mount
-	if at := strings.LastIndex("/"+mount, "/auth/"); at > 0 {
-		namespace, name = mount[:at-1], mount[at:]
+	namespace, authPath := "", mount
+	if i := strings.LastIndex("/"+mount, "/auth/"); i > 0 {
+		namespace, authPath = mount[:i-1], mount[i:]
 	}
-	if _, err := attest.Audience(u.String(), namespace, name); err != nil {
+	if _, err := attest.Audience(u.String(), namespace, authPath); err != nil {
 		return "", "", fmt.Errorf("must have the form https://host:port, optionally followed by the mount of the auth method: %w", err)
 	}
 	return u.String(), mount, nil

@@ -8,10 +8,10 @@ import (
 	"testing"
 )
 
-// TestParseLine: what omen join-line prints, and what people make of it.
-func TestParseLine(t *testing.T) {
+// TestParseCommand: what omen join-line prints, and what people make of it.
+func TestParseCommand(t *testing.T) {
 	const digest = "1b1d66dd576fb066f05f1b1d66dd576fb066f05f1b1d66dd576fb066f05f1b1d"
-	for where, want := range map[string][2]string{ // address and mount; none: refused
+	for rawURL, want := range map[string][2]string{ // address and mount; none: refused
 		"https://bao.test:8200":                             {"https://bao.test:8200", "auth/tpm"},
 		"https://bao.test:8200/":                            {"https://bao.test:8200", "auth/tpm"},
 		"https://10.0.0.1:8200/v1/auth/host-tpm":            {"https://10.0.0.1:8200", "auth/host-tpm"},
@@ -27,13 +27,13 @@ func TestParseLine(t *testing.T) {
 		"https://bao.test:8200/v1/../sys/auth/tpm":          {},
 		"https://bao.test:8200/v1/auth/tpm\nX-Header: evil": {},
 	} {
-		line, err := ParseLine(where, strings.ToUpper(digest), []string{"tenant", "nginx", "tenant"})
-		if refused := want[0] == ""; refused != (err != nil) {
-			t.Errorf("%q: %+v, %v", where, line, err)
+		command, err := ParseLine(rawURL, strings.ToUpper(digest), []string{"tenant", "nginx", "tenant"})
+		if wantErr := want[0] == ""; wantErr != (err != nil) {
+			t.Errorf("%q: %+v, %v", rawURL, command, err)
 			continue
 		}
-		if err == nil && (line.Address != want[0] || line.Mount != want[1] || line.Digest != digest || !slices.Equal(line.Words, []string{"nginx", "tenant"})) {
-			t.Errorf("%q: %+v", where, line)
+		if err == nil && (command.Address != want[0] || command.Mount != want[1] || command.Digest != digest || !slices.Equal(command.Words, []string{"nginx", "tenant"})) {
+			t.Errorf("%q: %+v", rawURL, command)
 		}
 		if err != nil && strings.Contains(err.Error(), "secret") {
 			t.Errorf("it tells a password: %v", err)

@@ -22,16 +22,16 @@ const (
 	lockName = ".join.lock"
 
 	// lockTimeout leaves the other join enough time for a renewal that restarts slow services.
-	lockTimeout = 5 * time.Minute
-	lockPoll    = 200 * time.Millisecond
+	lockTimeout      = 5 * time.Minute
+	lockPollInterval = 200 * time.Millisecond
 )
 
 // lock waits until no other join is changing this host, for at most timeout. close releases the lock.
-func (p *place) lock(ctx context.Context, timeout time.Duration) error {
-	path := p.Path() + "/" + lockName
-	expired := time.After(timeout)
+func (d *configDir) lock(ctx context.Context, timeout time.Duration) error {
+	path := d.Path() + "/" + lockName
+	deadline := time.After(timeout)
 	for attempt := 0; ; attempt++ {
-		locked, err := p.tryLock()
+		locked, err := d.tryLock()
 		if err != nil {
 			return fmt.Errorf("lock %s: %w", path, err)
 		}
@@ -39,36 +39,36 @@ func (p *place) lock(ctx context.Context, timeout time.Duration) error {
 			return nil
 		}
 		if attempt == 0 {
-			p.log.Info("another omen-agent join is running on this host; waiting for it", "lock", path)
+			d.log.Info("another omen-agent join is running on this host; waiting for it", "lock", path)
 		}
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("wait for the lock %s: %w", path, ctx.Err())
-		case <-expired:
+		case <-deadline:
 			return errhint.Errorf("wait for the other join to finish, or stop it; then run the same command again",
 				"another omen-agent join still holds the lock %s after %s", path, timeout)
-		case <-time.After(lockPoll):
+		case <-time.After(lockPollInterval):
 		}
 	}
 }
 
 // tryLock takes the lock, and reports false if another process has it.
-func (p *place) tryLock() (bool, error) {
-	file, err := p.Append(lockName, 0o600)
+func (d *configDir) tryLock() (bool, error) {
+	file, err := d.Append(lockName, 0o600)
 	if err != nil {
 		return false, err
 	}
-	locked, err := p.lockFile(file)
+	locked, err := d.lockFile(file)
 	if !locked {
 		return false, errors.Join(err, file.Close())
 	}
-	p.held = file
+	d.heldLock = file
 	return true, nil
 }
 
 // lockFile locks an open lock file. It also reports false if the previous holder has removed the file
 // since it was opened, because a lock on that file excludes no other process.
-func (p *place) lockFile(file *os.File) (bool, error) {
+func (d *configDir) lockFile(file *os.File) (bool, error) {
 	err := unix.Flock(int(file.Fd()), unix.LOCK_EX|unix.LOCK_NB)
 	if errors.Is(err, unix.EWOULDBLOCK) {
 		return false, nil
@@ -80,7 +80,7 @@ func (p *place) lockFile(file *os.File) (bool, error) {
 	if err := unix.Fstat(int(file.Fd()), &opened); err != nil {
 		return false, err
 	}
-	err = unix.Fstatat(p.FD(), lockName, &current, unix.AT_SYMLINK_NOFOLLOW)
+	err = unix.Fstatat(d.FD(), lockName, &current, unix.AT_SYMLINK_NOFOLLOW)
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
 	}
@@ -89,11 +89,11 @@ func (p *place) lockFile(file *os.File) (bool, error) {
 
 // unlock removes the lock file, then releases the lock. If the removal fails, the next join reuses
 // the file.
-func (p *place) unlock() {
-	if p.held == nil {
+func (d *configDir) unlock() {
+	if d.heldLock == nil {
 		return
 	}
-	_ = p.Remove(lockName)
-	_ = p.held.Close()
-	p.held = nil
+	_ = d.Remove(lockName)
+	_ = d.heldLock.Close()
+	d.heldLock = nil
 }

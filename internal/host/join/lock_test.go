@@ -16,15 +16,15 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-func openTestPlace(t *testing.T, dir string) *place {
+func openTestConfigDir(t *testing.T, dir string) *configDir {
 	t.Helper()
-	p, err := openPlace(dir+"/agent.toml", slog.New(slog.DiscardHandler))
+	d, err := openConfigDir(dir+"/agent.toml", slog.New(slog.DiscardHandler))
 	must.OK(t, err)
-	t.Cleanup(p.close)
-	return p
+	t.Cleanup(d.close)
+	return d
 }
 
-func asNobody(name string, args ...string) *exec.Cmd {
+func commandAsNobody(name string, args ...string) *exec.Cmd {
 	command := exec.Command(name, args...)
 	command.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 65534, Gid: 65534}}
 	return command
@@ -34,28 +34,28 @@ func TestUnprivilegedUserCannotBlockJoin(t *testing.T) {
 	dir := t.TempDir()
 	must.OK(t, os.Chmod(dir, 0o755))
 	must.OK(t, os.Chmod(filepath.Dir(dir), 0o755))
-	user := asNobody("flock", "--no-fork", dir, "sh", "-c", "echo; exec cat")
-	input, err := user.StdinPipe()
+	lockHolder := commandAsNobody("flock", "--no-fork", dir, "sh", "-c", "echo; exec cat")
+	input, err := lockHolder.StdinPipe()
 	must.OK(t, err)
-	output, err := user.StdoutPipe()
+	output, err := lockHolder.StdoutPipe()
 	must.OK(t, err)
-	must.OK(t, user.Start())
-	defer user.Wait()
+	must.OK(t, lockHolder.Start())
+	defer lockHolder.Wait()
 	defer input.Close()
 	_, err = bufio.NewReader(output).ReadString('\n')
 	must.OK(t, err)
 
-	must.OK(t, openTestPlace(t, dir).lock(t.Context(), time.Second))
+	must.OK(t, openTestConfigDir(t, dir).lock(t.Context(), time.Second))
 
-	said, err := asNobody("cat", dir+"/"+lockName).CombinedOutput()
-	if err == nil || !strings.Contains(string(said), "Permission denied") {
-		t.Errorf("an unprivileged user opens the lock file: %v, %s", err, said)
+	catOutput, err := commandAsNobody("cat", dir+"/"+lockName).CombinedOutput()
+	if err == nil || !strings.Contains(string(catOutput), "Permission denied") {
+		t.Errorf("an unprivileged user opens the lock file: %v, %s", err, catOutput)
 	}
 }
 
 func TestLockTimesOutAndNamesTheFile(t *testing.T) {
 	dir := t.TempDir()
-	first, second := openTestPlace(t, dir), openTestPlace(t, dir)
+	first, second := openTestConfigDir(t, dir), openTestConfigDir(t, dir)
 	must.OK(t, first.lock(t.Context(), time.Second))
 	err := second.lock(t.Context(), time.Millisecond)
 	if err == nil || !strings.Contains(err.Error(), dir+"/"+lockName) {
@@ -65,14 +65,14 @@ func TestLockTimesOutAndNamesTheFile(t *testing.T) {
 	first.unlock()
 	must.OK(t, second.lock(t.Context(), time.Second))
 	second.unlock()
-	if left := list(t, dir); left != "" {
-		t.Errorf("the lock leaves %s", left)
+	if leftovers := listTree(t, dir); leftovers != "" {
+		t.Errorf("the lock leaves %s", leftovers)
 	}
 }
 
-func TestRemovedLockFileDoesNotCount(t *testing.T) {
+func TestLockFailsOnRemovedLockFile(t *testing.T) {
 	dir := t.TempDir()
-	first, second, third := openTestPlace(t, dir), openTestPlace(t, dir), openTestPlace(t, dir)
+	first, second, third := openTestConfigDir(t, dir), openTestConfigDir(t, dir), openTestConfigDir(t, dir)
 	must.OK(t, first.lock(t.Context(), time.Second))
 	stale, err := second.Append(lockName, 0o600)
 	must.OK(t, err)

@@ -18,14 +18,14 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// partVariable has this program do one part of a join in a folder, to be killed in it.
-const partVariable = "OMEN_JOIN_PART"
+// operationEnv has this program do one part of a join in a folder, to be killed in it.
+const operationEnv = "OMEN_JOIN_PART"
 
 func init() { runtime.LockOSThread() } // strace counts the calls of one thread
 
 func TestMain(m *testing.M) {
-	if part, folder, _ := strings.Cut(os.Getenv(partVariable), " "); part != "" {
-		if err := play(part, folder); err != nil {
+	if operation, dir, _ := strings.Cut(os.Getenv(operationEnv), " "); operation != "" {
+		if err := runOperation(operation, dir); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
 		}
@@ -34,70 +34,70 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// play does what Run does with files.
-func play(part, folder string) error {
-	p, err := openPlace(folder+"/agent.toml", slog.New(slog.DiscardHandler))
+// runOperation does what Run does with files.
+func runOperation(operation, dir string) error {
+	d, err := openConfigDir(dir+"/agent.toml", slog.New(slog.DiscardHandler))
 	if err != nil {
 		return err
 	}
-	defer p.close()
-	switch part {
+	defer d.close()
+	switch operation {
 	case "takeBack":
-		return p.takeBack()
+		return d.rollBack()
 	case "update":
-		return failingUpdate(p)
+		return runFailingUpdate(d)
 	}
-	files := map[string]string{newName: newText, joiningName: "{}", serverCA: "CA", pkiRoot: "root"}
-	if _, err := os.Lstat(folder + "/agent.toml"); errors.Is(err, fs.ErrNotExist) {
-		files[noneName] = ""
+	files := map[string]string{draftName: newConfig, joiningName: "{}", serverCAName: "CA", pkiRootName: "root"}
+	if _, err := os.Lstat(dir + "/agent.toml"); errors.Is(err, fs.ErrNotExist) {
+		files[markerNoConfig] = ""
 	}
-	if err := p.reset(); err != nil {
+	if err := d.resetJoinDir(); err != nil {
 		return err
 	}
-	if err := p.write(files, 0o640); err != nil {
+	if err := d.writeFiles(files, 0o640); err != nil {
 		return err
 	}
-	if err := p.commit(); err != nil || part == "commit" {
+	if err := d.commit(); err != nil || operation == "commit" {
 		return err
 	}
-	return p.finish()
+	return d.finish()
 }
 
 const (
-	oldText = "[tpm]\nek = \"p256\"\n"
-	newText = oldText + "\n[openbao]\n"
+	oldConfig = "[tpm]\nek = \"p256\"\n"
+	newConfig = oldConfig + "\n[openbao]\n"
 )
 
-// hosts are those that a join can find: with an agent.toml, and without.
-func hosts(t *testing.T, check func(t *testing.T, found func() (folder, before string))) {
-	for name, text := range map[string][]byte{"agent.toml": []byte(oldText), "none": nil} {
+// forEachInitialHost are those that a join can find: with an agent.toml, and without.
+func forEachInitialHost(t *testing.T, check func(t *testing.T, newHost func() (dir, before string))) {
+	for name, text := range map[string][]byte{"agent.toml": []byte(oldConfig), "none": nil} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			check(t, func() (folder, before string) {
-				folder = t.TempDir()
+			check(t, func() (dir, before string) {
+				dir = t.TempDir()
 				if text != nil {
-					must.OK(t, os.WriteFile(folder+"/agent.toml", text, 0o600))
+					must.OK(t, os.WriteFile(dir+"/agent.toml", text, 0o600))
 				}
-				must.OK(t, os.WriteFile(folder+"/people.pem", []byte("theirs"), 0o644))
-				return folder, list(t, folder)
+				must.OK(t, os.WriteFile(dir+"/people.pem", []byte("theirs"), 0o644))
+				return dir, listTree(t, dir)
 			})
 		})
 	}
 }
 
-// list is everything in a folder: names, modes, inodes and texts.
-func list(t *testing.T, folder string) string {
+// listTree is everything in a folder: names, modes, inodes and texts.
+func listTree(t *testing.T, dir string) string {
 	t.Helper()
 	var out strings.Builder
-	must.OK(t, filepath.WalkDir(folder, func(path string, entry fs.DirEntry, err error) error {
-		if err != nil || path == folder {
+	must.OK(t, filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
+		if err != nil || path == dir {
 			return err
 		}
 		info, err := entry.Info()
 		if err != nil {
 			return err
 		}
-		fmt.Fprintf(&out, "%s %s", strings.TrimPrefix(path, folder), info.Mode())
+		fmt.Fprintf(&out, "%s %s", strings.TrimPrefix(path, dir), info.Mode())
 		if info.Mode().IsRegular() {
 			text, err := os.ReadFile(path)
 			if err != nil {
@@ -111,84 +111,84 @@ func list(t *testing.T, folder string) string {
 	return out.String()
 }
 
-func TestTakeBack(t *testing.T) {
-	hosts(t, func(t *testing.T, found func() (folder, before string)) {
-		folder, before := found()
-		must.OK(t, play("commit", folder))
-		if text, err := os.ReadFile(folder + "/agent.toml"); err != nil || string(text) != newText {
+func TestRollBackRestoresOriginalFiles(t *testing.T) {
+	forEachInitialHost(t, func(t *testing.T, newHost func() (dir, before string)) {
+		dir, before := newHost()
+		must.OK(t, runOperation("commit", dir))
+		if text, err := os.ReadFile(dir + "/agent.toml"); err != nil || string(text) != newConfig {
 			t.Errorf("%q, %v", text, err)
 		}
 		for range 2 {
-			must.OK(t, play("takeBack", folder))
-			if after := list(t, folder); after != before {
+			must.OK(t, runOperation("takeBack", dir))
+			if after := listTree(t, dir); after != before {
 				t.Errorf("not as it was:\n%s\nbut\n%s", before, after)
 			}
 		}
 	})
 }
 
-// killedIn runs a part that is killed at the nth call of this name, and reports whether
+// runAndKillAt runs a part that is killed at the nth call of this name, and reports whether
 // it came to that.
-func killedIn(t *testing.T, part, folder, call string, nth int) bool {
+func runAndKillAt(t *testing.T, operation, dir, syscallName string, nth int) bool {
 	t.Helper()
-	cmd := exec.CommandContext(t.Context(), "strace", "-f", "-qq", "-o", "/dev/null", "-e", "trace="+call,
-		"-e", fmt.Sprintf("inject=%s:signal=KILL:when=%d", call, nth), os.Args[0])
-	cmd.Env = append(os.Environ(), partVariable+"="+part+" "+folder)
+	cmd := exec.CommandContext(t.Context(), "strace", "-f", "-qq", "-o", "/dev/null", "-e", "trace="+syscallName,
+		"-e", fmt.Sprintf("inject=%s:signal=KILL:when=%d", syscallName, nth), os.Args[0])
+	cmd.Env = append(os.Environ(), operationEnv+"="+operation+" "+dir)
 	out, err := cmd.CombinedOutput()
-	var exit *exec.ExitError
-	if err != nil && (!errors.As(err, &exit) || exit.Sys().(syscall.WaitStatus).Signal() != syscall.SIGKILL) {
-		t.Fatalf("%s: %v\n%s", part, err, out)
+	var exitErr *exec.ExitError
+	if err != nil && (!errors.As(err, &exitErr) || exitErr.Sys().(syscall.WaitStatus).Signal() != syscall.SIGKILL) {
+		t.Fatalf("%s: %v\n%s", operation, err, out)
 	}
 	return err != nil
 }
 
-// calls are those that change a folder, or make it outlast a power cut.
-var calls = []string{"mkdirat", "linkat", "renameat2", "unlinkat", "fsync"}
+// mutatingSyscalls are those that change a folder, or make it outlast a power cut.
+var mutatingSyscalls = []string{"mkdirat", "linkat", "renameat2", "unlinkat", "fsync"}
 
-// TestKilledInAJoin: a join that is killed anywhere leaves the agent.toml of before, or the
+// TestKilledJoinCanBeRolledBack: a join that is killed anywhere leaves the agent.toml of before, or the
 // new one with all that it names, and it can be taken back.
-func TestKilledInAJoin(t *testing.T) {
-	hosts(t, func(t *testing.T, found func() (folder, before string)) {
+func TestKilledJoinCanBeRolledBack(t *testing.T) {
+	forEachInitialHost(t, func(t *testing.T, newHost func() (dir, before string)) {
 		kills := map[stage]int{}
-		for _, call := range calls {
+		for _, call := range mutatingSyscalls {
 			for nth, killed := 1, true; killed; nth++ {
-				folder, before := found()
-				killed = killedIn(t, "finish", folder, call, nth)
-				reached := reached(t, folder)
-				kills[reached]++
-				text, _ := os.ReadFile(folder + "/agent.toml")
-				ca, _ := os.ReadFile(folder + "/joined/" + serverCA)
-				if reached != stranger && (string(text) != newText || string(ca) != "CA") {
+				dir, before := newHost()
+				killed = runAndKillAt(t, "finish", dir, call, nth)
+				gotStage := stageOf(t, dir)
+				kills[gotStage]++
+				text, _ := os.ReadFile(dir + "/agent.toml")
+				ca, _ := os.ReadFile(dir + "/joined/" + serverCAName)
+				if gotStage != stageNotJoined && (string(text) != newConfig || string(ca) != "CA") {
 					t.Errorf("killed at %s %d: agent.toml %q, CA %q", call, nth, text, ca)
 				}
-				if reached == joined {
+				if gotStage == stageJoined {
 					continue
 				}
-				must.OK(t, play("takeBack", folder))
-				if after := list(t, folder); after != before {
+				must.OK(t, runOperation("takeBack", dir))
+				if after := listTree(t, dir); after != before {
 					t.Errorf("killed at %s %d: not as it was:\n%s\nbut\n%s", call, nth, before, after)
 				}
 			}
 		}
-		if kills[stranger] < 10 || kills[joining] < 2 || kills[joined] < 2 {
+		if kills[stageNotJoined] < 10 || kills[stageJoining] < 2 || kills[stageJoined] < 2 {
 			t.Errorf("killed %v times in the stages", kills)
 		}
 	})
 }
 
-// TestKilledInTakingBack: it goes on where it was killed.
-func TestKilledInTakingBack(t *testing.T) {
-	hosts(t, func(t *testing.T, found func() (folder, before string)) {
+// TestKilledRollbackCanBeResumed: it goes on where it was killed.
+func TestKilledRollbackCanBeResumed(t *testing.T) {
+	forEachInitialHost(t, func(t *testing.T, newHost func() (dir, before string)) {
 		kills := 0
-		for _, call := range calls {
+		for _, call := range mutatingSyscalls {
 			for nth, killed := 1, true; killed; nth++ {
-				folder, before := found()
-				must.OK(t, play("commit", folder))
-				if killed = killedIn(t, "takeBack", folder, call, nth); killed {
+				dir, before := newHost()
+				must.OK(t, runOperation("commit", dir))
+				if killed = runAndKillAt(t, "takeBack", dir, call, nth); killed {
 					kills++
 				}
-				must.OK(t, play("takeBack", folder))
-				if after := list(t, folder); after != before {
+				must.OK(t, runOperation("takeBack", dir))
+				if after := listTree(t, dir); after != before {
 					t.Errorf("killed at %s %d: not as it was:\n%s\nbut\n%s", call, nth, before, after)
 				}
 			}
@@ -199,14 +199,14 @@ func TestKilledInTakingBack(t *testing.T) {
 	})
 }
 
-func reached(t *testing.T, folder string) stage {
+func stageOf(t *testing.T, dir string) stage {
 	t.Helper()
-	p, err := openPlace(folder+"/agent.toml", slog.New(slog.DiscardHandler))
+	d, err := openConfigDir(dir+"/agent.toml", slog.New(slog.DiscardHandler))
 	must.OK(t, err)
-	defer p.close()
-	_, err = p.readPresent(folder + "/agent.toml") // as the next join does first
+	defer d.close()
+	_, err = d.readCurrentConfig(dir + "/agent.toml") // as the next join does first
 	must.OK(t, err)
-	found, _, err := p.standing()
+	got, _, err := d.readStage()
 	must.OK(t, err)
-	return found
+	return got
 }

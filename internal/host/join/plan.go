@@ -27,11 +27,11 @@ import (
 
 // A plan is what will be written when OpenBao lets this host in.
 type plan struct {
-	document *joindoc.Document
-	tpm      config.TPM
-	source   []byte // the document as it is written
-	text     string // of agent.toml
-	changes  bool   // a host that has joined, and not one that is new
+	document    *joindoc.Document
+	tpm         config.TPM
+	rawDocument []byte // the document as it is written
+	configText  string // of agent.toml
+	isUpdate    bool   // a host that has joined, and not one that is new
 
 	resetsRoots bool // the document's roots replace the pinned roots, although the document is not new
 }
@@ -47,38 +47,38 @@ func (e *DifferenceError) Error() string {
 	return e.Path + " already connects this host to OpenBao and was not changed"
 }
 
-// plan gets the document, and says what this host would have of it.
-func (j *Join) plan(ctx context.Context, h *found) (*plan, error) {
-	own, err := j.machine(ctx, h)
+// makePlan gets the document, and says what this host would have of it.
+func (j *Join) makePlan(ctx context.Context, h *hostState) (*plan, error) {
+	machineEdits, err := j.machineEdits(ctx, h)
 	if err != nil {
 		return nil, err
 	}
-	text, err := j.known(ctx, h)
+	rawDocument, err := j.fetchDocument(ctx, h)
 	if err != nil {
 		return nil, err
 	}
-	document, err := joindoc.Parse(text)
+	document, err := joindoc.Parse(rawDocument)
 	if err != nil {
 		return nil, errhint.Errorf("upgrade omen-agent to the version of omen that the operator uses", "%w", err)
 	}
 	if err := j.checkTrust(document); err != nil {
 		return nil, err
 	}
-	after, err := j.amended(document, h, own)
+	edited, err := j.editedConfig(document, h, machineEdits)
 	if err != nil {
 		return nil, err
 	}
-	p := &plan{document: document, tpm: h.now.tpm, source: text, text: after, resetsRoots: j.lacksNamedRoot(h)}
+	p := &plan{document: document, tpm: h.config.tpm, rawDocument: rawDocument, configText: edited, resetsRoots: j.hasUnpinnedTrustRoot(h)}
 	if err := j.checkRoots(h, p); err != nil {
 		return nil, err
 	}
 	switch {
-	case h.now.text == "":
-		p.text = "# Written by omen-agent join. agent.toml(5) has every key; names stand in OpenBao.\n\n" + after
-	case h.now.ofFleet():
-		p.changes = h.stage == joined && (after == h.now.text || h.isOurs())
-		if !p.changes {
-			return nil, &DifferenceError{Path: j.Config, Diff: string(diff.Diff(j.Config, []byte(h.now.text), "for this line", []byte(after)))}
+	case h.config.text == "":
+		p.configText = "# Written by omen-agent join. agent.toml(5) has every key; names stand in OpenBao.\n\n" + edited
+	case h.config.hasFleetSettings():
+		p.isUpdate = h.stage == stageJoined && (edited == h.config.text || h.isManaged())
+		if !p.isUpdate {
+			return nil, &DifferenceError{Path: j.Config, Diff: string(diff.Diff(j.Config, []byte(h.config.text), "for this line", []byte(edited)))}
 		}
 	}
 	return p, nil
@@ -93,97 +93,97 @@ func (j *Join) checkTrust(d *joindoc.Document) error {
 		"trust: the root of this fleet may sign for any name: %s", program.AnyNameWarning)
 }
 
-// isOurs reports whether agent.toml still says what join wrote by the host's document.
-func (h *found) isOurs() bool {
+// isManaged reports whether agent.toml still says what join wrote by the host's document.
+func (h *hostState) isManaged() bool {
 	document, err := joindoc.Parse(h.document)
 	if err != nil {
 		return false
 	}
-	kept := slices.DeleteFunc(program.Words(), func(word string) bool { return !h.now.keeps(word) })
-	tables, err := tablesOf(document, kept, h.place.folder())
-	return err == nil && amend(h.now.text, tables...) == h.now.text
+	configured := slices.DeleteFunc(program.Words(), func(name string) bool { return !h.config.hasPrograms(name) })
+	edits, err := documentEdits(document, configured, h.dir.joinDirPath())
+	return err == nil && applyEdits(h.config.text, edits...) == h.config.text
 }
 
-// machine returns what agent.toml lacks about this machine.
-func (j *Join) machine(ctx context.Context, h *found) ([]table, error) {
-	tpm, err := h.now.machine(j.Device)
+// machineEdits returns what agent.toml lacks about this machine.
+func (j *Join) machineEdits(ctx context.Context, h *hostState) ([]tableEdit, error) {
+	tpmEdits, err := h.config.tpmEdits(j.Device)
 	if err != nil {
 		return nil, err
 	}
-	seal, err := j.seal(ctx, h)
-	return slices.Concat(tpm, j.endorsement(), seal), err
+	sealEdits, err := j.sealEdits(ctx, h)
+	return slices.Concat(tpmEdits, j.ekEdits(), sealEdits), err
 }
 
-// amended returns the agent.toml for this line, with the tables of the machine.
-func (j *Join) amended(document *joindoc.Document, h *found, own []table) (string, error) {
-	if profile := h.now.extra(j.Line); profile != "" && !h.now.ofFleet() {
+// editedConfig returns the agent.toml for this line, with the tables of the machine.
+func (j *Join) editedConfig(document *joindoc.Document, h *hostState, machineEdits []tableEdit) (string, error) {
+	if profile := h.config.unlistedProfile(j.Line); profile != "" && !h.config.hasFleetSettings() {
 		return "", &config.Error{File: j.Config, Err: fmt.Errorf("has a [[certificate]] of profile %s, but this line does not include that program", profile),
 			Hint: "add the program to the line for this host, or remove its [[certificate]]"}
 	}
-	tables, err := tablesOf(document, j.Line.Words, h.place.folder())
-	return amend(h.now.text, slices.Concat(own, tables, clientPath(document, j.Line.Words), extraTables(j.Line.Extras))...), err
+	edits, err := documentEdits(document, j.Line.Words, h.dir.joinDirPath())
+	return applyEdits(h.config.text, slices.Concat(machineEdits, edits, clientPathEdits(document, j.Line.Words), extraEdits(j.Line.Extras))...), err
 }
 
-// known returns the document of the line. If this host does not have it, it is fetched once, from
+// fetchDocument returns the document of the line. If this host does not have it, it is fetched once, from
 // any server that answers: only its hash is trusted.
-func (j *Join) known(ctx context.Context, h *found) ([]byte, error) {
+func (j *Join) fetchDocument(ctx context.Context, h *hostState) ([]byte, error) {
 	for _, document := range [][]byte{h.document, j.document} {
-		if j.isBy(document) {
+		if j.matchesDigest(document) {
 			return document, nil
 		}
 	}
-	err := j.patiently(ctx, "cannot get the join document yet; trying again", func() (err error) {
+	err := j.retry(ctx, "cannot get the join document yet; trying again", func() (err error) {
 		j.document, err = bao.Pinned(ctx, j.Line.Address, j.Line.Mount+"/join/"+j.Line.Digest, j.Line.Digest, joindoc.MaxSize)
 		return err
 	})
 	return j.document, err
 }
 
-// lay prepares the first join of a host. Nothing of it is in force yet.
-func (h *found) lay(p *plan) error {
-	files, err := before()
+// stageFirstJoin prepares the first join of a host. Nothing of it is in force yet.
+func (h *hostState) stageFirstJoin(p *plan) error {
+	files, err := rollbackMarkers()
 	if err != nil {
 		return err
 	}
-	if files[joiningName] = string(p.source); h.now.absent {
-		files[noneName] = ""
+	if files[joiningName] = string(p.rawDocument); h.config.absent {
+		files[markerNoConfig] = ""
 	}
-	if err = h.place.reset(); err == nil {
-		err = h.draft(p, files)
+	if err = h.dir.resetJoinDir(); err == nil {
+		err = h.writeDraft(p, files)
 	}
 	if err != nil {
-		cleanupErr := h.place.discard()
+		cleanupErr := h.dir.removeJoinDir()
 		return errors.Join(err, cleanupErr)
 	}
 	return nil
 }
 
-// draft writes the new agent.toml into our folder, with its CAs and other files, and loads it as
+// writeDraft writes the new agent.toml into our folder, with its CAs and other files, and loads it as
 // the agent will. Every agent.toml that join writes is drafted first, and then committed.
-func (h *found) draft(p *plan, others map[string]string) error {
-	files, err := h.authorities(p)
+func (h *hostState) writeDraft(p *plan, extraFiles map[string]string) error {
+	files, err := h.caFilesFor(p)
 	if err != nil {
 		return err
 	}
-	maps.Copy(files, others)
-	files[newName] = p.text
-	if err := h.place.write(files, h.now.mode); err != nil {
+	maps.Copy(files, extraFiles)
+	files[draftName] = p.configText
+	if err := h.dir.writeFiles(files, h.config.mode); err != nil {
 		return err
 	}
-	_, err = config.LoadNew(h.place.folder()+"/"+newName, h.path())
-	return h.inPlace(err, p.text)
+	_, err = config.LoadNew(h.dir.joinDirPath()+"/"+draftName, h.configPath())
+	return h.mapErrorLine(err, p.configText)
 }
 
-// authorities returns the CA files for a plan, by name. If the document has not changed, the existing
+// caFilesFor returns the CA files for a plan, by name. If the document has not changed, the existing
 // files are kept, because the agent may have followed a CA rotation since the host joined. Only a
 // missing or damaged file is then written from the document.
-func (h *found) authorities(p *plan) (map[string]string, error) {
-	files := authorities(p.document)
+func (h *hostState) caFilesFor(p *plan) (map[string]string, error) {
+	files := documentCAFiles(p.document)
 	if !p.keepsRoots(h) {
 		return files, nil
 	}
 	for name := range files {
-		text, err := safefs.ReadFile(filepath.Join(h.place.folder(), name), maxText)
+		text, err := safefs.ReadFile(filepath.Join(h.dir.joinDirPath(), name), maxFileSize)
 		if errors.As(err, new(syscall.Errno)) && !errors.Is(err, fs.ErrNotExist) {
 			return nil, err
 		}
@@ -194,36 +194,36 @@ func (h *found) authorities(p *plan) (map[string]string, error) {
 	return files, nil
 }
 
-// path is that of agent.toml.
-func (h *found) path() string { return filepath.Join(h.place.Path(), h.place.name) }
+// configPath is that of agent.toml.
+func (h *hostState) configPath() string { return filepath.Join(h.dir.Path(), h.dir.configName) }
 
-// inPlace gives a fault in a draft the line number of the existing agent.toml.
-func (h *found) inPlace(err error, text string) error {
-	var fault *config.Error
-	if errors.As(err, &fault) && fault.File == h.path() {
-		fault.Line = lineBefore(h.now.text, text, fault.Line)
+// mapErrorLine gives a fault in a draft the line number of the existing agent.toml.
+func (h *hostState) mapErrorLine(err error, edited string) error {
+	var configErr *config.Error
+	if errors.As(err, &configErr) && configErr.File == h.configPath() {
+		configErr.Line = originalLine(h.config.text, edited, configErr.Line)
 	}
 	return err
 }
 
-// lineBefore is the number that a line of the text had before join added to it, 0 for one of
+// originalLine is the number that a line of the text had before join added to it, 0 for one of
 // join's.
-func lineBefore(before, text string, number int) int {
-	lines := strings.Split(text, "\n")
+func originalLine(original, edited string, number int) int {
+	lines := strings.Split(edited, "\n")
 	if number < 1 || number > len(lines) {
 		return 0
 	}
-	line, nth := lines[number-1], 0
-	for _, other := range lines[:number] {
-		if other == line {
-			nth++
+	line, occurrences := lines[number-1], 0
+	for _, candidate := range lines[:number] {
+		if candidate == line {
+			occurrences++
 		}
 	}
-	for i, other := range strings.Split(before, "\n") {
-		if other == line {
-			nth--
+	for i, candidate := range strings.Split(original, "\n") {
+		if candidate == line {
+			occurrences--
 		}
-		if nth == 0 {
+		if occurrences == 0 {
 			return i + 1
 		}
 	}

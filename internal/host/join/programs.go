@@ -12,45 +12,45 @@ import (
 )
 
 // checkPrograms refuses a program that this host does not know or have, before OpenBao is asked.
-func (j *Join) checkPrograms(ctx context.Context, h *found) error {
-	for _, word := range j.Line.Words {
-		if _, err := config.FindProgram(h.path(), word); err != nil && !isKeylime(word) {
+func (j *Join) checkPrograms(ctx context.Context, h *hostState) error {
+	for _, name := range j.Line.Words {
+		if _, err := config.FindProgram(h.configPath(), name); err != nil && !isKeylime(name) {
 			return err
 		}
 	}
-	text := h.now.text
+	text := h.config.text
 	for _, c := range certificatesOf(j.Line.Words...) {
-		text = amend(text, certificateTable(c))
+		text = applyEdits(text, certificateEdit(c))
 	}
-	c, err := config.Draft(h.path(), []byte(text))
+	c, err := config.Draft(h.configPath(), []byte(text))
 	if err == nil {
 		err = agent.CheckUnits(ctx, c)
 	}
-	return h.inPlace(err, text)
+	return h.mapErrorLine(err, text)
 }
 
-func certificatesOf(words ...string) (all []program.Certificate) {
-	for _, word := range words {
-		p, _ := program.Find(word)
-		all = append(all, p.Certificates...)
+func certificatesOf(programs ...string) (certs []program.Certificate) {
+	for _, name := range programs {
+		p, _ := program.Find(name)
+		certs = append(certs, p.Certificates...)
 	}
-	return all
+	return certs
 }
 
-func isKeylime(word string) bool { return certificatesOf(word)[0].Keylime }
+func isKeylime(name string) bool { return certificatesOf(name)[0].Keylime }
 
-// keeps reports whether agent.toml has all certificates of these programs.
-func (p *present) keeps(words ...string) bool {
-	return !slices.ContainsFunc(certificatesOf(words...), func(c program.Certificate) bool { return !slices.Contains(p.profiles, c.Profile) })
+// hasPrograms reports whether agent.toml has all certificates of these programs.
+func (p *currentConfig) hasPrograms(programs ...string) bool {
+	return !slices.ContainsFunc(certificatesOf(programs...), func(cert program.Certificate) bool { return !slices.Contains(p.profiles, cert.Profile) })
 }
 
-// extra returns a profile of agent.toml that the line does not include, or "".
-func (p *present) extra(line Line) string {
+// unlistedProfile returns a profile of agent.toml that the line does not include, or "".
+func (p *currentConfig) unlistedProfile(command Line) string {
 	included := slices.Clone(trustProfiles)
-	for _, c := range certificatesOf(line.Words...) {
-		included = append(included, c.Profile)
+	for _, cert := range certificatesOf(command.Words...) {
+		included = append(included, cert.Profile)
 	}
-	if slices.ContainsFunc(line.Extras, func(e program.Extra) bool { return e.Kind == program.PushAgent }) {
+	if slices.ContainsFunc(command.Extras, func(e program.Extra) bool { return e.Kind == program.PushAgent }) {
 		included = append(included, program.PushAgent)
 	}
 	for _, profile := range p.profiles {

@@ -20,25 +20,25 @@ import (
 
 // rootHistory is what a joined host knows about its roots.
 type rootHistory struct {
-	pinned []*x509.Certificate // in its CA files now
-	joined []*x509.Certificate // in the document that it joined with
+	pinned     []*x509.Certificate // in its CA files now
+	inDocument []*x509.Certificate // in the document that it joined with
 }
 
 // readRootHistory returns an empty history for a host that has not joined.
-func (h *found) readRootHistory() (rootHistory, error) {
-	if h.stage != joined {
+func (h *hostState) readRootHistory() (rootHistory, error) {
+	if h.stage != stageJoined {
 		return rootHistory{}, nil
 	}
 	document, err := joindoc.Parse(h.document)
 	if err != nil {
 		return rootHistory{}, err
 	}
-	files, err := h.authorities(&plan{document: document, source: h.document})
+	files, err := h.caFilesFor(&plan{document: document, rawDocument: h.document})
 	if err != nil {
 		return rootHistory{}, err
 	}
-	history := rootHistory{joined: rootsOf(document)}
-	for _, name := range []string{pkiRoot, clientsRoot} {
+	history := rootHistory{inDocument: rootsOf(document)}
+	for _, name := range []string{pkiRootName, clientsRootName} {
 		roots, _ := pemutil.Certificates([]byte(files[name])) // authorities replaces a damaged file
 		history.pinned = append(history.pinned, roots...)
 	}
@@ -52,15 +52,15 @@ func rootsOf(d *joindoc.Document) (roots []*x509.Certificate) {
 	return roots
 }
 
-// except returns the certificates of all that are not in others.
-func except(all, others []*x509.Certificate) []*x509.Certificate {
-	return slices.DeleteFunc(slices.Clone(all), func(c *x509.Certificate) bool { return slices.ContainsFunc(others, c.Equal) })
+// subtractCerts returns the certificates of all that are not in others.
+func subtractCerts(certs, excluded []*x509.Certificate) []*x509.Certificate {
+	return slices.DeleteFunc(slices.Clone(certs), func(c *x509.Certificate) bool { return slices.ContainsFunc(excluded, c.Equal) })
 }
 
-// lacksNamedRoot reports whether the command names a root that this host does not pin. If the CA
+// hasUnpinnedTrustRoot reports whether the command names a root that this host does not pin. If the CA
 // files cannot be read, it returns true, so that planning reports the error.
-func (j *Join) lacksNamedRoot(h *found) bool {
-	if h.stage != joined || len(j.TrustRoots) == 0 {
+func (j *Join) hasUnpinnedTrustRoot(h *hostState) bool {
+	if h.stage != stageJoined || len(j.TrustRoots) == 0 {
 		return false
 	}
 	history, err := h.readRootHistory()
@@ -70,27 +70,27 @@ func (j *Join) lacksNamedRoot(h *found) bool {
 }
 
 // checkRoots refuses a plan that would trust a retired root which the command does not name.
-func (j *Join) checkRoots(h *found, p *plan) error {
+func (j *Join) checkRoots(h *hostState, p *plan) error {
 	offered := rootsOf(p.document)
 	for _, fingerprint := range j.TrustRoots {
 		if !slices.ContainsFunc(offered, func(root *x509.Certificate) bool { return report.Digest(root.Raw) == fingerprint }) {
 			return errhint.Errorf("compare it with the fingerprints that the operator sees in omen ca", "--trust-root: the join document has no root with the SHA-256 %s", fingerprint)
 		}
 	}
-	if h.stage != joined || p.keepsRoots(h) {
+	if h.stage != stageJoined || p.keepsRoots(h) {
 		return nil
 	}
 	history, err := h.readRootHistory()
 	if err != nil {
 		return err
 	}
-	retired, err := trust.RetiredRoots(h.place.folder())
+	retired, err := trust.RetiredRoots(h.dir.joinDirPath())
 	if err != nil {
 		return err
 	}
-	for _, root := range except(offered, history.pinned) {
+	for _, root := range subtractCerts(offered, history.pinned) {
 		fingerprint := report.Digest(root.Raw)
-		wasRetired := slices.Contains(retired, fingerprint) || slices.ContainsFunc(history.joined, root.Equal)
+		wasRetired := slices.Contains(retired, fingerprint) || slices.ContainsFunc(history.inDocument, root.Equal)
 		if wasRetired && !slices.Contains(j.TrustRoots, fingerprint) {
 			return errhint.Errorf("if OpenBao was restored from a snapshot and the key of that root is safe, add to the command: --trust-root "+fingerprint,
 				"the join document has the root %q, which this host has retired", root.Subject.CommonName)
@@ -100,12 +100,12 @@ func (j *Join) checkRoots(h *found, p *plan) error {
 }
 
 // keepsRoots reports whether the host's CA files stay as they are.
-func (p *plan) keepsRoots(h *found) bool {
-	return h.stage == joined && bytes.Equal(p.source, h.document) && !p.resetsRoots
+func (p *plan) keepsRoots(h *hostState) bool {
+	return h.stage == stageJoined && bytes.Equal(p.rawDocument, h.document) && !p.resetsRoots
 }
 
 // retireRoots records the roots that the host no longer trusts once a plan is applied.
-func (h *found) retireRoots(p *plan) error {
+func (h *hostState) retireRoots(p *plan) error {
 	if p.keepsRoots(h) {
 		return nil
 	}
@@ -113,5 +113,5 @@ func (h *found) retireRoots(p *plan) error {
 	if err != nil {
 		return err
 	}
-	return trust.RetireRoots(h.place.folder(), except(slices.Concat(history.pinned, history.joined), rootsOf(p.document)))
+	return trust.RetireRoots(h.dir.joinDirPath(), subtractCerts(slices.Concat(history.pinned, history.inDocument), rootsOf(p.document)))
 }

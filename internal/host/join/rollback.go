@@ -18,14 +18,14 @@ import (
 
 // A snapshot is what revert needs to undo an update, apart from the backup of agent.toml.
 type snapshot struct {
-	authorities map[string]string // the CA files, by name
-	added       []string          // CA files that only the new document has
-	sets        []install.Set     // that were installed
+	caFiles    map[string]string // the CA files, by name
+	addedFiles []string          // CA files that only the new document has
+	sets       []install.Set     // that were installed
 }
 
 // prepareUpdate removes the work files of earlier joins, and takes the snapshot for an update. If the
 // plan has no document, it gets the one that the host joined with.
-func (h *found) prepareUpdate(p *plan) (*snapshot, error) {
+func (h *hostState) prepareUpdate(p *plan) (*snapshot, error) {
 	document, err := joindoc.Parse(h.document)
 	if err != nil {
 		return nil, err
@@ -34,81 +34,83 @@ func (h *found) prepareUpdate(p *plan) (*snapshot, error) {
 		p.document = document
 	}
 	s := new(snapshot)
-	if s.authorities, err = h.authorities(&plan{document: document, source: h.document}); err != nil {
+	if s.caFiles, err = h.caFilesFor(&plan{document: document, rawDocument: h.document}); err != nil {
 		return nil, err
 	}
-	for name := range authorities(p.document) {
-		if _, ok := s.authorities[name]; !ok {
-			s.added = append(s.added, name)
+	for name := range documentCAFiles(p.document) {
+		if _, ok := s.caFiles[name]; !ok {
+			s.addedFiles = append(s.addedFiles, name)
 		}
 	}
 	if s.sets, err = new(install.Installer).Sets(); err != nil {
 		return nil, err
 	}
-	if err := h.place.preserveBackup(); err != nil {
+	if err := h.dir.preserveBackup(); err != nil {
 		return nil, err
 	}
-	return s, h.place.in(tidy)
+	return s, h.dir.inJoinDir(removeWorkFiles)
 }
 
 // revert undoes the steps of update in reverse order, so that the same command continues after a kill
 // here too. It stops at the first failure: the backup of agent.toml remains until it is restored.
-func (h *found) revert(s *snapshot) error {
-	if err := h.place.writeChanged(map[string]string{documentName: string(h.document)}); err != nil {
+func (h *hostState) revert(s *snapshot) error {
+	if err := h.dir.writeChanged(map[string]string{documentName: string(h.document)}); err != nil {
 		return err
 	}
-	if err := h.place.in(h.place.restore); err != nil {
+	if err := h.dir.inJoinDir(h.dir.restore); err != nil {
 		return err
 	}
-	if err := h.place.writeChanged(s.authorities); err != nil {
+	if err := h.dir.writeChanged(s.caFiles); err != nil {
 		return err
 	}
-	return h.place.in(func(ours *safefs.Dir) error { return removeFiles(ours, slices.Concat(s.added, workFiles())...) })
+	return h.dir.inJoinDir(func(joinDir *safefs.Dir) error {
+		return removeFiles(joinDir, slices.Concat(s.addedFiles, workFiles())...)
+	})
 }
 
 // writeChanged writes only the files whose content differs, so that an update that failed on a full
 // disk can be rolled back.
-func (p *place) writeChanged(files map[string]string) error {
+func (d *configDir) writeChanged(files map[string]string) error {
 	changed := maps.Clone(files)
 	maps.DeleteFunc(changed, func(name, content string) bool {
-		current, err := safefs.ReadFile(p.folder()+"/"+name, int64(len(content)))
+		current, err := safefs.ReadFile(d.joinDirPath()+"/"+name, int64(len(content)))
 		return err == nil && string(current) == content
 	})
-	return p.write(changed, 0)
+	return d.writeFiles(changed, 0)
 }
 
-// takeBack rolls back a first join. After a failure the markers and the backup of agent.toml remain,
+// rollBackFirstJoin rolls back a first join. After a failure the markers and the backup of agent.toml remain,
 // so that the next join can try again.
-func (j *Join) takeBack(ctx context.Context, h *found) error {
+func (j *Join) rollBackFirstJoin(ctx context.Context, h *hostState) error {
 	ctx = context.WithoutCancel(ctx)
 	err := j.undoFirstJoin(ctx, h)
-	resumeErr := h.renewer.resume(ctx) // also after a failure: whatever is installed must be renewed
+	resumeErr := h.renewer.restore(ctx) // also after a failure: whatever is installed must be renewed
 	return errors.Join(err, resumeErr)
 }
 
-func (j *Join) undoFirstJoin(ctx context.Context, h *found) error {
-	stage, _, err := h.place.standing()
+func (j *Join) undoFirstJoin(ctx context.Context, h *hostState) error {
+	stage, _, err := h.dir.readStage()
 	if err != nil {
 		return err
 	}
-	if stage == joining { // before that, neither the service nor a renewal has used the new agent.toml
-		if err := h.renewer.rest(ctx); err != nil {
+	if stage == stageJoining { // before that, neither the service nor a renewal has used the new agent.toml
+		if err := h.renewer.stop(ctx); err != nil {
 			return err
 		}
-		if err := j.uninstall(ctx, h.place); err != nil {
+		if err := j.uninstall(ctx, h.dir); err != nil {
 			return err
 		}
 	}
-	return h.place.takeBack()
+	return h.dir.rollBack()
 }
 
 // uninstall removes what a first join has installed, if the host had no certificates before it.
-func (j *Join) uninstall(ctx context.Context, p *place) error {
-	markers, err := p.files()
-	if err != nil || !markers[bareName] {
+func (j *Join) uninstall(ctx context.Context, dir *configDir) error {
+	markers, err := dir.listJoinDir()
+	if err != nil || !markers[markerNoCertificates] {
 		return err
 	}
-	a, loadErr := j.agent()
+	a, loadErr := j.loadAgent()
 	if loadErr != nil {
 		if neverRenewed(markers) { // an agent.toml that never loaded has installed nothing
 			return nil
@@ -118,12 +120,12 @@ func (j *Join) uninstall(ctx context.Context, p *place) error {
 	if _, err := a.Uninstall(ctx); err != nil && !errors.Is(err, install.ErrNotInstalled) {
 		return err
 	}
-	if markers[firstName] {
+	if markers[markerNoState] {
 		if _, err := a.Forget(ctx); err != nil {
 			return err
 		}
 	}
-	if markers[homelessName] {
+	if markers[markerNoStateDir] {
 		_ = os.Remove(install.DefaultStateDir) // only if it is empty
 	}
 	return nil
@@ -132,17 +134,17 @@ func (j *Join) uninstall(ctx context.Context, p *place) error {
 // neverRenewed reports whether a first join has certainly not installed certificates, nor created the
 // state directory.
 func neverRenewed(markers map[string]bool) bool {
-	now, err := before()
-	_, noSets := now[bareName]
-	_, noState := now[firstName]
-	return err == nil && noSets && (noState || !markers[firstName])
+	current, err := rollbackMarkers()
+	_, noSets := current[markerNoCertificates]
+	_, noState := current[markerNoState]
+	return err == nil && noSets && (noState || !markers[markerNoState])
 }
 
-// rolledBack adds the outcome of the rollback to the error of a join. earlier lists the certificate
+// rollbackError adds the outcome of the rollback to the error of a join. earlier lists the certificate
 // sets that were installed when the join began.
-func (h *found) rolledBack(cause, rollbackErr error, earlier []install.Set) error {
+func (h *hostState) rollbackError(cause, rollbackErr error, previousSets []install.Set) error {
 	if rollbackErr != nil {
-		return fmt.Errorf("%w; could not undo everything: %w", cause, h.place.withBackup(rollbackErr))
+		return fmt.Errorf("%w; could not undo everything: %w", cause, h.dir.withBackupPath(rollbackErr))
 	}
 	sets, err := new(install.Installer).Sets()
 	if err != nil {
@@ -150,7 +152,7 @@ func (h *found) rolledBack(cause, rollbackErr error, earlier []install.Set) erro
 	}
 	var added []string
 	for _, set := range sets {
-		if !slices.Contains(earlier, set) {
+		if !slices.Contains(previousSets, set) {
 			added = append(added, set.Folder)
 		}
 	}
@@ -161,7 +163,7 @@ func (h *found) rolledBack(cause, rollbackErr error, earlier []install.Set) erro
 	return fmt.Errorf("%w; all changes on this host were undone", cause)
 }
 
-// unfinished describes a failure after the certificates were installed, which is not rolled back.
-func unfinished(err error) error {
+// unfinishedError describes a failure after the certificates were installed, which is not rolled back.
+func unfinishedError(err error) error {
 	return fmt.Errorf("%w; the new agent.toml and its certificates are in place: run the same command again to finish", err)
 }

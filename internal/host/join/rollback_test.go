@@ -15,8 +15,8 @@ import (
 	"funlab.casa/omen/internal/testutil/testca"
 )
 
-// joinedHost creates the files of a host that has joined, and returns their directory and agent.toml.
-func joinedHost(t *testing.T) (dir, config string) {
+// newJoinedHost creates the files of a host that has joined, and returns their directory and agent.toml.
+func newJoinedHost(t *testing.T) (dir, config string) {
 	t.Helper()
 	dir = t.TempDir()
 	root := string(testca.New(t, "root").RootPEM)
@@ -26,44 +26,44 @@ func joinedHost(t *testing.T) (dir, config string) {
 	}
 	source, err := json.Marshal(document)
 	must.OK(t, err)
-	tables, err := tablesOf(document, []string{"nginx"}, dir+"/"+Folder)
+	tables, err := documentEdits(document, []string{"nginx"}, dir+"/"+Folder)
 	must.OK(t, err)
-	config = amend("", tables...)
+	config = applyEdits("", tables...)
 	must.OK(t, os.WriteFile(dir+"/agent.toml", []byte(config), 0o600))
 
-	files := authorities(document)
+	files := documentCAFiles(document)
 	files[documentName] = string(source)
-	p := openTestPlace(t, dir)
-	must.OK(t, p.reset())
-	must.OK(t, p.write(files, 0))
+	d := openTestConfigDir(t, dir)
+	must.OK(t, d.resetJoinDir())
+	must.OK(t, d.writeFiles(files, 0))
 	return dir, config
 }
 
-// failingUpdate appends a line to agent.toml. The renewal then fails before it uses a TPM or the network.
-func failingUpdate(p *place) error {
-	now, err := p.readPresent(p.Path() + "/" + p.name)
+// runFailingUpdate appends a line to agent.toml. The renewal then fails before it uses a TPM or the network.
+func runFailingUpdate(d *configDir) error {
+	current, err := d.readCurrentConfig(d.Path() + "/" + d.configName)
 	if err != nil {
 		return err
 	}
-	stage, document, err := p.standing()
+	stage, document, err := d.readStage()
 	if err != nil {
 		return err
 	}
-	h := &found{place: p, stage: stage, document: document, now: now}
-	j := &Join{Config: p.Path() + "/missing.toml", Log: p.log}
-	_, err = j.complete(context.Background(), h, &plan{source: document, text: now.text + "# new\n"})
+	h := &hostState{dir: d, stage: stage, document: document, config: current}
+	j := &Join{Config: d.Path() + "/missing.toml", Log: d.log}
+	_, err = j.updateJoinedHost(context.Background(), h, &plan{rawDocument: document, configText: current.text + "# new\n"})
 	return err
 }
 
-// failIn runs a part of a join under strace with these options, and returns its error message.
-func failIn(t *testing.T, part, dir string, options ...string) string {
+// runWithInjectedError runs a part of a join under strace with these options, and returns its error message.
+func runWithInjectedError(t *testing.T, operation, dir string, options ...string) string {
 	t.Helper()
 	options = append([]string{"-f", "-qq", "-o", "/dev/null"}, options...)
 	command := exec.CommandContext(t.Context(), "strace", append(options, os.Args[0])...)
-	command.Env = append(os.Environ(), partVariable+"="+part+" "+dir)
+	command.Env = append(os.Environ(), operationEnv+"="+operation+" "+dir)
 	output, err := command.CombinedOutput()
 	if err == nil || !strings.Contains(string(output), "input/output error") {
-		t.Fatalf("%s did not report the injected error: %v\n%s", part, err, output)
+		t.Fatalf("%s did not report the injected error: %v\n%s", operation, err, output)
 	}
 	return string(output)
 }
@@ -75,24 +75,24 @@ func wantContent(t *testing.T, path, want string) {
 	}
 }
 
-func TestFailedUpdateIsUndone(t *testing.T) {
-	dir, config := joinedHost(t)
-	err := play("update", dir)
+func TestFailedUpdateIsRolledBack(t *testing.T) {
+	dir, config := newJoinedHost(t)
+	err := runOperation("update", dir)
 	if err == nil || !strings.Contains(err.Error(), "all changes on this host were undone") {
 		t.Errorf("error: %v", err)
 	}
 	wantContent(t, dir+"/agent.toml", config)
-	if left, err := openTestPlace(t, dir).hasWorkFiles(); left || err != nil {
-		t.Errorf("work files are left: %v\n%s", err, list(t, dir))
+	if hasWorkFiles, err := openTestConfigDir(t, dir).hasWorkFiles(); hasWorkFiles || err != nil {
+		t.Errorf("work files are left: %v\n%s", err, listTree(t, dir))
 	}
 }
 
 func TestFailedRestoreKeepsBackup(t *testing.T) {
 	for _, next := range []string{"update", "finish", "takeBack"} {
 		t.Run("then "+next, func(t *testing.T) {
-			dir, config := joinedHost(t)
-			backup := dir + "/" + Folder + "/" + beforeName
-			message := failIn(t, "update", dir, "-P", beforeName, "-e", "inject=renameat2:error=EIO")
+			dir, config := newJoinedHost(t)
+			backup := dir + "/" + Folder + "/" + backupName
+			message := runWithInjectedError(t, "update", dir, "-P", backupName, "-e", "inject=renameat2:error=EIO")
 			if strings.Contains(message, "were undone") || !strings.Contains(message, backup) {
 				t.Errorf("message: %s", message)
 			}
@@ -100,7 +100,7 @@ func TestFailedRestoreKeepsBackup(t *testing.T) {
 			wantContent(t, backup, config)
 
 			must.OK(t, os.WriteFile(dir+"/agent.toml.before-join.1", []byte("an older backup"), 0o600))
-			if err := play(next, dir); (err != nil) != (next == "update") {
+			if err := runOperation(next, dir); (err != nil) != (next == "update") {
 				t.Errorf("%s: %v", next, err)
 			}
 			wantContent(t, dir+"/agent.toml.before-join.1", "an older backup")
@@ -111,18 +111,18 @@ func TestFailedRestoreKeepsBackup(t *testing.T) {
 
 func TestCommitStopsAfterFailedSync(t *testing.T) {
 	dir := t.TempDir()
-	must.OK(t, os.WriteFile(dir+"/agent.toml", []byte(oldText), 0o600))
+	must.OK(t, os.WriteFile(dir+"/agent.toml", []byte(oldConfig), 0o600))
 	// The join directory is synced after each of its four files, and then for the backup.
-	failIn(t, "commit", dir, "-P", dir+"/"+Folder, "-e", "inject=fsync:error=EIO:when=5")
-	wantContent(t, dir+"/"+Folder+"/"+beforeName, oldText)
-	wantContent(t, dir+"/agent.toml", oldText)
+	runWithInjectedError(t, "commit", dir, "-P", dir+"/"+Folder, "-e", "inject=fsync:error=EIO:when=5")
+	wantContent(t, dir+"/"+Folder+"/"+backupName, oldConfig)
+	wantContent(t, dir+"/agent.toml", oldConfig)
 }
 
 func TestUnreadableCAFileIsNotReplaced(t *testing.T) {
-	dir, _ := joinedHost(t)
-	path := dir + "/" + Folder + "/" + pkiRoot
+	dir, _ := newJoinedHost(t)
+	path := dir + "/" + Folder + "/" + pkiRootName
 	rotated := testca.New(t, "successor").RootPEM
 	must.OK(t, os.WriteFile(path, rotated, 0o644))
-	failIn(t, "update", dir, "-P", path, "-e", "inject=openat:error=EIO")
+	runWithInjectedError(t, "update", dir, "-P", path, "-e", "inject=openat:error=EIO")
 	wantContent(t, path, string(rotated))
 }

@@ -12,97 +12,97 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// A table is what join sets in one table of agent.toml. The names of certificates are not among
+// A tableEdit is what join sets in one table of agent.toml. The names of certificates are not among
 // its keys: they are in the host's PKI roles.
-type table struct {
-	name  string
-	by    string   // the key that tells one [[table]] from the others; "" for a [table]
-	among []string // its values in this one
-	keys  []key
-	gone  bool // the table is removed
+type tableEdit struct {
+	name     string
+	idKey    string   // the key that tells one [[table]] from the others; "" for a [table]
+	idValues []string // its values in this one
+	keys     []keyEdit
+	remove   bool // the table is removed
 }
 
-// A key with the value "" is removed.
-type key struct {
+// A keyEdit with the value "" is removed.
+type keyEdit struct {
 	name  string
 	value any
 }
 
 // Files that agent.toml names, in the folder that join makes beside it.
 const (
-	serverCA    = "openbao-ca.pem"
-	pkiRoot     = "root.pem"
-	clientsRoot = "keylime-clients-root.pem"
+	serverCAName    = "openbao-ca.pem"
+	pkiRootName     = "root.pem"
+	clientsRootName = "keylime-clients-root.pem"
 )
 
-// tablesOf returns what a document means for a host with these programs. The CAs are in folder.
-func tablesOf(d *joindoc.Document, words []string, folder string) ([]table, error) {
-	tables := []table{
-		{name: "openbao", keys: []key{
-			{"addresses", joindoc.Distinct(d.Addresses)}, {"tls_server_name", d.TLSServerName}, {"ca_file", filepath.Join(folder, serverCA)},
+// documentEdits returns what a document means for a host with these programs. The CAs are in folder.
+func documentEdits(d *joindoc.Document, programs []string, joinDir string) ([]tableEdit, error) {
+	edits := []tableEdit{
+		{name: "openbao", keys: []keyEdit{
+			{"addresses", joindoc.Distinct(d.Addresses)}, {"tls_server_name", d.TLSServerName}, {"ca_file", filepath.Join(joinDir, serverCAName)},
 			{"namespace", d.Namespace}, {"auth_path", d.AuthPath}, {"role", d.Role},
 		}},
-		{name: "pki", keys: []key{{"path", d.PKI.Path}, {"anchor", filepath.Join(folder, pkiRoot)}}},
+		{name: "pki", keys: []keyEdit{{"path", d.PKI.Path}, {"anchor", filepath.Join(joinDir, pkiRootName)}}},
 	}
-	clients := filepath.Join(folder, clientsRoot)
-	if at := slices.IndexFunc(words, isKeylime); at >= 0 {
+	clientsRootPath := filepath.Join(joinDir, clientsRootName)
+	if i := slices.IndexFunc(programs, isKeylime); i >= 0 {
 		if d.KeylimeClients == nil {
 			return nil, errhint.Errorf("ask the operator to create it with omen init --keylime, then use the new line of omen join-line",
-				"%s: this fleet has no CA for Keylime's clients", words[at])
+				"%s: this fleet has no CA for Keylime's clients", programs[i])
 		}
-		tables = append(tables, table{name: "keylime", keys: []key{{"client_ca", clients}}})
+		edits = append(edits, tableEdit{name: "keylime", keys: []keyEdit{{"client_ca", clientsRootPath}}})
 	}
-	for _, c := range certificatesOf(words...) {
-		t := certificateTable(c)
+	for _, c := range certificatesOf(programs...) {
+		edit := certificateEdit(c)
 		if c.Keylime && c.Usage == program.Client {
-			t.keys = append(t.keys, key{"path", d.KeylimeClients.Path}, key{"anchor", clients})
+			edit.keys = append(edit.keys, keyEdit{"path", d.KeylimeClients.Path}, keyEdit{"anchor", clientsRootPath})
 		}
-		tables = append(tables, t)
+		edits = append(edits, edit)
 	}
-	return tables, nil
+	return edits, nil
 }
 
-func certificateTable(c program.Certificate) table {
-	return table{name: "certificate", by: "profile", among: []string{c.Profile}, keys: []key{{"name", c.Name}, {"profile", c.Profile}}}
+func certificateEdit(c program.Certificate) tableEdit {
+	return tableEdit{name: "certificate", idKey: "profile", idValues: []string{c.Profile}, keys: []keyEdit{{"name", c.Name}, {"profile", c.Profile}}}
 }
 
-// extraTables returns what the words that are no programs mean.
-func extraTables(extras []program.Extra) (tables []table) {
-	for _, e := range extras {
-		t := table{name: "certificate", by: "profile", among: trustProfiles, keys: []key{{"name", program.Trust}, {"profile", e.Kind}}, gone: e.Off}
+// extraEdits returns what the words that are no programs mean.
+func extraEdits(extras []program.Extra) (edits []tableEdit) {
+	for _, extra := range extras {
+		edit := tableEdit{name: "certificate", idKey: "profile", idValues: trustProfiles, keys: []keyEdit{{"name", program.Trust}, {"profile", extra.Kind}}, remove: extra.Off}
 		switch {
-		case e.Kind == program.Secret:
-			t.name, t.by, t.among, t.keys = "secret", "name", []string{e.Name}, []key{{"name", e.Name}}
-		case e.Kind == program.PushAgent:
-			t.among, t.keys = []string{e.Kind}, []key{{"name", program.PushAgentName}, {"profile", e.Kind}}
-		case e.Kind == program.KeylimeSetting:
-			t = table{name: "keylime", keys: []key{{e.Name, e.Value}}}
-		case e.Kind == program.Quarantine && e.Off:
-			t = table{name: "keylime", keys: []key{{"quarantine", ""}}}
-		case e.Kind == program.Quarantine:
-			t = table{name: "keylime", keys: []key{{"quarantine", true}}}
+		case extra.Kind == program.Secret:
+			edit.name, edit.idKey, edit.idValues, edit.keys = "secret", "name", []string{extra.Name}, []keyEdit{{"name", extra.Name}}
+		case extra.Kind == program.PushAgent:
+			edit.idValues, edit.keys = []string{extra.Kind}, []keyEdit{{"name", program.PushAgentName}, {"profile", extra.Kind}}
+		case extra.Kind == program.KeylimeSetting:
+			edit = tableEdit{name: "keylime", keys: []keyEdit{{extra.Name, extra.Value}}}
+		case extra.Kind == program.Quarantine && extra.Off:
+			edit = tableEdit{name: "keylime", keys: []keyEdit{{"quarantine", ""}}}
+		case extra.Kind == program.Quarantine:
+			edit = tableEdit{name: "keylime", keys: []keyEdit{{"quarantine", true}}}
 		}
-		tables = append(tables, t)
+		edits = append(edits, edit)
 	}
-	return tables
+	return edits
 }
 
 // trustProfiles are called like their words.
 var trustProfiles = []string{program.Trust, program.TrustAnyName}
 
-// clientPath names the mount of Keylime's clients, unless it is the usual one.
-func clientPath(d *joindoc.Document, words []string) []table {
-	if d.KeylimeClients == nil || d.KeylimeClients.Path == config.DefaultClientPath || !slices.ContainsFunc(words, isKeylime) {
+// clientPathEdits names the mount of Keylime's clients, unless it is the usual one.
+func clientPathEdits(d *joindoc.Document, programs []string) []tableEdit {
+	if d.KeylimeClients == nil || d.KeylimeClients.Path == config.DefaultClientPath || !slices.ContainsFunc(programs, isKeylime) {
 		return nil
 	}
-	return []table{{name: "keylime", keys: []key{{"client_path", d.KeylimeClients.Path}}}}
+	return []tableEdit{{name: "keylime", keys: []keyEdit{{"client_path", d.KeylimeClients.Path}}}}
 }
 
-// authorities returns the files of the CAs, by name.
-func authorities(d *joindoc.Document) map[string]string {
-	files := map[string]string{serverCA: d.ServerCA, pkiRoot: d.PKI.Root}
+// documentCAFiles returns the files of the CAs, by name.
+func documentCAFiles(d *joindoc.Document) map[string]string {
+	files := map[string]string{serverCAName: d.ServerCA, pkiRootName: d.PKI.Root}
 	if d.KeylimeClients != nil {
-		files[clientsRoot] = d.KeylimeClients.Root
+		files[clientsRootName] = d.KeylimeClients.Root
 	}
 	return files
 }

@@ -14,9 +14,9 @@ import (
 // A renewer is omen-agent.service, which renews when this host has joined. Where systemd
 // does not run it is nil, and does nothing.
 type renewer struct {
-	unit   service.Controller
-	before string   // its ActiveState
-	enable []string // units that belong to each boot
+	unit          service.Controller
+	initialState  string   // its ActiveState
+	unitsToEnable []string // units that belong to each boot
 
 	started bool // begin has started the unit with the new agent.toml
 }
@@ -31,10 +31,10 @@ func findRenewer(ctx context.Context) (*renewer, error) {
 		return nil, errhint.Errorf("install the package omen-agent; if the unit is masked: systemctl unmask "+unitfile.Agent+" && systemctl unmask --runtime "+unitfile.Agent,
 			"%s, which renews the certificates, is %s", unitfile.Agent, load)
 	}
-	r := &renewer{before: states[0].Active}
+	r := &renewer{initialState: states[0].Active}
 	for _, s := range states {
 		if s.Load == "loaded" {
-			r.enable = append(r.enable, s.Name)
+			r.unitsToEnable = append(r.unitsToEnable, s.Name)
 		}
 	}
 	r.unit, err = service.Find(ctx, service.Spec{Root: "/", Unit: unitfile.Agent})
@@ -55,30 +55,30 @@ func (r *renewer) close() {
 	}
 }
 
-// rest stops a unit that runs, or tries to, with the agent.toml of before: two agents do
+// stop stops a unit that runs, or tries to, with the agent.toml of before: two agents do
 // not install at a time.
-func (r *renewer) rest(ctx context.Context) error {
-	if r == nil || !r.started && (r.before == "inactive" || r.before == "failed") {
+func (r *renewer) stop(ctx context.Context) error {
+	if r == nil || !r.started && (r.initialState == "inactive" || r.initialState == "failed") {
 		return nil
 	}
 	return r.unit.Stop(ctx)
 }
 
-// resume has the unit as it was, with the agent.toml of before.
-func (r *renewer) resume(ctx context.Context) error {
+// restore has the unit as it was, with the agent.toml of before.
+func (r *renewer) restore(ctx context.Context) error {
 	err := service.ReadAgain(ctx)
-	if r == nil || r.before == "inactive" || r.before == "failed" {
+	if r == nil || r.initialState == "inactive" || r.initialState == "failed" {
 		return err
 	}
-	if started := r.unit.Restart(ctx); r.before == "active" {
-		err = errors.Join(err, started) // one that did not start before us does not start after us
+	if restartErr := r.unit.Restart(ctx); r.initialState == "active" {
+		err = errors.Join(err, restartErr) // one that did not start before us does not start after us
 	}
 	return err
 }
 
-// begin has the unit renew from here on, and after each boot. Its sandbox is made of
+// startAndEnable has the unit renew from here on, and after each boot. Its sandbox is made of
 // agent.toml, which systemd has to read first.
-func (r *renewer) begin(ctx context.Context) error {
+func (r *renewer) startAndEnable(ctx context.Context) error {
 	if r == nil {
 		return nil
 	}
@@ -89,5 +89,5 @@ func (r *renewer) begin(ctx context.Context) error {
 	if err := r.unit.Restart(ctx); err != nil {
 		return err
 	}
-	return service.Enable(ctx, r.enable)
+	return service.Enable(ctx, r.unitsToEnable)
 }

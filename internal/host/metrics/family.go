@@ -23,22 +23,22 @@ type Family struct {
 
 // What renewals add to, and what this program is.
 var (
-	renewals = Family{"omen_renewals_total", Counter, "Renewals by the step at which they ended, and their result.", []string{"step", "result"}}
-	refusals = Family{"omen_attestation_refused_total", Counter, "Renewals refused by the auth method, by rule.", []string{"rule"}}
-	commands = Family{"omen_tpm_commands_total", Counter, "TPM commands sent by renewals.", []string{"command"}}
-	duration = Family{"omen_renewal_duration_seconds", Gauge, "Duration of each step of the last renewal.", []string{"step"}}
-	build    = Family{"omen_build_info", Gauge, "Version of the running agent; always 1.", []string{"version", "goversion"}}
+	renewalsFamily  = Family{"omen_renewals_total", Counter, "Renewals by the step at which they ended, and their result.", []string{"step", "result"}}
+	refusalsFamily  = Family{"omen_attestation_refused_total", Counter, "Renewals refused by the auth method, by rule.", []string{"rule"}}
+	commandsFamily  = Family{"omen_tpm_commands_total", Counter, "TPM commands sent by renewals.", []string{"command"}}
+	durationFamily  = Family{"omen_renewal_duration_seconds", Gauge, "Duration of each step of the last renewal.", []string{"step"}}
+	buildInfoFamily = Family{"omen_build_info", Gauge, "Version of the running agent; always 1.", []string{"version", "goversion"}}
 )
 
 // Families lists all metrics, for the tests of pages and alerting rules.
 func Families() []Family {
-	list := []Family{renewals, refusals, commands, duration, build}
-	for _, one := range gauges {
-		list = append(list, one.Family)
+	families := []Family{renewalsFamily, refusalsFamily, commandsFamily, durationFamily, buildInfoFamily}
+	for _, g := range gauges {
+		families = append(families, g.Family)
 	}
-	return list
+	return families
 }
 
-func counterVec(f Family) *prometheus.CounterVec {
+func newCounterVec(f Family) *prometheus.CounterVec {
 	return prometheus.NewCounterVec(prometheus.CounterOpts{Name: f.Name, Help: f.Help}, f.Labels)
 }

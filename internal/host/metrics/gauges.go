@@ -15,43 +15,43 @@ import (
 // A gauge is a family that shows a part of the State. It emits nothing where nothing is known.
 type gauge struct {
 	Family
-	read func(*agent.State, emit)
+	read func(*agent.State, emitFunc)
 }
 
-// emit takes a value and those of the labels.
-type emit func(value float64, labels ...string)
+// emitFunc takes a value and those of the labels.
+type emitFunc func(value float64, labels ...string)
 
 var gauges = []gauge{
 	{Family{"omen_certificate_not_before_timestamp_seconds", Gauge, "Start of the validity of an installed certificate.", []string{"certificate"}},
-		ofCertificates(func(c agent.Certificate) float64 { return seconds(c.NotBefore) })},
+		perCertificate(func(c agent.Certificate) float64 { return unixSeconds(c.NotBefore) })},
 	{Family{"omen_certificate_not_after_timestamp_seconds", Gauge, "Expiry of an installed certificate.", []string{"certificate"}},
-		ofCertificates(func(c agent.Certificate) float64 { return seconds(c.NotAfter) })},
+		perCertificate(func(c agent.Certificate) float64 { return unixSeconds(c.NotAfter) })},
 	{Family{"omen_certificate_key_given_out", Gauge, "1 if the service can read the key of the certificate, 0 if the key is sealed.", []string{"certificate"}},
-		ofCertificates(func(c agent.Certificate) float64 { return truth(!c.Key.NotGiven) })},
+		perCertificate(func(c agent.Certificate) float64 { return boolToFloat(!c.Key.NotGiven) })},
 	{Family{"omen_ca_not_after_timestamp_seconds", Gauge, "Expiry of the CAs in a certificate's chain: 1 is the issuer of " +
-		"the certificate, 2 the issuer of that CA, up to the root.", []string{"certificate", "ca"}}, authorities},
-	{Family{"omen_certificate_served", Gauge, "1 if the service presents the installed certificate. Only for certificates of services that listen.", []string{"certificate"}}, served},
+		"the certificate, 2 the issuer of that CA, up to the root.", []string{"certificate", "ca"}}, emitCAExpiry},
+	{Family{"omen_certificate_served", Gauge, "1 if the service presents the installed certificate. Only for certificates of services that listen.", []string{"certificate"}}, emitServed},
 	{Family{"omen_set_unproven", Gauge, "1 if an installation was interrupted.", nil},
-		func(s *agent.State, e emit) { e(truth(s.Unproven)) }},
-	{Family{"omen_alarm_level", Gauge, "Highest alarm of each kind: 0 none, 1 info, 2 warning, 3 critical.", []string{"kind"}}, alarmLevels},
+		func(s *agent.State, emit emitFunc) { emit(boolToFloat(s.Unproven)) }},
+	{Family{"omen_alarm_level", Gauge, "Highest alarm of each kind: 0 none, 1 info, 2 warning, 3 critical.", []string{"kind"}}, emitAlarmLevels},
 	{Family{"omen_last_attempt_timestamp_seconds", Gauge, "Time of the last renewal, successful or not.", nil},
-		func(s *agent.State, e emit) { e.time(s.LastAttempt) }},
+		func(s *agent.State, emit emitFunc) { emit.timestamp(s.LastAttempt) }},
 	{Family{"omen_last_success_timestamp_seconds", Gauge, "Time of the last successful renewal.", nil},
-		func(s *agent.State, e emit) { e.time(s.LastSuccess) }},
+		func(s *agent.State, emit emitFunc) { emit.timestamp(s.LastSuccess) }},
 	{Family{"omen_next_renewal_timestamp_seconds", Gauge, "Time of the next renewal. In the past: due now.", nil},
-		func(s *agent.State, e emit) { e(max(0, seconds(s.Due()))) }},
+		func(s *agent.State, emit emitFunc) { emit(max(0, unixSeconds(s.Due()))) }},
 	{Family{"omen_held_until_timestamp_seconds", Gauge, "Time until which renewals are held back because a new certificate " +
 		"was not served. 0: not held back.", nil},
-		func(s *agent.State, e emit) { e(max(0, seconds(s.HeldUntil))) }},
+		func(s *agent.State, emit emitFunc) { emit(max(0, unixSeconds(s.HeldUntil))) }},
 	{Family{"omen_observed_timestamp_seconds", Gauge, "Time at which the agent last checked this host, every ten minutes while it runs.", nil},
-		func(s *agent.State, e emit) { e.time(s.Time) }},
-	{Family{"omen_clock_offset_seconds", Gauge, "Difference between OpenBao's clock and this host's, as of the last answer.", nil}, clockOffset},
+		func(s *agent.State, emit emitFunc) { emit.timestamp(s.Time) }},
+	{Family{"omen_clock_offset_seconds", Gauge, "Difference between OpenBao's clock and this host's, as of the last answer.", nil}, emitClockOffset},
 	{Family{"omen_tpm_lockout_failures", Gauge, "Failed authorisations counted by the TPM, for all programs.", nil},
-		ofTPM(func(s *agent.State, e emit) { e(float64(s.TPM.FailedTries)) })},
+		ifTPMKnown(func(s *agent.State, emit emitFunc) { emit(float64(s.TPM.FailedTries)) })},
 	{Family{"omen_tpm_lockout_failures_max", Gauge, "Number of failed authorisations at which the TPM locks out.", nil},
-		ofTPM(func(s *agent.State, e emit) { e(float64(s.TPM.MaxTries)) })},
+		ifTPMKnown(func(s *agent.State, emit emitFunc) { emit(float64(s.TPM.MaxTries)) })},
 	{Family{"omen_tpm_locked_out", Gauge, "1 if the TPM is in lockout.", nil},
-		ofTPM(func(s *agent.State, e emit) { e(truth(s.TPM.LockedOut)) })},
+		ifTPMKnown(func(s *agent.State, emit emitFunc) { emit(boolToFloat(s.TPM.LockedOut)) })},
 }
 
 // collect shows the last State, so that all gauges of one answer are of the same time.
@@ -67,66 +67,66 @@ func (m *Metrics) collect(out chan<- prometheus.Metric) {
 	}
 }
 
-func (e emit) time(t time.Time) {
+func (emit emitFunc) timestamp(t time.Time) {
 	if !t.IsZero() {
-		e(seconds(t))
+		emit(unixSeconds(t))
 	}
 }
 
-// seconds since the epoch, as Prometheus counts time.
-func seconds(t time.Time) float64 { return float64(t.UnixMilli()) / 1000 }
+// unixSeconds since the epoch, as Prometheus counts time.
+func unixSeconds(t time.Time) float64 { return float64(t.UnixMilli()) / 1000 }
 
-func truth(is bool) float64 {
-	if is {
+func boolToFloat(b bool) float64 {
+	if b {
 		return 1
 	}
 	return 0
 }
 
-func ofTPM(read func(*agent.State, emit)) func(*agent.State, emit) {
-	return func(s *agent.State, e emit) {
+func ifTPMKnown(read func(*agent.State, emitFunc)) func(*agent.State, emitFunc) {
+	return func(s *agent.State, emit emitFunc) {
 		if s.TPM != nil {
-			read(s, e)
+			read(s, emit)
 		}
 	}
 }
 
-func ofCertificates(read func(agent.Certificate) float64) func(*agent.State, emit) {
-	return func(s *agent.State, e emit) {
+func perCertificate(read func(agent.Certificate) float64) func(*agent.State, emitFunc) {
+	return func(s *agent.State, emit emitFunc) {
 		for _, c := range s.Certificates {
 			if c.Serial != "" {
-				e(read(c), c.Name)
+				emit(read(c), c.Name)
 			}
 		}
 	}
 }
 
-func authorities(s *agent.State, e emit) {
+func emitCAExpiry(s *agent.State, emit emitFunc) {
 	for certificate, chain := range s.Authorities {
-		for place, ca := range chain {
-			e(seconds(ca.NotAfter), certificate, strconv.Itoa(place+1))
+		for i, ca := range chain {
+			emit(unixSeconds(ca.NotAfter), certificate, strconv.Itoa(i+1))
 		}
 	}
 }
 
-func served(s *agent.State, e emit) {
-	for certificate, is := range s.Served {
-		e(truth(is), certificate)
+func emitServed(s *agent.State, emit emitFunc) {
+	for certificate, isServed := range s.Served {
+		emit(boolToFloat(isServed), certificate)
 	}
 }
 
-func alarmLevels(s *agent.State, e emit) {
+func emitAlarmLevels(s *agent.State, emit emitFunc) {
 	levels := map[agent.AlarmKind]alarm.Level{}
-	for _, one := range s.Alarms {
-		levels[one.Kind] = max(levels[one.Kind], one.Level)
+	for _, a := range s.Alarms {
+		levels[a.Kind] = max(levels[a.Kind], a.Level)
 	}
 	for _, kind := range agent.AlarmKinds() {
-		e(float64(levels[kind]), string(kind))
+		emit(float64(levels[kind]), string(kind))
 	}
 }
 
-func clockOffset(s *agent.State, e emit) {
+func emitClockOffset(s *agent.State, emit emitFunc) {
 	if s.Clock != nil {
-		e(s.Clock.Offset.Seconds())
+		emit(s.Clock.Offset.Seconds())
 	}
 }

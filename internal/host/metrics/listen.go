@@ -17,17 +17,17 @@ import (
 
 // Bounds of the listener, which every user of this host can reach.
 const (
-	headerLimit = 8 << 10
-	patience    = 5 * time.Second
-	idle        = 30 * time.Second
-	atOnce      = 8 // connections
+	maxHeaderBytes = 8 << 10
+	requestTimeout = 5 * time.Second
+	idleTimeout    = 30 * time.Second
+	maxConnections = 8 // connections
 )
 
 // Listen serves GET /metrics at a loopback address until ctx ends. It returns when
 // it listens; what goes wrong later is logged.
 func (m *Metrics) Listen(ctx context.Context, address string) error {
-	at, err := netip.ParseAddrPort(address)
-	if err != nil || !at.Addr().IsLoopback() {
+	addrPort, err := netip.ParseAddrPort(address)
+	if err != nil || !addrPort.Addr().IsLoopback() {
 		return fmt.Errorf("listen for metrics: %q is not a loopback address", address)
 	}
 	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", address)
@@ -35,12 +35,12 @@ func (m *Metrics) Listen(ctx context.Context, address string) error {
 		return fmt.Errorf("listen for metrics: %w", err)
 	}
 	server := &http.Server{
-		Handler: m, ReadTimeout: patience, ReadHeaderTimeout: patience, WriteTimeout: patience, IdleTimeout: idle,
-		MaxHeaderBytes: headerLimit, ErrorLog: slog.NewLogLogger(m.log.Handler(), slog.LevelDebug),
+		Handler: m, ReadTimeout: requestTimeout, ReadHeaderTimeout: requestTimeout, WriteTimeout: requestTimeout, IdleTimeout: idleTimeout,
+		MaxHeaderBytes: maxHeaderBytes, ErrorLog: slog.NewLogLogger(m.log.Handler(), slog.LevelDebug),
 	}
 	context.AfterFunc(ctx, func() { _ = server.Close() })
 	go func() {
-		if err := server.Serve(netutil.LimitListener(listener, atOnce)); !errors.Is(err, http.ErrServerClosed) {
+		if err := server.Serve(netutil.LimitListener(listener, maxConnections)); !errors.Is(err, http.ErrServerClosed) {
 			m.log.Error("metrics listener stopped", "error", err)
 		}
 	}()
@@ -50,7 +50,7 @@ func (m *Metrics) Listen(ctx context.Context, address string) error {
 // ServeHTTP answers GET /metrics, and nothing else.
 func (m *Metrics) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch {
-	case !ofLoopback(r.Host):
+	case !isLoopbackHost(r.Host):
 		http.Error(w, "unknown host", http.StatusMisdirectedRequest)
 		return
 	case r.URL.Path != "/metrics":
@@ -67,13 +67,13 @@ func (m *Metrics) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "metrics are not available", http.StatusInternalServerError)
 		return
 	}
-	w.Header().Set("Content-Type", string(format))
+	w.Header().Set("Content-Type", string(textFormat))
 	w.Header().Set("X-Content-Type-Options", "nosniff")
 	_, _ = w.Write(text) // the client may have gone
 }
 
-// ofLoopback refuses other names, by which a web page could reach the listener (DNS rebinding).
-func ofLoopback(host string) bool {
+// isLoopbackHost refuses other names, by which a web page could reach the listener (DNS rebinding).
+func isLoopbackHost(host string) bool {
 	if name, _, err := net.SplitHostPort(host); err == nil {
 		host = name
 	}

@@ -18,23 +18,23 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// listening serves figures and gives the address.
-func listening(t *testing.T) (m *Metrics, address string, stop func()) {
+// startListener serves figures and gives the address.
+func startListener(t *testing.T) (m *Metrics, address string, stop func()) {
 	t.Helper()
-	free, err := net.Listen("tcp", "127.0.0.1:0")
+	probe, err := net.Listen("tcp", "127.0.0.1:0")
 	must.OK(t, err)
-	address = free.Addr().String()
-	must.OK(t, free.Close())
+	address = probe.Addr().String()
+	must.OK(t, probe.Close())
 	ctx, cancel := context.WithCancel(t.Context())
 	t.Cleanup(cancel)
 	m = New("v", "", slog.New(slog.DiscardHandler))
-	m.Observed(observed())
+	m.Observed(testState())
 	must.OK(t, m.Listen(ctx, address))
 	return m, address, cancel
 }
 
-// ask sends a request as it stands and returns status and body.
-func ask(t *testing.T, address, request string) (int, string) {
+// sendRawRequest sends a request as it stands and returns status and body.
+func sendRawRequest(t *testing.T, address, request string) (int, string) {
 	t.Helper()
 	conn, err := net.Dial("tcp", address)
 	must.OK(t, err)
@@ -53,43 +53,45 @@ func ask(t *testing.T, address, request string) (int, string) {
 	return response.StatusCode, string(body)
 }
 
-// TestListen: GET /metrics at this host, and nothing else.
-func TestListen(t *testing.T) {
-	m, address, _ := listening(t)
+// TestListenerServesOnlyLocalGetMetrics: GET /metrics at this host, and nothing else.
+func TestListenerServesOnlyLocalGetMetrics(t *testing.T) {
+	m, address, _ := startListener(t)
 	_, port, _ := net.SplitHostPort(address)
-	line := func(first, host string) string { return fmt.Sprintf("%s HTTP/1.1\r\nHost: %s\r\n\r\n", first, host) }
-	for _, row := range []struct {
-		request string
-		status  int
+	rawRequest := func(methodAndPath, host string) string {
+		return fmt.Sprintf("%s HTTP/1.1\r\nHost: %s\r\n\r\n", methodAndPath, host)
+	}
+	for _, tc := range []struct {
+		request    string
+		wantStatus int
 	}{
-		{line("GET /metrics", address), 200},
-		{line("GET /metrics", "localhost:"+port), 200},
-		{line("GET /metrics", "[::1]:"+port), 200},
-		{line("GET /metrics", "evil.example:"+port), 421},
-		{line("GET /metrics", "10.10.2.62:"+port), 421},
-		{line("GET /metrics", ""), 421},
-		{line("GET /", address), 404},
-		{line("GET /metrics/", address), 404},
-		{line("GET /debug/pprof/", address), 404},
-		{line("POST /metrics", address), 405},
-		{line("HEAD /metrics", address), 405},
+		{rawRequest("GET /metrics", address), 200},
+		{rawRequest("GET /metrics", "localhost:"+port), 200},
+		{rawRequest("GET /metrics", "[::1]:"+port), 200},
+		{rawRequest("GET /metrics", "evil.example:"+port), 421},
+		{rawRequest("GET /metrics", "10.10.2.62:"+port), 421},
+		{rawRequest("GET /metrics", ""), 421},
+		{rawRequest("GET /", address), 404},
+		{rawRequest("GET /metrics/", address), 404},
+		{rawRequest("GET /debug/pprof/", address), 404},
+		{rawRequest("POST /metrics", address), 405},
+		{rawRequest("HEAD /metrics", address), 405},
 		{"GET /metrics HTTP/1.1\r\nHost: " + address + "\r\nX: " + strings.Repeat("x", 64<<10) + "\r\n\r\n", 431},
 	} {
-		status, body := ask(t, address, row.request)
-		if status != row.status {
-			t.Errorf("%.60q: %d, not %d", row.request, status, row.status)
+		wantStatus, body := sendRawRequest(t, address, tc.request)
+		if wantStatus != tc.wantStatus {
+			t.Errorf("%.60q: %d, not %d", tc.request, wantStatus, tc.wantStatus)
 		}
 		text, err := m.Text()
 		must.OK(t, err)
-		if row.status == 200 && body != string(text) || row.status != 200 && strings.Contains(body, "omen_") {
-			t.Errorf("%.60q: %s", row.request, body)
+		if tc.wantStatus == 200 && body != string(text) || tc.wantStatus != 200 && strings.Contains(body, "omen_") {
+			t.Errorf("%.60q: %s", tc.request, body)
 		}
 	}
 }
 
-// TestListenEnds with its context, and leaves the port free.
-func TestListenEnds(t *testing.T) {
-	m, address, stop := listening(t)
+// TestListenerReleasesPortOnCancel with its context, and leaves the port free.
+func TestListenerReleasesPortOnCancel(t *testing.T) {
+	m, address, stop := startListener(t)
 	if err := m.Listen(t.Context(), address); err == nil || !strings.Contains(err.Error(), "in use") {
 		t.Errorf("a port of somebody else: %v", err)
 	}
@@ -102,22 +104,22 @@ func TestListenEnds(t *testing.T) {
 	}
 }
 
-// TestSlowCallersAreLeft: who sends nothing does not keep a place for ever.
-func TestSlowCallersAreLeft(t *testing.T) {
-	_, address, _ := listening(t)
-	for range atOnce + 2 {
+// TestSlowClientsTimeOut: who sends nothing does not keep a place for ever.
+func TestSlowClientsTimeOut(t *testing.T) {
+	_, address, _ := startListener(t)
+	for range maxConnections + 2 {
 		conn, err := net.Dial("tcp", address)
 		must.OK(t, err)
 		defer conn.Close()
 		_, err = io.WriteString(conn, "GET /metrics HTTP/1.1\r\n")
 		must.OK(t, err)
 	}
-	if status, _ := ask(t, address, "GET /metrics HTTP/1.1\r\nHost: "+address+"\r\n\r\n"); status != 200 {
+	if status, _ := sendRawRequest(t, address, "GET /metrics HTTP/1.1\r\nHost: "+address+"\r\n\r\n"); status != 200 {
 		t.Errorf("status %d", status)
 	}
 }
 
-func TestListenOnTheLoopbackAlone(t *testing.T) {
+func TestListenRejectsNonLoopbackAddress(t *testing.T) {
 	var log bytes.Buffer
 	m := New("v", "", slog.New(slog.NewTextHandler(&log, nil)))
 	for _, address := range []string{"0.0.0.0:0", "[::]:0", ":0", "localhost:0", "192.0.2.1:9464", "x"} {

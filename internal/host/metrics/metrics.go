@@ -35,19 +35,19 @@ type Metrics struct {
 func New(version, textfile string, log *slog.Logger) *Metrics {
 	m := &Metrics{
 		registry: prometheus.NewRegistry(), log: log, textfile: textfile,
-		renewals: counterVec(renewals), refusals: counterVec(refusals), commands: counterVec(commands),
-		duration: prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: duration.Name, Help: duration.Help}, duration.Labels),
+		renewals: newCounterVec(renewalsFamily), refusals: newCounterVec(refusalsFamily), commands: newCounterVec(commandsFamily),
+		duration: prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: durationFamily.Name, Help: durationFamily.Help}, durationFamily.Labels),
 	}
-	about := prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: build.Name, Help: build.Help}, build.Labels)
-	about.WithLabelValues(version, runtime.Version()).Set(1)
-	m.registry.MustRegister(m.renewals, m.refusals, m.commands, m.duration, about, prometheus.CollectorFunc(m.collect))
-	m.atZero()
+	buildInfo := prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: buildInfoFamily.Name, Help: buildInfoFamily.Help}, buildInfoFamily.Labels)
+	buildInfo.WithLabelValues(version, runtime.Version()).Set(1)
+	m.registry.MustRegister(m.renewals, m.refusals, m.commands, m.duration, buildInfo, prometheus.CollectorFunc(m.collect))
+	m.initCounters()
 	return m
 }
 
-// atZero makes the series that alerts look at before there is anything to count:
+// initCounters makes the series that alerts look at before there is anything to count:
 // an increase is seen only from a value that was there before.
-func (m *Metrics) atZero() {
+func (m *Metrics) initCounters() {
 	m.renewals.WithLabelValues(string(agent.StepProbe), string(agent.RenewalSucceeded))
 	for _, step := range agent.Steps() {
 		m.renewals.WithLabelValues(string(step), string(agent.RenewalFailed))
@@ -70,13 +70,13 @@ func (m *Metrics) Attempted(a agent.Attempt) {
 	if a.Rule != "" {
 		m.refusals.WithLabelValues(ruleLabel(a.Rule)).Inc()
 	}
-	for command, times := range a.Commands {
-		m.commands.WithLabelValues(command).Add(float64(times))
+	for command, count := range a.Commands {
+		m.commands.WithLabelValues(command).Add(float64(count))
 	}
-	for step, spent := range a.Spent {
-		m.duration.WithLabelValues(string(step)).Set(spent.Seconds())
+	for step, elapsed := range a.Spent {
+		m.duration.WithLabelValues(string(step)).Set(elapsed.Seconds())
 	}
-	m.write()
+	m.writeTextfile()
 }
 
 // ruleLabel keeps a server from creating series by unknown words.
@@ -90,7 +90,7 @@ func ruleLabel(rule attest.Rule) string {
 // Observed implements [agent.Observer].
 func (m *Metrics) Observed(s agent.State) {
 	m.state.Store(&s)
-	m.write()
+	m.writeTextfile()
 }
 
 // Text is everything in Prometheus' text format.
@@ -100,7 +100,7 @@ func (m *Metrics) Text() ([]byte, error) {
 		return nil, fmt.Errorf("gather metrics: %w", err)
 	}
 	var out bytes.Buffer
-	encoder := expfmt.NewEncoder(&out, format)
+	encoder := expfmt.NewEncoder(&out, textFormat)
 	for _, family := range families {
 		if err := encoder.Encode(family); err != nil {
 			return nil, fmt.Errorf("encode metrics: %w", err)
@@ -109,5 +109,5 @@ func (m *Metrics) Text() ([]byte, error) {
 	return out.Bytes(), nil
 }
 
-// format is the text format that node_exporter reads too.
-var format = expfmt.NewFormat(expfmt.TypeTextPlain)
+// textFormat is the text format that node_exporter reads too.
+var textFormat = expfmt.NewFormat(expfmt.TypeTextPlain)

@@ -25,8 +25,8 @@ import (
 
 var noon = time.Date(2026, 8, 22, 12, 0, 0, 0, time.UTC)
 
-// observed is a host with something to say of everything.
-func observed() agent.State {
+// testState is a host with something to say of everything.
+func testState() agent.State {
 	s := &agent.Status{Record: agent.Record{
 		LastAttempt: noon.Add(-time.Hour), LastSuccess: noon.Add(-2 * time.Hour), Clock: &agent.Clock{Offset: -2 * time.Second},
 	}, NextRenewal: noon.Add(time.Hour), HeldUntil: noon.Add(3 * time.Hour)}
@@ -42,19 +42,19 @@ func observed() agent.State {
 	}
 }
 
-// families reads the text as a server does.
-func families(t *testing.T, m *Metrics) map[string]*dto.MetricFamily {
+// parseFamilies reads the text as a server does.
+func parseFamilies(t *testing.T, m *Metrics) map[string]*dto.MetricFamily {
 	t.Helper()
 	text, err := m.Text()
 	if err != nil {
 		t.Fatal(err)
 	}
 	parser := expfmt.NewTextParser(model.LegacyValidation)
-	found, err := parser.TextToMetricFamilies(bytes.NewReader(text))
+	parsed, err := parser.TextToMetricFamilies(bytes.NewReader(text))
 	if err != nil {
 		t.Fatalf("%v in\n%s", err, text)
 	}
-	return found
+	return parsed
 }
 
 // wantLines looks for whole lines of the text.
@@ -64,17 +64,17 @@ func wantLines(t *testing.T, m *Metrics, lines ...string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	have := strings.Split(string(text), "\n")
+	got := strings.Split(string(text), "\n")
 	for _, line := range lines {
-		if !slices.Contains(have, line) {
+		if !slices.Contains(got, line) {
 			t.Errorf("no %q in\n%s", line, text)
 		}
 	}
 }
 
-func TestStateIsShown(t *testing.T) {
+func TestGaugesReflectState(t *testing.T) {
 	m := New("v1.2.3", "", slog.New(slog.DiscardHandler))
-	m.Observed(observed())
+	m.Observed(testState())
 	wantLines(t, m,
 		`omen_certificate_not_after_timestamp_seconds{certificate="verifier"} 1.7874828e+09`,
 		`omen_certificate_not_before_timestamp_seconds{certificate="tenant"} 1.7874e+09`,
@@ -93,19 +93,19 @@ func TestStateIsShown(t *testing.T) {
 	if text, err := m.Text(); err != nil || bytes.Contains(text, []byte("absent")) {
 		t.Errorf("a certificate that is not installed has figures: %s", text)
 	}
-	if family := families(t, m)["omen_build_info"]; family == nil || !strings.Contains(family.String(), "v1.2.3") {
+	if family := parseFamilies(t, m)["omen_build_info"]; family == nil || !strings.Contains(family.String(), "v1.2.3") {
 		t.Errorf("%v", family)
 	}
 }
 
 // What is not known is not shown as zero.
-func TestUnknownIsAbsent(t *testing.T) {
+func TestUnknownValuesAreOmitted(t *testing.T) {
 	m := New("v", "", slog.New(slog.DiscardHandler))
-	before := families(t, m)
-	s := observed()
+	before := parseFamilies(t, m)
+	s := testState()
 	s.TPM, s.Clock, s.LastSuccess = nil, nil, time.Time{}
 	m.Observed(s)
-	after := families(t, m)
+	after := parseFamilies(t, m)
 	for _, name := range []string{"omen_tpm_lockout_failures", "omen_tpm_locked_out", "omen_clock_offset_seconds", "omen_last_success_timestamp_seconds"} {
 		if before[name] != nil || after[name] != nil {
 			t.Errorf("%s is shown", name)
@@ -119,9 +119,9 @@ func TestUnknownIsAbsent(t *testing.T) {
 func TestAttemptsAreCounted(t *testing.T) {
 	m := New("v", "", slog.New(slog.DiscardHandler))
 	wantLines(t, m, `omen_renewals_total{result="success",step="probe"} 0`, `omen_renewals_total{result="refused",step="login"} 0`, `omen_attestation_refused_total{rule="clone"} 0`)
-	spent := map[agent.Step]time.Duration{agent.StepTPM: 1500 * time.Millisecond}
+	durations := map[agent.Step]time.Duration{agent.StepTPM: 1500 * time.Millisecond}
 	for range 2 {
-		m.Attempted(agent.Attempt{Result: agent.RenewalSucceeded, Step: agent.StepProbe, Spent: spent, Commands: map[string]int{"Quote": 1, "NV_Read": 4}})
+		m.Attempted(agent.Attempt{Result: agent.RenewalSucceeded, Step: agent.StepProbe, Spent: durations, Commands: map[string]int{"Quote": 1, "NV_Read": 4}})
 	}
 	m.Attempted(agent.Attempt{Result: agent.RenewalRefused, Step: agent.StepLogin, Rule: attest.RuleBootPolicy})
 	m.Attempted(agent.Attempt{Result: agent.RenewalFailed})
@@ -131,28 +131,28 @@ func TestAttemptsAreCounted(t *testing.T) {
 		`omen_tpm_commands_total{command="Quote"} 2`, `omen_tpm_commands_total{command="NV_Read"} 8`)
 }
 
-// TestServersMakeNoSeries: whatever word a server refuses by, there is one more
+// TestUnknownRulesShareOneSeries: whatever word a server refuses by, there is one more
 // series at most, and the word is nowhere.
-func TestServersMakeNoSeries(t *testing.T) {
+func TestUnknownRulesShareOneSeries(t *testing.T) {
 	m := New("v", "", slog.New(slog.DiscardHandler))
-	before := len(families(t, m)["omen_attestation_refused_total"].Metric)
-	for _, word := range []attest.Rule{"all-is-lost", "x", "boot-policy-2"} {
-		m.Attempted(agent.Attempt{Result: agent.RenewalRefused, Step: agent.StepLogin, Rule: word})
+	before := len(parseFamilies(t, m)["omen_attestation_refused_total"].Metric)
+	for _, rule := range []attest.Rule{"all-is-lost", "x", "boot-policy-2"} {
+		m.Attempted(agent.Attempt{Result: agent.RenewalRefused, Step: agent.StepLogin, Rule: rule})
 	}
 	wantLines(t, m, `omen_attestation_refused_total{rule="other"} 3`)
-	if after := len(families(t, m)["omen_attestation_refused_total"].Metric); after != before+1 || before != len(attest.Rules()) {
+	if after := len(parseFamilies(t, m)["omen_attestation_refused_total"].Metric); after != before+1 || before != len(attest.Rules()) {
 		t.Errorf("%d series, before %d", after, before)
 	}
 }
 
 // Who asks while something is heard gets a whole answer.
-func TestAskedWhileHearing(t *testing.T) {
+func TestConcurrentScrapeAndUpdate(t *testing.T) {
 	m := New("v", "", slog.New(slog.DiscardHandler))
-	var all sync.WaitGroup
+	var wg sync.WaitGroup
 	for range 4 {
-		all.Go(func() {
+		wg.Go(func() {
 			for range 20 {
-				m.Observed(observed())
+				m.Observed(testState())
 				m.Attempted(agent.Attempt{Result: agent.RenewalSucceeded, Step: agent.StepProbe})
 				if _, err := m.Text(); err != nil {
 					t.Error(err)
@@ -160,18 +160,18 @@ func TestAskedWhileHearing(t *testing.T) {
 			}
 		})
 	}
-	all.Wait()
+	wg.Wait()
 	wantLines(t, m, `omen_renewals_total{result="success",step="probe"} 80`)
 }
 
-// TestFamilies: what the list says is what a server reads, and nothing else is.
-func TestFamilies(t *testing.T) {
+// TestFamiliesMatchesExportedMetrics: what the list says is what a server reads, and nothing else is.
+func TestFamiliesMatchesExportedMetrics(t *testing.T) {
 	m := New("v", "", slog.New(slog.DiscardHandler))
-	m.Observed(observed())
+	m.Observed(testState())
 	m.Attempted(agent.Attempt{Result: agent.RenewalSucceeded, Step: agent.StepProbe, Spent: map[agent.Step]time.Duration{agent.StepTPM: 1}, Commands: map[string]int{"Quote": 1}})
-	found := families(t, m)
+	exported := parseFamilies(t, m)
 	for _, family := range Families() {
-		got := found[family.Name]
+		got := exported[family.Name]
 		if got == nil || strings.ToLower(got.GetType().String()) != string(family.Type) || got.GetHelp() != family.Help {
 			t.Errorf("%+v: %v", family, got)
 			continue
@@ -184,7 +184,7 @@ func TestFamilies(t *testing.T) {
 			t.Errorf("%s: labels %v, not %v", family.Name, labels, want)
 		}
 	}
-	if len(found) != len(Families()) {
-		t.Errorf("%d families, %d in the list", len(found), len(Families()))
+	if len(exported) != len(Families()) {
+		t.Errorf("%d families, %d in the list", len(exported), len(Families()))
 	}
 }

@@ -17,27 +17,27 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// folder is where node_exporter reads. Like Debian's it belongs to another user, and
+// newTextfileDir is where node_exporter reads. Like Debian's it belongs to another user, and
 // so does the one above it.
-func folder(t *testing.T) (above, inside string) {
+func newTextfileDir(t *testing.T) (parent, dir string) {
 	t.Helper()
-	above = filepath.Join(t.TempDir(), "prometheus")
-	inside = filepath.Join(above, "node-exporter")
-	must.OK(t, os.MkdirAll(inside, 0o755))
-	for _, name := range []string{above, inside} {
+	parent = filepath.Join(t.TempDir(), "prometheus")
+	dir = filepath.Join(parent, "node-exporter")
+	must.OK(t, os.MkdirAll(dir, 0o755))
+	for _, name := range []string{parent, dir} {
 		must.OK(t, os.Chown(name, 65534, 65534))
 	}
-	return above, inside
+	return parent, dir
 }
 
-func TestTextfile(t *testing.T) {
-	_, inside := folder(t)
-	path := filepath.Join(inside, "omen-agent.prom")
+func TestTextfileIsReplacedAtomically(t *testing.T) {
+	_, dir := newTextfileDir(t)
+	path := filepath.Join(dir, "omen-agent.prom")
 	m := New("v", path, slog.New(slog.DiscardHandler))
 	m.Attempted(agent.Attempt{Ended: time.Now(), Result: agent.RenewalSucceeded, Step: agent.StepProbe})
 	first, err := os.Stat(path)
 	must.OK(t, err)
-	m.Observed(observed())
+	m.Observed(testState())
 	info, err := os.Stat(path)
 	must.OK(t, err)
 	stat := info.Sys().(*syscall.Stat_t)
@@ -46,64 +46,64 @@ func TestTextfile(t *testing.T) {
 	}
 	text, err := os.ReadFile(path)
 	must.OK(t, err)
-	if now, err := m.Text(); err != nil || !bytes.Equal(text, now) || !bytes.Contains(text, []byte("omen_certificate_served")) {
+	if want, err := m.Text(); err != nil || !bytes.Equal(text, want) || !bytes.Contains(text, []byte("omen_certificate_served")) {
 		t.Errorf("%v\n%s", err, text)
 	}
-	if left, err := os.ReadDir(inside); err != nil || len(left) != 1 {
-		t.Errorf("left: %v, %v", left, err)
+	if entries, err := os.ReadDir(dir); err != nil || len(entries) != 1 {
+		t.Errorf("left: %v, %v", entries, err)
 	}
 }
 
-// TestTextfileIsWrittenNowhereElse: whoever owns the folder puts links and folders in
+// TestTextfileWriteDoesNotFollowLinks: whoever owns the folder puts links and folders in
 // the way; what they lead to is left as it is, and the loop goes on.
-func TestTextfileIsWrittenNowhereElse(t *testing.T) {
+func TestTextfileWriteDoesNotFollowLinks(t *testing.T) {
 	const name = "omen-agent.prom"
-	for what, row := range map[string]struct {
-		plant   func(above, inside, victim string) error
+	for description, tc := range map[string]struct {
+		setUp   func(parent, dir, victim string) error
 		written bool // at its place
 	}{
-		"a link in its place":    {func(_, inside, victim string) error { return os.Symlink(victim, filepath.Join(inside, name)) }, true},
-		"another name of a file": {func(_, inside, victim string) error { return os.Link(victim, filepath.Join(inside, name)) }, true},
-		"a link in the place of half": {func(_, inside, victim string) error {
-			return os.Symlink(victim, filepath.Join(inside, "."+name+".new"))
+		"a link in its place":    {func(_, dir, victim string) error { return os.Symlink(victim, filepath.Join(dir, name)) }, true},
+		"another name of a file": {func(_, dir, victim string) error { return os.Link(victim, filepath.Join(dir, name)) }, true},
+		"a link in the place of half": {func(_, dir, victim string) error {
+			return os.Symlink(victim, filepath.Join(dir, "."+name+".new"))
 		}, true},
-		"what a killed run left": {func(_, inside, _ string) error {
-			return os.WriteFile(filepath.Join(inside, "."+name+".new"), []byte("half"), 0o600)
+		"what a killed run left": {func(_, dir, _ string) error {
+			return os.WriteFile(filepath.Join(dir, "."+name+".new"), []byte("half"), 0o600)
 		}, true},
-		"a folder in its place": {func(_, inside, _ string) error { return os.MkdirAll(filepath.Join(inside, name, "x"), 0o755) }, false},
-		"a folder in the place of half": {func(_, inside, _ string) error {
-			return os.MkdirAll(filepath.Join(inside, "."+name+".new", "x"), 0o755)
+		"a folder in its place": {func(_, dir, _ string) error { return os.MkdirAll(filepath.Join(dir, name, "x"), 0o755) }, false},
+		"a folder in the place of half": {func(_, dir, _ string) error {
+			return os.MkdirAll(filepath.Join(dir, "."+name+".new", "x"), 0o755)
 		}, false},
-		"the folder is a link": {func(_, inside, victim string) error {
-			return errors.Join(os.Remove(inside), os.Symlink(filepath.Dir(victim), inside))
+		"the folder is a link": {func(_, dir, victim string) error {
+			return errors.Join(os.Remove(dir), os.Symlink(filepath.Dir(victim), dir))
 		}, false},
-		"the folder above is a link": {func(above, _, victim string) error {
-			there := filepath.Join(filepath.Dir(victim), "node-exporter")
-			return errors.Join(os.Mkdir(there, 0o755), os.RemoveAll(above), os.Symlink(filepath.Dir(victim), above))
+		"the folder above is a link": {func(parent, _, victim string) error {
+			target := filepath.Join(filepath.Dir(victim), "node-exporter")
+			return errors.Join(os.Mkdir(target, 0o755), os.RemoveAll(parent), os.Symlink(filepath.Dir(victim), parent))
 		}, false},
-		"no folder": {func(above, _, _ string) error { return os.RemoveAll(above) }, false},
+		"no folder": {func(parent, _, _ string) error { return os.RemoveAll(parent) }, false},
 	} {
-		t.Run(what, func(t *testing.T) {
-			above, inside := folder(t)
+		t.Run(description, func(t *testing.T) {
+			parent, dir := newTextfileDir(t)
 			victim := filepath.Join(t.TempDir(), "victim")
 			must.OK(t, os.WriteFile(victim, []byte("as it was"), 0o600))
-			must.OK(t, row.plant(above, inside, victim))
+			must.OK(t, tc.setUp(parent, dir, victim))
 			var log bytes.Buffer
-			m := New("v", filepath.Join(inside, name), slog.New(slog.NewTextHandler(&log, nil)))
-			m.Observed(observed())
+			m := New("v", filepath.Join(dir, name), slog.New(slog.NewTextHandler(&log, nil)))
+			m.Observed(testState())
 			if text, err := os.ReadFile(victim); err != nil || string(text) != "as it was" {
 				t.Errorf("the victim is %q, %v", text, err)
 			}
-			for _, elsewhere := range []string{name, "node-exporter/" + name} {
-				if _, err := os.Lstat(filepath.Join(filepath.Dir(victim), elsewhere)); err == nil {
-					t.Errorf("%s was written beside the victim", elsewhere)
+			for _, strayName := range []string{name, "node-exporter/" + name} {
+				if _, err := os.Lstat(filepath.Join(filepath.Dir(victim), strayName)); err == nil {
+					t.Errorf("%s was written beside the victim", strayName)
 				}
 			}
-			info, err := os.Lstat(filepath.Join(inside, name))
-			if written := err == nil && info.Mode().IsRegular(); written != row.written {
+			info, err := os.Lstat(filepath.Join(dir, name))
+			if written := err == nil && info.Mode().IsRegular(); written != tc.written {
 				t.Errorf("written: %t, %v", written, err)
 			}
-			if said := strings.Contains(log.String(), "cannot write the metrics file"); said == row.written {
+			if logged := strings.Contains(log.String(), "cannot write the metrics file"); logged == tc.written {
 				t.Errorf("log: %s", log.String())
 			}
 		})

@@ -25,28 +25,28 @@ type companion struct {
 
 // findCompanions returns the companions of the named units. It leaves out each order that would
 // close a cycle.
-func findCompanions(s *sequence, named []string) (found []companion) {
-	for _, name := range slices.Sorted(maps.Keys(s.files.paths)) {
-		if checkUnit(instanceOf(name)) != nil || slices.Contains(named, name) || s.files.realName(name) != name {
+func findCompanions(graph *orderGraph, named []string) (companions []companion) {
+	for _, name := range slices.Sorted(maps.Keys(graph.files.paths)) {
+		if checkUnitName(exampleInstance(name)) != nil || slices.Contains(named, name) || graph.files.canonicalName(name) != name {
 			continue
 		}
 		var after []string
 		switch {
-		case isMember(s, name, named):
+		case isMember(graph, name, named):
 			after = []string{unitfile.Unseal, unitfile.Agent}
-		case slices.ContainsFunc(named, func(unit string) bool { return templateFor(s.files.realName(unit)) == name }):
+		case slices.ContainsFunc(named, func(unit string) bool { return templateFor(graph.files.canonicalName(unit)) == name }):
 			after = []string{unitfile.Unseal}
 		}
-		after = slices.DeleteFunc(after, func(own string) bool { return startsBefore(s, name, own) })
+		after = slices.DeleteFunc(after, func(agentUnit string) bool { return startsBefore(graph, name, agentUnit) })
 		if len(after) > 0 {
-			found = append(found, companion{name, after})
+			companions = append(companions, companion{name, after})
 		}
 	}
-	return found
+	return companions
 }
 
-// instanceOf returns an arbitrary instance of a template, and any other name unchanged.
-func instanceOf(name string) string { return strings.Replace(name, "@.", "@any.", 1) }
+// exampleInstance returns an arbitrary instance of a template, and any other name unchanged.
+func exampleInstance(name string) string { return strings.Replace(name, "@.", "@any.", 1) }
 
 // templateFor returns the template for further instances of a service, whether or not it exists.
 func templateFor(unit string) string {
@@ -55,25 +55,25 @@ func templateFor(unit string) string {
 }
 
 // isMember reports whether a unit or template follows the reloads or restarts of a named unit.
-func isMember(s *sequence, name string, named []string) bool {
-	return slices.ContainsFunc(s.place(instanceOf(name)).partOf, func(umbrella string) bool {
+func isMember(graph *orderGraph, name string, named []string) bool {
+	return slices.ContainsFunc(graph.deps(exampleInstance(name)).partOf, func(umbrella string) bool {
 		return slices.Contains(named, umbrella)
 	})
 }
 
 // startsBefore reports whether a unit, or any known instance of a template, is ordered before another unit.
-func startsBefore(s *sequence, name, other string) bool {
-	units := []string{instanceOf(name)}
-	for _, unit := range slices.Concat(slices.Collect(maps.Keys(s.after)), slices.Collect(maps.Keys(s.files.paths))) {
+func startsBefore(graph *orderGraph, name, other string) bool {
+	units := []string{exampleInstance(name)}
+	for _, unit := range slices.Concat(slices.Collect(maps.Keys(graph.successors)), slices.Collect(maps.Keys(graph.files.paths))) {
 		unit = strings.TrimSuffix(unit, ".d") // an instance may have nothing but drop-ins
 		if template, _ := unitfile.Template(unit); template == name {
 			units = append(units, unit)
 		}
 	}
-	return slices.ContainsFunc(units, func(unit string) bool { return s.way(unit, other) != nil })
+	return slices.ContainsFunc(units, func(unit string) bool { return graph.shortestPath(unit, other) != nil })
 }
 
 // dropIn returns the drop-in that orders the companion. Before= in the agent's units cannot name a template.
 func (c companion) dropIn() dropIn {
-	return dropIn{c.name + ".d/50-omen-agent.conf", head + "[Unit]\nAfter=" + strings.Join(c.after, " ") + "\n"}
+	return dropIn{c.name + ".d/50-omen-agent.conf", dropInHeader + "[Unit]\nAfter=" + strings.Join(c.after, " ") + "\n"}
 }

@@ -12,13 +12,13 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-func TestUnitsThatCanReadTheKeyWait(t *testing.T) {
+func TestCompanionUnitsAreOrderedAfterAgent(t *testing.T) {
 	const (
 		units  = "usr/lib/systemd/system/"
 		member = "[Unit]\nPartOf=db.service\n"
 		both   = unitfile.Unseal + " " + unitfile.Agent
 	)
-	for name, row := range map[string]struct {
+	for name, tc := range map[string]struct {
 		named, other string
 		files        map[string]string
 		want         string // After= of the other unit
@@ -37,16 +37,16 @@ func TestUnitsThatCanReadTheKeyWait(t *testing.T) {
 		}, ""},
 	} {
 		root := t.TempDir()
-		lay(t, root, network)
-		lay(t, root, row.files)
-		dir, err := runBelow(t, root, "[[certificate]]\nprofile = \"general\"\n[certificate.service]\nunit = \""+row.named+"\"\n", []string{"/dev/tpmrm0"})
+		writeUnitFiles(t, root, baseUnitFiles)
+		writeUnitFiles(t, root, tc.files)
+		dir, err := runGeneratorInRoot(t, root, "[[certificate]]\nprofile = \"general\"\n[certificate.service]\nunit = \""+tc.named+"\"\n", []string{"/dev/tpmrm0"})
 		must.OK(t, err)
-		text, err := os.ReadFile(filepath.Join(dir, row.other+".d/50-omen-agent.conf"))
+		text, err := os.ReadFile(filepath.Join(dir, tc.other+".d/50-omen-agent.conf"))
 		if !os.IsNotExist(err) {
 			must.OK(t, err)
 		}
-		if _, got, _ := strings.Cut(string(text), "\nAfter="); strings.TrimSpace(got) != row.want {
-			t.Errorf("%s: After=%s, want %q", name, got, row.want)
+		if _, got, _ := strings.Cut(string(text), "\nAfter="); strings.TrimSpace(got) != tc.want {
+			t.Errorf("%s: After=%s, want %q", name, got, tc.want)
 		}
 	}
 }

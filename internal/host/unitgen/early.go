@@ -26,21 +26,21 @@ func (e Early) String() string {
 
 // FindEarly finds them among the units of a configuration, by the unit files below root.
 func FindEarly(c *config.Config, root string) []Early {
-	p, _ := makePlan(c, isThere)
-	p.sortOut(root)
+	p, _ := makePlan(c, pathExists)
+	p.resolveOrdering(root)
 	return p.early
 }
 
-// sortOut finds the early units by the unit files below root. Most of them can still wait for the
+// resolveOrdering finds the early units by the unit files below root. Most of them can still wait for the
 // unsealing, which needs no network; the others leave the order. It also finds the companions.
-func (p *plan) sortOut(root string) {
-	s := readSequence(root)
-	p.companions = findCompanions(s, p.before)
-	p.before = slices.DeleteFunc(p.before, func(unit string) bool {
-		way := s.way(unit, unitfile.Agent)
-		if way != nil {
-			p.early = append(p.early, Early{unit, way})
+func (p *plan) resolveOrdering(root string) {
+	graph := readOrderGraph(root)
+	p.companions = findCompanions(graph, p.consumers)
+	p.consumers = slices.DeleteFunc(p.consumers, func(unit string) bool {
+		chain := graph.shortestPath(unit, unitfile.Agent)
+		if chain != nil {
+			p.early = append(p.early, Early{unit, chain})
 		}
-		return way != nil && s.way(unit, unitfile.Unseal) != nil
+		return chain != nil && graph.shortestPath(unit, unitfile.Unseal) != nil
 	})
 }

@@ -10,8 +10,8 @@ import (
 	"funlab.casa/omen/internal/host/config"
 )
 
-// lines are all that a drop-in for these words can say.
-var lines = regexp.MustCompile(`^(#.*|\[(Unit|Service)\]|SourcePath=/etc/omen-agent/agent\.toml|(Wants|After)=[A-Za-z0-9:_.\\-]+\.device|` +
+// allowedLinePattern are all that a drop-in for these words can say.
+var allowedLinePattern = regexp.MustCompile(`^(#.*|\[(Unit|Service)\]|SourcePath=/etc/omen-agent/agent\.toml|(Wants|After)=[A-Za-z0-9:_.\\-]+\.device|` +
 	`Before=[A-Za-z0-9:_.\\-]+(@[A-Za-z0-9:_.\\-]+)?\.service|DeviceAllow=/dev/[A-Za-z0-9_./-]+ rw|BindPaths=-/dev/[A-Za-z0-9_./-]+|` +
 	`Environment=OMEN_AGENT_GIVEN=/dev/[A-Za-z0-9_./-]+|RestrictAddressFamilies=AF_UNIX)?$`)
 
@@ -24,10 +24,10 @@ func FuzzDropIns(f *testing.F) {
 	f.Fuzz(func(t *testing.T, device, unit string) {
 		c := &config.Config{TPM: config.TPM{Device: device}, Certificates: []config.Certificate{{Profile: config.General, Service: config.Service{Unit: unit}}}}
 		p, _ := makePlan(c, func(string) bool { return true })
-		for _, one := range p.dropIns() {
-			for line := range strings.SplitSeq(one.text, "\n") {
-				if !lines.MatchString(line) {
-					t.Errorf("%s: %q", one.name, line)
+		for _, d := range p.dropIns() {
+			for line := range strings.SplitSeq(d.text, "\n") {
+				if !allowedLinePattern.MatchString(line) {
+					t.Errorf("%s: %q", d.name, line)
 				}
 			}
 		}

@@ -9,9 +9,9 @@ import (
 	"funlab.casa/omen/internal/host/config"
 )
 
-// givenKey is the variable by which a process of the agent's unit knows what the generator had
+// grantedEnv is the variable by which a process of the agent's unit knows what the generator had
 // opened for it when it was started.
-const givenKey = "OMEN_AGENT_GIVEN"
+const grantedEnv = "OMEN_AGENT_GIVEN"
 
 // What the unit as shipped does not have, beside another device.
 const (
@@ -23,14 +23,14 @@ const (
 // Lacking is what a configuration needs of the agent's unit, and a process of that unit, with
 // this environment, was not given. A unit that may start programs has no sandbox.
 func Lacking(c *config.Config, environment []string) []string {
-	var given []string
+	var granted []string
 	for _, variable := range environment {
-		if words, found := strings.CutPrefix(variable, givenKey+"="); found {
-			given = strings.Split(words, ",")
+		if list, ok := strings.CutPrefix(variable, grantedEnv+"="); ok {
+			granted = strings.Split(list, ",")
 		}
 	}
-	p, _ := makePlan(c, isThere)
+	p, _ := makePlan(c, pathExists)
 	return slices.DeleteFunc(p.needs, func(need string) bool {
-		return slices.Contains(given, need) || slices.Contains(given, needsStart)
+		return slices.Contains(granted, need) || slices.Contains(granted, needsStart)
 	})
 }

@@ -17,9 +17,9 @@ import (
 
 var update = flag.Bool("update", false, "write the golden files anew")
 
-// hosts are configurations, each with the devices that are there on its host. Their golden texts
+// testHosts are configurations, each with the devices that are there on its host. Their golden texts
 // lie in testdata.
-var hosts = map[string]struct {
+var testHosts = map[string]struct {
 	there  []string
 	config string
 }{
@@ -101,43 +101,43 @@ program = "nginx"
 `},
 }
 
-// run is the generator on a host where these paths are there, and no unit.
-func run(t *testing.T, text string, there []string) (folder string, err error) {
+// runGenerator is the generator on a host where these paths are there, and no unit.
+func runGenerator(t *testing.T, text string, existingPaths []string) (outDir string, err error) {
 	t.Helper()
-	return runBelow(t, t.TempDir(), text, there)
+	return runGeneratorInRoot(t, t.TempDir(), text, existingPaths)
 }
 
-// runBelow is the generator on a host whose units lie below root.
-func runBelow(t *testing.T, root, text string, there []string) (folder string, err error) {
+// runGeneratorInRoot is the generator on a host whose units lie below root.
+func runGeneratorInRoot(t *testing.T, root, text string, existingPaths []string) (outDir string, err error) {
 	t.Helper()
 	dir := t.TempDir()
 	must.OK(t, os.Chmod(dir, 0o755))
 	path := filepath.Join(dir, "agent.toml")
 	must.OK(t, os.WriteFile(path, []byte(text), 0o644))
-	folder = filepath.Join(dir, "normal")
-	return folder, generate([]string{folder, dir, dir}, path, root, func(p string) bool { return slices.Contains(there, p) })
+	outDir = filepath.Join(dir, "normal")
+	return outDir, generate([]string{outDir, dir, dir}, path, root, func(p string) bool { return slices.Contains(existingPaths, p) })
 }
 
-// written is what the generator wrote, file after file.
-func written(t *testing.T, folder string) string {
+// readDropIns is what the generator wrote, file after file.
+func readDropIns(t *testing.T, outDir string) string {
 	t.Helper()
-	files, err := filepath.Glob(folder + "/*/*")
+	files, err := filepath.Glob(outDir + "/*/*")
 	must.OK(t, err)
-	var all strings.Builder
+	var out strings.Builder
 	for _, file := range files {
 		text, err := os.ReadFile(file)
 		must.OK(t, err)
-		all.WriteString("==> " + strings.TrimPrefix(file, folder+"/") + " <==\n" + string(text))
+		out.WriteString("==> " + strings.TrimPrefix(file, outDir+"/") + " <==\n" + string(text))
 	}
-	return all.String()
+	return out.String()
 }
 
-func TestDropIns(t *testing.T) {
-	for name, host := range hosts {
+func TestDropInsMatchGoldenFiles(t *testing.T) {
+	for name, host := range testHosts {
 		t.Run(name, func(t *testing.T) {
-			folder, err := run(t, host.config, host.there)
+			outDir, err := runGenerator(t, host.config, host.there)
 			must.OK(t, err)
-			got, golden := written(t, folder), filepath.Join("testdata", name+".golden")
+			got, golden := readDropIns(t, outDir), filepath.Join("testdata", name+".golden")
 			if *update {
 				must.OK(t, os.WriteFile(golden, []byte(got), 0o644))
 			}
@@ -151,45 +151,45 @@ func TestDropIns(t *testing.T) {
 }
 
 // The unit of a secret waits for both of ours, also if it is never told.
-func TestSecretsComeFirst(t *testing.T) {
-	folder, err := run(t, "[[secret]]\nname = \"a\"\n[[secret]]\nname = \"b\"\n[secret.service]\nunit = \"k3s\"\naction = \"none\"\n", []string{"/dev/tpmrm0"})
+func TestSecretConsumerStartsAfterAgentUnits(t *testing.T) {
+	outDir, err := runGenerator(t, "[[secret]]\nname = \"a\"\n[[secret]]\nname = \"b\"\n[secret.service]\nunit = \"k3s\"\naction = \"none\"\n", []string{"/dev/tpmrm0"})
 	must.OK(t, err)
-	if got := written(t, folder); strings.Count(got, "\nBefore=k3s.service\n") != 2 || strings.Count(got, "\nBefore=") != 2 {
+	if got := readDropIns(t, outDir); strings.Count(got, "\nBefore=k3s.service\n") != 2 || strings.Count(got, "\nBefore=") != 2 {
 		t.Error(got)
 	}
 }
 
-// TestLacking: a process has what the generator gave it, and one that may start programs has all.
-func TestLacking(t *testing.T) {
-	read := func(name string) *config.Config {
+// TestMissingPrivileges: a process has what the generator gave it, and one that may start programs has all.
+func TestMissingPrivileges(t *testing.T) {
+	readConfig := func(name string) *config.Config {
 		path := filepath.Join(t.TempDir(), "agent.toml")
-		must.OK(t, os.WriteFile(path, []byte(hosts[name].config), 0o600))
+		must.OK(t, os.WriteFile(path, []byte(testHosts[name].config), 0o600))
 		c, err := config.Read(path)
 		must.OK(t, err)
 		return c
 	}
-	given := func(name string) []string {
-		folder, err := run(t, hosts[name].config, hosts[name].there)
+	granted := func(name string) []string {
+		outDir, err := runGenerator(t, testHosts[name].config, testHosts[name].there)
 		must.OK(t, err)
-		return regexp.MustCompile(givenKey+"=.*").FindAllString(written(t, folder), -1)
+		return regexp.MustCompile(grantedEnv+"=.*").FindAllString(readDropIns(t, outDir), -1)
 	}
-	for _, row := range []struct{ needs, given, missing string }{
+	for _, tc := range []struct{ needs, granted, wantMissing string }{
 		{"keylime", "", ""}, {"network", "", ""}, {"keylime", "general", ""},
 		{"general", "", "/dev/tpmrm1 processes signals"}, {"general", "general", ""}, {"general", "told", "/dev/tpmrm1 signals"}, {"general", "software", ""},
 		{"software", "", "start"}, {"software", "general", "start"}, {"software", "software", ""},
 	} {
 		environment := []string{"PATH=/bin"}
-		if row.given != "" {
-			environment = append(environment, given(row.given)...)
+		if tc.granted != "" {
+			environment = append(environment, granted(tc.granted)...)
 		}
-		if got := strings.Join(Lacking(read(row.needs), environment), " "); got != row.missing {
-			t.Errorf("%s with what %q has lacks %q, not %q", row.needs, row.given, got, row.missing)
+		if got := strings.Join(Lacking(readConfig(tc.needs), environment), " "); got != tc.wantMissing {
+			t.Errorf("%s with what %q has lacks %q, not %q", tc.needs, tc.granted, got, tc.wantMissing)
 		}
 	}
 }
 
-// TestUnsoundWords: each would say more in a unit than it should.
-func TestUnsoundWords(t *testing.T) {
+// TestUnsafeUnitAndDeviceNamesAreOmitted: each would say more in a unit than it should.
+func TestUnsafeUnitAndDeviceNamesAreOmitted(t *testing.T) {
 	for key, values := range map[string][]string{
 		"unit": {
 			`a.service\nExecStart=/bin/sh`, "a b.service", "%n.service", "a.socket", "a@.service", "@b.service", "a@b@c.service",
@@ -203,8 +203,8 @@ func TestUnsoundWords(t *testing.T) {
 				"device": "[tpm]\ndevice = \"VALUE\"\n",
 			}[key]
 			text = strings.Replace(text, "VALUE", strings.ReplaceAll(value, `"`, `\"`), 1) + "\n[[certificate]]\nprofile = \"general\"\n[certificate.service]\nunit = \"sound.service\"\n"
-			folder, err := run(t, text, []string{"/dev/tpmrm0"})
-			got := written(t, folder)
+			outDir, err := runGenerator(t, text, []string{"/dev/tpmrm0"})
+			got := readDropIns(t, outDir)
 			if err == nil || !strings.Contains(got, "Before=sound.service\n") {
 				t.Errorf("%s %q: %v\n%s", key, value, err, got)
 			}
@@ -215,29 +215,29 @@ func TestUnsoundWords(t *testing.T) {
 	}
 }
 
-// TestNoConfiguration writes nothing and says nothing; one that cannot be read, or that
+// TestMissingOrInvalidConfigWritesNothing writes nothing and says nothing; one that cannot be read, or that
 // others could have written, is said.
-func TestNoConfiguration(t *testing.T) {
+func TestMissingOrInvalidConfigWritesNothing(t *testing.T) {
 	dir := t.TempDir()
 	must.OK(t, os.Chmod(dir, 0o755))
 	path := filepath.Join(dir, "agent.toml")
-	folder := filepath.Join(dir, "normal")
-	if err := generate([]string{folder}, path, dir, isThere); err != nil {
+	outDir := filepath.Join(dir, "normal")
+	if err := generate([]string{outDir}, path, dir, pathExists); err != nil {
 		t.Error(err)
 	}
 	must.OK(t, os.WriteFile(path, []byte("[[certificate]"), 0o644))
-	if err := generate([]string{folder}, path, dir, isThere); err == nil || !strings.Contains(err.Error(), "agent.toml:1") {
+	if err := generate([]string{outDir}, path, dir, pathExists); err == nil || !strings.Contains(err.Error(), "agent.toml:1") {
 		t.Errorf("broken: %v", err)
 	}
-	must.OK(t, os.WriteFile(path, []byte(hosts["keylime"].config), 0o644))
+	must.OK(t, os.WriteFile(path, []byte(testHosts["keylime"].config), 0o644))
 	must.OK(t, os.Chmod(path, 0o666))
-	if err := generate([]string{folder}, path, dir, isThere); err == nil {
+	if err := generate([]string{outDir}, path, dir, pathExists); err == nil {
 		t.Error("one that everybody can write was read")
 	}
-	if _, err := os.Stat(folder); !os.IsNotExist(err) {
+	if _, err := os.Stat(outDir); !os.IsNotExist(err) {
 		t.Errorf("something was written: %v", err)
 	}
-	if err := generate(nil, path, dir, isThere); err == nil {
+	if err := generate(nil, path, dir, pathExists); err == nil {
 		t.Error("no folder to write to")
 	}
 }

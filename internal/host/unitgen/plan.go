@@ -14,13 +14,13 @@ import (
 
 // plan is what agent.toml asks of the two units.
 type plan struct {
-	before     []string    // units that read the certificates and secrets
-	early      []Early     // those of them that cannot wait for the agent
-	companions []companion // other units that can read the same keys
-	device     string      // node of the TPM, "" for a socket
-	awaited    bool        // the node is not there yet
-	socket     bool        // the TPM is behind a socket of the file system
-	needs      []string    // beyond the agent's unit as shipped, sorted: a device, and the words of needsOf
+	consumers     []string    // units that read the certificates and secrets
+	early         []Early     // those of them that cannot wait for the agent
+	companions    []companion // other units that can read the same keys
+	device        string      // node of the TPM, "" for a socket
+	deviceMissing bool        // the node is not there yet
+	usesSocket    bool        // the TPM is behind a socket of the file system
+	needs         []string    // beyond the agent's unit as shipped, sorted: a device, and the words of needsOf
 }
 
 // defaultDevice is what the units as shipped leave open.
@@ -28,18 +28,18 @@ const defaultDevice = "/dev/tpmrm0"
 
 // makePlan reads the plan out of a configuration in which nothing is checked. What
 // cannot be used is left out, and said in the error.
-func makePlan(c *config.Config, there func(path string) bool) (plan, error) {
+func makePlan(c *config.Config, exists func(path string) bool) (plan, error) {
 	var p plan
-	errs := []error{p.tpm(c.TPM.Device, there)}
+	errs := []error{p.setTPM(c.TPM.Device, exists)}
 	for _, cert := range c.Certificates {
 		p.needs = append(p.needs, needsOf(cert.Service)...)
 		for _, unit := range unitsOf(&cert) {
-			errs = append(errs, p.precede(unit))
+			errs = append(errs, p.addConsumer(unit))
 		}
 	}
 	for _, secret := range c.Secrets {
 		if unit := secret.Service.Unit; unit != "" {
-			errs = append(errs, p.precede(unit))
+			errs = append(errs, p.addConsumer(unit))
 		}
 	}
 	if p.device != "" && p.device != defaultDevice {
@@ -50,11 +50,11 @@ func makePlan(c *config.Config, there func(path string) bool) (plan, error) {
 	return p, errors.Join(errs...)
 }
 
-// precede has a unit wait for ours.
-func (p *plan) precede(unit string) error {
-	err := checkUnit(unit)
-	if err == nil && !slices.Contains(p.before, unit) {
-		p.before = append(p.before, unit)
+// addConsumer has a unit wait for ours.
+func (p *plan) addConsumer(unit string) error {
+	err := checkUnitName(unit)
+	if err == nil && !slices.Contains(p.consumers, unit) {
+		p.consumers = append(p.consumers, unit)
 	}
 	return err
 }
@@ -73,15 +73,15 @@ func needsOf(s config.Service) (needs []string) {
 	return needs
 }
 
-func (p *plan) tpm(device string, there func(path string) bool) error {
+func (p *plan) setTPM(device string, exists func(path string) bool) error {
 	switch {
 	case strings.HasPrefix(device, "unix:"):
-		p.socket = true
+		p.usesSocket = true
 	case strings.HasPrefix(device, "tcp:"):
-	case !node.MatchString(device):
+	case !deviceNodePattern.MatchString(device):
 		return fmt.Errorf("device %q", device)
 	default:
-		p.device, p.awaited = device, !there(device)
+		p.device, p.deviceMissing = device, !exists(device)
 	}
 	return nil
 }

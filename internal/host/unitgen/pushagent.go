@@ -10,9 +10,9 @@ import (
 	"funlab.casa/omen/internal/host/config"
 )
 
-// awaitRegistrar fails the start of a push agent while its registrar is down, so that Restart=
+// awaitRegistrarDropIn fails the start of a push agent while its registrar is down, so that Restart=
 // starts it again later. Waiting without a limit would hold up the boot.
-const awaitRegistrar = `[Service]
+const awaitRegistrarDropIn = `[Service]
 # The agent uses TLS only for its first attempt to register, so the registrar must be up.
 ExecStartPre=/usr/bin/omen-agent await-registrar
 `
@@ -25,10 +25,10 @@ func pushAgentDropIns(c *config.Config, root string) []dropIn {
 			continue
 		}
 		for _, unit := range unitsOf(&cert) {
-			if checkUnit(unit) != nil { // makePlan reports it
+			if checkUnitName(unit) != nil { // makePlan reports it
 				continue
 			}
-			text := head + awaitRegistrar
+			text := dropInHeader + awaitRegistrarDropIn
 			if !restartsOnFailure(findUnitFiles(root).read(unit)) {
 				text += "Restart=on-failure\n"
 			}

@@ -11,120 +11,120 @@ import (
 	"funlab.casa/omen/install/unitfile"
 )
 
-// sequence is in which order the units of a host start, as their files say it.
-type sequence struct {
-	files  unitFiles
-	places map[string]*place
-	added  map[string]bool
-	after  map[string][]string // by unit: what starts after it
+// orderGraph is in which order the units of a host start, as their files say it.
+type orderGraph struct {
+	files      unitFiles
+	depsByUnit map[string]*unitDeps
+	added      map[string]bool
+	successors map[string][]string // by unit: what starts after it
 }
 
-// place is what a unit says of its own place.
-type place struct {
+// unitDeps is what a unit says of its own place.
+type unitDeps struct {
 	before, after, wants []string
 	partOf               []string // units whose reloads or restarts it follows
-	plain                bool     // it gets no order that it does not name
+	noDefaultDeps        bool     // it gets no order that it does not name
 }
 
-// readSequence reads the unit files below root. What cannot be read orders nothing.
-func readSequence(root string) *sequence {
-	s := &sequence{files: findUnitFiles(root), places: map[string]*place{}, added: map[string]bool{}, after: map[string][]string{}}
-	for _, name := range slices.Sorted(maps.Keys(s.files.paths)) { // sorted, to find the same way each time
-		if isUnit(name) {
-			s.add(name)
+// readOrderGraph reads the unit files below root. What cannot be read orders nothing.
+func readOrderGraph(root string) *orderGraph {
+	g := &orderGraph{files: findUnitFiles(root), depsByUnit: map[string]*unitDeps{}, added: map[string]bool{}, successors: map[string][]string{}}
+	for _, name := range slices.Sorted(maps.Keys(g.files.paths)) { // sorted, to find the same way each time
+		if isUnitName(name) {
+			g.addUnit(name)
 		}
 	}
-	return s
+	return g
 }
 
-// way returns the shortest chain of units from one to another that starts after it, or nil.
-func (s *sequence) way(from, to string) []string {
-	from = s.files.realName(from)
-	ways := map[string][]string{from: {from}}
-	for queue := []string{from}; len(queue) > 0 && ways[to] == nil; queue = queue[1:] {
-		s.add(queue[0]) // instances have no file of their own
-		for _, next := range s.after[queue[0]] {
-			if ways[next] == nil {
-				ways[next], queue = append(slices.Clone(ways[queue[0]]), next), append(queue, next)
+// shortestPath returns the shortest chain of units from one to another that starts after it, or nil.
+func (g *orderGraph) shortestPath(from, to string) []string {
+	from = g.files.canonicalName(from)
+	paths := map[string][]string{from: {from}}
+	for queue := []string{from}; len(queue) > 0 && paths[to] == nil; queue = queue[1:] {
+		g.addUnit(queue[0]) // instances have no file of their own
+		for _, next := range g.successors[queue[0]] {
+			if paths[next] == nil {
+				paths[next], queue = append(slices.Clone(paths[queue[0]]), next), append(queue, next)
 			}
 		}
 	}
-	return ways[to]
+	return paths[to]
 }
 
-// add puts a unit into the order, once.
-func (s *sequence) add(name string) {
-	name = s.files.realName(name)
-	if s.added[name] {
+// addUnit puts a unit into the order, once.
+func (g *orderGraph) addUnit(name string) {
+	name = g.files.canonicalName(name)
+	if g.added[name] {
 		return
 	}
-	s.added[name] = true
-	p := s.place(name)
-	for _, other := range p.before {
-		s.order(name, other)
+	g.added[name] = true
+	deps := g.deps(name)
+	for _, other := range deps.before {
+		g.addEdge(name, other)
 	}
-	for _, other := range p.after {
-		s.order(other, name)
+	for _, other := range deps.after {
+		g.addEdge(other, name)
 	}
-	if filepath.Ext(name) == ".target" && !p.plain {
-		s.addTarget(name, p)
+	if filepath.Ext(name) == ".target" && !deps.noDefaultDeps {
+		g.addTarget(name, deps)
 	}
 }
 
 // addTarget has a target come after what it wants, unless one of them says otherwise
 // (systemd.target(5)).
-func (s *sequence) addTarget(name string, p *place) {
-	for _, wanted := range slices.Concat(p.wants, s.files.inside(name+".wants", name+".requires")) {
+func (g *orderGraph) addTarget(name string, deps *unitDeps) {
+	for _, wanted := range slices.Concat(deps.wants, g.files.filesInDirs(name+".wants", name+".requires")) {
 		wanted = filepath.Base(wanted)
-		if w := s.place(s.files.realName(wanted)); !w.plain && !slices.Contains(w.after, name) && !slices.Contains(p.before, wanted) {
-			s.order(wanted, name)
+		if wantedDeps := g.deps(g.files.canonicalName(wanted)); !wantedDeps.noDefaultDeps && !slices.Contains(wantedDeps.after, name) && !slices.Contains(deps.before, wanted) {
+			g.addEdge(wanted, name)
 		}
 	}
 }
 
-func (s *sequence) order(first, then string) {
-	first = s.files.realName(first)
-	s.after[first] = append(s.after[first], s.files.realName(then))
+func (g *orderGraph) addEdge(first, second string) {
+	first = g.files.canonicalName(first)
+	g.successors[first] = append(g.successors[first], g.files.canonicalName(second))
 }
 
-// place reads what a unit says of itself, once.
-func (s *sequence) place(name string) *place {
-	if s.places[name] == nil {
-		s.places[name] = placeOf(name, s.files.read(name))
+// deps reads what a unit says of itself, once.
+func (g *orderGraph) deps(name string) *unitDeps {
+	if g.depsByUnit[name] == nil {
+		g.depsByUnit[name] = parseUnitDeps(name, g.files.read(name))
 	}
-	return s.places[name]
+	return g.depsByUnit[name]
 }
 
-func placeOf(name string, settings []unitfile.Setting) *place {
-	p := new(place)
-	for _, one := range settings {
-		if one.Section != "Unit" {
+func parseUnitDeps(name string, settings []unitfile.Setting) *unitDeps {
+	deps := new(unitDeps)
+	for _, setting := range settings {
+		if setting.Section != "Unit" {
 			continue
 		}
-		switch names := strings.Fields(specified(name, one.Value)); one.Key {
+		switch names := strings.Fields(expandSpecifiers(name, setting.Value)); setting.Key {
 		case "Before":
-			p.before = append(p.before, names...)
+			deps.before = append(deps.before, names...)
 		case "After":
-			p.after = append(p.after, names...)
+			deps.after = append(deps.after, names...)
 		case "Wants", "Requires", "BindsTo", "Requisite":
-			p.wants = append(p.wants, names...)
+			deps.wants = append(deps.wants, names...)
 		case "PartOf", "ReloadPropagatedFrom":
-			p.partOf = append(p.partOf, names...)
+			deps.partOf = append(deps.partOf, names...)
 		case "DefaultDependencies":
-			p.plain = slices.Contains([]string{"no", "n", "false", "f", "off", "0"}, strings.ToLower(one.Value))
+			deps.noDefaultDeps = slices.Contains([]string{"no", "n", "false", "f", "off", "0"}, strings.ToLower(setting.Value))
 		}
 	}
-	if filepath.Ext(name) != ".target" && !p.plain {
-		p.after = append(p.after, "sysinit.target")
+	if filepath.Ext(name) != ".target" && !deps.noDefaultDeps {
+		deps.after = append(deps.after, "sysinit.target")
 		if filepath.Ext(name) == ".service" {
-			p.after = append(p.after, "basic.target")
+			deps.after = append(deps.after, "basic.target")
 		}
 	}
-	return p
+	return deps
 }
 
-// specified is a value without the specifiers that names of units are made with.
-func specified(name, value string) string {
+// expandSpecifiers is a value without the specifiers that names of units are made with.
+func expandSpecifiers(name, value string) string {
 	if !strings.Contains(value, "%") {
 		return value
 	}

@@ -13,22 +13,22 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// lay writes unit files below a root, and links where a text begins with ->.
-func lay(t *testing.T, root string, files map[string]string) {
+// writeUnitFiles writes unit files below a root, and links where a text begins with ->.
+func writeUnitFiles(t *testing.T, root string, files map[string]string) {
 	t.Helper()
 	for name, text := range files {
 		path := filepath.Join(root, name)
 		must.OK(t, os.MkdirAll(filepath.Dir(path), 0o755))
-		if to, link := strings.CutPrefix(text, "->"); link {
-			must.OK(t, os.Symlink(to, path))
+		if target, isSymlink := strings.CutPrefix(text, "->"); isSymlink {
+			must.OK(t, os.Symlink(target, path))
 			continue
 		}
 		must.OK(t, os.WriteFile(path, []byte(text), 0o644))
 	}
 }
 
-// network is what a host of today has, as its files say it.
-var network = map[string]string{
+// baseUnitFiles is what a host of today has, as its files say it.
+var baseUnitFiles = map[string]string{
 	"usr/lib/systemd/system/network-online.target":   "[Unit]\nAfter=network.target\n",
 	"usr/lib/systemd/system/network.target":          "[Unit]\nAfter=network-pre.target\n",
 	"usr/lib/systemd/system/basic.target":            "[Unit]\nAfter=sysinit.target sockets.target\n",
@@ -45,12 +45,12 @@ var network = map[string]string{
 	"usr/lib/systemd/system/named.service":           "[Unit]\nAfter=network.target\nWants=nss-lookup.target\nBefore=nss-lookup.target\n",
 }
 
-// TestWay: which units cannot wait for an agent that waits for the network.
-func TestWay(t *testing.T) {
-	for name, row := range map[string]struct {
-		more map[string]string
-		unit string
-		want string // the way; "" for none
+// TestShortestPathToAgent: which units cannot wait for an agent that waits for the network.
+func TestShortestPathToAgent(t *testing.T) {
+	for name, tc := range map[string]struct {
+		extraFiles map[string]string
+		unit       string
+		want       string // the way; "" for none
 	}{
 		"a service of its own":     {nil, "nginx.service", ""},
 		"one that is not there":    {nil, "apache2.service", ""},
@@ -86,46 +86,46 @@ func TestWay(t *testing.T) {
 			"a.service", ""},
 	} {
 		root := t.TempDir()
-		lay(t, root, network)
-		lay(t, root, row.more)
-		if got := strings.Join(readSequence(root).way(row.unit, unitfile.Agent), " "); got != row.want {
-			t.Errorf("%s: %q, not %q", name, got, row.want)
+		writeUnitFiles(t, root, baseUnitFiles)
+		writeUnitFiles(t, root, tc.extraFiles)
+		if got := strings.Join(readOrderGraph(root).shortestPath(tc.unit, unitfile.Agent), " "); got != tc.want {
+			t.Errorf("%s: %q, not %q", name, got, tc.want)
 		}
 	}
 }
 
-// before is what the units of a host are ordered before, by its generator.
-func before(t *testing.T, root, unit string) (agent, unseal []string, err error) {
+// generatedBeforeLists is what the units of a host are ordered before, by its generator.
+func generatedBeforeLists(t *testing.T, root, unit string) (agent, unseal []string, err error) {
 	t.Helper()
-	folder, err := runBelow(t, root, "[[certificate]]\nname = \"web\"\nprofile = \"general\"\n[certificate.service]\nunit = \""+unit+"\"\n", []string{"/dev/tpmrm0"})
+	outDir, err := runGeneratorInRoot(t, root, "[[certificate]]\nname = \"web\"\nprofile = \"general\"\n[certificate.service]\nunit = \""+unit+"\"\n", []string{"/dev/tpmrm0"})
 	for name, list := range map[string]*[]string{unitfile.Agent: &agent, unitfile.Unseal: &unseal} {
-		text, failed := os.ReadFile(filepath.Join(folder, name+".d/50-order.conf"))
-		must.OK(t, failed)
+		text, readErr := os.ReadFile(filepath.Join(outDir, name+".d/50-order.conf"))
+		must.OK(t, readErr)
 		for line := range strings.Lines(string(text)) {
-			if one, is := strings.CutPrefix(line, "Before="); is {
-				*list = append(*list, strings.TrimSpace(one))
+			if name, ok := strings.CutPrefix(line, "Before="); ok {
+				*list = append(*list, strings.TrimSpace(name))
 			}
 		}
 	}
 	return agent, unseal, err
 }
 
-// TestEarlyUnits: a unit that cannot wait for the agent is said, and waits for the
+// TestEarlyUnitsDoNotWaitForAgent: a unit that cannot wait for the agent is said, and waits for the
 // unsealing, which needs no network; one that comes before that too for nothing.
-func TestEarlyUnits(t *testing.T) {
+func TestEarlyUnitsDoNotWaitForAgent(t *testing.T) {
 	root := t.TempDir()
-	lay(t, root, network)
-	lay(t, root, map[string]string{"etc/systemd/system/disk.service": "[Unit]\nDefaultDependencies=no\nBefore=local-fs.target\n"})
-	for unit, row := range map[string]struct{ agent, unseal []string }{
+	writeUnitFiles(t, root, baseUnitFiles)
+	writeUnitFiles(t, root, map[string]string{"etc/systemd/system/disk.service": "[Unit]\nDefaultDependencies=no\nBefore=local-fs.target\n"})
+	for unit, tc := range map[string]struct{ agent, unseal []string }{
 		"nginx.service":          {[]string{"nginx.service"}, []string{"nginx.service"}},
 		"wpa_supplicant.service": {nil, []string{"wpa_supplicant.service"}},
 		"disk.service":           {nil, nil},
 	} {
-		agent, unseal, err := before(t, root, unit)
-		if !slices.Equal(agent, row.agent) || !slices.Equal(unseal, row.unseal) {
+		agent, unseal, err := generatedBeforeLists(t, root, unit)
+		if !slices.Equal(agent, tc.agent) || !slices.Equal(unseal, tc.unseal) {
 			t.Errorf("%s: the agent is before %v, the unsealing before %v", unit, agent, unseal)
 		}
-		if said := err != nil && strings.Contains(err.Error(), "unit "+unit+" does not wait for omen-agent"); said != (row.agent == nil) {
+		if reported := err != nil && strings.Contains(err.Error(), "unit "+unit+" does not wait for omen-agent"); reported != (tc.agent == nil) {
 			t.Errorf("%s: %v", unit, err)
 		}
 	}

@@ -25,17 +25,17 @@ func (u *Unavailable) Error() string { return u.Err.Error() }
 // Unwrap gives the cause.
 func (u *Unavailable) Unwrap() error { return u.Err }
 
-// reason is what the process is told.
-func reason(err error) string {
-	var known *Unavailable
-	if errors.As(err, &known) {
-		return known.Says
+// clientMessage is what the process is told.
+func clientMessage(err error) string {
+	var unavailableErr *Unavailable
+	if errors.As(err, &unavailableErr) {
+		return unavailableErr.Says
 	}
 	return "no certificate is available"
 }
 
-// again is how long a socket that cannot be served is left alone.
-const again = time.Minute
+// retryInterval is how long a socket that cannot be served is left alone.
+const retryInterval = time.Minute
 
 // Endpoint serves the Workload API with the settings that it got last.
 type Endpoint struct {
@@ -61,19 +61,19 @@ func (e *Endpoint) Use(settings *Settings) {
 func (e *Endpoint) Run(ctx context.Context) {
 	var settings *Settings
 	for ctx.Err() == nil {
-		settings = e.during(ctx, settings)
+		settings = e.serveUntilChanged(ctx, settings)
 	}
 }
 
-// during serves until there are other settings, which it returns.
-func (e *Endpoint) during(ctx context.Context, settings *Settings) *Settings {
-	serving, stop := context.WithCancel(ctx)
-	var ended sync.WaitGroup
+// serveUntilChanged serves until there are other settings, which it returns.
+func (e *Endpoint) serveUntilChanged(ctx context.Context, settings *Settings) *Settings {
+	serveCtx, cancel := context.WithCancel(ctx)
+	var wg sync.WaitGroup
 	if settings != nil {
-		ended.Go(func() { e.keep(serving, *settings) })
+		wg.Go(func() { e.serveWithRetry(serveCtx, *settings) })
 	}
-	defer ended.Wait()
-	defer stop()
+	defer wg.Wait()
+	defer cancel()
 	select {
 	case <-ctx.Done():
 		return nil
@@ -82,49 +82,49 @@ func (e *Endpoint) during(ctx context.Context, settings *Settings) *Settings {
 	}
 }
 
-// keep serves, and retries after an error. It logs a repeated error only once.
-func (e *Endpoint) keep(ctx context.Context, settings Settings) {
-	said := ""
+// serveWithRetry serves, and retries after an error. It logs a repeated error only once.
+func (e *Endpoint) serveWithRetry(ctx context.Context, settings Settings) {
+	lastLogged := ""
 	for {
 		err := serve(ctx, settings, e.log)
 		if ctx.Err() != nil {
 			return
 		}
-		if err.Error() != said {
-			said = err.Error()
-			words := []any{"socket", settings.Socket, "error", err}
+		if err.Error() != lastLogged {
+			lastLogged = err.Error()
+			attrs := []any{"socket", settings.Socket, "error", err}
 			if hint := errhint.Of(err); hint != "" {
-				words = append(words, "remedy", hint)
+				attrs = append(attrs, "remedy", hint)
 			}
-			e.log.Error("cannot serve the workload API", words...)
+			e.log.Error("cannot serve the workload API", attrs...)
 		}
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(again):
+		case <-time.After(retryInterval):
 		}
 	}
 }
 
-// quietLog keeps repeated events out of the log.
-type quietLog struct {
-	mutex sync.Mutex
-	last  string    // trouble with what is handed out
-	at    time.Time // when a refusal was logged last
+// logLimiter keeps repeated events out of the log.
+type logLimiter struct {
+	mutex         sync.Mutex
+	lastErr       string    // trouble with what is handed out
+	lastRejection time.Time // when a refusal was logged last
 }
 
-// state logs when the certificate becomes unavailable, or available again.
-func (t *quietLog) state(log *slog.Logger, err error) {
-	now := ""
+// logAvailability logs when the certificate becomes unavailable, or available again.
+func (l *logLimiter) logAvailability(log *slog.Logger, err error) {
+	errText := ""
 	if err != nil {
-		now = err.Error()
+		errText = err.Error()
 	}
-	t.mutex.Lock()
-	defer t.mutex.Unlock()
-	if now == t.last {
+	l.mutex.Lock()
+	defer l.mutex.Unlock()
+	if errText == l.lastErr {
 		return
 	}
-	t.last = now
+	l.lastErr = errText
 	if err != nil {
 		log.Warn("workload API: no certificate is available", "cause", err)
 		return
@@ -132,13 +132,13 @@ func (t *quietLog) state(log *slog.Logger, err error) {
 	log.Info("workload API: certificate is available again")
 }
 
-// refused logs a user that is not listed, once a minute at most.
-func (t *quietLog) refused(log *slog.Logger, uid uint32) {
-	t.mutex.Lock()
-	defer t.mutex.Unlock()
-	if time.Since(t.at) < time.Minute {
+// logRejection logs a user that is not listed, once a minute at most.
+func (l *logLimiter) logRejection(log *slog.Logger, uid uint32) {
+	l.mutex.Lock()
+	defer l.mutex.Unlock()
+	if time.Since(l.lastRejection) < time.Minute {
 		return
 	}
-	t.at = time.Now()
+	l.lastRejection = time.Now()
 	log.Warn("workload API: refused a process whose user is not listed", "uid", uid)
 }

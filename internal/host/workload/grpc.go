@@ -15,66 +15,66 @@ import (
 // What gRPC needs of HTTP/2 for one call with one request and a stream of answers: see
 // doc/PROTOCOL-HTTP2.md of grpc/grpc.
 
-// code is a status code of gRPC.
-type code int
+// statusCode is a status code of gRPC.
+type statusCode int
 
 const (
-	invalidArgument   code = 3
-	permissionDenied  code = 7
-	resourceExhausted code = 8
-	unimplemented     code = 12
-	unavailable       code = 14
+	codeInvalidArgument   statusCode = 3
+	codePermissionDenied  statusCode = 7
+	codeResourceExhausted statusCode = 8
+	codeUnimplemented     statusCode = 12
+	codeUnavailable       statusCode = 14
 )
 
-// status is how a call ends that does not go well. Its words are ours and plain ASCII.
-type status struct {
-	code code
-	says string
+// statusError is how a call ends that does not go well. Its words are ours and plain ASCII.
+type statusError struct {
+	code    statusCode
+	message string
 }
 
 // Error gives the words.
-func (s *status) Error() string { return s.says }
+func (s *statusError) Error() string { return s.message }
 
 const (
-	contentType = "application/grpc"
-	maxRequest  = 4 << 10 // both requests are empty messages
-	patience    = 10 * time.Second
+	contentType    = "application/grpc"
+	maxRequestSize = 4 << 10 // both requests are empty messages
+	ioTimeout      = 10 * time.Second
 )
 
-// isCall reports that a request is a call of gRPC.
-func isCall(r *http.Request) bool {
-	kind, _, _ := strings.Cut(r.Header.Get("Content-Type"), ";")
-	return r.Method == http.MethodPost && (kind == contentType || strings.HasPrefix(kind, contentType+"+"))
+// isGRPCRequest reports that a request is a call of gRPC.
+func isGRPCRequest(r *http.Request) bool {
+	mediaType, _, _ := strings.Cut(r.Header.Get("Content-Type"), ";")
+	return r.Method == http.MethodPost && (mediaType == contentType || strings.HasPrefix(mediaType, contentType+"+"))
 }
 
 // readRequest reads the one message of a request, and looks no further into it: what
 // it may hold is not known today.
 func readRequest(w http.ResponseWriter, r *http.Request) error {
-	control := http.NewResponseController(w)
-	if err := control.SetReadDeadline(time.Now().Add(patience)); err != nil {
+	controller := http.NewResponseController(w)
+	if err := controller.SetReadDeadline(time.Now().Add(ioTimeout)); err != nil {
 		return err
 	}
-	head := make([]byte, 5)
-	if _, err := io.ReadFull(r.Body, head); err != nil {
-		return &status{invalidArgument, "the request is missing"}
+	prefix := make([]byte, 5)
+	if _, err := io.ReadFull(r.Body, prefix); err != nil {
+		return &statusError{codeInvalidArgument, "the request is missing"}
 	}
-	switch size := binary.BigEndian.Uint32(head[1:]); {
-	case head[0] != 0:
-		return &status{unimplemented, "compression is not supported"}
-	case size > maxRequest:
-		return &status{resourceExhausted, "the request is too large"}
+	switch size := binary.BigEndian.Uint32(prefix[1:]); {
+	case prefix[0] != 0:
+		return &statusError{codeUnimplemented, "compression is not supported"}
+	case size > maxRequestSize:
+		return &statusError{codeResourceExhausted, "the request is too large"}
 	default:
 		if _, err := io.CopyN(io.Discard, r.Body, int64(size)); err != nil {
-			return &status{invalidArgument, "the request is incomplete"}
+			return &statusError{codeInvalidArgument, "the request is incomplete"}
 		}
 	}
-	return control.SetReadDeadline(time.Time{})
+	return controller.SetReadDeadline(time.Time{})
 }
 
-// send writes and flushes one message. It gives up on a client that does not read in time.
-func send(w http.ResponseWriter, message []byte) error {
-	control := http.NewResponseController(w)
-	if err := control.SetWriteDeadline(time.Now().Add(patience)); err != nil {
+// sendMessage writes and flushes one message. It gives up on a client that does not read in time.
+func sendMessage(w http.ResponseWriter, message []byte) error {
+	controller := http.NewResponseController(w)
+	if err := controller.SetWriteDeadline(time.Now().Add(ioTimeout)); err != nil {
 		return err
 	}
 	frame := make([]byte, 5, 5+len(message))
@@ -84,22 +84,22 @@ func send(w http.ResponseWriter, message []byte) error {
 	if _, err := w.Write(frame); err != nil {
 		return err
 	}
-	if err := control.Flush(); err != nil {
+	if err := controller.Flush(); err != nil {
 		return err
 	}
-	return control.SetWriteDeadline(time.Time{})
+	return controller.SetWriteDeadline(time.Time{})
 }
 
-// end ends a call with the status that err is.
-func end(w http.ResponseWriter, err error) {
-	number, says := unavailable, "the connection failed"
-	var s *status
+// writeStatus ends a call with the status that err is.
+func writeStatus(w http.ResponseWriter, err error) {
+	grpcCode, message := codeUnavailable, "the connection failed"
+	var statusErr *statusError
 	switch {
 	case err == nil:
-		number, says = 0, ""
-	case errors.As(err, &s):
-		number, says = s.code, s.says
+		grpcCode, message = 0, ""
+	case errors.As(err, &statusErr):
+		grpcCode, message = statusErr.code, statusErr.message
 	}
-	w.Header().Set(http.TrailerPrefix+"Grpc-Status", strconv.Itoa(int(number)))
-	w.Header().Set(http.TrailerPrefix+"Grpc-Message", strings.ReplaceAll(says, "%", "%25"))
+	w.Header().Set(http.TrailerPrefix+"Grpc-Status", strconv.Itoa(int(grpcCode)))
+	w.Header().Set(http.TrailerPrefix+"Grpc-Message", strings.ReplaceAll(message, "%", "%25"))
 }

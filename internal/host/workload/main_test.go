@@ -36,25 +36,25 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-const domain = "spiffe://funlab.casa"
+const trustDomain = "spiffe://funlab.casa"
 
-// shop is what is handed out, and the CA that it comes from.
-type shop struct {
+// fakeSource is what is handed out, and the CA that it comes from.
+type fakeSource struct {
 	t     *testing.T
 	root  *x509.Certificate
 	key   *ecdsa.PrivateKey
 	mutex sync.Mutex
 	svid  *SVID
 	err   error
-	asked int
+	calls int
 	serial
 }
 
 type serial int64
 
-func newShop(t *testing.T) *shop {
+func newFakeSource(t *testing.T) *fakeSource {
 	t.Helper()
-	s := &shop{t: t, key: newKey(t)}
+	s := &fakeSource{t: t, key: newKey(t)}
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "book"}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
 		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
@@ -80,90 +80,90 @@ func newKey(t *testing.T) *ecdsa.PrivateKey {
 }
 
 // renew hands out another certificate from now on.
-func (s *shop) renew(life time.Duration) serial {
+func (s *fakeSource) renew(lifetime time.Duration) serial {
 	s.t.Helper()
 	key := newKey(s.t)
 	s.serial++
-	id, _ := url.Parse(domain + "/web")
+	id, _ := url.Parse(trustDomain + "/web")
 	template := &x509.Certificate{
-		SerialNumber: big.NewInt(0x1000 + int64(s.serial)), NotBefore: time.Now().Add(-time.Minute), NotAfter: time.Now().Add(life), URIs: []*url.URL{id},
+		SerialNumber: big.NewInt(0x1000 + int64(s.serial)), NotBefore: time.Now().Add(-time.Minute), NotAfter: time.Now().Add(lifetime), URIs: []*url.URL{id},
 		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 	}
-	der, err1 := x509.CreateCertificate(rand.Reader, template, s.root, key.Public(), s.key)
-	private, err2 := x509.MarshalPKCS8PrivateKey(key)
-	if err := errors.Join(err1, err2); err != nil {
+	der, certErr := x509.CreateCertificate(rand.Reader, template, s.root, key.Public(), s.key)
+	keyDER, keyErr := x509.MarshalPKCS8PrivateKey(key)
+	if err := errors.Join(certErr, keyErr); err != nil {
 		s.t.Fatal(err)
 	}
-	given := &SVID{
-		ID: id.String(), Domain: domain, Chain: [][]byte{der}, Bundle: [][]byte{s.root.Raw}, NotAfter: template.NotAfter,
-		Key: func() []byte { return bytes.Clone(private) },
+	svid := &SVID{
+		ID: id.String(), Domain: trustDomain, Chain: [][]byte{der}, Bundle: [][]byte{s.root.Raw}, NotAfter: template.NotAfter,
+		Key: func() []byte { return bytes.Clone(keyDER) },
 	}
-	s.set(given, nil)
+	s.set(svid, nil)
 	return 0x1000 + s.serial
 }
 
-func (s *shop) set(given *SVID, err error) {
+func (s *fakeSource) set(svid *SVID, err error) {
 	s.mutex.Lock()
 	defer s.mutex.Unlock()
-	s.svid, s.err = given, err
+	s.svid, s.err = svid, err
 }
 
-func (s *shop) get() (*SVID, error) {
+func (s *fakeSource) get() (*SVID, error) {
 	s.mutex.Lock()
 	defer s.mutex.Unlock()
-	s.asked++
+	s.calls++
 	return s.svid, s.err
 }
 
-// times is how often it was asked.
-func (s *shop) times() int {
+// callCount is how often it was asked.
+func (s *fakeSource) callCount() int {
 	s.mutex.Lock()
 	defer s.mutex.Unlock()
-	return s.asked
+	return s.calls
 }
 
-// counter is an open shop.
-type counter struct {
+// testServer is an open shop.
+type testServer struct {
 	t      *testing.T
 	socket string
-	log    *logged
+	log    *syncBuffer
 	stop   func()
 }
 
-// logged is a log that may be read while it is written.
-type logged struct {
+// syncBuffer is a log that may be read while it is written.
+type syncBuffer struct {
 	mutex sync.Mutex
-	text  bytes.Buffer
+	buf   bytes.Buffer
 }
 
-func (l *logged) Write(p []byte) (int, error) {
+func (l *syncBuffer) Write(p []byte) (int, error) {
 	l.mutex.Lock()
 	defer l.mutex.Unlock()
-	return l.text.Write(p)
+	return l.buf.Write(p)
 }
 
-func (l *logged) String() string {
+func (l *syncBuffer) String() string {
 	l.mutex.Lock()
 	defer l.mutex.Unlock()
-	return l.text.String()
+	return l.buf.String()
 }
 
-// openFor serves a shop to some users.
-func openFor(t *testing.T, s *shop, users ...uint32) *counter {
+// startServer serves a shop to some users.
+func startServer(t *testing.T, source *fakeSource, users ...uint32) *testServer {
 	t.Helper()
-	c := &counter{t: t, socket: filepath.Join(folder(t), "workload.sock"), log: &logged{}}
-	e := NewEndpoint(slog.New(slog.NewTextHandler(c.log, nil)))
-	e.Use(&Settings{Socket: c.socket, SVID: s.get, Allowed: allow(users...)})
+	srv := &testServer{t: t, socket: filepath.Join(newSocketDir(t), "workload.sock"), log: &syncBuffer{}}
+	e := NewEndpoint(slog.New(slog.NewTextHandler(srv.log, nil)))
+	e.Use(&Settings{Socket: srv.socket, SVID: source.get, Allowed: allowUsers(users...)})
 	ctx, cancel := context.WithCancel(t.Context())
-	ended := make(chan struct{})
-	go func() { defer close(ended); e.Run(ctx) }()
-	c.stop = sync.OnceFunc(func() { cancel(); <-ended })
-	t.Cleanup(c.stop)
-	await(t, "the socket", func() bool { return strings.Contains(c.log.String(), "workload API is listening") })
-	return c
+	done := make(chan struct{})
+	go func() { defer close(done); e.Run(ctx) }()
+	srv.stop = sync.OnceFunc(func() { cancel(); <-done })
+	t.Cleanup(srv.stop)
+	await(t, "the socket", func() bool { return strings.Contains(srv.log.String(), "workload API is listening") })
+	return srv
 }
 
-func allow(users ...uint32) func(uint32) bool {
+func allowUsers(users ...uint32) func(uint32) bool {
 	return func(uid uint32) bool {
 		for _, u := range users {
 			if u == uid {
@@ -174,8 +174,8 @@ func allow(users ...uint32) func(uint32) bool {
 	}
 }
 
-// folder is one of root's that everybody may pass.
-func folder(t *testing.T) string {
+// newSocketDir is one of root's that everybody may pass.
+func newSocketDir(t *testing.T) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("/dev/shm", "omen-workload-")
 	if err != nil {
@@ -197,25 +197,25 @@ func await(t *testing.T, what string, is func() bool) {
 	}
 }
 
-// client is a process of a user that plays a part.
-func (c *counter) client(ctx context.Context, uid uint32, part string) *exec.Cmd {
+// clientCommand is a process of a user that plays a part.
+func (srv *testServer) clientCommand(ctx context.Context, uid uint32, mode string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, "/proc/self/exe")
-	cmd.Env = []string{svidclient.PlayVariable + "=" + part, "SPIFFE_ENDPOINT_SOCKET=unix://" + c.socket}
+	cmd.Env = []string{svidclient.PlayVariable + "=" + mode, "SPIFFE_ENDPOINT_SOCKET=unix://" + srv.socket}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: uid, Gid: uid}, Pdeathsig: syscall.SIGKILL}
 	return cmd
 }
 
-// ask runs a part to its end, and gives what it printed.
-func (c *counter) ask(uid uint32, part string) string {
-	c.t.Helper()
-	ctx, cancel := context.WithTimeout(c.t.Context(), 20*time.Second)
+// runClient runs a part to its end, and gives what it printed.
+func (srv *testServer) runClient(uid uint32, mode string) string {
+	srv.t.Helper()
+	ctx, cancel := context.WithTimeout(srv.t.Context(), 20*time.Second)
 	defer cancel()
-	var out, complaint bytes.Buffer
-	cmd := c.client(ctx, uid, part)
-	cmd.Stdout, cmd.Stderr = &out, &complaint
+	var stdout, stderr bytes.Buffer
+	cmd := srv.clientCommand(ctx, uid, mode)
+	cmd.Stdout, cmd.Stderr = &stdout, &stderr
 	_ = cmd.Run() // its status is printed
-	c.t.Logf("%s as %d: %s%s", part, uid, out.String(), complaint.String())
-	return out.String()
+	srv.t.Logf("%s as %d: %s%s", mode, uid, stdout.String(), stderr.String())
+	return stdout.String()
 }
 
 // A workload is a process that watches.
@@ -225,30 +225,30 @@ type workloadProcess struct {
 	lines *bufio.Scanner
 }
 
-func (c *counter) start(uid uint32) *workloadProcess {
-	c.t.Helper()
-	ctx, cancel := context.WithTimeout(c.t.Context(), time.Minute) // its lines are waited for
-	c.t.Cleanup(cancel)
-	cmd := c.client(ctx, uid, svidclient.Watch)
+func (srv *testServer) startWatcher(uid uint32) *workloadProcess {
+	srv.t.Helper()
+	ctx, cancel := context.WithTimeout(srv.t.Context(), time.Minute) // its lines are waited for
+	srv.t.Cleanup(cancel)
+	cmd := srv.clientCommand(ctx, uid, svidclient.Watch)
 	cmd.Stderr = os.Stderr
 	out, err := cmd.StdoutPipe()
 	if err == nil {
 		err = cmd.Start()
 	}
 	if err != nil {
-		c.t.Fatal(err)
+		srv.t.Fatal(err)
 	}
-	c.t.Cleanup(func() { _ = cmd.Process.Kill(); _ = cmd.Wait() })
-	return &workloadProcess{t: c.t, cmd: cmd, lines: bufio.NewScanner(out)}
+	srv.t.Cleanup(func() { _ = cmd.Process.Kill(); _ = cmd.Wait() })
+	return &workloadProcess{t: srv.t, cmd: cmd, lines: bufio.NewScanner(out)}
 }
 
-// wants waits for the next line, which is of this certificate.
-func (w *workloadProcess) wants(s serial) {
+// wantSVID waits for the next line, which is of this certificate.
+func (w *workloadProcess) wantSVID(wantSerial serial) {
 	w.t.Helper()
 	if !w.lines.Scan() {
 		w.t.Fatalf("the workload ended: %v", w.lines.Err())
 	}
-	if want := fmt.Sprintf("svid %s/web %x talked to %x", domain, int64(s), int64(s)); w.lines.Text() != want {
+	if want := fmt.Sprintf("svid %s/web %x talked to %x", trustDomain, int64(wantSerial), int64(wantSerial)); w.lines.Text() != want {
 		w.t.Errorf("%q, not %q", w.lines.Text(), want)
 	}
 }

@@ -15,32 +15,32 @@ import (
 // How many connections may be open: of one user that is listed, and of all others
 // together, so that no user locks out another.
 const (
-	mostOfUser   = 32
-	mostOfOthers = 8
+	maxConnsPerUser  = 32
+	maxConnsUnlisted = 8
 )
 
-// others stands for every user that is not listed.
-const others = -1
+// unlistedKey stands for every user that is not listed.
+const unlistedKey = -1
 
 // listener takes connections and asks the kernel whose they are.
 type listener struct {
 	*net.UnixListener
-	allowed func(uid uint32) bool
-	mutex   sync.Mutex
-	open    map[int64]int // by user, or others
+	allowed    func(uid uint32) bool
+	mutex      sync.Mutex
+	connCounts map[int64]int // by user, or others
 }
 
-// conn is a connection of a process whose user is known.
-type conn struct {
+// peerConn is a connection of a process whose user is known.
+type peerConn struct {
 	net.Conn
-	uid     uint32
-	allowed bool
-	free    func()
+	uid         uint32
+	allowed     bool
+	releaseSlot func()
 }
 
 // Close gives the connection's place back.
-func (c *conn) Close() error {
-	c.free()
+func (c *peerConn) Close() error {
+	c.releaseSlot()
 	return c.Conn.Close()
 }
 
@@ -51,64 +51,64 @@ func (l *listener) Accept() (net.Conn, error) {
 		if err != nil {
 			return nil, err
 		}
-		uid, err := userOf(accepted)
+		uid, err := peerUID(accepted)
 		if err != nil {
 			_ = accepted.Close()
 			continue
 		}
-		c := &conn{Conn: accepted, uid: uid, allowed: l.allowed(uid)}
-		if l.take(c) {
+		c := &peerConn{Conn: accepted, uid: uid, allowed: l.allowed(uid)}
+		if l.acquireSlot(c) {
 			return c, nil
 		}
 		_ = accepted.Close()
 	}
 }
 
-// take finds a place for a connection.
-func (l *listener) take(c *conn) bool {
-	key, most := int64(others), mostOfOthers
+// acquireSlot finds a place for a connection.
+func (l *listener) acquireSlot(c *peerConn) bool {
+	key, limit := int64(unlistedKey), maxConnsUnlisted
 	if c.allowed {
-		key, most = int64(c.uid), mostOfUser
+		key, limit = int64(c.uid), maxConnsPerUser
 	}
 	l.mutex.Lock()
 	defer l.mutex.Unlock()
-	if l.open[key] >= most {
+	if l.connCounts[key] >= limit {
 		return false
 	}
-	l.open[key]++
-	c.free = sync.OnceFunc(func() {
+	l.connCounts[key]++
+	c.releaseSlot = sync.OnceFunc(func() {
 		l.mutex.Lock()
 		defer l.mutex.Unlock()
-		if l.open[key]--; l.open[key] == 0 {
-			delete(l.open, key)
+		if l.connCounts[key]--; l.connCounts[key] == 0 {
+			delete(l.connCounts, key)
 		}
 	})
 	return true
 }
 
-// userOf is the user of the process that connected, as the kernel says.
-func userOf(c *net.UnixConn) (uid uint32, err error) {
+// peerUID is the user of the process that connected, as the kernel says.
+func peerUID(c *net.UnixConn) (uid uint32, err error) {
 	raw, err := c.SyscallConn()
 	if err != nil {
 		return 0, err
 	}
 	var peer *unix.Ucred
-	var failed error
-	if err := raw.Control(func(fd uintptr) { peer, failed = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED) }); err != nil {
+	var sockoptErr error
+	if err := raw.Control(func(fd uintptr) { peer, sockoptErr = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED) }); err != nil {
 		return 0, err
 	}
-	if failed != nil {
-		return 0, fmt.Errorf("identify the client process: %w", failed)
+	if sockoptErr != nil {
+		return 0, fmt.Errorf("identify the client process: %w", sockoptErr)
 	}
 	return peer.Uid, nil
 }
 
-// errServed says that another process serves at the socket.
-var errServed = errors.New("another process is listening there")
+// errSocketInUse says that another process serves at the socket.
+var errSocketInUse = errors.New("another process is listening there")
 
-// clearSocket removes the socket of a process that was killed. What is served stays,
+// removeStaleSocket removes the socket of a process that was killed. What is served stays,
 // and what is no socket.
-func clearSocket(path string) error {
+func removeStaleSocket(path string) error {
 	var stat unix.Stat_t
 	err := unix.Lstat(path, &stat)
 	switch {
@@ -119,10 +119,10 @@ func clearSocket(path string) error {
 	case stat.Mode&unix.S_IFMT != unix.S_IFSOCK:
 		return fmt.Errorf("%s exists and is not a socket", path)
 	}
-	other, err := net.DialUnix("unix", nil, &net.UnixAddr{Name: path, Net: "unix"})
+	probe, err := net.DialUnix("unix", nil, &net.UnixAddr{Name: path, Net: "unix"})
 	if err == nil {
-		_ = other.Close()
-		return fmt.Errorf("%s: %w", path, errServed)
+		_ = probe.Close()
+		return fmt.Errorf("%s: %w", path, errSocketInUse)
 	}
 	if !errors.Is(err, syscall.ECONNREFUSED) {
 		return err

@@ -29,26 +29,26 @@ const securityHeader = "Workload.spiffe.io"
 
 // The calls that are there.
 const (
-	service      = "/SpiffeWorkloadAPI/"
-	fetchSVID    = service + "FetchX509SVID"
-	fetchBundles = service + "FetchX509Bundles"
+	servicePath      = "/SpiffeWorkloadAPI/"
+	fetchSVIDPath    = servicePath + "FetchX509SVID"
+	fetchBundlesPath = servicePath + "FetchX509Bundles"
 )
 
 // Bounds of one connection.
 const (
-	maxStreams = 8
-	maxHeaders = 8 << 10
-	maxBuffer  = 64 << 10
-	pingAfter  = time.Minute // of silence
-	idleAfter  = 2 * time.Minute
+	maxStreams       = 8
+	maxHeaderBytes   = 8 << 10
+	maxReceiveBuffer = 64 << 10
+	pingAfter        = time.Minute // of silence
+	idleTimeout      = 2 * time.Minute
 )
 
 // server is one socket that is served.
 type server struct {
-	source source
-	log    *slog.Logger
-	stop   context.Context // ends streams, before the process does
-	told   quietLog
+	cache       svidCache
+	log         *slog.Logger
+	shutdownCtx context.Context // ends streams, before the process does
+	logLimiter  logLimiter
 }
 
 // serve serves until ctx ends. The socket is there from its begin to its end.
@@ -57,22 +57,22 @@ func serve(ctx context.Context, settings Settings, log *slog.Logger) error {
 	if err != nil {
 		return err
 	}
-	s := &server{source: source{read: settings.SVID}, log: log, stop: ctx}
-	web := s.web()
-	ended := make(chan error, 1)
-	go func() { ended <- web.Serve(l) }()
+	s := &server{cache: svidCache{read: settings.SVID}, log: log, shutdownCtx: ctx}
+	httpServer := s.newHTTPServer()
+	serveErr := make(chan error, 1)
+	go func() { serveErr <- httpServer.Serve(l) }()
 	log.Info("workload API is listening", "socket", settings.Socket)
 	select {
-	case err := <-ended:
-		return errors.Join(err, web.Close())
+	case err := <-serveErr:
+		return errors.Join(err, httpServer.Close())
 	case <-ctx.Done():
 	}
-	over, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+	graceCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer cancel()
-	if web.Shutdown(over) != nil { // a client does not read
-		_ = web.Close()
+	if httpServer.Shutdown(graceCtx) != nil { // a client does not read
+		_ = httpServer.Close()
 	}
-	if err := <-ended; !errors.Is(err, http.ErrServerClosed) {
+	if err := <-serveErr; !errors.Is(err, http.ErrServerClosed) {
 		return err
 	}
 	return nil
@@ -80,12 +80,12 @@ func serve(ctx context.Context, settings Settings, log *slog.Logger) error {
 
 // listen creates the socket. Every user may connect, and is identified then.
 func listen(settings Settings) (*listener, error) {
-	folder, err := rundir.Open("/", filepath.Dir(settings.Socket))
+	dir, err := rundir.Open("/", filepath.Dir(settings.Socket))
 	if err != nil {
 		return nil, err
 	}
-	defer folder.Close()
-	if err := clearSocket(settings.Socket); err != nil {
+	defer dir.Close()
+	if err := removeStaleSocket(settings.Socket); err != nil {
 		return nil, err
 	}
 	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: settings.Socket, Net: "unix"})
@@ -95,19 +95,19 @@ func listen(settings Settings) (*listener, error) {
 	if err := os.Chmod(settings.Socket, 0o666); err != nil {
 		return nil, errors.Join(err, l.Close())
 	}
-	return &listener{UnixListener: l, allowed: settings.Allowed, open: map[int64]int{}}, nil
+	return &listener{UnixListener: l, allowed: settings.Allowed, connCounts: map[int64]int{}}, nil
 }
 
 type peerKey struct{}
 
-func (s *server) web() *http.Server {
+func (s *server) newHTTPServer() *http.Server {
 	protocols := new(http.Protocols)
 	protocols.SetUnencryptedHTTP2(true)
 	return &http.Server{
-		Handler: s, Protocols: protocols, MaxHeaderBytes: maxHeaders, ReadHeaderTimeout: patience, IdleTimeout: idleAfter,
+		Handler: s, Protocols: protocols, MaxHeaderBytes: maxHeaderBytes, ReadHeaderTimeout: ioTimeout, IdleTimeout: idleTimeout,
 		HTTP2: &http.HTTP2Config{
-			MaxConcurrentStreams: maxStreams, MaxReceiveBufferPerConnection: maxBuffer, MaxReceiveBufferPerStream: maxBuffer,
-			SendPingTimeout: pingAfter, PingTimeout: patience, WriteByteTimeout: patience,
+			MaxConcurrentStreams: maxStreams, MaxReceiveBufferPerConnection: maxReceiveBuffer, MaxReceiveBufferPerStream: maxReceiveBuffer,
+			SendPingTimeout: pingAfter, PingTimeout: ioTimeout, WriteByteTimeout: ioTimeout,
 		},
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context { return context.WithValue(ctx, peerKey{}, c) },
 		ErrorLog:    slog.NewLogLogger(s.log.Handler(), slog.LevelDebug),
@@ -116,29 +116,29 @@ func (s *server) web() *http.Server {
 
 // ServeHTTP implements http.Handler.
 func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	if !isCall(r) {
+	if !isGRPCRequest(r) {
 		http.Error(w, "only gRPC is supported", http.StatusUnsupportedMediaType)
 		return
 	}
 	w.Header().Set("Content-Type", contentType)
-	end(w, s.answer(w, r))
+	writeStatus(w, s.handleCall(w, r))
 }
 
-// answer checks the header, then the user, then the method, and answers the call.
-func (s *server) answer(w http.ResponseWriter, r *http.Request) error {
-	if sent := r.Header[securityHeader]; len(sent) != 1 || sent[0] != "true" {
-		return &status{invalidArgument, "the header workload.spiffe.io is missing"}
+// handleCall checks the header, then the user, then the method, and answers the call.
+func (s *server) handleCall(w http.ResponseWriter, r *http.Request) error {
+	if values := r.Header[securityHeader]; len(values) != 1 || values[0] != "true" {
+		return &statusError{codeInvalidArgument, "the header workload.spiffe.io is missing"}
 	}
-	peer, known := r.Context().Value(peerKey{}).(*conn)
-	if !known || !peer.allowed {
-		if known {
-			s.told.refused(s.log, peer.uid)
+	peer, ok := r.Context().Value(peerKey{}).(*peerConn)
+	if !ok || !peer.allowed {
+		if ok {
+			s.logLimiter.logRejection(s.log, peer.uid)
 		}
-		return &status{permissionDenied, "the user of this process is not listed in users of [workload_api] in agent.toml"}
+		return &statusError{codePermissionDenied, "the user of this process is not listed in users of [workload_api] in agent.toml"}
 	}
-	encode := map[string]func(*SVID) []byte{fetchSVID: x509SVIDResponse, fetchBundles: x509BundlesResponse}[r.URL.Path]
+	encode := map[string]func(*SVID) []byte{fetchSVIDPath: x509SVIDResponse, fetchBundlesPath: x509BundlesResponse}[r.URL.Path]
 	if encode == nil {
-		return &status{unimplemented, "only X.509-SVIDs and their bundles are supported"}
+		return &statusError{codeUnimplemented, "only X.509-SVIDs and their bundles are supported"}
 	}
 	if err := readRequest(w, r); err != nil {
 		return err
@@ -149,33 +149,33 @@ func (s *server) answer(w http.ResponseWriter, r *http.Request) error {
 // stream sends what is installed, and again whenever it is another, until one of both
 // sides ends it. While nothing better can be had, the last one is good until it expires.
 func (s *server) stream(w http.ResponseWriter, r *http.Request, encode func(*SVID) []byte) error {
-	look := time.NewTicker(lookEvery)
-	defer look.Stop()
-	var sent [sha256.Size]byte
-	var until time.Time
+	ticker := time.NewTicker(pollInterval)
+	defer ticker.Stop()
+	var sentDigest [sha256.Size]byte
+	var validUntil time.Time
 	for {
-		svid, err := s.source.get()
-		s.told.state(s.log, err)
+		svid, err := s.cache.get()
+		s.logLimiter.logAvailability(s.log, err)
 		switch {
-		case err != nil && time.Now().After(until):
-			return &status{unavailable, reason(err)}
+		case err != nil && time.Now().After(validUntil):
+			return &statusError{codeUnavailable, clientMessage(err)}
 		case err == nil:
 			message := encode(svid)
-			if sum := sha256.Sum256(message); sum != sent {
-				if err := send(w, message); err != nil {
+			if digest := sha256.Sum256(message); digest != sentDigest {
+				if err := sendMessage(w, message); err != nil {
 					return err
 				}
-				sent = sum
+				sentDigest = digest
 			}
 			clear(message)
-			until = svid.NotAfter
+			validUntil = svid.NotAfter
 		}
 		select {
 		case <-r.Context().Done():
 			return nil
-		case <-s.stop.Done():
-			return &status{unavailable, "omen-agent is stopping"}
-		case <-look.C:
+		case <-s.shutdownCtx.Done():
+			return &statusError{codeUnavailable, "omen-agent is stopping"}
+		case <-ticker.C:
 		}
 	}
 }

@@ -19,55 +19,55 @@ type SVID struct {
 	NotAfter time.Time
 }
 
-// lookEvery is how often an open stream looks for a new certificate.
-const lookEvery = time.Second
+// pollInterval is how often an open stream looks for a new certificate.
+const pollInterval = time.Second
 
-// source reads the SVID at most once in lookEvery, for all clients together.
-type source struct {
-	read  func() (*SVID, error)
-	mutex sync.Mutex
-	at    time.Time
-	svid  *SVID
-	err   error
+// svidCache reads the SVID at most once in pollInterval, for all clients together.
+type svidCache struct {
+	read   func() (*SVID, error)
+	mutex  sync.Mutex
+	readAt time.Time
+	svid   *SVID
+	err    error
 }
 
-func (s *source) get() (*SVID, error) {
-	s.mutex.Lock()
-	defer s.mutex.Unlock()
-	if s.at.IsZero() || time.Since(s.at) >= lookEvery {
-		s.svid, s.err = s.read()
-		s.at = time.Now()
+func (c *svidCache) get() (*SVID, error) {
+	c.mutex.Lock()
+	defer c.mutex.Unlock()
+	if c.readAt.IsZero() || time.Since(c.readAt) >= pollInterval {
+		c.svid, c.err = c.read()
+		c.readAt = time.Now()
 	}
-	return s.svid, s.err
+	return c.svid, c.err
 }
 
 // Fields of the messages, as workload.proto of the SPIFFE standards numbers them.
 const (
-	fieldSVIDs   = 1 // of X509SVIDResponse
-	fieldID      = 1 // of X509SVID
-	fieldChain   = 2
-	fieldKey     = 3
-	fieldBundle  = 4
-	fieldBundles = 2 // of X509BundlesResponse: a map
-	fieldMapKey  = 1
-	fieldMapItem = 2
+	fieldSVIDs    = 1 // of X509SVIDResponse
+	fieldID       = 1 // of X509SVID
+	fieldChain    = 2
+	fieldKey      = 3
+	fieldBundle   = 4
+	fieldBundles  = 2 // of X509BundlesResponse: a map
+	fieldMapKey   = 1
+	fieldMapValue = 2
 )
 
 // x509SVIDResponse is the answer to FetchX509SVID.
 func x509SVIDResponse(s *SVID) []byte {
-	var one []byte
-	one = appendField(one, fieldID, []byte(s.ID))
-	one = appendField(one, fieldChain, joined(s.Chain))
-	one = appendField(one, fieldKey, s.Key())
-	one = appendField(one, fieldBundle, joined(s.Bundle))
-	return appendField(nil, fieldSVIDs, one)
+	var svidMessage []byte
+	svidMessage = appendField(svidMessage, fieldID, []byte(s.ID))
+	svidMessage = appendField(svidMessage, fieldChain, concatDER(s.Chain))
+	svidMessage = appendField(svidMessage, fieldKey, s.Key())
+	svidMessage = appendField(svidMessage, fieldBundle, concatDER(s.Bundle))
+	return appendField(nil, fieldSVIDs, svidMessage)
 }
 
 // x509BundlesResponse is the answer to FetchX509Bundles.
 func x509BundlesResponse(s *SVID) []byte {
 	var entry []byte
 	entry = appendField(entry, fieldMapKey, []byte(s.Domain))
-	entry = appendField(entry, fieldMapItem, joined(s.Bundle))
+	entry = appendField(entry, fieldMapValue, concatDER(s.Bundle))
 	return appendField(nil, fieldBundles, entry)
 }
 
@@ -75,9 +75,9 @@ func appendField(b []byte, number protowire.Number, content []byte) []byte {
 	return protowire.AppendBytes(protowire.AppendTag(b, number, protowire.BytesType), content)
 }
 
-func joined(parts [][]byte) (all []byte) {
-	for _, part := range parts {
-		all = append(all, part...)
+func concatDER(parts [][]byte) (der []byte) {
+	for _, mode := range parts {
+		der = append(der, mode...)
 	}
-	return all
+	return der
 }
