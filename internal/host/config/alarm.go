@@ -11,15 +11,18 @@ import (
 	"funlab.casa/omen/install/keylime"
 )
 
-// Alarm says who is told of alarms.
+// Alarm is the [alarm] table. It configures the command that the agent runs to notify operators of
+// alarms.
 type Alarm struct {
 	Command []string `toml:"command"`
 }
 
-// Untrusted returns an error if another user than root can change the program of the command.
+// CheckTrusted returns an error if a user other than root could modify or replace the command's
+// executable.
 func (a Alarm) Untrusted() error { return onlyErrUntrusted(resolveTrustedExecutable(a.Command[0])) }
 
-// checkAlarm accepts a program that is missing: that must not stop the renewals.
+// checkAlarm validates the [alarm] table. It accepts an executable that does not exist, because a
+// missing notifier must not stop renewals.
 func (c *Config) checkAlarm() *validationError {
 	command, errorAt := c.Alarm.Command, errorsIn("alarm", 0)
 	if len(command) == 0 {
@@ -34,7 +37,7 @@ func (c *Config) checkAlarm() *validationError {
 	return nil
 }
 
-// The default and the bounds of [Keylime.PollInterval].
+// The default value and the allowed range of [Keylime.PollInterval].
 const (
 	defaultPollInterval = time.Minute
 	minPollInterval     = time.Second

@@ -11,12 +11,14 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// Attestation returns the addresses and the mode that Keylime's components on this host are configured with.
+// Attestation returns the addresses and the mode that Keylime's components on this host are
+// configured with.
 func (k *Keylime) Attestation() keylime.Attestation {
 	return keylime.Attestation{Registrar: k.Registrar, Verifier: k.Verifier, Address: k.Address, Mode: k.Mode}
 }
 
-// Settings returns the keys that a join command can set and that have a value. It returns nil if there are none.
+// Settings returns the non-empty [keylime] settings that a join command can set, keyed by their
+// TOML key. It returns nil if all of them are empty.
 func (k *Keylime) Settings() map[string]string {
 	settings := map[string]string{
 		program.KeyRegistrar: k.Registrar, program.KeyVerifier: k.Verifier, program.KeyAddress: k.Address,

@@ -57,7 +57,8 @@ func (c *Certificate) check(i int) *validationError {
 	return errorAt.checkFile("anchor", &c.Anchor, fileRequired, "name a PEM file with the root certificate for this certificate's chain")
 }
 
-// checkProgram looks at what is said of the program: its profile, its files, and how it is told.
+// checkProgram validates the keys that describe the program which uses the certificate: the
+// profile, the files, the key storage, and how the service is reloaded.
 func (c *Certificate) checkProgram(i int) *validationError {
 	errorAt := errorsIn("certificate", i)
 	switch {
@@ -71,7 +72,7 @@ func (c *Certificate) checkProgram(i int) *validationError {
 	if verr := c.checkProfile(i, errorAt); verr != nil {
 		return verr
 	}
-	if verr := c.checkKey(errorAt); verr != nil && c.Usage() != Root { // a root has no key
+	if verr := c.checkKey(errorAt); verr != nil && c.Usage() != Root { // a root-only table has no key
 		return verr
 	}
 	return c.Service.check(i)
@@ -93,8 +94,8 @@ func (c *Certificate) checkProfile(i int, errorAt errorFunc) *validationError {
 	return nil
 }
 
-// checkRootOnly checks a table that installs only a root. It refuses the keys of a certificate, which
-// would suggest that one is issued.
+// checkRootOnly validates a table that installs only a root CA. It rejects settings that apply to
+// issued certificates, because they would wrongly suggest that a certificate is issued.
 func (c *Certificate) checkRootOnly(i int, errorAt errorFunc) *validationError {
 	for _, setting := range []struct {
 		key   string
@@ -119,7 +120,7 @@ func (c *Certificate) checkRootOnly(i int, errorAt errorFunc) *validationError {
 	return errorAt.checkFile("anchor", &c.Anchor, fileRequired, "name a PEM file with the root of the servers' certificates")
 }
 
-// maxNames bounds the further names, and the addresses, of one certificate.
+// maxNames is the maximum number of DNS names, and separately of IP addresses, in one certificate.
 const maxNames = 32
 
 func (c *Certificate) checkNames(errorAt errorFunc) *validationError {
@@ -159,10 +160,11 @@ func (c *Certificate) checkNames(errorAt errorFunc) *validationError {
 	return nil
 }
 
-// NoTPMKey says why what reads this certificate cannot use a key that is in the
-// TPM; "" where it can. It is known of Keylime's programs, and a matter of
-// configuration otherwise: whether a program's OpenSSL has the provider is not seen
-// from outside.
+// TPMKeyUnsupportedReason explains why the program that reads this certificate cannot use a
+// TPM-resident key. It returns "" if the program can use such a key.
+//
+// The limitations of Keylime's programs are known. For other programs, the operator must set
+// loads_tss2, because the agent cannot detect whether a program's OpenSSL has the TPM provider.
 func (c *Certificate) NoTPMKey() string {
 	switch {
 	case c.Usage() == Root:
@@ -196,15 +198,16 @@ func (c *Certificate) checkKey(errorAt errorFunc) *validationError {
 	return errorAt("key", "use \"tpm\", \"sealed\", \"file\" or \"auto\"; the default is sealed", "key = %q", c.Key)
 }
 
-// A bundleFile is a path of the configuration that a CA bundle is written to.
+// A bundleFile is the output path of a CA bundle, together with the TOML key that configures it.
 type bundleFile struct{ key, path string }
 
-// bundleFiles are those of a certificate; an empty path is none.
+// bundleFiles returns the certificate's CA bundle outputs. A bundle that is not configured has an
+// empty path.
 func (c *Certificate) bundleFiles() []bundleFile {
 	return []bundleFile{{"bundle_file", c.BundleFile}, {"spiffe_bundle_file", c.SPIFFEBundleFile}}
 }
 
-// checkBundles looks at where the CA bundles of a certificate shall be found.
+// checkBundles validates the output paths of the certificate's CA bundles.
 func (c *Certificate) checkBundles(errorAt errorFunc) *validationError {
 	for _, bundle := range c.bundleFiles() {
 		if bundle.path != "" && checkAbsPath(bundle.path) != nil {
@@ -220,7 +223,7 @@ func (c *Certificate) checkBundles(errorAt errorFunc) *validationError {
 	return nil
 }
 
-// isReserved reports whether a path is in one of the agent's own folders.
+// isReserved reports whether path is inside a directory that the agent manages itself.
 func isReserved(path string) bool {
 	reservedDirs := []string{"/var/lib/omen-agent", runDir, keylime.CertsDir}
 	return slices.ContainsFunc(reservedDirs, func(dir string) bool { return strings.HasPrefix(path, dir+"/") })
@@ -249,8 +252,9 @@ func (s Service) check(i int) *validationError {
 	return s.checkExecutables(errorAt)
 }
 
-// checkExecutables refuses a program that root runs and another user can write. The arguments of an
-// interpreter or wrapper are not checked.
+// checkExecutables rejects a reload or start command that runs as root if another user could modify
+// its executable. Only the first argument is checked, so a script passed to an interpreter or
+// wrapper is not covered.
 func (s Service) checkExecutables(errorAt errorFunc) *validationError {
 	const hint = "run chown root: and chmod go-w on the path in the message"
 	if len(s.Reload) > 0 && filepath.IsAbs(s.Reload[0]) {
@@ -266,8 +270,8 @@ func (s Service) checkExecutables(errorAt errorFunc) *validationError {
 	return nil
 }
 
-// runsAsRoot reports that a command of this user may be started as root: without
-// one it is.
+// runsAsRoot reports whether a command with the given "user" or "user:group" setting runs as root.
+// An empty setting means root.
 func runsAsRoot(user string) bool {
 	name, _, _ := strings.Cut(user, ":")
 	uid, err := strconv.Atoi(name)

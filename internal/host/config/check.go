@@ -17,31 +17,34 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// validationError is one thing that is not right, before its line is known.
+// A validationError describes one invalid setting. [Config.withLocation] converts it to an [Error]
+// with a file name and line number.
 type validationError struct {
 	pos  position
 	err  error
 	hint string
 }
 
-// A errorFunc makes the faults of one table of agent.toml.
+// An errorFunc creates validation errors for the keys of one table in agent.toml.
 type errorFunc func(key, hint, format string, args ...any) *validationError
 
-// errorsIn returns a table by its name, and its index among those of that name.
+// errorsIn returns the errorFunc for the named table. For an array of tables such as
+// [[certificate]], index selects the element.
 func errorsIn(name string, index int) errorFunc {
 	return func(key, hint, format string, args ...any) *validationError {
 		return &validationError{position{name, index, key}, fmt.Errorf(format, args...), hint}
 	}
 }
 
-// How a file is checked, as bits.
+// Flags for checkFile.
 const (
 	fileRequired = 0
-	fileOptional = 1 // its path may be empty
-	fileSecret   = 2 // only its owner may read it
+	fileOptional = 1 // the path may be empty
+	fileSecret   = 2 // only the file's owner may have access
 )
 
-// checkFile checks that only root can have written a file, and removes the links from its path.
+// checkFile verifies that only root can have written the file at *path. On success, it replaces
+// *path with the equivalent path without symlinks.
 func (errorAt errorFunc) checkFile(key string, path *string, flags int, hint string) *validationError {
 	if *path == "" && flags&fileOptional != 0 {
 		return nil
@@ -60,7 +63,8 @@ func (errorAt errorFunc) checkFile(key string, path *string, flags int, hint str
 	return nil
 }
 
-// validateAndPrune checks the configuration, removes its invalid parts, and returns the first fault of each.
+// validateAndPrune validates each part of the configuration, removes or resets the invalid parts,
+// and returns the first error of each invalid part.
 func (c *Config) validateAndPrune() (errs []error) {
 	dropIfInvalid := func(verr *validationError, remove func()) {
 		if verr != nil {
@@ -101,11 +105,13 @@ func (c *Config) validateAndPrune() (errs []error) {
 	}
 	dropIfInvalid(c.checkPollInterval(), func() { c.Keylime.PollInterval = &Duration{defaultPollInterval} })
 	dropIfInvalid(c.checkWorkloadAPI(), func() { c.WorkloadAPI = WorkloadAPI{} })
-	c.Certificates, c.trustProfile = splitTrust(valid) // last: faults know a certificate by its index
+	// This must come last, because validation errors identify a certificate by its index.
+	c.Certificates, c.trustProfile = splitTrust(valid)
 	return errs
 }
 
-// clearKey clears only the invalid value: an address can be diagnosed without a CA.
+// clearKey clears only the invalid setting, so that the others can still be diagnosed. For example,
+// an address can be tested without a CA file.
 func (o *OpenBao) clearKey(key string) {
 	switch key {
 	case "addresses":
@@ -147,10 +153,15 @@ func (c *Config) checkOpenBao() *validationError {
 		"certificate; verification cannot be disabled")
 }
 
-// checkSeal refuses PCRs that a program can set to anything: 16 and 23 can be
-// reset by anybody, 17 to 22 by a dynamic launch, and what extends 16 and 21 to 23
-// does not count as an update between policy and unsealing (TCG PC Client Platform
-// TPM Profile 1.05, section 4.6).
+// checkSeal validates the [seal] table. It rejects PCR 16 and PCRs 21 to 23, which can change while
+// the system is running:
+//
+//   - Any program can reset PCRs 16 and 23, and then extend them to a value of its choice.
+//   - A dynamic launch resets PCRs 17 to 22. Of those, checkSeal accepts 17 to 20.
+//   - Extending PCR 16 or PCRs 21 to 23 does not count as a PCR update, so the TPM does not notice
+//     a change between the policy check and the unsealing.
+//
+// See the TCG PC Client Platform TPM Profile 1.05, section 4.6.
 func (c *Config) checkSeal() *validationError {
 	s, errorAt := c.Seal, errorsIn("seal", 0)
 	switch {
@@ -223,13 +234,14 @@ func (c *Config) checkKeylime() *validationError {
 		"CA for Keylime's server certificates")
 }
 
-// maxReaders bounds what a person vouches for by name.
+// maxReaders is the maximum number of entries in [Keylime.Readers].
 const maxReaders = 32
 
-// unitNamePattern is a unit that can be enabled, or started by one (systemd.unit(5)).
+// unitNamePattern matches the name of a service, timer or path unit (see systemd.unit(5)).
 var unitNamePattern = regexp.MustCompile(`^[A-Za-z0-9:_.@\\-]{1,240}\.(service|timer|path)$`)
 
-// checkReaders refuses what names neither a unit nor a file.
+// checkReaders rejects entries of [Keylime.Readers] that are neither a unit name nor a clean
+// absolute path.
 func (c *Config) checkReaders() *validationError {
 	if len(c.Keylime.Readers) > maxReaders {
 		return errorsIn("keylime", 0)("readers", "list at most 32", "too many readers: %d", len(c.Keylime.Readers))
@@ -242,7 +254,8 @@ func (c *Config) checkReaders() *validationError {
 	return nil
 }
 
-// checkCertificates checks the certificates against each other and against the rest of the host.
+// checkCertificates validates the certificates against each other and against the rest of the
+// configuration.
 func (c *Config) checkCertificates() *validationError {
 	if len(c.Certificates)+len(c.Secrets) == 0 {
 		return errorsIn("certificate", 0)("", "add a [[certificate]] table for each certificate of this host", "no certificate is configured")
@@ -260,7 +273,8 @@ func (c *Config) checkCertificates() *validationError {
 	return nil
 }
 
-// checkUnique refuses a name, profile, folder or bundle that an earlier certificate has.
+// checkUnique rejects certificate i if its name, Keylime profile, directory or bundle path
+// conflicts with an earlier certificate.
 func (c *Config) checkUnique(i int) *validationError {
 	cert, errorAt := &c.Certificates[i], errorsIn("certificate", i)
 	var usedPaths []string
@@ -284,7 +298,8 @@ func (c *Config) checkUnique(i int) *validationError {
 	return nil
 }
 
-// checkCompatible refuses a certificate that does not fit the rest of this host.
+// checkCompatible rejects certificate i if it is incompatible with the other certificates or with
+// the OpenBao addresses.
 func (c *Config) checkCompatible(i int) *validationError {
 	hasProfile := func(profile string) bool {
 		return slices.ContainsFunc(c.Certificates, func(cert Certificate) bool { return cert.Profile == profile })
@@ -298,24 +313,27 @@ func (c *Config) checkCompatible(i int) *validationError {
 			"profile %s together with keylime-push-agent", cert.Profile)
 	case cert.Profile == keylime.PushAgent && hasProfile(keylime.Agent):
 		return errorAt("profile", "remove one of the two: a host runs one agent", "profile keylime-push-agent together with keylime-agent")
-	// An agent.toml that v0.2 accepted stays valid: refusing it would stop the very renewals.
+	// Profiles that v0.2 supported are exempt. An agent.toml that v0.2 accepted must stay valid,
+	// because rejecting it would itself stop the renewals.
 	case cert.programName != "" && !program.KnownToV02(cert.programName) && c.IsListener(cert):
 		return errorsIn("certificate.service", i)("probe", "have people use another listener, and name that one in probe", "probe = %q: %s", cert.Service.Probe, ListenerOfHosts)
 	}
 	return nil
 }
 
-// ListenerOfHosts says why OpenBao's own listener, by which hosts log in, gets no certificate
-// from here.
+// LoginListenerWarning explains why the agent should not manage the certificate of the OpenBao
+// listener that hosts log in to.
 const ListenerOfHosts = "hosts log in to OpenBao at the address in probe: if OpenBao is off for longer than this certificate is valid, no host can renew"
 
-// IsListener reports whether a certificate is for an address at which this host logs in.
+// IsLoginListener reports whether the probe address of cert is one of the OpenBao addresses that
+// this host logs in to.
 func (c *Config) IsListener(cert *Certificate) bool {
 	probed := canonicalAddress("https://" + strings.TrimPrefix(cert.Service.Probe, "proxy://"))
 	return probed != "" && slices.ContainsFunc(c.OpenBao.Addresses, func(address string) bool { return canonicalAddress(address) == probed })
 }
 
-// canonicalAddress is an address in the spelling by which two are compared, "" of what is none.
+// canonicalAddress returns address in a canonical format for comparison, or "" if the address is
+// invalid.
 func canonicalAddress(address string) string {
 	canonical, err := attest.Audience(address, "", "auth/tpm")
 	if err != nil {

@@ -13,10 +13,14 @@ import (
 	"funlab.casa/omen/internal/shared/pkirole"
 )
 
-// DefaultPath is where the agent looks for its configuration.
+// DefaultPath is the default location of the agent's configuration file.
 const DefaultPath = "/etc/omen-agent/agent.toml"
 
-// Config is agent.toml, checked and with its defaults filled in.
+// Config is the content of agent.toml with defaults applied. [Load] returns a validated Config.
+//
+// The agent hashes parts of the configuration to decide whether it must renew. Renaming or
+// reordering the exported fields of Config or of its tables can therefore make hosts renew at an
+// upgrade.
 type Config struct {
 	OpenBao      OpenBao       `toml:"openbao"`
 	TPM          TPM           `toml:"tpm"`
@@ -33,131 +37,147 @@ type Config struct {
 
 	trustProfile string // see [Config.SystemTrust]
 
-	path string // of agent.toml, and what it says: for faults
+	// path and text are the location and content of agent.toml. Errors use them to report a line
+	// number.
+	path string
 	text []byte
 }
 
-// OpenBao says where the server is and as what to log in.
+// OpenBao is the [openbao] table. It configures how to reach the server and which role to log in
+// with.
 type OpenBao struct {
-	Addresses     Names  `toml:"addresses"` // https://host:port, tried in this order
-	CAFile        string `toml:"ca_file"`   // PEM, the only trust for these addresses
-	AuthPath      string `toml:"auth_path"` // "auth/tpm"
+	Addresses     Names  `toml:"addresses"` // https://host:port, tried in order
+	CAFile        string `toml:"ca_file"`   // PEM file with the only CAs trusted for Addresses
+	AuthPath      string `toml:"auth_path"` // mount of the auth method, default "auth/tpm"
 	Role          string `toml:"role"`
 	Namespace     string `toml:"namespace"`
 	TLSServerName string `toml:"tls_server_name"`
-	WantedName    string `toml:"wanted_name"` // a remark for whoever approves new hosts
+	WantedName    string `toml:"wanted_name"` // host name suggested to the approving operator
 }
 
-// NoCertificate is the value of ek_certificate for a TPM without a certificate.
+// NoEKCertificate is the value of ek_certificate for a TPM that has no EK certificate.
 const NoCertificate = "none"
 
-// TPM says which TPM and what of it to use.
+// TPM is the [tpm] table. It selects the TPM device and its endorsement key (EK).
 type TPM struct {
-	Device              string `toml:"device"`           // a device node, unix:PATH or tcp:HOST:PORT
-	EK                  string `toml:"ek"`               // "auto", "rsa2048", "p256" or "p384"
-	EKCertificate       string `toml:"ek_certificate"`   // file, DER or PEM; NoCertificate; "" is the TPM's own
-	EKIntermediates     string `toml:"ek_intermediates"` // file, PEM
+	Device string `toml:"device"` // a device node, unix:PATH or tcp:HOST:PORT
+	EK     string `toml:"ek"`     // EK type: "auto", "rsa2048", "p256" or "p384"
+	// EKCertificate is the path of a DER or PEM file, or NoEKCertificate. If it is empty, the
+	// certificate is read from the TPM.
+	EKCertificate       string `toml:"ek_certificate"`
+	EKIntermediates     string `toml:"ek_intermediates"` // PEM file with the vendor's intermediate CAs
 	EventLog            string `toml:"event_log"`
 	OwnerAuthFile       string `toml:"owner_auth_file"`
 	EndorsementAuthFile string `toml:"endorsement_auth_file"`
 }
 
-// Seal says in which state of the machine a sealed key comes back at boot.
+// Seal is the [seal] table. It defines the boot state in which the TPM may unseal keys.
 type Seal struct {
-	Policy string `toml:"policy"` // "pcr", or "none": any state
+	Policy string `toml:"policy"` // "pcr", or "none" to unseal in any boot state
 	Bank   string `toml:"pcr_bank"`
 	PCRs   []int  `toml:"pcrs"`
 }
 
-// PKI says who signs and which root every chain must reach.
+// PKI is the [pki] table. It names the PKI mount that signs certificates, and the root that every
+// chain must lead to.
 type PKI struct {
-	Path   string `toml:"path"`   // mount, "pki_int"
-	Anchor string `toml:"anchor"` // PEM file of the root, or of several while a CA is replaced
+	Path   string `toml:"path"`   // PKI mount, default "pki_int"
+	Anchor string `toml:"anchor"` // PEM file with the root, or several roots during a CA rotation
 }
 
-// Certificate is one certificate to keep.
+// Certificate is a [[certificate]] table. It describes one certificate that the agent installs and
+// renews.
 type Certificate struct {
 	Name         string    `toml:"name"`
 	Profile      string    `toml:"profile"`
-	ForUsage     string    `toml:"usage"` // of profile general: Server, Client or Both
+	ForUsage     string    `toml:"usage"` // UsageServer, UsageClient or UsageBoth; general profile only
 	CommonName   string    `toml:"common_name"`
 	DNS          Names     `toml:"dns"`
 	IP           Addresses `toml:"ip"`
-	URI          string    `toml:"uri"`        // a SPIFFE ID
-	Key          string    `toml:"key"`        // "tpm", "sealed", "file" or "auto"
-	LoadsTSS2    bool      `toml:"loads_tss2"` // what reads the key can use one in the TPM
+	URI          string    `toml:"uri"`        // SPIFFE ID for the URI SAN
+	Key          string    `toml:"key"`        // key storage: "tpm", "sealed", "file" or "auto"
+	LoadsTSS2    bool      `toml:"loads_tss2"` // whether the program can load TPM-resident keys
 	TTL          Duration  `toml:"ttl"`
-	Path         string    `toml:"path"`   // instead of pki.path
-	Role         string    `toml:"role"`   // instead of <host>.<usage>
-	Anchor       string    `toml:"anchor"` // instead of pki.anchor
-	Mode         string    `toml:"mode"`   // "drop-in" or "edit", which mean the same
-	Agents       Names     `toml:"agents"` // Keylime agent UUIDs that verify asks about
+	Path         string    `toml:"path"`   // PKI mount; overrides pki.path
+	Role         string    `toml:"role"`   // PKI role; overrides <host>.<usage>
+	Anchor       string    `toml:"anchor"` // root CA file; overrides pki.anchor
+	Mode         string    `toml:"mode"`   // "drop-in" or "edit"; both have the same effect
+	Agents       Names     `toml:"agents"` // UUIDs of Keylime agents that "omen-agent verify" queries
 	AgentVersion string    `toml:"agent_version"`
-	// Where the CAs of this certificate are to be found by others: as PEM, and as
-	// the bundle of the trust domain of URI (SPIFFE Trust Domain and Bundle).
+	// BundleFile and SPIFFEBundleFile are optional paths to which the agent writes this
+	// certificate's CAs for other programs. BundleFile is PEM. SPIFFEBundleFile is the bundle for
+	// the trust domain of URI, in the format of the SPIFFE Trust Domain and Bundle specification.
 	BundleFile       string  `toml:"bundle_file"`
 	SPIFFEBundleFile string  `toml:"spiffe_bundle_file"`
-	Files            Files   `toml:"files"` // of profile general
+	Files            Files   `toml:"files"` // general profile only
 	Service          Service `toml:"service"`
 
-	programName   string   // that agent.toml has for profile general; "" for none
-	program       *Program // that the word stands for
-	profileErr    error    // why the profile stands for nothing
+	programName   string   // program profile that was expanded to General, or ""
+	program       *Program // definition of the profile programName
+	profileErr    error    // why the profile could not be expanded
 	namesFromRole bool     // see [Certificate.NamesFromRole]
 
 	ttlFromRole bool // see [Certificate.TTLFromRole]
 }
 
-// Service says what the profile cannot look up by itself.
+// Service is a [certificate.service] table. It describes the service that reads the certificate,
+// where the profile cannot discover those details itself.
 type Service struct {
 	Unit    string   `toml:"unit"`
 	Start   []string `toml:"start"`
 	User    string   `toml:"user"`
 	Log     string   `toml:"log"`
 	PIDFile string   `toml:"pid_file"`
-	Probe   string   `toml:"probe"` // host:port
-	// Of profile general: how the program gets to its new certificate.
-	Action  string   `toml:"action"`  // Restart, Reload or NoAct
-	Reload  []string `toml:"reload"`  // command
-	Signal  string   `toml:"signal"`  // "HUP", "USR1" or "USR2", to the process in PIDFile
-	Program string   `toml:"program"` // base name of what PIDFile names
+	Probe   string   `toml:"probe"` // host:port for the TLS probe
+	// The remaining fields apply only to the general profile. They define how the program picks up
+	// a new certificate.
+	Action  string   `toml:"action"`  // ActionRestart, ActionReload or ActionNone
+	Reload  []string `toml:"reload"`  // reload command and its arguments
+	Signal  string   `toml:"signal"`  // "HUP", "USR1" or "USR2", sent to the process in PIDFile
+	Program string   `toml:"program"` // base name of the executable of the process in PIDFile
 }
 
-// Boot says what a boot waits for.
+// Boot is the [boot] table. It limits how long services wait for certificates at boot.
 type Boot struct {
-	// Hold is for how long at most services wait for certificates that can serve.
+	// Hold is the maximum time that services wait at boot for usable certificates.
 	Hold *Duration `toml:"hold"`
 }
 
-// How long a boot is held.
+// The default and maximum values of [Boot.Hold].
 const (
 	defaultHold = 90 * time.Second
-	maxHold     = 8 * time.Minute // TimeoutStartSec= of our unit is longer
+	maxHold     = 8 * time.Minute // must stay below TimeoutStartSec= of omen-agent.service
 )
 
-// DefaultClientPath is the usual PKI mount of Keylime's clients.
+// DefaultClientPath is the default PKI mount for Keylime's client certificates.
 const DefaultClientPath = "pki_keylime_clients"
 
-// Keylime names the CAs that Keylime's services trust besides those of this host's certificates.
+// Keylime is the [keylime] table. It names the CAs that Keylime's services trust in addition to the
+// CAs of this host's certificates, and holds the other host-wide Keylime settings.
 type Keylime struct {
-	ClientCA string `toml:"client_ca"` // PEM file: roots that clients are verified by
-	ServerCA string `toml:"server_ca"` // PEM file: roots, and intermediates, that servers are verified by
-	Readers  Names  `toml:"readers"`   // units and files of cron that name the folder of the certificates and only read there
-	// ClientPath is the PKI mount that announces a successor of the roots in ClientCA.
+	ClientCA string `toml:"client_ca"` // PEM file with the roots that verify clients
+	ServerCA string `toml:"server_ca"` // PEM file with the roots and intermediates that verify servers
+	// Readers lists the units and cron files that mention the certificate directory but only read
+	// from it. They are not reported as conflicting jobs.
+	Readers Names `toml:"readers"`
+	// ClientPath is the PKI mount that announces the next CA when the roots in ClientCA are
+	// rotated.
 	ClientPath string `toml:"client_path"`
-	Quarantine bool   `toml:"quarantine"` // quarantine the hosts that the verifier fails
-	// PollInterval is the time between two polls of the verifier, on a host with the tenant's certificate.
+	Quarantine bool   `toml:"quarantine"` // whether to quarantine hosts that fail attestation
+	// PollInterval is the time between polls of the verifier. It applies only to a host that has
+	// the tenant's certificate.
 	PollInterval *Duration `toml:"poll_interval"`
 
-	// The settings that a join command passes on from fleet.toml: see [Keylime.Attestation].
+	// A join command copies the following settings from fleet.toml. See [Keylime.Attestation].
 	Registrar    string `toml:"registrar"`
 	Verifier     string `toml:"verifier"`
 	Address      string `toml:"address"`
 	Mode         string `toml:"mode"`
-	AgentVersion string `toml:"agent_version"` // unless the agent's certificate has its own
+	AgentVersion string `toml:"agent_version"` // default for [Certificate.AgentVersion]
 }
 
-// applyDefaults puts the defaults of an absent key in place.
+// applyDefaults normalizes the configuration, expands program profiles, and sets the default value
+// of every omitted key.
 func (c *Config) applyDefaults() {
 	c.normalize()
 	setDefault(&c.OpenBao.AuthPath, "auth/tpm")
@@ -191,7 +211,7 @@ func (c *Config) applyDefaults() {
 			setDefault(&cert.Mode, "drop-in")
 		}
 		if cert.Usage() == Root {
-			continue // nothing is issued
+			continue // no certificate is issued for a root-only table
 		}
 		setDefault(&cert.Path, c.PKI.Path)
 		setDefault(&cert.Key, "sealed")
@@ -202,7 +222,7 @@ func (c *Config) applyDefaults() {
 
 func setDefault[T comparable](field *T, value T) { *field = cmp.Or(*field, value) }
 
-// normalize normalises values that have several spellings.
+// normalize converts values that can be written in several ways to their canonical format.
 func (c *Config) normalize() {
 	normalizeHost(&c.OpenBao.WantedName)
 	c.Metrics.Listen = strings.Replace(c.Metrics.Listen, "localhost:", "127.0.0.1:", 1)
@@ -233,30 +253,31 @@ func (c *Certificate) normalize() {
 	}
 }
 
-// unitSuffixes are the endings of units (systemd.unit(5)).
+// unitSuffixes lists the suffixes of all systemd unit types (see systemd.unit(5)).
 var unitSuffixes = []string{".service", ".socket", ".device", ".mount", ".automount", ".swap", ".target", ".path", ".timer", ".slice", ".scope"}
 
-// normalizeUnit adds ".service" to a name without a type, as systemctl does.
+// normalizeUnit appends ".service" to a unit name without a type suffix, as systemctl does.
 func normalizeUnit(name *string) {
 	if *name != "" && !slices.Contains(unitSuffixes, filepath.Ext(*name)) {
 		*name += ".service"
 	}
 }
 
-// normalizeHost removes upper case and a final dot, which mean nothing in a host name.
+// normalizeHost converts a host name to lower case and removes a trailing dot.
 func normalizeHost(name *string) { *name = strings.ToLower(strings.TrimSuffix(*name, ".")) }
 
 var repeatedSlashes = regexp.MustCompile(`//+`)
 
-// normalizePath removes double and final slashes.
+// normalizePath removes repeated and trailing slashes.
 func normalizePath(path *string) {
 	if *path = repeatedSlashes.ReplaceAllString(*path, "/"); len(*path) > 1 {
 		*path = strings.TrimSuffix(*path, "/")
 	}
 }
 
-// normalizeMount removes the slash that bao secrets list prints behind a mount.
+// normalizeMount trims slashes from a mount path, such as the trailing slash that "bao secrets
+// list" prints.
 func normalizeMount(path *string) { *path = strings.Trim(*path, "/") }
 
-// normalizeUser reads "user:" as the user with the primary group, as chown does.
+// normalizeUser converts "user:" to "user". As with chown, both mean the user's primary group.
 func normalizeUser(spec *string) { *spec = strings.TrimSuffix(*spec, ":") }

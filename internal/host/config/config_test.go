@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// newConfigDir returns a folder that root alone can write, with the two PEM files that
-// the configuration names.
+// newConfigDir returns a directory that only root can write. It contains the two PEM files that
+// baseConfig refers to.
 func newConfigDir(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -88,7 +88,8 @@ func TestLoadAppliesDefaults(t *testing.T) {
 	}
 }
 
-// What says who this host is, where the TPM does not say it itself.
+// TestLoadHostIdentityKeys covers the keys that add to the identity which the TPM provides:
+// wanted_name, ek_certificate and ek_intermediates.
 func TestLoadHostIdentityKeys(t *testing.T) {
 	c, err := loadText(t, strings.Replace(baseConfig, "[pki]", "wanted_name = \"spire\"\n[tpm]\nek_certificate = \"DIR/ca.pem\"\nek_intermediates = \"DIR/root.pem\"\n[pki]", 1))
 	if err != nil {
@@ -118,8 +119,8 @@ name    = "push-agent"
 profile = "keylime-push-agent"
 `
 
-// A host that pushes its evidence gets the root, and can be given nothing with
-// which it would be an administrator.
+// TestPushAgentHasNoCertificate checks that a host with Keylime's push agent gets only the root CA.
+// It must not get a client certificate, which Keylime would treat as an administrator's.
 func TestPushAgentHasNoCertificate(t *testing.T) {
 	c, err := loadText(t, pushAgentConfig)
 	if err != nil {
@@ -147,8 +148,8 @@ func TestPushAgentHasNoCertificate(t *testing.T) {
 	}
 }
 
-// Each row bends one line of a good file and expects the fault, its line and a
-// remedy.
+// TestErrorsIncludeLineAndHint changes one line of a valid file in each case, and checks the
+// error's message, line number and hint.
 func TestErrorsIncludeLineAndHint(t *testing.T) {
 	for _, tc := range []struct {
 		name, old, new string

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// Which keys in the TPM are taken: the configuration has to say that what reads
-// them can.
+// TestTPMKeyRequiresLoadsTSS2 checks that a certificate can use a TPM-resident key only if the
+// configuration declares that the program can load such keys.
 func TestTPMKeyRequiresLoadsTSS2(t *testing.T) {
 	withTenantKeys := func(lines string) string {
 		return strings.Replace(baseConfig, `name    = "tenant"`, "name = \"tenant\"\n"+lines, 1)

@@ -1,11 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package config reads agent.toml, the one file that tells a host's agent what
-// to do, and refuses it at the first thing that is not right, with file, line
-// and remedy.
+// Package config loads and validates agent.toml, the configuration file of omen-agent.
 //
-// It holds no secret (a secret in a file that is named here is read by whoever
-// uses it), reads no environment variable, and accepts no file that a user
-// other than root could have written. It looks at files; it never
-// changes one and makes no network call.
+// Start with [Load] in load.go. It decodes the file into a [Config], applies defaults, expands
+// program profiles such as "nginx" (program.go), and validates the result (check.go). It returns
+// the first problem as an [Error] with a file name, a line number and a hint. [LoadPartial], [Read]
+// and [ParseDraft] serve callers that must work with an incomplete configuration.
+//
+// The package rejects any file that a user other than root could have written. It never reads the
+// secret files that the configuration refers to; the code that uses a secret reads it. It also does
+// not read environment variables, modify files or use the network.
 package config

@@ -18,11 +18,11 @@ import (
 	"unicode/utf8"
 )
 
-// A host name of RFC 1123 without wildcard: each label of letters, digits and
-// inner hyphens. localhost is one.
+// hostNamePattern matches an RFC 1123 host name without wildcards. Each label consists of letters,
+// digits and inner hyphens. A single label such as localhost is allowed.
 var hostNamePattern = regexp.MustCompile(`^([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?\.)*[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$`)
 
-// checkHostName says what is wrong with a name that a CA shall certify.
+// checkHostName validates a host name that is to appear in a certificate.
 func checkHostName(name string, maxLen int) error {
 	isInvalid := func(r rune) bool { return !strings.ContainsRune("abcdefghijklmnopqrstuvwxyz0123456789-.", r) }
 	_, parseErr := netip.ParseAddr(name)
@@ -45,7 +45,8 @@ func checkHostName(name string, maxLen int) error {
 	return nil
 }
 
-// checkAbsPath says what is wrong with a folder that root shall make.
+// checkAbsPath validates the path of a file or directory that root will create. The path must be
+// absolute, clean, and not directly inside "/".
 func checkAbsPath(path string) error {
 	switch {
 	case path == "":
@@ -60,10 +61,11 @@ func checkAbsPath(path string) error {
 	return nil
 }
 
-// probeSchemes are what may stand before host:port in probe: install/probe has them.
+// probeSchemes lists the protocol prefixes that may precede host:port in the probe setting. Package
+// install/probe implements them.
 var probeSchemes = []string{"proxy://", "postgres://", "smtp://", "mysql://", "nats://"}
 
-// checkProbeAddress says what is wrong with the address in probe.
+// checkProbeAddress validates the value of the probe setting.
 func checkProbeAddress(address string) error {
 	if i := slices.IndexFunc(probeSchemes, func(scheme string) bool { return strings.HasPrefix(address, scheme) }); i >= 0 {
 		address = strings.TrimPrefix(address, probeSchemes[i])
@@ -87,17 +89,17 @@ func checkProbeAddress(address string) error {
 	return nil
 }
 
-// portPattern is a port by number, or by its name in /etc/services.
+// portPattern matches a port number or a service name as used in /etc/services.
 var portPattern = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9_-]*$`)
 
-// checkUser checks a user or "user:group". It accepts every name that systemd and chown do: "web",
-// "web@funlab.casa", "4242".
+// checkUser validates a "user" or "user:group" setting. It accepts every name that systemd and
+// chown accept, such as "web", "web@funlab.casa" and "4242".
 func checkUser(spec string) error {
 	name, group, hasGroup := strings.Cut(spec, ":")
 	for _, part := range []string{name, group} {
 		id, parseErr := strconv.ParseUint(part, 10, 64)
 		switch {
-		case parseErr == nil && id >= math.MaxUint32: // the last one means "unchanged": chown(2)
+		case parseErr == nil && id >= math.MaxUint32: // chown(2) treats MaxUint32 as "unchanged"
 			return fmt.Errorf("%s is not a valid user or group number", part)
 		case part == "" && (hasGroup || part == name):
 			return errors.New("the name is missing")
@@ -110,10 +112,10 @@ func checkUser(spec string) error {
 	return nil
 }
 
-// Addresses are IP addresses; one of IPv6 may stand in brackets.
+// IPAddresses is a list of IP addresses. In TOML, an IPv6 address may be enclosed in brackets.
 type Addresses []netip.Addr
 
-// UnmarshalTOML takes a list of texts, or one.
+// UnmarshalTOML accepts a list of strings or a single string.
 func (a *Addresses) UnmarshalTOML(value any) error {
 	entries, err := toStrings(value)
 	if err != nil {
@@ -130,10 +132,11 @@ func (a *Addresses) UnmarshalTOML(value any) error {
 	return nil
 }
 
-// Names are texts of one kind: host names, addresses of OpenBao, units.
+// StringList is a list of strings, such as host names or unit names, that may also be written as a
+// single string in TOML.
 type Names []string
 
-// UnmarshalTOML takes a list of texts, or one.
+// UnmarshalTOML accepts a list of strings or a single string.
 func (n *Names) UnmarshalTOML(value any) (err error) {
 	*n, err = toStrings(value)
 	return err
@@ -156,19 +159,21 @@ func toStrings(value any) ([]string, error) {
 	return entries, nil
 }
 
-// Duration is a time.Duration written as Go writes it ("24h"), or with days ("30d").
+// Duration is a time.Duration that is written in Go's syntax ("24h") or as a number of days
+// ("30d").
 type Duration struct{ time.Duration }
 
 var daysPattern = regexp.MustCompile(`^([0-9]{1,5}) ?(?:d|days?)$`)
 
-// UnmarshalText reads a duration such as "24h", "90m" or "30d".
+// UnmarshalText parses a duration such as "24h", "90m" or "30d".
 func (d *Duration) UnmarshalText(text []byte) (err error) {
 	if match := daysPattern.FindSubmatch(text); match != nil {
 		d.Duration, err = time.ParseDuration(string(match[1]) + "h")
 		d.Duration *= 24
 		return err
 	}
-	normalized := strings.NewReplacer("hours", "h", "hour", "h", "minutes", "m", "minute", "m", "min", "m", " ", "").Replace(string(text)) // as systemd takes them
+	// Also accept the longer unit names that systemd allows.
+	normalized := strings.NewReplacer("hours", "h", "hour", "h", "minutes", "m", "minute", "m", "min", "m", " ", "").Replace(string(text))
 	if d.Duration, err = time.ParseDuration(normalized); err != nil {
 		return fmt.Errorf("%q is not a duration such as \"90m\", \"24h\" or \"30d\"", text)
 	}

@@ -12,7 +12,8 @@ import (
 	"funlab.casa/omen/install/probe"
 )
 
-// What people write in several ways is taken, and becomes one.
+// TestLoadNormalizesValues checks that alternative spellings of a value are accepted and converted
+// to one canonical format.
 func TestLoadNormalizesValues(t *testing.T) {
 	text := strings.NewReplacer(
 		`"tenant.keylime.funlab.casa"`, "\"Tenant.Keylime.FunLab.casa.\"\nttl = \"7d\"", `["localhost"]`, `"LOCALHOST"`, `"127.0.0.1"]`, `"[::1]"]`,
@@ -36,7 +37,8 @@ func TestLoadNormalizesValues(t *testing.T) {
 	}
 }
 
-// Whatever install/probe can speak may be named.
+// TestProbeSchemesAreAccepted checks that the probe setting accepts the protocol prefixes of
+// package install/probe.
 func TestProbeSchemesAreAccepted(t *testing.T) {
 	for _, scheme := range []string{probe.Proxy, probe.Postgres, probe.SMTP, probe.MySQL} {
 		c, err := loadText(t, baseConfig+strings.Replace(webTable, `"127.0.0.1:443"`, `"`+scheme+`[::1]:443"`, 1))
@@ -46,8 +48,8 @@ func TestProbeSchemesAreAccepted(t *testing.T) {
 	}
 }
 
-// What a program's people write of how it gets to its certificate is taken as systemd and chown
-// take it.
+// TestSignalAndOwnerAreNormalized checks that signal and owner accept the spellings that operators
+// know from systemd and chown.
 func TestSignalAndOwnerAreNormalized(t *testing.T) {
 	for _, signal := range []string{"HUP", "SIGHUP", "hup"} {
 		c, err := loadText(t, baseConfig+strings.NewReplacer(`"root:www-data"`, `"www-data:"`, `unit = "nginx.service"`, `signal = "`+signal+`"
@@ -61,7 +63,7 @@ program = "nginx"`).Replace(webTable))
 	}
 }
 
-// A refusal says what is wrong with the very text.
+// TestErrorsExplainInvalidValue checks that each error states what exactly is wrong with the value.
 func TestErrorsExplainInvalidValue(t *testing.T) {
 	for _, tc := range []struct{ old, new, wantErr string }{
 		{`"tenant.keylime`, `"tenant_1.keylime`, `common_name = "tenant_1.keylime.funlab.casa": '_' is not allowed`},

@@ -13,34 +13,35 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// General is the profile of a program that is none of Keylime's. Its certificate is
-// a set of its own: it changes, fails and goes back by itself.
+// General is the profile for any program that is not part of Keylime. Each such certificate forms
+// its own certificate set, so it is installed and rolled back independently of the others.
 const General = "general"
 
-// Actions, by which a program gets to its new certificate.
+// Values of [Service.Action], which defines how a program picks up a new certificate.
 const (
 	Restart = "restart"
 	Reload  = "reload"
-	NoAct   = "none" // it watches its files, or reads them each time
+	NoAct   = "none" // the program watches its files, or reads them on each use
 )
 
-// Files says in which form and under which names a program of profile general finds
-// its certificate, all in one folder.
+// Files is a [certificate.files] table. It lists the file names and formats in which a program with
+// the general profile reads its certificate. All files are in one directory.
 type Files struct {
-	Folder        string `toml:"folder"`        // holds the files; only those with our names are replaced
-	Certificate   string `toml:"certificate"`   // leaf, then intermediates; also there as <name>.crt
-	Key           string `toml:"key"`           // also there as <name>.key
-	Combined      string `toml:"combined"`      // key, leaf, intermediates
-	Leaf          string `toml:"leaf"`          // the leaf alone
-	Intermediates string `toml:"intermediates"` // what is between leaf and root
-	CA            string `toml:"ca"`            // intermediates and roots; also there as ca.crt
-	PKCS12        string `toml:"pkcs12"`        // key, leaf and intermediates
+	Folder        string `toml:"folder"`        // directory; the agent replaces only its own files in it
+	Certificate   string `toml:"certificate"`   // leaf, then intermediates; also written as <name>.crt
+	Key           string `toml:"key"`           // private key; also written as <name>.key
+	Combined      string `toml:"combined"`      // key, leaf and intermediates in one file
+	Leaf          string `toml:"leaf"`          // leaf certificate only
+	Intermediates string `toml:"intermediates"` // CAs between the leaf and the root
+	CA            string `toml:"ca"`            // intermediates and roots; also written as ca.crt
+	PKCS12        string `toml:"pkcs12"`        // PKCS#12 file with key, leaf and intermediates
 	PasswordFile  string `toml:"pkcs12_password_file"`
-	Owner         string `toml:"owner"` // "user" or "user:group" of what holds the key
+	Owner         string `toml:"owner"` // "user" or "user:group" of the files that contain the key
 	KeyMode       string `toml:"key_mode"`
 }
 
-// Mode is KeyMode as a number, of a checked configuration; 0 where it is not said.
+// Mode returns KeyMode as permission bits, or 0 if KeyMode is not set. It assumes a validated
+// configuration.
 func (f Files) Mode() uint32 {
 	mode, err := strconv.ParseUint(f.KeyMode, 8, 12)
 	if err != nil {
@@ -49,7 +50,7 @@ func (f Files) Mode() uint32 {
 	return uint32(mode)
 }
 
-// fileNames are the configured names, by key.
+// fileNames returns each file name setting as a pair of TOML key and value.
 func (f Files) fileNames() [][2]string {
 	return [][2]string{
 		{"certificate", f.Certificate}, {"key", f.Key}, {"combined", f.Combined}, {"leaf", f.Leaf},
@@ -57,7 +58,8 @@ func (f Files) fileNames() [][2]string {
 	}
 }
 
-// applyGeneralDefaults puts the defaults of profile general in place.
+// applyGeneralDefaults derives the default action of a general profile from the other service
+// settings.
 func (c *Certificate) applyGeneralDefaults() {
 	s := &c.Service
 	switch {
@@ -71,7 +73,8 @@ func (c *Certificate) applyGeneralDefaults() {
 	}
 }
 
-// reservedSetNames are names in the state folder that are no general set's.
+// reservedSetNames lists the names that the agent uses in its state directory. A certificate with
+// the general profile cannot have one of these names.
 var reservedSetNames = []string{"keylime", "state"}
 
 func (c *Certificate) checkGeneral(i int, errorAt errorFunc) *validationError {
@@ -113,7 +116,8 @@ func (c *Certificate) checkFiles(i int) *validationError {
 	case (files.PKCS12 == "") != (files.PasswordFile == ""):
 		return errorAt("pkcs12", "set both or none", "pkcs12 and pkcs12_password_file require each other")
 	}
-	// There root makes the folder, and replaces files in it.
+	// Root creates this directory and replaces files in it, so no other user may be able to
+	// redirect the path.
 	if err := onlyErrUntrusted(resolveTrusted(files.Folder)); err != nil {
 		return errorAt("folder", "use a folder that only root can change, such as \"/etc/nginx/omen\"; or chown root: and chmod go-w what the message names", "folder %q: %w", files.Folder, err)
 	}
@@ -123,7 +127,8 @@ func (c *Certificate) checkFiles(i int) *validationError {
 	return errorAt.checkFile("pkcs12_password_file", &files.PasswordFile, fileOptional|fileSecret, "name a file that contains only the password, mode 0600")
 }
 
-// checkFileNames refuses names that would meet one another, or what is in every set.
+// checkFileNames rejects file names that collide with each other or with the files that every
+// certificate set contains.
 func (c *Certificate) checkFileNames(errorAt errorFunc) *validationError {
 	keyByName := map[string]string{
 		c.Name + ".crt": "certificate", c.Name + ".key": "key", "ca.crt": "ca",
@@ -148,7 +153,8 @@ func (c *Certificate) checkFileNames(errorAt errorFunc) *validationError {
 	return nil
 }
 
-// symlinkHint says how a program finds a file that it expects in another folder.
+// symlinkHint returns a hint for a file name that contains a slash. If the name is an absolute
+// path, the hint suggests a symlink from there to the file in dir.
 func symlinkHint(dir, name string) string {
 	file := filepath.Base(name)
 	if !filepath.IsAbs(name) || !filepath.IsAbs(dir) || !fileNamePattern.MatchString(file) {
@@ -157,7 +163,7 @@ func symlinkHint(dir, name string) string {
 	return fmt.Sprintf("use only the name, %q; where the program expects the file elsewhere, a link lasts over renewals: %s", file, termsafe.Command("ln", "-sb", dir+"/"+file, name))
 }
 
-// checkAction looks at how a program gets to its new certificate.
+// checkAction validates the settings that define how a program picks up a new certificate.
 func (c *Certificate) checkAction(i int) *validationError {
 	s := &c.Service
 	errorAt := errorsIn("certificate.service", i)

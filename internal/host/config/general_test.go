@@ -102,8 +102,8 @@ func TestGeneralProfileRejectsInvalidKeys(t *testing.T) {
 	}
 }
 
-// TestPathAsFileNameSuggestsSymlink: a program that wants certificate and key in two folders gets a link, which
-// is told as it can be typed.
+// TestPathAsFileNameSuggestsSymlink covers a program that expects a file in a different directory.
+// The hint must contain an ln command that is quoted correctly for the shell.
 func TestPathAsFileNameSuggestsSymlink(t *testing.T) {
 	for name, hint := range map[string]string{
 		"/etc/pki/tls/private/web.pem": "ln -sb /etc/nginx/omen/web.pem /etc/pki/tls/private/web.pem",
@@ -118,7 +118,8 @@ func TestPathAsFileNameSuggestsSymlink(t *testing.T) {
 	}
 }
 
-// TestPKCS12RequiresPrivatePasswordAndExportableKey: a password is root's alone.
+// TestPKCS12RequiresPrivatePasswordAndExportableKey checks that only root may read the password
+// file, and that the key cannot be TPM-resident.
 func TestPKCS12RequiresPrivatePasswordAndExportableKey(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "password")
 	text := strings.Replace(webTable, "combined =", "pkcs12_password_file = \""+file+"\"\npkcs12 =", 1)

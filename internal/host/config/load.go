@@ -15,13 +15,14 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// maxFileSize bounds agent.toml, in bytes.
+// maxFileSize is the maximum size of agent.toml or a profile file, in bytes.
 const maxFileSize = 256 << 10
 
-// Load reads and checks the configuration at path. Every error is an *Error.
+// Load reads and validates the configuration at path. Any error is an *Error.
 func Load(path string) (*Config, error) { return LoadNew(path, path) }
 
-// LoadNew is Load for a file that is to become the configuration at path.
+// LoadAs is like [Load], but reads file and treats it as if it were located at path. Callers use it
+// to validate a new configuration before they move it into place.
 func LoadNew(file, path string) (*Config, error) {
 	text, err := readTrusted(file)
 	if err != nil {
@@ -30,7 +31,7 @@ func LoadNew(file, path string) (*Config, error) {
 	return parse(path, text)
 }
 
-// parse reads text as the configuration at path, and returns its first fault.
+// parse decodes and validates text as the configuration at path. It returns only the first error.
 func parse(path string, text []byte) (*Config, error) {
 	c, errs := parsePartial(path, text)
 	if len(errs) > 0 {
@@ -39,8 +40,8 @@ func parse(path string, text []byte) (*Config, error) {
 	return c, nil
 }
 
-// Sound returns the valid parts of the configuration at path, and every fault as an *Error. It is
-// for the diagnosis of a host that is half set up; a renewal needs [Load].
+// LoadPartial returns the valid parts of the configuration at path, and an *Error for each invalid
+// part. It is meant for diagnosing a host that is only partly set up. Renewals must use [Load].
 func Sound(path string) (*Config, []error) {
 	text, err := readTrusted(path)
 	if err != nil {
@@ -57,16 +58,16 @@ func parsePartial(path string, text []byte) (*Config, []error) {
 	return c, append(unknown, c.validateAndPrune()...)
 }
 
-// defaultConfig returns the defaults.
+// defaultConfig returns a configuration that contains only the default values.
 func defaultConfig() *Config {
 	c := new(Config)
 	c.applyDefaults()
 	return c
 }
 
-// Read reads the configuration at path and checks nothing. It is for the early boot, when the files
-// that it names may not be mounted yet. The caller must check each value that it uses. An absent
-// file is os.ErrNotExist.
+// Read decodes the configuration at path without validating its values. It is meant for early boot,
+// when the files that the configuration refers to may not be mounted yet. The caller must validate
+// each value that it uses. If the file does not exist, the error wraps os.ErrNotExist.
 func Read(path string) (*Config, error) {
 	text, err := readTrusted(path)
 	if err != nil {
@@ -76,8 +77,8 @@ func Read(path string) (*Config, error) {
 	return c, err
 }
 
-// LoadTPM reads no more than the TPM table of the configuration, for what an
-// operator asks before the rest is there. An absent file means the defaults.
+// LoadTPM loads and validates only the [tpm] table, for commands that an operator runs before the
+// rest of the configuration exists. If the file does not exist, it returns the defaults.
 func LoadTPM(path string) (*TPM, error) {
 	c, err := Read(path)
 	if errors.Is(err, os.ErrNotExist) {
@@ -91,9 +92,9 @@ func LoadTPM(path string) (*TPM, error) {
 	return &c.TPM, nil
 }
 
-// Draft reads a text that is to become the configuration at path. It judges what this text and
-// data files say of programs, and nothing else: what a fleet gives may be missing. Every error
-// is an *Error.
+// ParseDraft parses text as a future configuration at path. It validates only the settings that
+// describe programs, in text and in profile files. Settings that come from the fleet may still be
+// missing. Any error is an *Error.
 func Draft(path string, text []byte) (*Config, error) {
 	c, _, err := decode(path, text)
 	if err != nil {
@@ -107,7 +108,8 @@ func Draft(path string, text []byte) (*Config, error) {
 	return c, nil
 }
 
-// decode reads a text as the agent.toml at path, and fills in its defaults.
+// decode parses text as the agent.toml at path and applies the defaults. It returns a separate
+// error for each unknown key.
 func decode(path string, text []byte) (c *Config, unknownKeyErrs []error, err error) {
 	c = &Config{path: path, text: text}
 	meta, err := toml.Decode(string(text), c)
@@ -121,10 +123,11 @@ func decode(path string, text []byte) (c *Config, unknownKeyErrs []error, err er
 	return c, unknownKeyErrs, nil
 }
 
-// errReadableByOthers says that a secret is there for others than root.
+// errReadableByOthers means that a secret file is accessible to users other than its owner.
 var errReadableByOthers = errors.New("can be read by other users than its owner")
 
-// readTrusted reads a file that only root can have written or redirected. A failure is an *Error.
+// readTrusted reads a file after verifying that only root can have written it or redirected its
+// path. Any error is an *Error.
 func readTrusted(path string) (text []byte, err error) {
 	resolved, err := resolveTrusted(path)
 	if err == nil {
@@ -133,10 +136,12 @@ func readTrusted(path string) (text []byte, err error) {
 	if err != nil {
 		return nil, &Error{File: path, Err: err, Hint: trustHint(path, err)}
 	}
-	return bytes.ReplaceAll(pemutil.Unmarked(text), []byte("\u00a0"), []byte(" ")), nil // copied from a web page
+	// Text that was copied from a web page often contains no-break spaces.
+	return bytes.ReplaceAll(pemutil.Unmarked(text), []byte("\u00a0"), []byte(" ")), nil
 }
 
-// resolveTrusted returns a path without links, if only root can redirect it.
+// resolveTrusted resolves the symlinks in path. It fails if a user other than root could redirect
+// the path.
 func resolveTrusted(path string) (string, error) {
 	if !filepath.IsAbs(path) {
 		cwd, err := os.Getwd()
@@ -149,8 +154,8 @@ func resolveTrusted(path string) (string, error) {
 	return resolved, err
 }
 
-// resolveTrustedFile is resolveTrusted for a regular file that only root can write. Only its owner may read a
-// secret.
+// resolveTrustedFile is like resolveTrusted, but also requires a regular file that only root can
+// write. If isSecret is true, only the file's owner may have access to it.
 func resolveTrustedFile(path string, isSecret bool) (string, error) {
 	resolved, err := resolveTrusted(path)
 	if err != nil {
@@ -168,7 +173,8 @@ func resolveTrustedFile(path string, isSecret bool) (string, error) {
 	return resolved, safefs.OwnedByRoot(resolved, info)
 }
 
-// resolveTrustedExecutable is resolveTrusted for an entry of any kind that only root can write.
+// resolveTrustedExecutable is like resolveTrusted, but also requires that only root can write the
+// target. The target may be of any file type.
 func resolveTrustedExecutable(path string) (string, error) {
 	resolved, err := resolveTrusted(path)
 	if err != nil {
@@ -181,8 +187,9 @@ func resolveTrustedExecutable(path string) (string, error) {
 	return resolved, safefs.OwnedByRoot(resolved, info)
 }
 
-// onlyErrUntrusted takes the results of resolveTrusted or resolveTrustedExecutable, and keeps only safefs.ErrUntrusted. A
-// missing path is no fault: the part of it that exists is root's.
+// onlyErrUntrusted takes the results of resolveTrusted or resolveTrustedExecutable, and discards
+// every error except safefs.ErrUntrusted. A missing path is acceptable, because the part of it that
+// exists has passed the check.
 func onlyErrUntrusted(_ string, err error) error {
 	if errors.Is(err, safefs.ErrUntrusted) {
 		return err
@@ -203,15 +210,15 @@ func trustHint(path string, err error) string {
 	}
 }
 
-// Error is a fault in the configuration, with its place and its remedy.
+// Error describes a problem in a configuration file, with its location and a hint on how to fix it.
 type Error struct {
 	File string
-	Line int // 0 when the fault has no line
+	Line int // 0 if the error is not tied to a line
 	Err  error
 	Hint string
 }
 
-// Error gives file, line and fault.
+// Error returns the message in the format "file:line: cause".
 func (e *Error) Error() string {
 	if e.Line == 0 {
 		return fmt.Sprintf("%s: %v", e.File, e.Err)
@@ -219,5 +226,5 @@ func (e *Error) Error() string {
 	return fmt.Sprintf("%s:%d: %v", e.File, e.Line, e.Err)
 }
 
-// Unwrap gives the fault itself.
+// Unwrap returns the underlying error.
 func (e *Error) Unwrap() error { return e.Err }

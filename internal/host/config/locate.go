@@ -27,10 +27,11 @@ func syntaxError(path string, err error) error {
 	return &Error{File: path, Err: err, Hint: "correct this value; the format is TOML"}
 }
 
-// wrongTypePattern is how the library says that a value has another type than its key.
+// wrongTypePattern matches the TOML library's error message for a value of the wrong type. It
+// captures the line number, the key and the expected type.
 var wrongTypePattern = regexp.MustCompile(`^toml: line ([0-9]+) \(last key "(?:.*\.)?(.+)"\): incompatible types: .* destination has type (\w+)`)
 
-// typeNames describe the types of keys in messages.
+// typeNames maps the TOML library's type names to descriptions for error messages.
 var typeNames = map[string]string{"string": "text in quotes", "slice": `a list, such as ["a", "b"]`, "boolean": "true or false", "integer": "a number"}
 
 func unknownKeyError(path string, text []byte, key toml.Key) error {
@@ -38,14 +39,15 @@ func unknownKeyError(path string, text []byte, key toml.Key) error {
 		Hint: "remove the line or correct the name; man agent.toml lists the keys"}
 }
 
-// NoUnit is the fault that the unit of a certificate, by its number, does not exist.
+// MissingUnitError returns an *Error stating that the systemd unit of the certificate at certIndex
+// does not exist.
 func (c *Config) NoUnit(certIndex int) error {
 	return c.withLocation(errorsIn("certificate.service", certIndex)("unit", "install the program, or name another unit; systemctl list-unit-files --type=service lists them",
 		"unit %s does not exist", c.Certificates[certIndex].Service.Unit))
 }
 
-// position names a key of the file: its table, which one of the tables of that
-// name, and the key.
+// A position identifies a key in a TOML file. For an array of tables such as [[certificate]], index
+// selects the element.
 type position struct {
 	table string
 	index int
@@ -57,8 +59,9 @@ var (
 	keyLinePattern   = regexp.MustCompile(`^\s*"?([A-Za-z0-9_-]+)"?\s*=`)
 )
 
-// positionsByLine returns what each line of a text sets; a header has no key. It reads lines, not TOML: only
-// line numbers in messages depend on it.
+// positionsByLine returns the position that each line of text sets. The position of a table header
+// has an empty key. The function matches lines with regular expressions instead of parsing TOML,
+// which is good enough because the result only affects line numbers in error messages.
 func positionsByLine(text []byte) (positions []position) {
 	current, count := position{}, map[string]int{}
 	for line := range strings.Lines(string(text)) {
@@ -76,8 +79,9 @@ func positionsByLine(text []byte) (positions []position) {
 	return positions
 }
 
-// locate returns the line that sets a key, else that of its table, else that of the table above,
-// else 0.
+// locate returns the number of the line that sets the key at pos, and whether there is such a line.
+// Otherwise it falls back to the header of the key's table, then to the header of the parent table,
+// then to 0.
 func locate(text []byte, pos position) (line int, found bool) {
 	positions := positionsByLine(text)
 	root, _, _ := strings.Cut(pos.table, ".")
@@ -86,13 +90,15 @@ func locate(text []byte, pos position) (line int, found bool) {
 	return cmp.Or(line, lineOf(pos.table, ""), lineOf(root, "")), line > 0
 }
 
-// locateKey gives the first line that sets an undecoded key.
+// locateKey returns the number of the first line that sets an undecoded key, or 0 if no line
+// matches.
 func locateKey(text []byte, key toml.Key) int {
 	return 1 + slices.IndexFunc(positionsByLine(text), func(p position) bool { return strings.Trim(p.table+"."+p.key, ".") == key.String() })
 }
 
-// withLocation adds file and line to a fault. If agent.toml does not set the key, they are those of the
-// program's data file.
+// withLocation converts a validation error to an *Error with a file name and line number. If the
+// value came from a custom profile file and not from agent.toml, the location points into the
+// profile file.
 func (c *Config) withLocation(verr *validationError) error {
 	if located, ok := errors.AsType[*Error](verr.err); ok {
 		return located

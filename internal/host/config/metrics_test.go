@@ -57,7 +57,8 @@ func TestInvalidMetricsSettingsAreRejected(t *testing.T) {
 	}
 }
 
-// Who looks at a host learns of it too, and everything else is looked at.
+// TestLoadPartialDropsInvalidMetrics checks that LoadPartial reports an invalid [metrics] table and
+// still returns the rest of the configuration.
 func TestLoadPartialDropsInvalidMetrics(t *testing.T) {
 	dir := newConfigDir(t)
 	path := filepath.Join(dir, "agent.toml")

@@ -11,6 +11,6 @@ import (
 // Path returns the path of agent.toml.
 func (c *Config) Path() string { return c.path }
 
-// IsFromJoin reports whether omen-agent join manages a CA file. Operators change such a file with
-// omen, not by hand.
+// IsFromJoin reports whether "omen-agent join" manages the given CA file. Operators change such a
+// file with the omen command, not by hand.
 func IsFromJoin(file string) bool { return filepath.Base(filepath.Dir(file)) == joindoc.Folder }

@@ -14,14 +14,14 @@ import (
 	"strings"
 )
 
-// Metrics says where the figures of a running agent can be read. By default they
-// are nowhere.
+// Metrics is the [metrics] table. It configures where the running agent exposes Prometheus metrics.
+// Both outputs are disabled by default.
 type Metrics struct {
-	Textfile string `toml:"textfile"` // for node_exporter's textfile collector
-	Listen   string `toml:"listen"`   // address:port on this host's loopback
+	Textfile string `toml:"textfile"` // output file for node_exporter's textfile collector
+	Listen   string `toml:"listen"`   // loopback address and port of the HTTP listener
 }
 
-// textfileSuffix is what node_exporter reads; other names it passes over.
+// textfileSuffix is the file name suffix that node_exporter requires. It ignores all other files.
 const textfileSuffix = ".prom"
 
 func (c *Config) checkMetrics() *validationError {
@@ -45,21 +45,22 @@ func (c *Config) checkMetrics() *validationError {
 	return nil
 }
 
-// Sink is a file in which a token for another program is kept.
+// Sink is a [[sink]] table. It describes a file in which the agent maintains an OpenBao token for
+// another program.
 type Sink struct {
-	Role  string `toml:"role"`  // of the auth method: one of its own, without sign paths
-	File  string `toml:"file"`  // on a file system in memory
-	Owner string `toml:"owner"` // "user" or "user:group" that reads it; root
+	Role  string `toml:"role"`  // dedicated auth role that cannot sign certificates
+	File  string `toml:"file"`  // path of the token file, on a tmpfs
+	Owner string `toml:"owner"` // "user" or "user:group" of the file; default root
 }
 
-// maxSinks bounds the tokens that are kept fresh: each costs a login every few minutes.
+// maxSinks limits the number of sinks, because each sink requires a login every few minutes.
 const maxSinks = 8
 
-// loginRolePattern is what the auth method takes for a role's name.
+// loginRolePattern matches the role names that the auth method accepts.
 var loginRolePattern = regexp.MustCompile(`^[A-Za-z0-9_]([A-Za-z0-9_.-]{0,126}[A-Za-z0-9_])?$`)
 
-// runDir is the agent's own folder in memory. Its folders are sets, whose names have
-// no dot.
+// runDir is the agent's runtime directory on tmpfs. Names without a dot are reserved for the
+// subdirectories of certificate sets.
 const runDir = "/run/omen-agent"
 
 func (c *Config) checkSinks() *validationError {
@@ -79,7 +80,7 @@ func (c *Config) checkSinks() *validationError {
 	return nil
 }
 
-// Check says what is wrong with a sink that the command line names: *Error, or nil.
+// Check validates a sink that was specified on the command line. Any error is an *Error.
 func (s Sink) Check(c *Config) error {
 	if verr := s.check(0, c.OpenBao.Role); verr != nil {
 		return &Error{File: "login", Err: verr.err, Hint: verr.hint}
@@ -87,8 +88,9 @@ func (s Sink) Check(c *Config) error {
 	return nil
 }
 
-// check refuses the role that signs certificates: a reader of the file could get this host's names
-// signed for any key.
+// check validates sink i. It rejects signingRole, the role that signs certificates, because any
+// reader of the token file could then obtain a certificate with this host's names for an arbitrary
+// key.
 func (s Sink) check(i int, signingRole string) *validationError {
 	errorAt := errorsIn("sink", i)
 	switch {
@@ -115,8 +117,8 @@ func (c *Config) checkSecrets() *validationError {
 	return nil
 }
 
-// checkRunFile checks a path at which root creates a token or socket. Other users must not be able
-// to redirect it.
+// checkRunFile validates a path at which root will create a token file or socket. Other users must
+// not be able to redirect the path.
 func checkRunFile(path string) error {
 	dir := filepath.Dir(path)
 	switch {
@@ -130,18 +132,19 @@ func checkRunFile(path string) error {
 	return onlyErrUntrusted(resolveTrusted(dir + "/."))
 }
 
-// WorkloadAPI says which certificate processes of this host get by the SPIFFE Workload
-// API, and whose processes. Without it nothing is served.
+// WorkloadAPI is the [workload_api] table. It selects the certificate that the agent serves over
+// the SPIFFE Workload API, and the users whose processes may fetch it. The API is disabled if the
+// table is absent.
 type WorkloadAPI struct {
 	Socket      string `toml:"socket"`
-	Certificate string `toml:"certificate"` // name of a [[certificate]]
+	Certificate string `toml:"certificate"` // name of a [[certificate]] table
 	Users       []User `toml:"users"`
 }
 
-// User is one user of this host, by name or by number.
+// User identifies a local user by name or by numeric UID.
 type User string
 
-// UnmarshalTOML takes a name or a number.
+// UnmarshalTOML accepts a string or an integer.
 func (u *User) UnmarshalTOML(value any) error {
 	switch v := value.(type) {
 	case string:
@@ -154,19 +157,19 @@ func (u *User) UnmarshalTOML(value any) error {
 	return nil
 }
 
-// Number is the user's number, where it is given by number.
+// UID returns the user's UID if u is numeric. For a user name, ok is false.
 func (u User) Number() (uid uint32, ok bool) {
 	n, err := strconv.ParseUint(string(u), 10, 32)
-	return uint32(n), err == nil && n < math.MaxUint32 // the last one means "unchanged": chown(2)
+	return uint32(n), err == nil && n < math.MaxUint32 // chown(2) treats MaxUint32 as "unchanged"
 }
 
 const (
 	defaultSocket = runDir + "/workload.sock"
-	maxSocketPath = 107 // sun_path of unix(7), less its final zero
+	maxSocketPath = 107 // size of sun_path in unix(7), minus the terminating NUL
 	maxUsers      = 32
 )
 
-// On reports that it is configured.
+// Enabled reports whether the Workload API is configured.
 func (w *WorkloadAPI) On() bool { return w.Socket != "" || w.Certificate != "" || len(w.Users) > 0 }
 
 func (c *Config) checkWorkloadAPI() *validationError {
@@ -199,8 +202,9 @@ func (c *Config) checkWorkloadAPI() *validationError {
 	return nil
 }
 
-// checkWorkloadCertificate refuses a certificate that cannot or must not be served. A key of Keylime makes its
-// holder a part of Keylime, or its administrator.
+// checkWorkloadCertificate rejects a certificate that the Workload API cannot or must not serve.
+// Keylime's certificates are excluded because a process with such a key could act as a Keylime
+// component or administrator.
 func (c *Config) checkWorkloadCertificate() error {
 	i := slices.IndexFunc(c.Certificates, func(cert Certificate) bool { return cert.Name == c.WorkloadAPI.Certificate })
 	if i < 0 {

@@ -12,18 +12,20 @@ import (
 	"funlab.casa/omen/internal/shared/program"
 )
 
-// Usage of a certificate, as the PKI roles are named: <host>.<usage>.
+// Certificate usages. The default PKI role of a certificate is named <host>.<usage>.
 const (
 	Server = "server" // extended key usage serverAuth
 	Client = "client" // extended key usage clientAuth
-	Both   = "both"   // the two, for profile general: what X509-SVIDs have
-	Root   = "root"   // no certificate: the root file only
+	Both   = "both"   // both usages, as in an X509-SVID; general profile only
+	Root   = "root"   // only the root CA is installed, and no certificate
 )
 
-// generalUsages are what a program may use its certificate for.
+// generalUsages lists the usages that the general profile allows.
 var generalUsages = []string{Server, Client, Both}
 
-// Usage is the certificate's usage by its profile; of profile general as it is said.
+// Usage returns the certificate's usage. For the general profile, this is the configured usage.
+// Every other profile determines the usage itself. Usage returns "" if the profile or the usage is
+// invalid.
 func (c *Certificate) Usage() string {
 	if c.Profile == General && slices.Contains(generalUsages, c.ForUsage) {
 		return c.ForUsage
@@ -43,16 +45,18 @@ func (c *Certificate) Usage() string {
 	}
 }
 
-// isTrust reports a table that adds the roots of pki.anchor to the system's trust store.
+// isTrust reports whether this table adds the roots in pki.anchor to the system trust store,
+// instead of describing a certificate.
 func (c *Certificate) isTrust() bool {
 	return c.Profile == program.Trust || c.Profile == program.TrustAnyName
 }
 
-// SystemTrust returns program.Trust or program.TrustAnyName if a table has that profile, else "".
-// That table is not among the Certificates of a checked configuration.
+// SystemTrust returns program.Trust or program.TrustAnyName if a [[certificate]] table has that
+// profile, and "" otherwise. Validation removes that table from Certificates.
 func (c *Config) SystemTrust() string { return c.trustProfile }
 
-// splitTrust takes the table of the system's store out of the certificates, and returns its profile.
+// splitTrust separates the table for the system trust store from the real certificates. It returns
+// the certificates and the profile of that table, if any.
 func splitTrust(tables []Certificate) (certs []Certificate, profile string) {
 	for _, c := range tables {
 		if c.isTrust() {
@@ -64,7 +68,7 @@ func splitTrust(tables []Certificate) (certs []Certificate, profile string) {
 	return certs, profile
 }
 
-// Mounts are the PKI mounts that certificates are issued by, each once.
+// Mounts returns the distinct PKI mounts that issue this host's certificates.
 func (c *Config) Mounts() (paths []string) {
 	for i := range c.Certificates {
 		if path := c.Certificates[i].Path; path != "" && !slices.Contains(paths, path) {
@@ -74,8 +78,9 @@ func (c *Config) Mounts() (paths []string) {
 	return paths
 }
 
-// PKIRole is the role of the issuing CA that signs this certificate for a host:
-// the configured one, or <host>.<usage>; where names are left out, the one that has them.
+// PKIRole returns the PKI role that signs this certificate for the given host. An explicitly
+// configured role takes precedence. If agent.toml omits the names, the result is the program's own
+// role, which lists them. Otherwise it is <host>.<usage>.
 func (c *Certificate) PKIRole(host string) string {
 	if c.Role != "" {
 		return c.Role
@@ -86,26 +91,28 @@ func (c *Certificate) PKIRole(host string) string {
 	return host + "." + c.Usage()
 }
 
-// detectNamesFromRole notes that names are left out, where a PKI role of this very certificate can
-// have them: a program's own is for one usage.
+// detectNamesFromRole sets namesFromRole if agent.toml omits all names and addresses, and a PKI
+// role for this specific certificate can supply them. That is either an explicitly configured role
+// or the program's own role, which supports only the program's default usage.
 func (c *Certificate) detectNamesFromRole() {
 	programCert, ok := program.ByProfile(c.ProfileName())
 	c.namesFromRole = ok && (c.Role != "" || c.Usage() == programCert.Usage) && c.CommonName == "" && len(c.DNS) == 0 && len(c.IP) == 0
 }
 
-// NamesFromRole reports that agent.toml leaves names and addresses out: they are those of
-// the PKI role, also of a certificate that [Certificate.Named] has filled in.
+// NamesFromRole reports whether agent.toml omits the names and addresses, so that they come from
+// the PKI role. It remains true for the copy that [Certificate.WithNames] returns.
 func (c *Certificate) NamesFromRole() bool { return c.namesFromRole }
 
-// Named is the certificate with the names and addresses of its PKI role.
+// WithNames returns a copy of the certificate with the given names and addresses, which the caller
+// has read from the PKI role.
 func (c *Certificate) Named(commonName string, dns []string, ip []netip.Addr) *Certificate {
 	updated := *c
 	updated.CommonName, updated.DNS, updated.IP = commonName, dns, ip
 	return &updated
 }
 
-// Serves names what reads this certificate: a unit, a command, or Keylime's
-// tenant, which reads it at each call.
+// ConsumerName returns a description of the program that reads this certificate, such as a unit
+// name or a command. Keylime's tenant has no unit, and reads the certificate on each invocation.
 func (c *Certificate) Serves() string {
 	switch {
 	case c.Service.Unit != "":

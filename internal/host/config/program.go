@@ -23,14 +23,18 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// ProgramsFolder is where a host describes programs of its own, beside agent.toml.
+// ProgramsDir is the name of the directory next to agent.toml that holds the host's custom profile
+// files.
 const ProgramsFolder = "programs"
 
-// A Program is what a host has to know of one: a data file with keys of [[certificate]]. Of a
-// list the first entry counts that this host has, else the last.
+// A Program is a parsed program profile: a built-in or custom TOML file with default values for the
+// keys of a [[certificate]] table. Some settings can list alternatives. The first alternative that
+// applies to this host is used, and the last is the fallback.
 type Program struct {
-	Add       Names  `toml:"add"`        // where to add lines to the program's own configuration, then the lines
-	NotServed string `toml:"not_served"` // the remedy if the program keeps presenting another certificate
+	// Add holds the lines that the program's own configuration needs. The first line of each
+	// alternative tells the operator where to add them.
+	Add       Names  `toml:"add"`
+	NotServed string `toml:"not_served"` // hint for when the program keeps serving a different certificate
 	Key       Names  `toml:"key"`
 	Files     struct {
 		Files
@@ -42,14 +46,14 @@ type Program struct {
 		Unit Names `toml:"unit"`
 	} `toml:"service"`
 
-	File string `toml:"-"` // of the host; "": it is built in
+	File string `toml:"-"` // path of a custom profile; "" if built in
 	Text []byte `toml:"-"`
 
-	fromProfile profileOrigin // to the certificate that uses this profile
+	fromProfile profileOrigin // settings that the certificate took from this profile
 }
 
-// FindProgram returns what the host with this agent.toml knows of a program: its own data file
-// replaces one that is built in.
+// FindProgram returns the named program profile. A custom profile file in the programs directory
+// next to configPath replaces the built-in profile of the same name.
 func FindProgram(configPath, name string) (*Program, error) {
 	if p, ok := program.Find(name); !ok || p.Certificates[0].Keylime {
 		return nil, unknownProgramError(configPath, name)
@@ -73,7 +77,8 @@ func programFile(configPath, name string) string {
 }
 
 func parseProgram(path string, text []byte) (*Program, error) {
-	text = bytes.ReplaceAll(text, []byte("\r\n"), []byte("\n")) // lines of add are pasted as they stand
+	// Convert CRLF line endings, because operators paste the lines in "add" verbatim.
+	text = bytes.ReplaceAll(text, []byte("\r\n"), []byte("\n"))
 	p := &Program{File: path, Text: text}
 	meta, err := toml.Decode(string(text), p)
 	if err != nil {
@@ -88,10 +93,12 @@ func parseProgram(path string, text []byte) (*Program, error) {
 	return p, nil
 }
 
-// ErrUnknownProgram is said of a word that stands for nothing on this host.
+// ErrUnknownProgram means that this host has neither a built-in nor a custom profile with the given
+// name.
 var ErrUnknownProgram = errors.New("this host does not know the program")
 
-// unknownProgramError returns an error that suggests a similar word, or where to describe the program.
+// unknownProgramError returns an error that wraps ErrUnknownProgram. Its hint suggests a similar
+// profile name, or explains where to create a custom profile.
 func unknownProgramError(configPath, name string) error {
 	profiles := append(program.Words(), General, program.Trust, program.TrustAnyName)
 	for _, p := range keylime.Profiles() {
@@ -110,10 +117,10 @@ func unknownProgramError(configPath, name string) error {
 	return errhint.Errorf(hint, "%w %s", ErrUnknownProgram, name)
 }
 
-// ProgramWords are the programs that the host with this agent.toml knows: all that are built in,
-// and all that have a data file.
+// ProgramNames returns the names of all built-in profiles, and of the custom profiles in the
+// programs directory next to configPath.
 func ProgramWords(configPath string) []string {
-	files, _ := filepath.Glob(programFile(configPath, "*")) // the pattern is one
+	files, _ := filepath.Glob(programFile(configPath, "*")) // Glob fails only for a malformed pattern
 	names := program.Words()
 	for _, file := range files {
 		names = append(names, strings.TrimSuffix(filepath.Base(file), ".toml"))
@@ -121,13 +128,15 @@ func ProgramWords(configPath string) []string {
 	return program.Sorted(names)
 }
 
-// expandProfile replaces a program's word by profile general with that program's keys. Keys in
-// agent.toml take precedence.
+// expandProfile replaces a program profile such as "nginx" with the general profile, and fills in
+// that program's settings. Settings in agent.toml take precedence.
 func (c *Certificate) expandProfile(configPath string) {
 	if _, isKeylime := keylime.Find(c.Profile); isKeylime || c.Profile == General || c.Profile == "" {
 		return
 	}
-	if c.isTrust() && !hostRoot("").exists(programFile(configPath, c.Profile)) { // a host may have had a program of that name before
+	// A host may already have a custom profile with the name of a trust profile. The custom profile
+	// then takes precedence.
+	if c.isTrust() && !hostRoot("").exists(programFile(configPath, c.Profile)) {
 		c.profileErr = c.checkTrustTable()
 		return
 	}
@@ -142,7 +151,8 @@ func (c *Certificate) expandProfile(configPath string) {
 	c.program.fromProfile = diffProfileOrigin(&explicit, c)
 }
 
-// checkTrustTable refuses any other key in the table of the system's store, and any other name.
+// checkTrustTable validates the table for the system trust store. The table must be named "trust",
+// and may set only name and profile.
 func (c *Certificate) checkTrustTable() error {
 	if reflect.DeepEqual(*c, Certificate{Name: program.Trust, Profile: c.Profile}) {
 		return nil
@@ -151,21 +161,22 @@ func (c *Certificate) checkTrustTable() error {
 		"profile %s has a fixed name, and no other keys", c.Profile)
 }
 
-// applyProfile gives a certificate the keys of its program that agent.toml does not say.
+// applyProfile copies the settings that agent.toml omits from the resolved profile.
 func (c *Certificate) applyProfile(profile Certificate) {
 	setDefault(&profile.Files.Folder, "/etc/ssl/omen/{name}")
 	setDefault(&c.Key, profile.Key)
 	fillUnsetFields(&c.Files, profile.Files, strings.NewReplacer("{name}", c.Name))
 	defaults := profile.Service.defaultsFor(c.Service, c.ForUsage)
-	setDefault(&c.Service.Unit, c.placeholders().Replace(defaults.Unit)) // first, since reload can refer to it
+	setDefault(&c.Service.Unit, c.placeholders().Replace(defaults.Unit)) // set first, because reload can contain {unit}
 	fillUnsetFields(&c.Service, defaults, c.placeholders())
 	if s := c.Service; s.Unit != "" || len(s.Start) > 0 || len(s.Reload) > 0 || s.Signal != "" {
 		setDefault(&c.Service.Action, Reload)
 	}
 }
 
-// defaultsFor returns the defaults that fit the keys in agent.toml. A start, reload or signal there
-// replaces the program's whole way of reloading, and a client has no probe.
+// defaultsFor returns the profile's service settings that are compatible with the explicit settings
+// in agent.toml. An explicit start, reload or signal discards all profile settings except the
+// probe. A client certificate gets no probe.
 func (s Service) defaultsFor(explicit Service, usage string) Service {
 	if usage == Client {
 		s.Probe = ""
@@ -179,7 +190,8 @@ func (s Service) defaultsFor(explicit Service, usage string) Service {
 	return s
 }
 
-// fillUnsetFields gives a table the keys that it lacks, with what stands for {name} and the like filled in.
+// fillUnsetFields copies each string or string slice field of defaults to the same field of target
+// if that field is unset. It expands placeholders such as {name} in the copied values.
 func fillUnsetFields[T any](target *T, defaults T, placeholders *strings.Replacer) {
 	dst, src := reflect.ValueOf(target).Elem(), reflect.ValueOf(defaults)
 	for i := range dst.NumField() {
@@ -199,12 +211,14 @@ func fillUnsetFields[T any](target *T, defaults T, placeholders *strings.Replace
 	}
 }
 
-// placeholders fills in what a data file cannot know.
+// placeholders returns a replacer that expands the placeholders of a profile file, such as {name}
+// and {folder}, for this certificate.
 func (c *Certificate) placeholders() *strings.Replacer {
 	return strings.NewReplacer("{folder}", c.Files.Folder, "{combined}", c.Files.Combined, "{name}", c.Name, "{unit}", c.Service.Unit, "{agent}", agentPath())
 }
 
-// agentPath returns the path of this program, or where the packages install it if that is unknown.
+// agentPath returns the path of the running executable. If that is unknown, it returns the path
+// that the packages install to.
 func agentPath() string {
 	path, err := os.Executable()
 	if err != nil {
@@ -213,13 +227,16 @@ func agentPath() string {
 	return path
 }
 
-// ProfileName returns the profile as written in agent.toml, where Profile has general for a word.
+// ProfileName returns the profile as written in agent.toml. It differs from the Profile field for a
+// program profile such as "nginx", which is expanded to General.
 func (c *Certificate) ProfileName() string { return cmp.Or(c.programName, c.Profile) }
 
-// IsBuiltIn reports whether the program is one that was tried with omen-agent.
+// IsBuiltIn reports whether the certificate uses a built-in program profile. Built-in profiles have
+// been tested with the program.
 func (c *Certificate) IsBuiltIn() bool { return c.program != nil && c.program.File == "" }
 
-// ProgramFile is the data file of this host that describes the program, "" for none.
+// ProgramFile returns the path of the certificate's custom profile file, or "" if it does not use a
+// custom profile.
 func (c *Certificate) ProgramFile() string {
 	if c.program == nil {
 		return ""
@@ -227,10 +244,12 @@ func (c *Certificate) ProgramFile() string {
 	return c.program.File
 }
 
-// Advice returns what to do if the program does not present its certificate yet, "" if that is unknown.
+// SetupHint returns instructions for the operator if the program does not serve its certificate
+// yet. It returns "" if the profile has no instructions.
 func (c *Certificate) Advice() string { return cmp.Or(c.LinesToAdd(), c.NotServedHint()) }
 
-// LinesToAdd returns the lines that the program's own configuration needs, "" if they are unknown.
+// LinesToAdd returns the lines that the operator must add to the program's own configuration, or ""
+// if the profile has none.
 func (c *Certificate) LinesToAdd() string {
 	if c.program == nil || len(c.program.Add) == 0 {
 		return ""
@@ -238,7 +257,8 @@ func (c *Certificate) LinesToAdd() string {
 	return c.expandHint("add " + hostRoot("").pick(c.program.Add, acceptAny))
 }
 
-// NotServedHint returns the profile's remedy for a program that presents another certificate, or "".
+// NotServedHint returns the profile's hint for a program that serves a different certificate, or ""
+// if the profile has no such hint.
 func (c *Certificate) NotServedHint() string {
 	if c.program == nil {
 		return ""
@@ -246,7 +266,8 @@ func (c *Certificate) NotServedHint() string {
 	return c.expandHint(c.program.NotServed)
 }
 
-// expandHint fills in the placeholders of a text from a data file.
+// expandHint expands the placeholders in a hint from a profile file. If the service has no unit, it
+// uses generic wording instead of {unit}.
 func (c *Certificate) expandHint(text string) string {
 	if c.Service.Unit == "" {
 		text = strings.NewReplacer("systemctl reload {unit}", "reload the program", "systemctl restart {unit}", "restart the program", "{unit}", "its unit").Replace(text)
@@ -254,7 +275,8 @@ func (c *Certificate) expandHint(text string) string {
 	return c.placeholders().Replace(strings.TrimSpace(text))
 }
 
-// resolve returns what a program's data file says of the host below root, which is "" for this one.
+// resolve selects among the profile's alternatives for the host whose file system is mounted at
+// root, and returns the resulting settings. An empty root means the local host.
 func (p *Program) resolve(root string) Certificate {
 	h := hostRoot(root)
 	c := Certificate{Files: p.Files.Files, Service: p.Service.Service}
@@ -266,12 +288,14 @@ func (p *Program) resolve(root string) Certificate {
 	return c
 }
 
-// A hostRoot is the root folder of one.
+// A hostRoot is the root directory of a host's file system. It is empty for the local host.
 type hostRoot string
 
 func acceptAny(string) bool { return true }
 
-// pick returns the first entry of a list that the host has, else the last.
+// pick returns the first candidate that applies to the host, or the last candidate if none applies.
+// A candidate with a path condition applies if the condition is satisfied. Any other candidate
+// applies if isPresent returns true.
 func (h hostRoot) pick(candidates Names, isPresent func(entry string) bool) string {
 	for _, entry := range candidates {
 		if expanded, hasCondition, satisfied := h.evalPathCondition(entry); satisfied && (hasCondition || isPresent(expanded)) {
@@ -284,11 +308,13 @@ func (h hostRoot) pick(candidates Names, isPresent func(entry string) bool) stri
 	return candidates[len(candidates)-1]
 }
 
-// pathConditionPattern is a path in braces, which may be a pattern.
+// pathConditionPattern matches a path condition: an absolute path or glob pattern in braces.
 var pathConditionPattern = regexp.MustCompile(`\{(/[^{}]*)\}`)
 
-// evalPathCondition looks for the path in braces that an entry may have. Exactly one must be there, and the
-// parts of it that the pattern leaves open take the place of the braces, joined by a hyphen.
+// evalPathCondition evaluates the optional path condition in entry. The condition is satisfied if
+// exactly one path matches it. The braces are then replaced with the path elements that matched a
+// wildcard, joined by hyphens. For example, "postgresql@{/etc/postgresql/*/*}.service" can become
+// "postgresql@15-main.service". A result that contains such elements must be a valid unit name.
 func (h hostRoot) evalPathCondition(entry string) (expanded string, hasCondition, satisfied bool) {
 	condition := pathConditionPattern.FindStringSubmatch(entry)
 	if condition == nil {
@@ -314,7 +340,8 @@ func (h hostRoot) exists(path string) bool {
 	return err == nil
 }
 
-// hasUnit reports whether there is a file of a unit, or of the template of an instance.
+// hasUnit reports whether the host has a file for the named unit or, for an instance, for its
+// template.
 func (h hostRoot) hasUnit(name string) bool {
 	normalizeUnit(&name)
 	if slices.ContainsFunc(unitfile.Folders, func(dir string) bool { return h.exists(dir + "/" + name) }) {
@@ -324,11 +351,11 @@ func (h hostRoot) hasUnit(name string) bool {
 	return template != "" && h.hasUnit(template)
 }
 
-// maxPasswdSize bounds /etc/passwd, in bytes.
+// maxPasswdSize is the maximum size of /etc/passwd, in bytes.
 const maxPasswdSize = 16 << 20
 
-// hasUser reports whether /etc/passwd has a user, of "user" or "user:group": packages add theirs
-// there.
+// hasUser reports whether the user in owner ("user" or "user:group") is listed in /etc/passwd.
+// Checking that file is sufficient, because packages create their users there.
 func (h hostRoot) hasUser(owner string) bool {
 	text, err := safefs.ReadFile(string(h)+"/etc/passwd", maxPasswdSize)
 	name, _, _ := strings.Cut(owner, ":")

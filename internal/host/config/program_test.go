@@ -31,7 +31,8 @@ reload = ["/bin/true", "{folder}/{name}.crt"]
 probe  = "127.0.0.1:8443"
 `
 
-// loadWithPrograms loads a certificate by a word on a host with data files of its own.
+// loadWithPrograms writes the given custom profile files, and loads baseConfig with extra appended.
+// It also returns the configuration directory.
 func loadWithPrograms(t *testing.T, files map[string]string, extra string) (*Config, string, error) {
 	t.Helper()
 	dir := newConfigDir(t)
@@ -45,8 +46,8 @@ func loadWithPrograms(t *testing.T, files map[string]string, extra string) (*Con
 	return c, dir, err
 }
 
-// TestCustomProfileIsAppliedAndReplacesBuiltIn: a host describes a program with the keys of [[certificate]], and its file
-// replaces one that is built in.
+// TestCustomProfileIsAppliedAndReplacesBuiltIn checks that a custom profile supplies the keys of a
+// [[certificate]] table, and that it completely replaces a built-in profile of the same name.
 func TestCustomProfileIsAppliedAndReplacesBuiltIn(t *testing.T) {
 	c, _, err := loadWithPrograms(t, map[string]string{"shop.toml": "\ufeff" + strings.ReplaceAll(shopProfile, "\n", "\r\n"), "nginx.toml": "[service]\nunit = \"my-nginx\"\n"},
 		"\n[[certificate]]\nname = \"shop\"\nprofile = \"shop\"\n\n[[certificate]]\nname = \"web\"\nprofile = \"nginx\"\n")
@@ -67,7 +68,8 @@ func TestCustomProfileIsAppliedAndReplacesBuiltIn(t *testing.T) {
 	}
 }
 
-// TestLinesToAddDependOnExistingPaths: versions and distributions can need other lines.
+// TestLinesToAddDependOnExistingPaths checks that a profile can suggest different configuration
+// lines for different versions and distributions.
 func TestLinesToAddDependOnExistingPaths(t *testing.T) {
 	const lines = "add = [\"{/nowhere}in a:\\nold\", \"{/etc}in b { }:\\nnew {name}\", \"in c:\\nlast\"]\n"
 	c, _, err := loadWithPrograms(t, map[string]string{"shop.toml": lines}, "\n[[certificate]]\nname = \"shop\"\nprofile = \"shop\"\n")
@@ -77,7 +79,8 @@ func TestLinesToAddDependOnExistingPaths(t *testing.T) {
 	}
 }
 
-// TestServiceKeysOverrideCustomProfile: how a program is told is said in agent.toml, or in its data file.
+// TestServiceKeysOverrideCustomProfile checks how the reload settings in agent.toml are merged with
+// those in a profile file.
 func TestServiceKeysOverrideCustomProfile(t *testing.T) {
 	for serviceKeys, want := range map[string]Service{
 		"action = \"restart\"":              {Unit: "shop.service", Action: Restart, Probe: "127.0.0.1:8443"},
@@ -92,7 +95,6 @@ func TestServiceKeysOverrideCustomProfile(t *testing.T) {
 	}
 }
 
-// TestProfileErrorsIncludeFileLineAndHint: each fault is told with file, line and remedy.
 func TestProfileErrorsIncludeFileLineAndHint(t *testing.T) {
 	const certificate = "\n[[certificate]]\nname = \"shop\"\nprofile = \"shop\"\n"
 	for name, tc := range map[string]struct{ profile, extra, wantLocation, wantErr, wantHint string }{
@@ -131,7 +133,8 @@ func hintOf(e *Error) string {
 	return e.Hint
 }
 
-// TestProfileWritableByOthersIsRejected: who may write a data file, or the folder, decides what root runs.
+// TestProfileWritableByOthersIsRejected matters because any user who can write a profile file or
+// its directory could choose the commands that root runs.
 func TestProfileWritableByOthersIsRejected(t *testing.T) {
 	_, dir, err := loadWithPrograms(t, map[string]string{"shop.toml": shopProfile}, "\n[[certificate]]\nname = \"shop\"\nprofile = \"shop\"\n")
 	must.OK(t, err)
@@ -148,7 +151,8 @@ func TestProfileWritableByOthersIsRejected(t *testing.T) {
 	}
 }
 
-// TestBuiltInProfilesAreValid: every data file that is built in says what this version takes, and where its lines go.
+// TestBuiltInProfilesAreValid checks that every built-in profile passes validation, and that its
+// suggested lines come with an instruction on where to add them.
 func TestBuiltInProfilesAreValid(t *testing.T) {
 	for _, name := range program.Words() {
 		if program.Data(name) == nil {

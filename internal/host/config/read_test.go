@@ -11,7 +11,8 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// TestReadSkipsValidationButChecksPermissions reads what Load would refuse, and nothing that others could have written.
+// TestReadSkipsValidationButChecksPermissions checks that Read accepts a configuration that Load
+// rejects, but still rejects a file that other users can write.
 func TestReadSkipsValidationButChecksPermissions(t *testing.T) {
 	path := filepath.Join(newConfigDir(t), "agent.toml")
 	if _, err := Read(path); !errors.Is(err, os.ErrNotExist) {

@@ -8,7 +8,6 @@ import (
 	"testing"
 )
 
-// A reader is a unit or a file, named whole.
 func TestReadersMustBeUnitsOrAbsolutePaths(t *testing.T) {
 	withReaders := func(list string) string {
 		return strings.Replace(baseConfig, "[pki]", "[keylime]\nreaders = ["+list+"]\n[pki]", 1)

@@ -10,28 +10,32 @@ import (
 	"funlab.casa/omen/internal/shared/program"
 )
 
-// SecretsFolder has a folder for each secret, with a file for each key.
+// SecretsDir contains one subdirectory per secret, which holds one file per key of the secret.
 const SecretsFolder = runDir + "/secrets"
 
-// Secret is one secret of OpenBao's KV that is kept as files.
+// Secret is a [[secret]] table. It describes a secret in OpenBao's KV engine that the agent writes
+// to files.
+//
+// Package secrets hashes this struct, so its fields and their order must not change.
 type Secret struct {
 	Name    string        `toml:"name"`
-	Owner   string        `toml:"owner"` // "user" or "user:group" of the files; "" is the user of the unit, or root
+	Owner   string        `toml:"owner"` // "user" or "user:group" of the files; defaults to the unit's user, or root
 	KeyMode string        `toml:"key_mode"`
 	Service SecretService `toml:"service"`
 }
 
-// SecretService says who is told of a new value. Its keys mean the same as in a [Service].
+// SecretService is a [secret.service] table. It names the service to reload or restart when the
+// secret changes. Its keys have the same meaning as in [Service].
 type SecretService struct {
 	Unit   string   `toml:"unit"`
-	Action string   `toml:"action"` // Restart, Reload or NoAct
-	Reload []string `toml:"reload"` // command
+	Action string   `toml:"action"` // ActionRestart, ActionReload or ActionNone
+	Reload []string `toml:"reload"` // reload command and its arguments
 }
 
-// Folder returns where the files of the secret are.
+// Dir returns the directory that contains the secret's files.
 func (s *Secret) Folder() string { return SecretsFolder + "/" + s.Name }
 
-// Mode returns KeyMode as a number.
+// Mode returns KeyMode as permission bits.
 func (s *Secret) Mode() uint32 { return Files{KeyMode: s.KeyMode}.Mode() }
 
 func (s *Secret) applyDefaults() {
@@ -50,7 +54,8 @@ func (s *Secret) applyDefaults() {
 	}
 }
 
-// checkSecret checks a secret, by its index, and that it fits the rest of this host.
+// checkSecret validates secret i, and checks that it does not conflict with the rest of the
+// configuration.
 func (c *Config) checkSecret(i int) *validationError {
 	s, errorAt := &c.Secrets[i], errorsIn("secret", i)
 	switch {

@@ -37,14 +37,15 @@ func TestSecretDefaults(t *testing.T) {
 	}
 }
 
-// Each row bends the table, or adds one, and expects the fault at its line.
+// TestInvalidSecretIsRejected modifies or adds a table in each case, and checks the error and its
+// line number.
 func TestInvalidSecretIsRejected(t *testing.T) {
 	const unit = `unit     = "restic"`
 	var manySecrets strings.Builder
 	for i := range program.MaxSecrets {
 		fmt.Fprintf(&manySecrets, "\n[[secret]]\nname = \"s%d\"", i)
 	}
-	headerLine := strings.Count(baseConfig, "\n") + 2 // the line of [[secret]]
+	headerLine := strings.Count(baseConfig, "\n") + 2 // line number of the [[secret]] header
 	for name, tc := range map[string]struct {
 		old, new   string
 		lineOffset int

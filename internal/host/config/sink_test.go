@@ -37,7 +37,8 @@ func TestLoadAndCheckSink(t *testing.T) {
 	}
 }
 
-// Each row bends the table, or adds one, and expects the fault at its line.
+// TestInvalidSinkIsRejected modifies or adds a table in each case, and checks the error and its
+// line number.
 func TestInvalidSinkIsRejected(t *testing.T) {
 	worldWritable := filepath.Join(t.TempDir(), "open")
 	if err := os.Mkdir(worldWritable, 0o755); err != nil {
@@ -46,7 +47,7 @@ func TestInvalidSinkIsRejected(t *testing.T) {
 	if err := os.Chmod(worldWritable, 0o777); err != nil {
 		t.Fatal(err)
 	}
-	headerLine := strings.Count(baseConfig, "\n") + 2 // the line of [[sink]]
+	headerLine := strings.Count(baseConfig, "\n") + 2 // line number of the [[sink]] header
 	for name, tc := range map[string]struct {
 		old, new string
 		wantLine int

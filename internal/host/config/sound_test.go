@@ -18,7 +18,8 @@ func loadPartialText(t *testing.T, text string) (*Config, []error) {
 	return Sound(path)
 }
 
-// TestLoadPartialKeepsValidParts keeps what is right, and names all that is not.
+// TestLoadPartialKeepsValidParts checks that LoadPartial returns the valid tables and an error for
+// each invalid table.
 func TestLoadPartialKeepsValidParts(t *testing.T) {
 	if c, errs := loadPartialText(t, baseConfig); len(errs) != 0 || len(c.Certificates) != 2 || c.OpenBao.CAFile == "" {
 		t.Fatalf("a good one: %v, %+v", errs, c)
@@ -46,7 +47,6 @@ func TestLoadPartialKeepsValidParts(t *testing.T) {
 	}
 }
 
-// TestLoadPartialFailsWheneverLoadFails: none is sound that is not right.
 func TestLoadPartialFailsWheneverLoadFails(t *testing.T) {
 	for _, tc := range [][2]string{
 		{`"https://spire`, `"http://spire`}, {`role      = "keylime"`, ""}, {"[pki]", "[tpm]\nek = \"rsa\"\n[pki]"}, {"[pki]", "[seal]\npcrs = [23]\n[pki]"},
@@ -61,7 +61,8 @@ func TestLoadPartialFailsWheneverLoadFails(t *testing.T) {
 	}
 }
 
-// Sound names the data file of a fault as Load does, although it removes that certificate.
+// TestLoadPartialErrorNamesProfileFile checks that an error points to the profile file, as it does
+// with Load, even though LoadPartial removes the certificate that uses the profile.
 func TestLoadPartialErrorNamesProfileFile(t *testing.T) {
 	_, dir, _ := loadWithPrograms(t, map[string]string{"shop.toml": "key = \"usb\"\n"}, "\n[[certificate]]\nname = \"shop\"\nprofile = \"shop\"\n")
 	c, errs := Sound(dir + "/agent.toml")
@@ -70,7 +71,8 @@ func TestLoadPartialErrorNamesProfileFile(t *testing.T) {
 	}
 }
 
-// The remedy for a shared folder in the place of a file must not be to close it to its users.
+// TestSharedDirIsRejectedAsFile covers a shared directory such as /tmp that is configured instead
+// of a file. The hint must not suggest a chmod, which would lock other users out of the directory.
 func TestSharedDirIsRejectedAsFile(t *testing.T) {
 	shared := newConfigDir(t)
 	if err := os.Chmod(shared, 0o777|os.ModeSticky); err != nil {

@@ -4,13 +4,14 @@ package config
 
 import "slices"
 
-// profileOrigin records which settings of a certificate came from its profile and not from agent.toml.
+// profileOrigin records which settings of a certificate came from its profile and not from
+// agent.toml.
 type profileOrigin struct {
 	key, unit, action, reload bool
 }
 
-// diffProfileOrigin compares a certificate as agent.toml has it with the same certificate after its profile
-// was applied.
+// diffProfileOrigin determines which settings came from the profile, by comparing the certificate
+// before and after the profile was applied.
 func diffProfileOrigin(explicit, merged *Certificate) profileOrigin {
 	return profileOrigin{
 		key:    explicit.Key != merged.Key,
@@ -20,7 +21,8 @@ func diffProfileOrigin(explicit, merged *Certificate) profileOrigin {
 	}
 }
 
-// ReloadsByProfile reports whether the service is reloaded in a way that the profile chose.
+// ReloadsByProfile reports whether the service is reloaded with a method that comes from the
+// profile and not from agent.toml.
 func (c *Certificate) ReloadsByProfile() bool {
 	if c.program == nil || c.Service.Action != Reload {
 		return false
@@ -31,8 +33,8 @@ func (c *Certificate) ReloadsByProfile() bool {
 	return c.program.fromProfile.action && c.Service.Unit != ""
 }
 
-// UnitsMoved reports whether a profile now resolves to a different unit than when the configuration
-// was read, as after an upgrade of PostgreSQL.
+// UnitsChanged reports whether a profile now resolves to a different unit than when the
+// configuration was loaded. This happens after a PostgreSQL upgrade, for example.
 func (c *Config) UnitsMoved() bool {
 	for i := range c.Certificates {
 		cert := &c.Certificates[i]
@@ -46,9 +48,10 @@ func (c *Config) UnitsMoved() bool {
 	return false
 }
 
-// ForFingerprint returns a copy of the configuration in which built-in profiles have the settings of
-// their first release. Hosts store a hash of these settings, and renew and restart everything when it
-// changes. A corrected profile therefore takes effect at the next regular renewal, not at the upgrade.
+// ForFingerprint returns a copy of the configuration in which built-in profiles have the settings
+// of their first release. Hosts store a hash of these settings, and renew and restart everything
+// when the hash changes. A corrected profile therefore takes effect at the next regular renewal,
+// not at the upgrade.
 func (c *Config) ForFingerprint() *Config {
 	released := *c
 	released.Certificates = slices.Clone(c.Certificates)
@@ -60,7 +63,8 @@ func (c *Config) ForFingerprint() *Config {
 	return &released
 }
 
-// useReleasedSettings undoes later changes to a built-in profile. The result is hashed, never run.
+// useReleasedSettings reverts the changes that were made to a built-in profile after its first
+// release. The resulting commands are only hashed, never run.
 func (c *Certificate) useReleasedSettings() {
 	switch fromProfile := c.program.fromProfile; {
 	case c.programName == "redis" && fromProfile.reload:

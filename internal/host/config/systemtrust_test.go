@@ -38,7 +38,8 @@ func TestValidateSystemTrustTable(t *testing.T) {
 	}
 }
 
-// A host that has described a program "trust" keeps its certificate, and its store is left alone.
+// TestCustomProfileNamedTrustTakesPrecedence checks that a host with a custom profile named "trust"
+// keeps that certificate, and that its system trust store is not changed.
 func TestCustomProfileNamedTrustTakesPrecedence(t *testing.T) {
 	dir := newConfigDir(t)
 	must.OK(t, os.Mkdir(dir+"/programs", 0o755))

@@ -12,11 +12,12 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// nobodyUID is a user that is neither root nor whoever runs the tests.
+// nobodyUID is the UID of a user who is neither root nor the user that runs the tests.
 const nobodyUID = 65534
 
-// Whoever writes the CA or the anchor decides which server and which certificate
-// is right; whoever reads an authorisation value owns the TPM.
+// TestCAAndAuthFilesRequireSafePermissions matters because a user who can write a CA file or the
+// anchor decides which servers and certificates are trusted. A user who can read an authorization
+// value controls the TPM.
 func TestCAAndAuthFilesRequireSafePermissions(t *testing.T) {
 	extraTables := "[tpm]\nowner_auth_file = \"DIR/owner.auth\"\n[keylime]\nclient_ca = \"DIR/clients.pem\"\nserver_ca = \"DIR/servers.pem\"\n[pki]"
 	for name, mutate := range map[string]func(t *testing.T, dir string){
@@ -49,7 +50,8 @@ func TestCAAndAuthFilesRequireSafePermissions(t *testing.T) {
 	}
 }
 
-// moveAnchorToUserDir puts the anchor behind a link, into a folder of another user.
+// moveAnchorToUserDir moves the anchor into a directory that an unprivileged user owns, and leaves
+// a symlink at the original path.
 func moveAnchorToUserDir(t *testing.T, dir string, mode os.FileMode) {
 	t.Helper()
 	must.OK(t, os.Mkdir(dir+"/theirs", 0o755))
@@ -59,8 +61,8 @@ func moveAnchorToUserDir(t *testing.T, dir string, mode os.FileMode) {
 	must.OK(t, os.Chmod(dir+"/theirs", mode))
 }
 
-// A link is followed once: who owns a folder in the middle cannot change its
-// mind between the check and the use.
+// TestLoadResolvesSymlinksInPaths checks that Load stores resolved paths, so that a symlink cannot
+// be redirected between the check and the use of a file.
 func TestLoadResolvesSymlinksInPaths(t *testing.T) {
 	dir := newConfigDir(t)
 	must.OK(t, os.Rename(dir+"/root.pem", dir+"/real.pem"))

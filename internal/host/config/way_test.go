@@ -13,11 +13,12 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// newOwnershipTree is a folder of root's with one of a service's in it.
+// newOwnershipTree returns a root-owned directory with three subdirectories, and several symlinks
+// between them:
 //
-//	DIR/root    root's
-//	DIR/app     the service's: it may put links and folders there
-//	DIR/sticky  everybody's, sticky
+//	root    owned by root
+//	app     owned by a service user, who can create symlinks and directories in it
+//	sticky  world-writable, with the sticky bit
 func newOwnershipTree(t *testing.T) string {
 	t.Helper()
 	dir := newConfigDir(t)
@@ -42,7 +43,8 @@ func symlinkAs(t *testing.T, target, name string, uid int) {
 	must.OK(t, os.Lchown(name, uid, uid))
 }
 
-// loadIn is load with DIR in text standing for a folder that already exists.
+// loadIn is like loadText, but uses the existing directory dir for the DIR placeholder, and returns
+// only the error.
 func loadIn(t *testing.T, dir, text string) error {
 	t.Helper()
 	path := filepath.Join(dir, "agent.toml")
@@ -51,7 +53,8 @@ func loadIn(t *testing.T, dir, text string) error {
 	return err
 }
 
-// wantUntrusted expects an error of a line, about a key and a path, with a remedy.
+// wantUntrusted checks that err wraps safefs.ErrUntrusted, has a line number and a hint, and
+// mentions the given key and path.
 func wantUntrusted(t *testing.T, description string, err error, key, path string) {
 	t.Helper()
 	var e *Error
@@ -64,18 +67,18 @@ func wantUntrusted(t *testing.T, description string, err error, key, path string
 	}
 }
 
-// TestCertificateDirBelowUntrustedPathIsRejected: in the folder's parent root replaces what stands there, so
-// nobody else may say which folder that is.
+// TestCertificateDirBelowUntrustedPathIsRejected matters because root replaces entries in the
+// parent of the certificate directory. No other user may control which directory the path leads to.
 func TestCertificateDirBelowUntrustedPathIsRejected(t *testing.T) {
 	dir := newOwnershipTree(t)
 	for certDir, untrustedPath := range map[string]string{
 		"/app/omen":             "/app",
 		"/app/conf/omen":        "/app",
-		"/app/link/conf":        "/app", // a link to where root writes alone
-		"/app/absent/omen":      "/app", // they make that link tomorrow
+		"/app/link/conf":        "/app", // the user's symlink to a root-only directory
+		"/app/absent/omen":      "/app", // the user could create a symlink here later
 		"/root/to-app/omen":     "/app",
 		"/sticky/theirs/conf":   "/sticky/theirs",
-		"/root/to-theirs":       "/app", // a link in the folder's own place
+		"/root/to-theirs":       "/app", // the certificate directory itself is a symlink
 		"/root/around":          "",
 		"/root/omen":            "",
 		"/root/conf/omen":       "",
@@ -96,8 +99,8 @@ func TestCertificateDirBelowUntrustedPathIsRejected(t *testing.T) {
 	}
 }
 
-// What stands at the folder itself may be the service's: it is taken over, or not, when
-// it is looked at.
+// TestCertificateDirMayBeOwnedByService checks that the certificate directory itself may belong to
+// the service. The installer decides later whether to take it over.
 func TestCertificateDirMayBeOwnedByService(t *testing.T) {
 	dir := newOwnershipTree(t)
 	if err := loadIn(t, dir, baseConfig+strings.Replace(webTable, "/etc/nginx/omen", "DIR/app", 1)); err != nil {
@@ -105,7 +108,8 @@ func TestCertificateDirMayBeOwnedByService(t *testing.T) {
 	}
 }
 
-// TestCommandReplaceableByOthersIsRejected: what root runs at each renewal nobody else may write or replace.
+// TestCommandReplaceableByOthersIsRejected checks that no other user may be able to modify or
+// replace an executable that root runs at each renewal.
 func TestCommandReplaceableByOthersIsRejected(t *testing.T) {
 	dir := newOwnershipTree(t)
 	for _, name := range []string{"/root/good", "/root/written", "/root/theirs", "/app/program"} {
@@ -120,7 +124,7 @@ func TestCommandReplaceableByOthersIsRejected(t *testing.T) {
 		"/root/written":       "/root/written",
 		"/root/theirs":        "/root/theirs",
 		"/app/program":        "/app",
-		"/app/good":           "/app", // a link to a program of root's, today
+		"/app/good":           "/app", // the user could redirect this symlink later
 		"/app/link/good":      "/app",
 		"/app/absent":         "/app",
 		"/root/to-app/good":   "/app",
@@ -128,7 +132,7 @@ func TestCommandReplaceableByOthersIsRejected(t *testing.T) {
 		"/root/good":          "",
 		"/root/same":          "",
 		"/sticky/ours/good":   "",
-		"/root/absent":        "", // a renewal says so
+		"/root/absent":        "", // the renewal reports the missing executable
 		"/root/again":         "",
 	} {
 		for key, lines := range map[string]string{
@@ -145,7 +149,8 @@ func TestCommandReplaceableByOthersIsRejected(t *testing.T) {
 	}
 }
 
-// A program that is not run as root is whoever's it runs as.
+// TestStartCommandIsCheckedOnlyIfRunAsRoot checks that a start command which runs as an
+// unprivileged user may be writable by other users. A reload command is always checked.
 func TestStartCommandIsCheckedOnlyIfRunAsRoot(t *testing.T) {
 	dir := newOwnershipTree(t)
 	head, _, _ := strings.Cut(webTable, "unit =")
@@ -162,7 +167,8 @@ func TestStartCommandIsCheckedOnlyIfRunAsRoot(t *testing.T) {
 	wantUntrusted(t, "reload with user", loadIn(t, dir, baseConfig+head+reload), "reload", dir+"/app")
 }
 
-// TestSystemExecutablesAreAccepted: links of the distribution lead to its programs.
+// TestSystemExecutablesAreAccepted checks that the distribution's own symlinks, such as /bin and
+// /bin/sh, are trusted.
 func TestSystemExecutablesAreAccepted(t *testing.T) {
 	head, _, _ := strings.Cut(webTable, "unit =")
 	for _, program := range []string{"/bin/true", "/usr/bin/env", "/bin/sh", "/usr/sbin/nginx"} {
@@ -172,7 +178,8 @@ func TestSystemExecutablesAreAccepted(t *testing.T) {
 	}
 }
 
-// A file that decides is held to the same: whoever sets the link says which anchor.
+// TestAnchorBehindUntrustedSymlinkIsRejected matters because a user who controls a symlink in the
+// anchor's path could choose the trusted root.
 func TestAnchorBehindUntrustedSymlinkIsRejected(t *testing.T) {
 	dir := newOwnershipTree(t)
 	writeFile(t, dir+"/root/root.pem", "x", 0o644)
@@ -185,7 +192,6 @@ func TestAnchorBehindUntrustedSymlinkIsRejected(t *testing.T) {
 	}
 }
 
-// Keylime's services are started by commands too.
 func TestKeylimeStartCommandIsCheckedIfRunAsRoot(t *testing.T) {
 	dir := newOwnershipTree(t)
 	for user, wantOK := range map[string]bool{"": false, "user = \"keylime\"\n": true} {

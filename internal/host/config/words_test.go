@@ -14,10 +14,11 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// minimalTable is all that a program by a word needs.
+// minimalTable is a [[certificate]] table that relies on a program profile for everything but its
+// name and common name.
 const minimalTable = "\n[[certificate]]\nname = \"NAME\"\nprofile = \"NAME\"\ncommon_name = \"web.example\"\n"
 
-// loadProfile loads a certificate by a word, with more lines below it.
+// loadProfile loads a certificate that uses the given profile, with extra appended to its table.
 func loadProfile(t *testing.T, profile, extra string) *Certificate {
 	t.Helper()
 	c, err := loadText(t, baseConfig+strings.ReplaceAll(minimalTable, "NAME", profile)+extra)
@@ -27,8 +28,8 @@ func loadProfile(t *testing.T, profile, extra string) *Certificate {
 	return &c.Certificates[2]
 }
 
-// TestBuiltInProfileExpandsToGeneral: a word is what profile general would be told, and whoever reads a
-// configuration sees nothing else.
+// TestBuiltInProfileExpandsToGeneral checks that callers of Load see a built-in profile as the
+// general profile with the program's settings filled in.
 func TestBuiltInProfileExpandsToGeneral(t *testing.T) {
 	for profile, want := range map[string]struct {
 		files      Files
@@ -53,7 +54,7 @@ func TestBuiltInProfileExpandsToGeneral(t *testing.T) {
 		},
 	} {
 		c := loadProfile(t, profile, "")
-		if profile == "postgresql" { // which one depends on the clusters of this machine
+		if profile == "postgresql" { // the exact unit depends on this machine's clusters
 			c.Service.Unit, _, _ = strings.Cut(strings.TrimSuffix(c.Service.Unit, ".service"), "@")
 		}
 		if diff := cmp.Diff(want.files, c.Files) + cmp.Diff(want.service, c.Service); diff != "" {
@@ -71,7 +72,8 @@ func TestBuiltInProfileExpandsToGeneral(t *testing.T) {
 	}
 }
 
-// TestExplicitKeysOverrideBuiltInProfile: what stands beside a word counts, and the lines to add go by it.
+// TestExplicitKeysOverrideBuiltInProfile checks that keys in agent.toml take precedence over the
+// profile, and that the suggested configuration lines use the overridden values.
 func TestExplicitKeysOverrideBuiltInProfile(t *testing.T) {
 	c := loadProfile(t, "nginx", `usage = "both"
 [certificate.files]
@@ -104,8 +106,9 @@ probe = "10.0.0.3:8443"
 	}
 }
 
-// TestProfileAdaptsToDistribution: a word means what the host's distribution has, and names that others choose lead
-// to no other unit.
+// TestProfileAdaptsToDistribution checks that a profile selects the paths and units that exist on
+// the host. It also checks that an unusual directory name, which another user may have chosen,
+// cannot select a different unit.
 func TestProfileAdaptsToDistribution(t *testing.T) {
 	type resolved struct{ folder, unit, key string }
 	const ssl, units = "/etc/ssl/postgresql", "/usr/lib/systemd/system/"
@@ -140,8 +143,8 @@ func TestProfileAdaptsToDistribution(t *testing.T) {
 	}
 }
 
-// TestOmittedNamesComeFromPKIRole: who leaves names out, leaves them all to one role of this very
-// certificate.
+// TestOmittedNamesComeFromPKIRole checks that a certificate can take its names from a PKI role only
+// if it omits all names and has a role of its own.
 func TestOmittedNamesComeFromPKIRole(t *testing.T) {
 	const commonNameLine = "common_name = \"web.example\"\n"
 	tableWithoutNames := strings.ReplaceAll(strings.Replace(minimalTable, commonNameLine, "", 1), "NAME", "nginx")

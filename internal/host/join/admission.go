@@ -22,19 +22,19 @@ import (
 	"funlab.casa/omen/internal/util/dial"
 )
 
-// How long to wait between logins: it begins with seconds and comes to a minute at most,
-// but for what a server asks for.
+// Retry delays grow from about initialRetryDelay to at most maxRetryDelay. A server can request a
+// longer delay with Retry-After, up to maxRetryAfter.
 const (
 	initialRetryDelay = 2 * time.Second
 	maxRetryDelay     = time.Minute
 	maxRetryAfter     = time.Hour
 )
 
-// obtainAdmission proves this host to OpenBao until it is let in. Nothing is kept of it, on the
-// disk or in the TPM, and its tokens end by themselves.
+// obtainAdmission logs in to OpenBao until the host is admitted. The logins store nothing on disk
+// or in the TPM, and their tokens are left to expire.
 //
-// If the TPM has no EK certificate, the host tries again with the bare key. OpenBao accepts that
-// only if an operator has allowed it for this TPM ID.
+// If the TPM has no EK certificate, the host tries again with only the EK's public key. OpenBao
+// accepts that only if an operator has allowed it for this TPM ID.
 func (j *Join) obtainAdmission(ctx context.Context, p *plan) error {
 	err := j.awaitAdmission(ctx, p.document, p.tpm)
 	j.noEKCert = agent.LacksEKCertificate(ctx, &p.tpm, err)
@@ -51,7 +51,8 @@ func (j *Join) obtainAdmission(ctx context.Context, p *plan) error {
 	return fmt.Errorf("%w%s", err, agent.IssuerNote(ctx, &p.tpm))
 }
 
-// awaitAdmission logs in with these TPM settings, and waits for an approval if one is needed.
+// awaitAdmission logs in with the given TPM settings. If the host needs an operator's approval, it
+// shows the approval code once, and keeps retrying if j.Wait is set.
 func (j *Join) awaitAdmission(ctx context.Context, document *joindoc.Document, tpm config.TPM) error {
 	a, err := j.newLoginAgent(document, tpm)
 	if err != nil {
@@ -76,8 +77,9 @@ func (j *Join) awaitAdmission(ctx context.Context, document *joindoc.Document, t
 	})
 }
 
-// retry does something again while that may help. A join that does not wait for an operator
-// still gives the network as long as a renewal does.
+// retry calls attempt with exponential backoff until it succeeds, fails permanently, or ctx is
+// done. If j.Wait is false, retry returns ErrWaiting immediately, but still retries other temporary
+// errors for as long as a renewal would.
 func (j *Join) retry(ctx context.Context, logMessage string, attempt func() error) error {
 	delays := &backoff.ExponentialBackOff{InitialInterval: initialRetryDelay, MaxInterval: maxRetryDelay * 2 / 3, Multiplier: 1.5, RandomizationFactor: 0.5}
 	delays.Reset()
@@ -102,8 +104,8 @@ func (j *Join) retry(ctx context.Context, logMessage string, attempt func() erro
 	}
 }
 
-// newLoginAgent is an agent that only logs in. The CAs are in a file for as long as it takes to
-// read them.
+// newLoginAgent returns an agent that is used only to log in. It passes the server's CAs through a
+// temporary file, which it removes as soon as the agent has read it.
 func (j *Join) newLoginAgent(document *joindoc.Document, tpm config.TPM) (*agent.Agent, error) {
 	file, err := os.CreateTemp("", "omen-agent-join-")
 	if err != nil {
@@ -122,8 +124,8 @@ func (j *Join) newLoginAgent(document *joindoc.Document, tpm config.TPM) (*agent
 	return a, errors.Join(errs...)
 }
 
-// wantedName is what this machine calls itself, for the operator; "" where no host can
-// be called so.
+// wantedName returns the first label of the machine's host name, as a suggestion for the approving
+// operator. It returns "" if that label is not a valid name for a host.
 func wantedName() string {
 	name, err := os.Hostname()
 	name, _, _ = strings.Cut(strings.ToLower(name), ".")
@@ -133,7 +135,7 @@ func wantedName() string {
 	return name
 }
 
-// isRetryable reports that the same may succeed later.
+// isRetryable reports whether the operation that failed with err may succeed later.
 func isRetryable(err error) bool {
 	var serverErr *bao.Error
 	if errors.As(err, &serverErr) {
@@ -142,7 +144,8 @@ func isRetryable(err error) bool {
 	return errors.Is(err, host.ErrBusy) || errors.Is(err, install.ErrBusy)
 }
 
-// serverError returns the error of the server within err, or an empty one.
+// serverError returns the *bao.Error that err wraps. It returns a zero bao.Error instead of nil, so
+// that callers can access the fields directly.
 func serverError(err error) *bao.Error {
 	if serverErr, ok := errors.AsType[*bao.Error](err); ok {
 		return serverErr

@@ -13,8 +13,8 @@ import (
 	"funlab.casa/omen/internal/host/bao"
 )
 
-// TestRetryBacksOffUntilPermanentError: it asks again after seconds, later each minute, and as late as a server
-// wants, but for an hour at most. A final error ends it.
+// TestRetryBacksOffUntilPermanentError checks that the delay grows from seconds to at most a
+// minute, that Retry-After is honored up to one hour, and that a permanent error stops the retries.
 func TestRetryBacksOffUntilPermanentError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		permanentErr := &bao.Error{Kind: bao.KindRefused, Rule: attest.RuleHostDisabled, Status: 403}
@@ -44,11 +44,12 @@ func TestRetryBacksOffUntilPermanentError(t *testing.T) {
 	})
 }
 
-// A join that does not wait for an operator gives a bad link half a minute, as a renewal does.
+// TestRetryWithoutWaitGivesUpAfterRetryWindow checks that a join which does not wait for approval
+// still retries network errors for 30 seconds, as a renewal does.
 func TestRetryWithoutWaitGivesUpAfterRetryWindow(t *testing.T) {
 	unreachableErr := &bao.Error{Kind: bao.KindUnreachable}
 	for name, tc := range map[string]struct {
-		reachableAfter time.Duration // when OpenBao can be reached
+		reachableAfter time.Duration // time until OpenBao becomes reachable
 		wantJoined     bool
 	}{"soon": {15 * time.Second, true}, "later": {time.Minute, false}} {
 		t.Run(name, func(t *testing.T) {

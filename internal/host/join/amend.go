@@ -11,9 +11,12 @@ import (
 	"github.com/BurntSushi/toml"
 )
 
-// applyEdits returns agent.toml with our tables. Keys of ours with another value are replaced, new
-// tables come at the end, and all other text stays. If a table is not written as [table] with
-// key = value, the result is not TOML: it is loaded before it is installed.
+// applyEdits applies edits to the text of agent.toml and returns the result. It replaces keys whose
+// value differs, appends new tables at the end, and preserves all other text, including comments.
+//
+// It understands only tables that are written as a [table] header followed by key = value lines.
+// For other TOML syntax the result is not valid TOML, so callers must parse the result before they
+// install it.
 func applyEdits(text string, edits ...tableEdit) string {
 	lines := strings.Split(strings.TrimSuffix(text, "\n"), "\n")
 	if text == "" {
@@ -43,7 +46,8 @@ func (e tableEdit) apply(lines []string) []string {
 	return slices.Replace(lines, from, to, s...)
 }
 
-// removeTable removes a table, and the empty line before it. Comments at its end are the next table's.
+// removeTable deletes lines[from:to] and the blank line before them. It keeps trailing comments,
+// because they belong to the next table.
 func removeTable(lines []string, from, to int) []string {
 	for ; to > from; to-- {
 		if line := strings.TrimSpace(lines[to-1]); line != "" && line[0] != '#' {
@@ -58,7 +62,8 @@ func removeTable(lines []string, from, to int) []string {
 
 var tableLinePattern = regexp.MustCompile(`^\s*\[{1,2}\s*([A-Za-z0-9_-]+)\s*\]{1,2}\s*(#.*)?$`)
 
-// find returns the range of the table's lines, with its subtables. It is empty if there are none.
+// find returns the line range of the table that e applies to, including its subtables. The range is
+// empty if the table does not exist.
 func (e tableEdit) find(lines []string) (from, to int) {
 	for from, line := range lines {
 		if header := tableLinePattern.FindStringSubmatch(line); header == nil || header[1] != e.name {
@@ -75,7 +80,7 @@ func (e tableEdit) find(lines []string) (from, to int) {
 	return 0, 0
 }
 
-// appendHeader adds the table's header, after an empty line.
+// appendHeader appends the table's header to lines, separated by a blank line.
 func (e tableEdit) appendHeader(lines []string) []string {
 	if len(lines) > 0 && strings.TrimSpace(lines[len(lines)-1]) != "" {
 		lines = append(lines, "")
@@ -86,12 +91,13 @@ func (e tableEdit) appendHeader(lines []string) []string {
 	return append(lines, "["+e.name+"]")
 }
 
-// A section is the lines of one table, beginning with its header.
+// A section holds the lines of one table, starting with its header.
 type section []string
 
-// apply sets a key. A certificate keeps the name that it has.
+// apply sets or removes one key in the section. It never changes an existing "name" key, so a
+// certificate keeps the name that the operator chose.
 func (s section) apply(k keyEdit) section {
-	encoded, _ := toml.Marshal(map[string]any{k.name: k.value}) // texts and lists of them always have a form
+	encoded, _ := toml.Marshal(map[string]any{k.name: k.value}) // strings, lists and booleans always encode
 	line := strings.TrimSuffix(string(encoded), "\n")
 	switch from, to, current := s.find(k.name); {
 	case k.value == "":
@@ -104,7 +110,8 @@ func (s section) apply(k keyEdit) section {
 	return s
 }
 
-// insertionIndex returns the place for a new key: before the first subtable, or before empty last lines.
+// insertionIndex returns the index at which to insert a new key: before the first subtable, or else
+// after the last non-blank line.
 func (s section) insertionIndex() (end int) {
 	for i, line := range s {
 		if line = strings.TrimSpace(line); i > 0 && strings.HasPrefix(line, "[") {
@@ -116,11 +123,11 @@ func (s section) insertionIndex() (end int) {
 	return end
 }
 
-// find returns the range of a key's lines, and its value. That is nil if the key is missing.
+// find returns the line range and the value of key. The value is nil if the key is missing.
 func (s section) find(key string) (from, to int, value any) {
 	for from, line := range s {
 		name, _, _ := strings.Cut(line, "=")
-		for to = from + 1; strings.Trim(name, " \t\"") == key && to <= len(s); to++ { // an array can have many lines
+		for to = from + 1; strings.Trim(name, " \t\"") == key && to <= len(s); to++ { // an array can span several lines
 			if value = decodeValue(strings.Join(s[from:to], "\n"), key); value != nil {
 				return from, to, value
 			}
@@ -129,9 +136,9 @@ func (s section) find(key string) (from, to int, value any) {
 	return 0, 0, nil
 }
 
-// decodeValue returns the value of a key in a piece of TOML, or nil.
+// decodeValue returns the value of key in a TOML fragment, or nil if the key is missing.
 func decodeValue(text, key string) any {
 	var values map[string]any
-	_, _ = toml.Decode(text, &values) // an invalid text has no values
+	_, _ = toml.Decode(text, &values) // invalid TOML yields no values
 	return values[key]
 }

@@ -69,7 +69,8 @@ profile = "nginx"
 	}
 }
 
-// TestHasFleetSettings: how a machine is, and how its programs start, is nothing that a fleet says.
+// TestHasFleetSettings checks that hardware settings and service commands do not count as fleet
+// settings.
 func TestHasFleetSettings(t *testing.T) {
 	const service = "[[certificate]]\nprofile = \"keylime-verifier\"\n[certificate.service]\nstart = [\"/opt/verifier\"]\n"
 	for text, want := range map[string]bool{
@@ -91,7 +92,8 @@ func TestHasFleetSettings(t *testing.T) {
 	}
 }
 
-// TestOriginalLineMapsEditedLinesBack: a fault is shown where people wrote it.
+// TestOriginalLineMapsEditedLinesBack matters because an error must point to the line in the
+// operator's file, not to the line in the edited draft.
 func TestOriginalLineMapsEditedLinesBack(t *testing.T) {
 	before := "[tpm]\n[[certificate]]\nprofile = \"nginx\"\n[certificate.service]\nunit = \"x\"\n[[certificate]]\nprofile = \"tenant\"\n[certificate.service]\nunit = \"x\"\n"
 	after := applyEdits(before, testEdits(t, "nginx")...)
@@ -113,7 +115,8 @@ func TestOriginalLineMapsEditedLinesBack(t *testing.T) {
 	}
 }
 
-// TestDocumentValuesCannotInjectTOML: what a server puts into the document is a value, wherever it stands.
+// TestDocumentValuesCannotInjectTOML checks that strings from the join document remain plain
+// values, even if they contain TOML syntax.
 func TestDocumentValuesCannotInjectTOML(t *testing.T) {
 	edits := testEdits(t, "nginx", "tenant")
 	edits[0].keys[5].value = "x\"\n[[certificate]]\nname = \"evil\"\n#"
@@ -134,8 +137,9 @@ func TestDocumentValuesCannotInjectTOML(t *testing.T) {
 	}
 }
 
-// TestDocumentCannotSetHostLocalKeys: whoever writes the join document says where OpenBao is
-// and who signs. No path, owner, command, unit or switch of this host follows from it.
+// TestDocumentCannotSetHostLocalKeys checks that a malicious join document can control only how the
+// host reaches OpenBao and which mounts sign. It must not be able to set a local path, owner,
+// command, unit or option.
 func TestDocumentCannotSetHostLocalKeys(t *testing.T) {
 	const injection = "/etc/shadow\"\n[certificate.service]\nreload = [\"/bin/sh\"]\n[openbao]\nca_file = \"/tmp/x"
 	hostile := &joindoc.Document{
@@ -170,7 +174,7 @@ func TestDocumentCannotSetHostLocalKeys(t *testing.T) {
 
 type keyValue struct{ key, value string }
 
-// flatten are all values of a decoded file, with the keys that lead to them.
+// flatten returns all leaf values of a decoded TOML document with their dotted keys.
 func flatten(key string, value any) (entries []keyValue) {
 	switch value := value.(type) {
 	case map[string]any:

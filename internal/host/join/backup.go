@@ -11,15 +11,16 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// hasWorkFiles reports whether the join directory has files of a join that has not finished.
+// hasWorkFiles reports whether the join directory contains files from a join that has not finished.
 func (d *configDir) hasWorkFiles() (bool, error) {
 	files, err := d.listJoinDir()
 	return slices.ContainsFunc(workFiles(), func(name string) bool { return files[name] }), err
 }
 
-// preserveBackup moves a backup that an earlier join left out of the join directory, unless it is
-// identical to agent.toml. After a kill or a failed rollback, it is the only copy of the operator's
-// file. It is not restored, because the operator may have edited agent.toml since.
+// preserveBackup moves a backup left by an earlier join out of the join directory, unless it is
+// identical to agent.toml. After a kill or a failed rollback, the backup is the only copy of the
+// operator's file. It is not restored automatically, because the operator may have edited
+// agent.toml since.
 func (d *configDir) preserveBackup() error {
 	files, err := d.listJoinDir()
 	if err != nil || !files[backupName] {
@@ -60,9 +61,9 @@ func (d *configDir) unusedBackupName() (string, error) {
 	}
 }
 
-// withBackupPath adds the path of the backup of agent.toml to the error of a rollback, if there is a backup.
+// withBackupPath adds the path of the agent.toml backup to a rollback error, if a backup exists.
 func (d *configDir) withBackupPath(err error) error {
-	if files, _ := d.listJoinDir(); !files[backupName] { // err is the more useful error
+	if files, _ := d.listJoinDir(); !files[backupName] { // ignore a listing error; err matters more
 		return err
 	}
 	return fmt.Errorf("%w; the previous agent.toml is saved as %s/%s", err, d.joinDirPath(), backupName)

@@ -1,12 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package join brings a host into a fleet by one line that a person, or a program of
-// theirs, types: where the join document is, its SHA-256, and what runs on the host. Read
-// Join.Run first.
+// Package join implements "omen-agent join", which adds a host to a fleet with a single command.
+// The command contains the address of the join document, its SHA-256, and the programs that run on
+// the host.
 //
-// What a server can say in the document is where it is, who vouches for it and who signs.
-// Which files are written, whom they belong to, what is started and what a word stands for
-// are this program's own. Until an operator has approved the host nothing of it changes,
-// and what ends in the middle is taken back. It never touches an agent.toml that people
-// wrote for another server, and never believes one that no CA of the document vouches for.
+// Start with [Join.Run] in join.go. It fetches the document, plans the new agent.toml (plan.go),
+// and waits until OpenBao admits the host (admission.go). It then replaces agent.toml
+// (configdir.go), installs the certificates and starts omen-agent.service (apply.go). If a step
+// fails, it rolls back (rollback.go).
+//
+// The join document controls only how to reach and log in to OpenBao, which CAs to trust, and which
+// PKI mounts sign. It cannot choose which files are written, who owns them, which commands run, or
+// what a profile means.
+//
+// The host is not changed until an operator has approved it. A join never modifies an agent.toml
+// that an operator wrote for another server. It never logs in to a server whose certificate does
+// not chain to a CA in the document.
 package join

@@ -18,10 +18,12 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// ekCertificateName is the file next to agent.toml with the EK certificate from the TPM's vendor.
+// ekCertificateName is the file next to agent.toml that holds the EK certificate from the TPM's
+// vendor.
 const ekCertificateName = "ek-certificate.der"
 
-// ekEdits returns what agent.toml needs if the host was admitted without an EK certificate.
+// ekEdits returns the edits that agent.toml needs if the host was admitted without an EK
+// certificate.
 func (j *Join) ekEdits() []tableEdit {
 	if !j.noEKCert {
 		return nil
@@ -34,8 +36,8 @@ func noEKCertificateEdit(more ...keyEdit) tableEdit {
 }
 
 // SetEKCertificate sets ek_certificate in agent.toml for a TPM that stores no EK certificate. It
-// saves the DER certificate next to agent.toml, or sets "none" if der is nil. It refuses a
-// certificate of another TPM, and never replaces an existing setting.
+// saves the DER certificate next to agent.toml, or sets "none" if der is nil. It rejects a
+// certificate for a different TPM, and never replaces an existing setting.
 func (j *Join) SetEKCertificate(ctx context.Context, der []byte) error {
 	h, err := j.inspectHost(ctx, true)
 	if err != nil {
@@ -49,7 +51,8 @@ func (j *Join) SetEKCertificate(ctx context.Context, der []byte) error {
 	if !identity.CertificateMissing {
 		return fmt.Errorf("the TPM has an EK certificate, or %s already sets ek_certificate", j.Config)
 	}
-	// Name the key: a host with a new board would otherwise keep using the old board's key type.
+	// Set the EK type explicitly. Otherwise a host whose TPM was replaced would keep using the old
+	// TPM's key type.
 	edit := noEKCertificateEdit(keyEdit{"ek", identity.EK})
 	if der != nil {
 		if edit, err = h.saveEKCertificate(ctx, der); err != nil {
@@ -69,8 +72,8 @@ func (j *Join) SetEKCertificate(ctx context.Context, der []byte) error {
 	return h.renewer.restore(ctx)
 }
 
-// saveEKCertificate writes the certificate's file, and returns the setting that names it. It
-// removes the file again unless the TPM has the certified key.
+// saveEKCertificate writes the certificate to a file, and returns the edit that points agent.toml
+// to it. It removes the file again unless the TPM has the certified key.
 func (h *hostState) saveEKCertificate(ctx context.Context, der []byte) (tableEdit, error) {
 	if err := h.dir.replaceFile(ekCertificateName, der, 0o644); err != nil {
 		return tableEdit{}, err

@@ -18,19 +18,21 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// A hostState is this host as the join finds it.
+// hostState is the state of the host at the start of a join, together with the handles that the
+// join needs to change it.
 type hostState struct {
 	dir      *configDir
 	renewer  *renewer
 	config   *currentConfig
 	stage    stage
-	document []byte // by which it joined, or began to
+	document []byte // join document of the completed or interrupted join
 
-	unfinished bool // an earlier join was killed, or could not be rolled back
+	unfinished bool // whether an earlier join was killed or its rollback failed
 }
 
-// inspectHost reads the host, and changes nothing but for making the folder of agent.toml. With lock it
-// waits for other joins first, and keeps them out until the result is closed.
+// inspectHost reads the state of the host. Apart from the lock file, its only change is to create
+// the directory of agent.toml if that is missing. If lock is true, it first waits for other joins
+// to finish, and holds the join lock until the caller closes the result.
 func (j *Join) inspectHost(ctx context.Context, lock bool) (*hostState, error) {
 	dir, err := openConfigDir(j.Config, j.Log)
 	if err != nil {
@@ -64,8 +66,9 @@ func (h *hostState) close() {
 	h.dir.close()
 }
 
-// finishFirstJoin completes the first join of an approved host, and starts automatic renewal. If that fails,
-// it rolls the join back.
+// finishFirstJoin completes the first join of an approved host, and starts automatic renewal. If
+// the certificates cannot be installed or omen-agent.service cannot be started, it rolls the join
+// back.
 func (j *Join) finishFirstJoin(ctx context.Context, h *hostState) (*Joined, error) {
 	previousSets, err := new(install.Installer).Sets()
 	if err != nil {
@@ -76,7 +79,8 @@ func (j *Join) finishFirstJoin(ctx context.Context, h *hostState) (*Joined, erro
 		rollbackErr := j.rollBackFirstJoin(ctx, h)
 		return nil, h.rollbackError(err, rollbackErr, previousSets)
 	}
-	// The host works now, and finish removes what a rollback needs.
+	// The host works at this point, so later failures are not rolled back. In any case, finish
+	// removes the files that a rollback needs.
 	if err := j.enableKeylime(ctx); err != nil {
 		return nil, unfinishedError(err)
 	}
@@ -106,8 +110,9 @@ func (j *Join) activate(ctx context.Context, h *hostState) (*Joined, error) {
 	return result, h.renewer.startAndEnable(ctx)
 }
 
-// updateJoinedHost applies a plan to a host that has already joined, and installs all its certificates. If
-// that fails, it restores the previous files. The service keeps the old agent.toml until the end.
+// updateJoinedHost applies a plan to a host that has already joined, and installs all its
+// certificates. If that fails, it restores the previous files. The running omen-agent.service keeps
+// using the old configuration until it is restarted after the installation.
 func (j *Join) updateJoinedHost(ctx context.Context, h *hostState, p *plan) (*Joined, error) {
 	previous, err := h.prepareUpdate(p)
 	if err != nil {
@@ -146,15 +151,16 @@ func (j *Join) enableKeylime(ctx context.Context) error {
 	return a.EnableKeylime(ctx)
 }
 
-// resendReport replaces the report of a renewal that was rolled back. If this fails, the service
-// corrects the report at its next check-in.
+// resendReport sends a new report to OpenBao, to replace the report of a renewal that was rolled
+// back. Errors are ignored, because omen-agent.service corrects the report at its next check-in.
 func (j *Join) resendReport(ctx context.Context) {
 	if a, err := j.loadAgent(); err == nil {
 		_, _ = a.Report(ctx)
 	}
 }
 
-// applyUpdate puts a plan in force. The document is last, so that the same line continues after a kill.
+// applyUpdate writes the plan's files on a host that has already joined. It saves the join document
+// last, so that running the same command again after a kill resumes the update.
 func (h *hostState) applyUpdate(p *plan) error {
 	if err := h.retireRoots(p); err != nil {
 		return err
@@ -173,8 +179,9 @@ func (h *hostState) saveDocument(document []byte) error {
 	return h.dir.writeFiles(map[string]string{documentName: string(document)}, 0)
 }
 
-// renewAll has everything installed that the agent.toml in its place names. All of it, though
-// some may be there: else the service would renew it again for a new agent.toml.
+// renewAll issues and installs every certificate in the current agent.toml. It includes
+// certificates that are already installed, because omen-agent.service would otherwise renew them
+// again when it sees the changed configuration.
 func (j *Join) renewAll(ctx context.Context) (*agent.Agent, error) {
 	a, err := j.loadAgent()
 	if err != nil {
@@ -186,7 +193,9 @@ func (j *Join) renewAll(ctx context.Context) (*agent.Agent, error) {
 	defer j.Watch(a)()
 	err = j.retry(ctx, "no certificates yet; trying again", func() error {
 		outcome, err := a.Renew(ctx, nil)
-		if outcome != nil && j.coversAllPrograms(a.Config(), outcome.Renewed) && !isSystemTrustError(err) { // the fleet may have taken another program away
+		// Tolerate failures of certificates that this command does not list, because the operator
+		// may have removed their programs from the fleet.
+		if outcome != nil && j.coversAllPrograms(a.Config(), outcome.Renewed) && !isSystemTrustError(err) {
 			return nil
 		}
 		return err
@@ -203,7 +212,8 @@ func isSystemTrustError(err error) bool {
 	return ok && stepErr.Certificate == program.Trust
 }
 
-// coversAllPrograms reports whether the certificates of all programs of the line are among these.
+// coversAllPrograms reports whether renewedNames includes the certificates of all programs in the
+// join command.
 func (j *Join) coversAllPrograms(c *config.Config, renewedNames []string) bool {
 	var renewed currentConfig
 	for _, cert := range c.Certificates {
@@ -214,7 +224,7 @@ func (j *Join) coversAllPrograms(c *config.Config, renewedNames []string) bool {
 	return renewed.hasPrograms(j.Line.Words...)
 }
 
-// loadAgent is that of the agent.toml in its place.
+// loadAgent returns an agent for the agent.toml that is currently on disk.
 func (j *Join) loadAgent() (*agent.Agent, error) {
 	c, err := config.Load(j.Config)
 	if err != nil {
@@ -227,7 +237,8 @@ func (j *Join) loadAgent() (*agent.Agent, error) {
 	return a, err
 }
 
-// resultIfComplete describes this host if all its certificates are installed and proven, else it returns nil.
+// resultIfComplete returns the result for a host whose certificates are all installed and verified.
+// It returns nil if the join still has work to do.
 func (j *Join) resultIfComplete(h *hostState) (*Joined, error) {
 	if h.unfinished {
 		return nil, nil //nolint:nilnil // the earlier join has to be completed
@@ -244,7 +255,7 @@ func (j *Join) resultIfComplete(h *hostState) (*Joined, error) {
 	return result, nil
 }
 
-// buildResult says how a host stands whose agent.toml this agent has.
+// buildResult builds the result of a join from the agent's status.
 func buildResult(a *agent.Agent, r *renewer) (*Joined, error) {
 	status, err := a.Status()
 	if err != nil {
@@ -259,7 +270,8 @@ func buildResult(a *agent.Agent, r *renewer) (*Joined, error) {
 	return result, nil
 }
 
-// rollbackMarkers are the marks that say what this host has of an earlier agent, for takeBack.
+// rollbackMarkers returns the marker files that record which agent state is absent from this host.
+// A rollback uses them to remove only the state that the join created.
 func rollbackMarkers() (map[string]string, error) {
 	markers := map[string]string{}
 	for name, path := range map[string]string{markerNoStateDir: install.DefaultStateDir, markerNoState: filepath.Join(install.DefaultStateDir, "state")} {

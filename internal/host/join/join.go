@@ -16,39 +16,47 @@ import (
 	"funlab.casa/omen/internal/shared/joindoc"
 )
 
-// Join is one host's way into a fleet.
+// Join holds the parameters and the state of one attempt to join a fleet. Set the exported fields,
+// then call [Join.Start] or [Join.Run].
 type Join struct {
 	Line    Line
-	Config  string                                    // path of agent.toml
-	Version string                                    // of this program, for the report
-	Device  string                                    // of the TPM; "" is that of agent.toml, or the default
-	Wait    bool                                      // for an operator's approval, and longer than half a minute for a server that is away
-	Waiting func(code attest.Code, goesOn bool) error // hears once that an operator has to approve this host
-	Watch   func(*agent.Agent) (end func())           // shows the steps of the first renewal
-	Log     *slog.Logger
+	Config  string // path of agent.toml
+	Version string // omen-agent's version, for the report to OpenBao
+	Device  string // TPM device; "" means the device in agent.toml, or the default
+	// Wait makes the join wait for an operator's approval, and retry an unavailable server for
+	// longer than 30 seconds.
+	Wait bool
+	// OnPendingApproval is called once with the approval code if an operator has to approve this
+	// host. willWait is the value of Wait.
+	Waiting func(code attest.Code, goesOn bool) error
+	// WatchProgress is called before the first renewal, so that the caller can display its steps.
+	// The join calls stop when the renewal is over.
+	Watch func(*agent.Agent) (end func())
+	Log   *slog.Logger
 
-	// TrustRoots are the fingerprints of retired roots that the operator allows again.
+	// TrustRoots lists the fingerprints of retired roots that the operator allows this host to
+	// trust again.
 	TrustRoots []string
 
-	document []byte   // once it was fetched
-	banks    []string // of the TPM, once it was asked
-	noEKCert bool     // the TPM has no EK certificate, and the host logs in with the bare key
+	document []byte   // cached join document; nil until fetched
+	banks    []string // cached PCR banks of the TPM; nil until queried
+	noEKCert bool     // whether the host logs in without an EK certificate
 }
 
-// Joined is how a host stands that has joined.
+// Result describes a host after a successful join.
 type Joined struct {
-	Already      bool                  `json:"already"` // it had joined before, and nothing was done
+	Already      bool                  `json:"already"` // whether the host had joined before and was left unchanged
 	Host         string                `json:"host"`    // the server's name for this host
 	Certificates []install.Certificate `json:"certificates"`
 	Doubts       []install.Doubt       `json:"not_proven,omitempty"` // installed, but not verified as served
 	Secrets      []secrets.Status      `json:"secrets,omitempty"`
 	SystemRoots  []systemtrust.Root    `json:"system_roots,omitempty"`
-	Renewer      string                `json:"renewer,omitempty"` // the unit that renews from here on; "": something else has to
+	Renewer      string                `json:"renewer,omitempty"` // unit that renews from now on; "" without systemd
 
-	incomplete bool // a certificate is missing, or its installation is not proven
+	incomplete bool // whether a certificate is missing or an installation is unfinished
 }
 
-// Errors that a caller tells apart.
+// Sentinel errors that callers can detect with errors.Is.
 var (
 	ErrWaiting     = errors.New("waiting for an operator's approval")
 	ErrInterrupted = errors.New("interrupted")
@@ -57,10 +65,12 @@ var (
 	errRolledBack = errors.New("undid an interrupted join with another line")
 )
 
-// Run joins. On a host that has joined by this document, for these programs, it does
-// nothing. Until OpenBao has let this host in, nothing of it changes; from then on, what
-// does not come to its end is taken back. What a kill or a power cut leaves, the next Run
-// brings to its end.
+// Run joins the fleet. It does nothing if the host has already joined with the same document and
+// programs.
+//
+// Run does not change the host until OpenBao has admitted it. After that, a failure to install the
+// certificates is rolled back. If the process is killed or the power fails, the next Run finishes
+// the join.
 func (j *Join) Run(ctx context.Context) (*Joined, error) {
 	result, err := j.runOnce(ctx)
 	for errors.Is(err, errRolledBack) {
@@ -86,8 +96,9 @@ func (j *Join) runOnce(ctx context.Context) (*Joined, error) {
 	return j.applyJoin(ctx)
 }
 
-// requestAdmission has OpenBao let this host in, however long that takes, and changes nothing. Where
-// all is there already it says how that is.
+// requestAdmission logs in until OpenBao admits this host, without changing the host. It runs
+// without the join lock, since approval can take arbitrarily long. It returns a non-nil result only
+// if the host has already joined and nothing is left to do.
 func (j *Join) requestAdmission(ctx context.Context) (*Joined, error) {
 	h, err := j.inspectHost(ctx, false)
 	if err != nil {
@@ -97,7 +108,8 @@ func (j *Join) requestAdmission(ctx context.Context) (*Joined, error) {
 	switch {
 	case h.stage == stageJoined && j.isUpToDate(h):
 		return j.resultIfComplete(h)
-	case h.stage == stageJoining: // killed, or at work: act will know
+	// Another join is running or was killed. applyJoin handles both cases once it holds the lock.
+	case h.stage == stageJoining:
 		return nil, nil //nolint:nilnil // it has not joined yet
 	}
 	if err := j.checkPrograms(ctx, h); err != nil {
@@ -110,8 +122,8 @@ func (j *Join) requestAdmission(ctx context.Context) (*Joined, error) {
 	return nil, j.obtainAdmission(ctx, plan)
 }
 
-// applyJoin changes this host, which was let in. Two lines do so one after the other, and the
-// second looks at what the first has left.
+// applyJoin changes the host after OpenBao has admitted it. The join lock serializes concurrent
+// joins, so applyJoin inspects the host again to see any changes that another join has made.
 func (j *Join) applyJoin(ctx context.Context) (*Joined, error) {
 	h, err := j.inspectHost(ctx, true)
 	if err != nil {
@@ -145,12 +157,13 @@ func (j *Join) applyJoin(ctx context.Context) (*Joined, error) {
 	return j.finishFirstJoin(ctx, h)
 }
 
-// isUpToDate reports that agent.toml has this host in the fleet with all words of the line.
+// isUpToDate reports whether the host already has the document, trusted roots, programs and extra
+// arguments that the join command specifies.
 func (j *Join) isUpToDate(h *hostState) bool {
 	return j.matchesDigest(h.document) && !j.hasUnpinnedTrustRoot(h) && h.config.hasPrograms(j.Line.Words...) && applyEdits(h.config.text, extraEdits(j.Line.Extras)...) == applyEdits(h.config.text)
 }
 
 func (j *Join) matchesDigest(document []byte) bool { return joindoc.Digest(document) == j.Line.Digest }
 
-// unchangedError says what an error means for this host.
+// unchangedError adds a note to err that the host was not changed.
 func unchangedError(err error) error { return fmt.Errorf("%w; nothing was changed on this host", err) }

@@ -20,14 +20,14 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// A join that may not wait for its approval leaves its line in a file. A unit goes on with it, also
-// after a reboot, and removes the file. The line has no secret.
+// A join that must not block until it is approved saves its command in a file. A systemd unit then
+// continues the join, even across reboots, and removes the file. The command contains no secrets.
 const (
 	pendingJoinUnit = "omen-agent-join.service"
-	pendingJoinName = "waiting.json" // beside agent.toml
+	pendingJoinName = "waiting.json" // stored next to agent.toml
 )
 
-// pendingJoin is the content of that file.
+// pendingJoin is the JSON format of a saved join command.
 type pendingJoin struct {
 	URL    string   `json:"url"`
 	Digest string   `json:"digest"`
@@ -41,12 +41,12 @@ func (j *Join) pendingJoinPath() string {
 
 func (j *Join) encodePendingJoin() []byte {
 	args := slices.Concat(j.Line.Words, program.WordsOf(j.Line.Extras))
-	data, _ := json.Marshal(pendingJoin{j.Line.Address + "/v1/" + j.Line.Mount, j.Line.Digest, args, j.Device}) // strings always have a form
+	data, _ := json.Marshal(pendingJoin{j.Line.Address + "/v1/" + j.Line.Mount, j.Line.Digest, args, j.Device}) // strings always encode
 	return append(data, '\n')
 }
 
-// Start is Run for a line that was typed. If it may not wait for the approval itself, systemd goes
-// on with it.
+// Start is like [Join.Run], for a command that was run from the command line. If the host needs
+// approval and Wait is false, Start tries to hand the join over to omen-agent-join.service.
 func (j *Join) Start(ctx context.Context) (*Joined, error) {
 	result, err := j.Run(ctx)
 	if !errors.Is(err, ErrWaiting) || j.Wait || j.Config != config.DefaultPath {
@@ -61,10 +61,12 @@ func (j *Join) Start(ctx context.Context) (*Joined, error) {
 	return nil, err
 }
 
-// ErrContinues means that a unit waits for the approval, and then joins.
+// ErrContinuesInBackground means that a systemd unit waits for the approval and then completes the
+// join.
 var ErrContinues = errors.New(pendingJoinUnit + " joins after it")
 
-// handOverToUnit hands the line to the unit. It reports false if the host has no such unit, or no systemd.
+// handOverToUnit saves the join command and starts pendingJoinUnit. It returns false if the host
+// lacks that unit or does not run systemd.
 func (j *Join) handOverToUnit(ctx context.Context) (bool, error) {
 	if err := j.cancelOtherPendingJoin(ctx); err != nil {
 		return false, err
@@ -73,7 +75,7 @@ func (j *Join) handOverToUnit(ctx context.Context) (bool, error) {
 	if err != nil || len(states) == 0 || states[0].Load != "loaded" {
 		return false, err
 	}
-	if states[0].Active == "active" { // with this line
+	if states[0].Active == "active" { // the unit is already running this command
 		return true, nil
 	}
 	err = os.MkdirAll(filepath.Dir(j.Config), 0o755)
@@ -89,8 +91,9 @@ func (j *Join) handOverToUnit(ctx context.Context) (bool, error) {
 	return err == nil, err
 }
 
-// cancelOtherPendingJoin ends the wait of another line, once this one has turned out to be good. The unit
-// undoes what it has begun.
+// cancelOtherPendingJoin stops pendingJoinUnit and removes the saved command if that command
+// differs from j's. Call it only after j's command has proved valid. When the unit is stopped, it
+// rolls back any changes that it has begun.
 func (j *Join) cancelOtherPendingJoin(ctx context.Context) error {
 	if pending, err := safefs.ReadFile(j.pendingJoinPath(), maxFileSize); err != nil || bytes.Equal(pending, j.encodePendingJoin()) {
 		return safefs.IgnoreAbsent(err)
@@ -109,8 +112,9 @@ func (j *Join) cancelOtherPendingJoin(ctx context.Context) error {
 	return safefs.IgnoreAbsent(os.Remove(j.pendingJoinPath()))
 }
 
-// Continue joins by the line that was left, however long the approval takes. The line stays if the
-// join is interrupted or the TPM is not ready. Any other failure would restart services again and again.
+// Continue runs the saved join command, and waits for approval without a time limit. It keeps the
+// saved command if the join is interrupted or the TPM is not ready. After any other outcome it
+// removes the command, because retrying a failing join would restart services again and again.
 func (j *Join) Continue(ctx context.Context) (*Joined, error) {
 	var pending pendingJoin
 	data, err := safefs.ReadFile(j.pendingJoinPath(), maxFileSize)

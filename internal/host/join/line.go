@@ -15,12 +15,12 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// A Line is what is typed on a host that is to join.
+// Command holds the parsed arguments of "omen-agent join".
 type Line struct {
-	Address string   // of OpenBao: https://host:port
-	Mount   string   // of the auth method below /v1/, with its namespace: team/auth/tpm
-	Digest  string   // of the join document, as joindoc.Digest gives it
-	Words   []string // programs
+	Address string   // OpenBao's address, as https://host:port
+	Mount   string   // auth mount with its namespace, such as team/auth/tpm
+	Digest  string   // SHA-256 of the join document; see joindoc.Digest
+	Words   []string // names of the programs that need certificates
 	Extras  []program.Extra
 }
 
@@ -31,7 +31,8 @@ const (
 
 var digestPattern = regexp.MustCompile(`^[0-9a-f]{64}$`)
 
-// ParseLine reads the arguments of a line. The words come out each once, in one order.
+// ParseCommand parses the arguments of a join command. The programs in the result are sorted and
+// deduplicated.
 func ParseLine(rawURL, digest string, args []string) (Line, error) {
 	command := Line{Digest: strings.ToLower(digest)}
 	if !digestPattern.MatchString(command.Digest) {
@@ -39,13 +40,14 @@ func ParseLine(rawURL, digest string, args []string) (Line, error) {
 	}
 	var err error
 	if command.Address, command.Mount, err = splitURL(rawURL); err != nil {
-		return command, errhint.Errorf(commandHint, "%q is not an address of OpenBao: %w", rawURL[strings.LastIndex(rawURL, "@")+1:], err) // without a password
+		// Omit everything up to the last "@", so that the error does not reveal a password.
+		return command, errhint.Errorf(commandHint, "%q is not an address of OpenBao: %w", rawURL[strings.LastIndex(rawURL, "@")+1:], err)
 	}
 	command.Words, command.Extras, err = program.Split(args)
 	return command, err
 }
 
-// splitURL takes the mount off an address.
+// splitURL splits the URL of a join command into the server address and the auth mount.
 func splitURL(rawURL string) (address, mount string, err error) {
 	u, err := url.Parse(rawURL)
 	if err != nil || u.Scheme != "https" || u.Host == "" {

@@ -8,10 +8,10 @@ import (
 	"testing"
 )
 
-// TestParseCommand: what omen join-line prints, and what people make of it.
+// TestParseCommand covers the URLs that "omen join-line" prints, and invalid variations of them.
 func TestParseCommand(t *testing.T) {
 	const digest = "1b1d66dd576fb066f05f1b1d66dd576fb066f05f1b1d66dd576fb066f05f1b1d"
-	for rawURL, want := range map[string][2]string{ // address and mount; none: refused
+	for rawURL, want := range map[string][2]string{ // address and mount; empty if invalid
 		"https://bao.test:8200":                             {"https://bao.test:8200", "auth/tpm"},
 		"https://bao.test:8200/":                            {"https://bao.test:8200", "auth/tpm"},
 		"https://10.0.0.1:8200/v1/auth/host-tpm":            {"https://10.0.0.1:8200", "auth/host-tpm"},

@@ -16,17 +16,19 @@ import (
 )
 
 const (
-	// lockName is the lock file, next to agent.toml. It has mode 0600, because any user who can open
-	// a file or directory can hold a lock on it. It exists only while a join runs, so that a join
-	// that fails leaves nothing behind.
+	// lockName is the lock file, next to agent.toml. It has mode 0600, because any user who can
+	// open a file or directory can hold a lock on it. It exists only while a join runs, so that a
+	// failed join leaves nothing behind.
 	lockName = ".join.lock"
 
-	// lockTimeout leaves the other join enough time for a renewal that restarts slow services.
+	// lockTimeout is long enough for the other join to finish a renewal that restarts slow
+	// services.
 	lockTimeout      = 5 * time.Minute
 	lockPollInterval = 200 * time.Millisecond
 )
 
-// lock waits until no other join is changing this host, for at most timeout. close releases the lock.
+// lock acquires the join lock, waiting up to timeout for another join to release it. The close
+// method releases the lock.
 func (d *configDir) lock(ctx context.Context, timeout time.Duration) error {
 	path := d.Path() + "/" + lockName
 	deadline := time.After(timeout)
@@ -52,7 +54,7 @@ func (d *configDir) lock(ctx context.Context, timeout time.Duration) error {
 	}
 }
 
-// tryLock takes the lock, and reports false if another process has it.
+// tryLock tries to acquire the join lock without blocking, and reports whether it succeeded.
 func (d *configDir) tryLock() (bool, error) {
 	file, err := d.Append(lockName, 0o600)
 	if err != nil {
@@ -66,8 +68,9 @@ func (d *configDir) tryLock() (bool, error) {
 	return true, nil
 }
 
-// lockFile locks an open lock file. It also reports false if the previous holder has removed the file
-// since it was opened, because a lock on that file excludes no other process.
+// lockFile calls flock(2) on an open lock file, and reports whether it acquired the lock. It also
+// returns false if the previous holder has removed the file since it was opened, because a lock on
+// a removed file excludes no other process.
 func (d *configDir) lockFile(file *os.File) (bool, error) {
 	err := unix.Flock(int(file.Fd()), unix.LOCK_EX|unix.LOCK_NB)
 	if errors.Is(err, unix.EWOULDBLOCK) {

@@ -18,35 +18,39 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// Folder is what join makes beside agent.toml, with the CAs that this names.
+// DirName is the name of the join directory, which a join creates next to agent.toml. It holds the
+// join document and the CA files that agent.toml refers to.
 const Folder = joindoc.Folder
 
-// Names in the folder. While a host joins, the file of the document has another name, and
-// beside it is what the host goes back to.
+// Files in the join directory. During a first join, the document is stored as joiningName, and
+// finish renames it to documentName. The backup and the empty marker files record the original
+// state of the host for a rollback.
 const (
 	documentName         = joindoc.File
 	joiningName          = joindoc.JoiningFile
-	draftName            = "agent.toml"  // until it is in its place
-	backupName           = "before.toml" // the agent.toml that was there
-	markerNoConfig       = "none"        // says that there was none
-	markerNoState        = "first"       // says that an agent had kept nothing on this host
-	markerNoStateDir     = "homeless"    // says that it had no folder for that either
-	markerNoCertificates = "bare"        // says that no certificate was installed
+	draftName            = "agent.toml"  // the new agent.toml, until commit moves it into place
+	backupName           = "before.toml" // the previous agent.toml
+	markerNoConfig       = "none"        // the host had no agent.toml
+	markerNoState        = "first"       // the host had no agent state
+	markerNoStateDir     = "homeless"    // the host did not have the agent's state directory either
+	markerNoCertificates = "bare"        // the host had no installed certificates
 )
 
-// maxFileSize bounds an agent.toml, as config does.
+// maxFileSize is the maximum size of the files that a join reads, in bytes. It matches the limit
+// for agent.toml in package config.
 const maxFileSize = 256 << 10
 
-// A configDir is where agent.toml is: /etc/omen-agent.
+// A configDir is the open directory that contains agent.toml, normally /etc/omen-agent.
 type configDir struct {
 	*safefs.Dir
-	configName string      // of agent.toml
-	parent     *safefs.Dir // where this join made the folder; else nil
+	configName string      // base name of agent.toml
+	parent     *safefs.Dir // parent directory; nil unless this join created Dir
 	log        *slog.Logger
 	heldLock   *os.File // the lock file, while this join holds the lock
 }
 
-// openConfigDir opens the folder of agent.toml, made where it is missing.
+// openConfigDir opens the directory of the agent.toml at path, and creates the directory if it is
+// missing.
 func openConfigDir(path string, log *slog.Logger) (*configDir, error) {
 	dirPath, err := filepath.Abs(filepath.Dir(path))
 	if err != nil {
@@ -68,7 +72,8 @@ func openConfigDir(path string, log *slog.Logger) (*configDir, error) {
 	return d, nil
 }
 
-// checkWritable refuses a read-only folder before OpenBao is asked.
+// checkWritable fails, and closes the directory, if this process cannot write to it. This detects
+// the problem before the join contacts OpenBao.
 func (d *configDir) checkWritable() error {
 	if err := unix.Faccessat(d.FD(), ".", unix.W_OK, 0); err != nil {
 		return errors.Join(withRootHint(&fs.PathError{Op: "write in", Path: d.Path(), Err: err}), d.Close())
@@ -76,7 +81,8 @@ func (d *configDir) checkWritable() error {
 	return nil
 }
 
-// withRootHint adds a hint to a missing permission.
+// withRootHint adds the hint to run as root to a permission error, unless the process is already
+// root.
 func withRootHint(err error) error {
 	if errors.Is(err, fs.ErrPermission) && os.Geteuid() != 0 {
 		return errhint.Errorf("run the command as root", "%w", err)
@@ -84,25 +90,25 @@ func withRootHint(err error) error {
 	return err
 }
 
-// joinDirPath is where the files are that agent.toml names.
+// joinDirPath returns the absolute path of the join directory.
 func (d *configDir) joinDirPath() string { return d.Path() + "/" + Folder }
 
 // close releases the lock, and removes the directory if this join created it and left it empty.
 func (d *configDir) close() {
 	d.unlock()
 	if d.parent != nil {
-		_ = d.parent.RemoveIfEmpty(filepath.Base(d.Path())) // an empty folder is all that would be left
+		_ = d.parent.RemoveIfEmpty(filepath.Base(d.Path())) // a failure leaves only an empty directory
 		_ = d.parent.Close()
 	}
 	_ = d.Close()
 }
 
-// A stage is how far a host has come.
+// A stage is the progress of a host's first join, as recorded by the files in the join directory.
 type stage int
 
 const (
-	stageNotJoined stage = iota // nothing of a join is in force; leftovers of one may be there
-	stageJoining                // agent.toml is in its place, and the rest may not be done
+	stageNotJoined stage = iota // no join has taken effect, but leftover files may exist
+	stageJoining                // agent.toml is committed, but the join may be unfinished
 	stageJoined
 )
 
@@ -130,7 +136,7 @@ func (d *configDir) readStage() (stage, []byte, error) {
 	return currentStage, document.Content, nil
 }
 
-// inJoinDir opens our folder for some work.
+// inJoinDir opens the join directory, calls fn with it, and closes it again.
 func (d *configDir) inJoinDir(fn func(joinDir *safefs.Dir) error) error {
 	joinDir, err := d.Sub(Folder)
 	if err != nil {
@@ -140,7 +146,8 @@ func (d *configDir) inJoinDir(fn func(joinDir *safefs.Dir) error) error {
 	return fn(joinDir)
 }
 
-// listJoinDir returns the set of names in the join directory. It is empty if the directory does not exist.
+// listJoinDir returns the set of names in the join directory. The set is empty if the directory
+// does not exist.
 func (d *configDir) listJoinDir() (map[string]bool, error) {
 	files := map[string]bool{}
 	err := d.inJoinDir(func(joinDir *safefs.Dir) error {
@@ -153,7 +160,7 @@ func (d *configDir) listJoinDir() (map[string]bool, error) {
 	return files, safefs.IgnoreAbsent(err)
 }
 
-// resetJoinDir creates an empty join directory, in place of any that an earlier join left.
+// resetJoinDir creates an empty join directory, replacing any directory that an earlier join left.
 func (d *configDir) resetJoinDir() error {
 	if err := d.removeJoinDir(); err != nil {
 		return err
@@ -166,12 +173,14 @@ func (d *configDir) resetJoinDir() error {
 	return d.Sync()
 }
 
-// removeJoinDir removes the join directory. A backup of agent.toml in it is preserved.
+// removeJoinDir removes the join directory. If the directory contains a backup of agent.toml,
+// preserveBackup saves it first.
 func (d *configDir) removeJoinDir() error {
 	if err := d.preserveBackup(); err != nil {
 		return err
 	}
-	// The documents go first, so that a partly removed directory never looks like a join in progress.
+	// Remove the documents first, so that a partly removed directory never looks like a join in
+	// progress.
 	err := d.inJoinDir(func(joinDir *safefs.Dir) error { return removeFiles(joinDir, joiningName, documentName) })
 	if err != nil {
 		return safefs.IgnoreAbsent(err)
@@ -182,8 +191,11 @@ func (d *configDir) removeJoinDir() error {
 	return d.Sync()
 }
 
-// writeFiles puts files into our folder, each whole and synced. A new agent.toml gets mode. The sorted
-// order writes it first, and a join is not in force while it is there.
+// writeFiles writes each file to the join directory atomically and durably. The draft of agent.toml
+// gets the given mode, and all other files get 0644.
+//
+// The order matters for crash safety. The names are sorted, so the draft is written first, and
+// readStage does not report stageJoining while the draft exists.
 func (d *configDir) writeFiles(files map[string]string, mode uint32) error {
 	return d.inJoinDir(func(joinDir *safefs.Dir) error {
 		for _, name := range slices.Sorted(maps.Keys(files)) {
@@ -202,7 +214,8 @@ func (d *configDir) writeFiles(files map[string]string, mode uint32) error {
 	})
 }
 
-// commit puts the new agent.toml in its place, in one step. The old one stays under another name.
+// commit atomically replaces agent.toml with the draft. It first hard-links the existing
+// agent.toml, if any, into the join directory as a backup.
 func (d *configDir) commit() error {
 	return d.inJoinDir(func(joinDir *safefs.Dir) error {
 		if err := safefs.IgnoreAbsent(d.LinkInto(d.configName, joinDir, backupName)); err != nil {
@@ -221,7 +234,7 @@ func (d *configDir) commit() error {
 	})
 }
 
-// finish makes this a host that has joined.
+// finish marks the first join as complete by renaming the document, then removes the work files.
 func (d *configDir) finish() error {
 	return d.inJoinDir(func(joinDir *safefs.Dir) error {
 		if err := joinDir.Rename(joiningName, documentName); err != nil {
@@ -234,12 +247,12 @@ func (d *configDir) finish() error {
 	})
 }
 
-// workFiles returns the files that exist only while a join is changing the host.
+// workFiles returns the names of the files that exist only while a join is changing the host.
 func workFiles() []string {
 	return []string{draftName, backupName, markerNoConfig, markerNoState, markerNoStateDir, markerNoCertificates}
 }
 
-// removeWorkFiles removes the draft, the backup of agent.toml and the markers for a rollback.
+// removeWorkFiles removes the draft, the backup of agent.toml and the rollback markers.
 func removeWorkFiles(joinDir *safefs.Dir) error { return removeFiles(joinDir, workFiles()...) }
 
 func removeFiles(dir *safefs.Dir, names ...string) error {
@@ -251,8 +264,9 @@ func removeFiles(dir *safefs.Dir, names ...string) error {
 	return nil
 }
 
-// rollBack rolls back the files of a first join: it restores the original agent.toml, or its absence,
-// and removes the join directory. If it is interrupted, it can be called again.
+// rollBack undoes the file changes of a first join. It restores the original agent.toml, or removes
+// agent.toml if the host had none, and then removes the join directory. It is safe to call again
+// after an interruption.
 func (d *configDir) rollBack() error {
 	stage, _, err := d.readStage()
 	if err != nil {

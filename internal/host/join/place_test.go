@@ -18,10 +18,11 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// operationEnv has this program do one part of a join in a folder, to be killed in it.
+// operationEnv makes the test binary run one file operation of a join instead of the tests, so that
+// a test can kill it midway. The value has the format "OPERATION DIR".
 const operationEnv = "OMEN_JOIN_PART"
 
-func init() { runtime.LockOSThread() } // strace counts the calls of one thread
+func init() { runtime.LockOSThread() } // strace counts system calls per thread
 
 func TestMain(m *testing.M) {
 	if operation, dir, _ := strings.Cut(os.Getenv(operationEnv), " "); operation != "" {
@@ -34,7 +35,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// runOperation does what Run does with files.
+// runOperation performs the same file operations in dir as Join.Run does. "commit" and "finish" run
+// a first join up to that step, "takeBack" rolls it back, and "update" runs an update that fails.
 func runOperation(operation, dir string) error {
 	d, err := openConfigDir(dir+"/agent.toml", slog.New(slog.DiscardHandler))
 	if err != nil {
@@ -68,7 +70,8 @@ const (
 	newConfig = oldConfig + "\n[openbao]\n"
 )
 
-// forEachInitialHost are those that a join can find: with an agent.toml, and without.
+// forEachInitialHost runs check for a host with an agent.toml and for a host without one. Each call
+// of newHost creates a fresh directory, and returns it with its initial listing.
 func forEachInitialHost(t *testing.T, check func(t *testing.T, newHost func() (dir, before string))) {
 	for name, text := range map[string][]byte{"agent.toml": []byte(oldConfig), "none": nil} {
 		t.Run(name, func(t *testing.T) {
@@ -85,7 +88,7 @@ func forEachInitialHost(t *testing.T, check func(t *testing.T, newHost func() (d
 	}
 }
 
-// listTree is everything in a folder: names, modes, inodes and texts.
+// listTree returns a recursive listing of dir with names, modes, inode numbers and file contents.
 func listTree(t *testing.T, dir string) string {
 	t.Helper()
 	var out strings.Builder
@@ -127,8 +130,8 @@ func TestRollBackRestoresOriginalFiles(t *testing.T) {
 	})
 }
 
-// runAndKillAt runs a part that is killed at the nth call of this name, and reports whether
-// it came to that.
+// runAndKillAt runs an operation in a child process, and uses strace to kill the child at the nth
+// call of the given system call. It reports whether the child was killed.
 func runAndKillAt(t *testing.T, operation, dir, syscallName string, nth int) bool {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), "strace", "-f", "-qq", "-o", "/dev/null", "-e", "trace="+syscallName,
@@ -142,11 +145,12 @@ func runAndKillAt(t *testing.T, operation, dir, syscallName string, nth int) boo
 	return err != nil
 }
 
-// mutatingSyscalls are those that change a folder, or make it outlast a power cut.
+// mutatingSyscalls lists the system calls that modify a directory or make a change durable.
 var mutatingSyscalls = []string{"mkdirat", "linkat", "renameat2", "unlinkat", "fsync"}
 
-// TestKilledJoinCanBeRolledBack: a join that is killed anywhere leaves the agent.toml of before, or the
-// new one with all that it names, and it can be taken back.
+// TestKilledJoinCanBeRolledBack kills a join at each mutating system call. The host must be left
+// with either the old agent.toml, or the new agent.toml and the CA file that it refers to. Unless
+// the join has finished, a rollback must restore the original files.
 func TestKilledJoinCanBeRolledBack(t *testing.T) {
 	forEachInitialHost(t, func(t *testing.T, newHost func() (dir, before string)) {
 		kills := map[stage]int{}
@@ -176,7 +180,8 @@ func TestKilledJoinCanBeRolledBack(t *testing.T) {
 	})
 }
 
-// TestKilledRollbackCanBeResumed: it goes on where it was killed.
+// TestKilledRollbackCanBeResumed kills a rollback at each mutating system call, and checks that a
+// second rollback restores the original files.
 func TestKilledRollbackCanBeResumed(t *testing.T) {
 	forEachInitialHost(t, func(t *testing.T, newHost func() (dir, before string)) {
 		kills := 0
@@ -204,7 +209,7 @@ func stageOf(t *testing.T, dir string) stage {
 	d, err := openConfigDir(dir+"/agent.toml", slog.New(slog.DiscardHandler))
 	must.OK(t, err)
 	defer d.close()
-	_, err = d.readCurrentConfig(dir + "/agent.toml") // as the next join does first
+	_, err = d.readCurrentConfig(dir + "/agent.toml") // the next join would start with this call
 	must.OK(t, err)
 	got, _, err := d.readStage()
 	must.OK(t, err)

@@ -25,29 +25,33 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-// A plan is what will be written when OpenBao lets this host in.
+// A plan describes the files that the join writes once OpenBao has admitted this host.
 type plan struct {
 	document    *joindoc.Document
 	tpm         config.TPM
-	rawDocument []byte // the document as it is written
-	configText  string // of agent.toml
-	isUpdate    bool   // a host that has joined, and not one that is new
+	rawDocument []byte // exact bytes of the join document
+	configText  string // new content of agent.toml
+	isUpdate    bool   // whether this updates a host that has already joined
 
-	resetsRoots bool // the document's roots replace the pinned roots, although the document is not new
+	// resetsRoots makes the document's roots replace the pinned roots, even though the document has
+	// not changed.
+	resetsRoots bool
 }
 
-// DifferenceError means that agent.toml was written by hand. It shows what has to change.
+// ManualConfigError means that agent.toml has fleet settings that were written by hand, so the join
+// did not modify it. Diff shows the changes that the operator would have to make.
 type DifferenceError struct {
 	Path string
-	Diff string // as diff -u shows it
+	Diff string // unified diff
 }
 
-// Error says whose the file is.
+// Error implements the error interface. The message does not include the diff.
 func (e *DifferenceError) Error() string {
 	return e.Path + " already connects this host to OpenBao and was not changed"
 }
 
-// makePlan gets the document, and says what this host would have of it.
+// makePlan fetches and validates the join document, and computes the new agent.toml. It writes
+// nothing.
 func (j *Join) makePlan(ctx context.Context, h *hostState) (*plan, error) {
 	machineEdits, err := j.machineEdits(ctx, h)
 	if err != nil {
@@ -84,7 +88,8 @@ func (j *Join) makePlan(ctx context.Context, h *hostState) (*plan, error) {
 	return p, nil
 }
 
-// checkTrust refuses the word trust if no root has name limits, before anybody is asked for an approval.
+// checkTrust rejects the argument "trust" if no root in the document has DNS name constraints. It
+// runs before the host asks an operator for approval.
 func (j *Join) checkTrust(d *joindoc.Document) error {
 	if !slices.Contains(j.Line.Extras, program.Extra{Kind: program.Trust}) || slices.ContainsFunc(d.PKI.Roots(), issuer.LimitsNames) {
 		return nil
@@ -93,7 +98,8 @@ func (j *Join) checkTrust(d *joindoc.Document) error {
 		"trust: the root of this fleet may sign for any name: %s", program.AnyNameWarning)
 }
 
-// isManaged reports whether agent.toml still says what join wrote by the host's document.
+// isManaged reports whether agent.toml still contains the values that a join derived from the
+// host's saved document.
 func (h *hostState) isManaged() bool {
 	document, err := joindoc.Parse(h.document)
 	if err != nil {
@@ -104,7 +110,8 @@ func (h *hostState) isManaged() bool {
 	return err == nil && applyEdits(h.config.text, edits...) == h.config.text
 }
 
-// machineEdits returns what agent.toml lacks about this machine.
+// machineEdits returns the edits for the hardware-dependent settings in the [tpm] and [seal]
+// tables.
 func (j *Join) machineEdits(ctx context.Context, h *hostState) ([]tableEdit, error) {
 	tpmEdits, err := h.config.tpmEdits(j.Device)
 	if err != nil {
@@ -114,7 +121,8 @@ func (j *Join) machineEdits(ctx context.Context, h *hostState) ([]tableEdit, err
 	return slices.Concat(tpmEdits, j.ekEdits(), sealEdits), err
 }
 
-// editedConfig returns the agent.toml for this line, with the tables of the machine.
+// editedConfig returns the text of agent.toml after applying machineEdits and the edits for the
+// document and the join command.
 func (j *Join) editedConfig(document *joindoc.Document, h *hostState, machineEdits []tableEdit) (string, error) {
 	if profile := h.config.unlistedProfile(j.Line); profile != "" && !h.config.hasFleetSettings() {
 		return "", &config.Error{File: j.Config, Err: fmt.Errorf("has a [[certificate]] of profile %s, but this line does not include that program", profile),
@@ -124,8 +132,9 @@ func (j *Join) editedConfig(document *joindoc.Document, h *hostState, machineEdi
 	return applyEdits(h.config.text, slices.Concat(machineEdits, edits, clientPathEdits(document, j.Line.Words), extraEdits(j.Line.Extras))...), err
 }
 
-// fetchDocument returns the document of the line. If this host does not have it, it is fetched once, from
-// any server that answers: only its hash is trusted.
+// fetchDocument returns the join document that the command refers to. It downloads the document
+// only if neither the host nor j already has it. The download does not authenticate the server,
+// because the document is verified against the digest in the command.
 func (j *Join) fetchDocument(ctx context.Context, h *hostState) ([]byte, error) {
 	for _, document := range [][]byte{h.document, j.document} {
 		if j.matchesDigest(document) {
@@ -139,7 +148,8 @@ func (j *Join) fetchDocument(ctx context.Context, h *hostState) ([]byte, error) 
 	return j.document, err
 }
 
-// stageFirstJoin prepares the first join of a host. Nothing of it is in force yet.
+// stageFirstJoin writes the draft, the CA files, the document and the rollback markers for a first
+// join. These files have no effect until the draft is committed.
 func (h *hostState) stageFirstJoin(p *plan) error {
 	files, err := rollbackMarkers()
 	if err != nil {
@@ -158,8 +168,9 @@ func (h *hostState) stageFirstJoin(p *plan) error {
 	return nil
 }
 
-// writeDraft writes the new agent.toml into our folder, with its CAs and other files, and loads it as
-// the agent will. Every agent.toml that join writes is drafted first, and then committed.
+// writeDraft writes the new agent.toml, its CA files and extraFiles to the join directory. It then
+// validates the draft by loading it as the agent will. A join always drafts a new agent.toml before
+// it commits it.
 func (h *hostState) writeDraft(p *plan, extraFiles map[string]string) error {
 	files, err := h.caFilesFor(p)
 	if err != nil {
@@ -174,9 +185,9 @@ func (h *hostState) writeDraft(p *plan, extraFiles map[string]string) error {
 	return h.mapErrorLine(err, p.configText)
 }
 
-// caFilesFor returns the CA files for a plan, by name. If the document has not changed, the existing
-// files are kept, because the agent may have followed a CA rotation since the host joined. Only a
-// missing or damaged file is then written from the document.
+// caFilesFor returns the contents of the CA files for a plan, keyed by file name. If the document
+// has not changed, it keeps the existing files, because the agent may have followed a CA rotation
+// since the host joined. Only a missing or damaged file is then taken from the document.
 func (h *hostState) caFilesFor(p *plan) (map[string]string, error) {
 	files := documentCAFiles(p.document)
 	if !p.keepsRoots(h) {
@@ -194,10 +205,11 @@ func (h *hostState) caFilesFor(p *plan) (map[string]string, error) {
 	return files, nil
 }
 
-// configPath is that of agent.toml.
+// configPath returns the absolute path of agent.toml.
 func (h *hostState) configPath() string { return filepath.Join(h.dir.Path(), h.dir.configName) }
 
-// mapErrorLine gives a fault in a draft the line number of the existing agent.toml.
+// mapErrorLine translates the line number of an error in the edited text to the corresponding line
+// of the existing agent.toml.
 func (h *hostState) mapErrorLine(err error, edited string) error {
 	var configErr *config.Error
 	if errors.As(err, &configErr) && configErr.File == h.configPath() {
@@ -206,8 +218,8 @@ func (h *hostState) mapErrorLine(err error, edited string) error {
 	return err
 }
 
-// originalLine is the number that a line of the text had before join added to it, 0 for one of
-// join's.
+// originalLine maps a line number in edited to the number of the same line in original. It returns
+// 0 for a line that the join added.
 func originalLine(original, edited string, number int) int {
 	lines := strings.Split(edited, "\n")
 	if number < 1 || number > len(lines) {

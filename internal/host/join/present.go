@@ -20,20 +20,22 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// currentConfig is the agent.toml that a host has.
+// currentConfig is the host's agent.toml before the join changes it.
 type currentConfig struct {
 	absent   bool
 	text     string
 	mode     uint32
 	tpm      config.TPM
-	tables   map[string]any // by table
-	profiles []string       // of its certificates
+	tables   map[string]any // decoded TOML, keyed by table name
+	profiles []string       // profiles of the [[certificate]] tables
 }
 
-// machineTables are the tables that say how a machine is, and nothing of a fleet.
+// machineTables lists the tables that describe only the local machine, and do not tie it to a
+// fleet.
 var machineTables = []string{"tpm", "seal", "boot", "metrics", "alarm", "secret"}
 
-// readCurrentConfig reads agent.toml at the path, of which root alone may be the author.
+// readCurrentConfig reads the agent.toml at path. It rejects a file that a user other than root
+// could have written.
 func (d *configDir) readCurrentConfig(path string) (*currentConfig, error) {
 	tpm, err := config.LoadTPM(path)
 	if err != nil {
@@ -45,7 +47,9 @@ func (d *configDir) readCurrentConfig(path string) (*currentConfig, error) {
 		return nil, err
 	}
 	read := d.Read
-	if files[backupName] { // a commit may have been killed after it gave the file a second name
+	// A commit may have been killed after it hard-linked agent.toml to the backup, so allow two
+	// links.
+	if files[backupName] {
 		read = d.ReadNamedTwice
 	}
 	file, err := read(d.configName, maxFileSize)
@@ -70,11 +74,11 @@ func (d *configDir) readCurrentConfig(path string) (*currentConfig, error) {
 	return current, errors.Join(tablesErr, profilesErr)
 }
 
-// fleetKeys are the keys of a certificate that say its names, and who signs it. The others
-// say how this machine has the program: where its files are, and how it starts.
+// fleetKeys lists the keys of a [[certificate]] table that define its names and its issuer. The
+// other keys describe the local program, such as where its files are and how it starts.
 var fleetKeys = []string{"common_name", "dns", "ip", "uri", "role", "path", "anchor"}
 
-// hasFleetSettings reports that agent.toml says where this host belongs.
+// hasFleetSettings reports whether agent.toml contains settings that tie this host to a fleet.
 func (c *currentConfig) hasFleetSettings() bool {
 	for table, value := range c.tables {
 		certificates, ok := value.([]map[string]any)
@@ -95,8 +99,9 @@ func hasFleetKey(certificate map[string]any) bool {
 	return slices.ContainsFunc(fleetKeys, func(key string) bool { return certificate[key] != nil })
 }
 
-// tpmEdits completes the settings of the TPM, and returns what agent.toml lacks of them: the device
-// of the command line, and an event log that is missing or elsewhere.
+// tpmEdits returns the edits that the [tpm] table needs, and also applies them to c.tpm. The edits
+// add the device from the command line, and set event_log if the event log is unavailable or not at
+// the default path.
 func (c *currentConfig) tpmEdits(device string) (edits []tableEdit, err error) {
 	tpmTable, _ := c.tables["tpm"].(map[string]any)
 	if device != "" && device != c.tpm.Device {
@@ -115,13 +120,15 @@ func (c *currentConfig) tpmEdits(device string) (edits []tableEdit, err error) {
 	return edits, err
 }
 
-// securityFSDir is where Linux shows event logs, by the number of the TPM.
+// securityFSDir is the mount point of securityfs, where Linux exposes each TPM's event log below
+// tpm<N>.
 const securityFSDir = "/sys/kernel/security"
 
 var deviceNodePattern = regexp.MustCompile(`^/dev/tpm(?:rm)?([0-9]+)$`)
 
-// eventLogPath is where the event log of a device is: that of a TPM which is no device of
-// this kernel explains nothing here, and some firmware gives none.
+// eventLogPath returns the path of the event log for a TPM device. It returns host.NoEventLog if
+// the firmware provides no log, or if the TPM is not a kernel device, since this kernel's logs do
+// not describe such a TPM.
 func eventLogPath(device string) (string, error) {
 	match := deviceNodePattern.FindStringSubmatch(device)
 	if match == nil {

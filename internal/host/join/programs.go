@@ -11,7 +11,8 @@ import (
 	"funlab.casa/omen/internal/shared/program"
 )
 
-// checkPrograms refuses a program that this host does not know or have, before OpenBao is asked.
+// checkPrograms rejects a program that has no profile or no systemd unit on this host. It runs
+// before the join contacts OpenBao.
 func (j *Join) checkPrograms(ctx context.Context, h *hostState) error {
 	for _, name := range j.Line.Words {
 		if _, err := config.FindProgram(h.configPath(), name); err != nil && !isKeylime(name) {
@@ -39,12 +40,13 @@ func certificatesOf(programs ...string) (certs []program.Certificate) {
 
 func isKeylime(name string) bool { return certificatesOf(name)[0].Keylime }
 
-// hasPrograms reports whether agent.toml has all certificates of these programs.
+// hasPrograms reports whether agent.toml configures all certificates of the given programs.
 func (p *currentConfig) hasPrograms(programs ...string) bool {
 	return !slices.ContainsFunc(certificatesOf(programs...), func(cert program.Certificate) bool { return !slices.Contains(p.profiles, cert.Profile) })
 }
 
-// unlistedProfile returns a profile of agent.toml that the line does not include, or "".
+// unlistedProfile returns the first profile in agent.toml that the join command does not include,
+// or "" if there is none.
 func (p *currentConfig) unlistedProfile(command Line) string {
 	included := slices.Clone(trustProfiles)
 	for _, cert := range certificatesOf(command.Words...) {

@@ -14,17 +14,18 @@ import (
 	"funlab.casa/omen/internal/util/pemutil"
 )
 
-// A root may have been retired because its key was stolen, and a restored OpenBao publishes it
-// again. So a joined host trusts a root that it has dropped only if the join command names the
-// root's fingerprint.
+// This file protects against the return of a retired root. A root may have been retired because its
+// key was stolen, and an OpenBao that is restored from a snapshot publishes it again. A host
+// therefore trusts a retired root again only if the join command names the root's fingerprint.
 
-// rootHistory is what a joined host knows about its roots.
+// rootHistory lists the roots that a joined host trusts now, and the roots that it joined with.
 type rootHistory struct {
-	pinned     []*x509.Certificate // in its CA files now
-	inDocument []*x509.Certificate // in the document that it joined with
+	pinned     []*x509.Certificate // roots in the current CA files
+	inDocument []*x509.Certificate // roots in the saved join document
 }
 
-// readRootHistory returns an empty history for a host that has not joined.
+// readRootHistory reads the host's current and original roots. It returns an empty history for a
+// host that has not joined.
 func (h *hostState) readRootHistory() (rootHistory, error) {
 	if h.stage != stageJoined {
 		return rootHistory{}, nil
@@ -39,7 +40,7 @@ func (h *hostState) readRootHistory() (rootHistory, error) {
 	}
 	history := rootHistory{inDocument: rootsOf(document)}
 	for _, name := range []string{pkiRootName, clientsRootName} {
-		roots, _ := pemutil.Certificates([]byte(files[name])) // authorities replaces a damaged file
+		roots, _ := pemutil.Certificates([]byte(files[name])) // caFilesFor has replaced any damaged file
 		history.pinned = append(history.pinned, roots...)
 	}
 	return history, nil
@@ -52,13 +53,14 @@ func rootsOf(d *joindoc.Document) (roots []*x509.Certificate) {
 	return roots
 }
 
-// subtractCerts returns the certificates of all that are not in others.
+// subtractCerts returns the elements of certs that are not in excluded.
 func subtractCerts(certs, excluded []*x509.Certificate) []*x509.Certificate {
 	return slices.DeleteFunc(slices.Clone(certs), func(c *x509.Certificate) bool { return slices.ContainsFunc(excluded, c.Equal) })
 }
 
-// hasUnpinnedTrustRoot reports whether the command names a root that this host does not pin. If the CA
-// files cannot be read, it returns true, so that planning reports the error.
+// hasUnpinnedTrustRoot reports whether j.TrustRoots names a root that this host does not currently
+// pin. If the CA files cannot be read, it returns true, so that makePlan runs and reports the
+// error.
 func (j *Join) hasUnpinnedTrustRoot(h *hostState) bool {
 	if h.stage != stageJoined || len(j.TrustRoots) == 0 {
 		return false
@@ -69,7 +71,8 @@ func (j *Join) hasUnpinnedTrustRoot(h *hostState) bool {
 	})
 }
 
-// checkRoots refuses a plan that would trust a retired root which the command does not name.
+// checkRoots rejects a plan that would trust a retired root which j.TrustRoots does not name. It
+// also rejects a fingerprint in j.TrustRoots that matches no root in the document.
 func (j *Join) checkRoots(h *hostState, p *plan) error {
 	offered := rootsOf(p.document)
 	for _, fingerprint := range j.TrustRoots {
@@ -99,12 +102,12 @@ func (j *Join) checkRoots(h *hostState, p *plan) error {
 	return nil
 }
 
-// keepsRoots reports whether the host's CA files stay as they are.
+// keepsRoots reports whether the plan leaves the host's CA files unchanged.
 func (p *plan) keepsRoots(h *hostState) bool {
 	return h.stage == stageJoined && bytes.Equal(p.rawDocument, h.document) && !p.resetsRoots
 }
 
-// retireRoots records the roots that the host no longer trusts once a plan is applied.
+// retireRoots records the roots that the host will no longer trust once the plan is applied.
 func (h *hostState) retireRoots(p *plan) error {
 	if p.keepsRoots(h) {
 		return nil

@@ -16,15 +16,16 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// A snapshot is what revert needs to undo an update, apart from the backup of agent.toml.
+// A snapshot holds the data that revert needs to undo an update, apart from the backup of
+// agent.toml.
 type snapshot struct {
-	caFiles    map[string]string // the CA files, by name
+	caFiles    map[string]string // previous contents of the CA files, keyed by file name
 	addedFiles []string          // CA files that only the new document has
-	sets       []install.Set     // that were installed
+	sets       []install.Set     // certificate sets installed before the update
 }
 
-// prepareUpdate removes the work files of earlier joins, and takes the snapshot for an update. If the
-// plan has no document, it gets the one that the host joined with.
+// prepareUpdate removes the work files of earlier joins, and takes the snapshot for an update. If
+// the plan has no document, prepareUpdate sets it to the document that the host joined with.
 func (h *hostState) prepareUpdate(p *plan) (*snapshot, error) {
 	document, err := joindoc.Parse(h.document)
 	if err != nil {
@@ -51,8 +52,9 @@ func (h *hostState) prepareUpdate(p *plan) (*snapshot, error) {
 	return s, h.dir.inJoinDir(removeWorkFiles)
 }
 
-// revert undoes the steps of update in reverse order, so that the same command continues after a kill
-// here too. It stops at the first failure: the backup of agent.toml remains until it is restored.
+// revert undoes the steps of applyUpdate in reverse order, so that the same command can also resume
+// after a kill during revert. It stops at the first failure, which keeps the backup of agent.toml
+// until it has been restored.
 func (h *hostState) revert(s *snapshot) error {
 	if err := h.dir.writeChanged(map[string]string{documentName: string(h.document)}); err != nil {
 		return err
@@ -79,12 +81,15 @@ func (d *configDir) writeChanged(files map[string]string) error {
 	return d.writeFiles(changed, 0)
 }
 
-// rollBackFirstJoin rolls back a first join. After a failure the markers and the backup of agent.toml remain,
-// so that the next join can try again.
+// rollBackFirstJoin undoes a first join, and returns omen-agent.service to its initial state. If
+// the rollback fails, the markers and the backup of agent.toml remain, so that the next join can
+// try again.
 func (j *Join) rollBackFirstJoin(ctx context.Context, h *hostState) error {
 	ctx = context.WithoutCancel(ctx)
 	err := j.undoFirstJoin(ctx, h)
-	resumeErr := h.renewer.restore(ctx) // also after a failure: whatever is installed must be renewed
+	// Restore the service even if the rollback failed, because any installed certificates must
+	// still be renewed.
+	resumeErr := h.renewer.restore(ctx)
 	return errors.Join(err, resumeErr)
 }
 
@@ -93,7 +98,8 @@ func (j *Join) undoFirstJoin(ctx context.Context, h *hostState) error {
 	if err != nil {
 		return err
 	}
-	if stage == stageJoining { // before that, neither the service nor a renewal has used the new agent.toml
+	// Before this stage, neither the service nor a renewal has used the new agent.toml.
+	if stage == stageJoining {
 		if err := h.renewer.stop(ctx); err != nil {
 			return err
 		}
@@ -104,7 +110,8 @@ func (j *Join) undoFirstJoin(ctx context.Context, h *hostState) error {
 	return h.dir.rollBack()
 }
 
-// uninstall removes what a first join has installed, if the host had no certificates before it.
+// uninstall removes the certificates and state that a first join has created. It does nothing if
+// the host already had certificates before the join.
 func (j *Join) uninstall(ctx context.Context, dir *configDir) error {
 	markers, err := dir.listJoinDir()
 	if err != nil || !markers[markerNoCertificates] {
@@ -112,7 +119,7 @@ func (j *Join) uninstall(ctx context.Context, dir *configDir) error {
 	}
 	a, loadErr := j.loadAgent()
 	if loadErr != nil {
-		if neverRenewed(markers) { // an agent.toml that never loaded has installed nothing
+		if neverRenewed(markers) { // a configuration that never loaded has installed nothing
 			return nil
 		}
 		return loadErr
@@ -126,13 +133,13 @@ func (j *Join) uninstall(ctx context.Context, dir *configDir) error {
 		}
 	}
 	if markers[markerNoStateDir] {
-		_ = os.Remove(install.DefaultStateDir) // only if it is empty
+		_ = os.Remove(install.DefaultStateDir) // succeeds only if the directory is empty
 	}
 	return nil
 }
 
-// neverRenewed reports whether a first join has certainly not installed certificates, nor created the
-// state directory.
+// neverRenewed reports whether it is certain that a first join has neither installed certificates
+// nor created agent state.
 func neverRenewed(markers map[string]bool) bool {
 	current, err := rollbackMarkers()
 	_, noSets := current[markerNoCertificates]
@@ -140,8 +147,8 @@ func neverRenewed(markers map[string]bool) bool {
 	return err == nil && noSets && (noState || !markers[markerNoState])
 }
 
-// rollbackError adds the outcome of the rollback to the error of a join. earlier lists the certificate
-// sets that were installed when the join began.
+// rollbackError adds the outcome of the rollback to the error that caused it. previousSets lists
+// the certificate sets that were installed when the join began.
 func (h *hostState) rollbackError(cause, rollbackErr error, previousSets []install.Set) error {
 	if rollbackErr != nil {
 		return fmt.Errorf("%w; could not undo everything: %w", cause, h.dir.withBackupPath(rollbackErr))
@@ -163,7 +170,8 @@ func (h *hostState) rollbackError(cause, rollbackErr error, previousSets []insta
 	return fmt.Errorf("%w; all changes on this host were undone", cause)
 }
 
-// unfinishedError describes a failure after the certificates were installed, which is not rolled back.
+// unfinishedError wraps an error that occurred after the certificates were installed. Such a
+// failure is not rolled back.
 func unfinishedError(err error) error {
 	return fmt.Errorf("%w; the new agent.toml and its certificates are in place: run the same command again to finish", err)
 }

@@ -15,7 +15,8 @@ import (
 	"funlab.casa/omen/internal/testutil/testca"
 )
 
-// newJoinedHost creates the files of a host that has joined, and returns their directory and agent.toml.
+// newJoinedHost creates the files of a host that has joined, and returns their directory and the
+// content of agent.toml.
 func newJoinedHost(t *testing.T) (dir, config string) {
 	t.Helper()
 	dir = t.TempDir()
@@ -39,7 +40,8 @@ func newJoinedHost(t *testing.T) (dir, config string) {
 	return dir, config
 }
 
-// runFailingUpdate appends a line to agent.toml. The renewal then fails before it uses a TPM or the network.
+// runFailingUpdate runs an update that appends a line to agent.toml. The update's renewal then
+// fails before it uses a TPM or the network.
 func runFailingUpdate(d *configDir) error {
 	current, err := d.readCurrentConfig(d.Path() + "/" + d.configName)
 	if err != nil {
@@ -55,7 +57,8 @@ func runFailingUpdate(d *configDir) error {
 	return err
 }
 
-// runWithInjectedError runs a part of a join under strace with these options, and returns its error message.
+// runWithInjectedError runs an operation under strace with the given fault injection options. It
+// checks that the operation fails with EIO, and returns its output.
 func runWithInjectedError(t *testing.T, operation, dir string, options ...string) string {
 	t.Helper()
 	options = append([]string{"-f", "-qq", "-o", "/dev/null"}, options...)
@@ -112,7 +115,8 @@ func TestFailedRestoreKeepsBackup(t *testing.T) {
 func TestCommitStopsAfterFailedSync(t *testing.T) {
 	dir := t.TempDir()
 	must.OK(t, os.WriteFile(dir+"/agent.toml", []byte(oldConfig), 0o600))
-	// The join directory is synced after each of its four files, and then for the backup.
+	// The join directory is synced once for each of its four files, so the fifth fsync is for the
+	// backup.
 	runWithInjectedError(t, "commit", dir, "-P", dir+"/"+Folder, "-e", "inject=fsync:error=EIO:when=5")
 	wantContent(t, dir+"/"+Folder+"/"+backupName, oldConfig)
 	wantContent(t, dir+"/agent.toml", oldConfig)

@@ -10,12 +10,16 @@ import (
 	"funlab.casa/omen/internal/host/agent"
 )
 
-// defaultPCRBank is the PCR bank that keys are sealed to, and that roles ask for, by default.
+// defaultPCRBank is the PCR bank that keys are sealed to by default, and that auth roles require by
+// default.
 const defaultPCRBank = "sha256"
 
-// sealEdits is the [seal] table for a machine whose TPM does not have the bank, nil for others. It
-// asks the TPM before OpenBao, and says once what is missing. What agent.toml of a
-// host in the fleet says of its keys stays: a bank that has gone must not weaken them.
+// sealEdits returns an edit that sets the seal policy to "none" if the TPM lacks defaultPCRBank,
+// and nil otherwise. It queries the TPM before the join contacts OpenBao, and warns once about a
+// missing bank.
+//
+// It never changes an existing [seal] table, or the policy of a host that has joined or begun to
+// join. A bank that disappears later must not weaken the protection of the keys.
 func (j *Join) sealEdits(ctx context.Context, h *hostState) ([]tableEdit, error) {
 	if h.stage != stageNotJoined || h.config.tables["seal"] != nil {
 		return nil, nil

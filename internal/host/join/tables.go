@@ -12,30 +12,31 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// A tableEdit is what join sets in one table of agent.toml. The names of certificates are not among
-// its keys: they are in the host's PKI roles.
+// A tableEdit describes a change to one table of agent.toml. Edits never set a certificate's common
+// name or SANs, because those come from the host's PKI roles.
 type tableEdit struct {
 	name     string
-	idKey    string   // the key that tells one [[table]] from the others; "" for a [table]
-	idValues []string // its values in this one
+	idKey    string   // key that identifies one [[table]] in an array; "" for a [table]
+	idValues []string // values of idKey that select the table to edit
 	keys     []keyEdit
-	remove   bool // the table is removed
+	remove   bool // whether to delete the whole table
 }
 
-// A keyEdit with the value "" is removed.
+// A keyEdit sets one key of a table. The value "" removes the key.
 type keyEdit struct {
 	name  string
 	value any
 }
 
-// Files that agent.toml names, in the folder that join makes beside it.
+// Names of the CA files in the join directory that agent.toml refers to.
 const (
 	serverCAName    = "openbao-ca.pem"
 	pkiRootName     = "root.pem"
 	clientsRootName = "keylime-clients-root.pem"
 )
 
-// documentEdits returns what a document means for a host with these programs. The CAs are in folder.
+// documentEdits returns the edits that configure a host with the given programs for the fleet in d.
+// The CA file paths in the edits point into joinDir.
 func documentEdits(d *joindoc.Document, programs []string, joinDir string) ([]tableEdit, error) {
 	edits := []tableEdit{
 		{name: "openbao", keys: []keyEdit{
@@ -66,7 +67,8 @@ func certificateEdit(c program.Certificate) tableEdit {
 	return tableEdit{name: "certificate", idKey: "profile", idValues: []string{c.Profile}, keys: []keyEdit{{"name", c.Name}, {"profile", c.Profile}}}
 }
 
-// extraEdits returns what the words that are no programs mean.
+// extraEdits returns the edits for the join arguments that are not programs, such as "trust",
+// "quarantine" and "secret:NAME".
 func extraEdits(extras []program.Extra) (edits []tableEdit) {
 	for _, extra := range extras {
 		edit := tableEdit{name: "certificate", idKey: "profile", idValues: trustProfiles, keys: []keyEdit{{"name", program.Trust}, {"profile", extra.Kind}}, remove: extra.Off}
@@ -87,10 +89,12 @@ func extraEdits(extras []program.Extra) (edits []tableEdit) {
 	return edits
 }
 
-// trustProfiles are called like their words.
+// trustProfiles lists the profiles for the system trust store. They have the same names as the join
+// arguments that select them.
 var trustProfiles = []string{program.Trust, program.TrustAnyName}
 
-// clientPathEdits names the mount of Keylime's clients, unless it is the usual one.
+// clientPathEdits returns an edit that sets keylime.client_path, if the host runs Keylime and the
+// fleet uses a non-default mount for Keylime's clients.
 func clientPathEdits(d *joindoc.Document, programs []string) []tableEdit {
 	if d.KeylimeClients == nil || d.KeylimeClients.Path == config.DefaultClientPath || !slices.ContainsFunc(programs, isKeylime) {
 		return nil
@@ -98,7 +102,7 @@ func clientPathEdits(d *joindoc.Document, programs []string) []tableEdit {
 	return []tableEdit{{name: "keylime", keys: []keyEdit{{"client_path", d.KeylimeClients.Path}}}}
 }
 
-// documentCAFiles returns the files of the CAs, by name.
+// documentCAFiles returns the contents of the CA files that d defines, keyed by file name.
 func documentCAFiles(d *joindoc.Document) map[string]string {
 	files := map[string]string{serverCAName: d.ServerCA, pkiRootName: d.PKI.Root}
 	if d.KeylimeClients != nil {

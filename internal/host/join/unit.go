@@ -11,17 +11,18 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// A renewer is omen-agent.service, which renews when this host has joined. Where systemd
-// does not run it is nil, and does nothing.
+// A renewer controls omen-agent.service, which renews the certificates after the host has joined.
+// On a host without systemd the renewer is nil, and its methods have no effect.
 type renewer struct {
 	unit          service.Controller
-	initialState  string   // its ActiveState
-	unitsToEnable []string // units that belong to each boot
+	initialState  string   // the unit's ActiveState before the join
+	unitsToEnable []string // units to enable so that they start at boot
 
-	started bool // begin has started the unit with the new agent.toml
+	started bool // whether startAndEnable has tried to start the unit
 }
 
-// findRenewer looks for the unit before anything depends on it.
+// findRenewer looks up omen-agent.service, so that a missing or masked unit is reported before the
+// join changes anything. It returns nil if systemd is not running.
 func findRenewer(ctx context.Context) (*renewer, error) {
 	states, err := service.States(ctx, []string{unitfile.Agent, unitfile.Unseal})
 	if err != nil || len(states) == 0 {
@@ -41,7 +42,7 @@ func findRenewer(ctx context.Context) (*renewer, error) {
 	return r, err
 }
 
-// name is that of the unit, "" where nothing renews by systemd.
+// name returns the name of the unit, or "" on a host without systemd.
 func (r *renewer) name() string {
 	if r == nil {
 		return ""
@@ -55,8 +56,8 @@ func (r *renewer) close() {
 	}
 }
 
-// stop stops a unit that runs, or tries to, with the agent.toml of before: two agents do
-// not install at a time.
+// stop stops the unit if it is running or trying to start, so that it does not install certificates
+// at the same time as the join.
 func (r *renewer) stop(ctx context.Context) error {
 	if r == nil || !r.started && (r.initialState == "inactive" || r.initialState == "failed") {
 		return nil
@@ -64,20 +65,23 @@ func (r *renewer) stop(ctx context.Context) error {
 	return r.unit.Stop(ctx)
 }
 
-// restore has the unit as it was, with the agent.toml of before.
+// restore reloads systemd and, unless the unit was initially inactive or failed, restarts it with
+// the agent.toml that is now on disk.
 func (r *renewer) restore(ctx context.Context) error {
 	err := service.ReadAgain(ctx)
 	if r == nil || r.initialState == "inactive" || r.initialState == "failed" {
 		return err
 	}
 	if restartErr := r.unit.Restart(ctx); r.initialState == "active" {
-		err = errors.Join(err, restartErr) // one that did not start before us does not start after us
+		// Report the error only if the unit was active. A unit that could not start before the join
+		// is not expected to start now.
+		err = errors.Join(err, restartErr)
 	}
 	return err
 }
 
-// startAndEnable has the unit renew from here on, and after each boot. Its sandbox is made of
-// agent.toml, which systemd has to read first.
+// startAndEnable restarts the unit and enables it at boot. It reloads systemd first, because the
+// unit's sandbox is generated from agent.toml.
 func (r *renewer) startAndEnable(ctx context.Context) error {
 	if r == nil {
 		return nil
@@ -85,7 +89,8 @@ func (r *renewer) startAndEnable(ctx context.Context) error {
 	if err := service.ReadAgain(ctx); err != nil {
 		return err
 	}
-	r.started = true // a unit that fails to start is restarted by systemd
+	// Set this before the restart, because systemd keeps retrying a unit that fails to start.
+	r.started = true
 	if err := r.unit.Restart(ctx); err != nil {
 		return err
 	}

@@ -1,11 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package metrics keeps the figures of a running agent for Prometheus and shows
-// them: as a file for node_exporter's textfile collector, and on a listener on
-// this host's loopback.
+// Package metrics exposes the Prometheus metrics of a running agent. It can write them to a file
+// for node_exporter's textfile collector, and serve them over HTTP on a loopback address.
 //
-// A [Metrics] hears of renewals as an [agent.Observer]. Its labels are words of
-// ours and names of the configuration, never what a server said; it holds no
-// secret, and nothing it does can make a renewal fail. It never writes through a
-// link and never listens where another host can ask.
+// Start with [New] in metrics.go. [Metrics] implements [agent.Observer], through which the agent
+// passes it renewal attempts and the host's state. family.go and gauges.go define the individual
+// metrics.
+//
+// Label values are constants of this program or names from the configuration, never strings that a
+// server sent. The metrics contain no secrets, and no error in this package can make a renewal
+// fail. The package never writes through a symlink, and never listens on an address that other
+// hosts can reach.
 package metrics

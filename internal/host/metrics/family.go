@@ -4,16 +4,16 @@ package metrics
 
 import "github.com/prometheus/client_golang/prometheus"
 
-// Type is how Prometheus treats a metric.
+// Type is a Prometheus metric type.
 type Type string
 
-// The types that occur.
+// The metric types that the agent uses.
 const (
 	Counter Type = "counter"
 	Gauge   Type = "gauge"
 )
 
-// A Family is all series of one name.
+// A Family describes a metric, which consists of all time series with the same name.
 type Family struct {
 	Name   string
 	Type   Type
@@ -21,7 +21,7 @@ type Family struct {
 	Labels []string
 }
 
-// What renewals add to, and what this program is.
+// Metrics that renewals update, and the build information.
 var (
 	renewalsFamily  = Family{"omen_renewals_total", Counter, "Renewals by the step at which they ended, and their result.", []string{"step", "result"}}
 	refusalsFamily  = Family{"omen_attestation_refused_total", Counter, "Renewals refused by the auth method, by rule.", []string{"rule"}}
@@ -30,7 +30,8 @@ var (
 	buildInfoFamily = Family{"omen_build_info", Gauge, "Version of the running agent; always 1.", []string{"version", "goversion"}}
 )
 
-// Families lists all metrics, for the tests of pages and alerting rules.
+// Families returns the descriptions of all metrics. Tests use it to check the documentation and the
+// alerting rules.
 func Families() []Family {
 	families := []Family{renewalsFamily, refusalsFamily, commandsFamily, durationFamily, buildInfoFamily}
 	for _, g := range gauges {

@@ -12,13 +12,14 @@ import (
 	"funlab.casa/omen/internal/shared/alarm"
 )
 
-// A gauge is a family that shows a part of the State. It emits nothing where nothing is known.
+// A gauge is a metric that is computed from the agent's state. Its read function emits no sample
+// for a value that is unknown.
 type gauge struct {
 	Family
 	read func(*agent.State, emitFunc)
 }
 
-// emitFunc takes a value and those of the labels.
+// An emitFunc records one sample with the given label values.
 type emitFunc func(value float64, labels ...string)
 
 var gauges = []gauge{
@@ -54,7 +55,8 @@ var gauges = []gauge{
 		ifTPMKnown(func(s *agent.State, emit emitFunc) { emit(boolToFloat(s.TPM.LockedOut)) })},
 }
 
-// collect shows the last State, so that all gauges of one answer are of the same time.
+// collect emits all gauges from the most recent state, so that the values in one scrape are
+// consistent with each other.
 func (m *Metrics) collect(out chan<- prometheus.Metric) {
 	state := m.state.Load()
 	if state == nil {
@@ -73,7 +75,8 @@ func (emit emitFunc) timestamp(t time.Time) {
 	}
 }
 
-// unixSeconds since the epoch, as Prometheus counts time.
+// unixSeconds converts t to seconds since the Unix epoch, which is Prometheus' format for
+// timestamps.
 func unixSeconds(t time.Time) float64 { return float64(t.UnixMilli()) / 1000 }
 
 func boolToFloat(b bool) float64 {

@@ -15,16 +15,16 @@ import (
 	"golang.org/x/net/netutil"
 )
 
-// Bounds of the listener, which every user of this host can reach.
+// Resource limits of the listener, which every local user can reach.
 const (
 	maxHeaderBytes = 8 << 10
 	requestTimeout = 5 * time.Second
 	idleTimeout    = 30 * time.Second
-	maxConnections = 8 // connections
+	maxConnections = 8
 )
 
-// Listen serves GET /metrics at a loopback address until ctx ends. It returns when
-// it listens; what goes wrong later is logged.
+// Listen starts serving GET /metrics on a loopback address, and stops when ctx is done. It returns
+// as soon as the socket is listening. Later errors are logged.
 func (m *Metrics) Listen(ctx context.Context, address string) error {
 	addrPort, err := netip.ParseAddrPort(address)
 	if err != nil || !addrPort.Addr().IsLoopback() {
@@ -47,7 +47,7 @@ func (m *Metrics) Listen(ctx context.Context, address string) error {
 	return nil
 }
 
-// ServeHTTP answers GET /metrics, and nothing else.
+// ServeHTTP serves GET /metrics, and rejects all other requests.
 func (m *Metrics) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case !isLoopbackHost(r.Host):
@@ -69,10 +69,11 @@ func (m *Metrics) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	w.Header().Set("Content-Type", string(textFormat))
 	w.Header().Set("X-Content-Type-Options", "nosniff")
-	_, _ = w.Write(text) // the client may have gone
+	_, _ = w.Write(text) // the client may have disconnected
 }
 
-// isLoopbackHost refuses other names, by which a web page could reach the listener (DNS rebinding).
+// isLoopbackHost reports whether a Host header is "localhost" or a loopback address. Rejecting
+// other names prevents a web page from reaching the listener through DNS rebinding.
 func isLoopbackHost(host string) bool {
 	if name, _, err := net.SplitHostPort(host); err == nil {
 		host = name

@@ -18,7 +18,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// startListener serves figures and gives the address.
+// startListener serves the metrics of testState on a free loopback port. Calling stop shuts the
+// listener down.
 func startListener(t *testing.T) (m *Metrics, address string, stop func()) {
 	t.Helper()
 	probe, err := net.Listen("tcp", "127.0.0.1:0")
@@ -33,7 +34,8 @@ func startListener(t *testing.T) (m *Metrics, address string, stop func()) {
 	return m, address, cancel
 }
 
-// sendRawRequest sends a request as it stands and returns status and body.
+// sendRawRequest sends request verbatim, and returns the response's status code and body. The
+// status is 0 if no response arrives.
 func sendRawRequest(t *testing.T, address, request string) (int, string) {
 	t.Helper()
 	conn, err := net.Dial("tcp", address)
@@ -49,11 +51,10 @@ func sendRawRequest(t *testing.T, address, request string) (int, string) {
 		return 0, ""
 	}
 	defer response.Body.Close()
-	body, _ := io.ReadAll(response.Body) // who sends too much may see a reset behind the answer
+	body, _ := io.ReadAll(response.Body) // an oversized request may cause a reset after the response
 	return response.StatusCode, string(body)
 }
 
-// TestListenerServesOnlyLocalGetMetrics: GET /metrics at this host, and nothing else.
 func TestListenerServesOnlyLocalGetMetrics(t *testing.T) {
 	m, address, _ := startListener(t)
 	_, port, _ := net.SplitHostPort(address)
@@ -89,7 +90,6 @@ func TestListenerServesOnlyLocalGetMetrics(t *testing.T) {
 	}
 }
 
-// TestListenerReleasesPortOnCancel with its context, and leaves the port free.
 func TestListenerReleasesPortOnCancel(t *testing.T) {
 	m, address, stop := startListener(t)
 	if err := m.Listen(t.Context(), address); err == nil || !strings.Contains(err.Error(), "in use") {
@@ -104,7 +104,8 @@ func TestListenerReleasesPortOnCancel(t *testing.T) {
 	}
 }
 
-// TestSlowClientsTimeOut: who sends nothing does not keep a place for ever.
+// TestSlowClientsTimeOut checks that clients which never finish their request cannot occupy all
+// connection slots indefinitely.
 func TestSlowClientsTimeOut(t *testing.T) {
 	_, address, _ := startListener(t)
 	for range maxConnections + 2 {

@@ -17,21 +17,22 @@ import (
 	"funlab.casa/omen/internal/host/agent"
 )
 
-// Metrics are those of one process. Counters start at zero, as Prometheus expects.
+// Metrics holds the metrics of one agent process. Counters start at zero in each process, as
+// Prometheus expects.
 type Metrics struct {
 	registry *prometheus.Registry
 	log      *slog.Logger
-	textfile string // "" for none
+	textfile string // output path; "" if disabled
 
 	renewals *prometheus.CounterVec
 	refusals *prometheus.CounterVec
 	commands *prometheus.CounterVec
 	duration *prometheus.GaugeVec
 
-	state atomic.Pointer[agent.State] // of the last look; nil before the first
+	state atomic.Pointer[agent.State] // from the latest reconcile pass; nil before the first
 }
 
-// New returns the metrics of an agent. Each change is written to textfile, unless that is "".
+// New returns the metrics for an agent. If textfile is not empty, every update rewrites that file.
 func New(version, textfile string, log *slog.Logger) *Metrics {
 	m := &Metrics{
 		registry: prometheus.NewRegistry(), log: log, textfile: textfile,
@@ -45,8 +46,8 @@ func New(version, textfile string, log *slog.Logger) *Metrics {
 	return m
 }
 
-// initCounters makes the series that alerts look at before there is anything to count:
-// an increase is seen only from a value that was there before.
+// initCounters creates the series that alerting rules depend on, with the value zero. Prometheus
+// can detect the first increase of a counter only if the series existed before.
 func (m *Metrics) initCounters() {
 	m.renewals.WithLabelValues(string(agent.StepProbe), string(agent.RenewalSucceeded))
 	for _, step := range agent.Steps() {
@@ -63,9 +64,11 @@ func (m *Metrics) initCounters() {
 	}
 }
 
-// Attempted implements [agent.Observer].
+// ObserveAttempt implements [agent.Observer]. It updates the counters and step durations after a
+// renewal attempt.
 func (m *Metrics) Attempted(a agent.Attempt) {
-	step := cmp.Or(string(a.Step), "none") // a file of the configuration could not be read
+	// The step is empty if a file that the configuration refers to could not be read.
+	step := cmp.Or(string(a.Step), "none")
 	m.renewals.WithLabelValues(step, string(a.Result)).Inc()
 	if a.Rule != "" {
 		m.refusals.WithLabelValues(ruleLabel(a.Rule)).Inc()
@@ -79,7 +82,8 @@ func (m *Metrics) Attempted(a agent.Attempt) {
 	m.writeTextfile()
 }
 
-// ruleLabel keeps a server from creating series by unknown words.
+// ruleLabel returns the label value for a rule. It maps all unknown rules to "other", so that a
+// server cannot create arbitrary series.
 func ruleLabel(rule attest.Rule) string {
 	if rule.Known() {
 		return string(rule)
@@ -87,13 +91,13 @@ func ruleLabel(rule attest.Rule) string {
 	return "other"
 }
 
-// Observed implements [agent.Observer].
+// ObserveState implements [agent.Observer]. It stores the state from which the gauges are computed.
 func (m *Metrics) Observed(s agent.State) {
 	m.state.Store(&s)
 	m.writeTextfile()
 }
 
-// Text is everything in Prometheus' text format.
+// Text returns all metrics in the Prometheus text format.
 func (m *Metrics) Text() ([]byte, error) {
 	families, err := m.registry.Gather()
 	if err != nil {
@@ -109,5 +113,5 @@ func (m *Metrics) Text() ([]byte, error) {
 	return out.Bytes(), nil
 }
 
-// textFormat is the text format that node_exporter reads too.
+// textFormat is the Prometheus text format, which node_exporter's textfile collector also reads.
 var textFormat = expfmt.NewFormat(expfmt.TypeTextPlain)

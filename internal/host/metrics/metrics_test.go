@@ -25,7 +25,7 @@ import (
 
 var noon = time.Date(2026, 8, 22, 12, 0, 0, 0, time.UTC)
 
-// testState is a host with something to say of everything.
+// testState returns an agent state that has a value for every gauge.
 func testState() agent.State {
 	s := &agent.Status{Record: agent.Record{
 		LastAttempt: noon.Add(-time.Hour), LastSuccess: noon.Add(-2 * time.Hour), Clock: &agent.Clock{Offset: -2 * time.Second},
@@ -42,7 +42,7 @@ func testState() agent.State {
 	}
 }
 
-// parseFamilies reads the text as a server does.
+// parseFamilies parses the output of m.Text as a Prometheus server would.
 func parseFamilies(t *testing.T, m *Metrics) map[string]*dto.MetricFamily {
 	t.Helper()
 	text, err := m.Text()
@@ -57,7 +57,7 @@ func parseFamilies(t *testing.T, m *Metrics) map[string]*dto.MetricFamily {
 	return parsed
 }
 
-// wantLines looks for whole lines of the text.
+// wantLines checks that the output of m.Text contains each of the given lines.
 func wantLines(t *testing.T, m *Metrics, lines ...string) {
 	t.Helper()
 	text, err := m.Text()
@@ -98,7 +98,8 @@ func TestGaugesReflectState(t *testing.T) {
 	}
 }
 
-// What is not known is not shown as zero.
+// TestUnknownValuesAreOmitted checks that an unknown value produces no sample, instead of a
+// misleading zero.
 func TestUnknownValuesAreOmitted(t *testing.T) {
 	m := New("v", "", slog.New(slog.DiscardHandler))
 	before := parseFamilies(t, m)
@@ -131,8 +132,8 @@ func TestAttemptsAreCounted(t *testing.T) {
 		`omen_tpm_commands_total{command="Quote"} 2`, `omen_tpm_commands_total{command="NV_Read"} 8`)
 }
 
-// TestUnknownRulesShareOneSeries: whatever word a server refuses by, there is one more
-// series at most, and the word is nowhere.
+// TestUnknownRulesShareOneSeries checks that a server cannot create new series by rejecting logins
+// with arbitrary rule names.
 func TestUnknownRulesShareOneSeries(t *testing.T) {
 	m := New("v", "", slog.New(slog.DiscardHandler))
 	before := len(parseFamilies(t, m)["omen_attestation_refused_total"].Metric)
@@ -145,7 +146,8 @@ func TestUnknownRulesShareOneSeries(t *testing.T) {
 	}
 }
 
-// Who asks while something is heard gets a whole answer.
+// TestConcurrentScrapeAndUpdate checks that scrapes succeed and no count is lost while the metrics
+// are being updated.
 func TestConcurrentScrapeAndUpdate(t *testing.T) {
 	m := New("v", "", slog.New(slog.DiscardHandler))
 	var wg sync.WaitGroup
@@ -164,7 +166,8 @@ func TestConcurrentScrapeAndUpdate(t *testing.T) {
 	wantLines(t, m, `omen_renewals_total{result="success",step="probe"} 80`)
 }
 
-// TestFamiliesMatchesExportedMetrics: what the list says is what a server reads, and nothing else is.
+// TestFamiliesMatchesExportedMetrics checks that Families lists exactly the metrics that a scrape
+// returns, with the same types, help strings and labels.
 func TestFamiliesMatchesExportedMetrics(t *testing.T) {
 	m := New("v", "", slog.New(slog.DiscardHandler))
 	m.Observed(testState())

@@ -12,7 +12,8 @@ import (
 // fileMode lets every user read the metrics.
 const fileMode = 0o644
 
-// writeTextfile writes the text file, if one is configured. An error stops no renewal.
+// writeTextfile writes the metrics file, if one is configured. It only logs errors, so that they
+// cannot stop a renewal.
 func (m *Metrics) writeTextfile() {
 	if m.textfile == "" {
 		return
@@ -26,9 +27,9 @@ func (m *Metrics) writeTextfile() {
 	}
 }
 
-// replaceFile puts a whole new file in the place of path by one rename, so that no
-// reader sees half of one. Its folder may be another user's: no link is followed,
-// neither on the way nor at the end, and what is at the place is never written to.
+// replaceFile atomically replaces the file at path, so that readers never see partial content. The
+// directory may belong to another user. replaceFile therefore follows no symlinks in any element of
+// path, and never writes into an existing file.
 func replaceFile(path string, content []byte) error {
 	dir, err := safefs.OpenPlain(filepath.Dir(path))
 	if err != nil {
@@ -36,7 +37,7 @@ func replaceFile(path string, content []byte) error {
 	}
 	defer dir.Close()
 	name := filepath.Base(path)
-	tempName := "." + name + ".new" // node_exporter passes it over
+	tempName := "." + name + ".new" // node_exporter ignores this name
 	file := safefs.File{Name: name, Mode: fileMode, UID: os.Geteuid(), GID: os.Getegid(), Content: content}
 	return dir.ReplaceBy(dir, tempName, file)
 }

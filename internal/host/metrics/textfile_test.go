@@ -17,8 +17,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// newTextfileDir is where node_exporter reads. Like Debian's it belongs to another user, and
-// so does the one above it.
+// newTextfileDir creates a directory for node_exporter's textfile collector. As on Debian, the
+// directory and its parent belong to an unprivileged user.
 func newTextfileDir(t *testing.T) (parent, dir string) {
 	t.Helper()
 	parent = filepath.Join(t.TempDir(), "prometheus")
@@ -54,13 +54,14 @@ func TestTextfileIsReplacedAtomically(t *testing.T) {
 	}
 }
 
-// TestTextfileWriteDoesNotFollowLinks: whoever owns the folder puts links and folders in
-// the way; what they lead to is left as it is, and the loop goes on.
+// TestTextfileWriteDoesNotFollowLinks simulates an owner of the directory who plants links and
+// directories in the output path. The link targets must stay unchanged, and a failed write must
+// only be logged.
 func TestTextfileWriteDoesNotFollowLinks(t *testing.T) {
 	const name = "omen-agent.prom"
 	for description, tc := range map[string]struct {
 		setUp   func(parent, dir, victim string) error
-		written bool // at its place
+		written bool // whether the metrics file is expected at its path
 	}{
 		"a link in its place":    {func(_, dir, victim string) error { return os.Symlink(victim, filepath.Join(dir, name)) }, true},
 		"another name of a file": {func(_, dir, victim string) error { return os.Link(victim, filepath.Join(dir, name)) }, true},

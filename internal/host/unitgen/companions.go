@@ -10,21 +10,21 @@ import (
 	"funlab.casa/omen/install/unitfile"
 )
 
-// A companion is a unit or template that agent.toml does not name, and that can read the same key
-// as a unit that it does name. There are two kinds:
+// A companion is a unit or template that agent.toml does not name, but that can read the same key
+// as a named unit. There are two kinds:
 //
-//   - A member of an umbrella unit gets that unit's reloads and restarts. Debian's postgresql.service
-//     does nothing itself, and instances of postgresql@.service run the clusters. A member waits for
-//     the unsealing and for the agent, as the named unit does.
+//   - A member of an umbrella unit follows that unit's reloads and restarts. For example, Debian's
+//     postgresql.service does nothing itself, and instances of postgresql@.service run the
+//     clusters. Like the named unit, a member waits for both the unseal unit and the agent.
 //   - Another instance of the same program, such as redis-server@cache.service, waits only for the
-//     unsealing. It may have nothing to do with the certificate, and must not wait for the network.
+//     unseal unit. It may not use the certificate at all, so it must not wait for the network.
 type companion struct {
 	name  string
-	after []string // units of the agent
+	after []string // omen-agent units that the companion waits for
 }
 
-// findCompanions returns the companions of the named units. It leaves out each order that would
-// close a cycle.
+// findCompanions returns the companions of the named units. It omits any ordering that would create
+// a cycle.
 func findCompanions(graph *orderGraph, named []string) (companions []companion) {
 	for _, name := range slices.Sorted(maps.Keys(graph.files.paths)) {
 		if checkUnitName(exampleInstance(name)) != nil || slices.Contains(named, name) || graph.files.canonicalName(name) != name {
@@ -45,10 +45,12 @@ func findCompanions(graph *orderGraph, named []string) (companions []companion) 
 	return companions
 }
 
-// exampleInstance returns an arbitrary instance of a template, and any other name unchanged.
+// exampleInstance returns an arbitrary instance name for a template. It returns any other name
+// unchanged.
 func exampleInstance(name string) string { return strings.Replace(name, "@.", "@any.", 1) }
 
-// templateFor returns the template for further instances of a service, whether or not it exists.
+// templateFor returns the name of the template for other instances of a service, whether or not the
+// template exists.
 func templateFor(unit string) string {
 	program, _, _ := strings.Cut(strings.TrimSuffix(unit, ".service"), "@")
 	return program + "@.service"
@@ -61,11 +63,12 @@ func isMember(graph *orderGraph, name string, named []string) bool {
 	})
 }
 
-// startsBefore reports whether a unit, or any known instance of a template, is ordered before another unit.
+// startsBefore reports whether a unit, or any known instance of a template, is ordered before
+// another unit.
 func startsBefore(graph *orderGraph, name, other string) bool {
 	units := []string{exampleInstance(name)}
 	for _, unit := range slices.Concat(slices.Collect(maps.Keys(graph.successors)), slices.Collect(maps.Keys(graph.files.paths))) {
-		unit = strings.TrimSuffix(unit, ".d") // an instance may have nothing but drop-ins
+		unit = strings.TrimSuffix(unit, ".d") // an instance may exist only as a drop-in directory
 		if template, _ := unitfile.Template(unit); template == name {
 			units = append(units, unit)
 		}
@@ -73,7 +76,8 @@ func startsBefore(graph *orderGraph, name, other string) bool {
 	return slices.ContainsFunc(units, func(unit string) bool { return graph.shortestPath(unit, other) != nil })
 }
 
-// dropIn returns the drop-in that orders the companion. Before= in the agent's units cannot name a template.
+// dropIn returns the drop-in that orders the companion after the agent's units. The companion needs
+// its own drop-in, because Before= in the agent's units cannot name a template.
 func (c companion) dropIn() dropIn {
 	return dropIn{c.name + ".d/50-omen-agent.conf", dropInHeader + "[Unit]\nAfter=" + strings.Join(c.after, " ") + "\n"}
 }

@@ -21,7 +21,7 @@ func TestCompanionUnitsAreOrderedAfterAgent(t *testing.T) {
 	for name, tc := range map[string]struct {
 		named, other string
 		files        map[string]string
-		want         string // After= of the other unit
+		want         string // expected After= value of the other unit
 	}{
 		"template below an umbrella":     {"db.service", "db@.service", map[string]string{units + "db@.service": member}, both},
 		"unit that gets the reloads":     {"db.service", "x.service", map[string]string{units + "x.service": "[Unit]\nReloadPropagatedFrom=db.service\n"}, both},

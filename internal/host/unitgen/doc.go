@@ -1,14 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package unitgen tells systemd what agent.toml says: before which units the agent and
-// the unsealing come, and which rights beyond those of every host they need. It is the
-// generator omen-agent-generator (systemd.generator(7)), which systemd runs at boot and at
-// each daemon-reload, before any unit and before file systems are mounted.
+// Package unitgen implements omen-agent-generator, a systemd generator that derives drop-ins from
+// agent.toml (see systemd.generator(7)). The drop-ins order omen-agent.service and
+// omen-agent-unseal.service before the services that read certificates, and grant them the
+// additional privileges that this host's configuration needs. Another drop-in makes Keylime's push
+// agent wait for its registrar.
 //
-// It reads agent.toml and unit files, and writes drop-ins into the folder that systemd gives
-// it. One of them makes Keylime's push agent wait for its registrar. It never reads
-// another file, starts nothing, waits for nothing, and never keeps the system from booting:
-// what it cannot use it leaves out and says so in the kernel's log. No
-// text of agent.toml gets into a unit but names of units and devices that were looked at byte
-// for byte.
+// Start with [Main] and generate in generate.go. plan.go decides what the units need, and dropin.go
+// renders the drop-ins.
+//
+// systemd runs the generator at boot, before any unit starts and before file systems are mounted,
+// and at each daemon-reload. The generator therefore reads only the configuration and unit files,
+// starts nothing, and waits for nothing. It never prevents the system from booting: it skips
+// settings that it cannot use, and reports them in the kernel log.
+//
+// The only strings that it copies from agent.toml into a drop-in are unit names and device paths,
+// and it validates every byte of those.
 package unitgen

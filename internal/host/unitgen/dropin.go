@@ -13,13 +13,13 @@ import (
 	"funlab.casa/omen/internal/host/config"
 )
 
-// A dropIn is one file below the folder that systemd gives.
+// A dropIn is one generated file. Its name is relative to the generator's output directory.
 type dropIn struct{ name, text string }
 
 const dropInHeader = "# Made by omen-agent-generator from " + config.DefaultPath + ".\n# After a change there: systemctl reload omen-agent.service.\n"
 
-// dropIns returns the drop-ins of both units. The unsealing gets no network: it leaves a TPM behind
-// tcp: to the agent.
+// dropIns returns the drop-ins for the agent unit and the unseal unit. The unseal unit never gets
+// network access, so with a tcp: TPM the agent unseals the keys instead.
 func (p plan) dropIns() []dropIn {
 	const serviceHeader = dropInHeader + "[Service]\n"
 	ifNeeded := func(need, text string) string { return textIf(slices.Contains(p.needs, need), text) }
@@ -34,7 +34,7 @@ func (p plan) dropIns() []dropIn {
 	}, func(d dropIn) bool { return d.text == serviceHeader })
 }
 
-// textIf returns text if it is wanted, else "".
+// textIf returns text if condition is true, and "" otherwise.
 func textIf(condition bool, text string) string {
 	if condition {
 		return text
@@ -42,8 +42,9 @@ func textIf(condition bool, text string) string {
 	return ""
 }
 
-// orderDropIn orders a unit after the TPM and before the services, except early ones. SourcePath= makes
-// systemd warn when agent.toml has changed.
+// orderDropIn returns a drop-in that orders a unit after the TPM device and before the consumers,
+// apart from those in except. It sets SourcePath= so that systemd warns when agent.toml has
+// changed.
 func (p plan) orderDropIn(except ...Early) string {
 	device := unit.UnitNamePathEscape(p.device) + ".device\n"
 	text := dropInHeader + "[Unit]\nSourcePath=" + config.DefaultPath + "\n" + textIf(p.deviceMissing, "Wants="+device) + textIf(p.device != "", "After="+device)
@@ -58,8 +59,9 @@ const (
 	allowSendingSignals  = "# And gets a signal.\nCapabilityBoundingSet=CAP_KILL\n"
 )
 
-// noSandbox removes the sandbox. A service that the agent starts inherits it, and its needs are
-// unknown. The agent also recognises that service by sharing its namespaces.
+// noSandbox disables the agent's sandbox. A service that the agent starts directly would inherit
+// the sandbox, and the generator cannot know what that service needs. The agent also relies on
+// sharing namespaces with the service to recognize its process.
 const noSandbox = `# start: what it starts has no sandbox. With unit there is one.
 BindPaths=
 CapabilityBoundingSet=~

@@ -11,28 +11,30 @@ import (
 	"funlab.casa/omen/internal/host/config"
 )
 
-// Early is a unit that reads certificates, and that the agent itself starts after, as part of the
-// network for example. It cannot wait for the agent: systemd breaks an ordering cycle by dropping a
-// unit from the boot.
+// EarlyUnit is a unit that reads certificates but is ordered before the agent, for example because
+// it brings up the network. It cannot also wait for the agent, because systemd breaks an ordering
+// cycle by dropping a unit from the boot.
 type Early struct {
 	Unit string
-	Way  []string // from it to the agent
+	Way  []string // ordering chain from Unit to the agent
 }
 
-// String describes the cycle.
+// String describes the ordering chain that prevents the unit from waiting for the agent.
 func (e Early) String() string {
 	return fmt.Sprintf("unit %s does not wait for omen-agent, which starts after it: %s", e.Unit, strings.Join(e.Way, ", "))
 }
 
-// FindEarly finds them among the units of a configuration, by the unit files below root.
+// FindEarlyUnits returns the units in c that cannot wait for the agent, according to the unit files
+// below root.
 func FindEarly(c *config.Config, root string) []Early {
 	p, _ := makePlan(c, pathExists)
 	p.resolveOrdering(root)
 	return p.early
 }
 
-// resolveOrdering finds the early units by the unit files below root. Most of them can still wait for the
-// unsealing, which needs no network; the others leave the order. It also finds the companions.
+// resolveOrdering finds the companions and the early units, using the unit files below root. Most
+// early units can still wait for the unseal unit, which needs no network. Those that cannot are
+// removed from p.consumers.
 func (p *plan) resolveOrdering(root string) {
 	graph := readOrderGraph(root)
 	p.companions = findCompanions(graph, p.consumers)

@@ -10,13 +10,13 @@ import (
 	"funlab.casa/omen/internal/host/config"
 )
 
-// allowedLinePattern are all that a drop-in for these words can say.
+// allowedLinePattern matches every line that the drop-ins in FuzzDropIns may contain.
 var allowedLinePattern = regexp.MustCompile(`^(#.*|\[(Unit|Service)\]|SourcePath=/etc/omen-agent/agent\.toml|(Wants|After)=[A-Za-z0-9:_.\\-]+\.device|` +
 	`Before=[A-Za-z0-9:_.\\-]+(@[A-Za-z0-9:_.\\-]+)?\.service|DeviceAllow=/dev/[A-Za-z0-9_./-]+ rw|BindPaths=-/dev/[A-Za-z0-9_./-]+|` +
 	`Environment=OMEN_AGENT_GIVEN=/dev/[A-Za-z0-9_./-]+|RestrictAddressFamilies=AF_UNIX)?$`)
 
-// FuzzDropIns: whatever agent.toml has for names and paths, a unit gets no line that it
-// should not have.
+// FuzzDropIns checks that no unit name or device path in agent.toml can inject an unexpected line
+// into a drop-in.
 func FuzzDropIns(f *testing.F) {
 	f.Add("/dev/tpmrm1", "nginx.service")
 	f.Add("unix:/run/tpm/socket", "a.service\nExecStart=/x")

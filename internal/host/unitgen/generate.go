@@ -14,13 +14,13 @@ import (
 	"funlab.casa/omen/internal/host/config"
 )
 
-// Program is the generator's name, by which the agent's program knows that it is
-// meant.
+// GeneratorName is the name of the generator's executable. omen-agent acts as the generator when it
+// is invoked under this name.
 const Program = "omen-agent-generator"
 
-// Main is the generator: args are the folders that systemd gives it, of which the
-// first is written to. It has no exit code, so that it cannot keep a system from
-// booting; what is wrong is said in the kernel's log, or to stderr.
+// Main runs the generator. args are the output directories that systemd passes, and Main writes
+// only to the first. It returns no exit code, so that it cannot prevent a system from booting. It
+// logs errors to the kernel log, or to stderr if that fails.
 func Main(args []string, stderr io.Writer) {
 	if err := generate(args, config.DefaultPath, "/", pathExists); err != nil {
 		logError(err, stderr)
@@ -32,10 +32,11 @@ func pathExists(path string) bool {
 	return err == nil
 }
 
-// generate writes the drop-ins of the configuration, for a host whose units lie below
-// root. Without a configuration there is nothing to write: the units do not start.
+// generate writes the drop-ins for the configuration at path, using the unit files below root. It
+// writes nothing if the configuration does not exist, because the agent's units do not start in
+// that case.
 func generate(args []string, path, root string, exists func(path string) bool) error {
-	if len(args) != 1 && len(args) != 3 { // systemd.generator(7)
+	if len(args) != 1 && len(args) != 3 { // see systemd.generator(7)
 		return errors.New("usage: " + Program + " NORMAL-DIR [EARLY-DIR LATE-DIR]")
 	}
 	c, err := config.Read(path)
@@ -70,7 +71,8 @@ func (d dropIn) write(dir string) error {
 	return os.WriteFile(path, []byte(d.text), 0o644) //nolint:gosec // units are public
 }
 
-// logError writes one line to the kernel's log, which is there before the journal.
+// logError writes err as one line to the kernel log, which is available before the journal starts.
+// It falls back to stderr.
 func logError(err error, stderr io.Writer) {
 	line := Program + ": " + strings.ReplaceAll(err.Error(), "\n", "; ")
 	if file, kmsgErr := os.OpenFile("/dev/kmsg", os.O_WRONLY, 0); kmsgErr == nil {

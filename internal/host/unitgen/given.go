@@ -9,19 +9,21 @@ import (
 	"funlab.casa/omen/internal/host/config"
 )
 
-// grantedEnv is the variable by which a process of the agent's unit knows what the generator had
-// opened for it when it was started.
+// grantedEnv is the environment variable that lists the privileges which the generator had granted
+// when the agent's process started.
 const grantedEnv = "OMEN_AGENT_GIVEN"
 
-// What the unit as shipped does not have, beside another device.
+// Privileges that the packaged agent unit lacks and the generator can grant. Access to a
+// non-default TPM is another privilege, and is named by the device path.
 const (
 	needsProcesses = "processes"
 	needsSignals   = "signals"
 	needsStart     = "start"
 )
 
-// Lacking is what a configuration needs of the agent's unit, and a process of that unit, with
-// this environment, was not given. A unit that may start programs has no sandbox.
+// MissingPrivileges returns the privileges that c requires but that were not granted to the agent
+// process with the given environment. A process that may start programs runs without a sandbox, so
+// it lacks nothing.
 func Lacking(c *config.Config, environment []string) []string {
 	var granted []string
 	for _, variable := range environment {

@@ -9,14 +9,14 @@ import (
 	"funlab.casa/omen/install/unitfile"
 )
 
-// maxUnitNameLength is the longest name of a unit, in bytes (UNIT_NAME_MAX).
+// maxUnitNameLength is the maximum length of a unit name in bytes (systemd's UNIT_NAME_MAX).
 const maxUnitNameLength = 255
 
-// serviceNamePattern is what systemd takes for the name of a service, of an instance too; a
-// template is none (systemd.unit(5)).
+// serviceNamePattern matches the name of a service or service instance, but not of a template (see
+// systemd.unit(5)).
 var serviceNamePattern = regexp.MustCompile(`^[A-Za-z0-9:_.\\-]+(@[A-Za-z0-9:_.\\-]+)?\.service$`)
 
-// checkUnitName refuses what is no name of a service, and our own.
+// checkUnitName rejects invalid service names and the names of the agent's own units.
 func checkUnitName(name string) error {
 	switch {
 	case !serviceNamePattern.MatchString(name) || len(name) > maxUnitNameLength:
@@ -27,5 +27,5 @@ func checkUnitName(name string) error {
 	return nil
 }
 
-// deviceNodePattern is a device node whose path needs neither quotes nor escapes.
+// deviceNodePattern matches a device path that needs neither quoting nor escaping in a unit file.
 var deviceNodePattern = regexp.MustCompile(`^/dev(/[A-Za-z0-9_][A-Za-z0-9_.-]*)+$`)

@@ -17,8 +17,8 @@ import (
 
 var update = flag.Bool("update", false, "write the golden files anew")
 
-// testHosts are configurations, each with the devices that are there on its host. Their golden texts
-// lie in testdata.
+// testHosts holds example configurations, each with the device nodes that exist on its host. The
+// expected drop-ins are in testdata/<name>.golden.
 var testHosts = map[string]struct {
 	there  []string
 	config string
@@ -101,13 +101,14 @@ program = "nginx"
 `},
 }
 
-// runGenerator is the generator on a host where these paths are there, and no unit.
+// runGenerator runs the generator for a host that has the given paths and no unit files. It returns
+// the output directory.
 func runGenerator(t *testing.T, text string, existingPaths []string) (outDir string, err error) {
 	t.Helper()
 	return runGeneratorInRoot(t, t.TempDir(), text, existingPaths)
 }
 
-// runGeneratorInRoot is the generator on a host whose units lie below root.
+// runGeneratorInRoot is like runGenerator, but reads the unit files below root.
 func runGeneratorInRoot(t *testing.T, root, text string, existingPaths []string) (outDir string, err error) {
 	t.Helper()
 	dir := t.TempDir()
@@ -118,7 +119,7 @@ func runGeneratorInRoot(t *testing.T, root, text string, existingPaths []string)
 	return outDir, generate([]string{outDir, dir, dir}, path, root, func(p string) bool { return slices.Contains(existingPaths, p) })
 }
 
-// readDropIns is what the generator wrote, file after file.
+// readDropIns concatenates all generated files, each preceded by its name.
 func readDropIns(t *testing.T, outDir string) string {
 	t.Helper()
 	files, err := filepath.Glob(outDir + "/*/*")
@@ -150,7 +151,8 @@ func TestDropInsMatchGoldenFiles(t *testing.T) {
 	}
 }
 
-// The unit of a secret waits for both of ours, also if it is never told.
+// TestSecretConsumerStartsAfterAgentUnits checks that a unit which reads a secret waits for both
+// the agent and the unseal unit, even if it is never reloaded.
 func TestSecretConsumerStartsAfterAgentUnits(t *testing.T) {
 	outDir, err := runGenerator(t, "[[secret]]\nname = \"a\"\n[[secret]]\nname = \"b\"\n[secret.service]\nunit = \"k3s\"\naction = \"none\"\n", []string{"/dev/tpmrm0"})
 	must.OK(t, err)
@@ -159,7 +161,8 @@ func TestSecretConsumerStartsAfterAgentUnits(t *testing.T) {
 	}
 }
 
-// TestMissingPrivileges: a process has what the generator gave it, and one that may start programs has all.
+// TestMissingPrivileges checks that a process has exactly the privileges that the generator
+// granted, and that the "start" privilege implies all others.
 func TestMissingPrivileges(t *testing.T) {
 	readConfig := func(name string) *config.Config {
 		path := filepath.Join(t.TempDir(), "agent.toml")
@@ -188,7 +191,8 @@ func TestMissingPrivileges(t *testing.T) {
 	}
 }
 
-// TestUnsafeUnitAndDeviceNamesAreOmitted: each would say more in a unit than it should.
+// TestUnsafeUnitAndDeviceNamesAreOmitted checks that invalid names, including names that would
+// inject settings into a drop-in, are reported and skipped.
 func TestUnsafeUnitAndDeviceNamesAreOmitted(t *testing.T) {
 	for key, values := range map[string][]string{
 		"unit": {
@@ -215,8 +219,8 @@ func TestUnsafeUnitAndDeviceNamesAreOmitted(t *testing.T) {
 	}
 }
 
-// TestMissingOrInvalidConfigWritesNothing writes nothing and says nothing; one that cannot be read, or that
-// others could have written, is said.
+// TestMissingOrInvalidConfigWritesNothing checks that a missing configuration is silently ignored,
+// and that a malformed or world-writable configuration is reported.
 func TestMissingOrInvalidConfigWritesNothing(t *testing.T) {
 	dir := t.TempDir()
 	must.OK(t, os.Chmod(dir, 0o755))

@@ -12,22 +12,23 @@ import (
 	"funlab.casa/omen/internal/host/config"
 )
 
-// plan is what agent.toml asks of the two units.
+// A plan holds the ordering and privileges that agent.toml requires for the agent unit and the
+// unseal unit.
 type plan struct {
 	consumers     []string    // units that read the certificates and secrets
-	early         []Early     // those of them that cannot wait for the agent
+	early         []Early     // consumers that cannot wait for the agent
 	companions    []companion // other units that can read the same keys
-	device        string      // node of the TPM, "" for a socket
-	deviceMissing bool        // the node is not there yet
-	usesSocket    bool        // the TPM is behind a socket of the file system
-	needs         []string    // beyond the agent's unit as shipped, sorted: a device, and the words of needsOf
+	device        string      // TPM device node; "" if the TPM is a socket
+	deviceMissing bool        // whether the device node does not exist yet
+	usesSocket    bool        // whether the TPM is a Unix socket
+	needs         []string    // sorted extra privileges: a device path and results of needsOf
 }
 
-// defaultDevice is what the units as shipped leave open.
+// defaultDevice is the TPM device that the packaged units can access without a drop-in.
 const defaultDevice = "/dev/tpmrm0"
 
-// makePlan reads the plan out of a configuration in which nothing is checked. What
-// cannot be used is left out, and said in the error.
+// makePlan builds a plan from a configuration that has not been validated. It skips unusable
+// settings and reports them in the error, so the plan is valid even if the error is not nil.
 func makePlan(c *config.Config, exists func(path string) bool) (plan, error) {
 	var p plan
 	errs := []error{p.setTPM(c.TPM.Device, exists)}
@@ -50,7 +51,7 @@ func makePlan(c *config.Config, exists func(path string) bool) (plan, error) {
 	return p, errors.Join(errs...)
 }
 
-// addConsumer has a unit wait for ours.
+// addConsumer validates a unit name, and adds it to the units that wait for the agent's units.
 func (p *plan) addConsumer(unit string) error {
 	err := checkUnitName(unit)
 	if err == nil && !slices.Contains(p.consumers, unit) {
@@ -59,8 +60,8 @@ func (p *plan) addConsumer(unit string) error {
 	return err
 }
 
-// needsOf returns what the agent needs for a service without a unit. A reload command alone needs
-// nothing: systemd runs it as a unit of its own.
+// needsOf returns the privileges that the agent needs to control a service without a unit. A reload
+// command by itself needs no privileges, because systemd runs it as a separate unit.
 func needsOf(s config.Service) (needs []string) {
 	if len(s.Start) > 0 {
 		needs = append(needs, needsStart)
@@ -86,8 +87,8 @@ func (p *plan) setTPM(device string, exists func(path string) bool) error {
 	return nil
 }
 
-// unitsOf are the units that read a certificate: the one that is named, or those that
-// the profile looks for.
+// unitsOf returns the units that read a certificate: the configured unit if there is one, and
+// otherwise the default units of its Keylime profile.
 func unitsOf(c *config.Certificate) []string {
 	if c.Service.Unit != "" {
 		return []string{c.Service.Unit}

@@ -10,14 +10,15 @@ import (
 	"funlab.casa/omen/internal/host/config"
 )
 
-// awaitRegistrarDropIn fails the start of a push agent while its registrar is down, so that Restart=
-// starts it again later. Waiting without a limit would hold up the boot.
+// awaitRegistrarDropIn makes the push agent's start fail while its registrar is down, so that
+// Restart= tries again later. Waiting without a time limit would delay the boot instead.
 const awaitRegistrarDropIn = `[Service]
 # The agent uses TLS only for its first attempt to register, so the registrar must be up.
 ExecStartPre=/usr/bin/omen-agent await-registrar
 `
 
-// pushAgentDropIns returns the drop-in for the unit of Keylime's push agent, if the host has one.
+// pushAgentDropIns returns the drop-ins for the units of Keylime's push agent, if the host is
+// configured for it.
 func pushAgentDropIns(c *config.Config, root string) []dropIn {
 	var dropIns []dropIn
 	for _, cert := range c.Certificates {
@@ -25,7 +26,7 @@ func pushAgentDropIns(c *config.Config, root string) []dropIn {
 			continue
 		}
 		for _, unit := range unitsOf(&cert) {
-			if checkUnitName(unit) != nil { // makePlan reports it
+			if checkUnitName(unit) != nil { // makePlan reports this error
 				continue
 			}
 			text := dropInHeader + awaitRegistrarDropIn
@@ -38,7 +39,7 @@ func pushAgentDropIns(c *config.Config, root string) []dropIn {
 	return dropIns
 }
 
-// restartsOnFailure reports whether a unit is started again after its ExecStartPre= has failed.
+// restartsOnFailure reports whether systemd restarts a unit after its ExecStartPre= has failed.
 func restartsOnFailure(settings []unitfile.Setting) bool {
 	for _, s := range slices.Backward(settings) {
 		if s.Section == "Service" && s.Key == "Restart" {

@@ -11,25 +11,26 @@ import (
 	"funlab.casa/omen/install/unitfile"
 )
 
-// orderGraph is in which order the units of a host start, as their files say it.
+// An orderGraph is the start order of a host's units, as derived from their unit files.
 type orderGraph struct {
 	files      unitFiles
 	depsByUnit map[string]*unitDeps
 	added      map[string]bool
-	successors map[string][]string // by unit: what starts after it
+	successors map[string][]string // maps each unit to the units that start after it
 }
 
-// unitDeps is what a unit says of its own place.
+// unitDeps holds the dependencies that one unit declares.
 type unitDeps struct {
 	before, after, wants []string
-	partOf               []string // units whose reloads or restarts it follows
-	noDefaultDeps        bool     // it gets no order that it does not name
+	partOf               []string // units whose reloads or restarts this unit follows
+	noDefaultDeps        bool     // whether DefaultDependencies=no is set
 }
 
-// readOrderGraph reads the unit files below root. What cannot be read orders nothing.
+// readOrderGraph builds the graph from the unit files below root. It ignores files that it cannot
+// read.
 func readOrderGraph(root string) *orderGraph {
 	g := &orderGraph{files: findUnitFiles(root), depsByUnit: map[string]*unitDeps{}, added: map[string]bool{}, successors: map[string][]string{}}
-	for _, name := range slices.Sorted(maps.Keys(g.files.paths)) { // sorted, to find the same way each time
+	for _, name := range slices.Sorted(maps.Keys(g.files.paths)) { // sorted to make shortestPath deterministic
 		if isUnitName(name) {
 			g.addUnit(name)
 		}
@@ -37,12 +38,13 @@ func readOrderGraph(root string) *orderGraph {
 	return g
 }
 
-// shortestPath returns the shortest chain of units from one to another that starts after it, or nil.
+// shortestPath returns the shortest ordering chain that leads from one unit to another, including
+// both. It returns nil if from is not ordered before to.
 func (g *orderGraph) shortestPath(from, to string) []string {
 	from = g.files.canonicalName(from)
 	paths := map[string][]string{from: {from}}
 	for queue := []string{from}; len(queue) > 0 && paths[to] == nil; queue = queue[1:] {
-		g.addUnit(queue[0]) // instances have no file of their own
+		g.addUnit(queue[0]) // instances have no unit file, so add them on demand
 		for _, next := range g.successors[queue[0]] {
 			if paths[next] == nil {
 				paths[next], queue = append(slices.Clone(paths[queue[0]]), next), append(queue, next)
@@ -52,7 +54,7 @@ func (g *orderGraph) shortestPath(from, to string) []string {
 	return paths[to]
 }
 
-// addUnit puts a unit into the order, once.
+// addUnit adds the ordering edges of a unit to the graph, unless they have already been added.
 func (g *orderGraph) addUnit(name string) {
 	name = g.files.canonicalName(name)
 	if g.added[name] {
@@ -71,8 +73,8 @@ func (g *orderGraph) addUnit(name string) {
 	}
 }
 
-// addTarget has a target come after what it wants, unless one of them says otherwise
-// (systemd.target(5)).
+// addTarget orders a target after the units that it wants, as described in systemd.target(5). It
+// skips a unit that disables default dependencies or is explicitly ordered after the target.
 func (g *orderGraph) addTarget(name string, deps *unitDeps) {
 	for _, wanted := range slices.Concat(deps.wants, g.files.filesInDirs(name+".wants", name+".requires")) {
 		wanted = filepath.Base(wanted)
@@ -87,7 +89,8 @@ func (g *orderGraph) addEdge(first, second string) {
 	g.successors[first] = append(g.successors[first], g.files.canonicalName(second))
 }
 
-// deps reads what a unit says of itself, once.
+// deps returns the dependencies of the named unit. It reads the unit's files on first use and
+// caches the result.
 func (g *orderGraph) deps(name string) *unitDeps {
 	if g.depsByUnit[name] == nil {
 		g.depsByUnit[name] = parseUnitDeps(name, g.files.read(name))
@@ -123,7 +126,8 @@ func parseUnitDeps(name string, settings []unitfile.Setting) *unitDeps {
 	return deps
 }
 
-// expandSpecifiers is a value without the specifiers that names of units are made with.
+// expandSpecifiers expands the systemd specifiers that are derived from the unit's name, such as %i
+// and %n, in value.
 func expandSpecifiers(name, value string) string {
 	if !strings.Contains(value, "%") {
 		return value

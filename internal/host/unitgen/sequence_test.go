@@ -13,7 +13,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// writeUnitFiles writes unit files below a root, and links where a text begins with ->.
+// writeUnitFiles creates files below root. Content of the form "->target" creates a symlink
+// instead.
 func writeUnitFiles(t *testing.T, root string, files map[string]string) {
 	t.Helper()
 	for name, text := range files {
@@ -27,7 +28,7 @@ func writeUnitFiles(t *testing.T, root string, files map[string]string) {
 	}
 }
 
-// baseUnitFiles is what a host of today has, as its files say it.
+// baseUnitFiles holds the unit files that determine the boot order on a typical host.
 var baseUnitFiles = map[string]string{
 	"usr/lib/systemd/system/network-online.target":   "[Unit]\nAfter=network.target\n",
 	"usr/lib/systemd/system/network.target":          "[Unit]\nAfter=network-pre.target\n",
@@ -45,12 +46,13 @@ var baseUnitFiles = map[string]string{
 	"usr/lib/systemd/system/named.service":           "[Unit]\nAfter=network.target\nWants=nss-lookup.target\nBefore=nss-lookup.target\n",
 }
 
-// TestShortestPathToAgent: which units cannot wait for an agent that waits for the network.
+// TestShortestPathToAgent checks which units are ordered before the agent, which itself waits for
+// the network.
 func TestShortestPathToAgent(t *testing.T) {
 	for name, tc := range map[string]struct {
 		extraFiles map[string]string
 		unit       string
-		want       string // the way; "" for none
+		want       string // expected path, space-separated; "" if none
 	}{
 		"a service of its own":     {nil, "nginx.service", ""},
 		"one that is not there":    {nil, "apache2.service", ""},
@@ -94,7 +96,8 @@ func TestShortestPathToAgent(t *testing.T) {
 	}
 }
 
-// generatedBeforeLists is what the units of a host are ordered before, by its generator.
+// generatedBeforeLists runs the generator for a certificate that the given unit reads. It returns
+// the Before= values generated for the agent unit and for the unseal unit.
 func generatedBeforeLists(t *testing.T, root, unit string) (agent, unseal []string, err error) {
 	t.Helper()
 	outDir, err := runGeneratorInRoot(t, root, "[[certificate]]\nname = \"web\"\nprofile = \"general\"\n[certificate.service]\nunit = \""+unit+"\"\n", []string{"/dev/tpmrm0"})
@@ -110,8 +113,9 @@ func generatedBeforeLists(t *testing.T, root, unit string) (agent, unseal []stri
 	return agent, unseal, err
 }
 
-// TestEarlyUnitsDoNotWaitForAgent: a unit that cannot wait for the agent is said, and waits for the
-// unsealing, which needs no network; one that comes before that too for nothing.
+// TestEarlyUnitsDoNotWaitForAgent checks that a unit which cannot wait for the agent is reported,
+// and waits only for the unseal unit. A unit that is also ordered before the unseal unit waits for
+// neither.
 func TestEarlyUnitsDoNotWaitForAgent(t *testing.T) {
 	root := t.TempDir()
 	writeUnitFiles(t, root, baseUnitFiles)

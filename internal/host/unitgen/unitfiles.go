@@ -14,16 +14,16 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// What is read at most.
+// Limits on how much the generator reads.
 const (
-	maxUnitFileSize = 256 << 10 // bytes of one file
-	maxDirEntries   = 8192      // names of one folder
+	maxUnitFileSize = 256 << 10 // bytes per file
+	maxDirEntries   = 8192      // entries per directory
 )
 
-// unitFiles are what the folders of a host have, by name.
+// unitFiles is an index of the entries in a host's systemd unit directories.
 type unitFiles struct {
-	paths   map[string][]string // the first counts
-	aliases map[string]string   // to another name of the same unit
+	paths   map[string][]string // keyed by entry name, highest precedence first
+	aliases map[string]string   // maps an alias to the unit name that it links to
 }
 
 func findUnitFiles(root string) unitFiles {
@@ -41,7 +41,8 @@ func findUnitFiles(root string) unitFiles {
 	return u
 }
 
-// readDirEntries lists a folder as far as it can be read; one that is not there is empty.
+// readDirEntries returns as many entries of a directory as it can read. It treats a missing
+// directory as empty.
 func readDirEntries(path string) []fs.DirEntry {
 	dir, err := os.Open(path)
 	if err != nil {
@@ -52,9 +53,9 @@ func readDirEntries(path string) []fs.DirEntry {
 	return dirEntries
 }
 
-// canonicalName is the name of a unit that may have several.
+// canonicalName resolves a unit alias to the unit's real name.
 func (u unitFiles) canonicalName(name string) string {
-	for range len(u.aliases) { // links in a ring lead nowhere
+	for range len(u.aliases) { // bounded, because symlinks can form a loop
 		target, ok := u.aliases[name]
 		if !ok {
 			break
@@ -64,8 +65,8 @@ func (u unitFiles) canonicalName(name string) string {
 	return name
 }
 
-// read reads a unit with its drop-ins, in the form of a file. Orders add to each
-// other: which drop-in comes first is no matter.
+// read returns the settings of a unit file, followed by the settings of its drop-ins. It does not
+// sort the drop-ins, because ordering dependencies are additive.
 func (u unitFiles) read(name string) (settings []unitfile.Setting) {
 	template, _ := unitfile.Template(name)
 	if paths := slices.Concat(u.paths[name], u.paths[template]); len(paths) > 0 {
@@ -79,7 +80,8 @@ func (u unitFiles) read(name string) (settings []unitfile.Setting) {
 	return settings
 }
 
-// filesInDirs lists the files in all folders with these names.
+// filesInDirs returns the paths of the files in all unit subdirectories with the given names, such
+// as "nginx.service.d".
 func (u unitFiles) filesInDirs(names ...string) (paths []string) {
 	for _, name := range names {
 		for _, dir := range u.paths[name] {
@@ -91,14 +93,15 @@ func (u unitFiles) filesInDirs(names ...string) (paths []string) {
 	return paths
 }
 
-// isUnitName tells the name of a unit; a template is none.
+// isUnitName reports whether name is the name of a unit. It returns false for a template.
 func isUnitName(name string) bool {
 	suffixes := []string{".service", ".target", ".socket", ".mount", ".automount", ".swap", ".path", ".timer", ".device"}
 	return slices.Contains(suffixes, filepath.Ext(name)) && !strings.Contains(name, "@.")
 }
 
-// readUnit reads a unit file: a regular file, of which the beginning counts where it is
-// too long. A link to /dev/null masks a unit.
+// readUnit parses a unit file, or only its beginning if the file is too large. It returns nil
+// unless the file is a readable regular file, which also covers a unit that is masked by a symlink
+// to /dev/null.
 func readUnit(path string) []unitfile.Setting {
 	content, err := safefs.ReadFile(path, maxUnitFileSize)
 	if err != nil && !errors.Is(err, safefs.ErrTooLarge) {

@@ -15,11 +15,12 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// maxExposure are those that are shipped, with how exposed systemd may find them, in tenths.
+// maxExposure maps each packaged unit to the highest exposure level that "systemd-analyze security"
+// may report for it, in tenths.
 var maxExposure = map[string]int{unitfile.Agent: 28, unitfile.Unseal: 13}
 
-// newRootWithDropIns lays a root with the units, the generator's drop-ins for a configuration, and
-// units that these name.
+// newRootWithDropIns creates a root directory with the packaged units, the targets that they refer
+// to, and the generated drop-ins for config.
 func newRootWithDropIns(t *testing.T, config string, existingPaths []string) (root string) {
 	t.Helper()
 	root = t.TempDir()
@@ -51,8 +52,8 @@ func systemdAnalyze(t *testing.T, args ...string) (string, error) {
 	return string(out), err
 }
 
-// TestUnitsPassSystemdVerify has systemd read the units with the drop-ins of each host. It says
-// nothing where nothing is wrong.
+// TestUnitsPassSystemdVerify runs "systemd-analyze verify" on the units with the drop-ins of each
+// test host. The command prints nothing if the units are valid.
 func TestUnitsPassSystemdVerify(t *testing.T) {
 	for name, tc := range testHosts {
 		t.Run(name, func(t *testing.T) {
@@ -67,9 +68,9 @@ func TestUnitsPassSystemdVerify(t *testing.T) {
 	}
 }
 
-// TestDropInsCreateNoOrderingCycle has systemd read this machine's own units and ours, of an agent that keeps
-// a certificate for the network itself. It finds no ring; it does find the one that the
-// order of every other unit would make.
+// TestDropInsCreateNoOrderingCycle configures a certificate for systemd-networkd, and checks that
+// systemd finds no ordering cycle among this machine's units and the agent's. As a control, it
+// checks that the usual Before= ordering does create a cycle.
 func TestDropInsCreateNoOrderingCycle(t *testing.T) {
 	const networkd = "systemd-networkd.service"
 	root := t.TempDir()
@@ -90,7 +91,8 @@ func TestDropInsCreateNoOrderingCycle(t *testing.T) {
 	must.OK(t, os.CopyFS(filepath.Join(root, "etc/systemd/system"), os.DirFS(outDir)))
 	const cycleMessage = "ordering cycle"
 	verify := func() string {
-		out, _ := systemdAnalyze(t, "verify", "--man=no", "--root="+root, "/usr/lib/systemd/system/"+unitfile.Agent, "/usr/lib/systemd/system/"+networkd) // it finds fault with others too
+		// Ignore the exit status, because this machine's units may have unrelated problems.
+		out, _ := systemdAnalyze(t, "verify", "--man=no", "--root="+root, "/usr/lib/systemd/system/"+unitfile.Agent, "/usr/lib/systemd/system/"+networkd)
 		return out
 	}
 	if out := verify(); strings.Contains(out, cycleMessage) {
@@ -102,8 +104,8 @@ func TestDropInsCreateNoOrderingCycle(t *testing.T) {
 	}
 }
 
-// TestSandboxExposureIsWithinLimit has systemd judge the sandbox, as it is shipped and on a host of
-// Keylime.
+// TestSandboxExposureIsWithinLimit runs "systemd-analyze security" on the units, both as packaged
+// and with the drop-ins of a Keylime host.
 func TestSandboxExposureIsWithinLimit(t *testing.T) {
 	for name, tc := range map[string]struct {
 		config        string
@@ -123,7 +125,8 @@ func TestSandboxExposureIsWithinLimit(t *testing.T) {
 	}
 }
 
-// TestUnitsExplainEverySandboxGap: what systemd marks as open is explained in the unit.
+// TestUnitsExplainEverySandboxGap checks that a comment in the unit file justifies every setting
+// that "systemd-analyze security" flags.
 func TestUnitsExplainEverySandboxGap(t *testing.T) {
 	reasons := map[string]string{
 		"SystemCallFilter=~@privileged": "privileged calls", "RootDirectory=/RootImage=": "RootDirectory=",

@@ -19,17 +19,19 @@ import (
 	"funlab.casa/omen/internal/testutil/svidclient"
 )
 
-// emptyRequest is the one request there is: a message of no bytes.
+// emptyRequest is a gRPC frame with an empty message, which is the request of both supported
+// methods.
 var emptyRequest = []byte{0, 0, 0, 0, 0}
 
-// An callResult is what became of one call.
+// A callResult is the outcome of one gRPC call.
 type callResult struct {
 	httpStatus          int
 	grpcStatus, message string
 	body                []byte
 }
 
-// rawCall is one call without a library of gRPC, by this process.
+// rawCall makes a gRPC call from the test process with plain net/http, so that mutations can make
+// the request invalid.
 func (srv *testServer) rawCall(path string, body []byte, mutations ...func(*http.Request)) callResult {
 	protocols := new(http.Protocols)
 	protocols.SetUnencryptedHTTP2(true)
@@ -65,7 +67,8 @@ func withHeader(name string, values ...string) func(*http.Request) {
 	return func(r *http.Request) { r.Header[http.CanonicalHeaderKey(name)] = values }
 }
 
-// TestMalformedRequestsAreRejected: what is no request of this API is refused, whatever its size.
+// TestMalformedRequestsAreRejected checks that invalid, oversized and unsupported requests get the
+// right status and never receive an SVID.
 func TestMalformedRequestsAreRejected(t *testing.T) {
 	srv := startServer(t, newFakeSource(t), 0)
 	oversized := append([]byte{0, 0, 0, 0x10, 1}, make([]byte, 4097)...)
@@ -105,8 +108,8 @@ func TestMalformedRequestsAreRejected(t *testing.T) {
 	}
 }
 
-// TestConnectionsAreBounded: who is not listed cannot keep out who is, and who is listed
-// cannot keep out another.
+// TestConnectionsAreBounded checks that unlisted users cannot lock out a listed user, and that one
+// listed user cannot lock out another.
 func TestConnectionsAreBounded(t *testing.T) {
 	source := newFakeSource(t)
 	srv := startServer(t, source, listedUID)
@@ -128,7 +131,7 @@ func TestConnectionsAreBounded(t *testing.T) {
 	}
 }
 
-// openIdleConns opens connections and says nothing.
+// openIdleConns opens n connections that send nothing.
 func (srv *testServer) openIdleConns(n int) (conns []net.Conn) {
 	srv.t.Helper()
 	for range n {
@@ -142,7 +145,7 @@ func (srv *testServer) openIdleConns(n int) (conns []net.Conn) {
 	return conns
 }
 
-// wantConnRejected wants one more connection to be closed at once.
+// wantConnRejected checks that the server immediately closes an additional connection.
 func (srv *testServer) wantConnRejected() {
 	srv.t.Helper()
 	conn := srv.openIdleConns(1)[0]
@@ -155,8 +158,8 @@ func (srv *testServer) wantConnRejected() {
 	}
 }
 
-// TestSocketLifecycle: it is there while it is served, for everybody to connect, in the place of
-// one whose process was killed, and of nothing else.
+// TestSocketLifecycle checks that the socket is accessible to all users and exists only while the
+// server runs. The server must replace a stale socket, but not an active socket or a regular file.
 func TestSocketLifecycle(t *testing.T) {
 	source := newFakeSource(t)
 	srv := startServer(t, source, 0)
@@ -204,8 +207,9 @@ func TestSocketLifecycle(t *testing.T) {
 	}
 }
 
-// TestEndpointAppliesNewSettings: other settings count at once, and none closes the socket; what
-// cannot be served is told with its remedy and is in nobody's way.
+// TestEndpointAppliesNewSettings checks that new settings take effect immediately, and that nil
+// settings close the socket. An unusable socket path must be logged with a hint, and must not block
+// later settings.
 func TestEndpointAppliesNewSettings(t *testing.T) {
 	source := newFakeSource(t)
 	logs := &syncBuffer{}

@@ -1,15 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package workload serves one X.509-SVID and the bundle of its trust domain to
-// processes of this host, by the SPIFFE Workload API on a unix socket.
+// Package workload implements the SPIFFE Workload API on a Unix socket. It serves one X.509-SVID
+// and the bundle of its trust domain to local processes.
 //
-// The kernel says whose process it is that asks (SO_PEERCRED, unix(7)); only users that
-// are listed get anything, root too only if it is. Of the API it has FetchX509SVID and
-// FetchX509Bundles, both kept open and answered again when the certificate has changed;
-// everything else is Unimplemented. It speaks gRPC over HTTP/2 as far as these two calls
-// need it: google.golang.org/grpc would be a quarter more of the agent's binary.
+// Start with [Endpoint] in endpoint.go, which runs the server, and then read handleCall in
+// server.go. The methods FetchX509SVID and FetchX509Bundles keep their stream open, and send a new
+// response whenever the certificate or bundle changes. All other methods return Unimplemented.
+// grpc.go implements the small part of gRPC that these two methods need, because
+// google.golang.org/grpc would make the agent's binary a quarter larger.
 //
-// The package never reads or writes a file but its socket, never logs what it hands out,
-// never listens on a network, and hands out nothing to whoever does not send the header
-// workload.spiffe.io.
+// The server identifies each client's user with SO_PEERCRED (see unix(7)). It serves only users
+// that the configuration lists, with no exception for root, and only requests with the
+// workload.spiffe.io header. The package never reads or writes a file other than its socket, never
+// logs the keys or certificates that it serves, and never listens on the network.
 package workload

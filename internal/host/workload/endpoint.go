@@ -12,20 +12,21 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// Unavailable is an error of Settings.SVID that says, in plain words for the process that
-// asks, why there is none just now.
+// UnavailableError is an error that Settings.SVID can return to explain why no SVID is available at
+// the moment. Message is sent to the client and must be plain ASCII. Err is only logged.
 type Unavailable struct {
 	Says string
 	Err  error
 }
 
-// Error gives the cause, for the log.
+// Error returns the message of the underlying error, which is meant for the log.
 func (u *Unavailable) Error() string { return u.Err.Error() }
 
-// Unwrap gives the cause.
+// Unwrap returns the underlying error.
 func (u *Unavailable) Unwrap() error { return u.Err }
 
-// clientMessage is what the process is told.
+// clientMessage returns the message to send to a client for an error from Settings.SVID. Any error
+// other than an UnavailableError gets a generic message.
 func clientMessage(err error) string {
 	var unavailableErr *Unavailable
 	if errors.As(err, &unavailableErr) {
@@ -34,21 +35,22 @@ func clientMessage(err error) string {
 	return "no certificate is available"
 }
 
-// retryInterval is how long a socket that cannot be served is left alone.
+// retryInterval is the delay before the endpoint tries again to serve a socket after an error.
 const retryInterval = time.Minute
 
-// Endpoint serves the Workload API with the settings that it got last.
+// Endpoint runs the Workload API server, and restarts it whenever it receives new settings.
 type Endpoint struct {
 	log  *slog.Logger
 	next chan *Settings
 }
 
-// NewEndpoint makes one that serves nothing yet.
+// NewEndpoint returns an Endpoint that serves nothing until [Endpoint.Use] provides settings.
 func NewEndpoint(log *slog.Logger) *Endpoint {
 	return &Endpoint{log: log, next: make(chan *Settings, 1)}
 }
 
-// Use has these settings served from now on, nil none. It is called by one goroutine.
+// Use replaces the endpoint's settings. Passing nil stops the server. Use must not be called
+// concurrently.
 func (e *Endpoint) Use(settings *Settings) {
 	select {
 	case <-e.next:
@@ -57,7 +59,7 @@ func (e *Endpoint) Use(settings *Settings) {
 	e.next <- settings
 }
 
-// Run serves until ctx ends.
+// Run serves the Workload API with the most recent settings until ctx is done.
 func (e *Endpoint) Run(ctx context.Context) {
 	var settings *Settings
 	for ctx.Err() == nil {
@@ -65,7 +67,8 @@ func (e *Endpoint) Run(ctx context.Context) {
 	}
 }
 
-// serveUntilChanged serves until there are other settings, which it returns.
+// serveUntilChanged serves with the given settings until new settings arrive or ctx is done. It
+// waits for the server to stop, then returns the new settings, or nil if ctx is done.
 func (e *Endpoint) serveUntilChanged(ctx context.Context, settings *Settings) *Settings {
 	serveCtx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
@@ -82,7 +85,8 @@ func (e *Endpoint) serveUntilChanged(ctx context.Context, settings *Settings) *S
 	}
 }
 
-// serveWithRetry serves, and retries after an error. It logs a repeated error only once.
+// serveWithRetry serves until ctx is done, and retries after each error. It logs consecutive
+// identical errors only once.
 func (e *Endpoint) serveWithRetry(ctx context.Context, settings Settings) {
 	lastLogged := ""
 	for {
@@ -106,14 +110,15 @@ func (e *Endpoint) serveWithRetry(ctx context.Context, settings Settings) {
 	}
 }
 
-// logLimiter keeps repeated events out of the log.
+// logLimiter suppresses repeated log messages.
 type logLimiter struct {
 	mutex         sync.Mutex
-	lastErr       string    // trouble with what is handed out
-	lastRejection time.Time // when a refusal was logged last
+	lastErr       string    // last logged SVID error; "" while the SVID is available
+	lastRejection time.Time // when a rejected client was last logged
 }
 
-// logAvailability logs when the certificate becomes unavailable, or available again.
+// logAvailability logs when the SVID becomes unavailable, when the cause changes, and when the SVID
+// becomes available again.
 func (l *logLimiter) logAvailability(log *slog.Logger, err error) {
 	errText := ""
 	if err != nil {
@@ -132,7 +137,7 @@ func (l *logLimiter) logAvailability(log *slog.Logger, err error) {
 	log.Info("workload API: certificate is available again")
 }
 
-// logRejection logs a user that is not listed, once a minute at most.
+// logRejection logs a request from an unlisted user, at most once per minute across all users.
 func (l *logLimiter) logRejection(log *slog.Logger, uid uint32) {
 	l.mutex.Lock()
 	defer l.mutex.Unlock()

@@ -38,7 +38,7 @@ func TestMain(m *testing.M) {
 
 const trustDomain = "spiffe://funlab.casa"
 
-// fakeSource is what is handed out, and the CA that it comes from.
+// fakeSource provides the SVID that the server under test serves. It issues SVIDs from its own CA.
 type fakeSource struct {
 	t     *testing.T
 	root  *x509.Certificate
@@ -79,7 +79,8 @@ func newKey(t *testing.T) *ecdsa.PrivateKey {
 	return key
 }
 
-// renew hands out another certificate from now on.
+// renew issues a new SVID with the given lifetime, makes it the current SVID, and returns its
+// serial number.
 func (s *fakeSource) renew(lifetime time.Duration) serial {
 	s.t.Helper()
 	key := newKey(s.t)
@@ -115,14 +116,14 @@ func (s *fakeSource) get() (*SVID, error) {
 	return s.svid, s.err
 }
 
-// callCount is how often it was asked.
+// callCount returns how often the server has called get.
 func (s *fakeSource) callCount() int {
 	s.mutex.Lock()
 	defer s.mutex.Unlock()
 	return s.calls
 }
 
-// testServer is an open shop.
+// testServer is a running Workload API endpoint.
 type testServer struct {
 	t      *testing.T
 	socket string
@@ -130,7 +131,7 @@ type testServer struct {
 	stop   func()
 }
 
-// syncBuffer is a log that may be read while it is written.
+// syncBuffer is a buffer that is safe for concurrent reads and writes.
 type syncBuffer struct {
 	mutex sync.Mutex
 	buf   bytes.Buffer
@@ -148,7 +149,8 @@ func (l *syncBuffer) String() string {
 	return l.buf.String()
 }
 
-// startServer serves a shop to some users.
+// startServer serves the SVID of source to the given users, and waits until the socket is
+// listening.
 func startServer(t *testing.T, source *fakeSource, users ...uint32) *testServer {
 	t.Helper()
 	srv := &testServer{t: t, socket: filepath.Join(newSocketDir(t), "workload.sock"), log: &syncBuffer{}}
@@ -174,7 +176,7 @@ func allowUsers(users ...uint32) func(uint32) bool {
 	}
 }
 
-// newSocketDir is one of root's that everybody may pass.
+// newSocketDir returns a root-owned directory on tmpfs that all users can traverse.
 func newSocketDir(t *testing.T) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("/dev/shm", "omen-workload-")
@@ -197,7 +199,8 @@ func await(t *testing.T, what string, is func() bool) {
 	}
 }
 
-// clientCommand is a process of a user that plays a part.
+// clientCommand returns a command that runs the test binary as an svidclient in the given mode,
+// with the given UID.
 func (srv *testServer) clientCommand(ctx context.Context, uid uint32, mode string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, "/proc/self/exe")
 	cmd.Env = []string{svidclient.PlayVariable + "=" + mode, "SPIFFE_ENDPOINT_SOCKET=unix://" + srv.socket}
@@ -205,7 +208,7 @@ func (srv *testServer) clientCommand(ctx context.Context, uid uint32, mode strin
 	return cmd
 }
 
-// runClient runs a part to its end, and gives what it printed.
+// runClient runs a client until it exits, and returns its standard output.
 func (srv *testServer) runClient(uid uint32, mode string) string {
 	srv.t.Helper()
 	ctx, cancel := context.WithTimeout(srv.t.Context(), 20*time.Second)
@@ -213,12 +216,12 @@ func (srv *testServer) runClient(uid uint32, mode string) string {
 	var stdout, stderr bytes.Buffer
 	cmd := srv.clientCommand(ctx, uid, mode)
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
-	_ = cmd.Run() // its status is printed
+	_ = cmd.Run() // the client prints its gRPC status to stdout
 	srv.t.Logf("%s as %d: %s%s", mode, uid, stdout.String(), stderr.String())
 	return stdout.String()
 }
 
-// A workload is a process that watches.
+// A workloadProcess is a client process that watches for SVID updates.
 type workloadProcess struct {
 	t     *testing.T
 	cmd   *exec.Cmd
@@ -227,7 +230,7 @@ type workloadProcess struct {
 
 func (srv *testServer) startWatcher(uid uint32) *workloadProcess {
 	srv.t.Helper()
-	ctx, cancel := context.WithTimeout(srv.t.Context(), time.Minute) // its lines are waited for
+	ctx, cancel := context.WithTimeout(srv.t.Context(), time.Minute) // bounds the wait for the client's output
 	srv.t.Cleanup(cancel)
 	cmd := srv.clientCommand(ctx, uid, svidclient.Watch)
 	cmd.Stderr = os.Stderr
@@ -242,7 +245,8 @@ func (srv *testServer) startWatcher(uid uint32) *workloadProcess {
 	return &workloadProcess{t: srv.t, cmd: cmd, lines: bufio.NewScanner(out)}
 }
 
-// wantSVID waits for the next line, which is of this certificate.
+// wantSVID reads the client's next line of output, and checks that it reports the SVID with the
+// given serial number.
 func (w *workloadProcess) wantSVID(wantSerial serial) {
 	w.t.Helper()
 	if !w.lines.Scan() {

@@ -12,25 +12,26 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// How many connections may be open: of one user that is listed, and of all others
-// together, so that no user locks out another.
+// Connection limits. Each listed user has a separate limit, and all unlisted users share one limit,
+// so that no user can lock out a listed user.
 const (
 	maxConnsPerUser  = 32
 	maxConnsUnlisted = 8
 )
 
-// unlistedKey stands for every user that is not listed.
+// unlistedKey is the key in listener.connCounts that all unlisted users share.
 const unlistedKey = -1
 
-// listener takes connections and asks the kernel whose they are.
+// listener accepts Unix socket connections, identifies each peer's user, and enforces the
+// connection limits.
 type listener struct {
 	*net.UnixListener
 	allowed    func(uid uint32) bool
 	mutex      sync.Mutex
-	connCounts map[int64]int // by user, or others
+	connCounts map[int64]int // open connections, keyed by UID or unlistedKey
 }
 
-// peerConn is a connection of a process whose user is known.
+// peerConn is a connection together with the UID of the peer process.
 type peerConn struct {
 	net.Conn
 	uid         uint32
@@ -38,13 +39,14 @@ type peerConn struct {
 	releaseSlot func()
 }
 
-// Close gives the connection's place back.
+// Close releases the connection's slot and closes the connection.
 func (c *peerConn) Close() error {
 	c.releaseSlot()
 	return c.Conn.Close()
 }
 
-// Accept takes the next connection for which there is room.
+// Accept returns the next connection. It closes and skips connections that exceed a limit or whose
+// peer cannot be identified.
 func (l *listener) Accept() (net.Conn, error) {
 	for {
 		accepted, err := l.AcceptUnix()
@@ -64,7 +66,8 @@ func (l *listener) Accept() (net.Conn, error) {
 	}
 }
 
-// acquireSlot finds a place for a connection.
+// acquireSlot counts c against its connection limit, and reports whether a slot was free. On
+// success, it sets c.releaseSlot.
 func (l *listener) acquireSlot(c *peerConn) bool {
 	key, limit := int64(unlistedKey), maxConnsUnlisted
 	if c.allowed {
@@ -86,7 +89,7 @@ func (l *listener) acquireSlot(c *peerConn) bool {
 	return true
 }
 
-// peerUID is the user of the process that connected, as the kernel says.
+// peerUID returns the UID of the process that connected, as reported by SO_PEERCRED.
 func peerUID(c *net.UnixConn) (uid uint32, err error) {
 	raw, err := c.SyscallConn()
 	if err != nil {
@@ -103,11 +106,11 @@ func peerUID(c *net.UnixConn) (uid uint32, err error) {
 	return peer.Uid, nil
 }
 
-// errSocketInUse says that another process serves at the socket.
+// errSocketInUse means that another process is listening on the socket.
 var errSocketInUse = errors.New("another process is listening there")
 
-// removeStaleSocket removes the socket of a process that was killed. What is served stays,
-// and what is no socket.
+// removeStaleSocket removes a socket that a killed process left at path. It returns an error, and
+// removes nothing, if a process is listening on the socket or if the file is not a socket.
 func removeStaleSocket(path string) error {
 	var stat unix.Stat_t
 	err := unix.Lstat(path, &stat)

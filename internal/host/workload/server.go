@@ -16,42 +16,43 @@ import (
 	"funlab.casa/omen/internal/host/rundir"
 )
 
-// Settings say what is served, where and to whom.
+// Settings configures the socket, the allowed users and the SVID of an [Endpoint].
 type Settings struct {
 	Socket  string
-	Allowed func(uid uint32) bool // whose processes get it
-	SVID    func() (*SVID, error) // as it is installed now
+	Allowed func(uid uint32) bool // reports whether a user may fetch the SVID
+	SVID    func() (*SVID, error) // returns the currently installed SVID
 }
 
-// securityHeader is required in each request, against server-side request forgery (SPIFFE Workload
-// Endpoint, 3).
+// securityHeader must be present in every request, as a defense against server-side request
+// forgery. See section 3 of the SPIFFE Workload Endpoint specification.
 const securityHeader = "Workload.spiffe.io"
 
-// The calls that are there.
+// HTTP paths of the supported gRPC methods.
 const (
 	servicePath      = "/SpiffeWorkloadAPI/"
 	fetchSVIDPath    = servicePath + "FetchX509SVID"
 	fetchBundlesPath = servicePath + "FetchX509Bundles"
 )
 
-// Bounds of one connection.
+// Resource limits for each connection.
 const (
 	maxStreams       = 8
 	maxHeaderBytes   = 8 << 10
 	maxReceiveBuffer = 64 << 10
-	pingAfter        = time.Minute // of silence
+	pingAfter        = time.Minute // send an HTTP/2 ping after this much silence
 	idleTimeout      = 2 * time.Minute
 )
 
-// server is one socket that is served.
+// server handles the requests on one socket.
 type server struct {
 	cache       svidCache
 	log         *slog.Logger
-	shutdownCtx context.Context // ends streams, before the process does
+	shutdownCtx context.Context // canceled at shutdown, to close open streams
 	logLimiter  logLimiter
 }
 
-// serve serves until ctx ends. The socket is there from its begin to its end.
+// serve creates the socket and serves requests until ctx is done or an error occurs. The socket is
+// removed when serve returns.
 func serve(ctx context.Context, settings Settings, log *slog.Logger) error {
 	l, err := listen(settings)
 	if err != nil {
@@ -69,7 +70,7 @@ func serve(ctx context.Context, settings Settings, log *slog.Logger) error {
 	}
 	graceCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer cancel()
-	if httpServer.Shutdown(graceCtx) != nil { // a client does not read
+	if httpServer.Shutdown(graceCtx) != nil { // times out if a client is not reading
 		_ = httpServer.Close()
 	}
 	if err := <-serveErr; !errors.Is(err, http.ErrServerClosed) {
@@ -78,7 +79,8 @@ func serve(ctx context.Context, settings Settings, log *slog.Logger) error {
 	return nil
 }
 
-// listen creates the socket. Every user may connect, and is identified then.
+// listen creates the socket. Every user may connect to it, because access is checked afterwards
+// with the peer's UID.
 func listen(settings Settings) (*listener, error) {
 	dir, err := rundir.Open("/", filepath.Dir(settings.Socket))
 	if err != nil {
@@ -124,7 +126,8 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	writeStatus(w, s.handleCall(w, r))
 }
 
-// handleCall checks the header, then the user, then the method, and answers the call.
+// handleCall checks the security header, the peer's user and the method, in that order, and then
+// streams the responses.
 func (s *server) handleCall(w http.ResponseWriter, r *http.Request) error {
 	if values := r.Header[securityHeader]; len(values) != 1 || values[0] != "true" {
 		return &statusError{codeInvalidArgument, "the header workload.spiffe.io is missing"}
@@ -146,8 +149,9 @@ func (s *server) handleCall(w http.ResponseWriter, r *http.Request) error {
 	return s.stream(w, r, encode)
 }
 
-// stream sends what is installed, and again whenever it is another, until one of both
-// sides ends it. While nothing better can be had, the last one is good until it expires.
+// stream sends the current response, and sends it again whenever its content changes, until the
+// client disconnects or the server stops. If the SVID becomes unavailable, the stream stays open
+// until the SVID that was last read expires.
 func (s *server) stream(w http.ResponseWriter, r *http.Request, encode func(*SVID) []byte) error {
 	ticker := time.NewTicker(pollInterval)
 	defer ticker.Stop()

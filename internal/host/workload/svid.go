@@ -9,20 +9,20 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// SVID is an X.509-SVID as it is handed out.
+// SVID is an X.509-SVID with its private key and trust bundle.
 type SVID struct {
 	ID       string        // spiffe://trust-domain/path
 	Domain   string        // spiffe://trust-domain
-	Chain    [][]byte      // DER, leaf first
-	Key      func() []byte // DER of PKCS#8; a function, so that it prints nowhere
-	Bundle   [][]byte      // DER, the roots of the trust domain
+	Chain    [][]byte      // DER certificates, leaf first
+	Key      func() []byte // returns the PKCS#8 DER key; a func so that fmt cannot print it
+	Bundle   [][]byte      // DER root certificates of the trust domain
 	NotAfter time.Time
 }
 
-// pollInterval is how often an open stream looks for a new certificate.
+// pollInterval is the time between an open stream's checks for a new SVID.
 const pollInterval = time.Second
 
-// svidCache reads the SVID at most once in pollInterval, for all clients together.
+// svidCache caches the result of read for pollInterval. All clients share the cache.
 type svidCache struct {
 	read   func() (*SVID, error)
 	mutex  sync.Mutex
@@ -41,19 +41,19 @@ func (c *svidCache) get() (*SVID, error) {
 	return c.svid, c.err
 }
 
-// Fields of the messages, as workload.proto of the SPIFFE standards numbers them.
+// Protobuf field numbers, as defined in workload.proto of the SPIFFE standard.
 const (
-	fieldSVIDs    = 1 // of X509SVIDResponse
-	fieldID       = 1 // of X509SVID
+	fieldSVIDs    = 1 // X509SVIDResponse.svids
+	fieldID       = 1 // X509SVID.spiffe_id; the next three are also in X509SVID
 	fieldChain    = 2
 	fieldKey      = 3
 	fieldBundle   = 4
-	fieldBundles  = 2 // of X509BundlesResponse: a map
+	fieldBundles  = 2 // X509BundlesResponse.bundles, a map
 	fieldMapKey   = 1
 	fieldMapValue = 2
 )
 
-// x509SVIDResponse is the answer to FetchX509SVID.
+// x509SVIDResponse encodes the response message of FetchX509SVID.
 func x509SVIDResponse(s *SVID) []byte {
 	var svidMessage []byte
 	svidMessage = appendField(svidMessage, fieldID, []byte(s.ID))
@@ -63,7 +63,7 @@ func x509SVIDResponse(s *SVID) []byte {
 	return appendField(nil, fieldSVIDs, svidMessage)
 }
 
-// x509BundlesResponse is the answer to FetchX509Bundles.
+// x509BundlesResponse encodes the response message of FetchX509Bundles.
 func x509BundlesResponse(s *SVID) []byte {
 	var entry []byte
 	entry = appendField(entry, fieldMapKey, []byte(s.Domain))

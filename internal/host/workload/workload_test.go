@@ -11,14 +11,14 @@ import (
 	"funlab.casa/omen/internal/testutil/svidclient"
 )
 
-// Users of these tests: nobody else has these numbers.
+// UIDs for the test clients, chosen so that they do not belong to real users.
 const (
 	listedUID   = 47110
 	unlistedUID = 47111
 )
 
-// TestGoSpiffeClientReceivesRenewedSVIDs: an unmodified go-spiffe of a listed user gets SVID and bundle, talks to
-// itself with them, and has the next certificate soon after it is there, again and again.
+// TestGoSpiffeClientReceivesRenewedSVIDs checks that an unmodified go-spiffe client receives the
+// SVID and bundle, can connect to itself with them, and receives each renewed SVID.
 func TestGoSpiffeClientReceivesRenewedSVIDs(t *testing.T) {
 	source := newFakeSource(t)
 	srv := startServer(t, source, listedUID)
@@ -28,7 +28,7 @@ func TestGoSpiffeClientReceivesRenewedSVIDs(t *testing.T) {
 	for range 2 {
 		watcher.wantSVID(source.renew(time.Hour))
 	}
-	source.set(nil, errors.New("not proven")) // as between switch and proof
+	source.set(nil, errors.New("not proven")) // as while a new generation is unverified
 	await(t, "the log", func() bool { return strings.Contains(srv.log.String(), "not proven") })
 	watcher.wantSVID(source.renew(time.Hour))
 	if out := srv.runClient(listedUID, svidclient.Bundles); out != "bundle funlab.casa book\ncode OK\n" {
@@ -40,8 +40,8 @@ func TestGoSpiffeClientReceivesRenewedSVIDs(t *testing.T) {
 	}
 }
 
-// TestUnlistedUserOrMissingHeaderIsRejected: whom nobody lists gets nothing, root neither; nor does who does not
-// know that it speaks to this API.
+// TestUnlistedUserOrMissingHeaderIsRejected checks that an unlisted user gets nothing, even if it
+// is root. A request without the security header is rejected for every user.
 func TestUnlistedUserOrMissingHeaderIsRejected(t *testing.T) {
 	source := newFakeSource(t)
 	srv := startServer(t, source, listedUID)
@@ -67,7 +67,8 @@ func TestUnlistedUserOrMissingHeaderIsRejected(t *testing.T) {
 	}
 }
 
-// TestUnavailableMessageHidesHostDetails: a process is told why, in words that tell nothing of the host.
+// TestUnavailableMessageHidesHostDetails checks that a client learns why no SVID is available, but
+// does not see the underlying error, which may contain local paths.
 func TestUnavailableMessageHidesHostDetails(t *testing.T) {
 	source := newFakeSource(t)
 	source.set(nil, &Unavailable{Says: "the key is sealed", Err: errors.New("/run/omen-agent/web/gen-000001")})
@@ -83,7 +84,8 @@ func TestUnavailableMessageHidesHostDetails(t *testing.T) {
 	await(t, "other words", func() bool { return srv.rawCall(fetchSVIDPath, emptyRequest).message == "no certificate is available" })
 }
 
-// TestStreamEndsWhenSVIDExpires: a stream ends when what it gave has expired and nothing newer can be had.
+// TestStreamEndsWhenSVIDExpires checks that a stream ends with Unavailable once its last SVID has
+// expired and no replacement is available.
 func TestStreamEndsWhenSVIDExpires(t *testing.T) {
 	source := newFakeSource(t)
 	source.renew(2 * time.Second)
