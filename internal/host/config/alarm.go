@@ -24,7 +24,8 @@ func (a Alarm) Untrusted() error { return onlyErrUntrusted(resolveTrustedExecuta
 // checkAlarm validates the [alarm] table. It accepts an executable that does not exist, because a
 // missing notifier must not stop renewals.
 func (c *Config) checkAlarm() *validationError {
-	command, errorAt := c.Alarm.Command, errorsIn("alarm", 0)
+	command := c.Alarm.Command
+	errorAt := errorsIn("alarm", 0)
 	if len(command) == 0 {
 		return nil
 	}

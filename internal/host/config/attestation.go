@@ -41,7 +41,11 @@ func (k *Keylime) checkSettings() *validationError {
 }
 
 func (k *Keylime) clearSettings() {
-	k.Registrar, k.Verifier, k.Address, k.Mode, k.AgentVersion = "", "", "", "", ""
+	k.Registrar = ""
+	k.Verifier = ""
+	k.Address = ""
+	k.Mode = ""
+	k.AgentVersion = ""
 }
 
 // HasPushAgent reports whether the host is configured for Keylime's push model agent.

@@ -54,7 +54,7 @@ func (c *Certificate) check(i int) *validationError {
 	if verr := c.checkBundles(errorAt); verr != nil {
 		return verr
 	}
-	return errorAt.checkFile("anchor", &c.Anchor, fileRequired, "name a PEM file with the root certificate for this certificate's chain")
+	return checkTrustedFile(errorAt, "anchor", &c.Anchor, fileRequired, "name a PEM file with the root certificate for this certificate's chain")
 }
 
 // checkProgram validates the keys that describe the program which uses the certificate: the
@@ -117,7 +117,7 @@ func (c *Certificate) checkRootOnly(i int, errorAt errorFunc) *validationError {
 	if verr := c.checkBundles(errorAt); verr != nil {
 		return verr
 	}
-	return errorAt.checkFile("anchor", &c.Anchor, fileRequired, "name a PEM file with the root of the servers' certificates")
+	return checkTrustedFile(errorAt, "anchor", &c.Anchor, fileRequired, "name a PEM file with the root of the servers' certificates")
 }
 
 // maxNames is the maximum number of DNS names, and separately of IP addresses, in one certificate.

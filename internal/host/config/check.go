@@ -36,16 +36,16 @@ func errorsIn(name string, index int) errorFunc {
 	}
 }
 
-// Flags for checkFile.
+// Flags for checkTrustedFile.
 const (
 	fileRequired = 0
 	fileOptional = 1 // the path may be empty
 	fileSecret   = 2 // only the file's owner may have access
 )
 
-// checkFile verifies that only root can have written the file at *path. On success, it replaces
+// checkTrustedFile verifies that only root can have written the file at *path. On success, it replaces
 // *path with the equivalent path without symlinks.
-func (errorAt errorFunc) checkFile(key string, path *string, flags int, hint string) *validationError {
+func checkTrustedFile(errorAt errorFunc, key string, path *string, flags int, hint string) *validationError {
 	if *path == "" && flags&fileOptional != 0 {
 		return nil
 	}
@@ -126,7 +126,8 @@ func (o *OpenBao) clearKey(key string) {
 }
 
 func (c *Config) checkOpenBao() *validationError {
-	o, errorAt := c.OpenBao, errorsIn("openbao", 0)
+	o := c.OpenBao
+	errorAt := errorsIn("openbao", 0)
 	if len(o.Addresses) == 0 {
 		return errorAt("addresses", "add it, for example: addresses = [\"https://spire.funlab.casa:8200\"]", "the address of OpenBao is missing")
 	}
@@ -149,7 +150,7 @@ func (c *Config) checkOpenBao() *validationError {
 		}
 		return errorAt("wanted_name", "use letters, digits and hyphens; root and default are reserved", "wanted_name = %q: %w", o.WantedName, err)
 	}
-	return errorAt.checkFile("ca_file", &c.OpenBao.CAFile, fileRequired, "name a PEM file with the CA of OpenBao's own "+
+	return checkTrustedFile(errorAt, "ca_file", &c.OpenBao.CAFile, fileRequired, "name a PEM file with the CA of OpenBao's own "+
 		"certificate; verification cannot be disabled")
 }
 
@@ -163,7 +164,8 @@ func (c *Config) checkOpenBao() *validationError {
 //
 // See the TCG PC Client Platform TPM Profile 1.05, section 4.6.
 func (c *Config) checkSeal() *validationError {
-	s, errorAt := c.Seal, errorsIn("seal", 0)
+	s := c.Seal
+	errorAt := errorsIn("seal", 0)
 	switch {
 	case s.Policy == "none" && (s.PCRs != nil || s.Bank != ""):
 		return errorAt("policy", "policy = \"none\" accepts any state of the machine: remove pcrs and pcr_bank", "policy = \"none\" together with PCRs")
@@ -184,7 +186,8 @@ func (c *Config) checkSeal() *validationError {
 var ekTypes = []string{"auto", "rsa2048", "p256", "p384"}
 
 func (c *Config) checkTPM() *validationError {
-	t, errorAt := &c.TPM, errorsIn("tpm", 0)
+	t := &c.TPM
+	errorAt := errorsIn("tpm", 0)
 	var certErr *validationError
 	switch {
 	case !slices.Contains(ekTypes, t.EK):
@@ -192,7 +195,7 @@ func (c *Config) checkTPM() *validationError {
 	case !strings.HasPrefix(t.Device, "unix:/") && !strings.HasPrefix(t.Device, "tcp:") && !strings.HasPrefix(t.Device, "/dev/"):
 		return errorAt("device", "use /dev/tpmrm0, unix:PATH or tcp:HOST:PORT", "device = %q", t.Device)
 	case t.EKCertificate != NoCertificate:
-		certErr = errorAt.checkFile("ek_certificate", &t.EKCertificate, fileOptional, "name a file with the vendor's certificate of this "+
+		certErr = checkTrustedFile(errorAt, "ek_certificate", &t.EKCertificate, fileOptional, "name a file with the vendor's certificate of this "+
 			"TPM, DER or PEM; or use \"none\"")
 	case t.EKIntermediates != "":
 		return errorAt("ek_intermediates", "remove one of the two lines", "ek_intermediates together with ek_certificate = \"none\"")
@@ -202,20 +205,20 @@ func (c *Config) checkTPM() *validationError {
 	}
 	const intermediatesHint = "name a PEM file with the vendor's CA certificates, starting with the issuer of this TPM's certificate"
 	const authHint = "name a file with the authorisation value, mode 0600"
-	if verr := errorAt.checkFile("ek_intermediates", &t.EKIntermediates, fileOptional, intermediatesHint); verr != nil {
+	if verr := checkTrustedFile(errorAt, "ek_intermediates", &t.EKIntermediates, fileOptional, intermediatesHint); verr != nil {
 		return verr
 	}
-	if verr := errorAt.checkFile("owner_auth_file", &t.OwnerAuthFile, fileOptional|fileSecret, authHint); verr != nil {
+	if verr := checkTrustedFile(errorAt, "owner_auth_file", &t.OwnerAuthFile, fileOptional|fileSecret, authHint); verr != nil {
 		return verr
 	}
-	return errorAt.checkFile("endorsement_auth_file", &t.EndorsementAuthFile, fileOptional|fileSecret, authHint)
+	return checkTrustedFile(errorAt, "endorsement_auth_file", &t.EndorsementAuthFile, fileOptional|fileSecret, authHint)
 }
 
 func (c *Config) checkPKI() *validationError {
 	if !mountPathPattern.MatchString(c.PKI.Path) {
 		return errorsIn("pki", 0)("path", "name the PKI mount of the issuing CA, for example \"pki_int\"", "path = %q", c.PKI.Path)
 	}
-	return errorsIn("pki", 0).checkFile("anchor", &c.PKI.Anchor, fileRequired, "name a PEM file with the trusted root certificate")
+	return checkTrustedFile(errorsIn("pki", 0), "anchor", &c.PKI.Anchor, fileRequired, "name a PEM file with the trusted root certificate")
 }
 
 func (b *Boot) check() *validationError {
@@ -226,11 +229,12 @@ func (b *Boot) check() *validationError {
 }
 
 func (c *Config) checkKeylime() *validationError {
-	k, errorAt := &c.Keylime, errorsIn("keylime", 0)
-	if verr := errorAt.checkFile("client_ca", &k.ClientCA, fileOptional, "name a PEM file with the root of the CA for Keylime's client certificates"); verr != nil {
+	k := &c.Keylime
+	errorAt := errorsIn("keylime", 0)
+	if verr := checkTrustedFile(errorAt, "client_ca", &k.ClientCA, fileOptional, "name a PEM file with the root of the CA for Keylime's client certificates"); verr != nil {
 		return verr
 	}
-	return errorAt.checkFile("server_ca", &k.ServerCA, fileOptional, "name a PEM file with the root and intermediates of the "+
+	return checkTrustedFile(errorAt, "server_ca", &k.ServerCA, fileOptional, "name a PEM file with the root and intermediates of the "+
 		"CA for Keylime's server certificates")
 }
 
@@ -276,16 +280,18 @@ func (c *Config) checkCertificates() *validationError {
 // checkUnique rejects certificate i if its name, Keylime profile, directory or bundle path
 // conflicts with an earlier certificate.
 func (c *Config) checkUnique(i int) *validationError {
-	cert, errorAt := &c.Certificates[i], errorsIn("certificate", i)
+	cert := &c.Certificates[i]
+	errorAt := errorsIn("certificate", i)
 	var usedPaths []string
 	for _, other := range c.Certificates[:i] {
-		switch a, b := cert.Files.Folder, other.Files.Folder; {
+		dir, otherDir := cert.Files.Folder, other.Files.Folder
+		switch {
 		case cert.Name == other.Name:
 			return errorAt("name", "give each certificate a unique name", "duplicate name %q", cert.Name)
 		case cert.Profile == other.Profile && cert.Profile != General:
 			return errorAt("profile", "a host runs one of each service: remove one of the tables", "duplicate profile %q", cert.Profile)
-		case a != "" && b != "" && (strings.HasPrefix(a+"/", b+"/") || strings.HasPrefix(b+"/", a+"/")):
-			return errorsIn("certificate.files", i)("folder", "give each certificate a separate folder", "folders %q and %q overlap", a, b)
+		case dir != "" && otherDir != "" && (strings.HasPrefix(dir+"/", otherDir+"/") || strings.HasPrefix(otherDir+"/", dir+"/")):
+			return errorsIn("certificate.files", i)("folder", "give each certificate a separate folder", "folders %q and %q overlap", dir, otherDir)
 		}
 		usedPaths = append(usedPaths, other.BundleFile, other.SPIFFEBundleFile)
 	}
@@ -304,7 +310,9 @@ func (c *Config) checkCompatible(i int) *validationError {
 	hasProfile := func(profile string) bool {
 		return slices.ContainsFunc(c.Certificates, func(cert Certificate) bool { return cert.Profile == profile })
 	}
-	switch cert, errorAt := &c.Certificates[i], errorsIn("certificate", i); {
+	cert := &c.Certificates[i]
+	errorAt := errorsIn("certificate", i)
+	switch {
 	case hasProfile(keylime.VerifierClient) && !hasProfile(keylime.Verifier):
 		return errorAt("", "add a certificate with profile keylime-verifier: both are configured together", "profile keylime-verifier-client without keylime-verifier")
 	case hasProfile(keylime.PushAgent) && (cert.Usage() == Client || cert.Usage() == Both):

@@ -184,7 +184,8 @@ func (c *Config) applyDefaults() {
 	setDefault(&c.TPM.Device, "/dev/tpmrm0")
 	setDefault(&c.TPM.EK, "auto")
 	setDefault(&c.TPM.EventLog, "/sys/kernel/security/tpm0/binary_bios_measurements")
-	if setDefault(&c.Seal.Policy, "pcr"); c.Seal.Policy == "pcr" {
+	setDefault(&c.Seal.Policy, "pcr")
+	if c.Seal.Policy == "pcr" {
 		setDefault(&c.Seal.Bank, "sha256")
 		if c.Seal.PCRs == nil {
 			c.Seal.PCRs = []int{7}
@@ -270,7 +271,8 @@ var repeatedSlashes = regexp.MustCompile(`//+`)
 
 // normalizePath removes repeated and trailing slashes.
 func normalizePath(path *string) {
-	if *path = repeatedSlashes.ReplaceAllString(*path, "/"); len(*path) > 1 {
+	*path = repeatedSlashes.ReplaceAllString(*path, "/")
+	if len(*path) > 1 {
 		*path = strings.TrimSuffix(*path, "/")
 	}
 }

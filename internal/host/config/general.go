@@ -124,7 +124,7 @@ func (c *Certificate) checkFiles(i int) *validationError {
 	if verr := c.checkFileNames(errorAt); verr != nil {
 		return verr
 	}
-	return errorAt.checkFile("pkcs12_password_file", &files.PasswordFile, fileOptional|fileSecret, "name a file that contains only the password, mode 0600")
+	return checkTrustedFile(errorAt, "pkcs12_password_file", &files.PasswordFile, fileOptional|fileSecret, "name a file that contains only the password, mode 0600")
 }
 
 // checkFileNames rejects file names that collide with each other or with the files that every

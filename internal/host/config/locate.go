@@ -20,7 +20,7 @@ func syntaxError(path string, err error) error {
 			Hint: "correct this line; the format is TOML"}
 	}
 	if match := wrongTypePattern.FindStringSubmatch(err.Error()); match != nil {
-		line, _ := strconv.Atoi(match[1]) //nolint:errcheck // they are digits
+		line, _ := strconv.Atoi(match[1]) //nolint:errcheck // the pattern matches only digits
 		return &Error{File: path, Line: line, Err: fmt.Errorf("%s must be %s", match[2], cmp.Or(typeNames[match[3]], "another type")),
 			Hint: "correct this value; the format is TOML"}
 	}
@@ -63,7 +63,8 @@ var (
 // has an empty key. The function matches lines with regular expressions instead of parsing TOML,
 // which is good enough because the result only affects line numbers in error messages.
 func positionsByLine(text []byte) (positions []position) {
-	current, count := position{}, map[string]int{}
+	current := position{}
+	count := map[string]int{}
 	for line := range strings.Lines(string(text)) {
 		pos := position{index: -1}
 		if m := tableLinePattern.FindStringSubmatch(line); m != nil {
@@ -111,7 +112,8 @@ func (c *Config) withLocation(verr *validationError) error {
 	}
 	if p := c.Certificates[verr.pos.index].program; p != nil && p.File != "" {
 		if line, _ := locate(p.Text, position{subtable, 0, verr.pos.key}); line > 0 {
-			e.File, e.Line = p.File, line
+			e.File = p.File
+			e.Line = line
 		}
 	}
 	return e

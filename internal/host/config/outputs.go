@@ -27,9 +27,11 @@ const textfileSuffix = ".prom"
 func (c *Config) checkMetrics() *validationError {
 	const hint = "use an absolute path without links, ending in .prom, in the folder that node_exporter reads: textfile = " +
 		"\"/var/lib/prometheus/node-exporter/omen-agent.prom\""
-	m, errorAt := c.Metrics, errorsIn("metrics", 0)
+	m := c.Metrics
+	errorAt := errorsIn("metrics", 0)
 	isCollected := strings.HasSuffix(m.Textfile, textfileSuffix) && !strings.HasPrefix(filepath.Base(m.Textfile), ".")
-	switch address, err := netip.ParseAddrPort(m.Listen); {
+	address, err := netip.ParseAddrPort(m.Listen)
+	switch {
 	case m.Textfile != "" && (checkAbsPath(m.Textfile) != nil || !isCollected):
 		return errorAt("textfile", hint, "textfile = %q", m.Textfile)
 	case isReserved(m.Textfile):
@@ -210,7 +212,8 @@ func (c *Config) checkWorkloadCertificate() error {
 	if i < 0 {
 		return errors.New("there is no certificate with this name")
 	}
-	switch cert := c.Certificates[i]; {
+	cert := c.Certificates[i]
+	switch {
 	case cert.Profile != General:
 		return fmt.Errorf("profile %s: its key is only for Keylime", cert.Profile)
 	case cert.URI == "":

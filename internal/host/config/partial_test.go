@@ -78,7 +78,7 @@ func TestSharedDirIsRejectedAsFile(t *testing.T) {
 	if err := os.Chmod(shared, 0o777|os.ModeSticky); err != nil {
 		t.Fatal(err)
 	}
-	verr := errorsIn("openbao", 0).checkFile("ca_file", &shared, fileRequired, "name a file")
+	verr := checkTrustedFile(errorsIn("openbao", 0), "ca_file", &shared, fileRequired, "name a file")
 	if verr == nil || verr.hint != "name a file" || !strings.Contains(verr.err.Error(), "is not a file") {
 		t.Errorf("as ca_file: %+v", verr)
 	}

@@ -66,7 +66,8 @@ func (c *Config) ForFingerprint() *Config {
 // useReleasedSettings reverts the changes that were made to a built-in profile after its first
 // release. The resulting commands are only hashed, never run.
 func (c *Certificate) useReleasedSettings() {
-	switch fromProfile := c.program.fromProfile; {
+	fromProfile := c.program.fromProfile
+	switch {
 	case c.programName == "redis" && fromProfile.reload:
 		const script = `sed -n 's/^requirepass //p' /etc/redis/redis.conf | redis-cli --askpass -e config set tls-cert-file "$0" tls-key-file "$1"`
 		base := c.Files.Folder + "/" + c.Name

@@ -140,11 +140,13 @@ func (c *Certificate) expandProfile(configPath string) {
 		c.profileErr = c.checkTrustTable()
 		return
 	}
-	if c.program, c.profileErr = FindProgram(configPath, c.Profile); c.profileErr != nil {
+	c.program, c.profileErr = FindProgram(configPath, c.Profile)
+	if c.profileErr != nil {
 		return
 	}
 	programCert, _ := program.ByProfile(c.Profile)
-	c.Profile, c.programName = General, c.Profile
+	c.programName = c.Profile
+	c.Profile = General
 	setDefault(&c.ForUsage, programCert.Usage)
 	explicit := *c
 	c.applyProfile(c.program.resolve(""))
@@ -185,7 +187,8 @@ func (s Service) defaultsFor(explicit Service, usage string) Service {
 		return Service{Probe: s.Probe}
 	}
 	if explicit.Action != "" && explicit.Action != Reload {
-		s.Reload, s.Signal = nil, ""
+		s.Reload = nil
+		s.Signal = ""
 	}
 	return s
 }

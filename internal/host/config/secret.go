@@ -41,7 +41,8 @@ func (s *Secret) Mode() uint32 { return Files{KeyMode: s.KeyMode}.Mode() }
 func (s *Secret) applyDefaults() {
 	normalizeUser(&s.Owner)
 	normalizeUnit(&s.Service.Unit)
-	if setDefault(&s.KeyMode, "0600"); len(s.KeyMode) == 3 {
+	setDefault(&s.KeyMode, "0600")
+	if len(s.KeyMode) == 3 {
 		s.KeyMode = "0" + s.KeyMode
 	}
 	switch {
@@ -57,7 +58,8 @@ func (s *Secret) applyDefaults() {
 // checkSecret validates secret i, and checks that it does not conflict with the rest of the
 // configuration.
 func (c *Config) checkSecret(i int) *validationError {
-	s, errorAt := &c.Secrets[i], errorsIn("secret", i)
+	s := &c.Secrets[i]
+	errorAt := errorsIn("secret", i)
 	switch {
 	case i >= program.MaxSecrets:
 		return errorAt("", "a host can have at most 32; a secret can have many keys", "too many secrets: %d", len(c.Secrets))
@@ -76,7 +78,8 @@ func (c *Config) checkSecret(i int) *validationError {
 }
 
 func (s SecretService) check(errorAt errorFunc) *validationError {
-	switch hasReloadCommand := len(s.Reload) > 0; {
+	hasReloadCommand := len(s.Reload) > 0
+	switch {
 	case s.Unit != "" && (!unitNamePattern.MatchString(s.Unit) || filepath.Ext(s.Unit) != ".service"):
 		return errorAt("unit", "use the full name, ending in .service", "unit = %q", s.Unit)
 	case s.Action != Restart && s.Action != Reload && s.Action != NoAct:

@@ -107,7 +107,9 @@ func (c *Certificate) NamesFromRole() bool { return c.namesFromRole }
 // has read from the PKI role.
 func (c *Certificate) Named(commonName string, dns []string, ip []netip.Addr) *Certificate {
 	updated := *c
-	updated.CommonName, updated.DNS, updated.IP = commonName, dns, ip
+	updated.CommonName = commonName
+	updated.DNS = dns
+	updated.IP = ip
 	return &updated
 }
 

@@ -26,7 +26,8 @@ var hostNamePattern = regexp.MustCompile(`^([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?\.
 func checkHostName(name string, maxLen int) error {
 	isInvalid := func(r rune) bool { return !strings.ContainsRune("abcdefghijklmnopqrstuvwxyz0123456789-.", r) }
 	_, parseErr := netip.ParseAddr(name)
-	switch invalidAt := strings.IndexFunc(name, isInvalid); {
+	invalidAt := strings.IndexFunc(name, isInvalid)
+	switch {
 	case name == "":
 		return errors.New("it is empty")
 	case parseErr == nil:
@@ -149,7 +150,8 @@ func toStrings(value any) ([]string, error) {
 	list, ok := value.([]any)
 	entries := make([]string, len(list))
 	for i := range list {
-		if entries[i], ok = list[i].(string); !ok {
+		entries[i], ok = list[i].(string)
+		if !ok {
 			break
 		}
 	}

@@ -83,7 +83,8 @@ func (j *Join) awaitAdmission(ctx context.Context, document *joindoc.Document, t
 func (j *Join) retry(ctx context.Context, logMessage string, attempt func() error) error {
 	delays := &backoff.ExponentialBackOff{InitialInterval: initialRetryDelay, MaxInterval: maxRetryDelay * 2 / 3, Multiplier: 1.5, RandomizationFactor: 0.5}
 	delays.Reset()
-	for start := time.Now(); ; {
+	start := time.Now()
+	for {
 		err := attempt()
 		isPending := errors.Is(err, ErrWaiting)
 		if err == nil || ctx.Err() != nil || !isPending && !isRetryable(err) {
@@ -117,8 +118,13 @@ func (j *Join) newLoginAgent(document *joindoc.Document, tpm config.TPM) (*agent
 		return nil, err
 	}
 	c := &config.Config{TPM: tpm, OpenBao: config.OpenBao{
-		Addresses: joindoc.Distinct(document.Addresses), CAFile: file.Name(), AuthPath: document.AuthPath, Role: document.Role, Namespace: document.Namespace, TLSServerName: document.TLSServerName,
-		WantedName: wantedName(),
+		Addresses:     joindoc.Distinct(document.Addresses),
+		CAFile:        file.Name(),
+		AuthPath:      document.AuthPath,
+		Role:          document.Role,
+		Namespace:     document.Namespace,
+		TLSServerName: document.TLSServerName,
+		WantedName:    wantedName(),
 	}}
 	a, errs := agent.Examine(c, "", j.Log)
 	return a, errors.Join(errs...)

@@ -22,7 +22,8 @@ func TestRetryBacksOffUntilPermanentError(t *testing.T) {
 		lastAttempt := time.Now()
 		j := &Join{Wait: true, Log: slog.New(slog.DiscardHandler)}
 		err := j.retry(t.Context(), "", func() error {
-			delays, lastAttempt = append(delays, time.Since(lastAttempt)), time.Now()
+			delays = append(delays, time.Since(lastAttempt))
+			lastAttempt = time.Now()
 			switch len(delays) {
 			case 30:
 				return &bao.Error{Kind: bao.KindBusy, Status: 429, RetryAfter: 24 * time.Hour}
@@ -54,9 +55,11 @@ func TestRetryWithoutWaitGivesUpAfterRetryWindow(t *testing.T) {
 	}{"soon": {15 * time.Second, true}, "later": {time.Minute, false}} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				start, attempts := time.Now(), 0
+				start := time.Now()
+				attempts := 0
 				err := (&Join{Log: slog.New(slog.DiscardHandler)}).retry(t.Context(), "", func() error {
-					if attempts++; time.Since(start) < tc.reachableAfter {
+					attempts++
+					if time.Since(start) < tc.reachableAfter {
 						return unreachableErr
 					}
 					return nil

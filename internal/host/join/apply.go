@@ -39,26 +39,31 @@ func (j *Join) inspectHost(ctx context.Context, lock bool) (*hostState, error) {
 		return nil, err
 	}
 	h := &hostState{dir: dir}
-	if lock {
-		err = dir.lock(ctx, lockTimeout)
-	}
-	if err == nil {
-		h.config, err = dir.readCurrentConfig(j.Config)
-	}
-	if err == nil {
-		h.stage, h.document, err = dir.readStage()
-	}
-	if err == nil {
-		h.unfinished, err = dir.hasWorkFiles()
-	}
-	if err == nil {
-		h.renewer, err = findRenewer(ctx)
-	}
-	if err != nil {
+	if err := h.load(ctx, j.Config, lock); err != nil {
 		h.close()
 		return nil, err
 	}
 	return h, nil
+}
+
+// load fills in the state of the host, after acquiring the join lock if lock is true.
+func (h *hostState) load(ctx context.Context, configPath string, lock bool) (err error) {
+	if lock {
+		if err := h.dir.lock(ctx, lockTimeout); err != nil {
+			return err
+		}
+	}
+	if h.config, err = h.dir.readCurrentConfig(configPath); err != nil {
+		return err
+	}
+	if h.stage, h.document, err = h.dir.readStage(); err != nil {
+		return err
+	}
+	if h.unfinished, err = h.dir.hasWorkFiles(); err != nil {
+		return err
+	}
+	h.renewer, err = findRenewer(ctx)
+	return err
 }
 
 func (h *hostState) close() {
@@ -90,6 +95,8 @@ func (j *Join) finishFirstJoin(ctx context.Context, h *hostState) (*Joined, erro
 	return result, nil
 }
 
+// activate commits the draft of a first join unless an earlier run has done so, installs the
+// certificates, and starts omen-agent.service.
 func (j *Join) activate(ctx context.Context, h *hostState) (*Joined, error) {
 	if err := h.renewer.stop(ctx); err != nil {
 		return nil, err
@@ -165,14 +172,15 @@ func (h *hostState) applyUpdate(p *plan) error {
 	if err := h.retireRoots(p); err != nil {
 		return err
 	}
-	err := h.writeDraft(p, nil)
-	if err == nil && p.configText != h.config.text {
-		err = h.dir.commit()
+	if err := h.writeDraft(p, nil); err != nil {
+		return err
 	}
-	if err == nil {
-		err = h.saveDocument(p.rawDocument)
+	if p.configText != h.config.text {
+		if err := h.dir.commit(); err != nil {
+			return err
+		}
 	}
-	return err
+	return h.saveDocument(p.rawDocument)
 }
 
 func (h *hostState) saveDocument(document []byte) error {
@@ -190,7 +198,8 @@ func (j *Join) renewAll(ctx context.Context) (*agent.Agent, error) {
 	if err := a.PrepareKeylime(ctx); err != nil {
 		return nil, err
 	}
-	defer j.Watch(a)()
+	stopWatching := j.Watch(a)
+	defer stopWatching()
 	err = j.retry(ctx, "no certificates yet; trying again", func() error {
 		outcome, err := a.Renew(ctx, nil)
 		// Tolerate failures of certificates that this command does not list, because the operator
@@ -241,7 +250,7 @@ func (j *Join) loadAgent() (*agent.Agent, error) {
 // It returns nil if the join still has work to do.
 func (j *Join) resultIfComplete(h *hostState) (*Joined, error) {
 	if h.unfinished {
-		return nil, nil //nolint:nilnil // the earlier join has to be completed
+		return nil, nil //nolint:nilnil // a nil result means that the earlier join must still be completed
 	}
 	a, err := j.loadAgent()
 	if err != nil {

@@ -61,7 +61,8 @@ func splitURL(rawURL string) (address, mount string, err error) {
 		}
 		mount = mountPath
 	}
-	u.Path, u.RawPath = "", ""
+	u.Path = ""
+	u.RawPath = ""
 	namespace, authPath := "", mount
 	if i := strings.LastIndex("/"+mount, "/auth/"); i > 0 {
 		namespace, authPath = mount[:i-1], mount[i:]

@@ -67,7 +67,8 @@ func openConfigDir(path string, log *slog.Logger) (*configDir, error) {
 		return nil, err
 	}
 	if d.Dir, err = d.parent.Make(filepath.Base(dirPath), 0o755, os.Geteuid(), os.Getegid()); err != nil {
-		return nil, errors.Join(withRootHint(err), d.parent.Close())
+		closeErr := d.parent.Close()
+		return nil, errors.Join(withRootHint(err), closeErr)
 	}
 	return d, nil
 }
@@ -76,7 +77,9 @@ func openConfigDir(path string, log *slog.Logger) (*configDir, error) {
 // the problem before the join contacts OpenBao.
 func (d *configDir) checkWritable() error {
 	if err := unix.Faccessat(d.FD(), ".", unix.W_OK, 0); err != nil {
-		return errors.Join(withRootHint(&fs.PathError{Op: "write in", Path: d.Path(), Err: err}), d.Close())
+		accessErr := withRootHint(&fs.PathError{Op: "write in", Path: d.Path(), Err: err})
+		closeErr := d.Close()
+		return errors.Join(accessErr, closeErr)
 	}
 	return nil
 }

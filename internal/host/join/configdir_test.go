@@ -189,7 +189,8 @@ func TestKilledRollbackCanBeResumed(t *testing.T) {
 			for nth, killed := 1, true; killed; nth++ {
 				dir, before := newHost()
 				must.OK(t, runOperation("commit", dir))
-				if killed = runAndKillAt(t, "takeBack", dir, call, nth); killed {
+				killed = runAndKillAt(t, "takeBack", dir, call, nth)
+				if killed {
 					kills++
 				}
 				must.OK(t, runOperation("takeBack", dir))

@@ -62,7 +62,8 @@ func (d *configDir) readCurrentConfig(path string) (*currentConfig, error) {
 	case err != nil:
 		return nil, err
 	}
-	current.text, current.mode = string(pemutil.Unmarked(file.Content)), file.Mode
+	current.text = string(pemutil.Unmarked(file.Content))
+	current.mode = file.Mode
 	var parsed struct {
 		Certificates []struct{ Profile string } `toml:"certificate"`
 	}
@@ -108,14 +109,16 @@ func (c *currentConfig) tpmEdits(device string) (edits []tableEdit, err error) {
 		if tpmTable["device"] != nil {
 			return nil, errhint.Errorf("correct device in [tpm], or omit --device", "--device %s does not match agent.toml, which has %s", device, c.tpm.Device)
 		}
-		c.tpm.Device, edits = device, append(edits, tableEdit{name: "tpm", keys: []keyEdit{{"device", device}}})
+		c.tpm.Device = device
+		edits = append(edits, tableEdit{name: "tpm", keys: []keyEdit{{"device", device}}})
 	}
 	if tpmTable["event_log"] != nil {
 		return edits, nil
 	}
 	eventLog, err := eventLogPath(c.tpm.Device)
 	if eventLog != host.DefaultEventLog {
-		c.tpm.EventLog, edits = eventLog, append(edits, tableEdit{name: "tpm", keys: []keyEdit{{"event_log", eventLog}}})
+		c.tpm.EventLog = eventLog
+		edits = append(edits, tableEdit{name: "tpm", keys: []keyEdit{{"event_log", eventLog}}})
 	}
 	return edits, err
 }

@@ -74,9 +74,13 @@ func extraEdits(extras []program.Extra) (edits []tableEdit) {
 		edit := tableEdit{name: "certificate", idKey: "profile", idValues: trustProfiles, keys: []keyEdit{{"name", program.Trust}, {"profile", extra.Kind}}, remove: extra.Off}
 		switch {
 		case extra.Kind == program.Secret:
-			edit.name, edit.idKey, edit.idValues, edit.keys = "secret", "name", []string{extra.Name}, []keyEdit{{"name", extra.Name}}
+			edit.name = "secret"
+			edit.idKey = "name"
+			edit.idValues = []string{extra.Name}
+			edit.keys = []keyEdit{{"name", extra.Name}}
 		case extra.Kind == program.PushAgent:
-			edit.idValues, edit.keys = []string{extra.Kind}, []keyEdit{{"name", program.PushAgentName}, {"profile", extra.Kind}}
+			edit.idValues = []string{extra.Kind}
+			edit.keys = []keyEdit{{"name", program.PushAgentName}, {"profile", extra.Kind}}
 		case extra.Kind == program.KeylimeSetting:
 			edit = tableEdit{name: "keylime", keys: []keyEdit{{extra.Name, extra.Value}}}
 		case extra.Kind == program.Quarantine && extra.Off:

@@ -28,10 +28,10 @@ type Join struct {
 	Wait bool
 	// OnPendingApproval is called once with the approval code if an operator has to approve this
 	// host. willWait is the value of Wait.
-	Waiting func(code attest.Code, goesOn bool) error
+	Waiting func(code attest.Code, willWait bool) error
 	// WatchProgress is called before the first renewal, so that the caller can display its steps.
 	// The join calls stop when the renewal is over.
-	Watch func(*agent.Agent) (end func())
+	Watch func(*agent.Agent) (stop func())
 	Log   *slog.Logger
 
 	// TrustRoots lists the fingerprints of retired roots that the operator allows this host to
@@ -84,14 +84,14 @@ func (j *Join) Run(ctx context.Context) (*Joined, error) {
 
 func (j *Join) runOnce(ctx context.Context) (*Joined, error) {
 	result, err := j.requestAdmission(ctx)
-	if err == nil && result == nil {
-		err = j.cancelOtherPendingJoin(ctx)
-	}
 	if err != nil {
 		return nil, unchangedError(err)
 	}
 	if result != nil {
 		return result, nil
+	}
+	if err := j.cancelOtherPendingJoin(ctx); err != nil {
+		return nil, unchangedError(err)
 	}
 	return j.applyJoin(ctx)
 }
@@ -110,7 +110,7 @@ func (j *Join) requestAdmission(ctx context.Context) (*Joined, error) {
 		return j.resultIfComplete(h)
 	// Another join is running or was killed. applyJoin handles both cases once it holds the lock.
 	case h.stage == stageJoining:
-		return nil, nil //nolint:nilnil // it has not joined yet
+		return nil, nil //nolint:nilnil // a nil result means that the join must continue
 	}
 	if err := j.checkPrograms(ctx, h); err != nil {
 		return nil, err
@@ -130,7 +130,8 @@ func (j *Join) applyJoin(ctx context.Context) (*Joined, error) {
 		return nil, unchangedError(err)
 	}
 	defer h.close()
-	switch upToDate := j.isUpToDate(h); {
+	upToDate := j.isUpToDate(h)
+	switch {
 	case h.stage == stageJoined && upToDate:
 		if result, err := j.resultIfComplete(h); result != nil || err != nil {
 			return result, err
@@ -160,7 +161,10 @@ func (j *Join) applyJoin(ctx context.Context) (*Joined, error) {
 // isUpToDate reports whether the host already has the document, trusted roots, programs and extra
 // arguments that the join command specifies.
 func (j *Join) isUpToDate(h *hostState) bool {
-	return j.matchesDigest(h.document) && !j.hasUnpinnedTrustRoot(h) && h.config.hasPrograms(j.Line.Words...) && applyEdits(h.config.text, extraEdits(j.Line.Extras)...) == applyEdits(h.config.text)
+	return j.matchesDigest(h.document) &&
+		!j.hasUnpinnedTrustRoot(h) &&
+		h.config.hasPrograms(j.Line.Words...) &&
+		applyEdits(h.config.text, extraEdits(j.Line.Extras)...) == applyEdits(h.config.text)
 }
 
 func (j *Join) matchesDigest(document []byte) bool { return joindoc.Digest(document) == j.Line.Digest }

@@ -78,16 +78,16 @@ func (j *Join) handOverToUnit(ctx context.Context) (bool, error) {
 	if states[0].Active == "active" { // the unit is already running this command
 		return true, nil
 	}
-	err = os.MkdirAll(filepath.Dir(j.Config), 0o755)
-	if err == nil {
-		err = safefs.WriteFile(j.pendingJoinPath(), j.encodePendingJoin(), 0o644)
+	if err := os.MkdirAll(filepath.Dir(j.Config), 0o755); err != nil {
+		return false, err
 	}
-	if err == nil {
-		err = service.Enable(ctx, []string{pendingJoinUnit})
+	if err := safefs.WriteFile(j.pendingJoinPath(), j.encodePendingJoin(), 0o644); err != nil {
+		return false, err
 	}
-	if err == nil {
-		err = service.BeginRestart(ctx, pendingJoinUnit)
+	if err := service.Enable(ctx, []string{pendingJoinUnit}); err != nil {
+		return false, err
 	}
+	err = service.BeginRestart(ctx, pendingJoinUnit)
 	return err == nil, err
 }
 
@@ -99,15 +99,18 @@ func (j *Join) cancelOtherPendingJoin(ctx context.Context) error {
 		return safefs.IgnoreAbsent(err)
 	}
 	active, err := service.ActiveUnits(ctx, []string{pendingJoinUnit})
-	if err == nil && len(active) > 0 {
-		var unit service.Controller
-		if unit, err = service.Find(ctx, service.Spec{Root: "/", Unit: pendingJoinUnit}); err == nil {
-			defer unit.Close()
-			err = unit.Stop(ctx)
-		}
-	}
 	if err != nil {
 		return err
+	}
+	if len(active) > 0 {
+		unit, err := service.Find(ctx, service.Spec{Root: "/", Unit: pendingJoinUnit})
+		if err != nil {
+			return err
+		}
+		defer unit.Close()
+		if err := unit.Stop(ctx); err != nil {
+			return err
+		}
 	}
 	return safefs.IgnoreAbsent(os.Remove(j.pendingJoinPath()))
 }
@@ -127,9 +130,12 @@ func (j *Join) Continue(ctx context.Context) (*Joined, error) {
 	if err != nil {
 		return nil, errhint.Errorf(commandHint, "cannot read the line of a join that waits: %w", err)
 	}
-	j.Device, j.Wait = pending.Device, true
+	j.Device = pending.Device
+	j.Wait = true
 	result, err := j.Run(ctx)
-	if stepErr, _ := errors.AsType[*agent.StepError](err); ctx.Err() != nil || stepErr != nil && stepErr.Step == agent.StepTPM {
+	stepErr, ok := errors.AsType[*agent.StepError](err)
+	tpmNotReady := ok && stepErr.Step == agent.StepTPM
+	if ctx.Err() != nil || tpmNotReady {
 		return result, err
 	}
 	removeErr := safefs.IgnoreAbsent(os.Remove(j.pendingJoinPath()))

@@ -155,10 +155,12 @@ func (h *hostState) stageFirstJoin(p *plan) error {
 	if err != nil {
 		return err
 	}
-	if files[joiningName] = string(p.rawDocument); h.config.absent {
+	files[joiningName] = string(p.rawDocument)
+	if h.config.absent {
 		files[markerNoConfig] = ""
 	}
-	if err = h.dir.resetJoinDir(); err == nil {
+	err = h.dir.resetJoinDir()
+	if err == nil {
 		err = h.writeDraft(p, files)
 	}
 	if err != nil {
@@ -225,7 +227,8 @@ func originalLine(original, edited string, number int) int {
 	if number < 1 || number > len(lines) {
 		return 0
 	}
-	line, occurrences := lines[number-1], 0
+	line := lines[number-1]
+	occurrences := 0
 	for _, candidate := range lines[:number] {
 		if candidate == line {
 			occurrences++

@@ -41,13 +41,13 @@ func certificatesOf(programs ...string) (certs []program.Certificate) {
 func isKeylime(name string) bool { return certificatesOf(name)[0].Keylime }
 
 // hasPrograms reports whether agent.toml configures all certificates of the given programs.
-func (p *currentConfig) hasPrograms(programs ...string) bool {
-	return !slices.ContainsFunc(certificatesOf(programs...), func(cert program.Certificate) bool { return !slices.Contains(p.profiles, cert.Profile) })
+func (c *currentConfig) hasPrograms(programs ...string) bool {
+	return !slices.ContainsFunc(certificatesOf(programs...), func(cert program.Certificate) bool { return !slices.Contains(c.profiles, cert.Profile) })
 }
 
 // unlistedProfile returns the first profile in agent.toml that the join command does not include,
 // or "" if there is none.
-func (p *currentConfig) unlistedProfile(command Line) string {
+func (c *currentConfig) unlistedProfile(command Line) string {
 	included := slices.Clone(trustProfiles)
 	for _, cert := range certificatesOf(command.Words...) {
 		included = append(included, cert.Profile)
@@ -55,7 +55,7 @@ func (p *currentConfig) unlistedProfile(command Line) string {
 	if slices.ContainsFunc(command.Extras, func(e program.Extra) bool { return e.Kind == program.PushAgent }) {
 		included = append(included, program.PushAgent)
 	}
-	for _, profile := range p.profiles {
+	for _, profile := range c.profiles {
 		if !slices.Contains(included, profile) {
 			return profile
 		}

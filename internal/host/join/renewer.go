@@ -72,7 +72,8 @@ func (r *renewer) restore(ctx context.Context) error {
 	if r == nil || r.initialState == "inactive" || r.initialState == "failed" {
 		return err
 	}
-	if restartErr := r.unit.Restart(ctx); r.initialState == "active" {
+	restartErr := r.unit.Restart(ctx)
+	if r.initialState == "active" {
 		// Report the error only if the unit was active. A unit that could not start before the join
 		// is not expected to start now.
 		err = errors.Join(err, restartErr)

@@ -69,7 +69,8 @@ func (e tableEdit) find(lines []string) (from, to int) {
 		if header := tableLinePattern.FindStringSubmatch(line); header == nil || header[1] != e.name {
 			continue
 		}
-		for to = from + 1; to < len(lines) && !tableLinePattern.MatchString(lines[to]); {
+		to = from + 1
+		for to < len(lines) && !tableLinePattern.MatchString(lines[to]) {
 			to++
 		}
 		_, _, value := section(lines[from:to]).find(e.idKey)
@@ -99,7 +100,8 @@ type section []string
 func (s section) apply(k keyEdit) section {
 	encoded, _ := toml.Marshal(map[string]any{k.name: k.value}) // strings, lists and booleans always encode
 	line := strings.TrimSuffix(string(encoded), "\n")
-	switch from, to, current := s.find(k.name); {
+	from, to, current := s.find(k.name)
+	switch {
 	case k.value == "":
 		return slices.Delete(s, from, to)
 	case current == nil:
@@ -114,9 +116,11 @@ func (s section) apply(k keyEdit) section {
 // after the last non-blank line.
 func (s section) insertionIndex() (end int) {
 	for i, line := range s {
-		if line = strings.TrimSpace(line); i > 0 && strings.HasPrefix(line, "[") {
+		line = strings.TrimSpace(line)
+		if i > 0 && strings.HasPrefix(line, "[") {
 			return i
-		} else if line != "" {
+		}
+		if line != "" {
 			end = i + 1
 		}
 	}
@@ -127,7 +131,10 @@ func (s section) insertionIndex() (end int) {
 func (s section) find(key string) (from, to int, value any) {
 	for from, line := range s {
 		name, _, _ := strings.Cut(line, "=")
-		for to = from + 1; strings.Trim(name, " \t\"") == key && to <= len(s); to++ { // an array can span several lines
+		if strings.Trim(name, " \t\"") != key {
+			continue
+		}
+		for to = from + 1; to <= len(s); to++ { // an array can span several lines
 			if value = decodeValue(strings.Join(s[from:to], "\n"), key); value != nil {
 				return from, to, value
 			}

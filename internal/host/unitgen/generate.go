@@ -68,7 +68,7 @@ func (d dropIn) write(dir string) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return err
 	}
-	return os.WriteFile(path, []byte(d.text), 0o644) //nolint:gosec // units are public
+	return os.WriteFile(path, []byte(d.text), 0o644) //nolint:gosec // unit files are world-readable
 }
 
 // logError writes err as one line to the kernel log, which is available before the journal starts.

@@ -20,8 +20,8 @@ var update = flag.Bool("update", false, "write the golden files anew")
 // testHosts holds example configurations, each with the device nodes that exist on its host. The
 // expected drop-ins are in testdata/<name>.golden.
 var testHosts = map[string]struct {
-	there  []string
-	config string
+	existingPaths []string
+	config        string
 }{
 	"keylime": {
 		[]string{"/dev/tpmrm0"},
@@ -136,9 +136,10 @@ func readDropIns(t *testing.T, outDir string) string {
 func TestDropInsMatchGoldenFiles(t *testing.T) {
 	for name, host := range testHosts {
 		t.Run(name, func(t *testing.T) {
-			outDir, err := runGenerator(t, host.config, host.there)
+			outDir, err := runGenerator(t, host.config, host.existingPaths)
 			must.OK(t, err)
-			got, golden := readDropIns(t, outDir), filepath.Join("testdata", name+".golden")
+			got := readDropIns(t, outDir)
+			golden := filepath.Join("testdata", name+".golden")
 			if *update {
 				must.OK(t, os.WriteFile(golden, []byte(got), 0o644))
 			}
@@ -172,7 +173,7 @@ func TestMissingPrivileges(t *testing.T) {
 		return c
 	}
 	granted := func(name string) []string {
-		outDir, err := runGenerator(t, testHosts[name].config, testHosts[name].there)
+		outDir, err := runGenerator(t, testHosts[name].config, testHosts[name].existingPaths)
 		must.OK(t, err)
 		return regexp.MustCompile(grantedEnv+"=.*").FindAllString(readDropIns(t, outDir), -1)
 	}

@@ -47,7 +47,8 @@ func (g *orderGraph) shortestPath(from, to string) []string {
 		g.addUnit(queue[0]) // instances have no unit file, so add them on demand
 		for _, next := range g.successors[queue[0]] {
 			if paths[next] == nil {
-				paths[next], queue = append(slices.Clone(paths[queue[0]]), next), append(queue, next)
+				paths[next] = append(slices.Clone(paths[queue[0]]), next)
+				queue = append(queue, next)
 			}
 		}
 	}
@@ -78,7 +79,8 @@ func (g *orderGraph) addUnit(name string) {
 func (g *orderGraph) addTarget(name string, deps *unitDeps) {
 	for _, wanted := range slices.Concat(deps.wants, g.files.filesInDirs(name+".wants", name+".requires")) {
 		wanted = filepath.Base(wanted)
-		if wantedDeps := g.deps(g.files.canonicalName(wanted)); !wantedDeps.noDefaultDeps && !slices.Contains(wantedDeps.after, name) && !slices.Contains(deps.before, wanted) {
+		wantedDeps := g.deps(g.files.canonicalName(wanted))
+		if !wantedDeps.noDefaultDeps && !slices.Contains(wantedDeps.after, name) && !slices.Contains(deps.before, wanted) {
 			g.addEdge(wanted, name)
 		}
 	}
@@ -104,7 +106,8 @@ func parseUnitDeps(name string, settings []unitfile.Setting) *unitDeps {
 		if setting.Section != "Unit" {
 			continue
 		}
-		switch names := strings.Fields(expandSpecifiers(name, setting.Value)); setting.Key {
+		names := strings.Fields(expandSpecifiers(name, setting.Value))
+		switch setting.Key {
 		case "Before":
 			deps.before = append(deps.before, names...)
 		case "After":

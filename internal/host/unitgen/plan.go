@@ -82,7 +82,8 @@ func (p *plan) setTPM(device string, exists func(path string) bool) error {
 	case !deviceNodePattern.MatchString(device):
 		return fmt.Errorf("device %q", device)
 	default:
-		p.device, p.deviceMissing = device, !exists(device)
+		p.device = device
+		p.deviceMissing = !exists(device)
 	}
 	return nil
 }

@@ -30,9 +30,10 @@ func findUnitFiles(root string) unitFiles {
 	u := unitFiles{map[string][]string{}, map[string]string{}}
 	for _, dir := range unitfile.Folders {
 		for _, entry := range readDirEntries(filepath.Join(root, dir)) {
-			path, name := filepath.Join(root, dir, entry.Name()), entry.Name()
+			name := entry.Name()
+			path := filepath.Join(root, dir, name)
 			u.paths[name] = append(u.paths[name], path)
-			target, _ := os.Readlink(path) //nolint:errcheck // it is not a link
+			target, _ := os.Readlink(path) //nolint:errcheck // target is empty if path is not a symlink
 			if targetName := filepath.Base(target); len(u.paths[name]) == 1 && isUnitName(targetName) && targetName != name {
 				u.aliases[name] = targetName
 			}

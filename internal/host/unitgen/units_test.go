@@ -57,7 +57,7 @@ func systemdAnalyze(t *testing.T, args ...string) (string, error) {
 func TestUnitsPassSystemdVerify(t *testing.T) {
 	for name, tc := range testHosts {
 		t.Run(name, func(t *testing.T) {
-			root := newRootWithDropIns(t, tc.config, tc.there)
+			root := newRootWithDropIns(t, tc.config, tc.existingPaths)
 			for unit := range maxExposure {
 				out, err := systemdAnalyze(t, "verify", "--man=no", "--root="+root, filepath.Join("/etc/systemd/system", unit))
 				if err != nil || out != "" {
@@ -110,7 +110,7 @@ func TestSandboxExposureIsWithinLimit(t *testing.T) {
 	for name, tc := range map[string]struct {
 		config        string
 		existingPaths []string
-	}{"as shipped": {}, "keylime": {testHosts["keylime"].config, testHosts["keylime"].there}} {
+	}{"as shipped": {}, "keylime": {testHosts["keylime"].config, testHosts["keylime"].existingPaths}} {
 		root := newRootWithDropIns(t, tc.config, tc.existingPaths)
 		for unit, limit := range maxExposure {
 			out, err := systemdAnalyze(t, "security", "--offline=true", "--no-pager", "--root="+root,

@@ -59,7 +59,8 @@ func readRequest(w http.ResponseWriter, r *http.Request) error {
 	if _, err := io.ReadFull(r.Body, prefix); err != nil {
 		return &statusError{codeInvalidArgument, "the request is missing"}
 	}
-	switch size := binary.BigEndian.Uint32(prefix[1:]); {
+	size := binary.BigEndian.Uint32(prefix[1:])
+	switch {
 	case prefix[0] != 0:
 		return &statusError{codeUnimplemented, "compression is not supported"}
 	case size > maxRequestSize:

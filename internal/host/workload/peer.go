@@ -82,7 +82,8 @@ func (l *listener) acquireSlot(c *peerConn) bool {
 	c.releaseSlot = sync.OnceFunc(func() {
 		l.mutex.Lock()
 		defer l.mutex.Unlock()
-		if l.connCounts[key]--; l.connCounts[key] == 0 {
+		l.connCounts[key]--
+		if l.connCounts[key] == 0 {
 			delete(l.connCounts, key)
 		}
 	})
