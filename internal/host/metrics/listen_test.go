@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // startListener serves the metrics of testState on a free loopback port. Calling stop shuts the
@@ -96,12 +97,7 @@ func TestListenerReleasesPortOnCancel(t *testing.T) {
 		t.Errorf("a port of somebody else: %v", err)
 	}
 	stop()
-	deadline := time.Now().Add(10 * time.Second)
-	for err := m.Listen(t.Context(), address); err != nil; err = m.Listen(t.Context(), address) {
-		if time.Now().After(deadline) {
-			t.Fatal(err)
-		}
-	}
+	wait.ForSuccess(t, 10*time.Second, func(context.Context) error { return m.Listen(t.Context(), address) })
 }
 
 // TestSlowClientsTimeOut checks that clients which never finish their request cannot occupy all

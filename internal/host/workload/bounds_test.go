@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/testutil/svidclient"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // emptyRequest is a gRPC frame with an empty message, which is the request of both supported
@@ -121,7 +122,7 @@ func TestConnectionsAreBounded(t *testing.T) {
 	for _, conn := range idleConns {
 		conn.Close()
 	}
-	await(t, "a place", func() bool { return srv.runClient(0, svidclient.Fetch) == "code PermissionDenied\n" })
+	wait.For(t, waitTimeout, "a place", func() bool { return srv.runClient(0, svidclient.Fetch) == "code PermissionDenied\n" })
 
 	srv = startServer(t, source, listedUID, 0)
 	srv.openIdleConns(maxConnsPerUser)
@@ -222,20 +223,20 @@ func TestEndpointAppliesNewSettings(t *testing.T) {
 	useSocket := func(socket string) { e.Use(&Settings{Socket: socket, SVID: source.get, Allowed: allowUsers(0)}) }
 
 	useSocket(first)
-	await(t, "the first socket", func() bool { return exists(first) })
+	wait.For(t, waitTimeout, "the first socket", func() bool { return exists(first) })
 	useSocket(second)
-	await(t, "the second socket", func() bool { return exists(second) && !exists(first) })
+	wait.For(t, waitTimeout, "the second socket", func() bool { return exists(second) && !exists(first) })
 	e.Use(nil)
-	await(t, "no socket", func() bool { return !exists(second) })
+	wait.For(t, waitTimeout, "no socket", func() bool { return !exists(second) })
 	if err := os.Chmod(filepath.Dir(first), 0o777); err != nil {
 		t.Fatal(err)
 	}
 	useSocket(first)
-	await(t, "the trouble", func() bool {
+	wait.For(t, waitTimeout, "the trouble", func() bool {
 		return strings.Contains(logs.String(), "cannot serve the workload API") && strings.Contains(logs.String(), `remedy="use a folder that belongs to root`)
 	})
 	useSocket(second)
-	await(t, "the second socket again", func() bool { return exists(second) })
+	wait.For(t, waitTimeout, "the second socket again", func() bool { return exists(second) })
 	cancel()
 	<-done
 	if exists(second) {

@@ -26,6 +26,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/testutil/svidclient"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 func TestMain(m *testing.M) {
@@ -161,7 +162,7 @@ func startServer(t *testing.T, source *fakeSource, users ...uint32) *testServer 
 	go func() { defer close(done); e.Run(ctx) }()
 	srv.stop = sync.OnceFunc(func() { cancel(); <-done })
 	t.Cleanup(srv.stop)
-	await(t, "the socket", func() bool { return strings.Contains(srv.log.String(), "workload API is listening") })
+	wait.For(t, waitTimeout, "the socket", func() bool { return strings.Contains(srv.log.String(), "workload API is listening") })
 	return srv
 }
 
@@ -190,14 +191,8 @@ func newSocketDir(t *testing.T) string {
 	return dir
 }
 
-func await(t *testing.T, what string, is func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(20 * time.Second); !is(); <-time.After(10 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("%s: not within 20 s", what)
-		}
-	}
-}
+// waitTimeout bounds each wait for a condition in these tests.
+const waitTimeout = 20 * time.Second
 
 // clientCommand returns a command that runs the test binary as an svidclient in the given mode,
 // with the given UID.

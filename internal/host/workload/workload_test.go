@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/testutil/svidclient"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // UIDs for the test clients, chosen so that they do not belong to real users.
@@ -29,7 +30,7 @@ func TestGoSpiffeClientReceivesRenewedSVIDs(t *testing.T) {
 		watcher.wantSVID(source.renew(time.Hour))
 	}
 	source.set(nil, errors.New("not proven")) // as while a new generation is unverified
-	await(t, "the log", func() bool { return strings.Contains(srv.log.String(), "not proven") })
+	wait.For(t, waitTimeout, "the log", func() bool { return strings.Contains(srv.log.String(), "not proven") })
 	watcher.wantSVID(source.renew(time.Hour))
 	if out := srv.runClient(listedUID, svidclient.Bundles); out != "bundle funlab.casa book\ncode OK\n" {
 		t.Errorf("%q", out)
@@ -81,7 +82,7 @@ func TestUnavailableMessageHidesHostDetails(t *testing.T) {
 		t.Errorf("%+v", got)
 	}
 	source.set(nil, errors.New("/run/omen-agent/web"))
-	await(t, "other words", func() bool { return srv.rawCall(fetchSVIDPath, emptyRequest).message == "no certificate is available" })
+	wait.For(t, waitTimeout, "other words", func() bool { return srv.rawCall(fetchSVIDPath, emptyRequest).message == "no certificate is available" })
 }
 
 // TestStreamEndsWhenSVIDExpires checks that a stream ends with Unavailable once its last SVID has
@@ -92,7 +93,7 @@ func TestStreamEndsWhenSVIDExpires(t *testing.T) {
 	srv := startServer(t, source, 0)
 	result := make(chan callResult, 1)
 	go func() { result <- srv.rawCall(fetchSVIDPath, emptyRequest) }()
-	await(t, "a stream", func() bool { return source.callCount() > 0 })
+	wait.For(t, waitTimeout, "a stream", func() bool { return source.callCount() > 0 })
 	source.set(nil, errors.New("expired"))
 	if got := <-result; got.grpcStatus != "14" || len(got.body) == 0 {
 		t.Errorf("%+v", got)
