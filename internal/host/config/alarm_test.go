@@ -18,15 +18,15 @@ func TestValidateAlarmAndQuarantine(t *testing.T) {
 	}
 	const quarantine = "\n[keylime]\nquarantine = true\n"
 	for name, tc := range map[string]struct{ text, wantErr string }{
-		"a program":                     {baseConfig + "[alarm]\ncommand = [\"/bin/true\", \"\"]\n", ""},
-		"a missing one stops nothing":   {baseConfig + "[alarm]\ncommand = [\"/usr/bin/nothing-here\"]\n", ""},
-		"none":                          {baseConfig + "[alarm]\ncommand = []\n", ""},
-		"a name":                        {baseConfig + "[alarm]\ncommand = [\"mail\"]\n", `command = ["mail"]`},
-		"an empty name":                 {baseConfig + "[alarm]\ncommand = [\"\"]\n", `command = [""]`},
-		"a zero":                        {baseConfig + "[alarm]\ncommand = [\"/bin/true\", \"\\u0000\"]\n", "command = "},
-		"others can write it":           {baseConfig + "[alarm]\ncommand = [\"" + worldWritable + "\"]\n", "command: " + worldWritable},
-		"quarantine":                    {baseConfig + quarantine, ""},
-		"quarantine without the tenant": {strings.Replace(baseConfig, "keylime-tenant", "keylime-verifier-client", 1) + quarantine, "without profile keylime-tenant"},
+		"valid command":                  {baseConfig + "[alarm]\ncommand = [\"/bin/true\", \"\"]\n", ""},
+		"missing executable is accepted": {baseConfig + "[alarm]\ncommand = [\"/usr/bin/nothing-here\"]\n", ""},
+		"none":                           {baseConfig + "[alarm]\ncommand = []\n", ""},
+		"relative command":               {baseConfig + "[alarm]\ncommand = [\"mail\"]\n", `command = ["mail"]`},
+		"empty command":                  {baseConfig + "[alarm]\ncommand = [\"\"]\n", `command = [""]`},
+		"NUL byte":                       {baseConfig + "[alarm]\ncommand = [\"/bin/true\", \"\\u0000\"]\n", "command = "},
+		"writable by others":             {baseConfig + "[alarm]\ncommand = [\"" + worldWritable + "\"]\n", "command: " + worldWritable},
+		"quarantine":                     {baseConfig + quarantine, ""},
+		"quarantine without the tenant":  {strings.Replace(baseConfig, "keylime-tenant", "keylime-verifier-client", 1) + quarantine, "without profile keylime-tenant"},
 	} {
 		_, err := loadText(t, tc.text)
 		if tc.wantErr == "" && err == nil {

@@ -102,7 +102,7 @@ probe = "10.0.0.3:8443"
 		}
 	}
 	if s := loadProfile(t, "nginx", "usage = \"client\"\n").Service; s.Probe != "" {
-		t.Errorf("a client is asked at %s", s.Probe)
+		t.Errorf("a client certificate has the probe %s", s.Probe)
 	}
 }
 
@@ -117,18 +117,18 @@ func TestProfileAdaptsToDistribution(t *testing.T) {
 		existing []string
 		want     resolved
 	}{
-		"apache on Fedora":             {"apache", []string{"/etc/httpd"}, resolved{"/etc/httpd/omen", "httpd.service", ""}},
-		"apache":                       {"apache", []string{"/etc/apache2"}, resolved{"/etc/apache2/omen", "apache2.service", ""}},
-		"haproxy":                      {"haproxy", nil, resolved{"/etc/haproxy/omen", "haproxy.service", "sealed"}},
-		"haproxy on openSUSE":          {"haproxy", []string{"/etc/apparmor.d/usr.sbin.haproxy"}, resolved{"/etc/ssl/haproxy", "haproxy.service", "auto"}},
-		"haproxy, served by us before": {"haproxy", []string{"/etc/apparmor.d/usr.sbin.haproxy", "/etc/haproxy/omen"}, resolved{"/etc/haproxy/omen", "haproxy.service", "sealed"}},
-		"nothing":                      {"postgresql", nil, resolved{ssl, "postgresql.service", ""}},
-		"Debian's only cluster":        {"postgresql", []string{"/etc/postgresql/15/main", units + "postgresql.service"}, resolved{ssl, "postgresql@15-main.service", ""}},
-		"a cluster's odd name":         {"postgresql", []string{"/etc/postgresql/15/ma in"}, resolved{ssl, "postgresql.service", ""}},
-		"two clusters":                 {"postgresql", []string{"/etc/postgresql/15/main", "/etc/postgresql/17/main"}, resolved{ssl, "postgresql.service", ""}},
-		"PostgreSQL's own packages":    {"postgresql", []string{units + "postgresql-17.service"}, resolved{ssl, "postgresql-17.service", ""}},
-		"Fedora's beside them":         {"postgresql", []string{units + "postgresql-17.service", units + "postgresql.service"}, resolved{ssl, "postgresql.service", ""}},
-		"an alias of root's":           {"postgresql", []string{units + "postgresql-17.service", "/etc/systemd/system/postgresql.service"}, resolved{ssl, "postgresql.service", ""}},
+		"apache on Fedora":    {"apache", []string{"/etc/httpd"}, resolved{"/etc/httpd/omen", "httpd.service", ""}},
+		"apache":              {"apache", []string{"/etc/apache2"}, resolved{"/etc/apache2/omen", "apache2.service", ""}},
+		"haproxy":             {"haproxy", nil, resolved{"/etc/haproxy/omen", "haproxy.service", "sealed"}},
+		"haproxy on openSUSE": {"haproxy", []string{"/etc/apparmor.d/usr.sbin.haproxy"}, resolved{"/etc/ssl/haproxy", "haproxy.service", "auto"}},
+		"haproxy with an existing omen directory": {"haproxy", []string{"/etc/apparmor.d/usr.sbin.haproxy", "/etc/haproxy/omen"}, resolved{"/etc/haproxy/omen", "haproxy.service", "sealed"}},
+		"nothing":                            {"postgresql", nil, resolved{ssl, "postgresql.service", ""}},
+		"Debian's only cluster":              {"postgresql", []string{"/etc/postgresql/15/main", units + "postgresql.service"}, resolved{ssl, "postgresql@15-main.service", ""}},
+		"a cluster's odd name":               {"postgresql", []string{"/etc/postgresql/15/ma in"}, resolved{ssl, "postgresql.service", ""}},
+		"two clusters":                       {"postgresql", []string{"/etc/postgresql/15/main", "/etc/postgresql/17/main"}, resolved{ssl, "postgresql.service", ""}},
+		"PostgreSQL's own packages":          {"postgresql", []string{units + "postgresql-17.service"}, resolved{ssl, "postgresql-17.service", ""}},
+		"Fedora's and PostgreSQL's packages": {"postgresql", []string{units + "postgresql-17.service", units + "postgresql.service"}, resolved{ssl, "postgresql.service", ""}},
+		"alias in /etc":                      {"postgresql", []string{units + "postgresql-17.service", "/etc/systemd/system/postgresql.service"}, resolved{ssl, "postgresql.service", ""}},
 	} {
 		root := t.TempDir()
 		for _, path := range tc.existing {
@@ -166,7 +166,7 @@ func TestOmittedNamesComeFromPKIRole(t *testing.T) {
 		t.Errorf("a role has changed more than names: %+v", withNames)
 	}
 	if c, err := loadText(t, baseConfig+tableWithoutNames+"usage = \"both\"\nrole = \"web3.both\"\n"); err != nil || !c.Certificates[2].NamesFromRole() {
-		t.Errorf("a role of root's own: %v", err)
+		t.Errorf("explicit role: %v", err)
 	}
 	for text, wantHint := range map[string]string{
 		baseConfig + tableWithoutNames + "dns = [\"localhost\"]\n":                                  "remove dns, ip and usage too",

@@ -78,7 +78,7 @@ func TestLoadAppliesDefaults(t *testing.T) {
 		t.Errorf("boot held for %s", c.Boot.Hold)
 	}
 	if c, err := loadText(t, baseConfig+"[boot]\nhold = \"0s\"\n"); err != nil || c.Boot.Hold.Duration != 0 {
-		t.Errorf("nothing to hold: %v", err)
+		t.Errorf("hold of zero: %v", err)
 	}
 	if got := verifier.PKIRole("spire"); got != "spire.server" {
 		t.Errorf("role %q", got)
@@ -144,7 +144,7 @@ func TestPushAgentHasNoCertificate(t *testing.T) {
 		}
 	}
 	if _, err := loadText(t, pushAgentConfig+"[[certificate]]\nname = \"registrar\"\nprofile = \"keylime-registrar\"\ncommon_name = \"r.x\"\n"); err != nil {
-		t.Errorf("a server certificate beside it: %v", err)
+		t.Errorf("with a server certificate: %v", err)
 	}
 }
 
@@ -164,40 +164,40 @@ func TestErrorsIncludeLineAndHint(t *testing.T) {
 		{"mode", `name    = "tenant"`, "name = \"tenant\"\nmode = \"append\"", 18, `mode = "append"`},
 		{"certificate of a push agent", `"keylime-verifier"`, `"keylime-push-agent"`, 12, "common_name is not supported in a table without a certificate"},
 		{"no address", `["https://spire.funlab.casa:8200"]`, `[]`, 2, "the address of OpenBao is missing"},
-		{"OpenBao's listener of hosts", "[openbao]\naddresses = [\"https://spire.funlab.casa:8200\"]", "[[certificate]]\nname = \"bao\"\nprofile = \"openbao\"\n[openbao]\naddresses = [\"https://127.0.0.1:8300\"]", 1, "hosts log in to OpenBao"},
+		{"OpenBao's login listener", "[openbao]\naddresses = [\"https://spire.funlab.casa:8200\"]", "[[certificate]]\nname = \"bao\"\nprofile = \"openbao\"\n[openbao]\naddresses = [\"https://127.0.0.1:8300\"]", 1, "hosts log in to OpenBao"},
 		{"plain http", `https://spire`, `http://spire`, 2, "must have the form https"},
 		{"no role", `role      = "keylime"`, ``, 1, "role is missing"},
 		{"no CA", `DIR/ca.pem`, `DIR/none.pem`, 3, "no such file"},
 		{"relative anchor", `DIR/root.pem`, `root.pem`, 7, "not an absolute path"},
 		{"profile", `"keylime-tenant"`, `"jabberd"`, 18, `does not know the program jabberd`},
-		{"name twice", `name    = "tenant"`, `name = "verifier"`, 17, "duplicate name"},
+		{"duplicate name", `name    = "tenant"`, `name = "verifier"`, 17, "duplicate name"},
 		{"name of the bundle", `name    = "tenant"`, `name = "ca"`, 17, "name ="},
-		{"profile twice", `"keylime-tenant"`, `"keylime-verifier"`, 18, "duplicate profile"},
-		{"client of no verifier", `"keylime-verifier"`, `"keylime-verifier-client"`, 9, "without keylime-verifier"},
-		{"DNS name twice", `["localhost"]`, `["localhost", "localhost"]`, 13, "dns name"},
+		{"duplicate profile", `"keylime-tenant"`, `"keylime-verifier"`, 18, "duplicate profile"},
+		{"verifier client without verifier", `"keylime-verifier"`, `"keylime-verifier-client"`, 9, "without keylime-verifier"},
+		{"duplicate DNS name", `["localhost"]`, `["localhost", "localhost"]`, 13, "dns name"},
 		{"too many names", `["localhost"]`, `["a` + strings.Repeat(`", "a`, 32) + `"]`, 13, "more than 32"},
 		{"name is a path", `name    = "tenant"`, `name = "../x"`, 17, "name ="},
 		{"wildcard", `"tenant.keylime`, `"*.keylime`, 19, "common_name"},
 		{"wildcard SAN", `["localhost"]`, `["*.localhost"]`, 13, "dns name"},
 		{"e-mail SAN", `["localhost"]`, `["root@localhost"]`, 13, "dns name"},
-		{"no address of a host", `"10.10.2.62", `, `"0.0.0.0", `, 14, `"0.0.0.0" is not`},
+		{"unspecified address", `"10.10.2.62", `, `"0.0.0.0", `, 14, `"0.0.0.0" is not`},
 		{"bad address", `"10.10.2.62"`, `"10.10.2.620"`, 14, `"10.10.2.620" is not`},
-		{"strange key", `name    = "tenant"`, "name = \"tenant\"\nkey = \"usb\"", 18, `key = "usb"`},
+		{"unknown key mode", `name    = "tenant"`, "name = \"tenant\"\nkey = \"usb\"", 18, `key = "usb"`},
 		{"key in the TPM for a Python program", `name    = "tenant"`, "name = \"tenant\"\nkey = \"tpm\"", 18, "1.3 or newer"},
 		{"key in the TPM for the Rust agent", `profile = "keylime-tenant"`, "profile = \"keylime-agent\"\nkey = \"tpm\"", 19, "Rust agent"},
 		{"Rust agent that loads TSS2", `profile = "keylime-tenant"`, "profile = \"keylime-agent\"\nloads_tss2 = true", 19, "loads_tss2"},
 		{"ttl", `name    = "tenant"`, "name = \"tenant\"\nttl = \"1m\"", 18, "ttl ="},
 		{"uri", `name    = "tenant"`, "name = \"tenant\"\nuri = \"http://x\"", 18, "uri ="},
 		{"name of the clients' bundle", `name    = "tenant"`, `name = "clients-ca"`, 17, "name ="},
-		{"clients' CA that is not there", "[pki]", "[keylime]\nclient_ca = \"DIR/none.pem\"\n[pki]", 7, "no such file"},
-		{"boot held for too long", "[pki]", "[boot]\nhold = \"9m\"\n[pki]", 7, "hold ="},
-		{"boot held for less than nothing", "[pki]", "[boot]\nhold = \"-1s\"\n[pki]", 7, "hold ="},
+		{"missing client CA", "[pki]", "[keylime]\nclient_ca = \"DIR/none.pem\"\n[pki]", 7, "no such file"},
+		{"hold too long", "[pki]", "[boot]\nhold = \"9m\"\n[pki]", 7, "hold ="},
+		{"negative hold", "[pki]", "[boot]\nhold = \"-1s\"\n[pki]", 7, "hold ="},
 		{"relative servers' CA", "[pki]", "[keylime]\nserver_ca = \"ca.pem\"\n[pki]", 7, "not an absolute path"},
 		{"relative bundle", `name    = "tenant"`, "name = \"tenant\"\nbundle_file = \"ca.pem\"", 18, "bundle_file ="},
-		{"bundle in the set", `name    = "tenant"`, "name = \"tenant\"\nbundle_file = \"/etc/keylime/certs/ca.crt\"", 18, "reserved for omen-agent"},
-		{"bundle with a way up", `name    = "tenant"`, "name = \"tenant\"\nbundle_file = \"/etc/x/../y/ca.pem\"", 18, "bundle_file ="},
+		{"bundle in a reserved directory", `name    = "tenant"`, "name = \"tenant\"\nbundle_file = \"/etc/keylime/certs/ca.crt\"", 18, "reserved for omen-agent"},
+		{"bundle path with dot-dot", `name    = "tenant"`, "name = \"tenant\"\nbundle_file = \"/etc/x/../y/ca.pem\"", 18, "bundle_file ="},
 		{"two bundles, one file", `name    = "tenant"`, "name = \"tenant\"\nuri = \"spiffe://x/y\"\nbundle_file = \"/etc/x/ca\"\nspiffe_bundle_file = \"/etc/x/ca\"", 20, "duplicate path"},
-		{"SPIFFE bundle of no trust domain", `name    = "tenant"`, "name = \"tenant\"\nspiffe_bundle_file = \"/etc/x/b.json\"", 18, "requires uri"},
+		{"SPIFFE bundle without uri", `name    = "tenant"`, "name = \"tenant\"\nspiffe_bundle_file = \"/etc/x/b.json\"", 18, "requires uri"},
 		{"probe", `probe = "127.0.0.1:8881"`, `probe = "127.0.0.1"`, 22, "probe ="},
 		{"relative start", `probe = "127.0.0.1:8881"`, `start = ["keylime_verifier"]`, 22, "start ="},
 		{"start without pid file", `probe = "127.0.0.1:8881"`, `start = ["/bin/keylime_verifier"]`, 21, "requires pid_file"},
@@ -243,7 +243,7 @@ func TestLoadRejectsUntrustedOrUnreadableFile(t *testing.T) {
 	if err := os.Chmod(dir, 0o777); err != nil {
 		t.Fatal(err)
 	}
-	wantError("world-writable folder")
+	wantError("world-writable directory")
 	if err := os.Chmod(dir, 0o755); err != nil {
 		t.Fatal(err)
 	}
@@ -258,7 +258,7 @@ func TestLoadRejectsUntrustedOrUnreadableFile(t *testing.T) {
 	if err := os.Mkdir(path, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	wantError("a folder")
+	wantError("a directory")
 }
 
 func FuzzParse(f *testing.F) {

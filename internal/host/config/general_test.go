@@ -83,7 +83,7 @@ func TestGeneralProfileRejectsInvalidKeys(t *testing.T) {
 		{`"server"`, `"client"`, "probe"},
 	} {
 		if !strings.Contains(webTable, tc.from) {
-			t.Fatalf("nothing to bend: %s", tc.from)
+			t.Fatalf("the table does not contain %s", tc.from)
 		}
 		_, err := loadText(t, baseConfig+strings.Replace(webTable, tc.from, tc.to, 1))
 		if err == nil || !strings.Contains(err.Error(), tc.wantKey) {
@@ -98,7 +98,7 @@ func TestGeneralProfileRejectsInvalidKeys(t *testing.T) {
 	}
 	secondTable := strings.Replace(webTable, `"web"`, `"other"`, 1)
 	if _, err := loadText(t, baseConfig+webTable+secondTable); err == nil || !strings.Contains(err.Error(), "folder") {
-		t.Errorf("two sets in one folder: %v", err)
+		t.Errorf("two certificates in one directory: %v", err)
 	}
 }
 

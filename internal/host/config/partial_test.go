@@ -22,7 +22,7 @@ func loadPartialText(t *testing.T, text string) (*Config, []error) {
 // each invalid table.
 func TestLoadPartialKeepsValidParts(t *testing.T) {
 	if c, errs := loadPartialText(t, baseConfig); len(errs) != 0 || len(c.Certificates) != 2 || c.OpenBao.CAFile == "" {
-		t.Fatalf("a good one: %v, %+v", errs, c)
+		t.Fatalf("valid configuration: %v, %+v", errs, c)
 	}
 	mutated := strings.NewReplacer(`ca_file   = "DIR/ca.pem"`, `ca_file = "DIR/none.pem"`+"\nskip_verify = true", `"tenant.keylime.funlab.casa"`, `"*.funlab.casa"`).Replace(baseConfig)
 	c, errs := loadPartialText(t, mutated)
@@ -36,7 +36,7 @@ func TestLoadPartialKeepsValidParts(t *testing.T) {
 		}
 	}
 	for name, text := range map[string]string{
-		"no TOML": "[", "no certificate": "[tpm]\n", "two of a name": baseConfig + strings.ReplaceAll(baseConfig[strings.Index(baseConfig, "[[cert"):strings.Index(baseConfig, "[[certificate]]\nname    = \"tenant\"")], "keylime-verifier", "keylime-registrar"),
+		"invalid TOML": "[", "no certificate": "[tpm]\n", "duplicate name": baseConfig + strings.ReplaceAll(baseConfig[strings.Index(baseConfig, "[[cert"):strings.Index(baseConfig, "[[certificate]]\nname    = \"tenant\"")], "keylime-verifier", "keylime-registrar"),
 	} {
 		if c, errs := loadPartialText(t, text); len(errs) == 0 || c.TPM.Device != "/dev/tpmrm0" {
 			t.Errorf("%s: %v, %+v", name, errs, c)

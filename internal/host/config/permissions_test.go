@@ -21,14 +21,14 @@ const nobodyUID = 65534
 func TestCAAndAuthFilesRequireSafePermissions(t *testing.T) {
 	extraTables := "[tpm]\nowner_auth_file = \"DIR/owner.auth\"\n[keylime]\nclient_ca = \"DIR/clients.pem\"\nserver_ca = \"DIR/servers.pem\"\n[pki]"
 	for name, mutate := range map[string]func(t *testing.T, dir string){
-		"CA that all may write":             func(t *testing.T, dir string) { must.OK(t, os.Chmod(dir+"/ca.pem", 0o666)) },
-		"anchor that a group writes":        func(t *testing.T, dir string) { must.OK(t, os.Chmod(dir+"/root.pem", 0o664)) },
-		"clients' CA that all may write":    func(t *testing.T, dir string) { must.OK(t, os.Chmod(dir+"/clients.pem", 0o666)) },
-		"servers' CA of another user":       func(t *testing.T, dir string) { must.OK(t, os.Chown(dir+"/servers.pem", nobodyUID, nobodyUID)) },
-		"anchor of another user":            func(t *testing.T, dir string) { must.OK(t, os.Chown(dir+"/root.pem", nobodyUID, nobodyUID)) },
-		"anchor in another's folder":        func(t *testing.T, dir string) { moveAnchorToUserDir(t, dir, 0o755) },
-		"anchor in another's sticky folder": func(t *testing.T, dir string) { moveAnchorToUserDir(t, dir, 0o755|os.ModeSticky) },
-		"authorisation that all may read":   func(t *testing.T, dir string) { must.OK(t, os.Chmod(dir+"/owner.auth", 0o644)) },
+		"world-writable CA":                         func(t *testing.T, dir string) { must.OK(t, os.Chmod(dir+"/ca.pem", 0o666)) },
+		"group-writable anchor":                     func(t *testing.T, dir string) { must.OK(t, os.Chmod(dir+"/root.pem", 0o664)) },
+		"world-writable client CA":                  func(t *testing.T, dir string) { must.OK(t, os.Chmod(dir+"/clients.pem", 0o666)) },
+		"servers' CA of another user":               func(t *testing.T, dir string) { must.OK(t, os.Chown(dir+"/servers.pem", nobodyUID, nobodyUID)) },
+		"anchor of another user":                    func(t *testing.T, dir string) { must.OK(t, os.Chown(dir+"/root.pem", nobodyUID, nobodyUID)) },
+		"anchor in another user's directory":        func(t *testing.T, dir string) { moveAnchorToUserDir(t, dir, 0o755) },
+		"anchor in another user's sticky directory": func(t *testing.T, dir string) { moveAnchorToUserDir(t, dir, 0o755|os.ModeSticky) },
+		"world-readable auth file":                  func(t *testing.T, dir string) { must.OK(t, os.Chmod(dir+"/owner.auth", 0o644)) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := newConfigDir(t)

@@ -64,7 +64,7 @@ func TestCustomProfileIsAppliedAndReplacesBuiltIn(t *testing.T) {
 		t.Error(hint)
 	}
 	if webCert := c.Certificates[3]; webCert.Service.Unit != "my-nginx.service" || webCert.Service.Probe != "" || webCert.Files.Folder != "/etc/ssl/omen/web" {
-		t.Errorf("nginx is not replaced whole: %+v", webCert)
+		t.Errorf("the built-in nginx profile is not fully replaced: %+v", webCert)
 	}
 }
 
@@ -98,21 +98,21 @@ func TestServiceKeysOverrideCustomProfile(t *testing.T) {
 func TestProfileErrorsIncludeFileLineAndHint(t *testing.T) {
 	const certificate = "\n[[certificate]]\nname = \"shop\"\nprofile = \"shop\"\n"
 	for name, tc := range map[string]struct{ profile, extra, wantLocation, wantErr, wantHint string }{
-		"no such program":       {"", certificate, "/agent.toml:26", "this host does not know the program shop", "/programs/shop.toml, then run the command again"},
-		"no word":               {"", strings.ReplaceAll(certificate, "profile = \"shop", "profile = \"my_shop"), "/agent.toml:26", "this host does not know the program my_shop", "use another word"},
-		"misspelled":            {"", strings.ReplaceAll(certificate, "shop", "ngnix"), "/agent.toml:26", "this host does not know the program ngnix", "did you mean nginx?"},
-		"Keylime's, in short":   {"", strings.ReplaceAll(certificate, "shop", "registrar"), "/agent.toml:26", "this host does not know the program registrar", "did you mean keylime-registrar?"},
-		"unknown key":           {"key = \"file\"\n\n[service]\nprob = \"x\"\n", certificate, "/programs/shop.toml:4", `unknown key "service.prob"`, "agent.toml"},
-		"names":                 {"common_name = \"a.test\"\n", certificate, "/programs/shop.toml:1", `unknown key "common_name"`, "agent.toml"},
-		"no TOML":               {"# a\nkey =\n", certificate, "/programs/shop.toml:2", "expected value", "TOML"},
-		"another type":          {"[service]\nreload = \"a\"\n", certificate, "/programs/shop.toml:2", "reload must be a list", "correct"},
-		"empty":                 {"# later\n", certificate, "/programs/shop.toml", "it is empty", "omen-agent programs nginx prints an example"},
-		"no such action":        {"[service]\nunit = \"a\"\n\naction = \"bounce\"\n", certificate, "/programs/shop.toml:4", `action = "bounce"`, "restart"},
-		"a folder of ours":      {"[files]\nfolder = \"/run/omen-agent/x\"\n", certificate, "/programs/shop.toml:2", "reserved for omen-agent", "folder of the program"},
-		"no key of that kind":   {"key = \"usb\"\n", certificate, "/programs/shop.toml:1", `key = "usb"`, "sealed"},
-		"no path for the unit":  {"[service]\nunit = \"shop@{/nowhere/*}.service\"\n", certificate, "/programs/shop.toml:2", "none of these paths", "name the unit"},
-		"wrong beside the word": {shopProfile, certificate + "[certificate.service]\naction = \"bounce\"\n", "/agent.toml:28", `action = "bounce"`, "restart"},
-		"OpenBao itself":        {"[service]\nprobe = \"spire.funlab.casa:8200\"\n", certificate, "/programs/shop.toml:2", "hosts log in to OpenBao", "another listener"},
+		"no such program":                {"", certificate, "/agent.toml:26", "this host does not know the program shop", "/programs/shop.toml, then run the command again"},
+		"invalid profile name":           {"", strings.ReplaceAll(certificate, "profile = \"shop", "profile = \"my_shop"), "/agent.toml:26", "this host does not know the program my_shop", "use another word"},
+		"misspelled":                     {"", strings.ReplaceAll(certificate, "shop", "ngnix"), "/agent.toml:26", "this host does not know the program ngnix", "did you mean nginx?"},
+		"Keylime profile without prefix": {"", strings.ReplaceAll(certificate, "shop", "registrar"), "/agent.toml:26", "this host does not know the program registrar", "did you mean keylime-registrar?"},
+		"unknown key":                    {"key = \"file\"\n\n[service]\nprob = \"x\"\n", certificate, "/programs/shop.toml:4", `unknown key "service.prob"`, "agent.toml"},
+		"names":                          {"common_name = \"a.test\"\n", certificate, "/programs/shop.toml:1", `unknown key "common_name"`, "agent.toml"},
+		"invalid TOML":                   {"# a\nkey =\n", certificate, "/programs/shop.toml:2", "expected value", "TOML"},
+		"wrong type":                     {"[service]\nreload = \"a\"\n", certificate, "/programs/shop.toml:2", "reload must be a list", "correct"},
+		"empty":                          {"# later\n", certificate, "/programs/shop.toml", "it is empty", "omen-agent programs nginx prints an example"},
+		"no such action":                 {"[service]\nunit = \"a\"\n\naction = \"bounce\"\n", certificate, "/programs/shop.toml:4", `action = "bounce"`, "restart"},
+		"reserved directory":             {"[files]\nfolder = \"/run/omen-agent/x\"\n", certificate, "/programs/shop.toml:2", "reserved for omen-agent", "folder of the program"},
+		"unknown key mode":               {"key = \"usb\"\n", certificate, "/programs/shop.toml:1", `key = "usb"`, "sealed"},
+		"no path for the unit":           {"[service]\nunit = \"shop@{/nowhere/*}.service\"\n", certificate, "/programs/shop.toml:2", "none of these paths", "name the unit"},
+		"invalid override in agent.toml": {shopProfile, certificate + "[certificate.service]\naction = \"bounce\"\n", "/agent.toml:28", `action = "bounce"`, "restart"},
+		"OpenBao itself":                 {"[service]\nprobe = \"spire.funlab.casa:8200\"\n", certificate, "/programs/shop.toml:2", "hosts log in to OpenBao", "another listener"},
 	} {
 		files := map[string]string{}
 		if tc.profile != "" {

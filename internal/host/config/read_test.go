@@ -24,10 +24,10 @@ func TestReadSkipsValidationButChecksPermissions(t *testing.T) {
 		t.Errorf("%+v, %v", c, err)
 	}
 	if _, err := Load(path); err == nil {
-		t.Error("Load takes it")
+		t.Error("Load accepts the invalid file")
 	}
 	writeFile(t, path, "[[certificate]]\n", 0o666)
 	if _, err := Read(path); !errors.Is(err, safefs.ErrUntrusted) {
-		t.Errorf("one that everybody can write: %v", err)
+		t.Errorf("world-writable file: %v", err)
 	}
 }

@@ -53,25 +53,25 @@ func TestInvalidSinkIsRejected(t *testing.T) {
 		wantLine int
 		wantErr  string
 	}{
-		"role that signs": {`"bao-agent"`, `"keylime"`, headerLine + 1, "sign this host's certificates"},
-		"no role":         {`role  = "bao-agent"`, "", headerLine, `role = ""`},
-		"role is a path":  {`"bao-agent"`, `"../x"`, headerLine + 1, "role = "},
-		"relative":        {`"/run/omen-agent/bao-agent.token"`, `"token"`, headerLine + 2, "file = "},
-		"climbs":          {`/run/omen-agent/bao-agent.token`, `/run/omen-agent/../x`, headerLine + 2, "file = "},
-		"in a set's way":  {`bao-agent.token`, `web`, headerLine + 2, "for certificates"},
-		"in a set":        {`/run/omen-agent/`, `/run/omen-agent/web/`, headerLine + 2, "reserved for omen-agent"},
-		"in the state":    {`/run/omen-agent/`, `/var/lib/omen-agent/`, headerLine + 2, "reserved for omen-agent"},
-		"others' folder":  {`/run/omen-agent`, worldWritable, headerLine + 2, "written by other users"},
-		"owner":           {`"openbao:openbao"`, `"a/b"`, headerLine + 3, "owner = "},
-		"unknown key":     {`owner =`, `mode =`, headerLine + 3, "unknown key"},
-		"twice":           {`"openbao:openbao"`, `"openbao"` + "\n[[sink]]\nrole = \"other\"\nfile = \"/run/omen-agent/bao-agent.token\"", headerLine + 6, "duplicate file"},
-		"second is bad":   {`"openbao:openbao"`, `"openbao"` + "\n[[sink]]\nrole = \"keylime\"\nfile = \"/run/x/y\"", headerLine + 5, "sign this host's"},
-		"too many":        {`owner =`, "owner = \"root\"\n" + strings.Repeat("[[sink]]\n", 8) + "owner =", headerLine + 11, "too many sinks"},
+		"role that signs":                     {`"bao-agent"`, `"keylime"`, headerLine + 1, "sign this host's certificates"},
+		"no role":                             {`role  = "bao-agent"`, "", headerLine, `role = ""`},
+		"role is a path":                      {`"bao-agent"`, `"../x"`, headerLine + 1, "role = "},
+		"relative":                            {`"/run/omen-agent/bao-agent.token"`, `"token"`, headerLine + 2, "file = "},
+		"path with dot-dot":                   {`/run/omen-agent/bao-agent.token`, `/run/omen-agent/../x`, headerLine + 2, "file = "},
+		"name reserved for a certificate set": {`bao-agent.token`, `web`, headerLine + 2, "for certificates"},
+		"inside a certificate set":            {`/run/omen-agent/`, `/run/omen-agent/web/`, headerLine + 2, "reserved for omen-agent"},
+		"inside the state directory":          {`/run/omen-agent/`, `/var/lib/omen-agent/`, headerLine + 2, "reserved for omen-agent"},
+		"world-writable directory":            {`/run/omen-agent`, worldWritable, headerLine + 2, "written by other users"},
+		"owner":                               {`"openbao:openbao"`, `"a/b"`, headerLine + 3, "owner = "},
+		"unknown key":                         {`owner =`, `mode =`, headerLine + 3, "unknown key"},
+		"twice":                               {`"openbao:openbao"`, `"openbao"` + "\n[[sink]]\nrole = \"other\"\nfile = \"/run/omen-agent/bao-agent.token\"", headerLine + 6, "duplicate file"},
+		"second is bad":                       {`"openbao:openbao"`, `"openbao"` + "\n[[sink]]\nrole = \"keylime\"\nfile = \"/run/x/y\"", headerLine + 5, "sign this host's"},
+		"too many":                            {`owner =`, "owner = \"root\"\n" + strings.Repeat("[[sink]]\n", 8) + "owner =", headerLine + 11, "too many sinks"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			mutated := strings.Replace(sinkTable, tc.old, tc.new, 1)
 			if mutated == sinkTable {
-				t.Fatal("nothing bent")
+				t.Fatal("the replacement did not match")
 			}
 			_, err := loadText(t, baseConfig+mutated)
 			var e *Error
@@ -114,25 +114,25 @@ func TestWorkloadAPIDefaults(t *testing.T) {
 
 func TestInvalidWorkloadAPIIsRejected(t *testing.T) {
 	for name, tc := range map[string]struct{ old, new, wantErr string }{
-		"nobody":          {`["www-data", 998]`, `[]`, "users is missing"},
-		"the last number": {`998`, `4294967295`, "invalid users entry "},
-		"below zero":      {`998`, `-1`, "invalid users entry "},
-		"not a name":      {`"www-data"`, `"a/b"`, "invalid users entry "},
-		"not a user":      {`998`, `true`, "names or numbers"},
-		"no certificate":  {`certificate = "web"`, ``, "there is no certificate with this name"},
-		"another":         {`certificate = "web"`, `certificate = "wiki"`, "there is no certificate with this name"},
-		"Keylime's":       {`certificate = "web"`, `certificate = "verifier"`, "only for Keylime"},
-		"without uri":     {`uri         = "spiffe://funlab.casa/web"`, ``, "no uri"},
-		"in the TPM":      {`usage       =`, "loads_tss2 = true\nkey = \"tpm\"\nusage =", "cannot be served"},
-		"in the TPM too":  {`usage       =`, "loads_tss2 = true\nkey = \"auto\"\nusage =", "cannot be served"},
-		"long socket":     {`users `, `socket = "/run/omen-agent/` + strings.Repeat("x", 90) + ".sock\"\nusers ", "socket = "},
-		"relative socket": {`users `, "socket = \"workload.sock\"\nusers ", "socket = "},
-		"file of a sink":  {`users `, "socket = \"/run/omen-agent/t.x\"\nusers = [1]\n[[sink]]\nrole = \"r\"\nfile = \"/run/omen-agent/t.x\"\nowner = \"x\"\n#", "file of a sink"},
+		"no users":            {`["www-data", 998]`, `[]`, "users is missing"},
+		"maximum UID":         {`998`, `4294967295`, "invalid users entry "},
+		"negative UID":        {`998`, `-1`, "invalid users entry "},
+		"not a name":          {`"www-data"`, `"a/b"`, "invalid users entry "},
+		"not a user":          {`998`, `true`, "names or numbers"},
+		"no certificate":      {`certificate = "web"`, ``, "there is no certificate with this name"},
+		"unknown certificate": {`certificate = "web"`, `certificate = "wiki"`, "there is no certificate with this name"},
+		"Keylime certificate": {`certificate = "web"`, `certificate = "verifier"`, "only for Keylime"},
+		"without uri":         {`uri         = "spiffe://funlab.casa/web"`, ``, "no uri"},
+		"in the TPM":          {`usage       =`, "loads_tss2 = true\nkey = \"tpm\"\nusage =", "cannot be served"},
+		"possibly in the TPM": {`usage       =`, "loads_tss2 = true\nkey = \"auto\"\nusage =", "cannot be served"},
+		"long socket":         {`users `, `socket = "/run/omen-agent/` + strings.Repeat("x", 90) + ".sock\"\nusers ", "socket = "},
+		"relative socket":     {`users `, "socket = \"workload.sock\"\nusers ", "socket = "},
+		"file of a sink":      {`users `, "socket = \"/run/omen-agent/t.x\"\nusers = [1]\n[[sink]]\nrole = \"r\"\nfile = \"/run/omen-agent/t.x\"\nowner = \"x\"\n#", "file of a sink"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			mutated := strings.Replace(workloadTables, tc.old, tc.new, 1)
 			if mutated == workloadTables {
-				t.Fatal("nothing bent")
+				t.Fatal("the replacement did not match")
 			}
 			_, err := loadText(t, baseConfig+mutated)
 			var e *Error

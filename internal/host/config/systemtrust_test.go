@@ -19,14 +19,14 @@ func TestValidateSystemTrustTable(t *testing.T) {
 		text, wantProfile, wantErr string
 		wantCerts                  int
 	}{
-		"none":         {text: baseConfig, wantCerts: 2},
-		"beside":       {text: baseConfig + trustTable, wantProfile: "trust", wantCerts: 2},
-		"any name":     {text: baseConfig + anyName, wantProfile: "trust-any-name", wantCerts: 2},
-		"alone":        {text: noCertificates + trustTable, wantProfile: "trust"},
-		"both":         {text: baseConfig + trustTable + anyName, wantErr: `duplicate name "trust"`},
-		"other anchor": {text: baseConfig + trustTable + "anchor = \"DIR/ca.pem\"\n", wantErr: "no other keys"},
-		"a service":    {text: baseConfig + trustTable + "[certificate.service]\nunit = \"nginx\"\n", wantErr: "no other keys"},
-		"other name":   {text: baseConfig + strings.Replace(trustTable, "trust", "roots", 1), wantErr: "a fixed name"},
+		"none":                 {text: baseConfig, wantCerts: 2},
+		"with certificates":    {text: baseConfig + trustTable, wantProfile: "trust", wantCerts: 2},
+		"any name":             {text: baseConfig + anyName, wantProfile: "trust-any-name", wantCerts: 2},
+		"without certificates": {text: noCertificates + trustTable, wantProfile: "trust"},
+		"both":                 {text: baseConfig + trustTable + anyName, wantErr: `duplicate name "trust"`},
+		"other anchor":         {text: baseConfig + trustTable + "anchor = \"DIR/ca.pem\"\n", wantErr: "no other keys"},
+		"a service":            {text: baseConfig + trustTable + "[certificate.service]\nunit = \"nginx\"\n", wantErr: "no other keys"},
+		"other name":           {text: baseConfig + strings.Replace(trustTable, "trust", "roots", 1), wantErr: "a fixed name"},
 	} {
 		c, err := loadText(t, tc.text)
 		switch {

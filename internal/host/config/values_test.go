@@ -21,7 +21,7 @@ func TestLoadNormalizesValues(t *testing.T) {
 		`["https://spire.funlab.casa:8200"]`, "\"https://spire.funlab.casa:8200\"\u00a0",
 	).Replace(baseConfig) + strings.NewReplacer(`"/etc/nginx/omen"`, `"/etc//nginx/omen/"`, `"root:www-data"`, `"web@funlab.casa:domain users"`, `"0640"`, `"640"`, `"nginx.service"`, `"postgresql@15-main"`,
 		`"127.0.0.1:443"`, `"postgres://db:5432"`).Replace(webTable)
-	for name, text := range map[string]string{"": text, "of Windows": "\ufeff" + strings.ReplaceAll(text, "\n", "\r\n")} {
+	for name, text := range map[string]string{"": text, "with BOM and CRLF": "\ufeff" + strings.ReplaceAll(text, "\n", "\r\n")} {
 		c, err := loadText(t, text)
 		if err != nil {
 			t.Fatalf("%s: %v", name, err)

@@ -36,7 +36,7 @@ func TestParseCommand(t *testing.T) {
 			t.Errorf("%q: %+v", rawURL, command)
 		}
 		if err != nil && strings.Contains(err.Error(), "secret") {
-			t.Errorf("it tells a password: %v", err)
+			t.Errorf("the error reveals the password: %v", err)
 		}
 	}
 }

@@ -124,7 +124,7 @@ func TestRollBackRestoresOriginalFiles(t *testing.T) {
 		for range 2 {
 			must.OK(t, runOperation("takeBack", dir))
 			if after := listTree(t, dir); after != before {
-				t.Errorf("not as it was:\n%s\nbut\n%s", before, after)
+				t.Errorf("files were not restored; want\n%s\ngot\n%s", before, after)
 			}
 		}
 	})
@@ -170,7 +170,7 @@ func TestKilledJoinCanBeRolledBack(t *testing.T) {
 				}
 				must.OK(t, runOperation("takeBack", dir))
 				if after := listTree(t, dir); after != before {
-					t.Errorf("killed at %s %d: not as it was:\n%s\nbut\n%s", call, nth, before, after)
+					t.Errorf("killed at %s %d: files were not restored; want\n%s\ngot\n%s", call, nth, before, after)
 				}
 			}
 		}
@@ -195,7 +195,7 @@ func TestKilledRollbackCanBeResumed(t *testing.T) {
 				}
 				must.OK(t, runOperation("takeBack", dir))
 				if after := listTree(t, dir); after != before {
-					t.Errorf("killed at %s %d: not as it was:\n%s\nbut\n%s", call, nth, before, after)
+					t.Errorf("killed at %s %d: files were not restored; want\n%s\ngot\n%s", call, nth, before, after)
 				}
 			}
 		}

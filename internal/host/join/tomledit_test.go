@@ -46,15 +46,15 @@ name = "nginx"
 profile = "nginx"
 `
 	for name, tc := range map[string]struct{ before, after string }{
-		"no file":             {"", openbao + otherTables},
-		"how the machine is":  {"# of rack 7\n[tpm]\nek = \"p256\" # the other one is slow", "# of rack 7\n[tpm]\nek = \"p256\" # the other one is slow\n\n" + openbao + otherTables},
-		"what join has said":  {openbao + otherTables, openbao + otherTables},
-		"said in other words": {"[openbao] # ours\nrole='omen'\n\"auth_path\" = \"auth/tpm\"\n  ca_file = \"/etc/omen-agent/joined/openbao-ca.pem\"\naddresses = [\n \"https://bao.example.test:8200\",\n]\nwanted_name=\"x\"\n" + otherTables, ""},
+		"no file":                               {"", openbao + otherTables},
+		"only machine settings":                 {"# of rack 7\n[tpm]\nek = \"p256\" # the other one is slow", "# of rack 7\n[tpm]\nek = \"p256\" # the other one is slow\n\n" + openbao + otherTables},
+		"already up to date":                    {openbao + otherTables, openbao + otherTables},
+		"same values with different formatting": {"[openbao] # ours\nrole='omen'\n\"auth_path\" = \"auth/tpm\"\n  ca_file = \"/etc/omen-agent/joined/openbao-ca.pem\"\naddresses = [\n \"https://bao.example.test:8200\",\n]\nwanted_name=\"x\"\n" + otherTables, ""},
 		"another server": {
 			"[openbao]\naddresses = [\n  \"https://old.example.test\",\n]\nnamespace = \"old\"\nrole = \"omen\" # stays\n\n[[certificate]]\nname = \"web\"\nprofile = \"nginx\"\n[certificate.service]\nunit = \"x.service\"\n",
 			"[openbao]\naddresses = [\"https://bao.example.test:8200\"]\nrole = \"omen\" # stays\nca_file = \"/etc/omen-agent/joined/openbao-ca.pem\"\nauth_path = \"auth/tpm\"\n\n[[certificate]]\nname = \"web\"\nprofile = \"nginx\"\n[certificate.service]\nunit = \"x.service\"\n\n[pki]\npath = \"pki_int\"\nanchor = \"/etc/omen-agent/joined/root.pem\"\n",
 		},
-		"how a program starts": {
+		"existing service settings": {
 			"[[certificate]]\nprofile = \"nginx\"\n[certificate.service]\nunit = \"x.service\"\n",
 			"[[certificate]]\nprofile = \"nginx\"\nname = \"nginx\"\n[certificate.service]\nunit = \"x.service\"\n\n" + openbao + "\n[pki]\npath = \"pki_int\"\nanchor = \"/etc/omen-agent/joined/root.pem\"\n",
 		},
@@ -102,7 +102,7 @@ func TestOriginalLineMapsEditedLinesBack(t *testing.T) {
 	for i, line := range lines {
 		switch original := originalLine(before, after, i+1); {
 		case strings.HasPrefix(line, "name = ") && original != 0:
-			t.Errorf("%q, which nobody wrote, was line %d", line, original)
+			t.Errorf("added line %q maps to original line %d", line, original)
 		case line == "unit = \"x\"":
 			unitLines++
 			if want := 1 + 4*unitLines; original != want {
@@ -133,7 +133,7 @@ func TestDocumentValuesCannotInjectTOML(t *testing.T) {
 		t.Errorf("read back as %+v", decoded)
 	}
 	if secondPass := applyEdits(text, edits...); secondPass != text {
-		t.Errorf("amended twice it is another text:\n%s", secondPass)
+		t.Errorf("applying the edits twice changes the text:\n%s", secondPass)
 	}
 }
 
@@ -204,7 +204,7 @@ func FuzzApplyEdits(f *testing.F) {
 		after := applyEdits(before, edits...)
 		secondPass := applyEdits(after, edits...)
 		if _, decodeErr := toml.Decode(after, &map[string]any{}); decodeErr == nil && (secondPass != after) {
-			t.Errorf("amended twice it is another text:\n%s\n%s", after, secondPass)
+			t.Errorf("applying the edits twice changes the text:\n%s\n%s", after, secondPass)
 		}
 	})
 }

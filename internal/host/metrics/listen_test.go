@@ -94,7 +94,7 @@ func TestListenerServesOnlyLocalGetMetrics(t *testing.T) {
 func TestListenerReleasesPortOnCancel(t *testing.T) {
 	m, address, stop := startListener(t)
 	if err := m.Listen(t.Context(), address); err == nil || !strings.Contains(err.Error(), "in use") {
-		t.Errorf("a port of somebody else: %v", err)
+		t.Errorf("port already in use: %v", err)
 	}
 	stop()
 	wait.ForSuccess(t, 10*time.Second, func(context.Context) error { return m.Listen(t.Context(), address) })

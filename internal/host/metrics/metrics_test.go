@@ -91,7 +91,7 @@ func TestGaugesReflectState(t *testing.T) {
 		`omen_tpm_lockout_failures 3`, `omen_tpm_lockout_failures_max 31`, `omen_tpm_locked_out 0`,
 	)
 	if text, err := m.Text(); err != nil || bytes.Contains(text, []byte("absent")) {
-		t.Errorf("a certificate that is not installed has figures: %s", text)
+		t.Errorf("a certificate that is not installed has metrics: %s", text)
 	}
 	if family := parseFamilies(t, m)["omen_build_info"]; family == nil || !strings.Contains(family.String(), "v1.2.3") {
 		t.Errorf("%v", family)
@@ -113,7 +113,7 @@ func TestUnknownValuesAreOmitted(t *testing.T) {
 		}
 	}
 	if before["omen_observed_timestamp_seconds"] != nil || after["omen_observed_timestamp_seconds"] == nil {
-		t.Error("when it was observed")
+		t.Error("omen_observed_timestamp_seconds must appear only after the first state")
 	}
 }
 

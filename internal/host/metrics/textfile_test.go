@@ -63,26 +63,26 @@ func TestTextfileWriteDoesNotFollowLinks(t *testing.T) {
 		setUp   func(parent, dir, victim string) error
 		written bool // whether the metrics file is expected at its path
 	}{
-		"a link in its place":    {func(_, dir, victim string) error { return os.Symlink(victim, filepath.Join(dir, name)) }, true},
-		"another name of a file": {func(_, dir, victim string) error { return os.Link(victim, filepath.Join(dir, name)) }, true},
-		"a link in the place of half": {func(_, dir, victim string) error {
+		"symlink at the path":   {func(_, dir, victim string) error { return os.Symlink(victim, filepath.Join(dir, name)) }, true},
+		"hard link at the path": {func(_, dir, victim string) error { return os.Link(victim, filepath.Join(dir, name)) }, true},
+		"symlink at the temporary path": {func(_, dir, victim string) error {
 			return os.Symlink(victim, filepath.Join(dir, "."+name+".new"))
 		}, true},
-		"what a killed run left": {func(_, dir, _ string) error {
+		"leftover temporary file": {func(_, dir, _ string) error {
 			return os.WriteFile(filepath.Join(dir, "."+name+".new"), []byte("half"), 0o600)
 		}, true},
-		"a folder in its place": {func(_, dir, _ string) error { return os.MkdirAll(filepath.Join(dir, name, "x"), 0o755) }, false},
-		"a folder in the place of half": {func(_, dir, _ string) error {
+		"directory at the path": {func(_, dir, _ string) error { return os.MkdirAll(filepath.Join(dir, name, "x"), 0o755) }, false},
+		"directory at the temporary path": {func(_, dir, _ string) error {
 			return os.MkdirAll(filepath.Join(dir, "."+name+".new", "x"), 0o755)
 		}, false},
-		"the folder is a link": {func(_, dir, victim string) error {
+		"directory is a symlink": {func(_, dir, victim string) error {
 			return errors.Join(os.Remove(dir), os.Symlink(filepath.Dir(victim), dir))
 		}, false},
-		"the folder above is a link": {func(parent, _, victim string) error {
+		"parent directory is a symlink": {func(parent, _, victim string) error {
 			target := filepath.Join(filepath.Dir(victim), "node-exporter")
 			return errors.Join(os.Mkdir(target, 0o755), os.RemoveAll(parent), os.Symlink(filepath.Dir(victim), parent))
 		}, false},
-		"no folder": {func(parent, _, _ string) error { return os.RemoveAll(parent) }, false},
+		"missing directory": {func(parent, _, _ string) error { return os.RemoveAll(parent) }, false},
 	} {
 		t.Run(description, func(t *testing.T) {
 			parent, dir := newTextfileDir(t)
@@ -97,7 +97,7 @@ func TestTextfileWriteDoesNotFollowLinks(t *testing.T) {
 			}
 			for _, strayName := range []string{name, "node-exporter/" + name} {
 				if _, err := os.Lstat(filepath.Join(filepath.Dir(victim), strayName)); err == nil {
-					t.Errorf("%s was written beside the victim", strayName)
+					t.Errorf("%s was written next to the victim", strayName)
 				}
 			}
 			info, err := os.Lstat(filepath.Join(dir, name))

@@ -23,12 +23,12 @@ func TestCompanionUnitsAreOrderedAfterAgent(t *testing.T) {
 		files        map[string]string
 		want         string // expected After= value of the other unit
 	}{
-		"template below an umbrella":     {"db.service", "db@.service", map[string]string{units + "db@.service": member}, both},
-		"unit that gets the reloads":     {"db.service", "x.service", map[string]string{units + "x.service": "[Unit]\nReloadPropagatedFrom=db.service\n"}, both},
-		"further instances":              {"db.service", "db@.service", map[string]string{units + "db@.service": "[Unit]\n"}, unitfile.Unseal},
-		"instances beside the named one": {"db@a.service", "db@.service", map[string]string{units + "db@.service": member}, unitfile.Unseal},
-		"another program":                {"db.service", "x@.service", map[string]string{units + "x@.service": "[Unit]\n"}, ""},
-		"member before the network":      {"db.service", "db@.service", map[string]string{units + "db@.service": member + "Before=network.target\n"}, unitfile.Unseal},
+		"template below an umbrella":            {"db.service", "db@.service", map[string]string{units + "db@.service": member}, both},
+		"unit that gets the reloads":            {"db.service", "x.service", map[string]string{units + "x.service": "[Unit]\nReloadPropagatedFrom=db.service\n"}, both},
+		"further instances":                     {"db.service", "db@.service", map[string]string{units + "db@.service": "[Unit]\n"}, unitfile.Unseal},
+		"other instances of the named template": {"db@a.service", "db@.service", map[string]string{units + "db@.service": member}, unitfile.Unseal},
+		"another program":                       {"db.service", "x@.service", map[string]string{units + "x@.service": "[Unit]\n"}, ""},
+		"member before the network":             {"db.service", "db@.service", map[string]string{units + "db@.service": member + "Before=network.target\n"}, unitfile.Unseal},
 		"one instance before the network": {"db.service", "db@.service", map[string]string{
 			units + "db@.service": member, units + "db@a.service.d/early.conf": "[Unit]\nBefore=network.target\n",
 		}, unitfile.Unseal},

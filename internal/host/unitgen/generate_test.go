@@ -15,7 +15,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-var update = flag.Bool("update", false, "write the golden files anew")
+var update = flag.Bool("update", false, "rewrite the golden files")
 
 // testHosts holds example configurations, each with the device nodes that exist on its host. The
 // expected drop-ins are in testdata/<name>.golden.
@@ -187,7 +187,7 @@ func TestMissingPrivileges(t *testing.T) {
 			environment = append(environment, granted(tc.granted)...)
 		}
 		if got := strings.Join(Lacking(readConfig(tc.needs), environment), " "); got != tc.wantMissing {
-			t.Errorf("%s with what %q has lacks %q, not %q", tc.needs, tc.granted, got, tc.wantMissing)
+			t.Errorf("%s with the privileges of %q lacks %q, want %q", tc.needs, tc.granted, got, tc.wantMissing)
 		}
 	}
 }
@@ -237,12 +237,12 @@ func TestMissingOrInvalidConfigWritesNothing(t *testing.T) {
 	must.OK(t, os.WriteFile(path, []byte(testHosts["keylime"].config), 0o644))
 	must.OK(t, os.Chmod(path, 0o666))
 	if err := generate([]string{outDir}, path, dir, pathExists); err == nil {
-		t.Error("one that everybody can write was read")
+		t.Error("a world-writable configuration was accepted")
 	}
 	if _, err := os.Stat(outDir); !os.IsNotExist(err) {
 		t.Errorf("something was written: %v", err)
 	}
 	if err := generate(nil, path, dir, pathExists); err == nil {
-		t.Error("no folder to write to")
+		t.Error("a missing output directory was accepted")
 	}
 }

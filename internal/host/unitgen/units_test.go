@@ -86,7 +86,7 @@ func TestDropInsCreateNoOrderingCycle(t *testing.T) {
 	writeUnitFiles(t, root, map[string]string{"etc/systemd/system/multi-user.target.wants/" + networkd: "->/usr/lib/systemd/system/" + networkd})
 	outDir, err := runGeneratorInRoot(t, root, "[[certificate]]\nprofile=\"general\"\n[certificate.service]\nunit = \""+networkd+"\"\n", []string{"/dev/tpmrm0"})
 	if err == nil || !regexp.MustCompile(": "+networkd+", .*network-online.target, "+unitfile.Agent+"$").MatchString(err.Error()) {
-		t.Errorf("the way is not said: %v", err)
+		t.Errorf("the ordering chain is not reported: %v", err)
 	}
 	must.OK(t, os.CopyFS(filepath.Join(root, "etc/systemd/system"), os.DirFS(outDir)))
 	const cycleMessage = "ordering cycle"
@@ -100,7 +100,7 @@ func TestDropInsCreateNoOrderingCycle(t *testing.T) {
 	}
 	writeUnitFiles(t, root, map[string]string{"etc/systemd/system/" + unitfile.Agent + ".d/60-ring.conf": "[Unit]\nBefore=" + networkd + "\n"})
 	if out := verify(); !strings.Contains(out, cycleMessage) {
-		t.Errorf("systemd finds no ring where there is one:\n%s", out)
+		t.Errorf("systemd does not find the deliberate cycle:\n%s", out)
 	}
 }
 

@@ -79,20 +79,20 @@ func TestMalformedRequestsAreRejected(t *testing.T) {
 		mutate func(*http.Request)
 		want   string
 	}{
-		"header false":         {fetchSVIDPath, emptyRequest, withHeader("workload.spiffe.io", "false"), "200 3"},
-		"header twice":         {fetchSVIDPath, emptyRequest, withHeader("workload.spiffe.io", "true", "true"), "200 3"},
-		"header in capitals":   {fetchSVIDPath, emptyRequest, withHeader("workload.spiffe.io", "TRUE"), "200 3"},
-		"no header":            {fetchSVIDPath, emptyRequest, withHeader("workload.spiffe.io"), "200 3"},
-		"no request":           {fetchSVIDPath, nil, nil, "200 3"},
-		"half a request":       {fetchSVIDPath, []byte{0, 0, 0, 0, 7, 1}, nil, "200 3"},
-		"a lie about its size": {fetchSVIDPath, []byte{0, 0xff, 0xff, 0xff, 0xff, 1}, nil, "200 8"},
-		"a large one":          {fetchSVIDPath, oversized, nil, "200 8"},
-		"compressed":           {fetchSVIDPath, []byte{1, 0, 0, 0, 0}, nil, "200 12"},
-		"another call":         {servicePath + "FetchJWTBundles", emptyRequest, nil, "200 12"},
-		"another service":      {"/grpc.reflection.v1.ServerReflection/ServerReflectionInfo", emptyRequest, nil, "200 12"},
-		"the path of a file":   {"/../../etc/passwd", emptyRequest, nil, "200 12"},
-		"not gRPC":             {fetchSVIDPath, emptyRequest, withHeader("Content-Type", "application/json"), "415 "},
-		"not posted":           {fetchSVIDPath, nil, func(r *http.Request) { r.Method = http.MethodGet }, "415 "},
+		"header false":       {fetchSVIDPath, emptyRequest, withHeader("workload.spiffe.io", "false"), "200 3"},
+		"header twice":       {fetchSVIDPath, emptyRequest, withHeader("workload.spiffe.io", "true", "true"), "200 3"},
+		"header in capitals": {fetchSVIDPath, emptyRequest, withHeader("workload.spiffe.io", "TRUE"), "200 3"},
+		"no header":          {fetchSVIDPath, emptyRequest, withHeader("workload.spiffe.io"), "200 3"},
+		"no request":         {fetchSVIDPath, nil, nil, "200 3"},
+		"truncated request":  {fetchSVIDPath, []byte{0, 0, 0, 0, 7, 1}, nil, "200 3"},
+		"huge declared size": {fetchSVIDPath, []byte{0, 0xff, 0xff, 0xff, 0xff, 1}, nil, "200 8"},
+		"oversized request":  {fetchSVIDPath, oversized, nil, "200 8"},
+		"compressed":         {fetchSVIDPath, []byte{1, 0, 0, 0, 0}, nil, "200 12"},
+		"unsupported method": {servicePath + "FetchJWTBundles", emptyRequest, nil, "200 12"},
+		"another service":    {"/grpc.reflection.v1.ServerReflection/ServerReflectionInfo", emptyRequest, nil, "200 12"},
+		"the path of a file": {"/../../etc/passwd", emptyRequest, nil, "200 12"},
+		"not gRPC":           {fetchSVIDPath, emptyRequest, withHeader("Content-Type", "application/json"), "415 "},
+		"GET request":        {fetchSVIDPath, nil, func(r *http.Request) { r.Method = http.MethodGet }, "415 "},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if tc.mutate == nil {
@@ -122,7 +122,7 @@ func TestConnectionsAreBounded(t *testing.T) {
 	for _, conn := range idleConns {
 		conn.Close()
 	}
-	wait.For(t, waitTimeout, "a place", func() bool { return srv.runClient(0, svidclient.Fetch) == "code PermissionDenied\n" })
+	wait.For(t, waitTimeout, "a free connection slot", func() bool { return srv.runClient(0, svidclient.Fetch) == "code PermissionDenied\n" })
 
 	srv = startServer(t, source, listedUID, 0)
 	srv.openIdleConns(maxConnsPerUser)
@@ -170,7 +170,7 @@ func TestSocketLifecycle(t *testing.T) {
 	}
 	settings := Settings{Socket: srv.socket, SVID: source.get, Allowed: allowUsers(0)}
 	if _, err := listen(settings); err == nil || !strings.Contains(err.Error(), "another process") {
-		t.Errorf("a second one: %v", err)
+		t.Errorf("second listener: %v", err)
 	}
 	srv.stop()
 	if _, err := os.Lstat(srv.socket); !os.IsNotExist(err) {
@@ -185,7 +185,7 @@ func TestSocketLifecycle(t *testing.T) {
 	stale.Close()
 	l, err := listen(settings)
 	if err != nil {
-		t.Fatalf("after one that was killed: %v", err)
+		t.Fatalf("with a stale socket: %v", err)
 	}
 	l.Close()
 
@@ -204,7 +204,7 @@ func TestSocketLifecycle(t *testing.T) {
 	}
 	settings.Socket = filepath.Join(worldWritable, "workload.sock")
 	if _, err := listen(settings); err == nil || !strings.Contains(err.Error(), "written by other users") {
-		t.Errorf("in a folder of others: %v", err)
+		t.Errorf("in a world-writable directory: %v", err)
 	}
 }
 
@@ -232,7 +232,7 @@ func TestEndpointAppliesNewSettings(t *testing.T) {
 		t.Fatal(err)
 	}
 	useSocket(first)
-	wait.For(t, waitTimeout, "the trouble", func() bool {
+	wait.For(t, waitTimeout, "the logged error", func() bool {
 		return strings.Contains(logs.String(), "cannot serve the workload API") && strings.Contains(logs.String(), `remedy="use a folder that belongs to root`)
 	})
 	useSocket(second)

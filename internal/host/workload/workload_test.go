@@ -64,7 +64,7 @@ func TestUnlistedUserOrMissingHeaderIsRejected(t *testing.T) {
 		}
 	}
 	if logCount := strings.Count(srv.log.String(), "is not listed"); logCount != 1 {
-		t.Errorf("told %d times:\n%s", logCount, srv.log.String())
+		t.Errorf("logged %d times:\n%s", logCount, srv.log.String())
 	}
 }
 
@@ -82,7 +82,7 @@ func TestUnavailableMessageHidesHostDetails(t *testing.T) {
 		t.Errorf("%+v", got)
 	}
 	source.set(nil, errors.New("/run/omen-agent/web"))
-	wait.For(t, waitTimeout, "other words", func() bool { return srv.rawCall(fetchSVIDPath, emptyRequest).message == "no certificate is available" })
+	wait.For(t, waitTimeout, "the generic message", func() bool { return srv.rawCall(fetchSVIDPath, emptyRequest).message == "no certificate is available" })
 }
 
 // TestStreamEndsWhenSVIDExpires checks that a stream ends with Unavailable once its last SVID has
