@@ -13,7 +13,8 @@
 // PKI mounts sign. It cannot choose which files are written, who owns them, which commands run, or
 // what a profile means.
 //
-// The host is not changed until an operator has approved it. A join never modifies an agent.toml
-// that an operator wrote for another server. It never logs in to a server whose certificate does
-// not chain to a CA in the document.
+// The host is not changed until an operator has approved it, except that [Join.Start] may hand the
+// command to a systemd unit that waits for the approval (pending.go). A join never modifies an
+// agent.toml that an operator wrote for another server. It never logs in to a server whose
+// certificate does not chain to a CA in the document.
 package join
