@@ -130,11 +130,11 @@ func TestSandboxExposureIsWithinLimit(t *testing.T) {
 func TestUnitsExplainEverySandboxGap(t *testing.T) {
 	reasons := map[string]string{
 		"SystemCallFilter=~@privileged": "privileged calls", "RootDirectory=/RootImage=": "RootDirectory=",
-		"User=/DynamicUser=": "it is root", "CapabilityBoundingSet=~CAP_(DAC_*|FOWNER|IPC_OWNER)": "DAC_OVERRIDE opens",
-		"CapabilityBoundingSet=~CAP_(CHOWN|FSETID|SETFCAP)": "CHOWN and FOWNER give", "CapabilityBoundingSet=~CAP_SET(UID|GID|PCAP)": "SETUID and SETGID make",
-		"RestrictAddressFamilies=~AF_UNIX": "AF_UNIX for the bus", "RestrictAddressFamilies=~AF_(INET|INET6)": "Open: the network",
-		"ProtectHome=": "ProtectHome=", "PrivateTmp=": "PrivateTmp=", "ProtectSystem=": "most of ProtectSystem=", "ProcSubset=": "ProcSubset=pid would hide", "PrivateNetwork=": "Open: the network",
-		"PrivateUsers=": "PrivateUsers= would", "DeviceAllow=": "a device that is special", "IPAddressDeny=": "without a list of addresses",
+		"User=/DynamicUser=": "runs as root", "CapabilityBoundingSet=~CAP_(DAC_*|FOWNER|IPC_OWNER)": "DAC_OVERRIDE opens",
+		"CapabilityBoundingSet=~CAP_(CHOWN|FSETID|SETFCAP)": "CHOWN and FOWNER give", "CapabilityBoundingSet=~CAP_SET(UID|GID|PCAP)": "SETUID and SETGID switch",
+		"RestrictAddressFamilies=~AF_UNIX": "AF_UNIX is needed", "RestrictAddressFamilies=~AF_(INET|INET6)": "Network access is allowed",
+		"ProtectHome=": "ProtectHome=", "PrivateTmp=": "PrivateTmp=", "ProtectSystem=": "most of ProtectSystem=", "ProcSubset=": "ProcSubset=pid would hide", "PrivateNetwork=": "Network access is allowed",
+		"PrivateUsers=": "PrivateUsers= would", "DeviceAllow=": "Allow the TPM device", "IPAddressDeny=": "without a list of addresses",
 	}
 	for unit := range maxExposure {
 		text, err := os.ReadFile("../../../dist/systemd/" + unit)
