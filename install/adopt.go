@@ -57,9 +57,10 @@ func readOriginalDir(hs *hostState) (*originalFiles, error) {
 	return original, original.mergeStoredFiles(hs)
 }
 
-// validateOriginalFile returns an error unless file is owned by root or by a service's user, is not
-// empty, and contains only certificates that parse. It also tightens file.Mode for the stored copy:
-// only the owner may write the copy, and other users may not read a key.
+// validateOriginalFile returns an error unless file is owned by root or by a service's user and is
+// not empty. The file may contain keys, but each certificate in it must parse. It also tightens
+// file.Mode for the stored copy: only the owner may write the copy, and other users may not read a
+// key.
 func validateOriginalFile(hs *hostState, file *safefs.File) error {
 	ownedByService := slices.ContainsFunc(hs.members, func(m *member) bool { return m.owner.user.UID == file.UID })
 	defaultUser, err := keylimeAccount(hs.config)

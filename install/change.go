@@ -30,7 +30,7 @@ type change struct {
 	newUUID         *keylime.DropIn           // drop-in of an agent that switches to an EK-derived UUID, or nil
 	toRestart       []*managedService         // services that have something new to load, in restart order
 	restartBlocked  map[*managedService]error // services that must not be restarted, with the reason
-	scheduler       *restartScheduler         // nil for a stepwise Change, which has only one set
+	scheduler       *restartScheduler         // nil for a stepwise or resumed change, which has only one set
 
 	// The progress, which is updated as the steps run.
 	liveDir    *livedir.Folder

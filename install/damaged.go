@@ -139,7 +139,7 @@ func withoutLostFiles(hs *hostState, names []string) ([]string, error) {
 		return names, nil
 	}
 	manifest, _, err := hs.store.Inspect(hs.current.number)
-	// The entire generation is lost, so all names count as lost files.
+	// If the entire generation is lost, all names count as lost files.
 	if err != nil || manifest == nil && len(hs.current.files) == 0 {
 		return nil, err
 	}

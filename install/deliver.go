@@ -159,8 +159,8 @@ const defaultYieldAfter = 15 * time.Second
 // anything else.
 //
 // As a result, only the restart or restoration of a slow service can overlap with the work of
-// another set. Progress callbacks, journal writes, commits and file rollbacks never run
-// concurrently.
+// another set. Calls to Deliver's progress function, journal writes, commits and file rollbacks
+// never run concurrently. The callback for slow services that ctx may carry is not serialized.
 type restartScheduler struct {
 	// slot is a semaphore with capacity one. It is passed between goroutines: run acquires it
 	// for a job, and the job or the job's timer releases it.
@@ -220,8 +220,8 @@ func (s *restartScheduler) yieldIfSlow(svc *managedService) (reclaim func()) {
 		if timer.Stop() {
 			return // the timer has not fired, so the caller still holds the slot
 		}
-		// The timer has released the slot or is about to. In the latter case, acquire simply
-		// blocks until that has happened.
+		// The timer has released the slot or is about to. Either way, acquire blocks until the slot
+		// is free, so other sets may run first.
 		s.acquire()
 	}
 }

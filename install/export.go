@@ -23,8 +23,9 @@ type Handout struct {
 }
 
 // Export returns a certificate of the current generation together with its key. It takes no lock.
-// The generation must be verified and undamaged, and the certificate must be valid now. The key
-// must match the certificate, must be unsealed, and must not be resident in the TPM.
+// The generation must be verified. The certificate must be valid now, and neither its files nor the
+// CA files may be damaged. The key must match the certificate, must be unsealed, and must not be
+// resident in the TPM.
 func (i *Installer) Handout(certificate string) (*Handout, error) {
 	hs := newHostState(i)
 	defer hs.close()

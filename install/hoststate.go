@@ -317,8 +317,7 @@ func (hs *hostState) readPathState() error {
 	}
 	movedByRoot := info.Kind == safefs.Link && !set.usesSymlink() && !strings.HasPrefix(path.Clean(target), hs.config.StateDir+"/")
 	switch {
-	case err != nil:
-	// The state stays unchanged, and the error is returned below.
+	case err != nil: // leave pathState unchanged and return the error below
 	case hs.legacyLayout:
 		hs.pathState = dirlink.Linked
 	case info.Kind == safefs.Folder || movedByRoot:

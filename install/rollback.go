@@ -83,7 +83,7 @@ func switchBack(hs *hostState, c *change, target snapshot, j *record.Journal) er
 		return switchErr
 	}
 	var fillErr error
-	// The stored copy is damaged, so restore the backups of the files that services were using.
+	// If the stored copy is damaged, restore the backups of the files that services were using.
 	if hasLostFiles(hs, target) {
 		fillErr = c.liveDir.Back()
 	} else {

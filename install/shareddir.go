@@ -14,8 +14,9 @@ import (
 
 // checkSharedDir handles a directory in which a program loads every file. HAProxy, for example,
 // does not start if it finds a certificate without a key there. checkSharedDir reports whether the
-// installation can write only the files that agent.toml names. If those files do not suit the
-// program, it returns an error for a first installation, and logs a warning for later ones.
+// files that agent.toml names suit the program, in which case the installation writes no other
+// files there. If they do not, it returns an error for a first installation, and logs a warning for
+// later ones.
 func checkSharedDir(hs *hostState, reader dirscan.Reader, item Item) (namedFilesOnly bool, err error) {
 	if err = checkSharedFiles(reader, item); err == nil {
 		return true, nil

@@ -186,9 +186,8 @@ func (u *Uninstalled) restorePath(hs *hostState) error {
 }
 
 // alreadyRestored reports whether an interrupted uninstallation has already restored the original
-// files and begun to delete their stored copy. It relies on the order in which removeStore deletes
-// things: first the symlink to the current generation, and within each generation first the
-// manifest.
+// files and begun to delete their stored copy. It relies on removeStore deleting the symlink to the
+// current generation first, and each generation's manifest before its other files.
 func alreadyRestored(hs *hostState) (bool, error) {
 	if hs.current.exists() {
 		return false, nil

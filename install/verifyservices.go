@@ -136,8 +136,7 @@ func verifyServices(ctx context.Context, hs *hostState, c *change) (err error) {
 		switch unverified := isUnverified(c.unverified, svc.certificate); {
 		case !unverified && c.next.hasIssued(svc.certificate):
 			findings = checkService(ctx, hs, c.next, svc)
-		case unverified && !svc.before.wasRunning():
-		// The service was not running before either, so there is nothing to check.
+		case unverified && !svc.before.wasRunning(): // nothing to check: it was not running before either
 		case svc.profile.RootOnly:
 			// A push agent has no port, so staying up is the only sign that it can use its files.
 			findings = []Finding{{Check: aliveCheck, Err: checkStaysUp(ctx, svc)}}

@@ -69,7 +69,7 @@ func deriveSalts(key []byte, chain []*x509.Certificate, password string) (io.Rea
 const saltBytes = 512
 
 // readPassword reads a one-line password. It rejects a file on which the group or other users have
-// any permission.
+// any permission. That root owns the file is checked when agent.toml is loaded, not here.
 func readPassword(root, name string) (string, error) {
 	dir, err := safefs.Open(root, path.Dir(name))
 	if err != nil {

@@ -20,8 +20,12 @@ import (
 )
 
 const (
-	// ManifestName is the name of the manifest in each generation. The manifest is written last and
-	// removed first, so a generation without a manifest is incomplete.
+	// ManifestName is the name of the manifest in each generation. The manifest is written last, so
+	// a generation without a manifest is incomplete.
+	//
+	// It is also removed first, because [safefs.Dir.RemoveFlat] deletes in sorted order and the
+	// leading dot sorts before letters and digits. Crash recovery depends on that order. Only an
+	// adopted Keylime file with an unusual name, such as ".a" or "-a", can be removed earlier.
 	ManifestName    = ".omen-manifest"
 	manifestVersion = 1
 )

@@ -9,8 +9,9 @@
 // generation, but on a tmpfs below [RunDir].
 //
 // The caller decides which generation is current, verified or obsolete. The package never touches a
-// service, a configuration file or the live directory. It never rewrites the content of an existing
-// generation, but it does restore modes, owners and the symlinks to sealed keys.
+// service or a configuration file, and never modifies the live directory. It never rewrites the
+// content of an existing generation, but it does restore modes, owners and the symlinks to sealed
+// keys.
 package generation
 
 import (

@@ -153,10 +153,10 @@ func (a Attestation) pullVerdict(now time.Time) (Verdict, string) {
 // backoff, and six requests that time out after a minute each.
 const maxRetryTime = 10 * time.Minute
 
-// reactivatedVerdict is like pullVerdict, for an agent that was reactivated after a failure.
-// Keylime stores a failure only if it is more severe than the stored failure, which a reactivation
-// does not clear. After a second failure, the verifier therefore stops polling but still reports an
-// active state.
+// reactivatedVerdict is like pullVerdict, for an agent that was reactivated after it failed or the
+// verifier gave up on it. Keylime stores a failure only if it is more severe than the stored
+// failure, which a reactivation does not clear. After a second failure, the verifier therefore
+// stops polling but still reports an active state.
 func (r agentRecord) reactivatedVerdict(now time.Time) (Verdict, string) {
 	switch {
 	case r.LastReceived > r.Last:

@@ -227,7 +227,7 @@ const (
 	startTimeSlack = 2 * time.Second // tolerance for rounding in the timestamps
 )
 
-// fromPIDFile returns the process named in the pid file, which only root may be able to write. The
+// fromPIDFile returns the process named in the pid file, which must be writable only by root. The
 // process must run the service's program. It must also have started before the file was written,
 // because otherwise the PID has been reused.
 func (s Spec) fromPIDFile() (process, bool) {

@@ -161,8 +161,8 @@ func (u *Unit) Restore(ctx context.Context) error {
 	if !u.wasActivating {
 		return restartErr
 	}
-	// The unit was already failing to start, so it is restored if it is waiting for its next
-	// attempt again.
+	// The unit was already failing to start, so it counts as restored if it is again waiting for
+	// its next attempt.
 	if state, err := u.activeState(ctx); err != nil || state != "activating" {
 		return errors.Join(restartErr, err)
 	}

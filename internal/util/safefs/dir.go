@@ -319,8 +319,9 @@ func (d *Dir) RemoveIfEmpty(name string) error {
 	return err
 }
 
-// RemoveFlat removes the subdirectory name with the files and symlinks in it. It does not recurse,
-// and fails if name contains a directory.
+// RemoveFlat removes the subdirectory name with the files and symlinks in it. It removes the
+// entries in sorted order, which package generation relies on, and stops at the first error. It
+// does not recurse, and fails if name contains a directory.
 func (d *Dir) RemoveFlat(name string) error {
 	sub, err := d.Sub(name)
 	if err != nil {
