@@ -140,7 +140,7 @@ func (p *Prover) certifySRKOnce(ctx context.Context, storage *tpm.Storage) error
 }
 
 // RecordedStorage returns the recorded SRK, for unsealing existing secrets. It does not query the
-// TPM for an SRK, and returns [ErrNoRecord] if there is no valid record.
+// TPM for an SRK and never certifies a new SRK. It returns [ErrNoRecord] if there is no valid record.
 func (p *Prover) RecordedStorage(ctx context.Context) (*tpm.Storage, error) {
 	record, err := loadSRKRecord(p.config.StateDir)
 	if err != nil {

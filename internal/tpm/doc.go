@@ -13,6 +13,7 @@
 //     every path, even after a context is canceled. On an emulator's unix socket, Open also flushes
 //     the handles of a killed Omen process.
 //   - Secrets cross the bus only in encrypted sessions, which are salted to the EK or the SRK.
+//     If the caller has recorded an SRK, only that key is used, except as [Storage.Unseal] describes.
 //   - The only lasting change to the TPM is one persistent handle, for the AK.
 //   - Password authorization is never used where dictionary-attack protection would count a
 //     failure.

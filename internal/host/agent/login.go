@@ -14,7 +14,8 @@ import (
 )
 
 // Login returns a token for the given role, for use by another program. The login binds no keys,
-// because the agent requests no certificate with this token.
+// because the agent requests no certificate with this token. That does not restrict the token: its
+// rights come only from its policies. See writeToken.
 func (a *Agent) Login(ctx context.Context, role string) (*bao.Session, error) {
 	session, _, err := a.login(ctx, role)
 	return session, err

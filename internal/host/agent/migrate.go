@@ -14,10 +14,11 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// announcementsFileName is a legacy state file. Releases up to v0.2 store each part of the state in
-// a separate file, and the first update of status.json removes those files. A legacy file that
-// exists therefore takes precedence over status.json, even after a downgrade and another upgrade.
+// Releases up to v0.2 store each part of the state in a separate file, and the first update of
+// status.json removes those legacy files. A legacy file that exists therefore takes precedence over
+// status.json, even after a downgrade and another upgrade.
 
+// announcementsFileName is the legacy state file for announcements.
 const announcementsFileName = "announced.json"
 
 // readLegacyFile merges a legacy state file into f. It ignores files with other names.

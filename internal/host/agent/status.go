@@ -29,7 +29,7 @@ type Status struct {
 	Down         []string           `json:"down,omitempty"`       // services that did not start again after a rollback
 	Reloading    []Reloading        `json:"reloading,omitempty"`
 	NextRenewal  time.Time          `json:"next_renewal,omitzero"` // zero if a renewal is due now
-	HeldUntil    time.Time          `json:"held_until,omitzero"`   // no scheduled renewal runs before this time
+	HeldUntil    time.Time          `json:"held_until,omitzero"`   // delays scheduled renewals after a failed reload or probe
 	Level        alarm.Level        `json:"level"`                 // level of the most urgent alarm
 	Alarms       []Alarm            `json:"alarms,omitempty"`      // sorted by urgency, most urgent first
 	NoTPMKeys    []Reader           `json:"cannot_use_tpm_keys,omitempty"`
@@ -44,13 +44,13 @@ type Record struct {
 	Host        string            `json:"host,omitempty"`
 	LastAttempt time.Time         `json:"last_attempt,omitzero"`
 	LastSuccess time.Time         `json:"last_success,omitzero"`
-	RenewBy     time.Time         `json:"renew_by,omitzero"` // OpenBao's deadline for the next login
+	RenewBy     time.Time         `json:"renew_by,omitzero"` // OpenBao's deadline for the next login, as of the last success
 	Auto        map[string]string `json:"auto,omitempty"`    // see [Outcome]; from each certificate's last renewal
 	Failure     *Failure          `json:"failure,omitempty"` // nil if the last attempt succeeded
 
 	Authorities    map[string][]trust.Authority `json:"authorities,omitempty"`     // chains from issuer to root, keyed by certificate name
 	EntityPolicies []string                     `json:"entity_policies,omitempty"` // policies that do not come from the auth method
-	OldCRLs        map[string]time.Time         `json:"old_crls,omitempty"`        // expiry times of expired CRLs, keyed by PKI mount
+	OldCRLs        map[string]time.Time         `json:"old_crls,omitempty"`        // CRLs that had expired at the last success, keyed by PKI mount
 	Clock          *Clock                       `json:"clock,omitempty"`           // measured from OpenBao's last response
 }
 

@@ -28,7 +28,8 @@ func (t trustAdapter) WithStateLock(fn func()) error {
 // MayHaveInstalled implements trust.Agent.
 func (t trustAdapter) MayHaveInstalled(anchorFile string, match func(*x509.Certificate) bool) bool {
 	a := t.agent
-	// Read the sets through a separate Agent, because a renewal may be replacing a.trust and a.install.Trust.
+	// Read the sets through a separate Agent, because a renewal may be replacing a.trust and
+	// a.installer.Trust.
 	detached := &Agent{config: a.config, installer: &install.Installer{Root: a.installer.Root, StateDir: a.installer.StateDir, Log: a.log}}
 	return slices.ContainsFunc(detached.sets(), func(s certSet) bool {
 		state := s.readState()

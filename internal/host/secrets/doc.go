@@ -9,5 +9,5 @@
 // reboot, [Manager.Restore] recreates the files from the sealed copies without using the network.
 //
 // The package does not log in or open the TPM. The agent provides both through [Login] and [Unsealer].
-// The failure of one secret never affects another secret.
+// If one secret fails, the package still processes the other secrets.
 package secrets

@@ -51,7 +51,8 @@ type Agent interface {
 }
 
 // Superseded reports whether the [[secret]] tables in agent.toml have changed and another command
-// has already applied them. The daemon must not undo that with its older configuration.
+// has already applied them. The daemon must not undo that with its older configuration. If another
+// command has applied different tables and agent.toml cannot be read, it also returns true.
 func (m *Manager) Superseded() bool {
 	loaded := fingerprint(m.Config)
 	applied := m.Agent.LoadState().SecretTables

@@ -47,7 +47,7 @@ type TPM interface {
 }
 
 // A sealedCopy is the file that preserves a secret across reboots. Each secret has its own file, so
-// that removing a secret needs neither the TPM nor the values of other secrets.
+// that keeping or removing a secret needs neither the TPM nor the values of other secrets.
 type sealedCopy struct {
 	Version int       `json:"version"`
 	Key     sealedKey `json:"key"`

@@ -83,8 +83,8 @@ func (r *rotation) signedByOld(cert *x509.Certificate) bool {
 	return issuer.SignedBy(cert, r.Old.Certificate)
 }
 
-// dependsOnOld reports whether cert can only be verified with the old root. Unlike signedByOld, it
-// excludes the cross certificate.
+// dependsOnOld reports whether the old root has signed cert, and cert is useless without that root.
+// Unlike signedByOld, it excludes the cross certificate.
 func (r *rotation) dependsOnOld(cert *x509.Certificate) bool {
 	return !bytes.Equal(cert.RawSubject, r.New.RawSubject) && r.signedByOld(cert)
 }
