@@ -63,7 +63,7 @@ func (a *Agent) stateUnlessInstalling() *State {
 	}
 	if errors.Is(err, install.ErrBusy) { // the next renewal reports any other error
 		s.Soon = true
-		s.Alarms = slices.DeleteFunc(s.Alarms, func(setState Alarm) bool { return setState.Kind == AlarmUnproven })
+		s.Alarms = slices.DeleteFunc(s.Alarms, func(entry Alarm) bool { return entry.Kind == AlarmUnproven })
 		for i := range s.Certificates {
 			s.Certificates[i].installing = true
 		}

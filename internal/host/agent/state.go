@@ -76,10 +76,10 @@ func (a *Agent) State() *State {
 	s := &State{Time: a.now(), Status: &Status{Record: saved.Record, Sinks: a.sinkStatus(saved)}, saved: saved}
 	s.Authorities = nil // rebuilt below for the configured certificates only
 	names := a.cachedRoleNames(saved)
-	for _, setState := range a.sets() {
-		state := setState.readState()
+	for _, set := range a.sets() {
+		state := set.readState()
 		s.addSet(state)
-		for _, c := range setState.certs {
+		for _, c := range set.certs {
 			s.addCertificate(names[c.Name].applyTo(c), a.Roots(c.Anchor), &state.State)
 		}
 	}
