@@ -14,8 +14,8 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// maxRegistrarCA bounds the push agent's CA file, in bytes.
-const maxRegistrarCA = 1 << 20
+// maxRegistrarCASize bounds the push agent's CA file, in bytes.
+const maxRegistrarCASize = 1 << 20
 
 // awaitRegistrarCommand keeps Keylime's push agent from starting while its registrar is down. The
 // agent uses TLS only for its first attempt to register. It then retries in plain HTTP on the TLS
@@ -26,27 +26,27 @@ type awaitRegistrarCommand struct {
 
 // Run waits until the registrar answers over TLS. It does not prevent the start of an agent whose
 // settings it cannot read.
-func (c *awaitRegistrarCommand) Run(j *job) error {
-	registrar, err := registrarOfPushAgent()
+func (c *awaitRegistrarCommand) Run(inv *invocation) error {
+	registrar, err := newRegistrarClient()
 	if err != nil {
-		j.log.Warn("not waiting for the registrar", "error", err)
+		inv.log.Warn("not waiting for the registrar", "error", err)
 		return nil
 	}
 	if registrar == nil {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(j.ctx, c.Timeout)
+	ctx, cancel := context.WithTimeout(inv.ctx, c.Timeout)
 	defer cancel()
-	if err := awaitVersion(ctx, registrar); err != nil {
+	if err := waitForServer(ctx, registrar); err != nil {
 		return errhint.Errorf("check the registrar, and registrar_ip in Keylime's agent.conf; systemd keeps trying to start the Keylime agent",
 			"the registrar of Keylime's push agent does not answer: %w", err)
 	}
 	return nil
 }
 
-// registrarOfPushAgent returns a client that connects as the push agent does, or nil if the agent
+// newRegistrarClient returns a client that connects as the push agent does, or nil if the agent
 // does not register over TLS. This process has the environment of the agent's unit.
-func registrarOfPushAgent() (*probe.Client, error) {
+func newRegistrarClient() (*probe.Client, error) {
 	profile, _ := keylime.Find(keylime.PushAgent)
 	settings, err := profile.LoadWith("/", os.Environ())
 	if err != nil {
@@ -56,29 +56,29 @@ func registrarOfPushAgent() (*probe.Client, error) {
 	if !ok {
 		return nil, nil
 	}
-	bundle, err := safefs.ReadFile(caFile, maxRegistrarCA)
+	bundle, err := safefs.ReadFile(caFile, maxRegistrarCASize)
 	if err != nil {
 		return nil, err
 	}
 	return probe.NewClient(probe.Target{Address: net.JoinHostPort(host, port), Bundle: bundle}, nil)
 }
 
-// awaitVersion requests /version until that succeeds or ctx is done, and returns the last error.
-func awaitVersion(ctx context.Context, server *probe.Client) error {
+// waitForServer requests /version until that succeeds or ctx is done, and returns the last error.
+func waitForServer(ctx context.Context, server *probe.Client) error {
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()
-	var last error
+	var lastErr error
 	for {
 		_, err := server.Version(ctx)
 		if err == nil {
 			return nil
 		}
-		if last == nil || ctx.Err() == nil {
-			last = err
+		if lastErr == nil || ctx.Err() == nil {
+			lastErr = err
 		}
 		select {
 		case <-ctx.Done():
-			return last
+			return lastErr
 		case <-ticker.C:
 		}
 	}

@@ -16,41 +16,41 @@ type rollbackCommand struct {
 }
 
 // Run goes back to the generation before.
-func (r *rollbackCommand) Run(j *job, a *agent.Agent) error {
-	end := j.progress(a)
-	returned, err := a.Rollback(j.ctx, r.Certificate)
-	if end(); err != nil {
+func (r *rollbackCommand) Run(inv *invocation, a *agent.Agent) error {
+	stopProgress := inv.startProgress(a)
+	result, err := a.Rollback(inv.ctx, r.Certificate)
+	if stopProgress(); err != nil {
 		return err
 	}
-	return show(j, returned, returnedText)
+	return printResult(inv, result, printRollbackResult)
 }
 
-func returnedText(w io.Writer, r *agent.Returned) {
+func printRollbackResult(w io.Writer, r *agent.Returned) {
 	termsafe.Fprintf(w, "generation\t%d\tback from %d\n", r.Generation, r.From)
 	for _, c := range r.Certificates {
-		termsafe.Fprintf(w, "certificate\t%s\tserial %s\tuntil %s\n", c.Name, c.Serial, when(c.NotAfter))
+		termsafe.Fprintf(w, "certificate\t%s\tserial %s\tuntil %s\n", c.Name, c.Serial, formatTime(c.NotAfter))
 	}
-	termsafe.Fprintf(w, "restarted\t%s\n", list(r.Restarted))
-	doubtsText(w, r.Doubts)
+	termsafe.Fprintf(w, "restarted\t%s\n", formatList(r.Restarted))
+	printUnverified(w, r.Doubts)
 }
 
 type uninstallCommand struct{}
 
 // Run puts the host back. What was done is shown whether or not all of it
 // succeeded.
-func (*uninstallCommand) Run(j *job, a *agent.Agent) error {
-	done, failed := a.Uninstall(j.ctx)
-	if done == nil {
-		return failed
+func (*uninstallCommand) Run(inv *invocation, a *agent.Agent) error {
+	result, uninstallErr := a.Uninstall(inv.ctx)
+	if result == nil {
+		return uninstallErr
 	}
-	return cmp.Or(show(j, done, uninstalledText), failed)
+	return cmp.Or(printResult(inv, result, printUninstallResult), uninstallErr)
 }
 
-func uninstalledText(w io.Writer, u *install.Uninstalled) {
+func printUninstallResult(w io.Writer, u *install.Uninstalled) {
 	termsafe.Fprintf(w, "folder\t%s\n", u.Folder)
-	termsafe.Fprintf(w, "restarted\t%s\n", list(u.Restarted))
+	termsafe.Fprintf(w, "restarted\t%s\n", formatList(u.Restarted))
 	if len(u.Stopped) > 0 {
-		termsafe.Fprintf(w, "stopped\t%s\n", list(u.Stopped))
+		termsafe.Fprintf(w, "stopped\t%s\n", formatList(u.Stopped))
 	}
 	for _, warning := range u.Warnings {
 		termsafe.Fprintf(w, "warning\t%s\n", warning)

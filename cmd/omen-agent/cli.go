@@ -60,43 +60,43 @@ type cli struct {
 	Completion clidoc.CompletionCommand `cmd:"" hidden:"" help:"Print the completion for a shell."`
 }
 
-// job is what every command needs to do its work.
-type job struct {
-	ctx    context.Context
-	cli    *cli
-	stdout io.Writer
-	log    *slog.Logger
-	bottom *bottomLine // of standard error; nil where that is no terminal
+// invocation is what every command needs to do its work.
+type invocation struct {
+	ctx        context.Context
+	cli        *cli
+	stdout     io.Writer
+	log        *slog.Logger
+	statusLine *statusLine // of standard error; nil where that is no terminal
 }
 
-func (c *cli) job(ctx context.Context, stdout, stderr io.Writer) *job {
-	j := &job{cli: c, stdout: stdout}
+func (c *cli) newInvocation(ctx context.Context, stdout, stderr io.Writer) *invocation {
+	inv := &invocation{cli: c, stdout: stdout}
 	if isTerminal(stderr) {
-		j.bottom = &bottomLine{out: stderr}
-		stderr = j.bottom
+		inv.statusLine = &statusLine{out: stderr}
+		stderr = inv.statusLine
 	}
-	j.log = slog.New(c.handler(stderr))
-	j.ctx = service.WithWaiter(ctx, daemon.LogWaits(j.log))
-	return j
+	inv.log = slog.New(c.newLogHandler(stderr))
+	inv.ctx = service.WithWaiter(ctx, daemon.LogWaits(inv.log))
+	return inv
 }
 
-// agent reads the configuration, and returns its agent.
-func (j *job) agent() (*agent.Agent, error) {
-	c, err := config.Load(j.cli.Config)
+// newAgent reads the configuration, and returns its agent.
+func (inv *invocation) newAgent() (*agent.Agent, error) {
+	c, err := config.Load(inv.cli.Config)
 	if err != nil {
 		return nil, err
 	}
-	a, err := agent.New(c, j.log)
+	a, err := agent.New(c, inv.log)
 	if err == nil {
-		a.Hint, a.Version = hint, version
+		a.Hint, a.Version = hintFor, version
 	}
 	return a, err
 }
 
 var logLevels = map[string]slog.Level{"debug": slog.LevelDebug, "info": slog.LevelInfo, "warn": slog.LevelWarn, "error": slog.LevelError}
 
-// handler returns the log's handler. The format auto is the journal's if standard error leads there.
-func (c *cli) handler(stderr io.Writer) slog.Handler {
+// newLogHandler returns the log's handler. The format auto is the journal's if standard error leads there.
+func (c *cli) newLogHandler(stderr io.Writer) slog.Handler {
 	options := &slog.HandlerOptions{Level: logLevels[c.LogLevel]}
 	switch {
 	case c.LogFormat == "json":
@@ -110,17 +110,17 @@ func (c *cli) handler(stderr io.Writer) slog.Handler {
 type statusCommand struct{}
 
 // Run shows the state of this host.
-func (*statusCommand) Run(j *job, a *agent.Agent) error {
-	status, err := a.Health(j.ctx)
+func (*statusCommand) Run(inv *invocation, a *agent.Agent) error {
+	status, err := a.Health(inv.ctx)
 	if err != nil {
 		return err
 	}
-	status.Remarks = append(status.Remarks, a.Rivals(j.ctx)...)
-	if warning := doctor.Unattended(j.ctx, a.Search()); warning != nil {
+	status.Remarks = append(status.Remarks, a.Rivals(inv.ctx)...)
+	if warning := doctor.Unattended(inv.ctx, a.Search()); warning != nil {
 		status.Warn(*warning)
 	}
-	return show(j, status, func(w io.Writer, s *agent.Status) {
-		statusText(page{w: w, colour: coloured(j.stdout)}, s, time.Now())
+	return printResult(inv, status, func(w io.Writer, s *agent.Status) {
+		printStatus(columnWriter{w: w, color: supportsColor(inv.stdout)}, s, time.Now())
 	})
 }
 
@@ -128,12 +128,12 @@ type verifyCommand struct{}
 
 // Run probes what is served. The findings are printed whether or not they are
 // good; the error says that one is not.
-func (*verifyCommand) Run(j *job, a *agent.Agent) error {
-	found, failed := a.State().Verify(j.ctx)
-	if err := showFindings(j, found); err != nil {
+func (*verifyCommand) Run(inv *invocation, a *agent.Agent) error {
+	findings, verifyErr := a.State().Verify(inv.ctx)
+	if err := showFindings(inv, findings); err != nil {
 		return err
 	}
-	return failed
+	return verifyErr
 }
 
 type identityCommand struct {
@@ -144,41 +144,41 @@ type identityCommand struct {
 
 // Run shows what the TPM is. It needs no more of the configuration than [tpm],
 // and works before there is one.
-func (i *identityCommand) Run(j *job) error {
-	c, err := config.LoadTPM(j.cli.Config)
+func (i *identityCommand) Run(inv *invocation) error {
+	c, err := config.LoadTPM(inv.cli.Config)
 	if err != nil {
 		return err
 	}
 	if i.Device != "" {
 		c.Device = i.Device
 	}
-	identity, err := agent.Identify(j.ctx, c, attest.Selection{Bank: i.Bank, PCRs: i.PCRs})
+	identity, err := agent.Identify(inv.ctx, c, attest.Selection{Bank: i.Bank, PCRs: i.PCRs})
 	if err != nil {
 		return err
 	}
-	return show(j, identity, identityText)
+	return printResult(inv, identity, printIdentity)
 }
 
 type configCommand struct {
-	Check checkCommand `cmd:"" help:"Check the configuration, and report errors with file, line and remedy."`
+	Check configCheckCommand `cmd:"" help:"Check the configuration, and report errors with file, line and remedy."`
 }
 
-type checkCommand struct{}
+type configCheckCommand struct{}
 
 // Run checks the configuration and changes nothing.
-func (*checkCommand) Run(j *job, a *agent.Agent) error {
+func (*configCheckCommand) Run(inv *invocation, a *agent.Agent) error {
 	c := a.Config()
-	termsafe.Fprintf(j.stdout, "%s: ok, %d certificates\n", j.cli.Config, len(c.Certificates))
-	remarks := a.Remarks()
+	termsafe.Fprintf(inv.stdout, "%s: ok, %d certificates\n", inv.cli.Config, len(c.Certificates))
+	warnings := a.Remarks()
 	eventLogErr := agent.CheckEventLog(c.TPM)
-	unitsErr := agent.CheckUnits(j.ctx, c)
+	unitsErr := agent.CheckUnits(inv.ctx, c)
 	for _, err := range []error{eventLogErr, unitsErr} {
 		if err != nil {
-			remarks = append(remarks, fmt.Sprintf("omen-agent renew will fail here: %v; %s", err, hint(err)))
+			warnings = append(warnings, fmt.Sprintf("omen-agent renew will fail here: %v; %s", err, hintFor(err)))
 		}
 	}
-	for _, remark := range remarks {
-		termsafe.Fprintf(j.stdout, "remark: %s\n", remark)
+	for _, warningText := range warnings {
+		termsafe.Fprintf(inv.stdout, "remark: %s\n", warningText)
 	}
 	return nil
 }
@@ -186,8 +186,8 @@ func (*checkCommand) Run(j *job, a *agent.Agent) error {
 type versionCommand struct{}
 
 // Run shows the version.
-func (*versionCommand) Run(j *job) error {
-	return show(j, map[string]string{"version": version}, func(w io.Writer, _ map[string]string) {
+func (*versionCommand) Run(inv *invocation) error {
+	return printResult(inv, map[string]string{"version": version}, func(w io.Writer, _ map[string]string) {
 		termsafe.Fprintf(w, "omen-agent %s\n", version)
 	})
 }

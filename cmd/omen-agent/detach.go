@@ -18,48 +18,48 @@ import (
 type detachCommand struct{}
 
 // Run prepares the removal of the package. It needs no agent.toml, which may be gone already.
-func (*detachCommand) Run(j *job) error {
-	setsErr := detachSets(j)
-	rootsErr := distrust(j) // independent: the package is removed even after an error
+func (*detachCommand) Run(inv *invocation) error {
+	setsErr := detachSets(inv)
+	rootsErr := removeSystemRoots(inv) // independent: the package is removed even after an error
 	return errors.Join(setsErr, rootsErr)
 }
 
-// distrust takes our roots out of the system's trust store: nothing would do that when they are replaced.
-func distrust(j *job) error {
-	files, err := systemtrust.ClearDefault(j.ctx, truststore.Store{Run: runHere})
+// removeSystemRoots takes our roots out of the system's trust store: nothing would do that when they are replaced.
+func removeSystemRoots(inv *invocation) error {
+	files, err := systemtrust.ClearDefault(inv.ctx, truststore.Store{Run: runWithInheritedEnv})
 	for _, file := range files {
-		termsafe.Fprintf(j.stdout, "omen-agent: %s is removed from the system's trust store.\n", file)
+		termsafe.Fprintf(inv.stdout, "omen-agent: %s is removed from the system's trust store.\n", file)
 	}
 	if len(files) > 0 {
-		termsafe.Fprintf(j.stdout, "omen-agent: %s.\n", program.TrustChangeNote)
+		termsafe.Fprintf(inv.stdout, "omen-agent: %s.\n", program.TrustChangeNote)
 	}
 	return err
 }
 
-// runHere passes our environment on, by which Java's hook knows that dpkg is running.
-func runHere(ctx context.Context, command []string) error {
-	if said, err := exec.CommandContext(ctx, command[0], command[1:]...).CombinedOutput(); err != nil {
-		return fmt.Errorf("%s: %w: %s", command[0], err, termsafe.Short(string(said), 300))
+// runWithInheritedEnv passes our environment on, by which Java's hook knows that dpkg is running.
+func runWithInheritedEnv(ctx context.Context, command []string) error {
+	if output, err := exec.CommandContext(ctx, command[0], command[1:]...).CombinedOutput(); err != nil {
+		return fmt.Errorf("%s: %w: %s", command[0], err, termsafe.Short(string(output), 300))
 	}
 	return nil
 }
 
 // detachSets puts the keys of all certificates on this host into files.
-func detachSets(j *job) error {
+func detachSets(inv *invocation) error {
 	sets, err := (&install.Installer{}).Sets()
 	if err != nil || len(sets) == 0 {
 		return err
 	}
-	termsafe.Fprintf(j.stdout, "omen-agent: certificates stay where services read them, with their keys, and nothing renews them any more.\n"+
+	termsafe.Fprintf(inv.stdout, "omen-agent: certificates stay where services read them, with their keys, and nothing renews them any more.\n"+
 		"omen-agent: to restore what was there before: install it again, run omen-agent uninstall, remove it.\n")
 	var errs []error
 	for _, set := range sets {
-		links, err := (&install.Installer{Set: set, Log: j.log}).Detach()
+		links, err := (&install.Installer{Set: set, Log: inv.log}).Detach()
 		if err != nil && !errors.Is(err, install.ErrNotInstalled) {
 			errs = append(errs, fmt.Errorf("%s: keys in memory are gone after the next boot: %w", set.Folder, err))
 		}
 		for _, link := range links {
-			termsafe.Fprintf(j.stdout, "omen-agent: the key %s is not in memory: services cannot start with it.\n", link)
+			termsafe.Fprintf(inv.stdout, "omen-agent: the key %s is not in memory: services cannot start with it.\n", link)
 		}
 	}
 	return errors.Join(errs...)

@@ -19,22 +19,22 @@ type doctorCommand struct {
 }
 
 // Run makes the checks. What was seen is shown whether or not all is well.
-func (d *doctorCommand) Run(j *job) error {
+func (d *doctorCommand) Run(inv *invocation) error {
 	if d.List {
-		return show(j, doctor.Checks(), listedText)
+		return printResult(inv, doctor.Checks(), printCheckList)
 	}
-	results, err := doctor.Doctor{Config: j.cli.Config, Only: d.Check, Skip: d.Skip, Hint: hint, Log: j.log}.Examine(j.ctx)
+	results, err := doctor.Doctor{Config: inv.cli.Config, Only: d.Check, Skip: d.Skip, Hint: hintFor, Log: inv.log}.Examine(inv.ctx)
 	if err != nil {
 		return usageError(err)
 	}
-	text := summaryText
+	printText := printDoctorSummary
 	if d.All || len(d.Check) > 0 {
-		text = resultsText
+		printText = printDoctorResults
 	}
-	if err := show(j, results, text); err != nil {
+	if err := printResult(inv, results, printText); err != nil {
 		return err
 	}
-	return diagnosis(results)
+	return errorFromResults(results)
 }
 
 // problemsError means that doctor has found problems.
@@ -51,8 +51,8 @@ func (e *problemsError) Error() string {
 	return fmt.Sprintf("%d problems, the first: %s", e.count, e.first.Check)
 }
 
-// diagnosis returns the error for the problems among the results, or nil.
-func diagnosis(results []doctor.Result) error {
+// errorFromResults returns the error for the problems among the results, or nil.
+func errorFromResults(results []doctor.Result) error {
 	problems := slices.DeleteFunc(slices.Clone(results), func(r doctor.Result) bool { return r.Status != doctor.Problem })
 	if len(problems) == 0 {
 		return nil
@@ -60,27 +60,27 @@ func diagnosis(results []doctor.Result) error {
 	return &problemsError{count: len(problems), first: problems[0]}
 }
 
-// areaCodes are the exit codes by what the first problem is about.
-var areaCodes = map[doctor.Area]int{
+// exitCodeByArea are the exit codes by what the first problem is about.
+var exitCodeByArea = map[doctor.Area]int{
 	doctor.AreaConfiguration: exitUsage, doctor.AreaTPM: exitTPM, doctor.AreaServer: exitUnreachable, doctor.AreaLogin: exitRefused,
 	doctor.AreaIssuing: exitIssuing, doctor.AreaInstall: exitInstall, doctor.AreaService: exitProbe,
 }
 
-// summaryText prints problems and warnings, and counts the rest.
-func summaryText(w io.Writer, results []doctor.Result) {
-	count := map[doctor.Status]int{}
-	var wrong []doctor.Result
+// printDoctorSummary prints problems and warnings, and counts the rest.
+func printDoctorSummary(w io.Writer, results []doctor.Result) {
+	counts := map[doctor.Status]int{}
+	var failed []doctor.Result
 	for _, r := range results {
-		count[r.Status]++
+		counts[r.Status]++
 		if r.Status == doctor.Problem || r.Status == doctor.Warning {
-			wrong = append(wrong, r)
+			failed = append(failed, r)
 		}
 	}
-	resultsText(w, wrong)
-	termsafe.Fprintf(w, "ok\t%d checks; %d not applicable; --all shows them\n", count[doctor.OK], count[doctor.NotApplicable])
+	printDoctorResults(w, failed)
+	termsafe.Fprintf(w, "ok\t%d checks; %d not applicable; --all shows them\n", counts[doctor.OK], counts[doctor.NotApplicable])
 }
 
-func resultsText(w io.Writer, results []doctor.Result) {
+func printDoctorResults(w io.Writer, results []doctor.Result) {
 	for _, r := range results {
 		status := string(r.Status)
 		if r.Status == doctor.Problem {
@@ -97,8 +97,8 @@ func resultsText(w io.Writer, results []doctor.Result) {
 	}
 }
 
-func listedText(w io.Writer, all []doctor.Check) {
-	for _, c := range all {
+func printCheckList(w io.Writer, checks []doctor.Check) {
+	for _, c := range checks {
 		termsafe.Fprintf(w, "%s\t%s\n", c.Name, c.Asks)
 	}
 }

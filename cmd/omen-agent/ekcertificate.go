@@ -15,13 +15,13 @@ type setEKCommand struct {
 }
 
 // Run sets ek_certificate in agent.toml.
-func (c *setEKCommand) Run(j *job) error {
+func (c *setEKCommand) Run(inv *invocation) error {
 	if c.Certificate == config.NoCertificate {
-		return j.join().SetEKCertificate(j.ctx, nil)
+		return inv.newJoin().SetEKCertificate(inv.ctx, nil)
 	}
 	der, err := base64.StdEncoding.DecodeString(c.Certificate)
 	if err != nil || len(der) == 0 || len(der) > attest.MaxCertificate {
 		return usageError(fmt.Errorf("the certificate must be 1 to %d bytes in base64", attest.MaxCertificate))
 	}
-	return j.join().SetEKCertificate(j.ctx, der)
+	return inv.newJoin().SetEKCertificate(inv.ctx, der)
 }

@@ -28,15 +28,15 @@ const (
 	exitWaiting     = 9 // join --no-wait: an operator has to approve this host
 )
 
-// stepCodes are the exit codes by the step that failed. Those of a login depend on the answer.
-var stepCodes = map[agent.Step]int{
+// exitCodeByStep are the exit codes by the step that failed. Those of a login depend on the answer.
+var exitCodeByStep = map[agent.Step]int{
 	agent.StepTPM: exitTPM, agent.StepKey: exitIssuing, agent.StepSign: exitIssuing, agent.StepCheck: exitIssuing,
 	agent.StepInstall: exitInstall, agent.StepReload: exitProbe, agent.StepProbe: exitProbe,
 }
 
 func exitCode(err error) int {
-	var problems *problemsError
-	var step *agent.StepError
+	var problemsErr *problemsError
+	var stepErr *agent.StepError
 	switch {
 	case errors.Is(err, errUsage), errors.Is(err, config.ErrUnknownProgram), errors.As(err, new(*config.Error)), errors.As(err, new(*join.DifferenceError)):
 		return exitUsage
@@ -44,18 +44,18 @@ func exitCode(err error) int {
 		return exitOther
 	case errors.Is(err, join.ErrWaiting):
 		return exitWaiting
-	case errors.As(err, &problems):
-		return areaCodes[problems.first.Area]
-	case errors.As(err, &step) && step.Step != agent.StepChallenge && step.Step != agent.StepLogin:
-		return cmp.Or(stepCodes[step.Step], exitOther)
-	case step != nil, errors.As(err, new(*bao.Error)): // also what a host fetches before it can log in
-		return serverCode(err)
+	case errors.As(err, &problemsErr):
+		return exitCodeByArea[problemsErr.first.Area]
+	case errors.As(err, &stepErr) && stepErr.Step != agent.StepChallenge && stepErr.Step != agent.StepLogin:
+		return cmp.Or(exitCodeByStep[stepErr.Step], exitOther)
+	case stepErr != nil, errors.As(err, new(*bao.Error)): // also what a host fetches before it can log in
+		return serverExitCode(err)
 	}
 	return exitOther
 }
 
-// serverCode tells a no from no answer.
-func serverCode(err error) int {
+// serverExitCode tells a no from no answer.
+func serverExitCode(err error) int {
 	var e *bao.Error
 	if errors.As(err, &e) && (e.Kind == bao.KindRefused || e.Kind == bao.KindDenied || e.Kind == bao.KindRejected) {
 		return exitRefused
@@ -63,15 +63,15 @@ func serverCode(err error) int {
 	return exitUnreachable
 }
 
-// hint gives the remedy for an error, or "".
-func hint(err error) string {
-	var faulty *config.Error
-	var server *bao.Error
-	var judged *issuer.JudgementError
-	var without *host.NoBankError
+// hintFor gives the remedy for an error, or "".
+func hintFor(err error) string {
+	var configErr *config.Error
+	var baoErr *bao.Error
+	var verifyErr *issuer.JudgementError
+	var noBankErr *host.NoBankError
 	switch {
-	case errors.As(err, &faulty):
-		return faulty.Hint
+	case errors.As(err, &configErr):
+		return configErr.Hint
 	case errors.As(err, new(*problemsError)):
 		return "" // each problem has its own
 	case errors.Is(err, errUsage) && errhint.Of(err) == "":
@@ -84,12 +84,12 @@ func hint(err error) string {
 		return "have an operator run omen init, which writes a new document, and omen join-line, which prints the new line"
 	case errors.As(err, new(*join.DifferenceError)):
 		return "to move this host: run omen-agent uninstall, move agent.toml away, and run the same command again"
-	case errors.As(err, &without): // also as the reason of a refusal
-		return noBankHint(without.Bank)
-	case errors.As(err, &server):
-		return serverHint(err, server)
-	case errors.As(err, &judged):
-		return "nothing was changed on this host; " + judgedHint(judged.Rule, errors.As(err, new(agent.FleetRootsError)))
+	case errors.As(err, &noBankErr): // also as the reason of a refusal
+		return noBankHint(noBankErr.Bank)
+	case errors.As(err, &baoErr):
+		return serverHint(err, baoErr)
+	case errors.As(err, &verifyErr):
+		return "nothing was changed on this host; " + verificationHint(verifyErr.Rule, errors.As(err, new(agent.FleetRootsError)))
 	case errhint.Of(err) != "":
 		return errhint.Of(err)
 	default:
@@ -97,9 +97,9 @@ func hint(err error) string {
 	}
 }
 
-// judgedHint is for a reply of the PKI that was not accepted. On a joined host, the operator's
+// verificationHint is for a reply of the PKI that was not accepted. On a joined host, the operator's
 // commands manage the roots.
-func judgedHint(rule issuer.Rule, joined bool) string {
+func verificationHint(rule issuer.Rule, joined bool) string {
 	const diagnose = "run omen status on the operator's machine, which shows the cause and the remedy"
 	switch {
 	case joined && (rule == issuer.RuleAnchor || rule == issuer.RuleChain):

@@ -12,9 +12,9 @@ import (
 	"funlab.casa/omen/internal/host/unitgen"
 )
 
-// TestGeneratorByItsName: under that name the program is the generator, which never
+// TestGeneratorWritesNothingWithoutConfig: under that name the program is the generator, which never
 // fails and, where nothing is configured, writes nothing.
-func TestGeneratorByItsName(t *testing.T) {
+func TestGeneratorWritesNothingWithoutConfig(t *testing.T) {
 	if _, err := os.Stat(config.DefaultPath); err == nil {
 		t.Fatalf("this machine has an agent: %s", config.DefaultPath)
 	}

@@ -15,44 +15,44 @@ import (
 // serverHint is for what OpenBao answered, or did not.
 func serverHint(err error, e *bao.Error) string {
 	if h, ok := ruleHints[e.Rule]; ok {
-		return withTPMID(h, err) + goneHint(err)
+		return withTPMID(h, err) + ticketConsumedHint(err)
 	}
 	if h := e.Hint(); h != "" {
-		return h + goneHint(err)
+		return h + ticketConsumedHint(err)
 	}
 	if e.Retryable() {
-		return "nothing was changed on this host; try again when OpenBao answers" + goneHint(err)
+		return "nothing was changed on this host; try again when OpenBao answers" + ticketConsumedHint(err)
 	}
-	return goneHint(err)
+	return ticketConsumedHint(err)
 }
 
 // withTPMID puts this host's TPM ID where a remedy needs it.
 func withTPMID(hint string, err error) string {
-	var step *agent.StepError
-	if errors.As(err, &step) && step.TPMID != "" {
-		return strings.NewReplacer("<TPM ID>", string(step.TPMID), "<code>", step.TPMID.Code().String()).Replace(hint)
+	var stepErr *agent.StepError
+	if errors.As(err, &stepErr) && stepErr.TPMID != "" {
+		return strings.NewReplacer("<TPM ID>", string(stepErr.TPMID), "<code>", stepErr.TPMID.Code().String()).Replace(hint)
 	}
 	return hint
 }
 
-// goneHint is for a ticket that was spent on a login that failed.
-func goneHint(err error) string {
+// ticketConsumedHint is for a ticket that was spent on a login that failed.
+func ticketConsumedHint(err error) string {
 	if errors.Is(err, agent.ErrTicketGone) {
 		return ". The ticket is used up: ask the operator for another one"
 	}
 	return ""
 }
 
-// newBoardHint is for a TPM that OpenBao does not know, in a host that it knows.
-const newBoardHint = "If it is a known host with a new board: omen replace <host> <TPM ID>"
+// replacedTPMHint is for a TPM that OpenBao does not know, in a host that it knows.
+const replacedTPMHint = "If it is a known host with a new board: omen replace <host> <TPM ID>"
 
 // ruleHints are the remedies for a host's operator. What exactly was wrong is in
 // OpenBao's log: the host is not told.
 var ruleHints = map[attest.Rule]string{
-	attest.RuleHostUnknown: "an operator has to add this host to fleet.toml, with tpm = \"<TPM ID>\", and run omen apply. " + newBoardHint +
+	attest.RuleHostUnknown: "an operator has to add this host to fleet.toml, with tpm = \"<TPM ID>\", and run omen apply. " + replacedTPMHint +
 		". Without omen, enrol this host: bao write auth/tpm/host/<name> tpm_ids=<TPM ID> roles=<role>; or, if the role " +
 		"accepts tickets, ask the operator for one and use --ticket-file",
-	attest.RulePending: "an operator has to approve this host: omen approve <host>, with the code <code>. " + newBoardHint +
+	attest.RulePending: "an operator has to approve this host: omen approve <host>, with the code <code>. " + replacedTPMHint +
 		". Without omen: bao write auth/tpm/pending/<TPM ID>/approve name=<host> roles=<role>; then try again",
 	attest.RuleHostDisabled: "if this host is disabled or quarantined, an operator can allow it again: omen enable <host>. " +
 		"If it was removed, replaced or denied, its TPM is banned: omen release <TPM ID>, and enrol it again",

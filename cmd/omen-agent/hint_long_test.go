@@ -21,7 +21,7 @@ import (
 )
 
 // An operator types what the hint of a refused host says, and the host gets in.
-func TestHintsForOperator(t *testing.T) {
+func TestRejectionHintCommandsAdmitHost(t *testing.T) {
 	must := func(err error) {
 		t.Helper()
 		if err != nil {
@@ -40,56 +40,56 @@ func TestHintsForOperator(t *testing.T) {
 	t.Chdir(dir)
 	shell := func(line string) {
 		t.Helper()
-		if said, err := exec.Command("sh", "-c", line).CombinedOutput(); err != nil {
-			t.Fatalf("%s: %v\n%s", line, err, said)
+		if output, err := exec.Command("sh", "-c", line).CombinedOutput(); err != nil {
+			t.Fatalf("%s: %v\n%s", line, err, output)
 		}
 	}
 	// told returns the part of the hint that matches a pattern, with its placeholders filled in.
-	told := func(h *fleettest.Host, rule attest.Rule, pattern string) string {
+	extractFromHint := func(h *fleettest.Host, rule attest.Rule, pattern string) string {
 		t.Helper()
 		_, got := h.Try()
-		text := hint(&agent.StepError{Step: agent.StepLogin, TPMID: h.ID, Err: &bao.Error{Op: "login", Kind: bao.KindRefused, Status: got.Status(), Rule: got}})
+		text := hintFor(&agent.StepError{Step: agent.StepLogin, TPMID: h.ID, Err: &bao.Error{Op: "login", Kind: bao.KindRefused, Status: got.Status(), Rule: got}})
 		found := regexp.MustCompile(pattern).FindString(text)
 		if got != rule || found == "" {
 			t.Fatalf("%s is refused by %q, want %q and %s in: %s", h.Name, got, rule, pattern, text)
 		}
 		return strings.NewReplacer("<host>", h.Name, "<name>", h.Name, "<role>", fleettest.Role).Replace(found)
 	}
-	follows := func(h *fleettest.Host, rule attest.Rule, begin, more string) *fleettest.Host {
+	followHint := func(h *fleettest.Host, rule attest.Rule, prefix, suffix string) *fleettest.Host {
 		t.Helper()
-		shell(told(h, rule, begin+`[^,;.]*`) + more)
+		shell(extractFromHint(h, rule, prefix+`[^,;.]*`) + suffix)
 		h.LogIn()
 		return h
 	}
 	const role = fleettest.Auth + "/role/" + fleettest.Role
 
 	web := f.Host("web")
-	must(os.WriteFile("fleet.toml", fmt.Appendf(nil, "server = %q\n[host.web]\n%s\n", os.Getenv("BAO_ADDR"), told(web, attest.RuleHostUnknown, `tpm = ".*?"`)), 0o600))
-	follows(web, attest.RuleHostUnknown, "omen apply", " -y")
+	must(os.WriteFile("fleet.toml", fmt.Appendf(nil, "server = %q\n[host.web]\n%s\n", os.Getenv("BAO_ADDR"), extractFromHint(web, attest.RuleHostUnknown, `tpm = ".*?"`)), 0o600))
+	followHint(web, attest.RuleHostUnknown, "omen apply", " -y")
 	must(os.Remove("fleet.toml"))
-	follows(f.Host("web"), attest.RuleHostUnknown, "omen replace", " -y")
-	follows(f.Host("mail"), attest.RuleHostUnknown, "bao write", "")
+	followHint(f.Host("web"), attest.RuleHostUnknown, "omen replace", " -y")
+	followHint(f.Host("mail"), attest.RuleHostUnknown, "bao write", "")
 
 	f.Write(role, map[string]any{"way_in": "pending", "secure_boot": "monitor"})
-	shell(told(web, attest.RuleHostDisabled, `omen release [^,]*`) + " -y")
-	follows(web, attest.RulePending, "omen replace", " -y")
-	follows(f.Host("ftp"), attest.RulePending, "bao write", "")
+	shell(extractFromHint(web, attest.RuleHostDisabled, `omen release [^,]*`) + " -y")
+	followHint(web, attest.RulePending, "omen replace", " -y")
+	followHint(f.Host("ftp"), attest.RulePending, "bao write", "")
 	db := f.Host("db")
-	follows(db, attest.RulePending, "omen approve", " <<END\n"+strings.TrimPrefix(told(db, attest.RulePending, `code [^.]*`), "code ")+"\nEND")
+	followHint(db, attest.RulePending, "omen approve", " <<END\n"+strings.TrimPrefix(extractFromHint(db, attest.RulePending, `code [^.]*`), "code ")+"\nEND")
 
 	shell("omen quarantine db -y")
-	follows(db, attest.RuleHostDisabled, "omen enable", " -y")
+	followHint(db, attest.RuleHostDisabled, "omen enable", " -y")
 
 	f.Write(fleettest.Auth+"/host/db", map[string]any{"pcr_digests": strings.Repeat("2a", 32)})
-	shell(told(db, attest.RuleBootPolicy, `omen host [^,]*`) + " && " + told(db, attest.RuleBootPolicy, `bao read [^.]*`))
-	follows(db, attest.RuleBootPolicy, "omen baseline promote", " -y")
+	shell(extractFromHint(db, attest.RuleBootPolicy, `omen host [^,]*`) + " && " + extractFromHint(db, attest.RuleBootPolicy, `bao read [^.]*`))
+	followHint(db, attest.RuleBootPolicy, "omen baseline promote", " -y")
 
 	web.TPM.Reset()
 	web.LogIn()
 	web.TPM.Clear()
-	follows(web, attest.RuleClone, "bao write", "")
+	followHint(web, attest.RuleClone, "bao write", "")
 
 	must(os.WriteFile("FILE", fmt.Append(nil, f.Read(fleettest.Auth + "/config")["virtual_roots"]), 0o600))
 	f.Write(role, map[string]any{"ek_classes": "hardware,firmware"})
-	follows(web, attest.RuleEKCertificate, "omen init", " -y")
+	followHint(web, attest.RuleEKCertificate, "omen init", " -y")
 }

@@ -6,7 +6,7 @@ package main
 
 import "testing"
 
-// TestHostileTextsInStatus is TestHostileTexts for status, with every value.
-func TestHostileTextsInStatus(t *testing.T) {
-	bendValues(t, func(string) []string { return []string{"--output json status"} })
+// TestStatusOutputIsSanitized is TestCommandOutputIsSanitized for status, with every value.
+func TestStatusOutputIsSanitized(t *testing.T) {
+	runWithHostileValues(t, func(string) []string { return []string{"--output json status"} })
 }

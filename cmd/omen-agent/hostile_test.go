@@ -22,11 +22,11 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// TestHostileTexts puts such a text into each value of agent.toml and of a program's data file, one
+// TestCommandOutputIsSanitized puts such a text into each value of agent.toml and of a program's data file, one
 // at a time, and into all that OpenBao says: names of files, users, units and roles among them.
 // It stays text.
-func TestHostileTexts(t *testing.T) {
-	bendValues(t, func(value string) []string {
+func TestCommandOutputIsSanitized(t *testing.T) {
+	runWithHostileValues(t, func(value string) []string {
 		lines := []string{"config check", "doctor --all --skip rivals --skip static-token", "renew"}
 		if value == "web.service" || value == "web.example.test" { // status reads all units of this machine
 			lines = append(lines, "--output json status")
@@ -35,45 +35,45 @@ func TestHostileTexts(t *testing.T) {
 	})
 }
 
-// bendValues runs the command lines that commands returns for each value of agent.toml.
-func bendValues(t *testing.T, commands func(value string) []string) {
+// runWithHostileValues runs the command lines that commands returns for each value of agent.toml.
+func runWithHostileValues(t *testing.T, commands func(value string) []string) {
 	t.Cleanup(func() { must.OK(t, unix.Prctl(unix.PR_SET_DUMPABLE, 1, 0, 0, 0)) })
-	judge, dir := termtest.New(t), t.TempDir()
+	checker, dir := termtest.New(t), t.TempDir()
 	must.OK(t, os.Chmod(dir, 0o755))
-	types := func(what, text string, lines ...string) {
+	runCommands := func(label, text string, lines ...string) {
 		t.Helper()
 		config := filepath.Join(dir, "agent.toml")
 		must.OK(t, os.WriteFile(config, []byte(text), 0o644))
 		for _, line := range lines {
 			var out, errs strings.Builder
 			run(t.Context(), append([]string{"--config", config}, strings.Fields(line)...), &out, &errs)
-			judge.Read(line+", "+what, out.String()+errs.String())
+			checker.Read(line+", "+label, out.String()+errs.String())
 		}
 	}
-	agent := hostileAgent(t, dir)
-	types("OpenBao", agent, "doctor --all", "renew", "login")
-	for old, bent := range eachBent(t, agent) {
-		if _, err := os.Stat(old); err == nil {
-			content, err := os.ReadFile(old)
+	agentTOML := newHostileServerConfig(t, dir)
+	runCommands("OpenBao", agentTOML, "doctor --all", "renew", "login")
+	for original, mutated := range hostileVariants(t, agentTOML) {
+		if _, err := os.Stat(original); err == nil {
+			content, err := os.ReadFile(original)
 			must.OK(t, err)
-			must.OK(t, os.WriteFile(old+termtest.Hostile, content, 0o600))
+			must.OK(t, os.WriteFile(original+termtest.Hostile, content, 0o600))
 		}
-		types(old, bent, commands(old)...)
+		runCommands(original, mutated, commands(original)...)
 	}
 
 	must.OK(t, os.Mkdir(filepath.Join(dir, "programs"), 0o755))
-	data := fmt.Sprintf(hostileProgram, dir)
-	agent += "[[certificate]]\nname = \"shop\"\nprofile = \"shop\"\n"
-	for old, bent := range eachBent(t, data) {
-		must.OK(t, os.WriteFile(filepath.Join(dir, "programs/shop.toml"), []byte(bent), 0o644))
-		types(old, agent, "programs", "programs shop", "--output json programs shop", "config check")
+	data := fmt.Sprintf(sampleProfile, dir)
+	agentTOML += "[[certificate]]\nname = \"shop\"\nprofile = \"shop\"\n"
+	for original, mutated := range hostileVariants(t, data) {
+		must.OK(t, os.WriteFile(filepath.Join(dir, "programs/shop.toml"), []byte(mutated), 0o644))
+		runCommands(original, agentTOML, "programs", "programs shop", "--output json programs shop", "config check")
 	}
 	must.OK(t, os.WriteFile(filepath.Join(dir, "programs", "a"+termtest.Hostile+".toml"), []byte(data), 0o644))
-	types("the name of a data file", agent, "programs", "--output json programs")
+	runCommands("the name of a data file", agentTOML, "programs", "--output json programs")
 }
 
-// hostileProgram is a data file with many keys.
-const hostileProgram = `add = "in shop.conf, then systemctl reload {unit}:"
+// sampleProfile is a data file with many keys.
+const sampleProfile = `add = "in shop.conf, then systemctl reload {unit}:"
 key = "file"
 [files]
 folder = "%s/shop"
@@ -85,44 +85,44 @@ action = "reload"
 probe = "127.0.0.1:1"
 `
 
-// eachBent yields each value of a TOML text, and the text with a hostile one behind that value.
-func eachBent(t *testing.T, text string) iter.Seq2[string, string] {
+// hostileVariants yields each value of a TOML text, and the text with a hostile one behind that value.
+func hostileVariants(t *testing.T, text string) iter.Seq2[string, string] {
 	t.Helper()
-	return func(yield func(old, bent string) bool) {
-		for _, at := range regexp.MustCompile(`"([^"\n]*)"`).FindAllStringSubmatchIndex(text, -1) {
-			old := text[at[2]:at[3]]
-			bent, err := json.Marshal(old + termtest.Hostile)
+	return func(yield func(original, mutated string) bool) {
+		for _, match := range regexp.MustCompile(`"([^"\n]*)"`).FindAllStringSubmatchIndex(text, -1) {
+			original := text[match[2]:match[3]]
+			mutated, err := json.Marshal(original + termtest.Hostile)
 			must.OK(t, err)
-			if !yield(old, text[:at[0]]+string(bent)+text[at[1]:]) {
+			if !yield(original, text[:match[0]]+string(mutated)+text[match[1]:]) {
 				return
 			}
 		}
 	}
 }
 
-// hostileAgent is an agent.toml with many keys, for an OpenBao that says such texts alone.
-func hostileAgent(t *testing.T, dir string) string {
+// newHostileServerConfig is an agent.toml with many keys, for an OpenBao that says such texts alone.
+func newHostileServerConfig(t *testing.T, dir string) string {
 	t.Helper()
-	answers := 0
+	responses := 0
 	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		text, _ := json.Marshal(termtest.Hostile) // a text can be encoded
 		if strings.HasSuffix(r.URL.Path, "/sys/health") {
 			fmt.Fprintf(w, `{"initialized": true, "sealed": false, "version": %s}`, text)
 			return
 		}
-		answers++
-		w.WriteHeader([]int{http.StatusBadRequest, http.StatusForbidden, http.StatusNotFound}[answers%3])
+		responses++
+		w.WriteHeader([]int{http.StatusBadRequest, http.StatusForbidden, http.StatusNotFound}[responses%3])
 		fmt.Fprintf(w, `{"errors": [%s]}`, text)
 	}))
 	t.Cleanup(server.Close)
-	file := func(name string, content []byte) string {
+	writeFile := func(name string, content []byte) string {
 		name = filepath.Join(dir, name)
 		must.OK(t, os.WriteFile(name, content, 0o600))
 		return name
 	}
-	root, _, err := certificates()
+	root, _, err := newRootAndLeaf()
 	must.OK(t, err)
-	ca := file("ca.pem", pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}))
+	ca := writeFile("ca.pem", pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}))
 	return fmt.Sprintf(`[openbao]
 addresses = ["%s"]
 ca_file = "%s"
@@ -156,5 +156,5 @@ probe = "127.0.0.1:1"
 file = "/run/omen-test/token"
 role = "other"
 owner = "root"
-`, server.URL, ca, tpmsim.Start(t).Socket(), file("password", []byte("x")), file("root.pem", root), dir, dir)
+`, server.URL, ca, tpmsim.Start(t).Socket(), writeFile("password", []byte("x")), writeFile("root.pem", root), dir, dir)
 }

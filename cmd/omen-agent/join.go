@@ -27,85 +27,87 @@ type joinCommand struct {
 }
 
 // Run joins.
-func (c *joinCommand) Run(j *job) error {
-	line, err := join.ParseLine(c.URL, c.Hash, c.Word)
+func (c *joinCommand) Run(inv *invocation) error {
+	command, err := join.ParseLine(c.URL, c.Hash, c.Word)
 	if err != nil {
 		return usageError(err)
 	}
-	work := j.join()
-	work.Line, work.Device, work.Wait = line, c.Device, !c.NoWait
-	work.TrustRoots = joindoc.Digests(c.TrustRoot)
-	return j.joined(work.Start(j.ctx))
+	joiner := inv.newJoin()
+	joiner.Line, joiner.Device, joiner.Wait = command, c.Device, !c.NoWait
+	joiner.TrustRoots = joindoc.Digests(c.TrustRoot)
+	return inv.finishJoin(joiner.Start(inv.ctx))
 }
 
 type continueCommand struct{}
 
 // Run goes on with the join that --no-wait has left.
-func (*continueCommand) Run(j *job) error { return j.joined(j.join().Continue(j.ctx)) }
-
-func (j *job) join() *join.Join {
-	return &join.Join{Config: j.cli.Config, Version: version, Waiting: j.showCode, Watch: j.progress, Log: j.log}
+func (*continueCommand) Run(inv *invocation) error {
+	return inv.finishJoin(inv.newJoin().Continue(inv.ctx))
 }
 
-// joined prints the result of a join.
-func (j *job) joined(done *join.Joined, err error) error {
-	if different, is := errors.AsType[*join.DifferenceError](err); is {
-		termsafe.Fprintf(j.stdout, "%s", termsafe.Lines(different.Diff, ""))
+func (inv *invocation) newJoin() *join.Join {
+	return &join.Join{Config: inv.cli.Config, Version: version, Waiting: inv.showCode, Watch: inv.startProgress, Log: inv.log}
+}
+
+// finishJoin prints the result of a join.
+func (inv *invocation) finishJoin(result *join.Joined, err error) error {
+	if diffErr, ok := errors.AsType[*join.DifferenceError](err); ok {
+		termsafe.Fprintf(inv.stdout, "%s", termsafe.Lines(diffErr.Diff, ""))
 	}
 	if err != nil {
 		return err
 	}
-	return show(j, done, joinedText)
+	return printResult(inv, result, printJoinResult)
 }
 
-// waitingHost is the JSON of a host that an operator has to approve.
-type waitingHost struct {
+// pendingApproval is the JSON of a host that an operator has to approve.
+type pendingApproval struct {
 	Code string `json:"code"`
 }
 
 // showCode shows the code for the operator. If the command waits and prints JSON, it logs the code, so
 // that the output stays one document.
-func (j *job) showCode(code attest.Code, waits bool) error {
-	if waits && j.cli.Output == "json" {
-		j.log.Info("an operator has to approve this host", "code", code.String())
+func (inv *invocation) showCode(code attest.Code, waits bool) error {
+	if waits && inv.cli.Output == "json" {
+		inv.log.Info("an operator has to approve this host", "code", code.String())
 		return nil
 	}
-	return show(j, waitingHost{code.String()}, func(w io.Writer, h waitingHost) {
+	return printResult(inv, pendingApproval{code.String()}, func(w io.Writer, h pendingApproval) {
 		termsafe.Fprintf(w, "code %s        waiting for an operator\n", h.Code)
 	})
 }
 
-func joinedText(w io.Writer, done *join.Joined) {
-	if done.Already {
+func printJoinResult(w io.Writer, result *join.Joined) {
+	if result.Already {
 		termsafe.Fprintf(w, "this host has already joined\n")
 	}
-	for _, c := range done.Certificates {
-		if !slices.ContainsFunc(done.Doubts, func(d install.Doubt) bool { return d.Certificate == c.Name }) {
-			termsafe.Fprintf(w, "%s\t%s %s until %s\n", c.Name, c.CommonName, use(c.Name), when(c.NotAfter))
+	for _, c := range result.Certificates {
+		if !slices.ContainsFunc(result.Doubts, func(d install.Doubt) bool { return d.Certificate == c.Name }) {
+			termsafe.Fprintf(w, "%s\t%s %s until %s\n", c.Name, c.CommonName, usageVerb(c.Name), formatTime(c.NotAfter))
 		}
 	}
-	for _, root := range done.SystemRoots {
+	for _, root := range result.SystemRoots {
 		termsafe.Fprintf(w, "%s\t%s is in the system trust store\n", program.Trust, root.Name)
 	}
-	if len(done.SystemRoots) > 0 {
+	if len(result.SystemRoots) > 0 {
 		termsafe.Fprintf(w, "\tnote: %s\n", program.TrustReachNote)
 	}
-	if slices.ContainsFunc(done.SystemRoots, func(root systemtrust.Root) bool { return len(root.Domains) > 0 }) {
+	if slices.ContainsFunc(result.SystemRoots, func(root systemtrust.Root) bool { return len(root.Domains) > 0 }) {
 		termsafe.Fprintf(w, "\tnote: %s\n", program.TrustLimitNote)
 	}
-	for _, s := range done.Secrets {
-		termsafe.Fprintf(w, "%s\t%s\n", program.Secret+s.Name, secretText(s))
+	for _, s := range result.Secrets {
+		termsafe.Fprintf(w, "%s\t%s\n", program.Secret+s.Name, formatSecret(s))
 	}
-	doubtsText(w, done.Doubts)
-	if done.Renewer == "" {
+	printUnverified(w, result.Doubts)
+	if result.Renewer == "" {
 		termsafe.Fprintf(w, "systemd is not running: at boot, run omen-agent unseal before the services start, then omen-agent run, which renews\n")
 		return
 	}
-	termsafe.Fprintf(w, "%s renews from here on\n", done.Renewer)
+	termsafe.Fprintf(w, "%s renews from here on\n", result.Renewer)
 }
 
-// use returns the verb for a certificate. No service presents a client certificate, or the push agent's root.
-func use(name string) string {
+// usageVerb returns the verb for a certificate. No service presents a client certificate, or the push agent's root.
+func usageVerb(name string) string {
 	if name == program.PushAgentName {
 		return "trusted"
 	}

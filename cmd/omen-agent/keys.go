@@ -17,19 +17,19 @@ import (
 type unsealCommand struct{}
 
 // Run puts sealed keys and secrets where the services read them.
-func (*unsealCommand) Run(j *job, a *agent.Agent) error {
-	names, failed := a.Unseal(j.ctx)
-	secrets, shut := a.UnsealSecrets(j.ctx)
-	done := map[string][]string{"unsealed": names}
+func (*unsealCommand) Run(inv *invocation, a *agent.Agent) error {
+	names, keysErr := a.Unseal(inv.ctx)
+	secrets, secretsErr := a.UnsealSecrets(inv.ctx)
+	result := map[string][]string{"unsealed": names}
 	if a.HasSecrets() {
-		done["secrets"] = secrets
+		result["secrets"] = secrets
 	}
-	err := show(j, done, func(w io.Writer, _ map[string][]string) {
-		if termsafe.Fprintf(w, "unsealed\t%s\n", list(names)); a.HasSecrets() {
-			termsafe.Fprintf(w, "secrets\t%s\n", list(secrets))
+	err := printResult(inv, result, func(w io.Writer, _ map[string][]string) {
+		if termsafe.Fprintf(w, "unsealed\t%s\n", formatList(names)); a.HasSecrets() {
+			termsafe.Fprintf(w, "secrets\t%s\n", formatList(secrets))
 		}
 	})
-	return cmp.Or(errors.Join(failed, shut), err)
+	return cmp.Or(errors.Join(keysErr, secretsErr), err)
 }
 
 type announceCommand struct {
@@ -40,10 +40,10 @@ type announceCommand struct {
 
 // Run records a planned state of this machine and renews, so that the keys in use
 // come back in it.
-func (c *announceCommand) Run(j *job, a *agent.Agent) (err error) {
+func (c *announceCommand) Run(inv *invocation, a *agent.Agent) (err error) {
 	switch {
 	case c.List:
-		return show(j, a.Announcements(), announcedText)
+		return printResult(inv, a.Announcements(), printAnnouncements)
 	case c.Clear:
 		err = a.ClearAnnouncements()
 	default:
@@ -52,29 +52,29 @@ func (c *announceCommand) Run(j *job, a *agent.Agent) (err error) {
 	if err != nil {
 		return err
 	}
-	end := j.progress(a)
-	outcome, err := a.Renew(j.ctx, nil)
-	if end(); err != nil {
-		return c.notSealed(err)
+	stopProgress := inv.startProgress(a)
+	outcome, err := a.Renew(inv.ctx, nil)
+	if stopProgress(); err != nil {
+		return c.wrapResealError(err)
 	}
 	if err := outcome.NotSealed; err != nil {
-		return c.notSealed(err)
+		return c.wrapResealError(err)
 	}
-	return show(j, outcome, outcomeText)
+	return printResult(inv, outcome, printOutcome)
 }
 
-// notSealed says where a renewal that failed leaves the keys in use.
-func (c *announceCommand) notSealed(err error) error {
+// wrapResealError says where a renewal that failed leaves the keys in use.
+func (c *announceCommand) wrapResealError(err error) error {
 	if c.Clear {
 		return fmt.Errorf("removed the announcements, but could not seal the current keys again: %w", err)
 	}
 	return fmt.Errorf("stored the announcement, but could not seal the current keys to it: %w", err)
 }
 
-func announcedText(w io.Writer, all []agent.Announcement) {
-	for _, planned := range all {
-		for _, pcr := range slices.Sorted(maps.Keys(planned.Values)) {
-			termsafe.Fprintf(w, "PCR %d\t%s\t%s\tuntil %s\n", pcr, planned.Bank, planned.Values[pcr], when(planned.Until))
+func printAnnouncements(w io.Writer, announcements []agent.Announcement) {
+	for _, announcement := range announcements {
+		for _, pcr := range slices.Sorted(maps.Keys(announcement.Values)) {
+			termsafe.Fprintf(w, "PCR %d\t%s\t%s\tuntil %s\n", pcr, announcement.Bank, announcement.Values[pcr], formatTime(announcement.Until))
 		}
 	}
 }
@@ -82,16 +82,16 @@ func announcedText(w io.Writer, all []agent.Announcement) {
 type forgetCommand struct{}
 
 // Run takes what this agent keeps in the TPM and on the disk off this host.
-func (*forgetCommand) Run(j *job, a *agent.Agent) error {
-	forgotten, err := a.Forget(j.ctx)
+func (*forgetCommand) Run(inv *invocation, a *agent.Agent) error {
+	result, err := a.Forget(inv.ctx)
 	if err != nil {
 		return err
 	}
-	return show(j, forgotten, func(w io.Writer, f *agent.Forgotten) {
-		key := "was not in the TPM"
+	return printResult(inv, result, func(w io.Writer, f *agent.Forgotten) {
+		keyStatus := "was not in the TPM"
 		if f.AKEvicted {
-			key = "removed from the TPM"
+			keyStatus = "removed from the TPM"
 		}
-		termsafe.Fprintf(w, "attestation key\t%s\nstate\t%s removed\n", key, f.State)
+		termsafe.Fprintf(w, "attestation key\t%s\nstate\t%s removed\n", keyStatus, f.State)
 	})
 }

@@ -10,7 +10,7 @@ import (
 	"funlab.casa/omen/internal/host/agent"
 )
 
-func TestKeyText(t *testing.T) {
+func TestPrintKeyStatus(t *testing.T) {
 	for want, k := range map[string]agent.KeyStatus{
 		"key           x none sealed from the next renewal on\n":          {Configured: "sealed"},
 		"key           x file\n":                                          {Mode: "file", Configured: "file"},
@@ -22,12 +22,12 @@ func TestKeyText(t *testing.T) {
 		"key           x sealed not a sealed key\n": {Mode: "sealed", Configured: "sealed", Problem: "not a sealed\nkey"},
 	} {
 		var out strings.Builder
-		if keyText(page{w: &out}, "x", k); out.String() != want {
+		if printKeyStatus(columnWriter{w: &out}, "x", k); out.String() != want {
 			t.Errorf("%q, want %q", out.String(), want)
 		}
 	}
 	var out strings.Builder
-	readersText(page{w: &out}, []agent.Reader{{Service: "keylime_agent.service", Why: "it is\x1b so"}})
+	printTPMKeyLimitations(columnWriter{w: &out}, []agent.Reader{{Service: "keylime_agent.service", Why: "it is\x1b so"}})
 	if got := out.String(); got != "no TPM keys   keylime_agent.service it is\uFFFD so\n" {
 		t.Errorf("%q", got)
 	}
@@ -35,17 +35,17 @@ func TestKeyText(t *testing.T) {
 
 // A renewal that fails after announce leaves the keys in use as they were; what is
 // written down is told as it is.
-func TestAnnounceSaysWhatIsKept(t *testing.T) {
-	failed := errors.New("no server")
-	for _, row := range []struct {
-		command announceCommand
-		words   string
+func TestAnnounceErrorReportsStoredChange(t *testing.T) {
+	renewErr := errors.New("no server")
+	for _, tc := range []struct {
+		command    announceCommand
+		wantPrefix string
 	}{
 		{announceCommand{Values: []string{"7=00"}}, "stored the announcement"},
 		{announceCommand{Clear: true}, "removed the announcements"},
 	} {
-		if err := row.command.notSealed(failed); !errors.Is(err, failed) || !strings.HasPrefix(err.Error(), row.words) {
-			t.Errorf("%+v: %v", row.command, err)
+		if err := tc.command.wrapResealError(renewErr); !errors.Is(err, renewErr) || !strings.HasPrefix(err.Error(), tc.wantPrefix) {
+			t.Errorf("%+v: %v", tc.command, err)
 		}
 	}
 }

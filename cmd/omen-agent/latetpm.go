@@ -10,33 +10,33 @@ import (
 	"funlab.casa/omen/internal/tpm/latetpm"
 )
 
-// betweenLate limits restarts for a TPM that was already missing at the start of the process.
-const betweenLate = time.Hour
+// lateTPMRestartDelay limits restarts for a TPM that was already missing at the start of the process.
+const lateTPMRestartDelay = time.Hour
 
-// lateTPM watches for a TPM that appears after systemd has set up this process's devices
+// lateTPMWatcher watches for a TPM that appears after systemd has set up this process's devices
 // (PrivateDevices=). Only the next process will see it.
-type lateTPM struct {
-	device  latetpm.Device
-	elapsed func() time.Duration
-	late    time.Duration // from when on the kernel's word is enough
+type lateTPMWatcher struct {
+	device           latetpm.Device
+	elapsed          func() time.Duration
+	restartNotBefore time.Duration // from when on the kernel's word is enough
 }
 
-func watchTPM(device string) *lateTPM {
-	w := &lateTPM{device: latetpm.Watch("/", device), elapsed: daemon.WallClock{}.Elapsed}
-	return w.begin()
+func newLateTPMWatcher(device string) *lateTPMWatcher {
+	w := &lateTPMWatcher{device: latetpm.Watch("/", device), elapsed: daemon.WallClock{}.Elapsed}
+	return w.start()
 }
 
-// begin delays the restart if the device is missing from the start: that may be permanent.
-func (w *lateTPM) begin() *lateTPM {
+// start delays the restart if the device is missing from the start: that may be permanent.
+func (w *lateTPMWatcher) start() *lateTPMWatcher {
 	if w.device.Hidden() {
-		w.late = w.elapsed() + betweenLate
+		w.restartNotBefore = w.elapsed() + lateTPMRestartDelay
 	}
 	return w
 }
 
-// came returns an error if this process has to restart to see the TPM.
-func (w *lateTPM) came() error {
-	if !w.device.Hidden() || w.elapsed() < w.late {
+// checkAppeared returns an error if this process has to restart to see the TPM.
+func (w *lateTPMWatcher) checkAppeared() error {
+	if !w.device.Hidden() || w.elapsed() < w.restartNotBefore {
 		return nil
 	}
 	return fmt.Errorf("%s appeared after this process was started; restarting to use it", w.device.Path)

@@ -14,11 +14,11 @@ import (
 
 // A TPM that comes late ends the process at once; one that the kernel had already, and
 // that does not become a device of the process, once an hour.
-func TestLateTPM(t *testing.T) {
-	for name, row := range map[string]struct {
-		first, then []string // files: "node", "tpm", "tpmrm"
-		after       time.Duration
-		want        bool
+func TestLateTPMTriggersRestart(t *testing.T) {
+	for name, tc := range map[string]struct {
+		filesAtStart, filesLater []string // files: "node", "tpm", "tpmrm"
+		elapsed                  time.Duration
+		wantRestart              bool
 	}{
 		"none":                       {nil, nil, 100 * time.Hour, false},
 		"there":                      {[]string{"tpmrm", "node"}, []string{"tpmrm", "node"}, 100 * time.Hour, false},
@@ -31,10 +31,10 @@ func TestLateTPM(t *testing.T) {
 		"never a device, in an hour": {[]string{"tpmrm"}, []string{"tpmrm"}, time.Hour, true},
 	} {
 		dir, now := t.TempDir(), 50*time.Hour
-		lay := func(names []string) {
-			for _, one := range names {
-				path := filepath.Join(dir, "class", one, "tpmrm7")
-				if one == "node" {
+		createFiles := func(names []string) {
+			for _, kind := range names {
+				path := filepath.Join(dir, "class", kind, "tpmrm7")
+				if kind == "node" {
 					path = filepath.Join(dir, "tpmrm7")
 				}
 				if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, nil, 0o600)); err != nil {
@@ -42,30 +42,30 @@ func TestLateTPM(t *testing.T) {
 				}
 			}
 		}
-		lay(row.first)
+		createFiles(tc.filesAtStart)
 		device := latetpm.Device{Path: filepath.Join(dir, "tpmrm7"), Classes: filepath.Join(dir, "class")}
-		w := (&lateTPM{device: device, elapsed: func() time.Duration { return now }}).begin()
-		if err := w.came(); err != nil {
+		w := (&lateTPMWatcher{device: device, elapsed: func() time.Duration { return now }}).start()
+		if err := w.checkAppeared(); err != nil {
 			t.Errorf("%s: ended at its beginning: %v", name, err)
 		}
-		lay(row.then)
-		now += row.after
-		if err := w.came(); (err != nil) != row.want {
+		createFiles(tc.filesLater)
+		now += tc.elapsed
+		if err := w.checkAppeared(); (err != nil) != tc.wantRestart {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
 }
 
 // Only systemd takes devices away, and only from below /dev.
-func TestLateTPMOfNobody(t *testing.T) {
+func TestLateTPMIsWatchedOnlyForDevicesUnderSystemd(t *testing.T) {
 	for device, invocation := range map[string]string{"/dev/tpmrm0": "", "unix:/run/tpm": "1", "tcp:localhost:2321": "1"} {
 		t.Setenv("INVOCATION_ID", invocation)
-		if w := watchTPM(device); w.device.Path != "" || w.came() != nil {
+		if w := newLateTPMWatcher(device); w.device.Path != "" || w.checkAppeared() != nil {
 			t.Errorf("%s is waited for", device)
 		}
 	}
 	t.Setenv("INVOCATION_ID", "1")
-	if w := watchTPM("/dev/tpmrm0"); w.device.Path != "/dev/tpmrm0" || w.device.Classes != "/sys/class" {
+	if w := newLateTPMWatcher("/dev/tpmrm0"); w.device.Path != "/dev/tpmrm0" || w.device.Classes != "/sys/class" {
 		t.Errorf("%+v", w)
 	}
 }

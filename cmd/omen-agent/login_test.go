@@ -19,10 +19,10 @@ func TestTokenIsNotPrintedOnATerminal(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer terminal.Close()
-	var complaint bytes.Buffer
-	if code := run(t.Context(), []string{"--config", "/nonexistent", "login", "--print"}, terminal, &complaint); code != exitUsage ||
-		!strings.Contains(complaint.String(), "standard output is a terminal") {
-		t.Errorf("exit code %d: %s", code, complaint.String())
+	var stderr bytes.Buffer
+	if code := run(t.Context(), []string{"--config", "/nonexistent", "login", "--print"}, terminal, &stderr); code != exitUsage ||
+		!strings.Contains(stderr.String(), "standard output is a terminal") {
+		t.Errorf("exit code %d: %s", code, stderr.String())
 	}
 	read, write, err := os.Pipe()
 	if err = errors.Join(err); err != nil {
@@ -30,7 +30,7 @@ func TestTokenIsNotPrintedOnATerminal(t *testing.T) {
 	}
 	defer read.Close()
 	defer write.Close()
-	if isTerminal(write) || isTerminal(&complaint) {
+	if isTerminal(write) || isTerminal(&stderr) {
 		t.Error("a pipe is taken for a terminal")
 	}
 }

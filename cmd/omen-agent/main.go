@@ -43,21 +43,21 @@ func main() {
 func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	// Keys are in the memory of most commands, and a core dump is a file that others get.
 	if err := unix.Prctl(unix.PR_SET_DUMPABLE, 0, 0, 0, 0); err != nil {
-		return complain(stderr, fmt.Errorf("forbid core dumps: %w", err))
+		return reportError(stderr, fmt.Errorf("forbid core dumps: %w", err))
 	}
 	c := new(cli)
 	parser, err := newParser(c, stdout, stderr)
 	if err != nil {
-		return complain(stderr, err)
+		return reportError(stderr, err)
 	}
 	parsed, err := clidoc.Parse(parser, args)
 	if err != nil {
-		return complain(stderr, usageError(err))
+		return reportError(stderr, usageError(err))
 	}
 	if parsed == nil { // help was shown
 		return 0
 	}
-	return complain(stderr, parsed.Run(c.job(ctx, stdout, stderr)))
+	return reportError(stderr, parsed.Run(c.newInvocation(ctx, stdout, stderr)))
 }
 
 func newParser(c *cli, stdout, stderr io.Writer) (*kong.Kong, error) {
@@ -65,20 +65,20 @@ func newParser(c *cli, stdout, stderr io.Writer) (*kong.Kong, error) {
 		kong.Name("omen-agent"),
 		kong.Description("Manages the certificates of this host: logs in to OpenBao with its TPM, installs certificates, and checks that services present them."),
 		kong.Writers(stdout, stderr),
-		kong.Bind(clidoc.Describe(about)),
-		kong.BindToProvider((*job).agent), // for each command whose Run takes one
+		kong.Bind(clidoc.Describe(manPageInfo)),
+		kong.BindToProvider((*invocation).newAgent), // for each command whose Run takes one
 		kong.ConfigureHelp(kong.HelpOptions{Compact: true}),
 		kong.Vars{"config": configPath},
 	)
 }
 
-// complain prints an error and its remedy and returns the exit code.
-func complain(stderr io.Writer, err error) int {
+// reportError prints an error and its remedy and returns the exit code.
+func reportError(stderr io.Writer, err error) int {
 	if err == nil {
 		return 0
 	}
 	termsafe.Fprintf(stderr, "omen-agent: error: %s\n", err)
-	if h := hint(err); h != "" {
+	if h := hintFor(err); h != "" {
 		termsafe.Fprintf(stderr, "omen-agent: hint: %s\n", h)
 	}
 	return exitCode(err)

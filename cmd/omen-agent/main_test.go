@@ -29,8 +29,8 @@ import (
 
 func TestMain(m *testing.M) {
 	testscript.Main(m, map[string]func(){
-		"omen-agent": func() { os.Exit(run(context.Background(), os.Args[1:], os.Stdout, os.Stderr)) },
-		dumpableName: sayDumpable,
+		"omen-agent":    func() { os.Exit(run(context.Background(), os.Args[1:], os.Stdout, os.Stderr)) },
+		dumpableCommand: printDumpableFlag,
 	})
 }
 
@@ -40,20 +40,20 @@ func TestScripts(t *testing.T) {
 	testscript.Run(t, testscript.Params{
 		Dir:                 "testdata/script",
 		RequireExplicitExec: true,
-		Setup:               setUp,
+		Setup:               setUpScript,
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
-			"exits": exits, "bend": bend,
+			"exits": cmdExits, "bend": cmdReplace,
 		},
 	})
 }
 
-func setUp(e *testscript.Env) error {
+func setUpScript(e *testscript.Env) error {
 	device := "unix:" + tpmsim.Start(e.T().(testing.TB)).Socket()
 	// What a person may have in the environment must have no influence.
 	for _, name := range []string{"BAO_TOKEN", "VAULT_TOKEN", "BAO_SKIP_VERIFY", "VAULT_SKIP_VERIFY"} {
 		e.Setenv(name, "true")
 	}
-	root, leaf, err := certificates()
+	root, leaf, err := newRootAndLeaf()
 	if err != nil {
 		return err
 	}
@@ -79,8 +79,8 @@ common_name = "verifier.keylime.funlab.casa"
 	return os.Chmod(e.WorkDir, 0o755)
 }
 
-// certificates makes a self-signed root and a certificate under it, as PEM.
-func certificates() (root, leaf []byte, err error) {
+// newRootAndLeaf makes a self-signed root and a certificate under it, as PEM.
+func newRootAndLeaf() (root, leaf []byte, err error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return nil, nil, err
@@ -90,18 +90,18 @@ func certificates() (root, leaf []byte, err error) {
 		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
 		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
 	}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
+	rootDER, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
 	if err != nil {
 		return nil, nil, err
 	}
-	child := &x509.Certificate{SerialNumber: big.NewInt(2), Subject: pkix.Name{CommonName: "leaf"}, NotBefore: template.NotBefore, NotAfter: template.NotAfter}
-	below, err := x509.CreateCertificate(rand.Reader, child, template, key.Public(), key)
+	leafTemplate := &x509.Certificate{SerialNumber: big.NewInt(2), Subject: pkix.Name{CommonName: "leaf"}, NotBefore: template.NotBefore, NotAfter: template.NotAfter}
+	leafDER, err := x509.CreateCertificate(rand.Reader, leafTemplate, template, key.Public(), key)
 	encode := func(b []byte) []byte { return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: b}) }
-	return encode(der), encode(below), err
+	return encode(rootDER), encode(leafDER), err
 }
 
-// exits runs a command and wants exactly this exit code: exits 3 omen-agent …
-func exits(ts *testscript.TestScript, neg bool, args []string) {
+// cmdExits runs a command and wants exactly this exit code: exits 3 omen-agent …
+func cmdExits(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) < 2 {
 		ts.Fatalf("usage: exits CODE COMMAND…")
 	}
@@ -114,33 +114,33 @@ func exits(ts *testscript.TestScript, neg bool, args []string) {
 	}
 }
 
-// bend writes a file with one text replaced by another: bend NEW FROM OLD NEW
-func bend(ts *testscript.TestScript, neg bool, args []string) {
+// cmdReplace writes a file with one text replaced by another: bend NEW FROM OLD NEW
+func cmdReplace(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) != 4 {
 		ts.Fatalf("usage: bend NEWFILE FILE OLD NEW")
 	}
 	text := ts.ReadFile(args[1])
-	bent := strings.Replace(text, args[2], strings.ReplaceAll(args[3], `\n`, "\n"), 1)
-	if bent == text {
+	replaced := strings.Replace(text, args[2], strings.ReplaceAll(args[3], `\n`, "\n"), 1)
+	if replaced == text {
 		ts.Fatalf("%s is not in %s", args[2], args[1])
 	}
-	ts.Check(os.WriteFile(ts.MkAbs(args[0]), []byte(bent), 0o644))
+	ts.Check(os.WriteFile(ts.MkAbs(args[0]), []byte(replaced), 0o644))
 }
 
 // An event log is looked for in the middle of a login, where a script has no
 // server to get to.
-func TestEventLogHasARemedy(t *testing.T) {
+func TestMissingEventLogHasHint(t *testing.T) {
 	err := &agent.StepError{Step: agent.StepTPM, Err: fmt.Errorf("%w: no such file", host.ErrEventLog)}
-	if got := hint(err); !strings.Contains(got, `event_log = "none"`) || exitCode(err) != exitTPM {
+	if got := hintFor(err); !strings.Contains(got, `event_log = "none"`) || exitCode(err) != exitTPM {
 		t.Errorf("%q, exit code %d", got, exitCode(err))
 	}
 }
 
 // Every rule has a remedy and ends the program alike; one that an operator mends
 // names this host's TPM.
-func TestRulesHaveARemedy(t *testing.T) {
+func TestEveryRejectionRuleHasHint(t *testing.T) {
 	id := attest.TPMID("sha256-" + strings.Repeat("2a", 32))
-	refusal := func(rule attest.Rule) error {
+	rejection := func(rule attest.Rule) error {
 		return &agent.StepError{Step: agent.StepLogin, TPMID: id,
 			Err: &bao.Error{Op: "login", Kind: bao.KindRefused, Status: rule.Status(), Rule: rule}}
 	}
@@ -150,29 +150,29 @@ func TestRulesHaveARemedy(t *testing.T) {
 		attest.RuleState, attest.RuleTPMTaken, attest.RulePending, attest.RuleHostDisabled, attest.RuleTicket, attest.RuleNameTaken,
 		attest.RuleKey, attest.RuleClone, attest.RulePCRDigest, attest.RuleEventLog, attest.RuleEventLogNeeded,
 	} {
-		if err := refusal(rule); hint(err) == "" || exitCode(err) != exitRefused || strings.Contains(hint(err), "<TPM ID>") {
-			t.Errorf("%s: exit code %d, hint %q", rule, exitCode(err), hint(err))
+		if err := rejection(rule); hintFor(err) == "" || exitCode(err) != exitRefused || strings.Contains(hintFor(err), "<TPM ID>") {
+			t.Errorf("%s: exit code %d, hint %q", rule, exitCode(err), hintFor(err))
 		}
 	}
 	for rule, command := range map[attest.Rule]string{
 		attest.RulePending:     "bao write auth/tpm/pending/" + string(id) + "/approve name=<host> roles=<role>",
 		attest.RuleHostUnknown: "bao write auth/tpm/host/<name> tpm_ids=" + string(id),
 	} {
-		if got := hint(refusal(rule)); !strings.Contains(got, command) {
+		if got := hintFor(rejection(rule)); !strings.Contains(got, command) {
 			t.Errorf("%s: %q", rule, got)
 		}
 	}
-	gone := fmt.Errorf("%w; %w", refusal(attest.RuleTicket), agent.ErrTicketGone)
-	if got := hint(gone); !strings.Contains(got, "ask the operator for another") || exitCode(gone) != exitRefused {
-		t.Errorf("%q, exit code %d", got, exitCode(gone))
+	consumedErr := fmt.Errorf("%w; %w", rejection(attest.RuleTicket), agent.ErrTicketGone)
+	if got := hintFor(consumedErr); !strings.Contains(got, "ask the operator for another") || exitCode(consumedErr) != exitRefused {
+		t.Errorf("%q, exit code %d", got, exitCode(consumedErr))
 	}
 }
 
 // A ticket that somebody opened before is an alarm.
-func TestSpentTicketIsAnAlarm(t *testing.T) {
+func TestConsumedTicketHintWarnsOfInterception(t *testing.T) {
 	err := &agent.StepError{Step: agent.StepLogin, Err: fmt.Errorf("open ticket: %w", &bao.Error{
 		Op: "unwrap", Kind: bao.KindRejected, Status: 400, Message: "wrapping token is not valid or does not exist"})}
-	if got := hint(err); !strings.Contains(got, "somebody else may have read it") || exitCode(err) != exitRefused {
+	if got := hintFor(err); !strings.Contains(got, "somebody else may have read it") || exitCode(err) != exitRefused {
 		t.Errorf("%q, exit code %d", got, exitCode(err))
 	}
 }

@@ -10,8 +10,8 @@ import (
 	"funlab.casa/omen/internal/util/clidoc"
 )
 
-// about is what the page says beside commands and flags.
-func about(date time.Time) clidoc.About {
+// manPageInfo is what the page says beside commands and flags.
+func manPageInfo(date time.Time) clidoc.About {
 	return clidoc.About{
 		Date: date, Version: version, Summary: "keep this host's certificates by TPM attestation",
 		Description: `omen-agent logs in to OpenBao with this host's TPM, requests certificates for keys that never leave the host, and installs them
@@ -20,7 +20,7 @@ the previous ones.
 
 It runs as omen-agent.service, and at boot as omen-agent-unseal.service. An error has one line with step and cause, and one with a
 hint.`,
-		Exits: exitEntries(),
+		Exits: exitCodeEntries(),
 		Files: []clidoc.Entry{
 			{Name: config.DefaultPath, Text: "The configuration, agent.toml(5). After a change: systemctl reload omen-agent.service."},
 			{Name: "/var/lib/omen-agent", Text: "Certificates with earlier versions, and the record of the TPM."},
@@ -30,7 +30,7 @@ hint.`,
 	}
 }
 
-func exitEntries() []clidoc.Entry {
+func exitCodeEntries() []clidoc.Entry {
 	var entries []clidoc.Entry
 	for code, text := range []string{
 		0: "Done.", exitOther: "Something else.", exitUsage: "Command line or configuration.", exitRefused: "Refused by the server.",

@@ -16,7 +16,7 @@ import (
 	"funlab.casa/omen/internal/util/clidoc"
 )
 
-func model(t *testing.T) *kong.Application {
+func cliModel(t *testing.T) *kong.Application {
 	t.Helper()
 	parser, err := newParser(new(cli), io.Discard, io.Discard)
 	if err != nil {
@@ -26,7 +26,7 @@ func model(t *testing.T) *kong.Application {
 }
 
 func TestManualPage(t *testing.T) {
-	page := clidoctest.Page(t, model(t), clidoc.Page(model(t), about(time.Date(2026, 11, 24, 0, 0, 0, 0, time.UTC))))
+	page := clidoctest.Page(t, cliModel(t), clidoc.Page(cliModel(t), manPageInfo(time.Date(2026, 11, 24, 0, 0, 0, 0, time.UTC))))
 	for _, want := range []string{".B omen-agent config check", `\fIPCR=VALUE ...\fR`, "The default is /etc/omen-agent/agent.toml.", "2026-11-24"} {
 		if !strings.Contains(page, want) {
 			t.Errorf("%q is not in the page", want)
@@ -38,7 +38,7 @@ func TestManualPage(t *testing.T) {
 }
 
 func TestCompletions(t *testing.T) {
-	clidoctest.Completions(t, model(t), []clidoctest.Typed{
+	clidoctest.Completions(t, cliModel(t), []clidoctest.Typed{
 		{Line: "omen-agent ", Want: []string{"renew", "run", "config", "uninstall"}, Never: "check"},
 		{Line: "omen-agent un", Want: []string{"unseal", "uninstall"}, Never: "run"},
 		{Line: "omen-agent config ", Want: []string{"check"}, Never: "renew"},
@@ -50,15 +50,15 @@ func TestCompletions(t *testing.T) {
 	})
 }
 
-// TestBashValues: readline takes the = of --output=json for a word of its own.
-func TestBashValues(t *testing.T) {
+// TestBashCompletesValuesAfterEquals: readline takes the = of --output=json for a word of its own.
+func TestBashCompletesValuesAfterEquals(t *testing.T) {
 	wants := map[string][]string{
 		"omen-agent --output=":               {"text", "json"},
 		"omen-agent --output=j":              {"json"},
 		"omen-agent --output=json config ch": {"check"},
 		"omen-agent --config=run config ch":  {"check"},
 	}
-	offered := clidoctest.Offered(t, "bash", model(t), slices.Sorted(maps.Keys(wants)))
+	offered := clidoctest.Offered(t, "bash", cliModel(t), slices.Sorted(maps.Keys(wants)))
 	for line, want := range wants {
 		if !slices.Equal(offered[line], want) {
 			t.Errorf("%q: %q, want %q", line, offered[line], want)

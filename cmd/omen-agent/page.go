@@ -11,22 +11,22 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// A page is text in two columns, for a terminal of 80.
-type page struct {
-	w      io.Writer
-	colour bool
+// A columnWriter is text in two columns, for a terminal of 80.
+type columnWriter struct {
+	w     io.Writer
+	color bool
 }
 
 const (
-	pageWidth  = 80
-	labelWidth = 14
+	terminalWidth = 80
+	labelWidth    = 14
 )
 
-// row writes a label and the lines of its text, each broken between words where it
+// writeRow writes a label and the lines of its text, each broken between words where it
 // is too long. A single word that is too long, as a path can be, stays whole.
-func (p page) row(label string, lines ...string) {
+func (p columnWriter) writeRow(label string, lines ...string) {
 	for _, line := range lines {
-		for _, part := range wrap(line, pageWidth-labelWidth) {
+		for _, part := range wrap(line, terminalWidth-labelWidth) {
 			termsafe.Fprintf(p.w, "%-*s%s\n", labelWidth, label, part)
 			label = ""
 		}
@@ -49,17 +49,17 @@ func wrap(text string, width int) (lines []string) {
 	return append(lines, line)
 }
 
-// inks are the colours of levels (ECMA-48: SGR).
-var inks = map[alarm.Level]string{alarm.None: "32", alarm.Info: "36", alarm.Warning: "33", alarm.Critical: "1;31"}
+// levelColors are the colours of levels (ECMA-48: SGR).
+var levelColors = map[alarm.Level]string{alarm.None: "32", alarm.Info: "36", alarm.Warning: "33", alarm.Critical: "1;31"}
 
-// level writes the one word that is read first.
-func (p page) level(level alarm.Level) {
-	word := strings.ToUpper(level.String())
+// writeLevel writes the one word that is read first.
+func (p columnWriter) writeLevel(level alarm.Level) {
+	label := strings.ToUpper(level.String())
 	if level == alarm.None {
-		word = "OK"
+		label = "OK"
 	}
-	if p.colour {
-		word = "\x1b[" + inks[level] + "m" + word + "\x1b[0m"
+	if p.color {
+		label = "\x1b[" + levelColors[level] + "m" + label + "\x1b[0m"
 	}
-	termsafe.Fprintf(p.w, "%-*s%s\n", labelWidth, "status", termsafe.Text(word))
+	termsafe.Fprintf(p.w, "%-*s%s\n", labelWidth, "status", termsafe.Text(label))
 }

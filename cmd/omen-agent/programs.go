@@ -22,8 +22,8 @@ type programsCommand struct {
 	Word []string `arg:"" optional:"" name:"word" help:"Programs to describe. Default: list all."`
 }
 
-// knownProgram is what programs read of one.
-type knownProgram struct {
+// programInfo is what programs read of one.
+type programInfo struct {
 	Word   string `json:"word"`
 	Unit   string `json:"unit,omitempty"`
 	Action string `json:"action,omitempty"` // by which it gets to a new certificate
@@ -35,82 +35,82 @@ type knownProgram struct {
 
 // Run lists programs, or prints data files. Words in JSON are how omen asks whether this host can
 // join for them, so their units must exist.
-func (c *programsCommand) Run(j *job) error {
-	if len(c.Word) > 0 && j.cli.Output == "text" {
-		return printData(j, c.Word)
+func (c *programsCommand) Run(inv *invocation) error {
+	if len(c.Word) > 0 && inv.cli.Output == "text" {
+		return printProfileFiles(inv, c.Word)
 	}
-	words := c.Word
-	if len(words) == 0 {
-		words = config.ProgramWords(j.cli.Config)
+	names := c.Word
+	if len(names) == 0 {
+		names = config.ProgramWords(inv.cli.Config)
 	}
-	known, faults := []knownProgram{}, error(nil)
-	for _, word := range words {
-		p, err := describe(j, word)
-		if err == nil && len(c.Word) > 0 && ofKeylime(word) == nil {
-			err = checkUnit(j, word)
+	programs, errs := []programInfo{}, error(nil)
+	for _, name := range names {
+		p, err := describeProgram(inv, name)
+		if err == nil && len(c.Word) > 0 && keylimeProfile(name) == nil {
+			err = checkUnit(inv, name)
 		}
 		switch {
 		case err == nil:
-			known = append(known, p)
+			programs = append(programs, p)
 		case len(c.Word) > 0:
 			return err
 		default:
-			faults = errors.Join(faults, err)
+			errs = errors.Join(errs, err)
 		}
 	}
-	return errors.Join(show(j, known, programsText), faults)
+	return errors.Join(printResult(inv, programs, printPrograms), errs)
 }
 
-func describe(j *job, word string) (knownProgram, error) {
-	if profile := ofKeylime(word); profile != nil {
-		return knownProgram{Word: word, Unit: strings.Join(profile.Units[:min(1, len(profile.Units))], ""), Folder: keylime.CertsDir}, nil
+func describeProgram(inv *invocation, name string) (programInfo, error) {
+	if profile := keylimeProfile(name); profile != nil {
+		return programInfo{Word: name, Unit: strings.Join(profile.Units[:min(1, len(profile.Units))], ""), Folder: keylime.CertsDir}, nil
 	}
-	if _, err := config.FindProgram(j.cli.Config, word); err != nil {
-		return knownProgram{}, err
+	if _, err := config.FindProgram(inv.cli.Config, name); err != nil {
+		return programInfo{}, err
 	}
-	d, err := draftOf(j, word)
+	d, err := draftConfig(inv, name)
 	if err != nil {
-		return knownProgram{}, err
+		return programInfo{}, err
 	}
 	c := &d.Certificates[0]
-	return knownProgram{
-		Word: word, Unit: c.Service.Unit, Action: c.Service.Action, Folder: c.Files.Folder, Probe: c.Service.Probe, Add: c.LinesToAdd(), File: c.ProgramFile(),
+	return programInfo{
+		Word: name, Unit: c.Service.Unit, Action: c.Service.Action, Folder: c.Files.Folder, Probe: c.Service.Probe, Add: c.LinesToAdd(), File: c.ProgramFile(),
 	}, nil
 }
 
-// draftOf returns a configuration that has nothing but a word.
-func draftOf(j *job, word string) (*config.Config, error) {
-	return config.Draft(j.cli.Config, fmt.Appendf(nil, "[[certificate]]\nname = %[1]q\nprofile = %[1]q\n", word))
+// draftConfig returns a configuration that has nothing but a word.
+func draftConfig(inv *invocation, name string) (*config.Config, error) {
+	return config.Draft(inv.cli.Config, fmt.Appendf(nil, "[[certificate]]\nname = %[1]q\nprofile = %[1]q\n", name))
 }
 
 // checkUnit returns an error if systemd says that the unit of a program does not exist. A table in
 // agent.toml counts before the data file.
-func checkUnit(j *job, word string) error {
-	c, err := config.Read(j.cli.Config)
-	drafted := err != nil || !slices.ContainsFunc(c.Certificates, func(c config.Certificate) bool { return c.ProfileName() == word })
+func checkUnit(inv *invocation, name string) error {
+	c, err := config.Read(inv.cli.Config)
+	drafted := err != nil || !slices.ContainsFunc(c.Certificates, func(c config.Certificate) bool { return c.ProfileName() == name })
 	if drafted {
-		if c, err = draftOf(j, word); err != nil {
+		if c, err = draftConfig(inv, name); err != nil {
 			return err
 		}
 	}
 	for i := range c.Certificates {
-		if other := &c.Certificates[i]; other.ProfileName() != word {
+		if other := &c.Certificates[i]; other.ProfileName() != name {
 			other.Service.Unit = ""
 		}
 	}
-	fault, missing := errors.AsType[*config.Error](agent.CheckUnits(j.ctx, c))
+	configErr, missing := errors.AsType[*config.Error](agent.CheckUnits(inv.ctx, c))
 	if !missing {
 		return nil
 	}
-	if drafted && fault.File == j.cli.Config {
-		fault.Line = 0 // agent.toml does not have that line
+	if drafted && configErr.File == inv.cli.Config {
+		configErr.Line = 0 // agent.toml does not have that line
 	}
-	return fault
+	return configErr
 }
 
-// ofKeylime returns the profile of a program of Keylime's, nil for any other.
-func ofKeylime(word string) *keylime.Profile {
-	p, _ := program.Find(word)
+// keylimeProfile returns the profile of a program of Keylime's, nil for any other.
+func keylimeProfile(name string) *keylime.Profile {
+	p, _ := program.Find(name)
 	if len(p.Certificates) == 0 || !p.Certificates[0].Keylime {
 		return nil
 	}
@@ -118,36 +118,36 @@ func ofKeylime(word string) *keylime.Profile {
 	return &profile
 }
 
-func programsText(w io.Writer, known []knownProgram) {
-	for _, p := range known {
+func printPrograms(w io.Writer, programs []programInfo) {
+	for _, p := range programs {
 		termsafe.Fprintf(w, "%s\t%s\t%s\t%s\n", p.Word, p.Unit, p.Folder, p.File)
 	}
 }
 
-// printData prints what is built in, also where a file of the host replaces it: the shell has
+// printProfileFiles prints what is built in, also where a file of the host replaces it: the shell has
 // emptied that one when its output goes there.
-func printData(j *job, words []string) error {
-	for _, word := range words {
-		if ofKeylime(word) != nil {
-			return usageError(errhint.Errorf("agent.toml(5) describes its profiles", "%s is a program of Keylime's, which have no data files", word))
+func printProfileFiles(inv *invocation, names []string) error {
+	for _, name := range names {
+		if keylimeProfile(name) != nil {
+			return usageError(errhint.Errorf("agent.toml(5) describes its profiles", "%s is a program of Keylime's, which have no data files", name))
 		}
-		text := program.Data(word)
+		text := program.Data(name)
 		if text == nil {
-			p, err := config.FindProgram(j.cli.Config, word)
+			p, err := config.FindProgram(inv.cli.Config, name)
 			if err != nil {
 				return err
 			}
 			text = p.Text
 		}
-		if _, err := io.WriteString(j.stdout, escaped(text)); err != nil {
+		if _, err := io.WriteString(inv.stdout, escapeControlChars(text)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// escaped writes what could control a terminal as TOML's escapes.
-func escaped(text []byte) string {
+// escapeControlChars writes what could control a terminal as TOML's escapes.
+func escapeControlChars(text []byte) string {
 	var out strings.Builder
 	for _, r := range string(text) {
 		if r == '\n' || r == '\t' || unicode.IsPrint(r) {

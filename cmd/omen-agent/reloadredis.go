@@ -10,6 +10,6 @@ type reloadRedisCommand struct {
 }
 
 // Run makes Redis read its certificate again.
-func (c *reloadRedisCommand) Run(j *job) error {
-	return redisreload.ReloadUnit(j.ctx, c.Unit, c.Folder)
+func (c *reloadRedisCommand) Run(inv *invocation) error {
+	return redisreload.ReloadUnit(inv.ctx, c.Unit, c.Folder)
 }

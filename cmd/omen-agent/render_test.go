@@ -10,14 +10,14 @@ import (
 	"funlab.casa/omen/install"
 )
 
-func TestVerifyNeverPrintsOKForACheckNotMade(t *testing.T) {
+func TestVerifyNeverPrintsOKForSkippedCheck(t *testing.T) {
 	found := []install.Finding{
 		{Certificate: "agent", Check: "service runs"},
 		{Certificate: "agent", Check: "agent is attested", Detail: "not checked: no verifier here"},
 	}
 	output := func(format string) (stdout, stderr string) {
 		var out, log strings.Builder
-		if err := showFindings((&cli{Output: format}).job(t.Context(), &out, &log), found); err != nil {
+		if err := showFindings((&cli{Output: format}).newInvocation(t.Context(), &out, &log), found); err != nil {
 			t.Fatal(err)
 		}
 		return out.String(), log.String()

@@ -22,7 +22,7 @@ type renewCommand struct {
 }
 
 // Run renews once.
-func (r *renewCommand) Run(j *job, a *agent.Agent) (err error) {
+func (r *renewCommand) Run(inv *invocation, a *agent.Agent) (err error) {
 	defer debug.SetGCPercent(debug.SetGCPercent(400)) // one renewal allocates a few MiB, and then the process ends
 	if r.TicketFile != "" {
 		if a.Ticket, err = agent.ReadTicketFile(r.TicketFile, os.Stdin); err != nil {
@@ -33,34 +33,34 @@ func (r *renewCommand) Run(j *job, a *agent.Agent) (err error) {
 	for _, name := range r.Certificate {
 		reasons = append(reasons, agent.Reason{Cause: agent.CauseCommand, Certificate: name})
 	}
-	end := j.progress(a)
-	outcome, err := a.Renew(j.ctx, reasons)
-	if end(); err != nil {
-		return locateUnit(j, a.Config(), err)
+	stopProgress := inv.startProgress(a)
+	outcome, err := a.Renew(inv.ctx, reasons)
+	if stopProgress(); err != nil {
+		return addUnitLocation(inv, a.Config(), err)
 	}
-	if warning := doctor.Unattended(j.ctx, a.Search()); warning != nil {
-		j.log.Warn(warning.Reason)
+	if warning := doctor.Unattended(inv.ctx, a.Search()); warning != nil {
+		inv.log.Warn(warning.Reason)
 	}
-	if err := show(j, outcome, outcomeText); err != nil {
+	if err := printResult(inv, outcome, printOutcome); err != nil {
 		return err
 	}
 	return outcome.Outdated()
 }
 
-// locateUnit adds to an error about a missing unit which line names it. That is added as text, so
+// addUnitLocation adds to an error about a missing unit which line names it. That is added as text, so
 // that the exit code stays the one of the step that failed.
-func locateUnit(j *job, c *config.Config, err error) error {
+func addUnitLocation(inv *invocation, c *config.Config, err error) error {
 	if !errors.Is(err, service.ErrNotFound) {
 		return err
 	}
-	if fault, missing := errors.AsType[*config.Error](agent.CheckUnits(j.ctx, c)); missing {
-		return errhint.Errorf(fault.Hint, "%w; %s", err, fault.Error())
+	if configErr, missing := errors.AsType[*config.Error](agent.CheckUnits(inv.ctx, c)); missing {
+		return errhint.Errorf(configErr.Hint, "%w; %s", err, configErr.Error())
 	}
 	return err
 }
 
-// doing says in words what is done in a step.
-var doing = map[agent.Step]string{
+// stepDescriptions says in words what is done in a step.
+var stepDescriptions = map[agent.Step]string{
 	agent.StepTPM:       "reading the TPM",
 	agent.StepKey:       "creating keys",
 	agent.StepChallenge: "requesting a challenge",
@@ -72,27 +72,27 @@ var doing = map[agent.Step]string{
 	agent.StepProbe:     "checking what services present",
 }
 
-// progress shows the steps of an agent's work: on a terminal as one line that
+// startProgress shows the steps of an agent's work: on a terminal as one line that
 // changes, else as a line of the log for each step that is new. The function that is
 // returned takes the line away.
-func (j *job) progress(a *agent.Agent) (end func()) {
-	if j.bottom == nil {
-		a.Progress = j.logSteps()
+func (inv *invocation) startProgress(a *agent.Agent) (stopProgress func()) {
+	if inv.statusLine == nil {
+		a.Progress = inv.newStepLogger()
 		return func() {}
 	}
 	a.Progress = func(step agent.Step) {
-		all := agent.Steps()
-		j.bottom.show(fmt.Sprintf("%d/%d %s: %s…", slices.Index(all, step)+1, len(all), step, doing[step]))
+		steps := agent.Steps()
+		inv.statusLine.set(fmt.Sprintf("%d/%d %s: %s…", slices.Index(steps, step)+1, len(steps), step, stepDescriptions[step]))
 	}
-	return func() { j.bottom.show("") }
+	return func() { inv.statusLine.set("") }
 }
 
-func (j *job) logSteps() func(agent.Step) {
-	var said []agent.Step
+func (inv *invocation) newStepLogger() func(agent.Step) {
+	var logged []agent.Step
 	return func(step agent.Step) {
-		if !slices.Contains(said, step) {
-			said = append(said, step)
-			j.log.Info(doing[step], "step", string(step))
+		if !slices.Contains(logged, step) {
+			logged = append(logged, step)
+			inv.log.Info(stepDescriptions[step], "step", string(step))
 		}
 	}
 }

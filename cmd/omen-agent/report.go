@@ -14,12 +14,12 @@ import (
 type reportCommand struct{}
 
 // Run sends the report, and prints what it says of each certificate.
-func (*reportCommand) Run(j *job, a *agent.Agent) error {
-	sent, err := a.Report(j.ctx)
+func (*reportCommand) Run(inv *invocation, a *agent.Agent) error {
+	result, err := a.Report(inv.ctx)
 	if err != nil {
 		return err
 	}
-	return show(j, sent, func(w io.Writer, r *report.Report) {
+	return printResult(inv, result, func(w io.Writer, r *report.Report) {
 		for _, c := range r.Certificates {
 			termsafe.Fprintf(w, "%s\t%s\t%s\n", c.Name, strings.ReplaceAll(string(c.State), "-", " "), c.Serial)
 		}

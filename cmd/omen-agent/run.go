@@ -23,83 +23,83 @@ import (
 type runCommand struct{}
 
 // Run keeps the certificates until it is told to stop.
-func (*runCommand) Run(j *job) error {
-	c, err := config.Load(j.cli.Config)
+func (*runCommand) Run(inv *invocation) error {
+	c, err := config.Load(inv.cli.Config)
 	if err != nil {
 		return err
 	}
 	hup := make(chan os.Signal, 1)
 	signal.Notify(hup, syscall.SIGHUP)
 	defer signal.Stop(hup)
-	clock, systemd, tpm := daemon.WallClock{}, &daemon.Systemd{Log: j.log}, watchTPM(c.TPM.Device)
-	go systemd.Watch(j.ctx)
-	p := &process{
-		job: j, observer: j.observer(c.Metrics), api: workload.NewEndpoint(j.log),
-		checkIns: daemon.NewCheckIns(clock, j.log, hint), sinks: daemon.NewSinks(clock, j.log, hint),
-		alarms: daemon.NewAlarms(clock, j.log, hint), keylime: controller.New(j.log, hint),
-		unit: &daemon.Unit{States: service.States, ReadAgain: service.ReadAgain, Restart: service.BeginRestart, Log: j.log},
+	clock, systemd, tpm := daemon.WallClock{}, &daemon.Systemd{Log: inv.log}, newLateTPMWatcher(c.TPM.Device)
+	go systemd.Watch(inv.ctx)
+	p := &daemonProcess{
+		inv: inv, observer: inv.newMetricsObserver(c.Metrics), workloadAPI: workload.NewEndpoint(inv.log),
+		checkIns: daemon.NewCheckIns(clock, inv.log, hintFor), sinks: daemon.NewSinks(clock, inv.log, hintFor),
+		alarms: daemon.NewAlarms(clock, inv.log, hintFor), keylime: controller.New(inv.log, hintFor),
+		unit: &daemon.Unit{States: service.States, ReadAgain: service.ReadAgain, Restart: service.BeginRestart, Log: inv.log},
 	}
-	ctx, cancel := context.WithCancel(j.ctx)
+	ctx, cancel := context.WithCancel(inv.ctx)
 	var loops sync.WaitGroup
-	for _, run := range []func(context.Context){p.checkIns.Run, p.sinks.Run, p.api.Run, p.alarms.Run, p.keylime.Run} {
+	for _, run := range []func(context.Context){p.checkIns.Run, p.sinks.Run, p.workloadAPI.Run, p.alarms.Run, p.keylime.Run} {
 		loops.Go(func() { run(ctx) })
 	}
 	defer loops.Wait()
 	defer cancel()
 	d := daemon.Daemon{
-		Load: p.load, Hold: c.Boot.Hold.Duration, Reload: hup, Clock: clock, Supervisor: systemd, Log: j.log, Hint: hint,
-		Fatal: func() error { p.unit.Follow(ctx); return tpm.came() }, News: p.checkIns.Soon,
+		Load: p.load, Hold: c.Boot.Hold.Duration, Reload: hup, Clock: clock, Supervisor: systemd, Log: inv.log, Hint: hintFor,
+		Fatal: func() error { p.unit.Follow(ctx); return tpm.checkAppeared() }, News: p.checkIns.Soon,
 		Looked: p.alarms.Looked, Changed: p.keylime.Changed(),
 	}
 	return d.Run(ctx)
 }
 
-// process has the parts of omen-agent run that outlive a reload. None of them stops a renewal.
-type process struct {
-	job      *job
-	observer agent.Observer
-	checkIns *daemon.CheckIns
-	sinks    *daemon.Sinks
-	api      *workload.Endpoint
-	unit     *daemon.Unit
-	agent    *agent.Agent // of the last configuration
+// daemonProcess has the parts of omen-agent run that outlive a reload. None of them stops a renewal.
+type daemonProcess struct {
+	inv         *invocation
+	observer    agent.Observer
+	checkIns    *daemon.CheckIns
+	sinks       *daemon.Sinks
+	workloadAPI *workload.Endpoint
+	unit        *daemon.Unit
+	agent       *agent.Agent // of the last configuration
 
 	alarms  *daemon.Alarms
 	keylime *controller.Controller
 }
 
 // load reads the configuration, and hands its agent to each part.
-func (p *process) load() (daemon.Host, error) {
-	j := p.job
-	a, err := j.agent()
+func (p *daemonProcess) load() (daemon.Host, error) {
+	inv := p.inv
+	a, err := inv.newAgent()
 	if err != nil {
 		return nil, err
 	}
-	if j.cli.Config == config.DefaultPath { // the one that the unit is made from
+	if inv.cli.Config == config.DefaultPath { // the one that the unit is made from
 		p.unit.Use(func(environment []string) []string { return unitgen.Lacking(a.Config(), environment) })
 	}
 	if p.agent != nil {
 		a.InheritFrom(p.agent)
 	}
 	p.agent, a.Observer, a.Lasting = a, p.observer, true
-	a.Newest = func() (*config.Config, error) { return config.Load(j.cli.Config) }
+	a.Newest = func() (*config.Config, error) { return config.Load(inv.cli.Config) }
 	p.checkIns.Use(a)
 	p.sinks.Use(a)
-	p.api.Use(a.WorkloadAPI())
-	p.useOptional(a)
-	for _, remark := range a.Rivals(j.ctx) {
-		j.log.Warn(remark)
+	p.workloadAPI.Use(a.WorkloadAPI())
+	p.configureOptionalLoops(a)
+	for _, warningText := range a.Rivals(inv.ctx) {
+		inv.log.Warn(warningText)
 	}
 	return a, nil
 }
 
-// useOptional hands the agent to the parts that agent.toml has to ask for, and turns the others off.
-func (p *process) useOptional(a *agent.Agent) {
-	var teller daemon.Teller
+// configureOptionalLoops hands the agent to the parts that agent.toml has to ask for, and turns the others off.
+func (p *daemonProcess) configureOptionalLoops(a *agent.Agent) {
+	var notifier daemon.Teller
 	if len(a.Config().Alarm.Command) > 0 {
-		teller = a
+		notifier = a
 	}
-	p.alarms.Use(teller)
+	p.alarms.Use(notifier)
 	var tenant controller.Tenant
 	if t := a.Tenant(); t != nil { // a nil pointer would make a non-nil interface
 		tenant = t
@@ -107,15 +107,15 @@ func (p *process) useOptional(a *agent.Agent) {
 	p.keylime.Use(tenant)
 }
 
-// observer returns the metrics that [metrics] asks for, or nil. A listener that fails is only logged.
-func (j *job) observer(c config.Metrics) agent.Observer {
+// newMetricsObserver returns the metrics that [metrics] asks for, or nil. A listener that fails is only logged.
+func (inv *invocation) newMetricsObserver(c config.Metrics) agent.Observer {
 	if c == (config.Metrics{}) {
 		return nil
 	}
-	m := metrics.New(version, c.Textfile, j.log)
+	m := metrics.New(version, c.Textfile, inv.log)
 	if c.Listen != "" {
-		if err := m.Listen(j.ctx, c.Listen); err != nil {
-			j.log.Error("cannot serve metrics", "error", err)
+		if err := m.Listen(inv.ctx, c.Listen); err != nil {
+			inv.log.Error("cannot serve metrics", "error", err)
 		}
 	}
 	return m
@@ -126,7 +126,7 @@ type reloadCommand struct {
 }
 
 // Run sends the signal: a unit that called kill would need the package it comes from.
-func (r *reloadCommand) Run(*job) error {
+func (r *reloadCommand) Run(*invocation) error {
 	if r.PID <= 1 { // what kill(2) takes for many processes, or the first
 		return usageError(fmt.Errorf("process %d is not omen-agent run; use systemctl reload omen-agent", r.PID))
 	}

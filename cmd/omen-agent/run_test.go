@@ -12,8 +12,8 @@ import (
 	"testing"
 )
 
-// TestReload: the unit's ExecReload= reaches the process that it names, and never others.
-func TestReload(t *testing.T) {
+// TestReloadSignalsOnlyGivenProcess: the unit's ExecReload= reaches the process that it names, and never others.
+func TestReloadSignalsOnlyGivenProcess(t *testing.T) {
 	hangups := make(chan os.Signal, 1)
 	signal.Notify(hangups, syscall.SIGHUP) // else a process of this one ignores it, below nohup
 	defer signal.Stop(hangups)

@@ -15,21 +15,21 @@ import (
 type secretsCommand struct{}
 
 // Run fetches the secrets, and prints how each stands, also after an error.
-func (*secretsCommand) Run(j *job, a *agent.Agent) error {
-	all, failed := a.FetchSecrets(j.ctx)
-	showErr := show(j, append([]secrets.Status{}, all...), func(w io.Writer, all []secrets.Status) {
-		if len(all) == 0 {
-			termsafe.Fprintf(w, "%s has no [[secret]]\n", j.cli.Config)
+func (*secretsCommand) Run(inv *invocation, a *agent.Agent) error {
+	statuses, fetchErr := a.FetchSecrets(inv.ctx)
+	showErr := printResult(inv, append([]secrets.Status{}, statuses...), func(w io.Writer, statuses []secrets.Status) {
+		if len(statuses) == 0 {
+			termsafe.Fprintf(w, "%s has no [[secret]]\n", inv.cli.Config)
 		}
-		for _, s := range all {
-			termsafe.Fprintf(w, "%s\t%s\n", s.Name, secretText(s))
+		for _, s := range statuses {
+			termsafe.Fprintf(w, "%s\t%s\n", s.Name, formatSecret(s))
 		}
 	})
-	return cmp.Or(failed, showErr)
+	return cmp.Or(fetchErr, showErr)
 }
 
-// secretText names the files of a secret, or says why there are none.
-func secretText(s secrets.Status) string {
+// formatSecret names the files of a secret, or says why there are none.
+func formatSecret(s secrets.Status) string {
 	files := s.Folder + ": " + strings.Join(s.Keys, ", ")
 	switch {
 	case len(s.Keys) == 0 && s.Failure != nil:
@@ -42,19 +42,19 @@ func secretText(s secrets.Status) string {
 	return files
 }
 
-// secretsText prints the secrets for status. Their failures are among the alarms.
-func secretsText(p page, all []secrets.Status) {
-	for _, s := range all {
-		p.row("secret", s.Name+": "+secretText(s))
+// printSecrets prints the secrets for status. Their failures are among the alarms.
+func printSecrets(p columnWriter, statuses []secrets.Status) {
+	for _, s := range statuses {
+		p.writeRow("secret", s.Name+": "+formatSecret(s))
 		if s.Path != "" {
-			p.row("", s.Path+", read "+when(s.Read))
+			p.writeRow("", s.Path+", read "+formatTime(s.Read))
 		}
 		if s.Missing != "" && !s.Refused {
-			p.row("remedy", "an operator must write its value, and list it under secrets in fleet.toml. If it is not needed, remove it from fleet.toml and agent.toml")
+			p.writeRow("remedy", "an operator must write its value, and list it under secrets in fleet.toml. If it is not needed, remove it from fleet.toml and agent.toml")
 		}
 		for _, f := range s.Failures() {
 			if f.Remedy != "" {
-				p.row("remedy", f.Remedy)
+				p.writeRow("remedy", f.Remedy)
 			}
 		}
 	}

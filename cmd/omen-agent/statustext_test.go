@@ -25,30 +25,30 @@ var update = flag.Bool("update", false, "write the golden files anew")
 
 var noon = time.Date(2026, 8, 22, 12, 0, 0, 0, time.UTC)
 
-// serial is as long as OpenBao makes them.
-const serial = "3a:5f:10:b2:77:de:04:91:cc:68:2b:e0:99:14:af:53:7d:c1:08:ee"
+// testSerial is as long as OpenBao makes them.
+const testSerial = "3a:5f:10:b2:77:de:04:91:cc:68:2b:e0:99:14:af:53:7d:c1:08:ee"
 
-func certificate(name, service string, until time.Time) agent.Certificate {
+func newTestCertificate(name, service string, until time.Time) agent.Certificate {
 	return agent.Certificate{
-		Certificate: install.Certificate{Name: name, CommonName: name + ".keylime.funlab.casa", Serial: serial, NotBefore: until.Add(-24 * time.Hour), NotAfter: until},
+		Certificate: install.Certificate{Name: name, CommonName: name + ".keylime.funlab.casa", Serial: testSerial, NotBefore: until.Add(-24 * time.Hour), NotAfter: until},
 		Key:         agent.KeyStatus{Mode: "sealed", Configured: "sealed", Policy: &agent.KeyPolicy{Bank: "sha256", PCRs: []int{7}}}, Profile: "keylime-" + name, Service: service,
 		RenewAt: until.Add(-8 * time.Hour),
 	}
 }
 
-// hosts are examples: all is well, much is wrong, nothing is installed yet, a reload takes long.
-func hosts() map[string]*agent.Status {
-	well := &agent.Status{Record: agent.Record{Host: "spire", LastSuccess: noon.Add(-2 * time.Hour), LastAttempt: noon.Add(-2 * time.Hour),
+// sampleStatuses are examples: all is well, much is wrong, nothing is installed yet, a reload takes long.
+func sampleStatuses() map[string]*agent.Status {
+	healthy := &agent.Status{Record: agent.Record{Host: "spire", LastSuccess: noon.Add(-2 * time.Hour), LastAttempt: noon.Add(-2 * time.Hour),
 		Clock: &agent.Clock{Offset: time.Second, At: noon}}, NextRenewal: noon.Add(14 * time.Hour)}
 	root := trust.Authority{Name: "Book of Omens Root CA", NotBefore: noon.AddDate(-1, 0, 0), NotAfter: noon.AddDate(9, 0, 0)}
 	issuing := trust.Authority{Name: "Book of Omens Intermediate CA", NotBefore: noon.AddDate(-1, 0, 0), NotAfter: noon.AddDate(4, 0, 0)}
-	well.Authorities = map[string][]trust.Authority{"verifier": {issuing, root}, "tenant": {issuing, root}}
-	well.Generation = 12
-	well.Certificates = []agent.Certificate{
-		certificate("verifier", "keylime_verifier.service", noon.Add(22*time.Hour)), certificate("tenant", "/usr/bin/keylime_tenant", noon.Add(22*time.Hour)),
+	healthy.Authorities = map[string][]trust.Authority{"verifier": {issuing, root}, "tenant": {issuing, root}}
+	healthy.Generation = 12
+	healthy.Certificates = []agent.Certificate{
+		newTestCertificate("verifier", "keylime_verifier.service", noon.Add(22*time.Hour)), newTestCertificate("tenant", "/usr/bin/keylime_tenant", noon.Add(22*time.Hour)),
 	}
 
-	ill := &agent.Status{Record: agent.Record{Host: "spire", LastSuccess: noon.Add(-22 * time.Hour), LastAttempt: noon.Add(-10 * time.Minute),
+	unhealthy := &agent.Status{Record: agent.Record{Host: "spire", LastSuccess: noon.Add(-22 * time.Hour), LastAttempt: noon.Add(-10 * time.Minute),
 		Clock: &agent.Clock{Offset: -3 * time.Minute, At: noon.Add(-10 * time.Minute)},
 		Failure: &agent.Failure{Step: agent.StepLogin, Rule: "boot-policy", Message: "login: https://spire.funlab.casa:8200: refused: boot-policy (HTTP 403)\x1b[2J",
 			Remedy: "this machine booted into a state that OpenBao does not accept; an operator sees what moved with bao read auth/tpm/verdict/<host>"}},
@@ -58,10 +58,10 @@ func hosts() map[string]*agent.Status {
 			{Kind: agent.AlarmRenewal, Level: alarm.Warning, Reason: "OpenBao refused this host: boot-policy"}},
 		NoTPMKeys: []agent.Reader{{Service: "/usr/bin/keylime_verifier", Why: "Keylime's Python programs need tpm2-openssl 1.3 or newer"}},
 	}
-	ill.Generation = 11
-	ill.Certificates = []agent.Certificate{certificate("verifier", "keylime_verifier.service", noon.Add(2*time.Hour))}
-	ill.Certificates[0].Key.NotGiven = true
-	ill.Certificates = append(ill.Certificates, agent.Certificate{Certificate: install.Certificate{Name: "web"}, Service: "nginx.service"})
+	unhealthy.Generation = 11
+	unhealthy.Certificates = []agent.Certificate{newTestCertificate("verifier", "keylime_verifier.service", noon.Add(2*time.Hour))}
+	unhealthy.Certificates[0].Key.NotGiven = true
+	unhealthy.Certificates = append(unhealthy.Certificates, agent.Certificate{Certificate: install.Certificate{Name: "web"}, Service: "nginx.service"})
 
 	fresh := &agent.Status{Level: alarm.Warning, Alarms: []agent.Alarm{{Kind: agent.AlarmMissing, Level: alarm.Warning, Certificate: "tenant", Reason: "not installed"}}}
 	fresh.Generation = -1
@@ -70,35 +70,35 @@ func hosts() map[string]*agent.Status {
 	reloading := &agent.Status{NextRenewal: noon.Add(time.Hour)}
 	stack := install.Reloading{Command: "/usr/local/bin/restart-stack", Since: noon.Add(-12 * time.Minute)}
 	reloading.Reloading = []agent.Reloading{{Certificate: "web", Reloading: stack}, {Certificate: "mail", Reloading: stack, Ended: true}}
-	return map[string]*agent.Status{"well": well, "ill": ill, "fresh": fresh, "reloading": reloading}
+	return map[string]*agent.Status{"well": healthy, "ill": unhealthy, "fresh": fresh, "reloading": reloading}
 }
 
-func TestStatusText(t *testing.T) {
+func TestStatusOutputMatchesGolden(t *testing.T) {
 	local := time.Local
 	time.Local = time.UTC
 	t.Cleanup(func() { time.Local = local })
-	for name, status := range hosts() {
-		var text, coloured bytes.Buffer
-		statusText(page{w: &text}, status, noon)
-		golden(t, name+".txt", text.Bytes())
+	for name, status := range sampleStatuses() {
+		var text, colored bytes.Buffer
+		printStatus(columnWriter{w: &text}, status, noon)
+		checkGolden(t, name+".txt", text.Bytes())
 		for line := range strings.Lines(text.String()) {
 			if utf8.RuneCountInString(strings.TrimSuffix(line, "\n")) > 80 || strings.ContainsAny(line, "\x1b\t") {
 				t.Errorf("%s: %q", name, line)
 			}
 		}
-		statusText(page{w: &coloured, colour: true}, status, noon)
-		if without := ansi.ReplaceAll(coloured.Bytes(), nil); bytes.Equal(coloured.Bytes(), text.Bytes()) || !bytes.Equal(without, text.Bytes()) {
-			t.Errorf("%s in colour:\n%s", name, &coloured)
+		printStatus(columnWriter{w: &colored, color: true}, status, noon)
+		if stripped := ansiEscapePattern.ReplaceAll(colored.Bytes(), nil); bytes.Equal(colored.Bytes(), text.Bytes()) || !bytes.Equal(stripped, text.Bytes()) {
+			t.Errorf("%s in colour:\n%s", name, &colored)
 		}
 		encoded, err := json.MarshalIndent(status, "", "  ")
 		if err != nil {
 			t.Fatal(err)
 		}
-		golden(t, name+".json", append(encoded, '\n'))
+		checkGolden(t, name+".json", append(encoded, '\n'))
 	}
 }
 
-func golden(t *testing.T, name string, got []byte) {
+func checkGolden(t *testing.T, name string, got []byte) {
 	t.Helper()
 	path := filepath.Join("testdata", "status", name)
 	if *update {

@@ -12,38 +12,38 @@ import (
 
 // isTerminal reports whether a person looks at what is written there.
 func isTerminal(w io.Writer) bool {
-	f, is := w.(*os.File)
-	if !is {
+	f, ok := w.(*os.File)
+	if !ok {
 		return false
 	}
 	_, err := unix.IoctlGetTermios(int(f.Fd()), unix.TCGETS)
 	return err == nil
 }
 
-// coloured reports whether colours are welcome there (https://no-color.org).
-func coloured(w io.Writer) bool {
+// supportsColor reports whether colours are welcome there (https://no-color.org).
+func supportsColor(w io.Writer) bool {
 	return os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb" && isTerminal(w)
 }
 
-// A bottomLine is a terminal whose last line says what is being done. What is
+// A statusLine is a terminal whose last line says what is being done. What is
 // written goes above it.
-type bottomLine struct {
-	mutex sync.Mutex
-	out   io.Writer
-	line  string
+type statusLine struct {
+	mu   sync.Mutex
+	out  io.Writer
+	line string
 }
 
-// erase goes to the beginning of the line and clears it (ECMA-48: EL).
-const erase = "\r\x1b[K"
+// eraseLine goes to the beginning of the line and clears it (ECMA-48: EL).
+const eraseLine = "\r\x1b[K"
 
 // Write implements io.Writer.
-func (b *bottomLine) Write(p []byte) (int, error) {
-	b.mutex.Lock()
-	defer b.mutex.Unlock()
+func (b *statusLine) Write(p []byte) (int, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
 	if b.line == "" {
 		return b.out.Write(p)
 	}
-	if _, err := io.WriteString(b.out, erase); err != nil {
+	if _, err := io.WriteString(b.out, eraseLine); err != nil {
 		return 0, err
 	}
 	n, err := b.out.Write(p)
@@ -53,13 +53,13 @@ func (b *bottomLine) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// show replaces the line; "" takes it away.
-func (b *bottomLine) show(line string) {
-	b.mutex.Lock()
-	defer b.mutex.Unlock()
+// set replaces the line; "" takes it away.
+func (b *statusLine) set(line string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
 	if b.line == "" && line == "" {
 		return
 	}
-	_, _ = io.WriteString(b.out, erase+line) // the terminal may be gone
+	_, _ = io.WriteString(b.out, eraseLine+line) // the terminal may be gone
 	b.line = line
 }

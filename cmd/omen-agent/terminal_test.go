@@ -17,33 +17,33 @@ import (
 	"funlab.casa/omen/internal/host/agent"
 )
 
-var ansi = regexp.MustCompile("\x1b\\[[0-9;]*[A-Za-z]")
+var ansiEscapePattern = regexp.MustCompile("\x1b\\[[0-9;]*[A-Za-z]")
 
 // openTerminal is a pseudo-terminal: what a person reads, and what is written to.
-func openTerminal(t *testing.T) (person, terminal *os.File) {
+func openTerminal(t *testing.T) (master, terminal *os.File) {
 	t.Helper()
-	person, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY|unix.O_NONBLOCK, 0)
+	master, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY|unix.O_NONBLOCK, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { person.Close() })
-	number, err := unix.IoctlGetInt(int(person.Fd()), unix.TIOCGPTN)
+	t.Cleanup(func() { master.Close() })
+	ptyNumber, err := unix.IoctlGetInt(int(master.Fd()), unix.TIOCGPTN)
 	if err == nil {
-		err = unix.IoctlSetPointerInt(int(person.Fd()), unix.TIOCSPTLCK, 0)
+		err = unix.IoctlSetPointerInt(int(master.Fd()), unix.TIOCSPTLCK, 0)
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	terminal, err = os.OpenFile(fmt.Sprintf("/dev/pts/%d", number), os.O_RDWR|unix.O_NOCTTY, 0)
+	terminal, err = os.OpenFile(fmt.Sprintf("/dev/pts/%d", ptyNumber), os.O_RDWR|unix.O_NOCTTY, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { terminal.Close() })
-	return person, terminal
+	return master, terminal
 }
 
-// TestColours: only on a terminal, and where nobody said no.
-func TestColours(t *testing.T) {
+// TestColorIsUsedOnlyOnTerminals: only on a terminal, and where nobody said no.
+func TestColorIsUsedOnlyOnTerminals(t *testing.T) {
 	_, terminal := openTerminal(t)
 	file, err := os.CreateTemp(t.TempDir(), "")
 	if err != nil {
@@ -52,78 +52,78 @@ func TestColours(t *testing.T) {
 	defer file.Close()
 	t.Setenv("TERM", "xterm")
 	t.Setenv("NO_COLOR", "")
-	if !isTerminal(terminal) || !coloured(terminal) || isTerminal(file) || coloured(file) || isTerminal(new(bytes.Buffer)) {
+	if !isTerminal(terminal) || !supportsColor(terminal) || isTerminal(file) || supportsColor(file) || isTerminal(new(bytes.Buffer)) {
 		t.Error("a terminal is not known, or something else is taken for one")
 	}
 	t.Setenv("NO_COLOR", "1")
-	if coloured(terminal) {
+	if supportsColor(terminal) {
 		t.Error("NO_COLOR is not respected")
 	}
 	t.Setenv("NO_COLOR", "")
 	t.Setenv("TERM", "dumb")
-	if coloured(terminal) {
+	if supportsColor(terminal) {
 		t.Error("a dumb terminal gets colours")
 	}
 }
 
-// screen plays what a terminal of one line makes of a text.
-func screen(text string) (lines []string) {
+// renderScreen plays what a terminal of one line makes of a text.
+func renderScreen(text string) (lines []string) {
 	for line := range strings.Lines(text) {
-		if at := strings.LastIndex(line, erase); at >= 0 {
-			line = line[at+len(erase):]
+		if at := strings.LastIndex(line, eraseLine); at >= 0 {
+			line = line[at+len(eraseLine):]
 		}
 		lines = append(lines, strings.TrimSuffix(line, "\n"))
 	}
 	return lines
 }
 
-// TestProgressOnTerminal: one line that changes, the log above it, nothing left.
-func TestProgressOnTerminal(t *testing.T) {
+// TestProgressOnTerminalUpdatesOneLine: one line that changes, the log above it, nothing left.
+func TestProgressOnTerminalUpdatesOneLine(t *testing.T) {
 	var out bytes.Buffer
-	bottom := &bottomLine{out: &out}
-	j := &job{bottom: bottom, log: slog.New(slog.NewTextHandler(bottom, nil))}
+	line := &statusLine{out: &out}
+	inv := &invocation{statusLine: line, log: slog.New(slog.NewTextHandler(line, nil))}
 	a := new(agent.Agent)
-	end := j.progress(a)
+	stopProgress := inv.startProgress(a)
 	a.Progress(agent.StepTPM)
 	a.Progress(agent.StepReload)
-	if got := screen(out.String()); len(got) != 1 || got[0] != "8/9 reload: restarting services…" {
+	if got := renderScreen(out.String()); len(got) != 1 || got[0] != "8/9 reload: restarting services…" {
 		t.Errorf("%q", got)
 	}
-	j.log.Warn("something")
-	got := screen(out.String())
+	inv.log.Warn("something")
+	got := renderScreen(out.String())
 	if len(got) != 2 || !strings.Contains(got[0], "msg=something") || got[1] != "8/9 reload: restarting services…" {
 		t.Errorf("%q", got)
 	}
-	end()
-	end()
-	if got := screen(out.String() + "omen-agent: error: x\n"); got[1] != "omen-agent: error: x" {
+	stopProgress()
+	stopProgress()
+	if got := renderScreen(out.String() + "omen-agent: error: x\n"); got[1] != "omen-agent: error: x" {
 		t.Errorf("%q", got)
 	}
-	if len(doing) != len(agent.Steps()) {
-		t.Errorf("%d steps have words", len(doing))
+	if len(stepDescriptions) != len(agent.Steps()) {
+		t.Errorf("%d steps have words", len(stepDescriptions))
 	}
 }
 
-// TestProgressElsewhere: a plain line for each step that is new.
-func TestProgressElsewhere(t *testing.T) {
+// TestProgressWithoutTerminalLogsEachStepOnce: a plain line for each step that is new.
+func TestProgressWithoutTerminalLogsEachStepOnce(t *testing.T) {
 	var out bytes.Buffer
-	j := &job{log: slog.New(slog.NewTextHandler(&out, nil))}
+	inv := &invocation{log: slog.New(slog.NewTextHandler(&out, nil))}
 	a := new(agent.Agent)
-	end := j.progress(a)
+	stopProgress := inv.startProgress(a)
 	for _, step := range []agent.Step{agent.StepTPM, agent.StepKey, agent.StepTPM, agent.StepKey} {
 		a.Progress(step)
 	}
-	end()
+	stopProgress()
 	if got := out.String(); strings.Count(got, "\n") != 2 || !strings.Contains(got, `msg="creating keys" step=key`) || strings.Contains(got, "\x1b") {
 		t.Error(got)
 	}
 }
 
-// TestRenewOnTerminal types the command at a pseudo-terminal, whose TPM is not there.
-func TestRenewOnTerminal(t *testing.T) {
-	person, terminal := openTerminal(t)
+// TestRenewErasesProgressBeforePrintingError types the command at a pseudo-terminal, whose TPM is not there.
+func TestRenewErasesProgressBeforePrintingError(t *testing.T) {
+	master, terminal := openTerminal(t)
 	dir := t.TempDir()
-	root, _, err := certificates()
+	root, _, err := newRootAndLeaf()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -137,18 +137,18 @@ func TestRenewOnTerminal(t *testing.T) {
 	if code := run(t.Context(), []string{"--config", dir + "/agent.toml", "renew"}, new(bytes.Buffer), terminal); code != exitTPM {
 		t.Errorf("exit code %d", code)
 	}
-	if err := person.SetReadDeadline(time.Now().Add(10 * time.Second)); err != nil {
+	if err := master.SetReadDeadline(time.Now().Add(10 * time.Second)); err != nil {
 		t.Fatal(err)
 	}
-	seen := ""
-	for text := make([]byte, 4096); !strings.Contains(seen, "hint:"); {
-		size, err := person.Read(text)
+	output := ""
+	for text := make([]byte, 4096); !strings.Contains(output, "hint:"); {
+		size, err := master.Read(text)
 		if err != nil {
-			t.Fatalf("%v after %q", err, seen)
+			t.Fatalf("%v after %q", err, output)
 		}
-		seen += string(text[:size])
+		output += string(text[:size])
 	}
-	if !strings.Contains(seen, erase+"1/9 tpm: reading the TPM…") || !strings.Contains(seen, erase+"omen-agent: error: tpm: ") {
-		t.Errorf("%q", seen)
+	if !strings.Contains(output, eraseLine+"1/9 tpm: reading the TPM…") || !strings.Contains(output, eraseLine+"omen-agent: error: tpm: ") {
+		t.Errorf("%q", output)
 	}
 }

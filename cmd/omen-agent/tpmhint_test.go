@@ -13,12 +13,12 @@ import (
 
 // Each trouble with a TPM that somebody can end has its remedy, at the step where it
 // shows.
-func TestTPMTroubleHasARemedy(t *testing.T) {
-	for _, row := range []struct {
-		cause error
-		step  agent.Step
-		code  int
-		words string
+func TestTPMErrorsHaveHints(t *testing.T) {
+	for _, tc := range []struct {
+		cause    error
+		step     agent.Step
+		code     int
+		wantHint string
 	}{
 		{host.ErrBusy, agent.StepTPM, exitTPM, "tpm2_flushcontext"},
 		{host.ErrNoAnswer, agent.StepTPM, exitTPM, "power-cycle"},
@@ -28,9 +28,9 @@ func TestTPMTroubleHasARemedy(t *testing.T) {
 		{&host.NoBankError{Bank: "sha256"}, agent.StepTPM, exitTPM, "tpm2_pcrallocate sha256:all+sha1:none"},
 		{host.ErrNoRecord, agent.StepKey, exitIssuing, "omen-agent renew"},
 	} {
-		err := &agent.StepError{Step: row.step, Certificate: "verifier", Err: fmt.Errorf("unseal: %w", row.cause)}
-		if got := hint(err); !strings.Contains(got, row.words) || exitCode(err) != row.code {
-			t.Errorf("%v: exit code %d, hint %q", row.cause, exitCode(err), got)
+		err := &agent.StepError{Step: tc.step, Certificate: "verifier", Err: fmt.Errorf("unseal: %w", tc.cause)}
+		if got := hintFor(err); !strings.Contains(got, tc.wantHint) || exitCode(err) != tc.code {
+			t.Errorf("%v: exit code %d, hint %q", tc.cause, exitCode(err), got)
 		}
 	}
 }

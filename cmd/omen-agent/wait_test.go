@@ -13,16 +13,16 @@ import (
 )
 
 // Whoever renews by hand sees which service the command waits for.
-func TestSlowServiceIsNamed(t *testing.T) {
+func TestSlowServiceIsLogged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var said bytes.Buffer
-		j := (&cli{LogLevel: "info", LogFormat: "text"}).job(t.Context(), &said, &said)
-		never := func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }
-		if err := service.Await(j.ctx, service.Untouched{What: "db.service"}, never); err == nil {
+		var output bytes.Buffer
+		inv := (&cli{LogLevel: "info", LogFormat: "text"}).newInvocation(t.Context(), &output, &output)
+		blockUntilDone := func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }
+		if err := service.Await(inv.ctx, service.Untouched{What: "db.service"}, blockUntilDone); err == nil {
 			t.Error("it came")
 		}
-		if strings.Count(said.String(), "service=db.service") != 1 {
-			t.Errorf("said %q", said.String())
+		if strings.Count(output.String(), "service=db.service") != 1 {
+			t.Errorf("said %q", output.String())
 		}
 	})
 }

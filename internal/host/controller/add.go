@@ -18,35 +18,35 @@ import (
 	"funlab.casa/omen/internal/shared/keylimestate"
 )
 
-// obstacle is an error that keeps the controller from adding an agent, with its cause.
-type obstacle struct {
+// blockedError is an error that keeps the controller from adding an agent, with its cause.
+type blockedError struct {
 	error
 	cause keylimestate.Cause
 }
 
-func blocked(cause keylimestate.Cause, format string, args ...any) error {
-	return obstacle{fmt.Errorf(format, args...), cause}
+func blockedErrorf(cause keylimestate.Cause, format string, args ...any) error {
+	return blockedError{fmt.Errorf(format, args...), cause}
 }
 
-// errNotYet means that a host is not ready, and that its state already says why.
-var errNotYet = errors.New("the agent cannot be added yet")
+// errNotReady means that a host is not ready, and that its state already says why.
+var errNotReady = errors.New("the agent cannot be added yet")
 
 // recoveryPolls is the least number of polls between two recoveries of an agent. It limits the
 // attempts for an agent that the tenant's host can reach and the verifier cannot.
 const recoveryPolls = 5
 
 // mayAdd reports whether the controller is allowed to add a host's agent now.
-func (p *poll) mayAdd(h *host) bool {
-	if h.Settings == nil || !h.Active || h.Proven == "" || len(h.registered) != 1 || p.belongsToOther(h, h.registered[0]) {
+func (p *poll) mayAdd(h *hostState) bool {
+	if h.Settings == nil || !h.Active || h.Proven == "" || len(h.registeredUUIDs) != 1 || p.belongsToOtherTPM(h, h.registeredUUIDs[0]) {
 		return false
 	}
 	if h.agent == nil {
 		return h.needsAdd() && h.status.State != keylimestate.Deleted
 	}
-	if h.reset {
-		return h.verified || isHostsAgent(h)
+	if h.resetPending {
+		return h.verified || isIntendedForHost(h)
 	}
-	if !h.verified || h.status.UUID != h.registered[0] {
+	if !h.verified || h.status.UUID != h.registeredUUIDs[0] {
 		return false
 	}
 	if !h.needsAdd() {
@@ -61,36 +61,36 @@ func (p *poll) mayAdd(h *host) bool {
 	return verdict == probe.VerdictAttested || unreachable && (h.agent.Count > 0 || h.binding.Managed)
 }
 
-// isHostsAgent reports whether an agent that could not be verified is still meant to be the host's,
+// isIntendedForHost reports whether an agent that could not be verified is still meant to be the host's,
 // as after a new installation.
-func isHostsAgent(h *host) bool {
+func isIntendedForHost(h *hostState) bool {
 	wasBound := h.Binding != nil && h.Binding.UUID == h.status.UUID
 	return wasBound || !h.agent.Push && strings.EqualFold(strings.Trim(h.agent.IP, "[]"), h.Settings.Address)
 }
 
 // tryAdd adds a host's agent, and records the outcome in the host's status.
-func (p *poll) tryAdd(ctx context.Context, h *host) {
+func (p *poll) tryAdd(ctx context.Context, h *hostState) {
 	err := p.add(ctx, h)
-	if err == nil || errors.Is(err, errNotYet) {
+	if err == nil || errors.Is(err, errNotReady) {
 		return
 	}
 	cause := keylimestate.CauseRefused
-	if o, ok := errors.AsType[obstacle](err); ok {
-		cause = o.cause
+	if blockedErr, ok := errors.AsType[blockedError](err); ok {
+		cause = blockedErr.cause
 	}
 	h.setCause(cause, err)
 	if h.status.Detail != h.Status.Detail {
-		p.log.Warn("cannot add an agent to Keylime's verifier", "host", h.Name, "agent", h.registered[0], "error", err)
+		p.log.Warn("cannot add an agent to Keylime's verifier", "host", h.Name, "agent", h.registeredUUIDs[0], "error", err)
 	}
 }
 
 // add adds a host's agent to the verifier, in place of the agent that the host has there. It checks
 // all that it can before its first change.
-func (p *poll) add(ctx context.Context, h *host) error {
-	uuid := h.registered[0]
+func (p *poll) add(ctx context.Context, h *hostState) error {
+	uuid := h.registeredUUIDs[0]
 	r, err := p.registrations.read(ctx, p.keylime, uuid)
 	if errors.Is(err, errNotRegistered) {
-		return errNotYet
+		return errNotReady
 	}
 	if err != nil {
 		return err
@@ -99,15 +99,15 @@ func (p *poll) add(ctx context.Context, h *host) error {
 	if err != nil {
 		return err
 	}
-	kept, err := p.keptPolicies(ctx, h)
+	manual, err := p.manualPolicies(ctx, h)
 	if err != nil {
 		return err
 	}
-	if err := request.setPolicies(kept, h.Settings.Policy, h.Settings.Push()); err != nil {
+	if err := request.setPolicies(manual, h.Settings.Policy, h.Settings.Push()); err != nil {
 		return err
 	}
 	id := r.identity()
-	binding := keylimestate.Binding{UUID: uuid, TPMID: id.tpm, AK: id.ak, Managed: true, Revision: h.Settings.Revision, Kept: kept}
+	binding := keylimestate.Binding{UUID: uuid, TPMID: id.tpm, AK: id.ak, Managed: true, Revision: h.Settings.Revision, Kept: manual}
 	if !h.Settings.Push() {
 		binding.Address = probe.Address(request.IP, request.Port)
 	}
@@ -126,14 +126,14 @@ func (p *poll) add(ctx context.Context, h *host) error {
 	}
 	h.binding = &binding
 	h.status = keylimestate.Status{State: keylimestate.Pending, Agent: keylimestate.Agent{UUID: uuid, Added: true, Push: h.Settings.Push(), Address: request.IP}}
-	p.noteChange(uuid)
+	p.recordChange(uuid)
 	p.log.Info("added an agent to Keylime's verifier", "host", h.Name, "agent", uuid, "policy", request.RuntimePolicyName)
 	return nil
 }
 
 // deleteForAdd deletes the host's present agent. It first stores the agent's policies in OpenBao,
 // so that the next poll can complete the work if this process ends.
-func (p *poll) deleteForAdd(ctx context.Context, h *host, next keylimestate.Binding) error {
+func (p *poll) deleteForAdd(ctx context.Context, h *hostState, next keylimestate.Binding) error {
 	interim := next
 	interim.Managed = false
 	if h.binding != nil {
@@ -153,18 +153,18 @@ func (p *poll) deleteForAdd(ctx context.Context, h *host, next keylimestate.Bind
 		return err
 	}
 	h.status = keylimestate.Status{State: keylimestate.NotAdded, Agent: keylimestate.Agent{UUID: next.UUID}}
-	p.noteChange(uuid)
+	p.recordChange(uuid)
 	return nil
 }
 
 // prepareDelete stores the host's record, and returns its agent as the verifier has it now.
-func (p *poll) prepareDelete(ctx context.Context, h *host) (probe.AgentStatus, error) {
+func (p *poll) prepareDelete(ctx context.Context, h *hostState) (probe.AgentStatus, error) {
 	if _, err := p.report(ctx, &keylimestate.Report{Hosts: []keylimestate.Update{h.update()}}); err != nil {
 		return probe.AgentStatus{}, fmt.Errorf("store the agent's policies in OpenBao: %w", err)
 	}
 	current, err := p.keylime.Verifier.Agent(ctx, h.status.UUID)
-	if err == nil && current.Verdict == probe.VerdictFailed && !h.reset {
-		return current, errNotYet // it has failed since this poll listed it
+	if err == nil && current.Verdict == probe.VerdictFailed && !h.resetPending {
+		return current, errNotReady // it has failed since this poll listed it
 	}
 	return current, err
 }
@@ -196,20 +196,20 @@ type addRequest struct {
 
 // checkAgent checks that a registration is the host's and fits its settings. It returns the request
 // that adds the agent, without policies and metadata.
-func (p *poll) checkAgent(ctx context.Context, h *host, r *registration) (*addRequest, error) {
+func (p *poll) checkAgent(ctx context.Context, h *hostState, r *registration) (*addRequest, error) {
 	id := r.identity()
 	if id.tpm != h.Proven {
-		return nil, blocked(keylimestate.CauseOtherEK, "the agent uses the endorsement key %s, but the host has proven %s", id.tpm, h.Proven)
+		return nil, blockedErrorf(keylimestate.CauseOtherEK, "the agent uses the endorsement key %s, but the host has proven %s", id.tpm, h.Proven)
 	}
-	if h.binding != nil && h.binding.AK != id.ak && !h.reset {
-		return nil, obstacle{errNewAK, keylimestate.CauseNewAK}
+	if h.binding != nil && h.binding.AK != id.ak && !h.resetPending {
+		return nil, blockedError{errNewAK, keylimestate.CauseNewAK}
 	}
 	push, err := p.pushMode()
 	if err != nil {
 		return nil, err
 	}
 	if push != h.Settings.Push() {
-		return nil, blocked(keylimestate.CauseMode, "the verifier runs in %s mode, and the host in %s mode", modeName(push), modeName(!push))
+		return nil, blockedErrorf(keylimestate.CauseMode, "the verifier runs in %s mode, and the host in %s mode", modeName(push), modeName(!push))
 	}
 	request := &addRequest{
 		AK:             r.AK,
@@ -231,20 +231,20 @@ func (p *poll) checkAgent(ctx context.Context, h *host, r *registration) (*addRe
 
 // checkPullAgent checks that the registered TPM responds at the address from the fleet file, and
 // completes the request.
-func (p *poll) checkPullAgent(ctx context.Context, h *host, r *registration, request *addRequest) error {
+func (p *poll) checkPullAgent(ctx context.Context, h *hostState, r *registration, request *addRequest) error {
 	if !r.hasCertificate() {
-		return blocked(keylimestate.CauseNoMTLS, "the agent has registered with mTLS off")
+		return blockedErrorf(keylimestate.CauseNoMTLS, "the agent has registered with mTLS off")
 	}
 	if !mayBeSameAddress(ctx, r.IP, h.Settings.Address) {
-		return blocked(keylimestate.CauseAddress, "the registrar has the address %q for the agent, but the fleet file has %s", r.IP, h.Settings.Address)
+		return blockedErrorf(keylimestate.CauseAddress, "the registrar has the address %q for the agent, but the fleet file has %s", r.IP, h.Settings.Address)
 	}
 	address := probe.Address(h.Settings.Address, r.Port)
 	quote, err := p.keylime.quote(ctx, address, r)
 	if err != nil {
-		return blocked(keylimestate.CauseUnreachable, "no valid quote from %s: %w", address, err)
+		return blockedErrorf(keylimestate.CauseUnreachable, "no valid quote from %s: %w", address, err)
 	}
 	if !quote.clockIsSafe {
-		return blocked(keylimestate.CauseUnsafeClock, "its TPM has lost power, and the verifier would fail its quotes until the TPM marks its clock as safe again")
+		return blockedErrorf(keylimestate.CauseUnsafeClock, "its TPM has lost power, and the verifier would fail its quotes until the TPM marks its clock as safe again")
 	}
 	request.IP = h.Settings.Address
 	request.Port = r.Port

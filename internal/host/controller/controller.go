@@ -51,59 +51,59 @@ type Tenant interface {
 
 // Controller polls Keylime. It runs concurrently with renewals, and never delays or stops one.
 type Controller struct {
-	log      *slog.Logger
-	next     chan Tenant
-	changed  chan struct{}
-	tenant   Tenant // nil on a host without the tenant's certificate
-	interval time.Duration
+	log           *slog.Logger
+	tenantUpdates chan Tenant
+	alarmsChanged chan struct{}
+	tenant        Tenant // nil on a host without the tenant's certificate
+	interval      time.Duration
 
-	sessionMu    sync.Mutex
-	session      *bao.Session
-	refusedUntil time.Time
+	sessionMu     sync.Mutex
+	session       *bao.Session
+	rejectedUntil time.Time
 
 	// Whether the last attempt failed. A fault is logged when it begins.
 	readFailed, pollFailed bool
 
-	registrations registrations
-	proven        map[string]keylimestate.Binding // by UUID
-	recoveredAt   map[string]time.Time            // by UUID
-	quarantines   *quarantines
+	registrations  registrationCache
+	provenBindings map[string]keylimestate.Binding // by UUID
+	recoveredAt    map[string]time.Time            // by UUID
+	quarantines    *quarantineTracker
 
-	proofTurns, actionTurns, removalTurns turns
+	proofScheduler, addScheduler, removalScheduler roundRobin
 
-	duplicates []string       // names of the hosts that have registered twice
-	raised     *[]agent.Alarm // nil before the first time
+	duplicateHosts []string       // names of the hosts that have registered twice
+	savedAlarms    *[]agent.Alarm // nil before the first time
 }
 
 // New returns a controller that is idle until [Controller.Use] is called. hint returns the remedy for an error.
 func New(log *slog.Logger, hint func(error) string) *Controller {
 	return &Controller{
-		log:           log,
-		next:          make(chan Tenant, 1),
-		changed:       make(chan struct{}, 1),
-		registrations: registrations{entries: map[string]cachedRegistration{}},
-		proven:        map[string]keylimestate.Binding{},
-		recoveredAt:   map[string]time.Time{},
-		quarantines:   newQuarantines(log, hint),
+		log:            log,
+		tenantUpdates:  make(chan Tenant, 1),
+		alarmsChanged:  make(chan struct{}, 1),
+		registrations:  registrationCache{entries: map[string]cachedRegistration{}},
+		provenBindings: map[string]keylimestate.Binding{},
+		recoveredAt:    map[string]time.Time{},
+		quarantines:    newQuarantineTracker(log, hint),
 	}
 }
 
 // Use switches to the tenant of a new configuration, which may be nil. Only one goroutine may call it.
 func (c *Controller) Use(tenant Tenant) {
 	select {
-	case <-c.next:
+	case <-c.tenantUpdates:
 	default:
 	}
-	c.next <- tenant
+	c.tenantUpdates <- tenant
 }
 
 // Changed receives a value when the controller has changed its alarms.
-func (c *Controller) Changed() <-chan struct{} { return c.changed }
+func (c *Controller) Changed() <-chan struct{} { return c.alarmsChanged }
 
 func (c *Controller) switchTo(tenant Tenant) {
 	c.tenant = tenant
 	c.session = nil
-	c.refusedUntil = time.Time{}
+	c.rejectedUntil = time.Time{}
 	if tenant != nil {
 		c.interval = tenant.Config().PollInterval.Duration
 	}
@@ -116,12 +116,12 @@ func (c *Controller) switchTo(tenant Tenant) {
 func (c *Controller) Run(ctx context.Context) {
 	timer := time.NewTimer(followUpDelay)
 	defer timer.Stop()
-	var counted time.Time // when the last poll ended that counted towards a quarantine
+	var lastCountedAt time.Time // when the last poll ended that counted towards a quarantine
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case tenant := <-c.next:
+		case tenant := <-c.tenantUpdates:
 			c.switchTo(tenant)
 			if tenant != nil {
 				timer.Reset(min(followUpDelay, c.interval))
@@ -133,12 +133,12 @@ func (c *Controller) Run(ctx context.Context) {
 			continue
 		}
 		// Follow-up polls do not count, or three failed polls could be seconds apart.
-		counts := time.Since(counted) >= c.interval
-		followUp := c.poll(ctx, counts)
-		if counts {
-			counted = time.Now()
+		countFailures := time.Since(lastCountedAt) >= c.interval
+		followUp := c.poll(ctx, countFailures)
+		if countFailures {
+			lastCountedAt = time.Now()
 		}
-		delay := c.interval - time.Since(counted)
+		delay := c.interval - time.Since(lastCountedAt)
 		if followUp {
 			delay = min(delay, followUpDelay)
 		}
@@ -149,7 +149,7 @@ func (c *Controller) Run(ctx context.Context) {
 // Poll polls once, however recent the last poll is. It must not be called concurrently with Run.
 func (c *Controller) Poll(ctx context.Context) {
 	select {
-	case tenant := <-c.next:
+	case tenant := <-c.tenantUpdates:
 		c.switchTo(tenant)
 	default:
 	}
@@ -160,25 +160,25 @@ func (c *Controller) Poll(ctx context.Context) {
 
 // poll polls once, and reports whether another poll should follow soon.
 func (c *Controller) poll(ctx context.Context, countFailures bool) (followUp bool) {
-	quarantines := c.tenant.Config().Quarantine
-	if c.isRefused() && !quarantines {
+	quarantineEnabled := c.tenant.Config().Quarantine
+	if c.isBackingOff() && !quarantineEnabled {
 		return false
 	}
-	began := time.Now()
+	start := time.Now()
 	p := c.newPoll()
 	err := c.tenant.WithKeylime(ctx, func(tenant install.Tenant) error {
 		err := p.run(ctx, tenant)
 		defer p.close()
-		if p.agents != nil && quarantines && countFailures {
-			p.quarantine(ctx)
+		if p.agents != nil && quarantineEnabled && countFailures {
+			p.quarantineFailingHosts(ctx)
 		}
 		return err
 	})
 	if ctx.Err() != nil {
 		return false
 	}
-	if p.agents == nil && quarantines && countFailures {
-		c.quarantines.countSilence()
+	if p.agents == nil && quarantineEnabled && countFailures {
+		c.quarantines.countUnansweredPoll()
 	}
 	if errors.Is(err, install.ErrNotInstalled) { // the host's renewals report that
 		return false
@@ -188,7 +188,7 @@ func (c *Controller) poll(ctx context.Context, countFailures bool) (followUp boo
 	}
 	c.pollFailed = err != nil
 	c.raiseAlarms()
-	c.log.Debug("polled Keylime", "duration", time.Since(began), "agents", len(p.agents))
+	c.log.Debug("polled Keylime", "duration", time.Since(start), "agents", len(p.agents))
 	return p.followUp
 }
 
@@ -212,15 +212,15 @@ func (p *poll) run(ctx context.Context, tenant install.Tenant) error {
 	return p.reconcile(ctx)
 }
 
-func (p *poll) quarantine(ctx context.Context) {
+func (p *poll) quarantineFailingHosts(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
-	culprit := func(ctx context.Context, uuid string) (attest.TPMID, error) {
-		binding, err := p.culprit(ctx, uuid)
+	findTPM := func(ctx context.Context, uuid string) (attest.TPMID, error) {
+		binding, err := p.identifyFailingAgent(ctx, uuid)
 		return binding.TPMID, err
 	}
-	p.quarantines.count(p.failing())
-	p.quarantines.request(ctx, culprit, p.requestQuarantine)
+	p.quarantines.countPoll(p.failureReasons())
+	p.quarantines.sendDueRequests(ctx, findTPM, p.requestQuarantine)
 }
 
 // reportFailure tells OpenBao that the states of all hosts are unknown.
@@ -242,30 +242,30 @@ func (p *poll) reportFailure(ctx context.Context, failure error) {
 
 // raiseAlarms saves the alarms if they have changed.
 func (c *Controller) raiseAlarms() {
-	if c.raised == nil && c.tenant.Config().Quarantine && !c.quarantines.hasOpinion() {
+	if c.savedAlarms == nil && c.tenant.Config().Quarantine && !c.quarantines.hasEnoughPolls() {
 		return // the alarms of the last process still hold
 	}
 	alarms := c.quarantines.alarms()
-	if len(c.duplicates) > 0 {
-		reason := "a second Keylime agent has registered with the TPM of " + listSome(c.duplicates, ", ")
+	if len(c.duplicateHosts) > 0 {
+		reason := "a second Keylime agent has registered with the TPM of " + joinFirstFew(c.duplicateHosts, ", ")
 		alarms = append(alarms, agent.Alarm{Kind: agent.AlarmDuplicate, Level: alarm.Warning, Reason: reason})
 	}
-	if c.raised != nil && slices.Equal(alarms, *c.raised) {
+	if c.savedAlarms != nil && slices.Equal(alarms, *c.savedAlarms) {
 		return
 	}
 	if err := c.tenant.Raise(alarms); err != nil {
 		c.log.Error("cannot save the alarms about Keylime", "error", err)
 		return
 	}
-	c.raised = &alarms
+	c.savedAlarms = &alarms
 	select {
-	case c.changed <- struct{}{}:
+	case c.alarmsChanged <- struct{}{}:
 	default:
 	}
 }
 
-// listSome joins the first few texts. It does not count the others, because each new number would send an alert.
-func listSome(texts []string, separator string) string {
+// joinFirstFew joins the first few texts. It does not count the others, because each new number would send an alert.
+func joinFirstFew(texts []string, separator string) string {
 	const maxListed = 3
 	if len(texts) > maxListed {
 		texts = append(slices.Clone(texts[:maxListed]), "and others")

@@ -13,14 +13,14 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// host is one host during a poll. The embedded record is as OpenBao stored it before the poll.
-type host struct {
+// hostState is one host during a poll. The embedded record is as OpenBao stored it before the poll.
+type hostState struct {
 	keylimestate.Host
 
-	registered []string           // the UUIDs that its TPM has registered
-	agent      *probe.AgentStatus // its agent in the verifier; nil if there is none
-	verified   bool               // the agent is known to belong to the host's TPM
-	reset      bool               // an operator has asked for a reset, which is yet to be done
+	registeredUUIDs []string           // the UUIDs that its TPM has registered
+	agent           *probe.AgentStatus // its agent in the verifier; nil if there is none
+	verified        bool               // the agent is known to belong to the host's TPM
+	resetPending    bool               // an operator has asked for a reset, which is yet to be done
 
 	// The new record.
 	binding *keylimestate.Binding
@@ -28,36 +28,36 @@ type host struct {
 }
 
 // setCause explains the host's state.
-func (h *host) setCause(cause keylimestate.Cause, err error) {
+func (h *hostState) setCause(cause keylimestate.Cause, err error) {
 	h.status.Cause = cause
-	h.status.Detail = shortText(err.Error())
+	h.status.Detail = normalizeErrorText(err.Error())
 }
 
 // localEndpoint matches the source address and port in a network error.
 var localEndpoint = regexp.MustCompile(`\S+:\d+->`)
 
-// shortText bounds a text, and removes what differs between two occurrences of the same error.
-func shortText(text string) string {
+// normalizeErrorText bounds a text, and removes what differs between two occurrences of the same error.
+func normalizeErrorText(text string) string {
 	return termsafe.Short(localEndpoint.ReplaceAllString(text, ""), keylimestate.MaxText)
 }
 
-func (h *host) update() keylimestate.Update {
+func (h *hostState) update() keylimestate.Update {
 	return keylimestate.Update{Host: h.Name, Binding: h.binding, Status: h.status}
 }
 
 // changed reports whether the new record differs from the one in OpenBao.
-func (h *host) changed() bool {
+func (h *hostState) changed() bool {
 	if h.binding == nil || h.Binding == nil {
 		return h.status != h.Status || h.binding != h.Binding
 	}
 	return h.status != h.Status || *h.binding != *h.Binding
 }
 
-func (h *host) needsAdd() bool {
+func (h *hostState) needsAdd() bool {
 	return keylimestate.Record{Settings: h.Settings, Binding: h.binding}.NeedsAdd()
 }
 
-var stateOfVerdict = map[probe.Verdict]keylimestate.State{
+var stateByVerdict = map[probe.Verdict]keylimestate.State{
 	probe.VerdictAttested:    keylimestate.Attested,
 	probe.VerdictPending:     keylimestate.Pending,
 	probe.VerdictTerminating: keylimestate.Pending,
@@ -69,10 +69,10 @@ var stateOfVerdict = map[probe.Verdict]keylimestate.State{
 }
 
 // observe works out a host's binding and status from what the poll has read. It sends no request.
-func (p *poll) observe(stored keylimestate.Host) *host {
-	h := &host{Host: stored, binding: stored.Binding}
+func (p *poll) observe(stored keylimestate.Host) *hostState {
+	h := &hostState{Host: stored, binding: stored.Binding}
 	for _, id := range h.TPMIDs {
-		h.registered = append(h.registered, p.registeredBy[id]...)
+		h.registeredUUIDs = append(h.registeredUUIDs, p.uuidsByTPM[id]...)
 	}
 	uuid := p.findAgent(h)
 	if uuid == "" {
@@ -80,8 +80,8 @@ func (p *poll) observe(stored keylimestate.Host) *host {
 	} else {
 		p.observeAgent(h, uuid)
 	}
-	h.reset = h.needsAdd() && h.Settings.Reset
-	others := slices.DeleteFunc(slices.Clone(h.registered), func(other string) bool { return other == h.status.UUID })
+	h.resetPending = h.needsAdd() && h.Settings.Reset
+	others := slices.DeleteFunc(slices.Clone(h.registeredUUIDs), func(other string) bool { return other == h.status.UUID })
 	if len(others) > 0 && h.status.State != keylimestate.Deleted {
 		h.status.Extra = others[0]
 		if h.status.State != keylimestate.Failing {
@@ -93,40 +93,40 @@ func (p *poll) observe(stored keylimestate.Host) *host {
 
 // findAgent returns the UUID of the host's agent in the verifier, or "" if it has none. The agent
 // that the host is bound to comes first, so that a host cannot shed a verdict by registering again.
-func (p *poll) findAgent(h *host) string {
-	candidates := h.registered
+func (p *poll) findAgent(h *hostState) string {
+	candidates := h.registeredUUIDs
 	if h.Binding != nil {
 		candidates = slices.Concat([]string{h.Binding.UUID}, candidates)
 	}
 	for _, uuid := range candidates {
-		if _, exists := p.agents[uuid]; exists && !p.belongsToOther(h, uuid) {
+		if _, exists := p.agents[uuid]; exists && !p.belongsToOtherTPM(h, uuid) {
 			return uuid
 		}
 	}
 	return ""
 }
 
-// belongsToOther reports whether the verifier has an agent that is, or last was, bound to another TPM.
-func (p *poll) belongsToOther(h *host, uuid string) bool {
-	binding, ok := p.bound[uuid]
+// belongsToOtherTPM reports whether the verifier has an agent that is, or last was, bound to another TPM.
+func (p *poll) belongsToOtherTPM(h *hostState, uuid string) bool {
+	binding, ok := p.bindings[uuid]
 	if !ok {
-		binding, ok = p.stored[uuid]
+		binding, ok = p.storedBindings[uuid]
 	}
 	_, exists := p.agents[uuid]
 	return exists && ok && !slices.Contains(h.TPMIDs, binding.TPMID)
 }
 
-func (p *poll) observeAgent(h *host, uuid string) {
+func (p *poll) observeAgent(h *hostState, uuid string) {
 	agent := p.agents[uuid]
 	h.agent = &agent
-	h.status = keylimestate.Status{Agent: p.describe(uuid, h.Status.Agent), State: stateOfVerdict[agent.Verdict]}
+	h.status = keylimestate.Status{Agent: p.describe(uuid, h.Status.Agent), State: stateByVerdict[agent.Verdict]}
 	if agent.Verdict == probe.VerdictFailed || agent.Verdict == probe.VerdictUnknown { // other reasons change with each poll
-		h.status.Reason = shortText(agent.Reason)
+		h.status.Reason = normalizeErrorText(agent.Reason)
 	}
 	if registered, _ := p.registrations.get(uuid); h.status.NoMTLS && !registered.mtlsSince.IsZero() && h.status.State == keylimestate.Attested {
 		h.status.State = keylimestate.Unreachable // the verifier takes a minute to notice
 	}
-	binding, ok := p.bound[uuid]
+	binding, ok := p.bindings[uuid]
 	if !ok {
 		p.observeUnverified(h, uuid)
 		return
@@ -149,8 +149,8 @@ func (p *poll) observeAgent(h *host, uuid string) {
 var errNewAK = errors.New("the agent has registered a new attestation key")
 
 // observeUnverified does not let a host count as attested by an agent that may be another machine.
-func (p *poll) observeUnverified(h *host, uuid string) {
-	err := p.unbound[uuid]
+func (p *poll) observeUnverified(h *hostState, uuid string) {
+	err := p.proofErrs[uuid]
 	if err == nil && h.Status.Cause == keylimestate.CauseUnverified { // the agent had no turn in this poll
 		err = errors.New(h.Status.Detail)
 	}
@@ -167,20 +167,20 @@ func (p *poll) observeUnverified(h *host, uuid string) {
 }
 
 // observeAbsent is for a host that has no agent in the verifier.
-func (p *poll) observeAbsent(h *host) {
-	if len(h.registered) > 0 {
-		h.status.UUID = h.registered[0]
+func (p *poll) observeAbsent(h *hostState) {
+	if len(h.registeredUUIDs) > 0 {
+		h.status.UUID = h.registeredUUIDs[0]
 	}
 	wasDeleted := h.Status.State == keylimestate.Deleted && h.Settings != nil && !h.Settings.Reset
 	switch {
-	case p.belongsToOther(h, h.status.UUID):
+	case p.belongsToOtherTPM(h, h.status.UUID):
 		h.status.State = keylimestate.NotAdded
 		h.setCause(keylimestate.CauseUUIDTaken, fmt.Errorf("the verifier has another machine under the UUID %s", h.status.UUID))
-	case len(h.registered) == 0 && !p.complete:
+	case len(h.registeredUUIDs) == 0 && !p.registrationsComplete:
 		h.status.State = keylimestate.Pending
 	case h.Settings != nil && (!h.needsAdd() || wasDeleted):
 		h.status.State = keylimestate.Deleted
-	case len(h.registered) == 0:
+	case len(h.registeredUUIDs) == 0:
 		h.status.State = keylimestate.Missing
 	default:
 		h.status.State = keylimestate.NotAdded
@@ -207,8 +207,8 @@ func (p *poll) describe(uuid string, earlier keylimestate.Agent) keylimestate.Ag
 	// The verifier does not say whether it uses mTLS for an agent. It does not if it has polled an
 	// agent that runs without mTLS, until it attests that agent with mTLS on.
 	registered, _ := p.registrations.get(uuid)
-	wasPlain := earlier.UUID == uuid && earlier.NoMTLS
-	switchedOver := agent.Verdict == probe.VerdictAttested && !registered.mtlsSince.IsZero() && agent.LastAttested.After(registered.mtlsSince)
-	described.NoMTLS = !agent.Push && (registered.noMTLS || wasPlain && !switchedOver)
+	hadNoMTLS := earlier.UUID == uuid && earlier.NoMTLS
+	switchedToMTLS := agent.Verdict == probe.VerdictAttested && !registered.mtlsSince.IsZero() && agent.LastAttested.After(registered.mtlsSince)
+	described.NoMTLS = !agent.Push && (registered.noMTLS || hadNoMTLS && !switchedToMTLS)
 	return described
 }

@@ -18,17 +18,17 @@ const (
 	otherTPM attest.TPMID = "other"
 )
 
-// situation is what a poll has read about one host. It starts as a host whose agent "a" the
+// hostFixture is what a poll has read about one host. It starts as a host whose agent "a" the
 // controller has added, and which the verifier attests.
-type situation struct {
+type hostFixture struct {
 	host       keylimestate.Host
 	agent      probe.AgentStatus
 	registered map[string]identity
 }
 
-func newSituation() *situation {
+func newHostFixture() *hostFixture {
 	binding := &keylimestate.Binding{UUID: "a", TPMID: ownTPM, AK: "ak", Address: "10.0.0.1:9002", Managed: true, Revision: 1}
-	return &situation{
+	return &hostFixture{
 		host: keylimestate.Host{
 			Record: keylimestate.Record{Settings: &keylimestate.Settings{Address: "10.0.0.1", Revision: 1}, Binding: binding},
 			TPMIDs: []attest.TPMID{ownTPM}, Proven: ownTPM, Active: true,
@@ -42,65 +42,65 @@ func newSituation() *situation {
 }
 
 // Changes to a situation, by name.
-var changes = map[string]func(*situation){
-	"by-hand": func(s *situation) {
-		s.agent.Metadata = "{}"
-		s.host.Binding.Managed = false
-		s.host.Binding.Revision = 0
+var fixtureMutations = map[string]func(*hostFixture){
+	"by-hand": func(f *hostFixture) {
+		f.agent.Metadata = "{}"
+		f.host.Binding.Managed = false
+		f.host.Binding.Revision = 0
 	},
-	"no-attest":    func(s *situation) { s.host.Settings = nil },
-	"new-settings": func(s *situation) { s.host.Settings.Revision++ },
-	"reset":        func(s *situation) { s.host.Settings.Reset = true },
-	"unreported":   func(s *situation) { s.host.Binding = nil },
-	"quarantined":  func(s *situation) { s.host.Active = false },
-	"no-login":     func(s *situation) { s.host.Proven = "" },
-	"was-deleted":  func(s *situation) { s.host.Status.State = keylimestate.Deleted },
-	"was-plain":    func(s *situation) { s.host.Status.Agent = keylimestate.Agent{UUID: "a", NoMTLS: true} },
+	"no-attest":    func(f *hostFixture) { f.host.Settings = nil },
+	"new-settings": func(f *hostFixture) { f.host.Settings.Revision++ },
+	"reset":        func(f *hostFixture) { f.host.Settings.Reset = true },
+	"unreported":   func(f *hostFixture) { f.host.Binding = nil },
+	"quarantined":  func(f *hostFixture) { f.host.Active = false },
+	"no-login":     func(f *hostFixture) { f.host.Proven = "" },
+	"was-deleted":  func(f *hostFixture) { f.host.Status.State = keylimestate.Deleted },
+	"was-plain":    func(f *hostFixture) { f.host.Status.Agent = keylimestate.Agent{UUID: "a", NoMTLS: true} },
 
-	"absent":       func(s *situation) { s.agent.Verdict = "" },
-	"failing":      func(s *situation) { s.agent.Verdict = probe.VerdictFailed },
-	"given-up":     func(s *situation) { s.agent.Verdict = probe.VerdictGivenUp },
-	"never-passed": func(s *situation) { s.agent.Count = 0 },
-	"moved":        func(s *situation) { s.agent.IP = "10.0.0.2" },
+	"absent":       func(f *hostFixture) { f.agent.Verdict = "" },
+	"failing":      func(f *hostFixture) { f.agent.Verdict = probe.VerdictFailed },
+	"given-up":     func(f *hostFixture) { f.agent.Verdict = probe.VerdictGivenUp },
+	"never-passed": func(f *hostFixture) { f.agent.Count = 0 },
+	"moved":        func(f *hostFixture) { f.agent.IP = "10.0.0.2" },
 
-	"unregistered": func(s *situation) { delete(s.registered, "a") },
-	"taken-over":   func(s *situation) { s.registered["a"] = identity{tpm: otherTPM, ak: "other"} },
-	"new-ak":       func(s *situation) { s.registered["a"] = identity{tpm: ownTPM, ak: "new"} },
-	"second":       func(s *situation) { s.registered["b"] = identity{tpm: ownTPM, ak: "new"} },
+	"unregistered": func(f *hostFixture) { delete(f.registered, "a") },
+	"taken-over":   func(f *hostFixture) { f.registered["a"] = identity{tpm: otherTPM, ak: "other"} },
+	"new-ak":       func(f *hostFixture) { f.registered["a"] = identity{tpm: ownTPM, ak: "new"} },
+	"second":       func(f *hostFixture) { f.registered["b"] = identity{tpm: ownTPM, ak: "new"} },
 }
 
 // outcome returns the host's state and cause, and what the controller would do. Each proof fails.
-func (s *situation) outcome() string {
+func (f *hostFixture) outcome() string {
 	p := New(slog.New(slog.DiscardHandler), nil).newPoll()
-	p.complete = true
+	p.registrationsComplete = true
 	p.agents = map[string]probe.AgentStatus{}
-	for uuid, id := range s.registered {
+	for uuid, id := range f.registered {
 		p.registrations.entries[uuid] = cachedRegistration{identity: id, active: true}
 	}
-	p.registeredBy = p.registrations.byTPM()
-	if s.host.Binding != nil {
-		p.stored["a"] = *s.host.Binding
+	p.uuidsByTPM = p.registrations.byTPM()
+	if f.host.Binding != nil {
+		p.storedBindings["a"] = *f.host.Binding
 	}
-	if s.agent.Verdict != "" {
-		p.agents["a"] = s.agent
-		if binding, ok := p.knownBinding("a", s.agent); ok {
-			p.bound["a"] = binding
+	if f.agent.Verdict != "" {
+		p.agents["a"] = f.agent
+		if binding, ok := p.knownBinding("a", f.agent); ok {
+			p.bindings["a"] = binding
 		} else {
-			p.unbound["a"] = errUnverified
+			p.proofErrs["a"] = errUnverified
 		}
 	}
-	h := p.observe(s.host)
+	h := p.observe(f.host)
 	outcome := fmt.Sprint(h.status.State, " ", h.status.Cause)
 	if p.mayAdd(h) {
 		outcome += " ADD"
 	}
-	if h.reset {
+	if h.resetPending {
 		outcome += " RESET"
 	}
 	return strings.Join(strings.Fields(outcome), " ")
 }
 
-func TestWhatTheControllerDoes(t *testing.T) {
+func TestHostStateAndAddDecision(t *testing.T) {
 	for names, want := range map[string]string{
 		"":           "attested",
 		"unreported": "attested", // the controller stopped after the add
@@ -150,27 +150,27 @@ func TestWhatTheControllerDoes(t *testing.T) {
 		"by-hand new-ak":       "unknown unverified",
 		"by-hand moved":        "unknown unverified",
 	} {
-		s := newSituation()
+		f := newHostFixture()
 		for name := range strings.FieldsSeq(names) {
-			changes[name](s)
+			fixtureMutations[name](f)
 		}
-		if got := s.outcome(); got != want {
+		if got := f.outcome(); got != want {
 			t.Errorf("%q: got %q, want %q", names, got, want)
 		}
 	}
 }
 
-func TestEveryKeyGetsATurn(t *testing.T) {
+func TestRoundRobinServesEveryKey(t *testing.T) {
 	var keys []string
-	for n := range 2*maxTurns + 1 {
+	for n := range 2*maxKeysPerRound + 1 {
 		keys = append(keys, fmt.Sprint(n))
 	}
-	var rotation turns
-	served := make(chan string, 3*maxTurns)
+	var scheduler roundRobin
+	served := make(chan string, 3*maxKeysPerRound)
 	for round := range 3 {
-		rotation.run(keys, func(key string) { served <- key })
-		if rotation.backlog != (round < 2) {
-			t.Errorf("round %d: backlog is %t", round, rotation.backlog)
+		scheduler.run(keys, func(key string) { served <- key })
+		if scheduler.hasBacklog != (round < 2) {
+			t.Errorf("round %d: backlog is %t", round, scheduler.hasBacklog)
 		}
 	}
 	close(served)
@@ -183,7 +183,7 @@ func TestEveryKeyGetsATurn(t *testing.T) {
 	}
 }
 
-func TestRegisteredAddressMustAgreeWithTheFleet(t *testing.T) {
+func TestRegisteredAddressMustMatchFleetFile(t *testing.T) {
 	for registered, want := range map[string]bool{"10.0.0.1": true, "127.0.0.1": true, "[::]": true, "": true, "10.0.0.2": false, "::2": false} {
 		if got := mayBeSameAddress(t.Context(), registered, "10.0.0.1"); got != want {
 			t.Errorf("%q: got %t", registered, got)
@@ -206,7 +206,7 @@ func FuzzParseTPMPolicy(f *testing.F) {
 	})
 }
 
-func TestFailureBeforeTheSignatureCheckNeedsAProof(t *testing.T) {
+func TestOnlyFailuresAfterSignatureCheckAreAuthenticated(t *testing.T) {
 	for reason, want := range map[string]bool{
 		"invalid quote, ima.validation.ima-ng.not_in_allowlist": true,
 		"invalid quote, pcr_validation.invalid_pcr_15":          true,
@@ -216,7 +216,7 @@ func TestFailureBeforeTheSignatureCheckNeedsAProof(t *testing.T) {
 		"attestation failed, internal.verifier.no_pubkey":       false,
 		"invalid quote": false,
 	} {
-		if got := failedWithOwnKey(probe.AgentStatus{Reason: reason}); got != want {
+		if got := isFailureAuthenticated(probe.AgentStatus{Reason: reason}); got != want {
 			t.Errorf("%s: got %t", reason, got)
 		}
 	}

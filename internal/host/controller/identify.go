@@ -31,29 +31,29 @@ func (p *poll) identifyAll(ctx context.Context) {
 	var unproven []string
 	for uuid, agent := range p.agents {
 		if binding, ok := p.knownBinding(uuid, agent); ok {
-			p.bound[uuid] = binding
+			p.bindings[uuid] = binding
 		} else if _, registered := p.registrations.get(uuid); registered {
 			unproven = append(unproven, uuid)
-		} else if p.complete {
-			p.unbound[uuid] = fmt.Errorf("%w: %w", errUnverified, errNotRegistered)
+		} else if p.registrationsComplete {
+			p.proofErrs[uuid] = fmt.Errorf("%w: %w", errUnverified, errNotRegistered)
 		}
 	}
-	p.proofTurns.run(unproven, func(uuid string) {
+	p.proofScheduler.run(unproven, func(uuid string) {
 		binding, err := p.prove(ctx, uuid, p.agents[uuid])
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		if err != nil {
-			p.unbound[uuid] = err
+			p.proofErrs[uuid] = err
 		} else {
-			p.bound[uuid] = binding
+			p.bindings[uuid] = binding
 		}
 	})
 	// A binding outlives a poll in which it does not hold, as when a registration is being renewed.
-	maps.DeleteFunc(p.proven, func(uuid string, _ keylimestate.Binding) bool {
+	maps.DeleteFunc(p.provenBindings, func(uuid string, _ keylimestate.Binding) bool {
 		_, exists := p.agents[uuid]
 		return !exists
 	})
-	maps.Copy(p.proven, p.bound)
+	maps.Copy(p.provenBindings, p.bindings)
 }
 
 // knownBinding returns the binding of an agent if no new proof is needed.
@@ -66,7 +66,7 @@ func (p *poll) knownBinding(uuid string, agent probe.AgentStatus) (keylimestate.
 	keys := markerOf(agent).Keys
 	address := addressOf(agent)
 	current := keylimestate.Binding{UUID: uuid, TPMID: registered.tpm, AK: registered.ak, Address: address}
-	for _, earlier := range []keylimestate.Binding{p.stored[uuid], p.proven[uuid]} {
+	for _, earlier := range []keylimestate.Binding{p.storedBindings[uuid], p.provenBindings[uuid]} {
 		if earlier.UUID == "" {
 			continue
 		}
@@ -108,7 +108,7 @@ func (p *poll) prove(ctx context.Context, uuid string, agent probe.AgentStatus) 
 	return keylimestate.Binding{UUID: uuid, TPMID: id.tpm, AK: id.ak, Address: address}, nil
 }
 
-var errOtherAK = errors.New("the verifier and the registrar hold different attestation keys")
+var errAKMismatch = errors.New("the verifier and the registrar hold different attestation keys")
 
 // provePull checks one fresh quote with both keys.
 func (p *poll) provePull(ctx context.Context, uuid, address string, r *registration) error {
@@ -118,7 +118,7 @@ func (p *poll) provePull(ctx context.Context, uuid, address string, r *registrat
 	}
 	accepted, err := p.keylime.verifierAccepts(ctx, uuid, quote)
 	if err == nil && !accepted {
-		return errOtherAK
+		return errAKMismatch
 	}
 	return err
 }
@@ -135,13 +135,13 @@ func (p *poll) provePush(ctx context.Context, uuid string, r *registration) erro
 	}
 	const lengthPrefix = 2 // the agent sends the TPMT_PUBLIC with or without it
 	if !slices.ContainsFunc(keys, func(key []byte) bool { return len(r.AK) > lengthPrefix && bytes.HasSuffix(key, r.AK[lengthPrefix:]) }) {
-		return errOtherAK
+		return errAKMismatch
 	}
 	return nil
 }
 
-// culprit returns the binding by which a failing agent's host may be quarantined.
-func (p *poll) culprit(ctx context.Context, uuid string) (keylimestate.Binding, error) {
+// identifyFailingAgent returns the binding by which a failing agent's host may be quarantined.
+func (p *poll) identifyFailingAgent(ctx context.Context, uuid string) (keylimestate.Binding, error) {
 	agent := p.agents[uuid]
 	if binding, ok := p.knownBinding(uuid, agent); !ok || !binding.Managed {
 		if _, err := p.registrations.read(ctx, p.keylime, uuid); err != nil && !errors.Is(err, errNotRegistered) {
@@ -149,24 +149,24 @@ func (p *poll) culprit(ctx context.Context, uuid string) (keylimestate.Binding, 
 		}
 	}
 	binding, ok := p.knownBinding(uuid, agent)
-	if ok && failedWithOwnKey(agent) {
+	if ok && isFailureAuthenticated(agent) {
 		return binding, nil
 	}
 	// The failure may be that of another machine, which has taken over the host's address.
 	fresh, err := p.prove(ctx, uuid, agent)
 	if err == nil && ok && fresh.TPMID != binding.TPMID {
-		err = fmt.Errorf("%w: %w", errUnverified, errOtherAK)
+		err = fmt.Errorf("%w: %w", errUnverified, errAKMismatch)
 	}
 	return fresh, err
 }
 
-// authenticatedFailures occur in the reasons of failures that the verifier only finds in a quote
+// authenticatedFailurePatterns occur in the reasons of failures that the verifier only finds in a quote
 // with a valid signature, or that an administrator has ordered. It treats a quote with a bad
 // signature as one without PCRs, which results in pcr_validation.missing_pcr_16.
-var authenticatedFailures = []string{", ima.", ".invalid_pcr_", "tenant quote failed"}
+var authenticatedFailurePatterns = []string{", ima.", ".invalid_pcr_", "tenant quote failed"}
 
-// failedWithOwnKey reports whether the evidence that the verifier has rejected is known to come from
+// isFailureAuthenticated reports whether the evidence that the verifier has rejected is known to come from
 // the agent's TPM. A push agent has to authenticate before it sends any.
-func failedWithOwnKey(agent probe.AgentStatus) bool {
-	return agent.Push || slices.ContainsFunc(authenticatedFailures, func(text string) bool { return strings.Contains(agent.Reason, text) })
+func isFailureAuthenticated(agent probe.AgentStatus) bool {
+	return agent.Push || slices.ContainsFunc(authenticatedFailurePatterns, func(text string) bool { return strings.Contains(agent.Reason, text) })
 }

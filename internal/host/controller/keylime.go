@@ -31,15 +31,15 @@ const (
 	deletePollInterval = 250 * time.Millisecond
 )
 
-// keylime is a client of the verifier, the registrar and the agents, for the duration of one poll.
-type keylime struct {
+// keylimeClient is a client of the verifier, the registrar and the agents, for the duration of one poll.
+type keylimeClient struct {
 	install.Tenant
 	verifier  *probe.Session
 	registrar *probe.Session // nil if the registrar does not respond
 }
 
-// results sends a request, and returns the "results" member of the response.
-func results[T any](ctx context.Context, s *probe.Session, r probe.Request) (T, error) {
+// fetchResults sends a request, and returns the "results" member of the response.
+func fetchResults[T any](ctx context.Context, s *probe.Session, r probe.Request) (T, error) {
 	var response struct{ Results T }
 	err := s.Do(ctx, r, &response)
 	return response.Results, err
@@ -85,8 +85,8 @@ var (
 )
 
 // registeredUUIDs lists all registrations, including those that were never activated.
-func (k *keylime) registeredUUIDs(ctx context.Context) ([]string, error) {
-	list, err := results[struct{ UUIDs *[]string }](ctx, k.registrar, probe.Request{Path: "/agents/", Limit: maxLargeResponse})
+func (k *keylimeClient) registeredUUIDs(ctx context.Context) ([]string, error) {
+	list, err := fetchResults[struct{ UUIDs *[]string }](ctx, k.registrar, probe.Request{Path: "/agents/", Limit: maxLargeResponse})
 	if err != nil {
 		return nil, err
 	}
@@ -98,11 +98,11 @@ func (k *keylime) registeredUUIDs(ctx context.Context) ([]string, error) {
 
 // registration reads one registration. Any client can register any endorsement key, but the
 // registrar returns a registration only after the TPM has answered a challenge for its two keys.
-func (k *keylime) registration(ctx context.Context, uuid string) (*registration, error) {
+func (k *keylimeClient) registration(ctx context.Context, uuid string) (*registration, error) {
 	if k.registrar == nil {
 		return nil, errNoRegistrar
 	}
-	r, err := results[registration](ctx, k.registrar, probe.Request{Path: "/agents/" + uuid})
+	r, err := fetchResults[registration](ctx, k.registrar, probe.Request{Path: "/agents/" + uuid})
 	if probe.NotFound(err) {
 		return nil, errNotRegistered
 	}
@@ -113,7 +113,7 @@ func (k *keylime) registration(ctx context.Context, uuid string) (*registration,
 }
 
 // pushMode reports whether the verifier runs in push mode, in which it refuses requests for /version.
-func (k *keylime) pushMode(ctx context.Context) (bool, error) {
+func (k *keylimeClient) pushMode(ctx context.Context) (bool, error) {
 	_, err := k.Verifier.Version(ctx)
 	if hasStatus(err, http.StatusGone) {
 		return true, nil
@@ -122,7 +122,7 @@ func (k *keylime) pushMode(ctx context.Context) (bool, error) {
 }
 
 // deleteAgent deletes an agent from the verifier, and waits until it is gone.
-func (k *keylime) deleteAgent(ctx context.Context, uuid string, agent probe.AgentStatus) error {
+func (k *keylimeClient) deleteAgent(ctx context.Context, uuid string, agent probe.AgentStatus) error {
 	ctx, cancel := context.WithTimeout(ctx, deleteTimeout)
 	defer cancel()
 	if err := k.verifier.Do(ctx, probe.Request{Method: http.MethodDelete, Path: "/agents/" + uuid}, nil); err != nil && !probe.NotFound(err) {
@@ -130,7 +130,7 @@ func (k *keylime) deleteAgent(ctx context.Context, uuid string, agent probe.Agen
 	}
 	// The verifier leaves the deletion of an agent in an active state to that agent's polling loop.
 	// After a reactivation and a second failure the state is active, but the loop has ended.
-	needsLoop := slices.Contains([]probe.Verdict{probe.VerdictFailed, probe.VerdictGivenUp, probe.VerdictTerminating}, agent.Verdict)
+	needsReactivation := slices.Contains([]probe.Verdict{probe.VerdictFailed, probe.VerdictGivenUp, probe.VerdictTerminating}, agent.Verdict)
 	ticker := time.NewTicker(deletePollInterval)
 	defer ticker.Stop()
 	for {
@@ -138,8 +138,8 @@ func (k *keylime) deleteAgent(ctx context.Context, uuid string, agent probe.Agen
 		if probe.NotFound(err) {
 			return nil
 		}
-		if err == nil && needsLoop {
-			needsLoop = k.Verifier.Reactivate(ctx, uuid) != nil
+		if err == nil && needsReactivation {
+			needsReactivation = k.Verifier.Reactivate(ctx, uuid) != nil
 		}
 		select {
 		case <-ticker.C:
@@ -162,7 +162,7 @@ type identityQuote struct {
 
 // quote gets an identity quote from the agent at an address, and verifies it with the registration's
 // attestation key. That proves that the registered TPM is the one behind the address.
-func (k *keylime) quote(ctx context.Context, address string, r *registration) (*identityQuote, error) {
+func (k *keylimeClient) quote(ctx context.Context, address string, r *registration) (*identityQuote, error) {
 	get := func(ctx context.Context, path string, into any) error {
 		return probe.PlainResults(ctx, address, path, into)
 	}
@@ -178,12 +178,12 @@ func (k *keylime) quote(ctx context.Context, address string, r *registration) (*
 		return nil, err
 	}
 	const nonceLength = 20 // alphanumeric characters, as Keylime's own nonces have
-	q := &identityQuote{nonce: rand.Text()[:nonceLength], apiVersion: newestV2(versions)}
+	q := &identityQuote{nonce: rand.Text()[:nonceLength], apiVersion: newestV2APIVersion(versions)}
 	if q.apiVersion == "" {
 		return nil, errors.New("the agent supports no version 2 of Keylime's API")
 	}
 	if err := get(ctx, "/v"+q.apiVersion+"/quotes/identity?nonce="+q.nonce, q); err != nil {
-		return nil, withoutQuery(err, q.nonce)
+		return nil, stripNonce(err, q.nonce)
 	}
 	attested, err := verifyQuote(q.Quote, q.nonce, r.AK)
 	if err != nil {
@@ -193,13 +193,13 @@ func (k *keylime) quote(ctx context.Context, address string, r *registration) (*
 	return q, nil
 }
 
-// withoutQuery removes a nonce from an error's text, so that the same fault is reported only once.
-func withoutQuery(err error, nonce string) error {
+// stripNonce removes a nonce from an error's text, so that the same fault is reported only once.
+func stripNonce(err error, nonce string) error {
 	return errors.New(strings.ReplaceAll(err.Error(), "?nonce="+nonce, ""))
 }
 
 // agentClient returns a client of the agent at an address, which must serve the registered certificate.
-func (k *keylime) agentClient(address string, r *registration) (*probe.Client, error) {
+func (k *keylimeClient) agentClient(address string, r *registration) (*probe.Client, error) {
 	// Target checks the registered address, which is not used here.
 	target, err := probe.Registration{IP: "localhost", Port: 1, Certificate: r.Certificate}.Target(k.Bundle)
 	if err != nil {
@@ -209,7 +209,7 @@ func (k *keylime) agentClient(address string, r *registration) (*probe.Client, e
 	return probe.NewClient(target, k.Certificate)
 }
 
-func newestV2(versions probe.Versions) string {
+func newestV2APIVersion(versions probe.Versions) string {
 	newest, minor := "", -1
 	for _, version := range append(versions.Supported, versions.One) {
 		var n int
@@ -224,10 +224,10 @@ func newestV2(versions probe.Versions) string {
 //
 // Keylime 7.14 calls a quote with a bad signature valid, because the text of that exception is empty.
 // It compares the nonce only after a good signature, so it must also reject the quote for a wrong nonce.
-func (k *keylime) verifierAccepts(ctx context.Context, uuid string, q *identityQuote) (bool, error) {
+func (k *keylimeClient) verifierAccepts(ctx context.Context, uuid string, q *identityQuote) (bool, error) {
 	isValid := func(nonce string) (bool, error) {
 		query := url.Values{"agent_uuid": {uuid}, "quote": {q.Quote}, "nonce": {nonce}, "hash_alg": {q.HashAlg}}
-		verdict, err := results[struct{ Valid int }](ctx, k.verifier, probe.Request{Path: "/verify/identity?" + query.Encode()})
+		verdict, err := fetchResults[struct{ Valid int }](ctx, k.verifier, probe.Request{Path: "/verify/identity?" + query.Encode()})
 		return verdict.Valid == 1, err
 	}
 	valid, err := isValid(q.nonce)
@@ -239,7 +239,7 @@ func (k *keylime) verifierAccepts(ctx context.Context, uuid string, q *identityQ
 }
 
 // pushedKeys returns the attestation keys that a push agent named in its last attestation.
-func (k *keylime) pushedKeys(ctx context.Context, uuid string) ([][]byte, error) {
+func (k *keylimeClient) pushedKeys(ctx context.Context, uuid string) ([][]byte, error) {
 	var response struct {
 		Data struct {
 			Attributes struct {

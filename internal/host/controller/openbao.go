@@ -16,9 +16,9 @@ const (
 	// openBaoTimeout bounds the login and the read of a poll, so that an outage does not delay the rest.
 	openBaoTimeout = time.Minute
 
-	// refusedPolls is the number of polls between two attempts after OpenBao has refused this host.
+	// rejectedBackoffPolls is the number of polls between two attempts after OpenBao has refused this host.
 	// In a fleet with several tenant hosts, only one has the permission.
-	refusedPolls = 10
+	rejectedBackoffPolls = 10
 )
 
 // login returns a session with OpenBao. A token is reused until two thirds of its lifetime have
@@ -35,12 +35,12 @@ func (c *Controller) login(ctx context.Context) (*bao.Session, error) {
 }
 
 // withSession calls use with a session. After an error the next call logs in again, possibly at another node.
-func withSession[T any](ctx context.Context, c *Controller, use func(*bao.Session) (T, error)) (T, error) {
+func withSession[T any](ctx context.Context, c *Controller, fn func(*bao.Session) (T, error)) (T, error) {
 	session, err := c.login(ctx)
 	if err != nil {
 		return *new(T), err
 	}
-	result, err := use(session)
+	result, err := fn(session)
 	if err != nil {
 		c.sessionMu.Lock()
 		defer c.sessionMu.Unlock()
@@ -51,16 +51,16 @@ func withSession[T any](ctx context.Context, c *Controller, use func(*bao.Sessio
 
 // readFleet returns nil if OpenBao cannot be read, or has refused a recent read.
 func (c *Controller) readFleet(ctx context.Context) *keylimestate.Fleet {
-	if c.isRefused() {
+	if c.isBackingOff() {
 		return nil
 	}
-	bounded, cancel := context.WithTimeout(ctx, openBaoTimeout)
+	readCtx, cancel := context.WithTimeout(ctx, openBaoTimeout)
 	defer cancel()
-	fleet, err := withSession(bounded, c, func(s *bao.Session) (*keylimestate.Fleet, error) { return c.tenant.Read(bounded, s) })
+	fleet, err := withSession(readCtx, c, func(s *bao.Session) (*keylimestate.Fleet, error) { return c.tenant.Read(readCtx, s) })
 	switch {
 	case err == nil || ctx.Err() != nil:
 	case agent.Refused(err):
-		c.refusedUntil = time.Now().Add(refusedPolls * c.interval)
+		c.rejectedUntil = time.Now().Add(rejectedBackoffPolls * c.interval)
 		if !c.readFailed {
 			c.log.Info("this host does not report on Keylime's attestations to OpenBao", "reason", err.Error())
 		}
@@ -71,7 +71,7 @@ func (c *Controller) readFleet(ctx context.Context) *keylimestate.Fleet {
 	return fleet
 }
 
-func (c *Controller) isRefused() bool { return time.Now().Before(c.refusedUntil) }
+func (c *Controller) isBackingOff() bool { return time.Now().Before(c.rejectedUntil) }
 
 func (c *Controller) report(ctx context.Context, r *keylimestate.Report) (keylimestate.Receipt, error) {
 	return withSession(ctx, c, func(s *bao.Session) (keylimestate.Receipt, error) { return c.tenant.Report(ctx, s, r) })

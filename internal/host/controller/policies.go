@@ -73,27 +73,27 @@ func compactJSON(fields map[string]json.RawMessage) string {
 }
 
 // setPolicies gives the request the kept policies, and the runtime policy from the fleet file if none was kept.
-func (r *addRequest) setPolicies(kept keylimestate.Policies, runtime string, push bool) error {
-	policy, err := parseTPMPolicy(kept.TPM)
+func (r *addRequest) setPolicies(manual keylimestate.Policies, runtime string, push bool) error {
+	policy, err := parseTPMPolicy(manual.TPM)
 	if err != nil {
 		return err
 	}
-	r.RuntimePolicyName = cmp.Or(kept.Runtime, runtime)
-	r.BootPolicyName = kept.Boot
+	r.RuntimePolicyName = cmp.Or(manual.Runtime, runtime)
+	r.BootPolicyName = manual.Boot
 	policy.mask &^= imaMask
 	if r.RuntimePolicyName != "" {
 		policy.mask |= imaMask
 	}
 	if push && r.RuntimePolicyName == "" && r.BootPolicyName == "" && len(policy.values) == 0 {
-		return blocked(keylimestate.CauseNoPolicy, "a verifier in push mode requests no quote from an agent without a policy")
+		return blockedErrorf(keylimestate.CauseNoPolicy, "a verifier in push mode requests no quote from an agent without a policy")
 	}
 	r.TPMPolicy = policy.String()
 	return nil
 }
 
-// keptPolicies returns the policies that a host's agent has from being added by hand, and checks
+// manualPolicies returns the policies that a host's agent has from being added by hand, and checks
 // that the verifier has every policy that the agent is about to be added with.
-func (p *poll) keptPolicies(ctx context.Context, h *host) (keylimestate.Policies, error) {
+func (p *poll) manualPolicies(ctx context.Context, h *hostState) (keylimestate.Policies, error) {
 	wanted := h.Settings.Policy
 	if wanted != "" {
 		if err := p.checkRuntimePolicy(wanted); err != nil {
@@ -104,14 +104,14 @@ func (p *poll) keptPolicies(ctx context.Context, h *host) (keylimestate.Policies
 	if h.agent != nil && markerOf(*h.agent).Keys == "" {
 		return p.copyPolicies(ctx, h, replace)
 	}
-	var kept keylimestate.Policies
+	var manual keylimestate.Policies
 	if h.binding != nil {
-		kept = h.binding.Kept
+		manual = h.binding.Kept
 	}
 	if replace {
-		kept.Runtime = ""
+		manual.Runtime = ""
 	}
-	return kept, nil
+	return manual, nil
 }
 
 func (p *poll) checkRuntimePolicy(name string) error {
@@ -120,71 +120,71 @@ func (p *poll) checkRuntimePolicy(name string) error {
 		return err
 	}
 	if !slices.Contains(names, name) {
-		return blocked(keylimestate.CauseNoPolicy, "the verifier has no runtime policy %q", name)
+		return blockedErrorf(keylimestate.CauseNoPolicy, "the verifier has no runtime policy %q", name)
 	}
 	return nil
 }
 
 // runtimePolicyNames lists the runtime policies in the verifier.
-func (k *keylime) runtimePolicyNames(ctx context.Context) ([]string, error) {
-	list, err := results[map[string][]string](ctx, k.verifier, probe.Request{Path: "/allowlists/", Limit: maxLargeResponse})
+func (k *keylimeClient) runtimePolicyNames(ctx context.Context) ([]string, error) {
+	list, err := fetchResults[map[string][]string](ctx, k.verifier, probe.Request{Path: "/allowlists/", Limit: maxLargeResponse})
 	return list["runtimepolicy names"], err
 }
 
 // copyPolicies saves the policies of an agent that was added by hand. The verifier stores a policy
 // that was given as a file under the agent's UUID, and deletes it with the agent. It does not reveal
 // which named policy an agent uses, so only the fleet file can stand in for such a policy.
-func (p *poll) copyPolicies(ctx context.Context, h *host, replaceRuntime bool) (keylimestate.Policies, error) {
-	var kept keylimestate.Policies
+func (p *poll) copyPolicies(ctx context.Context, h *hostState, replaceRuntime bool) (keylimestate.Policies, error) {
+	var manual keylimestate.Policies
 	policy, err := parseTPMPolicy(h.agent.TPMPolicy)
 	if err != nil {
-		return kept, obstacle{err, keylimestate.CauseOwnPolicies}
+		return manual, blockedError{err, keylimestate.CauseOwnPolicies}
 	}
 	if strings.Contains(h.agent.Metadata, "cert_serial") {
-		return kept, blocked(keylimestate.CauseOwnPolicies, "it was added with --cert, and the verifier does not reveal its revocation key")
+		return manual, blockedErrorf(keylimestate.CauseOwnPolicies, "it was added with --cert, and the verifier does not reveal its revocation key")
 	}
-	kept.TPM = policy.String()
+	manual.TPM = policy.String()
 	if h.agent.HasBootPolicy {
-		kept.Boot, err = p.keylime.copyBootPolicy(ctx, h.status.UUID)
+		manual.Boot, err = p.keylime.copyBootPolicy(ctx, h.status.UUID)
 		if probe.NotFound(err) {
-			return kept, blocked(keylimestate.CauseOwnPolicies, "it uses a named measured boot policy, and the verifier does not reveal which")
+			return manual, blockedErrorf(keylimestate.CauseOwnPolicies, "it uses a named measured boot policy, and the verifier does not reveal which")
 		}
 		if err != nil {
-			return kept, blocked(keylimestate.CauseOwnPolicies, "cannot copy its measured boot policy: %w", err)
+			return manual, blockedErrorf(keylimestate.CauseOwnPolicies, "cannot copy its measured boot policy: %w", err)
 		}
 	}
 	if !policy.usesIMA() || replaceRuntime {
-		return kept, nil
+		return manual, nil
 	}
-	kept.Runtime, err = p.keylime.copyRuntimePolicy(ctx, h.status.UUID)
+	manual.Runtime, err = p.keylime.copyRuntimePolicy(ctx, h.status.UUID)
 	switch {
 	case probe.NotFound(err) && h.Settings.Policy != "":
-		return kept, nil
+		return manual, nil
 	case probe.NotFound(err):
-		return kept, blocked(keylimestate.CauseOwnPolicies, "it uses a named runtime policy, and the verifier does not reveal which")
+		return manual, blockedErrorf(keylimestate.CauseOwnPolicies, "it uses a named runtime policy, and the verifier does not reveal which")
 	case err != nil:
-		return kept, blocked(keylimestate.CauseOwnPolicies, "cannot copy its runtime policy: %w", err)
+		return manual, blockedErrorf(keylimestate.CauseOwnPolicies, "cannot copy its runtime policy: %w", err)
 	}
-	return kept, nil
+	return manual, nil
 }
 
 // copyRuntimePolicy stores the runtime policy with an agent's UUID under a new name, and returns that name.
-func (k *keylime) copyRuntimePolicy(ctx context.Context, uuid string) (string, error) {
-	stored, err := results[struct {
+func (k *keylimeClient) copyRuntimePolicy(ctx context.Context, uuid string) (string, error) {
+	stored, err := fetchResults[struct {
 		Policy string `json:"runtime_policy"`
 	}](ctx, k.verifier, probe.Request{Path: "/allowlists/" + uuid, Limit: maxLargeResponse})
 	if err != nil {
 		return "", err
 	}
-	if allowsNothing(stored.Policy) {
+	if isPlaceholderPolicy(stored.Policy) {
 		return "", errors.New("it is empty, so the agent relies on IMA signature keys, which the verifier does not reveal")
 	}
 	body := map[string]string{"runtime_policy": base64.StdEncoding.EncodeToString([]byte(stored.Policy)), "runtime_policy_key": ""}
 	return k.storeCopy(ctx, "/allowlists/", stored.Policy, body)
 }
 
-// allowsNothing reports whether a runtime policy is the placeholder of an agent that was added without one.
-func allowsNothing(policy string) bool {
+// isPlaceholderPolicy reports whether a runtime policy is the placeholder of an agent that was added without one.
+func isPlaceholderPolicy(policy string) bool {
 	var parsed struct {
 		Digests  map[string]json.RawMessage
 		Excludes []string
@@ -195,8 +195,8 @@ func allowsNothing(policy string) bool {
 }
 
 // copyBootPolicy stores the measured boot policy with an agent's UUID under a new name, and returns that name.
-func (k *keylime) copyBootPolicy(ctx context.Context, uuid string) (string, error) {
-	stored, err := results[struct {
+func (k *keylimeClient) copyBootPolicy(ctx context.Context, uuid string) (string, error) {
+	stored, err := fetchResults[struct {
 		Policy string `json:"mb_policy"`
 	}](ctx, k.verifier, probe.Request{Path: "/mbpolicies/" + uuid, Limit: maxLargeResponse})
 	if err != nil {
@@ -206,7 +206,7 @@ func (k *keylime) copyBootPolicy(ctx context.Context, uuid string) (string, erro
 }
 
 // storeCopy names a policy by its content, so that agents with the same policy share one copy.
-func (k *keylime) storeCopy(ctx context.Context, collection, content string, body any) (string, error) {
+func (k *keylimeClient) storeCopy(ctx context.Context, collection, content string, body any) (string, error) {
 	name := "omen-kept-" + hexDigest([]byte(content))[:16]
 	request := probe.Request{Method: http.MethodPost, Path: collection + name, Body: body}
 	if err := k.verifier.Do(ctx, request, nil); err != nil && !hasStatus(err, http.StatusConflict) {

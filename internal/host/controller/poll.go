@@ -20,41 +20,41 @@ import (
 // poll holds what one poll has read and done.
 type poll struct {
 	*Controller
-	keylime *keylime
+	keylime *keylimeClient
 
-	fleet  *keylimestate.Fleet             // nil if OpenBao could not be read
-	stored map[string]keylimestate.Binding // the fleet's bindings, by UUID
+	fleet          *keylimestate.Fleet             // nil if OpenBao could not be read
+	storedBindings map[string]keylimestate.Binding // the fleet's bindings, by UUID
 
-	agents       map[string]probe.AgentStatus // nil if the verifier could not be read
-	registeredBy map[attest.TPMID][]string
-	complete     bool // every registration has been read at least once
+	agents                map[string]probe.AgentStatus // nil if the verifier could not be read
+	uuidsByTPM            map[attest.TPMID][]string
+	registrationsComplete bool // every registration has been read at least once
 
 	// These send their request at most once in a poll.
 	pushMode    func() (bool, error)
 	policyNames func() ([]string, error)
 
-	mu      sync.Mutex
-	bound   map[string]keylimestate.Binding // the agents whose TPM is known
-	unbound map[string]error                // the agents whose proof has failed
-	touched map[string]bool                 // the agents that this poll has added or deleted
+	mu            sync.Mutex
+	bindings      map[string]keylimestate.Binding // the agents whose TPM is known
+	proofErrs     map[string]error                // the agents whose proof has failed
+	changedAgents map[string]bool                 // the agents that this poll has added or deleted
 
 	followUp bool // another poll soon would find something new
 }
 
 func (c *Controller) newPoll() *poll {
 	return &poll{
-		Controller: c,
-		stored:     map[string]keylimestate.Binding{},
-		bound:      map[string]keylimestate.Binding{},
-		unbound:    map[string]error{},
-		touched:    map[string]bool{},
+		Controller:     c,
+		storedBindings: map[string]keylimestate.Binding{},
+		bindings:       map[string]keylimestate.Binding{},
+		proofErrs:      map[string]error{},
+		changedAgents:  map[string]bool{},
 	}
 }
 
-func (p *poll) noteChange(uuid string) {
+func (p *poll) recordChange(uuid string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.touched[uuid] = true
+	p.changedAgents[uuid] = true
 	if p.agents[uuid].Verdict == probe.VerdictGivenUp {
 		p.recoveredAt[uuid] = time.Now()
 	}
@@ -65,17 +65,17 @@ func (p *poll) noteChange(uuid string) {
 // read reads OpenBao and both of Keylime's services. It returns only Keylime's errors: without
 // OpenBao, a poll still counts failures. The caller must call close.
 func (p *poll) read(ctx context.Context, tenant install.Tenant) error {
-	p.keylime = &keylime{Tenant: tenant}
+	p.keylime = &keylimeClient{Tenant: tenant}
 	p.pushMode = sync.OnceValues(func() (bool, error) { return p.keylime.pushMode(ctx) })
 	p.policyNames = sync.OnceValues(func() ([]string, error) { return p.keylime.runtimePolicyNames(ctx) })
 
 	// Listing the agents takes longest, so everything else is read meanwhile.
 	var verifierErr error
-	var listing sync.WaitGroup
-	listing.Go(func() { verifierErr = p.readVerifier(ctx) })
+	var wg sync.WaitGroup
+	wg.Go(func() { verifierErr = p.readVerifier(ctx) })
 	p.readOpenBao(ctx)
 	registrarErr := p.readRegistrar(ctx)
-	listing.Wait()
+	wg.Wait()
 	if verifierErr != nil {
 		return fmt.Errorf("cannot read the verifier: %w", verifierErr)
 	}
@@ -100,7 +100,7 @@ func (p *poll) readOpenBao(ctx context.Context) {
 	}
 	for _, h := range p.fleet.Hosts {
 		if h.Binding != nil {
-			p.stored[h.Binding.UUID] = *h.Binding
+			p.storedBindings[h.Binding.UUID] = *h.Binding
 		}
 	}
 }
@@ -126,7 +126,7 @@ func (p *poll) readRegistrar(ctx context.Context) error {
 		return err
 	}
 	p.keylime.registrar = session
-	p.complete, err = p.registrations.refresh(ctx, p.keylime, p.stored)
+	p.registrationsComplete, err = p.registrations.refresh(ctx, p.keylime, p.storedBindings)
 	return err
 }
 
@@ -134,9 +134,9 @@ func (p *poll) readRegistrar(ctx context.Context) error {
 func (p *poll) reconcile(ctx context.Context) error {
 	removed := p.removeAll(ctx)
 	p.identifyAll(ctx)
-	p.registeredBy = p.registrations.byTPM()
+	p.uuidsByTPM = p.registrations.byTPM()
 
-	hosts := make(map[string]*host, len(p.fleet.Hosts))
+	hosts := make(map[string]*hostState, len(p.fleet.Hosts))
 	var actionable []string
 	for _, stored := range p.fleet.Hosts {
 		h := p.observe(stored)
@@ -145,17 +145,17 @@ func (p *poll) reconcile(ctx context.Context) error {
 			actionable = append(actionable, h.Name)
 		}
 	}
-	p.act(ctx, hosts, actionable)
+	p.addAgents(ctx, hosts, actionable)
 
 	var updates []keylimestate.Update
-	p.duplicates = nil
+	p.duplicateHosts = nil
 	for _, stored := range p.fleet.Hosts {
 		h := hosts[stored.Name]
 		if h.changed() {
 			updates = append(updates, h.update())
 		}
 		if h.status.Extra != "" {
-			p.duplicates = append(p.duplicates, h.Name)
+			p.duplicateHosts = append(p.duplicateHosts, h.Name)
 		}
 	}
 	for batch := range slices.Chunk(updates, keylimestate.MaxUpdates) {
@@ -164,20 +164,20 @@ func (p *poll) reconcile(ctx context.Context) error {
 		}
 	}
 	receipt, err := p.report(ctx, &keylimestate.Report{Poll: p.summary(nil), Removed: removed, Unknown: p.unknownMachines()})
-	p.followUp = p.followUp || receipt.Discovered > 0 || !p.complete || p.proofTurns.backlog || p.actionTurns.backlog
+	p.followUp = p.followUp || receipt.Discovered > 0 || !p.registrationsComplete || p.proofScheduler.hasBacklog || p.addScheduler.hasBacklog
 	return err
 }
 
-// act adds the agents of the named hosts, as far as the poll's time allows.
-func (p *poll) act(ctx context.Context, hosts map[string]*host, names []string) {
-	hadTurn := sync.Map{}
-	p.actionTurns.run(names, func(name string) {
-		hadTurn.Store(name, true)
+// addAgents adds the agents of the named hosts, as far as the poll's time allows.
+func (p *poll) addAgents(ctx context.Context, hosts map[string]*hostState, names []string) {
+	attempted := sync.Map{}
+	p.addScheduler.run(names, func(name string) {
+		attempted.Store(name, true)
 		p.tryAdd(ctx, hosts[name])
 	})
 	for _, name := range names {
 		h := hosts[name]
-		if _, ok := hadTurn.Load(name); !ok && h.status.Cause == "" && h.status.State == h.Status.State {
+		if _, ok := attempted.Load(name); !ok && h.status.Cause == "" && h.status.State == h.Status.State {
 			h.status.Cause, h.status.Detail = h.Status.Cause, h.Status.Detail
 		}
 	}
@@ -185,35 +185,35 @@ func (p *poll) act(ctx context.Context, hosts map[string]*host, names []string) 
 
 // unknownMachines returns the registrations that match none of the hosts, as far as a report has room.
 func (p *poll) unknownMachines() (machines []keylimestate.Machine) {
-	others := maps.Clone(p.registeredBy)
+	unmatched := maps.Clone(p.uuidsByTPM)
 	for _, h := range p.fleet.Hosts {
 		for _, id := range h.TPMIDs {
-			delete(others, id)
+			delete(unmatched, id)
 		}
 	}
 	earlier := map[string]keylimestate.Agent{}
 	for _, machine := range p.fleet.Unknown {
 		earlier[machine.UUID] = machine.Agent
 	}
-	for _, id := range slices.Sorted(maps.Keys(others)) {
-		for _, uuid := range others[id] {
+	for _, id := range slices.Sorted(maps.Keys(unmatched)) {
+		for _, uuid := range unmatched[id] {
 			machines = append(machines, keylimestate.Machine{Agent: p.describe(uuid, earlier[uuid]), TPMID: id})
 		}
 	}
 	// Any client can register, but only an administrator can add. Added agents come first, so that a
 	// flood of registrations cannot hide them.
-	slices.SortStableFunc(machines, func(a, b keylimestate.Machine) int { return rank(a) - rank(b) })
-	room := keylimestate.MaxReport * 9 / 10
+	slices.SortStableFunc(machines, func(a, b keylimestate.Machine) int { return machineSortKey(a) - machineSortKey(b) })
+	bytesLeft := keylimestate.MaxReport * 9 / 10
 	for i, machine := range machines {
-		text, _ := json.Marshal(machine) // it has only strings and booleans
-		if room -= len(text); room < 0 || i == keylimestate.MaxUnknown {
+		encoded, _ := json.Marshal(machine) // it has only strings and booleans
+		if bytesLeft -= len(encoded); bytesLeft < 0 || i == keylimestate.MaxUnknown {
 			return machines[:i]
 		}
 	}
 	return machines
 }
 
-func rank(m keylimestate.Machine) int {
+func machineSortKey(m keylimestate.Machine) int {
 	if m.Added {
 		return 0
 	}
@@ -224,16 +224,16 @@ func rank(m keylimestate.Machine) int {
 func (p *poll) summary(err error) *keylimestate.Poll {
 	summary := &keylimestate.Poll{Interval: int(p.interval / time.Second)}
 	if err != nil {
-		summary.Error = shortText(err.Error())
+		summary.Error = normalizeErrorText(err.Error())
 	}
 	return summary
 }
 
-// failing returns the reason for each agent that the verifier has failed, unless this poll has replaced it.
-func (p *poll) failing() map[string]string {
+// failureReasons returns the reason for each agent that the verifier has failed, unless this poll has replaced it.
+func (p *poll) failureReasons() map[string]string {
 	reasons := map[string]string{}
 	for uuid, agent := range p.agents {
-		if agent.Verdict == probe.VerdictFailed && !p.touched[uuid] {
+		if agent.Verdict == probe.VerdictFailed && !p.changedAgents[uuid] {
 			reasons[uuid] = agent.Reason
 		}
 	}

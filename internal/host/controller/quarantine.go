@@ -21,33 +21,33 @@ import (
 
 // Numbers of polls.
 const (
-	failuresNeeded = 3  // in which an agent has to fail
-	failureWindow  = 5  // among the last so many
-	requestAgain   = 10 // until the next request for an agent that still fails, whose host may have been enabled
-	silenceLimit   = 10 // without a response from the verifier, until that raises an alarm
+	failureThreshold     = 3  // in which an agent has to fail
+	failureWindow        = 5  // among the last so many
+	requestIntervalPolls = 10 // until the next request for an agent that still fails, whose host may have been enabled
+	maxUnansweredPolls   = 10 // without a response from the verifier, until that raises an alarm
 )
 
 // maxRequests bounds the quarantine requests of one poll.
 const maxRequests = 32
 
-// quarantines decides when to ask OpenBao to quarantine a host. The auth method limits how many
+// quarantineTracker decides when to ask OpenBao to quarantine a host. The auth method limits how many
 // hosts are quarantined in an hour.
-type quarantines struct {
+type quarantineTracker struct {
 	log  *slog.Logger
 	hint func(error) string
 
-	suspects map[string]*suspect // by UUID
-	polls    int
-	answered int // polls in which the verifier responded
-	silent   int // polls since the verifier last responded
+	failing         map[string]*failingAgent // by UUID
+	polls           int
+	answeredPolls   int // polls in which the verifier responded
+	unansweredPolls int // polls since the verifier last responded
 }
 
-// suspect is an agent that has failed in one of the last polls.
-type suspect struct {
-	uuid, reason string
-	failures     []failure // within the window
-	due          int       // the first poll that may send a request
-	blocked      bool      // OpenBao's last response was that the host cannot log in
+// failingAgent is an agent that has failed in one of the last polls.
+type failingAgent struct {
+	uuid, reason    string
+	failures        []failure // within the window
+	nextRequestPoll int       // the first poll that may send a request
+	hostBlocked     bool      // OpenBao's last response was that the host cannot log in
 
 	// What became of it, for the alarm.
 	level   alarm.Level
@@ -60,172 +60,174 @@ type failure struct {
 }
 
 type (
-	// findCulprit returns the TPM that a failing agent belongs to, or an error that wraps errUnverified.
-	findCulprit func(ctx context.Context, uuid string) (attest.TPMID, error)
-	// sendRequest sends a quarantine request to OpenBao.
-	sendRequest func(context.Context, quarantine.Request) (quarantine.Answer, error)
+	// findTPMFunc returns the TPM that a failing agent belongs to, or an error that wraps errUnverified.
+	findTPMFunc func(ctx context.Context, uuid string) (attest.TPMID, error)
+	// sendRequestFunc sends a quarantine request to OpenBao.
+	sendRequestFunc func(context.Context, quarantine.Request) (quarantine.Answer, error)
 )
 
-func newQuarantines(log *slog.Logger, hint func(error) string) *quarantines {
-	return &quarantines{log: log, hint: hint, suspects: map[string]*suspect{}}
+func newQuarantineTracker(log *slog.Logger, hint func(error) string) *quarantineTracker {
+	return &quarantineTracker{log: log, hint: hint, failing: map[string]*failingAgent{}}
 }
 
-func (q *quarantines) reset() { *q = *newQuarantines(q.log, q.hint) }
+func (q *quarantineTracker) reset() { *q = *newQuarantineTracker(q.log, q.hint) }
 
 // forget drops the failures of an agent that was added again.
-func (q *quarantines) forget(uuid string) { delete(q.suspects, uuid) }
+func (q *quarantineTracker) forget(uuid string) { delete(q.failing, uuid) }
 
-// countSilence counts a poll in which the verifier did not respond.
-func (q *quarantines) countSilence() {
+// countUnansweredPoll counts a poll in which the verifier did not respond.
+func (q *quarantineTracker) countUnansweredPoll() {
 	q.polls++
-	q.silent++
+	q.unansweredPolls++
 }
 
-// count counts a poll that found these agents failing, each with the reason.
-func (q *quarantines) count(failing map[string]string) {
+// countPoll counts a poll that found these agents failing, each with the reason.
+func (q *quarantineTracker) countPoll(failing map[string]string) {
 	q.polls++
-	q.answered++
-	q.silent = 0
+	q.answeredPolls++
+	q.unansweredPolls = 0
 	for uuid, reason := range failing {
-		s := q.suspects[uuid]
-		if s == nil {
-			s = &suspect{uuid: uuid}
-			q.suspects[uuid] = s
+		a := q.failing[uuid]
+		if a == nil {
+			a = &failingAgent{uuid: uuid}
+			q.failing[uuid] = a
 		}
-		s.reason = reason
-		s.failures = append(s.failures, failure{q.polls, time.Now()})
+		a.reason = reason
+		a.failures = append(a.failures, failure{q.polls, time.Now()})
 	}
-	maps.DeleteFunc(q.suspects, func(_ string, s *suspect) bool {
-		s.failures = slices.DeleteFunc(s.failures, func(f failure) bool { return f.poll <= q.polls-failureWindow })
-		return len(s.failures) == 0
+	maps.DeleteFunc(q.failing, func(_ string, a *failingAgent) bool {
+		a.failures = slices.DeleteFunc(a.failures, func(f failure) bool { return f.poll <= q.polls-failureWindow })
+		return len(a.failures) == 0
 	})
 }
 
-// request sends a request for each agent that has failed often enough and fails now. Those that have
+// sendDueRequests sends a request for each agent that has failed often enough and fails now. Those that have
 // waited longest come first.
-func (q *quarantines) request(ctx context.Context, find findCulprit, send sendRequest) {
-	due := slices.DeleteFunc(slices.Collect(maps.Values(q.suspects)), func(s *suspect) bool {
-		return len(s.failures) < failuresNeeded || s.failures[len(s.failures)-1].poll != q.polls || s.due > q.polls
+func (q *quarantineTracker) sendDueRequests(ctx context.Context, find findTPMFunc, send sendRequestFunc) {
+	due := slices.DeleteFunc(slices.Collect(maps.Values(q.failing)), func(a *failingAgent) bool {
+		return len(a.failures) < failureThreshold || a.failures[len(a.failures)-1].poll != q.polls || a.nextRequestPoll > q.polls
 	})
-	slices.SortFunc(due, func(a, b *suspect) int { return cmp.Or(cmp.Compare(a.due, b.due), cmp.Compare(a.uuid, b.uuid)) })
-	send = stopAtOutage(send)
-	for _, s := range due[:min(len(due), maxRequests)] {
+	slices.SortFunc(due, func(a, b *failingAgent) int {
+		return cmp.Or(cmp.Compare(a.nextRequestPoll, b.nextRequestPoll), cmp.Compare(a.uuid, b.uuid))
+	})
+	send = stopAfterFirstError(send)
+	for _, a := range due[:min(len(due), maxRequests)] {
 		if errors.Is(ctx.Err(), context.Canceled) {
 			return
 		}
-		before := s.outcome
-		s.due = q.polls + requestAgain
-		if err := q.requestOne(ctx, s, find, send); err != nil {
-			q.noteError(s, err)
+		previousOutcome := a.outcome
+		a.nextRequestPoll = q.polls + requestIntervalPolls
+		if err := q.requestOne(ctx, a, find, send); err != nil {
+			q.recordError(a, err)
 		}
-		if s.outcome != before { // the alarm names only a few
-			q.log.Info("Keylime fails an agent", "agent", s.uuid, "reason", s.reason, "outcome", s.outcome)
+		if a.outcome != previousOutcome { // the alarm names only a few
+			q.log.Info("Keylime fails an agent", "agent", a.uuid, "reason", a.reason, "outcome", a.outcome)
 		}
 	}
 }
 
-// stopAtOutage returns a function that repeats the first error of send, so that a poll logs in at most once.
-func stopAtOutage(send sendRequest) sendRequest {
+// stopAfterFirstError returns a function that repeats the first error of send, so that a poll logs in at most once.
+func stopAfterFirstError(send sendRequestFunc) sendRequestFunc {
 	var err error
-	return func(ctx context.Context, r quarantine.Request) (answer quarantine.Answer, _ error) {
+	return func(ctx context.Context, r quarantine.Request) (response quarantine.Answer, _ error) {
 		if err == nil {
-			answer, err = send(ctx, r)
+			response, err = send(ctx, r)
 		}
-		return answer, err
+		return response, err
 	}
 }
 
-func (q *quarantines) requestOne(ctx context.Context, s *suspect, find findCulprit, send sendRequest) error {
-	id, err := find(ctx, s.uuid)
+func (q *quarantineTracker) requestOne(ctx context.Context, a *failingAgent, find findTPMFunc, send sendRequestFunc) error {
+	id, err := find(ctx, a.uuid)
 	if err != nil {
 		return err
 	}
 	r := quarantine.Request{
 		TPMID:      id,
-		Reason:     fmt.Sprintf("Keylime failed it (%d of %d polls): %s", len(s.failures), failureWindow, s.reason),
-		FailingFor: int(time.Since(s.failures[0].at)/time.Second) + 1,
+		Reason:     fmt.Sprintf("Keylime failed it (%d of %d polls): %s", len(a.failures), failureWindow, a.reason),
+		FailingFor: int(time.Since(a.failures[0].at)/time.Second) + 1,
 	}
-	answer, err := send(ctx, r)
-	if err != nil && s.blocked && !isRefusal(err) {
+	response, err := send(ctx, r)
+	if err != nil && a.hostBlocked && !isRejection(err) {
 		return nil // while OpenBao is unreachable, no operator can enable the host
 	}
 	if err != nil {
 		return err
 	}
-	q.noteAnswer(s, r, answer)
+	q.recordResponse(a, r, response)
 	return nil
 }
 
-func isRefusal(err error) bool {
+func isRejection(err error) bool {
 	return agent.Refused(err) || errors.Is(err, agent.ErrMayNotQuarantine)
 }
 
-func (q *quarantines) noteAnswer(s *suspect, r quarantine.Request, answer quarantine.Answer) {
-	s.level = alarm.Warning
-	s.blocked = slices.Contains([]quarantine.Outcome{quarantine.Done, quarantine.Already, quarantine.Disabled}, answer.Outcome)
-	switch answer.Outcome {
+func (q *quarantineTracker) recordResponse(a *failingAgent, r quarantine.Request, response quarantine.Answer) {
+	a.level = alarm.Warning
+	a.hostBlocked = slices.Contains([]quarantine.Outcome{quarantine.Done, quarantine.Already, quarantine.Disabled}, response.Outcome)
+	switch response.Outcome {
 	case quarantine.Done:
-		q.log.Warn("quarantined a host", "event", agent.EventQuarantined, "host", answer.Host, "agent", s.uuid, "reason", r.Reason)
+		q.log.Warn("quarantined a host", "event", agent.EventQuarantined, "host", response.Host, "agent", a.uuid, "reason", r.Reason)
 		fallthrough
 	case quarantine.Already:
-		s.outcome = answer.Host + ", which is quarantined"
+		a.outcome = response.Host + ", which is quarantined"
 	case quarantine.Disabled:
-		s.outcome = answer.Host + ", which is disabled"
+		a.outcome = response.Host + ", which is disabled"
 	case quarantine.Own:
-		s.outcome = answer.Host + ", which does not quarantine itself"
+		a.outcome = response.Host + ", which does not quarantine itself"
 	case quarantine.Enabled:
-		s.outcome = answer.Host + ", which was enabled and is about to be quarantined again"
-		s.failures = nil
-		s.due = 0
+		a.outcome = response.Host + ", which was enabled and is about to be quarantined again"
+		a.failures = nil
+		a.nextRequestPoll = 0
 	case quarantine.Unknown:
-		s.outcome = fmt.Sprintf("agent %s, but no host has %s among its tpm_ids", s.uuid, r.TPMID)
+		a.outcome = fmt.Sprintf("agent %s, but no host has %s among its tpm_ids", a.uuid, r.TPMID)
 	case quarantine.Stopped:
-		s.level = alarm.Critical
-		s.outcome = fmt.Sprintf("%s, which stays active: quarantines have stopped after %d in an hour", answer.Host, quarantine.PerHour)
+		a.level = alarm.Critical
+		a.outcome = fmt.Sprintf("%s, which stays active: quarantines have stopped after %d in an hour", response.Host, quarantine.PerHour)
 	}
 }
 
-// noteError records why OpenBao has not decided. After a transient error, the next poll tries again.
-func (q *quarantines) noteError(s *suspect, err error) {
+// recordError records why OpenBao has not decided. After a transient error, the next poll tries again.
+func (q *quarantineTracker) recordError(a *failingAgent, err error) {
 	if errors.Is(err, errUnverified) {
-		s.level = alarm.Warning
-		s.outcome = fmt.Sprintf("agent %s, but %s", s.uuid, shortText(err.Error()))
+		a.level = alarm.Warning
+		a.outcome = fmt.Sprintf("agent %s, but %s", a.uuid, normalizeErrorText(err.Error()))
 		return
 	}
-	if !isRefusal(err) {
-		s.due = q.polls + 1
+	if !isRejection(err) {
+		a.nextRequestPoll = q.polls + 1
 	}
-	prefix := "agent " + s.uuid + ", whose host cannot be quarantined: "
-	if strings.HasPrefix(s.outcome, prefix) { // the text of an error varies, and each change sends an alert
+	prefix := "agent " + a.uuid + ", whose host cannot be quarantined: "
+	if strings.HasPrefix(a.outcome, prefix) { // the text of an error varies, and each change sends an alert
 		return
 	}
-	s.level = alarm.Critical
-	s.outcome = prefix + shortText(err.Error())
-	attributes := []any{"agent", s.uuid, "error", err}
+	a.level = alarm.Critical
+	a.outcome = prefix + normalizeErrorText(err.Error())
+	attributes := []any{"agent", a.uuid, "error", err}
 	if hint := q.hint(err); hint != "" {
 		attributes = append(attributes, "remedy", hint)
 	}
 	q.log.Error("cannot quarantine the host of an agent", attributes...)
 }
 
-// hasOpinion reports whether enough polls have passed since the start for the alarms to be complete.
-func (q *quarantines) hasOpinion() bool {
-	return q.answered >= failuresNeeded || q.silent >= silenceLimit
+// hasEnoughPolls reports whether enough polls have passed since the start for the alarms to be complete.
+func (q *quarantineTracker) hasEnoughPolls() bool {
+	return q.answeredPolls >= failureThreshold || q.unansweredPolls >= maxUnansweredPolls
 }
 
-func (q *quarantines) alarms() (alarms []agent.Alarm) {
-	suspects := slices.DeleteFunc(slices.Collect(maps.Values(q.suspects)), func(s *suspect) bool { return s.outcome == "" })
-	slices.SortFunc(suspects, func(a, b *suspect) int {
+func (q *quarantineTracker) alarms() (alarms []agent.Alarm) {
+	agents := slices.DeleteFunc(slices.Collect(maps.Values(q.failing)), func(a *failingAgent) bool { return a.outcome == "" })
+	slices.SortFunc(agents, func(a, b *failingAgent) int {
 		return cmp.Or(cmp.Compare(b.level, a.level), cmp.Compare(a.outcome, b.outcome))
 	})
 	var outcomes []string
-	for _, s := range suspects {
-		outcomes = append(outcomes, s.outcome)
+	for _, a := range agents {
+		outcomes = append(outcomes, a.outcome)
 	}
-	if len(suspects) > 0 {
-		alarms = append(alarms, agent.Alarm{Kind: agent.AlarmQuarantine, Level: suspects[0].level, Reason: "Keylime fails " + listSome(outcomes, "; ")})
+	if len(agents) > 0 {
+		alarms = append(alarms, agent.Alarm{Kind: agent.AlarmQuarantine, Level: agents[0].level, Reason: "Keylime fails " + joinFirstFew(outcomes, "; ")})
 	}
-	if q.silent >= silenceLimit {
+	if q.unansweredPolls >= maxUnansweredPolls {
 		alarms = append(alarms, agent.Alarm{Kind: agent.AlarmVerifier, Level: alarm.Warning, Reason: "Keylime's verifier does not say which hosts it fails: none is quarantined"})
 	}
 	return alarms

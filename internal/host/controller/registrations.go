@@ -23,12 +23,12 @@ const (
 	maxRechecks   = 16  // of cached registrations, oldest first
 )
 
-// registrations caches the registrar's records between polls. The controller never acts on the
+// registrationCache caches the registrar's records between polls. The controller never acts on the
 // cache: it reads a registration again before it adds an agent or requests a quarantine.
-type registrations struct {
-	mu      sync.Mutex
-	entries map[string]cachedRegistration // by UUID
-	clock   int                           // counts lookups
+type registrationCache struct {
+	mu          sync.Mutex
+	entries     map[string]cachedRegistration // by UUID
+	lookupCount int                           // counts lookups
 }
 
 type cachedRegistration struct {
@@ -40,18 +40,18 @@ type cachedRegistration struct {
 	mtlsSince time.Time // when a lookup first found a certificate; zero if the last lookup found none
 }
 
-func (e cachedRegistration) known() bool { return e.seeded || e.readAt > 0 }
+func (e cachedRegistration) isPopulated() bool { return e.seeded || e.readAt > 0 }
 
 // refresh brings the cache up to date with the registrar's list. It reports whether it has an entry
 // for each registration. The bindings spare a restarted controller from reading all of them at once.
-func (r *registrations) refresh(ctx context.Context, k *keylime, bindings map[string]keylimestate.Binding) (complete bool, err error) {
+func (r *registrationCache) refresh(ctx context.Context, k *keylimeClient, bindings map[string]keylimestate.Binding) (complete bool, err error) {
 	uuids, err := k.registeredUUIDs(ctx)
 	if err != nil {
 		return false, err
 	}
 	group, groupCtx := errgroup.WithContext(ctx)
 	group.SetLimit(concurrency)
-	for _, uuid := range r.due(uuids, bindings) {
+	for _, uuid := range r.selectDue(uuids, bindings) {
 		group.Go(func() error {
 			if _, err := r.read(groupCtx, k, uuid); !errors.Is(err, errNotRegistered) {
 				return err
@@ -62,23 +62,23 @@ func (r *registrations) refresh(ctx context.Context, k *keylime, bindings map[st
 	if err := group.Wait(); err != nil {
 		return false, err
 	}
-	return !slices.ContainsFunc(uuids, func(uuid string) bool { return !r.entries[uuid].known() }), nil
+	return !slices.ContainsFunc(uuids, func(uuid string) bool { return !r.entries[uuid].isPopulated() }), nil
 }
 
-// due drops the entries of deleted registrations, and returns the UUIDs to read in this poll.
-func (r *registrations) due(uuids []string, bindings map[string]keylimestate.Binding) []string {
+// selectDue drops the entries of deleted registrations, and returns the UUIDs to read in this poll.
+func (r *registrationCache) selectDue(uuids []string, bindings map[string]keylimestate.Binding) []string {
 	entries := make(map[string]cachedRegistration, len(uuids))
-	var active, others []string
+	var active, inactive []string
 	for _, uuid := range uuids {
 		entry := r.entries[uuid]
-		if binding, bound := bindings[uuid]; bound && !entry.known() {
+		if binding, bound := bindings[uuid]; bound && !entry.isPopulated() {
 			entry = cachedRegistration{identity: identity{tpm: binding.TPMID, ak: binding.AK}, active: true, seeded: true}
 		}
 		entries[uuid] = entry
 		if entry.active {
 			active = append(active, uuid)
 		} else {
-			others = append(others, uuid)
+			inactive = append(inactive, uuid)
 		}
 	}
 	r.entries = entries
@@ -86,11 +86,11 @@ func (r *registrations) due(uuids []string, bindings map[string]keylimestate.Bin
 		slices.SortFunc(uuids, func(a, b string) int { return cmp.Compare(entries[a].readAt, entries[b].readAt) })
 		return uuids[:min(len(uuids), limit)]
 	}
-	return slices.Concat(oldest(others, maxNewLookups), oldest(active, maxRechecks))
+	return slices.Concat(oldest(inactive, maxNewLookups), oldest(active, maxRechecks))
 }
 
 // read gets a registration from the registrar, and caches its identity.
-func (r *registrations) read(ctx context.Context, k *keylime, uuid string) (*registration, error) {
+func (r *registrationCache) read(ctx context.Context, k *keylimeClient, uuid string) (*registration, error) {
 	fresh, err := k.registration(ctx, uuid)
 	if err != nil && !errors.Is(err, errNotRegistered) {
 		return nil, err
@@ -101,8 +101,8 @@ func (r *registrations) read(ctx context.Context, k *keylime, uuid string) (*reg
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.clock++
-	entry.readAt = r.clock
+	r.lookupCount++
+	entry.readAt = r.lookupCount
 	if entry.active && !entry.noMTLS {
 		entry.mtlsSince = cmp.Or(r.entries[uuid].mtlsSince, time.Now())
 	}
@@ -111,21 +111,21 @@ func (r *registrations) read(ctx context.Context, k *keylime, uuid string) (*reg
 }
 
 // get returns the cached entry of an activated registration.
-func (r *registrations) get(uuid string) (cachedRegistration, bool) {
+func (r *registrationCache) get(uuid string) (cachedRegistration, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	entry := r.entries[uuid]
 	return entry, entry.active
 }
 
-func (r *registrations) forget(uuid string) {
+func (r *registrationCache) forget(uuid string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	delete(r.entries, uuid)
 }
 
 // byTPM returns the sorted UUIDs that each TPM has registered.
-func (r *registrations) byTPM() map[attest.TPMID][]string {
+func (r *registrationCache) byTPM() map[attest.TPMID][]string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	uuids := map[attest.TPMID][]string{}

@@ -19,12 +19,12 @@ func (p *poll) removeAll(ctx context.Context) (done []string) {
 		removals[binding.UUID] = binding
 		uuids = append(uuids, binding.UUID)
 	}
-	p.removalTurns.run(uuids, func(uuid string) {
+	p.removalScheduler.run(uuids, func(uuid string) {
 		if err := p.remove(ctx, removals[uuid]); err != nil {
 			p.log.Warn("cannot delete the agent of a removed host from Keylime", "agent", uuid, "error", err)
 			return
 		}
-		p.noteChange(uuid)
+		p.recordChange(uuid)
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		done = append(done, uuid)

@@ -23,7 +23,7 @@ import (
 // of RSA-2048, P-256 or P-384. It does not parse the structure. It takes each kind of key from the
 // end, and compares all bytes with the standard public area of that key.
 func tpmIDOf(area []byte) attest.TPMID {
-	for _, key := range keysAtEnd(area) {
+	for _, key := range trailingKeyCandidates(area) {
 		public, err := attest.EKPublic(key)
 		if err != nil || !bytes.Equal(tpm2.Marshal(tpm2.New2B(*public)), area) {
 			continue
@@ -35,8 +35,8 @@ func tpmIDOf(area []byte) attest.TPMID {
 	return ""
 }
 
-// keysAtEnd returns the keys that a public area may end with: a modulus, or X and Y with their lengths.
-func keysAtEnd(area []byte) (keys []crypto.PublicKey) {
+// trailingKeyCandidates returns the keys that a public area may end with: a modulus, or X and Y with their lengths.
+func trailingKeyCandidates(area []byte) (keys []crypto.PublicKey) {
 	if start := len(area) - 256; start >= 0 {
 		keys = append(keys, &rsa.PublicKey{N: new(big.Int).SetBytes(area[start:]), E: 65537})
 	}
@@ -76,11 +76,11 @@ func verifyQuote(quote, nonce string, ak []byte) (*tpm2.TPMSAttest, error) {
 	if err != nil {
 		return nil, errQuoteFormat
 	}
-	key, err := publicKey(ak)
+	key, err := parsePublicArea(ak)
 	if err != nil {
 		return nil, err
 	}
-	if !signedBy(key, message, signature) {
+	if !verifySignature(key, message, signature) {
 		return nil, errQuoteSignature
 	}
 	attested, err := tpm2.Unmarshal[tpm2.TPMSAttest](message)
@@ -90,7 +90,7 @@ func verifyQuote(quote, nonce string, ak []byte) (*tpm2.TPMSAttest, error) {
 	return attested, nil
 }
 
-func publicKey(area []byte) (crypto.PublicKey, error) {
+func parsePublicArea(area []byte) (crypto.PublicKey, error) {
 	errKey := errors.New("the attestation key in the registrar is malformed")
 	const lengthPrefix = 2
 	if len(area) < lengthPrefix {
@@ -107,8 +107,8 @@ func publicKey(area []byte) (crypto.PublicKey, error) {
 	return key, nil
 }
 
-// signedBy verifies an RSASSA, RSA-PSS or ECDSA signature.
-func signedBy(key crypto.PublicKey, message []byte, signature *tpm2.TPMTSignature) bool {
+// verifySignature verifies an RSASSA, RSA-PSS or ECDSA signature.
+func verifySignature(key crypto.PublicKey, message []byte, signature *tpm2.TPMTSignature) bool {
 	switch key := key.(type) {
 	case *rsa.PublicKey:
 		if s, err := signature.Signature.RSASSA(); err == nil {

@@ -20,8 +20,8 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// registeredKeys returns a public area of each kind of endorsement key, by its TPM ID.
-func registeredKeys(tb testing.TB) map[attest.TPMID][]byte {
+// newEKPublicAreas returns a public area of each kind of endorsement key, by its TPM ID.
+func newEKPublicAreas(tb testing.TB) map[attest.TPMID][]byte {
 	tb.Helper()
 	keys := []crypto.PublicKey{&rsa.PublicKey{N: new(big.Int).SetBytes(slices.Repeat([]byte{0xc1}, 256)), E: 65537}}
 	for _, curve := range []elliptic.Curve{elliptic.P256(), elliptic.P384()} {
@@ -34,9 +34,9 @@ func registeredKeys(tb testing.TB) map[attest.TPMID][]byte {
 	areas := map[attest.TPMID][]byte{}
 	for _, key := range keys {
 		public, err := attest.EKPublic(key)
-		id, failed := attest.NewTPMID(key)
-		if err != nil || failed != nil {
-			tb.Fatal(err, failed)
+		id, idErr := attest.NewTPMID(key)
+		if err != nil || idErr != nil {
+			tb.Fatal(err, idErr)
 		}
 		areas[id] = tpm2.Marshal(tpm2.New2B(*public))
 	}
@@ -46,7 +46,7 @@ func registeredKeys(tb testing.TB) map[attest.TPMID][]byte {
 // The registrar encrypts its challenge to the key that it parses, so another host's key behind that
 // key must not count.
 func TestTPMIDOfAcceptsOnlyStandardKeys(t *testing.T) {
-	areas := registeredKeys(t)
+	areas := newEKPublicAreas(t)
 	for want, area := range areas {
 		if id := tpmIDOf(area); id != want {
 			t.Errorf("got %q, want %s", id, want)
@@ -66,7 +66,7 @@ func TestTPMIDOfAcceptsOnlyStandardKeys(t *testing.T) {
 }
 
 func FuzzTPMIDOf(f *testing.F) {
-	for _, area := range registeredKeys(f) {
+	for _, area := range newEKPublicAreas(f) {
 		f.Add(area)
 	}
 	f.Fuzz(func(t *testing.T, area []byte) {

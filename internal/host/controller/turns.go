@@ -12,32 +12,32 @@ import (
 const (
 	// concurrency is how many requests the controller sends to Keylime at a time.
 	concurrency = 8
-	// maxTurns is how many agents one step of a poll contacts. Each may take until a timeout.
-	maxTurns = 32
+	// maxKeysPerRound is how many agents one step of a poll contacts. Each may take until a timeout.
+	maxKeysPerRound = 32
 )
 
-// turns shares a poll's time fairly, so that agents that never respond do not starve the others.
-type turns struct {
-	round int
-	last  map[string]int // the round in which each key last had its turn
+// roundRobin shares a poll's time fairly, so that agents that never respond do not starve the others.
+type roundRobin struct {
+	round     int
+	lastRound map[string]int // the round in which each key last had its turn
 
-	// backlog is set if the last round left out a key that has never had a turn.
-	backlog bool
+	// hasBacklog is set if the last round left out a key that has never had a turn.
+	hasBacklog bool
 }
 
-// run calls work concurrently for at most maxTurns keys, those that have waited longest.
-func (t *turns) run(keys []string, work func(key string)) {
+// run calls work concurrently for at most maxKeysPerRound keys, those that have waited longest.
+func (t *roundRobin) run(keys []string, work func(key string)) {
 	t.round++
 	last := make(map[string]int, len(keys))
 	for _, key := range keys {
-		last[key] = t.last[key]
+		last[key] = t.lastRound[key]
 	}
-	t.last = last
+	t.lastRound = last
 	slices.SortFunc(keys, func(a, b string) int { return cmp.Or(cmp.Compare(last[a], last[b]), cmp.Compare(a, b)) })
-	t.backlog = len(keys) > maxTurns && last[keys[maxTurns]] == 0
+	t.hasBacklog = len(keys) > maxKeysPerRound && last[keys[maxKeysPerRound]] == 0
 	var group errgroup.Group
 	group.SetLimit(concurrency)
-	for _, key := range keys[:min(len(keys), maxTurns)] {
+	for _, key := range keys[:min(len(keys), maxKeysPerRound)] {
 		last[key] = t.round
 		group.Go(func() error {
 			work(key)

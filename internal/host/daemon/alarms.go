@@ -24,27 +24,27 @@ type Teller interface {
 
 // When the command runs again for the same alarm.
 const (
-	remindAfter = 24 * time.Hour
-	retryAfter  = 10 * time.Minute
-	retries     = 3
+	alarmReminderInterval = 24 * time.Hour
+	alarmRetryInterval    = 10 * time.Minute
+	maxAlarmRetries       = 3
 )
 
 // Alarms runs a host's command when a warning or a critical alarm begins, gets more urgent or ends,
 // and daily while it lasts. It runs beside a [Daemon], and delays no renewal.
 type Alarms struct {
-	clock Clock
-	log   *slog.Logger
-	hint  Hint
-	next  chan alarmNews
-	used  Teller // the last argument of Use
+	clock          Clock
+	log            *slog.Logger
+	hint           Hint
+	updates        chan alarmSnapshot
+	configuredHost Teller // the last argument of Use
 
-	alarmNews
-	told      *agent.Told   // nil until it is read
+	alarmSnapshot
+	history   *agent.Told   // nil until it is read
 	notBefore time.Duration // when the command may start again, in elapsed time
 }
 
-// alarmNews is what the last look has found.
-type alarmNews struct {
+// alarmSnapshot is what the last look has found.
+type alarmSnapshot struct {
 	host    Teller
 	alarms  []agent.Alarm // one for each kind and certificate
 	settled bool          // no service is still starting, so that an alarm that is missing is over
@@ -52,28 +52,28 @@ type alarmNews struct {
 
 // NewAlarms returns one that has no host yet.
 func NewAlarms(clock Clock, log *slog.Logger, hint Hint) *Alarms {
-	return &Alarms{clock: clock, log: log, hint: hint, next: make(chan alarmNews, 1)}
+	return &Alarms{clock: clock, log: log, hint: hint, updates: make(chan alarmSnapshot, 1)}
 }
 
 // Use switches to the host of another configuration, or to none. Nothing is told before the next
 // look. Use and Looked are called by one goroutine.
 func (a *Alarms) Use(host Teller) {
-	a.used = host
-	tellLast(a.next, alarmNews{})
+	a.configuredHost = host
+	sendLatest(a.updates, alarmSnapshot{})
 }
 
 // Looked takes the alarms of a look, which has the most urgent first.
 func (a *Alarms) Looked(s *agent.State) {
-	news := alarmNews{host: a.used, settled: !s.Soon}
-	for _, one := range s.Alarms {
-		if one.Level >= alarm.Warning && !slices.ContainsFunc(news.alarms, sameAs(one)) {
-			news.alarms = append(news.alarms, one)
+	snapshot := alarmSnapshot{host: a.configuredHost, settled: !s.Soon}
+	for _, current := range s.Alarms {
+		if current.Level >= alarm.Warning && !slices.ContainsFunc(snapshot.alarms, matchesAlarm(current)) {
+			snapshot.alarms = append(snapshot.alarms, current)
 		}
 	}
-	tellLast(a.next, news)
+	sendLatest(a.updates, snapshot)
 }
 
-func sameAs(a agent.Alarm) func(agent.Alarm) bool {
+func matchesAlarm(a agent.Alarm) func(agent.Alarm) bool {
 	return func(b agent.Alarm) bool { return a.Kind == b.Kind && a.Certificate == b.Certificate }
 }
 
@@ -81,129 +81,129 @@ func sameAs(a agent.Alarm) func(agent.Alarm) bool {
 func (a *Alarms) Run(ctx context.Context) {
 	for ctx.Err() == nil {
 		select {
-		case a.alarmNews = <-a.next: // of a look while the command ran
+		case a.alarmSnapshot = <-a.updates: // of a look while the command ran
 		default:
 		}
-		one, wait := a.plan()
+		due, wait := a.nextDue()
 		if wait <= 0 {
-			a.tell(ctx, one)
-		} else if news, told := await(ctx, a.clock, a.log, a.clock.Now().Add(wait), a.next); told {
-			a.alarmNews = news
+			a.notify(ctx, due)
+		} else if snapshot, received := waitOrReceive(ctx, a.clock, a.log, a.clock.Now().Add(wait), a.updates); received {
+			a.alarmSnapshot = snapshot
 		}
 	}
 }
 
-// plan returns the most urgent alarm that is due, or how long to wait.
-func (a *Alarms) plan() (first agent.ToldAlarm, wait time.Duration) {
+// nextDue returns the most urgent alarm that is due, or how long to wait.
+func (a *Alarms) nextDue() (next agent.ToldAlarm, wait time.Duration) {
 	if a.host == nil {
-		return first, lookAgain
+		return next, reconcileInterval
 	}
 	now := a.clock.Now()
-	if a.told == nil {
-		a.told = new(a.host.Told())
-		a.notBefore = a.clock.Elapsed() + left(a.told.Last, atLeast, now)
+	if a.history == nil {
+		a.history = new(a.host.Told())
+		a.notBefore = a.clock.Elapsed() + remainingDelay(a.history.Last, minAttemptInterval, now)
 	}
-	wait = lookAgain
-	for _, one := range a.candidates() {
-		if after := dueIn(one, now); after < wait {
-			first, wait = one, after
+	wait = reconcileInterval
+	for _, candidate := range a.candidates() {
+		if delay := timeUntilDue(candidate, now); delay < wait {
+			next, wait = candidate, delay
 		}
 	}
-	return first, max(wait, a.notBefore-a.clock.Elapsed())
+	return next, max(wait, a.notBefore-a.clock.Elapsed())
 }
 
 // candidates returns the alarms that last or have ended, each with its last run if that has said the
 // same. The most urgent come first, and among them those that have waited longest.
 func (a *Alarms) candidates() (all []agent.ToldAlarm) {
-	for _, one := range a.alarms {
-		last := a.lastOf(one)
-		if isNews(one, last.Alarm) {
+	for _, current := range a.alarms {
+		last := a.lastNotification(current)
+		if needsNewNotification(current, last.Alarm) {
 			last = agent.ToldAlarm{}
 		}
-		last.Alarm = one
+		last.Alarm = current
 		all = append(all, last)
 	}
-	for _, last := range a.told.Alarms {
-		if a.settled && !slices.ContainsFunc(a.alarms, sameAs(last.Alarm)) {
-			all = append(all, ended(last))
+	for _, last := range a.history.Alarms {
+		if a.settled && !slices.ContainsFunc(a.alarms, matchesAlarm(last.Alarm)) {
+			all = append(all, allClearFor(last))
 		}
 	}
 	slices.SortStableFunc(all, func(a, b agent.ToldAlarm) int { return cmp.Or(cmp.Compare(b.Level, a.Level), a.At.Compare(b.At)) })
 	return all
 }
 
-// isNews reports that an alarm says more than was told. The reason of most alarms changes with the
+// needsNewNotification reports that an alarm says more than was told. The reason of most alarms changes with the
 // time. That of a quarantine changes with the hosts that it names.
-func isNews(now, told agent.Alarm) bool {
-	return now.Level > told.Level || now.Kind == agent.AlarmQuarantine && now.Reason != told.Reason
+func needsNewNotification(current, notified agent.Alarm) bool {
+	return current.Level > notified.Level || current.Kind == agent.AlarmQuarantine && current.Reason != notified.Reason
 }
 
-// resolved is the reason of an all-clear. The alarm's own reason is no longer true.
-const resolved = "resolved"
+// resolvedReason is the reason of an all-clear. The alarm's own reason is no longer true.
+const resolvedReason = "resolved"
 
-func ended(last agent.ToldAlarm) agent.ToldAlarm {
+func allClearFor(last agent.ToldAlarm) agent.ToldAlarm {
 	if last.Level != alarm.None {
 		last = agent.ToldAlarm{Alarm: last.Alarm}
 		last.Level = alarm.None
-		last.Reason = resolved
+		last.Reason = resolvedReason
 	}
 	return last
 }
 
-func (a *Alarms) lastOf(one agent.Alarm) agent.ToldAlarm {
-	for _, last := range a.told.Alarms {
-		if sameAs(one)(last.Alarm) {
+func (a *Alarms) lastNotification(target agent.Alarm) agent.ToldAlarm {
+	for _, last := range a.history.Alarms {
+		if matchesAlarm(target)(last.Alarm) {
 			return last
 		}
 	}
 	return agent.ToldAlarm{}
 }
 
-func dueIn(one agent.ToldAlarm, now time.Time) time.Duration {
-	if retried(one) {
-		return left(one.At, retryAfter, now)
+func timeUntilDue(n agent.ToldAlarm, now time.Time) time.Duration {
+	if needsRetry(n) {
+		return remainingDelay(n.At, alarmRetryInterval, now)
 	}
-	return left(one.At, remindAfter, now)
+	return remainingDelay(n.At, alarmReminderInterval, now)
 }
 
-// retried reports that the last run has failed, and is to be repeated.
-func retried(one agent.ToldAlarm) bool { return one.Failures > 0 && one.Failures <= retries }
+// needsRetry reports that the last run has failed, and is to be repeated.
+func needsRetry(n agent.ToldAlarm) bool { return n.Failures > 0 && n.Failures <= maxAlarmRetries }
 
-// left returns the rest of a pause that began at a time. If that is in the future, the clock was set
+// remainingDelay returns the rest of a pause that began at a time. If that is in the future, the clock was set
 // back, and the pause is over: it could last for years.
-func left(began time.Time, pause time.Duration, now time.Time) time.Duration {
-	if began.After(now) {
+func remainingDelay(start time.Time, delay time.Duration, now time.Time) time.Duration {
+	if start.After(now) {
 		return 0
 	}
-	return max(0, pause-now.Sub(began))
+	return max(0, delay-now.Sub(start))
 }
 
-// tell runs the command. The run counts as failed until it has succeeded, in case this process ends.
-func (a *Alarms) tell(ctx context.Context, one agent.ToldAlarm) {
-	if !retried(one) {
-		one.Failures = 0
+// notify runs the command. The run counts as failed until it has succeeded, in case this process ends.
+func (a *Alarms) notify(ctx context.Context, n agent.ToldAlarm) {
+	if !needsRetry(n) {
+		n.Failures = 0
 	}
-	one.At, one.Failures = a.clock.Now(), one.Failures+1
-	a.told.Last, a.notBefore = one.At, a.clock.Elapsed()+atLeast
-	a.keep(one)
-	about := []any{"kind", string(one.Kind), "level", one.Level, "certificate", one.Certificate}
-	if err := a.host.Tell(ctx, one.Alarm); err == nil {
-		one.Failures = 0
-		a.keep(one)
-		a.log.Info("ran the alarm command", about...)
+	n.At, n.Failures = a.clock.Now(), n.Failures+1
+	a.history.Last, a.notBefore = n.At, a.clock.Elapsed()+minAttemptInterval
+	a.record(n)
+	attrs := []any{"kind", string(n.Kind), "level", n.Level, "certificate", n.Certificate}
+	if err := a.host.Tell(ctx, n.Alarm); err == nil {
+		n.Failures = 0
+		a.record(n)
+		a.log.Info("ran the alarm command", attrs...)
 	} else if ctx.Err() == nil {
-		a.log.Error("the alarm command failed", slices.Concat(a.hint.words(err), about, []any{"retries left", retries + 1 - one.Failures})...)
+		a.log.Error("the alarm command failed", slices.Concat(a.hint.logAttrs(err), attrs, []any{"retries left", maxAlarmRetries + 1 - n.Failures})...)
 	}
 }
 
-// keep notes a run. An alarm is forgotten when its end needs no other run.
-func (a *Alarms) keep(one agent.ToldAlarm) {
-	a.told.Alarms = slices.DeleteFunc(a.told.Alarms, func(last agent.ToldAlarm) bool { return sameAs(one.Alarm)(last.Alarm) })
-	if one.Level != alarm.None || retried(one) {
-		a.told.Alarms = append(a.told.Alarms, one)
+// record notes a run. An alarm is forgotten when its end needs no other run.
+func (a *Alarms) record(n agent.ToldAlarm) {
+	a.history.Alarms = slices.DeleteFunc(a.history.Alarms, func(last agent.ToldAlarm) bool { return matchesAlarm(n.Alarm)(last.Alarm) })
+	if n.Level != alarm.None || needsRetry(n) {
+		a.history.Alarms = append(a.history.Alarms, n)
 	}
-	a.host.KeepTold(*a.told)
+	a.host.KeepTold(*a.history)
 }
 
-// words returns an error with its remedy, for a log.
-func (h Hint) words(err error) []any { return (&pace{hint: h}).remedy(err) }
+// logAttrs returns an error with its remedy, for a log.
+func (h Hint) logAttrs(err error) []any { return (&retryPolicy{hint: h}).errorAttrs(err) }

@@ -17,178 +17,181 @@ import (
 	"funlab.casa/omen/internal/shared/alarm"
 )
 
-// pager is a host with a command for alarms.
-type pager struct {
-	*machine
+// fakeNotifier is a host with a command for alarms.
+type fakeNotifier struct {
+	*fakeHost
 	*Alarms
-	stop   func()
-	kept   agent.Told
-	runs   []string
-	answer error
-	hangs  bool
+	stop      func()
+	savedLog  agent.Told
+	runs      []string
+	notifyErr error
+	hangs     bool
 }
 
-func (p *pager) Tell(ctx context.Context, a agent.Alarm) (err error) {
+func (n *fakeNotifier) Tell(ctx context.Context, a agent.Alarm) (err error) {
 	if a.Level == alarm.None && a.Reason != "resolved" {
-		p.t.Errorf("the all-clear repeats the reason %q", a.Reason)
+		n.t.Errorf("the all-clear repeats the reason %q", a.Reason)
 	}
 	var hangs bool
-	p.change(func() {
-		p.runs = append(p.runs, strings.TrimSpace(fmt.Sprint(p.Elapsed(), " ", a.Level, " ", a.Kind, " ", a.Certificate)))
-		err, hangs = p.answer, p.hangs
+	n.withLock(func() {
+		n.runs = append(n.runs, strings.TrimSpace(fmt.Sprint(n.Elapsed(), " ", a.Level, " ", a.Kind, " ", a.Certificate)))
+		err, hangs = n.notifyErr, n.hangs
 	})
 	if hangs {
-		return never(ctx)
+		return blockUntilDone(ctx)
 	}
 	return err
 }
 
-func (p *pager) Told() agent.Told { return p.kept }
+func (n *fakeNotifier) Told() agent.Told { return n.savedLog }
 
-func (p *pager) KeepTold(told agent.Told) {
-	p.kept = agent.Told{Last: told.Last, Alarms: slices.Clone(told.Alarms)}
+func (n *fakeNotifier) KeepTold(history agent.Told) {
+	n.savedLog = agent.Told{Last: history.Last, Alarms: slices.Clone(history.Alarms)}
 }
 
-// start begins a process, and ends the one before.
-func (p *pager) start() {
-	p.stop()
-	ctx, cancel := context.WithCancel(p.t.Context())
-	a, ended := NewAlarms(p.machine, slog.New(slog.NewTextHandler(&p.machine.log, nil)), hint), make(chan struct{})
-	p.Alarms, p.stop = a, func() { cancel(); <-ended }
-	a.Use(p)
-	go func() { defer close(ended); a.Run(ctx) }()
+// restartLoop begins a process, and ends the one before.
+func (n *fakeNotifier) restartLoop() {
+	n.stop()
+	ctx, cancel := context.WithCancel(n.t.Context())
+	a, done := NewAlarms(n.fakeHost, slog.New(slog.NewTextHandler(&n.fakeHost.log, nil)), testHint), make(chan struct{})
+	n.Alarms, n.stop = a, func() { cancel(); <-done }
+	a.Use(n)
+	go func() { defer close(done); a.Run(ctx) }()
 }
 
-// sees has a look find alarms, and lets time go by.
-func (p *pager) sees(length time.Duration, alarms ...agent.Alarm) {
+// observeFor has a look find alarms, and lets time go by.
+func (n *fakeNotifier) observeFor(d time.Duration, alarms ...agent.Alarm) {
 	s := &agent.State{Status: new(agent.Status)}
-	for _, one := range alarms {
-		s.Warn(one)
+	for _, a := range alarms {
+		s.Warn(a)
 	}
-	p.Looked(s)
-	after(length)
+	n.Looked(s)
+	advanceTime(d)
 }
 
-func expiry(level alarm.Level, certificate, reason string) agent.Alarm {
+func expiryAlarm(level alarm.Level, certificate, reason string) agent.Alarm {
 	return agent.Alarm{Kind: agent.AlarmExpiry, Level: level, Certificate: certificate, Reason: reason}
 }
 
-func TestWhenTheAlarmCommandRuns(t *testing.T) {
-	web, failing := expiry(alarm.Warning, "web", "4h left"), errors.New("exit status 1")
-	fails := func(hosts string) agent.Alarm {
+func TestAlarmCommandSchedule(t *testing.T) {
+	web, errCommand := expiryAlarm(alarm.Warning, "web", "4h left"), errors.New("exit status 1")
+	quarantineAlarm := func(hosts string) agent.Alarm {
 		return agent.Alarm{Kind: agent.AlarmQuarantine, Level: alarm.Warning, Reason: hosts}
 	}
-	for name, row := range map[string]struct {
-		play func(*pager)
-		want string
+	for name, tc := range map[string]struct {
+		scenario func(*fakeNotifier)
+		want     string
 	}{
-		"info is told to nobody": {func(p *pager) { p.sees(48*time.Hour, expiry(alarm.Info, "web", "")); p.sees(time.Hour) }, ""},
-		"begins, gets more urgent, ends": {func(p *pager) {
-			p.sees(time.Hour, web)
-			p.sees(time.Hour, expiry(alarm.Warning, "web", "3h left"))
-			p.sees(time.Hour, expiry(alarm.Critical, "web", "2h left"))
-			p.sees(48*time.Hour, expiry(alarm.Info, "web", "7h left"))
+		"info is told to nobody": {func(n *fakeNotifier) {
+			n.observeFor(48*time.Hour, expiryAlarm(alarm.Info, "web", ""))
+			n.observeFor(time.Hour)
+		}, ""},
+		"begins, gets more urgent, ends": {func(n *fakeNotifier) {
+			n.observeFor(time.Hour, web)
+			n.observeFor(time.Hour, expiryAlarm(alarm.Warning, "web", "3h left"))
+			n.observeFor(time.Hour, expiryAlarm(alarm.Critical, "web", "2h left"))
+			n.observeFor(48*time.Hour, expiryAlarm(alarm.Info, "web", "7h left"))
 		}, "0s warning expiry web, 2h0m0s critical expiry web, 3h0m0s none expiry web"},
-		"daily": {func(p *pager) { p.sees(50*time.Hour, web) }, "0s warning expiry web, 24h0m0s warning expiry web, 48h0m0s warning expiry web"},
-		"one a minute, the most urgent first": {func(p *pager) {
-			p.sees(time.Second, web, expiry(alarm.Warning, "db", ""), expiry(alarm.Warning, "passes", ""))
-			p.sees(time.Hour, expiry(alarm.Warning, "db", ""), expiry(alarm.Critical, "mail", ""))
+		"daily": {func(n *fakeNotifier) { n.observeFor(50*time.Hour, web) }, "0s warning expiry web, 24h0m0s warning expiry web, 48h0m0s warning expiry web"},
+		"one a minute, the most urgent first": {func(n *fakeNotifier) {
+			n.observeFor(time.Second, web, expiryAlarm(alarm.Warning, "db", ""), expiryAlarm(alarm.Warning, "passes", ""))
+			n.observeFor(time.Hour, expiryAlarm(alarm.Warning, "db", ""), expiryAlarm(alarm.Critical, "mail", ""))
 		}, "0s warning expiry web, 1m0s critical expiry mail, 2m0s warning expiry db, 3m0s none expiry web"},
-		"a failure is repeated three times, and the next day": {func(p *pager) {
-			p.change(func() { p.answer = failing })
-			p.sees(24*time.Hour+45*time.Minute, web)
+		"a failure is repeated three times, and the next day": {func(n *fakeNotifier) {
+			n.withLock(func() { n.notifyErr = errCommand })
+			n.observeFor(24*time.Hour+45*time.Minute, web)
 		}, "0s warning expiry web, 10m0s warning expiry web, 20m0s warning expiry web, 30m0s warning expiry web, " +
 			"24h30m0s warning expiry web, 24h40m0s warning expiry web"},
-		"until it succeeds": {func(p *pager) {
-			p.change(func() { p.answer = failing })
-			p.sees(time.Minute, web)
-			p.change(func() { p.answer = nil })
-			p.sees(time.Hour, web)
+		"until it succeeds": {func(n *fakeNotifier) {
+			n.withLock(func() { n.notifyErr = errCommand })
+			n.observeFor(time.Minute, web)
+			n.withLock(func() { n.notifyErr = nil })
+			n.observeFor(time.Hour, web)
 		}, "0s warning expiry web, 10m0s warning expiry web"},
-		"an end that cannot be told is given up": {func(p *pager) {
-			p.sees(time.Hour, web)
-			p.change(func() { p.answer = failing })
-			p.sees(72 * time.Hour)
+		"an end that cannot be told is given up": {func(n *fakeNotifier) {
+			n.observeFor(time.Hour, web)
+			n.withLock(func() { n.notifyErr = errCommand })
+			n.observeFor(72 * time.Hour)
 		}, "0s warning expiry web, 1h0m0s none expiry web, 1h10m0s none expiry web, 1h20m0s none expiry web, 1h30m0s none expiry web"},
-		"a restart repeats nothing, keeps the minute, and hides no end": {func(p *pager) {
-			p.sees(time.Second, web)
-			p.start()
-			p.sees(time.Hour, web, expiry(alarm.Warning, "db", ""))
-			p.start()
-			after(time.Hour - time.Second) // without a look nothing is over
-			p.sees(time.Hour, web)
+		"a restart repeats nothing, keeps the minute, and hides no end": {func(n *fakeNotifier) {
+			n.observeFor(time.Second, web)
+			n.restartLoop()
+			n.observeFor(time.Hour, web, expiryAlarm(alarm.Warning, "db", ""))
+			n.restartLoop()
+			advanceTime(time.Hour - time.Second) // without a look nothing is over
+			n.observeFor(time.Hour, web)
 		}, "0s warning expiry web, 1m0s warning expiry db, 2h0m0s none expiry db"},
-		"a run that a stop has cut is repeated": {func(p *pager) {
-			p.change(func() { p.hangs = true })
-			p.sees(time.Second, web)
-			p.change(func() { p.hangs = false })
-			p.start()
-			p.sees(time.Hour, web)
+		"a run that a stop has cut is repeated": {func(n *fakeNotifier) {
+			n.withLock(func() { n.hangs = true })
+			n.observeFor(time.Second, web)
+			n.withLock(func() { n.hangs = false })
+			n.restartLoop()
+			n.observeFor(time.Hour, web)
 		}, "0s warning expiry web, 10m0s warning expiry web"},
-		"nothing is over while a service starts": {func(p *pager) {
-			p.sees(time.Hour, web)
-			p.Looked(&agent.State{Status: new(agent.Status), Soon: true})
-			after(time.Minute)
-			p.sees(time.Hour, web)
+		"nothing is over while a service starts": {func(n *fakeNotifier) {
+			n.observeFor(time.Hour, web)
+			n.Looked(&agent.State{Status: new(agent.Status), Soon: true})
+			advanceTime(time.Minute)
+			n.observeFor(time.Hour, web)
 		}, "0s warning expiry web"},
-		"a clock that is set does not shorten the minute": {func(p *pager) {
-			p.sees(time.Second, web)
-			p.setClock(-1000 * time.Hour)
-			after(time.Hour)
+		"a clock that is set does not shorten the minute": {func(n *fakeNotifier) {
+			n.observeFor(time.Second, web)
+			n.shiftClock(-1000 * time.Hour)
+			advanceTime(time.Hour)
 		}, "0s warning expiry web, 1m0s warning expiry web"},
-		"another host that fails is news": {func(p *pager) {
-			p.sees(time.Hour, fails("web1"))
-			p.sees(time.Hour, fails("web1"))
-			p.sees(time.Hour, fails("web1; web2"))
+		"another host that fails is news": {func(n *fakeNotifier) {
+			n.observeFor(time.Hour, quarantineAlarm("web1"))
+			n.observeFor(time.Hour, quarantineAlarm("web1"))
+			n.observeFor(time.Hour, quarantineAlarm("web1; web2"))
 		}, "0s warning quarantine, 2h0m0s warning quarantine"},
-		"without a command": {func(p *pager) { p.Use(nil); p.sees(time.Hour, web) }, ""},
+		"without a command": {func(n *fakeNotifier) { n.Use(nil); n.observeFor(time.Hour, web) }, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				p := &pager{machine: newMachine(t), stop: func() {}}
-				p.start()
-				row.play(p)
-				if p.stop(); strings.Join(p.runs, ", ") != row.want {
-					t.Errorf("ran at %q,\nnot at %q", strings.Join(p.runs, ", "), row.want)
+				n := &fakeNotifier{fakeHost: newFakeHost(t), stop: func() {}}
+				n.restartLoop()
+				tc.scenario(n)
+				if n.stop(); strings.Join(n.runs, ", ") != tc.want {
+					t.Errorf("ran at %q,\nnot at %q", strings.Join(n.runs, ", "), tc.want)
 				}
-				if logged := strings.Contains(p.machine.log.String(), `"the alarm command failed" error="exit status 1"`); p.answer != nil && !logged {
-					t.Errorf("the log has %s", &p.machine.log)
+				if logged := strings.Contains(n.fakeHost.log.String(), `"the alarm command failed" error="exit status 1"`); n.notifyErr != nil && !logged {
+					t.Errorf("the log has %s", &n.fakeHost.log)
 				}
 			})
 		})
 	}
 }
 
-// TestAlarmCommandDelaysNoRenewal, and is not told of a state that a renewal is about to mend.
-func TestAlarmCommandDelaysNoRenewal(t *testing.T) {
+// TestHangingAlarmCommandDoesNotDelayRenewal, and is not told of a state that a renewal is about to mend.
+func TestHangingAlarmCommandDoesNotDelayRenewal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := &pager{machine: newMachine(t), stop: func() {}, hangs: true}
-		p.life = 30 * time.Minute
-		p.start()
-		looked := func(s *agent.State) {
+		n := &fakeNotifier{fakeHost: newFakeHost(t), stop: func() {}, hangs: true}
+		n.lifetime = 30 * time.Minute
+		n.restartLoop()
+		onReconcile := func(s *agent.State) {
 			if s.Certificates[0].Serial == "" {
 				t.Error("it is told before the first renewal")
 			}
-			s.Warn(expiry(alarm.Critical, "web", ""))
-			p.Looked(s)
+			s.Warn(expiryAlarm(alarm.Critical, "web", ""))
+			n.Looked(s)
 		}
-		p.run(Daemon{Looked: looked}, func() { after(45 * time.Minute) })
-		if p.stop(); len(p.attempts) != 3 || len(p.runs) != 1 {
-			t.Errorf("renewed at %v, told %v", p.attempts, p.runs)
+		n.runDaemon(Daemon{Looked: onReconcile}, func() { advanceTime(45 * time.Minute) })
+		if n.stop(); len(n.attempts) != 3 || len(n.runs) != 1 {
+			t.Errorf("renewed at %v, told %v", n.attempts, n.runs)
 		}
 	})
 }
 
-func TestChangeAsksForALook(t *testing.T) {
+func TestWakeTriggersReconcileWithoutReload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m, changed, looks := newMachine(t), make(chan struct{}, 1), 0
-		m.issued = time.Now()
-		m.run(Daemon{Changed: changed, Looked: func(*agent.State) { m.change(func() { looks++ }) }}, func() {
-			changed <- struct{}{}
-			after(time.Second)
+		h, wake, passes := newFakeHost(t), make(chan struct{}, 1), 0
+		h.issuedAt = time.Now()
+		h.runDaemon(Daemon{Changed: wake, Looked: func(*agent.State) { h.withLock(func() { passes++ }) }}, func() {
+			wake <- struct{}{}
+			advanceTime(time.Second)
 		})
-		if looks != 2 || strings.Contains(m.words(), "reloading") {
-			t.Errorf("%d looks; %s", looks, m.words())
+		if passes != 2 || strings.Contains(h.supervisorLog(), "reloading") {
+			t.Errorf("%d looks; %s", passes, h.supervisorLog())
 		}
 	})
 }

@@ -9,46 +9,46 @@ import (
 	"time"
 )
 
-// boot delays the services that are ordered after us, until it reports ready to systemd.
-type boot struct {
-	mutex      sync.Mutex
+// bootGate delays the services that are ordered after us, until it reports ready to systemd.
+type bootGate struct {
+	mu         sync.Mutex
 	supervisor Supervisor
 	log        *slog.Logger
-	over       bool
+	released   bool
 }
 
-// ready lets the services start, for the first reason.
-func (b *boot) ready(why string) {
-	b.mutex.Lock()
-	defer b.mutex.Unlock()
-	if b.over {
+// release lets the services start, for the first reason.
+func (b *bootGate) release(cause string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.released {
 		return
 	}
-	b.over = true
-	b.log.Info("services can start", "cause", why)
+	b.released = true
+	b.log.Info("services can start", "cause", cause)
 	b.supervisor.Ready()
 }
 
-// certificatesInPlace reports ready before the first restart, which would otherwise wait for us.
-func (b *boot) certificatesInPlace() { b.ready("new certificates are installed") }
+// onCertificatesInstalled reports ready before the first restart, which would otherwise wait for us.
+func (b *bootGate) onCertificatesInstalled() { b.release("new certificates are installed") }
 
-// again reports the end of a reload, unless services still wait for the boot.
-func (b *boot) again() {
-	b.mutex.Lock()
-	defer b.mutex.Unlock()
-	if b.over {
+// finishReload reports the end of a reload, unless services still wait for the boot.
+func (b *bootGate) finishReload() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.released {
 		b.supervisor.Ready()
 	}
 }
 
-// holdFor lets the services start after a while in any case. It returns how to cancel that.
-func (b *boot) holdFor(ctx context.Context, hold time.Duration) (stop func() bool) {
-	if hold <= 0 {
-		b.ready("[boot] hold is 0")
+// releaseAfter lets the services start after a while in any case. It returns how to cancel that.
+func (b *bootGate) releaseAfter(ctx context.Context, timeout time.Duration) (stop func() bool) {
+	if timeout <= 0 {
+		b.release("[boot] hold is 0")
 	}
-	return time.AfterFunc(hold, func() {
+	return time.AfterFunc(timeout, func() {
 		if ctx.Err() == nil {
-			b.ready("[boot] hold has elapsed")
+			b.release("[boot] hold has elapsed")
 		}
 	}).Stop
 }

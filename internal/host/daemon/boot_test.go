@@ -8,64 +8,64 @@ import (
 	"time"
 )
 
-// TestBoot: when the services that wait for us may start, in seconds after the boot.
-func TestBoot(t *testing.T) {
-	for name, row := range map[string]struct {
-		issued time.Duration // before now; 0: nothing is installed
-		answer func(time.Time) error
-		takes  time.Duration // an attempt
-		hold   time.Duration
-		want   time.Duration
+// TestReadyNotificationTimingAtBoot: when the services that wait for us may start, in seconds after the boot.
+func TestReadyNotificationTimingAtBoot(t *testing.T) {
+	for name, tc := range map[string]struct {
+		certAge       time.Duration // before now; 0: nothing is installed
+		renewResult   func(time.Time) error
+		renewDuration time.Duration // an attempt
+		hold          time.Duration
+		want          time.Duration
 	}{
-		"valid and not due":                     {time.Hour, away, 0, time.Minute, 0},
-		"due, OpenBao away":                     {17 * time.Hour, away, 20 * time.Second, time.Minute, 20 * time.Second},
+		"valid and not due":                     {time.Hour, unreachableError, 0, time.Minute, 0},
+		"due, OpenBao away":                     {17 * time.Hour, unreachableError, 20 * time.Second, time.Minute, 20 * time.Second},
 		"due, renewed":                          {17 * time.Hour, nil, 5 * time.Second, time.Minute, 5 * time.Second},
-		"due, OpenBao slow":                     {17 * time.Hour, away, 3 * time.Minute, time.Minute, time.Minute},
-		"expired, OpenBao away":                 {25 * time.Hour, away, 20 * time.Second, time.Minute, time.Minute},
+		"due, OpenBao slow":                     {17 * time.Hour, unreachableError, 3 * time.Minute, time.Minute, time.Minute},
+		"expired, OpenBao away":                 {25 * time.Hour, unreachableError, 20 * time.Second, time.Minute, time.Minute},
 		"expired, renewed":                      {25 * time.Hour, nil, 5 * time.Second, time.Minute, 5 * time.Second},
-		"nothing there, refused":                {0, denied, time.Second, 90 * time.Second, 90 * time.Second},
-		"nothing there, nothing held":           {0, denied, time.Second, 0, 0},
-		"nothing there, renewed at the 2nd try": {0, atTheSecond(), 0, 10 * time.Minute, -1},
+		"nothing there, refused":                {0, rejectedError, time.Second, 90 * time.Second, 90 * time.Second},
+		"nothing there, nothing held":           {0, rejectedError, time.Second, 0, 0},
+		"nothing there, renewed at the 2nd try": {0, failOnceThenSucceed(), 0, 10 * time.Minute, -1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				m := newMachine(t)
-				begin := time.Now()
-				if row.issued > 0 {
-					m.issued = begin.Add(-row.issued)
+				h := newFakeHost(t)
+				start := time.Now()
+				if tc.certAge > 0 {
+					h.issuedAt = start.Add(-tc.certAge)
 				}
-				m.answer = func(now time.Time) error {
-					time.Sleep(row.takes)
-					if row.answer == nil {
+				h.renewResult = func(now time.Time) error {
+					time.Sleep(tc.renewDuration)
+					if tc.renewResult == nil {
 						return nil
 					}
-					return row.answer(now)
+					return tc.renewResult(now)
 				}
-				var ready time.Duration = -1
-				m.run(Daemon{Hold: row.hold}, func() {
-					for ready < 0 && time.Since(begin) < time.Hour {
-						if m.words() == "ready" {
-							ready = time.Since(begin)
+				var readyAfter time.Duration = -1
+				h.runDaemon(Daemon{Hold: tc.hold}, func() {
+					for readyAfter < 0 && time.Since(start) < time.Hour {
+						if h.supervisorLog() == "ready" {
+							readyAfter = time.Since(start)
 						}
-						after(time.Second)
+						advanceTime(time.Second)
 					}
 				})
 				switch {
-				case row.want >= 0 && ready != row.want:
-					t.Errorf("ready after %s, not %s", ready, row.want)
-				case row.want < 0 && (ready < time.Minute || ready > 4*time.Minute):
-					t.Errorf("ready after %s", ready)
+				case tc.want >= 0 && readyAfter != tc.want:
+					t.Errorf("ready after %s, not %s", readyAfter, tc.want)
+				case tc.want < 0 && (readyAfter < time.Minute || readyAfter > 4*time.Minute):
+					t.Errorf("ready after %s", readyAfter)
 				}
 			})
 		})
 	}
 }
 
-func atTheSecond() func(time.Time) error {
-	number := 0
+func failOnceThenSucceed() func(time.Time) error {
+	calls := 0
 	return func(now time.Time) error {
-		if number++; number == 1 {
-			return away(now)
+		if calls++; calls == 1 {
+			return unreachableError(now)
 		}
 		return nil
 	}

@@ -24,110 +24,110 @@ type Member interface {
 // When a host checks in. The look that finds new names comes up to ten minutes later, so that
 // names count within the hour.
 const (
-	checkInEvery  = 35 * time.Minute
-	checkInSpread = report.CheckInInterval - checkInEvery
-	checkInFirst  = 5 * time.Minute // hosts that start together do not ask together
+	checkInMinInterval = 35 * time.Minute
+	checkInJitter      = report.CheckInInterval - checkInMinInterval
+	checkInMinDelay    = 5 * time.Minute // hosts that start together do not ask together
 )
 
 // When a host with secrets checks in: a new value, or a quarantine, counts within ten minutes.
 const (
-	secretsEvery  = 8 * time.Minute
-	secretsSpread = report.SecretsCheckInInterval - secretsEvery
+	secretsMinInterval = 8 * time.Minute
+	secretsJitter      = report.SecretsCheckInInterval - secretsMinInterval
 )
 
 // CheckIns has a host check in every hour, or with secrets every ten minutes, beside the renewals
 // of a [Daemon]. A failure is logged, and stops no renewal.
 type CheckIns struct {
-	clock Clock
-	log   *slog.Logger
-	hint  Hint
-	next  chan checkInWish
-	used  Member // the last argument of Use
-	host  Member
-	pace  *pace
-	due   time.Duration // in elapsed time
+	clock          Clock
+	log            *slog.Logger
+	hint           Hint
+	requests       chan checkInRequest
+	configuredHost Member // the last argument of Use
+	host           Member
+	retry          *retryPolicy
+	due            time.Duration // in elapsed time
 }
 
-// checkInWish is the last that Use or Soon has asked for.
-type checkInWish struct {
+// checkInRequest is the last that Use or Soon has asked for.
+type checkInRequest struct {
 	host Member
 	soon bool
 }
 
 // NewCheckIns returns one that has no host yet.
 func NewCheckIns(clock Clock, log *slog.Logger, hint Hint) *CheckIns {
-	return &CheckIns{clock: clock, log: log, hint: hint, next: make(chan checkInWish, 1)}
+	return &CheckIns{clock: clock, log: log, hint: hint, requests: make(chan checkInRequest, 1)}
 }
 
 // Use switches to the host of another configuration. Use and Soon are called by one goroutine.
 func (c *CheckIns) Use(host Member) {
-	c.used = host
-	tellLast(c.next, checkInWish{host: host})
+	c.configuredHost = host
+	sendLatest(c.requests, checkInRequest{host: host})
 }
 
 // Soon has the host check in within a minute, unless it waits after a failure.
-func (c *CheckIns) Soon() { tellLast(c.next, checkInWish{c.used, true}) }
+func (c *CheckIns) Soon() { sendLatest(c.requests, checkInRequest{c.configuredHost, true}) }
 
 // Run checks in until ctx ends.
 func (c *CheckIns) Run(ctx context.Context) {
 	for ctx.Err() == nil {
-		now, at := c.clock.Now(), c.clock.Now().Add(lookAgain)
+		now, due := c.clock.Now(), c.clock.Now().Add(reconcileInterval)
 		if c.host != nil {
-			at = now.Add(c.due - c.clock.Elapsed())
+			due = now.Add(c.due - c.clock.Elapsed())
 		}
-		if !at.After(now) {
+		if !due.After(now) {
 			c.checkIn(ctx)
 			continue
 		}
-		if wish, told := await(ctx, c.clock, c.log, at, c.next); told {
-			c.take(wish)
+		if req, received := waitOrReceive(ctx, c.clock, c.log, due, c.requests); received {
+			c.handleRequest(req)
 		}
 	}
 }
 
-func (c *CheckIns) take(wish checkInWish) {
-	if wish.host != c.host {
-		c.begin(wish.host)
+func (c *CheckIns) handleRequest(req checkInRequest) {
+	if req.host != c.host {
+		c.switchHost(req.host)
 	}
-	if wish.soon && c.pace.said == "" {
-		c.due = min(c.due, c.clock.Elapsed()+atLeast)
+	if req.soon && c.retry.lastError == "" {
+		c.due = min(c.due, c.clock.Elapsed()+minAttemptInterval)
 	}
 }
 
-// begin plans the first check-in of a host. Its secrets may have changed while it was off, or with
+// switchHost plans the first check-in of a host. Its secrets may have changed while it was off, or with
 // its configuration, so it does not wait for them.
-func (c *CheckIns) begin(host Member) {
-	c.host, c.pace = host, newPace("cannot check in with OpenBao", c.hint)
+func (c *CheckIns) switchHost(host Member) {
+	c.host, c.retry = host, newRetryPolicy("cannot check in with OpenBao", c.hint)
 	if host.HasSecrets() {
-		c.pace.longest = func() time.Duration { return secretsEvery + upTo(secretsSpread) }
-		c.due = c.clock.Elapsed() + upTo(secretsSpread)
+		c.retry.delayCap = func() time.Duration { return secretsMinInterval + randomDuration(secretsJitter) }
+		c.due = c.clock.Elapsed() + randomDuration(secretsJitter)
 		return
 	}
-	c.plan(min(checkInEvery, host.LastLogin().Add(checkInEvery).Sub(c.clock.Now())))
+	c.schedule(min(checkInMinInterval, host.LastLogin().Add(checkInMinInterval).Sub(c.clock.Now())))
 }
 
-// plan sets the next check-in to a random time after the rest.
-func (c *CheckIns) plan(rest time.Duration) {
+// schedule sets the next check-in to a random time after the rest.
+func (c *CheckIns) schedule(minDelay time.Duration) {
 	if c.due = c.clock.Elapsed(); c.host.HasSecrets() {
-		c.due += c.pace.longest()
+		c.due += c.retry.delayCap()
 	} else {
-		c.due += max(rest, checkInFirst) + upTo(checkInSpread)
+		c.due += max(minDelay, checkInMinDelay) + randomDuration(checkInJitter)
 	}
 }
 
-func upTo(spread time.Duration) time.Duration {
-	return time.Duration(rand.Int64N(int64(spread))) //nolint:gosec // spreads logins, hides nothing
+func randomDuration(limit time.Duration) time.Duration {
+	return time.Duration(rand.Int64N(int64(limit))) //nolint:gosec // spreads logins, hides nothing
 }
 
 func (c *CheckIns) checkIn(ctx context.Context) {
 	if c.host.LastLogin().IsZero() && !c.host.HasSecrets() { // its renewals say why
-		c.plan(0)
+		c.schedule(0)
 		return
 	}
 	if err := c.host.CheckIn(ctx); err != nil && ctx.Err() == nil {
-		c.due = c.clock.Elapsed() + c.pace.failed(c.log, err, 0)
+		c.due = c.clock.Elapsed() + c.retry.recordFailure(c.log, err, 0)
 		return
 	}
-	c.pace.succeeded()
-	c.plan(checkInEvery)
+	c.retry.reset()
+	c.schedule(checkInMinInterval)
 }

@@ -13,126 +13,126 @@ import (
 	"time"
 )
 
-// register is a host whose certificates have their names from OpenBao.
-type register struct {
-	*machine
-	last   time.Time
-	reads  []time.Time
-	answer error
+// fakeCheckInClient is a host whose certificates have their names from OpenBao.
+type fakeCheckInClient struct {
+	*fakeHost
+	lastLogin  time.Time
+	checkIns   []time.Time
+	checkInErr error
 
-	secrets bool
+	hasSecrets bool
 }
 
-func (r *register) HasSecrets() bool { return r.secrets }
+func (client *fakeCheckInClient) HasSecrets() bool { return client.hasSecrets }
 
-func (r *register) LastLogin() time.Time { return r.last }
+func (client *fakeCheckInClient) LastLogin() time.Time { return client.lastLogin }
 
-func (r *register) CheckIn(context.Context) error {
-	r.reads = append(r.reads, time.Now())
-	if r.answer == nil {
-		r.last = r.Now()
+func (client *fakeCheckInClient) CheckIn(context.Context) error {
+	client.checkIns = append(client.checkIns, time.Now())
+	if client.checkInErr == nil {
+		client.lastLogin = client.Now()
 	}
-	return r.answer
+	return client.checkInErr
 }
 
-// read reads names while act happens, in time that takes none.
-func (r *register) read(act func(*CheckIns)) (said string) {
+// runLoop reads names while act happens, in time that takes none.
+func (client *fakeCheckInClient) runLoop(fn func(*CheckIns)) (logOutput string) {
 	var log bytes.Buffer
-	ctx, stop := context.WithCancel(r.t.Context())
-	n := NewCheckIns(r, slog.New(slog.NewTextHandler(&log, nil)), hint)
-	n.Use(r)
-	ended := make(chan struct{})
-	go func() { defer close(ended); n.Run(ctx) }()
+	ctx, stop := context.WithCancel(client.t.Context())
+	loop := NewCheckIns(client, slog.New(slog.NewTextHandler(&log, nil)), testHint)
+	loop.Use(client)
+	done := make(chan struct{})
+	go func() { defer close(done); loop.Run(ctx) }()
 	synctest.Wait()
-	act(n)
+	fn(loop)
 	stop()
-	<-ended
+	<-done
 	return log.String()
 }
 
-// TestNamesAreReadEveryHour: early enough that the next look finds them within the hour, and
+// TestCheckInRunsHourlyWithJitter: early enough that the next look finds them within the hour, and
 // not by all hosts at once.
-func TestNamesAreReadEveryHour(t *testing.T) {
+func TestCheckInRunsHourlyWithJitter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := &register{machine: newMachine(t), last: time.Now()}
-		r.read(func(*CheckIns) { after(10 * 24 * time.Hour) })
-		least, longest := time.Hour, time.Duration(0)
-		for i := 1; i < len(r.reads); i++ {
-			gap := r.reads[i].Sub(r.reads[i-1])
-			least, longest = min(least, gap), max(longest, gap)
+		client := &fakeCheckInClient{fakeHost: newFakeHost(t), lastLogin: time.Now()}
+		client.runLoop(func(*CheckIns) { advanceTime(10 * 24 * time.Hour) })
+		shortest, longest := time.Hour, time.Duration(0)
+		for i := 1; i < len(client.checkIns); i++ {
+			gap := client.checkIns[i].Sub(client.checkIns[i-1])
+			shortest, longest = min(shortest, gap), max(longest, gap)
 		}
-		if len(r.reads) < 10*24 || least < 30*time.Minute || longest > time.Hour-lookAgain || longest-least < 5*time.Minute {
-			t.Errorf("%d times, %s to %s apart", len(r.reads), least, longest)
+		if len(client.checkIns) < 10*24 || shortest < 30*time.Minute || longest > time.Hour-reconcileInterval || longest-shortest < 5*time.Minute {
+			t.Errorf("%d times, %s to %s apart", len(client.checkIns), shortest, longest)
 		}
 	})
 }
 
-// TestNoCheckInBeforeTheFirstRenewal: such a host has nothing to read or to report.
-func TestNoCheckInBeforeTheFirstRenewal(t *testing.T) {
+// TestNoCheckInBeforeFirstRenewal: such a host has nothing to read or to report.
+func TestNoCheckInBeforeFirstRenewal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := &register{machine: newMachine(t)}
-		r.read(func(n *CheckIns) {
-			after(5 * time.Hour)
-			if len(r.reads) != 0 {
-				t.Errorf("read at %v", r.reads)
+		client := &fakeCheckInClient{fakeHost: newFakeHost(t)}
+		client.runLoop(func(loop *CheckIns) {
+			advanceTime(5 * time.Hour)
+			if len(client.checkIns) != 0 {
+				t.Errorf("read at %v", client.checkIns)
 			}
-			next := &register{machine: r.machine, last: time.Now().Add(-48 * time.Hour)}
-			n.Use(next)
-			if after(20 * time.Minute); len(next.reads) != 1 {
-				t.Errorf("after two days, and another configuration: %d times", len(next.reads))
+			next := &fakeCheckInClient{fakeHost: client.fakeHost, lastLogin: time.Now().Add(-48 * time.Hour)}
+			loop.Use(next)
+			if advanceTime(20 * time.Minute); len(next.checkIns) != 1 {
+				t.Errorf("after two days, and another configuration: %d times", len(next.checkIns))
 			}
 		})
 	})
 }
 
-// TestNamesThatCannotBeRead: it is told once, and tried again without haste, whatever the
+// TestFailedCheckInIsRetriedAndLoggedOnce: it is told once, and tried again without haste, whatever the
 // clock shows.
-func TestNamesThatCannotBeRead(t *testing.T) {
+func TestFailedCheckInIsRetriedAndLoggedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := &register{machine: newMachine(t), last: time.Now(), answer: errors.New("no answer")}
-		said := r.read(func(*CheckIns) {
-			after(2 * time.Hour)
-			r.setClock(-24 * time.Hour)
-			after(22 * time.Hour)
+		client := &fakeCheckInClient{fakeHost: newFakeHost(t), lastLogin: time.Now(), checkInErr: errors.New("no answer")}
+		logOutput := client.runLoop(func(*CheckIns) {
+			advanceTime(2 * time.Hour)
+			client.shiftClock(-24 * time.Hour)
+			advanceTime(22 * time.Hour)
 		})
-		if n := len(r.reads); n < 24 || n > 24*60 || strings.Count(said, "cannot check in with OpenBao") != 1 {
-			t.Errorf("%d times:\n%s", n, said)
+		if n := len(client.checkIns); n < 24 || n > 24*60 || strings.Count(logOutput, "cannot check in with OpenBao") != 1 {
+			t.Errorf("%d times:\n%s", n, logOutput)
 		}
 	})
 }
 
-// TestNewsAreReportedSoon: within a minute, but not sooner than a failure allows.
-func TestNewsAreReportedSoon(t *testing.T) {
+// TestRequestSoonRespectsBackoff: within a minute, but not sooner than a failure allows.
+func TestRequestSoonRespectsBackoff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := &register{machine: newMachine(t), last: time.Now(), answer: denied(time.Now())}
-		r.read(func(c *CheckIns) {
+		client := &fakeCheckInClient{fakeHost: newFakeHost(t), lastLogin: time.Now(), checkInErr: rejectedError(time.Now())}
+		client.runLoop(func(c *CheckIns) {
 			for range 2 {
 				c.Soon()
-				if after(atLeast + time.Second); len(r.reads) != 1 {
-					t.Errorf("checked in at %v", r.reads)
+				if advanceTime(minAttemptInterval + time.Second); len(client.checkIns) != 1 {
+					t.Errorf("checked in at %v", client.checkIns)
 				}
 			}
 		})
 	})
 }
 
-// TestSecretsAreReadEveryTenMinutes: from the start on, also before a renewal has succeeded, and
+// TestHostWithSecretsChecksInEveryTenMinutes: from the start on, also before a renewal has succeeded, and
 // whatever the answer is.
-func TestSecretsAreReadEveryTenMinutes(t *testing.T) {
-	for name, row := range map[string]struct {
-		answer error
-		least  time.Duration
-	}{"read": {nil, 8 * time.Minute}, "refused": {denied(time.Now()), 8 * time.Minute}, "away": {errors.New("no answer"), time.Minute}} {
+func TestHostWithSecretsChecksInEveryTenMinutes(t *testing.T) {
+	for name, tc := range map[string]struct {
+		checkInErr error
+		shortest   time.Duration
+	}{"read": {nil, 8 * time.Minute}, "refused": {rejectedError(time.Now()), 8 * time.Minute}, "away": {errors.New("no answer"), time.Minute}} {
 		synctest.Test(t, func(t *testing.T) {
-			r, start := &register{machine: newMachine(t), secrets: true, answer: row.answer}, time.Now()
-			r.read(func(*CheckIns) { after(24 * time.Hour) })
-			least, longest := time.Hour, time.Duration(0)
-			for i := 1; i < len(r.reads); i++ {
-				gap := r.reads[i].Sub(r.reads[i-1])
-				least, longest = min(least, gap), max(longest, gap)
+			client, start := &fakeCheckInClient{fakeHost: newFakeHost(t), hasSecrets: true, checkInErr: tc.checkInErr}, time.Now()
+			client.runLoop(func(*CheckIns) { advanceTime(24 * time.Hour) })
+			shortest, longest := time.Hour, time.Duration(0)
+			for i := 1; i < len(client.checkIns); i++ {
+				gap := client.checkIns[i].Sub(client.checkIns[i-1])
+				shortest, longest = min(shortest, gap), max(longest, gap)
 			}
-			if first := r.reads[0].Sub(start); first > 2*time.Minute || least < row.least || longest > 10*time.Minute || longest-least < time.Minute {
-				t.Errorf("%s: first after %s, then %s to %s apart", name, first, least, longest)
+			if first := client.checkIns[0].Sub(start); first > 2*time.Minute || shortest < tc.shortest || longest > 10*time.Minute || longest-shortest < time.Minute {
+				t.Errorf("%s: first after %s, then %s to %s apart", name, first, shortest, longest)
 			}
 		})
 	}

@@ -51,8 +51,8 @@ type Supervisor interface {
 
 // How long to wait.
 const (
-	atLeast   = time.Minute      // between the beginnings of two attempts
-	lookAgain = 10 * time.Minute // at what is installed
+	minAttemptInterval = time.Minute      // between the beginnings of two attempts
+	reconcileInterval  = 10 * time.Minute // at what is installed
 )
 
 // Daemon keeps the certificates of a host.
@@ -72,25 +72,25 @@ type Daemon struct {
 	// Changed asks for a look before its time; it may be nil.
 	Changed <-chan struct{}
 
-	host      Host
-	boot      *boot
-	pace      *pace
-	plan      agent.Plan    // of the last look
-	early     agent.Cause   // of the early renewal that was logged last
-	notBefore time.Duration // when the next attempt may begin, in elapsed time
-	told      string        // the line about what is waited for
+	host             Host
+	boot             *bootGate
+	retry            *retryPolicy
+	plan             agent.Plan    // of the last look
+	loggedEarlyCause agent.Cause   // of the early renewal that was logged last
+	notBefore        time.Duration // when the next attempt may begin, in elapsed time
+	lastStatusLine   string        // the line about what is waited for
 }
 
 // Run keeps the certificates until ctx ends, which is no error. A configuration that
 // cannot be used at the start is one, and what is Fatal.
 func (d *Daemon) Run(ctx context.Context) error {
-	d.boot = &boot{supervisor: d.Supervisor, log: d.Log}
+	d.boot = &bootGate{supervisor: d.Supervisor, log: d.Log}
 	if err := d.load(); err != nil {
 		return err
 	}
-	ctx = service.WithWaiter(ctx, d.waits())
+	ctx = service.WithWaiter(ctx, d.progressFunc())
 	defer d.Supervisor.Stopping()
-	defer d.boot.holdFor(ctx, d.Hold)()
+	defer d.boot.releaseAfter(ctx, d.Hold)()
 	for ctx.Err() == nil {
 		d.Supervisor.Alive()
 		if d.host.Superseded() {
@@ -101,12 +101,12 @@ func (d *Daemon) Run(ctx context.Context) error {
 				return err
 			}
 		}
-		next, soon := d.look(ctx)
+		next, soon := d.reconcile(ctx)
 		if d.Clock.Now().Before(next) {
 			d.wait(ctx, next, soon)
 			continue
 		}
-		d.attempt(ctx)
+		d.attemptRenewal(ctx)
 	}
 	return nil
 }
@@ -114,33 +114,33 @@ func (d *Daemon) Run(ctx context.Context) error {
 func (d *Daemon) load() error {
 	host, err := d.Load()
 	if err == nil {
-		d.host, d.pace = host, newPace(renewalFailed, d.Hint)
-		host.OnSwitch(d.boot.certificatesInPlace)
+		d.host, d.retry = host, newRetryPolicy(msgRenewalFailed, d.Hint)
+		host.OnSwitch(d.boot.onCertificatesInstalled)
 	}
 	return err
 }
 
-// look returns when to renew, and whether to look again before long.
-func (d *Daemon) look(ctx context.Context) (next time.Time, soon bool) {
+// reconcile returns when to renew, and whether to look again before long.
+func (d *Daemon) reconcile(ctx context.Context) (next time.Time, recheckSoon bool) {
 	state, err := d.host.Look(ctx)
 	now := d.Clock.Now()
-	allowed := now.Add(d.notBefore - d.Clock.Elapsed())
+	earliestAttempt := now.Add(d.notBefore - d.Clock.Elapsed())
 	if err != nil { // a renewal may repair it, or says what is wrong
-		d.pace.say(d.Log, "cannot read the installed certificates", agent.EventFailed, err, atLeast)
+		d.retry.logError(d.Log, "cannot read the installed certificates", agent.EventFailed, err, minAttemptInterval)
 	}
 	if state.News && d.News != nil {
 		d.News()
 	}
 	d.plan, next = state.Next, state.Next.At
-	if from := state.ValidFrom(); now.Before(from) { // by a wrong clock nothing is due, or everything
-		next = later(earlier(from, now.Add(d.pace.clockGate(d.Clock.Elapsed()))), state.HeldUntil)
+	if validFrom := state.ValidFrom(); now.Before(validFrom) { // by a wrong clock nothing is due, or everything
+		next = latest(earliest(validFrom, now.Add(d.retry.remainingClockWait(d.Clock.Elapsed()))), state.HeldUntil)
 	} else {
-		d.pace.gate = 0
+		d.retry.clockDeadline = 0
 	}
-	if next = later(next, allowed); state.Usable(now) && next.After(now) {
-		d.boot.ready("certificates are installed")
+	if next = latest(next, earliestAttempt); state.Usable(now) && next.After(now) {
+		d.boot.release("certificates are installed")
 	}
-	d.tell(state.Status, next, now)
+	d.publishStatus(state.Status, next, now)
 	if d.Looked != nil && next.After(now) && ctx.Err() == nil { // what the renewal mends in a moment alarms nobody
 		d.Looked(state)
 	}
@@ -149,82 +149,82 @@ func (d *Daemon) look(ctx context.Context) (next time.Time, soon bool) {
 
 // wait waits for the time, or for what comes before it: a reload, a change, a clock that is set,
 // the next look.
-func (d *Daemon) wait(ctx context.Context, next time.Time, soon bool) {
+func (d *Daemon) wait(ctx context.Context, next time.Time, recheckSoon bool) {
 	debug.FreeOSMemory() // for minutes nothing will need what a look, or a renewal, did
-	look := lookAgain
-	if soon {
-		look = atLeast
+	interval := reconcileInterval
+	if recheckSoon {
+		interval = minAttemptInterval
 	}
-	until := earlier(next, d.Clock.Now().Add(look))
+	until := earliest(next, d.Clock.Now().Add(interval))
 	ctx, stop := context.WithCancel(ctx)
-	var watching sync.WaitGroup
-	watching.Go(func() {
+	var wg sync.WaitGroup
+	wg.Go(func() {
 		select {
 		case <-d.Changed:
 			stop()
 		case <-ctx.Done():
 		}
 	})
-	_, told := await(ctx, d.Clock, d.Log, until, d.Reload)
+	_, received := waitOrReceive(ctx, d.Clock, d.Log, until, d.Reload)
 	stop()
-	if watching.Wait(); told {
+	if wg.Wait(); received {
 		d.reload()
 	}
 }
 
-// await waits until the clock shows t, ctx ends, or a message arrives. It waits until the next look at
+// waitOrReceive waits until the clock shows t, ctx ends, or a message arrives. It waits until the next look at
 // most, since the clock may just have been set back.
-func await[T any](ctx context.Context, clock Clock, log *slog.Logger, t time.Time, others <-chan T) (said T, told bool) {
-	waiting, stop := context.WithTimeout(ctx, lookAgain)
+func waitOrReceive[T any](ctx context.Context, clock Clock, log *slog.Logger, t time.Time, messages <-chan T) (msg T, received bool) {
+	waitCtx, stop := context.WithTimeout(ctx, reconcileInterval)
 	defer stop()
 	done := make(chan error, 1)
-	go func() { done <- clock.Until(waiting, t) }()
+	go func() { done <- clock.Until(waitCtx, t) }()
 	var err error
 	select {
 	case err = <-done:
-	case said = <-others:
-		told = true
+	case msg = <-messages:
+		received = true
 		stop()
 		err = <-done
 	}
 	if err != nil {
 		log.Error("cannot set a timer; checking again later", "error", err)
-		pause(ctx, atLeast)
+		sleep(ctx, minAttemptInterval)
 	}
-	return said, told
+	return msg, received
 }
 
-// tellLast replaces the unread message in a channel of size one. Only one goroutine may send.
-func tellLast[T any](others chan T, said T) {
+// sendLatest replaces the unread message in a channel of size one. Only one goroutine may send.
+func sendLatest[T any](ch chan T, msg T) {
 	select {
-	case <-others:
+	case <-ch:
 	default:
 	}
-	others <- said
+	ch <- msg
 }
 
-func pause(ctx context.Context, length time.Duration) {
+func sleep(ctx context.Context, d time.Duration) {
 	select {
 	case <-ctx.Done():
-	case <-time.After(length):
+	case <-time.After(d):
 	}
 }
 
 // reload reads the configuration again, and keeps the old one after an error.
 func (d *Daemon) reload() {
 	d.Supervisor.Reloading()
-	defer d.boot.again()
+	defer d.boot.finishReload()
 	if err := d.load(); err != nil {
-		d.Log.Error("cannot use the new configuration; keeping the old one", d.pace.remedy(err)...)
+		d.Log.Error("cannot use the new configuration; keeping the old one", d.retry.errorAttrs(err)...)
 		return
 	}
-	d.notBefore = min(d.notBefore, d.Clock.Elapsed()+atLeast)
+	d.notBefore = min(d.notBefore, d.Clock.Elapsed()+minAttemptInterval)
 	d.Log.Info("configuration reloaded")
 }
 
-// attempt renews once, and says when the next attempt may begin.
-func (d *Daemon) attempt(ctx context.Context) {
-	began := d.Clock.Elapsed()
+// attemptRenewal renews once, and says when the next attempt may begin.
+func (d *Daemon) attemptRenewal(ctx context.Context) {
+	start := d.Clock.Elapsed()
 	d.Supervisor.Status("renewing")
 	outcome, err := d.host.Renew(ctx, d.plan.Reasons)
 	if ctx.Err() != nil && err != nil {
@@ -232,20 +232,20 @@ func (d *Daemon) attempt(ctx context.Context) {
 		return
 	}
 	if err == nil {
-		d.notBefore = began + atLeast
-		d.pace.succeeded()
+		d.notBefore = start + minAttemptInterval
+		d.retry.reset()
 		d.Log.Info("renewed", "host", outcome.Host, "generation", outcome.Generation, "restarted", outcome.Restarted, "event", agent.EventRenewed)
-		d.boot.ready("certificates are renewed")
+		d.boot.release("certificates are renewed")
 		return
 	}
-	status, unknown := d.host.Status()
-	left := status.Left(d.Clock.Now())
-	d.notBefore = max(began+atLeast, d.Clock.Elapsed()+d.pace.failed(d.Log, err, left))
-	if unknown == nil && status.Usable(d.Clock.Now()) {
-		d.boot.ready("the installed certificates are valid")
+	status, statusErr := d.host.Status()
+	remaining := status.Left(d.Clock.Now())
+	d.notBefore = max(start+minAttemptInterval, d.Clock.Elapsed()+d.retry.recordFailure(d.Log, err, remaining))
+	if statusErr == nil && status.Usable(d.Clock.Now()) {
+		d.boot.release("the installed certificates are valid")
 	}
 }
 
-func earlier(times ...time.Time) time.Time { return slices.MinFunc(times, time.Time.Compare) }
+func earliest(times ...time.Time) time.Time { return slices.MinFunc(times, time.Time.Compare) }
 
-func later(times ...time.Time) time.Time { return slices.MaxFunc(times, time.Time.Compare) }
+func latest(times ...time.Time) time.Time { return slices.MaxFunc(times, time.Time.Compare) }

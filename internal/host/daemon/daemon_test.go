@@ -20,88 +20,88 @@ import (
 	"funlab.casa/omen/internal/host/config"
 )
 
-func away(time.Time) error {
+func unreachableError(time.Time) error {
 	return &agent.StepError{Step: agent.StepChallenge, Err: &bao.Error{Op: "challenge", Kind: bao.KindUnreachable, Message: "no route"}}
 }
 
-func denied(time.Time) error {
+func rejectedError(time.Time) error {
 	return &agent.StepError{Step: agent.StepLogin, Err: &bao.Error{Op: "login", Kind: bao.KindRefused, Status: 403, Rule: attest.RuleHostUnknown}}
 }
 
 // A month without anybody: thirty lifetimes, and no attempt between.
 func TestRenewsWhenDue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newMachine(t)
-		m.issued = time.Now()
-		m.run(Daemon{}, func() { after(5 * 16 * time.Hour) })
-		if least, longest := m.gaps(); len(m.attempts) != 5 || least != 16*time.Hour || longest != 16*time.Hour {
-			t.Errorf("%d attempts, %s to %s apart", len(m.attempts), least, longest)
+		h := newFakeHost(t)
+		h.issuedAt = time.Now()
+		h.runDaemon(Daemon{}, func() { advanceTime(5 * 16 * time.Hour) })
+		if shortest, longest := h.attemptIntervals(); len(h.attempts) != 5 || shortest != 16*time.Hour || longest != 16*time.Hour {
+			t.Errorf("%d attempts, %s to %s apart", len(h.attempts), shortest, longest)
 		}
 	})
 }
 
 // The server can want to see a host sooner, never more often than once a minute.
-func TestServersHint(t *testing.T) {
+func TestServerRequestedRenewalsAreRateLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newMachine(t)
-		m.hint = time.Second
-		m.run(Daemon{}, func() { after(time.Hour) })
-		if least, _ := m.gaps(); least < time.Minute || len(m.attempts) < 60 {
-			t.Errorf("%d attempts, %s apart", len(m.attempts), least)
+		h := newFakeHost(t)
+		h.renewWithin = time.Second
+		h.runDaemon(Daemon{}, func() { advanceTime(time.Hour) })
+		if shortest, _ := h.attemptIntervals(); shortest < time.Minute || len(h.attempts) < 60 {
+			t.Errorf("%d attempts, %s apart", len(h.attempts), shortest)
 		}
 	})
 }
 
 // OpenBao away for twelve hours with certificates for twenty-four: it is asked now and
 // then, services start, and it is noticed soon when it is back.
-func TestOutage(t *testing.T) {
+func TestRenewalResumesAfterOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newMachine(t)
-		m.issued = time.Now().Add(-15 * time.Hour)
-		back := time.Now().Add(12 * time.Hour)
-		m.answer = func(now time.Time) error {
-			if now.Before(back) {
-				return away(now)
+		h := newFakeHost(t)
+		h.issuedAt = time.Now().Add(-15 * time.Hour)
+		outageEnd := time.Now().Add(12 * time.Hour)
+		h.renewResult = func(now time.Time) error {
+			if now.Before(outageEnd) {
+				return unreachableError(now)
 			}
 			return nil
 		}
-		m.run(Daemon{Hold: time.Minute}, func() { after(15 * time.Hour) })
-		least, longest := m.gaps()
-		if least < time.Minute || longest > 31*time.Minute || len(m.attempts) < 20 || len(m.attempts) > 300 {
-			t.Errorf("%d attempts, %s to %s apart", len(m.attempts), least, longest)
+		h.runDaemon(Daemon{Hold: time.Minute}, func() { advanceTime(15 * time.Hour) })
+		shortest, longest := h.attemptIntervals()
+		if shortest < time.Minute || longest > 31*time.Minute || len(h.attempts) < 20 || len(h.attempts) > 300 {
+			t.Errorf("%d attempts, %s to %s apart", len(h.attempts), shortest, longest)
 		}
-		if m.issued.Before(back) || m.issued.Sub(back) > 31*time.Minute {
-			t.Errorf("renewed %s after it was back", m.issued.Sub(back))
+		if h.issuedAt.Before(outageEnd) || h.issuedAt.Sub(outageEnd) > 31*time.Minute {
+			t.Errorf("renewed %s after it was back", h.issuedAt.Sub(outageEnd))
 		}
-		if told := strings.Count(m.log.String(), "renewal failed"); told != 1 {
-			t.Errorf("the same error is told %d times", told)
+		if logCount := strings.Count(h.log.String(), "renewal failed"); logCount != 1 {
+			t.Errorf("the same error is told %d times", logCount)
 		}
 	})
 }
 
 // Near the end of what is in use attempts come closer.
-func TestAttemptsComeCloserAtTheEnd(t *testing.T) {
+func TestRetriesSpeedUpNearExpiry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newMachine(t)
-		m.life, m.issued, m.answer = time.Hour, time.Now(), away
-		m.run(Daemon{}, func() { after(time.Hour) })
-		last := m.attempts[len(m.attempts)-1]
-		if left := m.issued.Add(m.life).Sub(last); left > 3*time.Minute || len(m.attempts) < 5 {
-			t.Errorf("%d attempts, the last one %s before the end", len(m.attempts), left)
+		h := newFakeHost(t)
+		h.lifetime, h.issuedAt, h.renewResult = time.Hour, time.Now(), unreachableError
+		h.runDaemon(Daemon{}, func() { advanceTime(time.Hour) })
+		last := h.attempts[len(h.attempts)-1]
+		if remaining := h.issuedAt.Add(h.lifetime).Sub(last); remaining > 3*time.Minute || len(h.attempts) < 5 {
+			t.Errorf("%d attempts, the last one %s before the end", len(h.attempts), remaining)
 		}
 	})
 }
 
 // Hosts that failed together come back apart.
-func TestFleetComesBackSpread(t *testing.T) {
+func TestBackoffJitterIsUniform(t *testing.T) {
 	quarters := [4]int{}
 	for range 2000 {
-		p := newPace(renewalFailed, hint)
+		p := newRetryPolicy(msgRenewalFailed, testHint)
 		var wait time.Duration
 		for range 10 {
-			wait = p.wait.NextBackOff()
+			wait = p.backoff.NextBackOff()
 		}
-		quarters[min(wait/(most/4), 3)]++
+		quarters[min(wait/(maxDelay/4), 3)]++
 	}
 	for _, count := range quarters {
 		if count < 400 || count > 600 {
@@ -111,121 +111,121 @@ func TestFleetComesBackSpread(t *testing.T) {
 	}
 }
 
-func asked(wait time.Duration) error {
+func retryAfterError(wait time.Duration) error {
 	return &bao.Error{Op: "login", Kind: bao.KindBusy, Status: 429, RetryAfter: wait}
 }
 
 // A final no is asked for again each hour, and told once.
-func TestRefusal(t *testing.T) {
+func TestRejectedLoginIsRetriedHourly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newMachine(t)
-		m.answer = denied
-		m.run(Daemon{Hold: time.Minute}, func() { after(24 * time.Hour) })
-		if least, longest := m.gaps(); least != time.Hour || longest != time.Hour {
-			t.Errorf("asked again after %s to %s", least, longest)
+		h := newFakeHost(t)
+		h.renewResult = rejectedError
+		h.runDaemon(Daemon{Hold: time.Minute}, func() { advanceTime(24 * time.Hour) })
+		if shortest, longest := h.attemptIntervals(); shortest != time.Hour || longest != time.Hour {
+			t.Errorf("asked again after %s to %s", shortest, longest)
 		}
-		if told := strings.Count(m.log.String(), "refused; an operator"); told != 1 {
-			t.Errorf("told %d times:\n%s", told, m.log.String())
+		if logCount := strings.Count(h.log.String(), "refused; an operator"); logCount != 1 {
+			t.Errorf("told %d times:\n%s", logCount, h.log.String())
 		}
 	})
 }
 
 // What must be told is: another error, and one that comes again after a success.
-func TestErrorsAreToldWhenTheyChange(t *testing.T) {
+func TestRepeatedErrorIsLoggedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newMachine(t)
-		number := 0
-		m.answer = func(time.Time) error {
-			number++
-			if number == 5 {
-				m.change(func() { m.early = "again" })
+		h := newFakeHost(t)
+		calls := 0
+		h.renewResult = func(time.Time) error {
+			calls++
+			if calls == 5 {
+				h.withLock(func() { h.earlyCause = "again" })
 				return nil
 			}
-			return fmt.Errorf("failure %d", number/3)
+			return fmt.Errorf("failure %d", calls/3)
 		}
-		m.run(Daemon{}, func() { after(10 * time.Hour) })
-		if told := strings.Count(m.log.String(), "failure 1"); told != 1 {
-			t.Errorf("told %d times:\n%s", told, m.log.String())
+		h.runDaemon(Daemon{}, func() { advanceTime(10 * time.Hour) })
+		if logCount := strings.Count(h.log.String(), "failure 1"); logCount != 1 {
+			t.Errorf("told %d times:\n%s", logCount, h.log.String())
 		}
 	})
 }
 
-func TestRetryAfterAndApproval(t *testing.T) {
+func TestRetryDelayDependsOnError(t *testing.T) {
 	pending := &bao.Error{Op: "login", Kind: bao.KindRefused, Rule: attest.RulePending}
-	held := &agent.StepError{Step: agent.StepProbe, Err: errors.New("not served")}
-	for _, row := range []struct {
-		err          error
-		left         time.Duration
-		least, most_ time.Duration
+	notServed := &agent.StepError{Step: agent.StepProbe, Err: errors.New("not served")}
+	for _, tc := range []struct {
+		err              error
+		remaining        time.Duration
+		wantMin, wantMax time.Duration
 	}{
-		{pending, 0, afterPending, afterPending},
-		{held, 0, time.Minute, firstMost},
-		{errors.New("disk full"), 0, time.Minute, firstMost},
+		{pending, 0, pendingDelay, pendingDelay},
+		{notServed, 0, time.Minute, firstMaxDelay},
+		{errors.New("disk full"), 0, time.Minute, firstMaxDelay},
 		{errors.New("disk full"), 4 * time.Second, time.Minute, time.Minute},
-		{denied(time.Now()), time.Second, time.Hour, time.Hour},
-		{asked(20 * time.Minute), 0, 20 * time.Minute, 20 * time.Minute},
-		{asked(18 * time.Hour), 0, time.Hour, time.Hour},
+		{rejectedError(time.Now()), time.Second, time.Hour, time.Hour},
+		{retryAfterError(20 * time.Minute), 0, 20 * time.Minute, 20 * time.Minute},
+		{retryAfterError(18 * time.Hour), 0, time.Hour, time.Hour},
 	} {
-		got := newPace(renewalFailed, hint).failed(slog.New(slog.DiscardHandler), row.err, row.left)
-		if got < row.least || got > row.most_ {
-			t.Errorf("%v with %s left: %s", row.err, row.left, got)
+		got := newRetryPolicy(msgRenewalFailed, testHint).recordFailure(slog.New(slog.DiscardHandler), tc.err, tc.remaining)
+		if got < tc.wantMin || got > tc.wantMax {
+			t.Errorf("%v with %s left: %s", tc.err, tc.remaining, got)
 		}
 	}
 }
 
 // What was installed and not served is held back, and no longer.
-func TestHold(t *testing.T) {
+func TestRenewalWaitsForCooldown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newMachine(t)
-		m.held = time.Now().Add(time.Hour)
-		begin := time.Now()
-		m.run(Daemon{}, func() { after(2 * time.Hour) })
-		if len(m.attempts) != 1 || m.attempts[0].Sub(begin) != time.Hour {
-			t.Errorf("attempts %v from %v", m.attempts, begin)
+		h := newFakeHost(t)
+		h.cooldownUntil = time.Now().Add(time.Hour)
+		start := time.Now()
+		h.runDaemon(Daemon{}, func() { advanceTime(2 * time.Hour) })
+		if len(h.attempts) != 1 || h.attempts[0].Sub(start) != time.Hour {
+			t.Errorf("attempts %v from %v", h.attempts, start)
 		}
 	})
 }
 
 // What a look finds is renewed for at once, and until it succeeds.
-func TestLook(t *testing.T) {
+func TestEarlyRenewalIsRetriedUntilItSucceeds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newMachine(t)
-		m.issued = time.Now()
+		h := newFakeHost(t)
+		h.issuedAt = time.Now()
 		failures := 3
-		m.answer = func(now time.Time) error {
+		h.renewResult = func(now time.Time) error {
 			if failures--; failures >= 0 {
-				return away(now)
+				return unreachableError(now)
 			}
 			return nil
 		}
-		m.run(Daemon{}, func() {
-			after(time.Hour)
-			if len(m.attempts) != 0 {
-				t.Errorf("attempts %v", m.attempts)
+		h.runDaemon(Daemon{}, func() {
+			advanceTime(time.Hour)
+			if len(h.attempts) != 0 {
+				t.Errorf("attempts %v", h.attempts)
 			}
-			m.change(func() { m.early = "the CAs have changed" })
-			after(lookAgain + time.Hour)
+			h.withLock(func() { h.earlyCause = "the CAs have changed" })
+			advanceTime(reconcileInterval + time.Hour)
 		})
-		if len(m.attempts) != 4 || len(m.reasons) != 1 || strings.Count(m.log.String(), "renewing early") != 1 {
-			t.Errorf("attempts %v", m.attempts)
+		if len(h.attempts) != 4 || len(h.reasons) != 1 || strings.Count(h.log.String(), "renewing early") != 1 {
+			t.Errorf("attempts %v", h.attempts)
 		}
 	})
 }
 
 // A renewal by hand from a newer agent.toml proves that, and the service goes on with it.
-func TestSuperseded(t *testing.T) {
+func TestSupersededConfigIsReloaded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newMachine(t)
-		m.issued = time.Now()
+		h := newFakeHost(t)
+		h.issuedAt = time.Now()
 		loads := 0
-		m.run(Daemon{Load: func() (Host, error) {
+		h.runDaemon(Daemon{Load: func() (Host, error) {
 			loads++
-			m.change(func() { m.superseded = false })
-			return m, nil
+			h.withLock(func() { h.superseded = false })
+			return h, nil
 		}}, func() {
-			after(time.Hour)
-			m.change(func() { m.superseded = true })
-			after(lookAgain)
+			advanceTime(time.Hour)
+			h.withLock(func() { h.superseded = true })
+			advanceTime(reconcileInterval)
 		})
 		if loads != 2 {
 			t.Errorf("the configuration was read %d times", loads)
@@ -234,213 +234,213 @@ func TestSuperseded(t *testing.T) {
 }
 
 // What somebody mends by hand is not renewed for any more.
-func TestNeedThatIsGone(t *testing.T) {
+func TestRetriesStopAfterManualRepair(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newMachine(t)
-		m.issued, m.answer = time.Now(), away
-		m.early = "installed files are spoiled"
-		m.run(Daemon{}, func() {
-			after(30 * time.Second)
-			m.change(func() { m.early, m.answer = "", nil })
-			after(3 * time.Hour)
+		h := newFakeHost(t)
+		h.issuedAt, h.renewResult = time.Now(), unreachableError
+		h.earlyCause = "installed files are spoiled"
+		h.runDaemon(Daemon{}, func() {
+			advanceTime(30 * time.Second)
+			h.withLock(func() { h.earlyCause, h.renewResult = "", nil })
+			advanceTime(3 * time.Hour)
 		})
-		if len(m.attempts) != 1 {
-			t.Errorf("attempts %v", m.attempts)
+		if len(h.attempts) != 1 {
+			t.Errorf("attempts %v", h.attempts)
 		}
 	})
 }
 
 // What cannot be read is renewed for, at the pace of what fails, and told once.
-func TestNoStatus(t *testing.T) {
+func TestUnreadableStatusTriggersRenewalWithBackoff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newMachine(t)
-		m.broken, m.answer = errors.New("input/output error"), away
-		m.run(Daemon{Hold: time.Minute}, func() {
-			after(time.Hour)
-			m.change(func() { m.broken, m.answer = nil, nil })
-			after(time.Hour)
+		h := newFakeHost(t)
+		h.statusErr, h.renewResult = errors.New("input/output error"), unreachableError
+		h.runDaemon(Daemon{Hold: time.Minute}, func() {
+			advanceTime(time.Hour)
+			h.withLock(func() { h.statusErr, h.renewResult = nil, nil })
+			advanceTime(time.Hour)
 		})
-		if least, _ := m.gaps(); least < time.Minute || len(m.attempts) < 3 || m.issued.IsZero() {
-			t.Errorf("attempts %v", m.attempts)
+		if shortest, _ := h.attemptIntervals(); shortest < time.Minute || len(h.attempts) < 3 || h.issuedAt.IsZero() {
+			t.Errorf("attempts %v", h.attempts)
 		}
 	})
 }
 
 // A set that cannot be read neither ends the cooldown nor has the others renewed.
-func TestUnreadableSet(t *testing.T) {
+func TestUnreadableSetDoesNotCancelCooldown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newMachine(t)
-		m.broken, m.early, m.held = errors.New("not a directory"), "damaged", time.Now().Add(time.Hour)
-		m.run(Daemon{}, func() { after(2 * time.Hour) })
-		if len(m.attempts) != 1 || m.attempts[0].Before(m.held) || len(m.reasons) != 1 || !strings.Contains(m.log.String(), "not a directory") {
-			t.Errorf("%d attempts, the last for %v", len(m.attempts), m.reasons)
+		h := newFakeHost(t)
+		h.statusErr, h.earlyCause, h.cooldownUntil = errors.New("not a directory"), "damaged", time.Now().Add(time.Hour)
+		h.runDaemon(Daemon{}, func() { advanceTime(2 * time.Hour) })
+		if len(h.attempts) != 1 || h.attempts[0].Before(h.cooldownUntil) || len(h.reasons) != 1 || !strings.Contains(h.log.String(), "not a directory") {
+			t.Errorf("%d attempts, the last for %v", len(h.attempts), h.reasons)
 		}
 	})
 }
 
 // What only another process can mend ends this one when it is looked at next, also while
 // nothing is due; services may have started before.
-func TestFatal(t *testing.T) {
+func TestFatalErrorStopsDaemon(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newMachine(t)
-		m.issued = time.Now()
-		began, came := m.issued, errors.New("a TPM came")
+		h := newFakeHost(t)
+		h.issuedAt = time.Now()
+		start, errFatal := h.issuedAt, errors.New("a TPM came")
 		d := Daemon{
-			Load: func() (Host, error) { return m, nil }, Hold: time.Hour, Clock: m, Supervisor: supervisor{m}, Log: slog.New(slog.DiscardHandler), Hint: hint,
+			Load: func() (Host, error) { return h, nil }, Hold: time.Hour, Clock: h, Supervisor: fakeSupervisor{h}, Log: slog.New(slog.DiscardHandler), Hint: testHint,
 			Fatal: func() error {
-				if time.Since(began) < time.Hour {
+				if time.Since(start) < time.Hour {
 					return nil
 				}
-				return came
+				return errFatal
 			},
 		}
-		if err := d.Run(t.Context()); !errors.Is(err, came) || len(m.attempts) != 0 || m.words() != "ready stopping" {
-			t.Errorf("%v, attempts %v, told %s", err, m.attempts, m.words())
+		if err := d.Run(t.Context()); !errors.Is(err, errFatal) || len(h.attempts) != 0 || h.supervisorLog() != "ready stopping" {
+			t.Errorf("%v, attempts %v, told %s", err, h.attempts, h.supervisorLog())
 		}
-		if took := time.Since(began); took > time.Hour+lookAgain {
+		if took := time.Since(start); took > time.Hour+reconcileInterval {
 			t.Errorf("it took %s", took)
 		}
 	})
 }
 
 // SIGTERM in the middle ends it, whatever the attempt came to.
-func TestStopDuringAttempt(t *testing.T) {
+func TestStopDuringRenewalLogsNoError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newMachine(t)
-		m.answer = func(now time.Time) error {
+		h := newFakeHost(t)
+		h.renewResult = func(now time.Time) error {
 			time.Sleep(time.Minute)
-			return away(now)
+			return unreachableError(now)
 		}
-		m.run(Daemon{Hold: time.Hour}, func() { after(time.Second) })
-		if strings.Contains(m.log.String(), "level=ERROR") || m.words() != "stopping" {
-			t.Errorf("told %s:\n%s", m.words(), m.log.String())
+		h.runDaemon(Daemon{Hold: time.Hour}, func() { advanceTime(time.Second) })
+		if strings.Contains(h.log.String(), "level=ERROR") || h.supervisorLog() != "stopping" {
+			t.Errorf("told %s:\n%s", h.supervisorLog(), h.log.String())
 		}
 	})
 }
 
 // While a service takes its time, in a renewal that is being taken back too, systemd gives
 // us more, and the log says whom we wait for.
-func TestSlowService(t *testing.T) {
+func TestSlowServiceExtendsSystemdTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newMachine(t)
-		m.slow = service.Untouched{What: "db.service"}
-		m.run(Daemon{}, func() { after(time.Second) })
-		if got := m.words(); got != "ready"+strings.Repeat(" extend 3m0s", 5)+" stopping" {
+		h := newFakeHost(t)
+		h.slowService = service.Untouched{What: "db.service"}
+		h.runDaemon(Daemon{}, func() { advanceTime(time.Second) })
+		if got := h.supervisorLog(); got != "ready"+strings.Repeat(" extend 3m0s", 5)+" stopping" {
 			t.Errorf("told %s", got)
 		}
-		if strings.Count(m.log.String(), "service=db.service") != 1 {
-			t.Errorf("log:\n%s", m.log.String())
+		if strings.Count(h.log.String(), "service=db.service") != 1 {
+			t.Errorf("log:\n%s", h.log.String())
 		}
 	})
 }
 
 // A clock that shows a time before the certificates is waited for; attempts go on at
 // long intervals, each of which says why it fails.
-func TestClockBehind(t *testing.T) {
+func TestRenewalWaitsForClockToBeSet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newMachine(t)
-		m.issued = time.Now()
-		m.ahead = -365 * 24 * time.Hour
-		m.early = "services run with older certificates"
-		m.run(Daemon{Hold: 2 * time.Minute}, func() {
-			after(5 * time.Minute)
-			if len(m.attempts) != 0 || m.words() != "clock ready" {
-				t.Errorf("attempts %v, told %s", m.attempts, m.words())
+		h := newFakeHost(t)
+		h.issuedAt = time.Now()
+		h.clockOffset = -365 * 24 * time.Hour
+		h.earlyCause = "services run with older certificates"
+		h.runDaemon(Daemon{Hold: 2 * time.Minute}, func() {
+			advanceTime(5 * time.Minute)
+			if len(h.attempts) != 0 || h.supervisorLog() != "clock ready" {
+				t.Errorf("attempts %v, told %s", h.attempts, h.supervisorLog())
 			}
-			m.setClock(365 * 24 * time.Hour)
+			h.shiftClock(365 * 24 * time.Hour)
 			synctest.Wait()
-			if len(m.attempts) != 1 {
-				t.Errorf("attempts %v after the clock was put right", m.attempts)
+			if len(h.attempts) != 1 {
+				t.Errorf("attempts %v after the clock was put right", h.attempts)
 			}
 		})
 	})
 }
 
-func TestClockThatStaysWrong(t *testing.T) {
+func TestRenewalIsAttemptedIfClockStaysWrong(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		for _, why := range []agent.Cause{"damaged", ""} { // nothing is due by the clock that is wrong
-			m := newMachine(t)
-			m.issued, m.answer = time.Now(), away
-			m.ahead = -365 * 24 * time.Hour
-			m.early = why
-			m.run(Daemon{Hold: time.Minute}, func() { after(3 * time.Hour) })
-			if least, _ := m.gaps(); least < time.Minute || len(m.attempts) < 3 {
-				t.Errorf("%q: %d attempts, %s apart", why, len(m.attempts), least)
+		for _, cause := range []agent.Cause{"damaged", ""} { // nothing is due by the clock that is wrong
+			h := newFakeHost(t)
+			h.issuedAt, h.renewResult = time.Now(), unreachableError
+			h.clockOffset = -365 * 24 * time.Hour
+			h.earlyCause = cause
+			h.runDaemon(Daemon{Hold: time.Minute}, func() { advanceTime(3 * time.Hour) })
+			if shortest, _ := h.attemptIntervals(); shortest < time.Minute || len(h.attempts) < 3 {
+				t.Errorf("%q: %d attempts, %s apart", cause, len(h.attempts), shortest)
 			}
 		}
 	})
 }
 
 // A clock that jumps, or a machine that slept, is renewed for at once when that is due.
-func TestClockJumps(t *testing.T) {
+func TestForwardClockJumpTriggersDueRenewal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newMachine(t)
-		m.issued = time.Now()
-		m.run(Daemon{}, func() {
-			after(time.Minute)
-			m.setClock(17 * time.Hour)
+		h := newFakeHost(t)
+		h.issuedAt = time.Now()
+		h.runDaemon(Daemon{}, func() {
+			advanceTime(time.Minute)
+			h.shiftClock(17 * time.Hour)
 			synctest.Wait()
-			if len(m.attempts) != 1 {
-				t.Errorf("attempts %v", m.attempts)
+			if len(h.attempts) != 1 {
+				t.Errorf("attempts %v", h.attempts)
 			}
-			m.setClock(-17 * time.Hour) // never twice within a minute
-			m.setClock(50 * time.Hour)
-			after(59 * time.Second)
-			if len(m.attempts) != 1 {
-				t.Errorf("attempts %v", m.attempts)
+			h.shiftClock(-17 * time.Hour) // never twice within a minute
+			h.shiftClock(50 * time.Hour)
+			advanceTime(59 * time.Second)
+			if len(h.attempts) != 1 {
+				t.Errorf("attempts %v", h.attempts)
 			}
 		})
 	})
 }
 
 // A clock that is set back between reading it and waiting by it makes no wait longer.
-func TestTimerThatIsLate(t *testing.T) {
+func TestLateTimerDoesNotDelayRenewal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newMachine(t)
-		m.issued, m.late = time.Now(), 365*24*time.Hour
-		m.run(Daemon{}, func() { after(16*time.Hour + lookAgain) })
-		if len(m.attempts) != 1 {
-			t.Errorf("attempts %v", m.attempts)
+		h := newFakeHost(t)
+		h.issuedAt, h.timerDelay = time.Now(), 365*24*time.Hour
+		h.runDaemon(Daemon{}, func() { advanceTime(16*time.Hour + reconcileInterval) })
+		if len(h.attempts) != 1 {
+			t.Errorf("attempts %v", h.attempts)
 		}
 	})
 }
 
 // A new configuration counts at once; one that is wrong does not, and what was goes on.
-func TestReload(t *testing.T) {
+func TestReloadAppliesOnlyValidConfig(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m, other := newMachine(t), newMachine(t)
-		m.issued, other.issued = time.Now(), time.Now()
-		other.early = "the configuration has changed"
+		h, reloaded := newFakeHost(t), newFakeHost(t)
+		h.issuedAt, reloaded.issuedAt = time.Now(), time.Now()
+		reloaded.earlyCause = "the configuration has changed"
 		loads := []func() (Host, error){
-			func() (Host, error) { return m, nil },
+			func() (Host, error) { return h, nil },
 			func() (Host, error) { return nil, &config.Error{Err: errors.New("unknown key"), Hint: "correct it"} },
-			func() (Host, error) { return other, nil },
+			func() (Host, error) { return reloaded, nil },
 		}
 		hup := make(chan os.Signal)
 		load := func() (Host, error) { next := loads[0]; loads = loads[1:]; return next() }
-		m.run(Daemon{Load: load, Reload: hup}, func() {
+		h.runDaemon(Daemon{Load: load, Reload: hup}, func() {
 			hup <- syscall.SIGHUP
 			synctest.Wait()
-			if !strings.Contains(m.log.String(), "remedy=\"correct it\"") || len(other.attempts) > 0 {
-				t.Errorf("log:\n%s", m.log.String())
+			if !strings.Contains(h.log.String(), "remedy=\"correct it\"") || len(reloaded.attempts) > 0 {
+				t.Errorf("log:\n%s", h.log.String())
 			}
 			hup <- syscall.SIGHUP
-			after(2 * time.Minute)
+			advanceTime(2 * time.Minute)
 		})
-		if len(other.attempts) != 1 || len(m.attempts) != 0 {
-			t.Errorf("%d attempts by the new, %d by the old", len(other.attempts), len(m.attempts))
+		if len(reloaded.attempts) != 1 || len(h.attempts) != 0 {
+			t.Errorf("%d attempts by the new, %d by the old", len(reloaded.attempts), len(h.attempts))
 		}
-		if m.words() != "ready reloading ready reloading ready stopping" {
-			t.Errorf("told %s", m.words())
+		if h.supervisorLog() != "ready reloading ready reloading ready stopping" {
+			t.Errorf("told %s", h.supervisorLog())
 		}
 	})
 }
 
-func TestConfigurationThatIsWrongAtTheStart(t *testing.T) {
-	m := newMachine(t)
-	wrong := errors.New("wrong")
-	d := Daemon{Load: func() (Host, error) { return nil, wrong }, Clock: m, Supervisor: supervisor{m}}
-	if err := d.Run(t.Context()); !errors.Is(err, wrong) || m.words() != "" {
-		t.Errorf("%v, told %s", err, m.words())
+func TestRunFailsOnInvalidInitialConfig(t *testing.T) {
+	h := newFakeHost(t)
+	errInvalid := errors.New("wrong")
+	d := Daemon{Load: func() (Host, error) { return nil, errInvalid }, Clock: h, Supervisor: fakeSupervisor{h}}
+	if err := d.Run(t.Context()); !errors.Is(err, errInvalid) || h.supervisorLog() != "" {
+		t.Errorf("%v, told %s", err, h.supervisorLog())
 	}
 }

@@ -23,52 +23,52 @@ import (
 // These tests run days in a moment: the real host could not, whose TPM, server and
 // services go by the clock outside.
 
-// machine is a host, its clock, and who is told.
-type machine struct {
-	t      *testing.T
-	mutex  sync.Mutex
-	issued time.Time // when the certificate was made; zero: nothing is installed
-	life   time.Duration
-	answer func(at time.Time) error // of a renewal
-	slow   service.Controller       // waited for in a renewal
-	early  agent.Cause              // that a look finds
-	by     time.Time                // when the server wants a login
-	held   time.Time
+// fakeHost is a host, its clock, and who is told.
+type fakeHost struct {
+	t             *testing.T
+	mu            sync.Mutex
+	issuedAt      time.Time // when the certificate was made; zero: nothing is installed
+	lifetime      time.Duration
+	renewResult   func(at time.Time) error // of a renewal
+	slowService   service.Controller       // waited for in a renewal
+	earlyCause    agent.Cause              // that a look finds
+	renewBy       time.Time                // when the server wants a login
+	cooldownUntil time.Time
 
-	superseded bool
-	broken     error // of Status
-	attempts   []time.Time
-	reasons    []agent.Reason // of the last attempt
-	switched   func()
-	hint       time.Duration
+	superseded  bool
+	statusErr   error // of Status
+	attempts    []time.Time
+	reasons     []agent.Reason // of the last attempt
+	onSwitch    func()
+	renewWithin time.Duration
 
-	ahead time.Duration // of the clock
-	late  time.Duration // its timers are
-	set   chan struct{} // closed when the clock is set
+	clockOffset time.Duration // of the clock
+	timerDelay  time.Duration // its timers are
+	clockSet    chan struct{} // closed when the clock is set
 
-	started time.Time
-	told    []string
-	log     bytes.Buffer
+	startedAt     time.Time
+	notifications []string
+	log           bytes.Buffer
 }
 
-func newMachine(t *testing.T) *machine {
-	return &machine{t: t, life: 24 * time.Hour, set: make(chan struct{}), started: time.Now()}
+func newFakeHost(t *testing.T) *fakeHost {
+	return &fakeHost{t: t, lifetime: 24 * time.Hour, clockSet: make(chan struct{}), startedAt: time.Now()}
 }
 
-func (m *machine) Now() time.Time {
-	m.mutex.Lock()
-	defer m.mutex.Unlock()
-	return time.Now().Add(m.ahead)
+func (h *fakeHost) Now() time.Time {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return time.Now().Add(h.clockOffset)
 }
 
-func (m *machine) Elapsed() time.Duration { return time.Since(m.started) }
+func (h *fakeHost) Elapsed() time.Duration { return time.Since(h.startedAt) }
 
-func (m *machine) Until(ctx context.Context, t time.Time) error {
-	timer := time.NewTimer(t.Sub(m.Now()) + m.late)
+func (h *fakeHost) Until(ctx context.Context, t time.Time) error {
+	timer := time.NewTimer(t.Sub(h.Now()) + h.timerDelay)
 	defer timer.Stop()
-	m.mutex.Lock()
-	set := m.set
-	m.mutex.Unlock()
+	h.mu.Lock()
+	set := h.clockSet
+	h.mu.Unlock()
 	select {
 	case <-ctx.Done():
 	case <-timer.C:
@@ -77,147 +77,151 @@ func (m *machine) Until(ctx context.Context, t time.Time) error {
 	return nil
 }
 
-// setClock puts the clock forward, or back.
-func (m *machine) setClock(by time.Duration) {
-	m.mutex.Lock()
-	defer m.mutex.Unlock()
-	m.ahead += by
-	close(m.set)
-	m.set = make(chan struct{})
+// shiftClock puts the clock forward, or back.
+func (h *fakeHost) shiftClock(d time.Duration) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.clockOffset += d
+	close(h.clockSet)
+	h.clockSet = make(chan struct{})
 }
 
-// change changes what the host is while the daemon runs.
-func (m *machine) change(act func()) {
-	m.mutex.Lock()
-	defer m.mutex.Unlock()
-	act()
+// withLock changes what the host is while the daemon runs.
+func (h *fakeHost) withLock(fn func()) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	fn()
 }
 
-func (m *machine) Look(context.Context) (*agent.State, error) {
-	status, err := m.Status()
-	m.mutex.Lock()
-	defer m.mutex.Unlock()
+func (h *fakeHost) Look(context.Context) (*agent.State, error) {
+	status, err := h.Status()
+	h.mu.Lock()
+	defer h.mu.Unlock()
 	next := agent.Plan{At: status.Due()}
-	if m.early != "" {
-		next = agent.Plan{At: m.held, Reasons: []agent.Reason{{Cause: m.early, Certificate: "verifier"}}}
+	if h.earlyCause != "" {
+		next = agent.Plan{At: h.cooldownUntil, Reasons: []agent.Reason{{Cause: h.earlyCause, Certificate: "verifier"}}}
 	}
 	return &agent.State{Status: status, Next: next}, err
 }
 
-func (m *machine) Status() (*agent.Status, error) {
-	m.mutex.Lock()
-	defer m.mutex.Unlock()
-	s := &agent.Status{Record: agent.Record{RenewBy: m.by}, Certificates: []agent.Certificate{{}}, HeldUntil: m.held}
-	if !m.issued.IsZero() {
-		c := install.Certificate{Name: "verifier", Serial: "01", NotBefore: m.issued, NotAfter: m.issued.Add(m.life)}
+func (h *fakeHost) Status() (*agent.Status, error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	s := &agent.Status{Record: agent.Record{RenewBy: h.renewBy}, Certificates: []agent.Certificate{{}}, HeldUntil: h.cooldownUntil}
+	if !h.issuedAt.IsZero() {
+		c := install.Certificate{Name: "verifier", Serial: "01", NotBefore: h.issuedAt, NotAfter: h.issuedAt.Add(h.lifetime)}
 		s.Certificates[0] = agent.Certificate{Certificate: c}
-		s.NextRenewal = m.issued.Add(m.life / 3 * 2)
+		s.NextRenewal = h.issuedAt.Add(h.lifetime / 3 * 2)
 	}
-	return s, m.broken
+	return s, h.statusErr
 }
 
-func (m *machine) Renew(ctx context.Context, reasons []agent.Reason) (*agent.Outcome, error) {
-	m.attempts, m.reasons = append(m.attempts, time.Now()), reasons
+func (h *fakeHost) Renew(ctx context.Context, reasons []agent.Reason) (*agent.Outcome, error) {
+	h.attempts, h.reasons = append(h.attempts, time.Now()), reasons
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
-	if m.slow != nil {
-		if err := service.Await(context.WithoutCancel(ctx), m.slow, never); !errors.Is(err, context.DeadlineExceeded) {
-			m.t.Errorf("waited for a service: %v", err)
+	if h.slowService != nil {
+		if err := service.Await(context.WithoutCancel(ctx), h.slowService, blockUntilDone); !errors.Is(err, context.DeadlineExceeded) {
+			h.t.Errorf("waited for a service: %v", err)
 		}
 	}
-	if m.answer != nil {
-		if err := m.answer(time.Now()); err != nil {
+	if h.renewResult != nil {
+		if err := h.renewResult(time.Now()); err != nil {
 			return nil, err
 		}
 	}
-	now := m.Now()
-	m.change(func() { m.early, m.issued = "", now })
-	m.switched()
+	now := h.Now()
+	h.withLock(func() { h.earlyCause, h.issuedAt = "", now })
+	h.onSwitch()
 	o := &agent.Outcome{Host: "spire"}
-	if m.hint > 0 {
-		m.change(func() { m.by = now.Add(m.hint) })
+	if h.renewWithin > 0 {
+		h.withLock(func() { h.renewBy = now.Add(h.renewWithin) })
 	}
 	return o, nil
 }
 
-func never(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }
+func blockUntilDone(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }
 
-func (m *machine) Superseded() bool {
-	m.mutex.Lock()
-	defer m.mutex.Unlock()
-	return m.superseded
+func (h *fakeHost) Superseded() bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.superseded
 }
 
-func (m *machine) OnSwitch(ready func()) { m.switched = ready }
+func (h *fakeHost) OnSwitch(ready func()) { h.onSwitch = ready }
 
 // What the supervisor is told, without the lines for people.
-func (m *machine) Ready()           { m.tell("ready") }
-func (m *machine) Reloading()       { m.tell("reloading") }
-func (m *machine) Stopping()        { m.tell("stopping") }
-func (m *machine) tell(word string) { m.mutex.Lock(); m.told = append(m.told, word); m.mutex.Unlock() }
+func (h *fakeHost) Ready()     { h.recordNotification("ready") }
+func (h *fakeHost) Reloading() { h.recordNotification("reloading") }
+func (h *fakeHost) Stopping()  { h.recordNotification("stopping") }
+func (h *fakeHost) recordNotification(name string) {
+	h.mu.Lock()
+	h.notifications = append(h.notifications, name)
+	h.mu.Unlock()
+}
 
-type supervisor struct{ *machine }
+type fakeSupervisor struct{ *fakeHost }
 
-func (s supervisor) Status(line string) {
+func (s fakeSupervisor) Status(line string) {
 	if strings.Contains(line, "waiting for the clock") {
-		s.tell("clock")
+		s.recordNotification("clock")
 	}
 }
-func (s supervisor) Alive()                  {}
-func (s supervisor) Extend(by time.Duration) { s.tell("extend " + by.String()) }
+func (s fakeSupervisor) Alive()                 {}
+func (s fakeSupervisor) Extend(d time.Duration) { s.recordNotification("extend " + d.String()) }
 
-func (m *machine) words() string {
-	m.mutex.Lock()
-	defer m.mutex.Unlock()
-	return strings.Join(m.told, " ")
+func (h *fakeHost) supervisorLog() string {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return strings.Join(h.notifications, " ")
 }
 
-// run runs the daemon while act happens, in time that takes none.
-func (m *machine) run(d Daemon, act func()) {
-	m.t.Helper()
-	ctx, stop := context.WithCancel(m.t.Context())
-	d.Clock, d.Supervisor = m, supervisor{m}
-	d.Log, d.Hint = slog.New(slog.NewTextHandler(&m.log, nil)), hint
+// runDaemon runs the daemon while act happens, in time that takes none.
+func (h *fakeHost) runDaemon(d Daemon, fn func()) {
+	h.t.Helper()
+	ctx, stop := context.WithCancel(h.t.Context())
+	d.Clock, d.Supervisor = h, fakeSupervisor{h}
+	d.Log, d.Hint = slog.New(slog.NewTextHandler(&h.log, nil)), testHint
 	if d.Load == nil {
-		d.Load = func() (Host, error) { return m, nil }
+		d.Load = func() (Host, error) { return h, nil }
 	}
-	ended := make(chan error, 1)
-	go func() { ended <- d.Run(ctx) }()
+	done := make(chan error, 1)
+	go func() { done <- d.Run(ctx) }()
 	synctest.Wait()
-	act()
+	fn()
 	stop()
-	if err := <-ended; err != nil {
-		m.t.Errorf("run: %v", err)
+	if err := <-done; err != nil {
+		h.t.Errorf("run: %v", err)
 	}
-	if !strings.HasSuffix(m.words(), "stopping") {
-		m.t.Errorf("told: %s", m.words())
+	if !strings.HasSuffix(h.supervisorLog(), "stopping") {
+		h.t.Errorf("told: %s", h.supervisorLog())
 	}
 }
 
-// hint is a remedy as the command knows it.
-func hint(err error) string {
-	var faulty *config.Error
-	if errors.As(err, &faulty) {
-		return faulty.Hint
+// testHint is a remedy as the command knows it.
+func testHint(err error) string {
+	var configErr *config.Error
+	if errors.As(err, &configErr) {
+		return configErr.Hint
 	}
 	return errhint.Of(err)
 }
 
-// after lets time go by.
-func after(length time.Duration) {
-	time.Sleep(length)
+// advanceTime lets time go by.
+func advanceTime(d time.Duration) {
+	time.Sleep(d)
 	synctest.Wait()
 }
 
-// gaps are the times between attempts.
-func (m *machine) gaps() (least, longest time.Duration) {
-	for i := 1; i < len(m.attempts); i++ {
-		gap := m.attempts[i].Sub(m.attempts[i-1])
-		if least == 0 || gap < least {
-			least = gap
+// attemptIntervals are the times between attempts.
+func (h *fakeHost) attemptIntervals() (shortest, longest time.Duration) {
+	for i := 1; i < len(h.attempts); i++ {
+		gap := h.attempts[i].Sub(h.attempts[i-1])
+		if shortest == 0 || gap < shortest {
+			shortest = gap
 		}
 		longest = max(longest, gap)
 	}
-	return least, longest
+	return shortest, longest
 }

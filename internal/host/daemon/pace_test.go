@@ -15,8 +15,8 @@ import (
 	"funlab.casa/omen/internal/host/bao"
 )
 
-// TestFailuresAreEvents: operators find each way to fail by its MESSAGE_ID.
-func TestFailuresAreEvents(t *testing.T) {
+// TestFailuresAreLoggedWithEventID: operators find each way to fail by its MESSAGE_ID.
+func TestFailuresAreLoggedWithEventID(t *testing.T) {
 	refused := func(rule attest.Rule) error {
 		return &agent.StepError{Step: agent.StepLogin, Err: &bao.Error{Op: "login", Kind: bao.KindRefused, Rule: rule}}
 	}
@@ -27,7 +27,7 @@ func TestFailuresAreEvents(t *testing.T) {
 	} {
 		for _, err := range failures {
 			var text bytes.Buffer
-			newPace(renewalFailed, hint).failed(slog.New(slog.NewTextHandler(&text, nil)), err, time.Hour)
+			newRetryPolicy(msgRenewalFailed, testHint).recordFailure(slog.New(slog.NewTextHandler(&text, nil)), err, time.Hour)
 			if !strings.Contains(text.String(), " event="+string(event)+"\n") {
 				t.Errorf("%v: %s", err, text.String())
 			}

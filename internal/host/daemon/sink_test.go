@@ -17,91 +17,91 @@ import (
 	"funlab.casa/omen/internal/host/config"
 )
 
-var oneSink = config.Sink{Role: "bao-agent", File: "/run/omen-agent/bao-agent.token"}
+var testSink = config.Sink{Role: "bao-agent", File: "/run/omen-agent/bao-agent.token"}
 
-// purse is a host that gets tokens.
-type purse struct {
-	*machine
-	sinks    []config.Sink
-	origin   string
-	dropped  int
-	ttl      time.Duration
-	takes    time.Duration // a login
-	answer   func(now time.Time) error
-	mutex    sync.Mutex
-	attempts map[string][]time.Time // by file
-	held     map[string]time.Time   // until when the token in a file is good, by time that went by
-	gap      time.Duration          // for how long there was none after the first
+// fakeTokenSource is a host that gets tokens.
+type fakeTokenSource struct {
+	*fakeHost
+	sinks               []config.Sink
+	origin              string
+	cleanupCalls        int
+	ttl                 time.Duration
+	loginDuration       time.Duration // a login
+	loginResult         func(now time.Time) error
+	mu                  sync.Mutex
+	attempts            map[string][]time.Time // by file
+	tokenExpiry         map[string]time.Time   // until when the token in a file is good, by time that went by
+	maxTimeWithoutToken time.Duration          // for how long there was none after the first
 }
 
-func newPurse(t *testing.T, ttl time.Duration, sinks ...config.Sink) *purse {
-	return &purse{machine: newMachine(t), sinks: sinks, ttl: ttl, attempts: map[string][]time.Time{}, held: map[string]time.Time{}}
+func newFakeTokenSource(t *testing.T, ttl time.Duration, sinks ...config.Sink) *fakeTokenSource {
+	return &fakeTokenSource{fakeHost: newFakeHost(t), sinks: sinks, ttl: ttl, attempts: map[string][]time.Time{}, tokenExpiry: map[string]time.Time{}}
 }
 
-func (p *purse) Sinks() []config.Sink { return p.sinks }
+func (source *fakeTokenSource) Sinks() []config.Sink { return source.sinks }
 
-func (p *purse) Origin() string { return p.origin }
+func (source *fakeTokenSource) Origin() string { return source.origin }
 
-func (p *purse) DropOldTokens() { p.dropped++ }
+func (source *fakeTokenSource) DropOldTokens() { source.cleanupCalls++ }
 
-func (p *purse) Fill(_ context.Context, sink config.Sink) (*agent.Filled, error) {
-	p.mutex.Lock()
-	defer p.mutex.Unlock()
-	began := time.Now()
-	p.attempts[sink.File] = append(p.attempts[sink.File], began)
-	time.Sleep(p.takes)
-	if p.answer != nil {
-		if err := p.answer(began); err != nil {
+func (source *fakeTokenSource) Fill(_ context.Context, sink config.Sink) (*agent.Filled, error) {
+	source.mu.Lock()
+	defer source.mu.Unlock()
+	start := time.Now()
+	source.attempts[sink.File] = append(source.attempts[sink.File], start)
+	time.Sleep(source.loginDuration)
+	if source.loginResult != nil {
+		if err := source.loginResult(start); err != nil {
 			return nil, err
 		}
 	}
-	if until, had := p.held[sink.File]; had {
-		p.gap = max(p.gap, time.Since(until))
+	if expiry, ok := source.tokenExpiry[sink.File]; ok {
+		source.maxTimeWithoutToken = max(source.maxTimeWithoutToken, time.Since(expiry))
 	}
-	p.held[sink.File] = began.Add(p.ttl)
-	return &agent.Filled{Role: sink.Role, File: sink.File, TTL: p.ttl}, nil
+	source.tokenExpiry[sink.File] = start.Add(source.ttl)
+	return &agent.Filled{Role: sink.Role, File: sink.File, TTL: source.ttl}, nil
 }
 
-// keep keeps the sinks while act happens, in time that takes none.
-func (p *purse) keep(act func(s *Sinks)) (said string) {
-	p.t.Helper()
+// runLoop keeps the sinks while act happens, in time that takes none.
+func (source *fakeTokenSource) runLoop(fn func(s *Sinks)) (logOutput string) {
+	source.t.Helper()
 	var log bytes.Buffer
-	ctx, stop := context.WithCancel(p.t.Context())
-	s := NewSinks(p, slog.New(slog.NewTextHandler(&log, nil)), hint)
-	s.Use(p)
-	ended := make(chan struct{})
-	go func() { defer close(ended); s.Run(ctx) }()
-	act(s)
+	ctx, stop := context.WithCancel(source.t.Context())
+	s := NewSinks(source, slog.New(slog.NewTextHandler(&log, nil)), testHint)
+	s.Use(source)
+	done := make(chan struct{})
+	go func() { defer close(done); s.Run(ctx) }()
+	fn(s)
 	stop()
-	<-ended
+	<-done
 	return log.String()
 }
 
-// count is how often a file was to be written.
-func (p *purse) count(sink config.Sink) int {
-	p.mutex.Lock()
-	defer p.mutex.Unlock()
-	return len(p.attempts[sink.File])
+// attemptCount is how often a file was to be written.
+func (source *fakeTokenSource) attemptCount(sink config.Sink) int {
+	source.mu.Lock()
+	defer source.mu.Unlock()
+	return len(source.attempts[sink.File])
 }
 
-func (p *purse) apart(file string) (least, longest time.Duration) {
-	m := machine{attempts: p.attempts[file]}
-	return m.gaps()
+func (source *fakeTokenSource) intervalsFor(file string) (shortest, longest time.Duration) {
+	h := fakeHost{attempts: source.attempts[file]}
+	return h.attemptIntervals()
 }
 
 // A token is always good for at least two fifths of its life, and is told once.
-func TestSinkIsReplacedInTime(t *testing.T) {
+func TestSinkTokenIsRefreshedBeforeExpiry(t *testing.T) {
 	for _, ttl := range []time.Duration{2 * time.Minute, 5 * time.Minute, 15 * time.Minute} {
 		synctest.Test(t, func(t *testing.T) {
-			p := newPurse(t, ttl, oneSink)
-			p.takes = 3 * time.Second
-			said := p.keep(func(*Sinks) { after(24 * time.Hour) })
-			least, longest := p.apart(oneSink.File)
-			if float64(longest) > 0.6*float64(ttl) || least < time.Minute || float64(least) < 0.45*float64(ttl) {
-				t.Errorf("ttl %s: replaced after %s to %s", ttl, least, longest)
+			source := newFakeTokenSource(t, ttl, testSink)
+			source.loginDuration = 3 * time.Second
+			logOutput := source.runLoop(func(*Sinks) { advanceTime(24 * time.Hour) })
+			shortest, longest := source.intervalsFor(testSink.File)
+			if float64(longest) > 0.6*float64(ttl) || shortest < time.Minute || float64(shortest) < 0.45*float64(ttl) {
+				t.Errorf("ttl %s: replaced after %s to %s", ttl, shortest, longest)
 			}
-			if told := strings.Count(said, "token written"); told != 1 || strings.Contains(said, "WARN") {
-				t.Errorf("told %d times:\n%s", told, said)
+			if logCount := strings.Count(logOutput, "token written"); logCount != 1 || strings.Contains(logOutput, "WARN") {
+				t.Errorf("told %d times:\n%s", logCount, logOutput)
 			}
 		})
 	}
@@ -109,117 +109,117 @@ func TestSinkIsReplacedInTime(t *testing.T) {
 
 // A role whose tokens live shorter than that can be is told once, and asked no more
 // often than once a minute.
-func TestSinkWithAShortLife(t *testing.T) {
+func TestShortLivedSinkTokenIsRateLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := newPurse(t, 30*time.Second, oneSink)
-		said := p.keep(func(*Sinks) { after(time.Hour) })
-		if least, _ := p.apart(oneSink.File); least < time.Minute {
-			t.Errorf("asked again after %s", least)
+		source := newFakeTokenSource(t, 30*time.Second, testSink)
+		logOutput := source.runLoop(func(*Sinks) { advanceTime(time.Hour) })
+		if shortest, _ := source.intervalsFor(testSink.File); shortest < time.Minute {
+			t.Errorf("asked again after %s", shortest)
 		}
-		if told := strings.Count(said, "token_ttl=15m"); told != 1 {
-			t.Errorf("told %d times:\n%s", told, said)
+		if logCount := strings.Count(logOutput, "token_ttl=15m"); logCount != 1 {
+			t.Errorf("told %d times:\n%s", logCount, logOutput)
 		}
 	})
 }
 
 // OpenBao away for an hour: asked now and then, told once, and noticed soon.
-func TestSinkOutage(t *testing.T) {
+func TestSinkRecoversAfterOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := newPurse(t, 15*time.Minute, oneSink)
-		begin := time.Now()
-		p.answer = func(now time.Time) error {
-			if gone := now.Sub(begin); gone > time.Minute && gone < time.Hour {
-				return away(now)
+		source := newFakeTokenSource(t, 15*time.Minute, testSink)
+		start := time.Now()
+		source.loginResult = func(now time.Time) error {
+			if elapsed := now.Sub(start); elapsed > time.Minute && elapsed < time.Hour {
+				return unreachableError(now)
 			}
 			return nil
 		}
-		said := p.keep(func(*Sinks) { after(3 * time.Hour) })
-		if least, longest := p.apart(oneSink.File); least < time.Minute || longest > 31*time.Minute {
-			t.Errorf("asked after %s to %s", least, longest)
+		logOutput := source.runLoop(func(*Sinks) { advanceTime(3 * time.Hour) })
+		if shortest, longest := source.intervalsFor(testSink.File); shortest < time.Minute || longest > 31*time.Minute {
+			t.Errorf("asked after %s to %s", shortest, longest)
 		}
-		if p.gap > 80*time.Minute || p.gap < 40*time.Minute {
-			t.Errorf("no good token for %s", p.gap)
+		if source.maxTimeWithoutToken > 80*time.Minute || source.maxTimeWithoutToken < 40*time.Minute {
+			t.Errorf("no good token for %s", source.maxTimeWithoutToken)
 		}
-		if failed, written := strings.Count(said, "cannot replace the token"), strings.Count(said, "token written"); failed != 1 || written != 2 {
-			t.Errorf("told %d and %d times:\n%s", failed, written, said)
+		if failed, written := strings.Count(logOutput, "cannot replace the token"), strings.Count(logOutput, "token written"); failed != 1 || written != 2 {
+			t.Errorf("told %d and %d times:\n%s", failed, written, logOutput)
 		}
 	})
 }
 
 // A final no is asked for again each hour, and told once; another sink goes on.
-func TestSinkRefused(t *testing.T) {
+func TestRejectedSinkIsRetriedHourly(t *testing.T) {
 	other := config.Sink{Role: "backup", File: "/run/omen-agent/backup.token"}
 	synctest.Test(t, func(t *testing.T) {
-		p := newPurse(t, 15*time.Minute, oneSink, other)
-		host := refuses{p, oneSink.File}
-		said := p.keep(func(s *Sinks) { s.Use(host); after(10 * time.Hour) })
-		if least, _ := p.apart(other.File); least > 9*time.Minute || len(p.attempts[other.File]) < 60 {
-			t.Errorf("the other sink was written %d times, %s apart", len(p.attempts[other.File]), least)
+		source := newFakeTokenSource(t, 15*time.Minute, testSink, other)
+		host := rejectingTokenSource{source, testSink.File}
+		logOutput := source.runLoop(func(s *Sinks) { s.Use(host); advanceTime(10 * time.Hour) })
+		if shortest, _ := source.intervalsFor(other.File); shortest > 9*time.Minute || len(source.attempts[other.File]) < 60 {
+			t.Errorf("the other sink was written %d times, %s apart", len(source.attempts[other.File]), shortest)
 		}
-		if told := strings.Count(said, "refused; an operator"); told != 1 {
-			t.Errorf("told %d times:\n%s", told, said)
+		if logCount := strings.Count(logOutput, "refused; an operator"); logCount != 1 {
+			t.Errorf("told %d times:\n%s", logCount, logOutput)
 		}
-		if least, longest := p.apart("no " + oneSink.File); least != time.Hour || longest != time.Hour {
-			t.Errorf("asked again after %s to %s", least, longest)
+		if shortest, longest := source.intervalsFor("no " + testSink.File); shortest != time.Hour || longest != time.Hour {
+			t.Errorf("asked again after %s to %s", shortest, longest)
 		}
 	})
 }
 
-// refuses is a host one of whose roles is refused.
-type refuses struct {
-	*purse
+// rejectingTokenSource is a host one of whose roles is refused.
+type rejectingTokenSource struct {
+	*fakeTokenSource
 	file string
 }
 
-func (r refuses) Fill(ctx context.Context, sink config.Sink) (*agent.Filled, error) {
+func (r rejectingTokenSource) Fill(ctx context.Context, sink config.Sink) (*agent.Filled, error) {
 	if sink.File == r.file {
-		r.mutex.Lock()
-		defer r.mutex.Unlock()
+		r.mu.Lock()
+		defer r.mu.Unlock()
 		r.attempts["no "+sink.File] = append(r.attempts["no "+sink.File], time.Now())
-		return nil, denied(time.Now())
+		return nil, rejectedError(time.Now())
 	}
-	return r.purse.Fill(ctx, sink)
+	return r.fakeTokenSource.Fill(ctx, sink)
 }
 
 // Another configuration begins what is new, ends what is gone, and does not begin again
 // what stays.
-func TestSinksOfAnotherConfiguration(t *testing.T) {
-	gone, stays := oneSink, config.Sink{Role: "backup", File: "/run/omen-agent/backup.token"}
+func TestSinksFollowConfigReload(t *testing.T) {
+	removed, unchanged := testSink, config.Sink{Role: "backup", File: "/run/omen-agent/backup.token"}
 	added := config.Sink{Role: "scripts", File: "/run/omen-agent/scripts.token"}
-	renamed := config.Sink{Role: "backup", File: stays.File, Owner: "backup"}
+	reowned := config.Sink{Role: "backup", File: unchanged.File, Owner: "backup"}
 	synctest.Test(t, func(t *testing.T) {
-		p := newPurse(t, 15*time.Minute, gone, stays)
-		p.keep(func(s *Sinks) {
-			after(30 * time.Second)
-			next := newPurse(t, 15*time.Minute, stays, added)
+		source := newFakeTokenSource(t, 15*time.Minute, removed, unchanged)
+		source.runLoop(func(s *Sinks) {
+			advanceTime(30 * time.Second)
+			next := newFakeTokenSource(t, 15*time.Minute, unchanged, added)
 			s.Use(next)
-			after(time.Second)
-			if next.count(stays) != 0 || next.count(added) != 1 {
-				t.Errorf("%d and %d attempts", next.count(stays), next.count(added))
+			advanceTime(time.Second)
+			if next.attemptCount(unchanged) != 0 || next.attemptCount(added) != 1 {
+				t.Errorf("%d and %d attempts", next.attemptCount(unchanged), next.attemptCount(added))
 			}
-			last := newPurse(t, 15*time.Minute, renamed)
+			last := newFakeTokenSource(t, 15*time.Minute, reowned)
 			s.Use(last)
-			after(time.Second)
-			if last.count(renamed) != 0 {
+			advanceTime(time.Second)
+			if last.attemptCount(reowned) != 0 {
 				t.Error("the same file twice within a minute")
 			}
-			after(time.Minute)
-			if last.count(renamed) != 1 || p.count(gone) != 1 || last.dropped != 1 {
-				t.Errorf("%d and %d attempts, dropped %d times", last.count(renamed), p.count(gone), last.dropped)
+			advanceTime(time.Minute)
+			if last.attemptCount(reowned) != 1 || source.attemptCount(removed) != 1 || last.cleanupCalls != 1 {
+				t.Errorf("%d and %d attempts, dropped %d times", last.attemptCount(reowned), source.attemptCount(removed), last.cleanupCalls)
 			}
-			corrected := newPurse(t, 15*time.Minute, config.Sink{Role: "another", File: stays.File})
-			s.Use(refuses{newPurse(t, 0, stays), stays.File})
-			after(2 * time.Minute)
+			corrected := newFakeTokenSource(t, 15*time.Minute, config.Sink{Role: "another", File: unchanged.File})
+			s.Use(rejectingTokenSource{newFakeTokenSource(t, 0, unchanged), unchanged.File})
+			advanceTime(2 * time.Minute)
 			s.Use(corrected)
-			after(time.Minute)
-			if corrected.count(stays) != 1 {
+			advanceTime(time.Minute)
+			if corrected.attemptCount(unchanged) != 1 {
 				t.Error("what was refused and is corrected waits longer than a minute")
 			}
-			elsewhere := newPurse(t, 15*time.Minute, renamed)
-			elsewhere.origin = "another OpenBao"
-			s.Use(elsewhere)
-			after(time.Minute)
-			if elsewhere.count(renamed) != 1 {
+			otherServer := newFakeTokenSource(t, 15*time.Minute, reowned)
+			otherServer.origin = "another OpenBao"
+			s.Use(otherServer)
+			advanceTime(time.Minute)
+			if otherServer.attemptCount(reowned) != 1 {
 				t.Error("a token of another OpenBao is kept")
 			}
 		})
@@ -227,32 +227,32 @@ func TestSinksOfAnotherConfiguration(t *testing.T) {
 }
 
 // A clock that is set back, or forward, leaves nobody without a token.
-func TestSinkAndTheClock(t *testing.T) {
-	for _, by := range []time.Duration{-365 * 24 * time.Hour, 365 * 24 * time.Hour} {
+func TestSinkTokenStaysValidAcrossClockJumps(t *testing.T) {
+	for _, shift := range []time.Duration{-365 * 24 * time.Hour, 365 * 24 * time.Hour} {
 		synctest.Test(t, func(t *testing.T) {
-			p := newPurse(t, 15*time.Minute, oneSink)
-			p.keep(func(*Sinks) {
-				after(time.Minute)
-				p.setClock(by)
-				after(time.Second)
-				if n := p.count(oneSink); by > 0 && n != 2 {
-					t.Errorf("%d attempts after the machine slept for %s", n, by)
+			source := newFakeTokenSource(t, 15*time.Minute, testSink)
+			source.runLoop(func(*Sinks) {
+				advanceTime(time.Minute)
+				source.shiftClock(shift)
+				advanceTime(time.Second)
+				if n := source.attemptCount(testSink); shift > 0 && n != 2 {
+					t.Errorf("%d attempts after the machine slept for %s", n, shift)
 				}
-				after(time.Hour)
+				advanceTime(time.Hour)
 			})
-			if least, longest := p.apart(oneSink.File); longest > 9*time.Minute || least < time.Minute || p.gap > 0 {
-				t.Errorf("clock set by %s: replaced after %s to %s, none for %s", by, least, longest, p.gap)
+			if shortest, longest := source.intervalsFor(testSink.File); longest > 9*time.Minute || shortest < time.Minute || source.maxTimeWithoutToken > 0 {
+				t.Errorf("clock set by %s: replaced after %s to %s, none for %s", shift, shortest, longest, source.maxTimeWithoutToken)
 			}
 		})
 	}
 }
 
 // What is not configured is not kept.
-func TestNoSink(t *testing.T) {
+func TestNoLoginWithoutSinks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := newPurse(t, time.Minute)
-		if said := p.keep(func(*Sinks) { after(24 * time.Hour) }); said != "" || len(p.attempts) > 0 {
-			t.Error(fmt.Sprint(said, p.attempts))
+		source := newFakeTokenSource(t, time.Minute)
+		if logOutput := source.runLoop(func(*Sinks) { advanceTime(24 * time.Hour) }); logOutput != "" || len(source.attempts) > 0 {
+			t.Error(fmt.Sprint(logOutput, source.attempts))
 		}
 	})
 }

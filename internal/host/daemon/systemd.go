@@ -15,14 +15,14 @@ import (
 	"funlab.casa/omen/internal/host/wallclock"
 )
 
-// stuckAfter is for how long the loop may be in one place: a renewal of several services
+// stuckTimeout is for how long the loop may be in one place: a renewal of several services
 // that go back takes some ten minutes.
-const stuckAfter = 30 * time.Minute
+const stuckTimeout = 30 * time.Minute
 
 // Systemd notifies the manager that started this process, if there is one (sd_notify(3)).
 type Systemd struct {
-	Log   *slog.Logger
-	pulse atomic.Int64 // nanoseconds since the boot
+	Log           *slog.Logger
+	lastHeartbeat atomic.Int64 // nanoseconds since the boot
 }
 
 // Ready implements Supervisor.
@@ -33,18 +33,18 @@ func (s *Systemd) Stopping() { s.notify(sd.SdNotifyStopping) }
 
 // Reloading implements Supervisor.
 func (s *Systemd) Reloading() {
-	s.notify(fmt.Sprintf("%s\nMONOTONIC_USEC=%d", sd.SdNotifyReloading, sinceBoot().Microseconds()))
+	s.notify(fmt.Sprintf("%s\nMONOTONIC_USEC=%d", sd.SdNotifyReloading, monotonicNow().Microseconds()))
 }
 
 // Status implements Supervisor.
 func (s *Systemd) Status(line string) { s.notify("STATUS=" + line) }
 
 // Alive implements Supervisor.
-func (s *Systemd) Alive() { s.pulse.Store(int64(sinceBoot())) }
+func (s *Systemd) Alive() { s.lastHeartbeat.Store(int64(monotonicNow())) }
 
 // Extend implements Supervisor.
-func (s *Systemd) Extend(by time.Duration) {
-	s.notify(fmt.Sprintf("EXTEND_TIMEOUT_USEC=%d", by.Microseconds()))
+func (s *Systemd) Extend(extension time.Duration) {
+	s.notify(fmt.Sprintf("EXTEND_TIMEOUT_USEC=%d", extension.Microseconds()))
 }
 
 func (s *Systemd) notify(state string) {
@@ -63,7 +63,7 @@ func (s *Systemd) Watch(ctx context.Context) {
 	tick := time.NewTicker(interval / 2)
 	defer tick.Stop()
 	for {
-		if sinceBoot()-time.Duration(s.pulse.Load()) < stuckAfter {
+		if monotonicNow()-time.Duration(s.lastHeartbeat.Load()) < stuckTimeout {
 			s.notify(sd.SdNotifyWatchdog)
 		}
 		select {
@@ -74,10 +74,10 @@ func (s *Systemd) Watch(ctx context.Context) {
 	}
 }
 
-// sinceBoot does not go on while the machine sleeps, as the watchdog does not.
-func sinceBoot() time.Duration { return since(unix.CLOCK_MONOTONIC) }
+// monotonicNow does not go on while the machine sleeps, as the watchdog does not.
+func monotonicNow() time.Duration { return readClock(unix.CLOCK_MONOTONIC) }
 
-func since(clock int32) time.Duration {
+func readClock(clock int32) time.Duration {
 	var now unix.Timespec
 	if unix.ClockGettime(clock, &now) != nil { // these are always there
 		return 0
@@ -92,7 +92,7 @@ type WallClock struct{}
 func (WallClock) Now() time.Time { return time.Now() }
 
 // Elapsed implements Clock.
-func (WallClock) Elapsed() time.Duration { return since(unix.CLOCK_BOOTTIME) }
+func (WallClock) Elapsed() time.Duration { return readClock(unix.CLOCK_BOOTTIME) }
 
 // Until implements Clock.
 func (WallClock) Until(ctx context.Context, t time.Time) error {

@@ -13,60 +13,60 @@ import (
 
 // How a service that is slow to stop or to start is waited for.
 const (
-	extension = 3 * time.Minute // what our own unit gives us for the rest, see TimeoutStopSec= there
-	tellAgain = 5 * time.Minute
+	timeoutExtension = 3 * time.Minute // what our own unit gives us for the rest, see TimeoutStopSec= there
+	waitLogInterval  = 5 * time.Minute
 )
 
-// waits extends our own timeouts in systemd while a service is slow, and logs which one.
-func (d *Daemon) waits() service.Waiter {
-	say := LogWaits(d.Log)
+// progressFunc extends our own timeouts in systemd while a service is slow, and logs which one.
+func (d *Daemon) progressFunc() service.Waiter {
+	logWait := LogWaits(d.Log)
 	return func(name string, waited time.Duration) {
 		d.Supervisor.Alive()
-		d.Supervisor.Extend(extension)
-		say(name, waited)
+		d.Supervisor.Extend(timeoutExtension)
+		logWait(name, waited)
 	}
 }
 
 // LogWaits says now and then which service is waited for.
 func LogWaits(log *slog.Logger) service.Waiter {
 	return func(name string, waited time.Duration) {
-		if waited == service.TellEvery || waited%tellAgain == 0 {
+		if waited == service.TellEvery || waited%waitLogInterval == 0 {
 			log.Info("waiting for a service to stop, start or reload", "service", name, "waited", waited)
 		}
 	}
 }
 
-// tell logs each change of the plan, and shows it in systemctl status.
-func (d *Daemon) tell(status *agent.Status, next, now time.Time) {
+// publishStatus logs each change of the plan, and shows it in systemctl status.
+func (d *Daemon) publishStatus(status *agent.Status, next, now time.Time) {
 	cause, certificates := d.plan.Early()
-	if d.plan.At.After(later(now, status.HeldUntil)) { // it may pass until then
+	if d.plan.At.After(latest(now, status.HeldUntil)) { // it may pass until then
 		cause = ""
 	}
-	if cause != "" && cause != d.early {
+	if cause != "" && cause != d.loggedEarlyCause {
 		d.Log.Warn("renewing early", "cause", string(cause), "certificates", certificates)
 	}
-	d.early = cause
-	line := d.line(status, next, now)
-	if line == d.told {
+	d.loggedEarlyCause = cause
+	line := d.statusLine(status, next, now)
+	if line == d.lastStatusLine {
 		return
 	}
-	d.told = line
+	d.lastStatusLine = line
 	d.Supervisor.Status(line)
 	d.Log.Info(line)
 }
 
-func (d *Daemon) line(status *agent.Status, next, now time.Time) string {
-	until := "no certificates are installed"
-	if first := status.FirstEnd(); !first.IsZero() {
-		until = "certificates valid until " + first.UTC().Format(time.RFC3339)
+func (d *Daemon) statusLine(status *agent.Status, next, now time.Time) string {
+	validity := "no certificates are installed"
+	if expiry := status.FirstEnd(); !expiry.IsZero() {
+		validity = "certificates valid until " + expiry.UTC().Format(time.RFC3339)
 	}
 	switch {
 	case now.Before(status.ValidFrom()):
 		return fmt.Sprintf("waiting for the clock to be set: it shows %s, before an installed certificate becomes valid", now.UTC().Format(time.RFC3339))
 	case !next.After(now):
-		return until + "; renewing now"
+		return validity + "; renewing now"
 	case status.HeldUntil.Equal(next):
-		return fmt.Sprintf("%s; new ones were not served, trying again at %s", until, next.UTC().Format(time.RFC3339))
+		return fmt.Sprintf("%s; new ones were not served, trying again at %s", validity, next.UTC().Format(time.RFC3339))
 	}
-	return fmt.Sprintf("%s; next renewal at %s", until, next.UTC().Format(time.RFC3339))
+	return fmt.Sprintf("%s; next renewal at %s", validity, next.UTC().Format(time.RFC3339))
 }

@@ -19,51 +19,51 @@ type Unit struct {
 	Restart   func(ctx context.Context, name string) error // does not wait for it
 	Log       *slog.Logger
 
-	lacking func(environment []string) []string // nil: Follow has seen this configuration
+	findMissing func(environment []string) []string // nil: Follow has seen this configuration
 }
 
 // Use goes on with another configuration. lacking returns what that needs and a process with such
 // an environment was not given.
-func (u *Unit) Use(lacking func(environment []string) []string) { u.lacking = lacking }
+func (u *Unit) Use(findMissing func(environment []string) []string) { u.findMissing = findMissing }
 
 // Follow reloads systemd if units or agent.toml have changed, and restarts this process if its sandbox
 // lacks something. It acts once for each configuration, and only in the unit's main process.
 func (u *Unit) Follow(ctx context.Context) {
-	lacking := u.lacking
-	if u.lacking = nil; lacking == nil {
+	findMissing := u.findMissing
+	if u.findMissing = nil; findMissing == nil {
 		return
 	}
-	if err := u.follow(ctx, lacking); err != nil {
+	if err := u.sync(ctx, findMissing); err != nil {
 		u.Log.Warn("cannot have systemd read agent.toml again", "error", err, "remedy", "systemctl daemon-reload && systemctl restart "+unitfile.Agent)
 	}
 }
 
-func (u *Unit) follow(ctx context.Context, lacking func([]string) []string) error {
-	missing := lacking(os.Environ())
-	own, err := u.own(ctx)
-	if err != nil || own == nil || !own.Stale && len(missing) == 0 {
+func (u *Unit) sync(ctx context.Context, findMissing func([]string) []string) error {
+	missing := findMissing(os.Environ())
+	unit, err := u.ownUnitState(ctx)
+	if err != nil || unit == nil || !unit.Stale && len(missing) == 0 {
 		return err
 	}
 	if err := u.ReadAgain(ctx); err != nil || len(missing) == 0 {
 		return err
 	}
-	if own, err = u.own(ctx); err != nil || own == nil {
+	if unit, err = u.ownUnitState(ctx); err != nil || unit == nil {
 		return err
 	}
-	if still := lacking(own.Environment); len(still) > 0 {
-		u.Log.Warn("the unit does not give what agent.toml needs: systemd did not run omen-agent-generator", "missing", still)
+	if stillMissing := findMissing(unit.Environment); len(stillMissing) > 0 {
+		u.Log.Warn("the unit does not give what agent.toml needs: systemd did not run omen-agent-generator", "missing", stillMissing)
 		return nil
 	}
 	u.Log.Info("restarting: agent.toml needs more than this process was given", "missing", missing)
-	if err := u.Restart(ctx, own.Name); err != nil {
+	if err := u.Restart(ctx, unit.Name); err != nil {
 		return err
 	}
-	pause(ctx, atLeast) // the restart ends it
+	sleep(ctx, minAttemptInterval) // the restart ends it
 	return nil
 }
 
-// own is the agent's unit, nil where this process is not its main one.
-func (u *Unit) own(ctx context.Context) (*service.State, error) {
+// ownUnitState is the agent's unit, nil where this process is not its main one.
+func (u *Unit) ownUnitState(ctx context.Context) (*service.State, error) {
 	states, err := u.States(ctx, []string{unitfile.Agent})
 	if err != nil || len(states) == 0 || int(states[0].PID) != os.Getpid() {
 		return nil, err

@@ -21,63 +21,63 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// node returns the file of the TPM's device or socket, and false for a network address.
-func (p *exam) node() (path string, isFile bool) {
-	device := p.device()
+// devicePath returns the file of the TPM's device or socket, and false for a network address.
+func (env *checkEnv) devicePath() (path string, isFile bool) {
+	device := env.device()
 	if socket, found := strings.CutPrefix(device, "unix:"); found {
 		return socket, true
 	}
 	return device, strings.HasPrefix(device, "/")
 }
 
-// checkAccess looks at the device, and at the one without resource manager beside it.
-func checkAccess(_ context.Context, p *exam) []Result {
-	path, isFile := p.node()
+// checkDeviceAccess looks at the device, and at the one without resource manager beside it.
+func checkDeviceAccess(_ context.Context, env *checkEnv) []Result {
+	path, isFile := env.devicePath()
 	if !isFile {
-		return warning(p.device(), "let the TPM listen where only this host connects, as on 127.0.0.1", "a network socket: every program that can connect can use the TPM")
+		return warningResult(env.device(), "let the TPM listen where only this host connects, as on 127.0.0.1", "a network socket: every program that can connect can use the TPM")
 	}
-	return eachOf(slices.Compact([]string{path, unmanaged(path)}), "there is no such device", p.access)
+	return checkEach(slices.Compact([]string{path, rawDevicePath(path)}), "there is no such device", env.checkDevicePermissions)
 }
 
-func (p *exam) access(path string) []Result {
+func (env *checkEnv) checkDevicePermissions(path string) []Result {
 	var stat unix.Stat_t
 	err := unix.Stat(path, &stat)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	if err != nil {
-		return p.failed(path, err)
+		return env.errorResultFor(path, err)
 	}
 	mode := stat.Mode & 0o777
-	seen := fmt.Sprintf("mode %04o, user %d", mode, stat.Uid)
+	message := fmt.Sprintf("mode %04o, user %d", mode, stat.Uid)
 	if mode&0o060 != 0 {
-		seen += ", group " + p.group(int(stat.Gid))
+		message += ", group " + env.describeGroup(int(stat.Gid))
 	}
-	if mode&0o006 != 0 && passable(filepath.Dir(path)) {
-		return warning(path, termsafe.Command("chmod", "o-rw", path)+"; for a device add a udev rule too, or the next boot restores the mode", "%s: every user of this host can use it", seen)
+	if mode&0o006 != 0 && isWorldTraversable(filepath.Dir(path)) {
+		return warningResult(path, termsafe.Command("chmod", "o-rw", path)+"; for a device add a udev rule too, or the next boot restores the mode", "%s: every user of this host can use it", message)
 	}
-	return ok(path, "%s", seen)
+	return okResult(path, "%s", message)
 }
 
-// passable reports that every user can enter a folder and those above it.
-func passable(folder string) bool {
-	for ; ; folder = filepath.Dir(folder) {
-		info, err := os.Stat(folder)
+// isWorldTraversable reports that every user can enter a folder and those above it.
+func isWorldTraversable(dir string) bool {
+	for ; ; dir = filepath.Dir(dir) {
+		info, err := os.Stat(dir)
 		if err != nil || info.Mode().Perm()&0o001 == 0 {
 			return false
 		}
-		if folder == "/" {
+		if dir == "/" {
 			return true
 		}
 	}
 }
 
-// maxAccounts bounds the group file, in bytes.
-const maxAccounts = 1 << 20
+// maxAccountFileSize bounds the group file, in bytes.
+const maxAccountFileSize = 1 << 20
 
-// rows are the lines of a file of accounts with this number of fields.
-func (p *exam) rows(file string, fields int) (rows [][]string) {
-	text, err := safefs.ReadFile(p.under(file), maxAccounts)
+// readAccountFile are the lines of a file of accounts with this number of fields.
+func (env *checkEnv) readAccountFile(file string, fields int) (rows [][]string) {
+	text, err := safefs.ReadFile(env.hostPath(file), maxAccountFileSize)
 	if err != nil {
 		return nil
 	}
@@ -89,59 +89,59 @@ func (p *exam) rows(file string, fields int) (rows [][]string) {
 	return rows
 }
 
-// group describes a group with its members, by group(5) and passwd(5).
-func (p *exam) group(gid int) string {
-	number := strconv.Itoa(gid)
-	for _, group := range p.rows("/etc/group", 4) {
-		if group[2] != number {
+// describeGroup describes a group with its members, by group(5) and passwd(5).
+func (env *checkEnv) describeGroup(gid int) string {
+	gidText := strconv.Itoa(gid)
+	for _, group := range env.readAccountFile("/etc/group", 4) {
+		if group[2] != gidText {
 			continue
 		}
 		members := strings.FieldsFunc(group[3], func(r rune) bool { return r == ',' })
-		for _, user := range p.rows("/etc/passwd", 7) {
-			if user[3] == number {
+		for _, user := range env.readAccountFile("/etc/passwd", 7) {
+			if user[3] == gidText {
 				members = append(members, user[0])
 			}
 		}
 		return fmt.Sprintf("%s (members: %s)", group[0], cmp.Or(strings.Join(members, ", "), "none"))
 	}
-	return number
+	return gidText
 }
 
-// checkHolders looks for programs that bypass the resource manager, which blocks it.
-func checkHolders(_ context.Context, p *exam) []Result {
-	path, isFile := p.node()
+// checkDeviceHolders looks for programs that bypass the resource manager, which blocks it.
+func checkDeviceHolders(_ context.Context, env *checkEnv) []Result {
+	path, isFile := env.devicePath()
 	if !isFile {
-		return notApplicable("%s is not a file: cannot see who is connected", p.device())
+		return notApplicable("%s is not a file: cannot see who is connected", env.device())
 	}
-	watched := unmanaged(path)
-	if strings.HasPrefix(p.device(), "unix:") {
-		watched = path + ".lock" // our programs hold it while they are connected
+	watchedPath := rawDevicePath(path)
+	if strings.HasPrefix(env.device(), "unix:") {
+		watchedPath = path + ".lock" // our programs hold it while they are connected
 	}
-	held := collect(holders(watched), func(holder string) []Result {
-		return warning(watched, "", "held open by %s: commands wait or fail", holder)
+	results := collectResults(processesWithFileOpen(watchedPath), func(holder string) []Result {
+		return warningResult(watchedPath, "", "held open by %s: commands wait or fail", holder)
 	})
 	if os.Geteuid() != 0 { // the open files of other users are hidden
-		return or(held, notApplicable(rootAlone))
+		return resultsOr(results, notApplicable(msgNeedsRoot))
 	}
-	return or(held, ok(path, "no program has exclusive access"))
+	return resultsOr(results, okResult(path, "no program has exclusive access"))
 }
 
-// unmanaged returns the same TPM's device without the resource manager.
-func unmanaged(path string) string { return strings.Replace(path, "/dev/tpmrm", "/dev/tpm", 1) }
+// rawDevicePath returns the same TPM's device without the resource manager.
+func rawDevicePath(path string) string { return strings.Replace(path, "/dev/tpmrm", "/dev/tpm", 1) }
 
-// holders returns the other processes that have a file open.
-func holders(path string) []string {
-	links, _ := filepath.Glob("/proc/[0-9]*/fd/*") // the pattern is valid
-	var found []string
-	for _, link := range links {
+// processesWithFileOpen returns the other processes that have a file open.
+func processesWithFileOpen(path string) []string {
+	fdLinks, _ := filepath.Glob("/proc/[0-9]*/fd/*") // the pattern is valid
+	var holders []string
+	for _, link := range fdLinks {
 		if target, err := os.Readlink(link); err != nil || target != path {
 			continue
 		}
 		pid := strings.Split(link, "/")[2]
 		name, err := safefs.ReadFile("/proc/"+pid+"/comm", 64)
-		if holder := fmt.Sprintf("process %s (%s)", pid, bytes.TrimSpace(name)); err == nil && pid != strconv.Itoa(os.Getpid()) && !slices.Contains(found, holder) {
-			found = append(found, holder)
+		if holder := fmt.Sprintf("process %s (%s)", pid, bytes.TrimSpace(name)); err == nil && pid != strconv.Itoa(os.Getpid()) && !slices.Contains(holders, holder) {
+			holders = append(holders, holder)
 		}
 	}
-	return found
+	return holders
 }

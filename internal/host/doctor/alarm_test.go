@@ -16,74 +16,74 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// tellsBy makes a script the command of [alarm].
-func (h *machine) tellsBy(script string) {
-	h.place("tell", script, 0o755)
-	h.more = fmt.Sprintf("[alarm]\ncommand = [%q]\n", h.path("tell"))
+// setAlarmScript makes a script the command of [alarm].
+func (h *testHost) setAlarmScript(script string) {
+	h.writeFile("tell", script, 0o755)
+	h.extraTOML = fmt.Sprintf("[alarm]\ncommand = [%q]\n", h.path("tell"))
 }
 
-func (h *machine) wantFile(name, want string) {
+func (h *testHost) checkFileContent(name, want string) {
 	h.t.Helper()
 	if text, _ := os.ReadFile(h.path(name)); string(text) != want { //nolint:errcheck // then it is empty
 		h.t.Errorf("%s has %q, not %q", name, text, want)
 	}
 }
 
-func breakAlarm(t *testing.T) {
-	h := hostIn(t, os.TempDir()) // where programs may run
-	h.bad("alarm", NotApplicable, "no valid command")
-	h.more = "[alarm]\ncommand = [\"mail\"]\n"
-	h.bad("alarm", Problem, `command = ["mail"]`)
-	h.tellsBy("#!/bin/sh\necho \"$OMEN_LEVEL $OMEN_KIND\" >>" + h.path("told") + "\n")
-	d := h.doctor()
-	if results := checkAlarm(t.Context(), d.newExam()); results[0].Status != OK || !strings.HasSuffix(results[0].Seen, "omen-agent doctor --check alarm runs it") {
+func testAlarmCheck(t *testing.T) {
+	h := newHostInDir(t, os.TempDir()) // where programs may run
+	h.wantResult("alarm", NotApplicable, "no valid command")
+	h.extraTOML = "[alarm]\ncommand = [\"mail\"]\n"
+	h.wantResult("alarm", Problem, `command = ["mail"]`)
+	h.setAlarmScript("#!/bin/sh\necho \"$OMEN_LEVEL $OMEN_KIND\" >>" + h.path("told") + "\n")
+	d := h.newDoctor()
+	if results := checkAlarm(t.Context(), d.newCheckEnv()); results[0].Status != OK || !strings.HasSuffix(results[0].Seen, "omen-agent doctor --check alarm runs it") {
 		t.Errorf("%+v", results)
 	}
-	h.wantFile("told", "") // a plain doctor wakes nobody
-	h.good("alarm")
-	h.wantFile("told", "warning test\n")
-	h.tellsBy("#!/bin/sh\necho no route; exit 7\n")
-	h.bad("alarm", Problem, "exit status 7: no route")
+	h.checkFileContent("told", "") // a plain doctor wakes nobody
+	h.wantOK("alarm")
+	h.checkFileContent("told", "warning test\n")
+	h.setAlarmScript("#!/bin/sh\necho no route; exit 7\n")
+	h.wantResult("alarm", Problem, "exit status 7: no route")
 	must.OK(t, os.Chmod(h.path("tell"), 0o644))
-	h.bad("alarm", Problem, "not executable")
+	h.wantResult("alarm", Problem, "not executable")
 	must.OK(t, os.Remove(h.path("tell")))
-	h.bad("alarm", Problem, "no such file")
+	h.wantResult("alarm", Problem, "no such file")
 }
 
-// TestAlarmCommandIsJudgedAtEachRun: its program may come, or change hands, after agent.toml was read.
-func TestAlarmCommandIsJudgedAtEachRun(t *testing.T) {
-	h := hostIn(t, os.TempDir())
-	h.tellsBy("#!/bin/sh\necho ran >" + h.path("told") + "\n")
-	a := h.doctor().newExam().agent
+// TestAlarmCommandIsValidatedAtEachRun: its program may come, or change hands, after agent.toml was read.
+func TestAlarmCommandIsValidatedAtEachRun(t *testing.T) {
+	h := newHostInDir(t, os.TempDir())
+	h.setAlarmScript("#!/bin/sh\necho ran >" + h.path("told") + "\n")
+	a := h.newDoctor().newCheckEnv().agent
 	must.OK(t, os.Chown(h.path("tell"), 4711, 0))
 	if err := a.Tell(t.Context(), agent.Alarm{}); err == nil {
 		t.Error("another user's program is run")
 	}
-	h.wantFile("told", "")
+	h.checkFileContent("told", "")
 }
 
-func alarmExample(t *testing.T, name string) string {
+func readAlarmExample(t *testing.T, name string) string {
 	t.Helper()
 	text, err := os.ReadFile("testdata/alarm/" + name)
 	must.OK(t, err)
 	return string(text)
 }
 
-// TestAlarmExamples runs them with a reason that a server may have written.
-func TestAlarmExamples(t *testing.T) {
-	h := hostIn(t, os.TempDir())
-	h.place("var/lib/omen-agent/state/status.json", `{"host": "web3"}`, 0o600)
+// TestAlarmExamplesPassReasonSafely runs them with a reason that a server may have written.
+func TestAlarmExamplesPassReasonSafely(t *testing.T) {
+	h := newHostInDir(t, os.TempDir())
+	h.writeFile("var/lib/omen-agent/state/status.json", `{"host": "web3"}`, 0o600)
 	reason := "@" + h.path("etc/passwd") + " $(id) `id` \"-x\" * \\n~!id \\c"
-	tell := func(script string) {
-		h.tellsBy(script)
-		one := agent.Alarm{Kind: agent.AlarmExpiry, Level: alarm.Critical, Certificate: "nginx", Reason: reason + "\n~!id\x1b" + strings.Repeat("x", 600)}
-		must.OK(t, h.doctor().newExam().agent.Tell(t.Context(), one))
+	notify := func(script string) {
+		h.setAlarmScript(script)
+		testAlarm := agent.Alarm{Kind: agent.AlarmExpiry, Level: alarm.Critical, Certificate: "nginx", Reason: reason + "\n~!id\x1b" + strings.Repeat("x", 600)}
+		must.OK(t, h.newDoctor().newCheckEnv().agent.Tell(t.Context(), testAlarm))
 	}
 	want := "critical expiry nginx: " + (reason + " ~!id\ufffd" + strings.Repeat("x", 600))[:512-len("…")] + "…"
 
-	h.place("bin/mail", "#!/bin/sh\n{ printf '%s|' \"$@\"; cat; } >"+h.path("mailed")+"\n", 0o755)
-	tell(strings.Replace(alarmExample(t, "mail"), "| mail ", "| "+h.path("bin/mail")+" ", 1))
-	h.wantFile("mailed", "-s|omen: web3|root|"+want+"\n")
+	h.writeFile("bin/mail", "#!/bin/sh\n{ printf '%s|' \"$@\"; cat; } >"+h.path("mailed")+"\n", 0o755)
+	notify(strings.Replace(readAlarmExample(t, "mail"), "| mail ", "| "+h.path("bin/mail")+" ", 1))
+	h.checkFileContent("mailed", "-s|omen: web3|root|"+want+"\n")
 
 	posted := make(chan string, 1)
 	ntfy := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
@@ -91,20 +91,20 @@ func TestAlarmExamples(t *testing.T) {
 		posted <- fmt.Sprintln(r.Method, r.URL.Path, string(body), err)
 	}))
 	defer ntfy.Close()
-	script := strings.Replace(alarmExample(t, "ntfy"), "https://ntfy.example.test", ntfy.URL, 1)
+	script := strings.Replace(readAlarmExample(t, "ntfy"), "https://ntfy.example.test", ntfy.URL, 1)
 	if !strings.Contains(script, ntfy.URL) {
 		t.Fatal("the example has another address")
 	}
-	if tell(script); len(posted) == 0 || <-posted != "POST /web3 "+want+" <nil>\n" {
+	if notify(script); len(posted) == 0 || <-posted != "POST /web3 "+want+" <nil>\n" {
 		t.Errorf("%q was not posted", want)
 	}
 }
 
-func TestAlarmExamplesAreOnThePage(t *testing.T) {
+func TestAlarmExamplesMatchDocs(t *testing.T) {
 	page, err := os.ReadFile("../../../docs/operate.md")
 	must.OK(t, err)
 	for _, name := range []string{"mail", "ntfy"} {
-		if _, line, _ := strings.Cut(alarmExample(t, name), "\n"); !strings.Contains(string(page), line) {
+		if _, line, _ := strings.Cut(readAlarmExample(t, name), "\n"); !strings.Contains(string(page), line) {
 			t.Errorf("docs/operate.md does not have %s", line)
 		}
 	}

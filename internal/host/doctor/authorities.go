@@ -15,51 +15,53 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// urgency is how a check ends by the level of an alarm.
-var urgency = map[alarm.Level]Status{alarm.None: OK, alarm.Warning: Warning, alarm.Critical: Problem}
+// statusByAlarmLevel is how a check ends by the level of an alarm.
+var statusByAlarmLevel = map[alarm.Level]Status{alarm.None: OK, alarm.Warning: Warning, alarm.Critical: Problem}
 
-// judgeCA says when a CA ends that issues certificates of this lifetime.
-func judgeCA(about string, cert *x509.Certificate, lifetime time.Duration) []Result {
+// checkCAExpiry says when a CA ends that issues certificates of this lifetime.
+func checkCAExpiry(subject string, cert *x509.Certificate, lifetime time.Duration) []Result {
 	now := time.Now()
-	return result(urgency[alarm.NearCA(cert.NotBefore, cert.NotAfter, now, lifetime)], about, "", "%s, %s", trust.AuthorityOf(cert).DescribeExpiry(now), cert.NotAfter.Format(time.DateOnly))
+	return newResult(statusByAlarmLevel[alarm.NearCA(cert.NotBefore, cert.NotAfter, now, lifetime)], subject, "", "%s, %s", trust.AuthorityOf(cert).DescribeExpiry(now), cert.NotAfter.Format(time.DateOnly))
 }
 
-func checkAnchors(_ context.Context, p *exam) []Result {
+func checkAnchors(_ context.Context, env *checkEnv) []Result {
 	var files []string
-	for _, c := range p.config.Certificates {
+	for _, c := range env.config.Certificates {
 		if c.Anchor != "" && !slices.Contains(files, c.Anchor) {
 			files = append(files, c.Anchor)
 		}
 	}
-	if p.config.SystemTrust() != "" && p.config.PKI.Anchor != "" && !slices.Contains(files, p.config.PKI.Anchor) {
-		files = append(files, p.config.PKI.Anchor)
+	if env.config.SystemTrust() != "" && env.config.PKI.Anchor != "" && !slices.Contains(files, env.config.PKI.Anchor) {
+		files = append(files, env.config.PKI.Anchor)
 	}
-	return append(eachOf(files, "agent.toml names no root", func(file string) []Result {
-		return eachOf(p.agent.Roots(file), file+" holds no root", func(root *x509.Certificate) []Result { return judgeCA(file, root, 0) })
-	}), checkSystemStore(p)...)
+	return append(checkEach(files, "agent.toml names no root", func(file string) []Result {
+		return checkEach(env.agent.Roots(file), file+" holds no root", func(root *x509.Certificate) []Result { return checkCAExpiry(file, root, 0) })
+	}), checkSystemStore(env)...)
 }
 
 // checkSystemStore says whether programs trust the roots, if agent.toml asks for that.
-func checkSystemStore(p *exam) []Result {
-	if p.config.SystemTrust() == "" || p.config.PKI.Anchor == "" {
+func checkSystemStore(env *checkEnv) []Result {
+	if env.config.SystemTrust() == "" || env.config.PKI.Anchor == "" {
 		return nil
 	}
-	return collect(p.state().VerifyStore(), func(f install.Finding) []Result { return p.judge(f.Certificate, f.Err, f.Check+" "+f.Detail) })
+	return collectResults(env.state().VerifyStore(), func(f install.Finding) []Result { return env.okUnlessError(f.Certificate, f.Err, f.Check+" "+f.Detail) })
 }
 
 // checkCAs asks the mounts, so that it knows of a CA that has issued nothing here yet.
-func checkCAs(ctx context.Context, p *exam) []Result {
-	return eachOf(p.config.Mounts(), noCertificate, func(path string) []Result {
-		chain, err := p.agent.OpenBao().CAChain(ctx, path)
+func checkCAs(ctx context.Context, env *checkEnv) []Result {
+	return checkEach(env.config.Mounts(), msgNoIssuedCertificate, func(path string) []Result {
+		chain, err := env.agent.OpenBao().CAChain(ctx, path)
 		if err != nil {
-			return p.failed(path, err)
+			return env.errorResultFor(path, err)
 		}
-		return eachOf(chain, path+" has no CA", func(ca *x509.Certificate) []Result { return judgeCA(path, ca, longest(p.state().Certificates, path)) })
+		return checkEach(chain, path+" has no CA", func(ca *x509.Certificate) []Result {
+			return checkCAExpiry(path, ca, longestTTL(env.state().Certificates, path))
+		})
 	})
 }
 
-// longest is for how long a mount is asked to sign at most.
-func longest(certs []agent.Certificate, path string) (lifetime time.Duration) {
+// longestTTL is for how long a mount is asked to sign at most.
+func longestTTL(certs []agent.Certificate, path string) (lifetime time.Duration) {
 	for _, c := range certs {
 		if c.Wanted.Path == path {
 			lifetime = max(lifetime, c.Wanted.TTL.Duration)
@@ -68,15 +70,15 @@ func longest(certs []agent.Certificate, path string) (lifetime time.Duration) {
 	return lifetime
 }
 
-func checkCRLs(ctx context.Context, p *exam) []Result {
-	return eachOf(p.config.Mounts(), noCertificate, func(path string) []Result {
-		end, err := p.agent.OpenBao().CRLEnds(ctx, path)
-		switch left := time.Until(end); {
+func checkCRLs(ctx context.Context, env *checkEnv) []Result {
+	return checkEach(env.config.Mounts(), msgNoIssuedCertificate, func(path string) []Result {
+		nextUpdate, err := env.agent.OpenBao().CRLEnds(ctx, path)
+		switch remaining := time.Until(nextUpdate); {
 		case err != nil:
-			return p.failed(path, err)
-		case left <= 0:
-			return warning(path, termsafe.Command("bao", "write", path+"/config/crl", "auto_rebuild=true"), "the revocation list expired %s ago", alarm.Span(-left))
+			return env.errorResultFor(path, err)
+		case remaining <= 0:
+			return warningResult(path, termsafe.Command("bao", "write", path+"/config/crl", "auto_rebuild=true"), "the revocation list expired %s ago", alarm.Span(-remaining))
 		}
-		return ok(path, "until %s", end.Format(time.RFC3339))
+		return okResult(path, "until %s", nextUpdate.Format(time.RFC3339))
 	})
 }

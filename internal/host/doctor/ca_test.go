@@ -25,13 +25,13 @@ type testCA struct {
 	pem  []byte
 }
 
-func newCA(t *testing.T) *testCA { return newCAUntil(t, time.Now().AddDate(1, 0, 0)) }
+func newCA(t *testing.T) *testCA { return newCAWithExpiry(t, time.Now().AddDate(1, 0, 0)) }
 
-func newCAUntil(t *testing.T, end time.Time) *testCA {
+func newCAWithExpiry(t *testing.T, notAfter time.Time) *testCA {
 	t.Helper()
 	key := newKey(t)
 	template := &x509.Certificate{
-		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "book of the test"}, NotBefore: time.Now().AddDate(-2, 0, 0), NotAfter: end,
+		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "book of the test"}, NotBefore: time.Now().AddDate(-2, 0, 0), NotAfter: notAfter,
 		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
@@ -41,8 +41,8 @@ func newCAUntil(t *testing.T, end time.Time) *testCA {
 	return &testCA{t: t, cert: cert, key: key, pem: certPEM(der)}
 }
 
-// leaf is a certificate as a set has it; change bends it.
-func (c *testCA) leaf(key *ecdsa.PrivateKey, name string, usage x509.ExtKeyUsage, change func(*x509.Certificate)) string {
+// issueLeaf is a certificate as a set has it; change bends it.
+func (c *testCA) issueLeaf(key *ecdsa.PrivateKey, name string, usage x509.ExtKeyUsage, mutate func(*x509.Certificate)) string {
 	c.t.Helper()
 	serial, err := rand.Int(rand.Reader, big.NewInt(1<<60))
 	must.OK(c.t, err)
@@ -51,8 +51,8 @@ func (c *testCA) leaf(key *ecdsa.PrivateKey, name string, usage x509.ExtKeyUsage
 		NotBefore: time.Now().Add(-time.Minute), NotAfter: time.Now().Add(time.Hour),
 		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{usage},
 	}
-	if change != nil {
-		change(template)
+	if mutate != nil {
+		mutate(template)
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, c.cert, key.Public(), c.key)
 	must.OK(c.t, err)

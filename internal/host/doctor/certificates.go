@@ -18,95 +18,95 @@ func certificateChecks() []Check {
 	needs := []string{"certificates-installed"}
 	return []Check{
 		{
-			Name: "certificates-installed", Area: AreaInstall, root: true, run: checkInstalled,
+			Name: "certificates-installed", Area: AreaInstall, needsRoot: true, run: checkInstalled,
 			Asks:   "every configured certificate is in the set in use",
 			Remedy: "omen-agent renew",
 		},
 		{
-			Name: "certificate-validity", Area: AreaInstall, needs: needs, run: ofCertificates(checkValidity),
+			Name: "certificate-validity", Area: AreaInstall, dependsOn: needs, run: forEachCertificate(checkValidity),
 			Asks:   "no certificate has expired, is not valid yet, or is overdue for renewal",
 			Remedy: "omen-agent renew; then check that omen-agent run is running: systemctl status " + unitfile.Agent,
 		},
 		{
-			Name: "certificate-chain", Area: AreaInstall, needs: needs, run: ofCertificates(checkChain),
+			Name: "certificate-chain", Area: AreaInstall, dependsOn: needs, run: forEachCertificate(checkChain),
 			Asks:   "each chains to a root of its set's CA file",
 			Remedy: "omen-agent renew; if the CA was replaced, add its new root to the anchor file first",
 		},
 		{
-			Name: "certificate-pair", Area: AreaInstall, needs: needs, run: ofCertificates(checkPair),
+			Name: "certificate-pair", Area: AreaInstall, dependsOn: needs, run: forEachCertificate(checkKeyMatch),
 			Asks:   "each key belongs to its certificate",
 			Remedy: "omen-agent renew, which makes a new key and certificate",
 		},
 		{
-			Name: "certificate-usage", Area: AreaInstall, needs: needs, run: ofCertificates(checkUsage),
+			Name: "certificate-usage", Area: AreaInstall, dependsOn: needs, run: forEachCertificate(checkUsage),
 			Asks:   "each has exactly the extended key usage of its profile: to Keylime, clientAuth is an administrator",
 			Remedy: "set server_flag and client_flag in the PKI role so that only one is true, then omen-agent renew",
 		},
 		{
-			Name: "certificate-names", Area: AreaInstall, needs: needs, run: ofCertificates(checkNames),
+			Name: "certificate-names", Area: AreaInstall, dependsOn: needs, run: forEachCertificate(checkNames),
 			Asks:   "each has the common name, the DNS names, the addresses and the URI of agent.toml, or the names of its PKI role",
 			Remedy: "omen-agent renew; if OpenBao refuses the name, an operator adds it to this host's PKI role",
 		},
 		{
-			Name: "certificate-owner", Area: AreaInstall, needs: needs, run: ofDamage(true, "mode and owner of every file are as they were installed"),
+			Name: "certificate-owner", Area: AreaInstall, dependsOn: needs, run: damageCheck(true, "mode and owner of every file are as they were installed"),
 			Asks:   "files of the set have the mode and the owner that they were installed with",
 			Remedy: "omen-agent renew, which restores them; then find the program that changed them",
 		},
 		{
-			Name: "certificate-files", Area: AreaInstall, needs: needs, run: ofDamage(false, "no file was changed, added or removed"),
+			Name: "certificate-files", Area: AreaInstall, dependsOn: needs, run: damageCheck(false, "no file was changed, added or removed"),
 			Asks:   "no file of the set was changed, added or removed",
 			Remedy: "omen-agent renew, which replaces them; then find the program that changed them",
 		},
 		{
-			Name: "certificate-keys", Area: AreaInstall, needs: needs, run: checkKeys,
+			Name: "certificate-keys", Area: AreaInstall, dependsOn: needs, run: checkKeysUnsealed,
 			Asks:   "sealed keys are where their services read them",
 			Remedy: "omen-agent unseal; to have it done at boot: systemctl enable " + unitfile.Unseal,
 		},
 		{
-			Name: "last-renewal", Area: AreaInstall, root: true, run: checkLastRenewal,
+			Name: "last-renewal", Area: AreaInstall, needsRoot: true, run: checkLastRenewal,
 			Asks:   "the last attempt to renew succeeded, and the set in use was proven",
 			Remedy: "fix what the message names, then omen-agent renew",
 		},
 	}
 }
 
-// sets returns the configured sets.
-func (p *exam) sets() []agent.SetState {
-	if len(p.config.Certificates) == 0 {
+// certificateSets returns the configured sets.
+func (env *checkEnv) certificateSets() []agent.SetState {
+	if len(env.config.Certificates) == 0 {
 		return nil
 	}
-	return p.state().Sets
+	return env.state().Sets
 }
 
-// ofSets checks every installed set. One without a result is good.
-func (p *exam) ofSets(good string, check func(agent.SetState) []Result) []Result {
-	return eachOf(p.sets(), "nothing is installed", func(s agent.SetState) []Result {
+// checkEachSet checks every installed set. One without a result is good.
+func (env *checkEnv) checkEachSet(okMessage string, check func(agent.SetState) []Result) []Result {
+	return checkEach(env.certificateSets(), "nothing is installed", func(s agent.SetState) []Result {
 		if s.Err != nil {
 			return nil
 		}
-		return or(check(s), ok(s.Name, "%s", good))
+		return resultsOr(check(s), okResult(s.Name, "%s", okMessage))
 	})
 }
 
-// installed returns the installed certificates, without roots.
-func (p *exam) installed() []agent.Certificate {
-	return slices.DeleteFunc(slices.Clone(p.state().Certificates), func(c agent.Certificate) bool { return c.Leaf == nil })
+// installedCertificates returns the installed certificates, without roots.
+func (env *checkEnv) installedCertificates() []agent.Certificate {
+	return slices.DeleteFunc(slices.Clone(env.state().Certificates), func(c agent.Certificate) bool { return c.Leaf == nil })
 }
 
-// ofCertificates turns the check of one certificate into a check of all installed ones.
-func ofCertificates(check func(*exam, agent.Certificate) []Result) func(context.Context, *exam) []Result {
-	return func(_ context.Context, p *exam) []Result {
-		return eachOf(p.installed(), "nothing is installed", func(c agent.Certificate) []Result { return check(p, c) })
+// forEachCertificate turns the check of one certificate into a check of all installed ones.
+func forEachCertificate(check func(*checkEnv, agent.Certificate) []Result) func(context.Context, *checkEnv) []Result {
+	return func(_ context.Context, env *checkEnv) []Result {
+		return checkEach(env.installedCertificates(), "nothing is installed", func(c agent.Certificate) []Result { return check(env, c) })
 	}
 }
 
-func checkInstalled(_ context.Context, p *exam) []Result {
-	return eachOf(p.sets(), "agent.toml has no certificate", func(s agent.SetState) []Result {
+func checkInstalled(_ context.Context, env *checkEnv) []Result {
+	return checkEach(env.certificateSets(), "agent.toml has no certificate", func(s agent.SetState) []Result {
 		if errors.Is(s.Err, install.ErrNotInstalled) {
-			return problem(s.Name, "", "no certificate of this set is installed")
+			return problemResult(s.Name, "", "no certificate of this set is installed")
 		}
 		if s.Err != nil {
-			return p.failed(s.Name, s.Err)
+			return env.errorResultFor(s.Name, s.Err)
 		}
 		var missing []string
 		for _, c := range s.Inspected {
@@ -115,42 +115,42 @@ func checkInstalled(_ context.Context, p *exam) []Result {
 			}
 		}
 		if len(missing) > 0 {
-			return append(problem(s.Name, "", "missing: %s", strings.Join(missing, ", ")), ok(s.Name, "%d others", len(s.Inspected)-len(missing))...)
+			return append(problemResult(s.Name, "", "missing: %s", strings.Join(missing, ", ")), okResult(s.Name, "%d others", len(s.Inspected)-len(missing))...)
 		}
-		return ok(s.Name, "%d certificates in %s", len(s.Inspected), s.Folder)
+		return okResult(s.Name, "%d certificates in %s", len(s.Inspected), s.Folder)
 	})
 }
 
-func checkValidity(_ *exam, c agent.Certificate) []Result {
-	now, life := time.Now(), c.NotAfter.Sub(c.NotBefore)
-	seen := "until " + c.NotAfter.Format(time.RFC3339)
+func checkValidity(_ *checkEnv, c agent.Certificate) []Result {
+	now, lifetime := time.Now(), c.NotAfter.Sub(c.NotBefore)
+	message := "until " + c.NotAfter.Format(time.RFC3339)
 	switch {
 	case now.After(c.NotAfter):
-		return problem(c.Name, "", "expired %s", c.NotAfter.Format(time.RFC3339))
+		return problemResult(c.Name, "", "expired %s", c.NotAfter.Format(time.RFC3339))
 	case now.Before(c.NotBefore):
-		return problem(c.Name, "check this host's clock: timedatectl", "not valid before %s", c.NotBefore.Format(time.RFC3339))
-	case now.After(c.NotBefore.Add(life / 4 * 3)): // it is due after two thirds
-		return warning(c.Name, "", "%s: renewal is overdue", seen)
+		return problemResult(c.Name, "check this host's clock: timedatectl", "not valid before %s", c.NotBefore.Format(time.RFC3339))
+	case now.After(c.NotBefore.Add(lifetime / 4 * 3)): // it is due after two thirds
+		return warningResult(c.Name, "", "%s: renewal is overdue", message)
 	}
-	return ok(c.Name, "%s", seen)
+	return okResult(c.Name, "%s", message)
 }
 
-func checkChain(p *exam, c agent.Certificate) []Result {
-	return p.judge(c.Name, c.Leaf.Chain, "chains to a root")
+func checkChain(env *checkEnv, c agent.Certificate) []Result {
+	return env.okUnlessError(c.Name, c.Leaf.Chain, "chains to a root")
 }
 
-func checkPair(p *exam, c agent.Certificate) []Result {
+func checkKeyMatch(env *checkEnv, c agent.Certificate) []Result {
 	if c.NotGiven {
 		return nil // certificate-keys reports it
 	}
-	return p.judge(c.Name, c.Leaf.Pair, "the key matches the certificate")
+	return env.okUnlessError(c.Name, c.Leaf.Pair, "the key matches the certificate")
 }
 
-func checkUsage(p *exam, c agent.Certificate) []Result {
-	return p.judge(c.Name, c.Leaf.Usage, "has the right extended key usage")
+func checkUsage(env *checkEnv, c agent.Certificate) []Result {
+	return env.okUnlessError(c.Name, c.Leaf.Usage, "has the right extended key usage")
 }
 
-func checkNames(_ *exam, c agent.Certificate) []Result {
+func checkNames(_ *checkEnv, c agent.Certificate) []Result {
 	want, names := c.Wanted, c.Wanted.DNS
 	switch {
 	case want.CommonName == "":
@@ -158,62 +158,62 @@ func checkNames(_ *exam, c agent.Certificate) []Result {
 	case want.NamesFromRole(): // in which the first may be another by now
 		names = append([]string{want.CommonName}, names...)
 	case c.CommonName != want.CommonName:
-		return problem(c.Name, "", "it is for %q, agent.toml says %q", c.CommonName, want.CommonName)
+		return problemResult(c.Name, "", "it is for %q, agent.toml says %q", c.CommonName, want.CommonName)
 	}
 	for _, name := range names {
 		if !slices.Contains(c.Leaf.DNSNames, name) {
-			return problem(c.Name, "", "it lacks the DNS name %s", name)
+			return problemResult(c.Name, "", "it lacks the DNS name %s", name)
 		}
 	}
 	for _, ip := range want.IP {
 		if !slices.Contains(c.Leaf.Addresses, ip.String()) {
-			return problem(c.Name, "", "it lacks the address %s", ip)
+			return problemResult(c.Name, "", "it lacks the address %s", ip)
 		}
 	}
 	if want.URI != "" && !slices.Contains(c.Leaf.URIs, want.URI) {
-		return problem(c.Name, "", "it lacks the URI %s", want.URI)
+		return problemResult(c.Name, "", "it lacks the URI %s", want.URI)
 	}
-	return ok(c.Name, "%s", c.CommonName)
+	return okResult(c.Name, "%s", c.CommonName)
 }
 
-// ofDamage reports changed modes and owners, or every other change.
-func ofDamage(rights bool, good string) func(context.Context, *exam) []Result {
-	return func(_ context.Context, p *exam) []Result {
-		return p.ofSets(good, func(s agent.SetState) []Result {
-			found := slices.DeleteFunc(slices.Clone(s.Damage), func(d install.Damage) bool { return (d.Harm == install.Reowned) != rights })
-			return collect(found, func(d install.Damage) []Result { return problem(s.Name, "", "%s", d) })
+// damageCheck reports changed modes and owners, or every other change.
+func damageCheck(ownership bool, okMessage string) func(context.Context, *checkEnv) []Result {
+	return func(_ context.Context, env *checkEnv) []Result {
+		return env.checkEachSet(okMessage, func(s agent.SetState) []Result {
+			damage := slices.DeleteFunc(slices.Clone(s.Damage), func(d install.Damage) bool { return (d.Harm == install.Reowned) != ownership })
+			return collectResults(damage, func(d install.Damage) []Result { return problemResult(s.Name, "", "%s", d) })
 		})
 	}
 }
 
-func checkKeys(_ context.Context, p *exam) []Result {
-	return p.ofSets("no key is sealed", func(s agent.SetState) []Result {
-		return collect(s.Inspected, func(c install.Inspected) []Result {
+func checkKeysUnsealed(_ context.Context, env *checkEnv) []Result {
+	return env.checkEachSet("no key is sealed", func(s agent.SetState) []Result {
+		return collectResults(s.Inspected, func(c install.Inspected) []Result {
 			switch {
 			case c.KeyPlace != install.KeySealed:
 				return nil
 			case c.NotGiven:
-				return problem(c.Name, "", "the key was not unsealed: its service cannot read it")
+				return problemResult(c.Name, "", "the key was not unsealed: its service cannot read it")
 			}
-			return ok(c.Name, "sealed on the disk, unsealed in memory")
+			return okResult(c.Name, "sealed on the disk, unsealed in memory")
 		})
 	})
 }
 
-func checkLastRenewal(_ context.Context, p *exam) []Result {
-	if len(p.config.Certificates) == 0 {
+func checkLastRenewal(_ context.Context, env *checkEnv) []Result {
+	if len(env.config.Certificates) == 0 {
 		return notApplicable("agent.toml has no certificate")
 	}
-	status := p.state()
+	status := env.state()
 	switch {
 	case status.Err != nil:
-		return p.fault(status.Err)
+		return env.errorResult(status.Err)
 	case status.Unproven:
-		return problem("", "omen-agent renew; or go back: omen-agent rollback --certificate NAME", "an installation was interrupted: nobody checked that services present these certificates")
+		return problemResult("", "omen-agent renew; or go back: omen-agent rollback --certificate NAME", "an installation was interrupted: nobody checked that services present these certificates")
 	case status.Failure != nil:
-		return problem("", "", "%s failed: %s", status.LastAttempt.Format(time.RFC3339), status.Failure.Message)
+		return problemResult("", "", "%s failed: %s", status.LastAttempt.Format(time.RFC3339), status.Failure.Message)
 	case status.LastSuccess.IsZero():
 		return notApplicable("no renewal is on record")
 	}
-	return ok("", "%s", status.LastSuccess.Format(time.RFC3339))
+	return okResult("", "%s", status.LastSuccess.Format(time.RFC3339))
 }

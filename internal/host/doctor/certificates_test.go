@@ -19,31 +19,31 @@ const (
 	serverAuth = x509.ExtKeyUsageServerAuth
 )
 
-// current is the tenant's set in use.
-const current = "var/lib/omen-agent/keylime/current/"
+// currentDir is the tenant's set in use.
+const currentDir = "var/lib/omen-agent/keylime/current/"
 
 // install installs a set of one certificate of Keylime's, and gives its key.
-func (h *machine) install(name string, change ...func(*install.Item)) *ecdsa.PrivateKey {
+func (h *testHost) install(name string, mutations ...func(*install.Item)) *ecdsa.PrivateKey {
 	h.t.Helper()
 	key := newKey(h.t)
 	item := install.Item{
 		Name: name, Profile: "keylime-" + name, Key: install.KeyPEM(keyPEM(h.t, key)), CA: h.ca.pem,
-		Chain: []byte(h.ca.leaf(key, name+".keylime.test", clientAuth, nil)),
+		Chain: []byte(h.ca.issueLeaf(key, name+".keylime.test", clientAuth, nil)),
 	}
-	for _, bend := range change {
-		bend(&item)
+	for _, mutate := range mutations {
+		mutate(&item)
 	}
-	must.OK(h.t, h.installer().deploy(h.t, item))
+	must.OK(h.t, h.newInstaller().deploy(h.t, item))
 	return key
 }
 
-type installer struct{ install.Installer }
+type testInstaller struct{ install.Installer }
 
-func (h *machine) installer() *installer {
-	return &installer{install.Installer{Root: h.root, Outage: 10 * time.Second}}
+func (h *testHost) newInstaller() *testInstaller {
+	return &testInstaller{install.Installer{Root: h.root, Outage: 10 * time.Second}}
 }
 
-func (i *installer) deploy(t *testing.T, item install.Item) error {
+func (i *testInstaller) deploy(t *testing.T, item install.Item) error {
 	t.Helper()
 	done, err := i.Install(t.Context(), []install.Item{item})
 	if err != nil {
@@ -59,85 +59,85 @@ func (i *installer) deploy(t *testing.T, item install.Item) error {
 	return err
 }
 
-// ofTenant is a check of an installed tenant's certificate that bend breaks.
-func ofTenant(check, words string, bend func(*machine, *ecdsa.PrivateKey)) func(*testing.T) {
+// tenantCheckTest is a check of an installed tenant's certificate that bend breaks.
+func tenantCheckTest(check, wantText string, mutate func(*testHost, *ecdsa.PrivateKey)) func(*testing.T) {
 	return func(t *testing.T) {
-		h := bareHost(t)
+		h := newHostWithoutTPM(t)
 		key := h.install("tenant")
-		h.good(check)
-		bend(h, key)
-		h.bad(check, Problem, words)
+		h.wantOK(check)
+		mutate(h, key)
+		h.wantResult(check, Problem, wantText)
 	}
 }
 
-// replaces puts another certificate over the same key in place.
-func replaces(usage x509.ExtKeyUsage, name string, change func(*x509.Certificate)) func(*machine, *ecdsa.PrivateKey) {
-	return func(h *machine, key *ecdsa.PrivateKey) {
-		h.place(current+"tenant.crt", h.ca.leaf(key, name, usage, change), 0o644)
+// replaceCertificate puts another certificate over the same key in place.
+func replaceCertificate(usage x509.ExtKeyUsage, name string, mutate func(*x509.Certificate)) func(*testHost, *ecdsa.PrivateKey) {
+	return func(h *testHost, key *ecdsa.PrivateKey) {
+		h.writeFile(currentDir+"tenant.crt", h.ca.issueLeaf(key, name, usage, mutate), 0o644)
 	}
 }
 
-var certificateBreaks = map[string]func(*testing.T){
+var certificateCheckTests = map[string]func(*testing.T){
 	"certificates-installed": func(t *testing.T) {
-		h := bareHost(t)
-		h.bad("certificates-installed", Problem, "no certificate of this set is installed")
+		h := newHostWithoutTPM(t)
+		h.wantResult("certificates-installed", Problem, "no certificate of this set is installed")
 		h.install("tenant")
-		h.good("certificates-installed")
-		must.OK(t, os.Remove(h.path(current+"tenant.crt")))
-		h.bad("certificates-installed", Problem, "missing: tenant")
+		h.wantOK("certificates-installed")
+		must.OK(t, os.Remove(h.path(currentDir+"tenant.crt")))
+		h.wantResult("certificates-installed", Problem, "missing: tenant")
 	},
 	"certificate-validity": func(t *testing.T) {
-		ofTenant("certificate-validity", "expired", replaces(clientAuth, "tenant.keylime.test", func(c *x509.Certificate) {
+		tenantCheckTest("certificate-validity", "expired", replaceCertificate(clientAuth, "tenant.keylime.test", func(c *x509.Certificate) {
 			c.NotBefore, c.NotAfter = time.Now().Add(-2*time.Hour), time.Now().Add(-time.Hour)
 		}))(t)
-		h := bareHost(t)
+		h := newHostWithoutTPM(t)
 		key := h.install("tenant")
-		replaces(clientAuth, "tenant.keylime.test", func(c *x509.Certificate) { c.NotBefore = time.Now().Add(-10 * time.Hour) })(h, key)
-		h.bad("certificate-validity", Warning, "overdue")
-		replaces(clientAuth, "tenant.keylime.test", func(c *x509.Certificate) { c.NotBefore = time.Now().Add(30 * time.Minute) })(h, key)
-		h.bad("certificate-validity", Problem, "not valid before")
+		replaceCertificate(clientAuth, "tenant.keylime.test", func(c *x509.Certificate) { c.NotBefore = time.Now().Add(-10 * time.Hour) })(h, key)
+		h.wantResult("certificate-validity", Warning, "overdue")
+		replaceCertificate(clientAuth, "tenant.keylime.test", func(c *x509.Certificate) { c.NotBefore = time.Now().Add(30 * time.Minute) })(h, key)
+		h.wantResult("certificate-validity", Problem, "not valid before")
 	},
-	"certificate-chain": ofTenant("certificate-chain", "does not reach the root", func(h *machine, key *ecdsa.PrivateKey) {
-		h.place(current+"tenant.crt", newCA(h.t).leaf(key, "tenant.keylime.test", clientAuth, nil), 0o644)
+	"certificate-chain": tenantCheckTest("certificate-chain", "does not reach the root", func(h *testHost, key *ecdsa.PrivateKey) {
+		h.writeFile(currentDir+"tenant.crt", newCA(h.t).issueLeaf(key, "tenant.keylime.test", clientAuth, nil), 0o644)
 	}),
-	"certificate-pair": ofTenant("certificate-pair", "does not belong", func(h *machine, _ *ecdsa.PrivateKey) {
-		h.place(current+"tenant.key", keyPEM(h.t, newKey(h.t)), 0o600)
+	"certificate-pair": tenantCheckTest("certificate-pair", "does not belong", func(h *testHost, _ *ecdsa.PrivateKey) {
+		h.writeFile(currentDir+"tenant.key", keyPEM(h.t, newKey(h.t)), 0o600)
 	}),
-	"certificate-usage": ofTenant("certificate-usage", "not exactly the one", replaces(clientAuth, "tenant.keylime.test", func(c *x509.Certificate) {
+	"certificate-usage": tenantCheckTest("certificate-usage", "not exactly the one", replaceCertificate(clientAuth, "tenant.keylime.test", func(c *x509.Certificate) {
 		c.ExtKeyUsage = append(c.ExtKeyUsage, serverAuth)
 	})),
 	"certificate-names": func(t *testing.T) {
-		ofTenant("certificate-names", `agent.toml says "tenant.keylime.test"`, replaces(clientAuth, "other.keylime.test", nil))(t)
-		for words, line := range map[string]string{
+		tenantCheckTest("certificate-names", `agent.toml says "tenant.keylime.test"`, replaceCertificate(clientAuth, "other.keylime.test", nil))(t)
+		for wantText, line := range map[string]string{
 			"it lacks the DNS name new.keylime.test": `dns = ["new.keylime.test"]`,
 			"it lacks the address 192.0.2.7":         `ip = ["127.0.0.1", "192.0.2.7"]`,
 			"it lacks the URI spiffe://keylime.test": `uri = "spiffe://keylime.test/tenant"`,
 		} {
-			ofTenant("certificate-names", words, func(h *machine, _ *ecdsa.PrivateKey) { h.certs["tenant"] += "\n" + line })(t)
+			tenantCheckTest("certificate-names", wantText, func(h *testHost, _ *ecdsa.PrivateKey) { h.certs["tenant"] += "\n" + line })(t)
 		}
 	},
-	"certificate-owner": ofTenant("certificate-owner", "tenant.key: mode or owner changed", func(h *machine, _ *ecdsa.PrivateKey) {
-		must.OK(h.t, os.Chmod(h.path(current+"tenant.key"), 0o644))
+	"certificate-owner": tenantCheckTest("certificate-owner", "tenant.key: mode or owner changed", func(h *testHost, _ *ecdsa.PrivateKey) {
+		must.OK(h.t, os.Chmod(h.path(currentDir+"tenant.key"), 0o644))
 	}),
-	"certificate-files": ofTenant("certificate-files", "ca.crt: changed", func(h *machine, _ *ecdsa.PrivateKey) {
-		h.place(current+"ca.crt", "changed", 0o644)
+	"certificate-files": tenantCheckTest("certificate-files", "ca.crt: changed", func(h *testHost, _ *ecdsa.PrivateKey) {
+		h.writeFile(currentDir+"ca.crt", "changed", 0o644)
 	}),
 	"certificate-keys": func(t *testing.T) {
-		h := bareHost(t)
+		h := newHostWithoutTPM(t)
 		h.install("tenant", func(i *install.Item) { i.Sealed = []byte("what the TPM opens") })
-		h.good("certificate-keys")
+		h.wantOK("certificate-keys")
 		must.OK(t, os.RemoveAll(h.path("run/omen-agent")))
-		h.bad("certificate-keys", Problem, "its service cannot read it")
+		h.wantResult("certificate-keys", Problem, "its service cannot read it")
 	},
 	"last-renewal": func(t *testing.T) {
-		h := bareHost(t)
+		h := newHostWithoutTPM(t)
 		h.install("tenant")
 		status := "var/lib/omen-agent/state/status.json"
-		h.place(status, `{"last_success": "2026-11-24T12:00:00Z"}`, 0o600)
-		h.good("last-renewal")
-		h.place(status, `{"last_attempt": "2026-11-24T13:00:00Z", "failure": {"step": "login", "message": "refused: boot-policy"}}`, 0o600)
-		h.bad("last-renewal", Problem, "boot-policy")
-		h.place(filepath.Dir(filepath.Clean(current))+"/journal", "{}", 0o600)
-		h.bad("last-renewal", Problem, "an installation was interrupted")
+		h.writeFile(status, `{"last_success": "2026-11-24T12:00:00Z"}`, 0o600)
+		h.wantOK("last-renewal")
+		h.writeFile(status, `{"last_attempt": "2026-11-24T13:00:00Z", "failure": {"step": "login", "message": "refused: boot-policy"}}`, 0o600)
+		h.wantResult("last-renewal", Problem, "boot-policy")
+		h.writeFile(filepath.Dir(filepath.Clean(currentDir))+"/journal", "{}", 0o600)
+		h.wantResult("last-renewal", Problem, "an installation was interrupted")
 	},
 }

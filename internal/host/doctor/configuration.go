@@ -29,23 +29,23 @@ func configurationChecks() []Check {
 	}
 }
 
-func checkRoot(_ context.Context, _ *exam) []Result {
+func checkRoot(_ context.Context, _ *checkEnv) []Result {
 	if uid := os.Geteuid(); uid != 0 {
-		return problem("", "", "running as user %d: many checks need root", uid)
+		return problemResult("", "", "running as user %d: many checks need root", uid)
 	}
-	return ok("", "running as root")
+	return okResult("", "running as root")
 }
 
 // checkConfiguration reports every fault. Only config.Load can say that there is none.
-func checkConfiguration(_ context.Context, p *exam) []Result {
-	if _, err := config.Load(p.Config); err != nil && len(p.faults) == 0 {
-		return p.fault(err)
+func checkConfiguration(_ context.Context, env *checkEnv) []Result {
+	if _, err := config.Load(env.Config); err != nil && len(env.configErrs) == 0 {
+		return env.errorResult(err)
 	}
-	return or(collect(p.faults, p.fault), ok(p.Config, "%d certificates", len(p.config.Certificates)))
+	return resultsOr(collectResults(env.configErrs, env.errorResult), okResult(env.Config, "%d certificates", len(env.config.Certificates)))
 }
 
-func checkConfigurationFiles(_ context.Context, p *exam) []Result {
-	return or(collect(p.fileFaults, p.fault), ok("", "all named files are valid"))
+func checkConfigurationFiles(_ context.Context, env *checkEnv) []Result {
+	return resultsOr(collectResults(env.fileErrs, env.errorResult), okResult("", "all named files are valid"))
 }
 
-func (p *exam) fault(err error) []Result { return p.failed("", err) }
+func (env *checkEnv) errorResult(err error) []Result { return env.errorResultFor("", err) }

@@ -12,12 +12,12 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-var configurationBreaks = map[string]func(*testing.T){
+var configurationCheckTests = map[string]func(*testing.T){
 	"root": func(t *testing.T) {
-		h := bareHost(t)
+		h := newHostWithoutTPM(t)
 		h.install("tenant")
-		h.good("root")
-		d := h.doctor()
+		h.wantOK("root")
+		d := h.newDoctor()
 		must.OK(t, syscall.Seteuid(4711))
 		results, err := d.Examine(t.Context())
 		must.OK(t, errors.Join(err, syscall.Seteuid(0)))
@@ -32,12 +32,12 @@ var configurationBreaks = map[string]func(*testing.T){
 		}
 	},
 	"configuration": func(t *testing.T) {
-		h := bareHost(t)
-		h.good("configuration")
+		h := newHostWithoutTPM(t)
+		h.wantOK("configuration")
 		h.openbao["skip_verify"] = "true"
-		h.bad("configuration", Problem, "skip_verify")
+		h.wantResult("configuration", Problem, "skip_verify")
 		delete(h.openbao, "skip_verify")
-		path := h.write()
+		path := h.writeConfig()
 		must.OK(t, os.Chmod(path, 0o666))
 		results, err := Doctor{Config: path, Only: []string{"configuration"}}.Examine(t.Context())
 		must.OK(t, err)
@@ -46,11 +46,11 @@ var configurationBreaks = map[string]func(*testing.T){
 		}
 	},
 	"configuration-files": func(t *testing.T) {
-		h := bareHost(t)
-		h.good("configuration-files")
-		h.place("ca.pem", "no CA", 0o644)
+		h := newHostWithoutTPM(t)
+		h.wantOK("configuration-files")
+		h.writeFile("ca.pem", "no CA", 0o644)
 		h.openbao["ca_file"] = quoted(h.path("ca.pem"))
-		h.bad("configuration-files", Problem, "contains no certificate")
-		h.good("configuration")
+		h.wantResult("configuration-files", Problem, "contains no certificate")
+		h.wantOK("configuration")
 	},
 }

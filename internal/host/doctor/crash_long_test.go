@@ -14,21 +14,21 @@ import (
 )
 
 // The command in the hint prints what a report of the crash needs.
-func TestHintForCrash(t *testing.T) {
+func TestCrashHintCommandPrintsVersion(t *testing.T) {
 	// The panic is the situation: no real check is known to crash.
-	broken := Check{Name: "broken", run: func(context.Context, *exam) []Result { panic("a nil map") }}
-	hint := broken.make(t.Context(), nil, nil)[0].Remedy
-	words := strings.Fields(regexp.MustCompile(`omen-agent version.*`).FindString(hint))
-	if len(words) == 0 {
+	broken := Check{Name: "broken", run: func(context.Context, *checkEnv) []Result { panic("a nil map") }}
+	hint := broken.execute(t.Context(), nil, nil)[0].Remedy
+	argv := strings.Fields(regexp.MustCompile(`omen-agent version.*`).FindString(hint))
+	if len(argv) == 0 {
 		t.Fatalf("the hint is %q", hint)
 	}
-	folder := t.TempDir()
-	build := exec.CommandContext(t.Context(), "go", "build", "-ldflags=-X main.version=v1.2.3", "-o", folder, "funlab.casa/omen/cmd/omen-agent")
-	if said, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, said)
+	binDir := t.TempDir()
+	build := exec.CommandContext(t.Context(), "go", "build", "-ldflags=-X main.version=v1.2.3", "-o", binDir, "funlab.casa/omen/cmd/omen-agent")
+	if output, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, output)
 	}
-	said, err := exec.CommandContext(t.Context(), filepath.Join(folder, words[0]), words[1:]...).CombinedOutput()
-	if err != nil || string(said) != "omen-agent v1.2.3\n" {
-		t.Errorf("%q: %v: %s", words, err, said)
+	output, err := exec.CommandContext(t.Context(), filepath.Join(binDir, argv[0]), argv[1:]...).CombinedOutput()
+	if err != nil || string(output) != "omen-agent v1.2.3\n" {
+		t.Errorf("%q: %v: %s", argv, err, output)
 	}
 }

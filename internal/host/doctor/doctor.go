@@ -57,23 +57,23 @@ type Check struct {
 	Asks   string `json:"asks"`   // what is checked
 	Remedy string `json:"remedy"` // of most problems; a result may know a better one
 
-	needs []string // checks that have to succeed first
-	root  bool     // only root sees what it looks at
-	run   func(context.Context, *exam) []Result
+	dependsOn []string // checks that have to succeed first
+	needsRoot bool     // only root sees what it looks at
+	run       func(context.Context, *checkEnv) []Result
 }
 
 // How long a check may take: enough for a request to a slow OpenBao, and longer than a command to
 // the TPM may take, so that the check can tell what does not respond. grace is how much longer one
 // that does not heed its end is waited for.
 const (
-	timeout = 6 * time.Minute
-	grace   = 5 * time.Second
+	checkTimeout     = 6 * time.Minute
+	checkGracePeriod = 5 * time.Second
 )
 
 // Checks returns all checks, in the order in which they run.
 func Checks() []Check {
 	return slices.Concat(configurationChecks(), tpmChecks(), keyChecks(), serverChecks(), loginChecks(), pkiChecks(),
-		certificateChecks(), keylimeChecks(), systemChecks(), ownUnitChecks(), extraChecks(), alarmChecks(), rivalChecks(),
+		certificateChecks(), keylimeChecks(), systemChecks(), agentUnitChecks(), sideServiceChecks(), alarmChecks(), conflictChecks(),
 		keylimeAgentChecks(), serviceChecks())
 }
 
@@ -86,26 +86,26 @@ type Doctor struct {
 	Hint   func(error) string // the remedy of an error; nil for the one that it carries
 	Log    *slog.Logger       // nil for none
 
-	units func(ctx context.Context, names []string) ([]service.State, error) // asks systemd; nil for this host's
+	unitStates func(ctx context.Context, names []string) ([]service.State, error) // asks systemd; nil for this host's
 }
 
 // Examine makes the checks. It is an error to name an unknown check.
 func (d Doctor) Examine(ctx context.Context) ([]Result, error) {
-	chosen, err := d.chosen()
+	checks, err := d.selectChecks()
 	if err != nil {
 		return nil, err
 	}
-	p := d.newExam()
-	defer p.close()
-	var all []Result
-	for _, c := range chosen {
-		all = append(all, c.make(ctx, p, all)...)
+	env := d.newCheckEnv()
+	defer env.close()
+	var results []Result
+	for _, c := range checks {
+		results = append(results, c.execute(ctx, env, results)...)
 	}
-	return all, nil
+	return results, nil
 }
 
-// chosen returns the checks that were asked for, and those that they need.
-func (d Doctor) chosen() ([]Check, error) {
+// selectChecks returns the checks that were asked for, and those that they need.
+func (d Doctor) selectChecks() ([]Check, error) {
 	all := Checks()
 	for _, name := range slices.Concat(d.Only, d.Skip) {
 		if !slices.ContainsFunc(all, func(c Check) bool { return c.Name == name }) {
@@ -115,7 +115,7 @@ func (d Doctor) chosen() ([]Check, error) {
 	wanted := slices.Clone(d.Only)
 	for _, c := range slices.Backward(all) { // what is needed comes before
 		if slices.Contains(wanted, c.Name) {
-			wanted = append(wanted, c.needs...)
+			wanted = append(wanted, c.dependsOn...)
 		}
 	}
 	return slices.DeleteFunc(all, func(c Check) bool {
@@ -123,11 +123,11 @@ func (d Doctor) chosen() ([]Check, error) {
 	}), nil
 }
 
-// make makes one check, unless what it needs is missing.
-func (c Check) make(ctx context.Context, p *exam, before []Result) []Result {
-	results := c.blocked(before)
+// execute makes one check, unless what it needs is missing.
+func (c Check) execute(ctx context.Context, env *checkEnv, earlierResults []Result) []Result {
+	results := c.checkPrerequisites(earlierResults)
 	if results == nil {
-		results = c.bounded(ctx, p)
+		results = c.runWithTimeout(ctx, env)
 	}
 	for i := range results {
 		results[i].Check, results[i].Area = c.Name, c.Area
@@ -138,105 +138,107 @@ func (c Check) make(ctx context.Context, p *exam, before []Result) []Result {
 	return results
 }
 
-const rootAlone = "only root can check this"
+const msgNeedsRoot = "only root can check this"
 
-// blocked says which check has to succeed first, nil when none has.
-func (c Check) blocked(before []Result) []Result {
-	if c.root && os.Geteuid() != 0 {
-		return notApplicable(rootAlone)
+// checkPrerequisites says which check has to succeed first, nil when none has.
+func (c Check) checkPrerequisites(earlierResults []Result) []Result {
+	if c.needsRoot && os.Geteuid() != 0 {
+		return notApplicable(msgNeedsRoot)
 	}
-	for _, need := range c.needs {
-		succeeded := slices.ContainsFunc(before, func(r Result) bool { return r.Check == need && (r.Status == OK || r.Status == Warning) })
+	for _, dependency := range c.dependsOn {
+		succeeded := slices.ContainsFunc(earlierResults, func(r Result) bool { return r.Check == dependency && (r.Status == OK || r.Status == Warning) })
 		if !succeeded {
-			return notApplicable("not checked: %s has to succeed first", need)
+			return notApplicable("not checked: %s has to succeed first", dependency)
 		}
 	}
 	return nil
 }
 
-// bounded runs a check with a timeout. A check that hangs or panics is a problem, and the others go
+// runWithTimeout runs a check with a timeout. A check that hangs or panics is a problem, and the others go
 // on.
-func (c Check) bounded(ctx context.Context, p *exam) []Result {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+func (c Check) runWithTimeout(ctx context.Context, env *checkEnv) []Result {
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
 	done := make(chan []Result, 1)
 	go func() {
 		defer func() {
 			if cause := recover(); cause != nil {
-				done <- problem("", "report this bug with the output of omen-agent version", "the check crashed: %v", cause)
+				done <- problemResult("", "report this bug with the output of omen-agent version", "the check crashed: %v", cause)
 			}
 		}()
-		done <- c.run(ctx, p)
+		done <- c.run(ctx, env)
 	}()
 	select {
 	case results := <-done:
 		return results
-	case <-time.After(timeout + grace):
-		return problem("", "", "no answer within %s", timeout)
+	case <-time.After(checkTimeout + checkGracePeriod):
+		return problemResult("", "", "no answer within %s", checkTimeout)
 	}
 }
 
-func result(status Status, about, remedy, format string, args ...any) []Result {
-	return []Result{{Status: status, About: about, Remedy: remedy, Seen: fmt.Sprintf(format, args...)}}
+func newResult(status Status, subject, hint, format string, args ...any) []Result {
+	return []Result{{Status: status, About: subject, Remedy: hint, Seen: fmt.Sprintf(format, args...)}}
 }
 
-func ok(about, format string, args ...any) []Result { return result(OK, about, "", format, args...) }
-
-func warning(about, remedy, format string, args ...any) []Result {
-	return result(Warning, about, remedy, format, args...)
+func okResult(subject, format string, args ...any) []Result {
+	return newResult(OK, subject, "", format, args...)
 }
 
-func problem(about, remedy, format string, args ...any) []Result {
-	return result(Problem, about, remedy, format, args...)
+func warningResult(subject, hint, format string, args ...any) []Result {
+	return newResult(Warning, subject, hint, format, args...)
+}
+
+func problemResult(subject, hint, format string, args ...any) []Result {
+	return newResult(Problem, subject, hint, format, args...)
 }
 
 func notApplicable(format string, args ...any) []Result {
-	return result(NotApplicable, "", "", format, args...)
+	return newResult(NotApplicable, "", "", format, args...)
 }
 
-// failed is a problem with the text and the remedy of an error. That only root may read
+// errorResultFor is a problem with the text and the remedy of an error. That only root may read
 // something is not a problem of the host.
-func (p *exam) failed(about string, err error) []Result {
+func (env *checkEnv) errorResultFor(subject string, err error) []Result {
 	if errors.Is(err, fs.ErrPermission) && os.Geteuid() != 0 {
-		return notApplicable("%s: %v", rootAlone, err)
+		return notApplicable("%s: %v", msgNeedsRoot, err)
 	}
-	return problem(about, p.Hint(err), "%v", err)
+	return problemResult(subject, env.Hint(err), "%v", err)
 }
 
-// unreadable is the result of a check that cannot tell whether all is well, because it could not read
+// unreadableResult is the result of a check that cannot tell whether all is well, because it could not read
 // a file or directory.
-func unreadable(about string, err error) []Result {
+func unreadableResult(subject string, err error) []Result {
 	if errors.Is(err, fs.ErrPermission) && os.Geteuid() != 0 {
-		return notApplicable("%s: %v", rootAlone, err)
+		return notApplicable("%s: %v", msgNeedsRoot, err)
 	}
-	return warning(about, "make it readable, or check it by hand", "not checked: %v", err)
+	return warningResult(subject, "make it readable, or check it by hand", "not checked: %v", err)
 }
 
-// judge returns the problem of an error, or else that all is well.
-func (p *exam) judge(about string, err error, good string) []Result {
+// okUnlessError returns the problem of an error, or else that all is well.
+func (env *checkEnv) okUnlessError(subject string, err error, okMessage string) []Result {
 	if err != nil {
-		return p.failed(about, err)
+		return env.errorResultFor(subject, err)
 	}
-	return ok(about, "%s", good)
+	return okResult(subject, "%s", okMessage)
 }
 
-// collect returns the results of all elements.
-func collect[T any](all []T, check func(T) []Result) (results []Result) {
-	for _, one := range all {
-		results = append(results, check(one)...)
+// collectResults returns the results of all elements.
+func collectResults[T any](items []T, check func(T) []Result) (results []Result) {
+	for _, item := range items {
+		results = append(results, check(item)...)
 	}
 	return results
 }
 
-// or returns the results, or the others if there are none.
-func or(results, others []Result) []Result {
+// resultsOr returns the results, or the others if there are none.
+func resultsOr(results, fallback []Result) []Result {
 	if len(results) == 0 {
-		return others
+		return fallback
 	}
 	return results
 }
 
-// eachOf is collect for a check that is not applicable without a result.
-func eachOf[T any](all []T, none string, check func(T) []Result) []Result {
-	return or(collect(all, check), notApplicable("%s", none))
+// checkEach is collect for a check that is not applicable without a result.
+func checkEach[T any](items []T, emptyMessage string, check func(T) []Result) []Result {
+	return resultsOr(collectResults(items, check), notApplicable("%s", emptyMessage))
 }

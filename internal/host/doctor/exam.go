@@ -18,55 +18,55 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// exam is one examination of a host. What several checks need is read once, by the first of them.
-type exam struct {
+// checkEnv is one examination of a host. What several checks need is read once, by the first of them.
+type checkEnv struct {
 	Doctor
 	config     *config.Config // as far as it is valid
-	faults     []error        // of agent.toml
-	fileFaults []error        // of the files that it names
+	configErrs []error        // of agent.toml
+	fileErrs   []error        // of the files that it names
 	agent      *agent.Agent
 	search     conflict.Search
 
-	state   func() *agent.State
-	surveys once[[]install.Survey]
-	tpm     once[tpmState]
-	health  once[[]bao.Health]
-	trial   once[login]
-	systemd once[ownUnits]
+	state         func() *agent.State
+	cachedSurveys lazy[[]install.Survey]
+	cachedTPMInfo lazy[tpmInfo]
+	cachedHealth  lazy[[]bao.Health]
+	cachedLogin   lazy[loginResult]
+	cachedUnits   lazy[agentUnits]
 }
 
-func (d Doctor) newExam() *exam {
+func (d Doctor) newCheckEnv() *checkEnv {
 	if d.Hint == nil {
 		d.Hint = errhint.Of
 	}
-	if d.units == nil {
-		d.units = service.States
+	if d.unitStates == nil {
+		d.unitStates = service.States
 	}
-	p := &exam{Doctor: d}
-	p.config, p.faults = config.Sound(d.Config)
-	p.agent, p.fileFaults = agent.Examine(p.config, d.Root, cmp.Or(d.Log, slog.New(slog.DiscardHandler)))
-	p.search, p.state = p.agent.Search(), sync.OnceValue(p.agent.State)
-	return p
+	env := &checkEnv{Doctor: d}
+	env.config, env.configErrs = config.Sound(d.Config)
+	env.agent, env.fileErrs = agent.Examine(env.config, d.Root, cmp.Or(d.Log, slog.New(slog.DiscardHandler)))
+	env.search, env.state = env.agent.Search(), sync.OnceValue(env.agent.State)
+	return env
 }
 
-func (p *exam) close() {
-	if client := p.agent.OpenBao(); client != nil {
+func (env *checkEnv) close() {
+	if client := env.agent.OpenBao(); client != nil {
 		client.Close()
 	}
 }
 
-// under returns where a file of the host is.
-func (p *exam) under(path string) string { return filepath.Join("/", p.Root, path) }
+// hostPath returns where a file of the host is.
+func (env *checkEnv) hostPath(path string) string { return filepath.Join("/", env.Root, path) }
 
-func (p *exam) accounts() account.Book { return account.Of(p.under("/")) }
+func (env *checkEnv) accounts() account.Book { return account.Of(env.hostPath("/")) }
 
-// once keeps the first answer. A check that timed out may still be asking.
-type once[T any] struct {
+// lazy keeps the first answer. A check that timed out may still be asking.
+type lazy[T any] struct {
 	once  sync.Once
 	value T
 }
 
-func (o *once[T]) get(ask func() T) T {
-	o.once.Do(func() { o.value = ask() })
+func (o *lazy[T]) get(compute func() T) T {
+	o.once.Do(func() { o.value = compute() })
 	return o.value
 }

@@ -21,94 +21,94 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	if len(os.Args) > 1 && os.Args[1] == serveWord {
-		os.Exit(serve(os.Args[2:]))
+	if len(os.Args) > 1 && os.Args[1] == serveArg {
+		os.Exit(serveTLS(os.Args[2:]))
 	}
 	code := m.Run()
-	if err := common.close(); err != nil {
+	if err := sharedServer.close(); err != nil {
 		fmt.Fprintln(os.Stderr, "close OpenBao:", err)
 		code = max(code, 1)
 	}
 	os.Exit(code)
 }
 
-// memory is a file system in memory: what is synced there costs nothing.
-const memory = "/dev/shm"
+// tmpfsDir is a file system in memory: what is synced there costs nothing.
+const tmpfsDir = "/dev/shm"
 
-// machine is one to look at: a folder as its root, and a TPM that has booted with
+// testHost is one to look at: a folder as its root, and a TPM that has booted with
 // the event log of a real machine.
-type machine struct {
-	t       *testing.T
-	root    string
-	sim     *tpmsim.TPM
-	ca      *testCA
-	openbao map[string]string // values of [openbao], as TOML
-	tpm     map[string]string
-	more    string // other tables
-	certs   map[string]string
-	units   []service.State // what systemd says; nil is a host without systemd
+type testHost struct {
+	t         *testing.T
+	root      string
+	sim       *tpmsim.TPM
+	ca        *testCA
+	openbao   map[string]string // values of [openbao], as TOML
+	tpm       map[string]string
+	extraTOML string // other tables
+	certs     map[string]string
+	units     []service.State // what systemd says; nil is a host without systemd
 }
 
-// realLog is the event log of a machine with Secure Boot.
-const realLog = "../../../attest/eventlog/testdata/logs/ubuntu-2404-amd-sevsnp.bin"
+// realEventLogPath is the event log of a machine with Secure Boot.
+const realEventLogPath = "../../../attest/eventlog/testdata/logs/ubuntu-2404-amd-sevsnp.bin"
 
-func newHost(t *testing.T) *machine {
+func newHostWithTPM(t *testing.T) *testHost {
 	t.Helper()
-	return hostOf(t, tpmsim.Start(t))
+	return newHostWithSimulator(t, tpmsim.Start(t))
 }
 
-func hostOf(t *testing.T, sim *tpmsim.TPM) *machine {
+func newHostWithSimulator(t *testing.T, sim *tpmsim.TPM) *testHost {
 	t.Helper()
-	log, err := os.ReadFile(realLog)
+	log, err := os.ReadFile(realEventLogPath)
 	must.OK(t, err)
 	must.OK(t, sim.Replay(log))
-	h := bareHost(t)
+	h := newHostWithoutTPM(t)
 	h.sim = sim
-	h.place("event-log", string(log), 0o600)
+	h.writeFile("event-log", string(log), 0o600)
 	h.tpm = map[string]string{"device": quoted(sim.Device()), "event_log": quoted(h.path("event-log"))}
 	return h
 }
 
-// bareHost is one whose TPM nobody asks.
-func bareHost(t *testing.T) *machine { return hostIn(t, memory) }
+// newHostWithoutTPM is one whose TPM nobody asks.
+func newHostWithoutTPM(t *testing.T) *testHost { return newHostInDir(t, tmpfsDir) }
 
-func hostIn(t *testing.T, folder string) *machine {
+func newHostInDir(t *testing.T, dir string) *testHost {
 	t.Helper()
 	if os.Geteuid() != 0 {
 		t.Fatal("this test needs root: sudo make test")
 	}
-	root, err := os.MkdirTemp(folder, "omen-doctor-")
+	root, err := os.MkdirTemp(dir, "omen-doctor-")
 	must.OK(t, err)
 	t.Cleanup(func() { os.RemoveAll(root) })
 	must.OK(t, os.Chmod(root, 0o755))
-	h := &machine{t: t, root: root, ca: newCA(t), tpm: map[string]string{"event_log": `"none"`}, certs: map[string]string{}}
-	h.place("etc/passwd", "root:x:0:0:root:/root:/bin/sh\nkeylime:x:4711:4712::/var/lib/keylime:/bin/false\n", 0o644)
-	h.place("etc/group", "keylime:x:4712:\ntss:x:4713:keylime,webserver\n", 0o644)
+	h := &testHost{t: t, root: root, ca: newCA(t), tpm: map[string]string{"event_log": `"none"`}, certs: map[string]string{}}
+	h.writeFile("etc/passwd", "root:x:0:0:root:/root:/bin/sh\nkeylime:x:4711:4712::/var/lib/keylime:/bin/false\n", 0o644)
+	h.writeFile("etc/group", "keylime:x:4712:\ntss:x:4713:keylime,webserver\n", 0o644)
 	for _, component := range []string{"verifier", "tenant"} {
-		h.place("etc/keylime/"+component+".conf", "["+component+"]\n", 0o644)
+		h.writeFile("etc/keylime/"+component+".conf", "["+component+"]\n", 0o644)
 	}
 	must.OK(t, os.MkdirAll(h.path("var/lib"), 0o755))
 	must.OK(t, os.MkdirAll(h.path("run"), 0o755))
-	h.place("root.pem", string(h.ca.pem), 0o644)
+	h.writeFile("root.pem", string(h.ca.pem), 0o644)
 	h.openbao = map[string]string{"addresses": `["https://127.0.0.1:1"]`, "ca_file": quoted(h.path("root.pem")), "role": `"keylime"`}
-	h.certificate("tenant", "profile = \"keylime-tenant\"\ncommon_name = \"tenant.keylime.test\"\nkey = \"file\"")
+	h.setCertificate("tenant", "profile = \"keylime-tenant\"\ncommon_name = \"tenant.keylime.test\"\nkey = \"file\"")
 	return h
 }
 
-// certificate sets one [[certificate]] table.
-func (h *machine) certificate(name, text string) { h.certs[name] = text }
+// setCertificate sets one [[certificate]] table.
+func (h *testHost) setCertificate(name, text string) { h.certs[name] = text }
 
-func (h *machine) path(name string) string { return filepath.Join(h.root, name) }
+func (h *testHost) path(name string) string { return filepath.Join(h.root, name) }
 
-func (h *machine) place(name, text string, mode os.FileMode) {
+func (h *testHost) writeFile(name, text string, mode os.FileMode) {
 	h.t.Helper()
 	must.OK(h.t, os.MkdirAll(filepath.Dir(h.path(name)), 0o755))
 	must.OK(h.t, os.WriteFile(h.path(name), []byte(text), mode))
 	must.OK(h.t, os.Chmod(h.path(name), mode))
 }
 
-// write writes agent.toml.
-func (h *machine) write() string {
+// writeConfig writes agent.toml.
+func (h *testHost) writeConfig() string {
 	h.t.Helper()
 	var text strings.Builder
 	for _, table := range []struct {
@@ -120,25 +120,25 @@ func (h *machine) write() string {
 			fmt.Fprintf(&text, "%s = %s\n", key, table.values[key])
 		}
 	}
-	fmt.Fprintf(&text, "[pki]\nanchor = %q\n%s", h.path("root.pem"), h.more)
+	fmt.Fprintf(&text, "[pki]\nanchor = %q\n%s", h.path("root.pem"), h.extraTOML)
 	for _, name := range slices.Sorted(maps.Keys(h.certs)) {
 		fmt.Fprintf(&text, "[[certificate]]\nname = %q\n%s\n", name, h.certs[name])
 	}
-	h.place("agent.toml", text.String(), 0o644)
+	h.writeFile("agent.toml", text.String(), 0o644)
 	return h.path("agent.toml")
 }
 
-func (h *machine) doctor() Doctor {
+func (h *testHost) newDoctor() Doctor {
 	return Doctor{
-		Config: h.write(), Root: h.root, Hint: func(err error) string { return "[remedy of: " + err.Error() + "]" },
-		units: func(context.Context, []string) ([]service.State, error) { return h.units, nil },
+		Config: h.writeConfig(), Root: h.root, Hint: func(err error) string { return "[remedy of: " + err.Error() + "]" },
+		unitStates: func(context.Context, []string) ([]service.State, error) { return h.units, nil },
 	}
 }
 
-// examine makes one check, and what it needs.
-func (h *machine) examine(name string) []Result {
+// runCheck makes one check, and what it needs.
+func (h *testHost) runCheck(name string) []Result {
 	h.t.Helper()
-	d := h.doctor()
+	d := h.newDoctor()
 	d.Only = []string{name}
 	results, err := d.Examine(h.t.Context())
 	must.OK(h.t, err)
@@ -158,30 +158,30 @@ func (h *machine) examine(name string) []Result {
 	return results
 }
 
-// good fails unless all is well.
-func (h *machine) good(name string) {
+// wantOK fails unless all is well.
+func (h *testHost) wantOK(name string) {
 	h.t.Helper()
-	for _, r := range h.examine(name) {
+	for _, r := range h.runCheck(name) {
 		if r.Status != OK {
 			h.t.Errorf("%s before it is broken: %+v", name, r)
 		}
 	}
 }
 
-// bad fails unless one result has this status and words.
-func (h *machine) bad(name string, status Status, words string) {
+// wantResult fails unless one result has this status and words.
+func (h *testHost) wantResult(name string, status Status, wantText string) {
 	h.t.Helper()
-	results := h.examine(name)
+	results := h.runCheck(name)
 	if !slices.ContainsFunc(results, func(r Result) bool {
-		return r.Status == status && strings.Contains(r.About+": "+r.Seen, words)
+		return r.Status == status && strings.Contains(r.About+": "+r.Seen, wantText)
 	}) {
-		h.t.Errorf("%s: no %s with %q in %+v", name, status, words, results)
+		h.t.Errorf("%s: no %s with %q in %+v", name, status, wantText, results)
 	}
 }
 
-// tpmIsEmpty: nothing was left in the TPM, and our key is not made persistent. The
+// checkNoPersistentAK: nothing was left in the TPM, and our key is not made persistent. The
 // simulator itself tells of objects and sessions when the test ends.
-func (h *machine) tpmIsEmpty() {
+func (h *testHost) checkNoPersistentAK() {
 	h.t.Helper()
 	if _, err := (tpm2.ReadPublic{ObjectHandle: attest.AKHandle}).Execute(h.sim); err == nil {
 		h.t.Error("the attestation key is in the TPM")

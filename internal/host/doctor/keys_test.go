@@ -11,7 +11,7 @@ import (
 
 // Certificates of Google's Confidential VMs lack the extended key usage and are accepted;
 // what certifies another key of the TPM is named.
-func TestBadEK(t *testing.T) {
+func TestEKCertificateProblem(t *testing.T) {
 	for name, want := range map[string]string{
 		"google-rsa":                  "",
 		"google-confidential-rsa":     "",
@@ -24,7 +24,7 @@ func TestBadEK(t *testing.T) {
 			t.Fatal(err)
 		}
 		block, _ := pem.Decode(text)
-		if got := badEK(block.Bytes, time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC)); got != want {
+		if got := ekCertificateProblem(block.Bytes, time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC)); got != want {
 			t.Errorf("%s %q, want %q", name, got, want)
 		}
 	}

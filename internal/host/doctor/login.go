@@ -12,35 +12,35 @@ import (
 )
 
 func loginChecks() []Check {
-	first := []string{"tpm-ek-certificate", "openbao-seal"}
+	loginDeps := []string{"tpm-ek-certificate", "openbao-seal"}
 	return []Check{
 		{
-			Name: "auth-mount", Area: AreaLogin, needs: first, run: checkMount,
+			Name: "auth-mount", Area: AreaLogin, dependsOn: loginDeps, run: checkAuthMount,
 			Asks:   "the auth method answers at `auth_path`, in this namespace",
 			Remedy: "correct addresses, auth_path or namespace in [openbao]",
 		},
 		{
-			Name: "plugin-version", Area: AreaLogin, needs: []string{"auth-mount"}, run: checkPlugin,
+			Name: "plugin-version", Area: AreaLogin, dependsOn: []string{"auth-mount"}, run: checkPluginVersion,
 			Asks:   "the auth method understands this agent's version of the protocol",
 			Remedy: "install the same version of agent and plugin: bao auth list -detailed shows the plugin's",
 		},
 		{
-			Name: "auth-role", Area: AreaLogin, needs: []string{"auth-mount"}, run: checkRole,
+			Name: "auth-role", Area: AreaLogin, dependsOn: []string{"auth-mount"}, run: checkAuthRole,
 			Asks:   "the role in `[openbao]` exists, and this host may use it",
 			Remedy: "correct role in [openbao], or have an operator add it to the roles of this host",
 		},
 		{
-			Name: "host-known", Area: AreaLogin, needs: []string{"auth-mount"}, run: checkHost,
+			Name: "host-known", Area: AreaLogin, dependsOn: []string{"auth-mount"}, run: checkHostKnown,
 			Asks:   "OpenBao knows this host, and it is neither waiting, disabled nor quarantined",
 			Remedy: "have an operator approve or enable this host",
 		},
 		{
-			Name: "login", Area: AreaLogin, needs: first, run: checkLogin,
+			Name: "login", Area: AreaLogin, dependsOn: loginDeps, run: checkLogin,
 			Asks:   "a whole login succeeds; nothing is signed, and the token is discarded",
 			Remedy: "if OpenBao has refused the login, its log says why",
 		},
 		{
-			Name: "host-rights", Area: AreaLogin, needs: []string{"login"}, run: checkRights,
+			Name: "host-rights", Area: AreaLogin, dependsOn: []string{"login"}, run: checkTokenPolicies,
 			Asks: "the token has only the policies of its role and of this host's name, and none from an identity entity or group",
 			Remedy: "remove policies and groups from the entity that bao write identity/lookup/entity alias_name=<TPM ID> alias_mount_accessor=<accessor of the auth method> shows;" +
 				" if two hosts share it, somebody merged them",
@@ -48,26 +48,28 @@ func loginChecks() []Check {
 	}
 }
 
-// login is a dry run.
-type login struct {
+// loginResult is a dry run.
+type loginResult struct {
 	session *bao.Session
-	id      attest.TPMID
+	tpmID   attest.TPMID
 	err     error
 }
 
-// login logs in, once.
-func (p *exam) login(ctx context.Context) login {
-	return p.trial.get(func() (l login) {
-		l.session, l.id, l.err = p.agent.TryLogin(ctx)
+// tryLogin logs in, once.
+func (env *checkEnv) tryLogin(ctx context.Context) loginResult {
+	return env.cachedLogin.get(func() (l loginResult) {
+		l.session, l.tpmID, l.err = env.agent.TryLogin(ctx)
 		return l
 	})
 }
 
-// incomplete reports that [openbao] does not say where to log in.
-func (p *exam) incomplete() bool { return p.agent.OpenBao() == nil || p.config.OpenBao.Role == "" }
+// isLoginConfigIncomplete reports that [openbao] does not say where to log in.
+func (env *checkEnv) isLoginConfigIncomplete() bool {
+	return env.agent.OpenBao() == nil || env.config.OpenBao.Role == ""
+}
 
-// refusal is the rule by which a login was refused; "" where it was not.
-func (l login) refusal() attest.Rule {
+// rejectedBy is the rule by which a login was refused; "" where it was not.
+func (l loginResult) rejectedBy() attest.Rule {
 	var e *bao.Error
 	if errors.As(l.err, &e) && e.Kind == bao.KindRefused {
 		return e.Rule
@@ -75,40 +77,40 @@ func (l login) refusal() attest.Rule {
 	return ""
 }
 
-// checkMount takes any answer of the auth method, even a refusal, as proof that it is mounted.
-func checkMount(ctx context.Context, p *exam) []Result {
-	if p.incomplete() {
+// checkAuthMount takes any answer of the auth method, even a refusal, as proof that it is mounted.
+func checkAuthMount(ctx context.Context, env *checkEnv) []Result {
+	if env.isLoginConfigIncomplete() {
 		return notApplicable("[openbao] is incomplete")
 	}
-	path := p.config.OpenBao.AuthPath
-	l := p.login(ctx)
+	path := env.config.OpenBao.AuthPath
+	l := env.tryLogin(ctx)
 	switch {
-	case l.err == nil || l.refusal() != "":
-		return ok(path, "answers")
+	case l.err == nil || l.rejectedBy() != "":
+		return okResult(path, "answers")
 	case errors.As(l.err, new(*bao.Error)):
-		return p.failed(path, l.err)
+		return env.errorResultFor(path, l.err)
 	}
 	return notApplicable("OpenBao did not answer: see login")
 }
 
-func checkPlugin(ctx context.Context, p *exam) []Result {
-	switch rule := p.login(ctx).refusal(); rule {
+func checkPluginVersion(ctx context.Context, env *checkEnv) []Result {
+	switch rule := env.tryLogin(ctx).rejectedBy(); rule {
 	case attest.RuleSyntax, attest.RuleSize:
-		return problem("", "", "the auth method does not accept this agent's messages (%s)", rule)
+		return problemResult("", "", "the auth method does not accept this agent's messages (%s)", rule)
 	}
-	return ok("", "protocol version %d", attest.Version)
+	return okResult("", "protocol version %d", attest.Version)
 }
 
-func checkRole(ctx context.Context, p *exam) []Result {
-	role := p.config.OpenBao.Role
-	if l := p.login(ctx); l.refusal() == attest.RuleRole {
-		return problem(role, p.Hint(l.err), "refused: role")
+func checkAuthRole(ctx context.Context, env *checkEnv) []Result {
+	role := env.config.OpenBao.Role
+	if l := env.tryLogin(ctx); l.rejectedBy() == attest.RuleRole {
+		return problemResult(role, env.Hint(l.err), "refused: role")
 	}
-	return ok(role, "accepted")
+	return okResult(role, "accepted")
 }
 
-// unknown are the rules by which a host is refused for what its record says.
-var unknown = map[attest.Rule]string{
+// hostRejectionMessages are the rules by which a host is refused for what its record says.
+var hostRejectionMessages = map[attest.Rule]string{
 	attest.RuleHostUnknown:  "OpenBao knows no host with this TPM",
 	attest.RulePending:      "this host waits for an operator's approval",
 	attest.RuleHostDisabled: "this host is disabled or quarantined, or its TPM was retired",
@@ -117,48 +119,48 @@ var unknown = map[attest.Rule]string{
 	attest.RuleTicket:       "this role admits new hosts only with a ticket",
 }
 
-func checkHost(ctx context.Context, p *exam) []Result {
-	l := p.login(ctx)
-	if what, is := unknown[l.refusal()]; is {
-		return problem(string(l.id), p.Hint(l.err), "%s (%s)", what, l.refusal())
+func checkHostKnown(ctx context.Context, env *checkEnv) []Result {
+	l := env.tryLogin(ctx)
+	if message, ok := hostRejectionMessages[l.rejectedBy()]; ok {
+		return problemResult(string(l.tpmID), env.Hint(l.err), "%s (%s)", message, l.rejectedBy())
 	}
 	switch {
 	case l.err != nil:
 		return notApplicable("the login failed before that")
 	case l.session.Metadata["boot"] == "":
-		return ok(l.session.Host, "TPM ID %s", l.id)
+		return okResult(l.session.Host, "TPM ID %s", l.tpmID)
 	}
-	return ok(l.session.Host, "TPM ID %s, boot %s", l.id, l.session.Metadata["boot"])
+	return okResult(l.session.Host, "TPM ID %s, boot %s", l.tpmID, l.session.Metadata["boot"])
 }
 
-// reported reports that an earlier check covers a rule.
-func reported(rule attest.Rule) bool {
-	_, ofHost := unknown[rule]
-	return ofHost || rule == attest.RuleRole || rule == attest.RuleSyntax || rule == attest.RuleSize
+// isCoveredByEarlierCheck reports that an earlier check covers a rule.
+func isCoveredByEarlierCheck(rule attest.Rule) bool {
+	_, isHostRule := hostRejectionMessages[rule]
+	return isHostRule || rule == attest.RuleRole || rule == attest.RuleSyntax || rule == attest.RuleSize
 }
 
 // checkLogin is the verdict where none of the checks before has it.
-func checkLogin(ctx context.Context, p *exam) []Result {
-	if p.incomplete() {
+func checkLogin(ctx context.Context, env *checkEnv) []Result {
+	if env.isLoginConfigIncomplete() {
 		return notApplicable("[openbao] is incomplete")
 	}
-	l := p.login(ctx)
+	l := env.tryLogin(ctx)
 	switch {
 	case l.err == nil:
-		return ok(l.session.Host, "login accepted; its token, good for %s, was discarded", l.session.TTL)
-	case reported(l.refusal()):
-		return notApplicable("refused: %s, see above", l.refusal())
-	case l.refusal() == "" && errors.As(l.err, new(*bao.Error)):
+		return okResult(l.session.Host, "login accepted; its token, good for %s, was discarded", l.session.TTL)
+	case isCoveredByEarlierCheck(l.rejectedBy()):
+		return notApplicable("refused: %s, see above", l.rejectedBy())
+	case l.rejectedBy() == "" && errors.As(l.err, new(*bao.Error)):
 		return notApplicable("no verdict: see auth-mount")
-	case l.refusal() == attest.RuleEKCertificate:
-		return problem(string(l.id), p.Hint(l.err), "%v%s", l.err, agent.IssuerNote(ctx, &p.config.TPM))
+	case l.rejectedBy() == attest.RuleEKCertificate:
+		return problemResult(string(l.tpmID), env.Hint(l.err), "%v%s", l.err, agent.IssuerNote(ctx, &env.config.TPM))
 	}
-	return problem(string(l.id), p.Hint(l.err), "%v", l.err)
+	return problemResult(string(l.tpmID), env.Hint(l.err), "%v", l.err)
 }
 
-func checkRights(ctx context.Context, p *exam) []Result {
-	if more := p.login(ctx).session.Entity; len(more) > 0 {
-		return warning("", "", "%s", agent.EntityReason(more))
+func checkTokenPolicies(ctx context.Context, env *checkEnv) []Result {
+	if extraPolicies := env.tryLogin(ctx).session.Entity; len(extraPolicies) > 0 {
+		return warningResult("", "", "%s", agent.EntityReason(extraPolicies))
 	}
-	return ok("", "only its own policies")
+	return okResult("", "only its own policies")
 }

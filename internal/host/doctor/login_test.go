@@ -17,76 +17,76 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-var loginBreaks = map[string]func(*testing.T){
+var loginCheckTests = map[string]func(*testing.T){
 	"auth-mount": func(t *testing.T) {
-		h := enrolledHost(t)
-		h.good("auth-mount")
+		h := newEnrolledHost(t)
+		h.wantOK("auth-mount")
 		h.openbao["auth_path"] = `"auth/other"`
-		h.bad("auth-mount", Problem, "denied")
+		h.wantResult("auth-mount", Problem, "denied")
 	},
 	"plugin-version": func(t *testing.T) {
-		h := enrolledHost(t)
-		h.good("plugin-version")
-		refusing(h.machine, attest.RuleSyntax)
-		h.bad("plugin-version", Problem, "syntax")
+		h := newEnrolledHost(t)
+		h.wantOK("plugin-version")
+		useRejectingServer(h.testHost, attest.RuleSyntax)
+		h.wantResult("plugin-version", Problem, "syntax")
 	},
 	"auth-role": func(t *testing.T) {
-		h := enrolledHost(t)
-		h.good("auth-role")
+		h := newEnrolledHost(t)
+		h.wantOK("auth-role")
 		h.openbao["role"] = `"none"`
-		h.bad("auth-role", Problem, "role")
+		h.wantResult("auth-role", Problem, "role")
 	},
 	"host-known": func(t *testing.T) {
-		h := enrolledHost(t)
-		h.good("host-known")
+		h := newEnrolledHost(t)
+		h.wantOK("host-known")
 		h.server.write(t, "auth/tpm/host/"+h.name+"/quarantine", nil)
-		h.bad("host-known", Problem, "quarantined")
+		h.wantResult("host-known", Problem, "quarantined")
 		h.server.write(t, "auth/tpm/host/"+h.name+"/enable", nil)
-		stranger := serverHostOf(t, 1)
-		stranger.bad("host-known", Problem, "knows no host with this TPM")
-		stranger.openbao["role"] = `"waiting"`
-		stranger.bad("host-known", Problem, "waits for an operator's approval")
-		h.tpmIsEmpty()
+		unknownHost := newUnenrolledHostWithTPM(t, 1)
+		unknownHost.wantResult("host-known", Problem, "knows no host with this TPM")
+		unknownHost.openbao["role"] = `"waiting"`
+		unknownHost.wantResult("host-known", Problem, "waits for an operator's approval")
+		h.checkNoPersistentAK()
 	},
 	"login": func(t *testing.T) {
-		h := enrolledHost(t)
-		h.good("login")
+		h := newEnrolledHost(t)
+		h.wantOK("login")
 		h.server.write(t, "auth/tpm/host/"+h.name, map[string]any{"pcr_digests": strings.Repeat("00", 32)})
-		h.bad("login", Problem, "boot-policy")
+		h.wantResult("login", Problem, "boot-policy")
 		must.OK(t, os.Remove(h.path("event-log")))
-		h.bad("login", Problem, "read event log")
-		h.tpmIsEmpty()
+		h.wantResult("login", Problem, "read event log")
+		h.checkNoPersistentAK()
 	},
 	"host-rights": func(t *testing.T) {
-		h := enrolledHost(t)
-		h.good("host-rights")
-		entity := "identity/entity/id/" + h.entity()
+		h := newEnrolledHost(t)
+		h.wantOK("host-rights")
+		entity := "identity/entity/id/" + h.entityID()
 		h.server.write(t, entity, map[string]any{"policies": "administrator"})
-		h.bad("host-rights", Warning, "more rights: administrator")
+		h.wantResult("host-rights", Warning, "more rights: administrator")
 		h.server.write(t, entity, map[string]any{"policies": "", "disabled": true})
-		h.bad("auth-mount", Problem, "permission denied")
+		h.wantResult("auth-mount", Problem, "permission denied")
 		h.server.delete(t, entity)
-		h.good("host-rights")
+		h.wantOK("host-rights")
 	},
 }
 
-// entity is what OpenBao knows this host as, after its first login.
-func (h *enrolled) entity() string {
+// entityID is what OpenBao knows this host as, after its first login.
+func (h *enrolledHost) entityID() string {
 	h.t.Helper()
 	admin, err := h.server.Nodes[0].Admin()
 	must.OK(h.t, err)
 	mounts, err := admin.Sys().ListAuthWithContext(h.t.Context())
 	must.OK(h.t, err)
 	found, err := h.server.Nodes[0].Write(h.t.Context(), "identity/lookup/entity", map[string]any{
-		"alias_name": string(h.identity()), "alias_mount_accessor": mounts["tpm/"].Accessor,
+		"alias_name": string(h.tpmID()), "alias_mount_accessor": mounts["tpm/"].Accessor,
 	})
 	must.OK(h.t, err)
 	return found.Data["id"].(string)
 }
 
-// refusing is a server that refuses every challenge by a rule: what a plugin of another
+// useRejectingServer is a server that refuses every challenge by a rule: what a plugin of another
 // version does, of which there is none.
-func refusing(h *machine, rule attest.Rule) {
+func useRejectingServer(h *testHost, rule attest.Rule) {
 	h.t.Helper()
 	node := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if strings.HasSuffix(r.URL.Path, "/health") {
@@ -99,21 +99,21 @@ func refusing(h *machine, rule attest.Rule) {
 	node.Config.ErrorLog = log.New(io.Discard, "", 0)
 	node.StartTLS()
 	h.t.Cleanup(node.Close)
-	h.place("fake.pem", string(certPEM(node.Certificate().Raw)), 0o644)
+	h.writeFile("fake.pem", string(certPEM(node.Certificate().Raw)), 0o644)
 	h.openbao["addresses"], h.openbao["ca_file"] = fmt.Sprintf("[%q]", node.URL), quoted(h.path("fake.pem"))
 }
 
-// TestResidentRole: a role that demands keys in the TPM is asked with one, which is
+// TestLoginCheckWithRoleRequiringTPMKeys: a role that demands keys in the TPM is asked with one, which is
 // thrown away.
-func TestResidentRole(t *testing.T) {
-	h := enrolledHost(t)
+func TestLoginCheckWithRoleRequiringTPMKeys(t *testing.T) {
+	h := newEnrolledHost(t)
 	h.server.write(t, "auth/tpm/role/resident", map[string]any{
 		"pcrs": []string{"7"}, "way_in": "allow-list", "ek_classes": "virtual", "token_no_default_policy": true, "require_resident": true,
 	})
 	h.server.write(t, "auth/tpm/host/"+h.name, map[string]any{"roles": "keylime,resident"})
 	h.openbao["role"] = `"resident"`
-	h.bad("login", Problem, "refused: key")
-	h.certificate("tenant", strings.Replace(h.certs["tenant"], `"file"`, `"tpm"`+"\nloads_tss2 = true", 1))
-	h.good("login")
-	h.tpmIsEmpty()
+	h.wantResult("login", Problem, "refused: key")
+	h.setCertificate("tenant", strings.Replace(h.certs["tenant"], `"file"`, `"tpm"`+"\nloads_tss2 = true", 1))
+	h.wantOK("login")
+	h.checkNoPersistentAK()
 }

@@ -12,67 +12,67 @@ import (
 	"funlab.casa/omen/internal/tpm"
 )
 
-// boot are the PCRs that firmware and boot loader measure into (TCG PC Client
+// bootPCRs are the PCRs that firmware and boot loader measure into (TCG PC Client
 // Platform Firmware Profile, section 3.3.4).
-func boot(bank string) attest.Selection {
+func bootPCRs(bank string) attest.Selection {
 	return attest.Selection{Bank: bank, PCRs: []int{0, 1, 2, 3, 4, 5, 6, 7}}
 }
 
-// measured reads the boot's PCRs in the first active bank that roles accept, or returns why it cannot.
-func (p *exam) measured(ctx context.Context) (bank string, values [][]byte, cannot []Result) {
+// readBootPCRs reads the boot's PCRs in the first active bank that roles accept, or returns why it cannot.
+func (env *checkEnv) readBootPCRs(ctx context.Context) (bank string, values [][]byte, failure []Result) {
 	for _, bank := range []string{"sha256", "sha384"} {
-		if !slices.Contains(p.asked(ctx).condition.Banks, bank) {
+		if !slices.Contains(env.queryTPM(ctx).condition.Banks, bank) {
 			continue
 		}
-		if err := p.withTPM(ctx, func(opened *tpm.TPM) error {
-			read, err := opened.ReadPCRs(ctx, boot(bank).Algorithm(), boot(bank).PCRs)
-			for _, pcr := range boot(bank).PCRs {
-				values = append(values, read[pcr])
+		if err := env.withTPM(ctx, func(device *tpm.TPM) error {
+			pcrValues, err := device.ReadPCRs(ctx, bootPCRs(bank).Algorithm(), bootPCRs(bank).PCRs)
+			for _, pcr := range bootPCRs(bank).PCRs {
+				values = append(values, pcrValues[pcr])
 			}
 			return err
 		}); err != nil {
-			cannot = p.fault(err)
+			failure = env.errorResult(err)
 		}
-		return bank, values, cannot
+		return bank, values, failure
 	}
 	return "", nil, notApplicable("neither sha256 nor sha384 is active: see tpm-pcr-banks")
 }
 
-func checkMeasurements(ctx context.Context, p *exam) []Result {
-	bank, values, cannot := p.measured(ctx)
-	if cannot != nil {
-		return cannot
+func checkMeasurements(ctx context.Context, env *checkEnv) []Result {
+	bank, values, failure := env.readBootPCRs(ctx)
+	if failure != nil {
+		return failure
 	}
-	if why, remedy := boot(bank).Unmeasured(values); why != "" {
-		return warning("", remedy+": without it no role can check how this host booted", "%s", why)
+	if reason, hint := bootPCRs(bank).Unmeasured(values); reason != "" {
+		return warningResult("", hint+": without it no role can check how this host booted", "%s", reason)
 	}
-	return ok("", "PCRs of bank %s have values", bank)
+	return okResult("", "PCRs of bank %s have values", bank)
 }
 
-func checkEventLog(ctx context.Context, p *exam) []Result {
-	path := p.agent.TPM().EventLog
+func checkEventLog(ctx context.Context, env *checkEnv) []Result {
+	path := env.agent.TPM().EventLog
 	log, err := host.ReadEventLog(path)
 	switch {
 	case err != nil:
-		return p.failed(path, err)
+		return env.errorResultFor(path, err)
 	case log == nil:
-		return warning("", "if the firmware has an event log, remove event_log from [tpm]; without a log, a role with secure_boot or boot_components refuses this host", "event_log = \"none\"")
+		return warningResult("", "if the firmware has an event log, remove event_log from [tpm]; without a log, a role with secure_boot or boot_components refuses this host", "event_log = \"none\"")
 	}
-	bank, values, cannot := p.measured(ctx)
-	if cannot != nil {
-		return cannot
+	bank, values, failure := env.readBootPCRs(ctx)
+	if failure != nil {
+		return failure
 	}
-	if why, _ := boot(bank).Unmeasured(values); why != "" {
+	if reason, _ := bootPCRs(bank).Unmeasured(values); reason != "" {
 		return notApplicable("there is nothing to compare it with: see tpm-measurements")
 	}
 	parsed, err := eventlog.Parse(log, bank)
 	if err != nil {
-		return problem(path, mendLog, "%d bytes are not an event log of bank %s: %v", len(log), bank, err)
+		return problemResult(path, eventLogHint, "%d bytes are not an event log of bank %s: %v", len(log), bank, err)
 	}
-	if _, err := parsed.Against(boot(bank), values); err != nil {
-		return problem(path, mendLog, "it does not match the PCRs: %v", err)
+	if _, err := parsed.Against(bootPCRs(bank), values); err != nil {
+		return problemResult(path, eventLogHint, "it does not match the PCRs: %v", err)
 	}
-	return ok(path, "%d bytes match PCRs 0 to 7 of bank %s", len(log), bank)
+	return okResult(path, "%d bytes match PCRs 0 to 7 of bank %s", len(log), bank)
 }
 
-const mendLog = "set event_log in [tpm] to the complete log of this boot, or reboot if the kernel was started by kexec; until the log matches, a role with secure_boot or boot_components refuses this host"
+const eventLogHint = "set event_log in [tpm] to the complete log of this boot, or reboot if the kernel was started by kexec; until the log matches, a role with secure_boot or boot_components refuses this host"

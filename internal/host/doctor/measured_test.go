@@ -13,13 +13,13 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// TestSHA1Alone: a TPM as many are delivered can log in. What is missing is said once, with
+// TestSHA1OnlyTPMLogsInWithWarning: a TPM as many are delivered can log in. What is missing is said once, with
 // where to switch it on, before OpenBao is asked.
-func TestSHA1Alone(t *testing.T) {
-	h := enrolledHost(t)
+func TestSHA1OnlyTPMLogsInWithWarning(t *testing.T) {
+	h := newEnrolledHost(t)
 	must.OK(t, h.sim.Allocate(tpm2.TPMAlgSHA1))
-	h.good("login")
-	results, err := h.doctor().Examine(t.Context())
+	h.wantOK("login")
+	results, err := h.newDoctor().Examine(t.Context())
 	must.OK(t, err)
 	for _, r := range results {
 		if r.Status == Problem && r.Area != AreaInstall || r.Status == Warning && strings.HasPrefix(r.Check, "tpm-") != slices.Contains([]string{"tpm-pcr-banks", "tpm-software"}, r.Check) {
@@ -31,22 +31,22 @@ func TestSHA1Alone(t *testing.T) {
 	}
 	h.server.write(t, "auth/tpm/role/keylime", map[string]any{"secure_boot": "enforce"})
 	defer h.server.write(t, "auth/tpm/role/keylime", map[string]any{"secure_boot": "off"})
-	h.bad("login", Problem, "pcr-selection (HTTP 403): the TPM does not have this PCR bank: sha256")
+	h.wantResult("login", Problem, "pcr-selection (HTTP 403): the TPM does not have this PCR bank: sha256")
 }
 
 func TestEventLogCheckAcceptsOneOSSeparator(t *testing.T) {
-	h := newHost(t)
-	separate := func() {
+	h := newHostWithTPM(t)
+	extendSeparator := func() {
 		digest := sha256.Sum256([]byte("os-separator"))
 		for pcr := range 8 {
 			must.OK(t, h.sim.Extend(pcr, tpm2.TPMAlgSHA256, digest[:]))
 		}
 	}
-	separate()
-	h.good("tpm-event-log")
-	separate()
-	h.bad("tpm-event-log", Problem, "PCR 0")
+	extendSeparator()
+	h.wantOK("tpm-event-log")
+	extendSeparator()
+	h.wantResult("tpm-event-log", Problem, "PCR 0")
 	must.OK(t, h.sim.Reboot()) // a firmware that leaves out this bank
-	separate()
-	h.bad("tpm-measurements", Warning, "all zero")
+	extendSeparator()
+	h.wantResult("tpm-measurements", Warning, "all zero")
 }

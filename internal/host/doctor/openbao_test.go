@@ -26,57 +26,57 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// common is the OpenBao that tests share, made by the first that asks.
-var common keeper
+// sharedServer is the OpenBao that tests share, made by the first that asks.
+var sharedServer serverHolder
 
-type keeper struct {
-	server *server
+type serverHolder struct {
+	server *testServer
 	dir    string
 }
 
-func (k *keeper) close() error {
+func (k *serverHolder) close() error {
 	if k.server == nil {
 		return nil
 	}
 	return errors.Join(k.server.Close(), os.RemoveAll(k.dir))
 }
 
-// server is a real OpenBao with the plugin of this tree and a PKI.
-type server struct {
+// testServer is a real OpenBao with the plugin of this tree and a PKI.
+type testServer struct {
 	*baotest.Cluster
-	hosts int
+	hostCount int
 }
 
 const pluginVersion = "v0.2.0"
 
-func openBao(t *testing.T) *server {
+func sharedOpenBao(t *testing.T) *testServer {
 	t.Helper()
-	if common.server != nil {
-		return common.server
+	if sharedServer.server != nil {
+		return sharedServer.server
 	}
 	dir, err := os.MkdirTemp("", "omen-doctor-plugin-")
 	must.OK(t, err)
-	common.dir = dir
+	sharedServer.dir = dir
 	plugin, err := baotest.BuildPlugin(t.Context(), dir, pluginVersion)
 	must.OK(t, err)
 	vendor := tpmsim.TestCA(t)
 	c, err := baotest.Start(context.Background(), baotest.Config{
 		Nodes: 1, Plugins: []baotest.Plugin{plugin},
-		Initialise: func(addresses []string) []baotest.Group { return initialise(vendor, addresses) },
+		Initialise: func(addresses []string) []baotest.Group { return initGroups(vendor, addresses) },
 	})
 	must.OK(t, err)
-	common.server = &server{Cluster: c}
-	return common.server
+	sharedServer.server = &testServer{Cluster: c}
+	return sharedServer.server
 }
 
-func initialise(vendor *tpmsim.CA, addresses []string) []baotest.Group {
+func initGroups(vendor *tpmsim.CA, addresses []string) []baotest.Group {
 	audience, err := attest.Audience(addresses[0], "", "auth/tpm")
 	if err != nil {
 		panic(err)
 	}
-	role := func(name, wayIn string) baotest.Request {
+	role := func(name, enrolmentMethod string) baotest.Request {
 		return baotest.Request{Name: "role-" + name, Path: "auth/tpm/role/" + name, Data: map[string]any{
-			"pcrs": []string{"0", "2", "4", "7"}, "way_in": wayIn, "ek_classes": "virtual", "token_no_default_policy": true,
+			"pcrs": []string{"0", "2", "4", "7"}, "way_in": enrolmentMethod, "ek_classes": "virtual", "token_no_default_policy": true,
 		}}
 	}
 	pki := func(name string) []baotest.Request {
@@ -98,185 +98,185 @@ func initialise(vendor *tpmsim.CA, addresses []string) []baotest.Group {
 	}
 }
 
-func (s *server) write(t *testing.T, path string, data map[string]any) {
+func (s *testServer) write(t *testing.T, path string, data map[string]any) {
 	t.Helper()
 	_, err := s.Nodes[0].Write(t.Context(), path, data)
 	must.OK(t, err)
 }
 
-func (s *server) delete(t *testing.T, path string) {
+func (s *testServer) delete(t *testing.T, path string) {
 	t.Helper()
 	must.OK(t, s.Nodes[0].Delete(t.Context(), path))
 }
 
-// serverHost is a host that knows the real OpenBao, which does not know it.
-func serverHost(t *testing.T) *machine { return serverHostOf(t, 0) }
+// newUnenrolledHost is a host that knows the real OpenBao, which does not know it.
+func newUnenrolledHost(t *testing.T) *testHost { return newUnenrolledHostWithTPM(t, 0) }
 
-// serverHostOf is one with TPM number i.
-func serverHostOf(t *testing.T, i int) *machine {
+// newUnenrolledHostWithTPM is one with TPM number i.
+func newUnenrolledHostWithTPM(t *testing.T, i int) *testHost {
 	t.Helper()
-	s := openBao(t)
-	h := hostOf(t, tpmsim.Device(t, i))
+	s := sharedOpenBao(t)
+	h := newHostWithSimulator(t, tpmsim.Device(t, i))
 	h.openbao["addresses"] = fmt.Sprintf("[%q]", s.Nodes[0].Address)
 	h.openbao["ca_file"] = quoted(s.CAFile)
 	return h
 }
 
-// enrolled is a host as OpenBao has it.
-type enrolled struct {
-	*machine
-	server *server
-	name   string
-	roles  map[string]map[string]any // PKI, by usage
-	unread bool                      // its policy is as before v0.2.0, or by hand
+// enrolledHost is a host as OpenBao has it.
+type enrolledHost struct {
+	*testHost
+	server       *testServer
+	name         string
+	roles        map[string]map[string]any // PKI, by usage
+	denyRoleRead bool                      // its policy is as before v0.2.0, or by hand
 }
 
-func enrolledHost(t *testing.T) *enrolled {
+func newEnrolledHost(t *testing.T) *enrolledHost {
 	t.Helper()
-	h := &enrolled{machine: serverHost(t), server: openBao(t)}
-	h.server.hosts++
-	h.name = fmt.Sprintf("host%d", h.server.hosts)
-	id := h.identity()
+	h := &enrolledHost{testHost: newUnenrolledHost(t), server: sharedOpenBao(t)}
+	h.server.hostCount++
+	h.name = fmt.Sprintf("host%d", h.server.hostCount)
+	id := h.tpmID()
 	h.server.write(t, "auth/tpm/host/"+h.name, map[string]any{"tpm_ids": string(id), "roles": "keylime"})
 	t.Cleanup(func() { // all hosts of this package have the same TPM
 		must.OK(t, h.server.Nodes[0].Delete(context.Background(), "auth/tpm/host/"+h.name))
 		must.OK(t, h.server.Nodes[0].Delete(context.Background(), "auth/tpm/tombstone/"+string(id)))
 	})
-	h.certificate("tenant", "profile = \"keylime-tenant\"\ncommon_name = \"tenant.keylime.test\"\nkey = \"file\"\npath = \"pki_clients\"")
-	h.certificate("web", "profile = \"general\"\nusage = \"server\"\ncommon_name = \"web.keylime.test\"\nkey = \"file\"\n[certificate.files]\nfolder = \"/etc/omen-doctor-test/web\"")
-	h.roles = pkiRoles(t)
-	h.allow("pki_int", "server", []string{"web.keylime.test", "localhost"})
-	h.allow("pki_clients", "client", []string{"tenant.keylime.test"})
-	h.policy(h.signPath("pki_int", h.name+".server"), h.signPath("pki_clients", h.name+".client"))
+	h.setCertificate("tenant", "profile = \"keylime-tenant\"\ncommon_name = \"tenant.keylime.test\"\nkey = \"file\"\npath = \"pki_clients\"")
+	h.setCertificate("web", "profile = \"general\"\nusage = \"server\"\ncommon_name = \"web.keylime.test\"\nkey = \"file\"\n[certificate.files]\nfolder = \"/etc/omen-doctor-test/web\"")
+	h.roles = documentedPKIRoles(t)
+	h.writePKIRole("pki_int", "server", []string{"web.keylime.test", "localhost"})
+	h.writePKIRole("pki_clients", "client", []string{"tenant.keylime.test"})
+	h.writePolicy(h.signPath("pki_int", h.name+".server"), h.signPath("pki_clients", h.name+".client"))
 	return h
 }
 
-func (h *enrolled) signPath(mount, role string) string { return mount + "/sign/" + role }
+func (h *enrolledHost) signPath(mount, role string) string { return mount + "/sign/" + role }
 
-// identity is the TPM ID of the host.
-func (h *machine) identity() attest.TPMID {
+// tpmID is the TPM ID of the host.
+func (h *testHost) tpmID() attest.TPMID {
 	h.t.Helper()
-	c, err := config.LoadTPM(h.write())
+	c, err := config.LoadTPM(h.writeConfig())
 	must.OK(h.t, err)
-	identity, err := agent.Identify(h.t.Context(), c, boot("sha256"))
+	identity, err := agent.Identify(h.t.Context(), c, bootPCRs("sha256"))
 	must.OK(h.t, err)
 	return identity.TPMID
 }
 
-// pkiRoles are those that the documentation tells people to write.
-func pkiRoles(t *testing.T) map[string]map[string]any {
+// documentedPKIRoles are those that the documentation tells people to write.
+func documentedPKIRoles(t *testing.T) map[string]map[string]any {
 	t.Helper()
 	text, err := os.ReadFile("../../../issuer/testdata/pki-roles.json")
 	must.OK(t, err)
-	var recipe struct{ Server, Client map[string]any }
-	must.OK(t, json.Unmarshal(text, &recipe))
-	return map[string]map[string]any{"server": recipe.Server, "client": recipe.Client}
+	var roles struct{ Server, Client map[string]any }
+	must.OK(t, json.Unmarshal(text, &roles))
+	return map[string]map[string]any{"server": roles.Server, "client": roles.Client}
 }
 
-// allow writes a role of this host; change, if any, bends it.
-func (h *enrolled) allow(mount, usage string, domains []string, change ...map[string]any) {
+// writePKIRole writes a role of this host; change, if any, bends it.
+func (h *enrolledHost) writePKIRole(mount, usage string, domains []string, overrides ...map[string]any) {
 	h.t.Helper()
 	role := maps.Clone(h.roles[usage])
 	role["allowed_domains"] = domains
 	if usage == "server" {
 		role["allowed_ip_sans_cidr"] = []string{"127.0.0.1/32"}
 	}
-	for _, bend := range change {
-		maps.Copy(role, bend)
+	for _, override := range overrides {
+		maps.Copy(role, override)
 	}
 	h.server.write(h.t, mount+"/roles/"+h.name+"."+usage, role)
 }
 
-func (h *enrolled) policy(paths ...string) {
+func (h *enrolledHost) writePolicy(paths ...string) {
 	h.t.Helper()
 	var text strings.Builder
 	for _, path := range paths {
 		fmt.Fprintf(&text, "path %q {\n capabilities = [\"update\"]\n required_parameters = [\"csr\"]\n allowed_parameters = { \"csr\" = [], \"ttl\" = [], \"format\" = [\"pem\"] }\n}\n", path)
-		if !h.unread {
+		if !h.denyRoleRead {
 			fmt.Fprintf(&text, "path %q {\n capabilities = [\"read\"]\n}\n", strings.Replace(path, "/sign/", "/roles/", 1))
 		}
 	}
 	h.server.write(h.t, "sys/policies/acl/omen-host-"+h.name, map[string]any{"policy": text.String()})
 }
 
-// fakeNode says of itself what a real one cannot be made to say.
-func fakeNode(h *machine, health map[string]any) {
+// useFakeNode says of itself what a real one cannot be made to say.
+func useFakeNode(h *testHost, health map[string]any) {
 	h.t.Helper()
 	node := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _ = json.NewEncoder(w).Encode(health) }))
 	node.Config.ErrorLog = log.New(io.Discard, "", 0)
 	node.StartTLS()
 	h.t.Cleanup(node.Close)
-	h.place("fake.pem", string(certPEM(node.Certificate().Raw)), 0o644)
+	h.writeFile("fake.pem", string(certPEM(node.Certificate().Raw)), 0o644)
 	h.openbao["addresses"], h.openbao["ca_file"] = fmt.Sprintf("[%q]", node.URL), quoted(h.path("fake.pem"))
 }
 
-// noName is too long for DNS, so that no name server is asked.
-const noName = "xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx.test"
+// unresolvableName is too long for DNS, so that no name server is asked.
+const unresolvableName = "xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx.test"
 
-var serverBreaks = map[string]func(*testing.T){
+var serverCheckTests = map[string]func(*testing.T){
 	"openbao-dns": func(t *testing.T) {
-		h := bareHost(t)
+		h := newHostWithoutTPM(t)
 		h.openbao["addresses"] = `["https://localhost:8200", "https://127.0.0.1:8200"]`
-		h.good("openbao-dns")
-		h.openbao["addresses"] = `["https://` + noName + `:8200"]`
-		h.bad("openbao-dns", Problem, noName)
+		h.wantOK("openbao-dns")
+		h.openbao["addresses"] = `["https://` + unresolvableName + `:8200"]`
+		h.wantResult("openbao-dns", Problem, unresolvableName)
 	},
 	"openbao-reachable": func(t *testing.T) {
-		h := serverHost(t)
-		h.good("openbao-reachable")
+		h := newUnenrolledHost(t)
+		h.wantOK("openbao-reachable")
 		h.openbao["addresses"] = `["https://127.0.0.1:1"]`
-		h.bad("openbao-reachable", Problem, "connection refused")
-		h.openbao["addresses"] = fmt.Sprintf("[%q, \"https://127.0.0.1:1\"]", openBao(t).Nodes[0].Address)
-		if results := h.examine("openbao-reachable"); results[0].Status != OK || !strings.Contains(results[1].Remedy, "without the plugin's program") {
+		h.wantResult("openbao-reachable", Problem, "connection refused")
+		h.openbao["addresses"] = fmt.Sprintf("[%q, \"https://127.0.0.1:1\"]", sharedOpenBao(t).Nodes[0].Address)
+		if results := h.runCheck("openbao-reachable"); results[0].Status != OK || !strings.Contains(results[1].Remedy, "without the plugin's program") {
 			t.Errorf("one node of two is down: %+v", results)
 		}
 		t.Setenv("HTTPS_PROXY", "http://127.0.0.1:1")
-		h.openbao["addresses"] = `["https://` + noName + `:8200"]`
-		if results := h.examine("openbao-reachable"); !strings.Contains(results[0].Remedy, "HTTPS_PROXY") {
+		h.openbao["addresses"] = `["https://` + unresolvableName + `:8200"]`
+		if results := h.runCheck("openbao-reachable"); !strings.Contains(results[0].Remedy, "HTTPS_PROXY") {
 			t.Errorf("an address that others reach by a proxy: %+v", results)
 		}
 	},
 	"openbao-tls": func(t *testing.T) {
-		h := serverHost(t)
-		h.good("openbao-tls")
+		h := newUnenrolledHost(t)
+		h.wantOK("openbao-tls")
 		h.openbao["tls_server_name"] = `"another.test"`
-		h.bad("openbao-tls", Problem, "bad-certificate")
+		h.wantResult("openbao-tls", Problem, "bad-certificate")
 		delete(h.openbao, "tls_server_name")
 		h.openbao["ca_file"] = quoted(h.path("root.pem"))
-		h.bad("openbao-tls", Problem, "unknown-ca")
+		h.wantResult("openbao-tls", Problem, "unknown-ca")
 	},
 	"openbao-seal": func(t *testing.T) {
-		h := serverHost(t)
-		h.good("openbao-seal")
-		node := openBao(t).Nodes[0]
+		h := newUnenrolledHost(t)
+		h.wantOK("openbao-seal")
+		node := sharedOpenBao(t).Nodes[0]
 		client, err := node.Admin()
 		must.OK(t, err)
 		must.OK(t, client.Sys().SealWithContext(t.Context()))
-		h.bad("openbao-seal", Problem, "sealed")
+		h.wantResult("openbao-seal", Problem, "sealed")
 		must.OK(t, node.Stop())
 		must.OK(t, node.Start(t.Context()))
-		h.good("openbao-seal")
-		fakeNode(h, map[string]any{"initialized": false, "sealed": true, "version": "2.7.2", "server_time_utc": time.Now().Unix()})
-		h.bad("openbao-seal", Problem, "not initialised")
-		fakeNode(h, map[string]any{"initialized": true, "standby": true, "version": "2.7.2", "server_time_utc": time.Now().Unix()})
-		h.bad("openbao-seal", Warning, "none of the configured addresses is the active node")
+		h.wantOK("openbao-seal")
+		useFakeNode(h, map[string]any{"initialized": false, "sealed": true, "version": "2.7.2", "server_time_utc": time.Now().Unix()})
+		h.wantResult("openbao-seal", Problem, "not initialised")
+		useFakeNode(h, map[string]any{"initialized": true, "standby": true, "version": "2.7.2", "server_time_utc": time.Now().Unix()})
+		h.wantResult("openbao-seal", Warning, "none of the configured addresses is the active node")
 	},
 	"openbao-version": func(t *testing.T) {
-		h := serverHost(t)
-		h.good("openbao-version")
-		fakeNode(h, map[string]any{"initialized": true, "version": "2.6.2", "server_time_utc": time.Now().Unix()})
-		h.good("openbao-version")
+		h := newUnenrolledHost(t)
+		h.wantOK("openbao-version")
+		useFakeNode(h, map[string]any{"initialized": true, "version": "2.6.2", "server_time_utc": time.Now().Unix()})
+		h.wantOK("openbao-version")
 		for _, version := range []string{"2.6.1", "1.19.0", "unknown"} {
-			fakeNode(h, map[string]any{"initialized": true, "version": version, "server_time_utc": time.Now().Unix()})
-			h.bad("openbao-version", Warning, version)
+			useFakeNode(h, map[string]any{"initialized": true, "version": version, "server_time_utc": time.Now().Unix()})
+			h.wantResult("openbao-version", Warning, version)
 		}
 	},
 	"clock": func(t *testing.T) {
-		h := serverHost(t)
-		h.good("clock")
-		fakeNode(h, map[string]any{"initialized": true, "version": "2.7.2", "server_time_utc": time.Now().Add(-time.Hour).Unix()})
-		h.bad("clock", Problem, "differ by 1h0m")
-		fakeNode(h, map[string]any{"initialized": true, "version": "2.7.2", "server_time_utc": time.Now().Add(15 * time.Second).Unix()})
-		h.bad("clock", Warning, "differ by 1") // 15 s or a little less: the node tells whole seconds
+		h := newUnenrolledHost(t)
+		h.wantOK("clock")
+		useFakeNode(h, map[string]any{"initialized": true, "version": "2.7.2", "server_time_utc": time.Now().Add(-time.Hour).Unix()})
+		h.wantResult("clock", Problem, "differ by 1h0m")
+		useFakeNode(h, map[string]any{"initialized": true, "version": "2.7.2", "server_time_utc": time.Now().Add(15 * time.Second).Unix()})
+		h.wantResult("clock", Warning, "differ by 1") // 15 s or a little less: the node tells whole seconds
 	},
 }

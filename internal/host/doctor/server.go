@@ -30,40 +30,40 @@ func serverChecks() []Check {
 			Remedy: "check the address and the firewalls, and that OpenBao runs there",
 		},
 		{
-			Name: "openbao-tls", Area: AreaServer, needs: []string{"openbao-reachable"}, run: checkTLS,
+			Name: "openbao-tls", Area: AreaServer, dependsOn: []string{"openbao-reachable"}, run: checkTLS,
 			Asks:   "each address presents a certificate for its name, which `ca_file` verifies, over TLS 1.3",
 			Remedy: "copy the CA of OpenBao's certificate into ca_file, from a source that you trust",
 		},
 		{
-			Name: "openbao-seal", Area: AreaServer, needs: []string{"openbao-tls"}, run: checkSeal,
+			Name: "openbao-seal", Area: AreaServer, dependsOn: []string{"openbao-tls"}, run: checkSeal,
 			Asks:   "each node is initialised and unsealed, and one is active",
 			Remedy: "unseal that node",
 		},
 		{
-			Name: "openbao-version", Area: AreaServer, needs: []string{"openbao-tls"}, run: checkVersion,
+			Name: "openbao-version", Area: AreaServer, dependsOn: []string{"openbao-tls"}, run: checkVersion,
 			Asks:   "OpenBao is 2.6.2 or newer: older versions sign addresses that a PKI role does not allow",
 			Remedy: "upgrade OpenBao, standbys first",
 		},
 		{
-			Name: "clock", Area: AreaServer, needs: []string{"openbao-tls"}, run: checkClock,
+			Name: "clock", Area: AreaServer, dependsOn: []string{"openbao-tls"}, run: checkClock,
 			Asks:   "this host and OpenBao agree on the time: certificates begin a minute before it",
 			Remedy: "synchronise both clocks: timedatectl set-ntp true",
 		},
 	}
 }
 
-func (p *exam) healths(ctx context.Context) []bao.Health {
-	return p.health.get(func() []bao.Health {
-		if p.agent.OpenBao() == nil {
+func (env *checkEnv) nodeHealth(ctx context.Context) []bao.Health {
+	return env.cachedHealth.get(func() []bao.Health {
+		if env.agent.OpenBao() == nil {
 			return nil
 		}
-		return p.agent.OpenBao().Health(ctx)
+		return env.agent.OpenBao().Health(ctx)
 	})
 }
 
-// ofAddresses checks every valid address of OpenBao.
-func (p *exam) ofAddresses(check func(*url.URL) []Result) []Result {
-	return eachOf(p.config.OpenBao.Addresses, "agent.toml has no valid address of OpenBao", func(address string) []Result {
+// checkEachAddress checks every valid address of OpenBao.
+func (env *checkEnv) checkEachAddress(check func(*url.URL) []Result) []Result {
+	return checkEach(env.config.OpenBao.Addresses, "agent.toml has no valid address of OpenBao", func(address string) []Result {
 		if u, err := url.Parse(address); err == nil {
 			return check(u)
 		}
@@ -71,97 +71,97 @@ func (p *exam) ofAddresses(check func(*url.URL) []Result) []Result {
 	})
 }
 
-func checkDNS(ctx context.Context, p *exam) []Result {
-	return p.ofAddresses(func(u *url.URL) []Result {
+func checkDNS(ctx context.Context, env *checkEnv) []Result {
+	return env.checkEachAddress(func(u *url.URL) []Result {
 		if net.ParseIP(u.Hostname()) != nil {
-			return ok(u.Host, "an IP address")
+			return okResult(u.Host, "an IP address")
 		}
 		found, err := dial.New().Addresses(ctx, u.Hostname())
 		if err != nil {
-			return problem(u.Host, "", "%v", err)
+			return problemResult(u.Host, "", "%v", err)
 		}
-		return ok(u.Host, "%s", strings.ReplaceAll(strings.Trim(fmt.Sprint(found), "[]"), " ", ", "))
+		return okResult(u.Host, "%s", strings.ReplaceAll(strings.Trim(fmt.Sprint(found), "[]"), " ", ", "))
 	})
 }
 
-// oneDown is the remedy where other nodes answer.
-const oneDown = "start OpenBao on that node; its log says why it stopped. A standby without the plugin's program stops at each write to the auth method:" +
+// nodeDownHint is the remedy where other nodes answer.
+const nodeDownHint = "start OpenBao on that node; its log says why it stopped. A standby without the plugin's program stops at each write to the auth method:" +
 	" install the program that bao auth list -detailed names"
 
-func checkReachable(ctx context.Context, p *exam) []Result {
-	results := p.reach(ctx)
+func checkReachable(ctx context.Context, env *checkEnv) []Result {
+	results := env.dialAddresses(ctx)
 	if slices.ContainsFunc(results, func(r Result) bool { return r.Status == OK }) {
 		for i := range results {
 			if results[i].Status == Problem {
-				results[i].Remedy = oneDown
+				results[i].Remedy = nodeDownHint
 			}
 		}
 	}
 	return results
 }
 
-func (p *exam) reach(ctx context.Context) []Result {
-	return p.ofAddresses(func(u *url.URL) []Result {
-		began := time.Now()
-		connection, err := dial.New().DialContext(ctx, "tcp", net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), "443")))
+func (env *checkEnv) dialAddresses(ctx context.Context) []Result {
+	return env.checkEachAddress(func(u *url.URL) []Result {
+		start := time.Now()
+		conn, err := dial.New().DialContext(ctx, "tcp", net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), "443")))
 		if err != nil {
 			unreachable := bao.Error{Kind: bao.KindUnreachable, Address: u.String(), Message: err.Error()}
-			return problem(u.Host, unreachable.Hint()+". The address is from addresses in [openbao] of "+p.Config, "%v", err)
+			return problemResult(u.Host, unreachable.Hint()+". The address is from addresses in [openbao] of "+env.Config, "%v", err)
 		}
-		connection.Close()
-		return ok(u.Host, "connected in %s", time.Since(began).Round(time.Millisecond))
+		conn.Close()
+		return okResult(u.Host, "connected in %s", time.Since(start).Round(time.Millisecond))
 	})
 }
 
-// ofNodes checks every node that answers. openbao-tls reports the others.
-func (p *exam) ofNodes(ctx context.Context, check func(bao.Health) []Result) []Result {
-	answered := slices.DeleteFunc(slices.Clone(p.healths(ctx)), func(h bao.Health) bool { return h.Err != nil })
-	return eachOf(answered, "no node answers", check)
+// checkEachNode checks every node that answers. openbao-tls reports the others.
+func (env *checkEnv) checkEachNode(ctx context.Context, check func(bao.Health) []Result) []Result {
+	responding := slices.DeleteFunc(slices.Clone(env.nodeHealth(ctx)), func(h bao.Health) bool { return h.Err != nil })
+	return checkEach(responding, "no node answers", check)
 }
 
-func checkTLS(ctx context.Context, p *exam) []Result {
-	return eachOf(p.healths(ctx), "agent.toml has no usable ca_file", func(h bao.Health) []Result {
+func checkTLS(ctx context.Context, env *checkEnv) []Result {
+	return checkEach(env.nodeHealth(ctx), "agent.toml has no usable ca_file", func(h bao.Health) []Result {
 		if h.Err != nil {
-			seen := strings.TrimPrefix(h.Err.Error(), h.Node.Address+": ")
-			return problem(h.Node.Address, p.Hint(h.Err), "%s", seen)
+			message := strings.TrimPrefix(h.Err.Error(), h.Node.Address+": ")
+			return problemResult(h.Node.Address, env.Hint(h.Err), "%s", message)
 		}
-		return ok(h.Node.Address, "its certificate is valid")
+		return okResult(h.Node.Address, "its certificate is valid")
 	})
 }
 
-func checkSeal(ctx context.Context, p *exam) []Result {
+func checkSeal(ctx context.Context, env *checkEnv) []Result {
 	active := false
-	results := p.ofNodes(ctx, func(h bao.Health) []Result {
+	results := env.checkEachNode(ctx, func(h bao.Health) []Result {
 		active = active || !h.Standby && !h.Sealed && h.Initialized
 		switch {
 		case !h.Initialized:
-			return problem(h.Node.Address, termsafe.Command("bao", "operator", "init", "-address="+h.Node.Address)+", once for the cluster", "not initialised")
+			return problemResult(h.Node.Address, termsafe.Command("bao", "operator", "init", "-address="+h.Node.Address)+", once for the cluster", "not initialised")
 		case h.Sealed:
-			return problem(h.Node.Address, termsafe.Command("bao", "operator", "unseal", "-address="+h.Node.Address)+", once for each share of the key; installed certificates stay in use meanwhile", "sealed")
+			return problemResult(h.Node.Address, termsafe.Command("bao", "operator", "unseal", "-address="+h.Node.Address)+", once for each share of the key; installed certificates stay in use meanwhile", "sealed")
 		case h.Standby:
-			return ok(h.Node.Address, "standby")
+			return okResult(h.Node.Address, "standby")
 		}
-		return ok(h.Node.Address, "active")
+		return okResult(h.Node.Address, "active")
 	})
 	if !active && slices.ContainsFunc(results, func(r Result) bool { return r.Status == OK }) {
-		return append(results, warning("", "list the address of every node under addresses", "none of the configured addresses is the active node")...)
+		return append(results, warningResult("", "list the address of every node under addresses", "none of the configured addresses is the active node")...)
 	}
 	return results
 }
 
-func checkVersion(ctx context.Context, p *exam) []Result {
-	return p.ofNodes(ctx, func(h bao.Health) []Result {
+func checkVersion(ctx context.Context, env *checkEnv) []Result {
+	return env.checkEachNode(ctx, func(h bao.Health) []Result {
 		var major, minor, patch int
 		if _, err := fmt.Sscanf(strings.TrimPrefix(h.Version, "v"), "%d.%d.%d", &major, &minor, &patch); err != nil {
-			return warning(h.Node.Address, "", "an OpenBao without a version (%q)", h.Version)
+			return warningResult(h.Node.Address, "", "an OpenBao without a version (%q)", h.Version)
 		}
 		if major == 1 { // OpenBao began with 2.0
-			return warning(h.Node.Address, "move to OpenBao, or accept that a host can have any address signed", "HashiCorp Vault %s, whose PKI roles cannot limit IP addresses", h.Version)
+			return warningResult(h.Node.Address, "move to OpenBao, or accept that a host can have any address signed", "HashiCorp Vault %s, whose PKI roles cannot limit IP addresses", h.Version)
 		}
 		if slices.Compare([]int{major, minor, patch}, []int{2, 6, 2}) < 0 {
-			return warning(h.Node.Address, "", "OpenBao %s", h.Version)
+			return warningResult(h.Node.Address, "", "OpenBao %s", h.Version)
 		}
-		return ok(h.Node.Address, "OpenBao %s", h.Version)
+		return okResult(h.Node.Address, "OpenBao %s", h.Version)
 	})
 }
 
@@ -172,15 +172,15 @@ const (
 	skewProblem = 30 * time.Second
 )
 
-func checkClock(ctx context.Context, p *exam) []Result {
-	return p.ofNodes(ctx, func(h bao.Health) []Result {
+func checkClock(ctx context.Context, env *checkEnv) []Result {
+	return env.checkEachNode(ctx, func(h bao.Health) []Result {
 		offset := h.ClockOffset.Abs()
 		switch {
 		case offset >= skewProblem:
-			return problem(h.Node.Address, "", "this host's clock and OpenBao's differ by %s", offset)
+			return problemResult(h.Node.Address, "", "this host's clock and OpenBao's differ by %s", offset)
 		case offset >= skewWarning:
-			return warning(h.Node.Address, "", "this host's clock and OpenBao's differ by %s", offset)
+			return warningResult(h.Node.Address, "", "this host's clock and OpenBao's differ by %s", offset)
 		}
-		return ok(h.Node.Address, "within %s", skewWarning)
+		return okResult(h.Node.Address, "within %s", skewWarning)
 	})
 }

@@ -10,24 +10,24 @@ import (
 
 func serviceChecks() []Check {
 	return []Check{{
-		Name: "served", Area: AreaService, needs: []string{"certificates-installed"}, run: checkServed,
+		Name: "served", Area: AreaService, dependsOn: []string{"certificates-installed"}, run: checkServed,
 		Asks:   "this host's services present the installed certificates, refuse strangers and accept a client, as omen-agent verify asks. Agents on other hosts are not asked",
 		Remedy: "restart the service that presents another certificate, then omen-agent verify",
 	}}
 }
 
-func checkServed(ctx context.Context, p *exam) []Result {
+func checkServed(ctx context.Context, env *checkEnv) []Result {
 	var findings []install.Finding
-	for _, s := range p.sets() {
+	for _, s := range env.certificateSets() {
 		findings = append(findings, s.Verify(ctx)...)
 	}
-	return eachOf(findings, "no service is configured", func(f install.Finding) []Result {
+	return checkEach(findings, "no service is configured", func(f install.Finding) []Result {
 		if f.Err != nil {
-			return problem(f.Certificate, p.Hint(p.agent.ExplainFinding(f)), "%s: %v", f.Check, f.Err)
+			return problemResult(f.Certificate, env.Hint(env.agent.ExplainFinding(f)), "%s: %v", f.Check, f.Err)
 		}
 		if _, skipped := f.NotChecked(); skipped {
 			return nil
 		}
-		return ok(f.Certificate, "%s %s", f.Check, f.Detail)
+		return okResult(f.Certificate, "%s %s", f.Check, f.Detail)
 	})
 }

@@ -21,12 +21,12 @@ import (
 func systemChecks() []Check {
 	return []Check{
 		{
-			Name: "units", Area: AreaInstall, root: true, run: checkUnits,
+			Name: "units", Area: AreaInstall, needsRoot: true, run: checkUnits,
 			Asks:   "the unit or command of each service exists, can be restarted, and would start again; which units cannot wait for the agent at boot",
 			Remedy: "start the service; if it has another unit or command, set unit or start in [certificate.service]",
 		},
 		{
-			Name: "ports", Area: AreaService, root: true, run: checkPorts,
+			Name: "ports", Area: AreaService, needsRoot: true, run: checkPorts,
 			Asks:   "each running service listens where omen-agent connects to it",
 			Remedy: "correct ip and port in the service's configuration, or probe in [certificate.service]",
 		},
@@ -41,108 +41,108 @@ func systemChecks() []Check {
 			Remedy: "mount a tmpfs on /run; encrypt the swap, or switch it off: swapoff -a",
 		},
 		{
-			Name: "state-folder", Area: AreaInstall, run: checkState,
+			Name: "state-folder", Area: AreaInstall, run: checkStateDir,
 			Asks:   "`/var/lib/omen-agent` belongs to root, and nobody else can write there",
 			Remedy: "chown root: " + install.DefaultStateDir + " && chmod 0711 " + install.DefaultStateDir,
 		},
 	}
 }
 
-func checkUnits(ctx context.Context, p *exam) []Result {
-	results := p.ofServices(ctx, "no service is configured", func(s install.Surveyed) []Result {
+func checkUnits(ctx context.Context, env *checkEnv) []Result {
+	results := env.checkEachService(ctx, "no service is configured", func(s install.Surveyed) []Result {
 		switch {
 		case s.Missing != nil:
-			return p.failed(s.Certificate, s.Missing)
+			return env.errorResultFor(s.Certificate, s.Missing)
 		case s.Startable != nil:
-			return p.failed(s.Service, s.Startable)
+			return env.errorResultFor(s.Service, s.Startable)
 		case s.Alive != nil:
-			return warning(s.Service, p.Hint(s.Alive), "%v", s.Alive)
+			return warningResult(s.Service, env.Hint(s.Alive), "%v", s.Alive)
 		}
-		return ok(s.Service, "runs as %s", s.User)
+		return okResult(s.Service, "runs as %s", s.User)
 	})
-	for _, early := range unitgen.FindEarly(p.config, p.Root) {
-		results = append(results, ok(early.Unit, "%s", early)...)
+	for _, early := range unitgen.FindEarly(env.config, env.Root) {
+		results = append(results, okResult(early.Unit, "%s", early)...)
 	}
 	return results
 }
 
-// portPatience is how long a service that runs may take to accept.
-const portPatience = 3 * time.Second
+// listenTimeout is how long a service that runs may take to accept.
+const listenTimeout = 3 * time.Second
 
-func checkPorts(ctx context.Context, p *exam) []Result {
-	return p.ofServices(ctx, "no service that listens is configured", func(s install.Surveyed) []Result {
+func checkPorts(ctx context.Context, env *checkEnv) []Result {
+	return env.checkEachService(ctx, "no service that listens is configured", func(s install.Surveyed) []Result {
 		if s.Missing != nil || s.Alive != nil || s.Address == "" {
 			return nil
 		}
-		ctx, cancel := context.WithTimeout(ctx, portPatience)
+		ctx, cancel := context.WithTimeout(ctx, listenTimeout)
 		defer cancel()
 		if err := probe.Ready(ctx, s.Address, nil); err != nil {
-			return problem(s.Address, "", "%s is running, but not listening there: %v", s.Service, err)
+			return problemResult(s.Address, "", "%s is running, but not listening there: %v", s.Service, err)
 		}
-		return ok(s.Address, "%s listens", s.Service)
+		return okResult(s.Address, "%s listens", s.Service)
 	})
 }
 
 // What a set takes: some certificates of a few kilobytes each, for three generations.
 const (
-	leastBytes = 4 << 20
-	leastNodes = 256
+	minFreeBytes  = 4 << 20
+	minFreeInodes = 256
 )
 
-func checkDisk(_ context.Context, p *exam) []Result {
-	return eachOf([]string{install.DefaultStateDir, install.DefaultRunDir}, "", func(place string) []Result {
+func checkDisk(_ context.Context, env *checkEnv) []Result {
+	return checkEach([]string{install.DefaultStateDir, install.DefaultRunDir}, "", func(dir string) []Result {
 		var stat unix.Statfs_t
-		err := unix.Statfs(p.under(place), &stat)
-		for ; errors.Is(err, os.ErrNotExist) && place != "/"; err = unix.Statfs(p.under(place), &stat) {
-			place = path.Dir(place) // the first renewal creates it
+		err := unix.Statfs(env.hostPath(dir), &stat)
+		for ; errors.Is(err, os.ErrNotExist) && dir != "/"; err = unix.Statfs(env.hostPath(dir), &stat) {
+			dir = path.Dir(dir) // the first renewal creates it
 		}
 		if err != nil {
-			return unreadable(place, err)
+			return unreadableResult(dir, err)
 		}
-		left := stat.Bavail * uint64(stat.Bsize)
+		freeBytes := stat.Bavail * uint64(stat.Bsize)
 		switch {
 		case stat.Flags&unix.ST_RDONLY != 0:
-			return problem(place, "mount it read-write; in a unit, add it to ReadWritePaths=", "read-only")
-		case left < leastBytes:
-			return problem(place, "", "%d KiB left", left>>10)
-		case stat.Files > 0 && stat.Ffree < leastNodes:
-			return problem(place, "", "%d inodes left", stat.Ffree)
+			return problemResult(dir, "mount it read-write; in a unit, add it to ReadWritePaths=", "read-only")
+		case freeBytes < minFreeBytes:
+			return problemResult(dir, "", "%d KiB left", freeBytes>>10)
+		case stat.Files > 0 && stat.Ffree < minFreeInodes:
+			return problemResult(dir, "", "%d inodes left", stat.Ffree)
 		}
-		return ok(place, "%d MiB left", left>>20)
+		return okResult(dir, "%d MiB left", freeBytes>>20)
 	})
 }
 
-func checkMemory(_ context.Context, p *exam) []Result {
-	if !seals(p.config) {
+func checkMemory(_ context.Context, env *checkEnv) []Result {
+	if !usesSealing(env.config) {
 		return notApplicable("no key is sealed")
 	}
-	if err := (&install.Installer{Root: p.Root}).InMemory(); err != nil {
-		return problem("/run", p.Hint(err), "%v", err)
+	if err := (&install.Installer{Root: env.Root}).InMemory(); err != nil {
+		return problemResult("/run", env.Hint(err), "%v", err)
 	}
-	swaps, err := safefs.ReadFile(p.under("/proc/swaps"), 1<<16)
+	swaps, err := safefs.ReadFile(env.hostPath("/proc/swaps"), 1<<16)
 	if safefs.IgnoreAbsent(err) != nil { // a kernel without support for swap has no such file
-		return unreadable("/proc/swaps", err)
+		return unreadableResult("/proc/swaps", err)
 	}
 	if bytes.Count(swaps, []byte("\n")) > 1 {
-		return warning("/proc/swaps", "", "there is swap: an unsealed key may be written to it")
+		return warningResult("/proc/swaps", "", "there is swap: an unsealed key may be written to it")
 	}
-	return ok("/run", "in memory, and no swap")
+	return okResult("/run", "in memory, and no swap")
 }
 
-func checkState(_ context.Context, p *exam) []Result {
+func checkStateDir(_ context.Context, env *checkEnv) []Result {
 	var stat unix.Stat_t
-	err := unix.Lstat(p.under(install.DefaultStateDir), &stat)
+	err := unix.Lstat(env.hostPath(install.DefaultStateDir), &stat)
 	switch {
 	case errors.Is(err, os.ErrNotExist):
 		return notApplicable("the first renewal creates it")
 	case err != nil:
-		return problem(install.DefaultStateDir, "", "%v", err)
+		return problemResult(install.DefaultStateDir, "", "%v", err)
 	case stat.Mode&unix.S_IFMT != unix.S_IFDIR:
-		return problem(install.DefaultStateDir, "", "not a folder")
+		return problemResult(install.DefaultStateDir, "", "not a folder")
 	case stat.Uid != 0 && int(stat.Uid) != os.Geteuid():
-		return problem(install.DefaultStateDir, "", "it belongs to user %d", stat.Uid)
+		return problemResult(install.DefaultStateDir, "", "it belongs to user %d", stat.Uid)
 	case stat.Mode&0o022 != 0:
-		return problem(install.DefaultStateDir, "", "mode %04o: users other than root can write there", stat.Mode&0o777)
+		return problemResult(install.DefaultStateDir, "", "mode %04o: users other than root can write there", stat.Mode&0o777)
 	}
-	return ok(install.DefaultStateDir, "mode %04o, root's", stat.Mode&0o777)
+	return okResult(install.DefaultStateDir, "mode %04o, root's", stat.Mode&0o777)
 }

@@ -24,18 +24,18 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// serveWord makes this binary a program that serves a certificate: address,
+// serveArg makes this binary a program that serves a certificate: address,
 // certificate, key.
-const serveWord = "serve-for-the-doctor"
+const serveArg = "serve-for-the-doctor"
 
-func serve(args []string) int {
+func serveTLS(args []string) int {
 	server := &http.Server{Addr: args[0], ReadHeaderTimeout: time.Second}
 	fmt.Fprintln(os.Stderr, server.ListenAndServeTLS(args[1], args[2]))
 	return 1
 }
 
-// program puts this binary below the root under a name of its own.
-func (h *machine) program(name string) string {
+// installTestBinary puts this binary below the root under a name of its own.
+func (h *testHost) installTestBinary(name string) string {
 	h.t.Helper()
 	source, err := os.Open("/proc/self/exe")
 	must.OK(h.t, err)
@@ -49,19 +49,19 @@ func (h *machine) program(name string) string {
 	return target.Name()
 }
 
-// web is a host with a program that serves an installed certificate.
-func web(t *testing.T) *machine {
+// newWebHost is a host with a program that serves an installed certificate.
+func newWebHost(t *testing.T) *testHost {
 	t.Helper()
-	return webOf(t, nil)
+	return newWebHostWithCert(t, nil)
 }
 
-// webOf is one whose certificate is bent.
-func webOf(t *testing.T, change func(*x509.Certificate)) *machine {
+// newWebHostWithCert is one whose certificate is bent.
+func newWebHostWithCert(t *testing.T, mutate func(*x509.Certificate)) *testHost {
 	t.Helper()
-	h := bareHost(t)
-	program, address := h.program("omen-doctor-web"), freeAddress(t)
-	folder := "var/lib/omen-agent/web/current/"
-	start := []string{program, serveWord, address, h.path(folder + "web.crt"), h.path(folder + "web.key")}
+	h := newHostWithoutTPM(t)
+	program, address := h.installTestBinary("omen-doctor-web"), freeAddress(t)
+	dir := "var/lib/omen-agent/web/current/"
+	start := []string{program, serveArg, address, h.path(dir + "web.crt"), h.path(dir + "web.key")}
 	h.certs = map[string]string{"web": fmt.Sprintf(
 		"profile = \"general\"\nusage = \"server\"\ncommon_name = \"web.keylime.test\"\nkey = \"file\"\n[certificate.files]\nfolder = \"/etc/web/omen\"\n"+
 			"[certificate.service]\nstart = [\"%s\"]\npid_file = \"/run/web.pid\"\nprobe = %q\nlog = \"/var/log/web.log\"", strings.Join(start, `", "`), address)}
@@ -69,19 +69,19 @@ func webOf(t *testing.T, change func(*x509.Certificate)) *machine {
 		must.OK(t, os.MkdirAll(h.path(dir), 0o755))
 	}
 	key := newKey(t)
-	one := h.installer()
-	one.Set = install.Set{Name: "web", Folder: "/etc/web/omen"}
+	installer := h.newInstaller()
+	installer.Set = install.Set{Name: "web", Folder: "/etc/web/omen"}
 	t.Cleanup(h.stopWeb)
-	must.OK(t, one.deploy(t, install.Item{
+	must.OK(t, installer.deploy(t, install.Item{
 		Name: "web", Profile: install.General, Usage: serverAuth, Key: install.KeyPEM(keyPEM(t, key)), CA: h.ca.pem,
-		Chain:   []byte(h.ca.leaf(key, "web.keylime.test", serverAuth, change)),
+		Chain:   []byte(h.ca.issueLeaf(key, "web.keylime.test", serverAuth, mutate)),
 		Service: install.Service{Start: start, PIDFile: "/run/web.pid", Probe: address, Action: install.ActRestart, Log: "/var/log/web.log"},
 	}))
 	return h
 }
 
 // stopWeb ends the program by the number in its pid file.
-func (h *machine) stopWeb() {
+func (h *testHost) stopWeb() {
 	text, err := os.ReadFile(h.path("run/web.pid"))
 	if err != nil {
 		return
@@ -104,76 +104,76 @@ func freeAddress(t *testing.T) string {
 	return listener.Addr().String()
 }
 
-var systemBreaks = map[string]func(*testing.T){
+var systemCheckTests = map[string]func(*testing.T){
 	"units": func(t *testing.T) {
-		h := web(t)
-		h.good("units")
+		h := newWebHost(t)
+		h.wantOK("units")
 		h.stopWeb()
-		h.bad("units", Warning, "is not running")
+		h.wantResult("units", Warning, "is not running")
 		must.OK(t, os.Remove(h.path("opt/omen-doctor-web")))
-		h.bad("units", Problem, "no such file")
-		h.certificate("web", "profile = \"keylime-verifier\"\ncommon_name = \"web.keylime.test\"\nkey = \"file\"")
-		h.bad("units", Problem, "no way to restart the service")
-		h.place("etc/systemd/system/omen-agent.service", "[Unit]\nAfter=network-online.target\n", 0o644)
-		h.place("etc/systemd/system/vpn.service", "[Unit]\nBefore=network-online.target\n", 0o644)
-		h.certificate("web", h.certs["web"]+"\n[certificate.service]\nunit = \"vpn.service\"")
-		h.bad("units", OK, "vpn.service: unit vpn.service does not wait for omen-agent")
+		h.wantResult("units", Problem, "no such file")
+		h.setCertificate("web", "profile = \"keylime-verifier\"\ncommon_name = \"web.keylime.test\"\nkey = \"file\"")
+		h.wantResult("units", Problem, "no way to restart the service")
+		h.writeFile("etc/systemd/system/omen-agent.service", "[Unit]\nAfter=network-online.target\n", 0o644)
+		h.writeFile("etc/systemd/system/vpn.service", "[Unit]\nBefore=network-online.target\n", 0o644)
+		h.setCertificate("web", h.certs["web"]+"\n[certificate.service]\nunit = \"vpn.service\"")
+		h.wantResult("units", OK, "vpn.service: unit vpn.service does not wait for omen-agent")
 	},
 	"ports": func(t *testing.T) {
-		h := web(t)
-		h.good("ports")
+		h := newWebHost(t)
+		h.wantOK("ports")
 		_, rest, _ := strings.Cut(h.certs["web"], "probe = \"")
 		address, _, _ := strings.Cut(rest, `"`)
-		h.certificate("web", strings.Replace(h.certs["web"], "probe = \""+address, "probe = \"127.0.0.1:1", 1))
-		h.bad("ports", Problem, "not listening there")
+		h.setCertificate("web", strings.Replace(h.certs["web"], "probe = \""+address, "probe = \"127.0.0.1:1", 1))
+		h.wantResult("ports", Problem, "not listening there")
 	},
 	"disk": func(t *testing.T) {
-		h := bareHost(t)
-		h.good("disk")
+		h := newHostWithoutTPM(t)
+		h.wantOK("disk")
 		must.OK(t, os.MkdirAll(h.path("var/lib/omen-agent"), 0o711))
 		must.OK(t, unix.Mount("none", h.path("var/lib/omen-agent"), "tmpfs", 0, "size=64k"))
 		defer func() { must.OK(t, unix.Unmount(h.path("var/lib/omen-agent"), unix.MNT_DETACH)) }()
-		h.bad("disk", Problem, "KiB left")
+		h.wantResult("disk", Problem, "KiB left")
 		must.OK(t, unix.Mount("none", h.path("var/lib/omen-agent"), "tmpfs", unix.MS_REMOUNT|unix.MS_RDONLY, "size=64m"))
-		h.bad("disk", Problem, "read-only")
+		h.wantResult("disk", Problem, "read-only")
 	},
 	"memory": func(t *testing.T) {
-		for folder, swaps := range map[string]string{memory: "Filename\n", "/var/tmp": "Filename\n", memory + "/": "Filename\n/dev/sda2 partition 1 0 -2\n"} {
-			h := hostIn(t, folder)
-			h.place("proc/swaps", swaps, 0o444)
-			h.certificate("tenant", "profile = \"keylime-tenant\"\ncommon_name = \"tenant.keylime.test\"")
-			switch folder {
-			case memory:
-				h.good("memory")
+		for dir, swaps := range map[string]string{tmpfsDir: "Filename\n", "/var/tmp": "Filename\n", tmpfsDir + "/": "Filename\n/dev/sda2 partition 1 0 -2\n"} {
+			h := newHostInDir(t, dir)
+			h.writeFile("proc/swaps", swaps, 0o444)
+			h.setCertificate("tenant", "profile = \"keylime-tenant\"\ncommon_name = \"tenant.keylime.test\"")
+			switch dir {
+			case tmpfsDir:
+				h.wantOK("memory")
 			case "/var/tmp":
-				h.bad("memory", Problem, "not a file system in memory")
+				h.wantResult("memory", Problem, "not a file system in memory")
 			default:
-				h.bad("memory", Warning, "there is swap")
+				h.wantResult("memory", Warning, "there is swap")
 			}
 		}
 	},
 	"state-folder": func(t *testing.T) {
-		h := bareHost(t)
+		h := newHostWithoutTPM(t)
 		must.OK(t, os.MkdirAll(h.path("var/lib/omen-agent"), 0o711))
-		h.good("state-folder")
+		h.wantOK("state-folder")
 		must.OK(t, os.Chmod(h.path("var/lib/omen-agent"), 0o777))
-		h.bad("state-folder", Problem, "users other than root can write")
+		h.wantResult("state-folder", Problem, "users other than root can write")
 		must.OK(t, os.Chown(h.path("var/lib/omen-agent"), 4711, 0))
-		h.bad("state-folder", Problem, "belongs to user 4711")
+		h.wantResult("state-folder", Problem, "belongs to user 4711")
 	},
 }
 
-var serviceBreaks = map[string]func(*testing.T){
-	"alarm": breakAlarm,
+var serviceCheckTests = map[string]func(*testing.T){
+	"alarm": testAlarmCheck,
 	"served": func(t *testing.T) {
-		h := web(t)
-		h.good("served")
+		h := newWebHost(t)
+		h.wantOK("served")
 		text, err := os.ReadFile(h.path("var/lib/omen-agent/web/current/web.key"))
 		must.OK(t, err)
 		block, _ := pem.Decode(text)
 		key, err := x509.ParsePKCS8PrivateKey(block.Bytes)
 		must.OK(t, err)
-		h.place("var/lib/omen-agent/web/current/web.crt", h.ca.leaf(key.(*ecdsa.PrivateKey), "web.keylime.test", serverAuth, nil), 0o644)
-		h.bad("served", Problem, "is installed")
+		h.writeFile("var/lib/omen-agent/web/current/web.crt", h.ca.issueLeaf(key.(*ecdsa.PrivateKey), "web.keylime.test", serverAuth, nil), 0o644)
+		h.wantResult("served", Problem, "is installed")
 	},
 }

@@ -22,81 +22,81 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-func checkTextfile(ctx context.Context, p *exam) []Result {
-	file := p.config.Metrics.Textfile
+func checkTextfile(ctx context.Context, env *checkEnv) []Result {
+	file := env.config.Metrics.Textfile
 	if file == "" {
 		return notApplicable("[metrics] names no textfile")
 	}
 	folder := path.Dir(file)
-	dir, err := safefs.OpenPlain(p.under(folder))
+	dir, err := safefs.OpenPlain(env.hostPath(folder))
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return warning(folder, "install prometheus-node-exporter, or "+termsafe.Command("mkdir", "-p", folder), "the folder does not exist: no metrics are written")
+		return warningResult(folder, "install prometheus-node-exporter, or "+termsafe.Command("mkdir", "-p", folder), "the folder does not exist: no metrics are written")
 	case errors.Is(err, unix.ELOOP) || errors.Is(err, unix.ENOTDIR):
-		return warning(folder, "set textfile to a path without symbolic links (realpath "+folder+"), then "+afterChange, "omen-agent does not follow the symbolic link in this path: no metrics are written")
+		return warningResult(folder, "set textfile to a path without symbolic links (realpath "+folder+"), then "+reloadAndRestartCommand, "omen-agent does not follow the symbolic link in this path: no metrics are written")
 	case err != nil:
-		return p.failed(folder, err)
+		return env.errorResultFor(folder, err)
 	}
 	defer dir.Close()
 	if err := unix.Faccessat(dir.FD(), ".", unix.W_OK, unix.AT_EACCESS); err != nil && os.Geteuid() == 0 {
-		return warning(folder, "mount it read-write", "cannot write there: %v", err)
+		return warningResult(folder, "mount it read-write", "cannot write there: %v", err)
 	}
-	return or(p.stale(ctx, file), p.read(file))
+	return resultsOr(env.checkTextfileAge(ctx, file), env.checkExporterReads(file))
 }
 
-// fresh is how old the file is at most while omen-agent run runs, which writes it every
+// maxTextfileAge is how old the file is at most while omen-agent run runs, which writes it every
 // ten minutes.
-const fresh = 30 * time.Minute
+const maxTextfileAge = 30 * time.Minute
 
-// stale warns if the metrics file is older than half an hour, or missing while the agent runs.
-func (p *exam) stale(ctx context.Context, file string) []Result {
-	const look = "journalctl -u " + unitfile.Agent + " -g 'cannot write the metrics file' shows why; after a change of [metrics]: " + afterChange
-	info, err := os.Lstat(p.under(file))
-	own := p.own(ctx)
+// checkTextfileAge warns if the metrics file is older than half an hour, or missing while the agent runs.
+func (env *checkEnv) checkTextfileAge(ctx context.Context, file string) []Result {
+	const hint = "journalctl -u " + unitfile.Agent + " -g 'cannot write the metrics file' shows why; after a change of [metrics]: " + reloadAndRestartCommand
+	info, err := os.Lstat(env.hostPath(file))
+	units := env.queryAgentUnits(ctx)
 	switch {
-	case errors.Is(err, fs.ErrNotExist) && own.agent != nil && own.agent.Active == "active":
-		return warning(file, look, "the file does not exist, although %s runs", unitfile.Agent)
+	case errors.Is(err, fs.ErrNotExist) && units.agent != nil && units.agent.Active == "active":
+		return warningResult(file, hint, "the file does not exist, although %s runs", unitfile.Agent)
 	case errors.Is(err, fs.ErrNotExist):
 		return nil
 	case err != nil:
-		return unreadable(file, err)
-	case time.Since(info.ModTime()) > fresh:
-		return warning(file, look, "written last %s: omen-agent run is not running, or cannot write it", info.ModTime().Format(time.RFC3339))
+		return unreadableResult(file, err)
+	case time.Since(info.ModTime()) > maxTextfileAge:
+		return warningResult(file, hint, "written last %s: omen-agent run is not running, or cannot write it", info.ModTime().Format(time.RFC3339))
 	}
 	return nil
 }
 
-// exporter is a node_exporter that runs here.
-type exporter struct {
-	pid      string
-	uid, gid int
-	folders  []string // that its textfile collector reads
+// nodeExporter is a node_exporter that runs here.
+type nodeExporter struct {
+	pid          string
+	uid, gid     int
+	textfileDirs []string // that its textfile collector reads
 }
 
 // The programs by their names, and what Debian's reads where no flag says it; upstream's
 // reads nothing then.
 const (
-	upstreamExporter = "node_exporter"
-	debianExporter   = "prometheus-node-exporter"
-	debianFolder     = "/var/lib/prometheus/node-exporter"
+	upstreamExporter  = "node_exporter"
+	debianExporter    = "prometheus-node-exporter"
+	debianTextfileDir = "/var/lib/prometheus/node-exporter"
 )
 
-// exporters finds the running node_exporters by their command lines. One in a container with its own
+// findNodeExporters finds the running node_exporters by their command lines. One in a container with its own
 // process IDs reads other folders than this host's paths name.
-func exporters() []exporter {
-	lines, _ := filepath.Glob("/proc/[0-9]*/cmdline") // the pattern is valid
-	var found []exporter
-	for _, line := range lines {
-		text, err := safefs.ReadFile(line, 1<<16)
+func findNodeExporters() []nodeExporter {
+	cmdlinePaths, _ := filepath.Glob("/proc/[0-9]*/cmdline") // the pattern is valid
+	var found []nodeExporter
+	for _, cmdlinePath := range cmdlinePaths {
+		cmdline, err := safefs.ReadFile(cmdlinePath, 1<<16)
 		var stat unix.Stat_t
-		if err != nil || unix.Stat(path.Dir(line), &stat) != nil {
+		if err != nil || unix.Stat(path.Dir(cmdlinePath), &stat) != nil {
 			continue
 		}
-		words := strings.Split(string(bytes.TrimRight(text, "\x00")), "\x00")
-		if name := path.Base(words[0]); name != upstreamExporter && name != debianExporter || inContainer(path.Dir(line)) {
+		args := strings.Split(string(bytes.TrimRight(cmdline, "\x00")), "\x00")
+		if name := path.Base(args[0]); name != upstreamExporter && name != debianExporter || inContainer(path.Dir(cmdlinePath)) {
 			continue
 		}
-		found = append(found, exporter{path.Base(path.Dir(line)), int(stat.Uid), int(stat.Gid), collected(words)})
+		found = append(found, nodeExporter{path.Base(path.Dir(cmdlinePath)), int(stat.Uid), int(stat.Gid), textfileDirs(args)})
 	}
 	return found
 }
@@ -112,61 +112,61 @@ func inContainer(process string) bool {
 	return depth(process) > depth("/proc/self")
 }
 
-// collected are the folders that a command line of node_exporter has it read.
-func collected(words []string) []string {
+// textfileDirs are the folders that a command line of node_exporter has it read.
+func textfileDirs(args []string) []string {
 	const flag = "--collector.textfile.directory"
-	var folders []string
-	arguments := words[1:]
-	for i, word := range arguments {
-		word = "--" + strings.TrimLeft(word, "-")
-		switch value, found := strings.CutPrefix(word, flag+"="); {
-		case word == "--no-collector.textfile":
+	var dirs []string
+	flags := args[1:]
+	for i, arg := range flags {
+		arg = "--" + strings.TrimLeft(arg, "-")
+		switch value, found := strings.CutPrefix(arg, flag+"="); {
+		case arg == "--no-collector.textfile":
 			return nil
 		case found:
-			folders = append(folders, path.Clean(value))
-		case word == flag && i+1 < len(arguments):
-			folders = append(folders, path.Clean(arguments[i+1]))
+			dirs = append(dirs, path.Clean(value))
+		case arg == flag && i+1 < len(flags):
+			dirs = append(dirs, path.Clean(flags[i+1]))
 		}
 	}
-	if folders == nil && path.Base(words[0]) == debianExporter {
-		return []string{debianFolder}
+	if dirs == nil && path.Base(args[0]) == debianExporter {
+		return []string{debianTextfileDir}
 	}
-	return folders
+	return dirs
 }
 
-// read checks that a running node_exporter reads the file.
-func (p *exam) read(file string) []Result {
-	folder := path.Dir(file)
-	all := exporters()
-	if len(all) == 0 {
-		return ok(file, "writable; no node_exporter runs here")
+// checkExporterReads checks that a running node_exporter reads the file.
+func (env *checkEnv) checkExporterReads(file string) []Result {
+	dir := path.Dir(file)
+	exporters := findNodeExporters()
+	if len(exporters) == 0 {
+		return okResult(file, "writable; no node_exporter runs here")
 	}
-	var elsewhere []string
-	for _, e := range all {
-		if !slices.Contains(e.folders, folder) && !slices.Contains(e.folders, p.under(folder)) {
-			elsewhere = append(elsewhere, e.folders...)
+	var otherDirs []string
+	for _, e := range exporters {
+		if !slices.Contains(e.textfileDirs, dir) && !slices.Contains(e.textfileDirs, env.hostPath(dir)) {
+			otherDirs = append(otherDirs, e.textfileDirs...)
 			continue
 		}
-		if err := p.readAs(e, file); err != nil {
-			return warning(file, "let all users list "+folder+" and enter the folders above it", "node_exporter cannot read it: %v", err)
+		if err := env.readAsExporter(e, file); err != nil {
+			return warningResult(file, "let all users list "+dir+" and enter the folders above it", "node_exporter cannot read it: %v", err)
 		}
-		return ok(file, "node_exporter (process %s) reads it", e.pid)
+		return okResult(file, "node_exporter (process %s) reads it", e.pid)
 	}
-	if len(elsewhere) == 0 {
-		return warning(file, "start node_exporter with --collector.textfile.directory="+folder, "node_exporter (process %s) reads no text files", all[0].pid)
+	if len(otherDirs) == 0 {
+		return warningResult(file, "start node_exporter with --collector.textfile.directory="+dir, "node_exporter (process %s) reads no text files", exporters[0].pid)
 	}
-	return warning(file, "set textfile in [metrics] to a file there, or start node_exporter with --collector.textfile.directory="+folder,
-		"node_exporter (process %s) reads %s", all[0].pid, strings.Join(elsewhere, ", "))
+	return warningResult(file, "set textfile in [metrics] to a file there, or start node_exporter with --collector.textfile.directory="+dir,
+		"node_exporter (process %s) reads %s", exporters[0].pid, strings.Join(otherDirs, ", "))
 }
 
-// readAs reads the file as the exporter's user, if we are root; one that is not there yet
+// readAsExporter reads the file as the exporter's user, if we are root; one that is not there yet
 // is no fault.
-func (p *exam) readAs(e exporter, file string) error {
-	const maxFigures = 1 << 20
+func (env *checkEnv) readAsExporter(e nodeExporter, file string) error {
+	const maxMetricsSize = 1 << 20
 	if os.Geteuid() != 0 {
 		return nil
 	}
-	_, err := service.ReadAs(p.under("/"), p.accounts().ByUID(e.uid, e.gid), file, maxFigures)
+	_, err := service.ReadAs(env.hostPath("/"), env.accounts().ByUID(e.uid, e.gid), file, maxMetricsSize)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}

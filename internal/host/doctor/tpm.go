@@ -14,34 +14,34 @@ import (
 	"funlab.casa/omen/internal/tpm"
 )
 
-// tpmState is what the TPM says of itself, or why it says nothing.
-type tpmState struct {
+// tpmInfo is what the TPM says of itself, or why it says nothing.
+type tpmInfo struct {
 	properties *tpm.Properties
 	condition  *tpm.Condition
 	err        error
 }
 
-// asked opens the TPM, asks it for its properties, and closes it.
-func (p *exam) asked(ctx context.Context) tpmState {
-	return p.tpm.get(func() (look tpmState) {
-		look.err = p.withTPM(ctx, func(opened *tpm.TPM) (err error) {
-			if look.properties, err = opened.Properties(ctx); err == nil {
-				look.condition, err = opened.Condition(ctx)
+// queryTPM opens the TPM, asks it for its properties, and closes it.
+func (env *checkEnv) queryTPM(ctx context.Context) tpmInfo {
+	return env.cachedTPMInfo.get(func() (info tpmInfo) {
+		info.err = env.withTPM(ctx, func(device *tpm.TPM) (err error) {
+			if info.properties, err = device.Properties(ctx); err == nil {
+				info.condition, err = device.Condition(ctx)
 			}
 			return err
 		})
-		return look
+		return info
 	})
 }
 
 // withTPM opens the TPM for the length of fn.
-func (p *exam) withTPM(ctx context.Context, fn func(*tpm.TPM) error) error {
-	c := p.agent.TPM()
-	opened, err := tpm.Open(ctx, tpm.Config{Device: c.Device, OwnerAuth: c.OwnerAuth, EndorsementAuth: c.EndorsementAuth})
+func (env *checkEnv) withTPM(ctx context.Context, fn func(*tpm.TPM) error) error {
+	c := env.agent.TPM()
+	device, err := tpm.Open(ctx, tpm.Config{Device: c.Device, OwnerAuth: c.OwnerAuth, EndorsementAuth: c.EndorsementAuth})
 	if err != nil {
 		return err
 	}
-	return errors.Join(fn(opened), opened.Close())
+	return errors.Join(fn(device), device.Close())
 }
 
 func tpmChecks() []Check {
@@ -53,74 +53,74 @@ func tpmChecks() []Check {
 			Remedy: "enable the TPM 2.0 in the firmware's setup, or correct device in [tpm]",
 		},
 		{
-			Name: "tpm-access", Area: AreaTPM, run: checkAccess,
+			Name: "tpm-access", Area: AreaTPM, run: checkDeviceAccess,
 			Asks:   "who can open the TPM: such a program can log in to OpenBao as this host",
 			Remedy: "correct device in [tpm]",
 		},
 		{
-			Name: "tpm-holder", Area: AreaTPM, run: checkHolders,
+			Name: "tpm-holder", Area: AreaTPM, run: checkDeviceHolders,
 			Asks:   "who has the TPM open now, besides its resource manager",
 			Remedy: "use /dev/tpmrm0 in both programs, or stop the other one",
 		},
 		{
-			Name: "tpm-firmware", Area: AreaTPM, needs: needs, run: checkFirmware,
+			Name: "tpm-firmware", Area: AreaTPM, dependsOn: needs, run: checkFirmware,
 			Asks:   "vendor and firmware of the TPM; an Infineon firmware that makes weak RSA keys (ROCA, CVE-2017-15361)",
 			Remedy: "update the TPM's firmware as its vendor says, clear the TPM, and enrol the host again; until then choose another endorsement key with ek in [tpm]",
 		},
 		{
-			Name: "tpm-software", Area: AreaTPM, needs: needs, run: checkSoftware,
+			Name: "tpm-software", Area: AreaTPM, dependsOn: needs, run: checkSoftwareTPM,
 			Asks:   "the TPM is a chip or part of the firmware, not a program",
 			Remedy: "use a software TPM for tests only: root on the machine that runs it can copy this host. A role admits it with ek_classes=virtual",
 		},
 		{
-			Name: "tpm-lockout", Area: AreaTPM, needs: needs, run: checkLockout,
+			Name: "tpm-lockout", Area: AreaTPM, dependsOn: needs, run: checkLockout,
 			Asks:   "no program gave the TPM a wrong password (its dictionary-attack counter); keys of omen-agent do not depend on it",
 			Remedy: "find the program that gives a wrong PIN or password (systemd-cryptenroll, tpm2-tools); then wait, or tpm2_dictionarylockout --clear-lockout",
 		},
 		{
-			Name: "tpm-authorisation", Area: AreaTPM, needs: needs, run: checkAuthorisation,
+			Name: "tpm-authorisation", Area: AreaTPM, dependsOn: needs, run: checkHierarchyAuth,
 			Asks:   "hierarchies with an authorisation value have its file in `[tpm]`",
 			Remedy: "set owner_auth_file or endorsement_auth_file in [tpm] to the file that holds the value",
 		},
 		{
-			Name: "tpm-handles", Area: AreaTPM, needs: needs, run: checkHandles,
+			Name: "tpm-handles", Area: AreaTPM, dependsOn: needs, run: checkHandles,
 			Asks:   "the TPM has room for an object, a session and a persistent key",
 			Remedy: "set device = \"/dev/tpmrm0\" in [tpm]; or remove what programs left behind: tpm2_flushcontext -t (objects) and -l (sessions), tpm2_evictcontrol (persistent keys)",
 		},
 		{
-			Name: "tpm-pcr-banks", Area: AreaTPM, needs: needs, run: checkBanks,
+			Name: "tpm-pcr-banks", Area: AreaTPM, dependsOn: needs, run: checkBanks,
 			Asks:   "the PCR bank of `[seal]`, and sha256, are active",
 			Remedy: attest.ActivateBank("sha256") + ": without it no role can check how this host booted, and one that enforces a check refuses it",
 		},
 		{
-			Name: "tpm-measurements", Area: AreaTPM, needs: needs, run: checkMeasurements,
+			Name: "tpm-measurements", Area: AreaTPM, dependsOn: needs, run: checkMeasurements,
 			Asks:   "the firmware has measured something into PCRs 0 to 7",
 			Remedy: "enable measured boot in the firmware's setup",
 		},
 		{
-			Name: "tpm-event-log", Area: AreaTPM, needs: needs, run: checkEventLog,
+			Name: "tpm-event-log", Area: AreaTPM, dependsOn: needs, run: checkEventLog,
 			Asks:   "the event log exists, is well-formed, and matches the PCRs",
 			Remedy: "mount securityfs; if this firmware has no event log, set event_log = \"none\" in [tpm]",
 		},
 	}
 }
 
-func checkDevice(ctx context.Context, p *exam) []Result {
-	if look := p.asked(ctx); look.err != nil {
-		return problem(p.device(), p.Hint(look.err), "%v", look.err)
+func checkDevice(ctx context.Context, env *checkEnv) []Result {
+	if info := env.queryTPM(ctx); info.err != nil {
+		return problemResult(env.device(), env.Hint(info.err), "%v", info.err)
 	}
-	return ok(p.device(), "answers")
+	return okResult(env.device(), "answers")
 }
 
-func (p *exam) device() string { return p.agent.TPM().Device }
+func (env *checkEnv) device() string { return env.agent.TPM().Device }
 
-func checkFirmware(ctx context.Context, p *exam) []Result {
-	properties := p.asked(ctx).properties
-	seen := fmt.Sprintf("%s %s, firmware %s", properties.Manufacturer, properties.Vendor, properties.Firmware)
+func checkFirmware(ctx context.Context, env *checkEnv) []Result {
+	properties := env.queryTPM(ctx).properties
+	message := fmt.Sprintf("%s %s, firmware %s", properties.Manufacturer, properties.Vendor, properties.Firmware)
 	if isROCA(properties) {
-		return problem("", "", "%s: it makes RSA keys that can be broken", seen)
+		return problemResult("", "", "%s: it makes RSA keys that can be broken", message)
 	}
-	return ok("", "%s", strings.Join(strings.Fields(seen), " "))
+	return okResult("", "%s", strings.Join(strings.Fields(message), " "))
 }
 
 // isROCA knows the firmware of Infineon's TPM 2.0 with the weak RSA library: 5.0 to
@@ -133,79 +133,79 @@ func isROCA(properties *tpm.Properties) bool {
 	return properties.Manufacturer == "IFX" && (major == 5 || major == 7) && minor < 62
 }
 
-func checkSoftware(ctx context.Context, p *exam) []Result {
-	properties := p.asked(ctx).properties
-	if isSoftware(properties) {
-		maker := strings.Join(strings.Fields(properties.Manufacturer+" "+properties.Vendor), " ")
-		return warning("", "", "%s is a program, or the TPM of a virtual machine", maker)
+func checkSoftwareTPM(ctx context.Context, env *checkEnv) []Result {
+	properties := env.queryTPM(ctx).properties
+	if isSoftwareTPM(properties) {
+		vendor := strings.Join(strings.Fields(properties.Manufacturer+" "+properties.Vendor), " ")
+		return warningResult("", "", "%s is a program, or the TPM of a virtual machine", vendor)
 	}
-	return ok("", "made by %s", properties.Manufacturer)
+	return okResult("", "made by %s", properties.Manufacturer)
 }
 
-// isSoftware knows libtpms and IBM's and Microsoft's simulators by what they say. One
+// isSoftwareTPM knows libtpms and IBM's and Microsoft's simulators by what they say. One
 // that wants to lie can: what counts is the certificate, which OpenBao judges.
-func isSoftware(properties *tpm.Properties) bool {
+func isSoftwareTPM(properties *tpm.Properties) bool {
 	vendor := strings.ReplaceAll(properties.Vendor, " ", "")
 	return properties.Manufacturer == "IBM" || strings.Contains(vendor, "SWTPM") || strings.Contains(vendor, "xCGfTPM") || strings.Contains(vendor, "Simul")
 }
 
-func checkLockout(ctx context.Context, p *exam) []Result {
-	c := p.asked(ctx).condition
-	seen := fmt.Sprintf("%d of %d failed tries; one is forgotten in %s", c.FailedTries, c.MaxTries, c.Recovery)
+func checkLockout(ctx context.Context, env *checkEnv) []Result {
+	c := env.queryTPM(ctx).condition
+	message := fmt.Sprintf("%d of %d failed tries; one is forgotten in %s", c.FailedTries, c.MaxTries, c.Recovery)
 	switch {
 	case c.LockedOut:
-		return warning("", "", "locked out: %s", seen)
+		return warningResult("", "", "locked out: %s", message)
 	case c.FailedTries > 0:
-		return warning("", "", "%s", seen)
+		return warningResult("", "", "%s", message)
 	}
-	return ok("", "%s", seen)
+	return okResult("", "%s", message)
 }
 
-func checkAuthorisation(ctx context.Context, p *exam) []Result {
-	c, t := p.asked(ctx).condition, p.config.TPM
+func checkHierarchyAuth(ctx context.Context, env *checkEnv) []Result {
+	c, t := env.queryTPM(ctx).condition, env.config.TPM
 	switch {
 	case c.EndorsementAuth && t.EndorsementAuthFile == "":
-		return problem("", "", "the endorsement hierarchy has an authorisation value, and endorsement_auth_file is not set: this host cannot prove itself")
+		return problemResult("", "", "the endorsement hierarchy has an authorisation value, and endorsement_auth_file is not set: this host cannot prove itself")
 	case c.OwnerAuth && t.OwnerAuthFile == "":
-		return warning("", "", "the owner hierarchy has an authorisation value, and owner_auth_file is not set: keys in the TPM are created again for each use, which only takes longer")
+		return warningResult("", "", "the owner hierarchy has an authorisation value, and owner_auth_file is not set: keys in the TPM are created again for each use, which only takes longer")
 	}
-	return ok("", "owner %s, endorsement %s", authWord(c.OwnerAuth), authWord(c.EndorsementAuth))
+	return okResult("", "owner %s, endorsement %s", describeAuth(c.OwnerAuth), describeAuth(c.EndorsementAuth))
 }
 
-func authWord(set bool) string {
+func describeAuth(set bool) string {
 	if set {
 		return "with a file"
 	}
 	return "without a value"
 }
 
-func checkHandles(ctx context.Context, p *exam) []Result {
-	c := p.asked(ctx).condition
-	seen := fmt.Sprintf("room for %d objects, %d sessions, %d persistent keys", c.FreeObjects, c.FreeSessions, c.FreePersistent)
-	managed := strings.HasPrefix(p.device(), "/dev/tpmrm")
+func checkHandles(ctx context.Context, env *checkEnv) []Result {
+	c := env.queryTPM(ctx).condition
+	message := fmt.Sprintf("room for %d objects, %d sessions, %d persistent keys", c.FreeObjects, c.FreeSessions, c.FreePersistent)
+	hasResourceManager := strings.HasPrefix(env.device(), "/dev/tpmrm")
 	switch {
-	case !managed && (c.FreeObjects == 0 || c.FreeSessions == 0):
-		return problem("", "", "%s", seen)
-	case !managed && c.FreeObjects == 1, c.FreePersistent == 0:
-		return warning("", "", "%s", seen)
+	case !hasResourceManager && (c.FreeObjects == 0 || c.FreeSessions == 0):
+		return problemResult("", "", "%s", message)
+	case !hasResourceManager && c.FreeObjects == 1, c.FreePersistent == 0:
+		return warningResult("", "", "%s", message)
 	}
-	return ok("", "%s", seen)
+	return okResult("", "%s", message)
 }
 
-func checkBanks(ctx context.Context, p *exam) []Result {
-	banks := p.asked(ctx).condition.Banks
-	seen := "active: " + strings.Join(banks, ", ")
-	if seal := p.config.Seal; seal.Policy == "pcr" && !slices.Contains(banks, seal.Bank) && seals(p.config) {
-		return problem("", attest.ActivateBank(seal.Bank)+"; or set policy = \"none\" in [seal], and keys can be unsealed in any state of this machine",
-			"%s; [seal] asks for %s", seen, seal.Bank)
+func checkBanks(ctx context.Context, env *checkEnv) []Result {
+	banks := env.queryTPM(ctx).condition.Banks
+	message := "active: " + strings.Join(banks, ", ")
+	if seal := env.config.Seal; seal.Policy == "pcr" && !slices.Contains(banks, seal.Bank) && usesSealing(env.config) {
+		return problemResult("", attest.ActivateBank(seal.Bank)+"; or set policy = \"none\" in [seal], and keys can be unsealed in any state of this machine",
+			"%s; [seal] asks for %s", message, seal.Bank)
 	}
 	if !slices.Contains(banks, "sha256") {
-		return warning("", "", "%s; roles ask for sha256 by default", seen)
+		return warningResult("", "", "%s; roles ask for sha256 by default", message)
 	}
-	return ok("", "%s", seen)
+	return okResult("", "%s", message)
 }
 
-// seals reports that a secret is sealed, or that a certificate has or may have a sealed key.
-func seals(c *config.Config) bool {
+// usesSealing reports that a secret is sealed, or that a certificate has or may have a sealed key.
+func usesSealing(c *config.Config) bool {
 	return len(c.Secrets) > 0 || slices.ContainsFunc(c.Certificates, func(c config.Certificate) bool { return c.Key == "sealed" || c.Key == "auto" })
 }

@@ -25,15 +25,15 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-var tpmBreaks = map[string]func(*testing.T){
+var tpmCheckTests = map[string]func(*testing.T){
 	"tpm-device": func(t *testing.T) {
-		h := newHost(t)
-		h.good("tpm-device")
+		h := newHostWithTPM(t)
+		h.wantOK("tpm-device")
 		h.tpm["device"] = quoted("unix:" + h.path("none"))
-		h.bad("tpm-device", Problem, "no TPM found")
+		h.wantResult("tpm-device", Problem, "no TPM found")
 		h.tpm["device"] = quoted(h.sim.Device())
 		must.OK(t, h.sim.Freeze())
-		d := h.doctor()
+		d := h.newDoctor()
 		d.Only = []string{"tpm-device"}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
@@ -45,101 +45,101 @@ var tpmBreaks = map[string]func(*testing.T){
 		}
 	},
 	"tpm-access": func(t *testing.T) {
-		h := newHost(t)
-		h.good("tpm-access")
-		for at := filepath.Dir(h.sim.Socket()); at != "/tmp"; at = filepath.Dir(at) {
-			must.OK(t, os.Chmod(at, 0o755))
+		h := newHostWithTPM(t)
+		h.wantOK("tpm-access")
+		for dir := filepath.Dir(h.sim.Socket()); dir != "/tmp"; dir = filepath.Dir(dir) {
+			must.OK(t, os.Chmod(dir, 0o755))
 		}
 		must.OK(t, os.Chown(h.sim.Socket(), 0, 4713))
 		must.OK(t, os.Chmod(h.sim.Socket(), 0o666))
-		h.place("etc/passwd", "root:x:0:0:root:/root:/bin/sh\ntss:x:4714:4713::/:/bin/false\n", 0o644)
-		h.bad("tpm-access", Warning, "group tss (members: keylime, webserver, tss): every user of this host can use it")
+		h.writeFile("etc/passwd", "root:x:0:0:root:/root:/bin/sh\ntss:x:4714:4713::/:/bin/false\n", 0o644)
+		h.wantResult("tpm-access", Warning, "group tss (members: keylime, webserver, tss): every user of this host can use it")
 	},
 	"tpm-holder": func(t *testing.T) {
-		h := newHost(t)
-		h.good("tpm-holder")
+		h := newHostWithTPM(t)
+		h.wantOK("tpm-holder")
 		lock := h.sim.Socket() + ".lock"
 		must.OK(t, os.WriteFile(lock, nil, 0o600))
 		command := exec.Command("tail", "-f", lock)
 		must.OK(t, command.Start())
 		defer func() { _, _ = command.Process.Kill(), command.Wait() }()
 		deadline := time.Now().Add(10 * time.Second)
-		for len(holders(lock)) == 0 && time.Now().Before(deadline) {
+		for len(processesWithFileOpen(lock)) == 0 && time.Now().Before(deadline) {
 			runtime.Gosched() // until it has opened the file
 		}
-		h.bad("tpm-holder", Warning, "(tail)")
+		h.wantResult("tpm-holder", Warning, "(tail)")
 	},
 	"tpm-firmware": func(t *testing.T) {
-		h := newHost(t)
-		h.good("tpm-firmware")
-		h.tpm["device"] = quoted(says(t, h.sim, map[tpm2.TPMPT]uint32{tpm2.TPMPTManufacturer: 0x49465800, tpm2.TPMPTFirmwareVersion1: 7<<16 | 61}))
-		h.bad("tpm-firmware", Problem, "IFX")
-		h.tpm["device"] = quoted(says(t, h.sim, map[tpm2.TPMPT]uint32{tpm2.TPMPTManufacturer: 0x49465800, tpm2.TPMPTFirmwareVersion1: 7<<16 | 62}))
-		h.good("tpm-firmware")
+		h := newHostWithTPM(t)
+		h.wantOK("tpm-firmware")
+		h.tpm["device"] = quoted(fakeTPMProperties(t, h.sim, map[tpm2.TPMPT]uint32{tpm2.TPMPTManufacturer: 0x49465800, tpm2.TPMPTFirmwareVersion1: 7<<16 | 61}))
+		h.wantResult("tpm-firmware", Problem, "IFX")
+		h.tpm["device"] = quoted(fakeTPMProperties(t, h.sim, map[tpm2.TPMPT]uint32{tpm2.TPMPTManufacturer: 0x49465800, tpm2.TPMPTFirmwareVersion1: 7<<16 | 62}))
+		h.wantOK("tpm-firmware")
 	},
 	"tpm-software": func(t *testing.T) {
-		h := newHost(t)
-		h.bad("tpm-software", Warning, "is a program")
-		h.tpm["device"] = quoted(says(t, h.sim, map[tpm2.TPMPT]uint32{tpm2.TPMPTManufacturer: 0x49465800, tpm2.TPMPTVendorString1: 0x534c4239, tpm2.TPMPTVendorString2: 0x36373000}))
-		h.good("tpm-software")
+		h := newHostWithTPM(t)
+		h.wantResult("tpm-software", Warning, "is a program")
+		h.tpm["device"] = quoted(fakeTPMProperties(t, h.sim, map[tpm2.TPMPT]uint32{tpm2.TPMPTManufacturer: 0x49465800, tpm2.TPMPTVendorString1: 0x534c4239, tpm2.TPMPTVendorString2: 0x36373000}))
+		h.wantOK("tpm-software")
 	},
 	"tpm-lockout": func(t *testing.T) {
-		h := newHost(t)
-		h.good("tpm-lockout")
+		h := newHostWithTPM(t)
+		h.wantOK("tpm-lockout")
 		must.OK(t, h.sim.LockOut())
-		h.bad("tpm-lockout", Warning, "locked out")
+		h.wantResult("tpm-lockout", Warning, "locked out")
 	},
 	"tpm-authorisation": func(t *testing.T) {
-		h := newHost(t)
-		h.good("tpm-authorisation")
+		h := newHostWithTPM(t)
+		h.wantOK("tpm-authorisation")
 		must.OK(t, h.sim.SetAuth(tpm2.TPMRHOwner, "secret"))
-		h.bad("tpm-authorisation", Warning, "owner_auth_file is not set")
-		h.place("owner", "secret", 0o600)
+		h.wantResult("tpm-authorisation", Warning, "owner_auth_file is not set")
+		h.writeFile("owner", "secret", 0o600)
 		h.tpm["owner_auth_file"] = quoted(h.path("owner"))
-		h.good("tpm-authorisation")
+		h.wantOK("tpm-authorisation")
 		must.OK(t, h.sim.SetAuth(tpm2.TPMRHEndorsement, "secret"))
-		h.bad("tpm-authorisation", Problem, "cannot prove itself")
+		h.wantResult("tpm-authorisation", Problem, "cannot prove itself")
 	},
 	"tpm-handles": func(t *testing.T) {
-		h := newHost(t)
-		h.good("tpm-handles")
+		h := newHostWithTPM(t)
+		h.wantOK("tpm-handles")
 		handles, err := h.sim.Occupy(3)
 		must.OK(t, err)
-		h.bad("tpm-handles", Problem, "room for 0 objects")
+		h.wantResult("tpm-handles", Problem, "room for 0 objects")
 		must.OK(t, h.sim.Flush(handles...))
 	},
 	"tpm-pcr-banks": func(t *testing.T) {
-		h := newHost(t)
-		h.good("tpm-pcr-banks")
-		h.more = "[seal]\npcr_bank = \"sha384\"\n"
-		h.good("tpm-pcr-banks") // nothing is sealed
-		h.certificate("tenant", "profile = \"keylime-tenant\"\ncommon_name = \"tenant.keylime.test\"\nkey = \"sealed\"")
-		h.bad("tpm-pcr-banks", Problem, "[seal] asks for sha384")
+		h := newHostWithTPM(t)
+		h.wantOK("tpm-pcr-banks")
+		h.extraTOML = "[seal]\npcr_bank = \"sha384\"\n"
+		h.wantOK("tpm-pcr-banks") // nothing is sealed
+		h.setCertificate("tenant", "profile = \"keylime-tenant\"\ncommon_name = \"tenant.keylime.test\"\nkey = \"sealed\"")
+		h.wantResult("tpm-pcr-banks", Problem, "[seal] asks for sha384")
 	},
 	"tpm-measurements": func(t *testing.T) {
-		h := newHost(t)
-		h.good("tpm-measurements")
+		h := newHostWithTPM(t)
+		h.wantOK("tpm-measurements")
 		must.OK(t, h.sim.Reboot())
-		h.bad("tpm-measurements", Warning, "all zero")
+		h.wantResult("tpm-measurements", Warning, "all zero")
 	},
 	"tpm-event-log": func(t *testing.T) {
-		h := newHost(t)
-		h.good("tpm-event-log")
+		h := newHostWithTPM(t)
+		h.wantOK("tpm-event-log")
 		must.OK(t, h.sim.Extend(4, tpm2.TPMAlgSHA256, make([]byte, 32)))
-		h.bad("tpm-event-log", Problem, "PCR 4")
-		h.place("event-log", "no log", 0o600)
-		h.bad("tpm-event-log", Problem, "not an event log of bank sha256")
-		h.place("event-log", "", 0o600)
-		h.bad("tpm-event-log", Problem, "is empty")
+		h.wantResult("tpm-event-log", Problem, "PCR 4")
+		h.writeFile("event-log", "no log", 0o600)
+		h.wantResult("tpm-event-log", Problem, "not an event log of bank sha256")
+		h.writeFile("event-log", "", 0o600)
+		h.wantResult("tpm-event-log", Problem, "is empty")
 		must.OK(t, os.Remove(h.path("event-log")))
-		h.bad("tpm-event-log", Problem, "no such file")
+		h.wantResult("tpm-event-log", Problem, "no such file")
 		h.tpm["event_log"] = `"none"`
-		h.bad("tpm-event-log", Warning, "none")
+		h.wantResult("tpm-event-log", Warning, "none")
 	},
 }
 
-// says is the device with other properties, as another vendor's.
-func says(t *testing.T, sim *tpmsim.TPM, properties map[tpm2.TPMPT]uint32) (device string) {
+// fakeTPMProperties is the device with other properties, as another vendor's.
+func fakeTPMProperties(t *testing.T, sim *tpmsim.TPM, properties map[tpm2.TPMPT]uint32) (device string) {
 	t.Helper()
 	return sim.Interpose(t, func(command []byte) []byte {
 		if tpm2.TPMCC(binary.BigEndian.Uint32(command[6:])) != tpm2.TPMCCGetCapability {
@@ -150,52 +150,52 @@ func says(t *testing.T, sim *tpmsim.TPM, properties map[tpm2.TPMPT]uint32) (devi
 			return nil
 		}
 		// A list of TPMS_TAGGED_PROPERTY: header, moreData, capability, count.
-		for at := 10 + 1 + 4 + 4; at+8 <= len(response); at += 8 {
-			if value, changed := properties[tpm2.TPMPT(binary.BigEndian.Uint32(response[at:]))]; changed {
-				binary.BigEndian.PutUint32(response[at+4:], value)
+		for offset := 10 + 1 + 4 + 4; offset+8 <= len(response); offset += 8 {
+			if value, changed := properties[tpm2.TPMPT(binary.BigEndian.Uint32(response[offset:]))]; changed {
+				binary.BigEndian.PutUint32(response[offset+4:], value)
 			}
 		}
 		return response
 	})
 }
 
-var keyBreaks = map[string]func(*testing.T){
+var keyCheckTests = map[string]func(*testing.T){
 	"tpm-ek-certificate": func(t *testing.T) {
-		h := newHost(t)
-		h.good("tpm-ek-certificate")
+		h := newHostWithTPM(t)
+		h.wantOK("tpm-ek-certificate")
 		h.tpm["ek"] = `"p256"` // swtpm certifies none of this kind
-		h.bad("tpm-ek-certificate", Problem, "no certificate in the TPM")
+		h.wantResult("tpm-ek-certificate", Problem, "no certificate in the TPM")
 		h.tpm["ek"] = `"rsa2048"`
 		h.tpm["ek_certificate"] = `"none"`
-		h.bad("tpm-ek-certificate", Warning, "no vendor vouches")
+		h.wantResult("tpm-ek-certificate", Warning, "no vendor vouches")
 		delete(h.tpm, "ek_certificate")
-		must.OK(t, h.sim.DefineNV(0x1c00002, tpm2.TPMANV{OwnerRead: true, AuthRead: true}, ekOf(t, h.sim, time.Now().Add(-time.Hour))))
-		h.bad("tpm-ek-certificate", Problem, "expired")
+		must.OK(t, h.sim.DefineNV(0x1c00002, tpm2.TPMANV{OwnerRead: true, AuthRead: true}, newEKCertificate(t, h.sim, time.Now().Add(-time.Hour))))
+		h.wantResult("tpm-ek-certificate", Problem, "expired")
 		must.OK(t, h.sim.DefineNV(0x1c00002, tpm2.TPMANV{OwnerRead: true, AuthRead: true}, []byte("no certificate")))
-		h.bad("tpm-ek-certificate", Problem, "not a certificate")
+		h.wantResult("tpm-ek-certificate", Problem, "not a certificate")
 	},
 	"tpm-attestation-key": func(t *testing.T) {
-		h := newHost(t)
-		h.good("tpm-attestation-key")
+		h := newHostWithTPM(t)
+		h.wantOK("tpm-attestation-key")
 		_, err := h.sim.Persist(tpm2.TPMRHOwner, attest.AKHandle, tpm2.ECCSRKTemplate)
 		must.OK(t, err)
-		h.bad("tpm-attestation-key", Warning, "another program's key")
+		h.wantResult("tpm-attestation-key", Warning, "another program's key")
 	},
 	"tpm-storage-root": func(t *testing.T) {
-		h := newHost(t)
+		h := newHostWithTPM(t)
 		public, err := h.sim.Persist(tpm2.TPMRHOwner, tpm.SRKHandle, tpm.RootTemplate())
 		must.OK(t, err)
 		record := binary.BigEndian.AppendUint32(nil, uint32(tpm.SRKHandle))
 		record = append(record, append(make([]byte, 2+32), public...)...)
-		h.place("var/lib/omen-agent/state/srk.pub", string(record), 0o600)
-		h.good("tpm-storage-root")
+		h.writeFile("var/lib/omen-agent/state/srk.pub", string(record), 0o600)
+		h.wantOK("tpm-storage-root")
 		must.OK(t, h.sim.Clear())
-		h.bad("tpm-storage-root", Problem, "another key than the one on record")
+		h.wantResult("tpm-storage-root", Problem, "another key than the one on record")
 	},
 }
 
-// ekOf is a certificate of the device's RSA endorsement key that ends then.
-func ekOf(t *testing.T, sim *tpmsim.TPM, end time.Time) []byte {
+// newEKCertificate is a certificate of the device's RSA endorsement key that ends then.
+func newEKCertificate(t *testing.T, sim *tpmsim.TPM, notAfter time.Time) []byte {
 	t.Helper()
 	public, err := tpm2.ReadPublic{ObjectHandle: tpm2.TPMHandle(0x81010001)}.Execute(sim)
 	must.OK(t, err)
@@ -205,8 +205,8 @@ func ekOf(t *testing.T, sim *tpmsim.TPM, end time.Time) []byte {
 	must.OK(t, err)
 	signer := newKey(t)
 	template := &x509.Certificate{
-		SerialNumber: big.NewInt(7), Subject: pkix.Name{CommonName: "vendor"}, NotBefore: end.AddDate(-1, 0, 0), NotAfter: end,
-		UnknownExtKeyUsage: []asn1.ObjectIdentifier{tcgEK},
+		SerialNumber: big.NewInt(7), Subject: pkix.Name{CommonName: "vendor"}, NotBefore: notAfter.AddDate(-1, 0, 0), NotAfter: notAfter,
+		UnknownExtKeyUsage: []asn1.ObjectIdentifier{oidEKCertificate},
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, template, key, signer)
 	must.OK(t, err)

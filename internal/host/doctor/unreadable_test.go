@@ -14,15 +14,15 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// unreadable creates a file whose reads fail with EIO.
-func (h *machine) unreadable(name string) {
+// createUnreadableFile creates a file whose reads fail with EIO.
+func (h *testHost) createUnreadableFile(name string) {
 	h.t.Helper()
 	must.OK(h.t, os.MkdirAll(filepath.Dir(h.path(name)), 0o755))
 	must.OK(h.t, os.Symlink("/proc/self/mem", h.path(name)))
 }
 
-// loop creates a symlink to itself, so that every access fails with ELOOP.
-func (h *machine) loop(name string) {
+// createSymlinkLoop creates a symlink to itself, so that every access fails with ELOOP.
+func (h *testHost) createSymlinkLoop(name string) {
 	h.t.Helper()
 	must.OK(h.t, os.Symlink(h.path(name), h.path(name)))
 }
@@ -30,65 +30,65 @@ func (h *machine) loop(name string) {
 func TestUnreadableFileIsNotReportedAsOK(t *testing.T) {
 	const eio, eloop = "input/output error", "too many levels of symbolic links"
 	t.Run("memory", func(t *testing.T) {
-		h := bareHost(t)
-		h.certificate("tenant", "profile = \"keylime-tenant\"\ncommon_name = \"tenant.keylime.test\"\nkey = \"sealed\"")
-		h.unreadable("proc/swaps")
-		h.bad("memory", Warning, eio)
+		h := newHostWithoutTPM(t)
+		h.setCertificate("tenant", "profile = \"keylime-tenant\"\ncommon_name = \"tenant.keylime.test\"\nkey = \"sealed\"")
+		h.createUnreadableFile("proc/swaps")
+		h.wantResult("memory", Warning, eio)
 	})
 	t.Run("disk", func(t *testing.T) {
-		h := bareHost(t)
-		h.loop("var/lib/omen-agent")
-		h.bad("disk", Warning, eloop)
+		h := newHostWithoutTPM(t)
+		h.createSymlinkLoop("var/lib/omen-agent")
+		h.wantResult("disk", Warning, eloop)
 	})
 	t.Run("spire-server", func(t *testing.T) {
-		h := bareHost(t)
-		h.unreadable("etc/spire/server.conf")
-		h.bad("spire-server", Warning, eio)
+		h := newHostWithoutTPM(t)
+		h.createUnreadableFile("etc/spire/server.conf")
+		h.wantResult("spire-server", Warning, eio)
 	})
 	t.Run("keylime-tmpfiles", func(t *testing.T) {
-		h := bareHost(t)
-		h.unreadable("usr/lib/tmpfiles.d/keylime.conf")
-		h.loop("etc/tmpfiles.d")
-		h.bad("keylime-tmpfiles", Warning, eio)
-		h.bad("keylime-tmpfiles", Warning, eloop)
+		h := newHostWithoutTPM(t)
+		h.createUnreadableFile("usr/lib/tmpfiles.d/keylime.conf")
+		h.createSymlinkLoop("etc/tmpfiles.d")
+		h.wantResult("keylime-tmpfiles", Warning, eio)
+		h.wantResult("keylime-tmpfiles", Warning, eloop)
 	})
 	t.Run("keylime-settings", func(t *testing.T) {
-		h := bareHost(t)
-		h.loop("etc/keylime/tenant.conf.d")
-		h.bad("keylime-settings", Warning, eloop)
+		h := newHostWithoutTPM(t)
+		h.createSymlinkLoop("etc/keylime/tenant.conf.d")
+		h.wantResult("keylime-settings", Warning, eloop)
 	})
 	t.Run("metrics-textfile", func(t *testing.T) {
-		h := bareHost(t)
-		h.more = "[metrics]\ntextfile = \"/var/lib/" + strings.Repeat("x", 255) + ".prom\"\n"
-		h.bad("metrics-textfile", Warning, "file name too long")
+		h := newHostWithoutTPM(t)
+		h.extraTOML = "[metrics]\ntextfile = \"/var/lib/" + strings.Repeat("x", 255) + ".prom\"\n"
+		h.wantResult("metrics-textfile", Warning, "file name too long")
 	})
 	t.Run("tpm-storage-root", func(t *testing.T) {
-		h := newHost(t)
-		h.unreadable("var/lib/omen-agent/state/" + host.RootRecordName)
-		h.bad("tpm-storage-root", Warning, eio)
+		h := newHostWithTPM(t)
+		h.createUnreadableFile("var/lib/omen-agent/state/" + host.RootRecordName)
+		h.wantResult("tpm-storage-root", Warning, eio)
 	})
 }
 
 func TestMaskedTmpfilesConfigIsOK(t *testing.T) {
-	h := bareHost(t)
-	h.place("usr/lib/tmpfiles.d/keylime.conf", "Z /var/lib/omen-agent 0400\n", 0o644)
+	h := newHostWithoutTPM(t)
+	h.writeFile("usr/lib/tmpfiles.d/keylime.conf", "Z /var/lib/omen-agent 0400\n", 0o644)
 	must.OK(t, os.MkdirAll(h.path("etc/tmpfiles.d"), 0o755))
 	must.OK(t, os.Symlink("/dev/null", h.path("etc/tmpfiles.d/keylime.conf")))
-	h.good("keylime-tmpfiles")
+	h.wantOK("keylime-tmpfiles")
 }
 
 func TestHolderCheckNeedsRoot(t *testing.T) {
-	h := bareHost(t)
+	h := newHostWithoutTPM(t)
 	h.tpm["device"] = quoted("/dev/tpmrm0")
-	p := h.doctor().newExam()
-	defer p.close()
+	env := h.newDoctor().newCheckEnv()
+	defer env.close()
 	done := make(chan []Result)
 	go func() {
 		runtime.LockOSThread() // never unlocked: the thread ends with the goroutine
 		if _, _, errno := syscall.RawSyscall(syscall.SYS_SETRESUID, ^uintptr(0), 65534, ^uintptr(0)); errno != 0 {
 			t.Error(errno)
 		}
-		done <- checkHolders(t.Context(), p)
+		done <- checkDeviceHolders(t.Context(), env)
 	}()
 	if results := <-done; results[0].Status != NotApplicable {
 		t.Errorf("got %+v", results)
