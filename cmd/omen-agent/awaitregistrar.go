@@ -14,18 +14,18 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// maxRegistrarCASize bounds the push agent's CA file, in bytes.
+// maxRegistrarCASize is the size limit for the push agent's CA file, in bytes.
 const maxRegistrarCASize = 1 << 20
 
-// awaitRegistrarCommand keeps Keylime's push agent from starting while its registrar is down. The
-// agent uses TLS only for its first attempt to register. It then retries in plain HTTP on the TLS
-// port until it is restarted.
+// awaitRegistrarCommand prevents Keylime's push agent from starting while its registrar is down.
+// The push agent uses TLS only for its first attempt to register. After that, it retries with plain
+// HTTP on the TLS port until it is restarted.
 type awaitRegistrarCommand struct {
 	Timeout time.Duration `help:"How long to wait. The boot waits for this too." default:"20s"`
 }
 
-// Run waits until the registrar answers over TLS. It does not prevent the start of an agent whose
-// settings it cannot read.
+// Run waits until the registrar responds over TLS. If the push agent's settings cannot be read, Run
+// logs a warning and lets the push agent start.
 func (c *awaitRegistrarCommand) Run(inv *invocation) error {
 	registrar, err := newRegistrarClient()
 	if err != nil {
@@ -44,8 +44,9 @@ func (c *awaitRegistrarCommand) Run(inv *invocation) error {
 	return nil
 }
 
-// newRegistrarClient returns a client that connects as the push agent does, or nil if the agent
-// does not register over TLS. This process has the environment of the agent's unit.
+// newRegistrarClient returns a client that connects to the registrar the same way as the push
+// agent, or nil if the push agent does not register over TLS. It relies on this process having the
+// environment of the push agent's unit.
 func newRegistrarClient() (*probe.Client, error) {
 	profile, _ := keylime.Find(keylime.PushAgent)
 	settings, err := profile.LoadWith("/", os.Environ())
@@ -63,7 +64,8 @@ func newRegistrarClient() (*probe.Client, error) {
 	return probe.NewClient(probe.Target{Address: net.JoinHostPort(host, port), Bundle: bundle}, nil)
 }
 
-// waitForServer requests /version until that succeeds or ctx is done, and returns the last error.
+// waitForServer requests /version once a second until it succeeds. If ctx is done first, it returns
+// the last error.
 func waitForServer(ctx context.Context, server *probe.Client) error {
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()

@@ -15,7 +15,7 @@ type rollbackCommand struct {
 	Certificate string `help:"Roll back this certificate. Default: those of Keylime, or the only one." placeholder:"NAME"`
 }
 
-// Run goes back to the generation before.
+// Run rolls back to the previous generation of certificates.
 func (r *rollbackCommand) Run(inv *invocation, a *agent.Agent) error {
 	stopProgress := inv.startProgress(a)
 	result, err := a.Rollback(inv.ctx, r.Certificate)
@@ -36,8 +36,8 @@ func printRollbackResult(w io.Writer, r *agent.Returned) {
 
 type uninstallCommand struct{}
 
-// Run puts the host back. What was done is shown whether or not all of it
-// succeeded.
+// Run restores the host to its state before the first install. It prints the completed steps even
+// if some steps failed.
 func (*uninstallCommand) Run(inv *invocation, a *agent.Agent) error {
 	result, uninstallErr := a.Uninstall(inv.ctx)
 	if result == nil {

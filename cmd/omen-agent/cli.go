@@ -23,8 +23,8 @@ import (
 
 const configPath = config.DefaultPath
 
-// cli is the command line: commands, flags and their help, from which manual
-// pages and completions are made too.
+// cli defines the commands, flags and help texts for kong. The manual page and the shell
+// completions are generated from it too.
 type cli struct {
 	Config    string `help:"Configuration file." default:"${config}" placeholder:"FILE"`
 	Output    string `help:"Output format: text or json." enum:"text,json" default:"text"`
@@ -60,13 +60,13 @@ type cli struct {
 	Completion clidoc.CompletionCommand `cmd:"" hidden:"" help:"Print the completion for a shell."`
 }
 
-// invocation is what every command needs to do its work.
+// invocation holds the context, global flags and output streams that kong passes to every command.
 type invocation struct {
 	ctx        context.Context
 	cli        *cli
 	stdout     io.Writer
 	log        *slog.Logger
-	statusLine *statusLine // of standard error; nil where that is no terminal
+	statusLine *statusLine // wraps standard error; nil if that is not a terminal
 }
 
 func (c *cli) newInvocation(ctx context.Context, stdout, stderr io.Writer) *invocation {
@@ -80,7 +80,7 @@ func (c *cli) newInvocation(ctx context.Context, stdout, stderr io.Writer) *invo
 	return inv
 }
 
-// newAgent reads the configuration, and returns its agent.
+// newAgent loads the configuration and returns an agent for it.
 func (inv *invocation) newAgent() (*agent.Agent, error) {
 	c, err := config.Load(inv.cli.Config)
 	if err != nil {
@@ -95,7 +95,8 @@ func (inv *invocation) newAgent() (*agent.Agent, error) {
 
 var logLevels = map[string]slog.Level{"debug": slog.LevelDebug, "info": slog.LevelInfo, "warn": slog.LevelWarn, "error": slog.LevelError}
 
-// newLogHandler returns the log's handler. The format auto is the journal's if standard error leads there.
+// newLogHandler returns the handler for --log-format. The format "auto" selects the journal if
+// standard error is connected to it.
 func (c *cli) newLogHandler(stderr io.Writer) slog.Handler {
 	options := &slog.HandlerOptions{Level: logLevels[c.LogLevel]}
 	switch {
@@ -109,7 +110,7 @@ func (c *cli) newLogHandler(stderr io.Writer) slog.Handler {
 
 type statusCommand struct{}
 
-// Run shows the state of this host.
+// Run prints the status of this host's certificates and renewals.
 func (*statusCommand) Run(inv *invocation, a *agent.Agent) error {
 	status, err := a.Health(inv.ctx)
 	if err != nil {
@@ -126,8 +127,8 @@ func (*statusCommand) Run(inv *invocation, a *agent.Agent) error {
 
 type verifyCommand struct{}
 
-// Run probes what is served. The findings are printed whether or not they are
-// good; the error says that one is not.
+// Run probes the services for the certificates that they present. It always prints the findings,
+// and returns an error if any check failed.
 func (*verifyCommand) Run(inv *invocation, a *agent.Agent) error {
 	findings, verifyErr := a.State().Verify(inv.ctx)
 	if err := showFindings(inv, findings); err != nil {
@@ -142,8 +143,8 @@ type identityCommand struct {
 	Device string `help:"TPM to use instead of the one in agent.toml: a device, unix:PATH or tcp:HOST:PORT." placeholder:"DEV"`
 }
 
-// Run shows what the TPM is. It needs no more of the configuration than [tpm],
-// and works before there is one.
+// Run prints the TPM's identity and PCR values. It uses only the [tpm] table of agent.toml, and
+// also works without that file.
 func (i *identityCommand) Run(inv *invocation) error {
 	c, err := config.LoadTPM(inv.cli.Config)
 	if err != nil {
@@ -165,7 +166,7 @@ type configCommand struct {
 
 type configCheckCommand struct{}
 
-// Run checks the configuration and changes nothing.
+// Run validates the configuration and prints warnings. It changes nothing.
 func (*configCheckCommand) Run(inv *invocation, a *agent.Agent) error {
 	c := a.Config()
 	termsafe.Fprintf(inv.stdout, "%s: ok, %d certificates\n", inv.cli.Config, len(c.Certificates))
@@ -185,7 +186,7 @@ func (*configCheckCommand) Run(inv *invocation, a *agent.Agent) error {
 
 type versionCommand struct{}
 
-// Run shows the version.
+// Run prints the version.
 func (*versionCommand) Run(inv *invocation) error {
 	return printResult(inv, map[string]string{"version": version}, func(w io.Writer, _ map[string]string) {
 		termsafe.Fprintf(w, "omen-agent %s\n", version)

@@ -17,14 +17,17 @@ import (
 
 type detachCommand struct{}
 
-// Run prepares the removal of the package. It needs no agent.toml, which may be gone already.
+// Run prepares the host for the removal of the package. It does not read agent.toml, which may
+// already have been deleted.
 func (*detachCommand) Run(inv *invocation) error {
 	setsErr := detachSets(inv)
-	rootsErr := removeSystemRoots(inv) // independent: the package is removed even after an error
+	// Continue after an error, because the package is removed either way.
+	rootsErr := removeSystemRoots(inv)
 	return errors.Join(setsErr, rootsErr)
 }
 
-// removeSystemRoots takes our roots out of the system's trust store: nothing would do that when they are replaced.
+// removeSystemRoots removes Omen's roots from the system trust store. Without omen-agent, nothing
+// would remove them after a CA rotation.
 func removeSystemRoots(inv *invocation) error {
 	files, err := systemtrust.ClearDefault(inv.ctx, truststore.Store{Run: runWithInheritedEnv})
 	for _, file := range files {
@@ -36,7 +39,8 @@ func removeSystemRoots(inv *invocation) error {
 	return err
 }
 
-// runWithInheritedEnv passes our environment on, by which Java's hook knows that dpkg is running.
+// runWithInheritedEnv runs command with this process's environment, from which Java's trust store
+// hook detects that dpkg is running.
 func runWithInheritedEnv(ctx context.Context, command []string) error {
 	if output, err := exec.CommandContext(ctx, command[0], command[1:]...).CombinedOutput(); err != nil {
 		return fmt.Errorf("%s: %w: %s", command[0], err, termsafe.Short(string(output), 300))
@@ -44,7 +48,7 @@ func runWithInheritedEnv(ctx context.Context, command []string) error {
 	return nil
 }
 
-// detachSets puts the keys of all certificates on this host into files.
+// detachSets converts the sealed keys of all certificate sets to regular files.
 func detachSets(inv *invocation) error {
 	sets, err := (&install.Installer{}).Sets()
 	if err != nil || len(sets) == 0 {

@@ -18,7 +18,7 @@ type doctorCommand struct {
 	List  bool     `help:"List the checks without running them."`
 }
 
-// Run makes the checks. What was seen is shown whether or not all is well.
+// Run runs the checks and prints the results. It returns an error if any check found a problem.
 func (d *doctorCommand) Run(inv *invocation) error {
 	if d.List {
 		return printResult(inv, doctor.Checks(), printCheckList)
@@ -37,13 +37,13 @@ func (d *doctorCommand) Run(inv *invocation) error {
 	return errorFromResults(results)
 }
 
-// problemsError means that doctor has found problems.
+// problemsError is returned when the doctor command finds problems.
 type problemsError struct {
 	count int
 	first doctor.Result
 }
 
-// Error counts the problems, and names the first.
+// Error returns the number of problems and the name of the first failed check.
 func (e *problemsError) Error() string {
 	if e.count == 1 {
 		return fmt.Sprintf("1 problem: %s", e.first.Check)
@@ -51,7 +51,7 @@ func (e *problemsError) Error() string {
 	return fmt.Sprintf("%d problems, the first: %s", e.count, e.first.Check)
 }
 
-// errorFromResults returns the error for the problems among the results, or nil.
+// errorFromResults returns a problemsError if any result is a problem, and nil otherwise.
 func errorFromResults(results []doctor.Result) error {
 	problems := slices.DeleteFunc(slices.Clone(results), func(r doctor.Result) bool { return r.Status != doctor.Problem })
 	if len(problems) == 0 {
@@ -60,13 +60,13 @@ func errorFromResults(results []doctor.Result) error {
 	return &problemsError{count: len(problems), first: problems[0]}
 }
 
-// exitCodeByArea are the exit codes by what the first problem is about.
+// exitCodeByArea maps the area of the first problem to the exit code.
 var exitCodeByArea = map[doctor.Area]int{
 	doctor.AreaConfiguration: exitUsage, doctor.AreaTPM: exitTPM, doctor.AreaServer: exitUnreachable, doctor.AreaLogin: exitRefused,
 	doctor.AreaIssuing: exitIssuing, doctor.AreaInstall: exitInstall, doctor.AreaService: exitProbe,
 }
 
-// printDoctorSummary prints problems and warnings, and counts the rest.
+// printDoctorSummary prints the problems and warnings, followed by a count of the other results.
 func printDoctorSummary(w io.Writer, results []doctor.Result) {
 	counts := map[doctor.Status]int{}
 	var failed []doctor.Result

@@ -8,7 +8,7 @@ import (
 	"funlab.casa/omen/internal/host/doctor"
 )
 
-// The exit code is that of the first problem, and every area has one.
+// The test also checks that every area has an exit code.
 func TestDoctorExitCodeMatchesFirstProblem(t *testing.T) {
 	want := map[doctor.Area]int{"configuration": 2, "tpm": 5, "server": 4, "login": 3, "issuing": 6, "install": 7, "service": 8}
 	for _, c := range doctor.Checks() {

@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestCoreDumpsAreDisabled: memory of a command, in which keys are, goes into no core dump, however
-// it was started. What it starts is as it was.
+// A command's memory holds private keys, so it must never be dumped, regardless of how the process
+// was started. Child processes must remain dumpable.
 func TestCoreDumpsAreDisabled(t *testing.T) {
 	before := dumpableFlag()
 	if code := run(t.Context(), []string{"version"}, io.Discard, io.Discard); code != 0 || before != "1" || dumpableFlag() != "0" {
@@ -26,7 +26,7 @@ func TestCoreDumpsAreDisabled(t *testing.T) {
 	}
 }
 
-// dumpableCommand is this program under another name, under which it says what dumpable does.
+// dumpableCommand is the argv[0] that makes the test binary print its dumpable flag.
 const dumpableCommand = "dumpable"
 
 func dumpableFlag() string {

@@ -18,17 +18,18 @@ import (
 // Exit codes. Documentation and scripts depend on them.
 const (
 	exitOther       = 1
-	exitUsage       = 2 // command line or configuration
-	exitRefused     = 3 // the server said no
-	exitUnreachable = 4 // the server could not be asked
+	exitUsage       = 2 // invalid command line or configuration
+	exitRefused     = 3 // OpenBao rejected the request
+	exitUnreachable = 4 // OpenBao could not be reached
 	exitTPM         = 5
 	exitIssuing     = 6
 	exitInstall     = 7
-	exitProbe       = 8 // after an install: and rolled back
-	exitWaiting     = 9 // join --no-wait: an operator has to approve this host
+	exitProbe       = 8 // a service check failed; any new install was rolled back
+	exitWaiting     = 9 // join --no-wait, and the host still needs approval
 )
 
-// exitCodeByStep are the exit codes by the step that failed. Those of a login depend on the answer.
+// exitCodeByStep maps a failed renewal step to its exit code. For the login steps, serverExitCode
+// decides instead.
 var exitCodeByStep = map[agent.Step]int{
 	agent.StepTPM: exitTPM, agent.StepKey: exitIssuing, agent.StepSign: exitIssuing, agent.StepCheck: exitIssuing,
 	agent.StepInstall: exitInstall, agent.StepReload: exitProbe, agent.StepProbe: exitProbe,
@@ -48,13 +49,14 @@ func exitCode(err error) int {
 		return exitCodeByArea[problemsErr.first.Area]
 	case errors.As(err, &stepErr) && stepErr.Step != agent.StepChallenge && stepErr.Step != agent.StepLogin:
 		return cmp.Or(exitCodeByStep[stepErr.Step], exitOther)
-	case stepErr != nil, errors.As(err, new(*bao.Error)): // also what a host fetches before it can log in
+	// This case also covers requests that a host sends before it can log in.
+	case stepErr != nil, errors.As(err, new(*bao.Error)):
 		return serverExitCode(err)
 	}
 	return exitOther
 }
 
-// serverExitCode tells a no from no answer.
+// serverExitCode distinguishes a rejection by OpenBao from a failure to reach it.
 func serverExitCode(err error) int {
 	var e *bao.Error
 	if errors.As(err, &e) && (e.Kind == bao.KindRefused || e.Kind == bao.KindDenied || e.Kind == bao.KindRejected) {
@@ -63,7 +65,7 @@ func serverExitCode(err error) int {
 	return exitUnreachable
 }
 
-// hintFor gives the remedy for an error, or "".
+// hintFor returns advice on how to fix err, or "" if there is none.
 func hintFor(err error) string {
 	var configErr *config.Error
 	var baoErr *bao.Error
@@ -73,7 +75,7 @@ func hintFor(err error) string {
 	case errors.As(err, &configErr):
 		return configErr.Hint
 	case errors.As(err, new(*problemsError)):
-		return "" // each problem has its own
+		return "" // each problem was printed with its own hint
 	case errors.Is(err, errUsage) && errhint.Of(err) == "":
 		return "run omen-agent --help for commands and flags"
 	case errors.Is(err, join.ErrContinues):
@@ -84,7 +86,8 @@ func hintFor(err error) string {
 		return "have an operator run omen init, which writes a new document, and omen join-line, which prints the new line"
 	case errors.As(err, new(*join.DifferenceError)):
 		return "to move this host: run omen-agent uninstall, move agent.toml away, and run the same command again"
-	case errors.As(err, &noBankErr): // also as the reason of a refusal
+	// This case precedes bao.Error, because a missing bank can also be the reason for a rejection.
+	case errors.As(err, &noBankErr):
 		return noBankHint(noBankErr.Bank)
 	case errors.As(err, &baoErr):
 		return serverHint(err, baoErr)
@@ -97,8 +100,8 @@ func hintFor(err error) string {
 	}
 }
 
-// verificationHint is for a reply of the PKI that was not accepted. On a joined host, the operator's
-// commands manage the roots.
+// verificationHint returns the hint for an issued certificate that failed verification. joined is
+// true if the host's roots are managed with the operator's omen commands.
 func verificationHint(rule issuer.Rule, joined bool) string {
 	const diagnose = "run omen status on the operator's machine, which shows the cause and the remedy"
 	switch {

@@ -12,8 +12,8 @@ import (
 	"funlab.casa/omen/internal/host/unitgen"
 )
 
-// TestGeneratorWritesNothingWithoutConfig: under that name the program is the generator, which never
-// fails and, where nothing is configured, writes nothing.
+// When run under the generator's name, the program acts as the systemd generator. It must never
+// fail, and must write nothing without a configuration.
 func TestGeneratorWritesNothingWithoutConfig(t *testing.T) {
 	if _, err := os.Stat(config.DefaultPath); err == nil {
 		t.Fatalf("this machine has an agent: %s", config.DefaultPath)

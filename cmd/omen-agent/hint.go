@@ -12,7 +12,7 @@ import (
 	"funlab.casa/omen/internal/host/bao"
 )
 
-// serverHint is for what OpenBao answered, or did not.
+// serverHint returns the hint for a failed request to OpenBao.
 func serverHint(err error, e *bao.Error) string {
 	if h, ok := ruleHints[e.Rule]; ok {
 		return withTPMID(h, err) + ticketConsumedHint(err)
@@ -26,7 +26,8 @@ func serverHint(err error, e *bao.Error) string {
 	return ticketConsumedHint(err)
 }
 
-// withTPMID puts this host's TPM ID where a remedy needs it.
+// withTPMID replaces the placeholders <TPM ID> and <code> in hint with this host's values, if err
+// carries them.
 func withTPMID(hint string, err error) string {
 	var stepErr *agent.StepError
 	if errors.As(err, &stepErr) && stepErr.TPMID != "" {
@@ -35,7 +36,8 @@ func withTPMID(hint string, err error) string {
 	return hint
 }
 
-// ticketConsumedHint is for a ticket that was spent on a login that failed.
+// ticketConsumedHint returns an additional sentence if the failed login consumed the ticket, and ""
+// otherwise.
 func ticketConsumedHint(err error) string {
 	if errors.Is(err, agent.ErrTicketGone) {
 		return ". The ticket is used up: ask the operator for another one"
@@ -43,11 +45,11 @@ func ticketConsumedHint(err error) string {
 	return ""
 }
 
-// replacedTPMHint is for a TPM that OpenBao does not know, in a host that it knows.
+// replacedTPMHint covers a known host whose TPM was replaced, for example with the mainboard.
 const replacedTPMHint = "If it is a known host with a new board: omen replace <host> <TPM ID>"
 
-// ruleHints are the remedies for a host's operator. What exactly was wrong is in
-// OpenBao's log: the host is not told.
+// ruleHints maps each rejection rule to a hint for the host's operator. OpenBao logs the details of
+// a rejection, but does not send them to the host.
 var ruleHints = map[attest.Rule]string{
 	attest.RuleHostUnknown: "an operator has to add this host to fleet.toml, with tpm = \"<TPM ID>\", and run omen apply. " + replacedTPMHint +
 		". Without omen, enrol this host: bao write auth/tpm/host/<name> tpm_ids=<TPM ID> roles=<role>; or, if the role " +
@@ -112,13 +114,13 @@ func tpmHint(err error) string {
 	}
 }
 
-// noBankHint is for a TPM without a PCR bank that a role or [seal] wants.
+// noBankHint returns the hint for a TPM that lacks a PCR bank required by a role or by [seal].
 func noBankHint(bank string) string {
 	return attest.ActivateBank(bank) + ". Until then this host needs a role that enforces no boot check, an auth method no older than this agent," +
 		" and for sealed keys policy = \"none\" in [seal]"
 }
 
-// storageHint is for keys that the TPM makes, keeps or gives back.
+// storageHint returns the hint for an error in creating, loading or unsealing a TPM key.
 func storageHint(err error) string {
 	switch {
 	case errors.Is(err, host.ErrAuth):
@@ -136,7 +138,8 @@ func storageHint(err error) string {
 	}
 }
 
-// noCertificateHint names the way without a certificate, and its price.
+// noCertificateHint lists the options for a TPM without an EK certificate, and the risk of
+// enrolling without one.
 const noCertificateHint = "this TPM has no certificate of that endorsement key; try another with ek in [tpm]." +
 	" If it has none at all, omen apply <host> downloads one from AMD or Intel, or prints the line that admits it. If you have the certificate," +
 	" name its file: ek_certificate = \"PATH\". Where there is none at all: ek_certificate = \"none\"; then nothing proves that the key is in a TPM" +

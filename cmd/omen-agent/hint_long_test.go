@@ -20,7 +20,8 @@ import (
 	"funlab.casa/omen/internal/testutil/fleettest"
 )
 
-// An operator types what the hint of a refused host says, and the host gets in.
+// For each rejection rule, the test runs the command from the hint as an operator would, and checks
+// that the host can then log in.
 func TestRejectionHintCommandsAdmitHost(t *testing.T) {
 	must := func(err error) {
 		t.Helper()
@@ -44,7 +45,8 @@ func TestRejectionHintCommandsAdmitHost(t *testing.T) {
 			t.Fatalf("%s: %v\n%s", line, err, output)
 		}
 	}
-	// told returns the part of the hint that matches a pattern, with its placeholders filled in.
+	// extractFromHint expects a login to be rejected by rule. It returns the part of the hint that
+	// matches pattern, with the placeholders filled in.
 	extractFromHint := func(h *fleettest.Host, rule attest.Rule, pattern string) string {
 		t.Helper()
 		_, got := h.Try()

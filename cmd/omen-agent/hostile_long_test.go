@@ -6,7 +6,8 @@ package main
 
 import "testing"
 
-// TestStatusOutputIsSanitized is TestCommandOutputIsSanitized for status, with every value.
+// TestStatusOutputIsSanitized extends TestCommandOutputIsSanitized by running the slow status
+// command for every value.
 func TestStatusOutputIsSanitized(t *testing.T) {
 	runWithHostileValues(t, func(string) []string { return []string{"--output json status"} })
 }

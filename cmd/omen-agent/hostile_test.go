@@ -22,20 +22,23 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// TestCommandOutputIsSanitized puts such a text into each value of agent.toml and of a program's data file, one
-// at a time, and into all that OpenBao says: names of files, users, units and roles among them.
-// It stays text.
+// TestCommandOutputIsSanitized injects terminal control sequences into each value of agent.toml and
+// of a profile file, one at a time, and into OpenBao's responses. The values include the names of
+// files, users, units and roles. The commands must print them as harmless text.
 func TestCommandOutputIsSanitized(t *testing.T) {
 	runWithHostileValues(t, func(value string) []string {
 		lines := []string{"config check", "doctor --all --skip rivals --skip static-token", "renew"}
-		if value == "web.service" || value == "web.example.test" { // status reads all units of this machine
+		// The status command is slow, because it reads all units on this machine.
+		if value == "web.service" || value == "web.example.test" {
 			lines = append(lines, "--output json status")
 		}
 		return lines
 	})
 }
 
-// runWithHostileValues runs the command lines that commands returns for each value of agent.toml.
+// runWithHostileValues makes one value of agent.toml hostile at a time, and checks the output of
+// the command lines that commands returns for that value. It also covers profile files and
+// OpenBao's responses.
 func runWithHostileValues(t *testing.T, commands func(value string) []string) {
 	t.Cleanup(func() { must.OK(t, unix.Prctl(unix.PR_SET_DUMPABLE, 1, 0, 0, 0)) })
 	checker, dir := termtest.New(t), t.TempDir()
@@ -72,7 +75,7 @@ func runWithHostileValues(t *testing.T, commands func(value string) []string) {
 	runCommands("the name of a data file", agentTOML, "programs", "--output json programs")
 }
 
-// sampleProfile is a data file with many keys.
+// sampleProfile is a profile file that sets many keys.
 const sampleProfile = `add = "in shop.conf, then systemctl reload {unit}:"
 key = "file"
 [files]
@@ -85,7 +88,8 @@ action = "reload"
 probe = "127.0.0.1:1"
 `
 
-// hostileVariants yields each value of a TOML text, and the text with a hostile one behind that value.
+// hostileVariants yields each string value in a TOML document, together with a copy of the document
+// in which termtest.HostileInput is appended to that value.
 func hostileVariants(t *testing.T, text string) iter.Seq2[string, string] {
 	t.Helper()
 	return func(yield func(original, mutated string) bool) {
@@ -100,12 +104,13 @@ func hostileVariants(t *testing.T, text string) iter.Seq2[string, string] {
 	}
 }
 
-// newHostileServerConfig is an agent.toml with many keys, for an OpenBao that says such texts alone.
+// newHostileServerConfig starts a fake OpenBao whose responses contain hostile text. It returns an
+// agent.toml for that server that sets many keys.
 func newHostileServerConfig(t *testing.T, dir string) string {
 	t.Helper()
 	responses := 0
 	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		text, _ := json.Marshal(termtest.Hostile) // a text can be encoded
+		text, _ := json.Marshal(termtest.Hostile) // marshaling a string cannot fail
 		if strings.HasSuffix(r.URL.Path, "/sys/health") {
 			fmt.Fprintf(w, `{"initialized": true, "sealed": false, "version": %s}`, text)
 			return

@@ -26,7 +26,7 @@ type joinCommand struct {
 	TrustRoot []joindoc.Fingerprint `placeholder:"SHA256" help:"Trust this root again although the host has retired it, such as after OpenBao was restored from a snapshot."`
 }
 
-// Run joins.
+// Run joins this host to the fleet.
 func (c *joinCommand) Run(inv *invocation) error {
 	command, err := join.ParseLine(c.URL, c.Hash, c.Word)
 	if err != nil {
@@ -40,7 +40,7 @@ func (c *joinCommand) Run(inv *invocation) error {
 
 type continueCommand struct{}
 
-// Run goes on with the join that --no-wait has left.
+// Run resumes a join that was started with --no-wait.
 func (*continueCommand) Run(inv *invocation) error {
 	return inv.finishJoin(inv.newJoin().Continue(inv.ctx))
 }
@@ -49,7 +49,8 @@ func (inv *invocation) newJoin() *join.Join {
 	return &join.Join{Config: inv.cli.Config, Version: version, Waiting: inv.showCode, Watch: inv.startProgress, Log: inv.log}
 }
 
-// finishJoin prints the result of a join.
+// finishJoin prints the result of a join. If the join conflicts with the existing agent.toml, it
+// prints the diff and returns the error.
 func (inv *invocation) finishJoin(result *join.Joined, err error) error {
 	if diffErr, ok := errors.AsType[*join.DifferenceError](err); ok {
 		termsafe.Fprintf(inv.stdout, "%s", termsafe.Lines(diffErr.Diff, ""))
@@ -60,13 +61,13 @@ func (inv *invocation) finishJoin(result *join.Joined, err error) error {
 	return printResult(inv, result, printJoinResult)
 }
 
-// pendingApproval is the JSON of a host that an operator has to approve.
+// pendingApproval is the JSON output for a host that is waiting for an operator's approval.
 type pendingApproval struct {
 	Code string `json:"code"`
 }
 
-// showCode shows the code for the operator. If the command waits and prints JSON, it logs the code, so
-// that the output stays one document.
+// showCode prints the approval code. If the command will wait and the output is JSON, it logs the
+// code instead, so that standard output remains a single JSON document.
 func (inv *invocation) showCode(code attest.Code, waits bool) error {
 	if waits && inv.cli.Output == "json" {
 		inv.log.Info("an operator has to approve this host", "code", code.String())
@@ -106,7 +107,8 @@ func printJoinResult(w io.Writer, result *join.Joined) {
 	termsafe.Fprintf(w, "%s renews from here on\n", result.Renewer)
 }
 
-// usageVerb returns the verb for a certificate. No service presents a client certificate, or the push agent's root.
+// usageVerb returns the word that describes a certificate in the join output. Client certificates
+// and the push agent's root are not "served", because no service presents them.
 func usageVerb(name string) string {
 	if name == program.PushAgentName {
 		return "trusted"

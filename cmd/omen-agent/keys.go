@@ -16,7 +16,7 @@ import (
 
 type unsealCommand struct{}
 
-// Run puts sealed keys and secrets where the services read them.
+// Run unseals the keys and secrets to the paths that the services read.
 func (*unsealCommand) Run(inv *invocation, a *agent.Agent) error {
 	names, keysErr := a.Unseal(inv.ctx)
 	secrets, secretsErr := a.UnsealSecrets(inv.ctx)
@@ -38,8 +38,8 @@ type announceCommand struct {
 	List   bool     `help:"List announcements."`
 }
 
-// Run records a planned state of this machine and renews, so that the keys in use
-// come back in it.
+// Run records planned PCR values and then renews, so that the current keys can also be unsealed
+// after the change.
 func (c *announceCommand) Run(inv *invocation, a *agent.Agent) (err error) {
 	switch {
 	case c.List:
@@ -63,7 +63,8 @@ func (c *announceCommand) Run(inv *invocation, a *agent.Agent) (err error) {
 	return printResult(inv, outcome, printOutcome)
 }
 
-// wrapResealError says where a renewal that failed leaves the keys in use.
+// wrapResealError explains that the announcements were changed, but that the current keys were not
+// resealed.
 func (c *announceCommand) wrapResealError(err error) error {
 	if c.Clear {
 		return fmt.Errorf("removed the announcements, but could not seal the current keys again: %w", err)
@@ -81,7 +82,7 @@ func printAnnouncements(w io.Writer, announcements []agent.Announcement) {
 
 type forgetCommand struct{}
 
-// Run takes what this agent keeps in the TPM and on the disk off this host.
+// Run removes omen-agent's attestation key from the TPM and deletes its state directory.
 func (*forgetCommand) Run(inv *invocation, a *agent.Agent) error {
 	result, err := a.Forget(inv.ctx)
 	if err != nil {

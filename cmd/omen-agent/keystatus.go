@@ -11,8 +11,8 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-// printKeyStatus says where the key of an installed certificate is; nothing of a root, which
-// has none.
+// printKeyStatus prints how the key of an installed certificate is stored. It prints nothing for a
+// root, which has no key.
 func printKeyStatus(p columnWriter, name string, k agent.KeyStatus) {
 	if k.Configured == "" {
 		return
@@ -46,7 +46,7 @@ func formatKeyPolicy(p *agent.KeyPolicy) string {
 	return fmt.Sprintf("PCR %s of %s, announced states: %d", formatPCRs(p.PCRs), p.Bank, p.Announced)
 }
 
-// printTPMKeyLimitations says which programs of this host cannot use keys in the TPM.
+// printTPMKeyLimitations lists the services on this host that cannot use TPM-resident keys.
 func printTPMKeyLimitations(p columnWriter, limitations []agent.Reader) {
 	for _, r := range limitations {
 		p.writeRow("no TPM keys", r.Service+" "+r.Why)

@@ -33,8 +33,8 @@ func TestPrintKeyStatus(t *testing.T) {
 	}
 }
 
-// A renewal that fails after announce leaves the keys in use as they were; what is
-// written down is told as it is.
+// If the renewal after an announcement fails, the current keys are unchanged. The error must still
+// state that the announcement was stored or removed.
 func TestAnnounceErrorReportsStoredChange(t *testing.T) {
 	renewErr := errors.New("no server")
 	for _, tc := range []struct {

@@ -10,15 +10,16 @@ import (
 	"funlab.casa/omen/internal/tpm/latetpm"
 )
 
-// lateTPMRestartDelay limits restarts for a TPM that was already missing at the start of the process.
+// lateTPMRestartDelay limits how often the daemon restarts for a TPM that was already hidden when
+// the process started.
 const lateTPMRestartDelay = time.Hour
 
-// lateTPMWatcher watches for a TPM that appears after systemd has set up this process's devices
-// (PrivateDevices=). Only the next process will see it.
+// lateTPMWatcher detects a TPM that appeared after systemd set up this process's private /dev
+// (PrivateDevices=). Only a new process can use such a TPM.
 type lateTPMWatcher struct {
 	device           latetpm.Device
 	elapsed          func() time.Duration
-	restartNotBefore time.Duration // from when on the kernel's word is enough
+	restartNotBefore time.Duration // earliest time for a restart, as returned by elapsed
 }
 
 func newLateTPMWatcher(device string) *lateTPMWatcher {
@@ -26,7 +27,7 @@ func newLateTPMWatcher(device string) *lateTPMWatcher {
 	return w.start()
 }
 
-// start delays the restart if the device is missing from the start: that may be permanent.
+// start delays the first restart if the TPM is already hidden, because a restart may not fix that.
 func (w *lateTPMWatcher) start() *lateTPMWatcher {
 	if w.device.Hidden() {
 		w.restartNotBefore = w.elapsed() + lateTPMRestartDelay
@@ -34,7 +35,7 @@ func (w *lateTPMWatcher) start() *lateTPMWatcher {
 	return w
 }
 
-// checkAppeared returns an error if this process has to restart to see the TPM.
+// checkAppeared returns an error if the process must restart to gain access to the TPM.
 func (w *lateTPMWatcher) checkAppeared() error {
 	if !w.device.Hidden() || w.elapsed() < w.restartNotBefore {
 		return nil

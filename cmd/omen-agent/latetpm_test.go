@@ -12,11 +12,11 @@ import (
 	"funlab.casa/omen/internal/tpm/latetpm"
 )
 
-// A TPM that comes late ends the process at once; one that the kernel had already, and
-// that does not become a device of the process, once an hour.
+// A TPM that appears late causes an immediate restart. A TPM that the kernel had from the start,
+// but that has no device node in the process, causes one restart per hour.
 func TestLateTPMTriggersRestart(t *testing.T) {
 	for name, tc := range map[string]struct {
-		filesAtStart, filesLater []string // files: "node", "tpm", "tpmrm"
+		filesAtStart, filesLater []string // each entry is "node", "tpm" or "tpmrm"
 		elapsed                  time.Duration
 		wantRestart              bool
 	}{
@@ -56,7 +56,7 @@ func TestLateTPMTriggersRestart(t *testing.T) {
 	}
 }
 
-// Only systemd takes devices away, and only from below /dev.
+// Only systemd hides devices, and only those under /dev.
 func TestLateTPMIsWatchedOnlyForDevicesUnderSystemd(t *testing.T) {
 	for device, invocation := range map[string]string{"/dev/tpmrm0": "", "unix:/run/tpm": "1", "tcp:localhost:2321": "1"} {
 		t.Setenv("INVOCATION_ID", invocation)

@@ -22,7 +22,7 @@ type loginCommand struct {
 	Print bool   `help:"Write the token to standard output, which must not be a terminal." xor:"to"`
 }
 
-// Run logs in once.
+// Run logs in to OpenBao once, and prints, stores or discards the token.
 func (l *loginCommand) Run(inv *invocation) error {
 	if l.Print && isTerminal(inv.stdout) {
 		return usageError(errStdoutIsTerminal)
@@ -45,7 +45,8 @@ func (l *loginCommand) Run(inv *invocation) error {
 	return printResult(inv, newLoginResult(session, l.Print), printLoginResult)
 }
 
-// writeSink writes a token to a file, by its [[sink]] table where there is one.
+// writeSink writes a token to the file given by --sink. It uses the settings of the file's [[sink]]
+// table if there is one.
 func (l *loginCommand) writeSink(inv *invocation, a *agent.Agent) error {
 	c, sink := a.Config(), config.Sink{File: l.Sink}
 	if i := slices.IndexFunc(c.Sinks, func(s config.Sink) bool { return s.File == l.Sink }); i >= 0 {
@@ -64,22 +65,23 @@ func (l *loginCommand) writeSink(inv *invocation, a *agent.Agent) error {
 	})
 }
 
-// errStdoutIsTerminal keeps a token out of a terminal.
+// errStdoutIsTerminal is returned for --print on a terminal, whose scrollback would retain the
+// token.
 var errStdoutIsTerminal = errors.New("--print: standard output is a terminal")
 
-// loginResult is what a login gave.
+// loginResult is the output of the login command.
 type loginResult struct {
-	Host     string   `json:"host"` // the server's name for this host
+	Host     string   `json:"host"` // the host's name in OpenBao
 	Role     string   `json:"role"`
 	EKClass  string   `json:"ek_class"`
 	Boot     string   `json:"boot"`
 	Policies []string `json:"policies"`
-	TTL      int      `json:"ttl"`             // seconds
-	Token    string   `json:"token,omitempty"` // where it was asked for
+	TTL      int      `json:"ttl"`             // in seconds
+	Token    string   `json:"token,omitempty"` // set only with --print
 }
 
-// newLoginResult is what is shown of a session. With its token it goes where --print says, and
-// nowhere else.
+// newLoginResult returns the printable details of a session. A result that includes the token must
+// be written only to the output of --print.
 func newLoginResult(s *bao.Session, includeToken bool) *loginResult {
 	l := &loginResult{
 		Host: s.Host, Role: s.Metadata["role"], EKClass: s.Metadata["ek_class"], Boot: s.Metadata["boot"],
@@ -100,7 +102,7 @@ func printLoginResult(w io.Writer, l *loginResult) {
 	termsafe.Fprintf(w, "token\tdiscarded; it was valid for %s\n", time.Duration(l.TTL)*time.Second)
 }
 
-// printSinks shows the tokens that are kept for other programs.
+// printSinks prints the status of each token sink.
 func printSinks(p columnWriter, sinks []agent.SinkStatus, now time.Time) {
 	for _, s := range sinks {
 		state := "until " + formatTime(s.Until)

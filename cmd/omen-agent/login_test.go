@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A token is not printed on a terminal, whose history keeps it.
+// A terminal's scrollback would retain the token.
 func TestTokenIsNotPrintedOnATerminal(t *testing.T) {
 	terminal, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY, 0)
 	if err != nil {

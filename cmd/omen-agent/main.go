@@ -1,8 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Command omen-agent keeps a host's certificates: it proves the identity of the
-// host's TPM to OpenBao, has keys signed that never leave the host, installs the
-// certificates all at once, and goes back when they are not served.
+// Command omen-agent manages a host's certificates. It proves the identity of the host's TPM to
+// OpenBao, requests certificates for keys that never leave the host, and installs them atomically.
+// If a service does not present its new certificate, omen-agent rolls back.
+//
+// This package contains only flags, output and exit codes. Start reading at cli.go, which lists the
+// commands. Package agent does the work.
 package main
 
 import (
@@ -28,7 +31,7 @@ import (
 var version = buildinfo.Unsaid
 
 func main() {
-	if filepath.Base(os.Args[0]) == unitgen.Program { // a link to this program, run by systemd
+	if filepath.Base(os.Args[0]) == unitgen.Program { // systemd runs the generator through a symlink
 		unitgen.Main(os.Args[1:], os.Stderr)
 		return
 	}
@@ -39,9 +42,11 @@ func main() {
 	os.Exit(code)
 }
 
-// run is the program without its process: it returns the exit code.
+// run executes the command line and returns the exit code. It is separate from main so that tests
+// can call it.
 func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
-	// Keys are in the memory of most commands, and a core dump is a file that others get.
+	// Disable core dumps. Most commands hold private keys in memory, and a core file could expose
+	// them.
 	if err := unix.Prctl(unix.PR_SET_DUMPABLE, 0, 0, 0, 0); err != nil {
 		return reportError(stderr, fmt.Errorf("forbid core dumps: %w", err))
 	}
@@ -54,7 +59,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	if err != nil {
 		return reportError(stderr, usageError(err))
 	}
-	if parsed == nil { // help was shown
+	if parsed == nil { // kong has printed the help
 		return 0
 	}
 	return reportError(stderr, parsed.Run(c.newInvocation(ctx, stdout, stderr)))
@@ -66,13 +71,13 @@ func newParser(c *cli, stdout, stderr io.Writer) (*kong.Kong, error) {
 		kong.Description("Manages the certificates of this host: logs in to OpenBao with its TPM, installs certificates, and checks that services present them."),
 		kong.Writers(stdout, stderr),
 		kong.Bind(clidoc.Describe(manPageInfo)),
-		kong.BindToProvider((*invocation).newAgent), // for each command whose Run takes one
+		kong.BindToProvider((*invocation).newAgent), // supplies the *agent.Agent parameter of Run methods
 		kong.ConfigureHelp(kong.HelpOptions{Compact: true}),
 		kong.Vars{"config": configPath},
 	)
 }
 
-// reportError prints an error and its remedy and returns the exit code.
+// reportError prints err and its hint, and returns the exit code. It returns 0 if err is nil.
 func reportError(stderr io.Writer, err error) int {
 	if err == nil {
 		return 0
@@ -84,7 +89,7 @@ func reportError(stderr io.Writer, err error) int {
 	return exitCode(err)
 }
 
-// errUsage marks a command line that asks for what this version does not do.
+// errUsage is wrapped by errors about an invalid command line.
 var errUsage = errors.New("usage")
 
 func usageError(err error) error { return fmt.Errorf("%w: %w", errUsage, err) }

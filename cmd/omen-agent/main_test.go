@@ -34,8 +34,8 @@ func TestMain(m *testing.M) {
 	})
 }
 
-// TestScripts types commands as a person does, in a folder with a software TPM
-// and the agent.toml of a host whose OpenBao does not answer.
+// TestScripts runs the scripts in testdata/script. Each script gets a software TPM and an
+// agent.toml that points to an unreachable OpenBao.
 func TestScripts(t *testing.T) {
 	testscript.Run(t, testscript.Params{
 		Dir:                 "testdata/script",
@@ -49,7 +49,7 @@ func TestScripts(t *testing.T) {
 
 func setUpScript(e *testscript.Env) error {
 	device := "unix:" + tpmsim.Start(e.T().(testing.TB)).Socket()
-	// What a person may have in the environment must have no influence.
+	// An operator may have these variables set, and omen-agent must ignore them.
 	for _, name := range []string{"BAO_TOKEN", "VAULT_TOKEN", "BAO_SKIP_VERIFY", "VAULT_SKIP_VERIFY"} {
 		e.Setenv(name, "true")
 	}
@@ -79,7 +79,7 @@ common_name = "verifier.keylime.funlab.casa"
 	return os.Chmod(e.WorkDir, 0o755)
 }
 
-// newRootAndLeaf makes a self-signed root and a certificate under it, as PEM.
+// newRootAndLeaf returns a self-signed root and a leaf certificate that it has signed, both as PEM.
 func newRootAndLeaf() (root, leaf []byte, err error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -100,7 +100,8 @@ func newRootAndLeaf() (root, leaf []byte, err error) {
 	return encode(rootDER), encode(leafDER), err
 }
 
-// cmdExits runs a command and wants exactly this exit code: exits 3 omen-agent …
+// cmdExits implements the script command "exits CODE COMMAND...", which runs a command and requires
+// that exact exit code.
 func cmdExits(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) < 2 {
 		ts.Fatalf("usage: exits CODE COMMAND…")
@@ -114,7 +115,8 @@ func cmdExits(ts *testscript.TestScript, neg bool, args []string) {
 	}
 }
 
-// cmdReplace writes a file with one text replaced by another: bend NEW FROM OLD NEW
+// cmdReplace implements the script command "replace NEWFILE FILE OLD NEW". It copies FILE to
+// NEWFILE, replacing the first occurrence of OLD with NEW.
 func cmdReplace(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) != 4 {
 		ts.Fatalf("usage: bend NEWFILE FILE OLD NEW")
@@ -127,8 +129,8 @@ func cmdReplace(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Check(os.WriteFile(ts.MkAbs(args[0]), []byte(replaced), 0o644))
 }
 
-// An event log is looked for in the middle of a login, where a script has no
-// server to get to.
+// The event log is read in the middle of a login. The test scripts have no server, so they cannot
+// reach this error.
 func TestMissingEventLogHasHint(t *testing.T) {
 	err := &agent.StepError{Step: agent.StepTPM, Err: fmt.Errorf("%w: no such file", host.ErrEventLog)}
 	if got := hintFor(err); !strings.Contains(got, `event_log = "none"`) || exitCode(err) != exitTPM {
@@ -136,8 +138,8 @@ func TestMissingEventLogHasHint(t *testing.T) {
 	}
 }
 
-// Every rule has a remedy and ends the program alike; one that an operator mends
-// names this host's TPM.
+// Every rejection rule must have a hint and the same exit code. Hints for an operator must contain
+// this host's TPM ID.
 func TestEveryRejectionRuleHasHint(t *testing.T) {
 	id := attest.TPMID("sha256-" + strings.Repeat("2a", 32))
 	rejection := func(rule attest.Rule) error {
@@ -168,7 +170,7 @@ func TestEveryRejectionRuleHasHint(t *testing.T) {
 	}
 }
 
-// A ticket that somebody opened before is an alarm.
+// A ticket that was already unwrapped may have been intercepted, and the hint must say so.
 func TestConsumedTicketHintWarnsOfInterception(t *testing.T) {
 	err := &agent.StepError{Step: agent.StepLogin, Err: fmt.Errorf("open ticket: %w", &bao.Error{
 		Op: "unwrap", Kind: bao.KindRejected, Status: 400, Message: "wrapping token is not valid or does not exist"})}

@@ -10,7 +10,8 @@ import (
 	"funlab.casa/omen/internal/util/clidoc"
 )
 
-// manPageInfo is what the page says beside commands and flags.
+// manPageInfo returns the parts of the manual page that are not derived from the commands and
+// flags.
 func manPageInfo(date time.Time) clidoc.About {
 	return clidoc.About{
 		Date: date, Version: version, Summary: "keep this host's certificates by TPM attestation",
@@ -43,7 +44,7 @@ func exitCodeEntries() []clidoc.Entry {
 	return entries
 }
 
-// The Help of a command is its section in the manual page, and its --help.
+// Each Help method returns the long description of a command, for both the manual page and --help.
 
 func (*joinCommand) Help() string {
 	return `An operator gets the command from omen join-line. The hash in it verifies the server: until this host has a CA, it

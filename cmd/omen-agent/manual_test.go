@@ -50,7 +50,7 @@ func TestCompletions(t *testing.T) {
 	})
 }
 
-// TestBashCompletesValuesAfterEquals: readline takes the = of --output=json for a word of its own.
+// Readline treats the = in --output=json as a separate word.
 func TestBashCompletesValuesAfterEquals(t *testing.T) {
 	wants := map[string][]string{
 		"omen-agent --output=":               {"text", "json"},

@@ -11,7 +11,7 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// A columnWriter is text in two columns, for a terminal of 80.
+// columnWriter writes labels and text in two columns, for an 80-column terminal.
 type columnWriter struct {
 	w     io.Writer
 	color bool
@@ -22,8 +22,8 @@ const (
 	labelWidth    = 14
 )
 
-// writeRow writes a label and the lines of its text, each broken between words where it
-// is too long. A single word that is too long, as a path can be, stays whole.
+// writeRow writes a label and its lines of text, wrapping long lines between words. An overlong
+// word, such as a path, is not split.
 func (p columnWriter) writeRow(label string, lines ...string) {
 	for _, line := range lines {
 		for _, part := range wrap(line, terminalWidth-labelWidth) {
@@ -49,10 +49,10 @@ func wrap(text string, width int) (lines []string) {
 	return append(lines, line)
 }
 
-// levelColors are the colours of levels (ECMA-48: SGR).
+// levelColors maps alarm levels to ECMA-48 SGR color parameters.
 var levelColors = map[alarm.Level]string{alarm.None: "32", alarm.Info: "36", alarm.Warning: "33", alarm.Critical: "1;31"}
 
-// writeLevel writes the one word that is read first.
+// writeLevel writes the overall status row, such as "OK" or "WARNING".
 func (p columnWriter) writeLevel(level alarm.Level) {
 	label := strings.ToUpper(level.String())
 	if level == alarm.None {

@@ -22,19 +22,20 @@ type programsCommand struct {
 	Word []string `arg:"" optional:"" name:"word" help:"Programs to describe. Default: list all."`
 }
 
-// programInfo is what programs read of one.
+// programInfo describes one program profile in the output of the programs command.
 type programInfo struct {
 	Word   string `json:"word"`
 	Unit   string `json:"unit,omitempty"`
-	Action string `json:"action,omitempty"` // by which it gets to a new certificate
+	Action string `json:"action,omitempty"` // how the service loads a new certificate
 	Folder string `json:"folder,omitempty"`
 	Probe  string `json:"probe,omitempty"`
-	Add    string `json:"add,omitempty"`  // to the program's own configuration
-	File   string `json:"file,omitempty"` // of this host; none: it is built in
+	Add    string `json:"add,omitempty"`  // lines to add to the program's own configuration
+	File   string `json:"file,omitempty"` // path of the profile file; empty if built in
 }
 
-// Run lists programs, or prints data files. Words in JSON are how omen asks whether this host can
-// join for them, so their units must exist.
+// Run lists the known profiles, or prints the files of the named profiles. With names and JSON
+// output, it also requires their units to exist, because omen uses that form to check whether this
+// host can join with those profiles.
 func (c *programsCommand) Run(inv *invocation) error {
 	if len(c.Word) > 0 && inv.cli.Output == "text" {
 		return printProfileFiles(inv, c.Word)
@@ -78,13 +79,13 @@ func describeProgram(inv *invocation, name string) (programInfo, error) {
 	}, nil
 }
 
-// draftConfig returns a configuration that has nothing but a word.
+// draftConfig returns a configuration with a single certificate that uses the named profile.
 func draftConfig(inv *invocation, name string) (*config.Config, error) {
 	return config.Draft(inv.cli.Config, fmt.Appendf(nil, "[[certificate]]\nname = %[1]q\nprofile = %[1]q\n", name))
 }
 
-// checkUnit returns an error if systemd says that the unit of a program does not exist. A table in
-// agent.toml counts before the data file.
+// checkUnit returns an error if systemd does not know the unit of the named profile. A
+// [[certificate]] table in agent.toml takes precedence over the profile file.
 func checkUnit(inv *invocation, name string) error {
 	c, err := config.Read(inv.cli.Config)
 	drafted := err != nil || !slices.ContainsFunc(c.Certificates, func(c config.Certificate) bool { return c.ProfileName() == name })
@@ -103,12 +104,13 @@ func checkUnit(inv *invocation, name string) error {
 		return nil
 	}
 	if drafted && configErr.File == inv.cli.Config {
-		configErr.Line = 0 // agent.toml does not have that line
+		configErr.Line = 0 // the line number refers to the draft, not to agent.toml
 	}
 	return configErr
 }
 
-// keylimeProfile returns the profile of a program of Keylime's, nil for any other.
+// keylimeProfile returns the Keylime profile for a program name, or nil if the program is not part
+// of Keylime.
 func keylimeProfile(name string) *keylime.Profile {
 	p, _ := program.Find(name)
 	if len(p.Certificates) == 0 || !p.Certificates[0].Keylime {
@@ -124,8 +126,8 @@ func printPrograms(w io.Writer, programs []programInfo) {
 	}
 }
 
-// printProfileFiles prints what is built in, also where a file of the host replaces it: the shell has
-// emptied that one when its output goes there.
+// printProfileFiles prints the files of the named profiles. It prefers the built-in profile to a
+// local override, because redirecting the output to the override truncates that file first.
 func printProfileFiles(inv *invocation, names []string) error {
 	for _, name := range names {
 		if keylimeProfile(name) != nil {
@@ -146,7 +148,7 @@ func printProfileFiles(inv *invocation, names []string) error {
 	return nil
 }
 
-// escapeControlChars writes what could control a terminal as TOML's escapes.
+// escapeControlChars replaces characters that could control a terminal with TOML escape sequences.
 func escapeControlChars(text []byte) string {
 	var out strings.Builder
 	for _, r := range string(text) {

@@ -9,7 +9,7 @@ type reloadRedisCommand struct {
 	Folder string `arg:"" help:"Directory of the certificate."`
 }
 
-// Run makes Redis read its certificate again.
+// Run makes Redis reload its certificate.
 func (c *reloadRedisCommand) Run(inv *invocation) error {
 	return redisreload.ReloadUnit(inv.ctx, c.Unit, c.Folder)
 }

@@ -17,7 +17,7 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// printResult writes a value as JSON or as text.
+// printResult writes value to standard output, as JSON or with printText, depending on --output.
 func printResult[T any](inv *invocation, value T, printText func(io.Writer, T)) error {
 	return termsafe.Show(inv.stdout, inv.cli.Output == "json", value, printText)
 }
@@ -42,7 +42,7 @@ func printOutcome(w io.Writer, o *agent.Outcome) {
 	printUnverified(w, o.Doubts)
 }
 
-// formatGenerations names those in use: "3", or "3, web 2".
+// formatGenerations formats the current generation of each set, for example "3" or "3, web 2".
 func formatGenerations(u agent.InUse) string {
 	var parts []string
 	if u.Generation >= 0 {
@@ -54,7 +54,8 @@ func formatGenerations(u agent.InUse) string {
 	return formatList(parts)
 }
 
-// printUnverified prints the certificates that are installed but were not seen served.
+// printUnverified prints the certificates that are installed but that no service was seen to
+// present.
 func printUnverified(w io.Writer, unverified []install.Doubt) {
 	for _, d := range unverified {
 		label := "installed, not proven"
@@ -65,7 +66,7 @@ func printUnverified(w io.Writer, unverified []install.Doubt) {
 	}
 }
 
-// finding is one answer of verify.
+// finding is one result in the output of the verify command.
 type finding struct {
 	Certificate string `json:"certificate,omitempty"`
 	Agent       string `json:"agent,omitempty"`
@@ -74,7 +75,7 @@ type finding struct {
 	Detail      string `json:"detail,omitempty"`
 	Did         string `json:"did,omitempty"`
 
-	notChecked bool // Detail has the reason
+	notChecked bool // the check was skipped, and Detail holds the reason
 }
 
 func convertFindings(results []install.Finding) []finding {
@@ -91,8 +92,8 @@ func convertFindings(results []install.Finding) []finding {
 	return converted
 }
 
-// showFindings prints the findings of verify. JSON lists only the checks that were made, because
-// scripts take "ok" for passed or failed; the others are logged.
+// showFindings prints the findings of the verify command. JSON output omits skipped checks and logs
+// them instead, because scripts interpret "ok" as passed or failed.
 func showFindings(inv *invocation, found []install.Finding) error {
 	shown := []finding{}
 	for _, f := range convertFindings(found) {
@@ -105,7 +106,7 @@ func showFindings(inv *invocation, found []install.Finding) error {
 	return printResult(inv, shown, printFindings)
 }
 
-// message is everything of a finding that is words.
+// message combines the agent, action and detail of a finding into one line.
 func (f finding) message() string {
 	message := f.Detail
 	if f.Did != "" {

@@ -21,9 +21,10 @@ type renewCommand struct {
 	TicketFile  string   `help:"Enrol this host with the wrapped ticket in this file, or - for standard input. The file is removed after use." placeholder:"FILE"`
 }
 
-// Run renews once.
+// Run renews the certificates once and prints the result.
 func (r *renewCommand) Run(inv *invocation, a *agent.Agent) (err error) {
-	defer debug.SetGCPercent(debug.SetGCPercent(400)) // one renewal allocates a few MiB, and then the process ends
+	// Run the GC less often. One renewal allocates only a few MiB, and then the process exits.
+	defer debug.SetGCPercent(debug.SetGCPercent(400))
 	if r.TicketFile != "" {
 		if a.Ticket, err = agent.ReadTicketFile(r.TicketFile, os.Stdin); err != nil {
 			return err
@@ -47,8 +48,9 @@ func (r *renewCommand) Run(inv *invocation, a *agent.Agent) (err error) {
 	return outcome.Outdated()
 }
 
-// addUnitLocation adds to an error about a missing unit which line names it. That is added as text, so
-// that the exit code stays the one of the step that failed.
+// addUnitLocation extends an error about a missing unit with the configuration line that names the
+// unit. It adds the location as text and does not wrap it, so that the failed step still determines
+// the exit code.
 func addUnitLocation(inv *invocation, c *config.Config, err error) error {
 	if !errors.Is(err, service.ErrNotFound) {
 		return err
@@ -59,7 +61,7 @@ func addUnitLocation(inv *invocation, c *config.Config, err error) error {
 	return err
 }
 
-// stepDescriptions says in words what is done in a step.
+// stepDescriptions holds the progress message for each renewal step.
 var stepDescriptions = map[agent.Step]string{
 	agent.StepTPM:       "reading the TPM",
 	agent.StepKey:       "creating keys",
@@ -72,9 +74,8 @@ var stepDescriptions = map[agent.Step]string{
 	agent.StepProbe:     "checking what services present",
 }
 
-// startProgress shows the steps of an agent's work: on a terminal as one line that
-// changes, else as a line of the log for each step that is new. The function that is
-// returned takes the line away.
+// startProgress displays the agent's progress. On a terminal, it updates a single status line.
+// Otherwise it logs each step once. The returned function clears the status line.
 func (inv *invocation) startProgress(a *agent.Agent) (stopProgress func()) {
 	if inv.statusLine == nil {
 		a.Progress = inv.newStepLogger()

@@ -13,7 +13,7 @@ import (
 
 type reportCommand struct{}
 
-// Run sends the report, and prints what it says of each certificate.
+// Run sends the host's report to OpenBao and prints the reported state of each certificate.
 func (*reportCommand) Run(inv *invocation, a *agent.Agent) error {
 	result, err := a.Report(inv.ctx)
 	if err != nil {

@@ -22,7 +22,8 @@ import (
 
 type runCommand struct{}
 
-// Run keeps the certificates until it is told to stop.
+// Run runs the renewal daemon and its background loops until the process receives SIGTERM or
+// SIGINT.
 func (*runCommand) Run(inv *invocation) error {
 	c, err := config.Load(inv.cli.Config)
 	if err != nil {
@@ -54,7 +55,8 @@ func (*runCommand) Run(inv *invocation) error {
 	return d.Run(ctx)
 }
 
-// daemonProcess has the parts of omen-agent run that outlive a reload. None of them stops a renewal.
+// daemonProcess holds the components of omen-agent run that persist across configuration reloads.
+// None of them can block a renewal.
 type daemonProcess struct {
 	inv         *invocation
 	observer    agent.Observer
@@ -62,20 +64,20 @@ type daemonProcess struct {
 	sinks       *daemon.Sinks
 	workloadAPI *workload.Endpoint
 	unit        *daemon.Unit
-	agent       *agent.Agent // of the last configuration
+	agent       *agent.Agent // agent for the current configuration
 
 	alarms  *daemon.Alarms
 	keylime *controller.Controller
 }
 
-// load reads the configuration, and hands its agent to each part.
+// load reads the configuration, creates a new agent, and passes it to each component.
 func (p *daemonProcess) load() (daemon.Host, error) {
 	inv := p.inv
 	a, err := inv.newAgent()
 	if err != nil {
 		return nil, err
 	}
-	if inv.cli.Config == config.DefaultPath { // the one that the unit is made from
+	if inv.cli.Config == config.DefaultPath { // the unit is generated only from the default path
 		p.unit.Use(func(environment []string) []string { return unitgen.Lacking(a.Config(), environment) })
 	}
 	if p.agent != nil {
@@ -93,7 +95,8 @@ func (p *daemonProcess) load() (daemon.Host, error) {
 	return a, nil
 }
 
-// configureOptionalLoops hands the agent to the parts that agent.toml has to ask for, and turns the others off.
+// configureOptionalLoops enables or disables the alarm loop and the Keylime controller, according
+// to the configuration.
 func (p *daemonProcess) configureOptionalLoops(a *agent.Agent) {
 	var notifier daemon.Teller
 	if len(a.Config().Alarm.Command) > 0 {
@@ -101,13 +104,14 @@ func (p *daemonProcess) configureOptionalLoops(a *agent.Agent) {
 	}
 	p.alarms.Use(notifier)
 	var tenant controller.Tenant
-	if t := a.Tenant(); t != nil { // a nil pointer would make a non-nil interface
+	if t := a.Tenant(); t != nil { // avoid storing a nil pointer in the interface
 		tenant = t
 	}
 	p.keylime.Use(tenant)
 }
 
-// newMetricsObserver returns the metrics that [metrics] asks for, or nil. A listener that fails is only logged.
+// newMetricsObserver returns an observer that publishes metrics, or nil if [metrics] is empty. A
+// failure to listen is logged and otherwise ignored.
 func (inv *invocation) newMetricsObserver(c config.Metrics) agent.Observer {
 	if c == (config.Metrics{}) {
 		return nil
@@ -125,9 +129,10 @@ type reloadCommand struct {
 	PID int `arg:"" help:"Process ID of omen-agent run."`
 }
 
-// Run sends the signal: a unit that called kill would need the package it comes from.
+// Run sends SIGHUP to the daemon. The unit uses this command because kill(1) would add a package
+// dependency.
 func (r *reloadCommand) Run(*invocation) error {
-	if r.PID <= 1 { // what kill(2) takes for many processes, or the first
+	if r.PID <= 1 { // kill(2) would signal init or many processes
 		return usageError(fmt.Errorf("process %d is not omen-agent run; use systemctl reload omen-agent", r.PID))
 	}
 	return syscall.Kill(r.PID, syscall.SIGHUP)

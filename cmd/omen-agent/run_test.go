@@ -12,10 +12,11 @@ import (
 	"testing"
 )
 
-// TestReloadSignalsOnlyGivenProcess: the unit's ExecReload= reaches the process that it names, and never others.
+// The unit's ExecReload= must signal the given process and no other.
 func TestReloadSignalsOnlyGivenProcess(t *testing.T) {
 	hangups := make(chan os.Signal, 1)
-	signal.Notify(hangups, syscall.SIGHUP) // else a process of this one ignores it, below nohup
+	// Install a handler, because under nohup the child would otherwise inherit an ignored SIGHUP.
+	signal.Notify(hangups, syscall.SIGHUP)
 	defer signal.Stop(hangups)
 	process := exec.CommandContext(t.Context(), "sleep", "60")
 	if err := process.Start(); err != nil {

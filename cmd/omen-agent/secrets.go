@@ -14,7 +14,7 @@ import (
 
 type secretsCommand struct{}
 
-// Run fetches the secrets, and prints how each stands, also after an error.
+// Run fetches the secrets and prints the status of each, even if the fetch failed.
 func (*secretsCommand) Run(inv *invocation, a *agent.Agent) error {
 	statuses, fetchErr := a.FetchSecrets(inv.ctx)
 	showErr := printResult(inv, append([]secrets.Status{}, statuses...), func(w io.Writer, statuses []secrets.Status) {
@@ -28,7 +28,7 @@ func (*secretsCommand) Run(inv *invocation, a *agent.Agent) error {
 	return cmp.Or(fetchErr, showErr)
 }
 
-// formatSecret names the files of a secret, or says why there are none.
+// formatSecret lists the files of a secret, or explains why there are none.
 func formatSecret(s secrets.Status) string {
 	files := s.Folder + ": " + strings.Join(s.Keys, ", ")
 	switch {
@@ -42,7 +42,8 @@ func formatSecret(s secrets.Status) string {
 	return files
 }
 
-// printSecrets prints the secrets for status. Their failures are among the alarms.
+// printSecrets prints the secrets for the status command. It omits failure messages, which already
+// appear as alarms.
 func printSecrets(p columnWriter, statuses []secrets.Status) {
 	for _, s := range statuses {
 		p.writeRow("secret", s.Name+": "+formatSecret(s))

@@ -16,7 +16,7 @@ import (
 	"funlab.casa/omen/internal/shared/alarm"
 )
 
-// printStatus prints the status, the most urgent first.
+// printStatus prints the output of the status command, with the most urgent information first.
 func printStatus(p columnWriter, s *agent.Status, now time.Time) {
 	p.writeLevel(s.Level)
 	for _, a := range s.Alarms {
@@ -64,7 +64,8 @@ func formatReloading(r agent.Reloading, now time.Time) string {
 	return fmt.Sprintf("%s: %s has been running for %s; the new certificate is checked when it has ended", r.Certificate, r.Command, alarm.Span(now.Sub(r.Since)))
 }
 
-// unverifiedLines keeps the lines of a remedy apart: they are copied into a program's configuration.
+// unverifiedLines returns the reason and hint for an unverified certificate. It preserves the
+// hint's line breaks, because operators copy those lines into a program's configuration.
 func unverifiedLines(d install.Doubt) []string {
 	if d.Remedy == "" {
 		return []string{d.Certificate + ": " + d.Reason}
@@ -88,7 +89,7 @@ func printCertificate(p columnWriter, c agent.Certificate, now time.Time) {
 	printKeyStatus(p, c.Name, c.Key)
 }
 
-// printCAs names the CAs behind the certificates, each once.
+// printCAs prints each distinct CA in the certificates' chains.
 func printCAs(p columnWriter, s *agent.Status, now time.Time) {
 	var printed []trust.Authority
 	for _, c := range s.Certificates {

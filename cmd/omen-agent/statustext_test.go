@@ -25,7 +25,7 @@ var update = flag.Bool("update", false, "write the golden files anew")
 
 var noon = time.Date(2026, 8, 22, 12, 0, 0, 0, time.UTC)
 
-// testSerial is as long as OpenBao makes them.
+// testSerial has the same length as a serial number from OpenBao.
 const testSerial = "3a:5f:10:b2:77:de:04:91:cc:68:2b:e0:99:14:af:53:7d:c1:08:ee"
 
 func newTestCertificate(name, service string, until time.Time) agent.Certificate {
@@ -36,7 +36,8 @@ func newTestCertificate(name, service string, until time.Time) agent.Certificate
 	}
 }
 
-// sampleStatuses are examples: all is well, much is wrong, nothing is installed yet, a reload takes long.
+// sampleStatuses returns the statuses of a healthy host, a host with many problems, a host with
+// nothing installed, and a host with a slow reload. The keys name the golden files.
 func sampleStatuses() map[string]*agent.Status {
 	healthy := &agent.Status{Record: agent.Record{Host: "spire", LastSuccess: noon.Add(-2 * time.Hour), LastAttempt: noon.Add(-2 * time.Hour),
 		Clock: &agent.Clock{Offset: time.Second, At: noon}}, NextRenewal: noon.Add(14 * time.Hour)}

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// isTerminal reports whether a person looks at what is written there.
+// isTerminal reports whether w is a terminal.
 func isTerminal(w io.Writer) bool {
 	f, ok := w.(*os.File)
 	if !ok {
@@ -20,20 +20,21 @@ func isTerminal(w io.Writer) bool {
 	return err == nil
 }
 
-// supportsColor reports whether colours are welcome there (https://no-color.org).
+// supportsColor reports whether w is a terminal and the environment allows color. See
+// https://no-color.org.
 func supportsColor(w io.Writer) bool {
 	return os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb" && isTerminal(w)
 }
 
-// A statusLine is a terminal whose last line says what is being done. What is
-// written goes above it.
+// statusLine wraps a terminal and keeps a progress message on its last line. Other output appears
+// above that line.
 type statusLine struct {
 	mu   sync.Mutex
 	out  io.Writer
 	line string
 }
 
-// eraseLine goes to the beginning of the line and clears it (ECMA-48: EL).
+// eraseLine moves the cursor to the start of the line and clears the line (ECMA-48 EL).
 const eraseLine = "\r\x1b[K"
 
 // Write implements io.Writer.
@@ -53,13 +54,13 @@ func (b *statusLine) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// set replaces the line; "" takes it away.
+// set replaces the progress message. An empty string removes it.
 func (b *statusLine) set(line string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.line == "" && line == "" {
 		return
 	}
-	_, _ = io.WriteString(b.out, eraseLine+line) // the terminal may be gone
+	_, _ = io.WriteString(b.out, eraseLine+line) // ignore errors: the terminal may have been closed
 	b.line = line
 }

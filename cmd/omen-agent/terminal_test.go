@@ -19,7 +19,7 @@ import (
 
 var ansiEscapePattern = regexp.MustCompile("\x1b\\[[0-9;]*[A-Za-z]")
 
-// openTerminal is a pseudo-terminal: what a person reads, and what is written to.
+// openTerminal opens a pseudo-terminal. Output written to terminal can be read from master.
 func openTerminal(t *testing.T) (master, terminal *os.File) {
 	t.Helper()
 	master, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY|unix.O_NONBLOCK, 0)
@@ -42,7 +42,7 @@ func openTerminal(t *testing.T) (master, terminal *os.File) {
 	return master, terminal
 }
 
-// TestColorIsUsedOnlyOnTerminals: only on a terminal, and where nobody said no.
+// Color also requires that neither NO_COLOR nor TERM=dumb is set.
 func TestColorIsUsedOnlyOnTerminals(t *testing.T) {
 	_, terminal := openTerminal(t)
 	file, err := os.CreateTemp(t.TempDir(), "")
@@ -66,7 +66,8 @@ func TestColorIsUsedOnlyOnTerminals(t *testing.T) {
 	}
 }
 
-// renderScreen plays what a terminal of one line makes of a text.
+// renderScreen returns the lines that a terminal would show for text, after applying the erase
+// sequences.
 func renderScreen(text string) (lines []string) {
 	for line := range strings.Lines(text) {
 		if at := strings.LastIndex(line, eraseLine); at >= 0 {
@@ -77,7 +78,7 @@ func renderScreen(text string) (lines []string) {
 	return lines
 }
 
-// TestProgressOnTerminalUpdatesOneLine: one line that changes, the log above it, nothing left.
+// Log output must appear above the progress line, and the line must be cleared at the end.
 func TestProgressOnTerminalUpdatesOneLine(t *testing.T) {
 	var out bytes.Buffer
 	line := &statusLine{out: &out}
@@ -104,7 +105,6 @@ func TestProgressOnTerminalUpdatesOneLine(t *testing.T) {
 	}
 }
 
-// TestProgressWithoutTerminalLogsEachStepOnce: a plain line for each step that is new.
 func TestProgressWithoutTerminalLogsEachStepOnce(t *testing.T) {
 	var out bytes.Buffer
 	inv := &invocation{log: slog.New(slog.NewTextHandler(&out, nil))}
@@ -119,7 +119,7 @@ func TestProgressWithoutTerminalLogsEachStepOnce(t *testing.T) {
 	}
 }
 
-// TestRenewErasesProgressBeforePrintingError types the command at a pseudo-terminal, whose TPM is not there.
+// The test runs the renew command on a pseudo-terminal, with a missing TPM.
 func TestRenewErasesProgressBeforePrintingError(t *testing.T) {
 	master, terminal := openTerminal(t)
 	dir := t.TempDir()

@@ -11,8 +11,8 @@ import (
 	"funlab.casa/omen/internal/host/agent"
 )
 
-// Each trouble with a TPM that somebody can end has its remedy, at the step where it
-// shows.
+// Every TPM error that an operator can fix must have a hint, and the exit code of the step in which
+// it occurs.
 func TestTPMErrorsHaveHints(t *testing.T) {
 	for _, tc := range []struct {
 		cause    error

@@ -12,7 +12,8 @@ import (
 	"funlab.casa/omen/install/service"
 )
 
-// Whoever renews by hand sees which service the command waits for.
+// During a manual renewal, the operator must be able to see which service the command is waiting
+// for.
 func TestSlowServiceIsLogged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var output bytes.Buffer

@@ -18,7 +18,8 @@ import (
 	"funlab.casa/omen/internal/shared/keylimestate"
 )
 
-// blockedError is an error that keeps the controller from adding an agent, with its cause.
+// blockedError is an error that prevents the controller from adding an agent. Its cause is reported
+// in the host's status.
 type blockedError struct {
 	error
 	cause keylimestate.Cause
@@ -28,11 +29,11 @@ func blockedErrorf(cause keylimestate.Cause, format string, args ...any) error {
 	return blockedError{fmt.Errorf(format, args...), cause}
 }
 
-// errNotReady means that a host is not ready, and that its state already says why.
+// errNotReady means that the agent cannot be added yet. The host's state already shows the reason.
 var errNotReady = errors.New("the agent cannot be added yet")
 
-// recoveryPolls is the least number of polls between two recoveries of an agent. It limits the
-// attempts for an agent that the tenant's host can reach and the verifier cannot.
+// recoveryPolls is the minimum number of polls between two attempts to recover an agent. It limits
+// the attempts for an agent that the tenant's host can reach but the verifier cannot.
 const recoveryPolls = 5
 
 // mayAdd reports whether the controller is allowed to add a host's agent now.
@@ -50,19 +51,21 @@ func (p *poll) mayAdd(h *hostState) bool {
 		return false
 	}
 	if !h.needsAdd() {
-		// The verifier could also be asked to reactivate the agent. But it would keep the severity
-		// of that failure, and then neither record nor announce a policy violation.
+		// Re-add an agent that the verifier has given up on. Reactivating it would also work, but
+		// the verifier would then keep the severity of that failure, and would neither record nor
+		// announce a later policy violation.
 		return h.agent.Verdict == probe.VerdictGivenUp && time.Since(p.recoveredAt[h.status.UUID]) >= recoveryPolls*p.interval
 	}
-	// Adding an agent again clears its verdict. A pull agent that cannot be reached has passed its
-	// last attestation, and that is how an agent looks after mTLS was turned on.
+	// Re-adding an agent clears its verdict, so it is allowed only if the agent has not failed. An
+	// unreachable pull agent qualifies, because it passed its last attestation. An agent also
+	// appears unreachable after mTLS was turned on.
 	verdict := h.agent.Verdict
 	unreachable := !h.agent.Push && (verdict == probe.VerdictRetrying || verdict == probe.VerdictGivenUp)
 	return verdict == probe.VerdictAttested || unreachable && (h.agent.Count > 0 || h.binding.Managed)
 }
 
-// isIntendedForHost reports whether an agent that could not be verified is still meant to be the host's,
-// as after a new installation.
+// isIntendedForHost reports whether an unverified agent is evidently meant to be this host's agent,
+// for example after a reinstallation. It must have the host's bound UUID or address.
 func isIntendedForHost(h *hostState) bool {
 	wasBound := h.Binding != nil && h.Binding.UUID == h.status.UUID
 	return wasBound || !h.agent.Push && strings.EqualFold(strings.Trim(h.agent.IP, "[]"), h.Settings.Address)
@@ -84,8 +87,8 @@ func (p *poll) tryAdd(ctx context.Context, h *hostState) {
 	}
 }
 
-// add adds a host's agent to the verifier, in place of the agent that the host has there. It checks
-// all that it can before its first change.
+// add adds a host's agent to the verifier, replacing the host's existing agent if there is one. It
+// runs all possible checks before it makes the first change.
 func (p *poll) add(ctx context.Context, h *hostState) error {
 	uuid := h.registeredUUIDs[0]
 	r, err := p.registrations.read(ctx, p.keylime, uuid)
@@ -131,8 +134,8 @@ func (p *poll) add(ctx context.Context, h *hostState) error {
 	return nil
 }
 
-// deleteForAdd deletes the host's present agent. It first stores the agent's policies in OpenBao,
-// so that the next poll can complete the work if this process ends.
+// deleteForAdd deletes the host's current agent so that it can be added again. It first stores the
+// agent's policies in OpenBao, so that the next poll can complete the work if this process exits.
 func (p *poll) deleteForAdd(ctx context.Context, h *hostState, next keylimestate.Binding) error {
 	interim := next
 	interim.Managed = false
@@ -140,13 +143,16 @@ func (p *poll) deleteForAdd(ctx context.Context, h *hostState, next keylimestate
 		interim = *h.binding
 		interim.Kept = next.Kept
 	}
-	interim.Revision = 0 // so that the next poll does not take the agent for one that an operator has deleted
+	// Clear the revision, so that the next poll does not conclude that an operator deleted the
+	// agent.
+	interim.Revision = 0
 	previous := h.binding
 	h.binding = &interim
 	uuid := h.status.UUID
 	current, err := p.prepareDelete(ctx, h)
 	if err != nil {
-		h.binding = previous // or a reset that is already done would count as pending again
+		// Restore the binding. Otherwise a completed reset would count as pending again.
+		h.binding = previous
 		return err
 	}
 	if err := p.keylime.deleteAgent(ctx, uuid, current); err != nil {
@@ -157,14 +163,15 @@ func (p *poll) deleteForAdd(ctx context.Context, h *hostState, next keylimestate
 	return nil
 }
 
-// prepareDelete stores the host's record, and returns its agent as the verifier has it now.
+// prepareDelete stores the host's record in OpenBao, and returns the agent's current status from
+// the verifier.
 func (p *poll) prepareDelete(ctx context.Context, h *hostState) (probe.AgentStatus, error) {
 	if _, err := p.report(ctx, &keylimestate.Report{Hosts: []keylimestate.Update{h.update()}}); err != nil {
 		return probe.AgentStatus{}, fmt.Errorf("store the agent's policies in OpenBao: %w", err)
 	}
 	current, err := p.keylime.Verifier.Agent(ctx, h.status.UUID)
 	if err == nil && current.Verdict == probe.VerdictFailed && !h.resetPending {
-		return current, errNotReady // it has failed since this poll listed it
+		return current, errNotReady // the agent has failed since this poll listed it
 	}
 	return current, err
 }
@@ -176,7 +183,7 @@ type addRequest struct {
 	APIVersion  string  `json:"supported_version,omitempty"`
 	AK          []byte  `json:"ak_tpm"`
 	Certificate string  `json:"mtls_cert,omitempty"`
-	V           *string `json:"v"` // the verifier's share of a payload's key
+	V           *string `json:"v"` // the verifier's share of the payload decryption key
 	Metadata    string  `json:"metadata"`
 
 	TPMPolicy         string `json:"tpm_policy"`
@@ -187,15 +194,15 @@ type addRequest struct {
 	EncryptionAlgs []string `json:"accept_tpm_encryption_algs"`
 	SigningAlgs    []string `json:"accept_tpm_signing_algs"`
 
-	// The verifier requires these fields. They stay empty.
+	// The verifier requires these fields, but the controller leaves them empty.
 	RuntimePolicy string  `json:"runtime_policy"`
 	BootPolicy    *string `json:"mb_policy"`
 	IMAKeys       string  `json:"ima_sign_verification_keys"`
 	RevocationKey string  `json:"revocation_key"`
 }
 
-// checkAgent checks that a registration is the host's and fits its settings. It returns the request
-// that adds the agent, without policies and metadata.
+// checkAgent verifies that a registration belongs to the host and matches its settings. It returns
+// the request for adding the agent, without policies and metadata.
 func (p *poll) checkAgent(ctx context.Context, h *hostState, r *registration) (*addRequest, error) {
 	id := r.identity()
 	if id.tpm != h.Proven {
@@ -260,13 +267,14 @@ func modeName(push bool) string {
 	return "pull"
 }
 
-// tenantList returns a list from tenant.conf, which writes it as in Python.
+// tenantList returns a list setting from tenant.conf, which uses Python's list syntax.
 func (p *poll) tenantList(key, fallback string) []string {
 	return strings.FieldsFunc(p.keylime.Setting(key, fallback), func(r rune) bool { return strings.ContainsRune(`[]'", `, r) })
 }
 
-// mayBeSameAddress reports whether the address that an agent has registered agrees with the fleet
-// file. Keylime's default, the loopback address, says nothing and so agrees with any address.
+// mayBeSameAddress reports whether the address that an agent has registered is consistent with the
+// fleet file. The loopback address is Keylime's default and carries no information, so it matches
+// any address.
 func mayBeSameAddress(ctx context.Context, registered, wanted string) bool {
 	registered = strings.Trim(registered, "[]")
 	if ip, err := netip.ParseAddr(registered); err == nil && (ip.IsLoopback() || ip.IsUnspecified()) {

@@ -23,15 +23,17 @@ import (
 )
 
 const (
-	// pollTimeout bounds the reading and the changes of one poll. Its quarantine requests get the same time again.
+	// pollTimeout limits the reads and changes of one poll. The poll's quarantine requests have a
+	// separate timeout of the same length.
 	pollTimeout = 3 * time.Minute
 
-	// followUpDelay is the time until the first poll, and until the poll that looks at the effect of a change.
+	// followUpDelay is the delay before the first poll, and before a follow-up poll that checks the
+	// effect of a change.
 	followUpDelay = 5 * time.Second
 )
 
-// Tenant gives the controller access to Keylime, OpenBao and this host's alarms. It is implemented
-// by *agent.Tenant.
+// Tenant is the controller's interface to Keylime, OpenBao and this host's alarms. *agent.Tenant
+// implements it.
 type Tenant interface {
 	// Config returns the [keylime] table of agent.toml.
 	Config() config.Keylime
@@ -39,43 +41,46 @@ type Tenant interface {
 	WithKeylime(ctx context.Context, fn func(install.Tenant) error) error
 	// LogIn logs in to OpenBao.
 	LogIn(ctx context.Context) (*bao.Session, error)
-	// Read returns what OpenBao stores about the attestation of hosts.
+	// Read returns the hosts' attestation records from OpenBao.
 	Read(ctx context.Context, s *bao.Session) (*keylimestate.Fleet, error)
 	// Report stores the results of a poll in OpenBao.
 	Report(ctx context.Context, s *bao.Session, r *keylimestate.Report) (keylimestate.Receipt, error)
-	// Quarantine requests that OpenBao quarantine a host.
+	// Quarantine sends a quarantine request for a host to OpenBao.
 	Quarantine(ctx context.Context, s *bao.Session, r quarantine.Request) (quarantine.Answer, error)
-	// Raise replaces this host's alarms about Keylime.
+	// Raise replaces this host's Keylime alarms with the given alarms.
 	Raise(alarms []agent.Alarm) error
 }
 
-// Controller polls Keylime. It runs concurrently with renewals, and never delays or stops one.
+// Controller periodically reconciles Keylime's verifier with the hosts in OpenBao. It runs
+// concurrently with renewals, and never delays or blocks them.
 type Controller struct {
 	log           *slog.Logger
 	tenantUpdates chan Tenant
 	alarmsChanged chan struct{}
-	tenant        Tenant // nil on a host without the tenant's certificate
+	tenant        Tenant // nil on a host without a tenant certificate
 	interval      time.Duration
 
 	sessionMu     sync.Mutex
 	session       *bao.Session
 	rejectedUntil time.Time
 
-	// Whether the last attempt failed. A fault is logged when it begins.
+	// These flags record whether the last attempt failed, so that a persistent error is logged only
+	// once.
 	readFailed, pollFailed bool
 
 	registrations  registrationCache
-	provenBindings map[string]keylimestate.Binding // by UUID
-	recoveredAt    map[string]time.Time            // by UUID
+	provenBindings map[string]keylimestate.Binding // keyed by agent UUID
+	recoveredAt    map[string]time.Time            // time of the last recovery, keyed by agent UUID
 	quarantines    *quarantineTracker
 
 	proofScheduler, addScheduler, removalScheduler roundRobin
 
-	duplicateHosts []string       // names of the hosts that have registered twice
-	savedAlarms    *[]agent.Alarm // nil before the first time
+	duplicateHosts []string       // names of the hosts whose TPM has registered more than one agent
+	savedAlarms    *[]agent.Alarm // nil until this process has saved alarms
 }
 
-// New returns a controller that is idle until [Controller.Use] is called. hint returns the remedy for an error.
+// New returns a controller that is idle until [Controller.SetTenant] is called. hint returns advice
+// on how to fix an error.
 func New(log *slog.Logger, hint func(error) string) *Controller {
 	return &Controller{
 		log:            log,
@@ -88,7 +93,8 @@ func New(log *slog.Logger, hint func(error) string) *Controller {
 	}
 }
 
-// Use switches to the tenant of a new configuration, which may be nil. Only one goroutine may call it.
+// SetTenant switches to the tenant of a new configuration. A nil tenant stops the polling. Only one
+// goroutine may call SetTenant.
 func (c *Controller) Use(tenant Tenant) {
 	select {
 	case <-c.tenantUpdates:
@@ -97,7 +103,7 @@ func (c *Controller) Use(tenant Tenant) {
 	c.tenantUpdates <- tenant
 }
 
-// Changed receives a value when the controller has changed its alarms.
+// AlarmsChanged returns a channel that receives a value whenever the controller changes its alarms.
 func (c *Controller) Changed() <-chan struct{} { return c.alarmsChanged }
 
 func (c *Controller) switchTo(tenant Tenant) {
@@ -116,7 +122,7 @@ func (c *Controller) switchTo(tenant Tenant) {
 func (c *Controller) Run(ctx context.Context) {
 	timer := time.NewTimer(followUpDelay)
 	defer timer.Stop()
-	var lastCountedAt time.Time // when the last poll ended that counted towards a quarantine
+	var lastCountedAt time.Time // end of the last poll that counted toward a quarantine
 	for {
 		select {
 		case <-ctx.Done():
@@ -132,7 +138,8 @@ func (c *Controller) Run(ctx context.Context) {
 		if c.tenant == nil {
 			continue
 		}
-		// Follow-up polls do not count, or three failed polls could be seconds apart.
+		// Follow-up polls do not count toward a quarantine. Otherwise three failed polls could be
+		// only seconds apart.
 		countFailures := time.Since(lastCountedAt) >= c.interval
 		followUp := c.poll(ctx, countFailures)
 		if countFailures {
@@ -146,7 +153,7 @@ func (c *Controller) Run(ctx context.Context) {
 	}
 }
 
-// Poll polls once, however recent the last poll is. It must not be called concurrently with Run.
+// Poll runs one poll immediately. It must not be called concurrently with Run.
 func (c *Controller) Poll(ctx context.Context) {
 	select {
 	case tenant := <-c.tenantUpdates:
@@ -158,7 +165,7 @@ func (c *Controller) Poll(ctx context.Context) {
 	}
 }
 
-// poll polls once, and reports whether another poll should follow soon.
+// poll runs one poll and reports whether a follow-up poll is needed.
 func (c *Controller) poll(ctx context.Context, countFailures bool) (followUp bool) {
 	quarantineEnabled := c.tenant.Config().Quarantine
 	if c.isBackingOff() && !quarantineEnabled {
@@ -180,7 +187,7 @@ func (c *Controller) poll(ctx context.Context, countFailures bool) (followUp boo
 	if p.agents == nil && quarantineEnabled && countFailures {
 		c.quarantines.countUnansweredPoll()
 	}
-	if errors.Is(err, install.ErrNotInstalled) { // the host's renewals report that
+	if errors.Is(err, install.ErrNotInstalled) { // the renewal loop reports a missing certificate
 		return false
 	}
 	if err != nil {
@@ -192,7 +199,7 @@ func (c *Controller) poll(ctx context.Context, countFailures bool) (followUp boo
 	return p.followUp
 }
 
-// run does all steps of a poll but the quarantine requests.
+// run performs all steps of a poll except the quarantine requests.
 func (p *poll) run(ctx context.Context, tenant install.Tenant) error {
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
@@ -205,7 +212,8 @@ func (p *poll) run(ctx context.Context, tenant install.Tenant) error {
 	})
 	if p.fleet == nil {
 		if p.tenant.Config().Quarantine {
-			p.identifyAll(ctx) // now, because an agent may not respond once it has failed
+			// Identify the agents now, because an agent may stop responding once it has failed.
+			p.identifyAll(ctx)
 		}
 		return nil
 	}
@@ -223,13 +231,14 @@ func (p *poll) quarantineFailingHosts(ctx context.Context) {
 	p.quarantines.sendDueRequests(ctx, findTPM, p.requestQuarantine)
 }
 
-// reportFailure tells OpenBao that the states of all hosts are unknown.
+// reportFailure logs a failed poll and reports it to OpenBao, which then treats the states of all
+// hosts as unknown.
 func (p *poll) reportFailure(ctx context.Context, failure error) {
 	if !p.pollFailed {
 		p.log.Warn("cannot poll Keylime", "error", failure)
-		p.followUp = true // a service may only be restarting
+		p.followUp = true // the service may just be restarting
 	}
-	if p.keylime == nil { // the poll has ended before it read OpenBao
+	if p.keylime == nil { // the poll failed before it read from OpenBao
 		p.readOpenBao(ctx)
 	}
 	if p.fleet == nil {
@@ -243,7 +252,7 @@ func (p *poll) reportFailure(ctx context.Context, failure error) {
 // raiseAlarms saves the alarms if they have changed.
 func (c *Controller) raiseAlarms() {
 	if c.savedAlarms == nil && c.tenant.Config().Quarantine && !c.quarantines.hasEnoughPolls() {
-		return // the alarms of the last process still hold
+		return // keep the previous process's alarms for now
 	}
 	alarms := c.quarantines.alarms()
 	if len(c.duplicateHosts) > 0 {
@@ -264,7 +273,8 @@ func (c *Controller) raiseAlarms() {
 	}
 }
 
-// joinFirstFew joins the first few texts. It does not count the others, because each new number would send an alert.
+// joinFirstFew joins the first three strings and appends "and others" if there are more. It omits
+// the count, because every change of the text would trigger a notification.
 func joinFirstFew(texts []string, separator string) string {
 	const maxListed = 3
 	if len(texts) > maxListed {

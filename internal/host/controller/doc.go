@@ -1,18 +1,20 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package controller keeps Keylime's verifier in step with the hosts in OpenBao. It runs inside
-// omen-agent on the host that has the certificate of Keylime's tenant.
+// Package controller keeps Keylime's verifier in sync with the hosts in OpenBao. It runs inside
+// omen-agent on the host that has the Keylime tenant's certificate.
 //
-// Each poll has these steps; start reading at poll.go:
+// Start reading at poll.go. Each poll has these steps:
 //
-//  1. Read the hosts from OpenBao, the agents from the verifier, and the registrations from the
+//   - Read the hosts from OpenBao, the agents from the verifier, and the registrations from the
 //     registrar (registrations.go).
-//  2. Find out which TPM each agent in the verifier belongs to (identify.go).
-//  3. Work out each host's state (host.go). For a host with attest, add its agent if it is new, has new
-//     settings, or was given up as unreachable (add.go, policies.go).
-//  4. Report the changes to OpenBao.
-//  5. With quarantine = true, ask OpenBao to quarantine the hosts that keep failing (quarantine.go).
+//   - Determine which TPM each agent in the verifier belongs to (identify.go).
+//   - Compute each host's state (host.go). If the host has attest set in fleet.toml, add its agent
+//     if the agent is new, has new settings, or was given up as unreachable (add.go, policies.go).
+//   - Report the changes to OpenBao.
+//   - If quarantine = true, request a quarantine for hosts that keep failing attestation
+//     (quarantine.go).
 //
-// The controller changes Keylime only for hosts with attest. It never clears a failed attestation
-// unless an operator has asked for that, and it stores nothing on its host but alarms.
+// The controller modifies Keylime only for hosts that have attest set. It never clears a failed
+// attestation unless an operator has requested a reset. The only data that it stores locally are
+// its alarms.
 package controller

@@ -13,21 +13,22 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// hostState is one host during a poll. The embedded record is as OpenBao stored it before the poll.
+// hostState is the working state of one host during a poll. The embedded Host is the record that
+// OpenBao had before the poll.
 type hostState struct {
 	keylimestate.Host
 
-	registeredUUIDs []string           // the UUIDs that its TPM has registered
-	agent           *probe.AgentStatus // its agent in the verifier; nil if there is none
-	verified        bool               // the agent is known to belong to the host's TPM
-	resetPending    bool               // an operator has asked for a reset, which is yet to be done
+	registeredUUIDs []string           // UUIDs registered with the host's TPMs
+	agent           *probe.AgentStatus // the host's agent in the verifier, or nil
+	verified        bool               // whether the agent is known to belong to the host's TPM
+	resetPending    bool               // whether an operator's reset request is still to be applied
 
-	// The new record.
+	// binding and status form the new record that the poll reports to OpenBao.
 	binding *keylimestate.Binding
 	status  keylimestate.Status
 }
 
-// setCause explains the host's state.
+// setCause records the reason for the host's state.
 func (h *hostState) setCause(cause keylimestate.Cause, err error) {
 	h.status.Cause = cause
 	h.status.Detail = normalizeErrorText(err.Error())
@@ -36,7 +37,8 @@ func (h *hostState) setCause(cause keylimestate.Cause, err error) {
 // localEndpoint matches the source address and port in a network error.
 var localEndpoint = regexp.MustCompile(`\S+:\d+->`)
 
-// normalizeErrorText bounds a text, and removes what differs between two occurrences of the same error.
+// normalizeErrorText truncates text and removes the local endpoint, which differs between two
+// occurrences of the same network error.
 func normalizeErrorText(text string) string {
 	return termsafe.Short(localEndpoint.ReplaceAllString(text, ""), keylimestate.MaxText)
 }
@@ -68,7 +70,8 @@ var stateByVerdict = map[probe.Verdict]keylimestate.State{
 	probe.VerdictUnknown:     keylimestate.Unknown,
 }
 
-// observe works out a host's binding and status from what the poll has read. It sends no request.
+// observe computes a host's binding and status from the data that the poll has read. It sends no
+// requests.
 func (p *poll) observe(stored keylimestate.Host) *hostState {
 	h := &hostState{Host: stored, binding: stored.Binding}
 	for _, id := range h.TPMIDs {
@@ -91,8 +94,9 @@ func (p *poll) observe(stored keylimestate.Host) *hostState {
 	return h
 }
 
-// findAgent returns the UUID of the host's agent in the verifier, or "" if it has none. The agent
-// that the host is bound to comes first, so that a host cannot shed a verdict by registering again.
+// findAgent returns the UUID of the host's agent in the verifier, or "" if there is none. It
+// prefers the agent that the host is bound to, so that a host cannot escape a failed verdict by
+// registering again.
 func (p *poll) findAgent(h *hostState) string {
 	candidates := h.registeredUUIDs
 	if h.Binding != nil {
@@ -106,7 +110,8 @@ func (p *poll) findAgent(h *hostState) string {
 	return ""
 }
 
-// belongsToOtherTPM reports whether the verifier has an agent that is, or last was, bound to another TPM.
+// belongsToOtherTPM reports whether the verifier has an agent with this UUID whose current or last
+// known binding is to a TPM that is not the host's.
 func (p *poll) belongsToOtherTPM(h *hostState, uuid string) bool {
 	binding, ok := p.bindings[uuid]
 	if !ok {
@@ -120,11 +125,14 @@ func (p *poll) observeAgent(h *hostState, uuid string) {
 	agent := p.agents[uuid]
 	h.agent = &agent
 	h.status = keylimestate.Status{Agent: p.describe(uuid, h.Status.Agent), State: stateByVerdict[agent.Verdict]}
-	if agent.Verdict == probe.VerdictFailed || agent.Verdict == probe.VerdictUnknown { // other reasons change with each poll
+	// The reasons for other verdicts change with every poll, so they are not stored.
+	if agent.Verdict == probe.VerdictFailed || agent.Verdict == probe.VerdictUnknown {
 		h.status.Reason = normalizeErrorText(agent.Reason)
 	}
 	if registered, _ := p.registrations.get(uuid); h.status.NoMTLS && !registered.mtlsSince.IsZero() && h.status.State == keylimestate.Attested {
-		h.status.State = keylimestate.Unreachable // the verifier takes a minute to notice
+		// The agent has switched to mTLS. The verifier needs a minute to notice that it can no
+		// longer connect.
+		h.status.State = keylimestate.Unreachable
 	}
 	binding, ok := p.bindings[uuid]
 	if !ok {
@@ -136,7 +144,8 @@ func (p *poll) observeAgent(h *hostState, uuid string) {
 		binding.Revision = h.Binding.Revision
 		binding.Kept = h.Binding.Kept
 	}
-	// The controller may have stopped between adding the agent and reporting that.
+	// Take the revision from the marker, because the controller may have stopped between adding the
+	// agent and reporting it.
 	if h.Settings != nil && binding.Managed && markerOf(agent).Revision == h.Settings.Revision {
 		binding.Revision = h.Settings.Revision
 	}
@@ -148,10 +157,12 @@ func (p *poll) observeAgent(h *hostState, uuid string) {
 
 var errNewAK = errors.New("the agent has registered a new attestation key")
 
-// observeUnverified does not let a host count as attested by an agent that may be another machine.
+// observeUnverified handles an agent whose TPM is not known. Such an agent may be a different
+// machine, so it never makes the host count as attested.
 func (p *poll) observeUnverified(h *hostState, uuid string) {
 	err := p.proofErrs[uuid]
-	if err == nil && h.Status.Cause == keylimestate.CauseUnverified { // the agent had no turn in this poll
+	// If this poll did not attempt a proof for the agent, keep the previous error.
+	if err == nil && h.Status.Cause == keylimestate.CauseUnverified {
 		err = errors.New(h.Status.Detail)
 	}
 	if err != nil {
@@ -166,7 +177,7 @@ func (p *poll) observeUnverified(h *hostState, uuid string) {
 	}
 }
 
-// observeAbsent is for a host that has no agent in the verifier.
+// observeAbsent sets the status of a host that has no agent in the verifier.
 func (p *poll) observeAbsent(h *hostState) {
 	if len(h.registeredUUIDs) > 0 {
 		h.status.UUID = h.registeredUUIDs[0]
@@ -187,7 +198,8 @@ func (p *poll) observeAbsent(h *hostState) {
 	}
 }
 
-// describe returns what an operator needs to know of an agent. earlier is its last description.
+// describe returns the details of an agent that are reported to OpenBao for operators. earlier is
+// the previous description.
 func (p *poll) describe(uuid string, earlier keylimestate.Agent) keylimestate.Agent {
 	agent, added := p.agents[uuid]
 	described := keylimestate.Agent{UUID: uuid, Added: added, Failing: agent.Verdict == probe.VerdictFailed, Push: agent.Push}
@@ -197,15 +209,17 @@ func (p *poll) describe(uuid string, earlier keylimestate.Agent) keylimestate.Ag
 	if !added || markerOf(agent).Keys != "" {
 		return described
 	}
-	// The verifier's own flag misses a policy without a generator, and the mask may be unreadable.
+	// Use both the verifier's flag and the PCR mask. The flag misses a policy without a generator,
+	// and the mask may be unparsable.
 	described.HasRuntimePolicy = agent.HasRuntimePolicy
 	if policy, err := parseTPMPolicy(agent.TPMPolicy); err == nil {
 		described.HasRuntimePolicy = agent.HasRuntimePolicy || policy.usesIMA()
 		described.TPMPolicy = policy.allowedValues()
 	}
 	described.HasBootPolicy = agent.HasBootPolicy
-	// The verifier does not say whether it uses mTLS for an agent. It does not if it has polled an
-	// agent that runs without mTLS, until it attests that agent with mTLS on.
+	// The verifier does not reveal whether it uses mTLS for an agent, so infer it. Once the
+	// verifier has polled an agent without mTLS, assume no mTLS until it attests that agent with
+	// mTLS enabled.
 	registered, _ := p.registrations.get(uuid)
 	hadNoMTLS := earlier.UUID == uuid && earlier.NoMTLS
 	switchedToMTLS := agent.Verdict == probe.VerdictAttested && !registered.mtlsSince.IsZero() && agent.LastAttested.After(registered.mtlsSince)

@@ -18,8 +18,8 @@ const (
 	otherTPM attest.TPMID = "other"
 )
 
-// hostFixture is what a poll has read about one host. It starts as a host whose agent "a" the
-// controller has added, and which the verifier attests.
+// hostFixture is the data that a poll has read about one host. Initially, the controller has added
+// the host's agent "a" and the verifier attests it.
 type hostFixture struct {
 	host       keylimestate.Host
 	agent      probe.AgentStatus
@@ -41,7 +41,7 @@ func newHostFixture() *hostFixture {
 	}
 }
 
-// Changes to a situation, by name.
+// fixtureMutations are the named changes that test cases combine.
 var fixtureMutations = map[string]func(*hostFixture){
 	"by-hand": func(f *hostFixture) {
 		f.agent.Metadata = "{}"
@@ -69,7 +69,8 @@ var fixtureMutations = map[string]func(*hostFixture){
 	"second":       func(f *hostFixture) { f.registered["b"] = identity{tpm: ownTPM, ak: "new"} },
 }
 
-// outcome returns the host's state and cause, and what the controller would do. Each proof fails.
+// outcome returns the host's state and cause, followed by the actions that the controller would
+// take. It assumes that every new proof fails.
 func (f *hostFixture) outcome() string {
 	p := New(slog.New(slog.DiscardHandler), nil).newPoll()
 	p.registrationsComplete = true
@@ -103,7 +104,7 @@ func (f *hostFixture) outcome() string {
 func TestHostStateAndAddDecision(t *testing.T) {
 	for names, want := range map[string]string{
 		"":           "attested",
-		"unreported": "attested", // the controller stopped after the add
+		"unreported": "attested", // the controller stopped before reporting the add
 
 		// A new host.
 		"unreported absent":              "not-added ADD",
@@ -113,9 +114,9 @@ func TestHostStateAndAddDecision(t *testing.T) {
 		"unreported absent quarantined":  "not-added",
 		"unreported absent second":       "duplicate",
 
-		// Only an operator clears a verdict.
+		// Only an operator's reset clears a failed verdict.
 		"failing":                                "failing",
-		"failing reset":                          "failing", // an earlier command, which has been applied
+		"failing reset":                          "failing", // an earlier reset that was already applied
 		"failing new-settings":                   "failing",
 		"failing new-settings reset":             "failing ADD RESET",
 		"failing new-settings reset quarantined": "failing RESET",
@@ -132,11 +133,11 @@ func TestHostStateAndAddDecision(t *testing.T) {
 		"absent was-deleted new-settings reset": "not-added ADD RESET",
 
 		"given-up":              "given-up ADD",
-		"given-up reset new-ak": "given-up new-ak ADD", // which checkAgent refuses without RESET
+		"given-up reset new-ak": "given-up new-ak ADD", // checkAgent rejects this add without RESET
 		"given-up no-attest":    "given-up",
 		"given-up quarantined":  "given-up",
 
-		// Migration.
+		// Migration of agents that were added manually.
 		"by-hand":                       "attested ADD",
 		"by-hand no-attest":             "attested",
 		"by-hand failing":               "failing",
@@ -222,7 +223,8 @@ func TestOnlyFailuresAfterSignatureCheckAreAuthenticated(t *testing.T) {
 	}
 }
 
-// The update command that Omen prints drops every policy that it does not name.
+// The update command that Omen prints must name every policy, because Keylime drops the policies
+// that it omits.
 func TestUnreadableTPMPolicyDoesNotHideTheRuntimePolicy(t *testing.T) {
 	p := New(slog.New(slog.DiscardHandler), nil).newPoll()
 	p.agents = map[string]probe.AgentStatus{"a": {HasRuntimePolicy: true, TPMPolicy: "not JSON"}}

@@ -26,7 +26,8 @@ func addressOf(agent probe.AgentStatus) string {
 	return probe.Address(agent.IP, agent.Port)
 }
 
-// identifyAll finds the binding of each agent in the verifier. Most agents need no request for that.
+// identifyAll determines the binding of each agent in the verifier. For most agents, this needs no
+// request.
 func (p *poll) identifyAll(ctx context.Context) {
 	var unproven []string
 	for uuid, agent := range p.agents {
@@ -48,7 +49,8 @@ func (p *poll) identifyAll(ctx context.Context) {
 			p.bindings[uuid] = binding
 		}
 	})
-	// A binding outlives a poll in which it does not hold, as when a registration is being renewed.
+	// Keep a proven binding as long as the agent exists, even if it does not hold in this poll.
+	// That happens while a registration is being renewed.
 	maps.DeleteFunc(p.provenBindings, func(uuid string, _ keylimestate.Binding) bool {
 		_, exists := p.agents[uuid]
 		return !exists
@@ -56,11 +58,12 @@ func (p *poll) identifyAll(ctx context.Context) {
 	maps.Copy(p.provenBindings, p.bindings)
 }
 
-// knownBinding returns the binding of an agent if no new proof is needed.
+// knownBinding returns the binding of an agent, and reports whether it is valid without a new
+// proof.
 //
-// For an agent that the controller has added, the marker in the verifier is the proof, whatever the
-// registrar holds by now. For any other agent an earlier proof holds as long as the registrar has
-// the same keys and the verifier the same address.
+// For an agent that the controller has added, the marker in the verifier is the proof, regardless
+// of the current registration. For any other agent, an earlier proof remains valid as long as the
+// registrar has the same keys and the verifier has the same address.
 func (p *poll) knownBinding(uuid string, agent probe.AgentStatus) (keylimestate.Binding, bool) {
 	registered, isRegistered := p.registrations.get(uuid)
 	keys := markerOf(agent).Keys
@@ -110,7 +113,8 @@ func (p *poll) prove(ctx context.Context, uuid string, agent probe.AgentStatus) 
 
 var errAKMismatch = errors.New("the verifier and the registrar hold different attestation keys")
 
-// provePull checks one fresh quote with both keys.
+// provePull fetches a fresh quote from the agent, and checks it against both the registrar's AK and
+// the verifier's AK.
 func (p *poll) provePull(ctx context.Context, uuid, address string, r *registration) error {
 	quote, err := p.keylime.quote(ctx, address, r)
 	if err != nil {
@@ -123,8 +127,9 @@ func (p *poll) provePull(ctx context.Context, uuid, address string, r *registrat
 	return err
 }
 
-// provePush compares the key that the agent has named to the verifier. The verifier accepts that
-// message only from an agent that has authenticated with the verifier's key.
+// provePush compares the registrar's AK with the keys that the agent listed in its last
+// attestation. The verifier accepts an attestation only from an agent that has authenticated with
+// the AK that the verifier holds.
 func (p *poll) provePush(ctx context.Context, uuid string, r *registration) error {
 	keys, err := p.keylime.pushedKeys(ctx, uuid)
 	if probe.NotFound(err) {
@@ -133,14 +138,15 @@ func (p *poll) provePush(ctx context.Context, uuid string, r *registration) erro
 	if err != nil {
 		return err
 	}
-	const lengthPrefix = 2 // the agent sends the TPMT_PUBLIC with or without it
+	const lengthPrefix = 2 // the agent's key may or may not have the TPM2B prefix
 	if !slices.ContainsFunc(keys, func(key []byte) bool { return len(r.AK) > lengthPrefix && bytes.HasSuffix(key, r.AK[lengthPrefix:]) }) {
 		return errAKMismatch
 	}
 	return nil
 }
 
-// identifyFailingAgent returns the binding by which a failing agent's host may be quarantined.
+// identifyFailingAgent returns the binding that determines which host to quarantine for a failing
+// agent.
 func (p *poll) identifyFailingAgent(ctx context.Context, uuid string) (keylimestate.Binding, error) {
 	agent := p.agents[uuid]
 	if binding, ok := p.knownBinding(uuid, agent); !ok || !binding.Managed {
@@ -152,7 +158,8 @@ func (p *poll) identifyFailingAgent(ctx context.Context, uuid string) (keylimest
 	if ok && isFailureAuthenticated(agent) {
 		return binding, nil
 	}
-	// The failure may be that of another machine, which has taken over the host's address.
+	// Require a fresh proof, because the failure may come from a different machine that has taken
+	// over the host's address.
 	fresh, err := p.prove(ctx, uuid, agent)
 	if err == nil && ok && fresh.TPMID != binding.TPMID {
 		err = fmt.Errorf("%w: %w", errUnverified, errAKMismatch)
@@ -160,13 +167,14 @@ func (p *poll) identifyFailingAgent(ctx context.Context, uuid string) (keylimest
 	return fresh, err
 }
 
-// authenticatedFailurePatterns occur in the reasons of failures that the verifier only finds in a quote
-// with a valid signature, or that an administrator has ordered. It treats a quote with a bad
-// signature as one without PCRs, which results in pcr_validation.missing_pcr_16.
+// authenticatedFailurePatterns match the reasons for failures that the verifier detects only after
+// it has verified the quote's signature, or that an administrator has ordered. The verifier treats
+// a quote with a bad signature as a quote without PCRs, which results in
+// pcr_validation.missing_pcr_16.
 var authenticatedFailurePatterns = []string{", ima.", ".invalid_pcr_", "tenant quote failed"}
 
-// isFailureAuthenticated reports whether the evidence that the verifier has rejected is known to come from
-// the agent's TPM. A push agent has to authenticate before it sends any.
+// isFailureAuthenticated reports whether the rejected evidence is known to come from the agent's
+// TPM. That is always true for a push agent, which must authenticate before it sends evidence.
 func isFailureAuthenticated(agent probe.AgentStatus) bool {
 	return agent.Push || slices.ContainsFunc(authenticatedFailurePatterns, func(text string) bool { return strings.Contains(agent.Reason, text) })
 }

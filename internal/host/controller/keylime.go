@@ -23,7 +23,8 @@ import (
 )
 
 const (
-	// maxLargeResponse bounds a response with a runtime policy, an IMA log or all UUIDs.
+	// maxLargeResponse is the size limit for responses that contain a runtime policy, an IMA log or
+	// all UUIDs.
 	maxLargeResponse = 64 << 20
 
 	// The verifier completes a deletion at the agent's next poll, which is up to 32 seconds away.
@@ -31,7 +32,7 @@ const (
 	deletePollInterval = 250 * time.Millisecond
 )
 
-// keylimeClient is a client of the verifier, the registrar and the agents, for the duration of one poll.
+// keylimeClient sends requests to the verifier, the registrar and the agents during one poll.
 type keylimeClient struct {
 	install.Tenant
 	verifier  *probe.Session
@@ -57,15 +58,15 @@ type registration struct {
 	AK []byte `json:"aik_tpm"`
 }
 
-// identity is the part of a registration that the controller keeps between polls.
+// identity is the part of a registration that the controller caches between polls.
 type identity struct {
-	tpm    attest.TPMID // empty if the endorsement key is not a standard one
-	ak     string       // hex SHA-256
+	tpm    attest.TPMID // empty if the EK does not use a standard template
+	ak     string       // SHA-256 of the AK's public area, in hex
 	noMTLS bool
 }
 
-// identity uses the endorsement key and not its certificate, because the registrar's challenge is
-// encrypted to the key.
+// identity returns the cacheable part of r. It derives the TPM ID from the EK and not from the EK
+// certificate, because the registrar encrypts its challenge to the key.
 func (r *registration) identity() identity {
 	return identity{tpm: tpmIDOf(r.EK), ak: hexDigest(r.AK), noMTLS: !r.hasCertificate()}
 }
@@ -112,7 +113,8 @@ func (k *keylimeClient) registration(ctx context.Context, uuid string) (*registr
 	return &r, nil
 }
 
-// pushMode reports whether the verifier runs in push mode, in which it refuses requests for /version.
+// pushMode reports whether the verifier runs in push mode. In that mode, it responds to /version
+// with 410 Gone.
 func (k *keylimeClient) pushMode(ctx context.Context) (bool, error) {
 	_, err := k.Verifier.Version(ctx)
 	if hasStatus(err, http.StatusGone) {
@@ -128,8 +130,9 @@ func (k *keylimeClient) deleteAgent(ctx context.Context, uuid string, agent prob
 	if err := k.verifier.Do(ctx, probe.Request{Method: http.MethodDelete, Path: "/agents/" + uuid}, nil); err != nil && !probe.NotFound(err) {
 		return err
 	}
-	// The verifier leaves the deletion of an agent in an active state to that agent's polling loop.
-	// After a reactivation and a second failure the state is active, but the loop has ended.
+	// For an agent in an active state, the verifier leaves the deletion to the agent's polling
+	// loop. After a reactivation and a second failure, the state is active but the loop has
+	// stopped, so the agent must be reactivated.
 	needsReactivation := slices.Contains([]probe.Verdict{probe.VerdictFailed, probe.VerdictGivenUp, probe.VerdictTerminating}, agent.Verdict)
 	ticker := time.NewTicker(deletePollInterval)
 	defer ticker.Stop()
@@ -154,14 +157,14 @@ type identityQuote struct {
 	Quote      string `json:"quote"`
 	HashAlg    string `json:"hash_alg"`
 	nonce      string
-	apiVersion string // the newest one of the agent that the verifier can poll with
+	apiVersion string // the agent's newest API version that the verifier supports
 
 	// clockIsSafe is false for a while after the TPM has lost power without a shutdown.
 	clockIsSafe bool
 }
 
-// quote gets an identity quote from the agent at an address, and verifies it with the registration's
-// attestation key. That proves that the registered TPM is the one behind the address.
+// quote fetches an identity quote from the agent at address, and verifies it with the
+// registration's AK. That proves that the registered TPM is reachable at that address.
 func (k *keylimeClient) quote(ctx context.Context, address string, r *registration) (*identityQuote, error) {
 	get := func(ctx context.Context, path string, into any) error {
 		return probe.PlainResults(ctx, address, path, into)
@@ -177,7 +180,7 @@ func (k *keylimeClient) quote(ctx context.Context, address string, r *registrati
 	if err := get(ctx, "/version", &versions); err != nil {
 		return nil, err
 	}
-	const nonceLength = 20 // alphanumeric characters, as Keylime's own nonces have
+	const nonceLength = 20 // alphanumeric characters, like Keylime's own nonces
 	q := &identityQuote{nonce: rand.Text()[:nonceLength], apiVersion: newestV2APIVersion(versions)}
 	if q.apiVersion == "" {
 		return nil, errors.New("the agent supports no version 2 of Keylime's API")
@@ -193,14 +196,16 @@ func (k *keylimeClient) quote(ctx context.Context, address string, r *registrati
 	return q, nil
 }
 
-// stripNonce removes a nonce from an error's text, so that the same fault is reported only once.
+// stripNonce removes the nonce from an error's text, so that repeated failures have the same text
+// and are reported only once.
 func stripNonce(err error, nonce string) error {
 	return errors.New(strings.ReplaceAll(err.Error(), "?nonce="+nonce, ""))
 }
 
-// agentClient returns a client of the agent at an address, which must serve the registered certificate.
+// agentClient returns a client for the agent at address. The agent must present the registered
+// certificate.
 func (k *keylimeClient) agentClient(address string, r *registration) (*probe.Client, error) {
-	// Target checks the registered address, which is not used here.
+	// Target validates the registered address, so pass a placeholder and replace it below.
 	target, err := probe.Registration{IP: "localhost", Port: 1, Certificate: r.Certificate}.Target(k.Bundle)
 	if err != nil {
 		return nil, err
@@ -220,10 +225,11 @@ func newestV2APIVersion(versions probe.Versions) string {
 	return newest
 }
 
-// verifierAccepts reports whether a quote is signed by the attestation key that the verifier holds for an agent.
+// verifierAccepts reports whether a quote is signed by the AK that the verifier holds for an agent.
 //
-// Keylime 7.14 calls a quote with a bad signature valid, because the text of that exception is empty.
-// It compares the nonce only after a good signature, so it must also reject the quote for a wrong nonce.
+// Keylime 7.14 reports a quote with a bad signature as valid, because the text of that exception is
+// empty. It compares the nonce only after a good signature. The signature is therefore good only if
+// the verifier also rejects the same quote with a wrong nonce.
 func (k *keylimeClient) verifierAccepts(ctx context.Context, uuid string, q *identityQuote) (bool, error) {
 	isValid := func(nonce string) (bool, error) {
 		query := url.Values{"agent_uuid": {uuid}, "quote": {q.Quote}, "nonce": {nonce}, "hash_alg": {q.HashAlg}}
@@ -238,7 +244,7 @@ func (k *keylimeClient) verifierAccepts(ctx context.Context, uuid string, q *ide
 	return err == nil && !valid, err
 }
 
-// pushedKeys returns the attestation keys that a push agent named in its last attestation.
+// pushedKeys returns the attestation keys that a push agent listed in its last attestation.
 func (k *keylimeClient) pushedKeys(ctx context.Context, uuid string) ([][]byte, error) {
 	var response struct {
 		Data struct {
@@ -264,19 +270,22 @@ func (k *keylimeClient) pushedKeys(ctx context.Context, uuid string) ([][]byte, 
 	return keys, nil
 }
 
-// marker is what the controller stores in the metadata of each agent that it adds. An operator who
-// adds the agent again replaces the metadata, so a marker shows which keys the verifier holds.
+// marker is stored in the metadata of each agent that the controller adds. If an operator re-adds
+// the agent, the metadata is replaced. A marker therefore identifies the keys that the verifier
+// holds.
 type marker struct {
 	Keys     string `json:"omen_keys"`
 	Revision int64  `json:"omen_revision"`
 }
 
-// keysDigest identifies a TPM with an attestation key. It is short, since Keylime allows 200 bytes of metadata.
+// keysDigest returns a digest of a TPM ID and an AK. It is truncated because Keylime allows only
+// 200 bytes of metadata.
 func keysDigest(tpm attest.TPMID, ak string) string {
 	return hexDigest([]byte(string(tpm) + " " + ak))[:32]
 }
 
-// markerOf returns the zero marker for an agent that was added by hand.
+// markerOf parses the marker in an agent's metadata. It returns the zero value for an agent that
+// was added manually.
 func markerOf(agent probe.AgentStatus) marker {
 	var m marker
 	if json.Unmarshal([]byte(agent.Metadata), &m) != nil {

@@ -13,11 +13,12 @@ import (
 )
 
 const (
-	// openBaoTimeout bounds the login and the read of a poll, so that an outage does not delay the rest.
+	// openBaoTimeout limits the login and the read in a poll, so that an OpenBao outage does not
+	// delay the other steps.
 	openBaoTimeout = time.Minute
 
-	// rejectedBackoffPolls is the number of polls between two attempts after OpenBao has refused this host.
-	// In a fleet with several tenant hosts, only one has the permission.
+	// rejectedBackoffPolls is the number of polls to wait after OpenBao has rejected this host. In
+	// a fleet with several tenant hosts, only one has the required permission.
 	rejectedBackoffPolls = 10
 )
 
@@ -34,7 +35,8 @@ func (c *Controller) login(ctx context.Context) (*bao.Session, error) {
 	return c.session, err
 }
 
-// withSession calls use with a session. After an error the next call logs in again, possibly at another node.
+// withSession calls fn with an OpenBao session. After an error it discards the session, so the next
+// call logs in again, possibly at a different node.
 func withSession[T any](ctx context.Context, c *Controller, fn func(*bao.Session) (T, error)) (T, error) {
 	session, err := c.login(ctx)
 	if err != nil {
@@ -49,7 +51,8 @@ func withSession[T any](ctx context.Context, c *Controller, fn func(*bao.Session
 	return result, err
 }
 
-// readFleet returns nil if OpenBao cannot be read, or has refused a recent read.
+// readFleet reads the hosts' records from OpenBao. It returns nil if the read fails, or if OpenBao
+// rejected a recent read.
 func (c *Controller) readFleet(ctx context.Context) *keylimestate.Fleet {
 	if c.isBackingOff() {
 		return nil

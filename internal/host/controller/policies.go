@@ -22,10 +22,11 @@ import (
 // imaMask selects PCR 10. The verifier applies a runtime policy only if the quote covers that PCR.
 const imaMask = 1 << 10
 
-// tpmPolicy is Keylime's tpm_policy: the PCRs to quote, and the values that some of them may have.
+// tpmPolicy is Keylime's tpm_policy. It selects the PCRs to quote, and lists the allowed values for
+// some of them.
 type tpmPolicy struct {
 	mask   uint64
-	values map[string]json.RawMessage // by PCR number
+	values map[string]json.RawMessage // allowed values, keyed by PCR number
 }
 
 func parseTPMPolicy(text string) (tpmPolicy, error) {
@@ -55,7 +56,8 @@ func (p tpmPolicy) String() string {
 	return compactJSON(fields)
 }
 
-// allowedValues returns the policy as keylime_tenant takes it, or "" if it lists no values.
+// allowedValues returns the policy in the format that keylime_tenant accepts, or "" if it lists no
+// values.
 func (p tpmPolicy) allowedValues() string {
 	if len(p.values) == 0 {
 		return ""
@@ -63,16 +65,20 @@ func (p tpmPolicy) allowedValues() string {
 	return compactJSON(p.values)
 }
 
-// compactJSON does not escape HTML, so that the result is never longer than the parsed text.
+// compactJSON encodes fields without HTML escaping, so that the result is never longer than the
+// original text.
 func compactJSON(fields map[string]json.RawMessage) string {
 	var text strings.Builder
 	encoder := json.NewEncoder(&text)
 	encoder.SetEscapeHTML(false)
-	_ = encoder.Encode(fields) // the values are valid JSON, and a Builder does not fail
+	// Encode cannot fail, because the values are valid JSON and a strings.Builder returns no
+	// errors.
+	_ = encoder.Encode(fields)
 	return strings.TrimSpace(text.String())
 }
 
-// setPolicies gives the request the kept policies, and the runtime policy from the fleet file if none was kept.
+// setPolicies sets the request's policies from manual. If manual has no runtime policy, it uses
+// runtime, the policy from the fleet file.
 func (r *addRequest) setPolicies(manual keylimestate.Policies, runtime string, push bool) error {
 	policy, err := parseTPMPolicy(manual.TPM)
 	if err != nil {
@@ -91,8 +97,8 @@ func (r *addRequest) setPolicies(manual keylimestate.Policies, runtime string, p
 	return nil
 }
 
-// manualPolicies returns the policies that a host's agent has from being added by hand, and checks
-// that the verifier has every policy that the agent is about to be added with.
+// manualPolicies returns the policies to carry over from when the host's agent was added manually.
+// It also checks that the verifier has the runtime policy that the fleet file names.
 func (p *poll) manualPolicies(ctx context.Context, h *hostState) (keylimestate.Policies, error) {
 	wanted := h.Settings.Policy
 	if wanted != "" {
@@ -131,9 +137,10 @@ func (k *keylimeClient) runtimePolicyNames(ctx context.Context) ([]string, error
 	return list["runtimepolicy names"], err
 }
 
-// copyPolicies saves the policies of an agent that was added by hand. The verifier stores a policy
-// that was given as a file under the agent's UUID, and deletes it with the agent. It does not reveal
-// which named policy an agent uses, so only the fleet file can stand in for such a policy.
+// copyPolicies preserves the policies of a manually added agent. The verifier stores a policy that
+// was given as a file under the agent's UUID, and deletes it with the agent. The verifier does not
+// reveal which named policy an agent uses, so only the fleet file can supply a replacement for a
+// named policy.
 func (p *poll) copyPolicies(ctx context.Context, h *hostState, replaceRuntime bool) (keylimestate.Policies, error) {
 	var manual keylimestate.Policies
 	policy, err := parseTPMPolicy(h.agent.TPMPolicy)
@@ -168,7 +175,8 @@ func (p *poll) copyPolicies(ctx context.Context, h *hostState, replaceRuntime bo
 	return manual, nil
 }
 
-// copyRuntimePolicy stores the runtime policy with an agent's UUID under a new name, and returns that name.
+// copyRuntimePolicy copies the runtime policy that is stored under an agent's UUID, and returns the
+// name of the copy.
 func (k *keylimeClient) copyRuntimePolicy(ctx context.Context, uuid string) (string, error) {
 	stored, err := fetchResults[struct {
 		Policy string `json:"runtime_policy"`
@@ -183,18 +191,20 @@ func (k *keylimeClient) copyRuntimePolicy(ctx context.Context, uuid string) (str
 	return k.storeCopy(ctx, "/allowlists/", stored.Policy, body)
 }
 
-// isPlaceholderPolicy reports whether a runtime policy is the placeholder of an agent that was added without one.
+// isPlaceholderPolicy reports whether policy is the empty runtime policy that Keylime stores for an
+// agent that was added without one.
 func isPlaceholderPolicy(policy string) bool {
 	var parsed struct {
 		Digests  map[string]json.RawMessage
 		Excludes []string
 		Keys     string `json:"verification-keys"`
-		Payload  string // of a signed policy
+		Payload  string // set only in a signed policy
 	}
 	return json.Unmarshal([]byte(policy), &parsed) == nil && len(parsed.Digests)+len(parsed.Excludes)+len(parsed.Keys)+len(parsed.Payload) == 0
 }
 
-// copyBootPolicy stores the measured boot policy with an agent's UUID under a new name, and returns that name.
+// copyBootPolicy copies the measured boot policy that is stored under an agent's UUID, and returns
+// the name of the copy.
 func (k *keylimeClient) copyBootPolicy(ctx context.Context, uuid string) (string, error) {
 	stored, err := fetchResults[struct {
 		Policy string `json:"mb_policy"`
@@ -205,12 +215,15 @@ func (k *keylimeClient) copyBootPolicy(ctx context.Context, uuid string) (string
 	return k.storeCopy(ctx, "/mbpolicies/", stored.Policy, map[string]string{"mb_policy": stored.Policy})
 }
 
-// storeCopy names a policy by its content, so that agents with the same policy share one copy.
+// storeCopy stores a policy in the verifier and returns its name. The name is derived from the
+// content, so agents with the same policy share one copy.
 func (k *keylimeClient) storeCopy(ctx context.Context, collection, content string, body any) (string, error) {
 	name := "omen-kept-" + hexDigest([]byte(content))[:16]
 	request := probe.Request{Method: http.MethodPost, Path: collection + name, Body: body}
 	if err := k.verifier.Do(ctx, request, nil); err != nil && !hasStatus(err, http.StatusConflict) {
-		return "", errors.New(err.Error()) // a 404 here must not pass for a policy that does not exist
+		// Drop the error's type, so that the caller does not mistake a 404 here for a missing
+		// source policy.
+		return "", errors.New(err.Error())
 	}
 	return name, nil
 }

@@ -17,28 +17,28 @@ import (
 	"funlab.casa/omen/internal/shared/keylimestate"
 )
 
-// poll holds what one poll has read and done.
+// poll holds the data and results of one poll.
 type poll struct {
 	*Controller
 	keylime *keylimeClient
 
 	fleet          *keylimestate.Fleet             // nil if OpenBao could not be read
-	storedBindings map[string]keylimestate.Binding // the fleet's bindings, by UUID
+	storedBindings map[string]keylimestate.Binding // bindings from OpenBao, keyed by agent UUID
 
-	agents                map[string]probe.AgentStatus // nil if the verifier could not be read
+	agents                map[string]probe.AgentStatus // keyed by UUID; nil if the verifier could not be read
 	uuidsByTPM            map[attest.TPMID][]string
-	registrationsComplete bool // every registration has been read at least once
+	registrationsComplete bool // whether the cache has data for every registration
 
-	// These send their request at most once in a poll.
+	// These functions cache their result, so each sends at most one request per poll.
 	pushMode    func() (bool, error)
 	policyNames func() ([]string, error)
 
 	mu            sync.Mutex
-	bindings      map[string]keylimestate.Binding // the agents whose TPM is known
-	proofErrs     map[string]error                // the agents whose proof has failed
-	changedAgents map[string]bool                 // the agents that this poll has added or deleted
+	bindings      map[string]keylimestate.Binding // agents whose TPM is known, keyed by UUID
+	proofErrs     map[string]error                // agents whose proof failed, keyed by UUID
+	changedAgents map[string]bool                 // UUIDs that this poll has added or deleted
 
-	followUp bool // another poll soon would find something new
+	followUp bool // whether to poll again after followUpDelay
 }
 
 func (c *Controller) newPoll() *poll {
@@ -62,14 +62,15 @@ func (p *poll) recordChange(uuid string) {
 	p.followUp = true
 }
 
-// read reads OpenBao and both of Keylime's services. It returns only Keylime's errors: without
-// OpenBao, a poll still counts failures. The caller must call close.
+// read fetches the state from OpenBao, the verifier and the registrar. It returns only Keylime's
+// errors, because a poll still counts attestation failures without OpenBao. The caller must call
+// close.
 func (p *poll) read(ctx context.Context, tenant install.Tenant) error {
 	p.keylime = &keylimeClient{Tenant: tenant}
 	p.pushMode = sync.OnceValues(func() (bool, error) { return p.keylime.pushMode(ctx) })
 	p.policyNames = sync.OnceValues(func() ([]string, error) { return p.keylime.runtimePolicyNames(ctx) })
 
-	// Listing the agents takes longest, so everything else is read meanwhile.
+	// Listing the agents takes the longest, so read everything else concurrently.
 	var verifierErr error
 	var wg sync.WaitGroup
 	wg.Go(func() { verifierErr = p.readVerifier(ctx) })
@@ -130,7 +131,8 @@ func (p *poll) readRegistrar(ctx context.Context) error {
 	return err
 }
 
-// reconcile works out the state of each host, acts on it, and reports to OpenBao.
+// reconcile computes the state of each host, adds and removes agents as needed, and reports to
+// OpenBao.
 func (p *poll) reconcile(ctx context.Context) error {
 	removed := p.removeAll(ctx)
 	p.identifyAll(ctx)
@@ -168,7 +170,8 @@ func (p *poll) reconcile(ctx context.Context) error {
 	return err
 }
 
-// addAgents adds the agents of the named hosts, as far as the poll's time allows.
+// addAgents adds the agents of the named hosts, up to the limit for one poll. A host that has to
+// wait for a later poll keeps its previous cause.
 func (p *poll) addAgents(ctx context.Context, hosts map[string]*hostState, names []string) {
 	attempted := sync.Map{}
 	p.addScheduler.run(names, func(name string) {
@@ -183,7 +186,8 @@ func (p *poll) addAgents(ctx context.Context, hosts map[string]*hostState, names
 	}
 }
 
-// unknownMachines returns the registrations that match none of the hosts, as far as a report has room.
+// unknownMachines returns the registrations that match none of the hosts, truncated to fit in a
+// report.
 func (p *poll) unknownMachines() (machines []keylimestate.Machine) {
 	unmatched := maps.Clone(p.uuidsByTPM)
 	for _, h := range p.fleet.Hosts {
@@ -200,12 +204,12 @@ func (p *poll) unknownMachines() (machines []keylimestate.Machine) {
 			machines = append(machines, keylimestate.Machine{Agent: p.describe(uuid, earlier[uuid]), TPMID: id})
 		}
 	}
-	// Any client can register, but only an administrator can add. Added agents come first, so that a
-	// flood of registrations cannot hide them.
+	// Any client can register an agent, but only an administrator can add it to the verifier. Sort
+	// added agents first, so that a flood of registrations cannot hide them.
 	slices.SortStableFunc(machines, func(a, b keylimestate.Machine) int { return machineSortKey(a) - machineSortKey(b) })
 	bytesLeft := keylimestate.MaxReport * 9 / 10
 	for i, machine := range machines {
-		encoded, _ := json.Marshal(machine) // it has only strings and booleans
+		encoded, _ := json.Marshal(machine) // cannot fail: only strings and booleans
 		if bytesLeft -= len(encoded); bytesLeft < 0 || i == keylimestate.MaxUnknown {
 			return machines[:i]
 		}
@@ -220,7 +224,7 @@ func machineSortKey(m keylimestate.Machine) int {
 	return 1
 }
 
-// summary describes the poll for OpenBao. err is why it has failed, if it has.
+// summary describes the poll for OpenBao. err is the error that made the poll fail, or nil.
 func (p *poll) summary(err error) *keylimestate.Poll {
 	summary := &keylimestate.Poll{Interval: int(p.interval / time.Second)}
 	if err != nil {
@@ -229,7 +233,8 @@ func (p *poll) summary(err error) *keylimestate.Poll {
 	return summary
 }
 
-// failureReasons returns the reason for each agent that the verifier has failed, unless this poll has replaced it.
+// failureReasons returns the reason for each agent that has failed attestation, keyed by UUID. It
+// omits agents that this poll has added or deleted.
 func (p *poll) failureReasons() map[string]string {
 	reasons := map[string]string{}
 	for uuid, agent := range p.agents {

@@ -19,37 +19,37 @@ import (
 	"funlab.casa/omen/internal/shared/alarm"
 )
 
-// Numbers of polls.
+// Quarantine thresholds, all measured in polls.
 const (
-	failureThreshold     = 3  // in which an agent has to fail
-	failureWindow        = 5  // among the last so many
-	requestIntervalPolls = 10 // until the next request for an agent that still fails, whose host may have been enabled
-	maxUnansweredPolls   = 10 // without a response from the verifier, until that raises an alarm
+	failureThreshold     = 3  // failures within the window that trigger a quarantine request
+	failureWindow        = 5  // number of recent polls in which failures are counted
+	requestIntervalPolls = 10 // delay before repeating a request, in case the host was re-enabled
+	maxUnansweredPolls   = 10 // consecutive polls without a verifier response that raise an alarm
 )
 
-// maxRequests bounds the quarantine requests of one poll.
+// maxRequests is the maximum number of quarantine requests in one poll.
 const maxRequests = 32
 
-// quarantineTracker decides when to ask OpenBao to quarantine a host. The auth method limits how many
-// hosts are quarantined in an hour.
+// quarantineTracker counts attestation failures and decides when to request a quarantine. The auth
+// method separately limits the number of quarantines per hour.
 type quarantineTracker struct {
 	log  *slog.Logger
 	hint func(error) string
 
-	failing         map[string]*failingAgent // by UUID
+	failing         map[string]*failingAgent // keyed by agent UUID
 	polls           int
 	answeredPolls   int // polls in which the verifier responded
 	unansweredPolls int // polls since the verifier last responded
 }
 
-// failingAgent is an agent that has failed in one of the last polls.
+// failingAgent is an agent that has failed within the last failureWindow polls.
 type failingAgent struct {
 	uuid, reason    string
-	failures        []failure // within the window
-	nextRequestPoll int       // the first poll that may send a request
-	hostBlocked     bool      // OpenBao's last response was that the host cannot log in
+	failures        []failure // failures within the window, oldest first
+	nextRequestPoll int       // number of the first poll that may send a request
+	hostBlocked     bool      // OpenBao last reported the host as quarantined or disabled
 
-	// What became of it, for the alarm.
+	// level and outcome describe the result of the last request, for use in the alarm.
 	level   alarm.Level
 	outcome string
 }
@@ -60,7 +60,8 @@ type failure struct {
 }
 
 type (
-	// findTPMFunc returns the TPM that a failing agent belongs to, or an error that wraps errUnverified.
+	// findTPMFunc returns the TPM that a failing agent belongs to. If the TPM is unknown, the error
+	// wraps errUnverified.
 	findTPMFunc func(ctx context.Context, uuid string) (attest.TPMID, error)
 	// sendRequestFunc sends a quarantine request to OpenBao.
 	sendRequestFunc func(context.Context, quarantine.Request) (quarantine.Answer, error)
@@ -72,16 +73,17 @@ func newQuarantineTracker(log *slog.Logger, hint func(error) string) *quarantine
 
 func (q *quarantineTracker) reset() { *q = *newQuarantineTracker(q.log, q.hint) }
 
-// forget drops the failures of an agent that was added again.
+// forget discards the failures of an agent that was re-added or deleted.
 func (q *quarantineTracker) forget(uuid string) { delete(q.failing, uuid) }
 
-// countUnansweredPoll counts a poll in which the verifier did not respond.
+// countUnansweredPoll records a poll in which the verifier did not respond.
 func (q *quarantineTracker) countUnansweredPoll() {
 	q.polls++
 	q.unansweredPolls++
 }
 
-// countPoll counts a poll that found these agents failing, each with the reason.
+// countPoll records a poll in which the verifier responded. failing maps the UUID of each failed
+// agent to the reason.
 func (q *quarantineTracker) countPoll(failing map[string]string) {
 	q.polls++
 	q.answeredPolls++
@@ -101,8 +103,8 @@ func (q *quarantineTracker) countPoll(failing map[string]string) {
 	})
 }
 
-// sendDueRequests sends a request for each agent that has failed often enough and fails now. Those that have
-// waited longest come first.
+// sendDueRequests sends a quarantine request for each agent that has reached the failure threshold
+// and also failed in this poll. Agents that have waited longest go first.
 func (q *quarantineTracker) sendDueRequests(ctx context.Context, find findTPMFunc, send sendRequestFunc) {
 	due := slices.DeleteFunc(slices.Collect(maps.Values(q.failing)), func(a *failingAgent) bool {
 		return len(a.failures) < failureThreshold || a.failures[len(a.failures)-1].poll != q.polls || a.nextRequestPoll > q.polls
@@ -120,13 +122,14 @@ func (q *quarantineTracker) sendDueRequests(ctx context.Context, find findTPMFun
 		if err := q.requestOne(ctx, a, find, send); err != nil {
 			q.recordError(a, err)
 		}
-		if a.outcome != previousOutcome { // the alarm names only a few
+		if a.outcome != previousOutcome { // log every change, because the alarm names only a few agents
 			q.log.Info("Keylime fails an agent", "agent", a.uuid, "reason", a.reason, "outcome", a.outcome)
 		}
 	}
 }
 
-// stopAfterFirstError returns a function that repeats the first error of send, so that a poll logs in at most once.
+// stopAfterFirstError wraps send so that, after one error, later calls return that error without
+// sending. A poll therefore logs in at most once.
 func stopAfterFirstError(send sendRequestFunc) sendRequestFunc {
 	var err error
 	return func(ctx context.Context, r quarantine.Request) (response quarantine.Answer, _ error) {
@@ -149,7 +152,9 @@ func (q *quarantineTracker) requestOne(ctx context.Context, a *failingAgent, fin
 	}
 	response, err := send(ctx, r)
 	if err != nil && a.hostBlocked && !isRejection(err) {
-		return nil // while OpenBao is unreachable, no operator can enable the host
+		// Keep the previous outcome. While OpenBao is unreachable, no operator can re-enable the
+		// host.
+		return nil
 	}
 	if err != nil {
 		return err
@@ -187,7 +192,8 @@ func (q *quarantineTracker) recordResponse(a *failingAgent, r quarantine.Request
 	}
 }
 
-// recordError records why OpenBao has not decided. After a transient error, the next poll tries again.
+// recordError records why a quarantine request produced no decision. After a transient error, the
+// next poll tries again.
 func (q *quarantineTracker) recordError(a *failingAgent, err error) {
 	if errors.Is(err, errUnverified) {
 		a.level = alarm.Warning
@@ -198,7 +204,8 @@ func (q *quarantineTracker) recordError(a *failingAgent, err error) {
 		a.nextRequestPoll = q.polls + 1
 	}
 	prefix := "agent " + a.uuid + ", whose host cannot be quarantined: "
-	if strings.HasPrefix(a.outcome, prefix) { // the text of an error varies, and each change sends an alert
+	// Keep the first error. Error texts vary, and every change would trigger a notification.
+	if strings.HasPrefix(a.outcome, prefix) {
 		return
 	}
 	a.level = alarm.Critical
@@ -210,7 +217,7 @@ func (q *quarantineTracker) recordError(a *failingAgent, err error) {
 	q.log.Error("cannot quarantine the host of an agent", attributes...)
 }
 
-// hasEnoughPolls reports whether enough polls have passed since the start for the alarms to be complete.
+// hasEnoughPolls reports whether enough polls have run since startup for the alarms to be complete.
 func (q *quarantineTracker) hasEnoughPolls() bool {
 	return q.answeredPolls >= failureThreshold || q.unansweredPolls >= maxUnansweredPolls
 }

@@ -17,16 +17,21 @@ import (
 	"funlab.casa/omen/internal/host/agent"
 )
 
-// quarantineScenario plays a verifier and an OpenBao, with one letter for each minute.
+// quarantineScenario simulates a verifier and OpenBao. Each character of the verifier and openbao
+// strings sets the behavior for one minute.
 type quarantineScenario struct {
-	verifier string // F: the agents fail; ?: no response; anything else: they pass
-	openbao  string // x: down; p: not allowed; e: just enabled; s: stopped; u: unknown TPM; r: not registered; anything else: done
-	agents   int
+	// In verifier, F means that the agents fail and ? means no response. Any other character means
+	// that they pass.
+	verifier string
+	// In openbao, x is unreachable, p is not permitted, e is just enabled, s is quarantines
+	// stopped, u is unknown TPM, and r is not registered. Any other character is success.
+	openbao string
+	agents  int
 
 	minute   int
-	attempts int      // polls that contacted OpenBao
+	attempts int      // number of polls that contacted OpenBao
 	requests []string // the minute and failing_for of each request
-	alarms   []string // the minute and the text of each change
+	alarms   []string // the minute and text of each change of the alarms
 	log      strings.Builder
 }
 
@@ -94,7 +99,7 @@ func (s *quarantineScenario) run(t *testing.T) {
 				}
 				s.alarms = append(s.alarms, text)
 			}
-			<-time.After(time.Minute) // of the test's fake clock
+			<-time.After(time.Minute) // advances the synctest clock
 		}
 	})
 }
@@ -140,7 +145,7 @@ func TestQuarantineRequestsAndAlarms(t *testing.T) {
 	}
 }
 
-// Each poll sends a bounded number of requests, and each agent gets its turn.
+// Each poll sends a limited number of requests, and every failing agent is eventually handled.
 func TestMassFailureIsSpreadOverPolls(t *testing.T) {
 	s := &quarantineScenario{verifier: "FFFFFFFF", agents: 3*maxRequests + 1}
 	s.run(t)

@@ -19,31 +19,32 @@ import (
 
 // The registrar has no bulk request, so each poll reads only some of its registrations.
 const (
-	maxNewLookups = 256 // of registrations that are new, or were not activated yet
-	maxRechecks   = 16  // of cached registrations, oldest first
+	maxNewLookups = 256 // lookups per poll of new or not yet activated registrations
+	maxRechecks   = 16  // lookups per poll of cached registrations, oldest first
 )
 
-// registrationCache caches the registrar's records between polls. The controller never acts on the
-// cache: it reads a registration again before it adds an agent or requests a quarantine.
+// registrationCache caches the registrar's records between polls. The controller never acts on
+// cached data. It reads a registration again before it adds an agent or requests a quarantine.
 type registrationCache struct {
 	mu          sync.Mutex
-	entries     map[string]cachedRegistration // by UUID
-	lookupCount int                           // counts lookups
+	entries     map[string]cachedRegistration // keyed by agent UUID
+	lookupCount int                           // serves as a logical clock for readAt
 }
 
 type cachedRegistration struct {
 	identity
 	active bool
 	seeded bool // taken from a binding in OpenBao, and not read from the registrar yet
-	readAt int  // the clock at the last lookup; 0 if there was none
+	readAt int  // value of lookupCount at the last lookup; 0 if never read
 
 	mtlsSince time.Time // when a lookup first found a certificate; zero if the last lookup found none
 }
 
 func (e cachedRegistration) isPopulated() bool { return e.seeded || e.readAt > 0 }
 
-// refresh brings the cache up to date with the registrar's list. It reports whether it has an entry
-// for each registration. The bindings spare a restarted controller from reading all of them at once.
+// refresh updates the cache from the registrar's list, and reports whether the cache has data for
+// every registration. It seeds new entries from bindings, so that a restarted controller need not
+// read all registrations at once.
 func (r *registrationCache) refresh(ctx context.Context, k *keylimeClient, bindings map[string]keylimestate.Binding) (complete bool, err error) {
 	uuids, err := k.registeredUUIDs(ctx)
 	if err != nil {
@@ -89,7 +90,7 @@ func (r *registrationCache) selectDue(uuids []string, bindings map[string]keylim
 	return slices.Concat(oldest(inactive, maxNewLookups), oldest(active, maxRechecks))
 }
 
-// read gets a registration from the registrar, and caches its identity.
+// read fetches a registration from the registrar and caches its identity.
 func (r *registrationCache) read(ctx context.Context, k *keylimeClient, uuid string) (*registration, error) {
 	fresh, err := k.registration(ctx, uuid)
 	if err != nil && !errors.Is(err, errNotRegistered) {

@@ -19,9 +19,9 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// tpmIDOf returns the TPM ID of an endorsement key's TPM2B_PUBLIC, or "" if it is not a standard key
-// of RSA-2048, P-256 or P-384. It does not parse the structure. It takes each kind of key from the
-// end, and compares all bytes with the standard public area of that key.
+// tpmIDOf returns the TPM ID for an EK's TPM2B_PUBLIC, or "" if it is not a standard RSA-2048,
+// P-256 or P-384 EK. It does not parse the structure. Instead it reads each possible key type from
+// the end of area, builds the standard public area for that key, and compares all bytes.
 func tpmIDOf(area []byte) attest.TPMID {
 	for _, key := range trailingKeyCandidates(area) {
 		public, err := attest.EKPublic(key)
@@ -35,7 +35,8 @@ func tpmIDOf(area []byte) attest.TPMID {
 	return ""
 }
 
-// trailingKeyCandidates returns the keys that a public area may end with: a modulus, or X and Y with their lengths.
+// trailingKeyCandidates interprets the end of a public area as each supported key type: an RSA
+// modulus, or length-prefixed X and Y coordinates.
 func trailingKeyCandidates(area []byte) (keys []crypto.PublicKey) {
 	if start := len(area) - 256; start >= 0 {
 		keys = append(keys, &rsa.PublicKey{N: new(big.Int).SetBytes(area[start:]), E: 65537})
@@ -56,9 +57,9 @@ var (
 	errQuoteSignature = errors.New("the agent's quote is not signed by the attestation key in the registrar")
 )
 
-// verifyQuote checks that a quote in Keylime's format answers the nonce, and is signed by the
-// attestation key with this TPM2B_PUBLIC. The format is "r" and three base64 fields with colons
-// between them: TPMS_ATTEST, TPMT_SIGNATURE and the PCR values.
+// verifyQuote checks that a quote in Keylime's format contains nonce and is signed by ak, a
+// TPM2B_PUBLIC. The format is "r" followed by three colon-separated base64 fields: TPMS_ATTEST,
+// TPMT_SIGNATURE and the PCR values.
 func verifyQuote(quote, nonce string, ak []byte) (*tpm2.TPMSAttest, error) {
 	fields := strings.Split(strings.TrimPrefix(quote, "r"), ":")
 	if len(fields) != 3 {
@@ -107,7 +108,8 @@ func parsePublicArea(area []byte) (crypto.PublicKey, error) {
 	return key, nil
 }
 
-// verifySignature verifies an RSASSA, RSA-PSS or ECDSA signature.
+// verifySignature reports whether signature is a valid RSASSA, RSA-PSS or ECDSA signature of
+// message by key.
 func verifySignature(key crypto.PublicKey, message []byte, signature *tpm2.TPMTSignature) bool {
 	switch key := key.(type) {
 	case *rsa.PublicKey:
@@ -128,7 +130,8 @@ func verifySignature(key crypto.PublicKey, message []byte, signature *tpm2.TPMTS
 	return false
 }
 
-// digestOf returns a nil digest for an unknown algorithm.
+// digestOf hashes message with a TPM hash algorithm. The digest is nil if the algorithm is
+// unsupported.
 func digestOf(algorithm tpm2.TPMIAlgHash, message []byte) (crypto.Hash, []byte) {
 	hash, err := algorithm.Hash()
 	if err != nil || !hash.Available() {

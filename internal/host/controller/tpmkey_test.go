@@ -20,7 +20,7 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// newEKPublicAreas returns a public area of each kind of endorsement key, by its TPM ID.
+// newEKPublicAreas returns one public area for each supported EK type, keyed by TPM ID.
 func newEKPublicAreas(tb testing.TB) map[attest.TPMID][]byte {
 	tb.Helper()
 	keys := []crypto.PublicKey{&rsa.PublicKey{N: new(big.Int).SetBytes(slices.Repeat([]byte{0xc1}, 256)), E: 65537}}
@@ -43,8 +43,8 @@ func newEKPublicAreas(tb testing.TB) map[attest.TPMID][]byte {
 	return areas
 }
 
-// The registrar encrypts its challenge to the key that it parses, so another host's key behind that
-// key must not count.
+// The registrar encrypts its challenge to the first key that it parses. An attacker must not be
+// able to claim another host's TPM ID by appending that host's key.
 func TestTPMIDOfAcceptsOnlyStandardKeys(t *testing.T) {
 	areas := newEKPublicAreas(t)
 	for want, area := range areas {
@@ -52,7 +52,7 @@ func TestTPMIDOfAcceptsOnlyStandardKeys(t *testing.T) {
 			t.Errorf("got %q, want %s", id, want)
 		}
 		tampered := slices.Clone(area)
-		tampered[9] ^= 2 // fixedTPM
+		tampered[9] ^= 2 // flip the fixedTPM attribute
 		others := [][]byte{nil, area[1:], area[:len(area)-1], tampered}
 		for _, own := range areas {
 			others = append(others, slices.Concat(own, area))

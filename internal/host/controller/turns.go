@@ -10,22 +10,24 @@ import (
 )
 
 const (
-	// concurrency is how many requests the controller sends to Keylime at a time.
+	// concurrency is the maximum number of simultaneous requests to Keylime.
 	concurrency = 8
-	// maxKeysPerRound is how many agents one step of a poll contacts. Each may take until a timeout.
+	// maxKeysPerRound limits the number of agents that one step of a poll contacts, because each
+	// request may block until its timeout.
 	maxKeysPerRound = 32
 )
 
-// roundRobin shares a poll's time fairly, so that agents that never respond do not starve the others.
+// roundRobin spreads work fairly over successive polls, so that unresponsive agents do not starve
+// the others.
 type roundRobin struct {
 	round     int
-	lastRound map[string]int // the round in which each key last had its turn
+	lastRound map[string]int // the round in which each key was last processed
 
-	// hasBacklog is set if the last round left out a key that has never had a turn.
+	// hasBacklog is set if the last round skipped a key that has never been processed.
 	hasBacklog bool
 }
 
-// run calls work concurrently for at most maxKeysPerRound keys, those that have waited longest.
+// run calls work concurrently for the keys that have waited longest, up to maxKeysPerRound.
 func (t *roundRobin) run(keys []string, work func(key string)) {
 	t.round++
 	last := make(map[string]int, len(keys))
@@ -44,5 +46,5 @@ func (t *roundRobin) run(keys []string, work func(key string)) {
 			return nil
 		})
 	}
-	_ = group.Wait() // work returns no error
+	_ = group.Wait() // the goroutines always return nil
 }

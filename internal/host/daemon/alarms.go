@@ -13,56 +13,59 @@ import (
 	"funlab.casa/omen/internal/shared/alarm"
 )
 
-// Teller is a host with a command for alarms; an [agent.Agent] is one.
+// Notifier runs the alarm command and persists the notification log. [agent.Agent] implements it.
 type Teller interface {
-	// Tell runs the command. The level of an alarm that is over is none.
+	// Notify runs the alarm command. A resolved alarm has the level alarm.None.
 	Tell(ctx context.Context, a agent.Alarm) error
-	// Told returns what KeepTold was given last, also by an earlier process.
+	// LoadNotificationLog returns the log that was last saved, possibly by an earlier process.
 	Told() agent.Told
 	KeepTold(agent.Told)
 }
 
-// When the command runs again for the same alarm.
+// Limits on how often the alarm command runs again for the same alarm.
 const (
 	alarmReminderInterval = 24 * time.Hour
 	alarmRetryInterval    = 10 * time.Minute
 	maxAlarmRetries       = 3
 )
 
-// Alarms runs a host's command when a warning or a critical alarm begins, gets more urgent or ends,
-// and daily while it lasts. It runs beside a [Daemon], and delays no renewal.
+// AlarmLoop runs the host's alarm command when a warning or critical alarm is raised, escalates or
+// is resolved, and once a day while the alarm lasts. It runs concurrently with a [Daemon] and never
+// delays a renewal.
 type Alarms struct {
 	clock          Clock
 	log            *slog.Logger
 	hint           Hint
 	updates        chan alarmSnapshot
-	configuredHost Teller // the last argument of Use
+	configuredHost Teller // the last argument of SetHost
 
 	alarmSnapshot
-	history   *agent.Told   // nil until it is read
-	notBefore time.Duration // when the command may start again, in elapsed time
+	history   *agent.Told   // nil until loaded from the host
+	notBefore time.Duration // earliest next run of the command, on the Elapsed clock
 }
 
-// alarmSnapshot is what the last look has found.
+// alarmSnapshot holds the alarms that the last reconcile pass found.
 type alarmSnapshot struct {
 	host    Teller
-	alarms  []agent.Alarm // one for each kind and certificate
-	settled bool          // no service is still starting, so that an alarm that is missing is over
+	alarms  []agent.Alarm // at most one per kind and certificate
+	settled bool          // no service is starting, so a missing alarm counts as resolved
 }
 
-// NewAlarms returns one that has no host yet.
+// NewAlarmLoop returns a loop that is idle until SetHost is called.
 func NewAlarms(clock Clock, log *slog.Logger, hint Hint) *Alarms {
 	return &Alarms{clock: clock, log: log, hint: hint, updates: make(chan alarmSnapshot, 1)}
 }
 
-// Use switches to the host of another configuration, or to none. Nothing is told before the next
-// look. Use and Looked are called by one goroutine.
+// SetHost switches to the notifier of a new configuration. A nil host disables notifications. No
+// notification is sent until the next call of Observe. SetHost and Observe must be called from the
+// same goroutine.
 func (a *Alarms) Use(host Teller) {
 	a.configuredHost = host
 	sendLatest(a.updates, alarmSnapshot{})
 }
 
-// Looked takes the alarms of a look, which has the most urgent first.
+// Observe passes the alarms of a reconcile pass to the loop. s.Alarms must be sorted with the most
+// urgent alarm first.
 func (a *Alarms) Looked(s *agent.State) {
 	snapshot := alarmSnapshot{host: a.configuredHost, settled: !s.Soon}
 	for _, current := range s.Alarms {
@@ -77,11 +80,11 @@ func matchesAlarm(a agent.Alarm) func(agent.Alarm) bool {
 	return func(b agent.Alarm) bool { return a.Kind == b.Kind && a.Certificate == b.Certificate }
 }
 
-// Run runs the command until ctx ends.
+// Run sends notifications until ctx is canceled.
 func (a *Alarms) Run(ctx context.Context) {
 	for ctx.Err() == nil {
 		select {
-		case a.alarmSnapshot = <-a.updates: // of a look while the command ran
+		case a.alarmSnapshot = <-a.updates: // a snapshot that arrived while the command was running
 		default:
 		}
 		due, wait := a.nextDue()
@@ -93,7 +96,8 @@ func (a *Alarms) Run(ctx context.Context) {
 	}
 }
 
-// nextDue returns the most urgent alarm that is due, or how long to wait.
+// nextDue returns the next notification to send and the time until it is due. Among overdue
+// notifications, it picks the most urgent.
 func (a *Alarms) nextDue() (next agent.ToldAlarm, wait time.Duration) {
 	if a.host == nil {
 		return next, reconcileInterval
@@ -112,8 +116,9 @@ func (a *Alarms) nextDue() (next agent.ToldAlarm, wait time.Duration) {
 	return next, max(wait, a.notBefore-a.clock.Elapsed())
 }
 
-// candidates returns the alarms that last or have ended, each with its last run if that has said the
-// same. The most urgent come first, and among them those that have waited longest.
+// candidates returns a notification for each active or resolved alarm. A notification carries the
+// time and failure count of the previous run, unless the alarm has changed since. The result is
+// sorted by urgency, then by the longest wait.
 func (a *Alarms) candidates() (all []agent.ToldAlarm) {
 	for _, current := range a.alarms {
 		last := a.lastNotification(current)
@@ -132,13 +137,15 @@ func (a *Alarms) candidates() (all []agent.ToldAlarm) {
 	return all
 }
 
-// needsNewNotification reports that an alarm says more than was told. The reason of most alarms changes with the
-// time. That of a quarantine changes with the hosts that it names.
+// needsNewNotification reports whether an alarm has escalated since the last notification, or is a
+// quarantine alarm that names different hosts. The reasons of other alarms are ignored, because
+// most of them change as time passes.
 func needsNewNotification(current, notified agent.Alarm) bool {
 	return current.Level > notified.Level || current.Kind == agent.AlarmQuarantine && current.Reason != notified.Reason
 }
 
-// resolvedReason is the reason of an all-clear. The alarm's own reason is no longer true.
+// resolvedReason replaces the reason in an all-clear notification, because the original reason no
+// longer applies.
 const resolvedReason = "resolved"
 
 func allClearFor(last agent.ToldAlarm) agent.ToldAlarm {
@@ -166,11 +173,12 @@ func timeUntilDue(n agent.ToldAlarm, now time.Time) time.Duration {
 	return remainingDelay(n.At, alarmReminderInterval, now)
 }
 
-// needsRetry reports that the last run has failed, and is to be repeated.
+// needsRetry reports whether the last run failed and has retries left.
 func needsRetry(n agent.ToldAlarm) bool { return n.Failures > 0 && n.Failures <= maxAlarmRetries }
 
-// remainingDelay returns the rest of a pause that began at a time. If that is in the future, the clock was set
-// back, and the pause is over: it could last for years.
+// remainingDelay returns how much is left of a delay that began at start. If start is in the
+// future, the clock was set back. The delay then counts as over, because it could otherwise last
+// for years.
 func remainingDelay(start time.Time, delay time.Duration, now time.Time) time.Duration {
 	if start.After(now) {
 		return 0
@@ -178,7 +186,8 @@ func remainingDelay(start time.Time, delay time.Duration, now time.Time) time.Du
 	return max(0, delay-now.Sub(start))
 }
 
-// notify runs the command. The run counts as failed until it has succeeded, in case this process ends.
+// notify runs the alarm command. It records the run as failed beforehand, so that the run is
+// retried if this process exits in the meantime.
 func (a *Alarms) notify(ctx context.Context, n agent.ToldAlarm) {
 	if !needsRetry(n) {
 		n.Failures = 0
@@ -196,7 +205,8 @@ func (a *Alarms) notify(ctx context.Context, n agent.ToldAlarm) {
 	}
 }
 
-// record notes a run. An alarm is forgotten when its end needs no other run.
+// record saves a run in the notification log. It removes a resolved alarm once its all-clear needs
+// no retry.
 func (a *Alarms) record(n agent.ToldAlarm) {
 	a.history.Alarms = slices.DeleteFunc(a.history.Alarms, func(last agent.ToldAlarm) bool { return matchesAlarm(n.Alarm)(last.Alarm) })
 	if n.Level != alarm.None || needsRetry(n) {
@@ -205,5 +215,5 @@ func (a *Alarms) record(n agent.ToldAlarm) {
 	a.host.KeepTold(*a.history)
 }
 
-// logAttrs returns an error with its remedy, for a log.
+// logAttrs returns the log attributes for an error and its hint.
 func (h Hint) logAttrs(err error) []any { return (&retryPolicy{hint: h}).errorAttrs(err) }

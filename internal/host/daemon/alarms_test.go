@@ -17,7 +17,7 @@ import (
 	"funlab.casa/omen/internal/shared/alarm"
 )
 
-// fakeNotifier is a host with a command for alarms.
+// fakeNotifier is a Notifier that records each run of the alarm command.
 type fakeNotifier struct {
 	*fakeHost
 	*Alarms
@@ -49,7 +49,7 @@ func (n *fakeNotifier) KeepTold(history agent.Told) {
 	n.savedLog = agent.Told{Last: history.Last, Alarms: slices.Clone(history.Alarms)}
 }
 
-// restartLoop begins a process, and ends the one before.
+// restartLoop simulates a process restart by stopping the current loop and starting a new one.
 func (n *fakeNotifier) restartLoop() {
 	n.stop()
 	ctx, cancel := context.WithCancel(n.t.Context())
@@ -59,7 +59,7 @@ func (n *fakeNotifier) restartLoop() {
 	go func() { defer close(done); a.Run(ctx) }()
 }
 
-// observeFor has a look find alarms, and lets time go by.
+// observeFor passes alarms to the loop, as a reconcile pass would, and then advances the time by d.
 func (n *fakeNotifier) observeFor(d time.Duration, alarms ...agent.Alarm) {
 	s := &agent.State{Status: new(agent.Status)}
 	for _, a := range alarms {
@@ -118,7 +118,8 @@ func TestAlarmCommandSchedule(t *testing.T) {
 			n.restartLoop()
 			n.observeFor(time.Hour, web, expiryAlarm(alarm.Warning, "db", ""))
 			n.restartLoop()
-			advanceTime(time.Hour - time.Second) // without a look nothing is over
+			// No alarm counts as resolved before the first reconcile pass.
+			advanceTime(time.Hour - time.Second)
 			n.observeFor(time.Hour, web)
 		}, "0s warning expiry web, 1m0s warning expiry db, 2h0m0s none expiry db"},
 		"a run that a stop has cut is repeated": {func(n *fakeNotifier) {
@@ -162,7 +163,8 @@ func TestAlarmCommandSchedule(t *testing.T) {
 	}
 }
 
-// TestHangingAlarmCommandDoesNotDelayRenewal, and is not told of a state that a renewal is about to mend.
+// The test also checks that the alarm command does not run for a state that a due renewal is about
+// to fix.
 func TestHangingAlarmCommandDoesNotDelayRenewal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := &fakeNotifier{fakeHost: newFakeHost(t), stop: func() {}, hangs: true}

@@ -9,7 +9,8 @@ import (
 	"time"
 )
 
-// bootGate delays the services that are ordered after us, until it reports ready to systemd.
+// bootGate controls when the daemon first reports readiness to systemd. Services that are ordered
+// after omen-agent do not start until then.
 type bootGate struct {
 	mu         sync.Mutex
 	supervisor Supervisor
@@ -17,7 +18,7 @@ type bootGate struct {
 	released   bool
 }
 
-// release lets the services start, for the first reason.
+// release reports readiness and logs the cause. Only the first call has an effect.
 func (b *bootGate) release(cause string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -29,10 +30,12 @@ func (b *bootGate) release(cause string) {
 	b.supervisor.Ready()
 }
 
-// onCertificatesInstalled reports ready before the first restart, which would otherwise wait for us.
+// onCertificatesInstalled reports readiness before a renewal restarts any service. Otherwise
+// systemd would hold that restart until omen-agent is ready.
 func (b *bootGate) onCertificatesInstalled() { b.release("new certificates are installed") }
 
-// finishReload reports the end of a reload, unless services still wait for the boot.
+// finishReload reports readiness again after a configuration reload. It does nothing if the gate
+// has not been released yet.
 func (b *bootGate) finishReload() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -41,7 +44,8 @@ func (b *bootGate) finishReload() {
 	}
 }
 
-// releaseAfter lets the services start after a while in any case. It returns how to cancel that.
+// releaseAfter releases the gate when timeout elapses, even without certificates. The returned
+// function stops the timer.
 func (b *bootGate) releaseAfter(ctx context.Context, timeout time.Duration) (stop func() bool) {
 	if timeout <= 0 {
 		b.release("[boot] hold is 0")

@@ -8,12 +8,13 @@ import (
 	"time"
 )
 
-// TestReadyNotificationTimingAtBoot: when the services that wait for us may start, in seconds after the boot.
+// TestReadyNotificationTimingAtBoot checks how long after the boot the daemon lets dependent
+// services start.
 func TestReadyNotificationTimingAtBoot(t *testing.T) {
 	for name, tc := range map[string]struct {
-		certAge       time.Duration // before now; 0: nothing is installed
+		certAge       time.Duration // 0 means that no certificate is installed
 		renewResult   func(time.Time) error
-		renewDuration time.Duration // an attempt
+		renewDuration time.Duration
 		hold          time.Duration
 		want          time.Duration
 	}{

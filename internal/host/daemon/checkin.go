@@ -11,64 +11,69 @@ import (
 	"funlab.casa/omen/attest/report"
 )
 
-// Member is a host that checks in with OpenBao; an [agent.Agent] is one.
+// CheckInClient performs a host's check-ins with OpenBao. [agent.Agent] implements it.
 type Member interface {
-	// LastLogin returns when it last logged in; zero before its first renewal.
+	// LastLogin returns the time of the host's last login, or the zero time before its first
+	// renewal.
 	LastLogin() time.Time
-	// HasSecrets reports that its check-ins also fetch secrets.
+	// HasSecrets reports whether check-ins also fetch secrets.
 	HasSecrets() bool
-	// CheckIn reads its secrets and the names of its certificates, and sends its report, with one login.
+	// CheckIn logs in once, reads the host's secrets and the names for its certificates, and sends
+	// its report.
 	CheckIn(ctx context.Context) error
 }
 
-// When a host checks in. The look that finds new names comes up to ten minutes later, so that
-// names count within the hour.
+// Check-in schedule for a host without secrets. The reconcile pass that acts on new names follows
+// up to ten minutes later, so a change of names takes effect within an hour.
 const (
 	checkInMinInterval = 35 * time.Minute
 	checkInJitter      = report.CheckInInterval - checkInMinInterval
-	checkInMinDelay    = 5 * time.Minute // hosts that start together do not ask together
+	// checkInMinDelay, plus the jitter, spreads the load from hosts that start at the same time.
+	checkInMinDelay = 5 * time.Minute
 )
 
-// When a host with secrets checks in: a new value, or a quarantine, counts within ten minutes.
+// Check-in schedule for a host with secrets. A new value or a quarantine takes effect within ten
+// minutes.
 const (
 	secretsMinInterval = 8 * time.Minute
 	secretsJitter      = report.SecretsCheckInInterval - secretsMinInterval
 )
 
-// CheckIns has a host check in every hour, or with secrets every ten minutes, beside the renewals
-// of a [Daemon]. A failure is logged, and stops no renewal.
+// CheckInLoop checks in with OpenBao at least every hour, or every ten minutes if the host has
+// secrets. It runs concurrently with a [Daemon]. Failures are logged and never block a renewal.
 type CheckIns struct {
 	clock          Clock
 	log            *slog.Logger
 	hint           Hint
 	requests       chan checkInRequest
-	configuredHost Member // the last argument of Use
+	configuredHost Member // the last argument of SetHost
 	host           Member
 	retry          *retryPolicy
-	due            time.Duration // in elapsed time
+	due            time.Duration // time of the next check-in, on the Elapsed clock
 }
 
-// checkInRequest is the last that Use or Soon has asked for.
+// checkInRequest is the message that SetHost and RequestSoon send to the loop.
 type checkInRequest struct {
 	host Member
 	soon bool
 }
 
-// NewCheckIns returns one that has no host yet.
+// NewCheckInLoop returns a loop that is idle until SetHost is called.
 func NewCheckIns(clock Clock, log *slog.Logger, hint Hint) *CheckIns {
 	return &CheckIns{clock: clock, log: log, hint: hint, requests: make(chan checkInRequest, 1)}
 }
 
-// Use switches to the host of another configuration. Use and Soon are called by one goroutine.
+// SetHost switches to the client of a new configuration. SetHost and RequestSoon must be called
+// from the same goroutine.
 func (c *CheckIns) Use(host Member) {
 	c.configuredHost = host
 	sendLatest(c.requests, checkInRequest{host: host})
 }
 
-// Soon has the host check in within a minute, unless it waits after a failure.
+// RequestSoon schedules a check-in within a minute, unless the loop is backing off after a failure.
 func (c *CheckIns) Soon() { sendLatest(c.requests, checkInRequest{c.configuredHost, true}) }
 
-// Run checks in until ctx ends.
+// Run performs check-ins until ctx is canceled.
 func (c *CheckIns) Run(ctx context.Context) {
 	for ctx.Err() == nil {
 		now, due := c.clock.Now(), c.clock.Now().Add(reconcileInterval)
@@ -94,8 +99,8 @@ func (c *CheckIns) handleRequest(req checkInRequest) {
 	}
 }
 
-// switchHost plans the first check-in of a host. Its secrets may have changed while it was off, or with
-// its configuration, so it does not wait for them.
+// switchHost schedules the first check-in for a new client. A host with secrets waits only for the
+// jitter, because its secrets may have changed while it was down, or with the new configuration.
 func (c *CheckIns) switchHost(host Member) {
 	c.host, c.retry = host, newRetryPolicy("cannot check in with OpenBao", c.hint)
 	if host.HasSecrets() {
@@ -106,7 +111,8 @@ func (c *CheckIns) switchHost(host Member) {
 	c.schedule(min(checkInMinInterval, host.LastLogin().Add(checkInMinInterval).Sub(c.clock.Now())))
 }
 
-// schedule sets the next check-in to a random time after the rest.
+// schedule sets the time of the next check-in to at least minDelay from now, plus jitter. A host
+// with secrets ignores minDelay and uses its own shorter interval.
 func (c *CheckIns) schedule(minDelay time.Duration) {
 	if c.due = c.clock.Elapsed(); c.host.HasSecrets() {
 		c.due += c.retry.delayCap()
@@ -116,11 +122,12 @@ func (c *CheckIns) schedule(minDelay time.Duration) {
 }
 
 func randomDuration(limit time.Duration) time.Duration {
-	return time.Duration(rand.Int64N(int64(limit))) //nolint:gosec // spreads logins, hides nothing
+	return time.Duration(rand.Int64N(int64(limit))) //nolint:gosec // jitter needs no cryptographic randomness
 }
 
 func (c *CheckIns) checkIn(ctx context.Context) {
-	if c.host.LastLogin().IsZero() && !c.host.HasSecrets() { // its renewals say why
+	// The host has never logged in. The renewal loop already logs the reason.
+	if c.host.LastLogin().IsZero() && !c.host.HasSecrets() {
 		c.schedule(0)
 		return
 	}

@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// fakeCheckInClient is a host whose certificates have their names from OpenBao.
+// fakeCheckInClient is a CheckInClient that records the time of each check-in.
 type fakeCheckInClient struct {
 	*fakeHost
 	lastLogin  time.Time
@@ -35,7 +35,8 @@ func (client *fakeCheckInClient) CheckIn(context.Context) error {
 	return client.checkInErr
 }
 
-// runLoop reads names while act happens, in time that takes none.
+// runLoop runs a check-in loop for the duration of fn and returns its log output. It must be called
+// inside a synctest bubble.
 func (client *fakeCheckInClient) runLoop(fn func(*CheckIns)) (logOutput string) {
 	var log bytes.Buffer
 	ctx, stop := context.WithCancel(client.t.Context())
@@ -50,8 +51,8 @@ func (client *fakeCheckInClient) runLoop(fn func(*CheckIns)) (logOutput string) 
 	return log.String()
 }
 
-// TestCheckInRunsHourlyWithJitter: early enough that the next look finds them within the hour, and
-// not by all hosts at once.
+// Check-ins must be frequent enough that the following reconcile pass sees new names within an
+// hour. Jitter must keep hosts from checking in at the same time.
 func TestCheckInRunsHourlyWithJitter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client := &fakeCheckInClient{fakeHost: newFakeHost(t), lastLogin: time.Now()}
@@ -67,7 +68,7 @@ func TestCheckInRunsHourlyWithJitter(t *testing.T) {
 	})
 }
 
-// TestNoCheckInBeforeFirstRenewal: such a host has nothing to read or to report.
+// A host that has never renewed has nothing to read or report.
 func TestNoCheckInBeforeFirstRenewal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client := &fakeCheckInClient{fakeHost: newFakeHost(t)}
@@ -85,8 +86,7 @@ func TestNoCheckInBeforeFirstRenewal(t *testing.T) {
 	})
 }
 
-// TestFailedCheckInIsRetriedAndLoggedOnce: it is told once, and tried again without haste, whatever the
-// clock shows.
+// A failing check-in is logged once and retried with backoff, even if the wall clock is set back.
 func TestFailedCheckInIsRetriedAndLoggedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client := &fakeCheckInClient{fakeHost: newFakeHost(t), lastLogin: time.Now(), checkInErr: errors.New("no answer")}
@@ -101,7 +101,8 @@ func TestFailedCheckInIsRetriedAndLoggedOnce(t *testing.T) {
 	})
 }
 
-// TestRequestSoonRespectsBackoff: within a minute, but not sooner than a failure allows.
+// RequestSoon triggers a check-in within a minute, but must not cut short the backoff after a
+// failure.
 func TestRequestSoonRespectsBackoff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client := &fakeCheckInClient{fakeHost: newFakeHost(t), lastLogin: time.Now(), checkInErr: rejectedError(time.Now())}
@@ -116,8 +117,8 @@ func TestRequestSoonRespectsBackoff(t *testing.T) {
 	})
 }
 
-// TestHostWithSecretsChecksInEveryTenMinutes: from the start on, also before a renewal has succeeded, and
-// whatever the answer is.
+// The ten-minute schedule applies from the start, even before the first successful renewal, and
+// regardless of errors.
 func TestHostWithSecretsChecksInEveryTenMinutes(t *testing.T) {
 	for name, tc := range map[string]struct {
 		checkInErr error

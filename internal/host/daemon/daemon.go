@@ -15,74 +15,82 @@ import (
 	"funlab.casa/omen/internal/host/agent"
 )
 
-// Host does the job of one host; an [agent.Agent] does.
+// Host inspects and renews the certificates of one host. [agent.Agent] implements it.
 type Host interface {
-	// Look repairs what it can, and returns the state with the next renewal, even with an error.
+	// Reconcile repairs what it can and returns the host's state, including the plan for the next
+	// renewal. It returns a state even if it also returns an error.
 	Look(ctx context.Context) (*agent.State, error)
-	// Status returns what is installed; with an error, as far as it can be read.
+	// Status describes the installed certificates. On error, it returns the part that could be
+	// read.
 	Status() (*agent.Status, error)
-	// Renew renews for these reasons; without any, all certificates.
+	// Renew renews the certificates that reasons name, or all certificates if reasons is empty.
 	Renew(ctx context.Context, reasons []agent.Reason) (*agent.Outcome, error)
-	// Superseded reports that a renewal by hand has used a newer configuration.
+	// Superseded reports whether the loaded configuration is outdated, for example because a manual
+	// renewal has used a newer one.
 	Superseded() bool
-	// OnSwitch has ready called when new certificates are in place, and nothing has
-	// restarted for them yet.
+	// OnSwitch registers a callback that runs after new certificates are installed and before any
+	// service is restarted.
 	OnSwitch(ready func())
 }
 
-// Clock tells the time and waits for one.
+// Clock abstracts time so that tests can control it.
 type Clock interface {
 	Now() time.Time
-	// Elapsed returns a time that cannot be set.
+	// Elapsed returns a monotonic time, which is unaffected by changes to the wall clock.
 	Elapsed() time.Duration
-	// Until waits until the clock shows t, or is set, or ctx ends.
+	// WaitUntil blocks until the wall clock reaches t, the wall clock is set, or ctx is canceled.
 	Until(ctx context.Context, t time.Time) error
 }
 
-// Supervisor is told what the daemon does; systemd is one.
+// Supervisor receives the daemon's status notifications. [Systemd] implements it.
 type Supervisor interface {
-	Ready()               // what waits for us may start
-	Status(line string)   // for systemctl status
-	Reloading()           // until Ready is called again
-	Stopping()            // for good
-	Alive()               // the loop goes round
-	Extend(time.Duration) // a start or a stop of ours may take that much longer, from now on
+	Ready()               // dependent services may start
+	Status(line string)   // sets the text shown by systemctl status
+	Reloading()           // a reload is in progress until the next call of Ready
+	Stopping()            // the daemon is shutting down
+	Alive()               // the main loop is making progress
+	Extend(time.Duration) // allows the daemon's start or stop this much more time
 }
 
-// How long to wait.
+// Intervals of the main loop.
 const (
-	minAttemptInterval = time.Minute      // between the beginnings of two attempts
-	reconcileInterval  = 10 * time.Minute // at what is installed
+	minAttemptInterval = time.Minute      // minimum time between the starts of two attempts
+	reconcileInterval  = 10 * time.Minute // maximum time between two reconcile passes
 )
 
-// Daemon keeps the certificates of a host.
+// Daemon renews a host's certificates whenever they are due. Set the exported fields, then call
+// Run.
 type Daemon struct {
-	Load       func() (Host, error) // reads the configuration
-	Hold       time.Duration        // how long services wait at boot for certificates that can serve
-	Reload     <-chan os.Signal     // to read the configuration again
+	Load       func() (Host, error) // loads the configuration
+	Hold       time.Duration        // maximum time that services wait at boot for usable certificates
+	Reload     <-chan os.Signal     // triggers a reload of the configuration
 	Clock      Clock
 	Supervisor Supervisor
 	Log        *slog.Logger
 	Hint       Hint
-	Fatal      func() error // an error that only a restart of this process ends; may be nil
-	News       func()       // is called when a look finds something to report; may be nil
+	// CheckFatal, if set, is called before each reconcile pass. It returns an error if the process
+	// must restart.
+	Fatal func() error
+	// OnReportChange, if set, is called when a reconcile pass finds a change to report to OpenBao.
+	News func()
 
-	// Looked receives the State of each look after which no renewal is due. It must not block, and may be nil.
+	// OnReconcile, if set, receives the state from each reconcile pass after which no renewal is
+	// due. It must not block.
 	Looked func(*agent.State)
-	// Changed asks for a look before its time; it may be nil.
+	// Wake, if set, triggers a reconcile pass ahead of schedule.
 	Changed <-chan struct{}
 
 	host             Host
 	boot             *bootGate
 	retry            *retryPolicy
-	plan             agent.Plan    // of the last look
-	loggedEarlyCause agent.Cause   // of the early renewal that was logged last
-	notBefore        time.Duration // when the next attempt may begin, in elapsed time
-	lastStatusLine   string        // the line about what is waited for
+	plan             agent.Plan    // renewal plan from the last reconcile pass
+	loggedEarlyCause agent.Cause   // cause of the last early renewal that was logged
+	notBefore        time.Duration // earliest start of the next attempt, on the Elapsed clock
+	lastStatusLine   string        // last line sent to Supervisor.Status
 }
 
-// Run keeps the certificates until ctx ends, which is no error. A configuration that
-// cannot be used at the start is one, and what is Fatal.
+// Run renews certificates until ctx is canceled, and then returns nil. It returns an error if the
+// initial configuration cannot be loaded, or if CheckFatal returns one.
 func (d *Daemon) Run(ctx context.Context) error {
 	d.boot = &bootGate{supervisor: d.Supervisor, log: d.Log}
 	if err := d.load(); err != nil {
@@ -120,19 +128,23 @@ func (d *Daemon) load() error {
 	return err
 }
 
-// reconcile returns when to renew, and whether to look again before long.
+// reconcile runs one reconcile pass. It returns the time of the next renewal attempt, and whether
+// the next pass should follow sooner than usual.
 func (d *Daemon) reconcile(ctx context.Context) (next time.Time, recheckSoon bool) {
 	state, err := d.host.Look(ctx)
 	now := d.Clock.Now()
 	earliestAttempt := now.Add(d.notBefore - d.Clock.Elapsed())
-	if err != nil { // a renewal may repair it, or says what is wrong
+	// Continue despite the error. A renewal may repair the files, or will report what is wrong.
+	if err != nil {
 		d.retry.logError(d.Log, "cannot read the installed certificates", agent.EventFailed, err, minAttemptInterval)
 	}
 	if state.News && d.News != nil {
 		d.News()
 	}
 	d.plan, next = state.Next, state.Next.At
-	if validFrom := state.ValidFrom(); now.Before(validFrom) { // by a wrong clock nothing is due, or everything
+	// If the clock is earlier than the certificates' start of validity, it is wrong and the plan is
+	// meaningless. Wait a limited time for the clock to be set.
+	if validFrom := state.ValidFrom(); now.Before(validFrom) {
 		next = latest(earliest(validFrom, now.Add(d.retry.remainingClockWait(d.Clock.Elapsed()))), state.HeldUntil)
 	} else {
 		d.retry.clockDeadline = 0
@@ -141,16 +153,20 @@ func (d *Daemon) reconcile(ctx context.Context) (next time.Time, recheckSoon boo
 		d.boot.release("certificates are installed")
 	}
 	d.publishStatus(state.Status, next, now)
-	if d.Looked != nil && next.After(now) && ctx.Err() == nil { // what the renewal mends in a moment alarms nobody
+	// Skip the callback if a renewal is due, to avoid alarms about a state that the renewal is
+	// about to fix.
+	if d.Looked != nil && next.After(now) && ctx.Err() == nil {
 		d.Looked(state)
 	}
 	return next, state.Soon || err != nil
 }
 
-// wait waits for the time, or for what comes before it: a reload, a change, a clock that is set,
-// the next look.
+// wait blocks until next, or until the next reconcile pass is due. It returns early on a reload
+// signal, a message on d.Wake, or a change of the wall clock.
 func (d *Daemon) wait(ctx context.Context, next time.Time, recheckSoon bool) {
-	debug.FreeOSMemory() // for minutes nothing will need what a look, or a renewal, did
+	// The daemon is about to idle for minutes, so return the memory of the last pass or renewal to
+	// the OS.
+	debug.FreeOSMemory()
 	interval := reconcileInterval
 	if recheckSoon {
 		interval = minAttemptInterval
@@ -172,8 +188,8 @@ func (d *Daemon) wait(ctx context.Context, next time.Time, recheckSoon bool) {
 	}
 }
 
-// waitOrReceive waits until the clock shows t, ctx ends, or a message arrives. It waits until the next look at
-// most, since the clock may just have been set back.
+// waitOrReceive blocks until the clock reaches t, ctx is canceled, or a message arrives. It waits
+// at most reconcileInterval, because the clock may have been set back after t was computed.
 func waitOrReceive[T any](ctx context.Context, clock Clock, log *slog.Logger, t time.Time, messages <-chan T) (msg T, received bool) {
 	waitCtx, stop := context.WithTimeout(ctx, reconcileInterval)
 	defer stop()
@@ -194,7 +210,8 @@ func waitOrReceive[T any](ctx context.Context, clock Clock, log *slog.Logger, t 
 	return msg, received
 }
 
-// sendLatest replaces the unread message in a channel of size one. Only one goroutine may send.
+// sendLatest sends msg on a channel with capacity 1, replacing any unread message. Only one
+// goroutine may send on ch.
 func sendLatest[T any](ch chan T, msg T) {
 	select {
 	case <-ch:
@@ -210,7 +227,7 @@ func sleep(ctx context.Context, d time.Duration) {
 	}
 }
 
-// reload reads the configuration again, and keeps the old one after an error.
+// reload loads the configuration again. If that fails, the daemon keeps the old configuration.
 func (d *Daemon) reload() {
 	d.Supervisor.Reloading()
 	defer d.boot.finishReload()
@@ -222,7 +239,8 @@ func (d *Daemon) reload() {
 	d.Log.Info("configuration reloaded")
 }
 
-// attemptRenewal renews once, and says when the next attempt may begin.
+// attemptRenewal tries to renew once, and sets d.notBefore to the earliest time for the next
+// attempt.
 func (d *Daemon) attemptRenewal(ctx context.Context) {
 	start := d.Clock.Elapsed()
 	d.Supervisor.Status("renewing")

@@ -28,7 +28,7 @@ func rejectedError(time.Time) error {
 	return &agent.StepError{Step: agent.StepLogin, Err: &bao.Error{Op: "login", Kind: bao.KindRefused, Status: 403, Rule: attest.RuleHostUnknown}}
 }
 
-// A month without anybody: thirty lifetimes, and no attempt between.
+// An unattended daemon renews after two thirds of each lifetime, and makes no attempts in between.
 func TestRenewsWhenDue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newFakeHost(t)
@@ -40,7 +40,7 @@ func TestRenewsWhenDue(t *testing.T) {
 	})
 }
 
-// The server can want to see a host sooner, never more often than once a minute.
+// The server can request an earlier renewal, but never more often than once a minute.
 func TestServerRequestedRenewalsAreRateLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newFakeHost(t)
@@ -52,8 +52,8 @@ func TestServerRequestedRenewalsAreRateLimited(t *testing.T) {
 	})
 }
 
-// OpenBao away for twelve hours with certificates for twenty-four: it is asked now and
-// then, services start, and it is noticed soon when it is back.
+// OpenBao is unreachable for 12 hours while the host has a 24-hour certificate. The daemon must
+// retry with backoff, log the error once, and renew soon after the outage.
 func TestRenewalResumesAfterOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newFakeHost(t)
@@ -79,7 +79,6 @@ func TestRenewalResumesAfterOutage(t *testing.T) {
 	})
 }
 
-// Near the end of what is in use attempts come closer.
 func TestRetriesSpeedUpNearExpiry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newFakeHost(t)
@@ -92,7 +91,7 @@ func TestRetriesSpeedUpNearExpiry(t *testing.T) {
 	})
 }
 
-// Hosts that failed together come back apart.
+// Hosts that failed at the same time must spread their retries evenly over the maximum delay.
 func TestBackoffJitterIsUniform(t *testing.T) {
 	quarters := [4]int{}
 	for range 2000 {
@@ -115,7 +114,7 @@ func retryAfterError(wait time.Duration) error {
 	return &bao.Error{Op: "login", Kind: bao.KindBusy, Status: 429, RetryAfter: wait}
 }
 
-// A final no is asked for again each hour, and told once.
+// A permanent rejection is retried every hour, and logged only once.
 func TestRejectedLoginIsRetriedHourly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newFakeHost(t)
@@ -130,7 +129,7 @@ func TestRejectedLoginIsRetriedHourly(t *testing.T) {
 	})
 }
 
-// What must be told is: another error, and one that comes again after a success.
+// An error is logged when it differs from the previous error, and not at every retry.
 func TestRepeatedErrorIsLoggedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newFakeHost(t)
@@ -173,7 +172,7 @@ func TestRetryDelayDependsOnError(t *testing.T) {
 	}
 }
 
-// What was installed and not served is held back, and no longer.
+// After a new certificate was not served, the next attempt starts exactly when the cooldown ends.
 func TestRenewalWaitsForCooldown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newFakeHost(t)
@@ -186,7 +185,6 @@ func TestRenewalWaitsForCooldown(t *testing.T) {
 	})
 }
 
-// What a look finds is renewed for at once, and until it succeeds.
 func TestEarlyRenewalIsRetriedUntilItSucceeds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newFakeHost(t)
@@ -212,7 +210,8 @@ func TestEarlyRenewalIsRetriedUntilItSucceeds(t *testing.T) {
 	})
 }
 
-// A renewal by hand from a newer agent.toml proves that, and the service goes on with it.
+// After a manual renewal has succeeded with a newer agent.toml, the daemon must switch to that
+// configuration.
 func TestSupersededConfigIsReloaded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newFakeHost(t)
@@ -233,7 +232,6 @@ func TestSupersededConfigIsReloaded(t *testing.T) {
 	})
 }
 
-// What somebody mends by hand is not renewed for any more.
 func TestRetriesStopAfterManualRepair(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newFakeHost(t)
@@ -250,7 +248,6 @@ func TestRetriesStopAfterManualRepair(t *testing.T) {
 	})
 }
 
-// What cannot be read is renewed for, at the pace of what fails, and told once.
 func TestUnreadableStatusTriggersRenewalWithBackoff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newFakeHost(t)
@@ -266,7 +263,7 @@ func TestUnreadableStatusTriggersRenewalWithBackoff(t *testing.T) {
 	})
 }
 
-// A set that cannot be read neither ends the cooldown nor has the others renewed.
+// An unreadable set must not end the cooldown or cause the other sets to be renewed.
 func TestUnreadableSetDoesNotCancelCooldown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newFakeHost(t)
@@ -278,8 +275,8 @@ func TestUnreadableSetDoesNotCancelCooldown(t *testing.T) {
 	})
 }
 
-// What only another process can mend ends this one when it is looked at next, also while
-// nothing is due; services may have started before.
+// A fatal error stops the daemon at the next reconcile pass, even if no renewal is due and
+// readiness was already reported.
 func TestFatalErrorStopsDaemon(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newFakeHost(t)
@@ -303,7 +300,7 @@ func TestFatalErrorStopsDaemon(t *testing.T) {
 	})
 }
 
-// SIGTERM in the middle ends it, whatever the attempt came to.
+// SIGTERM during a renewal stops the daemon cleanly, even if the interrupted attempt fails.
 func TestStopDuringRenewalLogsNoError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newFakeHost(t)
@@ -318,8 +315,8 @@ func TestStopDuringRenewalLogsNoError(t *testing.T) {
 	})
 }
 
-// While a service takes its time, in a renewal that is being taken back too, systemd gives
-// us more, and the log says whom we wait for.
+// While a service is slow, even during a rollback, the daemon must extend its systemd timeout and
+// log the service's name.
 func TestSlowServiceExtendsSystemdTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newFakeHost(t)
@@ -334,8 +331,8 @@ func TestSlowServiceExtendsSystemdTimeout(t *testing.T) {
 	})
 }
 
-// A clock that shows a time before the certificates is waited for; attempts go on at
-// long intervals, each of which says why it fails.
+// If the clock is earlier than the certificate's start of validity, the daemon waits, and renews as
+// soon as the clock is corrected.
 func TestRenewalWaitsForClockToBeSet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newFakeHost(t)
@@ -358,7 +355,8 @@ func TestRenewalWaitsForClockToBeSet(t *testing.T) {
 
 func TestRenewalIsAttemptedIfClockStaysWrong(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		for _, cause := range []agent.Cause{"damaged", ""} { // nothing is due by the clock that is wrong
+		// With an empty cause, no renewal is due according to the wrong clock.
+		for _, cause := range []agent.Cause{"damaged", ""} {
 			h := newFakeHost(t)
 			h.issuedAt, h.renewResult = time.Now(), unreachableError
 			h.clockOffset = -365 * 24 * time.Hour
@@ -371,7 +369,7 @@ func TestRenewalIsAttemptedIfClockStaysWrong(t *testing.T) {
 	})
 }
 
-// A clock that jumps, or a machine that slept, is renewed for at once when that is due.
+// If a clock jump or a suspend makes a renewal due, the daemon renews immediately.
 func TestForwardClockJumpTriggersDueRenewal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newFakeHost(t)
@@ -383,7 +381,7 @@ func TestForwardClockJumpTriggersDueRenewal(t *testing.T) {
 			if len(h.attempts) != 1 {
 				t.Errorf("attempts %v", h.attempts)
 			}
-			h.shiftClock(-17 * time.Hour) // never twice within a minute
+			h.shiftClock(-17 * time.Hour) // must not cause a second attempt within a minute
 			h.shiftClock(50 * time.Hour)
 			advanceTime(59 * time.Second)
 			if len(h.attempts) != 1 {
@@ -393,7 +391,8 @@ func TestForwardClockJumpTriggersDueRenewal(t *testing.T) {
 	})
 }
 
-// A clock that is set back between reading it and waiting by it makes no wait longer.
+// The clock may be set back between computing a deadline and arming the timer. That must not
+// prolong the wait.
 func TestLateTimerDoesNotDelayRenewal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newFakeHost(t)
@@ -405,7 +404,8 @@ func TestLateTimerDoesNotDelayRenewal(t *testing.T) {
 	})
 }
 
-// A new configuration counts at once; one that is wrong does not, and what was goes on.
+// A valid configuration takes effect immediately. After an invalid one, the daemon keeps the old
+// configuration.
 func TestReloadAppliesOnlyValidConfig(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h, reloaded := newFakeHost(t), newFakeHost(t)

@@ -1,9 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package daemon is the loop of a host: it looks, waits until a renewal is due, renews, and backs
-// off after a failure. At boot it has systemd delay services until they have certificates.
+// Package daemon implements the main loop of omen-agent run. The loop reconciles the installed
+// certificates, waits until a renewal is due, renews, and backs off after a failure. At boot, it
+// delays its readiness notification to systemd so that dependent services start with usable
+// certificates.
 //
-// It never makes more than one attempt a minute, whatever the server answers and the
-// clock shows. It decides nothing about trust, reads no answer of a server but by the
-// kind of its error, and writes no file.
+// Start reading at [Daemon.Run]. [AlarmLoop], [CheckInLoop] and [SinkLoop] run concurrently with
+// it.
+//
+// The daemon never starts more than one attempt per minute, regardless of server responses and
+// clock changes. The package makes no trust decisions and writes no files. It looks at a server's
+// response only to classify an error.
 package daemon

@@ -20,31 +20,31 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// These tests run days in a moment: the real host could not, whose TPM, server and
-// services go by the clock outside.
+// These tests simulate days with testing/synctest. They need fakes, because a real host's TPM,
+// server and services run on real time.
 
-// fakeHost is a host, its clock, and who is told.
+// fakeHost implements Host and Clock, and records the notifications sent to the supervisor.
 type fakeHost struct {
 	t             *testing.T
 	mu            sync.Mutex
-	issuedAt      time.Time // when the certificate was made; zero: nothing is installed
+	issuedAt      time.Time // zero if no certificate is installed
 	lifetime      time.Duration
-	renewResult   func(at time.Time) error // of a renewal
-	slowService   service.Controller       // waited for in a renewal
-	earlyCause    agent.Cause              // that a look finds
-	renewBy       time.Time                // when the server wants a login
+	renewResult   func(at time.Time) error // decides the result of Renew; nil means success
+	slowService   service.Controller       // service that Renew waits for until the timeout
+	earlyCause    agent.Cause              // cause for an early renewal that Reconcile reports
+	renewBy       time.Time                // time by which the server wants the next login
 	cooldownUntil time.Time
 
 	superseded  bool
-	statusErr   error // of Status
+	statusErr   error // error that Status returns
 	attempts    []time.Time
-	reasons     []agent.Reason // of the last attempt
+	reasons     []agent.Reason // reasons passed to the last Renew call
 	onSwitch    func()
 	renewWithin time.Duration
 
-	clockOffset time.Duration // of the clock
-	timerDelay  time.Duration // its timers are
-	clockSet    chan struct{} // closed when the clock is set
+	clockOffset time.Duration // offset of the fake wall clock
+	timerDelay  time.Duration // how late WaitUntil's timer fires
+	clockSet    chan struct{} // closed by shiftClock
 
 	startedAt     time.Time
 	notifications []string
@@ -77,7 +77,7 @@ func (h *fakeHost) Until(ctx context.Context, t time.Time) error {
 	return nil
 }
 
-// shiftClock puts the clock forward, or back.
+// shiftClock moves the wall clock forward by d, or back if d is negative.
 func (h *fakeHost) shiftClock(d time.Duration) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -86,7 +86,7 @@ func (h *fakeHost) shiftClock(d time.Duration) {
 	h.clockSet = make(chan struct{})
 }
 
-// withLock changes what the host is while the daemon runs.
+// withLock calls fn with h.mu held, so that a test can modify the host while the daemon runs.
 func (h *fakeHost) withLock(fn func()) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -151,7 +151,7 @@ func (h *fakeHost) Superseded() bool {
 
 func (h *fakeHost) OnSwitch(ready func()) { h.onSwitch = ready }
 
-// What the supervisor is told, without the lines for people.
+// Ready, Reloading and Stopping record the notification for supervisorLog.
 func (h *fakeHost) Ready()     { h.recordNotification("ready") }
 func (h *fakeHost) Reloading() { h.recordNotification("reloading") }
 func (h *fakeHost) Stopping()  { h.recordNotification("stopping") }
@@ -177,7 +177,8 @@ func (h *fakeHost) supervisorLog() string {
 	return strings.Join(h.notifications, " ")
 }
 
-// runDaemon runs the daemon while act happens, in time that takes none.
+// runDaemon runs d for the duration of fn, and checks that it stops cleanly. It must be called
+// inside a synctest bubble.
 func (h *fakeHost) runDaemon(d Daemon, fn func()) {
 	h.t.Helper()
 	ctx, stop := context.WithCancel(h.t.Context())
@@ -199,7 +200,7 @@ func (h *fakeHost) runDaemon(d Daemon, fn func()) {
 	}
 }
 
-// testHint is a remedy as the command knows it.
+// testHint is a simplified version of the hint function in cmd/omen-agent.
 func testHint(err error) string {
 	var configErr *config.Error
 	if errors.As(err, &configErr) {
@@ -208,13 +209,13 @@ func testHint(err error) string {
 	return errhint.Of(err)
 }
 
-// advanceTime lets time go by.
+// advanceTime advances the synctest clock by d and waits until all goroutines are blocked.
 func advanceTime(d time.Duration) {
 	time.Sleep(d)
 	synctest.Wait()
 }
 
-// attemptIntervals are the times between attempts.
+// attemptIntervals returns the shortest and the longest time between consecutive attempts.
 func (h *fakeHost) attemptIntervals() (shortest, longest time.Duration) {
 	for i := 1; i < len(h.attempts); i++ {
 		gap := h.attempts[i].Sub(h.attempts[i-1])

@@ -15,34 +15,38 @@ import (
 	"funlab.casa/omen/internal/host/bao"
 )
 
-// How long to wait after an attempt that failed.
+// Delays after a failed attempt.
 const (
-	firstMaxDelay = 2 * time.Minute  // the first wait is anything up to this; then twice as much
-	maxDelay      = 30 * time.Minute // and never more
-	rejectedDelay = time.Hour        // only an operator can change a final refusal
+	firstMaxDelay = 2 * time.Minute  // upper bound of the first delay; doubles with each failure
+	maxDelay      = 30 * time.Minute // upper bound of any backoff delay
+	rejectedDelay = time.Hour        // a rejection persists until an operator acts
 	pendingDelay  = 5 * time.Minute
-	maxRetryAfter = time.Hour // of what a server asks for by Retry-After
+	maxRetryAfter = time.Hour // upper bound for a server's Retry-After
 )
 
-// What fails, in words.
+// Log messages for failed attempts.
 const (
 	msgRenewalFailed      = "renewal failed"
 	msgTokenRefreshFailed = "cannot replace the token"
 )
 
-// retryPolicy is the back-off between failed attempts. It logs a repeated error only once.
+// retryPolicy computes the delay after a failed attempt, and logs failures. A repeated error is
+// logged at error level only once.
 type retryPolicy struct {
 	backoff        *backoff.ExponentialBackOff
 	hint           Hint
-	failureMessage string        // fails, in words
-	lastError      string        // the last error
-	clockDeadline  time.Duration // when an attempt is made although the clock is wrong, in elapsed time; 0: it is right
+	failureMessage string // default log message for a failure
+	lastError      string // text of the last error; "" after a success
+	// clockDeadline is the time, on the Elapsed clock, at which to stop waiting for a wrong wall
+	// clock to be set. It is 0 while the wall clock is plausible.
+	clockDeadline time.Duration
 
-	delayCap func() time.Duration // bounds a wait, unless the server asks for more; may be nil
+	// delayCap, if set, limits each delay, unless the server's Retry-After is longer.
+	delayCap func() time.Duration
 }
 
-// newRetryPolicy waits with full jitter: from nothing to twice the interval, so that hosts which
-// failed together come back apart.
+// newRetryPolicy returns an exponential backoff with full jitter. Each delay is between zero and
+// twice the current interval, so hosts that failed together do not retry together.
 func newRetryPolicy(failureMessage string, hint Hint) *retryPolicy {
 	exponential := &backoff.ExponentialBackOff{
 		InitialInterval: firstMaxDelay / 2, MaxInterval: maxDelay / 2, Multiplier: 2, RandomizationFactor: 1,
@@ -56,8 +60,8 @@ func (p *retryPolicy) reset() {
 	p.lastError, p.clockDeadline = "", 0
 }
 
-// recordFailure logs an error and returns how long to wait. The wait gets shorter with the time that the
-// certificates in use have left.
+// recordFailure logs err and returns the delay before the next attempt. For transient errors, the
+// delay shrinks as remainingValidity of the current certificate or token runs out.
 func (p *retryPolicy) recordFailure(log *slog.Logger, err error, remainingValidity time.Duration) time.Duration {
 	var baoErr *bao.Error
 	delay, message, event := p.backoff.NextBackOff(), p.failureMessage, agent.EventFailed
@@ -82,7 +86,7 @@ func (p *retryPolicy) recordFailure(log *slog.Logger, err error, remainingValidi
 	return delay
 }
 
-// logError logs an error; at level debug if it is the same as the last.
+// logError logs err at error level, or at debug level if it repeats the previous error.
 func (p *retryPolicy) logError(log *slog.Logger, message string, event agent.Event, err error, next time.Duration) {
 	level := slog.LevelError
 	if err.Error() == p.lastError {
@@ -92,10 +96,10 @@ func (p *retryPolicy) logError(log *slog.Logger, message string, event agent.Eve
 	log.Log(context.Background(), level, message, append(p.errorAttrs(err), "next", next.Round(time.Second), "event", event)...)
 }
 
-// Hint is the remedy of an error, "" for none.
+// HintFunc returns advice on how to fix an error, or "" if there is none.
 type Hint func(error) string
 
-// errorAttrs is an error with its remedy, for a log.
+// errorAttrs returns the log attributes for an error and its hint.
 func (p *retryPolicy) errorAttrs(err error) []any {
 	attrs := []any{"error", err}
 	if hint := p.hint(err); hint != "" {
@@ -104,8 +108,9 @@ func (p *retryPolicy) errorAttrs(err error) []any {
 	return attrs
 }
 
-// remainingClockWait returns how much longer to wait for a wrong clock, by which new certificates would be
-// refused. After that, an attempt reports it.
+// remainingClockWait returns how much longer to wait for a wrong wall clock to be set. With a wrong
+// clock, the host would reject new certificates. After the wait, the daemon attempts a renewal
+// anyway so that the failure is reported.
 func (p *retryPolicy) remainingClockWait(elapsed time.Duration) time.Duration {
 	if p.clockDeadline == 0 {
 		p.clockDeadline = elapsed + reconcileInterval

@@ -15,7 +15,7 @@ import (
 	"funlab.casa/omen/internal/host/bao"
 )
 
-// TestFailuresAreLoggedWithEventID: operators find each way to fail by its MESSAGE_ID.
+// Operators search the journal for each kind of failure by its MESSAGE_ID.
 func TestFailuresAreLoggedWithEventID(t *testing.T) {
 	refused := func(rule attest.Rule) error {
 		return &agent.StepError{Step: agent.StepLogin, Err: &bao.Error{Op: "login", Kind: bao.KindRefused, Rule: rule}}

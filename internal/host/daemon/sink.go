@@ -13,65 +13,66 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// Tokens gets tokens for other programs; an [agent.Agent] does.
+// TokenSource obtains OpenBao tokens for other programs. [agent.Agent] implements it.
 type Tokens interface {
-	// Sinks says which.
+	// Sinks returns the configured token sinks.
 	Sinks() []config.Sink
-	// Origin says where they come from: one from another server or mount is another token.
+	// TokenOrigin identifies the server and mount that issue the tokens. If it changes, all tokens
+	// must be replaced.
 	Origin() string
-	// DropOldTokens removes those that were configured and are not any more.
+	// RemoveStaleTokens deletes the token files of sinks that are no longer configured.
 	DropOldTokens()
-	// Fill gets one and writes it.
+	// FillSink obtains a token and writes it to the sink's file.
 	Fill(ctx context.Context, sink config.Sink) (*agent.Filled, error)
 }
 
-// When a token is replaced, as a share of its life. bao agent reads the file again when
-// two thirds are over.
+// A token is refreshed at a random point between these fractions of its TTL. bao agent rereads the
+// file after two thirds of the TTL.
 const (
 	refreshMinFraction      = 0.45
 	refreshMaxFraction      = 0.55
-	refreshDeadlineFraction = 0.6 // at the latest, if all goes well
+	refreshDeadlineFraction = 0.6 // the refresh should be complete by this point
 )
 
-// Sinks keeps tokens for other programs fresh, beside the renewals of a [Daemon] and at
-// their pace. What fails here is logged, and stops no renewal.
+// SinkLoop refreshes the tokens that other programs read from sink files. It runs concurrently with
+// a [Daemon] and uses the same retry policy. Failures are logged and never block a renewal.
 type Sinks struct {
 	clock       Clock
 	log         *slog.Logger
 	hint        Hint
-	hostUpdates chan Tokens // what Use was called with last
+	hostUpdates chan Tokens // holds the latest argument of SetHost
 	host        Tokens
 	states      []*sinkState
 }
 
-// NewSinks makes one that keeps nothing yet.
+// NewSinkLoop returns a loop that is idle until SetHost is called.
 func NewSinks(clock Clock, log *slog.Logger, hint Hint) *Sinks {
 	return &Sinks{clock: clock, log: log, hint: hint, hostUpdates: make(chan Tokens, 1)}
 }
 
-// Use has the sinks of a configuration kept from now on. It is called by one goroutine.
+// SetHost switches to the sinks of a new configuration. Only one goroutine may call it.
 func (s *Sinks) Use(host Tokens) {
 	sendLatest(s.hostUpdates, host)
 }
 
-// sinkState is one sink, and when its token has to be replaced.
+// sinkState holds the refresh schedule of one sink.
 type sinkState struct {
 	sink       config.Sink
 	retry      *retryPolicy
-	expiry     time.Time     // the end of the token that is there, by the clock
-	dueWall    time.Time     // by the clock
-	dueElapsed time.Duration // the same in elapsed time: the clock may be set back
-	notBefore  time.Duration // when the next attempt may begin, in elapsed time
+	expiry     time.Time     // expiry of the current token, on the wall clock
+	dueWall    time.Time     // refresh time on the wall clock
+	dueElapsed time.Duration // refresh time on the Elapsed clock, in case the wall clock is set back
+	notBefore  time.Duration // earliest start of the next attempt, on the Elapsed clock
 }
 
-// nextAttempt is when the next attempt begins.
+// nextAttempt returns the earlier of the two refresh times, but no time before notBefore.
 func (state *sinkState) nextAttempt(clock Clock) time.Time {
 	now, elapsed := clock.Now(), clock.Elapsed()
 	due := earliest(state.dueWall, now.Add(state.dueElapsed-elapsed))
 	return latest(due, now.Add(state.notBefore-elapsed))
 }
 
-// Run keeps the sinks until ctx ends.
+// Run refreshes tokens until ctx is canceled.
 func (s *Sinks) Run(ctx context.Context) {
 	for ctx.Err() == nil {
 		now := s.clock.Now()
@@ -84,7 +85,8 @@ func (s *Sinks) Run(ctx context.Context) {
 	}
 }
 
-// nextDue returns the sink that is due first, and when. Without sinks it returns the next look.
+// nextDue returns the sink that is due first and its due time. If there are no sinks, it returns
+// nil and a time reconcileInterval from now.
 func (s *Sinks) nextDue(now time.Time) (next *sinkState, at time.Time) {
 	at = now.Add(reconcileInterval)
 	for _, state := range s.states {
@@ -95,14 +97,14 @@ func (s *Sinks) nextDue(now time.Time) (next *sinkState, at time.Time) {
 	return next, at
 }
 
-// wait waits for the time, or for another configuration.
+// wait blocks until the given time or until a new configuration arrives.
 func (s *Sinks) wait(ctx context.Context, at time.Time) {
 	if host, received := waitOrReceive(ctx, s.clock, s.log, at, s.hostUpdates); received {
 		s.switchHost(host)
 	}
 }
 
-// switchHost switches to another configuration. An unchanged sink keeps its time.
+// switchHost applies a new configuration. An unchanged sink keeps its schedule.
 func (s *Sinks) switchHost(host Tokens) {
 	previous := s.states
 	originChanged := s.host != nil && s.host.Origin() != host.Origin()
@@ -112,7 +114,8 @@ func (s *Sinks) switchHost(host Tokens) {
 		state := &sinkState{sink: sink}
 		for _, old := range previous {
 			if old.sink == sink && !originChanged {
-				// The cause of a refusal may have been removed.
+				// Shorten any backoff, because the operator may have fixed the cause of a
+				// rejection.
 				state = old
 				state.notBefore = min(state.notBefore, s.clock.Elapsed()+minAttemptInterval)
 			} else if old.sink.File == sink.File {
@@ -124,12 +127,12 @@ func (s *Sinks) switchHost(host Tokens) {
 	}
 }
 
-// refreshToken replaces one token, and says when that has to be done again.
+// refreshToken replaces the token of one sink and schedules the next refresh.
 func (s *Sinks) refreshToken(ctx context.Context, state *sinkState) {
 	start := s.clock.Elapsed()
 	log := s.log.With("sink", state.sink.File, "role", state.sink.Role)
 	token, err := s.host.Fill(ctx, state.sink)
-	now := s.clock.Now().Round(0) // by the clock alone
+	now := s.clock.Now().Round(0) // strip the monotonic reading
 	switch {
 	case err != nil && ctx.Err() != nil:
 		return
@@ -140,14 +143,15 @@ func (s *Sinks) refreshToken(ctx context.Context, state *sinkState) {
 	}
 	s.logTokenWritten(log, state, token)
 	state.retry.reset()
-	fraction := refreshMinFraction + (refreshMaxFraction-refreshMinFraction)*rand.Float64() //nolint:gosec // spreads logins, hides nothing
+	fraction := refreshMinFraction + (refreshMaxFraction-refreshMinFraction)*rand.Float64() //nolint:gosec // jitter needs no cryptographic randomness
 	loginTime := s.clock.Elapsed() - start
 	refreshAfter := time.Duration(float64(token.TTL) * fraction)
 	state.expiry, state.dueWall, state.dueElapsed = now.Add(token.TTL-loginTime), now.Add(refreshAfter-loginTime), start+refreshAfter
 	state.notBefore = start + minAttemptInterval
 }
 
-// logTokenWritten logs once that a token was written, and that it expires too soon to be replaced in time.
+// logTokenWritten logs a refresh, at info level for the first token or after a failure. For the
+// first token, it also warns if the TTL is too short for a timely refresh.
 func (s *Sinks) logTokenWritten(log *slog.Logger, state *sinkState, token *agent.Filled) {
 	level := slog.LevelDebug
 	if state.expiry.IsZero() || state.retry.lastError != "" {

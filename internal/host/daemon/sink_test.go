@@ -19,19 +19,19 @@ import (
 
 var testSink = config.Sink{Role: "bao-agent", File: "/run/omen-agent/bao-agent.token"}
 
-// fakeTokenSource is a host that gets tokens.
+// fakeTokenSource is a TokenSource that records the time of each attempt.
 type fakeTokenSource struct {
 	*fakeHost
 	sinks               []config.Sink
 	origin              string
 	cleanupCalls        int
 	ttl                 time.Duration
-	loginDuration       time.Duration // a login
+	loginDuration       time.Duration
 	loginResult         func(now time.Time) error
 	mu                  sync.Mutex
-	attempts            map[string][]time.Time // by file
-	tokenExpiry         map[string]time.Time   // until when the token in a file is good, by time that went by
-	maxTimeWithoutToken time.Duration          // for how long there was none after the first
+	attempts            map[string][]time.Time // keyed by sink file
+	tokenExpiry         map[string]time.Time   // keyed by sink file; unaffected by shiftClock
+	maxTimeWithoutToken time.Duration          // longest time that a sink held an expired token
 }
 
 func newFakeTokenSource(t *testing.T, ttl time.Duration, sinks ...config.Sink) *fakeTokenSource {
@@ -62,7 +62,8 @@ func (source *fakeTokenSource) Fill(_ context.Context, sink config.Sink) (*agent
 	return &agent.Filled{Role: sink.Role, File: sink.File, TTL: source.ttl}, nil
 }
 
-// runLoop keeps the sinks while act happens, in time that takes none.
+// runLoop runs a sink loop for the duration of fn and returns its log output. It must be called
+// inside a synctest bubble.
 func (source *fakeTokenSource) runLoop(fn func(s *Sinks)) (logOutput string) {
 	source.t.Helper()
 	var log bytes.Buffer
@@ -77,7 +78,7 @@ func (source *fakeTokenSource) runLoop(fn func(s *Sinks)) (logOutput string) {
 	return log.String()
 }
 
-// attemptCount is how often a file was to be written.
+// attemptCount returns how often the loop has tried to fill the sink.
 func (source *fakeTokenSource) attemptCount(sink config.Sink) int {
 	source.mu.Lock()
 	defer source.mu.Unlock()
@@ -89,7 +90,8 @@ func (source *fakeTokenSource) intervalsFor(file string) (shortest, longest time
 	return h.attemptIntervals()
 }
 
-// A token is always good for at least two fifths of its life, and is told once.
+// The token in a sink must always have at least two fifths of its TTL left. Only the first write is
+// logged.
 func TestSinkTokenIsRefreshedBeforeExpiry(t *testing.T) {
 	for _, ttl := range []time.Duration{2 * time.Minute, 5 * time.Minute, 15 * time.Minute} {
 		synctest.Test(t, func(t *testing.T) {
@@ -107,8 +109,8 @@ func TestSinkTokenIsRefreshedBeforeExpiry(t *testing.T) {
 	}
 }
 
-// A role whose tokens live shorter than that can be is told once, and asked no more
-// often than once a minute.
+// If the role's TTL is too short for a timely refresh, the loop warns once and still logs in at
+// most once a minute.
 func TestShortLivedSinkTokenIsRateLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		source := newFakeTokenSource(t, 30*time.Second, testSink)
@@ -122,7 +124,8 @@ func TestShortLivedSinkTokenIsRateLimited(t *testing.T) {
 	})
 }
 
-// OpenBao away for an hour: asked now and then, told once, and noticed soon.
+// During a one-hour outage, the loop retries with backoff and logs the failure once. It recovers
+// soon afterwards.
 func TestSinkRecoversAfterOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		source := newFakeTokenSource(t, 15*time.Minute, testSink)
@@ -146,7 +149,7 @@ func TestSinkRecoversAfterOutage(t *testing.T) {
 	})
 }
 
-// A final no is asked for again each hour, and told once; another sink goes on.
+// A permanent rejection is retried every hour and logged once. Other sinks are unaffected.
 func TestRejectedSinkIsRetriedHourly(t *testing.T) {
 	other := config.Sink{Role: "backup", File: "/run/omen-agent/backup.token"}
 	synctest.Test(t, func(t *testing.T) {
@@ -165,7 +168,7 @@ func TestRejectedSinkIsRetriedHourly(t *testing.T) {
 	})
 }
 
-// rejectingTokenSource is a host one of whose roles is refused.
+// rejectingTokenSource is a fakeTokenSource that rejects the login for one sink file.
 type rejectingTokenSource struct {
 	*fakeTokenSource
 	file string
@@ -181,8 +184,8 @@ func (r rejectingTokenSource) Fill(ctx context.Context, sink config.Sink) (*agen
 	return r.fakeTokenSource.Fill(ctx, sink)
 }
 
-// Another configuration begins what is new, ends what is gone, and does not begin again
-// what stays.
+// After a reload, the loop fills added sinks, drops removed sinks, and keeps the schedule of
+// unchanged sinks.
 func TestSinksFollowConfigReload(t *testing.T) {
 	removed, unchanged := testSink, config.Sink{Role: "backup", File: "/run/omen-agent/backup.token"}
 	added := config.Sink{Role: "scripts", File: "/run/omen-agent/scripts.token"}
@@ -226,7 +229,6 @@ func TestSinksFollowConfigReload(t *testing.T) {
 	})
 }
 
-// A clock that is set back, or forward, leaves nobody without a token.
 func TestSinkTokenStaysValidAcrossClockJumps(t *testing.T) {
 	for _, shift := range []time.Duration{-365 * 24 * time.Hour, 365 * 24 * time.Hour} {
 		synctest.Test(t, func(t *testing.T) {
@@ -247,7 +249,6 @@ func TestSinkTokenStaysValidAcrossClockJumps(t *testing.T) {
 	}
 }
 
-// What is not configured is not kept.
 func TestNoLoginWithoutSinks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		source := newFakeTokenSource(t, time.Minute)

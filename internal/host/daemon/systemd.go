@@ -15,14 +15,15 @@ import (
 	"funlab.casa/omen/internal/host/wallclock"
 )
 
-// stuckTimeout is for how long the loop may be in one place: a renewal of several services
-// that go back takes some ten minutes.
+// stuckTimeout is the time without a heartbeat after which the main loop counts as stuck. A renewal
+// that rolls back several services can take about ten minutes.
 const stuckTimeout = 30 * time.Minute
 
-// Systemd notifies the manager that started this process, if there is one (sd_notify(3)).
+// Systemd implements Supervisor with sd_notify(3). It does nothing if the process was not started
+// by a service manager.
 type Systemd struct {
 	Log           *slog.Logger
-	lastHeartbeat atomic.Int64 // nanoseconds since the boot
+	lastHeartbeat atomic.Int64 // CLOCK_MONOTONIC, in nanoseconds
 }
 
 // Ready implements Supervisor.
@@ -39,10 +40,10 @@ func (s *Systemd) Reloading() {
 // Status implements Supervisor.
 func (s *Systemd) Status(line string) { s.notify("STATUS=" + line) }
 
-// Alive implements Supervisor.
+// Heartbeat implements Supervisor.
 func (s *Systemd) Alive() { s.lastHeartbeat.Store(int64(monotonicNow())) }
 
-// Extend implements Supervisor.
+// ExtendTimeout implements Supervisor.
 func (s *Systemd) Extend(extension time.Duration) {
 	s.notify(fmt.Sprintf("EXTEND_TIMEOUT_USEC=%d", extension.Microseconds()))
 }
@@ -53,8 +54,8 @@ func (s *Systemd) notify(state string) {
 	}
 }
 
-// Watch answers the watchdog of the unit, as long as the loop goes round, until ctx
-// ends.
+// RunWatchdog pings the unit's watchdog until ctx is canceled. It skips the pings while the main
+// loop has sent no heartbeat for stuckTimeout.
 func (s *Systemd) Watch(ctx context.Context) {
 	interval, err := sd.SdWatchdogEnabled(false)
 	if err != nil || interval == 0 {
@@ -74,27 +75,27 @@ func (s *Systemd) Watch(ctx context.Context) {
 	}
 }
 
-// monotonicNow does not go on while the machine sleeps, as the watchdog does not.
+// monotonicNow reads CLOCK_MONOTONIC. Like systemd's watchdog, that clock stops during suspend.
 func monotonicNow() time.Duration { return readClock(unix.CLOCK_MONOTONIC) }
 
 func readClock(clock int32) time.Duration {
 	var now unix.Timespec
-	if unix.ClockGettime(clock, &now) != nil { // these are always there
+	if unix.ClockGettime(clock, &now) != nil { // cannot fail for the clocks used here
 		return 0
 	}
 	return time.Duration(now.Nano())
 }
 
-// WallClock is the clock of this machine.
+// WallClock implements Clock with the system's clocks.
 type WallClock struct{}
 
 // Now implements Clock.
 func (WallClock) Now() time.Time { return time.Now() }
 
-// Elapsed implements Clock.
+// Elapsed implements Clock with CLOCK_BOOTTIME, which includes time spent in suspend.
 func (WallClock) Elapsed() time.Duration { return readClock(unix.CLOCK_BOOTTIME) }
 
-// Until implements Clock.
+// WaitUntil implements Clock.
 func (WallClock) Until(ctx context.Context, t time.Time) error {
 	_, err := wallclock.Until(ctx, t)
 	return err

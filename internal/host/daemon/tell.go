@@ -11,13 +11,16 @@ import (
 	"funlab.casa/omen/internal/host/agent"
 )
 
-// How a service that is slow to stop or to start is waited for.
+// Settings for waiting on a service that is slow to stop or start.
 const (
-	timeoutExtension = 3 * time.Minute // what our own unit gives us for the rest, see TimeoutStopSec= there
+	// timeoutExtension is the time that omen-agent.service allows for the remaining work. See
+	// TimeoutStopSec= in the unit file.
+	timeoutExtension = 3 * time.Minute
 	waitLogInterval  = 5 * time.Minute
 )
 
-// progressFunc extends our own timeouts in systemd while a service is slow, and logs which one.
+// progressFunc returns a callback for use while a service is slow. The callback extends
+// omen-agent's own systemd timeout and logs the service's name.
 func (d *Daemon) progressFunc() service.Waiter {
 	logWait := LogWaits(d.Log)
 	return func(name string, waited time.Duration) {
@@ -27,7 +30,8 @@ func (d *Daemon) progressFunc() service.Waiter {
 	}
 }
 
-// LogWaits says now and then which service is waited for.
+// LogWaits returns a progress callback that logs the name of a slow service, on the first call and
+// then every waitLogInterval.
 func LogWaits(log *slog.Logger) service.Waiter {
 	return func(name string, waited time.Duration) {
 		if waited == service.TellEvery || waited%waitLogInterval == 0 {
@@ -36,10 +40,11 @@ func LogWaits(log *slog.Logger) service.Waiter {
 	}
 }
 
-// publishStatus logs each change of the plan, and shows it in systemctl status.
+// publishStatus logs changes to the renewal plan and updates the status line in systemctl status.
 func (d *Daemon) publishStatus(status *agent.Status, next, now time.Time) {
 	cause, certificates := d.plan.Early()
-	if d.plan.At.After(latest(now, status.HeldUntil)) { // it may pass until then
+	// Do not log the cause of a future renewal yet, because the cause may go away before then.
+	if d.plan.At.After(latest(now, status.HeldUntil)) {
 		cause = ""
 	}
 	if cause != "" && cause != d.loggedEarlyCause {

@@ -11,23 +11,24 @@ import (
 	"funlab.casa/omen/install/unitfile"
 )
 
-// Unit keeps the unit of this process in step with agent.toml. The sandbox of a process is fixed at
-// its start, by the configuration that systemd had read then.
+// UnitSyncer keeps omen-agent.service consistent with agent.toml. The sandbox of a process is fixed
+// when it starts, based on the configuration that systemd had loaded at that time.
 type Unit struct {
 	States    func(ctx context.Context, names []string) ([]service.State, error)
 	ReadAgain func(ctx context.Context) error
-	Restart   func(ctx context.Context, name string) error // does not wait for it
+	Restart   func(ctx context.Context, name string) error // starts the restart without waiting for it
 	Log       *slog.Logger
 
-	findMissing func(environment []string) []string // nil: Follow has seen this configuration
+	findMissing func(environment []string) []string // nil once Sync has handled the current configuration
 }
 
-// Use goes on with another configuration. lacking returns what that needs and a process with such
-// an environment was not given.
+// SetRequirements registers a new configuration for the next call of Sync. findMissing returns the
+// privileges that the configuration needs but that a process with the given environment lacks.
 func (u *Unit) Use(findMissing func(environment []string) []string) { u.findMissing = findMissing }
 
-// Follow reloads systemd if units or agent.toml have changed, and restarts this process if its sandbox
-// lacks something. It acts once for each configuration, and only in the unit's main process.
+// Sync runs a systemd daemon-reload if the units or agent.toml have changed, and restarts this
+// process if its sandbox is too restrictive. It acts once per configuration, and only in the unit's
+// main process.
 func (u *Unit) Follow(ctx context.Context) {
 	findMissing := u.findMissing
 	if u.findMissing = nil; findMissing == nil {
@@ -58,11 +59,12 @@ func (u *Unit) sync(ctx context.Context, findMissing func([]string) []string) er
 	if err := u.Restart(ctx, unit.Name); err != nil {
 		return err
 	}
-	sleep(ctx, minAttemptInterval) // the restart ends it
+	sleep(ctx, minAttemptInterval) // the restart's SIGTERM cancels ctx
 	return nil
 }
 
-// ownUnitState is the agent's unit, nil where this process is not its main one.
+// ownUnitState returns the state of omen-agent.service, or nil if this process is not its main
+// process.
 func (u *Unit) ownUnitState(ctx context.Context) (*service.State, error) {
 	states, err := u.States(ctx, []string{unitfile.Agent})
 	if err != nil || len(states) == 0 || int(states[0].PID) != os.Getpid() {

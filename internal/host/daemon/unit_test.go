@@ -15,9 +15,9 @@ import (
 	"funlab.casa/omen/install/unitfile"
 )
 
-// TestUnitSyncReloadsAndRestartsAsNeeded: systemd reads agent.toml again where that has changed, and restarts the agent
-// where the next process will have what this one lacks, once for each configuration. What a real
-// systemd makes of it is in test/systemd.
+// Sync must reload systemd if agent.toml has changed, and restart the daemon only if the new
+// process would get the missing privileges. It acts once per configuration. The tests in
+// test/systemd use a real systemd.
 func TestUnitSyncReloadsAndRestartsAsNeeded(t *testing.T) {
 	for name, tc := range map[string]struct {
 		stale, sandboxIncomplete, hasGenerator, notMainProcess bool

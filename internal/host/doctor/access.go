@@ -21,7 +21,8 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// devicePath returns the file of the TPM's device or socket, and false for a network address.
+// devicePath returns the path of the TPM's device node or Unix socket. isFile is false if the TPM
+// has a network address.
 func (env *checkEnv) devicePath() (path string, isFile bool) {
 	device := env.device()
 	if socket, found := strings.CutPrefix(device, "unix:"); found {
@@ -30,7 +31,8 @@ func (env *checkEnv) devicePath() (path string, isFile bool) {
 	return device, strings.HasPrefix(device, "/")
 }
 
-// checkDeviceAccess looks at the device, and at the one without resource manager beside it.
+// checkDeviceAccess reports who can open the TPM device. It also checks the raw device, which
+// bypasses the kernel's resource manager.
 func checkDeviceAccess(_ context.Context, env *checkEnv) []Result {
 	path, isFile := env.devicePath()
 	if !isFile {
@@ -59,7 +61,8 @@ func (env *checkEnv) checkDevicePermissions(path string) []Result {
 	return okResult(path, "%s", message)
 }
 
-// isWorldTraversable reports that every user can enter a folder and those above it.
+// isWorldTraversable reports whether every user has execute permission on dir and on all of its
+// parents.
 func isWorldTraversable(dir string) bool {
 	for ; ; dir = filepath.Dir(dir) {
 		info, err := os.Stat(dir)
@@ -72,10 +75,11 @@ func isWorldTraversable(dir string) bool {
 	}
 }
 
-// maxAccountFileSize bounds the group file, in bytes.
+// maxAccountFileSize is the size limit for /etc/group and /etc/passwd, in bytes.
 const maxAccountFileSize = 1 << 20
 
-// readAccountFile are the lines of a file of accounts with this number of fields.
+// readAccountFile returns the colon-separated fields of each line in file. It skips lines with the
+// wrong number of fields, and returns nil if the file cannot be read.
 func (env *checkEnv) readAccountFile(file string, fields int) (rows [][]string) {
 	text, err := safefs.ReadFile(env.hostPath(file), maxAccountFileSize)
 	if err != nil {
@@ -89,7 +93,8 @@ func (env *checkEnv) readAccountFile(file string, fields int) (rows [][]string) 
 	return rows
 }
 
-// describeGroup describes a group with its members, by group(5) and passwd(5).
+// describeGroup returns the name and the members of a group, from /etc/group and /etc/passwd. It
+// returns the GID if the group is not listed.
 func (env *checkEnv) describeGroup(gid int) string {
 	gidText := strconv.Itoa(gid)
 	for _, group := range env.readAccountFile("/etc/group", 4) {
@@ -107,7 +112,8 @@ func (env *checkEnv) describeGroup(gid int) string {
 	return gidText
 }
 
-// checkDeviceHolders looks for programs that bypass the resource manager, which blocks it.
+// checkDeviceHolders warns about processes that have the raw TPM device open, because that blocks
+// the kernel's resource manager.
 func checkDeviceHolders(_ context.Context, env *checkEnv) []Result {
 	path, isFile := env.devicePath()
 	if !isFile {
@@ -115,23 +121,26 @@ func checkDeviceHolders(_ context.Context, env *checkEnv) []Result {
 	}
 	watchedPath := rawDevicePath(path)
 	if strings.HasPrefix(env.device(), "unix:") {
-		watchedPath = path + ".lock" // our programs hold it while they are connected
+		// Omen's programs hold this lock while they are connected to the socket.
+		watchedPath = path + ".lock"
 	}
 	results := collectResults(processesWithFileOpen(watchedPath), func(holder string) []Result {
 		return warningResult(watchedPath, "", "held open by %s: commands wait or fail", holder)
 	})
-	if os.Geteuid() != 0 { // the open files of other users are hidden
+	// Only root can see the open files of other users' processes.
+	if os.Geteuid() != 0 {
 		return resultsOr(results, notApplicable(msgNeedsRoot))
 	}
 	return resultsOr(results, okResult(path, "no program has exclusive access"))
 }
 
-// rawDevicePath returns the same TPM's device without the resource manager.
+// rawDevicePath maps /dev/tpmrmN to /dev/tpmN, the same TPM without the resource manager. It
+// returns other paths unchanged.
 func rawDevicePath(path string) string { return strings.Replace(path, "/dev/tpmrm", "/dev/tpm", 1) }
 
-// processesWithFileOpen returns the other processes that have a file open.
+// processesWithFileOpen returns the PID and name of every other process that has path open.
 func processesWithFileOpen(path string) []string {
-	fdLinks, _ := filepath.Glob("/proc/[0-9]*/fd/*") // the pattern is valid
+	fdLinks, _ := filepath.Glob("/proc/[0-9]*/fd/*") // Glob fails only on a malformed pattern
 	var holders []string
 	for _, link := range fdLinks {
 		if target, err := os.Readlink(link); err != nil || target != path {

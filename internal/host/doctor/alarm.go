@@ -21,10 +21,12 @@ func alarmChecks() []Check {
 	}}
 }
 
-// checkAlarm runs the command only if the check was asked for by name: it may wake somebody.
+// checkAlarm verifies that the alarm command is executable. It runs the command only if the check
+// was requested by name, because the command may page an operator.
 func checkAlarm(ctx context.Context, env *checkEnv) []Result {
 	command, requested := env.config.Alarm.Command, slices.Contains(env.Only, alarmCheck)
-	if len(command) == 0 && requested && len(env.configErrs) > 0 { // one of them may have taken the command away
+	// A configuration error may be the reason why the command is missing.
+	if len(command) == 0 && requested && len(env.configErrs) > 0 {
 		return env.errorResultFor("", env.configErrs[0])
 	}
 	if len(command) == 0 {

@@ -16,7 +16,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// setAlarmScript makes a script the command of [alarm].
+// setAlarmScript writes script to a file and configures it as the command in [alarm].
 func (h *testHost) setAlarmScript(script string) {
 	h.writeFile("tell", script, 0o755)
 	h.extraTOML = fmt.Sprintf("[alarm]\ncommand = [%q]\n", h.path("tell"))
@@ -24,13 +24,13 @@ func (h *testHost) setAlarmScript(script string) {
 
 func (h *testHost) checkFileContent(name, want string) {
 	h.t.Helper()
-	if text, _ := os.ReadFile(h.path(name)); string(text) != want { //nolint:errcheck // then it is empty
+	if text, _ := os.ReadFile(h.path(name)); string(text) != want { //nolint:errcheck // a missing file counts as empty
 		h.t.Errorf("%s has %q, not %q", name, text, want)
 	}
 }
 
 func testAlarmCheck(t *testing.T) {
-	h := newHostInDir(t, os.TempDir()) // where programs may run
+	h := newHostInDir(t, os.TempDir()) // /dev/shm may be mounted noexec
 	h.wantResult("alarm", NotApplicable, "no valid command")
 	h.extraTOML = "[alarm]\ncommand = [\"mail\"]\n"
 	h.wantResult("alarm", Problem, `command = ["mail"]`)
@@ -39,7 +39,7 @@ func testAlarmCheck(t *testing.T) {
 	if results := checkAlarm(t.Context(), d.newCheckEnv()); results[0].Status != OK || !strings.HasSuffix(results[0].Seen, "omen-agent doctor --check alarm runs it") {
 		t.Errorf("%+v", results)
 	}
-	h.checkFileContent("told", "") // a plain doctor wakes nobody
+	h.checkFileContent("told", "") // the command runs only with --check alarm
 	h.wantOK("alarm")
 	h.checkFileContent("told", "warning test\n")
 	h.setAlarmScript("#!/bin/sh\necho no route; exit 7\n")
@@ -50,7 +50,7 @@ func testAlarmCheck(t *testing.T) {
 	h.wantResult("alarm", Problem, "no such file")
 }
 
-// TestAlarmCommandIsValidatedAtEachRun: its program may come, or change hands, after agent.toml was read.
+// The alarm command's file may be created, or change its owner, after agent.toml was loaded.
 func TestAlarmCommandIsValidatedAtEachRun(t *testing.T) {
 	h := newHostInDir(t, os.TempDir())
 	h.setAlarmScript("#!/bin/sh\necho ran >" + h.path("told") + "\n")
@@ -69,7 +69,8 @@ func readAlarmExample(t *testing.T, name string) string {
 	return string(text)
 }
 
-// TestAlarmExamplesPassReasonSafely runs them with a reason that a server may have written.
+// TestAlarmExamplesPassReasonSafely runs the documented example scripts with a reason full of shell
+// metacharacters, which a malicious server could supply.
 func TestAlarmExamplesPassReasonSafely(t *testing.T) {
 	h := newHostInDir(t, os.TempDir())
 	h.writeFile("var/lib/omen-agent/state/status.json", `{"host": "web3"}`, 0o600)

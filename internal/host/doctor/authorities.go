@@ -15,10 +15,11 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// statusByAlarmLevel is how a check ends by the level of an alarm.
+// statusByAlarmLevel maps an alarm level to the status of a check.
 var statusByAlarmLevel = map[alarm.Level]Status{alarm.None: OK, alarm.Warning: Warning, alarm.Critical: Problem}
 
-// checkCAExpiry says when a CA ends that issues certificates of this lifetime.
+// checkCAExpiry reports when a CA expires. The severity also depends on lifetime, the validity
+// period of the certificates that the CA issues.
 func checkCAExpiry(subject string, cert *x509.Certificate, lifetime time.Duration) []Result {
 	now := time.Now()
 	return newResult(statusByAlarmLevel[alarm.NearCA(cert.NotBefore, cert.NotAfter, now, lifetime)], subject, "", "%s, %s", trust.AuthorityOf(cert).DescribeExpiry(now), cert.NotAfter.Format(time.DateOnly))
@@ -39,7 +40,8 @@ func checkAnchors(_ context.Context, env *checkEnv) []Result {
 	}), checkSystemStore(env)...)
 }
 
-// checkSystemStore says whether programs trust the roots, if agent.toml asks for that.
+// checkSystemStore verifies that the system trust store contains the roots, if agent.toml enables
+// system trust.
 func checkSystemStore(env *checkEnv) []Result {
 	if env.config.SystemTrust() == "" || env.config.PKI.Anchor == "" {
 		return nil
@@ -47,7 +49,8 @@ func checkSystemStore(env *checkEnv) []Result {
 	return collectResults(env.state().VerifyStore(), func(f install.Finding) []Result { return env.okUnlessError(f.Certificate, f.Err, f.Check+" "+f.Detail) })
 }
 
-// checkCAs asks the mounts, so that it knows of a CA that has issued nothing here yet.
+// checkCAs checks the expiry of each PKI mount's CA chain. It fetches the chains from OpenBao, so
+// it also covers a CA that has not issued a certificate to this host yet.
 func checkCAs(ctx context.Context, env *checkEnv) []Result {
 	return checkEach(env.config.Mounts(), msgNoIssuedCertificate, func(path string) []Result {
 		chain, err := env.agent.OpenBao().CAChain(ctx, path)
@@ -60,7 +63,7 @@ func checkCAs(ctx context.Context, env *checkEnv) []Result {
 	})
 }
 
-// longestTTL is for how long a mount is asked to sign at most.
+// longestTTL returns the longest TTL that any certificate requests from the PKI mount at path.
 func longestTTL(certs []agent.Certificate, path string) (lifetime time.Duration) {
 	for _, c := range certs {
 		if c.Wanted.Path == path {

@@ -17,7 +17,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// testCA is a root that signs leaves itself.
+// testCA is a root CA that signs leaf certificates directly.
 type testCA struct {
 	t    *testing.T
 	cert *x509.Certificate
@@ -41,7 +41,8 @@ func newCAWithExpiry(t *testing.T, notAfter time.Time) *testCA {
 	return &testCA{t: t, cert: cert, key: key, pem: certPEM(der)}
 }
 
-// issueLeaf is a certificate as a set has it; change bends it.
+// issueLeaf returns a PEM certificate for key. If mutate is not nil, it can modify the template
+// before signing.
 func (c *testCA) issueLeaf(key *ecdsa.PrivateKey, name string, usage x509.ExtKeyUsage, mutate func(*x509.Certificate)) string {
 	c.t.Helper()
 	serial, err := rand.Int(rand.Reader, big.NewInt(1<<60))

@@ -70,7 +70,7 @@ func certificateChecks() []Check {
 	}
 }
 
-// certificateSets returns the configured sets.
+// certificateSets returns the state of each configured certificate set.
 func (env *checkEnv) certificateSets() []agent.SetState {
 	if len(env.config.Certificates) == 0 {
 		return nil
@@ -78,7 +78,8 @@ func (env *checkEnv) certificateSets() []agent.SetState {
 	return env.state().Sets
 }
 
-// checkEachSet checks every installed set. One without a result is good.
+// checkEachSet runs check on every installed set. A set for which check returns no results is
+// reported as OK with okMessage.
 func (env *checkEnv) checkEachSet(okMessage string, check func(agent.SetState) []Result) []Result {
 	return checkEach(env.certificateSets(), "nothing is installed", func(s agent.SetState) []Result {
 		if s.Err != nil {
@@ -88,12 +89,13 @@ func (env *checkEnv) checkEachSet(okMessage string, check func(agent.SetState) [
 	})
 }
 
-// installedCertificates returns the installed certificates, without roots.
+// installedCertificates returns the installed leaf certificates. Entries that consist only of a
+// root are omitted.
 func (env *checkEnv) installedCertificates() []agent.Certificate {
 	return slices.DeleteFunc(slices.Clone(env.state().Certificates), func(c agent.Certificate) bool { return c.Leaf == nil })
 }
 
-// forEachCertificate turns the check of one certificate into a check of all installed ones.
+// forEachCertificate turns a check of one certificate into a check of all installed certificates.
 func forEachCertificate(check func(*checkEnv, agent.Certificate) []Result) func(context.Context, *checkEnv) []Result {
 	return func(_ context.Context, env *checkEnv) []Result {
 		return checkEach(env.installedCertificates(), "nothing is installed", func(c agent.Certificate) []Result { return check(env, c) })
@@ -129,7 +131,8 @@ func checkValidity(_ *checkEnv, c agent.Certificate) []Result {
 		return problemResult(c.Name, "", "expired %s", c.NotAfter.Format(time.RFC3339))
 	case now.Before(c.NotBefore):
 		return problemResult(c.Name, "check this host's clock: timedatectl", "not valid before %s", c.NotBefore.Format(time.RFC3339))
-	case now.After(c.NotBefore.Add(lifetime / 4 * 3)): // it is due after two thirds
+	// Renewal is due after two thirds of the lifetime, and overdue after three quarters.
+	case now.After(c.NotBefore.Add(lifetime / 4 * 3)):
 		return warningResult(c.Name, "", "%s: renewal is overdue", message)
 	}
 	return okResult(c.Name, "%s", message)
@@ -141,7 +144,7 @@ func checkChain(env *checkEnv, c agent.Certificate) []Result {
 
 func checkKeyMatch(env *checkEnv, c agent.Certificate) []Result {
 	if c.NotGiven {
-		return nil // certificate-keys reports it
+		return nil // the certificate-keys check reports keys that are still sealed
 	}
 	return env.okUnlessError(c.Name, c.Leaf.Pair, "the key matches the certificate")
 }
@@ -155,7 +158,9 @@ func checkNames(_ *checkEnv, c agent.Certificate) []Result {
 	switch {
 	case want.CommonName == "":
 		return notApplicable("%s: its names come from its PKI role, which was not read yet", c.Name)
-	case want.NamesFromRole(): // in which the first may be another by now
+	// The role's first name may have changed since the certificate was issued, so it need not be
+	// the common name.
+	case want.NamesFromRole():
 		names = append([]string{want.CommonName}, names...)
 	case c.CommonName != want.CommonName:
 		return problemResult(c.Name, "", "it is for %q, agent.toml says %q", c.CommonName, want.CommonName)
@@ -176,7 +181,8 @@ func checkNames(_ *checkEnv, c agent.Certificate) []Result {
 	return okResult(c.Name, "%s", c.CommonName)
 }
 
-// damageCheck reports changed modes and owners, or every other change.
+// damageCheck returns a check for modified files in each set. If ownership is true, the check
+// reports changed modes and owners. Otherwise it reports all other changes.
 func damageCheck(ownership bool, okMessage string) func(context.Context, *checkEnv) []Result {
 	return func(_ context.Context, env *checkEnv) []Result {
 		return env.checkEachSet(okMessage, func(s agent.SetState) []Result {

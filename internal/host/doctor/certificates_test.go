@@ -19,10 +19,10 @@ const (
 	serverAuth = x509.ExtKeyUsageServerAuth
 )
 
-// currentDir is the tenant's set in use.
+// currentDir is the directory of the Keylime set's current generation, relative to the test root.
 const currentDir = "var/lib/omen-agent/keylime/current/"
 
-// install installs a set of one certificate of Keylime's, and gives its key.
+// install installs a set with one Keylime certificate and returns its private key.
 func (h *testHost) install(name string, mutations ...func(*install.Item)) *ecdsa.PrivateKey {
 	h.t.Helper()
 	key := newKey(h.t)
@@ -59,7 +59,8 @@ func (i *testInstaller) deploy(t *testing.T, item install.Item) error {
 	return err
 }
 
-// tenantCheckTest is a check of an installed tenant's certificate that bend breaks.
+// tenantCheckTest returns a test that installs the tenant's certificate and expects check to pass.
+// The test then calls mutate and expects a problem that contains wantText.
 func tenantCheckTest(check, wantText string, mutate func(*testHost, *ecdsa.PrivateKey)) func(*testing.T) {
 	return func(t *testing.T) {
 		h := newHostWithoutTPM(t)
@@ -70,7 +71,8 @@ func tenantCheckTest(check, wantText string, mutate func(*testHost, *ecdsa.Priva
 	}
 }
 
-// replaceCertificate puts another certificate over the same key in place.
+// replaceCertificate returns a mutation that overwrites the tenant's certificate with a new
+// certificate for the same key.
 func replaceCertificate(usage x509.ExtKeyUsage, name string, mutate func(*x509.Certificate)) func(*testHost, *ecdsa.PrivateKey) {
 	return func(h *testHost, key *ecdsa.PrivateKey) {
 		h.writeFile(currentDir+"tenant.crt", h.ca.issueLeaf(key, name, usage, mutate), 0o644)

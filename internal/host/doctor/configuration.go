@@ -36,7 +36,8 @@ func checkRoot(_ context.Context, _ *checkEnv) []Result {
 	return okResult("", "running as root")
 }
 
-// checkConfiguration reports every fault. Only config.Load can say that there is none.
+// checkConfiguration reports every error in agent.toml. If lenient parsing found none, it reports
+// the error of config.Load, which has the final say on validity.
 func checkConfiguration(_ context.Context, env *checkEnv) []Result {
 	if _, err := config.Load(env.Config); err != nil && len(env.configErrs) == 0 {
 		return env.errorResult(err)

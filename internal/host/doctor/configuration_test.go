@@ -24,7 +24,8 @@ var configurationCheckTests = map[string]func(*testing.T){
 		if results[0].Status != Problem || results[0].Seen != "running as user 4711: many checks need root" {
 			t.Errorf("%+v", results[0])
 		}
-		for _, r := range results[1:] { // what this user may not see is no fault of the host
+		// Files that this user cannot read must not be reported as problems of the host.
+		for _, r := range results[1:] {
 			missing := r.Check == "tpm-device" || r.Check == "openbao-reachable"
 			if r.Status == Problem && !missing || strings.Contains(r.Seen, "no certificate of this set is installed") {
 				t.Errorf("%+v", r)

@@ -13,9 +13,9 @@ import (
 	"testing"
 )
 
-// The command in the hint prints what a report of the crash needs.
+// The hint for a crashed check names a command that prints the version for the bug report.
 func TestCrashHintCommandPrintsVersion(t *testing.T) {
-	// The panic is the situation: no real check is known to crash.
+	// No real check is known to crash, so this test uses a check that panics.
 	broken := Check{Name: "broken", run: func(context.Context, *checkEnv) []Result { panic("a nil map") }}
 	hint := broken.execute(t.Context(), nil, nil)[0].Remedy
 	argv := strings.Fields(regexp.MustCompile(`omen-agent version.*`).FindString(hint))

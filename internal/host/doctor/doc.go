@@ -1,12 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package doctor finds what would keep a host's certificates from being renewed and served, and
-// gives a remedy for each finding.
+// Package doctor implements omen-agent doctor. It finds problems that would prevent a host's
+// certificates from being renewed and served, and gives a hint for each problem.
 //
-// [Checks] lists the checks in the order of a renewal, and each subject has a file. Checks of
-// installed certificates judge the one agent.State. [Doctor.Examine] runs each check with a timeout,
-// goes on after a problem, and skips the checks that depend on a failed one.
+// Start reading at doctor.go. [Checks] lists the checks in the order of a renewal, and each topic
+// has its own file. [Doctor.Examine] runs each check with a timeout, continues after a problem, and
+// skips checks that depend on a failed check. All checks of installed certificates use the same
+// agent.State snapshot.
 //
-// It needs no valid configuration. It never installs, restarts or writes anything, keeps neither
-// token nor handle, and has nothing issued. It says where secrets are, never what they are.
+// The checks work without a valid configuration. They never install, restart or write anything,
+// keep no token or TPM handle, and cause no certificate to be issued. Results may name the location
+// of a secret, but never contain its value.
 package doctor

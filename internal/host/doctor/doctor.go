@@ -15,56 +15,58 @@ import (
 	"funlab.casa/omen/install/service"
 )
 
-// Status is how a check ended.
+// Status is the outcome of a check.
 type Status string
 
-// The statuses.
+// The possible outcomes of a check.
 const (
 	OK            Status = "ok"
-	Warning       Status = "warning"        // works, and is weaker or will not work for long
-	Problem       Status = "problem"        // a renewal, or a service, fails by it
-	NotApplicable Status = "not applicable" // there is nothing to check, or no way to check it
+	Warning       Status = "warning"        // works, but is less secure or will fail soon
+	Problem       Status = "problem"        // causes a renewal or a service to fail
+	NotApplicable Status = "not applicable" // nothing to check, or the check cannot run
 )
 
-// Area is the part of a renewal that a check is about.
+// Area is the stage of a renewal that a check covers. It determines the exit code of omen-agent
+// doctor.
 type Area string
 
-// The areas, in the order of a renewal.
+// The areas, in the order in which a renewal passes through them.
 const (
 	AreaConfiguration Area = "configuration"
 	AreaTPM           Area = "tpm"
-	AreaServer        Area = "server" // to reach it
+	AreaServer        Area = "server" // connectivity to OpenBao
 	AreaLogin         Area = "login"
 	AreaIssuing       Area = "issuing"
 	AreaInstall       Area = "install"
 	AreaService       Area = "service"
 )
 
-// Result is one thing that a check saw.
+// Result is a single finding. A check may return several results.
 type Result struct {
 	Check  string `json:"check"`
 	Area   Area   `json:"area"`
-	About  string `json:"about,omitempty"` // an address, a certificate, a file
+	About  string `json:"about,omitempty"` // the address, certificate or file concerned
 	Status Status `json:"status"`
 	Seen   string `json:"seen"`
 	Remedy string `json:"remedy,omitempty"`
 }
 
-// Check is one question to the host.
+// Check is a named diagnostic that Doctor can run.
 type Check struct {
 	Name   string `json:"name"`
 	Area   Area   `json:"area"`
-	Asks   string `json:"asks"`   // what is checked
-	Remedy string `json:"remedy"` // of most problems; a result may know a better one
+	Asks   string `json:"asks"`   // shown by doctor --list
+	Remedy string `json:"remedy"` // default for results that have no hint of their own
 
-	dependsOn []string // checks that have to succeed first
-	needsRoot bool     // only root sees what it looks at
+	dependsOn []string // names of the checks that must succeed first
+	needsRoot bool     // skip the check unless running as root
 	run       func(context.Context, *checkEnv) []Result
 }
 
-// How long a check may take: enough for a request to a slow OpenBao, and longer than a command to
-// the TPM may take, so that the check can tell what does not respond. grace is how much longer one
-// that does not heed its end is waited for.
+// checkTimeout limits each check. It allows for a request to a slow OpenBao. It also exceeds the
+// timeout of a TPM command, so that a check can report which component is not responding.
+// checkGracePeriod is the additional time given to a check that ignores the cancellation of its
+// context.
 const (
 	checkTimeout     = 6 * time.Minute
 	checkGracePeriod = 5 * time.Second
@@ -77,19 +79,21 @@ func Checks() []Check {
 		keylimeAgentChecks(), serviceChecks())
 }
 
-// Doctor says which host to look at.
+// Doctor holds the options for diagnosing a host.
 type Doctor struct {
 	Config string             // path of agent.toml
-	Root   string             // what the host's files are below; "" for "/"
-	Only   []string           // names of checks; nil is all. What they need is made too
-	Skip   []string           // names of checks that are left out
-	Hint   func(error) string // the remedy of an error; nil for the one that it carries
-	Log    *slog.Logger       // nil for none
+	Root   string             // directory to treat as the file system root; "" means "/"
+	Only   []string           // checks to run, plus their dependencies; nil means all
+	Skip   []string           // checks to leave out
+	Hint   func(error) string // returns the hint for an error; defaults to errhint.Of
+	Log    *slog.Logger       // nil disables logging
 
-	unitStates func(ctx context.Context, names []string) ([]service.State, error) // asks systemd; nil for this host's
+	// unitStates queries systemd. It defaults to service.States, and tests replace it.
+	unitStates func(ctx context.Context, names []string) ([]service.State, error)
 }
 
-// Examine makes the checks. It is an error to name an unknown check.
+// Examine runs the selected checks and returns their results. It returns an error only if Only or
+// Skip names an unknown check.
 func (d Doctor) Examine(ctx context.Context) ([]Result, error) {
 	checks, err := d.selectChecks()
 	if err != nil {
@@ -104,7 +108,8 @@ func (d Doctor) Examine(ctx context.Context) ([]Result, error) {
 	return results, nil
 }
 
-// selectChecks returns the checks that were asked for, and those that they need.
+// selectChecks returns the checks in d.Only and their dependencies, or all checks if d.Only is
+// empty. It omits the checks in d.Skip.
 func (d Doctor) selectChecks() ([]Check, error) {
 	all := Checks()
 	for _, name := range slices.Concat(d.Only, d.Skip) {
@@ -113,7 +118,8 @@ func (d Doctor) selectChecks() ([]Check, error) {
 		}
 	}
 	wanted := slices.Clone(d.Only)
-	for _, c := range slices.Backward(all) { // what is needed comes before
+	// Dependencies precede their dependents, so one backward pass finds all indirect dependencies.
+	for _, c := range slices.Backward(all) {
 		if slices.Contains(wanted, c.Name) {
 			wanted = append(wanted, c.dependsOn...)
 		}
@@ -123,7 +129,8 @@ func (d Doctor) selectChecks() ([]Check, error) {
 	}), nil
 }
 
-// execute makes one check, unless what it needs is missing.
+// execute runs the check if its prerequisites are met. It fills in the check's name, area and
+// default hint in each result.
 func (c Check) execute(ctx context.Context, env *checkEnv, earlierResults []Result) []Result {
 	results := c.checkPrerequisites(earlierResults)
 	if results == nil {
@@ -140,7 +147,8 @@ func (c Check) execute(ctx context.Context, env *checkEnv, earlierResults []Resu
 
 const msgNeedsRoot = "only root can check this"
 
-// checkPrerequisites says which check has to succeed first, nil when none has.
+// checkPrerequisites returns a NotApplicable result if the check needs root privileges that the
+// process lacks, or if a dependency has not succeeded. It returns nil if the check can run.
 func (c Check) checkPrerequisites(earlierResults []Result) []Result {
 	if c.needsRoot && os.Geteuid() != 0 {
 		return notApplicable(msgNeedsRoot)
@@ -154,8 +162,8 @@ func (c Check) checkPrerequisites(earlierResults []Result) []Result {
 	return nil
 }
 
-// runWithTimeout runs a check with a timeout. A check that hangs or panics is a problem, and the others go
-// on.
+// runWithTimeout runs the check in its own goroutine. It reports a hang or a panic as a problem, so
+// that the remaining checks still run.
 func (c Check) runWithTimeout(ctx context.Context, env *checkEnv) []Result {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
@@ -196,8 +204,9 @@ func notApplicable(format string, args ...any) []Result {
 	return newResult(NotApplicable, "", "", format, args...)
 }
 
-// errorResultFor is a problem with the text and the remedy of an error. That only root may read
-// something is not a problem of the host.
+// errorResultFor returns a problem with the message and hint of err. If the process is not root, a
+// permission error is reported as NotApplicable, because it does not indicate a problem with the
+// host.
 func (env *checkEnv) errorResultFor(subject string, err error) []Result {
 	if errors.Is(err, fs.ErrPermission) && os.Geteuid() != 0 {
 		return notApplicable("%s: %v", msgNeedsRoot, err)
@@ -205,8 +214,8 @@ func (env *checkEnv) errorResultFor(subject string, err error) []Result {
 	return problemResult(subject, env.Hint(err), "%v", err)
 }
 
-// unreadableResult is the result of a check that cannot tell whether all is well, because it could not read
-// a file or directory.
+// unreadableResult returns the result for a check that is inconclusive because it could not read a
+// file or directory.
 func unreadableResult(subject string, err error) []Result {
 	if errors.Is(err, fs.ErrPermission) && os.Geteuid() != 0 {
 		return notApplicable("%s: %v", msgNeedsRoot, err)
@@ -214,7 +223,7 @@ func unreadableResult(subject string, err error) []Result {
 	return warningResult(subject, "make it readable, or check it by hand", "not checked: %v", err)
 }
 
-// okUnlessError returns the problem of an error, or else that all is well.
+// okUnlessError returns the result for err, or an OK result with okMessage if err is nil.
 func (env *checkEnv) okUnlessError(subject string, err error, okMessage string) []Result {
 	if err != nil {
 		return env.errorResultFor(subject, err)
@@ -222,7 +231,7 @@ func (env *checkEnv) okUnlessError(subject string, err error, okMessage string) 
 	return okResult(subject, "%s", okMessage)
 }
 
-// collectResults returns the results of all elements.
+// collectResults runs check on each item and concatenates the results.
 func collectResults[T any](items []T, check func(T) []Result) (results []Result) {
 	for _, item := range items {
 		results = append(results, check(item)...)
@@ -230,7 +239,7 @@ func collectResults[T any](items []T, check func(T) []Result) (results []Result)
 	return results
 }
 
-// resultsOr returns the results, or the others if there are none.
+// resultsOr returns results, or fallback if results is empty.
 func resultsOr(results, fallback []Result) []Result {
 	if len(results) == 0 {
 		return fallback
@@ -238,7 +247,8 @@ func resultsOr(results, fallback []Result) []Result {
 	return results
 }
 
-// checkEach is collect for a check that is not applicable without a result.
+// checkEach is like collectResults, but returns a NotApplicable result with emptyMessage if there
+// are no results.
 func checkEach[T any](items []T, emptyMessage string, check func(T) []Result) []Result {
 	return resultsOr(collectResults(items, check), notApplicable("%s", emptyMessage))
 }

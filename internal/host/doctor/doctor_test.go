@@ -17,7 +17,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// allCheckTests has, for each check, a test that breaks what it looks at.
+// allCheckTests returns one test per check, keyed by check name. Each test creates the problem that
+// its check should detect.
 func allCheckTests() map[string]func(*testing.T) {
 	all := map[string]func(*testing.T){}
 	for _, tests := range []map[string]func(*testing.T){
@@ -29,7 +30,7 @@ func allCheckTests() map[string]func(*testing.T) {
 	return all
 }
 
-// TestEachCheckDetectsItsProblem breaks what each check looks at, and expects it to say so.
+// TestEachCheckDetectsItsProblem runs the test of every check, and fails if a check has no test.
 func TestEachCheckDetectsItsProblem(t *testing.T) {
 	tests := allCheckTests()
 	for _, check := range Checks() {
@@ -45,7 +46,8 @@ func TestEachCheckDetectsItsProblem(t *testing.T) {
 	}
 }
 
-// TestCheckListIsWellFormed: names are unlike, and what a check needs comes before it.
+// TestCheckListIsWellFormed checks that names are unique and that dependencies precede their
+// dependents.
 func TestCheckListIsWellFormed(t *testing.T) {
 	var earlierChecks []string
 	for _, c := range Checks() {
@@ -67,8 +69,7 @@ func TestCheckListIsWellFormed(t *testing.T) {
 	}
 }
 
-// TestAllChecksRunWithInvalidConfig: with no configuration and no TPM every check ends, and what can
-// be looked at is.
+// Even without a valid configuration or a TPM, every check must return a result and none may crash.
 func TestAllChecksRunWithInvalidConfig(t *testing.T) {
 	h := newHostWithoutTPM(t)
 	for name, text := range map[string]string{"absent": "", "no TOML": "[[[", "empty": "\n", "half": "[openbao]\naddresses = [\"https://127.0.0.1:1\"]\n[[certificate]]\nname = \"x\"\n",
@@ -98,8 +99,8 @@ func resultMessages(results []Result) []string {
 	return all
 }
 
-// TestExamineChangesNothingAndLeaksNoSecrets: a whole examination of an enrolled host leaves disk and TPM as
-// they were, and tells no secret.
+// Running all checks on an enrolled host must leave the disk and the TPM unchanged, and must not
+// print a secret.
 func TestExamineChangesNothingAndLeaksNoSecrets(t *testing.T) {
 	h := newEnrolledHost(t)
 	delete(h.certs, "web")
@@ -123,7 +124,7 @@ func TestExamineChangesNothingAndLeaksNoSecrets(t *testing.T) {
 	}
 }
 
-// snapshotFiles is every path below the root, with its size and time.
+// snapshotFiles returns the mode and modification time of every path under the test root.
 func (h *testHost) snapshotFiles() map[string]string {
 	h.t.Helper()
 	found := map[string]string{}
@@ -140,8 +141,6 @@ func (h *testHost) snapshotFiles() map[string]string {
 	return found
 }
 
-// TestPanickingOrHangingCheckIsReportedAsProblem: one that breaks down, and one that does not heed its end, are told
-// of.
 func TestPanickingOrHangingCheckIsReportedAsProblem(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		broken := Check{Name: "broken", run: func(context.Context, *checkEnv) []Result { panic("a nil map") }}

@@ -18,12 +18,13 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// checkEnv is one examination of a host. What several checks need is read once, by the first of them.
+// checkEnv holds the state that the checks share during one call of Examine. Data that several
+// checks need is loaded on first use and cached.
 type checkEnv struct {
 	Doctor
-	config     *config.Config // as far as it is valid
-	configErrs []error        // of agent.toml
-	fileErrs   []error        // of the files that it names
+	config     *config.Config // the valid parts of agent.toml
+	configErrs []error        // errors in agent.toml
+	fileErrs   []error        // errors in the files that agent.toml refers to
 	agent      *agent.Agent
 	search     conflict.Search
 
@@ -55,12 +56,13 @@ func (env *checkEnv) close() {
 	}
 }
 
-// hostPath returns where a file of the host is.
+// hostPath returns path with Doctor.Root prepended.
 func (env *checkEnv) hostPath(path string) string { return filepath.Join("/", env.Root, path) }
 
 func (env *checkEnv) accounts() account.Book { return account.Of(env.hostPath("/")) }
 
-// lazy keeps the first answer. A check that timed out may still be asking.
+// lazy computes a value on first use and caches it. It is safe for concurrent use, because a check
+// that timed out may still be running.
 type lazy[T any] struct {
 	once  sync.Once
 	value T

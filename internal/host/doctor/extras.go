@@ -23,8 +23,8 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// sideServiceChecks are of what omen-agent run does for other programs. None of it stops a
-// renewal.
+// sideServiceChecks returns the checks for the features that omen-agent run provides to other
+// programs. A failure of these features never blocks a renewal.
 func sideServiceChecks() []Check {
 	return []Check{
 		{
@@ -50,7 +50,8 @@ func sideServiceChecks() []Check {
 	}
 }
 
-// reloadAndRestartCommand has a unit's sandbox and its process follow agent.toml.
+// reloadAndRestartCommand applies a changed agent.toml to both the unit's sandbox and the running
+// process.
 const reloadAndRestartCommand = "systemctl daemon-reload && systemctl restart " + unitfile.Agent
 
 func checkSinks(_ context.Context, env *checkEnv) []Result {
@@ -59,7 +60,8 @@ func checkSinks(_ context.Context, env *checkEnv) []Result {
 	})
 }
 
-// checkSinkPath is why a token cannot be written, or not be read; nil where it can.
+// checkSinkPath reports why the sink's token could not be written, or could not be read by its
+// owner. It returns nil if there is no such problem.
 func (env *checkEnv) checkSinkPath(sink config.Sink) []Result {
 	if sink.Owner == "" {
 		return env.checkParentDir(sink.File, true, "")
@@ -70,8 +72,9 @@ func (env *checkEnv) checkSinkPath(sink config.Sink) []Result {
 	return env.checkParentDir(sink.File, true, "its owner "+sink.Owner)
 }
 
-// checkParentDir reports a folder that omen-agent refuses to write to, or that the reader cannot enter. The
-// reader "" is root.
+// checkParentDir reports a problem if omen-agent would refuse to write to the directory of file,
+// and a warning if reader cannot enter that directory. An empty reader means root, which can enter
+// any directory.
 func (env *checkEnv) checkParentDir(file string, inMemory bool, reader string) []Result {
 	dir := path.Dir(file)
 	if err := rundir.Look(env.hostPath("/"), dir, inMemory); err != nil {
@@ -83,7 +86,7 @@ func (env *checkEnv) checkParentDir(file string, inMemory bool, reader string) [
 	return nil
 }
 
-// checkSinkStatus judges what is on record of a sink. The token itself is not read.
+// checkSinkStatus evaluates the recorded status of a sink. It does not read the token.
 func checkSinkStatus(s agent.SinkStatus, now time.Time) []Result {
 	manualHint := "start omen-agent run, which writes it: systemctl restart " + unitfile.Agent + "; or once by hand: " + termsafe.Command("omen-agent", "login", "--role", s.Role, "--sink", s.File)
 	switch {
@@ -114,7 +117,7 @@ func checkSecrets(_ context.Context, env *checkEnv) []Result {
 	})
 }
 
-// checkSecretStatus judges what is on record of a secret. No value is read.
+// checkSecretStatus evaluates the recorded status of a secret. It does not read the secret's value.
 func checkSecretStatus(s secrets.Status) []Result {
 	switch failures := s.Failures(); {
 	case s.State == report.SecretFailed:
@@ -154,7 +157,8 @@ func checkWorkloadAPI(ctx context.Context, env *checkEnv) []Result {
 	return resultsOr(results, okResult(w.Socket, "served"))
 }
 
-// checkSVID asks for the certificate as the socket does.
+// checkSVID loads the certificate with the same function that the Workload API server uses. It
+// returns nil on success.
 func (env *checkEnv) checkSVID() []Result {
 	settings := env.agent.WorkloadAPI()
 	if settings == nil {

@@ -20,7 +20,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// startFakeExporter runs something that looks like node_exporter in a list of processes.
+// startFakeExporter starts a shell whose command line looks like that of node_exporter. The
+// argument "in a container" gives it its own PID namespace.
 func startFakeExporter(t *testing.T, name string, args ...string) (stop func()) {
 	t.Helper()
 	command := exec.Command("/bin/sh")
@@ -174,7 +175,6 @@ var sideServiceCheckTests = map[string]func(*testing.T){
 	},
 }
 
-// TestTextfileDirs reads command lines of node_exporter.
 func TestTextfileDirs(t *testing.T) {
 	for _, tc := range []struct {
 		args, want []string
@@ -192,8 +192,8 @@ func TestTextfileDirs(t *testing.T) {
 	}
 }
 
-// FuzzTextfileDirs: a local user chooses what his processes seem to be called with; reading
-// that ends, and names no folder that does not stand there.
+// FuzzTextfileDirs checks that parsing terminates and invents no directory. Any local user can
+// start a process with an arbitrary command line.
 func FuzzTextfileDirs(f *testing.F) {
 	f.Add("node_exporter\x00--collector.textfile.directory=/a\x00-collector.textfile.directory")
 	f.Add("prometheus-node-exporter\x00--no-collector.textfile")
@@ -207,7 +207,8 @@ func FuzzTextfileDirs(f *testing.F) {
 	})
 }
 
-// TestReadAsExporterRespectsDirPermissions: node_exporter runs as a user who does not get to the file.
+// A node_exporter that runs as an unprivileged user cannot read metrics in a directory with mode
+// 0700.
 func TestReadAsExporterRespectsDirPermissions(t *testing.T) {
 	h := newHostWithoutTPM(t)
 	h.writeFile("metrics/omen.prom", "omen_build_info 1\n", 0o644)
@@ -225,7 +226,8 @@ func TestReadAsExporterRespectsDirPermissions(t *testing.T) {
 	}
 }
 
-// ignoreExitError: the shell's read ends by the end of its input.
+// ignoreExitError drops an exec.ExitError. The fake exporter's shell exits with a nonzero status
+// when its standard input is closed.
 func ignoreExitError(err error) error {
 	var exit *exec.ExitError
 	if errors.As(err, &exit) {

@@ -32,24 +32,24 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// tmpfsDir is a file system in memory: what is synced there costs nothing.
+// tmpfsDir holds the test roots, because fsync is free on a tmpfs.
 const tmpfsDir = "/dev/shm"
 
-// testHost is one to look at: a folder as its root, and a TPM that has booted with
-// the event log of a real machine.
+// testHost is a host for the doctor to examine. It has a temporary directory as its root, and
+// optionally a simulated TPM that has replayed the event log of a real machine.
 type testHost struct {
 	t         *testing.T
 	root      string
 	sim       *tpmsim.TPM
 	ca        *testCA
-	openbao   map[string]string // values of [openbao], as TOML
+	openbao   map[string]string // the [openbao] table; values are TOML literals
 	tpm       map[string]string
-	extraTOML string // other tables
+	extraTOML string // additional tables for agent.toml
 	certs     map[string]string
-	units     []service.State // what systemd says; nil is a host without systemd
+	units     []service.State // unit states that the fake systemd returns; nil means no systemd
 }
 
-// realEventLogPath is the event log of a machine with Secure Boot.
+// realEventLogPath is an event log recorded on a machine with Secure Boot.
 const realEventLogPath = "../../../attest/eventlog/testdata/logs/ubuntu-2404-amd-sevsnp.bin"
 
 func newHostWithTPM(t *testing.T) *testHost {
@@ -69,7 +69,7 @@ func newHostWithSimulator(t *testing.T, sim *tpmsim.TPM) *testHost {
 	return h
 }
 
-// newHostWithoutTPM is one whose TPM nobody asks.
+// newHostWithoutTPM returns a host for checks that do not use the TPM.
 func newHostWithoutTPM(t *testing.T) *testHost { return newHostInDir(t, tmpfsDir) }
 
 func newHostInDir(t *testing.T, dir string) *testHost {
@@ -95,7 +95,7 @@ func newHostInDir(t *testing.T, dir string) *testHost {
 	return h
 }
 
-// setCertificate sets one [[certificate]] table.
+// setCertificate sets the body of the [[certificate]] table with the given name.
 func (h *testHost) setCertificate(name, text string) { h.certs[name] = text }
 
 func (h *testHost) path(name string) string { return filepath.Join(h.root, name) }
@@ -107,7 +107,7 @@ func (h *testHost) writeFile(name, text string, mode os.FileMode) {
 	must.OK(h.t, os.Chmod(h.path(name), mode))
 }
 
-// writeConfig writes agent.toml.
+// writeConfig writes agent.toml and returns its path.
 func (h *testHost) writeConfig() string {
 	h.t.Helper()
 	var text strings.Builder
@@ -135,7 +135,8 @@ func (h *testHost) newDoctor() Doctor {
 	}
 }
 
-// runCheck makes one check, and what it needs.
+// runCheck runs the named check and its dependencies, and returns only the results of the named
+// check.
 func (h *testHost) runCheck(name string) []Result {
 	h.t.Helper()
 	d := h.newDoctor()
@@ -158,7 +159,7 @@ func (h *testHost) runCheck(name string) []Result {
 	return results
 }
 
-// wantOK fails unless all is well.
+// wantOK runs the named check and fails the test unless every result is OK.
 func (h *testHost) wantOK(name string) {
 	h.t.Helper()
 	for _, r := range h.runCheck(name) {
@@ -168,7 +169,8 @@ func (h *testHost) wantOK(name string) {
 	}
 }
 
-// wantResult fails unless one result has this status and words.
+// wantResult runs the named check and fails the test unless some result has the given status and
+// contains wantText.
 func (h *testHost) wantResult(name string, status Status, wantText string) {
 	h.t.Helper()
 	results := h.runCheck(name)
@@ -179,8 +181,8 @@ func (h *testHost) wantResult(name string, status Status, wantText string) {
 	}
 }
 
-// checkNoPersistentAK: nothing was left in the TPM, and our key is not made persistent. The
-// simulator itself tells of objects and sessions when the test ends.
+// checkNoPersistentAK fails the test if the attestation key was made persistent. The simulator
+// itself reports leaked objects and sessions when the test ends.
 func (h *testHost) checkNoPersistentAK() {
 	h.t.Helper()
 	if _, err := (tpm2.ReadPublic{ObjectHandle: attest.AKHandle}).Execute(h.sim); err == nil {

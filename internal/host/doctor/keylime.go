@@ -38,7 +38,7 @@ func keylimeChecks() []Check {
 	}
 }
 
-// surveySets returns a survey for each set, in their order.
+// surveySets returns one cached survey per certificate set, in the order of certificateSets.
 func (env *checkEnv) surveySets(ctx context.Context) []install.Survey {
 	return env.cachedSurveys.get(func() (all []install.Survey) {
 		for _, s := range env.certificateSets() {
@@ -48,7 +48,7 @@ func (env *checkEnv) surveySets(ctx context.Context) []install.Survey {
 	})
 }
 
-// checkEachService checks every configured service.
+// checkEachService runs check on every configured service.
 func (env *checkEnv) checkEachService(ctx context.Context, emptyMessage string, check func(install.Surveyed) []Result) []Result {
 	return checkEach(env.surveySets(ctx), emptyMessage, func(s install.Survey) []Result { return collectResults(s.Services, check) })
 }
@@ -73,7 +73,8 @@ func checkKeylimeSettings(ctx context.Context, env *checkEnv) []Result {
 
 func checkAgentVersion(ctx context.Context, env *checkEnv) []Result {
 	return env.checkEachService(ctx, "Keylime's agent is not configured", func(s install.Surveyed) []Result {
-		// Our certificate would have been refused if the agent could not use it.
+		// If Omen's certificate is already installed, an old version is only a warning. The install
+		// would have been rejected if the Keylime agent could not use that certificate.
 		hasOmenCert := slices.ContainsFunc(env.installedCertificates(), func(c agent.Certificate) bool { return c.Name == s.Certificate })
 		switch {
 		case s.Profile != keylime.Agent || s.Missing != nil:
@@ -85,24 +86,26 @@ func checkAgentVersion(ctx context.Context, env *checkEnv) []Result {
 	})
 }
 
-// tmpfilesDirs are where systemd-tmpfiles reads, the first counts (tmpfiles.d(5)).
+// tmpfilesDirs are the directories that systemd-tmpfiles reads, in order of precedence. See
+// tmpfiles.d(5).
 var tmpfilesDirs = []string{"/etc/tmpfiles.d", "/run/tmpfiles.d", "/usr/local/lib/tmpfiles.d", "/usr/lib/tmpfiles.d"}
 
-// maxTmpfilesSize bounds one file of tmpfiles.d, in bytes.
+// maxTmpfilesSize is the size limit for a file in tmpfiles.d, in bytes.
 const maxTmpfilesSize = 256 << 10
 
-// recursiveModeRule is a line that sets modes of all that is below a folder.
+// recursiveModeRule is a tmpfiles.d line of type Z, which sets the mode of a directory and
+// everything below it.
 type recursiveModeRule struct{ file, dir, mode string }
 
-// tmpfilesRules is what systemd-tmpfiles would do to modes.
+// tmpfilesRules holds the tmpfiles.d lines that affect whether a directory can be entered.
 type tmpfilesRules struct {
-	blockingRules []recursiveModeRule // lines of type Z whose mode leaves folders without x
-	reopenedDirs  map[string]bool     // folders that a line of their own opens again
-	unreadable    []Result            // one for each file or directory that could not be read
+	blockingRules []recursiveModeRule // Z lines whose mode lacks the execute bit
+	reopenedDirs  map[string]bool     // directories whose execute bit a z line restores
+	unreadable    []Result            // one result per file or directory that could not be read
 }
 
-// checkTmpfiles looks for lines that would take the x off a folder in which, or below
-// which, services read keys.
+// checkTmpfiles looks for tmpfiles.d lines that would remove the execute bit from a directory on
+// the path to a service's keys.
 func checkTmpfiles(_ context.Context, env *checkEnv) []Result {
 	dirs := env.keyDirs()
 	if len(dirs) == 0 {
@@ -120,7 +123,8 @@ func checkTmpfiles(_ context.Context, env *checkEnv) []Result {
 	return resultsOr(results, okResult("", "no line of tmpfiles.d closes %s", strings.Join(dirs, ", ")))
 }
 
-// keyDirs returns the real folders on the way to the keys. systemd-tmpfiles leaves links alone.
+// keyDirs returns the directories on the paths to the keys. It omits symlinks, because
+// systemd-tmpfiles does not follow them.
 func (env *checkEnv) keyDirs() []string {
 	if len(env.config.Certificates) == 0 {
 		return nil
@@ -140,7 +144,8 @@ func (env *checkEnv) keyDirs() []string {
 	return slices.Compact(dirs)
 }
 
-// readTmpfilesRules reads the lines of tmpfiles.d that change the modes of directories.
+// readTmpfilesRules parses the files in tmpfiles.d. As in systemd, the first file with a given name
+// overrides the later ones.
 func (env *checkEnv) readTmpfilesRules() tmpfilesRules {
 	seen := map[string]bool{}
 	rules := tmpfilesRules{reopenedDirs: map[string]bool{}}
@@ -157,7 +162,8 @@ func (env *checkEnv) readTmpfilesRules() tmpfilesRules {
 			seen[name] = true
 			file := path.Join(dir, name)
 			text, err := safefs.ReadFile(env.hostPath(file), maxTmpfilesSize)
-			// A symlink to /dev/null, which masks a file, is neither readable text nor a failure.
+			// Masking a file with a symlink to /dev/null is normal, so it is not reported as
+			// unreadable.
 			if record.Unreadable(err) || errors.Is(err, safefs.ErrTooLarge) {
 				rules.unreadable = append(rules.unreadable, unreadableResult(file, err)...)
 			}
@@ -174,7 +180,8 @@ func (t *tmpfilesRules) parse(file string, text []byte) {
 			continue
 		}
 		kind, dir, mode := fields[0][:1], path.Clean(fields[1]), fields[2]
-		// "~" only takes away what is not there anyway: a folder keeps its x.
+		// The mode "-" changes nothing, and a mode with "~" is masked by the existing permissions.
+		// Both are assumed to preserve a directory's execute bit.
 		keepsExecute := mode == "-" || strings.Contains(mode, "~") || hasOwnerExecute(mode)
 		switch {
 		case kind == "Z" && !keepsExecute:
@@ -185,7 +192,7 @@ func (t *tmpfilesRules) parse(file string, text []byte) {
 	}
 }
 
-// hasOwnerExecute reports that a mode lets a folder be passed by its owner.
+// hasOwnerExecute reports whether an octal mode string includes the owner's execute bit.
 func hasOwnerExecute(mode string) bool {
 	digits := mode[max(0, len(mode)-3):]
 	return len(digits) == 3 && strings.Contains("1357", digits[:1])

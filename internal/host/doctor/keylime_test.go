@@ -38,7 +38,7 @@ var keylimeCheckTests = map[string]func(*testing.T){
 		defaultConf, err := os.ReadFile("../../../internal/testutil/debian/keylime/keylime-tmpfiles.conf")
 		must.OK(t, err)
 		h.writeFile("usr/lib/tmpfiles.d/keylime.conf", string(defaultConf), 0o644)
-		h.wantOK("keylime-tmpfiles") // a link in /etc/keylime is not touched
+		h.wantOK("keylime-tmpfiles") // systemd-tmpfiles does not follow a symlink in /etc/keylime
 		must.OK(t, os.MkdirAll(h.path("etc/keylime/certs"), 0o755))
 		h.wantResult("keylime-tmpfiles", Problem, "/etc/keylime/certs: /usr/lib/tmpfiles.d/keylime.conf sets mode 0400")
 		h.writeFile("etc/tmpfiles.d/keylime.conf", "Z /etc/keylime 0400 keylime keylime -\nz /etc/keylime/certs 0500 keylime keylime -\n", 0o644)
@@ -48,8 +48,8 @@ var keylimeCheckTests = map[string]func(*testing.T){
 	},
 }
 
-// FuzzTmpfiles: whatever stands in tmpfiles.d, reading it ends, and finds no folder that
-// no line names.
+// FuzzTmpfiles checks that parsing terminates on any input, and that every blocking rule has a
+// directory and a mode without the execute bit.
 func FuzzTmpfiles(f *testing.F) {
 	f.Add([]byte("Z /etc/keylime 0400 keylime keylime -\nz /etc/keylime 0500\n"))
 	f.Add([]byte("Z\nZ x\n\nz /a ~:07\nZ! /x/../y :0600"))

@@ -22,7 +22,7 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// The values that rust-keylime ships with.
+// Defaults from the agent.conf that rust-keylime ships.
 const (
 	defaultAgentAddress = "127.0.0.1"
 	defaultVerifierURL  = "https://localhost:8881"
@@ -74,12 +74,13 @@ func checkKeylimeUnitEnabled(unit service.State) []Result {
 	return okResult(unit.Name, "enabled")
 }
 
-// withKeylimeAgent makes a check that applies only to a host with a Keylime agent.
+// withKeylimeAgent wraps a check so that it runs only on a host with a Keylime agent.
 func withKeylimeAgent(check func(*checkEnv, *install.AgentSurvey) []Result) func(context.Context, *checkEnv) []Result {
 	return func(ctx context.Context, env *checkEnv) []Result {
 		for _, set := range env.certificateSets() {
 			agent, err := set.SurveyAgent(ctx)
-			if err != nil { // keylime-settings or the check of services reports it
+			// The keylime-settings check or the service checks report this error.
+			if err != nil {
 				return notApplicable("not checked: %v", err)
 			}
 			if agent != nil {
@@ -115,9 +116,10 @@ func checkAgentAddresses(env *checkEnv, agent *install.AgentSurvey) []Result {
 	return resultsOr(results, okResult("", "its registrar is %q", registrar))
 }
 
-// checkLocalServer warns if a setting names a server on this host, and nothing listens on its port.
+// checkLocalServer handles a setting that points to a server on this host. It warns if nothing
+// listens on the port.
 func checkLocalServer(key, value, server, port string) []Result {
-	portNumber, _ := strconv.Atoi(port) // nothing listens on port 0
+	portNumber, _ := strconv.Atoi(port) // an invalid port becomes 0, which has no listener
 	listening, err := service.HasListener(portNumber)
 	if err != nil {
 		return unreadableResult(key, err)
@@ -160,7 +162,7 @@ func checkAgentIdentity(env *checkEnv, agent *install.AgentSurvey) []Result {
 	return resultsOr(results, okResult("", "its uuid is %q", uuid))
 }
 
-// agentDataPath returns the file in which the agent keeps its AK.
+// agentDataPath returns the path of the file in which the Keylime agent stores its AK.
 func agentDataPath(settings keylime.Settings) string {
 	file := settings.Get("agent_data_path", "")
 	if file == "" || file == "default" {

@@ -14,7 +14,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// newKeylimeAgentHost has a Keylime agent that is not running. Its program is sleep.
+// newKeylimeAgentHost returns a host with a stopped Keylime agent, for which /bin/sleep is the
+// start command.
 func newKeylimeAgentHost(t *testing.T, profile string) *testHost {
 	t.Helper()
 	h := newHostWithoutTPM(t)
@@ -79,7 +80,7 @@ var keylimeAgentCheckTests = map[string]func(*testing.T){
 
 		agent := exec.CommandContext(t.Context(), "/bin/sleep", "3600")
 		must.OK(t, agent.Start())
-		t.Cleanup(func() { _ = agent.Wait() }) // killed by its context
+		t.Cleanup(func() { _ = agent.Wait() }) // canceling the test's context kills the process
 		h.writeFile("run/agent.pid", fmt.Sprintln(agent.Process.Pid), 0o644)
 		h.writeFile("var/lib/keylime/agent_data.json", "{}", 0o600)
 		h.wantOK(check)

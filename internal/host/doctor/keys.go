@@ -60,16 +60,17 @@ func checkEKCertificate(ctx context.Context, env *checkEnv) []Result {
 	return okResult(string(identity.TPMID), "%s key, certified", identity.EK)
 }
 
-// oidEKCertificate is tcg-kp-EKCertificate, the usage of an endorsement key's certificate (TCG EK
-// Credential Profile 2.6, section 3.2).
+// oidEKCertificate is tcg-kp-EKCertificate, the extended key usage of an EK certificate. See TCG EK
+// Credential Profile 2.6, section 3.2.
 var oidEKCertificate = asn1.ObjectIdentifier{2, 23, 133, 8, 1}
 
-// googleEKIssuerName is the CA of Google's Confidential VMs, whose certificates lack that usage.
+// googleEKIssuerName is the common name of the CA for Google's Confidential VMs. Its EK
+// certificates lack the usage oidEKCertificate.
 const googleEKIssuerName = "EK/AK CA Intermediate"
 
-// ekCertificateProblem says what is wrong in an EK certificate, before OpenBao looks closer; "" where
-// nothing shows. One that package x509 does not parse is left to OpenBao, which
-// forgives vendors more.
+// ekCertificateProblem describes an obvious defect in an EK certificate, or returns "" if it finds
+// none. OpenBao does the full validation. A certificate that crypto/x509 cannot parse is not
+// reported, because OpenBao tolerates more vendor quirks.
 func ekCertificateProblem(der []byte, now time.Time) string {
 	c, err := x509.ParseCertificate(der)
 	switch {
@@ -89,7 +90,8 @@ func ekCertificateProblem(der []byte, now time.Time) string {
 	return ""
 }
 
-// readPublicArea reads what lies at a persistent handle.
+// readPublicArea returns the public area of the key at a persistent handle, or nil if the handle is
+// unused.
 func (env *checkEnv) readPublicArea(ctx context.Context, handle tpm2.TPMHandle) (public []byte, err error) {
 	err = env.withTPM(ctx, func(device *tpm.TPM) (err error) {
 		public, err = device.Public(ctx, handle)
@@ -114,7 +116,8 @@ func checkAttestationKey(ctx context.Context, env *checkEnv) []Result {
 	return okResult(handle, "attestation key %s", hex.EncodeToString(ak.Name()))
 }
 
-// checkStorageRoot compares the key at the standard handle with the record.
+// checkStorageRoot compares the key at the standard SRK handle with the SRK recorded in the state
+// directory.
 func checkStorageRoot(ctx context.Context, env *checkEnv) []Result {
 	handle := fmt.Sprintf("0x%08x", uint32(tpm.SRKHandle))
 	public, err := env.readPublicArea(ctx, tpm.SRKHandle)

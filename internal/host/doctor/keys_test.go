@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// Certificates of Google's Confidential VMs lack the extended key usage and are accepted;
-// what certifies another key of the TPM is named.
+// The EK certificates of Google's Confidential VMs lack the extended key usage, but must be
+// accepted. Their AK certificates must be identified as such.
 func TestEKCertificateProblem(t *testing.T) {
 	for name, want := range map[string]string{
 		"google-rsa":                  "",

@@ -48,14 +48,14 @@ func loginChecks() []Check {
 	}
 }
 
-// loginResult is a dry run.
+// loginResult is the result of the trial login that the login and PKI checks share.
 type loginResult struct {
 	session *bao.Session
 	tpmID   attest.TPMID
 	err     error
 }
 
-// tryLogin logs in, once.
+// tryLogin logs in to OpenBao on the first call, and returns the cached result afterwards.
 func (env *checkEnv) tryLogin(ctx context.Context) loginResult {
 	return env.cachedLogin.get(func() (l loginResult) {
 		l.session, l.tpmID, l.err = env.agent.TryLogin(ctx)
@@ -63,12 +63,13 @@ func (env *checkEnv) tryLogin(ctx context.Context) loginResult {
 	})
 }
 
-// isLoginConfigIncomplete reports that [openbao] does not say where to log in.
+// isLoginConfigIncomplete reports whether [openbao] lacks a usable server or a role.
 func (env *checkEnv) isLoginConfigIncomplete() bool {
 	return env.agent.OpenBao() == nil || env.config.OpenBao.Role == ""
 }
 
-// rejectedBy is the rule by which a login was refused; "" where it was not.
+// rejectedBy returns the rule by which the auth method rejected the login, or "" if it did not
+// reject it.
 func (l loginResult) rejectedBy() attest.Rule {
 	var e *bao.Error
 	if errors.As(l.err, &e) && e.Kind == bao.KindRefused {
@@ -77,7 +78,8 @@ func (l loginResult) rejectedBy() attest.Rule {
 	return ""
 }
 
-// checkAuthMount takes any answer of the auth method, even a refusal, as proof that it is mounted.
+// checkAuthMount verifies that the auth method is mounted. Any response from the auth method proves
+// that, even a rejection.
 func checkAuthMount(ctx context.Context, env *checkEnv) []Result {
 	if env.isLoginConfigIncomplete() {
 		return notApplicable("[openbao] is incomplete")
@@ -109,7 +111,8 @@ func checkAuthRole(ctx context.Context, env *checkEnv) []Result {
 	return okResult(role, "accepted")
 }
 
-// hostRejectionMessages are the rules by which a host is refused for what its record says.
+// hostRejectionMessages explains the rules that reject a login because of the host's record in
+// OpenBao.
 var hostRejectionMessages = map[attest.Rule]string{
 	attest.RuleHostUnknown:  "OpenBao knows no host with this TPM",
 	attest.RulePending:      "this host waits for an operator's approval",
@@ -133,13 +136,15 @@ func checkHostKnown(ctx context.Context, env *checkEnv) []Result {
 	return okResult(l.session.Host, "TPM ID %s, boot %s", l.tpmID, l.session.Metadata["boot"])
 }
 
-// isCoveredByEarlierCheck reports that an earlier check covers a rule.
+// isCoveredByEarlierCheck reports whether a check that runs before checkLogin reports rejections by
+// rule.
 func isCoveredByEarlierCheck(rule attest.Rule) bool {
 	_, isHostRule := hostRejectionMessages[rule]
 	return isHostRule || rule == attest.RuleRole || rule == attest.RuleSyntax || rule == attest.RuleSize
 }
 
-// checkLogin is the verdict where none of the checks before has it.
+// checkLogin reports the result of the trial login, unless a more specific check has already
+// reported the failure.
 func checkLogin(ctx context.Context, env *checkEnv) []Result {
 	if env.isLoginConfigIncomplete() {
 		return notApplicable("[openbao] is incomplete")

@@ -70,7 +70,7 @@ var loginCheckTests = map[string]func(*testing.T){
 	},
 }
 
-// entityID is what OpenBao knows this host as, after its first login.
+// entityID returns the ID of the identity entity that OpenBao created at the host's first login.
 func (h *enrolledHost) entityID() string {
 	h.t.Helper()
 	admin, err := h.server.Nodes[0].Admin()
@@ -84,8 +84,8 @@ func (h *enrolledHost) entityID() string {
 	return found.Data["id"].(string)
 }
 
-// useRejectingServer is a server that refuses every challenge by a rule: what a plugin of another
-// version does, of which there is none.
+// useRejectingServer points h at a fake server that rejects every challenge with rule. It simulates
+// a plugin with a different protocol version, since no such plugin exists.
 func useRejectingServer(h *testHost, rule attest.Rule) {
 	h.t.Helper()
 	node := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -103,8 +103,8 @@ func useRejectingServer(h *testHost, rule attest.Rule) {
 	h.openbao["addresses"], h.openbao["ca_file"] = fmt.Sprintf("[%q]", node.URL), quoted(h.path("fake.pem"))
 }
 
-// TestLoginCheckWithRoleRequiringTPMKeys: a role that demands keys in the TPM is asked with one, which is
-// thrown away.
+// For a role with require_resident, the trial login must present a temporary TPM key and discard it
+// afterwards.
 func TestLoginCheckWithRoleRequiringTPMKeys(t *testing.T) {
 	h := newEnrolledHost(t)
 	h.server.write(t, "auth/tpm/role/resident", map[string]any{

@@ -12,13 +12,14 @@ import (
 	"funlab.casa/omen/internal/tpm"
 )
 
-// bootPCRs are the PCRs that firmware and boot loader measure into (TCG PC Client
-// Platform Firmware Profile, section 3.3.4).
+// bootPCRs selects the PCRs that the firmware and the boot loader extend. See TCG PC Client
+// Platform Firmware Profile, section 3.3.4.
 func bootPCRs(bank string) attest.Selection {
 	return attest.Selection{Bank: bank, PCRs: []int{0, 1, 2, 3, 4, 5, 6, 7}}
 }
 
-// readBootPCRs reads the boot's PCRs in the first active bank that roles accept, or returns why it cannot.
+// readBootPCRs reads the boot PCRs from the first active bank that roles accept. If it cannot,
+// failure holds the result to report.
 func (env *checkEnv) readBootPCRs(ctx context.Context) (bank string, values [][]byte, failure []Result) {
 	for _, bank := range []string{"sha256", "sha384"} {
 		if !slices.Contains(env.queryTPM(ctx).condition.Banks, bank) {

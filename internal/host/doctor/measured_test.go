@@ -13,8 +13,9 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// TestSHA1OnlyTPMLogsInWithWarning: a TPM as many are delivered can log in. What is missing is said once, with
-// where to switch it on, before OpenBao is asked.
+// Many TPMs ship with only the SHA-1 bank active. Such a host can log in. The doctor must warn
+// about the missing bank once, with instructions for enabling it, even if OpenBao's role does not
+// require the bank.
 func TestSHA1OnlyTPMLogsInWithWarning(t *testing.T) {
 	h := newEnrolledHost(t)
 	must.OK(t, h.sim.Allocate(tpm2.TPMAlgSHA1))
@@ -46,7 +47,7 @@ func TestEventLogCheckAcceptsOneOSSeparator(t *testing.T) {
 	h.wantOK("tpm-event-log")
 	extendSeparator()
 	h.wantResult("tpm-event-log", Problem, "PCR 0")
-	must.OK(t, h.sim.Reboot()) // a firmware that leaves out this bank
+	must.OK(t, h.sim.Reboot()) // simulates firmware that does not measure into this bank
 	extendSeparator()
 	h.wantResult("tpm-measurements", Warning, "all zero")
 }

@@ -9,8 +9,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// TestChecksPassInOpenBaoNamespace: auth method, PKI and policies of a namespace are looked at as those of the
-// root, and the node's health is told all the same.
+// The checks must find the auth method, PKI mounts and policies inside a namespace, and must still
+// report the node's health.
 func TestChecksPassInOpenBaoNamespace(t *testing.T) {
 	h := newUnenrolledHostWithTPM(t, 1)
 	s := sharedOpenBao(t)

@@ -26,7 +26,7 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// sharedServer is the OpenBao that tests share, made by the first that asks.
+// sharedServer is the OpenBao server for all tests. sharedOpenBao starts it on first use.
 var sharedServer serverHolder
 
 type serverHolder struct {
@@ -41,7 +41,7 @@ func (k *serverHolder) close() error {
 	return errors.Join(k.server.Close(), os.RemoveAll(k.dir))
 }
 
-// testServer is a real OpenBao with the plugin of this tree and a PKI.
+// testServer is a real OpenBao server with PKI mounts and the plugin built from this source tree.
 type testServer struct {
 	*baotest.Cluster
 	hostCount int
@@ -109,10 +109,11 @@ func (s *testServer) delete(t *testing.T, path string) {
 	must.OK(t, s.Nodes[0].Delete(t.Context(), path))
 }
 
-// newUnenrolledHost is a host that knows the real OpenBao, which does not know it.
+// newUnenrolledHost returns a host that is configured for the shared server but has no host record
+// there.
 func newUnenrolledHost(t *testing.T) *testHost { return newUnenrolledHostWithTPM(t, 0) }
 
-// newUnenrolledHostWithTPM is one with TPM number i.
+// newUnenrolledHostWithTPM is like newUnenrolledHost, but uses simulated TPM number i.
 func newUnenrolledHostWithTPM(t *testing.T, i int) *testHost {
 	t.Helper()
 	s := sharedOpenBao(t)
@@ -122,13 +123,15 @@ func newUnenrolledHostWithTPM(t *testing.T, i int) *testHost {
 	return h
 }
 
-// enrolledHost is a host as OpenBao has it.
+// enrolledHost is a test host with a host record, PKI roles and a policy in OpenBao.
 type enrolledHost struct {
 	*testHost
-	server       *testServer
-	name         string
-	roles        map[string]map[string]any // PKI, by usage
-	denyRoleRead bool                      // its policy is as before v0.2.0, or by hand
+	server *testServer
+	name   string
+	roles  map[string]map[string]any // PKI role templates, keyed by usage
+	// denyRoleRead omits read access to the PKI roles from the policy, as in a handwritten policy
+	// or one from before v0.2.0.
+	denyRoleRead bool
 }
 
 func newEnrolledHost(t *testing.T) *enrolledHost {
@@ -138,7 +141,8 @@ func newEnrolledHost(t *testing.T) *enrolledHost {
 	h.name = fmt.Sprintf("host%d", h.server.hostCount)
 	id := h.tpmID()
 	h.server.write(t, "auth/tpm/host/"+h.name, map[string]any{"tpm_ids": string(id), "roles": "keylime"})
-	t.Cleanup(func() { // all hosts of this package have the same TPM
+	// Release the TPM ID, because the next test's host uses the same TPM.
+	t.Cleanup(func() {
 		must.OK(t, h.server.Nodes[0].Delete(context.Background(), "auth/tpm/host/"+h.name))
 		must.OK(t, h.server.Nodes[0].Delete(context.Background(), "auth/tpm/tombstone/"+string(id)))
 	})
@@ -153,7 +157,7 @@ func newEnrolledHost(t *testing.T) *enrolledHost {
 
 func (h *enrolledHost) signPath(mount, role string) string { return mount + "/sign/" + role }
 
-// tpmID is the TPM ID of the host.
+// tpmID returns the ID of the host's TPM.
 func (h *testHost) tpmID() attest.TPMID {
 	h.t.Helper()
 	c, err := config.LoadTPM(h.writeConfig())
@@ -163,7 +167,7 @@ func (h *testHost) tpmID() attest.TPMID {
 	return identity.TPMID
 }
 
-// documentedPKIRoles are those that the documentation tells people to write.
+// documentedPKIRoles returns the PKI roles that the documentation recommends, keyed by usage.
 func documentedPKIRoles(t *testing.T) map[string]map[string]any {
 	t.Helper()
 	text, err := os.ReadFile("../../../issuer/testdata/pki-roles.json")
@@ -173,7 +177,7 @@ func documentedPKIRoles(t *testing.T) map[string]map[string]any {
 	return map[string]map[string]any{"server": roles.Server, "client": roles.Client}
 }
 
-// writePKIRole writes a role of this host; change, if any, bends it.
+// writePKIRole writes this host's PKI role for usage. The overrides replace individual settings.
 func (h *enrolledHost) writePKIRole(mount, usage string, domains []string, overrides ...map[string]any) {
 	h.t.Helper()
 	role := maps.Clone(h.roles[usage])
@@ -199,7 +203,8 @@ func (h *enrolledHost) writePolicy(paths ...string) {
 	h.server.write(h.t, "sys/policies/acl/omen-host-"+h.name, map[string]any{"policy": text.String()})
 }
 
-// useFakeNode says of itself what a real one cannot be made to say.
+// useFakeNode points h at a fake server that returns the given health response. It covers states
+// that are hard to produce with a real node.
 func useFakeNode(h *testHost, health map[string]any) {
 	h.t.Helper()
 	node := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _ = json.NewEncoder(w).Encode(health) }))
@@ -210,7 +215,8 @@ func useFakeNode(h *testHost, health map[string]any) {
 	h.openbao["addresses"], h.openbao["ca_file"] = fmt.Sprintf("[%q]", node.URL), quoted(h.path("fake.pem"))
 }
 
-// unresolvableName is too long for DNS, so that no name server is asked.
+// unresolvableName has a label that is too long for DNS, so its lookup fails without a query to a
+// name server.
 const unresolvableName = "xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx.test"
 
 var serverCheckTests = map[string]func(*testing.T){
@@ -277,6 +283,7 @@ var serverCheckTests = map[string]func(*testing.T){
 		useFakeNode(h, map[string]any{"initialized": true, "version": "2.7.2", "server_time_utc": time.Now().Add(-time.Hour).Unix()})
 		h.wantResult("clock", Problem, "differ by 1h0m")
 		useFakeNode(h, map[string]any{"initialized": true, "version": "2.7.2", "server_time_utc": time.Now().Add(15 * time.Second).Unix()})
-		h.wantResult("clock", Warning, "differ by 1") // 15 s or a little less: the node tells whole seconds
+		// The offset is 15 s or slightly less, because the node reports whole seconds.
+		h.wantResult("clock", Warning, "differ by 1")
 	},
 }

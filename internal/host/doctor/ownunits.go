@@ -40,7 +40,8 @@ func agentUnitChecks() []Check {
 	}
 }
 
-// agentUnits is what systemd says of our units; both are nil where it does not run.
+// agentUnits holds the states of omen-agent's two systemd units. Both are nil if systemd is not
+// running.
 type agentUnits struct {
 	agent, unseal *service.State
 	err           error
@@ -57,7 +58,7 @@ func (env *checkEnv) queryAgentUnits(ctx context.Context) agentUnits {
 	})
 }
 
-// withAgentUnits makes a check that only applies where systemd answers.
+// withAgentUnits wraps a check so that it runs only if systemd reports the states of the units.
 func withAgentUnits(check func(context.Context, *checkEnv, agentUnits) []Result) func(context.Context, *checkEnv) []Result {
 	return func(ctx context.Context, env *checkEnv) []Result {
 		units := env.queryAgentUnits(ctx)
@@ -82,8 +83,9 @@ func checkAgentUnit(ctx context.Context, env *checkEnv, units agentUnits) []Resu
 	}
 }
 
-// Unattended returns an alarm if nothing renews automatically, now or after the next boot, or if the
-// running agent has an old agent.toml. Without systemd it returns nil.
+// AutoRenewalAlarm returns an alarm if certificates are not renewed automatically, now or after the
+// next boot, or if the running daemon uses an outdated agent.toml. It returns nil on a host without
+// systemd.
 func Unattended(ctx context.Context, search conflict.Search) *agent.Alarm {
 	return (&checkEnv{Doctor: Doctor{unitStates: service.States}, search: search}).autoRenewalAlarm(ctx)
 }
@@ -104,7 +106,8 @@ func (env *checkEnv) autoRenewalAlarm(ctx context.Context) *agent.Alarm {
 	return &agent.Alarm{Kind: agent.AlarmRenewal, Level: alarm.Warning, Reason: r.About + ": " + r.Seen + ": " + r.Remedy}
 }
 
-// checkAlternativeRenewal is for a host without a running service: a timer or cron may renew instead.
+// checkAlternativeRenewal handles a host on which omen-agent.service is not in use. The host passes
+// if a timer or cron job runs the renewal instead.
 func (env *checkEnv) checkAlternativeRenewal(ctx context.Context, u service.State) []Result {
 	jobs, err := env.search.Ours(ctx)
 	message, hint := "it is disabled", ""
@@ -123,15 +126,17 @@ func (env *checkEnv) checkAlternativeRenewal(ctx context.Context, u service.Stat
 	return warningResult(unitfile.Agent, hint, "%s, and nothing else runs omen-agent renew: certificates expire unless you renew them by hand", message)
 }
 
-// unmaskCommand lifts both kinds of mask: systemctl leaves one below /run in place unless it is told.
+// unmaskCommand returns a command that removes both persistent and runtime masks. Without
+// --runtime, systemctl leaves a mask under /run in place.
 func unmaskCommand(unit string) string {
 	return termsafe.Command("systemctl", "unmask", unit) + " && " + termsafe.Command("systemctl", "unmask", "--runtime", unit)
 }
 
-// restartWarningThreshold are more than a TPM that comes late, or one bad night, explains.
+// restartWarningThreshold is the number of automatic restarts that causes a warning. A late TPM or
+// a single incident can explain fewer restarts.
 const restartWarningThreshold = 3
 
-// checkUnitRunning judges a unit that is meant to run.
+// checkUnitRunning evaluates the state of omen-agent.service on a host where it is supposed to run.
 func checkUnitRunning(u service.State) []Result {
 	const journalCommand = "journalctl -u " + unitfile.Agent + " -n 50"
 	switch {
@@ -170,7 +175,8 @@ func checkUnsealUnit(_ context.Context, env *checkEnv, units agentUnits) []Resul
 	return problemResult(unitfile.Unseal, "", "neither it nor %s is enabled: after a boot services have no keys", unitfile.Agent)
 }
 
-// hasSealedKeys reports that a key is sealed, or will be by the first renewal.
+// hasSealedKeys reports whether an installed key is sealed, or whether the first renewal may seal
+// one.
 func (env *checkEnv) hasSealedKeys() bool {
 	sealed := slices.ContainsFunc(env.installedCertificates(), func(c agent.Certificate) bool { return c.KeyPlace == install.KeySealed })
 	return sealed || len(env.installedCertificates()) == 0 && usesSealing(env.config)
@@ -189,14 +195,14 @@ func checkDaemonReload(_ context.Context, env *checkEnv, units agentUnits) []Res
 	})
 }
 
-// checkConfigLoaded is the warning that the running agent has not read the current agent.toml, or data file
-// of a program; nil where it has.
+// checkConfigLoaded warns if agent.toml or a profile file has changed since the running daemon
+// loaded it. Otherwise it returns nil.
 func (env *checkEnv) checkConfigLoaded(u service.State) []Result {
 	if u.Name != unitfile.Agent || u.PID == 0 {
 		return nil
 	}
 	path := filepath.Join(env.search.Root, config.DefaultPath)
-	programs, _ := filepath.Glob(filepath.Join(filepath.Dir(path), config.ProgramsFolder, "*.toml")) // the pattern is one
+	programs, _ := filepath.Glob(filepath.Join(filepath.Dir(path), config.ProgramsFolder, "*.toml")) // Glob fails only on a malformed pattern
 	for _, name := range append([]string{path}, programs...) {
 		if file, err := os.Stat(name); err == nil && file.ModTime().After(u.Changed) {
 			return warningResult(u.Name, termsafe.Command("systemctl", "reload", u.Name), "%s has changed since it was read: renewals are still made by the old one", filepath.Base(name))

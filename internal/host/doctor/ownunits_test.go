@@ -19,8 +19,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// healthyUnits is what systemd says of a host with the package; the real one is asked by
-// test/systemd.
+// healthyUnits returns the unit states of a working host that has the package installed. The tests
+// in test/systemd use a real systemd.
 func healthyUnits() []service.State {
 	return []service.State{
 		{Name: unitfile.Agent, Load: "loaded", Enabled: true, Active: "active", Sub: "running", Result: "success", Since: time.Now().Add(-time.Hour)},
@@ -28,7 +28,8 @@ func healthyUnits() []service.State {
 	}
 }
 
-// mutateUnit has systemd say another thing of one unit.
+// mutateUnit resets the fake unit states to healthyUnits, and applies mutate to the unit at the
+// given index.
 func (h *testHost) mutateUnit(unit int, mutate func(*service.State)) {
 	h.units = healthyUnits()
 	mutate(&h.units[unit])
@@ -59,7 +60,7 @@ var agentUnitCheckTests = map[string]func(*testing.T){
 		}
 		h.units[0] = service.State{Load: "not-found", Active: "inactive"}
 		h.writeFile("etc/cron.d/omen", "17 * * * * root /usr/bin/omen-agent renew\n", 0o644)
-		h.wantOK("agent-service") // still not installed: an operator's own way
+		h.wantOK("agent-service") // the unit is still missing, but cron now renews
 		h.wantResult("agent-service", OK, "omen-agent is run by /etc/cron.d/omen:1")
 	},
 	"unseal-service": func(t *testing.T) {
@@ -67,7 +68,7 @@ var agentUnitCheckTests = map[string]func(*testing.T){
 		h.units = healthyUnits()
 		h.wantResult("unseal-service", NotApplicable, "no key is sealed")
 		h.setCertificate("tenant", strings.Replace(h.certs["tenant"], `"file"`, `"sealed"`, 1))
-		h.wantOK("unseal-service") // will be
+		h.wantOK("unseal-service") // the first renewal will seal the key
 		h.install("tenant", func(i *install.Item) { i.Sealed = []byte("what the TPM opens") })
 		h.wantOK("unseal-service")
 		h.mutateUnit(1, func(u *service.State) { u.Enabled = false })
@@ -103,7 +104,7 @@ var agentUnitCheckTests = map[string]func(*testing.T){
 	},
 }
 
-// TestUnitCheckIsSkippedIfSystemdQueryFails is no fault of the host's units.
+// A failed query to systemd does not mean that the host's units have a problem.
 func TestUnitCheckIsSkippedIfSystemdQueryFails(t *testing.T) {
 	h := newHostWithoutTPM(t)
 	d := h.newDoctor()
@@ -116,13 +117,14 @@ func TestUnitCheckIsSkippedIfSystemdQueryFails(t *testing.T) {
 	}
 }
 
-// TestAutoRenewalAlarm: status warns where nothing renews, and says what to type.
+// The alarm must be raised if nothing renews certificates, and must include the command that fixes
+// it.
 func TestAutoRenewalAlarm(t *testing.T) {
 	root := t.TempDir()
 	must.OK(t, errors.Join(os.MkdirAll(filepath.Dir(root+config.DefaultPath), 0o755), os.WriteFile(root+config.DefaultPath, nil, 0o600)))
 	for _, tc := range []struct {
 		unit service.State
-		want string // "" for nothing to say
+		want string // substring of the alarm's reason; "" for no alarm
 	}{
 		{service.State{Load: "loaded", Active: "active", Enabled: true, Restarts: 9, PID: 1, Changed: time.Now().Add(time.Hour)}, ""},
 		{service.State{Name: unitfile.Agent, Load: "loaded", Active: "active", Enabled: true, PID: 1, Changed: time.Now().Add(-time.Hour)}, "systemctl reload omen-agent.service"},

@@ -58,20 +58,21 @@ func pkiChecks() []Check {
 	}
 }
 
-// An signOutcome is what the CA says to a request without a CSR.
+// signOutcome classifies OpenBao's response to a sign request with an invalid CSR.
 type signOutcome int
 
 const (
 	signNoResponse  signOutcome = iota
-	signServerError             // OpenBao cannot say, as when the role's issuer is missing
-	signDenied                  // by the policy
+	signServerError             // for example, the role's issuer is missing
+	signDenied                  // the host's policy denies the request
 	signNoMount
 	signUnknownRole
-	signAllowed  // only the CSR is wrong
-	signRejected // for another reason
+	signAllowed  // the request failed only because of the CSR
+	signRejected // the request was rejected for any other reason
 )
 
-// trySign finds out whether the host may use a role. Nothing can be issued, so there is always an error.
+// trySign tests whether the host may use a PKI role. It sends an invalid CSR so that nothing can be
+// issued, and therefore always returns an error.
 func (env *checkEnv) trySign(ctx context.Context, path, role string) (signOutcome, error) {
 	_, err := env.agent.OpenBao().Once().Sign(ctx, env.tryLogin(ctx).session, path, role, []byte("omen-agent doctor"), issuer.MinTTL)
 	switch e, ok := errors.AsType[*bao.Error](err); {
@@ -89,25 +90,25 @@ func (env *checkEnv) trySign(ctx context.Context, path, role string) (signOutcom
 	return signRejected, err
 }
 
-// issuingRole is a role that issues certificates to this host, and what for.
+// issuingRole is a PKI role that issues certificates to this host.
 type issuingRole struct {
 	mount, name string
-	cert        *config.Certificate // the first of it, with its names
-	namesErr    error               // why it has none, where they are to be the role's
+	cert        *config.Certificate // first certificate that uses the role, with its names resolved
+	namesErr    error               // error from resolving the certificate's names from the role
 	definition  *pkirole.Role
-	readErr     error // why that is not known
+	readErr     error // error from reading the definition
 }
 
 func (r issuingRole) String() string { return r.mount + "/sign/" + r.name }
 
-// rolePath is the path of the role itself, which an operator reads.
+// rolePath returns the OpenBao path of the role's definition.
 func (r issuingRole) rolePath() string { return r.mount + "/roles/" + r.name }
 
 func (r issuingRole) inspectHint() string {
 	return "correct what the message names, in the role or in its mount: " + termsafe.Command("bao", "read", r.rolePath()) + " shows the role"
 }
 
-// issuingRoles are those of the configuration, each once.
+// issuingRoles returns the distinct PKI roles that the configured certificates use.
 func (env *checkEnv) issuingRoles(ctx context.Context) []issuingRole {
 	var roles []issuingRole
 	for _, c := range env.config.Certificates {
@@ -154,8 +155,8 @@ func checkPKIRole(ctx context.Context, env *checkEnv) []Result {
 	})
 }
 
-// checkPKIOtherHost asks for the roles of hosts that do not exist. Only a policy with a pattern lets
-// the request through.
+// checkPKIOtherHost tries to sign with the roles of nonexistent hosts. Only a policy with a
+// wildcard path allows such a request.
 func checkPKIOtherHost(ctx context.Context, env *checkEnv) []Result {
 	hostName := env.tryLogin(ctx).session.Host
 	return checkEach(env.config.Mounts(), msgNoIssuedCertificate, func(path string) []Result {
@@ -171,7 +172,8 @@ func checkPKIOtherHost(ctx context.Context, env *checkEnv) []Result {
 	})
 }
 
-// checkPKIClientAuth looks for a role that would issue a client certificate that is not configured.
+// checkPKIClientAuth checks whether this host could obtain a Keylime client certificate that its
+// configuration does not need.
 func checkPKIClientAuth(ctx context.Context, env *checkEnv) []Result {
 	if !env.agent.SharesCA() {
 		return okResult("", "clients of Keylime have a CA of their own, or there is no Keylime here")

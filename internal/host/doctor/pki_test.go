@@ -116,7 +116,7 @@ var pkiCheckTests = map[string]func(*testing.T){
 	},
 }
 
-// pkiRoleCase is a bent PKI role, and what a check has to say of it.
+// pkiRoleCase is a misconfigured PKI role and the result that a check must report for it.
 type pkiRoleCase struct {
 	overrides  map[string]any
 	check      func(context.Context, *checkEnv) []Result
@@ -124,7 +124,8 @@ type pkiRoleCase struct {
 	wantText   string
 }
 
-// runPKIRoleCases has one check look at one role after another, with one login.
+// runPKIRoleCases writes each case's role and runs its check. All cases share one login. It
+// restores the correct role afterwards.
 func (h *enrolledHost) runPKIRoleCases(cases map[string]pkiRoleCase) {
 	h.t.Helper()
 	d := h.newDoctor()

@@ -20,7 +20,8 @@ func checkPKINames(ctx context.Context, env *checkEnv) []Result {
 	})
 }
 
-// checkAllowedNames says what a role issues that is not this certificate's, and what of it is refused.
+// checkAllowedNames reports a role that issues overly broad names, rejects the certificate's own
+// name, or ignores the SANs in a CSR.
 func (r issuingRole) checkAllowedNames() (results []Result) {
 	commonName, role := r.cert.CommonName, r.definition
 	for _, grant := range role.Wide() {

@@ -47,7 +47,8 @@ func checkConflictingJobs(ctx context.Context, env *checkEnv) []Result {
 	return searchResults(results, err, "found nothing else")
 }
 
-// searchResults adds to what was found what could not be read.
+// searchResults completes the results of a file search. It appends a warning if some files could
+// not be read, and otherwise returns an OK result if nothing was found.
 func searchResults(found []Result, err error, emptyMessage string) []Result {
 	if err != nil {
 		return append(found, warningResult("", "check the named files by hand", "some files could not be read: %s", strings.ReplaceAll(err.Error(), "\n", "; "))...)
@@ -66,14 +67,14 @@ func checkStaticTokens(ctx context.Context, env *checkEnv) []Result {
 	return searchResults(results, err, "found none")
 }
 
-// spireConfigPaths are where SPIRE's server has its configuration by its own documents and
-// packages.
+// spireConfigPaths are the locations of the SPIRE server's configuration, according to SPIRE's
+// documentation and packages.
 var spireConfigPaths = []string{"/etc/spire/server.conf", "/etc/spire/server/server.conf", "/opt/spire/conf/server/server.conf", "/opt/spire/conf/server.conf"}
 
-// trustDomainPattern is the setting in HCL and in JSON.
+// trustDomainPattern matches the trust_domain setting in HCL or JSON.
 var trustDomainPattern = regexp.MustCompile(`(?m)^[^#/\n]*\btrust_domain"?[ \t]*[=:][ \t]*"(?:spiffe://)?([a-z0-9._-]{1,255})/?"`)
 
-// maxSPIREConfigSize bounds SPIRE's configuration, in bytes.
+// maxSPIREConfigSize is the size limit for SPIRE's configuration file, in bytes.
 const maxSPIREConfigSize = 256 << 10
 
 func checkSPIRE(_ context.Context, env *checkEnv) []Result {

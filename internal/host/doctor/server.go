@@ -61,7 +61,7 @@ func (env *checkEnv) nodeHealth(ctx context.Context) []bao.Health {
 	})
 }
 
-// checkEachAddress checks every valid address of OpenBao.
+// checkEachAddress runs check on every valid OpenBao address in the configuration.
 func (env *checkEnv) checkEachAddress(check func(*url.URL) []Result) []Result {
 	return checkEach(env.config.OpenBao.Addresses, "agent.toml has no valid address of OpenBao", func(address string) []Result {
 		if u, err := url.Parse(address); err == nil {
@@ -84,7 +84,7 @@ func checkDNS(ctx context.Context, env *checkEnv) []Result {
 	})
 }
 
-// nodeDownHint is the remedy where other nodes answer.
+// nodeDownHint is the hint for an unreachable node when at least one other node is reachable.
 const nodeDownHint = "start OpenBao on that node; its log says why it stopped. A standby without the plugin's program stops at each write to the auth method:" +
 	" install the program that bao auth list -detailed names"
 
@@ -113,7 +113,8 @@ func (env *checkEnv) dialAddresses(ctx context.Context) []Result {
 	})
 }
 
-// checkEachNode checks every node that answers. openbao-tls reports the others.
+// checkEachNode runs check on every node that responded to the health request. The openbao-tls
+// check reports the other nodes.
 func (env *checkEnv) checkEachNode(ctx context.Context, check func(bao.Health) []Result) []Result {
 	responding := slices.DeleteFunc(slices.Clone(env.nodeHealth(ctx)), func(h bao.Health) bool { return h.Err != nil })
 	return checkEach(responding, "no node answers", check)
@@ -155,7 +156,7 @@ func checkVersion(ctx context.Context, env *checkEnv) []Result {
 		if _, err := fmt.Sscanf(strings.TrimPrefix(h.Version, "v"), "%d.%d.%d", &major, &minor, &patch); err != nil {
 			return warningResult(h.Node.Address, "", "an OpenBao without a version (%q)", h.Version)
 		}
-		if major == 1 { // OpenBao began with 2.0
+		if major == 1 { // OpenBao's first release was 2.0
 			return warningResult(h.Node.Address, "move to OpenBao, or accept that a host can have any address signed", "HashiCorp Vault %s, whose PKI roles cannot limit IP addresses", h.Version)
 		}
 		if slices.Compare([]int{major, minor, patch}, []int{2, 6, 2}) < 0 {
@@ -165,8 +166,8 @@ func checkVersion(ctx context.Context, env *checkEnv) []Result {
 	})
 }
 
-// What clocks may differ by: OpenBao has certificates begin half a minute before its
-// time, or a minute where docs/auth-method.md was followed.
+// Thresholds for the clock skew between this host and OpenBao. OpenBao backdates certificates by 30
+// seconds by default, or by one minute with the role from docs/auth-method.md.
 const (
 	skewWarning = 5 * time.Second
 	skewProblem = 30 * time.Second

@@ -66,7 +66,7 @@ func checkUnits(ctx context.Context, env *checkEnv) []Result {
 	return results
 }
 
-// listenTimeout is how long a service that runs may take to accept.
+// listenTimeout is the time that a running service has to accept a connection.
 const listenTimeout = 3 * time.Second
 
 func checkPorts(ctx context.Context, env *checkEnv) []Result {
@@ -83,7 +83,8 @@ func checkPorts(ctx context.Context, env *checkEnv) []Result {
 	})
 }
 
-// What a set takes: some certificates of a few kilobytes each, for three generations.
+// Minimum free space and inodes. They cover three generations of a set with several certificates of
+// a few kilobytes each.
 const (
 	minFreeBytes  = 4 << 20
 	minFreeInodes = 256
@@ -94,7 +95,8 @@ func checkDisk(_ context.Context, env *checkEnv) []Result {
 		var stat unix.Statfs_t
 		err := unix.Statfs(env.hostPath(dir), &stat)
 		for ; errors.Is(err, os.ErrNotExist) && dir != "/"; err = unix.Statfs(env.hostPath(dir), &stat) {
-			dir = path.Dir(dir) // the first renewal creates it
+			// The first renewal will create the directory, so check its parent.
+			dir = path.Dir(dir)
 		}
 		if err != nil {
 			return unreadableResult(dir, err)
@@ -120,7 +122,8 @@ func checkMemory(_ context.Context, env *checkEnv) []Result {
 		return problemResult("/run", env.Hint(err), "%v", err)
 	}
 	swaps, err := safefs.ReadFile(env.hostPath("/proc/swaps"), 1<<16)
-	if safefs.IgnoreAbsent(err) != nil { // a kernel without support for swap has no such file
+	// A kernel without swap support has no /proc/swaps.
+	if safefs.IgnoreAbsent(err) != nil {
 		return unreadableResult("/proc/swaps", err)
 	}
 	if bytes.Count(swaps, []byte("\n")) > 1 {

@@ -24,8 +24,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// serveArg makes this binary a program that serves a certificate: address,
-// certificate, key.
+// serveArg, as the first argument, turns the test binary into a TLS server. The remaining arguments
+// are the address, the certificate file and the key file.
 const serveArg = "serve-for-the-doctor"
 
 func serveTLS(args []string) int {
@@ -34,7 +34,7 @@ func serveTLS(args []string) int {
 	return 1
 }
 
-// installTestBinary puts this binary below the root under a name of its own.
+// installTestBinary copies the test binary to opt/name under the test root and returns its path.
 func (h *testHost) installTestBinary(name string) string {
 	h.t.Helper()
 	source, err := os.Open("/proc/self/exe")
@@ -49,13 +49,13 @@ func (h *testHost) installTestBinary(name string) string {
 	return target.Name()
 }
 
-// newWebHost is a host with a program that serves an installed certificate.
+// newWebHost returns a host with a running TLS server that presents an installed certificate.
 func newWebHost(t *testing.T) *testHost {
 	t.Helper()
 	return newWebHostWithCert(t, nil)
 }
 
-// newWebHostWithCert is one whose certificate is bent.
+// newWebHostWithCert is like newWebHost, but lets mutate modify the certificate's template.
 func newWebHostWithCert(t *testing.T, mutate func(*x509.Certificate)) *testHost {
 	t.Helper()
 	h := newHostWithoutTPM(t)
@@ -80,7 +80,7 @@ func newWebHostWithCert(t *testing.T, mutate func(*x509.Certificate)) *testHost 
 	return h
 }
 
-// stopWeb ends the program by the number in its pid file.
+// stopWeb kills the process named in the PID file and waits for it to exit.
 func (h *testHost) stopWeb() {
 	text, err := os.ReadFile(h.path("run/web.pid"))
 	if err != nil {

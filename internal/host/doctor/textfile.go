@@ -44,11 +44,12 @@ func checkTextfile(ctx context.Context, env *checkEnv) []Result {
 	return resultsOr(env.checkTextfileAge(ctx, file), env.checkExporterReads(file))
 }
 
-// maxTextfileAge is how old the file is at most while omen-agent run runs, which writes it every
-// ten minutes.
+// maxTextfileAge is the age at which the metrics file counts as stale. omen-agent run rewrites the
+// file every ten minutes.
 const maxTextfileAge = 30 * time.Minute
 
-// checkTextfileAge warns if the metrics file is older than half an hour, or missing while the agent runs.
+// checkTextfileAge warns if the metrics file is stale, or if it is missing although the daemon is
+// running.
 func (env *checkEnv) checkTextfileAge(ctx context.Context, file string) []Result {
 	const hint = "journalctl -u " + unitfile.Agent + " -g 'cannot write the metrics file' shows why; after a change of [metrics]: " + reloadAndRestartCommand
 	info, err := os.Lstat(env.hostPath(file))
@@ -66,25 +67,25 @@ func (env *checkEnv) checkTextfileAge(ctx context.Context, file string) []Result
 	return nil
 }
 
-// nodeExporter is a node_exporter that runs here.
+// nodeExporter is a running node_exporter process.
 type nodeExporter struct {
 	pid          string
 	uid, gid     int
-	textfileDirs []string // that its textfile collector reads
+	textfileDirs []string // directories that its textfile collector reads
 }
 
-// The programs by their names, and what Debian's reads where no flag says it; upstream's
-// reads nothing then.
+// Program names of node_exporter, and the default textfile directory of Debian's build. The
+// upstream build has no default directory.
 const (
 	upstreamExporter  = "node_exporter"
 	debianExporter    = "prometheus-node-exporter"
 	debianTextfileDir = "/var/lib/prometheus/node-exporter"
 )
 
-// findNodeExporters finds the running node_exporters by their command lines. One in a container with its own
-// process IDs reads other folders than this host's paths name.
+// findNodeExporters identifies running node_exporter processes by their command lines. It skips
+// processes in a container, whose paths do not refer to this host's directories.
 func findNodeExporters() []nodeExporter {
-	cmdlinePaths, _ := filepath.Glob("/proc/[0-9]*/cmdline") // the pattern is valid
+	cmdlinePaths, _ := filepath.Glob("/proc/[0-9]*/cmdline") // Glob fails only on a malformed pattern
 	var found []nodeExporter
 	for _, cmdlinePath := range cmdlinePaths {
 		cmdline, err := safefs.ReadFile(cmdlinePath, 1<<16)
@@ -101,10 +102,11 @@ func findNodeExporters() []nodeExporter {
 	return found
 }
 
-// inContainer reports whether a process has more IDs than this one: one for each PID namespace.
+// inContainer reports whether a process is in a nested PID namespace. The NSpid line of its status
+// file has one PID per namespace.
 func inContainer(process string) bool {
 	depth := func(process string) int {
-		status, _ := safefs.ReadFile(process+"/status", 1<<16) // one that has ended has no IDs
+		status, _ := safefs.ReadFile(process+"/status", 1<<16) // a process that has exited has depth 0
 		_, ids, _ := strings.Cut(string(status), "\nNSpid:")
 		ids, _, _ = strings.Cut(ids, "\n")
 		return len(strings.Fields(ids))
@@ -112,7 +114,8 @@ func inContainer(process string) bool {
 	return depth(process) > depth("/proc/self")
 }
 
-// textfileDirs are the folders that a command line of node_exporter has it read.
+// textfileDirs returns the directories that a node_exporter with this command line reads text files
+// from.
 func textfileDirs(args []string) []string {
 	const flag = "--collector.textfile.directory"
 	var dirs []string
@@ -134,7 +137,8 @@ func textfileDirs(args []string) []string {
 	return dirs
 }
 
-// checkExporterReads checks that a running node_exporter reads the file.
+// checkExporterReads verifies that a running node_exporter collects the metrics file and has
+// permission to read it.
 func (env *checkEnv) checkExporterReads(file string) []Result {
 	dir := path.Dir(file)
 	exporters := findNodeExporters()
@@ -159,8 +163,8 @@ func (env *checkEnv) checkExporterReads(file string) []Result {
 		"node_exporter (process %s) reads %s", exporters[0].pid, strings.Join(otherDirs, ", "))
 }
 
-// readAsExporter reads the file as the exporter's user, if we are root; one that is not there yet
-// is no fault.
+// readAsExporter tries to read file with the exporter's UID and GID. It does nothing unless the
+// process is root. A missing file is not an error.
 func (env *checkEnv) readAsExporter(e nodeExporter, file string) error {
 	const maxMetricsSize = 1 << 20
 	if os.Geteuid() != 0 {

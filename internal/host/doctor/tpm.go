@@ -14,14 +14,15 @@ import (
 	"funlab.casa/omen/internal/tpm"
 )
 
-// tpmInfo is what the TPM says of itself, or why it says nothing.
+// tpmInfo holds the TPM's properties and condition, or the error from querying them.
 type tpmInfo struct {
 	properties *tpm.Properties
 	condition  *tpm.Condition
 	err        error
 }
 
-// queryTPM opens the TPM, asks it for its properties, and closes it.
+// queryTPM reads the TPM's properties and condition on the first call, and returns the cached
+// result afterwards.
 func (env *checkEnv) queryTPM(ctx context.Context) tpmInfo {
 	return env.cachedTPMInfo.get(func() (info tpmInfo) {
 		info.err = env.withTPM(ctx, func(device *tpm.TPM) (err error) {
@@ -34,7 +35,7 @@ func (env *checkEnv) queryTPM(ctx context.Context) tpmInfo {
 	})
 }
 
-// withTPM opens the TPM for the length of fn.
+// withTPM opens the TPM, calls fn, and closes the TPM.
 func (env *checkEnv) withTPM(ctx context.Context, fn func(*tpm.TPM) error) error {
 	c := env.agent.TPM()
 	device, err := tpm.Open(ctx, tpm.Config{Device: c.Device, OwnerAuth: c.OwnerAuth, EndorsementAuth: c.EndorsementAuth})
@@ -123,8 +124,8 @@ func checkFirmware(ctx context.Context, env *checkEnv) []Result {
 	return okResult("", "%s", strings.Join(strings.Fields(message), " "))
 }
 
-// isROCA knows the firmware of Infineon's TPM 2.0 with the weak RSA library: 5.0 to
-// 5.61 and 7.0 to 7.61 (vendor's notice for CVE-2017-15361).
+// isROCA reports whether the TPM runs Infineon TPM 2.0 firmware with the weak RSA library. According to the
+// vendor's notice for CVE-2017-15361, versions 5.0 to 5.61 and 7.0 to 7.61 are affected.
 func isROCA(properties *tpm.Properties) bool {
 	var major, minor int
 	if _, err := fmt.Sscanf(properties.Firmware, "%d.%d.", &major, &minor); err != nil {
@@ -142,8 +143,9 @@ func checkSoftwareTPM(ctx context.Context, env *checkEnv) []Result {
 	return okResult("", "made by %s", properties.Manufacturer)
 }
 
-// isSoftwareTPM knows libtpms and IBM's and Microsoft's simulators by what they say. One
-// that wants to lie can: what counts is the certificate, which OpenBao judges.
+// isSoftwareTPM recognizes libtpms and the simulators of IBM and Microsoft by their vendor strings.
+// A malicious TPM can fake these strings, so security depends on the EK certificate, which OpenBao
+// verifies.
 func isSoftwareTPM(properties *tpm.Properties) bool {
 	vendor := strings.ReplaceAll(properties.Vendor, " ", "")
 	return properties.Manufacturer == "IBM" || strings.Contains(vendor, "SWTPM") || strings.Contains(vendor, "xCGfTPM") || strings.Contains(vendor, "Simul")
@@ -205,7 +207,8 @@ func checkBanks(ctx context.Context, env *checkEnv) []Result {
 	return okResult("", "%s", message)
 }
 
-// usesSealing reports that a secret is sealed, or that a certificate has or may have a sealed key.
+// usesSealing reports whether the configuration has a secret, or a certificate whose key is or may
+// be TPM-sealed.
 func usesSealing(c *config.Config) bool {
 	return len(c.Secrets) > 0 || slices.ContainsFunc(c.Certificates, func(c config.Certificate) bool { return c.Key == "sealed" || c.Key == "auto" })
 }

@@ -65,7 +65,7 @@ var tpmCheckTests = map[string]func(*testing.T){
 		defer func() { _, _ = command.Process.Kill(), command.Wait() }()
 		deadline := time.Now().Add(10 * time.Second)
 		for len(processesWithFileOpen(lock)) == 0 && time.Now().Before(deadline) {
-			runtime.Gosched() // until it has opened the file
+			runtime.Gosched() // wait until tail has opened the file
 		}
 		h.wantResult("tpm-holder", Warning, "(tail)")
 	},
@@ -112,7 +112,7 @@ var tpmCheckTests = map[string]func(*testing.T){
 		h := newHostWithTPM(t)
 		h.wantOK("tpm-pcr-banks")
 		h.extraTOML = "[seal]\npcr_bank = \"sha384\"\n"
-		h.wantOK("tpm-pcr-banks") // nothing is sealed
+		h.wantOK("tpm-pcr-banks") // the bank is irrelevant while nothing is sealed
 		h.setCertificate("tenant", "profile = \"keylime-tenant\"\ncommon_name = \"tenant.keylime.test\"\nkey = \"sealed\"")
 		h.wantResult("tpm-pcr-banks", Problem, "[seal] asks for sha384")
 	},
@@ -138,7 +138,8 @@ var tpmCheckTests = map[string]func(*testing.T){
 	},
 }
 
-// fakeTPMProperties is the device with other properties, as another vendor's.
+// fakeTPMProperties returns the address of a proxy for sim that overrides the given properties, to
+// imitate another vendor's TPM.
 func fakeTPMProperties(t *testing.T, sim *tpmsim.TPM, properties map[tpm2.TPMPT]uint32) (device string) {
 	t.Helper()
 	return sim.Interpose(t, func(command []byte) []byte {
@@ -149,7 +150,8 @@ func fakeTPMProperties(t *testing.T, sim *tpmsim.TPM, properties map[tpm2.TPMPT]
 		if err != nil {
 			return nil
 		}
-		// A list of TPMS_TAGGED_PROPERTY: header, moreData, capability, count.
+		// The TPMS_TAGGED_PROPERTY entries follow the header, moreData, capability and count
+		// fields.
 		for offset := 10 + 1 + 4 + 4; offset+8 <= len(response); offset += 8 {
 			if value, changed := properties[tpm2.TPMPT(binary.BigEndian.Uint32(response[offset:]))]; changed {
 				binary.BigEndian.PutUint32(response[offset+4:], value)
@@ -163,7 +165,7 @@ var keyCheckTests = map[string]func(*testing.T){
 	"tpm-ek-certificate": func(t *testing.T) {
 		h := newHostWithTPM(t)
 		h.wantOK("tpm-ek-certificate")
-		h.tpm["ek"] = `"p256"` // swtpm certifies none of this kind
+		h.tpm["ek"] = `"p256"` // swtpm creates no certificate for a P-256 EK
 		h.wantResult("tpm-ek-certificate", Problem, "no certificate in the TPM")
 		h.tpm["ek"] = `"rsa2048"`
 		h.tpm["ek_certificate"] = `"none"`
@@ -194,7 +196,7 @@ var keyCheckTests = map[string]func(*testing.T){
 	},
 }
 
-// newEKCertificate is a certificate of the device's RSA endorsement key that ends then.
+// newEKCertificate returns a DER certificate for the simulator's RSA EK that expires at notAfter.
 func newEKCertificate(t *testing.T, sim *tpmsim.TPM, notAfter time.Time) []byte {
 	t.Helper()
 	public, err := tpm2.ReadPublic{ObjectHandle: tpm2.TPMHandle(0x81010001)}.Execute(sim)

@@ -84,7 +84,9 @@ func TestHolderCheckNeedsRoot(t *testing.T) {
 	defer env.close()
 	done := make(chan []Result)
 	go func() {
-		runtime.LockOSThread() // never unlocked: the thread ends with the goroutine
+		// The thread is never unlocked, so it exits with the goroutine and its changed UID affects
+		// no other test.
+		runtime.LockOSThread()
 		if _, _, errno := syscall.RawSyscall(syscall.SYS_SETRESUID, ^uintptr(0), 65534, ^uintptr(0)); errno != 0 {
 			t.Error(errno)
 		}

@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// TestVersionCheckRecognizesVault: a server of version 1 is no old OpenBao, which began with 2.0.
+// OpenBao's first release was 2.0, so a server with version 1.x must be reported as HashiCorp
+// Vault.
 func TestVersionCheckRecognizesVault(t *testing.T) {
 	h := newHostWithTPM(t)
 	useFakeNode(h, map[string]any{"initialized": true, "version": "1.19.0", "server_time_utc": time.Now().Unix()})
