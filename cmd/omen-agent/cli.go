@@ -23,7 +23,7 @@ import (
 
 const configPath = config.DefaultPath
 
-// cli defines the commands, flags and help texts for kong. The manual page and the shell
+// cli defines the commands, flags and help output for kong. The manual page and the shell
 // completions are generated from it too.
 type cli struct {
 	Config    string `help:"Configuration file." default:"${config}" placeholder:"FILE"`
@@ -87,10 +87,12 @@ func (inv *invocation) newAgent() (*agent.Agent, error) {
 		return nil, err
 	}
 	a, err := agent.New(c, inv.log)
-	if err == nil {
-		a.Hint, a.Version = hintFor, version
+	if err != nil {
+		return nil, err
 	}
-	return a, err
+	a.Hint = hintFor
+	a.Version = version
+	return a, nil
 }
 
 var logLevels = map[string]slog.Level{"debug": slog.LevelDebug, "info": slog.LevelInfo, "warn": slog.LevelWarn, "error": slog.LevelError}

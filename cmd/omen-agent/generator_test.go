@@ -19,21 +19,22 @@ func TestGeneratorWritesNothingWithoutConfig(t *testing.T) {
 		t.Fatalf("this machine has an agent: %s", config.DefaultPath)
 	}
 	dir := t.TempDir()
-	program, link := filepath.Join(dir, "omen-agent"), filepath.Join(dir, unitgen.Program)
+	program := filepath.Join(dir, "omen-agent")
+	link := filepath.Join(dir, unitgen.Program)
 	if out, err := exec.Command("go", "build", "-o", program, ".").CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	if err := os.Symlink(program, link); err != nil {
 		t.Fatal(err)
 	}
-	folder := filepath.Join(dir, "normal")
-	for _, args := range [][]string{{folder, folder, folder}, {"run"}, {}, {"--help", "x"}} {
+	outputDir := filepath.Join(dir, "normal")
+	for _, args := range [][]string{{outputDir, outputDir, outputDir}, {"run"}, {}, {"--help", "x"}} {
 		out, err := exec.Command(link, args...).Output()
 		if err != nil || len(out) > 0 {
 			t.Errorf("%v: %v\n%s", args, err, out)
 		}
 	}
-	if _, err := os.Stat(folder); !os.IsNotExist(err) {
+	if _, err := os.Stat(outputDir); !os.IsNotExist(err) {
 		t.Errorf("something was written: %v", err)
 	}
 }

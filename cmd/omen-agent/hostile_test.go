@@ -41,7 +41,8 @@ func TestCommandOutputIsSanitized(t *testing.T) {
 // OpenBao's responses.
 func runWithHostileValues(t *testing.T, commands func(value string) []string) {
 	t.Cleanup(func() { must.OK(t, unix.Prctl(unix.PR_SET_DUMPABLE, 1, 0, 0, 0)) })
-	checker, dir := termtest.New(t), t.TempDir()
+	checker := termtest.New(t)
+	dir := t.TempDir()
 	must.OK(t, os.Chmod(dir, 0o755))
 	runCommands := func(label, text string, lines ...string) {
 		t.Helper()

@@ -33,7 +33,9 @@ func (c *joinCommand) Run(inv *invocation) error {
 		return usageError(err)
 	}
 	joiner := inv.newJoin()
-	joiner.Line, joiner.Device, joiner.Wait = command, c.Device, !c.NoWait
+	joiner.Line = command
+	joiner.Device = c.Device
+	joiner.Wait = !c.NoWait
 	joiner.TrustRoots = joindoc.Digests(c.TrustRoot)
 	return inv.finishJoin(joiner.Start(inv.ctx))
 }

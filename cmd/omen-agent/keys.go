@@ -3,7 +3,6 @@
 package main
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -25,11 +24,15 @@ func (*unsealCommand) Run(inv *invocation, a *agent.Agent) error {
 		result["secrets"] = secrets
 	}
 	err := printResult(inv, result, func(w io.Writer, _ map[string][]string) {
-		if termsafe.Fprintf(w, "unsealed\t%s\n", formatList(names)); a.HasSecrets() {
+		termsafe.Fprintf(w, "unsealed\t%s\n", formatList(names))
+		if a.HasSecrets() {
 			termsafe.Fprintf(w, "secrets\t%s\n", formatList(secrets))
 		}
 	})
-	return cmp.Or(errors.Join(keysErr, secretsErr), err)
+	if keysErr != nil || secretsErr != nil {
+		return errors.Join(keysErr, secretsErr)
+	}
+	return err
 }
 
 type announceCommand struct {
@@ -54,7 +57,8 @@ func (c *announceCommand) Run(inv *invocation, a *agent.Agent) (err error) {
 	}
 	stopProgress := inv.startProgress(a)
 	outcome, err := a.Renew(inv.ctx, nil)
-	if stopProgress(); err != nil {
+	stopProgress()
+	if err != nil {
 		return c.wrapResealError(err)
 	}
 	if err := outcome.NotSealed; err != nil {

@@ -22,7 +22,8 @@ func TestPrintKeyStatus(t *testing.T) {
 		"key           x sealed not a sealed key\n": {Mode: "sealed", Configured: "sealed", Problem: "not a sealed\nkey"},
 	} {
 		var out strings.Builder
-		if printKeyStatus(columnWriter{w: &out}, "x", k); out.String() != want {
+		printKeyStatus(columnWriter{w: &out}, "x", k)
+		if out.String() != want {
 			t.Errorf("%q, want %q", out.String(), want)
 		}
 	}

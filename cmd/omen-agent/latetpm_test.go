@@ -3,12 +3,12 @@
 package main
 
 import (
-	"errors"
 	"os"
 	"path/filepath"
 	"testing"
 	"time"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/tpm/latetpm"
 )
 
@@ -30,23 +30,23 @@ func TestLateTPMTriggersRestart(t *testing.T) {
 		"never a device":             {[]string{"tpmrm"}, []string{"tpmrm"}, 59 * time.Minute, false},
 		"never a device, in an hour": {[]string{"tpmrm"}, []string{"tpmrm"}, time.Hour, true},
 	} {
-		dir, now := t.TempDir(), 50*time.Hour
+		dir := t.TempDir()
+		now := 50 * time.Hour
 		createFiles := func(names []string) {
 			for _, kind := range names {
 				path := filepath.Join(dir, "class", kind, "tpmrm7")
 				if kind == "node" {
 					path = filepath.Join(dir, "tpmrm7")
 				}
-				if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, nil, 0o600)); err != nil {
-					t.Fatal(err)
-				}
+				must.OK(t, os.MkdirAll(filepath.Dir(path), 0o755))
+				must.OK(t, os.WriteFile(path, nil, 0o600))
 			}
 		}
 		createFiles(tc.filesAtStart)
 		device := latetpm.Device{Path: filepath.Join(dir, "tpmrm7"), Classes: filepath.Join(dir, "class")}
 		w := (&lateTPMWatcher{device: device, elapsed: func() time.Duration { return now }}).start()
 		if err := w.checkAppeared(); err != nil {
-			t.Errorf("%s: ended at its beginning: %v", name, err)
+			t.Errorf("%s: restart requested at startup: %v", name, err)
 		}
 		createFiles(tc.filesLater)
 		now += tc.elapsed

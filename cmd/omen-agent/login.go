@@ -48,7 +48,8 @@ func (l *loginCommand) Run(inv *invocation) error {
 // writeSink writes a token to the file given by --sink. It uses the settings of the file's [[sink]]
 // table if there is one.
 func (l *loginCommand) writeSink(inv *invocation, a *agent.Agent) error {
-	c, sink := a.Config(), config.Sink{File: l.Sink}
+	c := a.Config()
+	sink := config.Sink{File: l.Sink}
 	if i := slices.IndexFunc(c.Sinks, func(s config.Sink) bool { return s.File == l.Sink }); i >= 0 {
 		sink = c.Sinks[i]
 	}

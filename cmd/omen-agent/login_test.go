@@ -4,7 +4,6 @@ package main
 
 import (
 	"bytes"
-	"errors"
 	"os"
 	"strings"
 	"testing"
@@ -25,7 +24,7 @@ func TestTokenIsNotPrintedOnATerminal(t *testing.T) {
 		t.Errorf("exit code %d: %s", code, stderr.String())
 	}
 	read, write, err := os.Pipe()
-	if err = errors.Join(err); err != nil {
+	if err != nil {
 		t.Fatal(err)
 	}
 	defer read.Close()

@@ -42,7 +42,7 @@ func TestScripts(t *testing.T) {
 		RequireExplicitExec: true,
 		Setup:               setUpScript,
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
-			"exits": cmdExits, "bend": cmdReplace,
+			"exits": cmdExits, "replace": cmdReplace,
 		},
 	})
 }
@@ -119,7 +119,7 @@ func cmdExits(ts *testscript.TestScript, neg bool, args []string) {
 // NEWFILE, replacing the first occurrence of OLD with NEW.
 func cmdReplace(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) != 4 {
-		ts.Fatalf("usage: bend NEWFILE FILE OLD NEW")
+		ts.Fatalf("usage: replace NEWFILE FILE OLD NEW")
 	}
 	text := ts.ReadFile(args[1])
 	replaced := strings.Replace(text, args[2], strings.ReplaceAll(args[3], `\n`, "\n"), 1)

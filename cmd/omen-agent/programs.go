@@ -44,7 +44,8 @@ func (c *programsCommand) Run(inv *invocation) error {
 	if len(names) == 0 {
 		names = config.ProgramWords(inv.cli.Config)
 	}
-	programs, errs := []programInfo{}, error(nil)
+	programs := []programInfo{}
+	var errs error
 	for _, name := range names {
 		p, err := describeProgram(inv, name)
 		if err == nil && len(c.Word) > 0 && keylimeProfile(name) == nil {
@@ -59,12 +60,17 @@ func (c *programsCommand) Run(inv *invocation) error {
 			errs = errors.Join(errs, err)
 		}
 	}
-	return errors.Join(printResult(inv, programs, printPrograms), errs)
+	printErr := printResult(inv, programs, printPrograms)
+	return errors.Join(printErr, errs)
 }
 
 func describeProgram(inv *invocation, name string) (programInfo, error) {
 	if profile := keylimeProfile(name); profile != nil {
-		return programInfo{Word: name, Unit: strings.Join(profile.Units[:min(1, len(profile.Units))], ""), Folder: keylime.CertsDir}, nil
+		info := programInfo{Word: name, Folder: keylime.CertsDir}
+		if len(profile.Units) > 0 {
+			info.Unit = profile.Units[0]
+		}
+		return info, nil
 	}
 	if _, err := config.FindProgram(inv.cli.Config, name); err != nil {
 		return programInfo{}, err

@@ -86,7 +86,9 @@ func convertFindings(results []install.Finding) []finding {
 			converted[i].Detail = f.Err.Error()
 		}
 		if reason, ok := f.NotChecked(); ok {
-			converted[i].OK, converted[i].Detail, converted[i].notChecked = false, reason, true
+			converted[i].OK = false
+			converted[i].Detail = reason
+			converted[i].notChecked = true
 		}
 	}
 	return converted

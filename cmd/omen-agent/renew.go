@@ -24,7 +24,8 @@ type renewCommand struct {
 // Run renews the certificates once and prints the result.
 func (r *renewCommand) Run(inv *invocation, a *agent.Agent) (err error) {
 	// Run the GC less often. One renewal allocates only a few MiB, and then the process exits.
-	defer debug.SetGCPercent(debug.SetGCPercent(400))
+	oldGCPercent := debug.SetGCPercent(400)
+	defer debug.SetGCPercent(oldGCPercent)
 	if r.TicketFile != "" {
 		if a.Ticket, err = agent.ReadTicketFile(r.TicketFile, os.Stdin); err != nil {
 			return err
@@ -36,7 +37,8 @@ func (r *renewCommand) Run(inv *invocation, a *agent.Agent) (err error) {
 	}
 	stopProgress := inv.startProgress(a)
 	outcome, err := a.Renew(inv.ctx, reasons)
-	if stopProgress(); err != nil {
+	stopProgress()
+	if err != nil {
 		return addUnitLocation(inv, a.Config(), err)
 	}
 	if warning := doctor.Unattended(inv.ctx, a.Search()); warning != nil {

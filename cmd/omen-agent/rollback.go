@@ -3,7 +3,6 @@
 package main
 
 import (
-	"cmp"
 	"io"
 
 	"funlab.casa/omen/install"
@@ -19,7 +18,8 @@ type rollbackCommand struct {
 func (r *rollbackCommand) Run(inv *invocation, a *agent.Agent) error {
 	stopProgress := inv.startProgress(a)
 	result, err := a.Rollback(inv.ctx, r.Certificate)
-	if stopProgress(); err != nil {
+	stopProgress()
+	if err != nil {
 		return err
 	}
 	return printResult(inv, result, printRollbackResult)
@@ -43,7 +43,10 @@ func (*uninstallCommand) Run(inv *invocation, a *agent.Agent) error {
 	if result == nil {
 		return uninstallErr
 	}
-	return cmp.Or(printResult(inv, result, printUninstallResult), uninstallErr)
+	if err := printResult(inv, result, printUninstallResult); err != nil {
+		return err
+	}
+	return uninstallErr
 }
 
 func printUninstallResult(w io.Writer, u *install.Uninstalled) {

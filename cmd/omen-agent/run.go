@@ -32,13 +32,19 @@ func (*runCommand) Run(inv *invocation) error {
 	hup := make(chan os.Signal, 1)
 	signal.Notify(hup, syscall.SIGHUP)
 	defer signal.Stop(hup)
-	clock, systemd, tpm := daemon.WallClock{}, &daemon.Systemd{Log: inv.log}, newLateTPMWatcher(c.TPM.Device)
+	clock := daemon.WallClock{}
+	systemd := &daemon.Systemd{Log: inv.log}
+	tpm := newLateTPMWatcher(c.TPM.Device)
 	go systemd.Watch(inv.ctx)
 	p := &daemonProcess{
-		inv: inv, observer: inv.newMetricsObserver(c.Metrics), workloadAPI: workload.NewEndpoint(inv.log),
-		checkIns: daemon.NewCheckIns(clock, inv.log, hintFor), sinks: daemon.NewSinks(clock, inv.log, hintFor),
-		alarms: daemon.NewAlarms(clock, inv.log, hintFor), keylime: controller.New(inv.log, hintFor),
-		unit: &daemon.Unit{States: service.States, ReadAgain: service.ReadAgain, Restart: service.BeginRestart, Log: inv.log},
+		inv:         inv,
+		observer:    inv.newMetricsObserver(c.Metrics),
+		workloadAPI: workload.NewEndpoint(inv.log),
+		checkIns:    daemon.NewCheckIns(clock, inv.log, hintFor),
+		sinks:       daemon.NewSinks(clock, inv.log, hintFor),
+		alarms:      daemon.NewAlarms(clock, inv.log, hintFor),
+		keylime:     controller.New(inv.log, hintFor),
+		unit:        &daemon.Unit{States: service.States, ReadAgain: service.ReadAgain, Restart: service.BeginRestart, Log: inv.log},
 	}
 	ctx, cancel := context.WithCancel(inv.ctx)
 	var loops sync.WaitGroup
@@ -47,10 +53,22 @@ func (*runCommand) Run(inv *invocation) error {
 	}
 	defer loops.Wait()
 	defer cancel()
+	checkFatal := func() error {
+		p.unit.Follow(ctx)
+		return tpm.checkAppeared()
+	}
 	d := daemon.Daemon{
-		Load: p.load, Hold: c.Boot.Hold.Duration, Reload: hup, Clock: clock, Supervisor: systemd, Log: inv.log, Hint: hintFor,
-		Fatal: func() error { p.unit.Follow(ctx); return tpm.checkAppeared() }, News: p.checkIns.Soon,
-		Looked: p.alarms.Looked, Changed: p.keylime.Changed(),
+		Load:       p.load,
+		Hold:       c.Boot.Hold.Duration,
+		Reload:     hup,
+		Clock:      clock,
+		Supervisor: systemd,
+		Log:        inv.log,
+		Hint:       hintFor,
+		Fatal:      checkFatal,
+		News:       p.checkIns.Soon,
+		Looked:     p.alarms.Looked,
+		Changed:    p.keylime.Changed(),
 	}
 	return d.Run(ctx)
 }
@@ -83,7 +101,9 @@ func (p *daemonProcess) load() (daemon.Host, error) {
 	if p.agent != nil {
 		a.InheritFrom(p.agent)
 	}
-	p.agent, a.Observer, a.Lasting = a, p.observer, true
+	p.agent = a
+	a.Observer = p.observer
+	a.Lasting = true
 	a.Newest = func() (*config.Config, error) { return config.Load(inv.cli.Config) }
 	p.checkIns.Use(a)
 	p.sinks.Use(a)

@@ -3,7 +3,6 @@
 package main
 
 import (
-	"cmp"
 	"io"
 	"strings"
 
@@ -17,7 +16,7 @@ type secretsCommand struct{}
 // Run fetches the secrets and prints the status of each, even if the fetch failed.
 func (*secretsCommand) Run(inv *invocation, a *agent.Agent) error {
 	statuses, fetchErr := a.FetchSecrets(inv.ctx)
-	showErr := printResult(inv, append([]secrets.Status{}, statuses...), func(w io.Writer, statuses []secrets.Status) {
+	printErr := printResult(inv, append([]secrets.Status{}, statuses...), func(w io.Writer, statuses []secrets.Status) {
 		if len(statuses) == 0 {
 			termsafe.Fprintf(w, "%s has no [[secret]]\n", inv.cli.Config)
 		}
@@ -25,7 +24,10 @@ func (*secretsCommand) Run(inv *invocation, a *agent.Agent) error {
 			termsafe.Fprintf(w, "%s\t%s\n", s.Name, formatSecret(s))
 		}
 	})
-	return cmp.Or(fetchErr, showErr)
+	if fetchErr != nil {
+		return fetchErr
+	}
+	return printErr
 }
 
 // formatSecret lists the files of a secret, or explains why there are none.

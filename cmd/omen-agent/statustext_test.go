@@ -21,7 +21,7 @@ import (
 	"funlab.casa/omen/internal/shared/alarm"
 )
 
-var update = flag.Bool("update", false, "write the golden files anew")
+var update = flag.Bool("update", false, "update the golden files")
 
 var noon = time.Date(2026, 8, 22, 12, 0, 0, 0, time.UTC)
 

@@ -20,10 +20,10 @@ func TestSlowServiceIsLogged(t *testing.T) {
 		inv := (&cli{LogLevel: "info", LogFormat: "text"}).newInvocation(t.Context(), &output, &output)
 		blockUntilDone := func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }
 		if err := service.Await(inv.ctx, service.Untouched{What: "db.service"}, blockUntilDone); err == nil {
-			t.Error("it came")
+			t.Error("Await succeeded, want a timeout")
 		}
 		if strings.Count(output.String(), "service=db.service") != 1 {
-			t.Errorf("said %q", output.String())
+			t.Errorf("log: %q", output.String())
 		}
 	})
 }

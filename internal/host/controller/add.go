@@ -225,7 +225,9 @@ func (p *poll) checkAgent(ctx context.Context, h *hostState, r *registration) (*
 		SigningAlgs:    p.tenantList("accept_tpm_signing_algs", "ecschnorr, rsassa"),
 	}
 	if old := h.agent; old != nil {
-		request.HashAlgs, request.EncryptionAlgs, request.SigningAlgs = old.HashAlgs, old.EncryptionAlgs, old.SigningAlgs
+		request.HashAlgs = old.HashAlgs
+		request.EncryptionAlgs = old.EncryptionAlgs
+		request.SigningAlgs = old.SigningAlgs
 		if old.V != "" {
 			request.V = &old.V
 		}

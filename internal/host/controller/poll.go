@@ -181,7 +181,8 @@ func (p *poll) addAgents(ctx context.Context, hosts map[string]*hostState, names
 	for _, name := range names {
 		h := hosts[name]
 		if _, ok := attempted.Load(name); !ok && h.status.Cause == "" && h.status.State == h.Status.State {
-			h.status.Cause, h.status.Detail = h.Status.Cause, h.Status.Detail
+			h.status.Cause = h.Status.Cause
+			h.status.Detail = h.Status.Detail
 		}
 	}
 }
@@ -210,7 +211,8 @@ func (p *poll) unknownMachines() (machines []keylimestate.Machine) {
 	bytesLeft := keylimestate.MaxReport * 9 / 10
 	for i, machine := range machines {
 		encoded, _ := json.Marshal(machine) // cannot fail: only strings and booleans
-		if bytesLeft -= len(encoded); bytesLeft < 0 || i == keylimestate.MaxUnknown {
+		bytesLeft -= len(encoded)
+		if bytesLeft < 0 || i == keylimestate.MaxUnknown {
 			return machines[:i]
 		}
 	}

@@ -204,7 +204,7 @@ func (q *quarantineTracker) recordError(a *failingAgent, err error) {
 		a.nextRequestPoll = q.polls + 1
 	}
 	prefix := "agent " + a.uuid + ", whose host cannot be quarantined: "
-	// Keep the first error. Error texts vary, and every change would trigger a notification.
+	// Keep the first error. Error messages vary, and every change would trigger a notification.
 	if strings.HasPrefix(a.outcome, prefix) {
 		return
 	}

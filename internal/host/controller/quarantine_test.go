@@ -115,31 +115,31 @@ func TestQuarantineRequestsAndAlarms(t *testing.T) {
 		attempts          int
 		requests, alarms  string
 	}{
-		"all is well":             {"....................", "", 0, "", "2"},
-		"three in a row":          {"FFF", "", 1, "2:121s", "2" + quarantinedAlarm},
-		"three of five":           {"F.F.F", "", 1, "4:241s", "2|4" + quarantinedAlarm},
-		"two of five":             {"FF...FF...F.F..F.F", "", 0, "", "2"},
-		"it passes again":         {"FFF.....", "", 1, "2:121s", "2" + quarantinedAlarm + "|7"},
-		"no answer is no failure": {"FF???F????", "", 0, "", "5"},
-		"a gap among the five":    {"F?F?F", "", 1, "4:241s", "4" + quarantinedAlarm},
-		"the verifier is away":    {"????????????.", "", 0, "", "9" + noVerifierAlarm + "|12"},
-		"away after a quarantine": {"FFF??????????", "", 1, "2:121s", "2" + quarantinedAlarm + "|12" + quarantinedAlarm + noVerifierAlarm},
-		"it goes on failing":      {"FFFFFFFFFFFFFFFFFFFFFFF", "", 3, "2:121s 12:241s 22:241s", "2" + quarantinedAlarm},
+		"no failures":                             {"....................", "", 0, "", "2"},
+		"three in a row":                          {"FFF", "", 1, "2:121s", "2" + quarantinedAlarm},
+		"three of five":                           {"F.F.F", "", 1, "4:241s", "2|4" + quarantinedAlarm},
+		"two of five":                             {"FF...FF...F.F..F.F", "", 0, "", "2"},
+		"it passes again":                         {"FFF.....", "", 1, "2:121s", "2" + quarantinedAlarm + "|7"},
+		"no response is not a failure":            {"FF???F????", "", 0, "", "5"},
+		"a gap among the five":                    {"F?F?F", "", 1, "4:241s", "4" + quarantinedAlarm},
+		"verifier unreachable":                    {"????????????.", "", 0, "", "9" + noVerifierAlarm + "|12"},
+		"verifier unreachable after a quarantine": {"FFF??????????", "", 1, "2:121s", "2" + quarantinedAlarm + "|12" + quarantinedAlarm + noVerifierAlarm},
+		"it goes on failing":                      {"FFFFFFFFFFFFFFFFFFFFFFF", "", 3, "2:121s 12:241s 22:241s", "2" + quarantinedAlarm},
 		"enabled needs new polls": {"FFFFFFFFFFFFFFFF", "............e", 3, "2:121s 12:241s 15:121s",
 			"2" + quarantinedAlarm + "|12 warning Keylime fails web0, which was enabled and is about to be quarantined again|15" + quarantinedAlarm},
-		"OpenBao is away":               {"FFFFFF", "xxxxx", 4, "5:241s", "2" + requestFailedAlarm + "away at 2|5" + quarantinedAlarm},
-		"it passes before that is over": {"FFF.....", "xxx", 1, "", "2" + requestFailedAlarm + "away at 2|7"},
-		"away when all is done":         {"FFFFFFFFFFFFFFF", "...xxxxxxxxxxxx", 2, "2:121s", "2" + quarantinedAlarm},
-		"a policy without the rule":     {"FFFFFFFFFFFFF", "ppp", 2, "2:121s 12:241s", "2" + requestFailedAlarm + "this host may not quarantine others|12" + quarantinedAlarm},
-		"too many":                      {"FFF", "..s", 1, "2:121s", "2 critical Keylime fails web0, which stays active: quarantines have stopped after 3 in an hour"},
-		"a TPM of no host":              {"FFFF", "..u", 1, "2:121s", "2 warning Keylime fails agent a0, but no host has of-a0 among its tpm_ids"},
-		"no proven TPM":                 {"FFFF", "..r", 0, "", "2 warning Keylime fails agent a0, but its TPM is not known"},
+		"OpenBao unreachable":                    {"FFFFFF", "xxxxx", 4, "5:241s", "2" + requestFailedAlarm + "away at 2|5" + quarantinedAlarm},
+		"agent recovers during the outage":       {"FFF.....", "xxx", 1, "", "2" + requestFailedAlarm + "away at 2|7"},
+		"OpenBao unreachable after a quarantine": {"FFFFFFFFFFFFFFF", "...xxxxxxxxxxxx", 2, "2:121s", "2" + quarantinedAlarm},
+		"a policy without the rule":              {"FFFFFFFFFFFFF", "ppp", 2, "2:121s 12:241s", "2" + requestFailedAlarm + "this host may not quarantine others|12" + quarantinedAlarm},
+		"too many":                               {"FFF", "..s", 1, "2:121s", "2 critical Keylime fails web0, which stays active: quarantines have stopped after 3 in an hour"},
+		"unknown TPM":                            {"FFFF", "..u", 1, "2:121s", "2 warning Keylime fails agent a0, but no host has of-a0 among its tpm_ids"},
+		"no proven TPM":                          {"FFFF", "..r", 0, "", "2 warning Keylime fails agent a0, but its TPM is not known"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := &quarantineScenario{verifier: tc.verifier, openbao: tc.openbao, agents: 1}
 			s.run(t)
 			if requests, alarms := strings.Join(s.requests, " "), strings.Join(s.alarms, "|"); requests != tc.requests || alarms != tc.alarms || s.attempts != tc.attempts {
-				t.Errorf("%d attempts, asked at %q, alarms %q", s.attempts, requests, alarms)
+				t.Errorf("%d attempts, requests at %q, alarms %q", s.attempts, requests, alarms)
 			}
 		})
 	}

@@ -19,6 +19,7 @@ type Teller interface {
 	Tell(ctx context.Context, a agent.Alarm) error
 	// LoadNotificationLog returns the log that was last saved, possibly by an earlier process.
 	Told() agent.Told
+	// SaveNotificationLog persists the log.
 	KeepTold(agent.Told)
 }
 
@@ -192,8 +193,10 @@ func (a *Alarms) notify(ctx context.Context, n agent.ToldAlarm) {
 	if !needsRetry(n) {
 		n.Failures = 0
 	}
-	n.At, n.Failures = a.clock.Now(), n.Failures+1
-	a.history.Last, a.notBefore = n.At, a.clock.Elapsed()+minAttemptInterval
+	n.At = a.clock.Now()
+	n.Failures++
+	a.history.Last = n.At
+	a.notBefore = a.clock.Elapsed() + minAttemptInterval
 	a.record(n)
 	attrs := []any{"kind", string(n.Kind), "level", n.Level, "certificate", n.Certificate}
 	if err := a.host.Tell(ctx, n.Alarm); err == nil {
@@ -214,6 +217,3 @@ func (a *Alarms) record(n agent.ToldAlarm) {
 	}
 	a.host.KeepTold(*a.history)
 }
-
-// logAttrs returns the log attributes for an error and its hint.
-func (h Hint) logAttrs(err error) []any { return (&retryPolicy{hint: h}).errorAttrs(err) }

@@ -35,7 +35,8 @@ func (n *fakeNotifier) Tell(ctx context.Context, a agent.Alarm) (err error) {
 	var hangs bool
 	n.withLock(func() {
 		n.runs = append(n.runs, strings.TrimSpace(fmt.Sprint(n.Elapsed(), " ", a.Level, " ", a.Kind, " ", a.Certificate)))
-		err, hangs = n.notifyErr, n.hangs
+		err = n.notifyErr
+		hangs = n.hangs
 	})
 	if hangs {
 		return blockUntilDone(ctx)
@@ -53,10 +54,15 @@ func (n *fakeNotifier) KeepTold(history agent.Told) {
 func (n *fakeNotifier) restartLoop() {
 	n.stop()
 	ctx, cancel := context.WithCancel(n.t.Context())
-	a, done := NewAlarms(n.fakeHost, slog.New(slog.NewTextHandler(&n.fakeHost.log, nil)), testHint), make(chan struct{})
-	n.Alarms, n.stop = a, func() { cancel(); <-done }
+	a := NewAlarms(n.fakeHost, slog.New(slog.NewTextHandler(&n.fakeHost.log, nil)), testHint)
+	done := make(chan struct{})
+	n.Alarms = a
+	n.stop = func() { cancel(); <-done }
 	a.Use(n)
-	go func() { defer close(done); a.Run(ctx) }()
+	go func() {
+		defer close(done)
+		a.Run(ctx)
+	}()
 }
 
 // observeFor passes alarms to the loop, as a reconcile pass would, and then advances the time by d.
@@ -74,7 +80,8 @@ func expiryAlarm(level alarm.Level, certificate, reason string) agent.Alarm {
 }
 
 func TestAlarmCommandSchedule(t *testing.T) {
-	web, errCommand := expiryAlarm(alarm.Warning, "web", "4h left"), errors.New("exit status 1")
+	web := expiryAlarm(alarm.Warning, "web", "4h left")
+	errCommand := errors.New("exit status 1")
 	quarantineAlarm := func(hosts string) agent.Alarm {
 		return agent.Alarm{Kind: agent.AlarmQuarantine, Level: alarm.Warning, Reason: hosts}
 	}
@@ -82,38 +89,38 @@ func TestAlarmCommandSchedule(t *testing.T) {
 		scenario func(*fakeNotifier)
 		want     string
 	}{
-		"info is told to nobody": {func(n *fakeNotifier) {
+		"info alarms are ignored": {func(n *fakeNotifier) {
 			n.observeFor(48*time.Hour, expiryAlarm(alarm.Info, "web", ""))
 			n.observeFor(time.Hour)
 		}, ""},
-		"begins, gets more urgent, ends": {func(n *fakeNotifier) {
+		"raised, escalated, resolved": {func(n *fakeNotifier) {
 			n.observeFor(time.Hour, web)
 			n.observeFor(time.Hour, expiryAlarm(alarm.Warning, "web", "3h left"))
 			n.observeFor(time.Hour, expiryAlarm(alarm.Critical, "web", "2h left"))
 			n.observeFor(48*time.Hour, expiryAlarm(alarm.Info, "web", "7h left"))
 		}, "0s warning expiry web, 2h0m0s critical expiry web, 3h0m0s none expiry web"},
-		"daily": {func(n *fakeNotifier) { n.observeFor(50*time.Hour, web) }, "0s warning expiry web, 24h0m0s warning expiry web, 48h0m0s warning expiry web"},
+		"daily reminder": {func(n *fakeNotifier) { n.observeFor(50*time.Hour, web) }, "0s warning expiry web, 24h0m0s warning expiry web, 48h0m0s warning expiry web"},
 		"one a minute, the most urgent first": {func(n *fakeNotifier) {
 			n.observeFor(time.Second, web, expiryAlarm(alarm.Warning, "db", ""), expiryAlarm(alarm.Warning, "passes", ""))
 			n.observeFor(time.Hour, expiryAlarm(alarm.Warning, "db", ""), expiryAlarm(alarm.Critical, "mail", ""))
 		}, "0s warning expiry web, 1m0s critical expiry mail, 2m0s warning expiry db, 3m0s none expiry web"},
-		"a failure is repeated three times, and the next day": {func(n *fakeNotifier) {
+		"failure is retried three times, then daily": {func(n *fakeNotifier) {
 			n.withLock(func() { n.notifyErr = errCommand })
 			n.observeFor(24*time.Hour+45*time.Minute, web)
 		}, "0s warning expiry web, 10m0s warning expiry web, 20m0s warning expiry web, 30m0s warning expiry web, " +
 			"24h30m0s warning expiry web, 24h40m0s warning expiry web"},
-		"until it succeeds": {func(n *fakeNotifier) {
+		"retries stop after success": {func(n *fakeNotifier) {
 			n.withLock(func() { n.notifyErr = errCommand })
 			n.observeFor(time.Minute, web)
 			n.withLock(func() { n.notifyErr = nil })
 			n.observeFor(time.Hour, web)
 		}, "0s warning expiry web, 10m0s warning expiry web"},
-		"an end that cannot be told is given up": {func(n *fakeNotifier) {
+		"failing all-clear is dropped after its retries": {func(n *fakeNotifier) {
 			n.observeFor(time.Hour, web)
 			n.withLock(func() { n.notifyErr = errCommand })
 			n.observeFor(72 * time.Hour)
 		}, "0s warning expiry web, 1h0m0s none expiry web, 1h10m0s none expiry web, 1h20m0s none expiry web, 1h30m0s none expiry web"},
-		"a restart repeats nothing, keeps the minute, and hides no end": {func(n *fakeNotifier) {
+		"restart keeps history and rate limit": {func(n *fakeNotifier) {
 			n.observeFor(time.Second, web)
 			n.restartLoop()
 			n.observeFor(time.Hour, web, expiryAlarm(alarm.Warning, "db", ""))
@@ -122,25 +129,25 @@ func TestAlarmCommandSchedule(t *testing.T) {
 			advanceTime(time.Hour - time.Second)
 			n.observeFor(time.Hour, web)
 		}, "0s warning expiry web, 1m0s warning expiry db, 2h0m0s none expiry db"},
-		"a run that a stop has cut is repeated": {func(n *fakeNotifier) {
+		"interrupted run is retried": {func(n *fakeNotifier) {
 			n.withLock(func() { n.hangs = true })
 			n.observeFor(time.Second, web)
 			n.withLock(func() { n.hangs = false })
 			n.restartLoop()
 			n.observeFor(time.Hour, web)
 		}, "0s warning expiry web, 10m0s warning expiry web"},
-		"nothing is over while a service starts": {func(n *fakeNotifier) {
+		"no all-clear while a service starts": {func(n *fakeNotifier) {
 			n.observeFor(time.Hour, web)
 			n.Looked(&agent.State{Status: new(agent.Status), Soon: true})
 			advanceTime(time.Minute)
 			n.observeFor(time.Hour, web)
 		}, "0s warning expiry web"},
-		"a clock that is set does not shorten the minute": {func(n *fakeNotifier) {
+		"clock change does not bypass the rate limit": {func(n *fakeNotifier) {
 			n.observeFor(time.Second, web)
 			n.shiftClock(-1000 * time.Hour)
 			advanceTime(time.Hour)
 		}, "0s warning expiry web, 1m0s warning expiry web"},
-		"another host that fails is news": {func(n *fakeNotifier) {
+		"additional failing host is notified": {func(n *fakeNotifier) {
 			n.observeFor(time.Hour, quarantineAlarm("web1"))
 			n.observeFor(time.Hour, quarantineAlarm("web1"))
 			n.observeFor(time.Hour, quarantineAlarm("web1; web2"))
@@ -152,7 +159,8 @@ func TestAlarmCommandSchedule(t *testing.T) {
 				n := &fakeNotifier{fakeHost: newFakeHost(t), stop: func() {}}
 				n.restartLoop()
 				tc.scenario(n)
-				if n.stop(); strings.Join(n.runs, ", ") != tc.want {
+				n.stop()
+				if strings.Join(n.runs, ", ") != tc.want {
 					t.Errorf("ran at %q,\nnot at %q", strings.Join(n.runs, ", "), tc.want)
 				}
 				if logged := strings.Contains(n.fakeHost.log.String(), `"the alarm command failed" error="exit status 1"`); n.notifyErr != nil && !logged {
@@ -172,28 +180,31 @@ func TestHangingAlarmCommandDoesNotDelayRenewal(t *testing.T) {
 		n.restartLoop()
 		onReconcile := func(s *agent.State) {
 			if s.Certificates[0].Serial == "" {
-				t.Error("it is told before the first renewal")
+				t.Error("OnReconcile was called before the first renewal")
 			}
 			s.Warn(expiryAlarm(alarm.Critical, "web", ""))
 			n.Looked(s)
 		}
 		n.runDaemon(Daemon{Looked: onReconcile}, func() { advanceTime(45 * time.Minute) })
-		if n.stop(); len(n.attempts) != 3 || len(n.runs) != 1 {
-			t.Errorf("renewed at %v, told %v", n.attempts, n.runs)
+		n.stop()
+		if len(n.attempts) != 3 || len(n.runs) != 1 {
+			t.Errorf("renewed at %v, notified %v", n.attempts, n.runs)
 		}
 	})
 }
 
 func TestWakeTriggersReconcileWithoutReload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h, wake, passes := newFakeHost(t), make(chan struct{}, 1), 0
+		h := newFakeHost(t)
+		wake := make(chan struct{}, 1)
+		passes := 0
 		h.issuedAt = time.Now()
 		h.runDaemon(Daemon{Changed: wake, Looked: func(*agent.State) { h.withLock(func() { passes++ }) }}, func() {
 			wake <- struct{}{}
 			advanceTime(time.Second)
 		})
 		if passes != 2 || strings.Contains(h.supervisorLog(), "reloading") {
-			t.Errorf("%d looks; %s", passes, h.supervisorLog())
+			t.Errorf("%d reconcile passes; %s", passes, h.supervisorLog())
 		}
 	})
 }

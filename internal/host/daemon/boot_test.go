@@ -19,14 +19,14 @@ func TestReadyNotificationTimingAtBoot(t *testing.T) {
 		want          time.Duration
 	}{
 		"valid and not due":                     {time.Hour, unreachableError, 0, time.Minute, 0},
-		"due, OpenBao away":                     {17 * time.Hour, unreachableError, 20 * time.Second, time.Minute, 20 * time.Second},
+		"due, OpenBao unreachable":              {17 * time.Hour, unreachableError, 20 * time.Second, time.Minute, 20 * time.Second},
 		"due, renewed":                          {17 * time.Hour, nil, 5 * time.Second, time.Minute, 5 * time.Second},
 		"due, OpenBao slow":                     {17 * time.Hour, unreachableError, 3 * time.Minute, time.Minute, time.Minute},
-		"expired, OpenBao away":                 {25 * time.Hour, unreachableError, 20 * time.Second, time.Minute, time.Minute},
+		"expired, OpenBao unreachable":          {25 * time.Hour, unreachableError, 20 * time.Second, time.Minute, time.Minute},
 		"expired, renewed":                      {25 * time.Hour, nil, 5 * time.Second, time.Minute, 5 * time.Second},
-		"nothing there, refused":                {0, rejectedError, time.Second, 90 * time.Second, 90 * time.Second},
-		"nothing there, nothing held":           {0, rejectedError, time.Second, 0, 0},
-		"nothing there, renewed at the 2nd try": {0, failOnceThenSucceed(), 0, 10 * time.Minute, -1},
+		"not installed, refused":                {0, rejectedError, time.Second, 90 * time.Second, 90 * time.Second},
+		"not installed, no hold":                {0, rejectedError, time.Second, 0, 0},
+		"not installed, renewed at the 2nd try": {0, failOnceThenSucceed(), 0, 10 * time.Minute, -1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -65,7 +65,8 @@ func TestReadyNotificationTimingAtBoot(t *testing.T) {
 func failOnceThenSucceed() func(time.Time) error {
 	calls := 0
 	return func(now time.Time) error {
-		if calls++; calls == 1 {
+		calls++
+		if calls == 1 {
 			return unreachableError(now)
 		}
 		return nil

@@ -76,7 +76,8 @@ func (c *CheckIns) Soon() { sendLatest(c.requests, checkInRequest{c.configuredHo
 // Run performs check-ins until ctx is canceled.
 func (c *CheckIns) Run(ctx context.Context) {
 	for ctx.Err() == nil {
-		now, due := c.clock.Now(), c.clock.Now().Add(reconcileInterval)
+		now := c.clock.Now()
+		due := now.Add(reconcileInterval)
 		if c.host != nil {
 			due = now.Add(c.due - c.clock.Elapsed())
 		}
@@ -102,7 +103,8 @@ func (c *CheckIns) handleRequest(req checkInRequest) {
 // switchHost schedules the first check-in for a new client. A host with secrets waits only for the
 // jitter, because its secrets may have changed while it was down, or with the new configuration.
 func (c *CheckIns) switchHost(host Member) {
-	c.host, c.retry = host, newRetryPolicy("cannot check in with OpenBao", c.hint)
+	c.host = host
+	c.retry = newRetryPolicy("cannot check in with OpenBao", c.hint)
 	if host.HasSecrets() {
 		c.retry.delayCap = func() time.Duration { return secretsMinInterval + randomDuration(secretsJitter) }
 		c.due = c.clock.Elapsed() + randomDuration(secretsJitter)
@@ -114,7 +116,8 @@ func (c *CheckIns) switchHost(host Member) {
 // schedule sets the time of the next check-in to at least minDelay from now, plus jitter. A host
 // with secrets ignores minDelay and uses its own shorter interval.
 func (c *CheckIns) schedule(minDelay time.Duration) {
-	if c.due = c.clock.Elapsed(); c.host.HasSecrets() {
+	c.due = c.clock.Elapsed()
+	if c.host.HasSecrets() {
 		c.due += c.retry.delayCap()
 	} else {
 		c.due += max(minDelay, checkInMinDelay) + randomDuration(checkInJitter)

@@ -43,7 +43,10 @@ func (client *fakeCheckInClient) runLoop(fn func(*CheckIns)) (logOutput string) 
 	loop := NewCheckIns(client, slog.New(slog.NewTextHandler(&log, nil)), testHint)
 	loop.Use(client)
 	done := make(chan struct{})
-	go func() { defer close(done); loop.Run(ctx) }()
+	go func() {
+		defer close(done)
+		loop.Run(ctx)
+	}()
 	synctest.Wait()
 	fn(loop)
 	stop()
@@ -79,7 +82,8 @@ func TestNoCheckInBeforeFirstRenewal(t *testing.T) {
 			}
 			next := &fakeCheckInClient{fakeHost: client.fakeHost, lastLogin: time.Now().Add(-48 * time.Hour)}
 			loop.Use(next)
-			if advanceTime(20 * time.Minute); len(next.checkIns) != 1 {
+			advanceTime(20 * time.Minute)
+			if len(next.checkIns) != 1 {
 				t.Errorf("after two days, and another configuration: %d times", len(next.checkIns))
 			}
 		})
@@ -109,7 +113,8 @@ func TestRequestSoonRespectsBackoff(t *testing.T) {
 		client.runLoop(func(c *CheckIns) {
 			for range 2 {
 				c.Soon()
-				if advanceTime(minAttemptInterval + time.Second); len(client.checkIns) != 1 {
+				advanceTime(minAttemptInterval + time.Second)
+				if len(client.checkIns) != 1 {
 					t.Errorf("checked in at %v", client.checkIns)
 				}
 			}
@@ -125,7 +130,8 @@ func TestHostWithSecretsChecksInEveryTenMinutes(t *testing.T) {
 		shortest   time.Duration
 	}{"read": {nil, 8 * time.Minute}, "refused": {rejectedError(time.Now()), 8 * time.Minute}, "away": {errors.New("no answer"), time.Minute}} {
 		synctest.Test(t, func(t *testing.T) {
-			client, start := &fakeCheckInClient{fakeHost: newFakeHost(t), hasSecrets: true, checkInErr: tc.checkInErr}, time.Now()
+			client := &fakeCheckInClient{fakeHost: newFakeHost(t), hasSecrets: true, checkInErr: tc.checkInErr}
+			start := time.Now()
 			client.runLoop(func(*CheckIns) { advanceTime(24 * time.Hour) })
 			shortest, longest := time.Hour, time.Duration(0)
 			for i := 1; i < len(client.checkIns); i++ {

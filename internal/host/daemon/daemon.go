@@ -98,7 +98,8 @@ func (d *Daemon) Run(ctx context.Context) error {
 	}
 	ctx = service.WithWaiter(ctx, d.progressFunc())
 	defer d.Supervisor.Stopping()
-	defer d.boot.releaseAfter(ctx, d.Hold)()
+	stopBootTimer := d.boot.releaseAfter(ctx, d.Hold)
+	defer stopBootTimer()
 	for ctx.Err() == nil {
 		d.Supervisor.Alive()
 		if d.host.Superseded() {
@@ -121,11 +122,13 @@ func (d *Daemon) Run(ctx context.Context) error {
 
 func (d *Daemon) load() error {
 	host, err := d.Load()
-	if err == nil {
-		d.host, d.retry = host, newRetryPolicy(msgRenewalFailed, d.Hint)
-		host.OnSwitch(d.boot.onCertificatesInstalled)
+	if err != nil {
+		return err
 	}
-	return err
+	d.host = host
+	d.retry = newRetryPolicy(msgRenewalFailed, d.Hint)
+	host.OnSwitch(d.boot.onCertificatesInstalled)
+	return nil
 }
 
 // reconcile runs one reconcile pass. It returns the time of the next renewal attempt, and whether
@@ -141,15 +144,18 @@ func (d *Daemon) reconcile(ctx context.Context) (next time.Time, recheckSoon boo
 	if state.News && d.News != nil {
 		d.News()
 	}
-	d.plan, next = state.Next, state.Next.At
+	d.plan = state.Next
+	next = state.Next.At
 	// If the clock is earlier than the certificates' start of validity, it is wrong and the plan is
 	// meaningless. Wait a limited time for the clock to be set.
 	if validFrom := state.ValidFrom(); now.Before(validFrom) {
-		next = latest(earliest(validFrom, now.Add(d.retry.remainingClockWait(d.Clock.Elapsed()))), state.HeldUntil)
+		clockDeadline := now.Add(d.retry.remainingClockWait(d.Clock.Elapsed()))
+		next = latest(earliest(validFrom, clockDeadline), state.HeldUntil)
 	} else {
 		d.retry.clockDeadline = 0
 	}
-	if next = latest(next, earliestAttempt); state.Usable(now) && next.After(now) {
+	next = latest(next, earliestAttempt)
+	if state.Usable(now) && next.After(now) {
 		d.boot.release("certificates are installed")
 	}
 	d.publishStatus(state.Status, next, now)
@@ -183,7 +189,8 @@ func (d *Daemon) wait(ctx context.Context, next time.Time, recheckSoon bool) {
 	})
 	_, received := waitOrReceive(ctx, d.Clock, d.Log, until, d.Reload)
 	stop()
-	if wg.Wait(); received {
+	wg.Wait()
+	if received {
 		d.reload()
 	}
 }
@@ -232,7 +239,7 @@ func (d *Daemon) reload() {
 	d.Supervisor.Reloading()
 	defer d.boot.finishReload()
 	if err := d.load(); err != nil {
-		d.Log.Error("cannot use the new configuration; keeping the old one", d.retry.errorAttrs(err)...)
+		d.Log.Error("cannot use the new configuration; keeping the old one", d.Hint.logAttrs(err)...)
 		return
 	}
 	d.notBefore = min(d.notBefore, d.Clock.Elapsed()+minAttemptInterval)
@@ -258,7 +265,9 @@ func (d *Daemon) attemptRenewal(ctx context.Context) {
 	}
 	status, statusErr := d.host.Status()
 	remaining := status.Left(d.Clock.Now())
-	d.notBefore = max(start+minAttemptInterval, d.Clock.Elapsed()+d.retry.recordFailure(d.Log, err, remaining))
+	failedAt := d.Clock.Elapsed()
+	delay := d.retry.recordFailure(d.Log, err, remaining)
+	d.notBefore = max(start+minAttemptInterval, failedAt+delay)
 	if statusErr == nil && status.Usable(d.Clock.Now()) {
 		d.boot.release("the installed certificates are valid")
 	}

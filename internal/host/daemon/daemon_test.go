@@ -74,7 +74,7 @@ func TestRenewalResumesAfterOutage(t *testing.T) {
 			t.Errorf("renewed %s after it was back", h.issuedAt.Sub(outageEnd))
 		}
 		if logCount := strings.Count(h.log.String(), "renewal failed"); logCount != 1 {
-			t.Errorf("the same error is told %d times", logCount)
+			t.Errorf("the same error was logged %d times", logCount)
 		}
 	})
 }
@@ -82,7 +82,9 @@ func TestRenewalResumesAfterOutage(t *testing.T) {
 func TestRetriesSpeedUpNearExpiry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newFakeHost(t)
-		h.lifetime, h.issuedAt, h.renewResult = time.Hour, time.Now(), unreachableError
+		h.lifetime = time.Hour
+		h.issuedAt = time.Now()
+		h.renewResult = unreachableError
 		h.runDaemon(Daemon{}, func() { advanceTime(time.Hour) })
 		last := h.attempts[len(h.attempts)-1]
 		if remaining := h.issuedAt.Add(h.lifetime).Sub(last); remaining > 3*time.Minute || len(h.attempts) < 5 {
@@ -121,10 +123,10 @@ func TestRejectedLoginIsRetriedHourly(t *testing.T) {
 		h.renewResult = rejectedError
 		h.runDaemon(Daemon{Hold: time.Minute}, func() { advanceTime(24 * time.Hour) })
 		if shortest, longest := h.attemptIntervals(); shortest != time.Hour || longest != time.Hour {
-			t.Errorf("asked again after %s to %s", shortest, longest)
+			t.Errorf("retried after %s to %s", shortest, longest)
 		}
 		if logCount := strings.Count(h.log.String(), "refused; an operator"); logCount != 1 {
-			t.Errorf("told %d times:\n%s", logCount, h.log.String())
+			t.Errorf("logged %d times:\n%s", logCount, h.log.String())
 		}
 	})
 }
@@ -144,7 +146,7 @@ func TestRepeatedErrorIsLoggedOnce(t *testing.T) {
 		}
 		h.runDaemon(Daemon{}, func() { advanceTime(10 * time.Hour) })
 		if logCount := strings.Count(h.log.String(), "failure 1"); logCount != 1 {
-			t.Errorf("told %d times:\n%s", logCount, h.log.String())
+			t.Errorf("logged %d times:\n%s", logCount, h.log.String())
 		}
 	})
 }
@@ -191,7 +193,8 @@ func TestEarlyRenewalIsRetriedUntilItSucceeds(t *testing.T) {
 		h.issuedAt = time.Now()
 		failures := 3
 		h.renewResult = func(now time.Time) error {
-			if failures--; failures >= 0 {
+			failures--
+			if failures >= 0 {
 				return unreachableError(now)
 			}
 			return nil
@@ -235,8 +238,9 @@ func TestSupersededConfigIsReloaded(t *testing.T) {
 func TestRetriesStopAfterManualRepair(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newFakeHost(t)
-		h.issuedAt, h.renewResult = time.Now(), unreachableError
-		h.earlyCause = "installed files are spoiled"
+		h.issuedAt = time.Now()
+		h.renewResult = unreachableError
+		h.earlyCause = "installed files are damaged"
 		h.runDaemon(Daemon{}, func() {
 			advanceTime(30 * time.Second)
 			h.withLock(func() { h.earlyCause, h.renewResult = "", nil })
@@ -251,7 +255,8 @@ func TestRetriesStopAfterManualRepair(t *testing.T) {
 func TestUnreadableStatusTriggersRenewalWithBackoff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newFakeHost(t)
-		h.statusErr, h.renewResult = errors.New("input/output error"), unreachableError
+		h.statusErr = errors.New("input/output error")
+		h.renewResult = unreachableError
 		h.runDaemon(Daemon{Hold: time.Minute}, func() {
 			advanceTime(time.Hour)
 			h.withLock(func() { h.statusErr, h.renewResult = nil, nil })
@@ -267,7 +272,9 @@ func TestUnreadableStatusTriggersRenewalWithBackoff(t *testing.T) {
 func TestUnreadableSetDoesNotCancelCooldown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newFakeHost(t)
-		h.statusErr, h.earlyCause, h.cooldownUntil = errors.New("not a directory"), "damaged", time.Now().Add(time.Hour)
+		h.statusErr = errors.New("not a directory")
+		h.earlyCause = "damaged"
+		h.cooldownUntil = time.Now().Add(time.Hour)
 		h.runDaemon(Daemon{}, func() { advanceTime(2 * time.Hour) })
 		if len(h.attempts) != 1 || h.attempts[0].Before(h.cooldownUntil) || len(h.reasons) != 1 || !strings.Contains(h.log.String(), "not a directory") {
 			t.Errorf("%d attempts, the last for %v", len(h.attempts), h.reasons)
@@ -281,7 +288,8 @@ func TestFatalErrorStopsDaemon(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newFakeHost(t)
 		h.issuedAt = time.Now()
-		start, errFatal := h.issuedAt, errors.New("a TPM came")
+		start := h.issuedAt
+		errFatal := errors.New("a TPM appeared")
 		d := Daemon{
 			Load: func() (Host, error) { return h, nil }, Hold: time.Hour, Clock: h, Supervisor: fakeSupervisor{h}, Log: slog.New(slog.DiscardHandler), Hint: testHint,
 			Fatal: func() error {
@@ -292,7 +300,7 @@ func TestFatalErrorStopsDaemon(t *testing.T) {
 			},
 		}
 		if err := d.Run(t.Context()); !errors.Is(err, errFatal) || len(h.attempts) != 0 || h.supervisorLog() != "ready stopping" {
-			t.Errorf("%v, attempts %v, told %s", err, h.attempts, h.supervisorLog())
+			t.Errorf("%v, attempts %v, notifications: %s", err, h.attempts, h.supervisorLog())
 		}
 		if took := time.Since(start); took > time.Hour+reconcileInterval {
 			t.Errorf("it took %s", took)
@@ -310,7 +318,7 @@ func TestStopDuringRenewalLogsNoError(t *testing.T) {
 		}
 		h.runDaemon(Daemon{Hold: time.Hour}, func() { advanceTime(time.Second) })
 		if strings.Contains(h.log.String(), "level=ERROR") || h.supervisorLog() != "stopping" {
-			t.Errorf("told %s:\n%s", h.supervisorLog(), h.log.String())
+			t.Errorf("notifications: %s:\n%s", h.supervisorLog(), h.log.String())
 		}
 	})
 }
@@ -323,7 +331,7 @@ func TestSlowServiceExtendsSystemdTimeout(t *testing.T) {
 		h.slowService = service.Untouched{What: "db.service"}
 		h.runDaemon(Daemon{}, func() { advanceTime(time.Second) })
 		if got := h.supervisorLog(); got != "ready"+strings.Repeat(" extend 3m0s", 5)+" stopping" {
-			t.Errorf("told %s", got)
+			t.Errorf("notifications: %s", got)
 		}
 		if strings.Count(h.log.String(), "service=db.service") != 1 {
 			t.Errorf("log:\n%s", h.log.String())
@@ -342,7 +350,7 @@ func TestRenewalWaitsForClockToBeSet(t *testing.T) {
 		h.runDaemon(Daemon{Hold: 2 * time.Minute}, func() {
 			advanceTime(5 * time.Minute)
 			if len(h.attempts) != 0 || h.supervisorLog() != "clock ready" {
-				t.Errorf("attempts %v, told %s", h.attempts, h.supervisorLog())
+				t.Errorf("attempts %v, notifications: %s", h.attempts, h.supervisorLog())
 			}
 			h.shiftClock(365 * 24 * time.Hour)
 			synctest.Wait()
@@ -358,7 +366,8 @@ func TestRenewalIsAttemptedIfClockStaysWrong(t *testing.T) {
 		// With an empty cause, no renewal is due according to the wrong clock.
 		for _, cause := range []agent.Cause{"damaged", ""} {
 			h := newFakeHost(t)
-			h.issuedAt, h.renewResult = time.Now(), unreachableError
+			h.issuedAt = time.Now()
+			h.renewResult = unreachableError
 			h.clockOffset = -365 * 24 * time.Hour
 			h.earlyCause = cause
 			h.runDaemon(Daemon{Hold: time.Minute}, func() { advanceTime(3 * time.Hour) })
@@ -396,7 +405,8 @@ func TestForwardClockJumpTriggersDueRenewal(t *testing.T) {
 func TestLateTimerDoesNotDelayRenewal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newFakeHost(t)
-		h.issuedAt, h.timerDelay = time.Now(), 365*24*time.Hour
+		h.issuedAt = time.Now()
+		h.timerDelay = 365 * 24 * time.Hour
 		h.runDaemon(Daemon{}, func() { advanceTime(16*time.Hour + reconcileInterval) })
 		if len(h.attempts) != 1 {
 			t.Errorf("attempts %v", h.attempts)
@@ -408,8 +418,10 @@ func TestLateTimerDoesNotDelayRenewal(t *testing.T) {
 // configuration.
 func TestReloadAppliesOnlyValidConfig(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h, reloaded := newFakeHost(t), newFakeHost(t)
-		h.issuedAt, reloaded.issuedAt = time.Now(), time.Now()
+		h := newFakeHost(t)
+		reloaded := newFakeHost(t)
+		h.issuedAt = time.Now()
+		reloaded.issuedAt = time.Now()
 		reloaded.earlyCause = "the configuration has changed"
 		loads := []func() (Host, error){
 			func() (Host, error) { return h, nil },
@@ -417,7 +429,11 @@ func TestReloadAppliesOnlyValidConfig(t *testing.T) {
 			func() (Host, error) { return reloaded, nil },
 		}
 		hup := make(chan os.Signal)
-		load := func() (Host, error) { next := loads[0]; loads = loads[1:]; return next() }
+		load := func() (Host, error) {
+			next := loads[0]
+			loads = loads[1:]
+			return next()
+		}
 		h.runDaemon(Daemon{Load: load, Reload: hup}, func() {
 			hup <- syscall.SIGHUP
 			synctest.Wait()
@@ -431,7 +447,7 @@ func TestReloadAppliesOnlyValidConfig(t *testing.T) {
 			t.Errorf("%d attempts by the new, %d by the old", len(reloaded.attempts), len(h.attempts))
 		}
 		if h.supervisorLog() != "ready reloading ready reloading ready stopping" {
-			t.Errorf("told %s", h.supervisorLog())
+			t.Errorf("notifications: %s", h.supervisorLog())
 		}
 	})
 }
@@ -441,6 +457,6 @@ func TestRunFailsOnInvalidInitialConfig(t *testing.T) {
 	errInvalid := errors.New("wrong")
 	d := Daemon{Load: func() (Host, error) { return nil, errInvalid }, Clock: h, Supervisor: fakeSupervisor{h}}
 	if err := d.Run(t.Context()); !errors.Is(err, errInvalid) || h.supervisorLog() != "" {
-		t.Errorf("%v, told %s", err, h.supervisorLog())
+		t.Errorf("%v, notifications: %s", err, h.supervisorLog())
 	}
 }

@@ -117,7 +117,8 @@ func (h *fakeHost) Status() (*agent.Status, error) {
 }
 
 func (h *fakeHost) Renew(ctx context.Context, reasons []agent.Reason) (*agent.Outcome, error) {
-	h.attempts, h.reasons = append(h.attempts, time.Now()), reasons
+	h.attempts = append(h.attempts, time.Now())
+	h.reasons = reasons
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
@@ -182,8 +183,10 @@ func (h *fakeHost) supervisorLog() string {
 func (h *fakeHost) runDaemon(d Daemon, fn func()) {
 	h.t.Helper()
 	ctx, stop := context.WithCancel(h.t.Context())
-	d.Clock, d.Supervisor = h, fakeSupervisor{h}
-	d.Log, d.Hint = slog.New(slog.NewTextHandler(&h.log, nil)), testHint
+	d.Clock = h
+	d.Supervisor = fakeSupervisor{h}
+	d.Log = slog.New(slog.NewTextHandler(&h.log, nil))
+	d.Hint = testHint
 	if d.Load == nil {
 		d.Load = func() (Host, error) { return h, nil }
 	}
@@ -196,7 +199,7 @@ func (h *fakeHost) runDaemon(d Daemon, fn func()) {
 		h.t.Errorf("run: %v", err)
 	}
 	if !strings.HasSuffix(h.supervisorLog(), "stopping") {
-		h.t.Errorf("told: %s", h.supervisorLog())
+		h.t.Errorf("notifications: %s", h.supervisorLog())
 	}
 }
 

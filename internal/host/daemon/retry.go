@@ -57,21 +57,29 @@ func newRetryPolicy(failureMessage string, hint Hint) *retryPolicy {
 
 func (p *retryPolicy) reset() {
 	p.backoff.Reset()
-	p.lastError, p.clockDeadline = "", 0
+	p.lastError = ""
+	p.clockDeadline = 0
 }
 
 // recordFailure logs err and returns the delay before the next attempt. For transient errors, the
 // delay shrinks as remainingValidity of the current certificate or token runs out.
 func (p *retryPolicy) recordFailure(log *slog.Logger, err error, remainingValidity time.Duration) time.Duration {
 	var baoErr *bao.Error
-	delay, message, event := p.backoff.NextBackOff(), p.failureMessage, agent.EventFailed
+	delay := p.backoff.NextBackOff()
+	message := p.failureMessage
+	event := agent.EventFailed
 	switch {
 	case errors.As(err, &baoErr) && baoErr.Kind == bao.KindRefused && baoErr.Rule == attest.RulePending:
-		delay, message, event = pendingDelay, "waiting for an operator's approval", agent.EventRefused
+		delay = pendingDelay
+		message = "waiting for an operator's approval"
+		event = agent.EventRefused
 	case agent.NotServed(err):
-		message, event = "the service did not present the new certificate; rolled back (copy in refused-NNNNNN, beside the sets)", agent.EventNotServed
+		message = "the service did not present the new certificate; rolled back (copy in refused-NNNNNN, beside the sets)"
+		event = agent.EventNotServed
 	case agent.Refused(err):
-		delay, message, event = rejectedDelay, "OpenBao refused; an operator has to change something", agent.EventRefused
+		delay = rejectedDelay
+		message = "OpenBao refused; an operator has to change something"
+		event = agent.EventRefused
 	case remainingValidity > 0:
 		delay = min(delay, remainingValidity/4)
 	}
@@ -93,16 +101,16 @@ func (p *retryPolicy) logError(log *slog.Logger, message string, event agent.Eve
 		level = slog.LevelDebug
 	}
 	p.lastError = err.Error()
-	log.Log(context.Background(), level, message, append(p.errorAttrs(err), "next", next.Round(time.Second), "event", event)...)
+	log.Log(context.Background(), level, message, append(p.hint.logAttrs(err), "next", next.Round(time.Second), "event", event)...)
 }
 
 // HintFunc returns advice on how to fix an error, or "" if there is none.
 type Hint func(error) string
 
-// errorAttrs returns the log attributes for an error and its hint.
-func (p *retryPolicy) errorAttrs(err error) []any {
+// logAttrs returns the log attributes for an error and its hint.
+func (h Hint) logAttrs(err error) []any {
 	attrs := []any{"error", err}
-	if hint := p.hint(err); hint != "" {
+	if hint := h(err); hint != "" {
 		attrs = append(attrs, "remedy", hint)
 	}
 	return attrs

@@ -67,7 +67,8 @@ type sinkState struct {
 
 // nextAttempt returns the earlier of the two refresh times, but no time before notBefore.
 func (state *sinkState) nextAttempt(clock Clock) time.Time {
-	now, elapsed := clock.Now(), clock.Elapsed()
+	now := clock.Now()
+	elapsed := clock.Elapsed()
 	due := earliest(state.dueWall, now.Add(state.dueElapsed-elapsed))
 	return latest(due, now.Add(state.notBefore-elapsed))
 }
@@ -109,7 +110,8 @@ func (s *Sinks) switchHost(host Tokens) {
 	previous := s.states
 	originChanged := s.host != nil && s.host.Origin() != host.Origin()
 	host.DropOldTokens()
-	s.host, s.states = host, nil
+	s.host = host
+	s.states = nil
 	for _, sink := range host.Sinks() {
 		state := &sinkState{sink: sink}
 		for _, old := range previous {
@@ -137,8 +139,11 @@ func (s *Sinks) refreshToken(ctx context.Context, state *sinkState) {
 	case err != nil && ctx.Err() != nil:
 		return
 	case err != nil:
-		state.notBefore = max(start+minAttemptInterval, s.clock.Elapsed()+state.retry.recordFailure(log, err, state.expiry.Sub(now)))
-		state.dueWall, state.dueElapsed = time.Time{}, 0
+		failedAt := s.clock.Elapsed()
+		delay := state.retry.recordFailure(log, err, state.expiry.Sub(now))
+		state.notBefore = max(start+minAttemptInterval, failedAt+delay)
+		state.dueWall = time.Time{}
+		state.dueElapsed = 0
 		return
 	}
 	s.logTokenWritten(log, state, token)
@@ -146,7 +151,9 @@ func (s *Sinks) refreshToken(ctx context.Context, state *sinkState) {
 	fraction := refreshMinFraction + (refreshMaxFraction-refreshMinFraction)*rand.Float64() //nolint:gosec // jitter needs no cryptographic randomness
 	loginTime := s.clock.Elapsed() - start
 	refreshAfter := time.Duration(float64(token.TTL) * fraction)
-	state.expiry, state.dueWall, state.dueElapsed = now.Add(token.TTL-loginTime), now.Add(refreshAfter-loginTime), start+refreshAfter
+	state.expiry = now.Add(token.TTL - loginTime)
+	state.dueWall = now.Add(refreshAfter - loginTime)
+	state.dueElapsed = start + refreshAfter
 	state.notBefore = start + minAttemptInterval
 }
 

@@ -71,7 +71,10 @@ func (source *fakeTokenSource) runLoop(fn func(s *Sinks)) (logOutput string) {
 	s := NewSinks(source, slog.New(slog.NewTextHandler(&log, nil)), testHint)
 	s.Use(source)
 	done := make(chan struct{})
-	go func() { defer close(done); s.Run(ctx) }()
+	go func() {
+		defer close(done)
+		s.Run(ctx)
+	}()
 	fn(s)
 	stop()
 	<-done
@@ -103,7 +106,7 @@ func TestSinkTokenIsRefreshedBeforeExpiry(t *testing.T) {
 				t.Errorf("ttl %s: replaced after %s to %s", ttl, shortest, longest)
 			}
 			if logCount := strings.Count(logOutput, "token written"); logCount != 1 || strings.Contains(logOutput, "WARN") {
-				t.Errorf("told %d times:\n%s", logCount, logOutput)
+				t.Errorf("logged %d times:\n%s", logCount, logOutput)
 			}
 		})
 	}
@@ -116,10 +119,10 @@ func TestShortLivedSinkTokenIsRateLimited(t *testing.T) {
 		source := newFakeTokenSource(t, 30*time.Second, testSink)
 		logOutput := source.runLoop(func(*Sinks) { advanceTime(time.Hour) })
 		if shortest, _ := source.intervalsFor(testSink.File); shortest < time.Minute {
-			t.Errorf("asked again after %s", shortest)
+			t.Errorf("retried after %s", shortest)
 		}
 		if logCount := strings.Count(logOutput, "token_ttl=15m"); logCount != 1 {
-			t.Errorf("told %d times:\n%s", logCount, logOutput)
+			t.Errorf("logged %d times:\n%s", logCount, logOutput)
 		}
 	})
 }
@@ -138,13 +141,13 @@ func TestSinkRecoversAfterOutage(t *testing.T) {
 		}
 		logOutput := source.runLoop(func(*Sinks) { advanceTime(3 * time.Hour) })
 		if shortest, longest := source.intervalsFor(testSink.File); shortest < time.Minute || longest > 31*time.Minute {
-			t.Errorf("asked after %s to %s", shortest, longest)
+			t.Errorf("retried after %s to %s", shortest, longest)
 		}
 		if source.maxTimeWithoutToken > 80*time.Minute || source.maxTimeWithoutToken < 40*time.Minute {
 			t.Errorf("no good token for %s", source.maxTimeWithoutToken)
 		}
 		if failed, written := strings.Count(logOutput, "cannot replace the token"), strings.Count(logOutput, "token written"); failed != 1 || written != 2 {
-			t.Errorf("told %d and %d times:\n%s", failed, written, logOutput)
+			t.Errorf("logged %d and %d times:\n%s", failed, written, logOutput)
 		}
 	})
 }
@@ -155,15 +158,18 @@ func TestRejectedSinkIsRetriedHourly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		source := newFakeTokenSource(t, 15*time.Minute, testSink, other)
 		host := rejectingTokenSource{source, testSink.File}
-		logOutput := source.runLoop(func(s *Sinks) { s.Use(host); advanceTime(10 * time.Hour) })
+		logOutput := source.runLoop(func(s *Sinks) {
+			s.Use(host)
+			advanceTime(10 * time.Hour)
+		})
 		if shortest, _ := source.intervalsFor(other.File); shortest > 9*time.Minute || len(source.attempts[other.File]) < 60 {
 			t.Errorf("the other sink was written %d times, %s apart", len(source.attempts[other.File]), shortest)
 		}
 		if logCount := strings.Count(logOutput, "refused; an operator"); logCount != 1 {
-			t.Errorf("told %d times:\n%s", logCount, logOutput)
+			t.Errorf("logged %d times:\n%s", logCount, logOutput)
 		}
 		if shortest, longest := source.intervalsFor("no " + testSink.File); shortest != time.Hour || longest != time.Hour {
-			t.Errorf("asked again after %s to %s", shortest, longest)
+			t.Errorf("retried after %s to %s", shortest, longest)
 		}
 	})
 }
@@ -187,7 +193,8 @@ func (r rejectingTokenSource) Fill(ctx context.Context, sink config.Sink) (*agen
 // After a reload, the loop fills added sinks, drops removed sinks, and keeps the schedule of
 // unchanged sinks.
 func TestSinksFollowConfigReload(t *testing.T) {
-	removed, unchanged := testSink, config.Sink{Role: "backup", File: "/run/omen-agent/backup.token"}
+	removed := testSink
+	unchanged := config.Sink{Role: "backup", File: "/run/omen-agent/backup.token"}
 	added := config.Sink{Role: "scripts", File: "/run/omen-agent/scripts.token"}
 	reowned := config.Sink{Role: "backup", File: unchanged.File, Owner: "backup"}
 	synctest.Test(t, func(t *testing.T) {
@@ -216,7 +223,7 @@ func TestSinksFollowConfigReload(t *testing.T) {
 			s.Use(corrected)
 			advanceTime(time.Minute)
 			if corrected.attemptCount(unchanged) != 1 {
-				t.Error("what was refused and is corrected waits longer than a minute")
+				t.Error("a corrected sink was not retried within a minute")
 			}
 			otherServer := newFakeTokenSource(t, 15*time.Minute, reowned)
 			otherServer.origin = "another OpenBao"

@@ -31,7 +31,8 @@ func (u *Unit) Use(findMissing func(environment []string) []string) { u.findMiss
 // main process.
 func (u *Unit) Follow(ctx context.Context) {
 	findMissing := u.findMissing
-	if u.findMissing = nil; findMissing == nil {
+	u.findMissing = nil
+	if findMissing == nil {
 		return
 	}
 	if err := u.sync(ctx, findMissing); err != nil {

@@ -23,10 +23,10 @@ func TestUnitSyncReloadsAndRestartsAsNeeded(t *testing.T) {
 		stale, sandboxIncomplete, hasGenerator, notMainProcess bool
 		want                                                   []string
 	}{
-		"nothing has changed":  {hasGenerator: true},
-		"the order":            {stale: true, hasGenerator: true, want: []string{"read"}},
-		"it lacks something":   {stale: true, sandboxIncomplete: true, hasGenerator: true, want: []string{"read", "restart"}},
-		"the first agent.toml": {sandboxIncomplete: true, hasGenerator: true, want: []string{"read", "restart"}},
+		"nothing has changed":    {hasGenerator: true},
+		"only the unit is stale": {stale: true, hasGenerator: true, want: []string{"read"}},
+		"sandbox is incomplete":  {stale: true, sandboxIncomplete: true, hasGenerator: true, want: []string{"read", "restart"}},
+		"the first agent.toml":   {sandboxIncomplete: true, hasGenerator: true, want: []string{"read", "restart"}},
 		"there is no generator": {
 			sandboxIncomplete: true, want: []string{"read"},
 		},
@@ -47,9 +47,17 @@ func TestUnitSyncReloadsAndRestartsAsNeeded(t *testing.T) {
 				}
 				return []service.State{state}, nil
 			},
-			ReadAgain: func(context.Context) error { reloaded, calls = true, append(calls, "read"); return nil },
-			Restart:   func(context.Context, string) error { calls = append(calls, "restart"); cancel(); return nil },
-			Log:       slog.New(slog.NewTextHandler(&log, nil)),
+			ReadAgain: func(context.Context) error {
+				reloaded = true
+				calls = append(calls, "read")
+				return nil
+			},
+			Restart: func(context.Context, string) error {
+				calls = append(calls, "restart")
+				cancel()
+				return nil
+			},
+			Log: slog.New(slog.NewTextHandler(&log, nil)),
 		}
 		u.Use(func(environment []string) []string {
 			if tc.sandboxIncomplete && !slices.Contains(environment, "given") {
@@ -64,7 +72,7 @@ func TestUnitSyncReloadsAndRestartsAsNeeded(t *testing.T) {
 			t.Errorf("%s: %v, not %v", name, calls, tc.want)
 		}
 		if warned := strings.Contains(log.String(), "level=WARN"); warned == tc.hasGenerator {
-			t.Errorf("%s: it says %s", name, log.String())
+			t.Errorf("%s: log: %s", name, log.String())
 		}
 	}
 }

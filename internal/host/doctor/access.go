@@ -148,7 +148,11 @@ func processesWithFileOpen(path string) []string {
 		}
 		pid := strings.Split(link, "/")[2]
 		name, err := safefs.ReadFile("/proc/"+pid+"/comm", 64)
-		if holder := fmt.Sprintf("process %s (%s)", pid, bytes.TrimSpace(name)); err == nil && pid != strconv.Itoa(os.Getpid()) && !slices.Contains(holders, holder) {
+		if err != nil || pid == strconv.Itoa(os.Getpid()) {
+			continue
+		}
+		holder := fmt.Sprintf("process %s (%s)", pid, bytes.TrimSpace(name))
+		if !slices.Contains(holders, holder) {
 			holders = append(holders, holder)
 		}
 	}

@@ -52,7 +52,8 @@ func (env *checkEnv) queryAgentUnits(ctx context.Context) agentUnits {
 		states, err := env.unitStates(ctx, []string{unitfile.Agent, unitfile.Unseal})
 		units.err = err
 		if len(states) == 2 {
-			units.agent, units.unseal = &states[0], &states[1]
+			units.agent = &states[0]
+			units.unseal = &states[1]
 		}
 		return units
 	})
@@ -73,7 +74,8 @@ func withAgentUnits(check func(context.Context, *checkEnv, agentUnits) []Result)
 }
 
 func checkAgentUnit(ctx context.Context, env *checkEnv, units agentUnits) []Result {
-	switch u := *units.agent; {
+	u := *units.agent
+	switch {
 	case u.Load == "not-found" || u.Load == "masked" || u.Load == "loaded" && u.Active == "inactive" && !u.Enabled:
 		return env.checkAlternativeRenewal(ctx, u)
 	case u.Load != "loaded":
@@ -110,12 +112,15 @@ func (env *checkEnv) autoRenewalAlarm(ctx context.Context) *agent.Alarm {
 // if a timer or cron job runs the renewal instead.
 func (env *checkEnv) checkAlternativeRenewal(ctx context.Context, u service.State) []Result {
 	jobs, err := env.search.Ours(ctx)
-	message, hint := "it is disabled", ""
+	message := "it is disabled"
+	hint := ""
 	switch u.Load {
 	case "not-found":
-		message, hint = "it is not installed", "install the package omen-agent, or let a timer run omen-agent renew"
+		message = "it is not installed"
+		hint = "install the package omen-agent, or let a timer run omen-agent renew"
 	case "masked":
-		message, hint = "it is masked", unmaskCommand(unitfile.Agent)+" && systemctl enable --now "+unitfile.Agent
+		message = "it is masked"
+		hint = unmaskCommand(unitfile.Agent) + " && systemctl enable --now " + unitfile.Agent
 	}
 	switch {
 	case len(jobs) > 0:
@@ -160,7 +165,8 @@ func checkUnsealUnit(_ context.Context, env *checkEnv, units agentUnits) []Resul
 	if !env.hasSealedKeys() {
 		return notApplicable("no key is sealed")
 	}
-	switch u := *units.unseal; {
+	u := *units.unseal
+	switch {
 	case u.Load == "not-found":
 		return warningResult(unitfile.Unseal, "install the package omen-agent, or let omen-agent unseal run at boot before the services", "it is not installed, but keys are sealed")
 	case u.Load == "masked":

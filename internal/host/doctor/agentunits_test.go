@@ -4,7 +4,6 @@ package doctor
 
 import (
 	"context"
-	"errors"
 	"os"
 	"path/filepath"
 	"strings"
@@ -121,7 +120,8 @@ func TestUnitCheckIsSkippedIfSystemdQueryFails(t *testing.T) {
 // it.
 func TestAutoRenewalAlarm(t *testing.T) {
 	root := t.TempDir()
-	must.OK(t, errors.Join(os.MkdirAll(filepath.Dir(root+config.DefaultPath), 0o755), os.WriteFile(root+config.DefaultPath, nil, 0o600)))
+	must.OK(t, os.MkdirAll(filepath.Dir(root+config.DefaultPath), 0o755))
+	must.OK(t, os.WriteFile(root+config.DefaultPath, nil, 0o600))
 	for _, tc := range []struct {
 		unit service.State
 		want string // substring of the alarm's reason; "" for no alarm

@@ -24,7 +24,8 @@ func alarmChecks() []Check {
 // checkAlarm verifies that the alarm command is executable. It runs the command only if the check
 // was requested by name, because the command may page an operator.
 func checkAlarm(ctx context.Context, env *checkEnv) []Result {
-	command, requested := env.config.Alarm.Command, slices.Contains(env.Only, alarmCheck)
+	command := env.config.Alarm.Command
+	requested := slices.Contains(env.Only, alarmCheck)
 	// A configuration error may be the reason why the command is missing.
 	if len(command) == 0 && requested && len(env.configErrs) > 0 {
 		return env.errorResultFor("", env.configErrs[0])

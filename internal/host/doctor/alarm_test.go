@@ -96,7 +96,8 @@ func TestAlarmExamplesPassReasonSafely(t *testing.T) {
 	if !strings.Contains(script, ntfy.URL) {
 		t.Fatal("the example has another address")
 	}
-	if notify(script); len(posted) == 0 || <-posted != "POST /web3 "+want+" <nil>\n" {
+	notify(script)
+	if len(posted) == 0 || <-posted != "POST /web3 "+want+" <nil>\n" {
 		t.Errorf("%q was not posted", want)
 	}
 }

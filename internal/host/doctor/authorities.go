@@ -76,7 +76,8 @@ func longestTTL(certs []agent.Certificate, path string) (lifetime time.Duration)
 func checkCRLs(ctx context.Context, env *checkEnv) []Result {
 	return checkEach(env.config.Mounts(), msgNoIssuedCertificate, func(path string) []Result {
 		nextUpdate, err := env.agent.OpenBao().CRLEnds(ctx, path)
-		switch remaining := time.Until(nextUpdate); {
+		remaining := time.Until(nextUpdate)
+		switch {
 		case err != nil:
 			return env.errorResultFor(path, err)
 		case remaining <= 0:

@@ -25,13 +25,14 @@ func (env *checkEnv) readBootPCRs(ctx context.Context) (bank string, values [][]
 		if !slices.Contains(env.queryTPM(ctx).condition.Banks, bank) {
 			continue
 		}
-		if err := env.withTPM(ctx, func(device *tpm.TPM) error {
+		err := env.withTPM(ctx, func(device *tpm.TPM) error {
 			pcrValues, err := device.ReadPCRs(ctx, bootPCRs(bank).Algorithm(), bootPCRs(bank).PCRs)
 			for _, pcr := range bootPCRs(bank).PCRs {
 				values = append(values, pcrValues[pcr])
 			}
 			return err
-		}); err != nil {
+		})
+		if err != nil {
 			failure = env.errorResult(err)
 		}
 		return bank, values, failure

@@ -124,7 +124,8 @@ func checkInstalled(_ context.Context, env *checkEnv) []Result {
 }
 
 func checkValidity(_ *checkEnv, c agent.Certificate) []Result {
-	now, lifetime := time.Now(), c.NotAfter.Sub(c.NotBefore)
+	now := time.Now()
+	lifetime := c.NotAfter.Sub(c.NotBefore)
 	message := "until " + c.NotAfter.Format(time.RFC3339)
 	switch {
 	case now.After(c.NotAfter):
@@ -154,7 +155,8 @@ func checkUsage(env *checkEnv, c agent.Certificate) []Result {
 }
 
 func checkNames(_ *checkEnv, c agent.Certificate) []Result {
-	want, names := c.Wanted, c.Wanted.DNS
+	want := c.Wanted
+	names := c.Wanted.DNS
 	switch {
 	case want.CommonName == "":
 		return notApplicable("%s: its names come from its PKI role, which was not read yet", c.Name)

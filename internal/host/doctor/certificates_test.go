@@ -90,7 +90,8 @@ var certificateCheckTests = map[string]func(*testing.T){
 	},
 	"certificate-validity": func(t *testing.T) {
 		tenantCheckTest("certificate-validity", "expired", replaceCertificate(clientAuth, "tenant.keylime.test", func(c *x509.Certificate) {
-			c.NotBefore, c.NotAfter = time.Now().Add(-2*time.Hour), time.Now().Add(-time.Hour)
+			c.NotBefore = time.Now().Add(-2 * time.Hour)
+			c.NotAfter = time.Now().Add(-time.Hour)
 		}))(t)
 		h := newHostWithoutTPM(t)
 		key := h.install("tenant")

@@ -3,7 +3,6 @@
 package doctor
 
 import (
-	"errors"
 	"os"
 	"strings"
 	"syscall"
@@ -20,7 +19,8 @@ var configurationCheckTests = map[string]func(*testing.T){
 		d := h.newDoctor()
 		must.OK(t, syscall.Seteuid(4711))
 		results, err := d.Examine(t.Context())
-		must.OK(t, errors.Join(err, syscall.Seteuid(0)))
+		restoreErr := syscall.Seteuid(0)
+		must.OK(t, err, restoreErr)
 		if results[0].Status != Problem || results[0].Seen != "running as user 4711: many checks need root" {
 			t.Errorf("%+v", results[0])
 		}

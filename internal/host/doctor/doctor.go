@@ -137,7 +137,8 @@ func (c Check) execute(ctx context.Context, env *checkEnv, earlierResults []Resu
 		results = c.runWithTimeout(ctx, env)
 	}
 	for i := range results {
-		results[i].Check, results[i].Area = c.Name, c.Area
+		results[i].Check = c.Name
+		results[i].Area = c.Area
 		if results[i].Remedy == "" && (results[i].Status == Problem || results[i].Status == Warning) {
 			results[i].Remedy = c.Remedy
 		}

@@ -35,14 +35,14 @@ func TestEachCheckDetectsItsProblem(t *testing.T) {
 	tests := allCheckTests()
 	for _, check := range Checks() {
 		if tests[check.Name] == nil {
-			t.Errorf("no test breaks what %s looks at", check.Name)
+			t.Errorf("check %s has no test", check.Name)
 			continue
 		}
 		t.Run(check.Name, tests[check.Name])
 		delete(tests, check.Name)
 	}
 	for name := range tests {
-		t.Errorf("%s is no check", name)
+		t.Errorf("%s is not a check", name)
 	}
 }
 
@@ -65,7 +65,7 @@ func TestCheckListIsWellFormed(t *testing.T) {
 		t.Errorf("%d checks", len(earlierChecks))
 	}
 	if _, err := (Doctor{Only: []string{"nothing"}}).Examine(t.Context()); err == nil {
-		t.Error("a check that there is not")
+		t.Error("an unknown check was accepted")
 	}
 }
 
@@ -73,7 +73,7 @@ func TestCheckListIsWellFormed(t *testing.T) {
 func TestAllChecksRunWithInvalidConfig(t *testing.T) {
 	h := newHostWithoutTPM(t)
 	for name, text := range map[string]string{"absent": "", "no TOML": "[[[", "empty": "\n", "half": "[openbao]\naddresses = [\"https://127.0.0.1:1\"]\n[[certificate]]\nname = \"x\"\n",
-		"a sink alone": "[[sink]]\nrole = \"app\"\nfile = \"/run/omen-agent/app.token\"\n"} {
+		"only a sink": "[[sink]]\nrole = \"app\"\nfile = \"/run/omen-agent/app.token\"\n"} {
 		path := h.path("other.toml")
 		if text != "" {
 			h.writeFile("other.toml", text, 0o644)
@@ -119,7 +119,7 @@ func TestExamineChangesNothingAndLeaksNoSecrets(t *testing.T) {
 			t.Errorf("%+v", r)
 		}
 		if strings.Contains(r.Seen+r.Remedy+r.About, "SECRET") {
-			t.Errorf("a secret is told: %+v", r)
+			t.Errorf("a secret was printed: %+v", r)
 		}
 	}
 }

@@ -46,7 +46,8 @@ func (d Doctor) newCheckEnv() *checkEnv {
 	env := &checkEnv{Doctor: d}
 	env.config, env.configErrs = config.Sound(d.Config)
 	env.agent, env.fileErrs = agent.Examine(env.config, d.Root, cmp.Or(d.Log, slog.New(slog.DiscardHandler)))
-	env.search, env.state = env.agent.Search(), sync.OnceValue(env.agent.State)
+	env.search = env.agent.Search()
+	env.state = sync.OnceValue(env.agent.State)
 	return env
 }
 

@@ -150,7 +150,7 @@ func (h *testHost) runCheck(name string) []Result {
 	}
 	for _, r := range results {
 		if r.Seen == "" || (r.Status == Problem || r.Status == Warning) != (r.Remedy != "") {
-			h.t.Errorf("%s: nothing seen, or a remedy too many or too few: %+v", name, r)
+			h.t.Errorf("%s: empty message, or a missing or unexpected hint: %+v", name, r)
 		}
 	}
 	if h.t.Failed() || results[0].Status == NotApplicable {
@@ -164,7 +164,7 @@ func (h *testHost) wantOK(name string) {
 	h.t.Helper()
 	for _, r := range h.runCheck(name) {
 		if r.Status != OK {
-			h.t.Errorf("%s before it is broken: %+v", name, r)
+			h.t.Errorf("%s: want OK, got %+v", name, r)
 		}
 	}
 }

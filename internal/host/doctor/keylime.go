@@ -179,7 +179,9 @@ func (t *tmpfilesRules) parse(file string, text []byte) {
 		if len(fields) < 3 {
 			continue
 		}
-		kind, dir, mode := fields[0][:1], path.Clean(fields[1]), fields[2]
+		kind := fields[0][:1]
+		dir := path.Clean(fields[1])
+		mode := fields[2]
 		// The mode "-" changes nothing, and a mode with "~" is masked by the existing permissions.
 		// Both are assumed to preserve a directory's execute bit.
 		keepsExecute := mode == "-" || strings.Contains(mode, "~") || hasOwnerExecute(mode)

@@ -100,7 +100,8 @@ func checkAgentAddresses(env *checkEnv, agent *install.AgentSurvey) []Result {
 	}
 	if agent.Push {
 		verifierURL := agent.Settings.Get("verifier_url", defaultVerifierURL)
-		switch verifier, err := url.Parse(verifierURL); {
+		verifier, err := url.Parse(verifierURL)
+		switch {
 		case err != nil || verifier.Hostname() == "":
 			results = append(results, warningResult("verifier_url", "", "it is %q, which names no verifier", verifierURL)...)
 		case isLoopback(verifier.Hostname()) && !env.hasProfile(keylime.Verifier):

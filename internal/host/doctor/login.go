@@ -96,7 +96,8 @@ func checkAuthMount(ctx context.Context, env *checkEnv) []Result {
 }
 
 func checkPluginVersion(ctx context.Context, env *checkEnv) []Result {
-	switch rule := env.tryLogin(ctx).rejectedBy(); rule {
+	rule := env.tryLogin(ctx).rejectedBy()
+	switch rule {
 	case attest.RuleSyntax, attest.RuleSize:
 		return problemResult("", "", "the auth method does not accept this agent's messages (%s)", rule)
 	}

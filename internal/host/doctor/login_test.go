@@ -100,7 +100,8 @@ func useRejectingServer(h *testHost, rule attest.Rule) {
 	node.StartTLS()
 	h.t.Cleanup(node.Close)
 	h.writeFile("fake.pem", string(certPEM(node.Certificate().Raw)), 0o644)
-	h.openbao["addresses"], h.openbao["ca_file"] = fmt.Sprintf("[%q]", node.URL), quoted(h.path("fake.pem"))
+	h.openbao["addresses"] = fmt.Sprintf("[%q]", node.URL)
+	h.openbao["ca_file"] = quoted(h.path("fake.pem"))
 }
 
 // For a role with require_resident, the trial login must present a temporary TPM key and discard it

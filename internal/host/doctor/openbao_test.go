@@ -212,7 +212,8 @@ func useFakeNode(h *testHost, health map[string]any) {
 	node.StartTLS()
 	h.t.Cleanup(node.Close)
 	h.writeFile("fake.pem", string(certPEM(node.Certificate().Raw)), 0o644)
-	h.openbao["addresses"], h.openbao["ca_file"] = fmt.Sprintf("[%q]", node.URL), quoted(h.path("fake.pem"))
+	h.openbao["addresses"] = fmt.Sprintf("[%q]", node.URL)
+	h.openbao["ca_file"] = quoted(h.path("fake.pem"))
 }
 
 // unresolvableName has a label that is too long for DNS, so its lookup fails without a query to a

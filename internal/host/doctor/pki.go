@@ -75,11 +75,19 @@ const (
 // issued, and therefore always returns an error.
 func (env *checkEnv) trySign(ctx context.Context, path, role string) (signOutcome, error) {
 	_, err := env.agent.OpenBao().Once().Sign(ctx, env.tryLogin(ctx).session, path, role, []byte("omen-agent doctor"), issuer.MinTTL)
-	switch e, ok := errors.AsType[*bao.Error](err); {
+	if err == nil {
+		return signNoResponse, errors.New("the CA signed what is no request")
+	}
+	e, ok := errors.AsType[*bao.Error](err)
+	switch {
 	case !ok:
-		return signNoResponse, cmp.Or(err, errors.New("the CA signed what is no request"))
+		return signNoResponse, err
+	case e.Kind == bao.KindDenied:
+		return signDenied, err
+	case e.Kind == bao.KindFailing:
+		return signServerError, err
 	case e.Kind != bao.KindRejected:
-		return map[bao.Kind]signOutcome{bao.KindDenied: signDenied, bao.KindFailing: signServerError}[e.Kind], err
+		return signNoResponse, err
 	case strings.Contains(e.Message, "unknown role"):
 		return signUnknownRole, err
 	case strings.Contains(e.Message, "no handler for route"):
@@ -134,7 +142,8 @@ func checkPKIRole(ctx context.Context, env *checkEnv) []Result {
 			return env.errorResultFor(r.rolePath(), r.namesErr)
 		}
 		outcome, err := env.trySign(ctx, r.mount, r.name)
-		switch e, _ := errors.AsType[*bao.Error](err); {
+		e, _ := errors.AsType[*bao.Error](err)
+		switch {
 		case outcome == signNoResponse:
 			return env.errorResultFor(r.String(), err)
 		case outcome == signDenied:
@@ -161,7 +170,8 @@ func checkPKIOtherHost(ctx context.Context, env *checkEnv) []Result {
 	hostName := env.tryLogin(ctx).session.Host
 	return checkEach(env.config.Mounts(), msgNoIssuedCertificate, func(path string) []Result {
 		for _, role := range []string{"omen-doctor.server", hostName + "-omen-doctor.server", hostName + ".omen-doctor"} {
-			switch outcome, err := env.trySign(ctx, path, role); {
+			outcome, err := env.trySign(ctx, path, role)
+			switch {
 			case outcome == signNoResponse, outcome == signServerError:
 				return env.errorResultFor(path, err)
 			case outcome != signDenied:
@@ -190,7 +200,8 @@ func checkPKIClientAuth(ctx context.Context, env *checkEnv) []Result {
 		if slices.ContainsFunc(env.config.Certificates, func(c config.Certificate) bool { return c.Usage() == config.Client && c.Path == path }) {
 			return warningResult(subject, "", "%s", agent.SharedCA)
 		}
-		switch outcome, err := env.trySign(ctx, path, role); outcome {
+		outcome, err := env.trySign(ctx, path, role)
+		switch outcome {
 		case signNoResponse, signServerError:
 			return env.errorResultFor(subject, err)
 		case signDenied, signUnknownRole, signNoMount:

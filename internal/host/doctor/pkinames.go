@@ -10,7 +10,8 @@ import (
 
 func checkPKINames(ctx context.Context, env *checkEnv) []Result {
 	return checkEach(env.issuingRoles(ctx), msgNoIssuedCertificate, func(r issuingRole) []Result {
-		switch outcome, _ := env.trySign(ctx, r.mount, r.name); {
+		outcome, _ := env.trySign(ctx, r.mount, r.name)
+		switch {
 		case r.namesErr != nil || outcome != signAllowed:
 			return notApplicable("%s: see pki-role", r)
 		case r.readErr != nil:
@@ -23,7 +24,8 @@ func checkPKINames(ctx context.Context, env *checkEnv) []Result {
 // checkAllowedNames reports a role that issues overly broad names, rejects the certificate's own
 // name, or ignores the SANs in a CSR.
 func (r issuingRole) checkAllowedNames() (results []Result) {
-	commonName, role := r.cert.CommonName, r.definition
+	commonName := r.cert.CommonName
+	role := r.definition
 	for _, grant := range role.Wide() {
 		results = append(results, problemResult(r.String(), "", "it issues %s", grant)...)
 	}

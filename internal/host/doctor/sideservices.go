@@ -119,7 +119,8 @@ func checkSecrets(_ context.Context, env *checkEnv) []Result {
 
 // checkSecretStatus evaluates the recorded status of a secret. It does not read the secret's value.
 func checkSecretStatus(s secrets.Status) []Result {
-	switch failures := s.Failures(); {
+	failures := s.Failures()
+	switch {
 	case s.State == report.SecretFailed:
 		return problemResult(s.Name, failures[len(failures)-1].Remedy, "%s", failures[len(failures)-1].Message)
 	case s.Refused:

@@ -93,7 +93,8 @@ var sideServiceCheckTests = map[string]func(*testing.T){
 		writeState := func(text string) {
 			h.writeFile("var/lib/omen-agent/state/sinks.json", fmt.Sprintf(`{%q: {"role": "token", "file": %q, %s}}`, file, file, text), 0o600)
 		}
-		later, earlier := time.Now().Add(time.Hour).Format(time.RFC3339), time.Now().Add(-time.Hour).Format(time.RFC3339)
+		later := time.Now().Add(time.Hour).Format(time.RFC3339)
+		earlier := time.Now().Add(-time.Hour).Format(time.RFC3339)
 		configureSink(file, "keylime")
 		h.wantResult("sinks", Warning, "no token was written yet")
 		writeState(`"until": "` + later + `"`)

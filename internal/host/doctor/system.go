@@ -94,9 +94,10 @@ func checkDisk(_ context.Context, env *checkEnv) []Result {
 	return checkEach([]string{install.DefaultStateDir, install.DefaultRunDir}, "", func(dir string) []Result {
 		var stat unix.Statfs_t
 		err := unix.Statfs(env.hostPath(dir), &stat)
-		for ; errors.Is(err, os.ErrNotExist) && dir != "/"; err = unix.Statfs(env.hostPath(dir), &stat) {
+		for errors.Is(err, os.ErrNotExist) && dir != "/" {
 			// The first renewal will create the directory, so check its parent.
 			dir = path.Dir(dir)
+			err = unix.Statfs(env.hostPath(dir), &stat)
 		}
 		if err != nil {
 			return unreadableResult(dir, err)

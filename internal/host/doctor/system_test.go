@@ -59,7 +59,8 @@ func newWebHost(t *testing.T) *testHost {
 func newWebHostWithCert(t *testing.T, mutate func(*x509.Certificate)) *testHost {
 	t.Helper()
 	h := newHostWithoutTPM(t)
-	program, address := h.installTestBinary("omen-doctor-web"), freeAddress(t)
+	program := h.installTestBinary("omen-doctor-web")
+	address := freeAddress(t)
 	dir := "var/lib/omen-agent/web/current/"
 	start := []string{program, serveArg, address, h.path(dir + "web.crt"), h.path(dir + "web.key")}
 	h.certs = map[string]string{"web": fmt.Sprintf(

@@ -27,19 +27,19 @@ func checkTextfile(ctx context.Context, env *checkEnv) []Result {
 	if file == "" {
 		return notApplicable("[metrics] names no textfile")
 	}
-	folder := path.Dir(file)
-	dir, err := safefs.OpenPlain(env.hostPath(folder))
+	dir := path.Dir(file)
+	handle, err := safefs.OpenPlain(env.hostPath(dir))
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return warningResult(folder, "install prometheus-node-exporter, or "+termsafe.Command("mkdir", "-p", folder), "the folder does not exist: no metrics are written")
+		return warningResult(dir, "install prometheus-node-exporter, or "+termsafe.Command("mkdir", "-p", dir), "the folder does not exist: no metrics are written")
 	case errors.Is(err, unix.ELOOP) || errors.Is(err, unix.ENOTDIR):
-		return warningResult(folder, "set textfile to a path without symbolic links (realpath "+folder+"), then "+reloadAndRestartCommand, "omen-agent does not follow the symbolic link in this path: no metrics are written")
+		return warningResult(dir, "set textfile to a path without symbolic links (realpath "+dir+"), then "+reloadAndRestartCommand, "omen-agent does not follow the symbolic link in this path: no metrics are written")
 	case err != nil:
-		return env.errorResultFor(folder, err)
+		return env.errorResultFor(dir, err)
 	}
-	defer dir.Close()
-	if err := unix.Faccessat(dir.FD(), ".", unix.W_OK, unix.AT_EACCESS); err != nil && os.Geteuid() == 0 {
-		return warningResult(folder, "mount it read-write", "cannot write there: %v", err)
+	defer handle.Close()
+	if err := unix.Faccessat(handle.FD(), ".", unix.W_OK, unix.AT_EACCESS); err != nil && os.Geteuid() == 0 {
+		return warningResult(dir, "mount it read-write", "cannot write there: %v", err)
 	}
 	return resultsOr(env.checkTextfileAge(ctx, file), env.checkExporterReads(file))
 }
@@ -122,7 +122,8 @@ func textfileDirs(args []string) []string {
 	flags := args[1:]
 	for i, arg := range flags {
 		arg = "--" + strings.TrimLeft(arg, "-")
-		switch value, found := strings.CutPrefix(arg, flag+"="); {
+		value, found := strings.CutPrefix(arg, flag+"=")
+		switch {
 		case arg == "--no-collector.textfile":
 			return nil
 		case found:

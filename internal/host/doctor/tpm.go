@@ -26,9 +26,11 @@ type tpmInfo struct {
 func (env *checkEnv) queryTPM(ctx context.Context) tpmInfo {
 	return env.cachedTPMInfo.get(func() (info tpmInfo) {
 		info.err = env.withTPM(ctx, func(device *tpm.TPM) (err error) {
-			if info.properties, err = device.Properties(ctx); err == nil {
-				info.condition, err = device.Condition(ctx)
+			info.properties, err = device.Properties(ctx)
+			if err != nil {
+				return err
 			}
+			info.condition, err = device.Condition(ctx)
 			return err
 		})
 		return info
@@ -42,7 +44,8 @@ func (env *checkEnv) withTPM(ctx context.Context, fn func(*tpm.TPM) error) error
 	if err != nil {
 		return err
 	}
-	return errors.Join(fn(device), device.Close())
+	err = fn(device)
+	return errors.Join(err, device.Close())
 }
 
 func tpmChecks() []Check {
@@ -164,7 +167,8 @@ func checkLockout(ctx context.Context, env *checkEnv) []Result {
 }
 
 func checkHierarchyAuth(ctx context.Context, env *checkEnv) []Result {
-	c, t := env.queryTPM(ctx).condition, env.config.TPM
+	c := env.queryTPM(ctx).condition
+	t := env.config.TPM
 	switch {
 	case c.EndorsementAuth && t.EndorsementAuthFile == "":
 		return problemResult("", "", "the endorsement hierarchy has an authorisation value, and endorsement_auth_file is not set: this host cannot prove itself")

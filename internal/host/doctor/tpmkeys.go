@@ -47,7 +47,8 @@ func checkEKCertificate(ctx context.Context, env *checkEnv) []Result {
 		return env.errorResult(err)
 	}
 	identity, err := prover.Identity(ctx, bootPCRs("sha256"))
-	if err = errors.Join(err, prover.Close()); err != nil {
+	err = errors.Join(err, prover.Close())
+	if err != nil {
 		return env.errorResult(err)
 	}
 	if identity.EKCertificate == nil {
