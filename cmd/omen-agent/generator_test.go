@@ -10,6 +10,7 @@ import (
 
 	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/host/unitgen"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // When run under the generator's name, the program acts as the systemd generator. It must never
@@ -24,9 +25,7 @@ func TestGeneratorWritesNothingWithoutConfig(t *testing.T) {
 	if out, err := exec.Command("go", "build", "-o", program, ".").CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
-	if err := os.Symlink(program, link); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.Symlink(program, link))
 	outputDir := filepath.Join(dir, "normal")
 	for _, args := range [][]string{{outputDir, outputDir, outputDir}, {"run"}, {}, {"--help", "x"}} {
 		out, err := exec.Command(link, args...).Output()

@@ -8,15 +8,14 @@ import (
 	"testing"
 
 	goldenfile "funlab.casa/omen/internal/testutil/golden"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // Kong derives the names of commands and flags from struct fields, so renaming a field can
 // rename a flag.
 func TestGoldenCommandLine(t *testing.T) {
 	parser, err := newParser(new(cli), io.Discard, io.Discard)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	goldenfile.Check(t, "command-line.golden", goldenfile.CommandLine(parser.Model), *update)
 }
 

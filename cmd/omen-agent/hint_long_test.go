@@ -18,26 +18,21 @@ import (
 	"funlab.casa/omen/internal/host/bao"
 	"funlab.casa/omen/internal/testutil/baotest"
 	"funlab.casa/omen/internal/testutil/fleettest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // For each rejection rule, the test runs the command from the hint as an operator would, and checks
 // that the host can then log in.
 func TestRejectionHintCommandsAdmitHost(t *testing.T) {
-	must := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
 	server, err := fleettest.Start(t.Context())
-	must(err)
-	t.Cleanup(func() { must(server.Close()) })
+	must.OK(t, err)
+	t.Cleanup(func() { must.OK(t, server.Close()) })
 	f := server.New(t)
 	dir := t.TempDir()
 	f.Ready()
 	program, err := baotest.FindBao()
-	must(err)
-	must(exec.Command("go", "build", "-o", dir, "../omen").Run())
+	must.OK(t, err)
+	must.OK(t, exec.Command("go", "build", "-o", dir, "../omen").Run())
 	t.Setenv("PATH", dir+":"+filepath.Dir(program)+":"+os.Getenv("PATH"))
 	t.Chdir(dir)
 	shell := func(line string) {
@@ -67,9 +62,9 @@ func TestRejectionHintCommandsAdmitHost(t *testing.T) {
 	const role = fleettest.Auth + "/role/" + fleettest.Role
 
 	web := f.Host("web")
-	must(os.WriteFile("fleet.toml", fmt.Appendf(nil, "server = %q\n[host.web]\n%s\n", os.Getenv("BAO_ADDR"), extractFromHint(web, attest.RuleHostUnknown, `tpm = ".*?"`)), 0o600))
+	must.OK(t, os.WriteFile("fleet.toml", fmt.Appendf(nil, "server = %q\n[host.web]\n%s\n", os.Getenv("BAO_ADDR"), extractFromHint(web, attest.RuleHostUnknown, `tpm = ".*?"`)), 0o600))
 	followHint(web, attest.RuleHostUnknown, "omen apply", " -y")
-	must(os.Remove("fleet.toml"))
+	must.OK(t, os.Remove("fleet.toml"))
 	followHint(f.Host("web"), attest.RuleHostUnknown, "omen replace", " -y")
 	followHint(f.Host("mail"), attest.RuleHostUnknown, "bao write", "")
 
@@ -92,7 +87,7 @@ func TestRejectionHintCommandsAdmitHost(t *testing.T) {
 	web.TPM.Clear()
 	followHint(web, attest.RuleClone, "bao write", "")
 
-	must(os.WriteFile("FILE", fmt.Append(nil, f.Read(fleettest.Auth + "/config")["virtual_roots"]), 0o600))
+	must.OK(t, os.WriteFile("FILE", fmt.Append(nil, f.Read(fleettest.Auth + "/config")["virtual_roots"]), 0o600))
 	f.Write(role, map[string]any{"ek_classes": "hardware,firmware"})
 	followHint(web, attest.RuleEKCertificate, "omen init", " -y")
 }

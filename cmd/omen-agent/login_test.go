@@ -9,14 +9,14 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // A terminal's scrollback would retain the token.
 func TestTokenIsNotPrintedOnATerminal(t *testing.T) {
 	terminal, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	defer terminal.Close()
 	var stderr bytes.Buffer
 	if code := run(t.Context(), []string{"--config", "/nonexistent", "login", "--print"}, terminal, &stderr); code != exitUsage ||
@@ -24,9 +24,7 @@ func TestTokenIsNotPrintedOnATerminal(t *testing.T) {
 		t.Errorf("exit code %d: %s", code, stderr.String())
 	}
 	read, write, err := os.Pipe()
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	defer read.Close()
 	defer write.Close()
 	if isTerminal(write) || isTerminal(&stderr) {

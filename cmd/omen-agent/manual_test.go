@@ -13,15 +13,14 @@ import (
 	"github.com/alecthomas/kong"
 
 	"funlab.casa/omen/internal/testutil/clidoctest"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/util/clidoc"
 )
 
 func cliModel(t *testing.T) *kong.Application {
 	t.Helper()
 	parser, err := newParser(new(cli), io.Discard, io.Discard)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	return parser.Model
 }
 

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/install"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 func TestVerifyNeverPrintsOKForSkippedCheck(t *testing.T) {
@@ -17,9 +18,7 @@ func TestVerifyNeverPrintsOKForSkippedCheck(t *testing.T) {
 	}
 	output := func(format string) (stdout, stderr string) {
 		var out, log strings.Builder
-		if err := showFindings((&cli{Output: format}).newInvocation(t.Context(), &out, &log), found); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, showFindings((&cli{Output: format}).newInvocation(t.Context(), &out, &log), found))
 		return out.String(), log.String()
 	}
 

@@ -10,6 +10,8 @@ import (
 	"strconv"
 	"syscall"
 	"testing"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // The unit's ExecReload= must signal the given process and no other.
@@ -19,9 +21,7 @@ func TestReloadSignalsOnlyGivenProcess(t *testing.T) {
 	signal.Notify(hangups, syscall.SIGHUP)
 	defer signal.Stop(hangups)
 	process := exec.CommandContext(t.Context(), "sleep", "60")
-	if err := process.Start(); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, process.Start())
 	for _, pid := range []string{"0", "1", "-1", "x", ""} {
 		if code := run(t.Context(), []string{"reload", "--", pid}, io.Discard, io.Discard); code != 2 {
 			t.Errorf("process %q: exit code %d", pid, code)

@@ -19,6 +19,7 @@ import (
 	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/host/trust"
 	"funlab.casa/omen/internal/shared/alarm"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 var update = flag.Bool("update", false, "update the golden files")
@@ -92,9 +93,7 @@ func TestStatusOutputMatchesGolden(t *testing.T) {
 			t.Errorf("%s in colour:\n%s", name, &colored)
 		}
 		encoded, err := json.MarshalIndent(status, "", "  ")
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 		checkGolden(t, name+".json", append(encoded, '\n'))
 	}
 }
@@ -103,14 +102,10 @@ func checkGolden(t *testing.T, name string, got []byte) {
 	t.Helper()
 	path := filepath.Join("testdata", "status", name)
 	if *update {
-		if err := os.WriteFile(path, got, 0o644); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, os.WriteFile(path, got, 0o644))
 	}
 	want, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	if diff := cmp.Diff(string(want), string(got)); diff != "" {
 		t.Errorf("%s: %s", name, diff)
 	}

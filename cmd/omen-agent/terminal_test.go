@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 var ansiEscapePattern = regexp.MustCompile("\x1b\\[[0-9;]*[A-Za-z]")
@@ -23,21 +24,15 @@ var ansiEscapePattern = regexp.MustCompile("\x1b\\[[0-9;]*[A-Za-z]")
 func openTerminal(t *testing.T) (master, terminal *os.File) {
 	t.Helper()
 	master, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY|unix.O_NONBLOCK, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	t.Cleanup(func() { master.Close() })
 	ptyNumber, err := unix.IoctlGetInt(int(master.Fd()), unix.TIOCGPTN)
 	if err == nil {
 		err = unix.IoctlSetPointerInt(int(master.Fd()), unix.TIOCSPTLCK, 0)
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	terminal, err = os.OpenFile(fmt.Sprintf("/dev/pts/%d", ptyNumber), os.O_RDWR|unix.O_NOCTTY, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	t.Cleanup(func() { terminal.Close() })
 	return master, terminal
 }
@@ -46,9 +41,7 @@ func openTerminal(t *testing.T) (master, terminal *os.File) {
 func TestColorIsUsedOnlyOnTerminals(t *testing.T) {
 	_, terminal := openTerminal(t)
 	file, err := os.CreateTemp(t.TempDir(), "")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	defer file.Close()
 	t.Setenv("TERM", "xterm")
 	t.Setenv("NO_COLOR", "")
@@ -124,22 +117,16 @@ func TestRenewErasesProgressBeforePrintingError(t *testing.T) {
 	master, terminal := openTerminal(t)
 	dir := t.TempDir()
 	root, _, err := newRootAndLeaf()
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	config := fmt.Sprintf("[openbao]\naddresses = [\"https://127.0.0.1:1\"]\nca_file = \"%[1]s/root.pem\"\nrole = \"keylime\"\n[tpm]\ndevice = \"unix:%[1]s/tpm\"\nevent_log = \"none\"\n"+
 		"[pki]\nanchor = \"%[1]s/root.pem\"\n[[certificate]]\nname = \"verifier\"\nprofile = \"keylime-verifier\"\ncommon_name = \"v.funlab.casa\"\n", dir)
 	for name, text := range map[string][]byte{"root.pem": root, "agent.toml": []byte(config)} {
-		if err := os.WriteFile(dir+"/"+name, text, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, os.WriteFile(dir+"/"+name, text, 0o600))
 	}
 	if code := run(t.Context(), []string{"--config", dir + "/agent.toml", "renew"}, new(bytes.Buffer), terminal); code != exitTPM {
 		t.Errorf("exit code %d", code)
 	}
-	if err := master.SetReadDeadline(time.Now().Add(10 * time.Second)); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, master.SetReadDeadline(time.Now().Add(10*time.Second)))
 	output := ""
 	for text := make([]byte, 4096); !strings.Contains(output, "hint:"); {
 		size, err := master.Read(text)

@@ -17,6 +17,7 @@ import (
 	"github.com/google/go-tpm/tpm2"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -26,18 +27,14 @@ func newEKPublicAreas(tb testing.TB) map[attest.TPMID][]byte {
 	keys := []crypto.PublicKey{&rsa.PublicKey{N: new(big.Int).SetBytes(slices.Repeat([]byte{0xc1}, 256)), E: 65537}}
 	for _, curve := range []elliptic.Curve{elliptic.P256(), elliptic.P384()} {
 		key, err := ecdsa.GenerateKey(curve, rand.Reader)
-		if err != nil {
-			tb.Fatal(err)
-		}
+		must.OK(tb, err)
 		keys = append(keys, key.Public())
 	}
 	areas := map[attest.TPMID][]byte{}
 	for _, key := range keys {
 		public, err := attest.EKPublic(key)
 		id, idErr := attest.NewTPMID(key)
-		if err != nil || idErr != nil {
-			tb.Fatal(err, idErr)
-		}
+		must.OK(tb, err, idErr)
 		areas[id] = tpm2.Marshal(tpm2.New2B(*public))
 	}
 	return areas
@@ -86,16 +83,12 @@ func tpmQuote(tb testing.TB, device *tpmsim.TPM, unique byte, nonce string) (quo
 		Parameters:       tpm2.NewTPMUPublicParms(tpm2.TPMAlgECC, &tpm2.TPMSECCParms{CurveID: tpm2.TPMECCNistP256, Scheme: scheme}),
 		Unique:           tpm2.NewTPMUPublicID(tpm2.TPMAlgECC, &tpm2.TPMSECCPoint{X: tpm2.TPM2BECCParameter{Buffer: []byte{unique}}}),
 	})}.Execute(device)
-	if err != nil {
-		tb.Fatal(err)
-	}
+	must.OK(tb, err)
 	quoted, err := tpm2.Quote{
 		SignHandle: tpm2.NamedHandle{Handle: key.ObjectHandle, Name: key.Name}, QualifyingData: tpm2.TPM2BData{Buffer: []byte(nonce)},
 		InScheme: tpm2.TPMTSigScheme{Scheme: tpm2.TPMAlgNull},
 	}.Execute(device)
-	if err != nil {
-		tb.Fatal(err)
-	}
+	must.OK(tb, err)
 	encode := base64.StdEncoding.EncodeToString
 	return "r" + encode(quoted.Quoted.Bytes()) + ":" + encode(tpm2.Marshal(quoted.Signature)) + ":", tpm2.Marshal(key.OutPublic)
 }
@@ -103,9 +96,7 @@ func tpmQuote(tb testing.TB, device *tpmsim.TPM, unique byte, nonce string) (quo
 func startTPM(tb testing.TB) *tpmsim.TPM {
 	tb.Helper()
 	device, err := tpmsim.DeviceState(tb, 1).Start(tpmsim.Options{})
-	if err != nil {
-		tb.Fatal(err)
-	}
+	must.OK(tb, err)
 	tb.Cleanup(func() {
 		if err := device.Stop(); err != nil {
 			tb.Error(err)

@@ -3,6 +3,7 @@
 package doctor
 
 import (
+	"context"
 	"crypto/ecdsa"
 	"crypto/x509"
 	"encoding/pem"
@@ -22,6 +23,7 @@ import (
 
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // serveArg, as the first argument, turns the test binary into a TLS server. The remaining arguments
@@ -87,14 +89,21 @@ func (h *testHost) stopWeb() {
 	if err != nil {
 		return
 	}
-	if pid, err := strconv.Atoi(strings.TrimSpace(string(text))); err == nil && pid > 1 {
-		_ = syscall.Kill(pid, syscall.SIGKILL)
-		for deadline := time.Now().Add(10 * time.Second); syscall.Kill(pid, 0) == nil && time.Now().Before(deadline); {
-			if state, err := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "stat")); err != nil || strings.Contains(string(state), ") Z ") {
-				break
-			}
-		}
+	pid, err := strconv.Atoi(strings.TrimSpace(string(text)))
+	if err != nil || pid <= 1 {
+		return
 	}
+	_ = syscall.Kill(pid, syscall.SIGKILL)
+	// stopWeb also runs as a cleanup, when the test's context is already canceled.
+	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	defer cancel()
+	must.OK(h.t, wait.Poll(ctx, func(context.Context) error {
+		stat, err := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "stat"))
+		if err == nil && !strings.Contains(string(stat), ") Z ") {
+			return fmt.Errorf("process %d is still running", pid)
+		}
+		return nil
+	}))
 }
 
 func freeAddress(t *testing.T) string {

@@ -13,7 +13,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
 	"testing"
 	"time"
 
@@ -21,6 +20,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/wait"
 	"funlab.casa/omen/internal/tpm"
 	"funlab.casa/omen/tpmsim"
 )
@@ -62,11 +62,11 @@ var tpmCheckTests = map[string]func(*testing.T){
 		must.OK(t, os.WriteFile(lock, nil, 0o600))
 		command := exec.Command("tail", "-f", lock)
 		must.OK(t, command.Start())
-		defer func() { _, _ = command.Process.Kill(), command.Wait() }()
-		deadline := time.Now().Add(10 * time.Second)
-		for len(processesWithFileOpen(lock)) == 0 && time.Now().Before(deadline) {
-			runtime.Gosched() // wait until tail has opened the file
-		}
+		defer func() {
+			_ = command.Process.Kill()
+			_ = command.Wait()
+		}()
+		wait.For(t, 10*time.Second, "tail to open the lock file", func() bool { return len(processesWithFileOpen(lock)) > 0 })
 		h.wantResult("tpm-holder", Warning, "(tail)")
 	},
 	"tpm-firmware": func(t *testing.T) {

@@ -7,6 +7,8 @@ import (
 	"os"
 	"testing"
 	"time"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // The EK certificates of Google's Confidential VMs lack the extended key usage, but must be
@@ -20,9 +22,7 @@ func TestEKCertificateProblem(t *testing.T) {
 		"google-confidential-ak-p256": "is an attestation key's, not the endorsement key's",
 	} {
 		text, err := os.ReadFile("../../../attest/verify/testdata/ek/" + name + ".pem")
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 		block, _ := pem.Decode(text)
 		if got := ekCertificateProblem(block.Bytes, time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC)); got != want {
 			t.Errorf("%s %q, want %q", name, got, want)
