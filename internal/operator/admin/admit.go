@@ -18,8 +18,8 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// joinable reads the join document, which must exist.
-func joinable(bao *openbao.Client) openbao.Fleet {
+// requireFleet reads the join document, which must exist.
+func requireFleet(bao *openbao.Client) openbao.Fleet {
 	f := bao.Fleet()
 	if f.Digest == "" {
 		bao.Failf("create it with omen init", "OpenBao has no join document")
@@ -28,24 +28,24 @@ func joinable(bao *openbao.Client) openbao.Fleet {
 }
 
 // JoinLine returns the command by which a host with these programs joins.
-func JoinLine(bao *openbao.Client, words []string) []string {
-	f := joinable(bao)
-	programs, _, err := program.Split(words)
+func JoinLine(bao *openbao.Client, args []string) []string {
+	f := requireFleet(bao)
+	programs, _, err := program.Split(args)
 	bao.Fail(err)
-	for _, word := range programs {
-		p, _ := program.Find(word)
+	for _, name := range programs {
+		p, _ := program.Find(name)
 		if f.KeylimeClients == nil && slices.ContainsFunc(p.Certificates, func(c program.Certificate) bool { return c.Keylime }) {
-			bao.Failf("create it with omen init --keylime", "%s belongs to Keylime, and the fleet has no CA for Keylime's clients", word)
+			bao.Failf("create it with omen init --keylime", "%s belongs to Keylime, and the fleet has no CA for Keylime's clients", name)
 		}
 	}
 	if bao.Err() != nil {
 		return nil
 	}
-	return append([]string{"omen-agent", "join", place(answering(bao, f.Addresses), &f.Document), f.Digest}, words...)
+	return append([]string{"omen-agent", "join", joinAddress(firstReachable(bao, f.Addresses), &f.Document), f.Digest}, args...)
 }
 
-// place is an address with the mount of the auth method, where that is not the usual one.
-func place(address string, document *joindoc.Document) string {
+// joinAddress is an address with the mount of the auth method, where that is not the usual one.
+func joinAddress(address string, document *joindoc.Document) string {
 	mount := strings.TrimPrefix(document.Namespace+"/"+document.AuthPath, "/")
 	if mount == "auth/tpm" {
 		return address
@@ -53,16 +53,16 @@ func place(address string, document *joindoc.Document) string {
 	return strings.TrimSuffix(address, "/") + (&url.URL{Path: "/v1/" + mount}).String()
 }
 
-// answering returns the first address at which OpenBao answers. A single one needs no test.
-func answering(bao *openbao.Client, addresses []string) string {
+// firstReachable returns the first address at which OpenBao answers. A single one needs no test.
+func firstReachable(bao *openbao.Client, addresses []string) string {
 	if len(addresses) == 1 {
 		return addresses[0]
 	}
 	const headStart = 5 * time.Second // of each address, before the next is asked too
 	address, err := dial.First(bao.Context(), addresses, headStart, func(ctx context.Context, address string) (string, error) {
-		at := bao.With(ctx).At(address, "").From(openbao.PublishedAddress)
-		at.Served()
-		return address, at.Err()
+		idx := bao.With(ctx).At(address, "").From(openbao.PublishedAddress)
+		idx.Served()
+		return address, idx.Err()
 	})
 	bao.Fail(err)
 	return address
@@ -79,36 +79,36 @@ type Approval struct {
 // Approve makes a host of the machine that shows a code: at once, or when it logs in.
 func Approve(bao *openbao.Client, host string, code attest.Code) (*Plan, *Approval) {
 	bao.Fail(attest.CheckHostName(host))
-	p, a := &Plan{bao: bao}, &Approval{Host: host}
-	change := approval(bao, host, code, joinable(bao).Role)
-	p.add(host + " is approved").then = func(bao *openbao.Client) error {
-		answer := bao.Make(change)
-		a.Approved, _ = answer["approved"].(bool)
-		a.TPMID, _ = answer["tpm_id"].(string)
-		a.Until, _ = answer["expires"].(string)
+	p, approval := &Plan{bao: bao}, &Approval{Host: host}
+	change := approvalChange(bao, host, code, requireFleet(bao).Role)
+	p.add(host + " is approved").action = func(bao *openbao.Client) error {
+		response := bao.Make(change)
+		approval.Approved, _ = response["approved"].(bool)
+		approval.TPMID, _ = response["tpm_id"].(string)
+		approval.Until, _ = response["expires"].(string)
 		if err := bao.Err(); openbao.Answered(err) && strings.Contains(err.Error(), "already exists") {
 			return errhint.Errorf("give the machine another name. Or, if it is that host with a new board: "+termsafe.Command("omen", "replace", host, code.String()), "%w", err)
 		}
 		return bao.Err()
 	}
-	return p, a
+	return p, approval
 }
 
 // Deny bans the TPM of the one waiting machine that shows a code.
 func Deny(bao *openbao.Client, code attest.Code) (p *Plan, machine openbao.Waiting) {
 	p = &Plan{bao: bao}
-	switch found := bao.Pending(code); len(found) {
+	switch pending := bao.Pending(code); len(pending) {
 	case 0:
 		bao.Failf("compare the code with the machine's screen; omen pending lists waiting machines", "no machine with the code %s is waiting", code)
 	case 1:
-		machine = found[0]
+		machine = pending[0]
 		p.add("its TPM is banned", openbao.Write(bao.Auth+"/pending/"+string(machine.ID)+"/deny", nil))
 	default:
-		bao.Failf("deny one by its full TPM ID: "+termsafe.Command("bao", "write", "-force", bao.Auth+"/pending/TPM_ID/deny"), "%d machines with the code %s are waiting", len(found), code)
+		bao.Failf("deny one by its full TPM ID: "+termsafe.Command("bao", "write", "-force", bao.Auth+"/pending/TPM_ID/deny"), "%d machines with the code %s are waiting", len(pending), code)
 	}
 	return p, machine
 }
 
-func approval(bao *openbao.Client, host string, code attest.Code, role string) openbao.Change {
+func approvalChange(bao *openbao.Client, host string, code attest.Code, role string) openbao.Change {
 	return openbao.Write(bao.Auth+"/approval/"+host, openbao.Fields{"code": string(code), "roles": role})
 }

@@ -77,7 +77,7 @@ func (u *Unfinished) Unwrap() []error { return u.Errors }
 // failure of one host does not stop the others.
 func Apply(bao *openbao.Client, r Rollout) (*Plan, *fleet.Diff) {
 	observed, diff := r.compare(bao)
-	p, planned := &Plan{bao: bao, lock: &observed.Lock, lease: 5 * time.Minute}, commands(diff.Changes())
+	p, planned := &Plan{bao: bao, lock: &observed.Lock, lockTTL: 5 * time.Minute}, shellCommands(diff.Changes())
 	if p.Err() != nil || diff.Empty() && len(diff.Migrations()) == 0 {
 		return p, diff
 	}
@@ -89,17 +89,17 @@ func Apply(bao *openbao.Client, r Rollout) (*Plan, *fleet.Diff) {
 			target.User = r.Shell.User(bao.Context(), target.Host)
 			d.SSH = target.String()
 		}
-		step.script = append(step.script, termsafe.Line("# then omen apply has "+d.Host+" "+task(d)+" by "+d.SSH))
+		step.script = append(step.script, termsafe.Line("# then omen apply has "+d.Host+" "+describeTask(d)+" by "+d.SSH))
 	}
-	step.then = func(bao *openbao.Client) error {
+	step.action = func(bao *openbao.Client) error {
 		observed, diff := r.compare(bao) // again, since the command bao takes no lock
-		checkSame(bao, planned, commands(diff.Changes()))
+		checkUnchanged(bao, planned, shellCommands(diff.Changes()))
 		return (&applier{Rollout: r, observed: observed}).run(bao, diff)
 	}
 	return p, diff
 }
 
-func task(d *fleet.Difference) string {
+func describeTask(d *fleet.Difference) string {
 	switch {
 	case d.Joins:
 		return "join"
@@ -146,7 +146,7 @@ func observe(bao *openbao.Client, hosts []*fleet.Host) *fleet.Observed {
 	for _, h := range bao.Hosts() {
 		o.Hosts[h.Name], listed[h.Name] = h, true
 	}
-	for i, state := range openbao.Each(hosts, func(h *fleet.Host) *bootpolicy.State { return toEnforce(bao, h, o.Role) }) {
+	for i, state := range openbao.Each(hosts, func(h *fleet.Host) *bootpolicy.State { return bootStateToEnforce(bao, h, o.Role) }) {
 		o.Booted[hosts[i].Name], listed[hosts[i].Name], listed[hosts[i].Was] = state, true, true
 	}
 	for _, mount := range o.Mounts() {
@@ -175,13 +175,13 @@ func KnownRoots(bao *openbao.Client) func() []string {
 	})
 }
 
-// joinLine returns the join command without a host's programs.
-func (r Rollout) joinLine(bao *openbao.Client) []string {
-	line := JoinLine(bao, nil)
+// baseJoinCommand returns the join command without a host's programs.
+func (r Rollout) baseJoinCommand(bao *openbao.Client) []string {
+	command := JoinLine(bao, nil)
 	for _, fingerprint := range r.Options.TrustRoots {
-		line = append(line, "--trust-root="+fingerprint)
+		command = append(command, "--trust-root="+fingerprint)
 	}
-	return line
+	return command
 }
 
 // observeSecrets asks which secrets have a value. It reads no value.
@@ -197,37 +197,37 @@ func observeSecrets(bao *openbao.Client, o *fleet.Observed, hosts []*fleet.Host)
 		paths = append(paths, o.ToAsk(h)...)
 	}
 	paths = slices.Compact(slices.Sorted(slices.Values(paths)))
-	type answer struct{ has, known bool }
-	for i, a := range openbao.Each(paths, func(path string) (a answer) { a.has, a.known = bao.HasValue(path); return a }) {
-		if a.known {
-			o.Values[paths[i]] = a.has
+	type lookup struct{ has, known bool }
+	for i, result := range openbao.Each(paths, func(path string) (result lookup) { result.has, result.known = bao.HasValue(path); return result }) {
+		if result.known {
+			o.Values[paths[i]] = result.has
 		}
 	}
 }
 
 // observeReported reads the certificates and the documents that these hosts say they have.
 func observeReported(bao *openbao.Client, o *fleet.Observed, hosts []*fleet.Host) {
-	var all []report.Certificate
+	var reported []report.Certificate
 	for _, h := range hosts {
 		r := cmp.Or(o.Hosts[h.Name].Reported(), o.Hosts[h.Was].Reported())
 		if r == nil || r.Document == "" {
 			continue
 		}
-		if _, read := o.Earlier[r.Document]; !read && r.Document != o.Digest {
+		if _, cached := o.Earlier[r.Document]; !cached && r.Document != o.Digest {
 			o.Earlier[r.Document] = bao.Document(r.Document)
 		}
-		all = append(all, r.Certificates...)
+		reported = append(reported, r.Certificates...)
 	}
-	all = slices.DeleteFunc(all, func(c report.Certificate) bool { return c.Serial == "" })
-	for i, cert := range openbao.Each(all, func(c report.Certificate) *x509.Certificate { return bao.Certificate(o.MountOf(c.Name), c.Serial) }) {
+	reported = slices.DeleteFunc(reported, func(c report.Certificate) bool { return c.Serial == "" })
+	for i, cert := range openbao.Each(reported, func(c report.Certificate) *x509.Certificate { return bao.Certificate(o.MountOf(c.Name), c.Serial) }) {
 		if cert != nil { // another host may report the same serial number for a mount that lacks it
-			o.Installed[all[i].Serial] = cert
+			o.Installed[reported[i].Serial] = cert
 		}
 	}
 }
 
-// toEnforce reads the last boot state of a host whose boot is to be enforced. It may be nil.
-func toEnforce(bao *openbao.Client, h *fleet.Host, role string) *bootpolicy.State {
+// bootStateToEnforce reads the last boot state of a host whose boot is to be enforced. It may be nil.
+func bootStateToEnforce(bao *openbao.Client, h *fleet.Host, role string) *bootpolicy.State {
 	if h.Boot == fleet.BootEnforce {
 		for _, b := range bao.Boots(h.Name) {
 			if b.Role == role {

@@ -134,9 +134,9 @@ func trustedVendors(bao *openbao.Client) (*verify.Roots, error) {
 // OpenBao tells a host only the rule, so this repeats the check to find the cause, such as a missing
 // issuer. It leaves err as it is if the check passes or cannot be made.
 func explainEKRefusal(bao *openbao.Client, identity *remote.Identity, err error) {
-	const refused = "refused: " + string(attest.RuleEKCertificate)
-	failed, ok := errors.AsType[*remote.Error](err)
-	if !ok || !strings.Contains(failed.Said, refused) || identity == nil || identity.EKCertificate == nil {
+	const refusalPrefix = "refused: " + string(attest.RuleEKCertificate)
+	remoteErr, ok := errors.AsType[*remote.Error](err)
+	if !ok || !strings.Contains(remoteErr.Said, refusalPrefix) || identity == nil || identity.EKCertificate == nil {
 		return
 	}
 	roots, err := trustedVendors(bao.Try())
@@ -145,6 +145,6 @@ func explainEKRefusal(bao *openbao.Client, identity *remote.Identity, err error)
 	}
 	_, err = verify.CheckEK(identity.EKCertificate, identity.Intermediates, roots, time.Now())
 	if refusal, ok := errors.AsType[*attest.Refusal](err); ok {
-		failed.Said = refused + ": " + refusal.Detail
+		remoteErr.Said = refusalPrefix + ": " + refusal.Detail
 	}
 }

@@ -17,25 +17,25 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-const hostsAtOnce = 8
+const maxParallelHosts = 8
 
 // applier does the plan of [Apply], under the fleet's lock.
 type applier struct {
 	Rollout
-	observed *fleet.Observed
-	line     []string // by which hosts join
+	observed    *fleet.Observed
+	joinCommand []string // by which hosts join
 }
 
 // run takes names away before it gives any.
 func (a *applier) run(bao *openbao.Client, diff *fleet.Diff) error {
 	if len(diff.BySSH()) > 0 {
-		a.line = a.joinLine(bao)
+		a.joinCommand = a.baseJoinCommand(bao)
 	}
 	if err := bao.Err(); err != nil {
 		return err
 	}
 	for _, d := range diff.Hosts {
-		if _, err := makeAll(bao, d.Frees...); err != nil {
+		if _, err := applyAll(bao, d.Frees...); err != nil {
 			return errhint.Errorf("run omen apply again to continue", "no names were granted: names of %s must be removed first: %w", d.Host, err)
 		}
 	}
@@ -43,33 +43,33 @@ func (a *applier) run(bao *openbao.Client, diff *fleet.Diff) error {
 	if err := bao.Err(); err != nil {
 		return err
 	}
-	return a.hosts(bao, diff.Hosts)
+	return a.applyHosts(bao, diff.Hosts)
 }
 
-// hosts works on Keylime's servers first, because an agent starts only while its registrar listens.
-func (a *applier) hosts(bao *openbao.Client, all []*fleet.Difference) error {
+// applyHosts works on Keylime's servers first, because an agent starts only while its registrar listens.
+func (a *applier) applyHosts(bao *openbao.Client, all []*fleet.Difference) error {
 	servers := fleet.Where(all, func(d *fleet.Difference) bool {
 		h := a.Fleet.Find(d.Host)
 		return h.Runs("registrar") || h.Runs("verifier")
 	})
-	results := a.concurrently(bao, servers)
-	results = append(results, a.concurrently(bao, fleet.Minus(all, servers...))...)
+	results := a.applyConcurrently(bao, servers)
+	results = append(results, a.applyConcurrently(bao, fleet.Minus(all, servers...))...)
 	return Outcome(results)
 }
 
-// concurrently works on several hosts at once, as long as OpenBao answers.
-func (a *applier) concurrently(bao *openbao.Client, hosts []*fleet.Difference) (results []*Result) {
-	var reporting sync.Mutex
+// applyConcurrently works on several hosts at once, as long as OpenBao answers.
+func (a *applier) applyConcurrently(bao *openbao.Client, hosts []*fleet.Difference) (results []*Result) {
+	var mu sync.Mutex
 	var group errgroup.Group
-	group.SetLimit(hostsAtOnce)
+	group.SetLimit(maxParallelHosts)
 	for _, d := range hosts {
 		group.Go(func() error {
 			r := &Result{Host: d.Host, TPM: d.TPM}
-			if r.Err = a.host(bao.Try(), d, r); openbao.Unreachable(r.Err) {
+			if r.Err = a.applyHost(bao.Try(), d, r); openbao.Unreachable(r.Err) {
 				bao.Fail(r.Err)
 			}
-			reporting.Lock()
-			defer reporting.Unlock()
+			mu.Lock()
+			defer mu.Unlock()
 			if r.Err != nil {
 				r.Error = r.Err.Error()
 			}
@@ -84,51 +84,51 @@ func (a *applier) concurrently(bao *openbao.Client, hosts []*fleet.Difference) (
 
 // Outcome returns an *[Unfinished] if any host has failed, and otherwise nil.
 func Outcome(results []*Result) error {
-	unfinished := &Unfinished{All: len(results)}
+	rolloutErr := &Unfinished{All: len(results)}
 	for _, r := range results {
 		if r.Err != nil {
-			unfinished.Errors = append(unfinished.Errors, r.Err)
+			rolloutErr.Errors = append(rolloutErr.Errors, r.Err)
 		}
 	}
-	if len(unfinished.Errors) == 0 {
+	if len(rolloutErr.Errors) == 0 {
 		return nil
 	}
-	return errhint.Errorf("fix this, then run omen apply again to continue", "%w", unfinished)
+	return errhint.Errorf("fix this, then run omen apply again to continue", "%w", rolloutErr)
 }
 
-// host makes the changes of one host until one fails, so a host without its PKI roles has no
+// applyHost makes the changes of one host until one fails, so a host without its PKI roles has no
 // record either. Nothing changes for a host that has to join, and cannot.
-func (a *applier) host(bao *openbao.Client, d *fleet.Difference, r *Result) (err error) {
-	h, changes, bySSH := a.Fleet.Find(d.Host), d.Changes, d.SSH != ""
-	var unprepared error
-	if bySSH {
-		unprepared = a.prepare(bao, h, d, r)
-		bySSH = unprepared == nil
+func (a *applier) applyHost(bao *openbao.Client, d *fleet.Difference, r *Result) (err error) {
+	h, changes, useSSH := a.Fleet.Find(d.Host), d.Changes, d.SSH != ""
+	var prepareErr error
+	if useSSH {
+		prepareErr = a.prepare(bao, h, d, r)
+		useSSH = prepareErr == nil
 	}
 	switch {
-	case !d.Must && errors.Is(unprepared, remote.ErrByHand):
-		r.NotReached, unprepared = unprepared.Error(), nil
+	case !d.Must && errors.Is(prepareErr, remote.ErrByHand):
+		r.NotReached, prepareErr = prepareErr.Error(), nil
 		if d.Joins {
 			changes = append(changes, d.Joined) // omen will not see it join
 		}
-	case unprepared != nil && d.Joins:
-		return unprepared
+	case prepareErr != nil && d.Joins:
+		return prepareErr
 	}
-	left, err := makeAll(bao, changes...)
-	for _, change := range left {
+	skipped, err := applyAll(bao, changes...)
+	for _, change := range skipped {
 		r.Left = append(r.Left, string(change.Verb)+" "+change.Path)
 	}
-	switch err = cmp.Or(err, unprepared); {
+	switch err = cmp.Or(err, prepareErr); {
 	case err != nil:
-	case bySSH:
-		err = a.visit(bao, h, d, r)
+	case useSSH:
+		err = a.runAgent(bao, h, d, r)
 	case d.New || d.Again:
 		r.Joins = append(h.Words(), d.Drops...)
 	default:
 		r.Later = len(d.Gains) > 0
 	}
 	if err == nil {
-		_, err = makeAll(bao, d.Attest...)
+		_, err = applyAll(bao, d.Attest...)
 	}
 	if openbao.Answered(err) && r.TPM != "" && strings.Contains(err.Error(), "tombstone/"+string(r.TPM)) {
 		err = errhint.Errorf("if this board may come back: "+termsafe.Command("omen", "release", string(r.TPM)), "%w", err)

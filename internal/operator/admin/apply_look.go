@@ -14,30 +14,30 @@ import (
 // Look returns how the hosts differ from the file, with the join line in the remedies. It begins with
 // the known difference, unless that is nil. It compares again until only hosts of without are behind,
 // or the deadline has passed.
-func Look(bao *openbao.Client, r Rollout, diff *fleet.Diff, deadline time.Time, without []string) (_ *fleet.Diff, behind []string) {
+func Look(bao *openbao.Client, r Rollout, diff *fleet.Diff, deadline time.Time, skipHosts []string) (_ *fleet.Diff, outOfSync []string) {
 	for r.Options.NoSSH = true; ; diff = nil {
-		began := time.Now()
+		start := time.Now()
 		if diff == nil {
 			_, diff = r.compare(bao)
 		}
-		behind = fleet.Minus(diff.Behind(), without...)
-		pause := min(max(2*time.Second, 2*time.Since(began)), time.Until(deadline)) // a large fleet is read less often
-		if len(behind) == 0 || pause <= 0 || bao.Err() != nil || !openbao.Sleep(bao.Context(), pause) {
-			r.addJoinLines(bao.Try(), diff.Gaps)
-			return diff, behind
+		outOfSync = fleet.Minus(diff.Behind(), skipHosts...)
+		delay := min(max(2*time.Second, 2*time.Since(start)), time.Until(deadline)) // a large fleet is read less often
+		if len(outOfSync) == 0 || delay <= 0 || bao.Err() != nil || !openbao.Sleep(bao.Context(), delay) {
+			r.addJoinHints(bao.Try(), diff.Gaps)
+			return diff, outOfSync
 		}
 	}
 }
 
-// addJoinLines leaves the remedies as they are if no address of the fleet answers here.
-func (r Rollout) addJoinLines(bao *openbao.Client, gaps []*fleet.Gap) {
-	gaps = slices.DeleteFunc(slices.Clone(gaps), func(g *fleet.Gap) bool { return len(g.Join) == 0 })
-	if len(gaps) == 0 {
+// addJoinHints leaves the remedies as they are if no address of the fleet answers here.
+func (r Rollout) addJoinHints(bao *openbao.Client, drifts []*fleet.Gap) {
+	drifts = slices.DeleteFunc(slices.Clone(drifts), func(drift *fleet.Gap) bool { return len(drift.Join) == 0 })
+	if len(drifts) == 0 {
 		return
 	}
-	if line := r.joinLine(bao); bao.Err() == nil {
-		for _, g := range gaps {
-			g.Remedy = "run there: " + termsafe.Command(slices.Concat(line, g.Join)...)
+	if command := r.baseJoinCommand(bao); bao.Err() == nil {
+		for _, drift := range drifts {
+			drift.Remedy = "run there: " + termsafe.Command(slices.Concat(command, drift.Join)...)
 		}
 	}
 }

@@ -22,17 +22,17 @@ import (
 
 // prepare upgrades the agent of a machine, and asks for its TPM if it is to join or renew.
 func (a *applier) prepare(bao *openbao.Client, h *fleet.Host, d *fleet.Difference, r *Result) (err error) {
-	joins := d.Joins || len(d.Renews) > 0
+	runsJoin := d.Joins || len(d.Renews) > 0
 	if d.Upgrade != nil {
 		from, err := a.Shell.Upgrade(bao.Context(), h, slices.Contains(a.Options.Named, h.Name))
-		if err != nil && (!joins || !errors.Is(err, remote.ErrNoAgent)) {
+		if err != nil && (!runsJoin || !errors.Is(err, remote.ErrNoAgent)) {
 			return err
 		}
 		if from != "" {
 			r.Upgraded = &fleet.Upgrade{From: from, To: d.Upgrade.To}
 		}
 	}
-	if !joins {
+	if !runsJoin {
 		return nil
 	}
 	if r.identity, err = a.Shell.Identify(bao.Context(), h); err != nil {
@@ -63,8 +63,8 @@ func (a *applier) checkTPM(h *fleet.Host, name string, id attest.TPMID) (err err
 	return err
 }
 
-// visit has a machine join, renew or report, after OpenBao has what it needs.
-func (a *applier) visit(bao *openbao.Client, h *fleet.Host, d *fleet.Difference, r *Result) (err error) {
+// runAgent has a machine join, renew or report, after OpenBao has what it needs.
+func (a *applier) runAgent(bao *openbao.Client, h *fleet.Host, d *fleet.Difference, r *Result) (err error) {
 	switch {
 	case d.New && h.TPM == "":
 		r.Served, err = a.enrol(bao, h, r.TPM)
@@ -77,9 +77,9 @@ func (a *applier) visit(bao *openbao.Client, h *fleet.Host, d *fleet.Difference,
 		explainEKRefusal(bao, r.identity, err)
 		return err
 	}
-	if state := toEnforce(bao, h, a.observed.Role); state != nil && len(a.observed.Hosts[cmp.Or(d.Was, h.Name)].PCRDigests) == 0 {
-		if why := state.Unmeasured(); why != "" {
-			return fmt.Errorf("%s has joined, but its boot state cannot be enforced: %s", h.Name, why)
+	if state := bootStateToEnforce(bao, h, a.observed.Role); state != nil && len(a.observed.Hosts[cmp.Or(d.Was, h.Name)].PCRDigests) == 0 {
+		if reason := state.Unmeasured(); reason != "" {
+			return fmt.Errorf("%s has joined, but its boot state cannot be enforced: %s", h.Name, reason)
 		}
 		bao.Make(openbao.Write(bao.HostPath(h.Name), openbao.Fields{"pcr_digests": state.PCRDigest}))
 	}
@@ -90,15 +90,15 @@ func (a *applier) visit(bao *openbao.Client, h *fleet.Host, d *fleet.Difference,
 // rejoin runs the join line on an enrolled machine. If that finds nothing to do, the machine renews
 // certificates with other names, or else asks its services: what it has on its disk may not be served.
 func (a *applier) rejoin(bao *openbao.Client, h *fleet.Host, d *fleet.Difference) ([]remote.Served, error) {
-	served, already, err := a.Shell.Join(bao.Context(), h, slices.Concat(a.line, d.Drops))
+	served, alreadyJoined, err := a.Shell.Join(bao.Context(), h, slices.Concat(a.joinCommand, d.Drops))
 	switch {
-	case err != nil || !already:
+	case err != nil || !alreadyJoined:
 	case len(d.Renews) > 0:
 		return a.renew(bao.Context(), h, d.Renews...)
 	case a.Shell.Report(bao.Context(), h) == nil:
-		said := bao.Try().Host(h.Name).Reported()
+		reported := bao.Try().Host(h.Name).Reported()
 		for i, s := range served {
-			if c, _ := said.Find(s.Certificate); c.State == report.NotServed {
+			if c, _ := reported.Find(s.Certificate); c.State == report.NotServed {
 				served[i].Doubt = cmp.Or(s.Doubt, "its service does not present it")
 			}
 		}
@@ -109,7 +109,7 @@ func (a *applier) rejoin(bao *openbao.Client, h *fleet.Host, d *fleet.Difference
 // renew has a machine that has joined renew, and returns what it has then.
 func (a *applier) renew(ctx context.Context, h *fleet.Host, certificates ...string) (served []remote.Served, err error) {
 	if err = a.Shell.Renew(ctx, h, certificates...); err == nil {
-		served, _, err = a.Shell.Join(ctx, h, a.line)
+		served, _, err = a.Shell.Join(ctx, h, a.joinCommand)
 	}
 	return served, err
 }
@@ -121,32 +121,32 @@ func (a *applier) enrol(bao *openbao.Client, h *fleet.Host, id attest.TPMID) ([]
 	if err != nil {
 		return nil, err
 	}
-	served, _, err := a.Shell.Join(bao.Context(), h, a.line)
+	served, _, err := a.Shell.Join(bao.Context(), h, a.joinCommand)
 	if err == nil && !hasLoggedIn(bao, h.Name) && bao.Err() == nil { // it had joined as a host that is removed, and found nothing to do
 		served, err = a.renew(bao.Context(), h)
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(bao.Context()), undoTime) // also after Ctrl-C
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(bao.Context()), undoTimeout) // also after Ctrl-C
 	defer cancel()
-	last := bao.With(ctx)
-	loggedIn := hasLoggedIn(last, h.Name)
-	readErr := last.Err()
+	cleanup := bao.With(ctx)
+	loggedIn := hasLoggedIn(cleanup, h.Name)
+	readErr := cleanup.Err()
 	if loggedIn || readErr != nil { // a host that may have logged in is never removed
 		return served, cmp.Or(err, readErr)
 	}
-	_, kept := makeAll(last, undo...)
-	if openbao.Denied(kept) { // the token need not have this right, so the failure of the join decides the exit code
-		kept = errors.New(kept.Error())
+	_, undoErr := applyAll(cleanup, undo...)
+	if openbao.Denied(undoErr) { // the token need not have this right, so the failure of the join decides the exit code
+		undoErr = errors.New(undoErr.Error())
 	}
-	return nil, errors.Join(cmp.Or(err, fmt.Errorf("%s has not logged in with the TPM %s", h.SSH, id)), kept)
+	return nil, errors.Join(cmp.Or(err, fmt.Errorf("%s has not logged in with the TPM %s", h.SSH, id)), undoErr)
 }
 
-// undoTime is how long an admission that no login has followed takes to be undone, at most.
-const undoTime = time.Minute
+// undoTimeout is how long an admission that no login has followed takes to be undone, at most.
+const undoTimeout = time.Minute
 
 // hasLoggedIn reads whether a host has ever logged in. A token may only be allowed to list hosts.
-func hasLoggedIn(bao *openbao.Client, name string) (seen bool) {
-	if bao.IfAllowed(func(bao *openbao.Client) { seen = bao.Host(name).Seen() }) {
-		return seen
+func hasLoggedIn(bao *openbao.Client, name string) (loggedIn bool) {
+	if bao.IfAllowed(func(bao *openbao.Client) { loggedIn = bao.Host(name).Seen() }) {
+		return loggedIn
 	}
 	return slices.ContainsFunc(bao.Hosts(), func(h openbao.Host) bool { return h.Name == name && h.Seen() })
 }
@@ -154,14 +154,14 @@ func hasLoggedIn(bao *openbao.Client, name string) (seen bool) {
 // admit writes an approval, which the login of that TPM turns into a record. If the role or the
 // token allows no approval, it has to write the record. It returns the changes that undo either.
 func (a *applier) admit(bao *openbao.Client, host string, id attest.TPMID) (undo []openbao.Change, err error) {
-	approve, try := approval(bao, host, id.Code(), a.observed.Role), bao.Try()
-	record := []openbao.Change{openbao.Delete(bao.HostPath(host)), openbao.Delete(bao.Auth + "/tombstone/" + string(id))}
-	if try.Make(approve)["approved"] == true { // that TPM was waiting, so it has a record already
-		return record, nil
+	approve, child := approvalChange(bao, host, id.Code(), a.observed.Role), bao.Try()
+	undoRecord := []openbao.Change{openbao.Delete(bao.HostPath(host)), openbao.Delete(bao.Auth + "/tombstone/" + string(id))}
+	if child.Make(approve)["approved"] == true { // that TPM was waiting, so it has a record already
+		return undoRecord, nil
 	}
-	if err = try.Err(); err == nil || !openbao.Denied(err) && !strings.Contains(err.Error(), "way_in=pending") {
+	if err = child.Err(); err == nil || !openbao.Denied(err) && !strings.Contains(err.Error(), "way_in=pending") {
 		return []openbao.Change{openbao.Delete(approve.Path)}, err
 	}
 	bao.Make(a.observed.Enrol(host, id)) // refused if the TPM is banned, so undo lifts no earlier ban
-	return record, bao.Err()
+	return undoRecord, bao.Err()
 }

@@ -46,39 +46,39 @@ type Findings struct {
 
 // auditor holds what an audit has read.
 type auditor struct {
-	found    Findings
-	bao      *openbao.Client
-	common   func(name string) bool
-	hosts    []openbao.Host
-	isHost   map[string]bool
-	entities [][]*openbao.Entity // of each host
-	roles    []*pkirole.Role     // of all PKI mounts
-	policies map[string]openbao.Rules
-	routes   []route
-	folders  []string // any path directly below them is a route
-	byPath   map[string][]route
+	result        Findings
+	bao           *openbao.Client
+	isShared      func(name string) bool
+	hosts         []openbao.Host
+	isHost        map[string]bool
+	entities      [][]*openbao.Entity // of each host
+	roles         []*pkirole.Role     // of all PKI mounts
+	policies      map[string]openbao.Rules
+	routes        []route
+	routePrefixes []string // any path directly below them is a route
+	routesByPath  map[string][]route
 }
 
 // Audit finds ways to get certificates with a host's names, and problems that will stop renewals.
 // Several hosts may have the names that are common.
-func Audit(bao *openbao.Client, common func(name string) bool) Findings {
-	a := &auditor{found: Findings{[]Finding{}, []string{}}, bao: bao, common: common}
+func Audit(bao *openbao.Client, isShared func(name string) bool) Findings {
+	a := &auditor{result: Findings{[]Finding{}, []string{}}, bao: bao, isShared: isShared}
 	if !a.checkPlugin() {
-		return a.found
+		return a.result
 	}
 	a.read()
 	a.findRoutes()
-	a.checkNames()
-	a.checkHosts()
-	a.checkPolicies()
-	a.noteSuccessors()
+	a.checkDuplicateNames()
+	a.checkHostPolicies()
+	a.checkOtherPolicies()
+	a.noteRootSigners()
 	a.checkRootControl()
 	a.checkACME()
-	a.checkWidth()
+	a.checkBroadRoles()
 	a.checkIdentities()
 	a.checkCAs(time.Now())
-	a.found.Notes = append(a.found.Notes, describeListenerExpiry(bao.Try().Served())...)
-	return a.found
+	a.result.Notes = append(a.result.Notes, describeListenerExpiry(bao.Try().Served())...)
+	return a.result
 }
 
 func (a *auditor) read() {
@@ -94,20 +94,20 @@ func (a *auditor) read() {
 	}
 }
 
-func (a *auditor) find(kind Kind, remedy, format string, args ...any) {
-	a.found.Findings = append(a.found.Findings, Finding{Kind: kind, Text: fmt.Sprintf(format, args...), Remedy: remedy})
+func (a *auditor) addFinding(kind Kind, hint, format string, args ...any) {
+	a.result.Findings = append(a.result.Findings, Finding{Kind: kind, Text: fmt.Sprintf(format, args...), Remedy: hint})
 }
 
-// checkNames finds names that two hosts list for the same usage.
-func (a *auditor) checkNames() {
+// checkDuplicateNames finds names that two hosts list for the same usage.
+func (a *auditor) checkDuplicateNames() {
 	owners := map[fleet.Claim]string{}
 	for _, r := range a.roles {
 		if !a.isHost[r.Host()] {
 			continue
 		}
 		for _, c := range fleet.Claims(r.Usages(), r.Names()) {
-			if other, taken := owners[c]; taken && other != r.Host() && !a.common(c.Name) {
-				a.find(KindNames, `remove it from one of them in fleet.toml, or list it in "shared" there`,
+			if other, taken := owners[c]; taken && other != r.Host() && !a.isShared(c.Name) {
+				a.addFinding(KindNames, `remove it from one of them in fleet.toml, or list it in "shared" there`,
 					"%s and %s may both have %s, for a %s", other, r.Host(), c.Name, c.Usage)
 			}
 			owners[c] = r.Host()
@@ -115,26 +115,26 @@ func (a *auditor) checkNames() {
 	}
 }
 
-// noteSuccessors lists who can have a root sign another one. Hosts take that for its successor.
-func (a *auditor) noteSuccessors() {
+// noteRootSigners lists who can have a root sign another one. Hosts take that for its successor.
+func (a *auditor) noteRootSigners() {
 	var paths []string
 	for _, mount := range a.bao.PKI {
 		for _, ca := range a.bao.CAs(mount) {
 			if ca.Key != "" && joindoc.IsRoot(ca.Certificate()) {
-				paths = append(paths, combine(pathsOf(ca), successorPaths...)...)
+				paths = append(paths, crossJoin(signingPrefixes(ca), crossSignPaths...)...)
 			}
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(a.policies)) {
-		if at := slices.IndexFunc(paths, a.policies[name].Write); at >= 0 {
-			a.found.Notes = append(a.found.Notes, "the policy "+name+" can name a successor of a root, which hosts then trust: "+paths[at])
+		if idx := slices.IndexFunc(paths, a.policies[name].Write); idx >= 0 {
+			a.result.Notes = append(a.result.Notes, "the policy "+name+" can name a successor of a root, which hosts then trust: "+paths[idx])
 		}
 	}
 }
 
-// pathsOf returns the paths below which a root signs.
-func pathsOf(ca *openbao.CA) []string {
-	paths := combine([]string{ca.Mount + "/issuer/"}, cmp.Or(ca.Name, ca.ID)+"/", ca.ID+"/")
+// signingPrefixes returns the paths below which a root signs.
+func signingPrefixes(ca *openbao.CA) []string {
+	paths := crossJoin([]string{ca.Mount + "/issuer/"}, cmp.Or(ca.Name, ca.ID)+"/", ca.ID+"/")
 	if ca.Default {
 		return append([]string{ca.Mount + "/issuer/default/", ca.Mount + "/root/"}, paths...)
 	}
@@ -145,18 +145,18 @@ func pathsOf(ca *openbao.CA) []string {
 func (a *auditor) checkACME() {
 	for _, mount := range a.bao.PKI {
 		if a.bao.Read(mount + "/config/acme")["enabled"] == true {
-			a.find(KindNames, "if it is not needed: "+termsafe.Command("bao", "write", mount+"/config/acme", "enabled=false"),
+			a.addFinding(KindNames, "if it is not needed: "+termsafe.Command("bao", "write", mount+"/config/acme", "enabled=false"),
 				"ACME is enabled in %s: whoever answers at a name gets a certificate for it, without a TPM", mount)
 		}
 	}
 }
 
-// checkWidth finds roles of hosts that sign more than the names that they list.
-func (a *auditor) checkWidth() {
+// checkBroadRoles finds roles of hosts that sign more than the names that they list.
+func (a *auditor) checkBroadRoles() {
 	for _, r := range a.roles {
-		if wide := r.Wide(); len(wide) > 0 && a.isHost[r.Host()] {
-			a.find(KindWide, "list its names literally in fleet.toml, then run omen apply. If it belongs to no program there, restrict it by hand, "+
-				"or delete it: "+openbao.Delete(r.Path()).String(), "%s signs %s", r.Path(), strings.Join(wide, ", and "))
+		if grants := r.Wide(); len(grants) > 0 && a.isHost[r.Host()] {
+			a.addFinding(KindWide, "list its names literally in fleet.toml, then run omen apply. If it belongs to no program there, restrict it by hand, "+
+				"or delete it: "+openbao.Delete(r.Path()).String(), "%s signs %s", r.Path(), strings.Join(grants, ", and "))
 		}
 	}
 }
@@ -166,10 +166,10 @@ func (a *auditor) checkIdentities() {
 	for i, h := range a.hosts {
 		for _, e := range a.entities[i] {
 			for _, other := range e.Others {
-				if at := slices.IndexFunc(a.hosts, func(h openbao.Host) bool { return a.bao.IsAliasOf(other, h) }); at >= 0 {
-					other.Name = "the host " + a.hosts[at].Name
+				if idx := slices.IndexFunc(a.hosts, func(h openbao.Host) bool { return a.bao.IsAliasOf(other, h) }); idx >= 0 {
+					other.Name = "the host " + a.hosts[idx].Name
 				}
-				a.find(KindIdentity, "separate them: "+openbao.Delete(other.Path()).String(),
+				a.addFinding(KindIdentity, "separate them: "+openbao.Delete(other.Path()).String(),
 					"%s shares its identity with %s of %s: each has the permissions of both", h.Name, other.Name, strings.Trim(other.MountPath, "/"))
 			}
 		}
@@ -183,7 +183,7 @@ func (a *auditor) checkCAs(now time.Time) {
 		for _, ca := range a.bao.Chain(mount, "default") {
 			if alarm.NearCA(ca.NotBefore, ca.NotAfter, now, 0) != alarm.None && !slices.ContainsFunc(seen, ca.Equal) {
 				seen = append(seen, ca)
-				a.find(KindAuthority, "replace it in time: omen ca replace",
+				a.addFinding(KindAuthority, "replace it in time: omen ca replace",
 					"%s, the CA of %s, expires at %s", ca.Subject, mount, ca.NotAfter.UTC().Format(time.RFC3339))
 			}
 		}

@@ -18,10 +18,10 @@ func (a *auditor) checkRootControl() {
 	for _, mount := range a.bao.PKI {
 		cas = append(cas, a.bao.CAs(mount)...)
 	}
-	try := a.bao.Try()
-	f := try.Fleet()
-	if err := try.Err(); err != nil {
-		a.found.Notes = append(a.found.Notes, "cannot check where the keys of the fleet's roots are: "+err.Error())
+	child := a.bao.Try()
+	f := child.Fleet()
+	if err := child.Err(); err != nil {
+		a.result.Notes = append(a.result.Notes, "cannot check where the keys of the fleet's roots are: "+err.Error())
 	}
 	if f.Digest == "" {
 		a.checkUnlimitedSigners(cas)
@@ -32,7 +32,7 @@ func (a *auditor) checkRootControl() {
 		roots = append(roots, m.Roots()...)
 	}
 	for _, ca := range unlimitedIntermediates(cas, roots) {
-		a.find(KindAuthority, unlimitedHint, "%s", describeUnlimited(ca.Certificate(), ca.Mount))
+		a.addFinding(KindAuthority, unlimitedHint, "%s", describeUnlimited(ca.Certificate(), ca.Mount))
 	}
 	a.checkRootKeys(f.PKI, cas)
 }
@@ -49,7 +49,7 @@ func (a *auditor) checkUnlimitedSigners(cas []*openbao.CA) {
 	for _, ca := range cas {
 		c := ca.Certificate()
 		if ca.Default && slices.Contains(mounts, ca.Mount) && !joindoc.IsRoot(c) && c.MaxPathLen < 0 {
-			a.find(KindAuthority, "upgrade omen-agent on every host, and have the root sign a new intermediate with max_path_length=0",
+			a.addFinding(KindAuthority, "upgrade omen-agent on every host, and have the root sign a new intermediate with max_path_length=0",
 				"%s", describeUnlimited(c, ca.Mount))
 		}
 	}
@@ -58,20 +58,20 @@ func (a *auditor) checkUnlimitedSigners(cas []*openbao.CA) {
 // checkRootKeys finds a root of the hosts whose key is in the issuing mount, or in an unrelated mount.
 func (a *auditor) checkRootKeys(m joindoc.Mount, cas []*openbao.CA) {
 	mounts := openbao.Get[struct{ Secret openbao.Mounts }](a.bao, "sys/internal/ui/mounts").Secret
-	hosts := &authority{mount: m.Path, roots: m.Roots(), cas: cas}
-	if hosts.signer() == nil || hosts.flat() {
+	hostCA := &authority{mount: m.Path, roots: m.Roots(), cas: cas}
+	if hostCA.signer() == nil || hostCA.rootIsSigner() {
 		return
 	}
-	createdByOmen := mounts[m.Path+"/"].Description == signerMark
-	for _, root := range hosts.roots {
-		switch home := hosts.home(root); {
-		case home == nil:
-		case home.Mount == m.Path:
-			a.find(KindAuthority, "create a root in a mount of its own: omen ca replace",
-				"the key of the root %q is in the issuing mount, so a token for %s can choose the next root", nameOf(root), m.Path)
-		case createdByOmen && !slices.Contains(DedicatedRootMounts(m.Path), home.Mount):
-			a.find(KindAuthority, foreignRootHint, "the key of the root %q (SHA-256 %s) is in %s; omen creates it in %s",
-				nameOf(root), fingerprint(root), home.Mount, rootMountOf(m.Path))
+	createdByOmen := mounts[m.Path+"/"].Description == signerMountDescription
+	for _, root := range hostCA.roots {
+		switch keyIssuer := hostCA.issuerWithKey(root); {
+		case keyIssuer == nil:
+		case keyIssuer.Mount == m.Path:
+			a.addFinding(KindAuthority, "create a root in a mount of its own: omen ca replace",
+				"the key of the root %q is in the issuing mount, so a token for %s can choose the next root", commonName(root), m.Path)
+		case createdByOmen && !slices.Contains(DedicatedRootMounts(m.Path), keyIssuer.Mount):
+			a.addFinding(KindAuthority, foreignRootHint, "the key of the root %q (SHA-256 %s) is in %s; omen creates it in %s",
+				commonName(root), fingerprint(root), keyIssuer.Mount, rootMountOf(m.Path))
 		}
 	}
 }

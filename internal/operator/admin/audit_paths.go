@@ -14,8 +14,8 @@ var hostPaths = []string{"", "/replace", "/rename"}
 // issuerPaths sign any name. They are below each issuer of a PKI mount.
 var issuerPaths = []string{"sign-verbatim", "sign-verbatim/", "sign-intermediate", "sign-self-issued"}
 
-// successorPaths are below a root. Each can sign the cross certificate by which hosts accept a new root.
-var successorPaths = []string{"sign-self-issued", "sign-intermediate"}
+// crossSignPaths are below a root. Each can sign the cross certificate by which hosts accept a new root.
+var crossSignPaths = []string{"sign-self-issued", "sign-intermediate"}
 
 // mountPaths are below a PKI mount. They sign any name, or decide which names are signed. What the
 // program of a CEL role allows cannot be judged.
@@ -24,9 +24,9 @@ var mountPaths = []string{
 	"roles/", "cel/roles/", "cel/sign/", "cel/issue/", "config/acme",
 }
 
-// methodPaths are below the auth method. They write records of hosts, give hosts policies, or
+// authMethodPaths are below the auth method. They write records of hosts, give hosts policies, or
 // accept other vendors and proofs that were made for other servers.
-var methodPaths = []string{"inventory", "role/", "config"}
+var authMethodPaths = []string{"inventory", "role/", "config"}
 
 // systemPaths change what a policy allows, or which identity has it.
 var systemPaths = []string{

@@ -24,13 +24,13 @@ func (a *auditor) checkPlugin() (running bool) {
 	if a.bao.Err() != nil {
 		return false
 	}
-	before := len(a.found.Findings)
+	before := len(a.result.Findings)
 	a.checkNodes(mount)
 	if mount.RunningDigest != "" && mount.RunningDigest != "n/a" {
 		return true
 	}
-	if len(a.found.Findings) == before {
-		a.find(KindPlugin, notRunningHint, "%s does not run the plugin of %s", a.bao.Address, a.bao.Auth)
+	if len(a.result.Findings) == before {
+		a.addFinding(KindPlugin, notRunningHint, "%s does not run the plugin of %s", a.bao.Address, a.bao.Auth)
 	}
 	a.note("all other checks were skipped, because they need the plugin")
 	return false
@@ -41,7 +41,7 @@ func (a *auditor) checkPlugin() (running bool) {
 func AuditPlugin(bao *openbao.Client) (Findings, openbao.Nodes) {
 	a := &auditor{bao: bao}
 	nodes := a.checkNodes(a.visibleMount())
-	return a.found, nodes
+	return a.result, nodes
 }
 
 const notRunningHint = "run omen init on that node. It needs the package openbao-plugin-auth-tpm, in the same version as on the other nodes"
@@ -55,10 +55,10 @@ func (a *auditor) checkNodes(mount openbao.Mount) openbao.Nodes {
 		a.note("cannot check whether all nodes have the plugin: " + err.Error())
 		return nil
 	}
-	a.found.Notes = append(a.found.Notes, nodes.Unchecked()...)
+	a.result.Notes = append(a.result.Notes, nodes.Unchecked()...)
 	a.checkChecksum(mount, nodes)
 	for _, n := range nodes.Lacking(bao.Auth, "", 0) {
-		a.find(KindPlugin, notRunningHint, "%s cannot run the plugin: no host can log in while it is the active node", n.Address)
+		a.addFinding(KindPlugin, notRunningHint, "%s cannot run the plugin: no host can log in while it is the active node", n.Address)
 	}
 	return nodes
 }
@@ -68,14 +68,14 @@ func (a *auditor) checkChecksum(mount openbao.Mount, nodes openbao.Nodes) {
 	bao := a.bao.Try()
 	entry := bao.CatalogEntry(mount.Type, mount.Version)
 	if err := bao.Err(); isBinaryMissing(err) {
-		a.find(KindPlugin, reinstallHint(mount.Version, "the active node"), "OpenBao cannot find the plugin binary, so no host can log in after a restart: %v", err)
+		a.addFinding(KindPlugin, reinstallHint(mount.Version, "the active node"), "OpenBao cannot find the plugin binary, so no host can log in after a restart: %v", err)
 		return
 	} else if err != nil {
 		a.note(checksumUnknown + err.Error())
 		return
 	}
 	if entry == nil {
-		a.find(KindPlugin, "run omen init on a node", "the plugin catalog does not list %s %s, so no host can log in after a restart", mount.Type, mount.Version)
+		a.addFinding(KindPlugin, "run omen init on a node", "the plugin catalog does not list %s %s, so no host can log in after a restart", mount.Type, mount.Version)
 		return
 	}
 	if a.findUnusableBinary(entry, nodes) {
@@ -96,7 +96,7 @@ func (a *auditor) checkChecksum(mount openbao.Mount, nodes openbao.Nodes) {
 	if entry.Declarative {
 		hint = declaredHint
 	}
-	a.find(KindPlugin, hint, "%s does not match its registered checksum, so OpenBao cannot start it and no host can log in after a restart: "+
+	a.addFinding(KindPlugin, hint, "%s does not match its registered checksum, so OpenBao cannot start it and no host can log in after a restart: "+
 		"its SHA-256 is %s, but the catalog has %s", changed.path, changed.sha256, entry.SHA256)
 }
 
@@ -113,14 +113,14 @@ func reinstallHint(version, where string) string {
 // findUnusableBinary reports whether this machine is a node whose plugin binary is missing or not
 // executable, and adds the finding. A node in a container has no plugin directory here.
 func (a *auditor) findUnusableBinary(entry *openbao.CatalogEntry, nodes openbao.Nodes) bool {
-	for _, directory := range pluginDirectories(nodes.Where((*openbao.Node).IsLocal)) {
-		if _, err := os.Stat(directory); err != nil {
+	for _, dir := range pluginDirectories(nodes.Where((*openbao.Node).IsLocal)) {
+		if _, err := os.Stat(dir); err != nil {
 			continue
 		}
-		path := filepath.Join(directory, entry.Command)
+		path := filepath.Join(dir, entry.Command)
 		info, err := os.Stat(path)
 		if errors.Is(err, os.ErrNotExist) || err == nil && info.Mode()&0o111 == 0 {
-			a.find(KindPlugin, reinstallHint(entry.Version, "this machine"),
+			a.addFinding(KindPlugin, reinstallHint(entry.Version, "this machine"),
 				"the plugin binary %s is missing or not executable, so no host can log in after a restart", path)
 			return true
 		}
@@ -128,4 +128,4 @@ func (a *auditor) findUnusableBinary(entry *openbao.CatalogEntry, nodes openbao.
 	return false
 }
 
-func (a *auditor) note(text string) { a.found.Notes = append(a.found.Notes, text) }
+func (a *auditor) note(text string) { a.result.Notes = append(a.result.Notes, text) }

@@ -26,78 +26,78 @@ type route struct {
 const everyHost = "every host"
 
 func (a *auditor) addRoute(path string, hosts ...string) {
-	a.routes, a.byPath[path] = append(a.routes, route{path, hosts}), append(a.byPath[path], route{path, hosts})
+	a.routes, a.routesByPath[path] = append(a.routes, route{path, hosts}), append(a.routesByPath[path], route{path, hosts})
 }
 
 // findRoutes lists the paths that sign certificates, and those that give the permission to.
 func (a *auditor) findRoutes() {
-	a.byPath = map[string][]route{}
+	a.routesByPath = map[string][]route{}
 	issuers := map[string][]string{}
 	for _, mount := range a.bao.PKI {
 		for id, issuer := range a.bao.Issuers(mount) {
-			issuers[mount] = fleet.Union(issuers[mount], combine([]string{mount + "/issuer/"}, id+"/", cmp.Or(issuer.Name, id)+"/", "default/")...)
+			issuers[mount] = fleet.Union(issuers[mount], crossJoin([]string{mount + "/issuer/"}, id+"/", cmp.Or(issuer.Name, id)+"/", "default/")...)
 		}
 	}
 	for _, r := range a.roles {
-		hosts := a.signedBy(r)
-		for _, path := range combine(append([]string{r.Mount + "/"}, issuers[r.Mount]...), rolePaths...) {
+		hosts := a.hostsSignableBy(r)
+		for _, path := range crossJoin(append([]string{r.Mount + "/"}, issuers[r.Mount]...), rolePaths...) {
 			a.addRoute(path+r.Name, hosts...)
 		}
 	}
 	for _, mount := range a.bao.PKI {
-		a.addUnbounded(combine([]string{mount + "/"}, mountPaths...), combine(issuers[mount], issuerPaths...))
+		a.addRoutesToAllHosts(crossJoin([]string{mount + "/"}, mountPaths...), crossJoin(issuers[mount], issuerPaths...))
 	}
 	for _, h := range a.hosts {
-		for _, end := range hostPaths {
-			a.addRoute(a.bao.HostPath(h.Name)+end, h.Name)
+		for _, suffix := range hostPaths {
+			a.addRoute(a.bao.HostPath(h.Name)+suffix, h.Name)
 		}
 	}
-	a.addUnbounded(combine([]string{a.bao.Auth + "/"}, methodPaths...), systemPaths)
+	a.addRoutesToAllHosts(crossJoin([]string{a.bao.Auth + "/"}, authMethodPaths...), systemPaths)
 }
 
-// combine returns each beginning with each end.
-func combine(beginnings []string, ends ...string) (paths []string) {
-	for _, beginning := range beginnings {
-		for _, end := range ends {
-			paths = append(paths, beginning+end)
+// crossJoin returns each beginning with each end.
+func crossJoin(prefixes []string, suffixes ...string) (paths []string) {
+	for _, prefix := range prefixes {
+		for _, suffix := range suffixes {
+			paths = append(paths, prefix+suffix)
 		}
 	}
 	return paths
 }
 
-// addUnbounded adds routes to the names of every host.
-func (a *auditor) addUnbounded(paths ...[]string) {
+// addRoutesToAllHosts adds routes to the names of every host.
+func (a *auditor) addRoutesToAllHosts(paths ...[]string) {
 	for _, path := range slices.Concat(paths...) {
 		if strings.HasSuffix(path, "/") {
-			a.folders = append(a.folders, path)
+			a.routePrefixes = append(a.routePrefixes, path)
 		} else {
 			a.addRoute(path, everyHost)
 		}
 	}
 }
 
-// signedBy returns the hosts whose names a role signs. Literal names of two hosts are left to
+// hostsSignableBy returns the hosts whose names a role signs. Literal names of two hosts are left to
 // checkNames.
-func (a *auditor) signedBy(r *pkirole.Role) (hosts []string) {
+func (a *auditor) hostsSignableBy(r *pkirole.Role) (hosts []string) {
 	if a.isHost[r.Host()] {
 		if hosts = []string{r.Host()}; len(r.Wide()) == 0 {
 			return hosts
 		}
 	}
 	for _, other := range a.roles {
-		if a.isHost[other.Host()] && slices.ContainsFunc(other.Names(), func(name string) bool { return !a.common(name) && r.Signs(name) }) {
+		if a.isHost[other.Host()] && slices.ContainsFunc(other.Names(), func(name string) bool { return !a.isShared(name) && r.Signs(name) }) {
 			hosts = append(hosts, other.Host())
 		}
 	}
 	return hosts
 }
 
-// reach returns the hosts other than self whose names some rules give, with the first path that does.
-func (a *auditor) reach(rules openbao.Rules, self string) (found route) {
+// reachableHosts returns the hosts other than self whose names some rules give, with the first path that does.
+func (a *auditor) reachableHosts(rules openbao.Rules, self string) (found route) {
 	// A rule that only lets an identity be disabled, as for a quarantine, gives no policy.
 	rules = slices.DeleteFunc(slices.Clone(rules), func(r openbao.Rule) bool { return len(r.Allowed) == 1 && r.Allowed["disabled"] != nil })
 	seen := map[string]bool{self: true}
-	for _, r := range a.candidates(rules) {
+	for _, r := range a.candidateRoutes(rules) {
 		if !rules.Write(r.path) {
 			continue
 		}
@@ -110,19 +110,19 @@ func (a *auditor) reach(rules openbao.Rules, self string) (found route) {
 	return found
 }
 
-// candidates returns the routes that some rules may allow. Literal rules only need a look-up. Where
+// candidateRoutes returns the routes that some rules may allow. Literal rules only need a look-up. Where
 // any name counts, the end of each rule's path gives one to try.
-func (a *auditor) candidates(rules openbao.Rules) (routes []route) {
+func (a *auditor) candidateRoutes(rules openbao.Rules) (routes []route) {
 	var names []string
 	for _, rule := range rules {
 		if rule.Writes() {
-			routes, names = append(routes, a.byPath[rule.Path]...), fleet.Union(names, path.Base(rule.Path))
+			routes, names = append(routes, a.routesByPath[rule.Path]...), fleet.Union(names, path.Base(rule.Path))
 		}
 	}
 	if slices.ContainsFunc(rules, func(rule openbao.Rule) bool { return rule.Writes() && !rule.Literal() }) {
 		routes = slices.Clip(a.routes)
 	}
-	for _, path := range combine(a.folders, names...) {
+	for _, path := range crossJoin(a.routePrefixes, names...) {
 		routes = append(routes, route{path, []string{everyHost}})
 	}
 	return routes
@@ -136,17 +136,17 @@ func (r route) String() string {
 	return strings.Join(r.hosts, ", ") + ": " + r.path
 }
 
-// checkHosts finds hosts whose tokens give more than their own names.
-func (a *auditor) checkHosts() {
-	given := map[string][]string{}
+// checkHostPolicies finds hosts whose tokens give more than their own names.
+func (a *auditor) checkHostPolicies() {
+	cache := map[string][]string{}
 	for i, h := range a.hosts {
-		names, rules := a.policiesOf(h, a.entities[i], given), openbao.Rules{}
+		names, rules := a.policiesOf(h, a.entities[i], cache), openbao.Rules{}
 		for _, name := range names {
 			rules = append(rules, a.policies[name]...)
 		}
-		if found := a.reach(rules, h.Name); found.path != "" {
+		if found := a.reachableHosts(rules, h.Name); found.path != "" {
 			names = slices.DeleteFunc(names, func(name string) bool { return !a.policies[name].Write(found.path) })
-			a.find(KindNames, "restrict that path to the host's own names, or remove it from "+strings.Join(names, ", "),
+			a.addFinding(KindNames, "restrict that path to the host's own names, or remove it from "+strings.Join(names, ", "),
 				"%s can get certificates with names of %s", h.Name, found)
 		}
 	}
@@ -154,14 +154,14 @@ func (a *auditor) checkHosts() {
 
 // policiesOf returns the policies of a host: its own, and those of its roles, identities and
 // groups. It keeps in given what it has read of roles and groups.
-func (a *auditor) policiesOf(h openbao.Host, entities []*openbao.Entity, given map[string][]string) []string {
+func (a *auditor) policiesOf(h openbao.Host, entities []*openbao.Entity, cache map[string][]string) []string {
 	names := []string{attest.HostPolicy(h.Name)}
 	add := func(kind string, keys []string, read func(string) []string) {
 		for _, key := range keys {
-			if _, known := given[kind+key]; !known {
-				given[kind+key] = read(key)
+			if _, ok := cache[kind+key]; !ok {
+				cache[kind+key] = read(key)
 			}
-			names = fleet.Union(names, given[kind+key]...)
+			names = fleet.Union(names, cache[kind+key]...)
 		}
 	}
 	add("role ", h.Roles, a.bao.RolePolicies)
@@ -172,21 +172,21 @@ func (a *auditor) policiesOf(h openbao.Host, entities []*openbao.Entity, given m
 	return names
 }
 
-// checkPolicies finds other policies that give names of hosts. One that may change hosts and PKI
+// checkOtherPolicies finds other policies that give names of hosts. One that may change hosts and PKI
 // roles belongs to an administrator, and is only noted.
-func (a *auditor) checkPolicies() {
+func (a *auditor) checkOtherPolicies() {
 	for _, name := range slices.Sorted(maps.Keys(a.policies)) {
-		if host, is := strings.CutPrefix(name, attest.HostPolicy("")); is && a.isHost[host] {
+		if host, ok := strings.CutPrefix(name, attest.HostPolicy("")); ok && a.isHost[host] {
 			continue
 		}
 		rules := a.policies[name]
 		writesRoles := func(mount string) bool { return rules.Write(mount + "/roles/any.nginx") }
-		switch found := a.reach(rules, ""); {
+		switch found := a.reachableHosts(rules, ""); {
 		case found.path == "":
 		case rules.Write(a.bao.HostPath("any")) && slices.ContainsFunc(a.bao.PKI, writesRoles):
-			a.found.Notes = append(a.found.Notes, "the policy "+name+" administers the fleet: it can change hosts and PKI roles")
+			a.result.Notes = append(a.result.Notes, "the policy "+name+" administers the fleet: it can change hosts and PKI roles")
 		default:
-			a.find(KindNames, "remove that path from the policy, or the policy from those who do not need it",
+			a.addFinding(KindNames, "remove that path from the policy, or the policy from those who do not need it",
 				"the policy %s can get certificates with names of %s", name, found)
 		}
 	}

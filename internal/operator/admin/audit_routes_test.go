@@ -15,28 +15,28 @@ import (
 )
 
 // Each of these paths gives a policy the names of hosts, or does not.
-func TestAuditFindsRoutes(t *testing.T) {
-	f, bao := open(t)
+func TestAuditFindsPoliciesThatGrantHostNames(t *testing.T) {
+	f, bao := newTestFleet(t)
 	f.Enrol("web", "nginx", "web.example.test")
-	gives := strings.Fields(`pki_int/sign-verbatim/* pki_int/sign-verbatim/web.nginx pki_int/issuer/default/sign-verbatim/*
+	dangerous := strings.Fields(`pki_int/sign-verbatim/* pki_int/sign-verbatim/web.nginx pki_int/issuer/default/sign-verbatim/*
 		pki_int/issuer/+/sign-self-issued pki_int/roles/team-* pki_int/cel/sign/ci auth/tpm/host/+/replace auth/tpm/host/web/replace
 		auth/tpm/inventory auth/tpm/role/* auth/+/role/omen sys/policy/* sys/policy/omen-host-web sys/policies/acl/default
 		identity/entity/* identity/group/* identity/entity/id/{{identity.entity.id}} identity/entity-alias`)
-	paths := append(strings.Fields(`auth/tpm/host/+/quarantine pki_int/revoke identity/lookup/* secret/* sys/policies/password/*`), gives...)
+	paths := append(strings.Fields(`auth/tpm/host/+/quarantine pki_int/revoke identity/lookup/* secret/* sys/policies/password/*`), dangerous...)
 	for i, path := range paths {
 		f.Write(fmt.Sprint("sys/policies/acl/p", i), map[string]any{"policy": `path "` + path + `" { capabilities = ["update"] }`})
 	}
-	found := fmt.Sprint(Audit(bao, fleet.Everywhere).Findings)
+	findings := fmt.Sprint(Audit(bao, fleet.Everywhere).Findings)
 	must.OK(t, bao.Err())
 	for i, path := range paths {
-		if got := strings.Contains(found, fmt.Sprintf("the policy p%d can", i)); got != slices.Contains(gives, path) {
+		if got := strings.Contains(findings, fmt.Sprintf("the policy p%d can", i)); got != slices.Contains(dangerous, path) {
 			t.Errorf("%s: found is %t", path, got)
 		}
 	}
 }
 
-// harmless are the paths at which a write gives no names of an enrolled host, by reason.
-var harmless = map[string]string{
+// harmlessPaths are the paths at which a write gives no names of an enrolled host, by reason.
+var harmlessPaths = map[string]string{
 	"they need the host's TPM":                      "auth/tpm/challenge auth/tpm/login",
 	"it is the word of a host, and gives no rights": "auth/tpm/host/+/report",
 	"they only concern attestation by Keylime":      "auth/tpm/keylime auth/tpm/host/+/keylime",
@@ -62,26 +62,26 @@ var harmless = map[string]string{
 }
 
 // A new version of OpenBao or of the plugin cannot add a path that the audit does not know.
-func TestAuditKnowsAllPaths(t *testing.T) {
-	_, bao := open(t)
+func TestAuditClassifiesAllWritablePaths(t *testing.T) {
+	_, bao := newTestFleet(t)
 	known := slices.Concat(
-		combine([]string{"pki_int/", "pki_int/issuer/+/"}, rolePaths...), combine([]string{"pki_int/"}, mountPaths...),
-		combine([]string{"pki_int/issuer/+/"}, issuerPaths...), combine([]string{"auth/tpm/host/+"}, hostPaths...),
-		combine([]string{"auth/tpm/"}, methodPaths...), systemPaths)
+		crossJoin([]string{"pki_int/", "pki_int/issuer/+/"}, rolePaths...), crossJoin([]string{"pki_int/"}, mountPaths...),
+		crossJoin([]string{"pki_int/issuer/+/"}, issuerPaths...), crossJoin([]string{"auth/tpm/host/+"}, hostPaths...),
+		crossJoin([]string{"auth/tpm/"}, authMethodPaths...), systemPaths)
 	for i, path := range known {
 		known[i] = regexp.MustCompile(`/$`).ReplaceAllString(path, "/+")
 	}
-	for _, paths := range harmless {
+	for _, paths := range harmlessPaths {
 		known = append(known, strings.Fields(paths)...)
 	}
-	var offered []string
-	ours, name, acme := regexp.MustCompile(`^/(pki_int/|auth/tpm/|identity/|sys/polic)`), regexp.MustCompile(`\{.*?\}`), regexp.MustCompile(`.*/acme/`)
+	var writable []string
+	relevant, parameter, acme := regexp.MustCompile(`^/(pki_int/|auth/tpm/|identity/|sys/polic)`), regexp.MustCompile(`\{.*?\}`), regexp.MustCompile(`.*/acme/`)
 	for path, verbs := range openbao.Get[struct{ Paths map[string]openbao.Fields }](bao, "sys/internal/specs/openapi").Paths {
-		if ours.MatchString(path) && (verbs["post"] != nil || verbs["patch"] != nil || verbs["delete"] != nil) {
-			offered = append(offered, acme.ReplaceAllString(name.ReplaceAllString(path[1:], "+"), "acme/"))
+		if relevant.MatchString(path) && (verbs["post"] != nil || verbs["patch"] != nil || verbs["delete"] != nil) {
+			writable = append(writable, acme.ReplaceAllString(parameter.ReplaceAllString(path[1:], "+"), "acme/"))
 		}
 	}
-	if must.OK(t, bao.Err()); !fleet.SameSet(known, offered) {
-		t.Errorf("in no table: %q\nnot in OpenBao: %q", fleet.Minus(offered, known...), fleet.Minus(known, offered...))
+	if must.OK(t, bao.Err()); !fleet.SameSet(known, writable) {
+		t.Errorf("in no table: %q\nnot in OpenBao: %q", fleet.Minus(writable, known...), fleet.Minus(known, writable...))
 	}
 }

@@ -20,21 +20,21 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// TestThreeNodesBehindBalancer makes a cluster ready whose nodes have the address of a load
+// TestInitClusterBehindLoadBalancer makes a cluster ready whose nodes have the address of a load
 // balancer as api_addr, which passes everything on to the active one.
-func TestThreeNodesBehindBalancer(t *testing.T) {
-	c, _ := start(t, 3)
-	balancer := balance(t, c)
+func TestInitClusterBehindLoadBalancer(t *testing.T) {
+	c, _ := startCluster(t, 3)
+	balancer := startBalancer(t, c)
 	for _, n := range c.Nodes {
-		configure(t, n, func(text string) string {
+		reconfigure(t, n, func(text string) string {
 			return strings.Replace(text, `api_addr      = "`+n.Address+`"`, `api_addr      = "`+balancer+`"`, 1)
 		})
 	}
 	t.Setenv("BAO_ADDR", balancer)
 	server, err := connect(t)
 	must.OK(t, err)
-	f := &nodes{Cluster: c, t: t, server: server}
-	active, err := activeOf(t.Context(), c)
+	f := &testCluster{Cluster: c, t: t, client: server}
+	active, err := activeNode(t.Context(), c)
 	must.OK(t, err)
 	last := c.Nodes[0]
 	if last == active {
@@ -43,36 +43,36 @@ func TestThreeNodesBehindBalancer(t *testing.T) {
 
 	for _, n := range c.Nodes {
 		if n != last {
-			install(t, n, version)
+			installPlugin(t, n, baseVersion)
 		}
 	}
-	f.stops("the plugin is not installed on " + last.Address)
-	install(t, last, version)
-	f.together()
-	fleet, err := initialize(server, admin.Setup{Addresses: []string{balancer, balancer, balancer}})
+	f.checkInitFails("the plugin is not installed on " + last.Address)
+	installPlugin(t, last, baseVersion)
+	f.waitForAllMembers()
+	fleet, err := runInit(server, admin.Setup{Addresses: []string{balancer, balancer, balancer}})
 	must.OK(t, err)
 	if !slices.Equal(fleet.Addresses, []string{balancer}) {
 		t.Errorf("hosts are given %q", fleet.Addresses)
 	}
-	f.runs(version)
+	f.checkRunningVersion(baseVersion)
 
-	f.losePlugin(last, version)
-	f.together()
-	if lacking, notes, err := lackingNodes(server); err != nil || !slices.Equal(lacking, []string{last.Address}) || len(notes) > 0 {
-		t.Errorf("lacking the program: %q, notes %q, %v", lacking, notes, err)
+	f.restartWithoutPlugin(last, baseVersion)
+	f.waitForAllMembers()
+	if missing, notes, err := nodesMissingPlugin(server); err != nil || !slices.Equal(missing, []string{last.Address}) || len(notes) > 0 {
+		t.Errorf("lacking the program: %q, notes %q, %v", missing, notes, err)
 	}
 }
 
-// balance passes connections on to the node that its health calls the active one, and returns
+// startBalancer passes connections on to the node that its health calls the active one, and returns
 // the address.
-func balance(t *testing.T, c *baotest.Cluster) string {
+func startBalancer(t *testing.T, c *baotest.Cluster) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	must.OK(t, err)
 	proxy.Relay(t, l, func(ctx context.Context) (string, error) {
 		ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 		defer cancel()
-		active, err := activeOf(ctx, c)
+		active, err := activeNode(ctx, c)
 		if err != nil {
 			return "", err
 		}
@@ -81,7 +81,7 @@ func balance(t *testing.T, c *baotest.Cluster) string {
 	return "https://" + l.Addr().String()
 }
 
-func activeOf(ctx context.Context, c *baotest.Cluster) (active *baotest.Node, err error) {
+func activeNode(ctx context.Context, c *baotest.Cluster) (active *baotest.Node, err error) {
 	err = wait.Poll(ctx, func(ctx context.Context) error {
 		for _, n := range c.Nodes {
 			if _, err := n.Get(ctx, "/v1/sys/health"); err == nil {

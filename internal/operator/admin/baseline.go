@@ -20,25 +20,25 @@ type Promotion struct {
 
 // Promote accepts the last boot of a host: for all hosts of a baseline, or for this host alone
 // if its record lists boot states. Earlier states stay accepted, so that a host can go back.
-func Promote(bao *openbao.Client, name string, how Promotion) (*Plan, *openbao.Boot) {
-	p, h := &Plan{bao: bao}, enrolled(bao, name)
-	b := chooseBoot(bao, h, how.Role)
+func Promote(bao *openbao.Client, name string, opts Promotion) (*Plan, *openbao.Boot) {
+	p, h := &Plan{bao: bao}, requireHost(bao, name)
+	verdict := chooseBoot(bao, h, opts.Role)
 	switch {
-	case b == nil:
-	case b.State.Unmeasured() != "":
-		bao.Failf("", "the boot state of %s cannot be accepted: %s", name, b.State.Unmeasured())
-	case how.Baseline != "" || len(h.PCRDigests) == 0:
-		baseline, fields := chooseBaseline(bao, b.Role, how.Baseline), openbao.Fields{"host": name, "role": b.Role, "state_id": b.StateID}
-		if how.TTL > 0 {
-			fields["ttl"] = how.TTL.String()
+	case verdict == nil:
+	case verdict.State.Unmeasured() != "":
+		bao.Failf("", "the boot state of %s cannot be accepted: %s", name, verdict.State.Unmeasured())
+	case opts.Baseline != "" || len(h.PCRDigests) == 0:
+		baseline, fields := chooseBaseline(bao, verdict.Role, opts.Baseline), openbao.Fields{"host": name, "role": verdict.Role, "state_id": verdict.StateID}
+		if opts.TTL > 0 {
+			fields["ttl"] = opts.TTL.String()
 		}
 		p.add("baseline "+baseline+" accepts the current boot state of "+name+", for all hosts that use it",
 			openbao.Write(bao.Auth+"/baseline/"+baseline+"/promote", fields))
-	case !slices.Contains(h.PCRDigests, b.State.PCRDigest):
+	case !slices.Contains(h.PCRDigests, verdict.State.PCRDigest):
 		p.add(name+" is accepted with its current and its previous boot state",
-			openbao.Write(bao.HostPath(name), openbao.Fields{"pcr_digests": append(h.PCRDigests, b.State.PCRDigest)}))
+			openbao.Write(bao.HostPath(name), openbao.Fields{"pcr_digests": append(h.PCRDigests, verdict.State.PCRDigest)}))
 	}
-	return p, b
+	return p, verdict
 }
 
 // chooseBoot returns the verdict for a role, or the only one.
@@ -69,18 +69,18 @@ func verdictHint(bao *openbao.Client, h openbao.Host) string {
 }
 
 // chooseBaseline returns the named baseline, or the only one of the role.
-func chooseBaseline(bao *openbao.Client, role, named string) string {
-	if named != "" {
-		return named
+func chooseBaseline(bao *openbao.Client, role, requested string) string {
+	if requested != "" {
+		return requested
 	}
-	switch all := bao.LoginRole(role).Baselines; len(all) {
+	switch baselines := bao.LoginRole(role).Baselines; len(baselines) {
 	case 1:
-		return all[0]
+		return baselines[0]
 	case 0:
 		bao.Failf("choose one with --baseline NAME, then give it to the role: "+termsafe.Command("bao", "write", bao.Auth+"/role/"+role, "baselines=NAME"),
 			"role %s has no baseline: it does not check boot states", role)
 	default:
-		bao.Failf("choose one with --baseline NAME", "role %s has several baselines: %s", role, strings.Join(all, ", "))
+		bao.Failf("choose one with --baseline NAME", "role %s has several baselines: %s", role, strings.Join(baselines, ", "))
 	}
 	return ""
 }

@@ -15,7 +15,7 @@ import (
 // Replace gives a host another board, by its TPM ID or by the code of a machine that waits for
 // approval. Names, roles and state stay.
 func Replace(bao *openbao.Client, name, tpm string) *Plan {
-	p, h, id := &Plan{bao: bao, lock: bao.Lock()}, enrolled(bao, name), findTPM(bao, tpm)
+	p, h, id := &Plan{bao: bao, lock: bao.Lock()}, requireHost(bao, name), findTPM(bao, tpm)
 	if slices.Index(h.TPMIDs, id) == 0 {
 		return p
 	}
@@ -30,20 +30,20 @@ func Replace(bao *openbao.Client, name, tpm string) *Plan {
 }
 
 // findTPM parses a TPM ID, or finds that of the machine that waits with a code.
-func findTPM(bao *openbao.Client, text string) attest.TPMID {
-	if id := fleet.ParseTPM(strings.TrimSpace(text)); id != "" {
+func findTPM(bao *openbao.Client, idOrCode string) attest.TPMID {
+	if id := fleet.ParseTPM(strings.TrimSpace(idOrCode)); id != "" {
 		return id
 	}
-	code, err := attest.ParseCode(text)
+	code, err := attest.ParseCode(idOrCode)
 	if err != nil {
-		bao.Failf("omen-agent identity shows the TPM ID on the new machine", "%q is neither a TPM ID nor a code", text)
+		bao.Failf("omen-agent identity shows the TPM ID on the new machine", "%q is neither a TPM ID nor a code", idOrCode)
 	}
-	found := bao.Pending(code)
-	if len(found) != 1 {
-		bao.Failf("use the full TPM ID, which omen-agent identity shows there", "%d machines with the code %s are waiting", len(found), code)
+	pending := bao.Pending(code)
+	if len(pending) != 1 {
+		bao.Failf("use the full TPM ID, which omen-agent identity shows there", "%d machines with the code %s are waiting", len(pending), code)
 		return ""
 	}
-	return found[0].ID
+	return pending[0].ID
 }
 
 // Release lifts bans: one by its name, or those of all TPMs that a host had.

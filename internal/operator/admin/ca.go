@@ -61,50 +61,50 @@ func (a Authorities) Unknown() bool {
 }
 
 // RootPEM returns the root of the hosts' certificates, and its successor if there is one.
-func RootPEM(bao *openbao.Client) string { return encode(joinable(bao).PKI.Roots()...) }
+func RootPEM(bao *openbao.Client) string { return encodePEM(requireFleet(bao).PKI.Roots()...) }
 
 // CAs reads the CAs of the fleet, and who trusts them.
 func CAs(bao *openbao.Client) Authorities {
-	f, shown := joinable(bao), Authorities{Hosts: Trust{[]string{}, []string{}, []string{}, []string{}}, Strays: []*Stray{}}
-	all, hosts := readAuthorities(bao, f), bao.Hosts()
-	for i, a := range all {
-		shown.CAs = append(shown.CAs, a.describe(f, i > 0)...)
+	f, status := requireFleet(bao), Authorities{Hosts: Trust{[]string{}, []string{}, []string{}, []string{}}, Strays: []*Stray{}}
+	authorities, hosts := readAuthorities(bao, f), bao.Hosts()
+	for i, a := range authorities {
+		status.CAs = append(status.CAs, a.describe(f, i > 0)...)
 	}
 	for _, h := range hosts {
-		shown.Hosts.add(h, fingerprints(f.PKI.Roots()))
+		status.Hosts.addHost(h, fingerprints(f.PKI.Roots()))
 	}
-	shown.findStrays(all, hosts)
-	shown.markEarlier(bao, all)
-	return shown
+	status.findUnlistedRoots(authorities, hosts)
+	status.markRetired(bao, authorities)
+	return status
 }
 
 // describe lists each root, followed by the CA below it that issues certificates or will do so.
-func (a *authority) describe(f openbao.Fleet, keylime bool) (all []CA) {
+func (a *authority) describe(f openbao.Fleet, keylime bool) (cas []CA) {
 	for i, root := range a.roots {
 		add := func(c *x509.Certificate, url string) {
 			keyMount := ""
-			if home := a.home(c); home != nil {
-				keyMount = home.Mount
+			if keyIssuer := a.issuerWithKey(c); keyIssuer != nil {
+				keyMount = keyIssuer.Mount
 			}
-			all = append(all, CA{
-				Name: nameOf(c), Mount: a.mount, Keylime: keylime, Root: c == root, Issues: c.Equal(a.signer().Certificate()), Next: i > 0,
-				Ends: c.NotAfter, Domains: append([]string{}, c.PermittedDNSDomains...), SHA256: fingerprint(c), URL: url, PEM: encode(c),
+			cas = append(cas, CA{
+				Name: commonName(c), Mount: a.mount, Keylime: keylime, Root: c == root, Issues: c.Equal(a.signer().Certificate()), Next: i > 0,
+				Ends: c.NotAfter, Domains: append([]string{}, c.PermittedDNSDomains...), SHA256: fingerprint(c), URL: url, PEM: encodePEM(c),
 				KeyMount: keyMount,
 			})
 		}
-		add(root, a.download(f, root))
-		for _, ca := range a.below(root) {
-			if !a.flat() && (ca == a.signer() || ca == a.nextSigner()) {
+		add(root, a.rootURL(f, root))
+		for _, ca := range a.descendants(root) {
+			if !a.rootIsSigner() && (ca == a.signer() || ca == a.nextSigner()) {
 				add(ca.Certificate(), "")
 			}
 		}
 	}
-	return all
+	return cas
 }
 
-// download returns where OpenBao gives a root to everybody, or "" if it does not have it.
-func (a *authority) download(f openbao.Fleet, root *x509.Certificate) string {
-	ca := a.issuer(root)
+// rootURL returns where OpenBao gives a root to everybody, or "" if it does not have it.
+func (a *authority) rootURL(f openbao.Fleet, root *x509.Certificate) string {
+	ca := a.findIssuer(root)
 	if ca == nil {
 		return ""
 	}
@@ -116,12 +116,12 @@ func (a *authority) download(f openbao.Fleet, root *x509.Certificate) string {
 	return address
 }
 
-func (t *Trust) add(h openbao.Host, roots []string) {
+func (t *Trust) addHost(h openbao.Host, roots []string) {
 	group := &t.Neither
 	switch r := h.Report; {
 	case !h.Seen():
 		return
-	case len(trusted(h)) == 0:
+	case len(reportedRoots(h)) == 0:
 		group = &t.Silent
 	case len(fleet.Minus(roots, r.SystemRoots...)) < len(roots):
 		group = &t.System
@@ -131,67 +131,67 @@ func (t *Trust) add(h openbao.Host, roots []string) {
 	*group = append(*group, h.Name)
 }
 
-// trusted returns the fingerprints of all roots that a host reports.
-func trusted(h openbao.Host) []string {
+// reportedRoots returns the fingerprints of all roots that a host reports.
+func reportedRoots(h openbao.Host) []string {
 	if h.Report == nil {
 		return nil
 	}
 	return fleet.Union(fleet.Union(nil, h.Report.Roots...), h.Report.SystemRoots...)
 }
 
-// findStrays finds the roots outside the join document that OpenBao sends to hosts, or that hosts trust.
-func (shown *Authorities) findStrays(all []*authority, hosts []openbao.Host) {
-	found := map[string]*Stray{}
-	for _, ca := range shown.CAs {
-		found[ca.SHA256] = new(Stray) // not listed
+// findUnlistedRoots finds the roots outside the join document that OpenBao sends to hosts, or that hosts trust.
+func (s *Authorities) findUnlistedRoots(authorities []*authority, hosts []openbao.Host) {
+	bySum := map[string]*Stray{}
+	for _, ca := range s.CAs {
+		bySum[ca.SHA256] = new(Stray) // not listed
 	}
-	stray := func(sum string) *Stray {
-		if found[sum] == nil {
-			found[sum] = &Stray{SHA256: sum, Hosts: []string{}}
-			shown.Strays = append(shown.Strays, found[sum])
+	getOrAdd := func(sum string) *Stray {
+		if bySum[sum] == nil {
+			bySum[sum] = &Stray{SHA256: sum, Hosts: []string{}}
+			s.Strays = append(s.Strays, bySum[sum])
 		}
-		return found[sum]
+		return bySum[sum]
 	}
-	for _, a := range all {
+	for _, a := range authorities {
 		for _, c := range a.signer().Chain {
 			if joindoc.IsRoot(c) {
-				stray(fingerprint(c)).Announcer = a.mount
+				getOrAdd(fingerprint(c)).Announcer = a.mount
 			}
 		}
 	}
 	for _, h := range hosts {
-		for _, sum := range trusted(h) {
-			stray(sum).Hosts = append(stray(sum).Hosts, h.Name)
+		for _, sum := range reportedRoots(h) {
+			getOrAdd(sum).Hosts = append(getOrAdd(sum).Hosts, h.Name)
 		}
 	}
 }
 
-// markEarlier marks the roots that a stored join document lists. A root that a current root has
+// markRetired marks the roots that a stored join document lists. A root that a current root has
 // cross-signed in an issuing mount is being promoted, not retired, so it is never marked.
-func (shown *Authorities) markEarlier(bao *openbao.Client, all []*authority) {
-	if len(shown.Strays) == 0 {
+func (s *Authorities) markRetired(bao *openbao.Client, authorities []*authority) {
+	if len(s.Strays) == 0 {
 		return
 	}
-	var earlier []*x509.Certificate
+	var stored []*x509.Certificate
 	for _, document := range storedDocuments(bao) {
 		for _, m := range document.PKIs() {
-			earlier = append(earlier, m.Roots()...)
+			stored = append(stored, m.Roots()...)
 		}
 	}
-	earlier = slices.DeleteFunc(earlier, func(root *x509.Certificate) bool {
-		return slices.ContainsFunc(all, func(a *authority) bool { return a.crossSigns(root) })
+	stored = slices.DeleteFunc(stored, func(root *x509.Certificate) bool {
+		return slices.ContainsFunc(authorities, func(a *authority) bool { return a.hasCrossSigned(root) })
 	})
-	for _, s := range shown.Strays {
-		s.Earlier = slices.Contains(fingerprints(earlier), s.SHA256)
+	for _, root := range s.Strays {
+		root.Earlier = slices.Contains(fingerprints(stored), root.SHA256)
 	}
 }
 
-// crossSigns reports whether the issuing mount has a certificate for the key of root that a current root has signed.
-func (a *authority) crossSigns(root *x509.Certificate) bool {
-	return a.own(func(ca *openbao.CA) bool {
+// hasCrossSigned reports whether the issuing mount has a certificate for the key of root that a current root has signed.
+func (a *authority) hasCrossSigned(root *x509.Certificate) bool {
+	return a.findInMount(func(ca *openbao.CA) bool {
 		c := ca.Certificate()
 		return bytes.Equal(c.RawSubjectPublicKeyInfo, root.RawSubjectPublicKeyInfo) &&
-			slices.ContainsFunc(a.roots, func(current *x509.Certificate) bool { return signs(current, c) })
+			slices.ContainsFunc(a.roots, func(current *x509.Certificate) bool { return isIssuerOf(current, c) })
 	}) != nil
 }
 
@@ -202,4 +202,4 @@ func fingerprints(certificates []*x509.Certificate) (sums []string) {
 	return sums
 }
 
-func nameOf(c *x509.Certificate) string { return cmp.Or(c.Subject.CommonName, c.Subject.String()) }
+func commonName(c *x509.Certificate) string { return cmp.Or(c.Subject.CommonName, c.Subject.String()) }

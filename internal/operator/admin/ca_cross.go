@@ -18,10 +18,10 @@ import (
 // crossSign imports the new root into the issuing mount, together with a cross certificate unless
 // the mount already has one.
 func (a *authority) crossSign(bao *openbao.Client) {
-	bundle := encode(a.next)
-	if a.cross() == nil {
-		old := a.home(a.root)
-		if !a.has(bao, old) {
+	bundle := encodePEM(a.next)
+	if a.crossCert() == nil {
+		oldRoot := a.issuerWithKey(a.root)
+		if !a.requireCAs(bao, oldRoot) {
 			return
 		}
 		template, err := crossTemplate(a.next)
@@ -29,7 +29,7 @@ func (a *authority) crossSign(bao *openbao.Client) {
 			bao.To("prepare the cross certificate").Fail(err)
 			return
 		}
-		signed := bao.Make(openbao.Write(old.Path()+"/sign-self-issued", openbao.Fields{"certificate": encode(template)}))
+		signed := bao.Make(openbao.Write(oldRoot.Path()+"/sign-self-issued", openbao.Fields{"certificate": encodePEM(template)}))
 		bundle += fmt.Sprint(signed["certificate"])
 	}
 	bao.Make(openbao.Write(a.mount+"/issuers/import/cert", openbao.Fields{"pem_bundle": bundle}))
@@ -61,24 +61,24 @@ func crossTemplate(root *x509.Certificate) (*x509.Certificate, error) {
 // root is recorded, it fails with the commands that sign it.
 func (r *Replacement) awaitOfflineSignature(a *authority) {
 	if len(r.Steps) > 0 {
-		r.note("the key of %q is not in OpenBao: you sign the new root next. The key of the new root stays in OpenBao", nameOf(a.root))
+		r.note("the key of %q is not in OpenBao: you sign the new root next. The key of the new root stays in OpenBao", commonName(a.root))
 		return
 	}
-	next := a.successor()
-	if !a.has(r.bao, next) {
+	next := a.nextRootIssuer()
+	if !a.requireCAs(r.bao, next) {
 		return
 	}
 	hint := strings.Join([]string{
 		"sign the new root where the key of the old one is, import the result, and run omen ca replace again:",
-		onlyField("certificate", termsafe.Command("bao", "read", next.Path()+"/json")) + " > new-root.pem",
+		withFieldFlag("certificate", termsafe.Command("bao", "read", next.Path()+"/json")) + " > new-root.pem",
 		"echo authorityKeyIdentifier=keyid > cross.ext",
 		"openssl x509 -in new-root.pem -CA OLD-ROOT.pem -CAkey OLD-ROOT.key -preserve_dates " +
 			fmt.Sprintf("-set_serial 0x%x -extfile cross.ext -out cross.pem", issuer.CrossSerial(a.next)),
 		termsafe.Command("bao", "write", a.mount+"/issuers/import/cert") + " pem_bundle=@cross.pem",
 	}, "\n")
 	missing := "has not signed"
-	if a.own(a.isCross) != nil {
+	if a.findInMount(a.isCrossCert) != nil {
 		missing = "has signed with a serial number that does not mark a successor, so hosts ignore"
 	}
-	r.bao.Failf(hint, "%q %s %q (SHA-256 %s), and its key is not in OpenBao", nameOf(a.root), missing, nameOf(a.next), fingerprint(a.next))
+	r.bao.Failf(hint, "%q %s %q (SHA-256 %s), and its key is not in OpenBao", commonName(a.root), missing, commonName(a.next), fingerprint(a.next))
 }

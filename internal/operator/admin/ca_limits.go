@@ -12,46 +12,46 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// limitsField limits the DNS names below a CA. OpenBao has no such field for addresses.
-const limitsField = "permitted_dns_domains"
+// permittedDomainsField limits the DNS names below a CA. OpenBao has no such field for addresses.
+const permittedDomainsField = "permitted_dns_domains"
 
-// limitsFor returns the limits of a CA for these domains. They include localhost if the present root
+// permittedDomainsFor returns the limits of a CA for these domains. They include localhost if the present root
 // allows it: Keylime's certificates have that name, and one name outside makes a certificate invalid.
-func limitsFor(domains []string, present *x509.Certificate) []string {
-	if len(domains) == 0 || len(outside([]string{"localhost"}, present.PermittedDNSDomains)) > 0 {
+func permittedDomainsFor(domains []string, currentRoot *x509.Certificate) []string {
+	if len(domains) == 0 || len(namesOutside([]string{"localhost"}, currentRoot.PermittedDNSDomains)) > 0 {
 		return fleet.Union(nil, domains...)
 	}
 	return fleet.Union(fleet.Union(nil, domains...), "localhost")
 }
 
-// limited adds limits, if there are any, to the request for a CA.
-func limited(limits []string, fields openbao.Fields) openbao.Fields {
-	if len(limits) > 0 {
-		fields[limitsField] = limits
+// withPermittedDomains adds limits, if there are any, to the request for a CA.
+func withPermittedDomains(permitted []string, fields openbao.Fields) openbao.Fields {
+	if len(permitted) > 0 {
+		fields[permittedDomainsField] = permitted
 	}
 	return fields
 }
 
-// outside returns the names that a CA with these limits is not for. A limit that begins with a dot
+// namesOutside returns the names that a CA with these limits is not for. A limit that begins with a dot
 // only allows the names below it.
-func outside(names, limits []string) []string {
+func namesOutside(names, permitted []string) []string {
 	return slices.DeleteFunc(slices.Clone(names), func(name string) bool {
-		return len(limits) == 0 || slices.ContainsFunc(limits, func(limit string) bool {
+		return len(permitted) == 0 || slices.ContainsFunc(permitted, func(limit string) bool {
 			return strings.EqualFold(name, limit) || strings.HasSuffix(strings.ToLower(name), "."+strings.ToLower(strings.TrimPrefix(limit, ".")))
 		})
 	})
 }
 
-func describeLimits(limits []string) string {
-	if len(limits) == 0 {
+func describeConstraints(permitted []string) string {
+	if len(permitted) == 0 {
 		return "any name"
 	}
-	return "only " + strings.Join(limits, ", ")
+	return "only " + strings.Join(permitted, ", ")
 }
 
 // domainCaveats returns what an operator must know before creating a root with these limits.
-func domainCaveats(limits []string) []string {
-	if len(limits) == 0 {
+func domainCaveats(permitted []string) []string {
+	if len(permitted) == 0 {
 		return nil
 	}
 	return []string{
@@ -60,31 +60,31 @@ func domainCaveats(limits []string) []string {
 	}
 }
 
-// noteErlang warns that Erlang rejects a chain in which two CAs have name constraints. That is the
+// noteErlangIncompatibility warns that Erlang rejects a chain in which two CAs have name constraints. That is the
 // chain through the cross certificate, which services present during the second stage.
-func (r *Replacement) noteErlang(limits []string) {
-	if len(limits) > 0 {
+func (r *Replacement) noteErlangIncompatibility(permitted []string) {
+	if len(permitted) > 0 {
 		r.note("Erlang clients, such as RabbitMQ and Elixir programs, reject the new certificates between the second and the third run " +
 			"while they trust the old root. Configure them to trust only the new root after the second run")
 	}
 }
 
-// checkLimitsCarryOver refuses to replace a root with limits that omen cannot give to its successor.
-func (r *Replacement) checkLimitsCarryOver(root *x509.Certificate) {
+// checkConstraintsTransferable refuses to replace a root with limits that omen cannot give to its successor.
+func (r *Replacement) checkConstraintsTransferable(root *x509.Certificate) {
 	otherNames := len(root.ExcludedDNSDomains) + len(root.PermittedIPRanges) + len(root.ExcludedIPRanges) +
 		len(root.PermittedEmailAddresses) + len(root.ExcludedEmailAddresses) + len(root.PermittedURIDomains) + len(root.ExcludedURIDomains)
 	if _, onlyTLS := tlsUsagesOf(root); otherNames > 0 || !onlyTLS {
 		r.bao.Failf("create a CA in new mounts, and have every host join again: omen init --pki NAME",
-			"%q has limits that omen cannot give to a new root, and hosts refuse a successor without them", nameOf(root))
+			"%q has limits that omen cannot give to a new root, and hosts refuse a successor without them", commonName(root))
 	}
 }
 
-// widerHint says how a fleet gets a CA for more names. Hosts refuse such a successor.
-func widerHint(domains []string) string {
-	return "leave out --domain. Or create a CA in new mounts, and have every host join again: " + withDomains(domains, "omen", "init", "--pki", "NAME")
+// widerDomainsHint says how a fleet gets a CA for more names. Hosts refuse such a successor.
+func widerDomainsHint(domains []string) string {
+	return "leave out --domain. Or create a CA in new mounts, and have every host join again: " + commandWithDomains(domains, "omen", "init", "--pki", "NAME")
 }
 
-func withDomains(domains []string, command ...string) string {
+func commandWithDomains(domains []string, command ...string) string {
 	for _, domain := range domains {
 		command = append(command, "--domain", domain)
 	}

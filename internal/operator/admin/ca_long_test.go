@@ -15,50 +15,50 @@ import (
 
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/testutil/baotest"
-	testfleet "funlab.casa/omen/internal/testutil/fleettest"
+	"funlab.casa/omen/internal/testutil/fleettest"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/issuer"
 )
 
 // Each stage is cut at each of its writes, and run again. One replacement follows the other.
-func TestReplacementCut(t *testing.T) {
-	f, _ := open(t)
-	f.Delete("sys/mounts/" + testfleet.PKI)
-	again(t, openbao.Connect(t.Context()), Setup{Addresses: []string{os.Getenv("BAO_ADDR")}, Domains: []string{"example.test"}})
-	way := f.Line()
-	t.Setenv("BAO_ADDR", way.Address)
+func TestCARotationResumesAfterInterruption(t *testing.T) {
+	f, _ := newTestFleet(t)
+	f.Delete("sys/mounts/" + fleettest.PKI)
+	initAndCheckIdempotent(t, openbao.Connect(t.Context()), Setup{Addresses: []string{os.Getenv("BAO_ADDR")}, Domains: []string{"example.test"}})
+	faultProxy := f.Line()
+	t.Setenv("BAO_ADDR", faultProxy.Address)
 	t.Setenv("BAO_MAX_RETRIES", "0")
 	bao := connect(t)
-	at := 0
-	for wasCut := true; wasCut; at++ {
-		wasCut = false
-		oldKeys := keysOf(bao)
+	failAt := 0
+	for interrupted := true; interrupted; failAt++ {
+		interrupted = false
+		oldKeys := issuerKeyIDs(bao)
 		for _, stage := range []Stage{StageAnnounce, StageSwitch, StageDelete} {
 			before := bao.Lock().Digest
-			wasCut = cut(t, bao, way, stage, at) || wasCut
-			if shown := CAs(bao); shown.Unknown() {
-				t.Errorf("%s, cut after write %d: %+v", stage, at, shown.Strays[0])
+			interrupted = interruptStage(t, bao, faultProxy, stage, failAt) || interrupted
+			if status := CAs(bao); status.Unknown() {
+				t.Errorf("%s, cut after write %d: %+v", stage, failAt, status.Strays[0])
 			}
 			if r := ReplaceCA(bao, Succession{}); r.Stage == stage {
 				must.OK(t, r.Do())
 				deleteUnrecordedRoots(t, f, r.Notes)
 			}
 			if bao.Lock().Digest != before { // OpenBao keeps only sixteen
-				f.Delete(testfleet.Auth + "/join-document/" + before)
+				f.Delete(fleettest.Auth + "/join-document/" + before)
 			}
 			if stage != StageDelete {
-				hostsFollow(t, bao)
+				checkNextRootAnnounced(t, bao)
 			}
 		}
-		onlyGeneration(t, bao, at+2, oldKeys)
+		checkOnlyGeneration(t, bao, failAt+2, oldKeys)
 	}
-	if at < 15 {
-		t.Errorf("no stage has more than %d writes", at)
+	if failAt < 15 {
+		t.Errorf("no stage has more than %d writes", failAt)
 	}
 }
 
 // deleteUnrecordedRoots deletes the roots that the notes name: those that a cut run has created but not recorded.
-func deleteUnrecordedRoots(t *testing.T, f *testfleet.Fleet, notes []string) {
+func deleteUnrecordedRoots(t *testing.T, f *fleettest.Fleet, notes []string) {
 	t.Helper()
 	for _, note := range notes {
 		if _, path, ok := strings.Cut(note, "delete it: bao delete "); ok {
@@ -67,26 +67,26 @@ func deleteUnrecordedRoots(t *testing.T, f *testfleet.Fleet, notes []string) {
 	}
 }
 
-// cut makes a stage until a write whose answer is lost, and reports whether it came that far.
-func cut(t *testing.T, bao *openbao.Client, way *baotest.Line, stage Stage, at int) (broke bool) {
+// interruptStage makes a stage until a write whose answer is lost, and reports whether it came that far.
+func interruptStage(t *testing.T, bao *openbao.Client, faultProxy *baotest.Line, stage Stage, failAt int) (interrupted bool) {
 	t.Helper()
 	r := ReplaceCA(bao.Try(), Succession{})
 	if must.OK(t, r.Err()); r.Stage != stage || len(r.Steps) == 0 {
-		t.Fatalf("before the cut after write %d: %s is due with %q, not %s", at, r.Stage, r.Commands(), stage)
+		t.Fatalf("before the cut after write %d: %s is due with %q, not %s", failAt, r.Stage, r.Commands(), stage)
 	}
 	must.OK(t, bao.Locked(r.lock.Revision, 15*time.Minute, func(c *openbao.Client) error {
-		way.Break(at, true)
+		faultProxy.Break(failAt, true)
 		err := r.run(c.Try())
-		if broke = way.Mend(); broke != (err != nil) {
-			t.Errorf("%s, cut after write %d: %v", stage, at, err)
+		if interrupted = faultProxy.Mend(); interrupted != (err != nil) {
+			t.Errorf("%s, cut after write %d: %v", stage, failAt, err)
 		}
 		return nil
 	}))
-	return broke
+	return interrupted
 }
 
-// hostsFollow wants a host that pins the old root to find the new one in the chain of each mount.
-func hostsFollow(t *testing.T, bao *openbao.Client) {
+// checkNextRootAnnounced wants a host that pins the old root to find the new one in the chain of each mount.
+func checkNextRootAnnounced(t *testing.T, bao *openbao.Client) {
 	t.Helper()
 	f := bao.Fleet()
 	for _, m := range f.PKIs() {
@@ -97,8 +97,8 @@ func hostsFollow(t *testing.T, bao *openbao.Client) {
 	}
 }
 
-// keysOf returns the keys that have an issuer.
-func keysOf(bao *openbao.Client) (keys []string) {
+// issuerKeyIDs returns the keys that have an issuer.
+func issuerKeyIDs(bao *openbao.Client) (keys []string) {
 	for _, mount := range bao.PKI {
 		for _, ca := range bao.CAs(mount) {
 			keys = append(keys, ca.Key)
@@ -107,13 +107,13 @@ func keysOf(bao *openbao.Client) (keys []string) {
 	return keys
 }
 
-// onlyGeneration wants four issuers of one number, with the limits of the first, and none of the old keys.
-func onlyGeneration(t *testing.T, bao *openbao.Client, n int, oldKeys []string) {
+// checkOnlyGeneration wants four issuers of one number, with the limits of the first, and none of the old keys.
+func checkOnlyGeneration(t *testing.T, bao *openbao.Client, n int, oldKeys []string) {
 	t.Helper()
 	var all []string
 	for _, mount := range bao.PKI {
 		for _, ca := range bao.CAs(mount) {
-			all = append(all, fmt.Sprint(mount, ": ", nameOf(ca.Certificate()), ca.Certificate().PermittedDNSDomains, ca.Default))
+			all = append(all, fmt.Sprint(mount, ": ", commonName(ca.Certificate()), ca.Certificate().PermittedDNSDomains, ca.Default))
 		}
 		for id := range bao.PKIKeys(mount) {
 			if slices.Contains(oldKeys, id) {
@@ -130,13 +130,13 @@ func onlyGeneration(t *testing.T, bao *openbao.Client, n int, oldKeys []string) 
 }
 
 // Of two operators who have seen the same plan, one makes it.
-func TestReplacementByTwo(t *testing.T) {
-	f, bao := open(t)
+func TestCARotationRejectsConcurrentOperator(t *testing.T) {
+	f, bao := newTestFleet(t)
 	f.Ready()
 	first, second := ReplaceCA(bao.Try(), Succession{}), ReplaceCA(bao.Try(), Succession{})
 	must.OK(t, first.Do())
 	if err := second.Do(); !errors.As(err, new(openbao.ContendedError)) || second.Done > 0 {
 		t.Errorf("the second has made %d steps: %v", second.Done, err)
 	}
-	hostsFollow(t, bao)
+	checkNextRootAnnounced(t, bao)
 }

@@ -23,22 +23,22 @@ import (
 // findNewRoots sets the new root of each CA whose replacement has begun.
 func (r *Replacement) findNewRoots() {
 	var stored []*joindoc.Document
-	if slices.ContainsFunc(r.all, func(a *authority) bool { return a.successor() == nil }) {
+	if slices.ContainsFunc(r.authorities, func(a *authority) bool { return a.nextRootIssuer() == nil }) {
 		stored = storedDocuments(r.bao)
 	}
-	for _, a := range r.all {
-		if a.successor() != nil {
+	for _, a := range r.authorities {
+		if a.nextRootIssuer() != nil {
 			r.checkKeyMount(a)
-			a.unmarkedSuffices = !r.anyLags(a)
+			a.allowUnmarkedCross = !r.hasLaggingHost(a)
 			continue
 		}
-		if a.switched() {
+		if a.hasSwitched() {
 			r.bao.Failf("", "the new root above the CA of %s has been deleted from OpenBao", a.mount)
 			return
 		}
 		mount, _ := a.newRootMount(r.bao)
 		a.next = a.draftedRoot(stored, mount)
-		a.belowRoot = a.below(a.root)
+		a.oldTree = a.descendants(a.root)
 	}
 }
 
@@ -65,7 +65,7 @@ func (a *authority) draftedRoot(stored []*joindoc.Document, mount string) *x509.
 			if m.Path != a.mount || len(roots) != 2 || !roots[0].Equal(a.root) {
 				continue
 			}
-			if home := a.home(roots[1]); home != nil && home.Mount == mount {
+			if keyIssuer := a.issuerWithKey(roots[1]); keyIssuer != nil && keyIssuer.Mount == mount {
 				return roots[1]
 			}
 		}
@@ -76,23 +76,23 @@ func (a *authority) draftedRoot(stored []*joindoc.Document, mount string) *x509.
 // checkKeyMount refuses to go on with a published root whose key is not in a mount where omen
 // creates roots. omen v0.2 could be tricked into publishing a root of an unrelated mount.
 func (r *Replacement) checkKeyMount(a *authority) {
-	old := a.home(a.root)
-	if old == nil && a.switched() && a.own(a.isCross) == nil {
+	old := a.issuerWithKey(a.root)
+	if old == nil && a.hasSwitched() && a.findInMount(a.isCrossCert) == nil {
 		return // the last stage was interrupted after it had deleted the old root
 	}
 	expected := append(DedicatedRootMounts(a.mount), a.mount)
 	if old != nil && old.Mount != a.mount {
 		expected = []string{old.Mount}
 	}
-	home := a.home(a.next)
-	if home == nil {
+	keyIssuer := a.issuerWithKey(a.next)
+	if keyIssuer == nil {
 		r.bao.Failf("use a token that may read "+expected[0]+". If the key is not there: "+foreignRootHint,
-			"cannot find the key of the new root %q (SHA-256 %s) in any mount that this token can read", nameOf(a.next), fingerprint(a.next))
+			"cannot find the key of the new root %q (SHA-256 %s) in any mount that this token can read", commonName(a.next), fingerprint(a.next))
 		return
 	}
-	if !slices.Contains(expected, home.Mount) {
+	if !slices.Contains(expected, keyIssuer.Mount) {
 		r.bao.Failf(foreignRootHint, "the key of the new root %q (SHA-256 %s) is in %s; omen creates it in %s",
-			nameOf(a.next), fingerprint(a.next), home.Mount, expected[0])
+			commonName(a.next), fingerprint(a.next), keyIssuer.Mount, expected[0])
 	}
 }
 
@@ -110,14 +110,14 @@ func DedicatedRootMounts(mount string) []string {
 // the mount of the old root, unless the old root is offline or shares the mount of its
 // intermediate: a token for the issuing mount must not gain the use of the new root's key.
 func (a *authority) newRootMount(bao *openbao.Client) (path string, exists bool) {
-	if old := a.home(a.root); old != nil && (old.Mount != a.mount || a.flat()) {
+	if old := a.issuerWithKey(a.root); old != nil && (old.Mount != a.mount || a.rootIsSigner()) {
 		return old.Mount, true
 	}
 	mounts := openbao.Get[struct{ Secret openbao.Mounts }](bao, "sys/internal/ui/mounts").Secret
 	candidates := DedicatedRootMounts(a.mount)
 	for _, path := range candidates {
 		mount, exists := mounts[path+"/"]
-		if !exists || mount.Type == "pki" && mount.Description == rootMark {
+		if !exists || mount.Type == "pki" && mount.Description == rootMountDescription {
 			return path, exists
 		}
 	}
@@ -126,29 +126,29 @@ func (a *authority) newRootMount(bao *openbao.Client) (path string, exists bool)
 }
 
 // planNewRoots creates the roots that are missing, and records them in a draft of the join document.
-func (r *Replacement) planNewRoots(pending []*authority, limits map[*authority][]string) {
+func (r *Replacement) planNewRoots(pending []*authority, permitted map[*authority][]string) {
 	missing := fleet.Where(pending, func(a *authority) bool { return a.next == nil })
 	for _, a := range missing {
-		r.keepDefaults(a)
-		r.planRoot(a, limits[a])
+		r.pinDefaultIssuers(a)
+		r.planRoot(a, permitted[a])
 	}
 	if len(missing) == 0 {
 		return
 	}
-	r.add("record the new roots in " + r.bao.Auth + ", so that no other root is signed").then = func(bao *openbao.Client) error {
-		draft := r.document(bao, (*authority).bothRoots)
+	r.add("record the new roots in " + r.bao.Auth + ", so that no other root is signed").action = func(bao *openbao.Client) error {
+		draft := r.buildDocument(bao, (*authority).bothRootsPEM)
 		bao.Make(openbao.Write(bao.Auth+"/join-document", openbao.Fields{"document": string(draft)}))
 		return bao.Err()
 	}
 }
 
 // planRoot creates the new root. Its expiry is a date, because the mount would cut a TTL to its own maximum.
-func (r *Replacement) planRoot(a *authority, limits []string) {
+func (r *Replacement) planRoot(a *authority, permitted []string) {
 	old, name := a.root, nextName(a.root)
-	r.checkLimitsCarryOver(old)
-	fields := limited(limits, openbao.Fields{
+	r.checkConstraintsTransferable(old)
+	fields := withPermittedDomains(permitted, openbao.Fields{
 		"common_name": name, "issuer_name": "omen-" + strings.ToLower(rand.Text()[:8]),
-		"key_type": "ec", "key_bits": 384, "not_after": inYears(10),
+		"key_type": "ec", "key_bits": 384, "not_after": dateInYears(10),
 	})
 	if old.MaxPathLenZero {
 		fields["key_bits"] = 256
@@ -161,16 +161,16 @@ func (r *Replacement) planRoot(a *authority, limits []string) {
 	mount, exists := a.newRootMount(r.bao)
 	if !exists {
 		r.add("create the mount "+mount+", which keeps the key of the new root apart from "+a.mount,
-			newPKIMount(mount, rootMark, tenYears), openbao.Write(mount+"/config/crl", openbao.Fields{"auto_rebuild": true}))
+			newPKIMount(mount, rootMountDescription, tenYears), openbao.Write(mount+"/config/crl", openbao.Fields{"auto_rebuild": true}))
 		a.mounts = fleet.Union(a.mounts, mount)
 	}
-	words := fmt.Sprintf("create the root %q in %s", name, mount)
+	description := fmt.Sprintf("create the root %q in %s", name, mount)
 	if a.mount == r.fleet.PKI.Path {
-		words += ", for " + describeLimits(limits)
-		r.Notes = append(r.Notes, domainCaveats(limits)...)
-		r.noteErlang(limits)
+		description += ", for " + describeConstraints(permitted)
+		r.Notes = append(r.Notes, domainCaveats(permitted)...)
+		r.noteErlangIncompatibility(permitted)
 	}
-	r.add(words).then = func(bao *openbao.Client) error {
+	r.add(description).action = func(bao *openbao.Client) error {
 		created := bao.Make(openbao.Write(mount+"/root/rotate/internal", fields))
 		if err := bao.Err(); err != nil {
 			return err

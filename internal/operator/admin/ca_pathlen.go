@@ -18,7 +18,7 @@ const unlimitedHint = "upgrade omen-agent on every host. Then create a root whos
 
 func describeUnlimited(ca *x509.Certificate, mount string) string {
 	return fmt.Sprintf("the intermediate %q has no stricter path length limit than its root. omen-agent v0.2 cannot tell it from a successor root, "+
-		"so a token for %s can change the roots that those hosts trust", nameOf(ca), mount)
+		"so a token for %s can change the roots that those hosts trust", commonName(ca), mount)
 }
 
 // unlimitedIntermediates returns the CAs with a key in OpenBao for which [isUnlimited] holds.
@@ -35,7 +35,7 @@ func isUnlimited(ca *x509.Certificate, roots []*x509.Certificate) bool {
 	if hasRootKey { // a root itself, or its cross certificate
 		return false
 	}
-	return slices.ContainsFunc(roots, func(root *x509.Certificate) bool { return signs(root, ca) && pathLength(ca) >= pathLength(root) })
+	return slices.ContainsFunc(roots, func(root *x509.Certificate) bool { return isIssuerOf(root, ca) && pathLength(ca) >= pathLength(root) })
 }
 
 // pathLength returns how many CAs may be below a CA (RFC 5280 section 4.2.1.9).

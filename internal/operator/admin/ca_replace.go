@@ -40,10 +40,10 @@ type Replacement struct {
 	InForce int             `json:"old_certificates"` // that are neither expired nor revoked
 	Last    *openbao.Issued `json:"last_old_certificate,omitempty"`
 
-	choice Succession
-	fleet  openbao.Fleet
-	all    []*authority   // that are replaced
-	hosts  []openbao.Host // that are waited for
+	opts        Succession
+	fleet       openbao.Fleet
+	authorities []*authority   // that are replaced
+	hosts       []openbao.Host // that are waited for
 }
 
 // Missing is a host that does not trust the new roots, as far as it has said.
@@ -56,13 +56,13 @@ type Missing struct {
 
 // ReplaceCA plans the next stage in replacing the CAs of the fleet. It keeps no state of its own:
 // a replacement has begun if a join document has two roots for a mount, and all else is in the mounts.
-func ReplaceCA(bao *openbao.Client, choice Succession) *Replacement {
-	f := joinable(bao)
-	r := &Replacement{Plan: &Plan{bao: bao, lock: &f.Lock}, Missing: []Missing{}, choice: choice, fleet: f, all: readAuthorities(bao, f)}
-	if begun := fleet.Where(r.all, func(a *authority) bool { return len(a.roots) > 1 }); len(begun) > 0 {
-		r.all = begun // a CA that was added since is new already
+func ReplaceCA(bao *openbao.Client, opts Succession) *Replacement {
+	f := requireFleet(bao)
+	r := &Replacement{Plan: &Plan{bao: bao, lock: &f.Lock}, Missing: []Missing{}, opts: opts, fleet: f, authorities: readAuthorities(bao, f)}
+	if inProgress := fleet.Where(r.authorities, func(a *authority) bool { return len(a.roots) > 1 }); len(inProgress) > 0 {
+		r.authorities = inProgress // a CA that was added since is new already
 	}
-	r.hosts = r.awaited()
+	r.hosts = r.awaitedHosts()
 	for _, stage := range []struct {
 		name Stage
 		plan func()
@@ -75,108 +75,110 @@ func ReplaceCA(bao *openbao.Client, choice Succession) *Replacement {
 	return r
 }
 
-// awaited returns the hosts that have joined, but for those that the operator goes on without.
-func (r *Replacement) awaited() []openbao.Host {
+// awaitedHosts returns the hosts that have joined, but for those that the operator goes on without.
+func (r *Replacement) awaitedHosts() []openbao.Host {
 	hosts := r.bao.Hosts()
-	for _, name := range r.choice.Without {
+	for _, name := range r.opts.Without {
 		if !slices.ContainsFunc(hosts, func(h openbao.Host) bool { return h.Name == name }) {
 			r.bao.Failf("omen hosts lists them", "--without: there is no host %s", name)
 		}
 	}
-	return fleet.Where(hosts, func(h openbao.Host) bool { return h.Seen() && !slices.Contains(r.choice.Without, h.Name) })
+	return fleet.Where(hosts, func(h openbao.Host) bool { return h.Seen() && !slices.Contains(r.opts.Without, h.Name) })
 }
 
 // planSwitch has the new CAs issue once all hosts trust them. Keylime's clients come first, and the
 // mount of the root last. An expired CA issues nothing, so it is replaced without waiting.
 func (r *Replacement) planSwitch() {
-	waiting := r.unswitched()
-	due := fleet.Where(waiting, func(a *authority) bool { return expired(a.root) || expired(a.signer().Certificate()) })
+	pending := r.unswitchedCAs()
+	due := fleet.Where(pending, func(a *authority) bool { return isExpired(a.root) || isExpired(a.signer().Certificate()) })
 	if len(due) == 0 {
-		if len(waiting) > 0 && !r.allFollow() {
+		if len(pending) > 0 && !r.checkHostsTrustNextRoots() {
 			return
 		}
-		due = r.all
+		due = r.authorities
 	}
 	for _, a := range slices.Backward(due) {
-		r.switchOver(a)
+		r.planSwitchOver(a)
 	}
-	if len(r.Steps) > 0 && len(r.choice.Without) > 0 && r.fleet.KeylimeClients != nil {
-		r.note("Keylime does not work on a host until it trusts the new roots. Not waited for: %s", strings.Join(r.choice.Without, ", "))
+	if len(r.Steps) > 0 && len(r.opts.Without) > 0 && r.fleet.KeylimeClients != nil {
+		r.note("Keylime does not work on a host until it trusts the new roots. Not waited for: %s", strings.Join(r.opts.Without, ", "))
 	}
 }
 
-func (r *Replacement) unswitched() []*authority {
-	return fleet.Where(r.all, func(a *authority) bool { return !a.switched() })
+func (r *Replacement) unswitchedCAs() []*authority {
+	return fleet.Where(r.authorities, func(a *authority) bool { return !a.hasSwitched() })
 }
 
-// switchOver leaves the default of a root's mount alone while others use that root.
-func (r *Replacement) switchOver(a *authority) {
-	if !a.switched() {
+// planSwitchOver leaves the default of a root's mount alone while others use that root.
+func (r *Replacement) planSwitchOver(a *authority) {
+	if !a.hasSwitched() {
 		r.makeDefault(a.nextSigner(), "issue from %q in %s")
 	}
-	old, next := a.home(a.root), a.successor()
-	if old != nil && old.Default && old.Mount != a.mount && old.Mount == next.Mount && len(a.others(r.bao)) == 0 {
+	old, next := a.issuerWithKey(a.root), a.nextRootIssuer()
+	if old != nil && old.Default && old.Mount != a.mount && old.Mount == next.Mount && len(a.foreignCertificates(r.bao)) == 0 {
 		r.makeDefault(next, "make %q the default of %s")
 	}
 }
 
-func (r *Replacement) makeDefault(ca *openbao.CA, words string) {
-	r.add(fmt.Sprintf(words, nameOf(ca.Certificate()), ca.Mount), openbao.Write(ca.Mount+"/config/issuers", openbao.Fields{"default": ca.ID}))
+func (r *Replacement) makeDefault(ca *openbao.CA, format string) {
+	r.add(fmt.Sprintf(format, commonName(ca.Certificate()), ca.Mount), openbao.Write(ca.Mount+"/config/issuers", openbao.Fields{"default": ca.ID}))
 }
 
 const day = 24 * time.Hour
 
-func expired(c *x509.Certificate) bool { return time.Now().After(c.NotAfter) }
+func isExpired(c *x509.Certificate) bool { return time.Now().After(c.NotAfter) }
 
-// allFollow reports whether no host is missing. One is if it trusts an old root without its
+// checkHostsTrustNextRoots reports whether no host is missing. One is if it trusts an old root without its
 // successor, or has certificates and reports no roots.
-func (r *Replacement) allFollow() bool {
+func (r *Replacement) checkHostsTrustNextRoots() bool {
 	for _, h := range r.hosts {
-		said := cmp.Or(h.Reported(), new(report.Report))
-		silent := len(trusted(h)) == 0 && (h.Report == nil || slices.ContainsFunc(said.Certificates, func(c report.Certificate) bool { return c.Serial != "" }))
-		if silent || slices.ContainsFunc(r.all, func(a *authority) bool { return a.lags(said.Roots) || a.lags(said.SystemRoots) }) {
-			r.Missing = append(r.Missing, Missing{h.Name, h.State, h.LastSeen, silent})
+		reported := cmp.Or(h.Reported(), new(report.Report))
+		reportsNoRoots := len(reportedRoots(h)) == 0 && (h.Report == nil || slices.ContainsFunc(reported.Certificates, func(c report.Certificate) bool { return c.Serial != "" }))
+		if reportsNoRoots || slices.ContainsFunc(r.authorities, func(a *authority) bool {
+			return a.lacksNextRoot(reported.Roots) || a.lacksNextRoot(reported.SystemRoots)
+		}) {
+			r.Missing = append(r.Missing, Missing{h.Name, h.State, h.LastSeen, reportsNoRoots})
 		}
-		if silent || len(trusted(h)) > 0 {
+		if reportsNoRoots || len(reportedRoots(h)) > 0 {
 			r.Hosts++
 		}
 	}
 	return len(r.Missing) == 0
 }
 
-// anyLags reports whether an awaited host trusts the old root of a CA without its successor.
-func (r *Replacement) anyLags(a *authority) bool {
+// hasLaggingHost reports whether an awaited host trusts the old root of a CA without its successor.
+func (r *Replacement) hasLaggingHost(a *authority) bool {
 	return slices.ContainsFunc(r.hosts, func(h openbao.Host) bool {
 		reported := cmp.Or(h.Reported(), new(report.Report))
-		return a.lags(reported.Roots) || a.lags(reported.SystemRoots)
+		return a.lacksNextRoot(reported.Roots) || a.lacksNextRoot(reported.SystemRoots)
 	})
 }
 
-// lags reports whether a list of fingerprints has the old root without the new one.
-func (a *authority) lags(roots []string) bool {
+// lacksNextRoot reports whether a list of fingerprints has the old root without the new one.
+func (a *authority) lacksNextRoot(roots []string) bool {
 	return slices.Contains(roots, fingerprint(a.root)) && !slices.Contains(roots, fingerprint(a.next))
 }
 
-// publish adds the step that makes a join document with other roots the current one.
-func (r *Replacement) publish(words string, roots func(*authority) string) {
-	r.add(words).then = func(bao *openbao.Client) error {
-		document := r.document(bao, roots)
+// planPublish adds the step that makes a join document with other roots the current one.
+func (r *Replacement) planPublish(description string, rootsPEM func(*authority) string) {
+	r.add(description).action = func(bao *openbao.Client) error {
+		document := r.buildDocument(bao, rootsPEM)
 		bao.Publish(document)
 		return bao.Err()
 	}
 }
 
-// document returns the join document with other roots. It stops the client if a new root is missing.
-func (r *Replacement) document(bao *openbao.Client, roots func(*authority) string) []byte {
-	for _, a := range r.all {
+// buildDocument returns the join document with other roots. It stops the client if a new root is missing.
+func (r *Replacement) buildDocument(bao *openbao.Client, rootsPEM func(*authority) string) []byte {
+	for _, a := range r.authorities {
 		a.read(bao)
 		for _, m := range r.fleet.PKIs() {
-			if m.Path == a.mount && a.has(bao, a.successor()) {
-				m.Root = roots(a)
+			if m.Path == a.mount && a.requireCAs(bao, a.nextRootIssuer()) {
+				m.Root = rootsPEM(a)
 			}
 		}
 	}
-	text, err := r.fleet.Encode()
+	encoded, err := r.fleet.Encode()
 	bao.Fail(err)
-	return text
+	return encoded
 }

@@ -30,8 +30,8 @@ func (r *Replacement) usagesOfNewRoot(a *authority) []string {
 		return inherited
 	}
 	roles := r.bao.Roles([]string{a.mount}, func(string) bool { return true })
-	if at := slices.IndexFunc(roles, issuesBeyondTLS); at >= 0 {
-		r.note("the new root is not limited to TLS, because %s issues certificates for other uses", roles[at].Path())
+	if idx := slices.IndexFunc(roles, issuesBeyondTLS); idx >= 0 {
+		r.note("the new root is not limited to TLS, because %s issues certificates for other uses", roles[idx].Path())
 		return nil
 	}
 	return tlsUsages()

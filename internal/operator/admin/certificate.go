@@ -35,8 +35,8 @@ type Certificate struct {
 	Installed *Installed    `json:"-"`
 	PKIRole   *pkirole.Role `json:"-"`
 
-	issued openbao.Issued // the last one
-	until  time.Time      // when the host's last token ended at the latest
+	lastIssued  openbao.Issued // the last one
+	tokenExpiry time.Time      // when the host's last token ended at the latest
 }
 
 // Installed describes the certificate that a host has installed.
@@ -62,37 +62,37 @@ func (h *Host) FirstToEnd() *Certificate {
 	if !h.Seen() || len(h.Certificates) == 0 {
 		return nil
 	}
-	due := func(c *Certificate) int64 {
+	sortKey := func(c *Certificate) int64 {
 		if c.AtLatest && c.Ends.IsZero() { // unknown
 			return math.MaxInt64
 		}
 		return c.Ends.Unix()
 	}
-	return slices.MinFunc(h.Certificates, func(a, b *Certificate) int { return cmp.Compare(due(a), due(b)) })
+	return slices.MinFunc(h.Certificates, func(a, b *Certificate) int { return cmp.Compare(sortKey(a), sortKey(b)) })
 }
 
 // Certify looks up which certificates hosts may have, and when they end. A certificate that
 // another host than these may have as well counts as theirs.
 func Certify(bao *openbao.Client, hosts []*Host) {
-	all := readClaims(bao, hosts)
-	dropLeftOvers(bao, hosts)
-	for _, mount := range all.mounts {
+	index := buildRoleIndex(bao, hosts)
+	dropStaleRoles(bao, hosts)
+	for _, mount := range index.mounts {
 		for _, issued := range bao.Issued(mount) {
-			all.assign(issued)
+			index.assign(issued)
 		}
 	}
-	reported := newReportedCertificates(bao)
+	resolver := newReportResolver(bao)
 	openbao.Each(hosts, func(h *Host) bool {
 		for _, c := range h.Certificates {
-			c.correct(reported, h.Report)
+			c.applyReport(resolver, h.Report)
 		}
 		return true
 	})
 }
 
-// dropLeftOvers removes the certificates whose PKI roles remain from a move of the fleet to other
+// dropStaleRoles removes the certificates whose PKI roles remain from a move of the fleet to other
 // mounts. The host then has a role of the same name in a mount of the document that it joined with.
-func dropLeftOvers(bao *openbao.Client, hosts []*Host) {
+func dropStaleRoles(bao *openbao.Client, hosts []*Host) {
 	mountsOf := map[string][]string{} // by the digest of a join document
 	for _, h := range hosts {
 		if len(h.Certificates) < 2 || h.Report == nil || h.Report.Document == "" {
@@ -119,39 +119,39 @@ func (h *Host) ReportsWithoutRoles() bool {
 	return len(h.Certificates) == 0 && r != nil && r.Document != "" && len(r.Certificates) > 0
 }
 
-// correct replaces the certificate that was issued last by the one that the host has installed.
-func (c *Certificate) correct(reported *reportedCertificates, r *openbao.Report) {
+// applyReport replaces the certificate that was issued last by the one that the host has installed.
+func (c *Certificate) applyReport(resolver *reportResolver, r *openbao.Report) {
 	if r == nil {
 		return
 	}
-	said, configured := r.Find(c.Name)
+	entry, configured := r.Find(c.Name)
 	if !configured && r.Document == "" { // a host that was set up by hand may have another name for it
 		return
 	}
-	c.State = cmp.Or(said.State, report.NotServed)
-	isLast := said.Serial != "" && said.Serial == c.Serial
-	if isLast || said.Serial != "" && c.PKIRole.NoStore {
-		c.Serial = said.Serial
+	c.State = cmp.Or(entry.State, report.NotServed)
+	isLastIssued := entry.Serial != "" && entry.Serial == c.Serial
+	if isLastIssued || entry.Serial != "" && c.PKIRole.NoStore {
+		c.Serial = entry.Serial
 		c.AtLatest = c.PKIRole.NoStore
 	}
 	switch {
-	case isLast && !c.PKIRole.Addresses: // the list of issued certificates leaves out addresses
-		c.Installed = &Installed{Names: c.issued.Names, Lifetime: c.issued.Ends.Sub(c.issued.Begins)}
-	case said.Serial == "" || !c.PKIRole.NoStore:
-		c.lookUp(reported, r, said.Serial)
+	case isLastIssued && !c.PKIRole.Addresses: // the list of issued certificates leaves out addresses
+		c.Installed = &Installed{Names: c.lastIssued.Names, Lifetime: c.lastIssued.Ends.Sub(c.lastIssued.Begins)}
+	case entry.Serial == "" || !c.PKIRole.NoStore:
+		c.loadReported(resolver, r, entry.Serial)
 	}
 }
 
-// lookUp reads the certificate that a host reports. serial is empty if the host has none.
-func (c *Certificate) lookUp(reported *reportedCertificates, r *openbao.Report, serial string) {
+// loadReported reads the certificate that a host reports. serial is empty if the host has none.
+func (c *Certificate) loadReported(resolver *reportResolver, r *openbao.Report, serial string) {
 	last := *c
 	c.Serial = serial
 	c.Ends = time.Time{}
 	c.AtLatest = false
-	switch stored := reported.bao.Certificate(c.PKIRole.Mount, serial); {
+	switch stored := resolver.bao.Certificate(c.PKIRole.Mount, serial); {
 	case stored == nil:
 		c.Unrecorded = openbao.IsSerialNumber(serial) && r.ExpectsRecords(time.Now())
-	case reported.belongsTo(c.PKIRole, stored):
+	case resolver.belongsTo(c.PKIRole, stored):
 		c.Ends = stored.NotAfter
 		c.Installed = &Installed{Names: subjectNames(stored), Lifetime: stored.NotAfter.Sub(stored.NotBefore)}
 	}
@@ -160,75 +160,75 @@ func (c *Certificate) lookUp(reported *reportedCertificates, r *openbao.Report, 
 	}
 }
 
-// claims finds out by the names which hosts an issued certificate may belong to.
-type claims struct {
-	named  map[string][]*Certificate
-	wide   []*Certificate // their roles sign more than they list
+// roleIndex finds out by the names which hosts an issued certificate may belong to.
+type roleIndex struct {
+	byName map[string][]*Certificate
+	broad  []*Certificate // their roles sign more than they list
 	mounts []string       // that may keep a valid one
 }
 
-// readClaims gives each host the certificates that its PKI roles allow.
-func readClaims(bao *openbao.Client, hosts []*Host) *claims {
-	all, byName := &claims{named: map[string][]*Certificate{}}, map[string]*Host{}
+// buildRoleIndex gives each host the certificates that its PKI roles allow.
+func buildRoleIndex(bao *openbao.Client, hosts []*Host) *roleIndex {
+	index, byName := &roleIndex{byName: map[string][]*Certificate{}}, map[string]*Host{}
 	for _, h := range hosts {
 		byName[h.Name] = h
 	}
 	for _, r := range bao.Roles(bao.PKI, func(host string) bool { return byName[host] != nil }) {
 		if h := byName[r.Host()]; h != nil {
-			h.Certificates = append(h.Certificates, all.add(h, r))
+			h.Certificates = append(h.Certificates, index.add(h, r))
 		}
 	}
-	return all
+	return index
 }
 
 // add indexes the certificate of a role. If OpenBao keeps none, the last login tells its end.
-func (all *claims) add(h *Host, r *pkirole.Role) *Certificate {
-	c := &Certificate{Name: r.Program(), Role: r.Path(), Usages: r.Usages(), Names: r.Names(), PKIRole: r, until: cmp.Or(h.LastSeen, time.Now()).Add(openbao.TokenLife)}
-	switch latest := c.until.Add(r.Lifetime()); {
+func (idx *roleIndex) add(h *Host, r *pkirole.Role) *Certificate {
+	c := &Certificate{Name: r.Program(), Role: r.Path(), Usages: r.Usages(), Names: r.Names(), PKIRole: r, tokenExpiry: cmp.Or(h.LastSeen, time.Now()).Add(openbao.TokenLife)}
+	switch latest := c.tokenExpiry.Add(r.Lifetime()); {
 	case !h.Seen() || r.Lifetime() > 0 && latest.Before(time.Now()):
 	case !r.NoStore:
-		all.mounts = fleet.Union(all.mounts, r.Mount)
+		idx.mounts = fleet.Union(idx.mounts, r.Mount)
 	case r.Lifetime() > 0:
 		c.AtLatest, c.Ends = true, latest
 	default:
 		c.AtLatest = true
 	}
 	if len(r.Wide()) > 0 {
-		all.wide = append(all.wide, c)
+		idx.broad = append(idx.broad, c)
 		return c
 	}
 	for _, name := range c.Names {
-		all.named[strings.ToLower(name)] = append(all.named[strings.ToLower(name)], c)
+		idx.byName[strings.ToLower(name)] = append(idx.byName[strings.ToLower(name)], c)
 	}
 	return c
 }
 
-// fitting returns the certificates that an issued one can be: the role signs all its names, and
+// candidates returns the certificates that an issued one can be: the role signs all its names, and
 // the host had a token when it was signed.
-func (all *claims) fitting(issued openbao.Issued) []*Certificate {
+func (idx *roleIndex) candidates(issued openbao.Issued) []*Certificate {
 	if len(issued.Names) == 0 {
 		return nil
 	}
-	return slices.DeleteFunc(slices.Concat(all.named[strings.ToLower(issued.Names[0])], all.wide), func(c *Certificate) bool {
-		return c.PKIRole.Mount != issued.Mount || issued.Begins.After(c.until) ||
+	return slices.DeleteFunc(slices.Concat(idx.byName[strings.ToLower(issued.Names[0])], idx.broad), func(c *Certificate) bool {
+		return c.PKIRole.Mount != issued.Mount || issued.Begins.After(c.tokenExpiry) ||
 			slices.ContainsFunc(issued.Names, func(name string) bool { return !c.PKIRole.Signs(name) })
 	})
 }
 
 // assign gives an issued certificate to the roles that list exactly its names, or else to all
 // that fit. Addresses only count if there are no DNS names, as in OpenBao's list.
-func (all *claims) assign(issued openbao.Issued) {
-	fit := all.fitting(issued)
-	exact := slices.DeleteFunc(slices.Clone(fit), func(c *Certificate) bool {
+func (idx *roleIndex) assign(issued openbao.Issued) {
+	matches := idx.candidates(issued)
+	exact := slices.DeleteFunc(slices.Clone(matches), func(c *Certificate) bool {
 		return !fleet.SameSet(c.PKIRole.Domains, issued.Names) && !fleet.SameSet(c.Names, issued.Names)
 	})
 	if len(exact) > 0 {
-		fit = exact
+		matches = exact
 	}
-	for _, c := range fit {
+	for _, c := range matches {
 		if issued.Ends.After(c.Ends) {
-			c.Ends, c.Serial, c.AtLatest = issued.Ends, issued.Serial, len(fit) > 1
-			c.issued = issued
+			c.Ends, c.Serial, c.AtLatest = issued.Ends, issued.Serial, len(matches) > 1
+			c.lastIssued = issued
 		}
 	}
 }

@@ -22,118 +22,118 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// TestThreeNodes makes a cluster ready whose nodes get what they need one after the other,
+// TestInitInstallsAndUpgradesPluginInCluster makes a cluster ready whose nodes get what they need one after the other,
 // upgrades it, and repairs a node. A node without the plugin's program ends at the first
 // write below the mount, so none may come before every node has it.
-func TestThreeNodes(t *testing.T) {
-	c, server := start(t, 3)
-	f := &nodes{Cluster: c, t: t, server: server}
+func TestInitInstallsAndUpgradesPluginInCluster(t *testing.T) {
+	c, server := startCluster(t, 3)
+	f := &testCluster{Cluster: c, t: t, client: server}
 
 	for _, n := range c.Nodes {
-		configure(t, n, func(text string) string { return strings.Replace(text, "plugin_directory", "# plugin_directory", 1) })
+		reconfigure(t, n, func(text string) string { return strings.Replace(text, "plugin_directory", "# plugin_directory", 1) })
 	}
-	f.together()
-	refuses(t, server, here(c), "no plugin directory", "one after the other in this order")
+	f.waitForAllMembers()
+	checkPlanFails(t, server, loopbackOptions(c), "no plugin directory", "one after the other in this order")
 	for _, n := range c.Nodes {
-		configure(t, n, func(text string) string { return strings.Replace(text, "# plugin_directory", "plugin_directory", 1) })
+		reconfigure(t, n, func(text string) string { return strings.Replace(text, "# plugin_directory", "plugin_directory", 1) })
 	}
 
-	install(t, c.Nodes[0], version)
-	install(t, c.Nodes[1], version)
-	f.stops("the plugin is not installed on " + c.Nodes[2].Address)
-	f.runs("")
-	install(t, c.Nodes[2], version)
-	f.goesOn()
-	f.runs(version)
+	installPlugin(t, c.Nodes[0], baseVersion)
+	installPlugin(t, c.Nodes[1], baseVersion)
+	f.checkInitFails("the plugin is not installed on " + c.Nodes[2].Address)
+	f.checkRunningVersion("")
+	installPlugin(t, c.Nodes[2], baseVersion)
+	f.checkInitSucceeds()
+	f.checkRunningVersion(baseVersion)
 
 	first := f.standby() // the active node, which has to register it, lacks it
-	install(t, first, later)
-	f.stops("the plugin is not installed on ")
-	f.runs(version)
+	installPlugin(t, first, nextVersion)
+	f.checkInitFails("the plugin is not installed on ")
+	f.checkRunningVersion(baseVersion)
 	for _, n := range c.Nodes {
-		install(t, n, later)
+		installPlugin(t, n, nextVersion)
 	}
-	f.goesOn()
-	f.runs(later)
+	f.checkInitSucceeds()
+	f.checkRunningVersion(nextVersion)
 
 	standby := f.standby()
-	f.losePlugin(standby, later)
-	f.stops("the plugin is not installed on " + standby.Address)
-	if lacking, _, err := lackingNodes(server); err != nil || !slices.Equal(lacking, []string{standby.Address}) {
-		t.Errorf("lacking the program: %q, %v", lacking, err)
+	f.restartWithoutPlugin(standby, nextVersion)
+	f.checkInitFails("the plugin is not installed on " + standby.Address)
+	if missing, _, err := nodesMissingPlugin(server); err != nil || !slices.Equal(missing, []string{standby.Address}) {
+		t.Errorf("lacking the program: %q, %v", missing, err)
 	}
-	install(t, standby, later)
-	f.goesOn()
-	f.runs(later)
-	f.sealed()
+	installPlugin(t, standby, nextVersion)
+	f.checkInitSucceeds()
+	f.checkRunningVersion(nextVersion)
+	f.checkInitWithSealedNode()
 }
 
-// sealed has the leader sealed, and another fleet made ready: it waits for that node.
-func (f *nodes) sealed() {
+// checkInitWithSealedNode has the leader sealed, and another fleet made ready: it waits for that node.
+func (f *testCluster) checkInitWithSealedNode() {
 	f.t.Helper()
 	leader, err := f.Leader(f.t.Context())
 	must.OK(f.t, err)
-	at, err := f.server.At(leader.Address, ""), f.server.Err()
+	leaderClient, err := f.client.At(leader.Address, ""), f.client.Err()
 	must.OK(f.t, err)
-	other, err := f.server.At(f.standby().Address, ""), f.server.Err()
+	standbyClient, err := f.client.At(f.standby().Address, ""), f.client.Err()
 	must.OK(f.t, err)
-	change(f.t, f.server, "sys/namespaces/second", nil)
-	began := time.Now()
-	change(f.t, at, "sys/seal", nil)
-	_, err = f.WaitForLeader(f.t.Context(), began)
+	mustWrite(f.t, f.client, "sys/namespaces/second", nil)
+	start := time.Now()
+	mustWrite(f.t, leaderClient, "sys/seal", nil)
+	_, err = f.WaitForLeader(f.t.Context(), start)
 	must.OK(f.t, err)
 
-	f.t.Setenv("BAO_ADDR", other.Address)
+	f.t.Setenv("BAO_ADDR", standbyClient.Address)
 	f.t.Setenv("BAO_NAMESPACE", "second")
 	second, err := connect(f.t)
 	must.OK(f.t, err)
-	if plan, err := look(second, here(f.Cluster)); err == nil || !strings.Contains(errhint.Of(err), "unseal") {
+	if plan, err := planInit(second, loopbackOptions(f.Cluster)); err == nil || !strings.Contains(errhint.Of(err), "unseal") {
 		f.t.Errorf("with %s sealed: %+v, %v\nhint %q", leader.Name, plan, err, errhint.Of(err))
 	}
 	must.OK(f.t, leader.Stop())
 	must.OK(f.t, leader.Start(f.t.Context()))
-	f.server = second // the other node may still be starting
-	f.together()
-	_, err = initialize(second, here(f.Cluster))
+	f.client = second // the other node may still be starting
+	f.waitForAllMembers()
+	_, err = runInit(second, loopbackOptions(f.Cluster))
 	must.OK(f.t, err)
 }
 
-type nodes struct {
+type testCluster struct {
 	*baotest.Cluster
 	t      *testing.T
-	server *openbao.Client
+	client *openbao.Client
 }
 
-// together waits until the leader has heard from every node: after a start that takes
+// waitForAllMembers waits until the leader has heard from every node: after a start that takes
 // seconds.
-func (f *nodes) together() {
+func (f *testCluster) waitForAllMembers() {
 	f.t.Helper()
 	ctx, cancel := context.WithTimeout(f.t.Context(), time.Minute)
 	defer cancel()
 	must.OK(f.t, wait.Poll(ctx, func(context.Context) error {
-		if _, err := look(f.server, here(f.Cluster)); err != nil && strings.Contains(err.Error(), "but only these answer") {
+		if _, err := planInit(f.client, loopbackOptions(f.Cluster)); err != nil && strings.Contains(err.Error(), "but only these answer") {
 			return err
 		}
 		return nil
 	}))
 }
 
-// losePlugin restarts a standby without the plugin. It has all writes before that: it would stop at
+// restartWithoutPlugin restarts a standby without the plugin. It has all writes before that: it would stop at
 // one below the mount that it had to catch up on.
-func (f *nodes) losePlugin(standby *baotest.Node, version string) {
+func (f *testCluster) restartWithoutPlugin(standby *baotest.Node, version string) {
 	f.t.Helper()
-	f.catchUp(standby)
+	f.waitForReplication(standby)
 	must.OK(f.t, standby.Stop())
-	must.OK(f.t, os.Remove(filepath.Join(standby.PluginFolder(), built[version].File)))
+	must.OK(f.t, os.Remove(filepath.Join(standby.PluginFolder(), builtPlugins[version].File)))
 	must.OK(f.t, standby.Start(f.t.Context()))
 }
 
-// catchUp waits until a standby has applied all writes of the active node.
-func (f *nodes) catchUp(standby *baotest.Node) {
+// waitForReplication waits until a standby has applied all writes of the active node.
+func (f *testCluster) waitForReplication(standby *baotest.Node) {
 	f.t.Helper()
 	ctx, cancel := context.WithTimeout(f.t.Context(), 2*time.Minute)
 	defer cancel()
-	leader, err := activeOf(ctx, f.Cluster)
+	leader, err := activeNode(ctx, f.Cluster)
 	must.OK(f.t, err)
 	written, _, err := leader.RaftIndex(ctx)
 	must.OK(f.t, err)
@@ -145,11 +145,11 @@ func (f *nodes) catchUp(standby *baotest.Node) {
 	}))
 }
 
-// stops wants omen init to stop, and every node to live on.
-func (f *nodes) stops(says string) {
+// checkInitFails wants omen init to stop, and every node to live on.
+func (f *testCluster) checkInitFails(wantErr string) {
 	f.t.Helper()
-	f.together()
-	if _, err := initialize(f.server, here(f.Cluster)); err == nil || !strings.Contains(err.Error(), says) {
+	f.waitForAllMembers()
+	if _, err := runInit(f.client, loopbackOptions(f.Cluster)); err == nil || !strings.Contains(err.Error(), wantErr) {
 		f.t.Fatalf("%v", err)
 	}
 	for _, n := range f.Nodes {
@@ -159,27 +159,27 @@ func (f *nodes) stops(says string) {
 	}
 }
 
-func (f *nodes) goesOn() {
+func (f *testCluster) checkInitSucceeds() {
 	f.t.Helper()
-	f.together()
-	_, err := initialize(f.server, here(f.Cluster))
+	f.waitForAllMembers()
+	_, err := runInit(f.client, loopbackOptions(f.Cluster))
 	must.OK(f.t, err)
-	plan, err := look(f.server, here(f.Cluster))
+	plan, err := planInit(f.client, loopbackOptions(f.Cluster))
 	must.OK(f.t, err)
 	for _, s := range plan.Steps {
 		f.t.Errorf("still missing: %s", s.Words)
 	}
 }
 
-// runs wants every node to run this version at auth/tpm, "" for no mount, and no trial to
+// checkRunningVersion wants every node to run this version at auth/tpm, "" for no mount, and no trial to
 // be left.
-func (f *nodes) runs(version string) {
+func (f *testCluster) checkRunningVersion(version string) {
 	f.t.Helper()
 	for _, n := range f.Nodes {
-		at, err := f.server.At(n.Address, ""), f.server.Err()
+		client, err := f.client.At(n.Address, ""), f.client.Err()
 		must.OK(f.t, err)
 		must.OK(f.t, wait.Poll(f.t.Context(), func(context.Context) error {
-			mounts, err := tryRead(at, "sys/auth")
+			mounts, err := tryRead(client, "sys/auth")
 			if err != nil {
 				return err
 			}
@@ -192,7 +192,7 @@ func (f *nodes) runs(version string) {
 	}
 }
 
-func (f *nodes) standby() *baotest.Node {
+func (f *testCluster) standby() *baotest.Node {
 	f.t.Helper()
 	leader, err := f.Leader(f.t.Context())
 	must.OK(f.t, err)

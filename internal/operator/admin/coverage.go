@@ -12,30 +12,30 @@ import (
 // AuditFleet runs [Audit], and adds a finding for each part of the fleet that could not be read:
 // the auth method if its plugin is not loaded, and PKI mounts that are missing. An audit that has
 // skipped these must not report that it found nothing.
-func AuditFleet(bao *openbao.Client, common func(name string) bool) Findings {
-	try := bao.Try()
-	found := Audit(try, common)
-	if openbao.NotLoaded(try.Err()) {
-		return auditWithoutPlugin(bao, common)
+func AuditFleet(bao *openbao.Client, isShared func(name string) bool) Findings {
+	child := bao.Try()
+	result := Audit(child, isShared)
+	if openbao.NotLoaded(child.Err()) {
+		return auditWithoutPlugin(bao, isShared)
 	}
-	bao.Fail(try.Err())
+	bao.Fail(child.Err())
 	if err := bao.CheckPKI(); err != nil && !openbao.NotLoaded(err) { // that is a finding about the plugin
-		found.Findings = append(found.Findings, Finding{Kind: KindAuthority, Text: err.Error(), Remedy: errhint.Of(err)})
+		result.Findings = append(result.Findings, Finding{Kind: KindAuthority, Text: err.Error(), Remedy: errhint.Of(err)})
 	}
-	return found
+	return result
 }
 
 // auditWithoutPlugin runs the checks that do not need the auth method. [Audit] only finds that the
 // plugin is not loaded if the token may query the nodes.
-func auditWithoutPlugin(bao *openbao.Client, common func(name string) bool) Findings {
-	found := Audit(bao.WithoutPlugin(), common)
-	if !slices.ContainsFunc(found.Findings, func(f Finding) bool { return f.Kind == KindPlugin }) {
-		found.Findings = append(found.Findings, Finding{
+func auditWithoutPlugin(bao *openbao.Client, isShared func(name string) bool) Findings {
+	result := Audit(bao.WithoutPlugin(), isShared)
+	if !slices.ContainsFunc(result.Findings, func(f Finding) bool { return f.Kind == KindPlugin }) {
+		result.Findings = append(result.Findings, Finding{
 			Kind:   KindPlugin,
 			Text:   "OpenBao has not loaded the plugin of " + bao.Auth + ": no host can log in",
 			Remedy: "read the cause in OpenBao's log, or repeat the audit with a token of the root namespace",
 		})
 	}
-	found.Notes = append(found.Notes, "the hosts were not checked, because their records cannot be read without the plugin")
-	return found
+	result.Notes = append(result.Notes, "the hosts were not checked, because their records cannot be read without the plugin")
+	return result
 }

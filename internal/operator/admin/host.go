@@ -28,32 +28,32 @@ type Host struct {
 	Keylime *fleet.Attestation `json:"keylime,omitempty"` // set by [AddAttestations]; nil for a host without a Keylime agent
 }
 
-func noHost(names ...string) error {
+func hostNotFound(names ...string) error {
 	return errhint.Errorf("omen hosts lists them", "host %s does not exist", strings.Join(names, ", "))
 }
 
 // Expand replaces patterns by the hosts that match. As in a shell, one without a match stays. So
 // does one that the token may not expand: in an emergency the other hosts must still be blocked.
-func Expand(bao *openbao.Client, words []string) (names []string) {
-	for _, word := range words {
+func Expand(bao *openbao.Client, args []string) (names []string) {
+	for _, arg := range args {
 		var hosts []*Host
-		if isPattern(word) {
-			try := bao.Try()
-			if hosts = Hosts(try, Query{Names: []string{word}}); len(words) == 1 || !openbao.Denied(try.Err()) {
-				bao.Fail(try.Err())
+		if isPattern(arg) {
+			child := bao.Try()
+			if hosts = Hosts(child, Query{Names: []string{arg}}); len(args) == 1 || !openbao.Denied(child.Err()) {
+				bao.Fail(child.Err())
 			}
 		}
 		for _, h := range hosts {
 			names = fleet.Union(names, h.Name)
 		}
 		if len(hosts) == 0 {
-			names = fleet.Union(names, word)
+			names = fleet.Union(names, arg)
 		}
 	}
 	return names
 }
 
-func isPattern(word string) bool { return strings.ContainsAny(word, "*?[") }
+func isPattern(arg string) bool { return strings.ContainsAny(arg, "*?[") }
 
 // checkExpanded returns an error if a name is a pattern that [Expand] has left because the token may
 // not list hosts. Such a pattern must not be reported as matching no host.
@@ -61,16 +61,16 @@ func checkExpanded(bao *openbao.Client, name string) error {
 	if !isPattern(name) {
 		return nil
 	}
-	try := bao.Try()
-	try.Hosts()
-	return try.Err()
+	child := bao.Try()
+	child.Hosts()
+	return child.Err()
 }
 
-// enrolled reads a host, which must exist.
-func enrolled(bao *openbao.Client, name string) openbao.Host {
+// requireHost reads a host, which must exist.
+func requireHost(bao *openbao.Client, name string) openbao.Host {
 	h := bao.Host(name)
 	if h.State == "" {
-		bao.Fail(noHost(name))
+		bao.Fail(hostNotFound(name))
 	}
 	return h
 }
@@ -90,19 +90,19 @@ func Hosts(bao *openbao.Client, q Query) []*Host {
 	}
 	hosts := []*Host{}
 	for _, h := range bao.Hosts() {
-		if q.selects(h) {
+		if q.matches(h) {
 			hosts = append(hosts, &Host{Host: h})
 		}
 	}
 	return hosts
 }
 
-func (q Query) selects(h openbao.Host) bool {
-	matches := func(pattern string) bool {
-		fits, _ := path.Match(pattern, h.Name) // Hosts has checked the pattern
-		return fits
+func (q Query) matches(h openbao.Host) bool {
+	matchesName := func(pattern string) bool {
+		ok, _ := path.Match(pattern, h.Name) // Hosts has checked the pattern
+		return ok
 	}
-	return (len(q.Names) == 0 || slices.ContainsFunc(q.Names, matches)) &&
+	return (len(q.Names) == 0 || slices.ContainsFunc(q.Names, matchesName)) &&
 		(len(q.States) == 0 || slices.Contains(q.States, h.State)) &&
 		(q.Unseen == 0 || time.Since(cmp.Or(h.LastSeen, h.Enrolled)) >= q.Unseen)
 }
@@ -114,17 +114,17 @@ type Detail struct {
 	Alarms []openbao.Alarm `json:"alarms"`
 	Next   []string        `json:"next"` // what the operator may want to do
 
-	attest bool // Omen manages its Keylime agent
+	keylimeManaged bool // Omen manages its Keylime agent
 }
 
 // Describe reads everything about one host.
 func Describe(bao *openbao.Client, name string) *Detail {
-	h := enrolled(bao, name)
+	h := requireHost(bao, name)
 	d := &Detail{Host: Host{Host: h}, Boots: bao.Boots(name), Alarms: bao.Alarms(h)}
 	Certify(bao, []*Host{&d.Host})
-	all := AddAttestations(bao, []*Host{&d.Host})
-	d.attest = all != nil && all.Record(name).Settings != nil
-	d.Next = d.next(bao.Auth)
+	attestations := AddAttestations(bao, []*Host{&d.Host})
+	d.keylimeManaged = attestations != nil && attestations.Record(name).Settings != nil
+	d.Next = d.suggestNextSteps(bao.Auth)
 	if err := bao.CheckPKI(); err != nil {
 		d.Next = slices.DeleteFunc(d.Next, func(advice string) bool { return advice == noCertificateAdvice })
 		d.Next = append(d.Next, "certificates may be missing here: "+err.Error())
@@ -134,10 +134,10 @@ func Describe(bao *openbao.Client, name string) *Detail {
 
 const noCertificateAdvice = "it may not have any certificate: add its programs to fleet.toml, then run omen apply"
 
-// next says what an operator may want to do: the first that fits.
-func (d *Detail) next(auth string) []string {
+// suggestNextSteps says what an operator may want to do: the first that fits.
+func (d *Detail) suggestNextSteps(auth string) []string {
 	switch {
-	case d.Blocked() && d.attest && d.Keylime.State == keylimestate.Failing:
+	case d.Blocked() && d.keylimeManaged && d.Keylime.State == keylimestate.Failing:
 		return []string{"repair and reboot it", "then allow it again, which also adds its agent to Keylime again: " + termsafe.Command("omen", "enable", d.Name)}
 	case d.Blocked() && d.StateChange != nil && d.StateChange.Reason != "":
 		return []string{"repair it, and have Keylime attest it again: while Keylime fails it, it is quarantined again", "then allow it again: " + termsafe.Command("omen", "enable", d.Name)}

@@ -11,24 +11,24 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-func TestOpen(t *testing.T) {
-	_, f := open(t)
-	if f.Auth != fleettest.Auth || f.Accessor == "" || !slices.Equal(f.PKI, []string{fleettest.PKI, fleettest.Clients}) {
-		t.Errorf("found %+v", f)
+func TestOpenFindsFleetMounts(t *testing.T) {
+	_, bao := newTestFleet(t)
+	if bao.Auth != fleettest.Auth || bao.Accessor == "" || !slices.Equal(bao.PKI, []string{fleettest.PKI, fleettest.Clients}) {
+		t.Errorf("found %+v", bao)
 	}
 }
 
-func TestHosts(t *testing.T) {
-	made, f := open(t)
-	web1 := made.Enrol("web1", "nginx", "web1.example.test")
-	made.Enrol("web2", "nginx", "web2.example.test")
-	db := made.Enrol("db", "postgresql", "db.example.test")
+func TestHostsFiltersByQuery(t *testing.T) {
+	f, bao := newTestFleet(t)
+	web1 := f.Enrol("web1", "nginx", "web1.example.test")
+	f.Enrol("web2", "nginx", "web2.example.test")
+	db := f.Enrol("db", "postgresql", "db.example.test")
 	web1.LogIn()
-	made.Write(fleettest.Auth+"/host/db/quarantine", nil)
+	f.Write(fleettest.Auth+"/host/db/quarantine", nil)
 	if _, rule := db.Try(); rule == "" {
 		t.Fatal("a host in quarantine gets in")
 	}
-	for what, row := range map[string]struct {
+	for name, tc := range map[string]struct {
 		query Query
 		want  []string
 	}{
@@ -39,28 +39,28 @@ func TestHosts(t *testing.T) {
 		"unseen a week":  {Query{Unseen: 7 * 24 * time.Hour}, nil},
 		"unseen just so": {Query{Unseen: time.Nanosecond}, []string{"db", "web1", "web2"}},
 	} {
-		hosts, err := Hosts(f, row.query), f.Err()
+		hosts, err := Hosts(bao, tc.query), bao.Err()
 		must.OK(t, err)
 		var names []string
 		for _, h := range hosts {
 			names = append(names, h.Name)
 		}
-		if !slices.Equal(names, row.want) {
-			t.Errorf("%s: %q", what, names)
+		if !slices.Equal(names, tc.want) {
+			t.Errorf("%s: %q", name, names)
 		}
 	}
-	if c := f.Try(); len(Hosts(c, Query{Names: []string{"web["}})) > 0 || c.Err() == nil {
+	if c := bao.Try(); len(Hosts(c, Query{Names: []string{"web["}})) > 0 || c.Err() == nil {
 		t.Error("a broken pattern is taken")
 	}
-	if h, err := f.Host("web1"), f.Err(); err != nil || h.LastRefusal != nil {
+	if h, err := bao.Host("web1"), bao.Err(); err != nil || h.LastRefusal != nil {
 		t.Errorf("%+v, %v", h, err)
 	}
-	h, err := f.Host("db"), f.Err()
+	h, err := bao.Host("db"), bao.Err()
 	must.OK(t, err)
 	if h.LastRefusal == nil || h.LastRefusal.Rule != "host-disabled" || time.Since(h.LastRefusal.At) > time.Minute || !h.LastSeen.IsZero() {
 		t.Errorf("%+v, refused %+v", h, h.LastRefusal)
 	}
-	if c := f.Try(); enrolled(c, "nobody").State != "" || c.Err() == nil {
+	if c := bao.Try(); requireHost(c, "nobody").State != "" || c.Err() == nil {
 		t.Error("a host of nobody is there")
 	}
 }

@@ -15,39 +15,39 @@ import (
 // disableIdentities adds the steps that make OpenBao refuse the tokens that a host already has. It
 // only adds a note for an identity that is shared, or that the token may not change.
 func (p *Plan) disableIdentities(name string) {
-	try := p.bao.Try()
-	words := "tokens of " + name + " are refused"
-	for _, e := range try.Entities(try.Host(name)) {
+	child := p.bao.Try()
+	description := "tokens of " + name + " are refused"
+	for _, e := range child.Entities(child.Host(name)) {
 		switch {
 		case e.Disabled:
 		case len(e.Others) > 0:
 			p.note("%s shares its identity with %s: its tokens remain valid until they expire (omen audit)", name, e.Others[0].Name)
-		case try.CannotUpdate(e.Path()):
+		case child.CannotUpdate(e.Path()):
 			p.note("tokens that %s already has remain valid for up to %.0f minutes: your token may not disable identities", name, openbao.TokenLife.Minutes())
 		default:
-			p.add(words, openbao.Write(e.Path(), openbao.Fields{"disabled": true}))
+			p.add(description, openbao.Write(e.Path(), openbao.Fields{"disabled": true}))
 		}
 	}
-	if err := try.Err(); err != nil {
-		p.impossible(words, err)
+	if err := child.Err(); err != nil {
+		p.addFailingStep(description, err)
 	}
 }
 
 // enableIdentities adds a step for each disabled identity of a host, and returns these steps. A
 // shared identity is not enabled, because it may have been disabled to lock out its other user.
 func (p *Plan) enableIdentities(name string) (steps []*Step) {
-	try := p.bao.Try()
-	words := "tokens of " + name + " are accepted again"
-	for _, e := range try.Entities(try.Host(name)) {
+	child := p.bao.Try()
+	description := "tokens of " + name + " are accepted again"
+	for _, e := range child.Entities(child.Host(name)) {
 		if !e.Disabled {
 			continue
 		}
-		step := p.add(words)
-		step.then = func(bao *openbao.Client) error { return enableIdentity(bao, name, e) }
+		step := p.add(description)
+		step.action = func(bao *openbao.Client) error { return enableIdentity(bao, name, e) }
 		steps = append(steps, step)
 	}
-	if err := try.Err(); err != nil {
-		p.impossible(words, err)
+	if err := child.Err(); err != nil {
+		p.addFailingStep(description, err)
 	}
 	return steps
 }
@@ -57,7 +57,7 @@ func enableIdentity(bao *openbao.Client, host string, e *openbao.Entity) error {
 		return errhint.Errorf("separate the two identities, or enable the shared one yourself",
 			"%s shares the disabled identity %s with %s", host, e.ID, e.Others[0].Name)
 	}
-	_, err := makeAll(bao, openbao.Write(e.Path(), openbao.Fields{"disabled": false}))
+	_, err := applyAll(bao, openbao.Write(e.Path(), openbao.Fields{"disabled": false}))
 	if openbao.Denied(err) {
 		return errhint.Errorf("log in with the policy omen-operator, which may enable identities",
 			"the identity of %s is disabled: %w", host, err)
@@ -67,21 +67,21 @@ func enableIdentity(bao *openbao.Client, host string, e *openbao.Entity) error {
 
 // LiveTokens describes the hosts among these that may still have a token that OpenBao accepts. Such
 // a host can get new certificates after its current ones were revoked.
-func LiveTokens(bao *openbao.Client, names ...string) (texts []string) {
+func LiveTokens(bao *openbao.Client, names ...string) (warnings []string) {
 	for _, name := range names {
-		try := bao.Try()
-		h := try.Host(name)
-		until := lastTokenExpiry(h)
-		if !h.Seen() || time.Now().After(until) {
+		child := bao.Try()
+		h := child.Host(name)
+		expiry := lastTokenExpiry(h)
+		if !h.Seen() || time.Now().After(expiry) {
 			continue
 		}
-		enabled := slices.ContainsFunc(try.Entities(h), func(e *openbao.Entity) bool { return !e.Disabled })
-		if enabled || try.Err() != nil {
-			texts = append(texts, fmt.Sprintf("any certificate that %s gets with a token that it already has: run this command again after %s",
-				name, until.UTC().Format(time.RFC3339)))
+		enabled := slices.ContainsFunc(child.Entities(h), func(e *openbao.Entity) bool { return !e.Disabled })
+		if enabled || child.Err() != nil {
+			warnings = append(warnings, fmt.Sprintf("any certificate that %s gets with a token that it already has: run this command again after %s",
+				name, expiry.UTC().Format(time.RFC3339)))
 		}
 	}
-	return texts
+	return warnings
 }
 
 // lastTokenExpiry returns when the token from a host's last login expires at the latest. If OpenBao

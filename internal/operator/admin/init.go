@@ -48,39 +48,39 @@ type Server struct {
 // initializer makes the plan of [Init].
 type initializer struct {
 	*Plan
-	setup   Setup
-	server  Server
-	kind    string                         // the plugin's name in OpenBao
-	current joindoc.Document               // empty if there is none
-	wanted  joindoc.Document               // a root is empty if its CA is still to be made
-	served  [][]*x509.Certificate          // the chains that OpenBao shows to hosts
-	mounts  openbao.Mounts                 // secrets engines
-	cas     map[string][]*x509.Certificate // the default CA of each mount, with its chain
-	known   []*x509.Certificate            // all CAs that may be in a chain
-	roots   map[string]string              // the mount of a new CA's root, by the mount of that CA
+	opts           Setup
+	server         Server
+	pluginName     string                         // the plugin's name in OpenBao
+	current        joindoc.Document               // empty if there is none
+	desired        joindoc.Document               // a root is empty if its CA is still to be made
+	listenerChains [][]*x509.Certificate          // the chains that OpenBao shows to hosts
+	mounts         openbao.Mounts                 // secrets engines
+	defaultChains  map[string][]*x509.Certificate // the default CA of each mount, with its chain
+	knownCAs       []*x509.Certificate            // all CAs that may be in a chain
+	newRootMounts  map[string]string              // the mount of a new CA's root, by the mount of that CA
 }
 
 // Init plans what a running OpenBao lacks for a fleet: the plugin, its configuration, CAs, and
 // the join document. It restarts nothing. What only a person can do is an error with a hint.
-func Init(bao *openbao.Client, setup Setup) (*Plan, Server) {
-	bao.Auth, setup.CAName = cmp.Or(setup.AuthPath, openbao.DefaultAuth), cmp.Or(setup.CAName, "Omen")
-	i := &initializer{Plan: &Plan{bao: bao}, setup: setup, cas: map[string][]*x509.Certificate{}, roots: map[string]string{}}
-	for _, part := range []func(){
-		i.checkServer, i.checkNodes, i.planMethod, i.findAddresses, i.planConfig, i.planRole,
+func Init(bao *openbao.Client, opts Setup) (*Plan, Server) {
+	bao.Auth, opts.CAName = cmp.Or(opts.AuthPath, openbao.DefaultAuth), cmp.Or(opts.CAName, "Omen")
+	i := &initializer{Plan: &Plan{bao: bao}, opts: opts, defaultChains: map[string][]*x509.Certificate{}, newRootMounts: map[string]string{}}
+	for _, phase := range []func(){
+		i.checkServer, i.checkNodes, i.planAuthMethod, i.findAddresses, i.planConfig, i.planRole,
 		i.readCAs, i.planPKI, i.planKeylime, i.checkListeners, i.planDocument,
 	} {
 		if bao.Err() == nil && !i.deferred {
-			part()
+			phase()
 		}
 	}
-	if setup.CAName != "Omen" && len(i.roots) == 0 {
+	if opts.CAName != "Omen" && len(i.newRootMounts) == 0 {
 		i.note("--ca-name has no effect: the CAs exist already")
 	}
 	return i.Plan, i.server
 }
 
-// leastVersion is the first that checks the addresses of a signing request against the role.
-const leastVersion = "2.6.2"
+// minOpenBaoVersion is the first that checks the addresses of a signing request against the role.
+const minOpenBaoVersion = "2.6.2"
 
 func (i *initializer) checkServer() {
 	i.server = openbao.Get[Server](i.bao.In(""), "sys/seal-status")
@@ -94,15 +94,15 @@ func (i *initializer) checkServer() {
 	case strings.HasPrefix(s.Version, "1.") || i.bao.IsVault(): // OpenBao began with 2.0
 		i.bao.Failf("the plugin and omen-agent work with Vault if you write PKI roles and policies by hand; omen needs OpenBao",
 			"the server at %s is HashiCorp Vault %s, whose PKI roles cannot limit IP addresses", i.bao.Address, s.Version)
-	case older(s.Version, leastVersion):
-		i.bao.Failf("", "OpenBao at %s has version %s: omen needs %s or newer", i.bao.Address, s.Version, leastVersion)
+	case isOlder(s.Version, minOpenBaoVersion):
+		i.bao.Failf("", "OpenBao at %s has version %s: omen needs %s or newer", i.bao.Address, s.Version, minOpenBaoVersion)
 	}
 }
 
-// older compares versions such as 2.7.2 and v0.2.0-rc1. Any other text is older than all versions.
-func older(one, other string) bool {
-	a, errA := semver.NewSemver(one)
-	b, errB := semver.NewSemver(other)
+// isOlder compares versions such as 2.7.2 and v0.2.0-rc1. Any other text is older than all versions.
+func isOlder(version, than string) bool {
+	a, errA := semver.NewSemver(version)
+	b, errB := semver.NewSemver(than)
 	return errB == nil && (errA != nil || a.LessThan(b))
 }
 
@@ -110,7 +110,7 @@ func older(one, other string) bool {
 // fleet, else at those that the nodes report.
 func (i *initializer) findAddresses() {
 	const hint = "name the address at which hosts reach it: --address https://HOST:PORT"
-	addresses := i.setup.Addresses
+	addresses := i.opts.Addresses
 	source := openbao.AddressSource{Name: "--address", Change: "correct --address"}
 	if len(addresses) == 0 {
 		addresses = i.current.Addresses
@@ -126,12 +126,12 @@ func (i *initializer) findAddresses() {
 		i.bao.Failf(hint+", or set api_addr in the server's configuration",
 			"OpenBao's own address is %s, which other hosts cannot reach", i.server.Nodes[0].Public)
 	}
-	i.wanted.Addresses = joindoc.Distinct(addresses)
-	for _, address := range i.wanted.Addresses {
+	i.desired.Addresses = joindoc.Distinct(addresses)
+	for _, address := range i.desired.Addresses {
 		if _, err := attest.Audience(address, i.bao.Namespace, i.bao.Auth); err != nil {
 			i.bao.Failf(hint, "%q: %w", address, err)
 		}
-		i.served = append(i.served, i.bao.At(address, "").From(source).Served()...)
+		i.listenerChains = append(i.listenerChains, i.bao.At(address, "").From(source).Served()...)
 	}
 }
 
@@ -143,39 +143,39 @@ func isPublic(n *openbao.Node) bool {
 
 // planConfig gives the auth method its TPM vendors and its addresses.
 func (i *initializer) planConfig() {
-	config, changed, words := i.bao.Config(), openbao.Fields{}, []string{}
-	set := func(field string, value any, does string) { changed[field], words = value, append(words, does) }
+	config, changed, effects := i.bao.Config(), openbao.Fields{}, []string{}
+	set := func(field string, value any, effect string) { changed[field], effects = value, append(effects, effect) }
 	if !config.BuiltinRoots && config.HardwareRoots+config.FirmwareRoots+config.VirtualRoots == "" {
 		set("builtin_roots", true, "trust the built-in TPM vendors")
 	}
-	if !strings.Contains(config.VirtualRoots, strings.TrimSpace(i.setup.VirtualRoots)) {
-		set("virtual_roots", strings.TrimLeft(config.VirtualRoots+"\n"+i.setup.VirtualRoots, "\n"), "trust the TPMs of these virtual machines")
+	if !strings.Contains(config.VirtualRoots, strings.TrimSpace(i.opts.VirtualRoots)) {
+		set("virtual_roots", strings.TrimLeft(config.VirtualRoots+"\n"+i.opts.VirtualRoots, "\n"), "trust the TPMs of these virtual machines")
 	}
 	audiences := config.Audiences
-	for _, address := range i.wanted.Addresses {
+	for _, address := range i.desired.Addresses {
 		audience, _ := attest.Audience(address, i.bao.Namespace, i.bao.Auth) // findAddresses has checked it
 		audiences = fleet.Union(audiences, audience)
 	}
 	if len(audiences) > len(config.Audiences) {
-		set("audiences", audiences, "let hosts log in at "+strings.Join(i.wanted.Addresses, ", "))
+		set("audiences", audiences, "let hosts log in at "+strings.Join(i.desired.Addresses, ", "))
 	}
 	if len(changed) > 0 {
-		i.add(strings.Join(words, ", "), openbao.Write(i.bao.Auth+"/config", changed))
+		i.add(strings.Join(effects, ", "), openbao.Write(i.bao.Auth+"/config", changed))
 	}
 }
 
 // planRole creates the role by which hosts log in. In an existing one, only options change something.
 func (i *initializer) planRole() {
-	i.wanted.Role = cmp.Or(i.current.Role, "omen")
-	role, path, virtual := i.bao.LoginRole(i.wanted.Role), i.bao.Auth+"/role/"+i.wanted.Role, string(attest.ClassVirtual)
+	i.desired.Role = cmp.Or(i.current.Role, "omen")
+	role, path, virtual := i.bao.LoginRole(i.desired.Role), i.bao.Auth+"/role/"+i.desired.Role, string(attest.ClassVirtual)
 	if role.WayIn == "" {
 		fields := openbao.Fields{"way_in": "pending", "pcr_bank": "sha256", "pcrs": "0,1,2,3,4,5,6,7", "token_no_default_policy": true,
 			"secure_boot": "monitor"} // refuses no host, and records what each one boots
-		if i.setup.VirtualRoots != "" {
+		if i.opts.VirtualRoots != "" {
 			fields["ek_classes"] = []string{string(attest.ClassHardware), string(attest.ClassFirmware), virtual}
 		}
-		i.add("create the role "+i.wanted.Role+" for hosts; new hosts wait until you approve them", openbao.Write(path, fields))
-	} else if i.setup.VirtualRoots != "" && !slices.Contains(role.Classes, virtual) {
-		i.add("let virtual machines log in with the role "+i.wanted.Role, openbao.Write(path, openbao.Fields{"ek_classes": append(role.Classes, virtual)}))
+		i.add("create the role "+i.desired.Role+" for hosts; new hosts wait until you approve them", openbao.Write(path, fields))
+	} else if i.opts.VirtualRoots != "" && !slices.Contains(role.Classes, virtual) {
+		i.add("let virtual machines log in with the role "+i.desired.Role, openbao.Write(path, openbao.Fields{"ek_classes": append(role.Classes, virtual)}))
 	}
 }

@@ -16,35 +16,35 @@ import (
 
 // planDocument stores a new join document if the current one is out of date.
 func (i *initializer) planDocument() {
-	d := &i.wanted
+	d := &i.desired
 	d.Version, d.AuthPath, d.Namespace = joindoc.Version, i.bao.Auth, strings.Trim(i.bao.Namespace, "/")
 	d.TLSServerName, d.ServerCA = openbao.ServerName(), i.serverCA()
-	if len(i.roots) == 0 {
+	if len(i.newRootMounts) == 0 {
 		_, err := d.Encode()
 		i.bao.Fail(err)
 	}
 	if !reflect.DeepEqual(*d, i.current) {
 		step := i.add("store the join document: addresses, and the CAs of OpenBao and of the certificates")
-		step.then, step.script = i.store, i.storeScript()
+		step.action, step.script = i.storeDocument, i.storeDocumentScript()
 	}
 }
 
 // fillRoots sets the roots of the CAs that this plan creates. It passes root their mount.
-func (i *initializer) fillRoots(root func(mount string) string) {
-	for _, m := range []*joindoc.Mount{&i.wanted.PKI, i.wanted.KeylimeClients} {
-		if m != nil && i.roots[m.Path] != "" {
-			m.Root = root(i.roots[m.Path])
+func (i *initializer) fillRoots(rootPEM func(mount string) string) {
+	for _, m := range []*joindoc.Mount{&i.desired.PKI, i.desired.KeylimeClients} {
+		if m != nil && i.newRootMounts[m.Path] != "" {
+			m.Root = rootPEM(i.newRootMounts[m.Path])
 		}
 	}
 }
 
-// store makes the document the current one. Earlier ones stay, so that printed lines still work.
-func (i *initializer) store(bao *openbao.Client) error {
+// storeDocument makes the document the current one. Earlier ones stay, so that printed lines still work.
+func (i *initializer) storeDocument(bao *openbao.Client) error {
 	i.fillRoots(func(mount string) string {
 		chain := bao.Chain(mount, "default")
-		return encode(chain[:min(1, len(chain))]...)
+		return encodePEM(chain[:min(1, len(chain))]...)
 	})
-	text, err := i.wanted.Encode()
+	text, err := i.desired.Encode()
 	bao.Fail(err)
 	lock := bao.Lock()
 	if lock == nil {
@@ -55,21 +55,21 @@ func (i *initializer) store(bao *openbao.Client) error {
 	return bao.Err()
 }
 
-// storeScript is store for a shell, which reads new roots when it runs.
-func (i *initializer) storeScript() []string {
+// storeDocumentScript is store for a shell, which reads new roots when it runs.
+func (i *initializer) storeDocumentScript() []string {
 	// A shell would interpret these characters in a here document. JSON has other forms for them.
-	replace := []string{`\\`, `\u005c`, "$", `\u0024`, "`", `\u0060`}
+	replacements := []string{`\\`, `\u005c`, "$", `\u0024`, "`", `\u0060`}
 	i.fillRoots(func(mount string) string {
-		mark, read := fmt.Sprintf("ROOT %d", len(replace)), onlyField("certificate", termsafe.Command("bao", "read", mount+"/cert/ca"))
-		replace = append(replace, mark, "$("+read+` | awk '{printf "%s\\n", $0}')`)
-		return mark
+		placeholder, read := fmt.Sprintf("ROOT %d", len(replacements)), withFieldFlag("certificate", termsafe.Command("bao", "read", mount+"/cert/ca"))
+		replacements = append(replacements, placeholder, "$("+read+` | awk '{printf "%s\\n", $0}')`)
+		return placeholder
 	})
-	text, err := termsafe.JSON(i.wanted)
+	text, err := termsafe.JSON(i.desired)
 	i.bao.Fail(err)
-	text, lock := strings.NewReplacer(replace...).Replace(text), i.bao.Auth+"/fleet"
+	text, lockPath := strings.NewReplacer(replacements...).Replace(text), i.bao.Auth+"/fleet"
 	return []string{
-		capture("sha256", termsafe.Command("bao", "write", i.bao.Auth+"/join-document", "document=-")+" <<END\n"+text+"\nEND\n"),
-		capture("revision", termsafe.Command("bao", "read", lock)),
-		termsafe.Command("bao", "write", lock) + ` join_document="$sha256" revision="$revision"`,
+		captureField("sha256", termsafe.Command("bao", "write", i.bao.Auth+"/join-document", "document=-")+" <<END\n"+text+"\nEND\n"),
+		captureField("revision", termsafe.Command("bao", "read", lockPath)),
+		termsafe.Command("bao", "write", lockPath) + ` join_document="$sha256" revision="$revision"`,
 	}
 }

@@ -21,11 +21,11 @@ const maxListenerCAs = 8
 // them out, so that running omen init again does not withdraw a CA that was published in advance.
 func (i *initializer) serverCA() string {
 	var cas []*x509.Certificate
-	for _, chain := range i.served {
+	for _, chain := range i.listenerChains {
 		cas = append(cas, chain[len(chain)-1])
 	}
 	published := i.current.ServerCAs()
-	if i.setup.ListenerCAs == "" && len(missingFrom(published, cas)) == 0 {
+	if i.opts.ListenerCAs == "" && len(missingFrom(published, cas)) == 0 {
 		return i.current.ServerCA
 	}
 	cas = append(cas, i.namedListenerCAs()...)
@@ -34,21 +34,21 @@ func (i *initializer) serverCA() string {
 	if len(published) > 0 {
 		i.noteListenerCAs(published, cas)
 	}
-	return encode(cas...)
+	return encodePEM(cas...)
 }
 
 // missingFrom returns the certificates of wanted that are not in have.
-func missingFrom(have, wanted []*x509.Certificate) []*x509.Certificate {
-	return slices.DeleteFunc(slices.Clone(wanted), func(c *x509.Certificate) bool { return slices.ContainsFunc(have, c.Equal) })
+func missingFrom(have, want []*x509.Certificate) []*x509.Certificate {
+	return slices.DeleteFunc(slices.Clone(want), func(c *x509.Certificate) bool { return slices.ContainsFunc(have, c.Equal) })
 }
 
 // namedListenerCAs returns the certificates of --listener-ca.
 func (i *initializer) namedListenerCAs() []*x509.Certificate {
-	if i.setup.ListenerCAs == "" {
+	if i.opts.ListenerCAs == "" {
 		return nil
 	}
 	bao := i.bao.To("read the file of --listener-ca")
-	cas, err := pemutil.Certificates([]byte(i.setup.ListenerCAs))
+	cas, err := pemutil.Certificates([]byte(i.opts.ListenerCAs))
 	bao.Fail(err)
 	if len(cas) > maxListenerCAs {
 		bao.Fail(fmt.Errorf("it has %d certificates, at most %d are allowed", len(cas), maxListenerCAs))
@@ -56,10 +56,10 @@ func (i *initializer) namedListenerCAs() []*x509.Certificate {
 	for _, ca := range cas {
 		selfSigned := bytes.Equal(ca.RawSubject, ca.RawIssuer)
 		if !ca.IsCA && !selfSigned {
-			bao.Fail(fmt.Errorf("%q is not a CA: name the certificate of its issuer, %q", nameOf(ca), ca.Issuer.CommonName))
+			bao.Fail(fmt.Errorf("%q is not a CA: name the certificate of its issuer, %q", commonName(ca), ca.Issuer.CommonName))
 		}
-		if expired(ca) {
-			bao.Fail(fmt.Errorf("%q has expired", nameOf(ca)))
+		if isExpired(ca) {
+			bao.Fail(fmt.Errorf("%q has expired", commonName(ca)))
 		}
 	}
 	return cas
@@ -70,10 +70,10 @@ func (i *initializer) noteListenerCAs(before, after []*x509.Certificate) {
 	added := missingFrom(before, after)
 	removed := missingFrom(after, before)
 	for _, ca := range added {
-		i.note("hosts will trust the listener CA %q (SHA-256 %s)", nameOf(ca), fingerprint(ca))
+		i.note("hosts will trust the listener CA %q (SHA-256 %s)", commonName(ca), fingerprint(ca))
 	}
 	for _, ca := range removed {
-		i.note("hosts will no longer trust the listener CA %q (SHA-256 %s)", nameOf(ca), fingerprint(ca))
+		i.note("hosts will no longer trust the listener CA %q (SHA-256 %s)", commonName(ca), fingerprint(ca))
 	}
 	if len(added)+len(removed) > 0 {
 		i.note("hosts do not pick this up by themselves: run omen apply next")
@@ -88,7 +88,7 @@ func (i *initializer) noteListenerCAs(before, after []*x509.Certificate) {
 func describeListenerExpiry(chains [][]*x509.Certificate) (notes []string) {
 	for _, c := range slices.Concat(chains...) {
 		note := fmt.Sprintf("%q, in the certificate chain of OpenBao's listener, expires at %s: no host can renew after that",
-			nameOf(c), c.NotAfter.UTC().Format(time.RFC3339))
+			commonName(c), c.NotAfter.UTC().Format(time.RFC3339))
 		if time.Until(c.NotAfter) <= alarm.ListenerWarning && !slices.Contains(notes, note) {
 			notes = append(notes, note)
 		}
@@ -99,15 +99,15 @@ func describeListenerExpiry(chains [][]*x509.Certificate) (notes []string) {
 // checkListeners refuses a short-lived certificate that OpenBao has signed for itself. Only a
 // running OpenBao can renew it: after a weekend off it has expired, and no host can log in.
 func (i *initializer) checkListeners() {
-	const shortest = 30 * 24 * time.Hour
-	i.Notes = append(i.Notes, describeListenerExpiry(i.served)...)
-	for _, chain := range i.served {
+	const minLifetime = 30 * 24 * time.Hour
+	i.Notes = append(i.Notes, describeListenerExpiry(i.listenerChains)...)
+	for _, chain := range i.listenerChains {
 		leaf := chain[0]
-		for path, ca := range i.cas {
-			if life := leaf.NotAfter.Sub(leaf.NotBefore); life < shortest && leaf.CheckSignatureFrom(ca[0]) == nil {
+		for path, ca := range i.defaultChains {
+			if lifetime := leaf.NotAfter.Sub(leaf.NotBefore); lifetime < minLifetime && leaf.CheckSignatureFrom(ca[0]) == nil {
 				i.bao.Failf("give that listener a certificate that is valid for months, from this CA or another one. omen-agent must not renew it",
 					"the certificate of OpenBao itself (%s) is from its own %s and valid for %s. "+
-						"If OpenBao is down for longer, no host can log in", leaf.Subject, path, life)
+						"If OpenBao is down for longer, no host can log in", leaf.Subject, path, lifetime)
 			}
 		}
 	}

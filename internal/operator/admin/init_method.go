@@ -15,7 +15,7 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-const folderHint = `on %s%s:
+const pluginDirHint = `on %s%s:
   install the package openbao-plugin-auth-tpm
   add this line to the server's configuration (/etc/openbao/openbao.hcl by default):
     plugin_directory = "/usr/lib/openbao/plugins"
@@ -26,38 +26,38 @@ const folderHint = `on %s%s:
 func (i *initializer) checkNodes() {
 	i.server.Nodes = i.bao.Nodes()
 	i.Notes = i.server.Nodes.Unchecked()
-	without := i.server.Nodes.Where(func(n *openbao.Node) bool { return n.Folder == "" })
+	unconfigured := i.server.Nodes.Where(func(n *openbao.Node) bool { return n.Folder == "" })
 	var order, unseal string
-	if len(without) > 1 {
+	if len(unconfigured) > 1 {
 		order = ", one after the other in this order"
 	}
 	if s := i.server; s.Seal == "shamir" {
 		unseal = fmt.Sprintf("  bao operator unseal, with %d of the %d shares: until then no certificates are issued\n", s.Threshold, s.Shares)
 	}
-	if len(without) > 0 {
-		i.bao.Failf(fmt.Sprintf(folderHint, without, order, unseal), "OpenBao has no plugin directory, and only reads that setting at its start")
+	if len(unconfigured) > 0 {
+		i.bao.Failf(fmt.Sprintf(pluginDirHint, unconfigured, order, unseal), "OpenBao has no plugin directory, and only reads that setting at its start")
 	}
 }
 
-// planMethod mounts the newest plugin, and has every node run it.
-func (i *initializer) planMethod() {
+// planAuthMethod mounts the newest plugin, and has every node run it.
+func (i *initializer) planAuthMethod() {
 	auth, name := i.bao.Auth, strings.TrimPrefix(i.bao.Auth, "auth/")
 	mounts := openbao.Get[openbao.Mounts](i.bao, "sys/auth")
 	mount, mounted := mounts[name+"/"]
 	if !mounted {
 		p := i.newerPlugin("")
-		i.checkAllAnswer()
-		i.mount("mount it at "+auth+", and check that every node can run it", auth, "Hosts log in with their TPMs", p)
+		i.checkAllMembersRespond()
+		i.planMount("mount it at "+auth+", and check that every node can run it", auth, "Hosts log in with their TPMs", p)
 		return
 	}
-	if i.kind = mount.Type; !slices.Contains(openbao.MethodTypes(), i.kind) {
-		i.bao.Failf("choose another path: --auth-path auth/NAME", "%s already exists and is a mount of type %s", auth, i.kind)
+	if i.pluginName = mount.Type; !slices.Contains(openbao.MethodTypes(), i.pluginName) {
+		i.bao.Failf("choose another path: --auth-path auth/NAME", "%s already exists and is a mount of type %s", auth, i.pluginName)
 	}
-	i.removeLeftovers(mounts[name+trialSuffix+"/"])
-	lacking := i.server.Nodes.Lacking(auth, "", 0)
-	i.planPlugin(mount, lacking)
-	if len(lacking) > 0 || i.deferred {
-		i.deferRest()
+	i.removeLeftovers(mounts[name+testMountSuffix+"/"])
+	missing := i.server.Nodes.Lacking(auth, "", 0)
+	i.planPlugin(mount, missing)
+	if len(missing) > 0 || i.deferred {
+		i.deferRemainingSteps()
 		return
 	}
 	i.current = i.bao.Fleet().Document
@@ -65,9 +65,9 @@ func (i *initializer) planMethod() {
 
 // planPlugin upgrades the plugin of an existing mount. If there is no newer version, it gets the
 // current one running on the nodes that lack it, and repairs its checksum.
-func (i *initializer) planPlugin(mount openbao.Mount, lacking openbao.Nodes) {
-	entry := i.bao.CatalogEntry(i.kind, mount.Version)
-	changed := i.changedBinary(entry)
+func (i *initializer) planPlugin(mount openbao.Mount, missing openbao.Nodes) {
+	entry := i.bao.CatalogEntry(i.pluginName, mount.Version)
+	changed := i.findChangedBinary(entry)
 	current := cmp.Or(mount.RunningVersion, mount.Version)
 	if entry == nil {
 		current = mount.RunningVersion // a plugin that neither runs nor is registered is replaced by any version
@@ -82,45 +82,45 @@ func (i *initializer) planPlugin(mount openbao.Mount, lacking openbao.Nodes) {
 		if changed != nil && p.Version != entry.Version {
 			i.note("%s does not match its registered checksum, so you cannot roll back to %s", changed.path, entry.Version)
 		}
-		i.upgrade(mount, p)
+		i.planUpgrade(mount, p)
 		return
 	}
 
 	switch {
 	case changed != nil:
 		repaired := i.repairChecksum(*entry, changed)
-		i.reload("reload the plugin on every node", pluginOf(repaired))
-	case len(lacking) > 0:
+		i.planReload("reload the plugin on every node", pluginOf(repaired))
+	case len(missing) > 0:
 		// A reload also stops the plugin where it runs, so it must be able to start there again.
-		if entry != nil && !entry.Declarative && len(lacking) < len(i.server.Nodes) {
-			i.tryEntry(*entry)
+		if entry != nil && !entry.Declarative && len(missing) < len(i.server.Nodes) {
+			i.planTestEntry(*entry)
 		}
-		i.reload("have "+lacking.String()+" load the plugin", plugin{Version: mount.Version})
+		i.planReload("have "+missing.String()+" load the plugin", plugin{Version: mount.Version})
 	}
 }
 
-// upgrade switches the mount to a registered plugin.
-func (i *initializer) upgrade(mount openbao.Mount, p plugin) {
-	i.checkAllAnswer()
-	i.tryMount(p)
+// planUpgrade switches the mount to a registered plugin.
+func (i *initializer) planUpgrade(mount openbao.Mount, p plugin) {
+	i.checkAllMembersRespond()
+	i.planTestMount(p)
 	from := cmp.Or(mount.RunningVersion, mount.Version, "an unversioned plugin")
 	tune := openbao.Write("sys/"+i.bao.Auth+"/tune", openbao.Fields{"plugin_version": p.Version})
 	step := i.add("move "+i.bao.Auth+" from "+from+" to "+p.Version, tune, i.reloadChange())
-	step.then = func(*openbao.Client) error {
-		return notInstalled(i.server.Nodes.Lacking(i.bao.Auth, p.SHA256, mountDelay), p)
+	step.action = func(*openbao.Client) error {
+		return notInstalledError(i.server.Nodes.Lacking(i.bao.Auth, p.SHA256, mountDelay), p)
 	}
 }
 
 // The test mount has the auth method's path with this suffix, and this description.
 const (
-	trialSuffix      = "-trial"
-	trialDescription = "A trial of omen init, which takes it away again"
+	testMountSuffix      = "-trial"
+	testMountDescription = "A trial of omen init, which takes it away again"
 )
 
-// tryMount checks with a test mount that every node can run a plugin. It returns the step that mounts.
-func (i *initializer) tryMount(p plugin) *Step {
-	trial := i.bao.Auth + trialSuffix
-	step := i.mount("check with a test mount that every node has the plugin", trial, trialDescription, p)
+// planTestMount checks with a test mount that every node can run a plugin. It returns the step that mounts.
+func (i *initializer) planTestMount(p plugin) *Step {
+	trial := i.bao.Auth + testMountSuffix
+	step := i.planMount("check with a test mount that every node has the plugin", trial, testMountDescription, p)
 	i.add("remove the test mount", openbao.Delete("sys/"+trial))
 	return step
 }
@@ -128,13 +128,13 @@ func (i *initializer) tryMount(p plugin) *Step {
 // removeLeftovers removes the test mount and the temporary catalog entry of an interrupted run.
 // An operator's own mount at that path stays.
 func (i *initializer) removeLeftovers(trial openbao.Mount) {
-	if trial.Description == trialDescription {
-		i.add("remove the test mount of an interrupted run", openbao.Delete("sys/"+i.bao.Auth+trialSuffix))
-	} else if trial.Type == i.trialName() {
+	if trial.Description == testMountDescription {
+		i.add("remove the test mount of an interrupted run", openbao.Delete("sys/"+i.bao.Auth+testMountSuffix))
+	} else if trial.Type == i.testEntryName() {
 		return // the operator's mount uses that entry
 	}
 	for _, p := range i.catalog() {
-		if p.Type == "auth" && p.Name == i.trialName() {
+		if p.Type == "auth" && p.Name == i.testEntryName() {
 			i.removeEntry("remove the temporary catalog entry of an interrupted run", p)
 		}
 	}
@@ -143,35 +143,35 @@ func (i *initializer) removeLeftovers(trial openbao.Mount) {
 // mountDelay is how long a standby may take to learn of a mount.
 const mountDelay = 15 * time.Second
 
-// mount mounts the plugin. It unmounts it again if a node cannot run it: that node would stop at
+// planMount mounts the plugin. It unmounts it again if a node cannot run it: that node would stop at
 // the first write below the mount.
-func (i *initializer) mount(words, auth, description string, p plugin) *Step {
+func (i *initializer) planMount(stepText, auth, description string, p plugin) *Step {
 	enable := openbao.Write("sys/"+auth, openbao.Fields{"type": p.Name, "plugin_version": p.Version, "description": description})
-	step := i.add(words)
+	step := i.add(stepText)
 	step.script = []string{enable.String()}
-	step.then = func(bao *openbao.Client) error {
-		if _, err := makeAll(bao, enable); err != nil {
+	step.action = func(bao *openbao.Client) error {
+		if _, err := applyAll(bao, enable); err != nil {
 			return explainChecksum(err)
 		}
-		err := notInstalled(i.server.Nodes.Lacking(auth, p.SHA256, mountDelay), p)
+		err := notInstalledError(i.server.Nodes.Lacking(auth, p.SHA256, mountDelay), p)
 		if err == nil {
 			return nil
 		}
-		if _, kept := makeAll(bao.With(context.WithoutCancel(bao.Context())), openbao.Delete("sys/"+auth)); kept != nil {
+		if _, unmountErr := applyAll(bao.With(context.WithoutCancel(bao.Context())), openbao.Delete("sys/"+auth)); unmountErr != nil {
 			disable := termsafe.Command("bao", "auth", "disable", strings.TrimPrefix(auth, "auth/"))
-			return fmt.Errorf("%w; run %s before anything is written there: %w", err, disable, kept)
+			return fmt.Errorf("%w; run %s before anything is written there: %w", err, disable, unmountErr)
 		}
 		return err
 	}
 	return step
 }
 
-// notInstalled returns the error for nodes that lack the plugin, or nil if there are none.
-func notInstalled(nodes openbao.Nodes, p plugin) error {
+// notInstalledError returns the error for nodes that lack the plugin, or nil if there are none.
+func notInstalledError(nodes openbao.Nodes, p plugin) error {
 	if len(nodes) == 0 {
 		return nil
 	}
-	binary := pluginFile + p.Version
+	binary := pluginFilePrefix + p.Version
 	if p.SHA256 != "" {
 		binary += " with the SHA-256 " + p.SHA256
 	}
@@ -182,10 +182,10 @@ func notInstalled(nodes openbao.Nodes, p plugin) error {
 // checkAllReachable refuses a cluster with a running node that omen cannot check for the
 // plugin. omen never queries a node over plain HTTP, so it only gets a note.
 func (i *initializer) checkAllReachable() {
-	if away := i.server.Nodes.Where(func(n *openbao.Node) bool { return n.Away != nil && !n.PlainHTTP() }); len(away) > 0 && !i.setup.Installed {
+	if unreachable := i.server.Nodes.Where(func(n *openbao.Node) bool { return n.Away != nil && !n.PlainHTTP() }); len(unreachable) > 0 && !i.opts.Installed {
 		i.bao.Failf("run omen init on a machine that reaches them by https, such as one of the nodes, with their CA in BAO_CACERT. Or install "+
 			"the package openbao-plugin-auth-tpm on every node, in the same version, and run omen init --plugin-installed",
-			"cannot ask %s whether the plugin is installed there, and a node without it would stop: %w", away, away[0].Away)
+			"cannot ask %s whether the plugin is installed there, and a node without it would stop: %w", unreachable, unreachable[0].Away)
 	}
 }
 
@@ -194,8 +194,8 @@ func (i *initializer) membersMissing() bool {
 	return i.server.Storage == "raft" && len(i.bao.Members()) > len(i.server.Nodes)
 }
 
-// checkAllAnswer refuses a cluster with any member that cannot be asked whether it has the plugin.
-func (i *initializer) checkAllAnswer() {
+// checkAllMembersRespond refuses a cluster with any member that cannot be asked whether it has the plugin.
+func (i *initializer) checkAllMembersRespond() {
 	i.checkAllReachable()
 	if i.membersMissing() {
 		i.bao.Failf("start or unseal the others, and run it again: a node that has just started is listed after some seconds. "+

@@ -14,13 +14,13 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// changedBinary returns the binary of a catalog entry if its checksum differs from the registered
+// findChangedBinary returns the binary of a catalog entry if its checksum differs from the registered
 // one, and nil otherwise. A binary named with --plugin takes precedence over the installed one.
-func (i *initializer) changedBinary(entry *openbao.CatalogEntry) *pluginBinary {
+func (i *initializer) findChangedBinary(entry *openbao.CatalogEntry) *pluginBinary {
 	if entry == nil {
 		return nil
 	}
-	if path := i.setup.Program; path != "" && versionOf(path) == entry.Version {
+	if path := i.opts.Program; path != "" && versionOf(path) == entry.Version {
 		binary, err := readBinary(path)
 		i.bao.To("read the plugin binary").Fail(err)
 		if err != nil || binary.sha256 == entry.SHA256 {
@@ -47,27 +47,27 @@ func (i *initializer) repairChecksum(entry openbao.CatalogEntry, binary *pluginB
 	i.note("%s has changed since it was registered. Continue only if you know why, for example because a package replaced it", binary.path)
 	previous := entry.SHA256
 	entry.SHA256 = binary.sha256
-	i.tryEntry(entry)
+	i.planTestEntry(entry)
 	i.addEntry(fmt.Sprintf("register the plugin %s again, as %s with the SHA-256 %s instead of %s",
 		entry.Version, filepath.Base(entry.Command), entry.SHA256, previous), entry)
 	return entry
 }
 
-// reload makes all nodes start the plugin again, and checks that they do.
-func (i *initializer) reload(words string, p plugin) {
+// planReload makes all nodes start the plugin again, and checks that they do.
+func (i *initializer) planReload(description string, p plugin) {
 	reload := i.reloadChange()
-	step := i.add(words)
+	step := i.add(description)
 	step.script = []string{reload.String()}
-	step.then = func(bao *openbao.Client) error {
-		if _, err := makeAll(bao, reload); err != nil {
+	step.action = func(bao *openbao.Client) error {
+		if _, err := applyAll(bao, reload); err != nil {
 			return explainChecksum(err)
 		}
-		return notInstalled(i.server.Nodes.Lacking(i.bao.Auth, p.SHA256, mountDelay), p)
+		return notInstalledError(i.server.Nodes.Lacking(i.bao.Auth, p.SHA256, mountDelay), p)
 	}
 }
 
 func (i *initializer) reloadChange() openbao.Change {
-	return openbao.Write("sys/plugins/reload/backend", openbao.Fields{"plugin": i.kind, "scope": "global"})
+	return openbao.Write("sys/plugins/reload/backend", openbao.Fields{"plugin": i.pluginName, "scope": "global"})
 }
 
 // explainChecksum adds a hint to OpenBao's refusal to start a binary with another checksum.
@@ -79,17 +79,17 @@ func explainChecksum(err error) error {
 		"the plugin binary on the active node has a different checksum: %w", err)
 }
 
-// trialName is the name of the temporary catalog entry.
-func (i *initializer) trialName() string { return i.kind + trialSuffix }
+// testEntryName is the name of the temporary catalog entry.
+func (i *initializer) testEntryName() string { return i.pluginName + testMountSuffix }
 
-// tryEntry checks that all nodes can start a binary, without touching the plugin that is in use.
+// planTestEntry checks that all nodes can start a binary, without touching the plugin that is in use.
 // It needs an entry of its own, because mounts of one entry share the process that already runs.
-func (i *initializer) tryEntry(entry openbao.CatalogEntry) {
-	entry.Name = i.trialName()
+func (i *initializer) planTestEntry(entry openbao.CatalogEntry) {
+	entry.Name = i.testEntryName()
 	i.addEntry("register the binary under the temporary name "+entry.Name, entry)
-	trial := i.tryMount(pluginOf(entry))
-	mount := trial.then
-	trial.then = func(bao *openbao.Client) error {
+	trial := i.planTestMount(pluginOf(entry))
+	mount := trial.action
+	trial.action = func(bao *openbao.Client) error {
 		err := mount(bao)
 		if err == nil {
 			return nil
@@ -102,30 +102,30 @@ func (i *initializer) tryEntry(entry openbao.CatalogEntry) {
 	i.removeEntry("remove the temporary name", pluginOf(entry))
 }
 
-func (i *initializer) removeEntry(words string, p plugin) {
-	step := i.add(words)
+func (i *initializer) removeEntry(description string, p plugin) {
+	step := i.add(description)
 	step.script = []string{i.inRootNamespace(termsafe.Command("bao", "plugin", "deregister", "-version="+p.Version, "auth", p.Name))}
-	step.then = func(bao *openbao.Client) error {
+	step.action = func(bao *openbao.Client) error {
 		bao.Deregister(p.Name, p.Version)
 		return bao.Err()
 	}
 }
 
-// deferRest ends a plan that only gets the plugin running. A node without the plugin reports the
+// deferRemainingSteps ends a plan that only gets the plugin running. A node without the plugin reports the
 // auth method as empty, so planning the other steps now would overwrite settings that exist.
 // The last step plans them, and leaves them in [Plan.Rest].
-func (i *initializer) deferRest() {
+func (i *initializer) deferRemainingSteps() {
 	i.deferred = true
-	i.add("check that the rest of the setup is complete").then = func(bao *openbao.Client) error {
-		rest, _ := Init(bao, i.setup)
-		if err := rest.Err(); err != nil {
+	i.add("check that the rest of the setup is complete").action = func(bao *openbao.Client) error {
+		followUp, _ := Init(bao, i.opts)
+		if err := followUp.Err(); err != nil {
 			return fmt.Errorf("the plugin is repaired, but: %w", err)
 		}
-		if rest.deferred { // a node has lost the plugin again
+		if followUp.deferred { // a node has lost the plugin again
 			return errhint.Errorf("run omen init again", "the plugin is repaired, but the setup is not complete")
 		}
-		if len(rest.Steps) > 0 {
-			i.Rest = rest
+		if len(followUp.Steps) > 0 {
+			i.Rest = followUp
 		}
 		return nil
 	}

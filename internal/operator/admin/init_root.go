@@ -14,43 +14,43 @@ import (
 
 // namedRoots returns the certificates of --pki-root.
 func (i *initializer) namedRoots() []*x509.Certificate {
-	if i.setup.PKIRoot == "" {
+	if i.opts.PKIRoot == "" {
 		return nil
 	}
-	roots, err := pemutil.Certificates([]byte(i.setup.PKIRoot))
+	roots, err := pemutil.Certificates([]byte(i.opts.PKIRoot))
 	i.bao.To("read the file of --pki-root").Fail(err)
 	return roots
 }
 
-// mountOf returns the entry of a PKI mount for the join document. current is the entry that the
+// documentMount returns the entry of a PKI mount for the join document. current is the entry that the
 // document has now, or nil.
 //
 // Anyone who can write to the mount controls its chain, and omen apply brings the document's roots
 // to every host. So the roots of a mount that the fleet already uses change only if the operator
 // names the new root, or if it was created next to the current root.
-func (i *initializer) mountOf(path string, current *joindoc.Mount) joindoc.Mount {
-	if i.cas[path] == nil {
+func (i *initializer) documentMount(path string, current *joindoc.Mount) joindoc.Mount {
+	if i.defaultChains[path] == nil {
 		return joindoc.Mount{Path: path} // this plan creates the CA
 	}
-	signer := i.cas[path][0]
+	signer := i.defaultChains[path][0]
 	inUse := current != nil && current.Path == path
 	for _, named := range i.namedRoots() {
 		alreadyPinned := inUse && slices.ContainsFunc(current.Roots(), named.Equal)
-		if joindoc.IsRoot(named) && !alreadyPinned && joindoc.LeadsTo(signer, named, i.known) {
-			return i.adopt(path, named)
+		if joindoc.IsRoot(named) && !alreadyPinned && joindoc.LeadsTo(signer, named, i.knownCAs) {
+			return i.adoptRoot(path, named)
 		}
 	}
-	if inUse && slices.ContainsFunc(current.Roots(), func(root *x509.Certificate) bool { return joindoc.LeadsTo(signer, root, i.known) }) {
+	if inUse && slices.ContainsFunc(current.Roots(), func(root *x509.Certificate) bool { return joindoc.LeadsTo(signer, root, i.knownCAs) }) {
 		return *current // with both roots, if the CA is being replaced
 	}
-	root := i.rootOf(path)
+	root := i.findRoot(path)
 	if root == nil {
 		return joindoc.Mount{Path: path}
 	}
 	if inUse && !i.sharesRootMount(root, current) {
-		i.bao.Failf(OtherRootHint(path), "the CA of %s is no longer below the fleet's root, but below %q (SHA-256 %s)", path, nameOf(root), fingerprint(root))
+		i.bao.Failf(OtherRootHint(path), "the CA of %s is no longer below the fleet's root, but below %q (SHA-256 %s)", path, commonName(root), fingerprint(root))
 	}
-	return i.adopt(path, root)
+	return i.adoptRoot(path, root)
 }
 
 // sharesRootMount reports whether the key of a root is in the same mount as the key of a current
@@ -69,10 +69,10 @@ func (i *initializer) sharesRootMount(root *x509.Certificate, current *joindoc.M
 	return false
 }
 
-// adopt returns the entry for a root that omen has not created, and shows its fingerprint.
-func (i *initializer) adopt(path string, root *x509.Certificate) joindoc.Mount {
-	i.note("hosts will trust the root %q of %s (SHA-256 %s)", nameOf(root), path, fingerprint(root))
-	return joindoc.Mount{Path: path, Root: encode(root)}
+// adoptRoot returns the entry for a root that omen has not created, and shows its fingerprint.
+func (i *initializer) adoptRoot(path string, root *x509.Certificate) joindoc.Mount {
+	i.note("hosts will trust the root %q of %s (SHA-256 %s)", commonName(root), path, fingerprint(root))
+	return joindoc.Mount{Path: path, Root: encodePEM(root)}
 }
 
 // OtherRootHint is for a mount whose CA is not below a root of the join document.
@@ -81,16 +81,16 @@ func OtherRootHint(mount string) string {
 		"If you did, name your own copy of the new root: omen init --pki-root FILE"
 }
 
-// rootOf follows the CA of a mount up to its root. It stops the client and returns nil if the root is unknown.
-func (i *initializer) rootOf(path string) *x509.Certificate {
-	ca := i.cas[path][0]
-	signed := func(above *x509.Certificate) bool { return ca.CheckSignatureFrom(above) == nil }
+// findRoot follows the CA of a mount up to its root. It stops the client and returns nil if the root is unknown.
+func (i *initializer) findRoot(path string) *x509.Certificate {
+	ca := i.defaultChains[path][0]
+	isParent := func(parent *x509.Certificate) bool { return ca.CheckSignatureFrom(parent) == nil }
 	for range 8 { // longer than any chain that a client accepts
-		if signed(ca) {
+		if isParent(ca) {
 			return ca
 		}
-		if at := slices.IndexFunc(i.known, signed); at >= 0 {
-			ca = i.known[at]
+		if idx := slices.IndexFunc(i.knownCAs, isParent); idx >= 0 {
+			ca = i.knownCAs[idx]
 		}
 	}
 	i.bao.Failf("name the file with the root: --pki-root FILE",
@@ -100,7 +100,7 @@ func (i *initializer) rootOf(path string) *x509.Certificate {
 
 // noteUnlimited warns of the intermediates of a mount for which [isUnlimited] holds.
 func (i *initializer) noteUnlimited(m joindoc.Mount) {
-	if i.cas[m.Path] == nil {
+	if i.defaultChains[m.Path] == nil {
 		return
 	}
 	for _, ca := range unlimitedIntermediates(i.bao.CAs(m.Path), m.Roots()) {

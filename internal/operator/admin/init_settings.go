@@ -12,21 +12,21 @@ import (
 // planSettings prepares a mount for many short-lived certificates. OpenBao's defaults are for a
 // few that live long.
 func (i *initializer) planSettings(path string) {
-	var all []openbao.Change
-	var words []string
-	need := func(does string, changes []openbao.Change) {
+	var allChanges []openbao.Change
+	var effects []string
+	addIfNeeded := func(effect string, changes []openbao.Change) {
 		if len(changes) > 0 {
-			all, words = append(all, changes...), append(words, does)
+			allChanges, effects = append(allChanges, changes...), append(effects, effect)
 		}
 	}
-	need("certificates never outlive the CA", i.truncate(path))
+	addIfNeeded("certificates never outlive the CA", i.truncateChanges(path))
 	// Otherwise the list expires after three days.
-	need("the revocation list is renewed", i.enable(path+"/config/crl", "auto_rebuild"))
+	addIfNeeded("the revocation list is renewed", i.enableChanges(path+"/config/crl", "auto_rebuild"))
 	// They stay for three days after their end. Until then the serial number is enough to revoke one.
-	need("expired certificates are removed", i.enable(path+"/config/auto-tidy", "enabled", "tidy_cert_store", "tidy_revoked_certs"))
-	need("the audit log shows issued certificates", i.reveal(path))
-	if len(all) > 0 {
-		i.add("in "+path+", for all certificates that it issues: "+strings.Join(words, ", "), all...)
+	addIfNeeded("expired certificates are removed", i.enableChanges(path+"/config/auto-tidy", "enabled", "tidy_cert_store", "tidy_revoked_certs"))
+	addIfNeeded("the audit log shows issued certificates", i.auditKeyChanges(path))
+	if len(allChanges) > 0 {
+		i.add("in "+path+", for all certificates that it issues: "+strings.Join(effects, ", "), allChanges...)
 	}
 }
 
@@ -34,48 +34,48 @@ func (i *initializer) planSettings(path string) {
 // after three days, and clients that check the whole chain reject every certificate.
 func (i *initializer) planRootCRL(signer string) {
 	for _, mount := range DedicatedRootMounts(signer) {
-		if i.roots[signer] != mount && i.mounts[mount+"/"].Description != rootMark {
+		if i.newRootMounts[signer] != mount && i.mounts[mount+"/"].Description != rootMountDescription {
 			continue
 		}
-		if changes := i.enable(mount+"/config/crl", "auto_rebuild"); len(changes) > 0 {
+		if changes := i.enableChanges(mount+"/config/crl", "auto_rebuild"); len(changes) > 0 {
 			i.add("in "+mount+": the revocation list is renewed", changes...)
 		}
 	}
 }
 
-// truncate lets certificates end with their CA. Otherwise all renewals are refused once the CA
+// truncateChanges lets certificates end with their CA. Otherwise all renewals are refused once the CA
 // has less time left than a certificate lives.
-func (i *initializer) truncate(path string) (changes []openbao.Change) {
-	wanted := openbao.Fields{"leaf_not_after_behavior": "truncate"}
-	if i.cas[path] == nil {
-		return append(changes, openbao.Patch(path+"/issuer/default", wanted))
+func (i *initializer) truncateChanges(path string) (changes []openbao.Change) {
+	fields := openbao.Fields{"leaf_not_after_behavior": "truncate"}
+	if i.defaultChains[path] == nil {
+		return append(changes, openbao.Patch(path+"/issuer/default", fields))
 	}
 	for id := range i.bao.Issuers(path) {
 		if issuer := i.bao.Read(path + "/issuer/" + id); issuer["key_id"] != "" && issuer["leaf_not_after_behavior"] != "truncate" {
-			changes = append(changes, openbao.Patch(path+"/issuer/"+id, wanted))
+			changes = append(changes, openbao.Patch(path+"/issuer/"+id, fields))
 		}
 	}
 	return changes
 }
 
-// enable turns all these settings on, if one of them is off.
-func (i *initializer) enable(path string, settings ...string) (changes []openbao.Change) {
-	current, wanted := i.bao.Read(path), openbao.Fields{}
+// enableChanges turns all these settings on, if one of them is off.
+func (i *initializer) enableChanges(path string, settings ...string) (changes []openbao.Change) {
+	current, fields := i.bao.Read(path), openbao.Fields{}
 	for _, name := range settings {
-		if wanted[name] = true; current[name] != true {
-			changes = []openbao.Change{openbao.Write(path, wanted)}
+		if fields[name] = true; current[name] != true {
+			changes = []openbao.Change{openbao.Write(path, fields)}
 		}
 	}
 	return changes
 }
 
-// reveal lets the audit log show who had what signed. Certificates and serial numbers are public.
-func (i *initializer) reveal(path string) []openbao.Change {
-	shown := i.mounts[path+"/"].Config
-	requests, answers := fleet.Union(shown.Requests, "csr", "serial_number"), fleet.Union(shown.Answers, "certificate", "serial_number")
-	if len(requests) == len(shown.Requests) && len(answers) == len(shown.Answers) {
+// auditKeyChanges lets the audit log show who had what signed. Certificates and serial numbers are public.
+func (i *initializer) auditKeyChanges(path string) []openbao.Change {
+	config := i.mounts[path+"/"].Config
+	requestKeys, responseKeys := fleet.Union(config.RequestKeys, "csr", "serial_number"), fleet.Union(config.ResponseKeys, "certificate", "serial_number")
+	if len(requestKeys) == len(config.RequestKeys) && len(responseKeys) == len(config.ResponseKeys) {
 		return nil
 	}
-	fields := openbao.Fields{"audit_non_hmac_request_keys": requests, "audit_non_hmac_response_keys": answers}
+	fields := openbao.Fields{"audit_non_hmac_request_keys": requestKeys, "audit_non_hmac_response_keys": responseKeys}
 	return []openbao.Change{openbao.Write("sys/mounts/"+path+"/tune", fields)}
 }

@@ -10,28 +10,28 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/operator/openbao"
-	testfleet "funlab.casa/omen/internal/testutil/fleettest"
+	"funlab.casa/omen/internal/testutil/fleettest"
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// again runs omen init twice. The second run, without options, must find nothing to do.
-func again(t *testing.T, bao *openbao.Client, setup Setup) *Plan {
+// initAndCheckIdempotent runs omen init twice. The second run, without options, must find nothing to do.
+func initAndCheckIdempotent(t *testing.T, bao *openbao.Client, setup Setup) *Plan {
 	t.Helper()
 	p, _ := Init(bao, setup)
 	must.OK(t, p.Do())
-	if left, _ := Init(bao, Setup{}); left.Err() != nil || len(left.Steps) > 0 {
-		t.Fatalf("left to do: %q, %v", left.Commands(), left.Err())
+	if second, _ := Init(bao, Setup{}); second.Err() != nil || len(second.Steps) > 0 {
+		t.Fatalf("left to do: %q, %v", second.Commands(), second.Err())
 	}
 	return p
 }
 
-func TestInitAgain(t *testing.T) {
-	f, bao := open(t)
+func TestInitUpdatesExistingFleet(t *testing.T) {
+	f, bao := newTestFleet(t)
 	f.Ready()
 	t.Run("options count", func(t *testing.T) {
-		f.Write(testfleet.Auth+"/role/"+testfleet.Role, map[string]any{"ek_classes": "hardware"})
-		p := again(t, bao.Try(), Setup{VirtualRoots: bao.Config().VirtualRoots, CAName: "Other"})
-		if classes := fmt.Sprint(f.Read(testfleet.Auth + "/role/" + testfleet.Role)["ek_classes"]); classes != "[hardware virtual]" {
+		f.Write(fleettest.Auth+"/role/"+fleettest.Role, map[string]any{"ek_classes": "hardware"})
+		p := initAndCheckIdempotent(t, bao.Try(), Setup{VirtualRoots: bao.Config().VirtualRoots, CAName: "Other"})
+		if classes := fmt.Sprint(f.Read(fleettest.Auth + "/role/" + fleettest.Role)["ek_classes"]); classes != "[hardware virtual]" {
 			t.Errorf("the role accepts %s", classes)
 		}
 		if !strings.Contains(fmt.Sprint(p.Notes), "--ca-name") {
@@ -52,11 +52,11 @@ func TestInitAgain(t *testing.T) {
 		if p, _ := Init(bao.Try(), Setup{}); !strings.Contains(fmt.Sprint(p.Err()), `no longer below the fleet's root, but below "Root 2"`) {
 			t.Errorf("omen init takes a new root from the mount: %v", p.Err())
 		}
-		again(t, bao, Setup{PKIRoot: fmt.Sprint(root)})
+		initAndCheckIdempotent(t, bao, Setup{PKIRoot: fmt.Sprint(root)})
 		root = replaceByHand("3") // needs no option, because the key of Root 2 is in the same mount
-		again(t, bao, Setup{})
+		initAndCheckIdempotent(t, bao, Setup{})
 		f.Delete("sys/mounts/pki_root") // now only the join document has it
-		again(t, bao, Setup{})
+		initAndCheckIdempotent(t, bao, Setup{})
 		if got := strings.TrimSpace(bao.Fleet().PKI.Root); got != root {
 			t.Errorf("hosts get the root\n%s", got)
 		}
@@ -64,7 +64,7 @@ func TestInitAgain(t *testing.T) {
 }
 
 // omen init goes on to the nodes with OpenBao 2.6.2, and not with Vault of any version.
-func TestInitChecksTheServer(t *testing.T) {
+func TestInitRejectsVaultAndOldOpenBao(t *testing.T) {
 	for fields, want := range map[string]string{
 		`"version": "2.6.1"`:                      "omen needs 2.6.2 or newer",
 		`"version": "2.6.2"`:                      "does not list its nodes",
@@ -76,7 +76,7 @@ func TestInitChecksTheServer(t *testing.T) {
 		}))
 		t.Cleanup(s.Close)
 		t.Setenv("BAO_ADDR", s.URL)
-		t.Setenv("BAO_CACERT_BYTES", encode(s.Certificate()))
+		t.Setenv("BAO_CACERT_BYTES", encodePEM(s.Certificate()))
 		t.Setenv("BAO_TOKEN", "any")
 		if p, _ := Init(openbao.Connect(t.Context()), Setup{}); !strings.Contains(fmt.Sprint(p.Err()), want) {
 			t.Errorf("%s: %v", fields, p.Err())

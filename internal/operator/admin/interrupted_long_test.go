@@ -13,13 +13,13 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// TestInterrupted breaks omen init off after each of its writes, each time in a namespace
+// TestInitResumesAfterInterruption breaks omen init off after each of its writes, each time in a namespace
 // that nobody has made ready, and types it again.
-func TestInterrupted(t *testing.T) {
-	c, root := start(t, 1)
-	install(t, c.Nodes[0], version)
-	wish := here(c)
-	wish.Keylime = true
+func TestInitResumesAfterInterruption(t *testing.T) {
+	c, root := startCluster(t, 1)
+	installPlugin(t, c.Nodes[0], baseVersion)
+	opts := loopbackOptions(c)
+	opts.Keylime = true
 	proxy := must.Get(c.Nodes[0].Line())(t)
 	t.Cleanup(func() { must.OK(t, proxy.Close()) })
 	t.Setenv("BAO_ADDR", proxy.Address)
@@ -29,36 +29,36 @@ func TestInterrupted(t *testing.T) {
 		_, err := root.Make(openbao.Write("sys/namespaces/"+namespace, nil)), root.Err()
 		must.OK(t, err)
 		t.Setenv("BAO_NAMESPACE", namespace)
-		server, err := connect(t)
+		bao, err := connect(t)
 		must.OK(t, err)
 
 		proxy.Break(writes, true)
-		if _, err := initialize(server, wish); err == nil {
+		if _, err := runInit(bao, opts); err == nil {
 			if writes < 15 {
 				t.Errorf("it was done with %d writes", writes)
 			}
 			return
 		}
 		proxy.Mend()
-		if _, err := initialize(server, wish); err != nil {
+		if _, err := runInit(bao, opts); err != nil {
 			t.Errorf("interrupted after %d writes, it does not go on: %v", writes, err)
 			continue
 		}
-		isReady(t, server, wish)
+		checkInitComplete(t, bao, opts)
 	}
 }
 
-// isReady finds nothing to do, and one CA in each mount.
-func isReady(t *testing.T, server *openbao.Client, wish admin.Setup) {
+// checkInitComplete finds nothing to do, and one CA in each mount.
+func checkInitComplete(t *testing.T, bao *openbao.Client, opts admin.Setup) {
 	t.Helper()
-	plan, err := look(server, wish)
+	plan, err := planInit(bao, opts)
 	must.OK(t, err)
 	for _, s := range plan.Steps {
-		t.Errorf("%s: still missing: %s", server.Namespace, s.Words)
+		t.Errorf("%s: still missing: %s", bao.Namespace, s.Words)
 	}
 	for _, mount := range []string{"pki_root", "pki_int", "pki_keylime_clients"} {
-		if issuers, err := server.Keys(mount+"/issuers"), server.Err(); err != nil || len(issuers) != 1 {
-			t.Errorf("%s: %s has the CAs %v: %v", server.Namespace, mount, issuers, err)
+		if issuers, err := bao.Keys(mount+"/issuers"), bao.Err(); err != nil || len(issuers) != 1 {
+			t.Errorf("%s: %s has the CAs %v: %v", bao.Namespace, mount, issuers, err)
 		}
 	}
 }

@@ -16,26 +16,26 @@ func observeKeylime(bao *openbao.Client, o *fleet.Observed, hosts []*fleet.Host)
 	if !slices.ContainsFunc(hosts, (*fleet.Host).UsesKeylime) {
 		return
 	}
-	try := bao.Try()
-	stored := try.Keylime()
-	if !openbao.Denied(try.Err()) || slices.ContainsFunc(hosts, func(h *fleet.Host) bool { return h.Attest != fleet.Unsaid }) {
-		bao.Fail(try.Err())
+	child := bao.Try()
+	stored := child.Keylime()
+	if !openbao.Denied(child.Err()) || slices.ContainsFunc(hosts, func(h *fleet.Host) bool { return h.Attest != fleet.Unsaid }) {
+		bao.Fail(child.Err())
 	}
 	o.Keylime = fleet.NewAttestations(stored)
-	o.KeylimeUnsupported = stored == nil && try.Err() == nil
+	o.KeylimeUnsupported = stored == nil && child.Err() == nil
 }
 
 // AddAttestations sets [Host.Keylime] for the hosts that have a Keylime agent, and returns the
 // records. If the token may not read them, the states are unknown, and the result is nil.
 func AddAttestations(bao *openbao.Client, hosts []*Host) *fleet.Attestations {
-	try := bao.Try()
-	all := fleet.NewAttestations(try.Keylime())
-	denied := openbao.Denied(try.Err())
+	child := bao.Try()
+	attestations := fleet.NewAttestations(child.Keylime())
+	denied := openbao.Denied(child.Err())
 	if !denied {
-		bao.Fail(try.Err())
+		bao.Fail(child.Err())
 	}
 	for _, h := range hosts {
-		h.Keylime = all.Of(h.Name, h.hasKeylimeAgent())
+		h.Keylime = attestations.Of(h.Name, h.hasKeylimeAgent())
 		if denied && h.Keylime != nil {
 			h.Keylime = &fleet.Attestation{
 				State:   keylimestate.Unknown,
@@ -48,7 +48,7 @@ func AddAttestations(bao *openbao.Client, hosts []*Host) *fleet.Attestations {
 	if denied {
 		return nil
 	}
-	return all
+	return attestations
 }
 
 // hasKeylimeAgent goes by the host's report, and by its PKI roles if [Certify] has read them.

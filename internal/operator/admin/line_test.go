@@ -15,22 +15,22 @@ import (
 )
 
 // The mount stands in the line only where it is not the usual one.
-func TestPlace(t *testing.T) {
-	for _, c := range []struct{ address, namespace, auth, want string }{
+func TestJoinAddressIncludesNonDefaultMount(t *testing.T) {
+	for _, tc := range []struct{ address, namespace, auth, want string }{
 		{"https://bao.example.test:8200", "", "auth/tpm", "https://bao.example.test:8200"},
 		{"https://bao.example.test:8200/", "", "auth/fleet/tpm", "https://bao.example.test:8200/v1/auth/fleet/tpm"},
 		{"https://bao.example.test:8200", "team/blue", "auth/tpm", "https://bao.example.test:8200/v1/team/blue/auth/tpm"},
 		{"https://bao.example.test:8200", "Büro 1", "auth/tpm", "https://bao.example.test:8200/v1/B%C3%BCro%201/auth/tpm"},
 	} {
-		if got := place(c.address, &joindoc.Document{Namespace: c.namespace, AuthPath: c.auth}); got != c.want {
-			t.Errorf("got  %s\nwant %s", got, c.want)
+		if got := joinAddress(tc.address, &joindoc.Document{Namespace: tc.namespace, AuthPath: tc.auth}); got != tc.want {
+			t.Errorf("got  %s\nwant %s", got, tc.want)
 		}
 	}
 }
 
 // The line names an address that answers; the only one is named untested, since a slow link is
 // no reason to refuse it.
-func TestAnswering(t *testing.T) {
+func TestFirstReachableAddress(t *testing.T) {
 	up := httptest.NewTLSServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	defer up.Close()
 	down := httptest.NewTLSServer(http.NotFoundHandler())
@@ -44,7 +44,7 @@ func TestAnswering(t *testing.T) {
 	t.Setenv("BAO_TOKEN", "s.test")
 	for want, addresses := range map[string][]string{up.URL: {down.URL, up.URL}, down.URL: {down.URL}, "": {down.URL, down.URL}} {
 		bao := openbao.Connect(t.Context())
-		if got, err := answering(bao, addresses), bao.Err(); got != want || (err == nil) != (want != "") {
+		if got, err := firstReachable(bao, addresses), bao.Err(); got != want || (err == nil) != (want != "") {
 			t.Errorf("%q of %q: %v", got, addresses, err)
 		}
 	}

@@ -7,14 +7,14 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/operator/openbao"
-	testfleet "funlab.casa/omen/internal/testutil/fleettest"
+	"funlab.casa/omen/internal/testutil/fleettest"
 )
 
 // A list is read to its end if a policy limits its pages, or filters them.
-func TestLimitedLists(t *testing.T) {
-	f := server.New(t)
+func TestListKeysWithPaginationLimit(t *testing.T) {
+	f := testServer.New(t)
 	for _, name := range strings.Fields("a b c d e") {
-		f.PKIRole(testfleet.PKI, name, []string{name + ".test"}, nil)
+		f.PKIRole(fleettest.PKI, name, []string{name + ".test"}, nil)
 	}
 	for want, more := range map[string]string{"a b c d e": "", "a c d e": `list_scan_response_keys_filter_path = "{{ .path }}{{ .key }}"`} {
 		f.Write("sys/policies/acl/limited", map[string]any{"policy": `path "pki_int/roles/" { capabilities = ["list"] pagination_limit = 2 ` + more + ` }

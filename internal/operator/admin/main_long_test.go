@@ -15,17 +15,17 @@ import (
 )
 
 // The plugin of this tree as two releases.
-const version, later = "v0.2.0", "v0.2.1"
+const baseVersion, nextVersion = "v0.2.0", "v0.2.1"
 
-var built = map[string]baotest.Plugin{} // as their packages lay them
+var builtPlugins = map[string]baotest.Plugin{} // as their packages lay them
 
-// start starts servers that know nothing but their configuration, and logs in.
-func start(t *testing.T, nodes int) (*baotest.Cluster, *openbao.Client) {
+// startCluster starts servers that know nothing but their configuration, and logs in.
+func startCluster(t *testing.T, nodes int) (*baotest.Cluster, *openbao.Client) {
 	t.Helper()
-	for _, v := range []string{version, later} {
+	for _, v := range []string{baseVersion, nextVersion} {
 		plugin, err := baotest.BuildPlugin(t.Context(), t.TempDir(), v)
 		must.OK(t, err)
-		built[v] = plugin
+		builtPlugins[v] = plugin
 	}
 	c, err := baotest.Start(t.Context(), baotest.Config{Nodes: nodes})
 	must.OK(t, err)
@@ -43,20 +43,20 @@ func start(t *testing.T, nodes int) (*baotest.Cluster, *openbao.Client) {
 	t.Setenv("BAO_ADDR", c.Nodes[0].Address)
 	t.Setenv("BAO_CACERT", c.CAFile)
 	t.Setenv("BAO_TOKEN", root.Token())
-	server, err := connect(t)
+	bao, err := connect(t)
 	must.OK(t, err)
-	return c, server
+	return c, bao
 }
 
-// install does what the plugin's package does.
-func install(t *testing.T, n *baotest.Node, version string) {
+// installPlugin does what the plugin's package does.
+func installPlugin(t *testing.T, n *baotest.Node, version string) {
 	t.Helper()
-	_, err := n.Place(built[version])
+	_, err := n.Place(builtPlugins[version])
 	must.OK(t, err)
 }
 
-// here is a wish for servers on the loopback, which omen does not offer by itself.
-func here(c *baotest.Cluster) admin.Setup { return admin.Setup{Addresses: c.Addresses()} }
+// loopbackOptions is a wish for servers on the loopback, which omen does not offer by itself.
+func loopbackOptions(c *baotest.Cluster) admin.Setup { return admin.Setup{Addresses: c.Addresses()} }
 
 func connect(t *testing.T) (*openbao.Client, error) {
 	c := openbao.Connect(t.Context())
@@ -69,20 +69,20 @@ func tryRead(c *openbao.Client, path string) (openbao.Fields, error) {
 	return c.Read(path), c.Err()
 }
 
-func look(c *openbao.Client, setup admin.Setup) (*admin.Plan, error) {
-	p, _ := admin.Init(c.Try(), setup)
+func planInit(c *openbao.Client, opts admin.Setup) (*admin.Plan, error) {
+	p, _ := admin.Init(c.Try(), opts)
 	return p, p.Err()
 }
 
-// initialize does what omen init does.
-func initialize(c *openbao.Client, setup admin.Setup) (openbao.Fleet, error) {
+// runInit does what omen init does.
+func runInit(c *openbao.Client, opts admin.Setup) (openbao.Fleet, error) {
 	c = c.Try()
-	p, _ := admin.Init(c, setup)
+	p, _ := admin.Init(c, opts)
 	c.Fail(p.Do())
 	return c.Fleet(), c.Err()
 }
 
-func lackingNodes(c *openbao.Client) (addresses, notes []string, err error) {
+func nodesMissingPlugin(c *openbao.Client) (addresses, notes []string, err error) {
 	nodes := c.Nodes()
 	for _, n := range nodes.Lacking(c.Auth, "", 0) {
 		addresses = append(addresses, n.Address)

@@ -11,14 +11,14 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-var server *fleettest.Server
+var testServer *fleettest.Server
 
-func TestMain(m *testing.M) { os.Exit(fleettest.Main(m, &server)) }
+func TestMain(m *testing.M) { os.Exit(fleettest.Main(m, &testServer)) }
 
-// open makes a fleet for a test, and connects as its operator.
-func open(t *testing.T) (*fleettest.Fleet, *openbao.Client) {
+// newTestFleet makes a fleet for a test, and connects as its operator.
+func newTestFleet(t *testing.T) (*fleettest.Fleet, *openbao.Client) {
 	t.Helper()
-	return server.New(t), connect(t)
+	return testServer.New(t), connect(t)
 }
 
 func connect(t *testing.T) *openbao.Client {

@@ -7,34 +7,34 @@ import (
 	"strings"
 	"testing"
 
-	testfleet "funlab.casa/omen/internal/testutil/fleettest"
+	"funlab.casa/omen/internal/testutil/fleettest"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/util/errhint"
 )
 
 // OpenBao returns what a plan has written as it is wanted, and the host gets its names by it.
-func TestThereAndBack(t *testing.T) {
-	f, bao := open(t)
+func TestApplyConvergesAndGrantsNames(t *testing.T) {
+	f, bao := newTestFleet(t)
 	host := f.Host("spire")
-	r := newRun(t, bao, bao.Address, fmt.Sprintf("[host.spire]\naddress=\"10.0.0.2\"\nboot=\"enforce\"\ntpm=%q\nverifier=[\"verifier.test\"]\nnginx=[\"spire.test\"]\n", host.ID))
-	if err := r.do(t.Context()); errhint.Of(err) != "run omen init" {
+	r := newTestRollout(t, bao, bao.Address, fmt.Sprintf("[host.spire]\naddress=\"10.0.0.2\"\nboot=\"enforce\"\ntpm=%q\nverifier=[\"verifier.test\"]\nnginx=[\"spire.test\"]\n", host.ID))
+	if err := r.apply(t.Context()); errhint.Of(err) != "run omen init" {
 		t.Errorf("without a join document: %v", err)
 	}
 	f.Ready()
-	f.Write(testfleet.Auth+"/role/"+testfleet.Role, map[string]any{"secure_boot": "monitor"})
-	must.OK(t, r.do(t.Context()))
+	f.Write(fleettest.Auth+"/role/"+fleettest.Role, map[string]any{"secure_boot": "monitor"})
+	must.OK(t, r.apply(t.Context()))
 	if d := r.diff(t); !d.Empty() || !strings.Contains(fmt.Sprint(d.Remarks), "after its first login") {
 		t.Errorf("left to do: %v, %v", d.Changes(), d.Remarks)
 	}
-	host.Renew(testfleet.PKI, "spire.verifier", "verifier.test", "localhost", "10.0.0.2", "127.0.0.1", "::1")
-	host.Renew(testfleet.PKI, "spire.nginx", "spire.test")
-	host.Renew(testfleet.Clients, "spire.verifier-client", "verifier.test")
+	host.Renew(fleettest.PKI, "spire.verifier", "verifier.test", "localhost", "10.0.0.2", "127.0.0.1", "::1")
+	host.Renew(fleettest.PKI, "spire.nginx", "spire.test")
+	host.Renew(fleettest.Clients, "spire.verifier-client", "verifier.test")
 	if f.Signs("spire.nginx", "10.0.0.2") || f.Signs("spire.verifier", "spire.test") {
 		t.Error("a PKI role signs what it does not list")
 	}
 	if d := r.diff(t); len(d.Hosts) != 1 || !strings.Contains(d.Hosts[0].String(), "is refused if its boot state changes") {
 		t.Fatalf("after its first login: %v, %v", d.Hosts, d.Remarks)
 	}
-	must.OK(t, r.do(t.Context()))
+	must.OK(t, r.apply(t.Context()))
 	host.LogIn()
 }

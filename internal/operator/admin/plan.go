@@ -25,13 +25,13 @@ type Plan struct {
 	// The operator has not confirmed them yet.
 	Rest *Plan `json:"-"`
 
-	bao    *openbao.Client
-	lock   *openbao.Lock               // as it was before the plan was made; nil if the plan needs no lock
-	lease  time.Duration               // how long the lock outlives a killed program; 0 is a minute
-	again  func(*openbao.Client) *Plan // makes the plan anew; with it, Do waits for the lock
-	urgent bool                        // a failed step does not stop the others
+	bao             *openbao.Client
+	lock            *openbao.Lock               // as it was before the plan was made; nil if the plan needs no lock
+	lockTTL         time.Duration               // how long the lock outlives a killed program; 0 is a minute
+	replan          func(*openbao.Client) *Plan // makes the plan anew; with it, Do waits for the lock
+	continueOnError bool                        // a failed step does not stop the others
 
-	deferred bool // the plan only gets the plugin running, see deferRest
+	deferred bool // the plan only gets the plugin running, see deferRemainingSteps
 }
 
 // Step is one part of a plan.
@@ -39,14 +39,14 @@ type Step struct {
 	Words string `json:"does"`
 	Made  bool   `json:"-"`
 
-	needs   []*Step // earlier steps of an urgent plan without which this one is skipped
-	changes []openbao.Change
-	then    func(*openbao.Client) error // work after the changes that depends on answers; may be nil
-	script  []string                    // that work as shell commands
+	dependsOn []*Step // earlier steps of an urgent plan without which this one is skipped
+	changes   []openbao.Change
+	action    func(*openbao.Client) error // work after the changes that depends on answers; may be nil
+	script    []string                    // that work as shell commands
 }
 
-func (p *Plan) add(words string, changes ...openbao.Change) *Step {
-	step := &Step{Words: words, changes: changes}
+func (p *Plan) add(description string, changes ...openbao.Change) *Step {
+	step := &Step{Words: description, changes: changes}
 	p.Steps = append(p.Steps, step)
 	return step
 }
@@ -67,58 +67,58 @@ func (p *Plan) Do() error {
 	case p.lock == nil:
 		return p.run(p.bao)
 	}
-	lease := cmp.Or(p.lease, time.Minute)
-	err := p.bao.Locked(p.lock.Revision, lease, p.run)
-	for told := false; p.again != nil && errors.As(err, new(openbao.ContendedError)); told = true {
+	ttl := cmp.Or(p.lockTTL, time.Minute)
+	err := p.bao.Locked(p.lock.Revision, ttl, p.run)
+	for notified := false; p.replan != nil && errors.As(err, new(openbao.ContendedError)); notified = true {
 		lock := cmp.Or(p.bao.Lock(), p.lock)
-		if !told && p.Waiting != nil {
+		if !notified && p.Waiting != nil {
 			p.Waiting()
 		}
 		if lock.BusyUntil == "" || !openbao.Sleep(p.bao.Context(), time.Second/2) {
-			err = p.bao.Locked(lock.Revision, lease, p.runIfSame)
+			err = p.bao.Locked(lock.Revision, ttl, p.runIfUnchanged)
 		}
 	}
 	return err
 }
 
-// runIfSame makes the steps if they are still those that the operator has confirmed.
-func (p *Plan) runIfSame(bao *openbao.Client) error {
-	checkSame(bao, p.Commands(), p.again(bao).Commands())
+// runIfUnchanged makes the steps if they are still those that the operator has confirmed.
+func (p *Plan) runIfUnchanged(bao *openbao.Client) error {
+	checkUnchanged(bao, p.Commands(), p.replan(bao).Commands())
 	return p.run(bao)
 }
 
-func checkSame(bao *openbao.Client, planned, current []string) {
+func checkUnchanged(bao *openbao.Client, planned, current []string) {
 	if !slices.Equal(planned, current) {
 		bao.Failf("check the changes, and run it again", "OpenBao was changed since the plan was made; nothing was done")
 	}
 }
 
 // run returns the first error. Only an urgent plan continues after it, while OpenBao answers.
-func (p *Plan) run(bao *openbao.Client) (first error) {
+func (p *Plan) run(bao *openbao.Client) (firstErr error) {
 	for _, step := range p.Steps {
-		if slices.ContainsFunc(step.needs, func(earlier *Step) bool { return !earlier.Made }) {
+		if slices.ContainsFunc(step.dependsOn, func(dependency *Step) bool { return !dependency.Made }) {
 			continue
 		}
-		_, err := makeAll(bao.Try(), step.changes...)
-		if err == nil && step.then != nil {
-			err = step.then(bao.Try())
+		_, err := applyAll(bao.Try(), step.changes...)
+		if err == nil && step.action != nil {
+			err = step.action(bao.Try())
 		}
-		if step.Made, first = err == nil, cmp.Or(first, err); step.Made {
+		if step.Made, firstErr = err == nil, cmp.Or(firstErr, err); step.Made {
 			p.Done++
-		} else if !p.urgent || openbao.Unreachable(err) {
+		} else if !p.continueOnError || openbao.Unreachable(err) {
 			break
 		}
 	}
-	return first
+	return firstErr
 }
 
-// impossible adds a step to an urgent plan that will only report why it cannot be made.
-func (p *Plan) impossible(words string, err error) {
-	p.add(words).then = func(*openbao.Client) error { return err }
+// addFailingStep adds a step to an urgent plan that will only report why it cannot be made.
+func (p *Plan) addFailingStep(description string, err error) {
+	p.add(description).action = func(*openbao.Client) error { return err }
 }
 
-// makeAll makes changes until one fails, and returns those that were not made.
-func makeAll(bao *openbao.Client, changes ...openbao.Change) ([]openbao.Change, error) {
+// applyAll makes changes until one fails, and returns those that were not made.
+func applyAll(bao *openbao.Client, changes ...openbao.Change) ([]openbao.Change, error) {
 	for i, change := range changes {
 		if bao.Make(change); bao.Err() != nil {
 			return changes[i:], bao.Err()
@@ -133,12 +133,12 @@ func (p *Plan) Commands() (lines []string) {
 		if step.Words != "" {
 			lines = append(lines, "# "+termsafe.Line(step.Words))
 		}
-		lines = slices.Concat(lines, commands(step.changes), step.script)
+		lines = slices.Concat(lines, shellCommands(step.changes), step.script)
 	}
 	return lines
 }
 
-func commands(changes []openbao.Change) (lines []string) {
+func shellCommands(changes []openbao.Change) (lines []string) {
 	for _, change := range changes {
 		lines = append(lines, change.String())
 	}

@@ -31,13 +31,13 @@ func readBinary(path string) (pluginBinary, error) {
 }
 
 // pluginDirectories returns the distinct plugin directories of the nodes.
-func pluginDirectories(nodes openbao.Nodes) (directories []string) {
+func pluginDirectories(nodes openbao.Nodes) (dirs []string) {
 	for _, n := range nodes {
-		if n.Folder != "" && !slices.Contains(directories, n.Folder) {
-			directories = append(directories, n.Folder)
+		if n.Folder != "" && !slices.Contains(dirs, n.Folder) {
+			dirs = append(dirs, n.Folder)
 		}
 	}
-	return directories
+	return dirs
 }
 
 // changedBinary compares a catalog entry with its binary on this machine. It returns the binary
@@ -46,8 +46,8 @@ func pluginDirectories(nodes openbao.Nodes) (directories []string) {
 // OpenBao itself compares them only when it starts the plugin, and has no API to read a binary.
 func changedBinary(entry *openbao.CatalogEntry, nodes openbao.Nodes) (*pluginBinary, error) {
 	found := false
-	for _, directory := range pluginDirectories(nodes) {
-		binary, err := readBinary(filepath.Join(directory, entry.Command))
+	for _, dir := range pluginDirectories(nodes) {
+		binary, err := readBinary(filepath.Join(dir, entry.Command))
 		switch {
 		case errors.Is(err, os.ErrNotExist):
 			continue

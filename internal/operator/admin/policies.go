@@ -11,39 +11,39 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 )
 
-// A right is what some commands need at some paths. AUTH and PKI stand for the fleet's mounts,
+// A grant is what some commands need at some paths. AUTH and PKI stand for the fleet's mounts,
 // CA for those of PKI and those of their roots.
-type right struct{ capabilities, paths, more string }
+type grant struct{ capabilities, paths, extraFields string }
 
-// onCall is for hosts, host, pending, quarantine and enable. It gives no certificate. It cannot
+// onCallGrants is for hosts, host, pending, quarantine and enable. It gives no certificate. It cannot
 // change identities, because a policy cannot tell the identity of a host from that of a person.
-var onCall = []right{
+var onCallGrants = []grant{
 	{"read list", "AUTH/host/+ AUTH/hosts/detailed AUTH/verdict/+ AUTH/statistics AUTH/pending PKI/roles/* PKI/certs/* PKI/crl/rotate", ""},
 	{"read", "AUTH/fleet AUTH/join-document/+ AUTH/keylime", ""},
 	{"update", "AUTH/host/+/quarantine AUTH/host/+/enable PKI/revoke sys/capabilities-self", ""},
-	{"update", "identity/lookup/entity", onlyByTPM},
+	{"update", "identity/lookup/entity", onlyTPMAliasParameters},
 }
 
-// status is for omen status. OpenBao's lookup of an identity is a write request, but changes nothing.
-var status = []right{
+// statusGrants is for omen status. OpenBao's lookup of an identity is a write request, but changes nothing.
+var statusGrants = []grant{
 	{"read list", "AUTH/hosts/detailed AUTH/join-document AUTH/tombstone PKI/roles/* PKI/certs/* sys/policies/detailed/acl", ""},
 	{"read", "AUTH/fleet AUTH/join-document/+ AUTH/config AUTH/role/+ AUTH/tombstone/+ AUTH/verdict/+ PKI/issuer/+ sys/policies/acl/*", ""},
 	{"read", "AUTH/keylime kv/config kv/subkeys/hosts/* kv/subkeys/shared/*", ""},
-	{"update", "identity/lookup/entity", onlyByTPM},
+	{"update", "identity/lookup/entity", onlyTPMAliasParameters},
 }
 
-// nodeStatus lets omen status check the nodes of the cluster. OpenBao requires sudo even to read
+// nodeStatusGrants lets omen status check the nodes of the cluster. OpenBao requires sudo even to read
 // these paths, and only has them in the root namespace.
-var nodeStatus = []right{
+var nodeStatusGrants = []grant{
 	{"read sudo", "sys/ha-status sys/storage/raft/configuration sys/config/state/sanitized sys/plugins/catalog/auth/+ sys/auth/+", ""},
 }
 
-// operator is for all commands but init.
-var operator = []right{
+// operatorGrants is for all commands but init.
+var operatorGrants = []grant{
 	{"create read update patch delete list", "AUTH/* PKI/roles/* sys/policies/acl/omen-host-*", ""},
 	{"read list", "PKI/crl/rotate sys/policies/acl/* sys/policies/detailed/acl identity/group/id/+", ""},
 	{"update", "PKI/revoke identity/lookup/entity", ""},
-	{"update delete", "identity/entity/id/+", onlyDisable},
+	{"update delete", "identity/entity/id/+", onlyDisabledParameter},
 	{"delete", "identity/entity-alias/id/+", ""},
 	{"read", "kv/config kv/subkeys/hosts/* kv/subkeys/shared/*", ""}, // whether a secret has a value, and never the value
 	{"read list", "CA/roles/* CA/certs/* CA/issuers CA/keys CA/config/acme", ""},
@@ -53,21 +53,21 @@ var operator = []right{
 }
 
 const (
-	onlyDisable = `, allowed_parameters = { "disabled" = [] }`
-	onlyByTPM   = `, allowed_parameters = { "alias_name" = ["sha256-*"], "alias_mount_accessor" = [] }`
+	onlyDisabledParameter  = `, allowed_parameters = { "disabled" = [] }`
+	onlyTPMAliasParameters = `, allowed_parameters = { "alias_name" = ["sha256-*"], "alias_mount_accessor" = [] }`
 )
 
 // Policies writes the policies of an operator, of a person on call, and of a health check.
 func Policies(bao *openbao.Client) *Plan {
-	p, f := &Plan{bao: bao}, joinable(bao)
+	p, f := &Plan{bao: bao}, requireFleet(bao)
 	existing, toCreate := rootMounts(bao.Try(), f)
-	places := map[string][]string{"AUTH": {f.AuthPath}, "PKI": f.Mounts(), "CA": fleet.Union(f.Mounts(), slices.Concat(existing, toCreate)...)}
-	newMountPaths := slices.Concat(combine([]string{"sys/mounts/"}, toCreate...), combine(toCreate, "/config/crl"))
-	mayMount := right{"update", strings.Join(newMountPaths, " "), ""}
+	mounts := map[string][]string{"AUTH": {f.AuthPath}, "PKI": f.Mounts(), "CA": fleet.Union(f.Mounts(), slices.Concat(existing, toCreate)...)}
+	newMountPaths := slices.Concat(crossJoin([]string{"sys/mounts/"}, toCreate...), crossJoin(toCreate, "/config/crl"))
+	mountGrant := grant{"update", strings.Join(newMountPaths, " "), ""}
 	p.add("for all commands but omen init; it can write policies and replace CAs, so give it to administrators only",
-		policy("omen-operator", places, slices.Concat(operator, nodeStatus, []right{mayMount})))
-	p.add("for omen hosts, host, pending, quarantine and enable", policy("omen-on-call", places, onCall))
-	p.add("for omen status and omen hosts; it changes nothing, and reads no secret", policy("omen-status", places, slices.Concat(status, nodeStatus)))
+		policyChange("omen-operator", mounts, slices.Concat(operatorGrants, nodeStatusGrants, []grant{mountGrant})))
+	p.add("for omen hosts, host, pending, quarantine and enable", policyChange("omen-on-call", mounts, onCallGrants))
+	p.add("for omen status and omen hosts; it changes nothing, and reads no secret", policyChange("omen-status", mounts, slices.Concat(statusGrants, nodeStatusGrants)))
 	return p
 }
 
@@ -77,8 +77,8 @@ func rootMounts(bao *openbao.Client, f openbao.Fleet) (existing, toCreate []stri
 	bao.PKI = openbao.Get[struct{ Secret openbao.Mounts }](bao, "sys/internal/ui/mounts").Secret.Of("pki")
 	for _, a := range readAuthorities(bao, f) {
 		for _, root := range a.roots {
-			if home := a.home(root); home != nil {
-				existing = append(existing, home.Mount)
+			if keyIssuer := a.issuerWithKey(root); keyIssuer != nil {
+				existing = append(existing, keyIssuer.Mount)
 			}
 		}
 		switch mount, exists := a.newRootMount(bao); {
@@ -91,22 +91,22 @@ func rootMounts(bao *openbao.Client, f openbao.Fleet) (existing, toCreate []stri
 	return existing, toCreate
 }
 
-func policy(name string, places map[string][]string, rights []right) openbao.Change {
+func policyChange(name string, mounts map[string][]string, grants []grant) openbao.Change {
 	var rules []string
-	for _, r := range rights {
-		for pattern := range strings.FieldsSeq(r.paths) {
-			for _, path := range expand(pattern, places) {
-				rules = fleet.Union(rules, fmt.Sprintf("path %q { capabilities = [\"%s\"]%s }\n", path, strings.ReplaceAll(r.capabilities, " ", `", "`), r.more))
+	for _, g := range grants {
+		for pattern := range strings.FieldsSeq(g.paths) {
+			for _, path := range expandPlaceholder(pattern, mounts) {
+				rules = fleet.Union(rules, fmt.Sprintf("path %q { capabilities = [\"%s\"]%s }\n", path, strings.ReplaceAll(g.capabilities, " ", `", "`), g.extraFields))
 			}
 		}
 	}
 	return openbao.Write(openbao.PolicyPath(name), openbao.Fields{"policy": strings.Join(rules, "")})
 }
 
-// expand puts each mount in the place of the word that stands for it.
-func expand(pattern string, places map[string][]string) []string {
-	if first, rest, _ := strings.Cut(pattern, "/"); places[first] != nil {
-		return combine(places[first], "/"+rest)
+// expandPlaceholder puts each mount in the place of the word that stands for it.
+func expandPlaceholder(pattern string, mounts map[string][]string) []string {
+	if first, rest, _ := strings.Cut(pattern, "/"); mounts[first] != nil {
+		return crossJoin(mounts[first], "/"+rest)
 	}
 	return []string{pattern}
 }

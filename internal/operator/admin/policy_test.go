@@ -10,13 +10,13 @@ import (
 )
 
 // What the audit concludes from policies is what a token that has them may do.
-func TestPoliciesAsOpenBaoJudges(t *testing.T) {
-	f := server.New(t)
+func TestPolicyEvaluationMatchesOpenBao(t *testing.T) {
+	f := testServer.New(t)
 	paths := []string{
 		"pki_int/sign/web3.nginx", "pki_int/sign/web4.nginx", "pki_int/sign/web3.nginx/x", "pki_int/issuer/a/sign/web3.nginx",
 		"pki_int/roles/web3.nginx", "auth/tpm/host/web3", "auth/tpm/host/web3/enable",
 	}
-	all := map[string]string{
+	policyTexts := map[string]string{
 		"own":     `path "pki_int/sign/web3.nginx" { capabilities = ["update"] required_parameters = ["csr"] allowed_parameters = { "csr" = [] } }`,
 		"slash":   `path "/pki_int/sign/web3.nginx" { capabilities = ["update"] }`,
 		"old":     `path "pki_int/sign/*" { policy = "write" }`,
@@ -28,8 +28,8 @@ func TestPoliciesAsOpenBaoJudges(t *testing.T) {
 		"json":    `{"path": {"auth/tpm/*": {"capabilities": ["patch"]}}}`,
 		"nothing": ``,
 	}
-	read := map[string]openbao.Rules{}
-	for name, text := range all {
+	parsed := map[string]openbao.Rules{}
+	for name, text := range policyTexts {
 		if text != "" {
 			f.Write("sys/policies/acl/"+name, map[string]any{"policy": text})
 		}
@@ -37,24 +37,24 @@ func TestPoliciesAsOpenBaoJudges(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		read[name] = p
+		parsed[name] = p
 	}
-	together := [][]string{{"own", "old"}, {"reader", "old"}, {"reader", "own"}, {"old", "but one"}, {"nearer", "own"}, {"all", "but one"}}
-	for name := range all {
-		together = append(together, []string{name})
+	combinations := [][]string{{"own", "old"}, {"reader", "old"}, {"reader", "own"}, {"old", "but one"}, {"nearer", "own"}, {"all", "but one"}}
+	for name := range policyTexts {
+		combinations = append(combinations, []string{name})
 	}
-	for _, names := range together {
+	for _, names := range combinations {
 		var policies openbao.Rules
 		for _, name := range names {
-			policies = append(policies, read[name]...)
+			policies = append(policies, parsed[name]...)
 		}
-		may := f.Capabilities(names, paths)
+		capabilities := f.Capabilities(names, paths)
 		for _, path := range paths {
-			want := slices.ContainsFunc(may[path], func(c string) bool {
+			want := slices.ContainsFunc(capabilities[path], func(c string) bool {
 				return slices.Contains([]string{"create", "update", "patch", "delete", "root"}, c)
 			})
 			if got := policies.Write(path); got != want {
-				t.Errorf("%v at %s: writes %t, OpenBao says %v", names, path, got, may[path])
+				t.Errorf("%v at %s: writes %t, OpenBao says %v", names, path, got, capabilities[path])
 			}
 		}
 	}

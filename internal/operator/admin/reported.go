@@ -11,18 +11,18 @@ import (
 	"funlab.casa/omen/internal/shared/pkirole"
 )
 
-// reportedCertificates looks up the serial numbers that hosts report. A host can report any serial
+// reportResolver looks up the serial numbers that hosts report. A host can report any serial
 // number, and OpenBao does not record who requested a certificate, so the names decide.
-type reportedCertificates struct {
+type reportResolver struct {
 	bao   *openbao.Client
 	roles func() []*pkirole.Role // of all hosts; only read when a certificate does not fit its role
 }
 
-func newReportedCertificates(bao *openbao.Client) *reportedCertificates {
+func newReportResolver(bao *openbao.Client) *reportResolver {
 	roles := sync.OnceValue(func() []*pkirole.Role {
 		return bao.Try().Roles(bao.PKI, func(string) bool { return true })
 	})
-	return &reportedCertificates{bao: bao, roles: roles}
+	return &reportResolver{bao: bao, roles: roles}
 }
 
 // belongsTo reports whether a certificate that a host reports for one of its PKI roles is really
@@ -31,7 +31,7 @@ func newReportedCertificates(bao *openbao.Client) *reportedCertificates {
 // A certificate with names that the role does not allow may have been issued before those names
 // were removed. It counts as the host's if the role still allows one of its names, unless the
 // role of another host lists all of them.
-func (r *reportedCertificates) belongsTo(role *pkirole.Role, cert *x509.Certificate) bool {
+func (r *reportResolver) belongsTo(role *pkirole.Role, cert *x509.Certificate) bool {
 	names := subjectNames(cert)
 	if !slices.ContainsFunc(names, role.Signs) {
 		return false

@@ -27,15 +27,15 @@ type Shared struct {
 
 // Revoke revokes the certificates that only these hosts can have.
 func Revoke(bao *openbao.Client, names ...string) (*Plan, *Revocation) {
-	p, r, hosts := &Plan{bao: bao, urgent: true}, new(Revocation), Hosts(bao, Query{})
-	all, mounts := readClaims(bao, hosts), []string{}
+	p, r, hosts := &Plan{bao: bao, continueOnError: true}, new(Revocation), Hosts(bao, Query{})
+	index, mounts := buildRoleIndex(bao, hosts), []string{}
 	if hosts = slices.DeleteFunc(hosts, func(h *Host) bool { return !slices.Contains(names, h.Name) }); len(hosts) == 0 {
-		bao.Fail(noHost(names...))
+		bao.Fail(hostNotFound(names...))
 	}
 	for _, h := range hosts {
 		for _, c := range h.Certificates {
 			if mounts = fleet.Union(mounts, c.PKIRole.Mount); c.AtLatest {
-				r.Missing = append(r.Missing, c.notKept())
+				r.Missing = append(r.Missing, c.describeUnstored())
 			}
 		}
 	}
@@ -48,17 +48,17 @@ func Revoke(bao *openbao.Client, names ...string) (*Plan, *Revocation) {
 		}
 	}
 	for _, mount := range mounts {
-		r.plan(p, all, mount, names)
+		r.planMount(p, index, mount, names)
 	}
 	return p, r
 }
 
-// plan adds the steps for one mount.
-func (r *Revocation) plan(p *Plan, all *claims, mount string, names []string) {
+// planMount adds the steps for one mount.
+func (r *Revocation) planMount(p *Plan, index *roleIndex, mount string, names []string) {
 	before := len(p.Steps)
 	for _, issued := range p.bao.Issued(mount) {
 		var owners []string
-		for _, c := range all.fitting(issued) {
+		for _, c := range index.candidates(issued) {
 			owners = fleet.Union(owners, c.PKIRole.Host())
 		}
 		switch others := fleet.Minus(owners, names...); {
@@ -66,22 +66,22 @@ func (r *Revocation) plan(p *Plan, all *claims, mount string, names []string) {
 		case len(others) > 0:
 			r.Shared = append(r.Shared, Shared{issued, others})
 		default:
-			p.add(issued.Serial+" is revoked", issued.Revoke()).then = func(*openbao.Client) error {
+			p.add(issued.Serial+" is revoked", issued.Revoke()).action = func(*openbao.Client) error {
 				r.Revoked = append(r.Revoked, issued)
 				return nil
 			}
 		}
 	}
 	if len(p.Steps) > before { // with auto_rebuild, OpenBao would wait until the list is about to expire
-		p.add("the revocation list of " + mount + " is rebuilt").then = func(bao *openbao.Client) error {
+		p.add("the revocation list of " + mount + " is rebuilt").action = func(bao *openbao.Client) error {
 			bao.Read(mount + "/crl/rotate")
 			return bao.Err()
 		}
 	}
 }
 
-// notKept describes a certificate that OpenBao does not store.
-func (c *Certificate) notKept() string {
+// describeUnstored describes a certificate that OpenBao does not store.
+func (c *Certificate) describeUnstored() string {
 	until := "for as long as " + c.PKIRole.Mount + " lets them live"
 	if !c.Ends.IsZero() {
 		until = "until " + c.Ends.UTC().Format(time.RFC3339) + " at the latest"

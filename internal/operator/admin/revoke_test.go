@@ -6,21 +6,21 @@ import (
 	"strings"
 	"testing"
 
-	testfleet "funlab.casa/omen/internal/testutil/fleettest"
+	"funlab.casa/omen/internal/testutil/fleettest"
 )
 
 // OpenBao's list shows five names of a certificate. The one that tells its host may be the sixth.
 func TestRevokeWithManyNames(t *testing.T) {
-	f, bao := open(t)
+	f, bao := newTestFleet(t)
 	names := func(host string) []string {
 		return strings.Fields("a.test b.test c.test d.test e.test " + host + ".test")
 	}
 	f.Enrol("web2", "nginx", names("web2")...).LogIn()
-	f.Enrol("web1", "nginx", names("web1")...).Renew(testfleet.PKI, "web1.nginx", names("web1")...)
+	f.Enrol("web1", "nginx", names("web1")...).Renew(fleettest.PKI, "web1.nginx", names("web1")...)
 	if c := Describe(bao, "web2").Certificates[0]; c.Live() {
 		t.Errorf("web2 has %+v", c)
 	}
-	if r, err := revoke(bao, "web1"); err != nil || len(r.Revoked) != 1 {
+	if r, err := revokeHost(bao, "web1"); err != nil || len(r.Revoked) != 1 {
 		t.Errorf("%+v, %v", r, err)
 	}
 }

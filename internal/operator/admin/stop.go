@@ -15,7 +15,7 @@ import (
 // Quarantine refuses the logins of hosts, and then the tokens that they already have. The second
 // part needs a token that may disable identities.
 func Quarantine(bao *openbao.Client, names ...string) *Plan {
-	p := &Plan{bao: bao, urgent: true}
+	p := &Plan{bao: bao, continueOnError: true}
 	var found []string
 	for _, name := range names {
 		if p.setState(name, "quarantine", "can no longer log in") != nil {
@@ -23,7 +23,7 @@ func Quarantine(bao *openbao.Client, names ...string) *Plan {
 		}
 	}
 	if len(found) == 0 {
-		bao.Fail(noHost(names...))
+		bao.Fail(hostNotFound(names...))
 	}
 	for _, name := range found {
 		p.disableIdentities(name)
@@ -35,9 +35,9 @@ func Quarantine(bao *openbao.Client, names ...string) *Plan {
 // noteSecrets names the secrets that a host may have copied. If the token may not read the host's
 // policy, it says so and does not stop the plan.
 func (p *Plan) noteSecrets(host string) {
-	try := p.bao.Try()
-	names := fleet.SecretsIn(try.Policy(attest.HostPolicy(host)), host)
-	if err := try.Err(); err != nil {
+	child := p.bao.Try()
+	names := fleet.SecretsIn(child.Policy(attest.HostPolicy(host)), host)
+	if err := child.Err(); err != nil {
 		p.note("cannot tell which secrets %s may have copied: its policy could not be read", host)
 	} else if len(names) > 0 {
 		p.note("%s may have a copy of these secrets, so change their values: %s", host, strings.Join(names, ", "))
@@ -47,17 +47,17 @@ func (p *Plan) noteSecrets(host string) {
 // Enable undoes [Quarantine]. OpenBao refuses the login of a disabled identity, so a host stays
 // quarantined if its identity cannot be enabled.
 func Enable(bao *openbao.Client, names ...string) *Plan {
-	p := &Plan{bao: bao, urgent: true}
+	p := &Plan{bao: bao, continueOnError: true}
 	found := false
 	for _, name := range names {
 		identities := p.enableIdentities(name)
 		if step := p.setState(name, "enable", "can log in again"); step != nil {
-			step.needs = identities
+			step.dependsOn = identities
 			found = true
 		}
 	}
 	if !found {
-		bao.Fail(noHost(names...))
+		bao.Fail(hostNotFound(names...))
 	}
 	return p
 }
@@ -66,12 +66,12 @@ func Enable(bao *openbao.Client, names ...string) *Plan {
 // whose record it cannot read. For a host that does not exist it adds a failing step and returns nil.
 func (p *Plan) setState(name, action, effect string) *Step {
 	if err := checkExpanded(p.bao, name); err != nil {
-		p.impossible(name+" "+effect, err)
+		p.addFailingStep(name+" "+effect, err)
 		return nil
 	}
-	try := p.bao.Try()
-	if try.Host(name).State == "" && try.Err() == nil {
-		p.impossible(name+" "+effect, noHost(name))
+	child := p.bao.Try()
+	if child.Host(name).State == "" && child.Err() == nil {
+		p.addFailingStep(name+" "+effect, hostNotFound(name))
 		return nil
 	}
 	return p.add(name+" "+effect, openbao.Write(p.bao.HostPath(name)+"/"+action, nil))
@@ -79,7 +79,7 @@ func (p *Plan) setState(name, action, effect string) *Step {
 
 // Remove takes hosts out of OpenBao. Some may be gone already, as after an interruption.
 func Remove(bao *openbao.Client, names ...string) *Plan {
-	p := &Plan{bao: bao, lock: bao.Lock(), again: func(bao *openbao.Client) *Plan { return Remove(bao, names...) }}
+	p := &Plan{bao: bao, lock: bao.Lock(), replan: func(bao *openbao.Client) *Plan { return Remove(bao, names...) }}
 	for _, name := range names {
 		bao.Fail(checkExpanded(bao, name))
 	}
@@ -90,18 +90,18 @@ func Remove(bao *openbao.Client, names ...string) *Plan {
 	roles, bans := bao.RolesOf(hosts), sync.OnceValue(bao.Bans)
 	for _, h := range hosts {
 		before := len(p.Steps)
-		if p.remove(h, roles[h.Name], bans); len(p.Steps) == before {
-			p.note("%v", noHost(h.Name))
+		if p.removeHost(h, roles[h.Name], bans); len(p.Steps) == before {
+			p.note("%v", hostNotFound(h.Name))
 		}
 	}
 	if len(p.Steps) == 0 {
-		bao.Fail(noHost(names...))
+		bao.Fail(hostNotFound(names...))
 	}
 	return p
 }
 
-// remove deletes the permissions of a host, then its record, then its identity.
-func (p *Plan) remove(h openbao.Host, roles []*pkirole.Role, bans func() []*openbao.Ban) {
+// removeHost deletes the permissions of a host, then its record, then its identity.
+func (p *Plan) removeHost(h openbao.Host, roles []*pkirole.Role, bans func() []*openbao.Ban) {
 	for _, r := range roles {
 		p.add(h.Name+" gets no more certificates for "+r.Program(), openbao.Delete(r.Path()))
 	}

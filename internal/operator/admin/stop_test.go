@@ -13,20 +13,20 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-func do(t *testing.T, p *Plan) *Plan {
+func mustExecute(t *testing.T, p *Plan) *Plan {
 	t.Helper()
 	must.OK(t, p.Do())
 	return p
 }
 
-func planned(p *Plan) (*Plan, error) { return p, p.Err() }
+func planAndErr(p *Plan) (*Plan, error) { return p, p.Err() }
 
-func revoke(bao *openbao.Client, name string) (*Revocation, error) {
+func revokeHost(bao *openbao.Client, name string) (*Revocation, error) {
 	p, r := Revoke(bao.Try(), name)
 	return r, p.Do()
 }
 
-func refusedBy(t *testing.T, h *fleettest.Host, want attest.Rule) {
+func checkLoginRejected(t *testing.T, h *fleettest.Host, want attest.Rule) {
 	t.Helper()
 	if _, rule := h.Try(); rule != want {
 		t.Errorf("%s is refused by %q, not %q", h.Name, rule, want)
@@ -35,167 +35,167 @@ func refusedBy(t *testing.T, h *fleettest.Host, want attest.Rule) {
 
 // A host in quarantine neither gets in nor goes on with the token that it has.
 func TestQuarantineAndEnable(t *testing.T) {
-	made, f := open(t)
-	web := made.Enrol("web", "nginx", "web.example.test")
+	f, bao := newTestFleet(t)
+	web := f.Enrol("web", "nginx", "web.example.test")
 	token := web.LogIn()
 	sign := fleettest.PKI + "/sign/web.nginx"
-	if !made.May(token, sign) {
+	if !f.May(token, sign) {
 		t.Fatal("the token of a host does not work")
 	}
-	do(t, Quarantine(f, "web"))
-	refusedBy(t, web, attest.RuleHostDisabled)
-	if made.May(token, sign) {
+	mustExecute(t, Quarantine(bao, "web"))
+	checkLoginRejected(t, web, attest.RuleHostDisabled)
+	if f.May(token, sign) {
 		t.Error("in quarantine, its token works")
 	}
-	if p := do(t, Quarantine(f, "web")); len(p.Steps) != 1 {
+	if p := mustExecute(t, Quarantine(bao, "web")); len(p.Steps) != 1 {
 		t.Errorf("again: %+v", p.Steps)
 	}
-	do(t, Enable(f, "web"))
-	if !made.May(token, sign) {
+	mustExecute(t, Enable(bao, "web"))
+	if !f.May(token, sign) {
 		t.Error("enabled, its token does not work")
 	}
 	web.LogIn()
-	if _, err := planned(Quarantine(f.Try(), "nobody")); err == nil {
+	if _, err := planAndErr(Quarantine(bao.Try(), "nobody")); err == nil {
 		t.Error("a host of nobody is in quarantine")
 	}
 }
 
 // Whoever shares an identity with the host goes on.
-func TestStopHostWithSharedIdentity(t *testing.T) {
-	made, f := open(t)
-	web := made.Enrol("web", "nginx", "web.example.test")
+func TestQuarantineAndRemoveKeepSharedIdentity(t *testing.T) {
+	f, bao := newTestFleet(t)
+	web := f.Enrol("web", "nginx", "web.example.test")
 	web.LogIn()
-	token, self := made.Share(web, "alice"), "sys/capabilities-self"
-	p := do(t, Quarantine(f, "web"))
-	if !made.May(token, self) || !strings.Contains(strings.Join(p.Notes, ""), "shares its identity with alice") {
-		t.Errorf("notes %q, alice's token works: %t", p.Notes, made.May(token, self))
+	token, self := f.Share(web, "alice"), "sys/capabilities-self"
+	p := mustExecute(t, Quarantine(bao, "web"))
+	if !f.May(token, self) || !strings.Contains(strings.Join(p.Notes, ""), "shares its identity with alice") {
+		t.Errorf("notes %q, alice's token works: %t", p.Notes, f.May(token, self))
 	}
-	do(t, Remove(f, "web"))
-	if !made.May(token, self) {
+	mustExecute(t, Remove(bao, "web"))
+	if !f.May(token, self) {
 		t.Error("web is removed, and alice has lost her token")
 	}
-	if left := made.List("identity/entity-alias/id"); len(left) != 1 {
-		t.Errorf("aliases %q", left)
+	if remaining := f.List("identity/entity-alias/id"); len(remaining) != 1 {
+		t.Errorf("aliases %q", remaining)
 	}
 }
 
 // Interrupted behind any step, the same command goes on, and leaves nothing of the host but
 // what bans its TPM.
-func TestRemoveGoesOn(t *testing.T) {
-	made, f := open(t)
-	whole := 0
-	for stop := 0; stop == 0 || stop < whole; stop++ {
-		web := made.Enrol("web", "nginx", "web.example.test")
-		made.PKIRole(fleettest.Clients, "web.client", []string{"web.example.test"}, nil)
+func TestRemoveResumesAfterInterruption(t *testing.T) {
+	f, bao := newTestFleet(t)
+	totalSteps := 0
+	for stop := 0; stop == 0 || stop < totalSteps; stop++ {
+		web := f.Enrol("web", "nginx", "web.example.test")
+		f.PKIRole(fleettest.Clients, "web.client", []string{"web.example.test"}, nil)
 		web.LogIn()
-		p, err := planned(Remove(f.Try(), "web"))
+		p, err := planAndErr(Remove(bao.Try(), "web"))
 		must.OK(t, err)
-		whole = len(p.Steps)
+		totalSteps = len(p.Steps)
 		p.Steps = p.Steps[:stop]
 		must.OK(t, p.Do())
-		do(t, Remove(f, "web"))
+		mustExecute(t, Remove(bao, "web"))
 		for _, path := range []string{fleettest.PKI + "/roles", fleettest.Clients + "/roles", fleettest.Auth + "/host", "identity/entity/id"} {
-			if left := made.List(path); len(left) > 0 {
-				t.Errorf("stopped behind %d steps, %s has %q", stop, path, left)
+			if remaining := f.List(path); len(remaining) > 0 {
+				t.Errorf("stopped behind %d steps, %s has %q", stop, path, remaining)
 			}
 		}
-		if made.Read("sys/policies/acl/omen-host-web") != nil {
+		if f.Read("sys/policies/acl/omen-host-web") != nil {
 			t.Errorf("stopped behind %d steps, the policy is there", stop)
 		}
-		refusedBy(t, web, attest.RuleHostDisabled)
-		if _, err := planned(Remove(f.Try(), "web")); err == nil {
+		checkLoginRejected(t, web, attest.RuleHostDisabled)
+		if _, err := planAndErr(Remove(bao.Try(), "web")); err == nil {
 			t.Error("a host that is gone is removed again")
 		}
-		do(t, Release(f, "web"))
-		refusedBy(t, web, attest.RuleHostUnknown)
+		mustExecute(t, Release(bao, "web"))
+		checkLoginRejected(t, web, attest.RuleHostUnknown)
 	}
-	if whole != 5 {
-		t.Errorf("%d steps", whole)
+	if totalSteps != 5 {
+		t.Errorf("%d steps", totalSteps)
 	}
 }
 
-func TestReplaceAndRelease(t *testing.T) {
-	made, f := open(t)
-	old, board := made.Enrol("web", "nginx", "web.example.test"), made.Host("web")
+func TestReplaceTPMBansOldTPMUntilReleased(t *testing.T) {
+	f, bao := newTestFleet(t)
+	old, replacement := f.Enrol("web", "nginx", "web.example.test"), f.Host("web")
 	old.LogIn()
-	do(t, Replace(f, "web", string(board.ID)))
-	board.Renew(fleettest.PKI, "web.nginx", "web.example.test")
-	refusedBy(t, old, attest.RuleHostDisabled)
-	if p, err := planned(Replace(f.Try(), "web", string(board.ID))); err != nil || len(p.Steps) > 0 {
+	mustExecute(t, Replace(bao, "web", string(replacement.ID)))
+	replacement.Renew(fleettest.PKI, "web.nginx", "web.example.test")
+	checkLoginRejected(t, old, attest.RuleHostDisabled)
+	if p, err := planAndErr(Replace(bao.Try(), "web", string(replacement.ID))); err != nil || len(p.Steps) > 0 {
 		t.Errorf("again: %+v, %v", p, err)
 	}
-	banned, err := f.Bans(), f.Err()
+	banned, err := bao.Bans(), bao.Err()
 	must.OK(t, err)
 	if len(banned) != 1 || banned[0].Name != string(old.ID) || banned[0].Host != "web" || banned[0].At.IsZero() {
 		t.Errorf("banned %+v", banned)
 	}
-	do(t, Release(f, string(old.ID)))
-	if _, err := planned(Release(f.Try(), string(old.ID))); err == nil {
+	mustExecute(t, Release(bao, string(old.ID)))
+	if _, err := planAndErr(Release(bao.Try(), string(old.ID))); err == nil {
 		t.Error("released twice")
 	}
 }
 
 // A removal waits for other operators, and then does only what was confirmed.
-func TestChangedMeanwhile(t *testing.T) {
-	made, f := open(t)
-	made.Enrol("a", "nginx", "a.example.test")
-	made.Enrol("b", "nginx", "b.example.test")
-	first, second := Remove(f, "a"), Remove(f, "b")
-	held := made.Write(fleettest.Auth+"/fleet", map[string]any{"revision": f.Lock().Revision, "busy": "10m"})
+func TestRemoveWaitsForLockAndRejectsStalePlan(t *testing.T) {
+	f, bao := newTestFleet(t)
+	f.Enrol("a", "nginx", "a.example.test")
+	f.Enrol("b", "nginx", "b.example.test")
+	first, second := Remove(bao, "a"), Remove(bao, "b")
+	held := f.Write(fleettest.Auth+"/fleet", map[string]any{"revision": bao.Lock().Revision, "busy": "10m"})
 	first.Waiting = func() {
-		made.Write(fleettest.Auth+"/fleet", map[string]any{"revision": held["revision"], "done": true})
+		f.Write(fleettest.Auth+"/fleet", map[string]any{"revision": held["revision"], "done": true})
 	}
-	do(t, first)
-	made.PKIRole(fleettest.PKI, "b.apache", []string{"b.example.test"}, nil)
+	mustExecute(t, first)
+	f.PKIRole(fleettest.PKI, "b.apache", []string{"b.example.test"}, nil)
 	if err := second.Do(); err == nil || !strings.Contains(err.Error(), "was changed since the plan was made") || second.Done > 0 {
 		t.Errorf("%d steps: %v", second.Done, err)
 	}
-	do(t, Remove(f, "b"))
+	mustExecute(t, Remove(bao, "b"))
 }
 
 // What fails says what was done before it, and what was not.
-func TestFailedStep(t *testing.T) {
-	made, f := open(t)
-	made.Enrol("web", "nginx", "web.example.test")
-	p, err := planned(Remove(f.Try(), "web"))
+func TestFailedPlanCountsStepsAndReleasesLock(t *testing.T) {
+	f, bao := newTestFleet(t)
+	f.Enrol("web", "nginx", "web.example.test")
+	p, err := planAndErr(Remove(bao.Try(), "web"))
 	must.OK(t, err)
 	p.Steps[1].changes[0].Path = "sys/policies/acl/root"
 	err = p.Do()
 	if err == nil || p.Done != 1 {
 		t.Errorf("%d steps done, %v", p.Done, err)
 	}
-	do(t, Remove(f, "web")) // its turn had ended
+	mustExecute(t, Remove(bao, "web")) // its turn had ended
 }
 
-func TestRevoke(t *testing.T) {
-	made, f := open(t)
-	a, b := made.Enrol("a", "nginx", "a.example.test", "www.example.test"), made.Enrol("b", "nginx", "b.example.test", "www.example.test")
-	made.PKIRole(fleettest.PKI, "a.unkept", []string{"a.example.test"}, map[string]any{"no_store": true})
-	own := []string{a.Renew(fleettest.PKI, "a.nginx", "a.example.test"), a.Renew(fleettest.PKI, "a.nginx", "a.example.test", "www.example.test")}
-	shared := a.Renew(fleettest.PKI, "a.nginx", "www.example.test")
-	others := b.Renew(fleettest.PKI, "b.nginx", "b.example.test")
-	r, err := revoke(f, "a")
+func TestRevokeSkipsSharedCertificates(t *testing.T) {
+	f, bao := newTestFleet(t)
+	a, b := f.Enrol("a", "nginx", "a.example.test", "www.example.test"), f.Enrol("b", "nginx", "b.example.test", "www.example.test")
+	f.PKIRole(fleettest.PKI, "a.unkept", []string{"a.example.test"}, map[string]any{"no_store": true})
+	ownSerials := []string{a.Renew(fleettest.PKI, "a.nginx", "a.example.test"), a.Renew(fleettest.PKI, "a.nginx", "a.example.test", "www.example.test")}
+	sharedSerial := a.Renew(fleettest.PKI, "a.nginx", "www.example.test")
+	otherHostSerial := b.Renew(fleettest.PKI, "b.nginx", "b.example.test")
+	r, err := revokeHost(bao, "a")
 	must.OK(t, err)
-	if len(r.Revoked) != 2 || len(r.Shared) != 1 || r.Shared[0].Serial != shared || !slices.Equal(r.Shared[0].Hosts, []string{"b"}) ||
+	if len(r.Revoked) != 2 || len(r.Shared) != 1 || r.Shared[0].Serial != sharedSerial || !slices.Equal(r.Shared[0].Hosts, []string{"b"}) ||
 		len(r.Missing) != 1 || !strings.HasPrefix(r.Missing[0], "unkept (a.example.test), good until ") {
 		t.Errorf("%+v", r)
 	}
-	if want := "bao write pki_int/revoke serial_number=" + shared; r.Shared[0].Revoke().String() != want {
+	if want := "bao write pki_int/revoke serial_number=" + sharedSerial; r.Shared[0].Revoke().String() != want {
 		t.Errorf("%s", r.Shared[0].Revoke().String())
 	}
-	list := made.Revoked(fleettest.PKI)
-	for _, serial := range own {
-		if !slices.Contains(list, serial) {
-			t.Errorf("%s is not in the revocation list %q", serial, list)
+	revoked := f.Revoked(fleettest.PKI)
+	for _, serial := range ownSerials {
+		if !slices.Contains(revoked, serial) {
+			t.Errorf("%s is not in the revocation list %q", serial, revoked)
 		}
 	}
-	if slices.Contains(list, others) || slices.Contains(list, shared) {
-		t.Errorf("another host's is in the revocation list %q", list)
+	if slices.Contains(revoked, otherHostSerial) || slices.Contains(revoked, sharedSerial) {
+		t.Errorf("another host's is in the revocation list %q", revoked)
 	}
-	if r, err := revoke(f, "a"); err != nil || len(r.Revoked) > 0 {
+	if r, err := revokeHost(bao, "a"); err != nil || len(r.Revoked) > 0 {
 		t.Errorf("again: %+v, %v", r, err)
 	}
-	if _, err := revoke(f, "nobody"); err == nil {
+	if _, err := revokeHost(bao, "nobody"); err == nil {
 		t.Error("revoked of nobody")
 	}
 }

@@ -19,8 +19,8 @@ import (
 
 // Limits of one download. Intel's response is a certificate of about 1 KiB in base64 and JSON.
 const (
-	timeout     = 30 * time.Second
-	maxResponse = 16 << 10
+	timeout         = 30 * time.Second
+	maxResponseSize = 16 << 10
 )
 
 // ErrNotFound means that the vendor's service has responded, and does not know the key.
@@ -34,7 +34,7 @@ func (r *Request) Do(ctx context.Context) ([]byte, error) {
 
 func (r *Request) do(ctx context.Context, transport *http.Transport, timeout time.Duration) ([]byte, error) {
 	transport.DisableKeepAlives = true
-	transport.MaxResponseHeaderBytes = maxResponse
+	transport.MaxResponseHeaderBytes = maxResponseSize
 	body, err := r.get(ctx, &http.Client{
 		Transport: transport, Timeout: timeout,
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
@@ -70,9 +70,9 @@ func (r *Request) get(ctx context.Context, client *http.Client) ([]byte, error) 
 	case code != http.StatusOK:
 		return nil, fmt.Errorf("the server responds with HTTP %d", code)
 	}
-	body, err := io.ReadAll(io.LimitReader(response.Body, maxResponse+1))
-	if len(body) > maxResponse {
-		return nil, fmt.Errorf("the response is longer than %d bytes", maxResponse)
+	body, err := io.ReadAll(io.LimitReader(response.Body, maxResponseSize+1))
+	if len(body) > maxResponseSize {
+		return nil, fmt.Errorf("the response is longer than %d bytes", maxResponseSize)
 	}
 	return body, err
 }

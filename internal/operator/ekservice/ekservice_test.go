@@ -59,7 +59,7 @@ func TestAddressesMatchGoAttestation(t *testing.T) {
 	}
 }
 
-func TestNewRequestRefusesOtherInput(t *testing.T) {
+func TestNewRequestRejectsUnsupportedInput(t *testing.T) {
 	key := readPEM(t, "testdata/amd-rsa.pem")
 	for _, manufacturer := range []string{"", "IBM", "amd", "https://example.test/"} {
 		if _, err := NewRequest(manufacturer, key); !errors.Is(err, ErrNoService) {
@@ -104,7 +104,7 @@ func TestDownloadDecodesEachVendorsResponse(t *testing.T) {
 	}
 }
 
-func TestDownloadRefusesBadResponses(t *testing.T) {
+func TestDownloadRejectsBadResponses(t *testing.T) {
 	body := func(content []byte) http.HandlerFunc {
 		return func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write(content) }
 	}
@@ -117,7 +117,7 @@ func TestDownloadRefusesBadResponses(t *testing.T) {
 			}
 			http.Redirect(w, r, "https://other.example.test/", http.StatusFound)
 		},
-		"response is longer":    body(make([]byte, maxResponse+1)),
+		"response is longer":    body(make([]byte, maxResponseSize+1)),
 		"certificate is longer": body(append([]byte{0x30, 0x82, 0x20, 0x00}, make([]byte, 0x2000)...)),
 		"not a certificate":     body([]byte("<html>maintenance</html>")),
 	} {

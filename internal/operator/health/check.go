@@ -40,29 +40,29 @@ func Check(bao *openbao.Client, o Options) (*Report, error) {
 	c := &checker{bao: bao, Options: o}
 	if errors.Is(bao.Err(), openbao.ErrNoMethod) {
 		c.addGlobal(Problem, StepLogin, nil, "The auth method of type tpm is not mounted, or this token cannot see it.").
-			advise("Check BAO_NAMESPACE and the token. If the mount was deleted, create it again; virtual machines need --virtual-roots.").run(initCommand)
+			withHint("Check BAO_NAMESPACE and the token. If the mount was deleted, create it again; virtual machines need --virtual-roots.").withCommand(initCommand)
 		return newReport(nil, c.findings), nil
 	}
-	try := bao.Try()
-	hosts := admin.Hosts(try, admin.Query{})
-	if openbao.NotLoaded(try.Err()) {
+	child := bao.Try()
+	hosts := admin.Hosts(child, admin.Query{})
+	if openbao.NotLoaded(child.Err()) {
 		c.checkNodes() // first, because it may find the cause
 		c.addGlobal(Problem, StepLogin, nil, "The plugin of %s is not loaded, so no host can log in.", bao.Auth).
-			advise("OpenBao's log has the cause. Run this on a node that has the plugin's package.").run(initCommand)
+			withHint("OpenBao's log has the cause. Run this on a node that has the plugin's package.").withCommand(initCommand)
 		return newReport(nil, c.findings), bao.Err()
 	}
-	bao.Fail(try.Err())
+	bao.Fail(child.Err())
 	admin.Certify(bao, hosts)
 	c.checkAll(hosts)
 	c.checkMissingHosts()
-	return newReport(names(c.hosts), c.findings), bao.Err()
+	return newReport(hostNames(c.hosts), c.findings), bao.Err()
 }
 
 // CheckHosts is [Check] for some hosts, on which [admin.Certify] has been called.
 func CheckHosts(bao *openbao.Client, hosts []*admin.Host, o Options) *Report {
 	c := &checker{bao: bao, Options: o}
 	c.checkAll(hosts)
-	return newReport(names(c.hosts), c.findings)
+	return newReport(hostNames(c.hosts), c.findings)
 }
 
 // checker holds what one health check has read and found.
@@ -71,20 +71,20 @@ type checker struct {
 	bao      *openbao.Client
 	findings []*Finding
 
-	current    openbao.Fleet // its Digest is empty if OpenBao has no current join document
-	hosts      []*host
-	documents  []*document
-	loginRoles map[string]openbao.LoginRole
-	policies   map[string]string // by host; nil if they could not be read
-	rootChecks map[string]fleet.RootCheck
-	restored   []*host // whose reports show that OpenBao was restored from a snapshot
+	current         openbao.Fleet // its Digest is empty if OpenBao has no current join document
+	hosts           []*host
+	documents       []*document
+	loginRoles      map[string]openbao.LoginRole
+	policies        map[string]string // by host; nil if they could not be read
+	rootChecks      map[string]fleet.RootCheck
+	restoreEvidence []*host // whose reports show that OpenBao was restored from a snapshot
 }
 
 // host is a host record with the join document that the host uses.
 type host struct {
 	*admin.Host
-	joined *joindoc.Document // nil if the host has not reported one that OpenBao stores
-	policy openbao.Rules     // all rules of its token
+	joinDoc *joindoc.Document // nil if the host has not reported one that OpenBao stores
+	policy  openbao.Rules     // all rules of its token
 }
 
 // canRenew reports whether the host has logged in before, and still may.
@@ -96,11 +96,11 @@ type document struct {
 	hosts []*host
 }
 
-func names(hosts []*host) (all []string) {
+func hostNames(hosts []*host) (names []string) {
 	for _, h := range hosts {
-		all = append(all, h.Name)
+		names = append(names, h.Name)
 	}
-	return all
+	return names
 }
 
 func (c *checker) checkAll(hosts []*admin.Host) {
@@ -132,7 +132,7 @@ func (c *checker) readDocuments(hosts []*admin.Host) {
 	for _, h := range hosts {
 		c.hosts = append(c.hosts, &host{Host: h})
 	}
-	if !c.try(StepConnect, c.hosts, "the join document", func(bao *openbao.Client) { c.current = bao.Fleet() }) {
+	if !c.tryRead(StepConnect, c.hosts, "the join document", func(bao *openbao.Client) { c.current = bao.Fleet() }) {
 		return
 	}
 	byDigest := map[string]*document{}
@@ -143,9 +143,9 @@ func (c *checker) readDocuments(hosts []*admin.Host) {
 	for _, h := range c.hosts {
 		used := byDigest[c.current.Digest]
 		if h.Report != nil && h.Report.Document != "" {
-			if reported := c.document(byDigest, h.Report.Document); reported != nil {
+			if reported := c.loadDocument(byDigest, h.Report.Document); reported != nil {
 				used = reported
-				h.joined = reported.Document
+				h.joinDoc = reported.Document
 			}
 		}
 		if used != nil {
@@ -153,12 +153,12 @@ func (c *checker) readDocuments(hosts []*admin.Host) {
 		}
 	}
 	if c.current.Digest == "" {
-		c.addGlobal(NotChecked, StepConnect, c.hosts, "OpenBao has no current join document, so the fleet's addresses and CAs are not known.").run(initCommand)
+		c.addGlobal(NotChecked, StepConnect, c.hosts, "OpenBao has no current join document, so the fleet's addresses and CAs are not known.").withCommand(initCommand)
 	}
 }
 
-// document reads a join document once. It returns nil if OpenBao does not store it.
-func (c *checker) document(cache map[string]*document, digest string) *document {
+// loadDocument reads a join document once. It returns nil if OpenBao does not store it.
+func (c *checker) loadDocument(cache map[string]*document, digest string) *document {
 	if d, ok := cache[digest]; ok {
 		return d
 	}
@@ -170,9 +170,9 @@ func (c *checker) document(cache map[string]*document, digest string) *document 
 	return cache[digest]
 }
 
-// try calls read, and reports whether it succeeded. If OpenBao refuses a request, try adds a
+// tryRead calls read, and reports whether it succeeded. If OpenBao refuses a request, try adds a
 // finding that what was not checked. If OpenBao does not respond, the whole check fails.
-func (c *checker) try(step Step, hosts []*host, what string, read func(*openbao.Client)) bool {
+func (c *checker) tryRead(step Step, hosts []*host, subject string, read func(*openbao.Client)) bool {
 	bao := c.bao.Try()
 	read(bao)
 	err := bao.Err()
@@ -182,10 +182,10 @@ func (c *checker) try(step Step, hosts []*host, what string, read func(*openbao.
 	case openbao.Unreachable(err):
 		c.bao.Fail(err)
 	case openbao.Denied(err):
-		c.addGlobal(NotChecked, step, hosts, "This token may not read %s: %v.", what, err).
-			advise("Use a token with the policy omen-status. This command prints it.").run("omen init --policies")
+		c.addGlobal(NotChecked, step, hosts, "This token may not read %s: %v.", subject, err).
+			withHint("Use a token with the policy omen-status. This command prints it.").withCommand("omen init --policies")
 	default:
-		c.addGlobal(NotChecked, step, hosts, "Cannot read %s: %v.", what, err).advise(sentence(errhint.Of(err)))
+		c.addGlobal(NotChecked, step, hosts, "Cannot read %s: %v.", subject, err).withHint(capitalize(errhint.Of(err)))
 	}
 	return false
 }
@@ -194,13 +194,13 @@ func (c *checker) try(step Step, hosts []*host, what string, read func(*openbao.
 // documents can have the same finding, so equal findings are merged.
 func (c *checker) addGlobal(level Level, step Step, affected []*host, format string, args ...any) *Finding {
 	message := fmt.Sprintf(format, args...)
-	at := slices.IndexFunc(c.findings, func(f *Finding) bool { return f.Host == "" && f.Level == level && f.Message == message })
-	if at < 0 {
-		at = len(c.findings)
+	idx := slices.IndexFunc(c.findings, func(f *Finding) bool { return f.Host == "" && f.Level == level && f.Message == message })
+	if idx < 0 {
+		idx = len(c.findings)
 		c.findings = append(c.findings, &Finding{Level: level, Step: step, Message: message})
 	}
-	f := c.findings[at]
-	f.Affects = append(f.Affects, names(affected)...)
+	f := c.findings[idx]
+	f.Affects = append(f.Affects, hostNames(affected)...)
 	slices.Sort(f.Affects)
 	f.Affects = slices.Compact(f.Affects)
 	return f
@@ -213,9 +213,9 @@ func (c *checker) add(level Level, step Step, host, format string, args ...any) 
 	return f
 }
 
-// sentence turns an error or a hint into a sentence. It adds no full stop, because the text may end
+// capitalize turns an error or a hint into a sentence. It adds no full stop, because the text may end
 // in a command. A text that begins with a path or an address keeps its case.
-func sentence(text string) string {
+func capitalize(text string) string {
 	first, _, _ := strings.Cut(text, " ")
 	if first != "" && !strings.ContainsAny(first, "/_-") {
 		text = strings.ToUpper(text[:1]) + text[1:]

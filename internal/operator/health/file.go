@@ -14,8 +14,8 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// listed returns the fleet file's entry for a host, or nil.
-func (c *checker) listed(name string) *fleet.Host {
+// fileEntry returns the fleet file's entry for a host, or nil.
+func (c *checker) fileEntry(name string) *fleet.Host {
 	if c.File == nil {
 		return nil
 	}
@@ -25,24 +25,24 @@ func (c *checker) listed(name string) *fleet.Host {
 // checkAgainstFile finds PKI roles that would give a host other names or another lifetime than the
 // fleet file lists. Once the host has renewed, only the file still knows what it should have.
 func (c *checker) checkAgainstFile(h *host) {
-	listed := c.listed(h.Name)
-	if listed == nil {
+	entry := c.fileEntry(h.Name)
+	if entry == nil {
 		return
 	}
-	for _, wanted := range listed.Certificates() {
+	for _, wanted := range entry.Certificates() {
 		cert := h.certificate(wanted.Name)
 		if cert == nil {
 			if _, reported := h.Reported().Find(wanted.Name); !reported { // otherwise the missing role is a problem already
-				c.add(Warning, StepSign, h.Name, "The host has no certificate for %s, which %s lists.", wanted.Name, c.File.File).run(applyCommand)
+				c.add(Warning, StepSign, h.Name, "The host has no certificate for %s, which %s lists.", wanted.Name, c.File.File).withCommand(applyCommand)
 			}
 			continue
 		}
-		lacks := fleet.Where(wanted.Names, func(name string) bool { return !fleet.Everywhere(name) && !cert.PKIRole.Signs(name) })
-		if len(lacks) > 0 {
-			c.add(Warning, StepSign, h.Name, "The PKI role %s does not allow %s, which %s lists.", cert.Role, strings.Join(lacks, ", "), c.File.File).run(applyCommand)
+		missing := fleet.Where(wanted.Names, func(name string) bool { return !fleet.Everywhere(name) && !cert.PKIRole.Signs(name) })
+		if len(missing) > 0 {
+			c.add(Warning, StepSign, h.Name, "The PKI role %s does not allow %s, which %s lists.", cert.Role, strings.Join(missing, ", "), c.File.File).withCommand(applyCommand)
 		}
 		if cert.PKIRole.Lifetime() != wanted.TTL {
-			c.add(Warning, StepSign, h.Name, "The PKI role %s does not have the ttl %s of %s.", cert.Role, fleet.Lifetime(wanted.TTL), c.File.File).run(applyCommand)
+			c.add(Warning, StepSign, h.Name, "The PKI role %s does not have the ttl %s of %s.", cert.Role, fleet.Lifetime(wanted.TTL), c.File.File).withCommand(applyCommand)
 		}
 	}
 }
@@ -67,14 +67,14 @@ func (c *checker) checkMissingHosts() {
 	for _, name := range slices.Compact(expected) {
 		switch {
 		case enrolled[name]:
-		case c.listed(name) != nil && slices.ContainsFunc(bans(), func(b *openbao.Ban) bool { return b.Host == name && b.Reason == "deleted" }):
+		case c.fileEntry(name) != nil && slices.ContainsFunc(bans(), func(b *openbao.Ban) bool { return b.Host == name && b.Reason == "deleted" }):
 			c.add(Problem, StepLogin, name, "%s was deleted, so its TPM is banned.", c.bao.HostPath(name)).
-				advise("If that was on purpose, remove the host from " + c.File.File + " instead.").run(termsafe.Command("omen", "release", name) + " && " + applyCommand)
-		case c.listed(name) != nil:
-			c.add(Problem, StepLogin, name, "%s does not exist, so the host cannot log in.", c.bao.HostPath(name)).run(applyCommand)
+				withHint("If that was on purpose, remove the host from " + c.File.File + " instead.").withCommand(termsafe.Command("omen", "release", name) + " && " + applyCommand)
+		case c.fileEntry(name) != nil:
+			c.add(Problem, StepLogin, name, "%s does not exist, so the host cannot log in.", c.bao.HostPath(name)).withCommand(applyCommand)
 		default:
 			c.add(Warning, StepLogin, name, "The policy %s exists, but %s does not.", attest.HostPolicy(name), c.bao.HostPath(name)).
-				advise("If the host is gone, delete what is left with " + termsafe.Command("omen", "remove", name) + ". Otherwise enrol it from the fleet file.").run(applyCommand)
+				withHint("If the host is gone, delete what is left with " + termsafe.Command("omen", "remove", name) + ". Otherwise enrol it from the fleet file.").withCommand(applyCommand)
 		}
 	}
 }

@@ -21,14 +21,14 @@ const (
 	// missedCheckIns is the number of check-ins that a host must miss before it is reported.
 	missedCheckIns = 3
 
-	renewAdvice  = "Renew now. If that fails, it prints the cause."
-	statusAdvice = "The host knows the cause and the remedy."
+	renewHint  = "Renew now. If that fails, it prints the cause."
+	statusHint = "The host knows the cause and the remedy."
 )
 
 // checkHost checks the record and the last report of one host.
 func (c *checker) checkHost(h *host) {
 	if h.Blocked() {
-		c.add(Problem, StepLogin, h.Name, "The host is %s.", h.State).advise("If it may come back, enable it.").run(termsafe.Command("omen", "enable", h.Name))
+		c.add(Problem, StepLogin, h.Name, "The host is %s.", h.State).withHint("If it may come back, enable it.").withCommand(termsafe.Command("omen", "enable", h.Name))
 		return
 	}
 	if !h.Seen() {
@@ -36,14 +36,14 @@ func (c *checker) checkHost(h *host) {
 		if c.Now.Sub(h.Enrolled) > day {
 			level = Problem
 		}
-		c.add(level, StepLogin, h.Name, "The host has not logged in since it was enrolled %s ago.", c.since(h.Enrolled)).run(applyCommand)
+		c.add(level, StepLogin, h.Name, "The host has not logged in since it was enrolled %s ago.", c.formatAge(h.Enrolled)).withCommand(applyCommand)
 		return
 	}
 	c.checkDocument(h)
 	if h.Report != nil && h.Report.Document != "" {
 		c.checkRoots(h)
 	}
-	if h.joined != nil {
+	if h.joinDoc != nil {
 		c.checkRecord(h)
 		c.checkRoles(h)
 	}
@@ -58,45 +58,45 @@ func (c *checker) checkRefusal(h *host) {
 		return
 	}
 	f := c.add(Problem, StepLogin, h.Name, "Its last login was refused %s ago by the rule %s (see %s).",
-		c.since(h.LastRefusal.At), h.LastRefusal.Rule, c.bao.HostPath(h.Name))
+		c.formatAge(h.LastRefusal.At), h.LastRefusal.Rule, c.bao.HostPath(h.Name))
 	switch attest.Rule(h.LastRefusal.Rule) {
 	case attest.RuleBootPolicy:
 		accept := h.AcceptBootCommand(c.bao.Auth, c.bao.Try().Boots(h.Name))
-		f.advise("If its boot state was not meant to change, quarantine it. Otherwise accept the new state; this finding ends with its next login.").run(accept)
+		f.withHint("If its boot state was not meant to change, quarantine it. Otherwise accept the new state; this finding ends with its next login.").withCommand(accept)
 	case attest.RuleClone, attest.RuleTPMTaken, attest.RuleEKCertificate:
-		f.advise(sentence(strings.Join(h.AfterRefusal(c.bao.Auth, nil), "\n")))
+		f.withHint(capitalize(strings.Join(h.AfterRefusal(c.bao.Auth, nil), "\n")))
 	default:
-		f.advise(renewAdvice).runOnHost(renewCommand)
+		f.withHint(renewHint).withHostCommand(renewCommand)
 	}
 }
 
-func (c *checker) since(t time.Time) string { return alarm.Span(max(0, c.Now.Sub(t))) }
+func (c *checker) formatAge(t time.Time) string { return alarm.Span(max(0, c.Now.Sub(t))) }
 
 // checkDocument finds a host whose configuration is not known, or is not the current one.
 func (c *checker) checkDocument(h *host) {
 	switch {
 	case h.Report == nil:
 		c.add(NotChecked, StepInstall, h.Name, "The host has sent no report, so its roots and installed certificates are not known.").
-			advise("Upgrade omen-agent if it is v0.2 or older, and let it report.").run(applyCommand)
+			withHint("Upgrade omen-agent if it is v0.2 or older, and let it report.").withCommand(applyCommand)
 	case h.Report.Document == "":
 		c.add(NotChecked, StepConnect, h.Name, "The host was set up by hand, so the addresses, CAs and roles in its agent.toml are not known.").
-			advise("Check them on the host.").runOnHost("omen-agent doctor")
+			withHint("Check them on the host.").withHostCommand("omen-agent doctor")
 	case c.current.Digest == "": // reported for the whole fleet
-	case h.joined == nil:
-		c.add(Warning, StepConnect, h.Name, "The host joined with a join document that OpenBao does not have. Was OpenBao restored from a backup?").run(applyCommand)
+	case h.joinDoc == nil:
+		c.add(Warning, StepConnect, h.Name, "The host joined with a join document that OpenBao does not have. Was OpenBao restored from a backup?").withCommand(applyCommand)
 	default:
 		for _, ca := range c.current.ServerCAs() {
-			if !slices.ContainsFunc(h.joined.ServerCAs(), ca.Equal) {
+			if !slices.ContainsFunc(h.joinDoc.ServerCAs(), ca.Equal) {
 				c.add(Warning, StepConnect, h.Name, "The host has not received the listener CA %q. Do not switch the listener to that CA yet.", ca.Subject.CommonName).
-					run(applyCommand)
+					withCommand(applyCommand)
 			}
 		}
 	}
 }
 
 func (c *checker) checkRecord(h *host) {
-	if !slices.Contains(h.Roles, h.joined.Role) {
-		c.add(Problem, StepLogin, h.Name, "%s does not list the login role %s.", c.bao.HostPath(h.Name), h.joined.Role).run(applyCommand)
+	if !slices.Contains(h.Roles, h.joinDoc.Role) {
+		c.add(Problem, StepLogin, h.Name, "%s does not list the login role %s.", c.bao.HostPath(h.Name), h.joinDoc.Role).withCommand(applyCommand)
 	}
 }
 
@@ -109,11 +109,11 @@ func (c *checker) checkRoots(h *host) {
 		}
 		switch state {
 		case fleet.RootsBehind:
-			c.add(Problem, StepInstall, h.Name, "The host does not trust the root %q, from which %s issues.", root.Subject.CommonName, mount).run(applyCommand)
+			c.add(Problem, StepInstall, h.Name, "The host does not trust the root %q, from which %s issues.", root.Subject.CommonName, mount).withCommand(applyCommand)
 		case fleet.RootsAhead:
-			c.restored = append(c.restored, h)
+			c.restoreEvidence = append(c.restoreEvidence, h)
 			c.add(Problem, StepInstall, h.Name, "The host has retired the root %q, from which %s issues. Was OpenBao restored from a backup?", root.Subject.CommonName, mount).
-				advise("Trust the fleet's roots again only if none of their keys was stolen.").run(fleet.TrustRootCommand(&c.current.Document))
+				withHint("Trust the fleet's roots again only if none of their keys was stolen.").withCommand(fleet.TrustRootCommand(&c.current.Document))
 		case fleet.RootsMatch:
 		}
 	}
@@ -122,14 +122,14 @@ func (c *checker) checkRoots(h *host) {
 // checkLastSeen finds a host that has gone silent.
 func (c *checker) checkLastSeen(h *host) {
 	if h.LastSeen.IsZero() {
-		c.add(NotChecked, StepCheckIn, h.Name, "OpenBao has lost the time of its last login.").runOnHost(renewCommand)
+		c.add(NotChecked, StepCheckIn, h.Name, "OpenBao has lost the time of its last login.").withHostCommand(renewCommand)
 		return
 	}
 	silence := c.Now.Sub(h.LastSeen)
-	const advice = "Check that the host is on, reaches OpenBao, and runs omen-agent.service."
+	const hint = "Check that the host is on, reaches OpenBao, and runs omen-agent.service."
 	if h.Report == nil { // such an agent logs in only to renew, after two thirds of a lifetime
 		if silence > h.shortestLifetime()*2/3+day {
-			c.add(Problem, StepCheckIn, h.Name, "No login for %s.", c.since(h.LastSeen)).advise(advice).runOnHost(statusCommand)
+			c.add(Problem, StepCheckIn, h.Name, "No login for %s.", c.formatAge(h.LastSeen)).withHint(hint).withHostCommand(statusCommand)
 		}
 		return
 	}
@@ -140,11 +140,11 @@ func (c *checker) checkLastSeen(h *host) {
 	if silence <= missedCheckIns*interval {
 		return
 	}
-	f := c.add(Problem, StepCheckIn, h.Name, "No check-in for %s (expected every %s).", c.since(h.LastSeen), fleet.Lifetime(interval))
+	f := c.add(Problem, StepCheckIn, h.Name, "No check-in for %s (expected every %s).", c.formatAge(h.LastSeen), fleet.Lifetime(interval))
 	if first := h.FirstToEnd(); first != nil && first.Ends.After(c.Now) {
 		f.Message += " Its certificate expires in " + alarm.Span(first.Ends.Sub(c.Now)) + "."
 	}
-	f.advise(advice).runOnHost(statusCommand)
+	f.withHint(hint).withHostCommand(statusCommand)
 }
 
 // shortestLifetime returns the shortest lifetime of the host's certificates, or a day if no role has one.
@@ -166,14 +166,14 @@ func (c *checker) checkAlarms(h *host) {
 	for _, a := range h.Report.Alarms {
 		switch {
 		case a.Kind == "renewal":
-			c.add(Problem, StepInstall, h.Name, "The host reports a failed renewal (%s alarm renewal for %s).", a.Level, c.since(a.Since)).
-				advise(renewAdvice).runOnHost(renewCommand)
+			c.add(Problem, StepInstall, h.Name, "The host reports a failed renewal (%s alarm renewal for %s).", a.Level, c.formatAge(a.Since)).
+				withHint(renewHint).withHostCommand(renewCommand)
 		case a.Level == alarm.Critical.String() && a.Kind != "ca": // a CA that has expired is reported for the fleet
-			c.add(Problem, StepInstall, h.Name, "The host reports the critical alarm %s for %s.", a.Kind, c.since(a.Since)).
-				advise(statusAdvice).runOnHost(statusCommand)
+			c.add(Problem, StepInstall, h.Name, "The host reports the critical alarm %s for %s.", a.Kind, c.formatAge(a.Since)).
+				withHint(statusHint).withHostCommand(statusCommand)
 		case a.Level != alarm.Info.String():
-			c.add(Warning, StepInstall, h.Name, "The host reports the alarm %s for %s.", a.Kind, c.since(a.Since)).
-				advise(statusAdvice).runOnHost(statusCommand)
+			c.add(Warning, StepInstall, h.Name, "The host reports the alarm %s for %s.", a.Kind, c.formatAge(a.Since)).
+				withHint(statusHint).withHostCommand(statusCommand)
 		}
 	}
 }
@@ -181,7 +181,7 @@ func (c *checker) checkAlarms(h *host) {
 // noteRestore adds one finding for the fleet if any host shows that OpenBao has gone back in time.
 // It affects only these hosts, so that omen hosts --problems does not repeat it for every host.
 func (c *checker) noteRestore() {
-	if len(c.restored) > 0 {
-		c.addGlobal(Warning, StepInstall, c.restored, "OpenBao seems to have been restored from an older snapshot.").advise(fleet.RestoreWarning)
+	if len(c.restoreEvidence) > 0 {
+		c.addGlobal(Warning, StepInstall, c.restoreEvidence, "OpenBao seems to have been restored from an older snapshot.").withHint(fleet.RestoreWarning)
 	}
 }

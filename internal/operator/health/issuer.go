@@ -18,29 +18,29 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-// crlWarning is how long before its expiry a CRL is reported. OpenBao rebuilds a CRL twelve hours
+// crlWarningPeriod is how long before its expiry a CRL is reported. OpenBao rebuilds a CRL twelve hours
 // before that if auto_rebuild is on.
-const crlWarning = 6 * time.Hour
+const crlWarningPeriod = 6 * time.Hour
 
 // checkIssuers checks each PKI mount that the join document names or that a host uses.
 func (c *checker) checkIssuers() {
-	users := map[string][]*host{}
+	hostsByMount := map[string][]*host{}
 	published := map[string]*joindoc.Mount{}
 	if c.current.Digest != "" {
 		for _, mount := range c.current.PKIs() {
-			users[mount.Path] = nil
+			hostsByMount[mount.Path] = nil
 			published[mount.Path] = mount
 		}
 	}
 	for _, h := range c.hosts {
 		for _, mount := range h.mounts() {
-			users[mount] = append(users[mount], h)
+			hostsByMount[mount] = append(hostsByMount[mount], h)
 		}
 	}
 	c.rootChecks = map[string]fleet.RootCheck{}
 	knownRoots := admin.KnownRoots(c.bao)
-	for _, mount := range slices.Sorted(maps.Keys(users)) {
-		chain := c.checkIssuer(mount, users[mount])
+	for _, mount := range slices.Sorted(maps.Keys(hostsByMount)) {
+		chain := c.checkIssuer(mount, hostsByMount[mount])
 		if chain == nil {
 			continue
 		}
@@ -50,8 +50,8 @@ func (c *checker) checkIssuers() {
 			continue
 		}
 		if len(published[mount].RootsAbove(chain)) == 0 {
-			c.addGlobal(Problem, StepSign, users[mount], "The default issuer of %s is not below a root that hosts trust.", mount).
-				advise(sentence(admin.OtherRootHint(mount)))
+			c.addGlobal(Problem, StepSign, hostsByMount[mount], "The default issuer of %s is not below a root that hosts trust.", mount).
+				withHint(capitalize(admin.OtherRootHint(mount)))
 		}
 		c.rootChecks[mount] = fleet.NewRootCheck(*published[mount], chain, c.current.Digest, knownRoots)
 	}
@@ -62,15 +62,15 @@ func (h *host) mounts() (mounts []string) {
 	for _, cert := range h.Certificates {
 		mounts = fleet.Union(mounts, cert.PKIRole.Mount)
 	}
-	if h.joined == nil {
+	if h.joinDoc == nil {
 		return mounts
 	}
 	if len(h.Report.SystemRoots) > 0 {
-		mounts = fleet.Union(mounts, h.joined.PKI.Path)
+		mounts = fleet.Union(mounts, h.joinDoc.PKI.Path)
 	}
 	for _, reported := range h.Report.Certificates {
 		if h.certificate(reported.Name) == nil {
-			mounts = fleet.Union(mounts, fleet.MountOf(h.joined, reported.Name))
+			mounts = fleet.Union(mounts, fleet.MountOf(h.joinDoc, reported.Name))
 		}
 	}
 	return mounts
@@ -81,19 +81,19 @@ func (h *host) mounts() (mounts []string) {
 func (c *checker) checkIssuer(mount string, hosts []*host) []*x509.Certificate {
 	if !slices.Contains(c.bao.PKI, mount) {
 		c.addGlobal(Problem, StepSign, hosts, "The PKI mount %s is not mounted, or this token may not use it.", mount).
-			advise("If the mount was moved, move it back. If it was deleted, create it again.").run(initCommand + " && " + applyCommand)
+			withHint("If the mount was moved, move it back. If it was deleted, create it again.").withCommand(initCommand + " && " + applyCommand)
 		return nil
 	}
 	var cas []*openbao.CA
-	if !c.try(StepSign, hosts, "the issuers of "+mount, func(bao *openbao.Client) { cas = bao.CAs(mount) }) {
+	if !c.tryRead(StepSign, hosts, "the issuers of "+mount, func(bao *openbao.Client) { cas = bao.CAs(mount) }) {
 		return nil
 	}
-	at := slices.IndexFunc(cas, func(ca *openbao.CA) bool { return ca.Default })
-	if at < 0 || cas[at].Key == "" {
+	idx := slices.IndexFunc(cas, func(ca *openbao.CA) bool { return ca.Default })
+	if idx < 0 || cas[idx].Key == "" {
 		c.reportNoIssuer(mount, cas, hosts)
 		return nil
 	}
-	signer := cas[at]
+	signer := cas[idx]
 	signer.Chain = append(signer.Chain, c.publishedRoots(mount)...) // OpenBao's chain may end below the root
 	c.checkIssuerSettings(signer, hosts)
 	c.checkChainExpiry(signer, hosts)
@@ -118,11 +118,11 @@ func (c *checker) reportNoIssuer(mount string, cas []*openbao.CA, hosts []*host)
 	usable := fleet.Where(cas, func(ca *openbao.CA) bool { return ca.Key != "" })
 	switch len(usable) {
 	case 0:
-		f.run(initCommand)
+		f.withCommand(initCommand)
 	case 1:
-		f.run(termsafe.Command("bao", "write", mount+"/config/issuers", "default="+usable[0].ID))
+		f.withCommand(termsafe.Command("bao", "write", mount+"/config/issuers", "default="+usable[0].ID))
 	default:
-		f.advise("Set default in " + mount + "/config/issuers to the issuer that was in use.")
+		f.withHint("Set default in " + mount + "/config/issuers to the issuer that was in use.")
 	}
 }
 
@@ -134,13 +134,13 @@ func (c *checker) checkIssuerSettings(signer *openbao.CA, hosts []*host) {
 	var settings issuerSettings
 	read := func(bao *openbao.Client) { settings = openbao.Get[issuerSettings](bao, signer.Path()) }
 	switch {
-	case !c.try(StepSign, hosts, "the default issuer of "+signer.Mount, read):
+	case !c.tryRead(StepSign, hosts, "the default issuer of "+signer.Mount, read):
 	case settings.Revoked:
 		c.addGlobal(Problem, StepSign, hosts, "The default issuer of %s is revoked.", signer.Mount).
-			advise("Delete it, and create a new issuer below the same root.").run(termsafe.Command("bao", "delete", signer.Path()) + " && " + initCommand)
+			withHint("Delete it, and create a new issuer below the same root.").withCommand(termsafe.Command("bao", "delete", signer.Path()) + " && " + initCommand)
 	case !strings.Contains(settings.Usage, "issuing-certificates"):
 		c.addGlobal(Problem, StepSign, hosts, "The default issuer of %s may not issue certificates.", signer.Mount).
-			run(termsafe.Command("bao", "patch", signer.Path(), "usage="+settings.Usage+",issuing-certificates"))
+			withCommand(termsafe.Command("bao", "patch", signer.Path(), "usage="+settings.Usage+",issuing-certificates"))
 	}
 }
 
@@ -154,14 +154,14 @@ func (c *checker) checkChainExpiry(signer *openbao.CA, hosts []*host) {
 		}
 	}
 	for _, ca := range pathToRoot(signer.Chain) {
-		left := ca.NotAfter.Sub(c.Now)
+		remaining := ca.NotAfter.Sub(c.Now)
 		switch {
-		case left <= 0:
-			c.addGlobal(Problem, StepSign, hosts, "The CA %q of %s expired %s ago.", ca.Subject.CommonName, signer.Mount, alarm.Span(-left)).
-				advise("Run this command twice.").run(replaceCommand)
+		case remaining <= 0:
+			c.addGlobal(Problem, StepSign, hosts, "The CA %q of %s expired %s ago.", ca.Subject.CommonName, signer.Mount, alarm.Span(-remaining)).
+				withHint("Run this command twice.").withCommand(replaceCommand)
 		case alarm.NearCA(ca.NotBefore, ca.NotAfter, c.Now, longest) != alarm.None:
-			c.addGlobal(Warning, StepSign, hosts, "The CA %q of %s expires in %s.", ca.Subject.CommonName, signer.Mount, alarm.Span(left)).
-				advise("The replacement has three stages. Each run says what the next one waits for.").run(replaceCommand)
+			c.addGlobal(Warning, StepSign, hosts, "The CA %q of %s expires in %s.", ca.Subject.CommonName, signer.Mount, alarm.Span(remaining)).
+				withHint("The replacement has three stages. Each run says what the next one waits for.").withCommand(replaceCommand)
 		}
 	}
 }
@@ -193,7 +193,7 @@ func (c *checker) checkCRLs(signer *openbao.CA, hosts []*host) {
 				continue
 			}
 			var crl *x509.RevocationList
-			if c.try(StepSign, hosts, "the CRL of "+mount, func(bao *openbao.Client) { crl = bao.CRL(ca) }) && crl != nil {
+			if c.tryRead(StepSign, hosts, "the CRL of "+mount, func(bao *openbao.Client) { crl = bao.CRL(ca) }) && crl != nil {
 				c.checkCRL(mount, crl, signer, hosts)
 			}
 		}
@@ -204,22 +204,22 @@ func (c *checker) checkCRLs(signer *openbao.CA, hosts []*host) {
 // root. Listing issuers needs no permission, so a denial means that there is no such mount. Any
 // other error is reported as not checked.
 func (c *checker) issuersIfMounted(mount string, hosts []*host) (cas []*openbao.CA) {
-	c.try(StepSign, hosts, "the issuers of "+mount, func(bao *openbao.Client) {
+	c.tryRead(StepSign, hosts, "the issuers of "+mount, func(bao *openbao.Client) {
 		bao.IfAllowed(func(bao *openbao.Client) { cas = bao.CAs(mount) })
 	})
 	return cas
 }
 
 func (c *checker) checkCRL(mount string, crl *x509.RevocationList, signer *openbao.CA, hosts []*host) {
-	if left := crl.NextUpdate.Sub(c.Now); left < min(crlWarning, crl.NextUpdate.Sub(crl.ThisUpdate)/12) {
+	if remaining := crl.NextUpdate.Sub(c.Now); remaining < min(crlWarningPeriod, crl.NextUpdate.Sub(crl.ThisUpdate)/12) {
 		c.addGlobal(Warning, StepSign, hosts, "The CRL of %s is not being renewed. Clients that check it reject all certificates from %s on.",
 			mount, crl.NextUpdate.UTC().Format(time.RFC3339)).
-			run(termsafe.Command("bao", "write", mount+"/config/crl", "auto_rebuild=true", "expiry=72h") + " && " + termsafe.Command("bao", "read", mount+"/crl/rotate"))
+			withCommand(termsafe.Command("bao", "write", mount+"/config/crl", "auto_rebuild=true", "expiry=72h") + " && " + termsafe.Command("bao", "read", mount+"/crl/rotate"))
 	}
 	for _, entry := range crl.RevokedCertificateEntries {
 		if entry.SerialNumber.Cmp(signer.Certificate().SerialNumber) == 0 && mount != signer.Mount {
 			c.addGlobal(Warning, StepSign, hosts, "The default issuer of %s is on the CRL of %s. Clients that check it reject all certificates.", signer.Mount, mount).
-				advise("Delete the issuer, and create a new one below the same root.").run(termsafe.Command("bao", "delete", signer.Path()) + " && " + initCommand)
+				withHint("Delete the issuer, and create a new one below the same root.").withCommand(termsafe.Command("bao", "delete", signer.Path()) + " && " + initCommand)
 		}
 	}
 }

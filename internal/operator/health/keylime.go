@@ -14,31 +14,31 @@ const maxUnknownMachines = 10
 
 // checkKeylime finds the hosts that Keylime does not attest, and the machines that only Keylime knows.
 func (c *checker) checkKeylime(hosts []*admin.Host) {
-	all := admin.AddAttestations(c.bao, hosts)
-	known := all != nil && all.Outage() == nil
+	attestations := admin.AddAttestations(c.bao, hosts)
+	known := attestations != nil && attestations.Outage() == nil
 	for _, h := range c.hosts {
 		a := h.Keylime
 		switch {
 		case a == nil || a.Detail == "" || !h.Seen():
 		case !known:
-			c.noteKeylimeOutage(all, h)
+			c.noteKeylimeOutage(attestations, h)
 		case !h.Blocked() || a.State == keylimestate.Failing:
 			c.noteAttestation(h.Name, a)
 		}
 	}
 	if known {
-		c.noteUnknownMachines(all.Unknown)
+		c.noteUnknownMachines(attestations.Unknown)
 	}
 }
 
 // noteKeylimeOutage is a problem once a host has reported on Keylime, because attestation or its monitoring has then stopped.
-func (c *checker) noteKeylimeOutage(all *fleet.Attestations, h *host) {
+func (c *checker) noteKeylimeOutage(attestations *fleet.Attestations, h *host) {
 	level := NotChecked
-	if all != nil && all.Poll != nil {
+	if attestations != nil && attestations.Poll != nil {
 		level = Problem
 	}
 	c.addGlobal(level, StepKeylime, []*host{h}, "Whether Keylime attests the hosts is not known: %s.", h.Keylime.Detail).
-		advise(h.Keylime.Remedy).run(h.Keylime.Command)
+		withHint(h.Keylime.Remedy).withCommand(h.Keylime.Command)
 }
 
 func (c *checker) noteAttestation(name string, a *fleet.Attestation) {
@@ -48,11 +48,11 @@ func (c *checker) noteAttestation(name string, a *fleet.Attestation) {
 		level = Warning
 	default:
 	}
-	f := c.add(level, StepKeylime, name, "Keylime state %s: %s.", a.State, a.Detail).advise(a.Remedy)
+	f := c.add(level, StepKeylime, name, "Keylime state %s: %s.", a.State, a.Detail).withHint(a.Remedy)
 	if a.OnHost {
-		f.runOnHost(a.Command)
+		f.withHostCommand(a.Command)
 	} else {
-		f.run(a.Command)
+		f.withCommand(a.Command)
 	}
 }
 
@@ -64,14 +64,14 @@ func (c *checker) noteUnknownMachines(machines []keylimestate.Machine) {
 		}
 		f := c.addGlobal(Warning, StepKeylime, nil, "An unknown machine has registered with Keylime as %s: %s.", m.UUID, tpm)
 		if m.Added { // an administrator has done that, so the machine is probably yet to be migrated
-			f.advise("It was added to the verifier by hand. Add it to the fleet file, and let it join.").run(applyCommand)
+			f.withHint("It was added to the verifier by hand. Add it to the fleet file, and let it join.").withCommand(applyCommand)
 			continue
 		}
-		f.advise("It was not added to the verifier. If it is yours, add it to the fleet file. Otherwise, on the tenant's host, delete its registration.").
-			run(termsafe.Command("keylime_tenant", "-c", "regdelete", "--uuid", m.UUID))
+		f.withHint("It was not added to the verifier. If it is yours, add it to the fleet file. Otherwise, on the tenant's host, delete its registration.").
+			withCommand(termsafe.Command("keylime_tenant", "-c", "regdelete", "--uuid", m.UUID))
 	}
 	if len(machines) > maxUnknownMachines {
 		c.addGlobal(Warning, StepKeylime, nil, "At least %d more unknown machines have registered with Keylime.", len(machines)-maxUnknownMachines).
-			advise("This lists them.").run(termsafe.Command("bao", "read", "-format=json", keylimestate.Path(c.bao.Auth)))
+			withHint("This lists them.").withCommand(termsafe.Command("bao", "read", "-format=json", keylimestate.Path(c.bao.Auth)))
 	}
 }

@@ -21,7 +21,7 @@ type probeResult struct {
 	err error
 }
 
-func (r probeResult) works() bool { return r.err == nil && !r.Sealed }
+func (r probeResult) isUsable() bool { return r.err == nil && !r.Sealed }
 
 // checkListeners connects to every address as the hosts do.
 func (c *checker) checkListeners() {
@@ -31,7 +31,7 @@ func (c *checker) checkListeners() {
 			return probeResult{address, listener, err}
 		})
 		level := Problem
-		if slices.ContainsFunc(results, probeResult.works) {
+		if slices.ContainsFunc(results, probeResult.isUsable) {
 			level = Warning // hosts fail over to another address
 		}
 		for _, result := range results {
@@ -50,29 +50,29 @@ func (c *checker) checkListener(d *document, r probeResult, level Level) {
 	invalid, isInvalid := errors.AsType[x509.CertificateInvalidError](r.err)
 	wrongName, isWrongName := errors.AsType[x509.HostnameError](r.err)
 	switch {
-	case r.works():
+	case r.isUsable():
 		c.checkListenerExpiry(d.hosts, r.address, r.Chain)
 	case r.err == nil:
-		c.addGlobal(level, StepConnect, d.hosts, "The node at %s is sealed.", r.address).advise("Unseal it, or restart it if it unseals itself.")
+		c.addGlobal(level, StepConnect, d.hosts, "The node at %s is sealed.", r.address).withHint("Unseal it, or restart it if it unseals itself.")
 	case isInvalid && invalid.Reason == x509.Expired:
 		c.addGlobal(level, StepConnect, d.hosts, "The listener certificate at %s has expired, or is not valid yet.", r.address).
-			advise(sentence(openbao.ValidityHint(invalid.Cert)))
+			withHint(capitalize(openbao.ValidityHint(invalid.Cert)))
 	case isWrongName:
 		c.addGlobal(level, StepConnect, d.hosts, "The listener certificate at %s is not valid for %s.", r.address, wrongName.Host).
-			advise(sentence(openbao.PublishedAddressHint(wrongName)))
+			withHint(capitalize(openbao.PublishedAddressHint(wrongName)))
 	case errors.As(r.err, new(*tls.CertificateVerificationError)) && d.Document == &c.current.Document:
 		c.addGlobal(level, StepConnect, d.hosts, "The listener certificate at %s is not accepted by the CAs that hosts trust: %v.", r.address, errors.Unwrap(r.err)).
-			advise("If you replaced its CA, put the new CA into BAO_CACERT, and publish it.").run(initCommand + " && " + applyCommand)
+			withHint("If you replaced its CA, put the new CA into BAO_CACERT, and publish it.").withCommand(initCommand + " && " + applyCommand)
 	case errors.As(r.err, new(*tls.CertificateVerificationError)):
-		c.addGlobal(level, StepConnect, d.hosts, "The listener certificate at %s is from a CA that some hosts have not received.", r.address).run(applyCommand)
+		c.addGlobal(level, StepConnect, d.hosts, "The listener certificate at %s is from a CA that some hosts have not received.", r.address).withCommand(applyCommand)
 	case strings.Contains(r.err.Error(), "tls: "): // crypto/tls does not export the type of the peer's alerts
 		c.addGlobal(level, StepConnect, d.hosts, "The listener at %s refuses connections from hosts: %v.", r.address, r.err).
-			advise("Hosts need TLS 1.3, and have no client certificate. Check tls_max_version and tls_require_and_verify_client_cert.")
+			withHint("Hosts need TLS 1.3, and have no client certificate. Check tls_max_version and tls_require_and_verify_client_cert.")
 	case errors.Is(r.err, openbao.ErrNotOpenBao):
-		c.addGlobal(level, StepConnect, d.hosts, "The address %s does not work: %v.", r.address, r.err).advise("Check the proxy or load balancer at that address.")
+		c.addGlobal(level, StepConnect, d.hosts, "The address %s does not work: %v.", r.address, r.err).withHint("Check the proxy or load balancer at that address.")
 	default:
 		c.addGlobal(NotChecked, StepConnect, d.hosts, "This machine cannot reach the published address %s: %v.", r.address, r.err).
-			advise("Check from a machine that reaches it. If the address is obsolete, publish the right ones with omen init --address.")
+			withHint("Check from a machine that reaches it. If the address is obsolete, publish the right ones with omen init --address.")
 	}
 }
 
@@ -81,13 +81,13 @@ func (c *checker) checkListenerExpiry(hosts []*host, address string, chain []*x5
 		if alarm.NearListener(cert.NotBefore, cert.NotAfter, c.Now) == alarm.None {
 			continue
 		}
-		left := alarm.Span(cert.NotAfter.Sub(c.Now))
+		remaining := alarm.Span(cert.NotAfter.Sub(c.Now))
 		if i == 0 {
-			c.addGlobal(Warning, StepConnect, hosts, "The listener certificate at %s expires in %s. Hosts cannot renew after that.", address, left).
-				advise("Renew it, and send OpenBao a SIGHUP to load the new certificate.")
+			c.addGlobal(Warning, StepConnect, hosts, "The listener certificate at %s expires in %s. Hosts cannot renew after that.", address, remaining).
+				withHint("Renew it, and send OpenBao a SIGHUP to load the new certificate.")
 			continue
 		}
-		c.addGlobal(Warning, StepConnect, hosts, "The listener CA %q expires in %s. Hosts cannot renew after that.", cert.Subject.CommonName, left).
-			advise("Publish its successor with omen init --listener-ca FILE and omen apply. Then replace the listener certificate.")
+		c.addGlobal(Warning, StepConnect, hosts, "The listener CA %q expires in %s. Hosts cannot renew after that.", cert.Subject.CommonName, remaining).
+			withHint("Publish its successor with omen init --listener-ca FILE and omen apply. Then replace the listener certificate.")
 	}
 }

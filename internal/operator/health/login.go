@@ -19,7 +19,7 @@ const minTokenSeconds = 30
 func (c *checker) checkLogins() {
 	c.loginRoles = map[string]openbao.LoginRole{}
 	var config openbao.Config
-	if len(c.documents) == 0 || !c.try(StepLogin, c.hosts, "the auth method's configuration", func(bao *openbao.Client) { config = bao.Config() }) {
+	if len(c.documents) == 0 || !c.tryRead(StepLogin, c.hosts, "the auth method's configuration", func(bao *openbao.Client) { config = bao.Config() }) {
 		return
 	}
 	for _, d := range c.documents {
@@ -39,7 +39,7 @@ func (c *checker) checkAudiences(d *document, config openbao.Config) {
 		audience, _ := attest.Audience(address, d.Namespace, d.AuthPath) // the document was checked when it was parsed
 		if !slices.Contains(config.Audiences, audience) {
 			c.addGlobal(Problem, StepLogin, d.hosts, "Hosts cannot log in at %s, because the audiences in %s/config do not list it.", address, c.bao.Auth).
-				run(initCommand + " && " + applyCommand)
+				withCommand(initCommand + " && " + applyCommand)
 		}
 	}
 }
@@ -47,23 +47,23 @@ func (c *checker) checkAudiences(d *document, config openbao.Config) {
 // checkLoginRole reports whether the role of a join document could be read and exists.
 func (c *checker) checkLoginRole(d *document) (role openbao.LoginRole, ok bool) {
 	path := c.bao.Auth + "/role/" + d.Role
-	if !c.try(StepLogin, d.hosts, "the login role", func(bao *openbao.Client) { role = bao.LoginRole(d.Role) }) {
+	if !c.tryRead(StepLogin, d.hosts, "the login role", func(bao *openbao.Client) { role = bao.LoginRole(d.Role) }) {
 		return role, false
 	}
 	if role.WayIn == "" {
 		c.addGlobal(Problem, StepLogin, d.hosts, "The login role %s does not exist.", path).
-			advise("If you have virtual machines, add --virtual-roots.").run(initCommand)
+			withHint("If you have virtual machines, add --virtual-roots.").withCommand(initCommand)
 		return role, false
 	}
 	c.loginRoles[d.Role] = role
 	if !role.HostPolicy {
 		c.addGlobal(Problem, StepLogin, d.hosts, "The login role %s does not give hosts their own policies.", path).
-			run(termsafe.Command("bao", "write", path, "host_policy=true"))
+			withCommand(termsafe.Command("bao", "write", path, "host_policy=true"))
 	}
 	limits := []int64{role.TokenTTL, role.TokenMaxTTL, role.TokenExplicitMaxTTL}
 	if slices.ContainsFunc(limits, func(seconds int64) bool { return seconds > 0 && seconds < minTokenSeconds }) {
 		c.addGlobal(Warning, StepLogin, d.hosts, "Tokens of the login role %s can expire before a renewal has finished.", path).
-			run(termsafe.Command("bao", "write", path, "token_ttl=2m", "token_max_ttl=0", "token_explicit_max_ttl=0"))
+			withCommand(termsafe.Command("bao", "write", path, "token_ttl=2m", "token_max_ttl=0", "token_explicit_max_ttl=0"))
 	}
 	return role, true
 }
@@ -75,7 +75,7 @@ func (c *checker) checkLoginSince(d *document, path string, changed time.Time) {
 	for _, h := range d.hosts {
 		if h.canRenew() && !changed.IsZero() && !h.LastSeen.After(changed) {
 			c.add(NotChecked, StepLogin, h.Name, "No login since %s was changed.", path).
-				advise("Wait for the next check-in, or log in now. If the login is refused, undo the change.").runOnHost(reportCommand)
+				withHint("Wait for the next check-in, or log in now. If the login is refused, undo the change.").withHostCommand(reportCommand)
 		}
 	}
 }
@@ -88,12 +88,12 @@ func (c *checker) checkIdentities() {
 	read := func(bao *openbao.Client) {
 		entities = openbao.Each(hosts, func(h *host) []*openbao.Entity { return bao.Entities(h.Host.Host) })
 	}
-	if !c.try(StepLogin, hosts, "the identities of hosts", read) {
+	if !c.tryRead(StepLogin, hosts, "the identities of hosts", read) {
 		return
 	}
 	for i, h := range hosts {
 		if slices.ContainsFunc(entities[i], func(e *openbao.Entity) bool { return e.Disabled }) {
-			c.add(Problem, StepLogin, h.Name, "Its identity in OpenBao is disabled, so its logins are refused.").run(termsafe.Command("omen", "enable", h.Name))
+			c.add(Problem, StepLogin, h.Name, "Its identity in OpenBao is disabled, so its logins are refused.").withCommand(termsafe.Command("omen", "enable", h.Name))
 		}
 	}
 }

@@ -18,16 +18,16 @@ import (
 func (c *checker) checkNodes() {
 	audit, nodes := admin.AuditPlugin(c.bao)
 	for _, f := range audit.Findings {
-		finding := c.addGlobal(Warning, StepRestart, c.hosts, "%s.", sentence(f.Text)).advise(sentence(f.Remedy) + ".")
+		finding := c.addGlobal(Warning, StepRestart, c.hosts, "%s.", capitalize(f.Text)).withHint(capitalize(f.Remedy) + ".")
 		if strings.Contains(f.Remedy, initCommand) {
-			finding.run(initCommand)
+			finding.withCommand(initCommand)
 		}
 	}
 	for _, note := range audit.Notes {
-		c.addGlobal(NotChecked, StepRestart, c.hosts, "%s.", sentence(note))
+		c.addGlobal(NotChecked, StepRestart, c.hosts, "%s.", capitalize(note))
 	}
 	var server admin.Server
-	c.try(StepRestart, c.hosts, "the seal status", func(bao *openbao.Client) { server = openbao.Get[admin.Server](bao.In(""), "sys/seal-status") })
+	c.tryRead(StepRestart, c.hosts, "the seal status", func(bao *openbao.Client) { server = openbao.Get[admin.Server](bao.In(""), "sys/seal-status") })
 	if server.Storage == "raft" && nodes != nil {
 		c.checkMembers(nodes)
 	}
@@ -38,10 +38,10 @@ func (c *checker) checkNodes() {
 
 func (c *checker) checkMembers(running openbao.Nodes) {
 	var members []string
-	c.try(StepRestart, c.hosts, "the raft members", func(bao *openbao.Client) { members = bao.Members() })
+	c.tryRead(StepRestart, c.hosts, "the raft members", func(bao *openbao.Client) { members = bao.Members() })
 	if len(members) > len(running) {
 		c.addGlobal(Warning, StepRestart, c.hosts, "Only %d of the raft members %s are running: %s.", len(running), strings.Join(members, ", "), running).
-			advise("Start or unseal the other members. A member that is gone for good must be removed from the raft configuration.")
+			withHint("Start or unseal the other members. A member that is gone for good must be removed from the raft configuration.")
 	}
 }
 
@@ -63,6 +63,6 @@ func (c *checker) checkAutoUnseal(nodes openbao.Nodes) {
 	case errors.Is(err, fs.ErrPermission):
 		c.addGlobal(NotChecked, StepRestart, c.hosts, "Only root can check auto-unseal on this machine.")
 	case err != nil:
-		c.addGlobal(Warning, StepRestart, c.hosts, "Auto-unseal on this machine can fail at the next start: %v.", err).advise(sentence(errhint.Of(err)))
+		c.addGlobal(Warning, StepRestart, c.hosts, "Auto-unseal on this machine can fail at the next start: %v.", err).withHint(capitalize(errhint.Of(err)))
 	}
 }

@@ -24,14 +24,14 @@ func (c *checker) readPolicies() {
 			}
 		}
 	}
-	if !c.try(StepSign, c.hosts, "the policies of hosts", read) {
+	if !c.tryRead(StepSign, c.hosts, "the policies of hosts", read) {
 		return
 	}
 	c.policies = policies
 	for _, h := range c.hosts {
-		if h.joined != nil {
+		if h.joinDoc != nil {
 			own, _ := openbao.ParseRules(policies[h.Name]) // a policy that cannot be parsed allows nothing
-			h.policy = slices.Concat(own, shared[h.joined.Role])
+			h.policy = slices.Concat(own, shared[h.joinDoc.Role])
 		}
 	}
 }
@@ -43,7 +43,7 @@ func (c *checker) checkPolicy(h *host) {
 	}
 	name := attest.HostPolicy(h.Name)
 	if _, exists := c.policies[h.Name]; !exists && len(h.policy) == 0 {
-		c.add(Problem, StepSign, h.Name, "The policy %s does not exist.", name).run(applyCommand)
+		c.add(Problem, StepSign, h.Name, "The policy %s does not exist.", name).withCommand(applyCommand)
 		return
 	}
 	denied := map[Level][]string{}
@@ -67,7 +67,7 @@ func (c *checker) checkPolicy(h *host) {
 
 	for _, level := range []Level{Problem, Warning} {
 		if paths := denied[level]; len(paths) > 0 {
-			c.add(level, StepSign, h.Name, "The policy %s does not allow the host's requests to %s.", name, strings.Join(paths, ", ")).run(applyCommand)
+			c.add(level, StepSign, h.Name, "The policy %s does not allow the host's requests to %s.", name, strings.Join(paths, ", ")).withCommand(applyCommand)
 		}
 	}
 }

@@ -54,22 +54,22 @@ func (f *Finding) hosts() []string {
 	return f.Affects
 }
 
-// advise sets the finding's remedy.
-func (f *Finding) advise(remedy string) *Finding {
-	f.Remedy = remedy
+// withHint sets the finding's remedy.
+func (f *Finding) withHint(hint string) *Finding {
+	f.Remedy = hint
 	return f
 }
 
-// run sets the command that the operator runs.
-func (f *Finding) run(command string) *Finding {
+// withCommand sets the command that the operator runs.
+func (f *Finding) withCommand(command string) *Finding {
 	f.Command = command
 	return f
 }
 
-// runOnHost sets the command that the operator runs on the finding's host.
-func (f *Finding) runOnHost(command string) *Finding {
+// withHostCommand sets the command that the operator runs on the finding's host.
+func (f *Finding) withHostCommand(command string) *Finding {
 	f.OnHost = true
-	return f.run(command)
+	return f.withCommand(command)
 }
 
 // needsAttention is false only for an unchecked restart. Those checks need each node's own files, so

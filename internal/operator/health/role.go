@@ -22,10 +22,10 @@ func (c *checker) checkRoles(h *host) {
 	for _, reported := range h.Report.Certificates {
 		cert := h.certificate(reported.Name)
 		if cert == nil {
-			mount := fleet.MountOf(h.joined, reported.Name)
+			mount := fleet.MountOf(h.joinDoc, reported.Name)
 			if slices.Contains(c.bao.PKI, mount) { // a missing mount is reported for the whole fleet
 				c.add(Problem, StepSign, h.Name, "The PKI role %s/roles/%s.%s does not exist.", mount, h.Name, reported.Name).
-					advise("If the certificate is no longer needed, remove it from the host's agent.toml instead.").run(applyCommand)
+					withHint("If the certificate is no longer needed, remove it from the host's agent.toml instead.").withCommand(applyCommand)
 			}
 			continue
 		}
@@ -45,15 +45,15 @@ func (h *host) isManaged(cert *admin.Certificate) bool {
 func (c *checker) checkRole(h *host, cert *admin.Certificate) {
 	role := cert.PKIRole
 	if !slices.ContainsFunc(role.Domains, func(name string) bool { return !fleet.Everywhere(name) }) {
-		c.add(Problem, StepSign, h.Name, "The PKI role %s lists no name for the certificate.", role.Path()).run(applyCommand)
+		c.add(Problem, StepSign, h.Name, "The PKI role %s lists no name for the certificate.", role.Path()).withCommand(applyCommand)
 	}
 	if fixes := blockingFields(role); len(fixes) > 0 {
 		c.add(Problem, StepSign, h.Name, "The PKI role %s stops renewals with its %s.", role.Path(), strings.Join(slices.Sorted(maps.Keys(fixes)), ", ")).
-			run(openbao.Patch(role.Path(), fixes).String())
+			withCommand(openbao.Patch(role.Path(), fixes).String())
 	}
 	if ref, _ := role.Fields["issuer_ref"].(string); ref != "default" && ref != "" {
 		c.add(NotChecked, StepSign, h.Name, "The PKI role %s does not use the default issuer, and only that issuer is checked.", role.Path()).
-			run(openbao.Patch(role.Path(), openbao.Fields{"issuer_ref": "default"}).String())
+			withCommand(openbao.Patch(role.Path(), openbao.Fields{"issuer_ref": "default"}).String())
 	}
 }
 
@@ -78,17 +78,17 @@ func blockingFields(r *pkirole.Role) openbao.Fields {
 	require(!r.Template, "allowed_domains_template", false)
 	require(r.UsesCN, "use_csr_common_name", true)
 	require(r.UsesSAN || len(r.Names()) == 1, "use_csr_sans", true)
-	validations := texts(r.Fields["cn_validations"])
+	validations := lowerCaseItems(r.Fields["cn_validations"])
 	require(slices.Contains(validations, "hostname") || slices.Contains(validations, "disabled"), "cn_validations", "hostname")
 
 	require(r.TakesP256(), "key_type", "ec")
 	require(r.TakesP256(), "key_bits", 256)
-	keyUsages := texts(r.Fields["key_usage"])
+	keyUsages := lowerCaseItems(r.Fields["key_usage"])
 	require(slices.Contains(keyUsages, "digitalsignature") && !slices.Contains(keyUsages, "certsign") && !slices.Contains(keyUsages, "crlsign"),
 		"key_usage", "DigitalSignature")
 
 	wanted, _ := program.ByName(r.Program())
-	extended := texts(r.Fields["ext_key_usage"])
+	extended := lowerCaseItems(r.Fields["ext_key_usage"])
 	unwanted := strings.Fields(otherExtendedUsages)
 	for usage, enabled := range map[string]bool{program.Server: r.Server, program.Client: r.Client} {
 		if slices.Contains(wanted.Usages(), usage) {
@@ -101,7 +101,7 @@ func blockingFields(r *pkirole.Role) openbao.Fields {
 	require(r.Fields["code_signing_flag"] != true, "code_signing_flag", false)
 	require(r.Fields["email_protection_flag"] != true, "email_protection_flag", false)
 	require(len(fleet.Minus(extended, unwanted...)) == len(extended), "ext_key_usage", []string{})
-	require(len(texts(r.Fields["ext_key_usage_oids"])) == 0, "ext_key_usage_oids", []string{})
+	require(len(lowerCaseItems(r.Fields["ext_key_usage_oids"])) == 0, "ext_key_usage_oids", []string{})
 
 	const maxBackdating = 5 * time.Minute // what omen-agent tolerates on top of the requested lifetime
 	require(time.Duration(r.Backdating)*time.Second <= maxBackdating, "not_before_duration", 60)
@@ -117,11 +117,11 @@ func blockingFields(r *pkirole.Role) openbao.Fields {
 	return fixes
 }
 
-// texts returns the items of a decoded JSON list in lower case.
-func texts(list any) (all []string) {
+// lowerCaseItems returns the items of a decoded JSON list in lower case.
+func lowerCaseItems(list any) (lower []string) {
 	items, _ := list.([]any)
 	for _, item := range items {
-		all = append(all, strings.ToLower(fmt.Sprint(item)))
+		lower = append(lower, strings.ToLower(fmt.Sprint(item)))
 	}
-	return all
+	return lower
 }

@@ -32,7 +32,7 @@ func (c *checker) checkSecrets() {
 			hasValue[paths[i]] = has
 		}
 	}
-	if !c.try(StepCheckIn, hosts, "which secrets have a value", read) {
+	if !c.tryRead(StepCheckIn, hosts, "which secrets have a value", read) {
 		return
 	}
 	for _, h := range hosts {
@@ -44,8 +44,8 @@ func (c *checker) checkSecrets() {
 
 // secretsOf returns the names of the secrets that a host should have.
 func (c *checker) secretsOf(h *host) (secrets []string) {
-	if listed := c.listed(h.Name); listed != nil {
-		secrets = slices.Clone(listed.Secrets)
+	if entry := c.fileEntry(h.Name); entry != nil {
+		secrets = slices.Clone(entry.Secrets)
 	}
 	if h.Report != nil {
 		for _, secret := range h.Report.Secrets {
@@ -60,10 +60,10 @@ func (c *checker) checkKV(hosts []*host) bool {
 	switch c.bao.KV() {
 	case openbao.KVMissing:
 		c.addGlobal(Problem, StepCheckIn, hosts, "There is no KV mount at kv/, where the secrets of hosts belong.").
-			advise("If the mount was moved, move it back. If it was deleted, create it again.").run("bao secrets enable -path=kv kv-v2")
+			withHint("If the mount was moved, move it back. If it was deleted, create it again.").withCommand("bao secrets enable -path=kv kv-v2")
 		return false
 	case openbao.KVVersion1:
-		c.addGlobal(Problem, StepCheckIn, hosts, "The KV mount at kv/ has version 1, but hosts need version 2.").run("bao kv enable-versioning kv")
+		c.addGlobal(Problem, StepCheckIn, hosts, "The KV mount at kv/ has version 1, but hosts need version 2.").withCommand("bao kv enable-versioning kv")
 		return false
 	default:
 		return true
@@ -76,12 +76,12 @@ func (c *checker) checkSecret(h *host, name string, hasValue map[string]bool) {
 	switch state := fleet.SecretState(h.Reported(), name); {
 	case !hasValue[own] && !hasValue[shared]:
 		c.add(Problem, StepCheckIn, h.Name, "The secret %s has no value in kv/%s or kv/%s.", name, own, shared).
-			advise("Store a value, or remove the secret from fleet.toml.").run(termsafe.Command("bao", "kv", "put", "kv/"+own, "KEY=VALUE"))
+			withHint("Store a value, or remove the secret from fleet.toml.").withCommand(termsafe.Command("bao", "kv", "put", "kv/"+own, "KEY=VALUE"))
 	case state == report.SecretFailed:
-		c.add(Problem, StepCheckIn, h.Name, "The host cannot use the secret %s.", name).advise("Fetch it now. If that fails, it prints the cause.").runOnHost(fetchCommand)
+		c.add(Problem, StepCheckIn, h.Name, "The host cannot use the secret %s.", name).withHint("Fetch it now. If that fails, it prints the cause.").withHostCommand(fetchCommand)
 	case state == report.SecretAbsent:
-		c.add(Warning, StepCheckIn, h.Name, "The host has not fetched the secret %s.", name).runOnHost(fetchCommand)
-	case state == "" && h.joined != nil:
-		c.add(Warning, StepCheckIn, h.Name, "The host does not fetch the secret %s, which %s lists.", name, c.File.File).run(applyCommand)
+		c.add(Warning, StepCheckIn, h.Name, "The host has not fetched the secret %s.", name).withHostCommand(fetchCommand)
+	case state == "" && h.joinDoc != nil:
+		c.add(Warning, StepCheckIn, h.Name, "The host does not fetch the secret %s, which %s lists.", name, c.File.File).withCommand(applyCommand)
 	}
 }

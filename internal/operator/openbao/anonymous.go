@@ -6,8 +6,8 @@ import "context"
 
 // ConnectAnonymously is [Connect] without a token. Nobody can log in while OpenBao is sealed.
 func ConnectAnonymously(ctx context.Context) *Client {
-	c := (&Client{command: ctx}).With(ctx)
-	if c.Fail(c.open("", "")); c.Err() == nil {
+	c := (&Client{commandCtx: ctx}).With(ctx)
+	if c.Fail(c.configure("", "")); c.Err() == nil {
 		c.api.ClearToken()
 	}
 	return c

@@ -50,59 +50,59 @@ func (c Change) String() string {
 	case len(c.Data) == 0:
 		return termsafe.Command(append(command, "-force")...)
 	}
-	long := ""
+	hereDoc := ""
 	for _, key := range slices.Sorted(maps.Keys(c.Data)) {
-		text, isText := c.Data[key].(string)
-		if isText && long == "" && fitsDocument(text) {
-			command, long = append(command, key+"=-"), text
+		text, isString := c.Data[key].(string)
+		if isString && hereDoc == "" && fitsHereDoc(text) {
+			command, hereDoc = append(command, key+"=-"), text
 			continue
 		}
-		words, fit := assignments(key, c.Data[key])
-		if !fit {
-			return termsafe.Command(append(command[:3], "-")...) + " <<'JSON'\n" + document(c.Data) + "\nJSON"
+		args, ok := keyValueArgs(key, c.Data[key])
+		if !ok {
+			return termsafe.Command(append(command[:3], "-")...) + " <<'JSON'\n" + formatJSON(c.Data) + "\nJSON"
 		}
-		command = append(command, words...)
+		command = append(command, args...)
 	}
-	if long != "" {
-		return termsafe.Command(command...) + " <<'END'\n" + long + "END"
+	if hereDoc != "" {
+		return termsafe.Command(command...) + " <<'END'\n" + hereDoc + "END"
 	}
 	return termsafe.Command(command...)
 }
 
-// fitsDocument reports whether a text of several lines can stand in a here document.
-func fitsDocument(text string) bool {
+// fitsHereDoc reports whether a text of several lines can stand in a here document.
+func fitsHereDoc(text string) bool {
 	return strings.HasSuffix(text, "\n") && termsafe.IsText(text) && !strings.Contains("\n"+text, "\nEND\n")
 }
 
-// assignments are the words KEY=VALUE by which bao takes a value. There @ begins the name
+// keyValueArgs are the words KEY=VALUE by which bao takes a value. There @ begins the name
 // of a file, - is standard input, a comma parts a list, and a repeated key makes one.
-func assignments(key string, value any) (words []string, fit bool) {
+func keyValueArgs(key string, value any) (args []string, ok bool) {
 	switch v := value.(type) {
 	case string:
-		return []string{key + "=" + v}, isArgument(v)
+		return []string{key + "=" + v}, isSafeArgument(v)
 	case bool, int, int64:
 		return []string{fmt.Sprintf("%s=%v", key, v)}, true
 	case []string:
 		for _, item := range v {
-			if !isArgument(item) || item == "" || strings.Contains(item, ",") {
+			if !isSafeArgument(item) || item == "" || strings.Contains(item, ",") {
 				return nil, false
 			}
-			words = append(words, key+"="+item)
+			args = append(args, key+"="+item)
 		}
 		if len(v) == 0 {
-			words = []string{key + "="}
+			args = []string{key + "="}
 		}
-		return words, true
+		return args, true
 	default:
 		return nil, false
 	}
 }
 
-func isArgument(text string) bool {
+func isSafeArgument(text string) bool {
 	return !strings.HasPrefix(text, "@") && !strings.HasPrefix(text, `\@`) && text != "-" && termsafe.Line(text) == text
 }
 
-func document(data map[string]any) string {
+func formatJSON(data map[string]any) string {
 	text, err := termsafe.JSON(data)
 	if err != nil {
 		return fmt.Sprintf("%q", err.Error()) // only what JSON can say is ever sent

@@ -4,8 +4,8 @@ package openbao
 
 import "testing"
 
-func TestChangeAsCommand(t *testing.T) {
-	for _, c := range []struct {
+func TestChangeStringIsShellCommand(t *testing.T) {
+	for _, tc := range []struct {
 		change Change
 		want   string
 	}{
@@ -23,8 +23,8 @@ func TestChangeAsCommand(t *testing.T) {
 		// A comma in an argument would part the list.
 		{Change{Verb: VerbPatch, Path: "p", Data: map[string]any{"x": []string{"a,b"}}}, "bao patch p - <<'JSON'\n{\n  \"x\": [\n    \"a,b\"\n  ]\n}\nJSON"},
 	} {
-		if got := c.change.String(); got != c.want {
-			t.Errorf("got  %s\nwant %s", got, c.want)
+		if got := tc.change.String(); got != tc.want {
+			t.Errorf("got  %s\nwant %s", got, tc.want)
 		}
 	}
 }

@@ -32,20 +32,20 @@ type Client struct {
 
 	source AddressSource // of Address; empty is BAO_ADDR
 
-	api  *api.Client
-	ctx  context.Context
-	fail context.CancelCauseFunc
+	api    *api.Client
+	ctx    context.Context
+	cancel context.CancelCauseFunc
 
-	command context.Context // ends when the program is interrupted
-	lease   *lease          // nil unless the client works under the fleet's lock
+	commandCtx context.Context // ends when the program is interrupted
+	lease      *lease          // nil unless the client works under the fleet's lock
 }
 
 // Err returns the first error of the client, or the reason why its context ended. An interruption
 // counts as a request without an answer.
 func (c *Client) Err() error {
 	err := context.Cause(c.ctx)
-	if err != nil && errors.Is(context.Cause(c.command), err) {
-		return failed("ask", "OpenBao", err)
+	if err != nil && errors.Is(context.Cause(c.commandCtx), err) {
+		return requestError("ask", "OpenBao", err)
 	}
 	return err
 }
@@ -53,13 +53,13 @@ func (c *Client) Err() error {
 // Fail stops the client, unless err is nil.
 func (c *Client) Fail(err error) {
 	if err != nil {
-		c.fail(err)
+		c.cancel(err)
 	}
 }
 
 // Failf stops the client with an error that has a hint.
 func (c *Client) Failf(hint, format string, args ...any) {
-	c.fail(errhint.Errorf(hint, format, args...))
+	c.cancel(errhint.Errorf(hint, format, args...))
 }
 
 // Context returns a context that ends when the client stops.
@@ -67,9 +67,9 @@ func (c *Client) Context() context.Context { return c.ctx }
 
 // With returns a client that has another context, and an error of its own.
 func (c *Client) With(ctx context.Context) *Client {
-	other := *c
-	other.ctx, other.fail = context.WithCancelCause(ctx)
-	return &other
+	clone := *c
+	clone.ctx, clone.cancel = context.WithCancelCause(ctx)
+	return &clone
 }
 
 // Try returns a client that stops with c, but whose own errors do not stop c.
@@ -77,19 +77,19 @@ func (c *Client) Try() *Client { return c.With(c.ctx) }
 
 // IfAllowed calls read, and reports whether the token may do that. Any other error stops c.
 func (c *Client) IfAllowed(read func(*Client)) bool {
-	try := c.Try()
-	if read(try); Denied(try.Err()) {
+	child := c.Try()
+	if read(child); Denied(child.Err()) {
 		return false
 	}
-	c.Fail(try.Err())
+	c.Fail(child.Err())
 	return true
 }
 
 // To returns the client with a purpose, which its errors begin with.
-func (c *Client) To(purpose string) *Client {
-	other := *c
-	other.fail = func(err error) { c.fail(fmt.Errorf("%s: %w", purpose, err)) }
-	return &other
+func (c *Client) To(prefix string) *Client {
+	clone := *c
+	clone.cancel = func(err error) { c.cancel(fmt.Errorf("%s: %w", prefix, err)) }
+	return &clone
 }
 
 // request sends one request. The answer is empty if there is nothing, or after an error.
@@ -97,12 +97,12 @@ func (c *Client) request(verb Verb, path string, send func(*api.Logical) (*api.S
 	if c.Err() != nil {
 		return api.Secret{}
 	}
-	answer, err := send(c.api.Logical())
-	if err != nil || answer == nil {
-		c.Fail(failed(string(verb), path, err))
+	response, err := send(c.api.Logical())
+	if err != nil || response == nil {
+		c.Fail(requestError(string(verb), path, err))
 		return api.Secret{}
 	}
-	return *answer
+	return *response
 }
 
 // Read returns the fields at a path, or nil if there is nothing.
@@ -128,15 +128,15 @@ func (c *Client) withTimeout() (context.Context, context.CancelFunc) {
 // Get returns the record at a path, or the zero value if there is none.
 func Get[T any](c *Client, path string) T { return decode[T](c, path, c.Read(path)) }
 
-func decode[T any](c *Client, path string, fields any) (none T) {
+func decode[T any](c *Client, path string, fields any) (zero T) {
 	var record T
-	text, err := json.Marshal(fields)
+	data, err := json.Marshal(fields)
 	if err == nil {
-		err = json.Unmarshal(text, &record)
+		err = json.Unmarshal(data, &record)
 	}
 	if err != nil {
 		c.To("read " + path).Fail(err)
-		return none
+		return zero
 	}
 	return record
 }
@@ -144,7 +144,7 @@ func decode[T any](c *Client, path string, fields any) (none T) {
 // Make makes a change and returns the answer. A field that OpenBao says it ignored is an error.
 // Some endpoints do not say so: read back what matters.
 func (c *Client) Make(change Change) map[string]any {
-	answer := c.request(change.Verb, change.Path, func(l *api.Logical) (*api.Secret, error) {
+	response := c.request(change.Verb, change.Path, func(l *api.Logical) (*api.Secret, error) {
 		switch change.Verb {
 		case VerbPatch:
 			return l.JSONMergePatch(c.ctx, change.Path, change.Data)
@@ -154,14 +154,14 @@ func (c *Client) Make(change Change) map[string]any {
 			return l.WriteWithContext(c.ctx, change.Path, change.Data)
 		}
 	})
-	if at := slices.IndexFunc(answer.Warnings, ignored); at >= 0 {
+	if idx := slices.IndexFunc(response.Warnings, isIgnoredFieldWarning); idx >= 0 {
 		c.Failf("check that OpenBao and its plugin are as new as omen",
-			"%s %s succeeded, but OpenBao ignored a field: %s", change.Verb, change.Path, answer.Warnings[at])
+			"%s %s succeeded, but OpenBao ignored a field: %s", change.Verb, change.Path, response.Warnings[idx])
 	}
-	return answer.Data
+	return response.Data
 }
 
-// ignored reports whether a warning says that a part of the request had no effect.
-func ignored(warning string) bool {
+// isIgnoredFieldWarning reports whether a warning says that a part of the request had no effect.
+func isIgnoredFieldWarning(warning string) bool {
 	return strings.Contains(warning, "ignored") || strings.Contains(warning, "unrecognized")
 }

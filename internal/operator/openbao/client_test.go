@@ -20,8 +20,8 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// TestServer is everything that is proven against the real server and the real bao.
-func TestServer(t *testing.T) {
+// TestClientAgainstRealServer is everything that is proven against the real server and the real bao.
+func TestClientAgainstRealServer(t *testing.T) {
 	c, err := baotest.Start(t.Context(), baotest.Config{Nodes: 1, Multiplier: 2})
 	if err != nil {
 		t.Fatal(err)
@@ -35,14 +35,14 @@ func TestServer(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	person := func(t *testing.T) {
+	setOperatorEnv := func(t *testing.T) {
 		t.Setenv("HOME", t.TempDir())
 		t.Setenv("BAO_ADDR", c.Nodes[0].Address)
 		t.Setenv("BAO_CACERT", c.CAFile)
 		t.Setenv("BAO_TOKEN", "")
 	}
-	t.Run("token", func(t *testing.T) { person(t); testToken(t, admin.Token()) })
-	t.Run("trust", func(t *testing.T) { person(t); testTrust(t) })
+	t.Run("token", func(t *testing.T) { setOperatorEnv(t); testTokenSources(t, admin.Token()) })
+	t.Run("trust", func(t *testing.T) { setOperatorEnv(t); testServerVerification(t) })
 	t.Setenv("HOME", t.TempDir())
 	t.Setenv("BAO_ADDR", c.Nodes[0].Address)
 	t.Setenv("BAO_CACERT", c.CAFile)
@@ -51,13 +51,13 @@ func TestServer(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Run("answers", func(t *testing.T) { testAnswers(t, server) })
-	t.Run("commands", func(t *testing.T) { testCommands(t, server) })
-	t.Run("served", func(t *testing.T) { testServed(t, server, c.CAFile) })
+	t.Run("answers", func(t *testing.T) { testResponses(t, server) })
+	t.Run("commands", func(t *testing.T) { testPrintedCommands(t, server) })
+	t.Run("served", func(t *testing.T) { testVerifiedChains(t, server, c.CAFile) })
 	t.Run("namespaces", func(t *testing.T) { testNamespaces(t, server) })
 }
 
-func bao(t *testing.T, stdin string, args ...string) string {
+func runBao(t *testing.T, stdin string, args ...string) string {
 	t.Helper()
 	path, err := baotest.FindBao()
 	if err != nil {
@@ -72,23 +72,23 @@ func bao(t *testing.T, stdin string, args ...string) string {
 	return string(out)
 }
 
-// testToken logs in by the real bao login, and by a token helper.
-func testToken(t *testing.T, token string) {
+// testTokenSources logs in by the real bao login, and by a token helper.
+func testTokenSources(t *testing.T, token string) {
 	if _, err := connect(t); !strings.Contains(errhint.Of(err), "bao login") {
 		t.Errorf("nobody is logged in: %v", err)
 	}
-	bao(t, token, "login", "-no-print", "-")
-	lookUp := func(how string) {
+	runBao(t, token, "login", "-no-print", "-")
+	checkLoggedIn := func(source string) {
 		t.Helper()
 		server, err := connect(t)
 		if err != nil {
-			t.Fatalf("%s: %v", how, err)
+			t.Fatalf("%s: %v", source, err)
 		}
 		if self, err := tryRead(server, "auth/token/lookup-self"); err != nil || self["id"] != token {
-			t.Errorf("%s: logged in as %v: %v", how, self["display_name"], err)
+			t.Errorf("%s: logged in as %v: %v", source, self["display_name"], err)
 		}
 	}
-	lookUp("after bao login")
+	checkLoggedIn("after bao login")
 
 	home := os.Getenv("HOME")
 	saved := filepath.Join(home, "elsewhere")
@@ -96,7 +96,7 @@ func testToken(t *testing.T, token string) {
 		t.Fatal(err)
 	}
 	t.Setenv("BAO_TOKEN_PATH", saved)
-	lookUp("by BAO_TOKEN_PATH")
+	checkLoggedIn("by BAO_TOKEN_PATH")
 
 	t.Setenv("BAO_TOKEN_PATH", "")
 	helper := filepath.Join(home, "helper")
@@ -105,14 +105,14 @@ func testToken(t *testing.T, token string) {
 		os.WriteFile(filepath.Join(home, ".bao"), []byte("token_helper = \""+helper+"\"\n"), 0o600)); err != nil {
 		t.Fatal(err)
 	}
-	if got := strings.TrimSpace(bao(t, "", "print", "token")); got != token {
+	if got := strings.TrimSpace(runBao(t, "", "print", "token")); got != token {
 		t.Fatalf("bao itself finds the token %q", got)
 	}
-	lookUp("by a token helper")
+	checkLoggedIn("by a token helper")
 }
 
-func testTrust(t *testing.T) {
-	for name, c := range map[string]struct{ variable, value, hint string }{
+func testServerVerification(t *testing.T) {
+	for name, tc := range map[string]struct{ variable, value, hint string }{
 		"skipped verification": {"BAO_SKIP_VERIFY", "1", "BAO_CACERT"},
 		"as Vault calls it":    {"VAULT_SKIP_VERIFY", "true", "BAO_CACERT"},
 		"no TLS":               {"BAO_ADDR", "http://127.0.0.1:8200", "https://"},
@@ -120,8 +120,8 @@ func testTrust(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Setenv("BAO_TOKEN", "s.none")
-			t.Setenv(c.variable, c.value)
-			if _, err := connect(t); err == nil || !strings.Contains(errhint.Of(err), c.hint) {
+			t.Setenv(tc.variable, tc.value)
+			if _, err := connect(t); err == nil || !strings.Contains(errhint.Of(err), tc.hint) {
 				t.Errorf("%v, hint %q", err, errhint.Of(err))
 			}
 		})
@@ -137,32 +137,32 @@ func testTrust(t *testing.T) {
 	}
 }
 
-func testAnswers(t *testing.T, server *Client) {
+func testResponses(t *testing.T, server *Client) {
 	if data, err := tryRead(server, "sys/policies/acl/none"); data != nil || err != nil {
 		t.Errorf("nothing there: %v, %v", data, err)
 	}
-	_, err := tryMake(server, Change{Verb: VerbWrite, Path: "sys/mounts/pki", Data: map[string]any{"type": "pki"}})
+	_, err := tryApply(server, Change{Verb: VerbWrite, Path: "sys/mounts/pki", Data: map[string]any{"type": "pki"}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, err = tryMake(server, Change{Verb: VerbWrite, Path: "pki/roles/p", Data: map[string]any{"key_tipe": "ec"}})
+	_, err = tryApply(server, Change{Verb: VerbWrite, Path: "pki/roles/p", Data: map[string]any{"key_tipe": "ec"}})
 	if err == nil || !strings.Contains(err.Error(), "key_tipe") {
 		t.Errorf("OpenBao ignored a field: %v", err)
 	}
 	if keys, err := server.Keys("sys/policies/acl"), server.Err(); err != nil || !strings.Contains(strings.Join(keys, " "), "administrator") {
 		t.Errorf("policies %v: %v", keys, err)
 	}
-	stranger, err := server.At(server.Address, ""), server.Err()
+	second, err := server.At(server.Address, ""), server.Err()
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := tryMake(stranger, Change{Verb: VerbWrite, Path: "sys/policies/acl/root", Data: map[string]any{"policy": "x"}}); !Answered(err) || strings.Contains(err.Error(), "127.0.0.1") {
+	if _, err := tryApply(second, Change{Verb: VerbWrite, Path: "sys/policies/acl/root", Data: map[string]any{"policy": "x"}}); !Answered(err) || strings.Contains(err.Error(), "127.0.0.1") {
 		t.Errorf("refused: %v", err)
 	}
 }
 
-// testCommands has the shell run what a change prints, and compares what came of both.
-func testCommands(t *testing.T, server *Client) {
+// testPrintedCommands has the shell run what a change prints, and compares what came of both.
+func testPrintedCommands(t *testing.T, server *Client) {
 	policy := "path \"pki_int/sign/a\" {\n  capabilities = [\"update\"]\n}\n"
 	role := map[string]any{
 		"allowed_domains": []string{"a.example.test", "it's"}, "allow_ip_sans": false, "allowed_uri_sans": []string{}, "key_usage": []string{"DigitalSignature"},
@@ -175,25 +175,25 @@ func testCommands(t *testing.T, server *Client) {
 		{Verb: VerbPatch, Path: "pki/roles/%s", Data: map[string]any{"allowed_domains": []string{"a,b", "c"}}},
 		{Verb: VerbPatch, Path: "pki/roles/%s", Data: map[string]any{"allowed_domains": []string{"c.example.test"}, "server_flag": false}},
 	} {
-		made, typed := c, c
-		made.Path, typed.Path = strings.Replace(c.Path, "%s", "made", 1), strings.Replace(c.Path, "%s", "typed", 1)
-		if _, err := tryMake(server, made); err != nil {
+		viaAPI, viaShell := c, c
+		viaAPI.Path, viaShell.Path = strings.Replace(c.Path, "%s", "made", 1), strings.Replace(c.Path, "%s", "typed", 1)
+		if _, err := tryApply(server, viaAPI); err != nil {
 			t.Fatal(err)
 		}
-		shell(t, typed.String())
-		one, other := read(t, server, made.Path), read(t, server, typed.Path)
-		for _, own := range []string{"name", "modified", "version"} {
-			delete(one, own)
-			delete(other, own)
+		runShell(t, viaShell.String())
+		want, got := mustRead(t, server, viaAPI.Path), mustRead(t, server, viaShell.Path)
+		for _, field := range []string{"name", "modified", "version"} {
+			delete(want, field)
+			delete(got, field)
 		}
-		if !reflect.DeepEqual(one, other) {
-			t.Errorf("%s\nmakes %s\nwanted %s", typed, text(t, other), text(t, one))
+		if !reflect.DeepEqual(want, got) {
+			t.Errorf("%s\nmakes %s\nwanted %s", viaShell, mustJSON(t, got), mustJSON(t, want))
 		}
-		shell(t, Change{Verb: VerbDelete, Path: "sys/policies/acl/typed"}.String())
+		runShell(t, Change{Verb: VerbDelete, Path: "sys/policies/acl/typed"}.String())
 	}
 }
 
-func shell(t *testing.T, script string) {
+func runShell(t *testing.T, script string) {
 	t.Helper()
 	path, err := baotest.FindBao()
 	if err != nil {
@@ -207,7 +207,7 @@ func shell(t *testing.T, script string) {
 	}
 }
 
-func read(t *testing.T, server *Client, path string) map[string]any {
+func mustRead(t *testing.T, server *Client, path string) map[string]any {
 	t.Helper()
 	data, err := tryRead(server, path)
 	if err != nil || data == nil {
@@ -216,7 +216,7 @@ func read(t *testing.T, server *Client, path string) map[string]any {
 	return data
 }
 
-func text(t *testing.T, value any) string {
+func mustJSON(t *testing.T, value any) string {
 	t.Helper()
 	out, err := json.Marshal(value)
 	if err != nil {
@@ -225,7 +225,7 @@ func text(t *testing.T, value any) string {
 	return string(out)
 }
 
-func testServed(t *testing.T, server *Client, caFile string) {
+func testVerifiedChains(t *testing.T, server *Client, caFile string) {
 	chains, err := server.Served(), server.Err()
 	if err != nil {
 		t.Fatal(err)
@@ -241,7 +241,7 @@ func testServed(t *testing.T, server *Client, caFile string) {
 }
 
 func testNamespaces(t *testing.T, server *Client) {
-	if _, err := tryMake(server, Change{Verb: VerbWrite, Path: "sys/namespaces/team"}); err != nil {
+	if _, err := tryApply(server, Change{Verb: VerbWrite, Path: "sys/namespaces/team"}); err != nil {
 		t.Fatal(err)
 	}
 	t.Setenv("BAO_NAMESPACE", "team")
@@ -261,8 +261,8 @@ func testNamespaces(t *testing.T, server *Client) {
 }
 
 // An endless answer does not fill the memory.
-func TestBounded(t *testing.T) {
-	c := connected(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+func TestResponseSizeIsLimited(t *testing.T) {
+	c := connectToHandler(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		for block, err := make([]byte, 1<<20), error(nil); err == nil; {
 			_, err = w.Write(block)
 		}
@@ -273,9 +273,9 @@ func TestBounded(t *testing.T) {
 }
 
 // After a failed read a client sends nothing, and keeps that error.
-func TestFirstErrorStops(t *testing.T) {
+func TestClientStopsAfterFirstError(t *testing.T) {
 	var requests atomic.Int32
-	c := connected(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+	c := connectToHandler(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		requests.Add(1)
 		w.WriteHeader(http.StatusForbidden)
 	}))
@@ -292,17 +292,17 @@ func TestFirstErrorStops(t *testing.T) {
 	}
 }
 
-func TestOpenChooses(t *testing.T) {
-	for found, want := range map[string]string{"a tpm": "auth/tpm", "a": "auth/a", "": "", "a b": ""} {
+func TestOpenSelectsAuthMount(t *testing.T) {
+	for mountNames, want := range map[string]string{"a tpm": "auth/tpm", "a": "auth/a", "": "", "a b": ""} {
 		mounts := Mounts{"other/": {Type: "userpass"}}
-		for _, name := range strings.Fields(found) {
+		for _, name := range strings.Fields(mountNames) {
 			mounts[name+"/"] = Mount{Type: "tpm"}
 		}
-		connected(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		connectToHandler(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			_ = json.NewEncoder(w).Encode(Fields{"data": Fields{"auth": mounts}})
 		}))
 		if c := Open(t.Context()); (c.Err() == nil) != (want != "") || want != "" && c.Auth != want {
-			t.Errorf("of %q: %q, %v", found, c.Auth, c.Err())
+			t.Errorf("of %q: %q, %v", mountNames, c.Auth, c.Err())
 		}
 	}
 }
@@ -318,7 +318,7 @@ func tryRead(c *Client, path string) (Fields, error) {
 	return c.Read(path), c.Err()
 }
 
-func tryMake(c *Client, change Change) (Fields, error) {
+func tryApply(c *Client, change Change) (Fields, error) {
 	c = c.Try()
 	return c.Make(change), c.Err()
 }

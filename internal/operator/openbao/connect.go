@@ -23,8 +23,8 @@ import (
 // Connect takes address, CA, namespace and token from where the command bao takes them:
 // BAO_ADDR, BAO_CACERT, BAO_NAMESPACE and the like, BAO_TOKEN or what bao login saved.
 func Connect(ctx context.Context) *Client {
-	c := (&Client{command: ctx}).With(ctx)
-	if c.Fail(c.open("", "")); c.Err() == nil && c.api.Token() == "" {
+	c := (&Client{commandCtx: ctx}).With(ctx)
+	if c.Fail(c.configure("", "")); c.Err() == nil && c.api.Token() == "" {
 		token, err := savedToken(ctx, c.Address)
 		if errors.Is(err, errNoToken) {
 			c.Fail(c.checkCertificate())
@@ -53,25 +53,25 @@ func (c *Client) checkCertificate() error {
 
 // At returns the client for another address of the same OpenBao, such as one node. If name is
 // not empty, the certificate there must have it in place of the address.
-func (c *Client) At(address, name string) *Client {
-	other := *c
-	if c.Fail(other.open(address, name)); c.Err() == nil {
-		other.api.SetToken(c.api.Token())
+func (c *Client) At(address, serverName string) *Client {
+	clone := *c
+	if c.Fail(clone.configure(address, serverName)); c.Err() == nil {
+		clone.api.SetToken(c.api.Token())
 	}
-	return other.In(c.Namespace)
+	return clone.In(c.Namespace)
 }
 
 // In returns the client for a namespace. Plugins and nodes are managed in the root, "".
 func (c *Client) In(namespace string) *Client {
-	other := *c
+	clone := *c
 	if c.Err() == nil {
-		other.api, other.Namespace = c.api.WithNamespace(namespace), namespace
+		clone.api, clone.Namespace = c.api.WithNamespace(namespace), namespace
 	}
-	return &other
+	return &clone
 }
 
-// open prepares the connection. An empty address or name is taken from the environment.
-func (c *Client) open(address, name string) (err error) {
+// configure prepares the connection. An empty address or name is taken from the environment.
+func (c *Client) configure(address, serverName string) (err error) {
 	if err := checkTLSFiles(); err != nil {
 		return fmt.Errorf("connect to OpenBao: %w", err)
 	}
@@ -85,16 +85,16 @@ func (c *Client) open(address, name string) (err error) {
 	if err := checkTLS(cmp.Or(config.AgentAddress, config.Address)); err != nil {
 		return err
 	}
-	if name != "" {
-		config.HttpClient.Transport.(*http.Transport).TLSClientConfig.ServerName = name
+	if serverName != "" {
+		config.HttpClient.Transport.(*http.Transport).TLSClientConfig.ServerName = serverName
 	}
-	setLimits(config)
+	setTimeoutsAndRetries(config)
 	config.DefaultStrongConsistency = true // one node must read what another has written
 	if c.api, err = api.NewClient(config); err != nil {
 		return fmt.Errorf("connect to OpenBao: %w", err)
 	}
 	c.api.SetWrappingLookupFunc(func(string, string) string { return "" }) // BAO_WRAP_TTL is meant for bao
-	config.HttpClient.Transport = bounded{config.HttpClient.Transport}
+	config.HttpClient.Transport = limitedTransport{config.HttpClient.Transport}
 	c.Address, c.Namespace = c.api.Address(), c.api.Namespace()
 	return nil
 }
@@ -118,11 +118,11 @@ func (c *Client) Served() [][]*x509.Certificate {
 	if c.Fail(err); c.Err() != nil {
 		return nil
 	}
-	web := *c.api.CloneConfig().HttpClient
-	web.Timeout = c.api.ClientTimeout()
-	response, err := web.Do(request)
+	httpClient := *c.api.CloneConfig().HttpClient
+	httpClient.Timeout = c.api.ClientTimeout()
+	response, err := httpClient.Do(request)
 	if err != nil {
-		c.Fail(cmp.Or(c.source, environmentAddress).connectFailed(c.Address, err))
+		c.Fail(cmp.Or(c.source, environmentAddress).connectError(c.Address, err))
 		return nil
 	}
 	defer response.Body.Close()

@@ -30,13 +30,13 @@ var (
 
 // From returns the client with the source of its address. The default is BAO_ADDR.
 func (c *Client) From(source AddressSource) *Client {
-	other := *c
-	other.source = source
-	return &other
+	clone := *c
+	clone.source = source
+	return &clone
 }
 
-// connectFailed returns the error of a connection to an address from this source.
-func (s AddressSource) connectFailed(address string, err error) error {
+// connectError returns the error of a connection to an address from this source.
+func (s AddressSource) connectError(address string, err error) error {
 	return &errhint.Error{Err: &Error{Verb: "connect", Path: address + " (from " + s.Name + ")", Err: err}, Hint: s.hint(err)}
 }
 
@@ -69,14 +69,14 @@ func (s AddressSource) hint(err error) string {
 // ValidityHint returns the remedy for a certificate in the listener's chain that has expired or is
 // not valid yet.
 func ValidityHint(cert *x509.Certificate) string {
-	what := "the certificate of OpenBao's listener"
+	subject := "the certificate of OpenBao's listener"
 	if cert.IsCA && len(cert.DNSNames)+len(cert.IPAddresses) == 0 {
-		what = fmt.Sprintf("the CA %q of OpenBao's listener", termsafe.Short(cert.Subject.CommonName, 100))
+		subject = fmt.Sprintf("the CA %q of OpenBao's listener", termsafe.Short(cert.Subject.CommonName, 100))
 	}
 	if time.Now().Before(cert.NotBefore) {
-		return what + " is not valid before " + cert.NotBefore.UTC().Format(time.RFC3339) + ": check the clocks of this machine and of its issuer"
+		return subject + " is not valid before " + cert.NotBefore.UTC().Format(time.RFC3339) + ": check the clocks of this machine and of its issuer"
 	}
-	return what + " expired at " + cert.NotAfter.UTC().Format(time.RFC3339) + ": renew it, and send OpenBao a SIGHUP to load the new certificate"
+	return subject + " expired at " + cert.NotAfter.UTC().Format(time.RFC3339) + ": renew it, and send OpenBao a SIGHUP to load the new certificate"
 }
 
 // nameHint suggests another address only if the certificate has a name.

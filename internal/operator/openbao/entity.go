@@ -38,17 +38,17 @@ func (c *Client) IsAliasOf(a Alias, h Host) bool {
 }
 
 // Entities reads the identities of a host. It has none before its first login.
-func (c *Client) Entities(h Host) (all []*Entity) {
+func (c *Client) Entities(h Host) (entities []*Entity) {
 	for _, id := range h.TPMIDs {
 		lookup := Write("identity/lookup/entity", Fields{"alias_name": id, "alias_mount_accessor": c.Accessor})
 		e := decode[*Entity](c, lookup.Path, c.To("find the identity of "+string(id)).Make(lookup))
-		if e != nil && !slices.ContainsFunc(all, func(other *Entity) bool { return other.ID == e.ID }) {
+		if e != nil && !slices.ContainsFunc(entities, func(other *Entity) bool { return other.ID == e.ID }) {
 			e.Others = slices.DeleteFunc(slices.Clone(e.Own), func(a Alias) bool { return c.IsAliasOf(a, h) })
 			e.Own = slices.DeleteFunc(e.Own, func(a Alias) bool { return !c.IsAliasOf(a, h) })
-			all = append(all, e)
+			entities = append(entities, e)
 		}
 	}
-	return all
+	return entities
 }
 
 // GroupPolicies reads the policies that a group gives to its members.

@@ -16,21 +16,21 @@ import (
 )
 
 // Denied reports whether OpenBao refused a call for want of a permission.
-func Denied(err error) bool { return status(err) == http.StatusForbidden }
+func Denied(err error) bool { return statusCode(err) == http.StatusForbidden }
 
 // Answered reports whether OpenBao gave an answer at all.
-func Answered(err error) bool { return status(err) != 0 }
+func Answered(err error) bool { return statusCode(err) != 0 }
 
-func status(err error) int {
-	var answer *api.ResponseError
-	if errors.As(err, &answer) {
-		return answer.StatusCode
+func statusCode(err error) int {
+	var responseErr *api.ResponseError
+	if errors.As(err, &responseErr) {
+		return responseErr.StatusCode
 	}
 	return 0
 }
 
-// failed returns the error of a request with its hint, or nil if err is nil.
-func failed(verb, path string, err error) error {
+// requestError returns the error of a request with its hint, or nil if err is nil.
+func requestError(verb, path string, err error) error {
 	if err == nil {
 		return nil
 	}
@@ -44,7 +44,7 @@ func hintFor(verb, path string, err error) string {
 	switch {
 	case NotLoaded(err):
 		return "OpenBao has not loaded the plugin of this mount, so no host can log in. Find out why: omen audit"
-	case notFound(err, unsupportedPath):
+	case isNotFound(err, msgUnsupportedPath):
 		return "check that OpenBao and its plugin are as new as omen"
 	case Denied(err):
 		if verb == "list" {
@@ -52,11 +52,11 @@ func hintFor(verb, path string, err error) string {
 		}
 		return "log in with a token that is allowed to do this (" + termsafe.Command("bao", "token", "capabilities", path) +
 			" shows what this one may do). If that is refused too, the token may have expired: bao login"
-	case status(err) == http.StatusTooManyRequests:
+	case statusCode(err) == http.StatusTooManyRequests:
 		return "try again later, or raise the limit: BAO_NAMESPACE= bao list sys/quotas/rate-limit"
-	case status(err) == http.StatusServiceUnavailable && strings.Contains(err.Error(), "sealed"):
+	case statusCode(err) == http.StatusServiceUnavailable && strings.Contains(err.Error(), "sealed"):
 		return "unseal it (bao operator unseal), or restart it if it unseals itself"
-	case status(err) == http.StatusInternalServerError && strings.Contains(err.Error(), "internal error"):
+	case statusCode(err) == http.StatusInternalServerError && strings.Contains(err.Error(), "internal error"):
 		return "OpenBao's log has the cause. A common one is a full disk under its audit log"
 	default:
 		return environmentAddress.hint(err)
@@ -71,12 +71,12 @@ type Error struct {
 
 // Error says the cause without the request's address and headers, which the library adds.
 func (e *Error) Error() string {
-	var answer *api.ResponseError
-	if !errors.As(e.Err, &answer) {
+	var responseErr *api.ResponseError
+	if !errors.As(e.Err, &responseErr) {
 		return fmt.Sprintf("%s %s: %v", e.Verb, e.Path, e.Err)
 	}
-	said := cmp.Or(termsafe.Short(strings.Join(answer.Errors, "; "), 1000), http.StatusText(answer.StatusCode))
-	return fmt.Sprintf("%s %s: HTTP %d: %s", e.Verb, e.Path, answer.StatusCode, said)
+	message := cmp.Or(termsafe.Short(strings.Join(responseErr.Errors, "; "), 1000), http.StatusText(responseErr.StatusCode))
+	return fmt.Sprintf("%s %s: HTTP %d: %s", e.Verb, e.Path, responseErr.StatusCode, message)
 }
 
 // Unwrap returns the cause.
@@ -85,8 +85,8 @@ func (e *Error) Unwrap() error { return e.Err }
 // Unreachable reports whether a request got no answer.
 func Unreachable(err error) bool { return errors.As(err, new(*Error)) && !Answered(err) }
 
-// temporary reports whether the same request may succeed later.
-func temporary(err error) bool {
-	code := status(err)
+// isTemporary reports whether the same request may succeed later.
+func isTemporary(err error) bool {
+	code := statusCode(err)
 	return Unreachable(err) || code == http.StatusPreconditionFailed || code == http.StatusTooManyRequests || code >= http.StatusInternalServerError
 }

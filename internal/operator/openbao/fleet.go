@@ -28,8 +28,8 @@ type Mount struct {
 	Options struct{ Version string } // of KV
 
 	Config struct { // the fields that the audit log shows in clear
-		Requests []string `json:"audit_non_hmac_request_keys"`
-		Answers  []string `json:"audit_non_hmac_response_keys"`
+		RequestKeys  []string `json:"audit_non_hmac_request_keys"`
+		ResponseKeys []string `json:"audit_non_hmac_response_keys"`
 	}
 }
 
@@ -83,10 +83,10 @@ func (c *Client) fleetPath() string { return c.Auth + "/fleet" }
 
 // Lock reads the fleet's lock. It returns nil for a plugin older than v0.2.0, which has no such path.
 func (c *Client) Lock() *Lock {
-	try := c.Try()
-	lock := Get[*Lock](try, c.fleetPath())
-	if !notFound(try.Err(), unsupportedPath) {
-		c.Fail(try.Err())
+	child := c.Try()
+	lock := Get[*Lock](child, c.fleetPath())
+	if !isNotFound(child.Err(), msgUnsupportedPath) {
+		c.Fail(child.Err())
 	}
 	return lock
 }
@@ -103,15 +103,15 @@ func (f Fleet) Mounts() []string {
 }
 
 // Fleet reads the current join document. Digest is empty if there is none, or it was withdrawn.
-func (c *Client) Fleet() (none Fleet) {
+func (c *Client) Fleet() (zero Fleet) {
 	lock := c.Lock()
 	if lock == nil || lock.Digest == "" {
-		return none
+		return zero
 	}
 	if document := c.Document(lock.Digest); document != nil {
 		return Fleet{*lock, *document}
 	}
-	return none
+	return zero
 }
 
 // Document reads a join document. It returns nil if there is none with this digest.

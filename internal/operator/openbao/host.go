@@ -97,21 +97,21 @@ func (c *Client) Host(name string) Host {
 	if attest.CheckHostName(name) != nil { // the plugin has no path for such a name
 		return Host{Name: name}
 	}
-	return c.host(name, c.Read(c.HostPath(name)))
+	return c.decodeHost(name, c.Read(c.HostPath(name)))
 }
 
 // Hosts reads all hosts, sorted by name.
 func (c *Client) Hosts() (hosts []Host) {
 	for name, fields := range list[Fields](c, c.Auth+"/hosts/detailed", "") {
 		if fields != nil {
-			hosts = append(hosts, c.host(name, fields))
+			hosts = append(hosts, c.decodeHost(name, fields))
 		}
 	}
 	return hosts
 }
 
-// host decodes a record, which has "" for no time and {} for no refusal.
-func (c *Client) host(name string, fields Fields) Host {
+// decodeHost decodes a record, which has "" for no time and {} for no refusal.
+func (c *Client) decodeHost(name string, fields Fields) Host {
 	if fields != nil {
 		c.To("host " + name).Fail(attest.CheckHostName(name))
 	}
@@ -176,7 +176,7 @@ type Ban struct {
 
 // Bans reads all bans, sorted by name.
 func (c *Client) Bans() []*Ban {
-	return existing(Each(c.Keys(c.Auth+"/tombstone"), func(name string) *Ban {
+	return withoutNil(Each(c.Keys(c.Auth+"/tombstone"), func(name string) *Ban {
 		b := Get[*Ban](c, c.Auth+"/tombstone/"+name)
 		if b != nil {
 			b.Name = name
@@ -198,14 +198,14 @@ type Waiting struct {
 
 // Pending reads the waiting machines that show a code, or all for "". The oldest is first.
 func (c *Client) Pending(code attest.Code) []Waiting {
-	all := []Waiting{}
+	machines := []Waiting{}
 	for id, fields := range list[Fields](c, c.Auth+"/pending", "sha256-"+string(code)) {
-		w := decode[Waiting](c, c.Auth+"/pending", fields)
-		w.ID = attest.TPMID(id)
-		w.Class, _ = fields["ek_class"].(string)
-		w.Address, _ = fields["source_address"].(string)
-		all = append(all, w)
+		machine := decode[Waiting](c, c.Auth+"/pending", fields)
+		machine.ID = attest.TPMID(id)
+		machine.Class, _ = fields["ek_class"].(string)
+		machine.Address, _ = fields["source_address"].(string)
+		machines = append(machines, machine)
 	}
-	slices.SortStableFunc(all, func(a, b Waiting) int { return cmp.Compare(a.FirstSeen, b.FirstSeen) })
-	return all
+	slices.SortStableFunc(machines, func(a, b Waiting) int { return cmp.Compare(a.FirstSeen, b.FirstSeen) })
+	return machines
 }

@@ -11,12 +11,12 @@ import (
 // Keylime reads what OpenBao stores about Keylime's attestation of hosts. It returns nil if the
 // plugin is too old to store that.
 func (c *Client) Keylime() *keylimestate.Fleet {
-	try := c.Try()
+	child := c.Try()
 	fleet, err := keylimestate.ReadFleet(func(after string) (*keylimestate.Fleet, error) {
-		page := decode[keylimestate.Fleet](try, keylimestate.Path(c.Auth), try.get("read", keylimestate.Path(c.Auth), url.Values{"after": {after}}).Data)
-		return &page, try.Err()
+		page := decode[keylimestate.Fleet](child, keylimestate.Path(c.Auth), child.get("read", keylimestate.Path(c.Auth), url.Values{"after": {after}}).Data)
+		return &page, child.Err()
 	})
-	if !notFound(err, unsupportedPath) {
+	if !isNotFound(err, msgUnsupportedPath) {
 		c.Fail(err)
 	}
 	return fleet

@@ -17,32 +17,32 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// lock is the fleet's lock as the auth method keeps it, at a server that has bad moments.
-type lock struct {
-	mutex    sync.Mutex
+// fakeLockServer is the fleet's lock as the auth method keeps it, at a server that has bad moments.
+type fakeLockServer struct {
+	mu       sync.Mutex
 	revision int64
 	busy     bool
 	writes   int
-	fails    func(write int) (before, after bool) // the request is lost before it has an effect, or its answer
+	drop     func(write int) (before, after bool) // the request is lost before it has an effect, or its answer
 }
 
-func (l *lock) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	l.mutex.Lock()
-	defer l.mutex.Unlock()
-	shown := l.revision
+func (l *fakeLockServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	reported := l.revision
 	if r.Method == http.MethodGet && l.busy {
-		shown--
+		reported--
 	}
 	if r.Method != http.MethodGet {
 		l.writes++
-		before, after := l.fails(l.writes)
-		if before || !l.write(w, r) {
-			if before {
+		dropRequest, dropResponse := l.drop(l.writes)
+		if dropRequest || !l.write(w, r) {
+			if dropRequest {
 				panic(http.ErrAbortHandler)
 			}
 			return
 		}
-		if shown = l.revision; after {
+		if reported = l.revision; dropResponse {
 			panic(http.ErrAbortHandler)
 		}
 	}
@@ -50,31 +50,31 @@ func (l *lock) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if l.busy {
 		until = "later"
 	}
-	_ = json.NewEncoder(w).Encode(map[string]any{"data": map[string]any{"revision": shown, "busy_until": until}})
+	_ = json.NewEncoder(w).Encode(map[string]any{"data": map[string]any{"revision": reported, "busy_until": until}})
 }
 
-func (l *lock) write(w http.ResponseWriter, r *http.Request) bool {
-	var said struct {
+func (l *fakeLockServer) write(w http.ResponseWriter, r *http.Request) bool {
+	var body struct {
 		Revision int64 `json:"revision"`
 		Done     bool  `json:"done"`
 	}
-	if err := json.NewDecoder(r.Body).Decode(&said); err != nil || said.Revision != l.revision {
+	if err := json.NewDecoder(r.Body).Decode(&body); err != nil || body.Revision != l.revision {
 		w.WriteHeader(http.StatusBadRequest)
 		_, _ = w.Write([]byte(`{"errors":["somebody has been changing the fleet"]}`))
 		return false
 	}
-	l.revision, l.busy = l.revision+1, !said.Done
+	l.revision, l.busy = l.revision+1, !body.Done
 	return true
 }
 
-func (l *lock) state() (revision int64, busy bool, writes int) {
-	l.mutex.Lock()
-	defer l.mutex.Unlock()
+func (l *fakeLockServer) state() (revision int64, busy bool, writes int) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	return l.revision, l.busy, l.writes
 }
 
-// connected is what a person's environment says of a server of the test.
-func connected(t *testing.T, handler http.Handler) *Client {
+// connectToHandler is what a person's environment says of a server of the test.
+func connectToHandler(t *testing.T, handler http.Handler) *Client {
 	t.Helper()
 	s := httptest.NewTLSServer(handler)
 	t.Cleanup(s.Close)
@@ -93,14 +93,14 @@ func connected(t *testing.T, handler http.Handler) *Client {
 }
 
 // The lock outlives an OpenBao that does not answer for a while, whether it got the request or not.
-func TestLockOutlivesAPause(t *testing.T) {
-	for name, fails := range map[string]func(write int) (before, after bool){
+func TestLockSurvivesBriefOutage(t *testing.T) {
+	for name, drop := range map[string]func(write int) (request, response bool){
 		"requests lost": func(write int) (bool, bool) { return write == 2 || write == 3, false },
 		"answers lost":  func(write int) (bool, bool) { return false, write == 2 || write == 3 },
 	} {
 		t.Run(name, func(t *testing.T) {
-			l := &lock{revision: 7, fails: fails}
-			must.OK(t, connected(t, l).Locked(7, 9*time.Second, func(c *Client) error {
+			l := &fakeLockServer{revision: 7, drop: drop}
+			must.OK(t, connectToHandler(t, l).Locked(7, 9*time.Second, func(c *Client) error {
 				ctx, cancel := context.WithTimeout(c.Context(), time.Minute)
 				defer cancel()
 				for writes := 0; writes < 4 && Sleep(ctx, 10*time.Millisecond); {
@@ -116,13 +116,13 @@ func TestLockOutlivesAPause(t *testing.T) {
 }
 
 // Work whose lock cannot be prolonged stops before others may begin.
-func TestWorkStopsInTime(t *testing.T) {
-	c := connected(t, &lock{revision: 7, fails: func(write int) (bool, bool) { return write > 1, false }})
-	began := time.Now()
+func TestWorkStopsBeforeLockExpires(t *testing.T) {
+	c := connectToHandler(t, &fakeLockServer{revision: 7, drop: func(write int) (bool, bool) { return write > 1, false }})
+	start := time.Now()
 	err := c.Locked(7, 4*time.Second, func(c *Client) error {
 		<-c.Context().Done()
-		if took := time.Since(began); took >= 4*time.Second || !Unreachable(c.Err()) {
-			t.Errorf("work stopped after %s: %v", took, c.Err())
+		if elapsed := time.Since(start); elapsed >= 4*time.Second || !Unreachable(c.Err()) {
+			t.Errorf("work stopped after %s: %v", elapsed, c.Err())
 		}
 		return nil
 	})

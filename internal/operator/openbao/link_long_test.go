@@ -13,19 +13,19 @@ import (
 )
 
 // Over a satellite or a modem, the handshake and the answer take many seconds each.
-func TestSlowLink(t *testing.T) {
-	answers := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+func TestClientToleratesSlowNetwork(t *testing.T) {
+	handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		Sleep(r.Context(), 6*time.Second)
 		_, _ = w.Write([]byte(`{"data": {"answered": true}}`))
 	})
-	slow := httptest.NewUnstartedServer(answers)
+	slow := httptest.NewUnstartedServer(handler)
 	slow.TLS = &tls.Config{GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		Sleep(hello.Context(), 11*time.Second) // the library allows 10
 		return nil, nil
 	}}
 	slow.StartTLS()
 	defer slow.Close()
-	c := connected(t, answers).At(slow.URL, "") // test servers have one certificate
+	c := connectToHandler(t, handler).At(slow.URL, "") // test servers have one certificate
 	if chains, fields := c.Served(), c.Read("any"); len(chains) == 0 || fields["answered"] != true {
 		t.Errorf("%v, %v: %v", chains, fields, c.Err())
 	}

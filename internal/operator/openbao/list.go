@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	pageSize = "1000" // entries of a list in one request
-	atOnce   = 16     // requests: enough to keep OpenBao busy, few enough that logins do not wait
+	pageSize            = "1000" // entries of a list in one request
+	maxParallelRequests = 16     // requests: enough to keep OpenBao busy, few enough that logins do not wait
 )
 
 // page is a part of a list, with details of type T.
@@ -29,9 +29,9 @@ type page[T any] struct {
 // ends the list.
 func list[T any](c *Client, path, prefix string) iter.Seq2[string, T] {
 	return func(yield func(string, T) bool) {
-		for after, limit, whole := prefix, pageSize, false; !whole; {
-			answer := c.readPage(path, after, &limit)
-			p := decode[page[T]](c, path, answer.Data)
+		for after, limit, complete := prefix, pageSize, false; !complete; {
+			response := c.readPage(path, after, &limit)
+			p := decode[page[T]](c, path, response.Data)
 			if len(p.Keys) == 0 || p.Keys[len(p.Keys)-1] == after {
 				return
 			}
@@ -40,7 +40,7 @@ func list[T any](c *Client, path, prefix string) iter.Seq2[string, T] {
 					return
 				}
 			}
-			whole = slices.ContainsFunc(answer.Warnings, ignored)
+			complete = slices.ContainsFunc(response.Warnings, isIgnoredFieldWarning)
 		}
 	}
 }
@@ -51,14 +51,14 @@ func (c *Client) readPage(path, after string, limit *string) api.Secret {
 	if strings.Contains(path, "/certs/") { // PKI shows serial numbers with colons, and sorts them with dashes
 		after = strings.ReplaceAll(after, ":", "-")
 	}
-	try := c.Try()
-	answer := try.get("list", path, url.Values{"list": {"true"}, "after": {after}, "limit": {*limit}})
-	if Denied(try.Err()) && *limit != "max" {
+	child := c.Try()
+	response := child.get("list", path, url.Values{"list": {"true"}, "after": {after}, "limit": {*limit}})
+	if Denied(child.Err()) && *limit != "max" {
 		*limit = "max"
 		return c.readPage(path, after, limit)
 	}
-	c.Fail(try.Err())
-	return answer
+	c.Fail(child.Err())
+	return response
 }
 
 // Keys returns the keys below a path.
@@ -73,7 +73,7 @@ func (c *Client) Keys(path string) (keys []string) {
 func Each[T, R any](items []T, read func(T) R) []R {
 	results := make([]R, len(items))
 	var group errgroup.Group
-	group.SetLimit(atOnce)
+	group.SetLimit(maxParallelRequests)
 	for i, item := range items {
 		group.Go(func() error {
 			results[i] = read(item)
@@ -84,7 +84,7 @@ func Each[T, R any](items []T, read func(T) R) []R {
 	return results
 }
 
-// existing leaves out the records that were deleted after they were listed.
-func existing[T any](records []*T) []*T {
+// withoutNil leaves out the records that were deleted after they were listed.
+func withoutNil[T any](records []*T) []*T {
 	return slices.DeleteFunc(records, func(r *T) bool { return r == nil })
 }

@@ -49,31 +49,31 @@ type Nodes []*Node
 
 // Nodes finds the servers of the cluster. It asks all at once: one behind a firewall takes long.
 func (c *Client) Nodes() Nodes {
-	nodes := Nodes(existing(Get[struct{ Nodes Nodes }](c.In(""), "sys/ha-status").Nodes))
+	nodes := Nodes(withoutNil(Get[struct{ Nodes Nodes }](c.In(""), "sys/ha-status").Nodes))
 	if len(nodes) == 0 {
 		c.Failf("", "OpenBao at %s does not list its nodes (sys/ha-status)", c.Address)
 	}
 	nodes.findAddresses()
-	nodes = Each(nodes, c.ask)
+	nodes = Each(nodes, c.inspectNode)
 	return append(nodes.Where(func(n *Node) bool { return !n.Active }), nodes.Where(func(n *Node) bool { return n.Active })...)
 }
 
 // findAddresses gives each node its own address. Behind a load balancer, all have its api_addr.
 func (nodes Nodes) findAddresses() {
-	sharing := map[string]int{}
+	useCount := map[string]int{}
 	for _, n := range nodes {
 		n.Public = termsafe.Line(n.Public)
 		n.Address = n.Public
-		sharing[n.Public]++
+		useCount[n.Public]++
 	}
 	for _, n := range nodes {
-		switch own := clientAddress(n.Cluster); {
-		case sharing[n.Public] == 1:
-		case own == "" || sharing[own] > 0:
+		switch derived := clientAddress(n.Cluster); {
+		case useCount[n.Public] == 1:
+		case derived == "" || useCount[derived] > 0:
 			n.Away = errors.New("other nodes have the same api_addr and cluster_addr")
 		default:
-			n.Address = own
-			sharing[own]++
+			n.Address = derived
+			useCount[derived]++
 		}
 	}
 }
@@ -89,8 +89,8 @@ func clientAddress(cluster string) string {
 	return ""
 }
 
-// ask reads the configuration of a node. The server at BAO_ADDR answers for one that is away.
-func (c *Client) ask(n *Node) *Node {
+// inspectNode reads the configuration of a node. The server at BAO_ADDR answers for one that is away.
+func (c *Client) inspectNode(n *Node) *Node {
 	if n.Away == nil {
 		n.connect(c, "")
 	}
@@ -108,29 +108,29 @@ func (c *Client) ask(n *Node) *Node {
 	return n
 }
 
-func (n *Node) connect(c *Client, name string) {
-	n.client = c.Try().At(n.Address, name).From(AddressSource{Name: "the node's api_addr", Change: "correct api_addr"})
+func (n *Node) connect(c *Client, serverName string) {
+	n.client = c.Try().At(n.Address, serverName).From(AddressSource{Name: "the node's api_addr", Change: "correct api_addr"})
 	n.client.Served()
 	n.Away = n.client.Err()
 }
 
 // Where returns the nodes that pass a test. The tests run at once.
-func (nodes Nodes) Where(test func(*Node) bool) (passed Nodes) {
-	for i, passes := range Each(nodes, test) {
-		if passes {
-			passed = append(passed, nodes[i])
+func (nodes Nodes) Where(match func(*Node) bool) (matching Nodes) {
+	for i, ok := range Each(nodes, match) {
+		if ok {
+			matching = append(matching, nodes[i])
 		}
 	}
-	return passed
+	return matching
 }
 
 // Lacking returns the nodes that do not run the plugin of an auth method within some time. An
 // empty digest accepts any version.
-func (nodes Nodes) Lacking(auth, digest string, wait time.Duration) Nodes {
-	until := time.Now().Add(wait)
+func (nodes Nodes) Lacking(auth, digest string, timeout time.Duration) Nodes {
+	deadline := time.Now().Add(timeout)
 	return nodes.Where(func(n *Node) bool {
-		for !n.Forwards && !n.runs(auth, digest) {
-			if time.Now().After(until) || !Sleep(n.client.ctx, 100*time.Millisecond) {
+		for !n.Forwards && !n.runsPlugin(auth, digest) {
+			if time.Now().After(deadline) || !Sleep(n.client.ctx, 100*time.Millisecond) {
 				return true
 			}
 		}
@@ -138,7 +138,7 @@ func (nodes Nodes) Lacking(auth, digest string, wait time.Duration) Nodes {
 	})
 }
 
-func (n *Node) runs(auth, digest string) bool {
+func (n *Node) runsPlugin(auth, digest string) bool {
 	running := Get[Mount](n.client.Try(), "sys/"+auth).RunningDigest
 	return running != "" && running != "n/a" && (digest == "" || running == digest)
 }

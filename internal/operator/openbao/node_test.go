@@ -21,14 +21,14 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// TestBehindBalancer asks nodes that have one api_addr, and certificates with the name of their
+// TestNodesBehindLoadBalancer asks nodes that have one api_addr, and certificates with the name of their
 // load balancer only.
-func TestBehindBalancer(t *testing.T) {
+func TestNodesBehindLoadBalancer(t *testing.T) {
 	ca, err := listenerca.New("test")
 	must.OK(t, err)
 	path := filepath.Join(t.TempDir(), "ca.pem")
 	must.OK(t, os.WriteFile(path, ca.PEM(), 0o600))
-	answers := func(fields map[string]any) http.HandlerFunc {
+	newHandler := func(fields map[string]any) http.HandlerFunc {
 		return func(w http.ResponseWriter, r *http.Request) {
 			_ = json.NewEncoder(w).Encode(map[string]any{"data": fields[strings.TrimPrefix(r.URL.Path, "/v1/sys/")]})
 		}
@@ -38,18 +38,18 @@ func TestBehindBalancer(t *testing.T) {
 		must.OK(t, err)
 		pair, err := tls.X509KeyPair(certificate, key)
 		must.OK(t, err)
-		s := httptest.NewUnstartedServer(answers(fields))
+		s := httptest.NewUnstartedServer(newHandler(fields))
 		s.TLS = &tls.Config{Certificates: []tls.Certificate{pair}}
 		s.Config.ErrorLog = log.New(io.Discard, "", 0) // the first handshake fails
 		s.StartTLS()
 		t.Cleanup(s.Close)
 		return s.URL
 	}
-	node := func(plugin string) string {
+	startNode := func(plugin string) string {
 		return serve("bao.example.test", net.IPv4(192, 0, 2, 1), map[string]any{
 			"config/state/sanitized": map[string]any{"plugin_directory": "/plugins"}, "auth/tpm": map[string]any{"running_sha256": plugin}})
 	}
-	has, lacks := node("abc"), node("")
+	withPlugin, withoutPlugin := startNode("abc"), startNode("")
 	status := map[string]any{}
 	t.Setenv("BAO_ADDR", serve("localhost", net.IPv4(127, 0, 0, 1), map[string]any{
 		"ha-status": status, "config/state/sanitized": map[string]any{}, "auth/tpm": map[string]any{"running_sha256": "abc"}}))
@@ -59,26 +59,26 @@ func TestBehindBalancer(t *testing.T) {
 	must.OK(t, err)
 
 	var list []any
-	for _, address := range []string{has, lacks} {
-		list = append(list, map[string]any{"api_address": "https://bao.example.test", "cluster_address": beside(t, address), "active_node": address == has})
+	for _, address := range []string{withPlugin, withoutPlugin} {
+		list = append(list, map[string]any{"api_address": "https://bao.example.test", "cluster_address": clusterAddress(t, address), "active_node": address == withPlugin})
 	}
 	status["nodes"] = list
-	lacking, notes, err := lackingNodes(server)
-	if err != nil || !slices.Equal(lacking, []string{lacks}) || len(notes) > 0 {
-		t.Errorf("lacking %q, want %q; notes %q, %v", lacking, lacks, notes, err)
+	missing, notes, err := nodesMissingPlugin(server)
+	if err != nil || !slices.Equal(missing, []string{withoutPlugin}) || len(notes) > 0 {
+		t.Errorf("lacking %q, want %q; notes %q, %v", missing, withoutPlugin, notes, err)
 	}
 
 	for _, item := range list { // nobody can be told from the others
 		item.(map[string]any)["cluster_address"] = "https://bao.example.test:444"
 	}
-	lacking, notes, err = lackingNodes(server)
-	if err != nil || len(lacking) > 0 || len(notes) != 2 || !strings.Contains(notes[0], "cannot ask") {
-		t.Errorf("lacking %q, notes %q, %v", lacking, notes, err)
+	missing, notes, err = nodesMissingPlugin(server)
+	if err != nil || len(missing) > 0 || len(notes) != 2 || !strings.Contains(notes[0], "cannot ask") {
+		t.Errorf("lacking %q, notes %q, %v", missing, notes, err)
 	}
 }
 
-// beside is the address for other nodes of a node that has this one for clients.
-func beside(t *testing.T, address string) string {
+// clusterAddress is the address for other nodes of a node that has this one for clients.
+func clusterAddress(t *testing.T, address string) string {
 	t.Helper()
 	_, port, err := net.SplitHostPort(strings.TrimPrefix(address, "https://"))
 	must.OK(t, err)
@@ -87,7 +87,7 @@ func beside(t *testing.T, address string) string {
 	return fmt.Sprintf("https://127.0.0.1:%d", number+1)
 }
 
-func lackingNodes(server *Client) (addresses, notes []string, err error) {
+func nodesMissingPlugin(server *Client) (addresses, notes []string, err error) {
 	nodes := server.Nodes()
 	for _, n := range nodes.Lacking(DefaultAuth, "", 0) {
 		addresses = append(addresses, n.Address)

@@ -20,16 +20,16 @@ import (
 // Only the error messages in the body tell the two apart, and the client library drops them. A
 // missing record or an empty list has no message. These are parts of the other messages.
 const (
-	noNamespace     = "namespace not found"
-	noBackend       = "backend is nil" // the mount exists, but its plugin is not loaded
-	unsupportedPath = "unsupported path"
+	msgNoNamespace     = "namespace not found"
+	msgNoBackend       = "backend is nil" // the mount exists, but its plugin is not loaded
+	msgUnsupportedPath = "unsupported path"
 )
 
 // NotLoaded reports whether a request failed because OpenBao has not loaded the mount's plugin.
-func NotLoaded(err error) bool { return notFound(err, noBackend) }
+func NotLoaded(err error) bool { return isNotFound(err, msgNoBackend) }
 
-// notFound reports whether err is a 404 response with this message.
-func notFound(err error, message string) bool {
+// isNotFound reports whether err is a 404 response with this message.
+func isNotFound(err error, message string) bool {
 	response, ok := errors.AsType[*api.ResponseError](err)
 	return ok && response.StatusCode == http.StatusNotFound && strings.Contains(strings.Join(response.Errors, "\n"), message)
 }
@@ -45,7 +45,7 @@ func (c *Client) parseRead(path string, response *api.Response, err error) (*api
 	if !ok || failure.StatusCode != http.StatusNotFound || len(failure.Errors) == 0 {
 		return secret, parseErr
 	}
-	if notFound(err, noNamespace) {
+	if isNotFound(err, msgNoNamespace) {
 		c.Fail(errhint.Errorf("correct BAO_NAMESPACE", "OpenBao has no namespace %q", c.Namespace))
 		return nil, err
 	}
@@ -58,9 +58,9 @@ func (c *Client) parseRead(path string, response *api.Response, err error) (*api
 // WithoutPlugin returns a client for which an auth method that does not respond has no records. The
 // caller must not present what it reads as complete.
 func (c *Client) WithoutPlugin() *Client {
-	other := *c
-	other.mounts = slices.DeleteFunc(slices.Clone(c.mounts), func(mount string) bool { return mount == c.Auth+"/" })
-	return &other
+	clone := *c
+	clone.mounts = slices.DeleteFunc(slices.Clone(c.mounts), func(mount string) bool { return mount == c.Auth+"/" })
+	return &clone
 }
 
 var errForeignNotFound = errors.New("HTTP 404 from a server that is not OpenBao, such as a proxy without a backend")

@@ -29,16 +29,16 @@ func (c *Client) Role(mount, name string) *pkirole.Role {
 }
 
 // Roles reads the PKI roles of some mounts. It selects them by their name up to the first dot.
-func (c *Client) Roles(mounts []string, wanted func(host string) bool) (all []*pkirole.Role) {
+func (c *Client) Roles(mounts []string, include func(host string) bool) (roles []*pkirole.Role) {
 	for _, mount := range mounts {
-		all = append(all, existing(Each(c.Keys(mount+"/roles"), func(name string) *pkirole.Role {
-			if host, _, _ := strings.Cut(name, "."); !wanted(host) {
+		roles = append(roles, withoutNil(Each(c.Keys(mount+"/roles"), func(name string) *pkirole.Role {
+			if host, _, _ := strings.Cut(name, "."); !include(host) {
 				return nil
 			}
 			return c.Role(mount, name)
 		}))...)
 	}
-	return all
+	return roles
 }
 
 // RolesOf reads the PKI roles that are named after these hosts, and returns them by host.
@@ -56,16 +56,16 @@ func (c *Client) RolesOf(hosts []Host) map[string][]*pkirole.Role {
 // Chain reads the certificate of an issuer, followed by its chain. That needs no permission. It
 // returns nil for the issuer "default" of a mount without a CA.
 func (c *Client) Chain(mount, issuer string) []*x509.Certificate {
-	try := c.Try()
+	child := c.Try()
 	ca := Get[struct {
 		Certificate string
 		Chain       []string `json:"ca_chain"`
-	}](try, mount+"/issuer/"+issuer+"/json")
-	if ca.Certificate == "" && (try.Err() == nil || strings.Contains(try.Err().Error(), "no default issuer")) {
+	}](child, mount+"/issuer/"+issuer+"/json")
+	if ca.Certificate == "" && (child.Err() == nil || strings.Contains(child.Err().Error(), "no default issuer")) {
 		return nil
 	}
 	chain, err := pemutil.Certificates([]byte(ca.Certificate + "\n" + strings.Join(ca.Chain, "\n")))
-	c.To("read the CA of " + mount).Fail(cmp.Or(try.Err(), err))
+	c.To("read the CA of " + mount).Fail(cmp.Or(child.Err(), err))
 	return chain
 }
 
@@ -90,13 +90,13 @@ func (ca *CA) Certificate() *x509.Certificate { return ca.Chain[0] }
 func (ca *CA) Path() string { return ca.Mount + "/issuer/" + ca.ID }
 
 // CAs reads the issuers of a mount. That needs no permission.
-func (c *Client) CAs(mount string) (all []*CA) {
+func (c *Client) CAs(mount string) (cas []*CA) {
 	for id, issuer := range c.Issuers(mount) {
 		if chain := c.Chain(mount, id); len(chain) > 0 {
-			all = append(all, &CA{issuer, mount, id, chain})
+			cas = append(cas, &CA{issuer, mount, id, chain})
 		}
 	}
-	return all
+	return cas
 }
 
 // CRL reads the revocation list of an issuer, which needs no permission. It returns nil if the
@@ -137,8 +137,8 @@ type Issued struct {
 // Revoke returns the change that revokes the certificate.
 func (i Issued) Revoke() Change { return Write(i.Mount+"/revoke", Fields{"serial_number": i.Serial}) }
 
-// listed is a certificate in the list of a mount.
-type listed struct {
+// certificateListEntry is a certificate in the list of a mount.
+type certificateListEntry struct {
 	Issuer     string    `json:"issuer"`
 	CommonName string    `json:"common_name"`
 	DNSNames   []string  `json:"dns_names"`
@@ -151,9 +151,9 @@ type listed struct {
 func (c *Client) Issued(mount string) []Issued {
 	revoked := maps.Collect(list[any](c, mount+"/certs/revoked", ""))
 	return slices.Concat(Each(strings.Split("0123456789abcdef", ""), func(digit string) (valid []Issued) {
-		for serial, l := range list[listed](c, mount+"/certs/detailed", digit) {
-			if _, gone := revoked[serial]; !gone && l.NotAfter.After(time.Now()) {
-				valid = append(valid, Issued{mount, serial, c.namesOf(mount+"/cert/"+serial, l), l.NotBefore, l.NotAfter, l.Issuer})
+		for serial, entry := range list[certificateListEntry](c, mount+"/certs/detailed", digit) {
+			if _, isRevoked := revoked[serial]; !isRevoked && entry.NotAfter.After(time.Now()) {
+				valid = append(valid, Issued{mount, serial, c.namesOf(mount+"/cert/"+serial, entry), entry.NotBefore, entry.NotAfter, entry.Issuer})
 			}
 		}
 		return valid
@@ -162,28 +162,28 @@ func (c *Client) Issued(mount string) []Issued {
 
 // namesOf returns the names of a certificate. It reads the certificate itself if needed: the list
 // leaves out addresses, and all DNS names after the fifth.
-func (c *Client) namesOf(path string, l listed) []string {
-	names := l.DNSNames
+func (c *Client) namesOf(path string, entry certificateListEntry) []string {
+	names := entry.DNSNames
 	if len(names) >= 5 {
-		names = c.certificate(path).DNSNames
+		names = c.readCertificate(path).DNSNames
 	}
-	if l.CommonName != "" && !slices.Contains(names, l.CommonName) {
-		names = append(names, l.CommonName)
+	if entry.CommonName != "" && !slices.Contains(names, entry.CommonName) {
+		names = append(names, entry.CommonName)
 	}
 	if len(names) == 0 {
-		for _, ip := range c.certificate(path).IPAddresses {
+		for _, ip := range c.readCertificate(path).IPAddresses {
 			names = append(names, ip.String())
 		}
 	}
 	return names
 }
 
-// serialNumber matches a serial number of at least two bytes. A single byte could be "ca", which
+// serialNumberPattern matches a serial number of at least two bytes. A single byte could be "ca", which
 // is the path of the mount's CA.
-var serialNumber = regexp.MustCompile(`^[0-9a-f]{2}(:[0-9a-f]{2})+$`)
+var serialNumberPattern = regexp.MustCompile(`^[0-9a-f]{2}(:[0-9a-f]{2})+$`)
 
 // IsSerialNumber reports whether a text from a host can be the serial number of a certificate.
-func IsSerialNumber(text string) bool { return serialNumber.MatchString(text) }
+func IsSerialNumber(text string) bool { return serialNumberPattern.MatchString(text) }
 
 // Certificate reads a certificate of a mount, which needs no permission. It returns nil if the
 // mount does not store one with this serial number. The serial number may come from a host.
@@ -191,18 +191,18 @@ func (c *Client) Certificate(mount, serial string) *x509.Certificate {
 	if !IsSerialNumber(serial) {
 		return nil
 	}
-	found := c.certificate(mount + "/cert/" + serial)
-	if found.Raw == nil {
+	cert := c.readCertificate(mount + "/cert/" + serial)
+	if cert.Raw == nil {
 		return nil
 	}
-	return found
+	return cert
 }
 
-// certificate reads a stored certificate. It is empty if OpenBao has just removed it.
-func (c *Client) certificate(path string) *x509.Certificate {
-	found, err := pemutil.Certificates([]byte(Get[struct{ Certificate string }](c, path).Certificate))
+// readCertificate reads a stored certificate. It is empty if OpenBao has just removed it.
+func (c *Client) readCertificate(path string) *x509.Certificate {
+	certs, err := pemutil.Certificates([]byte(Get[struct{ Certificate string }](c, path).Certificate))
 	if err != nil {
 		return new(x509.Certificate)
 	}
-	return found[0]
+	return certs[0]
 }

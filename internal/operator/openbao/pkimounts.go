@@ -15,9 +15,9 @@ import (
 // requires at least one PKI mount. It never stops the client.
 func (c *Client) CheckPKI() error {
 	const hint = "restore the mount, or log in with a token that may read its roles and certificates"
-	try := c.Try()
-	f := try.Fleet()
-	if err := try.Err(); err != nil && !Denied(err) {
+	child := c.Try()
+	f := child.Fleet()
+	if err := child.Err(); err != nil && !Denied(err) {
 		return err
 	}
 	if f.Digest == "" && len(c.PKI) == 0 {

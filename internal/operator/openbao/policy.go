@@ -34,7 +34,7 @@ func (c *Client) Policy(name string) Rules {
 func (c *Client) HostPolicies() map[string]string {
 	texts := map[string]string{}
 	for name, p := range list[policyText](c, "sys/policies/detailed/acl", "") {
-		if host, is := strings.CutPrefix(name, attest.HostPolicy("")); is {
+		if host, ok := strings.CutPrefix(name, attest.HostPolicy("")); ok {
 			texts[host] = p.Policy
 		}
 	}
@@ -69,7 +69,7 @@ func ParseRules(text string) (rules Rules, err error) {
 		if len(item.Keys) == 0 || !strings.EqualFold(fmt.Sprint(item.Keys[0].Token.Value()), "path") {
 			continue
 		}
-		r, err := readRule(item)
+		r, err := parseRule(item)
 		if err != nil {
 			return nil, err
 		}
@@ -78,15 +78,15 @@ func ParseRules(text string) (rules Rules, err error) {
 	return rules, nil
 }
 
-// shorts are the old words for sets of capabilities.
-var shorts = map[string][]string{
+// legacyCapabilities are the old words for sets of capabilities.
+var legacyCapabilities = map[string][]string{
 	"read":  {"read", "list"},
 	"write": {"create", "read", "update", "delete", "list"},
 	"sudo":  {"create", "read", "update", "delete", "list", "sudo"},
 	"deny":  {"deny"},
 }
 
-func readRule(item *ast.ObjectItem) (r Rule, err error) {
+func parseRule(item *ast.ObjectItem) (r Rule, err error) {
 	body, ok := item.Val.(*ast.ObjectType)
 	if !ok || len(item.Keys) < 2 {
 		return r, fmt.Errorf("line %d: the path is missing", item.Pos().Line)
@@ -98,30 +98,30 @@ func readRule(item *ast.ObjectItem) (r Rule, err error) {
 		return r, err
 	}
 	r.Path = strings.TrimPrefix(fmt.Sprint(item.Keys[1].Token.Value()), "/")
-	r.Capabilities = append(r.Capabilities, shorts[r.Short]...)
-	r.From, r.To, r.pattern = item.Pos().Offset, body.Rbrace.Offset+1, pattern(r.Path)
+	r.Capabilities = append(r.Capabilities, legacyCapabilities[r.Short]...)
+	r.From, r.To, r.pattern = item.Pos().Offset, body.Rbrace.Offset+1, compilePattern(r.Path)
 	return r, nil
 }
 
-var identityPart = regexp.MustCompile(`\\\{\\\{.*?\\\}\\\}`)
+var templatePattern = regexp.MustCompile(`\\\{\\\{.*?\\\}\\\}`)
 
-// pattern is nil for a path that is literal.
-func pattern(path string) *regexp.Regexp {
-	prefix, open := strings.CutSuffix(path, "*")
+// compilePattern is nil for a path that is literal.
+func compilePattern(path string) *regexp.Regexp {
+	prefix, isPrefix := strings.CutSuffix(path, "*")
 	segments := strings.Split(prefix, "/")
-	literal := !open && !strings.Contains(path, "{{")
+	literal := !isPrefix && !strings.Contains(path, "{{")
 	for i, segment := range segments {
 		if segment == "+" {
 			segments[i], literal = "[^/]+", false
 		} else {
-			segments[i] = identityPart.ReplaceAllLiteralString(regexp.QuoteMeta(segment), "[^/]*")
+			segments[i] = templatePattern.ReplaceAllLiteralString(regexp.QuoteMeta(segment), "[^/]*")
 		}
 	}
 	if literal {
 		return nil
 	}
 	end := "$"
-	if open {
+	if isPrefix {
 		end = ""
 	}
 	return regexp.MustCompile("^" + strings.Join(segments, "/") + end)
@@ -142,13 +142,13 @@ func (r *Rule) matches(path string) bool {
 	return r.pattern.MatchString(path)
 }
 
-// writing are the capabilities by which something is changed, or signed.
-var writing = []string{"create", "update", "patch", "delete"}
+// writeCapabilities are the capabilities by which something is changed, or signed.
+var writeCapabilities = []string{"create", "update", "patch", "delete"}
 
 // Writes reports whether the rule allows a change at the paths that it is about.
 func (r *Rule) Writes() bool {
 	return !slices.Contains(r.Capabilities, "deny") &&
-		slices.ContainsFunc(r.Capabilities, func(c string) bool { return slices.Contains(writing, c) })
+		slices.ContainsFunc(r.Capabilities, func(c string) bool { return slices.Contains(writeCapabilities, c) })
 }
 
 // Rules are those of one policy, or of all policies of a token.
@@ -169,7 +169,7 @@ func (rules Rules) At(path string) Rule {
 		case !r.matches(path):
 		case r.Path == best.Path:
 			best.Capabilities = slices.Concat(best.Capabilities, r.Capabilities)
-		case best.Path == "" || closer(r.Path, best.Path) > 0:
+		case best.Path == "" || compareSpecificity(r.Path, best.Path) > 0:
 			best = r
 		}
 	}
@@ -179,9 +179,9 @@ func (rules Rules) At(path string) Rule {
 // Allows reports whether the rule allows a request that needs a capability and sends these
 // parameters. It does not check the parameters' values.
 func (r *Rule) Allows(capability string, parameters ...string) bool {
-	lists := func(fields Fields, name string) bool { return fields[name] != nil || fields["*"] != nil }
+	contains := func(fields Fields, name string) bool { return fields[name] != nil || fields["*"] != nil }
 	for _, name := range parameters {
-		if len(r.Allowed) > 0 && !lists(r.Allowed, name) || lists(r.Denied, name) {
+		if len(r.Allowed) > 0 && !contains(r.Allowed, name) || contains(r.Denied, name) {
 			return false
 		}
 	}
@@ -193,29 +193,29 @@ func (r *Rule) Allows(capability string, parameters ...string) bool {
 	return slices.Contains(r.Capabilities, capability) && !slices.Contains(r.Capabilities, "deny")
 }
 
-// closer says which of two paths of rules fits better where both fit: the one whose first
+// compareSpecificity says which of two paths of rules fits better where both fit: the one whose first
 // wildcard comes later, one that does not end in a star, one with fewer segments left open,
 // the longer one.
-func closer(a, b string) int {
-	star := func(path string) int {
+func compareSpecificity(a, b string) int {
+	exactness := func(path string) int {
 		if strings.HasSuffix(path, "*") {
 			return 0
 		}
 		return 1
 	}
 	return cmp.Or(
-		cmp.Compare(wildcard(a), wildcard(b)),
-		cmp.Compare(star(a), star(b)),
-		cmp.Compare(openSegments(b), openSegments(a)),
+		cmp.Compare(firstWildcardIndex(a), firstWildcardIndex(b)),
+		cmp.Compare(exactness(a), exactness(b)),
+		cmp.Compare(countWildcardSegments(b), countWildcardSegments(a)),
 		cmp.Compare(len(a), len(b)),
 		cmp.Compare(a, b),
 	)
 }
 
-// wildcard is where the first open place of a path is.
-func wildcard(path string) int {
-	if at := strings.Index("/"+path+"/", "/+/"); at >= 0 {
-		return at
+// firstWildcardIndex is where the first open place of a path is.
+func firstWildcardIndex(path string) int {
+	if idx := strings.Index("/"+path+"/", "/+/"); idx >= 0 {
+		return idx
 	}
 	if strings.HasSuffix(path, "*") {
 		return len(path) - 1
@@ -223,4 +223,4 @@ func wildcard(path string) int {
 	return len(path) + 1 // behind every other
 }
 
-func openSegments(path string) int { return strings.Count("/"+path+"/", "/+/") }
+func countWildcardSegments(path string) int { return strings.Count("/"+path+"/", "/+/") }

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestReadPolicyRefuses(t *testing.T) {
+func TestParseRulesRejectsInvalidPolicy(t *testing.T) {
 	for _, text := range []string{`path "a" {`, `path "a" "b"`, `path "a" { capabilities = 3 }`} {
 		if p, err := ParseRules(text); err == nil {
 			t.Errorf("%s: read as %v", text, p)
@@ -15,7 +15,7 @@ func TestReadPolicyRefuses(t *testing.T) {
 	}
 }
 
-func FuzzReadPolicy(f *testing.F) {
+func FuzzParseRules(f *testing.F) {
 	f.Add(`path "pki_int/sign/+/{{identity.entity.id}}*" { capabilities = ["update"] }`, "pki_int/sign/a/b")
 	f.Add(`{"path": {"a*": {"policy": "write"}}}`, "a")
 	f.Fuzz(func(_ *testing.T, text, path string) {
@@ -27,7 +27,7 @@ func FuzzReadPolicy(f *testing.F) {
 }
 
 // Parameters and other fields of a rule do not hide it from an audit.
-func TestPolicyForms(t *testing.T) {
+func TestParseRulesAcceptsExtraFields(t *testing.T) {
 	for _, text := range []string{
 		`{"path": {"a": {"capabilities": ["update"], "allowed_parameters": {"csr": [], "ttl": ["1h", 5]}}, "b": {"policy": "read"}}}`,
 		`name = "x" path "/a" { policy = "write" allowed_parameters { "*" = [] } denied_parameters = { "b" = [true, 1.5, {c = "d"}, ["e"]] } }`,

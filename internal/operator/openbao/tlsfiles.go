@@ -11,7 +11,7 @@ import (
 	"github.com/openbao/openbao/api/v2"
 )
 
-const maxTLSFile = 16 << 20
+const maxTLSFileSize = 16 << 20
 
 // checkTLSFiles refuses oversized certificate and key files, because OpenBao's client library
 // reads them without a limit. Files that cannot be read are left for the library to report. A pipe
@@ -20,8 +20,8 @@ func checkTLSFiles() error {
 	for _, variable := range []string{api.EnvVaultCACert, api.EnvVaultCAPath, api.EnvVaultClientCert, api.EnvVaultClientKey} {
 		for _, path := range filesBelow(api.ReadBaoVariable(variable)) {
 			info, err := os.Stat(path)
-			if err == nil && (info.Mode()&fs.ModeDevice != 0 || info.Size() > maxTLSFile) {
-				return fmt.Errorf("%s: %s is not a regular file of at most %d MiB", variable, path, maxTLSFile>>20)
+			if err == nil && (info.Mode()&fs.ModeDevice != 0 || info.Size() > maxTLSFileSize) {
+				return fmt.Errorf("%s: %s is not a regular file of at most %d MiB", variable, path, maxTLSFileSize>>20)
 			}
 		}
 	}

@@ -18,7 +18,7 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-const maxToken = 64 << 10
+const maxTokenSize = 64 << 10
 
 var errNoToken = errors.New("no token for OpenBao")
 
@@ -28,7 +28,7 @@ func savedToken(ctx context.Context, address string) (string, error) {
 	var config struct {
 		Helper string `hcl:"token_helper"`
 	}
-	text, err := readOwn("BAO_CONFIG_PATH", ".bao")
+	text, err := readUserFile("BAO_CONFIG_PATH", ".bao")
 	if err == nil {
 		err = hcl.Decode(&config, text)
 	}
@@ -36,8 +36,8 @@ func savedToken(ctx context.Context, address string) (string, error) {
 		return "", fmt.Errorf("read the configuration of bao, ~/.bao or BAO_CONFIG_PATH: %w", err)
 	}
 	if config.Helper != "" {
-		text, err = askHelper(ctx, config.Helper, address)
-	} else if text, err = readOwn(api.EnvTokenPath, ".vault-token"); err != nil { // bao uses this name too
+		text, err = runTokenHelper(ctx, config.Helper, address)
+	} else if text, err = readUserFile(api.EnvTokenPath, ".vault-token"); err != nil { // bao uses this name too
 		err = fmt.Errorf("read the token of bao login: %w", err)
 	}
 	if text = strings.TrimSpace(text); err == nil && text == "" {
@@ -46,8 +46,8 @@ func savedToken(ctx context.Context, address string) (string, error) {
 	return text, err
 }
 
-// readOwn reads the file that a variable names, or else one in the home folder. It may be missing.
-func readOwn(variable, name string) (string, error) {
+// readUserFile reads the file that a variable names, or else one in the home folder. It may be missing.
+func readUserFile(variable, name string) (string, error) {
 	path := api.ReadBaoVariable(variable)
 	if home, err := os.UserHomeDir(); path == "" && err == nil {
 		path = filepath.Join(home, name)
@@ -60,15 +60,15 @@ func readOwn(variable, name string) (string, error) {
 		return "", err
 	}
 	defer file.Close()
-	text, err := io.ReadAll(io.LimitReader(file, maxToken+1))
-	if len(text) > maxToken {
-		return "", fmt.Errorf("%s has more than %d bytes", path, maxToken)
+	text, err := io.ReadAll(io.LimitReader(file, maxTokenSize+1))
+	if len(text) > maxTokenSize {
+		return "", fmt.Errorf("%s has more than %d bytes", path, maxTokenSize)
 	}
 	return string(text), err
 }
 
-// askHelper runs the token helper as bao does: with the word get, for this address.
-func askHelper(ctx context.Context, program, address string) (string, error) {
+// runTokenHelper runs the token helper as bao does: with the word get, for this address.
+func runTokenHelper(ctx context.Context, program, address string) (string, error) {
 	program, err := filepath.Abs(program)
 	if err != nil {
 		return "", err
@@ -80,7 +80,7 @@ func askHelper(ctx context.Context, program, address string) (string, error) {
 	command.Stderr = &stderr
 	err = command.Run()
 	if stdout.full || stderr.full {
-		return "", fmt.Errorf("the token helper %s printed more than %d bytes", program, maxToken)
+		return "", fmt.Errorf("the token helper %s printed more than %d bytes", program, maxTokenSize)
 	}
 	if err != nil {
 		return "", fmt.Errorf("ask the token helper %s: %w: %s", program, err, strings.TrimSpace(string(stderr.data)))
@@ -88,7 +88,7 @@ func askHelper(ctx context.Context, program, address string) (string, error) {
 	return string(stdout.data), nil
 }
 
-// cappedBuffer collects at most maxToken bytes.
+// cappedBuffer collects at most maxTokenSize bytes.
 type cappedBuffer struct {
 	data []byte
 	full bool // a write was refused
@@ -96,7 +96,7 @@ type cappedBuffer struct {
 
 // Write implements io.Writer.
 func (b *cappedBuffer) Write(p []byte) (int, error) {
-	if len(b.data)+len(p) > maxToken {
+	if len(b.data)+len(p) > maxTokenSize {
 		b.full = true
 		return 0, io.ErrShortWrite
 	}
