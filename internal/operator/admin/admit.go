@@ -18,7 +18,8 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// requireFleet reads the join document, which must exist.
+// requireFleet reads the current join document. It stops the client if OpenBao has no join
+// document.
 func requireFleet(bao *openbao.Client) openbao.Fleet {
 	f := bao.Fleet()
 	if f.Digest == "" {
@@ -27,7 +28,8 @@ func requireFleet(bao *openbao.Client) openbao.Fleet {
 	return f
 }
 
-// JoinLine returns the command by which a host with these programs joins.
+// JoinCommand returns the omen-agent join command for a host. The profile names and other arguments
+// in args are validated and appended to the command.
 func JoinLine(bao *openbao.Client, args []string) []string {
 	f := requireFleet(bao)
 	programs, _, err := program.Split(args)
@@ -44,7 +46,8 @@ func JoinLine(bao *openbao.Client, args []string) []string {
 	return append([]string{"omen-agent", "join", joinAddress(firstReachable(bao, f.Addresses), &f.Document), f.Digest}, args...)
 }
 
-// joinAddress is an address with the mount of the auth method, where that is not the usual one.
+// joinAddress returns the address argument of the join command. It appends the namespace and path
+// of the auth method, unless the method is mounted at the default path auth/tpm.
 func joinAddress(address string, document *joindoc.Document) string {
 	mount := strings.TrimPrefix(document.Namespace+"/"+document.AuthPath, "/")
 	if mount == "auth/tpm" {
@@ -53,12 +56,13 @@ func joinAddress(address string, document *joindoc.Document) string {
 	return strings.TrimSuffix(address, "/") + (&url.URL{Path: "/v1/" + mount}).String()
 }
 
-// firstReachable returns the first address at which OpenBao answers. A single one needs no test.
+// firstReachable returns the first address at which OpenBao responds. If there is only one address,
+// it is returned without being probed.
 func firstReachable(bao *openbao.Client, addresses []string) string {
 	if len(addresses) == 1 {
 		return addresses[0]
 	}
-	const headStart = 5 * time.Second // of each address, before the next is asked too
+	const headStart = 5 * time.Second // delay before the next address is also tried
 	address, err := dial.First(bao.Context(), addresses, headStart, func(ctx context.Context, address string) (string, error) {
 		idx := bao.With(ctx).At(address, "").From(openbao.PublishedAddress)
 		idx.Served()
@@ -68,15 +72,16 @@ func firstReachable(bao *openbao.Client, addresses []string) string {
 	return address
 }
 
-// Approval is the result of [Approve], once its plan is done.
+// Approval is the result of [Approve]. Its fields are filled in when the plan is executed.
 type Approval struct {
 	Host     string `json:"host"`
-	Approved bool   `json:"approved"`         // a machine is this host now; else the approval waits for it
-	TPMID    string `json:"tpm_id,omitempty"` // of that machine
-	Until    string `json:"until,omitempty"`  // how long it waits
+	Approved bool   `json:"approved"`         // false if the approval waits for the machine to log in
+	TPMID    string `json:"tpm_id,omitempty"` // TPM ID of the approved machine
+	Until    string `json:"until,omitempty"`  // expiry of an approval that is still waiting
 }
 
-// Approve makes a host of the machine that shows a code: at once, or when it logs in.
+// Approve plans to enrol the machine that displays the given code under the name host. A pending
+// machine is enrolled immediately. Otherwise the approval takes effect when the machine logs in.
 func Approve(bao *openbao.Client, host string, code attest.Code) (*Plan, *Approval) {
 	bao.Fail(attest.CheckHostName(host))
 	p, approval := &Plan{bao: bao}, &Approval{Host: host}
@@ -94,7 +99,8 @@ func Approve(bao *openbao.Client, host string, code attest.Code) (*Plan, *Approv
 	return p, approval
 }
 
-// Deny bans the TPM of the one waiting machine that shows a code.
+// Deny plans to ban the TPM of the pending machine that displays the given code. It fails unless
+// exactly one pending machine has that code.
 func Deny(bao *openbao.Client, code attest.Code) (p *Plan, machine openbao.Waiting) {
 	p = &Plan{bao: bao}
 	switch pending := bao.Pending(code); len(pending) {

@@ -20,7 +20,7 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// Shell runs omen-agent on machines, as [remote.Operator] does.
+// AgentRunner runs omen-agent commands on hosts. [remote.Client] implements it over SSH.
 type Shell interface {
 	User(ctx context.Context, host string) string
 	Identify(ctx context.Context, h *fleet.Host) (*remote.Identity, error)
@@ -31,50 +31,54 @@ type Shell interface {
 	Report(ctx context.Context, h *fleet.Host) error
 }
 
-// Rollout says how [Apply] applies a fleet file.
+// Rollout holds the fleet file and the options for [Apply].
 type Rollout struct {
 	Fleet   *fleet.Fleet
 	Options fleet.Options
-	Only    []string      // the hosts to change; none is all
-	Shell   Shell         // not needed with Options.NoSSH
-	Report  func(*Result) // is called when a host is done, for one at a time
+	Only    []string // names of the hosts to change; empty means all
+	Shell   Shell    // may be nil if Options.NoSSH is set
+	// OnResult is called when a host is finished. Calls are never concurrent.
+	Report func(*Result)
 
-	// Downloads are the addresses of EK certificates that the operator has agreed to download, by host.
+	// Downloads maps a host name to the URL of the EK certificate that the operator has agreed to
+	// download for that host.
 	Downloads map[string]string
 }
 
-// Result is what became of one host.
+// Result is the outcome of [Apply] for one host.
 type Result struct {
-	Host       string          `json:"host"`
-	TPM        attest.TPMID    `json:"tpm_id,omitempty"`
-	Served     []remote.Served `json:"served,omitempty"`
-	Joins      []string        `json:"joins,omitempty"` // programs for which it has to join by hand
-	Upgraded   *fleet.Upgrade  `json:"upgraded,omitempty"`
-	Later      bool            `json:"later,omitempty"`       // its names have changed in OpenBao, and it has not renewed yet
-	NotReached string          `json:"not_reached,omitempty"` // why ssh was of no use
-	Left       []string        `json:"left,omitempty"`        // requests that were not made
-	Error      string          `json:"error,omitempty"`
-	Err        error           `json:"-"`
+	Host   string          `json:"host"`
+	TPM    attest.TPMID    `json:"tpm_id,omitempty"`
+	Served []remote.Served `json:"served,omitempty"`
+	// ManualJoinArgs are the arguments of the join command that the operator must run on the host.
+	Joins    []string       `json:"joins,omitempty"`
+	Upgraded *fleet.Upgrade `json:"upgraded,omitempty"`
+	// RenewalPending is set if the host's names changed in OpenBao and it has not renewed yet.
+	Later      bool     `json:"later,omitempty"`
+	NotReached string   `json:"not_reached,omitempty"` // reason why the host could not join over SSH
+	Left       []string `json:"left,omitempty"`        // requests that were not applied
+	Error      string   `json:"error,omitempty"`
+	Err        error    `json:"-"`
 
-	identity *remote.Identity // nil if the machine was not asked for its TPM
+	identity *remote.Identity // nil if the machine's TPM was not queried
 }
 
-// Unfinished is the error of a plan that has failed for some hosts.
+// RolloutError is the error of a plan that failed for some hosts.
 type Unfinished struct {
-	All    int // hosts that were to change
+	All    int // number of hosts that the plan covered
 	Errors []error
 }
 
-// Error says for how many. Each [Result] says why.
+// Error returns a summary with the number of failed hosts. The causes are in each host's [Result].
 func (u *Unfinished) Error() string {
 	return fmt.Sprintf("%d of %d hosts do not match the fleet file", len(u.Errors), u.All)
 }
 
-// Unwrap returns the error of each host.
+// Unwrap returns the errors of the failed hosts.
 func (u *Unfinished) Unwrap() []error { return u.Errors }
 
-// Apply makes OpenBao match a fleet file, and has hosts join by ssh. It never removes a host. A
-// failure of one host does not stop the others.
+// Apply plans the changes that make OpenBao match a fleet file, and the joins and renewals to run
+// over SSH. It never removes a host. A failure on one host does not stop the other hosts.
 func Apply(bao *openbao.Client, r Rollout) (*Plan, *fleet.Diff) {
 	observed, diff := r.compare(bao)
 	p, planned := &Plan{bao: bao, lock: &observed.Lock, lockTTL: 5 * time.Minute}, shellCommands(diff.Changes())
@@ -92,7 +96,8 @@ func Apply(bao *openbao.Client, r Rollout) (*Plan, *fleet.Diff) {
 		step.script = append(step.script, termsafe.Line("# then omen apply has "+d.Host+" "+describeTask(d)+" by "+d.SSH))
 	}
 	step.action = func(bao *openbao.Client) error {
-		observed, diff := r.compare(bao) // again, since the command bao takes no lock
+		// Compare again under the lock, because changes made with the bao CLI do not take the lock.
+		observed, diff := r.compare(bao)
 		checkUnchanged(bao, planned, shellCommands(diff.Changes()))
 		return (&applier{Rollout: r, observed: observed}).run(bao, diff)
 	}
@@ -109,7 +114,7 @@ func describeTask(d *fleet.Difference) string {
 	return "upgrade"
 }
 
-// checkPlugin refuses to upgrade agents past the plugin.
+// checkPlugin stops the client if an agent would be upgraded to a newer version than the plugin.
 func checkPlugin(bao *openbao.Client, diff *fleet.Diff) {
 	for _, d := range diff.Hosts {
 		if d.Upgrade == nil || d.New {
@@ -121,7 +126,7 @@ func checkPlugin(bao *openbao.Client, diff *fleet.Diff) {
 	}
 }
 
-// compare reads OpenBao, and compares it with the file.
+// compare reads the state of OpenBao and compares it with the fleet file.
 func (r Rollout) compare(bao *openbao.Client) (*fleet.Observed, *fleet.Diff) {
 	observed := observe(bao, r.Fleet.Hosts)
 	diff, err := fleet.Compare(r.Fleet, observed, r.Options)
@@ -129,7 +134,9 @@ func (r Rollout) compare(bao *openbao.Client) (*fleet.Observed, *fleet.Diff) {
 		return observed, diff
 	}
 	for _, d := range diff.Hosts {
-		if len(d.Frees) > 0 { // if names move, all hosts have to change in their order
+		// Moving a name between hosts requires changing all hosts in the right order, so a partial
+		// rollout cannot do it.
+		if len(d.Frees) > 0 {
 			bao.Failf("run omen apply first", "%s changes the names of another host", d.Host)
 		}
 	}
@@ -137,7 +144,7 @@ func (r Rollout) compare(bao *openbao.Client) (*fleet.Observed, *fleet.Diff) {
 	return observed, diff
 }
 
-// observe reads all that a comparison with these hosts needs.
+// observe reads the state from OpenBao that [fleet.Compare] needs for the given hosts.
 func observe(bao *openbao.Client, hosts []*fleet.Host) *fleet.Observed {
 	o, listed := fleet.NewObserved(bao.Fleet()), map[string]bool{}
 	if o.Time = time.Now(); o.Digest == "" {
@@ -166,8 +173,8 @@ func observe(bao *openbao.Client, hosts []*fleet.Host) *fleet.Observed {
 	return o
 }
 
-// KnownRoots returns a function that reads the fingerprints of the roots in all stored join
-// documents, when it is first called. It returns none if the token may not list the documents.
+// KnownRoots returns a function that lazily reads the fingerprints of the roots in all stored join
+// documents. The function returns nil if the token may not list the documents.
 func KnownRoots(bao *openbao.Client) func() []string {
 	return sync.OnceValue(func() (digests []string) {
 		bao.IfAllowed(func(bao *openbao.Client) { digests = fleet.RootDigests(storedDocuments(bao)...) })
@@ -175,7 +182,7 @@ func KnownRoots(bao *openbao.Client) func() []string {
 	})
 }
 
-// baseJoinCommand returns the join command without a host's programs.
+// baseJoinCommand returns the join command without any host-specific arguments.
 func (r Rollout) baseJoinCommand(bao *openbao.Client) []string {
 	command := JoinLine(bao, nil)
 	for _, fingerprint := range r.Options.TrustRoots {
@@ -184,7 +191,7 @@ func (r Rollout) baseJoinCommand(bao *openbao.Client) []string {
 	return command
 }
 
-// observeSecrets asks which secrets have a value. It reads no value.
+// observeSecrets checks which of the hosts' secrets have a value. It never reads the values.
 func observeSecrets(bao *openbao.Client, o *fleet.Observed, hosts []*fleet.Host) {
 	if !slices.ContainsFunc(hosts, func(h *fleet.Host) bool { return len(h.Secrets) > 0 }) {
 		return
@@ -205,7 +212,7 @@ func observeSecrets(bao *openbao.Client, o *fleet.Observed, hosts []*fleet.Host)
 	}
 }
 
-// observeReported reads the certificates and the documents that these hosts say they have.
+// observeReported reads the certificates and join documents that the hosts have reported.
 func observeReported(bao *openbao.Client, o *fleet.Observed, hosts []*fleet.Host) {
 	var reported []report.Certificate
 	for _, h := range hosts {
@@ -220,13 +227,16 @@ func observeReported(bao *openbao.Client, o *fleet.Observed, hosts []*fleet.Host
 	}
 	reported = slices.DeleteFunc(reported, func(c report.Certificate) bool { return c.Serial == "" })
 	for i, cert := range openbao.Each(reported, func(c report.Certificate) *x509.Certificate { return bao.Certificate(o.MountOf(c.Name), c.Serial) }) {
-		if cert != nil { // another host may report the same serial number for a mount that lacks it
+		// Do not overwrite an entry with nil: another host may report the same serial number for a
+		// mount that does not store it.
+		if cert != nil {
 			o.Installed[reported[i].Serial] = cert
 		}
 	}
 }
 
-// bootStateToEnforce reads the last boot state of a host whose boot is to be enforced. It may be nil.
+// bootStateToEnforce returns the last boot state of a host that has boot = "enforce". It returns
+// nil for other hosts, and if there is no verdict for the role yet.
 func bootStateToEnforce(bao *openbao.Client, h *fleet.Host, role string) *bootpolicy.State {
 	if h.Boot == fleet.BootEnforce {
 		for _, b := range bao.Boots(h.Name) {

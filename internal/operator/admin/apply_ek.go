@@ -20,16 +20,17 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// DownloadNeededError means that a host's EK certificate has to be downloaded from the TPM's
-// vendor, and that its address is not in [Rollout.Downloads]. The vendor was not contacted.
+// DownloadNeededError means that a host's EK certificate must be downloaded from the TPM vendor,
+// but its URL is not in [Rollout.Downloads]. The vendor has not been contacted.
 type DownloadNeededError struct{ URL string }
 
-// Error names the address.
+// Error returns a message that includes the URL.
 func (e *DownloadNeededError) Error() string {
 	return "its TPM stores no EK certificate, and the download of " + e.URL + " was not confirmed"
 }
 
-// observeEKClasses reads which classes of TPM the role accepts, if the comparison needs that.
+// observeEKClasses reads which TPM classes the login role accepts. The comparison needs them only
+// if the fleet file admits a TPM without an EK certificate.
 func observeEKClasses(bao *openbao.Client, o *fleet.Observed, hosts []*fleet.Host) {
 	if slices.ContainsFunc(hosts, func(h *fleet.Host) bool { return h.Uncertified }) {
 		o.EKClasses = bao.LoginRole(o.Role).Classes
@@ -37,7 +38,8 @@ func observeEKClasses(bao *openbao.Client, o *fleet.Observed, hosts []*fleet.Hos
 }
 
 // prepareEK configures a machine whose TPM stores no EK certificate. If the operator has admitted
-// the TPM, it logs in without one. Otherwise it gets the certificate from the vendor, or is refused.
+// the TPM, the machine is set up to log in without a certificate. Otherwise prepareEK installs the
+// certificate from the vendor, or returns an error.
 func (a *applier) prepareEK(bao *openbao.Client, h *fleet.Host, record openbao.Host, identity *remote.Identity) error {
 	admitted := h.Uncertified && h.TPM == identity.TPM || record.AllowUncertifiedEK && slices.Contains(record.TPMIDs, identity.TPM)
 	switch {
@@ -55,8 +57,8 @@ func (a *applier) prepareEK(bao *openbao.Client, h *fleet.Host, record openbao.H
 	return a.Shell.SetEKCertificate(bao.Context(), h, der)
 }
 
-// downloadEKCertificate gets a machine's certificate from the TPM's vendor, if the operator has
-// confirmed that address. It returns the certificate only after it has verified it.
+// downloadEKCertificate downloads a machine's EK certificate from the TPM vendor, provided that the
+// operator has confirmed the URL. It verifies the certificate before returning it.
 func (a *applier) downloadEKCertificate(bao *openbao.Client, h *fleet.Host, identity *remote.Identity) ([]byte, error) {
 	admit := admitHint(h, identity)
 	request, err := ekservice.NewRequest(identity.Manufacturer, identity.EKPublic)
@@ -79,14 +81,15 @@ func (a *applier) downloadEKCertificate(bao *openbao.Client, h *fleet.Host, iden
 	return der, nil
 }
 
-// admitHint says how to admit a TPM without an EK certificate, and at what risk.
+// admitHint returns a hint that explains how to admit a TPM without an EK certificate, and the risk
+// of doing so.
 func admitHint(h *fleet.Host, identity *remote.Identity) string {
 	return fmt.Sprintf("to admit this TPM although nothing proves that it is one, put this line under [host.%s] in the fleet file:\n%s",
 		h.Name, fleet.UncertifiedLine(identity.TPM))
 }
 
-// checkDownload verifies that a certificate chains to a root that OpenBao trusts, and that it
-// certifies the machine's endorsement key.
+// checkDownload verifies that a downloaded certificate chains to a root that OpenBao trusts, and
+// that it certifies the machine's endorsement key.
 func checkDownload(bao *openbao.Client, der []byte, identity *remote.Identity) error {
 	roots, err := trustedVendors(bao.Try())
 	if err != nil {
@@ -105,8 +108,8 @@ func checkDownload(bao *openbao.Client, der []byte, identity *remote.Identity) e
 	return nil
 }
 
-// trustedVendors returns the CAs of TPM vendors that the auth method is configured with. The
-// built-in CAs are those of this program, which may be newer or older than the plugin's.
+// trustedVendors returns the TPM vendor CAs that the auth method is configured to trust. The
+// built-in CAs come from this binary, so they may be newer or older than the plugin's.
 func trustedVendors(bao *openbao.Client) (*verify.Roots, error) {
 	config := openbao.Get[struct {
 		openbao.Config
@@ -130,9 +133,10 @@ func trustedVendors(bao *openbao.Client) (*verify.Roots, error) {
 	return verify.ParseRoots(roots, intermediates)
 }
 
-// explainEKRefusal rewrites the reason in err if OpenBao has refused the machine's EK certificate.
-// OpenBao tells a host only the rule, so this repeats the check to find the cause, such as a missing
-// issuer. It leaves err as it is if the check passes or cannot be made.
+// explainEKRefusal adds detail to err if OpenBao rejected the machine's EK certificate. OpenBao
+// reports only the name of the failed rule to a host, so this function repeats the check locally to
+// find the cause, such as a missing issuer. It leaves err unchanged if the check passes or cannot
+// run.
 func explainEKRefusal(bao *openbao.Client, identity *remote.Identity, err error) {
 	const refusalPrefix = "refused: " + string(attest.RuleEKCertificate)
 	remoteErr, ok := errors.AsType[*remote.Error](err)

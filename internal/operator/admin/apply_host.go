@@ -19,14 +19,15 @@ import (
 
 const maxParallelHosts = 8
 
-// applier does the plan of [Apply], under the fleet's lock.
+// applier executes the plan of [Apply] while the fleet lock is held.
 type applier struct {
 	Rollout
 	observed    *fleet.Observed
-	joinCommand []string // by which hosts join
+	joinCommand []string // join command without host-specific arguments
 }
 
-// run takes names away before it gives any.
+// run applies the diff. It removes names from their previous hosts before it grants any names, so
+// that two hosts never hold the same name.
 func (a *applier) run(bao *openbao.Client, diff *fleet.Diff) error {
 	if len(diff.BySSH()) > 0 {
 		a.joinCommand = a.baseJoinCommand(bao)
@@ -46,7 +47,8 @@ func (a *applier) run(bao *openbao.Client, diff *fleet.Diff) error {
 	return a.applyHosts(bao, diff.Hosts)
 }
 
-// applyHosts works on Keylime's servers first, because an agent starts only while its registrar listens.
+// applyHosts applies the changes of all hosts. It starts with the Keylime registrars and verifiers,
+// because a Keylime agent starts only if its registrar is listening.
 func (a *applier) applyHosts(bao *openbao.Client, all []*fleet.Difference) error {
 	servers := fleet.Where(all, func(d *fleet.Difference) bool {
 		h := a.Fleet.Find(d.Host)
@@ -57,7 +59,8 @@ func (a *applier) applyHosts(bao *openbao.Client, all []*fleet.Difference) error
 	return Outcome(results)
 }
 
-// applyConcurrently works on several hosts at once, as long as OpenBao answers.
+// applyConcurrently applies the changes of up to maxParallelHosts hosts at a time. It stops the
+// client if OpenBao becomes unreachable.
 func (a *applier) applyConcurrently(bao *openbao.Client, hosts []*fleet.Difference) (results []*Result) {
 	var mu sync.Mutex
 	var group errgroup.Group
@@ -78,11 +81,12 @@ func (a *applier) applyConcurrently(bao *openbao.Client, hosts []*fleet.Differen
 			return r.Err
 		})
 	}
-	_ = group.Wait() // each result has its error
+	_ = group.Wait() // errors are recorded in the results
 	return results
 }
 
-// Outcome returns an *[Unfinished] if any host has failed, and otherwise nil.
+// CollectErrors returns an error that wraps a *[RolloutError] if any host failed, and nil
+// otherwise.
 func Outcome(results []*Result) error {
 	rolloutErr := &Unfinished{All: len(results)}
 	for _, r := range results {
@@ -96,8 +100,9 @@ func Outcome(results []*Result) error {
 	return errhint.Errorf("fix this, then run omen apply again to continue", "%w", rolloutErr)
 }
 
-// applyHost makes the changes of one host until one fails, so a host without its PKI roles has no
-// record either. Nothing changes for a host that has to join, and cannot.
+// applyHost applies the changes of one host in order and stops at the first failure, so a host's
+// record is never written without its PKI roles. If the host must join and cannot be prepared,
+// nothing is changed.
 func (a *applier) applyHost(bao *openbao.Client, d *fleet.Difference, r *Result) (err error) {
 	h, changes, useSSH := a.Fleet.Find(d.Host), d.Changes, d.SSH != ""
 	var prepareErr error
@@ -109,7 +114,8 @@ func (a *applier) applyHost(bao *openbao.Client, d *fleet.Difference, r *Result)
 	case !d.Must && errors.Is(prepareErr, remote.ErrByHand):
 		r.NotReached, prepareErr = prepareErr.Error(), nil
 		if d.Joins {
-			changes = append(changes, d.Joined) // omen will not see it join
+			// The operator will run the join by hand, so omen cannot wait for it to finish.
+			changes = append(changes, d.Joined)
 		}
 	case prepareErr != nil && d.Joins:
 		return prepareErr

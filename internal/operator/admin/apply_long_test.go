@@ -17,7 +17,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// hostsByName are the hosts that can have each name signed.
+// hostsByName maps each DNS name to the enrolled hosts whose PKI roles allow it.
 func hostsByName(t *testing.T, f *fleettest.Fleet) map[string][]string {
 	t.Helper()
 	owners := map[string][]string{}
@@ -34,8 +34,8 @@ func hostsByName(t *testing.T, f *fleettest.Fleet) map[string][]string {
 	return owners
 }
 
-// Broken off at each of its writes, before OpenBao has it or after, a run leaves no name with
-// two hosts, and the next one finishes it.
+// The test interrupts a rollout at each write, both before and after OpenBao receives it. No name
+// may ever belong to two hosts, and the next rollout must complete the changes.
 func TestInterruptedApplyNeverSharesNames(t *testing.T) {
 	f := testServer.New(t)
 	f.Ready()
@@ -74,7 +74,8 @@ func TestInterruptedApplyNeverSharesNames(t *testing.T) {
 	}
 }
 
-// isLockError reports whether a run did not get the lock, or lost it: a second is short on a busy machine.
+// isLockError reports whether a rollout failed to acquire the fleet lock or lost it. The test's
+// lock TTL of one second is easy to miss on a busy machine.
 func isLockError(err error) bool {
 	if hosts, failed := errors.AsType[*Unfinished](err); failed {
 		err = errors.Join(err, errors.Join(hosts.Errors...))
@@ -82,7 +83,8 @@ func isLockError(err error) bool {
 	return strings.Contains(fmt.Sprint(err), fleettest.Auth+"/fleet") || strings.Contains(fmt.Sprint(err), "lost the lock")
 }
 
-// applyWhenUnlocked applies a file as soon as the run before is given up.
+// applyWhenUnlocked retries a rollout until the lock of the previous, interrupted rollout has
+// expired.
 func applyWhenUnlocked(t *testing.T, r *testRollout) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)

@@ -11,9 +11,9 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// Look returns how the hosts differ from the file, with the join line in the remedies. It begins with
-// the known difference, unless that is nil. It compares again until only hosts of without are behind,
-// or the deadline has passed.
+// WaitForSync polls OpenBao until all hosts except skipHosts match the fleet file, or until the
+// deadline. It returns the last diff, whose hints include the join command, and the hosts that are
+// still out of sync. If diff is not nil, it is used in place of the first comparison.
 func Look(bao *openbao.Client, r Rollout, diff *fleet.Diff, deadline time.Time, skipHosts []string) (_ *fleet.Diff, outOfSync []string) {
 	for r.Options.NoSSH = true; ; diff = nil {
 		start := time.Now()
@@ -21,7 +21,8 @@ func Look(bao *openbao.Client, r Rollout, diff *fleet.Diff, deadline time.Time, 
 			_, diff = r.compare(bao)
 		}
 		outOfSync = fleet.Minus(diff.Behind(), skipHosts...)
-		delay := min(max(2*time.Second, 2*time.Since(start)), time.Until(deadline)) // a large fleet is read less often
+		// Poll less often if the comparison is slow, as it is for a large fleet.
+		delay := min(max(2*time.Second, 2*time.Since(start)), time.Until(deadline))
 		if len(outOfSync) == 0 || delay <= 0 || bao.Err() != nil || !openbao.Sleep(bao.Context(), delay) {
 			r.addJoinHints(bao.Try(), diff.Gaps)
 			return diff, outOfSync
@@ -29,7 +30,8 @@ func Look(bao *openbao.Client, r Rollout, diff *fleet.Diff, deadline time.Time, 
 	}
 }
 
-// addJoinHints leaves the remedies as they are if no address of the fleet answers here.
+// addJoinHints sets the hint of each drift that requires a join to the full join command. It leaves
+// the hints unchanged if no address of the fleet is reachable from this machine.
 func (r Rollout) addJoinHints(bao *openbao.Client, drifts []*fleet.Gap) {
 	drifts = slices.DeleteFunc(slices.Clone(drifts), func(drift *fleet.Gap) bool { return len(drift.Join) == 0 })
 	if len(drifts) == 0 {

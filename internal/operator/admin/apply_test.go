@@ -21,7 +21,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// testRollout applies a file, and keeps the results.
+// testRollout applies a fleet file and records the result of each host.
 type testRollout struct {
 	Rollout
 	bao     *openbao.Client
@@ -35,7 +35,9 @@ func newTestRollout(t *testing.T, bao *openbao.Client, address, hosts string) *t
 	must.OK(t, err)
 	r := &testRollout{bao: bao, results: map[string]*Result{}}
 	r.Rollout = Rollout{Fleet: f, Options: fleet.Options{NoSSH: true}, Report: func(result *Result) { r.results[result.Host] = result }}
-	if bao.Address != address { // the line to it may break, and leave the lock behind
+	// The client uses a fault-injecting proxy. An injected failure leaves the lock held, so make it
+	// expire quickly.
+	if bao.Address != address {
 		r.lockTTL = time.Second
 	}
 	return r
@@ -56,7 +58,7 @@ func (r *testRollout) diff(t *testing.T) *fleet.Diff {
 
 func (r *testRollout) remainingChanges(t *testing.T) int { return len(r.diff(t).Changes()) }
 
-// connectViaProxy is an OpenBao to which the way can break.
+// connectViaProxy returns a client that reaches OpenBao through a fault-injecting proxy.
 func connectViaProxy(t *testing.T, f *fleettest.Fleet) (*openbao.Client, *baotest.Line) {
 	t.Helper()
 	l := f.Line()
@@ -70,7 +72,8 @@ func threeHostsTOML(a, b, c string) string {
 	return fmt.Sprintf("[host.a]\ntpm=%q\nnginx=[%s]\n[host.b]\ntpm=%q\nnginx=[%s]\n[host.c]\ntpm=%q\nnginx=[%s]\n", testTPMID(1), a, testTPMID(2), b, testTPMID(3), c)
 }
 
-// No permission for one write: the other hosts are done, and what is missing is told.
+// If OpenBao denies one write, the other hosts must still be applied, and the result must list the
+// skipped changes.
 func TestApplyContinuesAfterDeniedWrite(t *testing.T) {
 	f := testServer.New(t)
 	f.Ready()
@@ -78,7 +81,9 @@ func TestApplyContinuesAfterDeniedWrite(t *testing.T) {
 	bao, faultProxy := connectViaProxy(t, f)
 	faultProxy.Forbid("/sys/policies/acl/omen-host-b")
 	r := newTestRollout(t, bao, address, threeHostsTOML(`"x.test"`, `"y.test"`, `"z.test"`))
-	r.lockTTL = 0 // the default: the connection stays up, and a busy machine can miss a short lease
+	// Use the default TTL. The connection stays up, and a busy machine could fail to renew a short
+	// lock in time.
+	r.lockTTL = 0
 	err := r.apply(t.Context())
 	var rolloutErr *Unfinished
 	if !errors.As(err, &rolloutErr) || !openbao.Denied(err) || rolloutErr.All != 3 || len(rolloutErr.Errors) != 1 {
@@ -98,8 +103,8 @@ func TestApplyContinuesAfterDeniedWrite(t *testing.T) {
 	}
 }
 
-// Of two operators at once one goes on, and the other hears who and since when. Nothing of
-// either is lost once both have been heard.
+// When two operators plan concurrently, the second plan fails with an error that names the first
+// operator's change. After the second operator retries, the changes of both are in place.
 func TestApplyRejectsStalePlan(t *testing.T) {
 	f := testServer.New(t)
 	f.Ready()
@@ -127,13 +132,13 @@ func TestApplyRejectsStalePlan(t *testing.T) {
 	}
 }
 
-// fakeRunner is an ssh to machines with TPMs in software, which join at once.
+// fakeRunner is an AgentRunner for machines with software TPMs, which join immediately.
 type fakeRunner struct {
 	machines       map[string]*fleettest.Host
-	disconnectHost string // host that vanishes when it has logged in, and serves nothing yet
-	unreachable    bool   // nobody can log in to them
+	disconnectHost string // host whose connection drops right after its login
+	unreachable    bool   // whether SSH connections fail
 	joinArgs       []string
-	sshUser        string // in the configuration of ssh
+	sshUser        string // user name in the SSH configuration
 }
 
 func (s *fakeRunner) Identify(_ context.Context, h *fleet.Host) (*remote.Identity, error) {
@@ -162,7 +167,7 @@ func (*fakeRunner) Upgrade(context.Context, *fleet.Host, bool) (string, error) {
 
 func (*fakeRunner) Report(context.Context, *fleet.Host) error { return nil }
 
-// A host is done when it has logged in, not when its record is written.
+// A host counts as joined only when its join has completed, not as soon as its record exists.
 func TestApplyJoinsHostsOverSSH(t *testing.T) {
 	f := testServer.New(t)
 	f.Ready()
@@ -198,7 +203,8 @@ func TestApplyJoinsHostsOverSSH(t *testing.T) {
 	}
 }
 
-// A host is held to its boot only where something was measured: else all others would pass.
+// A boot state with empty PCRs must not be enforced, because every other unmeasured boot would
+// match it.
 func TestApplyDoesNotEnforceUnmeasuredBoot(t *testing.T) {
 	f := testServer.New(t)
 	f.Ready()
@@ -217,7 +223,8 @@ func TestApplyDoesNotEnforceUnmeasuredBoot(t *testing.T) {
 	}
 }
 
-// A host that has joined joins again for another program, by ssh or by the line that is told.
+// When a program is added to a joined host, the host joins again over SSH. If SSH fails, the result
+// lists the arguments for a manual join.
 func TestApplyRejoinsHostForNewProgram(t *testing.T) {
 	f := testServer.New(t)
 	f.Ready()
@@ -247,7 +254,8 @@ func TestApplyRejoinsHostForNewProgram(t *testing.T) {
 	}
 }
 
-// Two names of one machine are one host: the other hears whose it is.
+// If two hosts in the fleet file are the same machine, one of them fails with an error that names
+// the owner of the TPM.
 func TestApplyRejectsTwoHostsWithSameTPM(t *testing.T) {
 	f := testServer.New(t)
 	f.Ready()
@@ -262,7 +270,7 @@ func TestApplyRejectsTwoHostsWithSameTPM(t *testing.T) {
 
 func (s *fakeRunner) User(context.Context, string) string { return cmp.Or(s.sshUser, "root") }
 
-// The user of ssh's configuration counts if the fleet file names none.
+// The user from the SSH configuration applies only if the fleet file does not name a user.
 func TestApplyDefaultsToSSHConfigUser(t *testing.T) {
 	f, bao := newTestFleet(t)
 	f.Ready()

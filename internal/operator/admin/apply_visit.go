@@ -20,7 +20,8 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// prepare upgrades the agent of a machine, and asks for its TPM if it is to join or renew.
+// prepare upgrades omen-agent on a machine if needed. If the machine is going to join or renew,
+// prepare also reads and checks the identity of its TPM.
 func (a *applier) prepare(bao *openbao.Client, h *fleet.Host, d *fleet.Difference, r *Result) (err error) {
 	runsJoin := d.Joins || len(d.Renews) > 0
 	if d.Upgrade != nil {
@@ -46,7 +47,8 @@ func (a *applier) prepare(bao *openbao.Client, h *fleet.Host, d *fleet.Differenc
 	return a.prepareEK(bao, h, a.observed.Hosts[name], r.identity)
 }
 
-// checkTPM checks a machine's TPM against the file, and against the record of that name.
+// checkTPM checks a machine's TPM ID against the fleet file and against the host records in
+// OpenBao.
 func (a *applier) checkTPM(h *fleet.Host, name string, id attest.TPMID) (err error) {
 	_, enrolled := a.observed.Hosts[name]
 	switch owner := a.observed.Owners()[id]; {
@@ -63,7 +65,8 @@ func (a *applier) checkTPM(h *fleet.Host, name string, id attest.TPMID) (err err
 	return err
 }
 
-// runAgent has a machine join, renew or report, after OpenBao has what it needs.
+// runAgent runs the join, renewal or report on a machine. The host's roles and policy must already
+// be in OpenBao.
 func (a *applier) runAgent(bao *openbao.Client, h *fleet.Host, d *fleet.Difference, r *Result) (err error) {
 	switch {
 	case d.New && h.TPM == "":
@@ -71,7 +74,8 @@ func (a *applier) runAgent(bao *openbao.Client, h *fleet.Host, d *fleet.Differen
 	case d.Joins || len(d.Renews) > 0:
 		r.Served, err = a.rejoin(bao, h, d)
 	default:
-		_ = a.Shell.Report(bao.Context(), h) // an old agent cannot; the last look names what is unknown
+		// Old agents cannot report. The final comparison lists the hosts whose state is unknown.
+		_ = a.Shell.Report(bao.Context(), h)
 	}
 	if err != nil || !d.Joins {
 		explainEKRefusal(bao, r.identity, err)
@@ -87,8 +91,9 @@ func (a *applier) runAgent(bao *openbao.Client, h *fleet.Host, d *fleet.Differen
 	return bao.Err()
 }
 
-// rejoin runs the join line on an enrolled machine. If that finds nothing to do, the machine renews
-// certificates with other names, or else asks its services: what it has on its disk may not be served.
+// rejoin runs the join command on an enrolled machine. If the machine has already joined, rejoin
+// renews the certificates whose names have changed. If no names have changed, it requests a report,
+// because the services may not be serving the certificates that are on disk.
 func (a *applier) rejoin(bao *openbao.Client, h *fleet.Host, d *fleet.Difference) ([]remote.Served, error) {
 	served, alreadyJoined, err := a.Shell.Join(bao.Context(), h, slices.Concat(a.joinCommand, d.Drops))
 	switch {
@@ -106,7 +111,8 @@ func (a *applier) rejoin(bao *openbao.Client, h *fleet.Host, d *fleet.Difference
 	return served, err
 }
 
-// renew has a machine that has joined renew, and returns what it has then.
+// renew renews certificates on a joined machine, and returns the certificates that are installed
+// afterwards.
 func (a *applier) renew(ctx context.Context, h *fleet.Host, certificates ...string) (served []remote.Served, err error) {
 	if err = a.Shell.Renew(ctx, h, certificates...); err == nil {
 		served, _, err = a.Shell.Join(ctx, h, a.joinCommand)
@@ -114,36 +120,44 @@ func (a *applier) renew(ctx context.Context, h *fleet.Host, certificates ...stri
 	return served, err
 }
 
-// enrol has a new machine join. Its TPM ID may be that of another machine, so it is only admitted
-// until the join ends, unless that TPM has logged in.
+// enrol admits a new machine's TPM and runs the join command. The machine could have reported
+// another machine's TPM ID, so the admission is undone unless that TPM has logged in by the end of
+// the join.
 func (a *applier) enrol(bao *openbao.Client, h *fleet.Host, id attest.TPMID) ([]remote.Served, error) {
 	undo, err := a.admit(bao, h.Name, id)
 	if err != nil {
 		return nil, err
 	}
 	served, _, err := a.Shell.Join(bao.Context(), h, a.joinCommand)
-	if err == nil && !hasLoggedIn(bao, h.Name) && bao.Err() == nil { // it had joined as a host that is removed, and found nothing to do
+	// The machine had joined as a host that has since been removed, so the join did nothing. A
+	// renewal forces a login.
+	if err == nil && !hasLoggedIn(bao, h.Name) && bao.Err() == nil {
 		served, err = a.renew(bao.Context(), h)
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(bao.Context()), undoTimeout) // also after Ctrl-C
+	// The cleanup must also run after Ctrl-C.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(bao.Context()), undoTimeout)
 	defer cancel()
 	cleanup := bao.With(ctx)
 	loggedIn := hasLoggedIn(cleanup, h.Name)
 	readErr := cleanup.Err()
-	if loggedIn || readErr != nil { // a host that may have logged in is never removed
+	// Never remove a host that may have logged in.
+	if loggedIn || readErr != nil {
 		return served, cmp.Or(err, readErr)
 	}
 	_, undoErr := applyAll(cleanup, undo...)
-	if openbao.Denied(undoErr) { // the token need not have this right, so the failure of the join decides the exit code
+	// The token is not required to have this permission. Drop the error's type, so that the failure
+	// of the join determines the exit code.
+	if openbao.Denied(undoErr) {
 		undoErr = errors.New(undoErr.Error())
 	}
 	return nil, errors.Join(cmp.Or(err, fmt.Errorf("%s has not logged in with the TPM %s", h.SSH, id)), undoErr)
 }
 
-// undoTimeout is how long an admission that no login has followed takes to be undone, at most.
+// undoTimeout bounds the time spent undoing an admission that was not followed by a login.
 const undoTimeout = time.Minute
 
-// hasLoggedIn reads whether a host has ever logged in. A token may only be allowed to list hosts.
+// hasLoggedIn reports whether a host has ever logged in. It falls back to listing hosts if the
+// token may not read the host's record.
 func hasLoggedIn(bao *openbao.Client, name string) (loggedIn bool) {
 	if bao.IfAllowed(func(bao *openbao.Client) { loggedIn = bao.Host(name).Seen() }) {
 		return loggedIn
@@ -151,17 +165,20 @@ func hasLoggedIn(bao *openbao.Client, name string) (loggedIn bool) {
 	return slices.ContainsFunc(bao.Hosts(), func(h openbao.Host) bool { return h.Name == name && h.Seen() })
 }
 
-// admit writes an approval, which the login of that TPM turns into a record. If the role or the
-// token allows no approval, it has to write the record. It returns the changes that undo either.
+// admit writes an approval, which becomes a host record when the TPM logs in. If the login role or
+// the token does not allow approvals, admit writes the host record directly. It returns the changes
+// that undo the admission.
 func (a *applier) admit(bao *openbao.Client, host string, id attest.TPMID) (undo []openbao.Change, err error) {
 	approve, child := approvalChange(bao, host, id.Code(), a.observed.Role), bao.Try()
 	undoRecord := []openbao.Change{openbao.Delete(bao.HostPath(host)), openbao.Delete(bao.Auth + "/tombstone/" + string(id))}
-	if child.Make(approve)["approved"] == true { // that TPM was waiting, so it has a record already
+	// The TPM was pending, so the approval has created the host record immediately.
+	if child.Make(approve)["approved"] == true {
 		return undoRecord, nil
 	}
 	if err = child.Err(); err == nil || !openbao.Denied(err) && !strings.Contains(err.Error(), "way_in=pending") {
 		return []openbao.Change{openbao.Delete(approve.Path)}, err
 	}
-	bao.Make(a.observed.Enrol(host, id)) // refused if the TPM is banned, so undo lifts no earlier ban
+	// OpenBao rejects this write if the TPM is banned, so the undo never lifts an earlier ban.
+	bao.Make(a.observed.Enrol(host, id))
 	return undoRecord, bao.Err()
 }

@@ -19,48 +19,48 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// Kind is the subject of a finding. Programs read it.
+// Kind is the category of a finding. Its values appear in JSON output that other programs parse.
 type Kind string
 
-// The kinds, the most urgent first.
+// The kinds of findings, from most to least urgent.
 const (
-	KindNames     Kind = "names"     // a host's names can be signed for others
-	KindWide      Kind = "wide"      // a role signs more than it lists
-	KindIdentity  Kind = "identity"  // a host shares its identity
-	KindAuthority Kind = "authority" // a CA expires, or others could replace its root
-	KindPlugin    Kind = "plugin"    // a node of OpenBao cannot let hosts log in
+	KindNames     Kind = "names"     // others can get certificates for a host's names
+	KindWide      Kind = "wide"      // a PKI role allows more names than it lists
+	KindIdentity  Kind = "identity"  // a host shares its identity entity
+	KindAuthority Kind = "authority" // a CA expires soon, or others could replace its root
+	KindPlugin    Kind = "plugin"    // an OpenBao node cannot run the plugin
 )
 
-// Finding is something that an operator should mend.
+// Finding is a problem that the operator should fix.
 type Finding struct {
 	Kind   Kind   `json:"kind"`
 	Text   string `json:"text"`
 	Remedy string `json:"remedy"`
 }
 
-// Findings is the result of [Audit].
+// AuditResult is the result of [Audit].
 type Findings struct {
 	Findings []Finding `json:"findings"`
-	Notes    []string  `json:"notes"` // what is in order, and good to know
+	Notes    []string  `json:"notes"` // information that requires no action
 }
 
-// auditor holds what an audit has read.
+// auditor holds the state that an audit has read from OpenBao, and the findings so far.
 type auditor struct {
 	result        Findings
 	bao           *openbao.Client
 	isShared      func(name string) bool
 	hosts         []openbao.Host
 	isHost        map[string]bool
-	entities      [][]*openbao.Entity // of each host
-	roles         []*pkirole.Role     // of all PKI mounts
+	entities      [][]*openbao.Entity // entities of each host, parallel to hosts
+	roles         []*pkirole.Role     // roles of all PKI mounts
 	policies      map[string]openbao.Rules
 	routes        []route
-	routePrefixes []string // any path directly below them is a route
+	routePrefixes []string // any path directly below one of these is a route
 	routesByPath  map[string][]route
 }
 
-// Audit finds ways to get certificates with a host's names, and problems that will stop renewals.
-// Several hosts may have the names that are common.
+// Audit finds ways for others to get certificates for a host's names, and problems that will stop
+// renewals. isShared reports whether several hosts are allowed to have a name.
 func Audit(bao *openbao.Client, isShared func(name string) bool) Findings {
 	a := &auditor{result: Findings{[]Finding{}, []string{}}, bao: bao, isShared: isShared}
 	if !a.checkPlugin() {
@@ -98,7 +98,7 @@ func (a *auditor) addFinding(kind Kind, hint, format string, args ...any) {
 	a.result.Findings = append(a.result.Findings, Finding{Kind: kind, Text: fmt.Sprintf(format, args...), Remedy: hint})
 }
 
-// checkDuplicateNames finds names that two hosts list for the same usage.
+// checkDuplicateNames finds names that the PKI roles of two hosts list for the same usage.
 func (a *auditor) checkDuplicateNames() {
 	owners := map[fleet.Claim]string{}
 	for _, r := range a.roles {
@@ -115,7 +115,8 @@ func (a *auditor) checkDuplicateNames() {
 	}
 }
 
-// noteRootSigners lists who can have a root sign another one. Hosts take that for its successor.
+// noteRootSigners adds a note for each policy that can make a root sign another root. Hosts would
+// trust that other root as the successor.
 func (a *auditor) noteRootSigners() {
 	var paths []string
 	for _, mount := range a.bao.PKI {
@@ -132,7 +133,7 @@ func (a *auditor) noteRootSigners() {
 	}
 }
 
-// signingPrefixes returns the paths below which a root signs.
+// signingPrefixes returns the path prefixes of the signing endpoints that use the given root.
 func signingPrefixes(ca *openbao.CA) []string {
 	paths := crossJoin([]string{ca.Mount + "/issuer/"}, cmp.Or(ca.Name, ca.ID)+"/", ca.ID+"/")
 	if ca.Default {
@@ -141,7 +142,7 @@ func signingPrefixes(ca *openbao.CA) []string {
 	return paths
 }
 
-// checkACME finds mounts that sign without a token.
+// checkACME finds PKI mounts with ACME enabled, which issue certificates without a token.
 func (a *auditor) checkACME() {
 	for _, mount := range a.bao.PKI {
 		if a.bao.Read(mount + "/config/acme")["enabled"] == true {
@@ -151,7 +152,7 @@ func (a *auditor) checkACME() {
 	}
 }
 
-// checkBroadRoles finds roles of hosts that sign more than the names that they list.
+// checkBroadRoles finds PKI roles of hosts that allow more than the names that they list.
 func (a *auditor) checkBroadRoles() {
 	for _, r := range a.roles {
 		if grants := r.Wide(); len(grants) > 0 && a.isHost[r.Host()] {
@@ -161,7 +162,7 @@ func (a *auditor) checkBroadRoles() {
 	}
 }
 
-// checkIdentities finds hosts whose identity was merged with another.
+// checkIdentities finds hosts whose identity entity was merged with another entity.
 func (a *auditor) checkIdentities() {
 	for i, h := range a.hosts {
 		for _, e := range a.entities[i] {
@@ -176,7 +177,7 @@ func (a *auditor) checkIdentities() {
 	}
 }
 
-// checkCAs finds CAs that expire soon, among those that sign and those above them.
+// checkCAs finds issuing CAs, and CAs in their chains, that expire soon.
 func (a *auditor) checkCAs(now time.Time) {
 	var seen []*x509.Certificate
 	for _, mount := range a.bao.PKI {

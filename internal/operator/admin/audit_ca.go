@@ -11,8 +11,8 @@ import (
 	"funlab.casa/omen/internal/shared/joindoc"
 )
 
-// checkRootControl finds ways in which a token without access to the root's mount could change the
-// roots that hosts trust, and signs that it has happened.
+// checkRootControl finds ways for a token without access to the root's mount to change the roots
+// that hosts trust. It also looks for evidence that this has already happened.
 func (a *auditor) checkRootControl() {
 	var cas []*openbao.CA
 	for _, mount := range a.bao.PKI {
@@ -37,8 +37,9 @@ func (a *auditor) checkRootControl() {
 	a.checkRootKeys(f.PKI, cas)
 }
 
-// checkUnlimitedSigners checks a setup without a join document. The roots that hosts pin are
-// unknown there, so it reports each intermediate that signs for hosts and has no path length limit.
+// checkUnlimitedSigners audits a setup that has no join document. The roots that hosts pin are
+// unknown in that case, so it reports every intermediate that signs for hosts and has no path
+// length limit.
 func (a *auditor) checkUnlimitedSigners(cas []*openbao.CA) {
 	var mounts []string
 	for _, role := range a.roles {
@@ -55,7 +56,7 @@ func (a *auditor) checkUnlimitedSigners(cas []*openbao.CA) {
 	}
 }
 
-// checkRootKeys finds a root of the hosts whose key is in the issuing mount, or in an unrelated mount.
+// checkRootKeys finds trusted roots whose key is in the issuing mount or in an unrelated mount.
 func (a *auditor) checkRootKeys(m joindoc.Mount, cas []*openbao.CA) {
 	mounts := openbao.Get[struct{ Secret openbao.Mounts }](a.bao, "sys/internal/ui/mounts").Secret
 	hostCA := &authority{mount: m.Path, roots: m.Roots(), cas: cas}

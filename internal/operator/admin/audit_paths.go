@@ -2,33 +2,37 @@
 
 package admin
 
-// These tables have every path at which a write gives the names of enrolled hosts. A test compares
-// them with OpenBao's own list of paths. A path that ends in a slash takes any name after it.
+// These tables list every path where write access yields certificates for the names of enrolled
+// hosts. TestAuditClassifiesAllWritablePaths compares them with OpenBao's OpenAPI specification. A
+// path that ends in a slash matches any name after the slash.
 
-// rolePaths sign the names of one PKI role. They are below its mount, and below each issuer there.
+// rolePaths sign the names of one PKI role. They are relative to the role's mount, and to each
+// issuer in that mount.
 var rolePaths = []string{"sign/", "issue/"}
 
-// hostPaths give a host another TPM, or free its name for one. They follow the path of its record.
+// hostPaths assign a different TPM to a host, or free the host's name for another TPM. They are
+// suffixes of the path of the host's record.
 var hostPaths = []string{"", "/replace", "/rename"}
 
-// issuerPaths sign any name. They are below each issuer of a PKI mount.
+// issuerPaths sign any name. They are relative to each issuer of a PKI mount.
 var issuerPaths = []string{"sign-verbatim", "sign-verbatim/", "sign-intermediate", "sign-self-issued"}
 
-// crossSignPaths are below a root. Each can sign the cross certificate by which hosts accept a new root.
+// crossSignPaths can sign the cross certificate that makes hosts accept a new root. They are
+// relative to a root's issuer path.
 var crossSignPaths = []string{"sign-self-issued", "sign-intermediate"}
 
-// mountPaths are below a PKI mount. They sign any name, or decide which names are signed. What the
-// program of a CEL role allows cannot be judged.
+// mountPaths sign any name, or control which names are signed. They are relative to a PKI mount.
+// CEL roles are included because the audit cannot evaluate what a CEL program allows.
 var mountPaths = []string{
 	"sign-verbatim", "sign-verbatim/", "root/sign-intermediate", "root/sign-self-issued",
 	"roles/", "cel/roles/", "cel/sign/", "cel/issue/", "config/acme",
 }
 
-// authMethodPaths are below the auth method. They write records of hosts, give hosts policies, or
-// accept other vendors and proofs that were made for other servers.
+// authMethodPaths are relative to the auth method. They can write host records, assign policies to
+// hosts, trust additional TPM vendors, or accept proofs that were made for other servers.
 var authMethodPaths = []string{"inventory", "role/", "config"}
 
-// systemPaths change what a policy allows, or which identity has it.
+// systemPaths change the rules of a policy, or the identities that a policy is assigned to.
 var systemPaths = []string{
 	"sys/policies/acl/", "sys/policy/",
 	"identity/entity", "identity/entity/id/", "identity/entity/name/", "identity/entity/merge",

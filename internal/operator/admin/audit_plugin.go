@@ -11,14 +11,16 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 )
 
-// visibleMount reads the auth method's mount from an endpoint that every token may use.
+// visibleMount reads the auth method's mount from sys/internal/ui/mounts, which every token may
+// read.
 func (a *auditor) visibleMount() openbao.Mount {
 	mounts := openbao.Get[struct{ Auth openbao.Mounts }](a.bao, "sys/internal/ui/mounts")
 	return mounts.Auth[strings.TrimPrefix(a.bao.Auth, "auth/")+"/"]
 }
 
-// checkPlugin finds what keeps the plugin from running, now or after the next restart. It reports
-// whether the plugin runs on the node that omen is connected to. The other checks need that.
+// checkPlugin finds problems that keep the plugin from running, either now or after the next
+// restart. It reports whether the plugin is running on the node that omen is connected to, which
+// all other checks require.
 func (a *auditor) checkPlugin() (running bool) {
 	mount := a.visibleMount()
 	if a.bao.Err() != nil {
@@ -36,8 +38,8 @@ func (a *auditor) checkPlugin() (running bool) {
 	return false
 }
 
-// AuditPlugin runs only the checks of [Audit] that concern the plugin. Each note is a check that
-// could not be made. The nodes are nil if the token may not query them.
+// AuditPlugin runs only the plugin checks of [Audit]. Each note in the result describes a check
+// that could not run. The returned nodes are nil if the token may not query them.
 func AuditPlugin(bao *openbao.Client) (Findings, openbao.Nodes) {
 	a := &auditor{bao: bao}
 	nodes := a.checkNodes(a.visibleMount())
@@ -46,8 +48,9 @@ func AuditPlugin(bao *openbao.Client) (Findings, openbao.Nodes) {
 
 const notRunningHint = "run omen init on that node. It needs the package openbao-plugin-auth-tpm, in the same version as on the other nodes"
 
-// checkNodes finds a changed plugin binary, and nodes that do not run the plugin. The operator of
-// a namespace may not be allowed to query the nodes.
+// checkNodes finds a changed plugin binary, and nodes that do not run the plugin. It only adds a
+// note if the nodes cannot be queried, because the operator of a namespace may lack that
+// permission.
 func (a *auditor) checkNodes(mount openbao.Mount) openbao.Nodes {
 	bao := a.bao.Try()
 	nodes := bao.Nodes()
@@ -63,7 +66,7 @@ func (a *auditor) checkNodes(mount openbao.Mount) openbao.Nodes {
 	return nodes
 }
 
-// checkChecksum finds a plugin binary on this machine that OpenBao will refuse to start.
+// checkChecksum adds a finding if OpenBao will refuse to start the plugin binary on this machine.
 func (a *auditor) checkChecksum(mount openbao.Mount, nodes openbao.Nodes) {
 	bao := a.bao.Try()
 	entry := bao.CatalogEntry(mount.Type, mount.Version)
@@ -100,7 +103,7 @@ func (a *auditor) checkChecksum(mount openbao.Mount, nodes openbao.Nodes) {
 		"its SHA-256 is %s, but the catalog has %s", changed.path, changed.sha256, entry.SHA256)
 }
 
-// isBinaryMissing reports whether OpenBao has refused a catalog request because it cannot find the
+// isBinaryMissing reports whether OpenBao rejected a catalog request because it cannot find the
 // plugin binary.
 func isBinaryMissing(err error) bool {
 	return err != nil && strings.Contains(err.Error(), "validating the command path")
@@ -110,8 +113,9 @@ func reinstallHint(version, where string) string {
 	return "reinstall the package openbao-plugin-auth-tpm " + version + " on " + where
 }
 
-// findUnusableBinary reports whether this machine is a node whose plugin binary is missing or not
-// executable, and adds the finding. A node in a container has no plugin directory here.
+// findUnusableBinary adds a finding and returns true if this machine is a node whose plugin binary
+// is missing or not executable. It skips plugin directories that do not exist here, as happens when
+// the node runs in a container.
 func (a *auditor) findUnusableBinary(entry *openbao.CatalogEntry, nodes openbao.Nodes) bool {
 	for _, dir := range pluginDirectories(nodes.Where((*openbao.Node).IsLocal)) {
 		if _, err := os.Stat(dir); err != nil {

@@ -16,20 +16,23 @@ import (
 	"funlab.casa/omen/internal/shared/pkirole"
 )
 
-// route is a path at which a write gives the names of some hosts.
+// A route is an OpenBao path where write access yields certificates for the names of the listed
+// hosts.
 type route struct {
 	path  string
 	hosts []string
 }
 
-// everyHost stands for the hosts of a route that no role bounds.
+// everyHost is the placeholder in route.hosts for a route that is not restricted to particular
+// hosts.
 const everyHost = "every host"
 
 func (a *auditor) addRoute(path string, hosts ...string) {
 	a.routes, a.routesByPath[path] = append(a.routes, route{path, hosts}), append(a.routesByPath[path], route{path, hosts})
 }
 
-// findRoutes lists the paths that sign certificates, and those that give the permission to.
+// findRoutes collects the paths that sign certificates, and the paths that can grant permission to
+// sign.
 func (a *auditor) findRoutes() {
 	a.routesByPath = map[string][]route{}
 	issuers := map[string][]string{}
@@ -55,7 +58,7 @@ func (a *auditor) findRoutes() {
 	a.addRoutesToAllHosts(crossJoin([]string{a.bao.Auth + "/"}, authMethodPaths...), systemPaths)
 }
 
-// crossJoin returns each beginning with each end.
+// crossJoin returns the concatenation of every prefix with every suffix.
 func crossJoin(prefixes []string, suffixes ...string) (paths []string) {
 	for _, prefix := range prefixes {
 		for _, suffix := range suffixes {
@@ -65,7 +68,7 @@ func crossJoin(prefixes []string, suffixes ...string) (paths []string) {
 	return paths
 }
 
-// addRoutesToAllHosts adds routes to the names of every host.
+// addRoutesToAllHosts adds routes that yield the names of every host.
 func (a *auditor) addRoutesToAllHosts(paths ...[]string) {
 	for _, path := range slices.Concat(paths...) {
 		if strings.HasSuffix(path, "/") {
@@ -76,8 +79,8 @@ func (a *auditor) addRoutesToAllHosts(paths ...[]string) {
 	}
 }
 
-// hostsSignableBy returns the hosts whose names a role signs. Literal names of two hosts are left to
-// checkNames.
+// hostsSignableBy returns the hosts whose names a PKI role can sign. Names that the roles of two
+// hosts both list literally are left to checkDuplicateNames.
 func (a *auditor) hostsSignableBy(r *pkirole.Role) (hosts []string) {
 	if a.isHost[r.Host()] {
 		if hosts = []string{r.Host()}; len(r.Wide()) == 0 {
@@ -92,9 +95,11 @@ func (a *auditor) hostsSignableBy(r *pkirole.Role) (hosts []string) {
 	return hosts
 }
 
-// reachableHosts returns the hosts other than self whose names some rules give, with the first path that does.
+// reachableHosts returns the hosts other than self whose names the rules grant access to, together
+// with the first path that grants such access.
 func (a *auditor) reachableHosts(rules openbao.Rules, self string) (found route) {
-	// A rule that only lets an identity be disabled, as for a quarantine, gives no policy.
+	// Ignore rules that only allow disabling an entity, as a quarantine does. They cannot assign
+	// policies.
 	rules = slices.DeleteFunc(slices.Clone(rules), func(r openbao.Rule) bool { return len(r.Allowed) == 1 && r.Allowed["disabled"] != nil })
 	seen := map[string]bool{self: true}
 	for _, r := range a.candidateRoutes(rules) {
@@ -110,8 +115,9 @@ func (a *auditor) reachableHosts(rules openbao.Rules, self string) (found route)
 	return found
 }
 
-// candidateRoutes returns the routes that some rules may allow. Literal rules only need a look-up. Where
-// any name counts, the end of each rule's path gives one to try.
+// candidateRoutes returns the routes that the rules might allow. Literal rules need only a map
+// lookup, while a wildcard rule makes every route a candidate. For prefixes that accept any name,
+// the last segment of each rule's path is used as the name.
 func (a *auditor) candidateRoutes(rules openbao.Rules) (routes []route) {
 	var names []string
 	for _, rule := range rules {
@@ -128,7 +134,7 @@ func (a *auditor) candidateRoutes(rules openbao.Rules) (routes []route) {
 	return routes
 }
 
-// String names a few of the hosts, and the path.
+// String formats the route as a list of hosts, shortened if it is long, followed by the path.
 func (r route) String() string {
 	if more := len(r.hosts) - 3; more > 1 {
 		return fmt.Sprintf("%s and %d other hosts: %s", strings.Join(r.hosts[:3], ", "), more, r.path)
@@ -136,7 +142,7 @@ func (r route) String() string {
 	return strings.Join(r.hosts, ", ") + ": " + r.path
 }
 
-// checkHostPolicies finds hosts whose tokens give more than their own names.
+// checkHostPolicies finds hosts whose tokens can get certificates for the names of other hosts.
 func (a *auditor) checkHostPolicies() {
 	cache := map[string][]string{}
 	for i, h := range a.hosts {
@@ -152,8 +158,8 @@ func (a *auditor) checkHostPolicies() {
 	}
 }
 
-// policiesOf returns the policies of a host: its own, and those of its roles, identities and
-// groups. It keeps in given what it has read of roles and groups.
+// policiesOf returns the names of all policies of a host: its own policy, and the policies of its
+// login roles, entities and groups. Lookups of roles and groups are stored in cache.
 func (a *auditor) policiesOf(h openbao.Host, entities []*openbao.Entity, cache map[string][]string) []string {
 	names := []string{attest.HostPolicy(h.Name)}
 	add := func(kind string, keys []string, read func(string) []string) {
@@ -172,8 +178,9 @@ func (a *auditor) policiesOf(h openbao.Host, entities []*openbao.Entity, cache m
 	return names
 }
 
-// checkOtherPolicies finds other policies that give names of hosts. One that may change hosts and PKI
-// roles belongs to an administrator, and is only noted.
+// checkOtherPolicies finds policies that do not belong to a host but grant access to the names of
+// hosts. A policy that may change both host records and PKI roles belongs to an administrator, and
+// gets only a note.
 func (a *auditor) checkOtherPolicies() {
 	for _, name := range slices.Sorted(maps.Keys(a.policies)) {
 		if host, ok := strings.CutPrefix(name, attest.HostPolicy("")); ok && a.isHost[host] {

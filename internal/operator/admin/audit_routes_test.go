@@ -14,7 +14,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// Each of these paths gives a policy the names of hosts, or does not.
+// The test writes one policy per path, and expects a finding for exactly the dangerous paths.
 func TestAuditFindsPoliciesThatGrantHostNames(t *testing.T) {
 	f, bao := newTestFleet(t)
 	f.Enrol("web", "nginx", "web.example.test")
@@ -35,7 +35,8 @@ func TestAuditFindsPoliciesThatGrantHostNames(t *testing.T) {
 	}
 }
 
-// harmlessPaths are the paths at which a write gives no names of an enrolled host, by reason.
+// harmlessPaths lists the writable paths that do not yield the names of an enrolled host, keyed by
+// the reason.
 var harmlessPaths = map[string]string{
 	"they need the host's TPM":                      "auth/tpm/challenge auth/tpm/login",
 	"it is the word of a host, and gives no rights": "auth/tpm/host/+/report",
@@ -61,7 +62,8 @@ var harmlessPaths = map[string]string{
 		identity/oidc/provider/+/token identity/oidc/provider/+/userinfo identity/oidc/role/+ identity/oidc/scope/+`,
 }
 
-// A new version of OpenBao or of the plugin cannot add a path that the audit does not know.
+// This test fails if a new version of OpenBao or the plugin adds a writable path that the audit's
+// tables do not classify.
 func TestAuditClassifiesAllWritablePaths(t *testing.T) {
 	_, bao := newTestFleet(t)
 	known := slices.Concat(

@@ -12,8 +12,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// Each row is something that somebody does to a fleet in which all is well, and what an
-// audit says of it.
+// Each case introduces one misconfiguration into a healthy fleet, and checks the resulting finding.
 func TestAuditReportsMisconfigurations(t *testing.T) {
 	f, bao := newTestFleet(t)
 	web, db := f.Enrol("web", "nginx", "web.example.test", "www.example.test"), f.Enrol("db", "nginx", "db.example.test", "www.example.test")

@@ -20,8 +20,8 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// TestInitClusterBehindLoadBalancer makes a cluster ready whose nodes have the address of a load
-// balancer as api_addr, which passes everything on to the active one.
+// All nodes use the address of a load balancer as their api_addr, and the load balancer forwards
+// every connection to the active node.
 func TestInitClusterBehindLoadBalancer(t *testing.T) {
 	c, _ := startCluster(t, 3)
 	balancer := startBalancer(t, c)
@@ -63,8 +63,8 @@ func TestInitClusterBehindLoadBalancer(t *testing.T) {
 	}
 }
 
-// startBalancer passes connections on to the node that its health calls the active one, and returns
-// the address.
+// startBalancer starts a TCP proxy that forwards each connection to the active node, and returns
+// its address.
 func startBalancer(t *testing.T, c *baotest.Cluster) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")

@@ -11,15 +11,18 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// Promotion says by what a host's boot is to be accepted.
+// PromoteOptions selects the login role and the baseline for [Promote].
 type Promotion struct {
-	Role     string        // "": the only one under which the host was judged
-	Baseline string        // "": the only one of the role, or the host's own digests
-	TTL      time.Duration // how long a baseline keeps it; 0: until it is removed
+	Role string // may be empty if the host has a verdict for only one role
+	// Baseline defaults to the host's own PCR digests if it has any, and otherwise to the role's
+	// only baseline.
+	Baseline string
+	TTL      time.Duration // lifetime of the baseline entry; 0 means no expiry
 }
 
-// Promote accepts the last boot of a host: for all hosts of a baseline, or for this host alone
-// if its record lists boot states. Earlier states stay accepted, so that a host can go back.
+// Promote plans to accept a host's last boot state. It adds the state to a baseline, which affects
+// all hosts that use the baseline, or to the host's own record if that pins PCR digests. Earlier
+// states stay accepted, so that a host can roll back.
 func Promote(bao *openbao.Client, name string, opts Promotion) (*Plan, *openbao.Boot) {
 	p, h := &Plan{bao: bao}, requireHost(bao, name)
 	verdict := chooseBoot(bao, h, opts.Role)
@@ -41,7 +44,8 @@ func Promote(bao *openbao.Client, name string, opts Promotion) (*Plan, *openbao.
 	return p, verdict
 }
 
-// chooseBoot returns the verdict for a role, or the only one.
+// chooseBoot returns the host's boot verdict for the given role. If role is empty, the host must
+// have exactly one verdict.
 func chooseBoot(bao *openbao.Client, h openbao.Host, role string) *openbao.Boot {
 	boots, roles := bao.Boots(h.Name), []string{}
 	for _, b := range boots {
@@ -58,7 +62,8 @@ func chooseBoot(bao *openbao.Client, h openbao.Host, role string) *openbao.Boot 
 	return nil
 }
 
-// verdictHint says how a host gets its first verdict. It never lowers a check that is enforced.
+// verdictHint returns a hint on how a host gets its first boot verdict. The hint never suggests
+// weakening a check that is enforced.
 func verdictHint(bao *openbao.Client, h openbao.Host) string {
 	for _, role := range h.Roles {
 		if path := bao.Auth + "/role/" + role; bao.Read(path)["secure_boot"] == "off" {
@@ -68,7 +73,7 @@ func verdictHint(bao *openbao.Client, h openbao.Host) string {
 	return "have the host log in: omen-agent renew"
 }
 
-// chooseBaseline returns the named baseline, or the only one of the role.
+// chooseBaseline returns the requested baseline, or the role's only baseline if requested is empty.
 func chooseBaseline(bao *openbao.Client, role, requested string) string {
 	if requested != "" {
 		return requested

@@ -12,8 +12,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// A boot that is refused is accepted by the operator: for a fleet by its baseline, for one
-// host by its own record.
+// The operator accepts a rejected boot state, first through a baseline and then through the host's
+// own record.
 func TestPromoteAcceptsRejectedBoot(t *testing.T) {
 	f, bao := newTestFleet(t)
 	web := f.Enrol("web", "nginx", "web.example.test")
@@ -67,7 +67,7 @@ func TestPromoteAcceptsRejectedBoot(t *testing.T) {
 	updateRole(map[string]any{"baselines": "fleet,other", "secure_boot": "monitor"})
 }
 
-// What a firmware left at zero is accepted for nobody, by a baseline or for one host.
+// All-zero PCRs must not be promoted, either into a baseline or into the host's record.
 func TestPromoteRejectsUnmeasuredBoot(t *testing.T) {
 	f, bao := newTestFleet(t)
 	web := f.Enrol("web", "nginx", "web.example.test")

@@ -12,8 +12,8 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// Replace gives a host another board, by its TPM ID or by the code of a machine that waits for
-// approval. Names, roles and state stay.
+// ReplaceTPM plans to assign a new TPM to a host. The tpm argument is a TPM ID, or the code of a
+// machine that is pending approval. The host keeps its names, roles and state.
 func Replace(bao *openbao.Client, name, tpm string) *Plan {
 	p, h, id := &Plan{bao: bao, lock: bao.Lock()}, requireHost(bao, name), findTPM(bao, tpm)
 	if slices.Index(h.TPMIDs, id) == 0 {
@@ -29,7 +29,8 @@ func Replace(bao *openbao.Client, name, tpm string) *Plan {
 	return p
 }
 
-// findTPM parses a TPM ID, or finds that of the machine that waits with a code.
+// findTPM parses idOrCode as a TPM ID, or else looks up the TPM ID of the pending machine with that
+// code.
 func findTPM(bao *openbao.Client, idOrCode string) attest.TPMID {
 	if id := fleet.ParseTPM(strings.TrimSpace(idOrCode)); id != "" {
 		return id
@@ -46,7 +47,8 @@ func findTPM(bao *openbao.Client, idOrCode string) attest.TPMID {
 	return pending[0].ID
 }
 
-// Release lifts bans: one by its name, or those of all TPMs that a host had.
+// ReleaseBans plans to lift bans. The name is either the name of one ban, or the name of a host
+// whose former TPMs are all released.
 func Release(bao *openbao.Client, name string) *Plan {
 	p := &Plan{bao: bao}
 	for _, b := range bao.Bans() {

@@ -15,55 +15,63 @@ import (
 	"funlab.casa/omen/internal/shared/joindoc"
 )
 
-// CA is a root of the fleet, or a CA that issues certificates.
+// CA describes a root or an issuing CA of the fleet.
 type CA struct {
 	Name    string    `json:"name"`
-	Mount   string    `json:"mount"` // that issues the certificates below it
+	Mount   string    `json:"mount"` // PKI mount that issues the certificates under this CA
 	Keylime bool      `json:"keylime_clients"`
 	Root    bool      `json:"root"`
 	Issues  bool      `json:"issues"`
-	Next    bool      `json:"successor"` // it replaces the others
+	Next    bool      `json:"successor"` // the CA is the new one in a CA rotation
 	Ends    time.Time `json:"ends"`
-	Domains []string  `json:"domains"` // empty: any name. Addresses are never limited
-	SHA256  string    `json:"sha256"`
-	URL     string    `json:"url,omitempty"` // of a root that OpenBao has, as DER; it needs no token
-	PEM     string    `json:"pem"`
+	// Domains are the permitted DNS domains. Empty means any name. IP addresses are never
+	// restricted.
+	Domains []string `json:"domains"`
+	SHA256  string   `json:"sha256"`
+	// URL serves the root as DER without a token. It is set only for roots that OpenBao stores.
+	URL string `json:"url,omitempty"`
+	PEM string `json:"pem"`
 
-	KeyMount string `json:"key_mount,omitempty"` // that has its key; empty if the token can read no such mount
+	// KeyMount is the mount that holds the CA's key. It is empty if the token cannot read such a
+	// mount.
+	KeyMount string `json:"key_mount,omitempty"`
 }
 
-// Trust says which hosts trust the root of the hosts' certificates, by their own reports.
+// RootTrust groups hosts by how they trust the root of the host certificates, according to their
+// own reports.
 type Trust struct {
-	System  []string `json:"system"`  // in the system trust store
-	Agent   []string `json:"agent"`   // only in the files of omen-agent
-	Neither []string `json:"neither"` // they report other roots
-	Silent  []string `json:"silent"`  // they report no roots
+	System  []string `json:"system"`  // hosts with the root in their system trust store
+	Agent   []string `json:"agent"`   // hosts with the root only in omen-agent's files
+	Neither []string `json:"neither"` // hosts that report only other roots
+	Silent  []string `json:"silent"`  // hosts that report no roots
 }
 
-// Stray is a root that the fleet does not have.
+// UnlistedRoot is a root that is in use but is not in the current join document.
 type Stray struct {
-	SHA256    string   `json:"sha256"`
-	Earlier   bool     `json:"earlier"` // the fleet had it; any other is unknown
-	Hosts     []string `json:"hosts"`   // that trust it
+	SHA256 string `json:"sha256"`
+	// Retired is set if the fleet used this root before. Any other unlisted root is unknown.
+	Earlier   bool     `json:"earlier"`
+	Hosts     []string `json:"hosts"` // hosts that trust the root
 	Announcer string   `json:"announced_by,omitempty"`
 }
 
-// Authorities is the result of [CAs].
+// CAStatus is the result of [DescribeCAs].
 type Authorities struct {
 	CAs    []CA     `json:"cas"`
 	Hosts  Trust    `json:"hosts"`
 	Strays []*Stray `json:"other_roots"`
 }
 
-// Unknown reports whether there is a root that the fleet never had.
+// HasUnknownRoot reports whether any unlisted root has never belonged to the fleet.
 func (a Authorities) Unknown() bool {
 	return slices.ContainsFunc(a.Strays, func(s *Stray) bool { return !s.Earlier })
 }
 
-// RootPEM returns the root of the hosts' certificates, and its successor if there is one.
+// RootPEM returns the root of the host certificates in PEM format, followed by the new root during
+// a CA rotation.
 func RootPEM(bao *openbao.Client) string { return encodePEM(requireFleet(bao).PKI.Roots()...) }
 
-// CAs reads the CAs of the fleet, and who trusts them.
+// DescribeCAs returns the CAs of the fleet, and the hosts that trust them.
 func CAs(bao *openbao.Client) Authorities {
 	f, status := requireFleet(bao), Authorities{Hosts: Trust{[]string{}, []string{}, []string{}, []string{}}, Strays: []*Stray{}}
 	authorities, hosts := readAuthorities(bao, f), bao.Hosts()
@@ -78,7 +86,7 @@ func CAs(bao *openbao.Client) Authorities {
 	return status
 }
 
-// describe lists each root, followed by the CA below it that issues certificates or will do so.
+// describe returns each root, followed by its current or future issuing CA.
 func (a *authority) describe(f openbao.Fleet, keylime bool) (cas []CA) {
 	for i, root := range a.roots {
 		add := func(c *x509.Certificate, url string) {
@@ -102,7 +110,8 @@ func (a *authority) describe(f openbao.Fleet, keylime bool) (cas []CA) {
 	return cas
 }
 
-// rootURL returns where OpenBao gives a root to everybody, or "" if it does not have it.
+// rootURL returns the URL at which OpenBao serves a root without authentication, or "" if OpenBao
+// does not store the root.
 func (a *authority) rootURL(f openbao.Fleet, root *x509.Certificate) string {
 	ca := a.findIssuer(root)
 	if ca == nil {
@@ -112,7 +121,8 @@ func (a *authority) rootURL(f openbao.Fleet, root *x509.Certificate) string {
 	if ca.Default {
 		path = ca.Mount + "/ca"
 	}
-	address, _ := url.JoinPath(f.Addresses[0], "v1", f.Namespace, path) // the document's addresses are checked
+	// The addresses were validated when the join document was parsed.
+	address, _ := url.JoinPath(f.Addresses[0], "v1", f.Namespace, path)
 	return address
 }
 
@@ -139,11 +149,12 @@ func reportedRoots(h openbao.Host) []string {
 	return fleet.Union(fleet.Union(nil, h.Report.Roots...), h.Report.SystemRoots...)
 }
 
-// findUnlistedRoots finds the roots outside the join document that OpenBao sends to hosts, or that hosts trust.
+// findUnlistedRoots finds roots that are not in the join document, but that OpenBao sends to hosts
+// or that hosts trust.
 func (s *Authorities) findUnlistedRoots(authorities []*authority, hosts []openbao.Host) {
 	bySum := map[string]*Stray{}
 	for _, ca := range s.CAs {
-		bySum[ca.SHA256] = new(Stray) // not listed
+		bySum[ca.SHA256] = new(Stray) // placeholder that keeps a known CA out of the result
 	}
 	getOrAdd := func(sum string) *Stray {
 		if bySum[sum] == nil {
@@ -166,8 +177,9 @@ func (s *Authorities) findUnlistedRoots(authorities []*authority, hosts []openba
 	}
 }
 
-// markRetired marks the roots that a stored join document lists. A root that a current root has
-// cross-signed in an issuing mount is being promoted, not retired, so it is never marked.
+// markRetired marks the unlisted roots that appear in a stored join document. It never marks a root
+// that a current root has cross-signed in an issuing mount, because such a root is being promoted
+// rather than retired.
 func (s *Authorities) markRetired(bao *openbao.Client, authorities []*authority) {
 	if len(s.Strays) == 0 {
 		return
@@ -186,7 +198,8 @@ func (s *Authorities) markRetired(bao *openbao.Client, authorities []*authority)
 	}
 }
 
-// hasCrossSigned reports whether the issuing mount has a certificate for the key of root that a current root has signed.
+// hasCrossSigned reports whether the issuing mount holds a certificate for the key of root that is
+// signed by a current root.
 func (a *authority) hasCrossSigned(root *x509.Certificate) bool {
 	return a.findInMount(func(ca *openbao.CA) bool {
 		c := ca.Certificate()

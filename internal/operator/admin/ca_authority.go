@@ -15,23 +15,26 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-// authority is the CA of one mount of the fleet, with its successor while it is replaced.
+// authority is the CA hierarchy of one issuing mount. During a CA rotation it includes both the old
+// and the new root.
 type authority struct {
 	mount  string
-	roots  []*x509.Certificate // of the join document
-	root   *x509.Certificate   // the first of them: the one that is replaced
-	next   *x509.Certificate   // the new root, as recorded in a join document; nil if there is none yet
-	mounts []string            // that may have the root; the own one is first
-	cas    []*openbao.CA       // of all these mounts
+	roots  []*x509.Certificate // roots listed in the join document
+	root   *x509.Certificate   // roots[0], the root that a rotation replaces
+	next   *x509.Certificate   // new root as recorded in a join document, or nil
+	mounts []string            // mounts that may hold a root; the issuing mount is first
+	cas    []*openbao.CA       // issuers in all of these mounts
 
-	oldTree []*openbao.CA // the issuers of root, and of the CAs below it
+	oldTree []*openbao.CA // issuers of root and of the CAs below it
 
-	// allowUnmarkedCross is set if every host already trusts the new root. A cross certificate
-	// without the mark of [issuer.CrossSerial], as omen v0.2 made them, then needs no replacement.
+	// allowUnmarkedCross is set if every host already trusts the new root. In that case, a cross
+	// certificate whose serial number is not [issuer.CrossSerial], as omen v0.2 created them, does
+	// not have to be replaced.
 	allowUnmarkedCross bool
 }
 
-// readAuthorities reads the CA of the hosts, followed by that of Keylime's clients if there is one.
+// readAuthorities reads the CA for host certificates, followed by the CA for Keylime clients if the
+// fleet has one.
 func readAuthorities(bao *openbao.Client, f openbao.Fleet) (authorities []*authority) {
 	for _, m := range f.PKIs() {
 		if bao.Err() != nil || len(authorities) > 0 && authorities[0].mount == m.Path {
@@ -56,7 +59,8 @@ func readAuthorities(bao *openbao.Client, f openbao.Fleet) (authorities []*autho
 	return authorities
 }
 
-// read reads the CAs again. OpenBao denies the question about a mount that does not exist.
+// read reloads the issuers from OpenBao. It ignores permission errors outside the issuing mount,
+// because OpenBao denies requests for mounts that do not exist.
 func (a *authority) read(bao *openbao.Client) {
 	a.cas = nil
 	for _, mount := range a.mounts {
@@ -68,7 +72,7 @@ func (a *authority) read(bao *openbao.Client) {
 	a.oldTree = a.descendants(a.root)
 }
 
-// find returns the first CA that fits, or nil.
+// find returns the first CA that matches, or nil.
 func (a *authority) find(match func(*openbao.CA) bool) *openbao.CA {
 	if idx := slices.IndexFunc(a.cas, match); idx >= 0 {
 		return a.cas[idx]
@@ -76,23 +80,25 @@ func (a *authority) find(match func(*openbao.CA) bool) *openbao.CA {
 	return nil
 }
 
-// findInMount returns the first CA of the authority's own mount that fits, or nil.
+// findInMount returns the first matching CA in the issuing mount, or nil.
 func (a *authority) findInMount(match func(*openbao.CA) bool) *openbao.CA {
 	return a.find(func(ca *openbao.CA) bool { return ca.Mount == a.mount && match(ca) })
 }
 
-// signer returns the CA that issues certificates now.
+// signer returns the default issuer of the issuing mount, which currently signs certificates.
 func (a *authority) signer() *openbao.CA {
 	return a.findInMount(func(ca *openbao.CA) bool { return ca.Default })
 }
 
-// issuerWithKey returns the issuer that has a root with its key, or nil if the key is not in OpenBao.
+// issuerWithKey returns the issuer that holds both the given certificate and its private key, or
+// nil if the key is not in OpenBao.
 func (a *authority) issuerWithKey(root *x509.Certificate) *openbao.CA {
 	return a.find(func(ca *openbao.CA) bool { return ca.Key != "" && ca.Certificate().Equal(root) })
 }
 
-// nextRootIssuer returns the issuer of the new root, or nil if there is none yet. It matches the
-// certificate only: anyone who can write to a PKI mount can choose the names of its issuers.
+// nextRootIssuer returns the issuer of the new root, or nil if there is no new root yet. It matches
+// by certificate rather than by name, because anyone who can write to a PKI mount can choose the
+// names of its issuers.
 func (a *authority) nextRootIssuer() *openbao.CA {
 	if a.next == nil {
 		return nil
@@ -100,19 +106,22 @@ func (a *authority) nextRootIssuer() *openbao.CA {
 	return a.findIssuer(a.next)
 }
 
-// findIssuer returns an issuer that has a root, if possible with its key, or nil.
+// findIssuer returns an issuer that holds the given root, or nil. It prefers an issuer that also
+// holds the key.
 func (a *authority) findIssuer(root *x509.Certificate) *openbao.CA {
 	return cmp.Or(a.issuerWithKey(root), a.find(func(ca *openbao.CA) bool { return ca.Certificate().Equal(root) }))
 }
 
-// isCrossCert reports whether a CA is the new root as the old one has signed it.
+// isCrossCert reports whether ca is a cross certificate, which has the new root's subject and key
+// and is signed by the old root.
 func (a *authority) isCrossCert(ca *openbao.CA) bool {
 	c := ca.Certificate()
 	return a.next != nil && c.IsCA && isIssuerOf(a.root, c) && bytes.Equal(c.RawSubject, a.next.RawSubject) &&
 		bytes.Equal(c.RawSubjectPublicKeyInfo, a.next.RawSubjectPublicKeyInfo)
 }
 
-// crossCert returns the cross certificate that hosts need, or nil if the old root has yet to sign it.
+// crossCert returns the cross certificate that hosts need, or nil if the old root has not signed it
+// yet.
 func (a *authority) crossCert() *openbao.CA {
 	marked := a.findInMount(func(ca *openbao.CA) bool {
 		return a.isCrossCert(ca) && ca.Certificate().SerialNumber.Cmp(issuer.CrossSerial(a.next)) == 0
@@ -123,7 +132,8 @@ func (a *authority) crossCert() *openbao.CA {
 	return marked
 }
 
-// descendants returns the issuers of a root and of all CAs below it. It does not pass the cross certificate.
+// descendants returns the issuers of root and of all CAs below it. It does not follow the cross
+// certificate to the new root.
 func (a *authority) descendants(root *x509.Certificate) (found []*openbao.CA) {
 	for queue := []*x509.Certificate{root}; len(queue) > 0; queue = queue[1:] {
 		for _, ca := range a.cas {
@@ -135,8 +145,8 @@ func (a *authority) descendants(root *x509.Certificate) (found []*openbao.CA) {
 	return found
 }
 
-// nextSigner returns the CA that issues certificates below the new root, or nil. A root that issues
-// them itself is followed by one that does so too.
+// nextSigner returns the issuing CA under the new root, or nil if it does not exist yet. If the old
+// root issues certificates directly, so does the new root.
 func (a *authority) nextSigner() *openbao.CA {
 	next := a.nextRootIssuer()
 	return a.findInMount(func(ca *openbao.CA) bool {
@@ -144,17 +154,17 @@ func (a *authority) nextSigner() *openbao.CA {
 	})
 }
 
-// rootIsSigner reports whether the root issues certificates itself.
+// rootIsSigner reports whether the root issues certificates directly, without an intermediate.
 func (a *authority) rootIsSigner() bool {
 	return slices.ContainsFunc(a.roots, a.signer().Certificate().Equal)
 }
 
-// hasSwitched reports whether certificates come from below the new root.
+// hasSwitched reports whether the mount already issues certificates under the new root.
 func (a *authority) hasSwitched() bool { return !slices.Contains(a.oldTree, a.signer()) }
 
 func isIssuerOf(ca, c *x509.Certificate) bool {
 	return bytes.Equal(c.RawIssuer, ca.RawSubject) && c.CheckSignatureFrom(ca) == nil
 }
 
-// fingerprint returns the SHA-256 of a certificate, as hosts report it.
+// fingerprint returns the SHA-256 digest of a certificate, in the format that hosts report.
 func fingerprint(c *x509.Certificate) string { return report.Digest(c.Raw) }

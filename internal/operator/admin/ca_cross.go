@@ -15,8 +15,8 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-// crossSign imports the new root into the issuing mount, together with a cross certificate unless
-// the mount already has one.
+// crossSign imports the new root into the issuing mount. It also creates and imports a cross
+// certificate, unless the mount already has one.
 func (a *authority) crossSign(bao *openbao.Client) {
 	bundle := encodePEM(a.next)
 	if a.crossCert() == nil {
@@ -37,7 +37,7 @@ func (a *authority) crossSign(bao *openbao.Client) {
 
 // crossTemplate returns a copy of root whose serial number is [issuer.CrossSerial]. OpenBao's
 // sign-self-issued endpoint has no parameter for the serial number, but copies it from its input.
-// The endpoint discards the input's signature, so a throwaway key signs the copy.
+// The endpoint discards the input's signature, so the copy is signed with a throwaway key.
 func crossTemplate(root *x509.Certificate) (*x509.Certificate, error) {
 	throwaway, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -45,8 +45,9 @@ func crossTemplate(root *x509.Certificate) (*x509.Certificate, error) {
 	}
 	template := *root
 	template.SerialNumber = issuer.CrossSerial(root)
-	// Erlang/OTP 27.2 rejects a chain through a CA that has TLS usages but not digitalSignature. The
-	// cross certificate needs no usages: it is only used under the old root, whose limits apply.
+	// Erlang/OTP 27.2 rejects a chain through a CA that has TLS usages but not digitalSignature.
+	// The cross certificate needs no usages, because it is only used under the old root, whose
+	// constraints apply.
 	template.ExtKeyUsage = nil
 	template.SignatureAlgorithm = x509.ECDSAWithSHA384
 	parent := &x509.Certificate{RawSubject: root.RawSubject}
@@ -57,8 +58,9 @@ func crossTemplate(root *x509.Certificate) (*x509.Certificate, error) {
 	return x509.ParseCertificate(der)
 }
 
-// awaitOfflineSignature ends the plan for an old root whose key is not in OpenBao. Once the new
-// root is recorded, it fails with the commands that sign it.
+// awaitOfflineSignature ends the plan when the key of the old root is not in OpenBao. If the new
+// root is already recorded, it stops the client with a hint that lists the commands for signing it
+// offline.
 func (r *Replacement) awaitOfflineSignature(a *authority) {
 	if len(r.Steps) > 0 {
 		r.note("the key of %q is not in OpenBao: you sign the new root next. The key of the new root stays in OpenBao", commonName(a.root))

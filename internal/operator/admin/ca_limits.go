@@ -12,11 +12,13 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// permittedDomainsField limits the DNS names below a CA. OpenBao has no such field for addresses.
+// permittedDomainsField is the request field that sets a CA's DNS name constraints. OpenBao has no
+// equivalent for IP addresses.
 const permittedDomainsField = "permitted_dns_domains"
 
-// permittedDomainsFor returns the limits of a CA for these domains. They include localhost if the present root
-// allows it: Keylime's certificates have that name, and one name outside makes a certificate invalid.
+// permittedDomainsFor returns the name constraints of a CA for the given domains. It adds localhost
+// if the current root permits it, because Keylime's certificates contain that name, and a single
+// name outside the constraints makes a certificate invalid.
 func permittedDomainsFor(domains []string, currentRoot *x509.Certificate) []string {
 	if len(domains) == 0 || len(namesOutside([]string{"localhost"}, currentRoot.PermittedDNSDomains)) > 0 {
 		return fleet.Union(nil, domains...)
@@ -24,7 +26,7 @@ func permittedDomainsFor(domains []string, currentRoot *x509.Certificate) []stri
 	return fleet.Union(fleet.Union(nil, domains...), "localhost")
 }
 
-// withPermittedDomains adds limits, if there are any, to the request for a CA.
+// withPermittedDomains adds name constraints, if there are any, to a request that creates a CA.
 func withPermittedDomains(permitted []string, fields openbao.Fields) openbao.Fields {
 	if len(permitted) > 0 {
 		fields[permittedDomainsField] = permitted
@@ -32,8 +34,8 @@ func withPermittedDomains(permitted []string, fields openbao.Fields) openbao.Fie
 	return fields
 }
 
-// namesOutside returns the names that a CA with these limits is not for. A limit that begins with a dot
-// only allows the names below it.
+// namesOutside returns the names that are not within the permitted domains. A domain with a leading
+// dot permits only its subdomains.
 func namesOutside(names, permitted []string) []string {
 	return slices.DeleteFunc(slices.Clone(names), func(name string) bool {
 		return len(permitted) == 0 || slices.ContainsFunc(permitted, func(limit string) bool {
@@ -49,7 +51,8 @@ func describeConstraints(permitted []string) string {
 	return "only " + strings.Join(permitted, ", ")
 }
 
-// domainCaveats returns what an operator must know before creating a root with these limits.
+// domainCaveats returns the warnings that an operator must see before creating a root with name
+// constraints.
 func domainCaveats(permitted []string) []string {
 	if len(permitted) == 0 {
 		return nil
@@ -60,8 +63,9 @@ func domainCaveats(permitted []string) []string {
 	}
 }
 
-// noteErlangIncompatibility warns that Erlang rejects a chain in which two CAs have name constraints. That is the
-// chain through the cross certificate, which services present during the second stage.
+// noteErlangIncompatibility warns that Erlang rejects a chain in which two CAs have name
+// constraints. Services present such a chain, through the cross certificate, during the second
+// stage of a rotation.
 func (r *Replacement) noteErlangIncompatibility(permitted []string) {
 	if len(permitted) > 0 {
 		r.note("Erlang clients, such as RabbitMQ and Elixir programs, reject the new certificates between the second and the third run " +
@@ -69,7 +73,8 @@ func (r *Replacement) noteErlangIncompatibility(permitted []string) {
 	}
 }
 
-// checkConstraintsTransferable refuses to replace a root with limits that omen cannot give to its successor.
+// checkConstraintsTransferable stops the client if the root has constraints that omen cannot copy
+// to a new root.
 func (r *Replacement) checkConstraintsTransferable(root *x509.Certificate) {
 	otherNames := len(root.ExcludedDNSDomains) + len(root.PermittedIPRanges) + len(root.ExcludedIPRanges) +
 		len(root.PermittedEmailAddresses) + len(root.ExcludedEmailAddresses) + len(root.PermittedURIDomains) + len(root.ExcludedURIDomains)
@@ -79,7 +84,8 @@ func (r *Replacement) checkConstraintsTransferable(root *x509.Certificate) {
 	}
 }
 
-// widerDomainsHint says how a fleet gets a CA for more names. Hosts refuse such a successor.
+// widerDomainsHint returns the hint for an operator who wants a CA for additional domains. A
+// rotation cannot do that, because hosts reject a new root with wider constraints.
 func widerDomainsHint(domains []string) string {
 	return "leave out --domain. Or create a CA in new mounts, and have every host join again: " + commandWithDomains(domains, "omen", "init", "--pki", "NAME")
 }

@@ -20,7 +20,8 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-// Each stage is cut at each of its writes, and run again. One replacement follows the other.
+// The test interrupts each stage after its nth write and then runs the stage again. It performs one
+// complete rotation for each n.
 func TestCARotationResumesAfterInterruption(t *testing.T) {
 	f, _ := newTestFleet(t)
 	f.Delete("sys/mounts/" + fleettest.PKI)
@@ -43,7 +44,7 @@ func TestCARotationResumesAfterInterruption(t *testing.T) {
 				must.OK(t, r.Do())
 				deleteUnrecordedRoots(t, f, r.Notes)
 			}
-			if bao.Lock().Digest != before { // OpenBao keeps only sixteen
+			if bao.Lock().Digest != before { // the plugin stores at most 16 documents
 				f.Delete(fleettest.Auth + "/join-document/" + before)
 			}
 			if stage != StageDelete {
@@ -57,7 +58,8 @@ func TestCARotationResumesAfterInterruption(t *testing.T) {
 	}
 }
 
-// deleteUnrecordedRoots deletes the roots that the notes name: those that a cut run has created but not recorded.
+// deleteUnrecordedRoots deletes the roots that the plan's notes mention. An interrupted run created
+// these roots but did not record them.
 func deleteUnrecordedRoots(t *testing.T, f *fleettest.Fleet, notes []string) {
 	t.Helper()
 	for _, note := range notes {
@@ -67,7 +69,8 @@ func deleteUnrecordedRoots(t *testing.T, f *fleettest.Fleet, notes []string) {
 	}
 }
 
-// interruptStage makes a stage until a write whose answer is lost, and reports whether it came that far.
+// interruptStage runs a stage and drops the response to write number failAt. It reports whether the
+// stage reached that write.
 func interruptStage(t *testing.T, bao *openbao.Client, faultProxy *baotest.Line, stage Stage, failAt int) (interrupted bool) {
 	t.Helper()
 	r := ReplaceCA(bao.Try(), Succession{})
@@ -85,7 +88,8 @@ func interruptStage(t *testing.T, bao *openbao.Client, faultProxy *baotest.Line,
 	return interrupted
 }
 
-// checkNextRootAnnounced wants a host that pins the old root to find the new one in the chain of each mount.
+// checkNextRootAnnounced checks that a host which pins the old root finds the new root in the chain
+// of each mount.
 func checkNextRootAnnounced(t *testing.T, bao *openbao.Client) {
 	t.Helper()
 	f := bao.Fleet()
@@ -97,7 +101,7 @@ func checkNextRootAnnounced(t *testing.T, bao *openbao.Client) {
 	}
 }
 
-// issuerKeyIDs returns the keys that have an issuer.
+// issuerKeyIDs returns the key IDs of the issuers in all PKI mounts.
 func issuerKeyIDs(bao *openbao.Client) (keys []string) {
 	for _, mount := range bao.PKI {
 		for _, ca := range bao.CAs(mount) {
@@ -107,7 +111,8 @@ func issuerKeyIDs(bao *openbao.Client) (keys []string) {
 	return keys
 }
 
-// checkOnlyGeneration wants four issuers of one number, with the limits of the first, and none of the old keys.
+// checkOnlyGeneration checks that exactly four issuers remain, all with the number n in their names
+// and with the original name constraints, and that all old keys are deleted.
 func checkOnlyGeneration(t *testing.T, bao *openbao.Client, n int, oldKeys []string) {
 	t.Helper()
 	var all []string
@@ -129,7 +134,7 @@ func checkOnlyGeneration(t *testing.T, bao *openbao.Client, n int, oldKeys []str
 	}
 }
 
-// Of two operators who have seen the same plan, one makes it.
+// If two operators plan the same rotation, only the first plan is executed.
 func TestCARotationRejectsConcurrentOperator(t *testing.T) {
 	f, bao := newTestFleet(t)
 	f.Ready()

@@ -18,9 +18,10 @@ import (
 // The old root must only ever sign a root that omen ca replace has created. Nothing in a PKI mount
 // can prove that, because other tokens may create and name issuers there. So omen takes the new
 // root from the response that created it, and records it in a join document in the auth method,
-// which only operators can write. That document is a draft until the old root has signed.
+// which only operators can write. That document remains a draft until the old root has signed the
+// new root.
 
-// findNewRoots sets the new root of each CA whose replacement has begun.
+// findNewRoots sets the new root of each CA whose rotation has started.
 func (r *Replacement) findNewRoots() {
 	var stored []*joindoc.Document
 	if slices.ContainsFunc(r.authorities, func(a *authority) bool { return a.nextRootIssuer() == nil }) {
@@ -42,8 +43,8 @@ func (r *Replacement) findNewRoots() {
 	}
 }
 
-// storedDocuments reads all join documents: the current one, earlier ones and drafts. It
-// skips documents that it cannot parse, because the auth method stores any JSON object.
+// storedDocuments reads all join documents, including earlier versions and drafts. It skips
+// documents that it cannot parse, because the auth method stores any JSON object.
 func storedDocuments(bao *openbao.Client) []*joindoc.Document {
 	documents := openbao.Each(bao.Keys(bao.Auth+"/join-document"), func(digest string) *joindoc.Document {
 		stored := openbao.Get[struct{ Document string }](bao, bao.Auth+"/join-document/"+digest)
@@ -56,8 +57,8 @@ func storedDocuments(bao *openbao.Client) []*joindoc.Document {
 	return fleet.Minus(documents, nil)
 }
 
-// draftedRoot returns the root that a stored document names as the successor of the old root, if
-// its key is still in mount.
+// draftedRoot returns the new root that a stored join document lists after the old root, provided
+// that its key is still in mount. Otherwise it returns nil.
 func (a *authority) draftedRoot(stored []*joindoc.Document, mount string) *x509.Certificate {
 	for _, document := range stored {
 		for _, m := range document.PKIs() {
@@ -73,12 +74,12 @@ func (a *authority) draftedRoot(stored []*joindoc.Document, mount string) *x509.
 	return nil
 }
 
-// checkKeyMount refuses to go on with a published root whose key is not in a mount where omen
-// creates roots. omen v0.2 could be tricked into publishing a root of an unrelated mount.
+// checkKeyMount stops the client if the key of a published new root is not in a mount where omen
+// creates roots. An attacker could trick omen v0.2 into publishing a root from an unrelated mount.
 func (r *Replacement) checkKeyMount(a *authority) {
 	old := a.issuerWithKey(a.root)
 	if old == nil && a.hasSwitched() && a.findInMount(a.isCrossCert) == nil {
-		return // the last stage was interrupted after it had deleted the old root
+		return // the last stage was interrupted after deleting the old root
 	}
 	expected := append(DedicatedRootMounts(a.mount), a.mount)
 	if old != nil && old.Mount != a.mount {
@@ -96,19 +97,20 @@ func (r *Replacement) checkKeyMount(a *authority) {
 	}
 }
 
-// foreignRootHint is the way out if hosts may trust a root that the operator does not control.
+// foreignRootHint is the hint for when hosts may trust a root that the operator does not control.
 const foreignRootHint = "unless you created that root, treat the CA as compromised. " +
 	"Create a CA in new mounts, and have every host join again: omen init --pki NAME"
 
-// DedicatedRootMounts returns where omen may mount a PKI engine for the root above an issuing
-// mount. The second path is for when the first is taken.
+// DedicatedRootMounts returns the paths at which omen may mount a PKI engine for the root of an
+// issuing mount. The second path is used if the first is taken.
 func DedicatedRootMounts(mount string) []string {
 	return []string{rootMountOf(mount), rootMountOf(mount) + "_omen"}
 }
 
-// newRootMount returns the mount in which the new root is created, and whether it exists. That is
-// the mount of the old root, unless the old root is offline or shares the mount of its
-// intermediate: a token for the issuing mount must not gain the use of the new root's key.
+// newRootMount returns the mount in which to create the new root, and whether that mount exists. It
+// is normally the mount of the old root. If the old root is offline or shares a mount with its
+// intermediate, a dedicated mount is used, so that a token for the issuing mount cannot use the new
+// root's key.
 func (a *authority) newRootMount(bao *openbao.Client) (path string, exists bool) {
 	if old := a.issuerWithKey(a.root); old != nil && (old.Mount != a.mount || a.rootIsSigner()) {
 		return old.Mount, true
@@ -125,7 +127,8 @@ func (a *authority) newRootMount(bao *openbao.Client) (path string, exists bool)
 	return "", false
 }
 
-// planNewRoots creates the roots that are missing, and records them in a draft of the join document.
+// planNewRoots adds the steps that create the missing new roots and record them in a draft join
+// document.
 func (r *Replacement) planNewRoots(pending []*authority, permitted map[*authority][]string) {
 	missing := fleet.Where(pending, func(a *authority) bool { return a.next == nil })
 	for _, a := range missing {
@@ -142,7 +145,8 @@ func (r *Replacement) planNewRoots(pending []*authority, permitted map[*authorit
 	}
 }
 
-// planRoot creates the new root. Its expiry is a date, because the mount would cut a TTL to its own maximum.
+// planRoot adds the step that creates a new root. The expiry is given as a date, because the mount
+// would cap a TTL at its own maximum.
 func (r *Replacement) planRoot(a *authority, permitted []string) {
 	old, name := a.root, nextName(a.root)
 	r.checkConstraintsTransferable(old)
@@ -186,7 +190,8 @@ func (r *Replacement) planRoot(a *authority, permitted []string) {
 	r.noteUnlimitedIntermediates(a)
 }
 
-// noteUnrecordedRoots names the roots that look like the new root but are not used.
+// noteUnrecordedRoots adds a note for each existing root that has the new root's name but will not
+// be used.
 func (r *Replacement) noteUnrecordedRoots(a *authority, mount, name string) {
 	for _, ca := range a.cas {
 		c := ca.Certificate()

@@ -13,7 +13,7 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 )
 
-// unlimitedHint is the way out for an intermediate that [isUnlimited].
+// unlimitedHint is the hint for an intermediate for which [isUnlimited] is true.
 const unlimitedHint = "upgrade omen-agent on every host. Then create a root whose intermediate has max_path_length=0: omen ca replace"
 
 func describeUnlimited(ca *x509.Certificate, mount string) string {
@@ -21,24 +21,25 @@ func describeUnlimited(ca *x509.Certificate, mount string) string {
 		"so a token for %s can change the roots that those hosts trust", commonName(ca), mount)
 }
 
-// unlimitedIntermediates returns the CAs with a key in OpenBao for which [isUnlimited] holds.
+// unlimitedIntermediates returns the CAs whose key is in OpenBao and for which [isUnlimited] is
+// true.
 func unlimitedIntermediates(cas []*openbao.CA, roots []*x509.Certificate) []*openbao.CA {
 	return fleet.Where(cas, func(ca *openbao.CA) bool { return ca.Key != "" && isUnlimited(ca.Certificate(), roots) })
 }
 
-// isUnlimited reports whether ca is an intermediate directly below one of the roots that allows as
-// many CAs below it as that root. OpenBao's defaults create such intermediates.
+// isUnlimited reports whether ca is an intermediate, issued directly by one of the roots, whose
+// path length limit is no stricter than that root's. OpenBao creates such intermediates by default.
 func isUnlimited(ca *x509.Certificate, roots []*x509.Certificate) bool {
 	hasRootKey := slices.ContainsFunc(roots, func(root *x509.Certificate) bool {
 		return bytes.Equal(ca.RawSubjectPublicKeyInfo, root.RawSubjectPublicKeyInfo)
 	})
-	if hasRootKey { // a root itself, or its cross certificate
+	if hasRootKey { // ca is a root or a root's cross certificate
 		return false
 	}
 	return slices.ContainsFunc(roots, func(root *x509.Certificate) bool { return isIssuerOf(root, ca) && pathLength(ca) >= pathLength(root) })
 }
 
-// pathLength returns how many CAs may be below a CA (RFC 5280 section 4.2.1.9).
+// pathLength returns the maximum number of CAs allowed below ca (RFC 5280 section 4.2.1.9).
 func pathLength(ca *x509.Certificate) int {
 	if ca.MaxPathLen > 0 || ca.MaxPathLenZero {
 		return ca.MaxPathLen

@@ -15,52 +15,55 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 )
 
-// Stage is one of the three parts of a replacement. Hosts need time between them.
+// Stage is one of the three stages of a CA rotation. Hosts need time to pick up each stage before
+// the next one runs.
 type Stage string
 
-// The stages, in their order.
+// The stages of a CA rotation, in order.
 const (
-	StageAnnounce Stage = "announce" // the new CAs are made, and the hosts are told
-	StageSwitch   Stage = "switch"   // the new CAs issue
-	StageDelete   Stage = "delete"   // the old CAs and their keys go
+	StageAnnounce Stage = "announce" // create the new CAs and announce them to hosts
+	StageSwitch   Stage = "switch"   // start issuing from the new CAs
+	StageDelete   Stage = "delete"   // delete the old CAs and their keys
 )
 
-// Succession is what an operator can choose in [ReplaceCA].
+// RotationOptions holds the options for [ReplaceCA].
 type Succession struct {
-	Without []string // hosts that are not waited for
-	Domains []string // the new root is limited to them; default: the limits of the old one
+	Without []string // names of the hosts not to wait for
+	Domains []string // name constraints of the new root; default: the old root's
 }
 
-// Replacement is the next stage of a replacement. It has no steps while it waits.
+// Rotation is the plan for the next stage of a CA rotation. It has no steps while the stage is
+// waiting for hosts or for old certificates to expire.
 type Replacement struct {
 	*Plan
 	Stage   Stage           `json:"stage"`
-	Hosts   int             `json:"hosts"` // that need a new root
+	Hosts   int             `json:"hosts"` // number of hosts that need the new root
 	Missing []Missing       `json:"missing_hosts"`
-	InForce int             `json:"old_certificates"` // that are neither expired nor revoked
+	InForce int             `json:"old_certificates"` // number that are neither expired nor revoked
 	Last    *openbao.Issued `json:"last_old_certificate,omitempty"`
 
 	opts        Succession
 	fleet       openbao.Fleet
-	authorities []*authority   // that are replaced
-	hosts       []openbao.Host // that are waited for
+	authorities []*authority   // CAs being rotated
+	hosts       []openbao.Host // hosts to wait for
 }
 
-// Missing is a host that does not trust the new roots, as far as it has said.
+// LaggingHost is a host that has not yet reported trusting the new roots.
 type Missing struct {
 	Host     string    `json:"host"`
 	State    string    `json:"state"`
 	LastSeen time.Time `json:"last_seen,omitzero"`
-	Silent   bool      `json:"silent"` // its omen-agent reports no roots
+	Silent   bool      `json:"silent"` // the host's report lists no roots at all
 }
 
-// ReplaceCA plans the next stage in replacing the CAs of the fleet. It keeps no state of its own:
-// a replacement has begun if a join document has two roots for a mount, and all else is in the mounts.
+// ReplaceCA plans the next stage of rotating the fleet's CAs. It stores no state of its own. A
+// rotation is in progress if a join document lists two roots for a mount, and the remaining
+// progress is derived from the PKI mounts.
 func ReplaceCA(bao *openbao.Client, opts Succession) *Replacement {
 	f := requireFleet(bao)
 	r := &Replacement{Plan: &Plan{bao: bao, lock: &f.Lock}, Missing: []Missing{}, opts: opts, fleet: f, authorities: readAuthorities(bao, f)}
 	if inProgress := fleet.Where(r.authorities, func(a *authority) bool { return len(a.roots) > 1 }); len(inProgress) > 0 {
-		r.authorities = inProgress // a CA that was added since is new already
+		r.authorities = inProgress // a CA added during the rotation is already new
 	}
 	r.hosts = r.awaitedHosts()
 	for _, stage := range []struct {
@@ -75,7 +78,7 @@ func ReplaceCA(bao *openbao.Client, opts Succession) *Replacement {
 	return r
 }
 
-// awaitedHosts returns the hosts that have joined, but for those that the operator goes on without.
+// awaitedHosts returns the hosts that have logged in, except those that the operator chose to skip.
 func (r *Replacement) awaitedHosts() []openbao.Host {
 	hosts := r.bao.Hosts()
 	for _, name := range r.opts.Without {
@@ -86,8 +89,9 @@ func (r *Replacement) awaitedHosts() []openbao.Host {
 	return fleet.Where(hosts, func(h openbao.Host) bool { return h.Seen() && !slices.Contains(r.opts.Without, h.Name) })
 }
 
-// planSwitch has the new CAs issue once all hosts trust them. Keylime's clients come first, and the
-// mount of the root last. An expired CA issues nothing, so it is replaced without waiting.
+// planSwitch plans to issue from the new CAs once all hosts trust them. The CA for Keylime clients
+// switches first, and the root's own mount last. An expired CA cannot issue anything, so it is
+// switched without waiting for hosts.
 func (r *Replacement) planSwitch() {
 	pending := r.unswitchedCAs()
 	due := fleet.Where(pending, func(a *authority) bool { return isExpired(a.root) || isExpired(a.signer().Certificate()) })
@@ -109,7 +113,8 @@ func (r *Replacement) unswitchedCAs() []*authority {
 	return fleet.Where(r.authorities, func(a *authority) bool { return !a.hasSwitched() })
 }
 
-// planSwitchOver leaves the default of a root's mount alone while others use that root.
+// planSwitchOver adds the steps that make the new CAs the default issuers of their mounts. It keeps
+// the default of the root's mount if the old root has also signed certificates outside the fleet.
 func (r *Replacement) planSwitchOver(a *authority) {
 	if !a.hasSwitched() {
 		r.makeDefault(a.nextSigner(), "issue from %q in %s")
@@ -128,8 +133,9 @@ const day = 24 * time.Hour
 
 func isExpired(c *x509.Certificate) bool { return time.Now().After(c.NotAfter) }
 
-// checkHostsTrustNextRoots reports whether no host is missing. One is if it trusts an old root without its
-// successor, or has certificates and reports no roots.
+// checkHostsTrustNextRoots records the lagging hosts in r, and returns true if there are none. A
+// host lags if it trusts an old root but not the new one, or if it has certificates but reports no
+// roots.
 func (r *Replacement) checkHostsTrustNextRoots() bool {
 	for _, h := range r.hosts {
 		reported := cmp.Or(h.Reported(), new(report.Report))
@@ -146,7 +152,7 @@ func (r *Replacement) checkHostsTrustNextRoots() bool {
 	return len(r.Missing) == 0
 }
 
-// hasLaggingHost reports whether an awaited host trusts the old root of a CA without its successor.
+// hasLaggingHost reports whether any awaited host trusts the old root of a CA but not its new root.
 func (r *Replacement) hasLaggingHost(a *authority) bool {
 	return slices.ContainsFunc(r.hosts, func(h openbao.Host) bool {
 		reported := cmp.Or(h.Reported(), new(report.Report))
@@ -154,12 +160,13 @@ func (r *Replacement) hasLaggingHost(a *authority) bool {
 	})
 }
 
-// lacksNextRoot reports whether a list of fingerprints has the old root without the new one.
+// lacksNextRoot reports whether a list of fingerprints contains the old root but not the new root.
 func (a *authority) lacksNextRoot(roots []string) bool {
 	return slices.Contains(roots, fingerprint(a.root)) && !slices.Contains(roots, fingerprint(a.next))
 }
 
-// planPublish adds the step that makes a join document with other roots the current one.
+// planPublish adds the step that publishes a new join document with the roots that rootsPEM
+// returns.
 func (r *Replacement) planPublish(description string, rootsPEM func(*authority) string) {
 	r.add(description).action = func(bao *openbao.Client) error {
 		document := r.buildDocument(bao, rootsPEM)
@@ -168,7 +175,8 @@ func (r *Replacement) planPublish(description string, rootsPEM func(*authority) 
 	}
 }
 
-// buildDocument returns the join document with other roots. It stops the client if a new root is missing.
+// buildDocument returns the encoded join document with the roots that rootsPEM returns. It stops
+// the client if a new root is missing.
 func (r *Replacement) buildDocument(bao *openbao.Client, rootsPEM func(*authority) string) []byte {
 	for _, a := range r.authorities {
 		a.read(bao)

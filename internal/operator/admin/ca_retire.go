@@ -13,8 +13,9 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 )
 
-// foreignCertificates returns the valid certificates that a root in a mount of its own has signed for others than
-// the fleet. While there are any, the root is not ours to retire.
+// foreignCertificates returns the valid certificates outside the fleet that the old root has
+// signed, if that root has its own mount. omen does not delete a root while such certificates
+// exist.
 func (a *authority) foreignCertificates(bao *openbao.Client) []openbao.Issued {
 	if old := a.issuerWithKey(a.root); old != nil && old.Mount != a.mount {
 		return a.validCertificates(bao, old.Mount, old)
@@ -22,8 +23,8 @@ func (a *authority) foreignCertificates(bao *openbao.Client) []openbao.Issued {
 	return nil
 }
 
-// validCertificates returns the valid certificates of a mount that these CAs have signed, but for the CAs of the
-// fleet. A certificate counts if OpenBao does not name its issuer.
+// validCertificates returns the valid certificates in a mount that the given CAs have signed,
+// excluding the fleet's own CAs. A certificate is included if OpenBao does not list its issuer.
 func (a *authority) validCertificates(bao *openbao.Client, mount string, cas ...*openbao.CA) []openbao.Issued {
 	return fleet.Where(bao.Issued(mount), func(issued openbao.Issued) bool {
 		isSigner := func(ca *openbao.CA) bool {
@@ -33,8 +34,8 @@ func (a *authority) validCertificates(bao *openbao.Client, mount string, cas ...
 	})
 }
 
-// isFleetCA reports whether a certificate is a CA with the name of one of the fleet. An interrupted
-// run may have signed one that was never used.
+// isFleetCA reports whether a certificate is a CA with the same name as one of the fleet's CAs. It
+// compares names, because an interrupted run may have signed a CA that was never used.
 func (a *authority) isFleetCA(bao *openbao.Client, issued openbao.Issued) bool {
 	hasNameOf := func(c *x509.Certificate) bool { return slices.Contains(issued.Names, c.Subject.CommonName) }
 	if !hasNameOf(a.root) && a.findInMount(func(ca *openbao.CA) bool { return hasNameOf(ca.Certificate()) }) == nil {
@@ -44,12 +45,13 @@ func (a *authority) isFleetCA(bao *openbao.Client, issued openbao.Issued) bool {
 	return c != nil && c.IsCA
 }
 
-// retiredPrefix begins the name of a key that is to be deleted. OpenBao deletes a key only after its
-// issuers, and nothing else would tell which one it was.
+// retiredPrefix is the name prefix that marks a key for deletion. OpenBao can delete a key only
+// after its issuers, so without the mark a resumed run could not identify the key.
 const retiredPrefix = "omen-retired-"
 
-// planDelete deletes the old CAs once all hosts follow and no certificate of theirs is in force. The
-// join document is last: with it the replacement ends.
+// planDelete plans to delete the old CAs, once all hosts trust the new roots and no certificate
+// from the old CAs is still valid. The join document is published last, because that ends the
+// rotation.
 func (r *Replacement) planDelete() {
 	if !r.checkHostsTrustNextRoots() {
 		return
@@ -70,7 +72,7 @@ func (r *Replacement) planDelete() {
 	r.planPublish("store the join document with the new roots alone", func(a *authority) string { return encodePEM(a.nextRootIssuer().Certificate()) })
 }
 
-// oldIssuers returns the CAs of the own mount that are below the old root.
+// oldIssuers returns the CAs in the issuing mount that belong to the old root's hierarchy.
 func (a *authority) oldIssuers() []*openbao.CA {
 	return fleet.Where(a.oldTree, func(ca *openbao.CA) bool { return ca.Mount == a.mount })
 }
@@ -88,7 +90,8 @@ func (r *Replacement) countOldCertificates(a *authority) {
 	}
 }
 
-// planRetirement marks the old keys, and deletes the issuers and then the keys.
+// planRetirement adds the step that marks the old keys, deletes the old issuers, and then deletes
+// the keys.
 func (r *Replacement) planRetirement(a *authority) {
 	toDelete, keys := r.issuersToDelete(a), a.retiredKeys(r.bao)
 	var changes []openbao.Change
@@ -98,7 +101,8 @@ func (r *Replacement) planRetirement(a *authority) {
 		changes, keys = append(changes, openbao.Write(path, openbao.Fields{"key_name": retiredPrefix + ca.Key})), fleet.Union(keys, path)
 		names = append(names, fmt.Sprintf("%q in %s", commonName(ca.Certificate()), ca.Mount))
 	}
-	for _, ca := range fleet.Union(a.oldIssuers(), a.signer()) { // a chain must not name an issuer that is gone
+	// Reset the manual chains, which must not refer to a deleted issuer.
+	for _, ca := range fleet.Union(a.oldIssuers(), a.signer()) {
 		changes = append(changes, openbao.Patch(ca.Path(), openbao.Fields{"manual_chain": []string{}}))
 	}
 	for _, ca := range toDelete {
@@ -110,8 +114,10 @@ func (r *Replacement) planRetirement(a *authority) {
 	r.add("delete with their keys: "+cmp.Or(strings.Join(names, ", "), "what is left of the old CAs of "+a.mount), changes...)
 }
 
-// issuersToDelete returns the issuers to delete, in their order. The root goes before the CAs below it, which
-// would otherwise look like those of others. Of these the lowest goes first, or it would lose its way to the root.
+// issuersToDelete returns the old issuers in an order that is safe to interrupt. The root is
+// deleted before its intermediates, which a resumed run would otherwise mistake for foreign
+// certificates. The intermediates are deleted bottom-up, so that the remaining ones still chain to
+// the root.
 func (r *Replacement) issuersToDelete(a *authority) []*openbao.CA {
 	toDelete, old := fleet.Where(a.cas, func(ca *openbao.CA) bool { return ca.Mount == a.mount && a.isCrossCert(ca) }), a.oldIssuers()
 	if keyIssuer, foreign := a.issuerWithKey(a.root), a.foreignCertificates(r.bao); len(foreign) > 0 {
@@ -123,12 +129,13 @@ func (r *Replacement) issuersToDelete(a *authority) []*openbao.CA {
 	return fleet.Union(toDelete, old...)
 }
 
-// isKeyStillUsed reports whether a key is also that of an issuer that is not deleted.
+// isKeyStillUsed reports whether a key belongs to an issuer that is not in toDelete.
 func (a *authority) isKeyStillUsed(keyID string, toDelete []*openbao.CA) bool {
 	return a.find(func(ca *openbao.CA) bool { return ca.Key == keyID && !slices.Contains(toDelete, ca) }) != nil
 }
 
-// retiredKeys returns the paths of the keys that an interrupted run has left without an issuer.
+// retiredKeys returns the paths of the marked keys that an interrupted run has left without an
+// issuer.
 func (a *authority) retiredKeys(bao *openbao.Client) (paths []string) {
 	for _, mount := range fleet.Union([]string{a.mount}, a.nextRootIssuer().Mount) {
 		for id, key := range bao.PKIKeys(mount) {

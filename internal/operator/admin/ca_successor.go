@@ -16,8 +16,9 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 )
 
-// planAnnounce creates and signs the new CAs, and announces them to the hosts. The join document is
-// published before the chains, so that no host trusts a root that the fleet does not have.
+// planAnnounce plans to create and sign the new CAs, and to announce them to the hosts. The join
+// document is published before the chains change, so that no host trusts a root that the join
+// document does not list.
 func (r *Replacement) planAnnounce() {
 	r.findNewRoots()
 	if r.bao.Err() != nil {
@@ -45,20 +46,22 @@ func (r *Replacement) planAnnounce() {
 	}
 }
 
-// mustKeepAnnouncing reports whether a CA that already issues must keep announcing its root, because a
-// host has yet to pick it up. The announcement is then renewed if its cross certificate is unmarked.
+// mustKeepAnnouncing reports whether a CA that has already switched must keep announcing its new
+// root, because a host has not picked it up yet. In that case an unmarked cross certificate is
+// replaced.
 func (r *Replacement) mustKeepAnnouncing(a *authority) bool {
 	return a.findInMount(a.isCrossCert) != nil && r.hasLaggingHost(a)
 }
 
 func (a *authority) bothRootsPEM() string { return encodePEM(a.root, a.next) }
 
-// isPublished reports whether the current join document has the new root.
+// isPublished reports whether the current join document lists the new root.
 func (a *authority) isPublished() bool {
 	return a.next != nil && a.next.Equal(a.roots[len(a.roots)-1])
 }
 
-// addCAStep adds a step that needs what earlier ones have made.
+// addCAStep adds a step that depends on CAs created by earlier steps. The step reloads the issuers
+// before it calls work.
 func (r *Replacement) addCAStep(a *authority, description string, work func(*openbao.Client)) {
 	r.add(description).action = func(bao *openbao.Client) error {
 		a.read(bao)
@@ -69,7 +72,8 @@ func (r *Replacement) addCAStep(a *authority, description string, work func(*ope
 	}
 }
 
-// requireCAs reports whether these CAs were found, and stops the client if not.
+// requireCAs stops the client if any of the given CAs is nil. It returns true if the client has no
+// error.
 func (a *authority) requireCAs(bao *openbao.Client, cas ...*openbao.CA) bool {
 	if slices.Contains(cas, nil) {
 		bao.Failf("", "a CA of %s is missing that was there, or has just been made", a.mount)
@@ -77,9 +81,10 @@ func (a *authority) requireCAs(bao *openbao.Client, cas ...*openbao.CA) bool {
 	return bao.Err() == nil
 }
 
-// planNextCAs creates the cross certificate, and the CA below the new root.
+// planNextCAs adds the steps that create the cross certificate and the issuing CA under the new
+// root.
 func (r *Replacement) planNextCAs(a *authority) {
-	if a.next != nil { // otherwise planNewRoots has done it
+	if a.next != nil { // otherwise planNewRoots has already pinned them
 		r.pinDefaultIssuers(a)
 	}
 	if a.crossCert() == nil || a.importedNextRoot() == nil {
@@ -97,7 +102,8 @@ func (r *Replacement) planNextCAs(a *authority) {
 	}
 }
 
-// pinDefaultIssuers prevents that a new CA issues as soon as it is there.
+// pinDefaultIssuers turns off default_follows_latest_issuer, so that a new CA does not start
+// issuing as soon as it is created.
 func (r *Replacement) pinDefaultIssuers(a *authority) {
 	for _, mount := range fleet.Union([]string{a.mount}, cmp.Or(a.issuerWithKey(a.root), a.signer()).Mount) {
 		const field = "default_follows_latest_issuer"
@@ -111,7 +117,8 @@ func dateInYears(n int) string {
 	return time.Now().UTC().AddDate(n, 0, 0).Format("2006-01-02T15:04:05Z")
 }
 
-// nextName counts up the number at the end of a CA's name. A name without one is the first.
+// nextName returns the CA's common name with its trailing number incremented. A name without a
+// number gets the suffix " 2".
 func nextName(c *x509.Certificate) string {
 	name := cmp.Or(c.Subject.CommonName, "Omen CA")
 	if idx := strings.LastIndex(name, " "); idx >= 0 {
@@ -122,13 +129,15 @@ func nextName(c *x509.Certificate) string {
 	return name + " 2"
 }
 
-// importedNextRoot returns the new root as the own mount has it, or nil.
+// importedNextRoot returns the copy of the new root in the issuing mount, or nil if it is not
+// imported yet.
 func (a *authority) importedNextRoot() *openbao.CA {
 	next := a.nextRootIssuer()
 	return a.findInMount(func(ca *openbao.CA) bool { return next != nil && ca.Certificate().Equal(next.Certificate()) })
 }
 
-// createSigner makes the CA below the new root. An interruption can leave a key without an issuer.
+// createSigner creates the intermediate CA under the new root. An interruption can leave a key
+// without an issuer.
 func (a *authority) createSigner(bao *openbao.Client) {
 	next, name := a.nextRootIssuer(), nextName(a.signer().Certificate())
 	request := bao.Make(openbao.Write(a.mount+"/intermediate/generate/internal", openbao.Fields{"common_name": name, "key_type": "ec", "key_bits": 256}))
@@ -137,7 +146,8 @@ func (a *authority) createSigner(bao *openbao.Client) {
 	bao.Make(openbao.Write(a.mount+"/intermediate/set-signed", openbao.Fields{"certificate": signed["certificate"]}))
 }
 
-// announcedCAs returns what hosts have to see in a chain. A CA that is not made yet is nil.
+// announcedCAs returns the new CAs that hosts must see in the mount's chain. The entry of a CA that
+// does not exist yet is nil.
 func (a *authority) announcedCAs() []*openbao.CA {
 	return fleet.Union(nil, a.nextSigner(), a.importedNextRoot(), a.crossCert())
 }
@@ -148,14 +158,16 @@ func (a *authority) isAnnounced() bool {
 	})
 }
 
-// announce adds the new CAs to the chain of the old one, which is the last write. The new chain gets
-// the old CA in return: Keylime's Rust agent does not send it, and a host that joins later needs it.
+// announce adds the new CAs to the chain of the old issuing CA, in its last write. Before that, it
+// adds the old CA to the chain of the new CA, because Keylime's Rust agent does not send the old CA
+// and a host that joins later needs it.
 func (a *authority) announce(bao *openbao.Client) {
 	old, added := a.signer(), a.announcedCAs()
 	if !a.requireCAs(bao, added...) {
 		return
 	}
-	for _, ca := range fleet.Where(added, func(ca *openbao.CA) bool { return ca.Key != "" }) { // as omen init sets it
+	// Use the same setting as omen init does for the original CA.
+	for _, ca := range fleet.Where(added, func(ca *openbao.CA) bool { return ca.Key != "" }) {
 		bao.Make(openbao.Patch(ca.Path(), openbao.Fields{"leaf_not_after_behavior": "truncate"}))
 	}
 	chain := fleet.Where(a.cas, func(ca *openbao.CA) bool {
@@ -165,7 +177,8 @@ func (a *authority) announce(bao *openbao.Client) {
 	bao.Make(setChain(fleet.Union([]*openbao.CA{old}, slices.Concat(chain, added)...)))
 }
 
-// setChain returns the change by which the first CA sends all of them with each certificate.
+// setChain returns the change that sets the manual chain of cas[0] to cas. OpenBao sends that chain
+// with each certificate that the CA issues.
 func setChain(cas []*openbao.CA) openbao.Change {
 	var ids []string
 	for _, ca := range cas {
@@ -174,8 +187,9 @@ func setChain(cas []*openbao.CA) openbao.Change {
 	return openbao.Patch(cas[0].Path(), openbao.Fields{"manual_chain": ids})
 }
 
-// nextPermittedDomains returns the limits of each successor: those of the old CA, or for the hosts' CA the chosen
-// domains. It refuses wider ones, as hosts would, and those that leave out a name in use.
+// nextPermittedDomains returns the name constraints of each new root. They are those of the old CA,
+// unless the operator has chosen domains for the host CA. It stops the client if the constraints
+// are wider than before, which hosts would reject, or if they exclude a name that is in use.
 func (r *Replacement) nextPermittedDomains() map[*authority][]string {
 	domains := map[*authority][]string{}
 	for _, a := range r.authorities {
@@ -216,8 +230,8 @@ func (r *Replacement) requestedDomains(a *authority, old *x509.Certificate) []st
 	return requested
 }
 
-// checkRoleNames refuses limits that leave out a name of a PKI role. OpenBao would sign it all the same,
-// and every client would refuse the certificate.
+// checkRoleNames stops the client if the name constraints exclude a name of a PKI role. OpenBao
+// would still sign that name, but every client would reject the certificate.
 func (r *Replacement) checkRoleNames(a *authority, permitted []string) {
 	for _, role := range r.bao.Roles([]string{a.mount}, func(string) bool { return true }) {
 		names := fleet.Where(role.Domains, func(name string) bool { _, err := netip.ParseAddr(name); return err != nil })

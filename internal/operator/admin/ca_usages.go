@@ -10,21 +10,23 @@ import (
 	"funlab.casa/omen/internal/shared/pkirole"
 )
 
-// usagesField sets the extended key usages of a new CA.
+// usagesField is the request field that sets the extended key usages of a new CA.
 const usagesField = "ext_key_usage"
 
-// OpenBao's names of the extended key usages for TLS.
+// OpenBao's names for the TLS extended key usages.
 const (
 	serverAuth = "ServerAuth"
 	clientAuth = "ClientAuth"
 )
 
-// tlsUsages limits a root to TLS. With only name constraints, it could still sign for S/MIME and code.
+// tlsUsages returns the extended key usages that restrict a root to TLS. With name constraints
+// alone, the root could still sign S/MIME and code signing certificates.
 func tlsUsages() []string { return []string{serverAuth, clientAuth} }
 
-// usagesOfNewRoot returns the extended key usages for the successor of a root, or nil for no limit.
-// A root that has a limit passes it on. A root without one gets a successor for TLS only, unless
-// the mount also issues other certificates, which clients would then refuse.
+// usagesOfNewRoot returns the extended key usages for a new root, or nil for no restriction. The
+// new root inherits the usages of the old root. If the old root is unrestricted, the new root is
+// restricted to TLS, unless the mount also issues other kinds of certificates, which clients would
+// then reject.
 func (r *Replacement) usagesOfNewRoot(a *authority) []string {
 	if inherited, _ := tlsUsagesOf(a.root); len(inherited) > 0 {
 		return inherited
@@ -37,7 +39,7 @@ func (r *Replacement) usagesOfNewRoot(a *authority) []string {
 	return tlsUsages()
 }
 
-// tlsUsagesOf returns the TLS usages that a CA is limited to, and whether it lists no others.
+// tlsUsagesOf returns the TLS usages that a CA lists, and whether it lists no other usages.
 func tlsUsagesOf(ca *x509.Certificate) (usages []string, onlyTLS bool) {
 	if slices.Contains(ca.ExtKeyUsage, x509.ExtKeyUsageServerAuth) {
 		usages = append(usages, serverAuth)
@@ -48,7 +50,7 @@ func tlsUsagesOf(ca *x509.Certificate) (usages []string, onlyTLS bool) {
 	return usages, len(usages) == len(ca.ExtKeyUsage)+len(ca.UnknownExtKeyUsage)
 }
 
-// issuesBeyondTLS reports whether a PKI role issues certificates for uses other than TLS.
+// issuesBeyondTLS reports whether a PKI role issues certificates for purposes other than TLS.
 func issuesBeyondTLS(role *pkirole.Role) bool {
 	oids, _ := role.Fields["ext_key_usage_oids"].([]any)
 	if len(oids) > 0 || role.Fields["code_signing_flag"] == true || role.Fields["email_protection_flag"] == true {
@@ -56,7 +58,8 @@ func issuesBeyondTLS(role *pkirole.Role) bool {
 	}
 	usages, _ := role.Fields[usagesField].([]any)
 	if len(usages) == 0 {
-		return !role.Server && !role.Client // without any usage, a certificate is good for all
+		// A certificate without extended key usages is valid for any purpose.
+		return !role.Server && !role.Client
 	}
 	return slices.ContainsFunc(usages, func(usage any) bool {
 		name, _ := usage.(string)

@@ -15,37 +15,45 @@ import (
 	"funlab.casa/omen/internal/shared/pkirole"
 )
 
-// Certificate is one that a PKI role allows a host to have.
+// Certificate describes a certificate that a PKI role allows a host to request.
 type Certificate struct {
-	Name     string    `json:"name"` // the role's name without the host
-	Role     string    `json:"role"`
-	Usages   []string  `json:"usages"`             // server, client
-	Names    []string  `json:"names"`              // DNS names and addresses
-	Serial   string    `json:"serial,omitempty"`   // of the last one, if it is known
-	Ends     time.Time `json:"ends,omitzero"`      // of the last one; zero if there is none
-	AtLatest bool      `json:"at_latest,omitzero"` // OpenBao does not say which is this host's: it may end earlier
+	Name   string    `json:"name"` // PKI role name without the host prefix
+	Role   string    `json:"role"`
+	Usages []string  `json:"usages"`           // "server", "client" or both
+	Names  []string  `json:"names"`            // DNS names and IP addresses
+	Serial string    `json:"serial,omitempty"` // serial number of the latest certificate, if known
+	Ends   time.Time `json:"ends,omitzero"`    // expiry of the latest certificate; zero if there is none
+	// Estimated is set if OpenBao cannot identify this host's certificate. NotAfter is then an
+	// upper bound.
+	AtLatest bool `json:"at_latest,omitzero"`
 
-	State        report.State `json:"state,omitempty"`                // as the host reports; Serial and Ends are then of the installed one
-	NotInstalled string       `json:"issued_not_installed,omitempty"` // serial number of a later one than the host has
+	// State is the state that the host reports. If it is set, Serial and NotAfter describe the
+	// installed certificate.
+	State report.State `json:"state,omitempty"`
+	// UninstalledSerial is the serial number of a certificate that is newer than the installed one.
+	NotInstalled string `json:"issued_not_installed,omitempty"`
 
-	// Unrecorded is set if the host reports a serial number that OpenBao should know, but does not.
+	// Unrecorded is set if the host reports a serial number that OpenBao should have a record of,
+	// but does not.
 	Unrecorded bool `json:"unrecorded,omitzero"`
 
-	// Installed is the certificate that the host reports, if OpenBao has it. Otherwise it is nil.
+	// Installed describes the certificate that the host reports. It is nil if OpenBao does not
+	// store that certificate.
 	Installed *Installed    `json:"-"`
 	PKIRole   *pkirole.Role `json:"-"`
 
-	lastIssued  openbao.Issued // the last one
-	tokenExpiry time.Time      // when the host's last token ended at the latest
+	lastIssued  openbao.Issued // most recently issued certificate
+	tokenExpiry time.Time      // latest possible expiry of the host's last token
 }
 
-// Installed describes the certificate that a host has installed.
+// InstalledCertificate describes the certificate that a host has installed.
 type Installed struct {
-	Names    []string // DNS names, and addresses if the PKI role lists any
+	Names    []string // DNS names, and IP addresses if the PKI role lists any
 	Lifetime time.Duration
 }
 
-// Lifetime returns the lifetime of the installed certificate, or else the longest that its role allows.
+// Lifetime returns the lifetime of the installed certificate if it is known, and otherwise the
+// maximum lifetime that the PKI role allows.
 func (c *Certificate) Lifetime() time.Duration {
 	if c.Installed != nil {
 		return c.Installed.Lifetime
@@ -53,17 +61,18 @@ func (c *Certificate) Lifetime() time.Duration {
 	return c.PKIRole.Lifetime()
 }
 
-// Live reports whether the host may have a certificate by this role now.
+// MayBeValid reports whether the host may currently hold a certificate from this PKI role.
 func (c *Certificate) Live() bool { return c.AtLatest || !c.Ends.IsZero() }
 
-// FirstToEnd returns the certificate that a host needs first: a missing one, or else the next to
-// end. It returns nil for a host that has never logged in, or may have none.
+// FirstToExpire returns the certificate that the host must renew first, which is a missing
+// certificate or else the next to expire. It returns nil if the host has never logged in or has no
+// PKI roles.
 func (h *Host) FirstToEnd() *Certificate {
 	if !h.Seen() || len(h.Certificates) == 0 {
 		return nil
 	}
 	sortKey := func(c *Certificate) int64 {
-		if c.AtLatest && c.Ends.IsZero() { // unknown
+		if c.AtLatest && c.Ends.IsZero() { // expiry unknown, so sort last
 			return math.MaxInt64
 		}
 		return c.Ends.Unix()
@@ -71,8 +80,9 @@ func (h *Host) FirstToEnd() *Certificate {
 	return slices.MinFunc(h.Certificates, func(a, b *Certificate) int { return cmp.Compare(sortKey(a), sortKey(b)) })
 }
 
-// Certify looks up which certificates hosts may have, and when they end. A certificate that
-// another host than these may have as well counts as theirs.
+// LoadCertificates sets [Host.Certificates] to the certificates that each host may have, with their
+// expiry. It considers only the given hosts, so a certificate that could also belong to some other
+// host is attributed to them.
 func Certify(bao *openbao.Client, hosts []*Host) {
 	index := buildRoleIndex(bao, hosts)
 	dropStaleRoles(bao, hosts)
@@ -90,17 +100,18 @@ func Certify(bao *openbao.Client, hosts []*Host) {
 	})
 }
 
-// dropStaleRoles removes the certificates whose PKI roles remain from a move of the fleet to other
-// mounts. The host then has a role of the same name in a mount of the document that it joined with.
+// dropStaleRoles removes the certificates whose PKI roles were left behind when the fleet moved to
+// other mounts. Such a role is recognized by a role of the same name in a mount of the host's join
+// document.
 func dropStaleRoles(bao *openbao.Client, hosts []*Host) {
-	mountsOf := map[string][]string{} // by the digest of a join document
+	mountsOf := map[string][]string{} // keyed by join document digest
 	for _, h := range hosts {
 		if len(h.Certificates) < 2 || h.Report == nil || h.Report.Document == "" {
 			continue
 		}
 		used, ok := mountsOf[h.Report.Document]
 		if !ok {
-			if document := bao.Try().Document(h.Report.Document); document != nil { // otherwise all roles count
+			if document := bao.Try().Document(h.Report.Document); document != nil { // without the document, keep all roles
 				used = openbao.Fleet{Document: *document}.Mounts()
 			}
 			mountsOf[h.Report.Document] = used
@@ -112,20 +123,22 @@ func dropStaleRoles(bao *openbao.Client, hosts []*Host) {
 	}
 }
 
-// ReportsWithoutRoles reports whether a host that has joined reports certificates although none of
-// its PKI roles was found. A host that was set up by hand may use roles with other names.
+// ReportsWithoutRoles reports whether a joined host reports certificates although no PKI role was
+// found for it. It is false for a manually configured host, whose roles may have other names.
 func (h *Host) ReportsWithoutRoles() bool {
 	r := h.Reported()
 	return len(h.Certificates) == 0 && r != nil && r.Document != "" && len(r.Certificates) > 0
 }
 
-// applyReport replaces the certificate that was issued last by the one that the host has installed.
+// applyReport updates c to describe the certificate that the host has installed, rather than the
+// one that was issued last.
 func (c *Certificate) applyReport(resolver *reportResolver, r *openbao.Report) {
 	if r == nil {
 		return
 	}
 	entry, configured := r.Find(c.Name)
-	if !configured && r.Document == "" { // a host that was set up by hand may have another name for it
+	// A manually configured host may report the certificate under a different name.
+	if !configured && r.Document == "" {
 		return
 	}
 	c.State = cmp.Or(entry.State, report.NotServed)
@@ -135,14 +148,15 @@ func (c *Certificate) applyReport(resolver *reportResolver, r *openbao.Report) {
 		c.AtLatest = c.PKIRole.NoStore
 	}
 	switch {
-	case isLastIssued && !c.PKIRole.Addresses: // the list of issued certificates leaves out addresses
+	case isLastIssued && !c.PKIRole.Addresses: // OpenBao's certificate list omits IP addresses
 		c.Installed = &Installed{Names: c.lastIssued.Names, Lifetime: c.lastIssued.Ends.Sub(c.lastIssued.Begins)}
 	case entry.Serial == "" || !c.PKIRole.NoStore:
 		c.loadReported(resolver, r, entry.Serial)
 	}
 }
 
-// loadReported reads the certificate that a host reports. serial is empty if the host has none.
+// loadReported reads the certificate that a host reports from OpenBao, and updates c. The serial
+// number is empty if the host has no certificate.
 func (c *Certificate) loadReported(resolver *reportResolver, r *openbao.Report, serial string) {
 	last := *c
 	c.Serial = serial
@@ -160,14 +174,16 @@ func (c *Certificate) loadReported(resolver *reportResolver, r *openbao.Report, 
 	}
 }
 
-// roleIndex finds out by the names which hosts an issued certificate may belong to.
+// roleIndex indexes the PKI roles of hosts by name, to find the hosts that an issued certificate
+// may belong to.
 type roleIndex struct {
 	byName map[string][]*Certificate
-	broad  []*Certificate // their roles sign more than they list
-	mounts []string       // that may keep a valid one
+	broad  []*Certificate // roles that allow more names than they list
+	mounts []string       // mounts that may store a valid certificate
 }
 
-// buildRoleIndex gives each host the certificates that its PKI roles allow.
+// buildRoleIndex reads the PKI roles of the hosts and indexes them. It also adds an entry for each
+// role to [Host.Certificates].
 func buildRoleIndex(bao *openbao.Client, hosts []*Host) *roleIndex {
 	index, byName := &roleIndex{byName: map[string][]*Certificate{}}, map[string]*Host{}
 	for _, h := range hosts {
@@ -181,7 +197,8 @@ func buildRoleIndex(bao *openbao.Client, hosts []*Host) *roleIndex {
 	return index
 }
 
-// add indexes the certificate of a role. If OpenBao keeps none, the last login tells its end.
+// add creates and indexes the Certificate for a role. If the role has no_store set, the expiry is
+// estimated from the host's last login.
 func (idx *roleIndex) add(h *Host, r *pkirole.Role) *Certificate {
 	c := &Certificate{Name: r.Program(), Role: r.Path(), Usages: r.Usages(), Names: r.Names(), PKIRole: r, tokenExpiry: cmp.Or(h.LastSeen, time.Now()).Add(openbao.TokenLife)}
 	switch latest := c.tokenExpiry.Add(r.Lifetime()); {
@@ -203,8 +220,9 @@ func (idx *roleIndex) add(h *Host, r *pkirole.Role) *Certificate {
 	return c
 }
 
-// candidates returns the certificates that an issued one can be: the role signs all its names, and
-// the host had a token when it was signed.
+// candidates returns the entries that an issued certificate could belong to. The role must allow
+// all of the certificate's names, and the host must have held a token when the certificate was
+// signed.
 func (idx *roleIndex) candidates(issued openbao.Issued) []*Certificate {
 	if len(issued.Names) == 0 {
 		return nil
@@ -215,8 +233,9 @@ func (idx *roleIndex) candidates(issued openbao.Issued) []*Certificate {
 	})
 }
 
-// assign gives an issued certificate to the roles that list exactly its names, or else to all
-// that fit. Addresses only count if there are no DNS names, as in OpenBao's list.
+// assign attributes an issued certificate to the roles that list exactly its names, or to all
+// candidates if no role does. IP addresses are compared only if there are no DNS names, which
+// matches OpenBao's certificate list.
 func (idx *roleIndex) assign(issued openbao.Issued) {
 	matches := idx.candidates(issued)
 	exact := slices.DeleteFunc(slices.Clone(matches), func(c *Certificate) bool {

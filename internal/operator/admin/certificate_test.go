@@ -10,7 +10,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// What ends when, for hosts as omen and as people write them.
+// The test covers PKI roles as omen writes them and as operators write them by hand.
 func TestLoadCertificatesFindsExpiry(t *testing.T) {
 	f, bao := newTestFleet(t)
 	web1 := f.Enrol("web1", "nginx", "web1.example.test", "10.0.0.1")
@@ -22,7 +22,8 @@ func TestLoadCertificatesFindsExpiry(t *testing.T) {
 	f.PKIRole(fleettest.PKI, "web10.nginx", []string{"web10.example.test"}, nil)
 	web1Serial := web1.Renew(fleettest.PKI, "web1.nginx", "web1.example.test", "10.0.0.1")
 	addressSerial := spire.Renew(fleettest.PKI, "spire.address", "10.0.0.9")
-	serverSerial := spire.Renew(fleettest.PKI, "spire.server", "registrar.example.test") // one name of two, as people set it up
+	// A manually configured host may request only one of its role's two names.
+	serverSerial := spire.Renew(fleettest.PKI, "spire.server", "registrar.example.test")
 
 	hosts, err := Hosts(bao, Query{}), bao.Err()
 	must.OK(t, err)
@@ -42,8 +43,8 @@ func TestLoadCertificatesFindsExpiry(t *testing.T) {
 		"web1.nginx":    {web1Serial, true, false},
 		"web2.nginx":    {"", false, false}, // never logged in
 		"spire.server":  {serverSerial, true, false},
-		"spire.client":  {"", true, true},             // not stored
-		"spire.address": {addressSerial, true, false}, // the list of certificates leaves addresses out
+		"spire.client":  {"", true, true},             // role has no_store set
+		"spire.address": {addressSerial, true, false}, // OpenBao's certificate list omits IP addresses
 	} {
 		c := got[name]
 		if c == nil || tc.serial != "" && c.Serial != tc.serial || c.Ends.IsZero() == tc.hasExpiry || c.AtLatest != tc.estimated ||
@@ -66,7 +67,7 @@ func TestLoadCertificatesFindsExpiry(t *testing.T) {
 	}
 }
 
-// A certificate over names that two hosts may have is either one's.
+// A certificate for a name that two hosts share could belong to either host.
 func TestLoadCertificatesEstimatesExpiryForSharedNames(t *testing.T) {
 	f, bao := newTestFleet(t)
 	a, b := f.Enrol("a", "nginx", "www.example.test"), f.Enrol("b", "nginx", "www.example.test")

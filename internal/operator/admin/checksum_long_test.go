@@ -24,7 +24,7 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// rebuildPlugin returns a plugin that has the same version as built[version], but other bytes.
+// rebuildPlugin returns a plugin binary that has the version baseVersion but a different checksum.
 func rebuildPlugin(t *testing.T, suffix string) (p baotest.Plugin, checksum string) {
 	t.Helper()
 	p = builtPlugins[baseVersion]
@@ -36,7 +36,8 @@ func rebuildPlugin(t *testing.T, suffix string) (p baotest.Plugin, checksum stri
 	return p, fmt.Sprintf("%x", sha256.Sum256(binary))
 }
 
-// replaceBinary installs another build of the running version, and returns its checksum.
+// replaceBinary installs a different build of the running version on the given nodes, and returns
+// its checksum.
 func (f *testCluster) replaceBinary(suffix string, nodes ...*baotest.Node) string {
 	f.t.Helper()
 	p, checksum := rebuildPlugin(f.t, suffix)
@@ -53,7 +54,7 @@ func (f *testCluster) restart(n *baotest.Node) {
 	must.OK(f.t, n.Start(f.t.Context()))
 }
 
-// pluginFindings returns the audit's findings about the plugin, a line for each.
+// pluginFindings runs an audit and returns its findings about the plugin, one per line.
 func (f *testCluster) pluginFindings() (text string) {
 	f.t.Helper()
 	bao := openbao.Open(f.t.Context())
@@ -67,7 +68,8 @@ func (f *testCluster) pluginFindings() (text string) {
 	return text
 }
 
-// checkHealthy checks that every node runs the binary with this checksum, and that nothing is left to do.
+// checkHealthy checks that every node runs the binary with the given checksum, that the audit has
+// no plugin findings, and that omen init has nothing to do.
 func (f *testCluster) checkHealthy(checksum string) {
 	f.t.Helper()
 	bao := f.client.Try()
@@ -101,7 +103,7 @@ func checkContains(t *testing.T, text string, parts ...string) {
 	}
 }
 
-// startInitialized starts a cluster with the plugin, and runs omen init.
+// startInitialized starts a cluster with the plugin installed, and runs omen init.
 func startInitialized(t *testing.T, count int) *testCluster {
 	t.Helper()
 	c, server := startCluster(t, count)
@@ -181,7 +183,8 @@ func TestInitRepairsChangedPluginBinary(t *testing.T) {
 	}
 }
 
-// checkFollowUpAfterRepair checks that a repair leaves a second plan with this step, which completes the setup.
+// checkFollowUpAfterRepair checks that a repair produces a follow-up plan containing the given
+// step, and executes that plan.
 func (f *testCluster) checkFollowUpAfterRepair(step string) {
 	f.t.Helper()
 	repair, err := planInit(f.client, loopbackOptions(f.Cluster))
@@ -211,7 +214,8 @@ func TestInitRemovesOnlyItsOwnLeftovers(t *testing.T) {
 	checksum := f.replaceBinary("a", f.Nodes...)
 	plan, err := planInit(f.client, loopbackOptions(f.Cluster))
 	must.OK(t, err)
-	plan.Steps = plan.Steps[:2] // interrupted with the temporary entry and the test mount in place
+	// Simulate an interruption that leaves the temporary catalog entry and the test mount behind.
+	plan.Steps = plan.Steps[:2]
 	must.OK(t, plan.Do())
 	checkContains(t, f.plannedSteps(loopbackOptions(f.Cluster)), "test mount of an interrupted run", "catalog entry of an interrupted run")
 	f.checkInitSucceeds()
@@ -242,7 +246,7 @@ func TestInitRepairsChangedPluginBinaryInCluster(t *testing.T) {
 	f.checkInitSucceeds()
 	f.checkHealthy(checksum)
 	mustWrite(t, f.client, "auth/tpm/role/omen", map[string]any{"token_ttl": "3m"})
-	f.waitForReplication(standby) // it would die here without the plugin
+	f.waitForReplication(standby) // the standby would crash here without the plugin
 
 	t.Log("a standby is down, and a newer version is installed")
 	checksum = f.replaceBinary("b", f.Nodes...)
@@ -264,7 +268,7 @@ func TestInitRepairsChangedPluginBinaryInCluster(t *testing.T) {
 	}
 }
 
-// waitForNodeCount waits until the active node lists this many nodes.
+// waitForNodeCount waits until the active node lists the given number of nodes.
 func (f *testCluster) waitForNodeCount(count int) {
 	f.t.Helper()
 	ctx, cancel := context.WithTimeout(f.t.Context(), 2*time.Minute)

@@ -22,9 +22,9 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// TestInitInstallsAndUpgradesPluginInCluster makes a cluster ready whose nodes get what they need one after the other,
-// upgrades it, and repairs a node. A node without the plugin's program ends at the first
-// write below the mount, so none may come before every node has it.
+// The test initializes a cluster whose nodes get the plugin one at a time, upgrades the plugin, and
+// repairs a node. A node without the plugin binary crashes at the first write below the mount, so
+// omen init must not write there until every node has the binary.
 func TestInitInstallsAndUpgradesPluginInCluster(t *testing.T) {
 	c, server := startCluster(t, 3)
 	f := &testCluster{Cluster: c, t: t, client: server}
@@ -46,7 +46,9 @@ func TestInitInstallsAndUpgradesPluginInCluster(t *testing.T) {
 	f.checkInitSucceeds()
 	f.checkRunningVersion(baseVersion)
 
-	first := f.standby() // the active node, which has to register it, lacks it
+	// Only a standby gets the new version. The active node, which must register it, does not have
+	// it yet.
+	first := f.standby()
 	installPlugin(t, first, nextVersion)
 	f.checkInitFails("the plugin is not installed on ")
 	f.checkRunningVersion(baseVersion)
@@ -68,7 +70,8 @@ func TestInitInstallsAndUpgradesPluginInCluster(t *testing.T) {
 	f.checkInitWithSealedNode()
 }
 
-// checkInitWithSealedNode has the leader sealed, and another fleet made ready: it waits for that node.
+// checkInitWithSealedNode seals the leader and checks that omen init fails in a new namespace until
+// that node is back.
 func (f *testCluster) checkInitWithSealedNode() {
 	f.t.Helper()
 	leader, err := f.Leader(f.t.Context())
@@ -92,7 +95,7 @@ func (f *testCluster) checkInitWithSealedNode() {
 	}
 	must.OK(f.t, leader.Stop())
 	must.OK(f.t, leader.Start(f.t.Context()))
-	f.client = second // the other node may still be starting
+	f.client = second // the restarted node may still be starting
 	f.waitForAllMembers()
 	_, err = runInit(second, loopbackOptions(f.Cluster))
 	must.OK(f.t, err)
@@ -104,8 +107,8 @@ type testCluster struct {
 	client *openbao.Client
 }
 
-// waitForAllMembers waits until the leader has heard from every node: after a start that takes
-// seconds.
+// waitForAllMembers waits until the leader lists every node, which takes a few seconds after a node
+// starts.
 func (f *testCluster) waitForAllMembers() {
 	f.t.Helper()
 	ctx, cancel := context.WithTimeout(f.t.Context(), time.Minute)
@@ -118,8 +121,9 @@ func (f *testCluster) waitForAllMembers() {
 	}))
 }
 
-// restartWithoutPlugin restarts a standby without the plugin. It has all writes before that: it would stop at
-// one below the mount that it had to catch up on.
+// restartWithoutPlugin deletes the plugin binary of a standby and restarts it. It waits for
+// replication first, because the standby would crash when replaying a write below the plugin's
+// mount.
 func (f *testCluster) restartWithoutPlugin(standby *baotest.Node, version string) {
 	f.t.Helper()
 	f.waitForReplication(standby)
@@ -145,7 +149,7 @@ func (f *testCluster) waitForReplication(standby *baotest.Node) {
 	}))
 }
 
-// checkInitFails wants omen init to stop, and every node to live on.
+// checkInitFails checks that omen init fails with wantErr, and that every node is still running.
 func (f *testCluster) checkInitFails(wantErr string) {
 	f.t.Helper()
 	f.waitForAllMembers()
@@ -171,8 +175,8 @@ func (f *testCluster) checkInitSucceeds() {
 	}
 }
 
-// checkRunningVersion wants every node to run this version at auth/tpm, "" for no mount, and no trial to
-// be left.
+// checkRunningVersion checks that every node runs the given plugin version at auth/tpm, and that no
+// test mount is left. An empty version means that the auth method is not mounted.
 func (f *testCluster) checkRunningVersion(version string) {
 	f.t.Helper()
 	for _, n := range f.Nodes {

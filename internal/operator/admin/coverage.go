@@ -10,8 +10,8 @@ import (
 )
 
 // AuditFleet runs [Audit], and adds a finding for each part of the fleet that could not be read:
-// the auth method if its plugin is not loaded, and PKI mounts that are missing. An audit that has
-// skipped these must not report that it found nothing.
+// the auth method if its plugin is not loaded, and any missing PKI mount. Without these findings,
+// an incomplete audit would look like a clean one.
 func AuditFleet(bao *openbao.Client, isShared func(name string) bool) Findings {
 	child := bao.Try()
 	result := Audit(child, isShared)
@@ -19,14 +19,14 @@ func AuditFleet(bao *openbao.Client, isShared func(name string) bool) Findings {
 		return auditWithoutPlugin(bao, isShared)
 	}
 	bao.Fail(child.Err())
-	if err := bao.CheckPKI(); err != nil && !openbao.NotLoaded(err) { // that is a finding about the plugin
+	if err := bao.CheckPKI(); err != nil && !openbao.NotLoaded(err) { // the plugin checks report that case
 		result.Findings = append(result.Findings, Finding{Kind: KindAuthority, Text: err.Error(), Remedy: errhint.Of(err)})
 	}
 	return result
 }
 
-// auditWithoutPlugin runs the checks that do not need the auth method. [Audit] only finds that the
-// plugin is not loaded if the token may query the nodes.
+// auditWithoutPlugin runs the checks that do not need the auth method. It adds the finding that the
+// plugin is not loaded, which [Audit] detects only if the token may query the nodes.
 func auditWithoutPlugin(bao *openbao.Client, isShared func(name string) bool) Findings {
 	result := Audit(bao.WithoutPlugin(), isShared)
 	if !slices.ContainsFunc(result.Findings, func(f Finding) bool { return f.Kind == KindPlugin }) {

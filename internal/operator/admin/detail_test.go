@@ -12,7 +12,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// One host through what happens to hosts, and what an operator reads of it each time.
+// The test takes one host through enrolment, renewal, a changed boot, a cloned TPM and quarantine,
+// and checks the suggested next steps at each point.
 func TestDescribeHostThroughLifecycle(t *testing.T) {
 	f, bao := newTestFleet(t)
 	f.Write(fleettest.Auth+"/role/"+fleettest.Role, map[string]any{"secure_boot": "monitor"})

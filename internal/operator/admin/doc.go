@@ -1,9 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package admin has a function for each command of omen. One that would change OpenBao only
-// reads, and returns a [Plan]. All of them leave their error in the client that they were given.
+// Package admin implements the commands of the omen CLI, with one function per command. Start with
+// [Plan] in plan.go, then read [Init], [Apply], [ReplaceCA] and [Audit].
 //
-// It goes by what OpenBao has, whether omen wrote it or a person. It keeps no state of its own:
-// wherever a plan stops, the same command continues. It never changes a mount that it was not
-// told to use.
+// A function for a command that changes OpenBao only reads, and returns a [Plan] that the caller
+// can show and then execute. Functions record their error in the client that they are given, so
+// callers must check [openbao.Client.Err].
+//
+// OpenBao is the only source of truth, whether omen or an operator wrote the data. The package
+// stores no state of its own, so running a command again resumes an interrupted plan. It never
+// changes a mount that it was not configured to use.
 package admin

@@ -19,21 +19,23 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// Host is the record of a host with its certificates.
+// Host is a host record together with the host's certificates.
 type Host struct {
 	openbao.Host
-	Certificates []*Certificate `json:"certificates,omitempty"` // nil until [Certify] has looked
-	Needs        []string       `json:"problems,omitempty"`     // only for omen hosts --problems
+	Certificates []*Certificate `json:"certificates,omitempty"` // set by [LoadCertificates]
+	Needs        []string       `json:"problems,omitempty"`     // set only for omen hosts --problems
 
-	Keylime *fleet.Attestation `json:"keylime,omitempty"` // set by [AddAttestations]; nil for a host without a Keylime agent
+	// Keylime is set by [AddAttestations]. It is nil for a host without a Keylime agent.
+	Keylime *fleet.Attestation `json:"keylime,omitempty"`
 }
 
 func hostNotFound(names ...string) error {
 	return errhint.Errorf("omen hosts lists them", "host %s does not exist", strings.Join(names, ", "))
 }
 
-// Expand replaces patterns by the hosts that match. As in a shell, one without a match stays. So
-// does one that the token may not expand: in an emergency the other hosts must still be blocked.
+// ExpandPatterns replaces each glob pattern in args with the names of the matching hosts. As in a
+// shell, a pattern without a match is kept. A pattern is also kept if the token may not list hosts
+// and there are other arguments, so that those hosts can still be quarantined in an emergency.
 func Expand(bao *openbao.Client, args []string) (names []string) {
 	for _, arg := range args {
 		var hosts []*Host
@@ -55,8 +57,8 @@ func Expand(bao *openbao.Client, args []string) (names []string) {
 
 func isPattern(arg string) bool { return strings.ContainsAny(arg, "*?[") }
 
-// checkExpanded returns an error if a name is a pattern that [Expand] has left because the token may
-// not list hosts. Such a pattern must not be reported as matching no host.
+// checkExpanded returns an error if name is a pattern that [ExpandPatterns] kept because the token
+// may not list hosts. Such a pattern must not be reported as matching no host.
 func checkExpanded(bao *openbao.Client, name string) error {
 	if !isPattern(name) {
 		return nil
@@ -66,7 +68,7 @@ func checkExpanded(bao *openbao.Client, name string) error {
 	return child.Err()
 }
 
-// requireHost reads a host, which must exist.
+// requireHost reads a host record. It stops the client if the host does not exist.
 func requireHost(bao *openbao.Client, name string) openbao.Host {
 	h := bao.Host(name)
 	if h.State == "" {
@@ -75,14 +77,14 @@ func requireHost(bao *openbao.Client, name string) openbao.Host {
 	return h
 }
 
-// Query selects hosts. Its zero value selects all.
+// HostQuery selects hosts. The zero value selects all hosts.
 type Query struct {
-	Names  []string      // patterns, as in a shell
-	States []string      // any of them
-	Unseen time.Duration // at least this long without a login
+	Names  []string      // glob patterns for the host name
+	States []string      // the host must be in one of these states
+	Unseen time.Duration // minimum time since the last login
 }
 
-// Hosts returns the hosts that a query selects, sorted by name.
+// Hosts returns the hosts that match a query, sorted by name.
 func Hosts(bao *openbao.Client, q Query) []*Host {
 	for _, pattern := range q.Names {
 		_, err := path.Match(pattern, "")
@@ -99,7 +101,7 @@ func Hosts(bao *openbao.Client, q Query) []*Host {
 
 func (q Query) matches(h openbao.Host) bool {
 	matchesName := func(pattern string) bool {
-		ok, _ := path.Match(pattern, h.Name) // Hosts has checked the pattern
+		ok, _ := path.Match(pattern, h.Name) // Hosts has already validated the pattern
 		return ok
 	}
 	return (len(q.Names) == 0 || slices.ContainsFunc(q.Names, matchesName)) &&
@@ -107,17 +109,17 @@ func (q Query) matches(h openbao.Host) bool {
 		(q.Unseen == 0 || time.Since(cmp.Or(h.LastSeen, h.Enrolled)) >= q.Unseen)
 }
 
-// Detail is everything that OpenBao knows about one host.
+// HostDetail holds everything that OpenBao stores about one host.
 type Detail struct {
 	Host
 	Boots  []*openbao.Boot `json:"boots"`
 	Alarms []openbao.Alarm `json:"alarms"`
-	Next   []string        `json:"next"` // what the operator may want to do
+	Next   []string        `json:"next"` // suggested actions for the operator
 
-	keylimeManaged bool // Omen manages its Keylime agent
+	keylimeManaged bool // Omen manages the host's Keylime agent
 }
 
-// Describe reads everything about one host.
+// DescribeHost reads the record, certificates, boot verdicts and alarms of one host.
 func Describe(bao *openbao.Client, name string) *Detail {
 	h := requireHost(bao, name)
 	d := &Detail{Host: Host{Host: h}, Boots: bao.Boots(name), Alarms: bao.Alarms(h)}
@@ -134,7 +136,8 @@ func Describe(bao *openbao.Client, name string) *Detail {
 
 const noCertificateAdvice = "it may not have any certificate: add its programs to fleet.toml, then run omen apply"
 
-// suggestNextSteps says what an operator may want to do: the first that fits.
+// suggestNextSteps returns the suggested actions for the host's most pressing problem, or nil if it
+// has no problem.
 func (d *Detail) suggestNextSteps(auth string) []string {
 	switch {
 	case d.Blocked() && d.keylimeManaged && d.Keylime.State == keylimestate.Failing:
@@ -151,7 +154,7 @@ func (d *Detail) suggestNextSteps(auth string) []string {
 		return []string{"on the host: omen-agent renew", "if its TPM was replaced: " + termsafe.Command("omen", "replace", d.Name, "TPM_ID")}
 	}
 	if c := d.FirstToEnd(); c == nil {
-		if d.Reported().HasPushAgent() { // which needs no certificate
+		if d.Reported().HasPushAgent() { // a push agent needs no certificate
 			return nil
 		}
 		return []string{noCertificateAdvice}
@@ -164,8 +167,9 @@ func (d *Detail) suggestNextSteps(auth string) []string {
 	return nil
 }
 
-// AcceptBootCommand returns the command that accepts the boot state for which the host was refused.
-// A baseline does not help a host whose record pins its own digests, as boot = "enforce" does.
+// AcceptBootCommand returns the command that accepts the boot state for which the host was
+// rejected. If the host's record pins its own PCR digests, as with boot = "enforce", the command
+// updates the record, because a baseline would have no effect.
 func (h *Host) AcceptBootCommand(auth string, boots []*openbao.Boot) string {
 	for _, boot := range boots {
 		if !boot.Accepted && len(h.PCRDigests) > 0 && !slices.Contains(h.PCRDigests, boot.State.PCRDigest) {
@@ -175,7 +179,7 @@ func (h *Host) AcceptBootCommand(auth string, boots []*openbao.Boot) string {
 	return termsafe.Command("omen", "baseline", "promote", h.Name)
 }
 
-// AfterRefusal says what to do about the rule that refuses the host.
+// RefusalHints returns the suggested actions for the rule that rejected the host's last login.
 func (h *Host) AfterRefusal(auth string, boots []*openbao.Boot) []string {
 	switch attest.Rule(h.LastRefusal.Rule) {
 	case attest.RuleBootPolicy:

@@ -12,8 +12,9 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// disableIdentities adds the steps that make OpenBao refuse the tokens that a host already has. It
-// only adds a note for an identity that is shared, or that the token may not change.
+// disableIdentities adds the steps that make OpenBao reject the tokens that a host already holds.
+// If an identity is shared, or the token may not change it, disableIdentities adds a note instead
+// of a step.
 func (p *Plan) disableIdentities(name string) {
 	child := p.bao.Try()
 	description := "tokens of " + name + " are refused"
@@ -33,8 +34,9 @@ func (p *Plan) disableIdentities(name string) {
 	}
 }
 
-// enableIdentities adds a step for each disabled identity of a host, and returns these steps. A
-// shared identity is not enabled, because it may have been disabled to lock out its other user.
+// enableIdentities adds a step for each disabled identity of a host, and returns these steps. The
+// step for a shared identity fails, because the identity may have been disabled to lock out its
+// other user.
 func (p *Plan) enableIdentities(name string) (steps []*Step) {
 	child := p.bao.Try()
 	description := "tokens of " + name + " are accepted again"
@@ -65,8 +67,8 @@ func enableIdentity(bao *openbao.Client, host string, e *openbao.Entity) error {
 	return err
 }
 
-// LiveTokens describes the hosts among these that may still have a token that OpenBao accepts. Such
-// a host can get new certificates after its current ones were revoked.
+// LiveTokenWarnings returns a warning for each named host that may still hold a valid token. Such a
+// host can get new certificates after its current ones have been revoked.
 func LiveTokens(bao *openbao.Client, names ...string) (warnings []string) {
 	for _, name := range names {
 		child := bao.Try()
@@ -84,8 +86,9 @@ func LiveTokens(bao *openbao.Client, names ...string) (warnings []string) {
 	return warnings
 }
 
-// lastTokenExpiry returns when the token from a host's last login expires at the latest. If OpenBao
-// has lost the time of that login, it counts from when the host was blocked.
+// lastTokenExpiry returns the latest time at which the token from a host's last login can expire.
+// If OpenBao has lost the time of that login, the time at which the host was blocked is used
+// instead.
 func lastTokenExpiry(h openbao.Host) time.Time {
 	var blocked time.Time
 	if h.Blocked() && h.StateChange != nil {

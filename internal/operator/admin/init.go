@@ -17,22 +17,23 @@ import (
 	"funlab.casa/omen/internal/shared/joindoc"
 )
 
-// Setup is what an operator can choose in [Init]. Empty fields are found out, or have a default.
+// InitOptions holds the options for [Init]. Empty fields are detected automatically or have a
+// default.
 type Setup struct {
-	AuthPath     string   // of the auth method: auth/tpm
-	Addresses    []string // at which hosts reach OpenBao: those that its nodes report
-	PKI          string   // mount that signs the certificates of hosts: a new pki_int
-	PKIRoot      string   // PEM: its root, if OpenBao does not have it
-	CAName       string   // prefix for the names of new CAs
-	Domains      []string // a new root is limited to them
-	Keylime      bool     // whether Keylime's clients need a CA
-	Program      string   // a copy of the plugin, if this machine is not a node
-	Installed    bool     // the plugin is installed on nodes that cannot be asked
-	VirtualRoots string   // PEM: the roots for TPMs of virtual machines
-	ListenerCAs  string   // PEM: CAs of OpenBao's listener to publish besides those in use
+	AuthPath     string   // path of the auth method; default: auth/tpm
+	Addresses    []string // OpenBao addresses for hosts; default: the nodes' api_addr
+	PKI          string   // mount that signs host certificates; default: a new pki_int
+	PKIRoot      string   // PEM root of that mount, if OpenBao does not store it
+	CAName       string   // prefix for the common names of new CAs
+	Domains      []string // name constraints of a new root
+	Keylime      bool     // whether to create a CA for Keylime clients
+	Program      string   // copy of the plugin binary, if this machine is not a node
+	Installed    bool     // assume that unreachable nodes have the plugin
+	VirtualRoots string   // PEM roots for the TPMs of virtual machines
+	ListenerCAs  string   // PEM listener CAs to publish in addition to those in use
 }
 
-// Server is the OpenBao that [Init] found.
+// ServerStatus describes the OpenBao server that [Init] found. It is decoded from sys/seal-status.
 type Server struct {
 	Version             string
 	Initialized, Sealed bool
@@ -45,23 +46,24 @@ type Server struct {
 	Nodes      openbao.Nodes `json:"-"`
 }
 
-// initializer makes the plan of [Init].
+// initializer builds the plan of [Init].
 type initializer struct {
 	*Plan
 	opts           Setup
 	server         Server
-	pluginName     string                         // the plugin's name in OpenBao
-	current        joindoc.Document               // empty if there is none
-	desired        joindoc.Document               // a root is empty if its CA is still to be made
-	listenerChains [][]*x509.Certificate          // the chains that OpenBao shows to hosts
-	mounts         openbao.Mounts                 // secrets engines
-	defaultChains  map[string][]*x509.Certificate // the default CA of each mount, with its chain
-	knownCAs       []*x509.Certificate            // all CAs that may be in a chain
-	newRootMounts  map[string]string              // the mount of a new CA's root, by the mount of that CA
+	pluginName     string                         // name of the plugin in OpenBao's catalog
+	current        joindoc.Document               // current join document; zero if there is none
+	desired        joindoc.Document               // new join document; roots of planned CAs are empty
+	listenerChains [][]*x509.Certificate          // certificate chains that OpenBao presents to hosts
+	mounts         openbao.Mounts                 // mounted secrets engines
+	defaultChains  map[string][]*x509.Certificate // chain of the default issuer, keyed by mount
+	knownCAs       []*x509.Certificate            // all CAs that may be part of a chain
+	newRootMounts  map[string]string              // root mount of each planned CA, keyed by issuing mount
 }
 
-// Init plans what a running OpenBao lacks for a fleet: the plugin, its configuration, CAs, and
-// the join document. It restarts nothing. What only a person can do is an error with a hint.
+// Init plans the steps that a running OpenBao needs to serve a fleet: mounting and configuring the
+// plugin, creating the CAs, and storing the join document. It never restarts OpenBao. If a step
+// requires manual action, Init fails with an error that has a hint.
 func Init(bao *openbao.Client, opts Setup) (*Plan, Server) {
 	bao.Auth, opts.CAName = cmp.Or(opts.AuthPath, openbao.DefaultAuth), cmp.Or(opts.CAName, "Omen")
 	i := &initializer{Plan: &Plan{bao: bao}, opts: opts, defaultChains: map[string][]*x509.Certificate{}, newRootMounts: map[string]string{}}
@@ -79,7 +81,8 @@ func Init(bao *openbao.Client, opts Setup) (*Plan, Server) {
 	return i.Plan, i.server
 }
 
-// minOpenBaoVersion is the first that checks the addresses of a signing request against the role.
+// minOpenBaoVersion is the first version that checks the IP addresses in a CSR against the PKI
+// role.
 const minOpenBaoVersion = "2.6.2"
 
 func (i *initializer) checkServer() {
@@ -91,7 +94,7 @@ func (i *initializer) checkServer() {
 		i.bao.Failf("restart it to unseal it: systemctl restart openbao.service", "OpenBao at %s is sealed", i.bao.Address)
 	case s.Sealed:
 		i.bao.Failf("unseal it: bao operator unseal", "OpenBao at %s is sealed", i.bao.Address)
-	case strings.HasPrefix(s.Version, "1.") || i.bao.IsVault(): // OpenBao began with 2.0
+	case strings.HasPrefix(s.Version, "1.") || i.bao.IsVault(): // OpenBao's first release was 2.0
 		i.bao.Failf("the plugin and omen-agent work with Vault if you write PKI roles and policies by hand; omen needs OpenBao",
 			"the server at %s is HashiCorp Vault %s, whose PKI roles cannot limit IP addresses", i.bao.Address, s.Version)
 	case isOlder(s.Version, minOpenBaoVersion):
@@ -99,15 +102,16 @@ func (i *initializer) checkServer() {
 	}
 }
 
-// isOlder compares versions such as 2.7.2 and v0.2.0-rc1. Any other text is older than all versions.
+// isOlder compares two semantic versions, such as 2.7.2 and v0.2.0-rc1. A string that is not a
+// valid version is older than every valid version.
 func isOlder(version, than string) bool {
 	a, errA := semver.NewSemver(version)
 	b, errB := semver.NewSemver(than)
 	return errB == nil && (errA != nil || a.LessThan(b))
 }
 
-// findAddresses decides where hosts reach OpenBao: at the named addresses, else at those of the
-// fleet, else at those that the nodes report.
+// findAddresses determines the addresses at which hosts reach OpenBao. In order of preference, it
+// uses --address, the current join document, or the api_addr of the nodes.
 func (i *initializer) findAddresses() {
 	const hint = "name the address at which hosts reach it: --address https://HOST:PORT"
 	addresses := i.opts.Addresses
@@ -135,13 +139,15 @@ func (i *initializer) findAddresses() {
 	}
 }
 
-// isPublic reports whether a node's address means that node on other machines too.
+// isPublic reports whether other machines can use a node's address, which rules out loopback and
+// unspecified addresses.
 func isPublic(n *openbao.Node) bool {
 	u, err := url.Parse(strings.ToLower(n.Public))
 	return err != nil || !fleet.Everywhere(u.Hostname()) && u.Hostname() != "0.0.0.0" && u.Hostname() != "::"
 }
 
-// planConfig gives the auth method its TPM vendors and its addresses.
+// planConfig adds the step that configures the trusted TPM vendors and the audiences of the auth
+// method.
 func (i *initializer) planConfig() {
 	config, changed, effects := i.bao.Config(), openbao.Fields{}, []string{}
 	set := func(field string, value any, effect string) { changed[field], effects = value, append(effects, effect) }
@@ -153,7 +159,7 @@ func (i *initializer) planConfig() {
 	}
 	audiences := config.Audiences
 	for _, address := range i.desired.Addresses {
-		audience, _ := attest.Audience(address, i.bao.Namespace, i.bao.Auth) // findAddresses has checked it
+		audience, _ := attest.Audience(address, i.bao.Namespace, i.bao.Auth) // findAddresses has validated the address
 		audiences = fleet.Union(audiences, audience)
 	}
 	if len(audiences) > len(config.Audiences) {
@@ -164,13 +170,14 @@ func (i *initializer) planConfig() {
 	}
 }
 
-// planRole creates the role by which hosts log in. In an existing one, only options change something.
+// planRole adds the step that creates the login role for hosts. An existing role is changed only if
+// the options require it.
 func (i *initializer) planRole() {
 	i.desired.Role = cmp.Or(i.current.Role, "omen")
 	role, path, virtual := i.bao.LoginRole(i.desired.Role), i.bao.Auth+"/role/"+i.desired.Role, string(attest.ClassVirtual)
 	if role.WayIn == "" {
 		fields := openbao.Fields{"way_in": "pending", "pcr_bank": "sha256", "pcrs": "0,1,2,3,4,5,6,7", "token_no_default_policy": true,
-			"secure_boot": "monitor"} // refuses no host, and records what each one boots
+			"secure_boot": "monitor"} // record each host's boot state without enforcing it
 		if i.opts.VirtualRoots != "" {
 			fields["ek_classes"] = []string{string(attest.ClassHardware), string(attest.ClassFirmware), virtual}
 		}

@@ -19,18 +19,20 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// These descriptions mark the mounts that omen has created, also after an interruption.
+// These mount descriptions identify the mounts that omen has created, even after an interrupted
+// run. They are stored in OpenBao and must not be reworded.
 const (
 	rootMountDescription    = "Root CA of the hosts' certificates (omen)"
 	signerMountDescription  = "Signs the hosts' certificates (omen)"
 	clientsMountDescription = "Signs the certificates of Keylime's clients (omen)"
 )
 
-// Lifetimes of CAs.
+// The lifetimes of root and intermediate CAs.
 const tenYears, fiveYears = "87600h", "43800h"
 
-// readCAs collects the CAs that may be above ours, in the order in which they count: the named
-// root, each mount's default, the roots of the join document, and all other issuers.
+// readCAs collects the CAs that may be in the chain of the fleet's issuing CAs. In order of
+// precedence, they are the roots from --pki-root, each mount's default chain, the roots in the join
+// document, and all other issuers.
 func (i *initializer) readCAs() {
 	i.mounts = openbao.Get[openbao.Mounts](i.bao, "sys/mounts")
 	i.knownCAs = i.namedRoots()
@@ -39,7 +41,7 @@ func (i *initializer) readCAs() {
 		if chain := i.bao.Chain(path, "default"); chain != nil {
 			i.defaultChains[path], i.knownCAs = chain, append(i.knownCAs, chain...)
 		}
-		child := i.bao.Try() // the mount may be none of ours
+		child := i.bao.Try() // ignore errors from mounts that omen does not manage
 		for id := range child.Issuers(path) {
 			others = append(others, child.Chain(path, id)...)
 		}
@@ -47,7 +49,8 @@ func (i *initializer) readCAs() {
 	i.knownCAs = append(i.knownCAs, others...)
 }
 
-// planPKI decides which mount signs the certificates of hosts, and creates its CA if it has none.
+// planPKI selects the mount that signs host certificates, and plans to create its CA if it has
+// none.
 func (i *initializer) planPKI() {
 	configured := cmp.Or(i.opts.PKI, i.current.PKI.Path)
 	path := cmp.Or(configured, "pki_int")
@@ -70,15 +73,16 @@ func (i *initializer) planPKI() {
 	i.planRootCRL(path)
 }
 
-// noteExpiry names the first CA of a chain that expires within half a year. A root that was made with
-// the defaults of a mount lives for 32 days.
+// noteExpiry adds a note about the first CA in a chain that expires within 180 days. A root that
+// was created with a mount's default settings is valid for only 32 days.
 func (i *initializer) noteExpiry(chain []*x509.Certificate) {
 	if idx := slices.IndexFunc(chain, func(ca *x509.Certificate) bool { return time.Until(ca.NotAfter) < 180*day }); idx >= 0 {
 		i.note("%q expires on %s. Replace it in time: omen ca replace", commonName(chain[idx]), chain[idx].NotAfter.Local().Format(time.DateOnly))
 	}
 }
 
-// planKeylime gives Keylime's clients a CA of their own: each of its certificates administers Keylime.
+// planKeylime plans a separate CA for Keylime clients, because every certificate from that CA
+// grants administrative access to Keylime.
 func (i *initializer) planKeylime() {
 	path := cmp.Or(i.current.KeylimeClients, &joindoc.Mount{Path: "pki_keylime_clients"}).Path
 	switch mount, exists := i.mounts[path+"/"]; {
@@ -94,7 +98,8 @@ func (i *initializer) planKeylime() {
 	i.planSettings(path)
 }
 
-// checkPermittedDomains refuses --domain for a root that exists with other limits. Limits cannot be changed.
+// checkPermittedDomains stops the client if --domain differs from the name constraints of an
+// existing root. The constraints of a root cannot be changed.
 func (i *initializer) checkPermittedDomains(root *x509.Certificate) {
 	requested, existing := permittedDomainsFor(i.opts.Domains, root), root.PermittedDNSDomains
 	if len(requested) == 0 || fleet.SameSet(requested, existing) {
@@ -107,10 +112,11 @@ func (i *initializer) checkPermittedDomains(root *x509.Certificate) {
 	i.bao.Failf(hint, "the root %q exists already and is for %s: --domain only applies to a new root", root.Subject.CommonName, describeConstraints(existing))
 }
 
-// rootMountOf returns where omen init puts the root of a mount.
+// rootMountOf returns the mount in which omen init creates the root for an issuing mount.
 func rootMountOf(mount string) string { return strings.TrimSuffix(mount, "_int") + "_root" }
 
-// createSigner creates a root, and below it the CA that signs.
+// createSigner adds the steps that create a root and the intermediate CA that signs host
+// certificates.
 func (i *initializer) createSigner(path string) {
 	root, name := rootMountOf(path), i.opts.CAName+" Intermediate CA"
 	if mount, exists := i.mounts[root+"/"]; exists && mount.Description != rootMountDescription {
@@ -120,7 +126,7 @@ func (i *initializer) createSigner(path string) {
 	permitted := permittedDomainsFor(i.opts.Domains, new(x509.Certificate))
 	if i.newRootMounts[path] = root; i.defaultChains[root] == nil {
 		i.createRoot(root, "Root CA", rootMountDescription, withPermittedDomains(permitted, openbao.Fields{"key_bits": 384}))
-	} else { // an earlier run was interrupted
+	} else { // an interrupted run has already created the root
 		i.checkPermittedDomains(i.defaultChains[root][0])
 		permitted = i.defaultChains[root][0].PermittedDNSDomains
 	}
@@ -139,12 +145,14 @@ func (i *initializer) createSigner(path string) {
 	}
 }
 
-// captureField has a shell keep one field of the answer to a bao command, in a variable of the same name.
+// captureField returns a shell command that runs a bao command and assigns one field of the
+// response to a variable of the same name.
 func captureField(field, command string) string {
 	return field + "=$(" + withFieldFlag(field, command) + ")"
 }
 
-// withFieldFlag has a bao command print one field as it is, whatever BAO_FORMAT says.
+// withFieldFlag rewrites a bao command to print only the raw value of one field, regardless of
+// BAO_FORMAT.
 func withFieldFlag(field, command string) string {
 	verb, rest, _ := strings.Cut(strings.TrimPrefix(command, "bao "), " ")
 	return "bao " + verb + " -format=table -field=" + field + " " + rest
@@ -162,7 +170,7 @@ func (i *initializer) createRoot(path, name, mountDescription string, fields ope
 	i.add(description, append(i.mountPKI(path, mountDescription, tenYears), generate)...)
 }
 
-// mountPKI returns the change that creates a mount, unless it exists.
+// mountPKI returns the change that creates a PKI mount, or nil if the mount exists.
 func (i *initializer) mountPKI(path, description, maxTTL string) []openbao.Change {
 	if _, exists := i.mounts[path+"/"]; exists {
 		return nil

@@ -14,7 +14,7 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// planDocument stores a new join document if the current one is out of date.
+// planDocument adds the step that stores a new join document, if the current one is out of date.
 func (i *initializer) planDocument() {
 	d := &i.desired
 	d.Version, d.AuthPath, d.Namespace = joindoc.Version, i.bao.Auth, strings.Trim(i.bao.Namespace, "/")
@@ -29,7 +29,8 @@ func (i *initializer) planDocument() {
 	}
 }
 
-// fillRoots sets the roots of the CAs that this plan creates. It passes root their mount.
+// fillRoots sets the roots of the CAs that this plan creates in the new join document. It calls
+// rootPEM with the mount of each root.
 func (i *initializer) fillRoots(rootPEM func(mount string) string) {
 	for _, m := range []*joindoc.Mount{&i.desired.PKI, i.desired.KeylimeClients} {
 		if m != nil && i.newRootMounts[m.Path] != "" {
@@ -38,7 +39,8 @@ func (i *initializer) fillRoots(rootPEM func(mount string) string) {
 	}
 }
 
-// storeDocument makes the document the current one. Earlier ones stay, so that printed lines still work.
+// storeDocument stores the new join document and makes it the current one. Earlier documents are
+// kept, so that join commands printed earlier still work.
 func (i *initializer) storeDocument(bao *openbao.Client) error {
 	i.fillRoots(func(mount string) string {
 		chain := bao.Chain(mount, "default")
@@ -55,9 +57,11 @@ func (i *initializer) storeDocument(bao *openbao.Client) error {
 	return bao.Err()
 }
 
-// storeDocumentScript is store for a shell, which reads new roots when it runs.
+// storeDocumentScript returns the shell equivalent of storeDocument. The script reads the new roots
+// when it runs.
 func (i *initializer) storeDocumentScript() []string {
-	// A shell would interpret these characters in a here document. JSON has other forms for them.
+	// The shell would interpret these characters in a here document, so replace them with JSON
+	// escapes.
 	replacements := []string{`\\`, `\u005c`, "$", `\u0024`, "`", `\u0060`}
 	i.fillRoots(func(mount string) string {
 		placeholder, read := fmt.Sprintf("ROOT %d", len(replacements)), withFieldFlag("certificate", termsafe.Command("bao", "read", mount+"/cert/ca"))

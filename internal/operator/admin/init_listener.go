@@ -13,12 +13,12 @@ import (
 	"funlab.casa/omen/internal/util/pemutil"
 )
 
-// maxListenerCAs keeps --listener-ca from publishing a whole system bundle by mistake.
+// maxListenerCAs keeps --listener-ca from publishing a whole system CA bundle by mistake.
 const maxListenerCAs = 8
 
-// serverCA returns the CAs by which hosts are to verify OpenBao's listener, in PEM. They always
-// include the CAs in use. Other CAs that are already published stay until --listener-ca leaves
-// them out, so that running omen init again does not withdraw a CA that was published in advance.
+// serverCA returns the PEM-encoded CAs that hosts use to verify OpenBao's listener. The result
+// always includes the CAs in use. Other published CAs are kept until --listener-ca omits them, so
+// that running omen init again does not withdraw a CA that was published in advance.
 func (i *initializer) serverCA() string {
 	var cas []*x509.Certificate
 	for _, chain := range i.listenerChains {
@@ -37,12 +37,12 @@ func (i *initializer) serverCA() string {
 	return encodePEM(cas...)
 }
 
-// missingFrom returns the certificates of wanted that are not in have.
+// missingFrom returns the certificates in want that are not in have.
 func missingFrom(have, want []*x509.Certificate) []*x509.Certificate {
 	return slices.DeleteFunc(slices.Clone(want), func(c *x509.Certificate) bool { return slices.ContainsFunc(have, c.Equal) })
 }
 
-// namedListenerCAs returns the certificates of --listener-ca.
+// namedListenerCAs parses and validates the certificates given with --listener-ca.
 func (i *initializer) namedListenerCAs() []*x509.Certificate {
 	if i.opts.ListenerCAs == "" {
 		return nil
@@ -65,7 +65,8 @@ func (i *initializer) namedListenerCAs() []*x509.Certificate {
 	return cas
 }
 
-// noteListenerCAs tells the operator how the published CAs change, and what to do next.
+// noteListenerCAs adds notes that describe how the published listener CAs change, and what the
+// operator must do next.
 func (i *initializer) noteListenerCAs(before, after []*x509.Certificate) {
 	added := missingFrom(before, after)
 	removed := missingFrom(after, before)
@@ -83,7 +84,7 @@ func (i *initializer) noteListenerCAs(before, after []*x509.Certificate) {
 	}
 }
 
-// describeListenerExpiry returns a note for each listener certificate, or CA above it, that expires
+// describeListenerExpiry returns a note for each certificate in the listener's chains that expires
 // soon. Unlike omen status, it makes no exception for certificates that are renewed daily.
 func describeListenerExpiry(chains [][]*x509.Certificate) (notes []string) {
 	for _, c := range slices.Concat(chains...) {
@@ -96,8 +97,9 @@ func describeListenerExpiry(chains [][]*x509.Certificate) (notes []string) {
 	return notes
 }
 
-// checkListeners refuses a short-lived certificate that OpenBao has signed for itself. Only a
-// running OpenBao can renew it: after a weekend off it has expired, and no host can log in.
+// checkListeners stops the client if OpenBao's listener uses a short-lived certificate from one of
+// its own PKI mounts. Only a running OpenBao can renew such a certificate, so it could expire
+// during a weekend outage and prevent all logins.
 func (i *initializer) checkListeners() {
 	const minLifetime = 30 * 24 * time.Hour
 	i.Notes = append(i.Notes, describeListenerExpiry(i.listenerChains)...)

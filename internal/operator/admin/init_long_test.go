@@ -29,8 +29,8 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// TestInitOnSingleNode is what is proven on one server, each part in a namespace that is new. The
-// first one begins with a server that knows nothing but its configuration.
+// All subtests share one server, and each runs in a new namespace. The first subtest starts with a
+// server on which the plugin is not installed.
 func TestInitOnSingleNode(t *testing.T) {
 	c, root := startCluster(t, 1)
 	for _, tc := range []struct {
@@ -40,7 +40,8 @@ func TestInitOnSingleNode(t *testing.T) {
 		{"no program", testMissingPluginBinary}, {"no address", testUnusableAddress}, {"typed", testPrintedCommands}, {"taken", testAdoptsExistingCA},
 		{"foreign", testWrongMountType}, {"own certificate", testSelfIssuedListenerCertificate}, {"unknown CA", testUnknownCA}, {"changed", testChangedAddress}, {"repeated", testDuplicateAddresses},
 		{"denied", testResumesAfterDeniedWrite}, {"by program", testPluginRegisteredByBinaryName}, {"sealed", testSealedServer},
-		{"no folder", testNoPluginDirectory}, {"no way", testUnreachableNode}, {"plain http", testPlainHTTP}, // the last: they restart the server
+		// These subtests run last, because they restart the server with a different configuration.
+		{"no folder", testNoPluginDirectory}, {"no way", testUnreachableNode}, {"plain http", testPlainHTTP},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			namespace := strings.ReplaceAll(tc.name, " ", "-")
@@ -60,7 +61,7 @@ func mustWrite(t *testing.T, bao *openbao.Client, path string, data map[string]a
 	return response
 }
 
-// checkPlanFails wants an error, and a hint that says what to do.
+// checkPlanFails checks that planning omen init fails with the given error text and hint.
 func checkPlanFails(t *testing.T, bao *openbao.Client, opts admin.Setup, wantErr, wantHint string) {
 	t.Helper()
 	_, err := planInit(bao, opts)
@@ -85,7 +86,7 @@ func testUnusableAddress(t *testing.T, _ *baotest.Cluster, bao *openbao.Client) 
 	checkPlanFails(t, bao, admin.Setup{Addresses: []string{"http://bao.example.test:8200"}}, "https", "--address")
 }
 
-// testPrintedCommands has a shell run what is printed: nothing is missing then.
+// testPrintedCommands runs the plan's commands in a shell, and checks that they complete the setup.
 func testPrintedCommands(t *testing.T, c *baotest.Cluster, bao *openbao.Client) {
 	opts := loopbackOptions(c)
 	opts.Keylime = true
@@ -111,8 +112,8 @@ func testPrintedCommands(t *testing.T, c *baotest.Cluster, bao *openbao.Client) 
 	}
 }
 
-// testAdoptsExistingCA takes a CA that is there, with its root in another mount, and leaves what it
-// was not told to take.
+// testAdoptsExistingCA checks that omen init uses an existing CA whose root is in another mount,
+// and leaves all other mounts unchanged.
 func testAdoptsExistingCA(t *testing.T, c *baotest.Cluster, bao *openbao.Client) {
 	root := createExistingCA(t, bao)
 	mustWrite(t, bao, "sys/mounts/secret", map[string]any{"type": "kv"})
@@ -153,7 +154,8 @@ func testAdoptsExistingCA(t *testing.T, c *baotest.Cluster, bao *openbao.Client)
 	}
 }
 
-// createExistingCA is a CA as docs/auth-method.md has people make it, with a setting of their own.
+// createExistingCA creates a CA by hand as docs/auth-method.md describes, with a custom CRL expiry.
+// It returns the root in PEM format.
 func createExistingCA(t *testing.T, bao *openbao.Client) (root string) {
 	t.Helper()
 	for _, mount := range []string{"corporate", "pki_int"} {
@@ -167,7 +169,8 @@ func createExistingCA(t *testing.T, bao *openbao.Client) (root string) {
 	return root
 }
 
-// testWrongMountType takes no mount for a CA that is none, nor another method for its own.
+// testWrongMountType checks that omen init rejects mounts of another type at the paths of the CA
+// and of the auth method.
 func testWrongMountType(t *testing.T, c *baotest.Cluster, bao *openbao.Client) {
 	mustWrite(t, bao, "sys/mounts/pki_int", map[string]any{"type": "kv"})
 	checkPlanFails(t, bao, loopbackOptions(c), "pki_int is a mount of type kv", "--pki")
@@ -175,21 +178,22 @@ func testWrongMountType(t *testing.T, c *baotest.Cluster, bao *openbao.Client) {
 	checkPlanFails(t, bao, loopbackOptions(c), "is a mount of type userpass", "--auth-path")
 }
 
-// startTLSListener is an address at which OpenBao shows another certificate.
+// startTLSListener starts a server that stands for an OpenBao listener with the given certificate,
+// and returns its URL. If certificate is nil, it uses httptest's certificate.
 func startTLSListener(t *testing.T, certificate *tls.Certificate) string {
 	t.Helper()
 	s := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusOK) }))
 	if certificate != nil {
 		s.TLS = &tls.Config{Certificates: []tls.Certificate{*certificate}}
 	}
-	s.Config.ErrorLog = log.New(io.Discard, "", 0) // who does not believe it hangs up
+	s.Config.ErrorLog = log.New(io.Discard, "", 0) // silence the handshake errors of distrusting clients
 	s.StartTLS()
 	t.Cleanup(s.Close)
 	return s.URL
 }
 
-// testSelfIssuedListenerCertificate refuses to send hosts to a listener whose certificate only a running
-// OpenBao can renew.
+// testSelfIssuedListenerCertificate checks that omen init rejects a listener whose short-lived
+// certificate can be renewed only by a running OpenBao.
 func testSelfIssuedListenerCertificate(t *testing.T, c *baotest.Cluster, bao *openbao.Client) {
 	_, err := runInit(bao, loopbackOptions(c))
 	must.OK(t, err)
@@ -211,8 +215,8 @@ func testUnknownCA(t *testing.T, _ *baotest.Cluster, bao *openbao.Client) {
 	checkPlanFails(t, bao, admin.Setup{Addresses: []string{startTLSListener(t, nil)}}, "unknown authority", "BAO_CACERT")
 }
 
-// testChangedAddress has another document for another address; that of before stays for lines
-// that people have printed.
+// testChangedAddress checks that a new address produces a new join document, and that the previous
+// document is kept for join commands printed earlier.
 func testChangedAddress(t *testing.T, c *baotest.Cluster, bao *openbao.Client) {
 	first, err := runInit(bao, loopbackOptions(c))
 	must.OK(t, err)
@@ -229,8 +233,8 @@ func testChangedAddress(t *testing.T, c *baotest.Cluster, bao *openbao.Client) {
 	}
 }
 
-// testDuplicateAddresses replaces a document that names one address for each node behind it, which no
-// host accepts.
+// testDuplicateAddresses checks that omen init replaces a join document that repeats one address
+// for each node, because hosts reject such a document.
 func testDuplicateAddresses(t *testing.T, c *baotest.Cluster, bao *openbao.Client) {
 	first, err := runInit(bao, loopbackOptions(c))
 	must.OK(t, err)
@@ -247,8 +251,9 @@ func testDuplicateAddresses(t *testing.T, c *baotest.Cluster, bao *openbao.Clien
 	}
 }
 
-// testResumesAfterDeniedWrite types it as somebody who may do all but one write: it says which one, what is
-// done, and goes on as somebody who may.
+// testResumesAfterDeniedWrite runs omen init with a token that is denied one write. The error must
+// name that write, the plan must count the completed steps, and a token with full access must be
+// able to finish the rest.
 func testResumesAfterDeniedWrite(t *testing.T, c *baotest.Cluster, bao *openbao.Client) {
 	allowAll := `path "*" { capabilities = ["create", "read", "update", "patch", "delete", "list", "sudo"] }`
 	mustWrite(t, bao.In(""), "sys/policies/acl/all-but-one", map[string]any{
@@ -278,7 +283,8 @@ func testResumesAfterDeniedWrite(t *testing.T, c *baotest.Cluster, bao *openbao.
 	must.OK(t, remaining.Do())
 }
 
-// testPluginRegisteredByBinaryName has OpenBao know the plugin by the name of its program, and keeps it so.
+// testPluginRegisteredByBinaryName checks that omen init keeps the catalog name of a plugin that is
+// registered under the name of its binary, even across an upgrade.
 func testPluginRegisteredByBinaryName(t *testing.T, c *baotest.Cluster, bao *openbao.Client) {
 	const name = "openbao-plugin-auth-tpm"
 	digest, err := c.Nodes[0].Place(builtPlugins[baseVersion])
@@ -303,7 +309,7 @@ func testPluginRegisteredByBinaryName(t *testing.T, c *baotest.Cluster, bao *ope
 	}
 }
 
-// testSealedServer is a server that nobody has unsealed.
+// testSealedServer checks the errors and hints for a sealed server.
 func testSealedServer(t *testing.T, c *baotest.Cluster, bao *openbao.Client) {
 	mustWrite(t, bao.In(""), "sys/seal", nil)
 	checkPlanFails(t, bao, loopbackOptions(c), "is sealed", "restart it")
@@ -316,8 +322,8 @@ func testSealedServer(t *testing.T, c *baotest.Cluster, bao *openbao.Client) {
 	must.OK(t, err)
 }
 
-// testNoPluginDirectory is a server whose configuration names no plugin directory: only a person
-// can change that, and then it goes on.
+// testNoPluginDirectory checks that omen init fails if the server has no plugin_directory, and
+// succeeds after the operator has configured one.
 func testNoPluginDirectory(t *testing.T, c *baotest.Cluster, bao *openbao.Client) {
 	reconfigure(t, c.Nodes[0], func(text string) string { return strings.Replace(text, "plugin_directory", "# plugin_directory", 1) })
 	checkPlanFails(t, bao, loopbackOptions(c), "no plugin directory", "plugin_directory = \"/usr/lib/openbao/plugins\"\n  systemctl restart openbao.service\nthen run omen init again")
@@ -326,8 +332,8 @@ func testNoPluginDirectory(t *testing.T, c *baotest.Cluster, bao *openbao.Client
 	must.OK(t, err)
 }
 
-// testUnreachableNode is a node whose address for clients cannot be used from here. Only what could stop
-// it needs the operator's word that it has the plugin.
+// testUnreachableNode uses a node whose api_addr is unreachable. Only steps that could crash that
+// node require --plugin-installed.
 func testUnreachableNode(t *testing.T, c *baotest.Cluster, bao *openbao.Client) {
 	setAPIAddress(t, c.Nodes[0], "https://127.0.0.1:1")
 	checkPlanFails(t, bao, loopbackOptions(c), "cannot ask https://127.0.0.1:1", "--plugin-installed")
@@ -341,7 +347,7 @@ func testUnreachableNode(t *testing.T, c *baotest.Cluster, bao *openbao.Client) 
 	}
 }
 
-// testPlainHTTP is a node as OpenBao's Helm chart sets it up.
+// testPlainHTTP uses a node with a plain HTTP api_addr, as OpenBao's Helm chart configures it.
 func testPlainHTTP(t *testing.T, c *baotest.Cluster, bao *openbao.Client) {
 	setAPIAddress(t, c.Nodes[0], "http://127.0.0.1:1")
 	if plan, err := planInit(bao, loopbackOptions(c)); err != nil || len(plan.Notes) != 1 || !strings.Contains(plan.Notes[0], "http://127.0.0.1:1 is not checked") {
@@ -358,7 +364,7 @@ func setAPIAddress(t *testing.T, n *baotest.Node, address string) {
 	})
 }
 
-// reconfigure changes a server's configuration and restarts it.
+// reconfigure edits a node's configuration file and restarts the node.
 func reconfigure(t *testing.T, n *baotest.Node, edit func(string) string) {
 	t.Helper()
 	must.OK(t, n.Stop())

@@ -22,7 +22,8 @@ const pluginDirHint = `on %s%s:
   systemctl restart openbao.service
 %sthen run omen init again`
 
-// checkNodes finds the nodes, and refuses those that have no folder for plugins.
+// checkNodes discovers the nodes of the cluster, and stops the client if any node has no plugin
+// directory.
 func (i *initializer) checkNodes() {
 	i.server.Nodes = i.bao.Nodes()
 	i.Notes = i.server.Nodes.Unchecked()
@@ -39,7 +40,8 @@ func (i *initializer) checkNodes() {
 	}
 }
 
-// planAuthMethod mounts the newest plugin, and has every node run it.
+// planAuthMethod plans to mount or upgrade the auth method, so that every node runs the newest
+// plugin.
 func (i *initializer) planAuthMethod() {
 	auth, name := i.bao.Auth, strings.TrimPrefix(i.bao.Auth, "auth/")
 	mounts := openbao.Get[openbao.Mounts](i.bao, "sys/auth")
@@ -63,21 +65,23 @@ func (i *initializer) planAuthMethod() {
 	i.current = i.bao.Fleet().Document
 }
 
-// planPlugin upgrades the plugin of an existing mount. If there is no newer version, it gets the
-// current one running on the nodes that lack it, and repairs its checksum.
+// planPlugin plans to upgrade the plugin of an existing mount. If there is no newer version, it
+// plans to repair the checksum of the current version, and to start it on the nodes that do not run
+// it.
 func (i *initializer) planPlugin(mount openbao.Mount, missing openbao.Nodes) {
 	entry := i.bao.CatalogEntry(i.pluginName, mount.Version)
 	changed := i.findChangedBinary(entry)
 	current := cmp.Or(mount.RunningVersion, mount.Version)
 	if entry == nil {
-		current = mount.RunningVersion // a plugin that neither runs nor is registered is replaced by any version
+		// If the plugin is neither running nor registered, any version may replace it.
+		current = mount.RunningVersion
 	}
 
 	// An upgrade needs all members, but a standby with a changed binary keeps crashing until the
-	// checksum is repaired. The repair comes first then.
+	// checksum is repaired. In that case, repair the checksum first.
 	if changed != nil && i.membersMissing() {
 		i.note("some members of the cluster do not respond: they need the same plugin binary before they start")
-		i.deferred = true // the other steps connect to every node
+		i.deferred = true // the remaining steps need to reach every node
 	} else if p := i.newerPlugin(current); p.Version != "" {
 		if changed != nil && p.Version != entry.Version {
 			i.note("%s does not match its registered checksum, so you cannot roll back to %s", changed.path, entry.Version)
@@ -91,7 +95,8 @@ func (i *initializer) planPlugin(mount openbao.Mount, missing openbao.Nodes) {
 		repaired := i.repairChecksum(*entry, changed)
 		i.planReload("reload the plugin on every node", pluginOf(repaired))
 	case len(missing) > 0:
-		// A reload also stops the plugin where it runs, so it must be able to start there again.
+		// A reload also stops the plugin on the nodes where it runs, so check first that it can
+		// start again.
 		if entry != nil && !entry.Declarative && len(missing) < len(i.server.Nodes) {
 			i.planTestEntry(*entry)
 		}
@@ -99,7 +104,7 @@ func (i *initializer) planPlugin(mount openbao.Mount, missing openbao.Nodes) {
 	}
 }
 
-// planUpgrade switches the mount to a registered plugin.
+// planUpgrade adds the steps that switch the mount to a registered plugin version.
 func (i *initializer) planUpgrade(mount openbao.Mount, p plugin) {
 	i.checkAllMembersRespond()
 	i.planTestMount(p)
@@ -111,13 +116,15 @@ func (i *initializer) planUpgrade(mount openbao.Mount, p plugin) {
 	}
 }
 
-// The test mount has the auth method's path with this suffix, and this description.
+// The path suffix and the description of the test mount. omen init uses them to recognize a test
+// mount that an interrupted run has left behind.
 const (
 	testMountSuffix      = "-trial"
 	testMountDescription = "A trial of omen init, which takes it away again"
 )
 
-// planTestMount checks with a test mount that every node can run a plugin. It returns the step that mounts.
+// planTestMount adds the steps that create and remove a test mount, to check that every node can
+// run a plugin. It returns the step that creates the mount.
 func (i *initializer) planTestMount(p plugin) *Step {
 	trial := i.bao.Auth + testMountSuffix
 	step := i.planMount("check with a test mount that every node has the plugin", trial, testMountDescription, p)
@@ -125,13 +132,13 @@ func (i *initializer) planTestMount(p plugin) *Step {
 	return step
 }
 
-// removeLeftovers removes the test mount and the temporary catalog entry of an interrupted run.
-// An operator's own mount at that path stays.
+// removeLeftovers plans to remove the test mount and the temporary catalog entry of an interrupted
+// run. It keeps a mount that the operator has created at the same path.
 func (i *initializer) removeLeftovers(trial openbao.Mount) {
 	if trial.Description == testMountDescription {
 		i.add("remove the test mount of an interrupted run", openbao.Delete("sys/"+i.bao.Auth+testMountSuffix))
 	} else if trial.Type == i.testEntryName() {
-		return // the operator's mount uses that entry
+		return // the operator's mount uses the temporary entry
 	}
 	for _, p := range i.catalog() {
 		if p.Type == "auth" && p.Name == i.testEntryName() {
@@ -140,11 +147,11 @@ func (i *initializer) removeLeftovers(trial openbao.Mount) {
 	}
 }
 
-// mountDelay is how long a standby may take to learn of a mount.
+// mountDelay is the maximum time to wait for a standby to pick up a new mount.
 const mountDelay = 15 * time.Second
 
-// planMount mounts the plugin. It unmounts it again if a node cannot run it: that node would stop at
-// the first write below the mount.
+// planMount adds the step that mounts the plugin. The step unmounts the plugin again if any node
+// cannot run it, because that node would crash at the first write below the mount.
 func (i *initializer) planMount(stepText, auth, description string, p plugin) *Step {
 	enable := openbao.Write("sys/"+auth, openbao.Fields{"type": p.Name, "plugin_version": p.Version, "description": description})
 	step := i.add(stepText)
@@ -166,7 +173,7 @@ func (i *initializer) planMount(stepText, auth, description string, p plugin) *S
 	return step
 }
 
-// notInstalledError returns the error for nodes that lack the plugin, or nil if there are none.
+// notInstalledError returns the error for nodes that lack the plugin, or nil if nodes is empty.
 func notInstalledError(nodes openbao.Nodes, p plugin) error {
 	if len(nodes) == 0 {
 		return nil
@@ -179,8 +186,8 @@ func notInstalledError(nodes openbao.Nodes, p plugin) error {
 		"the plugin is not installed on %s (%s)", nodes, binary)
 }
 
-// checkAllReachable refuses a cluster with a running node that omen cannot check for the
-// plugin. omen never queries a node over plain HTTP, so it only gets a note.
+// checkAllReachable stops the client if omen cannot check a running node for the plugin. A node
+// that uses plain HTTP gets only a note, because omen never queries such a node.
 func (i *initializer) checkAllReachable() {
 	if unreachable := i.server.Nodes.Where(func(n *openbao.Node) bool { return n.Away != nil && !n.PlainHTTP() }); len(unreachable) > 0 && !i.opts.Installed {
 		i.bao.Failf("run omen init on a machine that reaches them by https, such as one of the nodes, with their CA in BAO_CACERT. Or install "+
@@ -194,7 +201,8 @@ func (i *initializer) membersMissing() bool {
 	return i.server.Storage == "raft" && len(i.bao.Members()) > len(i.server.Nodes)
 }
 
-// checkAllMembersRespond refuses a cluster with any member that cannot be asked whether it has the plugin.
+// checkAllMembersRespond stops the client if any member of the cluster cannot be checked for the
+// plugin.
 func (i *initializer) checkAllMembersRespond() {
 	i.checkAllReachable()
 	if i.membersMissing() {

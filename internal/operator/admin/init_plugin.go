@@ -14,10 +14,10 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 )
 
-// pluginFilePrefix is the name of the plugin's program, without its version.
+// pluginFilePrefix is the file name of the plugin binary without its version.
 const pluginFilePrefix = "openbao-plugin-auth-tpm-"
 
-// plugin is an entry of OpenBao's catalogue.
+// plugin is an entry in OpenBao's plugin catalog.
 type plugin struct {
 	Type, Name, Version, SHA256 string
 	Builtin                     bool
@@ -27,8 +27,8 @@ func pluginOf(entry openbao.CatalogEntry) plugin {
 	return plugin{Name: entry.Name, Version: entry.Version, SHA256: entry.SHA256}
 }
 
-// newerPlugin returns the newest plugin, and registers it if OpenBao does not know it. The
-// result is empty if it is not newer than the running version.
+// newerPlugin returns the newest available plugin, and plans to register it if it is not in the
+// catalog. It returns the zero value if no plugin is newer than the running version.
 func (i *initializer) newerPlugin(running string) (none plugin) {
 	registered, path := i.registeredPlugin(), i.localPlugin()
 	i.pluginName = cmp.Or(i.pluginName, registered.Name, "tpm")
@@ -37,7 +37,8 @@ func (i *initializer) newerPlugin(running string) (none plugin) {
 		if !i.isDeclared(registered) {
 			return i.register(path)
 		}
-		// A registered version would keep the servers from starting once it is declared too.
+		// Do not register it. If a version is both registered and later declared in the
+		// configuration, the servers fail to start.
 		i.note("a newer plugin is installed, but the servers' configuration declares the old one: declare the newer one on every node")
 	case isOlder(running, registered.Version):
 		entry := i.bao.CatalogEntry(registered.Name, registered.Version)
@@ -53,7 +54,7 @@ func (i *initializer) newerPlugin(running string) (none plugin) {
 	return none
 }
 
-// isDeclared reports whether a plugin comes from the servers' configuration.
+// isDeclared reports whether a plugin is declared in the servers' configuration.
 func (i *initializer) isDeclared(p plugin) bool {
 	if p.Version == "" {
 		return false
@@ -67,8 +68,8 @@ func (i *initializer) catalog() []plugin {
 	return openbao.Get[struct{ Detailed []plugin }](i.bao.In(""), "sys/plugins/catalog").Detailed
 }
 
-// registeredPlugin returns the newest version in the catalogue, under the name that the mount
-// uses. Without a mount, either name counts.
+// registeredPlugin returns the newest version in the catalog under the name that the mount uses. If
+// the auth method is not mounted, it accepts any of [openbao.PluginNames].
 func (i *initializer) registeredPlugin() (newest plugin) {
 	for _, p := range i.catalog() {
 		nameMatches := p.Name == i.pluginName || i.pluginName == "" && slices.Contains(openbao.MethodTypes(), p.Name)
@@ -79,8 +80,8 @@ func (i *initializer) registeredPlugin() (newest plugin) {
 	return newest
 }
 
-// localPlugin returns the path of the named program, or else of the newest one in this machine's
-// folder for plugins.
+// localPlugin returns the path given with --plugin, or else the path of the newest plugin binary in
+// this machine's plugin directory.
 func (i *initializer) localPlugin() (newest string) {
 	if path := i.opts.Program; path != "" {
 		if !strings.HasPrefix(filepath.Base(path), pluginFilePrefix+"v") {
@@ -104,7 +105,7 @@ func (i *initializer) localPlugin() (newest string) {
 
 func versionOf(path string) string { return strings.TrimPrefix(filepath.Base(path), pluginFilePrefix) }
 
-// register adds a binary to the catalog as a new version.
+// register plans to add a binary to the catalog as a new version.
 func (i *initializer) register(path string) plugin {
 	binary, err := readBinary(path)
 	i.bao.To("read the plugin binary").Fail(err)
@@ -132,7 +133,7 @@ func (i *initializer) addEntry(description string, entry openbao.CatalogEntry) {
 	}
 }
 
-// inRootNamespace makes a shell command run in the root namespace, where the catalog is.
+// inRootNamespace makes a shell command run in the root namespace, which holds the plugin catalog.
 func (i *initializer) inRootNamespace(command string) string {
 	if i.bao.Namespace == "" {
 		return command

@@ -14,8 +14,9 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// findChangedBinary returns the binary of a catalog entry if its checksum differs from the registered
-// one, and nil otherwise. A binary named with --plugin takes precedence over the installed one.
+// findChangedBinary returns the binary of a catalog entry if its checksum differs from the
+// registered one, and nil otherwise. A binary named with --plugin takes precedence over the
+// installed binary.
 func (i *initializer) findChangedBinary(entry *openbao.CatalogEntry) *pluginBinary {
 	if entry == nil {
 		return nil
@@ -35,7 +36,7 @@ func (i *initializer) findChangedBinary(entry *openbao.CatalogEntry) *pluginBina
 	return changed
 }
 
-// repairChecksum registers the checksum of a changed binary, and returns the new entry.
+// repairChecksum plans to register the checksum of a changed binary, and returns the new entry.
 //
 // OpenBao accepts any checksum, and a wrong one would stop the plugin on a healthy node. So all
 // nodes must first run the binary from a temporary entry.
@@ -53,7 +54,7 @@ func (i *initializer) repairChecksum(entry openbao.CatalogEntry, binary *pluginB
 	return entry
 }
 
-// planReload makes all nodes start the plugin again, and checks that they do.
+// planReload adds the step that restarts the plugin on all nodes and checks that it is running.
 func (i *initializer) planReload(description string, p plugin) {
 	reload := i.reloadChange()
 	step := i.add(description)
@@ -70,7 +71,8 @@ func (i *initializer) reloadChange() openbao.Change {
 	return openbao.Write("sys/plugins/reload/backend", openbao.Fields{"plugin": i.pluginName, "scope": "global"})
 }
 
-// explainChecksum adds a hint to OpenBao's refusal to start a binary with another checksum.
+// explainChecksum adds a hint to err if OpenBao refused to start a binary because of a checksum
+// mismatch.
 func explainChecksum(err error) error {
 	if err == nil || !strings.Contains(err.Error(), "checksums did not match") {
 		return err
@@ -79,11 +81,12 @@ func explainChecksum(err error) error {
 		"the plugin binary on the active node has a different checksum: %w", err)
 }
 
-// testEntryName is the name of the temporary catalog entry.
+// testEntryName returns the name of the temporary catalog entry.
 func (i *initializer) testEntryName() string { return i.pluginName + testMountSuffix }
 
-// planTestEntry checks that all nodes can start a binary, without touching the plugin that is in use.
-// It needs an entry of its own, because mounts of one entry share the process that already runs.
+// planTestEntry adds the steps that check whether all nodes can start a binary, without affecting
+// the plugin in use. The check needs its own catalog entry, because all mounts of one entry share
+// the running process.
 func (i *initializer) planTestEntry(entry openbao.CatalogEntry) {
 	entry.Name = i.testEntryName()
 	i.addEntry("register the binary under the temporary name "+entry.Name, entry)
@@ -111,9 +114,9 @@ func (i *initializer) removeEntry(description string, p plugin) {
 	}
 }
 
-// deferRemainingSteps ends a plan that only gets the plugin running. A node without the plugin reports the
-// auth method as empty, so planning the other steps now would overwrite settings that exist.
-// The last step plans them, and leaves them in [Plan.Rest].
+// deferRemainingSteps ends a plan that only gets the plugin running. A node without the plugin
+// reports the auth method as empty, so planning the other steps now would overwrite existing
+// settings. Instead, the last step plans them and stores the result in [Plan.FollowUp].
 func (i *initializer) deferRemainingSteps() {
 	i.deferred = true
 	i.add("check that the rest of the setup is complete").action = func(bao *openbao.Client) error {

@@ -12,7 +12,7 @@ import (
 	"funlab.casa/omen/internal/util/pemutil"
 )
 
-// namedRoots returns the certificates of --pki-root.
+// namedRoots parses the certificates given with --pki-root.
 func (i *initializer) namedRoots() []*x509.Certificate {
 	if i.opts.PKIRoot == "" {
 		return nil
@@ -22,15 +22,16 @@ func (i *initializer) namedRoots() []*x509.Certificate {
 	return roots
 }
 
-// documentMount returns the entry of a PKI mount for the join document. current is the entry that the
-// document has now, or nil.
+// documentMount returns the join document's entry for a PKI mount. current is the entry in the
+// current document, or nil.
 //
-// Anyone who can write to the mount controls its chain, and omen apply brings the document's roots
-// to every host. So the roots of a mount that the fleet already uses change only if the operator
-// names the new root, or if it was created next to the current root.
+// Anyone who can write to the mount controls its chain, and omen apply distributes the document's
+// roots to every host. So the roots of a mount that the fleet already uses change only if the
+// operator names the new root, or if the new root was created in the same mount as the current
+// root.
 func (i *initializer) documentMount(path string, current *joindoc.Mount) joindoc.Mount {
 	if i.defaultChains[path] == nil {
-		return joindoc.Mount{Path: path} // this plan creates the CA
+		return joindoc.Mount{Path: path} // this plan will create the CA
 	}
 	signer := i.defaultChains[path][0]
 	inUse := current != nil && current.Path == path
@@ -41,7 +42,7 @@ func (i *initializer) documentMount(path string, current *joindoc.Mount) joindoc
 		}
 	}
 	if inUse && slices.ContainsFunc(current.Roots(), func(root *x509.Certificate) bool { return joindoc.LeadsTo(signer, root, i.knownCAs) }) {
-		return *current // with both roots, if the CA is being replaced
+		return *current // keeps both roots during a CA rotation
 	}
 	root := i.findRoot(path)
 	if root == nil {
@@ -53,12 +54,12 @@ func (i *initializer) documentMount(path string, current *joindoc.Mount) joindoc
 	return i.adoptRoot(path, root)
 }
 
-// sharesRootMount reports whether the key of a root is in the same mount as the key of a current
-// root, and that mount is not the issuing mount. Only a token for that mount can have put it there,
-// and such a token already controls the current root.
+// sharesRootMount reports whether the key of root is in the same mount as the key of a current
+// root, other than the issuing mount. Only a token for that mount can have put the key there, and
+// such a token already controls the current root.
 func (i *initializer) sharesRootMount(root *x509.Certificate, current *joindoc.Mount) bool {
 	for _, mount := range fleet.Minus(i.mounts.Of("pki"), current.Path) {
-		cas := i.bao.Try().CAs(mount) // the mount may be none of ours
+		cas := i.bao.Try().CAs(mount) // ignore errors from mounts that omen does not manage
 		hasKeyOf := func(cert *x509.Certificate) bool {
 			return slices.ContainsFunc(cas, func(ca *openbao.CA) bool { return ca.Key != "" && ca.Certificate().Equal(cert) })
 		}
@@ -69,23 +70,26 @@ func (i *initializer) sharesRootMount(root *x509.Certificate, current *joindoc.M
 	return false
 }
 
-// adoptRoot returns the entry for a root that omen has not created, and shows its fingerprint.
+// adoptRoot returns the join document's entry for an existing root, and adds a note with the root's
+// fingerprint.
 func (i *initializer) adoptRoot(path string, root *x509.Certificate) joindoc.Mount {
 	i.note("hosts will trust the root %q of %s (SHA-256 %s)", commonName(root), path, fingerprint(root))
 	return joindoc.Mount{Path: path, Root: encodePEM(root)}
 }
 
-// OtherRootHint is for a mount whose CA is not below a root of the join document.
+// OtherRootHint returns the hint for a mount whose CA does not chain to a root in the join
+// document.
 func OtherRootHint(mount string) string {
 	return "anyone who can write to " + mount + " can cause this. If you did not replace the CA, restore its default issuer. " +
 		"If you did, name your own copy of the new root: omen init --pki-root FILE"
 }
 
-// findRoot follows the CA of a mount up to its root. It stops the client and returns nil if the root is unknown.
+// findRoot follows the chain of a mount's default issuer up to its root. It stops the client and
+// returns nil if the root is unknown.
 func (i *initializer) findRoot(path string) *x509.Certificate {
 	ca := i.defaultChains[path][0]
 	isParent := func(parent *x509.Certificate) bool { return ca.CheckSignatureFrom(parent) == nil }
-	for range 8 { // longer than any chain that a client accepts
+	for range 8 { // more than the longest chain that a client accepts
 		if isParent(ca) {
 			return ca
 		}
@@ -98,7 +102,7 @@ func (i *initializer) findRoot(path string) *x509.Certificate {
 	return nil
 }
 
-// noteUnlimited warns of the intermediates of a mount for which [isUnlimited] holds.
+// noteUnlimited adds a warning for each intermediate in a mount for which [isUnlimited] is true.
 func (i *initializer) noteUnlimited(m joindoc.Mount) {
 	if i.defaultChains[m.Path] == nil {
 		return

@@ -9,8 +9,8 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 )
 
-// planSettings prepares a mount for many short-lived certificates. OpenBao's defaults are for a
-// few that live long.
+// planSettings tunes a PKI mount for many short-lived certificates. OpenBao's defaults suit a few
+// long-lived certificates.
 func (i *initializer) planSettings(path string) {
 	var allChanges []openbao.Change
 	var effects []string
@@ -20,9 +20,10 @@ func (i *initializer) planSettings(path string) {
 		}
 	}
 	addIfNeeded("certificates never outlive the CA", i.truncateChanges(path))
-	// Otherwise the list expires after three days.
+	// Without auto_rebuild, the CRL expires after three days.
 	addIfNeeded("the revocation list is renewed", i.enableChanges(path+"/config/crl", "auto_rebuild"))
-	// They stay for three days after their end. Until then the serial number is enough to revoke one.
+	// Tidy keeps certificates for three days after they expire. Until then, a certificate can be
+	// revoked by its serial number.
 	addIfNeeded("expired certificates are removed", i.enableChanges(path+"/config/auto-tidy", "enabled", "tidy_cert_store", "tidy_revoked_certs"))
 	addIfNeeded("the audit log shows issued certificates", i.auditKeyChanges(path))
 	if len(allChanges) > 0 {
@@ -30,8 +31,9 @@ func (i *initializer) planSettings(path string) {
 	}
 }
 
-// planRootCRL makes OpenBao renew the CRL of a root that omen has created. Otherwise the CRL expires
-// after three days, and clients that check the whole chain reject every certificate.
+// planRootCRL enables automatic rebuilding of the CRL of a root that omen has created. Otherwise
+// the CRL expires after three days, and clients that check the whole chain reject every
+// certificate.
 func (i *initializer) planRootCRL(signer string) {
 	for _, mount := range DedicatedRootMounts(signer) {
 		if i.newRootMounts[signer] != mount && i.mounts[mount+"/"].Description != rootMountDescription {
@@ -43,8 +45,8 @@ func (i *initializer) planRootCRL(signer string) {
 	}
 }
 
-// truncateChanges lets certificates end with their CA. Otherwise all renewals are refused once the CA
-// has less time left than a certificate lives.
+// truncateChanges returns the changes that cap a certificate's expiry at that of its CA. Without
+// them, OpenBao rejects all renewals once the CA has less time left than the requested lifetime.
 func (i *initializer) truncateChanges(path string) (changes []openbao.Change) {
 	fields := openbao.Fields{"leaf_not_after_behavior": "truncate"}
 	if i.defaultChains[path] == nil {
@@ -58,7 +60,8 @@ func (i *initializer) truncateChanges(path string) (changes []openbao.Change) {
 	return changes
 }
 
-// enableChanges turns all these settings on, if one of them is off.
+// enableChanges returns the change that turns on all the given settings, or nil if they are all on
+// already.
 func (i *initializer) enableChanges(path string, settings ...string) (changes []openbao.Change) {
 	current, fields := i.bao.Read(path), openbao.Fields{}
 	for _, name := range settings {
@@ -69,7 +72,9 @@ func (i *initializer) enableChanges(path string, settings ...string) (changes []
 	return changes
 }
 
-// auditKeyChanges lets the audit log show who had what signed. Certificates and serial numbers are public.
+// auditKeyChanges returns the change that makes the audit log record CSRs, certificates and serial
+// numbers without hashing them, so that it shows who requested which certificate. These values are
+// public.
 func (i *initializer) auditKeyChanges(path string) []openbao.Change {
 	config := i.mounts[path+"/"].Config
 	requestKeys, responseKeys := fleet.Union(config.RequestKeys, "csr", "serial_number"), fleet.Union(config.ResponseKeys, "certificate", "serial_number")

@@ -14,7 +14,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// initAndCheckIdempotent runs omen init twice. The second run, without options, must find nothing to do.
+// initAndCheckIdempotent runs omen init, and checks that a second run without options has nothing
+// to do. It returns the first plan.
 func initAndCheckIdempotent(t *testing.T, bao *openbao.Client, setup Setup) *Plan {
 	t.Helper()
 	p, _ := Init(bao, setup)
@@ -53,9 +54,10 @@ func TestInitUpdatesExistingFleet(t *testing.T) {
 			t.Errorf("omen init takes a new root from the mount: %v", p.Err())
 		}
 		initAndCheckIdempotent(t, bao, Setup{PKIRoot: fmt.Sprint(root)})
-		root = replaceByHand("3") // needs no option, because the key of Root 2 is in the same mount
+		// No --pki-root is needed, because the key of Root 2 is in the same mount.
+		root = replaceByHand("3")
 		initAndCheckIdempotent(t, bao, Setup{})
-		f.Delete("sys/mounts/pki_root") // now only the join document has it
+		f.Delete("sys/mounts/pki_root") // now only the join document has the root
 		initAndCheckIdempotent(t, bao, Setup{})
 		if got := strings.TrimSpace(bao.Fleet().PKI.Root); got != root {
 			t.Errorf("hosts get the root\n%s", got)
@@ -63,7 +65,8 @@ func TestInitUpdatesExistingFleet(t *testing.T) {
 	})
 }
 
-// omen init goes on to the nodes with OpenBao 2.6.2, and not with Vault of any version.
+// With OpenBao 2.6.2, omen init passes the version check and fails later, when it lists the nodes
+// of the fake server.
 func TestInitRejectsVaultAndOldOpenBao(t *testing.T) {
 	for fields, want := range map[string]string{
 		`"version": "2.6.1"`:                      "omen needs 2.6.2 or newer",

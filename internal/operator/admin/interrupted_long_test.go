@@ -13,8 +13,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// TestInitResumesAfterInterruption breaks omen init off after each of its writes, each time in a namespace
-// that nobody has made ready, and types it again.
+// The test interrupts omen init after each of its writes, each time in a new namespace, and checks
+// that a second run completes the setup.
 func TestInitResumesAfterInterruption(t *testing.T) {
 	c, root := startCluster(t, 1)
 	installPlugin(t, c.Nodes[0], baseVersion)
@@ -48,7 +48,8 @@ func TestInitResumesAfterInterruption(t *testing.T) {
 	}
 }
 
-// checkInitComplete finds nothing to do, and one CA in each mount.
+// checkInitComplete checks that omen init has nothing left to do, and that each PKI mount has
+// exactly one issuer.
 func checkInitComplete(t *testing.T, bao *openbao.Client, opts admin.Setup) {
 	t.Helper()
 	plan, err := planInit(bao, opts)

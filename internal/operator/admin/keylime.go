@@ -10,8 +10,8 @@ import (
 	"funlab.casa/omen/internal/shared/keylimestate"
 )
 
-// observeKeylime reads the Keylime records, if the file has Keylime hosts. Without attest they only
-// make a warning more exact, so a token that may not read them can still plan.
+// observeKeylime reads the Keylime records if the fleet file has hosts that use Keylime. If no host
+// sets attest, the records only refine a warning, so a token that may not read them can still plan.
 func observeKeylime(bao *openbao.Client, o *fleet.Observed, hosts []*fleet.Host) {
 	if !slices.ContainsFunc(hosts, (*fleet.Host).UsesKeylime) {
 		return
@@ -26,7 +26,8 @@ func observeKeylime(bao *openbao.Client, o *fleet.Observed, hosts []*fleet.Host)
 }
 
 // AddAttestations sets [Host.Keylime] for the hosts that have a Keylime agent, and returns the
-// records. If the token may not read them, the states are unknown, and the result is nil.
+// Keylime records. If the token may not read the records, it sets the states to unknown and returns
+// nil.
 func AddAttestations(bao *openbao.Client, hosts []*Host) *fleet.Attestations {
 	child := bao.Try()
 	attestations := fleet.NewAttestations(child.Keylime())
@@ -51,9 +52,10 @@ func AddAttestations(bao *openbao.Client, hosts []*Host) *fleet.Attestations {
 	return attestations
 }
 
-// hasKeylimeAgent goes by the host's report, and by its PKI roles if [Certify] has read them.
+// hasKeylimeAgent reports whether the host runs a Keylime agent, based on its report and, if
+// [LoadCertificates] has read them, its PKI roles.
 func (h *Host) hasKeylimeAgent() bool {
-	const name = "agent" // of the certificate
+	const name = "agent" // name of the Keylime agent's certificate
 	_, reported := h.Reported().Find(name)
 	return reported || h.Reported().HasPushAgent() || slices.ContainsFunc(h.Certificates, func(c *Certificate) bool { return c.Name == name })
 }

@@ -14,7 +14,6 @@ import (
 	"funlab.casa/omen/internal/shared/joindoc"
 )
 
-// The mount stands in the line only where it is not the usual one.
 func TestJoinAddressIncludesNonDefaultMount(t *testing.T) {
 	for _, tc := range []struct{ address, namespace, auth, want string }{
 		{"https://bao.example.test:8200", "", "auth/tpm", "https://bao.example.test:8200"},
@@ -28,8 +27,8 @@ func TestJoinAddressIncludesNonDefaultMount(t *testing.T) {
 	}
 }
 
-// The line names an address that answers; the only one is named untested, since a slow link is
-// no reason to refuse it.
+// A single address is returned without a probe, because a slow connection is no reason to reject
+// it.
 func TestFirstReachableAddress(t *testing.T) {
 	up := httptest.NewTLSServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	defer up.Close()

@@ -10,7 +10,7 @@ import (
 	"funlab.casa/omen/internal/testutil/fleettest"
 )
 
-// A list is read to its end if a policy limits its pages, or filters them.
+// A list must be read completely even if a policy limits the page size or filters the keys.
 func TestListKeysWithPaginationLimit(t *testing.T) {
 	f := testServer.New(t)
 	for _, name := range strings.Fields("a b c d e") {

@@ -14,12 +14,13 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// The plugin of this tree as two releases.
+// The tests build the plugin from this source tree under two version numbers.
 const baseVersion, nextVersion = "v0.2.0", "v0.2.1"
 
-var builtPlugins = map[string]baotest.Plugin{} // as their packages lay them
+var builtPlugins = map[string]baotest.Plugin{} // keyed by version
 
-// startCluster starts servers that know nothing but their configuration, and logs in.
+// startCluster builds the plugins, starts a cluster that does not have them installed, and connects
+// as an administrator.
 func startCluster(t *testing.T, nodes int) (*baotest.Cluster, *openbao.Client) {
 	t.Helper()
 	for _, v := range []string{baseVersion, nextVersion} {
@@ -48,14 +49,16 @@ func startCluster(t *testing.T, nodes int) (*baotest.Cluster, *openbao.Client) {
 	return c, bao
 }
 
-// installPlugin does what the plugin's package does.
+// installPlugin copies a plugin binary into a node's plugin directory, as the plugin's package
+// would.
 func installPlugin(t *testing.T, n *baotest.Node, version string) {
 	t.Helper()
 	_, err := n.Place(builtPlugins[version])
 	must.OK(t, err)
 }
 
-// loopbackOptions is a wish for servers on the loopback, which omen does not offer by itself.
+// loopbackOptions returns options that name the cluster's loopback addresses, which omen init does
+// not publish by default.
 func loopbackOptions(c *baotest.Cluster) admin.Setup { return admin.Setup{Addresses: c.Addresses()} }
 
 func connect(t *testing.T) (*openbao.Client, error) {
@@ -74,7 +77,7 @@ func planInit(c *openbao.Client, opts admin.Setup) (*admin.Plan, error) {
 	return p, p.Err()
 }
 
-// runInit does what omen init does.
+// runInit plans and executes omen init, and returns the resulting join document.
 func runInit(c *openbao.Client, opts admin.Setup) (openbao.Fleet, error) {
 	c = c.Try()
 	p, _ := admin.Init(c, opts)

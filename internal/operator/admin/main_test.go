@@ -15,7 +15,7 @@ var testServer *fleettest.Server
 
 func TestMain(m *testing.M) { os.Exit(fleettest.Main(m, &testServer)) }
 
-// newTestFleet makes a fleet for a test, and connects as its operator.
+// newTestFleet creates a fleet for one test, and connects to it as the operator.
 func newTestFleet(t *testing.T) (*fleettest.Fleet, *openbao.Client) {
 	t.Helper()
 	return testServer.New(t), connect(t)

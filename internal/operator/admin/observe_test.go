@@ -12,7 +12,8 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// OpenBao returns what a plan has written as it is wanted, and the host gets its names by it.
+// After a plan is executed, reading OpenBao back must yield no diff, and the host must be able to
+// get certificates for exactly its names.
 func TestApplyConvergesAndGrantsNames(t *testing.T) {
 	f, bao := newTestFleet(t)
 	host := f.Host("spire")

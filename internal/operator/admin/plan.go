@@ -13,25 +13,27 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// Plan is what a command changes, in an order in which it may stop anywhere.
+// Plan lists the changes that a command will make. The steps are ordered so that it is safe to stop
+// after any of them.
 type Plan struct {
 	Steps []*Step  `json:"steps"`
-	Done  int      `json:"done"`            // how many steps were made
-	Notes []string `json:"notes,omitempty"` // what the operator should know
+	Done  int      `json:"done"`            // number of completed steps
+	Notes []string `json:"notes,omitempty"` // messages to show to the operator
 
-	Waiting func() `json:"-"` // is called once if Do waits for another operator; may be nil
+	// OnWait, if not nil, is called once if Execute has to wait for another operator.
+	Waiting func() `json:"-"`
 
-	// Rest is set by Do if more steps could be planned only after this plan was carried out.
-	// The operator has not confirmed them yet.
+	// FollowUp is set by Execute if further steps could be planned only after this plan had run.
+	// The operator has not confirmed these steps yet.
 	Rest *Plan `json:"-"`
 
 	bao             *openbao.Client
-	lock            *openbao.Lock               // as it was before the plan was made; nil if the plan needs no lock
-	lockTTL         time.Duration               // how long the lock outlives a killed program; 0 is a minute
-	replan          func(*openbao.Client) *Plan // makes the plan anew; with it, Do waits for the lock
-	continueOnError bool                        // a failed step does not stop the others
+	lock            *openbao.Lock               // fleet lock as read before planning; nil if no lock is needed
+	lockTTL         time.Duration               // how long the lock outlives a killed process; 0 means a minute
+	replan          func(*openbao.Client) *Plan // rebuilds the plan; if set, Execute waits for the lock
+	continueOnError bool                        // a failed step does not stop later steps
 
-	deferred bool // the plan only gets the plugin running, see deferRemainingSteps
+	deferred bool // the plan only starts the plugin; see deferRemainingSteps
 }
 
 // Step is one part of a plan.
@@ -39,10 +41,10 @@ type Step struct {
 	Words string `json:"does"`
 	Made  bool   `json:"-"`
 
-	dependsOn []*Step // earlier steps of an urgent plan without which this one is skipped
+	dependsOn []*Step // the step is skipped unless these steps succeeded
 	changes   []openbao.Change
-	action    func(*openbao.Client) error // work after the changes that depends on answers; may be nil
-	script    []string                    // that work as shell commands
+	action    func(*openbao.Client) error // optional work that runs after the changes
+	script    []string                    // shell equivalent of action
 }
 
 func (p *Plan) add(description string, changes ...openbao.Change) *Step {
@@ -55,11 +57,13 @@ func (p *Plan) note(format string, args ...any) {
 	p.Notes = append(p.Notes, fmt.Sprintf(format, args...))
 }
 
-// Err returns why the plan could not be made. Such a plan must not be shown, and does nothing.
+// Err returns the error that occurred during planning. A plan with an error must not be shown, and
+// executing it changes nothing.
 func (p *Plan) Err() error { return p.bao.Err() }
 
-// Do makes the steps. If the plan needs the fleet's lock and another operator was faster, it is
-// refused, unless it can wait.
+// Execute runs the steps, holding the fleet lock if the plan needs it. If another operator holds
+// the lock or has changed the fleet since planning, Execute fails, unless the plan can be rebuilt.
+// In that case it waits for the lock, and runs the steps if they are unchanged.
 func (p *Plan) Do() error {
 	switch {
 	case p.Err() != nil || len(p.Steps) == 0:
@@ -81,7 +85,8 @@ func (p *Plan) Do() error {
 	return err
 }
 
-// runIfUnchanged makes the steps if they are still those that the operator has confirmed.
+// runIfUnchanged rebuilds the plan, and runs the steps only if they are the same as those that the
+// operator has confirmed.
 func (p *Plan) runIfUnchanged(bao *openbao.Client) error {
 	checkUnchanged(bao, p.Commands(), p.replan(bao).Commands())
 	return p.run(bao)
@@ -93,7 +98,8 @@ func checkUnchanged(bao *openbao.Client, planned, current []string) {
 	}
 }
 
-// run returns the first error. Only an urgent plan continues after it, while OpenBao answers.
+// run runs the steps and returns the first error. If continueOnError is set, it continues after a
+// failed step as long as OpenBao is reachable.
 func (p *Plan) run(bao *openbao.Client) (firstErr error) {
 	for _, step := range p.Steps {
 		if slices.ContainsFunc(step.dependsOn, func(dependency *Step) bool { return !dependency.Made }) {
@@ -112,12 +118,14 @@ func (p *Plan) run(bao *openbao.Client) (firstErr error) {
 	return firstErr
 }
 
-// addFailingStep adds a step to an urgent plan that will only report why it cannot be made.
+// addFailingStep adds a step that only returns err. A plan with continueOnError uses it to report
+// an error without blocking its other steps.
 func (p *Plan) addFailingStep(description string, err error) {
 	p.add(description).action = func(*openbao.Client) error { return err }
 }
 
-// applyAll makes changes until one fails, and returns those that were not made.
+// applyAll applies changes in order until one fails. It returns the changes that were not applied,
+// including the failed one.
 func applyAll(bao *openbao.Client, changes ...openbao.Change) ([]openbao.Change, error) {
 	for i, change := range changes {
 		if bao.Make(change); bao.Err() != nil {

@@ -14,7 +14,7 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 )
 
-// pluginBinary is a plugin binary on this machine.
+// pluginBinary is the path and checksum of a plugin binary on this machine.
 type pluginBinary struct{ path, sha256 string }
 
 func readBinary(path string) (pluginBinary, error) {
@@ -40,10 +40,11 @@ func pluginDirectories(nodes openbao.Nodes) (dirs []string) {
 	return dirs
 }
 
-// changedBinary compares a catalog entry with its binary on this machine. It returns the binary
-// if the checksums differ, nil if they match, and an error if there is nothing to compare.
+// changedBinary compares the checksum of a catalog entry with the binary on this machine. It
+// returns the binary if the checksums differ, nil if they match, and an error if the binary is
+// missing or unreadable.
 //
-// OpenBao itself compares them only when it starts the plugin, and has no API to read a binary.
+// OpenBao compares the checksums only when it starts the plugin, and has no API to read a binary.
 func changedBinary(entry *openbao.CatalogEntry, nodes openbao.Nodes) (*pluginBinary, error) {
 	found := false
 	for _, dir := range pluginDirectories(nodes) {
@@ -64,8 +65,9 @@ func changedBinary(entry *openbao.CatalogEntry, nodes openbao.Nodes) (*pluginBin
 	return nil, nil
 }
 
-// checksumUnknown begins the note for a checksum that could not be compared.
+// checksumUnknown is the prefix of the note about a checksum that could not be compared.
 const checksumUnknown = "cannot check the plugin binary against its registered checksum: "
 
-// declaredHint explains how to repair a checksum that omen cannot register.
+// declaredHint explains how to repair the checksum of a plugin that is declared in the servers'
+// configuration, which omen cannot change.
 const declaredHint = "restore the previous binary, or correct sha256sum in the plugin stanza of every server's configuration"

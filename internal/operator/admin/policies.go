@@ -11,12 +11,14 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 )
 
-// A grant is what some commands need at some paths. AUTH and PKI stand for the fleet's mounts,
-// CA for those of PKI and those of their roots.
+// A grant is a set of capabilities on a set of paths, both separated by spaces. A path may start
+// with a placeholder: AUTH for the auth method, PKI for the fleet's issuing mounts, or CA for the
+// issuing mounts and the mounts of their roots.
 type grant struct{ capabilities, paths, extraFields string }
 
-// onCallGrants is for hosts, host, pending, quarantine and enable. It gives no certificate. It cannot
-// change identities, because a policy cannot tell the identity of a host from that of a person.
+// onCallGrants allow omen hosts, host, pending, quarantine and enable. They do not allow issuing
+// certificates. They also do not allow changing identities, because a policy cannot distinguish a
+// host's identity from a user's.
 var onCallGrants = []grant{
 	{"read list", "AUTH/host/+ AUTH/hosts/detailed AUTH/verdict/+ AUTH/statistics AUTH/pending PKI/roles/* PKI/certs/* PKI/crl/rotate", ""},
 	{"read", "AUTH/fleet AUTH/join-document/+ AUTH/keylime", ""},
@@ -24,7 +26,8 @@ var onCallGrants = []grant{
 	{"update", "identity/lookup/entity", onlyTPMAliasParameters},
 }
 
-// statusGrants is for omen status. OpenBao's lookup of an identity is a write request, but changes nothing.
+// statusGrants allow omen status. Looking up an identity requires the update capability, but
+// changes nothing.
 var statusGrants = []grant{
 	{"read list", "AUTH/hosts/detailed AUTH/join-document AUTH/tombstone PKI/roles/* PKI/certs/* sys/policies/detailed/acl", ""},
 	{"read", "AUTH/fleet AUTH/join-document/+ AUTH/config AUTH/role/+ AUTH/tombstone/+ AUTH/verdict/+ PKI/issuer/+ sys/policies/acl/*", ""},
@@ -32,20 +35,21 @@ var statusGrants = []grant{
 	{"update", "identity/lookup/entity", onlyTPMAliasParameters},
 }
 
-// nodeStatusGrants lets omen status check the nodes of the cluster. OpenBao requires sudo even to read
-// these paths, and only has them in the root namespace.
+// nodeStatusGrants allow omen status to check the nodes of the cluster. OpenBao requires sudo even
+// to read these paths, and serves them only in the root namespace.
 var nodeStatusGrants = []grant{
 	{"read sudo", "sys/ha-status sys/storage/raft/configuration sys/config/state/sanitized sys/plugins/catalog/auth/+ sys/auth/+", ""},
 }
 
-// operatorGrants is for all commands but init.
+// operatorGrants allow all commands except omen init.
 var operatorGrants = []grant{
 	{"create read update patch delete list", "AUTH/* PKI/roles/* sys/policies/acl/omen-host-*", ""},
 	{"read list", "PKI/crl/rotate sys/policies/acl/* sys/policies/detailed/acl identity/group/id/+", ""},
 	{"update", "PKI/revoke identity/lookup/entity", ""},
 	{"update delete", "identity/entity/id/+", onlyDisabledParameter},
 	{"delete", "identity/entity-alias/id/+", ""},
-	{"read", "kv/config kv/subkeys/hosts/* kv/subkeys/shared/*", ""}, // whether a secret has a value, and never the value
+	// These paths show whether a secret has a value, but never the value itself.
+	{"read", "kv/config kv/subkeys/hosts/* kv/subkeys/shared/*", ""},
 	{"read list", "CA/roles/* CA/certs/* CA/issuers CA/keys CA/config/acme", ""},
 	{"read update patch delete", "CA/config/issuers CA/issuer/+ CA/key/+", ""},
 	{"update", "CA/root/rotate/internal CA/issuer/+/sign-self-issued CA/issuer/+/sign-intermediate " +
@@ -57,7 +61,7 @@ const (
 	onlyTPMAliasParameters = `, allowed_parameters = { "alias_name" = ["sha256-*"], "alias_mount_accessor" = [] }`
 )
 
-// Policies writes the policies of an operator, of a person on call, and of a health check.
+// Policies returns the plan that writes the policies omen-operator, omen-on-call and omen-status.
 func Policies(bao *openbao.Client) *Plan {
 	p, f := &Plan{bao: bao}, requireFleet(bao)
 	existing, toCreate := rootMounts(bao.Try(), f)
@@ -71,8 +75,8 @@ func Policies(bao *openbao.Client) *Plan {
 	return p
 }
 
-// rootMounts returns the mounts that have, or will get, the keys of the fleet's roots, as far as
-// they can be found. toCreate are those that omen ca replace has yet to mount.
+// rootMounts returns the mounts that hold the keys of the fleet's roots, as far as the token can
+// see them. toCreate lists the mounts that omen ca replace will create.
 func rootMounts(bao *openbao.Client, f openbao.Fleet) (existing, toCreate []string) {
 	bao.PKI = openbao.Get[struct{ Secret openbao.Mounts }](bao, "sys/internal/ui/mounts").Secret.Of("pki")
 	for _, a := range readAuthorities(bao, f) {
@@ -103,7 +107,8 @@ func policyChange(name string, mounts map[string][]string, grants []grant) openb
 	return openbao.Write(openbao.PolicyPath(name), openbao.Fields{"policy": strings.Join(rules, "")})
 }
 
-// expandPlaceholder puts each mount in the place of the word that stands for it.
+// expandPlaceholder returns one path for each mount that the placeholder at the start of pattern
+// stands for.
 func expandPlaceholder(pattern string, mounts map[string][]string) []string {
 	if first, rest, _ := strings.Cut(pattern, "/"); mounts[first] != nil {
 		return crossJoin(mounts[first], "/"+rest)

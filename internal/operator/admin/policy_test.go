@@ -9,7 +9,8 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 )
 
-// What the audit concludes from policies is what a token that has them may do.
+// The audit evaluates policies locally. Its result must match the capabilities that OpenBao gives
+// to a token with the same policies.
 func TestPolicyEvaluationMatchesOpenBao(t *testing.T) {
 	f := testServer.New(t)
 	paths := []string{

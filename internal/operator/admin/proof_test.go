@@ -15,7 +15,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// lyingRunner is a machine that reports the TPM of another one, and that it has joined.
+// lyingRunner simulates a machine that reports another machine's TPM ID, and claims to have joined
+// without logging in.
 type lyingRunner struct {
 	fakeRunner
 	onJoin func()
@@ -26,7 +27,8 @@ func (l *lyingRunner) Join(context.Context, *fleet.Host, []string) ([]remote.Ser
 	return nil, true, nil
 }
 
-// A TPM ID that a machine does not prove leaves nothing that keeps its true owner out.
+// If a machine reports a TPM ID but does not prove it, no record, approval or ban may remain that
+// would lock out the TPM's real owner.
 func TestApplyUndoesEnrolmentOfUnprovenTPM(t *testing.T) {
 	f, bao := newTestFleet(t)
 	f.Ready()
@@ -51,7 +53,8 @@ func TestApplyUndoesEnrolmentOfUnprovenTPM(t *testing.T) {
 	}
 }
 
-// The same holds for a TPM that waits for approval, which gets its record at once, and after Ctrl-C.
+// A pending TPM gets its host record as soon as it is approved. That record must be removed too,
+// even after Ctrl-C.
 func TestInterruptedApplyUndoesApprovalOfPendingTPM(t *testing.T) {
 	f, bao := newTestFleet(t)
 	f.Ready()
@@ -68,7 +71,8 @@ func TestInterruptedApplyUndoesApprovalOfPendingTPM(t *testing.T) {
 
 func (*fakeRunner) Renew(context.Context, *fleet.Host, ...string) error { return nil }
 
-// alreadyJoinedRunner is a machine that has joined before. It only logs in when it renews.
+// alreadyJoinedRunner simulates a machine that has joined before under another name, so it logs in
+// only when it renews.
 type alreadyJoinedRunner struct{ lyingRunner }
 
 func (r *alreadyJoinedRunner) Renew(ctx context.Context, h *fleet.Host, _ ...string) error {
@@ -86,7 +90,7 @@ func TestApplyEnrolsPreviouslyJoinedMachine(t *testing.T) {
 	}
 }
 
-// A token may enrol hosts by ssh without the right to approve, read or delete one.
+// A token can enrol hosts over SSH without permission to approve, read or delete a host.
 func TestApplyEnrolsWithMinimalPolicy(t *testing.T) {
 	f := testServer.New(t)
 	f.Ready()

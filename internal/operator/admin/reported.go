@@ -11,11 +11,14 @@ import (
 	"funlab.casa/omen/internal/shared/pkirole"
 )
 
-// reportResolver looks up the serial numbers that hosts report. A host can report any serial
-// number, and OpenBao does not record who requested a certificate, so the names decide.
+// reportResolver looks up the certificates whose serial numbers hosts report. A host can report any
+// serial number, and OpenBao does not record who requested a certificate, so ownership is inferred
+// from the certificate's names.
 type reportResolver struct {
-	bao   *openbao.Client
-	roles func() []*pkirole.Role // of all hosts; only read when a certificate does not fit its role
+	bao *openbao.Client
+	// roles returns the PKI roles of all hosts. They are read only if a certificate does not match
+	// its own role.
+	roles func() []*pkirole.Role
 }
 
 func newReportResolver(bao *openbao.Client) *reportResolver {
@@ -25,12 +28,12 @@ func newReportResolver(bao *openbao.Client) *reportResolver {
 	return &reportResolver{bao: bao, roles: roles}
 }
 
-// belongsTo reports whether a certificate that a host reports for one of its PKI roles is really
-// that host's.
+// belongsTo reports whether a certificate that a host reports for one of its PKI roles really
+// belongs to that host.
 //
 // A certificate with names that the role does not allow may have been issued before those names
-// were removed. It counts as the host's if the role still allows one of its names, unless the
-// role of another host lists all of them.
+// were removed. It counts as the host's if the role still allows one of its names, unless the role
+// of another host lists all of them.
 func (r *reportResolver) belongsTo(role *pkirole.Role, cert *x509.Certificate) bool {
 	names := subjectNames(cert)
 	if !slices.ContainsFunc(names, role.Signs) {
@@ -44,7 +47,8 @@ func (r *reportResolver) belongsTo(role *pkirole.Role, cert *x509.Certificate) b
 	})
 }
 
-// subjectNames returns the DNS names and addresses of a certificate, or else its common name.
+// subjectNames returns the DNS names and IP addresses of a certificate, or its common name if it
+// has neither.
 func subjectNames(cert *x509.Certificate) []string {
 	names := slices.Clone(cert.DNSNames)
 	for _, ip := range cert.IPAddresses {

@@ -12,20 +12,20 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 )
 
-// Revocation is what became of a host's certificates.
+// Revocation is the result of [Revoke].
 type Revocation struct {
-	Revoked []openbao.Issued `json:"revoked"` // grows while the plan is done
-	Shared  []Shared         `json:"shared"`  // not revoked
-	Missing []string         `json:"missing"` // what it may have, and OpenBao does not keep
+	Revoked []openbao.Issued `json:"revoked"` // filled in while the plan is executed
+	Shared  []Shared         `json:"shared"`  // not revoked, because other hosts may use them
+	Missing []string         `json:"missing"` // descriptions of certificates that OpenBao cannot list
 }
 
-// Shared is a certificate that may belong to other hosts.
+// SharedCertificate is a certificate that may also belong to the listed other hosts.
 type Shared struct {
 	openbao.Issued
 	Hosts []string `json:"hosts"`
 }
 
-// Revoke revokes the certificates that only these hosts can have.
+// Revoke plans to revoke the certificates that can belong only to the named hosts.
 func Revoke(bao *openbao.Client, names ...string) (*Plan, *Revocation) {
 	p, r, hosts := &Plan{bao: bao, continueOnError: true}, new(Revocation), Hosts(bao, Query{})
 	index, mounts := buildRoleIndex(bao, hosts), []string{}
@@ -39,7 +39,7 @@ func Revoke(bao *openbao.Client, names ...string) (*Plan, *Revocation) {
 			}
 		}
 	}
-	if err := bao.CheckPKI(); err != nil { // the other mounts are still worth revoking in
+	if err := bao.CheckPKI(); err != nil { // report the error, but still revoke in the other mounts
 		r.Missing = append(r.Missing, "certificates that cannot be listed: "+err.Error())
 	}
 	for _, h := range hosts {
@@ -53,7 +53,7 @@ func Revoke(bao *openbao.Client, names ...string) (*Plan, *Revocation) {
 	return p, r
 }
 
-// planMount adds the steps for one mount.
+// planMount adds the revocation steps for one mount.
 func (r *Revocation) planMount(p *Plan, index *roleIndex, mount string, names []string) {
 	before := len(p.Steps)
 	for _, issued := range p.bao.Issued(mount) {
@@ -72,7 +72,8 @@ func (r *Revocation) planMount(p *Plan, index *roleIndex, mount string, names []
 			}
 		}
 	}
-	if len(p.Steps) > before { // with auto_rebuild, OpenBao would wait until the list is about to expire
+	// Rebuild the CRL now. With auto_rebuild, OpenBao would wait until the CRL is about to expire.
+	if len(p.Steps) > before {
 		p.add("the revocation list of " + mount + " is rebuilt").action = func(bao *openbao.Client) error {
 			bao.Read(mount + "/crl/rotate")
 			return bao.Err()
@@ -80,7 +81,8 @@ func (r *Revocation) planMount(p *Plan, index *roleIndex, mount string, names []
 	}
 }
 
-// describeUnstored describes a certificate that OpenBao does not store.
+// describeUnstored describes a certificate that cannot be revoked because its role has no_store
+// set.
 func (c *Certificate) describeUnstored() string {
 	until := "for as long as " + c.PKIRole.Mount + " lets them live"
 	if !c.Ends.IsZero() {

@@ -9,7 +9,8 @@ import (
 	"funlab.casa/omen/internal/testutil/fleettest"
 )
 
-// OpenBao's list shows five names of a certificate. The one that tells its host may be the sixth.
+// OpenBao's certificate list shows only five names per certificate, but the name that identifies
+// the host may be the sixth.
 func TestRevokeWithManyNames(t *testing.T) {
 	f, bao := newTestFleet(t)
 	names := func(host string) []string {

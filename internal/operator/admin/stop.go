@@ -12,8 +12,8 @@ import (
 	"funlab.casa/omen/internal/shared/pkirole"
 )
 
-// Quarantine refuses the logins of hosts, and then the tokens that they already have. The second
-// part needs a token that may disable identities.
+// Quarantine plans to block the logins of hosts, and then to invalidate the tokens that they
+// already hold. The second part requires a token that may disable identities.
 func Quarantine(bao *openbao.Client, names ...string) *Plan {
 	p := &Plan{bao: bao, continueOnError: true}
 	var found []string
@@ -32,8 +32,8 @@ func Quarantine(bao *openbao.Client, names ...string) *Plan {
 	return p
 }
 
-// noteSecrets names the secrets that a host may have copied. If the token may not read the host's
-// policy, it says so and does not stop the plan.
+// noteSecrets adds a note that lists the secrets that a host may have copied. If the host's policy
+// cannot be read, the note reports that instead, and the plan continues.
 func (p *Plan) noteSecrets(host string) {
 	child := p.bao.Try()
 	names := fleet.SecretsIn(child.Policy(attest.HostPolicy(host)), host)
@@ -44,7 +44,7 @@ func (p *Plan) noteSecrets(host string) {
 	}
 }
 
-// Enable undoes [Quarantine]. OpenBao refuses the login of a disabled identity, so a host stays
+// Enable plans to undo [Quarantine]. OpenBao rejects logins of a disabled identity, so a host stays
 // quarantined if its identity cannot be enabled.
 func Enable(bao *openbao.Client, names ...string) *Plan {
 	p := &Plan{bao: bao, continueOnError: true}
@@ -62,8 +62,8 @@ func Enable(bao *openbao.Client, names ...string) *Plan {
 	return p
 }
 
-// setState adds the step that changes the state of a host, and returns it. It also tries a host
-// whose record it cannot read. For a host that does not exist it adds a failing step and returns nil.
+// setState adds and returns the step that changes the state of a host. It adds the step even if the
+// host's record cannot be read. If the host does not exist, it adds a failing step and returns nil.
 func (p *Plan) setState(name, action, effect string) *Step {
 	if err := checkExpanded(p.bao, name); err != nil {
 		p.addFailingStep(name+" "+effect, err)
@@ -77,7 +77,8 @@ func (p *Plan) setState(name, action, effect string) *Step {
 	return p.add(name+" "+effect, openbao.Write(p.bao.HostPath(name)+"/"+action, nil))
 }
 
-// Remove takes hosts out of OpenBao. Some may be gone already, as after an interruption.
+// Remove plans to delete hosts from OpenBao. It accepts hosts that are already partly removed, so
+// that an interrupted removal can be resumed.
 func Remove(bao *openbao.Client, names ...string) *Plan {
 	p := &Plan{bao: bao, lock: bao.Lock(), replan: func(bao *openbao.Client) *Plan { return Remove(bao, names...) }}
 	for _, name := range names {
@@ -100,7 +101,8 @@ func Remove(bao *openbao.Client, names ...string) *Plan {
 	return p
 }
 
-// removeHost deletes the permissions of a host, then its record, then its identity.
+// removeHost adds the steps that delete a host's PKI roles and policy, then its record, and then
+// its identity.
 func (p *Plan) removeHost(h openbao.Host, roles []*pkirole.Role, bans func() []*openbao.Ban) {
 	for _, r := range roles {
 		p.add(h.Name+" gets no more certificates for "+r.Program(), openbao.Delete(r.Path()))
@@ -111,7 +113,9 @@ func (p *Plan) removeHost(h openbao.Host, roles []*pkirole.Role, bans func() []*
 	}
 	if h.State != "" {
 		p.add(h.Name+" is removed, and its TPM is banned", openbao.Delete(p.bao.HostPath(h.Name)))
-	} else { // an interrupted removal has left its TPMs as bans
+		// An interrupted removal has already deleted the record. Recover the host's TPM IDs from its
+		// bans.
+	} else {
 		for _, b := range bans() {
 			if b.Host == h.Name && b.Reason == "deleted" {
 				h.TPMIDs = append(h.TPMIDs, attest.TPMID(b.Name))
@@ -121,7 +125,8 @@ func (p *Plan) removeHost(h openbao.Host, roles []*pkirole.Role, bans func() []*
 	p.removeIdentity(h)
 }
 
-// removeIdentity deletes what a host's logins have left. By then the host cannot create it again.
+// removeIdentity adds the steps that delete the entities or aliases that the host's logins have
+// created. They run after the record is deleted, so the host cannot create them again.
 func (p *Plan) removeIdentity(h openbao.Host) {
 	for _, e := range p.bao.Entities(h) {
 		if len(e.Others) == 0 {

@@ -33,7 +33,7 @@ func checkLoginRejected(t *testing.T, h *fleettest.Host, want attest.Rule) {
 	}
 }
 
-// A host in quarantine neither gets in nor goes on with the token that it has.
+// A quarantined host can neither log in nor use the token that it already holds.
 func TestQuarantineAndEnable(t *testing.T) {
 	f, bao := newTestFleet(t)
 	web := f.Enrol("web", "nginx", "web.example.test")
@@ -60,7 +60,7 @@ func TestQuarantineAndEnable(t *testing.T) {
 	}
 }
 
-// Whoever shares an identity with the host goes on.
+// A user who shares an identity with the host must keep a working token.
 func TestQuarantineAndRemoveKeepSharedIdentity(t *testing.T) {
 	f, bao := newTestFleet(t)
 	web := f.Enrol("web", "nginx", "web.example.test")
@@ -79,8 +79,8 @@ func TestQuarantineAndRemoveKeepSharedIdentity(t *testing.T) {
 	}
 }
 
-// Interrupted behind any step, the same command goes on, and leaves nothing of the host but
-// what bans its TPM.
+// The test stops a removal after each step and runs it again. Only the ban of the host's TPM may
+// remain.
 func TestRemoveResumesAfterInterruption(t *testing.T) {
 	f, bao := newTestFleet(t)
 	totalSteps := 0
@@ -135,7 +135,7 @@ func TestReplaceTPMBansOldTPMUntilReleased(t *testing.T) {
 	}
 }
 
-// A removal waits for other operators, and then does only what was confirmed.
+// A removal waits for the fleet lock, and then runs only if its steps are still the confirmed ones.
 func TestRemoveWaitsForLockAndRejectsStalePlan(t *testing.T) {
 	f, bao := newTestFleet(t)
 	f.Enrol("a", "nginx", "a.example.test")
@@ -153,7 +153,6 @@ func TestRemoveWaitsForLockAndRejectsStalePlan(t *testing.T) {
 	mustExecute(t, Remove(bao, "b"))
 }
 
-// What fails says what was done before it, and what was not.
 func TestFailedPlanCountsStepsAndReleasesLock(t *testing.T) {
 	f, bao := newTestFleet(t)
 	f.Enrol("web", "nginx", "web.example.test")
@@ -164,7 +163,7 @@ func TestFailedPlanCountsStepsAndReleasesLock(t *testing.T) {
 	if err == nil || p.Done != 1 {
 		t.Errorf("%d steps done, %v", p.Done, err)
 	}
-	mustExecute(t, Remove(bao, "web")) // its turn had ended
+	mustExecute(t, Remove(bao, "web")) // succeeds only if the failed plan released the lock
 }
 
 func TestRevokeSkipsSharedCertificates(t *testing.T) {

@@ -21,10 +21,10 @@ const (
 	IntelHost = "ekop.intel.com"
 )
 
-// ErrNoService means that no service is built in for a TPM's manufacturer.
+// ErrNoService means that this package knows no certificate service for a TPM's manufacturer.
 var ErrNoService = errors.New("its vendor has no known service for EK certificates")
 
-// A Request is the download of one certificate. Only [NewRequest] can set its address.
+// A Request describes the download of one EK certificate. Only [NewRequest] can set its URL.
 type Request struct {
 	url    string
 	decode func(body []byte) (der []byte, err error)
@@ -34,9 +34,10 @@ type Request struct {
 func (r *Request) URL() string { return r.url }
 
 // NewRequest returns the request for the certificate of an EK, given as a DER SubjectPublicKeyInfo.
-// The manufacturer is the TPM's, from the TCG Vendor ID Registry. Nothing is sent yet.
+// The manufacturer is the TPM's ID from the TCG Vendor ID Registry. NewRequest does not contact the
+// vendor.
 //
-// The addresses are derived as in tpm2_getekcertificate of tpm2-tools, and in go-attestation.
+// The URLs are derived as in tpm2_getekcertificate from tpm2-tools, and in go-attestation.
 func NewRequest(manufacturer string, ekPublic []byte) (*Request, error) {
 	if manufacturer != "AMD" && manufacturer != "INTC" {
 		return nil, ErrNoService
@@ -61,7 +62,7 @@ func NewRequest(manufacturer string, ekPublic []byte) (*Request, error) {
 // ekExponent is the RSA exponent of every standard EK template.
 const ekExponent = 65537
 
-// hashInputs returns the bytes whose SHA-256 identifies a key to each vendor.
+// hashInputs returns the bytes that each vendor hashes with SHA-256 to identify a key.
 func hashInputs(key any) (amd, intel []byte, err error) {
 	switch key := key.(type) {
 	case *rsa.PublicKey:
@@ -76,7 +77,7 @@ func hashInputs(key any) (amd, intel []byte, err error) {
 		if err != nil {
 			return nil, nil, err
 		}
-		coordinates := point[1:] // without the byte that marks an uncompressed point
+		coordinates := point[1:] // skip the 0x04 prefix of an uncompressed point
 		return slices.Concat([]byte{0, 0, 0x44, 0x44}, coordinates), coordinates, nil
 	}
 	return nil, nil, errors.New("the endorsement key is neither an RSA nor an ECC key")

@@ -2,9 +2,9 @@
 
 // Package ekservice downloads endorsement key (EK) certificates from the web services of AMD and
 // Intel, whose firmware TPMs do not always store them. Only omen apply uses it, on the operator's
-// machine.
+// machine. Call [NewRequest] and then [Request.Do].
 //
-// The package contacts only its built-in addresses: a host supplies nothing but the public key,
-// whose hash becomes the last part of the path. It follows no redirect. It does not verify the
-// certificate; the caller must.
+// The package contacts only its built-in addresses. A host supplies only the public key, whose hash
+// becomes the last segment of the URL path. Redirects are not followed. The caller must verify the
+// certificate, because this package does not.
 package ekservice

@@ -23,11 +23,11 @@ const (
 	maxResponseSize = 16 << 10
 )
 
-// ErrNotFound means that the vendor's service has responded, and does not know the key.
+// ErrNotFound means that the vendor's service has no certificate for the key.
 var ErrNotFound = errors.New("the vendor has no certificate for this TPM (HTTP 404)")
 
-// Do downloads the certificate, and returns it as DER without verifying it. It checks the server
-// against the system's trust store, and uses the proxy in HTTPS_PROXY.
+// Do downloads the certificate and returns it as DER, without verifying it. It verifies the server
+// against the system trust store, and uses the proxy in HTTPS_PROXY.
 func (r *Request) Do(ctx context.Context) ([]byte, error) {
 	return r.do(ctx, &http.Transport{Proxy: http.ProxyFromEnvironment}, timeout)
 }
@@ -57,7 +57,7 @@ func (r *Request) get(ctx context.Context, client *http.Client) ([]byte, error) 
 	response, err := client.Do(request)
 	if err != nil {
 		if withURL, ok := errors.AsType[*url.Error](err); ok {
-			return nil, withURL.Err // the caller names the address
+			return nil, withURL.Err // the caller adds the URL to the error
 		}
 		return nil, err
 	}
@@ -86,7 +86,8 @@ func decodeDER(body []byte) ([]byte, error) {
 	return der, err
 }
 
-// decodeIntel decodes Intel's JSON. Its certificate is in URL-safe base64, padded with %3D.
+// decodeIntel decodes Intel's JSON response, which contains the certificate in URL-safe base64,
+// padded with %3D.
 func decodeIntel(body []byte) ([]byte, error) {
 	var response struct {
 		Certificate string `json:"certificate"`

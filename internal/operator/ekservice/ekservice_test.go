@@ -75,7 +75,8 @@ func TestNewRequestRejectsUnsupportedInput(t *testing.T) {
 	}
 }
 
-// localTransport connects to a local TLS server, whatever the address of the request.
+// localTransport returns a transport that sends every request to a local TLS server, regardless of
+// the URL.
 func localTransport(t *testing.T, handler http.HandlerFunc) *http.Transport {
 	t.Helper()
 	server := httptest.NewTLSServer(handler)

@@ -22,7 +22,7 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// tpm2_getekcertificate is given a local server, which records the name that it requests.
+// The test points tpm2_getekcertificate at a local server, which records the requested file name.
 func TestAddressesMatchTPM2Tools(t *testing.T) {
 	var requested atomic.Value
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -40,7 +40,7 @@ func TestAddressesMatchTPM2Tools(t *testing.T) {
 		must.OK(t, os.WriteFile(file, tpm2.Marshal(tpm2.New2B(*public)), 0o600))
 		requested.Store("")
 		tool := exec.CommandContext(t.Context(), "tpm2_getekcertificate", tcti, "--offline", "--ek-public", file, server.URL)
-		tool.Env = []string{} // no proxy
+		tool.Env = []string{} // clear the environment so that no proxy is used
 		output, err := tool.CombinedOutput()
 		if got := path.Base(newRequest(t, "INTC", name).URL()); got != requested.Load() {
 			t.Errorf("%s: %s, but tpm2-tools requests %q (%v)\n%s", name, got, requested.Load(), err, output)

@@ -12,7 +12,7 @@ import (
 	"funlab.casa/omen/internal/shared/alarm"
 )
 
-// certificate returns the certificate that a PKI role allows the host under this name, or nil.
+// certificate returns the host's certificate with the given name, or nil if no PKI role allows it.
 func (h *host) certificate(name string) *admin.Certificate {
 	idx := slices.IndexFunc(h.Certificates, func(cert *admin.Certificate) bool { return cert.Name == name })
 	if idx < 0 {
@@ -21,7 +21,7 @@ func (h *host) certificate(name string) *admin.Certificate {
 	return h.Certificates[idx]
 }
 
-// checkCertificates checks what the host has installed for each of its PKI roles.
+// checkCertificates checks the certificate that the host has installed for each of its PKI roles.
 func (c *checker) checkCertificates(h *host) {
 	if h.joinDoc == nil && h.ReportsWithoutRoles() {
 		c.add(Problem, StepSign, h.Name, "The host reports certificates, but has no PKI role that this token can see.").withCommand(applyCommand)
@@ -57,7 +57,8 @@ func (c *checker) checkValidity(h *host, cert *admin.Certificate) {
 	}
 }
 
-// compareWithRole finds an installed certificate whose names or lifetime are not those of its role.
+// compareWithRole adds a warning if the names or the lifetime of an installed certificate differ
+// from its PKI role.
 func (c *checker) compareWithRole(h *host, cert *admin.Certificate) {
 	wanted := lowerCase(cert.Names)
 	installed := lowerCase(cert.Installed.Names)

@@ -27,11 +27,11 @@ const (
 	fetchCommand  = "omen-agent secrets"
 )
 
-// Options are the inputs of a health check besides OpenBao.
+// Options holds the inputs of a health check that do not come from OpenBao.
 type Options struct {
 	Now     time.Time
-	File    *fleet.Fleet       // the fleet file; nil if there is none
-	Machine autounseal.Machine // this machine, whose auto-unseal is checked if it is set up
+	File    *fleet.Fleet       // fleet file; nil if there is none
+	Machine autounseal.Machine // local machine, whose auto-unseal is checked if it is set up
 }
 
 // Check checks OpenBao and all hosts. It returns an error if OpenBao does not respond, or if the
@@ -46,7 +46,7 @@ func Check(bao *openbao.Client, o Options) (*Report, error) {
 	child := bao.Try()
 	hosts := admin.Hosts(child, admin.Query{})
 	if openbao.NotLoaded(child.Err()) {
-		c.checkNodes() // first, because it may find the cause
+		c.checkNodes() // runs first, because it may find the cause
 		c.addGlobal(Problem, StepLogin, nil, "The plugin of %s is not loaded, so no host can log in.", bao.Auth).
 			withHint("OpenBao's log has the cause. Run this on a node that has the plugin's package.").withCommand(initCommand)
 		return newReport(nil, c.findings), bao.Err()
@@ -58,39 +58,40 @@ func Check(bao *openbao.Client, o Options) (*Report, error) {
 	return newReport(hostNames(c.hosts), c.findings), bao.Err()
 }
 
-// CheckHosts is [Check] for some hosts, on which [admin.Certify] has been called.
+// CheckHosts is like [Check], but checks only the given hosts. The caller must have called
+// [admin.LoadCertificates] on them.
 func CheckHosts(bao *openbao.Client, hosts []*admin.Host, o Options) *Report {
 	c := &checker{bao: bao, Options: o}
 	c.checkAll(hosts)
 	return newReport(hostNames(c.hosts), c.findings)
 }
 
-// checker holds what one health check has read and found.
+// checker holds the state that one health check has read, and the findings so far.
 type checker struct {
 	Options
 	bao      *openbao.Client
 	findings []*Finding
 
-	current         openbao.Fleet // its Digest is empty if OpenBao has no current join document
+	current         openbao.Fleet // current join document; Digest is empty if there is none
 	hosts           []*host
 	documents       []*document
 	loginRoles      map[string]openbao.LoginRole
-	policies        map[string]string // by host; nil if they could not be read
+	policies        map[string]string // policy text keyed by host name; nil if it could not be read
 	rootChecks      map[string]fleet.RootCheck
-	restoreEvidence []*host // whose reports show that OpenBao was restored from a snapshot
+	restoreEvidence []*host // hosts whose reports suggest a restore from a snapshot
 }
 
-// host is a host record with the join document that the host uses.
+// host is a host record together with the join document that the host uses.
 type host struct {
 	*admin.Host
-	joinDoc *joindoc.Document // nil if the host has not reported one that OpenBao stores
-	policy  openbao.Rules     // all rules of its token
+	joinDoc *joindoc.Document // nil unless the host reports a document that OpenBao stores
+	policy  openbao.Rules     // all policy rules that apply to the host's token
 }
 
-// canRenew reports whether the host has logged in before, and still may.
+// canRenew reports whether the host has logged in before and is not blocked.
 func (h *host) canRenew() bool { return h.Seen() && !h.Blocked() }
 
-// document is a join document with the hosts that depend on it.
+// document is a join document together with the hosts that use it.
 type document struct {
 	*joindoc.Document
 	hosts []*host
@@ -117,7 +118,8 @@ func (c *checker) checkAll(hosts []*admin.Host) {
 	c.checkSecrets()
 	c.checkKeylime(hosts)
 	c.noteRestore()
-	// Refusals and alarms are symptoms. They come last, after the findings that name their causes.
+	// Rejected logins and alarms are symptoms, so they are listed after the findings that name
+	// their causes.
 	for _, h := range c.hosts {
 		if !h.Blocked() {
 			c.checkRefusal(h)
@@ -126,8 +128,8 @@ func (c *checker) checkAll(hosts []*admin.Host) {
 	}
 }
 
-// readDocuments groups the hosts by the join document that they use. Hosts whose document is not
-// known are assumed to use the current one.
+// readDocuments groups the hosts by the join document that they use. Hosts whose document is
+// unknown are assumed to use the current one.
 func (c *checker) readDocuments(hosts []*admin.Host) {
 	for _, h := range hosts {
 		c.hosts = append(c.hosts, &host{Host: h})
@@ -157,7 +159,8 @@ func (c *checker) readDocuments(hosts []*admin.Host) {
 	}
 }
 
-// loadDocument reads a join document once. It returns nil if OpenBao does not store it.
+// loadDocument reads a join document through the cache. It returns nil if OpenBao does not store
+// the document.
 func (c *checker) loadDocument(cache map[string]*document, digest string) *document {
 	if d, ok := cache[digest]; ok {
 		return d
@@ -170,8 +173,8 @@ func (c *checker) loadDocument(cache map[string]*document, digest string) *docum
 	return cache[digest]
 }
 
-// tryRead calls read, and reports whether it succeeded. If OpenBao refuses a request, try adds a
-// finding that what was not checked. If OpenBao does not respond, the whole check fails.
+// tryRead calls read and reports whether it succeeded. If OpenBao rejects a request, tryRead adds a
+// finding that subject was not checked. If OpenBao does not respond, the whole check fails.
 func (c *checker) tryRead(step Step, hosts []*host, subject string, read func(*openbao.Client)) bool {
 	bao := c.bao.Try()
 	read(bao)
@@ -190,8 +193,8 @@ func (c *checker) tryRead(step Step, hosts []*host, subject string, read func(*o
 	return false
 }
 
-// addGlobal adds a finding about OpenBao that affects some hosts. Hosts with different join
-// documents can have the same finding, so equal findings are merged.
+// addGlobal adds a finding about OpenBao that affects the given hosts. Hosts with different join
+// documents can cause the same finding, so equal findings are merged.
 func (c *checker) addGlobal(level Level, step Step, affected []*host, format string, args ...any) *Finding {
 	message := fmt.Sprintf(format, args...)
 	idx := slices.IndexFunc(c.findings, func(f *Finding) bool { return f.Host == "" && f.Level == level && f.Message == message })
@@ -213,8 +216,8 @@ func (c *checker) add(level Level, step Step, host, format string, args ...any) 
 	return f
 }
 
-// capitalize turns an error or a hint into a sentence. It adds no full stop, because the text may end
-// in a command. A text that begins with a path or an address keeps its case.
+// capitalize turns an error message or a hint into a sentence. It adds no period, because the text
+// may end in a command. Text that begins with a path or an address keeps its case.
 func capitalize(text string) string {
 	first, _, _ := strings.Cut(text, " ")
 	if first != "" && !strings.ContainsAny(first, "/_-") {

@@ -22,8 +22,8 @@ func (c *checker) fileEntry(name string) *fleet.Host {
 	return c.File.Find(name)
 }
 
-// checkAgainstFile finds PKI roles that would give a host other names or another lifetime than the
-// fleet file lists. Once the host has renewed, only the file still knows what it should have.
+// checkAgainstFile finds PKI roles whose names or lifetime differ from the fleet file. Once the
+// host has renewed with such a role, the fleet file is the only record of the intended values.
 func (c *checker) checkAgainstFile(h *host) {
 	entry := c.fileEntry(h.Name)
 	if entry == nil {
@@ -32,7 +32,8 @@ func (c *checker) checkAgainstFile(h *host) {
 	for _, wanted := range entry.Certificates() {
 		cert := h.certificate(wanted.Name)
 		if cert == nil {
-			if _, reported := h.Reported().Find(wanted.Name); !reported { // otherwise the missing role is a problem already
+			// If the host reports the certificate, checkRoles has already flagged the missing role.
+			if _, reported := h.Reported().Find(wanted.Name); !reported {
 				c.add(Warning, StepSign, h.Name, "The host has no certificate for %s, which %s lists.", wanted.Name, c.File.File).withCommand(applyCommand)
 			}
 			continue
@@ -47,8 +48,8 @@ func (c *checker) checkAgainstFile(h *host) {
 	}
 }
 
-// checkMissingHosts finds hosts without a record: those that the fleet file lists, and those whose
-// policy is left. Such a host cannot log in, and appears nowhere else in OpenBao.
+// checkMissingHosts finds hosts that have no record, although the fleet file lists them or their
+// policy still exists. Such a host cannot log in, and appears nowhere else in OpenBao.
 func (c *checker) checkMissingHosts() {
 	enrolled := map[string]bool{}
 	for _, h := range c.hosts {
@@ -63,7 +64,7 @@ func (c *checker) checkMissingHosts() {
 		}
 	}
 	slices.Sort(expected)
-	bans := sync.OnceValue(c.bao.Try().Bans) // only read if a host is missing
+	bans := sync.OnceValue(c.bao.Try().Bans) // read only if a host is missing
 	for _, name := range slices.Compact(expected) {
 		switch {
 		case enrolled[name]:

@@ -52,7 +52,7 @@ func (c *checker) checkHost(h *host) {
 	c.checkLastSeen(h)
 }
 
-// checkRefusal reports a host whose last login was refused.
+// checkRefusal adds a finding if the host's last login was rejected.
 func (c *checker) checkRefusal(h *host) {
 	if h.LastRefusal == nil {
 		return
@@ -72,7 +72,8 @@ func (c *checker) checkRefusal(h *host) {
 
 func (c *checker) formatAge(t time.Time) string { return alarm.Span(max(0, c.Now.Sub(t))) }
 
-// checkDocument finds a host whose configuration is not known, or is not the current one.
+// checkDocument adds a finding if the host's join document is unknown, or lacks a listener CA of
+// the current document.
 func (c *checker) checkDocument(h *host) {
 	switch {
 	case h.Report == nil:
@@ -81,7 +82,7 @@ func (c *checker) checkDocument(h *host) {
 	case h.Report.Document == "":
 		c.add(NotChecked, StepConnect, h.Name, "The host was set up by hand, so the addresses, CAs and roles in its agent.toml are not known.").
 			withHint("Check them on the host.").withHostCommand("omen-agent doctor")
-	case c.current.Digest == "": // reported for the whole fleet
+	case c.current.Digest == "": // readDocuments reports this for the whole fleet
 	case h.joinDoc == nil:
 		c.add(Warning, StepConnect, h.Name, "The host joined with a join document that OpenBao does not have. Was OpenBao restored from a backup?").withCommand(applyCommand)
 	default:
@@ -100,12 +101,15 @@ func (c *checker) checkRecord(h *host) {
 	}
 }
 
-// checkRoots finds a host that would reject the certificates which OpenBao issues now.
+// checkRoots adds a finding if the host would reject the certificates that OpenBao currently
+// issues.
 func (c *checker) checkRoots(h *host) {
 	for _, mount := range h.mounts() {
 		state, root := c.rootChecks[mount].Compare(&h.Report.Report)
 		if state == fleet.RootsAhead && !slices.Contains(c.current.Mounts(), mount) {
-			state = fleet.RootsBehind // the fleet has left this mount, and a join moves the host too
+			// The fleet no longer uses this mount, and joining again moves the host to the current
+			// mount.
+			state = fleet.RootsBehind
 		}
 		switch state {
 		case fleet.RootsBehind:
@@ -119,7 +123,7 @@ func (c *checker) checkRoots(h *host) {
 	}
 }
 
-// checkLastSeen finds a host that has gone silent.
+// checkLastSeen adds a finding if the host has stopped checking in.
 func (c *checker) checkLastSeen(h *host) {
 	if h.LastSeen.IsZero() {
 		c.add(NotChecked, StepCheckIn, h.Name, "OpenBao has lost the time of its last login.").withHostCommand(renewCommand)
@@ -127,7 +131,9 @@ func (c *checker) checkLastSeen(h *host) {
 	}
 	silence := c.Now.Sub(h.LastSeen)
 	const hint = "Check that the host is on, reaches OpenBao, and runs omen-agent.service."
-	if h.Report == nil { // such an agent logs in only to renew, after two thirds of a lifetime
+	// An agent that sends no reports logs in only to renew, after two thirds of a certificate's
+	// lifetime.
+	if h.Report == nil {
 		if silence > h.shortestLifetime()*2/3+day {
 			c.add(Problem, StepCheckIn, h.Name, "No login for %s.", c.formatAge(h.LastSeen)).withHint(hint).withHostCommand(statusCommand)
 		}
@@ -147,7 +153,8 @@ func (c *checker) checkLastSeen(h *host) {
 	f.withHint(hint).withHostCommand(statusCommand)
 }
 
-// shortestLifetime returns the shortest lifetime of the host's certificates, or a day if no role has one.
+// shortestLifetime returns the shortest lifetime among the host's PKI roles, or one day if no role
+// sets a lifetime.
 func (h *host) shortestLifetime() (shortest time.Duration) {
 	for _, cert := range h.Certificates {
 		if lifetime := cert.PKIRole.Lifetime(); lifetime > 0 && (shortest == 0 || lifetime < shortest) {
@@ -157,8 +164,8 @@ func (h *host) shortestLifetime() (shortest time.Duration) {
 	return cmp.Or(shortest, day)
 }
 
-// checkAlarms passes on the alarms that the host has reported. The host gives a failed renewal the
-// level info while its certificate is still fresh, but it is a problem here.
+// checkAlarms turns the alarms that the host has reported into findings. A failed renewal is always
+// a problem here, although the host gives it the level info while its certificate is still fresh.
 func (c *checker) checkAlarms(h *host) {
 	if h.Report == nil {
 		return
@@ -168,7 +175,7 @@ func (c *checker) checkAlarms(h *host) {
 		case a.Kind == "renewal":
 			c.add(Problem, StepInstall, h.Name, "The host reports a failed renewal (%s alarm renewal for %s).", a.Level, c.formatAge(a.Since)).
 				withHint(renewHint).withHostCommand(renewCommand)
-		case a.Level == alarm.Critical.String() && a.Kind != "ca": // a CA that has expired is reported for the fleet
+		case a.Level == alarm.Critical.String() && a.Kind != "ca": // an expired CA is reported for the whole fleet
 			c.add(Problem, StepInstall, h.Name, "The host reports the critical alarm %s for %s.", a.Kind, c.formatAge(a.Since)).
 				withHint(statusHint).withHostCommand(statusCommand)
 		case a.Level != alarm.Info.String():
@@ -178,8 +185,9 @@ func (c *checker) checkAlarms(h *host) {
 	}
 }
 
-// noteRestore adds one finding for the fleet if any host shows that OpenBao has gone back in time.
-// It affects only these hosts, so that omen hosts --problems does not repeat it for every host.
+// noteRestore adds one global finding if any host's report suggests that OpenBao was restored from
+// a snapshot. The finding affects only those hosts, so that omen hosts --problems does not repeat
+// it for every host.
 func (c *checker) noteRestore() {
 	if len(c.restoreEvidence) > 0 {
 		c.addGlobal(Warning, StepInstall, c.restoreEvidence, "OpenBao seems to have been restored from an older snapshot.").withHint(fleet.RestoreWarning)

@@ -18,8 +18,8 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-// crlWarningPeriod is how long before its expiry a CRL is reported. OpenBao rebuilds a CRL twelve hours
-// before that if auto_rebuild is on.
+// crlWarningPeriod is how long before its expiry a CRL causes a warning. With auto_rebuild, OpenBao
+// rebuilds a CRL twelve hours before it expires.
 const crlWarningPeriod = 6 * time.Hour
 
 // checkIssuers checks each PKI mount that the join document names or that a host uses.
@@ -44,7 +44,8 @@ func (c *checker) checkIssuers() {
 		if chain == nil {
 			continue
 		}
-		if published[mount] == nil { // the fleet has left this mount, so the current document has no roots for it
+		// The fleet no longer uses this mount, so the current join document lists no roots for it.
+		if published[mount] == nil {
 			roots := joindoc.Mount{Path: mount, Root: string(issuer.EncodeCertificates(fleet.Where(chain, joindoc.IsRoot)))}
 			c.rootChecks[mount] = fleet.NewRootCheck(roots, chain, c.current.Digest, knownRoots)
 			continue
@@ -57,7 +58,7 @@ func (c *checker) checkIssuers() {
 	}
 }
 
-// mounts returns the PKI mounts that the host gets certificates or roots from.
+// mounts returns the PKI mounts from which the host gets certificates or roots.
 func (h *host) mounts() (mounts []string) {
 	for _, cert := range h.Certificates {
 		mounts = fleet.Union(mounts, cert.PKIRole.Mount)
@@ -77,7 +78,7 @@ func (h *host) mounts() (mounts []string) {
 }
 
 // checkIssuer checks the default issuer of a mount. It returns the issuer's chain followed by the
-// published roots, or nil if the mount cannot issue.
+// published roots, or nil if the mount cannot issue certificates.
 func (c *checker) checkIssuer(mount string, hosts []*host) []*x509.Certificate {
 	if !slices.Contains(c.bao.PKI, mount) {
 		c.addGlobal(Problem, StepSign, hosts, "The PKI mount %s is not mounted, or this token may not use it.", mount).
@@ -94,14 +95,14 @@ func (c *checker) checkIssuer(mount string, hosts []*host) []*x509.Certificate {
 		return nil
 	}
 	signer := cas[idx]
-	signer.Chain = append(signer.Chain, c.publishedRoots(mount)...) // OpenBao's chain may end below the root
+	signer.Chain = append(signer.Chain, c.publishedRoots(mount)...) // OpenBao's chain may not include the root
 	c.checkIssuerSettings(signer, hosts)
 	c.checkChainExpiry(signer, hosts)
 	c.checkCRLs(signer, hosts)
 	return signer.Chain
 }
 
-// publishedRoots returns the roots of a mount in the join documents that are in use.
+// publishedRoots returns the roots of a mount from all join documents that are in use.
 func (c *checker) publishedRoots(mount string) (roots []*x509.Certificate) {
 	for _, d := range c.documents {
 		for _, m := range d.PKIs() {
@@ -144,8 +145,9 @@ func (c *checker) checkIssuerSettings(signer *openbao.CA, hosts []*host) {
 	}
 }
 
-// checkChainExpiry reports the CAs above a mount's certificates that expire soon. While a CA is
-// replaced, the chain also has the retiring root, which is left out once the issuer has another root.
+// checkChainExpiry adds a finding for each CA in the issuer's chain that has expired or expires
+// soon. During a CA rotation the chain also contains the old root, which is ignored once the issuer
+// chains to the new root.
 func (c *checker) checkChainExpiry(signer *openbao.CA, hosts []*host) {
 	var longest time.Duration
 	for _, h := range hosts {
@@ -168,7 +170,7 @@ func (c *checker) checkChainExpiry(signer *openbao.CA, hosts []*host) {
 
 const replaceCommand = "omen ca replace"
 
-// pathToRoot returns the first CA of a chain and those above it, up to the nearest root.
+// pathToRoot returns chain[0] followed by its ancestors in chain, up to the nearest root.
 func pathToRoot(chain []*x509.Certificate) []*x509.Certificate {
 	path := chain[:1:1]
 	for last := chain[0]; !joindoc.IsRoot(last); last = path[len(path)-1] {
@@ -183,8 +185,8 @@ func pathToRoot(chain []*x509.Certificate) []*x509.Certificate {
 	return path
 }
 
-// checkCRLs checks the CRL of each CA in the issuer's chain whose key is in OpenBao. Renewals do not
-// need CRLs, but clients that check them reject every certificate once a CRL has expired.
+// checkCRLs checks the CRL of each CA in the issuer's chain whose key is in OpenBao. Renewals do
+// not need CRLs, but clients that check them reject every certificate once a CRL has expired.
 func (c *checker) checkCRLs(signer *openbao.CA, hosts []*host) {
 	path := pathToRoot(signer.Chain)
 	for _, mount := range fleet.Union(slices.Clone(c.bao.PKI), admin.DedicatedRootMounts(signer.Mount)...) {
@@ -200,9 +202,9 @@ func (c *checker) checkCRLs(signer *openbao.CA, hosts []*host) {
 	}
 }
 
-// issuersIfMounted returns the issuers of a mount that may not exist, such as that of an offline
-// root. Listing issuers needs no permission, so a denial means that there is no such mount. Any
-// other error is reported as not checked.
+// issuersIfMounted returns the issuers of a mount that may not exist, such as the mount of an
+// offline root. Listing issuers needs no permission, so a denied request means that the mount does
+// not exist. Any other error becomes a [NotChecked] finding.
 func (c *checker) issuersIfMounted(mount string, hosts []*host) (cas []*openbao.CA) {
 	c.tryRead(StepSign, hosts, "the issuers of "+mount, func(bao *openbao.Client) {
 		bao.IfAllowed(func(bao *openbao.Client) { cas = bao.CAs(mount) })

@@ -9,10 +9,11 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// maxUnknownMachines is how many unknown machines get a finding of their own.
+// maxUnknownMachines is the maximum number of unknown machines that get an individual finding.
 const maxUnknownMachines = 10
 
-// checkKeylime finds the hosts that Keylime does not attest, and the machines that only Keylime knows.
+// checkKeylime finds hosts that Keylime does not attest, and machines that are registered with
+// Keylime but are not hosts of the fleet.
 func (c *checker) checkKeylime(hosts []*admin.Host) {
 	attestations := admin.AddAttestations(c.bao, hosts)
 	known := attestations != nil && attestations.Outage() == nil
@@ -31,7 +32,8 @@ func (c *checker) checkKeylime(hosts []*admin.Host) {
 	}
 }
 
-// noteKeylimeOutage is a problem once a host has reported on Keylime, because attestation or its monitoring has then stopped.
+// noteKeylimeOutage adds a finding that the attestation state of a host is unknown. It is a problem
+// if Keylime has been polled before, because attestation or its monitoring has then stopped.
 func (c *checker) noteKeylimeOutage(attestations *fleet.Attestations, h *host) {
 	level := NotChecked
 	if attestations != nil && attestations.Poll != nil {
@@ -63,7 +65,9 @@ func (c *checker) noteUnknownMachines(machines []keylimestate.Machine) {
 			tpm = "no host has its TPM " + string(m.TPMID)
 		}
 		f := c.addGlobal(Warning, StepKeylime, nil, "An unknown machine has registered with Keylime as %s: %s.", m.UUID, tpm)
-		if m.Added { // an administrator has done that, so the machine is probably yet to be migrated
+		// An administrator added the machine to the verifier, so it has probably not been migrated
+		// yet.
+		if m.Added {
 			f.withHint("It was added to the verifier by hand. Add it to the fleet file, and let it join.").withCommand(applyCommand)
 			continue
 		}

@@ -14,7 +14,7 @@ import (
 	"funlab.casa/omen/internal/shared/joindoc"
 )
 
-// probeResult is the outcome of a connection to one published address.
+// probeResult is the outcome of connecting to one published address.
 type probeResult struct {
 	address string
 	openbao.Listener
@@ -23,7 +23,7 @@ type probeResult struct {
 
 func (r probeResult) isUsable() bool { return r.err == nil && !r.Sealed }
 
-// checkListeners connects to every address as the hosts do.
+// checkListeners connects to every published address in the same way as the hosts do.
 func (c *checker) checkListeners() {
 	for _, d := range c.documents {
 		results := openbao.Each(joindoc.Distinct(d.Addresses), func(address string) probeResult {
@@ -32,7 +32,7 @@ func (c *checker) checkListeners() {
 		})
 		level := Problem
 		if slices.ContainsFunc(results, probeResult.isUsable) {
-			level = Warning // hosts fail over to another address
+			level = Warning // hosts can fail over to another address
 		}
 		for _, result := range results {
 			c.checkListener(d, result, level)
@@ -45,7 +45,8 @@ func (c *checker) checkListeners() {
 	}
 }
 
-// checkListener adds the findings for one address. level is that of an address that hosts cannot use.
+// checkListener adds the findings for one address. The level applies if hosts cannot use the
+// address.
 func (c *checker) checkListener(d *document, r probeResult, level Level) {
 	invalid, isInvalid := errors.AsType[x509.CertificateInvalidError](r.err)
 	wrongName, isWrongName := errors.AsType[x509.HostnameError](r.err)
@@ -65,7 +66,8 @@ func (c *checker) checkListener(d *document, r probeResult, level Level) {
 			withHint("If you replaced its CA, put the new CA into BAO_CACERT, and publish it.").withCommand(initCommand + " && " + applyCommand)
 	case errors.As(r.err, new(*tls.CertificateVerificationError)):
 		c.addGlobal(level, StepConnect, d.hosts, "The listener certificate at %s is from a CA that some hosts have not received.", r.address).withCommand(applyCommand)
-	case strings.Contains(r.err.Error(), "tls: "): // crypto/tls does not export the type of the peer's alerts
+	// crypto/tls does not export the error type for alerts from the peer.
+	case strings.Contains(r.err.Error(), "tls: "):
 		c.addGlobal(level, StepConnect, d.hosts, "The listener at %s refuses connections from hosts: %v.", r.address, r.err).
 			withHint("Hosts need TLS 1.3, and have no client certificate. Check tls_max_version and tls_require_and_verify_client_cert.")
 	case errors.Is(r.err, openbao.ErrNotOpenBao):

@@ -12,10 +12,12 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// minTokenSeconds is the shortest token lifetime that leaves a slow host time for its requests.
+// minTokenSeconds is the shortest token lifetime that leaves a slow host enough time for its
+// requests.
 const minTokenSeconds = 30
 
-// checkLogins checks the configuration of the auth method, and the roles that join documents name.
+// checkLogins checks the configuration of the auth method, and the login roles that the join
+// documents name.
 func (c *checker) checkLogins() {
 	c.loginRoles = map[string]openbao.LoginRole{}
 	var config openbao.Config
@@ -36,7 +38,7 @@ func (c *checker) checkLogins() {
 
 func (c *checker) checkAudiences(d *document, config openbao.Config) {
 	for _, address := range d.Addresses {
-		audience, _ := attest.Audience(address, d.Namespace, d.AuthPath) // the document was checked when it was parsed
+		audience, _ := attest.Audience(address, d.Namespace, d.AuthPath) // the address was validated when the document was parsed
 		if !slices.Contains(config.Audiences, audience) {
 			c.addGlobal(Problem, StepLogin, d.hosts, "Hosts cannot log in at %s, because the audiences in %s/config do not list it.", address, c.bao.Auth).
 				withCommand(initCommand + " && " + applyCommand)
@@ -44,7 +46,8 @@ func (c *checker) checkAudiences(d *document, config openbao.Config) {
 	}
 }
 
-// checkLoginRole reports whether the role of a join document could be read and exists.
+// checkLoginRole checks and returns the login role of a join document. ok is false if the role does
+// not exist or cannot be read.
 func (c *checker) checkLoginRole(d *document) (role openbao.LoginRole, ok bool) {
 	path := c.bao.Auth + "/role/" + d.Role
 	if !c.tryRead(StepLogin, d.hosts, "the login role", func(bao *openbao.Client) { role = bao.LoginRole(d.Role) }) {
@@ -69,8 +72,9 @@ func (c *checker) checkLoginRole(d *document) (role openbao.LoginRole, ok bool) 
 }
 
 // checkLoginSince finds the hosts that have not logged in since a login setting changed. Whether
-// the settings admit a host depends on its address, its EK certificate and its boot. OpenBao does
-// not store all of these, so only a login can tell. Both times are in whole seconds.
+// the settings admit a host depends on its address, its EK certificate and its boot state. OpenBao
+// does not store all of these, so only a new login can confirm it. Both timestamps have a
+// resolution of one second.
 func (c *checker) checkLoginSince(d *document, path string, changed time.Time) {
 	for _, h := range d.hosts {
 		if h.canRenew() && !changed.IsZero() && !h.LastSeen.After(changed) {
@@ -80,7 +84,7 @@ func (c *checker) checkLoginSince(d *document, path string, changed time.Time) {
 	}
 }
 
-// checkIdentities finds active hosts whose identity is disabled. OpenBao refuses their logins after
+// checkIdentities finds active hosts whose identity is disabled. OpenBao rejects their logins after
 // the plugin has accepted them, so their records look healthy.
 func (c *checker) checkIdentities() {
 	hosts := fleet.Where(c.hosts, (*host).canRenew)

@@ -14,7 +14,7 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// checkNodes finds what would stop renewals after a restart of a node, or a failover.
+// checkNodes finds problems that would stop renewals after a node restart or a failover.
 func (c *checker) checkNodes() {
 	audit, nodes := admin.AuditPlugin(c.bao)
 	for _, f := range audit.Findings {
@@ -45,8 +45,8 @@ func (c *checker) checkMembers(running openbao.Nodes) {
 	}
 }
 
-// checkAutoUnseal checks this machine's auto-unseal. Other nodes keep their key shares in files
-// that cannot be read from here.
+// checkAutoUnseal checks the auto-unseal setup of this machine. It cannot check other nodes,
+// because their key shares are in local files.
 func (c *checker) checkAutoUnseal(nodes openbao.Nodes) {
 	if len(nodes) != 1 || !nodes[0].IsLocal() {
 		c.addGlobal(NotChecked, StepRestart, c.hosts, "Auto-unseal on other machines can only be checked there.")

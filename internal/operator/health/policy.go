@@ -12,10 +12,11 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 )
 
-// readPolicies gives each joined host the rules of its own policy and of its login role's policies.
+// readPolicies sets host.policy for each joined host, by combining the host's own policy with the
+// policies of its login role.
 func (c *checker) readPolicies() {
 	var policies map[string]string
-	shared := map[string]openbao.Rules{} // by login role
+	shared := map[string]openbao.Rules{} // keyed by login role
 	read := func(bao *openbao.Client) {
 		policies = bao.HostPolicies()
 		for name, role := range c.loginRoles {
@@ -36,7 +37,7 @@ func (c *checker) readPolicies() {
 	}
 }
 
-// checkPolicy checks that the host may make each request of a renewal and of a check-in.
+// checkPolicy checks that the host's policies allow every request of a renewal and of a check-in.
 func (c *checker) checkPolicy(h *host) {
 	if c.policies == nil {
 		return
@@ -58,7 +59,8 @@ func (c *checker) checkPolicy(h *host) {
 			require(Problem, "update", strings.Replace(cert.Role, "/roles/", "/sign/", 1), "csr", "ttl", "format")
 		}
 	}
-	// A host renews without these, but its secrets or its last report may be out of date.
+	// A host can renew without these permissions, but its secrets or its last report may become
+	// stale.
 	for _, secret := range h.Report.Secrets {
 		require(Warning, "read", "kv/data/"+fleet.OwnSecret(h.Name, secret.Name))
 		require(Warning, "read", "kv/data/"+fleet.SharedSecret(secret.Name))

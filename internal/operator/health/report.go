@@ -7,20 +7,20 @@ import (
 	"strings"
 )
 
-// Level says how serious a finding is.
+// Level is the severity of a finding.
 type Level string
 
 // The levels of a [Finding].
 const (
-	Problem    Level = "problem"     // a renewal or a service fails now
+	Problem    Level = "problem"     // a renewal or a service is failing now
 	Warning    Level = "warning"     // something needs attention before it causes a failure
-	NotChecked Level = "not-checked" // the result is unknown
+	NotChecked Level = "not-checked" // the check could not run
 )
 
 // Step is the part of a renewal that a finding concerns.
 type Step string
 
-// The steps, in the order of a renewal.
+// The steps of a renewal, in order.
 const (
 	StepConnect Step = "connect"
 	StepLogin   Step = "login"
@@ -42,8 +42,8 @@ type Finding struct {
 
 	Message string `json:"message"`
 	Remedy  string `json:"remedy,omitempty"`     // what to do, or when to run Command
-	Command string `json:"command,omitempty"`    // for a shell
-	OnHost  bool   `json:"run_on_host,omitzero"` // Command is run on Host, not on the operator's machine
+	Command string `json:"command,omitempty"`    // shell command that addresses the finding
+	OnHost  bool   `json:"run_on_host,omitzero"` // Command must run on Host, not on the operator's machine
 }
 
 // hosts returns the hosts that the finding concerns.
@@ -54,26 +54,28 @@ func (f *Finding) hosts() []string {
 	return f.Affects
 }
 
-// withHint sets the finding's remedy.
+// withHint sets the finding's hint and returns f.
 func (f *Finding) withHint(hint string) *Finding {
 	f.Remedy = hint
 	return f
 }
 
-// withCommand sets the command that the operator runs.
+// withCommand sets the command that the operator should run, and returns f.
 func (f *Finding) withCommand(command string) *Finding {
 	f.Command = command
 	return f
 }
 
-// withHostCommand sets the command that the operator runs on the finding's host.
+// withHostCommand sets the command that the operator should run on the finding's host, and returns
+// f.
 func (f *Finding) withHostCommand(command string) *Finding {
 	f.OnHost = true
 	return f.withCommand(command)
 }
 
-// needsAttention is false only for an unchecked restart. Those checks need each node's own files, so
-// no single machine can make all of them, and they do not concern the next renewal.
+// needsAttention reports whether the finding makes the report fail. Only [NotChecked] findings for
+// [StepRestart] do not. Those checks need each node's local files, so no single machine can run all
+// of them, and they do not affect the next renewal.
 func (f *Finding) needsAttention() bool { return f.Level != NotChecked || f.Step != StepRestart }
 
 // Report is the result of a health check.
@@ -81,10 +83,11 @@ type Report struct {
 	OK       bool       `json:"ok"` // no finding needs attention
 	Hosts    int        `json:"hosts"`
 	Healthy  int        `json:"healthy"`
-	Findings []*Finding `json:"findings"` // those about OpenBao first, then by host
+	Findings []*Finding `json:"findings"` // findings about OpenBao first, then sorted by host
 }
 
-// newReport counts the healthy hosts. A warning about OpenBao does not make a host unhealthy.
+// newReport sorts the findings and counts the healthy hosts. A warning about OpenBao does not make
+// a host unhealthy.
 func newReport(hosts []string, findings []*Finding) *Report {
 	r := &Report{OK: !slices.ContainsFunc(findings, (*Finding).needsAttention), Findings: append([]*Finding{}, findings...)}
 	slices.SortStableFunc(r.Findings, func(a, b *Finding) int { return strings.Compare(a.Host, b.Host) })
@@ -108,7 +111,7 @@ func newReport(hosts []string, findings []*Finding) *Report {
 	return r
 }
 
-// ByHost returns the messages of the problems and warnings that concern each host.
+// ByHost returns the messages of all problems and warnings, keyed by the name of the affected host.
 func (r *Report) ByHost() map[string][]string {
 	messages := map[string][]string{}
 	for _, f := range r.Findings {

@@ -16,14 +16,15 @@ import (
 	"funlab.casa/omen/internal/shared/program"
 )
 
-// checkRoles checks the PKI role and the permissions for each certificate that a joined host has.
+// checkRoles checks the PKI role and the permissions for each certificate that a joined host
+// reports.
 func (c *checker) checkRoles(h *host) {
 	c.checkPolicy(h)
 	for _, reported := range h.Report.Certificates {
 		cert := h.certificate(reported.Name)
 		if cert == nil {
 			mount := fleet.MountOf(h.joinDoc, reported.Name)
-			if slices.Contains(c.bao.PKI, mount) { // a missing mount is reported for the whole fleet
+			if slices.Contains(c.bao.PKI, mount) { // checkIssuer reports a missing mount for the whole fleet
 				c.add(Problem, StepSign, h.Name, "The PKI role %s/roles/%s.%s does not exist.", mount, h.Name, reported.Name).
 					withHint("If the certificate is no longer needed, remove it from the host's agent.toml instead.").withCommand(applyCommand)
 			}
@@ -36,7 +37,7 @@ func (c *checker) checkRoles(h *host) {
 }
 
 // isManaged reports whether the host takes a certificate's names from its PKI role, as it does for
-// all roles that omen writes. For any other role, agent.toml decides what is requested.
+// all roles that omen writes. For any other role, agent.toml determines the requested names.
 func (h *host) isManaged(cert *admin.Certificate) bool {
 	known, _ := program.ByName(cert.Name)
 	return known.Keylime || program.IsBuiltIn(cert.Name) || slices.ContainsFunc(h.policy, func(r openbao.Rule) bool { return r.Path == cert.Role })
@@ -57,13 +58,13 @@ func (c *checker) checkRole(h *host, cert *admin.Certificate) {
 	}
 }
 
-// otherExtendedUsages are the values of ext_key_usage that OpenBao knows, besides those for TLS. It
-// ignores any other value.
+// otherExtendedUsages lists the non-TLS values of ext_key_usage that OpenBao supports. OpenBao
+// ignores unknown values.
 const otherExtendedUsages = "any codesigning emailprotection ipsecendsystem ipsectunnel ipsecuser timestamping ocspsigning " +
 	"microsoftservergatedcrypto netscapeservergatedcrypto"
 
-// blockingFields returns the fields of a role that make OpenBao refuse omen-agent's request, or make
-// omen-agent refuse the certificate. Each has the value that works.
+// blockingFields returns the fields of a PKI role that make OpenBao reject omen-agent's request, or
+// make omen-agent reject the certificate. It maps each field to a value that works.
 func blockingFields(r *pkirole.Role) openbao.Fields {
 	fixes := openbao.Fields{}
 	require := func(ok bool, field string, fix any) {
@@ -71,7 +72,7 @@ func blockingFields(r *pkirole.Role) openbao.Fields {
 			fixes[field] = fix
 		}
 	}
-	// omen-agent requests exactly the listed names, and refuses a role that allows others.
+	// omen-agent requests exactly the listed names, and rejects a role that allows other names.
 	require(r.Bare, "allow_bare_domains", true)
 	require(!r.AnyName, "allow_any_name", false)
 	require(!r.Subdomains, "allow_subdomains", false)
@@ -103,13 +104,14 @@ func blockingFields(r *pkirole.Role) openbao.Fields {
 	require(len(fleet.Minus(extended, unwanted...)) == len(extended), "ext_key_usage", []string{})
 	require(len(lowerCaseItems(r.Fields["ext_key_usage_oids"])) == 0, "ext_key_usage_oids", []string{})
 
-	const maxBackdating = 5 * time.Minute // what omen-agent tolerates on top of the requested lifetime
+	// omen-agent tolerates this much validity in addition to the requested lifetime.
+	const maxBackdating = 5 * time.Minute
 	require(time.Duration(r.Backdating)*time.Second <= maxBackdating, "not_before_duration", 60)
 	require(r.Fields["not_after"] == nil || r.Fields["not_after"] == "", "not_after", "")
 	notBefore, _ := r.Fields["not_before"].(string)
 	_, err := time.Parse(time.RFC3339, notBefore)
 	require(notBefore == "" || err == nil, "not_before", "")
-	bound, err := time.Parse(time.RFC3339, fmt.Sprint(r.Fields["not_after_bound"])) // it may also be a keyword
+	bound, err := time.Parse(time.RFC3339, fmt.Sprint(r.Fields["not_after_bound"])) // the value may also be a keyword
 	require(err != nil || time.Until(bound) > r.Lifetime(), "not_after_bound", "forbid")
 	tooShort := r.MaxTTL > 0 && time.Duration(r.MaxTTL)*time.Second <= time.Minute
 	require(!tooShort, "ttl", "24h")
@@ -117,7 +119,7 @@ func blockingFields(r *pkirole.Role) openbao.Fields {
 	return fixes
 }
 
-// lowerCaseItems returns the items of a decoded JSON list in lower case.
+// lowerCaseItems returns the items of a decoded JSON array as lowercase strings.
 func lowerCaseItems(list any) (lower []string) {
 	items, _ := list.([]any)
 	for _, item := range items {

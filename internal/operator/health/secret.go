@@ -11,8 +11,8 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// checkSecrets checks that each secret which a host fetches, or which the fleet file lists for it,
-// has a value. It reads no value.
+// checkSecrets checks that every secret that a host fetches, or that the fleet file lists for it,
+// has a value. It never reads the values.
 func (c *checker) checkSecrets() {
 	hosts := fleet.Where(c.hosts, func(h *host) bool { return h.canRenew() && len(c.secretsOf(h)) > 0 })
 	if len(hosts) == 0 || !c.checkKV(hosts) {
@@ -55,7 +55,7 @@ func (c *checker) secretsOf(h *host) (secrets []string) {
 	return secrets
 }
 
-// checkKV reports whether the secrets of hosts can be looked up.
+// checkKV adds a finding and returns false if kv/ is missing or is not a KV version 2 mount.
 func (c *checker) checkKV(hosts []*host) bool {
 	switch c.bao.KV() {
 	case openbao.KVMissing:

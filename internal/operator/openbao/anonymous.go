@@ -4,7 +4,8 @@ package openbao
 
 import "context"
 
-// ConnectAnonymously is [Connect] without a token. Nobody can log in while OpenBao is sealed.
+// ConnectAnonymously is like [Connect], but uses no token. It works while OpenBao is sealed, when
+// logging in is impossible.
 func ConnectAnonymously(ctx context.Context) *Client {
 	c := (&Client{commandCtx: ctx}).With(ctx)
 	if c.Fail(c.configure("", "")); c.Err() == nil {

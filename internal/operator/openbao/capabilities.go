@@ -4,8 +4,8 @@ package openbao
 
 import "slices"
 
-// CannotUpdate reports whether the token is known to lack the update capability at a path. It
-// returns false if OpenBao does not answer that question.
+// CannotUpdate reports whether the token is known to lack the update capability on a path. It
+// returns false if the request to sys/capabilities-self fails.
 func (c *Client) CannotUpdate(path string) bool {
 	child := c.Try()
 	query := Write("sys/capabilities-self", Fields{"paths": []string{path}})

@@ -8,19 +8,21 @@ import (
 	"github.com/openbao/openbao/api/v2"
 )
 
-// CatalogPath is the prefix of auth plugins in the catalog, which is in the root namespace.
+// CatalogPath is the path prefix of auth plugins in the plugin catalog, which is in the root
+// namespace.
 const CatalogPath = "sys/plugins/catalog/auth/"
 
 // CatalogEntry is one registered version of an auth plugin.
 type CatalogEntry struct {
 	Name, Version, SHA256 string
 
-	Command     string // the binary's name in the plugin directory
+	Command     string // file name of the binary in the plugin directory
 	Args        []string
-	Declarative bool // the entry comes from the servers' configuration
+	Declarative bool // the entry is declared in the servers' configuration
 }
 
-// CatalogEntry reads one version of an auth plugin. It returns nil if that version is not registered.
+// CatalogEntry reads one version of an auth plugin. It returns nil if that version is not
+// registered.
 func (c *Client) CatalogEntry(name, version string) *CatalogEntry {
 	response := c.In("").get("read", CatalogPath+name, url.Values{"version": {version}})
 	return decode[*CatalogEntry](c, CatalogPath+name, response.Data)

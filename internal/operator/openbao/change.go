@@ -11,37 +11,38 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// Verb is what a change does.
+// Verb is the type of request that a [Change] sends.
 type Verb string
 
-// The verbs, as bao has them.
+// The verbs are named after the subcommands of the bao CLI.
 const (
 	VerbWrite  Verb = "write"
 	VerbPatch  Verb = "patch"
 	VerbDelete Verb = "delete"
 )
 
-// Change is one request that changes something in OpenBao.
+// Change is a request that modifies data in OpenBao.
 type Change struct {
 	Verb Verb
 	Path string
 	Data Fields
 }
 
-// Fields are the values of a request or an answer.
+// Fields holds the data of a request or a response.
 type Fields = map[string]any
 
-// Write returns the change that writes fields to a path.
+// Write returns a change that writes data to a path.
 func Write(path string, data Fields) Change { return Change{VerbWrite, path, data} }
 
-// Patch returns the change that sets some fields of a record, and keeps the others.
+// Patch returns a change that updates the given fields of a record and keeps the other fields.
 func Patch(path string, data Fields) Change { return Change{VerbPatch, path, data} }
 
-// Delete returns the change that deletes a record.
+// Delete returns a change that deletes a record.
 func Delete(path string) Change { return Change{VerbDelete, path, nil} }
 
-// String is the bao command that makes this change. Plain values and lists of them are
-// arguments, one longer text comes by a here document, and anything else goes in as JSON.
+// String returns the bao command that applies the change. Scalars and string lists become KEY=VALUE
+// arguments, and one multi-line string can be passed as a here document. If any other value is
+// present, all data is passed as JSON on standard input.
 func (c Change) String() string {
 	command := []string{"bao", string(c.Verb), c.Path}
 	switch {
@@ -69,13 +70,14 @@ func (c Change) String() string {
 	return termsafe.Command(command...)
 }
 
-// fitsHereDoc reports whether a text of several lines can stand in a here document.
+// fitsHereDoc reports whether text can be passed unchanged in a here document that ends with END.
 func fitsHereDoc(text string) bool {
 	return strings.HasSuffix(text, "\n") && termsafe.IsText(text) && !strings.Contains("\n"+text, "\nEND\n")
 }
 
-// keyValueArgs are the words KEY=VALUE by which bao takes a value. There @ begins the name
-// of a file, - is standard input, a comma parts a list, and a repeated key makes one.
+// keyValueArgs returns the KEY=VALUE arguments that pass a value to bao, and false if the value
+// cannot be passed that way. In such arguments, bao treats a leading @ as a file name, - as
+// standard input, and a comma as a list separator. A repeated key builds a list.
 func keyValueArgs(key string, value any) (args []string, ok bool) {
 	switch v := value.(type) {
 	case string:
@@ -105,7 +107,7 @@ func isSafeArgument(text string) bool {
 func formatJSON(data map[string]any) string {
 	text, err := termsafe.JSON(data)
 	if err != nil {
-		return fmt.Sprintf("%q", err.Error()) // only what JSON can say is ever sent
+		return fmt.Sprintf("%q", err.Error()) // unreachable, because request data is always valid JSON
 	}
 	return text
 }

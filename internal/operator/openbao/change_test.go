@@ -13,14 +13,14 @@ func TestChangeStringIsShellCommand(t *testing.T) {
 		{Change{Verb: VerbDelete, Path: "pki_int/roles/web3.nginx"}, "bao delete pki_int/roles/web3.nginx"},
 		{Change{Verb: VerbWrite, Path: "auth/tpm/host/web3/enable"}, "bao write auth/tpm/host/web3/enable -force"},
 		{Change{Verb: VerbWrite, Path: "a b", Data: map[string]any{"x": "it's $(reboot)"}}, `bao write 'a b' 'x=it'\''s $(reboot)'`},
-		// bao would read a file.
+		// As an argument, a leading @ would make bao read a file.
 		{Change{Verb: VerbWrite, Path: "p", Data: map[string]any{"x": "@/etc/passwd"}}, "bao write p - <<'JSON'\n{\n  \"x\": \"@/etc/passwd\"\n}\nJSON"},
 		{Change{Verb: VerbWrite, Path: "p", Data: map[string]any{"x": []string{"a", "b"}, "y": []string{}}}, "bao write p x=a x=b y="},
 		{Change{Verb: VerbWrite, Path: "p", Data: map[string]any{"policy": "one\ntwo\n", "x": true}}, "bao write p policy=- x=true <<'END'\none\ntwo\nEND"},
-		// A terminal would obey it.
+		// A terminal would interpret unescaped control characters.
 		{Change{Verb: VerbWrite, Path: "p\x1b", Data: map[string]any{"policy": "# \x1b[2J\u009b\n"}}, "bao write $'p\\x1b' - <<'JSON'\n{\n  \"policy\": \"# \\u001b[2J\\u009b\\n\"\n}\nJSON"},
 		{Change{Verb: VerbWrite, Path: "p", Data: map[string]any{"x": "a\tb"}}, "bao write p - <<'JSON'\n{\n  \"x\": \"a\\tb\"\n}\nJSON"},
-		// A comma in an argument would part the list.
+		// As an argument, a comma would split the list item.
 		{Change{Verb: VerbPatch, Path: "p", Data: map[string]any{"x": []string{"a,b"}}}, "bao patch p - <<'JSON'\n{\n  \"x\": [\n    \"a,b\"\n  ]\n}\nJSON"},
 	} {
 		if got := tc.change.String(); got != tc.want {

@@ -16,32 +16,35 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// Client sends the requests of one command. It keeps its first error, as bufio.Scanner does:
-// after that it sends nothing, and its readers return nothing. Check [Client.Err] before a
-// result is shown. Several goroutines may use one client.
+// Client sends the requests of one omen command. Like bufio.Scanner, it records its first error.
+// After that error the client is stopped: it sends no more requests, and its read methods return
+// zero values. Callers must check [Client.Err] before using a result. A Client is safe for
+// concurrent use.
 type Client struct {
 	Address   string
-	Namespace string // "" is the root
+	Namespace string // empty for the root namespace
 
-	// The mounts of the fleet, as [Open] finds them.
-	Auth     string   // the auth method: auth/tpm
-	Accessor string   // its name in identities
-	Plugin   string   // the version that it runs
-	PKI      []string // sorted
-	mounts   []string // all that the token may see, with a final slash; each of them must respond
+	// The following fields describe the fleet's mounts, and are set by [Open].
+	Auth     string   // path of the auth method, such as auth/tpm
+	Accessor string   // mount accessor of the auth method
+	Plugin   string   // plugin version that the auth method runs
+	PKI      []string // sorted paths of the PKI mounts
+	// mounts lists the mounts that the token may see, each with a trailing slash. A routing error
+	// below any of them is an error rather than a missing record.
+	mounts []string
 
-	source AddressSource // of Address; empty is BAO_ADDR
+	source AddressSource // origin of Address; the zero value means BAO_ADDR
 
 	api    *api.Client
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 
-	commandCtx context.Context // ends when the program is interrupted
-	lease      *lease          // nil unless the client works under the fleet's lock
+	commandCtx context.Context // canceled when the program is interrupted
+	lease      *lease          // nil unless the client holds the fleet lock
 }
 
-// Err returns the first error of the client, or the reason why its context ended. An interruption
-// counts as a request without an answer.
+// Err returns the client's first error, or the cause of its context's cancellation. An interruption
+// of the program is reported like a request that got no response.
 func (c *Client) Err() error {
 	err := context.Cause(c.ctx)
 	if err != nil && errors.Is(context.Cause(c.commandCtx), err) {
@@ -50,32 +53,34 @@ func (c *Client) Err() error {
 	return err
 }
 
-// Fail stops the client, unless err is nil.
+// Fail stops the client with err. It does nothing if err is nil.
 func (c *Client) Fail(err error) {
 	if err != nil {
 		c.cancel(err)
 	}
 }
 
-// Failf stops the client with an error that has a hint.
+// Failf stops the client with a formatted error that carries a hint.
 func (c *Client) Failf(hint, format string, args ...any) {
 	c.cancel(errhint.Errorf(hint, format, args...))
 }
 
-// Context returns a context that ends when the client stops.
+// Context returns a context that is canceled when the client stops.
 func (c *Client) Context() context.Context { return c.ctx }
 
-// With returns a client that has another context, and an error of its own.
+// WithContext returns a copy of the client that uses ctx and records its errors separately from c.
 func (c *Client) With(ctx context.Context) *Client {
 	clone := *c
 	clone.ctx, clone.cancel = context.WithCancelCause(ctx)
 	return &clone
 }
 
-// Try returns a client that stops with c, but whose own errors do not stop c.
+// Child returns a copy of the client that stops when c stops, but whose own errors do not stop c.
+// Use it for requests that are allowed to fail.
 func (c *Client) Try() *Client { return c.With(c.ctx) }
 
-// IfAllowed calls read, and reports whether the token may do that. Any other error stops c.
+// IfAllowed calls read, and returns false if OpenBao denied a request for lack of permission. Any
+// other error stops c.
 func (c *Client) IfAllowed(read func(*Client)) bool {
 	child := c.Try()
 	if read(child); Denied(child.Err()) {
@@ -85,14 +90,16 @@ func (c *Client) IfAllowed(read func(*Client)) bool {
 	return true
 }
 
-// To returns the client with a purpose, which its errors begin with.
+// WithErrorPrefix returns a copy of the client that shares c's error state, and adds prefix to the
+// errors that it records.
 func (c *Client) To(prefix string) *Client {
 	clone := *c
 	clone.cancel = func(err error) { c.cancel(fmt.Errorf("%s: %w", prefix, err)) }
 	return &clone
 }
 
-// request sends one request. The answer is empty if there is nothing, or after an error.
+// request sends one request. It returns the zero value if the response is empty, the request fails,
+// or the client has already stopped.
 func (c *Client) request(verb Verb, path string, send func(*api.Logical) (*api.Secret, error)) api.Secret {
 	if c.Err() != nil {
 		return api.Secret{}
@@ -105,19 +112,20 @@ func (c *Client) request(verb Verb, path string, send func(*api.Logical) (*api.S
 	return *response
 }
 
-// Read returns the fields at a path, or nil if there is nothing.
+// Read returns the data at a path, or nil if there is no record.
 func (c *Client) Read(path string) map[string]any { return c.get("read", path, nil).Data }
 
 func (c *Client) get(verb Verb, path string, query url.Values) api.Secret {
 	return c.request(verb, path, func(l *api.Logical) (*api.Secret, error) {
-		ctx, cancel := c.withTimeout() // raw reads do not apply it themselves
+		ctx, cancel := c.withTimeout() // the library does not apply its timeout to raw reads
 		defer cancel()
 		response, err := l.ReadRawWithDataWithContext(ctx, path, query)
 		return c.parseRead(path, response, err)
 	})
 }
 
-// withTimeout returns the context for one request, which expires after BAO_CLIENT_TIMEOUT or the default.
+// withTimeout returns the context for one request, which expires after BAO_CLIENT_TIMEOUT or the
+// default timeout.
 func (c *Client) withTimeout() (context.Context, context.CancelFunc) {
 	if timeout := c.api.ClientTimeout(); timeout > 0 {
 		return context.WithTimeout(c.ctx, timeout)
@@ -125,7 +133,8 @@ func (c *Client) withTimeout() (context.Context, context.CancelFunc) {
 	return context.WithCancel(c.ctx)
 }
 
-// Get returns the record at a path, or the zero value if there is none.
+// Get reads the record at a path and decodes it into a T. It returns the zero value if there is no
+// record.
 func Get[T any](c *Client, path string) T { return decode[T](c, path, c.Read(path)) }
 
 func decode[T any](c *Client, path string, fields any) (zero T) {
@@ -141,8 +150,9 @@ func decode[T any](c *Client, path string, fields any) (zero T) {
 	return record
 }
 
-// Make makes a change and returns the answer. A field that OpenBao says it ignored is an error.
-// Some endpoints do not say so: read back what matters.
+// Apply sends a change to OpenBao and returns the response data. It stops the client if OpenBao
+// warns that it ignored a field. Some endpoints ignore fields silently, so callers should read back
+// important values.
 func (c *Client) Make(change Change) map[string]any {
 	response := c.request(change.Verb, change.Path, func(l *api.Logical) (*api.Secret, error) {
 		switch change.Verb {
@@ -161,7 +171,8 @@ func (c *Client) Make(change Change) map[string]any {
 	return response.Data
 }
 
-// isIgnoredFieldWarning reports whether a warning says that a part of the request had no effect.
+// isIgnoredFieldWarning reports whether a warning from OpenBao means that part of the request had
+// no effect.
 func isIgnoredFieldWarning(warning string) bool {
 	return strings.Contains(warning, "ignored") || strings.Contains(warning, "unrecognized")
 }

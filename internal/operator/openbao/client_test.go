@@ -20,7 +20,7 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// TestClientAgainstRealServer is everything that is proven against the real server and the real bao.
+// The subtests share one real OpenBao server, and some of them also run the real bao CLI.
 func TestClientAgainstRealServer(t *testing.T) {
 	c, err := baotest.Start(t.Context(), baotest.Config{Nodes: 1, Multiplier: 2})
 	if err != nil {
@@ -72,7 +72,8 @@ func runBao(t *testing.T, stdin string, args ...string) string {
 	return string(out)
 }
 
-// testTokenSources logs in by the real bao login, and by a token helper.
+// testTokenSources checks that the client finds a token saved by bao login, at BAO_TOKEN_PATH, and
+// through a token helper.
 func testTokenSources(t *testing.T, token string) {
 	if _, err := connect(t); !strings.Contains(errhint.Of(err), "bao login") {
 		t.Errorf("nobody is logged in: %v", err)
@@ -161,7 +162,8 @@ func testResponses(t *testing.T, server *Client) {
 	}
 }
 
-// testPrintedCommands has the shell run what a change prints, and compares what came of both.
+// testPrintedCommands checks that running the output of Change.String in a shell has the same
+// effect as applying the change.
 func testPrintedCommands(t *testing.T, server *Client) {
 	policy := "path \"pki_int/sign/a\" {\n  capabilities = [\"update\"]\n}\n"
 	role := map[string]any{
@@ -260,7 +262,7 @@ func testNamespaces(t *testing.T, server *Client) {
 	}
 }
 
-// An endless answer does not fill the memory.
+// An endless response must not exhaust memory.
 func TestResponseSizeIsLimited(t *testing.T) {
 	c := connectToHandler(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		for block, err := make([]byte, 1<<20), error(nil); err == nil; {
@@ -272,7 +274,7 @@ func TestResponseSizeIsLimited(t *testing.T) {
 	}
 }
 
-// After a failed read a client sends nothing, and keeps that error.
+// After a failed read, the client must send no more requests and must keep the first error.
 func TestClientStopsAfterFirstError(t *testing.T) {
 	var requests atomic.Int32
 	c := connectToHandler(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

@@ -20,8 +20,8 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// Connect takes address, CA, namespace and token from where the command bao takes them:
-// BAO_ADDR, BAO_CACERT, BAO_NAMESPACE and the like, BAO_TOKEN or what bao login saved.
+// Connect returns a client that is configured like the bao CLI. It reads BAO_ADDR, BAO_CACERT,
+// BAO_NAMESPACE and related variables, and uses BAO_TOKEN or the token that bao login saved.
 func Connect(ctx context.Context) *Client {
 	c := (&Client{commandCtx: ctx}).With(ctx)
 	if c.Fail(c.configure("", "")); c.Err() == nil && c.api.Token() == "" {
@@ -35,8 +35,9 @@ func Connect(ctx context.Context) *Client {
 	return c
 }
 
-// checkCertificate returns an error only if the server in BAO_ADDR has a certificate that does not
-// verify. A user without a token must fix that first, because bao login would fail on it too.
+// checkCertificate returns an error only if the certificate of the server in BAO_ADDR fails
+// verification. A user without a token must fix that first, because bao login would fail for the
+// same reason.
 func (c *Client) checkCertificate() error {
 	if api.ReadBaoVariable(api.EnvVaultAddress) == "" {
 		return nil
@@ -51,8 +52,9 @@ func (c *Client) checkCertificate() error {
 	return nil
 }
 
-// At returns the client for another address of the same OpenBao, such as one node. If name is
-// not empty, the certificate there must have it in place of the address.
+// WithAddress returns a copy of the client for another address of the same cluster, such as a
+// single node. If serverName is not empty, the server's certificate is verified against it instead
+// of the address.
 func (c *Client) At(address, serverName string) *Client {
 	clone := *c
 	if c.Fail(clone.configure(address, serverName)); c.Err() == nil {
@@ -61,7 +63,8 @@ func (c *Client) At(address, serverName string) *Client {
 	return clone.In(c.Namespace)
 }
 
-// In returns the client for a namespace. Plugins and nodes are managed in the root, "".
+// WithNamespace returns a copy of the client for a namespace. Plugins and nodes are managed in the
+// root namespace, whose name is "".
 func (c *Client) In(namespace string) *Client {
 	clone := *c
 	if c.Err() == nil {
@@ -70,7 +73,8 @@ func (c *Client) In(namespace string) *Client {
 	return &clone
 }
 
-// configure prepares the connection. An empty address or name is taken from the environment.
+// configure creates the underlying API client. If address or serverName is empty, its value comes
+// from the environment.
 func (c *Client) configure(address, serverName string) (err error) {
 	if err := checkTLSFiles(); err != nil {
 		return fmt.Errorf("connect to OpenBao: %w", err)
@@ -89,17 +93,18 @@ func (c *Client) configure(address, serverName string) (err error) {
 		config.HttpClient.Transport.(*http.Transport).TLSClientConfig.ServerName = serverName
 	}
 	setTimeoutsAndRetries(config)
-	config.DefaultStrongConsistency = true // one node must read what another has written
+	config.DefaultStrongConsistency = true // a read on one node must see writes made on another
 	if c.api, err = api.NewClient(config); err != nil {
 		return fmt.Errorf("connect to OpenBao: %w", err)
 	}
-	c.api.SetWrappingLookupFunc(func(string, string) string { return "" }) // BAO_WRAP_TTL is meant for bao
+	// Ignore BAO_WRAP_TTL, which is meant for the bao CLI.
+	c.api.SetWrappingLookupFunc(func(string, string) string { return "" })
 	config.HttpClient.Transport = limitedTransport{config.HttpClient.Transport}
 	c.Address, c.Namespace = c.api.Address(), c.api.Namespace()
 	return nil
 }
 
-// checkTLS refuses settings that could give the token to a server in between.
+// checkTLS rejects settings that could expose the token to a man in the middle.
 func checkTLS(address string) error {
 	if skip, _ := strconv.ParseBool(api.ReadBaoVariable(api.EnvVaultSkipVerify)); skip {
 		return errhint.Errorf("unset it, and name the CA of OpenBao in BAO_CACERT",
@@ -111,8 +116,8 @@ func checkTLS(address string) error {
 	return errhint.Errorf("set BAO_ADDR, such as https://bao.example.test:8200", "the address of OpenBao is %q, expected https://HOST:PORT", address)
 }
 
-// Served returns the verified chains of the server's certificate. Each ends in a CA of
-// BAO_CACERT or of the system.
+// VerifiedChains connects to the server and returns the verified chains of its certificate. Each
+// chain ends in a CA from BAO_CACERT or the system trust store.
 func (c *Client) Served() [][]*x509.Certificate {
 	request, err := http.NewRequestWithContext(c.ctx, http.MethodGet, c.Address+"/v1/sys/seal-status", nil)
 	if c.Fail(err); c.Err() != nil {
@@ -133,5 +138,6 @@ func (c *Client) Served() [][]*x509.Certificate {
 	return response.TLS.VerifiedChains
 }
 
-// ServerName returns the name that the certificate must have, if it is not that of the address.
+// ServerName returns the value of BAO_TLS_SERVER_NAME, which overrides the name that the server's
+// certificate must have.
 func ServerName() string { return api.ReadBaoVariable(api.EnvVaultTLSServerName) }

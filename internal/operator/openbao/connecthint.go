@@ -15,11 +15,11 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// AddressSource says where the address of a client came from, so that a hint names the setting
-// that is actually wrong.
+// AddressSource describes where a client's address came from, so that a hint can name the setting
+// that is wrong.
 type AddressSource struct {
-	Name   string // such as BAO_ADDR
-	Change string // how to use another address
+	Name   string // name of the setting, such as BAO_ADDR
+	Change string // how to configure a different address
 }
 
 // Common sources of addresses.
@@ -28,19 +28,21 @@ var (
 	environmentAddress = AddressSource{Name: "BAO_ADDR", Change: "set BAO_ADDR to another address"}
 )
 
-// From returns the client with the source of its address. The default is BAO_ADDR.
+// WithAddressSource returns a copy of the client whose hints refer to the given source. The default
+// source is BAO_ADDR.
 func (c *Client) From(source AddressSource) *Client {
 	clone := *c
 	clone.source = source
 	return &clone
 }
 
-// connectError returns the error of a connection to an address from this source.
+// connectError wraps the error of a failed connection to an address from this source, and adds a
+// hint.
 func (s AddressSource) connectError(address string, err error) error {
 	return &errhint.Error{Err: &Error{Verb: "connect", Path: address + " (from " + s.Name + ")", Err: err}, Hint: s.hint(err)}
 }
 
-// hint returns the remedy for a request that got no response, or "" for any other error.
+// hint returns the hint for a request that got no response, or "" for any other error.
 func (s AddressSource) hint(err error) string {
 	invalid, isInvalid := errors.AsType[x509.CertificateInvalidError](err)
 	wrongName, isWrongName := errors.AsType[x509.HostnameError](err)
@@ -66,7 +68,7 @@ func (s AddressSource) hint(err error) string {
 	return ""
 }
 
-// ValidityHint returns the remedy for a certificate in the listener's chain that has expired or is
+// ValidityHint returns the hint for a certificate in the listener's chain that has expired or is
 // not valid yet.
 func ValidityHint(cert *x509.Certificate) string {
 	subject := "the certificate of OpenBao's listener"
@@ -79,7 +81,8 @@ func ValidityHint(cert *x509.Certificate) string {
 	return subject + " expired at " + cert.NotAfter.UTC().Format(time.RFC3339) + ": renew it, and send OpenBao a SIGHUP to load the new certificate"
 }
 
-// nameHint suggests another address only if the certificate has a name.
+// nameHint returns the hint for a host name mismatch. It suggests another address only if the
+// certificate is valid for some name.
 func (s AddressSource) nameHint(err x509.HostnameError) string {
 	names := dial.AltNames(err.Certificate)
 	if len(names) == 0 {

@@ -8,18 +8,19 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// Entity is an identity by which a host has logged in. The tokens of all its aliases share it.
+// Entity is an OpenBao identity entity that a host has logged in as. The tokens of all its aliases
+// share it.
 type Entity struct {
 	ID, Name  string
 	Disabled  bool
 	Policies  []string
 	Groups    []string `json:"direct_group_ids"`
 	Inherited []string `json:"inherited_group_ids"`
-	Own       []Alias  `json:"aliases"` // the host's
-	Others    []Alias  `json:"-"`       // of identities that were merged with it
+	Own       []Alias  `json:"aliases"` // aliases that belong to the host
+	Others    []Alias  `json:"-"`       // aliases of other identities merged into this entity
 }
 
-// Alias is a login name. That of a host is its TPM ID.
+// Alias is an entity alias. The name of a host's alias is its TPM ID.
 type Alias struct {
 	ID, Name  string
 	MountPath string `json:"mount_path"`
@@ -32,12 +33,12 @@ func (e *Entity) Path() string { return "identity/entity/id/" + e.ID }
 // Path returns the path of the alias's record.
 func (a Alias) Path() string { return "identity/entity-alias/id/" + a.ID }
 
-// IsAliasOf reports whether a host logs in by an alias.
+// IsAliasOf reports whether an alias belongs to the given host.
 func (c *Client) IsAliasOf(a Alias, h Host) bool {
 	return a.Accessor == c.Accessor && slices.Contains(h.TPMIDs, attest.TPMID(a.Name))
 }
 
-// Entities reads the identities of a host. It has none before its first login.
+// Entities reads the identity entities of a host. A host has no entity before its first login.
 func (c *Client) Entities(h Host) (entities []*Entity) {
 	for _, id := range h.TPMIDs {
 		lookup := Write("identity/lookup/entity", Fields{"alias_name": id, "alias_mount_accessor": c.Accessor})
@@ -51,7 +52,7 @@ func (c *Client) Entities(h Host) (entities []*Entity) {
 	return entities
 }
 
-// GroupPolicies reads the policies that a group gives to its members.
+// GroupPolicies reads the policies that an identity group grants to its members.
 func (c *Client) GroupPolicies(id string) []string {
 	return Get[struct{ Policies []string }](c, "identity/group/id/"+id).Policies
 }

@@ -15,10 +15,10 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// Denied reports whether OpenBao refused a call for want of a permission.
+// IsDenied reports whether OpenBao rejected a request for lack of permission (HTTP 403).
 func Denied(err error) bool { return statusCode(err) == http.StatusForbidden }
 
-// Answered reports whether OpenBao gave an answer at all.
+// IsResponseError reports whether err is an HTTP error response from OpenBao.
 func Answered(err error) bool { return statusCode(err) != 0 }
 
 func statusCode(err error) int {
@@ -29,7 +29,8 @@ func statusCode(err error) int {
 	return 0
 }
 
-// requestError returns the error of a request with its hint, or nil if err is nil.
+// requestError wraps the error of a request in an [Error] and adds a hint. It returns nil if err is
+// nil.
 func requestError(verb, path string, err error) error {
 	if err == nil {
 		return nil
@@ -48,7 +49,7 @@ func hintFor(verb, path string, err error) string {
 		return "check that OpenBao and its plugin are as new as omen"
 	case Denied(err):
 		if verb == "list" {
-			path += "/" // as policies see it
+			path += "/" // policies match list requests with a trailing slash
 		}
 		return "log in with a token that is allowed to do this (" + termsafe.Command("bao", "token", "capabilities", path) +
 			" shows what this one may do). If that is refused too, the token may have expired: bao login"
@@ -63,13 +64,14 @@ func hintFor(verb, path string, err error) string {
 	}
 }
 
-// Error is a call that failed.
+// Error describes a failed request.
 type Error struct {
 	Verb, Path string
 	Err        error
 }
 
-// Error says the cause without the request's address and headers, which the library adds.
+// Error returns a message without the request's URL and headers, which the client library would
+// include.
 func (e *Error) Error() string {
 	var responseErr *api.ResponseError
 	if !errors.As(e.Err, &responseErr) {
@@ -79,13 +81,13 @@ func (e *Error) Error() string {
 	return fmt.Sprintf("%s %s: HTTP %d: %s", e.Verb, e.Path, responseErr.StatusCode, message)
 }
 
-// Unwrap returns the cause.
+// Unwrap returns the underlying error.
 func (e *Error) Unwrap() error { return e.Err }
 
-// Unreachable reports whether a request got no answer.
+// IsUnreachable reports whether err is from a request that got no response.
 func Unreachable(err error) bool { return errors.As(err, new(*Error)) && !Answered(err) }
 
-// isTemporary reports whether the same request may succeed later.
+// isTemporary reports whether a failed request may succeed if it is retried later.
 func isTemporary(err error) bool {
 	code := statusCode(err)
 	return Unreachable(err) || code == http.StatusPreconditionFailed || code == http.StatusTooManyRequests || code >= http.StatusInternalServerError

@@ -14,10 +14,10 @@ import (
 	"funlab.casa/omen/internal/shared/joindoc"
 )
 
-// DefaultAuth is the usual path of the auth method.
+// DefaultAuthPath is the default mount path of the auth method.
 const DefaultAuth = "auth/tpm"
 
-// Mount is an auth method or a secrets engine.
+// Mount describes a mounted auth method or secrets engine.
 type Mount struct {
 	Type, Accessor, Description string
 
@@ -25,22 +25,23 @@ type Mount struct {
 	RunningVersion string `json:"running_plugin_version"`
 	RunningDigest  string `json:"running_sha256"`
 
-	Options struct{ Version string } // of KV
+	Options struct{ Version string } // version of a KV mount
 
-	Config struct { // the fields that the audit log shows in clear
+	Config struct { // fields that the audit log records without hashing
 		RequestKeys  []string `json:"audit_non_hmac_request_keys"`
 		ResponseKeys []string `json:"audit_non_hmac_response_keys"`
 	}
 }
 
-// Mounts are keyed by their path, which ends in a slash.
+// Mounts maps mount paths, which end in a slash, to mounts.
 type Mounts map[string]Mount
 
-// MethodTypes returns the names by which OpenBao may know the plugin: the documented one, and
-// that of its program, which OpenBao uses if it finds the program itself.
+// PluginNames returns the names under which the plugin may be registered. The first is the
+// documented name. The second is the name of the binary, which OpenBao uses if it discovers the
+// binary itself.
 func MethodTypes() []string { return []string{"tpm", "openbao-plugin-auth-tpm"} }
 
-// Of returns the sorted paths of the mounts that have one of these types.
+// PathsOfType returns the sorted paths of the mounts that have one of the given types.
 func (m Mounts) Of(types ...string) (paths []string) {
 	for _, path := range slices.Sorted(maps.Keys(m)) {
 		if slices.Contains(types, m[path].Type) {
@@ -50,10 +51,10 @@ func (m Mounts) Of(types ...string) (paths []string) {
 	return paths
 }
 
-// ErrNoMethod means that [Open] has found no mount of the plugin.
+// ErrNoMethod means that [Open] found no mount of the plugin.
 var ErrNoMethod = errors.New("OpenBao has no auth method of type tpm that this token can use") //nolint:staticcheck // OpenBao is a name
 
-// Open connects, and finds the mounts of the fleet among those that the token may see.
+// Open calls [Connect], and then finds the fleet's mounts among those that the token may see.
 func Open(ctx context.Context) *Client {
 	c := Connect(ctx)
 	mounts := Get[struct{ Auth, Secret Mounts }](c.To("find the mounts of the fleet"), "sys/internal/ui/mounts")
@@ -72,16 +73,17 @@ func Open(ctx context.Context) *Client {
 	return c
 }
 
-// Lock is the record by which operators take turns.
+// Lock is the record that serializes changes to the fleet by different operators.
 type Lock struct {
 	Revision  int64
-	BusyUntil string `json:"busy_until"`    // "" if the lock is free
-	Digest    string `json:"join_document"` // of the current join document
+	BusyUntil string `json:"busy_until"`    // empty if the lock is free
+	Digest    string `json:"join_document"` // SHA-256 digest of the current join document
 }
 
 func (c *Client) fleetPath() string { return c.Auth + "/fleet" }
 
-// Lock reads the fleet's lock. It returns nil for a plugin older than v0.2.0, which has no such path.
+// FleetLock reads the fleet lock. It returns nil for a plugin older than v0.2.0, which does not
+// have that endpoint.
 func (c *Client) Lock() *Lock {
 	child := c.Try()
 	lock := Get[*Lock](child, c.fleetPath())
@@ -91,18 +93,19 @@ func (c *Client) Lock() *Lock {
 	return lock
 }
 
-// Fleet is the current join document, with the revision at which it was read.
+// Fleet is the current join document, together with the lock revision at which it was read.
 type Fleet struct {
 	Lock
 	joindoc.Document
 }
 
-// Mounts returns the PKI mounts that the document names.
+// Mounts returns the PKI mounts that the join document names.
 func (f Fleet) Mounts() []string {
 	return slices.Compact([]string{f.PKI.Path, cmp.Or(f.KeylimeClients, &f.PKI).Path})
 }
 
-// Fleet reads the current join document. Digest is empty if there is none, or it was withdrawn.
+// Fleet reads the current join document. The result has an empty Digest if no document is published
+// or the document was withdrawn.
 func (c *Client) Fleet() (zero Fleet) {
 	lock := c.Lock()
 	if lock == nil || lock.Digest == "" {
@@ -114,7 +117,8 @@ func (c *Client) Fleet() (zero Fleet) {
 	return zero
 }
 
-// Document reads a join document. It returns nil if there is none with this digest.
+// Document reads the join document with the given digest. It returns nil if OpenBao does not store
+// it.
 func (c *Client) Document(digest string) *joindoc.Document {
 	stored := Get[*struct{ Document string }](c, c.Auth+"/join-document/"+digest)
 	if stored == nil {
@@ -144,9 +148,9 @@ type Config struct {
 // Config reads the configuration of the auth method.
 func (c *Client) Config() Config { return Get[Config](c, c.Auth+"/config") }
 
-// LoginRole is a role of the auth method.
+// LoginRole is a role of the auth method, as opposed to a PKI role.
 type LoginRole struct {
-	WayIn     string `json:"way_in"` // "" if the role does not exist
+	WayIn     string `json:"way_in"` // empty if the role does not exist
 	Baselines []string
 	Classes   []string `json:"ek_classes"`
 	Policies  []string `json:"token_policies"`
@@ -155,13 +159,13 @@ type LoginRole struct {
 	HostPolicy bool `json:"host_policy"`
 	Changed    Time
 
-	// Limits on the lifetime of a token, in seconds. 0 is no limit.
+	// Limits on the lifetime of a token, in seconds. Zero means no limit.
 	TokenTTL            int64 `json:"token_ttl"`
 	TokenMaxTTL         int64 `json:"token_max_ttl"`
 	TokenExplicitMaxTTL int64 `json:"token_explicit_max_ttl"`
 }
 
-// Time is a time in a response of the plugin, which sends "" if it is not known.
+// Time is a timestamp in a response from the plugin, which sends "" for an unknown time.
 type Time struct{ time.Time }
 
 // UnmarshalJSON implements json.Unmarshaler.
@@ -175,7 +179,7 @@ func (t *Time) UnmarshalJSON(text []byte) error {
 // LoginRole reads a role of the auth method.
 func (c *Client) LoginRole(name string) LoginRole { return Get[LoginRole](c, c.Auth+"/role/"+name) }
 
-// RolePolicies reads the policies that a role of the auth method gives to all its hosts.
+// RolePolicies reads the policies that a login role grants to all of its hosts.
 func (c *Client) RolePolicies(name string) []string {
 	role := c.LoginRole(name)
 	if role.WayIn == "" || role.NoDefault {

@@ -14,63 +14,70 @@ import (
 	"funlab.casa/omen/attest/report"
 )
 
-// Host is the record of a host.
+// Host is the record that the auth method stores for a host.
 type Host struct {
-	Name     string         `json:"name"`
-	State    string         `json:"state"`   // active, disabled or quarantined; "" if there is no record
-	TPMIDs   []attest.TPMID `json:"tpm_ids"` // of its board; the first logs in, and may not be known yet
-	Roles    []string       `json:"roles"`   // of the auth method
+	Name  string `json:"name"`
+	State string `json:"state"` // active, disabled or quarantined; empty if there is no record
+	// TPMIDs are the IDs of the host's TPM. The host logs in with the first ID, which may not be
+	// known yet.
+	TPMIDs   []attest.TPMID `json:"tpm_ids"`
+	Roles    []string       `json:"roles"` // login roles
 	WayIn    string         `json:"way_in"`
 	Enrolled time.Time      `json:"enrolled"`
 	LastSeen time.Time      `json:"last_seen,omitzero"`
-	Firmware string         `json:"firmware,omitempty"` // of its TPM
-	AKName   string         `json:"ak_name,omitempty"`  // its first login pins it
-	Report   *Report        `json:"report,omitempty"`   // nil if it has sent none
+	Firmware string         `json:"firmware,omitempty"` // firmware version of the TPM
+	AKName   string         `json:"ak_name,omitempty"`  // name of the AK, pinned at the first login
+	Report   *Report        `json:"report,omitempty"`   // nil if the host has never reported
 
-	PCRDigests  []string `json:"pcr_digests,omitempty"` // the boot states that it may have
-	Boot        string   `json:"boot,omitempty"`        // accepted, monitored, not-checked (not measured), or "" (not judged)
+	PCRDigests []string `json:"pcr_digests,omitempty"` // boot states that the host is pinned to
+	// Boot is accepted, monitored, not-checked if nothing was measured, or empty if the boot was
+	// not evaluated.
+	Boot        string   `json:"boot,omitempty"`
 	WouldRefuse []string `json:"would_refuse,omitempty"`
-	LastRefusal *Refusal `json:"last_refusal,omitempty"` // nil if its last login succeeded
+	LastRefusal *Refusal `json:"last_refusal,omitempty"` // nil if the last login succeeded
 
-	AllowUncertifiedEK bool `json:"allow_uncertified_ek,omitempty"` // it may log in without an EK certificate
+	AllowUncertifiedEK bool `json:"allow_uncertified_ek,omitempty"` // the host may log in without an EK certificate
 
-	StateChange *StateChange `json:"state_change,omitempty"` // nil if the state never changed, or the plugin does not say
+	// StateChange is nil if the state has never changed, or if the plugin does not record state
+	// changes.
+	StateChange *StateChange `json:"state_change,omitempty"`
 }
 
-// StateChange says who last changed the state of a host.
+// StateChange records who last changed the state of a host.
 type StateChange struct {
 	At     time.Time `json:"at"`
-	By     string    `json:"by"`     // a host, or the name of an operator's token
-	Reason string    `json:"reason"` // only a host gives one
+	By     string    `json:"by"`     // name of a host, or display name of an operator's token
+	Reason string    `json:"reason"` // set only if a host made the change
 }
 
-// TokenLife is the longest lifetime of a host's token.
+// MaxTokenTTL is the maximum lifetime of a host's token.
 const TokenLife = 15 * time.Minute
 
-// Active is the state of a host that may log in.
+// StateActive is the state of a host that may log in.
 const Active = "active"
 
-// Report is the last report of a host, which is its own word.
+// Report is the last report that a host has sent. Its content is the host's own claim and is not
+// verified.
 type Report struct {
 	report.Report
 	At time.Time `json:"at"`
 }
 
-// tidyDelay is how long OpenBao keeps an expired certificate by default.
+// tidyDelay is the default time for which OpenBao keeps an expired certificate.
 const tidyDelay = 72 * time.Hour
 
 // ExpectsRecords reports whether OpenBao must still have a record of each certificate in the
-// report. That holds if no certificate was about to expire when the host sent the report, and the
-// report is too recent for OpenBao to have removed one since.
+// report. That is the case if no certificate was about to expire when the host sent the report, and
+// the report is too recent for OpenBao to have tidied a certificate since.
 func (r *Report) ExpectsRecords(now time.Time) bool {
 	expiry, _ := r.Alarm("expiry")
 	return expiry.Level != "critical" && now.Sub(r.At) < tidyDelay
 }
 
-// Blocked reports whether the host has a record, and may not log in.
+// IsBlocked reports whether the host exists but is not allowed to log in.
 func (h Host) Blocked() bool { return h.State != "" && h.State != Active }
 
-// Reported returns what the host has reported, or nil.
+// LastReport returns the content of the host's last report, or nil if it has never reported.
 func (h Host) Reported() *report.Report {
 	if h.Report == nil {
 		return nil
@@ -78,15 +85,15 @@ func (h Host) Reported() *report.Report {
 	return &h.Report.Report
 }
 
-// Refusal says why a host that had proven its TPM was refused.
+// Refusal describes why a login was rejected after the host had proven its TPM.
 type Refusal struct {
 	At     time.Time `json:"at"`
 	Rule   string    `json:"rule"`
 	Detail string    `json:"detail"`
 }
 
-// Seen reports whether the host has ever logged in. OpenBao loses the time of a login if it is
-// stopped within the next minute, but not the pinned key.
+// HasLoggedIn reports whether the host has ever logged in. It also checks the pinned AK, because
+// OpenBao loses the time of a login if it is stopped within the next minute.
 func (h Host) Seen() bool { return !h.LastSeen.IsZero() || h.AKName != "" }
 
 // HostPath returns the path of a host's record.
@@ -94,7 +101,7 @@ func (c *Client) HostPath(name string) string { return c.Auth + "/host/" + name 
 
 // Host reads one host. The State of the result is empty if the host does not exist.
 func (c *Client) Host(name string) Host {
-	if attest.CheckHostName(name) != nil { // the plugin has no path for such a name
+	if attest.CheckHostName(name) != nil { // the plugin has no route for an invalid name
 		return Host{Name: name}
 	}
 	return c.decodeHost(name, c.Read(c.HostPath(name)))
@@ -110,7 +117,8 @@ func (c *Client) Hosts() (hosts []Host) {
 	return hosts
 }
 
-// decodeHost decodes a record, which has "" for no time and {} for no refusal.
+// decodeHost decodes a host record. The plugin sends "" for an unset time and {} for an absent
+// refusal, so such fields are dropped first.
 func (c *Client) decodeHost(name string, fields Fields) Host {
 	if fields != nil {
 		c.To("host " + name).Fail(attest.CheckHostName(name))
@@ -120,27 +128,29 @@ func (c *Client) decodeHost(name string, fields Fields) Host {
 	if h.Name = name; h.Report != nil && h.Report.Check() != nil {
 		h.Report = nil
 	}
-	if h.Report != nil && h.Report.At.After(h.LastSeen.Add(TokenLife)) { // the time of that login was lost
+	// Sending the report required a later login than LastSeen, so OpenBao has lost the time of that
+	// login.
+	if h.Report != nil && h.Report.At.After(h.LastSeen.Add(TokenLife)) {
 		h.LastSeen = h.Report.At
 	}
 	return h
 }
 
-// Boot is the last verdict on a host's boot under one role.
+// BootVerdict is the result of the last evaluation of a host's boot state under one login role.
 type Boot struct {
 	Role        string               `json:"role"`
-	At          time.Time            `json:"at"` // when it was first given
+	At          time.Time            `json:"at"` // when this verdict was first reached
 	Accepted    bool                 `json:"accepted"`
 	Findings    []bootpolicy.Finding `json:"findings,omitempty"`
 	WouldRefuse []string             `json:"would_refuse,omitempty"`
 	State       bootpolicy.State     `json:"state"`
 	StateID     string               `json:"state_id"`
-	Until       time.Time            `json:"until,omitzero"`    // an entry that it rests on expires then
-	Moved       []bootpolicy.Move    `json:"moved,omitempty"`   // since the boot before
-	MovedAt     time.Time            `json:"moved_at,omitzero"` // zero: no boot differed from the one before
+	Until       time.Time            `json:"until,omitzero"`    // expiry of a baseline entry that the verdict relies on
+	Moved       []bootpolicy.Move    `json:"moved,omitempty"`   // changes since the previous boot
+	MovedAt     time.Time            `json:"moved_at,omitzero"` // zero if the boot state has never changed
 }
 
-// Boots reads the verdicts on a host, sorted by role.
+// BootVerdicts reads the boot verdicts of a host, sorted by role.
 func (c *Client) Boots(host string) (boots []*Boot) {
 	for role, b := range Get[struct{ Roles map[string]Boot }](c, c.Auth+"/verdict/"+host).Roles {
 		b.Role = role
@@ -150,7 +160,7 @@ func (c *Client) Boots(host string) (boots []*Boot) {
 	return boots
 }
 
-// Alarm is an event that does not happen to honest hosts.
+// Alarm is a login event that an honest host never causes.
 type Alarm struct {
 	At     time.Time    `json:"at"`
 	Rule   string       `json:"rule"`
@@ -160,16 +170,16 @@ type Alarm struct {
 	Times  int          `json:"times"`
 }
 
-// Alarms reads the alarms about a host, or about its TPM under any name.
+// Alarms reads the alarms about a host, including those about its TPM under another host name.
 func (c *Client) Alarms(h Host) []Alarm {
 	all := Get[struct{ Alarms []Alarm }](c, c.Auth+"/statistics").Alarms
 	return slices.DeleteFunc(all, func(a Alarm) bool { return a.Host != h.Name && !slices.Contains(h.TPMIDs, a.TPMID) })
 }
 
-// Ban is a TPM, or an EK certificate, that cannot become a host.
+// Ban is a TPM or an EK certificate that may not be enrolled.
 type Ban struct {
-	Name   string    `json:"name"` // TPM ID, certificate-… or serial-…
-	Host   string    `json:"host"` // that gave it up; "": none did
+	Name   string    `json:"name"` // a TPM ID, certificate-… or serial-…
+	Host   string    `json:"host"` // host that used to have the TPM, if any
 	Reason string    `json:"reason"`
 	At     time.Time `json:"at"`
 }
@@ -185,18 +195,20 @@ func (c *Client) Bans() []*Ban {
 	}))
 }
 
-// Waiting is a machine that has proven its TPM and waits for approval.
+// PendingMachine is a machine that has proven its TPM and is waiting for approval.
 type Waiting struct {
-	ID           attest.TPMID `json:"-"`           // never shown: an operator must read the code on the machine
-	WantedName   string       `json:"wanted_name"` // its own suggestion
+	// ID is never displayed, so that the operator has to read the code on the machine itself.
+	ID           attest.TPMID `json:"-"`
+	WantedName   string       `json:"wanted_name"` // host name that the machine has proposed
 	Manufacturer string       `json:"manufacturer"`
 	Model        string       `json:"model"`
 	Class        string       `json:"class"`
-	Address      string       `json:"address"` // that it came from
+	Address      string       `json:"address"` // source address of the login
 	FirstSeen    string       `json:"first_seen"`
 }
 
-// Pending reads the waiting machines that show a code, or all for "". The oldest is first.
+// Pending reads the pending machines with the given code, oldest first. An empty code selects all
+// pending machines.
 func (c *Client) Pending(code attest.Code) []Waiting {
 	machines := []Waiting{}
 	for id, fields := range list[Fields](c, c.Auth+"/pending", "sha256-"+string(code)) {

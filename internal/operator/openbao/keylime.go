@@ -8,8 +8,8 @@ import (
 	"funlab.casa/omen/internal/shared/keylimestate"
 )
 
-// Keylime reads what OpenBao stores about Keylime's attestation of hosts. It returns nil if the
-// plugin is too old to store that.
+// Keylime reads the Keylime attestation records of all hosts. It returns nil if the plugin is too
+// old to store them.
 func (c *Client) Keylime() *keylimestate.Fleet {
 	child := c.Try()
 	fleet, err := keylimestate.ReadFleet(func(after string) (*keylimestate.Fleet, error) {

@@ -2,18 +2,18 @@
 
 package openbao
 
-// KV says what is mounted at kv/, where the secrets of hosts are.
+// KV is the state of the mount kv/, which holds the secrets of hosts.
 type KV int
 
-// What can be at kv/.
+// The possible states of kv/.
 const (
-	KVHidden KV = iota // the token may not see it
+	KVHidden KV = iota // the token may not see the mount
 	KVMissing
 	KVVersion1
 	KVVersion2
 )
 
-// KV returns what is mounted at kv/.
+// KV returns the state of the mount kv/.
 func (c *Client) KV() KV {
 	kv := Get[struct{ Secret Mounts }](c, "sys/internal/ui/mounts").Secret["kv/"]
 	switch {
@@ -27,15 +27,15 @@ func (c *Client) KV() KV {
 	return KVMissing
 }
 
-// HasValue reports whether a secret below kv/ has a current value. It never reads the value. The
-// answer is not known if the token may not ask.
+// HasValue reports whether a secret below kv/ has a current value, without reading the value. known
+// is false if the token may not read the secret's subkeys.
 func (c *Client) HasValue(path string) (has, known bool) {
 	known = c.IfAllowed(func(c *Client) { has = c.ValueExists(path) })
 	return has, known
 }
 
-// ValueExists is [Client.HasValue] for callers that treat a denied request as an error.
-// A secret without keys has no value.
+// ValueExists is like [Client.HasValue], but stops the client if the request is denied. A secret
+// without keys has no value.
 func (c *Client) ValueExists(path string) bool {
 	keys, _ := c.Read("kv/subkeys/" + path)["subkeys"].(Fields)
 	return len(keys) > 0

@@ -14,26 +14,27 @@ import (
 	"funlab.casa/omen/internal/util/dial"
 )
 
-// A write of the lock is repeated this often, and may take this long each time.
+// The delay between attempts to write the fleet lock, and the timeout of each attempt.
 const (
 	lockRetryInterval = time.Second
 	lockWriteTimeout  = 30 * time.Second
 )
 
-// lease is the fleet's lock while this program holds it.
+// lease is the state of the fleet lock while this process holds it.
 type lease struct {
 	client *Client
-	ttl    time.Duration // how long each write keeps others out
+	ttl    time.Duration // how long each write extends the lock
 
-	mu                sync.Mutex // the prolonger and [Client.Publish] take turns
-	revision          int64      // for the next write
-	revisionUncertain bool       // a write without an answer may have changed the revision
+	mu                sync.Mutex // serializes keepAlive and [Client.PublishDocument]
+	revision          int64      // revision to send with the next write
+	revisionUncertain bool       // an unanswered write may have changed the revision
 	expiry            time.Time
 }
 
-// Locked takes the fleet's lock if the fleet is still at revision, calls work, and releases the
-// lock, also after an interruption. The client of work stops if the lock cannot be prolonged.
-// The lock of a program that was killed ends after length.
+// RunLocked acquires the fleet lock, provided that the fleet is still at the given revision, and
+// calls work. It releases the lock afterwards, even after an interruption. The client that is
+// passed to work stops if the lock cannot be extended. If the process is killed, the lock expires
+// after ttl.
 func (c *Client) Locked(revision int64, ttl time.Duration, work func(*Client) error) error {
 	l := &lease{client: c, ttl: ttl, revision: revision}
 	if err := l.write(c.Try(), Fields{"done": false}); statusCode(err) == http.StatusBadRequest && strings.Contains(err.Error(), " the fleet ") {
@@ -49,12 +50,13 @@ func (c *Client) Locked(revision int64, ttl time.Duration, work func(*Client) er
 	err := work(workClient)
 	stop()
 	wg.Wait()
-	// The lock is released whether or not the work has succeeded.
+	// Release the lock whether or not the work has succeeded.
 	releaseErr := l.writeWithRetry(c.ctx, min(time.Until(l.expiry), dial.Away), true)
 	return errors.Join(err, releaseErr)
 }
 
-// keepAlive keeps the lock until the context ends. It gives up before others may take the lock.
+// keepAlive extends the lock periodically until ctx is done. If that keeps failing, it returns an
+// error before the lock expires and another operator can acquire it.
 func (l *lease) keepAlive(ctx context.Context) (err error) {
 	for err == nil && Sleep(ctx, l.remaining()-l.ttl*2/3) {
 		err = l.writeWithRetry(ctx, l.remaining()-l.ttl/10, false)
@@ -68,8 +70,9 @@ func (l *lease) remaining() time.Duration {
 	return time.Until(l.expiry)
 }
 
-// Publish stores a join document and makes it the current one. The client must be that of the work
-// in [Client.Locked]. Earlier documents stay, so that printed lines still work.
+// PublishDocument stores a join document and makes it the current one. It must be called on the
+// client that [Client.RunLocked] passes to work. Earlier documents are kept, so that join commands
+// printed earlier still work.
 func (c *Client) Publish(document []byte) {
 	c.Make(Write(c.Auth+"/join-document", Fields{"document": string(document)}))
 	c.lease.mu.Lock()
@@ -79,8 +82,8 @@ func (c *Client) Publish(document []byte) {
 	}
 }
 
-// writeWithRetry repeats a write for some time while OpenBao does not answer. When the context ends, it
-// waits for the current write and begins no other.
+// writeWithRetry writes the lock, and retries until the timeout while the outcome of the write is
+// uncertain. If ctx is canceled, it finishes the current attempt but does not start another.
 func (l *lease) writeWithRetry(ctx context.Context, timeout time.Duration, done bool) error {
 	for deadline := time.Now().Add(timeout); ; {
 		attempt, cancel := context.WithTimeoutCause(context.WithoutCancel(ctx), min(time.Until(deadline), lockWriteTimeout),
@@ -96,7 +99,7 @@ func (l *lease) writeWithRetry(ctx context.Context, timeout time.Duration, done 
 	}
 }
 
-// write takes or prolongs the lock, or releases it if the fields say that the work is done.
+// write acquires or extends the lock, or releases it if fields has "done" set to true.
 func (l *lease) write(c *Client, fields Fields) error {
 	if l.revisionUncertain {
 		l.refreshRevision(c)
@@ -114,8 +117,10 @@ func (l *lease) write(c *Client, fields Fields) error {
 	return nil
 }
 
-// refreshRevision reads the revision. While the lock lasts OpenBao shows the one before, and only we can
-// have changed it. Later it may belong to another operator, who would lose the lock by our write.
+// refreshRevision reads the revision again after a write with an uncertain outcome. While the lock
+// is held, OpenBao reports the previous revision, and only this process can have changed it. After
+// the lease has expired, refreshRevision fails, because another operator may hold the lock and a
+// write would take it from them.
 func (l *lease) refreshRevision(c *Client) {
 	switch lock := c.Lock(); {
 	case lock == nil || !time.Now().Before(l.expiry):
@@ -127,7 +132,7 @@ func (l *lease) refreshRevision(c *Client) {
 	}
 }
 
-// Sleep waits, and reports whether the context is still alive.
+// Sleep waits for d or until ctx is done. It returns false if ctx is done.
 func Sleep(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-ctx.Done():
@@ -136,8 +141,9 @@ func Sleep(ctx context.Context, d time.Duration) bool {
 	return ctx.Err() == nil
 }
 
-// ContendedError means that another operator holds the lock, or had it since the revision was read.
+// ContendedError means that another operator holds the fleet lock, or has held it since the
+// revision was read.
 type ContendedError struct{ error }
 
-// Unwrap returns OpenBao's answer.
+// Unwrap returns the error response from OpenBao.
 func (e ContendedError) Unwrap() error { return e.error }

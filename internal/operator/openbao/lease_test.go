@@ -17,13 +17,16 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// fakeLockServer is the fleet's lock as the auth method keeps it, at a server that has bad moments.
+// fakeLockServer implements the auth method's fleet lock endpoint, and can drop requests or
+// responses.
 type fakeLockServer struct {
 	mu       sync.Mutex
 	revision int64
 	busy     bool
 	writes   int
-	drop     func(write int) (before, after bool) // the request is lost before it has an effect, or its answer
+	// drop decides whether to drop the nth write before it takes effect, or to drop its response
+	// afterwards.
+	drop func(write int) (before, after bool)
 }
 
 func (l *fakeLockServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -73,7 +76,8 @@ func (l *fakeLockServer) state() (revision int64, busy bool, writes int) {
 	return l.revision, l.busy, l.writes
 }
 
-// connectToHandler is what a person's environment says of a server of the test.
+// connectToHandler starts a TLS server for handler, points the BAO_ variables at it, and returns a
+// client.
 func connectToHandler(t *testing.T, handler http.Handler) *Client {
 	t.Helper()
 	s := httptest.NewTLSServer(handler)
@@ -92,7 +96,7 @@ func connectToHandler(t *testing.T, handler http.Handler) *Client {
 	return server
 }
 
-// The lock outlives an OpenBao that does not answer for a while, whether it got the request or not.
+// The lock must survive a few failed writes, whether OpenBao received them or not.
 func TestLockSurvivesBriefOutage(t *testing.T) {
 	for name, drop := range map[string]func(write int) (request, response bool){
 		"requests lost": func(write int) (bool, bool) { return write == 2 || write == 3, false },
@@ -115,7 +119,7 @@ func TestLockSurvivesBriefOutage(t *testing.T) {
 	}
 }
 
-// Work whose lock cannot be prolonged stops before others may begin.
+// If the lock cannot be extended, the work must stop before another operator can acquire the lock.
 func TestWorkStopsBeforeLockExpires(t *testing.T) {
 	c := connectToHandler(t, &fakeLockServer{revision: 7, drop: func(write int) (bool, bool) { return write > 1, false }})
 	start := time.Now()

@@ -18,11 +18,13 @@ import (
 	"funlab.casa/omen/internal/util/dial"
 )
 
-// A retryPolicy waits for an OpenBao that restarts or limits its rate. It repeats reads, and writes that
-// were refused. Any other write is sent once: a repeated one could make a second CA.
-type retryPolicy struct{ gotResponse atomic.Bool } // whether this program had an answer before
+// retryPolicy retries requests while OpenBao restarts or enforces a rate limit. It retries reads,
+// and writes that OpenBao has certainly not executed. Any other write is sent only once, because
+// repeating it could create a second CA.
+type retryPolicy struct{ gotResponse atomic.Bool } // whether OpenBao has responded before
 
-// setTimeoutsAndRetries gives each step of a request its own time, unless the environment has limits.
+// setTimeoutsAndRetries sets a timeout for each phase of a request, and installs the retry policy.
+// BAO_CLIENT_TIMEOUT and BAO_MAX_RETRIES override these defaults.
 func setTimeoutsAndRetries(config *api.Config) {
 	policy := new(retryPolicy)
 	if transport, ok := config.HttpClient.Transport.(*http.Transport); ok {
@@ -36,13 +38,14 @@ func setTimeoutsAndRetries(config *api.Config) {
 	}
 }
 
-// maxResponseSize bounds an answer. A list of 100,000 hosts has 20 MB.
+// maxResponseSize limits the size of a response body. A list of 100,000 hosts takes 20 MB.
 const maxResponseSize = 64 << 20
 
-// limitedTransport is a transport that cuts off endless answers.
+// limitedTransport is an http.RoundTripper that enforces maxResponseSize.
 type limitedTransport struct{ http.RoundTripper }
 
-// RoundTrip limits the size of the response body, and refuses a 404 that is not OpenBao's.
+// RoundTrip limits the size of the response body, and rejects a 404 response that does not come
+// from OpenBao.
 func (t limitedTransport) RoundTrip(request *http.Request) (*http.Response, error) {
 	response, err := t.RoundTripper.RoundTrip(request)
 	if err != nil {
@@ -55,8 +58,8 @@ func (t limitedTransport) RoundTrip(request *http.Request) (*http.Response, erro
 	return response, nil
 }
 
-// shouldRetry reports whether to send a request again. Only a rate limit is waited for before the first
-// answer: a wrong address fails at once.
+// shouldRetry reports whether to send a request again. Until the first response, it retries only
+// after a rate limit, so that a wrong address fails immediately.
 func (p *retryPolicy) shouldRetry(ctx context.Context, response *http.Response, err error) (bool, error) {
 	var retry bool
 	switch urlErr, ok := errors.AsType[*url.Error](err); {
@@ -64,7 +67,7 @@ func (p *retryPolicy) shouldRetry(ctx context.Context, response *http.Response, 
 		retry = !urlErr.Timeout() && !errors.As(err, new(*tls.CertificateVerificationError))
 	case err != nil:
 		retry = errors.Is(err, syscall.ECONNREFUSED)
-	case response.StatusCode == http.StatusServiceUnavailable: // it starts, or is sealed until it unseals itself
+	case response.StatusCode == http.StatusServiceUnavailable: // OpenBao is starting, or has not unsealed itself yet
 		retry = true
 	case response.StatusCode == http.StatusBadGateway, response.StatusCode == http.StatusGatewayTimeout:
 		retry = response.Request.Method == http.MethodGet
@@ -75,11 +78,12 @@ func (p *retryPolicy) shouldRetry(ctx context.Context, response *http.Response, 
 	return retry && p.gotResponse.Load(), ctx.Err()
 }
 
-// retryBackoff returns the time before the next attempt: a second, or up to a minute for a rate limit.
+// retryBackoff returns the delay before the next attempt. The delay is one second, or the
+// Retry-After value of a rate limit, capped at one minute.
 func retryBackoff(_, _ time.Duration, _ int, response *http.Response) time.Duration {
 	seconds := 1
 	if response != nil && response.StatusCode == http.StatusTooManyRequests {
-		seconds, _ = strconv.Atoi(response.Header.Get("Retry-After")) // it is optional
+		seconds, _ = strconv.Atoi(response.Header.Get("Retry-After")) // the header is optional
 	}
 	return time.Duration(min(max(seconds, 1), 60)) * time.Second
 }

@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// Over a satellite or a modem, the handshake and the answer take many seconds each.
+// Over a satellite or modem connection, the handshake and the response can each take many seconds.
 func TestClientToleratesSlowNetwork(t *testing.T) {
 	handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		Sleep(r.Context(), 6*time.Second)
@@ -20,12 +20,12 @@ func TestClientToleratesSlowNetwork(t *testing.T) {
 	})
 	slow := httptest.NewUnstartedServer(handler)
 	slow.TLS = &tls.Config{GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-		Sleep(hello.Context(), 11*time.Second) // the library allows 10
+		Sleep(hello.Context(), 11*time.Second) // the library's default timeout is 10 seconds
 		return nil, nil
 	}}
 	slow.StartTLS()
 	defer slow.Close()
-	c := connectToHandler(t, handler).At(slow.URL, "") // test servers have one certificate
+	c := connectToHandler(t, handler).At(slow.URL, "") // all httptest servers share one certificate
 	if chains, fields := c.Served(), c.Read("any"); len(chains) == 0 || fields["answered"] != true {
 		t.Errorf("%v, %v: %v", chains, fields, c.Err())
 	}

@@ -14,7 +14,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// A request that a rate limit has refused was not carried out, and is sent again.
+// OpenBao has not executed a request that hit a rate limit, so it is safe to send it again.
 func TestRateLimitedWriteIsRetried(t *testing.T) {
 	var requests atomic.Int32
 	c := connectToHandler(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -27,13 +27,13 @@ func TestRateLimitedWriteIsRetried(t *testing.T) {
 	}
 }
 
-// A pause of OpenBao does not end a command that had an answer before. A write that may have
-// been carried out is never sent again.
+// Once the client has had a response, it retries reads during an outage. It never retries a write
+// that OpenBao may have executed.
 func TestRetriesDuringOutage(t *testing.T) {
 	var fault, requests atomic.Int32
 	c := connectToHandler(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		requests.Add(1)
-		w.Header().Set("Connection", "close") // net/http repeats reads by itself on a used connection
+		w.Header().Set("Connection", "close") // net/http itself retries reads on a reused connection
 		status := int(fault.Swap(http.StatusNoContent))
 		if status == statusHangUp {
 			panic(http.ErrAbortHandler)
@@ -67,10 +67,11 @@ func TestRetriesDuringOutage(t *testing.T) {
 	}
 }
 
-// statusHangUp stands for a connection that ends without an answer.
+// statusHangUp is a pseudo status code that makes the test server close the connection without a
+// response.
 const statusHangUp = 1
 
-// A write waits for an OpenBao that restarts, and refuses connections meanwhile.
+// OpenBao refuses connections while it restarts, so it cannot have executed the write.
 func TestWriteIsRetriedAfterServerRestart(t *testing.T) {
 	handler := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Connection", "close")
@@ -78,7 +79,7 @@ func TestWriteIsRetriedAfterServerRestart(t *testing.T) {
 	})
 	oldServer, newServer := httptest.NewTLSServer(handler), httptest.NewUnstartedServer(handler)
 	defer newServer.Close()
-	c := connectToHandler(t, handler).At(oldServer.URL, "") // test servers have one certificate
+	c := connectToHandler(t, handler).At(oldServer.URL, "") // all httptest servers share one certificate
 	c.Read("any")
 	oldServer.Close()
 	c.api.SetBackoff(func(_, _ time.Duration, _ int, _ *http.Response) time.Duration {

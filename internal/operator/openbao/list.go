@@ -13,20 +13,20 @@ import (
 )
 
 const (
-	pageSize            = "1000" // entries of a list in one request
-	maxParallelRequests = 16     // requests: enough to keep OpenBao busy, few enough that logins do not wait
+	pageSize            = "1000" // list entries per request
+	maxParallelRequests = 16     // enough to keep OpenBao busy without delaying logins
 )
 
-// page is a part of a list, with details of type T.
+// page is one page of a list response, with per-key details of type T.
 type page[T any] struct {
 	Keys    []string
 	Details map[string]T `json:"key_info"`
 }
 
-// list yields the keys below a path that begin with a prefix, each with its details. A short page
-// need not be the last, since a policy may filter it. A list without pages comes with a warning.
-// OpenBao gives the same 404 for a page that was filtered whole as for the end, so such a page
-// ends the list.
+// list yields the keys below path that start with prefix, each with its details. A short page is
+// not necessarily the last, because a policy may filter it. An endpoint without pagination returns
+// the complete list with a warning. OpenBao returns the same 404 for a fully filtered page as for
+// the end of the list, so such a page ends the iteration.
 func list[T any](c *Client, path, prefix string) iter.Seq2[string, T] {
 	return func(yield func(string, T) bool) {
 		for after, limit, complete := prefix, pageSize, false; !complete; {
@@ -45,10 +45,13 @@ func list[T any](c *Client, path, prefix string) iter.Seq2[string, T] {
 	}
 }
 
-// readPage reads the entries after a key. A policy with a lower pagination_limit refuses our limit,
-// which then becomes "max". Without such a policy that would be the whole list.
+// readPage reads the page that follows the key after. If a policy with a lower pagination_limit
+// denies the request, readPage sets *limit to "max" and tries again. "max" is not the default,
+// because without such a policy it would return the whole list.
 func (c *Client) readPage(path, after string, limit *string) api.Secret {
-	if strings.Contains(path, "/certs/") { // PKI shows serial numbers with colons, and sorts them with dashes
+	// The PKI engine lists serial numbers with colons, but sorts them by their storage keys, which
+	// use dashes.
+	if strings.Contains(path, "/certs/") {
 		after = strings.ReplaceAll(after, ":", "-")
 	}
 	child := c.Try()
@@ -61,7 +64,7 @@ func (c *Client) readPage(path, after string, limit *string) api.Secret {
 	return response
 }
 
-// Keys returns the keys below a path.
+// ListKeys returns the keys below a path.
 func (c *Client) Keys(path string) (keys []string) {
 	for key := range list[any](c, path, "") {
 		keys = append(keys, key)
@@ -69,7 +72,8 @@ func (c *Client) Keys(path string) (keys []string) {
 	return keys
 }
 
-// Each calls read for several items at once, and returns the results in the order of the items.
+// ParallelMap calls read for each item, with bounded concurrency, and returns the results in the
+// order of the items.
 func Each[T, R any](items []T, read func(T) R) []R {
 	results := make([]R, len(items))
 	var group errgroup.Group
@@ -80,11 +84,11 @@ func Each[T, R any](items []T, read func(T) R) []R {
 			return nil
 		})
 	}
-	_ = group.Wait() // the client keeps the error
+	_ = group.Wait() // errors are recorded in the client
 	return results
 }
 
-// withoutNil leaves out the records that were deleted after they were listed.
+// withoutNil removes nil entries, which stand for records that were deleted after they were listed.
 func withoutNil[T any](records []*T) []*T {
 	return slices.DeleteFunc(records, func(r *T) bool { return r == nil })
 }

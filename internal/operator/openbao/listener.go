@@ -22,15 +22,15 @@ import (
 // probeTimeout bounds the whole probe of one address.
 const probeTimeout = 20 * time.Second
 
-// Listener is what one address of OpenBao presents to hosts.
+// Listener describes the server that hosts see at one address of OpenBao.
 type Listener struct {
-	Chain  []*x509.Certificate // verified; the listener's own certificate is first
+	Chain  []*x509.Certificate // verified chain, starting with the listener's certificate
 	Sealed bool
 }
 
 // ProbeListener connects to an address as a host with this join document would: with TLS 1.3, the
-// document's CAs and server name, and neither a token nor a client certificate. Of several chains,
-// it returns the one that stays valid longest.
+// document's CAs and server name, and neither a token nor a client certificate. If several chains
+// verify, it returns the chain that stays valid longest.
 func ProbeListener(ctx context.Context, address string, document *joindoc.Document) (Listener, error) {
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM([]byte(document.ServerCA))
@@ -65,14 +65,14 @@ func ProbeListener(ctx context.Context, address string, document *joindoc.Docume
 	return listener, nil
 }
 
-// ErrNotOpenBao means that [ProbeListener] got a response from something else, such as a load
+// ErrNotOpenBao means that [ProbeListener] got a response from a different server, such as a load
 // balancer without a backend.
 var ErrNotOpenBao = errors.New("the response is not from OpenBao")
 
-// FirstToExpire returns the certificate of a chain that expires first. The chain must not be empty.
+// FirstToExpire returns the certificate in a chain that expires first. The chain must not be empty.
 func FirstToExpire(chain []*x509.Certificate) *x509.Certificate {
 	return slices.MinFunc(chain, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) })
 }
 
-// PublishedAddressHint returns the remedy for a certificate that does not match a published address.
+// PublishedAddressHint returns the hint for a certificate that does not match a published address.
 func PublishedAddressHint(err x509.HostnameError) string { return PublishedAddress.nameHint(err) }

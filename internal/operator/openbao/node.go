@@ -19,19 +19,19 @@ import (
 
 // Node is one server of the cluster.
 type Node struct {
-	Public  string `json:"api_address"` // where OpenBao sends clients
+	Public  string `json:"api_address"` // api_addr, which may point to a load balancer
 	Cluster string `json:"cluster_address"`
 	Active  bool   `json:"active_node"`
 
-	Address  string `json:"-"` // of this node alone
-	Folder   string `json:"-"` // for plugins
-	Forwards bool   `json:"-"` // it passes all requests to the active node
-	Away     error  `json:"-"` // why it cannot be asked
+	Address  string `json:"-"` // address that reaches this particular node
+	Folder   string `json:"-"` // the node's plugin_directory
+	Forwards bool   `json:"-"` // the node forwards all requests to the active node
+	Away     error  `json:"-"` // why the node cannot be queried, or nil
 
 	client *Client
 }
 
-// PlainHTTP reports whether the node's address has no TLS, as with OpenBao's Helm chart.
+// PlainHTTP reports whether the node's address does not use TLS, as with OpenBao's Helm chart.
 func (n *Node) PlainHTTP() bool { return strings.HasPrefix(n.Address, "http://") }
 
 // IsLocal reports whether the node's address belongs to this machine.
@@ -40,14 +40,16 @@ func (n *Node) IsLocal() bool {
 	if err != nil {
 		return false
 	}
-	ips, _ := net.DefaultResolver.LookupNetIP(n.client.ctx, "ip", u.Hostname()) // an unknown name is not local
+	ips, _ := net.DefaultResolver.LookupNetIP(n.client.ctx, "ip", u.Hostname()) // an unresolvable name is not local
 	return slices.ContainsFunc(ips, dial.IsLocal)
 }
 
-// Nodes are servers of one cluster. The active one is last, as it is in all work on them.
+// Nodes lists servers of one cluster. The active node is last, which is also the order in which to
+// work on them.
 type Nodes []*Node
 
-// Nodes finds the servers of the cluster. It asks all at once: one behind a firewall takes long.
+// Nodes discovers the servers of the cluster. It queries them concurrently, because a node behind a
+// firewall takes a long time to fail.
 func (c *Client) Nodes() Nodes {
 	nodes := Nodes(withoutNil(Get[struct{ Nodes Nodes }](c.In(""), "sys/ha-status").Nodes))
 	if len(nodes) == 0 {
@@ -58,7 +60,8 @@ func (c *Client) Nodes() Nodes {
 	return append(nodes.Where(func(n *Node) bool { return !n.Active }), nodes.Where(func(n *Node) bool { return n.Active })...)
 }
 
-// findAddresses gives each node its own address. Behind a load balancer, all have its api_addr.
+// findAddresses sets the individual address of each node. Nodes behind a load balancer share one
+// api_addr, so their addresses are derived from cluster_addr.
 func (nodes Nodes) findAddresses() {
 	useCount := map[string]int{}
 	for _, n := range nodes {
@@ -78,8 +81,8 @@ func (nodes Nodes) findAddresses() {
 	}
 }
 
-// clientAddress derives the address for clients from cluster_addr, which has the next port
-// unless the configuration names another.
+// clientAddress derives a node's API address from its cluster_addr, whose port is by default one
+// higher than the API port.
 func clientAddress(cluster string) string {
 	if u, err := url.Parse(termsafe.Line(cluster)); err == nil {
 		if port, err := strconv.Atoi(u.Port()); err == nil {
@@ -89,13 +92,14 @@ func clientAddress(cluster string) string {
 	return ""
 }
 
-// inspectNode reads the configuration of a node. The server at BAO_ADDR answers for one that is away.
+// inspectNode reads the configuration of a node. If the node is unreachable, it uses the
+// configuration of the server at BAO_ADDR instead.
 func (c *Client) inspectNode(n *Node) *Node {
 	if n.Away == nil {
 		n.connect(c, "")
 	}
 	if u, err := url.Parse(n.Public); err == nil && n.Address != n.Public && errors.As(n.Away, new(x509.HostnameError)) {
-		n.connect(c, u.Hostname()) // its certificate may only name the load balancer
+		n.connect(c, u.Hostname()) // the certificate may name only the load balancer
 	}
 	if n.Away != nil {
 		n.client = c
@@ -114,7 +118,7 @@ func (n *Node) connect(c *Client, serverName string) {
 	n.Away = n.client.Err()
 }
 
-// Where returns the nodes that pass a test. The tests run at once.
+// Filter returns the nodes for which match returns true. It calls match concurrently.
 func (nodes Nodes) Where(match func(*Node) bool) (matching Nodes) {
 	for i, ok := range Each(nodes, match) {
 		if ok {
@@ -124,8 +128,8 @@ func (nodes Nodes) Where(match func(*Node) bool) (matching Nodes) {
 	return matching
 }
 
-// Lacking returns the nodes that do not run the plugin of an auth method within some time. An
-// empty digest accepts any version.
+// MissingPlugin waits up to timeout for the nodes to run the plugin of an auth method, and returns
+// the nodes that do not. The plugin must have the given digest, unless digest is empty.
 func (nodes Nodes) Lacking(auth, digest string, timeout time.Duration) Nodes {
 	deadline := time.Now().Add(timeout)
 	return nodes.Where(func(n *Node) bool {
@@ -143,7 +147,7 @@ func (n *Node) runsPlugin(auth, digest string) bool {
 	return running != "" && running != "n/a" && (digest == "" || running == digest)
 }
 
-// Unchecked returns a note for each node that cannot be asked whether it has the plugin.
+// UncheckedNotes returns a note for each node that omen cannot check for the plugin.
 func (nodes Nodes) Unchecked() (notes []string) {
 	for _, n := range nodes {
 		if n.PlainHTTP() {
@@ -157,7 +161,7 @@ func (nodes Nodes) Unchecked() (notes []string) {
 	return notes
 }
 
-// String lists the addresses, and marks the active one among several.
+// String lists the addresses of the nodes. If there are several nodes, it marks the active one.
 func (nodes Nodes) String() string {
 	names := make([]string, len(nodes))
 	for i, n := range nodes {
@@ -168,7 +172,7 @@ func (nodes Nodes) String() string {
 	return strings.Join(names, ", ")
 }
 
-// Members reads the names of all members of a raft cluster, including those that do not answer.
+// RaftMembers reads the names of all members of the raft cluster, including members that are down.
 func (c *Client) Members() (names []string) {
 	type config struct{ Servers []Fields }
 	for _, member := range Get[struct{ Config config }](c.In(""), "sys/storage/raft/configuration").Config.Servers {
@@ -180,7 +184,8 @@ func (c *Client) Members() (names []string) {
 	return names
 }
 
-// IsVault reports whether the server's health has a field that only HashiCorp Vault reports.
+// IsVault reports whether the server is HashiCorp Vault, based on a field that only Vault returns
+// from sys/health.
 func (c *Client) IsVault() bool {
 	health := c.Try().In("").get("read", "sys/health", url.Values{"standbyok": {"true"}, "perfstandbyok": {"true"}})
 	return health.Data["enterprise"] != nil

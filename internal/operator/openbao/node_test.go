@@ -21,8 +21,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// TestNodesBehindLoadBalancer asks nodes that have one api_addr, and certificates with the name of their
-// load balancer only.
+// The nodes share one api_addr, and their certificates name only the load balancer.
 func TestNodesBehindLoadBalancer(t *testing.T) {
 	ca, err := listenerca.New("test")
 	must.OK(t, err)
@@ -40,7 +39,7 @@ func TestNodesBehindLoadBalancer(t *testing.T) {
 		must.OK(t, err)
 		s := httptest.NewUnstartedServer(newHandler(fields))
 		s.TLS = &tls.Config{Certificates: []tls.Certificate{pair}}
-		s.Config.ErrorLog = log.New(io.Discard, "", 0) // the first handshake fails
+		s.Config.ErrorLog = log.New(io.Discard, "", 0) // the first handshake is expected to fail
 		s.StartTLS()
 		t.Cleanup(s.Close)
 		return s.URL
@@ -68,7 +67,8 @@ func TestNodesBehindLoadBalancer(t *testing.T) {
 		t.Errorf("lacking %q, want %q; notes %q, %v", missing, withoutPlugin, notes, err)
 	}
 
-	for _, item := range list { // nobody can be told from the others
+	// With identical cluster addresses, the nodes cannot be queried individually.
+	for _, item := range list {
 		item.(map[string]any)["cluster_address"] = "https://bao.example.test:444"
 	}
 	missing, notes, err = nodesMissingPlugin(server)
@@ -77,7 +77,7 @@ func TestNodesBehindLoadBalancer(t *testing.T) {
 	}
 }
 
-// clusterAddress is the address for other nodes of a node that has this one for clients.
+// clusterAddress returns the default cluster_addr of a node with the given API address.
 func clusterAddress(t *testing.T, address string) string {
 	t.Helper()
 	_, port, err := net.SplitHostPort(strings.TrimPrefix(address, "https://"))

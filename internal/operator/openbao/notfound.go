@@ -17,18 +17,20 @@ import (
 )
 
 // OpenBao responds with 404 both when a record does not exist and when it cannot route a request.
-// Only the error messages in the body tell the two apart, and the client library drops them. A
-// missing record or an empty list has no message. These are parts of the other messages.
+// Only the error messages in the body distinguish the two cases, and the client library drops them.
+// A missing record or an empty list has no message. These constants are substrings of the routing
+// errors.
 const (
 	msgNoNamespace     = "namespace not found"
 	msgNoBackend       = "backend is nil" // the mount exists, but its plugin is not loaded
 	msgUnsupportedPath = "unsupported path"
 )
 
-// NotLoaded reports whether a request failed because OpenBao has not loaded the mount's plugin.
+// IsPluginNotLoaded reports whether a request failed because OpenBao has not loaded the mount's
+// plugin.
 func NotLoaded(err error) bool { return isNotFound(err, msgNoBackend) }
 
-// isNotFound reports whether err is a 404 response with this message.
+// isNotFound reports whether err is a 404 response that contains the given message.
 func isNotFound(err error, message string) bool {
 	response, ok := errors.AsType[*api.ResponseError](err)
 	return ok && response.StatusCode == http.StatusNotFound && strings.Contains(strings.Join(response.Errors, "\n"), message)
@@ -36,9 +38,9 @@ func isNotFound(err error, message string) bool {
 
 // parseRead returns the result of a read, or nil if there is no record at the path.
 //
-// A 404 with a message is an error below the mounts that [Open] has found. Elsewhere it means that
-// there is no such mount, and so no record. A client from [Connect] has found no mounts: omen init
-// uses it to read from mounts that it has yet to create or repair.
+// Below the mounts that [Open] has found, a 404 with a message is an error. Elsewhere it means that
+// the mount does not exist, and is treated as a missing record. A client from [Connect] has found
+// no mounts, which lets omen init read from mounts that it has yet to create or repair.
 func (c *Client) parseRead(path string, response *api.Response, err error) (*api.Secret, error) {
 	secret, parseErr := c.api.Logical().ParseRawResponseAndCloseBody(response, err)
 	failure, ok := errors.AsType[*api.ResponseError](err)
@@ -55,8 +57,8 @@ func (c *Client) parseRead(path string, response *api.Response, err error) (*api
 	return secret, parseErr
 }
 
-// WithoutPlugin returns a client for which an auth method that does not respond has no records. The
-// caller must not present what it reads as complete.
+// WithoutPlugin returns a copy of the client that treats an auth method whose plugin is not loaded
+// as empty. The caller must not present the results as complete.
 func (c *Client) WithoutPlugin() *Client {
 	clone := *c
 	clone.mounts = slices.DeleteFunc(slices.Clone(c.mounts), func(mount string) bool { return mount == c.Auth+"/" })
@@ -65,8 +67,8 @@ func (c *Client) WithoutPlugin() *Client {
 
 var errForeignNotFound = errors.New("HTTP 404 from a server that is not OpenBao, such as a proxy without a backend")
 
-// checkNotFound refuses a 404 response whose body does not come from OpenBao. The client library
-// would take an empty one for a missing record, and even for a successful write.
+// checkNotFound rejects a 404 response whose body does not come from OpenBao. The client library
+// would treat an empty 404 as a missing record, or even as a successful write.
 func checkNotFound(response *http.Response) error {
 	if response.StatusCode != http.StatusNotFound {
 		return nil
@@ -78,7 +80,7 @@ func checkNotFound(response *http.Response) error {
 	}
 	var fields struct {
 		Errors    *[]string
-		RequestID *string `json:"request_id"` // of a 404 with warnings or metadata
+		RequestID *string `json:"request_id"` // set in a 404 that carries warnings or metadata
 	}
 	if json.Unmarshal(body, &fields) != nil || fields.Errors == nil && fields.RequestID == nil {
 		return errForeignNotFound

@@ -17,7 +17,7 @@ import (
 	"funlab.casa/omen/internal/util/pemutil"
 )
 
-// Role reads a PKI role. It returns nil if there is none.
+// Role reads a PKI role. It returns nil if the role does not exist.
 func (c *Client) Role(mount, name string) *pkirole.Role {
 	fields := c.Read(mount + "/roles/" + name)
 	if fields == nil {
@@ -28,7 +28,8 @@ func (c *Client) Role(mount, name string) *pkirole.Role {
 	return role
 }
 
-// Roles reads the PKI roles of some mounts. It selects them by their name up to the first dot.
+// Roles reads the PKI roles in the given mounts. It calls include with the part of each role name
+// before the first dot, and skips the role if include returns false.
 func (c *Client) Roles(mounts []string, include func(host string) bool) (roles []*pkirole.Role) {
 	for _, mount := range mounts {
 		roles = append(roles, withoutNil(Each(c.Keys(mount+"/roles"), func(name string) *pkirole.Role {
@@ -41,7 +42,7 @@ func (c *Client) Roles(mounts []string, include func(host string) bool) (roles [
 	return roles
 }
 
-// RolesOf reads the PKI roles that are named after these hosts, and returns them by host.
+// RolesOf reads the PKI roles that are named after the given hosts, keyed by host name.
 func (c *Client) RolesOf(hosts []Host) map[string][]*pkirole.Role {
 	roles := map[string][]*pkirole.Role{}
 	for _, h := range hosts {
@@ -53,7 +54,7 @@ func (c *Client) RolesOf(hosts []Host) map[string][]*pkirole.Role {
 	return roles
 }
 
-// Chain reads the certificate of an issuer, followed by its chain. That needs no permission. It
+// Chain reads the certificate of an issuer followed by its chain, which requires no permission. It
 // returns nil for the issuer "default" of a mount without a CA.
 func (c *Client) Chain(mount, issuer string) []*x509.Certificate {
 	child := c.Try()
@@ -69,18 +70,18 @@ func (c *Client) Chain(mount, issuer string) []*x509.Certificate {
 	return chain
 }
 
-// Issuer is a CA of a PKI mount.
+// Issuer is an entry in the issuer list of a PKI mount.
 type Issuer struct {
 	Name    string `json:"issuer_name"`
-	Key     string `json:"key_id"` // "" if the mount does not have its key
+	Key     string `json:"key_id"` // empty if the mount does not hold the issuer's key
 	Default bool   `json:"is_default"`
 }
 
-// CA is an issuer with its place and its certificate.
+// CA is an issuer together with its mount, ID and certificate chain.
 type CA struct {
 	Issuer
 	Mount, ID string
-	Chain     []*x509.Certificate // as OpenBao sends it; the first is the CA's own
+	Chain     []*x509.Certificate // as OpenBao returns it, starting with the CA's own certificate
 }
 
 // Certificate returns the CA's own certificate.
@@ -89,7 +90,7 @@ func (ca *CA) Certificate() *x509.Certificate { return ca.Chain[0] }
 // Path returns the path of the issuer.
 func (ca *CA) Path() string { return ca.Mount + "/issuer/" + ca.ID }
 
-// CAs reads the issuers of a mount. That needs no permission.
+// CAs reads the issuers of a mount, which requires no permission.
 func (c *Client) CAs(mount string) (cas []*CA) {
 	for id, issuer := range c.Issuers(mount) {
 		if chain := c.Chain(mount, id); len(chain) > 0 {
@@ -99,8 +100,8 @@ func (c *Client) CAs(mount string) (cas []*CA) {
 	return cas
 }
 
-// CRL reads the revocation list of an issuer, which needs no permission. It returns nil if the
-// issuer has none.
+// CRL reads the revocation list of an issuer, which requires no permission. It returns nil if the
+// issuer has no CRL.
 func (c *Client) CRL(ca *CA) *x509.RevocationList {
 	block, _ := pem.Decode([]byte(Get[struct{ CRL string }](c, ca.Path()+"/crl").CRL))
 	if block == nil {
@@ -111,7 +112,7 @@ func (c *Client) CRL(ca *CA) *x509.RevocationList {
 	return list
 }
 
-// Key is a private key of a PKI mount.
+// Key is an entry in the key list of a PKI mount.
 type Key struct {
 	Name string `json:"key_name"`
 }
@@ -119,25 +120,26 @@ type Key struct {
 // PKIKeys yields the keys of a mount with their IDs.
 func (c *Client) PKIKeys(mount string) iter.Seq2[string, Key] { return list[Key](c, mount+"/keys", "") }
 
-// Issuers yields the CAs of a mount with their IDs.
+// Issuers yields the issuers of a mount with their IDs.
 func (c *Client) Issuers(mount string) iter.Seq2[string, Issuer] {
 	return list[Issuer](c, mount+"/issuers", "")
 }
 
-// Issued is a certificate that a PKI mount keeps. OpenBao records neither its host nor its role.
+// IssuedCertificate is a certificate that a PKI mount stores. OpenBao records neither the host nor
+// the role that requested it.
 type Issued struct {
 	Mount  string    `json:"mount"`
 	Serial string    `json:"serial"`
-	Names  []string  `json:"names"` // DNS names, or addresses if it has none
+	Names  []string  `json:"names"` // DNS names, or IP addresses if there are no DNS names
 	Begins time.Time `json:"-"`
 	Ends   time.Time `json:"ends"`
-	Issuer string    `json:"-"` // the subject of its CA
+	Issuer string    `json:"-"` // subject of the issuing CA
 }
 
 // Revoke returns the change that revokes the certificate.
 func (i Issued) Revoke() Change { return Write(i.Mount+"/revoke", Fields{"serial_number": i.Serial}) }
 
-// certificateListEntry is a certificate in the list of a mount.
+// certificateListEntry is an entry in a mount's certs/detailed list.
 type certificateListEntry struct {
 	Issuer     string    `json:"issuer"`
 	CommonName string    `json:"common_name"`
@@ -146,8 +148,9 @@ type certificateListEntry struct {
 	NotAfter   time.Time `json:"not_after"`
 }
 
-// Issued reads the certificates of a mount that are neither expired nor revoked. It reads
-// sixteen parts of the list at once, since serial numbers are spread evenly.
+// ValidCertificates reads the certificates of a mount that are neither expired nor revoked. Serial
+// numbers are uniformly distributed, so it splits the list by the first hex digit and reads the 16
+// parts concurrently.
 func (c *Client) Issued(mount string) []Issued {
 	revoked := maps.Collect(list[any](c, mount+"/certs/revoked", ""))
 	return slices.Concat(Each(strings.Split("0123456789abcdef", ""), func(digit string) (valid []Issued) {
@@ -160,8 +163,8 @@ func (c *Client) Issued(mount string) []Issued {
 	})...)
 }
 
-// namesOf returns the names of a certificate. It reads the certificate itself if needed: the list
-// leaves out addresses, and all DNS names after the fifth.
+// namesOf returns the names of a listed certificate. It reads the full certificate if necessary,
+// because the list omits IP addresses and all DNS names after the fifth.
 func (c *Client) namesOf(path string, entry certificateListEntry) []string {
 	names := entry.DNSNames
 	if len(names) >= 5 {
@@ -178,15 +181,16 @@ func (c *Client) namesOf(path string, entry certificateListEntry) []string {
 	return names
 }
 
-// serialNumberPattern matches a serial number of at least two bytes. A single byte could be "ca", which
-// is the path of the mount's CA.
+// serialNumberPattern matches a serial number of at least two bytes. A single byte could be "ca",
+// and cert/ca is the path of the mount's CA.
 var serialNumberPattern = regexp.MustCompile(`^[0-9a-f]{2}(:[0-9a-f]{2})+$`)
 
-// IsSerialNumber reports whether a text from a host can be the serial number of a certificate.
+// IsSerialNumber reports whether an untrusted string is a well-formed certificate serial number.
 func IsSerialNumber(text string) bool { return serialNumberPattern.MatchString(text) }
 
-// Certificate reads a certificate of a mount, which needs no permission. It returns nil if the
-// mount does not store one with this serial number. The serial number may come from a host.
+// Certificate reads a certificate from a mount, which requires no permission. It returns nil if the
+// mount stores no certificate with this serial number. The serial number may come from an untrusted
+// host.
 func (c *Client) Certificate(mount, serial string) *x509.Certificate {
 	if !IsSerialNumber(serial) {
 		return nil
@@ -198,7 +202,8 @@ func (c *Client) Certificate(mount, serial string) *x509.Certificate {
 	return cert
 }
 
-// readCertificate reads a stored certificate. It is empty if OpenBao has just removed it.
+// readCertificate reads a stored certificate. It returns an empty certificate if OpenBao does not
+// have it, for example because it has just been tidied.
 func (c *Client) readCertificate(path string) *x509.Certificate {
 	certs, err := pemutil.Certificates([]byte(Get[struct{ Certificate string }](c, path).Certificate))
 	if err != nil {

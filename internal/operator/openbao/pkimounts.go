@@ -9,8 +9,8 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// CheckPKI returns an error if a PKI mount of the fleet is not among those that [Open] has found.
-// OpenBao leaves out mounts that the token has no access to, so their roles and certificates would
+// CheckPKI returns an error if a PKI mount of the fleet is not among the mounts that [Open] has
+// found. OpenBao omits mounts that the token cannot access, so their roles and certificates would
 // appear not to exist. If there is no join document, or the token may not read it, CheckPKI
 // requires at least one PKI mount. It never stops the client.
 func (c *Client) CheckPKI() error {

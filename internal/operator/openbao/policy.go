@@ -17,20 +17,21 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// PolicyPath returns the path of a policy.
+// PolicyPath returns the path of an ACL policy.
 func PolicyPath(name string) string { return "sys/policies/acl/" + name }
 
 // policyText is a policy as OpenBao returns it.
 type policyText struct{ Policy string }
 
-// Policy reads the rules of a policy. One that does not exist has none.
+// Policy reads and parses a policy. It returns no rules if the policy does not exist.
 func (c *Client) Policy(name string) Rules {
 	rules, err := ParseRules(Get[policyText](c, PolicyPath(name)).Policy)
 	c.To("policy " + name).Fail(err)
 	return rules
 }
 
-// HostPolicies reads the texts of all hosts' policies in one request, and returns them by host.
+// HostPolicies reads the text of every host's policy from the detailed policy list, keyed by host
+// name.
 func (c *Client) HostPolicies() map[string]string {
 	texts := map[string]string{}
 	for name, p := range list[policyText](c, "sys/policies/detailed/acl", "") {
@@ -41,21 +42,23 @@ func (c *Client) HostPolicies() map[string]string {
 	return texts
 }
 
-// Rule is what one path of a policy allows.
+// Rule is one path stanza of an ACL policy.
 type Rule struct {
-	Path         string   `hcl:"-"` // + stands for a segment, * at the end for any rest, {{…}} for what an identity has
+	// Path may contain + for one segment, a trailing * for any suffix, and {{…}} identity
+	// templates.
+	Path         string   `hcl:"-"`
 	Capabilities []string `hcl:"capabilities"`
-	Short        string   `hcl:"policy"` // the old form: read, write, sudo, deny
+	Short        string   `hcl:"policy"` // deprecated shorthand: read, write, sudo or deny
 	Allowed      Fields   `hcl:"allowed_parameters"`
 	Denied       Fields   `hcl:"denied_parameters"`
 	Required     []string `hcl:"required_parameters"`
-	From, To     int      `hcl:"-"` // its place in a text that is not JSON
+	From, To     int      `hcl:"-"` // byte offsets of the stanza; valid only for HCL input
 
-	fields  Fields         // all that it has
-	pattern *regexp.Regexp // nil: the path is literal
+	fields  Fields         // all fields of the stanza
+	pattern *regexp.Regexp // nil if the path is literal
 }
 
-// ParseRules parses the text of a policy.
+// ParseRules parses an ACL policy in HCL or JSON format.
 func ParseRules(text string) (rules Rules, err error) {
 	file, err := hcl.Parse(text)
 	if err != nil {
@@ -78,7 +81,7 @@ func ParseRules(text string) (rules Rules, err error) {
 	return rules, nil
 }
 
-// legacyCapabilities are the old words for sets of capabilities.
+// legacyCapabilities maps the values of the deprecated "policy" field to capabilities.
 var legacyCapabilities = map[string][]string{
 	"read":  {"read", "list"},
 	"write": {"create", "read", "update", "delete", "list"},
@@ -105,7 +108,8 @@ func parseRule(item *ast.ObjectItem) (r Rule, err error) {
 
 var templatePattern = regexp.MustCompile(`\\\{\\\{.*?\\\}\\\}`)
 
-// compilePattern is nil for a path that is literal.
+// compilePattern returns a regexp for a path with wildcards or templates, and nil for a literal
+// path.
 func compilePattern(path string) *regexp.Regexp {
 	prefix, isPrefix := strings.CutSuffix(path, "*")
 	segments := strings.Split(prefix, "/")
@@ -127,7 +131,7 @@ func compilePattern(path string) *regexp.Regexp {
 	return regexp.MustCompile("^" + strings.Join(segments, "/") + end)
 }
 
-// Literal reports whether the rule is about one path.
+// IsLiteral reports whether the rule's path contains no wildcards or templates.
 func (r *Rule) Literal() bool { return r.pattern == nil }
 
 // Equal reports whether two rules have the same path and the same fields.
@@ -142,26 +146,28 @@ func (r *Rule) matches(path string) bool {
 	return r.pattern.MatchString(path)
 }
 
-// writeCapabilities are the capabilities by which something is changed, or signed.
+// writeCapabilities are the capabilities that allow changing data or signing a certificate.
 var writeCapabilities = []string{"create", "update", "patch", "delete"}
 
-// Writes reports whether the rule allows a change at the paths that it is about.
+// AllowsWrite reports whether the rule grants a write capability on the paths that it matches.
 func (r *Rule) Writes() bool {
 	return !slices.Contains(r.Capabilities, "deny") &&
 		slices.ContainsFunc(r.Capabilities, func(c string) bool { return slices.Contains(writeCapabilities, c) })
 }
 
-// Rules are those of one policy, or of all policies of a token.
+// Rules holds the rules of one policy, or of all policies of a token.
 type Rules []Rule
 
-// Write reports whether the rules allow a change, or a signature, at a path.
+// AllowsWrite reports whether the rules grant a write capability on path. Signing a certificate
+// counts as a write.
 func (rules Rules) Write(path string) bool {
 	best := rules.At(path)
 	return best.Writes()
 }
 
-// At returns the rule that applies to a path. As in OpenBao, only the rules with the closest path
-// count, and their capabilities are merged. The result has no capabilities if no rule matches.
+// Match returns the rule that applies to a path. As in OpenBao, only the rules with the most
+// specific matching path apply, and their capabilities are merged. The result has no capabilities
+// if no rule matches.
 func (rules Rules) At(path string) Rule {
 	var best Rule
 	for _, r := range rules {
@@ -176,8 +182,8 @@ func (rules Rules) At(path string) Rule {
 	return best
 }
 
-// Allows reports whether the rule allows a request that needs a capability and sends these
-// parameters. It does not check the parameters' values.
+// Allows reports whether the rule allows a request that needs the given capability and sends the
+// given parameters. It does not check the values of the parameters.
 func (r *Rule) Allows(capability string, parameters ...string) bool {
 	contains := func(fields Fields, name string) bool { return fields[name] != nil || fields["*"] != nil }
 	for _, name := range parameters {
@@ -193,9 +199,9 @@ func (r *Rule) Allows(capability string, parameters ...string) bool {
 	return slices.Contains(r.Capabilities, capability) && !slices.Contains(r.Capabilities, "deny")
 }
 
-// compareSpecificity says which of two paths of rules fits better where both fit: the one whose first
-// wildcard comes later, one that does not end in a star, one with fewer segments left open,
-// the longer one.
+// compareSpecificity returns a positive number if rule path a takes precedence over rule path b
+// when both match. In order, it prefers the path whose first wildcard comes later, the path without
+// a trailing *, the path with fewer + segments, the longer path, and the lexically greater path.
 func compareSpecificity(a, b string) int {
 	exactness := func(path string) int {
 		if strings.HasSuffix(path, "*") {
@@ -212,7 +218,7 @@ func compareSpecificity(a, b string) int {
 	)
 }
 
-// firstWildcardIndex is where the first open place of a path is.
+// firstWildcardIndex returns the index of the first + segment or trailing * in path.
 func firstWildcardIndex(path string) int {
 	if idx := strings.Index("/"+path+"/", "/+/"); idx >= 0 {
 		return idx
@@ -220,7 +226,7 @@ func firstWildcardIndex(path string) int {
 	if strings.HasSuffix(path, "*") {
 		return len(path) - 1
 	}
-	return len(path) + 1 // behind every other
+	return len(path) + 1 // a literal path ranks above any wildcard
 }
 
 func countWildcardSegments(path string) int { return strings.Count("/"+path+"/", "/+/") }

@@ -26,7 +26,7 @@ func FuzzParseRules(f *testing.F) {
 	})
 }
 
-// Parameters and other fields of a rule do not hide it from an audit.
+// Parameter constraints and other extra fields must not hide a rule from the audit.
 func TestParseRulesAcceptsExtraFields(t *testing.T) {
 	for _, text := range []string{
 		`{"path": {"a": {"capabilities": ["update"], "allowed_parameters": {"csr": [], "ttl": ["1h", 5]}}, "b": {"policy": "read"}}}`,

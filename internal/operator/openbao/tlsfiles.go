@@ -13,9 +13,9 @@ import (
 
 const maxTLSFileSize = 16 << 20
 
-// checkTLSFiles refuses oversized certificate and key files, because OpenBao's client library
-// reads them without a limit. Files that cannot be read are left for the library to report. A pipe
-// is allowed, so that a script can pass a key without writing it to disk.
+// checkTLSFiles rejects devices and oversized files in the certificate and key settings, because
+// OpenBao's client library reads them without a limit. Unreadable files are left for the library to
+// report. A pipe is allowed, so that a script can pass a key without writing it to disk.
 func checkTLSFiles() error {
 	for _, variable := range []string{api.EnvVaultCACert, api.EnvVaultCAPath, api.EnvVaultClientCert, api.EnvVaultClientKey} {
 		for _, path := range filesBelow(api.ReadBaoVariable(variable)) {

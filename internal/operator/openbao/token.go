@@ -22,8 +22,8 @@ const maxTokenSize = 64 << 10
 
 var errNoToken = errors.New("no token for OpenBao")
 
-// savedToken returns the token that bao login saved: in its file, or with the token helper that
-// ~/.bao names.
+// savedToken returns the token that bao login saved. It runs the token helper if ~/.bao configures
+// one, and reads the token file otherwise.
 func savedToken(ctx context.Context, address string) (string, error) {
 	var config struct {
 		Helper string `hcl:"token_helper"`
@@ -37,7 +37,7 @@ func savedToken(ctx context.Context, address string) (string, error) {
 	}
 	if config.Helper != "" {
 		text, err = runTokenHelper(ctx, config.Helper, address)
-	} else if text, err = readUserFile(api.EnvTokenPath, ".vault-token"); err != nil { // bao uses this name too
+	} else if text, err = readUserFile(api.EnvTokenPath, ".vault-token"); err != nil { // bao uses Vault's file name
 		err = fmt.Errorf("read the token of bao login: %w", err)
 	}
 	if text = strings.TrimSpace(text); err == nil && text == "" {
@@ -46,7 +46,8 @@ func savedToken(ctx context.Context, address string) (string, error) {
 	return text, err
 }
 
-// readUserFile reads the file that a variable names, or else one in the home folder. It may be missing.
+// readUserFile reads the file that an environment variable names, or else the file with the given
+// name in the home directory. It returns "" if the file does not exist.
 func readUserFile(variable, name string) (string, error) {
 	path := api.ReadBaoVariable(variable)
 	if home, err := os.UserHomeDir(); path == "" && err == nil {
@@ -67,7 +68,8 @@ func readUserFile(variable, name string) (string, error) {
 	return string(text), err
 }
 
-// runTokenHelper runs the token helper as bao does: with the word get, for this address.
+// runTokenHelper runs the token helper as the bao CLI does, with the argument "get" and the address
+// in BAO_ADDR.
 func runTokenHelper(ctx context.Context, program, address string) (string, error) {
 	program, err := filepath.Abs(program)
 	if err != nil {
@@ -91,7 +93,7 @@ func runTokenHelper(ctx context.Context, program, address string) (string, error
 // cappedBuffer collects at most maxTokenSize bytes.
 type cappedBuffer struct {
 	data []byte
-	full bool // a write was refused
+	full bool // a write has exceeded the limit
 }
 
 // Write implements io.Writer.
