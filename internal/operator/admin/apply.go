@@ -81,7 +81,8 @@ func (u *Unfinished) Unwrap() []error { return u.Errors }
 // over SSH. It never removes a host. A failure on one host does not stop the other hosts.
 func Apply(bao *openbao.Client, r Rollout) (*Plan, *fleet.Diff) {
 	observed, diff := r.compare(bao)
-	p, planned := &Plan{bao: bao, lock: &observed.Lock, lockTTL: 5 * time.Minute}, shellCommands(diff.Changes())
+	p := &Plan{bao: bao, lock: &observed.Lock, lockTTL: 5 * time.Minute}
+	planned := shellCommands(diff.Changes())
 	if p.Err() != nil || diff.Empty() && len(diff.Migrations()) == 0 {
 		return p, diff
 	}
@@ -130,7 +131,8 @@ func checkPlugin(bao *openbao.Client, diff *fleet.Diff) {
 func (r Rollout) compare(bao *openbao.Client) (*fleet.Observed, *fleet.Diff) {
 	observed := observe(bao, r.Fleet.Hosts)
 	diff, err := fleet.Compare(r.Fleet, observed, r.Options)
-	if bao.Fail(err); len(r.Only) == 0 {
+	bao.Fail(err)
+	if len(r.Only) == 0 {
 		return observed, diff
 	}
 	for _, d := range diff.Hosts {
@@ -146,18 +148,25 @@ func (r Rollout) compare(bao *openbao.Client) (*fleet.Observed, *fleet.Diff) {
 
 // observe reads the state from OpenBao that [fleet.Compare] needs for the given hosts.
 func observe(bao *openbao.Client, hosts []*fleet.Host) *fleet.Observed {
-	o, listed := fleet.NewObserved(bao.Fleet()), map[string]bool{}
-	if o.Time = time.Now(); o.Digest == "" {
+	o := fleet.NewObserved(bao.Fleet())
+	listed := map[string]bool{}
+	o.Time = time.Now()
+	if o.Digest == "" {
 		bao.Failf("run omen init", "this OpenBao is not set up for hosts")
 	}
 	for _, h := range bao.Hosts() {
-		o.Hosts[h.Name], listed[h.Name] = h, true
+		o.Hosts[h.Name] = h
+		listed[h.Name] = true
 	}
-	for i, state := range openbao.Each(hosts, func(h *fleet.Host) *bootpolicy.State { return bootStateToEnforce(bao, h, o.Role) }) {
-		o.Booted[hosts[i].Name], listed[hosts[i].Name], listed[hosts[i].Was] = state, true, true
+	states := openbao.Each(hosts, func(h *fleet.Host) *bootpolicy.State { return bootStateToEnforce(bao, h, o.Role) })
+	for i, state := range states {
+		o.Booted[hosts[i].Name] = state
+		listed[hosts[i].Name] = true
+		listed[hosts[i].Was] = true
 	}
 	for _, mount := range o.Mounts() {
-		if o.Authorities[mount] = bao.Chain(mount, "default"); o.Authorities[mount] == nil {
+		o.Authorities[mount] = bao.Chain(mount, "default")
+		if o.Authorities[mount] == nil {
 			bao.Failf("create one with omen init", "%s has no CA", mount)
 		}
 	}
@@ -196,7 +205,8 @@ func observeSecrets(bao *openbao.Client, o *fleet.Observed, hosts []*fleet.Host)
 	if !slices.ContainsFunc(hosts, func(h *fleet.Host) bool { return len(h.Secrets) > 0 }) {
 		return
 	}
-	if o.KV = bao.KV(); o.KV != openbao.KVVersion2 {
+	o.KV = bao.KV()
+	if o.KV != openbao.KVVersion2 {
 		return
 	}
 	var paths []string
@@ -205,7 +215,11 @@ func observeSecrets(bao *openbao.Client, o *fleet.Observed, hosts []*fleet.Host)
 	}
 	paths = slices.Compact(slices.Sorted(slices.Values(paths)))
 	type lookup struct{ has, known bool }
-	for i, result := range openbao.Each(paths, func(path string) (result lookup) { result.has, result.known = bao.HasValue(path); return result }) {
+	results := openbao.Each(paths, func(path string) lookup {
+		has, known := bao.HasValue(path)
+		return lookup{has, known}
+	})
+	for i, result := range results {
 		if result.known {
 			o.Values[paths[i]] = result.has
 		}
@@ -226,7 +240,8 @@ func observeReported(bao *openbao.Client, o *fleet.Observed, hosts []*fleet.Host
 		reported = append(reported, r.Certificates...)
 	}
 	reported = slices.DeleteFunc(reported, func(c report.Certificate) bool { return c.Serial == "" })
-	for i, cert := range openbao.Each(reported, func(c report.Certificate) *x509.Certificate { return bao.Certificate(o.MountOf(c.Name), c.Serial) }) {
+	certs := openbao.Each(reported, func(c report.Certificate) *x509.Certificate { return bao.Certificate(o.MountOf(c.Name), c.Serial) })
+	for i, cert := range certs {
 		// Do not overwrite an entry with nil: another host may report the same serial number for a
 		// mount that does not store it.
 		if cert != nil {

@@ -113,10 +113,11 @@ func (a *applier) rejoin(bao *openbao.Client, h *fleet.Host, d *fleet.Difference
 
 // renew renews certificates on a joined machine, and returns the certificates that are installed
 // afterwards.
-func (a *applier) renew(ctx context.Context, h *fleet.Host, certificates ...string) (served []remote.Served, err error) {
-	if err = a.Shell.Renew(ctx, h, certificates...); err == nil {
-		served, _, err = a.Shell.Join(ctx, h, a.joinCommand)
+func (a *applier) renew(ctx context.Context, h *fleet.Host, certificates ...string) ([]remote.Served, error) {
+	if err := a.Shell.Renew(ctx, h, certificates...); err != nil {
+		return nil, err
 	}
+	served, _, err := a.Shell.Join(ctx, h, a.joinCommand)
 	return served, err
 }
 
@@ -150,7 +151,10 @@ func (a *applier) enrol(bao *openbao.Client, h *fleet.Host, id attest.TPMID) ([]
 	if openbao.Denied(undoErr) {
 		undoErr = errors.New(undoErr.Error())
 	}
-	return nil, errors.Join(cmp.Or(err, fmt.Errorf("%s has not logged in with the TPM %s", h.SSH, id)), undoErr)
+	if err == nil {
+		err = fmt.Errorf("%s has not logged in with the TPM %s", h.SSH, id)
+	}
+	return nil, errors.Join(err, undoErr)
 }
 
 // undoTimeout bounds the time spent undoing an admission that was not followed by a login.
@@ -169,13 +173,16 @@ func hasLoggedIn(bao *openbao.Client, name string) (loggedIn bool) {
 // the token does not allow approvals, admit writes the host record directly. It returns the changes
 // that undo the admission.
 func (a *applier) admit(bao *openbao.Client, host string, id attest.TPMID) (undo []openbao.Change, err error) {
-	approve, child := approvalChange(bao, host, id.Code(), a.observed.Role), bao.Try()
+	approve := approvalChange(bao, host, id.Code(), a.observed.Role)
+	child := bao.Try()
 	undoRecord := []openbao.Change{openbao.Delete(bao.HostPath(host)), openbao.Delete(bao.Auth + "/tombstone/" + string(id))}
-	// The TPM was pending, so the approval has created the host record immediately.
-	if child.Make(approve)["approved"] == true {
+	response := child.Make(approve)
+	if response["approved"] == true {
+		// The TPM was pending, so the approval has created the host record immediately.
 		return undoRecord, nil
 	}
-	if err = child.Err(); err == nil || !openbao.Denied(err) && !strings.Contains(err.Error(), "way_in=pending") {
+	err = child.Err()
+	if err == nil || !openbao.Denied(err) && !strings.Contains(err.Error(), "way_in=pending") {
 		return []openbao.Change{openbao.Delete(approve.Path)}, err
 	}
 	// OpenBao rejects this write if the TPM is banned, so the undo never lifts an earlier ban.

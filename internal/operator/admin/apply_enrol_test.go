@@ -36,7 +36,8 @@ func TestApplyUndoesEnrolmentOfUnprovenTPM(t *testing.T) {
 		f.Write(fleettest.Auth+"/role/"+fleettest.Role, map[string]any{"way_in": method})
 		honest := fakeRunner{machines: map[string]*fleettest.Host{method: f.Host(method)}}
 		r := newTestRollout(t, bao, bao.Address, fmt.Sprintf("[host.%s]\nnginx=[\"%[1]s.test\"]\n", method))
-		r.Options.NoSSH, r.Shell = false, &lyingRunner{honest, func() {
+		r.Options.NoSSH = false
+		r.Shell = &lyingRunner{honest, func() {
 			if method == "pending" && bao.Host(method).State != "" {
 				t.Error("there is a record before the proof")
 			}
@@ -48,7 +49,7 @@ func TestApplyUndoesEnrolmentOfUnprovenTPM(t *testing.T) {
 		r.Shell = &honest
 		must.OK(t, r.apply(t.Context()))
 		if !r.diff(t).Empty() {
-			t.Errorf("%s: the true machine has not joined", method)
+			t.Errorf("%s: the TPM's real owner has not joined", method)
 		}
 	}
 }
@@ -63,7 +64,8 @@ func TestInterruptedApplyUndoesApprovalOfPendingTPM(t *testing.T) {
 	victim.Try()
 	ctx, interrupt := context.WithCancel(t.Context())
 	r := newTestRollout(t, bao, bao.Address, "[host.db]\nnginx=[\"db.test\"]\n")
-	r.Options.NoSSH, r.Shell = false, &lyingRunner{fakeRunner{machines: map[string]*fleettest.Host{"db": victim}}, interrupt}
+	r.Options.NoSSH = false
+	r.Shell = &lyingRunner{fakeRunner{machines: map[string]*fleettest.Host{"db": victim}}, interrupt}
 	if err := r.apply(ctx); err == nil || bao.Host("db").State != "" || len(bao.Bans()) > 0 {
 		t.Errorf("%v; record %+v, bans %v", err, bao.Host("db"), bao.Bans())
 	}
@@ -84,8 +86,10 @@ func TestApplyEnrolsPreviouslyJoinedMachine(t *testing.T) {
 	f, bao := newTestFleet(t)
 	f.Ready()
 	r := newTestRollout(t, bao, bao.Address, "[host.db]\nnginx=[\"db.test\"]\n")
-	r.Options.NoSSH, r.Shell = false, &alreadyJoinedRunner{lyingRunner{fakeRunner{machines: map[string]*fleettest.Host{"db": f.Host("db")}}, func() {}}}
-	if must.OK(t, r.apply(t.Context())); !r.diff(t).Empty() {
+	r.Options.NoSSH = false
+	r.Shell = &alreadyJoinedRunner{lyingRunner{fakeRunner{machines: map[string]*fleettest.Host{"db": f.Host("db")}}, func() {}}}
+	must.OK(t, r.apply(t.Context()))
+	if !r.diff(t).Empty() {
 		t.Error("it has not joined")
 	}
 }
@@ -106,12 +110,14 @@ func TestApplyEnrolsWithMinimalPolicy(t *testing.T) {
 	t.Setenv("BAO_TOKEN", f.Token("least"))
 	bao := connect(t)
 	r := newTestRollout(t, bao, bao.Address, "[host.db]\nnginx=[\"db.test\"]\n")
-	r.Options.NoSSH, r.Shell = false, &machines
+	r.Options.NoSSH = false
+	r.Shell = &machines
 	if err := r.apply(t.Context()); err != nil || !r.diff(t).Empty() {
 		t.Fatalf("it has not joined: %v: %+v", err, r.results["db"])
 	}
 	r = newTestRollout(t, bao, bao.Address, "[host.web]\nnginx=[\"web.test\"]\n")
-	r.Options.NoSSH, r.Shell = false, &lyingRunner{machines, func() {}}
+	r.Options.NoSSH = false
+	r.Shell = &lyingRunner{machines, func() {}}
 	if err := r.apply(t.Context()); err == nil || openbao.Answered(err) || !strings.Contains(r.results["web"].Error, "delete auth/tpm/host/web") {
 		t.Errorf("want the machine's failure, and the record that stays: %v: %+v", err, r.results["web"])
 	}

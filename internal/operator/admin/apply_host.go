@@ -3,7 +3,6 @@
 package admin
 
 import (
-	"cmp"
 	"errors"
 	"strings"
 	"sync"
@@ -68,7 +67,8 @@ func (a *applier) applyConcurrently(bao *openbao.Client, hosts []*fleet.Differen
 	for _, d := range hosts {
 		group.Go(func() error {
 			r := &Result{Host: d.Host, TPM: d.TPM}
-			if r.Err = a.applyHost(bao.Try(), d, r); openbao.Unreachable(r.Err) {
+			r.Err = a.applyHost(bao.Try(), d, r)
+			if openbao.Unreachable(r.Err) {
 				bao.Fail(r.Err)
 			}
 			mu.Lock()
@@ -104,7 +104,9 @@ func Outcome(results []*Result) error {
 // record is never written without its PKI roles. If the host must join and cannot be prepared,
 // nothing is changed.
 func (a *applier) applyHost(bao *openbao.Client, d *fleet.Difference, r *Result) (err error) {
-	h, changes, useSSH := a.Fleet.Find(d.Host), d.Changes, d.SSH != ""
+	h := a.Fleet.Find(d.Host)
+	changes := d.Changes
+	useSSH := d.SSH != ""
 	var prepareErr error
 	if useSSH {
 		prepareErr = a.prepare(bao, h, d, r)
@@ -112,7 +114,8 @@ func (a *applier) applyHost(bao *openbao.Client, d *fleet.Difference, r *Result)
 	}
 	switch {
 	case !d.Must && errors.Is(prepareErr, remote.ErrByHand):
-		r.NotReached, prepareErr = prepareErr.Error(), nil
+		r.NotReached = prepareErr.Error()
+		prepareErr = nil
 		if d.Joins {
 			// The operator will run the join by hand, so omen cannot wait for it to finish.
 			changes = append(changes, d.Joined)
@@ -124,7 +127,10 @@ func (a *applier) applyHost(bao *openbao.Client, d *fleet.Difference, r *Result)
 	for _, change := range skipped {
 		r.Left = append(r.Left, string(change.Verb)+" "+change.Path)
 	}
-	switch err = cmp.Or(err, prepareErr); {
+	if err == nil {
+		err = prepareErr
+	}
+	switch {
 	case err != nil:
 	case useSSH:
 		err = a.runAgent(bao, h, d, r)

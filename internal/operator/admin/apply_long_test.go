@@ -15,6 +15,7 @@ import (
 
 	"funlab.casa/omen/internal/testutil/fleettest"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // hostsByName maps each DNS name to the enrolled hosts whose PKI roles allow it.
@@ -40,7 +41,8 @@ func TestInterruptedApplyNeverSharesNames(t *testing.T) {
 	f := testServer.New(t)
 	f.Ready()
 	address := os.Getenv("BAO_ADDR")
-	first, second := threeHostsTOML(`"x.test"`, `"y.test"`, `"z.test"`), threeHostsTOML(`"y.test"`, `"z.test","new.test"`, `"x.test"`)
+	first := threeHostsTOML(`"x.test"`, `"y.test"`, `"z.test"`)
+	second := threeHostsTOML(`"y.test"`, `"z.test","new.test"`, `"x.test"`)
 	bao, faultProxy := connectViaProxy(t, f)
 	deadline := time.Now().Add(5 * time.Minute)
 	for _, delivered := range []bool{false, true} {
@@ -52,7 +54,7 @@ func TestInterruptedApplyNeverSharesNames(t *testing.T) {
 			interrupted := faultProxy.Mend()
 			for name, hosts := range hostsByName(t, f) {
 				if len(hosts) != 1 {
-					t.Errorf("broken off at write %d: %s is of %v", failAt, name, hosts)
+					t.Errorf("interrupted at write %d: %s belongs to %v", failAt, name, hosts)
 				}
 			}
 			if !interrupted && isLockError(err) && time.Now().Before(deadline) {
@@ -64,11 +66,11 @@ func TestInterruptedApplyNeverSharesNames(t *testing.T) {
 				break
 			}
 			if err == nil {
-				t.Errorf("broken off at write %d: no error", failAt)
+				t.Errorf("interrupted at write %d: no error", failAt)
 			}
 			applyWhenUnlocked(t, r)
 			if n := r.remainingChanges(t); n > 0 {
-				t.Errorf("broken off at write %d: %d changes are left", failAt, n)
+				t.Errorf("interrupted at write %d: %d changes remain", failAt, n)
 			}
 		}
 	}
@@ -89,20 +91,11 @@ func applyWhenUnlocked(t *testing.T, r *testRollout) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
-	tick := time.NewTicker(50 * time.Millisecond)
-	defer tick.Stop()
-	for {
+	must.OK(t, wait.Poll(ctx, func(ctx context.Context) error {
 		err := r.apply(ctx)
-		if err == nil {
-			return
-		}
-		if !isLockError(err) {
+		if err != nil && !isLockError(err) {
 			t.Fatal(err)
 		}
-		select {
-		case <-ctx.Done():
-			t.Fatal(err)
-		case <-tick.C:
-		}
-	}
+		return err
+	}))
 }

@@ -94,7 +94,7 @@ func TestApplyContinuesAfterDeniedWrite(t *testing.T) {
 		t.Errorf("%s: left %q", b.Host, b.Left)
 	}
 	if hosts := f.List(fleettest.Auth + "/host"); !slices.Equal(hosts, []string{"a", "c"}) {
-		t.Errorf("enrolled are %v", hosts)
+		t.Errorf("enrolled hosts: %v", hosts)
 	}
 	faultProxy.Forbid("")
 	must.OK(t, r.apply(t.Context()))
@@ -108,27 +108,28 @@ func TestApplyContinuesAfterDeniedWrite(t *testing.T) {
 func TestApplyRejectsStalePlan(t *testing.T) {
 	f := testServer.New(t)
 	f.Ready()
-	bao, address := connect(t), os.Getenv("BAO_ADDR")
+	bao := connect(t)
+	address := os.Getenv("BAO_ADDR")
 	rolloutA := newTestRollout(t, bao, address, "[host.a]\ntpm=\""+testTPMID(1)+"\"\nnginx=[\"a.test\"]\n")
 	rolloutB := newTestRollout(t, bao, address, "[host.b]\ntpm=\""+testTPMID(2)+"\"\nnginx=[\"b.test\"]\n")
 	first, _ := Apply(bao, rolloutA.Rollout)
 	second, _ := Apply(bao, rolloutB.Rollout)
 	must.OK(t, first.Do())
 	if err := second.Do(); err == nil || !strings.Contains(err.Error(), "changed the fleet at") {
-		t.Errorf("by what it read before the other one: %v", err)
+		t.Errorf("stale plan: %v", err)
 	}
 	if hosts := f.List(fleettest.Auth + "/host"); !slices.Equal(hosts, []string{"a"}) {
-		t.Errorf("enrolled are %v", hosts)
+		t.Errorf("enrolled hosts: %v", hosts)
 	}
 	must.OK(t, rolloutB.apply(t.Context()))
 	if rolloutA.remainingChanges(t) > 0 || rolloutB.remainingChanges(t) > 0 {
-		t.Error("one of them lost something")
+		t.Error("the changes of one operator were lost")
 	}
 	f.Patch(fleettest.PKI+"/roles/a.nginx", map[string]any{"ttl": "1h"})
 	third, _ := Apply(bao, rolloutA.Rollout)
 	f.Patch(fleettest.PKI+"/roles/a.nginx", map[string]any{"client_flag": true})
 	if err := third.Do(); err == nil || !strings.Contains(err.Error(), "was changed since the plan was made") {
-		t.Errorf("after somebody used bao: %v", err)
+		t.Errorf("after a change with the bao CLI: %v", err)
 	}
 }
 
@@ -174,10 +175,11 @@ func TestApplyJoinsHostsOverSSH(t *testing.T) {
 	f.Write(fleettest.Auth+"/role/"+fleettest.Role, map[string]any{"secure_boot": "monitor"})
 	s := &fakeRunner{machines: map[string]*fleettest.Host{"web3": f.Host("web3"), "web4": f.Host("web4")}, disconnectHost: "web4"}
 	r := newTestRollout(t, connect(t), os.Getenv("BAO_ADDR"), "[defaults]\nboot=\"enforce\"\n[host.web3]\nnginx=[\"web3.test\"]\n[host.web4]\nnginx=[\"web4.test\"]\n")
-	r.Options.NoSSH, r.Shell = false, s
+	r.Options.NoSSH = false
+	r.Shell = s
 	var rolloutErr *Unfinished
 	if err := r.apply(t.Context()); !errors.As(err, &rolloutErr) || len(rolloutErr.Errors) != 1 || r.results["web4"].Err == nil {
-		t.Fatalf("a host vanishes: %v", err)
+		t.Fatalf("with a lost connection: %v", err)
 	}
 	if web3 := r.results["web3"]; web3.TPM != s.machines["web3"].ID || len(web3.Served) != 1 {
 		t.Errorf("%+v", web3)
@@ -198,7 +200,8 @@ func TestApplyJoinsHostsOverSSH(t *testing.T) {
 	}
 	s.machines["web4"] = originalWeb4
 	must.OK(t, r.apply(t.Context()))
-	if diff = r.diff(t); !diff.Empty() || len(diff.Remarks) > 0 {
+	diff = r.diff(t)
+	if !diff.Empty() || len(diff.Remarks) > 0 {
 		t.Errorf("left to do: %v %v", diff.Hosts, diff.Remarks)
 	}
 }
@@ -212,7 +215,8 @@ func TestApplyDoesNotEnforceUnmeasuredBoot(t *testing.T) {
 	web := f.Host("web")
 	web.Unmeasure()
 	r := newTestRollout(t, connect(t), os.Getenv("BAO_ADDR"), "[host.web]\nboot=\"enforce\"\nnginx=[\"web.test\"]\n")
-	r.Options.NoSSH, r.Shell = false, &fakeRunner{machines: map[string]*fleettest.Host{"web": web}}
+	r.Options.NoSSH = false
+	r.Shell = &fakeRunner{machines: map[string]*fleettest.Host{"web": web}}
 	var rolloutErr *Unfinished
 	if err := r.apply(t.Context()); !errors.As(err, &rolloutErr) || !strings.Contains(rolloutErr.Errors[0].Error(), "cannot be enforced: nothing was measured") {
 		t.Errorf("%v, %v", err, r.results)
@@ -233,7 +237,8 @@ func TestApplyRejoinsHostForNewProgram(t *testing.T) {
 	applyWith := func(extraTOML string) *testRollout {
 		file += extraTOML
 		r := newTestRollout(t, connect(t), os.Getenv("BAO_ADDR"), file)
-		r.Options.NoSSH, r.Shell = false, s
+		r.Options.NoSSH = false
+		r.Shell = s
 		must.OK(t, r.apply(t.Context()))
 		if remaining := r.remainingChanges(t); remaining > 0 {
 			t.Errorf("%d changes are left", remaining)
@@ -249,8 +254,9 @@ func TestApplyRejoinsHostForNewProgram(t *testing.T) {
 		t.Errorf("without ssh: %+v", r.results["web3"])
 	}
 	s.joinArgs = nil
-	if applyWith("ttl=\"12h\"\n"); s.joinArgs != nil {
-		t.Error("it joins again without another program")
+	applyWith("ttl=\"12h\"\n")
+	if s.joinArgs != nil {
+		t.Error("the host joined again although no program was added")
 	}
 }
 
@@ -261,7 +267,8 @@ func TestApplyRejectsTwoHostsWithSameTPM(t *testing.T) {
 	f.Ready()
 	web3 := f.Host("web3")
 	r := newTestRollout(t, connect(t), os.Getenv("BAO_ADDR"), "[host.web3]\nnginx=[\"web3.test\"]\n[host.web4]\nssh=\"web3\"\nnginx=[\"web4.test\"]\n")
-	r.Options.NoSSH, r.Shell = false, &fakeRunner{machines: map[string]*fleettest.Host{"web3": web3, "web4": web3}}
+	r.Options.NoSSH = false
+	r.Shell = &fakeRunner{machines: map[string]*fleettest.Host{"web3": web3, "web4": web3}}
 	var rolloutErr *Unfinished
 	if err := r.apply(t.Context()); !errors.As(err, &rolloutErr) || len(rolloutErr.Errors) != 1 || !strings.Contains(rolloutErr.Errors[0].Error(), "belongs to host web") {
 		t.Errorf("%v, %v", err, r.results)
@@ -275,10 +282,13 @@ func TestApplyDefaultsToSSHConfigUser(t *testing.T) {
 	f, bao := newTestFleet(t)
 	f.Ready()
 	r := newTestRollout(t, bao, bao.Address, "[host.a]\nssh=\"a:22\"\n[host.b]\nssh_user=\"root\"\n[host.c]\nssh=\"eve@c\"\n")
-	r.Options.NoSSH, r.Shell = false, &fakeRunner{sshUser: "ada"}
+	r.Options.NoSSH = false
+	r.Shell = &fakeRunner{sshUser: "ada"}
 	for i, want := range []string{"ada@a:22", "root@b", "eve@c"} {
-		if shown, used := r.diff(t).Hosts[i].SSH, r.Fleet.Hosts[i].SSH.String(); shown != want || used != want {
-			t.Errorf("%s and %s, want %s", shown, used, want)
+		displayed := r.diff(t).Hosts[i].SSH
+		used := r.Fleet.Hosts[i].SSH.String()
+		if displayed != want || used != want {
+			t.Errorf("%s and %s, want %s", displayed, used, want)
 		}
 	}
 }

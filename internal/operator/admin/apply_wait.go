@@ -15,7 +15,8 @@ import (
 // deadline. It returns the last diff, whose hints include the join command, and the hosts that are
 // still out of sync. If diff is not nil, it is used in place of the first comparison.
 func Look(bao *openbao.Client, r Rollout, diff *fleet.Diff, deadline time.Time, skipHosts []string) (_ *fleet.Diff, outOfSync []string) {
-	for r.Options.NoSSH = true; ; diff = nil {
+	r.Options.NoSSH = true
+	for {
 		start := time.Now()
 		if diff == nil {
 			_, diff = r.compare(bao)
@@ -27,6 +28,7 @@ func Look(bao *openbao.Client, r Rollout, diff *fleet.Diff, deadline time.Time, 
 			r.addJoinHints(bao.Try(), diff.Gaps)
 			return diff, outOfSync
 		}
+		diff = nil
 	}
 }
 

@@ -82,7 +82,9 @@ func Audit(bao *openbao.Client, isShared func(name string) bool) Findings {
 }
 
 func (a *auditor) read() {
-	a.hosts, a.isHost, a.policies = a.bao.Hosts(), map[string]bool{}, map[string]openbao.Rules{}
+	a.hosts = a.bao.Hosts()
+	a.isHost = map[string]bool{}
+	a.policies = map[string]openbao.Rules{}
 	for _, h := range a.hosts {
 		a.isHost[h.Name] = true
 	}

@@ -28,7 +28,8 @@ type route struct {
 const everyHost = "every host"
 
 func (a *auditor) addRoute(path string, hosts ...string) {
-	a.routes, a.routesByPath[path] = append(a.routes, route{path, hosts}), append(a.routesByPath[path], route{path, hosts})
+	a.routes = append(a.routes, route{path, hosts})
+	a.routesByPath[path] = append(a.routesByPath[path], route{path, hosts})
 }
 
 // findRoutes collects the paths that sign certificates, and the paths that can grant permission to
@@ -83,7 +84,8 @@ func (a *auditor) addRoutesToAllHosts(paths ...[]string) {
 // hosts both list literally are left to checkDuplicateNames.
 func (a *auditor) hostsSignableBy(r *pkirole.Role) (hosts []string) {
 	if a.isHost[r.Host()] {
-		if hosts = []string{r.Host()}; len(r.Wide()) == 0 {
+		hosts = []string{r.Host()}
+		if len(r.Wide()) == 0 {
 			return hosts
 		}
 	}
@@ -108,7 +110,8 @@ func (a *auditor) reachableHosts(rules openbao.Rules, self string) (found route)
 		}
 		for _, host := range r.hosts {
 			if !seen[host] {
-				seen[host], found = true, route{cmp.Or(found.path, r.path), append(found.hosts, host)}
+				seen[host] = true
+				found = route{cmp.Or(found.path, r.path), append(found.hosts, host)}
 			}
 		}
 	}
@@ -122,7 +125,8 @@ func (a *auditor) candidateRoutes(rules openbao.Rules) (routes []route) {
 	var names []string
 	for _, rule := range rules {
 		if rule.Writes() {
-			routes, names = append(routes, a.routesByPath[rule.Path]...), fleet.Union(names, path.Base(rule.Path))
+			routes = append(routes, a.routesByPath[rule.Path]...)
+			names = fleet.Union(names, path.Base(rule.Path))
 		}
 	}
 	if slices.ContainsFunc(rules, func(rule openbao.Rule) bool { return rule.Writes() && !rule.Literal() }) {
@@ -146,7 +150,8 @@ func (r route) String() string {
 func (a *auditor) checkHostPolicies() {
 	cache := map[string][]string{}
 	for i, h := range a.hosts {
-		names, rules := a.policiesOf(h, a.entities[i], cache), openbao.Rules{}
+		names := a.policiesOf(h, a.entities[i], cache)
+		rules := openbao.Rules{}
 		for _, name := range names {
 			rules = append(rules, a.policies[name]...)
 		}

@@ -30,7 +30,7 @@ func TestAuditFindsPoliciesThatGrantHostNames(t *testing.T) {
 	must.OK(t, bao.Err())
 	for i, path := range paths {
 		if got := strings.Contains(findings, fmt.Sprintf("the policy p%d can", i)); got != slices.Contains(dangerous, path) {
-			t.Errorf("%s: found is %t", path, got)
+			t.Errorf("%s: has finding = %t", path, got)
 		}
 	}
 }
@@ -38,23 +38,23 @@ func TestAuditFindsPoliciesThatGrantHostNames(t *testing.T) {
 // harmlessPaths lists the writable paths that do not yield the names of an enrolled host, keyed by
 // the reason.
 var harmlessPaths = map[string]string{
-	"they need the host's TPM":                      "auth/tpm/challenge auth/tpm/login",
-	"it is the word of a host, and gives no rights": "auth/tpm/host/+/report",
-	"they only concern attestation by Keylime":      "auth/tpm/keylime auth/tpm/host/+/keylime",
-	"they only make new hosts": `auth/tpm/approval/+ auth/tpm/pending/+/approve auth/tpm/pending/+/deny auth/tpm/ticket auth/tpm/ticket/+
+	"require the host's TPM":                        "auth/tpm/challenge auth/tpm/login",
+	"stores a host's own report and grants nothing": "auth/tpm/host/+/report",
+	"only affect Keylime attestation":               "auth/tpm/keylime auth/tpm/host/+/keylime",
+	"only create new hosts": `auth/tpm/approval/+ auth/tpm/pending/+/approve auth/tpm/pending/+/deny auth/tpm/ticket auth/tpm/ticket/+
 		auth/tpm/tombstone/+ auth/tpm/join-document auth/tpm/join-document/+ auth/tpm/fleet`,
-	"they decide when a host gets its own names": "auth/tpm/host/+/+ auth/tpm/baseline/+ auth/tpm/baseline/+/promote auth/tpm/tidy auth/tpm/quarantine",
+	"only control when a host gets its own names": "auth/tpm/host/+/+ auth/tpm/baseline/+ auth/tpm/baseline/+/promote auth/tpm/tidy auth/tpm/quarantine",
 	"ACME is a finding if it is enabled": `pki_int/eab/+ acme/account/+ acme/authorization/+ acme/challenge/+/+ acme/new-account acme/new-eab
 		acme/new-order acme/order/+ acme/order/+/cert acme/order/+/finalize acme/orders acme/revoke-cert`,
-	"they make or choose CAs, but sign no foreign key below the hosts' root": `pki_int/config/ca pki_int/config/issuers pki_int/config/keys
+	"create or select CAs, but sign no external key under the hosts' root": `pki_int/config/ca pki_int/config/issuers pki_int/config/keys
 		pki_int/intermediate/cross-sign pki_int/intermediate/generate/+ pki_int/intermediate/set-signed pki_int/issuer/+
 		pki_int/issuers/generate/intermediate/+ pki_int/issuers/generate/root/+ pki_int/issuers/import/bundle pki_int/issuers/import/cert
 		pki_int/key/+ pki_int/keys/generate/exported pki_int/keys/generate/internal pki_int/keys/generate/kms pki_int/keys/import
 		pki_int/root pki_int/root/generate/+ pki_int/root/replace pki_int/root/rotate/+`,
-	"they are about revocation and storage": `pki_int/config/auto-tidy pki_int/config/cluster pki_int/config/crl pki_int/config/urls
+	"only affect revocation and storage": `pki_int/config/auto-tidy pki_int/config/cluster pki_int/config/crl pki_int/config/urls
 		pki_int/issuer/+/resign-crls pki_int/issuer/+/revoke pki_int/issuer/+/sign-revocation-list pki_int/ocsp pki_int/revoke
 		pki_int/revoke-with-key pki_int/tidy pki_int/tidy-cancel`,
-	"they give no policy": `sys/policies/password/+ identity/entity/batch-delete identity/lookup/entity identity/lookup/group
+	"assign no policies": `sys/policies/password/+ identity/entity/batch-delete identity/lookup/entity identity/lookup/group
 		identity/mfa/login-enforcement/+ identity/mfa/method/duo/+ identity/mfa/method/okta/+ identity/mfa/method/pingid/+
 		identity/mfa/method/totp/+ identity/mfa/method/totp/admin-destroy identity/mfa/method/totp/admin-generate
 		identity/mfa/method/totp/generate identity/oidc/assignment/+ identity/oidc/client/+ identity/oidc/config identity/oidc/introspect
@@ -77,13 +77,16 @@ func TestAuditClassifiesAllWritablePaths(t *testing.T) {
 		known = append(known, strings.Fields(paths)...)
 	}
 	var writable []string
-	relevant, parameter, acme := regexp.MustCompile(`^/(pki_int/|auth/tpm/|identity/|sys/polic)`), regexp.MustCompile(`\{.*?\}`), regexp.MustCompile(`.*/acme/`)
+	relevant := regexp.MustCompile(`^/(pki_int/|auth/tpm/|identity/|sys/polic)`)
+	parameter := regexp.MustCompile(`\{.*?\}`)
+	acme := regexp.MustCompile(`.*/acme/`)
 	for path, verbs := range openbao.Get[struct{ Paths map[string]openbao.Fields }](bao, "sys/internal/specs/openapi").Paths {
 		if relevant.MatchString(path) && (verbs["post"] != nil || verbs["patch"] != nil || verbs["delete"] != nil) {
 			writable = append(writable, acme.ReplaceAllString(parameter.ReplaceAllString(path[1:], "+"), "acme/"))
 		}
 	}
-	if must.OK(t, bao.Err()); !fleet.SameSet(known, writable) {
+	must.OK(t, bao.Err())
+	if !fleet.SameSet(known, writable) {
 		t.Errorf("in no table: %q\nnot in OpenBao: %q", fleet.Minus(writable, known...), fleet.Minus(known, writable...))
 	}
 }

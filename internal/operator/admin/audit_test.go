@@ -15,13 +15,14 @@ import (
 // Each case introduces one misconfiguration into a healthy fleet, and checks the resulting finding.
 func TestAuditReportsMisconfigurations(t *testing.T) {
 	f, bao := newTestFleet(t)
-	web, db := f.Enrol("web", "nginx", "web.example.test", "www.example.test"), f.Enrol("db", "nginx", "db.example.test", "www.example.test")
+	web := f.Enrol("web", "nginx", "web.example.test", "www.example.test")
+	db := f.Enrol("db", "nginx", "db.example.test", "www.example.test")
 	web.LogIn()
 	db.LogIn()
 	runAudit := func() string {
 		t.Helper()
-		a, err := Audit(bao, func(name string) bool { return name == "www.example.test" }), bao.Err()
-		must.OK(t, err)
+		a := Audit(bao, func(name string) bool { return name == "www.example.test" })
+		must.OK(t, bao.Err())
 		var text strings.Builder
 		for _, finding := range a.Findings {
 			text.WriteString(string(finding.Kind) + ": " + finding.Text + "\n")
@@ -38,7 +39,7 @@ func TestAuditReportsMisconfigurations(t *testing.T) {
 		return func() { f.Write(fleettest.Auth+"/role/"+fleettest.Role, map[string]any{"token_policies": policies}) }
 	}
 	if text := runAudit(); text != "" {
-		t.Fatalf("all is well, and it says\n%s", text)
+		t.Fatalf("findings for a healthy fleet:\n%s", text)
 	}
 	originalPolicy := f.Read("sys/policies/acl/omen-host-web")["policy"]
 	for _, tc := range []struct {
@@ -46,26 +47,38 @@ func TestAuditReportsMisconfigurations(t *testing.T) {
 		mutate, undo func()
 		want         string
 	}{
-		{"another's role in a host's policy", writePolicy("omen-host-web", "pki_int/sign/db.nginx"),
+		{"other host's role in a host policy", writePolicy("omen-host-web", "pki_int/sign/db.nginx"),
 			func() { f.Write("sys/policies/acl/omen-host-web", map[string]any{"policy": originalPolicy}) }, "names: web can get certificates with names of db: pki_int/sign/db.nginx"},
-		{"a policy of all hosts", func() { writePolicy("all", "pki_int/issuer/+/sign/*")(); setRolePolicies("all")() },
-			func() { setRolePolicies("")(); deletePath("sys/policies/acl/all")() }, "names: web can get certificates with names of db: pki_int/issuer/"},
+		{"policy shared by all hosts", func() {
+			writePolicy("all", "pki_int/issuer/+/sign/*")()
+			setRolePolicies("all")()
+		},
+			func() {
+				setRolePolicies("")()
+				deletePath("sys/policies/acl/all")()
+			}, "names: web can get certificates with names of db: pki_int/issuer/"},
 		{"a pipeline's policy", writePolicy("ci", "pki_int/sign-verbatim"), deletePath("sys/policies/acl/ci"), "names: the policy ci can get certificates with names of every host: pki_int/sign-verbatim"},
-		{"who may write records", writePolicy("helpdesk", "auth/tpm/host/*"), deletePath("sys/policies/acl/helpdesk"), "names: the policy helpdesk can get certificates with names of db, web: auth/tpm/host/db"},
-		{"a role of nobody's", func() {
+		{"policy that writes host records", writePolicy("helpdesk", "auth/tpm/host/*"), deletePath("sys/policies/acl/helpdesk"), "names: the policy helpdesk can get certificates with names of db, web: auth/tpm/host/db"},
+		{"role that belongs to no host", func() {
 			f.PKIRole(fleettest.PKI, "any", []string{"example.test"}, map[string]any{"allow_subdomains": true})
 			writePolicy("ci", "pki_int/issue/any")()
-		}, func() { deletePath("pki_int/roles/any")(); deletePath("sys/policies/acl/ci")() }, "names: the policy ci can get certificates with names of db, web: pki_int/issue/any"},
-		{"one name twice", func() { f.PKIRole(fleettest.PKI, "web.apache", []string{"db.example.test"}, nil) }, deletePath("pki_int/roles/web.apache"),
+		}, func() {
+			deletePath("pki_int/roles/any")()
+			deletePath("sys/policies/acl/ci")()
+		}, "names: the policy ci can get certificates with names of db, web: pki_int/issue/any"},
+		{"same name on two hosts", func() { f.PKIRole(fleettest.PKI, "web.apache", []string{"db.example.test"}, nil) }, deletePath("pki_int/roles/web.apache"),
 			"names: db and web may both have db.example.test, for a server"},
-		{"a wide role", func() {
+		{"role that allows subdomains", func() {
 			f.PKIRole(fleettest.Clients, "web.client", []string{"web.example.test"}, map[string]any{"allow_subdomains": true})
 		},
 			deletePath(fleettest.Clients + "/roles/web.client"), "wide: " + fleettest.Clients + "/roles/web.client signs every name below web.example.test"},
 		{"a group's policy", func() {
 			writePolicy("ops", "pki_int/root/sign-intermediate")()
 			f.Write("identity/group/name/ops", map[string]any{"policies": "ops", "member_entity_ids": f.Entity(db)})
-		}, func() { deletePath("identity/group/name/ops")(); deletePath("sys/policies/acl/ops")() }, "names: db can get certificates with names of every host: pki_int/root/sign-intermediate"},
+		}, func() {
+			deletePath("identity/group/name/ops")()
+			deletePath("sys/policies/acl/ops")()
+		}, "names: db can get certificates with names of every host: pki_int/root/sign-intermediate"},
 		{"ACME", func() {
 			f.Write(fleettest.PKI+"/config/cluster", map[string]any{"path": "https://127.0.0.1:8200/v1/" + fleettest.PKI})
 			f.Write(fleettest.PKI+"/config/acme", map[string]any{"enabled": true})
@@ -74,12 +87,13 @@ func TestAuditReportsMisconfigurations(t *testing.T) {
 	} {
 		tc.mutate()
 		if text := runAudit(); !strings.Contains(text, tc.want) {
-			t.Errorf("%s: it says\n%snot %s", tc.name, text, tc.want)
+			t.Errorf("%s: got\n%swant %s", tc.name, text, tc.want)
 		}
 		tc.undo()
 	}
 	writePolicy("admin", "*")()
-	if a, err := Audit(bao, func(string) bool { return true }), bao.Err(); err != nil || len(a.Findings) != 1 || len(a.Notes) != 2 {
+	a := Audit(bao, func(string) bool { return true })
+	if err := bao.Err(); err != nil || len(a.Findings) != 1 || len(a.Notes) != 2 {
 		t.Errorf("%+v, %v", a, err)
 	}
 	writePolicy("rotation", "pki_int/issuer/+/sign-self-issued")()

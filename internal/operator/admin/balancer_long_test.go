@@ -59,7 +59,7 @@ func TestInitClusterBehindLoadBalancer(t *testing.T) {
 	f.restartWithoutPlugin(last, baseVersion)
 	f.waitForAllMembers()
 	if missing, notes, err := nodesMissingPlugin(server); err != nil || !slices.Equal(missing, []string{last.Address}) || len(notes) > 0 {
-		t.Errorf("lacking the program: %q, notes %q, %v", missing, notes, err)
+		t.Errorf("nodes without the plugin: %q, notes %q, %v", missing, notes, err)
 	}
 }
 

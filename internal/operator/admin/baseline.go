@@ -24,14 +24,16 @@ type Promotion struct {
 // all hosts that use the baseline, or to the host's own record if that pins PCR digests. Earlier
 // states stay accepted, so that a host can roll back.
 func Promote(bao *openbao.Client, name string, opts Promotion) (*Plan, *openbao.Boot) {
-	p, h := &Plan{bao: bao}, requireHost(bao, name)
+	p := &Plan{bao: bao}
+	h := requireHost(bao, name)
 	verdict := chooseBoot(bao, h, opts.Role)
 	switch {
 	case verdict == nil:
 	case verdict.State.Unmeasured() != "":
 		bao.Failf("", "the boot state of %s cannot be accepted: %s", name, verdict.State.Unmeasured())
 	case opts.Baseline != "" || len(h.PCRDigests) == 0:
-		baseline, fields := chooseBaseline(bao, verdict.Role, opts.Baseline), openbao.Fields{"host": name, "role": verdict.Role, "state_id": verdict.StateID}
+		baseline := chooseBaseline(bao, verdict.Role, opts.Baseline)
+		fields := openbao.Fields{"host": name, "role": verdict.Role, "state_id": verdict.StateID}
 		if opts.TTL > 0 {
 			fields["ttl"] = opts.TTL.String()
 		}
@@ -47,7 +49,8 @@ func Promote(bao *openbao.Client, name string, opts Promotion) (*Plan, *openbao.
 // chooseBoot returns the host's boot verdict for the given role. If role is empty, the host must
 // have exactly one verdict.
 func chooseBoot(bao *openbao.Client, h openbao.Host, role string) *openbao.Boot {
-	boots, roles := bao.Boots(h.Name), []string{}
+	boots := bao.Boots(h.Name)
+	roles := []string{}
 	for _, b := range boots {
 		if b.Role == role || role == "" && len(boots) == 1 {
 			return b

@@ -34,7 +34,7 @@ func TestPromoteAcceptsRejectedBoot(t *testing.T) {
 		must.OK(t, p.Do())
 	}
 	web.LogIn()
-	checkRejected("nothing judged it", Promotion{})
+	checkRejected("no boot verdict", Promotion{})
 	updateRole(map[string]any{"secure_boot": "monitor"})
 	web.LogIn()
 	checkRejected("no baseline", Promotion{})
@@ -53,8 +53,8 @@ func TestPromoteAcceptsRejectedBoot(t *testing.T) {
 	promote(Promotion{})
 	web.LogIn()
 
-	boots, err := bao.Boots("web"), bao.Err()
-	must.OK(t, err)
+	boots := bao.Boots("web")
+	must.OK(t, bao.Err())
 	f.Write(fleettest.Auth+"/host/web", map[string]any{"pcr_digests": boots[0].State.PCRDigest})
 	updateRole(map[string]any{"baselines": "", "pcr_values": "off"})
 	web.LogIn()

@@ -73,8 +73,10 @@ func RootPEM(bao *openbao.Client) string { return encodePEM(requireFleet(bao).PK
 
 // DescribeCAs returns the CAs of the fleet, and the hosts that trust them.
 func CAs(bao *openbao.Client) Authorities {
-	f, status := requireFleet(bao), Authorities{Hosts: Trust{[]string{}, []string{}, []string{}, []string{}}, Strays: []*Stray{}}
-	authorities, hosts := readAuthorities(bao, f), bao.Hosts()
+	f := requireFleet(bao)
+	status := Authorities{Hosts: Trust{System: []string{}, Agent: []string{}, Neither: []string{}, Silent: []string{}}, Strays: []*Stray{}}
+	authorities := readAuthorities(bao, f)
+	hosts := bao.Hosts()
 	for i, a := range authorities {
 		status.CAs = append(status.CAs, a.describe(f, i > 0)...)
 	}

@@ -139,7 +139,8 @@ func (a *authority) importedNextRoot() *openbao.CA {
 // createSigner creates the intermediate CA under the new root. An interruption can leave a key
 // without an issuer.
 func (a *authority) createSigner(bao *openbao.Client) {
-	next, name := a.nextRootIssuer(), nextName(a.signer().Certificate())
+	next := a.nextRootIssuer()
+	name := nextName(a.signer().Certificate())
 	request := bao.Make(openbao.Write(a.mount+"/intermediate/generate/internal", openbao.Fields{"common_name": name, "key_type": "ec", "key_bits": 256}))
 	fields := openbao.Fields{"csr": request["csr"], "common_name": name, "not_after": dateInYears(5), "max_path_length": 0}
 	signed := bao.Make(openbao.Write(next.Path()+"/sign-intermediate", withPermittedDomains(next.Certificate().PermittedDNSDomains, fields)))
@@ -162,7 +163,8 @@ func (a *authority) isAnnounced() bool {
 // adds the old CA to the chain of the new CA, because Keylime's Rust agent does not send the old CA
 // and a host that joins later needs it.
 func (a *authority) announce(bao *openbao.Client) {
-	old, added := a.signer(), a.announcedCAs()
+	old := a.signer()
+	added := a.announcedCAs()
 	if !a.requireCAs(bao, added...) {
 		return
 	}
@@ -234,7 +236,10 @@ func (r *Replacement) requestedDomains(a *authority, old *x509.Certificate) []st
 // would still sign that name, but every client would reject the certificate.
 func (r *Replacement) checkRoleNames(a *authority, permitted []string) {
 	for _, role := range r.bao.Roles([]string{a.mount}, func(string) bool { return true }) {
-		names := fleet.Where(role.Domains, func(name string) bool { _, err := netip.ParseAddr(name); return err != nil })
+		names := fleet.Where(role.Domains, func(name string) bool {
+			_, err := netip.ParseAddr(name)
+			return err != nil
+		})
 		if excluded := namesOutside(names, permitted); len(excluded) > 0 {
 			hint := "take that name out of fleet.toml and run omen apply --prune, or change the role"
 			if a.nextRootIssuer() == nil {

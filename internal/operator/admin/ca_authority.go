@@ -65,7 +65,8 @@ func (a *authority) read(bao *openbao.Client) {
 	a.cas = nil
 	for _, mount := range a.mounts {
 		child := bao.Try()
-		if a.cas = append(a.cas, child.CAs(mount)...); mount == a.mount || !openbao.Denied(child.Err()) {
+		a.cas = append(a.cas, child.CAs(mount)...)
+		if mount == a.mount || !openbao.Denied(child.Err()) {
 			bao.Fail(child.Err())
 		}
 	}
@@ -138,7 +139,8 @@ func (a *authority) descendants(root *x509.Certificate) (found []*openbao.CA) {
 	for queue := []*x509.Certificate{root}; len(queue) > 0; queue = queue[1:] {
 		for _, ca := range a.cas {
 			if !slices.Contains(found, ca) && isIssuerOf(queue[0], ca.Certificate()) && !a.isCrossCert(ca) {
-				found, queue = append(found, ca), append(queue, ca.Certificate())
+				found = append(found, ca)
+				queue = append(queue, ca.Certificate())
 			}
 		}
 	}

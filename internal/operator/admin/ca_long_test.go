@@ -38,7 +38,7 @@ func TestCARotationResumesAfterInterruption(t *testing.T) {
 			before := bao.Lock().Digest
 			interrupted = interruptStage(t, bao, faultProxy, stage, failAt) || interrupted
 			if status := CAs(bao); status.Unknown() {
-				t.Errorf("%s, cut after write %d: %+v", stage, failAt, status.Strays[0])
+				t.Errorf("%s, interrupted at write %d: %+v", stage, failAt, status.Strays[0])
 			}
 			if r := ReplaceCA(bao, Succession{}); r.Stage == stage {
 				must.OK(t, r.Do())
@@ -74,14 +74,16 @@ func deleteUnrecordedRoots(t *testing.T, f *fleettest.Fleet, notes []string) {
 func interruptStage(t *testing.T, bao *openbao.Client, faultProxy *baotest.Line, stage Stage, failAt int) (interrupted bool) {
 	t.Helper()
 	r := ReplaceCA(bao.Try(), Succession{})
-	if must.OK(t, r.Err()); r.Stage != stage || len(r.Steps) == 0 {
-		t.Fatalf("before the cut after write %d: %s is due with %q, not %s", failAt, r.Stage, r.Commands(), stage)
+	must.OK(t, r.Err())
+	if r.Stage != stage || len(r.Steps) == 0 {
+		t.Fatalf("before interrupting write %d: got stage %s with %q, want %s", failAt, r.Stage, r.Commands(), stage)
 	}
 	must.OK(t, bao.Locked(r.lock.Revision, 15*time.Minute, func(c *openbao.Client) error {
 		faultProxy.Break(failAt, true)
 		err := r.run(c.Try())
-		if interrupted = faultProxy.Mend(); interrupted != (err != nil) {
-			t.Errorf("%s, cut after write %d: %v", stage, failAt, err)
+		interrupted = faultProxy.Mend()
+		if interrupted != (err != nil) {
+			t.Errorf("%s, interrupted at write %d: %v", stage, failAt, err)
 		}
 		return nil
 	}))
@@ -129,7 +131,8 @@ func checkOnlyGeneration(t *testing.T, bao *openbao.Client, n int, oldKeys []str
 	slices.Sort(all)
 	want := fmt.Sprintf("[pki_int: Omen Intermediate CA %[1]d[example.test localhost] true pki_int: Omen Root CA %[1]d[example.test localhost] false "+
 		"pki_keylime_clients: pki_keylime_clients root %[1]d[] true pki_root: Omen Root CA %[1]d[example.test localhost] true]", n)
-	if must.OK(t, bao.Err()); fmt.Sprint(all) != want || len(CAs(bao).CAs) != 3 {
+	must.OK(t, bao.Err())
+	if fmt.Sprint(all) != want || len(CAs(bao).CAs) != 3 {
 		t.Fatalf("generation %d has %q, and the fleet %+v", n, all, CAs(bao).CAs)
 	}
 }
@@ -141,7 +144,7 @@ func TestCARotationRejectsConcurrentOperator(t *testing.T) {
 	first, second := ReplaceCA(bao.Try(), Succession{}), ReplaceCA(bao.Try(), Succession{})
 	must.OK(t, first.Do())
 	if err := second.Do(); !errors.As(err, new(openbao.ContendedError)) || second.Done > 0 {
-		t.Errorf("the second has made %d steps: %v", second.Done, err)
+		t.Errorf("the second plan completed %d steps: %v", second.Done, err)
 	}
 	checkNextRootAnnounced(t, bao)
 }

@@ -148,13 +148,14 @@ func (r *Replacement) planNewRoots(pending []*authority, permitted map[*authorit
 // planRoot adds the step that creates a new root. The expiry is given as a date, because the mount
 // would cap a TTL at its own maximum.
 func (r *Replacement) planRoot(a *authority, permitted []string) {
-	old, name := a.root, nextName(a.root)
-	r.checkConstraintsTransferable(old)
+	oldRoot := a.root
+	name := nextName(a.root)
+	r.checkConstraintsTransferable(oldRoot)
 	fields := withPermittedDomains(permitted, openbao.Fields{
 		"common_name": name, "issuer_name": "omen-" + strings.ToLower(rand.Text()[:8]),
 		"key_type": "ec", "key_bits": 384, "not_after": dateInYears(10),
 	})
-	if old.MaxPathLenZero {
+	if oldRoot.MaxPathLenZero {
 		fields["key_bits"] = 256
 		fields["max_path_length"] = 0
 	}

@@ -119,7 +119,8 @@ func (r *Replacement) planSwitchOver(a *authority) {
 	if !a.hasSwitched() {
 		r.makeDefault(a.nextSigner(), "issue from %q in %s")
 	}
-	old, next := a.issuerWithKey(a.root), a.nextRootIssuer()
+	old := a.issuerWithKey(a.root)
+	next := a.nextRootIssuer()
 	if old != nil && old.Default && old.Mount != a.mount && old.Mount == next.Mount && len(a.foreignCertificates(r.bao)) == 0 {
 		r.makeDefault(next, "make %q the default of %s")
 	}

@@ -79,7 +79,8 @@ func (a *authority) oldIssuers() []*openbao.CA {
 
 func (r *Replacement) countOldCertificates(a *authority) {
 	for _, issued := range a.validCertificates(r.bao, a.mount, a.oldIssuers()...) {
-		if r.InForce++; r.Last == nil || issued.Ends.After(r.Last.Ends) {
+		r.InForce++
+		if r.Last == nil || issued.Ends.After(r.Last.Ends) {
 			r.Last = &issued
 		}
 	}
@@ -93,12 +94,14 @@ func (r *Replacement) countOldCertificates(a *authority) {
 // planRetirement adds the step that marks the old keys, deletes the old issuers, and then deletes
 // the keys.
 func (r *Replacement) planRetirement(a *authority) {
-	toDelete, keys := r.issuersToDelete(a), a.retiredKeys(r.bao)
+	toDelete := r.issuersToDelete(a)
+	keys := a.retiredKeys(r.bao)
 	var changes []openbao.Change
 	var names []string
 	for _, ca := range fleet.Where(toDelete, func(ca *openbao.CA) bool { return ca.Key != "" && !a.isKeyStillUsed(ca.Key, toDelete) }) {
 		path := ca.Mount + "/key/" + ca.Key
-		changes, keys = append(changes, openbao.Write(path, openbao.Fields{"key_name": retiredPrefix + ca.Key})), fleet.Union(keys, path)
+		changes = append(changes, openbao.Write(path, openbao.Fields{"key_name": retiredPrefix + ca.Key}))
+		keys = fleet.Union(keys, path)
 		names = append(names, fmt.Sprintf("%q in %s", commonName(ca.Certificate()), ca.Mount))
 	}
 	// Reset the manual chains, which must not refer to a deleted issuer.
@@ -119,8 +122,11 @@ func (r *Replacement) planRetirement(a *authority) {
 // certificates. The intermediates are deleted bottom-up, so that the remaining ones still chain to
 // the root.
 func (r *Replacement) issuersToDelete(a *authority) []*openbao.CA {
-	toDelete, old := fleet.Where(a.cas, func(ca *openbao.CA) bool { return ca.Mount == a.mount && a.isCrossCert(ca) }), a.oldIssuers()
-	if keyIssuer, foreign := a.issuerWithKey(a.root), a.foreignCertificates(r.bao); len(foreign) > 0 {
+	toDelete := fleet.Where(a.cas, func(ca *openbao.CA) bool { return ca.Mount == a.mount && a.isCrossCert(ca) })
+	old := a.oldIssuers()
+	keyIssuer := a.issuerWithKey(a.root)
+	foreign := a.foreignCertificates(r.bao)
+	if len(foreign) > 0 {
 		r.note("%q stays in %s with its key: it has also signed for others, such as %q", commonName(a.root), keyIssuer.Mount, strings.Join(foreign[0].Names, ", "))
 	} else if keyIssuer != nil {
 		toDelete = append(toDelete, keyIssuer)

@@ -19,8 +19,8 @@ const (
 	clientAuth = "ClientAuth"
 )
 
-// tlsUsages returns the extended key usages that restrict a root to TLS. With name constraints
-// alone, the root could still sign S/MIME and code signing certificates.
+// tlsUsages returns the extended key usages that restrict a root to TLS. With only name
+// constraints, the root could still sign S/MIME and code signing certificates.
 func tlsUsages() []string { return []string{serverAuth, clientAuth} }
 
 // usagesOfNewRoot returns the extended key usages for a new root, or nil for no restriction. The

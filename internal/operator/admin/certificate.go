@@ -185,12 +185,13 @@ type roleIndex struct {
 // buildRoleIndex reads the PKI roles of the hosts and indexes them. It also adds an entry for each
 // role to [Host.Certificates].
 func buildRoleIndex(bao *openbao.Client, hosts []*Host) *roleIndex {
-	index, byName := &roleIndex{byName: map[string][]*Certificate{}}, map[string]*Host{}
+	index := &roleIndex{byName: map[string][]*Certificate{}}
+	hostsByName := map[string]*Host{}
 	for _, h := range hosts {
-		byName[h.Name] = h
+		hostsByName[h.Name] = h
 	}
-	for _, r := range bao.Roles(bao.PKI, func(host string) bool { return byName[host] != nil }) {
-		if h := byName[r.Host()]; h != nil {
+	for _, r := range bao.Roles(bao.PKI, func(host string) bool { return hostsByName[host] != nil }) {
+		if h := hostsByName[r.Host()]; h != nil {
 			h.Certificates = append(h.Certificates, index.add(h, r))
 		}
 	}
@@ -206,7 +207,8 @@ func (idx *roleIndex) add(h *Host, r *pkirole.Role) *Certificate {
 	case !r.NoStore:
 		idx.mounts = fleet.Union(idx.mounts, r.Mount)
 	case r.Lifetime() > 0:
-		c.AtLatest, c.Ends = true, latest
+		c.AtLatest = true
+		c.Ends = latest
 	default:
 		c.AtLatest = true
 	}
@@ -246,7 +248,9 @@ func (idx *roleIndex) assign(issued openbao.Issued) {
 	}
 	for _, c := range matches {
 		if issued.Ends.After(c.Ends) {
-			c.Ends, c.Serial, c.AtLatest = issued.Ends, issued.Serial, len(matches) > 1
+			c.Ends = issued.Ends
+			c.Serial = issued.Serial
+			c.AtLatest = len(matches) > 1
 			c.lastIssued = issued
 		}
 	}

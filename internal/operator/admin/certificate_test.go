@@ -25,8 +25,8 @@ func TestLoadCertificatesFindsExpiry(t *testing.T) {
 	// A manually configured host may request only one of its role's two names.
 	serverSerial := spire.Renew(fleettest.PKI, "spire.server", "registrar.example.test")
 
-	hosts, err := Hosts(bao, Query{}), bao.Err()
-	must.OK(t, err)
+	hosts := Hosts(bao, Query{})
+	must.OK(t, bao.Err())
 	Certify(bao, hosts)
 	must.OK(t, bao.Err())
 	got := map[string]*Certificate{}
@@ -56,13 +56,13 @@ func TestLoadCertificatesFindsExpiry(t *testing.T) {
 		t.Errorf("%d certificates", len(got))
 	}
 	f.Write(fleettest.PKI+"/revoke", map[string]any{"serial_number": serverSerial})
-	h, err := &Host{Host: bao.Host("spire")}, bao.Err()
-	must.OK(t, err)
+	h := &Host{Host: bao.Host("spire")}
+	must.OK(t, bao.Err())
 	Certify(bao, []*Host{h})
 	must.OK(t, bao.Err())
 	for _, c := range h.Certificates {
 		if c.Name == "server" && !c.Ends.IsZero() {
-			t.Errorf("revoked, and still there: %+v", c)
+			t.Errorf("revoked certificate is still listed: %+v", c)
 		}
 	}
 }
@@ -70,11 +70,12 @@ func TestLoadCertificatesFindsExpiry(t *testing.T) {
 // A certificate for a name that two hosts share could belong to either host.
 func TestLoadCertificatesEstimatesExpiryForSharedNames(t *testing.T) {
 	f, bao := newTestFleet(t)
-	a, b := f.Enrol("a", "nginx", "www.example.test"), f.Enrol("b", "nginx", "www.example.test")
+	a := f.Enrol("a", "nginx", "www.example.test")
+	b := f.Enrol("b", "nginx", "www.example.test")
 	a.Renew(fleettest.PKI, "a.nginx", "www.example.test")
 	b.LogIn()
-	hosts, err := Hosts(bao, Query{}), bao.Err()
-	must.OK(t, err)
+	hosts := Hosts(bao, Query{})
+	must.OK(t, bao.Err())
 	Certify(bao, hosts)
 	must.OK(t, bao.Err())
 	for _, h := range hosts {

@@ -271,12 +271,10 @@ func TestInitRepairsChangedPluginBinaryInCluster(t *testing.T) {
 // waitForNodeCount waits until the active node lists the given number of nodes.
 func (f *testCluster) waitForNodeCount(count int) {
 	f.t.Helper()
-	ctx, cancel := context.WithTimeout(f.t.Context(), 2*time.Minute)
-	defer cancel()
-	must.OK(f.t, wait.Poll(ctx, func(context.Context) error {
+	wait.ForSuccess(f.t, 2*time.Minute, func(context.Context) error {
 		if listed := f.client.Try().Nodes(); len(listed) != count {
 			return fmt.Errorf("the nodes are %s", listed)
 		}
 		return nil
-	}))
+	})
 }

@@ -62,7 +62,7 @@ func TestInitInstallsAndUpgradesPluginInCluster(t *testing.T) {
 	f.restartWithoutPlugin(standby, nextVersion)
 	f.checkInitFails("the plugin is not installed on " + standby.Address)
 	if missing, _, err := nodesMissingPlugin(server); err != nil || !slices.Equal(missing, []string{standby.Address}) {
-		t.Errorf("lacking the program: %q, %v", missing, err)
+		t.Errorf("nodes without the plugin: %q, %v", missing, err)
 	}
 	installPlugin(t, standby, nextVersion)
 	f.checkInitSucceeds()
@@ -76,10 +76,10 @@ func (f *testCluster) checkInitWithSealedNode() {
 	f.t.Helper()
 	leader, err := f.Leader(f.t.Context())
 	must.OK(f.t, err)
-	leaderClient, err := f.client.At(leader.Address, ""), f.client.Err()
-	must.OK(f.t, err)
-	standbyClient, err := f.client.At(f.standby().Address, ""), f.client.Err()
-	must.OK(f.t, err)
+	leaderClient := f.client.At(leader.Address, "")
+	must.OK(f.t, f.client.Err())
+	standbyClient := f.client.At(f.standby().Address, "")
+	must.OK(f.t, f.client.Err())
 	mustWrite(f.t, f.client, "sys/namespaces/second", nil)
 	start := time.Now()
 	mustWrite(f.t, leaderClient, "sys/seal", nil)
@@ -111,14 +111,12 @@ type testCluster struct {
 // starts.
 func (f *testCluster) waitForAllMembers() {
 	f.t.Helper()
-	ctx, cancel := context.WithTimeout(f.t.Context(), time.Minute)
-	defer cancel()
-	must.OK(f.t, wait.Poll(ctx, func(context.Context) error {
+	wait.ForSuccess(f.t, time.Minute, func(context.Context) error {
 		if _, err := planInit(f.client, loopbackOptions(f.Cluster)); err != nil && strings.Contains(err.Error(), "but only these answer") {
 			return err
 		}
 		return nil
-	}))
+	})
 }
 
 // restartWithoutPlugin deletes the plugin binary of a standby and restarts it. It waits for
@@ -158,7 +156,7 @@ func (f *testCluster) checkInitFails(wantErr string) {
 	}
 	for _, n := range f.Nodes {
 		if !n.Running() {
-			f.t.Fatalf("%s has ended", n.Name)
+			f.t.Fatalf("%s has exited", n.Name)
 		}
 	}
 }
@@ -180,8 +178,8 @@ func (f *testCluster) checkInitSucceeds() {
 func (f *testCluster) checkRunningVersion(version string) {
 	f.t.Helper()
 	for _, n := range f.Nodes {
-		client, err := f.client.At(n.Address, ""), f.client.Err()
-		must.OK(f.t, err)
+		client := f.client.At(n.Address, "")
+		must.OK(f.t, f.client.Err())
 		must.OK(f.t, wait.Poll(f.t.Context(), func(context.Context) error {
 			mounts, err := tryRead(client, "sys/auth")
 			if err != nil {

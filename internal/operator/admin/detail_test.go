@@ -20,10 +20,10 @@ func TestDescribeHostThroughLifecycle(t *testing.T) {
 	web := f.Enrol("web", "nginx", "web.example.test")
 	checkNextSteps := func(wantPrefix string) *Detail {
 		t.Helper()
-		d, err := Describe(bao, "web"), bao.Err()
-		must.OK(t, err)
+		d := Describe(bao, "web")
+		must.OK(t, bao.Err())
 		if got := strings.Join(d.Next, "; "); !strings.HasPrefix(got, wantPrefix) || wantPrefix == "" && got != "" {
-			t.Errorf("next is %q, not %q", got, wantPrefix)
+			t.Errorf("next steps are %q, want %q", got, wantPrefix)
 		}
 		return d
 	}
@@ -68,12 +68,12 @@ func TestSuggestNextSteps(t *testing.T) {
 		host openbao.Host
 		want string
 	}{
-		"no certificate": {loggedIn, "add its programs to fleet.toml"},
-		"no role":        {withoutRole, "bao write auth/tpm/host/web roles=ROLE"},
-		"boot":           {refusedBy("boot-policy"), "omen baseline promote web"},
-		"another board":  {refusedBy("tpm-taken"), "omen release TPM_ID"},
-		"a strange TPM":  {refusedBy("ek-certificate"), "bao read auth/tpm/config"},
-		"another rule":   {refusedBy("audience"), "omen-agent status"},
+		"no certificate":           {loggedIn, "add its programs to fleet.toml"},
+		"no role":                  {withoutRole, "bao write auth/tpm/host/web roles=ROLE"},
+		"boot":                     {refusedBy("boot-policy"), "omen baseline promote web"},
+		"TPM taken":                {refusedBy("tpm-taken"), "omen release TPM_ID"},
+		"untrusted EK certificate": {refusedBy("ek-certificate"), "bao read auth/tpm/config"},
+		"another rule":             {refusedBy("audience"), "omen-agent status"},
 	} {
 		d := Detail{Host: Host{Host: tc.host}}
 		if got := strings.Join(d.suggestNextSteps("auth/tpm"), "; "); !strings.Contains(got, tc.want) {

@@ -41,7 +41,8 @@ func Expand(bao *openbao.Client, args []string) (names []string) {
 		var hosts []*Host
 		if isPattern(arg) {
 			child := bao.Try()
-			if hosts = Hosts(child, Query{Names: []string{arg}}); len(args) == 1 || !openbao.Denied(child.Err()) {
+			hosts = Hosts(child, Query{Names: []string{arg}})
+			if len(args) == 1 || !openbao.Denied(child.Err()) {
 				bao.Fail(child.Err())
 			}
 		}

@@ -26,21 +26,21 @@ func TestHostsFiltersByQuery(t *testing.T) {
 	web1.LogIn()
 	f.Write(fleettest.Auth+"/host/db/quarantine", nil)
 	if _, rule := db.Try(); rule == "" {
-		t.Fatal("a host in quarantine gets in")
+		t.Fatal("a quarantined host can log in")
 	}
 	for name, tc := range map[string]struct {
 		query Query
 		want  []string
 	}{
-		"all":            {Query{}, []string{"db", "web1", "web2"}},
-		"a pattern":      {Query{Names: []string{"web*"}}, []string{"web1", "web2"}},
-		"two patterns":   {Query{Names: []string{"d?", "web2"}}, []string{"db", "web2"}},
-		"a state":        {Query{States: []string{"quarantined"}}, []string{"db"}},
-		"unseen a week":  {Query{Unseen: 7 * 24 * time.Hour}, nil},
-		"unseen just so": {Query{Unseen: time.Nanosecond}, []string{"db", "web1", "web2"}},
+		"all":                     {Query{}, []string{"db", "web1", "web2"}},
+		"a pattern":               {Query{Names: []string{"web*"}}, []string{"web1", "web2"}},
+		"two patterns":            {Query{Names: []string{"d?", "web2"}}, []string{"db", "web2"}},
+		"a state":                 {Query{States: []string{"quarantined"}}, []string{"db"}},
+		"unseen for a week":       {Query{Unseen: 7 * 24 * time.Hour}, nil},
+		"unseen for a nanosecond": {Query{Unseen: time.Nanosecond}, []string{"db", "web1", "web2"}},
 	} {
-		hosts, err := Hosts(bao, tc.query), bao.Err()
-		must.OK(t, err)
+		hosts := Hosts(bao, tc.query)
+		must.OK(t, bao.Err())
 		var names []string
 		for _, h := range hosts {
 			names = append(names, h.Name)
@@ -50,17 +50,18 @@ func TestHostsFiltersByQuery(t *testing.T) {
 		}
 	}
 	if c := bao.Try(); len(Hosts(c, Query{Names: []string{"web["}})) > 0 || c.Err() == nil {
-		t.Error("a broken pattern is taken")
+		t.Error("an invalid pattern was accepted")
 	}
-	if h, err := bao.Host("web1"), bao.Err(); err != nil || h.LastRefusal != nil {
+	h := bao.Host("web1")
+	if err := bao.Err(); err != nil || h.LastRefusal != nil {
 		t.Errorf("%+v, %v", h, err)
 	}
-	h, err := bao.Host("db"), bao.Err()
-	must.OK(t, err)
+	h = bao.Host("db")
+	must.OK(t, bao.Err())
 	if h.LastRefusal == nil || h.LastRefusal.Rule != "host-disabled" || time.Since(h.LastRefusal.At) > time.Minute || !h.LastSeen.IsZero() {
 		t.Errorf("%+v, refused %+v", h, h.LastRefusal)
 	}
 	if c := bao.Try(); requireHost(c, "nobody").State != "" || c.Err() == nil {
-		t.Error("a host of nobody is there")
+		t.Error("requireHost found a nonexistent host")
 	}
 }

@@ -65,7 +65,8 @@ type initializer struct {
 // plugin, creating the CAs, and storing the join document. It never restarts OpenBao. If a step
 // requires manual action, Init fails with an error that has a hint.
 func Init(bao *openbao.Client, opts Setup) (*Plan, Server) {
-	bao.Auth, opts.CAName = cmp.Or(opts.AuthPath, openbao.DefaultAuth), cmp.Or(opts.CAName, "Omen")
+	bao.Auth = cmp.Or(opts.AuthPath, openbao.DefaultAuth)
+	opts.CAName = cmp.Or(opts.CAName, "Omen")
 	i := &initializer{Plan: &Plan{bao: bao}, opts: opts, defaultChains: map[string][]*x509.Certificate{}, newRootMounts: map[string]string{}}
 	for _, phase := range []func(){
 		i.checkServer, i.checkNodes, i.planAuthMethod, i.findAddresses, i.planConfig, i.planRole,
@@ -149,8 +150,13 @@ func isPublic(n *openbao.Node) bool {
 // planConfig adds the step that configures the trusted TPM vendors and the audiences of the auth
 // method.
 func (i *initializer) planConfig() {
-	config, changed, effects := i.bao.Config(), openbao.Fields{}, []string{}
-	set := func(field string, value any, effect string) { changed[field], effects = value, append(effects, effect) }
+	config := i.bao.Config()
+	changed := openbao.Fields{}
+	effects := []string{}
+	set := func(field string, value any, effect string) {
+		changed[field] = value
+		effects = append(effects, effect)
+	}
 	if !config.BuiltinRoots && config.HardwareRoots+config.FirmwareRoots+config.VirtualRoots == "" {
 		set("builtin_roots", true, "trust the built-in TPM vendors")
 	}
@@ -174,7 +180,9 @@ func (i *initializer) planConfig() {
 // the options require it.
 func (i *initializer) planRole() {
 	i.desired.Role = cmp.Or(i.current.Role, "omen")
-	role, path, virtual := i.bao.LoginRole(i.desired.Role), i.bao.Auth+"/role/"+i.desired.Role, string(attest.ClassVirtual)
+	role := i.bao.LoginRole(i.desired.Role)
+	path := i.bao.Auth + "/role/" + i.desired.Role
+	virtual := string(attest.ClassVirtual)
 	if role.WayIn == "" {
 		fields := openbao.Fields{"way_in": "pending", "pcr_bank": "sha256", "pcrs": "0,1,2,3,4,5,6,7", "token_no_default_policy": true,
 			"secure_boot": "monitor"} // record each host's boot state without enforcing it

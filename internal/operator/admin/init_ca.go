@@ -39,7 +39,8 @@ func (i *initializer) readCAs() {
 	others, _ := pemutil.Certificates([]byte(i.current.PKI.Root + cmp.Or(i.current.KeylimeClients, new(joindoc.Mount)).Root))
 	for _, path := range i.mounts.Of("pki") {
 		if chain := i.bao.Chain(path, "default"); chain != nil {
-			i.defaultChains[path], i.knownCAs = chain, append(i.knownCAs, chain...)
+			i.defaultChains[path] = chain
+			i.knownCAs = append(i.knownCAs, chain...)
 		}
 		child := i.bao.Try() // ignore errors from mounts that omen does not manage
 		for id := range child.Issuers(path) {
@@ -101,7 +102,8 @@ func (i *initializer) planKeylime() {
 // checkPermittedDomains stops the client if --domain differs from the name constraints of an
 // existing root. The constraints of a root cannot be changed.
 func (i *initializer) checkPermittedDomains(root *x509.Certificate) {
-	requested, existing := permittedDomainsFor(i.opts.Domains, root), root.PermittedDNSDomains
+	requested := permittedDomainsFor(i.opts.Domains, root)
+	existing := root.PermittedDNSDomains
 	if len(requested) == 0 || fleet.SameSet(requested, existing) {
 		return
 	}
@@ -118,13 +120,15 @@ func rootMountOf(mount string) string { return strings.TrimSuffix(mount, "_int")
 // createSigner adds the steps that create a root and the intermediate CA that signs host
 // certificates.
 func (i *initializer) createSigner(path string) {
-	root, name := rootMountOf(path), i.opts.CAName+" Intermediate CA"
+	root := rootMountOf(path)
+	name := i.opts.CAName + " Intermediate CA"
 	if mount, exists := i.mounts[root+"/"]; exists && mount.Description != rootMountDescription {
 		i.bao.Failf("choose another name: --pki NAME; or use an existing mount: --pki MOUNT",
 			"the root CA for %s needs the mount %s, which already exists and was not created by omen", path, root)
 	}
 	permitted := permittedDomainsFor(i.opts.Domains, new(x509.Certificate))
-	if i.newRootMounts[path] = root; i.defaultChains[root] == nil {
+	i.newRootMounts[path] = root
+	if i.defaultChains[root] == nil {
 		i.createRoot(root, "Root CA", rootMountDescription, withPermittedDomains(permitted, openbao.Fields{"key_bits": 384}))
 	} else { // an interrupted run has already created the root
 		i.checkPermittedDomains(i.defaultChains[root][0])
@@ -140,7 +144,8 @@ func (i *initializer) createSigner(path string) {
 	}
 	step.action = func(bao *openbao.Client) error {
 		sign.Data["csr"] = bao.Make(request)["csr"]
-		bao.Make(openbao.Write(path+"/intermediate/set-signed", openbao.Fields{"certificate": bao.Make(sign)["certificate"]}))
+		signed := bao.Make(sign)
+		bao.Make(openbao.Write(path+"/intermediate/set-signed", openbao.Fields{"certificate": signed["certificate"]}))
 		return bao.Err()
 	}
 }

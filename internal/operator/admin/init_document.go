@@ -3,7 +3,6 @@
 package admin
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"reflect"
@@ -17,15 +16,19 @@ import (
 // planDocument adds the step that stores a new join document, if the current one is out of date.
 func (i *initializer) planDocument() {
 	d := &i.desired
-	d.Version, d.AuthPath, d.Namespace = joindoc.Version, i.bao.Auth, strings.Trim(i.bao.Namespace, "/")
-	d.TLSServerName, d.ServerCA = openbao.ServerName(), i.serverCA()
+	d.Version = joindoc.Version
+	d.AuthPath = i.bao.Auth
+	d.Namespace = strings.Trim(i.bao.Namespace, "/")
+	d.TLSServerName = openbao.ServerName()
+	d.ServerCA = i.serverCA()
 	if len(i.newRootMounts) == 0 {
 		_, err := d.Encode()
 		i.bao.Fail(err)
 	}
 	if !reflect.DeepEqual(*d, i.current) {
 		step := i.add("store the join document: addresses, and the CAs of OpenBao and of the certificates")
-		step.action, step.script = i.storeDocument, i.storeDocumentScript()
+		step.action = i.storeDocument
+		step.script = i.storeDocumentScript()
 	}
 }
 
@@ -50,7 +53,10 @@ func (i *initializer) storeDocument(bao *openbao.Client) error {
 	bao.Fail(err)
 	lock := bao.Lock()
 	if lock == nil {
-		return cmp.Or(bao.Err(), errors.New("the plugin does not support join documents: it is older than omen"))
+		if err := bao.Err(); err != nil {
+			return err
+		}
+		return errors.New("the plugin does not support join documents: it is older than omen")
 	}
 	bao.Make(openbao.Write(bao.Auth+"/join-document", openbao.Fields{"document": string(text)}))
 	bao.Make(openbao.Write(bao.Auth+"/fleet", openbao.Fields{"revision": lock.Revision, "join_document": joindoc.Digest(text)}))
@@ -64,13 +70,15 @@ func (i *initializer) storeDocumentScript() []string {
 	// escapes.
 	replacements := []string{`\\`, `\u005c`, "$", `\u0024`, "`", `\u0060`}
 	i.fillRoots(func(mount string) string {
-		placeholder, read := fmt.Sprintf("ROOT %d", len(replacements)), withFieldFlag("certificate", termsafe.Command("bao", "read", mount+"/cert/ca"))
+		placeholder := fmt.Sprintf("ROOT %d", len(replacements))
+		read := withFieldFlag("certificate", termsafe.Command("bao", "read", mount+"/cert/ca"))
 		replacements = append(replacements, placeholder, "$("+read+` | awk '{printf "%s\\n", $0}')`)
 		return placeholder
 	})
 	text, err := termsafe.JSON(i.desired)
 	i.bao.Fail(err)
-	text, lockPath := strings.NewReplacer(replacements...).Replace(text), i.bao.Auth+"/fleet"
+	text = strings.NewReplacer(replacements...).Replace(text)
+	lockPath := i.bao.Auth + "/fleet"
 	return []string{
 		captureField("sha256", termsafe.Command("bao", "write", i.bao.Auth+"/join-document", "document=-")+" <<END\n"+text+"\nEND\n"),
 		captureField("revision", termsafe.Command("bao", "read", lockPath)),

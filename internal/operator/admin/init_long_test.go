@@ -37,11 +37,11 @@ func TestInitOnSingleNode(t *testing.T) {
 		name string
 		test func(*testing.T, *baotest.Cluster, *openbao.Client)
 	}{
-		{"no program", testMissingPluginBinary}, {"no address", testUnusableAddress}, {"typed", testPrintedCommands}, {"taken", testAdoptsExistingCA},
-		{"foreign", testWrongMountType}, {"own certificate", testSelfIssuedListenerCertificate}, {"unknown CA", testUnknownCA}, {"changed", testChangedAddress}, {"repeated", testDuplicateAddresses},
-		{"denied", testResumesAfterDeniedWrite}, {"by program", testPluginRegisteredByBinaryName}, {"sealed", testSealedServer},
+		{"missing plugin binary", testMissingPluginBinary}, {"no address", testUnusableAddress}, {"commands", testPrintedCommands}, {"existing CA", testAdoptsExistingCA},
+		{"wrong mount type", testWrongMountType}, {"self-issued certificate", testSelfIssuedListenerCertificate}, {"unknown CA", testUnknownCA}, {"changed address", testChangedAddress}, {"duplicate addresses", testDuplicateAddresses},
+		{"denied", testResumesAfterDeniedWrite}, {"binary name", testPluginRegisteredByBinaryName}, {"sealed", testSealedServer},
 		// These subtests run last, because they restart the server with a different configuration.
-		{"no folder", testNoPluginDirectory}, {"no way", testUnreachableNode}, {"plain http", testPlainHTTP},
+		{"no plugin directory", testNoPluginDirectory}, {"unreachable node", testUnreachableNode}, {"plain http", testPlainHTTP},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			namespace := strings.ReplaceAll(tc.name, " ", "-")
@@ -56,8 +56,8 @@ func TestInitOnSingleNode(t *testing.T) {
 
 func mustWrite(t *testing.T, bao *openbao.Client, path string, data map[string]any) map[string]any {
 	t.Helper()
-	response, err := bao.Make(openbao.Write(path, data)), bao.Err()
-	must.OK(t, err)
+	response := bao.Make(openbao.Write(path, data))
+	must.OK(t, bao.Err())
 	return response
 }
 
@@ -76,7 +76,7 @@ func testMissingPluginBinary(t *testing.T, c *baotest.Cluster, bao *openbao.Clie
 	opts.Program = builtPlugins[baseVersion].Binary
 	_, err := runInit(bao, opts)
 	if err == nil || !strings.Contains(err.Error(), "the plugin is not installed on") {
-		t.Errorf("a program that no node has: %v", err)
+		t.Errorf("with a binary that no node has: %v", err)
 	}
 	installPlugin(t, c.Nodes[0], baseVersion)
 }
@@ -103,11 +103,11 @@ func testPrintedCommands(t *testing.T, c *baotest.Cluster, bao *openbao.Client) 
 	checkInitComplete(t, bao, opts)
 	role, err := tryRead(bao, "auth/tpm/role/omen")
 	if err != nil || role["secure_boot"] != "monitor" {
-		t.Errorf("what hosts boot is not recorded: %v, %v", role, err)
+		t.Errorf("the role does not monitor boot states: %v, %v", role, err)
 	}
-	fleet, err := bao.Fleet(), bao.Err()
-	must.OK(t, err)
-	if d := fleet.Document; d.Namespace != "typed" || d.Role != "omen" || d.PKI.Path != "pki_int" || d.KeylimeClients == nil {
+	fleet := bao.Fleet()
+	must.OK(t, bao.Err())
+	if d := fleet.Document; d.Namespace != "commands" || d.Role != "omen" || d.PKI.Path != "pki_int" || d.KeylimeClients == nil {
 		t.Errorf("document %+v", d)
 	}
 }
@@ -131,11 +131,11 @@ func testAdoptsExistingCA(t *testing.T, c *baotest.Cluster, bao *openbao.Client)
 	plan, err := planInit(bao, opts)
 	must.OK(t, err)
 	if description := plan.Steps[len(plan.Steps)-2].Words; !strings.HasPrefix(description, "in pki_int, for all certificates that it issues") {
-		t.Errorf("it does not say that it changes pki_int, but: %s", description)
+		t.Errorf("the step does not mention pki_int: %s", description)
 	}
 	must.OK(t, plan.Do())
-	fleet, err := bao.Fleet(), bao.Err()
-	must.OK(t, err)
+	fleet := bao.Fleet()
+	must.OK(t, bao.Err())
 	if fleet.PKI.Path != "pki_int" || strings.TrimSpace(fleet.PKI.Root) != strings.TrimSpace(root) {
 		t.Errorf("the document has %+v", fleet.PKI)
 	}
@@ -149,8 +149,9 @@ func testAdoptsExistingCA(t *testing.T, c *baotest.Cluster, bao *openbao.Client)
 	if issuer["leaf_not_after_behavior"] != "truncate" || crl["auto_rebuild"] != true || crl["expiry"] != "100h" {
 		t.Errorf("issuer %v, CRL %v", issuer["leaf_not_after_behavior"], crl)
 	}
-	if plan, err = planInit(bao, admin.Setup{}); err != nil || len(plan.Steps) > 0 {
-		t.Errorf("with nothing said the second time: %v, %v", plan, err)
+	plan, err = planInit(bao, admin.Setup{})
+	if err != nil || len(plan.Steps) > 0 {
+		t.Errorf("second run without options: %v, %v", plan, err)
 	}
 }
 
@@ -201,8 +202,8 @@ func testSelfIssuedListenerCertificate(t *testing.T, c *baotest.Cluster, bao *op
 	issued := mustWrite(t, bao, "pki_int/issue/bao", map[string]any{"common_name": "bao", "ip_sans": "127.0.0.1"})
 	pair, err := tls.X509KeyPair([]byte(issued["certificate"].(string)+"\n"+issued["issuing_ca"].(string)), []byte(issued["private_key"].(string)))
 	must.OK(t, err)
-	fleet, err := bao.Fleet(), bao.Err()
-	must.OK(t, err)
+	fleet := bao.Fleet()
+	must.OK(t, bao.Err())
 	ca, err := os.ReadFile(c.CAFile)
 	must.OK(t, err)
 	bundle := filepath.Join(t.TempDir(), "ca.pem")
@@ -229,7 +230,7 @@ func testChangedAddress(t *testing.T, c *baotest.Cluster, bao *openbao.Client) {
 	old, err := tryRead(bao, "auth/tpm/join-document/"+first.Digest)
 	must.OK(t, err)
 	if joindoc.Digest([]byte(old["document"].(string))) != first.Digest {
-		t.Error("the document of before is gone")
+		t.Error("the previous join document is gone")
 	}
 }
 

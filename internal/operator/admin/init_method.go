@@ -43,7 +43,8 @@ func (i *initializer) checkNodes() {
 // planAuthMethod plans to mount or upgrade the auth method, so that every node runs the newest
 // plugin.
 func (i *initializer) planAuthMethod() {
-	auth, name := i.bao.Auth, strings.TrimPrefix(i.bao.Auth, "auth/")
+	auth := i.bao.Auth
+	name := strings.TrimPrefix(i.bao.Auth, "auth/")
 	mounts := openbao.Get[openbao.Mounts](i.bao, "sys/auth")
 	mount, mounted := mounts[name+"/"]
 	if !mounted {
@@ -52,7 +53,8 @@ func (i *initializer) planAuthMethod() {
 		i.planMount("mount it at "+auth+", and check that every node can run it", auth, "Hosts log in with their TPMs", p)
 		return
 	}
-	if i.pluginName = mount.Type; !slices.Contains(openbao.MethodTypes(), i.pluginName) {
+	i.pluginName = mount.Type
+	if !slices.Contains(openbao.MethodTypes(), i.pluginName) {
 		i.bao.Failf("choose another path: --auth-path auth/NAME", "%s already exists and is a mount of type %s", auth, i.pluginName)
 	}
 	i.removeLeftovers(mounts[name+testMountSuffix+"/"])

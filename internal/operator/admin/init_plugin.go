@@ -29,8 +29,9 @@ func pluginOf(entry openbao.CatalogEntry) plugin {
 
 // newerPlugin returns the newest available plugin, and plans to register it if it is not in the
 // catalog. It returns the zero value if no plugin is newer than the running version.
-func (i *initializer) newerPlugin(running string) (none plugin) {
-	registered, path := i.registeredPlugin(), i.localPlugin()
+func (i *initializer) newerPlugin(running string) (zero plugin) {
+	registered := i.registeredPlugin()
+	path := i.localPlugin()
 	i.pluginName = cmp.Or(i.pluginName, registered.Name, "tpm")
 	switch local := versionOf(path); {
 	case isOlder(registered.Version, local) && isOlder(running, local):
@@ -51,7 +52,7 @@ func (i *initializer) newerPlugin(running string) (none plugin) {
 			"them, or name a copy of the binary: --plugin FILE",
 			"OpenBao does not know the plugin, and its binary is not in %s on this machine", i.server.Nodes[0].Folder)
 	}
-	return none
+	return zero
 }
 
 // isDeclared reports whether a plugin is declared in the servers' configuration.

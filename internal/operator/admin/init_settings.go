@@ -16,7 +16,8 @@ func (i *initializer) planSettings(path string) {
 	var effects []string
 	addIfNeeded := func(effect string, changes []openbao.Change) {
 		if len(changes) > 0 {
-			allChanges, effects = append(allChanges, changes...), append(effects, effect)
+			allChanges = append(allChanges, changes...)
+			effects = append(effects, effect)
 		}
 	}
 	addIfNeeded("certificates never outlive the CA", i.truncateChanges(path))
@@ -63,9 +64,11 @@ func (i *initializer) truncateChanges(path string) (changes []openbao.Change) {
 // enableChanges returns the change that turns on all the given settings, or nil if they are all on
 // already.
 func (i *initializer) enableChanges(path string, settings ...string) (changes []openbao.Change) {
-	current, fields := i.bao.Read(path), openbao.Fields{}
+	current := i.bao.Read(path)
+	fields := openbao.Fields{}
 	for _, name := range settings {
-		if fields[name] = true; current[name] != true {
+		fields[name] = true
+		if current[name] != true {
 			changes = []openbao.Change{openbao.Write(path, fields)}
 		}
 	}
@@ -77,7 +80,8 @@ func (i *initializer) enableChanges(path string, settings ...string) (changes []
 // public.
 func (i *initializer) auditKeyChanges(path string) []openbao.Change {
 	config := i.mounts[path+"/"].Config
-	requestKeys, responseKeys := fleet.Union(config.RequestKeys, "csr", "serial_number"), fleet.Union(config.ResponseKeys, "certificate", "serial_number")
+	requestKeys := fleet.Union(config.RequestKeys, "csr", "serial_number")
+	responseKeys := fleet.Union(config.ResponseKeys, "certificate", "serial_number")
 	if len(requestKeys) == len(config.RequestKeys) && len(responseKeys) == len(config.ResponseKeys) {
 		return nil
 	}

@@ -29,7 +29,7 @@ func initAndCheckIdempotent(t *testing.T, bao *openbao.Client, setup Setup) *Pla
 func TestInitUpdatesExistingFleet(t *testing.T) {
 	f, bao := newTestFleet(t)
 	f.Ready()
-	t.Run("options count", func(t *testing.T) {
+	t.Run("options update the role", func(t *testing.T) {
 		f.Write(fleettest.Auth+"/role/"+fleettest.Role, map[string]any{"ek_classes": "hardware"})
 		p := initAndCheckIdempotent(t, bao.Try(), Setup{VirtualRoots: bao.Config().VirtualRoots, CAName: "Other"})
 		if classes := fmt.Sprint(f.Read(fleettest.Auth + "/role/" + fleettest.Role)["ek_classes"]); classes != "[hardware virtual]" {

@@ -26,8 +26,8 @@ func TestInitResumesAfterInterruption(t *testing.T) {
 	t.Setenv("BAO_CACERT", c.CAFile)
 	for writes := 0; ; writes++ {
 		namespace := fmt.Sprintf("n%d", writes)
-		_, err := root.Make(openbao.Write("sys/namespaces/"+namespace, nil)), root.Err()
-		must.OK(t, err)
+		root.Make(openbao.Write("sys/namespaces/"+namespace, nil))
+		must.OK(t, root.Err())
 		t.Setenv("BAO_NAMESPACE", namespace)
 		bao, err := connect(t)
 		must.OK(t, err)
@@ -35,13 +35,13 @@ func TestInitResumesAfterInterruption(t *testing.T) {
 		proxy.Break(writes, true)
 		if _, err := runInit(bao, opts); err == nil {
 			if writes < 15 {
-				t.Errorf("it was done with %d writes", writes)
+				t.Errorf("omen init finished after only %d writes", writes)
 			}
 			return
 		}
 		proxy.Mend()
 		if _, err := runInit(bao, opts); err != nil {
-			t.Errorf("interrupted after %d writes, it does not go on: %v", writes, err)
+			t.Errorf("cannot resume after %d writes: %v", writes, err)
 			continue
 		}
 		checkInitComplete(t, bao, opts)
@@ -58,7 +58,8 @@ func checkInitComplete(t *testing.T, bao *openbao.Client, opts admin.Setup) {
 		t.Errorf("%s: still missing: %s", bao.Namespace, s.Words)
 	}
 	for _, mount := range []string{"pki_root", "pki_int", "pki_keylime_clients"} {
-		if issuers, err := bao.Keys(mount+"/issuers"), bao.Err(); err != nil || len(issuers) != 1 {
+		issuers := bao.Keys(mount + "/issuers")
+		if err := bao.Err(); err != nil || len(issuers) != 1 {
 			t.Errorf("%s: %s has the CAs %v: %v", bao.Namespace, mount, issuers, err)
 		}
 	}

@@ -84,7 +84,8 @@ type Approval struct {
 // machine is enrolled immediately. Otherwise the approval takes effect when the machine logs in.
 func Approve(bao *openbao.Client, host string, code attest.Code) (*Plan, *Approval) {
 	bao.Fail(attest.CheckHostName(host))
-	p, approval := &Plan{bao: bao}, &Approval{Host: host}
+	p := &Plan{bao: bao}
+	approval := &Approval{Host: host}
 	change := approvalChange(bao, host, code, requireFleet(bao).Role)
 	p.add(host + " is approved").action = func(bao *openbao.Client) error {
 		response := bao.Make(change)

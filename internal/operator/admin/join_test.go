@@ -12,6 +12,7 @@ import (
 
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 func TestJoinAddressIncludesNonDefaultMount(t *testing.T) {
@@ -27,23 +28,21 @@ func TestJoinAddressIncludesNonDefaultMount(t *testing.T) {
 	}
 }
 
-// A single address is returned without a probe, because a slow connection is no reason to reject
-// it.
+// A single address is returned without a probe, so that a slow connection cannot disqualify it.
 func TestFirstReachableAddress(t *testing.T) {
 	up := httptest.NewTLSServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	defer up.Close()
 	down := httptest.NewTLSServer(http.NotFoundHandler())
 	down.Close()
 	ca := filepath.Join(t.TempDir(), "ca.pem")
-	if err := os.WriteFile(ca, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: up.Certificate().Raw}), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.WriteFile(ca, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: up.Certificate().Raw}), 0o600))
 	t.Setenv("BAO_ADDR", up.URL)
 	t.Setenv("BAO_CACERT", ca)
 	t.Setenv("BAO_TOKEN", "s.test")
 	for want, addresses := range map[string][]string{up.URL: {down.URL, up.URL}, down.URL: {down.URL}, "": {down.URL, down.URL}} {
 		bao := openbao.Connect(t.Context())
-		if got, err := firstReachable(bao, addresses), bao.Err(); got != want || (err == nil) != (want != "") {
+		got := firstReachable(bao, addresses)
+		if err := bao.Err(); got != want || (err == nil) != (want != "") {
 			t.Errorf("%q of %q: %v", got, addresses, err)
 		}
 	}

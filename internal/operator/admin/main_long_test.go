@@ -33,7 +33,7 @@ func startCluster(t *testing.T, nodes int) (*baotest.Cluster, *openbao.Client) {
 	t.Cleanup(func() {
 		for _, n := range c.Nodes {
 			if text, err := os.ReadFile(n.LogFile()); err == nil && t.Failed() {
-				t.Logf("%s says at last:\n%s", n.Name, text[max(0, len(text)-3000):])
+				t.Logf("end of the log of %s:\n%s", n.Name, text[max(0, len(text)-3000):])
 			}
 		}
 		must.OK(t, c.Close())

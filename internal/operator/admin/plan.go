@@ -73,14 +73,18 @@ func (p *Plan) Do() error {
 	}
 	ttl := cmp.Or(p.lockTTL, time.Minute)
 	err := p.bao.Locked(p.lock.Revision, ttl, p.run)
-	for notified := false; p.replan != nil && errors.As(err, new(openbao.ContendedError)); notified = true {
+	notified := false
+	for p.replan != nil && errors.As(err, new(openbao.ContendedError)) {
 		lock := cmp.Or(p.bao.Lock(), p.lock)
 		if !notified && p.Waiting != nil {
 			p.Waiting()
+			notified = true
 		}
-		if lock.BusyUntil == "" || !openbao.Sleep(p.bao.Context(), time.Second/2) {
-			err = p.bao.Locked(lock.Revision, ttl, p.runIfUnchanged)
+		if lock.BusyUntil != "" && openbao.Sleep(p.bao.Context(), time.Second/2) {
+			continue
 		}
+		// Either the lock is free, or the client has stopped and this call returns its error.
+		err = p.bao.Locked(lock.Revision, ttl, p.runIfUnchanged)
 	}
 	return err
 }
@@ -109,9 +113,15 @@ func (p *Plan) run(bao *openbao.Client) (firstErr error) {
 		if err == nil && step.action != nil {
 			err = step.action(bao.Try())
 		}
-		if step.Made, firstErr = err == nil, cmp.Or(firstErr, err); step.Made {
+		step.Made = err == nil
+		if step.Made {
 			p.Done++
-		} else if !p.continueOnError || openbao.Unreachable(err) {
+			continue
+		}
+		if firstErr == nil {
+			firstErr = err
+		}
+		if !p.continueOnError || openbao.Unreachable(err) {
 			break
 		}
 	}
@@ -128,7 +138,8 @@ func (p *Plan) addFailingStep(description string, err error) {
 // including the failed one.
 func applyAll(bao *openbao.Client, changes ...openbao.Change) ([]openbao.Change, error) {
 	for i, change := range changes {
-		if bao.Make(change); bao.Err() != nil {
+		bao.Make(change)
+		if bao.Err() != nil {
 			return changes[i:], bao.Err()
 		}
 	}

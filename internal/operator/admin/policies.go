@@ -63,7 +63,8 @@ const (
 
 // Policies returns the plan that writes the policies omen-operator, omen-on-call and omen-status.
 func Policies(bao *openbao.Client) *Plan {
-	p, f := &Plan{bao: bao}, requireFleet(bao)
+	p := &Plan{bao: bao}
+	f := requireFleet(bao)
 	existing, toCreate := rootMounts(bao.Try(), f)
 	mounts := map[string][]string{"AUTH": {f.AuthPath}, "PKI": f.Mounts(), "CA": fleet.Union(f.Mounts(), slices.Concat(existing, toCreate)...)}
 	newMountPaths := slices.Concat(crossJoin([]string{"sys/mounts/"}, toCreate...), crossJoin(toCreate, "/config/crl"))

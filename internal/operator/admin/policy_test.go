@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // The audit evaluates policies locally. Its result must match the capabilities that OpenBao gives
@@ -35,9 +36,7 @@ func TestPolicyEvaluationMatchesOpenBao(t *testing.T) {
 			f.Write("sys/policies/acl/"+name, map[string]any{"policy": text})
 		}
 		p, err := openbao.ParseRules(text)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 		parsed[name] = p
 	}
 	combinations := [][]string{{"own", "old"}, {"reader", "old"}, {"reader", "own"}, {"old", "but one"}, {"nearer", "own"}, {"all", "but one"}}

@@ -18,7 +18,8 @@ func Quarantine(bao *openbao.Client, names ...string) *Plan {
 	p := &Plan{bao: bao, continueOnError: true}
 	var found []string
 	for _, name := range names {
-		if p.setState(name, "quarantine", "can no longer log in") != nil {
+		step := p.setState(name, "quarantine", "can no longer log in")
+		if step != nil {
 			found = append(found, name)
 		}
 	}
@@ -88,10 +89,12 @@ func Remove(bao *openbao.Client, names ...string) *Plan {
 		p.note("PKI roles may be left behind: %v", err)
 	}
 	hosts := openbao.Each(names, bao.Host)
-	roles, bans := bao.RolesOf(hosts), sync.OnceValue(bao.Bans)
+	roles := bao.RolesOf(hosts)
+	bans := sync.OnceValue(bao.Bans)
 	for _, h := range hosts {
 		before := len(p.Steps)
-		if p.removeHost(h, roles[h.Name], bans); len(p.Steps) == before {
+		p.removeHost(h, roles[h.Name], bans)
+		if len(p.Steps) == before {
 			p.note("%v", hostNotFound(h.Name))
 		}
 	}

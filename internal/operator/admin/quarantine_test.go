@@ -45,18 +45,18 @@ func TestQuarantineAndEnable(t *testing.T) {
 	mustExecute(t, Quarantine(bao, "web"))
 	checkLoginRejected(t, web, attest.RuleHostDisabled)
 	if f.May(token, sign) {
-		t.Error("in quarantine, its token works")
+		t.Error("the token of a quarantined host still works")
 	}
 	if p := mustExecute(t, Quarantine(bao, "web")); len(p.Steps) != 1 {
 		t.Errorf("again: %+v", p.Steps)
 	}
 	mustExecute(t, Enable(bao, "web"))
 	if !f.May(token, sign) {
-		t.Error("enabled, its token does not work")
+		t.Error("the token of a re-enabled host does not work")
 	}
 	web.LogIn()
 	if _, err := planAndErr(Quarantine(bao.Try(), "nobody")); err == nil {
-		t.Error("a host of nobody is in quarantine")
+		t.Error("quarantining a nonexistent host succeeded")
 	}
 }
 
@@ -65,7 +65,8 @@ func TestQuarantineAndRemoveKeepSharedIdentity(t *testing.T) {
 	f, bao := newTestFleet(t)
 	web := f.Enrol("web", "nginx", "web.example.test")
 	web.LogIn()
-	token, self := f.Share(web, "alice"), "sys/capabilities-self"
+	token := f.Share(web, "alice")
+	self := "sys/capabilities-self"
 	p := mustExecute(t, Quarantine(bao, "web"))
 	if !f.May(token, self) || !strings.Contains(strings.Join(p.Notes, ""), "shares its identity with alice") {
 		t.Errorf("notes %q, alice's token works: %t", p.Notes, f.May(token, self))
@@ -96,15 +97,15 @@ func TestRemoveResumesAfterInterruption(t *testing.T) {
 		mustExecute(t, Remove(bao, "web"))
 		for _, path := range []string{fleettest.PKI + "/roles", fleettest.Clients + "/roles", fleettest.Auth + "/host", "identity/entity/id"} {
 			if remaining := f.List(path); len(remaining) > 0 {
-				t.Errorf("stopped behind %d steps, %s has %q", stop, path, remaining)
+				t.Errorf("stopped after %d steps, %s has %q", stop, path, remaining)
 			}
 		}
 		if f.Read("sys/policies/acl/omen-host-web") != nil {
-			t.Errorf("stopped behind %d steps, the policy is there", stop)
+			t.Errorf("stopped after %d steps, the policy still exists", stop)
 		}
 		checkLoginRejected(t, web, attest.RuleHostDisabled)
 		if _, err := planAndErr(Remove(bao.Try(), "web")); err == nil {
-			t.Error("a host that is gone is removed again")
+			t.Error("removing an already removed host succeeded")
 		}
 		mustExecute(t, Release(bao, "web"))
 		checkLoginRejected(t, web, attest.RuleHostUnknown)
@@ -116,7 +117,8 @@ func TestRemoveResumesAfterInterruption(t *testing.T) {
 
 func TestReplaceTPMBansOldTPMUntilReleased(t *testing.T) {
 	f, bao := newTestFleet(t)
-	old, replacement := f.Enrol("web", "nginx", "web.example.test"), f.Host("web")
+	old := f.Enrol("web", "nginx", "web.example.test")
+	replacement := f.Host("web")
 	old.LogIn()
 	mustExecute(t, Replace(bao, "web", string(replacement.ID)))
 	replacement.Renew(fleettest.PKI, "web.nginx", "web.example.test")
@@ -124,8 +126,8 @@ func TestReplaceTPMBansOldTPMUntilReleased(t *testing.T) {
 	if p, err := planAndErr(Replace(bao.Try(), "web", string(replacement.ID))); err != nil || len(p.Steps) > 0 {
 		t.Errorf("again: %+v, %v", p, err)
 	}
-	banned, err := bao.Bans(), bao.Err()
-	must.OK(t, err)
+	banned := bao.Bans()
+	must.OK(t, bao.Err())
 	if len(banned) != 1 || banned[0].Name != string(old.ID) || banned[0].Host != "web" || banned[0].At.IsZero() {
 		t.Errorf("banned %+v", banned)
 	}
@@ -168,7 +170,8 @@ func TestFailedPlanCountsStepsAndReleasesLock(t *testing.T) {
 
 func TestRevokeSkipsSharedCertificates(t *testing.T) {
 	f, bao := newTestFleet(t)
-	a, b := f.Enrol("a", "nginx", "a.example.test", "www.example.test"), f.Enrol("b", "nginx", "b.example.test", "www.example.test")
+	a := f.Enrol("a", "nginx", "a.example.test", "www.example.test")
+	b := f.Enrol("b", "nginx", "b.example.test", "www.example.test")
 	f.PKIRole(fleettest.PKI, "a.unkept", []string{"a.example.test"}, map[string]any{"no_store": true})
 	ownSerials := []string{a.Renew(fleettest.PKI, "a.nginx", "a.example.test"), a.Renew(fleettest.PKI, "a.nginx", "a.example.test", "www.example.test")}
 	sharedSerial := a.Renew(fleettest.PKI, "a.nginx", "www.example.test")
@@ -189,12 +192,12 @@ func TestRevokeSkipsSharedCertificates(t *testing.T) {
 		}
 	}
 	if slices.Contains(revoked, otherHostSerial) || slices.Contains(revoked, sharedSerial) {
-		t.Errorf("another host's is in the revocation list %q", revoked)
+		t.Errorf("another host's certificate is in the revocation list %q", revoked)
 	}
 	if r, err := revokeHost(bao, "a"); err != nil || len(r.Revoked) > 0 {
 		t.Errorf("again: %+v, %v", r, err)
 	}
 	if _, err := revokeHost(bao, "nobody"); err == nil {
-		t.Error("revoked of nobody")
+		t.Error("revoking a nonexistent host succeeded")
 	}
 }

@@ -27,14 +27,19 @@ type Shared struct {
 
 // Revoke plans to revoke the certificates that can belong only to the named hosts.
 func Revoke(bao *openbao.Client, names ...string) (*Plan, *Revocation) {
-	p, r, hosts := &Plan{bao: bao, continueOnError: true}, new(Revocation), Hosts(bao, Query{})
-	index, mounts := buildRoleIndex(bao, hosts), []string{}
-	if hosts = slices.DeleteFunc(hosts, func(h *Host) bool { return !slices.Contains(names, h.Name) }); len(hosts) == 0 {
+	p := &Plan{bao: bao, continueOnError: true}
+	r := new(Revocation)
+	hosts := Hosts(bao, Query{})
+	index := buildRoleIndex(bao, hosts)
+	mounts := []string{}
+	hosts = slices.DeleteFunc(hosts, func(h *Host) bool { return !slices.Contains(names, h.Name) })
+	if len(hosts) == 0 {
 		bao.Fail(hostNotFound(names...))
 	}
 	for _, h := range hosts {
 		for _, c := range h.Certificates {
-			if mounts = fleet.Union(mounts, c.PKIRole.Mount); c.AtLatest {
+			mounts = fleet.Union(mounts, c.PKIRole.Mount)
+			if c.AtLatest {
 				r.Missing = append(r.Missing, c.describeUnstored())
 			}
 		}

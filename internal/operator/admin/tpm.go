@@ -15,7 +15,9 @@ import (
 // ReplaceTPM plans to assign a new TPM to a host. The tpm argument is a TPM ID, or the code of a
 // machine that is pending approval. The host keeps its names, roles and state.
 func Replace(bao *openbao.Client, name, tpm string) *Plan {
-	p, h, id := &Plan{bao: bao, lock: bao.Lock()}, requireHost(bao, name), findTPM(bao, tpm)
+	p := &Plan{bao: bao, lock: bao.Lock()}
+	h := requireHost(bao, name)
+	id := findTPM(bao, tpm)
 	if slices.Index(h.TPMIDs, id) == 0 {
 		return p
 	}

@@ -18,8 +18,8 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-// crlWarningPeriod is how long before its expiry a CRL causes a warning. With auto_rebuild, OpenBao
-// rebuilds a CRL twelve hours before it expires.
+// crlWarningPeriod is the remaining validity below which a CRL causes a warning. With auto_rebuild,
+// OpenBao rebuilds a CRL twelve hours before it expires.
 const crlWarningPeriod = 6 * time.Hour
 
 // checkIssuers checks each PKI mount that the join document names or that a host uses.

@@ -8,7 +8,8 @@ import "context"
 // logging in is impossible.
 func ConnectAnonymously(ctx context.Context) *Client {
 	c := (&Client{commandCtx: ctx}).With(ctx)
-	if c.Fail(c.configure("", "")); c.Err() == nil {
+	c.Fail(c.configure("", ""))
+	if c.Err() == nil {
 		c.api.ClearToken()
 	}
 	return c

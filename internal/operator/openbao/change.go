@@ -55,7 +55,8 @@ func (c Change) String() string {
 	for _, key := range slices.Sorted(maps.Keys(c.Data)) {
 		text, isString := c.Data[key].(string)
 		if isString && hereDoc == "" && fitsHereDoc(text) {
-			command, hereDoc = append(command, key+"=-"), text
+			command = append(command, key+"=-")
+			hereDoc = text
 			continue
 		}
 		args, ok := keyValueArgs(key, c.Data[key])

@@ -83,7 +83,8 @@ func (c *Client) Try() *Client { return c.With(c.ctx) }
 // other error stops c.
 func (c *Client) IfAllowed(read func(*Client)) bool {
 	child := c.Try()
-	if read(child); Denied(child.Err()) {
+	read(child)
+	if Denied(child.Err()) {
 		return false
 	}
 	c.Fail(child.Err())

@@ -5,7 +5,6 @@ package openbao
 import (
 	"bytes"
 	"encoding/json"
-	"errors"
 	"net/http"
 	"os"
 	"os/exec"
@@ -17,52 +16,51 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/testutil/baotest"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/util/errhint"
 )
 
 // The subtests share one real OpenBao server, and some of them also run the real bao CLI.
 func TestClientAgainstRealServer(t *testing.T) {
 	c, err := baotest.Start(t.Context(), baotest.Config{Nodes: 1, Multiplier: 2})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	t.Cleanup(func() {
 		if err := c.Close(); err != nil {
 			t.Error(err)
 		}
 	})
 	admin, err := c.Nodes[0].Admin()
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	setOperatorEnv := func(t *testing.T) {
 		t.Setenv("HOME", t.TempDir())
 		t.Setenv("BAO_ADDR", c.Nodes[0].Address)
 		t.Setenv("BAO_CACERT", c.CAFile)
 		t.Setenv("BAO_TOKEN", "")
 	}
-	t.Run("token", func(t *testing.T) { setOperatorEnv(t); testTokenSources(t, admin.Token()) })
-	t.Run("trust", func(t *testing.T) { setOperatorEnv(t); testServerVerification(t) })
+	t.Run("token", func(t *testing.T) {
+		setOperatorEnv(t)
+		testTokenSources(t, admin.Token())
+	})
+	t.Run("trust", func(t *testing.T) {
+		setOperatorEnv(t)
+		testServerVerification(t)
+	})
 	t.Setenv("HOME", t.TempDir())
 	t.Setenv("BAO_ADDR", c.Nodes[0].Address)
 	t.Setenv("BAO_CACERT", c.CAFile)
 	t.Setenv("BAO_TOKEN", admin.Token())
 	server, err := connect(t)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Run("answers", func(t *testing.T) { testResponses(t, server) })
+	must.OK(t, err)
+	t.Run("responses", func(t *testing.T) { testResponses(t, server) })
 	t.Run("commands", func(t *testing.T) { testPrintedCommands(t, server) })
-	t.Run("served", func(t *testing.T) { testVerifiedChains(t, server, c.CAFile) })
+	t.Run("verified chains", func(t *testing.T) { testVerifiedChains(t, server, c.CAFile) })
 	t.Run("namespaces", func(t *testing.T) { testNamespaces(t, server) })
 }
 
 func runBao(t *testing.T, stdin string, args ...string) string {
 	t.Helper()
 	path, err := baotest.FindBao()
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	command := exec.CommandContext(t.Context(), path, args...)
 	command.Stdin = strings.NewReader(stdin)
 	out, err := command.CombinedOutput()
@@ -76,7 +74,7 @@ func runBao(t *testing.T, stdin string, args ...string) string {
 // through a token helper.
 func testTokenSources(t *testing.T, token string) {
 	if _, err := connect(t); !strings.Contains(errhint.Of(err), "bao login") {
-		t.Errorf("nobody is logged in: %v", err)
+		t.Errorf("without a token: %v", err)
 	}
 	runBao(t, token, "login", "-no-print", "-")
 	checkLoggedIn := func(source string) {
@@ -93,19 +91,15 @@ func testTokenSources(t *testing.T, token string) {
 
 	home := os.Getenv("HOME")
 	saved := filepath.Join(home, "elsewhere")
-	if err := os.Rename(filepath.Join(home, ".vault-token"), saved); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.Rename(filepath.Join(home, ".vault-token"), saved))
 	t.Setenv("BAO_TOKEN_PATH", saved)
 	checkLoggedIn("by BAO_TOKEN_PATH")
 
 	t.Setenv("BAO_TOKEN_PATH", "")
 	helper := filepath.Join(home, "helper")
 	script := "#!/bin/sh\n[ \"$1\" = get ] && [ -n \"$BAO_ADDR\" ] && cat '" + saved + "'\n"
-	if err := errors.Join(os.WriteFile(helper, []byte(script), 0o700),
-		os.WriteFile(filepath.Join(home, ".bao"), []byte("token_helper = \""+helper+"\"\n"), 0o600)); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.WriteFile(helper, []byte(script), 0o700))
+	must.OK(t, os.WriteFile(filepath.Join(home, ".bao"), []byte("token_helper = \""+helper+"\"\n"), 0o600))
 	if got := strings.TrimSpace(runBao(t, "", "print", "token")); got != token {
 		t.Fatalf("bao itself finds the token %q", got)
 	}
@@ -114,10 +108,10 @@ func testTokenSources(t *testing.T, token string) {
 
 func testServerVerification(t *testing.T) {
 	for name, tc := range map[string]struct{ variable, value, hint string }{
-		"skipped verification": {"BAO_SKIP_VERIFY", "1", "BAO_CACERT"},
-		"as Vault calls it":    {"VAULT_SKIP_VERIFY", "true", "BAO_CACERT"},
-		"no TLS":               {"BAO_ADDR", "http://127.0.0.1:8200", "https://"},
-		"no address":           {"BAO_ADDR", "bao.example.test", "https://"},
+		"skipped verification":                       {"BAO_SKIP_VERIFY", "1", "BAO_CACERT"},
+		"skipped verification with Vault's variable": {"VAULT_SKIP_VERIFY", "true", "BAO_CACERT"},
+		"no TLS":     {"BAO_ADDR", "http://127.0.0.1:8200", "https://"},
+		"no address": {"BAO_ADDR", "bao.example.test", "https://"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Setenv("BAO_TOKEN", "s.none")
@@ -130,33 +124,28 @@ func testServerVerification(t *testing.T) {
 	t.Setenv("BAO_TOKEN", "s.none")
 	t.Setenv("BAO_CACERT", "")
 	server, err := connect(t)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	if _, err := tryRead(server, "auth/token/lookup-self"); err == nil || !strings.Contains(errhint.Of(err), "BAO_CACERT") || Answered(err) {
-		t.Errorf("a server that nobody vouches for: %v, hint %q", err, errhint.Of(err))
+		t.Errorf("untrusted server: %v, hint %q", err, errhint.Of(err))
 	}
 }
 
 func testResponses(t *testing.T, server *Client) {
 	if data, err := tryRead(server, "sys/policies/acl/none"); data != nil || err != nil {
-		t.Errorf("nothing there: %v, %v", data, err)
+		t.Errorf("missing record: %v, %v", data, err)
 	}
 	_, err := tryApply(server, Change{Verb: VerbWrite, Path: "sys/mounts/pki", Data: map[string]any{"type": "pki"}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	_, err = tryApply(server, Change{Verb: VerbWrite, Path: "pki/roles/p", Data: map[string]any{"key_tipe": "ec"}})
 	if err == nil || !strings.Contains(err.Error(), "key_tipe") {
 		t.Errorf("OpenBao ignored a field: %v", err)
 	}
-	if keys, err := server.Keys("sys/policies/acl"), server.Err(); err != nil || !strings.Contains(strings.Join(keys, " "), "administrator") {
+	keys := server.Keys("sys/policies/acl")
+	if err := server.Err(); err != nil || !strings.Contains(strings.Join(keys, " "), "administrator") {
 		t.Errorf("policies %v: %v", keys, err)
 	}
-	second, err := server.At(server.Address, ""), server.Err()
-	if err != nil {
-		t.Fatal(err)
-	}
+	second := server.At(server.Address, "")
+	must.OK(t, server.Err())
 	if _, err := tryApply(second, Change{Verb: VerbWrite, Path: "sys/policies/acl/root", Data: map[string]any{"policy": "x"}}); !Answered(err) || strings.Contains(err.Error(), "127.0.0.1") {
 		t.Errorf("refused: %v", err)
 	}
@@ -178,7 +167,8 @@ func testPrintedCommands(t *testing.T, server *Client) {
 		{Verb: VerbPatch, Path: "pki/roles/%s", Data: map[string]any{"allowed_domains": []string{"c.example.test"}, "server_flag": false}},
 	} {
 		viaAPI, viaShell := c, c
-		viaAPI.Path, viaShell.Path = strings.Replace(c.Path, "%s", "made", 1), strings.Replace(c.Path, "%s", "typed", 1)
+		viaAPI.Path = strings.Replace(c.Path, "%s", "made", 1)
+		viaShell.Path = strings.Replace(c.Path, "%s", "typed", 1)
 		if _, err := tryApply(server, viaAPI); err != nil {
 			t.Fatal(err)
 		}
@@ -189,7 +179,7 @@ func testPrintedCommands(t *testing.T, server *Client) {
 			delete(got, field)
 		}
 		if !reflect.DeepEqual(want, got) {
-			t.Errorf("%s\nmakes %s\nwanted %s", viaShell, mustJSON(t, got), mustJSON(t, want))
+			t.Errorf("%s\ngot %s\nwant %s", viaShell, mustJSON(t, got), mustJSON(t, want))
 		}
 		runShell(t, Change{Verb: VerbDelete, Path: "sys/policies/acl/typed"}.String())
 	}
@@ -198,9 +188,7 @@ func testPrintedCommands(t *testing.T, server *Client) {
 func runShell(t *testing.T, script string) {
 	t.Helper()
 	path, err := baotest.FindBao()
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	command := exec.CommandContext(t.Context(), "sh", "-e")
 	command.Env = append(os.Environ(), "PATH="+filepath.Dir(path)+":"+os.Getenv("PATH"))
 	command.Stdin = strings.NewReader(script + "\n")
@@ -221,21 +209,15 @@ func mustRead(t *testing.T, server *Client, path string) map[string]any {
 func mustJSON(t *testing.T, value any) string {
 	t.Helper()
 	out, err := json.Marshal(value)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	return string(out)
 }
 
 func testVerifiedChains(t *testing.T, server *Client, caFile string) {
-	chains, err := server.Served(), server.Err()
-	if err != nil {
-		t.Fatal(err)
-	}
+	chains := server.Served()
+	must.OK(t, server.Err())
 	ca, err := os.ReadFile(caFile)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	last := chains[0][len(chains[0])-1]
 	if !bytes.Contains(ca, []byte("BEGIN CERTIFICATE")) || last.Subject.CommonName != "cluster CA" {
 		t.Errorf("the chain ends in %s", last.Subject)
@@ -248,11 +230,9 @@ func testNamespaces(t *testing.T, server *Client) {
 	}
 	t.Setenv("BAO_NAMESPACE", "team")
 	team, err := connect(t)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	if _, err := tryRead(team, "sys/config/state/sanitized"); err == nil {
-		t.Error("the namespace has a configuration of the server")
+		t.Error("the server configuration is readable in a namespace")
 	}
 	if data, err := tryRead(team.In(""), "sys/config/state/sanitized"); err != nil || data["plugin_directory"] == "" {
 		t.Errorf("the root namespace: %v, %v", data, err)
@@ -265,8 +245,11 @@ func testNamespaces(t *testing.T, server *Client) {
 // An endless response must not exhaust memory.
 func TestResponseSizeIsLimited(t *testing.T) {
 	c := connectToHandler(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		for block, err := make([]byte, 1<<20), error(nil); err == nil; {
-			_, err = w.Write(block)
+		block := make([]byte, 1<<20)
+		for {
+			if _, err := w.Write(block); err != nil {
+				return
+			}
 		}
 	}))
 	if _, err := tryRead(c, "endless"); err == nil || !strings.Contains(err.Error(), "longer than 64 MiB") {
@@ -281,7 +264,8 @@ func TestClientStopsAfterFirstError(t *testing.T) {
 		requests.Add(1)
 		w.WriteHeader(http.StatusForbidden)
 	}))
-	if c.Try().Read("optional"); c.Err() != nil {
+	c.Try().Read("optional")
+	if c.Err() != nil {
 		t.Fatal(c.Err())
 	}
 	c.In("team").Host("web")

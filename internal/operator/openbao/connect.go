@@ -24,7 +24,8 @@ import (
 // BAO_NAMESPACE and related variables, and uses BAO_TOKEN or the token that bao login saved.
 func Connect(ctx context.Context) *Client {
 	c := (&Client{commandCtx: ctx}).With(ctx)
-	if c.Fail(c.configure("", "")); c.Err() == nil && c.api.Token() == "" {
+	c.Fail(c.configure("", ""))
+	if c.Err() == nil && c.api.Token() == "" {
 		token, err := savedToken(ctx, c.Address)
 		if errors.Is(err, errNoToken) {
 			c.Fail(c.checkCertificate())
@@ -57,7 +58,8 @@ func (c *Client) checkCertificate() error {
 // of the address.
 func (c *Client) At(address, serverName string) *Client {
 	clone := *c
-	if c.Fail(clone.configure(address, serverName)); c.Err() == nil {
+	c.Fail(clone.configure(address, serverName))
+	if c.Err() == nil {
 		clone.api.SetToken(c.api.Token())
 	}
 	return clone.In(c.Namespace)
@@ -68,7 +70,8 @@ func (c *Client) At(address, serverName string) *Client {
 func (c *Client) In(namespace string) *Client {
 	clone := *c
 	if c.Err() == nil {
-		clone.api, clone.Namespace = c.api.WithNamespace(namespace), namespace
+		clone.api = c.api.WithNamespace(namespace)
+		clone.Namespace = namespace
 	}
 	return &clone
 }
@@ -84,7 +87,8 @@ func (c *Client) configure(address, serverName string) (err error) {
 		return fmt.Errorf("connect to OpenBao: %w", config.Error)
 	}
 	if address != "" {
-		config.Address, config.AgentAddress = address, ""
+		config.Address = address
+		config.AgentAddress = ""
 	}
 	if err := checkTLS(cmp.Or(config.AgentAddress, config.Address)); err != nil {
 		return err
@@ -100,7 +104,8 @@ func (c *Client) configure(address, serverName string) (err error) {
 	// Ignore BAO_WRAP_TTL, which is meant for the bao CLI.
 	c.api.SetWrappingLookupFunc(func(string, string) string { return "" })
 	config.HttpClient.Transport = limitedTransport{config.HttpClient.Transport}
-	c.Address, c.Namespace = c.api.Address(), c.api.Namespace()
+	c.Address = c.api.Address()
+	c.Namespace = c.api.Namespace()
 	return nil
 }
 
@@ -120,7 +125,8 @@ func checkTLS(address string) error {
 // chain ends in a CA from BAO_CACERT or the system trust store.
 func (c *Client) Served() [][]*x509.Certificate {
 	request, err := http.NewRequestWithContext(c.ctx, http.MethodGet, c.Address+"/v1/sys/seal-status", nil)
-	if c.Fail(err); c.Err() != nil {
+	c.Fail(err)
+	if c.Err() != nil {
 		return nil
 	}
 	httpClient := *c.api.CloneConfig().HttpClient

@@ -68,7 +68,10 @@ func Open(ctx context.Context) *Client {
 		c.Failf("", "several auth methods have type tpm, and none is at auth/tpm: auth/%s", strings.Join(found, ", auth/"))
 	}
 	method := mounts.Auth[name+"/"]
-	c.Auth, c.Accessor, c.Plugin, c.PKI = "auth/"+name, method.Accessor, method.RunningVersion, mounts.Secret.Of("pki")
+	c.Auth = "auth/" + name
+	c.Accessor = method.Accessor
+	c.Plugin = method.RunningVersion
+	c.PKI = mounts.Secret.Of("pki")
 	c.mounts = append(slices.Collect(maps.Keys(mounts.Secret)), c.Auth+"/")
 	return c
 }
@@ -129,7 +132,8 @@ func (c *Client) Document(digest string) *joindoc.Document {
 		return nil
 	}
 	document, err := joindoc.Parse([]byte(stored.Document))
-	if c.Fail(err); err != nil {
+	c.Fail(err)
+	if err != nil {
 		return nil
 	}
 	return document

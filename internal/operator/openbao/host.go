@@ -18,8 +18,8 @@ import (
 type Host struct {
 	Name  string `json:"name"`
 	State string `json:"state"` // active, disabled or quarantined; empty if there is no record
-	// TPMIDs are the IDs of the host's TPM. The host logs in with the first ID, which may not be
-	// known yet.
+	// TPMIDs are all IDs of the host's TPM. The host logs in with the first ID. The list is empty
+	// if the host was enrolled by its EK certificate and has not logged in yet.
 	TPMIDs   []attest.TPMID `json:"tpm_ids"`
 	Roles    []string       `json:"roles"` // login roles
 	WayIn    string         `json:"way_in"`
@@ -125,7 +125,8 @@ func (c *Client) decodeHost(name string, fields Fields) Host {
 	}
 	maps.DeleteFunc(fields, func(_ string, value any) bool { return value == "" || reflect.DeepEqual(value, Fields{}) })
 	h := decode[Host](c, c.HostPath(name), fields)
-	if h.Name = name; h.Report != nil && h.Report.Check() != nil {
+	h.Name = name
+	if h.Report != nil && h.Report.Check() != nil {
 		h.Report = nil
 	}
 	// Sending the report required a later login than LastSeen, so OpenBao has lost the time of that
@@ -145,7 +146,7 @@ type Boot struct {
 	WouldRefuse []string             `json:"would_refuse,omitempty"`
 	State       bootpolicy.State     `json:"state"`
 	StateID     string               `json:"state_id"`
-	Until       time.Time            `json:"until,omitzero"`    // expiry of a baseline entry that the verdict relies on
+	Until       time.Time            `json:"until,omitzero"`    // expiry of a boot policy entry that the verdict relies on
 	Moved       []bootpolicy.Move    `json:"moved,omitempty"`   // changes since the previous boot
 	MovedAt     time.Time            `json:"moved_at,omitzero"` // zero if the boot state has never changed
 }

@@ -37,9 +37,10 @@ type lease struct {
 // after ttl.
 func (c *Client) Locked(revision int64, ttl time.Duration, work func(*Client) error) error {
 	l := &lease{client: c, ttl: ttl, revision: revision}
-	if err := l.write(c.Try(), Fields{"done": false}); statusCode(err) == http.StatusBadRequest && strings.Contains(err.Error(), " the fleet ") {
-		return ContendedError{err}
-	} else if err != nil {
+	if err := l.write(c.Try(), Fields{"done": false}); err != nil {
+		if statusCode(err) == http.StatusBadRequest && strings.Contains(err.Error(), " the fleet ") {
+			return ContendedError{err}
+		}
 		return err
 	}
 	workClient := c.Try()
@@ -85,7 +86,8 @@ func (c *Client) Publish(document []byte) {
 // writeWithRetry writes the lock, and retries until the timeout while the outcome of the write is
 // uncertain. If ctx is canceled, it finishes the current attempt but does not start another.
 func (l *lease) writeWithRetry(ctx context.Context, timeout time.Duration, done bool) error {
-	for deadline := time.Now().Add(timeout); ; {
+	deadline := time.Now().Add(timeout)
+	for {
 		attempt, cancel := context.WithTimeoutCause(context.WithoutCancel(ctx), min(time.Until(deadline), lockWriteTimeout),
 			requestError("write", l.client.fleetPath(), context.DeadlineExceeded))
 		l.mu.Lock()
@@ -105,7 +107,8 @@ func (l *lease) write(c *Client, fields Fields) error {
 		l.refreshRevision(c)
 	}
 	start := time.Now()
-	fields["revision"], fields["busy"] = l.revision, int64(l.ttl/time.Second)
+	fields["revision"] = l.revision
+	fields["busy"] = int64(l.ttl / time.Second)
 	response := c.Make(Write(c.fleetPath(), fields))
 	next := decode[*int64](c, c.fleetPath(), response["revision"])
 	if next == nil {
@@ -113,7 +116,9 @@ func (l *lease) write(c *Client, fields Fields) error {
 		l.revisionUncertain = l.revisionUncertain || isTemporary(c.Err())
 		return c.Err()
 	}
-	l.revision, l.expiry, l.revisionUncertain = *next, start.Add(l.ttl), false
+	l.revision = *next
+	l.expiry = start.Add(l.ttl)
+	l.revisionUncertain = false
 	return nil
 }
 

@@ -39,13 +39,14 @@ func (l *fakeLockServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.Method != http.MethodGet {
 		l.writes++
 		dropRequest, dropResponse := l.drop(l.writes)
-		if dropRequest || !l.write(w, r) {
-			if dropRequest {
-				panic(http.ErrAbortHandler)
-			}
+		if dropRequest {
+			panic(http.ErrAbortHandler)
+		}
+		if !l.write(w, r) {
 			return
 		}
-		if reported = l.revision; dropResponse {
+		reported = l.revision
+		if dropResponse {
 			panic(http.ErrAbortHandler)
 		}
 	}
@@ -66,7 +67,8 @@ func (l *fakeLockServer) write(w http.ResponseWriter, r *http.Request) bool {
 		_, _ = w.Write([]byte(`{"errors":["somebody has been changing the fleet"]}`))
 		return false
 	}
-	l.revision, l.busy = l.revision+1, !body.Done
+	l.revision = l.revision + 1
+	l.busy = !body.Done
 	return true
 }
 
@@ -83,24 +85,20 @@ func connectToHandler(t *testing.T, handler http.Handler) *Client {
 	s := httptest.NewTLSServer(handler)
 	t.Cleanup(s.Close)
 	ca := filepath.Join(t.TempDir(), "ca.pem")
-	if err := os.WriteFile(ca, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: s.Certificate().Raw}), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.WriteFile(ca, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: s.Certificate().Raw}), 0o600))
 	t.Setenv("BAO_ADDR", s.URL)
 	t.Setenv("BAO_CACERT", ca)
 	t.Setenv("BAO_TOKEN", "s.test")
 	server, err := connect(t)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	return server
 }
 
 // The lock must survive a few failed writes, whether OpenBao received them or not.
 func TestLockSurvivesBriefOutage(t *testing.T) {
 	for name, drop := range map[string]func(write int) (request, response bool){
-		"requests lost": func(write int) (bool, bool) { return write == 2 || write == 3, false },
-		"answers lost":  func(write int) (bool, bool) { return false, write == 2 || write == 3 },
+		"requests lost":  func(write int) (bool, bool) { return write == 2 || write == 3, false },
+		"responses lost": func(write int) (bool, bool) { return false, write == 2 || write == 3 },
 	} {
 		t.Run(name, func(t *testing.T) {
 			l := &fakeLockServer{revision: 7, drop: drop}
@@ -113,7 +111,7 @@ func TestLockSurvivesBriefOutage(t *testing.T) {
 				return context.Cause(ctx)
 			}))
 			if _, busy, _ := l.state(); busy {
-				t.Error("the lock is kept")
+				t.Error("the lock was not released")
 			}
 		})
 	}
@@ -131,6 +129,6 @@ func TestWorkStopsBeforeLockExpires(t *testing.T) {
 		return nil
 	})
 	if err == nil {
-		t.Error("the release of a lock that was lost is no error")
+		t.Error("releasing a lost lock returned no error")
 	}
 }

@@ -29,18 +29,23 @@ type page[T any] struct {
 // the end of the list, so such a page ends the iteration.
 func list[T any](c *Client, path, prefix string) iter.Seq2[string, T] {
 	return func(yield func(string, T) bool) {
-		for after, limit, complete := prefix, pageSize, false; !complete; {
+		after := prefix
+		limit := pageSize
+		for {
 			response := c.readPage(path, after, &limit)
 			p := decode[page[T]](c, path, response.Data)
 			if len(p.Keys) == 0 || p.Keys[len(p.Keys)-1] == after {
 				return
 			}
-			for _, after = range p.Keys {
-				if !strings.HasPrefix(after, prefix) || !yield(after, p.Details[after]) {
+			for _, key := range p.Keys {
+				if !strings.HasPrefix(key, prefix) || !yield(key, p.Details[key]) {
 					return
 				}
+				after = key
 			}
-			complete = slices.ContainsFunc(response.Warnings, isIgnoredFieldWarning)
+			if slices.ContainsFunc(response.Warnings, isIgnoredFieldWarning) {
+				return
+			}
 		}
 	}
 }

@@ -165,7 +165,8 @@ func (nodes Nodes) Unchecked() (notes []string) {
 func (nodes Nodes) String() string {
 	names := make([]string, len(nodes))
 	for i, n := range nodes {
-		if names[i] = n.Address; n.Active && len(nodes) > 1 {
+		names[i] = n.Address
+		if n.Active && len(nodes) > 1 {
 			names[i] += " (active)"
 		}
 	}

@@ -102,7 +102,9 @@ func parseRule(item *ast.ObjectItem) (r Rule, err error) {
 	}
 	r.Path = strings.TrimPrefix(fmt.Sprint(item.Keys[1].Token.Value()), "/")
 	r.Capabilities = append(r.Capabilities, legacyCapabilities[r.Short]...)
-	r.From, r.To, r.pattern = item.Pos().Offset, body.Rbrace.Offset+1, compilePattern(r.Path)
+	r.From = item.Pos().Offset
+	r.To = body.Rbrace.Offset + 1
+	r.pattern = compilePattern(r.Path)
 	return r, nil
 }
 
@@ -116,7 +118,8 @@ func compilePattern(path string) *regexp.Regexp {
 	literal := !isPrefix && !strings.Contains(path, "{{")
 	for i, segment := range segments {
 		if segment == "+" {
-			segments[i], literal = "[^/]+", false
+			segments[i] = "[^/]+"
+			literal = false
 		} else {
 			segments[i] = templatePattern.ReplaceAllLiteralString(regexp.QuoteMeta(segment), "[^/]*")
 		}

@@ -28,13 +28,17 @@ type retryPolicy struct{ gotResponse atomic.Bool } // whether OpenBao has respon
 func setTimeoutsAndRetries(config *api.Config) {
 	policy := new(retryPolicy)
 	if transport, ok := config.HttpClient.Transport.(*http.Transport); ok {
-		transport.DialContext, transport.TLSHandshakeTimeout = dial.New().DialContext, dial.Handshake
+		transport.DialContext = dial.New().DialContext
+		transport.TLSHandshakeTimeout = dial.Handshake
 		if api.ReadBaoVariable(api.EnvVaultClientTimeout) == "" {
-			config.Timeout, transport.ResponseHeaderTimeout = dial.Request, dial.Answer
+			config.Timeout = dial.Request
+			transport.ResponseHeaderTimeout = dial.Answer
 		}
 	}
 	if api.ReadBaoVariable(api.EnvVaultMaxRetries) == "" {
-		config.MaxRetries, config.CheckRetry, config.Backoff = int(dial.Away/time.Second), policy.shouldRetry, retryBackoff
+		config.MaxRetries = int(dial.Away / time.Second)
+		config.CheckRetry = policy.shouldRetry
+		config.Backoff = retryBackoff
 	}
 }
 

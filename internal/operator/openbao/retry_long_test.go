@@ -26,7 +26,9 @@ func TestClientToleratesSlowNetwork(t *testing.T) {
 	slow.StartTLS()
 	defer slow.Close()
 	c := connectToHandler(t, handler).At(slow.URL, "") // all httptest servers share one certificate
-	if chains, fields := c.Served(), c.Read("any"); len(chains) == 0 || fields["answered"] != true {
+	chains := c.Served()
+	fields := c.Read("any")
+	if len(chains) == 0 || fields["answered"] != true {
 		t.Errorf("%v, %v: %v", chains, fields, c.Err())
 	}
 }

@@ -3,7 +3,6 @@
 package openbao
 
 import (
-	"errors"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -19,10 +18,15 @@ func TestRateLimitedWriteIsRetried(t *testing.T) {
 	var requests atomic.Int32
 	c := connectToHandler(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Retry-After", "2")
-		w.WriteHeader([]int{http.StatusNoContent, http.StatusTooManyRequests}[requests.Add(1)%2])
+		if requests.Add(1)%2 == 1 {
+			w.WriteHeader(http.StatusTooManyRequests)
+			return
+		}
+		w.WriteHeader(http.StatusNoContent)
 	}))
 	start := time.Now()
-	if c.Make(Write("any", nil)); c.Err() != nil || requests.Load() != 2 || time.Since(start) < 2*time.Second {
+	c.Make(Write("any", nil))
+	if c.Err() != nil || requests.Load() != 2 || time.Since(start) < 2*time.Second {
 		t.Errorf("%d requests in %s: %v", requests.Load(), time.Since(start), c.Err())
 	}
 }
@@ -48,11 +52,12 @@ func TestRetriesDuringOutage(t *testing.T) {
 		request(child)
 		return requests.Load(), child.Err()
 	}
-	read, write := func(c *Client) { c.Read("any") }, func(c *Client) { c.Make(Write("any", nil)) }
+	read := func(c *Client) { c.Read("any") }
+	write := func(c *Client) { c.Make(Write("any", nil)) }
 	faults := []int{statusHangUp, http.StatusBadGateway, http.StatusGatewayTimeout, http.StatusServiceUnavailable}
 	for _, status := range faults {
 		if n, err := countRequests(status, read); n != 1 || err == nil {
-			t.Errorf("%d before the first answer: %d requests, %v", status, n, err)
+			t.Errorf("%d before the first response: %d requests, %v", status, n, err)
 		}
 	}
 	_, err := countRequests(http.StatusNoContent, read)
@@ -77,14 +82,16 @@ func TestWriteIsRetriedAfterServerRestart(t *testing.T) {
 		w.Header().Set("Connection", "close")
 		w.WriteHeader(http.StatusNoContent)
 	})
-	oldServer, newServer := httptest.NewTLSServer(handler), httptest.NewUnstartedServer(handler)
+	oldServer := httptest.NewTLSServer(handler)
+	newServer := httptest.NewUnstartedServer(handler)
 	defer newServer.Close()
 	c := connectToHandler(t, handler).At(oldServer.URL, "") // all httptest servers share one certificate
 	c.Read("any")
 	oldServer.Close()
 	c.api.SetBackoff(func(_, _ time.Duration, _ int, _ *http.Response) time.Duration {
 		listener, err := net.Listen("tcp", oldServer.Listener.Addr().String())
-		must.OK(t, errors.Join(err, newServer.Listener.Close()))
+		must.OK(t, err)
+		must.OK(t, newServer.Listener.Close())
 		newServer.Listener = listener
 		newServer.StartTLS()
 		return 0

@@ -40,7 +40,8 @@ func savedToken(ctx context.Context, address string) (string, error) {
 	} else if text, err = readUserFile(api.EnvTokenPath, ".vault-token"); err != nil { // bao uses Vault's file name
 		err = fmt.Errorf("read the token of bao login: %w", err)
 	}
-	if text = strings.TrimSpace(text); err == nil && text == "" {
+	text = strings.TrimSpace(text)
+	if err == nil && text == "" {
 		err = errhint.Errorf("log in with bao login, or set BAO_TOKEN", "%w", errNoToken)
 	}
 	return text, err
