@@ -182,9 +182,9 @@ func (t *tmpfilesRules) parse(file string, text []byte) {
 		kind := fields[0][:1]
 		dir := path.Clean(fields[1])
 		mode := fields[2]
-		// The mode "-" changes nothing, and a mode with "~" is masked by the existing permissions.
-		// Both are assumed to preserve a directory's execute bit.
-		keepsExecute := mode == "-" || strings.Contains(mode, "~") || hasOwnerExecute(mode)
+		// The mode "-" changes nothing. The prefix "~" only removes further bits from a mode, so
+		// "~0400" still takes the execute bit from a directory.
+		keepsExecute := mode == "-" || hasOwnerExecute(mode)
 		switch {
 		case kind == "Z" && !keepsExecute:
 			t.blockingRules = append(t.blockingRules, recursiveModeRule{file, dir, mode})

@@ -45,6 +45,10 @@ var keylimeCheckTests = map[string]func(*testing.T){
 		h.wantOK("keylime-tmpfiles")
 		h.writeFile("etc/tmpfiles.d/site.conf", "Z /var/lib/omen-agent 0600 root root -\n", 0o644)
 		h.wantResult("keylime-tmpfiles", Problem, "/var/lib/omen-agent")
+		h.writeFile("etc/tmpfiles.d/site.conf", "Z /var/lib/omen-agent ~0600 root root -\n", 0o644)
+		h.wantResult("keylime-tmpfiles", Problem, "/var/lib/omen-agent")
+		h.writeFile("etc/tmpfiles.d/site.conf", "Z /var/lib/omen-agent ~0700 root root -\n", 0o644)
+		h.wantOK("keylime-tmpfiles")
 	},
 }
 
