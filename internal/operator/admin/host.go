@@ -196,7 +196,11 @@ func (h *Host) AfterRefusal(auth string, boots []*openbao.Boot) []string {
 			"if that ID is banned, and the board may come back: " + termsafe.Command("omen", "release", "TPM_ID"),
 		}
 	case attest.RuleEKCertificate:
-		return []string{"check which TPMs are trusted: " + termsafe.Command("bao", "read", auth+"/config") + ", and ek_classes in " + termsafe.Command("bao", "read", auth+"/role/"+h.Roles[0]),
+		role := "ROLE"
+		if len(h.Roles) > 0 {
+			role = h.Roles[0]
+		}
+		return []string{"check which TPMs are trusted: " + termsafe.Command("bao", "read", auth+"/config") + ", and ek_classes in " + termsafe.Command("bao", "read", auth+"/role/"+role),
 			"if its TPM has no certificate: " + termsafe.Command("bao", "write", auth+"/host/"+h.Name, "allow_uncertified_ek=true")}
 	default:
 		return []string{"on the host, find out more: omen-agent status"}

@@ -3,7 +3,9 @@
 package admin
 
 import (
+	"encoding/json"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -63,5 +65,14 @@ func TestHostsFiltersByQuery(t *testing.T) {
 	}
 	if c := bao.Try(); requireHost(c, "nobody").State != "" || c.Err() == nil {
 		t.Error("requireHost found a nonexistent host")
+	}
+}
+
+func TestRefusalHintsForHostWithoutRoles(t *testing.T) {
+	host := new(Host)
+	must.OK(t, json.Unmarshal([]byte(`{"last_refusal": {"rule": "ek-certificate"}}`), host))
+	hints := strings.Join(host.AfterRefusal("auth/tpm", nil), "\n")
+	if !strings.Contains(hints, "auth/tpm/role/ROLE") {
+		t.Errorf("got hints:\n%s", hints)
 	}
 }
