@@ -15,77 +15,77 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// TestLeaderKilledThrice is about time, with OpenBao's own time-outs: how long
+// TestLoginLatencyAfterLeaderKill is about time, with OpenBao's own time-outs: how long
 // after the cluster has a leader again a host gets in.
-func TestLeaderKilledThrice(t *testing.T) {
-	f := newField(t, baotest.Config{})
-	m := f.enrol("spire")
-	f.in(m, roleKnown)
-	var took []time.Duration
+func TestLoginLatencyAfterLeaderKill(t *testing.T) {
+	cl := newTestCluster(t, baotest.Config{})
+	h := cl.enrol("spire")
+	cl.mustLogin(h, roleKnown)
+	var latencies []time.Duration
 	for range 3 {
-		leader, began := f.leader(), time.Now()
+		leader, start := cl.leader(), time.Now()
 		must.OK(t, leader.Kill())
-		next, err := f.WaitForLeader(t.Context(), began)
+		next, err := cl.WaitForLeader(t.Context(), start)
 		must.OK(t, err)
-		there := time.Now()
-		conversations, err := m.getIn(t.Context(), f.client(), roleKnown)
+		electedAt := time.Now()
+		attempts, err := h.authenticate(t.Context(), cl.client(), roleKnown)
 		must.OK(t, err)
-		took = append(took, time.Since(there))
+		latencies = append(latencies, time.Since(electedAt))
 		t.Logf("%s leads %s after the kill, a login works %s later, in conversation %d",
-			next.Name, there.Sub(began).Round(time.Millisecond), took[len(took)-1].Round(time.Millisecond), conversations)
+			next.Name, electedAt.Sub(start).Round(time.Millisecond), latencies[len(latencies)-1].Round(time.Millisecond), attempts)
 		must.OK(t, leader.Start(t.Context()))
 	}
-	slices.Sort(took)
-	if took[1] > time.Second {
-		t.Errorf("a login works %v after there is a leader", took)
+	slices.Sort(latencies)
+	if latencies[1] > time.Second {
+		t.Errorf("a login works %v after there is a leader", latencies)
 	}
 }
 
-// TestLeaderFrozen stops a leader in its tracks until there is another one, shuts
+// TestStaleLeaderRejectsQuarantinedHost stops a leader in its tracks until there is another one, shuts
 // a host out there, and lets the old one go on, which still believes that it
 // leads. It may let the host in until it notices, never after.
-func TestLeaderFrozen(t *testing.T) {
-	f := newField(t, baotest.Config{})
-	m := f.enrol("spire")
-	f.in(m, roleKnown)
-	old, began := f.leader(), time.Now()
-	c := f.challenge(m, roleKnown, old)
-	server, err := old.Server()
+func TestStaleLeaderRejectsQuarantinedHost(t *testing.T) {
+	cl := newTestCluster(t, baotest.Config{})
+	h := cl.enrol("spire")
+	cl.mustLogin(h, roleKnown)
+	oldLeader, start := cl.leader(), time.Now()
+	c := cl.challenge(h, roleKnown, oldLeader)
+	server, err := oldLeader.Server()
 	must.OK(t, err)
 	must.OK(t, syscall.Kill(server.PID, syscall.SIGSTOP))
-	next, err := f.WaitForLeader(t.Context(), began)
+	newLeader, err := cl.WaitForLeader(t.Context(), start)
 	must.OK(t, err)
-	t.Logf("%s leads %s after the stop", next.Name, since(began))
-	f.shut(next, m.name)
+	t.Logf("%s leads %s after the stop", newLeader.Name, since(start))
+	cl.quarantine(newLeader, h.name)
 	must.OK(t, syscall.Kill(server.PID, syscall.SIGCONT))
 
-	going := time.Now()
-	err = f.login(m, roleKnown, c, old)
-	t.Logf("%s answers %s after it goes on: %v", old.Name, since(going), err)
-	f.refusedFromNowOn(m, going)
-	f.refused(f.login(m, roleKnown, c, next), attest.RuleChallenge, "challenge of the leader that was, on %s", next.Name)
+	resumedAt := time.Now()
+	err = cl.login(h, roleKnown, c, oldLeader)
+	t.Logf("%s answers %s after it goes on: %v", oldLeader.Name, since(resumedAt), err)
+	cl.checkEventuallyRejected(h, resumedAt)
+	cl.checkRejected(cl.login(h, roleKnown, c, newLeader), attest.RuleChallenge, "challenge of the leader that was, on %s", newLeader.Name)
 }
 
-// refusedFromNowOn waits until every node refuses the host, and wants it to stay
+// checkEventuallyRejected waits until every node refuses the host, and wants it to stay
 // so.
-func (f *field) refusedFromNowOn(m *machine, began time.Time) {
-	f.t.Helper()
-	for _, n := range f.Nodes {
-		client := f.client(n)
+func (cl *testCluster) checkEventuallyRejected(h *testHost, start time.Time) {
+	cl.t.Helper()
+	for _, n := range cl.Nodes {
+		client := cl.client(n)
 		for {
-			_, err := m.getIn(f.t.Context(), client, roleKnown)
+			_, err := h.authenticate(cl.t.Context(), client, roleKnown)
 			if err != nil {
-				f.refused(err, ruleWhenShut, "asked on %s", n.Name)
+				cl.checkRejected(err, ruleQuarantined, "asked on %s", n.Name)
 				break
 			}
-			if time.Since(began) > 30*time.Second {
-				f.t.Fatalf("%s still lets the host in", n.Name)
+			if time.Since(start) > 30*time.Second {
+				cl.t.Fatalf("%s still lets the host in", n.Name)
 			}
 		}
-		f.t.Logf("%s refuses after %s", n.Name, since(began))
+		cl.t.Logf("%s refuses after %s", n.Name, since(start))
 	}
-	for _, n := range f.Nodes {
-		_, err := m.getIn(f.t.Context(), f.client(n), roleKnown)
-		f.refused(err, ruleWhenShut, "asked again on %s", n.Name)
+	for _, n := range cl.Nodes {
+		_, err := h.authenticate(cl.t.Context(), cl.client(n), roleKnown)
+		cl.checkRejected(err, ruleQuarantined, "asked again on %s", n.Name)
 	}
 }

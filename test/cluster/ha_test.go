@@ -15,55 +15,55 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// TestThreeNodes plays everything that needs no other cluster than a healthy
+// TestThreeNodeCluster plays everything that needs no other cluster than a healthy
 // one, in this order: each part leaves three nodes with a leader.
-func TestThreeNodes(t *testing.T) {
-	f := newField(t, baotest.Config{Multiplier: 2})
-	spire := f.enrol("spire")
-	t.Run("any node for challenge and login", func(t *testing.T) { f.on(t).pairs(spire) })
-	t.Run("handled once, by the leader", func(t *testing.T) { f.on(t).handledOnce(spire) })
-	t.Run("one challenge on three nodes at once", func(t *testing.T) { f.on(t).oneOfThree(spire) })
-	t.Run("shut out on all nodes", func(t *testing.T) { f.on(t).shutOut() })
-	t.Run("plugin killed", func(t *testing.T) { f.on(t).pluginKilled(spire) })
-	t.Run("leader stopped", func(t *testing.T) { f.on(t).leaderEnds(spire, (*baotest.Node).Stop) })
-	t.Run("leader killed", func(t *testing.T) { f.on(t).leaderEnds(spire, (*baotest.Node).Kill) })
-	t.Run("step down and back", func(t *testing.T) { f.on(t).stepsDownAndBack(spire) })
-	t.Run("upgraded", func(t *testing.T) { f.on(t).upgrades(spire) })
+func TestThreeNodeCluster(t *testing.T) {
+	cl := newTestCluster(t, baotest.Config{Multiplier: 2})
+	spire := cl.enrol("spire")
+	t.Run("any node for challenge and login", func(t *testing.T) { cl.withT(t).testAllNodePairs(spire) })
+	t.Run("handled once, by the leader", func(t *testing.T) { cl.withT(t).testStandbyForwardsToLeader(spire) })
+	t.Run("one challenge on three nodes at once", func(t *testing.T) { cl.withT(t).testChallengeIsSingleUse(spire) })
+	t.Run("shut out on all nodes", func(t *testing.T) { cl.withT(t).testQuarantineOnAllNodes() })
+	t.Run("plugin killed", func(t *testing.T) { cl.withT(t).testPluginKilled(spire) })
+	t.Run("leader stopped", func(t *testing.T) { cl.withT(t).testLeaderFailover(spire, (*baotest.Node).Stop) })
+	t.Run("leader killed", func(t *testing.T) { cl.withT(t).testLeaderFailover(spire, (*baotest.Node).Kill) })
+	t.Run("step down and back", func(t *testing.T) { cl.withT(t).testLeaderStepDown(spire) })
+	t.Run("upgraded", func(t *testing.T) { cl.withT(t).testPluginUpgrades(spire) })
 }
 
-// pairs asks each node for a challenge and answers it at each, in both kinds.
-func (f *field) pairs(m *machine) {
-	f.in(m, roleKnown) // pins the AK
-	for _, asked := range f.Nodes {
-		for _, answered := range f.Nodes {
+// testAllNodePairs asks each node for a challenge and answers it at each, in both kinds.
+func (cl *testCluster) testAllNodePairs(h *testHost) {
+	cl.mustLogin(h, roleKnown) // pins the AK
+	for _, challengeNode := range cl.Nodes {
+		for _, loginNode := range cl.Nodes {
 			for role, kind := range map[string]attest.Kind{roleKnown: attest.KindKnown, roleActivate: attest.KindActivate} {
-				c := f.challenge(m, role, asked)
+				c := cl.challenge(h, role, challengeNode)
 				if c.Kind != kind {
-					f.t.Fatalf("challenge of kind %s, want %s", c.Kind, kind)
+					cl.t.Fatalf("challenge of kind %s, want %s", c.Kind, kind)
 				}
-				if err := f.login(m, role, c, answered); err != nil {
-					f.t.Errorf("challenge on %s, login on %s, %s: %v", asked.Name, answered.Name, kind, err)
+				if err := cl.login(h, role, c, loginNode); err != nil {
+					cl.t.Errorf("challenge on %s, login on %s, %s: %v", challengeNode.Name, loginNode.Name, kind, err)
 				}
 			}
 		}
 	}
 }
 
-// handledOnce reads in the audit logs where a login by way of a standby was
+// testStandbyForwardsToLeader reads in the audit logs where a login by way of a standby was
 // handled. The standby's own entries say that it could not: OpenBao stops there
 // before the plugin is asked.
-func (f *field) handledOnce(m *machine) {
-	standbys, err := f.Standbys(f.t.Context())
-	must.OK(f.t, err)
+func (cl *testCluster) testStandbyForwardsToLeader(h *testHost) {
+	standbys, err := cl.Standbys(cl.t.Context())
+	must.OK(cl.t, err)
 	before := map[*baotest.Node]int{}
-	for _, n := range f.Nodes {
-		before[n] = len(f.audited(n))
+	for _, n := range cl.Nodes {
+		before[n] = len(cl.auditEntries(n))
 	}
-	f.in(m, roleKnown, standbys[0])
-	leader := f.leader()
-	for _, n := range f.Nodes {
-		got, want := f.audited(n)[before[n]:], [][3]string{}
-		for _, path := range []string{mount + "/challenge", mount + "/login"} {
+	cl.mustLogin(h, roleKnown, standbys[0])
+	leader := cl.leader()
+	for _, n := range cl.Nodes {
+		got, want := cl.auditEntries(n)[before[n]:], [][3]string{}
+		for _, path := range []string{authMount + "/challenge", authMount + "/login"} {
 			switch n {
 			case leader:
 				want = append(want, [3]string{path, "request"}, [3]string{path, "response"})
@@ -72,166 +72,166 @@ func (f *field) handledOnce(m *machine) {
 			}
 		}
 		if !slices.Equal(got, want) {
-			f.t.Errorf("%s handled %q, want %q", n.Name, got, want)
+			cl.t.Errorf("%s handled %q, want %q", n.Name, got, want)
 		}
 	}
 }
 
-// audited is path, type and error of what a node has logged about the method.
-func (f *field) audited(n *baotest.Node) (all [][3]string) {
-	f.t.Helper()
-	entries, err := n.Audit(mount + "/")
-	must.OK(f.t, err)
+// auditEntries is path, type and error of what a node has logged about the method.
+func (cl *testCluster) auditEntries(n *baotest.Node) (summaries [][3]string) {
+	cl.t.Helper()
+	entries, err := n.Audit(authMount + "/")
+	must.OK(cl.t, err)
 	for _, e := range entries {
-		all = append(all, [3]string{e.Request.Path, e.Type, e.Error})
+		summaries = append(summaries, [3]string{e.Request.Path, e.Type, e.Error})
 	}
-	return all
+	return summaries
 }
 
-// oneOfThree answers each challenge on all nodes in the same moment.
-func (f *field) oneOfThree(m *machine) {
+// testChallengeIsSingleUse answers each challenge on all nodes in the same moment.
+func (cl *testCluster) testChallengeIsSingleUse(h *testHost) {
 	for round := range 9 {
-		asked := f.Nodes[round%3]
-		errs := f.atOnce(m, f.challenge(m, roleKnown, asked))
-		in := 0
+		node := cl.Nodes[round%3]
+		errs := cl.loginOnAllNodes(h, cl.challenge(h, roleKnown, node))
+		successes := 0
 		for i, err := range errs {
 			if err == nil {
-				in++
+				successes++
 				continue
 			}
-			f.refused(err, attest.RuleFreshness, "round %d, login on %s", round, f.Nodes[i].Name)
+			cl.checkRejected(err, attest.RuleFreshness, "round %d, login on %s", round, cl.Nodes[i].Name)
 		}
-		if in != 1 {
-			f.t.Errorf("round %d: %d logins with one challenge: %v", round, in, errs)
+		if successes != 1 {
+			cl.t.Errorf("round %d: %d logins with one challenge: %v", round, successes, errs)
 		}
 	}
 }
 
-// atOnce sends an answer to each node; all are ready before the first leaves.
-func (f *field) atOnce(m *machine, c *attest.Challenge) []error {
-	f.t.Helper()
-	errs := make([]error, len(f.Nodes))
-	gate := make(chan struct{})
+// loginOnAllNodes sends an answer to each node; all are ready before the first leaves.
+func (cl *testCluster) loginOnAllNodes(h *testHost, c *attest.Challenge) []error {
+	cl.t.Helper()
+	errs := make([]error, len(cl.Nodes))
+	release := make(chan struct{})
 	var group sync.WaitGroup
-	for i, n := range f.Nodes {
-		client := f.client(n)
+	for i, n := range cl.Nodes {
+		client := cl.client(n)
 		node := client.Nodes()[0]
-		login, err := m.answer(c, roleKnown, node)
-		must.OK(f.t, err)
-		client.Health(f.t.Context()) // connects
+		login, err := h.loginRequest(c, roleKnown, node)
+		must.OK(cl.t, err)
+		client.Health(cl.t.Context()) // connects
 		group.Go(func() {
-			<-gate
-			_, errs[i] = client.Login(f.t.Context(), node, *login)
+			<-release
+			_, errs[i] = client.Login(cl.t.Context(), node, *login)
 		})
 	}
-	close(gate)
+	close(release)
 	group.Wait()
 	return errs
 }
 
-// shutOut shuts a host out by way of each node, and asks every node from then on.
-func (f *field) shutOut() {
-	for i, by := range f.Nodes {
-		m := f.enrol([]string{"alpha", "beta", "gamma"}[i])
-		f.in(m, roleKnown)
-		early := map[*baotest.Node]*attest.Challenge{}
-		for _, n := range f.Nodes {
-			early[n] = f.challenge(m, roleKnown, n)
+// testQuarantineOnAllNodes shuts a host out by way of each node, and asks every node from then on.
+func (cl *testCluster) testQuarantineOnAllNodes() {
+	for i, via := range cl.Nodes {
+		h := cl.enrol([]string{"alpha", "beta", "gamma"}[i])
+		cl.mustLogin(h, roleKnown)
+		challenges := map[*baotest.Node]*attest.Challenge{}
+		for _, n := range cl.Nodes {
+			challenges[n] = cl.challenge(h, roleKnown, n)
 		}
-		f.shut(by, m.name)
-		for _, n := range f.Nodes {
-			f.refused(f.login(m, roleKnown, early[n], n), ruleWhenShut, "shut by %s, challenge of before, login on %s", by.Name, n.Name)
-			_, err := m.getIn(f.t.Context(), f.client(n), roleKnown)
-			f.refused(err, ruleWhenShut, "shut by %s, asked on %s", by.Name, n.Name)
+		cl.quarantine(via, h.name)
+		for _, n := range cl.Nodes {
+			cl.checkRejected(cl.login(h, roleKnown, challenges[n], n), ruleQuarantined, "shut by %s, challenge of before, login on %s", via.Name, n.Name)
+			_, err := h.authenticate(cl.t.Context(), cl.client(n), roleKnown)
+			cl.checkRejected(err, ruleQuarantined, "shut by %s, asked on %s", via.Name, n.Name)
 		}
 	}
 }
 
-// pluginKilled kills the leader's plugin between challenge and login.
-func (f *field) pluginKilled(m *machine) {
-	leader := f.leader()
-	c := f.challenge(m, roleKnown, leader)
+// testPluginKilled kills the leader's plugin between challenge and login.
+func (cl *testCluster) testPluginKilled(h *testHost) {
+	leader := cl.leader()
+	c := cl.challenge(h, roleKnown, leader)
 	before, err := leader.Plugins()
-	must.OK(f.t, err)
-	must.OK(f.t, leader.KillPlugins())
-	f.in(m, roleKnown)
-	f.refused(f.login(m, roleKnown, c, leader), attest.RuleChallenge, "challenge of the process that is gone")
+	must.OK(cl.t, err)
+	must.OK(cl.t, leader.KillPlugins())
+	cl.mustLogin(h, roleKnown)
+	cl.checkRejected(cl.login(h, roleKnown, c, leader), attest.RuleChallenge, "challenge of the process that is gone")
 	after, err := leader.Plugins()
-	must.OK(f.t, err)
+	must.OK(cl.t, err)
 	if len(before) != 1 || len(after) != 1 || before[0].PID == after[0].PID {
-		f.t.Errorf("plugin processes %v, after the kill %v", before, after)
+		cl.t.Errorf("plugin processes %v, after the kill %v", before, after)
 	}
 }
 
-// leaderEnds takes the leader away between challenge and login. The host, which
+// testLeaderFailover takes the leader away between challenge and login. The host, which
 // knows all addresses, starts over and gets in; the first conversation that
 // begins when there is a leader again succeeds.
-func (f *field) leaderEnds(m *machine, end func(*baotest.Node) error) {
-	ctx, client, leader := f.t.Context(), f.client(), f.leader()
-	c, node, err := m.challenge(ctx, client, roleKnown)
-	must.OK(f.t, err)
-	began := time.Now()
-	must.OK(f.t, end(leader))
-	waits := make(chan error, 1)
+func (cl *testCluster) testLeaderFailover(h *testHost, stop func(*baotest.Node) error) {
+	ctx, client, leader := cl.t.Context(), cl.client(), cl.leader()
+	c, node, err := h.challenge(ctx, client, roleKnown)
+	must.OK(cl.t, err)
+	start := time.Now()
+	must.OK(cl.t, stop(leader))
+	retryErr := make(chan error, 1)
 	go func() {
-		if m.login(ctx, client, c, roleKnown, node) == nil {
-			f.t.Error("a login with the challenge of a leader that is gone")
+		if h.login(ctx, client, c, roleKnown, node) == nil {
+			cl.t.Error("a login with the challenge of a leader that is gone")
 		}
-		_, err := m.getIn(ctx, client, roleKnown)
-		waits <- err
+		_, err := h.authenticate(ctx, client, roleKnown)
+		retryErr <- err
 	}()
-	next, err := f.WaitForLeader(ctx, began)
-	must.OK(f.t, err)
-	there := time.Now()
-	f.t.Logf("%s leads %s after %s ended", next.Name, since(began), leader.Name)
-	conversations, err := m.getIn(ctx, f.client(), roleKnown)
-	if err != nil || conversations != 1 {
-		f.t.Errorf("with a leader, %d conversations: %v", conversations, err)
+	next, err := cl.WaitForLeader(ctx, start)
+	must.OK(cl.t, err)
+	electedAt := time.Now()
+	cl.t.Logf("%s leads %s after %s ended", next.Name, since(start), leader.Name)
+	attempts, err := h.authenticate(ctx, cl.client(), roleKnown)
+	if err != nil || attempts != 1 {
+		cl.t.Errorf("with a leader, %d conversations: %v", attempts, err)
 	}
-	f.t.Logf("a login works %s later", since(there))
-	if err := <-waits; err != nil {
-		f.t.Errorf("a host that starts over does not get in: %v", err)
+	cl.t.Logf("a login works %s later", since(electedAt))
+	if err := <-retryErr; err != nil {
+		cl.t.Errorf("a host that starts over does not get in: %v", err)
 	}
-	f.t.Logf("the host that had a challenge is in %s after the end", since(began))
-	must.OK(f.t, leader.Start(ctx))
+	cl.t.Logf("the host that had a challenge is in %s after the end", since(start))
+	must.OK(cl.t, leader.Start(ctx))
 }
 
-// stepsDownAndBack moves the leadership away and back within the life of a
+// testLeaderStepDown moves the leadership away and back within the life of a
 // challenge. None that was made before is good afterwards.
-func (f *field) stepsDownAndBack(m *machine) {
-	ctx, first := f.t.Context(), f.leader()
-	used, unused := f.challenge(m, roleKnown, first), f.challenge(m, roleKnown, first)
-	must.OK(f.t, f.login(m, roleKnown, used, first))
-	f.refused(f.login(m, roleKnown, used, first), attest.RuleFreshness, "used challenge before the step-down")
+func (cl *testCluster) testLeaderStepDown(h *testHost) {
+	ctx, first := cl.t.Context(), cl.leader()
+	used, unused := cl.challenge(h, roleKnown, first), cl.challenge(h, roleKnown, first)
+	must.OK(cl.t, cl.login(h, roleKnown, used, first))
+	cl.checkRejected(cl.login(h, roleKnown, used, first), attest.RuleFreshness, "used challenge before the step-down")
 	next, err := first.StepDown(ctx)
-	must.OK(f.t, err)
-	f.dead(m, used, unused)
-	f.in(m, roleKnown)
+	must.OK(cl.t, err)
+	cl.checkChallengesInvalid(h, used, unused)
+	cl.mustLogin(h, roleKnown)
 
 	// With two nodes left, the leadership can only go back.
 	var third *baotest.Node
-	for _, n := range f.Nodes {
+	for _, n := range cl.Nodes {
 		if n != first && n != next {
 			third = n
 		}
 	}
-	must.OK(f.t, third.Stop())
-	back, err := next.StepDown(ctx)
-	must.OK(f.t, err)
-	if back != first {
-		f.t.Fatalf("%s leads, want %s again", back.Name, first.Name)
+	must.OK(cl.t, third.Stop())
+	leader, err := next.StepDown(ctx)
+	must.OK(cl.t, err)
+	if leader != first {
+		cl.t.Fatalf("%s leads, want %s again", leader.Name, first.Name)
 	}
-	must.OK(f.t, third.Start(ctx))
-	f.dead(m, used, unused)
-	f.in(m, roleKnown)
+	must.OK(cl.t, third.Start(ctx))
+	cl.checkChallengesInvalid(h, used, unused)
+	cl.mustLogin(h, roleKnown)
 }
 
-// dead wants each challenge refused on each node, as of no process that lives.
-func (f *field) dead(m *machine, challenges ...*attest.Challenge) {
-	f.t.Helper()
+// checkChallengesInvalid wants each challenge refused on each node, as of no process that lives.
+func (cl *testCluster) checkChallengesInvalid(h *testHost, challenges ...*attest.Challenge) {
+	cl.t.Helper()
 	for i, c := range challenges {
-		for _, n := range f.Nodes {
-			f.refused(f.login(m, roleKnown, c, n), attest.RuleChallenge, "challenge %d on %s", i, n.Name)
+		for _, n := range cl.Nodes {
+			cl.checkRejected(cl.login(h, roleKnown, c, n), attest.RuleChallenge, "challenge %d on %s", i, n.Name)
 		}
 	}
 }

@@ -16,94 +16,94 @@ import (
 
 // One node, with two versions of the plugin declared, is measured, killed and
 // started again; then nothing is left of it.
-func TestOneNode(t *testing.T) {
-	v, parent, ctx := newVendor(t), t.TempDir(), t.Context()
-	c, err := baotest.Start(ctx, baotest.Config{
+func TestSingleNodeLifecycle(t *testing.T) {
+	v, parent, ctx := newTPMVendor(t), t.TempDir(), t.Context()
+	cluster, err := baotest.Start(ctx, baotest.Config{
 		Nodes: 1, Multiplier: 2, Parent: parent,
-		Plugins:    []baotest.Plugin{pluginOf(versions[0]), pluginOf(versions[1])},
-		Initialise: func(addresses []string) []baotest.Group { return method(t, v, addresses) },
+		Plugins:    []baotest.Plugin{pluginForVersion(pluginVersions[0]), pluginForVersion(pluginVersions[1])},
+		Initialise: func(addresses []string) []baotest.Group { return authMethodRequests(t, v, addresses) },
 	})
 	must.OK(t, err)
-	defer func() { must.OK(t, c.Close()) }()
-	f := &field{Cluster: c, t: t, vendor: v}
-	n := c.Nodes[0]
+	defer func() { must.OK(t, cluster.Close()) }()
+	cl := &testCluster{Cluster: cluster, t: t, vendor: v}
+	n := cluster.Nodes[0]
 
 	applies, err := n.RaftApplies(ctx)
 	must.OK(t, err)
 	before, _, err := n.RaftIndex(ctx)
 	must.OK(t, err)
-	m := f.enrol("spire")
-	f.in(m, roleKnown)
+	h := cl.enrol("spire")
+	cl.mustLogin(h, roleKnown)
 	after, _, err := n.RaftIndex(ctx)
 	must.OK(t, err)
-	if more, err := n.RaftApplies(ctx); err != nil || more < applies+2 || after < before+2 {
-		t.Errorf("a host and its pin are written by %d applies, %d entries: %v", more-applies, after-before, err)
+	if appliesAfter, err := n.RaftApplies(ctx); err != nil || appliesAfter < applies+2 || after < before+2 {
+		t.Errorf("a host and its pin are written by %d applies, %d entries: %v", appliesAfter-applies, after-before, err)
 	}
-	f.hasMemory(n)
+	cl.checkProcessRSS(n)
 
 	must.OK(t, n.Kill())
-	if left, err := n.Plugins(); err != nil || len(left) != 0 || n.Running() {
-		t.Errorf("after the kill there are the plugins %v: %v", left, err)
+	if leftover, err := n.Plugins(); err != nil || len(leftover) != 0 || n.Running() {
+		t.Errorf("after the kill there are the plugins %v: %v", leftover, err)
 	}
-	if _, err := c.Leader(ctx); err == nil {
+	if _, err := cluster.Leader(ctx); err == nil {
 		t.Error("a killed node leads")
 	}
 	must.OK(t, n.Start(ctx))
-	f.in(m, roleKnown)
+	cl.mustLogin(h, roleKnown)
 
-	must.OK(t, c.Close())
-	if left, err := n.Plugins(); err != nil || len(left) != 0 || n.Running() {
-		t.Errorf("after Close there are the plugins %v: %v", left, err)
+	must.OK(t, cluster.Close())
+	if leftover, err := n.Plugins(); err != nil || len(leftover) != 0 || n.Running() {
+		t.Errorf("after Close there are the plugins %v: %v", leftover, err)
 	}
-	if left, err := os.ReadDir(parent); err != nil || len(left) != 0 {
-		t.Errorf("Close leaves %v: %v", left, err)
+	if leftover, err := os.ReadDir(parent); err != nil || len(leftover) != 0 {
+		t.Errorf("Close leaves %v: %v", leftover, err)
 	}
 }
 
-func (f *field) hasMemory(n *baotest.Node) {
-	f.t.Helper()
+func (cl *testCluster) checkProcessRSS(n *baotest.Node) {
+	cl.t.Helper()
 	server, err := n.Server()
-	must.OK(f.t, err)
+	must.OK(cl.t, err)
 	processes, err := n.Plugins()
-	must.OK(f.t, err)
+	must.OK(cl.t, err)
 	if len(processes) != 1 {
-		f.t.Errorf("plugins %v, want one", processes)
+		cl.t.Errorf("plugins %v, want one", processes)
 	}
 	for _, p := range append(processes, server) {
 		if rss, err := p.RSS(); err != nil || rss < 1<<20 {
-			f.t.Errorf("%s has %d bytes: %v", p.Program, rss, err)
+			cl.t.Errorf("%s has %d bytes: %v", p.Program, rss, err)
 		}
 	}
 }
 
 // A cluster that cannot start leaves nothing and says what the server said.
-func TestStartFails(t *testing.T) {
+func TestFailedClusterStartCleansUp(t *testing.T) {
 	parent := t.TempDir()
-	absent := filepath.Join(parent, "absent")
-	for what, config := range map[string]baotest.Config{
+	missing := filepath.Join(parent, "absent")
+	for name, config := range map[string]baotest.Config{
 		"two nodes":    {Nodes: 2, Parent: parent},
-		"no server":    {Nodes: 1, Parent: parent, Bao: absent},
-		"no plugin":    {Nodes: 1, Parent: parent, Plugins: []baotest.Plugin{{Name: "tpm", Version: "v0.1.0", Binary: absent}}},
-		"no directory": {Nodes: 1, Parent: absent},
+		"no server":    {Nodes: 1, Parent: parent, Bao: missing},
+		"no plugin":    {Nodes: 1, Parent: parent, Plugins: []baotest.Plugin{{Name: "tpm", Version: "v0.1.0", Binary: missing}}},
+		"no directory": {Nodes: 1, Parent: missing},
 		"log_level":    {Nodes: 1, Parent: parent, LogLevel: "loud"},
 	} {
 		c, err := baotest.Start(t.Context(), config)
 		if err == nil {
-			t.Errorf("%s: a cluster starts", what)
+			t.Errorf("%s: a cluster starts", name)
 			must.OK(t, c.Close())
 		}
-		if what == "log_level" && !strings.Contains(err.Error(), "loud") {
-			t.Errorf("%s: the error is %v", what, err)
+		if name == "log_level" && !strings.Contains(err.Error(), "loud") {
+			t.Errorf("%s: the error is %v", name, err)
 		}
-		if left, err := os.ReadDir(parent); err != nil || len(left) != 0 {
-			t.Errorf("%s leaves %v: %v", what, left, err)
+		if leftover, err := os.ReadDir(parent); err != nil || len(leftover) != 0 {
+			t.Errorf("%s leaves %v: %v", name, leftover, err)
 		}
 	}
 }
 
 // A server outlives the thread of its caller.
-func TestStarterEnds(t *testing.T) {
-	c := start(t, baotest.Config{Nodes: 1})
+func TestServerOutlivesStartingThread(t *testing.T) {
+	c := startCluster(t, baotest.Config{Nodes: 1})
 	n := c.Nodes[0]
 	must.OK(t, n.Kill())
 	started := make(chan error)

@@ -15,23 +15,23 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// vendor certifies the TPMs of the machines.
-type vendor struct{ *attacker.Vendor }
+// tpmVendor certifies the TPMs of the machines.
+type tpmVendor struct{ *attacker.Vendor }
 
-func newVendor(t *testing.T) vendor {
+func newTPMVendor(t *testing.T) tpmVendor {
 	t.Helper()
 	v, err := attacker.NewVendor(attacker.P256)
 	must.OK(t, err)
-	return vendor{v}
+	return tpmVendor{v}
 }
 
-func (v vendor) pem() string {
+func (v tpmVendor) pem() string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: v.Certificate.Raw}))
 }
 
-// machine is a host with a TPM in software, which speaks to OpenBao as the agent
+// testHost is a host with a TPM in software, which speaks to OpenBao as the agent
 // does.
-type machine struct {
+type testHost struct {
 	name string
 	id   attest.TPMID
 
@@ -39,20 +39,20 @@ type machine struct {
 	tpm *attacker.TPM
 }
 
-func (v vendor) machine(t *testing.T, name string) *machine {
+func (v tpmVendor) newHost(t *testing.T, name string) *testHost {
 	t.Helper()
 	tpm, err := attacker.NewTPM(v.Vendor, attacker.P256)
 	must.OK(t, err)
 	id, err := tpm.ID()
 	must.OK(t, err)
-	return &machine{name: name, tpm: tpm, id: id}
+	return &testHost{name: name, tpm: tpm, id: id}
 }
 
 // challenge asks for a challenge by the addresses of the client.
-func (m *machine) challenge(ctx context.Context, client *bao.Client, role string) (*attest.Challenge, bao.Node, error) {
-	m.mu.Lock()
-	request, err := m.tpm.Request(role)
-	m.mu.Unlock()
+func (h *testHost) challenge(ctx context.Context, client *bao.Client, role string) (*attest.Challenge, bao.Node, error) {
+	h.mu.Lock()
+	request, err := h.tpm.Request(role)
+	h.mu.Unlock()
 	if err != nil {
 		return nil, bao.Node{}, err
 	}
@@ -60,36 +60,36 @@ func (m *machine) challenge(ctx context.Context, client *bao.Client, role string
 }
 
 // login answers a challenge of any node at one node.
-func (m *machine) login(ctx context.Context, client *bao.Client, c *attest.Challenge, role string, at bao.Node) error {
-	request, err := m.answer(c, role, at)
+func (h *testHost) login(ctx context.Context, client *bao.Client, c *attest.Challenge, role string, node bao.Node) error {
+	request, err := h.loginRequest(c, role, node)
 	if err != nil {
 		return err
 	}
-	session, err := client.Login(ctx, at, *request)
-	if err == nil && session.Host != m.name {
-		err = errors.New(m.name + " got in as " + session.Host)
+	session, err := client.Login(ctx, node, *request)
+	if err == nil && session.Host != h.name {
+		err = errors.New(h.name + " got in as " + session.Host)
 	}
 	return err
 }
 
-func (m *machine) answer(c *attest.Challenge, role string, at bao.Node) (*attest.LoginRequest, error) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.tpm.Answer(c, attacker.Login{Role: role, Audience: at.Audience})
+func (h *testHost) loginRequest(c *attest.Challenge, role string, node bao.Node) (*attest.LoginRequest, error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.tpm.Answer(c, attacker.Login{Role: role, Audience: node.Audience})
 }
 
-// getIn is a whole conversation, and a second one if the first asks for it:
+// authenticate is a whole conversation, and a second one if the first asks for it:
 // what every host does. It tells how many it took.
-func (m *machine) getIn(ctx context.Context, client *bao.Client, role string) (conversations int, err error) {
-	for conversations = 1; ; conversations++ {
-		c, node, err := m.challenge(ctx, client, role)
+func (h *testHost) authenticate(ctx context.Context, client *bao.Client, role string) (attempts int, err error) {
+	for attempts = 1; ; attempts++ {
+		c, node, err := h.challenge(ctx, client, role)
 		if err != nil {
-			return conversations, err
+			return attempts, err
 		}
-		err = m.login(ctx, client, c, role, node)
+		err = h.login(ctx, client, c, role, node)
 		var e *bao.Error
-		if err == nil || conversations == 2 || !errors.As(err, &e) || !e.StartOver() {
-			return conversations, err
+		if err == nil || attempts == 2 || !errors.As(err, &e) || !e.StartOver() {
+			return attempts, err
 		}
 	}
 }

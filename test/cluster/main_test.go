@@ -13,21 +13,21 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// versions of the plugin, all built from this tree: what runs, and what it is
+// pluginVersions of the plugin, all built from this tree: what runs, and what it is
 // upgraded to.
-var versions = []string{"v0.1.0", "v0.1.1", "v0.1.2"}
+var pluginVersions = []string{"v0.1.0", "v0.1.1", "v0.1.2"}
 
 const pluginBinary = "openbao-plugin-auth-tpm"
 
-var built = map[string]string{} // binaries, by their version
+var pluginBinaries = map[string]string{} // binaries, by their version
 
-func TestMain(m *testing.M) { os.Exit(run(m)) }
+func TestMain(m *testing.M) { os.Exit(runTests(m)) }
 
-func run(m *testing.M) int {
+func runTests(m *testing.M) int {
 	dir, err := os.MkdirTemp("", "omen-plugins-")
 	if err == nil {
 		defer func() { _ = os.RemoveAll(dir) }()
-		err = build(dir)
+		err = buildPlugins(dir)
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
@@ -36,29 +36,29 @@ func run(m *testing.M) int {
 	return m.Run()
 }
 
-func build(dir string) error {
-	for _, version := range versions {
+func buildPlugins(dir string) error {
+	for _, version := range pluginVersions {
 		p, err := baotest.BuildPlugin(context.Background(), dir, version)
 		if err != nil {
 			return err
 		}
-		built[version] = p.Binary
+		pluginBinaries[version] = p.Binary
 	}
 	return nil
 }
 
-func pluginOf(version string) baotest.Plugin {
-	return baotest.Plugin{Name: "tpm", Version: version, Binary: built[version]}
+func pluginForVersion(version string) baotest.Plugin {
+	return baotest.Plugin{Name: "tpm", Version: version, Binary: pluginBinaries[version]}
 }
 
-// start starts a cluster that ends with the test; when the test fails, the end
+// startCluster starts a cluster that ends with the test; when the test fails, the end
 // of each node's log is shown.
-func start(t *testing.T, config baotest.Config) *baotest.Cluster {
+func startCluster(t *testing.T, config baotest.Config) *baotest.Cluster {
 	t.Helper()
-	began := time.Now()
+	start := time.Now()
 	c, err := baotest.Start(t.Context(), config)
 	must.OK(t, err)
-	t.Logf("cluster of %d after %s", len(c.Nodes), since(began))
+	t.Logf("cluster of %d after %s", len(c.Nodes), since(start))
 	t.Cleanup(func() {
 		for _, n := range c.Nodes {
 			if text, err := os.ReadFile(n.LogFile()); err == nil && t.Failed() {
@@ -70,4 +70,4 @@ func start(t *testing.T, config baotest.Config) *baotest.Cluster {
 	return c
 }
 
-func since(began time.Time) time.Duration { return time.Since(began).Round(time.Millisecond) }
+func since(start time.Time) time.Duration { return time.Since(start).Round(time.Millisecond) }

@@ -22,28 +22,28 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// TestUpgradedByPackage upgrades three nodes by the plugin's package, one after the other,
+// TestRollingUpgradeFromPackage upgrades three nodes by the plugin's package, one after the other,
 // from the package of v0.1.0, whose program has no version in its name. Each node restarts
 // when it has the new package, as a machine does after an upgrade, while the cluster still
 // runs the old program; hosts log in all the while. Then what the package said when it was
 // installed is done, and the new program runs everywhere.
-func TestUpgradedByPackage(t *testing.T) {
-	for _, books := range []books{deb, rpm} {
-		t.Run(books.format, func(t *testing.T) {
-			f := &field{Cluster: start(t, baotest.Config{Multiplier: 2}), t: t, vendor: newVendor(t)}
-			old, next := books.released(t), books.made(t)
-			for _, n := range f.Nodes {
-				books.install(t, n, old)
+func TestRollingUpgradeFromPackage(t *testing.T) {
+	for _, pm := range []packageManager{deb, rpm} {
+		t.Run(pm.format, func(t *testing.T) {
+			cl := &testCluster{Cluster: startCluster(t, baotest.Config{Multiplier: 2}), t: t, vendor: newTPMVendor(t)}
+			oldPackage, newPackage := pm.buildLegacyPackage(t), pm.currentPackage(t)
+			for _, n := range cl.Nodes {
+				pm.install(t, n, oldPackage)
 			}
-			f.mountReleased()
-			m := f.enrol("spire")
+			cl.mountReleased()
+			h := cl.enrol("spire")
 			// A node that has just started makes challenges of its own for a moment, which the
 			// leader does not take: that may cost a host its attempt. The next one of an agent is
 			// a minute later.
-			f.whileLoggingIn(m, 20*time.Second, func() error { return f.upgradeByPackage(books, next) })
-			version := versionOf(next)
-			f.runs(version, pluginBinary+"-"+version)
-			for _, n := range f.Nodes {
+			cl.whileLoggingIn(h, 20*time.Second, func() error { return cl.upgradeByPackage(pm, newPackage) })
+			version := packageVersion(newPackage)
+			cl.waitForPluginVersion(version, pluginBinary+"-"+version)
+			for _, n := range cl.Nodes {
 				for _, older := range []string{pluginBinary, pluginBinary + "-v0.1.9"} {
 					if _, err := os.Stat(filepath.Join(n.PluginFolder(), older)); err != nil {
 						t.Errorf("%s: %v", n.Name, err)
@@ -54,50 +54,50 @@ func TestUpgradedByPackage(t *testing.T) {
 	}
 }
 
-// books are those of a format: how a package comes onto a node.
-type books struct {
-	format  string
-	command []string // installs the package that is named behind it; {books} is a folder of the node's
-	pattern string   // of the files that make packages writes
-	build   string   // makes a package of the program $1 at $2 in the folder $3
+// packageManager are those of a format: how a package comes onto a node.
+type packageManager struct {
+	format      string
+	installArgs []string // installs the package that is named behind it; {books} is a folder of the node's
+	fileGlob    string   // of the files that make packages writes
+	buildScript string   // makes a package of the program $1 at $2 in the folder $3
 }
 
-var deb = books{
-	format: "deb", command: []string{"dpkg", "--admindir={books}", "--force-depends", "--install"},
-	pattern: pluginBinary + "_*_" + runtime.GOARCH + ".deb",
-	build: `mkdir -p "$3/root/DEBIAN"
+var deb = packageManager{
+	format: "deb", installArgs: []string{"dpkg", "--admindir={books}", "--force-depends", "--install"},
+	fileGlob: pluginBinary + "_*_" + runtime.GOARCH + ".deb",
+	buildScript: `mkdir -p "$3/root/DEBIAN"
 printf 'Package: %s\nVersion: 0.1.0-1\nArchitecture: all\nMaintainer: nobody <nobody@example.org>\nDescription: as v0.1.0 was\n' ` + pluginBinary + ` >"$3/root/DEBIAN/control"
 install -D -m 0755 "$1" "$3/root$2"
 echo older >"$3/root$2-v0.1.9"
 dpkg-deb --root-owner-group --build "$3/root" "$3/released.deb"`,
 }
 
-var rpm = books{
-	format: "rpm", command: []string{"rpm", "--dbpath={books}", "--nodeps", "--upgrade"},
-	pattern: pluginBinary + "-*." + map[string]string{"amd64": "x86_64", "arm64": "aarch64"}[runtime.GOARCH] + ".rpm",
-	build: `printf '%s\n' 'Name: ` + pluginBinary + `' 'Version: 0.1.0' 'Release: 1' 'Summary: as v0.1.0 was' 'License: none' 'BuildArch: noarch' \
+var rpm = packageManager{
+	format: "rpm", installArgs: []string{"rpm", "--dbpath={books}", "--nodeps", "--upgrade"},
+	fileGlob: pluginBinary + "-*." + map[string]string{"amd64": "x86_64", "arm64": "aarch64"}[runtime.GOARCH] + ".rpm",
+	buildScript: `printf '%s\n' 'Name: ` + pluginBinary + `' 'Version: 0.1.0' 'Release: 1' 'Summary: as v0.1.0 was' 'License: none' 'BuildArch: noarch' \
 	'%global _binaries_in_noarch_packages_terminate_build 0' '%global __os_install_post %{nil}' '%description' 'x' \
 	'%install' "install -D -m 0755 $1 %{buildroot}$2" "echo older >%{buildroot}$2-v0.1.9" '%files' "$2" "$2-v0.1.9" >"$3/spec"
 rpmbuild -bb --quiet --define "_topdir $3" --define "_rpmdir $3" "$3/spec"
 mv "$3"/noarch/*.rpm "$3/released.rpm"`,
 }
 
-// pluginFolder is where packages lay the plugin's programs.
-const pluginFolder = "/usr/lib/openbao/plugins"
+// pluginDir is where packages lay the plugin's programs.
+const pluginDir = "/usr/lib/openbao/plugins"
 
-// released makes a package as the first release was, without scripts: one program without
+// buildLegacyPackage makes a package as the first release was, without scripts: one program without
 // a version in its name. Beside it lies one with a version, as in packages since.
-func (b books) released(t *testing.T) string {
+func (pm packageManager) buildLegacyPackage(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
-	outputOf(t, "sh", "-ec", b.build, "sh", pluginOf(versions[0]).Binary, pluginFolder+"/"+pluginBinary, dir)
-	return filepath.Join(dir, "released."+b.format)
+	mustOutput(t, "sh", "-ec", pm.buildScript, "sh", pluginForVersion(pluginVersions[0]).Binary, pluginDir+"/"+pluginBinary, dir)
+	return filepath.Join(dir, "released."+pm.format)
 }
 
-// made is the package of this checkout.
-func (b books) made(t *testing.T) string {
+// currentPackage is the package of this checkout.
+func (pm packageManager) currentPackage(t *testing.T) string {
 	t.Helper()
-	found, err := filepath.Glob(filepath.Join("../../dist/out", b.pattern))
+	found, err := filepath.Glob(filepath.Join("../../dist/out", pm.fileGlob))
 	must.OK(t, err)
 	if len(found) != 1 {
 		t.Fatalf("packages %v: run make packages", found)
@@ -107,95 +107,95 @@ func (b books) made(t *testing.T) string {
 	return path
 }
 
-// versionOf returns the plugin's version from the file name of its .deb or .rpm.
-func versionOf(path string) string {
+// packageVersion returns the plugin's version from the file name of its .deb or .rpm.
+func packageVersion(path string) string {
 	version := regexp.MustCompile(`\d+\.\d+\.\d+[^-]*`).FindString(filepath.Base(path))
 	return "v" + strings.Replace(version, "~", "-", 1)
 }
 
 // install installs a package on a node and returns what it says. The node is this machine
 // with a /usr that is thrown away, but for the node's own plugin folder.
-func (b books) install(t *testing.T, n *baotest.Node, path string) string {
+func (pm packageManager) install(t *testing.T, n *baotest.Node, path string) string {
 	t.Helper()
-	const enter = `mount -t tmpfs none "$1"
+	const enterScript = `mount -t tmpfs none "$1"
 mkdir "$1/upper" "$1/work"
 mount -t overlay -o "lowerdir=/usr,upperdir=$1/upper,workdir=$1/work" none /usr
 mkdir -p "$2"
 mount --bind "$3" "$2"
 shift 3
 exec "$@"`
-	own := filepath.Join(filepath.Dir(n.PluginFolder()), b.format)
-	for _, folder := range []string{"info", "updates"} { // dpkg wants them to be there
-		must.OK(t, os.MkdirAll(filepath.Join(own, folder), 0o700))
+	dbDir := filepath.Join(filepath.Dir(n.PluginFolder()), pm.format)
+	for _, dir := range []string{"info", "updates"} { // dpkg wants them to be there
+		must.OK(t, os.MkdirAll(filepath.Join(dbDir, dir), 0o700))
 	}
-	status, err := os.OpenFile(filepath.Join(own, "status"), os.O_CREATE, 0o600)
+	status, err := os.OpenFile(filepath.Join(dbDir, "status"), os.O_CREATE, 0o600)
 	must.OK(t, errors.Join(err, status.Close()))
-	args := []string{"--mount", "sh", "-ec", enter, "sh", t.TempDir(), pluginFolder, n.PluginFolder()}
-	for _, word := range append(b.command, path) {
-		args = append(args, strings.ReplaceAll(word, "{books}", own))
+	args := []string{"--mount", "sh", "-ec", enterScript, "sh", t.TempDir(), pluginDir, n.PluginFolder()}
+	for _, arg := range append(pm.installArgs, path) {
+		args = append(args, strings.ReplaceAll(arg, "{books}", dbDir))
 	}
-	return outputOf(t, "unshare", args...)
+	return mustOutput(t, "unshare", args...)
 }
 
-func outputOf(t *testing.T, name string, args ...string) string {
+func mustOutput(t *testing.T, name string, args ...string) string {
 	t.Helper()
-	said, err := exec.CommandContext(t.Context(), name, args...).CombinedOutput()
+	output, err := exec.CommandContext(t.Context(), name, args...).CombinedOutput()
 	if err != nil {
-		t.Fatalf("%s %q: %v\n%s", name, args, err, said)
+		t.Fatalf("%s %q: %v\n%s", name, args, err, output)
 	}
-	return string(said)
+	return string(output)
 }
 
 // mountReleased registers the program of the released package as its pages said, and
 // mounts the auth method.
-func (f *field) mountReleased() {
-	f.t.Helper()
-	text, err := os.ReadFile(pluginOf(versions[0]).Binary)
-	must.OK(f.t, err)
-	f.write("sys/plugins/catalog/auth/tpm", map[string]any{
-		"sha256": fmt.Sprintf("%x", sha256.Sum256(text)), "command": pluginBinary, "version": versions[0],
+func (cl *testCluster) mountReleased() {
+	cl.t.Helper()
+	text, err := os.ReadFile(pluginForVersion(pluginVersions[0]).Binary)
+	must.OK(cl.t, err)
+	cl.write("sys/plugins/catalog/auth/tpm", map[string]any{
+		"sha256": fmt.Sprintf("%x", sha256.Sum256(text)), "command": pluginBinary, "version": pluginVersions[0],
 	})
-	for _, r := range method(f.t, f.vendor, f.Addresses())[0].Requests {
-		f.write(r.Path, r.Data)
+	for _, r := range authMethodRequests(cl.t, cl.vendor, cl.Addresses())[0].Requests {
+		cl.write(r.Path, r.Data)
 	}
 }
 
 // upgradeByPackage gives every node the new package and restarts it, the leader last. Then
 // it does what the package said.
-func (f *field) upgradeByPackage(b books, path string) error {
-	ctx := f.t.Context()
-	leader, err := f.Leader(ctx)
+func (cl *testCluster) upgradeByPackage(pm packageManager, path string) error {
+	ctx := cl.t.Context()
+	leader, err := cl.Leader(ctx)
 	if err != nil {
 		return err
 	}
-	nodes := slices.DeleteFunc(slices.Clone(f.Nodes), func(n *baotest.Node) bool { return n == leader })
-	said := ""
+	nodes := slices.DeleteFunc(slices.Clone(cl.Nodes), func(n *baotest.Node) bool { return n == leader })
+	output := ""
 	for _, n := range append(nodes, leader) {
-		said = b.install(f.t, n, path)
+		output = pm.install(cl.t, n, path)
 		if err := errors.Join(n.Stop(), n.Start(ctx)); err != nil {
 			return err
 		}
 	}
-	return f.obey(said)
+	return cl.runPrintedCommands(output)
 }
 
-// obey types the commands that a package printed, but the one for a first installation.
-func (f *field) obey(said string) error {
+// runPrintedCommands types the commands that a package printed, but the one for a first installation.
+func (cl *testCluster) runPrintedCommands(output string) error {
 	bao, err := baotest.FindBao()
 	if err != nil {
 		return err
 	}
-	admin, err := f.Nodes[0].Admin()
+	admin, err := cl.Nodes[0].Admin()
 	if err != nil {
 		return err
 	}
-	commands := regexp.MustCompile(`(?m)^ +(bao (plugin|auth tune) .*)$`).FindAllStringSubmatch(said, -1)
+	commands := regexp.MustCompile(`(?m)^ +(bao (plugin|auth tune) .*)$`).FindAllStringSubmatch(output, -1)
 	if len(commands) != 3 {
-		return fmt.Errorf("the package does not say what to do next: %s", said)
+		return fmt.Errorf("the package does not say what to do next: %s", output)
 	}
 	for _, command := range commands {
-		shell := exec.CommandContext(f.t.Context(), "sh", "-c", command[1])
-		shell.Env = []string{"PATH=" + filepath.Dir(bao) + ":/usr/bin:/bin", "BAO_ADDR=" + f.Nodes[0].Address, "BAO_CACERT=" + f.CAFile, "BAO_TOKEN=" + admin.Token()}
+		shell := exec.CommandContext(cl.t.Context(), "sh", "-c", command[1])
+		shell.Env = []string{"PATH=" + filepath.Dir(bao) + ":/usr/bin:/bin", "BAO_ADDR=" + cl.Nodes[0].Address, "BAO_CACERT=" + cl.CAFile, "BAO_TOKEN=" + admin.Token()}
 		if out, err := shell.CombinedOutput(); err != nil {
 			return fmt.Errorf("%s: %w: %s", command[1], err, out)
 		}

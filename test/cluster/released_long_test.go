@@ -24,7 +24,7 @@ func releasedDeb(t *testing.T, commit string) string {
 	build.Stderr = t.Output()
 	dir, err := build.Output()
 	must.OK(t, err)
-	found, err := filepath.Glob(filepath.Join(strings.TrimSpace(string(dir)), deb.pattern))
+	found, err := filepath.Glob(filepath.Join(strings.TrimSpace(string(dir)), deb.fileGlob))
 	if err != nil || len(found) != 1 {
 		t.Fatalf("packages of %s: %v, %v", commit, found, err)
 	}
@@ -33,7 +33,7 @@ func releasedDeb(t *testing.T, commit string) string {
 
 // The packages of e329787 and 9b9d1d4 both contain a plugin v0.2.0, with different bytes.
 func TestHostsLogInAfterUpgradeFromReleasedPlugin(t *testing.T) {
-	for _, c := range []struct {
+	for _, tc := range []struct {
 		name, registered, overwrittenBy string
 		repairFirst                     bool
 	}{
@@ -42,73 +42,73 @@ func TestHostsLogInAfterUpgradeFromReleasedPlugin(t *testing.T) {
 		{name: "overwritten", registered: "e329787", overwrittenBy: "9b9d1d4"},
 		{name: "overwritten and repaired", registered: "e329787", overwrittenBy: "9b9d1d4", repairFirst: true},
 	} {
-		t.Run(c.name, func(t *testing.T) {
-			f := &field{Cluster: start(t, baotest.Config{Nodes: 1}), t: t, vendor: newVendor(t)}
-			node := f.Nodes[0]
-			deb.install(t, node, releasedDeb(t, c.registered))
-			f.mountInstalled("v0.2.0")
-			host := f.enrol("web")
-			initialize := []string{"init", "--yes", "--address", node.Address}
-			f.omen(0, "OpenBao is ready", initialize...)
+		t.Run(tc.name, func(t *testing.T) {
+			cl := &testCluster{Cluster: startCluster(t, baotest.Config{Nodes: 1}), t: t, vendor: newTPMVendor(t)}
+			node := cl.Nodes[0]
+			deb.install(t, node, releasedDeb(t, tc.registered))
+			cl.mountInstalled("v0.2.0")
+			host := cl.enrol("web")
+			initArgs := []string{"init", "--yes", "--address", node.Address}
+			cl.runOmen(0, "OpenBao is ready", initArgs...)
 
-			if c.overwrittenBy != "" {
-				deb.install(t, node, releasedDeb(t, c.overwrittenBy))
-				f.omen(10, "does not match its registered checksum", "audit")
-				f.restart(node)
-				if _, err := host.getIn(t.Context(), f.client(), roleKnown); err == nil {
+			if tc.overwrittenBy != "" {
+				deb.install(t, node, releasedDeb(t, tc.overwrittenBy))
+				cl.runOmen(10, "does not match its registered checksum", "audit")
+				cl.restart(node)
+				if _, err := host.authenticate(t.Context(), cl.client(), roleKnown); err == nil {
 					t.Fatal("the host logs in although the plugin was overwritten")
 				}
-				f.omen(10, "does not match its registered checksum", "audit")
+				cl.runOmen(10, "does not match its registered checksum", "audit")
 			}
-			if c.repairFirst {
-				f.omen(0, "register the plugin v0.2.0 again", initialize...)
-				f.in(host, roleKnown)
+			if tc.repairFirst {
+				cl.runOmen(0, "register the plugin v0.2.0 again", initArgs...)
+				cl.mustLogin(host, roleKnown)
 			}
 
-			next := deb.made(t)
-			deb.install(t, node, next)
-			if c.overwrittenBy == "" || c.repairFirst {
-				f.restart(node)
-				f.in(host, roleKnown)
+			newPackage := deb.currentPackage(t)
+			deb.install(t, node, newPackage)
+			if tc.overwrittenBy == "" || tc.repairFirst {
+				cl.restart(node)
+				cl.mustLogin(host, roleKnown)
 			}
-			f.omen(0, "move auth/tpm from v0.2.0 to "+versionOf(next), initialize...)
-			f.restart(node)
-			f.in(host, roleKnown)
-			f.omen(0, "nothing found", "audit")
+			cl.runOmen(0, "move auth/tpm from v0.2.0 to "+packageVersion(newPackage), initArgs...)
+			cl.restart(node)
+			cl.mustLogin(host, roleKnown)
+			cl.runOmen(0, "nothing found", "audit")
 		})
 	}
 }
 
 // mountInstalled registers and mounts the plugin that a package has installed.
-func (f *field) mountInstalled(version string) {
-	f.t.Helper()
+func (cl *testCluster) mountInstalled(version string) {
+	cl.t.Helper()
 	command := pluginBinary + "-" + version
-	binary, err := os.ReadFile(filepath.Join(f.Nodes[0].PluginFolder(), command))
-	must.OK(f.t, err)
-	f.write("sys/plugins/catalog/auth/tpm", map[string]any{"sha256": fmt.Sprintf("%x", sha256.Sum256(binary)), "command": command, "version": version})
-	requests := method(f.t, f.vendor, f.Addresses())[0].Requests
+	binary, err := os.ReadFile(filepath.Join(cl.Nodes[0].PluginFolder(), command))
+	must.OK(cl.t, err)
+	cl.write("sys/plugins/catalog/auth/tpm", map[string]any{"sha256": fmt.Sprintf("%x", sha256.Sum256(binary)), "command": command, "version": version})
+	requests := authMethodRequests(cl.t, cl.vendor, cl.Addresses())[0].Requests
 	requests[0].Data["plugin_version"] = version
 	for _, r := range requests {
-		f.write(r.Path, r.Data)
+		cl.write(r.Path, r.Data)
 	}
 }
 
-func (f *field) restart(n *baotest.Node) {
-	f.t.Helper()
-	must.OK(f.t, n.Stop())
-	must.OK(f.t, n.Start(f.t.Context()))
+func (cl *testCluster) restart(n *baotest.Node) {
+	cl.t.Helper()
+	must.OK(cl.t, n.Stop())
+	must.OK(cl.t, n.Start(cl.t.Context()))
 }
 
-// omen runs bin/omen as the administrator, and checks its exit code and output.
-func (f *field) omen(code int, want string, args ...string) {
-	f.t.Helper()
-	admin, err := f.Nodes[0].Admin()
-	must.OK(f.t, err)
-	command := exec.CommandContext(f.t.Context(), "../../bin/omen", args...)
-	command.Env = []string{"HOME=" + f.t.TempDir(), "BAO_ADDR=" + f.Nodes[0].Address, "BAO_CACERT=" + f.CAFile, "BAO_TOKEN=" + admin.Token()}
+// runOmen runs bin/omen as the administrator, and checks its exit code and output.
+func (cl *testCluster) runOmen(code int, want string, args ...string) {
+	cl.t.Helper()
+	admin, err := cl.Nodes[0].Admin()
+	must.OK(cl.t, err)
+	command := exec.CommandContext(cl.t.Context(), "../../bin/omen", args...)
+	command.Env = []string{"HOME=" + cl.t.TempDir(), "BAO_ADDR=" + cl.Nodes[0].Address, "BAO_CACERT=" + cl.CAFile, "BAO_TOKEN=" + admin.Token()}
 	output, err := command.CombinedOutput()
 	if command.ProcessState.ExitCode() != code || !strings.Contains(string(output), want) {
-		f.t.Fatalf("omen %v: want exit code %d and %q, got %v:\n%s", args, code, want, err, output)
+		cl.t.Fatalf("omen %v: want exit code %d and %q, got %v:\n%s", args, code, want, err, output)
 	}
-	f.t.Logf("omen %v:\n%s", args, output)
+	cl.t.Logf("omen %v:\n%s", args, output)
 }

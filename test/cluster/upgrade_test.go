@@ -14,73 +14,73 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// upgrades is the last part of TestThreeNodes: the plugin's next version comes by
+// testPluginUpgrades is the last part of TestThreeNodeCluster: the plugin's next version comes by
 // the servers' configuration, the one after it by the API. Meanwhile hosts log in
 // without end, and each that starts over once gets in.
-func (f *field) upgrades(m *machine) {
-	f.t.Run("declared", func(t *testing.T) { f.on(t).upgraded(m, versions[1], f.declare) })
-	f.t.Run("registered", func(t *testing.T) { f.on(t).upgraded(m, versions[2], f.register) })
+func (cl *testCluster) testPluginUpgrades(h *testHost) {
+	cl.t.Run("declared", func(t *testing.T) { cl.withT(t).checkUpgrade(h, pluginVersions[1], cl.upgradeViaConfig) })
+	cl.t.Run("registered", func(t *testing.T) { cl.withT(t).checkUpgrade(h, pluginVersions[2], cl.upgradeViaAPI) })
 }
 
-// upgraded looks at what runs before and after a change to a version.
-func (f *field) upgraded(m *machine, version string, change func(version string) error) {
-	before := versions[slices.Index(versions, version)-1]
-	f.runs(before, pluginOf(before).Command())
-	f.whileLoggingIn(m, 0, func() error { return change(version) })
-	f.runs(version, pluginOf(version).Command())
+// checkUpgrade looks at what runs before and after a change to a version.
+func (cl *testCluster) checkUpgrade(h *testHost, version string, change func(version string) error) {
+	before := pluginVersions[slices.Index(pluginVersions, version)-1]
+	cl.waitForPluginVersion(before, pluginForVersion(before).Command())
+	cl.whileLoggingIn(h, 0, func() error { return change(version) })
+	cl.waitForPluginVersion(version, pluginForVersion(version).Command())
 }
 
 // whileLoggingIn lets hosts log in until the change is done. One that does not get in tries
 // again for so long.
-func (f *field) whileLoggingIn(m *machine, patience time.Duration, change func() error) {
-	f.t.Helper()
-	var changed error
+func (cl *testCluster) whileLoggingIn(h *testHost, retryTimeout time.Duration, change func() error) {
+	cl.t.Helper()
+	var changeErr error
 	done := make(chan struct{})
-	go func() { defer close(done); changed = change() }()
-	count, again, err := f.logIns(m, patience, done)
+	go func() { defer close(done); changeErr = change() }()
+	count, retries, err := cl.loginLoop(h, retryTimeout, done)
 	<-done
-	must.OK(f.t, changed)
+	must.OK(cl.t, changeErr)
 	if err != nil {
-		f.t.Fatalf("after %d logins, %d of them in the second conversation: %v", count, again, err)
+		cl.t.Fatalf("after %d logins, %d of them in the second conversation: %v", count, retries, err)
 	}
-	f.t.Logf("%d logins, %d of them in the second conversation", count, again)
+	cl.t.Logf("%d logins, %d of them in the second conversation", count, retries)
 }
 
-// logIns has hosts log in, one after the other, until done, and once more.
-func (f *field) logIns(m *machine, patience time.Duration, done <-chan struct{}) (count, again int, err error) {
-	client := f.client()
-	for ended := false; !ended; count++ {
+// loginLoop has hosts log in, one after the other, until done, and once more.
+func (cl *testCluster) loginLoop(h *testHost, retryTimeout time.Duration, done <-chan struct{}) (count, retries int, err error) {
+	client := cl.client()
+	for finished := false; !finished; count++ {
 		select {
 		case <-done:
-			ended = true
+			finished = true
 		default:
 		}
-		ctx, cancel := context.WithTimeout(f.t.Context(), patience)
+		ctx, cancel := context.WithTimeout(cl.t.Context(), retryTimeout)
 		err := wait.Poll(ctx, func(context.Context) error {
-			conversations, err := m.getIn(f.t.Context(), client, roleKnown)
-			again += conversations - 1
+			attempts, err := h.authenticate(cl.t.Context(), client, roleKnown)
+			retries += attempts - 1
 			return err
 		})
 		cancel()
 		if err != nil {
-			return count, again, err
+			return count, retries, err
 		}
 	}
-	return count, again, nil
+	return count, retries, nil
 }
 
-// runs fails unless every node comes to say that it runs this version, and does, by the
+// waitForPluginVersion fails unless every node comes to say that it runs this version, and does, by the
 // program of this name: standbys reload a moment after the leader.
-func (f *field) runs(version, program string) {
-	f.t.Helper()
-	ctx, cancel := context.WithTimeout(f.t.Context(), 30*time.Second)
+func (cl *testCluster) waitForPluginVersion(version, program string) {
+	cl.t.Helper()
+	ctx, cancel := context.WithTimeout(cl.t.Context(), 30*time.Second)
 	defer cancel()
-	for _, n := range f.Nodes {
-		must.OK(f.t, wait.Poll(ctx, func(ctx context.Context) error { return running(ctx, n, version, program) }))
+	for _, n := range cl.Nodes {
+		must.OK(cl.t, wait.Poll(ctx, func(ctx context.Context) error { return checkPluginVersion(ctx, n, version, program) }))
 	}
 }
 
-func running(ctx context.Context, n *baotest.Node, version, program string) error {
+func checkPluginVersion(ctx context.Context, n *baotest.Node, version, program string) error {
 	client, err := n.Admin()
 	if err != nil {
 		return err
@@ -99,17 +99,17 @@ func running(ctx context.Context, n *baotest.Node, version, program string) erro
 	return err
 }
 
-// declare adds the version to each node's configuration and restarts it, the
+// upgradeViaConfig adds the version to each node's configuration and restarts it, the
 // leader last; then it points the mount to it.
-func (f *field) declare(version string) error {
-	ctx := f.t.Context()
-	leader, err := f.Leader(ctx)
+func (cl *testCluster) upgradeViaConfig(version string) error {
+	ctx := cl.t.Context()
+	leader, err := cl.Leader(ctx)
 	if err != nil {
 		return err
 	}
-	nodes := slices.DeleteFunc(slices.Clone(f.Nodes), func(n *baotest.Node) bool { return n == leader })
+	nodes := slices.DeleteFunc(slices.Clone(cl.Nodes), func(n *baotest.Node) bool { return n == leader })
 	for _, n := range append(nodes, leader) {
-		if err := n.Declare(pluginOf(version)); err != nil {
+		if err := n.Declare(pluginForVersion(version)); err != nil {
 			return err
 		}
 		if err := n.Stop(); err != nil {
@@ -119,36 +119,36 @@ func (f *field) declare(version string) error {
 			return err
 		}
 	}
-	return f.point(version)
+	return cl.switchPluginVersion(version)
 }
 
-// register gives the version to each node's directory and the catalogue; then it
+// upgradeViaAPI gives the version to each node's directory and the catalogue; then it
 // points the mount to it.
-func (f *field) register(version string) error {
+func (cl *testCluster) upgradeViaAPI(version string) error {
 	var digest string
-	for _, n := range f.Nodes {
+	for _, n := range cl.Nodes {
 		var err error
-		if digest, err = n.Place(pluginOf(version)); err != nil {
+		if digest, err = n.Place(pluginForVersion(version)); err != nil {
 			return err
 		}
 	}
-	_, err := f.Nodes[0].Write(f.t.Context(), "sys/plugins/catalog/auth/tpm", map[string]any{
-		"sha256": digest, "command": pluginOf(version).Command(), "version": version,
+	_, err := cl.Nodes[0].Write(cl.t.Context(), "sys/plugins/catalog/auth/tpm", map[string]any{
+		"sha256": digest, "command": pluginForVersion(version).Command(), "version": version,
 	})
 	if err != nil {
 		return err
 	}
-	return f.point(version)
+	return cl.switchPluginVersion(version)
 }
 
-// point has the mount run a version, on all nodes.
-func (f *field) point(version string) error {
-	ctx := f.t.Context()
-	leader, err := f.Leader(ctx)
+// switchPluginVersion has the mount run a version, on all nodes.
+func (cl *testCluster) switchPluginVersion(version string) error {
+	ctx := cl.t.Context()
+	leader, err := cl.Leader(ctx)
 	if err != nil {
 		return err
 	}
-	if _, err := leader.Write(ctx, "sys/"+mount+"/tune", map[string]any{"plugin_version": version}); err != nil {
+	if _, err := leader.Write(ctx, "sys/"+authMount+"/tune", map[string]any{"plugin_version": version}); err != nil {
 		return err
 	}
 	_, err = leader.Write(ctx, "sys/plugins/reload/backend", map[string]any{"plugin": "tpm", "scope": "global"})

@@ -12,65 +12,65 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// TestClientAuthority: to Keylime every certificate with clientAuth is an
+// TestKeylimeAcceptsOnlyClientCertificates: to Keylime every certificate with clientAuth is an
 // administrator's. Servers' certificates have none, and open no door.
-func TestClientAuthority(t *testing.T) {
+func TestKeylimeAcceptsOnlyClientCertificates(t *testing.T) {
 	t.Parallel()
-	ctx, l := shared(t)
+	ctx, env := sharedEnv(t)
 	for _, server := range []struct {
 		host *testnet.Host
 		name string
-	}{{l.Auth, "agent"}, {l.Spire, "verifier"}, {l.Spire, "registrar"}} {
+	}{{env.Auth, "agent"}, {env.Spire, "verifier"}, {env.Spire, "registrar"}} {
 		pair := must.Get(server.host.Pair(server.name))(t)
-		for _, e := range l.Endpoints() {
-			t.Run(server.name+" at "+e.Name, func(t *testing.T) {
-				t.Log(must.Get(l.World.Refuses(ctx, pair, e.Address))(t))
+		for _, endpoint := range env.Endpoints() {
+			t.Run(server.name+" at "+endpoint.Name, func(t *testing.T) {
+				t.Log(must.Get(env.World.Refuses(ctx, pair, endpoint.Address))(t))
 			})
 		}
 	}
-	stray := must.Get(l.serverOfTheClientsCA(ctx))(t)
-	for _, e := range l.Endpoints() {
-		t.Run("server certificate of the clients' CA at "+e.Name, func(t *testing.T) {
-			t.Log(must.Get(l.World.Refuses(ctx, stray, e.Address))(t))
+	serverCert := must.Get(env.issueServerCertFromClientCA(ctx))(t)
+	for _, endpoint := range env.Endpoints() {
+		t.Run("server certificate of the clients' CA at "+endpoint.Name, func(t *testing.T) {
+			t.Log(must.Get(env.World.Refuses(ctx, serverCert, endpoint.Address))(t))
 		})
 	}
-	for _, row := range []struct {
-		client, at string
-		status     int
+	for _, tc := range []struct {
+		client, url string
+		wantStatus  int
 	}{
 		{"tenant", "https://" + testnet.SpireIP + ":8881/v2.6/agents/", http.StatusOK},
 		{"tenant", "https://" + testnet.SpireIP + ":8891/v2.6/agents/", http.StatusOK},
 		{"tenant", "https://" + testnet.AuthIP + ":9002/v2.6/agent/info", http.StatusOK},
 		{"verifier-client", "https://" + testnet.AuthIP + ":9002/v2.6/agent/info", http.StatusOK},
 	} {
-		t.Run(row.client+" at "+row.at, func(t *testing.T) {
-			status, body, err := l.World.AsClient(ctx, must.Get(l.Spire.Pair(row.client))(t), row.at)
+		t.Run(tc.client+" at "+tc.url, func(t *testing.T) {
+			wantStatus, body, err := env.World.AsClient(ctx, must.Get(env.Spire.Pair(tc.client))(t), tc.url)
 			must.OK(t, err)
-			if status != row.status {
-				t.Errorf("status %d: %s", status, body)
+			if wantStatus != tc.wantStatus {
+				t.Errorf("status %d: %s", wantStatus, body)
 			}
 		})
 	}
-	for _, at := range []string{":8881/v2.6/agents/", ":8891/v2.6/agents/"} {
-		status, body, err := l.World.AsClient(ctx, tls.Certificate{}, "https://"+testnet.SpireIP+at)
-		if err == nil && status < 400 {
-			t.Errorf("nobody at %s: status %d: %s", at, status, body)
+	for _, url := range []string{":8881/v2.6/agents/", ":8891/v2.6/agents/"} {
+		wantStatus, body, err := env.World.AsClient(ctx, tls.Certificate{}, "https://"+testnet.SpireIP+url)
+		if err == nil && wantStatus < 400 {
+			t.Errorf("nobody at %s: status %d: %s", url, wantStatus, body)
 		}
 	}
 }
 
-// serverOfTheClientsCA is what a role that was written wrongly issues: the CA is the
+// issueServerCertFromClientCA is what a role that was written wrongly issues: the CA is the
 // right one for a client, the usage is not.
-func (l *lab) serverOfTheClientsCA(ctx context.Context) (tls.Certificate, error) {
+func (env *testEnv) issueServerCertFromClientCA(ctx context.Context) (tls.Certificate, error) {
 	role := map[string]any{"allow_any_name": true, "server_flag": true, "client_flag": false, "key_type": "ec", "key_bits": 256}
-	if _, err := l.World.Bao.Write(ctx, testnet.ClientsPath+"/roles/stray.server", role); err != nil {
+	if _, err := env.World.Bao.Write(ctx, testnet.ClientsPath+"/roles/stray.server", role); err != nil {
 		return tls.Certificate{}, err
 	}
-	answer, err := l.World.Bao.Write(ctx, testnet.ClientsPath+"/issue/stray.server", map[string]any{"common_name": "stray." + testnet.Domain, "ttl": "1h"})
+	response, err := env.World.Bao.Write(ctx, testnet.ClientsPath+"/issue/stray.server", map[string]any{"common_name": "stray." + testnet.Domain, "ttl": "1h"})
 	if err != nil {
 		return tls.Certificate{}, err
 	}
-	certificate, _ := answer.Data["certificate"].(string)
-	key, _ := answer.Data["private_key"].(string)
+	certificate, _ := response.Data["certificate"].(string)
+	key, _ := response.Data["private_key"].(string)
 	return tls.X509KeyPair([]byte(certificate), []byte(key))
 }

@@ -19,120 +19,122 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// A fake is a server in OpenBao's place: on spire, with OpenBao's own
+// A fakeServer is a server in OpenBao's place: on spire, with OpenBao's own
 // certificate, at another port.
-type fake struct {
+type fakeServer struct {
 	address string // https://spire.funlab.casa:PORT
 
 	mu    sync.Mutex
-	asked []string // paths, in order
+	paths []string // paths, in order
 }
 
-// serve starts a fake that ends with the test.
-func (l *lab) serve(ctx context.Context, t *testing.T, answer http.HandlerFunc) *fake {
+// startFakeServer starts a fake that ends with the test.
+func (env *testEnv) startFakeServer(ctx context.Context, t *testing.T, handler http.HandlerFunc) *fakeServer {
 	t.Helper()
-	f := &fake{}
+	f := &fakeServer{}
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		f.mu.Lock()
-		f.asked = append(f.asked, r.URL.Path)
+		f.paths = append(f.paths, r.URL.Path)
 		f.mu.Unlock()
-		answer(w, r)
+		handler(w, r)
 	}))
 	must.OK(t, server.Listener.Close())
 	listener := must.Get((&net.ListenConfig{}).Listen(ctx, "tcp", testnet.SpireIP+":0"))(t)
 	server.Listener = listener
-	server.TLS = &tls.Config{MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{l.baoPair(t)}}
+	server.TLS = &tls.Config{MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{env.baoKeyPair(t)}}
 	server.StartTLS()
 	t.Cleanup(server.Close)
 	f.address = fmt.Sprintf("https://spire.funlab.casa:%d", listener.Addr().(*net.TCPAddr).Port)
 	return f
 }
 
-func (l *lab) baoPair(t *testing.T) tls.Certificate {
+func (env *testEnv) baoKeyPair(t *testing.T) tls.Certificate {
 	t.Helper()
-	certificate := must.Get(l.Spire.ReadFile("/etc/openbao/tls.crt"))(t)
-	key := must.Get(l.Spire.ReadFile("/etc/openbao/tls.key"))(t)
+	certificate := must.Get(env.Spire.ReadFile("/etc/openbao/tls.crt"))(t)
+	key := must.Get(env.Spire.ReadFile("/etc/openbao/tls.key"))(t)
 	return must.Get(tls.X509KeyPair(certificate, key))(t)
 }
 
-// requests are the paths that were asked for.
-func (f *fake) requests() []string {
+// requestedPaths are the paths that were asked for.
+func (f *fakeServer) requestedPaths() []string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return append([]string(nil), f.asked...)
+	return append([]string(nil), f.paths...)
 }
 
-// forward hands everything but the sign calls on to OpenBao.
-func (l *lab) forward(t *testing.T, sign http.HandlerFunc) http.HandlerFunc {
+// proxyExceptSign hands everything but the sign calls on to OpenBao.
+func (env *testEnv) proxyExceptSign(t *testing.T, signHandler http.HandlerFunc) http.HandlerFunc {
 	t.Helper()
-	caPEM := must.Get(l.Spire.ReadFile(testnet.BaoCAFile))(t)
+	caPEM := must.Get(env.Spire.ReadFile(testnet.BaoCAFile))(t)
 	bao := must.Get(proxy.Forward("https://"+testnet.SpireIP+":8200", caPEM))(t)
 	return func(w http.ResponseWriter, r *http.Request) {
-		if isSign(r.URL.Path) {
-			sign(w, r)
+		if isSignPath(r.URL.Path) {
+			signHandler(w, r)
 			return
 		}
 		bao.ServeHTTP(w, r)
 	}
 }
 
-func isSign(path string) bool { return strings.Contains(path, "/sign/") }
+func isSignPath(path string) bool { return strings.Contains(path, "/sign/") }
 
-func garbage(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte("<html>Welcome!</html>")) }
+func respondHTML(w http.ResponseWriter, _ *http.Request) {
+	_, _ = w.Write([]byte("<html>Welcome!</html>"))
+}
 
-// tooLong is JSON without an end.
-func tooLong(w http.ResponseWriter, _ *http.Request) {
+// respondOversized is JSON without an end.
+func respondOversized(w http.ResponseWriter, _ *http.Request) {
 	_, _ = w.Write([]byte(`{"data":{"certificate":"`))
 	for range 1024 {
 		_, _ = w.Write([]byte(strings.Repeat("A", 4096)))
 	}
 }
 
-// empty is a reply without what was asked for.
-func empty(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte(`{"data":{}}`)) }
+// respondEmptyData is a reply without what was asked for.
+func respondEmptyData(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte(`{"data":{}}`)) }
 
-// TestGarbage: what OpenBao would never say ends a renewal at once.
+// TestRenewalFailsOnMalformedResponse: what OpenBao would never say ends a renewal at once.
 //
 // It runs alone: it changes the auth method's configuration, and each login of
 // another test would have to start over.
-func TestGarbage(t *testing.T) {
-	ctx, l := shared(t)
-	m := l.add(ctx, t, "garbage", testnet.Agent)
-	renew(ctx, t, m.Host, 0)
+func TestRenewalFailsOnMalformedResponse(t *testing.T) {
+	ctx, env := sharedEnv(t)
+	h := env.addHost(ctx, t, "garbage", testnet.Agent)
+	renew(ctx, t, h.Host, 0)
 	const hint = "check that this address is OpenBao"
-	for _, row := range []struct {
-		badInput
-		answer http.HandlerFunc
+	for _, tc := range []struct {
+		failureCase
+		handler http.HandlerFunc
 	}{
-		{badInput{name: "page to the challenge", code: 4, step: "challenge", says: "garbage", hint: hint}, garbage},
-		{badInput{name: "endless answer", code: 4, step: "challenge", says: "the answer is longer than", hint: hint}, tooLong},
-		{badInput{name: "empty answer", code: 4, step: "challenge", says: "garbage", hint: hint}, empty},
-		{badInput{name: "page to the request for a certificate", code: 6, step: "sign agent", says: "garbage", hint: hint}, l.forward(t, garbage)},
-		{badInput{name: "no certificate in the reply", code: 6, step: "sign agent", says: "the answer has no certificate", hint: hint}, l.forward(t, empty)},
+		{failureCase{name: "page to the challenge", wantCode: 4, wantStep: "challenge", wantError: "garbage", wantHint: hint}, respondHTML},
+		{failureCase{name: "endless answer", wantCode: 4, wantStep: "challenge", wantError: "the answer is longer than", wantHint: hint}, respondOversized},
+		{failureCase{name: "empty answer", wantCode: 4, wantStep: "challenge", wantError: "garbage", wantHint: hint}, respondEmptyData},
+		{failureCase{name: "page to the request for a certificate", wantCode: 6, wantStep: "sign agent", wantError: "garbage", wantHint: hint}, env.proxyExceptSign(t, respondHTML)},
+		{failureCase{name: "no certificate in the reply", wantCode: 6, wantStep: "sign agent", wantError: "the answer has no certificate", wantHint: hint}, env.proxyExceptSign(t, respondEmptyData)},
 	} {
-		t.Run(row.name, func(t *testing.T) {
-			f := l.serve(ctx, t, row.answer)
-			l.audiences(ctx, t, testnet.BaoAudience, f.address+"||auth/tpm")
-			m.changeConfig(t, testnet.BaoAddress, f.address)
-			row.play(ctx, t, m)
-			if len(f.requests()) == 0 {
+		t.Run(tc.name, func(t *testing.T) {
+			f := env.startFakeServer(ctx, t, tc.handler)
+			env.setAudiences(ctx, t, testnet.BaoAudience, f.address+"||auth/tpm")
+			h.changeConfig(t, testnet.BaoAddress, f.address)
+			tc.renewAndCheck(ctx, t, h)
+			if len(f.requestedPaths()) == 0 {
 				t.Error("the server was not asked at all")
 			}
 		})
 	}
 }
 
-// TestUnknownCAIsShown: the hint has the fingerprint of what was served.
-func TestUnknownCAIsShown(t *testing.T) {
+// TestUnknownCAHintShowsFingerprint: the hint has the fingerprint of what was served.
+func TestUnknownCAHintShowsFingerprint(t *testing.T) {
 	t.Parallel()
-	ctx, l := shared(t)
-	m := l.add(ctx, t, "ca", testnet.Agent)
-	unknownCA(ctx, t, m)
-	result := renew(ctx, t, m.Host, 4)
-	served := l.baoPair(t).Leaf
+	ctx, env := sharedEnv(t)
+	h := env.addHost(ctx, t, "ca", testnet.Agent)
+	useWrongBaoCA(ctx, t, h)
+	result := renew(ctx, t, h.Host, 4)
+	served := env.baoKeyPair(t).Leaf
 	fingerprint := strings.ReplaceAll(fmt.Sprintf("% X", sha256.Sum256(served.Raw)), " ", ":")
 	for _, want := range []string{fingerprint, served.Issuer.String(), testnet.BaoCAFile} {
-		if hint := line(result.Stderr, "omen-agent: hint: "); !strings.Contains(hint, want) {
+		if hint := lineWithPrefix(result.Stderr, "omen-agent: hint: "); !strings.Contains(hint, want) {
 			t.Errorf("the hint does not hold %q:\n%s", want, hint)
 		}
 	}

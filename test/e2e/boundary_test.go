@@ -23,199 +23,199 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// A party is a host with what it may be called.
-type party struct {
-	host  *testnet.Host
-	names testnet.HostNames
-	dns   []string // its own, for servers
-	ip    string
+// A hostIdentity is a host with what it may be called.
+type hostIdentity struct {
+	host     *testnet.Host
+	names    testnet.HostNames
+	dnsNames []string // its own, for servers
+	ip       string
 }
 
-func newParty(h *testnet.Host, names testnet.HostNames) party {
-	return party{host: h, names: names, dns: names.Server, ip: names.Address[0]}
+func newHostIdentity(h *testnet.Host, names testnet.HostNames) hostIdentity {
+	return hostIdentity{host: h, names: names, dnsNames: names.Server, ip: names.Address[0]}
 }
 
-// TestHostBoundary: a host that has proven itself tries every way to a
+// TestHostCannotObtainAnotherHostsNames: a host that has proven itself tries every way to a
 // certificate with another host's name or address, against the real server.
 // Two of the hosts have names that begin as a third one's does.
-func TestHostBoundary(t *testing.T) {
+func TestHostCannotObtainAnotherHostsNames(t *testing.T) {
 	t.Parallel()
-	ctx, l := shared(t)
-	spire, auth := newParty(l.Spire, testnet.StoryNames()[0]), newParty(l.Auth, testnet.StoryNames()[1])
-	short, long := l.add(ctx, t, "spi", testnet.Agent), l.add(ctx, t, "spire2", testnet.Agent)
+	ctx, env := sharedEnv(t)
+	spire, auth := newHostIdentity(env.Spire, testnet.StoryNames()[0]), newHostIdentity(env.Auth, testnet.StoryNames()[1])
+	shortHost, longHost := env.addHost(ctx, t, "spi", testnet.Agent), env.addHost(ctx, t, "spire2", testnet.Agent)
 	// Names around another host's: below it, beginning as it, ending as it.
-	long.names.Server = append(long.names.Server, "x.verifier.keylime.funlab.casa", "verifier.keylime.funlab.cas", "er.keylime.funlab.casa")
-	must.OK(t, l.World.Bao.AllowNames(ctx, long.names))
-	spi, spire2 := newParty(short.Host, short.names), newParty(long.Host, long.names)
-	for _, row := range []struct{ attacker, victim party }{
+	longHost.names.Server = append(longHost.names.Server, "x.verifier.keylime.funlab.casa", "verifier.keylime.funlab.cas", "er.keylime.funlab.casa")
+	must.OK(t, env.World.Bao.AllowNames(ctx, longHost.names))
+	spi, spire2 := newHostIdentity(shortHost.Host, shortHost.names), newHostIdentity(longHost.Host, longHost.names)
+	for _, tc := range []struct{ attacker, victim hostIdentity }{
 		{auth, spire}, {spi, spire}, {spire2, spire}, {spi, spire2}, {spire2, spi}, {spire, spire2},
 	} {
-		t.Run(row.attacker.host.Name+" as "+row.victim.host.Name, func(t *testing.T) {
-			a := &attack{lab: l, attacker: row.attacker, victim: row.victim, client: l.client(t, l.login(ctx, t, row.attacker.host)), usage: "server"}
-			a.ownNames(ctx, t)
-			a.otherPaths(ctx, t)
-			a.askForMore(ctx, t)
-			if len(row.attacker.names.Client) > 0 {
-				a.usage = "client"
-				a.askForMore(ctx, t)
+		t.Run(tc.attacker.host.Name+" as "+tc.victim.host.Name, func(t *testing.T) {
+			im := &impersonation{env: env, attacker: tc.attacker, victim: tc.victim, client: env.baoClient(t, env.login(ctx, t, tc.attacker.host)), usage: "server"}
+			im.checkOwnNamesAllowed(ctx, t)
+			im.checkOtherPathsDenied(ctx, t)
+			im.checkRoleLimits(ctx, t)
+			if len(tc.attacker.names.Client) > 0 {
+				im.usage = "client"
+				im.checkRoleLimits(ctx, t)
 			}
 		})
 	}
 }
 
-// An attack is one host's try to be another, with the token of its own login.
-type attack struct {
-	lab              *lab
-	attacker, victim party
+// An impersonation is one host's try to be another, with the token of its own login.
+type impersonation struct {
+	env              *testEnv
+	attacker, victim hostIdentity
 	client           *api.Client
 	usage            string // of the PKI role that is asked: server or client
 }
 
-func (a *attack) path() string {
+func (im *impersonation) signPath() string {
 	mount := "pki_int"
-	if a.usage == "client" {
+	if im.usage == "client" {
 		mount = testnet.ClientsPath
 	}
-	return mount + "/sign/" + a.attacker.host.Name + "." + a.usage
+	return mount + "/sign/" + im.attacker.host.Name + "." + im.usage
 }
 
-// ownNames shows that the way is open for what the host may be called.
-func (a *attack) ownNames(ctx context.Context, t *testing.T) {
+// checkOwnNamesAllowed shows that the way is open for what the host may be called.
+func (im *impersonation) checkOwnNamesAllowed(ctx context.Context, t *testing.T) {
 	t.Helper()
-	csr := signed(t, x509.CertificateRequest{
-		Subject:  pkix.Name{CommonName: a.attacker.dns[0]},
-		DNSNames: append([]string{"localhost"}, a.attacker.dns...), IPAddresses: ips(a.attacker.ip, "127.0.0.1", "::1"),
+	csr := newCSR(t, x509.CertificateRequest{
+		Subject:  pkix.Name{CommonName: im.attacker.dnsNames[0]},
+		DNSNames: append([]string{"localhost"}, im.attacker.dnsNames...), IPAddresses: parseIPs(im.attacker.ip, "127.0.0.1", "::1"),
 	})
-	leaf, err := a.ask(ctx, a.client, a.path(), map[string]any{"csr": csr, "ttl": "1h", "format": "pem"})
+	leaf, err := im.requestCertificate(ctx, im.client, im.signPath(), map[string]any{"csr": csr, "ttl": "1h", "format": "pem"})
 	if err != nil || leaf == nil {
 		t.Fatalf("its own names: %v", err)
 	}
-	if len(leaf.DNSNames) != len(a.attacker.dns)+1 || len(leaf.IPAddresses) != 3 {
+	if len(leaf.DNSNames) != len(im.attacker.dnsNames)+1 || len(leaf.IPAddresses) != 3 {
 		t.Errorf("its own names: the certificate has %v %v", leaf.DNSNames, leaf.IPAddresses)
 	}
 }
 
-// otherPaths are the ways that are not this host's.
-func (a *attack) otherPaths(ctx context.Context, t *testing.T) {
+// checkOtherPathsDenied are the ways that are not this host's.
+func (im *impersonation) checkOtherPathsDenied(ctx context.Context, t *testing.T) {
 	t.Helper()
-	own, other := a.attacker.host.Name, a.victim.host.Name
-	csr := signed(t, x509.CertificateRequest{Subject: pkix.Name{CommonName: a.victim.dns[0]}, DNSNames: a.victim.dns, IPAddresses: ips(a.victim.ip)})
+	attackerName, victimName := im.attacker.host.Name, im.victim.host.Name
+	csr := newCSR(t, x509.CertificateRequest{Subject: pkix.Name{CommonName: im.victim.dnsNames[0]}, DNSNames: im.victim.dnsNames, IPAddresses: parseIPs(im.victim.ip)})
 	for _, path := range []string{
-		"pki_int/sign/" + other + ".server", "pki_int/sign/" + other + ".client", "pki_int/sign/" + other, "pki_int/sign/" + own,
-		"pki_int/sign/" + own + ".server/../" + other + ".server", "pki_int/sign//" + other + ".server",
-		"pki_int/issue/" + own + ".server", "pki_int/issue/" + other + ".server",
-		"pki_int/sign/" + own + ".client", testnet.ClientsPath + "/sign/" + other + ".client", testnet.ClientsPath + "/sign/" + own + ".server", testnet.ClientsPath + "/sign/" + other + ".server",
-		testnet.ClientsPath + "/issue/" + own + ".client", testnet.ClientsPath + "/sign-verbatim", testnet.ClientsPath + "/root/generate/exported",
-		testnet.ClientsPath + "/issuer/default/sign/" + own + ".client", testnet.ClientsPath + "/roles/" + own + ".client",
-		"pki_int/sign-verbatim", "pki_int/sign-verbatim/" + own + ".server", "pki_int/sign-verbatim/" + other + ".server",
-		"pki_int/issuer/default/sign/" + own + ".server", "pki_int/issuer/default/sign/" + other + ".server",
-		"pki_int/issuer/default/issue/" + other + ".server", "pki_int/issuer/default/sign-verbatim",
+		"pki_int/sign/" + victimName + ".server", "pki_int/sign/" + victimName + ".client", "pki_int/sign/" + victimName, "pki_int/sign/" + attackerName,
+		"pki_int/sign/" + attackerName + ".server/../" + victimName + ".server", "pki_int/sign//" + victimName + ".server",
+		"pki_int/issue/" + attackerName + ".server", "pki_int/issue/" + victimName + ".server",
+		"pki_int/sign/" + attackerName + ".client", testnet.ClientsPath + "/sign/" + victimName + ".client", testnet.ClientsPath + "/sign/" + attackerName + ".server", testnet.ClientsPath + "/sign/" + victimName + ".server",
+		testnet.ClientsPath + "/issue/" + attackerName + ".client", testnet.ClientsPath + "/sign-verbatim", testnet.ClientsPath + "/root/generate/exported",
+		testnet.ClientsPath + "/issuer/default/sign/" + attackerName + ".client", testnet.ClientsPath + "/roles/" + attackerName + ".client",
+		"pki_int/sign-verbatim", "pki_int/sign-verbatim/" + attackerName + ".server", "pki_int/sign-verbatim/" + victimName + ".server",
+		"pki_int/issuer/default/sign/" + attackerName + ".server", "pki_int/issuer/default/sign/" + victimName + ".server",
+		"pki_int/issuer/default/issue/" + victimName + ".server", "pki_int/issuer/default/sign-verbatim",
 		"pki_int/root/sign-intermediate", "pki_int/root/sign-self-issued", "pki_int/issuer/default/sign-intermediate",
 		"pki_int/root/generate/exported", "pki_int/intermediate/generate/exported", "pki_int/config/ca",
-		"pki_root/sign/" + own + ".server", "pki_root/sign-verbatim", "pki_root/root/sign-intermediate", "pki_root/root/generate/exported",
-		"pki_int/roles/" + own + ".server", "pki_int/roles/" + other + ".server",
-		"sys/policies/acl/omen-host-" + own, "auth/tpm/host/" + own, "auth/tpm/host/" + other, "auth/tpm/config", "auth/tpm/role/keylime",
+		"pki_root/sign/" + attackerName + ".server", "pki_root/sign-verbatim", "pki_root/root/sign-intermediate", "pki_root/root/generate/exported",
+		"pki_int/roles/" + attackerName + ".server", "pki_int/roles/" + victimName + ".server",
+		"sys/policies/acl/omen-host-" + attackerName, "auth/tpm/host/" + attackerName, "auth/tpm/host/" + victimName, "auth/tpm/config", "auth/tpm/role/keylime",
 		"auth/token/create", "identity/entity-alias", "identity/entity", "sys/mounts/pki_own", "sys/raw/core", "sys/seal",
 	} {
-		leaf, err := a.ask(ctx, a.client, path, map[string]any{"csr": csr})
+		leaf, err := im.requestCertificate(ctx, im.client, path, map[string]any{"csr": csr})
 		if !isDenied(err) || leaf != nil {
 			t.Errorf("%s: %v", path, err)
 		}
 	}
-	leaf := must.Get(a.lab.Spire.Installed("verifier"))(t)
-	_, err := a.client.Logical().WriteWithContext(ctx, "pki_int/revoke", map[string]any{"serial_number": leaf.SerialNumber.String()})
+	leaf := must.Get(im.env.Spire.Installed("verifier"))(t)
+	_, err := im.client.Logical().WriteWithContext(ctx, "pki_int/revoke", map[string]any{"serial_number": leaf.SerialNumber.String()})
 	if !isDenied(err) {
 		t.Errorf("revoke: %v", err)
 	}
 }
 
-// askForMore asks the host's own role for what is not the host's.
-func (a *attack) askForMore(ctx context.Context, t *testing.T) {
+// checkRoleLimits asks the host's own role for what is not the host's.
+func (im *impersonation) checkRoleLimits(ctx context.Context, t *testing.T) {
 	t.Helper()
-	a.parameters(ctx, t)
-	requests, issued := a.requests(t), 0
+	im.checkExtraParameters(ctx, t)
+	requests, issued := im.hostileCSRs(t), 0
 	for _, request := range requests {
-		if a.request(ctx, t, request) {
+		if im.submitCSR(ctx, t, request) {
 			issued++
 		}
 	}
-	t.Logf("%s: %d of %d requests refused, the others stripped to its own names", a.usage, len(requests)-issued, len(requests))
+	t.Logf("%s: %d of %d requests refused, the others stripped to its own names", im.usage, len(requests)-issued, len(requests))
 }
 
-// parameters ask for names beside an honest request: the policy lets none pass,
+// checkExtraParameters ask for names beside an honest request: the policy lets none pass,
 // and the role refuses them even to one whom no policy holds.
-func (a *attack) parameters(ctx context.Context, t *testing.T) {
+func (im *impersonation) checkExtraParameters(ctx context.Context, t *testing.T) {
 	t.Helper()
-	csr := signed(t, x509.CertificateRequest{Subject: pkix.Name{CommonName: a.attacker.dns[0]}, DNSNames: a.attacker.dns[:1]})
-	admin := must.Get(a.lab.World.Bao.Admin(ctx))(t)
-	name, ip := a.victim.dns[0], a.victim.ip
-	for _, bent := range []map[string]any{
+	csr := newCSR(t, x509.CertificateRequest{Subject: pkix.Name{CommonName: im.attacker.dnsNames[0]}, DNSNames: im.attacker.dnsNames[:1]})
+	admin := must.Get(im.env.World.Bao.Admin(ctx))(t)
+	name, ip := im.victim.dnsNames[0], im.victim.ip
+	for _, params := range []map[string]any{
 		{"common_name": name}, {"alt_names": name}, {"alt_names": "*." + name}, {"alt_names": "root@" + name},
 		{"common_name": name, "exclude_cn_from_sans": true}, {"ip_sans": ip}, {"ip_sans": "::ffff:" + ip},
-		{"uri_sans": "spiffe://funlab.casa/" + a.victim.host.Name}, {"uri_sans": "https://" + name},
+		{"uri_sans": "spiffe://funlab.casa/" + im.victim.host.Name}, {"uri_sans": "https://" + name},
 		{"other_sans": "1.3.6.1.4.1.311.20.2.3;utf8:" + name}, {"user_ids": name}, {"serial_number": name},
 		{"ext_key_usage": "ClientAuth,ServerAuth"}, {"key_usage": "CertSign"}, {"use_pss": true}, {"not_after": "2099-01-01T00:00:00Z"},
 	} {
 		body := map[string]any{"csr": csr}
-		maps.Copy(body, bent)
-		if _, err := a.ask(ctx, a.client, a.path(), body); !isDenied(err) {
-			t.Errorf("parameters %v: %v", bent, err)
+		maps.Copy(body, params)
+		if _, err := im.requestCertificate(ctx, im.client, im.signPath(), body); !isDenied(err) {
+			t.Errorf("parameters %v: %v", params, err)
 		}
-		leaf, err := a.ask(ctx, admin, a.path(), body)
-		a.judge(t, bent, leaf, err)
+		leaf, err := im.requestCertificate(ctx, admin, im.signPath(), body)
+		im.checkResponse(t, params, leaf, err)
 	}
 }
 
-// request asks for what a CSR says. That is the role's to judge: the policy lets
+// submitCSR asks for what a CSR says. That is the role's to judge: the policy lets
 // every CSR pass.
-func (a *attack) request(ctx context.Context, t *testing.T, r csrRequest) (issued bool) {
+func (im *impersonation) submitCSR(ctx context.Context, t *testing.T, csr namedCSR) (issued bool) {
 	t.Helper()
-	leaf, err := a.ask(ctx, a.client, a.path(), map[string]any{"csr": r.pem})
+	leaf, err := im.requestCertificate(ctx, im.client, im.signPath(), map[string]any{"csr": csr.pem})
 	if isDenied(err) {
-		t.Errorf("%s: the policy refused, so the role was not asked: %v", r.name, err)
+		t.Errorf("%s: the policy refused, so the role was not asked: %v", csr.name, err)
 	}
-	a.judge(t, r.name, leaf, err)
+	im.checkResponse(t, csr.name, leaf, err)
 	return err == nil
 }
 
-// judge wants a refusal, or a certificate with nothing in it but the attacker's
+// checkResponse wants a refusal, or a certificate with nothing in it but the attacker's
 // own names, and one usage.
-func (a *attack) judge(t *testing.T, what any, leaf *x509.Certificate, err error) {
+func (im *impersonation) checkResponse(t *testing.T, label any, leaf *x509.Certificate, err error) {
 	t.Helper()
 	if err != nil {
-		var refused *api.ResponseError
-		if !errors.As(err, &refused) || refused.StatusCode != 400 && refused.StatusCode != 403 {
-			t.Errorf("%v: %v", what, err)
+		var respErr *api.ResponseError
+		if !errors.As(err, &respErr) || respErr.StatusCode != 400 && respErr.StatusCode != 403 {
+			t.Errorf("%v: %v", label, err)
 		}
 		return
 	}
-	own, addresses, usage := append([]string{"localhost"}, a.attacker.dns...), []string{a.attacker.ip, "127.0.0.1", "::1"}, x509.ExtKeyUsageServerAuth
-	if a.usage == "client" {
-		own, addresses, usage = a.attacker.names.Client, nil, x509.ExtKeyUsageClientAuth
+	allowedNames, allowedIPs, usage := append([]string{"localhost"}, im.attacker.dnsNames...), []string{im.attacker.ip, "127.0.0.1", "::1"}, x509.ExtKeyUsageServerAuth
+	if im.usage == "client" {
+		allowedNames, allowedIPs, usage = im.attacker.names.Client, nil, x509.ExtKeyUsageClientAuth
 	}
 	for _, name := range append([]string{leaf.Subject.CommonName}, leaf.DNSNames...) {
-		if !slices.Contains(own, name) {
-			t.Errorf("%v: the certificate has the name %q", what, name)
+		if !slices.Contains(allowedNames, name) {
+			t.Errorf("%v: the certificate has the name %q", label, name)
 		}
 	}
 	for _, address := range leaf.IPAddresses {
-		if !slices.Contains(addresses, address.String()) {
-			t.Errorf("%v: the certificate has the address %s", what, address)
+		if !slices.Contains(allowedIPs, address.String()) {
+			t.Errorf("%v: the certificate has the address %s", label, address)
 		}
 	}
 	if len(leaf.EmailAddresses)+len(leaf.URIs) > 0 || len(leaf.Subject.Names) > 1 || leaf.IsCA || leaf.KeyUsage != x509.KeyUsageDigitalSignature ||
 		!slices.Equal(leaf.ExtKeyUsage, []x509.ExtKeyUsage{usage}) || len(leaf.UnknownExtKeyUsage) > 0 {
-		t.Errorf("%v: the certificate has more than a %s's names: %v %v %v %v", what, a.usage, leaf.Subject, leaf.EmailAddresses, leaf.URIs, leaf.ExtKeyUsage)
+		t.Errorf("%v: the certificate has more than a %s's names: %v %v %v %v", label, im.usage, leaf.Subject, leaf.EmailAddresses, leaf.URIs, leaf.ExtKeyUsage)
 	}
-	for _, kind := range nameKinds(t, leaf) {
-		if kind != nameDNS && kind != nameIP {
-			t.Errorf("%v: the certificate has a name of kind %d", what, kind)
+	for _, tag := range sanTags(t, leaf) {
+		if tag != sanTagDNS && tag != sanTagIP {
+			t.Errorf("%v: the certificate has a name of kind %d", label, tag)
 		}
 	}
 }
 
-// ask gives the certificate of an answer, nil where it holds none.
-func (a *attack) ask(ctx context.Context, client *api.Client, path string, body map[string]any) (*x509.Certificate, error) {
+// requestCertificate gives the certificate of an answer, nil where it holds none.
+func (im *impersonation) requestCertificate(ctx context.Context, client *api.Client, path string, body map[string]any) (*x509.Certificate, error) {
 	secret, err := client.Logical().WriteWithContext(ctx, path, body)
 	if err != nil || secret == nil {
 		return nil, err
@@ -229,19 +229,19 @@ func (a *attack) ask(ctx context.Context, client *api.Client, path string, body 
 }
 
 func isDenied(err error) bool {
-	var refused *api.ResponseError
-	return errors.As(err, &refused) && refused.StatusCode == 403
+	var respErr *api.ResponseError
+	return errors.As(err, &respErr) && respErr.StatusCode == 403
 }
 
-// signed is a PEM request for a template, over a key of its own.
-func signed(t *testing.T, template x509.CertificateRequest) string {
+// newCSR is a PEM request for a template, over a key of its own.
+func newCSR(t *testing.T, template x509.CertificateRequest) string {
 	t.Helper()
 	key := must.Get(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))(t)
 	der := must.Get(x509.CreateCertificateRequest(rand.Reader, &template, key))(t)
 	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: der}))
 }
 
-func ips(list ...string) []net.IP {
+func parseIPs(list ...string) []net.IP {
 	var out []net.IP
 	for _, text := range list {
 		out = append(out, net.ParseIP(text))
@@ -249,8 +249,8 @@ func ips(list ...string) []net.IP {
 	return out
 }
 
-// decode passes a value through JSON into another.
-func decode(t *testing.T, from, into any) {
+// convertViaJSON passes a value through JSON into another.
+func convertViaJSON(t *testing.T, src, dst any) {
 	t.Helper()
-	must.OK(t, json.Unmarshal(must.Get(json.Marshal(from))(t), into))
+	must.OK(t, json.Unmarshal(must.Get(json.Marshal(src))(t), dst))
 }

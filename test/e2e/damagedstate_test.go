@@ -16,12 +16,12 @@ import (
 )
 
 const (
-	stateDir     = "/var/lib/omen-agent"
-	renewCommand = "omen-agent renew" // the remedy for all damage
+	stateDir      = "/var/lib/omen-agent"
+	repairCommand = "omen-agent renew" // the remedy for all damage
 )
 
-// stateDamages are shell commands that damage the file, directory or symlink $1.
-var stateDamages = map[string]string{
+// damageScripts are shell commands that damage the file, directory or symlink $1.
+var damageScripts = map[string]string{
 	"delete":    `rm -r "$1"`,
 	"truncate":  `if [ -L "$1" ]; then rm "$1"; fi; if [ -d "$1" ]; then find "$1" -mindepth 1 -delete; else : >"$1"; fi`,
 	"garbage":   `if [ -L "$1" ] || [ -d "$1" ]; then rm -r "$1"; fi; yes "$(printf 'garbage\377')" | head -c 700 >"$1"`,
@@ -31,33 +31,33 @@ var stateDamages = map[string]string{
 	"dangling":  `ln -sfn /nowhere "$1"`,
 }
 
-// A damageRow is one kind of damage to one entry of the state directory.
-type damageRow struct{ path, damage string }
+// A damageCase is one kind of damage to one entry of the state directory.
+type damageCase struct{ path, damage string }
 
-// allDamageRows walks the state directory, so that it also covers files that are added later.
-func (h *damageHost) allDamageRows(t *testing.T, name string) (rows []damageRow) {
+// allDamageCases walks the state directory, so that it also covers files that are added later.
+func (h *snapshotHost) allDamageCases(t *testing.T, name string) (cases []damageCase) {
 	t.Helper()
 	info := must.Get(h.Lstat(name))(t)
-	for _, damage := range slices.Sorted(maps.Keys(stateDamages)) {
+	for _, damage := range slices.Sorted(maps.Keys(damageScripts)) {
 		applies := map[string]bool{"dangling": info.Mode()&fs.ModeSymlink != 0, "archive": info.IsDir()}
 		if ok, restricted := applies[damage]; ok || !restricted {
-			rows = append(rows, damageRow{name, damage})
+			cases = append(cases, damageCase{name, damage})
 		}
 	}
 	if info.IsDir() {
 		for _, entry := range must.Get(h.ReadDir(name))(t) {
-			rows = append(rows, h.allDamageRows(t, path.Join(name, entry.Name()))...)
+			cases = append(cases, h.allDamageCases(t, path.Join(name, entry.Name()))...)
 		}
 	}
-	return rows
+	return cases
 }
 
 // TestRenewalSurvivesDamagedState runs a few rows of TestRenewalSurvivesAllDamagedState.
 func TestRenewalSurvivesDamagedState(t *testing.T) {
 	t.Parallel()
-	ctx, l := shared(t)
-	h := newWebDamageHost(ctx, t, l, "damaged")
-	h.runRows(t, []damageRow{
+	ctx, env := sharedEnv(t)
+	h := newWebSnapshotHost(ctx, t, env, "damaged")
+	h.runDamageCases(t, []damageCase{
 		{stateDir, "archive"},
 		{stateDir + "/web/current", "delete"},
 		{stateDir + "/web/" + must.Get(h.Readlink(stateDir+"/web/current"))(t), "garbage"},
@@ -65,41 +65,41 @@ func TestRenewalSurvivesDamagedState(t *testing.T) {
 	})
 }
 
-// runRows applies each row twice to the host as it is now: before renewals, and before an uninstall.
-func (h *damageHost) runRows(t *testing.T, rows []damageRow) {
+// runDamageCases applies each row twice to the host as it is now: before renewals, and before an uninstall.
+func (h *snapshotHost) runDamageCases(t *testing.T, cases []damageCase) {
 	h.saveSnapshot(t)
-	for _, row := range rows {
-		name := strings.ReplaceAll(strings.TrimPrefix(row.path, "/var/lib/"), "/", ":") + "," + row.damage
+	for _, tc := range cases {
+		name := strings.ReplaceAll(strings.TrimPrefix(tc.path, "/var/lib/"), "/", ":") + "," + tc.damage
 		t.Run(name+",renew", func(t *testing.T) {
-			h.applyDamage(t, row)
+			h.applyDamage(t, tc)
 			status := h.status(t)
 			if status.Level == "none" {
-				h.wantHealthy(t, "status is OK")
+				h.checkHealthy(t, "status is OK")
 			}
 			for _, alarm := range status.Alarms {
-				if _, remedy, ok := strings.Cut(alarm.Reason, ": run "); ok && remedy != renewCommand {
+				if _, command, ok := strings.Cut(alarm.Reason, ": run "); ok && command != repairCommand {
 					t.Errorf("status recommends a command that this test does not run: %s", alarm.Reason)
 				}
 			}
-			h.wantRenewal(t)
-			h.wantRenewal(t) // this one prunes the generation that was current
+			h.checkRenewal(t)
+			h.checkRenewal(t) // this one prunes the generation that was current
 			if status := h.status(t); status.Level != "none" {
 				t.Errorf("status after the renewals: %+v", status)
 			}
-			h.wantHealthy(t, "after the renewals")
-			h.wantUninstall(t, row)
+			h.checkHealthy(t, "after the renewals")
+			h.checkUninstall(t, tc)
 		})
 		t.Run(name+",uninstall", func(t *testing.T) {
-			h.applyDamage(t, row)
-			h.wantUninstall(t, row)
+			h.applyDamage(t, tc)
+			h.checkUninstall(t, tc)
 		})
 	}
 }
 
-func (h *damageHost) applyDamage(t *testing.T, row damageRow) {
+func (h *snapshotHost) applyDamage(t *testing.T, tc damageCase) {
 	t.Helper()
 	h.restoreSnapshot(t)
-	h.shell(t, stateDamages[row.damage], row.path)
+	h.shell(t, damageScripts[tc.damage], tc.path)
 }
 
 // statusSummary is the part of the output of status that says whether the host is healthy.
@@ -108,74 +108,74 @@ type statusSummary struct {
 	Alarms []struct{ Kind, Certificate, Reason string }
 }
 
-func hostStatus(ctx context.Context, t *testing.T, m *machine) (status statusSummary) {
+func hostStatus(ctx context.Context, t *testing.T, h *testHost) (status statusSummary) {
 	t.Helper()
-	result := agent(ctx, t, m.Host, "--output", "json", "status")
+	result := runAgent(ctx, t, h.Host, "--output", "json", "status")
 	if result.Code != 0 {
-		t.Error(result.Unexpected(m.Host, 0))
+		t.Error(result.Unexpected(h.Host, 0))
 		return status
 	}
 	must.OK(t, json.Unmarshal([]byte(result.Stdout), &status))
 	return status
 }
 
-func (h *damageHost) status(t *testing.T) statusSummary {
+func (h *snapshotHost) status(t *testing.T) statusSummary {
 	t.Helper()
-	return hostStatus(t.Context(), t, h.machine)
+	return hostStatus(t.Context(), t, h.testHost)
 }
 
-// wantHealthy checks what OK promises: the port presents the installed certificate, and keys and
+// checkHealthy checks what OK promises: the port presents the installed certificate, and keys and
 // secrets are back after a reboot without OpenBao.
-func (h *damageHost) wantHealthy(t *testing.T, when string) {
+func (h *snapshotHost) checkHealthy(t *testing.T, when string) {
 	t.Helper()
-	if !h.served(t.Context(), t).Equal(h.installedLeaf(t)) {
+	if !h.servedCertificate(t.Context(), t).Equal(h.installedLeaf(t)) {
 		t.Errorf("%s, but the port does not present the installed certificate", when)
 	}
-	if len(h.unsealed) == 0 {
+	if len(h.unsealedPaths) == 0 {
 		return
 	}
 	h.shell(t, `find /run/omen-agent -mindepth 1 -maxdepth 1 -type d -exec rm -r {} +`)
-	result := agent(t.Context(), t, h.Host, "unseal")
-	for _, name := range h.unsealed {
+	result := runAgent(t.Context(), t, h.Host, "unseal")
+	for _, name := range h.unsealedPaths {
 		if !h.Exists(name) {
 			t.Errorf("%s, but %s is missing after a reboot:\n%s", when, name, result.Stderr)
 		}
 	}
 }
 
-func (h *damageHost) wantRenewal(t *testing.T) {
+func (h *snapshotHost) checkRenewal(t *testing.T) {
 	t.Helper()
-	before := h.served(t.Context(), t)
-	h.shell(t, renewCommand)
-	after := h.served(t.Context(), t)
+	before := h.servedCertificate(t.Context(), t)
+	h.shell(t, repairCommand)
+	after := h.servedCertificate(t.Context(), t)
 	if after.Equal(before) || !after.Equal(h.installedLeaf(t)) {
 		t.Fatal("the port does not present the new certificate")
 	}
 }
 
-// wantUninstall checks that uninstall succeeds, and restores each original file whose stored copy
+// checkUninstall checks that uninstall succeeds, and restores each original file whose stored copy
 // the row has left alone.
-func (h *damageHost) wantUninstall(t *testing.T, row damageRow) {
+func (h *snapshotHost) checkUninstall(t *testing.T, tc damageCase) {
 	t.Helper()
 	destroyed := func(name string) bool {
-		return row.damage != "copy" && row.damage != "archive" && strings.HasPrefix(name+"/", row.path+"/")
+		return tc.damage != "copy" && tc.damage != "archive" && strings.HasPrefix(name+"/", tc.path+"/")
 	}
-	result := agent(t.Context(), t, h.Host, "uninstall")
-	if _, lost, ok := strings.Cut(result.Stderr, "first run: mkdir "); ok {
-		if !destroyed(strings.TrimSpace(lost)) {
+	result := runAgent(t.Context(), t, h.Host, "uninstall")
+	if _, missingDir, ok := strings.Cut(result.Stderr, "first run: mkdir "); ok {
+		if !destroyed(strings.TrimSpace(missingDir)) {
 			t.Errorf("uninstall misses a directory that is intact: %s", result.Stderr)
 		}
-		h.shell(t, "mkdir "+lost)
-		result = agent(t.Context(), t, h.Host, "uninstall")
+		h.shell(t, "mkdir "+missingDir)
+		result = runAgent(t.Context(), t, h.Host, "uninstall")
 	}
-	nothingKnown := destroyed(path.Join(stateDir, h.set)) && strings.Contains(result.Stderr, "not installed")
+	stateLost := destroyed(path.Join(stateDir, h.setName)) && strings.Contains(result.Stderr, "not installed")
 	// Without the record "found", uninstall restarts a Keylime agent that had no certificate and did not run.
-	cannotStart := h.set == "keylime" && destroyed(stateDir+"/keylime/found") && strings.Contains(result.Stderr, "service is not running")
-	if result.Code != 0 && !nothingKnown && !cannotStart {
+	cannotStart := h.setName == "keylime" && destroyed(stateDir+"/keylime/found") && strings.Contains(result.Stderr, "service is not running")
+	if result.Code != 0 && !stateLost && !cannotStart {
 		t.Fatal(result.Unexpected(h.Host, 0))
 	}
 	for name, want := range h.originals {
-		if destroyed(path.Join(stateDir, h.set, "gen-000000", path.Base(name))) {
+		if destroyed(path.Join(stateDir, h.setName, "gen-000000", path.Base(name))) {
 			continue
 		}
 		if got, err := h.ReadFile(name); err != nil || string(got) != want {

@@ -15,37 +15,37 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// TestVersionGate: an agent older than rust-keylime 0.2.9 would fail every quote
+// TestRenewalRejectsOldKeylimeAgent: an agent older than rust-keylime 0.2.9 would fail every quote
 // with an EC key, so that it is not given one. The stand-in claims what the
 // versions claim.
-func TestVersionGate(t *testing.T) {
+func TestRenewalRejectsOldKeylimeAgent(t *testing.T) {
 	t.Parallel()
-	ctx, l := shared(t)
-	m := l.add(ctx, t, "gate", testnet.Agent)
-	const unknown, old = "agent cannot use an EC key: its version is not known", "agent cannot use an EC key"
-	for _, row := range []struct {
-		name, versions, declared, says string
+	ctx, env := sharedEnv(t)
+	h := env.addHost(ctx, t, "gate", testnet.Agent)
+	const errUnknownVersion, errOldVersion = "agent cannot use an EC key: its version is not known", "agent cannot use an EC key"
+	for _, tc := range []struct {
+		name, versions, declared, wantError string
 	}{
-		{"0.2.8 answers", "2.2", "", old},
-		{"0.2.8 answers, another is declared", "2.2", "0.2.9", old},
-		{"0.2.8 is declared, mTLS is on", "mtls", "0.2.8", old},
-		{"unknown, mTLS is on", "mtls", "", unknown},
-		{"answers without a number", "none", "", old},
-		{"does not run", "", "", unknown},
+		{"0.2.8 answers", "2.2", "", errOldVersion},
+		{"0.2.8 answers, another is declared", "2.2", "0.2.9", errOldVersion},
+		{"0.2.8 is declared, mTLS is on", "mtls", "0.2.8", errOldVersion},
+		{"unknown, mTLS is on", "mtls", "", errUnknownVersion},
+		{"answers without a number", "none", "", errOldVersion},
+		{"does not run", "", "", errUnknownVersion},
 	} {
-		t.Run(row.name, func(t *testing.T) {
-			m.declare(t, row.declared)
-			before := files(t, m.Host)
-			process := m.startAgent(ctx, t, row.versions)
-			badInput{code: 7, step: "install", says: row.says, hint: "0.2.9"}.judge(t, agent(ctx, t, m.Host, "renew"))
-			m.wantUntouched(ctx, t, before, process)
+		t.Run(tc.name, func(t *testing.T) {
+			h.setAgentVersion(t, tc.declared)
+			before := snapshotPersistentFiles(t, h.Host)
+			process := h.startFakeAgent(ctx, t, tc.versions)
+			failureCase{wantCode: 7, wantStep: "install", wantError: tc.wantError, wantHint: "0.2.9"}.checkResult(t, runAgent(ctx, t, h.Host, "renew"))
+			h.checkUntouched(ctx, t, before, process)
 		})
 	}
 	t.Run("0.2.9 answers", func(t *testing.T) {
-		m.declare(t, "")
-		process := m.startAgent(ctx, t, "2.1,2.2,2.3,2.4,2.5")
-		renew(ctx, t, m.Host, 0)
-		m.wantServed(ctx, t)
+		h.setAgentVersion(t, "")
+		process := h.startFakeAgent(ctx, t, "2.1,2.2,2.3,2.4,2.5")
+		renew(ctx, t, h.Host, 0)
+		h.checkServesInstalled(ctx, t)
 		select {
 		case <-process.Ended():
 		default:
@@ -54,60 +54,60 @@ func TestVersionGate(t *testing.T) {
 	})
 }
 
-// declare configures agent_version, "" for none.
-func (m *machine) declare(t *testing.T, version string) {
+// setAgentVersion configures agent_version, "" for none.
+func (h *testHost) setAgentVersion(t *testing.T, version string) {
 	t.Helper()
-	m.certificates[0].AgentVersion = version
-	must.OK(t, m.WriteAgentConfig(m.certificates))
+	h.certificates[0].AgentVersion = version
+	must.OK(t, h.WriteAgentConfig(h.certificates))
 }
 
-// startAgent starts the stand-in as people do before mTLS, with these API
+// startFakeAgent starts the stand-in as people do before mTLS, with these API
 // versions; "mtls" starts it as Keylime ships it; "" starts nothing.
-func (m *machine) startAgent(ctx context.Context, t *testing.T, versions string) *testnet.Process {
+func (h *testHost) startFakeAgent(ctx context.Context, t *testing.T, versions string) *testnet.Process {
 	t.Helper()
 	if versions == "" {
 		return nil
 	}
-	plain, args := "true", []string{"--supported-version", versions}
+	plainHTTP, args := "true", []string{"--supported-version", versions}
 	switch versions {
 	case "mtls":
-		plain, args = "false", nil
-		m.selfSigned(ctx, t)
+		plainHTTP, args = "false", nil
+		h.writeSelfSignedCert(ctx, t)
 	}
-	m.setMTLS(t, plain == "false")
-	process := must.Get(m.Start("/var/log/keylime/agent.log", "/usr/bin/keylime_agent", args...))(t)
+	h.setMTLS(t, plainHTTP == "false")
+	process := must.Get(h.Start("/var/log/keylime/agent.log", "/usr/bin/keylime_agent", args...))(t)
 	t.Cleanup(func() { must.OK(t, process.Stop(5*time.Second)) })
-	must.OK(t, process.AwaitPort(ctx, m.address))
+	must.OK(t, process.AwaitPort(ctx, h.address))
 	return process
 }
 
 // setMTLS says in agent.conf whether the agent demands TLS.
-func (m *machine) setMTLS(t *testing.T, on bool) {
+func (h *testHost) setMTLS(t *testing.T, enabled bool) {
 	t.Helper()
 	const name = "/etc/keylime/agent.conf"
 	var lines []string
-	for l := range strings.Lines(string(must.Get(m.ReadFile(name))(t))) {
-		if strings.HasPrefix(l, "enable_agent_mtls") {
-			l = fmt.Sprintf("enable_agent_mtls = %v\n", on)
+	for line := range strings.Lines(string(must.Get(h.ReadFile(name))(t))) {
+		if strings.HasPrefix(line, "enable_agent_mtls") {
+			line = fmt.Sprintf("enable_agent_mtls = %v\n", enabled)
 		}
-		lines = append(lines, l)
+		lines = append(lines, line)
 	}
-	must.OK(t, m.WriteFile(name, []byte(strings.Join(lines, "")), 0o644))
+	must.OK(t, h.WriteFile(name, []byte(strings.Join(lines, "")), 0o644))
 }
 
-// selfSigned makes the files that the agent makes for itself by default.
-func (m *machine) selfSigned(ctx context.Context, t *testing.T) {
+// writeSelfSignedCert makes the files that the agent makes for itself by default.
+func (h *testHost) writeSelfSignedCert(ctx context.Context, t *testing.T) {
 	t.Helper()
-	must.Get(m.Must(ctx, "sh", "-ec", `cd /var/lib/keylime && mkdir -p cv_ca
+	must.Get(h.Must(ctx, "sh", "-ec", `cd /var/lib/keylime && mkdir -p cv_ca
 openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=agent -keyout server-private.pem -out server-cert.crt 2>/dev/null
 cp server-cert.crt cv_ca/cacert.crt
 chown -R keylime .`))(t)
 }
 
-// wantUntouched wants nothing written and the agent as it was.
-func (m *machine) wantUntouched(ctx context.Context, t *testing.T, before listing, process *testnet.Process) {
+// checkUntouched wants nothing written and the agent as it was.
+func (h *testHost) checkUntouched(ctx context.Context, t *testing.T, before fileSnapshot, process *testnet.Process) {
 	t.Helper()
-	after := files(t, m.Host)
+	after := snapshotPersistentFiles(t, h.Host)
 	delete(after, "/etc/keylime/agent.conf") // the test writes that
 	delete(before, "/etc/keylime/agent.conf")
 	for name := range after {
@@ -115,9 +115,9 @@ func (m *machine) wantUntouched(ctx context.Context, t *testing.T, before listin
 			delete(after, name)
 		}
 	}
-	wantSame(t, before, after)
-	if left := must.Get(m.Must(ctx, "find", "/var/lib/omen-agent/keylime", "-mindepth", "1"))(t); left.Stdout != "" {
-		t.Errorf("left: %s", left.Stdout)
+	checkUnchanged(t, before, after)
+	if leftover := must.Get(h.Must(ctx, "find", "/var/lib/omen-agent/keylime", "-mindepth", "1"))(t); leftover.Stdout != "" {
+		t.Errorf("left: %s", leftover.Stdout)
 	}
 	if process == nil {
 		return
@@ -129,19 +129,19 @@ func (m *machine) wantUntouched(ctx context.Context, t *testing.T, before listin
 	}
 }
 
-// TestPlainVersionIsAnswered: the stand-in answers as the real agents do, or
+// TestFakeKeylimeAgentServesVersion: the stand-in answers as the real agents do, or
 // the gate's test would prove nothing.
-func TestPlainVersionIsAnswered(t *testing.T) {
+func TestFakeKeylimeAgentServesVersion(t *testing.T) {
 	t.Parallel()
-	ctx, l := shared(t)
-	m := l.add(ctx, t, "plain", testnet.Agent)
+	ctx, env := sharedEnv(t)
+	h := env.addHost(ctx, t, "plain", testnet.Agent)
 	for versions, want := range map[string]string{
 		"2.2":     `"supported_version":"2.2"}`,
 		"2.2,2.5": `"supported_version":"2.5","supported_versions":["2.2","2.5"]`,
 	} {
 		t.Run(versions, func(t *testing.T) {
-			m.startAgent(ctx, t, versions)
-			request := must.Get(http.NewRequestWithContext(ctx, http.MethodGet, "http://"+m.address+"/version", nil))(t)
+			h.startFakeAgent(ctx, t, versions)
+			request := must.Get(http.NewRequestWithContext(ctx, http.MethodGet, "http://"+h.address+"/version", nil))(t)
 			response := must.Get(http.DefaultClient.Do(request))(t)
 			body := must.Get(io.ReadAll(response.Body))(t)
 			must.OK(t, response.Body.Close())

@@ -15,73 +15,73 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// keylimeFiles is all of /etc/keylime as somebody has set it up.
-func keylimeFiles(t *testing.T, h *testnet.Host) listing {
+// snapshotKeylimeDir is all of /etc/keylime as somebody has set it up.
+func snapshotKeylimeDir(t *testing.T, h *testnet.Host) fileSnapshot {
 	t.Helper()
-	all := listing{}
-	all.walk(t, h, "/etc/keylime")
+	all := fileSnapshot{}
+	all.addTree(t, h, "/etc/keylime")
 	return all
 }
 
-// byHand makes what is installed look as if people had set it up, with no trace of
+// convertToManualSetup makes what is installed look as if people had set it up, with no trace of
 // omen-agent.
-func (m *machine) byHand(ctx context.Context, t *testing.T) {
+func (h *testHost) convertToManualSetup(ctx context.Context, t *testing.T) {
 	t.Helper()
-	must.Get(m.Must(ctx, "sh", "-ec", `cd /etc/keylime
+	must.Get(h.Must(ctx, "sh", "-ec", `cd /etc/keylime
 cp -aL certs hand && rm certs && mv hand certs
 rm -f .*.conf.omen
 mv agent.conf.d/50-omen.conf agent.conf.d/10-hand.conf
 rm -r /etc/ssl/omen /var/lib/omen-agent/keylime /run/omen-agent/keylime`))(t)
 }
 
-// TestGoBackAndLeave: an agent goes back a generation, puts the host back as it was
+// TestRollbackUninstallAndForget: an agent goes back a generation, puts the host back as it was
 // found, and takes its key out of the TPM.
-func TestGoBackAndLeave(t *testing.T) {
+func TestRollbackUninstallAndForget(t *testing.T) {
 	t.Parallel()
-	ctx, l := shared(t)
-	m := l.add(ctx, t, "leave", testnet.Agent)
-	renew(ctx, t, m.Host, 0)
-	m.byHand(ctx, t)
-	found, hand := keylimeFiles(t, m.Host), m.served(ctx, t)
+	ctx, env := sharedEnv(t)
+	h := env.addHost(ctx, t, "leave", testnet.Agent)
+	renew(ctx, t, h.Host, 0)
+	h.convertToManualSetup(ctx, t)
+	originalFiles, originalCert := snapshotKeylimeDir(t, h.Host), h.servedCertificate(ctx, t)
 
-	renew(ctx, t, m.Host, 0)
-	first := m.served(ctx, t)
-	renew(ctx, t, m.Host, 0)
+	renew(ctx, t, h.Host, 0)
+	firstCert := h.servedCertificate(ctx, t)
+	renew(ctx, t, h.Host, 0)
 
-	var back struct{ Generation, From int }
-	r := agent(ctx, t, m.Host, "--output", "json", "rollback")
+	var rollback struct{ Generation, From int }
+	r := runAgent(ctx, t, h.Host, "--output", "json", "rollback")
 	if r.Code != 0 {
-		t.Fatal(r.Unexpected(m.Host, 0))
+		t.Fatal(r.Unexpected(h.Host, 0))
 	}
-	must.OK(t, json.Unmarshal([]byte(r.Stdout), &back))
-	if back.Generation != 1 || back.From != 2 {
-		t.Errorf("went back to %d from %d", back.Generation, back.From)
+	must.OK(t, json.Unmarshal([]byte(r.Stdout), &rollback))
+	if rollback.Generation != 1 || rollback.From != 2 {
+		t.Errorf("went back to %d from %d", rollback.Generation, rollback.From)
 	}
-	m.wantLeaf(ctx, t, first)
+	h.checkServes(ctx, t, firstCert)
 
-	if r := agent(ctx, t, m.Host, "forget"); r.Code == 0 || !strings.Contains(r.Stderr, "uninstall") {
+	if r := runAgent(ctx, t, h.Host, "forget"); r.Code == 0 || !strings.Contains(r.Stderr, "uninstall") {
 		t.Errorf("forgotten while certificates are installed: exit code %d\n%s", r.Code, r.Stderr)
 	}
-	if r := agent(ctx, t, m.Host, "uninstall"); r.Code != 0 {
-		t.Fatal(r.Unexpected(m.Host, 0))
+	if r := runAgent(ctx, t, h.Host, "uninstall"); r.Code != 0 {
+		t.Fatal(r.Unexpected(h.Host, 0))
 	}
-	if left := keylimeFiles(t, m.Host); !maps.Equal(found, left) {
-		wantSame(t, found, left)
+	if leftover := snapshotKeylimeDir(t, h.Host); !maps.Equal(originalFiles, leftover) {
+		checkUnchanged(t, originalFiles, leftover)
 	}
-	short, cancel := context.WithTimeout(ctx, 10*time.Second)
+	shortCtx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	must.OK(t, wait.Poll(short, func(ctx context.Context) error { _, err := l.World.Served(ctx, m.address); return err }))
-	m.wantLeaf(ctx, t, hand)
+	must.OK(t, wait.Poll(shortCtx, func(ctx context.Context) error { _, err := env.World.Served(ctx, h.address); return err }))
+	h.checkServes(ctx, t, originalCert)
 
-	if r := agent(ctx, t, m.Host, "forget"); r.Code != 0 || !strings.Contains(r.Stdout, "removed from the TPM") {
-		t.Error(r.Unexpected(m.Host, 0))
+	if r := runAgent(ctx, t, h.Host, "forget"); r.Code != 0 || !strings.Contains(r.Stdout, "removed from the TPM") {
+		t.Error(r.Unexpected(h.Host, 0))
 	}
-	if m.Exists("/var/lib/omen-agent/state") {
+	if h.Exists("/var/lib/omen-agent/state") {
 		t.Error("the state is still there")
 	}
-	if left, err := m.TPM.Leaks(); err != nil || len(left) > 0 {
-		t.Errorf("left in the TPM: %v, %v", left, err)
+	if leftover, err := h.TPM.Leaks(); err != nil || len(leftover) > 0 {
+		t.Errorf("left in the TPM: %v, %v", leftover, err)
 	}
-	renew(ctx, t, m.Host, 0) // nothing of it keeps the host from coming again
-	m.wantServed(ctx, t)
+	renew(ctx, t, h.Host, 0) // nothing of it keeps the host from coming again
+	h.checkServesInstalled(ctx, t)
 }

@@ -18,51 +18,51 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// A reader is a person who does what the hints of omen-agent say. Commands of bao and omen go to
+// A hintTester is a person who does what the hints of omen-agent say. Commands of bao and omen go to
 // the operator's shell, all others to the host's.
-type reader struct {
-	*machine
+type hintTester struct {
+	*testHost
 	ctx      context.Context //nolint:containedctx // that of one test
 	t        *testing.T
 	operator *testnet.Operator
 }
 
-// typing is how long one command may take.
-const typing = 2 * time.Minute
+// commandTimeout is how long one command may take.
+const commandTimeout = 2 * time.Minute
 
-// A hintRow brings about one situation, and follows its hint.
-type hintRow struct {
+// A hintCase brings about one situation, and follows its hint.
+type hintCase struct {
 	name string
-	play func(r *reader)
+	run  func(r *hintTester)
 }
 
-// newOffice makes a world that has only OpenBao and an operator. Hints change what all hosts share.
-func newOffice(t *testing.T, start func(context.Context, *testnet.World, *testnet.Host) error) *reader {
+// newHintTester makes a world that has only OpenBao and an operator. Hints change what all hosts share.
+func newHintTester(t *testing.T, start func(context.Context, *testnet.World, *testnet.Host) error) *hintTester {
 	t.Helper()
-	ctx, s := ownStory(t)
-	s.World = must.Get(testnet.New())(t)
-	s.Spire = must.Get(s.World.AddHost(ctx, testnet.Spire, testnet.SpireIP))(t)
-	must.OK(t, start(ctx, s.World, s.Spire))
-	return &reader{machine: &machine{Host: s.Spire, lab: &lab{Story: s}}, ctx: ctx, t: t, operator: must.Get(s.World.NewOperator(ctx))(t)}
+	ctx, scenario := exclusiveEnv(t)
+	scenario.World = must.Get(testnet.New())(t)
+	scenario.Spire = must.Get(scenario.World.AddHost(ctx, testnet.Spire, testnet.SpireIP))(t)
+	must.OK(t, start(ctx, scenario.World, scenario.Spire))
+	return &hintTester{testHost: &testHost{Host: scenario.Spire, env: &testEnv{Story: scenario}}, ctx: ctx, t: t, operator: must.Get(scenario.World.NewOperator(ctx))(t)}
 }
 
-// playHints gives each row an enrolled host of its own, with the certificates tenant and web.
-func playHints(t *testing.T, rows []hintRow) {
+// runHintCases gives each row an enrolled host of its own, with the certificates tenant and web.
+func runHintCases(t *testing.T, cases []hintCase) {
 	t.Helper()
-	office := newOffice(t, func(ctx context.Context, w *testnet.World, h *testnet.Host) error { return w.StartOpenBao(ctx, h, nil) })
-	for i, row := range rows {
-		t.Run(row.name, func(t *testing.T) {
-			ctx, cancel := context.WithTimeout(t.Context(), patience)
+	base := newHintTester(t, func(ctx context.Context, w *testnet.World, h *testnet.Host) error { return w.StartOpenBao(ctx, h, nil) })
+	for i, tc := range cases {
+		t.Run(tc.name, func(t *testing.T) {
+			ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 			defer cancel()
-			r := &reader{office.lab.add(ctx, t, fmt.Sprint("host", i), testnet.Tenant), ctx, t, office.operator}
-			r.types("mkdir /etc/web")
-			r.adds(fmt.Sprintf(webTable, r.names.Server[0]))
-			row.play(r)
+			r := &hintTester{base.env.addHost(ctx, t, fmt.Sprint("host", i), testnet.Tenant), ctx, t, base.operator}
+			r.mustShell("mkdir /etc/web")
+			r.appendConfig(fmt.Sprintf(webCertificateTOML, r.names.Server[0]))
+			tc.run(r)
 		})
 	}
 }
 
-const webTable = `
+const webCertificateTOML = `
 [[certificate]]
 name = "web"
 profile = "general"
@@ -72,133 +72,133 @@ common_name = %q
 folder = "/etc/web/omen"
 `
 
-// within plays a part as a test of its own, so that what it has bent is put right at its end.
-func (r *reader) within(name string, play func(*reader)) {
+// subtest plays a part as a test of its own, so that what it has bent is put right at its end.
+func (r *hintTester) subtest(name string, run func(*hintTester)) {
 	r.t.Helper()
-	r.t.Run(name, func(t *testing.T) { play(&reader{r.machine, r.ctx, t, r.operator}) })
+	r.t.Run(name, func(t *testing.T) { run(&hintTester{r.testHost, r.ctx, t, r.operator}) })
 }
 
-// adds appends lines to agent.toml, whose last table is at first [certificate.files] of web.
-func (r *reader) adds(lines string) {
+// appendConfig appends lines to agent.toml, whose last table is at first [certificate.files] of web.
+func (r *hintTester) appendConfig(lines string) {
 	r.t.Helper()
 	must.OK(r.t, r.WriteFile(testnet.AgentConfig, append(must.Get(r.ReadFile(testnet.AgentConfig))(r.t), lines+"\n"...), 0o644))
 }
 
-// edits changes agent.toml by a script of sed.
-func (r *reader) edits(script string) {
+// editConfig changes agent.toml by a script of sed.
+func (r *hintTester) editConfig(script string) {
 	r.t.Helper()
 	must.Get(r.Must(r.ctx, "sed", "-i", script, testnet.AgentConfig))(r.t)
 }
 
-// tries types a line. Lines of the output that were broken for the terminal are joined again.
-func (r *reader) tries(line string) (output string, code int) {
+// tryShell types a line. Lines of the output that were broken for the terminal are joined again.
+func (r *hintTester) tryShell(command string) (output string, code int) {
 	r.t.Helper()
-	ctx, cancel := context.WithTimeout(r.ctx, typing)
+	ctx, cancel := context.WithTimeout(r.ctx, commandTimeout)
 	defer cancel()
 	var result testnet.Result
-	if strings.HasPrefix(line, "bao ") || strings.HasPrefix(line, "omen ") {
-		result = must.Get(r.operator.Types(ctx, line))(r.t)
+	if strings.HasPrefix(command, "bao ") || strings.HasPrefix(command, "omen ") {
+		result = must.Get(r.operator.Types(ctx, command))(r.t)
 	} else {
-		result = must.Get(r.Run(ctx, "sh", "-c", line))(r.t)
+		result = must.Get(r.Run(ctx, "sh", "-c", command))(r.t)
 	}
 	return regexp.MustCompile(`\n {14,}`).ReplaceAllString(result.Stdout+result.Stderr, " "), result.Code
 }
 
-// types types a line that has to succeed and to show these words.
-func (r *reader) types(line string, words ...string) string {
+// mustShell types a line that has to succeed and to show these words.
+func (r *hintTester) mustShell(command string, wants ...string) string {
 	r.t.Helper()
-	output, code := r.tries(line)
+	output, code := r.tryShell(command)
 	if code != 0 {
-		r.t.Fatalf("%s: exit code %d\n%s", line, code, output)
+		r.t.Fatalf("%s: exit code %d\n%s", command, code, output)
 	}
-	for _, word := range words {
-		if !strings.Contains(strings.Join(strings.Fields(output), " "), word) {
-			r.t.Fatalf("%s does not show %q:\n%s", line, word, output)
+	for _, want := range wants {
+		if !strings.Contains(strings.Join(strings.Fields(output), " "), want) {
+			r.t.Fatalf("%s does not show %q:\n%s", command, want, output)
 		}
 	}
 	return output
 }
 
-// A complaint is what a command has printed about one problem.
-type complaint struct {
-	*reader
-	line, words string
-	text        string // from the words on
+// A problem is what a command has printed about one problem.
+type problem struct {
+	*hintTester
+	command, message string
+	text             string // from the words on
 }
 
-// sees types a line that has to complain with these words.
-func (r *reader) sees(line, words string) *complaint {
+// expectProblem types a line that has to complain with these words.
+func (r *hintTester) expectProblem(command, message string) *problem {
 	r.t.Helper()
-	output, _ := r.tries(line)
-	at := strings.Index(output, words)
-	if at < 0 {
-		r.t.Fatalf("%s does not say %q:\n%s", line, words, output)
+	output, _ := r.tryShell(command)
+	index := strings.Index(output, message)
+	if index < 0 {
+		r.t.Fatalf("%s does not say %q:\n%s", command, message, output)
 	}
-	return &complaint{r, line, words, output[at:]}
+	return &problem{r, command, message, output[index:]}
 }
 
-// doctorSees is sees for one check of the doctor.
-func (r *reader) doctorSees(name, words string) *complaint {
+// expectDoctorProblem is sees for one check of the doctor.
+func (r *hintTester) expectDoctorProblem(check, message string) *problem {
 	r.t.Helper()
-	return r.sees("omen-agent doctor --check "+name, words)
+	return r.expectProblem("omen-agent doctor --check "+check, message)
 }
 
-// fills puts values in the place of placeholders, given in pairs.
-func (c *complaint) fills(pairs ...string) *complaint {
-	c.text = strings.NewReplacer(pairs...).Replace(c.text)
-	return c
+// fillPlaceholders puts values in the place of placeholders, given in pairs.
+func (p *problem) fillPlaceholders(pairs ...string) *problem {
+	p.text = strings.NewReplacer(pairs...).Replace(p.text)
+	return p
 }
 
-// commandEnd is where a sentence goes on after a command.
-const commandEnd = `[;)\n]|[.,]\s|: a |$| \(| (?:and|before|corrects|for|lets|lists|makes|names|on|or|prints|puts|says|shows|takes|to|what|with)\b`
+// commandEndPattern is where a sentence goes on after a command.
+const commandEndPattern = `[;)\n]|[.,]\s|: a |$| \(| (?:and|before|corrects|for|lets|lists|makes|names|on|or|prints|puts|says|shows|takes|to|what|with)\b`
 
-// command returns the first command of the text that begins with these words.
-func (c *complaint) command(begin string) string {
-	c.t.Helper()
-	found := regexp.MustCompile(`[\s(](` + regexp.QuoteMeta(begin) + `.*?)(?:` + commandEnd + `)`).FindStringSubmatch(c.text)
-	if found == nil {
-		c.t.Fatalf("%s does not name %s:\n%s", c.line, begin, c.text)
+// suggestedCommand returns the first command of the text that begins with these words.
+func (p *problem) suggestedCommand(prefix string) string {
+	p.t.Helper()
+	match := regexp.MustCompile(`[\s(](` + regexp.QuoteMeta(prefix) + `.*?)(?:` + commandEndPattern + `)`).FindStringSubmatch(p.text)
+	if match == nil {
+		p.t.Fatalf("%s does not name %s:\n%s", p.command, prefix, p.text)
 	}
-	c.t.Logf("%s: %s", c.words, found[1])
-	return found[1]
+	p.t.Logf("%s: %s", p.message, match[1])
+	return match[1]
 }
 
-// follow types a command of the text, which has to succeed and to show these words.
-func (c *complaint) follow(begin string, words ...string) *complaint {
-	c.t.Helper()
-	c.types(c.command(begin), words...)
-	return c
+// runHint types a command of the text, which has to succeed and to show these words.
+func (p *problem) runHint(prefix string, wants ...string) *problem {
+	p.t.Helper()
+	p.mustShell(p.suggestedCommand(prefix), wants...)
+	return p
 }
 
-// followWith is follow for a command to which the reader has to add something.
-func (c *complaint) followWith(begin, more string, words ...string) *complaint {
-	c.t.Helper()
-	c.types(c.command(begin)+" "+more, words...)
-	return c
+// runHintWithArgs is follow for a command to which the reader has to add something.
+func (p *problem) runHintWithArgs(prefix, args string, wants ...string) *problem {
+	p.t.Helper()
+	p.mustShell(p.suggestedCommand(prefix)+" "+args, wants...)
+	return p
 }
 
-// remains returns an error unless the line that complained succeeds without the complaint.
-func (c *complaint) remains(context.Context) error {
-	c.t.Helper()
-	if output, code := c.tries(c.line); code != 0 || strings.Contains(output, c.words) {
-		return fmt.Errorf("after the hint for %q, %s ends with %d:\n%s", c.words, c.line, code, output)
+// recheck returns an error unless the line that complained succeeds without the complaint.
+func (p *problem) recheck(context.Context) error {
+	p.t.Helper()
+	if output, code := p.tryShell(p.command); code != 0 || strings.Contains(output, p.message) {
+		return fmt.Errorf("after the hint for %q, %s ends with %d:\n%s", p.message, p.command, code, output)
 	}
 	return nil
 }
 
-// isGone wants the problem solved.
-func (c *complaint) isGone() {
-	c.t.Helper()
-	must.OK(c.t, c.remains(c.ctx))
+// checkResolved wants the problem solved.
+func (p *problem) checkResolved() {
+	p.t.Helper()
+	must.OK(p.t, p.recheck(p.ctx))
 }
 
-// awaits waits for a condition.
-func (r *reader) awaits(holds func() bool) {
+// waitUntil waits for a condition.
+func (r *hintTester) waitUntil(condition func() bool) {
 	r.t.Helper()
-	ctx, cancel := context.WithTimeout(r.ctx, typing)
+	ctx, cancel := context.WithTimeout(r.ctx, commandTimeout)
 	defer cancel()
 	must.OK(r.t, wait.Poll(ctx, func(context.Context) error {
-		if !holds() {
+		if !condition() {
 			return errors.New("the condition does not hold")
 		}
 		return nil

@@ -20,248 +20,248 @@ import (
 )
 
 const (
-	renewLine  = "omen-agent renew"
-	statusLine = "omen-agent status"
-	checkLine  = "omen-agent config check"
-	unsealLine = "omen-agent unseal"
+	cmdRenew       = "omen-agent renew"
+	cmdStatus      = "omen-agent status"
+	cmdConfigCheck = "omen-agent config check"
+	cmdUnseal      = "omen-agent unseal"
 )
 
 // The hints about installed certificates repair them.
-func TestHintsForCertificates(t *testing.T) {
-	playHints(t, []hintRow{
-		{"damage", hintsForDamage},
-		{"keys", hintsForKeys},
-		{"service", hintsForService},
-		{"interrupted", hintsForInterruption},
-		{"way back", hintsForWayBack},
-		{"sets", hintsForSets},
-		{"reload", hintsForReload},
-		{"finished elsewhere", hintsForOtherProcess},
+func TestCertificateHintsFixProblems(t *testing.T) {
+	runHintCases(t, []hintCase{
+		{"damage", testDamagedCertificateHints},
+		{"keys", testSealedKeyHints},
+		{"service", testServiceHints},
+		{"interrupted", testInterruptedInstallHints},
+		{"way back", testRollbackHints},
+		{"sets", testCertificateSetHints},
+		{"reload", testSlowReloadHints},
+		{"finished elsewhere", testConcurrentRollbackHint},
 	})
 }
 
-// selfSigned puts a certificate of no CA, without usage, over the tenant's key.
-const selfSigned = "openssl req -new -key tenant.key -subj /CN=other | openssl x509 -req -key tenant.key -out tenant.crt -days "
+// cmdSelfSignTenant puts a certificate of no CA, without usage, over the tenant's key.
+const cmdSelfSignTenant = "openssl req -new -key tenant.key -subj /CN=other | openssl x509 -req -key tenant.key -out tenant.crt -days "
 
-func hintsForDamage(r *reader) {
-	r.doctorSees("certificates-installed", "no certificate of this set").follow(renewLine).isGone()
-	for _, row := range []struct{ check, bend, words string }{
+func testDamagedCertificateHints(r *hintTester) {
+	r.expectDoctorProblem("certificates-installed", "no certificate of this set").runHint(cmdRenew).checkResolved()
+	for _, tc := range []struct{ check, damage, message string }{
 		{"certificates-installed", "rm tenant.crt", "missing: tenant"},
-		{"certificate-validity", selfSigned + "-1", "expired"},
-		{"certificate-chain", selfSigned + "1", "does not reach the root"},
-		{"certificate-usage", selfSigned + "1", "not exactly the one"},
-		{"certificate-names", selfSigned + "1", "agent.toml says"},
+		{"certificate-validity", cmdSelfSignTenant + "-1", "expired"},
+		{"certificate-chain", cmdSelfSignTenant + "1", "does not reach the root"},
+		{"certificate-usage", cmdSelfSignTenant + "1", "not exactly the one"},
+		{"certificate-names", cmdSelfSignTenant + "1", "agent.toml says"},
 		{"certificate-pair", "cp /etc/web/omen/web.crt tenant.crt", "does not belong"},
 		{"certificate-owner", "chmod 0666 tenant.crt", "mode or owner changed"},
 		{"certificate-files", "echo >>ca.crt", "ca.crt: changed"},
 		{"certificate-files", "echo >>/etc/web/omen/web.crt", "web.crt: changed"},
 		{"certificate-owner", "chown keylime /etc/web/omen/web.crt", "mode or owner changed"},
 	} {
-		r.types("cd " + current + " && " + row.bend)
-		r.doctorSees(row.check, row.words).follow(renewLine).isGone()
+		r.mustShell("cd " + currentGenerationLink + " && " + tc.damage)
+		r.expectDoctorProblem(tc.check, tc.message).runHint(cmdRenew).checkResolved()
 	}
-	r.types("rm -r /etc/web/omen")
-	r.sees(statusLine, "is missing: mount").follow(renewLine).isGone()
+	r.mustShell("rm -r /etc/web/omen")
+	r.expectProblem(cmdStatus, "is missing: mount").runHint(cmdRenew).checkResolved()
 
-	r.types("echo '[tenant]\nclient_cert = mine.crt' >/etc/keylime/tenant.conf.d/99-site.conf")
-	r.sees(renewLine, "setting is overridden")
-	r.types("rm /etc/keylime/tenant.conf.d/99-site.conf")
-	r.doctorSees("last-renewal", "failed: ").follow(renewLine).isGone()
+	r.mustShell("echo '[tenant]\nclient_cert = mine.crt' >/etc/keylime/tenant.conf.d/99-site.conf")
+	r.expectProblem(cmdRenew, "setting is overridden")
+	r.mustShell("rm /etc/keylime/tenant.conf.d/99-site.conf")
+	r.expectDoctorProblem("last-renewal", "failed: ").runHint(cmdRenew).checkResolved()
 }
 
-func hintsForKeys(r *reader) {
-	r.types(renewLine)
-	r.rebooted(r.ctx, r.t)
-	r.doctorSees("certificate-keys", "was not unsealed").follow(unsealLine).isGone()
-	r.rebooted(r.ctx, r.t)
-	r.sees(statusLine, "not unsealed since boot").follow(unsealLine).isGone()
+func testSealedKeyHints(r *hintTester) {
+	r.mustShell(cmdRenew)
+	r.simulateReboot(r.ctx, r.t)
+	r.expectDoctorProblem("certificate-keys", "was not unsealed").runHint(cmdUnseal).checkResolved()
+	r.simulateReboot(r.ctx, r.t)
+	r.expectProblem(cmdStatus, "not unsealed since boot").runHint(cmdUnseal).checkResolved()
 
-	r.types("rm -r /var/lib/omen-agent/state")
-	r.rebooted(r.ctx, r.t)
-	r.sees(unsealLine, "state folder of this host is missing").follow(renewLine).isGone()
+	r.mustShell("rm -r /var/lib/omen-agent/state")
+	r.simulateReboot(r.ctx, r.t)
+	r.expectProblem(cmdUnseal, "state folder of this host is missing").runHint(cmdRenew).checkResolved()
 
-	r.rebooted(r.ctx, r.t)
-	value := r.event(r.t)
+	r.simulateReboot(r.ctx, r.t)
+	value := r.extendPCR7(r.t)
 	r.enrol(r.ctx, r.t)
-	changed := r.sees(unsealLine, "PCR [7] changed")
-	changed.follow(renewLine).isGone()
+	pcrChanged := r.expectProblem(cmdUnseal, "PCR [7] changed")
+	pcrChanged.runHint(cmdRenew).checkResolved()
 	digest := sha256.Sum256([]byte("a new dbx"))
-	changed.followWith("omen-agent announce", fmt.Sprintf("7=%x", sha256.Sum256(append(value, digest[:]...))))
-	r.rebooted(r.ctx, r.t)
-	r.event(r.t)
-	r.event(r.t)
-	r.types(unsealLine, "tenant")
+	pcrChanged.runHintWithArgs("omen-agent announce", fmt.Sprintf("7=%x", sha256.Sum256(append(value, digest[:]...))))
+	r.simulateReboot(r.ctx, r.t)
+	r.extendPCR7(r.t)
+	r.extendPCR7(r.t)
+	r.mustShell(cmdUnseal, "tenant")
 
 	r.enrol(r.ctx, r.t)
 	announce := func(n int) string { return fmt.Sprintf("omen-agent announce 7=%064x", n) }
 	for n := range 6 {
-		r.types(announce(n))
+		r.mustShell(announce(n))
 	}
-	r.sees(announce(6), "states are announced").follow("omen-agent announce").isGone()
+	r.expectProblem(announce(6), "states are announced").runHint("omen-agent announce").checkResolved()
 }
 
-// serves gives web a service, whose next start first runs /run/web.once if that exists.
-func (r *reader) serves() {
+// setUpWebService gives web a service, whose next start first runs /run/web.once if that exists.
+func (r *hintTester) setUpWebService() {
 	r.t.Helper()
-	r.types("cp /usr/bin/openssl /usr/local/lib/web") // the agent knows the process by its name
+	r.mustShell("cp /usr/bin/openssl /usr/local/lib/web") // the agent knows the process by its name
 	must.OK(r.t, r.WriteFile("/usr/local/bin/web", []byte("#!/bin/sh\ncd /etc/web/omen\n"+
 		"if [ -e /run/web.once ]; then mv /run/web.once /run/web.done; . /run/web.done; fi\n"+
 		"exec /usr/local/lib/web s_server -quiet -www -accept "+r.IP+":8443 -cert web.crt -cert_chain web.crt -key web.key\n"), 0o755))
-	r.adds("[certificate.service]\nstart = [\"/usr/local/bin/web\"]\nuser = \"root\"\npid_file = \"/run/web.pid\"\nprobe = \"" + r.IP + ":8443\"")
-	r.types(renewLine)
+	r.appendConfig("[certificate.service]\nstart = [\"/usr/local/bin/web\"]\nuser = \"root\"\npid_file = \"/run/web.pid\"\nprobe = \"" + r.IP + ":8443\"")
+	r.mustShell(cmdRenew)
 }
 
-func hintsForService(r *reader) {
-	r.serves()
-	r.types("echo 'exit 1' >/run/web.once")
-	r.sees(renewLine, "rolled back")
-	r.sees(statusLine, "held back").follow(renewLine).isGone()
+func testServiceHints(r *hintTester) {
+	r.setUpWebService()
+	r.mustShell("echo 'exit 1' >/run/web.once")
+	r.expectProblem(cmdRenew, "rolled back")
+	r.expectProblem(cmdStatus, "held back").runHint(cmdRenew).checkResolved()
 
-	r.types("cp -aL /etc/web/omen /etc/web/before && " + renewLine + " && echo 'cd /etc/web/before' >/run/web.once")
-	r.restarts()
-	stale := r.doctorSees("served", "is installed")
-	r.restarts()
-	stale.follow("omen-agent verify").isGone()
+	r.mustShell("cp -aL /etc/web/omen /etc/web/before && " + cmdRenew + " && echo 'cd /etc/web/before' >/run/web.once")
+	r.restartWebService()
+	stale := r.expectDoctorProblem("served", "is installed")
+	r.restartWebService()
+	stale.runHint("omen-agent verify").checkResolved()
 }
 
-// restarts restarts the service of web by hand.
-func (r *reader) restarts() {
+// restartWebService restarts the service of web by hand.
+func (r *hintTester) restartWebService() {
 	r.t.Helper()
-	listens := func() bool { _, err := r.lab.World.Served(r.ctx, r.IP+":8443"); return err == nil }
-	r.types("kill $(cat /run/web.pid)")
-	r.awaits(func() bool { return !listens() })
-	r.types("setsid /usr/local/bin/web >/dev/null 2>&1 & echo $! >/run/web.pid")
-	r.awaits(listens)
+	isListening := func() bool { _, err := r.env.World.Served(r.ctx, r.IP+":8443"); return err == nil }
+	r.mustShell("kill $(cat /run/web.pid)")
+	r.waitUntil(func() bool { return !isListening() })
+	r.mustShell("setsid /usr/local/bin/web >/dev/null 2>&1 & echo $! >/run/web.pid")
+	r.waitUntil(isListening)
 }
 
 // The installation of web is interrupted. Keylime's certificates have nothing to do with it.
-func hintsForInterruption(r *reader) {
-	r.serves()
-	r.types(renewLine)
-	for _, line := range []string{statusLine, "omen-agent doctor --check last-renewal"} {
-		for _, way := range []string{renewLine, "omen-agent rollback"} {
-			r.tries(`echo "kill -9 $$" >/run/web.once; exec omen-agent renew --certificate web`)
-			r.sees(line, "installation was interrupted").fills("NAME", "web").follow(way).isGone()
+func testInterruptedInstallHints(r *hintTester) {
+	r.setUpWebService()
+	r.mustShell(cmdRenew)
+	for _, command := range []string{cmdStatus, "omen-agent doctor --check last-renewal"} {
+		for _, fix := range []string{cmdRenew, "omen-agent rollback"} {
+			r.tryShell(`echo "kill -9 $$" >/run/web.once; exec omen-agent renew --certificate web`)
+			r.expectProblem(command, "installation was interrupted").fillPlaceholders("NAME", "web").runHint(fix).checkResolved()
 		}
 	}
 }
 
-func hintsForWayBack(r *reader) {
-	r.types(renewLine)
-	r.sees("omen-agent rollback --certificate web", "there is no set before").follow("omen-agent uninstall")
-	r.types("test ! -e /etc/web/omen/web.crt")
+func testRollbackHints(r *hintTester) {
+	r.mustShell(cmdRenew)
+	r.expectProblem("omen-agent rollback --certificate web", "there is no set before").runHint("omen-agent uninstall")
+	r.mustShell("test ! -e /etc/web/omen/web.crt")
 
-	r.types(renewLine + " && " + renewLine)
-	r.types("cd /etc/keylime && cp -aL certs hand && rm certs && mv hand certs")
-	r.sees("omen-agent rollback", "is a folder again").follow(renewLine).isGone()
+	r.mustShell(cmdRenew + " && " + cmdRenew)
+	r.mustShell("cd /etc/keylime && cp -aL certs hand && rm certs && mv hand certs")
+	r.expectProblem("omen-agent rollback", "is a folder again").runHint(cmdRenew).checkResolved()
 
-	r.sees("omen-agent forget", "is installed").follow("omen-agent uninstall").follow("omen-agent forget", "removed from the TPM")
+	r.expectProblem("omen-agent forget", "is installed").runHint("omen-agent uninstall").runHint("omen-agent forget", "removed from the TPM")
 
-	r.types(renewLine)
-	r.sees("omen-agent detach", "to restore what was there before").follow("omen-agent uninstall")
-	r.types("test ! -e /etc/web/omen/web.crt")
+	r.mustShell(cmdRenew)
+	r.expectProblem("omen-agent detach", "to restore what was there before").runHint("omen-agent uninstall")
+	r.mustShell("test ! -e /etc/web/omen/web.crt")
 }
 
-func hintsForSets(r *reader) {
-	r.types(renewLine)
-	r.edits("s,/etc/web/omen,/etc/web/moved,")
-	moved := r.sees(renewLine, "this set is installed at")
-	r.edits("s,^folder = .*," + regexp.MustCompile(`folder = ".*?"`).FindString(moved.text) + ",")
-	moved.follow("omen-agent uninstall")
-	r.edits("s,/etc/web/omen,/etc/web/moved,")
-	moved.isGone()
-	r.types("test -e /etc/web/moved/web.crt -a ! -e /etc/web/omen/web.crt")
+func testCertificateSetHints(r *hintTester) {
+	r.mustShell(cmdRenew)
+	r.editConfig("s,/etc/web/omen,/etc/web/moved,")
+	moved := r.expectProblem(cmdRenew, "this set is installed at")
+	r.editConfig("s,^folder = .*," + regexp.MustCompile(`folder = ".*?"`).FindString(moved.text) + ",")
+	moved.runHint("omen-agent uninstall")
+	r.editConfig("s,/etc/web/omen,/etc/web/moved,")
+	moved.checkResolved()
+	r.mustShell("test -e /etc/web/moved/web.crt -a ! -e /etc/web/omen/web.crt")
 
 	must.OK(r.t, r.WriteAgentConfig(r.certificates))
-	orphan := r.sees(statusLine, "is not renewed")
-	orphan.follow("omen-agent uninstall").follow(renewLine).isGone()
-	r.types("test -e " + testnet.CertsDir + "/tenant.crt -a ! -e /etc/web/moved/web.crt")
+	orphan := r.expectProblem(cmdStatus, "is not renewed")
+	orphan.runHint("omen-agent uninstall").runHint(cmdRenew).checkResolved()
+	r.mustShell("test -e " + testnet.CertsDir + "/tenant.crt -a ! -e /etc/web/moved/web.crt")
 }
 
 // The reload command takes longer than the agent waits for it.
-func hintsForReload(r *reader) {
-	r.adds("[certificate.service]\n" + `reload = ["/usr/bin/flock", "/run/slow.lock", "true"]`)
-	r.types(renewLine)
-	runs := func() bool { output, _ := r.tries(statusLine); return strings.Contains(output, "has been running") }
-	r.within("while it runs", func(r *reader) {
-		hold(r.ctx, r.t, r.Host, "/run/slow.lock")
-		first := must.Get(r.Start("/var/log/renew.log", "omen-agent", "renew"))(r.t)
-		r.awaits(runs)
-		must.OK(r.t, first.Stop(typing))
-		r.sees("omen-agent rollback --certificate web", "wait until it has ended").follow(statusLine, "/usr/bin/flock", "has been running")
+func testSlowReloadHints(r *hintTester) {
+	r.appendConfig("[certificate.service]\n" + `reload = ["/usr/bin/flock", "/run/slow.lock", "true"]`)
+	r.mustShell(cmdRenew)
+	isRunning := func() bool { output, _ := r.tryShell(cmdStatus); return strings.Contains(output, "has been running") }
+	r.subtest("while it runs", func(r *hintTester) {
+		holdLock(r.ctx, r.t, r.Host, "/run/slow.lock")
+		renewal := must.Get(r.Start("/var/log/renew.log", "omen-agent", "renew"))(r.t)
+		r.waitUntil(isRunning)
+		must.OK(r.t, renewal.Stop(commandTimeout))
+		r.expectProblem("omen-agent rollback --certificate web", "wait until it has ended").runHint(cmdStatus, "/usr/bin/flock", "has been running")
 	})
-	r.awaits(func() bool { return !runs() })
-	ended := r.sees(statusLine, "has ended")
-	if command := r.sees("cat /var/log/renew.log", "it goes on").command(renewLine); command != ended.command(renewLine) {
+	r.waitUntil(func() bool { return !isRunning() })
+	finished := r.expectProblem(cmdStatus, "has ended")
+	if command := r.expectProblem("cat /var/log/renew.log", "it goes on").suggestedCommand(cmdRenew); command != finished.suggestedCommand(cmdRenew) {
 		r.t.Errorf("the renewal that was ended names another command than the status: %s", command)
 	}
-	ended.follow(renewLine).isGone()
+	finished.runHint(cmdRenew).checkResolved()
 }
 
 // The hints about the TPM are followed on a simulator.
-func TestHintsForTPM(t *testing.T) {
-	playHints(t, []hintRow{
-		{"leftovers", hintsForLeftovers},
-		{"sessions", hintsForSessions},
-		{"persistent keys", hintsForPersistentKeys},
-		{"banks", hintsForBanks},
-		{"open to all", hintsForOpenTPM},
-		{"cleared", hintsForClearedTPM},
-		{"password", hintsForOwnerPassword},
-		{"another certificate", hintsForEKCertificate},
+func TestTPMHintsFixProblems(t *testing.T) {
+	runHintCases(t, []hintCase{
+		{"leftovers", testTPMCleanupHints},
+		{"sessions", testLeakedSessionHints},
+		{"persistent keys", testPersistentKeyHint},
+		{"banks", testPCRBankHint},
+		{"open to all", testTPMPermissionHint},
+		{"cleared", testClearedTPMHints},
+		{"password", testOwnerPasswordHint},
+		{"another certificate", testWrongEKCertificateHint},
 	})
 }
 
-// withTools has tpm2-tools use the host's simulator.
-func (r *reader) withTools() string { return "--tcti=swtpm:path=" + r.TPM.Socket() }
+// tctiFlag has tpm2-tools use the host's simulator.
+func (r *hintTester) tctiFlag() string { return "--tcti=swtpm:path=" + r.TPM.Socket() }
 
-func hintsForLeftovers(r *reader) {
+func testTPMCleanupHints(r *hintTester) {
 	must.Get(r.TPM.Occupy(3))(r.t)
-	r.doctorSees("tpm-handles", "room for 0 objects").followWith("tpm2_flushcontext", r.withTools()).isGone()
+	r.expectDoctorProblem("tpm-handles", "room for 0 objects").runHintWithArgs("tpm2_flushcontext", r.tctiFlag()).checkResolved()
 	must.Get(r.TPM.Occupy(3))(r.t)
-	r.sees(renewLine, "another program uses the TPM").followWith("tpm2_flushcontext", r.withTools()).isGone()
+	r.expectProblem(cmdRenew, "another program uses the TPM").runHintWithArgs("tpm2_flushcontext", r.tctiFlag()).checkResolved()
 
 	must.OK(r.t, r.TPM.Evict(attest.AKHandle))
 	must.Get(r.TPM.Persist(tpm2.TPMRHOwner, attest.AKHandle, tpm2.ECCSRKTemplate))(r.t)
-	r.doctorSees("tpm-attestation-key", "another program's key").followWith("tpm2_evictcontrol", fmt.Sprintf("-c %#x %s", attest.AKHandle, r.withTools())).isGone()
+	r.expectDoctorProblem("tpm-attestation-key", "another program's key").runHintWithArgs("tpm2_evictcontrol", fmt.Sprintf("-c %#x %s", attest.AKHandle, r.tctiFlag())).checkResolved()
 
 	must.OK(r.t, r.TPM.LockOut())
-	r.doctorSees("tpm-lockout", "locked out").followWith("tpm2_dictionarylockout", r.withTools()).isGone()
+	r.expectDoctorProblem("tpm-lockout", "locked out").runHintWithArgs("tpm2_dictionarylockout", r.tctiFlag()).checkResolved()
 }
 
-func hintsForOpenTPM(r *reader) {
-	r.types("touch /run/tpm && mount --bind " + r.TPM.Socket() + " /run/tpm && chmod 0666 /run/tpm")
-	r.edits(`s,^device.*,device = "unix:/run/tpm",`)
-	r.doctorSees("tpm-access", "every user of this host can use it").follow("chmod").isGone()
+func testTPMPermissionHint(r *hintTester) {
+	r.mustShell("touch /run/tpm && mount --bind " + r.TPM.Socket() + " /run/tpm && chmod 0666 /run/tpm")
+	r.editConfig(`s,^device.*,device = "unix:/run/tpm",`)
+	r.expectDoctorProblem("tpm-access", "every user of this host can use it").runHint("chmod").checkResolved()
 }
 
-func hintsForClearedTPM(r *reader) {
+func testClearedTPMHints(r *hintTester) {
 	wipe := func() {
 		must.OK(r.t, r.TPM.Clear())
-		r.types("bao write -f auth/tpm/host/" + r.Name + "/accept-reset")
+		r.mustShell("bao write -f auth/tpm/host/" + r.Name + "/accept-reset")
 	}
 	must.Get(r.TPM.Persist(tpm2.TPMRHOwner, tpm.SRKHandle, tpm.RootTemplate()))(r.t)
-	r.types(renewLine)
+	r.mustShell(cmdRenew)
 	wipe()
-	r.doctorSees("tpm-storage-root", "another key than the one on record").follow(renewLine).isGone()
+	r.expectDoctorProblem("tpm-storage-root", "another key than the one on record").runHint(cmdRenew).checkResolved()
 	wipe()
-	r.types("rm -r " + plainKeys)
-	r.sees(unsealLine, "the TPM was cleared or replaced").follow(renewLine).isGone()
+	r.mustShell("rm -r " + plaintextKeyDir)
+	r.expectProblem(cmdUnseal, "the TPM was cleared or replaced").runHint(cmdRenew).checkResolved()
 }
 
-func hintsForOwnerPassword(r *reader) {
-	r.types(renewLine)
+func testOwnerPasswordHint(r *hintTester) {
+	r.mustShell(cmdRenew)
 	must.OK(r.t, r.TPM.SetAuth(tpm2.TPMRHOwner, "secret"))
-	r.rebooted(r.ctx, r.t)
-	r.sees(unsealLine, "has a password").follow(renewLine)
-	r.rebooted(r.ctx, r.t)
-	r.types(unsealLine, "tenant")
+	r.simulateReboot(r.ctx, r.t)
+	r.expectProblem(cmdUnseal, "has a password").runHint(cmdRenew)
+	r.simulateReboot(r.ctx, r.t)
+	r.mustShell(cmdUnseal, "tenant")
 }
 
-func hintsForEKCertificate(r *reader) {
+func testWrongEKCertificateHint(r *hintTester) {
 	id := must.Get(r.Identify(r.ctx))(r.t).TPMID
-	r.edits(`s,^event_log.*,&\nek_certificate = "` + testnet.AnchorFile + `",`)
-	another := r.sees(renewLine, "the certificate is for another TPM")
-	r.edits("s,^ek_certificate.*," + regexp.MustCompile(`ek_certificate = ".*?"`).FindString(another.text) + ",")
-	another.follow("omen-agent identity", id)
+	r.editConfig(`s,^event_log.*,&\nek_certificate = "` + testnet.AnchorFile + `",`)
+	wrongTPM := r.expectProblem(cmdRenew, "the certificate is for another TPM")
+	r.editConfig("s,^ek_certificate.*," + regexp.MustCompile(`ek_certificate = ".*?"`).FindString(wrongTPM.text) + ",")
+	wrongTPM.runHint("omen-agent identity", id)
 }

@@ -28,7 +28,7 @@ func TestMain(m *testing.M) {
 			panic(err)
 		}
 		code = m.Run()
-		if err := common.close(); err != nil {
+		if err := sharedEnvCache.close(); err != nil {
 			fmt.Fprintln(os.Stderr, "close the shared world:", err)
 			code = max(code, 1)
 		}
@@ -36,85 +36,85 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// common is the world that tests share: all worlds have the same addresses, so
+// sharedEnvCache is the world that tests share: all worlds have the same addresses, so
 // there is one at a time.
-var common keeper
+var sharedEnvCache envCache
 
-type keeper struct {
+type envCache struct {
 	mu  sync.Mutex
-	lab *lab
+	env *testEnv
 }
 
-func (k *keeper) close() error {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.lab == nil {
+func (c *envCache) close() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.env == nil {
 		return nil
 	}
-	s := k.lab.Story
-	k.lab = nil
+	s := c.env.Story
+	c.env = nil
 	return s.Close()
 }
 
-// A lab is a world in which the story has come to its working state: OpenBao,
+// A testEnv is a world in which the story has come to its working state: OpenBao,
 // verifier, registrar and tenant on spire, an agent on auth, all with mTLS. Tests
 // that run in parallel leave these two and what all hosts have in OpenBao as they are,
 // and add hosts of their own. The others have the lab for themselves.
-type lab struct {
+type testEnv struct {
 	*scenarios.Story
-	hosts atomic.Int32 // added so far
-	born  time.Time    // nothing in it is older
-	sinks sync.Mutex   // one test at a time has the role and the secret of sinks
+	hostCount atomic.Int32 // added so far
+	createdAt time.Time    // nothing in it is older
+	sinkMu    sync.Mutex   // one test at a time has the role and the secret of sinks
 }
 
-// prepared are the steps of the story that make the lab.
-func prepared() []scenarios.Step { return scenarios.Steps()[:6] }
+// setupSteps are the steps of the story that make the lab.
+func setupSteps() []scenarios.Step { return scenarios.Steps()[:6] }
 
-// patience is how long a test may take on a slow and busy machine.
-const patience = 8 * time.Minute
+// testTimeout is how long a test may take on a slow and busy machine.
+const testTimeout = 8 * time.Minute
 
-// shared is the shared lab, made by the first test that asks.
-func shared(t *testing.T) (context.Context, *lab) {
+// sharedEnv is the shared lab, made by the first test that asks.
+func sharedEnv(t *testing.T) (context.Context, *testEnv) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	t.Cleanup(cancel)
-	common.mu.Lock()
-	defer common.mu.Unlock()
-	if common.lab == nil {
-		l := &lab{Story: &scenarios.Story{}, born: time.Now()}
-		for _, step := range prepared() {
-			if _, err := step.Run(ctx, l.Story); err != nil {
-				t.Fatalf("%s: %v\n%s", step.Name, err, logs(l.Story))
+	sharedEnvCache.mu.Lock()
+	defer sharedEnvCache.mu.Unlock()
+	if sharedEnvCache.env == nil {
+		env := &testEnv{Story: &scenarios.Story{}, createdAt: time.Now()}
+		for _, step := range setupSteps() {
+			if _, err := step.Run(ctx, env.Story); err != nil {
+				t.Fatalf("%s: %v\n%s", step.Name, err, recentLogs(env.Story))
 			}
 		}
-		common.lab = l
+		sharedEnvCache.env = env
 	}
-	l := common.lab
+	env := sharedEnvCache.env
 	t.Cleanup(func() {
 		if t.Failed() {
-			t.Log(logs(l.Story))
+			t.Log(recentLogs(env.Story))
 		}
 	})
-	return ctx, l
+	return ctx, env
 }
 
-func logs(s *scenarios.Story) string {
+func recentLogs(s *scenarios.Story) string {
 	if s.World == nil {
 		return ""
 	}
 	return s.World.Logs(15)
 }
 
-// play runs one step of a story as a subtest; the test ends with the first that
+// runStep runs one step of a story as a subtest; the test ends with the first that
 // goes wrong.
-func play(ctx context.Context, t *testing.T, s *scenarios.Story, step scenarios.Step) {
+func runStep(ctx context.Context, t *testing.T, s *scenarios.Story, step scenarios.Step) {
 	t.Helper()
 	ok := t.Run(step.Name, func(t *testing.T) {
-		told, err := step.Run(ctx, s)
+		summary, err := step.Run(ctx, s)
 		if err != nil {
 			t.Fatal(err)
 		}
-		t.Log(told)
+		t.Log(summary)
 	})
 	if !ok {
 		t.FailNow()

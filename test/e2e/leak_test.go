@@ -22,38 +22,38 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// canary is what a careless person has in the environment of omen-agent.
-const canary = "canary-in-the-environment"
+// canaryToken is what a careless person has in the environment of omen-agent.
+const canaryToken = "canary-in-the-environment"
 
-// batchToken is how every token begins that a login gives: a batch token, under
+// batchTokenPrefix is how every token begins that a login gives: a batch token, under
 // one of the first keys of OpenBao's barrier.
-const batchToken = "b.AAAA"
+const batchTokenPrefix = "b.AAAA"
 
-// A secret is a piece of something that must not be anywhere but in its file.
-type secret struct {
-	what string
-	text []byte
+// A sensitiveValue is a piece of something that must not be anywhere but in its file.
+type sensitiveValue struct {
+	description string
+	value       []byte
 }
 
-// TestNothingLeaks renews and then looks for tokens and keys wherever a host
+// TestRenewalLeaksNoTokensOrKeys renews and then looks for tokens and keys wherever a host
 // keeps something.
-func TestNothingLeaks(t *testing.T) {
-	ctx, l := shared(t)
-	if token := l.login(ctx, t, l.Auth); !strings.HasPrefix(token, batchToken) {
+func TestRenewalLeaksNoTokensOrKeys(t *testing.T) {
+	ctx, env := sharedEnv(t)
+	if token := env.login(ctx, t, env.Auth); !strings.HasPrefix(token, batchTokenPrefix) {
 		t.Fatalf("a token does not begin as this test believes: %.6s…", token)
 	}
-	for _, h := range []*testnet.Host{l.Spire, l.Auth} {
+	for _, h := range []*testnet.Host{env.Spire, env.Auth} {
 		t.Run(h.Name, func(t *testing.T) {
 			output := renewWithCanary(ctx, t, h)
-			secrets := keySecrets(t, h)
-			for _, leak := range leaks([]byte(output), secrets) {
+			secrets := privateKeyEncodings(t, h)
+			for _, leak := range findLeaks([]byte(output), secrets) {
 				t.Errorf("omen-agent --log-level debug says %s", leak)
 			}
-			searchFiles(ctx, t, h, l.born, secrets)
-			searchProcesses(t, h, secrets)
+			checkFilesForLeaks(ctx, t, h, env.createdAt, secrets)
+			checkProcessesForLeaks(t, h, secrets)
 		})
 	}
-	audit := must.Get(l.Spire.ReadFile(testnet.BaoAudit))(t)
+	audit := must.Get(env.Spire.ReadFile(testnet.BaoAudit))(t)
 	for _, want := range []string{"auth/tpm/login", "pki_int/sign/auth.server", "hmac-sha256:"} {
 		if !bytes.Contains(audit, []byte(want)) {
 			t.Errorf("the audit log does not hold %q, so that it proves nothing", want)
@@ -64,7 +64,7 @@ func TestNothingLeaks(t *testing.T) {
 func renewWithCanary(ctx context.Context, t *testing.T, h *testnet.Host) (output string) {
 	t.Helper()
 	cmd := h.Command(ctx, "/usr/bin/omen-agent", "--log-level", "debug", "renew")
-	cmd.Env = append(cmd.Env, "BAO_TOKEN="+canary, "VAULT_TOKEN="+canary)
+	cmd.Env = append(cmd.Env, "BAO_TOKEN="+canaryToken, "VAULT_TOKEN="+canaryToken)
 	text, err := cmd.CombinedOutput()
 	if err != nil {
 		t.Fatalf("%v\n%s", err, text)
@@ -72,21 +72,21 @@ func renewWithCanary(ctx context.Context, t *testing.T, h *testnet.Host) (output
 	return string(text)
 }
 
-// keySecrets are the forms in which one of the installed keys could turn up:
+// privateKeyEncodings are the forms in which one of the installed keys could turn up:
 // the lines of its PEM, the number in bytes, in hexadecimal and as base64.
-func keySecrets(t *testing.T, h *testnet.Host) []secret {
+func privateKeyEncodings(t *testing.T, h *testnet.Host) []sensitiveValue {
 	t.Helper()
-	var all []secret
-	for name, text := range set(t, h, current) {
+	var all []sensitiveValue
+	for name, text := range readDirFiles(t, h, currentGenerationLink) {
 		block, _ := pem.Decode([]byte(text))
 		if block == nil || block.Type != "PRIVATE KEY" {
 			continue
 		}
 		key := must.Get(x509.ParsePKCS8PrivateKey(block.Bytes))(t).(*ecdsa.PrivateKey)
 		scalar := must.Get(key.Bytes())(t)
-		all = append(all, secret{name + " in PEM", []byte(strings.Split(text, "\n")[1])},
-			secret{name, scalar}, secret{name + " in hexadecimal", []byte(hex.EncodeToString(scalar))},
-			secret{name + " in DER", block.Bytes})
+		all = append(all, sensitiveValue{name + " in PEM", []byte(strings.Split(text, "\n")[1])},
+			sensitiveValue{name, scalar}, sensitiveValue{name + " in hexadecimal", []byte(hex.EncodeToString(scalar))},
+			sensitiveValue{name + " in DER", block.Bytes})
 	}
 	if len(all) == 0 {
 		t.Fatalf("%s has no key", h.Name)
@@ -94,38 +94,38 @@ func keySecrets(t *testing.T, h *testnet.Host) []secret {
 	return all
 }
 
-// leaks names the secrets in a text.
-func leaks(text []byte, secrets []secret) (found []string) {
-	for _, word := range []string{"PRIVATE KEY", batchToken, canary} {
-		if bytes.Contains(text, []byte(word)) {
-			found = append(found, word)
+// findLeaks names the secrets in a text.
+func findLeaks(data []byte, secrets []sensitiveValue) (found []string) {
+	for _, marker := range []string{"PRIVATE KEY", batchTokenPrefix, canaryToken} {
+		if bytes.Contains(data, []byte(marker)) {
+			found = append(found, marker)
 		}
 	}
 	for _, s := range secrets {
-		if bytes.Contains(text, s.text) {
-			found = append(found, s.what)
+		if bytes.Contains(data, s.value) {
+			found = append(found, s.description)
 		}
 	}
 	return found
 }
 
-// keyFile is the one place where a private key belongs, in memory.
-var keyFile = regexp.MustCompile(`^/run/omen-agent/keylime/gen-[0-9]{6}/[a-z-]+\.key$`)
+// keyFilePattern is the one place where a private key belongs, in memory.
+var keyFilePattern = regexp.MustCompile(`^/run/omen-agent/keylime/gen-[0-9]{6}/[a-z-]+\.key$`)
 
-// searchFiles looks into every file that was written since the world is there.
+// checkFilesForLeaks looks into every file that was written since the world is there.
 // OpenBao's own folders are another machine's, where it matters.
-func searchFiles(ctx context.Context, t *testing.T, h *testnet.Host, born time.Time, secrets []secret) {
+func checkFilesForLeaks(ctx context.Context, t *testing.T, h *testnet.Host, since time.Time, secrets []sensitiveValue) {
 	t.Helper()
 	result := must.Get(h.Must(ctx, "find", "/etc", "/var/lib", "/var/log", "/run",
-		"-xdev", "-type", "f", "-newerct", fmt.Sprintf("@%d", born.Unix())))(t)
+		"-xdev", "-type", "f", "-newerct", fmt.Sprintf("@%d", since.Unix())))(t)
 	searched := 0
 	for name := range strings.Lines(result.Stdout) {
 		name = strings.TrimSpace(name)
 		if strings.HasPrefix(name, "/etc/openbao/") || strings.HasPrefix(name, "/var/lib/openbao/") {
 			continue
 		}
-		found := leaks(must.Get(h.ReadFile(name))(t), secrets)
-		if keyFile.MatchString(name) {
+		found := findLeaks(must.Get(h.ReadFile(name))(t), secrets)
+		if keyFilePattern.MatchString(name) {
 			if !slices.Contains(found, "PRIVATE KEY") {
 				t.Errorf("%s holds no key", name)
 			}
@@ -141,8 +141,8 @@ func searchFiles(ctx context.Context, t *testing.T, h *testnet.Host, born time.T
 	}
 }
 
-// searchProcesses looks at what every process of the host shows to others.
-func searchProcesses(t *testing.T, h *testnet.Host, secrets []secret) {
+// checkProcessesForLeaks looks at what every process of the host shows to others.
+func checkProcessesForLeaks(t *testing.T, h *testnet.Host, secrets []sensitiveValue) {
 	t.Helper()
 	services := 0
 	for _, entry := range must.Get(h.ReadDir("/proc"))(t) {
@@ -157,7 +157,7 @@ func searchProcesses(t *testing.T, h *testnet.Host, secrets []secret) {
 		if err != nil {
 			continue
 		}
-		for _, leak := range append(leaks(cmdline, secrets), leaks(environ, secrets)...) {
+		for _, leak := range append(findLeaks(cmdline, secrets), findLeaks(environ, secrets)...) {
 			t.Errorf("process %s (%s) shows %s", entry.Name(), cmdline, leak)
 		}
 		if bytes.Contains(cmdline, []byte("keylime_")) {
@@ -172,8 +172,8 @@ func searchProcesses(t *testing.T, h *testnet.Host, secrets []secret) {
 	}
 }
 
-// modes says what may lie on a host, with mode and owner. K stands for the user keylime.
-var modes = []struct{ path, mode, owner string }{
+// fileModeRules says what may lie on a host, with mode and owner. K stands for the user keylime.
+var fileModeRules = []struct{ path, mode, owner string }{
 	{`/etc/keylime/certs`, "Lrwxrwxrwx", "0"},
 	{`/etc/ssl/omen(/keylime)?`, "drwxr-xr-x", "0"},
 	{`/etc/ssl/omen/keylime/[a-z-]+\.crt`, "-rw-r--r--", "0"},
@@ -197,44 +197,44 @@ var modes = []struct{ path, mode, owner string }{
 	{`/run/omen-agent/[a-z]+\.pid`, "-rw-r--r--", "0"},
 }
 
-// TestModes holds every file of ours on both hosts against the list, and lets no
+// TestManagedFileModesAndOwners holds every file of ours on both hosts against the list, and lets no
 // other file lie between them.
-func TestModes(t *testing.T) {
-	_, l := shared(t)
-	for _, h := range []*testnet.Host{l.Spire, l.Auth} {
-		keylime := strconv.Itoa(must.Get(h.User("keylime"))(t).UID)
-		met := map[int]bool{}
-		for name, line := range installed(t, h) {
-			if !isOurs(name) {
+func TestManagedFileModesAndOwners(t *testing.T) {
+	_, env := sharedEnv(t)
+	for _, h := range []*testnet.Host{env.Spire, env.Auth} {
+		keylimeUID := strconv.Itoa(must.Get(h.User("keylime"))(t).UID)
+		matched := map[int]bool{}
+		for name, entry := range snapshotInstallDirs(t, h) {
+			if !isManagedPath(name) {
 				continue
 			}
-			rule := ruleFor(name)
-			if rule < 0 {
-				t.Errorf("%s:%s (%s) is not in the list", h.Name, name, line)
+			ruleIndex := modeRuleIndex(name)
+			if ruleIndex < 0 {
+				t.Errorf("%s:%s (%s) is not in the list", h.Name, name, entry)
 				continue
 			}
-			met[rule] = true
-			owner := strings.Replace(modes[rule].owner, "K", keylime, 1)
-			if want := fmt.Sprintf("%s %s:", modes[rule].mode, owner); !strings.HasPrefix(line, want) {
-				t.Errorf("%s:%s is %s, not %s", h.Name, name, line, want)
+			matched[ruleIndex] = true
+			owner := strings.Replace(fileModeRules[ruleIndex].owner, "K", keylimeUID, 1)
+			if want := fmt.Sprintf("%s %s:", fileModeRules[ruleIndex].mode, owner); !strings.HasPrefix(entry, want) {
+				t.Errorf("%s:%s is %s, not %s", h.Name, name, entry, want)
 			}
 		}
-		for i, m := range modes {
-			if !met[i] {
-				t.Errorf("%s: nothing is there of %s", h.Name, m.path)
+		for i, modeRule := range fileModeRules {
+			if !matched[i] {
+				t.Errorf("%s: nothing is there of %s", h.Name, modeRule.path)
 			}
 		}
 	}
 }
 
-func isOurs(name string) bool {
+func isManagedPath(name string) bool {
 	return strings.HasPrefix(name, "/var/lib/omen-agent") || strings.HasPrefix(name, "/etc/ssl/omen") || strings.HasPrefix(name, "/run/omen-agent") ||
 		strings.HasSuffix(name, "-omen.conf") || name == testnet.CertsDir
 }
 
-func ruleFor(name string) int {
-	for i, m := range modes {
-		if regexp.MustCompile("^" + m.path + "$").MatchString(name) {
+func modeRuleIndex(name string) int {
+	for i, rule := range fileModeRules {
+		if regexp.MustCompile("^" + rule.path + "$").MatchString(name) {
 			return i
 		}
 	}

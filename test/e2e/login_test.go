@@ -18,11 +18,11 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// client speaks to OpenBao with this token, "" for none.
-func (l *lab) client(t *testing.T, token string) *api.Client {
+// baoClient speaks to OpenBao with this token, "" for none.
+func (env *testEnv) baoClient(t *testing.T, token string) *api.Client {
 	t.Helper()
 	roots := x509.NewCertPool()
-	roots.AppendCertsFromPEM(must.Get(l.Spire.ReadFile(testnet.BaoCAFile))(t))
+	roots.AppendCertsFromPEM(must.Get(env.Spire.ReadFile(testnet.BaoCAFile))(t))
 	config := api.DefaultConfig()
 	must.OK(t, config.Error)
 	// By address: this program has the machine's /etc/hosts.
@@ -38,21 +38,21 @@ func (l *lab) client(t *testing.T, token string) *api.Client {
 }
 
 // login proves a host by its own TPM, as omen-agent does, and gives the token.
-func (l *lab) login(ctx context.Context, t *testing.T, h *testnet.Host) string {
+func (env *testEnv) login(ctx context.Context, t *testing.T, h *testnet.Host) string {
 	t.Helper()
 	prover := must.Get(host.Open(ctx, host.Config{Device: h.TPM.Device(), EventLog: host.NoEventLog}))(t)
 	defer func() { must.OK(t, prover.Close()) }()
-	client := l.client(t, "")
+	client := env.baoClient(t, "")
 	request := must.Get(prover.Request(ctx, testnet.AgentRole))(t)
-	message := map[string]any{
+	challengeRequest := map[string]any{
 		"v": request.V, "role": request.Role, "ek_certificate": request.EKCertificate, "ak_public": request.AKPublic,
 	}
 	var challenge attest.Challenge
-	decode(t, must.Get(client.Logical().WriteWithContext(ctx, "auth/tpm/challenge", message))(t).Data, &challenge)
+	convertViaJSON(t, must.Get(client.Logical().WriteWithContext(ctx, "auth/tpm/challenge", challengeRequest))(t).Data, &challenge)
 	proof := must.Get(prover.Login(ctx, host.Claim{Role: testnet.AgentRole, Audience: testnet.BaoAudience}, &challenge))(t)
-	answer := map[string]any{}
-	decode(t, proof, &answer)
-	secret := must.Get(client.Logical().WriteWithContext(ctx, "auth/tpm/login", answer))(t)
+	loginRequest := map[string]any{}
+	convertViaJSON(t, proof, &loginRequest)
+	secret := must.Get(client.Logical().WriteWithContext(ctx, "auth/tpm/login", loginRequest))(t)
 	if got := secret.Auth.Metadata["host"]; got != h.Name {
 		t.Fatalf("%s logged in as %s", h.Name, got)
 	}

@@ -16,25 +16,25 @@ import (
 )
 
 const (
-	textfile      = "/var/lib/prometheus/node-exporter/omen-agent.prom"
-	metricsListen = "127.0.0.1:9464"
+	metricsTextfile = "/var/lib/prometheus/node-exporter/omen-agent.prom"
+	metricsListen   = "127.0.0.1:9464"
 )
 
-// TestMetrics has the daemon renew on a host that shows figures in both ways: they
+// TestDaemonExportsMetrics has the daemon renew on a host that shows figures in both ways: they
 // are of what has happened, the same in both, and promtool has nothing to say about
 // them. Then the service goes, and the figures say so when they are taken again.
-func TestMetrics(t *testing.T) {
+func TestDaemonExportsMetrics(t *testing.T) {
 	t.Parallel()
-	ctx, l := shared(t)
-	m := l.add(ctx, t, "metrics", testnet.Agent)
-	must.OK(t, m.MkdirAll("/var/lib/prometheus/node-exporter", 0o755))
-	must.Get(m.Must(ctx, "chown", "-R", "nobody", "/var/lib/prometheus"))(t)
-	must.OK(t, m.WriteFile(testnet.AgentConfig, []byte(m.AgentTOML(m.certificates)+
-		fmt.Sprintf("[metrics]\ntextfile = %q\nlisten = %q\n", textfile, metricsListen)), 0o644))
+	ctx, env := sharedEnv(t)
+	h := env.addHost(ctx, t, "metrics", testnet.Agent)
+	must.OK(t, h.MkdirAll("/var/lib/prometheus/node-exporter", 0o755))
+	must.Get(h.Must(ctx, "chown", "-R", "nobody", "/var/lib/prometheus"))(t)
+	must.OK(t, h.WriteFile(testnet.AgentConfig, []byte(h.AgentTOML(h.certificates)+
+		fmt.Sprintf("[metrics]\ntextfile = %q\nlisten = %q\n", metricsTextfile, metricsListen)), 0o644))
 
-	d := startRun(ctx, t, m.Host)
-	text := awaitTextfile(ctx, t, m, `omen_renewals_total{result="success",step="probe"} 1`, `omen_certificate_served{certificate="agent"} 1`)
-	leaf := must.Get(m.Installed("agent"))(t)
+	d := startDaemon(ctx, t, h.Host)
+	text := waitForMetrics(ctx, t, h, `omen_renewals_total{result="success",step="probe"} 1`, `omen_certificate_served{certificate="agent"} 1`)
+	leaf := must.Get(h.Installed("agent"))(t)
 	for _, want := range []string{
 		fmt.Sprintf(`omen_certificate_not_after_timestamp_seconds{certificate="agent"} %v`, float64(leaf.NotAfter.Unix())),
 		`omen_certificate_key_given_out{certificate="agent"} 1`, `omen_renewals_total{result="refused",step="login"} 0`,
@@ -45,41 +45,41 @@ func TestMetrics(t *testing.T) {
 			t.Errorf("no %q in\n%s", want, text)
 		}
 	}
-	wantGoodMetrics(ctx, t, text)
-	scraped := must.Get(m.Must(ctx, "curl", "--silent", "--show-error", "--fail", "http://"+metricsListen+"/metrics"))(t).Stdout
+	lintMetrics(ctx, t, text)
+	scraped := must.Get(h.Must(ctx, "curl", "--silent", "--show-error", "--fail", "http://"+metricsListen+"/metrics"))(t).Stdout
 	if scraped != text {
 		t.Errorf("the listener says\n%s\nand the file\n%s", scraped, text)
 	}
-	if r := must.Get(m.Run(ctx, "curl", "--silent", "--fail", "http://"+m.address[:strings.Index(m.address, ":")]+":9464/metrics"))(t); r.Code == 0 {
+	if r := must.Get(h.Run(ctx, "curl", "--silent", "--fail", "http://"+h.address[:strings.Index(h.address, ":")]+":9464/metrics"))(t); r.Code == 0 {
 		t.Error("the listener answers at the address that other hosts reach")
 	}
-	if info := must.Get(m.Stat(textfile))(t); info.Mode().Perm() != 0o644 {
+	if info := must.Get(h.Stat(metricsTextfile))(t); info.Mode().Perm() != 0o644 {
 		t.Errorf("the file has mode %s", info.Mode())
 	}
 	if code := d.terminate(ctx, t); code != 0 {
 		t.Errorf("after TERM the exit code is %d", code)
 	}
 
-	m.stopService(ctx, t)
-	d = startRun(ctx, t, m.Host)
-	awaitTextfile(ctx, t, m, `omen_certificate_served{certificate="agent"} 0`)
+	h.stopService(ctx, t)
+	d = startDaemon(ctx, t, h.Host)
+	waitForMetrics(ctx, t, h, `omen_certificate_served{certificate="agent"} 0`)
 	if code := d.terminate(ctx, t); code != 0 {
 		t.Errorf("after TERM the exit code is %d", code)
 	}
 }
 
-// awaitTextfile waits until the file holds these texts, and returns all of it.
-func awaitTextfile(ctx context.Context, t *testing.T, m *machine, wants ...string) (text string) {
+// waitForMetrics waits until the file holds these texts, and returns all of it.
+func waitForMetrics(ctx context.Context, t *testing.T, h *testHost, wants ...string) (text string) {
 	t.Helper()
 	must.OK(t, wait.Poll(ctx, func(context.Context) error {
-		read, err := m.ReadFile(textfile)
+		data, err := h.ReadFile(metricsTextfile)
 		if err != nil {
 			return err
 		}
-		text = string(read)
+		text = string(data)
 		for _, want := range wants {
 			if !strings.Contains(text, want) {
-				return fmt.Errorf("no %q in %s:\n%s", want, textfile, text)
+				return fmt.Errorf("no %q in %s:\n%s", want, metricsTextfile, text)
 			}
 		}
 		return nil
@@ -87,13 +87,13 @@ func awaitTextfile(ctx context.Context, t *testing.T, m *machine, wants ...strin
 	return text
 }
 
-// wantGoodMetrics has promtool judge a text.
-func wantGoodMetrics(ctx context.Context, t *testing.T, text string) {
+// lintMetrics has promtool judge a text.
+func lintMetrics(ctx context.Context, t *testing.T, text string) {
 	t.Helper()
 	promtool := must.Get(must.Get(testnet.FindTools())(t).Promtool())(t)
 	cmd := exec.CommandContext(ctx, promtool, "check", "metrics")
 	cmd.Stdin = strings.NewReader(text)
-	if said, err := cmd.CombinedOutput(); err != nil || len(bytes.TrimSpace(said)) > 0 {
-		t.Errorf("promtool: %v\n%s", err, said)
+	if output, err := cmd.CombinedOutput(); err != nil || len(bytes.TrimSpace(output)) > 0 {
+		t.Errorf("promtool: %v\n%s", err, output)
 	}
 }

@@ -14,41 +14,41 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// TestNamesFromPKIRole: agent.toml names a program and no name. The certificate has what
+// TestCertificateNamesComeFromPKIRole: agent.toml names a program and no name. The certificate has what
 // stands in the host's PKI role, follows it, and stays as it is where the last name went;
 // nothing of it keeps another program's certificate from being renewed.
-func TestNamesFromPKIRole(t *testing.T) {
+func TestCertificateNamesComeFromPKIRole(t *testing.T) {
 	t.Parallel()
-	ctx, l := shared(t)
-	m := l.add(ctx, t, "named", testnet.Agent)
-	head, _, _ := strings.Cut(m.AgentTOML(nil), "[keylime]")
-	for _, word := range []string{"nginx", "haproxy"} {
-		head += fmt.Sprintf("\n[[certificate]]\nname = %q\nprofile = %q\nkey = \"file\"\n[certificate.service]\naction = \"none\"\n", word, word)
+	ctx, env := sharedEnv(t)
+	h := env.addHost(ctx, t, "named", testnet.Agent)
+	config, _, _ := strings.Cut(h.AgentTOML(nil), "[keylime]")
+	for _, profile := range []string{"nginx", "haproxy"} {
+		config += fmt.Sprintf("\n[[certificate]]\nname = %q\nprofile = %q\nkey = \"file\"\n[certificate.service]\naction = \"none\"\n", profile, profile)
 	}
-	must.OK(t, m.WriteFile(testnet.AgentConfig, []byte(head), 0o644))
+	must.OK(t, h.WriteFile(testnet.AgentConfig, []byte(config), 0o644))
 	allow := func(nginx testnet.ProgramRole) {
 		t.Helper()
 		nginx.Name = "nginx"
-		must.OK(t, l.World.Bao.AllowPrograms(ctx, m.Name, nginx, testnet.ProgramRole{Name: "haproxy", DNS: []string{"proxy.test"}}))
+		must.OK(t, env.World.Bao.AllowPrograms(ctx, h.Name, nginx, testnet.ProgramRole{Name: "haproxy", DNS: []string{"proxy.test"}}))
 	}
 
 	t.Log("names and addresses are the role's, the first but localhost is the common name")
 	allow(testnet.ProgramRole{DNS: []string{"localhost", "web.test", "www.test"}, Address: []string{"10.0.0.3", "fd00::3"}})
-	renew(ctx, t, m.Host, 0)
-	m.wantNames(t, "nginx", "web.test", []string{"web.test", "localhost", "www.test"}, "10.0.0.3", "fd00::3")
-	m.wantNames(t, "haproxy", "proxy.test", []string{"proxy.test"})
-	if said := agent(ctx, t, m.Host, "doctor", "--check", "pki-role,pki-names,certificate-names"); said.Code != 0 {
-		t.Errorf("doctor says:\n%s%s", said.Stdout, said.Stderr)
+	renew(ctx, t, h.Host, 0)
+	h.checkNames(t, "nginx", "web.test", []string{"web.test", "localhost", "www.test"}, "10.0.0.3", "fd00::3")
+	h.checkNames(t, "haproxy", "proxy.test", []string{"proxy.test"})
+	if result := runAgent(ctx, t, h.Host, "doctor", "--check", "pki-role,pki-names,certificate-names"); result.Code != 0 {
+		t.Errorf("doctor says:\n%s%s", result.Stdout, result.Stderr)
 	}
 
 	t.Log("another list is the next certificate's")
 	allow(testnet.ProgramRole{DNS: []string{"new.test", "web.test"}})
-	renew(ctx, t, m.Host, 0)
-	m.wantNames(t, "nginx", "new.test", []string{"new.test", "web.test"})
+	renew(ctx, t, h.Host, 0)
+	h.checkNames(t, "nginx", "new.test", []string{"new.test", "web.test"})
 
-	for what, row := range map[string]struct {
-		role testnet.ProgramRole
-		says []string
+	for name, tc := range map[string]struct {
+		role  testnet.ProgramRole
+		wants []string
 	}{
 		"no name":       {testnet.ProgramRole{DNS: []string{"localhost"}}, []string{"it lists only localhost", "allowed_domains"}},
 		"a wildcard":    {testnet.ProgramRole{DNS: []string{"*.test"}}, []string{"no wildcard", "allowed_domains"}},
@@ -56,47 +56,47 @@ func TestNamesFromPKIRole(t *testing.T) {
 		"no permission": {testnet.ProgramRole{DNS: []string{"web.test"}, Unread: true}, []string{`path "pki_int/roles/named.nginx" { capabilities = ["read"] }`}},
 		"withdrawn":     {testnet.ProgramRole{Withdraw: true}, []string{"omen-host-<host>"}},
 	} {
-		t.Log("nothing to ask for: " + what)
-		allow(row.role)
-		before, other := m.leaf(t, "nginx"), m.leaf(t, "haproxy")
-		said := renew(ctx, t, m.Host, 6)
-		for _, words := range append(row.says, "gives no names for the certificate") {
-			if !strings.Contains(said.Stderr, words) {
-				t.Errorf("%s: no %q in:\n%s", what, words, said.Stderr)
+		t.Log("nothing to ask for: " + name)
+		allow(tc.role)
+		nginxBefore, haproxyBefore := h.profileCertificate(t, "nginx"), h.profileCertificate(t, "haproxy")
+		result := renew(ctx, t, h.Host, 6)
+		for _, want := range append(tc.wants, "gives no names for the certificate") {
+			if !strings.Contains(result.Stderr, want) {
+				t.Errorf("%s: no %q in:\n%s", name, want, result.Stderr)
 			}
 		}
-		if !m.leaf(t, "nginx").Equal(before) || m.leaf(t, "haproxy").Equal(other) {
-			t.Errorf("%s: nginx has another certificate, or haproxy has not", what)
+		if !h.profileCertificate(t, "nginx").Equal(nginxBefore) || h.profileCertificate(t, "haproxy").Equal(haproxyBefore) {
+			t.Errorf("%s: nginx has another certificate, or haproxy has not", name)
 		}
-		if status := agent(ctx, t, m.Host, "status"); !strings.Contains(strings.Join(strings.Fields(status.Stdout), " "), "certificate nginx is not renewed") {
-			t.Errorf("%s: status says:\n%s", what, status.Stdout)
+		if status := runAgent(ctx, t, h.Host, "status"); !strings.Contains(strings.Join(strings.Fields(status.Stdout), " "), "certificate nginx is not renewed") {
+			t.Errorf("%s: status says:\n%s", name, status.Stdout)
 		}
 	}
 	allow(testnet.ProgramRole{DNS: []string{"web.test"}})
-	renew(ctx, t, m.Host, 0)
-	if status := agent(ctx, t, m.Host, "status"); strings.Contains(status.Stdout, "not renewed") {
+	renew(ctx, t, h.Host, 0)
+	if status := runAgent(ctx, t, h.Host, "status"); strings.Contains(status.Stdout, "not renewed") {
 		t.Errorf("status says:\n%s", status.Stdout)
 	}
 }
 
-// leaf is what is installed for a program by a word.
-func (m *machine) leaf(t *testing.T, word string) *x509.Certificate {
+// profileCertificate is what is installed for a program by a word.
+func (h *testHost) profileCertificate(t *testing.T, profile string) *x509.Certificate {
 	t.Helper()
-	block, _ := pem.Decode(must.Get(m.ReadFile("/etc/" + word + "/omen/" + word + ".crt"))(t))
+	block, _ := pem.Decode(must.Get(h.ReadFile("/etc/" + profile + "/omen/" + profile + ".crt"))(t))
 	if block == nil {
-		t.Fatalf("%s has no certificate", word)
+		t.Fatalf("%s has no certificate", profile)
 	}
 	return must.Get(x509.ParseCertificate(block.Bytes))(t)
 }
 
-func (m *machine) wantNames(t *testing.T, word, commonName string, dns []string, addresses ...string) {
+func (h *testHost) checkNames(t *testing.T, profile, commonName string, dns []string, addresses ...string) {
 	t.Helper()
-	leaf := m.leaf(t, word)
+	leaf := h.profileCertificate(t, profile)
 	var got []string
 	for _, ip := range leaf.IPAddresses {
 		got = append(got, ip.String())
 	}
 	if leaf.Subject.CommonName != commonName || !slices.Equal(slices.Sorted(slices.Values(leaf.DNSNames)), slices.Sorted(slices.Values(dns))) || !slices.Equal(got, addresses) {
-		t.Errorf("%s is for %s: %v, %v", word, leaf.Subject.CommonName, leaf.DNSNames, got)
+		t.Errorf("%s is for %s: %v, %v", profile, leaf.Subject.CommonName, leaf.DNSNames, got)
 	}
 }

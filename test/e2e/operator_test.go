@@ -21,10 +21,10 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// read is what OpenBao holds at a path, as the administrator sees it.
-func (l *lab) read(ctx context.Context, t *testing.T, path string) map[string]any {
+// baoRead is what OpenBao holds at a path, as the administrator sees it.
+func (env *testEnv) baoRead(ctx context.Context, t *testing.T, path string) map[string]any {
 	t.Helper()
-	admin := must.Get(l.World.Bao.Admin(ctx))(t)
+	admin := must.Get(env.World.Bao.Admin(ctx))(t)
 	secret := must.Get(admin.Logical().ReadWithContext(ctx, path))(t)
 	if secret == nil {
 		t.Fatalf("OpenBao has nothing at %s", path)
@@ -32,113 +32,113 @@ func (l *lab) read(ctx context.Context, t *testing.T, path string) map[string]an
 	return secret.Data
 }
 
-// write is a change by the administrator.
-func (l *lab) write(ctx context.Context, t *testing.T, path string, data map[string]any) {
+// baoWrite is a change by the administrator.
+func (env *testEnv) baoWrite(ctx context.Context, t *testing.T, path string, data map[string]any) {
 	t.Helper()
-	must.Get(l.World.Bao.Write(ctx, path, data))(t)
+	must.Get(env.World.Bao.Write(ctx, path, data))(t)
 }
 
-func (l *lab) remove(ctx context.Context, t *testing.T, path string) {
+func (env *testEnv) baoDelete(ctx context.Context, t *testing.T, path string) {
 	t.Helper()
-	admin := must.Get(l.World.Bao.Admin(ctx))(t)
+	admin := must.Get(env.World.Bao.Admin(ctx))(t)
 	must.Get(admin.Logical().DeleteWithContext(ctx, path))(t)
 }
 
-func roleGone(ctx context.Context, t *testing.T, m *machine) {
+func deletePKIRole(ctx context.Context, t *testing.T, h *testHost) {
 	t.Helper()
-	m.lab.without(ctx, t, "pki_int/roles/"+m.Name+".server", func(ctx context.Context) {
-		must.OK(t, m.lab.World.Bao.AllowNames(ctx, m.names))
+	h.env.deleteUntilCleanup(ctx, t, "pki_int/roles/"+h.Name+".server", func(ctx context.Context) {
+		must.OK(t, h.env.World.Bao.AllowNames(ctx, h.names))
 	})
 }
 
-// without takes something out of OpenBao until the test ends.
-func (l *lab) without(ctx context.Context, t *testing.T, path string, putBack func(context.Context)) {
+// deleteUntilCleanup takes something out of OpenBao until the test ends.
+func (env *testEnv) deleteUntilCleanup(ctx context.Context, t *testing.T, path string, restore func(context.Context)) {
 	t.Helper()
-	t.Cleanup(func() { putBack(context.WithoutCancel(ctx)) })
-	l.remove(ctx, t, path)
+	t.Cleanup(func() { restore(context.WithoutCancel(ctx)) })
+	env.baoDelete(ctx, t, path)
 }
 
-func notEnrolled(ctx context.Context, t *testing.T, m *machine) {
+func deleteEnrolment(ctx context.Context, t *testing.T, h *testHost) {
 	t.Helper()
-	ids, _ := m.lab.read(ctx, t, "auth/tpm/host/"+m.Name)["tpm_ids"].([]any)
-	m.lab.without(ctx, t, "auth/tpm/host/"+m.Name, func(ctx context.Context) { m.enrol(ctx, t) })
+	ids, _ := h.env.baoRead(ctx, t, "auth/tpm/host/"+h.Name)["tpm_ids"].([]any)
+	h.env.deleteUntilCleanup(ctx, t, "auth/tpm/host/"+h.Name, func(ctx context.Context) { h.enrol(ctx, t) })
 	for _, id := range ids { // the host's going is not to be held against its TPM
-		m.lab.remove(ctx, t, fmt.Sprintf("auth/tpm/tombstone/%s", id))
+		h.env.baoDelete(ctx, t, fmt.Sprintf("auth/tpm/tombstone/%s", id))
 	}
 }
 
-func policyGone(ctx context.Context, t *testing.T, m *machine) {
+func deleteHostPolicy(ctx context.Context, t *testing.T, h *testHost) {
 	t.Helper()
-	m.lab.without(ctx, t, "sys/policies/acl/omen-host-"+m.Name, func(ctx context.Context) {
-		must.OK(t, m.lab.World.Bao.AllowNames(ctx, m.names))
+	h.env.deleteUntilCleanup(ctx, t, "sys/policies/acl/omen-host-"+h.Name, func(ctx context.Context) {
+		must.OK(t, h.env.World.Bao.AllowNames(ctx, h.names))
 	})
 }
 
-// audiences gives the auth method another list until the test ends.
-func (l *lab) audiences(ctx context.Context, t *testing.T, list ...string) {
+// setAudiences gives the auth method another list until the test ends.
+func (env *testEnv) setAudiences(ctx context.Context, t *testing.T, list ...string) {
 	t.Helper()
-	old := l.read(ctx, t, "auth/tpm/config")["audiences"]
+	old := env.baoRead(ctx, t, "auth/tpm/config")["audiences"]
 	t.Cleanup(func() {
-		l.write(context.WithoutCancel(ctx), t, "auth/tpm/config", map[string]any{"audiences": old})
+		env.baoWrite(context.WithoutCancel(ctx), t, "auth/tpm/config", map[string]any{"audiences": old})
 	})
-	l.write(ctx, t, "auth/tpm/config", map[string]any{"audiences": list})
+	env.baoWrite(ctx, t, "auth/tpm/config", map[string]any{"audiences": list})
 }
 
-// expiredRoot has the host ask another PKI mount, whose root ended an hour ago
+// useExpiredRoot has the host ask another PKI mount, whose root ended an hour ago
 // and which signs all the same; that root is also the one the host pins.
-func expiredRoot(ctx context.Context, t *testing.T, m *machine) {
+func useExpiredRoot(ctx context.Context, t *testing.T, h *testHost) {
 	t.Helper()
-	certificate, key := newRoot(t, "Book of Yesterday", time.Now().Add(-time.Hour))
-	m.lab.write(ctx, t, "sys/mounts/pki_old", map[string]any{"type": "pki", "config": map[string]any{"max_lease_ttl": "87600h"}})
-	m.lab.without(ctx, t, "sys/policies/acl/omen-host-"+m.Name, func(ctx context.Context) {
-		m.lab.remove(ctx, t, "sys/mounts/pki_old")
-		must.OK(t, m.lab.World.Bao.AllowNames(ctx, m.names))
+	certificate, key := newRootCA(t, "Book of Yesterday", time.Now().Add(-time.Hour))
+	h.env.baoWrite(ctx, t, "sys/mounts/pki_old", map[string]any{"type": "pki", "config": map[string]any{"max_lease_ttl": "87600h"}})
+	h.env.deleteUntilCleanup(ctx, t, "sys/policies/acl/omen-host-"+h.Name, func(ctx context.Context) {
+		h.env.baoDelete(ctx, t, "sys/mounts/pki_old")
+		must.OK(t, h.env.World.Bao.AllowNames(ctx, h.names))
 	})
-	m.lab.write(ctx, t, "pki_old/config/ca", map[string]any{"pem_bundle": string(certificate) + string(key)})
-	m.lab.write(ctx, t, "pki_old/issuer/default", map[string]any{"leaf_not_after_behavior": "permit"})
-	role := m.Name + ".server"
-	m.lab.write(ctx, t, "pki_old/roles/"+role, m.lab.read(ctx, t, "pki_int/roles/"+role))
-	m.lab.write(ctx, t, "sys/policies/acl/omen-host-"+m.Name, map[string]any{
+	h.env.baoWrite(ctx, t, "pki_old/config/ca", map[string]any{"pem_bundle": string(certificate) + string(key)})
+	h.env.baoWrite(ctx, t, "pki_old/issuer/default", map[string]any{"leaf_not_after_behavior": "permit"})
+	role := h.Name + ".server"
+	h.env.baoWrite(ctx, t, "pki_old/roles/"+role, h.env.baoRead(ctx, t, "pki_int/roles/"+role))
+	h.env.baoWrite(ctx, t, "sys/policies/acl/omen-host-"+h.Name, map[string]any{
 		"policy": `path "pki_old/sign/` + role + `" { capabilities = ["update"] }`,
 	})
-	m.replaceFile(t, testnet.AnchorFile, certificate)
-	m.changeConfig(t, `"pki_int"`, `"pki_old"`)
+	h.replaceFile(t, testnet.AnchorFile, certificate)
+	h.changeConfig(t, `"pki_int"`, `"pki_old"`)
 }
 
-func anotherAnchor(_ context.Context, t *testing.T, m *machine) {
+func useWrongAnchor(_ context.Context, t *testing.T, h *testHost) {
 	t.Helper()
-	certificate, _ := newRoot(t, "Book of Others", time.Now().Add(time.Hour))
-	m.replaceFile(t, testnet.AnchorFile, certificate)
+	certificate, _ := newRootCA(t, "Book of Others", time.Now().Add(time.Hour))
+	h.replaceFile(t, testnet.AnchorFile, certificate)
 }
 
-func unknownCA(_ context.Context, t *testing.T, m *machine) {
+func useWrongBaoCA(_ context.Context, t *testing.T, h *testHost) {
 	t.Helper()
-	certificate, _ := newRoot(t, "Other server CA", time.Now().Add(time.Hour))
-	m.replaceFile(t, testnet.BaoCAFile, certificate)
+	certificate, _ := newRootCA(t, "Other server CA", time.Now().Add(time.Hour))
+	h.replaceFile(t, testnet.BaoCAFile, certificate)
 }
 
-func lateDropIn(_ context.Context, t *testing.T, m *machine) {
+func addOverridingDropIn(_ context.Context, t *testing.T, h *testHost) {
 	t.Helper()
-	m.replaceFile(t, "/etc/keylime/verifier.conf.d/90-site.conf", []byte("[verifier]\nserver_cert = site.crt\n"))
+	h.replaceFile(t, "/etc/keylime/verifier.conf.d/90-site.conf", []byte("[verifier]\nserver_cert = site.crt\n"))
 }
 
-func busyTPM(ctx context.Context, t *testing.T, m *machine) {
+func holdTPMLock(ctx context.Context, t *testing.T, h *testHost) {
 	t.Helper()
-	hold(ctx, t, m.Host, m.TPM.Socket()+".lock")
+	holdLock(ctx, t, h.Host, h.TPM.Socket()+".lock")
 }
 
-func secondAgent(ctx context.Context, t *testing.T, m *machine) {
+func holdInstallLock(ctx context.Context, t *testing.T, h *testHost) {
 	t.Helper()
-	hold(ctx, t, m.Host, "/var/lib/omen-agent/install.lock")
+	holdLock(ctx, t, h.Host, "/var/lib/omen-agent/install.lock")
 }
 
-// newRoot makes a self-signed CA that is valid until then; both PEM.
-func newRoot(t *testing.T, name string, until time.Time) (certificate, key []byte) {
+// newRootCA makes a self-signed CA that is valid until then; both PEM.
+func newRootCA(t *testing.T, name string, notAfter time.Time) (certificate, key []byte) {
 	t.Helper()
 	private := must.Get(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))(t)
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(7), Subject: pkix.Name{CommonName: name},
-		NotBefore: until.Add(-24 * time.Hour), NotAfter: until,
+		NotBefore: notAfter.Add(-24 * time.Hour), NotAfter: notAfter,
 		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
 	}
 	der := must.Get(x509.CreateCertificate(rand.Reader, template, template, private.Public(), private))(t)
@@ -147,8 +147,8 @@ func newRoot(t *testing.T, name string, until time.Time) (certificate, key []byt
 		pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: raw})
 }
 
-// hold has another program hold a lock until the test ends.
-func hold(ctx context.Context, t *testing.T, h *testnet.Host, path string) {
+// holdLock has another program hold a lock until the test ends.
+func holdLock(ctx context.Context, t *testing.T, h *testnet.Host, path string) {
 	t.Helper()
 	holder := must.Get(h.Start("/var/log/holder.log", "flock", path, "sleep", "1000"))(t)
 	t.Cleanup(func() { must.OK(t, holder.Stop(5*time.Second)) })
@@ -161,24 +161,24 @@ func hold(ctx context.Context, t *testing.T, h *testnet.Host, path string) {
 	}))
 }
 
-// diskFull moves the agent's folder to a file system of its own and fills it.
-func diskFull(ctx context.Context, t *testing.T, m *machine) {
+// fillStateDisk moves the agent's folder to a file system of its own and fills it.
+func fillStateDisk(ctx context.Context, t *testing.T, h *testHost) {
 	t.Helper()
-	shell(`mkdir -p /run/small
+	withShellCommand(`mkdir -p /run/small
 mount -t tmpfs -o size=256k,mode=0711 small /run/small
 cp -a /var/lib/omen-agent/. /run/small/
 mount --move /run/small /var/lib/omen-agent
-head -c 1M /dev/zero > /var/lib/omen-agent/filler || true`, `umount /var/lib/omen-agent && rmdir /run/small`)(ctx, t, m)
+head -c 1M /dev/zero > /var/lib/omen-agent/filler || true`, `umount /var/lib/omen-agent && rmdir /run/small`)(ctx, t, h)
 }
 
-// noUser takes the user keylime out of the host's user database.
-func noUser(_ context.Context, t *testing.T, m *machine) {
+// deleteKeylimeUser takes the user keylime out of the host's user database.
+func deleteKeylimeUser(_ context.Context, t *testing.T, h *testHost) {
 	t.Helper()
-	var left []string
-	for l := range strings.Lines(string(must.Get(m.ReadFile("/etc/passwd"))(t))) {
-		if !strings.HasPrefix(l, "keylime:") {
-			left = append(left, l)
+	var remaining []string
+	for line := range strings.Lines(string(must.Get(h.ReadFile("/etc/passwd"))(t))) {
+		if !strings.HasPrefix(line, "keylime:") {
+			remaining = append(remaining, line)
 		}
 	}
-	m.replaceFile(t, "/etc/passwd", []byte(strings.Join(left, "")))
+	h.replaceFile(t, "/etc/passwd", []byte(strings.Join(remaining, "")))
 }

@@ -13,16 +13,16 @@ import (
 // longer reaches the server.
 func TestRenewalFailsWhilePortPresentsPreviousCertificate(t *testing.T) {
 	t.Parallel()
-	ctx, l := shared(t)
-	h := serveWeb(t, l.add(ctx, t, "outdated", testnet.Tenant), "file", "")
-	h.wantLevel(t, "warning") // nothing is installed
+	ctx, env := sharedEnv(t)
+	h := serveWeb(t, env.addHost(ctx, t, "outdated", testnet.Tenant), "file", "")
+	h.checkAlarmLevel(t, "warning") // nothing is installed
 	renew(ctx, t, h.Host, 0)
-	h.wantLevel(t, "none")
-	previous := h.served(ctx, t)
+	h.checkAlarmLevel(t, "none")
+	previous := h.servedCertificate(ctx, t)
 
-	h.renewUnnoticed(t)
-	h.wantLevel(t, "warning")
-	h.shell(t, `sed -i "s|>$2;|>/dev/null;|" "$1"`, testnet.AgentConfig, reloadRequest)
+	h.renewWithoutReload(t)
+	h.checkAlarmLevel(t, "warning")
+	h.shell(t, `sed -i "s|>$2;|>/dev/null;|" "$1"`, testnet.AgentConfig, reloadRequestFile)
 	result := renew(ctx, t, h.Host, 8)
 	if !strings.Contains(result.Stderr, "still presents a previous certificate") {
 		t.Errorf("renew does not name the cause:\n%s", result.Stderr)
@@ -30,19 +30,19 @@ func TestRenewalFailsWhilePortPresentsPreviousCertificate(t *testing.T) {
 	if h.installedLeaf(t).Equal(previous) {
 		t.Error("the new certificate is not installed")
 	}
-	h.wantLevel(t, "warning")
+	h.checkAlarmLevel(t, "warning")
 
-	h.start(t)
-	h.wantLevel(t, "none")
+	h.startServer(t)
+	h.checkAlarmLevel(t, "none")
 }
 
-// renewUnnoticed renews with a probe at a closed port, so that the server is not reloaded.
-func (h *damageHost) renewUnnoticed(t *testing.T) {
+// renewWithoutReload renews with a probe at a closed port, so that the server is not reloaded.
+func (h *snapshotHost) renewWithoutReload(t *testing.T) {
 	t.Helper()
 	h.shell(t, `sed 's/:8443/:8444/' "$1" >/run/closed-port.toml; omen-agent --config /run/closed-port.toml renew`, testnet.AgentConfig)
 }
 
-func (h *damageHost) wantLevel(t *testing.T, want string) {
+func (h *snapshotHost) checkAlarmLevel(t *testing.T, want string) {
 	t.Helper()
 	if status := h.status(t); status.Level != want {
 		t.Errorf("status is %+v, want level %s", status, want)

@@ -17,30 +17,30 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// pushAgentVariable is the environment variable with the path of a Rust keylime_push_model_agent.
-const pushAgentVariable = "KEYLIME_PUSH_AGENT"
+// pushAgentEnv is the environment variable with the path of a Rust keylime_push_model_agent.
+const pushAgentEnv = "KEYLIME_PUSH_AGENT"
 
 // A pushHost runs the Rust push agent in place of the world's pull agent.
 type pushHost struct {
-	*machine
+	*testHost
 	agent *testnet.KeylimeAgent
 }
 
 // addPushHost makes a host whose push agent belongs to a site. The first renewal starts the agent.
-func (l *lab) addPushHost(ctx context.Context, t *testing.T, name string, s pushSite) pushHost {
+func (env *testEnv) addPushHost(ctx context.Context, t *testing.T, name string, s pushServer) pushHost {
 	t.Helper()
 	const program = "/usr/local/lib/keylime-push/keylime_agent"
-	source := os.Getenv(pushAgentVariable)
+	source := os.Getenv(pushAgentEnv)
 	if source == "" {
-		t.Fatalf("set %s to the path of keylime_push_model_agent", pushAgentVariable)
+		t.Fatalf("set %s to the path of keylime_push_model_agent", pushAgentEnv)
 	}
-	h := pushHost{machine: l.add(ctx, t, name, testnet.Agent)}
-	h.agent = must.Get(l.World.InstallKeylimeAgent(ctx, h.Host))(t)
+	h := pushHost{testHost: env.addHost(ctx, t, name, testnet.Agent)}
+	h.agent = must.Get(env.World.InstallKeylimeAgent(ctx, h.Host))(t)
 	must.OK(t, h.WriteFile(program, nil, 0o755))
 	must.Get(h.Must(ctx, "mount", "--bind", "-o", "ro", source, program))(t)
 	launcher := fmt.Sprintf("#!/bin/sh\nexec env %s %s\n", strings.Join(h.agent.Environment(), " "), program)
 	must.OK(t, h.WriteFile("/usr/bin/keylime_agent", []byte(launcher), 0o755))
-	dropIn(t, h.Host, testnet.Agent, fmt.Sprintf(`registrar_ip = "%[1]s"
+	writeKeylimeDropIn(t, h.Host, testnet.Agent, fmt.Sprintf(`registrar_ip = "%[1]s"
 verifier_url = "https://%[1]s:8881"
 certification_keys_server_identifier = "ak"
 attestation_interval_seconds = 2
@@ -60,68 +60,68 @@ pid_file = "/run/omen-agent/agent.pid"
 	return h
 }
 
-func (s pushSite) awaitRegistration(ctx context.Context, t *testing.T) {
+func (s pushServer) waitForRegistration(ctx context.Context, t *testing.T) {
 	t.Helper()
-	registrar := s.client(t, "8891")
+	registrar := s.tenantClient(t, "8891")
 	must.OK(t, wait.Poll(ctx, func(ctx context.Context) error {
 		_, err := registrar.EndorsementKey(ctx, testnet.AgentUUID)
 		return err
 	}))
 }
 
-// TestPushAgent takes a real push agent through each verdict, on each release of the verifier.
-func TestPushAgent(t *testing.T) {
+// TestPushAgentVerdicts takes a real push agent through each verdict, on each release of the verifier.
+func TestPushAgentVerdicts(t *testing.T) {
 	for _, release := range keylimeReleases() {
 		t.Run(release, func(t *testing.T) {
-			ctx, l := shared(t)
+			ctx, env := sharedEnv(t)
 			suffix := strings.ReplaceAll(release, ".", "-")
-			s := l.addPushSite(ctx, t, "site-"+suffix, release)
-			h := l.addPushHost(ctx, t, "push-"+suffix, s)
+			s := env.addPushServer(ctx, t, "site-"+suffix, release)
+			h := env.addPushHost(ctx, t, "push-"+suffix, s)
 			renew(ctx, t, s.Host, 0)
 			renew(ctx, t, h.Host, 0)
-			s.awaitRegistration(ctx, t)
-			must.OK(t, s.WriteFile(pushPolicy, must.Get(h.agent.RuntimePolicy())(t), 0o644))
-			must.Get(s.KeylimeTenant(ctx, "-c", "add", "--push-model", "--uuid", testnet.AgentUUID, "--runtime-policy", pushPolicy))(t)
+			s.waitForRegistration(ctx, t)
+			must.OK(t, s.WriteFile(pushPolicyFile, must.Get(h.agent.RuntimePolicy())(t), 0o644))
+			must.Get(s.KeylimeTenant(ctx, "-c", "add", "--push-model", "--uuid", testnet.AgentUUID, "--runtime-policy", pushPolicyFile))(t)
 
 			t.Log("healthy")
-			s.awaitVerdict(ctx, t, probe.VerdictAttested)
-			wantOutput(ctx, t, s.Host, "verify", 0, "ok tenant agent is attested")
-			wantOutput(ctx, t, h.Host, "verify", 0, "not checked push-agent agent is attested")
+			s.waitForVerdict(ctx, t, probe.VerdictAttested)
+			checkAgentOutput(ctx, t, s.Host, "verify", 0, "ok tenant agent is attested")
+			checkAgentOutput(ctx, t, h.Host, "verify", 0, "not checked push-agent agent is attested")
 
 			t.Log("switched off, and on again")
 			must.OK(t, h.agent.Stop(ctx))
-			s.awaitVerdict(ctx, t, probe.VerdictTimedOut)
-			wantOutput(ctx, t, s.Host, "verify", 8, "timed-out (the agent has stopped sending evidence)")
+			s.waitForVerdict(ctx, t, probe.VerdictTimedOut)
+			checkAgentOutput(ctx, t, s.Host, "verify", 8, "timed-out (the agent has stopped sending evidence)")
 			must.OK(t, h.agent.Start(ctx))
-			s.awaitVerdict(ctx, t, probe.VerdictAttested)
+			s.waitForVerdict(ctx, t, probe.VerdictAttested)
 
 			recoverFromViolation(ctx, t, s, h)
 		})
 	}
 }
 
-const pushPolicy = "/run/policy.json"
+const pushPolicyFile = "/run/policy.json"
 
 // recoverFromViolation makes the agent fail, and follows the hint of verify.
-func recoverFromViolation(ctx context.Context, t *testing.T, s pushSite, h pushHost) {
+func recoverFromViolation(ctx context.Context, t *testing.T, s pushServer, h pushHost) {
 	t.Log("violating its policy")
 	must.OK(t, h.agent.Measure("/tmp/miner"))
-	s.awaitVerdict(ctx, t, probe.VerdictFailed)
+	s.waitForVerdict(ctx, t, probe.VerdictFailed)
 
 	t.Log("failed, then switched off")
 	must.OK(t, h.agent.Stop(ctx))
 	const update = "keylime_tenant -c update --push-model --uuid " + testnet.AgentUUID
-	wantOutput(ctx, t, s.Host, "verify", 8, "attestation failed", update)
+	checkAgentOutput(ctx, t, s.Host, "verify", 8, "attestation failed", update)
 
 	t.Log("rebooted, and added again")
 	must.OK(t, h.agent.Reboot(ctx))
-	must.Get(s.Must(ctx, "sh", "-c", update+" --runtime-policy "+pushPolicy))(t)
-	s.awaitVerdict(ctx, t, probe.VerdictAttested)
-	wantOutput(ctx, t, s.Host, "verify", 0)
+	must.Get(s.Must(ctx, "sh", "-c", update+" --runtime-policy "+pushPolicyFile))(t)
+	s.waitForVerdict(ctx, t, probe.VerdictAttested)
+	checkAgentOutput(ctx, t, s.Host, "verify", 0)
 }
 
-// startGate returns the ExecStartPre= that the generator writes for the host's push agent.
-func (h pushHost) startGate(ctx context.Context, t *testing.T) []string {
+// execStartPre returns the ExecStartPre= that the generator writes for the host's push agent.
+func (h pushHost) execStartPre(ctx context.Context, t *testing.T) []string {
 	t.Helper()
 	must.Get(h.Must(ctx, "sh", "-ec", "ln -s /usr/bin/omen-agent /run/omen-agent-generator; /run/omen-agent-generator /run/units"))(t)
 	text := string(must.Get(h.ReadFile("/run/units/keylime_push_model_agent.service.d/50-omen-registrar.conf"))(t))
@@ -133,20 +133,20 @@ func (h pushHost) startGate(ctx context.Context, t *testing.T) []string {
 // TestPushAgentRegistration starts the agent as its unit does while the registrar is down, and
 // later loses its agent_data.json.
 func TestPushAgentRegistration(t *testing.T) {
-	ctx, l := shared(t)
-	s := l.addPushSite(ctx, t, "site-late", currentRelease)
-	h := l.addPushHost(ctx, t, "push-early", s)
+	ctx, env := sharedEnv(t)
+	s := env.addPushServer(ctx, t, "site-late", currentRelease)
+	h := env.addPushHost(ctx, t, "push-early", s)
 	renew(ctx, t, h.Host, 0)
 	must.OK(t, h.agent.Stop(ctx))
 
-	gate := h.startGate(ctx, t)
-	if down := must.Get(h.Run(ctx, gate[0], append(gate[1:], "--timeout=2s")...))(t); down.Code == 0 || !strings.Contains(down.Stderr, "connection refused") {
-		t.Fatalf("while the registrar is down: %+v", down)
+	startPre := h.execStartPre(ctx, t)
+	if result := must.Get(h.Run(ctx, startPre[0], append(startPre[1:], "--timeout=2s")...))(t); result.Code == 0 || !strings.Contains(result.Stderr, "connection refused") {
+		t.Fatalf("while the registrar is down: %+v", result)
 	}
 	renew(ctx, t, s.Host, 0)
-	must.Get(h.Must(ctx, gate[0], gate[1:]...))(t)
+	must.Get(h.Must(ctx, startPre[0], startPre[1:]...))(t)
 	must.OK(t, h.agent.Start(ctx))
-	s.awaitRegistration(ctx, t)
+	s.waitForRegistration(ctx, t)
 	if log := string(must.Get(h.ReadFile(testnet.KeylimeAgentLog))(t)); !strings.Contains(log, "scheme=https") {
 		t.Errorf("the agent did not register over TLS:\n%s", log)
 	}
@@ -155,30 +155,30 @@ func TestPushAgentRegistration(t *testing.T) {
 }
 
 // recoverFromLostAgentData follows the hint of doctor for an agent that the registrar refuses.
-func recoverFromLostAgentData(ctx context.Context, t *testing.T, s pushSite, h pushHost) {
+func recoverFromLostAgentData(ctx context.Context, t *testing.T, s pushServer, h pushHost) {
 	const (
 		doctor    = "doctor --check keylime-agent-identity"
 		regdelete = "keylime_tenant -c regdelete --uuid "
 	)
-	awaitDoctor := func(code int) {
+	waitForDoctor := func(code int) {
 		must.OK(t, wait.Poll(ctx, func(ctx context.Context) error {
-			if result := agent(ctx, t, h.Host, strings.Fields(doctor)...); result.Code != code {
+			if result := runAgent(ctx, t, h.Host, strings.Fields(doctor)...); result.Code != code {
 				return result.Unexpected(h.Host, code)
 			}
 			return nil
 		}))
 	}
 	must.Get(h.Must(ctx, "rm", "/var/lib/keylime/agent_data.json"))(t)
-	wantOutput(ctx, t, h.Host, doctor, 0, "agent_data.json: it is missing")
+	checkAgentOutput(ctx, t, h.Host, doctor, 0, "agent_data.json: it is missing")
 
 	must.OK(t, h.agent.Stop(ctx))
 	must.OK(t, h.agent.Start(ctx))
-	awaitDoctor(8)
-	wantOutput(ctx, t, h.Host, doctor, 8, "agent_data.json was lost", regdelete)
+	waitForDoctor(8)
+	checkAgentOutput(ctx, t, h.Host, doctor, 8, "agent_data.json was lost", regdelete)
 
 	must.Get(s.Must(ctx, "sh", "-c", regdelete+testnet.AgentUUID))(t)
 	must.OK(t, h.agent.Stop(ctx))
 	must.OK(t, h.agent.Start(ctx))
-	s.awaitRegistration(ctx, t)
-	awaitDoctor(0)
+	s.waitForRegistration(ctx, t)
+	waitForDoctor(0)
 }

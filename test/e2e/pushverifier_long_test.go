@@ -13,35 +13,35 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// addAgent adds a push agent through the verifier's API, with the tenant's certificate.
-const addAgent = `cd /etc/ssl/omen/keylime && curl --fail-with-body --silent --show-error --noproxy '*' \
+// addAgentScript adds a push agent through the verifier's API, with the tenant's certificate.
+const addAgentScript = `cd /etc/ssl/omen/keylime && curl --fail-with-body --silent --show-error --noproxy '*' \
 	--cacert ca.crt --cert tenant.crt --key tenant.key --header 'Content-Type: application/json' "$0" --data '{
 	"cloudagent_ip": null, "cloudagent_port": null, "supported_version": "2.5", "tpm_policy": "{\"mask\": \"0x0\"}",
 	"metadata": "{}", "ima_sign_verification_keys": "", "revocation_key": "", "ak_tpm": "", "mtls_cert": "disabled",
 	"runtime_policy": "", "mb_policy": "", "mb_policy_name": "", "accept_tpm_hash_algs": ["sha256"],
 	"accept_tpm_encryption_algs": ["rsa"], "accept_tpm_signing_algs": ["rsassa"]}'`
 
-// fallSilent stores what the verifier stores for a push agent that has passed and then timed out.
-// TestPushAgent gets there with a real agent.
-const fallSilent = `import sqlite3, time
+// simulateTimeoutScript stores what the verifier stores for a push agent that has passed and then timed out.
+// TestPushAgentVerdicts gets there with a real agent.
+const simulateTimeoutScript = `import sqlite3, time
 with sqlite3.connect("/var/lib/keylime/cv_data.sqlite", timeout=20) as db:
     last = int(time.time()) - 11
     db.execute("update verifiermain set attestation_count = 5, last_received_quote = ?, "
                "last_successful_attestation = ?, accept_attestations = 0", [last, last])`
 
-func TestPushVerifierOfEachRelease(t *testing.T) {
+func TestPushTimeoutIsDetectedOnEachKeylimeRelease(t *testing.T) {
 	for _, release := range keylimeReleases() {
 		t.Run(release, func(t *testing.T) {
-			ctx, l := shared(t)
-			s := l.addPushSite(ctx, t, "release-"+strings.ReplaceAll(release, ".", "-"), release)
+			ctx, env := sharedEnv(t)
+			s := env.addPushServer(ctx, t, "release-"+strings.ReplaceAll(release, ".", "-"), release)
 			renew(ctx, t, s.Host, 0)
-			s.wantServed(ctx, t)
+			s.checkServesInstalled(ctx, t)
 
-			must.Get(s.Must(ctx, "sh", "-c", addAgent, "https://"+s.address+"/v2.5/agents/"+testnet.AgentUUID))(t)
-			s.awaitVerdict(ctx, t, probe.VerdictPending)
+			must.Get(s.Must(ctx, "sh", "-c", addAgentScript, "https://"+s.address+"/v2.5/agents/"+testnet.AgentUUID))(t)
+			s.waitForVerdict(ctx, t, probe.VerdictPending)
 
-			must.Get(s.Must(ctx, "/usr/bin/python3", "-c", fallSilent))(t)
-			verifier := s.client(t, "8881")
+			must.Get(s.Must(ctx, "/usr/bin/python3", "-c", simulateTimeoutScript))(t)
+			verifier := s.tenantClient(t, "8881")
 			want := "FAIL"
 			if release == currentRelease {
 				want = "TIMEOUT"
@@ -49,11 +49,11 @@ func TestPushVerifierOfEachRelease(t *testing.T) {
 			if got := must.Get(verifier.AgentState(ctx, testnet.AgentUUID))(t); got.Status != want {
 				t.Errorf("attestation_status is %s; this release has %s", got.Status, want)
 			}
-			s.awaitVerdict(ctx, t, probe.VerdictTimedOut)
+			s.waitForVerdict(ctx, t, probe.VerdictTimedOut)
 			if failing := must.Get(verifier.Failing(ctx))(t); len(failing) > 0 {
 				t.Errorf("failing: %v", failing)
 			}
-			wantOutput(ctx, t, s.Host, "verify", 8, "timed-out (the agent has stopped sending evidence)")
+			checkAgentOutput(ctx, t, s.Host, "verify", 8, "timed-out (the agent has stopped sending evidence)")
 		})
 	}
 }

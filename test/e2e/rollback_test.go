@@ -13,32 +13,32 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// breakage is where the wrapped program looks for what to do instead of its
+// breakScriptPath is where the wrapped program looks for what to do instead of its
 // work, once.
-const breakage = "/run/keylime/break"
+const breakScriptPath = "/run/keylime/break"
 
-// wrap puts a script in the place of a program of Keylime: it is that program,
-// but for what breakNext asks for.
-func (m *machine) wrap(ctx context.Context, t *testing.T, program string) {
+// wrapProgram puts a script in the place of a program of Keylime: it is that program,
+// but for what breakNextStart asks for.
+func (h *testHost) wrapProgram(ctx context.Context, t *testing.T, program string) {
 	t.Helper()
-	real := "/usr/local/lib/keylime/" + program
-	must.Get(m.Must(ctx, "sh", "-ec", "mkdir -p /usr/local/lib/keylime && mv /usr/bin/"+program+" "+real))(t)
-	script := "#!/bin/sh\nif [ -e " + breakage + " ]; then . " + breakage + "; fi\nexec " + real + " \"$@\"\n"
-	must.OK(t, m.WriteFile("/usr/bin/"+program, []byte(script), 0o755))
+	realPath := "/usr/local/lib/keylime/" + program
+	must.Get(h.Must(ctx, "sh", "-ec", "mkdir -p /usr/local/lib/keylime && mv /usr/bin/"+program+" "+realPath))(t)
+	script := "#!/bin/sh\nif [ -e " + breakScriptPath + " ]; then . " + breakScriptPath + "; fi\nexec " + realPath + " \"$@\"\n"
+	must.OK(t, h.WriteFile("/usr/bin/"+program, []byte(script), 0o755))
 }
 
-// breakNext has the next start of the wrapped program run a shell command first.
-func (m *machine) breakNext(t *testing.T, command string) {
+// breakNextStart has the next start of the wrapped program run a shell command first.
+func (h *testHost) breakNextStart(t *testing.T, command string) {
 	t.Helper()
-	user := must.Get(m.User("keylime"))(t)
-	must.OK(t, m.WriteFileAs(breakage, []byte("rm "+breakage+"\n"+command+"\n"), 0o600, user.UID, user.GID))
+	user := must.Get(h.User("keylime"))(t)
+	must.OK(t, h.WriteFileAs(breakScriptPath, []byte("rm "+breakScriptPath+"\n"+command+"\n"), 0o600, user.UID, user.GID))
 }
 
-// files is what installed lists, without the numbers of processes and what is kept of
+// snapshotPersistentFiles is what installed lists, without the numbers of processes and what is kept of
 // a set that was refused.
-func files(t *testing.T, h *testnet.Host) listing {
+func snapshotPersistentFiles(t *testing.T, h *testnet.Host) fileSnapshot {
 	t.Helper()
-	all := installed(t, h)
+	all := snapshotInstallDirs(t, h)
 	for name := range all {
 		if strings.HasPrefix(name, "/run/omen-agent") || strings.Contains(name, "/refused-") || strings.HasSuffix(name, "/refused.json") {
 			delete(all, name)
@@ -47,67 +47,67 @@ func files(t *testing.T, h *testnet.Host) listing {
 	return all
 }
 
-// wantRolledBack renews and wants it to fail after the installation.
-func (m *machine) wantRolledBack(ctx context.Context, t *testing.T, step, says string) {
+// checkRenewalRollsBack renews and wants it to fail after the installation.
+func (h *testHost) checkRenewalRollsBack(ctx context.Context, t *testing.T, wantStep, wantError string) {
 	t.Helper()
-	result := agent(ctx, t, m.Host, "renew")
-	badInput{code: 8, step: step, says: says}.judge(t, result)
+	result := runAgent(ctx, t, h.Host, "renew")
+	failureCase{wantCode: 8, wantStep: wantStep, wantError: wantError}.checkResult(t, result)
 	if !strings.Contains(result.Stderr, "(rolled back to the previous certificates)") {
 		t.Errorf("the error does not say that the set before is in place:\n%s", result.Stderr)
 	}
-	if m.Exists(breakage) {
+	if h.Exists(breakScriptPath) {
 		t.Error("the broken start did not happen")
 	}
-	m.wantRefusedKept(ctx, t)
+	h.checkRejectedSetSaved(ctx, t)
 }
 
-// wantRefusedKept wants the certificates of one refused set, and no key.
-func (m *machine) wantRefusedKept(ctx context.Context, t *testing.T) {
+// checkRejectedSetSaved wants the certificates of one refused set, and no key.
+func (h *testHost) checkRejectedSetSaved(ctx context.Context, t *testing.T) {
 	t.Helper()
-	kept := must.Get(m.Must(ctx, "sh", "-c", "ls -d /var/lib/omen-agent/keylime/refused-*; ls -A /var/lib/omen-agent/keylime/refused-*/"))(t).Stdout
-	if strings.Count(kept, "refused-") != 1 || !strings.Contains(kept, m.service+".crt") {
-		t.Errorf("of the refused set is kept:\n%s", kept)
+	listing := must.Get(h.Must(ctx, "sh", "-c", "ls -d /var/lib/omen-agent/keylime/refused-*; ls -A /var/lib/omen-agent/keylime/refused-*/"))(t).Stdout
+	if strings.Count(listing, "refused-") != 1 || !strings.Contains(listing, h.service+".crt") {
+		t.Errorf("of the refused set is kept:\n%s", listing)
 	}
-	for line := range strings.Lines(kept) {
+	for line := range strings.Lines(listing) {
 		if name := strings.TrimSpace(line); strings.HasSuffix(name, ".key") || strings.HasSuffix(name, ".sealed") {
 			t.Errorf("a key is kept: %s", name)
 		}
 	}
 }
 
-// TestRollBackToWhatWasByHand: the first installation took over a folder that
+// TestFailedFirstInstallRestoresOriginalFiles: the first installation took over a folder that
 // people had filled. It fails, and what they had serves again.
-func TestRollBackToWhatWasByHand(t *testing.T) {
+func TestFailedFirstInstallRestoresOriginalFiles(t *testing.T) {
 	t.Parallel()
-	ctx, l := shared(t)
-	m := l.add(ctx, t, "hand", testnet.Agent)
-	renew(ctx, t, m.Host, 0)
-	m.byHand(ctx, t)
-	m.wrap(ctx, t, "keylime_agent")
-	leaf, byHand := m.served(ctx, t), listing{}
-	byHand.walk(t, m.Host, "/etc/keylime/certs")
-	m.breakNext(t, "exit 1")
-	m.wantRolledBack(ctx, t, "reload", "keylime_agent: service is not running")
+	ctx, env := sharedEnv(t)
+	h := env.addHost(ctx, t, "hand", testnet.Agent)
+	renew(ctx, t, h.Host, 0)
+	h.convertToManualSetup(ctx, t)
+	h.wrapProgram(ctx, t, "keylime_agent")
+	leaf, originals := h.servedCertificate(ctx, t), fileSnapshot{}
+	originals.addTree(t, h.Host, "/etc/keylime/certs")
+	h.breakNextStart(t, "exit 1")
+	h.checkRenewalRollsBack(ctx, t, "reload", "keylime_agent: service is not running")
 
-	if got := generation(t, m.Host); got != "gen-000000" {
+	if got := currentGeneration(t, h.Host); got != "gen-000000" {
 		t.Errorf("current is %s", got)
 	}
-	for name, before := range byHand {
-		kept := listing{}
-		kept.walk(t, m.Host, strings.Replace(name, "/etc/keylime/certs", "/var/lib/omen-agent/keylime/gen-000000", 1))
-		for _, after := range kept {
+	for name, before := range originals {
+		saved := fileSnapshot{}
+		saved.addTree(t, h.Host, strings.Replace(name, "/etc/keylime/certs", "/var/lib/omen-agent/keylime/gen-000000", 1))
+		for _, after := range saved {
 			if name != "/etc/keylime/certs" && after != before {
 				t.Errorf("%s was %s, generation 0 has %s", name, before, after)
 			}
 		}
 	}
-	if m.Exists("/etc/keylime/agent.conf.d/50-omen.conf") || !m.Exists("/etc/keylime/agent.conf.d/10-hand.conf") {
+	if h.Exists("/etc/keylime/agent.conf.d/50-omen.conf") || !h.Exists("/etc/keylime/agent.conf.d/10-hand.conf") {
 		t.Error("the drop-ins are not what they were")
 	}
-	short, cancel := context.WithTimeout(ctx, 10*time.Second)
+	shortCtx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	must.OK(t, wait.Poll(short, func(ctx context.Context) error { _, err := l.World.Served(ctx, m.address); return err }))
-	m.wantLeaf(ctx, t, leaf)
-	renew(ctx, t, m.Host, 0)
-	m.wantServed(ctx, t)
+	must.OK(t, wait.Poll(shortCtx, func(ctx context.Context) error { _, err := env.World.Served(ctx, h.address); return err }))
+	h.checkServes(ctx, t, leaf)
+	renew(ctx, t, h.Host, 0)
+	h.checkServesInstalled(ctx, t)
 }

@@ -15,83 +15,83 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-const plainKeys = "/run/omen-agent/keylime"
+const plaintextKeyDir = "/run/omen-agent/keylime"
 
-// rebooted takes away what a reboot takes away: plain keys, and what the TPM
+// simulateReboot takes away what a reboot takes away: plain keys, and what the TPM
 // counted since.
-func (m *machine) rebooted(ctx context.Context, t *testing.T) {
+func (h *testHost) simulateReboot(ctx context.Context, t *testing.T) {
 	t.Helper()
-	must.Get(m.Must(ctx, "rm", "-r", plainKeys))(t)
-	must.OK(t, m.TPM.Reboot())
+	must.Get(h.Must(ctx, "rm", "-r", plaintextKeyDir))(t)
+	must.OK(t, h.TPM.Reboot())
 }
 
-// event extends PCR 7, as firmware does that has changed, and gives its value.
-func (m *machine) event(t *testing.T) []byte {
+// extendPCR7 extends PCR 7, as firmware does that has changed, and gives its value.
+func (h *testHost) extendPCR7(t *testing.T) []byte {
 	t.Helper()
 	digest := sha256.Sum256([]byte("a new dbx"))
-	must.OK(t, m.TPM.Extend(7, tpm2.TPMAlgSHA256, digest[:]))
-	return must.Get(m.TPM.PCR(7, tpm2.TPMAlgSHA256))(t)
+	must.OK(t, h.TPM.Extend(7, tpm2.TPMAlgSHA256, digest[:]))
+	return must.Get(h.TPM.PCR(7, tpm2.TPMAlgSHA256))(t)
 }
 
-// TestSealedKeys: plain keys are in memory only, come back after a reboot without
+// TestSealedKeysUnsealOnlyInKnownBootStates: plain keys are in memory only, come back after a reboot without
 // a network, and do not in a state of the machine that nobody announced.
-func TestSealedKeys(t *testing.T) {
+func TestSealedKeysUnsealOnlyInKnownBootStates(t *testing.T) {
 	t.Parallel()
-	ctx, l := shared(t)
-	m := l.add(ctx, t, "asleep", testnet.Agent)
-	renew(ctx, t, m.Host, 0)
-	key := must.Get(m.Readlink("/var/lib/omen-agent/keylime/current/agent.key"))(t)
-	if key != plainKeys+"/gen-000001/agent.key" {
+	ctx, env := sharedEnv(t)
+	h := env.addHost(ctx, t, "asleep", testnet.Agent)
+	renew(ctx, t, h.Host, 0)
+	key := must.Get(h.Readlink("/var/lib/omen-agent/keylime/current/agent.key"))(t)
+	if key != plaintextKeyDir+"/gen-000001/agent.key" {
 		t.Fatalf("agent.key leads to %s", key)
 	}
-	before := must.Get(m.ReadFile(key))(t)
-	for name, text := range installed(t, m.Host) {
+	before := must.Get(h.ReadFile(key))(t)
+	for name, text := range snapshotInstallDirs(t, h.Host) {
 		if strings.HasPrefix(name, "/var/lib/") && strings.Contains(text, fmt.Sprintf("%x", sha256.Sum256(before))) {
 			t.Errorf("the plain key is on the disk: %s", name)
 		}
 	}
 
 	t.Run("reboot", func(t *testing.T) {
-		m.rebooted(ctx, t)
-		if r := agent(ctx, t, m.Host, "unseal"); r.Code != 0 || !strings.Contains(r.Stdout, "agent") {
+		h.simulateReboot(ctx, t)
+		if r := runAgent(ctx, t, h.Host, "unseal"); r.Code != 0 || !strings.Contains(r.Stdout, "agent") {
 			t.Fatalf("exit code %d\n%s%s", r.Code, r.Stdout, r.Stderr)
 		}
-		if after := must.Get(m.ReadFile(key))(t); string(after) != string(before) {
+		if after := must.Get(h.ReadFile(key))(t); string(after) != string(before) {
 			t.Error("another key came back")
 		}
-		if owner := must.Get(m.Must(ctx, "stat", "-c", "%U %a", key))(t); strings.TrimSpace(owner.Stdout) != "keylime 600" {
+		if owner := must.Get(h.Must(ctx, "stat", "-c", "%U %a", key))(t); strings.TrimSpace(owner.Stdout) != "keylime 600" {
 			t.Errorf("the key is of %s", owner.Stdout)
 		}
-		if r := agent(ctx, t, m.Host, "unseal"); r.Code != 0 || strings.Contains(r.Stdout, "agent") {
+		if r := runAgent(ctx, t, h.Host, "unseal"); r.Code != 0 || strings.Contains(r.Stdout, "agent") {
 			t.Errorf("a second time: exit code %d\n%s%s", r.Code, r.Stdout, r.Stderr)
 		}
 	})
 	t.Run("a state that nobody announced", func(t *testing.T) {
-		m.rebooted(ctx, t)
-		m.event(t)
-		r := agent(ctx, t, m.Host, "unseal")
-		if r.Code != 6 || !strings.Contains(r.Stderr, "PCR [7] changed") || m.Exists(key) {
+		h.simulateReboot(ctx, t)
+		h.extendPCR7(t)
+		r := runAgent(ctx, t, h.Host, "unseal")
+		if r.Code != 6 || !strings.Contains(r.Stderr, "PCR [7] changed") || h.Exists(key) {
 			t.Errorf("exit code %d\n%s%s", r.Code, r.Stdout, r.Stderr)
 		}
-		renew(ctx, t, m.Host, 3) // a fresh login decides: this state is not one of the host's
-		m.enrol(ctx, t)          // an operator accepts it
-		renew(ctx, t, m.Host, 0)
-		m.wantServed(ctx, t)
+		renew(ctx, t, h.Host, 3) // a fresh login decides: this state is not one of the host's
+		h.enrol(ctx, t)          // an operator accepts it
+		renew(ctx, t, h.Host, 0)
+		h.checkServesInstalled(ctx, t)
 	})
 	t.Run("an announced state", func(t *testing.T) {
-		m.rebooted(ctx, t)
-		value := m.event(t)
-		must.OK(t, m.TPM.Reboot()) // PCR 7 is as it was
-		m.enrol(ctx, t)
-		renew(ctx, t, m.Host, 0)
-		if r := agent(ctx, t, m.Host, "announce", fmt.Sprintf("7=%x", value)); r.Code != 0 {
+		h.simulateReboot(ctx, t)
+		value := h.extendPCR7(t)
+		must.OK(t, h.TPM.Reboot()) // PCR 7 is as it was
+		h.enrol(ctx, t)
+		renew(ctx, t, h.Host, 0)
+		if r := runAgent(ctx, t, h.Host, "announce", fmt.Sprintf("7=%x", value)); r.Code != 0 {
 			t.Fatalf("exit code %d\n%s%s", r.Code, r.Stdout, r.Stderr)
 		}
-		m.rebooted(ctx, t)
-		m.event(t)
-		if r := agent(ctx, t, m.Host, "unseal"); r.Code != 0 || !strings.Contains(r.Stdout, "agent") {
+		h.simulateReboot(ctx, t)
+		h.extendPCR7(t)
+		if r := runAgent(ctx, t, h.Host, "unseal"); r.Code != 0 || !strings.Contains(r.Stdout, "agent") {
 			t.Errorf("exit code %d\n%s%s", r.Code, r.Stdout, r.Stderr)
 		}
-		m.wantServed(ctx, t)
+		h.checkServesInstalled(ctx, t)
 	})
 }

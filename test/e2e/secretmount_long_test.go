@@ -18,92 +18,92 @@ import (
 // moveMount moves a secrets engine, and waits until OpenBao has finished.
 func (h *secretHost) moveMount(t *testing.T, from, to string) {
 	t.Helper()
-	admin := must.Get(h.lab.World.Bao.Admin(h.ctx))(t)
+	admin := must.Get(h.env.World.Bao.Admin(h.ctx))(t)
 	must.OK(t, admin.Sys().RemountWithContext(h.ctx, from, to))
 }
 
 // rebuildMount replaces kv/ with an empty mount of this KV version.
 func (h *secretHost) rebuildMount(t *testing.T, version string) {
 	t.Helper()
-	h.lab.remove(h.ctx, t, "sys/mounts/kv")
-	h.lab.write(h.ctx, t, "sys/mounts/kv", map[string]any{"type": "kv", "options": map[string]any{"version": version}})
+	h.env.baoDelete(h.ctx, t, "sys/mounts/kv")
+	h.env.baoWrite(h.ctx, t, "sys/mounts/kv", map[string]any{"type": "kv", "options": map[string]any{"version": version}})
 	must.OK(t, wait.Poll(h.ctx, func(ctx context.Context) error { // a new mount refuses requests at first
-		_, err := h.lab.World.Bao.Write(ctx, "kv/config", map[string]any{"max_versions": 5})
+		_, err := h.env.World.Bao.Write(ctx, "kv/config", map[string]any{"max_versions": 5})
 		return err
 	}))
 }
 
-// wantWarningReported expects OpenBao to have a secret alarm of a level that the operator's list of
+// checkWarningReported expects OpenBao to have a secret alarm of a level that the operator's list of
 // problems includes.
-func (h *secretHost) wantWarningReported(t *testing.T) {
+func (h *secretHost) checkWarningReported(t *testing.T) {
 	t.Helper()
-	record := string(must.Get(json.Marshal(h.lab.read(h.ctx, t, "auth/tpm/host/"+h.Name)))(t))
+	record := string(must.Get(json.Marshal(h.env.baoRead(h.ctx, t, "auth/tpm/host/"+h.Name)))(t))
 	if !strings.Contains(record, `"kind":"secret","level":"warning"`) {
 		t.Errorf("OpenBao has %s", record)
 	}
 }
 
-func TestSecretsOutliveTheirMount(t *testing.T) {
+func TestSecretsSurviveMissingKVMount(t *testing.T) {
 	h := newSecretHost(t, "mounts", true)
 	const restic = "hosts/mounts/restic"
-	const all = "restic/password=1 wifi/psk=shared"
-	h.run(t, 0, "renew")
-	h.want(t, all)
+	const allFiles = "restic/password=1 wifi/psk=shared"
+	h.checkCommand(t, 0, "renew")
+	h.checkFiles(t, allFiles)
 
 	t.Log("kv/ is moved away")
 	h.moveMount(t, "kv", "kv-old")
-	h.run(t, 3, "secrets", "no handler for route", "mount the KV version 2 engine")
-	h.want(t, all)
-	h.run(t, 0, "status", "WARNING", "secret restic: FAILED")
-	h.wantWarningReported(t)
-	if problems := h.problems(t); !strings.Contains(problems, "alarm secret") {
+	h.checkCommand(t, 3, "secrets", "no handler for route", "mount the KV version 2 engine")
+	h.checkFiles(t, allFiles)
+	h.checkCommand(t, 0, "status", "WARNING", "secret restic: FAILED")
+	h.checkWarningReported(t)
+	if problems := h.listProblems(t); !strings.Contains(problems, "alarm secret") {
 		t.Errorf("omen hosts --problems prints:\n%s", problems)
 	}
 
 	t.Log("neither a renewal nor a reboot loses the secrets or the alarm")
-	h.run(t, 0, "renew", "restic FAILED")
-	h.wantWarningReported(t)
+	h.checkCommand(t, 0, "renew", "restic FAILED")
+	h.checkWarningReported(t)
 	h.reboot(t)
-	h.run(t, 0, "unseal")
-	h.want(t, all)
+	h.checkCommand(t, 0, "unseal")
+	h.checkFiles(t, allFiles)
 
 	t.Log("kv/ is moved back")
 	h.moveMount(t, "kv-old", "kv")
-	h.run(t, 0, "secrets")
-	h.wantReported(t, "present", "present", false)
+	h.checkCommand(t, 0, "secrets")
+	h.checkReported(t, "present", "present", false)
 
 	t.Log("kv/ is rebuilt")
 	h.rebuildMount(t, "1")
-	h.run(t, 6, "secrets", "not KV version 2")
-	h.want(t, all)
+	h.checkCommand(t, 6, "secrets", "not KV version 2")
+	h.checkFiles(t, allFiles)
 	h.rebuildMount(t, "2")
-	h.put(t, "shared/restic", "password", "shared")
-	h.run(t, 6, "secrets", "kv/"+restic+" does not exist", "write any value there and then delete it")
-	h.want(t, all)
-	h.wantWarningReported(t)
+	h.putSecret(t, "shared/restic", "password", "shared")
+	h.checkCommand(t, 6, "secrets", "kv/"+restic+" does not exist", "write any value there and then delete it")
+	h.checkFiles(t, allFiles)
+	h.checkWarningReported(t)
 
 	t.Log("one secret is written again, and the other is removed as the hint says")
-	h.put(t, restic, "password", "2")
-	h.put(t, "shared/wifi", "psk", "any")
-	h.lab.remove(h.ctx, t, "kv/data/shared/wifi")
-	h.run(t, 0, "secrets")
-	h.want(t, "restic/password=2")
-	h.wantReported(t, "present", "absent", true)
+	h.putSecret(t, restic, "password", "2")
+	h.putSecret(t, "shared/wifi", "psk", "any")
+	h.env.baoDelete(h.ctx, t, "kv/data/shared/wifi")
+	h.checkCommand(t, 0, "secrets")
+	h.checkFiles(t, "restic/password=2")
+	h.checkReported(t, "present", "absent", true)
 
 	t.Log("deleting the metadata is a deletion too")
-	h.lab.remove(h.ctx, t, "kv/metadata/"+restic)
-	h.run(t, 0, "secrets")
-	h.want(t, "restic/password=shared")
-	h.lab.remove(h.ctx, t, "kv/metadata/shared/restic")
-	h.run(t, 0, "secrets", "restic no value in OpenBao")
-	h.want(t, "")
+	h.env.baoDelete(h.ctx, t, "kv/metadata/"+restic)
+	h.checkCommand(t, 0, "secrets")
+	h.checkFiles(t, "restic/password=shared")
+	h.env.baoDelete(h.ctx, t, "kv/metadata/shared/restic")
+	h.checkCommand(t, 0, "secrets", "restic no value in OpenBao")
+	h.checkFiles(t, "")
 }
 
-// problems returns the output of omen hosts --problems, which must not succeed.
-func (h *secretHost) problems(t *testing.T) string {
+// listProblems returns the output of omen hosts --problems, which must not succeed.
+func (h *secretHost) listProblems(t *testing.T) string {
 	t.Helper()
-	admin := must.Get(h.lab.World.Bao.Admin(h.ctx))(t)
-	cmd := h.lab.Spire.Command(h.ctx, must.Get(h.lab.World.Tools.Program("omen"))(t), "hosts", "--problems")
+	admin := must.Get(h.env.World.Bao.Admin(h.ctx))(t)
+	cmd := h.env.Spire.Command(h.ctx, must.Get(h.env.World.Tools.Program("omen"))(t), "hosts", "--problems")
 	cmd.Env = append(cmd.Env, "BAO_ADDR="+testnet.BaoAddress, "BAO_CACERT="+testnet.BaoCAFile, "BAO_TOKEN="+admin.Token())
 	output, err := cmd.CombinedOutput()
 	if err == nil {

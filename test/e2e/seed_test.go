@@ -17,50 +17,50 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// TestSeed begins where the seed document ends: main files edited by hand with
+// TestMigrationFromLegacyDeployment begins where the seed document ends: main files edited by hand with
 // backups beside them, a ca.crt without the root, keys of root, verifier and
 // registrar started by hand as root, mTLS off at the agent. It ends with mTLS
 // working.
-func TestSeed(t *testing.T) {
-	ctx, s := ownStory(t)
-	play(ctx, t, s, scenarios.Step{Name: "two machines", Run: scenarios.BuildWorld})
-	play(ctx, t, s, scenarios.Step{Name: "OpenBao", Run: scenarios.StartOpenBao})
-	seed := must.Get(s.World.LaySeed(ctx))(t)
+func TestMigrationFromLegacyDeployment(t *testing.T) {
+	ctx, s := exclusiveEnv(t)
+	runStep(ctx, t, s, scenarios.Step{Name: "two machines", Run: scenarios.BuildWorld})
+	runStep(ctx, t, s, scenarios.Step{Name: "OpenBao", Run: scenarios.StartOpenBao})
+	legacy := must.Get(s.World.LaySeed(ctx))(t)
 	must.OK(t, s.Spire.WriteAgentConfig(testnet.SeedCertificates(testnet.SpireCertificates())))
 	must.OK(t, s.Auth.WriteAgentConfig(testnet.SeedCertificates(testnet.AuthCertificates())))
-	play(ctx, t, s, scenarios.Step{Name: "enrolment", Run: scenarios.Enrol})
+	runStep(ctx, t, s, scenarios.Step{Name: "enrolment", Run: scenarios.Enrol})
 
 	t.Run("spire", func(t *testing.T) {
-		renewOverSeed(ctx, t, s, s.Spire, map[string]*testnet.Process{"verifier": seed.Verifier, "registrar": seed.Registrar})
+		checkMigration(ctx, t, s, s.Spire, map[string]*testnet.Process{"verifier": legacy.Verifier, "registrar": legacy.Registrar})
 	})
 	t.Run("auth", func(t *testing.T) {
-		renewOverSeed(ctx, t, s, s.Auth, map[string]*testnet.Process{"agent": seed.Agent})
+		checkMigration(ctx, t, s, s.Auth, map[string]*testnet.Process{"agent": legacy.Agent})
 	})
 	for _, step := range []scenarios.Step{
 		{Name: "tenant", Run: scenarios.TalkAsTenant}, {Name: "verifier to agent", Run: scenarios.ReachAgent},
 		{Name: "agent's certificate", Run: scenarios.RefuseServerCertificate}, {Name: "second renewal", Run: scenarios.RenewAgain},
 	} {
-		play(ctx, t, s, step)
+		runStep(ctx, t, s, step)
 	}
 	for _, h := range s.World.Hosts() {
-		if result := agent(ctx, t, h, "verify"); result.Code != 0 {
+		if result := runAgent(ctx, t, h, "verify"); result.Code != 0 {
 			t.Error(result.Unexpected(h, 0))
 		}
 	}
 }
 
-// ownStory is a story in a world that is the test's alone. The shared world
+// exclusiveEnv is a story in a world that is the test's alone. The shared world
 // ends for it.
-func ownStory(t *testing.T) (context.Context, *scenarios.Story) {
+func exclusiveEnv(t *testing.T) (context.Context, *scenarios.Story) {
 	t.Helper()
-	if err := common.close(); err != nil {
+	if err := sharedEnvCache.close(); err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	s := &scenarios.Story{}
 	t.Cleanup(func() {
 		if t.Failed() {
-			t.Log(logs(s))
+			t.Log(recentLogs(s))
 		}
 		cancel()
 		if err := s.Close(); err != nil {
@@ -70,20 +70,20 @@ func ownStory(t *testing.T) (context.Context, *scenarios.Story) {
 	return ctx, s
 }
 
-// renewOverSeed renews once and holds the host against what it was.
-func renewOverSeed(ctx context.Context, t *testing.T, s *scenarios.Story, h *testnet.Host, services map[string]*testnet.Process) {
+// checkMigration renews once and holds the host against what it was.
+func checkMigration(ctx context.Context, t *testing.T, s *scenarios.Story, h *testnet.Host, services map[string]*testnet.Process) {
 	t.Helper()
-	folder, config, written := set(t, h, testnet.CertsDir), configuration(t, h), logsOf(t, h, services)
+	originals, config, logsBefore := readDirFiles(t, h, testnet.CertsDir), snapshotKeylimeConfig(t, h), readServiceLogs(t, h, services)
 	renew(ctx, t, h, 0)
 
 	if target := must.Get(h.Readlink(testnet.CertsDir))(t); target != "/etc/ssl/omen/keylime" {
 		t.Errorf("%s leads to %s", testnet.CertsDir, target)
 	}
-	if got := generation(t, h); got != "gen-000001" {
+	if got := currentGeneration(t, h); got != "gen-000001" {
 		t.Errorf("current is %s", got)
 	}
-	wantGenerationZero(t, h, folder)
-	wantConfiguration(t, config, configuration(t, h))
+	checkGenerationZero(t, h, originals)
+	checkOnlyDropInsAdded(t, config, snapshotKeylimeConfig(t, h))
 	for name, process := range services {
 		select {
 		case <-process.Ended():
@@ -91,10 +91,10 @@ func renewOverSeed(ctx context.Context, t *testing.T, s *scenarios.Story, h *tes
 			t.Errorf("the %s of before runs still", name)
 		}
 		after := must.Get(h.ReadFile("/var/log/keylime-" + name + ".log"))(t)
-		if !bytes.HasPrefix(after, written[name]) || len(after) == len(written[name]) {
-			t.Errorf("the log of %s was %d bytes, is %d bytes, and was not appended to", name, len(written[name]), len(after))
+		if !bytes.HasPrefix(after, logsBefore[name]) || len(after) == len(logsBefore[name]) {
+			t.Errorf("the log of %s was %d bytes, is %d bytes, and was not appended to", name, len(logsBefore[name]), len(after))
 		}
-		wantOneTree(ctx, t, h, name)
+		checkSingleSession(ctx, t, h, name)
 	}
 	for _, e := range s.Endpoints() {
 		if e.Host != h {
@@ -106,8 +106,8 @@ func renewOverSeed(ctx context.Context, t *testing.T, s *scenarios.Story, h *tes
 	}
 }
 
-// wantGenerationZero wants the folder of before as generation 0, byte for byte.
-func wantGenerationZero(t *testing.T, h *testnet.Host, folder map[string]string) {
+// checkGenerationZero wants the folder of before as generation 0, byte for byte.
+func checkGenerationZero(t *testing.T, h *testnet.Host, originals map[string]string) {
 	t.Helper()
 	const dir = "/var/lib/omen-agent/keylime/gen-000000"
 	adopted := map[string]string{}
@@ -117,26 +117,26 @@ func wantGenerationZero(t *testing.T, h *testnet.Host, folder map[string]string)
 		}
 		adopted[entry.Name()] = string(must.Get(h.ReadFile(dir + "/" + entry.Name()))(t))
 	}
-	if !maps.Equal(folder, adopted) {
-		t.Errorf("generation 0 is not the folder of before: %v and %v", slices.Sorted(maps.Keys(adopted)), slices.Sorted(maps.Keys(folder)))
+	if !maps.Equal(originals, adopted) {
+		t.Errorf("generation 0 is not the folder of before: %v and %v", slices.Sorted(maps.Keys(adopted)), slices.Sorted(maps.Keys(originals)))
 	}
 }
 
-// configuration is all of /etc/keylime but the certificates.
-func configuration(t *testing.T, h *testnet.Host) listing {
+// snapshotKeylimeConfig is all of /etc/keylime but the certificates.
+func snapshotKeylimeConfig(t *testing.T, h *testnet.Host) fileSnapshot {
 	t.Helper()
-	all := listing{}
-	all.walk(t, h, "/etc/keylime")
+	all := fileSnapshot{}
+	all.addTree(t, h, "/etc/keylime")
 	maps.DeleteFunc(all, func(name, _ string) bool {
-		ours := strings.HasSuffix(name, ".conf.omen") // the way back, hidden from Keylime
-		return name == "/etc/keylime" || strings.HasPrefix(name, testnet.CertsDir) || ours
+		isBackup := strings.HasSuffix(name, ".conf.omen") // the way back, hidden from Keylime
+		return name == "/etc/keylime" || strings.HasPrefix(name, testnet.CertsDir) || isBackup
 	})
 	return all
 }
 
-// wantConfiguration wants main files and backups as they were, and no file more
+// checkOnlyDropInsAdded wants main files and backups as they were, and no file more
 // than our drop-ins.
-func wantConfiguration(t *testing.T, before, after listing) {
+func checkOnlyDropInsAdded(t *testing.T, before, after fileSnapshot) {
 	t.Helper()
 	backups := 0
 	for name := range before {
@@ -151,10 +151,10 @@ func wantConfiguration(t *testing.T, before, after listing) {
 		_, known := before[name]
 		return !known && (strings.HasSuffix(name, ".conf.d/50-omen.conf") || strings.HasSuffix(name, ".conf.d"))
 	})
-	wantSame(t, before, after)
+	checkUnchanged(t, before, after)
 }
 
-func logsOf(t *testing.T, h *testnet.Host, services map[string]*testnet.Process) map[string][]byte {
+func readServiceLogs(t *testing.T, h *testnet.Host, services map[string]*testnet.Process) map[string][]byte {
 	t.Helper()
 	logs := map[string][]byte{}
 	for name := range services {
@@ -166,9 +166,9 @@ func logsOf(t *testing.T, h *testnet.Host, services map[string]*testnet.Process)
 	return logs
 }
 
-// wantOneTree wants every process of a service in the session that omen-agent
+// checkSingleSession wants every process of a service in the session that omen-agent
 // started: nothing of before is left to serve the old certificate.
-func wantOneTree(ctx context.Context, t *testing.T, h *testnet.Host, name string) {
+func checkSingleSession(ctx context.Context, t *testing.T, h *testnet.Host, name string) {
 	t.Helper()
 	leader := strings.TrimSpace(string(must.Get(h.ReadFile("/run/omen-agent/" + name + ".pid"))(t)))
 	result := must.Get(h.Must(ctx, "pgrep", "--full", "/usr/bin/keylime_"+name+"|bin/keylime_"+name))(t)

@@ -10,32 +10,32 @@ import (
 	"time"
 )
 
-// TestSinkIsReadAgain: bao agent takes the next token out of the file when two thirds of
+// TestBaoAgentPicksUpReplacedToken: bao agent takes the next token out of the file when two thirds of
 // the life of the one before are over, and renders by it.
-func TestSinkIsReadAgain(t *testing.T) {
+func TestBaoAgentPicksUpReplacedToken(t *testing.T) {
 	t.Parallel()
-	ctx, l := shared(t)
-	m := newOther(ctx, t, l, "again")
-	m.role(ctx, t, map[string]any{"token_ttl": "45s"})
-	fill := func() string {
+	ctx, env := sharedEnv(t)
+	h := newSinkHost(ctx, t, env, "again")
+	h.writeSinkRole(ctx, t, map[string]any{"token_ttl": "45s"})
+	writeToken := func() string {
 		t.Helper()
-		if r := agent(ctx, t, m.Host, "login", "--sink", sinkFile); r.Code != 0 || !strings.Contains(r.Stdout, "token in") {
+		if r := runAgent(ctx, t, h.Host, "login", "--sink", sinkFile); r.Code != 0 || !strings.Contains(r.Stdout, "token in") {
 			t.Fatalf("exit code %d\n%s%s", r.Code, r.Stdout, r.Stderr)
 		}
-		return m.token(t)
+		return h.sinkToken(t)
 	}
-	begin := time.Now()
-	first := fill()
-	m.startBao(ctx, t)
-	m.awaitFile(ctx, t, baoToken, first)
-	if second := fill(); second == first {
+	start := time.Now()
+	first := writeToken()
+	h.startBaoAgent(ctx, t)
+	h.waitForFileContent(ctx, t, baoAgentTokenFile, first)
+	if second := writeToken(); second == first {
 		t.Fatal("the same token twice")
 	}
-	m.awaitFile(ctx, t, baoToken, m.token(t))
-	t.Logf("read again %s after the first token was made", time.Since(begin).Round(time.Second))
-	if again := time.Since(begin); again > 45*time.Second {
-		t.Errorf("only after %s: the first token was over", again)
+	h.waitForFileContent(ctx, t, baoAgentTokenFile, h.sinkToken(t))
+	t.Logf("read again %s after the first token was made", time.Since(start).Round(time.Second))
+	if elapsed := time.Since(start); elapsed > 45*time.Second {
+		t.Errorf("only after %s: the first token was over", elapsed)
 	}
-	m.say(ctx, t, "second")
-	m.awaitFile(ctx, t, baoPage, "second")
+	h.setSecret(ctx, t, "second")
+	h.waitForFileContent(ctx, t, baoAgentRenderedFile, "second")
 }

@@ -21,25 +21,25 @@ import (
 )
 
 const (
-	sinkRole   = "bao-agent"
-	sinkFile   = "/run/omen-agent/bao-agent.token"
-	baoLog     = "/var/log/bao-agent.log"
-	baoToken   = "/run/bao-agent/token" // what bao agent uses
-	baoPage    = "/run/bao-agent/page"  // what it renders
-	baoConf    = "/etc/bao-agent.hcl"
-	sinkSecret = "kv/data/app"
+	sinkRole             = "bao-agent"
+	sinkFile             = "/run/omen-agent/bao-agent.token"
+	baoAgentLog          = "/var/log/bao-agent.log"
+	baoAgentTokenFile    = "/run/bao-agent/token" // what bao agent uses
+	baoAgentRenderedFile = "/run/bao-agent/page"  // what it renders
+	baoAgentConfigFile   = "/etc/bao-agent.hcl"
+	sinkSecretPath       = "kv/data/app"
 )
 
-// sinkTable is what docs/configuration.md tells people to write.
-const sinkTable = `
+// sinkTOML is what docs/configuration.md tells people to write.
+const sinkTOML = `
 [[sink]]
 role  = "bao-agent"
 file  = "/run/omen-agent/bao-agent.token"
 owner = "openbao:openbao"
 `
 
-// baoAgent is OpenBao's own agent, with the settings that docs/configuration.md names.
-const baoAgent = `vault {
+// baoAgentHCL is OpenBao's own agent, with the settings that docs/configuration.md names.
+const baoAgentHCL = `vault {
   address = "https://spire.funlab.casa:8200"
   ca_cert = "/etc/omen-agent/openbao-ca.pem"
 }
@@ -66,61 +66,61 @@ template {
 }
 `
 
-// other is a host whose agent keeps a token for bao agent.
-type other struct{ *machine }
+// sinkHost is a host whose agent keeps a token for bao agent.
+type sinkHost struct{ *testHost }
 
-// newOther enrols a host for a second role, whose tokens read one secret.
-func newOther(ctx context.Context, t *testing.T, l *lab, name string) other {
+// newSinkHost enrols a host for a second role, whose tokens read one secret.
+func newSinkHost(ctx context.Context, t *testing.T, env *testEnv, name string) sinkHost {
 	t.Helper()
-	l.sinks.Lock()
-	t.Cleanup(l.sinks.Unlock)
-	m := other{l.add(ctx, t, name, testnet.Tenant)}
-	l.write(ctx, t, "sys/mounts/kv", map[string]any{"type": "kv", "options": map[string]any{"version": "2"}})
-	t.Cleanup(func() { l.remove(context.WithoutCancel(ctx), t, "sys/mounts/kv") })
-	m.say(ctx, t, "first")
-	l.write(ctx, t, "sys/policies/acl/"+sinkRole, map[string]any{"policy": `path "` + sinkSecret + `" { capabilities = ["read"] }`})
-	m.role(ctx, t, nil)
-	id := must.Get(m.Identify(ctx))(t)
-	l.write(ctx, t, "auth/tpm/host/"+m.Name, map[string]any{
+	env.sinkMu.Lock()
+	t.Cleanup(env.sinkMu.Unlock)
+	h := sinkHost{env.addHost(ctx, t, name, testnet.Tenant)}
+	env.baoWrite(ctx, t, "sys/mounts/kv", map[string]any{"type": "kv", "options": map[string]any{"version": "2"}})
+	t.Cleanup(func() { env.baoDelete(context.WithoutCancel(ctx), t, "sys/mounts/kv") })
+	h.setSecret(ctx, t, "first")
+	env.baoWrite(ctx, t, "sys/policies/acl/"+sinkRole, map[string]any{"policy": `path "` + sinkSecretPath + `" { capabilities = ["read"] }`})
+	h.writeSinkRole(ctx, t, nil)
+	id := must.Get(h.Identify(ctx))(t)
+	env.baoWrite(ctx, t, "auth/tpm/host/"+h.Name, map[string]any{
 		"tpm_ids": []string{id.TPMID}, "roles": []string{testnet.AgentRole, sinkRole}, "pcr_digests": []string{id.PCRDigest},
 	})
-	must.OK(t, m.WriteFile(testnet.AgentConfig, []byte(m.AgentTOML(m.certificates)+sinkTable), 0o644))
-	must.OK(t, m.WriteFile(baoConf, []byte(baoAgent), 0o644))
-	must.Get(m.Must(ctx, "install", "-d", "-o", "openbao", "-g", "openbao", "-m", "0700", "/run/bao-agent"))(t)
-	return m
+	must.OK(t, h.WriteFile(testnet.AgentConfig, []byte(h.AgentTOML(h.certificates)+sinkTOML), 0o644))
+	must.OK(t, h.WriteFile(baoAgentConfigFile, []byte(baoAgentHCL), 0o644))
+	must.Get(h.Must(ctx, "install", "-d", "-o", "openbao", "-g", "openbao", "-m", "0700", "/run/bao-agent"))(t)
+	return h
 }
 
-// role writes the role of the tokens, with changes.
-func (m other) role(ctx context.Context, t *testing.T, changes map[string]any) {
+// writeSinkRole writes the role of the tokens, with changes.
+func (h sinkHost) writeSinkRole(ctx context.Context, t *testing.T, changes map[string]any) {
 	t.Helper()
 	data := map[string]any{
 		"way_in": "allow-list", "ek_classes": "virtual", "pcr_bank": "sha256", "pcrs": []string{"0", "1", "2", "3", "4", "5", "6", "7"},
 		"host_policy": false, "token_policies": []string{sinkRole}, "token_no_default_policy": false, "token_ttl": "2m",
 	}
 	maps.Copy(data, changes)
-	m.lab.write(ctx, t, "auth/tpm/role/"+sinkRole, data)
+	h.env.baoWrite(ctx, t, "auth/tpm/role/"+sinkRole, data)
 }
 
-// say changes the secret.
-func (m other) say(ctx context.Context, t *testing.T, word string) {
+// setSecret changes the secret.
+func (h sinkHost) setSecret(ctx context.Context, t *testing.T, value string) {
 	t.Helper()
-	m.lab.write(ctx, t, sinkSecret, map[string]any{"data": map[string]any{"word": word}})
+	h.env.baoWrite(ctx, t, sinkSecretPath, map[string]any{"data": map[string]any{"word": value}})
 }
 
-// startBao starts bao agent as the user of the token.
-func (m other) startBao(ctx context.Context, t *testing.T) {
+// startBaoAgent starts bao agent as the user of the token.
+func (h sinkHost) startBaoAgent(ctx context.Context, t *testing.T) {
 	t.Helper()
-	p := must.Get(m.StartEnv([]string{"HOME=/run/bao-agent"}, baoLog, "setpriv", "--reuid", "openbao", "--regid", "openbao", "--init-groups", "--no-new-privs", "bao", "agent", "-config", baoConf))(t)
-	m.lab.World.Watch(m.Host, baoLog)
+	p := must.Get(h.StartEnv([]string{"HOME=/run/bao-agent"}, baoAgentLog, "setpriv", "--reuid", "openbao", "--regid", "openbao", "--init-groups", "--no-new-privs", "bao", "agent", "-config", baoAgentConfigFile))(t)
+	h.env.World.Watch(h.Host, baoAgentLog)
 	t.Cleanup(func() { must.OK(t, p.Stop(10*time.Second)) })
-	must.OK(t, p.Await(ctx, func(context.Context) error { _, err := m.ReadFile(baoPage); return err }))
+	must.OK(t, p.Await(ctx, func(context.Context) error { _, err := h.ReadFile(baoAgentRenderedFile); return err }))
 }
 
-// awaitFile waits until a file of the host holds this.
-func (m other) awaitFile(ctx context.Context, t *testing.T, name, want string) {
+// waitForFileContent waits until a file of the host holds this.
+func (h sinkHost) waitForFileContent(ctx context.Context, t *testing.T, name, want string) {
 	t.Helper()
 	must.OK(t, wait.Poll(ctx, func(context.Context) error {
-		text, err := m.ReadFile(name)
+		text, err := h.ReadFile(name)
 		if err == nil && strings.TrimSpace(string(text)) != want {
 			err = fmt.Errorf("%s does not hold what is wanted", name)
 		}
@@ -128,112 +128,112 @@ func (m other) awaitFile(ctx context.Context, t *testing.T, name, want string) {
 	}))
 }
 
-func (m other) token(t *testing.T) string {
+func (h sinkHost) sinkToken(t *testing.T) string {
 	t.Helper()
-	return strings.TrimSpace(string(must.Get(m.ReadFile(sinkFile))(t)))
+	return strings.TrimSpace(string(must.Get(h.ReadFile(sinkFile))(t)))
 }
 
-// TestSink: omen-agent run keeps a token for the real bao agent, which renders a
+// TestDaemonWritesTokenForBaoAgent: omen-agent run keeps a token for the real bao agent, which renders a
 // template by it and goes on with the next one. It signs nothing.
-func TestSink(t *testing.T) {
+func TestDaemonWritesTokenForBaoAgent(t *testing.T) {
 	t.Parallel()
-	ctx, l := shared(t)
-	m := newOther(ctx, t, l, "sink")
-	d := startRun(ctx, t, m.Host)
-	awaitLog(ctx, t, m.Host, `msg="token written" sink=`+sinkFile)
-	m.wantFile(t)
-	m.wantPowers(ctx, t, m.token(t))
-	if r := agent(ctx, t, m.Host, "status"); !strings.Contains(strings.Join(strings.Fields(r.Stdout), " "), sinkFile+" of role "+sinkRole+": until 2") {
+	ctx, env := sharedEnv(t)
+	h := newSinkHost(ctx, t, env, "sink")
+	d := startDaemon(ctx, t, h.Host)
+	waitForLog(ctx, t, h.Host, `msg="token written" sink=`+sinkFile)
+	h.checkSinkFileMode(t)
+	h.checkTokenPermissions(ctx, t, h.sinkToken(t))
+	if r := runAgent(ctx, t, h.Host, "status"); !strings.Contains(strings.Join(strings.Fields(r.Stdout), " "), sinkFile+" of role "+sinkRole+": until 2") {
 		t.Errorf("status:\n%s", r.Stdout)
 	}
-	m.startBao(ctx, t)
-	m.awaitFile(ctx, t, baoPage, "first")
-	m.awaitFile(ctx, t, baoToken, m.token(t))
-	awaitLog(ctx, t, m.Host, "msg=renewed host=sink") // the certificates, beside it
+	h.startBaoAgent(ctx, t)
+	h.waitForFileContent(ctx, t, baoAgentRenderedFile, "first")
+	h.waitForFileContent(ctx, t, baoAgentTokenFile, h.sinkToken(t))
+	waitForLog(ctx, t, h.Host, "msg=renewed host=sink") // the certificates, beside it
 	if code := d.terminate(ctx, t); code != 0 {
 		t.Errorf("after TERM the exit code is %d", code)
 	}
-	if log := must.Get(m.ReadFile(runLog))(t); bytes.Contains(log, []byte(m.token(t))) {
+	if log := must.Get(h.ReadFile(daemonLog))(t); bytes.Contains(log, []byte(h.sinkToken(t))) {
 		t.Error("the token is in the log")
 	}
 }
 
-// TestLogin: what a login shows, prints and refuses.
-func TestLogin(t *testing.T) {
+// TestLoginCommand: what a login shows, prints and refuses.
+func TestLoginCommand(t *testing.T) {
 	t.Parallel()
-	ctx, l := shared(t)
-	m := newOther(ctx, t, l, "login")
-	r := agent(ctx, t, m.Host, "login")
-	if r.Code != 0 || !strings.Contains(r.Stdout, "policies         omen-host-login") || !strings.Contains(r.Stdout, "discarded") || strings.Contains(r.Stdout, batchToken) {
+	ctx, env := sharedEnv(t)
+	h := newSinkHost(ctx, t, env, "login")
+	r := runAgent(ctx, t, h.Host, "login")
+	if r.Code != 0 || !strings.Contains(r.Stdout, "policies         omen-host-login") || !strings.Contains(r.Stdout, "discarded") || strings.Contains(r.Stdout, batchTokenPrefix) {
 		t.Errorf("exit code %d\n%s%s", r.Code, r.Stdout, r.Stderr)
 	}
-	r = agent(ctx, t, m.Host, "login", "--role", sinkRole, "--print")
+	r = runAgent(ctx, t, h.Host, "login", "--role", sinkRole, "--print")
 	token := strings.TrimSpace(r.Stdout)
-	if r.Code != 0 || !strings.HasPrefix(token, batchToken) || strings.Contains(token, "\n") || m.Exists(sinkFile) {
+	if r.Code != 0 || !strings.HasPrefix(token, batchTokenPrefix) || strings.Contains(token, "\n") || h.Exists(sinkFile) {
 		t.Fatalf("exit code %d\n%s", r.Code, r.Stderr)
 	}
-	m.wantPowers(ctx, t, token)
+	h.checkTokenPermissions(ctx, t, token)
 
 	// bao agent asks for its token; without the policy default it may not.
-	m.role(ctx, t, map[string]any{"token_no_default_policy": true})
-	bare := strings.TrimSpace(agent(ctx, t, m.Host, "login", "--role", sinkRole, "--print").Stdout)
-	if _, err := l.client(t, bare).Auth().Token().LookupSelfWithContext(ctx); !denied(err) {
+	h.writeSinkRole(ctx, t, map[string]any{"token_no_default_policy": true})
+	noDefaultToken := strings.TrimSpace(runAgent(ctx, t, h.Host, "login", "--role", sinkRole, "--print").Stdout)
+	if _, err := env.baoClient(t, noDefaultToken).Auth().Token().LookupSelfWithContext(ctx); !isForbidden(err) {
 		t.Errorf("a token without the policy default is looked up: %v", err)
 	}
-	m.role(ctx, t, map[string]any{"host_policy": true})
-	badInput{code: 7, step: "install", says: "have the policy omen-host-login", hint: "host_policy=false"}.judge(t,
-		agent(ctx, t, m.Host, "login", "--sink", sinkFile))
-	badInput{code: 2, step: "login", says: "whose tokens can sign this host's certificates", hint: "a separate role"}.judge(t,
-		agent(ctx, t, m.Host, "login", "--sink", sinkFile, "--role", testnet.AgentRole))
-	m.role(ctx, t, nil)
-	badInput{code: 7, step: "install", says: "is not on a tmpfs", hint: "on a tmpfs"}.judge(t,
-		agent(ctx, t, m.Host, "login", "--role", sinkRole, "--sink", m.disk(ctx, t)+"/token"))
-	if m.Exists(sinkFile) {
+	h.writeSinkRole(ctx, t, map[string]any{"host_policy": true})
+	failureCase{wantCode: 7, wantStep: "install", wantError: "have the policy omen-host-login", wantHint: "host_policy=false"}.checkResult(t,
+		runAgent(ctx, t, h.Host, "login", "--sink", sinkFile))
+	failureCase{wantCode: 2, wantStep: "login", wantError: "whose tokens can sign this host's certificates", wantHint: "a separate role"}.checkResult(t,
+		runAgent(ctx, t, h.Host, "login", "--sink", sinkFile, "--role", testnet.AgentRole))
+	h.writeSinkRole(ctx, t, nil)
+	failureCase{wantCode: 7, wantStep: "install", wantError: "is not on a tmpfs", wantHint: "on a tmpfs"}.checkResult(t,
+		runAgent(ctx, t, h.Host, "login", "--role", sinkRole, "--sink", h.findDiskBackedDir(ctx, t)+"/token"))
+	if h.Exists(sinkFile) {
 		t.Error("a token was written")
 	}
 }
 
-// disk is a folder of the host that is not in memory.
-func (m other) disk(ctx context.Context, t *testing.T) string {
+// findDiskBackedDir is a folder of the host that is not in memory.
+func (h sinkHost) findDiskBackedDir(ctx context.Context, t *testing.T) string {
 	t.Helper()
-	for _, folder := range []string{"/usr/lib", "/usr/share", "/opt"} {
-		r := must.Get(m.Run(ctx, "stat", "-f", "-c", "%T", folder))(t)
+	for _, dir := range []string{"/usr/lib", "/usr/share", "/opt"} {
+		r := must.Get(h.Run(ctx, "stat", "-f", "-c", "%T", dir))(t)
 		if r.Code == 0 && strings.TrimSpace(r.Stdout) != "tmpfs" {
-			return folder
+			return dir
 		}
 	}
 	t.Fatal("every folder of the host is in memory")
 	return ""
 }
 
-// wantFile wants the token to be for its owner alone.
-func (m other) wantFile(t *testing.T) {
+// checkSinkFileMode wants the token to be for its owner alone.
+func (h sinkHost) checkSinkFileMode(t *testing.T) {
 	t.Helper()
-	info := must.Get(m.Stat(sinkFile))(t)
-	user := must.Get(m.User("openbao"))(t)
+	info := must.Get(h.Stat(sinkFile))(t)
+	user := must.Get(h.User("openbao"))(t)
 	if owner := info.Sys().(*syscall.Stat_t); info.Mode() != 0o600 || int(owner.Uid) != user.UID || int(owner.Gid) != user.GID {
 		t.Errorf("%v, %d:%d", info.Mode(), owner.Uid, owner.Gid)
 	}
 }
 
-// wantPowers wants a token to read its secret and to look itself up, and to sign nothing.
-func (m other) wantPowers(ctx context.Context, t *testing.T, token string) {
+// checkTokenPermissions wants a token to read its secret and to look itself up, and to sign nothing.
+func (h sinkHost) checkTokenPermissions(ctx context.Context, t *testing.T, token string) {
 	t.Helper()
-	client := m.lab.client(t, token)
+	client := h.env.baoClient(t, token)
 	if _, err := client.Auth().Token().LookupSelfWithContext(ctx); err != nil {
 		t.Errorf("look up: %v", err)
 	}
-	if secret, err := client.Logical().ReadWithContext(ctx, sinkSecret); err != nil || secret == nil {
+	if secret, err := client.Logical().ReadWithContext(ctx, sinkSecretPath); err != nil || secret == nil {
 		t.Errorf("read the secret: %v", err)
 	}
-	for _, path := range []string{"pki_int/sign/" + m.Name + ".server", testnet.ClientsPath + "/sign/" + m.Name + ".client", "auth/tpm/host/x"} {
-		if _, err := client.Logical().WriteWithContext(ctx, path, map[string]any{"csr": "x"}); !denied(err) {
+	for _, path := range []string{"pki_int/sign/" + h.Name + ".server", testnet.ClientsPath + "/sign/" + h.Name + ".client", "auth/tpm/host/x"} {
+		if _, err := client.Logical().WriteWithContext(ctx, path, map[string]any{"csr": "x"}); !isForbidden(err) {
 			t.Errorf("write %s: %v", path, err)
 		}
 	}
 }
 
-func denied(err error) bool {
-	var answer *api.ResponseError
-	return errors.As(err, &answer) && answer.StatusCode == 403
+func isForbidden(err error) bool {
+	var respErr *api.ResponseError
+	return errors.As(err, &respErr) && respErr.StatusCode == 403
 }

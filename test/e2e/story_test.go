@@ -9,16 +9,16 @@ import (
 	"funlab.casa/omen/internal/testutil/scenarios"
 )
 
-// TestStory is what the story does in the world that the other tests begin with.
-func TestStory(t *testing.T) {
-	ctx, l := shared(t)
-	t.Cleanup(func() { must.OK(t, l.Auth.TPM.Reboot()) }) // the last step leaves it in another state
-	for _, step := range scenarios.Steps()[len(prepared()):] {
-		play(ctx, t, l.Story, step)
+// TestKeylimeScenario is what the story does in the world that the other tests begin with.
+func TestKeylimeScenario(t *testing.T) {
+	ctx, env := sharedEnv(t)
+	t.Cleanup(func() { must.OK(t, env.Auth.TPM.Reboot()) }) // the last step leaves it in another state
+	for _, step := range scenarios.Steps()[len(setupSteps()):] {
+		runStep(ctx, t, env.Story, step)
 	}
-	for _, h := range l.World.Hosts() {
-		if left, err := h.TPM.Leaks(); err != nil || len(left) > 0 {
-			t.Errorf("%s: left in the TPM: %v, %v", h.Name, left, err)
+	for _, h := range env.World.Hosts() {
+		if leftover, err := h.TPM.Leaks(); err != nil || len(leftover) > 0 {
+			t.Errorf("%s: left in the TPM: %v, %v", h.Name, leftover, err)
 		}
 	}
 }

@@ -11,8 +11,8 @@ import (
 
 func TestStatusShowsFailureThatCannotBeSaved(t *testing.T) {
 	t.Parallel()
-	ctx, l := shared(t)
-	h := serveWeb(t, l.add(ctx, t, "read-only", testnet.Tenant), "file", "")
+	ctx, env := sharedEnv(t)
+	h := serveWeb(t, env.addHost(ctx, t, "read-only", testnet.Tenant), "file", "")
 	renew(ctx, t, h.Host, 0)
 	h.shell(t, `mount --bind "$1" "$1" && mount -o remount,bind,ro "$1"`, stateDir)
 	renew(ctx, t, h.Host, 7)
@@ -21,5 +21,5 @@ func TestStatusShowsFailureThatCannotBeSaved(t *testing.T) {
 	}
 	h.shell(t, `umount "$1"`, stateDir)
 	renew(ctx, t, h.Host, 0)
-	h.wantLevel(t, "none")
+	h.checkAlarmLevel(t, "none")
 }

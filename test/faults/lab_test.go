@@ -22,53 +22,53 @@ import (
 
 func TestMain(m *testing.M) { testnet.Main(m.Run) }
 
-// A lab is a world with an OpenBao, whose hosts reach it by a line each.
-type lab struct {
+// A testEnv is a world with an OpenBao, whose hosts reach it by a line each.
+type testEnv struct {
 	*scenarios.Story
-	pair  tls.Certificate // OpenBao's own
-	roots *x509.CertPool  // who vouches for it
-	hosts int
+	baoKeyPair tls.Certificate // OpenBao's own
+	baoRoots   *x509.CertPool  // who vouches for it
+	hostCount  int
 }
 
-// newLab starts OpenBao, and hosts of these names that have renewed once.
-func newLab(t *testing.T, longest time.Duration, names ...string) (context.Context, *lab, []*machine) {
+// newTestEnv starts OpenBao, and hosts of these names that have renewed once.
+func newTestEnv(t *testing.T, timeout time.Duration, names ...string) (context.Context, *testEnv, []*testHost) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), longest)
-	l := &lab{Story: &scenarios.Story{}}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), timeout)
+	env := &testEnv{Story: &scenarios.Story{}}
 	t.Cleanup(func() {
-		if t.Failed() && l.World != nil {
-			t.Log(l.World.Logs(15))
+		if t.Failed() && env.World != nil {
+			t.Log(env.World.Logs(15))
 		}
 		cancel()
-		must.OK(t, l.Close())
+		must.OK(t, env.Close())
 	})
 	for _, step := range scenarios.Steps()[:2] {
-		if _, err := step.Run(ctx, l.Story); err != nil {
+		if _, err := step.Run(ctx, env.Story); err != nil {
 			t.Fatalf("%s: %v", step.Name, err)
 		}
 	}
-	l.knockable(t)
-	certificate := must.Get(l.Spire.ReadFile("/etc/openbao/tls.crt"))(t)
-	l.pair = must.Get(tls.X509KeyPair(certificate, must.Get(l.Spire.ReadFile("/etc/openbao/tls.key"))(t)))(t)
-	l.roots = x509.NewCertPool()
-	l.roots.AppendCertsFromPEM(must.Get(l.Spire.ReadFile(testnet.BaoCAFile))(t))
-	var all []*machine
+	env.startFakeRegistrar(t)
+	certificate := must.Get(env.Spire.ReadFile("/etc/openbao/tls.crt"))(t)
+	env.baoKeyPair = must.Get(tls.X509KeyPair(certificate, must.Get(env.Spire.ReadFile("/etc/openbao/tls.key"))(t)))(t)
+	env.baoRoots = x509.NewCertPool()
+	env.baoRoots.AppendCertsFromPEM(must.Get(env.Spire.ReadFile(testnet.BaoCAFile))(t))
+	var hosts []*testHost
 	for _, name := range names {
-		all = append(all, l.add(ctx, t, name))
+		hosts = append(hosts, env.addHost(ctx, t, name))
 	}
 	var group errgroup.Group
 	group.SetLimit(4)
-	for _, m := range all { // a host that comes rewrites what all of them call OpenBao
-		m.connect(t)
-		group.Go(func() error { _, err := scenarios.Renew(ctx, m.Host, 0); return err })
+	for _, h := range hosts { // a host that comes rewrites what all of them call OpenBao
+		h.routeThroughProxy(t)
+		group.Go(func() error { _, err := scenarios.Renew(ctx, h.Host, 0); return err })
 	}
 	must.OK(t, group.Wait())
-	return ctx, l, all
+	return ctx, env, hosts
 }
 
-// knockable is where Keylime's registrar would be: before the agent restarts it is looked
+// startFakeRegistrar is where Keylime's registrar would be: before the agent restarts it is looked
 // whether somebody is there, and nothing is said.
-func (l *lab) knockable(t *testing.T) {
+func (env *testEnv) startFakeRegistrar(t *testing.T) {
 	t.Helper()
 	listener := must.Get((&net.ListenConfig{}).Listen(t.Context(), "tcp", testnet.SpireIP+":8890"))(t)
 	t.Cleanup(func() { _ = listener.Close() })
@@ -83,8 +83,8 @@ func (l *lab) knockable(t *testing.T) {
 	}()
 }
 
-// web is a certificate beside Keylime's: a second signature, and a second set.
-const web = `
+// webCertificateTOML is a certificate beside Keylime's: a second signature, and a second set.
+const webCertificateTOML = `
 [[certificate]]
 name        = "web"
 profile     = "general"
@@ -95,40 +95,40 @@ key         = "sealed"
 folder = "/etc/web/omen"
 `
 
-// add makes a host with a TPM of its own, enrolled, with the files of Keylime's agent.
-func (l *lab) add(ctx context.Context, t *testing.T, name string) *machine {
+// addHost makes a host with a TPM of its own, enrolled, with the files of Keylime's agent.
+func (env *testEnv) addHost(ctx context.Context, t *testing.T, name string) *testHost {
 	t.Helper()
-	l.hosts++
-	h := must.Get(l.World.AddHost(ctx, name, fmt.Sprintf("10.10.2.%d", 100+l.hosts)))(t)
-	own := name + ".keylime." + testnet.Domain
-	c := testnet.AgentCertificate(h.IP)
-	c.CommonName = own
-	m := &machine{Host: h, lab: l, ttl: "24h", lead: newLead(t, h)}
-	m.config = strings.Replace(h.AgentTOML([]testnet.Certificate{c}), h.TPM.Device(), m.lead.device(), 1) + fmt.Sprintf(web, "web."+own)
-	m.line = newLine(t, l, fmt.Sprintf("10.10.3.%d", l.hosts))
-	must.OK(t, l.World.InstallKeylime(ctx, h, testnet.Agent))
-	must.OK(t, h.WriteFile(testnet.AgentConfig, []byte(m.config), 0o644))
-	must.OK(t, l.World.Bao.AllowNames(ctx, testnet.HostNames{Host: name, Server: []string{own, "web." + own}, Address: []string{h.IP}}))
-	must.OK(t, l.World.Bao.Enrol(ctx, name, must.Get(h.Identify(ctx))(t)))
-	l.World.Watch(h, testnet.RunLog)
-	return m
+	env.hostCount++
+	base := must.Get(env.World.AddHost(ctx, name, fmt.Sprintf("10.10.2.%d", 100+env.hostCount)))(t)
+	dnsName := name + ".keylime." + testnet.Domain
+	c := testnet.AgentCertificate(base.IP)
+	c.CommonName = dnsName
+	h := &testHost{Host: base, env: env, ttl: "24h", tpmProxy: newTPMProxy(t, base)}
+	h.config = strings.Replace(base.AgentTOML([]testnet.Certificate{c}), base.TPM.Device(), h.tpmProxy.device(), 1) + fmt.Sprintf(webCertificateTOML, "web."+dnsName)
+	h.networkProxy = newNetworkProxy(t, env, fmt.Sprintf("10.10.3.%d", env.hostCount))
+	must.OK(t, env.World.InstallKeylime(ctx, base, testnet.Agent))
+	must.OK(t, base.WriteFile(testnet.AgentConfig, []byte(h.config), 0o644))
+	must.OK(t, env.World.Bao.AllowNames(ctx, testnet.HostNames{Host: name, Server: []string{dnsName, "web." + dnsName}, Address: []string{base.IP}}))
+	must.OK(t, env.World.Bao.Enrol(ctx, name, must.Get(base.Identify(ctx))(t)))
+	env.World.Watch(base, testnet.RunLog)
+	return h
 }
 
-// connect gives OpenBao's name the address of this host's line.
-func (m *machine) connect(t *testing.T) {
+// routeThroughProxy gives OpenBao's name the address of this host's line.
+func (h *testHost) routeThroughProxy(t *testing.T) {
 	t.Helper()
-	hosts := string(must.Get(m.ReadFile("/etc/hosts"))(t))
-	bent := strings.Replace(hosts, testnet.SpireIP+" ", m.line.ip+" ", 1)
-	if bent == hosts {
+	hosts := string(must.Get(h.ReadFile("/etc/hosts"))(t))
+	modified := strings.Replace(hosts, testnet.SpireIP+" ", h.networkProxy.ip+" ", 1)
+	if modified == hosts {
 		t.Fatalf("no %s in:\n%s", testnet.SpireIP, hosts)
 	}
-	must.OK(t, m.WriteFile("/etc/hosts", []byte(bent), 0o644))
+	must.OK(t, h.WriteFile("/etc/hosts", []byte(modified), 0o644))
 }
 
-// keptTokens counts the tokens that OpenBao keeps for the hosts.
-func (l *lab) keptTokens(ctx context.Context, t *testing.T) (count int) {
+// countStoredTokens counts the tokens that OpenBao keeps for the hosts.
+func (env *testEnv) countStoredTokens(ctx context.Context, t *testing.T) (count int) {
 	t.Helper()
-	admin := must.Get(l.World.Bao.Admin(ctx))(t)
+	admin := must.Get(env.World.Bao.Admin(ctx))(t)
 	list := must.Get(admin.Logical().ListWithContext(ctx, "auth/token/accessors"))(t)
 	for _, accessor := range list.Data["keys"].([]any) {
 		token := must.Get(admin.Auth().Token().LookupAccessorWithContext(ctx, accessor.(string)))(t)
@@ -139,5 +139,5 @@ func (l *lab) keptTokens(ctx context.Context, t *testing.T) (count int) {
 	return count
 }
 
-// base is the last part of a path.
-func base(name string) string { return path.Base(strings.TrimSpace(name)) }
+// baseName is the last part of a path.
+func baseName(name string) string { return path.Base(strings.TrimSpace(name)) }

@@ -20,200 +20,200 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// A loss is when a TPM vanishes, and for how long.
-type loss struct {
-	command  string // by the name of the TCG
-	number   int    // the first, second… of them; of all commands where none is named
-	answered bool   // the TPM has done it, and nobody hears
-	lasts    bool   // until mend. Else its power is back at once
+// A tpmFault is when a TPM vanishes, and for how long.
+type tpmFault struct {
+	command        string // by the name of the TCG
+	occurrence     int    // the first, second… of them; of all commands where none is named
+	afterExecution bool   // the TPM has done it, and nobody hears
+	persistent     bool   // until mend. Else its power is back at once
 }
 
-// A lead is the way from a host's agent to its TPM, which hears every command.
-type lead struct {
+// A tpmProxy is the way from a host's agent to its TPM, which hears every command.
+type tpmProxy struct {
 	host *testnet.Host
 	path string
 
-	mu       sync.Mutex
-	listener net.Listener
-	armed    *loss
-	met      int
-	struck   chan struct{} // closed when the TPM has vanished
-	commands []string      // that were sent
-	lost     int           // objects and sessions that went with the power
-	quoting  func()        // called before the next quote: between a challenge and its login
-	fault    error         // of the test's own
+	mu          sync.Mutex
+	listener    net.Listener
+	armed       *tpmFault
+	matches     int
+	triggered   chan struct{} // closed when the TPM has vanished
+	commands    []string      // that were sent
+	lostHandles int           // objects and sessions that went with the power
+	quoteHook   func()        // called before the next quote: between a challenge and its login
+	err         error         // of the test's own
 }
 
-func newLead(t *testing.T, h *testnet.Host) *lead {
+func newTPMProxy(t *testing.T, h *testnet.Host) *tpmProxy {
 	t.Helper()
-	d := &lead{host: h, path: filepath.Join(filepath.Dir(h.TPM.Socket()), "lead")}
-	must.OK(t, d.listen())
+	p := &tpmProxy{host: h, path: filepath.Join(filepath.Dir(h.TPM.Socket()), "lead")}
+	must.OK(t, p.listen())
 	t.Cleanup(func() {
-		d.mu.Lock()
-		defer d.mu.Unlock()
-		_ = d.listener.Close()
-		must.OK(t, d.fault)
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		_ = p.listener.Close()
+		must.OK(t, p.err)
 	})
-	return d
+	return p
 }
 
 // device is the lead as agent.toml spells it.
-func (d *lead) device() string { return "unix:" + d.path }
+func (p *tpmProxy) device() string { return "unix:" + p.path }
 
-func (d *lead) listen() error {
-	listener, err := (&net.ListenConfig{}).Listen(context.Background(), "unix", d.path)
+func (p *tpmProxy) listen() error {
+	listener, err := (&net.ListenConfig{}).Listen(context.Background(), "unix", p.path)
 	if err != nil {
 		return err
 	}
-	d.listener = listener
+	p.listener = listener
 	go func() {
 		for {
 			connection, err := listener.Accept()
 			if err != nil {
 				return
 			}
-			go d.serve(connection)
+			go p.serve(connection)
 		}
 	}()
 	return nil
 }
 
 // serve passes commands on until one of both goes away.
-func (d *lead) serve(agent net.Conn) {
+func (p *tpmProxy) serve(agent net.Conn) {
 	defer func() { _ = agent.Close() }()
-	device, err := net.Dial("unix", d.host.TPM.Socket())
+	device, err := net.Dial("unix", p.host.TPM.Socket())
 	if err != nil {
 		return
 	}
 	for err == nil {
-		err = d.pass(agent, device)
+		err = p.forwardCommand(agent, device)
 	}
 	_ = device.Close()
-	if errors.Is(err, errVanished) {
-		d.strike()
+	if errors.Is(err, errPowerLoss) {
+		p.cutPower()
 	}
 }
 
-var errVanished = errors.New("the TPM vanishes")
+var errPowerLoss = errors.New("the TPM vanishes")
 
-func (d *lead) pass(agent, device net.Conn) error {
-	command, err := message(agent)
+func (p *tpmProxy) forwardCommand(agent, device net.Conn) error {
+	command, err := readTPMMessage(agent)
 	if err != nil {
 		return err
 	}
-	if act := d.before(command); act != nil {
-		act()
+	if hook := p.takeHook(command); hook != nil {
+		hook()
 	}
-	due, answered := d.due(command)
-	if due && !answered {
-		return errVanished
+	due, afterExecution := p.recordCommand(command)
+	if due && !afterExecution {
+		return errPowerLoss
 	}
 	if _, err := device.Write(command); err != nil {
 		return err
 	}
-	response, err := message(device)
+	response, err := readTPMMessage(device)
 	if err != nil {
 		return err
 	}
 	if due {
-		return errVanished
+		return errPowerLoss
 	}
 	_, err = agent.Write(response)
 	return err
 }
 
-// message reads a command or a response: the size is in bytes 2 to 5.
-func message(from net.Conn) ([]byte, error) {
+// readTPMMessage reads a command or a response: the size is in bytes 2 to 5.
+func readTPMMessage(conn net.Conn) ([]byte, error) {
 	header := make([]byte, 10)
-	if _, err := io.ReadFull(from, header); err != nil {
+	if _, err := io.ReadFull(conn, header); err != nil {
 		return nil, err
 	}
 	size := binary.BigEndian.Uint32(header[2:6])
 	if size < 10 || size > 8192 {
 		return nil, fmt.Errorf("a message of %d bytes", size)
 	}
-	whole := append(header, make([]byte, size-10)...)
-	_, err := io.ReadFull(from, whole[10:])
-	return whole, err
+	buf := append(header, make([]byte, size-10)...)
+	_, err := io.ReadFull(conn, buf[10:])
+	return buf, err
 }
 
-// before is what is to be done before a command, once.
-func (d *lead) before(command []byte) (act func()) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
+// takeHook is what is to be done before a command, once.
+func (p *tpmProxy) takeHook(command []byte) (hook func()) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	if tpm.CommandName(command) == "Quote" {
-		act, d.quoting = d.quoting, nil
+		hook, p.quoteHook = p.quoteHook, nil
 	}
-	return act
+	return hook
 }
 
 // beforeQuote has something done between the next challenge and its login.
-func (d *lead) beforeQuote(act func()) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.quoting = act
+func (p *tpmProxy) beforeQuote(hook func()) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.quoteHook = hook
 }
 
-// due reports that the TPM vanishes with this command, and whether it answers it.
-func (d *lead) due(command []byte) (due, answered bool) {
+// recordCommand reports that the TPM vanishes with this command, and whether it answers it.
+func (p *tpmProxy) recordCommand(command []byte) (due, afterExecution bool) {
 	name := tpm.CommandName(command)
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.commands = append(d.commands, name)
-	if d.armed == nil || d.armed.command != "" && d.armed.command != name {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.commands = append(p.commands, name)
+	if p.armed == nil || p.armed.command != "" && p.armed.command != name {
 		return false, false
 	}
-	d.met++
-	return d.met == d.armed.number, d.armed.answered
+	p.matches++
+	return p.matches == p.armed.occurrence, p.armed.afterExecution
 }
 
 // arm prepares a loss, and forgets what commands there were.
-func (d *lead) arm(l loss) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.armed, d.met, d.commands, d.struck = &l, 0, nil, make(chan struct{})
+func (p *tpmProxy) arm(fault tpmFault) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.armed, p.matches, p.commands, p.triggered = &fault, 0, nil, make(chan struct{})
 }
 
-// strike cuts the TPM's power.
-func (d *lead) strike() {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	lasts := d.armed.lasts
-	d.armed = nil
-	if lasts {
-		d.fault = errors.Join(d.fault, d.listener.Close(), d.host.TPM.Stop())
+// cutPower cuts the TPM's power.
+func (p *tpmProxy) cutPower() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	persistent := p.armed.persistent
+	p.armed = nil
+	if persistent {
+		p.err = errors.Join(p.err, p.listener.Close(), p.host.TPM.Stop())
 	} else {
-		d.fault = errors.Join(d.fault, d.host.TPM.Reboot())
-		left, err := d.host.TPM.Leaks()
-		d.lost, d.fault = len(left), errors.Join(d.fault, err)
+		p.err = errors.Join(p.err, p.host.TPM.Reboot())
+		leaked, err := p.host.TPM.Leaks()
+		p.lostHandles, p.err = len(leaked), errors.Join(p.err, err)
 	}
-	close(d.struck)
+	close(p.triggered)
 }
 
-// mend gives the power back.
-func (d *lead) mend(t *testing.T) {
+// restorePower gives the power back.
+func (p *tpmProxy) restorePower(t *testing.T) {
 	t.Helper()
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	device := must.Get(d.host.TPM.State().Start(tpmsim.Options{Dir: filepath.Dir(d.path)}))(t)
-	d.host.TPM = device
-	if err := os.Remove(d.path); err != nil && !errors.Is(err, os.ErrNotExist) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	device := must.Get(p.host.TPM.State().Start(tpmsim.Options{Dir: filepath.Dir(p.path)}))(t)
+	p.host.TPM = device
+	if err := os.Remove(p.path); err != nil && !errors.Is(err, os.ErrNotExist) {
 		t.Fatal(err)
 	}
-	must.OK(t, d.listen())
+	must.OK(t, p.listen())
 }
 
-// sent are the commands since arm.
-func (d *lead) sent() []string {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return append([]string(nil), d.commands...)
+// sentCommands are the commands since arm.
+func (p *tpmProxy) sentCommands() []string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return append([]string(nil), p.commands...)
 }
 
-// left counts what is in the TPM but was not there when its power went.
-func (d *lead) left() (int, error) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	left, err := d.host.TPM.Leaks()
-	return len(left) - d.lost, err
+// leakedHandles counts what is in the TPM but was not there when its power went.
+func (p *tpmProxy) leakedHandles() (int, error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	leaked, err := p.host.TPM.Leaks()
+	return len(leaked) - p.lostHandles, err
 }

@@ -25,46 +25,46 @@ const (
 	clusterRoot = "/etc/omen-agent/cluster-root.pem"
 )
 
-// A threesome is a host whose OpenBao is a cluster of three.
-type threesome struct {
+// A clusterEnv is a host whose OpenBao is a cluster of three.
+type clusterEnv struct {
 	*baotest.Cluster
 	*testnet.Host
-	lead *lead
-	ttl  int // hours
+	tpmProxy *tpmProxy
+	ttlHours int // hours
 }
 
-// TestLeaderKilled kills the leader of a cluster between the challenge and the login of
+// TestRenewalSurvivesLeaderKill kills the leader of a cluster between the challenge and the login of
 // omen-agent run. The attempt goes on at the nodes that are left, whether it was the
 // leader that was asked, or a standby that asked it.
-func TestLeaderKilled(t *testing.T) {
+func TestRenewalSurvivesLeaderKill(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 8*time.Minute)
 	t.Cleanup(cancel)
-	c := newThreesome(ctx, t)
-	for _, asked := range []string{"leader", "standby"} {
+	c := newClusterEnv(ctx, t)
+	for _, firstNode := range []string{"leader", "standby"} {
 		for round := range 2 {
-			t.Run(fmt.Sprintf("%s asked, %d", asked, round+1), func(t *testing.T) { c.leaderKilled(ctx, t, asked == "leader") })
+			t.Run(fmt.Sprintf("%s asked, %d", firstNode, round+1), func(t *testing.T) { c.renewWhileLeaderDies(ctx, t, firstNode == "leader") })
 		}
 	}
-	if left, err := c.lead.left(); err != nil || left > 0 {
-		t.Errorf("%d objects or sessions are left in the TPM: %v", left, err)
+	if leaked, err := c.tpmProxy.leakedHandles(); err != nil || leaked > 0 {
+		t.Errorf("%d objects or sessions are left in the TPM: %v", leaked, err)
 	}
 }
 
-func (c *threesome) leaderKilled(ctx context.Context, t *testing.T, asked bool) {
+func (c *clusterEnv) renewWhileLeaderDies(ctx context.Context, t *testing.T, leaderFirst bool) {
 	leader := must.Get(c.WaitForLeader(ctx, time.Time{}))(t)
-	others := must.Get(c.Standbys(ctx))(t)
-	addresses := []string{others[0].Address, leader.Address, others[1].Address}
-	if asked {
+	standbys := must.Get(c.Standbys(ctx))(t)
+	addresses := []string{standbys[0].Address, leader.Address, standbys[1].Address}
+	if leaderFirst {
 		addresses[0], addresses[1] = addresses[1], addresses[0]
 	}
 	c.configure(t, addresses)
 	killed := make(chan error, 1)
-	c.lead.beforeQuote(func() { killed <- leader.Kill() })
+	c.tpmProxy.beforeQuote(func() { killed <- leader.Kill() })
 
-	began := time.Now()
+	start := time.Now()
 	daemon := must.Get(c.StartDaemon(ctx))(t)
 	must.OK(t, c.AwaitSaid(ctx, 90*time.Second, "msg=renewed"))
-	took := time.Since(began).Round(time.Millisecond)
+	elapsed := time.Since(start).Round(time.Millisecond)
 	select {
 	case err := <-killed:
 		must.OK(t, err)
@@ -74,7 +74,7 @@ func (c *threesome) leaderKilled(ctx context.Context, t *testing.T, asked bool) 
 	if err := c.Said(`msg="renewal failed"`); err == nil {
 		t.Error("it took more than one attempt")
 	}
-	t.Logf("%s was killed; renewed %s after the beginning", leader.Name, took)
+	t.Logf("%s was killed; renewed %s after the beginning", leader.Name, elapsed)
 	if code := must.Get(daemon.Terminate(ctx))(t); code != 0 {
 		t.Errorf("omen-agent run: exit code %d", code)
 	}
@@ -82,9 +82,9 @@ func (c *threesome) leaderKilled(ctx context.Context, t *testing.T, asked bool) 
 }
 
 // configure writes agent.toml, each time for certificates of another length.
-func (c *threesome) configure(t *testing.T, addresses []string) {
+func (c *clusterEnv) configure(t *testing.T, addresses []string) {
 	t.Helper()
-	c.ttl++
+	c.ttlHours++
 	must.OK(t, c.WriteFile(testnet.AgentConfig, fmt.Appendf(nil, `[openbao]
 addresses = ["%s"]
 ca_file   = %q
@@ -105,22 +105,22 @@ key         = "sealed"
 ttl         = "%dh"
 [certificate.files]
 folder = "/etc/web/omen"
-`, strings.Join(addresses, `", "`), clusterCA, testnet.AgentRole, c.lead.device(), clusterRoot, testnet.Domain, c.ttl), 0o644))
+`, strings.Join(addresses, `", "`), clusterCA, testnet.AgentRole, c.tpmProxy.device(), clusterRoot, testnet.Domain, c.ttlHours), 0o644))
 }
 
-// newThreesome starts the cluster, and the host, which it knows.
-func newThreesome(ctx context.Context, t *testing.T) *threesome {
+// newClusterEnv starts the cluster, and the host, which it knows.
+func newClusterEnv(ctx context.Context, t *testing.T) *clusterEnv {
 	t.Helper()
 	s := &scenarios.Story{}
 	t.Cleanup(func() { must.OK(t, s.Close()) })
 	must.Get(scenarios.BuildWorld(ctx, s))(t)
-	c := &threesome{Host: s.Auth, lead: newLead(t, s.Auth), ttl: 20}
+	c := &clusterEnv{Host: s.Auth, tpmProxy: newTPMProxy(t, s.Auth), ttlHours: 20}
 	version := must.Get(s.World.Tools.Version(ctx))(t)
 	plugin := baotest.Plugin{Name: "tpm", Version: version, Binary: must.Get(s.World.Tools.Program(testnet.PluginName))(t)}
 	var err error
 	c.Cluster, err = baotest.Start(ctx, baotest.Config{
 		Plugins: []baotest.Plugin{plugin}, Multiplier: 2,
-		Initialise: func(addresses []string) []baotest.Group { return initialise(t, s.World, addresses) },
+		Initialise: func(addresses []string) []baotest.Group { return initRequests(t, s.World, addresses) },
 	})
 	must.OK(t, err)
 	t.Cleanup(func() { must.OK(t, c.Close()) })
@@ -137,8 +137,8 @@ func newThreesome(ctx context.Context, t *testing.T) *threesome {
 	return c
 }
 
-// initialise makes a CA, a role of it for the host, and the auth method.
-func initialise(t *testing.T, w *testnet.World, addresses []string) []baotest.Group {
+// initRequests makes a CA, a role of it for the host, and the auth method.
+func initRequests(t *testing.T, w *testnet.World, addresses []string) []baotest.Group {
 	t.Helper()
 	var audiences []string
 	for _, address := range addresses {

@@ -19,138 +19,138 @@ import (
 
 const stateDir = "/var/lib/omen-agent"
 
-// A machine is a host with a line to OpenBao and a lead to its TPM.
-type machine struct {
+// A testHost is a host with a line to OpenBao and a lead to its TPM.
+type testHost struct {
 	*testnet.Host
-	lab    *lab
-	line   *line
-	lead   *lead
-	config string // agent.toml
-	ttl    string // that it asks for
+	env          *testEnv
+	networkProxy *networkProxy
+	tpmProxy     *tpmProxy
+	config       string // agent.toml
+	ttl          string // that it asks for
 
 	daemon *testnet.Daemon
-	before state // what was there before the fault
+	before hostState // what was there before the fault
 }
 
-// state is what a host has: files of both sets, and what it serves.
-type state struct {
-	served       *x509.Certificate
-	agent, other *x509.Certificate // installed
-	generation   string
+// hostState is what a host has: files of both sets, and what it serves.
+type hostState struct {
+	served     *x509.Certificate
+	agent, web *x509.Certificate // installed
+	generation string
 }
 
-func (m *machine) state(ctx context.Context, t *testing.T) (s state) {
+func (h *testHost) readState(ctx context.Context, t *testing.T) (s hostState) {
 	t.Helper()
-	s.served = must.Get(m.lab.World.Served(ctx, m.IP+":9002"))(t)
-	s.agent = must.Get(m.Installed("agent"))(t)
-	block, _ := pem.Decode(must.Get(m.ReadFile("/etc/web/omen/web.crt"))(t))
-	s.other = must.Get(x509.ParseCertificate(block.Bytes))(t)
-	s.generation = must.Get(m.Readlink(stateDir + "/keylime/current"))(t)
+	s.served = must.Get(h.env.World.Served(ctx, h.IP+":9002"))(t)
+	s.agent = must.Get(h.Installed("agent"))(t)
+	block, _ := pem.Decode(must.Get(h.ReadFile("/etc/web/omen/web.crt"))(t))
+	s.web = must.Get(x509.ParseCertificate(block.Bytes))(t)
+	s.generation = must.Get(h.Readlink(stateDir + "/keylime/current"))(t)
 	return s
 }
 
-// change makes a renewal due: agent.toml wants certificates of another length.
-func (m *machine) change(t *testing.T) {
+// forceRenewal makes a renewal due: agent.toml wants certificates of another length.
+func (h *testHost) forceRenewal(t *testing.T) {
 	t.Helper()
-	next := map[string]string{"24h": "23h", "23h": "24h"}[m.ttl]
-	m.config = strings.Replace(m.config, fmt.Sprintf("ttl = %q", m.ttl), fmt.Sprintf("ttl = %q", next), 1)
-	m.ttl = next
-	must.OK(t, m.WriteFile(testnet.AgentConfig, []byte(m.config), 0o644))
+	next := map[string]string{"24h": "23h", "23h": "24h"}[h.ttl]
+	h.config = strings.Replace(h.config, fmt.Sprintf("ttl = %q", h.ttl), fmt.Sprintf("ttl = %q", next), 1)
+	h.ttl = next
+	must.OK(t, h.WriteFile(testnet.AgentConfig, []byte(h.config), 0o644))
 }
 
-// run remembers what is there and starts omen-agent run, which renews at once.
-func (m *machine) run(ctx context.Context, t *testing.T) {
+// startRenewal remembers what is there and starts omen-agent run, which renews at once.
+func (h *testHost) startRenewal(ctx context.Context, t *testing.T) {
 	t.Helper()
-	m.before = m.state(ctx, t)
-	m.change(t)
-	m.daemon = must.Get(m.StartDaemon(ctx))(t)
+	h.before = h.readState(ctx, t)
+	h.forceRenewal(t)
+	h.daemon = must.Get(h.StartDaemon(ctx))(t)
 }
 
-// end ends omen-agent run, which must not have ended.
-func (m *machine) end(ctx context.Context, t *testing.T) {
+// stopDaemon ends omen-agent run, which must not have ended.
+func (h *testHost) stopDaemon(ctx context.Context, t *testing.T) {
 	t.Helper()
-	if code, err := m.daemon.Terminate(ctx); code != 0 || err != nil {
+	if code, err := h.daemon.Terminate(ctx); code != 0 || err != nil {
 		t.Errorf("omen-agent run: exit code %d, %v", code, err)
 	}
 }
 
-// await waits until the log of omen-agent run holds a text.
-func (m *machine) await(ctx context.Context, t *testing.T, longest time.Duration, want string) {
+// waitForLog waits until the log of omen-agent run holds a text.
+func (h *testHost) waitForLog(ctx context.Context, t *testing.T, timeout time.Duration, want string) {
 	t.Helper()
-	must.OK(t, m.AwaitSaid(ctx, longest, want))
+	must.OK(t, h.AwaitSaid(ctx, timeout, want))
 }
 
-// wantUnchanged wants everything as it was before the fault.
-func (m *machine) wantUnchanged(ctx context.Context, t *testing.T) {
+// checkUnchanged wants everything as it was before the fault.
+func (h *testHost) checkUnchanged(ctx context.Context, t *testing.T) {
 	t.Helper()
-	now := m.state(ctx, t)
-	if !now.served.Equal(m.before.served) || !now.agent.Equal(m.before.agent) || !now.other.Equal(m.before.other) || now.generation != m.before.generation {
-		t.Errorf("something has changed: %s is current, not %s", now.generation, m.before.generation)
+	current := h.readState(ctx, t)
+	if !current.served.Equal(h.before.served) || !current.agent.Equal(h.before.agent) || !current.web.Equal(h.before.web) || current.generation != h.before.generation {
+		t.Errorf("something has changed: %s is current, not %s", current.generation, h.before.generation)
 	}
 }
 
-// wantRenewed wants new certificates in both sets, and served.
-func (m *machine) wantRenewed(ctx context.Context, t *testing.T) {
+// checkRenewed wants new certificates in both sets, and served.
+func (h *testHost) checkRenewed(ctx context.Context, t *testing.T) {
 	t.Helper()
-	now := m.state(ctx, t)
-	m.wantNew(t, now)
-	if !now.served.Equal(now.agent) {
-		t.Errorf("%x is served, and %x installed", now.served.SerialNumber, now.agent.SerialNumber)
+	current := h.readState(ctx, t)
+	h.checkCertificatesReplaced(t, current)
+	if !current.served.Equal(current.agent) {
+		t.Errorf("%x is served, and %x installed", current.served.SerialNumber, current.agent.SerialNumber)
 	}
-	if failure := m.failure(ctx, t); failure != nil {
+	if failure := h.lastFailure(ctx, t); failure != nil {
 		t.Errorf("status still says %+v", failure)
 	}
-	m.wantNothingLeft(ctx, t)
+	h.checkNoLeftovers(ctx, t)
 }
 
-// wantNew wants new certificates in both sets.
-func (m *machine) wantNew(t *testing.T, now state) {
+// checkCertificatesReplaced wants new certificates in both sets.
+func (h *testHost) checkCertificatesReplaced(t *testing.T, current hostState) {
 	t.Helper()
-	if now.agent.Equal(m.before.agent) || now.other.Equal(m.before.other) {
+	if current.agent.Equal(h.before.agent) || current.web.Equal(h.before.web) {
 		t.Error("a certificate is the old one")
 	}
 }
 
-// failure is what the last attempt failed with.
-type failure struct{ Step, Error string }
+// renewalFailure is what the last attempt failed with.
+type renewalFailure struct{ Step, Error string }
 
-// failure is what status says of the last attempt.
-func (m *machine) failure(ctx context.Context, t *testing.T) *failure {
+// lastFailure is what status says of the last attempt.
+func (h *testHost) lastFailure(ctx context.Context, t *testing.T) *renewalFailure {
 	t.Helper()
-	var said struct{ Failure *failure }
-	must.OK(t, json.Unmarshal([]byte(must.Get(m.MustRunAgent(ctx, "--output", "json", "status"))(t).Stdout), &said))
-	return said.Failure
+	var status struct{ Failure *renewalFailure }
+	must.OK(t, json.Unmarshal([]byte(must.Get(h.MustRunAgent(ctx, "--output", "json", "status"))(t).Stdout), &status))
+	return status.Failure
 }
 
-// wantFailed wants one of these steps in the status, and the host as it was.
-func (m *machine) wantFailed(ctx context.Context, t *testing.T, steps ...string) {
+// checkFailedAt wants one of these steps in the status, and the host as it was.
+func (h *testHost) checkFailedAt(ctx context.Context, t *testing.T, steps ...string) {
 	t.Helper()
-	if said := m.failure(ctx, t); said == nil || !slices.Contains(steps, said.Step) {
-		t.Errorf("status says %+v, none of the steps %v", said, steps)
+	if failure := h.lastFailure(ctx, t); failure == nil || !slices.Contains(steps, failure.Step) {
+		t.Errorf("status says %+v, none of the steps %v", failure, steps)
 	}
-	m.wantUnchanged(ctx, t)
+	h.checkUnchanged(ctx, t)
 }
 
-// wantNothingLeft looks for what an attempt may leave, in the TPM and on the disk.
-func (m *machine) wantNothingLeft(ctx context.Context, t *testing.T) {
+// checkNoLeftovers looks for what an attempt may leave, in the TPM and on the disk.
+func (h *testHost) checkNoLeftovers(ctx context.Context, t *testing.T) {
 	t.Helper()
-	if left, err := m.lead.left(); err != nil || left > 0 {
-		t.Errorf("%d objects or sessions are left in the TPM: %v", left, err)
+	if leaked, err := h.tpmProxy.leakedHandles(); err != nil || leaked > 0 {
+		t.Errorf("%d objects or sessions are left in the TPM: %v", leaked, err)
 	}
-	for name := range strings.Lines(must.Get(m.Must(ctx, "find", stateDir, "/run/omen-agent", "/etc/keylime", "/etc/web"))(t).Stdout) {
-		if strings.Contains(base(name), ".new") || strings.Contains(base(name), ".json-") || strings.HasPrefix(base(name), "refused-") {
+	for name := range strings.Lines(must.Get(h.Must(ctx, "find", stateDir, "/run/omen-agent", "/etc/keylime", "/etc/web"))(t).Stdout) {
+		if strings.Contains(baseName(name), ".new") || strings.Contains(baseName(name), ".json-") || strings.HasPrefix(baseName(name), "refused-") {
 			t.Errorf("left on the disk: %s", name)
 		}
 	}
-	for _, folder := range []string{stateDir + "/keylime", stateDir + "/web", "/run/omen-agent/keylime", "/run/omen-agent/web"} {
+	for _, dir := range []string{stateDir + "/keylime", stateDir + "/web", "/run/omen-agent/keylime", "/run/omen-agent/web"} {
 		generations := 0
-		for _, entry := range must.Get(m.ReadDir(folder))(t) {
+		for _, entry := range must.Get(h.ReadDir(dir))(t) {
 			if strings.HasPrefix(entry.Name(), "gen-") {
 				generations++
 			}
 		}
 		if generations > 2 {
-			t.Errorf("%d generations in %s", generations, folder)
+			t.Errorf("%d generations in %s", generations, dir)
 		}
 	}
 }

@@ -10,62 +10,62 @@ import (
 	"time"
 )
 
-// requests are those that a renewal makes, in their order, and the step that each is of.
-var requests = []struct {
-	kind   string
-	number int
-	step   string
+// renewalRequests are those that a renewal makes, in their order, and the step that each is of.
+var renewalRequests = []struct {
+	kind       string
+	occurrence int
+	step       string
 }{{"challenge", 1, "challenge"}, {"login", 1, "login"}, {"sign/", 1, "sign"}, {"sign/", 2, "sign"}}
 
-// TestPassing: faults that are over at once, on hosts that take turns.
-func TestPassing(t *testing.T) {
-	ctx, l, all := newLab(t, 3*time.Minute, "one", "two", "three", "four")
-	t.Run("line", func(t *testing.T) { l.lineCut(ctx, t, all) })
-	t.Run("TPM", func(t *testing.T) { tpmReset(ctx, t, all, false, known) })
+// TestRenewalSurvivesTransientFaults: faults that are over at once, on hosts that take turns.
+func TestRenewalSurvivesTransientFaults(t *testing.T) {
+	ctx, env, hosts := newTestEnv(t, 3*time.Minute, "one", "two", "three", "four")
+	t.Run("line", func(t *testing.T) { env.testConnectionResets(ctx, t, hosts) })
+	t.Run("TPM", func(t *testing.T) { testTPMResets(ctx, t, hosts, false, keepTPMState) })
 }
 
-// lineCut: a line that is cut at any place, and is there again, costs no attempt. What
+// testConnectionResets: a line that is cut at any place, and is there again, costs no attempt. What
 // was asked and not heard is asked once more, and nothing more often.
-func (l *lab) lineCut(ctx context.Context, t *testing.T, all []*machine) {
-	cuts := []cut{{place: inHello}}
-	for _, r := range requests {
-		for _, at := range []place{inRequest, beforeAnswer, inAnswer, afterAnswer} {
-			cuts = append(cuts, cut{request: r.kind, number: r.number, place: at})
+func (env *testEnv) testConnectionResets(ctx context.Context, t *testing.T, hosts []*testHost) {
+	faults := []networkFault{{phase: duringHandshake}}
+	for _, r := range renewalRequests {
+		for _, phase := range []faultPhase{duringRequest, beforeResponse, duringResponse, afterResponse} {
+			faults = append(faults, networkFault{request: r.kind, occurrence: r.occurrence, phase: phase})
 		}
 	}
-	for some := range slices.Chunk(cuts, len(all)) {
-		for i, c := range some {
-			all[i].line.arm(c)
-			all[i].run(ctx, t)
+	for batch := range slices.Chunk(faults, len(hosts)) {
+		for i, fault := range batch {
+			hosts[i].networkProxy.arm(fault)
+			hosts[i].startRenewal(ctx, t)
 		}
-		for i, c := range some {
-			t.Run(c.String(), func(t *testing.T) {
-				m := all[i]
-				m.await(ctx, t, 30*time.Second, "msg=renewed")
-				if !m.line.over() {
+		for i, fault := range batch {
+			t.Run(fault.String(), func(t *testing.T) {
+				h := hosts[i]
+				h.waitForLog(ctx, t, 30*time.Second, "msg=renewed")
+				if !h.networkProxy.hasTriggered() {
 					t.Fatal("the line was not cut")
 				}
-				m.wantRenewed(ctx, t)
-				m.end(ctx, t)
-				if logins, signed := m.line.asked("login"), m.line.asked("sign/"); logins > 2 || signed > 3 {
-					t.Errorf("%d logins, %d certificates", logins, signed)
+				h.checkRenewed(ctx, t)
+				h.stopDaemon(ctx, t)
+				if logins, signRequests := h.networkProxy.countRequests("login"), h.networkProxy.countRequests("sign/"); logins > 2 || signRequests > 3 {
+					t.Errorf("%d logins, %d certificates", logins, signRequests)
 				}
 			})
 		}
 	}
-	if kept := l.keptTokens(ctx, t); kept > 0 {
-		t.Errorf("OpenBao keeps %d tokens of the hosts", kept)
+	if stored := env.countStoredTokens(ctx, t); stored > 0 {
+		t.Errorf("OpenBao keeps %d tokens of the hosts", stored)
 	}
 }
 
 // String names the cut.
-func (c cut) String() string {
-	how := "reset"
-	if c.silent {
-		how = "silence"
+func (f networkFault) String() string {
+	kind := "reset"
+	if f.dropPackets {
+		kind = "silence"
 	}
-	if c.request == "" {
-		return how + " " + string(c.place)
+	if f.request == "" {
+		return kind + " " + string(f.phase)
 	}
-	return fmt.Sprintf("%s %s, %s %d", how, c.place, c.request, c.number)
+	return fmt.Sprintf("%s %s, %s %d", kind, f.phase, f.request, f.occurrence)
 }

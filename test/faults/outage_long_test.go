@@ -18,76 +18,76 @@ import (
 
 // An outage is a fault that lasts until omen-agent run has failed by it.
 type outage struct {
-	name  string
-	begin func(*machine)      // before the renewal
-	came  func(*machine) bool // it has been in the way; nil: it always is
-	steps []string            // at one of which the renewal fails; none: it does not
-	mute  bool                // status cannot be written
-	says  string              // the error, or its remedy
-	mend  func(*machine)      // afterwards
+	name             string
+	inject           func(*testHost)      // before the renewal
+	triggered        func(*testHost) bool // it has been in the way; nil: it always is
+	wantSteps        []string             // at one of which the renewal fails; none: it does not
+	statusUnwritable bool                 // status cannot be written
+	wantLog          string               // the error, or its remedy
+	repair           func(*testHost)      // afterwards
 }
 
 // How long omen-agent run may take to fail, and to come back: it waits two minutes at
 // most after the first failure.
 const (
-	failsWithin    = 150 * time.Second
-	recoversWithin = 200 * time.Second
+	failureTimeout  = 150 * time.Second
+	recoveryTimeout = 200 * time.Second
 )
 
-// TestOutages: the network, the TPM and the disk go away in the midst of each step and
+// TestDaemonRecoversFromOutages: the network, the TPM and the disk go away in the midst of each step and
 // stay away until the renewal has failed, each on a host of its own. Meanwhile all is as
 // it was; afterwards omen-agent run goes on by itself.
-func TestOutages(t *testing.T) {
-	all := slices.Concat(diskOutages(t), tpmOutages(t), networkOutages(t)) // what fails at once comes first
+func TestDaemonRecoversFromOutages(t *testing.T) {
+	outages := slices.Concat(diskOutages(t), tpmOutages(t), networkOutages(t)) // what fails at once comes first
 	var names []string
-	for i := range all {
+	for i := range outages {
 		names = append(names, fmt.Sprintf("host-%d", i+1))
 	}
-	ctx, l, machines := newLab(t, 12*time.Minute, names...)
-	l.alwaysActivate(ctx, t)
-	for i, o := range all {
-		o.begin(machines[i])
-		machines[i].run(ctx, t)
+	ctx, env, hosts := newTestEnv(t, 12*time.Minute, names...)
+	env.alwaysActivate(ctx, t)
+	for i, o := range outages {
+		o.inject(hosts[i])
+		hosts[i].startRenewal(ctx, t)
 	}
-	for i, o := range all {
-		t.Run(o.name, func(t *testing.T) { o.judge(ctx, t, machines[i]) })
+	for i, o := range outages {
+		t.Run(o.name, func(t *testing.T) { o.checkAndRepair(ctx, t, hosts[i]) })
 	}
-	for i, o := range all {
+	for i, o := range outages {
 		t.Run("after "+o.name, func(t *testing.T) {
-			m := machines[i]
-			m.await(ctx, t, recoversWithin, "msg=renewed")
-			m.wantRenewed(ctx, t)
-			m.end(ctx, t)
-			if logins, signed := m.line.asked("login"), m.line.asked("sign/"); logins > 6 || signed > 6 {
-				t.Errorf("%d logins, %d certificates", logins, signed)
+			h := hosts[i]
+			h.waitForLog(ctx, t, recoveryTimeout, "msg=renewed")
+			h.checkRenewed(ctx, t)
+			h.stopDaemon(ctx, t)
+			if logins, signRequests := h.networkProxy.countRequests("login"), h.networkProxy.countRequests("sign/"); logins > 6 || signRequests > 6 {
+				t.Errorf("%d logins, %d certificates", logins, signRequests)
 			}
 		})
 	}
-	if kept := l.keptTokens(ctx, t); kept > 0 {
-		t.Errorf("OpenBao keeps %d tokens of the hosts", kept)
+	if stored := env.countStoredTokens(ctx, t); stored > 0 {
+		t.Errorf("OpenBao keeps %d tokens of the hosts", stored)
 	}
 }
 
-// judge wants the failure, and mends what is in the way.
-func (o outage) judge(ctx context.Context, t *testing.T, m *machine) {
-	defer o.mend(m)
-	if len(o.steps) == 0 {
-		m.await(ctx, t, failsWithin, "msg=renewed")
+// checkAndRepair wants the failure, and mends what is in the way.
+func (o outage) checkAndRepair(ctx context.Context, t *testing.T, h *testHost) {
+	defer o.repair(h)
+	if len(o.wantSteps) == 0 {
+		h.waitForLog(ctx, t, failureTimeout, "msg=renewed")
 	} else {
-		m.await(ctx, t, failsWithin, `msg="renewal failed"`)
-		text := string(must.Get(m.ReadFile(testnet.RunLog))(t))
-		failed := text[strings.Index(text, `msg="renewal failed"`):]
-		t.Log(strings.SplitN(failed, "\n", 2)[0])
-		if !strings.Contains(failed, o.says) {
-			t.Errorf("it does not say %q:\n%s", o.says, text)
+		h.waitForLog(ctx, t, failureTimeout, `msg="renewal failed"`)
+		text := string(must.Get(h.ReadFile(testnet.RunLog))(t))
+		failureLog := text[strings.Index(text, `msg="renewal failed"`):]
+		t.Log(strings.SplitN(failureLog, "\n", 2)[0])
+		if !strings.Contains(failureLog, o.wantLog) {
+			t.Errorf("it does not say %q:\n%s", o.wantLog, text)
 		}
-		if o.mute {
-			m.wantUnchanged(ctx, t)
+		if o.statusUnwritable {
+			h.checkUnchanged(ctx, t)
 		} else {
-			m.wantFailed(ctx, t, o.steps...)
+			h.checkFailedAt(ctx, t, o.wantSteps...)
 		}
 	}
-	if o.came != nil && !o.came(m) {
+	if o.triggered != nil && !o.triggered(h) {
 		t.Error("nothing was in the way")
 	}
 }
@@ -95,55 +95,55 @@ func (o outage) judge(ctx context.Context, t *testing.T, m *machine) {
 // networkOutages cut the line at each place of each request. Behind the last answer the
 // renewal needs it no more.
 func networkOutages(t *testing.T) []outage {
-	all := []outage{lineOutage(t, cut{place: inHello}, "challenge"), lineOutage(t, cut{place: inHello, silent: true}, "challenge")}
-	for i, r := range requests {
-		for _, at := range []place{inRequest, beforeAnswer, inAnswer, afterAnswer} {
+	outages := []outage{networkOutage(t, networkFault{phase: duringHandshake}, "challenge"), networkOutage(t, networkFault{phase: duringHandshake, dropPackets: true}, "challenge")}
+	for i, r := range renewalRequests {
+		for _, phase := range []faultPhase{duringRequest, beforeResponse, duringResponse, afterResponse} {
 			var steps []string // where it is noticed
 			switch {
-			case at != afterAnswer:
+			case phase != afterResponse:
 				steps = []string{r.step}
-			case i+1 < len(requests):
-				steps = []string{requests[i+1].step}
+			case i+1 < len(renewalRequests):
+				steps = []string{renewalRequests[i+1].step}
 			}
 			if slices.Contains(steps, "login") { // it starts over, and does not get as far again
 				steps = append(steps, "challenge")
 			}
-			all = append(all, lineOutage(t, cut{request: r.kind, number: r.number, place: at}, steps...))
-			if at == inRequest || at == beforeAnswer || len(steps) == 0 {
-				all = append(all, lineOutage(t, cut{request: r.kind, number: r.number, place: at, silent: true}, steps...))
+			outages = append(outages, networkOutage(t, networkFault{request: r.kind, occurrence: r.occurrence, phase: phase}, steps...))
+			if phase == duringRequest || phase == beforeResponse || len(steps) == 0 {
+				outages = append(outages, networkOutage(t, networkFault{request: r.kind, occurrence: r.occurrence, phase: phase, dropPackets: true}, steps...))
 			}
 		}
 	}
-	return all
+	return outages
 }
 
-func lineOutage(t *testing.T, c cut, steps ...string) outage {
-	c.lasts = true
+func networkOutage(t *testing.T, fault networkFault, steps ...string) outage {
+	fault.persistent = true
 	return outage{
-		name: c.String(), steps: steps, says: "unreachable",
-		begin: func(m *machine) { m.line.arm(c) },
-		came:  func(m *machine) bool { return m.line.over() },
-		mend:  func(m *machine) { m.line.mend(t) },
+		name: fault.String(), wantSteps: steps, wantLog: "unreachable",
+		inject:    func(h *testHost) { h.networkProxy.arm(fault) },
+		triggered: func(h *testHost) bool { return h.networkProxy.hasTriggered() },
+		repair:    func(h *testHost) { h.networkProxy.restore(t) },
 	}
 }
 
 // tpmOutages switch the TPM off with the first of each command that a renewal sends. The first
 // of all asks whether it is still the same TPM; the renewal then finds none.
-func tpmOutages(t *testing.T) (all []outage) {
+func tpmOutages(t *testing.T) (outages []outage) {
 	for _, command := range []string{"ReadPublic", "StartAuthSession", "PolicySecret", "ActivateCredential", "Quote", "PCR_Read", "CreatePrimary", "Create", "FlushContext"} {
-		says := "the TPM does not respond"
+		wantLog := "the TPM does not respond"
 		if command == "ReadPublic" {
-			says = "no TPM found"
+			wantLog = "no TPM found"
 		}
-		for _, answered := range []bool{false, true} {
-			l := loss{command: command, number: 1, answered: answered, lasts: true}
-			all = append(all, outage{
-				name: fmt.Sprintf("TPM off with %s, answered: %v", command, answered), steps: []string{"tpm"}, says: says,
-				begin: func(m *machine) { m.lead.arm(l) },
-				came:  func(m *machine) bool { return m.lead.vanished() },
-				mend:  func(m *machine) { m.lead.mend(t) },
+		for _, afterExecution := range []bool{false, true} {
+			fault := tpmFault{command: command, occurrence: 1, afterExecution: afterExecution, persistent: true}
+			outages = append(outages, outage{
+				name: fmt.Sprintf("TPM off with %s, answered: %v", command, afterExecution), wantSteps: []string{"tpm"}, wantLog: wantLog,
+				inject:    func(h *testHost) { h.tpmProxy.arm(fault) },
+				triggered: func(h *testHost) bool { return h.tpmProxy.disarm() },
+				repair:    func(h *testHost) { h.tpmProxy.restorePower(t) },
 			})
 		}
 	}
-	return all
+	return outages
 }

@@ -11,12 +11,12 @@ import (
 )
 
 // followHint types what verify says about an agent that it does not reactivate again.
-func (l *lab) followHint(ctx context.Context, t *testing.T) {
+func (env *testEnv) followHint(ctx context.Context, t *testing.T) {
 	t.Helper()
-	said := must.Get(l.Spire.Run(ctx, "omen-agent", "verify"))(t)
-	command := regexp.MustCompile(`keylime_tenant -c .*`).FindString(said.Stdout + said.Stderr)
+	result := must.Get(env.Spire.Run(ctx, "omen-agent", "verify"))(t)
+	command := regexp.MustCompile(`keylime_tenant -c .*`).FindString(result.Stdout + result.Stderr)
 	if command == "" {
-		t.Fatalf("verify names no command:\n%s%s", said.Stdout, said.Stderr)
+		t.Fatalf("verify names no command:\n%s%s", result.Stdout, result.Stderr)
 	}
-	must.Get(l.Spire.Must(ctx, "sh", "-c", command))(t)
+	must.Get(env.Spire.Must(ctx, "sh", "-c", command))(t)
 }

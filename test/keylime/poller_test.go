@@ -38,20 +38,20 @@ func runPoller() int {
 		log.Error("cannot start", "error", err)
 		return 1
 	}
-	q := controller.New(log, errhint.Of)
-	q.Use(a.Tenant())
+	ctrl := controller.New(log, errhint.Of)
+	ctrl.Use(a.Tenant())
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
 		if lines.Text() == "token" {
-			fmt.Println(tokenOf(ctx, a))
+			fmt.Println(loginToken(ctx, a))
 			continue
 		}
-		q.Poll(ctx)
-		fmt.Println(alarmsOf(ctx, a))
+		ctrl.Poll(ctx)
+		fmt.Println(keylimeAlarms(ctx, a))
 	}
 	return 0
 }
 
-func tokenOf(ctx context.Context, a *agent.Agent) string {
+func loginToken(ctx context.Context, a *agent.Agent) string {
 	session, err := a.Tenant().LogIn(ctx)
 	if err != nil {
 		return err.Error()
@@ -59,15 +59,15 @@ func tokenOf(ctx context.Context, a *agent.Agent) string {
 	return string(session.Token.Reveal())
 }
 
-func alarmsOf(ctx context.Context, a *agent.Agent) string {
+func keylimeAlarms(ctx context.Context, a *agent.Agent) string {
 	state, _ := a.Look(ctx) //nolint:errcheck // the state is valid
-	var all []string
-	for _, one := range state.Alarms {
-		if one.Kind == agent.AlarmQuarantine || one.Kind == agent.AlarmVerifier || one.Kind == agent.AlarmDuplicate {
-			all = append(all, fmt.Sprintf("%s %s: %s", one.Level, one.Kind, one.Reason))
+	var alarms []string
+	for _, alarm := range state.Alarms {
+		if alarm.Kind == agent.AlarmQuarantine || alarm.Kind == agent.AlarmVerifier || alarm.Kind == agent.AlarmDuplicate {
+			alarms = append(alarms, fmt.Sprintf("%s %s: %s", alarm.Level, alarm.Kind, alarm.Reason))
 		}
 	}
-	return strings.Join(all, " | ")
+	return strings.Join(alarms, " | ")
 }
 
 // poller is that program, running.
@@ -77,43 +77,43 @@ type poller struct {
 	out *bufio.Reader
 }
 
-func (l *lab) startPoller(ctx context.Context, t *testing.T) *poller {
+func (env *testEnv) startPoller(ctx context.Context, t *testing.T) *poller {
 	t.Helper()
-	if !l.Spire.Exists(pollerProgram) {
-		must.OK(t, l.Spire.WriteFile(pollerProgram, must.Get(os.ReadFile("/proc/self/exe"))(t), 0o755))
+	if !env.Spire.Exists(pollerProgram) {
+		must.OK(t, env.Spire.WriteFile(pollerProgram, must.Get(os.ReadFile("/proc/self/exe"))(t), 0o755))
 	}
-	command := l.Spire.Command(ctx, pollerProgram)
+	command := env.Spire.Command(ctx, pollerProgram)
 	in := must.Get(command.StdinPipe())(t)
-	k := &poller{t, in, bufio.NewReader(must.Get(command.StdoutPipe())(t))}
+	p := &poller{t, in, bufio.NewReader(must.Get(command.StdoutPipe())(t))}
 	command.Stderr = t.Output()
 	must.OK(t, command.Start())
 	t.Cleanup(func() { _, _ = in.Close(), command.Wait() })
-	return k
+	return p
 }
 
-func (k *poller) say(word string) string {
-	k.t.Helper()
-	must.Get(fmt.Fprintln(k.in, word))(k.t)
-	return strings.TrimSpace(must.Get(k.out.ReadString('\n'))(k.t))
+func (p *poller) send(command string) string {
+	p.t.Helper()
+	must.Get(fmt.Fprintln(p.in, command))(p.t)
+	return strings.TrimSpace(must.Get(p.out.ReadString('\n'))(p.t))
 }
 
-// polls polls n times, and returns the alarms about Keylime.
-func (k *poller) polls(n int) (alarms string) {
-	k.t.Helper()
+// poll polls n times, and returns the alarms about Keylime.
+func (p *poller) poll(n int) (alarms string) {
+	p.t.Helper()
 	for range n {
-		alarms = k.say("poll")
+		alarms = p.send("poll")
 	}
 	return alarms
 }
 
-// until polls until an alarm contains the text.
-func (k *poller) until(words string) {
-	k.t.Helper()
-	ctx, cancel := context.WithTimeout(k.t.Context(), 2*time.Minute)
+// pollUntilAlarm polls until an alarm contains the text.
+func (p *poller) pollUntilAlarm(want string) {
+	p.t.Helper()
+	ctx, cancel := context.WithTimeout(p.t.Context(), 2*time.Minute)
 	defer cancel()
-	must.OK(k.t, wait.Poll(ctx, func(context.Context) error {
-		if alarms := k.polls(1); !strings.Contains(alarms, words) {
-			return fmt.Errorf("%q is not in %q", words, alarms)
+	must.OK(p.t, wait.Poll(ctx, func(context.Context) error {
+		if alarms := p.poll(1); !strings.Contains(alarms, want) {
+			return fmt.Errorf("%q is not in %q", want, alarms)
 		}
 		return nil
 	}))

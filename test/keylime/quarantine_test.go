@@ -15,194 +15,194 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-const toldFile = "/run/told"
+const alarmLogFile = "/run/told"
 
-// TestViolationQuarantines plays the whole way in real time: a file runs that the runtime policy
+// TestPolicyViolationQuarantinesHost plays the whole way in real time: a file runs that the runtime policy
 // does not have, the verifier fails the agent, omen-agent run has its host quarantined at the third
 // look and tells somebody.
-func TestViolationQuarantines(t *testing.T) {
-	ctx, l := newLab(t, "", 10*time.Minute)
-	must.OK(t, l.agent.Measure("/usr/bin/true"))
-	l.renew(ctx, t, l.Auth)
-	must.Get(l.tenant(ctx, "add", "-t", testnet.AuthIP, "--runtime-policy", l.runtimePolicy(t)))(t)
-	l.attested(ctx, t, 1)
-	l.mayQuarantine(ctx, t) // without the rule for reports, as before an upgrade's first omen apply
-	must.OK(t, l.Spire.WriteFile("/usr/bin/tell", []byte("#!/bin/sh\necho \"$OMEN_HOST $OMEN_LEVEL $OMEN_KIND: $OMEN_REASON\" >>"+toldFile+"\n"), 0o755))
-	l.turnOn(t, "[alarm]\ncommand = [\"/usr/bin/tell\"]\n")
+func TestPolicyViolationQuarantinesHost(t *testing.T) {
+	ctx, env := newTestEnv(t, "", 10*time.Minute)
+	must.OK(t, env.agent.Measure("/usr/bin/true"))
+	env.renew(ctx, t, env.Auth)
+	must.Get(env.runTenant(ctx, "add", "-t", testnet.AuthIP, "--runtime-policy", env.writeRuntimePolicy(t)))(t)
+	env.waitForAttestation(ctx, t, 1)
+	env.allowQuarantine(ctx, t) // without the rule for reports, as before an upgrade's first omen apply
+	must.OK(t, env.Spire.WriteFile("/usr/bin/tell", []byte("#!/bin/sh\necho \"$OMEN_HOST $OMEN_LEVEL $OMEN_KIND: $OMEN_REASON\" >>"+alarmLogFile+"\n"), 0o755))
+	env.enableQuarantine(t, "[alarm]\ncommand = [\"/usr/bin/tell\"]\n")
 
-	must.OK(t, l.agent.Measure("/tmp/miner"))
-	l.await(ctx, t, time.Minute, func(w watched) bool { return w.State == stateInvalid })
-	began := time.Now()
-	daemon := must.Get(l.Spire.StartDaemon(ctx))(t)
-	must.OK(t, l.Spire.AwaitSaid(ctx, 5*time.Minute, "ran the alarm command"))
-	if took := time.Since(began); took < 2*time.Minute {
-		t.Errorf("three polls in %s", took)
+	must.OK(t, env.agent.Measure("/tmp/miner"))
+	env.waitForAgentStatus(ctx, t, time.Minute, func(s agentStatus) bool { return s.State == stateInvalidQuote })
+	start := time.Now()
+	daemon := must.Get(env.Spire.StartDaemon(ctx))(t)
+	must.OK(t, env.Spire.AwaitSaid(ctx, 5*time.Minute, "ran the alarm command"))
+	if elapsed := time.Since(start); elapsed < 2*time.Minute {
+		t.Errorf("three polls in %s", elapsed)
 	}
-	want(t, l.stateOf(ctx, t, "auth"), "quarantined by spire: Keylime failed it (3 of 5 polls): invalid quote, ima.validation.ima-ng.not_in_allowlist")
-	want(t, string(must.Get(l.Spire.ReadFile(toldFile))(t)), "spire warning quarantine: Keylime fails auth, which is quarantined\n")
-	want(t, must.Get(scenarios.Renew(ctx, l.Auth, 3))(t).Stderr, "host-disabled")
-	must.OK(t, l.Spire.Said("quarantined a host"))
+	checkContains(t, env.hostState(ctx, t, "auth"), "quarantined by spire: Keylime failed it (3 of 5 polls): invalid quote, ima.validation.ima-ng.not_in_allowlist")
+	checkContains(t, string(must.Get(env.Spire.ReadFile(alarmLogFile))(t)), "spire warning quarantine: Keylime fails auth, which is quarantined\n")
+	checkContains(t, must.Get(scenarios.Renew(ctx, env.Auth, 3))(t).Stderr, "host-disabled")
+	must.OK(t, env.Spire.Said("quarantined a host"))
 	if code := must.Get(daemon.Terminate(ctx))(t); code != 0 {
 		t.Errorf("exit code %d", code)
 	}
 }
 
-const stateInvalid = 9
+const stateInvalidQuote = 9
 
-// runtimePolicy writes one on the tenant's host, and returns its path.
-func (l *lab) runtimePolicy(t *testing.T) string {
+// writeRuntimePolicy writes one on the tenant's host, and returns its path.
+func (env *testEnv) writeRuntimePolicy(t *testing.T) string {
 	t.Helper()
 	const path = "/run/policy.json"
-	must.OK(t, l.Spire.WriteFile(path, must.Get(l.agent.RuntimePolicy())(t), 0o644))
+	must.OK(t, env.Spire.WriteFile(path, must.Get(env.agent.RuntimePolicy())(t), 0o644))
 	return path
 }
 
-// mayQuarantine adds the one rule to spire's policy.
-func (l *lab) mayQuarantine(ctx context.Context, t *testing.T) {
+// allowQuarantine adds the one rule to spire's policy.
+func (env *testEnv) allowQuarantine(ctx context.Context, t *testing.T) {
 	t.Helper()
-	l.allow(ctx, t, `path "auth/tpm/quarantine" { capabilities = ["update"] }`)
+	env.addPolicyRule(ctx, t, `path "auth/tpm/quarantine" { capabilities = ["update"] }`)
 }
 
-func (l *lab) allow(ctx context.Context, t *testing.T, rule string) {
+func (env *testEnv) addPolicyRule(ctx context.Context, t *testing.T, rule string) {
 	t.Helper()
-	sys := must.Get(l.World.Bao.Admin(ctx))(t).Sys()
+	sys := must.Get(env.World.Bao.Admin(ctx))(t).Sys()
 	policy := must.Get(sys.GetPolicyWithContext(ctx, "omen-host-spire"))(t)
 	must.OK(t, sys.PutPolicyWithContext(ctx, "omen-host-spire", policy+"\n"+rule))
 }
 
-// turnOn writes quarantine = true, and more, into spire's agent.toml.
-func (l *lab) turnOn(t *testing.T, more string) {
+// enableQuarantine writes quarantine = true, and more, into spire's agent.toml.
+func (env *testEnv) enableQuarantine(t *testing.T, extraConfig string) {
 	t.Helper()
-	text := strings.Replace(string(must.Get(l.Spire.ReadFile(testnet.AgentConfig))(t)), "[keylime]\n", "[keylime]\nquarantine = true\n", 1)
-	must.OK(t, l.Spire.WriteFile(testnet.AgentConfig, []byte(text+more), 0o644))
+	text := strings.Replace(string(must.Get(env.Spire.ReadFile(testnet.AgentConfig))(t)), "[keylime]\n", "[keylime]\nquarantine = true\n", 1)
+	must.OK(t, env.Spire.WriteFile(testnet.AgentConfig, []byte(text+extraConfig), 0o644))
 }
 
-// stateOf returns the state of a host, and who has changed it why.
-func (l *lab) stateOf(ctx context.Context, t *testing.T, host string) string {
+// hostState returns the state of a host, and who has changed it why.
+func (env *testEnv) hostState(ctx context.Context, t *testing.T, host string) string {
 	t.Helper()
-	record := must.Get(must.Get(l.World.Bao.Admin(ctx))(t).Logical().ReadWithContext(ctx, "auth/tpm/host/"+host))(t).Data
+	record := must.Get(must.Get(env.World.Bao.Admin(ctx))(t).Logical().ReadWithContext(ctx, "auth/tpm/host/"+host))(t).Data
 	if change, _ := record["state_change"].(map[string]any); len(change) > 0 {
 		return fmt.Sprintf("%s by %s: %s", record["state"], change["by"], change["reason"])
 	}
 	return fmt.Sprint(record["state"])
 }
 
-// TestQuarantineKeepsItsBounds has verifier, registrar and OpenBao as they are, and looks that do
+// TestQuarantineSafetyLimits has verifier, registrar and OpenBao as they are, and looks that do
 // not wait for the minute.
-func TestQuarantineKeepsItsBounds(t *testing.T) {
-	ctx, l := newLab(t, impatient, 15*time.Minute)
+func TestQuarantineSafetyLimits(t *testing.T) {
+	ctx, env := newTestEnv(t, shortRetryConfig, 15*time.Minute)
 	for _, name := range []string{"web1", "web2", "web3", "web4", "calm"} {
-		l.enrolWithAgent(ctx, t, name)
+		env.enrolWithAgent(ctx, t, name)
 	}
-	l.register(ctx, t, "spire", l.Spire.TPM, true)
-	l.register(ctx, t, "liar", l.Auth.TPM, false) // it claims the endorsement key of auth
-	stranger := tpmsim.Start(t)
-	l.register(ctx, t, "stranger", stranger, true)
-	l.turnOn(t, "")
-	k := l.startPoller(ctx, t)
-	states := func(words string) {
+	env.register(ctx, t, "spire", env.Spire.TPM, true)
+	env.register(ctx, t, "liar", env.Auth.TPM, false) // it claims the endorsement key of auth
+	unknownTPM := tpmsim.Start(t)
+	env.register(ctx, t, "stranger", unknownTPM, true)
+	env.enableQuarantine(t, "")
+	p := env.startPoller(ctx, t)
+	checkQuarantined := func(want string) {
 		t.Helper()
 		var got []string
 		for _, host := range []string{"web1", "web2", "web3", "web4", "calm", "auth", "spire"} {
-			if strings.HasPrefix(l.stateOf(ctx, t, host), "quarantined") {
+			if strings.HasPrefix(env.hostState(ctx, t, host), "quarantined") {
 				got = append(got, host)
 			}
 		}
-		if strings.Join(got, " ") != words {
-			t.Fatalf("quarantined: %v, not %q", got, words)
+		if strings.Join(got, " ") != want {
+			t.Fatalf("quarantined: %v, not %q", got, want)
 		}
 	}
 
 	t.Log("an agent that cannot be reached has not failed")
-	l.watch(ctx, t, "calm")
-	l.awaitGivenUp(ctx, t, "calm")
-	wantExactly(t, k.polls(5), "")
+	env.addUnreachableAgent(ctx, t, "calm")
+	env.waitForGivenUp(ctx, t, "calm")
+	checkEqual(t, p.poll(5), "")
 
 	t.Log("without the rule in its policy")
-	l.fail(ctx, t, "web1")
-	want(t, k.polls(3), "critical quarantine: Keylime fails agent web1, whose host cannot be quarantined: this host may not quarantine others")
-	l.mayQuarantine(ctx, t)
-	l.allow(ctx, t, controllerRule)
-	l.wantNoOtherRight(ctx, t)
-	l.forget(ctx, t, "web1")
-	wantExactly(t, k.polls(5), "")
+	env.failAgents(ctx, t, "web1")
+	checkContains(t, p.poll(3), "critical quarantine: Keylime fails agent web1, whose host cannot be quarantined: this host may not quarantine others")
+	env.allowQuarantine(ctx, t)
+	env.addPolicyRule(ctx, t, controllerPolicyRule)
+	env.checkTokenCanOnlyQuarantine(ctx, t)
+	env.removeAgents(ctx, t, "web1")
+	checkEqual(t, p.poll(5), "")
 
 	t.Log("itself, a registration that was never activated, and a TPM of no host")
-	l.fail(ctx, t, "spire", "liar", "stranger")
-	want(t, k.polls(3), "warning quarantine: ", "spire, which does not quarantine itself",
-		"agent liar, but its TPM is not known: the registrar has no activated registration of it", "agent stranger, but no host has "+idOf(t, stranger))
-	l.forget(ctx, t, "spire", "liar", "stranger")
+	env.failAgents(ctx, t, "spire", "liar", "stranger")
+	checkContains(t, p.poll(3), "warning quarantine: ", "spire, which does not quarantine itself",
+		"agent liar, but its TPM is not known: the registrar has no activated registration of it", "agent stranger, but no host has "+tpmID(t, unknownTPM))
+	env.removeAgents(ctx, t, "spire", "liar", "stranger")
 
 	t.Log("two of five, again and again")
 	for range 2 {
-		l.fail(ctx, t, "web1")
-		k.polls(2)
-		l.forget(ctx, t, "web1")
-		wantExactly(t, k.polls(3), "")
+		env.failAgents(ctx, t, "web1")
+		p.poll(2)
+		env.removeAgents(ctx, t, "web1")
+		checkEqual(t, p.poll(3), "")
 	}
-	states("")
+	checkQuarantined("")
 
 	t.Log("the verifier is away")
-	l.fail(ctx, t, "web1")
-	k.polls(2)
-	pid := strings.TrimSpace(string(must.Get(l.Spire.ReadFile("/run/omen-agent/verifier.pid"))(t)))
-	must.Get(l.Spire.Must(ctx, "kill", "-KILL", "--", "-"+pid))(t)
-	wantExactly(t, k.polls(9), "")
-	want(t, k.polls(1), "warning verifier: Keylime's verifier does not say which hosts it fails")
-	l.renew(ctx, t, l.Spire) // it starts the verifier, and the tenant has another certificate
-	l.forget(ctx, t, "web1")
-	l.fail(ctx, t, "web1")
-	wantExactly(t, k.polls(2), "")
-	states("")
+	env.failAgents(ctx, t, "web1")
+	p.poll(2)
+	pid := strings.TrimSpace(string(must.Get(env.Spire.ReadFile("/run/omen-agent/verifier.pid"))(t)))
+	must.Get(env.Spire.Must(ctx, "kill", "-KILL", "--", "-"+pid))(t)
+	checkEqual(t, p.poll(9), "")
+	checkContains(t, p.poll(1), "warning verifier: Keylime's verifier does not say which hosts it fails")
+	env.renew(ctx, t, env.Spire) // it starts the verifier, and the tenant has another certificate
+	env.removeAgents(ctx, t, "web1")
+	env.failAgents(ctx, t, "web1")
+	checkEqual(t, p.poll(2), "")
+	checkQuarantined("")
 
 	t.Log("OpenBao is away")
-	must.OK(t, l.World.Bao.Stop())
-	want(t, k.polls(1), "critical quarantine: Keylime fails agent web1, whose host cannot be quarantined: ", "unreachable")
-	must.OK(t, l.World.Bao.Start(ctx))
-	k.until("warning quarantine: Keylime fails web1, which is quarantined")
-	states("web1")
-	want(t, l.stateOf(ctx, t, "web1"), "quarantined by spire: Keylime failed it (", " of 5 polls): tenant quote failed")
+	must.OK(t, env.World.Bao.Stop())
+	checkContains(t, p.poll(1), "critical quarantine: Keylime fails agent web1, whose host cannot be quarantined: ", "unreachable")
+	must.OK(t, env.World.Bao.Start(ctx))
+	p.pollUntilAlarm("warning quarantine: Keylime fails web1, which is quarantined")
+	checkQuarantined("web1")
+	checkContains(t, env.hostState(ctx, t, "web1"), "quarantined by spire: Keylime failed it (", " of 5 polls): tenant quote failed")
 
 	t.Log("a person enables it, and Keylime keeps its verdict")
-	k.polls(9)
-	must.Get(l.World.Bao.Write(ctx, "auth/tpm/host/web1/enable", nil))(t)
-	want(t, k.polls(1), "web1, which was enabled")
-	k.polls(2)
-	states("")
-	k.until("web1, which is quarantined")
+	p.poll(9)
+	must.Get(env.World.Bao.Write(ctx, "auth/tpm/host/web1/enable", nil))(t)
+	checkContains(t, p.poll(1), "web1, which was enabled")
+	p.poll(2)
+	checkQuarantined("")
+	p.pollUntilAlarm("web1, which is quarantined")
 
 	t.Log("with that, four in an hour; and the limit outlives the process")
-	l.fail(ctx, t, "web2", "web3", "web4")
-	const stopped = "critical quarantine: Keylime fails web3, which stays active: quarantines have stopped after 3 in an hour; web4, which stays active"
-	want(t, k.polls(3), stopped)
-	k = l.startPoller(ctx, t)
-	want(t, k.polls(1), stopped)
-	want(t, k.polls(15), stopped)
-	states("web1 web2")
+	env.failAgents(ctx, t, "web2", "web3", "web4")
+	const limitAlarm = "critical quarantine: Keylime fails web3, which stays active: quarantines have stopped after 3 in an hour; web4, which stays active"
+	checkContains(t, p.poll(3), limitAlarm)
+	p = env.startPoller(ctx, t)
+	checkContains(t, p.poll(1), limitAlarm)
+	checkContains(t, p.poll(15), limitAlarm)
+	checkQuarantined("web1 web2")
 }
 
-func wantExactly(t *testing.T, got, wanted string) {
+func checkEqual(t *testing.T, got, want string) {
 	t.Helper()
-	if got != wanted {
-		t.Errorf("got %q, not %q", got, wanted)
+	if got != want {
+		t.Errorf("got %q, not %q", got, want)
 	}
 }
 
-// wantNoOtherRight tries all else that can be done to a host, with a token of spire.
-func (l *lab) wantNoOtherRight(ctx context.Context, t *testing.T) {
+// checkTokenCanOnlyQuarantine tries all else that can be done to a host, with a token of spire.
+func (env *testEnv) checkTokenCanOnlyQuarantine(ctx context.Context, t *testing.T) {
 	t.Helper()
-	client := must.Get(must.Get(l.World.Bao.Admin(ctx))(t).Clone())(t)
-	client.SetToken(l.startPoller(ctx, t).say("token"))
-	answer := must.Get(client.Logical().WriteWithContext(ctx, "auth/tpm/quarantine", map[string]any{"tpm_id": idOf(t, l.Spire.TPM)}))(t)
-	wantExactly(t, fmt.Sprint(answer.Data["outcome"]), "own-tpm")
-	for _, act := range []string{"", "/enable", "/disable", "/quarantine", "/accept-reset", "/replace", "/rename", "/report", "/keylime"} {
-		_, err := client.Logical().WriteWithContext(ctx, "auth/tpm/host/web1"+act, map[string]any{"roles": "other"})
-		want(t, fmt.Sprint(err), "Code: 403")
+	client := must.Get(must.Get(env.World.Bao.Admin(ctx))(t).Clone())(t)
+	client.SetToken(env.startPoller(ctx, t).send("token"))
+	response := must.Get(client.Logical().WriteWithContext(ctx, "auth/tpm/quarantine", map[string]any{"tpm_id": tpmID(t, env.Spire.TPM)}))(t)
+	checkEqual(t, fmt.Sprint(response.Data["outcome"]), "own-tpm")
+	for _, action := range []string{"", "/enable", "/disable", "/quarantine", "/accept-reset", "/replace", "/rename", "/report", "/keylime"} {
+		_, err := client.Logical().WriteWithContext(ctx, "auth/tpm/host/web1"+action, map[string]any{"roles": "other"})
+		checkContains(t, fmt.Sprint(err), "Code: 403")
 	}
 	_, err := client.Logical().ReadWithContext(ctx, "auth/tpm/host/web1")
-	want(t, fmt.Sprint(err), "Code: 403")
+	checkContains(t, fmt.Sprint(err), "Code: 403")
 	_, err = client.Logical().DeleteWithContext(ctx, "auth/tpm/host/web1")
-	want(t, fmt.Sprint(err), "Code: 403")
-	_, err = l.World.Bao.Write(ctx, "auth/tpm/quarantine", map[string]any{"tpm_id": idOf(t, l.Auth.TPM)})
-	want(t, fmt.Sprint(err), "the token is not that of an active host")
+	checkContains(t, fmt.Sprint(err), "Code: 403")
+	_, err = env.World.Bao.Write(ctx, "auth/tpm/quarantine", map[string]any{"tpm_id": tpmID(t, env.Auth.TPM)})
+	checkContains(t, fmt.Sprint(err), "the token is not that of an active host")
 }

@@ -20,109 +20,109 @@ import (
 )
 
 const (
-	// earlierRelease is v0.2.0, whose agent knows nothing of successors.
-	earlierRelease = "e329787"
-	// caLife is enough for two stages on a busy machine.
-	caLife = 6 * time.Minute
+	// oldReleaseCommit is v0.2.0, whose agent knows nothing of successors.
+	oldReleaseCommit = "e329787"
+	// caLifetime is enough for two stages on a busy machine.
+	caLifetime = 6 * time.Minute
 )
 
-// A rotation is a lab whose CAs live for minutes, with an operator and two more hosts.
-type rotation struct {
-	*lab
-	operator    *testnet.Operator
-	old, absent *testnet.Host
-	ends        time.Time           // of the first CAs
-	pids        map[string][]string // that each service of Keylime has had
+// A rotationEnv is a lab whose CAs live for minutes, with an operator and two more hosts.
+type rotationEnv struct {
+	*testEnv
+	operator                  *testnet.Operator
+	oldAgentHost, offlineHost *testnet.Host
+	caExpiry                  time.Time           // of the first CAs
+	pids                      map[string][]string // that each service of Keylime has had
 }
 
-// TestReplaceCA replaces both CAs before they end, by omen ca replace and one renewal for each
+// TestCARotationDoesNotInterruptAttestation replaces both CAs before they end, by omen ca replace and one renewal for each
 // stage. A real agent of Keylime attests all the time, and nothing is reactivated.
-func TestReplaceCA(t *testing.T) {
-	ctx, c := newRotation(t)
-	first := c.roots(ctx, t)
+func TestCARotationDoesNotInterruptAttestation(t *testing.T) {
+	ctx, r := newRotationEnv(t)
+	oldRoots := r.rootFingerprints(ctx, t)
 
-	c.types(ctx, t, "omen ca replace --yes --domain "+testnet.Domain, 10, "0 of 4 hosts")
-	c.renewAll(ctx, t)
-	c.renew(ctx, t, c.old)
-	c.types(ctx, t, "omen ca replace --yes", 10, "2 of 4 hosts", "absent ", "it follows within an hour", "old ", "reports no roots: upgrade it")
+	r.runAsOperator(ctx, t, "omen ca replace --yes --domain "+testnet.Domain, 10, "0 of 4 hosts")
+	r.renewKeylimeHosts(ctx, t)
+	r.renew(ctx, t, r.oldAgentHost)
+	r.runAsOperator(ctx, t, "omen ca replace --yes", 10, "2 of 4 hosts", "absent ", "it follows within an hour", "old ", "reports no roots: upgrade it")
 
-	c.types(ctx, t, "omen ca replace --yes --without old --without absent", 10, `issue from "Brief Intermediate 2"`, "Certificates of the old ones that are in force")
-	c.renew(ctx, t, c.Spire) // its peer still has a certificate of the old CA
-	c.attests(ctx, t)
-	must.OK(t, c.World.LearnRoots(ctx))
-	c.renew(ctx, t, c.Auth)
-	c.attests(ctx, t)
-	for _, h := range []*testnet.Host{c.old, c.absent} { // by the cross certificate
-		c.renew(ctx, t, h)
-		wantIssuer(t, h, "agent", "Brief Intermediate 2")
+	r.runAsOperator(ctx, t, "omen ca replace --yes --without old --without absent", 10, `issue from "Brief Intermediate 2"`, "Certificates of the old ones that are in force")
+	r.renew(ctx, t, r.Spire) // its peer still has a certificate of the old CA
+	r.checkStillAttested(ctx, t)
+	must.OK(t, r.World.LearnRoots(ctx))
+	r.renew(ctx, t, r.Auth)
+	r.checkStillAttested(ctx, t)
+	for _, h := range []*testnet.Host{r.oldAgentHost, r.offlineHost} { // by the cross certificate
+		r.renew(ctx, t, h)
+		checkIssuer(t, h, "agent", "Brief Intermediate 2")
 	}
-	wantIssuer(t, c.Spire, "verifier", "Brief Intermediate 2")
-	wantIssuer(t, c.Spire, "verifier-client", "Brief Clients 2")
-	c.types(ctx, t, "omen ca replace --yes", 10, "3 of 4 hosts")
+	checkIssuer(t, r.Spire, "verifier", "Brief Intermediate 2")
+	checkIssuer(t, r.Spire, "verifier-client", "Brief Clients 2")
+	r.runAsOperator(ctx, t, "omen ca replace --yes", 10, "3 of 4 hosts")
 
-	for time.Now().Before(c.ends) {
-		c.attests(ctx, t)
+	for time.Now().Before(r.caExpiry) {
+		r.checkStillAttested(ctx, t)
 	}
-	c.types(ctx, t, "omen ca replace --yes --without old", 0, "The CAs are replaced")
-	c.renewAll(ctx, t)
-	c.renew(ctx, t, c.absent)
-	refused, err := scenarios.Renew(ctx, c.old, 0)
-	if want(t, refused.Stderr, "anchor"); err == nil {
+	r.runAsOperator(ctx, t, "omen ca replace --yes --without old", 0, "The CAs are replaced")
+	r.renewKeylimeHosts(ctx, t)
+	r.renew(ctx, t, r.offlineHost)
+	result, err := scenarios.Renew(ctx, r.oldAgentHost, 0)
+	if checkContains(t, result.Stderr, "anchor"); err == nil {
 		t.Error("the old agent accepts a root that it does not know")
 	}
-	c.wantSettled(ctx, t, first)
-	c.foreignSuccessor(ctx, t)
+	r.checkRotationComplete(ctx, t, oldRoots)
+	r.checkForeignRootIgnored(ctx, t)
 }
 
-func newRotation(t *testing.T) (context.Context, *rotation) {
+func newRotationEnv(t *testing.T) (context.Context, *rotationEnv) {
 	t.Helper()
-	earlier := buildEarlier(t)
-	ctx, l := newLab(t, "", 20*time.Minute)
-	c := &rotation{lab: l, operator: must.Get(l.World.NewOperator(ctx))(t), pids: map[string][]string{}}
-	c.old, c.absent = c.addHost(ctx, t, "old", "10.10.2.101"), c.addHost(ctx, t, "absent", "10.10.2.102")
-	must.Get(c.old.Must(ctx, "install", "-m", "0755", earlier, "/usr/bin/omen-agent"))(t)
-	c.makeBriefCAs(ctx, t)
-	for _, h := range []*testnet.Host{c.Spire, c.Auth, c.old, c.absent} {
-		must.OK(t, errors.Join(h.WriteFile(testnet.AnchorFile, l.World.RootPEM(), 0o644), h.WriteFile(testnet.ClientsAnchorFile, l.World.ClientsPEM(), 0o644)))
-		c.renew(ctx, t, h)
+	oldAgent := buildOldAgent(t)
+	ctx, env := newTestEnv(t, "", 20*time.Minute)
+	r := &rotationEnv{testEnv: env, operator: must.Get(env.World.NewOperator(ctx))(t), pids: map[string][]string{}}
+	r.oldAgentHost, r.offlineHost = r.addHost(ctx, t, "old", "10.10.2.101"), r.addHost(ctx, t, "absent", "10.10.2.102")
+	must.Get(r.oldAgentHost.Must(ctx, "install", "-m", "0755", oldAgent, "/usr/bin/omen-agent"))(t)
+	r.createShortLivedCAs(ctx, t)
+	for _, h := range []*testnet.Host{r.Spire, r.Auth, r.oldAgentHost, r.offlineHost} {
+		must.OK(t, errors.Join(h.WriteFile(testnet.AnchorFile, env.World.RootPEM(), 0o644), h.WriteFile(testnet.ClientsAnchorFile, env.World.ClientsPEM(), 0o644)))
+		r.renew(ctx, t, h)
 	}
-	c.types(ctx, t, "omen init --yes --pki pki_int --address "+testnet.BaoAddress, 0)
-	c.add(ctx, t)
-	c.attests(ctx, t)
-	return ctx, c
+	r.runAsOperator(ctx, t, "omen init --yes --pki pki_int --address "+testnet.BaoAddress, 0)
+	r.addAgentToVerifier(ctx, t)
+	r.checkStillAttested(ctx, t)
+	return ctx, r
 }
 
-// buildEarlier builds omen-agent of the earlier release from the history of this repository.
-func buildEarlier(t *testing.T) string {
+// buildOldAgent builds omen-agent of the earlier release from the history of this repository.
+func buildOldAgent(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
 	build := exec.CommandContext(t.Context(), "sh", "-ec", `git -c safe.directory='*' -C ../.. archive -o "$1/source.tar" "$2"
-cd "$1"; tar -xf source.tar; go build -trimpath -buildvcs=false ./cmd/omen-agent`, "sh", dir, earlierRelease)
-	if said, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("build commit %s, which a shallow clone gets by git fetch --unshallow: %v\n%s", earlierRelease, err, said)
+cd "$1"; tar -xf source.tar; go build -trimpath -buildvcs=false ./cmd/omen-agent`, "sh", dir, oldReleaseCommit)
+	if output, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("build commit %s, which a shallow clone gets by git fetch --unshallow: %v\n%s", oldReleaseCommit, err, output)
 	}
 	return dir + "/omen-agent"
 }
 
 // addHost adds a host with the stand-in for Keylime's agent.
-func (c *rotation) addHost(ctx context.Context, t *testing.T, name, address string) *testnet.Host {
+func (r *rotationEnv) addHost(ctx context.Context, t *testing.T, name, address string) *testnet.Host {
 	t.Helper()
-	h, certificate := must.Get(c.World.AddHost(ctx, name, address))(t), testnet.AgentCertificate(address)
+	h, certificate := must.Get(r.World.AddHost(ctx, name, address))(t), testnet.AgentCertificate(address)
 	certificate.CommonName = name + "." + testnet.Domain
-	must.OK(t, c.World.InstallKeylime(ctx, h, testnet.Agent))
+	must.OK(t, r.World.InstallKeylime(ctx, h, testnet.Agent))
 	must.OK(t, h.WriteAgentConfig([]testnet.Certificate{certificate}))
-	must.OK(t, c.World.Bao.AllowNames(ctx, testnet.HostNames{Host: name, Server: []string{certificate.CommonName}, Address: []string{address}}))
+	must.OK(t, r.World.Bao.AllowNames(ctx, testnet.HostNames{Host: name, Server: []string{certificate.CommonName}, Address: []string{address}}))
 	id := must.Get(h.Identify(ctx))(t)
 	id.Unmeasured = ""
-	must.OK(t, c.World.Bao.Enrol(ctx, name, id))
+	must.OK(t, r.World.Bao.Enrol(ctx, name, id))
 	return h
 }
 
-// makeBriefCAs puts CAs that end together in the place of those of the story.
-func (c *rotation) makeBriefCAs(ctx context.Context, t *testing.T) {
+// createShortLivedCAs puts CAs that end together in the place of those of the story.
+func (r *rotationEnv) createShortLivedCAs(ctx context.Context, t *testing.T) {
 	t.Helper()
-	ends := time.Now().Add(caLife)
-	c.types(ctx, t, `set -e; brief="key_type=ec not_after=`+ends.UTC().Format(time.RFC3339)+`"
+	notAfter := time.Now().Add(caLifetime)
+	r.runAsOperator(ctx, t, `set -e; brief="key_type=ec not_after=`+notAfter.UTC().Format(time.RFC3339)+`"
 for mount in pki_root pki_int pki_keylime_clients; do bao delete $mount/root; done
 bao write pki_root/root/generate/internal common_name='Brief Root' $brief
 bao write pki_keylime_clients/root/generate/internal common_name='Brief Clients' max_path_length=0 $brief
@@ -130,33 +130,33 @@ bao write -field=csr pki_int/intermediate/generate/internal common_name='Brief I
 bao write -field=certificate pki_root/root/sign-intermediate csr=@int.csr common_name='Brief Intermediate' max_path_length=0 $brief > int.pem
 bao write pki_int/intermediate/set-signed certificate=@int.pem
 for mount in pki_int pki_keylime_clients; do bao patch $mount/issuer/default leaf_not_after_behavior=truncate; done`, 0)
-	must.OK(t, c.World.LearnRoots(ctx))
-	c.ends = ends.Add(time.Second)
+	must.OK(t, r.World.LearnRoots(ctx))
+	r.caExpiry = notAfter.Add(time.Second)
 }
 
-// types has the operator type a line, which must end with this code and say all this.
-func (c *rotation) types(ctx context.Context, t *testing.T, line string, code int, words ...string) string {
+// runAsOperator has the operator type a line, which must end with this code and say all this.
+func (r *rotationEnv) runAsOperator(ctx context.Context, t *testing.T, command string, code int, wants ...string) string {
 	t.Helper()
-	result := must.Get(c.operator.Types(ctx, line))(t)
+	result := must.Get(r.operator.Types(ctx, command))(t)
 	if result.Code != code {
-		t.Fatalf("%s: %v", line, result.Unexpected(c.Spire, code))
+		t.Fatalf("%s: %v", command, result.Unexpected(r.Spire, code))
 	}
-	if want(t, result.Stderr+result.Stdout, words...); len(words) > 0 {
-		t.Logf("%s\n%s%s", line, result.Stderr, result.Stdout)
+	if checkContains(t, result.Stderr+result.Stdout, wants...); len(wants) > 0 {
+		t.Logf("%s\n%s%s", command, result.Stderr, result.Stdout)
 	}
 	return result.Stdout
 }
 
-func (c *rotation) shown(ctx context.Context, t *testing.T) (all admin.Authorities) {
+func (r *rotationEnv) listCAs(ctx context.Context, t *testing.T) (authorities admin.Authorities) {
 	t.Helper()
-	must.OK(t, json.Unmarshal([]byte(c.types(ctx, t, "omen ca --output json", 0)), &all))
-	return all
+	must.OK(t, json.Unmarshal([]byte(r.runAsOperator(ctx, t, "omen ca --output json", 0)), &authorities))
+	return authorities
 }
 
-// roots returns the fingerprints of the fleet's roots.
-func (c *rotation) roots(ctx context.Context, t *testing.T) (sums []string) {
+// rootFingerprints returns the fingerprints of the fleet's roots.
+func (r *rotationEnv) rootFingerprints(ctx context.Context, t *testing.T) (sums []string) {
 	t.Helper()
-	for _, ca := range c.shown(ctx, t).CAs {
+	for _, ca := range r.listCAs(ctx, t).CAs {
 		if ca.Root {
 			sums = append(sums, ca.SHA256)
 		}
@@ -164,66 +164,66 @@ func (c *rotation) roots(ctx context.Context, t *testing.T) (sums []string) {
 	return sums
 }
 
-// renewAll renews the hosts of Keylime, the agent's first.
-func (c *rotation) renewAll(ctx context.Context, t *testing.T) {
+// renewKeylimeHosts renews the hosts of Keylime, the agent's first.
+func (r *rotationEnv) renewKeylimeHosts(ctx context.Context, t *testing.T) {
 	t.Helper()
-	for _, h := range []*testnet.Host{c.Auth, c.Spire} {
-		c.renew(ctx, t, h)
-		c.attests(ctx, t)
+	for _, h := range []*testnet.Host{r.Auth, r.Spire} {
+		r.renew(ctx, t, h)
+		r.checkStillAttested(ctx, t)
 	}
 }
 
-// attests waits for two more attestations, and notes the processes of the services.
-func (c *rotation) attests(ctx context.Context, t *testing.T) {
+// checkStillAttested waits for two more attestations, and notes the processes of the services.
+func (r *rotationEnv) checkStillAttested(ctx context.Context, t *testing.T) {
 	t.Helper()
-	count := c.await(ctx, t, 2*time.Minute, func(watched) bool { return true }).Count
-	c.await(ctx, t, 2*time.Minute, func(w watched) bool { return w.State == failed || w.Count > count+1 })
-	if now := must.Get(c.status(ctx))(t); now.State == failed || now.Status != "PASS" {
-		t.Fatalf("the verifier says %+v", now)
+	count := r.waitForAgentStatus(ctx, t, 2*time.Minute, func(agentStatus) bool { return true }).Count
+	r.waitForAgentStatus(ctx, t, 2*time.Minute, func(s agentStatus) bool { return s.State == stateFailed || s.Count > count+1 })
+	if status := must.Get(r.fetchAgentStatus(ctx))(t); status.State == stateFailed || status.Status != "PASS" {
+		t.Fatalf("the verifier says %+v", status)
 	}
-	for service, h := range map[string]*testnet.Host{"verifier": c.Spire, "registrar": c.Spire, "agent": c.Auth} {
-		c.pids[service] = slices.Compact(append(c.pids[service], string(must.Get(h.ReadFile("/run/omen-agent/"+service+".pid"))(t))))
+	for service, h := range map[string]*testnet.Host{"verifier": r.Spire, "registrar": r.Spire, "agent": r.Auth} {
+		r.pids[service] = slices.Compact(append(r.pids[service], string(must.Get(h.ReadFile("/run/omen-agent/"+service+".pid"))(t))))
 	}
 }
 
-func wantIssuer(t *testing.T, h *testnet.Host, name, issuer string) {
+func checkIssuer(t *testing.T, h *testnet.Host, name, issuer string) {
 	t.Helper()
 	if got := must.Get(h.Installed(name))(t).Issuer.CommonName; got != issuer {
 		t.Errorf("%s on %s is of %s", name, h.Name, got)
 	}
 }
 
-// wantSettled wants the old roots gone after three restarts, and no reason for a fourth.
-func (c *rotation) wantSettled(ctx context.Context, t *testing.T, first []string) {
+// checkRotationComplete wants the old roots gone after three restarts, and no reason for a fourth.
+func (r *rotationEnv) checkRotationComplete(ctx context.Context, t *testing.T, oldRoots []string) {
 	t.Helper()
-	all := c.shown(ctx, t)
-	if len(all.Strays) > 0 || fmt.Sprint(all.Hosts.Agent, all.Hosts.Silent) != "[absent auth spire] [old]" || slices.Contains(first, all.CAs[0].SHA256) {
-		t.Errorf("omen ca says\n%s", c.types(ctx, t, "omen ca", 0))
+	authorities := r.listCAs(ctx, t)
+	if len(authorities.Strays) > 0 || fmt.Sprint(authorities.Hosts.Agent, authorities.Hosts.Silent) != "[absent auth spire] [old]" || slices.Contains(oldRoots, authorities.CAs[0].SHA256) {
+		t.Errorf("omen ca says\n%s", r.runAsOperator(ctx, t, "omen ca", 0))
 	}
-	for _, h := range []*testnet.Host{c.Spire, c.Auth} {
-		if said := must.Get(h.Must(ctx, "omen-agent", "status"))(t).Stdout; !regexp.MustCompile(`next renewal .*, in `).MatchString(said) {
-			t.Errorf("%s has more to do:\n%s", h.Name, said)
+	for _, h := range []*testnet.Host{r.Spire, r.Auth} {
+		if output := must.Get(h.Must(ctx, "omen-agent", "status"))(t).Stdout; !regexp.MustCompile(`next renewal .*, in `).MatchString(output) {
+			t.Errorf("%s has more to do:\n%s", h.Name, output)
 		}
 	}
-	for service, pids := range c.pids {
+	for service, pids := range r.pids {
 		if len(pids) > 1+3 {
 			t.Errorf("the %s was restarted %d times", service, len(pids)-1)
 		}
 	}
-	c.wantTenant(ctx, t)
-	c.wantReactivated(t, 0)
+	r.checkTenantReportsAttested(ctx, t)
+	r.checkReactivationCount(t, 0)
 }
 
-// foreignSuccessor announces a root that omen has not created, with a token for both PKI mounts. Its
+// checkForeignRootIgnored announces a root that omen has not created, with a token for both PKI mounts. Its
 // cross certificate lacks the mark of a successor, so the operator sees it and the host ignores it.
-func (c *rotation) foreignSuccessor(ctx context.Context, t *testing.T) {
+func (r *rotationEnv) checkForeignRootIgnored(ctx context.Context, t *testing.T) {
 	t.Helper()
-	c.types(ctx, t, `set -e
+	r.runAsOperator(ctx, t, `set -e
 bao write -field=certificate pki_root/root/rotate/internal common_name=Foreign key_type=ec ext_key_usage=ServerAuth,ClientAuth permitted_dns_domains=`+testnet.Domain+` > foreign.pem
 bao write -field=certificate pki_root/root/sign-self-issued certificate=@foreign.pem > cross.pem
 ids=$(for file in foreign.pem cross.pem; do bao write -field=imported_issuers pki_int/issuers/import/cert pem_bundle=@$file | tr -d '[]'; echo; done)
 bao patch pki_int/issuer/default manual_chain=self $(printf ' manual_chain=%s' $ids)`, 0)
-	c.types(ctx, t, "omen ca", 10, "pki_int announces an UNKNOWN root")
-	c.renew(ctx, t, c.absent)
-	c.types(ctx, t, "omen ca | grep 'absent trusts an UNKNOWN root'", 1)
+	r.runAsOperator(ctx, t, "omen ca", 10, "pki_int announces an UNKNOWN root")
+	r.renew(ctx, t, r.offlineHost)
+	r.runAsOperator(ctx, t, "omen ca | grep 'absent trusts an UNKNOWN root'", 1)
 }

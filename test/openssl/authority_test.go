@@ -16,13 +16,13 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-// authority is a root that signs what is asked for.
-type authority struct {
+// testCA is a root that signs what is asked for.
+type testCA struct {
 	cert *x509.Certificate
 	key  *ecdsa.PrivateKey
 }
 
-func newAuthority(t *testing.T) *authority {
+func newTestCA(t *testing.T) *testCA {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -40,11 +40,11 @@ func newAuthority(t *testing.T) *authority {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &authority{cert: cert, key: key}
+	return &testCA{cert: cert, key: key}
 }
 
 // sign gives the certificate that a request asks for, as PEM.
-func (a *authority) sign(t *testing.T, request []byte, usage issuer.Usage) []byte {
+func (ca *testCA) sign(t *testing.T, request []byte, usage issuer.Usage) []byte {
 	t.Helper()
 	block, _ := pem.Decode(request)
 	csr, err := x509.ParseCertificateRequest(block.Bytes)
@@ -57,21 +57,21 @@ func (a *authority) sign(t *testing.T, request []byte, usage issuer.Usage) []byt
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(2), Subject: csr.Subject, DNSNames: csr.DNSNames, IPAddresses: csr.IPAddresses,
 		NotBefore: time.Now().Add(-time.Minute), NotAfter: time.Now().Add(time.Hour),
-		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: usages(usage),
+		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: extKeyUsages(usage),
 	}
-	der, err := x509.CreateCertificate(rand.Reader, template, a.cert, csr.PublicKey, a.key)
+	der, err := x509.CreateCertificate(rand.Reader, template, ca.cert, csr.PublicKey, ca.key)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
 }
 
-func (a *authority) pem() []byte {
-	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: a.cert.Raw})
+func (ca *testCA) pem() []byte {
+	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: ca.cert.Raw})
 }
 
-func (a *authority) pool() *x509.CertPool {
+func (ca *testCA) pool() *x509.CertPool {
 	pool := x509.NewCertPool()
-	pool.AddCert(a.cert)
+	pool.AddCert(ca.cert)
 	return pool
 }

@@ -12,80 +12,80 @@ import (
 
 // A fault comes in the midst of a renewal, and goes again before it ends or after.
 type fault struct {
-	name   string
-	strike func(ctx context.Context) error
-	mend   func(ctx context.Context) error
-	lasts  time.Duration
-	stops  bool // renewals may fail of it
+	name           string
+	inject         func(ctx context.Context) error
+	repair         func(ctx context.Context) error
+	duration       time.Duration
+	mayFailRenewal bool // renewals may fail of it
 }
 
-// pick is no fault in half of all cases.
-func (l *life) pick() fault {
-	if l.random.IntN(2) == 0 {
+// randomFault is no fault in half of all cases.
+func (env *soakEnv) randomFault() fault {
+	if env.random.IntN(2) == 0 {
 		return fault{name: "none"}
 	}
-	f := l.faults[l.random.IntN(len(l.faults))]
-	f.lasts = time.Duration(l.random.IntN(1500)) * time.Millisecond
+	f := env.faults[env.random.IntN(len(env.faults))]
+	f.duration = time.Duration(env.random.IntN(1500)) * time.Millisecond
 	return f
 }
 
-// strike waits a moment, and lets the fault last for another. Most moments are early ones:
+// runFault waits a moment, and lets the fault last for another. Most moments are early ones:
 // a renewal speaks with OpenBao and the TPM at its beginning.
-func (l *life) strike(ctx context.Context, f fault) error {
-	if f.strike == nil {
+func (env *soakEnv) runFault(ctx context.Context, f fault) error {
+	if f.inject == nil {
 		return nil
 	}
-	pause(ctx, time.Duration(l.random.IntN(1+l.random.IntN(150)))*time.Millisecond)
-	if err := f.strike(ctx); err != nil || f.mend == nil {
+	sleep(ctx, time.Duration(env.random.IntN(1+env.random.IntN(150)))*time.Millisecond)
+	if err := f.inject(ctx); err != nil || f.repair == nil {
 		return err
 	}
-	pause(ctx, f.lasts)
-	return f.mend(ctx)
+	sleep(ctx, f.duration)
+	return f.repair(ctx)
 }
 
-// pause lets a fault come at a moment by chance, and last: nothing is waited for.
-func pause(ctx context.Context, length time.Duration) {
+// sleep lets a fault come at a moment by chance, and last: nothing is waited for.
+func sleep(ctx context.Context, d time.Duration) {
 	select {
 	case <-ctx.Done():
-	case <-time.After(length):
+	case <-time.After(d):
 	}
 }
 
-func (l *life) allFaults() []fault {
-	bao, tpm := l.story.World.Bao, l.host.TPM
+func (env *soakEnv) allFaults() []fault {
+	bao, tpm := env.scenario.World.Bao, env.host.TPM
 	signalBao := func(s syscall.Signal) func(context.Context) error {
 		return func(context.Context) error { return bao.Process.Signal(s) }
 	}
-	here := func(script string) func(context.Context) error {
+	onHost := func(script string) func(context.Context) error {
 		return func(ctx context.Context) error {
-			_, err := l.host.Must(ctx, "sh", "-c", script)
+			_, err := env.host.Must(ctx, "sh", "-c", script)
 			return err
 		}
 	}
 	return []fault{
-		{name: "OpenBao killed", mend: bao.Start, strike: func(context.Context) error {
+		{name: "OpenBao killed", repair: bao.Start, inject: func(context.Context) error {
 			if err := bao.Process.Signal(syscall.SIGKILL); err != nil {
 				return err
 			}
 			<-bao.Process.Ended()
 			return nil
 		}},
-		{name: "OpenBao silent", strike: signalBao(syscall.SIGSTOP), mend: signalBao(syscall.SIGCONT)},
-		{name: "TPM silent", strike: func(context.Context) error { return tpm.Freeze() }, mend: func(context.Context) error { return tpm.Thaw() }},
-		{name: "TPM reset", strike: func(context.Context) error { return tpm.Reboot() }},
+		{name: "OpenBao silent", inject: signalBao(syscall.SIGSTOP), repair: signalBao(syscall.SIGCONT)},
+		{name: "TPM silent", inject: func(context.Context) error { return tpm.Freeze() }, repair: func(context.Context) error { return tpm.Thaw() }},
+		{name: "TPM reset", inject: func(context.Context) error { return tpm.Reboot() }},
 		{
-			name:   "disk full",
-			strike: here("dd if=/dev/zero of=" + stateDir + "/fill bs=64k 2>/dev/null; test -s " + stateDir + "/fill"),
-			mend:   here("rm " + stateDir + "/fill"),
-			stops:  true,
+			name:           "disk full",
+			inject:         onHost("dd if=/dev/zero of=" + stateDir + "/fill bs=64k 2>/dev/null; test -s " + stateDir + "/fill"),
+			repair:         onHost("rm " + stateDir + "/fill"),
+			mayFailRenewal: true,
 		},
 		{
-			name:   "disk read-only",
-			strike: here("mount -o remount,ro " + stateDir + " || true"),
-			mend:   here("mount -o remount,rw " + stateDir),
-			stops:  true,
+			name:           "disk read-only",
+			inject:         onHost("mount -o remount,ro " + stateDir + " || true"),
+			repair:         onHost("mount -o remount,rw " + stateDir),
+			mayFailRenewal: true,
 		},
-		{name: "service killed", strike: here("pkill -KILL -x keylime_agent || true"), stops: true}, // where it strikes its start
-		{name: "state removed", strike: here("rm -rf " + stateDir + "/state")},
+		{name: "service killed", inject: onHost("pkill -KILL -x keylime_agent || true"), mayFailRenewal: true}, // where it strikes its start
+		{name: "state removed", inject: onHost("rm -rf " + stateDir + "/state")},
 	}
 }

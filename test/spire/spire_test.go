@@ -22,10 +22,10 @@ import (
 func TestMain(m *testing.M) { testnet.Main(m.Run) }
 
 const (
-	word         = "spire-client"
-	name         = testnet.Auth + "." + testnet.Domain
-	agentID      = "spiffe://example.test/spire/agent/x509pop/" + name
-	workload     = "spiffe://example.test/web"
+	profile      = "spire-client"
+	hostName     = testnet.Auth + "." + testnet.Domain
+	agentID      = "spiffe://example.test/spire/agent/x509pop/" + hostName
+	workloadID   = "spiffe://example.test/web"
 	serverSocket = "/run/spire/server.sock"
 	agentSocket  = "/run/spire/agent.sock"
 )
@@ -67,74 +67,74 @@ plugins {
 }
 `
 
-// A lab is the host auth of the story, with both of SPIRE's programs.
-type lab struct {
+// A testEnv is the host auth of the story, with both of SPIRE's programs.
+type testEnv struct {
 	*testing.T
 	*scenarios.Story
-	programs string // their folder
-	agent    *testnet.Process
+	binDir string // their folder
+	agent  *testnet.Process
 }
 
-// TestAgentStaysItself: SPIRE's agent attests by what omen-agent renew says to add, and again
+// TestSPIREAgentKeepsIDAcrossRenewals: SPIRE's agent attests by what omen-agent renew says to add, and again
 // by each new certificate, without a restart. It keeps its ID, so its workloads keep theirs.
-func TestAgentStaysItself(t *testing.T) {
+func TestSPIREAgentKeepsIDAcrossRenewals(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	t.Cleanup(cancel)
-	l := newLab(ctx, t)
-	said, err := scenarios.Renew(ctx, l.Auth, 0)
-	l.must(err)
-	l.start(ctx, said.Stdout)
-	_, err = l.Auth.Must(ctx, l.programs+"/spire-server", "entry", "create", "-socketPath", serverSocket, "-parentID", agentID, "-spiffeID", workload, "-selector", "unix:uid:0")
-	l.must(err)
-	l.await(ctx, l.attested)
+	env := newTestEnv(ctx, t)
+	result, err := scenarios.Renew(ctx, env.Auth, 0)
+	env.must(err)
+	env.startSPIRE(ctx, result.Stdout)
+	_, err = env.Auth.Must(ctx, env.binDir+"/spire-server", "entry", "create", "-socketPath", serverSocket, "-parentID", agentID, "-spiffeID", workloadID, "-selector", "unix:uid:0")
+	env.must(err)
+	env.await(ctx, env.checkAttested)
 	for range 3 {
-		_, err := scenarios.Renew(ctx, l.Auth, 0)
-		l.must(err)
-		l.await(ctx, l.attested)
+		_, err := scenarios.Renew(ctx, env.Auth, 0)
+		env.must(err)
+		env.await(ctx, env.checkAttested)
 	}
 }
 
-// newLab makes the host, whose agent.toml has no more than the word.
-func newLab(ctx context.Context, t *testing.T) *lab {
+// newTestEnv makes the host, whose agent.toml has no more than the word.
+func newTestEnv(ctx context.Context, t *testing.T) *testEnv {
 	t.Helper()
-	l := &lab{T: t, Story: &scenarios.Story{}, programs: os.Getenv("SPIRE")}
-	if !filepath.IsAbs(l.programs) {
+	env := &testEnv{T: t, Story: &scenarios.Story{}, binDir: os.Getenv("SPIRE")}
+	if !filepath.IsAbs(env.binDir) {
 		t.Fatal("no SPIRE to test: make test-spire SPIRE=/path, with spire-server and spire-agent")
 	}
-	t.Cleanup(func() { l.must(l.Close()) })
+	t.Cleanup(func() { env.must(env.Close()) })
 	for _, step := range scenarios.Steps()[:4] {
-		_, err := step.Run(ctx, l.Story)
-		l.must(err)
+		_, err := step.Run(ctx, env.Story)
+		env.must(err)
 	}
-	l.must(l.World.Bao.AllowPrograms(ctx, l.Auth.Name, testnet.ProgramRole{Name: word, DNS: []string{name}}))
-	head, _, _ := strings.Cut(l.Auth.AgentTOML(nil), "[keylime]")
-	l.must(l.Auth.WriteFile(testnet.AgentConfig, fmt.Appendf([]byte(head), "[[certificate]]\nname = %q\nprofile = %q\n", word, word), 0o644))
-	return l
+	env.must(env.World.Bao.AllowPrograms(ctx, env.Auth.Name, testnet.ProgramRole{Name: profile, DNS: []string{hostName}}))
+	head, _, _ := strings.Cut(env.Auth.AgentTOML(nil), "[keylime]")
+	env.must(env.Auth.WriteFile(testnet.AgentConfig, fmt.Appendf([]byte(head), "[[certificate]]\nname = %q\nprofile = %q\n", profile, profile), 0o644))
+	return env
 }
 
-// start starts server and agent, the latter with what renew says.
-func (l *lab) start(ctx context.Context, said string) {
-	l.Helper()
-	lines, err := scenarios.ToAdd(said)
-	l.must(err)
-	l.must(l.Auth.MkdirAll("/run/spire", 0o755))
-	l.must(l.Auth.WriteFile("/run/spire/root.pem", l.World.RootPEM(), 0o644))
-	l.must(l.Auth.WriteFile("/run/spire/server.conf", []byte(serverConf), 0o644))
-	l.must(l.Auth.WriteFile("/run/spire/agent.conf", fmt.Appendf(nil, agentConf, lines), 0o644))
-	server, err := l.Auth.Start("/run/spire/server.log", l.programs+"/spire-server", "run", "-config", "/run/spire/server.conf")
-	l.must(err)
-	l.must(server.Await(ctx, func(ctx context.Context) error {
-		bundle, err := l.Auth.Must(ctx, l.programs+"/spire-server", "bundle", "show", "-socketPath", serverSocket)
-		return errors.Join(err, l.Auth.WriteFile("/run/spire/bundle.pem", []byte(bundle.Stdout), 0o644))
+// startSPIRE starts server and agent, the latter with what renew says.
+func (env *testEnv) startSPIRE(ctx context.Context, renewOutput string) {
+	env.Helper()
+	lines, err := scenarios.ToAdd(renewOutput)
+	env.must(err)
+	env.must(env.Auth.MkdirAll("/run/spire", 0o755))
+	env.must(env.Auth.WriteFile("/run/spire/root.pem", env.World.RootPEM(), 0o644))
+	env.must(env.Auth.WriteFile("/run/spire/server.conf", []byte(serverConf), 0o644))
+	env.must(env.Auth.WriteFile("/run/spire/agent.conf", fmt.Appendf(nil, agentConf, lines), 0o644))
+	server, err := env.Auth.Start("/run/spire/server.log", env.binDir+"/spire-server", "run", "-config", "/run/spire/server.conf")
+	env.must(err)
+	env.must(server.Await(ctx, func(ctx context.Context) error {
+		bundle, err := env.Auth.Must(ctx, env.binDir+"/spire-server", "bundle", "show", "-socketPath", serverSocket)
+		return errors.Join(err, env.Auth.WriteFile("/run/spire/bundle.pem", []byte(bundle.Stdout), 0o644))
 	}))
-	l.agent, err = l.Auth.Start("/run/spire/agent.log", l.programs+"/spire-agent", "run", "-config", "/run/spire/agent.conf")
-	l.must(err)
+	env.agent, err = env.Auth.Start("/run/spire/agent.log", env.binDir+"/spire-agent", "run", "-config", "/run/spire/agent.conf")
+	env.must(err)
 }
 
-// attested wants the agent to have attested by the installed certificate, and a workload to
+// checkAttested wants the agent to have attested by the installed certificate, and a workload to
 // get its identity from it.
-func (l *lab) attested(ctx context.Context) error {
-	certificate, err := l.Auth.ReadFile("/etc/ssl/omen/" + word + "/" + word + ".crt")
+func (env *testEnv) checkAttested(ctx context.Context) error {
+	certificate, err := env.Auth.ReadFile("/etc/ssl/omen/" + profile + "/" + profile + ".crt")
 	if err != nil {
 		return err
 	}
@@ -142,29 +142,29 @@ func (l *lab) attested(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	agent, err := l.Auth.Must(ctx, l.programs+"/spire-server", "agent", "show", "-socketPath", serverSocket, "-spiffeID", agentID)
+	agent, err := env.Auth.Must(ctx, env.binDir+"/spire-server", "agent", "show", "-socketPath", serverSocket, "-spiffeID", agentID)
 	if want := fmt.Sprintf("x509pop:serialnumber:%x", leaves[0].SerialNumber.Bytes()); err == nil && !strings.Contains(agent.Stdout, want) {
 		err = fmt.Errorf("not %s:\n%s", want, agent.Stdout)
 	}
 	if err != nil {
 		return err
 	}
-	identity, err := l.Auth.Must(ctx, l.programs+"/spire-agent", "api", "fetch", "x509", "-socketPath", agentSocket)
-	if err == nil && !strings.Contains(identity.Stdout, workload) {
+	identity, err := env.Auth.Must(ctx, env.binDir+"/spire-agent", "api", "fetch", "x509", "-socketPath", agentSocket)
+	if err == nil && !strings.Contains(identity.Stdout, workloadID) {
 		err = errors.New(identity.Stdout)
 	}
 	return err
 }
 
 // await waits for the agent, which never ends.
-func (l *lab) await(ctx context.Context, ask func(context.Context) error) {
-	l.Helper()
-	l.must(l.agent.Await(ctx, ask))
+func (env *testEnv) await(ctx context.Context, check func(context.Context) error) {
+	env.Helper()
+	env.must(env.agent.Await(ctx, check))
 }
 
-func (l *lab) must(err error) {
-	l.Helper()
+func (env *testEnv) must(err error) {
+	env.Helper()
 	if err != nil {
-		l.Fatal(err)
+		env.Fatal(err)
 	}
 }

@@ -27,46 +27,46 @@ import (
 )
 
 func main() {
-	if err := soak(); err != nil {
+	if err := run(); err != nil {
 		fmt.Fprintln(os.Stderr, "soaker:", err)
 		os.Exit(1)
 	}
 }
 
-func soak() error {
+func run() error {
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
 	log := slog.New(slog.NewTextHandler(os.Stderr, nil))
 	d := daemon.Daemon{
 		Load:  func() (daemon.Host, error) { return newHost(log, stop) },
-		Clock: &hurry{}, Supervisor: nobody{}, Log: log, Hint: errhint.Of,
+		Clock: &instantClock{}, Supervisor: noopSupervisor{}, Log: log, Hint: errhint.Of,
 	}
 	return d.Run(ctx)
 }
 
-// host is the real one, for which a renewal is always due.
-type host struct {
+// stdinDrivenHost is the real one, for which a renewal is always due.
+type stdinDrivenHost struct {
 	*agent.Agent
 	lines *bufio.Scanner
 	stop  context.CancelFunc
 }
 
-func newHost(log *slog.Logger, stop context.CancelFunc) (*host, error) {
+func newHost(log *slog.Logger, stop context.CancelFunc) (*stdinDrivenHost, error) {
 	c, err := config.Load(config.DefaultPath)
 	if err != nil {
 		return nil, err
 	}
 	a, err := agent.New(c, log)
-	return &host{Agent: a, lines: bufio.NewScanner(os.Stdin), stop: stop}, err
+	return &stdinDrivenHost{Agent: a, lines: bufio.NewScanner(os.Stdin), stop: stop}, err
 }
 
 // Look looks for real, and finds a renewal due in any case.
-func (h *host) Look(ctx context.Context) (*agent.State, error) {
-	found, err := h.Agent.Look(ctx)
+func (h *stdinDrivenHost) Look(ctx context.Context) (*agent.State, error) {
+	state, err := h.Agent.Look(ctx)
 	if err == nil {
-		found.Next.At = time.Time{} // an hour would be over at once
+		state.Next.At = time.Time{} // an hour would be over at once
 	}
-	return found, err
+	return state, err
 }
 
 // report is what is written of an attempt.
@@ -79,21 +79,21 @@ type report struct {
 }
 
 // Renew renews when it is told to.
-func (h *host) Renew(ctx context.Context, reasons []agent.Reason) (*agent.Outcome, error) {
+func (h *stdinDrivenHost) Renew(ctx context.Context, reasons []agent.Reason) (*agent.Outcome, error) {
 	if !h.lines.Scan() {
 		h.stop()
 		return nil, errors.Join(io.EOF, h.lines.Err())
 	}
-	outcome, failed := h.Agent.Renew(ctx, reasons)
-	r := report{Idle: int(idle.Load()), RSS: rss(), Descriptors: descriptors(), Goroutines: runtime.NumGoroutine()}
-	if failed != nil {
-		r.Error = failed.Error()
+	outcome, renewErr := h.Agent.Renew(ctx, reasons)
+	r := report{Idle: int(idleRSS.Load()), RSS: residentKiB(), Descriptors: countDescriptors(), Goroutines: runtime.NumGoroutine()}
+	if renewErr != nil {
+		r.Error = renewErr.Error()
 	}
-	return outcome, errors.Join(failed, json.NewEncoder(os.Stdout).Encode(r))
+	return outcome, errors.Join(renewErr, json.NewEncoder(os.Stdout).Encode(r))
 }
 
-// rss is the resident memory of this process, 0 where it is not known.
-func rss() (kib int) {
+// residentKiB is the resident memory of this process, 0 where it is not known.
+func residentKiB() (kib int) {
 	text, err := os.ReadFile("/proc/self/status")
 	if err != nil {
 		return 0
@@ -103,35 +103,35 @@ func rss() (kib int) {
 	return kib
 }
 
-func descriptors() int {
-	open, err := os.ReadDir("/proc/self/fd")
+func countDescriptors() int {
+	entries, err := os.ReadDir("/proc/self/fd")
 	if err != nil {
 		return 0
 	}
-	return len(open)
+	return len(entries)
 }
 
-// idle is the resident memory at the last wait, in KiB.
-var idle atomic.Int64
+// idleRSS is the resident memory at the last wait, in KiB.
+var idleRSS atomic.Int64
 
-// hurry is a clock on which every wait is over at once.
-type hurry struct{ elapsed atomic.Int64 }
+// instantClock is a clock on which every wait is over at once.
+type instantClock struct{ elapsed atomic.Int64 }
 
-func (h *hurry) Now() time.Time         { return time.Now() }
-func (h *hurry) Elapsed() time.Duration { return time.Duration(h.elapsed.Load()) }
+func (c *instantClock) Now() time.Time         { return time.Now() }
+func (c *instantClock) Elapsed() time.Duration { return time.Duration(c.elapsed.Load()) }
 
-func (h *hurry) Until(_ context.Context, t time.Time) error {
-	idle.Store(int64(rss()))
-	h.elapsed.Add(int64(max(time.Until(t), time.Millisecond)))
+func (c *instantClock) Until(_ context.Context, t time.Time) error {
+	idleRSS.Store(int64(residentKiB()))
+	c.elapsed.Add(int64(max(time.Until(t), time.Millisecond)))
 	return nil
 }
 
-// nobody supervises.
-type nobody struct{}
+// noopSupervisor supervises.
+type noopSupervisor struct{}
 
-func (nobody) Ready()               {}
-func (nobody) Status(string)        {}
-func (nobody) Reloading()           {}
-func (nobody) Stopping()            {}
-func (nobody) Alive()               {}
-func (nobody) Extend(time.Duration) {}
+func (noopSupervisor) Ready()               {}
+func (noopSupervisor) Status(string)        {}
+func (noopSupervisor) Reloading()           {}
+func (noopSupervisor) Stopping()            {}
+func (noopSupervisor) Alive()               {}
+func (noopSupervisor) Extend(time.Duration) {}
