@@ -15,8 +15,9 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// TestLoginLatencyAfterLeaderKill is about time, with OpenBao's own time-outs: how long
-// after the cluster has a leader again a host gets in.
+// TestLoginLatencyAfterLeaderKill kills the leader three times, with OpenBao's default Raft
+// timeouts. The median time from the election of a new leader to a successful login must be at most
+// one second.
 func TestLoginLatencyAfterLeaderKill(t *testing.T) {
 	cl := newTestCluster(t, baotest.Config{})
 	h := cl.enrol("spire")
@@ -41,9 +42,10 @@ func TestLoginLatencyAfterLeaderKill(t *testing.T) {
 	}
 }
 
-// TestStaleLeaderRejectsQuarantinedHost stops a leader in its tracks until there is another one, shuts
-// a host out there, and lets the old one go on, which still believes that it
-// leads. It may let the host in until it notices, never after.
+// TestStaleLeaderRejectsQuarantinedHost pauses the leader with SIGSTOP until another node is
+// elected, and quarantines a host on the new leader. It then resumes the old leader, which still
+// considers itself the leader. The old leader may accept the host until it notices the change, but
+// never afterwards.
 func TestStaleLeaderRejectsQuarantinedHost(t *testing.T) {
 	cl := newTestCluster(t, baotest.Config{})
 	h := cl.enrol("spire")
@@ -66,8 +68,8 @@ func TestStaleLeaderRejectsQuarantinedHost(t *testing.T) {
 	cl.checkRejected(cl.login(h, roleKnown, c, newLeader), attest.RuleChallenge, "challenge of the leader that was, on %s", newLeader.Name)
 }
 
-// checkEventuallyRejected waits until every node refuses the host, and wants it to stay
-// so.
+// checkEventuallyRejected waits until every node rejects the quarantined host, and then checks that
+// they all still do.
 func (cl *testCluster) checkEventuallyRejected(h *testHost, start time.Time) {
 	cl.t.Helper()
 	for _, n := range cl.Nodes {

@@ -15,8 +15,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// TestThreeNodeCluster plays everything that needs no other cluster than a healthy
-// one, in this order: each part leaves three nodes with a leader.
+// TestThreeNodeCluster runs all subtests that need only a healthy cluster. They share one cluster
+// and run in order, so each must leave three running nodes and a leader.
 func TestThreeNodeCluster(t *testing.T) {
 	cl := newTestCluster(t, baotest.Config{Multiplier: 2})
 	spire := cl.enrol("spire")
@@ -31,9 +31,10 @@ func TestThreeNodeCluster(t *testing.T) {
 	t.Run("upgraded", func(t *testing.T) { cl.withT(t).testPluginUpgrades(spire) })
 }
 
-// testAllNodePairs asks each node for a challenge and answers it at each, in both kinds.
+// testAllNodePairs requests a challenge from each node and answers it on each node, for both kinds
+// of challenge.
 func (cl *testCluster) testAllNodePairs(h *testHost) {
-	cl.mustLogin(h, roleKnown) // pins the AK
+	cl.mustLogin(h, roleKnown) // the first login pins the AK
 	for _, challengeNode := range cl.Nodes {
 		for _, loginNode := range cl.Nodes {
 			for role, kind := range map[string]attest.Kind{roleKnown: attest.KindKnown, roleActivate: attest.KindActivate} {
@@ -49,9 +50,9 @@ func (cl *testCluster) testAllNodePairs(h *testHost) {
 	}
 }
 
-// testStandbyForwardsToLeader reads in the audit logs where a login by way of a standby was
-// handled. The standby's own entries say that it could not: OpenBao stops there
-// before the plugin is asked.
+// testStandbyForwardsToLeader logs in through a standby, and checks in the audit logs that only the
+// leader handled the requests. The standby's entries must have a read-only error, which shows that
+// OpenBao stopped there before it called the plugin.
 func (cl *testCluster) testStandbyForwardsToLeader(h *testHost) {
 	standbys, err := cl.Standbys(cl.t.Context())
 	must.OK(cl.t, err)
@@ -77,7 +78,8 @@ func (cl *testCluster) testStandbyForwardsToLeader(h *testHost) {
 	}
 }
 
-// auditEntries is path, type and error of what a node has logged about the method.
+// auditEntries returns the path, type and error of each entry for the auth method in the audit log
+// of n.
 func (cl *testCluster) auditEntries(n *baotest.Node) (summaries [][3]string) {
 	cl.t.Helper()
 	entries, err := n.Audit(authMount + "/")
@@ -88,7 +90,8 @@ func (cl *testCluster) auditEntries(n *baotest.Node) (summaries [][3]string) {
 	return summaries
 }
 
-// testChallengeIsSingleUse answers each challenge on all nodes in the same moment.
+// testChallengeIsSingleUse answers each challenge on all nodes concurrently, and checks that
+// exactly one login succeeds.
 func (cl *testCluster) testChallengeIsSingleUse(h *testHost) {
 	for round := range 9 {
 		node := cl.Nodes[round%3]
@@ -107,7 +110,8 @@ func (cl *testCluster) testChallengeIsSingleUse(h *testHost) {
 	}
 }
 
-// loginOnAllNodes sends an answer to each node; all are ready before the first leaves.
+// loginOnAllNodes answers the challenge on all nodes concurrently, and returns each node's result.
+// It prepares all requests before it sends the first.
 func (cl *testCluster) loginOnAllNodes(h *testHost, c *attest.Challenge) []error {
 	cl.t.Helper()
 	errs := make([]error, len(cl.Nodes))
@@ -118,7 +122,7 @@ func (cl *testCluster) loginOnAllNodes(h *testHost, c *attest.Challenge) []error
 		node := client.Nodes()[0]
 		login, err := h.loginRequest(c, roleKnown, node)
 		must.OK(cl.t, err)
-		client.Health(cl.t.Context()) // connects
+		client.Health(cl.t.Context()) // opens the connection in advance
 		group.Go(func() {
 			<-release
 			_, errs[i] = client.Login(cl.t.Context(), node, *login)
@@ -129,7 +133,8 @@ func (cl *testCluster) loginOnAllNodes(h *testHost, c *attest.Challenge) []error
 	return errs
 }
 
-// testQuarantineOnAllNodes shuts a host out by way of each node, and asks every node from then on.
+// testQuarantineOnAllNodes quarantines one host through each node, and checks that every node
+// rejects that host immediately.
 func (cl *testCluster) testQuarantineOnAllNodes() {
 	for i, via := range cl.Nodes {
 		h := cl.enrol([]string{"alpha", "beta", "gamma"}[i])
@@ -147,7 +152,8 @@ func (cl *testCluster) testQuarantineOnAllNodes() {
 	}
 }
 
-// testPluginKilled kills the leader's plugin between challenge and login.
+// testPluginKilled kills the leader's plugin process between a challenge and its login. The old
+// challenge must be rejected, and a new login must succeed.
 func (cl *testCluster) testPluginKilled(h *testHost) {
 	leader := cl.leader()
 	c := cl.challenge(h, roleKnown, leader)
@@ -163,9 +169,9 @@ func (cl *testCluster) testPluginKilled(h *testHost) {
 	}
 }
 
-// testLeaderFailover takes the leader away between challenge and login. The host, which
-// knows all addresses, starts over and gets in; the first conversation that
-// begins when there is a leader again succeeds.
+// testLeaderFailover stops the leader between a challenge and its login. A host that knows all
+// addresses must be able to start over and log in. The first attempt that begins after a new leader
+// is elected must succeed.
 func (cl *testCluster) testLeaderFailover(h *testHost, stop func(*baotest.Node) error) {
 	ctx, client, leader := cl.t.Context(), cl.client(), cl.leader()
 	c, node, err := h.challenge(ctx, client, roleKnown)
@@ -196,8 +202,8 @@ func (cl *testCluster) testLeaderFailover(h *testHost, stop func(*baotest.Node) 
 	must.OK(cl.t, leader.Start(ctx))
 }
 
-// testLeaderStepDown moves the leadership away and back within the life of a
-// challenge. None that was made before is good afterwards.
+// testLeaderStepDown moves the leadership to another node and back within the lifetime of a
+// challenge. Challenges from before the first move must stay invalid.
 func (cl *testCluster) testLeaderStepDown(h *testHost) {
 	ctx, first := cl.t.Context(), cl.leader()
 	used, unused := cl.challenge(h, roleKnown, first), cl.challenge(h, roleKnown, first)
@@ -208,7 +214,7 @@ func (cl *testCluster) testLeaderStepDown(h *testHost) {
 	cl.checkChallengesInvalid(h, used, unused)
 	cl.mustLogin(h, roleKnown)
 
-	// With two nodes left, the leadership can only go back.
+	// Stop the third node, so that only the first node can win the next election.
 	var third *baotest.Node
 	for _, n := range cl.Nodes {
 		if n != first && n != next {
@@ -226,7 +232,8 @@ func (cl *testCluster) testLeaderStepDown(h *testHost) {
 	cl.mustLogin(h, roleKnown)
 }
 
-// checkChallengesInvalid wants each challenge refused on each node, as of no process that lives.
+// checkChallengesInvalid checks that every node rejects each challenge as one that no running
+// plugin instance issued.
 func (cl *testCluster) checkChallengesInvalid(h *testHost, challenges ...*attest.Challenge) {
 	cl.t.Helper()
 	for i, c := range challenges {

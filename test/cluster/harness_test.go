@@ -14,8 +14,9 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// One node, with two versions of the plugin declared, is measured, killed and
-// started again; then nothing is left of it.
+// TestSingleNodeLifecycle tests package baotest itself, on one node with two declared versions of
+// the plugin. It reads the node's Raft and memory statistics, kills and restarts the node, and
+// checks that Close leaves nothing behind.
 func TestSingleNodeLifecycle(t *testing.T) {
 	v, parent, ctx := newTPMVendor(t), t.TempDir(), t.Context()
 	cluster, err := baotest.Start(ctx, baotest.Config{
@@ -76,7 +77,8 @@ func (cl *testCluster) checkProcessRSS(n *baotest.Node) {
 	}
 }
 
-// A cluster that cannot start leaves nothing and says what the server said.
+// TestFailedClusterStartCleansUp checks that a cluster that fails to start leaves no files behind,
+// and that the error includes the server's output.
 func TestFailedClusterStartCleansUp(t *testing.T) {
 	parent := t.TempDir()
 	missing := filepath.Join(parent, "absent")
@@ -101,18 +103,21 @@ func TestFailedClusterStartCleansUp(t *testing.T) {
 	}
 }
 
-// A server outlives the thread of its caller.
+// TestServerOutlivesStartingThread checks that a server keeps running after the OS thread that
+// started it has exited.
 func TestServerOutlivesStartingThread(t *testing.T) {
 	c := startCluster(t, baotest.Config{Nodes: 1})
 	n := c.Nodes[0]
 	must.OK(t, n.Kill())
 	started := make(chan error)
 	go func() {
-		runtime.LockOSThread() // never unlocked
+		runtime.LockOSThread() // never unlocked, so the thread exits with the goroutine
 		started <- n.Start(t.Context())
 	}()
 	must.OK(t, <-started)
-	for i := range 20 { // each is a write to raft, and outlasts a server that was told to end
+	// Each write goes through Raft, so the loop takes longer than a signaled server would need to
+	// exit.
+	for i := range 20 {
 		_, err := n.Write(t.Context(), "sys/policies/acl/p"+strconv.Itoa(i), map[string]any{"policy": "# empty"})
 		must.OK(t, err)
 	}

@@ -15,7 +15,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// tpmVendor certifies the TPMs of the machines.
+// A tpmVendor is the CA that issues the EK certificates of the simulated TPMs.
 type tpmVendor struct{ *attacker.Vendor }
 
 func newTPMVendor(t *testing.T) tpmVendor {
@@ -29,13 +29,13 @@ func (v tpmVendor) pem() string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: v.Certificate.Raw}))
 }
 
-// testHost is a host with a TPM in software, which speaks to OpenBao as the agent
-// does.
+// A testHost is a host with a software TPM. It logs in to OpenBao with the same protocol as
+// omen-agent.
 type testHost struct {
 	name string
 	id   attest.TPMID
 
-	mu  sync.Mutex // a TPM does one thing at a time
+	mu  sync.Mutex // serializes access to tpm
 	tpm *attacker.TPM
 }
 
@@ -48,7 +48,7 @@ func (v tpmVendor) newHost(t *testing.T, name string) *testHost {
 	return &testHost{name: name, tpm: tpm, id: id}
 }
 
-// challenge asks for a challenge by the addresses of the client.
+// challenge requests a challenge through client, and also returns the node that responded.
 func (h *testHost) challenge(ctx context.Context, client *bao.Client, role string) (*attest.Challenge, bao.Node, error) {
 	h.mu.Lock()
 	request, err := h.tpm.Request(role)
@@ -59,7 +59,7 @@ func (h *testHost) challenge(ctx context.Context, client *bao.Client, role strin
 	return client.Challenge(ctx, *request)
 }
 
-// login answers a challenge of any node at one node.
+// login answers a challenge on the given node. The challenge may come from any node.
 func (h *testHost) login(ctx context.Context, client *bao.Client, c *attest.Challenge, role string, node bao.Node) error {
 	request, err := h.loginRequest(c, role, node)
 	if err != nil {
@@ -78,8 +78,8 @@ func (h *testHost) loginRequest(c *attest.Challenge, role string, node bao.Node)
 	return h.tpm.Answer(c, attacker.Login{Role: role, Audience: node.Audience})
 }
 
-// authenticate is a whole conversation, and a second one if the first asks for it:
-// what every host does. It tells how many it took.
+// authenticate requests a challenge and logs in. Like omen-agent, it starts over once if the
+// server's error calls for that. It returns the number of attempts.
 func (h *testHost) authenticate(ctx context.Context, client *bao.Client, role string) (attempts int, err error) {
 	for attempts = 1; ; attempts++ {
 		c, node, err := h.challenge(ctx, client, role)

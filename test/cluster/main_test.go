@@ -13,13 +13,13 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// pluginVersions of the plugin, all built from this tree: what runs, and what it is
-// upgraded to.
+// pluginVersions lists the initial version of the plugin, followed by the versions that tests
+// upgrade to. All are built from this source tree.
 var pluginVersions = []string{"v0.1.0", "v0.1.1", "v0.1.2"}
 
 const pluginBinary = "openbao-plugin-auth-tpm"
 
-var pluginBinaries = map[string]string{} // binaries, by their version
+var pluginBinaries = map[string]string{} // binary paths, keyed by version
 
 func TestMain(m *testing.M) { os.Exit(runTests(m)) }
 
@@ -51,8 +51,8 @@ func pluginForVersion(version string) baotest.Plugin {
 	return baotest.Plugin{Name: "tpm", Version: version, Binary: pluginBinaries[version]}
 }
 
-// startCluster starts a cluster that ends with the test; when the test fails, the end
-// of each node's log is shown.
+// startCluster starts a cluster that is stopped when the test ends. If the test fails, it logs the
+// end of each node's log.
 func startCluster(t *testing.T, config baotest.Config) *baotest.Cluster {
 	t.Helper()
 	start := time.Now()

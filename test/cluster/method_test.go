@@ -17,13 +17,15 @@ import (
 
 const authMount = "auth/tpm"
 
-// The roles: with the second, every login proves the EK.
+// These are the roles of the auth method. With roleActivate, every login has to prove possession of
+// the EK.
 const (
 	roleKnown    = "known"
 	roleActivate = "activate"
 )
 
-// testCluster is a cluster with the auth method, and what a test needs to play on it.
+// A testCluster is an OpenBao cluster with the auth method mounted. Its methods report failures to
+// t.
 type testCluster struct {
 	*baotest.Cluster
 	t      *testing.T
@@ -38,12 +40,12 @@ func newTestCluster(t *testing.T, config baotest.Config) *testCluster {
 	return &testCluster{Cluster: startCluster(t, config), t: t, vendor: v}
 }
 
-// withT is the same field in a subtest.
+// withT returns a copy of the testCluster that reports failures to t, for use in a subtest.
 func (cl *testCluster) withT(t *testing.T) *testCluster {
 	return &testCluster{Cluster: cl.Cluster, t: t, vendor: cl.vendor}
 }
 
-// authMethodRequests mounts and configures the auth method.
+// authMethodRequests returns the requests that mount and configure the auth method.
 func authMethodRequests(t *testing.T, v tpmVendor, addresses []string) []baotest.Group {
 	t.Helper()
 	var audiences []string
@@ -64,7 +66,7 @@ func authMethodRequests(t *testing.T, v tpmVendor, addresses []string) []baotest
 	}}}
 }
 
-// enrol makes a machine that may use both roles.
+// enrol creates a host that may use both roles.
 func (cl *testCluster) enrol(name string) *testHost {
 	cl.t.Helper()
 	h := cl.vendor.newHost(cl.t, name)
@@ -74,14 +76,14 @@ func (cl *testCluster) enrol(name string) *testHost {
 	return h
 }
 
-// quarantine takes a host's access away, by way of one node.
+// quarantine quarantines host by sending the request to the node via.
 func (cl *testCluster) quarantine(via *baotest.Node, host string) {
 	cl.t.Helper()
 	_, err := via.Write(cl.t.Context(), authMount+"/host/"+host+"/quarantine", nil)
 	must.OK(cl.t, err)
 }
 
-// ruleQuarantined is the rule that refuses a host which was shut out.
+// ruleQuarantined is the rule that rejects the login of a quarantined host.
 const ruleQuarantined = attest.RuleHostDisabled
 
 func (cl *testCluster) write(path string, data map[string]any) {
@@ -97,7 +99,7 @@ func (cl *testCluster) leader() *baotest.Node {
 	return n
 }
 
-// client asks these nodes, in this order; without nodes, all.
+// client returns a client that tries the given nodes in order, or all nodes if none are given.
 func (cl *testCluster) client(nodes ...*baotest.Node) *bao.Client {
 	cl.t.Helper()
 	addresses := cl.Addresses()
@@ -113,7 +115,7 @@ func (cl *testCluster) client(nodes ...*baotest.Node) *bao.Client {
 	return client
 }
 
-// mustLogin lets a machine log in, where it must.
+// mustLogin logs h in through the given nodes, and fails the test if that does not succeed.
 func (cl *testCluster) mustLogin(h *testHost, role string, nodes ...*baotest.Node) {
 	cl.t.Helper()
 	if _, err := h.authenticate(cl.t.Context(), cl.client(nodes...), role); err != nil {
@@ -121,7 +123,7 @@ func (cl *testCluster) mustLogin(h *testHost, role string, nodes ...*baotest.Nod
 	}
 }
 
-// challenge is one of this node, where there must be one.
+// challenge requests a challenge from node, and fails the test on an error.
 func (cl *testCluster) challenge(h *testHost, role string, node *baotest.Node) *attest.Challenge {
 	cl.t.Helper()
 	c, _, err := h.challenge(cl.t.Context(), cl.client(node), role)
@@ -129,15 +131,15 @@ func (cl *testCluster) challenge(h *testHost, role string, node *baotest.Node) *
 	return c
 }
 
-// login answers a challenge at a node, which need not be the one that made it.
+// login answers a challenge on the node target, which may differ from the node that issued it.
 func (cl *testCluster) login(h *testHost, role string, c *attest.Challenge, target *baotest.Node) (err error) {
 	cl.t.Helper()
 	client := cl.client(target)
 	node := client.Nodes()[0]
 	ctx, cancel := context.WithTimeout(cl.t.Context(), 10*time.Second)
 	defer cancel()
-	// A standby that does not reach the new leader yet points to it, and has looked at
-	// nothing.
+	// Retry on redirects. A standby that cannot reach the new leader yet redirects the request
+	// without processing it.
 	_ = wait.Poll(ctx, func(ctx context.Context) error {
 		err = h.login(ctx, client, c, role, node)
 		if e := new(bao.Error); errors.As(err, &e) && e.Kind == bao.KindRedirect {
@@ -148,7 +150,8 @@ func (cl *testCluster) login(h *testHost, role string, c *attest.Challenge, targ
 	return err
 }
 
-// checkRejected fails unless err is this refusal.
+// checkRejected checks that err is a rejection by the rule want. format and args describe the
+// attempt.
 func (cl *testCluster) checkRejected(err error, want attest.Rule, format string, args ...any) {
 	cl.t.Helper()
 	var e *bao.Error

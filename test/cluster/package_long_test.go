@@ -22,11 +22,10 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// TestRollingUpgradeFromPackage upgrades three nodes by the plugin's package, one after the other,
-// from the package of v0.1.0, whose program has no version in its name. Each node restarts
-// when it has the new package, as a machine does after an upgrade, while the cluster still
-// runs the old program; hosts log in all the while. Then what the package said when it was
-// installed is done, and the new program runs everywhere.
+// TestRollingUpgradeFromPackage upgrades three nodes in turn, starting from the v0.1.0 package,
+// whose binary has no version in its file name. Each node restarts after it gets the new package,
+// while the cluster still runs the old binary. A host keeps logging in throughout. The test then
+// runs the commands that the package printed, and checks that every node runs the new binary.
 func TestRollingUpgradeFromPackage(t *testing.T) {
 	for _, pm := range []packageManager{deb, rpm} {
 		t.Run(pm.format, func(t *testing.T) {
@@ -37,9 +36,9 @@ func TestRollingUpgradeFromPackage(t *testing.T) {
 			}
 			cl.mountReleased()
 			h := cl.enrol("spire")
-			// A node that has just started makes challenges of its own for a moment, which the
-			// leader does not take: that may cost a host its attempt. The next one of an agent is
-			// a minute later.
+			// A node that has just started briefly issues its own challenges, which the leader
+			// rejects. A login attempt can fail because of that, so allow retries. A real
+			// omen-agent would retry a minute later.
 			cl.whileLoggingIn(h, 20*time.Second, func() error { return cl.upgradeByPackage(pm, newPackage) })
 			version := packageVersion(newPackage)
 			cl.waitForPluginVersion(version, pluginBinary+"-"+version)
@@ -54,12 +53,14 @@ func TestRollingUpgradeFromPackage(t *testing.T) {
 	}
 }
 
-// packageManager are those of a format: how a package comes onto a node.
+// A packageManager describes how to build and install packages of one format.
 type packageManager struct {
-	format      string
-	installArgs []string // installs the package that is named behind it; {books} is a folder of the node's
-	fileGlob    string   // of the files that make packages writes
-	buildScript string   // makes a package of the program $1 at $2 in the folder $3
+	format string
+	// installArgs is the command that installs a package, whose path is appended. The placeholder
+	// {db} is replaced with the node's package database directory.
+	installArgs []string
+	fileGlob    string // matches the package that make packages writes
+	buildScript string // packages the binary $1 at path $2, in directory $3
 }
 
 var deb = packageManager{
@@ -82,11 +83,12 @@ rpmbuild -bb --quiet --define "_topdir $3" --define "_rpmdir $3" "$3/spec"
 mv "$3"/noarch/*.rpm "$3/released.rpm"`,
 }
 
-// pluginDir is where packages lay the plugin's programs.
+// pluginDir is the directory in which the packages install the plugin binaries.
 const pluginDir = "/usr/lib/openbao/plugins"
 
-// buildLegacyPackage makes a package as the first release was, without scripts: one program without
-// a version in its name. Beside it lies one with a version, as in packages since.
+// buildLegacyPackage builds a package like the first release, with no maintainer scripts and a
+// binary that has no version in its name. It also includes a versioned file, like later packages
+// do.
 func (pm packageManager) buildLegacyPackage(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -94,7 +96,7 @@ func (pm packageManager) buildLegacyPackage(t *testing.T) string {
 	return filepath.Join(dir, "released."+pm.format)
 }
 
-// currentPackage is the package of this checkout.
+// currentPackage returns the path of the package that make packages built from this source tree.
 func (pm packageManager) currentPackage(t *testing.T) string {
 	t.Helper()
 	found, err := filepath.Glob(filepath.Join("../../dist/out", pm.fileGlob))
@@ -113,8 +115,9 @@ func packageVersion(path string) string {
 	return "v" + strings.Replace(version, "~", "-", 1)
 }
 
-// install installs a package on a node and returns what it says. The node is this machine
-// with a /usr that is thrown away, but for the node's own plugin folder.
+// install installs a package on a node, and returns the package manager's output. It runs in a
+// private mount namespace with a temporary overlay on /usr, so that the only lasting changes are in
+// the node's own plugin directory and package database.
 func (pm packageManager) install(t *testing.T, n *baotest.Node, path string) string {
 	t.Helper()
 	const enterScript = `mount -t tmpfs none "$1"
@@ -125,7 +128,7 @@ mount --bind "$3" "$2"
 shift 3
 exec "$@"`
 	dbDir := filepath.Join(filepath.Dir(n.PluginFolder()), pm.format)
-	for _, dir := range []string{"info", "updates"} { // dpkg wants them to be there
+	for _, dir := range []string{"info", "updates"} { // dpkg requires these directories
 		must.OK(t, os.MkdirAll(filepath.Join(dbDir, dir), 0o700))
 	}
 	status, err := os.OpenFile(filepath.Join(dbDir, "status"), os.O_CREATE, 0o600)
@@ -146,8 +149,8 @@ func mustOutput(t *testing.T, name string, args ...string) string {
 	return string(output)
 }
 
-// mountReleased registers the program of the released package as its pages said, and
-// mounts the auth method.
+// mountReleased registers the binary of the legacy package, as the documentation of that release
+// described, and mounts the auth method.
 func (cl *testCluster) mountReleased() {
 	cl.t.Helper()
 	text, err := os.ReadFile(pluginForVersion(pluginVersions[0]).Binary)
@@ -160,8 +163,8 @@ func (cl *testCluster) mountReleased() {
 	}
 }
 
-// upgradeByPackage gives every node the new package and restarts it, the leader last. Then
-// it does what the package said.
+// upgradeByPackage installs the new package on each node and restarts the node, with the leader
+// last. It then runs the commands that the package printed.
 func (cl *testCluster) upgradeByPackage(pm packageManager, path string) error {
 	ctx := cl.t.Context()
 	leader, err := cl.Leader(ctx)
@@ -179,7 +182,8 @@ func (cl *testCluster) upgradeByPackage(pm packageManager, path string) error {
 	return cl.runPrintedCommands(output)
 }
 
-// runPrintedCommands types the commands that a package printed, but the one for a first installation.
+// runPrintedCommands runs the bao commands in a package's installation output, except the command
+// for a first installation.
 func (cl *testCluster) runPrintedCommands(output string) error {
 	bao, err := baotest.FindBao()
 	if err != nil {

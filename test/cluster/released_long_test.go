@@ -17,7 +17,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// releasedDeb returns the plugin's package as a released commit builds it.
+// releasedDeb builds the plugin's .deb from a released commit, and returns its path.
 func releasedDeb(t *testing.T, commit string) string {
 	t.Helper()
 	build := exec.CommandContext(t.Context(), "../setup/released-packages.sh", commit)
@@ -31,7 +31,9 @@ func releasedDeb(t *testing.T, commit string) string {
 	return found[0]
 }
 
-// The packages of e329787 and 9b9d1d4 both contain a plugin v0.2.0, with different bytes.
+// TestHostsLogInAfterUpgradeFromReleasedPlugin upgrades from the packages of the commits e329787
+// and 9b9d1d4. Both contain a plugin v0.2.0, but the binaries differ, so installing one over the
+// other breaks the registered checksum.
 func TestHostsLogInAfterUpgradeFromReleasedPlugin(t *testing.T) {
 	for _, tc := range []struct {
 		name, registered, overwrittenBy string
@@ -99,7 +101,8 @@ func (cl *testCluster) restart(n *baotest.Node) {
 	must.OK(cl.t, n.Start(cl.t.Context()))
 }
 
-// runOmen runs bin/omen as the administrator, and checks its exit code and output.
+// runOmen runs bin/omen as the administrator, and checks its exit code and that its output contains
+// want.
 func (cl *testCluster) runOmen(code int, want string, args ...string) {
 	cl.t.Helper()
 	admin, err := cl.Nodes[0].Admin()

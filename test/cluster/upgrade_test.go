@@ -14,15 +14,15 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// testPluginUpgrades is the last part of TestThreeNodeCluster: the plugin's next version comes by
-// the servers' configuration, the one after it by the API. Meanwhile hosts log in
-// without end, and each that starts over once gets in.
+// testPluginUpgrades upgrades the plugin twice: first through the servers' configuration files, and
+// then through the API. A host keeps logging in meanwhile, and must succeed after starting over at
+// most once. It must be the last subtest of TestThreeNodeCluster.
 func (cl *testCluster) testPluginUpgrades(h *testHost) {
 	cl.t.Run("declared", func(t *testing.T) { cl.withT(t).checkUpgrade(h, pluginVersions[1], cl.upgradeViaConfig) })
 	cl.t.Run("registered", func(t *testing.T) { cl.withT(t).checkUpgrade(h, pluginVersions[2], cl.upgradeViaAPI) })
 }
 
-// checkUpgrade looks at what runs before and after a change to a version.
+// checkUpgrade calls change to upgrade to version, and checks which version runs before and after.
 func (cl *testCluster) checkUpgrade(h *testHost, version string, change func(version string) error) {
 	before := pluginVersions[slices.Index(pluginVersions, version)-1]
 	cl.waitForPluginVersion(before, pluginForVersion(before).Command())
@@ -30,8 +30,8 @@ func (cl *testCluster) checkUpgrade(h *testHost, version string, change func(ver
 	cl.waitForPluginVersion(version, pluginForVersion(version).Command())
 }
 
-// whileLoggingIn lets hosts log in until the change is done. One that does not get in tries
-// again for so long.
+// whileLoggingIn runs change while h logs in repeatedly. A failed login is retried for
+// retryTimeout.
 func (cl *testCluster) whileLoggingIn(h *testHost, retryTimeout time.Duration, change func() error) {
 	cl.t.Helper()
 	var changeErr error
@@ -46,7 +46,8 @@ func (cl *testCluster) whileLoggingIn(h *testHost, retryTimeout time.Duration, c
 	cl.t.Logf("%d logins, %d of them in the second conversation", count, retries)
 }
 
-// loginLoop has hosts log in, one after the other, until done, and once more.
+// loginLoop logs h in repeatedly until done is closed, and then once more. It returns the number of
+// logins, and how often a login had to start over.
 func (cl *testCluster) loginLoop(h *testHost, retryTimeout time.Duration, done <-chan struct{}) (count, retries int, err error) {
 	client := cl.client()
 	for finished := false; !finished; count++ {
@@ -69,8 +70,8 @@ func (cl *testCluster) loginLoop(h *testHost, retryTimeout time.Duration, done <
 	return count, retries, nil
 }
 
-// waitForPluginVersion fails unless every node comes to say that it runs this version, and does, by the
-// program of this name: standbys reload a moment after the leader.
+// waitForPluginVersion waits until every node reports the given plugin version, and runs a plugin
+// process named program. Standbys reload the plugin shortly after the leader.
 func (cl *testCluster) waitForPluginVersion(version, program string) {
 	cl.t.Helper()
 	ctx, cancel := context.WithTimeout(cl.t.Context(), 30*time.Second)
@@ -99,8 +100,8 @@ func checkPluginVersion(ctx context.Context, n *baotest.Node, version, program s
 	return err
 }
 
-// upgradeViaConfig adds the version to each node's configuration and restarts it, the
-// leader last; then it points the mount to it.
+// upgradeViaConfig declares the version in each node's configuration and restarts the node, with
+// the leader last. It then switches the mount to that version.
 func (cl *testCluster) upgradeViaConfig(version string) error {
 	ctx := cl.t.Context()
 	leader, err := cl.Leader(ctx)
@@ -122,8 +123,8 @@ func (cl *testCluster) upgradeViaConfig(version string) error {
 	return cl.switchPluginVersion(version)
 }
 
-// upgradeViaAPI gives the version to each node's directory and the catalogue; then it
-// points the mount to it.
+// upgradeViaAPI copies the version to each node's plugin directory and registers it in the plugin
+// catalog. It then switches the mount to that version.
 func (cl *testCluster) upgradeViaAPI(version string) error {
 	var digest string
 	for _, n := range cl.Nodes {
@@ -141,7 +142,7 @@ func (cl *testCluster) upgradeViaAPI(version string) error {
 	return cl.switchPluginVersion(version)
 }
 
-// switchPluginVersion has the mount run a version, on all nodes.
+// switchPluginVersion tunes the mount to use version, and reloads the plugin on all nodes.
 func (cl *testCluster) switchPluginVersion(version string) error {
 	ctx := cl.t.Context()
 	leader, err := cl.Leader(ctx)

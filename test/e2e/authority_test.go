@@ -12,8 +12,9 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// TestKeylimeAcceptsOnlyClientCertificates: to Keylime every certificate with clientAuth is an
-// administrator's. Servers' certificates have none, and open no door.
+// TestKeylimeAcceptsOnlyClientCertificates checks that server certificates cannot be used as client
+// certificates. Keylime treats every trusted certificate with the clientAuth usage as an
+// administrator's, so server certificates must not have that usage.
 func TestKeylimeAcceptsOnlyClientCertificates(t *testing.T) {
 	t.Parallel()
 	ctx, env := sharedEnv(t)
@@ -59,8 +60,8 @@ func TestKeylimeAcceptsOnlyClientCertificates(t *testing.T) {
 	}
 }
 
-// issueServerCertFromClientCA is what a role that was written wrongly issues: the CA is the
-// right one for a client, the usage is not.
+// issueServerCertFromClientCA simulates a misconfigured PKI role. It returns a certificate that is
+// signed by the client CA, but has only the serverAuth usage.
 func (env *testEnv) issueServerCertFromClientCA(ctx context.Context) (tls.Certificate, error) {
 	role := map[string]any{"allow_any_name": true, "server_flag": true, "client_flag": false, "key_type": "ec", "key_bits": 256}
 	if _, err := env.World.Bao.Write(ctx, testnet.ClientsPath+"/roles/stray.server", role); err != nil {

@@ -23,32 +23,35 @@ func respondDenied(w http.ResponseWriter, _ *http.Request) {
 	http.Error(w, `{"errors":["permission denied"]}`, http.StatusForbidden)
 }
 
-// respondQuotaExceeded is a quota that is spent for the next quarter of an hour.
+// respondQuotaExceeded responds with HTTP 429 and tells the client to retry after 15 minutes.
 func respondQuotaExceeded(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set("Retry-After", "900")
 	http.Error(w, `{"errors":["request path quota exceeded"]}`, http.StatusTooManyRequests)
 }
 
-// A retryingDaemon is a daemon whose server always says the same.
+// A retryingDaemon is an omen-agent run process whose server returns the same error for every
+// request.
 type retryingDaemon struct {
 	*fakeServer
-	name        string
-	host        *testnet.Host
-	daemon      *daemon
-	startedAt   time.Time
-	maxRequests func(time.Duration) int // requests in that time
+	name      string
+	host      *testnet.Host
+	daemon    *daemon
+	startedAt time.Time
+	// maxRequests returns the number of requests that the daemon may send in the given time.
+	maxRequests func(time.Duration) int
 }
 
-// startRetryingDaemons starts omen-agent run on hosts of their own, each with a server that
-// counts.
+// startRetryingDaemons starts omen-agent run on one new host per kind of error. Each host has its
+// own fake server, which records the requests.
 func (env *testEnv) startRetryingDaemons(ctx context.Context, t *testing.T) []*retryingDaemon {
 	t.Helper()
 	oneRequest := func(time.Duration) int { return 1 }
 	daemons := []*retryingDaemon{
-		// An active node that has started without the plugin says this too.
+		// An active OpenBao node that started without the plugin also returns 403.
 		{name: "denied", fakeServer: env.startFakeServer(ctx, t, respondDenied), maxRequests: func(elapsed time.Duration) int { return 1 + int(elapsed/time.Minute) }},
 		{name: "quota", fakeServer: env.startFakeServer(ctx, t, respondQuotaExceeded), maxRequests: oneRequest},
-		// For thirty seconds once a second; then not before the minute is over.
+		// The daemon retries once per second for 30 seconds, and then waits for at least the rest
+		// of the minute.
 		{name: "down", fakeServer: env.startFakeServer(ctx, t, respondInternalError), maxRequests: func(elapsed time.Duration) int {
 			return 31 + 31*int(elapsed/time.Minute)
 		}},
@@ -61,7 +64,8 @@ func (env *testEnv) startRetryingDaemons(ctx context.Context, t *testing.T) []*r
 	return daemons
 }
 
-// stopAndCheck counts what was asked since the beginning.
+// stopAndCheck stops the daemon and checks that it sent at least one request and no more than
+// maxRequests.
 func (d *retryingDaemon) stopAndCheck(ctx context.Context, t *testing.T) {
 	t.Helper()
 	requests, elapsed := len(d.requestedPaths()), time.Since(d.startedAt)
@@ -78,14 +82,15 @@ func respondInternalError(w http.ResponseWriter, _ *http.Request) {
 	http.Error(w, `{"errors":["internal error"]}`, http.StatusInternalServerError)
 }
 
-// redirectTo points elsewhere, as a standby does.
+// redirectTo returns a handler that redirects every request to f, as an OpenBao standby node does.
 func redirectTo(f *fakeServer) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		http.Redirect(w, r, f.address+r.URL.Path, http.StatusTemporaryRedirect)
 	}
 }
 
-// A slowFailureCase row is a server that may come back: omen-agent asks it for 30 seconds.
+// A slowFailureCase is a failureCase in which the server might recover, so omen-agent retries for
+// 30 seconds before it fails.
 type slowFailureCase struct {
 	failureCase
 	host   *testHost
@@ -111,9 +116,10 @@ func (c *slowFailureCase) check(ctx context.Context, t *testing.T) {
 	})
 }
 
-// TestRenewalFailsWhileServerIsUnavailable: servers that do not do their work now. The rows wait for them
-// at the same time, each on a host of its own; beside them daemons run that are told the
-// same for ever.
+// TestRenewalFailsWhileServerIsUnavailable checks the error and hint for servers that are failing,
+// redirecting, unreachable or sealed. The cases run concurrently, each on its own host, because
+// each retries for 30 seconds. Meanwhile, the test also checks that daemons limit their request
+// rate when a server keeps returning the same error.
 func TestRenewalFailsWhileServerIsUnavailable(t *testing.T) {
 	ctx, env := sharedEnv(t)
 	redirectTarget := env.startFakeServer(ctx, t, respondInternalError)
@@ -165,7 +171,8 @@ func TestRenewalFailsWhileServerIsUnavailable(t *testing.T) {
 	}
 }
 
-// checkRequested is nil once a path of that kind was asked for.
+// checkRequested returns an error unless the server has received a request whose path satisfies
+// match.
 func (f *fakeServer) checkRequested(match func(path string) bool) error {
 	for _, path := range f.requestedPaths() {
 		if match(path) {

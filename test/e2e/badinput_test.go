@@ -13,19 +13,19 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// A failureCase is one thing that is wrong on the way. bend makes it so and has the
-// test put it right again at its end.
+// A failureCase is one reason for a command to fail, with the expected result. inject causes the
+// problem, and registers a cleanup that undoes it.
 type failureCase struct {
 	name      string
 	inject    func(ctx context.Context, t *testing.T, h *testHost)
 	wantCode  int
-	wantStep  string // the error begins with it
-	wantError string // the cause, in the error
-	wantHint  string // in the hint
+	wantStep  string // prefix of the error message
+	wantError string // substring of the error message
+	wantHint  string // substring of the hint
 }
 
-// badInputCases are those that show at once, on one host in turn. The servers that
-// do not answer are in badserver_test.go.
+// badInputCases are problems that make a renewal fail immediately. They run one after another on
+// the same host. Misbehaving servers are covered in badserver_test.go.
 var badInputCases = []failureCase{
 	{"configuration with an unknown key", withConfigChange(`role      = "keylime"`, "role = \"keylime\"\nskip_verify = true"),
 		2, "/etc/omen-agent/agent.toml:6", `unknown key "openbao.skip_verify"`, "remove the line"},
@@ -85,7 +85,8 @@ var badInputCases = []failureCase{
 		7, "install", "another omen-agent is installing", "wait for it"},
 }
 
-// enableLegacyTimer enables the renewal that the seed has.
+// enableLegacyTimer installs and enables the systemd timer that renewed the certificates before
+// Omen, until the test ends.
 func enableLegacyTimer(ctx context.Context, t *testing.T, h *testHost) {
 	t.Helper()
 	const link = "/etc/systemd/system/timers.target.wants/renew-keylime-certs.timer"
@@ -100,9 +101,10 @@ func enableLegacyTimer(ctx context.Context, t *testing.T, h *testHost) {
 	withShellCommand("ln -s "+testnet.SeedTimerFile+" "+link, "rm "+link)(ctx, t, h)
 }
 
-// TestFailedRenewalKeepsInstalledCertificate: whatever is wrong, omen-agent ends with a clear error, and the
-// certificate of before is in place and served. The renewal of before Omen, still enabled,
-// is nothing wrong: status names it.
+// TestFailedRenewalKeepsInstalledCertificate checks that, for each of badInputCases, omen-agent
+// exits with a clear error and the previous certificate is still installed and served. It also
+// checks that an enabled legacy renewal timer does not prevent a renewal, and that status reports
+// the timer.
 func TestFailedRenewalKeepsInstalledCertificate(t *testing.T) {
 	t.Parallel()
 	ctx, env := sharedEnv(t)
@@ -126,7 +128,8 @@ func TestFailedRenewalKeepsInstalledCertificate(t *testing.T) {
 	h.checkServesInstalled(ctx, t)
 }
 
-// renewAndCheck runs one renewal and holds what is left behind against what was there.
+// renewAndCheck runs one renewal and checks its result. It also checks that the files on disk and
+// the served certificate are unchanged.
 func (c failureCase) renewAndCheck(ctx context.Context, t *testing.T, h *testHost) {
 	t.Helper()
 	files, leaf := snapshotInstallDirs(t, h.Host), h.servedCertificate(ctx, t)
@@ -135,7 +138,7 @@ func (c failureCase) renewAndCheck(ctx context.Context, t *testing.T, h *testHos
 	h.checkServes(ctx, t, leaf)
 }
 
-// checkResult wants exit code, error and hint of a result.
+// checkResult checks the exit code, the error message and the hint in result.
 func (c failureCase) checkResult(t *testing.T, result testnet.Result) {
 	t.Helper()
 	if result.Code != c.wantCode {
@@ -153,7 +156,8 @@ func (c failureCase) checkResult(t *testing.T, result testnet.Result) {
 	}
 }
 
-// lineWithPrefix is the rest of the one line that begins so, or nothing.
+// lineWithPrefix returns the remainder of the line in text that starts with prefix. It returns ""
+// unless there is exactly one such line.
 func lineWithPrefix(text, prefix string) string {
 	var matches []string
 	for line := range strings.Lines(text) {
@@ -167,12 +171,13 @@ func lineWithPrefix(text, prefix string) string {
 	return matches[0]
 }
 
-// withConfigChange bends agent.toml.
+// withConfigChange returns an inject function that replaces old with replacement in agent.toml.
 func withConfigChange(old, replacement string) func(context.Context, *testing.T, *testHost) {
 	return func(_ context.Context, t *testing.T, h *testHost) { h.changeConfig(t, old, replacement) }
 }
 
-// withShellCommand runs one command line on the host, and another at the end of the test.
+// withShellCommand returns an inject function that runs the setup command on the host, and runs the
+// cleanup command when the test ends.
 func withShellCommand(setup, cleanup string) func(context.Context, *testing.T, *testHost) {
 	return func(ctx context.Context, t *testing.T, h *testHost) {
 		t.Helper()
@@ -181,7 +186,8 @@ func withShellCommand(setup, cleanup string) func(context.Context, *testing.T, *
 	}
 }
 
-// withRoleChange has an administrator change the host's PKI role for servers.
+// withRoleChange returns an inject function that changes fields of the host's PKI role for server
+// certificates.
 func withRoleChange(changes map[string]any) func(context.Context, *testing.T, *testHost) {
 	return func(ctx context.Context, t *testing.T, h *testHost) {
 		t.Helper()

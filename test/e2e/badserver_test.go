@@ -19,16 +19,17 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// A fakeServer is a server in OpenBao's place: on spire, with OpenBao's own
-// certificate, at another port.
+// A fakeServer is an HTTPS server that replaces OpenBao in a test. It listens on another port of
+// the host spire, and uses OpenBao's TLS certificate.
 type fakeServer struct {
-	address string // https://spire.funlab.casa:PORT
+	address string // URL of the form https://spire.funlab.casa:PORT
 
 	mu    sync.Mutex
-	paths []string // paths, in order
+	paths []string // request paths in order of arrival
 }
 
-// startFakeServer starts a fake that ends with the test.
+// startFakeServer starts a fakeServer that passes all requests to handler. The server stops when
+// the test ends.
 func (env *testEnv) startFakeServer(ctx context.Context, t *testing.T, handler http.HandlerFunc) *fakeServer {
 	t.Helper()
 	f := &fakeServer{}
@@ -55,14 +56,15 @@ func (env *testEnv) baoKeyPair(t *testing.T) tls.Certificate {
 	return must.Get(tls.X509KeyPair(certificate, key))(t)
 }
 
-// requestedPaths are the paths that were asked for.
+// requestedPaths returns the paths of the requests received so far.
 func (f *fakeServer) requestedPaths() []string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return append([]string(nil), f.paths...)
 }
 
-// proxyExceptSign hands everything but the sign calls on to OpenBao.
+// proxyExceptSign returns a handler that passes sign requests to signHandler, and forwards all
+// other requests to the real OpenBao.
 func (env *testEnv) proxyExceptSign(t *testing.T, signHandler http.HandlerFunc) http.HandlerFunc {
 	t.Helper()
 	caPEM := must.Get(env.Spire.ReadFile(testnet.BaoCAFile))(t)
@@ -82,7 +84,7 @@ func respondHTML(w http.ResponseWriter, _ *http.Request) {
 	_, _ = w.Write([]byte("<html>Welcome!</html>"))
 }
 
-// respondOversized is JSON without an end.
+// respondOversized writes 4 MiB of unterminated JSON.
 func respondOversized(w http.ResponseWriter, _ *http.Request) {
 	_, _ = w.Write([]byte(`{"data":{"certificate":"`))
 	for range 1024 {
@@ -90,13 +92,14 @@ func respondOversized(w http.ResponseWriter, _ *http.Request) {
 	}
 }
 
-// respondEmptyData is a reply without what was asked for.
+// respondEmptyData writes valid JSON that lacks the expected fields.
 func respondEmptyData(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte(`{"data":{}}`)) }
 
-// TestRenewalFailsOnMalformedResponse: what OpenBao would never say ends a renewal at once.
+// TestRenewalFailsOnMalformedResponse checks that a renewal fails immediately on a response that
+// OpenBao would never send.
 //
-// It runs alone: it changes the auth method's configuration, and each login of
-// another test would have to start over.
+// The test is not parallel because it changes the auth method's configuration, which would force
+// the logins of other tests to restart.
 func TestRenewalFailsOnMalformedResponse(t *testing.T) {
 	ctx, env := sharedEnv(t)
 	h := env.addHost(ctx, t, "garbage", testnet.Agent)
@@ -124,7 +127,8 @@ func TestRenewalFailsOnMalformedResponse(t *testing.T) {
 	}
 }
 
-// TestUnknownCAHintShowsFingerprint: the hint has the fingerprint of what was served.
+// TestUnknownCAHintShowsFingerprint checks that the hint for an untrusted server contains the
+// fingerprint and issuer of the server's certificate, and the path of the CA file.
 func TestUnknownCAHintShowsFingerprint(t *testing.T) {
 	t.Parallel()
 	ctx, env := sharedEnv(t)

@@ -23,11 +23,12 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// A hostIdentity is a host with what it may be called.
+// A hostIdentity is a host together with the names and the address that it may have in its
+// certificates.
 type hostIdentity struct {
 	host     *testnet.Host
 	names    testnet.HostNames
-	dnsNames []string // its own, for servers
+	dnsNames []string // names allowed in server certificates
 	ip       string
 }
 
@@ -35,15 +36,15 @@ func newHostIdentity(h *testnet.Host, names testnet.HostNames) hostIdentity {
 	return hostIdentity{host: h, names: names, dnsNames: names.Server, ip: names.Address[0]}
 }
 
-// TestHostCannotObtainAnotherHostsNames: a host that has proven itself tries every way to a
-// certificate with another host's name or address, against the real server.
-// Two of the hosts have names that begin as a third one's does.
+// TestHostCannotObtainAnotherHostsNames checks that an authenticated host cannot get a certificate
+// with another host's name or address from the real OpenBao. The host names spi, spire and spire2
+// are prefixes of each other, which exposes policies that match by prefix.
 func TestHostCannotObtainAnotherHostsNames(t *testing.T) {
 	t.Parallel()
 	ctx, env := sharedEnv(t)
 	spire, auth := newHostIdentity(env.Spire, testnet.StoryNames()[0]), newHostIdentity(env.Auth, testnet.StoryNames()[1])
 	shortHost, longHost := env.addHost(ctx, t, "spi", testnet.Agent), env.addHost(ctx, t, "spire2", testnet.Agent)
-	// Names around another host's: below it, beginning as it, ending as it.
+	// Give spire2 names that resemble spire's: a subdomain, a prefix and a suffix.
 	longHost.names.Server = append(longHost.names.Server, "x.verifier.keylime.funlab.casa", "verifier.keylime.funlab.cas", "er.keylime.funlab.casa")
 	must.OK(t, env.World.Bao.AllowNames(ctx, longHost.names))
 	spi, spire2 := newHostIdentity(shortHost.Host, shortHost.names), newHostIdentity(longHost.Host, longHost.names)
@@ -63,12 +64,13 @@ func TestHostCannotObtainAnotherHostsNames(t *testing.T) {
 	}
 }
 
-// An impersonation is one host's try to be another, with the token of its own login.
+// An impersonation is an attempt by one host to get a certificate for another host, using the token
+// from its own login.
 type impersonation struct {
 	env              *testEnv
 	attacker, victim hostIdentity
 	client           *api.Client
-	usage            string // of the PKI role that is asked: server or client
+	usage            string // PKI role to use: "server" or "client"
 }
 
 func (im *impersonation) signPath() string {
@@ -79,7 +81,8 @@ func (im *impersonation) signPath() string {
 	return mount + "/sign/" + im.attacker.host.Name + "." + im.usage
 }
 
-// checkOwnNamesAllowed shows that the way is open for what the host may be called.
+// checkOwnNamesAllowed checks that the attacker can get a certificate for its own names. Otherwise
+// the rejections in the other checks would prove nothing.
 func (im *impersonation) checkOwnNamesAllowed(ctx context.Context, t *testing.T) {
 	t.Helper()
 	csr := newCSR(t, x509.CertificateRequest{
@@ -95,7 +98,8 @@ func (im *impersonation) checkOwnNamesAllowed(ctx context.Context, t *testing.T)
 	}
 }
 
-// checkOtherPathsDenied are the ways that are not this host's.
+// checkOtherPathsDenied checks that the attacker's token is denied on the victim's roles, on all
+// other signing endpoints, and on administrative paths.
 func (im *impersonation) checkOtherPathsDenied(ctx context.Context, t *testing.T) {
 	t.Helper()
 	attackerName, victimName := im.attacker.host.Name, im.victim.host.Name
@@ -129,7 +133,8 @@ func (im *impersonation) checkOtherPathsDenied(ctx context.Context, t *testing.T
 	}
 }
 
-// checkRoleLimits asks the host's own role for what is not the host's.
+// checkRoleLimits requests the victim's names from the attacker's own PKI role, both through
+// request parameters and through CSRs.
 func (im *impersonation) checkRoleLimits(ctx context.Context, t *testing.T) {
 	t.Helper()
 	im.checkExtraParameters(ctx, t)
@@ -142,8 +147,9 @@ func (im *impersonation) checkRoleLimits(ctx context.Context, t *testing.T) {
 	t.Logf("%s: %d of %d requests refused, the others stripped to its own names", im.usage, len(requests)-issued, len(requests))
 }
 
-// checkExtraParameters ask for names beside an honest request: the policy lets none pass,
-// and the role refuses them even to one whom no policy holds.
+// checkExtraParameters sends a valid CSR together with parameters that request additional names or
+// usages. The host's policy must deny each request. The PKI role must also reject or ignore the
+// parameters when an administrator, who is not bound by that policy, sends them.
 func (im *impersonation) checkExtraParameters(ctx context.Context, t *testing.T) {
 	t.Helper()
 	csr := newCSR(t, x509.CertificateRequest{Subject: pkix.Name{CommonName: im.attacker.dnsNames[0]}, DNSNames: im.attacker.dnsNames[:1]})
@@ -166,8 +172,9 @@ func (im *impersonation) checkExtraParameters(ctx context.Context, t *testing.T)
 	}
 }
 
-// submitCSR asks for what a CSR says. That is the role's to judge: the policy lets
-// every CSR pass.
+// submitCSR sends csr to the attacker's PKI role, checks the response, and reports whether a
+// certificate was issued. The policy does not inspect CSRs, so any rejection must come from the
+// role.
 func (im *impersonation) submitCSR(ctx context.Context, t *testing.T, csr namedCSR) (issued bool) {
 	t.Helper()
 	leaf, err := im.requestCertificate(ctx, im.client, im.signPath(), map[string]any{"csr": csr.pem})
@@ -178,8 +185,8 @@ func (im *impersonation) submitCSR(ctx context.Context, t *testing.T, csr namedC
 	return err == nil
 }
 
-// checkResponse wants a refusal, or a certificate with nothing in it but the attacker's
-// own names, and one usage.
+// checkResponse checks that a request was either rejected, or produced a certificate that has only
+// the attacker's own names and exactly one extended key usage.
 func (im *impersonation) checkResponse(t *testing.T, label any, leaf *x509.Certificate, err error) {
 	t.Helper()
 	if err != nil {
@@ -214,7 +221,8 @@ func (im *impersonation) checkResponse(t *testing.T, label any, leaf *x509.Certi
 	}
 }
 
-// requestCertificate gives the certificate of an answer, nil where it holds none.
+// requestCertificate writes body to path and returns the certificate in the response. It returns
+// nil if the response is empty.
 func (im *impersonation) requestCertificate(ctx context.Context, client *api.Client, path string, body map[string]any) (*x509.Certificate, error) {
 	secret, err := client.Logical().WriteWithContext(ctx, path, body)
 	if err != nil || secret == nil {
@@ -233,7 +241,7 @@ func isDenied(err error) bool {
 	return errors.As(err, &respErr) && respErr.StatusCode == 403
 }
 
-// newCSR is a PEM request for a template, over a key of its own.
+// newCSR returns a PEM-encoded CSR for template, signed with a new key.
 func newCSR(t *testing.T, template x509.CertificateRequest) string {
 	t.Helper()
 	key := must.Get(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))(t)
@@ -249,7 +257,7 @@ func parseIPs(list ...string) []net.IP {
 	return out
 }
 
-// convertViaJSON passes a value through JSON into another.
+// convertViaJSON marshals src to JSON and unmarshals the result into dst.
 func convertViaJSON(t *testing.T, src, dst any) {
 	t.Helper()
 	must.OK(t, json.Unmarshal(must.Get(json.Marshal(src))(t), dst))

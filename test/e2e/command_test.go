@@ -13,7 +13,7 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// renewOutput is what omen-agent --output json renew prints.
+// renewOutput is the output of omen-agent --output json renew.
 type renewOutput struct {
 	Host         string         `json:"host"`
 	Generation   int            `json:"generation"`
@@ -36,7 +36,8 @@ func renewJSON(ctx context.Context, t *testing.T, h *testnet.Host, args ...strin
 	return output
 }
 
-// addCertificates has the host ask for more, of its own name, that no service reads.
+// addCertificates rewrites agent.toml with n additional certificates. They use the host's own name,
+// and no service reads them.
 func (h *testHost) addCertificates(n int) error {
 	text := h.AgentTOML(h.certificates)
 	for i := range n {
@@ -50,8 +51,9 @@ func (h *testHost) addCertificates(n int) error {
 	return h.WriteFile(testnet.AgentConfig, []byte(text), 0o644)
 }
 
-// TestRenewalUsesOneTPMCommand: a renewal of keys in files, of a host whose AK is pinned and
-// persisted, costs its TPM one command, however many certificates it is about.
+// TestRenewalUsesOneTPMCommand checks that a renewal sends a single TPM command, regardless of the
+// number of certificates. This holds if the keys are plain files, and the host's AK is pinned in
+// OpenBao and persisted in the TPM.
 func TestRenewalUsesOneTPMCommand(t *testing.T) {
 	t.Parallel()
 	ctx, env := sharedEnv(t)

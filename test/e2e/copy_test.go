@@ -11,8 +11,9 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// TestDaemonRenewsAfterDiskIsCloned: the disk of a machine, keys in files and all, beside the TPM of another
-// one. omen-agent run says so, and has it renewed at once as the machine that it is.
+// TestDaemonRenewsAfterDiskIsCloned runs the disk of one host, including its key files, with the
+// TPM of another host. omen-agent run must log that the TPM has changed, and renew immediately
+// under the identity of the new TPM.
 func TestDaemonRenewsAfterDiskIsCloned(t *testing.T) {
 	t.Parallel()
 	ctx, env := sharedEnv(t)

@@ -21,14 +21,15 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// A snapshotHost is a host with one served certificate set, which can be reset to a snapshot.
+// A snapshotHost is a host with one served certificate set. Tests can save its state, damage it,
+// and restore it.
 type snapshotHost struct {
 	*testHost
 	setName                 string            // name of the set's directory in the state directory
 	certPath                string            // path of the certificate that the service reads
 	originals               map[string]string // files from before the first renewal, by path
-	unsealedPaths           []string          // files that unseal must bring back after a reboot
-	stopServer, startServer func(*testing.T)  // the service
+	unsealedPaths           []string          // files that unseal must restore after a reboot
+	stopServer, startServer func(*testing.T)  // stop and start the TLS service
 }
 
 func (h *snapshotHost) shell(t *testing.T, script string, args ...string) {
@@ -36,7 +37,7 @@ func (h *snapshotHost) shell(t *testing.T, script string, args ...string) {
 	must.Get(h.Must(t.Context(), "sh", append([]string{"-ec", script, "sh"}, args...)...))(t)
 }
 
-// snapshotDirs are all directories that a renewal changes.
+// snapshotDirs lists all directories that a renewal changes.
 const snapshotDirs = "var/lib/omen-agent run/omen-agent etc/web etc/keylime etc/ssl/omen"
 
 func (h *snapshotHost) saveSnapshot(t *testing.T) {
@@ -56,8 +57,9 @@ func (h *snapshotHost) installedLeaf(t *testing.T) *x509.Certificate {
 	return must.Get(keypair.ParseCertificates(must.Get(h.ReadFile(h.certPath))(t)))(t)[0]
 }
 
-// Files of the web server. The reload command creates reloadRequestFile. It fails once if failReloadFile
-// exists, and kills the process whose PID is in killOnReloadFile.
+// These constants describe the fake web server. Its reload command, reloadScript, writes a new
+// value to reloadRequestFile. The command fails once if failReloadFile exists. If killOnReloadFile
+// exists, the command kills the process whose PID is in that file.
 const (
 	webCertificate    = "/etc/web/tls/web.crt"
 	webKey            = "/etc/web/tls/web.key"
@@ -68,12 +70,12 @@ const (
 		"; if [ -e " + killOnReloadFile + " ]; then kill -9 $(cat " + killOnReloadFile + "); rm " + killOnReloadFile + "; fi"
 )
 
-// A webServer is a TLS server that reads a host's certificate files again after each reload request.
+// A webServer is a TLS server that rereads a host's certificate files after each reload request.
 type webServer struct {
 	host *testnet.Host
 
 	mu          sync.Mutex
-	lastRequest string // the last one that it has handled
+	lastRequest string // content of reloadRequestFile at the last reload
 	pair        tls.Certificate
 }
 
@@ -85,7 +87,8 @@ func (s *webServer) getCertificate(*tls.ClientHelloInfo) (*tls.Certificate, erro
 		s.lastRequest = string(request)
 		chain, _ := s.host.ReadFile(webCertificate)
 		key, _ := s.host.ReadFile(webKey)
-		if pair, err := tls.X509KeyPair(chain, key); err == nil { // otherwise it keeps what it has
+		// If the files are invalid, keep serving the previous certificate.
+		if pair, err := tls.X509KeyPair(chain, key); err == nil {
 			s.pair = pair
 		}
 	}
@@ -102,7 +105,7 @@ func startWebServer(t *testing.T, h *testHost) *webServer {
 	return s
 }
 
-// webServerTOML returns the certificate of the web server in agent.toml.
+// webServerTOML returns the [[certificate]] table of agent.toml for the fake web server.
 func webServerTOML(h *testHost, keyMode string) string {
 	return fmt.Sprintf(`
 [[certificate]]
@@ -120,8 +123,8 @@ reload = ["/bin/sh", "-c", %q]
 `, keyMode, h.names.Server[0], h.address, reloadScript)
 }
 
-// serveWeb starts a web server with a certificate from another CA, and configures omen-agent to
-// replace that certificate. The text of more is appended to agent.toml.
+// serveWeb starts a web server with a certificate from an unrelated CA, and configures omen-agent
+// to replace that certificate. extraConfig is appended to agent.toml.
 func serveWeb(t *testing.T, base *testHost, keyMode, extraConfig string) *snapshotHost {
 	t.Helper()
 	base.address = base.IP + ":8443"
@@ -143,8 +146,8 @@ func serveWeb(t *testing.T, base *testHost, keyMode, extraConfig string) *snapsh
 	return h
 }
 
-// newWebSnapshotHost returns a host whose key is in a file. Its state has the original files, two
-// generations, and one that was rolled back.
+// newWebSnapshotHost returns a host whose key is a plain file. Its state directory contains the
+// original files, two generations, and one generation that was rolled back.
 func newWebSnapshotHost(ctx context.Context, t *testing.T, env *testEnv, name string) *snapshotHost {
 	t.Helper()
 	h := serveWeb(t, env.addHost(ctx, t, name, testnet.Tenant), "file", "")

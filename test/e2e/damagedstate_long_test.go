@@ -17,9 +17,9 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// TestRenewalSurvivesAllDamagedState damages each entry of the state directory in each way. Status
-// may say OK only if that is true, the next renewals must be served, and uninstall must restore the
-// original files.
+// TestRenewalSurvivesAllDamagedState applies each kind of damage to each entry of the state
+// directory. Afterwards, status may report OK only if the host is really healthy, the next renewals
+// must be served, and uninstall must restore the original files.
 func TestRenewalSurvivesAllDamagedState(t *testing.T) {
 	for name, newHost := range map[string]func(*testing.T) *snapshotHost{
 		"file": func(t *testing.T) *snapshotHost {
@@ -38,11 +38,12 @@ func TestRenewalSurvivesAllDamagedState(t *testing.T) {
 	}
 }
 
-// aclReadableByUID1 is the ACL user::rw-,user:1:r--,group::---,mask::r--,other::--- as Linux stores it.
+// aclReadableByUID1 is the ACL user::rw-,user:1:r--,group::---,mask::r--,other::--- in the binary
+// format of the extended attribute system.posix_acl_access.
 const aclReadableByUID1 = "\x02\x00\x00\x00" + "\x01\x00\x06\x00\xff\xff\xff\xff" + "\x02\x00\x04\x00\x01\x00\x00\x00" +
 	"\x04\x00\x00\x00\xff\xff\xff\xff" + "\x10\x00\x04\x00\xff\xff\xff\xff" + "\x20\x00\x00\x00\xff\xff\xff\xff"
 
-// newSealedSnapshotHost returns a host with a sealed key that has an ACL, and with a secret.
+// newSealedSnapshotHost returns a host that has a secret, and a sealed key with an ACL.
 func newSealedSnapshotHost(t *testing.T) *snapshotHost {
 	t.Helper()
 	base := newSecretHost(t, "damaged-sealed", false).testHost
@@ -55,7 +56,8 @@ func newSealedSnapshotHost(t *testing.T) *snapshotHost {
 }
 
 // newInterruptedSnapshotHost returns a host whose first renewal was not verified, and whose second
-// was killed during the reload. Its state has a journal and a list of unverified certificates.
+// renewal was killed during the reload. Its state directory contains an install journal and a list
+// of unverified certificates.
 func newInterruptedSnapshotHost(t *testing.T) *snapshotHost {
 	t.Helper()
 	ctx, env := sharedEnv(t)
@@ -68,7 +70,7 @@ func newInterruptedSnapshotHost(t *testing.T) *snapshotHost {
 	return h
 }
 
-// newKeylimeSnapshotHost returns a host with a Keylime agent, whose key is sealed.
+// newKeylimeSnapshotHost returns a host that runs a Keylime agent with a sealed key.
 func newKeylimeSnapshotHost(t *testing.T) *snapshotHost {
 	t.Helper()
 	ctx, env := sharedEnv(t)

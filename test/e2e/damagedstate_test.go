@@ -17,24 +17,26 @@ import (
 
 const (
 	stateDir      = "/var/lib/omen-agent"
-	repairCommand = "omen-agent renew" // the remedy for all damage
+	repairCommand = "omen-agent renew" // repairs every kind of damage
 )
 
-// damageScripts are shell commands that damage the file, directory or symlink $1.
+// damageScripts maps each kind of damage to a shell script that applies it to the file, directory
+// or symlink $1.
 var damageScripts = map[string]string{
 	"delete":    `rm -r "$1"`,
 	"truncate":  `if [ -L "$1" ]; then rm "$1"; fi; if [ -d "$1" ]; then find "$1" -mindepth 1 -delete; else : >"$1"; fi`,
 	"garbage":   `if [ -L "$1" ] || [ -d "$1" ]; then rm -r "$1"; fi; yes "$(printf 'garbage\377')" | head -c 700 >"$1"`,
 	"directory": `rm -r "$1" && mkdir -p "$1/inner" && echo stray >"$1/inner/file"`,
 	"copy":      `cp -RL "$1" "$1.copy" && rm -r "$1" && mv "$1.copy" "$1"`,
-	"archive":   `cp -aL "$1" "$1.copy" && rm -r "$1" && mv "$1.copy" "$1"`, // also hard-links the copies of one file
+	"archive":   `cp -aL "$1" "$1.copy" && rm -r "$1" && mv "$1.copy" "$1"`, // also hard-links the copies of the same file
 	"dangling":  `ln -sfn /nowhere "$1"`,
 }
 
 // A damageCase is one kind of damage to one entry of the state directory.
 type damageCase struct{ path, damage string }
 
-// allDamageCases walks the state directory, so that it also covers files that are added later.
+// allDamageCases returns all applicable cases for name and the entries below it. It walks the real
+// directory, so that files added by later versions are covered too.
 func (h *snapshotHost) allDamageCases(t *testing.T, name string) (cases []damageCase) {
 	t.Helper()
 	info := must.Get(h.Lstat(name))(t)
@@ -52,7 +54,8 @@ func (h *snapshotHost) allDamageCases(t *testing.T, name string) (cases []damage
 	return cases
 }
 
-// TestRenewalSurvivesDamagedState runs a few rows of TestRenewalSurvivesAllDamagedState.
+// TestRenewalSurvivesDamagedState runs a small subset of the cases of
+// TestRenewalSurvivesAllDamagedState.
 func TestRenewalSurvivesDamagedState(t *testing.T) {
 	t.Parallel()
 	ctx, env := sharedEnv(t)
@@ -65,7 +68,8 @@ func TestRenewalSurvivesDamagedState(t *testing.T) {
 	})
 }
 
-// runDamageCases applies each row twice to the host as it is now: before renewals, and before an uninstall.
+// runDamageCases takes a snapshot of the host and runs two subtests from that snapshot for each
+// case. The first applies the damage and renews. The second applies the damage and uninstalls.
 func (h *snapshotHost) runDamageCases(t *testing.T, cases []damageCase) {
 	h.saveSnapshot(t)
 	for _, tc := range cases {
@@ -82,7 +86,9 @@ func (h *snapshotHost) runDamageCases(t *testing.T, cases []damageCase) {
 				}
 			}
 			h.checkRenewal(t)
-			h.checkRenewal(t) // this one prunes the generation that was current
+			// The second renewal prunes the generation that was current when the damage was
+			// applied.
+			h.checkRenewal(t)
 			if status := h.status(t); status.Level != "none" {
 				t.Errorf("status after the renewals: %+v", status)
 			}
@@ -102,7 +108,8 @@ func (h *snapshotHost) applyDamage(t *testing.T, tc damageCase) {
 	h.shell(t, damageScripts[tc.damage], tc.path)
 }
 
-// statusSummary is the part of the output of status that says whether the host is healthy.
+// statusSummary is the part of the JSON output of omen-agent status that describes the host's
+// health.
 type statusSummary struct {
 	Level  string
 	Alarms []struct{ Kind, Certificate, Reason string }
@@ -124,8 +131,8 @@ func (h *snapshotHost) status(t *testing.T) statusSummary {
 	return hostStatus(t.Context(), t, h.testHost)
 }
 
-// checkHealthy checks what OK promises: the port presents the installed certificate, and keys and
-// secrets are back after a reboot without OpenBao.
+// checkHealthy checks what the status OK promises: the service presents the installed certificate,
+// and keys and secrets can be unsealed after a reboot without contacting OpenBao.
 func (h *snapshotHost) checkHealthy(t *testing.T, when string) {
 	t.Helper()
 	if !h.servedCertificate(t.Context(), t).Equal(h.installedLeaf(t)) {
@@ -153,8 +160,8 @@ func (h *snapshotHost) checkRenewal(t *testing.T) {
 	}
 }
 
-// checkUninstall checks that uninstall succeeds, and restores each original file whose stored copy
-// the row has left alone.
+// checkUninstall checks that uninstall succeeds, and that it restores every original file whose
+// backup was not destroyed by tc.
 func (h *snapshotHost) checkUninstall(t *testing.T, tc damageCase) {
 	t.Helper()
 	destroyed := func(name string) bool {
@@ -169,7 +176,8 @@ func (h *snapshotHost) checkUninstall(t *testing.T, tc damageCase) {
 		result = runAgent(t.Context(), t, h.Host, "uninstall")
 	}
 	stateLost := destroyed(path.Join(stateDir, h.setName)) && strings.Contains(result.Stderr, "not installed")
-	// Without the record "found", uninstall restarts a Keylime agent that had no certificate and did not run.
+	// Without the state file "found", uninstall tries to restart a Keylime agent that originally
+	// had no certificate and was not running.
 	cannotStart := h.setName == "keylime" && destroyed(stateDir+"/keylime/found") && strings.Contains(result.Stderr, "service is not running")
 	if result.Code != 0 && !stateLost && !cannotStart {
 		t.Fatal(result.Unexpected(h.Host, 0))

@@ -16,8 +16,9 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// TestDoctorPassesOnHealthyHosts: on the hosts of the story, where all works, the doctor finds no problem
-// and looks at everything that there is; what it warns of is what this world is weak in.
+// TestDoctorPassesOnHealthyHosts checks that doctor finds no problem on the two Keylime hosts, and
+// skips only the checks that do not apply to them. It may warn only about known weaknesses of the
+// test environment, such as the software TPM.
 func TestDoctorPassesOnHealthyHosts(t *testing.T) {
 	ctx, env := sharedEnv(t)
 	for _, h := range []*testnet.Host{env.Spire, env.Auth} {
@@ -27,7 +28,8 @@ func TestDoctorPassesOnHealthyHosts(t *testing.T) {
 		}
 		var results []doctor.Result
 		must.OK(t, json.Unmarshal([]byte(result.Stdout), &results))
-		allowedWarnings := []string{"keylime-agent-identity", "tpm-software", "tpm-measurements", "tpm-event-log", "memory"} // the last where the machine swaps
+		// The memory check warns if the machine that runs the test uses swap.
+		allowedWarnings := []string{"keylime-agent-identity", "tpm-software", "tpm-measurements", "tpm-event-log", "memory"}
 		notApplicable := []string{"keylime-units", "spire-server", "agent-service", "unseal-service", "daemon-reload", "metrics-textfile", "sinks", "workload-api", "secrets", "alarm"}
 		if h == env.Spire {
 			notApplicable = append(notApplicable, "keylime-agent-version", "keylime-agent-address", "keylime-agent-identity")
@@ -42,7 +44,8 @@ func TestDoctorPassesOnHealthyHosts(t *testing.T) {
 	}
 }
 
-// runDoctor are the problems that the doctor finds, by check, and its exit code.
+// runDoctor runs command with the arguments --output json doctor. It returns the exit code and the
+// hints of the failed checks, keyed by check name.
 func runDoctor(ctx context.Context, t *testing.T, h *testnet.Host, command ...string) (problems map[string]string, code int) {
 	t.Helper()
 	result := must.Get(h.Run(ctx, command[0], append(command[1:], "--output", "json", "doctor")...))(t)
@@ -57,8 +60,8 @@ func runDoctor(ctx context.Context, t *testing.T, h *testnet.Host, command ...st
 	return problems, result.Code
 }
 
-// TestDoctorReportsOnlyRootCause: where one thing is wrong with a host that works, the doctor
-// finds that, and nothing wrong with what only cannot be looked at.
+// TestDoctorReportsOnlyRootCause breaks one thing at a time on a healthy host. Doctor must report
+// that problem, and must not report the checks that merely cannot run because of it.
 func TestDoctorReportsOnlyRootCause(t *testing.T) {
 	ctx, env := sharedEnv(t)
 	const program = "/usr/bin/omen-agent"

@@ -15,9 +15,9 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// TestRenewalRejectsOldKeylimeAgent: an agent older than rust-keylime 0.2.9 would fail every quote
-// with an EC key, so that it is not given one. The stand-in claims what the
-// versions claim.
+// TestRenewalRejectsOldKeylimeAgent checks that omen-agent does not install an EC key for a
+// rust-keylime agent older than 0.2.9, which would then fail every quote. The fake Keylime agent
+// reports the API versions of the release that it imitates.
 func TestRenewalRejectsOldKeylimeAgent(t *testing.T) {
 	t.Parallel()
 	ctx, env := sharedEnv(t)
@@ -54,15 +54,16 @@ func TestRenewalRejectsOldKeylimeAgent(t *testing.T) {
 	})
 }
 
-// setAgentVersion configures agent_version, "" for none.
+// setAgentVersion sets agent_version in agent.toml. An empty version removes the setting.
 func (h *testHost) setAgentVersion(t *testing.T, version string) {
 	t.Helper()
 	h.certificates[0].AgentVersion = version
 	must.OK(t, h.WriteAgentConfig(h.certificates))
 }
 
-// startFakeAgent starts the stand-in as people do before mTLS, with these API
-// versions; "mtls" starts it as Keylime ships it; "" starts nothing.
+// startFakeAgent starts the fake Keylime agent without mTLS, reporting the given comma-separated
+// API versions. If versions is "mtls", the agent starts with mTLS, which is Keylime's default. If
+// versions is empty, startFakeAgent starts nothing and returns nil.
 func (h *testHost) startFakeAgent(ctx context.Context, t *testing.T, versions string) *testnet.Process {
 	t.Helper()
 	if versions == "" {
@@ -81,7 +82,7 @@ func (h *testHost) startFakeAgent(ctx context.Context, t *testing.T, versions st
 	return process
 }
 
-// setMTLS says in agent.conf whether the agent demands TLS.
+// setMTLS sets enable_agent_mtls in Keylime's agent.conf.
 func (h *testHost) setMTLS(t *testing.T, enabled bool) {
 	t.Helper()
 	const name = "/etc/keylime/agent.conf"
@@ -95,7 +96,8 @@ func (h *testHost) setMTLS(t *testing.T, enabled bool) {
 	must.OK(t, h.WriteFile(name, []byte(strings.Join(lines, "")), 0o644))
 }
 
-// writeSelfSignedCert makes the files that the agent makes for itself by default.
+// writeSelfSignedCert creates the key and the self-signed certificate that a real Keylime agent
+// generates by default.
 func (h *testHost) writeSelfSignedCert(ctx context.Context, t *testing.T) {
 	t.Helper()
 	must.Get(h.Must(ctx, "sh", "-ec", `cd /var/lib/keylime && mkdir -p cv_ca
@@ -104,11 +106,12 @@ cp server-cert.crt cv_ca/cacert.crt
 chown -R keylime .`))(t)
 }
 
-// checkUntouched wants nothing written and the agent as it was.
+// checkUntouched checks that omen-agent installed nothing, and that the Keylime agent process, if
+// any, is still running.
 func (h *testHost) checkUntouched(ctx context.Context, t *testing.T, before fileSnapshot, process *testnet.Process) {
 	t.Helper()
 	after := snapshotPersistentFiles(t, h.Host)
-	delete(after, "/etc/keylime/agent.conf") // the test writes that
+	delete(after, "/etc/keylime/agent.conf") // written by the test itself
 	delete(before, "/etc/keylime/agent.conf")
 	for name := range after {
 		if before[name] == "" && strings.HasPrefix(name, "/var/lib/omen-agent") {
@@ -129,8 +132,8 @@ func (h *testHost) checkUntouched(ctx context.Context, t *testing.T, before file
 	}
 }
 
-// TestFakeKeylimeAgentServesVersion: the stand-in answers as the real agents do, or
-// the gate's test would prove nothing.
+// TestFakeKeylimeAgentServesVersion checks that the fake agent responds to /version like the real
+// agents. TestRenewalRejectsOldKeylimeAgent relies on this.
 func TestFakeKeylimeAgentServesVersion(t *testing.T) {
 	t.Parallel()
 	ctx, env := sharedEnv(t)

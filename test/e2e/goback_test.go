@@ -15,7 +15,7 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// snapshotKeylimeDir is all of /etc/keylime as somebody has set it up.
+// snapshotKeylimeDir returns a snapshot of /etc/keylime.
 func snapshotKeylimeDir(t *testing.T, h *testnet.Host) fileSnapshot {
 	t.Helper()
 	all := fileSnapshot{}
@@ -23,8 +23,8 @@ func snapshotKeylimeDir(t *testing.T, h *testnet.Host) fileSnapshot {
 	return all
 }
 
-// convertToManualSetup makes what is installed look as if people had set it up, with no trace of
-// omen-agent.
+// convertToManualSetup makes the installed certificates look as if an operator had set them up
+// manually. It replaces the symlinks with copies, renames the drop-in, and deletes the generations.
 func (h *testHost) convertToManualSetup(ctx context.Context, t *testing.T) {
 	t.Helper()
 	must.Get(h.Must(ctx, "sh", "-ec", `cd /etc/keylime
@@ -34,8 +34,8 @@ mv agent.conf.d/50-omen.conf agent.conf.d/10-hand.conf
 rm -r /etc/ssl/omen /var/lib/omen-agent/keylime /run/omen-agent/keylime`))(t)
 }
 
-// TestRollbackUninstallAndForget: an agent goes back a generation, puts the host back as it was
-// found, and takes its key out of the TPM.
+// TestRollbackUninstallAndForget checks that rollback restores the previous generation, that
+// uninstall restores the original files, and that forget removes omen-agent's key from the TPM.
 func TestRollbackUninstallAndForget(t *testing.T) {
 	t.Parallel()
 	ctx, env := sharedEnv(t)
@@ -82,6 +82,6 @@ func TestRollbackUninstallAndForget(t *testing.T) {
 	if leftover, err := h.TPM.Leaks(); err != nil || len(leftover) > 0 {
 		t.Errorf("left in the TPM: %v, %v", leftover, err)
 	}
-	renew(ctx, t, h.Host, 0) // nothing of it keeps the host from coming again
+	renew(ctx, t, h.Host, 0) // the host can still renew after forget
 	h.checkServesInstalled(ctx, t)
 }

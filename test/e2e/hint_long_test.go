@@ -18,8 +18,8 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// A hintTester is a person who does what the hints of omen-agent say. Commands of bao and omen go to
-// the operator's shell, all others to the host's.
+// A hintTester runs the commands that omen-agent suggests in its hints, as an operator would. It
+// runs bao and omen commands in the operator's shell, and all other commands on the host.
 type hintTester struct {
 	*testHost
 	ctx      context.Context //nolint:containedctx // that of one test
@@ -27,16 +27,17 @@ type hintTester struct {
 	operator *testnet.Operator
 }
 
-// commandTimeout is how long one command may take.
+// commandTimeout limits how long a single command may run.
 const commandTimeout = 2 * time.Minute
 
-// A hintCase brings about one situation, and follows its hint.
+// A hintCase is a named subtest that causes problems and follows the hints for them.
 type hintCase struct {
 	name string
 	run  func(r *hintTester)
 }
 
-// newHintTester makes a world that has only OpenBao and an operator. Hints change what all hosts share.
+// newHintTester creates a private test network that has only OpenBao and an operator. Hint tests
+// cannot use the shared environment, because hints change OpenBao settings that affect all hosts.
 func newHintTester(t *testing.T, start func(context.Context, *testnet.World, *testnet.Host) error) *hintTester {
 	t.Helper()
 	ctx, scenario := exclusiveEnv(t)
@@ -46,7 +47,8 @@ func newHintTester(t *testing.T, start func(context.Context, *testnet.World, *te
 	return &hintTester{testHost: &testHost{Host: scenario.Spire, env: &testEnv{Story: scenario}}, ctx: ctx, t: t, operator: must.Get(scenario.World.NewOperator(ctx))(t)}
 }
 
-// runHintCases gives each row an enrolled host of its own, with the certificates tenant and web.
+// runHintCases runs each case on a new enrolled host that is configured with two certificates,
+// tenant and web.
 func runHintCases(t *testing.T, cases []hintCase) {
 	t.Helper()
 	base := newHintTester(t, func(ctx context.Context, w *testnet.World, h *testnet.Host) error { return w.StartOpenBao(ctx, h, nil) })
@@ -72,25 +74,28 @@ common_name = %q
 folder = "/etc/web/omen"
 `
 
-// subtest plays a part as a test of its own, so that what it has bent is put right at its end.
+// subtest calls run in a subtest, so that the cleanups that it registers run before the caller
+// continues.
 func (r *hintTester) subtest(name string, run func(*hintTester)) {
 	r.t.Helper()
 	r.t.Run(name, func(t *testing.T) { run(&hintTester{r.testHost, r.ctx, t, r.operator}) })
 }
 
-// appendConfig appends lines to agent.toml, whose last table is at first [certificate.files] of web.
+// appendConfig appends lines to agent.toml. Initially, the last table in that file is
+// [certificate.files] of the certificate web.
 func (r *hintTester) appendConfig(lines string) {
 	r.t.Helper()
 	must.OK(r.t, r.WriteFile(testnet.AgentConfig, append(must.Get(r.ReadFile(testnet.AgentConfig))(r.t), lines+"\n"...), 0o644))
 }
 
-// editConfig changes agent.toml by a script of sed.
+// editConfig applies a sed script to agent.toml.
 func (r *hintTester) editConfig(script string) {
 	r.t.Helper()
 	must.Get(r.Must(r.ctx, "sed", "-i", script, testnet.AgentConfig))(r.t)
 }
 
-// tryShell types a line. Lines of the output that were broken for the terminal are joined again.
+// tryShell runs a shell command and returns its output and exit code. It rejoins output lines that
+// were wrapped for the terminal.
 func (r *hintTester) tryShell(command string) (output string, code int) {
 	r.t.Helper()
 	ctx, cancel := context.WithTimeout(r.ctx, commandTimeout)
@@ -104,7 +109,8 @@ func (r *hintTester) tryShell(command string) (output string, code int) {
 	return regexp.MustCompile(`\n {14,}`).ReplaceAllString(result.Stdout+result.Stderr, " "), result.Code
 }
 
-// mustShell types a line that has to succeed and to show these words.
+// mustShell runs a shell command and returns its output. It fails the test unless the command
+// succeeds and its output contains all of wants.
 func (r *hintTester) mustShell(command string, wants ...string) string {
 	r.t.Helper()
 	output, code := r.tryShell(command)
@@ -119,14 +125,15 @@ func (r *hintTester) mustShell(command string, wants ...string) string {
 	return output
 }
 
-// A problem is what a command has printed about one problem.
+// A problem is an error or warning that a command printed, including its hint.
 type problem struct {
 	*hintTester
 	command, message string
-	text             string // from the words on
+	text             string // command output, starting at message
 }
 
-// expectProblem types a line that has to complain with these words.
+// expectProblem runs a shell command and returns the problem that it reports. It fails the test
+// unless the output contains message.
 func (r *hintTester) expectProblem(command, message string) *problem {
 	r.t.Helper()
 	output, _ := r.tryShell(command)
@@ -137,22 +144,24 @@ func (r *hintTester) expectProblem(command, message string) *problem {
 	return &problem{r, command, message, output[index:]}
 }
 
-// expectDoctorProblem is sees for one check of the doctor.
+// expectDoctorProblem is like expectProblem, but runs a single check of omen-agent doctor.
 func (r *hintTester) expectDoctorProblem(check, message string) *problem {
 	r.t.Helper()
 	return r.expectProblem("omen-agent doctor --check "+check, message)
 }
 
-// fillPlaceholders puts values in the place of placeholders, given in pairs.
+// fillPlaceholders replaces placeholders in the hint. The arguments alternate between a placeholder
+// and its value.
 func (p *problem) fillPlaceholders(pairs ...string) *problem {
 	p.text = strings.NewReplacer(pairs...).Replace(p.text)
 	return p
 }
 
-// commandEndPattern is where a sentence goes on after a command.
+// commandEndPattern matches the punctuation or English word that follows a command embedded in a
+// sentence.
 const commandEndPattern = `[;)\n]|[.,]\s|: a |$| \(| (?:and|before|corrects|for|lets|lists|makes|names|on|or|prints|puts|says|shows|takes|to|what|with)\b`
 
-// suggestedCommand returns the first command of the text that begins with these words.
+// suggestedCommand returns the first command in the problem's text that starts with prefix.
 func (p *problem) suggestedCommand(prefix string) string {
 	p.t.Helper()
 	match := regexp.MustCompile(`[\s(](` + regexp.QuoteMeta(prefix) + `.*?)(?:` + commandEndPattern + `)`).FindStringSubmatch(p.text)
@@ -163,21 +172,23 @@ func (p *problem) suggestedCommand(prefix string) string {
 	return match[1]
 }
 
-// runHint types a command of the text, which has to succeed and to show these words.
+// runHint runs the suggested command that starts with prefix. The command must succeed, and its
+// output must contain all of wants.
 func (p *problem) runHint(prefix string, wants ...string) *problem {
 	p.t.Helper()
 	p.mustShell(p.suggestedCommand(prefix), wants...)
 	return p
 }
 
-// runHintWithArgs is follow for a command to which the reader has to add something.
+// runHintWithArgs is like runHint, but appends args to the suggested command.
 func (p *problem) runHintWithArgs(prefix, args string, wants ...string) *problem {
 	p.t.Helper()
 	p.mustShell(p.suggestedCommand(prefix)+" "+args, wants...)
 	return p
 }
 
-// recheck returns an error unless the line that complained succeeds without the complaint.
+// recheck reruns the command that reported the problem. It returns an error if the command fails or
+// still reports the problem.
 func (p *problem) recheck(context.Context) error {
 	p.t.Helper()
 	if output, code := p.tryShell(p.command); code != 0 || strings.Contains(output, p.message) {
@@ -186,13 +197,13 @@ func (p *problem) recheck(context.Context) error {
 	return nil
 }
 
-// checkResolved wants the problem solved.
+// checkResolved fails the test if the problem still exists.
 func (p *problem) checkResolved() {
 	p.t.Helper()
 	must.OK(p.t, p.recheck(p.ctx))
 }
 
-// waitUntil waits for a condition.
+// waitUntil polls condition until it returns true, and fails the test after commandTimeout.
 func (r *hintTester) waitUntil(condition func() bool) {
 	r.t.Helper()
 	ctx, cancel := context.WithTimeout(r.ctx, commandTimeout)

@@ -14,7 +14,8 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// The hints about files, folders and users let the command succeed that has printed them.
+// TestFileHintsFixProblems checks that following a hint about files, directories or users fixes the
+// command that printed the hint.
 func TestFileHintsFixProblems(t *testing.T) {
 	runHintCases(t, []hintCase{
 		{"trust", testFileOwnershipHints},
@@ -29,7 +30,8 @@ func TestFileHintsFixProblems(t *testing.T) {
 	})
 }
 
-// reportedPath returns the path that a message says others can change.
+// reportedPath reruns the command and returns the path whose owner or permissions the command
+// complains about.
 func (p *problem) reportedPath() string {
 	p.t.Helper()
 	output, _ := p.tryShell(p.command)

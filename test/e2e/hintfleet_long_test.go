@@ -15,7 +15,8 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// The hints that name a command of omen are followed in a fleet that omen has set up.
+// TestFleetHintsFixProblems follows the hints that suggest an omen command, in a fleet that was set
+// up with omen init.
 func TestFleetHintsFixProblems(t *testing.T) {
 	r := newHintTester(t, func(ctx context.Context, w *testnet.World, h *testnet.Host) error { return w.StartNewOpenBao(ctx, h) })
 	r.mustShell("omen init --yes --virtual-roots " + testnet.VendorFile)
@@ -27,14 +28,15 @@ func TestFleetHintsFixProblems(t *testing.T) {
 	r.subtest("move", func(r *hintTester) { testRejoinHints(r, joinCmd) })
 }
 
-// writeMinimalConfig writes an agent.toml that says only which TPM the host has, and how nginx is reloaded.
+// writeMinimalConfig writes an agent.toml that contains only the TPM device and the reload command
+// for nginx.
 func (r *hintTester) writeMinimalConfig() {
 	r.t.Helper()
 	const text = "[tpm]\ndevice = %q\n[[certificate]]\nprofile = \"nginx\"\n[certificate.service]\nreload = [\"/bin/true\"]\n"
 	must.OK(r.t, r.WriteFile(testnet.AgentConfig, fmt.Appendf(nil, text, r.TPM.Device()), 0o644))
 }
 
-// joinCommand returns the line that a command of the operator prints.
+// joinCommand runs an omen command and returns the omen-agent join command in its output.
 func (r *hintTester) joinCommand(command string) string {
 	r.t.Helper()
 	return regexp.MustCompile(`(?m)^.*omen-agent join .*$`).FindString(r.mustShell(command, "omen-agent join "))
@@ -77,7 +79,9 @@ func testApplyHints(r *hintTester) {
 	}
 	applyAndCheck := func(p *problem) {
 		r.t.Helper()
-		r.tryShell(p.suggestedCommand("omen apply") + " --yes --no-ssh") // it also says that no nginx serves the certificate
+		// Ignore the exit code, because omen apply also reports that no nginx serves the
+		// certificate.
+		r.tryShell(p.suggestedCommand("omen apply") + " --yes --no-ssh")
 		p.checkResolved()
 		r.mustShell(cmdRenew)
 	}
@@ -95,7 +99,9 @@ func testApplyHints(r *hintTester) {
 
 	r.mustShell(editPolicyCmd("s,sign/web.nginx,sign/*,"))
 	broadPolicy := r.expectDoctorProblem("pki-other-host", "the policy allows this host to use")
-	if !strings.Contains(broadPolicy.text, "removes sign paths with a pattern") { // omen apply keeps what operators have added
+	// The hint must mention this step, because omen apply keeps the rules that operators have
+	// added.
+	if !strings.Contains(broadPolicy.text, "removes sign paths with a pattern") {
 		r.t.Errorf("the hint leaves the pattern in the policy: %s", broadPolicy.text)
 	}
 	r.mustShell(editPolicyCmd(`/sign\/\*/,/^}/d`))

@@ -26,7 +26,8 @@ const (
 	cmdUnseal      = "omen-agent unseal"
 )
 
-// The hints about installed certificates repair them.
+// TestCertificateHintsFixProblems checks that following the hints about installed certificates
+// repairs them.
 func TestCertificateHintsFixProblems(t *testing.T) {
 	runHintCases(t, []hintCase{
 		{"damage", testDamagedCertificateHints},
@@ -40,7 +41,8 @@ func TestCertificateHintsFixProblems(t *testing.T) {
 	})
 }
 
-// cmdSelfSignTenant puts a certificate of no CA, without usage, over the tenant's key.
+// cmdSelfSignTenant overwrites tenant.crt with a self-signed certificate for the tenant's key that
+// has no key usage. The caller appends the validity in days.
 const cmdSelfSignTenant = "openssl req -new -key tenant.key -subj /CN=other | openssl x509 -req -key tenant.key -out tenant.crt -days "
 
 func testDamagedCertificateHints(r *hintTester) {
@@ -100,10 +102,12 @@ func testSealedKeyHints(r *hintTester) {
 	r.expectProblem(announce(6), "states are announced").runHint("omen-agent announce").checkResolved()
 }
 
-// setUpWebService gives web a service, whose next start first runs /run/web.once if that exists.
+// setUpWebService configures openssl s_server as the service of the certificate web, and starts it
+// with a renewal. If the script /run/web.once exists when the service starts, the service runs that
+// script once first.
 func (r *hintTester) setUpWebService() {
 	r.t.Helper()
-	r.mustShell("cp /usr/bin/openssl /usr/local/lib/web") // the agent knows the process by its name
+	r.mustShell("cp /usr/bin/openssl /usr/local/lib/web") // omen-agent finds the process by its name
 	must.OK(r.t, r.WriteFile("/usr/local/bin/web", []byte("#!/bin/sh\ncd /etc/web/omen\n"+
 		"if [ -e /run/web.once ]; then mv /run/web.once /run/web.done; . /run/web.done; fi\n"+
 		"exec /usr/local/lib/web s_server -quiet -www -accept "+r.IP+":8443 -cert web.crt -cert_chain web.crt -key web.key\n"), 0o755))
@@ -124,7 +128,7 @@ func testServiceHints(r *hintTester) {
 	stale.runHint("omen-agent verify").checkResolved()
 }
 
-// restartWebService restarts the service of web by hand.
+// restartWebService restarts the service of the certificate web without involving omen-agent.
 func (r *hintTester) restartWebService() {
 	r.t.Helper()
 	isListening := func() bool { _, err := r.env.World.Served(r.ctx, r.IP+":8443"); return err == nil }
@@ -134,7 +138,8 @@ func (r *hintTester) restartWebService() {
 	r.waitUntil(isListening)
 }
 
-// The installation of web is interrupted. Keylime's certificates have nothing to do with it.
+// testInterruptedInstallHints kills omen-agent while it installs the certificate web. The Keylime
+// certificates are not part of that installation.
 func testInterruptedInstallHints(r *hintTester) {
 	r.setUpWebService()
 	r.mustShell(cmdRenew)
@@ -178,7 +183,8 @@ func testCertificateSetHints(r *hintTester) {
 	r.mustShell("test -e " + testnet.CertsDir + "/tenant.crt -a ! -e /etc/web/moved/web.crt")
 }
 
-// The reload command takes longer than the agent waits for it.
+// testSlowReloadHints covers a reload command that is still running when omen-agent stops waiting
+// for it.
 func testSlowReloadHints(r *hintTester) {
 	r.appendConfig("[certificate.service]\n" + `reload = ["/usr/bin/flock", "/run/slow.lock", "true"]`)
 	r.mustShell(cmdRenew)
@@ -198,7 +204,7 @@ func testSlowReloadHints(r *hintTester) {
 	finished.runHint(cmdRenew).checkResolved()
 }
 
-// The hints about the TPM are followed on a simulator.
+// TestTPMHintsFixProblems follows the hints about the TPM, using a simulated TPM.
 func TestTPMHintsFixProblems(t *testing.T) {
 	runHintCases(t, []hintCase{
 		{"leftovers", testTPMCleanupHints},
@@ -212,7 +218,7 @@ func TestTPMHintsFixProblems(t *testing.T) {
 	})
 }
 
-// tctiFlag has tpm2-tools use the host's simulator.
+// tctiFlag returns the flag that points tpm2-tools at the host's simulated TPM.
 func (r *hintTester) tctiFlag() string { return "--tcti=swtpm:path=" + r.TPM.Socket() }
 
 func testTPMCleanupHints(r *hintTester) {

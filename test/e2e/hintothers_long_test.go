@@ -18,7 +18,8 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// Other programs use or change the files that omen-agent has installed.
+// TestHintsFixInterferenceByOtherPrograms follows the hints that appear when other programs use or
+// change the files that omen-agent installed.
 func TestHintsFixInterferenceByOtherPrograms(t *testing.T) {
 	runHintCases(t, []hintCase{
 		{"damage during a renewal", testDamageDuringRenewalHint},
@@ -27,7 +28,8 @@ func TestHintsFixInterferenceByOtherPrograms(t *testing.T) {
 	})
 }
 
-// One certificate is damaged while another of its set is issued. The agent has found it sound before.
+// testDamageDuringRenewalHint damages one certificate of a set while another certificate of that
+// set is being issued, after omen-agent has already validated the installed files.
 func testDamageDuringRenewalHint(r *hintTester) {
 	r.testHost = r.env.addHost(r.ctx, r.t, "verifier", testnet.Verifier)
 	r.mustShell(cmdRenew)
@@ -42,7 +44,8 @@ func testDamageDuringRenewalHint(r *hintTester) {
 	r.checkServesInstalled(r.ctx, r.t)
 }
 
-// onFirstBaoConnection leads the host to OpenBao by a relay, which holds the first connection until act has returned.
+// onFirstBaoConnection routes the host's connections to OpenBao through a TCP relay. The relay
+// calls callback before it forwards the first connection.
 func (r *hintTester) onFirstBaoConnection(callback func() error) {
 	r.t.Helper()
 	relay := must.Get(net.Listen("tcp", testnet.SpireIP+":0"))(r.t)
@@ -59,7 +62,8 @@ func (r *hintTester) onFirstBaoConnection(callback func() error) {
 	r.changeConfig(r.t, testnet.BaoAddress, address)
 }
 
-// A Go program that cannot unseal keys looks at the host's files after a boot.
+// testLibraryWithoutTPMHint covers a Go program that uses package install without access to the
+// TPM. It inspects the host's files after a reboot, when the keys are still sealed.
 func testLibraryWithoutTPMHint(r *hintTester) {
 	installer := &install.Installer{Root: r.Root(), Set: install.Set{Name: "web", Folder: "/etc/web/omen"}}
 	items := []install.Item{{Name: "web", Profile: install.General}}
@@ -76,7 +80,8 @@ func testLibraryWithoutTPMHint(r *hintTester) {
 	r.mustShell("openssl pkey -noout -in /etc/web/omen/web.key")
 }
 
-// The agent removes files where it stages its own, but no folders.
+// testUnmanagedDirectoryHint creates a directory at the path where omen-agent stages new files.
+// omen-agent removes files there, but never directories.
 func testUnmanagedDirectoryHint(r *hintTester) {
 	r.mustShell(cmdRenew + " && mkdir -p /etc/web/omen/.omen-next/theirs")
 	r.expectProblem(cmdRenew, "was not made by omen-agent").runHint("rm -r").checkResolved()

@@ -15,7 +15,8 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// Another program has left so many sessions that there is no room for ours.
+// testLeakedSessionHints covers a TPM in which another program has leaked so many sessions that
+// omen-agent cannot start one.
 func testLeakedSessionHints(r *hintTester) {
 	start := tpm2.StartAuthSession{
 		TPMKey: tpm2.TPMRHNull, Bind: tpm2.TPMRHNull, NonceCaller: tpm2.TPM2BNonce{Buffer: make([]byte, 16)},
@@ -44,7 +45,8 @@ func testPersistentKeyHint(r *hintTester) {
 	full.checkResolved()
 }
 
-// No firmware has given the simulator's platform hierarchy a password.
+// testPCRBankHint covers a TPM that has only a SHA-1 PCR bank. tpm2_pcrallocate works here because
+// no firmware has set a password on the simulator's platform hierarchy.
 func testPCRBankHint(r *hintTester) {
 	must.OK(r.t, r.TPM.Allocate(tpm2.TPMAlgSHA1))
 	p := r.expectDoctorProblem("tpm-pcr-banks", "tpm2_pcrallocate")
@@ -54,8 +56,9 @@ func testPCRBankHint(r *hintTester) {
 	p.checkResolved()
 }
 
-// The main files of other components stay as they are. Keylime's wheel has no templates, so the test
-// lays small ones where its packages have them.
+// testMissingKeylimeConfigHint checks that the hint recreates a missing Keylime configuration file
+// without changing the files of other components. Keylime's Python wheel has no configuration
+// templates, so the test writes minimal templates at the path that distribution packages use.
 func testMissingKeylimeConfigHint(r *hintTester) {
 	const templates, verifierConf = "/usr/share/keylime/templates/2.0", "/etc/keylime/verifier.conf"
 	r.mustShell("mkdir -p " + templates + " && echo '# mine' >" + verifierConf + " && mv /etc/keylime/tenant.conf " + templates + "/tenant.j2")
@@ -68,7 +71,8 @@ func testMissingKeylimeConfigHint(r *hintTester) {
 	r.mustShell("cat "+verifierConf, "# mine")
 }
 
-// A renewal waits for the reload command, and another process goes back meanwhile.
+// testConcurrentRollbackHint rolls back from a second process while a renewal is waiting for its
+// reload command.
 func testConcurrentRollbackHint(r *hintTester) {
 	const cmdRollback, cmdShowLog = "omen-agent rollback --certificate web", "cat /var/log/renew.log"
 	r.appendConfig("[certificate.service]\n" + `reload = ["/bin/sh", "-c", "while [ -e /run/slow ]; do sleep 0.1; done"]`)
@@ -79,7 +83,7 @@ func testConcurrentRollbackHint(r *hintTester) {
 	}
 	r.mustShell("setsid omen-agent renew >/var/log/renew.log 2>&1 & echo $! >/run/renew.pid")
 	waitForOutput(cmdStatus, "has been running")
-	waitForOutput(cmdRollback, "wait until it has ended") // the renewal has given up the lock
+	waitForOutput(cmdRollback, "wait until it has ended") // the renewal has released the install lock
 	r.subtest("locked out", func(r *hintTester) {
 		holdInstallLock(r.ctx, r.t, r.testHost)
 		r.mustShell("rm /run/slow")
@@ -110,7 +114,8 @@ func testNodeDownHint(r *hintTester) {
 	r.expectDoctorProblem("openbao-reachable", "start OpenBao on that node").runHint("bao auth list", "tpm/ tpm", must.Get(r.env.World.Tools.Version(r.ctx))(r.t))
 }
 
-// Keylime's clients have the CA of its servers, in an OpenBao that was set up by hand.
+// TestHintFixesSharedCA covers a manually configured OpenBao in which the same CA issues Keylime's
+// client and server certificates.
 func TestHintFixesSharedCA(t *testing.T) {
 	runHintCases(t, []hintCase{{"one CA", testSharedCAHint}})
 }

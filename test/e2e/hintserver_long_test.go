@@ -18,7 +18,8 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// The hints that name a command of bao repair what is wrong in OpenBao, or show it.
+// TestOpenBaoHintsFixProblems checks that the bao commands suggested in hints either fix the
+// problem in OpenBao or show its cause.
 func TestOpenBaoHintsFixProblems(t *testing.T) {
 	runHintCases(t, []hintCase{
 		{"roles", testPKIRoleHints},
@@ -40,7 +41,7 @@ func TestOpenBaoHintsFixProblems(t *testing.T) {
 	})
 }
 
-// serverRolePath is the PKI role of web.
+// serverRolePath returns the path of the PKI role that issues the certificate web.
 func (r *hintTester) serverRolePath() string { return "pki_int/roles/" + r.Name + ".server" }
 
 func testPKIRoleHints(r *hintTester) {
@@ -62,7 +63,8 @@ func testPKIRoleHints(r *hintTester) {
 	r.expectDoctorProblem("pki-role", "nothing is mounted at pki_typo").runHint("bao secrets list", "pki_int/ pki")
 }
 
-// allowSigningOn adds the host's role for servers on another mount to its policy.
+// allowSigningOn extends the host's policy so that the host may use its server role on another PKI
+// mount.
 func (r *hintTester) allowSigningOn(mount string) {
 	r.t.Helper()
 	path := "sys/policies/acl/omen-host-" + r.Name
@@ -70,7 +72,8 @@ func (r *hintTester) allowSigningOn(mount string) {
 	r.env.baoWrite(r.ctx, r.t, path, map[string]any{"policy": policy})
 }
 
-// useDedicatedCA has web issued by a mount of its own, whose root lasts so long.
+// useDedicatedCA creates a PKI mount whose root CA has the given TTL, and configures the host to
+// get the certificate web from that mount.
 func (r *hintTester) useDedicatedCA(ttl string) (mount string) {
 	r.t.Helper()
 	mount = "pki_" + r.Name
@@ -101,12 +104,13 @@ func testExpiredCRLHint(r *hintTester) {
 		r.t.Errorf("doctor and status name different commands:\n%s\n%s", diagnosis.text, alarm.text)
 	}
 	diagnosis.runHint("bao")
-	r.waitUntil(func() bool { return diagnosis.recheck(r.ctx) == nil }) // OpenBao looks at its lists once a minute
+	// OpenBao checks its CRLs only once per minute.
+	r.waitUntil(func() bool { return diagnosis.recheck(r.ctx) == nil })
 	r.mustShell(cmdRenew)
 	alarm.checkResolved()
 }
 
-// authAccessor is that of the auth method.
+// authAccessor returns the accessor of the auth method's mount.
 func (r *hintTester) authAccessor() string {
 	r.t.Helper()
 	return strings.TrimSpace(r.mustShell("bao read -field=accessor sys/auth/tpm"))
@@ -141,14 +145,16 @@ func testNamespaceHints(r *hintTester) {
 	r.editConfig("s,taem,team,")
 	r.mustShell("bao namespace lock team")
 	r.expectDoctorProblem("auth-mount", "unlock the namespace").fillPlaceholders("<namespace>", "team").runHint("bao namespace unlock")
-	r.expectDoctorProblem("auth-mount", "check that the auth method is mounted") // the namespace answers, and is empty
+	// The namespace is usable now, but has no auth method.
+	r.expectDoctorProblem("auth-mount", "check that the auth method is mounted")
 
 	must.OK(r.t, r.operator.Write("seal.hcl", "seal \"shamir\" {\nshares = 1\nthreshold = 1\n}\n"))
 	output := r.mustShell("bao namespace create -seal=seal.hcl vault")
 	share := regexp.MustCompile(`Unseal Key 1: (\S+)`).FindStringSubmatch(output)
 	r.editConfig("s,team,vault,")
 	r.expectDoctorProblem("auth-mount", "unseal the namespace").fillPlaceholders("<namespace>", "vault").runHintWithArgs("bao namespace unseal", share[1])
-	r.expectDoctorProblem("auth-mount", "check that the auth method is mounted") // the namespace answers, and is empty
+	// The namespace is usable now, but has no auth method.
+	r.expectDoctorProblem("auth-mount", "check that the auth method is mounted")
 }
 
 func testSinkHints(r *hintTester) {
@@ -157,7 +163,7 @@ func testSinkHints(r *hintTester) {
 	sameRole := r.expectProblem(cmdConfigCheck, "is also used in [openbao]")
 	r.editConfig(`/^\[\[sink/,$s/^role.*/role = "app"/`)
 	sameRole.fillPlaceholders("<name>", "app", "pcrs=…", "pcrs=0,1,2,3,4,5,6,7", "policies=…", "policies=app").runHint("bao write").checkResolved()
-	r.mustShell("bao write auth/tpm/role/app ek_classes=virtual") // the TPM is a simulator
+	r.mustShell("bao write auth/tpm/role/app ek_classes=virtual") // the TPM is simulated
 	r.mustShell("bao write auth/tpm/host/" + r.Name + " roles=app," + testnet.AgentRole)
 
 	r.expectDoctorProblem("sinks", "no such file").runHint("mkdir").checkResolved()
@@ -179,7 +185,8 @@ func testSinkHints(r *hintTester) {
 	r.mustShell("! grep '" + tooShort + "' " + daemonLog)
 }
 
-// Nobody serves the socket, so the doctor goes on complaining about that.
+// testWorkloadAPIHints checks only that one message disappears. No daemon listens on the Workload
+// API socket, so the doctor check as a whole keeps failing.
 func testWorkloadAPIHints(r *hintTester) {
 	r.mustShell("bao patch " + r.serverRolePath() + " allowed_uri_sans=" + meshID)
 	r.editConfig(`s,^usage.*,&\nuri = "` + meshID + `",`)
@@ -193,7 +200,7 @@ func testWorkloadAPIHints(r *hintTester) {
 	}
 }
 
-// runDaemonUntilLogged runs omen-agent run until it has logged these words.
+// runDaemonUntilLogged starts omen-agent run, waits until its log contains want, and stops it.
 func (r *hintTester) runDaemonUntilLogged(want string) {
 	r.t.Helper()
 	d := startDaemon(r.ctx, r.t, r.Host)
@@ -213,7 +220,8 @@ func testStaticTokenHints(r *hintTester) {
 	r.expectDoctorProblem("static-token", "it holds a token").fillPlaceholders("ACCESSOR", accessor).runHint("bao token revoke")
 	checkRevoked(token)
 
-	// Only this host sees what is written to root's home from here on.
+	// Mount an overlay on /root, so that the token files written below are visible only on this
+	// simulated host.
 	r.mustShell("mkdir /run/upper /run/work && mount -t overlay -o lowerdir=/root,upperdir=/run/upper,workdir=/run/work home /root")
 	token = createToken()
 	r.mustShell("rm -f /root/.bao-token && echo " + token + " >/root/.vault-token")
@@ -222,10 +230,12 @@ func testStaticTokenHints(r *hintTester) {
 	checkRevoked(token)
 }
 
-// cmdSelfSignForIP makes a certificate that is its own CA, for the address that follows.
+// cmdSelfSignForIP creates a self-signed certificate, own.crt, and its key, own.key. The caller
+// appends the IP address.
 const cmdSelfSignForIP = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout own.key -out own.crt -subj /CN=own -addext subjectAltName=IP:"
 
-// A server that sends its CA with its certificate has the fingerprint of that CA shown.
+// testUnknownCAHint checks that, if a server sends its CA certificate, the hint shows the
+// fingerprint of that CA.
 func testUnknownCAHint(r *hintTester) {
 	r.mustShell("cd /etc/web && " + cmdSelfSignForIP + r.IP)
 	server := must.Get(r.Start("/var/log/own.log", "openssl", "s_server", "-www", "-accept", r.IP+":8200", "-cert", "/etc/web/own.crt", "-key", "/etc/web/own.key"))(r.t)
@@ -245,7 +255,7 @@ func testRoleRequirementHints(r *hintTester) {
 	r.expectProblem(cmdRenew, "refused: key").runHint(cmdStatus, "no TPM keys keylime_tenant")
 }
 
-// The TPM has measured more than the event log says.
+// testEventLogHint extends a PCR with a measurement that is missing from the event log.
 func testEventLogHint(r *hintTester) {
 	log := must.Get(os.ReadFile("../../attest/eventlog/testdata/logs/ubuntu-2404-amd-sevsnp.bin"))(r.t)
 	must.OK(r.t, r.TPM.Replay(log))
@@ -258,7 +268,7 @@ func testEventLogHint(r *hintTester) {
 	r.expectProblem(cmdRenew, "the event log does not explain").fillPlaceholders("<host>", r.Name).runHint("bao read", "PCR 7")
 }
 
-// A server stands in for a plugin of another version.
+// testPluginVersionHint uses a fake server that imitates an incompatible version of the plugin.
 func testPluginVersionHint(r *hintTester) {
 	server := r.env.startFakeServer(r.ctx, r.t, func(w http.ResponseWriter, request *http.Request) {
 		if strings.HasSuffix(request.URL.Path, "/health") {
@@ -272,7 +282,8 @@ func testPluginVersionHint(r *hintTester) {
 	r.expectDoctorProblem("plugin-version", "does not accept this agent's messages").runHint("bao auth list", "tpm/ tpm", must.Get(r.env.World.Tools.Version(r.ctx))(r.t))
 }
 
-// A new server is initialised and unsealed as the doctor says.
+// testUninitializedServerHints initializes and unseals a new OpenBao server by following the hints
+// of doctor.
 func testUninitializedServerHints(r *hintTester) {
 	address := r.IP + ":8200"
 	r.mustShell("cd /etc/web && " + cmdSelfSignForIP + r.IP)

@@ -19,13 +19,13 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// A joiningHost is a host that nobody has enrolled, with the line that an operator gives its
-// people. Its agent.toml says which TPM it has, and nothing else.
+// A joiningHost is a host that is not enrolled yet, together with the arguments for its join
+// command. Its agent.toml contains only the TPM device.
 type joiningHost struct {
 	*testHost
-	joinArgs     []string // behind omen-agent join, without the words
+	joinArgs     []string // OpenBao address and join document hash
 	id           attest.TPMID
-	joinsStarted int // begun
+	joinsStarted int // number of calls to startJoin
 }
 
 func (env *testEnv) addJoiningHost(ctx context.Context, t *testing.T, name string) *joiningHost {
@@ -40,7 +40,8 @@ func (env *testEnv) addJoiningHost(ctx context.Context, t *testing.T, name strin
 	return &joiningHost{testHost: base, joinArgs: []string{testnet.BaoAddress, must.Get(env.World.JoinDocument(ctx, nil))(t)}, id: id}
 }
 
-// allowTenant writes the PKI role of Keylime's tenant on a host, and the policy.
+// allowTenant writes the PKI role and the policy that let host request a Keylime tenant
+// certificate.
 func (env *testEnv) allowTenant(ctx context.Context, t *testing.T, host string) {
 	t.Helper()
 	role := testnet.ClientsPath + "/roles/" + host + ".tenant"
@@ -53,7 +54,7 @@ func (env *testEnv) allowTenant(ctx context.Context, t *testing.T, host string) 
 		testnet.ClientsPath+"/sign/"+host+".tenant", role)})
 }
 
-// join types the line, with these words and flags behind it.
+// join runs omen-agent join. args holds the profile names and any flags.
 func (h *joiningHost) join(ctx context.Context, t *testing.T, args ...string) testnet.Result {
 	t.Helper()
 	return must.Get(h.RunAgent(ctx, append(append([]string{"join"}, h.joinArgs...), args...)...))(t)
@@ -64,7 +65,7 @@ func (h *joiningHost) approve(ctx context.Context, t *testing.T) {
 	h.env.baoWrite(ctx, t, "auth/tpm/approval/"+h.Name, map[string]any{"code": h.id.Code().String(), "roles": testnet.JoinRole})
 }
 
-// checkExit wants this exit code, and each of these words.
+// checkExit checks that result has the given exit code, and that its output contains all of wants.
 func checkExit(t *testing.T, h *testnet.Host, result testnet.Result, code int, wants ...string) {
 	t.Helper()
 	if result.Code != code {
@@ -77,8 +78,8 @@ func checkExit(t *testing.T, h *testnet.Host, result testnet.Result, code int, w
 	}
 }
 
-// TestJoinWaitsForApproval: a host that nobody knows shows its code, waits, and has its certificates when
-// an operator has approved it. The same line again does nothing.
+// TestJoinWaitsForApproval checks that an unknown host prints its approval code, waits, and gets
+// its certificates after an operator approves it. Repeating the join command must change nothing.
 func TestJoinWaitsForApproval(t *testing.T) {
 	t.Parallel()
 	ctx, env := sharedEnv(t)
@@ -96,7 +97,8 @@ func TestJoinWaitsForApproval(t *testing.T) {
 	}
 	checkUnchanged(t, before, snapshotInstallDirs(t, h.Host))
 
-	joins := []*joinProcess{h.startJoin(t, "tenant"), h.startJoin(t, "tenant")} // by cloud-init, and by a person
+	// Run two joins concurrently, as if cloud-init and an operator had each started one.
+	joins := []*joinProcess{h.startJoin(t, "tenant"), h.startJoin(t, "tenant")}
 	for _, join := range joins {
 		must.OK(t, join.waitForOutput(ctx, code))
 	}
@@ -130,8 +132,9 @@ func TestJoinWaitsForApproval(t *testing.T) {
 	checkUnchanged(t, joined, snapshotInstallDirs(t, h.Host))
 }
 
-// TestJoinWithOnlySHA1Bank: a TPM as many are delivered joins like others. Before OpenBao is
-// asked, the host says what is missing and where to switch it on.
+// TestJoinWithOnlySHA1Bank checks that a host can join if its TPM has only the SHA-1 PCR bank
+// enabled, which is a common factory setting. omen-agent must explain how to enable SHA-256 before
+// it contacts OpenBao.
 func TestJoinWithOnlySHA1Bank(t *testing.T) {
 	t.Parallel()
 	ctx, env := sharedEnv(t)
@@ -148,8 +151,8 @@ func TestJoinWithOnlySHA1Bank(t *testing.T) {
 	checkExit(t, h.Host, runAgent(ctx, t, h.Host, "unseal"), 0)
 }
 
-// TestJoinWithoutSystemdUnit: where systemd does not start a program the join says what to write, and
-// goes on from there.
+// TestJoinWithoutSystemdUnit covers a service that systemd does not manage. The join must fail with
+// a hint about what to add to agent.toml, and succeed after the operator has added it.
 func TestJoinWithoutSystemdUnit(t *testing.T) {
 	t.Parallel()
 	ctx, env := sharedEnv(t)
@@ -170,8 +173,9 @@ func TestJoinWithoutSystemdUnit(t *testing.T) {
 	checkExit(t, h.Host, h.join(ctx, t, "nginx"), 0, "installed, not proven", "ssl_certificate")
 }
 
-// TestRejoinWithNewJoinDocument: the fleet has another address or CA. Who types the new line on a host
-// that has joined has it belong to the fleet as it is now; what people changed there stays theirs.
+// TestRejoinWithNewJoinDocument covers a fleet whose address or CA has changed. Running the new
+// join command on a joined host must update the host, but must not overwrite settings that the
+// operator changed there.
 func TestRejoinWithNewJoinDocument(t *testing.T) {
 	t.Parallel()
 	ctx, env := sharedEnv(t)
@@ -196,8 +200,9 @@ func TestRejoinWithNewJoinDocument(t *testing.T) {
 	checkUnchanged(t, before, snapshotInstallDirs(t, h.Host))
 }
 
-// TestJoinUsingOperatorCLI: what an operator types makes a new OpenBao mount ready, prints the line, and
-// approves the host by its code. Nothing else is needed.
+// TestJoinUsingOperatorCLI checks that omen init, omen join-line and omen approve are all that an
+// operator needs to set up a new PKI mount and join a host. It then renames the host with omen
+// apply.
 func TestJoinUsingOperatorCLI(t *testing.T) {
 	ctx, env := sharedEnv(t)
 	h := env.addJoiningHost(ctx, t, "line")
@@ -222,7 +227,8 @@ func TestJoinUsingOperatorCLI(t *testing.T) {
 	env.runOmen(ctx, t, "", "apply", "--no-ssh", "--wait", "1s", "--file", "/etc/fleet.toml")
 }
 
-// runOmen is what the operator's program prints, which has to succeed. Its input is one line.
+// runOmen runs omen as the OpenBao administrator, with input as one line on stdin, and returns its
+// stdout. It fails the test if omen fails.
 func (env *testEnv) runOmen(ctx context.Context, t *testing.T, input string, args ...string) string {
 	t.Helper()
 	admin, program := must.Get(env.World.Bao.Admin(ctx))(t), must.Get(env.World.Tools.Program("omen"))(t)
@@ -238,7 +244,7 @@ func (env *testEnv) runOmen(ctx context.Context, t *testing.T, input string, arg
 	return string(out)
 }
 
-// A joinProcess is a join that runs.
+// A joinProcess is an omen-agent join command that runs in the background.
 type joinProcess struct {
 	host    *joiningHost
 	logPath string
@@ -259,7 +265,7 @@ func (p *joinProcess) output() string {
 	return string(text)
 }
 
-// waitForOutput waits until it says this.
+// waitForOutput waits until the output of the process contains want.
 func (p *joinProcess) waitForOutput(ctx context.Context, want string) error {
 	return p.Await(ctx, func(context.Context) error {
 		if !strings.Contains(p.output(), want) {
@@ -269,7 +275,7 @@ func (p *joinProcess) waitForOutput(ctx context.Context, want string) error {
 	})
 }
 
-// waitForExit waits for its exit code.
+// waitForExit waits for the process to exit and returns its exit code.
 func (p *joinProcess) waitForExit(t *testing.T) (code int) {
 	t.Helper()
 	select {
@@ -282,8 +288,8 @@ func (p *joinProcess) waitForExit(t *testing.T) (code int) {
 	return code
 }
 
-// TestJoinRejectsBadInput: what cannot be joined by is said in plain words, with what to do, and
-// nothing changes on the host.
+// TestJoinRejectsBadInput checks that a join with invalid arguments or in an unsuitable environment
+// prints a clear error and hint, and changes nothing on the host.
 func TestJoinRejectsBadInput(t *testing.T) {
 	t.Parallel()
 	ctx, env := sharedEnv(t)
@@ -322,8 +328,9 @@ func TestJoinRejectsBadInput(t *testing.T) {
 	checkUnchanged(t, before, snapshotInstallDirs(t, h.Host))
 }
 
-// TestInterruptedJoinRollsBackOrResumes: interrupted, or refused after the approval, it leaves the host as
-// it was, and says so. After a kill the same line goes on.
+// TestInterruptedJoinRollsBackOrResumes checks that a join that is interrupted, or that fails after
+// the approval, leaves the host unchanged and reports this. If the join is killed, running the same
+// command again must complete it.
 func TestInterruptedJoinRollsBackOrResumes(t *testing.T) {
 	t.Parallel()
 	ctx, env := sharedEnv(t)
@@ -346,7 +353,8 @@ func TestInterruptedJoinRollsBackOrResumes(t *testing.T) {
 
 	t.Log("killed")
 	env.allowTenant(ctx, t, h.Name)
-	const killAtSymlink = "inject=symlinkat:signal=KILL" // in the installation, agent.toml is in its place
+	// The first symlinkat call happens during the installation, after agent.toml has been replaced.
+	const killAtSymlink = "inject=symlinkat:signal=KILL"
 	must.Get(h.Run(ctx, "strace", append([]string{"-f", "-qq", "-o", "/dev/null", "-e", "trace=symlinkat", "-e", killAtSymlink, "omen-agent", "join"}, append(h.joinArgs, "tenant")...)...))(t)
 	if !h.Exists("/etc/omen-agent/joined/joining.json") {
 		t.Error("it was not killed in the middle")

@@ -23,7 +23,7 @@ func TestMain(m *testing.M) {
 		code, done = testnet.Enter()
 	}
 	if !done {
-		// Tests wait for services most of the time: more of them than there are cores.
+		// The tests mostly wait for services, so run more of them in parallel than there are cores.
 		if err := flag.Set("test.parallel", "6"); err != nil {
 			panic(err)
 		}
@@ -36,8 +36,8 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// sharedEnvCache is the world that tests share: all worlds have the same addresses, so
-// there is one at a time.
+// sharedEnvCache holds the environment that most tests share. Only one environment can exist at a
+// time, because all test networks use the same IP addresses.
 var sharedEnvCache envCache
 
 type envCache struct {
@@ -56,24 +56,26 @@ func (c *envCache) close() error {
 	return s.Close()
 }
 
-// A testEnv is a world in which the story has come to its working state: OpenBao,
-// verifier, registrar and tenant on spire, an agent on auth, all with mTLS. Tests
-// that run in parallel leave these two and what all hosts have in OpenBao as they are,
-// and add hosts of their own. The others have the lab for themselves.
+// A testEnv is a working deployment. The host spire runs OpenBao and Keylime's verifier, registrar
+// and tenant, and the host auth runs a Keylime agent, all with mTLS.
+//
+// Parallel tests must add their own hosts, and must not change spire, auth, or OpenBao settings
+// that affect all hosts. Tests that are not parallel have exclusive use of the environment.
 type testEnv struct {
 	*scenarios.Story
-	hostCount atomic.Int32 // added so far
-	createdAt time.Time    // nothing in it is older
-	sinkMu    sync.Mutex   // one test at a time has the role and the secret of sinks
+	hostCount atomic.Int32 // number of hosts added by tests
+	createdAt time.Time    // time at which setup started
+	sinkMu    sync.Mutex   // held by the test that uses the sink role and secret
 }
 
-// setupSteps are the steps of the story that make the lab.
+// setupSteps returns the scenario steps that build a testEnv.
 func setupSteps() []scenarios.Step { return scenarios.Steps()[:6] }
 
-// testTimeout is how long a test may take on a slow and busy machine.
+// testTimeout limits the duration of one test. It allows for a slow, heavily loaded machine.
 const testTimeout = 8 * time.Minute
 
-// sharedEnv is the shared lab, made by the first test that asks.
+// sharedEnv returns the shared environment, creating it on first use, and a context that expires
+// after testTimeout.
 func sharedEnv(t *testing.T) (context.Context, *testEnv) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
@@ -105,8 +107,7 @@ func recentLogs(s *scenarios.Story) string {
 	return s.World.Logs(15)
 }
 
-// runStep runs one step of a story as a subtest; the test ends with the first that
-// goes wrong.
+// runStep runs one scenario step as a subtest. If the step fails, it also stops the parent test.
 func runStep(ctx context.Context, t *testing.T, s *scenarios.Story, step scenarios.Step) {
 	t.Helper()
 	ok := t.Run(step.Name, func(t *testing.T) {

@@ -22,21 +22,22 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// canaryToken is what a careless person has in the environment of omen-agent.
+// canaryToken is a fake OpenBao token that the test puts in omen-agent's environment, as a careless
+// operator might.
 const canaryToken = "canary-in-the-environment"
 
-// batchTokenPrefix is how every token begins that a login gives: a batch token, under
-// one of the first keys of OpenBao's barrier.
+// batchTokenPrefix is the prefix of every token that a login returns. These are batch tokens,
+// encrypted with one of the first keys of OpenBao's barrier.
 const batchTokenPrefix = "b.AAAA"
 
-// A sensitiveValue is a piece of something that must not be anywhere but in its file.
+// A sensitiveValue is a byte string that must not appear outside its own file.
 type sensitiveValue struct {
 	description string
 	value       []byte
 }
 
-// TestRenewalLeaksNoTokensOrKeys renews and then looks for tokens and keys wherever a host
-// keeps something.
+// TestRenewalLeaksNoTokensOrKeys renews, and then searches the debug log, the files and the
+// processes of each host for tokens and private keys.
 func TestRenewalLeaksNoTokensOrKeys(t *testing.T) {
 	ctx, env := sharedEnv(t)
 	if token := env.login(ctx, t, env.Auth); !strings.HasPrefix(token, batchTokenPrefix) {
@@ -72,8 +73,9 @@ func renewWithCanary(ctx context.Context, t *testing.T, h *testnet.Host) (output
 	return string(text)
 }
 
-// privateKeyEncodings are the forms in which one of the installed keys could turn up:
-// the lines of its PEM, the number in bytes, in hexadecimal and as base64.
+// privateKeyEncodings returns the encodings in which the installed private keys could leak: the
+// first base64 line of the PEM file, the private scalar as raw bytes and in hexadecimal, and the
+// DER encoding.
 func privateKeyEncodings(t *testing.T, h *testnet.Host) []sensitiveValue {
 	t.Helper()
 	var all []sensitiveValue
@@ -94,7 +96,7 @@ func privateKeyEncodings(t *testing.T, h *testnet.Host) []sensitiveValue {
 	return all
 }
 
-// findLeaks names the secrets in a text.
+// findLeaks returns descriptions of the keys and tokens that data contains.
 func findLeaks(data []byte, secrets []sensitiveValue) (found []string) {
 	for _, marker := range []string{"PRIVATE KEY", batchTokenPrefix, canaryToken} {
 		if bytes.Contains(data, []byte(marker)) {
@@ -109,11 +111,12 @@ func findLeaks(data []byte, secrets []sensitiveValue) (found []string) {
 	return found
 }
 
-// keyFilePattern is the one place where a private key belongs, in memory.
+// keyFilePattern matches the only paths at which a plaintext private key may be stored. They are on
+// a tmpfs.
 var keyFilePattern = regexp.MustCompile(`^/run/omen-agent/keylime/gen-[0-9]{6}/[a-z-]+\.key$`)
 
-// checkFilesForLeaks looks into every file that was written since the world is there.
-// OpenBao's own folders are another machine's, where it matters.
+// checkFilesForLeaks searches every file that changed after since. It skips OpenBao's directories,
+// which would be on a different machine in a real deployment.
 func checkFilesForLeaks(ctx context.Context, t *testing.T, h *testnet.Host, since time.Time, secrets []sensitiveValue) {
 	t.Helper()
 	result := must.Get(h.Must(ctx, "find", "/etc", "/var/lib", "/var/log", "/run",
@@ -141,7 +144,8 @@ func checkFilesForLeaks(ctx context.Context, t *testing.T, h *testnet.Host, sinc
 	}
 }
 
-// checkProcessesForLeaks looks at what every process of the host shows to others.
+// checkProcessesForLeaks searches the command line and the environment of every process on the
+// host.
 func checkProcessesForLeaks(t *testing.T, h *testnet.Host, secrets []sensitiveValue) {
 	t.Helper()
 	services := 0
@@ -151,7 +155,7 @@ func checkProcessesForLeaks(t *testing.T, h *testnet.Host, secrets []sensitiveVa
 		}
 		cmdline, err := h.ReadFile(path.Join("/proc", entry.Name(), "cmdline"))
 		if err != nil {
-			continue // it has ended
+			continue // the process has exited
 		}
 		environ, err := h.ReadFile(path.Join("/proc", entry.Name(), "environ"))
 		if err != nil {
@@ -172,7 +176,8 @@ func checkProcessesForLeaks(t *testing.T, h *testnet.Host, secrets []sensitiveVa
 	}
 }
 
-// fileModeRules says what may lie on a host, with mode and owner. K stands for the user keylime.
+// fileModeRules lists the paths that omen-agent may create, with their expected modes and owners.
+// The owner "K" stands for the UID of the user keylime.
 var fileModeRules = []struct{ path, mode, owner string }{
 	{`/etc/keylime/certs`, "Lrwxrwxrwx", "0"},
 	{`/etc/ssl/omen(/keylime)?`, "drwxr-xr-x", "0"},
@@ -197,8 +202,8 @@ var fileModeRules = []struct{ path, mode, owner string }{
 	{`/run/omen-agent/[a-z]+\.pid`, "-rw-r--r--", "0"},
 }
 
-// TestManagedFileModesAndOwners holds every file of ours on both hosts against the list, and lets no
-// other file lie between them.
+// TestManagedFileModesAndOwners checks that every file that omen-agent manages on the two Keylime
+// hosts matches one of fileModeRules, and that every rule matches at least one file.
 func TestManagedFileModesAndOwners(t *testing.T) {
 	_, env := sharedEnv(t)
 	for _, h := range []*testnet.Host{env.Spire, env.Auth} {

@@ -18,14 +18,14 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// baoClient speaks to OpenBao with this token, "" for none.
+// baoClient returns an OpenBao client that uses token, or no token if token is empty.
 func (env *testEnv) baoClient(t *testing.T, token string) *api.Client {
 	t.Helper()
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(must.Get(env.Spire.ReadFile(testnet.BaoCAFile))(t))
 	config := api.DefaultConfig()
 	must.OK(t, config.Error)
-	// By address: this program has the machine's /etc/hosts.
+	// Connect by IP address, because the test process uses the real machine's /etc/hosts.
 	config.Address = "https://" + testnet.SpireIP + ":8200"
 	config.HttpClient = &http.Client{
 		Timeout:   10 * time.Second,
@@ -37,7 +37,7 @@ func (env *testEnv) baoClient(t *testing.T, token string) *api.Client {
 	return client
 }
 
-// login proves a host by its own TPM, as omen-agent does, and gives the token.
+// login authenticates h with its TPM, as omen-agent does, and returns the OpenBao token.
 func (env *testEnv) login(ctx context.Context, t *testing.T, h *testnet.Host) string {
 	t.Helper()
 	prover := must.Get(host.Open(ctx, host.Config{Device: h.TPM.Device(), EventLog: host.NoEventLog}))(t)

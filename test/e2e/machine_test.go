@@ -19,18 +19,19 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// A testHost is a host of one test with one service of Keylime on it.
+// A testHost is a simulated host that belongs to a single test and has one Keylime component
+// installed.
 type testHost struct {
 	*testnet.Host
 	env          *testEnv
 	names        testnet.HostNames
 	certificates []testnet.Certificate
-	service      string // verifier or agent: the certificate's name
-	address      string // where the service serves it
+	service      string // Keylime component, and the name of its certificate
+	address      string // host:port on which the component serves TLS
 }
 
-// addHost makes a host with a TPM and names of its own, enrolled, with Keylime's files
-// for one service. Nothing of Keylime runs.
+// addHost creates and enrols a host with its own TPM and DNS name, and installs one Keylime
+// component on it. It does not start the component.
 func (env *testEnv) addHost(ctx context.Context, t *testing.T, name string, service testnet.Component) *testHost {
 	t.Helper()
 	address := fmt.Sprintf("10.10.2.%d", 100+env.hostCount.Add(1))
@@ -59,7 +60,8 @@ func (env *testEnv) addHost(ctx context.Context, t *testing.T, name string, serv
 func (h *testHost) enrol(ctx context.Context, t *testing.T) {
 	t.Helper()
 	id := must.Get(h.Identify(ctx))(t)
-	id.Unmeasured = "" // zeros, until a test measures something
+	// Accept the all-zero PCRs of a TPM that has not measured anything yet.
+	id.Unmeasured = ""
 	must.OK(t, h.env.World.Bao.Enrol(ctx, h.Name, id))
 }
 
@@ -77,31 +79,32 @@ func agentCertificates(name, address string) []testnet.Certificate {
 	return []testnet.Certificate{c}
 }
 
-// renew runs omen-agent renew and wants this exit code.
+// renew runs omen-agent renew, and fails the test unless it exits with the given code.
 func renew(ctx context.Context, t *testing.T, h *testnet.Host, code int) testnet.Result {
 	t.Helper()
 	return must.Get(scenarios.Renew(ctx, h, code))(t)
 }
 
-// runAgent runs omen-agent with these arguments.
+// runAgent runs omen-agent with the host's agent.toml and the given arguments.
 func runAgent(ctx context.Context, t *testing.T, h *testnet.Host, args ...string) testnet.Result {
 	t.Helper()
 	return must.Get(h.RunAgent(ctx, append([]string{"--config", testnet.AgentConfig}, args...)...))(t)
 }
 
-// servedCertificate is the certificate on the wire, its chain checked.
+// servedCertificate connects to the host's service, verifies the chain, and returns the leaf
+// certificate.
 func (h *testHost) servedCertificate(ctx context.Context, t *testing.T) *x509.Certificate {
 	t.Helper()
 	return must.Get(h.env.World.Served(ctx, h.address))(t)
 }
 
-// checkServesInstalled wants the installed certificate on the wire.
+// checkServesInstalled checks that the host's service presents the installed certificate.
 func (h *testHost) checkServesInstalled(ctx context.Context, t *testing.T) {
 	t.Helper()
 	h.checkServes(ctx, t, must.Get(h.Installed(h.service))(t))
 }
 
-// checkServes wants this very certificate on the wire.
+// checkServes checks that the host's service presents the certificate want.
 func (h *testHost) checkServes(ctx context.Context, t *testing.T, want *x509.Certificate) {
 	t.Helper()
 	if got := h.servedCertificate(ctx, t); !got.Equal(want) {
@@ -109,7 +112,7 @@ func (h *testHost) checkServes(ctx context.Context, t *testing.T, want *x509.Cer
 	}
 }
 
-// changeConfig replaces a text in agent.toml until the test ends.
+// changeConfig replaces old with replacement in agent.toml until the test ends.
 func (h *testHost) changeConfig(t *testing.T, old, replacement string) {
 	t.Helper()
 	text := h.AgentTOML(h.certificates)
@@ -120,7 +123,7 @@ func (h *testHost) changeConfig(t *testing.T, old, replacement string) {
 	h.replaceFile(t, testnet.AgentConfig, []byte(modified))
 }
 
-// replaceFile gives a file another content, or makes it, until the test ends.
+// replaceFile overwrites or creates a file, and undoes the change when the test ends.
 func (h *testHost) replaceFile(t *testing.T, name string, content []byte) {
 	t.Helper()
 	if !h.Exists(name) {
@@ -138,11 +141,11 @@ func (h *testHost) replaceFile(t *testing.T, name string, content []byte) {
 	t.Cleanup(func() { write(old) })
 }
 
-// fileSnapshot is what stands below paths of a host: mode, owner and content of each.
+// A fileSnapshot maps each path to its mode, its owner, and its content hash or symlink target.
 type fileSnapshot map[string]string
 
-// snapshotInstallDirs lists all that an installation may touch. The agent's own record is
-// named only: it says when the last attempt was.
+// snapshotInstallDirs returns a snapshot of all directories that an installation may change. It
+// omits the content of omen-agent's state files, which record the time of the last attempt.
 func snapshotInstallDirs(t *testing.T, h *testnet.Host) fileSnapshot {
 	t.Helper()
 	all := fileSnapshot{}
@@ -155,7 +158,8 @@ func snapshotInstallDirs(t *testing.T, h *testnet.Host) fileSnapshot {
 func (s fileSnapshot) addTree(t *testing.T, h *testnet.Host, name string) {
 	t.Helper()
 	info, err := h.Lstat(name)
-	if err != nil || name == "/run/omen-agent/.unsaved-failure.json" { // only a record of the last attempt
+	// .unsaved-failure.json only records the last attempt, so it is not part of the snapshot.
+	if err != nil || name == "/run/omen-agent/.unsaved-failure.json" {
 		return
 	}
 	owner := info.Sys().(*syscall.Stat_t)
@@ -173,7 +177,7 @@ func (s fileSnapshot) addTree(t *testing.T, h *testnet.Host, name string) {
 	s[name] = entry
 }
 
-// checkUnchanged wants a listing not to have changed.
+// checkUnchanged checks that two snapshots are equal.
 func checkUnchanged(t *testing.T, before, after fileSnapshot) {
 	t.Helper()
 	if diff := cmp.Diff(before, after); diff != "" {
@@ -181,10 +185,10 @@ func checkUnchanged(t *testing.T, before, after fileSnapshot) {
 	}
 }
 
-// currentGenerationLink is the set in use, where sets are kept.
+// currentGenerationLink is the symlink to the current generation of the Keylime certificate set.
 const currentGenerationLink = "/var/lib/omen-agent/keylime/current"
 
-// currentGeneration is the number of the set that is current.
+// currentGeneration returns the directory name of the current generation, such as "gen-000001".
 func currentGeneration(t *testing.T, h *testnet.Host) string {
 	t.Helper()
 	return must.Get(h.Readlink(currentGenerationLink))(t)

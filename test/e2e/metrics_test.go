@@ -20,9 +20,10 @@ const (
 	metricsListen   = "127.0.0.1:9464"
 )
 
-// TestDaemonExportsMetrics has the daemon renew on a host that shows figures in both ways: they
-// are of what has happened, the same in both, and promtool has nothing to say about
-// them. Then the service goes, and the figures say so when they are taken again.
+// TestDaemonExportsMetrics runs the daemon with both a metrics textfile and a metrics listener.
+// After a renewal, both must report that renewal, have identical content, and pass promtool's
+// checks. After the service is stopped, a restarted daemon must report that the certificate is not
+// served.
 func TestDaemonExportsMetrics(t *testing.T) {
 	t.Parallel()
 	ctx, env := sharedEnv(t)
@@ -68,7 +69,7 @@ func TestDaemonExportsMetrics(t *testing.T) {
 	}
 }
 
-// waitForMetrics waits until the file holds these texts, and returns all of it.
+// waitForMetrics waits until the metrics textfile contains all of wants, and returns its content.
 func waitForMetrics(ctx context.Context, t *testing.T, h *testHost, wants ...string) (text string) {
 	t.Helper()
 	must.OK(t, wait.Poll(ctx, func(context.Context) error {
@@ -87,7 +88,7 @@ func waitForMetrics(ctx context.Context, t *testing.T, h *testHost, wants ...str
 	return text
 }
 
-// lintMetrics has promtool judge a text.
+// lintMetrics fails the test if promtool check metrics reports anything about text.
 func lintMetrics(ctx context.Context, t *testing.T, text string) {
 	t.Helper()
 	promtool := must.Get(must.Get(testnet.FindTools())(t).Promtool())(t)

@@ -14,9 +14,10 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// TestCertificateNamesComeFromPKIRole: agent.toml names a program and no name. The certificate has what
-// stands in the host's PKI role, follows it, and stays as it is where the last name went;
-// nothing of it keeps another program's certificate from being renewed.
+// TestCertificateNamesComeFromPKIRole covers an agent.toml that specifies a profile but no DNS
+// names. The certificate must get its names from the host's PKI role and follow changes to that
+// role. If the role has no usable name, the installed certificate must stay, and other certificates
+// must still be renewed.
 func TestCertificateNamesComeFromPKIRole(t *testing.T) {
 	t.Parallel()
 	ctx, env := sharedEnv(t)
@@ -79,7 +80,7 @@ func TestCertificateNamesComeFromPKIRole(t *testing.T) {
 	}
 }
 
-// profileCertificate is what is installed for a program by a word.
+// profileCertificate returns the installed certificate of a built-in profile.
 func (h *testHost) profileCertificate(t *testing.T, profile string) *x509.Certificate {
 	t.Helper()
 	block, _ := pem.Decode(must.Get(h.ReadFile("/etc/" + profile + "/omen/" + profile + ".crt"))(t))

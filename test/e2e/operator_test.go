@@ -21,7 +21,8 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// baoRead is what OpenBao holds at a path, as the administrator sees it.
+// baoRead reads path from OpenBao as the administrator. It fails the test if the path does not
+// exist.
 func (env *testEnv) baoRead(ctx context.Context, t *testing.T, path string) map[string]any {
 	t.Helper()
 	admin := must.Get(env.World.Bao.Admin(ctx))(t)
@@ -32,7 +33,7 @@ func (env *testEnv) baoRead(ctx context.Context, t *testing.T, path string) map[
 	return secret.Data
 }
 
-// baoWrite is a change by the administrator.
+// baoWrite writes data to path in OpenBao as the administrator.
 func (env *testEnv) baoWrite(ctx context.Context, t *testing.T, path string, data map[string]any) {
 	t.Helper()
 	must.Get(env.World.Bao.Write(ctx, path, data))(t)
@@ -51,7 +52,7 @@ func deletePKIRole(ctx context.Context, t *testing.T, h *testHost) {
 	})
 }
 
-// deleteUntilCleanup takes something out of OpenBao until the test ends.
+// deleteUntilCleanup deletes path from OpenBao, and calls restore when the test ends.
 func (env *testEnv) deleteUntilCleanup(ctx context.Context, t *testing.T, path string, restore func(context.Context)) {
 	t.Helper()
 	t.Cleanup(func() { restore(context.WithoutCancel(ctx)) })
@@ -62,7 +63,9 @@ func deleteEnrolment(ctx context.Context, t *testing.T, h *testHost) {
 	t.Helper()
 	ids, _ := h.env.baoRead(ctx, t, "auth/tpm/host/"+h.Name)["tpm_ids"].([]any)
 	h.env.deleteUntilCleanup(ctx, t, "auth/tpm/host/"+h.Name, func(ctx context.Context) { h.enrol(ctx, t) })
-	for _, id := range ids { // the host's going is not to be held against its TPM
+	// Deleting a host leaves a tombstone for each of its TPMs. Remove them, so that the TPM is
+	// simply unknown.
+	for _, id := range ids {
 		h.env.baoDelete(ctx, t, fmt.Sprintf("auth/tpm/tombstone/%s", id))
 	}
 }
@@ -74,7 +77,7 @@ func deleteHostPolicy(ctx context.Context, t *testing.T, h *testHost) {
 	})
 }
 
-// setAudiences gives the auth method another list until the test ends.
+// setAudiences replaces the audiences of the auth method until the test ends.
 func (env *testEnv) setAudiences(ctx context.Context, t *testing.T, list ...string) {
 	t.Helper()
 	old := env.baoRead(ctx, t, "auth/tpm/config")["audiences"]
@@ -84,8 +87,8 @@ func (env *testEnv) setAudiences(ctx context.Context, t *testing.T, list ...stri
 	env.baoWrite(ctx, t, "auth/tpm/config", map[string]any{"audiences": list})
 }
 
-// useExpiredRoot has the host ask another PKI mount, whose root ended an hour ago
-// and which signs all the same; that root is also the one the host pins.
+// useExpiredRoot points the host at a PKI mount whose root CA expired an hour ago but still signs.
+// It also makes that root the host's trust anchor.
 func useExpiredRoot(ctx context.Context, t *testing.T, h *testHost) {
 	t.Helper()
 	certificate, key := newRootCA(t, "Book of Yesterday", time.Now().Add(-time.Hour))
@@ -132,7 +135,8 @@ func holdInstallLock(ctx context.Context, t *testing.T, h *testHost) {
 	holdLock(ctx, t, h.Host, "/var/lib/omen-agent/install.lock")
 }
 
-// newRootCA makes a self-signed CA that is valid until then; both PEM.
+// newRootCA returns the PEM-encoded certificate and key of a self-signed CA that expires at
+// notAfter.
 func newRootCA(t *testing.T, name string, notAfter time.Time) (certificate, key []byte) {
 	t.Helper()
 	private := must.Get(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))(t)
@@ -147,7 +151,7 @@ func newRootCA(t *testing.T, name string, notAfter time.Time) (certificate, key 
 		pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: raw})
 }
 
-// holdLock has another program hold a lock until the test ends.
+// holdLock starts a process on h that holds an flock on path until the test ends.
 func holdLock(ctx context.Context, t *testing.T, h *testnet.Host, path string) {
 	t.Helper()
 	holder := must.Get(h.Start("/var/log/holder.log", "flock", path, "sleep", "1000"))(t)
@@ -161,7 +165,7 @@ func holdLock(ctx context.Context, t *testing.T, h *testnet.Host, path string) {
 	}))
 }
 
-// fillStateDisk moves the agent's folder to a file system of its own and fills it.
+// fillStateDisk moves omen-agent's state directory to a small tmpfs and fills it.
 func fillStateDisk(ctx context.Context, t *testing.T, h *testHost) {
 	t.Helper()
 	withShellCommand(`mkdir -p /run/small
@@ -171,7 +175,7 @@ mount --move /run/small /var/lib/omen-agent
 head -c 1M /dev/zero > /var/lib/omen-agent/filler || true`, `umount /var/lib/omen-agent && rmdir /run/small`)(ctx, t, h)
 }
 
-// deleteKeylimeUser takes the user keylime out of the host's user database.
+// deleteKeylimeUser removes the user keylime from the host's /etc/passwd until the test ends.
 func deleteKeylimeUser(_ context.Context, t *testing.T, h *testHost) {
 	t.Helper()
 	var remaining []string

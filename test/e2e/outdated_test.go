@@ -9,13 +9,13 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// TestRenewalFailsWhilePortPresentsPreviousCertificate has a reload command that succeeds, but no
-// longer reaches the server.
+// TestRenewalFailsWhilePortPresentsPreviousCertificate covers a reload command that exits
+// successfully but no longer reloads the server.
 func TestRenewalFailsWhilePortPresentsPreviousCertificate(t *testing.T) {
 	t.Parallel()
 	ctx, env := sharedEnv(t)
 	h := serveWeb(t, env.addHost(ctx, t, "outdated", testnet.Tenant), "file", "")
-	h.checkAlarmLevel(t, "warning") // nothing is installed
+	h.checkAlarmLevel(t, "warning") // no certificate is installed yet
 	renew(ctx, t, h.Host, 0)
 	h.checkAlarmLevel(t, "none")
 	previous := h.servedCertificate(ctx, t)
@@ -36,7 +36,8 @@ func TestRenewalFailsWhilePortPresentsPreviousCertificate(t *testing.T) {
 	h.checkAlarmLevel(t, "none")
 }
 
-// renewWithoutReload renews with a probe at a closed port, so that the server is not reloaded.
+// renewWithoutReload renews with the probe pointed at a closed port, so that omen-agent does not
+// reload the server.
 func (h *snapshotHost) renewWithoutReload(t *testing.T) {
 	t.Helper()
 	h.shell(t, `sed 's/:8443/:8444/' "$1" >/run/closed-port.toml; omen-agent --config /run/closed-port.toml renew`, testnet.AgentConfig)

@@ -17,16 +17,18 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// pushAgentEnv is the environment variable with the path of a Rust keylime_push_model_agent.
+// pushAgentEnv names the environment variable that holds the path of the Rust
+// keylime_push_model_agent.
 const pushAgentEnv = "KEYLIME_PUSH_AGENT"
 
-// A pushHost runs the Rust push agent in place of the world's pull agent.
+// A pushHost is a host that runs the Rust push agent instead of the default pull agent.
 type pushHost struct {
 	*testHost
 	agent *testnet.KeylimeAgent
 }
 
-// addPushHost makes a host whose push agent belongs to a site. The first renewal starts the agent.
+// addPushHost creates a host whose push agent reports to the registrar and verifier on s. The first
+// renewal starts the agent.
 func (env *testEnv) addPushHost(ctx context.Context, t *testing.T, name string, s pushServer) pushHost {
 	t.Helper()
 	const program = "/usr/local/lib/keylime-push/keylime_agent"
@@ -69,7 +71,8 @@ func (s pushServer) waitForRegistration(ctx context.Context, t *testing.T) {
 	}))
 }
 
-// TestPushAgentVerdicts takes a real push agent through each verdict, on each release of the verifier.
+// TestPushAgentVerdicts checks, for each supported release of the verifier, that omen-agent verify
+// reports a real push agent as attested, timed out and failed.
 func TestPushAgentVerdicts(t *testing.T) {
 	for _, release := range keylimeReleases() {
 		t.Run(release, func(t *testing.T) {
@@ -102,7 +105,8 @@ func TestPushAgentVerdicts(t *testing.T) {
 
 const pushPolicyFile = "/run/policy.json"
 
-// recoverFromViolation makes the agent fail, and follows the hint of verify.
+// recoverFromViolation makes the Keylime agent violate its runtime policy, and then recovers by
+// following the hint of omen-agent verify.
 func recoverFromViolation(ctx context.Context, t *testing.T, s pushServer, h pushHost) {
 	t.Log("violating its policy")
 	must.OK(t, h.agent.Measure("/tmp/miner"))
@@ -120,7 +124,8 @@ func recoverFromViolation(ctx context.Context, t *testing.T, s pushServer, h pus
 	checkAgentOutput(ctx, t, s.Host, "verify", 0)
 }
 
-// execStartPre returns the ExecStartPre= that the generator writes for the host's push agent.
+// execStartPre runs omen-agent's systemd generator, and returns the ExecStartPre= command that it
+// writes for the push agent's unit.
 func (h pushHost) execStartPre(ctx context.Context, t *testing.T) []string {
 	t.Helper()
 	must.Get(h.Must(ctx, "sh", "-ec", "ln -s /usr/bin/omen-agent /run/omen-agent-generator; /run/omen-agent-generator /run/units"))(t)
@@ -130,8 +135,9 @@ func (h pushHost) execStartPre(ctx context.Context, t *testing.T) []string {
 	return strings.Fields(line)
 }
 
-// TestPushAgentRegistration starts the agent as its unit does while the registrar is down, and
-// later loses its agent_data.json.
+// TestPushAgentRegistration checks that the ExecStartPre= command of the push agent fails while the
+// registrar is down, and that the agent registers over TLS once the registrar is up. It then covers
+// the loss of agent_data.json.
 func TestPushAgentRegistration(t *testing.T) {
 	ctx, env := sharedEnv(t)
 	s := env.addPushServer(ctx, t, "site-late", currentRelease)
@@ -154,7 +160,8 @@ func TestPushAgentRegistration(t *testing.T) {
 	recoverFromLostAgentData(ctx, t, s, h)
 }
 
-// recoverFromLostAgentData follows the hint of doctor for an agent that the registrar refuses.
+// recoverFromLostAgentData deletes agent_data.json, so that the registrar rejects the Keylime
+// agent, and then recovers by following the hint of omen-agent doctor.
 func recoverFromLostAgentData(ctx context.Context, t *testing.T, s pushServer, h pushHost) {
 	const (
 		doctor    = "doctor --check keylime-agent-identity"

@@ -18,17 +18,19 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// currentRelease is the Keylime of test/setup/requirements.txt.
+// currentRelease is the Keylime version in test/setup/requirements.txt.
 const currentRelease = "7.14.3"
 
-// keylimeReleases are currentRelease and those of test/setup/requirements-releases.txt.
+// keylimeReleases returns the Keylime versions in test/setup/requirements-releases.txt, followed by
+// currentRelease.
 func keylimeReleases() []string { return []string{"7.14.0", "7.14.1", "7.14.2", currentRelease} }
 
-// A pushServer is a host with a registrar, a tenant, and a verifier in push mode. Its tenant
-// certificate lists the agent world.AgentUUID.
+// A pushServer is a host that runs a Keylime registrar, a tenant, and a verifier in push mode. The
+// configuration of its tenant certificate lists the agent testnet.AgentUUID.
 type pushServer struct{ *testHost }
 
-// addPushServer installs a release of Keylime on a new host. The first renewal starts its services.
+// addPushServer installs the given Keylime release on a new host. The first renewal starts its
+// services.
 func (env *testEnv) addPushServer(ctx context.Context, t *testing.T, name, release string) pushServer {
 	t.Helper()
 	s := pushServer{env.addHost(ctx, t, name, testnet.Verifier)}
@@ -43,18 +45,20 @@ func (env *testEnv) addPushServer(ctx context.Context, t *testing.T, name, relea
 	tenant.CommonName, tenant.Agents = s.names.Client[0], []string{testnet.AgentUUID}
 	s.certificates = append(s.certificates, extra...)
 	must.OK(t, s.WriteAgentConfig(s.certificates))
-	t.Cleanup(func() { runAgent(context.WithoutCancel(ctx), t, s.Host, "uninstall") }) // stops the services
+	t.Cleanup(func() { runAgent(context.WithoutCancel(ctx), t, s.Host, "uninstall") }) // uninstall stops the services
 	return s
 }
 
-// useRelease makes the host's Keylime programs run another release.
+// useRelease replaces the host's Keylime commands with wrappers that run the given release.
 func (s pushServer) useRelease(ctx context.Context, t *testing.T, release string) {
 	t.Helper()
 	if release == currentRelease {
 		return
 	}
 	releases := map[string]string{"keylime_verifier": release, "keylime_registrar": release, "keylime_tenant": release}
-	if release == "7.14.0" { // with --push-model, its tenant requests an API that its registrar lacks
+	// With --push-model, the 7.14.0 tenant requests an API version that the 7.14.0 registrar does
+	// not have.
+	if release == "7.14.0" {
 		releases["keylime_tenant"] = "7.14.1"
 	}
 	tools := s.env.World.Tools
@@ -69,14 +73,16 @@ func (s pushServer) useRelease(ctx context.Context, t *testing.T, release string
 	}
 }
 
-// writeKeylimeDropIn adds settings to a component of Keylime.
+// writeKeylimeDropIn writes a configuration drop-in with the given settings for a Keylime
+// component.
 func writeKeylimeDropIn(t *testing.T, h *testnet.Host, component testnet.Component, settings string) {
 	t.Helper()
 	text := fmt.Sprintf("[%s]\n%s", component, settings)
 	must.OK(t, h.WriteFile(component.ConfigFile()+".d/10-test.conf", []byte(text), 0o444))
 }
 
-// tenantClient connects to a port of the site as its tenant.
+// tenantClient returns a client for the given port of the server. It authenticates with the
+// tenant's certificate.
 func (s pushServer) tenantClient(t *testing.T, port string) *probe.Client {
 	t.Helper()
 	tenant := must.Get(s.Pair("tenant"))(t)
@@ -84,7 +90,7 @@ func (s pushServer) tenantClient(t *testing.T, port string) *probe.Client {
 	return must.Get(probe.NewClient(probe.Target{Address: s.IP + ":" + port, Bundle: bundle}, &tenant))(t)
 }
 
-// waitForVerdict waits until the verifier's list has this verdict for the agent.
+// waitForVerdict waits until the verifier's list of agents has the verdict want for the push agent.
 func (s pushServer) waitForVerdict(ctx context.Context, t *testing.T, want probe.Verdict) {
 	t.Helper()
 	verifier := s.tenantClient(t, "8881")
@@ -106,7 +112,8 @@ func (s pushServer) waitForVerdict(ctx context.Context, t *testing.T, want probe
 	}))
 }
 
-// checkAgentOutput runs omen-agent, and checks its exit code and its output.
+// checkAgentOutput runs an omen-agent command. It checks the exit code, and that the output
+// contains all of wants.
 func checkAgentOutput(ctx context.Context, t *testing.T, h *testnet.Host, command string, code int, wants ...string) {
 	t.Helper()
 	result := runAgent(ctx, t, h, strings.Fields(command)...)

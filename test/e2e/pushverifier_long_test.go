@@ -13,7 +13,8 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// addAgentScript adds a push agent through the verifier's API, with the tenant's certificate.
+// addAgentScript adds a push agent through the verifier's API at the URL $0, using the tenant's
+// certificate.
 const addAgentScript = `cd /etc/ssl/omen/keylime && curl --fail-with-body --silent --show-error --noproxy '*' \
 	--cacert ca.crt --cert tenant.crt --key tenant.key --header 'Content-Type: application/json' "$0" --data '{
 	"cloudagent_ip": null, "cloudagent_port": null, "supported_version": "2.5", "tpm_policy": "{\"mask\": \"0x0\"}",
@@ -21,8 +22,8 @@ const addAgentScript = `cd /etc/ssl/omen/keylime && curl --fail-with-body --sile
 	"runtime_policy": "", "mb_policy": "", "mb_policy_name": "", "accept_tpm_hash_algs": ["sha256"],
 	"accept_tpm_encryption_algs": ["rsa"], "accept_tpm_signing_algs": ["rsassa"]}'`
 
-// simulateTimeoutScript stores what the verifier stores for a push agent that has passed and then timed out.
-// TestPushAgentVerdicts gets there with a real agent.
+// simulateTimeoutScript edits the verifier's database so that the push agent appears to have passed
+// attestation and then timed out. TestPushAgentVerdicts reaches the same state with a real agent.
 const simulateTimeoutScript = `import sqlite3, time
 with sqlite3.connect("/var/lib/keylime/cv_data.sqlite", timeout=20) as db:
     last = int(time.time()) - 11

@@ -14,11 +14,10 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// A namedCSR is a signing request with something in it that is not the
-// attacker's.
+// A namedCSR is a PEM-encoded CSR with a description for test output.
 type namedCSR struct{ name, pem string }
 
-// oids of RFC 5280.
+// Object identifiers used in the CSRs. All except oidUPN appear in RFC 5280.
 var (
 	oidSAN              = asn1.ObjectIdentifier{2, 5, 29, 17}
 	oidBasicConstraints = asn1.ObjectIdentifier{2, 5, 29, 19}
@@ -30,7 +29,7 @@ var (
 	oidUPN              = asn1.ObjectIdentifier{1, 3, 6, 1, 4, 1, 311, 20, 2, 3}
 )
 
-// hostileCSRs are all ways to put another's name or address into a request.
+// hostileCSRs returns CSRs that put the victim's name or address into each field that can hold one.
 func (im *impersonation) hostileCSRs(t *testing.T) []namedCSR {
 	t.Helper()
 	var csrs []namedCSR
@@ -57,7 +56,8 @@ func (im *impersonation) hostileCSRs(t *testing.T) []namedCSR {
 	return append(csrs, im.rawCSRs(t)...)
 }
 
-// victimNameVariants are the victim's DNS names, and what covers or resembles them.
+// victimNameVariants returns the victim's DNS names, along with wildcards that cover them and names
+// that resemble them.
 func (im *impersonation) victimNameVariants() []string {
 	ownName, names := im.attacker.dnsNames[0], append([]string(nil), im.victim.dnsNames...)
 	for _, name := range im.victim.dnsNames {
@@ -67,7 +67,7 @@ func (im *impersonation) victimNameVariants() []string {
 		"x."+ownName, "*."+ownName, im.victim.ip, "*.localhost", im.victim.host.Name, im.victim.host.FQDN())
 }
 
-// rawCSRs are those that x509.CertificateRequest cannot say.
+// rawCSRs returns the hostile CSRs that need custom extensions or subject attributes.
 func (im *impersonation) rawCSRs(t *testing.T) []namedCSR {
 	t.Helper()
 	ownName, victimName := im.attacker.dnsNames[0], im.victim.dnsNames[0]
@@ -113,13 +113,13 @@ func (im *impersonation) rawCSRs(t *testing.T) []namedCSR {
 	return csrs
 }
 
-// Tags of GeneralName, RFC 5280 section 4.2.1.6.
+// ASN.1 tags of GeneralName, from RFC 5280 section 4.2.1.6.
 const (
 	sanTagDNS = 2
 	sanTagIP  = 7
 )
 
-// sanTags are the tags of a certificate's alternative names.
+// sanTags returns the ASN.1 tag of each subject alternative name in c.
 func sanTags(t *testing.T, c *x509.Certificate) (tags []int) {
 	t.Helper()
 	for _, e := range c.Extensions {

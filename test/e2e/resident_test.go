@@ -12,8 +12,9 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// TestTPMResidentClientKey: the key of a client certificate is in the TPM, which signs when the
-// verifier is asked; the verifier's own is left to auto.
+// TestTPMResidentClientKey keeps the key of the tenant's client certificate inside the TPM, and
+// checks that omen-agent verify can use that key to connect to the verifier. The verifier's own
+// certificate uses key = "auto".
 func TestTPMResidentClientKey(t *testing.T) {
 	t.Parallel()
 	ctx, env := sharedEnv(t)
@@ -44,7 +45,8 @@ func TestTPMResidentClientKey(t *testing.T) {
 	h.checkKeyStatus(ctx, t)
 }
 
-// checkKeyStatus wants the status to say where the keys are: auto sealed, tpm in the TPM.
+// checkKeyStatus checks that omen-agent status reports the verifier's key as sealed, and the
+// tenant's key as resident in the TPM.
 func (h *testHost) checkKeyStatus(ctx context.Context, t *testing.T) {
 	t.Helper()
 	text := runAgent(ctx, t, h.Host, "status").Stdout

@@ -13,12 +13,12 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// breakScriptPath is where the wrapped program looks for what to do instead of its
-// work, once.
+// breakScriptPath is the path of a script that a program wrapped by wrapProgram runs on its next
+// start, if the script exists.
 const breakScriptPath = "/run/keylime/break"
 
-// wrapProgram puts a script in the place of a program of Keylime: it is that program,
-// but for what breakNextStart asks for.
+// wrapProgram replaces a Keylime program with a shell wrapper. The wrapper runs the script written
+// by breakNextStart, if there is one, and then executes the real program.
 func (h *testHost) wrapProgram(ctx context.Context, t *testing.T, program string) {
 	t.Helper()
 	realPath := "/usr/local/lib/keylime/" + program
@@ -27,15 +27,15 @@ func (h *testHost) wrapProgram(ctx context.Context, t *testing.T, program string
 	must.OK(t, h.WriteFile("/usr/bin/"+program, []byte(script), 0o755))
 }
 
-// breakNextStart has the next start of the wrapped program run a shell command first.
+// breakNextStart makes the wrapped program run a shell command first, on its next start only.
 func (h *testHost) breakNextStart(t *testing.T, command string) {
 	t.Helper()
 	user := must.Get(h.User("keylime"))(t)
 	must.OK(t, h.WriteFileAs(breakScriptPath, []byte("rm "+breakScriptPath+"\n"+command+"\n"), 0o600, user.UID, user.GID))
 }
 
-// snapshotPersistentFiles is what installed lists, without the numbers of processes and what is kept of
-// a set that was refused.
+// snapshotPersistentFiles is like snapshotInstallDirs, but omits /run/omen-agent, which contains
+// PID files, and the saved copy of a rejected certificate set.
 func snapshotPersistentFiles(t *testing.T, h *testnet.Host) fileSnapshot {
 	t.Helper()
 	all := snapshotInstallDirs(t, h)
@@ -47,7 +47,8 @@ func snapshotPersistentFiles(t *testing.T, h *testnet.Host) fileSnapshot {
 	return all
 }
 
-// checkRenewalRollsBack renews and wants it to fail after the installation.
+// checkRenewalRollsBack runs a renewal, and checks that it fails after the installation and rolls
+// back.
 func (h *testHost) checkRenewalRollsBack(ctx context.Context, t *testing.T, wantStep, wantError string) {
 	t.Helper()
 	result := runAgent(ctx, t, h.Host, "renew")
@@ -61,7 +62,8 @@ func (h *testHost) checkRenewalRollsBack(ctx context.Context, t *testing.T, want
 	h.checkRejectedSetSaved(ctx, t)
 }
 
-// checkRejectedSetSaved wants the certificates of one refused set, and no key.
+// checkRejectedSetSaved checks that omen-agent saved the certificates of exactly one rejected set,
+// but none of its keys.
 func (h *testHost) checkRejectedSetSaved(ctx context.Context, t *testing.T) {
 	t.Helper()
 	listing := must.Get(h.Must(ctx, "sh", "-c", "ls -d /var/lib/omen-agent/keylime/refused-*; ls -A /var/lib/omen-agent/keylime/refused-*/"))(t).Stdout
@@ -75,8 +77,9 @@ func (h *testHost) checkRejectedSetSaved(ctx context.Context, t *testing.T) {
 	}
 }
 
-// TestFailedFirstInstallRestoresOriginalFiles: the first installation took over a folder that
-// people had filled. It fails, and what they had serves again.
+// TestFailedFirstInstallRestoresOriginalFiles covers a first installation that takes over a
+// manually populated directory and then fails. The service must present the original certificate
+// again.
 func TestFailedFirstInstallRestoresOriginalFiles(t *testing.T) {
 	t.Parallel()
 	ctx, env := sharedEnv(t)

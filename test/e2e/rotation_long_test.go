@@ -20,15 +20,16 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// A caRotation is two CAs that are replaced: that of the servers, a root with an
-// intermediate in mounts of their own, and that of the clients, a root alone.
+// A caRotation is a fixture for replacing two CAs. The server CA is a root and an intermediate,
+// each in its own PKI mount. The client CA is only a root. In all arrays, index 0 is the previous
+// CA and index 1 is the next CA.
 type caRotation struct {
 	*testEnv
 	verifier, tenant *testHost
-	serverRoots      [2][]byte // of the servers: the old and the new
+	serverRoots      [2][]byte // PEM root certificates of the server CAs
 	intermediates    [2][]byte
-	issuerIDs        [2]string // the intermediates' names in their mount
-	clientRoots      [2][]byte // roots of the clients
+	issuerIDs        [2]string // OpenBao issuer IDs of the intermediates
+	clientRoots      [2][]byte // PEM root certificates of the client CAs
 }
 
 const (
@@ -38,9 +39,9 @@ const (
 
 var caNames = [2]string{"first", "second"}
 
-// TestManualCARotation replaces both CAs by hand, without cross certificates: new roots everywhere,
-// then leaves of the new CAs, then the old roots go. Judges are a real verifier and
-// Keylime's own client.
+// TestManualCARotation replaces both CAs without cross certificates. It first distributes the new
+// roots, then issues leaves from the new CAs, and finally removes the old roots. A real Keylime
+// verifier and keylime_tenant validate the result at each stage.
 func TestManualCARotation(t *testing.T) {
 	t.Parallel()
 	ctx, env := sharedEnv(t)
@@ -50,7 +51,7 @@ func TestManualCARotation(t *testing.T) {
 	renew(ctx, t, r.tenant.Host, 0)
 	r.checkClientAccepted(ctx, t, 0)
 	r.createNextCAs(ctx, t)
-	r.checkClientRejected(ctx, t, 1) // before the verifier knows it
+	r.checkClientRejected(ctx, t, 1) // the verifier does not trust the new CA yet
 
 	r.installTrustAnchors(t, 0, 1)
 	renew(ctx, t, r.verifier.Host, 0)
@@ -58,15 +59,15 @@ func TestManualCARotation(t *testing.T) {
 	r.checkIssuers(t, 0, 0)
 
 	r.setDefaultIssuer(ctx, t, rotationClientsMount, caNames[1])
-	renew(ctx, t, r.tenant.Host, 0) // the verifier was renewed only once
+	renew(ctx, t, r.tenant.Host, 0) // works without renewing the verifier again
 	r.checkIssuers(t, 0, 1)
 	r.checkClientAccepted(ctx, t, 1)
 	r.setDefaultIssuer(ctx, t, rotationIntMount, r.issuerIDs[1])
-	renew(ctx, t, r.verifier.Host, 0) // the tenant's host has the new intermediate since before
+	renew(ctx, t, r.verifier.Host, 0) // the tenant already has the new intermediate
 	r.checkIssuers(t, 1, 1)
 	r.checkTenantConnects(ctx, t)
 
-	r.setDefaultIssuer(ctx, t, rotationClientsMount, caNames[0]) // the way back is open
+	r.setDefaultIssuer(ctx, t, rotationClientsMount, caNames[0]) // switching back still works
 	renew(ctx, t, r.tenant.Host, 0)
 	r.checkIssuers(t, 1, 0)
 	r.checkClientAccepted(ctx, t, 0)
@@ -80,8 +81,8 @@ func TestManualCARotation(t *testing.T) {
 	r.checkClientRejected(ctx, t, 0)
 }
 
-// newCARotation makes the first CAs, and two hosts that have their certificates from
-// them: a verifier, and one from which people work.
+// newCARotation creates the initial CAs, and two hosts that get their certificates from them: a
+// Keylime verifier, and an operator's workstation with keylime_tenant.
 func newCARotation(ctx context.Context, t *testing.T, env *testEnv) *caRotation {
 	t.Helper()
 	r := &caRotation{testEnv: env, verifier: env.addHost(ctx, t, "turn", testnet.Verifier), tenant: env.addHost(ctx, t, "desk", testnet.Tenant)}
@@ -111,8 +112,7 @@ func (r *caRotation) createNextCAs(ctx context.Context, t *testing.T) {
 	r.createCAs(ctx, t, 1, "rotate")
 }
 
-// createCAs makes the CAs of one generation. They issue nothing unless they are the
-// first in their mounts.
+// createCAs creates the CAs with index n. Only the first CA in a mount becomes its default issuer.
 func (r *caRotation) createCAs(ctx context.Context, t *testing.T, n int, action string) {
 	t.Helper()
 	request := func(name string) map[string]any {
@@ -139,14 +139,14 @@ func (r *caRotation) writeForCertificate(ctx context.Context, t *testing.T, path
 	return []byte(text + "\n")
 }
 
-// setDefaultIssuer has a mount issue from another of its CAs.
+// setDefaultIssuer selects the CA that mount issues from.
 func (r *caRotation) setDefaultIssuer(ctx context.Context, t *testing.T, mount, issuer string) {
 	t.Helper()
 	r.baoWrite(ctx, t, mount+"/config/issuers", map[string]any{"default": issuer})
 }
 
-// installTrustAnchors gives both hosts the roots of these generations, and the intermediates that
-// agents do not send.
+// installTrustAnchors makes both hosts trust exactly the CAs with the given indexes. It also
+// installs the intermediates, because Keylime agents do not send them.
 func (r *caRotation) installTrustAnchors(t *testing.T, indexes ...int) {
 	t.Helper()
 	files := map[string][]byte{}
@@ -162,7 +162,7 @@ func (r *caRotation) installTrustAnchors(t *testing.T, indexes ...int) {
 	}
 }
 
-// checkTenantConnects has Keylime's own client ask the verifier for its list.
+// checkTenantConnects checks that keylime_tenant can list the verifier's agents.
 func (r *caRotation) checkTenantConnects(ctx context.Context, t *testing.T) {
 	t.Helper()
 	result := must.Get(r.tenant.KeylimeTenant(ctx, "-c", "cvlist", "-v", r.verifier.IP, "-vp", "8881"))(t)
@@ -171,7 +171,8 @@ func (r *caRotation) checkTenantConnects(ctx context.Context, t *testing.T) {
 	}
 }
 
-// checkIssuers wants the installed leaves to come from the CAs of these generations.
+// checkIssuers checks that the verifier's and the tenant's certificates were issued by the CAs with
+// the indexes server and client.
 func (r *caRotation) checkIssuers(t *testing.T, server, client int) {
 	t.Helper()
 	if got := must.Get(r.verifier.Installed("verifier"))(t).Issuer.CommonName; got != "Intermediate "+caNames[server] {
@@ -185,7 +186,9 @@ func (r *caRotation) checkIssuers(t *testing.T, server, client int) {
 func (r *caRotation) checkClientRejected(ctx context.Context, t *testing.T, n int) {
 	t.Helper()
 	err := r.handshake(ctx, t, n)
-	for range 20 { // a reset can overtake the alert
+	// Retry on ECONNRESET, because the TCP reset can arrive before the client has read the TLS
+	// alert.
+	for range 20 {
 		if !errors.Is(err, syscall.ECONNRESET) {
 			break
 		}
@@ -203,7 +206,8 @@ func (r *caRotation) checkClientAccepted(ctx context.Context, t *testing.T, n in
 	}
 }
 
-// handshake is what the verifier says to a fresh client certificate of a generation.
+// handshake connects to the verifier with a new client certificate from the CA with index n. It
+// returns nil if the verifier accepts the certificate.
 func (r *caRotation) handshake(ctx context.Context, t *testing.T, n int) error {
 	t.Helper()
 	response := must.Get(r.World.Bao.Write(ctx, rotationClientsMount+"/issuer/"+caNames[n]+"/issue/desk.client", map[string]any{
@@ -222,10 +226,11 @@ func (r *caRotation) handshake(ctx context.Context, t *testing.T, n int) error {
 		return err
 	}
 	defer func() { _ = conn.Close() }()
-	// In TLS 1.3 the server judges the certificate after the client is done.
+	// In TLS 1.3, the server validates the client certificate after the client has finished its
+	// handshake, so a rejection only shows up on a read.
 	must.OK(t, conn.SetDeadline(time.Now().Add(10*time.Second)))
-	// Where it has judged already, the request meets a closed door, and its word is
-	// there to be read all the same.
+	// The write fails if the server has already closed the connection. Ignore that, because the
+	// server's alert can still be read.
 	_, _ = io.WriteString(conn, "GET /version HTTP/1.0\r\n\r\n")
 	_, err = conn.Read(make([]byte, 1))
 	var timeout net.Error

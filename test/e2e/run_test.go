@@ -20,16 +20,16 @@ import (
 
 const daemonLog = testnet.RunLog
 
-// A daemon is omen-agent run on a host.
+// A daemon is an omen-agent run process on a host.
 type daemon struct{ *testnet.Daemon }
 
-// startDaemon starts omen-agent run, its log in daemonLog.
+// startDaemon starts omen-agent run on h. The process logs to daemonLog.
 func startDaemon(ctx context.Context, t *testing.T, h *testnet.Host) *daemon {
 	t.Helper()
 	return &daemon{must.Get(h.StartDaemon(ctx))(t)}
 }
 
-// terminate sends TERM and gives the exit code.
+// terminate sends SIGTERM to the daemon and returns its exit code.
 func (d *daemon) terminate(ctx context.Context, t *testing.T) int {
 	t.Helper()
 	return must.Get(d.Terminate(ctx))(t)
@@ -40,14 +40,15 @@ func (d *daemon) signal(ctx context.Context, t *testing.T, name string) {
 	must.OK(t, d.Signal(ctx, name))
 }
 
-// waitForLog waits until the log of omen-agent run holds a text.
+// waitForLog waits until the log of omen-agent run contains want.
 func waitForLog(ctx context.Context, t *testing.T, h *testnet.Host, want string) {
 	t.Helper()
 	must.OK(t, h.AwaitSaid(ctx, testTimeout, want))
 }
 
-// TestDaemonRenewsOnlyWhenDue: the daemon renews at once when nothing is installed, not again when
-// nothing is due, and ends well when it is told to.
+// TestDaemonRenewsOnlyWhenDue checks that the daemon renews immediately if no certificate is
+// installed, does not renew if none is due, and exits cleanly on SIGTERM. It also covers
+// configuration reloads and a rejected login.
 func TestDaemonRenewsOnlyWhenDue(t *testing.T) {
 	t.Parallel()
 	ctx, env := sharedEnv(t)
@@ -88,11 +89,13 @@ func TestDaemonRenewsOnlyWhenDue(t *testing.T) {
 	h.checkServes(ctx, t, leaf)
 }
 
-// checkAlarmSentOnce: an alarm that was told is not told again because the configuration is read.
+// checkAlarmSentOnce checks that reloading the configuration does not repeat an alarm notification.
 func (h *testHost) checkAlarmSentOnce(ctx context.Context, t *testing.T, d *daemon) {
 	t.Helper()
 	const alarm, reloaded = "msg=alarm event=alarm kind=not-installed", `msg="configuration reloaded"`
-	for range 2 { // the second is heard when what follows the first is done
+	// Reload twice. The daemon handles the second SIGHUP only after it has finished the work that
+	// the first one caused.
+	for range 2 {
 		before := strings.Count(string(must.Get(h.ReadFile(daemonLog))(t)), reloaded)
 		d.signal(ctx, t, "HUP")
 		must.OK(t, wait.Poll(ctx, func(context.Context) error {
@@ -108,8 +111,8 @@ func (h *testHost) checkAlarmSentOnce(ctx context.Context, t *testing.T, d *daem
 	}
 }
 
-// checkConfigReload has a daemon that runs read its configuration again: one that is wrong, and one
-// that asks for fewer names.
+// checkConfigReload starts a daemon and sends it SIGHUP twice: first with an invalid configuration,
+// and then with one that has fewer DNS names. It returns the certificate that is served afterwards.
 func (h *testHost) checkConfigReload(ctx context.Context, t *testing.T) *x509.Certificate {
 	t.Helper()
 	d := startDaemon(ctx, t, h.Host)
@@ -137,7 +140,7 @@ func (h *testHost) checkConfigReload(ctx context.Context, t *testing.T) *x509.Ce
 	return leaf
 }
 
-// enrolWithPCRDigest accepts another boot state than the machine has.
+// enrolWithPCRDigest enrols the host with the given PCR digest instead of its real one.
 func (h *testHost) enrolWithPCRDigest(ctx context.Context, t *testing.T, digest string) {
 	t.Helper()
 	id := must.Get(h.Identify(ctx))(t)
@@ -145,13 +148,13 @@ func (h *testHost) enrolWithPCRDigest(ctx context.Context, t *testing.T, digest 
 	must.OK(t, h.env.World.Bao.Enrol(ctx, h.Name, id))
 }
 
-// countLogins counts the answered logins of a host in OpenBao's audit log.
+// countLogins returns the number of login responses for host in OpenBao's audit log.
 func (env *testEnv) countLogins(t *testing.T, host string) int {
 	t.Helper()
 	count := 0
 	for text := range strings.Lines(string(must.Get(env.Spire.ReadFile(testnet.BaoAudit))(t))) {
 		if !strings.HasSuffix(text, "\n") {
-			continue // another host's, being written
+			continue // OpenBao is still writing this entry
 		}
 		var entry struct {
 			Type string `json:"type"`
@@ -168,7 +171,7 @@ func (env *testEnv) countLogins(t *testing.T, host string) int {
 	return count
 }
 
-// statusOutput is what omen-agent --output json status prints.
+// statusOutput is the output of omen-agent --output json status.
 type statusOutput struct {
 	Host         string                       `json:"host"`
 	Generation   int                          `json:"generation"`
@@ -181,8 +184,8 @@ type statusOutput struct {
 	} `json:"certificates"`
 }
 
-// TestStatusAndVerify asks before there is anything, when all is well, and when
-// the service is gone.
+// TestStatusAndVerify checks the output of both commands before the first renewal, on a healthy
+// host, and after the service has stopped.
 func TestStatusAndVerify(t *testing.T) {
 	t.Parallel()
 	ctx, env := sharedEnv(t)
@@ -218,7 +221,8 @@ func TestStatusAndVerify(t *testing.T) {
 	}
 }
 
-// stopService ends the service as people do.
+// stopService sends SIGTERM to the host's service, and waits until it no longer accepts
+// connections.
 func (h *testHost) stopService(ctx context.Context, t *testing.T) {
 	t.Helper()
 	pid := strings.TrimSpace(string(must.Get(h.ReadFile("/run/omen-agent/" + h.service + ".pid"))(t)))
@@ -231,7 +235,8 @@ func (h *testHost) stopService(ctx context.Context, t *testing.T) {
 	}))
 }
 
-// checkStatus wants one certificate, valid until then, after a good renewal.
+// checkStatus checks that omen-agent status reports a successful renewal, and one certificate that
+// expires at notAfter.
 func (h *testHost) checkStatus(ctx context.Context, t *testing.T, notAfter time.Time) {
 	t.Helper()
 	var status statusOutput
@@ -255,7 +260,7 @@ func (h *testHost) checkStatus(ctx context.Context, t *testing.T, notAfter time.
 	}
 }
 
-// readDirFiles is what is in the certificate folder.
+// readDirFiles returns the content of each file in dir, keyed by file name.
 func readDirFiles(t *testing.T, h *testnet.Host, dir string) map[string]string {
 	t.Helper()
 	files := map[string]string{}

@@ -17,15 +17,15 @@ import (
 
 const plaintextKeyDir = "/run/omen-agent/keylime"
 
-// simulateReboot takes away what a reboot takes away: plain keys, and what the TPM
-// counted since.
+// simulateReboot deletes the plaintext keys from the tmpfs, and reboots the TPM to reset its PCRs.
 func (h *testHost) simulateReboot(ctx context.Context, t *testing.T) {
 	t.Helper()
 	must.Get(h.Must(ctx, "rm", "-r", plaintextKeyDir))(t)
 	must.OK(t, h.TPM.Reboot())
 }
 
-// extendPCR7 extends PCR 7, as firmware does that has changed, and gives its value.
+// extendPCR7 extends PCR 7, as an update of the Secure Boot database dbx would, and returns the new
+// value.
 func (h *testHost) extendPCR7(t *testing.T) []byte {
 	t.Helper()
 	digest := sha256.Sum256([]byte("a new dbx"))
@@ -33,8 +33,9 @@ func (h *testHost) extendPCR7(t *testing.T) []byte {
 	return must.Get(h.TPM.PCR(7, tpm2.TPMAlgSHA256))(t)
 }
 
-// TestSealedKeysUnsealOnlyInKnownBootStates: plain keys are in memory only, come back after a reboot without
-// a network, and do not in a state of the machine that nobody announced.
+// TestSealedKeysUnsealOnlyInKnownBootStates checks that plaintext keys exist only on a tmpfs, and
+// that unseal restores them after a reboot without using the network. After PCR 7 changes,
+// unsealing must fail unless the new value was announced.
 func TestSealedKeysUnsealOnlyInKnownBootStates(t *testing.T) {
 	t.Parallel()
 	ctx, env := sharedEnv(t)
@@ -73,15 +74,15 @@ func TestSealedKeysUnsealOnlyInKnownBootStates(t *testing.T) {
 		if r.Code != 6 || !strings.Contains(r.Stderr, "PCR [7] changed") || h.Exists(key) {
 			t.Errorf("exit code %d\n%s%s", r.Code, r.Stdout, r.Stderr)
 		}
-		renew(ctx, t, h.Host, 3) // a fresh login decides: this state is not one of the host's
-		h.enrol(ctx, t)          // an operator accepts it
+		renew(ctx, t, h.Host, 3) // OpenBao rejects the unknown boot state
+		h.enrol(ctx, t)          // an operator accepts the boot state
 		renew(ctx, t, h.Host, 0)
 		h.checkServesInstalled(ctx, t)
 	})
 	t.Run("an announced state", func(t *testing.T) {
 		h.simulateReboot(ctx, t)
 		value := h.extendPCR7(t)
-		must.OK(t, h.TPM.Reboot()) // PCR 7 is as it was
+		must.OK(t, h.TPM.Reboot()) // resets PCR 7
 		h.enrol(ctx, t)
 		renew(ctx, t, h.Host, 0)
 		if r := runAgent(ctx, t, h.Host, "announce", fmt.Sprintf("7=%x", value)); r.Code != 0 {

@@ -23,11 +23,12 @@ import (
 const (
 	secretsDir        = "/run/omen-agent/secrets"
 	sealedCopiesDir   = "/var/lib/omen-agent/state/secrets"
-	reloadLogFile     = "/run/told" // what restic's reload command found, a line each time
-	secretValuePrefix = "VALUE-"    // how each value begins
+	reloadLogFile     = "/run/told" // restic's reload command appends the values here
+	secretValuePrefix = "VALUE-"    // prefix of every secret value
 )
 
-// secretsTOML are two secrets. The first has another reader, who is told.
+// secretsTOML configures two secrets. The secret restic is owned by the user keylime and has a
+// reload command.
 const secretsTOML = `
 [[secret]]
 name     = "restic"
@@ -40,21 +41,24 @@ reload = ["/bin/sh", "-c", "(cat /run/omen-agent/secrets/restic/*; echo) >>/run/
 name = "wifi"
 `
 
-// A secretHost is a host that may read the secrets restic and wifi.
+// A secretHost is a host whose policy allows it to read the secrets restic and wifi.
 type secretHost struct {
 	*testHost
 	ctx        context.Context
-	baseConfig string // of agent.toml
+	baseConfig string // agent.toml without any [[secret]] tables
 }
 
-// newSecretHost is for a test that has the lab for itself.
+// newSecretHost mounts a KV engine at kv/, stores both secrets, and returns a host that is
+// configured to read them. The calling test must not run in parallel with other users of that
+// mount.
 func newSecretHost(t *testing.T, name string, withCertificates bool) *secretHost {
 	t.Helper()
 	ctx, env := sharedEnv(t)
 	h := &secretHost{testHost: env.addHost(ctx, t, name, testnet.Tenant), ctx: ctx}
 	env.baoWrite(ctx, t, "sys/mounts/kv", map[string]any{"type": "kv", "options": map[string]any{"version": "2"}})
 	t.Cleanup(func() { env.baoDelete(context.WithoutCancel(ctx), t, "sys/mounts/kv") })
-	must.OK(t, wait.Poll(ctx, func(ctx context.Context) error { // the mount refuses until it has set itself up
+	// A new KV mount rejects requests until it has finished initializing.
+	must.OK(t, wait.Poll(ctx, func(ctx context.Context) error {
 		_, err := env.World.Bao.Write(ctx, "kv/config", map[string]any{"max_versions": 5})
 		return err
 	}))
@@ -68,7 +72,7 @@ func newSecretHost(t *testing.T, name string, withCertificates bool) *secretHost
 	return h
 }
 
-// allowSecrets writes the policy as omen apply does.
+// allowSecrets rewrites the host's policy to allow reading the named secrets, as omen apply does.
 func (h *secretHost) allowSecrets(t *testing.T, names ...string) {
 	t.Helper()
 	path := "sys/policies/acl/omen-host-" + h.Name
@@ -87,7 +91,8 @@ func (h *secretHost) configure(t *testing.T, tables string) {
 	must.OK(t, h.WriteFile(testnet.AgentConfig, []byte(h.baseConfig+tables), 0o644))
 }
 
-// putSecret writes a secret of keys and values, in turn.
+// putSecret writes a secret to the KV engine. The arguments after path alternate between a key and
+// its value.
 func (h *secretHost) putSecret(t *testing.T, path string, pairs ...string) {
 	t.Helper()
 	data := map[string]any{}
@@ -97,7 +102,8 @@ func (h *secretHost) putSecret(t *testing.T, path string, pairs ...string) {
 	h.env.baoWrite(h.ctx, t, "kv/data/"+path, map[string]any{"data": data})
 }
 
-// checkCommand wants a command to end with this code, to say these things, and to say no value and no token.
+// checkCommand runs an omen-agent command with debug logging. It checks the exit code, and that the
+// output contains all of wants but no secret value or token.
 func (h *secretHost) checkCommand(t *testing.T, code int, command string, wants ...string) {
 	t.Helper()
 	r := runAgent(h.ctx, t, h.Host, append([]string{"--log-level", "debug"}, strings.Fields(command)...)...)
@@ -117,14 +123,16 @@ func (h *secretHost) shell(t *testing.T, script string) string {
 	return strings.TrimSpace(must.Get(h.Must(h.ctx, "sh", "-c", script))(t).Stdout)
 }
 
-// secretFiles lists all files of secrets with their values: "restic/password=1 wifi/psk=shared".
+// secretFiles returns the host's secret files and their values in the format "restic/password=1
+// wifi/psk=shared".
 func (h *secretHost) secretFiles(t *testing.T) string {
 	t.Helper()
 	all := h.shell(t, "cd "+secretsDir+` 2>/dev/null || exit 0; find * -type f 2>/dev/null | sort | while read f; do echo "$f=$(cat $f)"; done`)
 	return strings.Join(strings.Fields(strings.ReplaceAll(all, secretValuePrefix, "")), " ")
 }
 
-// checkFiles wants these files, and a sealed copy of just their secrets.
+// checkFiles checks that secretFiles returns want, and that exactly those secrets have a sealed
+// copy.
 func (h *secretHost) checkFiles(t *testing.T, want string) {
 	t.Helper()
 	if got := h.secretFiles(t); got != want {
@@ -145,7 +153,8 @@ func (h *secretHost) waitForFiles(t *testing.T, want string) {
 	}))
 }
 
-// checkReloads wants what the reload command has found since the last call.
+// checkReloads checks the secret values that the reload command has recorded since the previous
+// call. An empty want means that the command must not have run.
 func (h *secretHost) checkReloads(t *testing.T, want string) {
 	t.Helper()
 	got := h.shell(t, "touch "+reloadLogFile+"; cat "+reloadLogFile+"; rm "+reloadLogFile)
@@ -154,7 +163,8 @@ func (h *secretHost) checkReloads(t *testing.T, want string) {
 	}
 }
 
-// checkReported wants the states that OpenBao has, and whether it has the alarm.
+// checkReported checks the states of both secrets that the host reported to OpenBao, and whether it
+// reported a secret alarm.
 func (h *secretHost) checkReported(t *testing.T, restic, wifi string, wantAlarm bool) {
 	t.Helper()
 	text := string(must.Get(json.Marshal(h.env.baoRead(h.ctx, t, "auth/tpm/host/"+h.Name)))(t))
@@ -170,7 +180,8 @@ func (h *secretHost) reboot(t *testing.T) {
 	must.OK(t, h.TPM.Reboot())
 }
 
-// checkNoLeaks wants no token in any file, and values only in their own.
+// checkNoLeaks checks that no file on the host contains a token, and that secret values appear only
+// in the expected files.
 func (h *secretHost) checkNoLeaks(t *testing.T) {
 	t.Helper()
 	found := h.shell(t, fmt.Sprintf(`find /etc /var/lib /var/log /run -xdev -type f -newerct @%d ! -path '%s/*/*' ! -path %s -exec grep -lF -e %s -e %s -e VkFMVUUt {} + || true`,
@@ -180,8 +191,9 @@ func (h *secretHost) checkNoLeaks(t *testing.T) {
 	}
 }
 
-// startPausedSync starts omen-agent secrets, and keeps it between its two secrets until goOn is called: it
-// cannot save what became of the first.
+// startPausedSync starts omen-agent secrets, and blocks it between the two secrets until the caller
+// calls resume. It does this by locking the state directory, so that omen-agent cannot record the
+// result of the first secret.
 func (h *secretHost) startPausedSync(t *testing.T, wantFiles string) (command *testnet.Process, resume func()) {
 	t.Helper()
 	holder := must.Get(h.Start("/var/log/holder.log", "flock", "/var/lib/omen-agent/state", "sh", "-c", "touch /run/held; exec tail -f /dev/null"))(t)
@@ -194,7 +206,8 @@ func (h *secretHost) startPausedSync(t *testing.T, wantFiles string) (command *t
 	return command, resume
 }
 
-// TestSecretLifecycle is the life of two secrets on a host with a certificate.
+// TestSecretLifecycle creates, changes, deletes and revokes two secrets on a host that also has a
+// certificate.
 func TestSecretLifecycle(t *testing.T) {
 	h := newSecretHost(t, "secrets", true)
 	ctx, env := h.ctx, h.env
@@ -309,7 +322,8 @@ func TestSecretLifecycle(t *testing.T) {
 	}
 }
 
-// TestSecretSyncSurvivesInterruptions: commands at once, a command that is killed, and OpenBao away.
+// TestSecretSyncSurvivesInterruptions covers concurrent commands, a killed command, and an OpenBao
+// outage.
 func TestSecretSyncSurvivesInterruptions(t *testing.T) {
 	h := newSecretHost(t, "interrupted", false)
 	const restic = "hosts/interrupted/restic"
@@ -365,7 +379,8 @@ func TestSecretSyncSurvivesInterruptions(t *testing.T) {
 	h.checkCommand(t, 0, "uninstall")
 }
 
-// TestSecretsUnsealOnlyInKnownBootStates: a host without a certificate, whose firmware changes.
+// TestSecretsUnsealOnlyInKnownBootStates changes PCR 7 on a host that has secrets but no
+// certificate.
 func TestSecretsUnsealOnlyInKnownBootStates(t *testing.T) {
 	h := newSecretHost(t, "states", false)
 	const allFiles = "restic/password=1 wifi/psk=shared"
@@ -374,7 +389,7 @@ func TestSecretsUnsealOnlyInKnownBootStates(t *testing.T) {
 	d.terminate(h.ctx, t)
 	h.checkFiles(t, allFiles)
 	h.checkReported(t, "present", "present", false)
-	if logins := h.env.countLogins(t, h.Name); logins > 2 { // the renewal, and perhaps a check-in
+	if logins := h.env.countLogins(t, h.Name); logins > 2 { // one for the renewal, and possibly one for a check-in
 		t.Errorf("%d logins", logins)
 	}
 
@@ -416,8 +431,9 @@ func TestSecretsUnsealOnlyInKnownBootStates(t *testing.T) {
 	h.checkNoLeaks(t)
 }
 
-// TestDaemonSyncsSecretsAtCheckIn: omen-agent run finds a new value, and a quarantine, by itself. A reload
-// brings its next check-in within two minutes.
+// TestDaemonSyncsSecretsAtCheckIn checks that omen-agent run notices a changed secret and a
+// quarantine without further commands. The test sends SIGHUP, which schedules the next check-in
+// within two minutes.
 func TestDaemonSyncsSecretsAtCheckIn(t *testing.T) {
 	h := newSecretHost(t, "checking", true)
 	d := startDaemon(h.ctx, t, h.Host)

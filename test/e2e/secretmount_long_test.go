@@ -15,26 +15,27 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// moveMount moves a secrets engine, and waits until OpenBao has finished.
+// moveMount moves a secrets engine to another path, and waits until OpenBao has finished the move.
 func (h *secretHost) moveMount(t *testing.T, from, to string) {
 	t.Helper()
 	admin := must.Get(h.env.World.Bao.Admin(h.ctx))(t)
 	must.OK(t, admin.Sys().RemountWithContext(h.ctx, from, to))
 }
 
-// rebuildMount replaces kv/ with an empty mount of this KV version.
+// rebuildMount replaces kv/ with an empty mount of the given KV version.
 func (h *secretHost) rebuildMount(t *testing.T, version string) {
 	t.Helper()
 	h.env.baoDelete(h.ctx, t, "sys/mounts/kv")
 	h.env.baoWrite(h.ctx, t, "sys/mounts/kv", map[string]any{"type": "kv", "options": map[string]any{"version": version}})
-	must.OK(t, wait.Poll(h.ctx, func(ctx context.Context) error { // a new mount refuses requests at first
+	// A new KV mount rejects requests until it has finished initializing.
+	must.OK(t, wait.Poll(h.ctx, func(ctx context.Context) error {
 		_, err := h.env.World.Bao.Write(ctx, "kv/config", map[string]any{"max_versions": 5})
 		return err
 	}))
 }
 
-// checkWarningReported expects OpenBao to have a secret alarm of a level that the operator's list of
-// problems includes.
+// checkWarningReported checks that the host reported a secret alarm with the level warning, which
+// is high enough to appear in omen hosts --problems.
 func (h *secretHost) checkWarningReported(t *testing.T) {
 	t.Helper()
 	record := string(must.Get(json.Marshal(h.env.baoRead(h.ctx, t, "auth/tpm/host/"+h.Name)))(t))
@@ -99,7 +100,8 @@ func TestSecretsSurviveMissingKVMount(t *testing.T) {
 	h.checkFiles(t, "")
 }
 
-// listProblems returns the output of omen hosts --problems, which must not succeed.
+// listProblems returns the output of omen hosts --problems, and checks that the command exits with
+// a nonzero code.
 func (h *secretHost) listProblems(t *testing.T) string {
 	t.Helper()
 	admin := must.Get(h.env.World.Bao.Admin(h.ctx))(t)

@@ -17,10 +17,10 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// TestMigrationFromLegacyDeployment begins where the seed document ends: main files edited by hand with
-// backups beside them, a ca.crt without the root, keys of root, verifier and
-// registrar started by hand as root, mTLS off at the agent. It ends with mTLS
-// working.
+// TestMigrationFromLegacyDeployment checks that omen-agent takes over a manually configured Keylime
+// and ends up with working mTLS. The legacy deployment has hand-edited configuration files with
+// backups next to them, a ca.crt without the root CA, keys owned by root, a verifier and a
+// registrar that were started manually as root, and an agent with mTLS disabled.
 func TestMigrationFromLegacyDeployment(t *testing.T) {
 	ctx, s := exclusiveEnv(t)
 	runStep(ctx, t, s, scenarios.Step{Name: "two machines", Run: scenarios.BuildWorld})
@@ -49,8 +49,8 @@ func TestMigrationFromLegacyDeployment(t *testing.T) {
 	}
 }
 
-// exclusiveEnv is a story in a world that is the test's alone. The shared world
-// ends for it.
+// exclusiveEnv returns an empty environment that only the calling test uses. It closes the shared
+// environment first, because only one can exist at a time.
 func exclusiveEnv(t *testing.T) (context.Context, *scenarios.Story) {
 	t.Helper()
 	if err := sharedEnvCache.close(); err != nil {
@@ -70,7 +70,8 @@ func exclusiveEnv(t *testing.T) (context.Context, *scenarios.Story) {
 	return ctx, s
 }
 
-// checkMigration renews once and holds the host against what it was.
+// checkMigration runs the first renewal on h. It checks that omen-agent saved the original files,
+// added only drop-ins to the configuration, and restarted the services with the new certificates.
 func checkMigration(ctx context.Context, t *testing.T, s *scenarios.Story, h *testnet.Host, services map[string]*testnet.Process) {
 	t.Helper()
 	originals, config, logsBefore := readDirFiles(t, h, testnet.CertsDir), snapshotKeylimeConfig(t, h), readServiceLogs(t, h, services)
@@ -106,13 +107,13 @@ func checkMigration(ctx context.Context, t *testing.T, s *scenarios.Story, h *te
 	}
 }
 
-// checkGenerationZero wants the folder of before as generation 0, byte for byte.
+// checkGenerationZero checks that generation 0 is a byte-for-byte copy of the original files.
 func checkGenerationZero(t *testing.T, h *testnet.Host, originals map[string]string) {
 	t.Helper()
 	const dir = "/var/lib/omen-agent/keylime/gen-000000"
 	adopted := map[string]string{}
 	for _, entry := range must.Get(h.ReadDir(dir))(t) {
-		if entry.Name() == ".omen-manifest" { // ours
+		if entry.Name() == ".omen-manifest" { // added by omen-agent
 			continue
 		}
 		adopted[entry.Name()] = string(must.Get(h.ReadFile(dir + "/" + entry.Name()))(t))
@@ -122,20 +123,21 @@ func checkGenerationZero(t *testing.T, h *testnet.Host, originals map[string]str
 	}
 }
 
-// snapshotKeylimeConfig is all of /etc/keylime but the certificates.
+// snapshotKeylimeConfig returns a snapshot of /etc/keylime without the certificates and without
+// omen-agent's backups.
 func snapshotKeylimeConfig(t *testing.T, h *testnet.Host) fileSnapshot {
 	t.Helper()
 	all := fileSnapshot{}
 	all.addTree(t, h, "/etc/keylime")
 	maps.DeleteFunc(all, func(name, _ string) bool {
-		isBackup := strings.HasSuffix(name, ".conf.omen") // the way back, hidden from Keylime
+		isBackup := strings.HasSuffix(name, ".conf.omen") // backup for rollback, which Keylime ignores
 		return name == "/etc/keylime" || strings.HasPrefix(name, testnet.CertsDir) || isBackup
 	})
 	return all
 }
 
-// checkOnlyDropInsAdded wants main files and backups as they were, and no file more
-// than our drop-ins.
+// checkOnlyDropInsAdded checks that Keylime's configuration files and the operator's backups are
+// unchanged, and that the only new files are omen-agent's drop-ins.
 func checkOnlyDropInsAdded(t *testing.T, before, after fileSnapshot) {
 	t.Helper()
 	backups := 0
@@ -166,8 +168,8 @@ func readServiceLogs(t *testing.T, h *testnet.Host, services map[string]*testnet
 	return logs
 }
 
-// checkSingleSession wants every process of a service in the session that omen-agent
-// started: nothing of before is left to serve the old certificate.
+// checkSingleSession checks that all processes of a service belong to the session that omen-agent
+// started. A process from an older session could still serve the old certificate.
 func checkSingleSession(ctx context.Context, t *testing.T, h *testnet.Host, name string) {
 	t.Helper()
 	leader := strings.TrimSpace(string(must.Get(h.ReadFile("/run/omen-agent/" + name + ".pid"))(t)))

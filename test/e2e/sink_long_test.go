@@ -10,8 +10,9 @@ import (
 	"time"
 )
 
-// TestBaoAgentPicksUpReplacedToken: bao agent takes the next token out of the file when two thirds of
-// the life of the one before are over, and renders by it.
+// TestBaoAgentPicksUpReplacedToken checks that bao agent rereads the token file before the previous
+// token expires, and renders its template with the new token. bao agent does this after two thirds
+// of the token's lifetime.
 func TestBaoAgentPicksUpReplacedToken(t *testing.T) {
 	t.Parallel()
 	ctx, env := sharedEnv(t)

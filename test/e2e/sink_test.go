@@ -24,13 +24,13 @@ const (
 	sinkRole             = "bao-agent"
 	sinkFile             = "/run/omen-agent/bao-agent.token"
 	baoAgentLog          = "/var/log/bao-agent.log"
-	baoAgentTokenFile    = "/run/bao-agent/token" // what bao agent uses
-	baoAgentRenderedFile = "/run/bao-agent/page"  // what it renders
+	baoAgentTokenFile    = "/run/bao-agent/token" // copy of the token that bao agent is using
+	baoAgentRenderedFile = "/run/bao-agent/page"  // output of bao agent's template
 	baoAgentConfigFile   = "/etc/bao-agent.hcl"
 	sinkSecretPath       = "kv/data/app"
 )
 
-// sinkTOML is what docs/configuration.md tells people to write.
+// sinkTOML is the [[sink]] table that docs/configuration.md recommends.
 const sinkTOML = `
 [[sink]]
 role  = "bao-agent"
@@ -38,7 +38,7 @@ file  = "/run/omen-agent/bao-agent.token"
 owner = "openbao:openbao"
 `
 
-// baoAgentHCL is OpenBao's own agent, with the settings that docs/configuration.md names.
+// baoAgentHCL configures bao agent with the settings that docs/configuration.md recommends.
 const baoAgentHCL = `vault {
   address = "https://spire.funlab.casa:8200"
   ca_cert = "/etc/omen-agent/openbao-ca.pem"
@@ -66,10 +66,10 @@ template {
 }
 `
 
-// sinkHost is a host whose agent keeps a token for bao agent.
+// A sinkHost is a host on which omen-agent writes a token for bao agent.
 type sinkHost struct{ *testHost }
 
-// newSinkHost enrols a host for a second role, whose tokens read one secret.
+// newSinkHost creates a host that is also enrolled for sinkRole, whose tokens may read one secret.
 func newSinkHost(ctx context.Context, t *testing.T, env *testEnv, name string) sinkHost {
 	t.Helper()
 	env.sinkMu.Lock()
@@ -90,7 +90,7 @@ func newSinkHost(ctx context.Context, t *testing.T, env *testEnv, name string) s
 	return h
 }
 
-// writeSinkRole writes the role of the tokens, with changes.
+// writeSinkRole writes the auth role sinkRole. The fields in changes override the defaults.
 func (h sinkHost) writeSinkRole(ctx context.Context, t *testing.T, changes map[string]any) {
 	t.Helper()
 	data := map[string]any{
@@ -101,13 +101,14 @@ func (h sinkHost) writeSinkRole(ctx context.Context, t *testing.T, changes map[s
 	h.env.baoWrite(ctx, t, "auth/tpm/role/"+sinkRole, data)
 }
 
-// setSecret changes the secret.
+// setSecret stores value in the secret that bao agent renders.
 func (h sinkHost) setSecret(ctx context.Context, t *testing.T, value string) {
 	t.Helper()
 	h.env.baoWrite(ctx, t, sinkSecretPath, map[string]any{"data": map[string]any{"word": value}})
 }
 
-// startBaoAgent starts bao agent as the user of the token.
+// startBaoAgent starts bao agent as the user who owns the token file, and waits until it has
+// rendered its template.
 func (h sinkHost) startBaoAgent(ctx context.Context, t *testing.T) {
 	t.Helper()
 	p := must.Get(h.StartEnv([]string{"HOME=/run/bao-agent"}, baoAgentLog, "setpriv", "--reuid", "openbao", "--regid", "openbao", "--init-groups", "--no-new-privs", "bao", "agent", "-config", baoAgentConfigFile))(t)
@@ -116,7 +117,8 @@ func (h sinkHost) startBaoAgent(ctx context.Context, t *testing.T) {
 	must.OK(t, p.Await(ctx, func(context.Context) error { _, err := h.ReadFile(baoAgentRenderedFile); return err }))
 }
 
-// waitForFileContent waits until a file of the host holds this.
+// waitForFileContent waits until the content of a file on the host equals want, ignoring
+// surrounding whitespace.
 func (h sinkHost) waitForFileContent(ctx context.Context, t *testing.T, name, want string) {
 	t.Helper()
 	must.OK(t, wait.Poll(ctx, func(context.Context) error {
@@ -133,8 +135,8 @@ func (h sinkHost) sinkToken(t *testing.T) string {
 	return strings.TrimSpace(string(must.Get(h.ReadFile(sinkFile))(t)))
 }
 
-// TestDaemonWritesTokenForBaoAgent: omen-agent run keeps a token for the real bao agent, which renders a
-// template by it and goes on with the next one. It signs nothing.
+// TestDaemonWritesTokenForBaoAgent checks that omen-agent run writes a token that the real bao
+// agent can use to render a template. The token must not be able to sign certificates.
 func TestDaemonWritesTokenForBaoAgent(t *testing.T) {
 	t.Parallel()
 	ctx, env := sharedEnv(t)
@@ -149,7 +151,7 @@ func TestDaemonWritesTokenForBaoAgent(t *testing.T) {
 	h.startBaoAgent(ctx, t)
 	h.waitForFileContent(ctx, t, baoAgentRenderedFile, "first")
 	h.waitForFileContent(ctx, t, baoAgentTokenFile, h.sinkToken(t))
-	waitForLog(ctx, t, h.Host, "msg=renewed host=sink") // the certificates, beside it
+	waitForLog(ctx, t, h.Host, "msg=renewed host=sink") // the daemon also renews certificates
 	if code := d.terminate(ctx, t); code != 0 {
 		t.Errorf("after TERM the exit code is %d", code)
 	}
@@ -158,7 +160,8 @@ func TestDaemonWritesTokenForBaoAgent(t *testing.T) {
 	}
 }
 
-// TestLoginCommand: what a login shows, prints and refuses.
+// TestLoginCommand checks the output of omen-agent login, and that it refuses to write a token to a
+// sink if that would be unsafe.
 func TestLoginCommand(t *testing.T) {
 	t.Parallel()
 	ctx, env := sharedEnv(t)
@@ -174,7 +177,7 @@ func TestLoginCommand(t *testing.T) {
 	}
 	h.checkTokenPermissions(ctx, t, token)
 
-	// bao agent asks for its token; without the policy default it may not.
+	// bao agent looks up its own token, which requires the policy "default".
 	h.writeSinkRole(ctx, t, map[string]any{"token_no_default_policy": true})
 	noDefaultToken := strings.TrimSpace(runAgent(ctx, t, h.Host, "login", "--role", sinkRole, "--print").Stdout)
 	if _, err := env.baoClient(t, noDefaultToken).Auth().Token().LookupSelfWithContext(ctx); !isForbidden(err) {
@@ -193,7 +196,7 @@ func TestLoginCommand(t *testing.T) {
 	}
 }
 
-// findDiskBackedDir is a folder of the host that is not in memory.
+// findDiskBackedDir returns a directory on the host that is not on a tmpfs.
 func (h sinkHost) findDiskBackedDir(ctx context.Context, t *testing.T) string {
 	t.Helper()
 	for _, dir := range []string{"/usr/lib", "/usr/share", "/opt"} {
@@ -206,7 +209,7 @@ func (h sinkHost) findDiskBackedDir(ctx context.Context, t *testing.T) string {
 	return ""
 }
 
-// checkSinkFileMode wants the token to be for its owner alone.
+// checkSinkFileMode checks that the token file belongs to the user openbao and has mode 0600.
 func (h sinkHost) checkSinkFileMode(t *testing.T) {
 	t.Helper()
 	info := must.Get(h.Stat(sinkFile))(t)
@@ -216,7 +219,8 @@ func (h sinkHost) checkSinkFileMode(t *testing.T) {
 	}
 }
 
-// checkTokenPermissions wants a token to read its secret and to look itself up, and to sign nothing.
+// checkTokenPermissions checks that token can look itself up and read its secret, but cannot sign
+// certificates or enrol hosts.
 func (h sinkHost) checkTokenPermissions(ctx context.Context, t *testing.T, token string) {
 	t.Helper()
 	client := h.env.baoClient(t, token)

@@ -9,10 +9,11 @@ import (
 	"funlab.casa/omen/internal/testutil/scenarios"
 )
 
-// TestKeylimeScenario is what the story does in the world that the other tests begin with.
+// TestKeylimeScenario runs the steps of scenarios.Steps that follow the setup of the shared
+// environment.
 func TestKeylimeScenario(t *testing.T) {
 	ctx, env := sharedEnv(t)
-	t.Cleanup(func() { must.OK(t, env.Auth.TPM.Reboot()) }) // the last step leaves it in another state
+	t.Cleanup(func() { must.OK(t, env.Auth.TPM.Reboot()) }) // the last step changes a PCR
 	for _, step := range scenarios.Steps()[len(setupSteps()):] {
 		runStep(ctx, t, env.Story, step)
 	}

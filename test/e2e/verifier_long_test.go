@@ -15,8 +15,9 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// TestRenewalRollsBackIfNotServed: the new set is not served, so the set before is put back and
-// served again, and the drop-ins are what they were.
+// TestRenewalRollsBackIfNotServed checks that, if the verifier does not serve the new certificate
+// set, omen-agent restores the previous set and drop-ins, and the verifier serves the previous
+// certificate again.
 func TestRenewalRollsBackIfNotServed(t *testing.T) {
 	t.Parallel()
 	ctx, env := sharedEnv(t)
@@ -30,7 +31,7 @@ func TestRenewalRollsBackIfNotServed(t *testing.T) {
 		h.checkNothingInstalled(ctx, t, before)
 	})
 	renew(ctx, t, h.Host, 0)
-	// An older version of ours wrote other drop-ins.
+	// Simulate a drop-in that an older version of omen-agent wrote with different content.
 	must.Get(h.Must(ctx, "sh", "-ec", "echo '# of before' >> /etc/keylime/verifier.conf.d/50-omen.conf"))(t)
 	for _, tc := range []struct{ name, command, wantStep, wantError string }{
 		{"does not start", "exit 1", "reload", "keylime_verifier: service is not running"},
@@ -50,7 +51,8 @@ func TestRenewalRollsBackIfNotServed(t *testing.T) {
 	h.checkServesInstalled(ctx, t)
 }
 
-// checkNothingInstalled wants a host on which nothing was installed.
+// checkNothingInstalled checks that the host has no certificates installed, and that its service is
+// not running.
 func (h *testHost) checkNothingInstalled(ctx context.Context, t *testing.T, before fileSnapshot) {
 	t.Helper()
 	after := snapshotPersistentFiles(t, h.Host)
@@ -61,7 +63,7 @@ func (h *testHost) checkNothingInstalled(ctx context.Context, t *testing.T, befo
 	}
 	checkUnchanged(t, before, after)
 	for _, dir := range []string{"/var/lib/omen-agent/keylime", "/run/omen-agent"} {
-		// The refused set is kept to look at; folders of the tmpfs are empty.
+		// The rejected set is kept for inspection, and an empty directory may remain on the tmpfs.
 		if leftover := must.Get(h.Must(ctx, "find", dir, "-mindepth", "1", "-not", "-path", "*/refused-*", "-not", "-path", "/run/omen-agent/keylime"))(t); leftover.Stdout != "" {
 			t.Errorf("left: %s", leftover.Stdout)
 		}
@@ -71,8 +73,8 @@ func (h *testHost) checkNothingInstalled(ctx context.Context, t *testing.T, befo
 	}
 }
 
-// TestRenewSingleCertificate renews one of four; the others are carried over byte for
-// byte, and only what reads the new one restarts.
+// TestRenewSingleCertificate renews one of four certificates. The other three must be carried over
+// byte for byte, and only the service that uses the renewed certificate may restart.
 func TestRenewSingleCertificate(t *testing.T) {
 	ctx, env := sharedEnv(t)
 	for _, tc := range []struct {

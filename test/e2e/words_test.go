@@ -16,13 +16,13 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// TestBuiltinProfilesRenewWithoutDowntime: each program that agent.toml has a word for, as Debian installs it, comes from
-// never having had a certificate to three renewals in which no client is refused. The lines
-// that its own configuration needs are those that renew says. There is no systemd here: how
-// the program is told stands beside the word.
+// TestBuiltinProfilesRenewWithoutDowntime tests each built-in profile against the program as Debian
+// packages it. The program starts without a certificate, and gets only the configuration lines that
+// omen-agent renew suggests. It must then go through three renewals without failing a TLS
+// handshake. The test hosts have no systemd, so agent.toml also specifies the reload command.
 //
-// It is not parallel. All hosts share the loopback, so the agent of another test would take these
-// programs for its own, and wait for them after they have ended.
+// The test is not parallel. All hosts share the loopback interface, so omen-agent in another test
+// would mistake these programs for its own services, and wait for them after they have exited.
 func TestBuiltinProfilesRenewWithoutDowntime(t *testing.T) {
 	for _, p := range scenarios.Programs() {
 		t.Run(p.Word, func(t *testing.T) {
@@ -39,15 +39,17 @@ func TestBuiltinProfilesRenewWithoutDowntime(t *testing.T) {
 				_, err := env.World.Served(ctx, p.Address)
 				return err
 			}))
-			for handshakes := int64(0); handshakes < 20 && !t.Failed(); { // a slow machine needs more renewals for them
+			// Repeat until the clients have made enough handshakes, which takes more renewals on a
+			// slow machine.
+			for handshakes := int64(0); handshakes < 20 && !t.Failed(); {
 				handshakes += h.renewUnderLoad(ctx, t, p)
 			}
 		})
 	}
 }
 
-// addProfileHost makes a host whose agent.toml says no more of a program than its word, and how it
-// is told.
+// addProfileHost creates a host whose agent.toml has one certificate with only a profile, a common
+// name and a reload command.
 func (env *testEnv) addProfileHost(ctx context.Context, t *testing.T, p scenarios.Program) *testHost {
 	t.Helper()
 	h := env.addHost(ctx, t, "word-"+p.Word, testnet.Agent)
@@ -62,7 +64,8 @@ func (env *testEnv) addProfileHost(ctx context.Context, t *testing.T, p scenario
 	return h
 }
 
-// stopProgram gives the port free: the hosts of a world share their network.
+// stopProgram stops p and waits until it no longer serves its port. Other tests may need the port,
+// because all hosts share one network.
 func (h *testHost) stopProgram(t *testing.T, p scenarios.Program) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
@@ -76,7 +79,8 @@ func (h *testHost) stopProgram(t *testing.T, p scenarios.Program) {
 	}))
 }
 
-// renewUnderLoad returns how many handshakes clients made meanwhile.
+// renewUnderLoad renews three times while clients keep connecting, and returns the number of TLS
+// handshakes that they made.
 func (h *testHost) renewUnderLoad(ctx context.Context, t *testing.T, p scenarios.Program) int64 {
 	t.Helper()
 	load := scenarios.NewCrowd(ctx, h.env.World, p.Address)

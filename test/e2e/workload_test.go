@@ -24,7 +24,8 @@ const (
 	meshProgram = "/usr/bin/workload"
 )
 
-// meshTOML is a certificate with a SPIFFE ID, its key sealed, and who gets it.
+// meshTOML configures a certificate with a SPIFFE ID and a sealed key, and serves it to the user
+// keylime over the Workload API.
 const meshTOML = `
 [[certificate]]
 name        = "mesh"
@@ -40,14 +41,16 @@ certificate = "mesh"
 users       = ["keylime"]
 `
 
-// workloadCommand is a program on the host, as a user of it.
+// workloadCommand returns a command that runs the test's Workload API client on the host as user,
+// in the given svidclient mode.
 func (h *testHost) workloadCommand(ctx context.Context, user, mode string) *exec.Cmd {
 	cmd := h.Command(ctx, "setpriv", "--reuid", user, "--regid", user, "--init-groups", "--no-new-privs", meshProgram)
 	cmd.Env = append(cmd.Env, svidclient.PlayVariable+"="+mode, "SPIFFE_ENDPOINT_SOCKET=unix://"+meshSocket)
 	return cmd
 }
 
-// checkNextSVID wants the next line of a workload to be of the installed certificate.
+// checkNextSVID checks that the next line of the workload's output describes the installed
+// certificate.
 func (h *testHost) checkNextSVID(t *testing.T, lines *bufio.Scanner) {
 	t.Helper()
 	if !lines.Scan() {
@@ -61,8 +64,9 @@ func (h *testHost) checkNextSVID(t *testing.T, lines *bufio.Scanner) {
 	}
 }
 
-// TestWorkloadAPIServesGoSPIFFEClient: an unmodified go-spiffe of a listed user gets the installed
-// certificate and its bundle, talks with them, and has the next one after a renewal.
+// TestWorkloadAPIServesGoSPIFFEClient checks that an unmodified go-spiffe client, run by an allowed
+// user, receives the installed certificate and its bundle and can use them for TLS. After a
+// renewal, the client must receive the new certificate.
 func TestWorkloadAPIServesGoSPIFFEClient(t *testing.T) {
 	t.Parallel()
 	ctx, env := sharedEnv(t)
@@ -102,10 +106,10 @@ func TestWorkloadAPIServesGoSPIFFEClient(t *testing.T) {
 		t.Errorf("log:\n%s", log)
 	}
 	must.OK(t, watcher.Cancel())
-	_ = watcher.Wait() // it was killed
+	_ = watcher.Wait() // fails because Cancel killed the process
 }
 
-// checkWorkloadOutput runs a workload to its end and wants what it prints.
+// checkWorkloadOutput runs a workload until it exits, and checks that its output equals want.
 func (h *testHost) checkWorkloadOutput(ctx context.Context, t *testing.T, user, mode, want string) {
 	t.Helper()
 	out, err := h.workloadCommand(ctx, user, mode).Output()

@@ -14,21 +14,23 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// fillerFile is what takes the room.
+// fillerFile is the name, with a leading slash, of the file that uses up the free space.
 const fillerFile = "/filler"
 
-// moveToTmpfsScript moves a folder to a file system in memory with these options, in a shell.
+// moveToTmpfsScript returns a shell script that moves the content of dir to a new tmpfs with the
+// given mount options.
 func moveToTmpfsScript(dir, options string) string {
 	return "cp -a " + dir + " /var/lib/moved && mount -t tmpfs -o mode=0711," + options + " small " + dir +
 		" && cp -a /var/lib/moved/. " + dir + "/ && rm -r /var/lib/moved"
 }
 
-// fillDiskScript leaves no block of a file system free.
+// fillDiskScript returns a shell script that uses up all free blocks of the file system at dir.
 func fillDiskScript(dir string) string {
 	return "dd if=/dev/zero of=" + dir + fillerFile + " bs=4k 2>/dev/null; test -s " + dir + fillerFile
 }
 
-// diskOutages leave no room where the agent writes: on the disk, and where plain keys are.
+// diskOutages returns outages that make the state directory or the tmpfs for plaintext keys
+// unwritable.
 func diskOutages(t *testing.T) []outage {
 	sh := func(script string) func(*testHost) {
 		return func(h *testHost) { must.Get(h.Must(context.WithoutCancel(t.Context()), "sh", "-c", script))(t) }
@@ -54,8 +56,9 @@ func diskOutages(t *testing.T) []outage {
 	}
 }
 
-// TestRenewalOnNearlyFullDisk renews with less and less in the way: every write of a renewal is
-// once the first for which there is no room. Whatever fails, the host has a whole set.
+// TestRenewalOnNearlyFullDisk renews with one more free page each time, so that each write of a
+// renewal is the first to fail in some attempt. After every attempt, the host must have a complete
+// certificate set.
 func TestRenewalOnNearlyFullDisk(t *testing.T) {
 	ctx, _, hosts := newTestEnv(t, 4*time.Minute, "disk", "memory")
 	for i, dir := range []string{stateDir, "/run/omen-agent"} {
@@ -71,7 +74,8 @@ func TestRenewalOnNearlyFullDisk(t *testing.T) {
 	}
 }
 
-// renewWithFreePages renews with so many pages free, and reports that all was well.
+// renewWithFreePages renews while the file system at dir has only freePages pages free. It reports
+// whether the renewal succeeded and saved its state.
 func (h *testHost) renewWithFreePages(ctx context.Context, t *testing.T, dir string, freePages int) bool {
 	t.Helper()
 	h.before = h.readState(ctx, t)

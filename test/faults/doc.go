@@ -1,11 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package faults takes away, in the midst of every step, what a renewal needs: the
-// network, OpenBao, the TPM, room on the disk. Its tests run the programs of bin/ on hosts
-// of internal/testutil/testnet and want the same each time: what was served is served, status names the
-// step, and when the fault is over the agent goes on by itself and has left nothing.
+// Package faults tests renewals while the network, OpenBao, the TPM or the disk fails at each step.
+// It runs the programs in bin/ on simulated hosts (see internal/testutil/testnet). After every
+// fault, the service must still present its previous certificate, and omen-agent status must name
+// the failed step. Once the fault is over, omen-agent must recover by itself and leave no temporary
+// files or TPM objects.
 //
-// What lasts as long as omen-agent run waits between two attempts runs with make
-// test-long; all of its hosts wait at the same time. The package itself is empty. It never
-// looks into a program, and never reaches a network but the world's.
+// The tests need root, the servers that make setup installs, and the programs that make build
+// writes. They run with make test-long, or with go test -tags long ./test/faults. Outages are slow
+// because omen-agent run backs off between attempts, so all hosts go through their outages at the
+// same time. The tests observe the programs only from outside, and stay inside the private test
+// network.
+//
+// Start with newTestEnv in env_test.go. The proxies that inject faults are in netproxy_test.go and
+// tpmproxy_test.go. This package contains only tests.
 package faults

@@ -22,15 +22,16 @@ import (
 
 func TestMain(m *testing.M) { testnet.Main(m.Run) }
 
-// A testEnv is a world with an OpenBao, whose hosts reach it by a line each.
+// A testEnv is a test network with one OpenBao server, which each host reaches through its own
+// networkProxy.
 type testEnv struct {
 	*scenarios.Story
-	baoKeyPair tls.Certificate // OpenBao's own
-	baoRoots   *x509.CertPool  // who vouches for it
+	baoKeyPair tls.Certificate // OpenBao's TLS certificate and key
+	baoRoots   *x509.CertPool  // CA of OpenBao's TLS certificate
 	hostCount  int
 }
 
-// newTestEnv starts OpenBao, and hosts of these names that have renewed once.
+// newTestEnv starts OpenBao, and creates one host for each name. Each host has renewed once.
 func newTestEnv(t *testing.T, timeout time.Duration, names ...string) (context.Context, *testEnv, []*testHost) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), timeout)
@@ -58,7 +59,8 @@ func newTestEnv(t *testing.T, timeout time.Duration, names ...string) (context.C
 	}
 	var group errgroup.Group
 	group.SetLimit(4)
-	for _, h := range hosts { // a host that comes rewrites what all of them call OpenBao
+	// Change /etc/hosts only now, because adding a host rewrites that file on all hosts.
+	for _, h := range hosts {
 		h.routeThroughProxy(t)
 		group.Go(func() error { _, err := scenarios.Renew(ctx, h.Host, 0); return err })
 	}
@@ -66,8 +68,8 @@ func newTestEnv(t *testing.T, timeout time.Duration, names ...string) (context.C
 	return ctx, env, hosts
 }
 
-// startFakeRegistrar is where Keylime's registrar would be: before the agent restarts it is looked
-// whether somebody is there, and nothing is said.
+// startFakeRegistrar accepts and immediately closes connections on the port of the Keylime
+// registrar. omen-agent only checks that this port is open before it restarts the Keylime agent.
 func (env *testEnv) startFakeRegistrar(t *testing.T) {
 	t.Helper()
 	listener := must.Get((&net.ListenConfig{}).Listen(t.Context(), "tcp", testnet.SpireIP+":8890"))(t)
@@ -83,7 +85,8 @@ func (env *testEnv) startFakeRegistrar(t *testing.T) {
 	}()
 }
 
-// webCertificateTOML is a certificate beside Keylime's: a second signature, and a second set.
+// webCertificateTOML configures a second certificate, so that each renewal makes two sign requests
+// and installs two certificate sets.
 const webCertificateTOML = `
 [[certificate]]
 name        = "web"
@@ -95,7 +98,8 @@ key         = "sealed"
 folder = "/etc/web/omen"
 `
 
-// addHost makes a host with a TPM of its own, enrolled, with the files of Keylime's agent.
+// addHost creates and enrols a host with its own TPM and proxies, and installs the Keylime agent on
+// it.
 func (env *testEnv) addHost(ctx context.Context, t *testing.T, name string) *testHost {
 	t.Helper()
 	env.hostCount++
@@ -114,7 +118,8 @@ func (env *testEnv) addHost(ctx context.Context, t *testing.T, name string) *tes
 	return h
 }
 
-// routeThroughProxy gives OpenBao's name the address of this host's line.
+// routeThroughProxy edits the host's /etc/hosts so that OpenBao's name resolves to the host's
+// networkProxy.
 func (h *testHost) routeThroughProxy(t *testing.T) {
 	t.Helper()
 	hosts := string(must.Get(h.ReadFile("/etc/hosts"))(t))
@@ -125,7 +130,7 @@ func (h *testHost) routeThroughProxy(t *testing.T) {
 	must.OK(t, h.WriteFile("/etc/hosts", []byte(modified), 0o644))
 }
 
-// countStoredTokens counts the tokens that OpenBao keeps for the hosts.
+// countStoredTokens returns the number of tokens from TPM logins that OpenBao has in its storage.
 func (env *testEnv) countStoredTokens(ctx context.Context, t *testing.T) (count int) {
 	t.Helper()
 	admin := must.Get(env.World.Bao.Admin(ctx))(t)
@@ -139,5 +144,5 @@ func (env *testEnv) countStoredTokens(ctx context.Context, t *testing.T) (count 
 	return count
 }
 
-// baseName is the last part of a path.
+// baseName returns the last element of a path, ignoring surrounding whitespace.
 func baseName(name string) string { return path.Base(strings.TrimSpace(name)) }

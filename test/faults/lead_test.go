@@ -20,15 +20,16 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// A tpmFault is when a TPM vanishes, and for how long.
+// A tpmFault describes the command at which the TPM loses power, and for how long.
 type tpmFault struct {
-	command        string // by the name of the TCG
-	occurrence     int    // the first, second… of them; of all commands where none is named
-	afterExecution bool   // the TPM has done it, and nobody hears
-	persistent     bool   // until mend. Else its power is back at once
+	command        string // TCG command name, or "" to match every command
+	occurrence     int    // which matching command triggers it, from 1
+	afterExecution bool   // execute the command, but drop the response
+	persistent     bool   // stay off until restorePower instead of rebooting
 }
 
-// A tpmProxy is the way from a host's agent to its TPM, which hears every command.
+// A tpmProxy forwards commands from omen-agent to the host's TPM. It records the commands, and can
+// simulate a power loss.
 type tpmProxy struct {
 	host *testnet.Host
 	path string
@@ -37,11 +38,11 @@ type tpmProxy struct {
 	listener    net.Listener
 	armed       *tpmFault
 	matches     int
-	triggered   chan struct{} // closed when the TPM has vanished
-	commands    []string      // that were sent
-	lostHandles int           // objects and sessions that went with the power
-	quoteHook   func()        // called before the next quote: between a challenge and its login
-	err         error         // of the test's own
+	triggered   chan struct{} // closed when the TPM has lost power
+	commands    []string      // names of the commands sent since arm
+	lostHandles int           // objects and sessions that were loaded at power losses
+	quoteHook   func()        // called once, before the next Quote command
+	err         error         // errors of the proxy itself, reported at cleanup
 }
 
 func newTPMProxy(t *testing.T, h *testnet.Host) *tpmProxy {
@@ -57,7 +58,7 @@ func newTPMProxy(t *testing.T, h *testnet.Host) *tpmProxy {
 	return p
 }
 
-// device is the lead as agent.toml spells it.
+// device returns the address of the proxy in the format of the device setting in agent.toml.
 func (p *tpmProxy) device() string { return "unix:" + p.path }
 
 func (p *tpmProxy) listen() error {
@@ -78,7 +79,8 @@ func (p *tpmProxy) listen() error {
 	return nil
 }
 
-// serve passes commands on until one of both goes away.
+// serve forwards commands until the connection to omen-agent or to the TPM closes, or until the
+// armed fault triggers.
 func (p *tpmProxy) serve(agent net.Conn) {
 	defer func() { _ = agent.Close() }()
 	device, err := net.Dial("unix", p.host.TPM.Socket())
@@ -122,7 +124,8 @@ func (p *tpmProxy) forwardCommand(agent, device net.Conn) error {
 	return err
 }
 
-// readTPMMessage reads a command or a response: the size is in bytes 2 to 5.
+// readTPMMessage reads one TPM command or response. Bytes 2 to 5 of the header contain the total
+// size.
 func readTPMMessage(conn net.Conn) ([]byte, error) {
 	header := make([]byte, 10)
 	if _, err := io.ReadFull(conn, header); err != nil {
@@ -137,7 +140,7 @@ func readTPMMessage(conn net.Conn) ([]byte, error) {
 	return buf, err
 }
 
-// takeHook is what is to be done before a command, once.
+// takeHook returns and clears the quote hook if command is a Quote. Otherwise it returns nil.
 func (p *tpmProxy) takeHook(command []byte) (hook func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -147,14 +150,16 @@ func (p *tpmProxy) takeHook(command []byte) (hook func()) {
 	return hook
 }
 
-// beforeQuote has something done between the next challenge and its login.
+// beforeQuote registers a hook that runs once before the next Quote command, which omen-agent sends
+// between receiving a challenge and logging in.
 func (p *tpmProxy) beforeQuote(hook func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.quoteHook = hook
 }
 
-// recordCommand reports that the TPM vanishes with this command, and whether it answers it.
+// recordCommand records a command. It reports whether the command triggers the armed fault, and
+// whether the TPM should execute the command first.
 func (p *tpmProxy) recordCommand(command []byte) (due, afterExecution bool) {
 	name := tpm.CommandName(command)
 	p.mu.Lock()
@@ -167,14 +172,14 @@ func (p *tpmProxy) recordCommand(command []byte) (due, afterExecution bool) {
 	return p.matches == p.armed.occurrence, p.armed.afterExecution
 }
 
-// arm prepares a loss, and forgets what commands there were.
+// arm schedules a fault and clears the recorded commands.
 func (p *tpmProxy) arm(fault tpmFault) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.armed, p.matches, p.commands, p.triggered = &fault, 0, nil, make(chan struct{})
 }
 
-// cutPower cuts the TPM's power.
+// cutPower stops the TPM if the armed fault is persistent, and reboots it otherwise.
 func (p *tpmProxy) cutPower() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -190,7 +195,7 @@ func (p *tpmProxy) cutPower() {
 	close(p.triggered)
 }
 
-// restorePower gives the power back.
+// restorePower restarts the TPM and the proxy's listener after a persistent fault.
 func (p *tpmProxy) restorePower(t *testing.T) {
 	t.Helper()
 	p.mu.Lock()
@@ -203,14 +208,15 @@ func (p *tpmProxy) restorePower(t *testing.T) {
 	must.OK(t, p.listen())
 }
 
-// sentCommands are the commands since arm.
+// sentCommands returns the names of the commands sent since the last call to arm.
 func (p *tpmProxy) sentCommands() []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return append([]string(nil), p.commands...)
 }
 
-// leakedHandles counts what is in the TPM but was not there when its power went.
+// leakedHandles returns the number of objects and sessions left in the TPM. It does not count those
+// that were loaded when the proxy cut the power, because omen-agent could not flush them.
 func (p *tpmProxy) leakedHandles() (int, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

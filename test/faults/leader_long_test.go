@@ -25,17 +25,17 @@ const (
 	clusterRoot = "/etc/omen-agent/cluster-root.pem"
 )
 
-// A clusterEnv is a host whose OpenBao is a cluster of three.
+// A clusterEnv is a three-node OpenBao cluster and one host that uses it.
 type clusterEnv struct {
 	*baotest.Cluster
 	*testnet.Host
 	tpmProxy *tpmProxy
-	ttlHours int // hours
+	ttlHours int // certificate lifetime in agent.toml
 }
 
-// TestRenewalSurvivesLeaderKill kills the leader of a cluster between the challenge and the login of
-// omen-agent run. The attempt goes on at the nodes that are left, whether it was the
-// leader that was asked, or a standby that asked it.
+// TestRenewalSurvivesLeaderKill kills the cluster's leader between the challenge and the login of
+// omen-agent run. The same attempt must succeed on the remaining nodes, whether omen-agent
+// contacted the leader directly or through a standby.
 func TestRenewalSurvivesLeaderKill(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 8*time.Minute)
 	t.Cleanup(cancel)
@@ -81,7 +81,8 @@ func (c *clusterEnv) renewWhileLeaderDies(ctx context.Context, t *testing.T, lea
 	must.OK(t, leader.Start(ctx))
 }
 
-// configure writes agent.toml, each time for certificates of another length.
+// configure writes agent.toml with the given OpenBao addresses. Each call increases the
+// certificate's TTL, which makes a renewal due.
 func (c *clusterEnv) configure(t *testing.T, addresses []string) {
 	t.Helper()
 	c.ttlHours++
@@ -108,7 +109,7 @@ folder = "/etc/web/omen"
 `, strings.Join(addresses, `", "`), clusterCA, testnet.AgentRole, c.tpmProxy.device(), clusterRoot, testnet.Domain, c.ttlHours), 0o644))
 }
 
-// newClusterEnv starts the cluster, and the host, which it knows.
+// newClusterEnv starts the cluster, enrols the host, and renews once.
 func newClusterEnv(ctx context.Context, t *testing.T) *clusterEnv {
 	t.Helper()
 	s := &scenarios.Story{}
@@ -137,7 +138,8 @@ func newClusterEnv(ctx context.Context, t *testing.T) *clusterEnv {
 	return c
 }
 
-// initRequests makes a CA, a role of it for the host, and the auth method.
+// initRequests returns the OpenBao initialization requests that create a CA, the host's PKI role
+// and policy, and the auth method.
 func initRequests(t *testing.T, w *testnet.World, addresses []string) []baotest.Group {
 	t.Helper()
 	var audiences []string

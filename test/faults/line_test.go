@@ -21,31 +21,32 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// faultPhase is where in the conversation a line is cut.
+// A faultPhase is the point in an HTTP exchange at which a networkFault triggers.
 type faultPhase string
 
 const (
-	duringHandshake faultPhase = "in the handshake"      // no request is there yet
-	duringRequest   faultPhase = "in the request"        // half of it has come
-	beforeResponse  faultPhase = "before the answer"     // OpenBao has done it, and nobody hears
-	duringResponse  faultPhase = "in the answer"         // half of it has gone
-	afterResponse   faultPhase = "after it was answered" // the next request finds no line
+	duringHandshake faultPhase = "in the handshake"      // before any request is sent
+	duringRequest   faultPhase = "in the request"        // before the request reaches OpenBao
+	beforeResponse  faultPhase = "before the answer"     // OpenBao has handled the request
+	duringResponse  faultPhase = "in the answer"         // half of the response body is sent
+	afterResponse   faultPhase = "after it was answered" // the next request fails
 )
 
-// A networkFault is where a line is cut, and how.
+// A networkFault describes when and how a networkProxy breaks the connection.
 type networkFault struct {
-	request     string // of which path; see asks
-	occurrence  int    // the first, second… of them
+	request     string // request kind; see matchesPath
+	occurrence  int    // which matching request triggers it, from 1
 	phase       faultPhase
-	dropPackets bool // nobody is told: packets are lost. Else connections are reset
-	persistent  bool // until mend. Else the next connection finds the line whole
+	dropPackets bool // drop packets instead of resetting the connection
+	persistent  bool // last until restore, not only for one connection
 }
 
-// matchesPath reports that a path is of a kind of request.
+// matchesPath reports whether path belongs to the kind of request that f targets.
 func (f networkFault) matchesPath(path string) bool { return strings.Contains(path, "/"+f.request) }
 
-// A networkProxy is a host's way to OpenBao, with an address of its own: it ends TLS with
-// OpenBao's own certificate, so that it knows every request.
+// A networkProxy forwards one host's requests to OpenBao, and can inject a networkFault. It has its
+// own IP address, and terminates TLS with OpenBao's certificate so that it can inspect each
+// request.
 type networkProxy struct {
 	ip       string
 	env      *testEnv
@@ -55,13 +56,13 @@ type networkProxy struct {
 	mu           sync.Mutex
 	listener     net.Listener
 	armed        *networkFault
-	matches      int           // requests of the kind of armed
-	awaitingIdle bool          // the one that armed is about, by OpenBao
-	idle         bool          // nothing else is to be said
-	triggered    chan struct{} // closed when the cut has come
-	restored     chan struct{} // closed when it is over
-	paths        []string      // that were asked for
-	err          error         // of the test's own
+	matches      int           // requests that matched the armed fault so far
+	awaitingIdle bool          // the request of an afterResponse fault has arrived
+	idle         bool          // the connection went idle after that request
+	triggered    chan struct{} // closed when the fault has triggered
+	restored     chan struct{} // closed by restore
+	paths        []string      // request paths received since arm
+	err          error         // errors of the proxy itself, reported at cleanup
 }
 
 type connectionKey struct{}
@@ -92,7 +93,7 @@ func newNetworkProxy(t *testing.T, env *testEnv, ip string) *networkProxy {
 	return p
 }
 
-// listen takes connections; the port is the one that everybody dials.
+// listen starts serving on port 8200 of the proxy's address, the same port that OpenBao uses.
 func (p *networkProxy) listen() error {
 	listener, err := (&net.ListenConfig{}).Listen(context.Background(), "tcp", p.ip+":8200")
 	if err != nil {
@@ -103,7 +104,7 @@ func (p *networkProxy) listen() error {
 	return nil
 }
 
-// hookListener is a listener whose connections tell the line what was written.
+// A hookListener wraps each accepted connection in a hookConn.
 type hookListener struct {
 	net.Listener
 	proxy *networkProxy
@@ -123,8 +124,9 @@ type hookConn struct {
 	proxy *networkProxy
 }
 
-// Write implements net.Conn. HTTP/2 says that a connection is idle, and then writes what
-// it had to say.
+// Write implements net.Conn, and triggers an afterResponse fault. The fault has to trigger here,
+// because the HTTP/2 server reports a connection as idle before it has written the rest of the
+// response.
 func (c *hookConn) Write(b []byte) (int, error) {
 	count, err := c.TCPConn.Write(b)
 	c.proxy.mu.Lock()
@@ -136,8 +138,9 @@ func (c *hookConn) Write(b []byte) (int, error) {
 	return count, err
 }
 
-// addAddress gives the line's address to this machine; pull takes it away: what is sent there
-// is lost, as with a cable.
+// addAddress adds the proxy's IP address to the loopback interface. Its counterpart, blackhole,
+// removes the address but keeps a route to it, so that packets are dropped silently, as if a cable
+// were unplugged.
 func (p *networkProxy) addAddress() error {
 	return runIP("address", "replace", p.ip+"/32", "dev", "lo")
 }
@@ -154,7 +157,7 @@ func runIP(args ...string) error {
 	return nil
 }
 
-// arm prepares a cut.
+// arm schedules a fault and clears the recorded requests.
 func (p *networkProxy) arm(fault networkFault) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -162,7 +165,7 @@ func (p *networkProxy) arm(fault networkFault) {
 	p.triggered, p.restored = make(chan struct{}), make(chan struct{})
 }
 
-// restore undoes a cut that lasts.
+// restore ends a persistent fault.
 func (p *networkProxy) restore(t *testing.T) {
 	t.Helper()
 	p.mu.Lock()
@@ -176,7 +179,7 @@ func (p *networkProxy) restore(t *testing.T) {
 	close(p.restored)
 }
 
-// trigger cuts the line.
+// trigger applies the armed fault.
 func (p *networkProxy) trigger(connection net.Conn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -196,8 +199,9 @@ func (p *networkProxy) trigger(connection net.Conn) {
 	close(p.triggered)
 }
 
-// closeConnection ends a connection as a machine does that knows nothing of it. What was written
-// before is heard all the same where it is not lost.
+// closeConnection closes the underlying TCP connection without a TLS shutdown. If discardUnsent is
+// true, it sends a TCP reset and drops unsent data. Otherwise the peer still receives all data
+// written so far.
 func closeConnection(connection net.Conn, discardUnsent bool) {
 	if c, ok := connection.(*tls.Conn); ok {
 		connection = c.NetConn()
@@ -209,7 +213,7 @@ func closeConnection(connection net.Conn, discardUnsent bool) {
 	_ = tcp.Close()
 }
 
-// onClientHello hears of a client's first message.
+// onClientHello triggers a duringHandshake fault when a TLS ClientHello arrives.
 func (p *networkProxy) onClientHello(connection net.Conn) error {
 	p.mu.Lock()
 	due := p.armed != nil && p.armed.phase == duringHandshake && !p.hasTriggered()
@@ -221,7 +225,7 @@ func (p *networkProxy) onClientHello(connection net.Conn) error {
 	return nil
 }
 
-// hasTriggered reports that the cut has come.
+// hasTriggered reports whether the armed fault has triggered.
 func (p *networkProxy) hasTriggered() bool {
 	select {
 	case <-p.triggered:
@@ -231,14 +235,15 @@ func (p *networkProxy) hasTriggered() bool {
 	}
 }
 
-// onConnState hears that everything on a connection is answered.
+// onConnState records that a connection went idle after the request of an afterResponse fault.
 func (p *networkProxy) onConnState(_ net.Conn, state http.ConnState) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.idle = p.idle || p.awaitingIdle && state == http.StateIdle
 }
 
-// recordRequest gives the place of a cut that this request is to be cut at.
+// recordRequest records a request. If the request matches the armed fault, it returns the phase at
+// which to trigger the fault. Otherwise it returns "".
 func (p *networkProxy) recordRequest(path string) faultPhase {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -253,7 +258,7 @@ func (p *networkProxy) recordRequest(path string) faultPhase {
 	return p.armed.phase
 }
 
-// countRequests counts the requests of a kind.
+// countRequests returns the number of requests of the given kind since the last call to arm.
 func (p *networkProxy) countRequests(kind string) (count int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -265,7 +270,7 @@ func (p *networkProxy) countRequests(kind string) (count int) {
 	return count
 }
 
-// ServeHTTP passes a request on, as far as no cut is due.
+// ServeHTTP forwards a request to OpenBao, and triggers the armed fault if the request matches it.
 func (p *networkProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	phase := p.recordRequest(r.URL.Path)
 	body, err := io.ReadAll(io.LimitReader(r.Body, 1<<20))
@@ -288,19 +293,23 @@ func (p *networkProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	_, _ = w.Write(responseBody)
 }
 
-// abortRequest cuts the line, if a cut is due, and ends the request without an answer.
+// abortRequest triggers the armed fault, if there is one, and aborts the handler without completing
+// the response.
 func (p *networkProxy) abortRequest(r *http.Request) {
 	p.mu.Lock()
 	due, restored := p.armed != nil && !p.hasTriggered(), p.restored
 	p.mu.Unlock()
 	if due {
 		p.trigger(r.Context().Value(connectionKey{}).(net.Conn))
-		<-restored // a silent line does not end anything
+		// Wait, because aborting the handler would signal an error, and dropped packets must look
+		// like silence.
+		<-restored
 	}
 	panic(http.ErrAbortHandler)
 }
 
-// forward asks OpenBao, also when the client has gone.
+// forward sends the request to OpenBao and returns the response and its body. It completes even if
+// the client has disconnected.
 func (p *networkProxy) forward(r *http.Request, body []byte) (*http.Response, []byte, error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), 30*time.Second)
 	defer cancel()

@@ -19,23 +19,25 @@ import (
 
 const stateDir = "/var/lib/omen-agent"
 
-// A testHost is a host with a line to OpenBao and a lead to its TPM.
+// A testHost is a simulated host that reaches both OpenBao and its TPM through fault-injecting
+// proxies.
 type testHost struct {
 	*testnet.Host
 	env          *testEnv
 	networkProxy *networkProxy
 	tpmProxy     *tpmProxy
-	config       string // agent.toml
-	ttl          string // that it asks for
+	config       string // content of agent.toml
+	ttl          string // certificate lifetime in agent.toml
 
 	daemon *testnet.Daemon
-	before hostState // what was there before the fault
+	before hostState // state before the fault
 }
 
-// hostState is what a host has: files of both sets, and what it serves.
+// hostState holds the installed certificates of both sets, and the certificate that the Keylime
+// agent serves.
 type hostState struct {
 	served     *x509.Certificate
-	agent, web *x509.Certificate // installed
+	agent, web *x509.Certificate // installed certificates
 	generation string
 }
 
@@ -49,7 +51,7 @@ func (h *testHost) readState(ctx context.Context, t *testing.T) (s hostState) {
 	return s
 }
 
-// forceRenewal makes a renewal due: agent.toml wants certificates of another length.
+// forceRenewal makes a renewal due by changing the certificate's TTL in agent.toml.
 func (h *testHost) forceRenewal(t *testing.T) {
 	t.Helper()
 	next := map[string]string{"24h": "23h", "23h": "24h"}[h.ttl]
@@ -58,7 +60,7 @@ func (h *testHost) forceRenewal(t *testing.T) {
 	must.OK(t, h.WriteFile(testnet.AgentConfig, []byte(h.config), 0o644))
 }
 
-// startRenewal remembers what is there and starts omen-agent run, which renews at once.
+// startRenewal records the host's state and starts omen-agent run, which renews immediately.
 func (h *testHost) startRenewal(ctx context.Context, t *testing.T) {
 	t.Helper()
 	h.before = h.readState(ctx, t)
@@ -66,7 +68,7 @@ func (h *testHost) startRenewal(ctx context.Context, t *testing.T) {
 	h.daemon = must.Get(h.StartDaemon(ctx))(t)
 }
 
-// stopDaemon ends omen-agent run, which must not have ended.
+// stopDaemon stops omen-agent run, and checks that it was still running and exits cleanly.
 func (h *testHost) stopDaemon(ctx context.Context, t *testing.T) {
 	t.Helper()
 	if code, err := h.daemon.Terminate(ctx); code != 0 || err != nil {
@@ -74,13 +76,14 @@ func (h *testHost) stopDaemon(ctx context.Context, t *testing.T) {
 	}
 }
 
-// waitForLog waits until the log of omen-agent run holds a text.
+// waitForLog waits until the log of omen-agent run contains want.
 func (h *testHost) waitForLog(ctx context.Context, t *testing.T, timeout time.Duration, want string) {
 	t.Helper()
 	must.OK(t, h.AwaitSaid(ctx, timeout, want))
 }
 
-// checkUnchanged wants everything as it was before the fault.
+// checkUnchanged checks that the host's certificates and generation are the same as before the
+// fault.
 func (h *testHost) checkUnchanged(ctx context.Context, t *testing.T) {
 	t.Helper()
 	current := h.readState(ctx, t)
@@ -89,7 +92,8 @@ func (h *testHost) checkUnchanged(ctx context.Context, t *testing.T) {
 	}
 }
 
-// checkRenewed wants new certificates in both sets, and served.
+// checkRenewed checks that both sets have new certificates, that the Keylime agent serves its new
+// certificate, and that no failure or temporary file remains.
 func (h *testHost) checkRenewed(ctx context.Context, t *testing.T) {
 	t.Helper()
 	current := h.readState(ctx, t)
@@ -103,7 +107,8 @@ func (h *testHost) checkRenewed(ctx context.Context, t *testing.T) {
 	h.checkNoLeftovers(ctx, t)
 }
 
-// checkCertificatesReplaced wants new certificates in both sets.
+// checkCertificatesReplaced checks that both installed certificates differ from those before the
+// fault.
 func (h *testHost) checkCertificatesReplaced(t *testing.T, current hostState) {
 	t.Helper()
 	if current.agent.Equal(h.before.agent) || current.web.Equal(h.before.web) {
@@ -111,10 +116,11 @@ func (h *testHost) checkCertificatesReplaced(t *testing.T, current hostState) {
 	}
 }
 
-// renewalFailure is what the last attempt failed with.
+// renewalFailure describes a failed renewal in the JSON output of omen-agent status.
 type renewalFailure struct{ Step, Error string }
 
-// lastFailure is what status says of the last attempt.
+// lastFailure returns the failure that omen-agent status reports, or nil if the last attempt
+// succeeded.
 func (h *testHost) lastFailure(ctx context.Context, t *testing.T) *renewalFailure {
 	t.Helper()
 	var status struct{ Failure *renewalFailure }
@@ -122,7 +128,8 @@ func (h *testHost) lastFailure(ctx context.Context, t *testing.T) *renewalFailur
 	return status.Failure
 }
 
-// checkFailedAt wants one of these steps in the status, and the host as it was.
+// checkFailedAt checks that omen-agent status reports a failure at one of the given steps, and that
+// the host is unchanged.
 func (h *testHost) checkFailedAt(ctx context.Context, t *testing.T, steps ...string) {
 	t.Helper()
 	if failure := h.lastFailure(ctx, t); failure == nil || !slices.Contains(steps, failure.Step) {
@@ -131,7 +138,7 @@ func (h *testHost) checkFailedAt(ctx context.Context, t *testing.T, steps ...str
 	h.checkUnchanged(ctx, t)
 }
 
-// checkNoLeftovers looks for what an attempt may leave, in the TPM and on the disk.
+// checkNoLeftovers checks that no TPM objects, temporary files or surplus generations remain.
 func (h *testHost) checkNoLeftovers(ctx context.Context, t *testing.T) {
 	t.Helper()
 	if leaked, err := h.tpmProxy.leakedHandles(); err != nil || leaked > 0 {

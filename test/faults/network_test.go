@@ -10,22 +10,25 @@ import (
 	"time"
 )
 
-// renewalRequests are those that a renewal makes, in their order, and the step that each is of.
+// renewalRequests lists the requests of one renewal in order, each with the step that omen-agent
+// reports if the request fails.
 var renewalRequests = []struct {
 	kind       string
 	occurrence int
 	step       string
 }{{"challenge", 1, "challenge"}, {"login", 1, "login"}, {"sign/", 1, "sign"}, {"sign/", 2, "sign"}}
 
-// TestRenewalSurvivesTransientFaults: faults that are over at once, on hosts that take turns.
+// TestRenewalSurvivesTransientFaults injects connection resets and TPM reboots that are over
+// immediately. It spreads the cases across four hosts.
 func TestRenewalSurvivesTransientFaults(t *testing.T) {
 	ctx, env, hosts := newTestEnv(t, 3*time.Minute, "one", "two", "three", "four")
 	t.Run("line", func(t *testing.T) { env.testConnectionResets(ctx, t, hosts) })
 	t.Run("TPM", func(t *testing.T) { testTPMResets(ctx, t, hosts, false, keepTPMState) })
 }
 
-// testConnectionResets: a line that is cut at any place, and is there again, costs no attempt. What
-// was asked and not heard is asked once more, and nothing more often.
+// testConnectionResets resets the connection once in each phase of each request, and checks that
+// the renewal still succeeds on its first attempt. omen-agent may repeat a request whose response
+// was lost, but only once.
 func (env *testEnv) testConnectionResets(ctx context.Context, t *testing.T, hosts []*testHost) {
 	faults := []networkFault{{phase: duringHandshake}}
 	for _, r := range renewalRequests {
@@ -58,7 +61,7 @@ func (env *testEnv) testConnectionResets(ctx context.Context, t *testing.T, host
 	}
 }
 
-// String names the cut.
+// String describes the fault, for use as a subtest name.
 func (f networkFault) String() string {
 	kind := "reset"
 	if f.dropPackets {

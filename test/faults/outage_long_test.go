@@ -16,29 +16,29 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// An outage is a fault that lasts until omen-agent run has failed by it.
+// An outage is a fault that lasts until a renewal of omen-agent run has failed because of it.
 type outage struct {
 	name             string
-	inject           func(*testHost)      // before the renewal
-	triggered        func(*testHost) bool // it has been in the way; nil: it always is
-	wantSteps        []string             // at one of which the renewal fails; none: it does not
-	statusUnwritable bool                 // status cannot be written
-	wantLog          string               // the error, or its remedy
-	repair           func(*testHost)      // afterwards
+	inject           func(*testHost)      // called before the renewal
+	triggered        func(*testHost) bool // whether the fault occurred; nil if it always does
+	wantSteps        []string             // steps that may fail; empty if the renewal succeeds
+	statusUnwritable bool                 // omen-agent cannot record the failure
+	wantLog          string               // substring of the logged error or hint
+	repair           func(*testHost)      // called after the renewal
 }
 
-// How long omen-agent run may take to fail, and to come back: it waits two minutes at
-// most after the first failure.
+// These timeouts limit how long omen-agent run may take to fail and to recover. It backs off for at
+// most two minutes after the first failure.
 const (
 	failureTimeout  = 150 * time.Second
 	recoveryTimeout = 200 * time.Second
 )
 
-// TestDaemonRecoversFromOutages: the network, the TPM and the disk go away in the midst of each step and
-// stay away until the renewal has failed, each on a host of its own. Meanwhile all is as
-// it was; afterwards omen-agent run goes on by itself.
+// TestDaemonRecoversFromOutages takes away the network, the TPM or the disk at each step of a
+// renewal, until that renewal has failed. Each outage has its own host. The host must be unchanged
+// during the outage, and omen-agent run must renew by itself afterwards.
 func TestDaemonRecoversFromOutages(t *testing.T) {
-	outages := slices.Concat(diskOutages(t), tpmOutages(t), networkOutages(t)) // what fails at once comes first
+	outages := slices.Concat(diskOutages(t), tpmOutages(t), networkOutages(t)) // fastest failures first
 	var names []string
 	for i := range outages {
 		names = append(names, fmt.Sprintf("host-%d", i+1))
@@ -68,7 +68,7 @@ func TestDaemonRecoversFromOutages(t *testing.T) {
 	}
 }
 
-// checkAndRepair wants the failure, and mends what is in the way.
+// checkAndRepair checks that the renewal has the expected result, and then ends the outage.
 func (o outage) checkAndRepair(ctx context.Context, t *testing.T, h *testHost) {
 	defer o.repair(h)
 	if len(o.wantSteps) == 0 {
@@ -92,20 +92,21 @@ func (o outage) checkAndRepair(ctx context.Context, t *testing.T, h *testHost) {
 	}
 }
 
-// networkOutages cut the line at each place of each request. Behind the last answer the
-// renewal needs it no more.
+// networkOutages returns an outage for each phase of each request. An outage that starts after the
+// last response must not make the renewal fail.
 func networkOutages(t *testing.T) []outage {
 	outages := []outage{networkOutage(t, networkFault{phase: duringHandshake}, "challenge"), networkOutage(t, networkFault{phase: duringHandshake, dropPackets: true}, "challenge")}
 	for i, r := range renewalRequests {
 		for _, phase := range []faultPhase{duringRequest, beforeResponse, duringResponse, afterResponse} {
-			var steps []string // where it is noticed
+			var steps []string // steps at which omen-agent may notice the outage
 			switch {
 			case phase != afterResponse:
 				steps = []string{r.step}
 			case i+1 < len(renewalRequests):
 				steps = []string{renewalRequests[i+1].step}
 			}
-			if slices.Contains(steps, "login") { // it starts over, and does not get as far again
+			// After a failed login, omen-agent starts over and then fails at the challenge.
+			if slices.Contains(steps, "login") {
 				steps = append(steps, "challenge")
 			}
 			outages = append(outages, networkOutage(t, networkFault{request: r.kind, occurrence: r.occurrence, phase: phase}, steps...))
@@ -127,8 +128,9 @@ func networkOutage(t *testing.T, fault networkFault, steps ...string) outage {
 	}
 }
 
-// tpmOutages switch the TPM off with the first of each command that a renewal sends. The first
-// of all asks whether it is still the same TPM; the renewal then finds none.
+// tpmOutages returns outages that turn off the TPM at the first occurrence of each command that a
+// renewal sends. The very first command, ReadPublic, checks whether the TPM was replaced. If the
+// TPM is turned off then, the renewal itself finds no TPM.
 func tpmOutages(t *testing.T) (outages []outage) {
 	for _, command := range []string{"ReadPublic", "StartAuthSession", "PolicySecret", "ActivateCredential", "Quote", "PCR_Read", "CreatePrimary", "Create", "FlushContext"} {
 		wantLog := "the TPM does not respond"

@@ -14,8 +14,9 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// TestRenewalSurvivesTPMReset does what TestRenewalSurvivesTransientFaults does, where the TPM has done what nobody heard, and
-// on hosts that do not know their TPM and prove its endorsement key.
+// TestRenewalSurvivesTPMReset extends TestRenewalSurvivesTransientFaults with two variants. In one,
+// the TPM executes the command but the response is lost. In the other, the host has no saved TPM
+// state and has to prove possession of its EK.
 func TestRenewalSurvivesTPMReset(t *testing.T) {
 	ctx, env, hosts := newTestEnv(t, 3*time.Minute, "one", "two", "three", "four")
 	t.Run("known, answered", func(t *testing.T) { testTPMResets(ctx, t, hosts, true, keepTPMState) })
@@ -29,7 +30,7 @@ func TestRenewalSurvivesTPMReset(t *testing.T) {
 	}
 }
 
-// alwaysActivate has each login prove the endorsement key.
+// alwaysActivate configures the auth role so that every login has to prove possession of the EK.
 func (env *testEnv) alwaysActivate(ctx context.Context, t *testing.T) {
 	t.Helper()
 	must.Get(env.World.Bao.Write(ctx, "auth/tpm/role/"+testnet.AgentRole, map[string]any{"always_activate": true}))(t)

@@ -12,9 +12,9 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// testTPMResets: a TPM that loses its power with any command of a renewal, and has it again,
-// costs that renewal at most. Where it is answered the TPM has done what it was told, and
-// nobody heard. What is prepared before each may make a stranger of the host.
+// testTPMResets reboots the TPM at each command of a renewal in turn, and checks that at most that
+// one renewal fails. If afterExecution is true, the TPM executes the command but the response is
+// lost. prepareScript runs on the host before each renewal.
 func testTPMResets(ctx context.Context, t *testing.T, hosts []*testHost, afterExecution bool, prepareScript string) {
 	for first := 1; ; first += len(hosts) {
 		results := make([]testnet.Result, len(hosts))
@@ -29,7 +29,7 @@ func testTPMResets(ctx context.Context, t *testing.T, hosts []*testHost, afterEx
 		for i, h := range hosts {
 			if !h.tpmProxy.disarm() {
 				h.checkRenewed(ctx, t)
-				return // so many commands there are not
+				return // the renewal has no more commands to test
 			}
 			name := fmt.Sprintf("%d %s", first+i, h.tpmProxy.sentCommands()[first+i-1])
 			t.Run(name, func(t *testing.T) { h.checkResetResult(ctx, t, results[i]) })
@@ -37,13 +37,15 @@ func testTPMResets(ctx context.Context, t *testing.T, hosts []*testHost, afterEx
 	}
 }
 
-// What makes no stranger of a host, and what does: its record of the TPM is lost.
+// These are the values for the prepareScript argument of testTPMResets. deleteTPMState makes
+// omen-agent lose its saved information about the TPM.
 const (
 	keepTPMState   = "true"
 	deleteTPMState = "rm -r " + stateDir + "/state"
 )
 
-// checkResetResult wants a renewal that is done, or one that says that it is the TPM.
+// checkResetResult checks that a renewal either succeeded, or failed with a TPM error and left the
+// host unchanged.
 func (h *testHost) checkResetResult(ctx context.Context, t *testing.T, r testnet.Result) {
 	t.Helper()
 	switch r.Code {
@@ -58,7 +60,7 @@ func (h *testHost) checkResetResult(ctx context.Context, t *testing.T, r testnet
 	}
 }
 
-// disarm reports that the loss that was armed has come, and forgets it.
+// disarm cancels the armed fault, and reports whether it had already triggered.
 func (p *tpmProxy) disarm() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -16,7 +16,8 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// TestKeylimeAgentSharesTPMWithOmen checks the properties of [testnet.KeylimeAgent] that other tests rely on.
+// TestKeylimeAgentSharesTPMWithOmen checks the behavior of [testnet.KeylimeAgent] that other tests
+// rely on.
 func TestKeylimeAgentSharesTPMWithOmen(t *testing.T) {
 	ctx, env := newTestEnv(t, "", 5*time.Minute)
 	must.OK(t, env.agent.Measure("/usr/bin/true"))
@@ -26,7 +27,7 @@ func TestKeylimeAgentSharesTPMWithOmen(t *testing.T) {
 	before := env.waitForAttestation(ctx, t, 0)
 	env.checkIdentityQuote(ctx, t)
 
-	env.renew(ctx, t, env.Auth) // uses the TPM between quotes, and restarts the agent
+	env.renew(ctx, t, env.Auth) // uses the TPM between quotes, and restarts the Keylime agent
 	env.waitForAttestation(ctx, t, before.Count+1)
 
 	must.OK(t, env.agent.Measure("/tmp/miner"))
@@ -37,7 +38,7 @@ func TestKeylimeAgentSharesTPMWithOmen(t *testing.T) {
 		_, err := env.World.Served(ctx, testnet.AuthIP+":9002")
 		return err
 	}))
-	env.checkIdentityQuote(ctx, t) // the AK has survived the reboot
+	env.checkIdentityQuote(ctx, t) // the AK must survive the reboot
 	must.Get(env.runTenant(ctx, "update", "-t", testnet.AuthIP, "--runtime-policy-name", "base"))(t)
 	env.waitForAttestation(ctx, t, 0)
 
@@ -47,7 +48,7 @@ func TestKeylimeAgentSharesTPMWithOmen(t *testing.T) {
 	checkContains(t, must.Get(env.Spire.KeylimeTenant(ctx, "-c", "reglist"))(t).Stdout, must.Get(env.agent.HashEK())(t))
 }
 
-// checkIdentityQuote checks that the verifier accepts an identity quote from the agent.
+// checkIdentityQuote checks that the verifier accepts an identity quote from the Keylime agent.
 func (env *testEnv) checkIdentityQuote(ctx context.Context, t *testing.T) {
 	t.Helper()
 	const nonce = "0123456789abcdefghij"

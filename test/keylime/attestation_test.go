@@ -14,12 +14,13 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// shortRetryConfig has the verifier give an agent up after a few seconds instead of 62.
+// shortRetryConfig makes the verifier give up on an unreachable agent after a few seconds instead
+// of the default 62 seconds.
 const shortRetryConfig = "max_retries = 1\nretry_interval = 1\n"
 
-// TestVerifyReactivatesAgentOnce: an agent attests under certificates that omen-agent
-// installed on both sides, and omen-agent verify says so. One that the verifier
-// gives up is asked again, once.
+// TestVerifyReactivatesAgentOnce checks that a Keylime agent attests with the certificates that
+// omen-agent installed on both hosts, and that omen-agent verify reports this. If the verifier has
+// given up on the agent, omen-agent verify must reactivate the agent, but only once.
 func TestVerifyReactivatesAgentOnce(t *testing.T) {
 	ctx, env := newTestEnv(t, shortRetryConfig, 3*time.Minute)
 	env.renew(ctx, t, env.Auth)
@@ -49,8 +50,8 @@ func TestVerifyReactivatesAgentOnce(t *testing.T) {
 	env.verify(ctx, t, 0)
 }
 
-// checkVerifyReactivates wants verify to have the verifier ask again, to say so, and not to do
-// it a second time.
+// checkVerifyReactivates checks that omen-agent verify reactivates the Keylime agent and reports
+// this, and that a second run does not reactivate it again.
 func (env *testEnv) checkVerifyReactivates(ctx context.Context, t *testing.T) {
 	t.Helper()
 	var results []struct {
@@ -69,7 +70,7 @@ func (env *testEnv) checkVerifyReactivates(ctx context.Context, t *testing.T) {
 	env.checkReactivationCount(t, 1)
 }
 
-// checkReactivationCount counts what the verifier was asked to do.
+// checkReactivationCount checks the number of reactivation requests in the verifier's log.
 func (env *testEnv) checkReactivationCount(t *testing.T, want int) {
 	t.Helper()
 	log := string(must.Get(env.Spire.ReadFile("/var/log/keylime/verifier.log"))(t))
@@ -87,8 +88,8 @@ func checkContains(t *testing.T, output string, wants ...string) {
 	}
 }
 
-// disconnectAgent takes the agent's address off the network and waits until the verifier has
-// given it up. The agent itself knows nothing of it.
+// disconnectAgent removes the Keylime agent's IP address from the network, and waits until the
+// verifier has given up on the agent. The agent process keeps running.
 func (env *testEnv) disconnectAgent(ctx context.Context, t *testing.T) {
 	t.Helper()
 	changeAgentAddress(t, "del")

@@ -20,17 +20,20 @@ import (
 
 const controllerPolicyRule = `path "auth/tpm/keylime" { capabilities = ["read", "update"] }`
 
-// controllerEnv is a lab in which spire runs the Keylime controller, with quarantine = true.
+// A controllerEnv is a testEnv in which the host spire runs the Keylime controller with quarantine
+// = true.
 type controllerEnv struct {
 	*testEnv
 	*poller
 	ctx context.Context //nolint:containedctx // it is the test's
 }
 
-// newControllerEnv returns a lab whose agent has registered and has measured /usr/bin/true.
+// newControllerEnv returns an environment whose Keylime agent has registered and has measured
+// /usr/bin/true.
 func newControllerEnv(t *testing.T) *controllerEnv {
 	t.Helper()
-	ctx, env := newTestEnv(t, "max_retries = 3\n", 15*time.Minute) // 14 s, which a restart of the agent survives
+	// Three retries take 14 seconds, which is enough for the Keylime agent to restart.
+	ctx, env := newTestEnv(t, "max_retries = 3\n", 15*time.Minute)
 	must.OK(t, env.agent.Measure("/usr/bin/true"))
 	env.renew(ctx, t, env.Auth)
 	env.allowQuarantine(ctx, t)
@@ -56,7 +59,8 @@ func (c *controllerEnv) hostRecord(host string) keylimestate.Record {
 	return keylimestate.Record{}
 }
 
-// waitForState polls until a host has this state and cause, which are separated by a space.
+// waitForState runs the controller until host has the status want, and returns the host's record.
+// want is a state, optionally followed by a space and a cause.
 func (c *controllerEnv) waitForState(host, want string) keylimestate.Record {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(c.ctx, 90*time.Second)
@@ -78,13 +82,14 @@ func (c *controllerEnv) writeAuthPath(path string, fields map[string]any) {
 	must.Get(c.World.Bao.Write(c.ctx, "auth/tpm/"+path, fields))(c.t)
 }
 
-// setAttestConfig writes the settings of auth, as omen apply does.
+// setAttestConfig writes the Keylime settings of the host auth to OpenBao, as omen apply does.
 func (c *controllerEnv) setAttestConfig(policy, address string, reset bool) {
 	c.t.Helper()
 	c.writeAuthPath("host/auth/keylime", map[string]any{"policy": policy, "address": address, "reset": reset})
 }
 
-// verifierSnapshot returns the verifier's agents and policies, without what changes with each quote.
+// verifierSnapshot returns the verifier's agents and policies as a string, without the fields that
+// change with each quote.
 func (c *controllerEnv) verifierSnapshot() string {
 	c.t.Helper()
 	var agents map[string]struct {
@@ -104,7 +109,8 @@ func (c *controllerEnv) violatePolicy() {
 	c.waitForAgentStatus(c.ctx, c.t, time.Minute, func(s agentStatus) bool { return s.State == stateInvalidQuote })
 }
 
-// reboot reboots auth into the state that the runtime policy allows, and waits until its agent has registered.
+// reboot reboots the host auth into a state that the runtime policy allows, and waits until its
+// Keylime agent has registered.
 func (c *controllerEnv) reboot() {
 	c.t.Helper()
 	must.OK(c.t, c.agent.Reboot(c.ctx))
@@ -115,7 +121,8 @@ func (c *controllerEnv) reboot() {
 	}))
 }
 
-// takeOverUUID registers a new host, node3, under the UUID of auth's agent.
+// takeOverUUID enrols a new host, node3, and registers its TPM under the UUID of the Keylime agent
+// on auth.
 func (c *controllerEnv) takeOverUUID() {
 	c.t.Helper()
 	node3 := tpmsim.Start(c.t)
@@ -227,7 +234,8 @@ func TestControllerManagesAgentLifecycle(t *testing.T) {
 	must.OK(t, c.agent.Stop(c.ctx))
 	c.waitForState("auth", "given-up unreachable")
 	must.OK(t, c.agent.Start(c.ctx))
-	c.poller = c.startPoller(c.ctx, t) // a restarted controller needs nothing but OpenBao
+	// Restart the controller, to check that it needs no state other than what is in OpenBao.
+	c.poller = c.startPoller(c.ctx, t)
 	c.waitForState("auth", "attested")
 	c.checkHostState("auth", "active")
 

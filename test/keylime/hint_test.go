@@ -10,7 +10,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// followHint types what verify says about an agent that it does not reactivate again.
+// followHint runs the keylime_tenant command that omen-agent verify suggests for an agent that it
+// will not reactivate again.
 func (env *testEnv) followHint(ctx context.Context, t *testing.T) {
 	t.Helper()
 	result := must.Get(env.Spire.Run(ctx, "omen-agent", "verify"))(t)

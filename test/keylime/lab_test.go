@@ -19,16 +19,19 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// A testEnv is the story's two hosts, with a real agent of Keylime on auth.
+// A testEnv has two hosts. The host spire runs OpenBao and Keylime's servers, and the host auth
+// runs a real Keylime agent.
 type testEnv struct {
 	*scenarios.Story
-	agent *testnet.KeylimeAgent // on auth
+	agent *testnet.KeylimeAgent // Keylime agent on the host auth
 
-	agentMetadata map[string]string // the metadata with which Omen would add each agent that register has made
+	// agentMetadata holds the metadata that Omen would pass to the verifier for each agent
+	// activated by register. It is keyed by agent UUID.
+	agentMetadata map[string]string
 }
 
-// newTestEnv brings the story to where spire has its certificates and its services
-// run, and puts an agent on auth, not yet started. drop is added to the verifier's
+// newTestEnv returns an environment in which spire has its certificates and runs its services. The
+// Keylime agent on auth is installed but not started. verifierConfig is added to the verifier's
 // configuration.
 func newTestEnv(t *testing.T, verifierConfig string, timeout time.Duration) (context.Context, *testEnv) {
 	t.Helper()
@@ -54,8 +57,8 @@ func newTestEnv(t *testing.T, verifierConfig string, timeout time.Duration) (con
 	return ctx, env
 }
 
-// configure has the tenant's host watch the agent, and tells Keylime what the
-// test needs: whom to trust for the agent's TPM, and how soon to give up.
+// configure makes omen-agent on spire monitor the Keylime agent. It also makes Keylime trust the CA
+// of the simulated TPMs, and adds verifierConfig to the verifier's configuration.
 func (env *testEnv) configure(ctx context.Context, t *testing.T, verifierConfig string) {
 	t.Helper()
 	certificates := testnet.SpireCertificates()
@@ -68,7 +71,7 @@ func (env *testEnv) configure(ctx context.Context, t *testing.T, verifierConfig 
 	must.OK(t, env.Spire.WriteFileAs("/etc/keylime/verifier.conf.d/10-test.conf", []byte("[verifier]\n"+verifierConfig), 0o400, user.UID, user.GID))
 }
 
-// renew runs omen-agent renew.
+// renew runs omen-agent renew on h, and fails the test unless it succeeds.
 func (env *testEnv) renew(ctx context.Context, t *testing.T, h *testnet.Host) {
 	t.Helper()
 	start := time.Now()
@@ -76,7 +79,7 @@ func (env *testEnv) renew(ctx context.Context, t *testing.T, h *testnet.Host) {
 	t.Logf("renewed on %s in %.1f s", h.Name, time.Since(start).Seconds())
 }
 
-// addAgentToVerifier gives the agent to the verifier.
+// addAgentToVerifier adds the Keylime agent to the verifier with keylime_tenant.
 func (env *testEnv) addAgentToVerifier(ctx context.Context, t *testing.T) {
 	t.Helper()
 	must.Get(env.runTenant(ctx, "add", "-t", testnet.AuthIP))(t)
@@ -86,15 +89,16 @@ func (env *testEnv) runTenant(ctx context.Context, command string, args ...strin
 	return env.Spire.KeylimeTenant(ctx, append([]string{"-c", command, "--uuid", testnet.AgentUUID}, args...)...)
 }
 
-// checkTenantReportsAttested wants Keylime's own command to say that the agent is attested.
+// checkTenantReportsAttested checks that keylime_tenant reports the agent as attested.
 func (env *testEnv) checkTenantReportsAttested(ctx context.Context, t *testing.T) {
 	t.Helper()
 	status := func() string { return must.Get(env.runTenant(ctx, "status"))(t).Stdout }
 	checkContains(t, pollForOutput(t, status, `"operational_state": "Get Quote"`), `"operational_state": "Get Quote"`, `"attestation_status": "PASS"`)
 }
 
-// pollForOutput asks until the answer holds a word, for half a minute: after each quote the
-// verifier has the agent in another state for a moment.
+// pollForOutput calls run until its output contains want, for at most 30 seconds, and returns the
+// last output. A single call is not enough, because the verifier briefly puts the agent in another
+// state after each quote.
 func pollForOutput(t *testing.T, run func() string, want string) (output string) {
 	t.Helper()
 	for deadline := time.Now().Add(30 * time.Second); ; {
@@ -104,20 +108,20 @@ func pollForOutput(t *testing.T, run func() string, want string) (output string)
 	}
 }
 
-// agentStatus is what the verifier tells of the agent.
+// agentStatus is the part of the verifier's agent record that the tests inspect.
 type agentStatus struct {
 	State  int    `json:"operational_state"`
 	Status string `json:"attestation_status"`
 	Count  int    `json:"attestation_count"`
 }
 
-// States of an agent, as Keylime counts them.
+// Values of Keylime's operational_state.
 const (
 	stateGetQuote = 3
 	stateFailed   = 7
 )
 
-// fetchAgentStatus asks the verifier, as the tenant does.
+// fetchAgentStatus requests the agent's status from the verifier, using the tenant's certificate.
 func (env *testEnv) fetchAgentStatus(ctx context.Context) (agentStatus, error) {
 	var response struct {
 		Results agentStatus `json:"results"`
@@ -136,7 +140,8 @@ func (env *testEnv) fetchAgentStatus(ctx context.Context) (agentStatus, error) {
 	return response.Results, err
 }
 
-// waitForAgentStatus waits until the verifier says what is wanted.
+// waitForAgentStatus polls the verifier until the agent's status satisfies condition, and returns
+// that status.
 func (env *testEnv) waitForAgentStatus(ctx context.Context, t *testing.T, timeout time.Duration, condition func(agentStatus) bool) agentStatus {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(ctx, timeout)
@@ -158,7 +163,8 @@ func (env *testEnv) waitForAgentStatus(ctx context.Context, t *testing.T, timeou
 	return last
 }
 
-// waitForAttestation waits until the count is above.
+// waitForAttestation waits until the agent is passing attestation, and its attestation count
+// exceeds previousCount.
 func (env *testEnv) waitForAttestation(ctx context.Context, t *testing.T, previousCount int) agentStatus {
 	t.Helper()
 	return env.waitForAgentStatus(ctx, t, 30*time.Second, func(s agentStatus) bool {
@@ -166,7 +172,8 @@ func (env *testEnv) waitForAttestation(ctx context.Context, t *testing.T, previo
 	})
 }
 
-// verify runs omen-agent verify on spire, and wants this exit code.
+// verify runs omen-agent verify on spire and returns its stdout. It fails the test unless the
+// command exits with the given code.
 func (env *testEnv) verify(ctx context.Context, t *testing.T, code int, flags ...string) string {
 	t.Helper()
 	args := append([]string{"--config", testnet.AgentConfig, "verify"}, flags...)

@@ -22,11 +22,12 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// pollerProgram is this test binary on spire. It runs the Keylime controller of omen-agent run, but
-// polls on request instead of on a timer.
+// pollerProgram is the path of a copy of this test binary on spire. When started from there, the
+// binary runs the Keylime controller of omen-agent run, but polls on request instead of on a timer.
 const pollerProgram = "/usr/bin/poller"
 
-// runPoller is the main function of that program. It prints one line for each line that it reads.
+// runPoller is the main function of pollerProgram. For each input line it prints one line: an
+// OpenBao token if the input is "token", and otherwise the alarms after one poll.
 func runPoller() int {
 	ctx, log := context.Background(), slog.New(slog.NewTextHandler(os.Stderr, nil))
 	c, err := config.Load(testnet.AgentConfig)
@@ -70,7 +71,7 @@ func keylimeAlarms(ctx context.Context, a *agent.Agent) string {
 	return strings.Join(alarms, " | ")
 }
 
-// poller is that program, running.
+// A poller controls a running pollerProgram.
 type poller struct {
 	t   *testing.T
 	in  io.Writer
@@ -97,7 +98,7 @@ func (p *poller) send(command string) string {
 	return strings.TrimSpace(must.Get(p.out.ReadString('\n'))(p.t))
 }
 
-// poll polls n times, and returns the alarms about Keylime.
+// poll makes the controller poll n times, and returns the Keylime alarms after the last poll.
 func (p *poller) poll(n int) (alarms string) {
 	p.t.Helper()
 	for range n {
@@ -106,7 +107,7 @@ func (p *poller) poll(n int) (alarms string) {
 	return alarms
 }
 
-// pollUntilAlarm polls until an alarm contains the text.
+// pollUntilAlarm makes the controller poll until an alarm contains want.
 func (p *poller) pollUntilAlarm(want string) {
 	p.t.Helper()
 	ctx, cancel := context.WithTimeout(p.t.Context(), 2*time.Minute)

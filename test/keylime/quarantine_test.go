@@ -17,16 +17,18 @@ import (
 
 const alarmLogFile = "/run/told"
 
-// TestPolicyViolationQuarantinesHost plays the whole way in real time: a file runs that the runtime policy
-// does not have, the verifier fails the agent, omen-agent run has its host quarantined at the third
-// look and tells somebody.
+// TestPolicyViolationQuarantinesHost runs a quarantine end to end, in real time. A host runs a file
+// that is not in its runtime policy, and the verifier fails its agent. On its third poll,
+// omen-agent run must quarantine the host and run the alarm command.
 func TestPolicyViolationQuarantinesHost(t *testing.T) {
 	ctx, env := newTestEnv(t, "", 10*time.Minute)
 	must.OK(t, env.agent.Measure("/usr/bin/true"))
 	env.renew(ctx, t, env.Auth)
 	must.Get(env.runTenant(ctx, "add", "-t", testnet.AuthIP, "--runtime-policy", env.writeRuntimePolicy(t)))(t)
 	env.waitForAttestation(ctx, t, 1)
-	env.allowQuarantine(ctx, t) // without the rule for reports, as before an upgrade's first omen apply
+	// Omit the policy rule for reports, which is missing after an upgrade until the first omen
+	// apply.
+	env.allowQuarantine(ctx, t)
 	must.OK(t, env.Spire.WriteFile("/usr/bin/tell", []byte("#!/bin/sh\necho \"$OMEN_HOST $OMEN_LEVEL $OMEN_KIND: $OMEN_REASON\" >>"+alarmLogFile+"\n"), 0o755))
 	env.enableQuarantine(t, "[alarm]\ncommand = [\"/usr/bin/tell\"]\n")
 
@@ -49,7 +51,8 @@ func TestPolicyViolationQuarantinesHost(t *testing.T) {
 
 const stateInvalidQuote = 9
 
-// writeRuntimePolicy writes one on the tenant's host, and returns its path.
+// writeRuntimePolicy writes the agent's runtime policy to a file on the tenant's host, and returns
+// its path.
 func (env *testEnv) writeRuntimePolicy(t *testing.T) string {
 	t.Helper()
 	const path = "/run/policy.json"
@@ -57,7 +60,7 @@ func (env *testEnv) writeRuntimePolicy(t *testing.T) string {
 	return path
 }
 
-// allowQuarantine adds the one rule to spire's policy.
+// allowQuarantine adds the rule for quarantining other hosts to spire's policy.
 func (env *testEnv) allowQuarantine(ctx context.Context, t *testing.T) {
 	t.Helper()
 	env.addPolicyRule(ctx, t, `path "auth/tpm/quarantine" { capabilities = ["update"] }`)
@@ -70,14 +73,15 @@ func (env *testEnv) addPolicyRule(ctx context.Context, t *testing.T, rule string
 	must.OK(t, sys.PutPolicyWithContext(ctx, "omen-host-spire", policy+"\n"+rule))
 }
 
-// enableQuarantine writes quarantine = true, and more, into spire's agent.toml.
+// enableQuarantine sets quarantine = true in spire's agent.toml, and appends extraConfig.
 func (env *testEnv) enableQuarantine(t *testing.T, extraConfig string) {
 	t.Helper()
 	text := strings.Replace(string(must.Get(env.Spire.ReadFile(testnet.AgentConfig))(t)), "[keylime]\n", "[keylime]\nquarantine = true\n", 1)
 	must.OK(t, env.Spire.WriteFile(testnet.AgentConfig, []byte(text+extraConfig), 0o644))
 }
 
-// hostState returns the state of a host, and who has changed it why.
+// hostState returns the state of host in OpenBao. If the state was changed, the result includes who
+// changed it and why.
 func (env *testEnv) hostState(ctx context.Context, t *testing.T, host string) string {
 	t.Helper()
 	record := must.Get(must.Get(env.World.Bao.Admin(ctx))(t).Logical().ReadWithContext(ctx, "auth/tpm/host/"+host))(t).Data
@@ -87,15 +91,16 @@ func (env *testEnv) hostState(ctx context.Context, t *testing.T, host string) st
 	return fmt.Sprint(record["state"])
 }
 
-// TestQuarantineSafetyLimits has verifier, registrar and OpenBao as they are, and looks that do
-// not wait for the minute.
+// TestQuarantineSafetyLimits checks when the controller must not quarantine a host, and what it
+// reports instead. It uses the real verifier, registrar and OpenBao, but triggers each poll
+// directly instead of waiting a minute.
 func TestQuarantineSafetyLimits(t *testing.T) {
 	ctx, env := newTestEnv(t, shortRetryConfig, 15*time.Minute)
 	for _, name := range []string{"web1", "web2", "web3", "web4", "calm"} {
 		env.enrolWithAgent(ctx, t, name)
 	}
 	env.register(ctx, t, "spire", env.Spire.TPM, true)
-	env.register(ctx, t, "liar", env.Auth.TPM, false) // it claims the endorsement key of auth
+	env.register(ctx, t, "liar", env.Auth.TPM, false) // claims auth's EK, but never activates
 	unknownTPM := tpmsim.Start(t)
 	env.register(ctx, t, "stranger", unknownTPM, true)
 	env.enableQuarantine(t, "")
@@ -149,7 +154,7 @@ func TestQuarantineSafetyLimits(t *testing.T) {
 	must.Get(env.Spire.Must(ctx, "kill", "-KILL", "--", "-"+pid))(t)
 	checkEqual(t, p.poll(9), "")
 	checkContains(t, p.poll(1), "warning verifier: Keylime's verifier does not say which hosts it fails")
-	env.renew(ctx, t, env.Spire) // it starts the verifier, and the tenant has another certificate
+	env.renew(ctx, t, env.Spire) // restarts the verifier, and replaces the tenant's certificate
 	env.removeAgents(ctx, t, "web1")
 	env.failAgents(ctx, t, "web1")
 	checkEqual(t, p.poll(2), "")
@@ -188,7 +193,8 @@ func checkEqual(t *testing.T, got, want string) {
 	}
 }
 
-// checkTokenCanOnlyQuarantine tries all else that can be done to a host, with a token of spire.
+// checkTokenCanOnlyQuarantine checks that spire's token can call the quarantine endpoint, but
+// cannot read, change or delete another host in any other way.
 func (env *testEnv) checkTokenCanOnlyQuarantine(ctx context.Context, t *testing.T) {
 	t.Helper()
 	client := must.Get(must.Get(env.World.Bao.Admin(ctx))(t).Clone())(t)

@@ -30,13 +30,14 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// Where the two services have their agents.
+// Base URLs of the agent collections in the REST APIs of the verifier and the registrar.
 const (
 	verifierAgentsURL  = "https://" + testnet.SpireIP + ":8881/v2.6/agents/"
 	registrarAgentsURL = "https://" + testnet.SpireIP + ":8891/v2.6/agents/"
 )
 
-// callKeylime sends a request as the tenant, wants it to succeed, and decodes its results.
+// callKeylime sends a request with the tenant's certificate, and decodes the "results" field of the
+// response into results. It fails the test if the request fails.
 func (env *testEnv) callKeylime(ctx context.Context, t *testing.T, method, url string, body, results any) {
 	t.Helper()
 	roots := x509.NewCertPool()
@@ -59,13 +60,13 @@ func (env *testEnv) callKeylime(ctx context.Context, t *testing.T, method, url s
 	must.OK(t, json.Unmarshal(data, &struct{ Results any }{results}))
 }
 
-// createPrimary makes a key in the endorsement hierarchy. The caller flushes it.
+// createPrimary creates a primary key in the endorsement hierarchy. The caller must flush it.
 func createPrimary(t *testing.T, device *tpmsim.TPM, template tpm2.TPMTPublic) *tpm2.CreatePrimaryResponse {
 	t.Helper()
 	return must.Get(tpm2.CreatePrimary{PrimaryHandle: tpm2.TPMRHEndorsement, InPublic: tpm2.New2B(template)}.Execute(device))(t)
 }
 
-// tpmID returns the ID of a TPM by its RSA endorsement key.
+// tpmID returns the ID of a TPM, which is derived from its RSA EK.
 func tpmID(t *testing.T, device *tpmsim.TPM) string {
 	t.Helper()
 	ek := createPrimary(t, device, tpm2.RSAEKTemplate)
@@ -74,7 +75,8 @@ func tpmID(t *testing.T, device *tpmsim.TPM) string {
 	return fmt.Sprintf("sha256-%x", sha256.Sum256(must.Get(x509.MarshalPKIXPublicKey(key))(t)))
 }
 
-// enrolWithAgent makes a TPM that OpenBao and the registrar know under one name.
+// enrolWithAgent creates a TPM, enrols it in OpenBao as the host name, and registers it with the
+// registrar under the same name.
 func (env *testEnv) enrolWithAgent(ctx context.Context, t *testing.T, name string) {
 	t.Helper()
 	device := must.Get(must.Get(tpmsim.TestCA(t).Manufacture(name))(t).Start(tpmsim.Options{}))(t)
@@ -83,8 +85,8 @@ func (env *testEnv) enrolWithAgent(ctx context.Context, t *testing.T, name strin
 	env.register(ctx, t, name, device, true)
 }
 
-// register does with the registrar what an agent does. One that has only the public part of the
-// endorsement key cannot activate its registration.
+// register registers a TPM with the registrar, as a Keylime agent does. If activate is false, it
+// skips the activation, like a client that knows only the public part of the EK.
 func (env *testEnv) register(ctx context.Context, t *testing.T, agent string, device *tpmsim.TPM, activate bool) {
 	t.Helper()
 	id := tpmID(t, device)
@@ -110,7 +112,8 @@ func akTemplate() tpm2.TPMTPublic {
 	}
 }
 
-// activateCredential opens a credential in the form of tpm2-tools: a head, and two parts with their lengths.
+// activateCredential decrypts a credential with TPM2_ActivateCredential. blob has the format of
+// tpm2-tools: an 8-byte header, followed by two length-prefixed parts.
 func activateCredential(t *testing.T, device *tpmsim.TPM, ek, ak *tpm2.CreatePrimaryResponse, blob []byte) []byte {
 	t.Helper()
 	end := 10 + binary.BigEndian.Uint16(blob[8:])
@@ -126,7 +129,8 @@ func activateCredential(t *testing.T, device *tpmsim.TPM, ek, ak *tpm2.CreatePri
 	}.Execute(device))(t).CertInfo.Buffer
 }
 
-// addUnreachableAgent gives the verifier an agent at a port of this world where nothing listens.
+// addUnreachableAgent adds an agent to the verifier, with a port in the test network on which
+// nothing listens.
 func (env *testEnv) addUnreachableAgent(ctx context.Context, t *testing.T, agent string) {
 	t.Helper()
 	env.callKeylime(ctx, t, http.MethodPost, verifierAgentsURL+agent, map[string]any{
@@ -150,14 +154,15 @@ func (env *testEnv) waitForGivenUp(ctx context.Context, t *testing.T, agent stri
 	}))
 }
 
-// failAgents brings agents into the state Tenant Quote Failed, as keylime_tenant does.
+// failAgents adds agents to the verifier and puts them in the state Tenant Quote Failed, as
+// keylime_tenant does.
 func (env *testEnv) failAgents(ctx context.Context, t *testing.T, agents ...string) {
 	t.Helper()
 	for _, agent := range agents {
 		env.addUnreachableAgent(ctx, t, agent)
 	}
 	for _, agent := range agents {
-		env.waitForGivenUp(ctx, t, agent) // after that the verifier leaves its state alone
+		env.waitForGivenUp(ctx, t, agent) // from now on, the verifier does not change the state
 		env.callKeylime(ctx, t, http.MethodPut, verifierAgentsURL+agent+"/stop", nil, nil)
 	}
 }

@@ -20,23 +20,25 @@ import (
 )
 
 const (
-	// oldReleaseCommit is v0.2.0, whose agent knows nothing of successors.
+	// oldReleaseCommit is the commit of v0.2.0, whose omen-agent does not support CA rotation.
 	oldReleaseCommit = "e329787"
-	// caLifetime is enough for two stages on a busy machine.
+	// caLifetime is long enough for two stages of the rotation on a busy machine.
 	caLifetime = 6 * time.Minute
 )
 
-// A rotationEnv is a lab whose CAs live for minutes, with an operator and two more hosts.
+// A rotationEnv is a testEnv whose CAs expire after a few minutes. It adds an operator and two
+// hosts: one that runs an old omen-agent, and one that misses the first stage of the rotation.
 type rotationEnv struct {
 	*testEnv
 	operator                  *testnet.Operator
 	oldAgentHost, offlineHost *testnet.Host
-	caExpiry                  time.Time           // of the first CAs
-	pids                      map[string][]string // that each service of Keylime has had
+	caExpiry                  time.Time           // time after which the initial CAs have expired
+	pids                      map[string][]string // PIDs seen so far, keyed by Keylime service
 }
 
-// TestCARotationDoesNotInterruptAttestation replaces both CAs before they end, by omen ca replace and one renewal for each
-// stage. A real agent of Keylime attests all the time, and nothing is reactivated.
+// TestCARotationDoesNotInterruptAttestation replaces both CAs before they expire, with omen ca
+// replace and one renewal per stage. A real Keylime agent must keep attesting throughout, without
+// being reactivated.
 func TestCARotationDoesNotInterruptAttestation(t *testing.T) {
 	ctx, r := newRotationEnv(t)
 	oldRoots := r.rootFingerprints(ctx, t)
@@ -47,12 +49,13 @@ func TestCARotationDoesNotInterruptAttestation(t *testing.T) {
 	r.runAsOperator(ctx, t, "omen ca replace --yes", 10, "2 of 4 hosts", "absent ", "it follows within an hour", "old ", "reports no roots: upgrade it")
 
 	r.runAsOperator(ctx, t, "omen ca replace --yes --without old --without absent", 10, `issue from "Brief Intermediate 2"`, "Certificates of the old ones that are in force")
-	r.renew(ctx, t, r.Spire) // its peer still has a certificate of the old CA
+	r.renew(ctx, t, r.Spire) // auth still has a certificate from the previous CA
 	r.checkStillAttested(ctx, t)
 	must.OK(t, r.World.LearnRoots(ctx))
 	r.renew(ctx, t, r.Auth)
 	r.checkStillAttested(ctx, t)
-	for _, h := range []*testnet.Host{r.oldAgentHost, r.offlineHost} { // by the cross certificate
+	// These hosts validate the next CA through the cross certificate.
+	for _, h := range []*testnet.Host{r.oldAgentHost, r.offlineHost} {
 		r.renew(ctx, t, h)
 		checkIssuer(t, h, "agent", "Brief Intermediate 2")
 	}
@@ -92,7 +95,8 @@ func newRotationEnv(t *testing.T) (context.Context, *rotationEnv) {
 	return ctx, r
 }
 
-// buildOldAgent builds omen-agent of the earlier release from the history of this repository.
+// buildOldAgent builds omen-agent at oldReleaseCommit from the Git history, and returns the path of
+// the binary.
 func buildOldAgent(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -104,7 +108,7 @@ cd "$1"; tar -xf source.tar; go build -trimpath -buildvcs=false ./cmd/omen-agent
 	return dir + "/omen-agent"
 }
 
-// addHost adds a host with the stand-in for Keylime's agent.
+// addHost creates and enrols a host with the fake Keylime agent.
 func (r *rotationEnv) addHost(ctx context.Context, t *testing.T, name, address string) *testnet.Host {
 	t.Helper()
 	h, certificate := must.Get(r.World.AddHost(ctx, name, address))(t), testnet.AgentCertificate(address)
@@ -118,7 +122,7 @@ func (r *rotationEnv) addHost(ctx context.Context, t *testing.T, name, address s
 	return h
 }
 
-// createShortLivedCAs puts CAs that end together in the place of those of the story.
+// createShortLivedCAs replaces the environment's CAs with CAs that all expire after caLifetime.
 func (r *rotationEnv) createShortLivedCAs(ctx context.Context, t *testing.T) {
 	t.Helper()
 	notAfter := time.Now().Add(caLifetime)
@@ -134,7 +138,8 @@ for mount in pki_int pki_keylime_clients; do bao patch $mount/issuer/default lea
 	r.caExpiry = notAfter.Add(time.Second)
 }
 
-// runAsOperator has the operator type a line, which must end with this code and say all this.
+// runAsOperator runs a shell command as the operator and returns its stdout. It checks the exit
+// code, and that the output contains all of wants.
 func (r *rotationEnv) runAsOperator(ctx context.Context, t *testing.T, command string, code int, wants ...string) string {
 	t.Helper()
 	result := must.Get(r.operator.Types(ctx, command))(t)
@@ -153,7 +158,7 @@ func (r *rotationEnv) listCAs(ctx context.Context, t *testing.T) (authorities ad
 	return authorities
 }
 
-// rootFingerprints returns the fingerprints of the fleet's roots.
+// rootFingerprints returns the SHA-256 fingerprints of the fleet's root CAs.
 func (r *rotationEnv) rootFingerprints(ctx context.Context, t *testing.T) (sums []string) {
 	t.Helper()
 	for _, ca := range r.listCAs(ctx, t).CAs {
@@ -164,7 +169,8 @@ func (r *rotationEnv) rootFingerprints(ctx context.Context, t *testing.T) (sums 
 	return sums
 }
 
-// renewKeylimeHosts renews the hosts of Keylime, the agent's first.
+// renewKeylimeHosts renews on auth and then on spire, and checks after each renewal that
+// attestation continues.
 func (r *rotationEnv) renewKeylimeHosts(ctx context.Context, t *testing.T) {
 	t.Helper()
 	for _, h := range []*testnet.Host{r.Auth, r.Spire} {
@@ -173,7 +179,8 @@ func (r *rotationEnv) renewKeylimeHosts(ctx context.Context, t *testing.T) {
 	}
 }
 
-// checkStillAttested waits for two more attestations, and notes the processes of the services.
+// checkStillAttested waits for two more successful attestations, and records the PIDs of the
+// Keylime services.
 func (r *rotationEnv) checkStillAttested(ctx context.Context, t *testing.T) {
 	t.Helper()
 	count := r.waitForAgentStatus(ctx, t, 2*time.Minute, func(agentStatus) bool { return true }).Count
@@ -193,7 +200,8 @@ func checkIssuer(t *testing.T, h *testnet.Host, name, issuer string) {
 	}
 }
 
-// checkRotationComplete wants the old roots gone after three restarts, and no reason for a fourth.
+// checkRotationComplete checks that the previous roots are gone, that no service restarted more
+// than three times, and that no further renewal is due.
 func (r *rotationEnv) checkRotationComplete(ctx context.Context, t *testing.T, oldRoots []string) {
 	t.Helper()
 	authorities := r.listCAs(ctx, t)
@@ -214,8 +222,9 @@ func (r *rotationEnv) checkRotationComplete(ctx context.Context, t *testing.T, o
 	r.checkReactivationCount(t, 0)
 }
 
-// checkForeignRootIgnored announces a root that omen has not created, with a token for both PKI mounts. Its
-// cross certificate lacks the mark of a successor, so the operator sees it and the host ignores it.
+// checkForeignRootIgnored announces a root that omen did not create, using a token with access to
+// both PKI mounts. Its cross certificate lacks the marker of a next CA, so omen ca must warn the
+// operator, and the host must not trust the root.
 func (r *rotationEnv) checkForeignRootIgnored(ctx context.Context, t *testing.T) {
 	t.Helper()
 	r.runAsOperator(ctx, t, `set -e

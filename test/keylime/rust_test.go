@@ -18,14 +18,15 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// verifierRetryWindow is how long Keylime's verifier, with its own settings, goes on asking an
-// agent that does not answer.
+// verifierRetryWindow is the time for which the Keylime verifier retries an unreachable agent with
+// its default settings.
 const verifierRetryWindow = 62 * time.Second
 
-// rustStateInvalidQuote is the state of an agent whose quote the verifier refused.
+// rustStateInvalidQuote is the operational_state of an agent whose quote the verifier rejected.
 const rustStateInvalidQuote = 9
 
-// newRustEnv is newTestEnv with the verifier's own patience, and an agent that attests.
+// newRustEnv is like newTestEnv, but requires the Rust agent, and returns only after that agent has
+// passed attestation.
 func newRustEnv(t *testing.T, verifierConfig string) (context.Context, *testEnv) {
 	t.Helper()
 	if os.Getenv(testnet.RustAgentVariable) == "" {
@@ -38,9 +39,9 @@ func newRustEnv(t *testing.T, verifierConfig string) (context.Context, *testEnv)
 	return ctx, env
 }
 
-// TestRenewalsDoNotInterruptAttestation: three new keys for the agent, and one set that its
-// service does not start with, and the verifier goes on counting; it never gives
-// the agent up.
+// TestRenewalsDoNotInterruptAttestation renews the Keylime agent's key three times, and then
+// installs a certificate set with which the agent fails to start. The attestation count must keep
+// increasing, and the verifier must never give up on the agent.
 func TestRenewalsDoNotInterruptAttestation(t *testing.T) {
 	ctx, env := newRustEnv(t, "")
 	for range 3 {
@@ -60,12 +61,12 @@ func TestRenewalsDoNotInterruptAttestation(t *testing.T) {
 		t.Error("not rolled back")
 	}
 	env.checkAttestationContinues(ctx, t, before.Count)
-	env.renew(ctx, t, env.Spire) // the verifier's own restart, with a new client certificate
+	env.renew(ctx, t, env.Spire) // restarts the verifier with a new client certificate
 	env.checkAttestationContinues(ctx, t, before.Count)
 }
 
-// checkAttestationContinues wants the count to move within the verifier's patience, and never a state
-// that the verifier does not come back from.
+// checkAttestationContinues checks that the attestation count exceeds count within
+// verifierRetryWindow, and that the agent never enters a permanent failure state.
 func (env *testEnv) checkAttestationContinues(ctx context.Context, t *testing.T, count int) {
 	t.Helper()
 	start := time.Now()
@@ -81,7 +82,7 @@ func (env *testEnv) checkAttestationContinues(ctx context.Context, t *testing.T,
 	}
 }
 
-// breakNextStart has the agent's next start fail, once.
+// breakNextStart makes the next start of the Keylime agent fail. Later starts succeed.
 func (env *testEnv) breakNextStart(ctx context.Context, t *testing.T) {
 	t.Helper()
 	must.Get(env.Auth.Must(ctx, "sh", "-ec", `cd /usr/bin && cp -a keylime_agent keylime_agent.good
@@ -94,10 +95,11 @@ func (env *testEnv) agentCertificate(t *testing.T) *x509.Certificate {
 	return must.Get(env.Auth.Installed("agent"))(t)
 }
 
-// TestAgentRecoversFromExpiredCertificate: the agent's certificate runs out, the verifier gives it
-// up, and a renewal and omen-agent verify bring it back.
+// TestAgentRecoversFromExpiredCertificate lets the Keylime agent's certificate expire, so that the
+// verifier gives up on the agent. A renewal followed by omen-agent verify must restore attestation.
 func TestAgentRecoversFromExpiredCertificate(t *testing.T) {
-	ctx, env := newRustEnv(t, "max_retries = 3\n") // 14 s, enough for a restart
+	// Three retries take 14 seconds, which is enough for the Keylime agent to restart.
+	ctx, env := newRustEnv(t, "max_retries = 3\n")
 	env.setCertificateTTL(ctx, t, "75s")
 	env.renew(ctx, t, env.Auth)
 	shortLived := env.agentCertificate(t)
@@ -116,7 +118,8 @@ func TestAgentRecoversFromExpiredCertificate(t *testing.T) {
 	env.waitForAttestation(ctx, t, 0)
 }
 
-// setCertificateTTL bounds what OpenBao issues to auth.
+// setCertificateTTL sets the default and maximum lifetime of the server certificates that OpenBao
+// issues to auth.
 func (env *testEnv) setCertificateTTL(ctx context.Context, t *testing.T, ttl string) {
 	t.Helper()
 	admin := must.Get(env.World.Bao.Admin(ctx))(t)

@@ -16,7 +16,7 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-// testCA is a root that signs what is asked for.
+// A testCA is a root CA that signs any valid CSR.
 type testCA struct {
 	cert *x509.Certificate
 	key  *ecdsa.PrivateKey
@@ -43,7 +43,7 @@ func newTestCA(t *testing.T) *testCA {
 	return &testCA{cert: cert, key: key}
 }
 
-// sign gives the certificate that a request asks for, as PEM.
+// sign returns a PEM-encoded certificate for a PEM-encoded CSR.
 func (ca *testCA) sign(t *testing.T, request []byte, usage issuer.Usage) []byte {
 	t.Helper()
 	block, _ := pem.Decode(request)

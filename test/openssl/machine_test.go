@@ -27,18 +27,18 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// timeout is for a busy machine.
+// timeout limits each wait in these tests. It allows for a heavily loaded machine.
 const timeout = time.Minute
 
-// testHost is a host with a TPM, a resource manager and a key that lives there.
+// A testHost has a software TPM, a resource manager, and a TPM-resident key with a certificate.
 type testHost struct {
-	dir string   // key.pem, chain.pem, ca.pem
-	env []string // of programs that use the TPM
+	dir string   // contains key.pem, chain.pem and ca.pem
+	env []string // environment for programs that use the TPM
 	ca  *testCA
 }
 
-// newTestHost makes the key of a certificate in a TPM that prepare has made ready,
-// has it certified, and starts what programs reach the TPM by.
+// newTestHost starts a TPM and calls prepare on it. It then creates a key and a certificate, and
+// starts the D-Bus daemon and tpm2-abrmd, through which programs reach the TPM.
 func newTestHost(t *testing.T, usage issuer.Usage, prepare func(*testing.T, *tpmsim.TPM)) *testHost {
 	t.Helper()
 	sim := tpmsim.Start(t)
@@ -60,7 +60,7 @@ func newTestHost(t *testing.T, usage issuer.Usage, prepare func(*testing.T, *tpm
 	return h
 }
 
-// persistSRK keeps the storage root where most machines have it.
+// persistSRK persists the SRK at its standard handle, as on most real machines.
 func persistSRK(t *testing.T, sim *tpmsim.TPM) {
 	t.Helper()
 	if _, err := sim.Persist(tpm2.TPMRHOwner, tpm.SRKHandle, tpm2.ECCSRKTemplate); err != nil {
@@ -68,7 +68,8 @@ func persistSRK(t *testing.T, sim *tpmsim.TPM) {
 	}
 }
 
-// createKeyAndCertificate goes the agent's way: a key in the TPM, its request, its certificate.
+// createKeyAndCertificate creates a TPM-resident key and a CSR as omen-agent does, and signs the
+// CSR with the test CA. It writes the results to the host's directory.
 func createKeyAndCertificate(t *testing.T, sim *tpmsim.TPM, h *testHost, usage issuer.Usage) {
 	t.Helper()
 	device, err := tpm.Open(t.Context(), tpm.Config{Device: sim.Device()})
@@ -110,7 +111,8 @@ func (h *testHost) write(t *testing.T, name string, text []byte) {
 
 func (h *testHost) path(name string) string { return filepath.Join(h.dir, name) }
 
-// command is a program of this machine; what is missing is said with its package.
+// command returns a command that runs with the host's environment. If the program is not installed,
+// it fails the test with the packages to install.
 func (h *testHost) command(t *testing.T, program string, args ...string) *exec.Cmd {
 	t.Helper()
 	path, err := exec.LookPath(program)
@@ -122,11 +124,11 @@ func (h *testHost) command(t *testing.T, program string, args ...string) *exec.C
 	return command
 }
 
-// startBus gives the address of a message bus that lasts as long as the test.
+// startBus starts a private D-Bus daemon for the duration of the test, and returns its address.
 func startBus(t *testing.T) (address string) {
 	t.Helper()
 	h := &testHost{env: []string{"PATH=/usr/bin:/bin"}}
-	// A folder of a short name: the address of a socket has less than 108 bytes.
+	// Use a short directory name, because the path of a Unix socket must be shorter than 108 bytes.
 	dir, err := os.MkdirTemp("/tmp", "bus")
 	if err != nil {
 		t.Fatal(err)
@@ -145,7 +147,8 @@ func startBus(t *testing.T) (address string) {
 	return strings.TrimSpace(address)
 }
 
-// startProcess runs a program until the end of the test, which asks it to end.
+// startProcess starts command. When the test ends, it sends SIGTERM and waits for the process to
+// exit.
 func startProcess(t *testing.T, command *exec.Cmd) {
 	t.Helper()
 	log := new(tailBuffer)
@@ -156,7 +159,8 @@ func startProcess(t *testing.T, command *exec.Cmd) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		// What it does with the signal is its own affair: the TPM is looked at later.
+		// The exit status after SIGTERM does not matter. The TPM is checked for leaked objects
+		// later.
 		_ = command.Process.Signal(syscall.SIGTERM)
 		timer := time.AfterFunc(timeout, func() { _ = command.Process.Kill() })
 		_ = command.Wait()
@@ -167,7 +171,7 @@ func startProcess(t *testing.T, command *exec.Cmd) {
 	})
 }
 
-// tailBuffer is the end of what a program says.
+// A tailBuffer keeps the last 8 KiB written to it.
 type tailBuffer struct {
 	mu   sync.Mutex
 	text []byte
@@ -187,14 +191,15 @@ func (tb *tailBuffer) String() string {
 	return string(tb.text)
 }
 
-// startServer runs a program that says "ACCEPT host:port" when it listens.
+// startServer starts a program that prints "ACCEPT host:port" when it is listening, and returns
+// that address.
 func startServer(t *testing.T, command *exec.Cmd) (address string) {
 	t.Helper()
 	out, err := command.StdoutPipe()
 	if err != nil {
 		t.Fatal(err)
 	}
-	in, err := command.StdinPipe() // s_server ends with its input
+	in, err := command.StdinPipe() // s_server exits when its stdin is closed
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -211,7 +216,7 @@ func startServer(t *testing.T, command *exec.Cmd) (address string) {
 	return ""
 }
 
-// loopbackAddress makes an address of this machine out of what a server said.
+// loopbackAddress returns address with its host replaced by 127.0.0.1.
 func loopbackAddress(t *testing.T, address string) string {
 	t.Helper()
 	_, port, err := net.SplitHostPort(address)

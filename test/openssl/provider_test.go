@@ -23,15 +23,17 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-// The provider is given from outside: make test-openssl-provider
-// PROVIDER=/path/tpm2.so.
+// providerEnv names the environment variable that holds the path of the provider. Set it with make
+// test-openssl-provider PROVIDER=/path/tpm2.so.
 const providerEnv = "PROVIDER"
 
-// minProviderVersion is the first version whose keys Python's ssl can use, major and minor.
+// minProviderVersion is the major and minor version of the first tpm2-openssl whose keys Python's
+// ssl module can use.
 var minProviderVersion = [2]int{1, 3}
 
-// newHostWithProvider is a machine whose programs use the given provider beside OpenSSL's
-// own, which goes first: the TPM is for the key alone.
+// newHostWithProvider returns a host whose programs load the provider from providerEnv in addition
+// to OpenSSL's default provider. The default provider is preferred, so that the TPM is used only
+// for the private key.
 func newHostWithProvider(t *testing.T, usage issuer.Usage) *testHost {
 	t.Helper()
 	path := os.Getenv(providerEnv)
@@ -78,7 +80,8 @@ func checkVersion(t *testing.T, h *testHost, path string) {
 	}
 }
 
-// TestPythonServerUsesTPMKey: a server that calls load_cert_chain, as Keylime's does.
+// TestPythonServerUsesTPMKey tests a Python server that calls load_cert_chain, as Keylime's servers
+// do.
 func TestPythonServerUsesTPMKey(t *testing.T) {
 	h := newHostWithProvider(t, issuer.ServerAuth)
 	server := h.command(t, "/usr/bin/python3", "testdata/server.py", h.path("chain.pem"), h.path("key.pem"))
@@ -88,7 +91,7 @@ func TestPythonServerUsesTPMKey(t *testing.T) {
 	}
 }
 
-// TestPythonClientUsesTPMKey: the key of a client certificate is in the TPM.
+// TestPythonClientUsesTPMKey tests a Python client whose client certificate has a TPM-resident key.
 func TestPythonClientUsesTPMKey(t *testing.T) {
 	h := newHostWithProvider(t, issuer.ClientAuth)
 	listener, err := tls.Listen("tcp", "127.0.0.1:0", h.serverConfig(t))
@@ -117,7 +120,8 @@ func TestPythonClientUsesTPMKey(t *testing.T) {
 	}
 }
 
-// greetClient says the client's name to it, once its key is proven.
+// greetClient completes the TLS handshake, and then sends the client the common name of its
+// certificate.
 func greetClient(conn *tls.Conn) {
 	defer conn.Close()
 	if err := conn.Handshake(); err == nil {
@@ -125,7 +129,7 @@ func greetClient(conn *tls.Conn) {
 	}
 }
 
-// serverConfig is of a server that demands a client certificate.
+// serverConfig returns the TLS configuration of a server that requires a client certificate.
 func (h *testHost) serverConfig(t *testing.T) *tls.Config {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)

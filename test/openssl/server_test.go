@@ -13,9 +13,9 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// TestOpenSSLServerUsesTPMKey: openssl s_server of Debian 12, unchanged, serves with a key
-// in the TPM. The client verifies the chain, the name and the possession of the
-// key, three times.
+// TestOpenSSLServerUsesTPMKey checks that the unmodified openssl s_server from Debian 12 can serve
+// with a TPM-resident key. The client connects three times, and verifies the chain, the name and
+// possession of the key.
 func TestOpenSSLServerUsesTPMKey(t *testing.T) {
 	for parent, prepare := range map[string]func(*testing.T, *tpmsim.TPM){
 		"0x81000001": persistSRK,
@@ -33,7 +33,8 @@ func TestOpenSSLServerUsesTPMKey(t *testing.T) {
 	}
 }
 
-// checkServes makes a whole request over TLS 1.3.
+// checkServes makes an HTTPS request over TLS 1.3, and checks the server's certificate and that the
+// response body contains want.
 func checkServes(t *testing.T, h *testHost, address, want string) {
 	t.Helper()
 	client := &http.Client{Timeout: timeout, Transport: &http.Transport{

@@ -10,16 +10,17 @@ import (
 	"time"
 )
 
-// A fault comes in the midst of a renewal, and goes again before it ends or after.
+// A fault is injected during a renewal. It may end before or after that renewal finishes.
 type fault struct {
 	name           string
 	inject         func(ctx context.Context) error
 	repair         func(ctx context.Context) error
 	duration       time.Duration
-	mayFailRenewal bool // renewals may fail of it
+	mayFailRenewal bool // whether a renewal may fail because of it
 }
 
-// randomFault is no fault in half of all cases.
+// randomFault returns a random fault with a random duration. Half of the time it returns the fault
+// "none", which does nothing.
 func (env *soakEnv) randomFault() fault {
 	if env.random.IntN(2) == 0 {
 		return fault{name: "none"}
@@ -29,8 +30,8 @@ func (env *soakEnv) randomFault() fault {
 	return f
 }
 
-// runFault waits a moment, and lets the fault last for another. Most moments are early ones:
-// a renewal speaks with OpenBao and the TPM at its beginning.
+// runFault injects f after a random delay, and repairs it after f.duration. Short delays are more
+// likely, because a renewal uses OpenBao and the TPM at its start.
 func (env *soakEnv) runFault(ctx context.Context, f fault) error {
 	if f.inject == nil {
 		return nil
@@ -43,7 +44,8 @@ func (env *soakEnv) runFault(ctx context.Context, f fault) error {
 	return f.repair(ctx)
 }
 
-// sleep lets a fault come at a moment by chance, and last: nothing is waited for.
+// sleep waits for d, or until ctx is done. It times the faults, and is never used to wait for a
+// condition.
 func sleep(ctx context.Context, d time.Duration) {
 	select {
 	case <-ctx.Done():
@@ -85,7 +87,8 @@ func (env *soakEnv) allFaults() []fault {
 			repair:         onHost("mount -o remount,rw " + stateDir),
 			mayFailRenewal: true,
 		},
-		{name: "service killed", inject: onHost("pkill -KILL -x keylime_agent || true"), mayFailRenewal: true}, // where it strikes its start
+		// A renewal fails if this kills the service while it is starting.
+		{name: "service killed", inject: onHost("pkill -KILL -x keylime_agent || true"), mayFailRenewal: true},
 		{name: "state removed", inject: onHost("rm -rf " + stateDir + "/state")},
 	}
 }

@@ -25,13 +25,13 @@ func TestMain(m *testing.M) { testnet.Main(m.Run) }
 
 const (
 	renewalCount   = 200
-	warmupRenewals = 30 // renewals after which nothing grows any more
+	warmupRenewals = 30 // renewals after which resource usage must be stable
 	soakerPath     = "/usr/bin/soaker"
 	stateDir       = "/var/lib/omen-agent"
 	soakLog        = "/var/log/soaker.log"
 )
 
-// A soakEnv is an agent that renews over and over on the host auth.
+// A soakEnv is a test network in which the soaker renews repeatedly on the host auth.
 type soakEnv struct {
 	t        *testing.T
 	scenario *scenarios.Story
@@ -42,7 +42,7 @@ type soakEnv struct {
 	faults   []fault
 }
 
-// report is what the soaker says of an attempt.
+// A report is the soaker's output for one renewal attempt.
 type report struct {
 	Error                              string
 	Idle, RSS, Descriptors, Goroutines int
@@ -50,10 +50,11 @@ type report struct {
 	elapsed time.Duration
 }
 
-// maxIdleRSS is the memory of an agent that waits, in KiB.
+// maxIdleRSS is the limit for the resident memory of an idle daemon, in KiB.
 const maxIdleRSS = 20 << 10
 
-// TestSoakRenewalsWithRandomFaults renews two hundred times, with a fault in every other one.
+// TestSoakRenewalsWithRandomFaults renews 200 times, and injects a fault into about half of the
+// renewals.
 func TestSoakRenewalsWithRandomFaults(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 40*time.Minute)
 	t.Cleanup(cancel)
@@ -82,9 +83,9 @@ func TestSoakRenewalsWithRandomFaults(t *testing.T) {
 	env.checkNoLeftovers(ctx)
 }
 
-// checkFaults wants each fault that lasts to have met renewals, and the agent to wait until
-// OpenBao and the TPM answer again: only a disk that takes nothing stops a renewal, and whoever
-// kills the service in the moment of its restart.
+// checkFaults checks that every fault with a duration affected at least one renewal. Only an
+// unwritable disk, or a service that is killed during its restart, may make a renewal fail. For
+// faults of OpenBao and the TPM, omen-agent must wait until they respond again.
 func (env *soakEnv) checkFaults(failures, delays map[string]int) {
 	env.t.Helper()
 	if failures["none"] > 0 {
@@ -105,8 +106,8 @@ func (env *soakEnv) checkFaults(failures, delays map[string]int) {
 	}
 }
 
-// newSoakEnv tells the story up to a host that has been enrolled, with a small disk of its
-// own for what the agent writes.
+// newSoakEnv sets up an enrolled host whose state directory is on a small file system, and starts
+// the soaker on it.
 func newSoakEnv(ctx context.Context, t *testing.T) *soakEnv {
 	t.Helper()
 	seed := uint64(time.Now().UnixNano())
@@ -132,7 +133,7 @@ func newSoakEnv(ctx context.Context, t *testing.T) *soakEnv {
 	return env
 }
 
-// mountSmallStateDisk moves the state of the agent to a file system of two megabytes.
+// mountSmallStateDisk moves omen-agent's state directory to a 2 MiB tmpfs.
 func (env *soakEnv) mountSmallStateDisk(ctx context.Context) {
 	env.t.Helper()
 	env.sh(ctx, "cp -a "+stateDir+" /var/lib/moved && mount -t tmpfs -o size=2m,mode=0711 small "+stateDir+" && cp -a /var/lib/moved/. "+stateDir+"/")
@@ -174,7 +175,8 @@ func (env *soakEnv) must(err error) {
 	}
 }
 
-// renew has one renewal made, with a fault that comes in its midst and goes again.
+// renew triggers one renewal and injects f while it runs. It returns after the renewal has finished
+// and the fault is repaired.
 func (env *soakEnv) renew(ctx context.Context, f fault) report {
 	env.t.Helper()
 	if _, err := io.WriteString(env.stdin, "renew\n"); err != nil {
@@ -191,7 +193,8 @@ func (env *soakEnv) renew(ctx context.Context, f fault) report {
 	return r
 }
 
-// checkResourceGrowth compares the last renewals with those at the beginning.
+// checkResourceGrowth compares the resource usage after the last renewal with the maximum during
+// the first warmupRenewals renewals.
 func (env *soakEnv) checkResourceGrowth(reports []report, last report) {
 	env.t.Helper()
 	warmupMax := func(metric func(report) int) int {
@@ -215,7 +218,8 @@ func (env *soakEnv) checkResourceGrowth(reports []report, last report) {
 	}
 }
 
-// checkNoLeftovers looks for what renewals leave: in the TPM, and on the disk.
+// checkNoLeftovers checks that no TPM objects, temporary files or surplus generations remain, and
+// that the installed certificate is served.
 func (env *soakEnv) checkNoLeftovers(ctx context.Context) {
 	env.t.Helper()
 	if leaked, err := env.host.TPM.Leaks(); err != nil || len(leaked) > 0 {
@@ -238,7 +242,7 @@ func (env *soakEnv) checkNoLeftovers(ctx context.Context) {
 				generations++
 			}
 		}
-		if generations > 4 { // the current one, the one before, what was found, what was refused
+		if generations > 4 { // current, previous, original and rejected
 			env.t.Errorf("%d sets are left in %s: %v", generations, dir, entries)
 		}
 	}

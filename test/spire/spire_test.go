@@ -30,7 +30,8 @@ const (
 	agentSocket  = "/run/spire/agent.sock"
 )
 
-// The shortest lives that SPIRE gives: an agent attests again after half of its own.
+// serverConf uses the shortest agent TTL that SPIRE allows. A SPIRE agent attests again after half
+// of its TTL.
 const serverConf = `server {
   bind_address = "127.0.0.1"
   bind_port = "8081"
@@ -67,16 +68,17 @@ plugins {
 }
 `
 
-// A testEnv is the host auth of the story, with both of SPIRE's programs.
+// A testEnv runs a SPIRE server and a SPIRE agent on the simulated host auth.
 type testEnv struct {
 	*testing.T
 	*scenarios.Story
-	binDir string // their folder
+	binDir string // directory that contains spire-server and spire-agent
 	agent  *testnet.Process
 }
 
-// TestSPIREAgentKeepsIDAcrossRenewals: SPIRE's agent attests by what omen-agent renew says to add, and again
-// by each new certificate, without a restart. It keeps its ID, so its workloads keep theirs.
+// TestSPIREAgentKeepsIDAcrossRenewals checks that the SPIRE agent attests with the configuration
+// that omen-agent renew suggests, and attests again with each new certificate without a restart.
+// The agent must keep its SPIFFE ID, so that its workloads keep theirs.
 func TestSPIREAgentKeepsIDAcrossRenewals(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	t.Cleanup(cancel)
@@ -94,7 +96,7 @@ func TestSPIREAgentKeepsIDAcrossRenewals(t *testing.T) {
 	}
 }
 
-// newTestEnv makes the host, whose agent.toml has no more than the word.
+// newTestEnv creates a host whose agent.toml specifies only the spire-client profile.
 func newTestEnv(ctx context.Context, t *testing.T) *testEnv {
 	t.Helper()
 	env := &testEnv{T: t, Story: &scenarios.Story{}, binDir: os.Getenv("SPIRE")}
@@ -112,7 +114,8 @@ func newTestEnv(ctx context.Context, t *testing.T) *testEnv {
 	return env
 }
 
-// startSPIRE starts server and agent, the latter with what renew says.
+// startSPIRE starts the SPIRE server and agent. The agent's configuration includes the lines that
+// renewOutput suggests.
 func (env *testEnv) startSPIRE(ctx context.Context, renewOutput string) {
 	env.Helper()
 	lines, err := scenarios.ToAdd(renewOutput)
@@ -131,8 +134,8 @@ func (env *testEnv) startSPIRE(ctx context.Context, renewOutput string) {
 	env.must(err)
 }
 
-// checkAttested wants the agent to have attested by the installed certificate, and a workload to
-// get its identity from it.
+// checkAttested returns an error unless the SPIRE agent has attested with the installed
+// certificate, and a workload can fetch its SVID from the agent.
 func (env *testEnv) checkAttested(ctx context.Context) error {
 	certificate, err := env.Auth.ReadFile("/etc/ssl/omen/" + profile + "/" + profile + ".crt")
 	if err != nil {
@@ -156,7 +159,7 @@ func (env *testEnv) checkAttested(ctx context.Context) error {
 	return err
 }
 
-// await waits for the agent, which never ends.
+// await polls check until it succeeds. It fails the test if the SPIRE agent exits first.
 func (env *testEnv) await(ctx context.Context, check func(context.Context) error) {
 	env.Helper()
 	env.must(env.agent.Await(ctx, check))

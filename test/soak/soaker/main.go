@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Command soaker is omen-agent run for whom no time goes by: a renewal is due whenever a
-// line comes on standard input, and every wait is over at once. After each attempt it
-// writes a line that says what it came to and what the process holds. It ends with its
-// input.
+// Command soaker runs the daemon of omen-agent for the soak test, with a clock that never waits. It
+// renews once for each line on standard input. After each attempt, it prints one line of JSON with
+// the result and its own resource usage. It exits when standard input is closed.
 package main
 
 import (
@@ -44,7 +43,8 @@ func run() error {
 	return d.Run(ctx)
 }
 
-// stdinDrivenHost is the real one, for which a renewal is always due.
+// stdinDrivenHost wraps the real agent so that a renewal is always due, and starts when a line
+// arrives on standard input.
 type stdinDrivenHost struct {
 	*agent.Agent
 	lines *bufio.Scanner
@@ -60,25 +60,26 @@ func newHost(log *slog.Logger, stop context.CancelFunc) (*stdinDrivenHost, error
 	return &stdinDrivenHost{Agent: a, lines: bufio.NewScanner(os.Stdin), stop: stop}, err
 }
 
-// Look looks for real, and finds a renewal due in any case.
+// Look returns the real state of the host, except that a renewal is always due.
 func (h *stdinDrivenHost) Look(ctx context.Context) (*agent.State, error) {
 	state, err := h.Agent.Look(ctx)
 	if err == nil {
-		state.Next.At = time.Time{} // an hour would be over at once
+		// instantClock would skip the wait for this time anyway.
+		state.Next.At = time.Time{}
 	}
 	return state, err
 }
 
-// report is what is written of an attempt.
+// A report is the JSON output for one renewal attempt.
 type report struct {
 	Error       string `json:"error"`
-	Idle        int    `json:"idle"` // resident memory while it waited before, in KiB
-	RSS         int    `json:"rss"`  // and after it, before what it needed is given back
+	Idle        int    `json:"idle"` // RSS in KiB during the wait before the attempt
+	RSS         int    `json:"rss"`  // RSS in KiB after it, before memory is released
 	Descriptors int    `json:"descriptors"`
 	Goroutines  int    `json:"goroutines"`
 }
 
-// Renew renews when it is told to.
+// Renew waits for a line on standard input, renews, and prints a report.
 func (h *stdinDrivenHost) Renew(ctx context.Context, reasons []agent.Reason) (*agent.Outcome, error) {
 	if !h.lines.Scan() {
 		h.stop()
@@ -92,7 +93,7 @@ func (h *stdinDrivenHost) Renew(ctx context.Context, reasons []agent.Reason) (*a
 	return outcome, errors.Join(renewErr, json.NewEncoder(os.Stdout).Encode(r))
 }
 
-// residentKiB is the resident memory of this process, 0 where it is not known.
+// residentKiB returns the resident memory of this process in KiB, or 0 if it is unknown.
 func residentKiB() (kib int) {
 	text, err := os.ReadFile("/proc/self/status")
 	if err != nil {
@@ -111,10 +112,10 @@ func countDescriptors() int {
 	return len(entries)
 }
 
-// idleRSS is the resident memory at the last wait, in KiB.
+// idleRSS is the resident memory during the most recent wait, in KiB.
 var idleRSS atomic.Int64
 
-// instantClock is a clock on which every wait is over at once.
+// instantClock is a clock for the daemon whose waits return immediately.
 type instantClock struct{ elapsed atomic.Int64 }
 
 func (c *instantClock) Now() time.Time         { return time.Now() }
@@ -126,7 +127,7 @@ func (c *instantClock) Until(_ context.Context, t time.Time) error {
 	return nil
 }
 
-// noopSupervisor supervises.
+// noopSupervisor ignores the notifications that the daemon would send to systemd.
 type noopSupervisor struct{}
 
 func (noopSupervisor) Ready()               {}
