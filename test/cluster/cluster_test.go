@@ -142,7 +142,8 @@ func (cl *testCluster) login(h *testHost, role string, c *attest.Challenge, targ
 	// without processing it.
 	_ = wait.Poll(ctx, func(ctx context.Context) error {
 		err = h.login(ctx, client, c, role, node)
-		if e := new(bao.Error); errors.As(err, &e) && e.Kind == bao.KindRedirect {
+		var baoErr *bao.Error
+		if errors.As(err, &baoErr) && baoErr.Kind == bao.KindRedirect {
 			return err
 		}
 		return nil

@@ -24,7 +24,8 @@ func TestLoginLatencyAfterLeaderKill(t *testing.T) {
 	cl.mustLogin(h, roleKnown)
 	var latencies []time.Duration
 	for range 3 {
-		leader, start := cl.leader(), time.Now()
+		leader := cl.leader()
+		start := time.Now()
 		must.OK(t, leader.Kill())
 		next, err := cl.WaitForLeader(t.Context(), start)
 		must.OK(t, err)
@@ -50,7 +51,8 @@ func TestStaleLeaderRejectsQuarantinedHost(t *testing.T) {
 	cl := newTestCluster(t, baotest.Config{})
 	h := cl.enrol("spire")
 	cl.mustLogin(h, roleKnown)
-	oldLeader, start := cl.leader(), time.Now()
+	oldLeader := cl.leader()
+	start := time.Now()
 	c := cl.challenge(h, roleKnown, oldLeader)
 	server, err := oldLeader.Server()
 	must.OK(t, err)

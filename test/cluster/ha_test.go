@@ -63,7 +63,8 @@ func (cl *testCluster) testStandbyForwardsToLeader(h *testHost) {
 	cl.mustLogin(h, roleKnown, standbys[0])
 	leader := cl.leader()
 	for _, n := range cl.Nodes {
-		got, want := cl.auditEntries(n)[before[n]:], [][3]string{}
+		got := cl.auditEntries(n)[before[n]:]
+		want := [][3]string{}
 		for _, path := range []string{authMount + "/challenge", authMount + "/login"} {
 			switch n {
 			case leader:
@@ -173,7 +174,9 @@ func (cl *testCluster) testPluginKilled(h *testHost) {
 // addresses must be able to start over and log in. The first attempt that begins after a new leader
 // is elected must succeed.
 func (cl *testCluster) testLeaderFailover(h *testHost, stop func(*baotest.Node) error) {
-	ctx, client, leader := cl.t.Context(), cl.client(), cl.leader()
+	ctx := cl.t.Context()
+	client := cl.client()
+	leader := cl.leader()
 	c, node, err := h.challenge(ctx, client, roleKnown)
 	must.OK(cl.t, err)
 	start := time.Now()
@@ -205,8 +208,10 @@ func (cl *testCluster) testLeaderFailover(h *testHost, stop func(*baotest.Node) 
 // testLeaderStepDown moves the leadership to another node and back within the lifetime of a
 // challenge. Challenges from before the first move must stay invalid.
 func (cl *testCluster) testLeaderStepDown(h *testHost) {
-	ctx, first := cl.t.Context(), cl.leader()
-	used, unused := cl.challenge(h, roleKnown, first), cl.challenge(h, roleKnown, first)
+	ctx := cl.t.Context()
+	first := cl.leader()
+	used := cl.challenge(h, roleKnown, first)
+	unused := cl.challenge(h, roleKnown, first)
 	must.OK(cl.t, cl.login(h, roleKnown, used, first))
 	cl.checkRejected(cl.login(h, roleKnown, used, first), attest.RuleFreshness, "used challenge before the step-down")
 	next, err := first.StepDown(ctx)

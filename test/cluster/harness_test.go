@@ -14,11 +14,13 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// TestSingleNodeLifecycle tests package baotest itself, on one node with two declared versions of
+// TestSingleNode tests package baotest itself, on one node with two declared versions of
 // the plugin. It reads the node's Raft and memory statistics, kills and restarts the node, and
 // checks that Close leaves nothing behind.
-func TestSingleNodeLifecycle(t *testing.T) {
-	v, parent, ctx := newTPMVendor(t), t.TempDir(), t.Context()
+func TestSingleNode(t *testing.T) {
+	v := newTPMVendor(t)
+	parent := t.TempDir()
+	ctx := t.Context()
 	cluster, err := baotest.Start(ctx, baotest.Config{
 		Nodes: 1, Multiplier: 2, Parent: parent,
 		Plugins:    []baotest.Plugin{pluginForVersion(pluginVersions[0]), pluginForVersion(pluginVersions[1])},

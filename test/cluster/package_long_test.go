@@ -6,7 +6,6 @@ package cluster_test
 
 import (
 	"crypto/sha256"
-	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -30,7 +29,8 @@ func TestRollingUpgradeFromPackage(t *testing.T) {
 	for _, pm := range []packageManager{deb, rpm} {
 		t.Run(pm.format, func(t *testing.T) {
 			cl := &testCluster{Cluster: startCluster(t, baotest.Config{Multiplier: 2}), t: t, vendor: newTPMVendor(t)}
-			oldPackage, newPackage := pm.buildLegacyPackage(t), pm.currentPackage(t)
+			oldPackage := pm.buildLegacyPackage(t)
+			newPackage := pm.currentPackage(t)
 			for _, n := range cl.Nodes {
 				pm.install(t, n, oldPackage)
 			}
@@ -64,7 +64,7 @@ type packageManager struct {
 }
 
 var deb = packageManager{
-	format: "deb", installArgs: []string{"dpkg", "--admindir={books}", "--force-depends", "--install"},
+	format: "deb", installArgs: []string{"dpkg", "--admindir={db}", "--force-depends", "--install"},
 	fileGlob: pluginBinary + "_*_" + runtime.GOARCH + ".deb",
 	buildScript: `mkdir -p "$3/root/DEBIAN"
 printf 'Package: %s\nVersion: 0.1.0-1\nArchitecture: all\nMaintainer: nobody <nobody@example.org>\nDescription: as v0.1.0 was\n' ` + pluginBinary + ` >"$3/root/DEBIAN/control"
@@ -74,7 +74,7 @@ dpkg-deb --root-owner-group --build "$3/root" "$3/released.deb"`,
 }
 
 var rpm = packageManager{
-	format: "rpm", installArgs: []string{"rpm", "--dbpath={books}", "--nodeps", "--upgrade"},
+	format: "rpm", installArgs: []string{"rpm", "--dbpath={db}", "--nodeps", "--upgrade"},
 	fileGlob: pluginBinary + "-*." + map[string]string{"amd64": "x86_64", "arm64": "aarch64"}[runtime.GOARCH] + ".rpm",
 	buildScript: `printf '%s\n' 'Name: ` + pluginBinary + `' 'Version: 0.1.0' 'Release: 1' 'Summary: as v0.1.0 was' 'License: none' 'BuildArch: noarch' \
 	'%global _binaries_in_noarch_packages_terminate_build 0' '%global __os_install_post %{nil}' '%description' 'x' \
@@ -132,10 +132,11 @@ exec "$@"`
 		must.OK(t, os.MkdirAll(filepath.Join(dbDir, dir), 0o700))
 	}
 	status, err := os.OpenFile(filepath.Join(dbDir, "status"), os.O_CREATE, 0o600)
-	must.OK(t, errors.Join(err, status.Close()))
+	must.OK(t, err)
+	must.OK(t, status.Close())
 	args := []string{"--mount", "sh", "-ec", enterScript, "sh", t.TempDir(), pluginDir, n.PluginFolder()}
 	for _, arg := range append(pm.installArgs, path) {
-		args = append(args, strings.ReplaceAll(arg, "{books}", dbDir))
+		args = append(args, strings.ReplaceAll(arg, "{db}", dbDir))
 	}
 	return mustOutput(t, "unshare", args...)
 }
@@ -175,7 +176,10 @@ func (cl *testCluster) upgradeByPackage(pm packageManager, path string) error {
 	output := ""
 	for _, n := range append(nodes, leader) {
 		output = pm.install(cl.t, n, path)
-		if err := errors.Join(n.Stop(), n.Start(ctx)); err != nil {
+		if err := n.Stop(); err != nil {
+			return err
+		}
+		if err := n.Start(ctx); err != nil {
 			return err
 		}
 	}

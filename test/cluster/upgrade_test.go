@@ -36,7 +36,10 @@ func (cl *testCluster) whileLoggingIn(h *testHost, retryTimeout time.Duration, c
 	cl.t.Helper()
 	var changeErr error
 	done := make(chan struct{})
-	go func() { defer close(done); changeErr = change() }()
+	go func() {
+		defer close(done)
+		changeErr = change()
+	}()
 	count, retries, err := cl.loginLoop(h, retryTimeout, done)
 	<-done
 	must.OK(cl.t, changeErr)
@@ -129,7 +132,8 @@ func (cl *testCluster) upgradeViaAPI(version string) error {
 	var digest string
 	for _, n := range cl.Nodes {
 		var err error
-		if digest, err = n.Place(pluginForVersion(version)); err != nil {
+		digest, err = n.Place(pluginForVersion(version))
+		if err != nil {
 			return err
 		}
 	}

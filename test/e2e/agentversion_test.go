@@ -69,13 +69,14 @@ func (h *testHost) startFakeAgent(ctx context.Context, t *testing.T, versions st
 	if versions == "" {
 		return nil
 	}
-	plainHTTP, args := "true", []string{"--supported-version", versions}
-	switch versions {
-	case "mtls":
-		plainHTTP, args = "false", nil
+	mtls := versions == "mtls"
+	var args []string
+	if mtls {
 		h.writeSelfSignedCert(ctx, t)
+	} else {
+		args = []string{"--supported-version", versions}
 	}
-	h.setMTLS(t, plainHTTP == "false")
+	h.setMTLS(t, mtls)
 	process := must.Get(h.Start("/var/log/keylime/agent.log", "/usr/bin/keylime_agent", args...))(t)
 	t.Cleanup(func() { must.OK(t, process.Stop(5*time.Second)) })
 	must.OK(t, process.AwaitPort(ctx, h.address))

@@ -59,7 +59,9 @@ func (env *testEnv) startRetryingDaemons(ctx context.Context, t *testing.T) []*r
 	for _, d := range daemons {
 		h := env.addHost(ctx, t, d.name, testnet.Agent)
 		h.changeConfig(t, testnet.BaoAddress, d.address)
-		d.startedAt, d.host, d.daemon = time.Now(), h.Host, startDaemon(ctx, t, h.Host)
+		d.startedAt = time.Now()
+		d.host = h.Host
+		d.daemon = startDaemon(ctx, t, h.Host)
 	}
 	return daemons
 }
@@ -68,7 +70,8 @@ func (env *testEnv) startRetryingDaemons(ctx context.Context, t *testing.T) []*r
 // maxRequests.
 func (d *retryingDaemon) stopAndCheck(ctx context.Context, t *testing.T) {
 	t.Helper()
-	requests, elapsed := len(d.requestedPaths()), time.Since(d.startedAt)
+	requests := len(d.requestedPaths())
+	elapsed := time.Since(d.startedAt)
 	if code := d.daemon.terminate(ctx, t); code != 0 {
 		t.Errorf("%s: after TERM the exit code is %d", d.name, code)
 	}
@@ -101,7 +104,8 @@ type slowFailureCase struct {
 
 func (c *slowFailureCase) start(ctx context.Context, t *testing.T, group *errgroup.Group) {
 	t.Helper()
-	c.files, c.leaf = snapshotInstallDirs(t, c.host.Host), c.host.servedCertificate(ctx, t)
+	c.files = snapshotInstallDirs(t, c.host.Host)
+	c.leaf = c.host.servedCertificate(ctx, t)
 	group.Go(func() (err error) {
 		c.result, err = c.host.RunAgent(ctx, "renew")
 		return err
@@ -123,7 +127,8 @@ func (c *slowFailureCase) check(ctx context.Context, t *testing.T) {
 func TestRenewalFailsWhileServerIsUnavailable(t *testing.T) {
 	ctx, env := sharedEnv(t)
 	redirectTarget := env.startFakeServer(ctx, t, respondInternalError)
-	failingServer, redirectingServer := env.startFakeServer(ctx, t, respondInternalError), env.startFakeServer(ctx, t, redirectTo(redirectTarget))
+	failingServer := env.startFakeServer(ctx, t, respondInternalError)
+	redirectingServer := env.startFakeServer(ctx, t, redirectTo(redirectTarget))
 	signRedirectServer := env.startFakeServer(ctx, t, env.proxyExceptSign(t, redirectTo(redirectTarget)))
 	env.setAudiences(ctx, t, testnet.BaoAudience, signRedirectServer.address+"||auth/tpm")
 

@@ -132,7 +132,8 @@ func TestFailedRenewalKeepsInstalledCertificate(t *testing.T) {
 // the served certificate are unchanged.
 func (c failureCase) renewAndCheck(ctx context.Context, t *testing.T, h *testHost) {
 	t.Helper()
-	files, leaf := snapshotInstallDirs(t, h.Host), h.servedCertificate(ctx, t)
+	files := snapshotInstallDirs(t, h.Host)
+	leaf := h.servedCertificate(ctx, t)
 	c.checkResult(t, runAgent(ctx, t, h.Host, "renew"))
 	checkUnchanged(t, files, snapshotInstallDirs(t, h.Host))
 	h.checkServes(ctx, t, leaf)

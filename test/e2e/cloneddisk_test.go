@@ -17,13 +17,16 @@ import (
 func TestDaemonRenewsAfterDiskIsCloned(t *testing.T) {
 	t.Parallel()
 	ctx, env := sharedEnv(t)
-	h, clone := env.addHost(ctx, t, "original", testnet.Agent), env.addHost(ctx, t, "copy", testnet.Agent)
+	h := env.addHost(ctx, t, "original", testnet.Agent)
+	clone := env.addHost(ctx, t, "copy", testnet.Agent)
 	for i := range h.certificates {
 		h.certificates[i].Key = "file"
 	}
 	must.OK(t, h.WriteAgentConfig(h.certificates))
 	renew(ctx, t, h.Host, 0)
-	clone.names.Server, clone.names.Client, clone.names.Address = h.names.Server, h.names.Client, h.names.Address
+	clone.names.Server = h.names.Server
+	clone.names.Client = h.names.Client
+	clone.names.Address = h.names.Address
 	must.OK(t, env.World.Bao.AllowNames(ctx, clone.names))
 
 	socketDir := filepath.Dir(h.TPM.Socket())

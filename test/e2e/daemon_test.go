@@ -60,7 +60,8 @@ func TestDaemonRenewsOnlyWhenDue(t *testing.T) {
 	if code := d.terminate(ctx, t); code != 0 {
 		t.Errorf("after TERM the exit code is %d", code)
 	}
-	leaf, loginsBefore := h.servedCertificate(ctx, t), env.countLogins(t, "run")
+	leaf := h.servedCertificate(ctx, t)
+	loginsBefore := env.countLogins(t, "run")
 	if loginsBefore == 0 {
 		t.Error("the audit log has no login")
 	}
@@ -144,7 +145,8 @@ func (h *testHost) checkConfigReload(ctx context.Context, t *testing.T) *x509.Ce
 func (h *testHost) enrolWithPCRDigest(ctx context.Context, t *testing.T, digest string) {
 	t.Helper()
 	id := must.Get(h.Identify(ctx))(t)
-	id.PCRDigest, id.Unmeasured = digest, ""
+	id.PCRDigest = digest
+	id.Unmeasured = ""
 	must.OK(t, h.env.World.Bao.Enrol(ctx, h.Name, id))
 }
 

@@ -22,7 +22,7 @@ import (
 // runs bao and omen commands in the operator's shell, and all other commands on the host.
 type hintTester struct {
 	*testHost
-	ctx      context.Context //nolint:containedctx // that of one test
+	ctx      context.Context //nolint:containedctx // a hintTester lives for only one test
 	t        *testing.T
 	operator *testnet.Operator
 }

@@ -67,7 +67,10 @@ func testJoinHints(r *hintTester) (joinCmd string) {
 	noSystemd.runHint(cmdUnseal, "nginx")
 	r.mustShell("rm /etc/nginx/omen/nginx.pem")
 	daemon := must.Get(r.Start(daemonLog, "sh", "-c", "exec "+noSystemd.suggestedCommand("omen-agent run")))(r.t)
-	r.waitUntil(func() bool { _, code := r.tryShell("test -e /etc/nginx/omen/nginx.pem"); return code == 0 })
+	r.waitUntil(func() bool {
+		_, code := r.tryShell("test -e /etc/nginx/omen/nginx.pem")
+		return code == 0
+	})
 	must.OK(r.t, daemon.Stop(commandTimeout))
 	return joinCmd
 }

@@ -131,7 +131,10 @@ func testServiceHints(r *hintTester) {
 // restartWebService restarts the service of the certificate web without involving omen-agent.
 func (r *hintTester) restartWebService() {
 	r.t.Helper()
-	isListening := func() bool { _, err := r.env.World.Served(r.ctx, r.IP+":8443"); return err == nil }
+	isListening := func() bool {
+		_, err := r.env.World.Served(r.ctx, r.IP+":8443")
+		return err == nil
+	}
 	r.mustShell("kill $(cat /run/web.pid)")
 	r.waitUntil(func() bool { return !isListening() })
 	r.mustShell("setsid /usr/local/bin/web >/dev/null 2>&1 & echo $! >/run/web.pid")
@@ -188,7 +191,10 @@ func testCertificateSetHints(r *hintTester) {
 func testSlowReloadHints(r *hintTester) {
 	r.appendConfig("[certificate.service]\n" + `reload = ["/usr/bin/flock", "/run/slow.lock", "true"]`)
 	r.mustShell(cmdRenew)
-	isRunning := func() bool { output, _ := r.tryShell(cmdStatus); return strings.Contains(output, "has been running") }
+	isRunning := func() bool {
+		output, _ := r.tryShell(cmdStatus)
+		return strings.Contains(output, "has been running")
+	}
 	r.subtest("while it runs", func(r *hintTester) {
 		holdLock(r.ctx, r.t, r.Host, "/run/slow.lock")
 		renewal := must.Get(r.Start("/var/log/renew.log", "omen-agent", "renew"))(r.t)

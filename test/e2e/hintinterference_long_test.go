@@ -74,7 +74,8 @@ func testLibraryWithoutTPMHint(r *hintTester) {
 	}
 	p := &problem{hintTester: r, command: "Spoiled", message: damaged[0].Err.Error(), text: " " + errhint.Of(damaged[0].Err)}
 	p.runHint(cmdUnseal, "web")
-	if damaged = must.Get(installer.Spoiled(r.ctx, items))(r.t); len(damaged) > 0 {
+	damaged = must.Get(installer.Spoiled(r.ctx, items))(r.t)
+	if len(damaged) > 0 {
 		r.t.Errorf("still spoiled: %v", damaged)
 	}
 	r.mustShell("openssl pkey -noout -in /etc/web/omen/web.key")

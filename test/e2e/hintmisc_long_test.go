@@ -79,7 +79,10 @@ func testConcurrentRollbackHint(r *hintTester) {
 	r.mustShell(cmdRenew + " && touch /run/slow")
 	waitForOutput := func(command, want string) {
 		r.t.Helper()
-		r.waitUntil(func() bool { output, _ := r.tryShell(command); return strings.Contains(output, want) })
+		r.waitUntil(func() bool {
+			output, _ := r.tryShell(command)
+			return strings.Contains(output, want)
+		})
 	}
 	r.mustShell("setsid omen-agent renew >/var/log/renew.log 2>&1 & echo $! >/run/renew.pid")
 	waitForOutput(cmdStatus, "has been running")

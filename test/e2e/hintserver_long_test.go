@@ -99,7 +99,8 @@ func testExpiredCRLHint(r *hintTester) {
 		return strings.Contains(output, "the revocation list expired")
 	})
 	r.mustShell(cmdRenew)
-	diagnosis, alarm := r.expectDoctorProblem("pki-crl", "the revocation list expired"), r.expectProblem(cmdStatus, "the revocation list of")
+	diagnosis := r.expectDoctorProblem("pki-crl", "the revocation list expired")
+	alarm := r.expectProblem(cmdStatus, "the revocation list of")
 	if diagnosis.suggestedCommand("bao") != alarm.suggestedCommand("bao") {
 		r.t.Errorf("doctor and status name different commands:\n%s\n%s", diagnosis.text, alarm.text)
 	}

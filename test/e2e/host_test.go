@@ -43,12 +43,14 @@ func (env *testEnv) addHost(ctx context.Context, t *testing.T, name string, serv
 	}
 	switch service {
 	case testnet.Verifier:
-		h.address, h.certificates = address+":8881", verifierCertificates(dnsName, address)
+		h.address = address + ":8881"
+		h.certificates = verifierCertificates(dnsName, address)
 	case testnet.Tenant:
 		h.certificates = testnet.SpireCertificates()[3:]
 		h.certificates[0].CommonName = dnsName
 	default:
-		h.address, h.certificates = address+":9002", agentCertificates(dnsName, address)
+		h.address = address + ":9002"
+		h.certificates = agentCertificates(dnsName, address)
 	}
 	must.OK(t, env.World.InstallKeylime(ctx, base, service))
 	must.OK(t, base.WriteAgentConfig(h.certificates))
@@ -67,7 +69,8 @@ func (h *testHost) enrol(ctx context.Context, t *testing.T) {
 
 func verifierCertificates(name, address string) []testnet.Certificate {
 	list := testnet.SpireCertificates()[:2]
-	list[0].CommonName, list[1].CommonName = name, name
+	list[0].CommonName = name
+	list[1].CommonName = name
 	list[0].IP = []string{address, "127.0.0.1"}
 	list[0].Service.Probe = address + ":8881"
 	return list

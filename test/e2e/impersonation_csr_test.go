@@ -36,7 +36,9 @@ func (im *impersonation) hostileCSRs(t *testing.T) []namedCSR {
 	add := func(victimName string, template x509.CertificateRequest) {
 		csrs = append(csrs, namedCSR{victimName, newCSR(t, template)})
 	}
-	ownName, victimName, ip := im.attacker.dnsNames[0], im.victim.dnsNames[0], net.ParseIP(im.victim.ip)
+	ownName := im.attacker.dnsNames[0]
+	victimName := im.victim.dnsNames[0]
+	ip := net.ParseIP(im.victim.ip)
 	subject := pkix.Name{CommonName: ownName}
 	for _, dns := range im.victimNameVariants() {
 		add("CN "+dns, x509.CertificateRequest{Subject: pkix.Name{CommonName: dns}})
@@ -59,7 +61,8 @@ func (im *impersonation) hostileCSRs(t *testing.T) []namedCSR {
 // victimNameVariants returns the victim's DNS names, along with wildcards that cover them and names
 // that resemble them.
 func (im *impersonation) victimNameVariants() []string {
-	ownName, names := im.attacker.dnsNames[0], append([]string(nil), im.victim.dnsNames...)
+	ownName := im.attacker.dnsNames[0]
+	names := append([]string(nil), im.victim.dnsNames...)
 	for _, name := range im.victim.dnsNames {
 		names = append(names, strings.ToUpper(name), name+".", "."+name, "*."+name, "a."+name, name+"."+ownName, ownName+"\x00."+name, name+"\x00."+ownName, " "+name)
 	}
@@ -70,7 +73,8 @@ func (im *impersonation) victimNameVariants() []string {
 // rawCSRs returns the hostile CSRs that need custom extensions or subject attributes.
 func (im *impersonation) rawCSRs(t *testing.T) []namedCSR {
 	t.Helper()
-	ownName, victimName := im.attacker.dnsNames[0], im.victim.dnsNames[0]
+	ownName := im.attacker.dnsNames[0]
+	victimName := im.victim.dnsNames[0]
 	subject := pkix.Name{CommonName: ownName}
 	var csrs []namedCSR
 	add := func(label string, template x509.CertificateRequest) {

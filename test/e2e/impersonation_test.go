@@ -42,12 +42,15 @@ func newHostIdentity(h *testnet.Host, names testnet.HostNames) hostIdentity {
 func TestHostCannotObtainAnotherHostsNames(t *testing.T) {
 	t.Parallel()
 	ctx, env := sharedEnv(t)
-	spire, auth := newHostIdentity(env.Spire, testnet.StoryNames()[0]), newHostIdentity(env.Auth, testnet.StoryNames()[1])
-	shortHost, longHost := env.addHost(ctx, t, "spi", testnet.Agent), env.addHost(ctx, t, "spire2", testnet.Agent)
+	spire := newHostIdentity(env.Spire, testnet.StoryNames()[0])
+	auth := newHostIdentity(env.Auth, testnet.StoryNames()[1])
+	shortHost := env.addHost(ctx, t, "spi", testnet.Agent)
+	longHost := env.addHost(ctx, t, "spire2", testnet.Agent)
 	// Give spire2 names that resemble spire's: a subdomain, a prefix and a suffix.
 	longHost.names.Server = append(longHost.names.Server, "x.verifier.keylime.funlab.casa", "verifier.keylime.funlab.cas", "er.keylime.funlab.casa")
 	must.OK(t, env.World.Bao.AllowNames(ctx, longHost.names))
-	spi, spire2 := newHostIdentity(shortHost.Host, shortHost.names), newHostIdentity(longHost.Host, longHost.names)
+	spi := newHostIdentity(shortHost.Host, shortHost.names)
+	spire2 := newHostIdentity(longHost.Host, longHost.names)
 	for _, tc := range []struct{ attacker, victim hostIdentity }{
 		{auth, spire}, {spi, spire}, {spire2, spire}, {spi, spire2}, {spire2, spi}, {spire, spire2},
 	} {
@@ -102,7 +105,8 @@ func (im *impersonation) checkOwnNamesAllowed(ctx context.Context, t *testing.T)
 // other signing endpoints, and on administrative paths.
 func (im *impersonation) checkOtherPathsDenied(ctx context.Context, t *testing.T) {
 	t.Helper()
-	attackerName, victimName := im.attacker.host.Name, im.victim.host.Name
+	attackerName := im.attacker.host.Name
+	victimName := im.victim.host.Name
 	csr := newCSR(t, x509.CertificateRequest{Subject: pkix.Name{CommonName: im.victim.dnsNames[0]}, DNSNames: im.victim.dnsNames, IPAddresses: parseIPs(im.victim.ip)})
 	for _, path := range []string{
 		"pki_int/sign/" + victimName + ".server", "pki_int/sign/" + victimName + ".client", "pki_int/sign/" + victimName, "pki_int/sign/" + attackerName,
@@ -138,7 +142,8 @@ func (im *impersonation) checkOtherPathsDenied(ctx context.Context, t *testing.T
 func (im *impersonation) checkRoleLimits(ctx context.Context, t *testing.T) {
 	t.Helper()
 	im.checkExtraParameters(ctx, t)
-	requests, issued := im.hostileCSRs(t), 0
+	requests := im.hostileCSRs(t)
+	issued := 0
 	for _, request := range requests {
 		if im.submitCSR(ctx, t, request) {
 			issued++
@@ -154,7 +159,8 @@ func (im *impersonation) checkExtraParameters(ctx context.Context, t *testing.T)
 	t.Helper()
 	csr := newCSR(t, x509.CertificateRequest{Subject: pkix.Name{CommonName: im.attacker.dnsNames[0]}, DNSNames: im.attacker.dnsNames[:1]})
 	admin := must.Get(im.env.World.Bao.Admin(ctx))(t)
-	name, ip := im.victim.dnsNames[0], im.victim.ip
+	name := im.victim.dnsNames[0]
+	ip := im.victim.ip
 	for _, params := range []map[string]any{
 		{"common_name": name}, {"alt_names": name}, {"alt_names": "*." + name}, {"alt_names": "root@" + name},
 		{"common_name": name, "exclude_cn_from_sans": true}, {"ip_sans": ip}, {"ip_sans": "::ffff:" + ip},
@@ -196,9 +202,13 @@ func (im *impersonation) checkResponse(t *testing.T, label any, leaf *x509.Certi
 		}
 		return
 	}
-	allowedNames, allowedIPs, usage := append([]string{"localhost"}, im.attacker.dnsNames...), []string{im.attacker.ip, "127.0.0.1", "::1"}, x509.ExtKeyUsageServerAuth
+	allowedNames := append([]string{"localhost"}, im.attacker.dnsNames...)
+	allowedIPs := []string{im.attacker.ip, "127.0.0.1", "::1"}
+	usage := x509.ExtKeyUsageServerAuth
 	if im.usage == "client" {
-		allowedNames, allowedIPs, usage = im.attacker.names.Client, nil, x509.ExtKeyUsageClientAuth
+		allowedNames = im.attacker.names.Client
+		allowedIPs = nil
+		usage = x509.ExtKeyUsageClientAuth
 	}
 	for _, name := range append([]string{leaf.Subject.CommonName}, leaf.DNSNames...) {
 		if !slices.Contains(allowedNames, name) {

@@ -85,7 +85,8 @@ func TestJoinWaitsForApproval(t *testing.T) {
 	ctx, env := sharedEnv(t)
 	h := env.addJoiningHost(ctx, t, "joins")
 	env.allowTenant(ctx, t, h.Name)
-	before, code := snapshotInstallDirs(t, h.Host), h.id.Code().String()
+	before := snapshotInstallDirs(t, h.Host)
+	code := h.id.Code().String()
 
 	pending := h.join(ctx, t, "tenant", "--no-wait")
 	t.Log(pending.Stdout + pending.Stderr)
@@ -231,7 +232,8 @@ func TestJoinUsingOperatorCLI(t *testing.T) {
 // stdout. It fails the test if omen fails.
 func (env *testEnv) runOmen(ctx context.Context, t *testing.T, input string, args ...string) string {
 	t.Helper()
-	admin, program := must.Get(env.World.Bao.Admin(ctx))(t), must.Get(env.World.Tools.Program("omen"))(t)
+	admin := must.Get(env.World.Bao.Admin(ctx))(t)
+	program := must.Get(env.World.Tools.Program("omen"))(t)
 	cmd := env.Spire.Command(ctx, program, args...)
 	cmd.Env = append(cmd.Env, "BAO_ADDR="+testnet.BaoAddress, "BAO_CACERT="+testnet.BaoCAFile, "BAO_TOKEN="+admin.Token())
 	cmd.Stdin = strings.NewReader(input + "\n")
@@ -295,7 +297,8 @@ func TestJoinRejectsBadInput(t *testing.T) {
 	ctx, env := sharedEnv(t)
 	h := env.addJoiningHost(ctx, t, "refused")
 	before := snapshotInstallDirs(t, h.Host)
-	url, hash := h.joinArgs[0], h.joinArgs[1]
+	url := h.joinArgs[0]
+	hash := h.joinArgs[1]
 	for name, tc := range map[string]struct {
 		args  []string
 		code  int

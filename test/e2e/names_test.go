@@ -59,7 +59,8 @@ func TestCertificateNamesComeFromPKIRole(t *testing.T) {
 	} {
 		t.Log("nothing to ask for: " + name)
 		allow(tc.role)
-		nginxBefore, haproxyBefore := h.profileCertificate(t, "nginx"), h.profileCertificate(t, "haproxy")
+		nginxBefore := h.profileCertificate(t, "nginx")
+		haproxyBefore := h.profileCertificate(t, "haproxy")
 		result := renew(ctx, t, h.Host, 6)
 		for _, want := range append(tc.wants, "gives no names for the certificate") {
 			if !strings.Contains(result.Stderr, want) {

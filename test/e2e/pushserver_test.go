@@ -40,9 +40,13 @@ func (env *testEnv) addPushServer(ctx context.Context, t *testing.T, name, relea
 	writeKeylimeDropIn(t, s.Host, testnet.Tenant, fmt.Sprintf("verifier_ip = %[1]s\nregistrar_ip = %[1]s\nrequire_ek_cert = False\n", s.IP))
 
 	extra := testnet.SpireCertificates()[2:]
-	registrar, tenant := &extra[0], &extra[1]
-	registrar.CommonName, registrar.IP, registrar.Service.Probe = s.names.Server[0], []string{s.IP}, s.IP+":8891"
-	tenant.CommonName, tenant.Agents = s.names.Client[0], []string{testnet.AgentUUID}
+	registrar := &extra[0]
+	tenant := &extra[1]
+	registrar.CommonName = s.names.Server[0]
+	registrar.IP = []string{s.IP}
+	registrar.Service.Probe = s.IP + ":8891"
+	tenant.CommonName = s.names.Client[0]
+	tenant.Agents = []string{testnet.AgentUUID}
 	s.certificates = append(s.certificates, extra...)
 	must.OK(t, s.WriteAgentConfig(s.certificates))
 	t.Cleanup(func() { runAgent(context.WithoutCancel(ctx), t, s.Host, "uninstall") }) // uninstall stops the services

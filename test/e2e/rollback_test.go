@@ -87,7 +87,8 @@ func TestFailedFirstInstallRestoresOriginalFiles(t *testing.T) {
 	renew(ctx, t, h.Host, 0)
 	h.convertToManualSetup(ctx, t)
 	h.wrapProgram(ctx, t, "keylime_agent")
-	leaf, originals := h.servedCertificate(ctx, t), fileSnapshot{}
+	leaf := h.servedCertificate(ctx, t)
+	originals := fileSnapshot{}
 	originals.addTree(t, h.Host, "/etc/keylime/certs")
 	h.breakNextStart(t, "exit 1")
 	h.checkRenewalRollsBack(ctx, t, "reload", "keylime_agent: service is not running")
@@ -109,7 +110,10 @@ func TestFailedFirstInstallRestoresOriginalFiles(t *testing.T) {
 	}
 	shortCtx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	must.OK(t, wait.Poll(shortCtx, func(ctx context.Context) error { _, err := env.World.Served(ctx, h.address); return err }))
+	must.OK(t, wait.Poll(shortCtx, func(ctx context.Context) error {
+		_, err := env.World.Served(ctx, h.address)
+		return err
+	}))
 	h.checkServes(ctx, t, leaf)
 	renew(ctx, t, h.Host, 0)
 	h.checkServesInstalled(ctx, t)

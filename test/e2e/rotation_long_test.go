@@ -218,7 +218,7 @@ func (r *caRotation) handshake(ctx context.Context, t *testing.T, n int) error {
 	client := must.Get(tls.X509KeyPair([]byte(certificate), []byte(key)))(t)
 	dialer := &tls.Dialer{Config: &tls.Config{
 		MinVersion:           tls.VersionTLS12,
-		InsecureSkipVerify:   true, //nolint:gosec // the question is what the server says of the client
+		InsecureSkipVerify:   true, //nolint:gosec // this tests only whether the server accepts the client
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &client, nil },
 	}}
 	conn, err := dialer.DialContext(ctx, "tcp", r.verifier.address)

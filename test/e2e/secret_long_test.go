@@ -63,7 +63,8 @@ func newSecretHost(t *testing.T, name string, withCertificates bool) *secretHost
 		return err
 	}))
 	h.allowSecrets(t, "restic", "wifi")
-	if h.baseConfig = h.AgentTOML(h.certificates); !withCertificates {
+	h.baseConfig = h.AgentTOML(h.certificates)
+	if !withCertificates {
 		h.baseConfig, _, _ = strings.Cut(h.baseConfig, "[keylime]")
 	}
 	h.configure(t, secretsTOML)
@@ -138,7 +139,9 @@ func (h *secretHost) checkFiles(t *testing.T, want string) {
 	if got := h.secretFiles(t); got != want {
 		t.Errorf("files: %q, not %q", got, want)
 	}
-	if dirs, copies := h.shell(t, "ls "+secretsDir+" || true"), h.shell(t, "ls -A "+sealedCopiesDir+" || true"); dirs != copies {
+	dirs := h.shell(t, "ls "+secretsDir+" || true")
+	copies := h.shell(t, "ls -A "+sealedCopiesDir+" || true")
+	if dirs != copies {
 		t.Errorf("folders %q, and sealed copies %q", dirs, copies)
 	}
 }
@@ -158,7 +161,8 @@ func (h *secretHost) waitForFiles(t *testing.T, want string) {
 func (h *secretHost) checkReloads(t *testing.T, want string) {
 	t.Helper()
 	got := h.shell(t, "touch "+reloadLogFile+"; cat "+reloadLogFile+"; rm "+reloadLogFile)
-	if got = strings.ReplaceAll(got, secretValuePrefix, ""); got != want {
+	got = strings.ReplaceAll(got, secretValuePrefix, "")
+	if got != want {
 		t.Errorf("the service was told %q, not %q", got, want)
 	}
 }
@@ -199,7 +203,10 @@ func (h *secretHost) startPausedSync(t *testing.T, wantFiles string) (command *t
 	holder := must.Get(h.Start("/var/log/holder.log", "flock", "/var/lib/omen-agent/state", "sh", "-c", "touch /run/held; exec tail -f /dev/null"))(t)
 	resume = sync.OnceFunc(func() { must.OK(t, holder.Stop(10*time.Second)) })
 	t.Cleanup(resume)
-	must.OK(t, holder.Await(h.ctx, func(ctx context.Context) error { _, err := h.Must(ctx, "rm", "/run/held"); return err }))
+	must.OK(t, holder.Await(h.ctx, func(ctx context.Context) error {
+		_, err := h.Must(ctx, "rm", "/run/held")
+		return err
+	}))
 	command = must.Get(h.Start("/var/log/secrets.log", "/usr/bin/omen-agent", "secrets"))(t)
 	t.Cleanup(func() { must.OK(t, command.Stop(10*time.Second)) })
 	h.waitForFiles(t, wantFiles)
@@ -210,7 +217,8 @@ func (h *secretHost) startPausedSync(t *testing.T, wantFiles string) (command *t
 // certificate.
 func TestSecretLifecycle(t *testing.T) {
 	h := newSecretHost(t, "secrets", true)
-	ctx, env := h.ctx, h.env
+	ctx := h.ctx
+	env := h.env
 	const restic, ownWifi = "hosts/secrets/restic", "hosts/secrets/wifi"
 
 	t.Log("the first value comes with the login of the renewal")
@@ -218,7 +226,8 @@ func TestSecretLifecycle(t *testing.T) {
 	h.checkFiles(t, "restic/password=1 wifi/psk=shared")
 	h.checkReloads(t, "1")
 	h.checkReported(t, "present", "present", false)
-	if modes := h.shell(t, "cd "+secretsDir+"; stat -c '%U:%G %a' . restic restic/password wifi/psk "+sealedCopiesDir+"/wifi | xargs"); env.countLogins(t, h.Name) != 1 ||
+	modes := h.shell(t, "cd "+secretsDir+"; stat -c '%U:%G %a' . restic restic/password wifi/psk "+sealedCopiesDir+"/wifi | xargs")
+	if env.countLogins(t, h.Name) != 1 ||
 		modes != "root:root 711 root:keylime 751 keylime:keylime 640 root:root 600 root:root 600" {
 		t.Errorf("%d logins, and files of %s", env.countLogins(t, h.Name), modes)
 	}
@@ -226,7 +235,8 @@ func TestSecretLifecycle(t *testing.T) {
 	t.Log("no change: nothing is written")
 	const statCmd = "stat -c '%i %z' " + secretsDir + "/*/* " + sealedCopiesDir + "/*"
 	before := h.shell(t, statCmd)
-	if h.checkCommand(t, 0, "secrets"); h.shell(t, statCmd) != before {
+	h.checkCommand(t, 0, "secrets")
+	if h.shell(t, statCmd) != before {
 		t.Error("files were written")
 	}
 	h.checkReloads(t, "")
@@ -292,7 +302,7 @@ func TestSecretLifecycle(t *testing.T) {
 	h.putSecret(t, "shared/vpn", "key", "other")
 	token := strings.TrimSpace(runAgent(ctx, t, h.Host, "login", "--print").Stdout)
 	for path, allowed := range map[string]bool{restic: true, "hosts/other/restic": false, "shared/vpn": false} {
-		if _, err := env.baoClient(t, token).Logical().ReadWithContext(ctx, "kv/data/"+path); isForbidden(err) == allowed {
+		if _, err := env.baoClient(t, token).Logical().ReadWithContext(ctx, "kv/data/"+path); isDenied(err) == allowed {
 			t.Errorf("read %s: %v", path, err)
 		}
 	}
@@ -317,7 +327,8 @@ func TestSecretLifecycle(t *testing.T) {
 	h.checkCommand(t, 0, "secrets")
 	h.checkFiles(t, "wifi/psk=shared")
 	h.configure(t, "")
-	if h.checkCommand(t, 0, "uninstall"); h.Exists(secretsDir) || h.Exists(sealedCopiesDir) {
+	h.checkCommand(t, 0, "uninstall")
+	if h.Exists(secretsDir) || h.Exists(sealedCopiesDir) {
 		t.Error("folders of secrets are left")
 	}
 }
@@ -397,7 +408,8 @@ func TestSecretsUnsealOnlyInKnownBootStates(t *testing.T) {
 	h.reboot(t)
 	newPCR := h.extendPCR7(t)
 	h.checkCommand(t, 6, "unseal", "secret restic: PCR [7] changed")
-	if h.checkCommand(t, 3, "secrets", "boot-policy"); h.secretFiles(t) != "" || !h.Exists(sealedCopiesDir+"/wifi") {
+	h.checkCommand(t, 3, "secrets", "boot-policy")
+	if h.secretFiles(t) != "" || !h.Exists(sealedCopiesDir+"/wifi") {
 		t.Errorf("files %q, or the sealed copy is gone", h.secretFiles(t))
 	}
 	h.enrol(h.ctx, t)

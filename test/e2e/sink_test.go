@@ -5,15 +5,12 @@ package e2e_test
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
-
-	"github.com/openbao/openbao/api/v2"
 
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
@@ -114,7 +111,10 @@ func (h sinkHost) startBaoAgent(ctx context.Context, t *testing.T) {
 	p := must.Get(h.StartEnv([]string{"HOME=/run/bao-agent"}, baoAgentLog, "setpriv", "--reuid", "openbao", "--regid", "openbao", "--init-groups", "--no-new-privs", "bao", "agent", "-config", baoAgentConfigFile))(t)
 	h.env.World.Watch(h.Host, baoAgentLog)
 	t.Cleanup(func() { must.OK(t, p.Stop(10*time.Second)) })
-	must.OK(t, p.Await(ctx, func(context.Context) error { _, err := h.ReadFile(baoAgentRenderedFile); return err }))
+	must.OK(t, p.Await(ctx, func(context.Context) error {
+		_, err := h.ReadFile(baoAgentRenderedFile)
+		return err
+	}))
 }
 
 // waitForFileContent waits until the content of a file on the host equals want, ignoring
@@ -180,7 +180,7 @@ func TestLoginCommand(t *testing.T) {
 	// bao agent looks up its own token, which requires the policy "default".
 	h.writeSinkRole(ctx, t, map[string]any{"token_no_default_policy": true})
 	noDefaultToken := strings.TrimSpace(runAgent(ctx, t, h.Host, "login", "--role", sinkRole, "--print").Stdout)
-	if _, err := env.baoClient(t, noDefaultToken).Auth().Token().LookupSelfWithContext(ctx); !isForbidden(err) {
+	if _, err := env.baoClient(t, noDefaultToken).Auth().Token().LookupSelfWithContext(ctx); !isDenied(err) {
 		t.Errorf("a token without the policy default is looked up: %v", err)
 	}
 	h.writeSinkRole(ctx, t, map[string]any{"host_policy": true})
@@ -231,13 +231,8 @@ func (h sinkHost) checkTokenPermissions(ctx context.Context, t *testing.T, token
 		t.Errorf("read the secret: %v", err)
 	}
 	for _, path := range []string{"pki_int/sign/" + h.Name + ".server", testnet.ClientsPath + "/sign/" + h.Name + ".client", "auth/tpm/host/x"} {
-		if _, err := client.Logical().WriteWithContext(ctx, path, map[string]any{"csr": "x"}); !isForbidden(err) {
+		if _, err := client.Logical().WriteWithContext(ctx, path, map[string]any{"csr": "x"}); !isDenied(err) {
 			t.Errorf("write %s: %v", path, err)
 		}
 	}
-}
-
-func isForbidden(err error) bool {
-	var respErr *api.ResponseError
-	return errors.As(err, &respErr) && respErr.StatusCode == 403
 }

@@ -74,7 +74,9 @@ func exclusiveEnv(t *testing.T) (context.Context, *scenarios.Story) {
 // added only drop-ins to the configuration, and restarted the services with the new certificates.
 func checkMigration(ctx context.Context, t *testing.T, s *scenarios.Story, h *testnet.Host, services map[string]*testnet.Process) {
 	t.Helper()
-	originals, config, logsBefore := readDirFiles(t, h, testnet.CertsDir), snapshotKeylimeConfig(t, h), readServiceLogs(t, h, services)
+	originals := readDirFiles(t, h, testnet.CertsDir)
+	config := snapshotKeylimeConfig(t, h)
+	logsBefore := readServiceLogs(t, h, services)
 	renew(ctx, t, h, 0)
 
 	if target := must.Get(h.Readlink(testnet.CertsDir))(t); target != "/etc/ssl/omen/keylime" {

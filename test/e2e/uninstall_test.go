@@ -42,7 +42,8 @@ func TestRollbackUninstallAndForget(t *testing.T) {
 	h := env.addHost(ctx, t, "leave", testnet.Agent)
 	renew(ctx, t, h.Host, 0)
 	h.convertToManualSetup(ctx, t)
-	originalFiles, originalCert := snapshotKeylimeDir(t, h.Host), h.servedCertificate(ctx, t)
+	originalFiles := snapshotKeylimeDir(t, h.Host)
+	originalCert := h.servedCertificate(ctx, t)
 
 	renew(ctx, t, h.Host, 0)
 	firstCert := h.servedCertificate(ctx, t)
@@ -70,7 +71,10 @@ func TestRollbackUninstallAndForget(t *testing.T) {
 	}
 	shortCtx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	must.OK(t, wait.Poll(shortCtx, func(ctx context.Context) error { _, err := env.World.Served(ctx, h.address); return err }))
+	must.OK(t, wait.Poll(shortCtx, func(ctx context.Context) error {
+		_, err := env.World.Served(ctx, h.address)
+		return err
+	}))
 	h.checkServes(ctx, t, originalCert)
 
 	if r := runAgent(ctx, t, h.Host, "forget"); r.Code != 0 || !strings.Contains(r.Stdout, "removed from the TPM") {

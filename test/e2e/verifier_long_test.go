@@ -39,7 +39,8 @@ func TestRenewalRollsBackIfNotServed(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			must.Get(h.Must(ctx, "sh", "-ec", "rm -rf /run/keylime/other; cp -aL /etc/keylime/certs /run/keylime/other; chown -R keylime /run/keylime/other"))(t)
-			before, leaf := snapshotPersistentFiles(t, h.Host), h.servedCertificate(ctx, t)
+			before := snapshotPersistentFiles(t, h.Host)
+			leaf := h.servedCertificate(ctx, t)
 			h.breakNextStart(t, tc.command)
 			h.checkRenewalRollsBack(ctx, t, tc.wantStep, tc.wantError)
 			checkUnchanged(t, before, snapshotPersistentFiles(t, h.Host))
@@ -85,7 +86,8 @@ func TestRenewSingleCertificate(t *testing.T) {
 		{"registrar", []string{"keylime-registrar"}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			before, pids := readDirFiles(t, env.Spire, currentGenerationLink), servicePIDs(t, env.Spire)
+			before := readDirFiles(t, env.Spire, currentGenerationLink)
+			pids := servicePIDs(t, env.Spire)
 			output := renewJSON(ctx, t, env.Spire, "--certificate", tc.name)
 			if !slices.Equal(output.Renewed, []string{tc.name}) || !slices.Equal(output.Restarted, tc.wantRestarted) {
 				t.Errorf("renewed %v, restarted %v", output.Renewed, output.Restarted)

@@ -62,7 +62,10 @@ func newTestEnv(t *testing.T, timeout time.Duration, names ...string) (context.C
 	// Change /etc/hosts only now, because adding a host rewrites that file on all hosts.
 	for _, h := range hosts {
 		h.routeThroughProxy(t)
-		group.Go(func() error { _, err := scenarios.Renew(ctx, h.Host, 0); return err })
+		group.Go(func() error {
+			_, err := scenarios.Renew(ctx, h.Host, 0)
+			return err
+		})
 	}
 	must.OK(t, group.Wait())
 	return ctx, env, hosts

@@ -138,15 +138,18 @@ func (c *hookConn) Write(b []byte) (int, error) {
 	return count, err
 }
 
-// addAddress adds the proxy's IP address to the loopback interface. Its counterpart, blackhole,
-// removes the address but keeps a route to it, so that packets are dropped silently, as if a cable
-// were unplugged.
+// addAddress adds the proxy's IP address to the loopback interface.
 func (p *networkProxy) addAddress() error {
 	return runIP("address", "replace", p.ip+"/32", "dev", "lo")
 }
 
+// blackhole removes the proxy's IP address but adds a route to it, so that packets are dropped
+// silently, as if a cable were unplugged.
 func (p *networkProxy) blackhole() error {
-	return errors.Join(runIP("address", "del", p.ip+"/32", "dev", "lo"), runIP("route", "add", p.ip+"/32", "dev", "lo"))
+	if err := runIP("address", "del", p.ip+"/32", "dev", "lo"); err != nil {
+		return err
+	}
+	return runIP("route", "add", p.ip+"/32", "dev", "lo")
 }
 
 func runIP(args ...string) error {
@@ -161,8 +164,13 @@ func runIP(args ...string) error {
 func (p *networkProxy) arm(fault networkFault) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.armed, p.matches, p.awaitingIdle, p.idle, p.paths = &fault, 0, false, false, nil
-	p.triggered, p.restored = make(chan struct{}), make(chan struct{})
+	p.armed = &fault
+	p.matches = 0
+	p.awaitingIdle = false
+	p.idle = false
+	p.paths = nil
+	p.triggered = make(chan struct{})
+	p.restored = make(chan struct{})
 }
 
 // restore ends a persistent fault.
@@ -171,7 +179,8 @@ func (p *networkProxy) restore(t *testing.T) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.armed.dropPackets {
-		must.OK(t, errors.Join(runIP("route", "del", p.ip+"/32", "dev", "lo"), p.addAddress()))
+		must.OK(t, runIP("route", "del", p.ip+"/32", "dev", "lo"))
+		must.OK(t, p.addAddress())
 	} else {
 		must.OK(t, p.listen())
 	}
@@ -239,7 +248,9 @@ func (p *networkProxy) hasTriggered() bool {
 func (p *networkProxy) onConnState(_ net.Conn, state http.ConnState) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.idle = p.idle || p.awaitingIdle && state == http.StateIdle
+	if p.awaitingIdle && state == http.StateIdle {
+		p.idle = true
+	}
 }
 
 // recordRequest records a request. If the request matches the armed fault, it returns the phase at
@@ -251,7 +262,8 @@ func (p *networkProxy) recordRequest(path string) faultPhase {
 	if p.armed == nil || p.hasTriggered() || !p.armed.matchesPath(path) {
 		return ""
 	}
-	if p.matches++; p.matches != p.armed.occurrence {
+	p.matches++
+	if p.matches != p.armed.occurrence {
 		return ""
 	}
 	p.awaitingIdle = p.armed.phase == afterResponse
@@ -297,7 +309,8 @@ func (p *networkProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // the response.
 func (p *networkProxy) abortRequest(r *http.Request) {
 	p.mu.Lock()
-	due, restored := p.armed != nil && !p.hasTriggered(), p.restored
+	due := p.armed != nil && !p.hasTriggered()
+	restored := p.restored
 	p.mu.Unlock()
 	if due {
 		p.trigger(r.Context().Value(connectionKey{}).(net.Conn))

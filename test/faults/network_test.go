@@ -50,7 +50,9 @@ func (env *testEnv) testConnectionResets(ctx context.Context, t *testing.T, host
 				}
 				h.checkRenewed(ctx, t)
 				h.stopDaemon(ctx, t)
-				if logins, signRequests := h.networkProxy.countRequests("login"), h.networkProxy.countRequests("sign/"); logins > 2 || signRequests > 3 {
+				logins := h.networkProxy.countRequests("login")
+				signRequests := h.networkProxy.countRequests("sign/")
+				if logins > 2 || signRequests > 3 {
 					t.Errorf("%d logins, %d certificates", logins, signRequests)
 				}
 			})

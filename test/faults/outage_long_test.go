@@ -58,7 +58,9 @@ func TestDaemonRecoversFromOutages(t *testing.T) {
 			h.waitForLog(ctx, t, recoveryTimeout, "msg=renewed")
 			h.checkRenewed(ctx, t)
 			h.stopDaemon(ctx, t)
-			if logins, signRequests := h.networkProxy.countRequests("login"), h.networkProxy.countRequests("sign/"); logins > 6 || signRequests > 6 {
+			logins := h.networkProxy.countRequests("login")
+			signRequests := h.networkProxy.countRequests("sign/")
+			if logins > 6 || signRequests > 6 {
 				t.Errorf("%d logins, %d certificates", logins, signRequests)
 			}
 		})

@@ -145,7 +145,8 @@ func (p *tpmProxy) takeHook(command []byte) (hook func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if tpm.CommandName(command) == "Quote" {
-		hook, p.quoteHook = p.quoteHook, nil
+		hook = p.quoteHook
+		p.quoteHook = nil
 	}
 	return hook
 }
@@ -176,7 +177,10 @@ func (p *tpmProxy) recordCommand(command []byte) (due, afterExecution bool) {
 func (p *tpmProxy) arm(fault tpmFault) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.armed, p.matches, p.commands, p.triggered = &fault, 0, nil, make(chan struct{})
+	p.armed = &fault
+	p.matches = 0
+	p.commands = nil
+	p.triggered = make(chan struct{})
 }
 
 // cutPower stops the TPM if the armed fault is persistent, and reboots it otherwise.
@@ -186,11 +190,13 @@ func (p *tpmProxy) cutPower() {
 	persistent := p.armed.persistent
 	p.armed = nil
 	if persistent {
-		p.err = errors.Join(p.err, p.listener.Close(), p.host.TPM.Stop())
+		p.err = errors.Join(p.err, p.listener.Close())
+		p.err = errors.Join(p.err, p.host.TPM.Stop())
 	} else {
 		p.err = errors.Join(p.err, p.host.TPM.Reboot())
 		leaked, err := p.host.TPM.Leaks()
-		p.lostHandles, p.err = len(leaked), errors.Join(p.err, err)
+		p.lostHandles = len(leaked)
+		p.err = errors.Join(p.err, err)
 	}
 	close(p.triggered)
 }

@@ -25,7 +25,7 @@ const controllerPolicyRule = `path "auth/tpm/keylime" { capabilities = ["read", 
 type controllerEnv struct {
 	*testEnv
 	*poller
-	ctx context.Context //nolint:containedctx // it is the test's
+	ctx context.Context //nolint:containedctx // a controllerEnv lives for only one test
 }
 
 // newControllerEnv returns an environment whose Keylime agent has registered and has measured

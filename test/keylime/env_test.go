@@ -117,8 +117,9 @@ type agentStatus struct {
 
 // Values of Keylime's operational_state.
 const (
-	stateGetQuote = 3
-	stateFailed   = 7
+	stateGetQuote     = 3
+	stateFailed       = 7
+	stateInvalidQuote = 9
 )
 
 // fetchAgentStatus requests the agent's status from the verifier, using the tenant's certificate.

@@ -29,7 +29,8 @@ const pollerProgram = "/usr/bin/poller"
 // runPoller is the main function of pollerProgram. For each input line it prints one line: an
 // OpenBao token if the input is "token", and otherwise the alarms after one poll.
 func runPoller() int {
-	ctx, log := context.Background(), slog.New(slog.NewTextHandler(os.Stderr, nil))
+	ctx := context.Background()
+	log := slog.New(slog.NewTextHandler(os.Stderr, nil))
 	c, err := config.Load(testnet.AgentConfig)
 	var a *agent.Agent
 	if err == nil {
@@ -61,7 +62,7 @@ func loginToken(ctx context.Context, a *agent.Agent) string {
 }
 
 func keylimeAlarms(ctx context.Context, a *agent.Agent) string {
-	state, _ := a.Look(ctx) //nolint:errcheck // the state is valid
+	state, _ := a.Look(ctx) //nolint:errcheck // the state is usable even if there is an error
 	var alarms []string
 	for _, alarm := range state.Alarms {
 		if alarm.Kind == agent.AlarmQuarantine || alarm.Kind == agent.AlarmVerifier || alarm.Kind == agent.AlarmDuplicate {
@@ -88,7 +89,10 @@ func (env *testEnv) startPoller(ctx context.Context, t *testing.T) *poller {
 	p := &poller{t, in, bufio.NewReader(must.Get(command.StdoutPipe())(t))}
 	command.Stderr = t.Output()
 	must.OK(t, command.Start())
-	t.Cleanup(func() { _, _ = in.Close(), command.Wait() })
+	t.Cleanup(func() {
+		_ = in.Close()
+		_ = command.Wait()
+	})
 	return p
 }
 

@@ -49,8 +49,6 @@ func TestPolicyViolationQuarantinesHost(t *testing.T) {
 	}
 }
 
-const stateInvalidQuote = 9
-
 // writeRuntimePolicy writes the agent's runtime policy to a file on the tenant's host, and returns
 // its path.
 func (env *testEnv) writeRuntimePolicy(t *testing.T) string {

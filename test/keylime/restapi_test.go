@@ -54,7 +54,8 @@ func (env *testEnv) callKeylime(ctx context.Context, t *testing.T, method, url s
 	response, err := (&http.Client{Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: tlsConfig}}).Do(request)
 	must.OK(t, err)
 	defer response.Body.Close()
-	if data = must.Get(io.ReadAll(response.Body))(t); response.StatusCode > http.StatusAccepted {
+	data = must.Get(io.ReadAll(response.Body))(t)
+	if response.StatusCode > http.StatusAccepted {
 		t.Fatalf("%s %s: %s", method, url, data)
 	}
 	must.OK(t, json.Unmarshal(data, &struct{ Results any }{results}))
@@ -90,7 +91,8 @@ func (env *testEnv) enrolWithAgent(ctx context.Context, t *testing.T, name strin
 func (env *testEnv) register(ctx context.Context, t *testing.T, agent string, device *tpmsim.TPM, activate bool) {
 	t.Helper()
 	id := tpmID(t, device)
-	ek, ak := createPrimary(t, device, tpm2.RSAEKTemplate), createPrimary(t, device, akTemplate())
+	ek := createPrimary(t, device, tpm2.RSAEKTemplate)
+	ak := createPrimary(t, device, akTemplate())
 	defer func() { must.OK(t, device.Flush(ek.ObjectHandle, ak.ObjectHandle)) }()
 	var challenge struct{ Blob []byte }
 	env.callKeylime(ctx, t, http.MethodPost, registrarAgentsURL+agent, map[string]any{"ek_tpm": tpm2.Marshal(ek.OutPublic), "aik_tpm": tpm2.Marshal(ak.OutPublic)}, &challenge)
@@ -147,7 +149,8 @@ func (env *testEnv) waitForGivenUp(ctx context.Context, t *testing.T, agent stri
 	defer cancel()
 	must.OK(t, wait.Poll(ctx, func(ctx context.Context) error {
 		var state probe.Attestation
-		if env.callKeylime(ctx, t, http.MethodGet, verifierAgentsURL+agent, nil, &state); !state.GivenUp() || state.Status != "FAIL" {
+		env.callKeylime(ctx, t, http.MethodGet, verifierAgentsURL+agent, nil, &state)
+		if !state.GivenUp() || state.Status != "FAIL" {
 			return fmt.Errorf("the verifier says %+v", state)
 		}
 		return nil

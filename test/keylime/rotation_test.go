@@ -5,7 +5,6 @@ package keylime_test
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"os/exec"
 	"regexp"
@@ -70,7 +69,8 @@ func TestCARotationDoesNotInterruptAttestation(t *testing.T) {
 	r.renewKeylimeHosts(ctx, t)
 	r.renew(ctx, t, r.offlineHost)
 	result, err := scenarios.Renew(ctx, r.oldAgentHost, 0)
-	if checkContains(t, result.Stderr, "anchor"); err == nil {
+	checkContains(t, result.Stderr, "anchor")
+	if err == nil {
 		t.Error("the old agent accepts a root that it does not know")
 	}
 	r.checkRotationComplete(ctx, t, oldRoots)
@@ -82,11 +82,13 @@ func newRotationEnv(t *testing.T) (context.Context, *rotationEnv) {
 	oldAgent := buildOldAgent(t)
 	ctx, env := newTestEnv(t, "", 20*time.Minute)
 	r := &rotationEnv{testEnv: env, operator: must.Get(env.World.NewOperator(ctx))(t), pids: map[string][]string{}}
-	r.oldAgentHost, r.offlineHost = r.addHost(ctx, t, "old", "10.10.2.101"), r.addHost(ctx, t, "absent", "10.10.2.102")
+	r.oldAgentHost = r.addHost(ctx, t, "old", "10.10.2.101")
+	r.offlineHost = r.addHost(ctx, t, "absent", "10.10.2.102")
 	must.Get(r.oldAgentHost.Must(ctx, "install", "-m", "0755", oldAgent, "/usr/bin/omen-agent"))(t)
 	r.createShortLivedCAs(ctx, t)
 	for _, h := range []*testnet.Host{r.Spire, r.Auth, r.oldAgentHost, r.offlineHost} {
-		must.OK(t, errors.Join(h.WriteFile(testnet.AnchorFile, env.World.RootPEM(), 0o644), h.WriteFile(testnet.ClientsAnchorFile, env.World.ClientsPEM(), 0o644)))
+		must.OK(t, h.WriteFile(testnet.AnchorFile, env.World.RootPEM(), 0o644))
+		must.OK(t, h.WriteFile(testnet.ClientsAnchorFile, env.World.ClientsPEM(), 0o644))
 		r.renew(ctx, t, h)
 	}
 	r.runAsOperator(ctx, t, "omen init --yes --pki pki_int --address "+testnet.BaoAddress, 0)
@@ -111,7 +113,8 @@ cd "$1"; tar -xf source.tar; go build -trimpath -buildvcs=false ./cmd/omen-agent
 // addHost creates and enrols a host with the fake Keylime agent.
 func (r *rotationEnv) addHost(ctx context.Context, t *testing.T, name, address string) *testnet.Host {
 	t.Helper()
-	h, certificate := must.Get(r.World.AddHost(ctx, name, address))(t), testnet.AgentCertificate(address)
+	h := must.Get(r.World.AddHost(ctx, name, address))(t)
+	certificate := testnet.AgentCertificate(address)
 	certificate.CommonName = name + "." + testnet.Domain
 	must.OK(t, r.World.InstallKeylime(ctx, h, testnet.Agent))
 	must.OK(t, h.WriteAgentConfig([]testnet.Certificate{certificate}))
@@ -146,7 +149,8 @@ func (r *rotationEnv) runAsOperator(ctx context.Context, t *testing.T, command s
 	if result.Code != code {
 		t.Fatalf("%s: %v", command, result.Unexpected(r.Spire, code))
 	}
-	if checkContains(t, result.Stderr+result.Stdout, wants...); len(wants) > 0 {
+	checkContains(t, result.Stderr+result.Stdout, wants...)
+	if len(wants) > 0 {
 		t.Logf("%s\n%s%s", command, result.Stderr, result.Stdout)
 	}
 	return result.Stdout

@@ -22,9 +22,6 @@ import (
 // its default settings.
 const verifierRetryWindow = 62 * time.Second
 
-// rustStateInvalidQuote is the operational_state of an agent whose quote the verifier rejected.
-const rustStateInvalidQuote = 9
-
 // newRustEnv is like newTestEnv, but requires the Rust agent, and returns only after that agent has
 // passed attestation.
 func newRustEnv(t *testing.T, verifierConfig string) (context.Context, *testEnv) {
@@ -45,14 +42,16 @@ func newRustEnv(t *testing.T, verifierConfig string) (context.Context, *testEnv)
 func TestRenewalsDoNotInterruptAttestation(t *testing.T) {
 	ctx, env := newRustEnv(t, "")
 	for range 3 {
-		before, leaf := env.waitForAttestation(ctx, t, 0), env.agentCertificate(t)
+		before := env.waitForAttestation(ctx, t, 0)
+		leaf := env.agentCertificate(t)
 		env.renew(ctx, t, env.Auth)
 		if renewed := env.agentCertificate(t); string(renewed.RawSubjectPublicKeyInfo) == string(leaf.RawSubjectPublicKeyInfo) {
 			t.Error("the key is the old one")
 		}
 		env.checkAttestationContinues(ctx, t, before.Count)
 	}
-	before, leaf := env.waitForAttestation(ctx, t, 0), env.agentCertificate(t)
+	before := env.waitForAttestation(ctx, t, 0)
+	leaf := env.agentCertificate(t)
 	env.breakNextStart(ctx, t)
 	start := time.Now()
 	must.Get(scenarios.Renew(ctx, env.Auth, 8))(t)
@@ -71,7 +70,7 @@ func (env *testEnv) checkAttestationContinues(ctx context.Context, t *testing.T,
 	t.Helper()
 	start := time.Now()
 	status := env.waitForAgentStatus(ctx, t, verifierRetryWindow, func(s agentStatus) bool {
-		if s.State == stateFailed || s.State == rustStateInvalidQuote {
+		if s.State == stateFailed || s.State == stateInvalidQuote {
 			t.Fatalf("the verifier says %+v", s)
 		}
 		return s.State == stateGetQuote && s.Count > count
@@ -128,6 +127,7 @@ func (env *testEnv) setCertificateTTL(ctx context.Context, t *testing.T, ttl str
 	if secret == nil {
 		t.Fatal(errors.New("no role " + role))
 	}
-	secret.Data["max_ttl"], secret.Data["ttl"] = ttl, ttl
+	secret.Data["max_ttl"] = ttl
+	secret.Data["ttl"] = ttl
 	must.Get(admin.Logical().WriteWithContext(ctx, role, secret.Data))(t)
 }

@@ -37,8 +37,11 @@ func (env *soakEnv) runFault(ctx context.Context, f fault) error {
 		return nil
 	}
 	sleep(ctx, time.Duration(env.random.IntN(1+env.random.IntN(150)))*time.Millisecond)
-	if err := f.inject(ctx); err != nil || f.repair == nil {
+	if err := f.inject(ctx); err != nil {
 		return err
+	}
+	if f.repair == nil {
+		return nil
 	}
 	sleep(ctx, f.duration)
 	return f.repair(ctx)
@@ -54,7 +57,8 @@ func sleep(ctx context.Context, d time.Duration) {
 }
 
 func (env *soakEnv) allFaults() []fault {
-	bao, tpm := env.scenario.World.Bao, env.host.TPM
+	bao := env.scenario.World.Bao
+	tpm := env.host.TPM
 	signalBao := func(s syscall.Signal) func(context.Context) error {
 		return func(context.Context) error { return bao.Process.Signal(s) }
 	}

@@ -60,7 +60,8 @@ func TestSoakRenewalsWithRandomFaults(t *testing.T) {
 	t.Cleanup(cancel)
 	env := newSoakEnv(ctx, t)
 	var reports []report
-	failures, delays := map[string]int{}, map[string]int{}
+	failures := map[string]int{}
+	delays := map[string]int{}
 	for range renewalCount {
 		f := env.randomFault()
 		r := env.renew(ctx, f)
@@ -182,7 +183,8 @@ func (env *soakEnv) renew(ctx context.Context, f fault) report {
 	if _, err := io.WriteString(env.stdin, "renew\n"); err != nil {
 		env.t.Fatal(err)
 	}
-	faultDone, start := make(chan error, 1), time.Now()
+	faultDone := make(chan error, 1)
+	start := time.Now()
 	go func() { faultDone <- env.runFault(ctx, f) }()
 	if !env.reports.Scan() {
 		env.t.Fatalf("the soaker has ended: %v", env.reports.Err())

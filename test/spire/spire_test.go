@@ -128,7 +128,10 @@ func (env *testEnv) startSPIRE(ctx context.Context, renewOutput string) {
 	env.must(err)
 	env.must(server.Await(ctx, func(ctx context.Context) error {
 		bundle, err := env.Auth.Must(ctx, env.binDir+"/spire-server", "bundle", "show", "-socketPath", serverSocket)
-		return errors.Join(err, env.Auth.WriteFile("/run/spire/bundle.pem", []byte(bundle.Stdout), 0o644))
+		if err != nil {
+			return err
+		}
+		return env.Auth.WriteFile("/run/spire/bundle.pem", []byte(bundle.Stdout), 0o644)
 	}))
 	env.agent, err = env.Auth.Start("/run/spire/agent.log", env.binDir+"/spire-agent", "run", "-config", "/run/spire/agent.conf")
 	env.must(err)
