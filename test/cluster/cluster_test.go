@@ -119,7 +119,7 @@ func (cl *testCluster) client(nodes ...*baotest.Node) *bao.Client {
 func (cl *testCluster) mustLogin(h *testHost, role string, nodes ...*baotest.Node) {
 	cl.t.Helper()
 	if _, err := h.authenticate(cl.t.Context(), cl.client(nodes...), role); err != nil {
-		cl.t.Fatalf("%s does not get in: %v", h.name, err)
+		cl.t.Fatalf("%s cannot log in: %v", h.name, err)
 	}
 }
 
@@ -157,6 +157,6 @@ func (cl *testCluster) checkRejected(err error, want attest.Rule, format string,
 	cl.t.Helper()
 	var e *bao.Error
 	if !errors.As(err, &e) || e.Rule != want {
-		cl.t.Errorf(format+": got %v, want the refusal %s", append(args, err, want)...)
+		cl.t.Errorf(format+": got %v, want a rejection by rule %s", append(args, err, want)...)
 	}
 }

@@ -33,13 +33,13 @@ func TestLoginLatencyAfterLeaderKill(t *testing.T) {
 		attempts, err := h.authenticate(t.Context(), cl.client(), roleKnown)
 		must.OK(t, err)
 		latencies = append(latencies, time.Since(electedAt))
-		t.Logf("%s leads %s after the kill, a login works %s later, in conversation %d",
+		t.Logf("%s became leader %s after the kill; a login succeeded %s later, on attempt %d",
 			next.Name, electedAt.Sub(start).Round(time.Millisecond), latencies[len(latencies)-1].Round(time.Millisecond), attempts)
 		must.OK(t, leader.Start(t.Context()))
 	}
 	slices.Sort(latencies)
 	if latencies[1] > time.Second {
-		t.Errorf("a login works %v after there is a leader", latencies)
+		t.Errorf("login latencies after the elections = %v, want a median of at most 1s", latencies)
 	}
 }
 
@@ -59,15 +59,15 @@ func TestStaleLeaderRejectsQuarantinedHost(t *testing.T) {
 	must.OK(t, syscall.Kill(server.PID, syscall.SIGSTOP))
 	newLeader, err := cl.WaitForLeader(t.Context(), start)
 	must.OK(t, err)
-	t.Logf("%s leads %s after the stop", newLeader.Name, since(start))
+	t.Logf("%s became leader %s after SIGSTOP", newLeader.Name, since(start))
 	cl.quarantine(newLeader, h.name)
 	must.OK(t, syscall.Kill(server.PID, syscall.SIGCONT))
 
 	resumedAt := time.Now()
 	err = cl.login(h, roleKnown, c, oldLeader)
-	t.Logf("%s answers %s after it goes on: %v", oldLeader.Name, since(resumedAt), err)
+	t.Logf("%s responded %s after SIGCONT: %v", oldLeader.Name, since(resumedAt), err)
 	cl.checkEventuallyRejected(h, resumedAt)
-	cl.checkRejected(cl.login(h, roleKnown, c, newLeader), attest.RuleChallenge, "challenge of the leader that was, on %s", newLeader.Name)
+	cl.checkRejected(cl.login(h, roleKnown, c, newLeader), attest.RuleChallenge, "challenge from the previous leader, on %s", newLeader.Name)
 }
 
 // checkEventuallyRejected waits until every node rejects the quarantined host, and then checks that
@@ -79,17 +79,17 @@ func (cl *testCluster) checkEventuallyRejected(h *testHost, start time.Time) {
 		for {
 			_, err := h.authenticate(cl.t.Context(), client, roleKnown)
 			if err != nil {
-				cl.checkRejected(err, ruleQuarantined, "asked on %s", n.Name)
+				cl.checkRejected(err, ruleQuarantined, "login on %s", n.Name)
 				break
 			}
 			if time.Since(start) > 30*time.Second {
-				cl.t.Fatalf("%s still lets the host in", n.Name)
+				cl.t.Fatalf("%s still accepts the host", n.Name)
 			}
 		}
-		cl.t.Logf("%s refuses after %s", n.Name, since(start))
+		cl.t.Logf("%s rejects the host after %s", n.Name, since(start))
 	}
 	for _, n := range cl.Nodes {
 		_, err := h.authenticate(cl.t.Context(), cl.client(n), roleKnown)
-		cl.checkRejected(err, ruleQuarantined, "asked again on %s", n.Name)
+		cl.checkRejected(err, ruleQuarantined, "second login on %s", n.Name)
 	}
 }

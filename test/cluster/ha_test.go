@@ -23,7 +23,7 @@ func TestThreeNodeCluster(t *testing.T) {
 	t.Run("any node for challenge and login", func(t *testing.T) { cl.withT(t).testAllNodePairs(spire) })
 	t.Run("handled once, by the leader", func(t *testing.T) { cl.withT(t).testStandbyForwardsToLeader(spire) })
 	t.Run("one challenge on three nodes at once", func(t *testing.T) { cl.withT(t).testChallengeIsSingleUse(spire) })
-	t.Run("shut out on all nodes", func(t *testing.T) { cl.withT(t).testQuarantineOnAllNodes() })
+	t.Run("quarantine applies on all nodes", func(t *testing.T) { cl.withT(t).testQuarantineOnAllNodes() })
 	t.Run("plugin killed", func(t *testing.T) { cl.withT(t).testPluginKilled(spire) })
 	t.Run("leader stopped", func(t *testing.T) { cl.withT(t).testLeaderFailover(spire, (*baotest.Node).Stop) })
 	t.Run("leader killed", func(t *testing.T) { cl.withT(t).testLeaderFailover(spire, (*baotest.Node).Kill) })
@@ -146,9 +146,9 @@ func (cl *testCluster) testQuarantineOnAllNodes() {
 		}
 		cl.quarantine(via, h.name)
 		for _, n := range cl.Nodes {
-			cl.checkRejected(cl.login(h, roleKnown, challenges[n], n), ruleQuarantined, "shut by %s, challenge of before, login on %s", via.Name, n.Name)
+			cl.checkRejected(cl.login(h, roleKnown, challenges[n], n), ruleQuarantined, "quarantined through %s, earlier challenge, login on %s", via.Name, n.Name)
 			_, err := h.authenticate(cl.t.Context(), cl.client(n), roleKnown)
-			cl.checkRejected(err, ruleQuarantined, "shut by %s, asked on %s", via.Name, n.Name)
+			cl.checkRejected(err, ruleQuarantined, "quarantined through %s, new login on %s", via.Name, n.Name)
 		}
 	}
 }
@@ -162,7 +162,7 @@ func (cl *testCluster) testPluginKilled(h *testHost) {
 	must.OK(cl.t, err)
 	must.OK(cl.t, leader.KillPlugins())
 	cl.mustLogin(h, roleKnown)
-	cl.checkRejected(cl.login(h, roleKnown, c, leader), attest.RuleChallenge, "challenge of the process that is gone")
+	cl.checkRejected(cl.login(h, roleKnown, c, leader), attest.RuleChallenge, "challenge from the killed plugin process")
 	after, err := leader.Plugins()
 	must.OK(cl.t, err)
 	if len(before) != 1 || len(after) != 1 || before[0].PID == after[0].PID {
@@ -184,7 +184,7 @@ func (cl *testCluster) testLeaderFailover(h *testHost, stop func(*baotest.Node) 
 	retryErr := make(chan error, 1)
 	go func() {
 		if h.login(ctx, client, c, roleKnown, node) == nil {
-			cl.t.Error("a login with the challenge of a leader that is gone")
+			cl.t.Error("a login succeeded with a challenge from the stopped leader")
 		}
 		_, err := h.authenticate(ctx, client, roleKnown)
 		retryErr <- err
@@ -192,16 +192,16 @@ func (cl *testCluster) testLeaderFailover(h *testHost, stop func(*baotest.Node) 
 	next, err := cl.WaitForLeader(ctx, start)
 	must.OK(cl.t, err)
 	electedAt := time.Now()
-	cl.t.Logf("%s leads %s after %s ended", next.Name, since(start), leader.Name)
+	cl.t.Logf("%s became leader %s after %s stopped", next.Name, since(start), leader.Name)
 	attempts, err := h.authenticate(ctx, cl.client(), roleKnown)
 	if err != nil || attempts != 1 {
-		cl.t.Errorf("with a leader, %d conversations: %v", attempts, err)
+		cl.t.Errorf("the login after the election took %d attempts, want 1: %v", attempts, err)
 	}
-	cl.t.Logf("a login works %s later", since(electedAt))
+	cl.t.Logf("a login succeeded %s later", since(electedAt))
 	if err := <-retryErr; err != nil {
-		cl.t.Errorf("a host that starts over does not get in: %v", err)
+		cl.t.Errorf("the host cannot log in after starting over: %v", err)
 	}
-	cl.t.Logf("the host that had a challenge is in %s after the end", since(start))
+	cl.t.Logf("the host with the pending challenge logged in %s after the leader stopped", since(start))
 	must.OK(cl.t, leader.Start(ctx))
 }
 
@@ -230,7 +230,7 @@ func (cl *testCluster) testLeaderStepDown(h *testHost) {
 	leader, err := next.StepDown(ctx)
 	must.OK(cl.t, err)
 	if leader != first {
-		cl.t.Fatalf("%s leads, want %s again", leader.Name, first.Name)
+		cl.t.Fatalf("the leader is %s, want %s again", leader.Name, first.Name)
 	}
 	must.OK(cl.t, third.Start(ctx))
 	cl.checkChallengesInvalid(h, used, unused)

@@ -40,23 +40,23 @@ func TestSingleNode(t *testing.T) {
 	after, _, err := n.RaftIndex(ctx)
 	must.OK(t, err)
 	if appliesAfter, err := n.RaftApplies(ctx); err != nil || appliesAfter < applies+2 || after < before+2 {
-		t.Errorf("a host and its pin are written by %d applies, %d entries: %v", appliesAfter-applies, after-before, err)
+		t.Errorf("writing a host and pinning its AK took %d Raft applies and %d entries, want at least 2 each: %v", appliesAfter-applies, after-before, err)
 	}
 	cl.checkProcessRSS(n)
 
 	must.OK(t, n.Kill())
 	if leftover, err := n.Plugins(); err != nil || len(leftover) != 0 || n.Running() {
-		t.Errorf("after the kill there are the plugins %v: %v", leftover, err)
+		t.Errorf("plugin processes after the kill: %v, %v", leftover, err)
 	}
 	if _, err := cluster.Leader(ctx); err == nil {
-		t.Error("a killed node leads")
+		t.Error("a killed node is reported as the leader")
 	}
 	must.OK(t, n.Start(ctx))
 	cl.mustLogin(h, roleKnown)
 
 	must.OK(t, cluster.Close())
 	if leftover, err := n.Plugins(); err != nil || len(leftover) != 0 || n.Running() {
-		t.Errorf("after Close there are the plugins %v: %v", leftover, err)
+		t.Errorf("plugin processes after Close: %v, %v", leftover, err)
 	}
 	if leftover, err := os.ReadDir(parent); err != nil || len(leftover) != 0 {
 		t.Errorf("Close leaves %v: %v", leftover, err)
@@ -74,7 +74,7 @@ func (cl *testCluster) checkProcessRSS(n *baotest.Node) {
 	}
 	for _, p := range append(processes, server) {
 		if rss, err := p.RSS(); err != nil || rss < 1<<20 {
-			cl.t.Errorf("%s has %d bytes: %v", p.Program, rss, err)
+			cl.t.Errorf("%s has an RSS of %d bytes: %v", p.Program, rss, err)
 		}
 	}
 }
@@ -93,7 +93,7 @@ func TestFailedClusterStartCleansUp(t *testing.T) {
 	} {
 		c, err := baotest.Start(t.Context(), config)
 		if err == nil {
-			t.Errorf("%s: a cluster starts", name)
+			t.Errorf("%s: the cluster started, want an error", name)
 			must.OK(t, c.Close())
 		}
 		if name == "log_level" && !strings.Contains(err.Error(), "loud") {

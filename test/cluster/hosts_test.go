@@ -67,7 +67,7 @@ func (h *testHost) login(ctx context.Context, client *bao.Client, c *attest.Chal
 	}
 	session, err := client.Login(ctx, node, *request)
 	if err == nil && session.Host != h.name {
-		err = errors.New(h.name + " got in as " + session.Host)
+		err = errors.New(h.name + " logged in as " + session.Host)
 	}
 	return err
 }

@@ -62,7 +62,7 @@ func startCluster(t *testing.T, config baotest.Config) *baotest.Cluster {
 	t.Cleanup(func() {
 		for _, n := range c.Nodes {
 			if text, err := os.ReadFile(n.LogFile()); err == nil && t.Failed() {
-				t.Logf("%s says at last:\n%s", n.Name, text[max(0, len(text)-4000):])
+				t.Logf("end of the log of %s:\n%s", n.Name, text[max(0, len(text)-4000):])
 			}
 		}
 		must.OK(t, c.Close())

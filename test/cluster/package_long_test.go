@@ -199,7 +199,7 @@ func (cl *testCluster) runPrintedCommands(output string) error {
 	}
 	commands := regexp.MustCompile(`(?m)^ +(bao (plugin|auth tune) .*)$`).FindAllStringSubmatch(output, -1)
 	if len(commands) != 3 {
-		return fmt.Errorf("the package does not say what to do next: %s", output)
+		return fmt.Errorf("the package did not print the three upgrade commands: %s", output)
 	}
 	for _, command := range commands {
 		shell := exec.CommandContext(cl.t.Context(), "sh", "-c", command[1])

@@ -44,9 +44,9 @@ func (cl *testCluster) whileLoggingIn(h *testHost, retryTimeout time.Duration, c
 	<-done
 	must.OK(cl.t, changeErr)
 	if err != nil {
-		cl.t.Fatalf("after %d logins, %d of them in the second conversation: %v", count, retries, err)
+		cl.t.Fatalf("after %d logins, %d of them on the second attempt: %v", count, retries, err)
 	}
-	cl.t.Logf("%d logins, %d of them in the second conversation", count, retries)
+	cl.t.Logf("%d logins, %d of them on the second attempt", count, retries)
 }
 
 // loginLoop logs h in repeatedly until done is closed, and then once more. It returns the number of
@@ -94,7 +94,7 @@ func checkPluginVersion(ctx context.Context, n *baotest.Node, version, program s
 		return err
 	}
 	if got := mounts["tpm/"].RunningVersion; got != version {
-		return fmt.Errorf("%s says it runs %s, want %s", n.Name, got, version)
+		return fmt.Errorf("%s reports version %s, want %s", n.Name, got, version)
 	}
 	processes, err := n.Plugins()
 	if err == nil && (len(processes) != 1 || processes[0].Program != program) {

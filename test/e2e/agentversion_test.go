@@ -26,12 +26,12 @@ func TestRenewalRejectsOldKeylimeAgent(t *testing.T) {
 	for _, tc := range []struct {
 		name, versions, declared, wantError string
 	}{
-		{"0.2.8 answers", "2.2", "", errOldVersion},
-		{"0.2.8 answers, another is declared", "2.2", "0.2.9", errOldVersion},
+		{"0.2.8 is running", "2.2", "", errOldVersion},
+		{"0.2.8 is running, 0.2.9 is declared", "2.2", "0.2.9", errOldVersion},
 		{"0.2.8 is declared, mTLS is on", "mtls", "0.2.8", errOldVersion},
 		{"unknown, mTLS is on", "mtls", "", errUnknownVersion},
-		{"answers without a number", "none", "", errOldVersion},
-		{"does not run", "", "", errUnknownVersion},
+		{"agent reports no version", "none", "", errOldVersion},
+		{"agent is not running", "", "", errUnknownVersion},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			h.setAgentVersion(t, tc.declared)
@@ -41,7 +41,7 @@ func TestRenewalRejectsOldKeylimeAgent(t *testing.T) {
 			h.checkUntouched(ctx, t, before, process)
 		})
 	}
-	t.Run("0.2.9 answers", func(t *testing.T) {
+	t.Run("0.2.9 is running", func(t *testing.T) {
 		h.setAgentVersion(t, "")
 		process := h.startFakeAgent(ctx, t, "2.1,2.2,2.3,2.4,2.5")
 		renew(ctx, t, h.Host, 0)
@@ -49,7 +49,7 @@ func TestRenewalRejectsOldKeylimeAgent(t *testing.T) {
 		select {
 		case <-process.Ended():
 		default:
-			t.Error("the agent of before runs still")
+			t.Error("the previous Keylime agent process is still running")
 		}
 	})
 }
@@ -121,14 +121,14 @@ func (h *testHost) checkUntouched(ctx context.Context, t *testing.T, before file
 	}
 	checkUnchanged(t, before, after)
 	if leftover := must.Get(h.Must(ctx, "find", "/var/lib/omen-agent/keylime", "-mindepth", "1"))(t); leftover.Stdout != "" {
-		t.Errorf("left: %s", leftover.Stdout)
+		t.Errorf("unexpected files: %s", leftover.Stdout)
 	}
 	if process == nil {
 		return
 	}
 	select {
 	case <-process.Ended():
-		t.Error("the agent was ended")
+		t.Error("the Keylime agent was stopped")
 	default:
 	}
 }
@@ -150,7 +150,7 @@ func TestFakeKeylimeAgentServesVersion(t *testing.T) {
 			body := must.Get(io.ReadAll(response.Body))(t)
 			must.OK(t, response.Body.Close())
 			if !strings.Contains(string(body), want) {
-				t.Errorf("%s does not hold %s", body, want)
+				t.Errorf("%s does not contain %s", body, want)
 			}
 		})
 	}

@@ -73,11 +73,11 @@ func (d *retryingDaemon) stopAndCheck(ctx context.Context, t *testing.T) {
 	requests := len(d.requestedPaths())
 	elapsed := time.Since(d.startedAt)
 	if code := d.daemon.terminate(ctx, t); code != 0 {
-		t.Errorf("%s: after TERM the exit code is %d", d.name, code)
+		t.Errorf("%s: exit code after SIGTERM = %d, want 0", d.name, code)
 	}
 	if requests == 0 || requests > d.maxRequests(elapsed) {
 		log, err := d.host.ReadFile(daemonLog)
-		t.Errorf("%s: %d requests in %s, at most %d are wanted: %v; %s %v", d.name, requests, elapsed, d.maxRequests(elapsed), d.requestedPaths(), log, err)
+		t.Errorf("%s: %d requests in %s, want at most %d: %v; %s %v", d.name, requests, elapsed, d.maxRequests(elapsed), d.requestedPaths(), log, err)
 	}
 }
 
@@ -145,9 +145,9 @@ func TestRenewalFailsWhileServerIsUnavailable(t *testing.T) {
 	cases := []*slowFailureCase{
 		newCase("fails", failingServer.address, failureCase{name: "5xx", wantCode: 4, wantStep: "challenge", wantError: "failing (HTTP 500)", wantHint: "its log has the reason"}),
 		newCase("redirects", redirectingServer.address, failureCase{name: "redirect", wantCode: 4, wantStep: "challenge", wantError: "redirect (HTTP 307)", wantHint: redirectHint}),
-		newCase("late", signRedirectServer.address, failureCase{name: "redirect of the request for a certificate", wantCode: 6, wantStep: "sign agent", wantError: "redirect (HTTP 307)", wantHint: redirectHint}),
+		newCase("late", signRedirectServer.address, failureCase{name: "redirect of the sign request", wantCode: 6, wantStep: "sign agent", wantError: "redirect (HTTP 307)", wantHint: redirectHint}),
 		newCase("refuses", "https://spire.funlab.casa:1", failureCase{
-			name: "nobody listens", wantCode: 4, wantStep: "challenge", wantError: "unreachable: dial tcp 10.10.2.62:1: connect: connection refused", wantHint: "check the address",
+			name: "connection refused", wantCode: 4, wantStep: "challenge", wantError: "unreachable: dial tcp 10.10.2.62:1: connect: connection refused", wantHint: "check the address",
 		}),
 	}
 	sealedCase := newCase("sealed", testnet.BaoAddress, failureCase{name: "sealed", wantCode: 4, wantStep: "challenge", wantError: "sealed (HTTP 503)", wantHint: "unseal that OpenBao node"})
@@ -184,5 +184,5 @@ func (f *fakeServer) checkRequested(match func(path string) bool) error {
 			return nil
 		}
 	}
-	return errors.New("not asked yet")
+	return errors.New("no matching request yet")
 }

@@ -29,29 +29,29 @@ type failureCase struct {
 var badInputCases = []failureCase{
 	{"configuration with an unknown key", withConfigChange(`role      = "keylime"`, "role = \"keylime\"\nskip_verify = true"),
 		2, "/etc/omen-agent/agent.toml:6", `unknown key "openbao.skip_verify"`, "remove the line"},
-	{"configuration that is no TOML", withConfigChange("[pki]", "[pki"),
+	{"configuration is not valid TOML", withConfigChange("[pki]", "[pki"),
 		2, "/etc/omen-agent/agent.toml:12", "expected", "the format is TOML"},
-	{"configuration that others can write", withShellCommand("chmod 0666 /etc/omen-agent/agent.toml", "chmod 0644 /etc/omen-agent/agent.toml"),
+	{"configuration is world-writable", withShellCommand("chmod 0666 /etc/omen-agent/agent.toml", "chmod 0644 /etc/omen-agent/agent.toml"),
 		2, testnet.AgentConfig, "can be written by other users than root", "chmod go-w"},
-	{"file that is not there", withConfigChange(testnet.AnchorFile, "/etc/omen-agent/absent.pem"),
+	{"anchor file missing", withConfigChange(testnet.AnchorFile, "/etc/omen-agent/absent.pem"),
 		2, "/etc/omen-agent/agent.toml:13", "/etc/omen-agent/absent.pem: no such file", "name a PEM file with the trusted root certificate"},
 	{"TPM absent", withConfigChange("unix:/", "unix:/absent/"),
 		5, "tpm", "no TPM found", "check device in [tpm]"},
-	{"TPM node absent", withConfigChange(`device    = "unix:`, `device    = "/dev/tpmrm7" # "`),
+	{"TPM device node missing", withConfigChange(`device    = "unix:`, `device    = "/dev/tpmrm7" # "`),
 		5, "tpm", "open TPM /dev/tpmrm7: no TPM found", "check device in [tpm]"},
 	{"TPM busy", holdTPMLock,
 		5, "tpm", "the TPM is in use by another program", "another program uses the TPM"},
-	{"CA of OpenBao unknown", useWrongBaoCA,
+	{"OpenBao's CA is not trusted", useWrongBaoCA,
 		4, "challenge", "unknown-ca", "which is not trusted"},
-	{"OpenBao's certificate for another name", withConfigChange("auth_path =", "tls_server_name = \"other.funlab.casa\"\nauth_path ="),
+	{"OpenBao's certificate has a different name", withConfigChange("auth_path =", "tls_server_name = \"other.funlab.casa\"\nauth_path ="),
 		4, "challenge", "bad-certificate", "tls_server_name"},
 	{"host not enrolled", deleteEnrolment,
 		3, "login", "refused: host-unknown (HTTP 403)", "enrol this host: bao write auth/tpm/host/<name>"},
-	{"role that is not there", withConfigChange(`"keylime"`, `"absent"`),
+	{"auth role missing", withConfigChange(`"keylime"`, `"absent"`),
 		3, "challenge", "refused: role (HTTP 403)", "the role in agent.toml does not exist"},
-	{"auth method that is not there", withConfigChange(`"auth/tpm"`, `"auth/absent"`),
+	{"auth method missing", withConfigChange(`"auth/tpm"`, `"auth/absent"`),
 		3, "challenge", "denied (HTTP 403)", "check that the auth method is mounted at auth_path"},
-	{"audience that the server does not have", withConfigChange(testnet.BaoAddress+`"]`, "https://"+testnet.SpireIP+":8200\"]\ntls_server_name = \"spire.funlab.casa\""),
+	{"audience not accepted by the server", withConfigChange(testnet.BaoAddress+`"]`, "https://"+testnet.SpireIP+":8200\"]\ntls_server_name = \"spire.funlab.casa\""),
 		3, "login", "refused: audience (HTTP 403)", "add the address, namespace and mount"},
 	{"host policy missing", deleteHostPolicy,
 		6, "sign verifier", "denied (HTTP 403)", "the host's policy omen-host-<host> must allow update"},
@@ -59,17 +59,17 @@ var badInputCases = []failureCase{
 		6, "sign verifier", "denied (HTTP 403)", "the host's policy"},
 	{"name that the PKI role does not allow", withConfigChange(`common_name = "`, `common_name = "x.`),
 		6, "sign verifier", "rejected (HTTP 400): common name x.bad.keylime.funlab.casa not allowed", "the PKI role <host>.<usage>"},
-	{"PKI role that is not there", deletePKIRole,
+	{"PKI role missing", deletePKIRole,
 		6, "sign verifier", "rejected (HTTP 400): unknown role: bad.server", "the PKI role <host>.<usage> must exist"},
-	{"reply with a further usage", withRoleChange(map[string]any{"client_flag": true}),
+	{"certificate has an extra usage", withRoleChange(map[string]any{"client_flag": true}),
 		6, "check verifier", "rule usage: the extended key usage is not exactly serverAuth", "correct the PKI role"},
-	{"reply with other names", withRoleChange(map[string]any{"use_csr_sans": false}),
+	{"certificate has different names", withRoleChange(map[string]any{"use_csr_sans": false}),
 		6, "check verifier", "rule name", "correct the PKI role"},
-	{"reply for longer than asked", withRoleChange(map[string]any{"not_before_duration": "3600s"}),
+	{"certificate lifetime exceeds the request", withRoleChange(map[string]any{"not_before_duration": "3600s"}),
 		6, "check verifier", "rule validity: the lifetime is 25h0m0s, requested was 24h0m0s", "not_before_duration"},
 	{"root expired", useExpiredRoot,
 		6, "check verifier", "rule issuer-expired", "replace the expired CA of the PKI mount"},
-	{"anchor that is another root", useWrongAnchor,
+	{"anchor is a different root", useWrongAnchor,
 		6, "check verifier", "rule chain", "copy the root certificate of the PKI mount"},
 	{"disk full", fillStateDisk,
 		7, "install", "no space left on device", "free some space"},
@@ -77,11 +77,11 @@ var badInputCases = []failureCase{
 		7, "install", "read-only file system", "writable"},
 	{"service user missing", deleteKeylimeUser,
 		7, "install", "certificate verifier: missing service user", "useradd --system keylime"},
-	{"drop-in that overrides ours", addOverridingDropIn,
+	{"drop-in overrides the managed settings", addOverridingDropIn,
 		7, "install", "/etc/keylime/verifier.conf.d/90-site.conf: server_cert: setting is overridden", "take the setting out of that file"},
-	{"main file missing", withShellCommand("mv /etc/keylime/verifier.conf /run/verifier.conf", "mv /run/verifier.conf /etc/keylime/verifier.conf"),
+	{"Keylime configuration file missing", withShellCommand("mv /etc/keylime/verifier.conf /run/verifier.conf", "mv /run/verifier.conf /etc/keylime/verifier.conf"),
 		7, "install", "verifier.conf: main configuration file is missing", "keylime_upgrade_config"},
-	{"second omen-agent at work", holdInstallLock,
+	{"another omen-agent holds the lock", holdInstallLock,
 		7, "install", "another omen-agent is installing", "wait for it"},
 }
 
@@ -119,11 +119,11 @@ func TestFailedRenewalKeepsInstalledCertificate(t *testing.T) {
 	before := currentGeneration(t, h.Host)
 	enableLegacyTimer(ctx, t, h)
 	if output := runAgent(ctx, t, h.Host, "status").Stdout; !strings.Contains(strings.Join(strings.Fields(output), " "), "systemctl disable --now renew-keylime-certs.timer") {
-		t.Errorf("status does not name the timer of before:\n%s", output)
+		t.Errorf("status does not mention the legacy timer:\n%s", output)
 	}
 	renew(ctx, t, h.Host, 0)
 	if currentGeneration(t, h.Host) == before {
-		t.Error("after all that, a renewal changes nothing")
+		t.Error("the final renewal did not create a new generation")
 	}
 	h.checkServesInstalled(ctx, t)
 }
@@ -143,17 +143,17 @@ func (c failureCase) renewAndCheck(ctx context.Context, t *testing.T, h *testHos
 func (c failureCase) checkResult(t *testing.T, result testnet.Result) {
 	t.Helper()
 	if result.Code != c.wantCode {
-		t.Errorf("exit code %d, not %d", result.Code, c.wantCode)
+		t.Errorf("exit code = %d, want %d", result.Code, c.wantCode)
 	}
 	message := lineWithPrefix(result.Stderr, "omen-agent: error: ")
 	if !strings.HasPrefix(message, c.wantStep+": ") || !strings.Contains(message, c.wantError) {
-		t.Errorf("the error is %q; wanted is %s: … %q", message, c.wantStep, c.wantError)
+		t.Errorf("error = %q, want step %s and substring %q", message, c.wantStep, c.wantError)
 	}
 	if hint := lineWithPrefix(result.Stderr, "omen-agent: hint: "); !strings.Contains(hint, c.wantHint) {
-		t.Errorf("the hint is %q; wanted is %q", hint, c.wantHint)
+		t.Errorf("hint = %q, want substring %q", hint, c.wantHint)
 	}
 	if t.Failed() {
-		t.Logf("omen-agent says:\n%s", result.Stderr)
+		t.Logf("omen-agent stderr:\n%s", result.Stderr)
 	}
 }
 

@@ -109,11 +109,11 @@ func TestRenewalFailsOnMalformedResponse(t *testing.T) {
 		failureCase
 		handler http.HandlerFunc
 	}{
-		{failureCase{name: "page to the challenge", wantCode: 4, wantStep: "challenge", wantError: "garbage", wantHint: hint}, respondHTML},
-		{failureCase{name: "endless answer", wantCode: 4, wantStep: "challenge", wantError: "the answer is longer than", wantHint: hint}, respondOversized},
-		{failureCase{name: "empty answer", wantCode: 4, wantStep: "challenge", wantError: "garbage", wantHint: hint}, respondEmptyData},
-		{failureCase{name: "page to the request for a certificate", wantCode: 6, wantStep: "sign agent", wantError: "garbage", wantHint: hint}, env.proxyExceptSign(t, respondHTML)},
-		{failureCase{name: "no certificate in the reply", wantCode: 6, wantStep: "sign agent", wantError: "the answer has no certificate", wantHint: hint}, env.proxyExceptSign(t, respondEmptyData)},
+		{failureCase{name: "HTML response to the challenge request", wantCode: 4, wantStep: "challenge", wantError: "garbage", wantHint: hint}, respondHTML},
+		{failureCase{name: "oversized response", wantCode: 4, wantStep: "challenge", wantError: "the answer is longer than", wantHint: hint}, respondOversized},
+		{failureCase{name: "empty response", wantCode: 4, wantStep: "challenge", wantError: "garbage", wantHint: hint}, respondEmptyData},
+		{failureCase{name: "HTML response to the sign request", wantCode: 6, wantStep: "sign agent", wantError: "garbage", wantHint: hint}, env.proxyExceptSign(t, respondHTML)},
+		{failureCase{name: "no certificate in the response", wantCode: 6, wantStep: "sign agent", wantError: "the answer has no certificate", wantHint: hint}, env.proxyExceptSign(t, respondEmptyData)},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			f := env.startFakeServer(ctx, t, tc.handler)
@@ -121,7 +121,7 @@ func TestRenewalFailsOnMalformedResponse(t *testing.T) {
 			h.changeConfig(t, testnet.BaoAddress, f.address)
 			tc.renewAndCheck(ctx, t, h)
 			if len(f.requestedPaths()) == 0 {
-				t.Error("the server was not asked at all")
+				t.Error("the server received no request")
 			}
 		})
 	}
@@ -139,7 +139,7 @@ func TestUnknownCAHintShowsFingerprint(t *testing.T) {
 	fingerprint := strings.ReplaceAll(fmt.Sprintf("% X", sha256.Sum256(served.Raw)), " ", ":")
 	for _, want := range []string{fingerprint, served.Issuer.String(), testnet.BaoCAFile} {
 		if hint := lineWithPrefix(result.Stderr, "omen-agent: hint: "); !strings.Contains(hint, want) {
-			t.Errorf("the hint does not hold %q:\n%s", want, hint)
+			t.Errorf("the hint does not contain %q:\n%s", want, hint)
 		}
 	}
 }

@@ -31,7 +31,7 @@ func TestKeylimeAcceptsOnlyClientCertificates(t *testing.T) {
 	}
 	serverCert := must.Get(env.issueServerCertFromClientCA(ctx))(t)
 	for _, endpoint := range env.Endpoints() {
-		t.Run("server certificate of the clients' CA at "+endpoint.Name, func(t *testing.T) {
+		t.Run("server certificate from the client CA at "+endpoint.Name, func(t *testing.T) {
 			t.Log(must.Get(env.World.Refuses(ctx, serverCert, endpoint.Address))(t))
 		})
 	}
@@ -55,7 +55,7 @@ func TestKeylimeAcceptsOnlyClientCertificates(t *testing.T) {
 	for _, url := range []string{":8881/v2.6/agents/", ":8891/v2.6/agents/"} {
 		wantStatus, body, err := env.World.AsClient(ctx, tls.Certificate{}, "https://"+testnet.SpireIP+url)
 		if err == nil && wantStatus < 400 {
-			t.Errorf("nobody at %s: status %d: %s", url, wantStatus, body)
+			t.Errorf("request without a client certificate to %s: status %d: %s", url, wantStatus, body)
 		}
 	}
 }

@@ -38,13 +38,13 @@ func TestDaemonRenewsAfterDiskIsCloned(t *testing.T) {
 	waitForLog(ctx, t, h.Host, `cause="the certificates were renewed with another TPM`)
 	waitForLog(ctx, t, h.Host, "msg=renewed host=copy generation=2")
 	if code := d.terminate(ctx, t); code != 0 {
-		t.Errorf("after TERM the exit code is %d", code)
+		t.Errorf("exit code after SIGTERM = %d, want 0", code)
 	}
 	h.checkServesInstalled(ctx, t)
 	d = startDaemon(ctx, t, h.Host)
 	waitForLog(ctx, t, h.Host, `msg="certificates valid until `)
 	d.terminate(ctx, t)
 	if err := h.Said("renewing early"); err == nil {
-		t.Error("it renews again")
+		t.Error("the restarted daemon renewed again")
 	}
 }

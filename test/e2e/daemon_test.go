@@ -58,7 +58,7 @@ func TestDaemonRenewsOnlyWhenDue(t *testing.T) {
 	waitForLog(ctx, t, h.Host, "msg=renewed host=run generation=1")
 	h.checkServesInstalled(ctx, t)
 	if code := d.terminate(ctx, t); code != 0 {
-		t.Errorf("after TERM the exit code is %d", code)
+		t.Errorf("exit code after SIGTERM = %d, want 0", code)
 	}
 	leaf := h.servedCertificate(ctx, t)
 	loginsBefore := env.countLogins(t, "run")
@@ -69,10 +69,10 @@ func TestDaemonRenewsOnlyWhenDue(t *testing.T) {
 	d = startDaemon(ctx, t, h.Host)
 	waitForLog(ctx, t, h.Host, `msg="certificates valid until `)
 	if code := d.terminate(ctx, t); code != 0 {
-		t.Errorf("after TERM the exit code is %d", code)
+		t.Errorf("exit code after SIGTERM = %d, want 0", code)
 	}
 	if got := currentGeneration(t, h.Host); got != "gen-000001" || env.countLogins(t, "run") != loginsBefore {
-		t.Errorf("nothing was due, and now %s is current after %d logins", got, env.countLogins(t, "run"))
+		t.Errorf("no renewal was due, but the current generation is %s after %d logins", got, env.countLogins(t, "run"))
 	}
 	h.checkServes(ctx, t, leaf)
 	leaf = h.checkConfigReload(ctx, t)
@@ -85,7 +85,7 @@ func TestDaemonRenewsOnlyWhenDue(t *testing.T) {
 	waitForLog(ctx, t, h.Host, `remedy="OpenBao does not accept the boot state of this machine`)
 	h.checkAlarmSentOnce(ctx, t, d)
 	if code := d.terminate(ctx, t); code != 0 {
-		t.Errorf("after TERM the exit code is %d", code)
+		t.Errorf("exit code after SIGTERM = %d, want 0", code)
 	}
 	h.checkServes(ctx, t, leaf)
 }
@@ -102,13 +102,13 @@ func (h *testHost) checkAlarmSentOnce(ctx context.Context, t *testing.T, d *daem
 		must.OK(t, wait.Poll(ctx, func(context.Context) error {
 			text, err := h.ReadFile(daemonLog)
 			if err == nil && strings.Count(string(text), reloaded) == before {
-				err = errors.New("the configuration is not read")
+				err = errors.New("the configuration has not been reloaded yet")
 			}
 			return err
 		}))
 	}
 	if text := string(must.Get(h.ReadFile(daemonLog))(t)); strings.Count(text, alarm) != 1 {
-		t.Errorf("told %d times:\n%s", strings.Count(text, alarm), text)
+		t.Errorf("the alarm was sent %d times, want once:\n%s", strings.Count(text, alarm), text)
 	}
 }
 
@@ -124,7 +124,7 @@ func (h *testHost) checkConfigReload(ctx context.Context, t *testing.T) *x509.Ce
 	waitForLog(ctx, t, h.Host, "cannot use the new configuration; keeping the old one")
 	fewerNames := bytes.Replace(validConfig, []byte(`"localhost"`), nil, 1)
 	if bytes.Equal(validConfig, fewerNames) {
-		t.Fatalf("no names to leave out of:\n%s", validConfig)
+		t.Fatalf("agent.toml has no DNS name to remove:\n%s", validConfig)
 	}
 	must.OK(t, h.WriteFile(testnet.AgentConfig, fewerNames, 0o644))
 	d.signal(ctx, t, "HUP")
@@ -133,10 +133,10 @@ func (h *testHost) checkConfigReload(ctx context.Context, t *testing.T) *x509.Ce
 	h.checkServesInstalled(ctx, t)
 	leaf := h.servedCertificate(ctx, t)
 	if slices.Contains(leaf.DNSNames, "localhost") {
-		t.Errorf("names are %v", leaf.DNSNames)
+		t.Errorf("DNS names = %v, want no localhost", leaf.DNSNames)
 	}
 	if code := d.terminate(ctx, t); code != 0 {
-		t.Errorf("after TERM the exit code is %d", code)
+		t.Errorf("exit code after SIGTERM = %d, want 0", code)
 	}
 	return leaf
 }
@@ -196,14 +196,14 @@ func TestStatusAndVerify(t *testing.T) {
 	want := map[string]int{"status": 0, "verify": 8}
 	for command, code := range want {
 		if got := runAgent(ctx, t, h.Host, command); got.Code != code || !strings.Contains(got.Stdout+got.Stderr, "not installed") {
-			t.Errorf("before the first renewal %s says, with code %d:\n%s%s", command, got.Code, got.Stdout, got.Stderr)
+			t.Errorf("before the first renewal, %s exited with code %d:\n%s%s", command, got.Code, got.Stdout, got.Stderr)
 		}
 	}
 	renew(ctx, t, h.Host, 0)
 	leaf := must.Get(h.Installed("agent"))(t)
 	h.checkStatus(ctx, t, leaf.NotAfter)
 	if got := runAgent(ctx, t, h.Host, "verify"); got.Code != 0 || strings.Contains(got.Stdout, "WRONG") || strings.Count(got.Stdout, "ok  ") < 4 {
-		t.Errorf("all is well, and verify says, with code %d:\n%s%s", got.Code, got.Stdout, got.Stderr)
+		t.Errorf("on a healthy host, verify exited with code %d:\n%s%s", got.Code, got.Stdout, got.Stderr)
 	}
 
 	h.stopService(ctx, t)
@@ -212,14 +212,14 @@ func TestStatusAndVerify(t *testing.T) {
 	failureCase{wantCode: 8, wantStep: "probe agent", wantError: "a service does not present what is installed"}.checkResult(t, got)
 	rows := strings.Join(strings.Fields(got.Stdout), " ")
 	if !strings.Contains(rows, "WRONG agent installed certificate is served") || !strings.Contains(rows, "ok agent installed valid until") {
-		t.Errorf("verify says:\n%s", got.Stdout)
+		t.Errorf("unexpected verify output:\n%s", got.Stdout)
 	}
 	checkUnchanged(t, before, snapshotInstallDirs(t, h.Host))
 	h.checkStatus(ctx, t, leaf.NotAfter)
 
 	renew(ctx, t, h.Host, 0)
 	if got := runAgent(ctx, t, h.Host, "verify"); got.Code != 0 {
-		t.Errorf("after another renewal verify says, with code %d:\n%s%s", got.Code, got.Stdout, got.Stderr)
+		t.Errorf("after another renewal, verify exited with code %d:\n%s%s", got.Code, got.Stdout, got.Stderr)
 	}
 }
 
@@ -231,7 +231,7 @@ func (h *testHost) stopService(ctx context.Context, t *testing.T) {
 	must.Get(h.Must(ctx, "kill", "-TERM", pid))(t)
 	must.OK(t, wait.Poll(ctx, func(ctx context.Context) error {
 		if _, err := h.env.World.Served(ctx, h.address); err == nil {
-			return errors.New("it serves still")
+			return errors.New("the service still accepts connections")
 		}
 		return nil
 	}))

@@ -170,7 +170,7 @@ func (h *snapshotHost) checkUninstall(t *testing.T, tc damageCase) {
 	result := runAgent(t.Context(), t, h.Host, "uninstall")
 	if _, missingDir, ok := strings.Cut(result.Stderr, "first run: mkdir "); ok {
 		if !destroyed(strings.TrimSpace(missingDir)) {
-			t.Errorf("uninstall misses a directory that is intact: %s", result.Stderr)
+			t.Errorf("uninstall reports an intact directory as missing: %s", result.Stderr)
 		}
 		h.shell(t, "mkdir "+missingDir)
 		result = runAgent(t.Context(), t, h.Host, "uninstall")

@@ -70,9 +70,9 @@ func TestDoctorReportsOnlyRootCause(t *testing.T) {
 	withChangedConfig := func(old, replacement string) []string {
 		t.Helper()
 		fileCount++
-		file := fmt.Sprintf("/etc/omen-agent/bent-%d.toml", fileCount)
+		file := fmt.Sprintf("/etc/omen-agent/changed-%d.toml", fileCount)
 		if !strings.Contains(text, old) {
-			t.Fatalf("agent.toml does not hold %q:\n%s", old, text)
+			t.Fatalf("agent.toml does not contain %q:\n%s", old, text)
 		}
 		must.OK(t, env.Auth.WriteFile(file, []byte(strings.Replace(text, old, replacement, 1)), 0o644))
 		return []string{program, "--config", file}
@@ -84,15 +84,15 @@ func TestDoctorReportsOnlyRootCause(t *testing.T) {
 		code     int
 		problems []string
 	}{
-		"nothing is wrong":            {[]string{program}, 0, nil},
-		"another CA is trusted":       {withChangedConfig("openbao-ca.pem", "another-ca.pem"), 4, []string{"openbao-tls"}},
-		"nobody listens there":        {withChangedConfig(":8200", ":8201"), 4, []string{"openbao-reachable"}},
-		"the auth path is wrong":      {withChangedConfig(`auth_path`, "auth_path = \"auth/none\"\n# "), 3, []string{"auth-mount"}},
-		"the role is wrong":           {withChangedConfig(`role`, "role = \"none\"\n# "), 3, []string{"auth-role"}},
-		"somebody else asks":          {append([]string{"setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"}, program), 2, []string{"root", "tpm-device"}},
-		"there is no agent.toml":      {[]string{program, "--config", "/etc/omen-agent/none.toml"}, 2, []string{"configuration", "tpm-device"}},
-		"agent.toml is not TOML":      {withChangedConfig("[tpm]", "[tpm"), 2, []string{"configuration", "tpm-device"}},
-		"agent.toml has a wrong word": {withChangedConfig("common_name", "comon_name"), 2, []string{"configuration"}},
+		"nothing is wrong":                {[]string{program}, 0, nil},
+		"another CA is trusted":           {withChangedConfig("openbao-ca.pem", "another-ca.pem"), 4, []string{"openbao-tls"}},
+		"connection refused":              {withChangedConfig(":8200", ":8201"), 4, []string{"openbao-reachable"}},
+		"the auth path is wrong":          {withChangedConfig(`auth_path`, "auth_path = \"auth/none\"\n# "), 3, []string{"auth-mount"}},
+		"the role is wrong":               {withChangedConfig(`role`, "role = \"none\"\n# "), 3, []string{"auth-role"}},
+		"run by an unprivileged user":     {append([]string{"setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"}, program), 2, []string{"root", "tpm-device"}},
+		"there is no agent.toml":          {[]string{program, "--config", "/etc/omen-agent/none.toml"}, 2, []string{"configuration", "tpm-device"}},
+		"agent.toml is not TOML":          {withChangedConfig("[tpm]", "[tpm"), 2, []string{"configuration", "tpm-device"}},
+		"agent.toml has a misspelled key": {withChangedConfig("common_name", "comon_name"), 2, []string{"configuration"}},
 	} {
 		problems, code := runDoctor(ctx, t, env.Auth, tc.command...)
 		if got := slices.Sorted(maps.Keys(problems)); code != tc.code || !slices.Equal(got, tc.problems) {

@@ -29,7 +29,7 @@ func TestMain(m *testing.M) {
 		}
 		code = m.Run()
 		if err := sharedEnvCache.close(); err != nil {
-			fmt.Fprintln(os.Stderr, "close the shared world:", err)
+			fmt.Fprintln(os.Stderr, "close the shared environment:", err)
 			code = max(code, 1)
 		}
 	}

@@ -119,7 +119,7 @@ func (r *hintTester) mustShell(command string, wants ...string) string {
 	}
 	for _, want := range wants {
 		if !strings.Contains(strings.Join(strings.Fields(output), " "), want) {
-			r.t.Fatalf("%s does not show %q:\n%s", command, want, output)
+			r.t.Fatalf("the output of %s does not contain %q:\n%s", command, want, output)
 		}
 	}
 	return output
@@ -139,7 +139,7 @@ func (r *hintTester) expectProblem(command, message string) *problem {
 	output, _ := r.tryShell(command)
 	index := strings.Index(output, message)
 	if index < 0 {
-		r.t.Fatalf("%s does not say %q:\n%s", command, message, output)
+		r.t.Fatalf("the output of %s does not contain %q:\n%s", command, message, output)
 	}
 	return &problem{r, command, message, output[index:]}
 }
@@ -166,7 +166,7 @@ func (p *problem) suggestedCommand(prefix string) string {
 	p.t.Helper()
 	match := regexp.MustCompile(`[\s(](` + regexp.QuoteMeta(prefix) + `.*?)(?:` + commandEndPattern + `)`).FindStringSubmatch(p.text)
 	if match == nil {
-		p.t.Fatalf("%s does not name %s:\n%s", p.command, prefix, p.text)
+		p.t.Fatalf("%s does not suggest %s:\n%s", p.command, prefix, p.text)
 	}
 	p.t.Logf("%s: %s", p.message, match[1])
 	return match[1]
@@ -192,7 +192,7 @@ func (p *problem) runHintWithArgs(prefix, args string, wants ...string) *problem
 func (p *problem) recheck(context.Context) error {
 	p.t.Helper()
 	if output, code := p.tryShell(p.command); code != 0 || strings.Contains(output, p.message) {
-		return fmt.Errorf("after the hint for %q, %s ends with %d:\n%s", p.message, p.command, code, output)
+		return fmt.Errorf("after following the hint for %q, %s exits with code %d:\n%s", p.message, p.command, code, output)
 	}
 	return nil
 }

@@ -18,15 +18,15 @@ import (
 // command that printed the hint.
 func TestFileHintsFixProblems(t *testing.T) {
 	runHintCases(t, []hintCase{
-		{"trust", testFileOwnershipHints},
-		{"secrets", testPasswordFileHints},
+		{"file ownership", testFileOwnershipHints},
+		{"password files", testPasswordFileHints},
 		{"state", testStateDirHints},
-		{"protected", testImmutableFileHints},
+		{"immutable files", testImmutableFileHints},
 		{"users", testServiceUserHints},
-		{"programs", testProfileHints},
-		{"folders", testDirectoryHints},
-		{"rivals", testConflictingJobHints},
-		{"main file", testMissingKeylimeConfigHint},
+		{"profiles", testProfileHints},
+		{"directories", testDirectoryHints},
+		{"conflicting jobs", testConflictingJobHints},
+		{"missing Keylime configuration", testMissingKeylimeConfigHint},
 	})
 }
 
@@ -37,7 +37,7 @@ func (p *problem) reportedPath() string {
 	output, _ := p.tryShell(p.command)
 	match := regexp.MustCompile(`(/[^\s":]*):? (?:can be|belongs to|is owned)`).FindStringSubmatch(output)
 	if match == nil {
-		p.t.Fatalf("%s names no path:\n%s", p.command, output)
+		p.t.Fatalf("%s reports no path:\n%s", p.command, output)
 	}
 	return match[1]
 }

@@ -50,11 +50,11 @@ func testJoinHints(r *hintTester) (joinCmd string) {
 	for badHash, message := range map[string]string{hash[1:]: "is not a SHA-256", strings.Repeat("0", 64): "the document was deleted"} {
 		printed := r.joinCommand(r.expectProblem(strings.Replace(joinCmd, hash, badHash, 1), message).suggestedCommand("omen join-line") + " nginx")
 		if printed != joinCmd {
-			r.t.Errorf("the line is %s, not %s", printed, joinCmd)
+			r.t.Errorf("join command = %s, want %s", printed, joinCmd)
 		}
 	}
 	if !strings.HasPrefix(joinCmd, noConfig.suggestedCommand("omen-agent join")) {
-		r.t.Errorf("a host without agent.toml is not told to type %s", joinCmd)
+		r.t.Errorf("the hint on a host without agent.toml does not suggest %s", joinCmd)
 	}
 
 	waiting := r.expectProblem(joinCmd+" --no-wait", "waiting for an operator").fillPlaceholders("<host>", "web")
@@ -95,7 +95,7 @@ func testApplyHints(r *hintTester) {
 	r.mustShell(editPolicyCmd("s,/report,/other,"))
 	reportRejected := r.expectProblem("omen-agent report", "does not take the reports")
 	if command := r.expectProblem(cmdStatus, reportRejected.message).suggestedCommand("omen apply"); command != reportRejected.suggestedCommand("omen apply") {
-		r.t.Errorf("the status names another command than the report: %s", command)
+		r.t.Errorf("status and report suggest different commands: %s", command)
 	}
 	r.tryShell(reportRejected.suggestedCommand("omen apply") + " --yes --no-ssh")
 	reportRejected.checkResolved()
@@ -115,7 +115,7 @@ func testRejoinHints(r *hintTester, joinCmd string) {
 	noClientCA := r.expectProblem(joinCmd+" tenant", "has no CA for Keylime's clients").runHintWithArgs("omen init", "--yes")
 	joinCmd = r.joinCommand(noClientCA.suggestedCommand("omen join-line") + " nginx tenant")
 	if output, _ := r.tryShell(joinCmd + " --no-wait"); strings.Contains(output, noClientCA.message) {
-		r.t.Errorf("the new line says:\n%s", output)
+		r.t.Errorf("the new join command still reports the problem:\n%s", output)
 	}
 
 	r.editConfig(`s/^role = .*/role = "another"/`)

@@ -34,10 +34,10 @@ func TestCertificateHintsFixProblems(t *testing.T) {
 		{"keys", testSealedKeyHints},
 		{"service", testServiceHints},
 		{"interrupted", testInterruptedInstallHints},
-		{"way back", testRollbackHints},
+		{"rollback", testRollbackHints},
 		{"sets", testCertificateSetHints},
 		{"reload", testSlowReloadHints},
-		{"finished elsewhere", testConcurrentRollbackHint},
+		{"concurrent rollback", testConcurrentRollbackHint},
 	})
 }
 
@@ -205,7 +205,7 @@ func testSlowReloadHints(r *hintTester) {
 	r.waitUntil(func() bool { return !isRunning() })
 	finished := r.expectProblem(cmdStatus, "has ended")
 	if command := r.expectProblem("cat /var/log/renew.log", "it goes on").suggestedCommand(cmdRenew); command != finished.suggestedCommand(cmdRenew) {
-		r.t.Errorf("the renewal that was ended names another command than the status: %s", command)
+		r.t.Errorf("the stopped renewal and status suggest different commands: %s", command)
 	}
 	finished.runHint(cmdRenew).checkResolved()
 }
@@ -217,10 +217,10 @@ func TestTPMHintsFixProblems(t *testing.T) {
 		{"sessions", testLeakedSessionHints},
 		{"persistent keys", testPersistentKeyHint},
 		{"banks", testPCRBankHint},
-		{"open to all", testTPMPermissionHint},
+		{"world-accessible device", testTPMPermissionHint},
 		{"cleared", testClearedTPMHints},
 		{"password", testOwnerPasswordHint},
-		{"another certificate", testWrongEKCertificateHint},
+		{"wrong EK certificate", testWrongEKCertificateHint},
 	})
 }
 

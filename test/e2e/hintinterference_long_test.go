@@ -24,7 +24,7 @@ func TestHintsFixInterferenceByOtherPrograms(t *testing.T) {
 	runHintCases(t, []hintCase{
 		{"damage during a renewal", testDamageDuringRenewalHint},
 		{"program without a TPM", testLibraryWithoutTPMHint},
-		{"folder in the way", testUnmanagedDirectoryHint},
+		{"unmanaged directory", testUnmanagedDirectoryHint},
 	})
 }
 
@@ -70,13 +70,13 @@ func testLibraryWithoutTPMHint(r *hintTester) {
 	r.mustShell(cmdRenew + " && rm -r /run/omen-agent/web")
 	damaged := must.Get(installer.Spoiled(r.ctx, items))(r.t)
 	if len(damaged) != 1 {
-		r.t.Fatalf("spoiled: %v", damaged)
+		r.t.Fatalf("damaged certificates = %v, want exactly one", damaged)
 	}
 	p := &problem{hintTester: r, command: "Spoiled", message: damaged[0].Err.Error(), text: " " + errhint.Of(damaged[0].Err)}
 	p.runHint(cmdUnseal, "web")
 	damaged = must.Get(installer.Spoiled(r.ctx, items))(r.t)
 	if len(damaged) > 0 {
-		r.t.Errorf("still spoiled: %v", damaged)
+		r.t.Errorf("certificates are still damaged: %v", damaged)
 	}
 	r.mustShell("openssl pkey -noout -in /etc/web/omen/web.key")
 }

@@ -87,7 +87,7 @@ func testConcurrentRollbackHint(r *hintTester) {
 	r.mustShell("setsid omen-agent renew >/var/log/renew.log 2>&1 & echo $! >/run/renew.pid")
 	waitForOutput(cmdStatus, "has been running")
 	waitForOutput(cmdRollback, "wait until it has ended") // the renewal has released the install lock
-	r.subtest("locked out", func(r *hintTester) {
+	r.subtest("install lock held", func(r *hintTester) {
 		holdInstallLock(r.ctx, r.t, r.testHost)
 		r.mustShell("rm /run/slow")
 		waitForOutput(cmdStatus, "has ended")
@@ -120,7 +120,7 @@ func testNodeDownHint(r *hintTester) {
 // TestHintFixesSharedCA covers a manually configured OpenBao in which the same CA issues Keylime's
 // client and server certificates.
 func TestHintFixesSharedCA(t *testing.T) {
-	runHintCases(t, []hintCase{{"one CA", testSharedCAHint}})
+	runHintCases(t, []hintCase{{"shared CA", testSharedCAHint}})
 }
 
 func testSharedCAHint(r *hintTester) {

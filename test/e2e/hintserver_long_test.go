@@ -23,8 +23,8 @@ import (
 func TestOpenBaoHintsFixProblems(t *testing.T) {
 	runHintCases(t, []hintCase{
 		{"roles", testPKIRoleHints},
-		{"old CA", testExpiringIssuerHint},
-		{"old root", testExpiringRootHint},
+		{"expiring issuer", testExpiringIssuerHint},
+		{"expiring root", testExpiringRootHint},
 		{"one node down", testNodeDownHint},
 		{"revocation list", testExpiredCRLHint},
 		{"entity", testEntityHints},
@@ -34,9 +34,9 @@ func TestOpenBaoHintsFixProblems(t *testing.T) {
 		{"workload", testWorkloadAPIHints},
 		{"tokens", testStaticTokenHints},
 		{"unknown CA", testUnknownCAHint},
-		{"endorsement", testRoleRequirementHints},
+		{"role requirements", testRoleRequirementHints},
 		{"event log", testEventLogHint},
-		{"new server", testUninitializedServerHints},
+		{"uninitialized server", testUninitializedServerHints},
 		{"version", testPluginVersionHint},
 	})
 }
@@ -102,7 +102,7 @@ func testExpiredCRLHint(r *hintTester) {
 	diagnosis := r.expectDoctorProblem("pki-crl", "the revocation list expired")
 	alarm := r.expectProblem(cmdStatus, "the revocation list of")
 	if diagnosis.suggestedCommand("bao") != alarm.suggestedCommand("bao") {
-		r.t.Errorf("doctor and status name different commands:\n%s\n%s", diagnosis.text, alarm.text)
+		r.t.Errorf("doctor and status suggest different commands:\n%s\n%s", diagnosis.text, alarm.text)
 	}
 	diagnosis.runHint("bao")
 	// OpenBao checks its CRLs only once per minute.

@@ -111,7 +111,7 @@ func (h *testHost) checkServesInstalled(ctx context.Context, t *testing.T) {
 func (h *testHost) checkServes(ctx context.Context, t *testing.T, want *x509.Certificate) {
 	t.Helper()
 	if got := h.servedCertificate(ctx, t); !got.Equal(want) {
-		t.Errorf("%s serves %x, not %x", h.address, got.SerialNumber, want.SerialNumber)
+		t.Errorf("%s serves serial %x, want %x", h.address, got.SerialNumber, want.SerialNumber)
 	}
 }
 
@@ -121,7 +121,7 @@ func (h *testHost) changeConfig(t *testing.T, old, replacement string) {
 	text := h.AgentTOML(h.certificates)
 	modified := strings.ReplaceAll(text, old, replacement)
 	if modified == text {
-		t.Fatalf("agent.toml does not hold %q:\n%s", old, text)
+		t.Fatalf("agent.toml does not contain %q:\n%s", old, text)
 	}
 	h.replaceFile(t, testnet.AgentConfig, []byte(modified))
 }

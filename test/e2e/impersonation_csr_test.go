@@ -97,14 +97,14 @@ func (im *impersonation) rawCSRs(t *testing.T) []namedCSR {
 	add("directoryName", san(asn1.RawValue{Class: asn1.ClassContextSpecific, Tag: 4, IsCompound: true, Bytes: directoryName}))
 	add("registeredID", san(asn1.RawValue{Class: asn1.ClassContextSpecific, Tag: 8, Bytes: []byte{0x2a, 3}}))
 	add("IP mapped into IPv6", san(asn1.RawValue{Class: asn1.ClassContextSpecific, Tag: 7, Bytes: net.ParseIP(im.victim.ip).To16()}))
-	add("names of the victim after its own", san(
+	add("victim's name after the attacker's name", san(
 		asn1.RawValue{Class: asn1.ClassContextSpecific, Tag: 2, Bytes: []byte(ownName)},
 		asn1.RawValue{Class: asn1.ClassContextSpecific, Tag: 2, Bytes: []byte(victimName)},
 	))
 	add("two CNs", x509.CertificateRequest{Subject: pkix.Name{ExtraNames: []pkix.AttributeTypeAndValue{
 		{Type: oidCommonName, Value: victimName}, {Type: oidCommonName, Value: ownName},
 	}}})
-	add("organisation", x509.CertificateRequest{Subject: pkix.Name{CommonName: ownName, ExtraNames: []pkix.AttributeTypeAndValue{
+	add("organization", x509.CertificateRequest{Subject: pkix.Name{CommonName: ownName, ExtraNames: []pkix.AttributeTypeAndValue{
 		{Type: oidOrganization, Value: victimName},
 	}}})
 	add("serial number and unit", x509.CertificateRequest{Subject: pkix.Name{CommonName: ownName, SerialNumber: victimName, OrganizationalUnit: []string{victimName}}})

@@ -94,10 +94,10 @@ func (im *impersonation) checkOwnNamesAllowed(ctx context.Context, t *testing.T)
 	})
 	leaf, err := im.requestCertificate(ctx, im.client, im.signPath(), map[string]any{"csr": csr, "ttl": "1h", "format": "pem"})
 	if err != nil || leaf == nil {
-		t.Fatalf("its own names: %v", err)
+		t.Fatalf("request for the host's own names: %v", err)
 	}
 	if len(leaf.DNSNames) != len(im.attacker.dnsNames)+1 || len(leaf.IPAddresses) != 3 {
-		t.Errorf("its own names: the certificate has %v %v", leaf.DNSNames, leaf.IPAddresses)
+		t.Errorf("request for the host's own names: the certificate has %v %v", leaf.DNSNames, leaf.IPAddresses)
 	}
 }
 
@@ -149,7 +149,7 @@ func (im *impersonation) checkRoleLimits(ctx context.Context, t *testing.T) {
 			issued++
 		}
 	}
-	t.Logf("%s: %d of %d requests refused, the others stripped to its own names", im.usage, len(requests)-issued, len(requests))
+	t.Logf("%s: %d of %d requests were rejected; the others were issued with only the host's own names", im.usage, len(requests)-issued, len(requests))
 }
 
 // checkExtraParameters sends a valid CSR together with parameters that request additional names or
@@ -185,7 +185,7 @@ func (im *impersonation) submitCSR(ctx context.Context, t *testing.T, csr namedC
 	t.Helper()
 	leaf, err := im.requestCertificate(ctx, im.client, im.signPath(), map[string]any{"csr": csr.pem})
 	if isDenied(err) {
-		t.Errorf("%s: the policy refused, so the role was not asked: %v", csr.name, err)
+		t.Errorf("%s: the policy denied the request before it reached the role: %v", csr.name, err)
 	}
 	im.checkResponse(t, csr.name, leaf, err)
 	return err == nil
@@ -241,7 +241,7 @@ func (im *impersonation) requestCertificate(ctx context.Context, client *api.Cli
 	text, _ := secret.Data["certificate"].(string)
 	block, _ := pem.Decode([]byte(text))
 	if block == nil {
-		return nil, errors.New("an answer without a certificate")
+		return nil, errors.New("the response has no certificate")
 	}
 	return x509.ParseCertificate(block.Bytes)
 }

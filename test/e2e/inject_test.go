@@ -159,7 +159,7 @@ func holdLock(ctx context.Context, t *testing.T, h *testnet.Host, path string) {
 	must.OK(t, holder.Await(ctx, func(ctx context.Context) error {
 		result, err := h.Run(ctx, "flock", "--nonblock", path, "true")
 		if err == nil && result.Code == 0 {
-			err = errors.New("the lock is free still")
+			err = errors.New("the lock is not held yet")
 		}
 		return err
 	}))

@@ -73,7 +73,7 @@ func checkExit(t *testing.T, h *testnet.Host, result testnet.Result, code int, w
 	}
 	for _, want := range wants {
 		if output := result.Stdout + result.Stderr; !strings.Contains(output, want) {
-			t.Errorf("%v does not say %q:\n%s", result.Args, want, output)
+			t.Errorf("the output of %v does not contain %q:\n%s", result.Args, want, output)
 		}
 	}
 }
@@ -94,7 +94,7 @@ func TestJoinWaitsForApproval(t *testing.T) {
 	var waiting struct{ Code string }
 	must.OK(t, json.Unmarshal([]byte(h.join(ctx, t, "tenant", "--no-wait", "--output", "json").Stdout), &waiting))
 	if waiting.Code != code {
-		t.Errorf("the code is %q, not %q", waiting.Code, code)
+		t.Errorf("approval code = %q, want %q", waiting.Code, code)
 	}
 	checkUnchanged(t, before, snapshotInstallDirs(t, h.Host))
 
@@ -107,12 +107,12 @@ func TestJoinWaitsForApproval(t *testing.T) {
 	alreadyJoined := 0
 	for _, join := range joins {
 		if exitCode := join.waitForExit(t); exitCode != 0 || !strings.Contains(join.output(), "joins.test valid until") {
-			t.Errorf("it ends with code %d:\n%s", exitCode, join.output())
+			t.Errorf("join exited with code %d:\n%s", exitCode, join.output())
 		}
 		alreadyJoined += strings.Count(join.output(), "has already joined")
 	}
 	if alreadyJoined != 1 || !strings.HasSuffix(currentGeneration(t, h.Host), "gen-000001") {
-		t.Errorf("%d of two lines had nothing to do; %s is in use", alreadyJoined, currentGeneration(t, h.Host))
+		t.Errorf("%d of the two joins found the host already joined, want 1; the current generation is %s", alreadyJoined, currentGeneration(t, h.Host))
 	}
 
 	joined := snapshotInstallDirs(t, h.Host)
@@ -190,7 +190,7 @@ func TestRejoinWithNewJoinDocument(t *testing.T) {
 	h.joinArgs[1] = must.Get(env.World.JoinDocument(ctx, bothCAs))(t)
 	checkExit(t, h.Host, h.join(ctx, t, "tenant"), 0, "newer.test valid until")
 	if got := must.Get(h.ReadFile("/etc/omen-agent/joined/openbao-ca.pem"))(t); string(got) != string(bothCAs) || currentGeneration(t, h.Host) == first {
-		t.Errorf("the CAs are\n%s\nand %s is in use", got, currentGeneration(t, h.Host))
+		t.Errorf("the CA file contains\n%s\nand the current generation is %s", got, currentGeneration(t, h.Host))
 	}
 	checkExit(t, h.Host, h.join(ctx, t, "tenant"), 0, "has already joined")
 
@@ -221,7 +221,7 @@ func TestJoinUsingOperatorCLI(t *testing.T) {
 	}
 	must.OK(t, env.Spire.WriteFile("/etc/fleet.toml", fmt.Appendf(nil, "server = %q\n[host.row]\nwas = \"line\"\ntenant = [\"row.test\"]\n", testnet.BaoAddress), 0o644))
 	if output := env.runOmen(ctx, t, "", "apply", "--yes", "--no-ssh", "--file", "/etc/fleet.toml"); !strings.Contains(output, "! row  has no row.test") {
-		t.Errorf("the host has its old name, and omen says:\n%s", output)
+		t.Errorf("omen apply does not report that the host still has its old name:\n%s", output)
 	}
 	checkExit(t, h.Host, must.Get(h.Run(ctx, joinCmd[0], "renew"))(t), 0, "row")
 	checkExit(t, h.Host, must.Get(h.Run(ctx, joinCmd[0], "report"))(t), 0, "not asked")
@@ -271,7 +271,7 @@ func (p *joinProcess) output() string {
 func (p *joinProcess) waitForOutput(ctx context.Context, want string) error {
 	return p.Await(ctx, func(context.Context) error {
 		if !strings.Contains(p.output(), want) {
-			return errors.New("it does not say " + want)
+			return errors.New("the output does not contain " + want)
 		}
 		return nil
 	})
@@ -283,7 +283,7 @@ func (p *joinProcess) waitForExit(t *testing.T) (code int) {
 	select {
 	case <-p.Ended():
 	case <-time.After(time.Minute):
-		t.Fatalf("it does not end:\n%s", p.output())
+		t.Fatalf("join did not exit:\n%s", p.output())
 	}
 	_, last, _ := strings.Cut(p.output(), "ended with code ")
 	must.Get(fmt.Sscan(last, &code))(t)
@@ -304,15 +304,15 @@ func TestJoinRejectsBadInput(t *testing.T) {
 		code  int
 		wants []string
 	}{
-		"another hash":              {[]string{url, strings.Repeat("ab", 32), "tenant"}, 3, []string{"no document has this SHA-256", "omen join-line", "nothing was changed"}},
-		"half a hash":               {[]string{url, hash[:40], "tenant"}, 2, []string{"64 hex digits", "omen join-line"}},
-		"a word of nobody":          {[]string{url, hash, "tomcat"}, 2, []string{"does not know the program tomcat", "describe it in /etc/omen-agent/programs/tomcat.toml", "nothing was changed"}},
-		"no word":                   {[]string{url, hash}, 2, []string{"<word>"}},
-		"no address":                {[]string{"bao.test", hash, "tenant"}, 2, []string{"https://host:port"}},
-		"nobody there":              {[]string{"https://127.0.0.1:1", hash, "tenant", "--no-wait"}, 4, []string{"nothing was changed", "check the address"}},
-		"a document without an end": {[]string{env.startFakeServer(ctx, t, respondOversized).address, hash, "tenant", "--no-wait"}, 4, []string{"nothing was changed", "omen join-line"}},
-		"a CA that does not vouch for the server": {[]string{url, must.Get(env.World.JoinDocument(ctx, env.World.RootPEM()))(t), "tenant", "--no-wait"}, 4, []string{"nothing was changed", "omen init"}},
-		"another TPM": {[]string{url, hash, "tenant", "--device", "unix:/run/none"}, 1, []string{"does not match agent.toml"}},
+		"unknown hash":                 {[]string{url, strings.Repeat("ab", 32), "tenant"}, 3, []string{"no document has this SHA-256", "omen join-line", "nothing was changed"}},
+		"truncated hash":               {[]string{url, hash[:40], "tenant"}, 2, []string{"64 hex digits", "omen join-line"}},
+		"unknown profile":              {[]string{url, hash, "tomcat"}, 2, []string{"does not know the program tomcat", "describe it in /etc/omen-agent/programs/tomcat.toml", "nothing was changed"}},
+		"no profile":                   {[]string{url, hash}, 2, []string{"<word>"}},
+		"invalid address":              {[]string{"bao.test", hash, "tenant"}, 2, []string{"https://host:port"}},
+		"connection refused":           {[]string{"https://127.0.0.1:1", hash, "tenant", "--no-wait"}, 4, []string{"nothing was changed", "check the address"}},
+		"oversized join document":      {[]string{env.startFakeServer(ctx, t, respondOversized).address, hash, "tenant", "--no-wait"}, 4, []string{"nothing was changed", "omen join-line"}},
+		"CA does not match the server": {[]string{url, must.Get(env.World.JoinDocument(ctx, env.World.RootPEM()))(t), "tenant", "--no-wait"}, 4, []string{"nothing was changed", "omen init"}},
+		"different TPM device":         {[]string{url, hash, "tenant", "--device", "unix:/run/none"}, 1, []string{"does not match agent.toml"}},
 	} {
 		result := must.Get(h.RunAgent(ctx, append([]string{"join"}, tc.args...)...))(t)
 		t.Logf("%s:\n%s", name, result.Stderr)
@@ -324,7 +324,7 @@ func TestJoinRejectsBadInput(t *testing.T) {
 	unprivilegedArgs := append([]string{"--reuid", "65534", "--clear-groups", "omen-agent", "join"}, append(h.joinArgs, "tenant")...)
 	checkExit(t, h.Host, must.Get(h.Run(ctx, "setpriv", unprivilegedArgs...))(t), 1, "nothing was changed", "as root")
 
-	t.Log("an agent.toml that people wrote")
+	t.Log("a manually written agent.toml")
 	h.replaceFile(t, testnet.AgentConfig, []byte(h.AgentTOML(h.certificates)))
 	before = snapshotInstallDirs(t, h.Host)
 	checkExit(t, h.Host, h.join(ctx, t, "tenant"), 2, "\n-role", "\n+role = \"fleet\"", "nothing was changed", "omen-agent uninstall")
@@ -345,11 +345,11 @@ func TestInterruptedJoinRollsBackOrResumes(t *testing.T) {
 	code := join.waitForExit(t)
 	t.Log(join.output())
 	if code != 1 || !strings.Contains(join.output(), "interrupted") || !strings.Contains(join.output(), "nothing was changed") {
-		t.Errorf("interrupted it ends with code %d:\n%s", code, join.output())
+		t.Errorf("the interrupted join exited with code %d:\n%s", code, join.output())
 	}
 	checkUnchanged(t, before, snapshotInstallDirs(t, h.Host))
 
-	t.Log("approved, and no PKI role has names for it")
+	t.Log("approved, but the host has no PKI role")
 	h.approve(ctx, t)
 	checkExit(t, h.Host, h.join(ctx, t, "tenant"), 6, "all changes on this host were undone")
 	checkUnchanged(t, before, snapshotInstallDirs(t, h.Host))
@@ -360,14 +360,14 @@ func TestInterruptedJoinRollsBackOrResumes(t *testing.T) {
 	const killAtSymlink = "inject=symlinkat:signal=KILL"
 	must.Get(h.Run(ctx, "strace", append([]string{"-f", "-qq", "-o", "/dev/null", "-e", "trace=symlinkat", "-e", killAtSymlink, "omen-agent", "join"}, append(h.joinArgs, "tenant")...)...))(t)
 	if !h.Exists("/etc/omen-agent/joined/joining.json") {
-		t.Error("it was not killed in the middle")
+		t.Error("the join was not killed during the installation")
 	}
 	checkExit(t, h.Host, h.join(ctx, t, "tenant"), 0)
 
-	t.Log("one program more, which is not there")
+	t.Log("an additional profile that the host is not set up for")
 	joined := must.Get(h.ReadFile(testnet.AgentConfig))(t)
 	checkExit(t, h.Host, h.join(ctx, t, "tenant", "nginx"), 6, "all changes on this host were undone")
 	if got := must.Get(h.ReadFile(testnet.AgentConfig))(t); string(got) != string(joined) {
-		t.Errorf("agent.toml is another one:\n%s", got)
+		t.Errorf("agent.toml has changed:\n%s", got)
 	}
 }

@@ -41,14 +41,14 @@ type sensitiveValue struct {
 func TestRenewalLeaksNoTokensOrKeys(t *testing.T) {
 	ctx, env := sharedEnv(t)
 	if token := env.login(ctx, t, env.Auth); !strings.HasPrefix(token, batchTokenPrefix) {
-		t.Fatalf("a token does not begin as this test believes: %.6s…", token)
+		t.Fatalf("the token does not start with batchTokenPrefix: %.6s…", token)
 	}
 	for _, h := range []*testnet.Host{env.Spire, env.Auth} {
 		t.Run(h.Name, func(t *testing.T) {
 			output := renewWithCanary(ctx, t, h)
 			secrets := privateKeyEncodings(t, h)
 			for _, leak := range findLeaks([]byte(output), secrets) {
-				t.Errorf("omen-agent --log-level debug says %s", leak)
+				t.Errorf("the debug log of omen-agent contains %s", leak)
 			}
 			checkFilesForLeaks(ctx, t, h, env.createdAt, secrets)
 			checkProcessesForLeaks(t, h, secrets)
@@ -57,7 +57,7 @@ func TestRenewalLeaksNoTokensOrKeys(t *testing.T) {
 	audit := must.Get(env.Spire.ReadFile(testnet.BaoAudit))(t)
 	for _, want := range []string{"auth/tpm/login", "pki_int/sign/auth.server", "hmac-sha256:"} {
 		if !bytes.Contains(audit, []byte(want)) {
-			t.Errorf("the audit log does not hold %q, so that it proves nothing", want)
+			t.Errorf("the audit log does not contain %q, so searching it proves nothing", want)
 		}
 	}
 }
@@ -130,17 +130,17 @@ func checkFilesForLeaks(ctx context.Context, t *testing.T, h *testnet.Host, sinc
 		found := findLeaks(must.Get(h.ReadFile(name))(t), secrets)
 		if keyFilePattern.MatchString(name) {
 			if !slices.Contains(found, "PRIVATE KEY") {
-				t.Errorf("%s holds no key", name)
+				t.Errorf("%s contains no key", name)
 			}
 			continue
 		}
 		for _, leak := range found {
-			t.Errorf("%s holds %s", name, leak)
+			t.Errorf("%s contains %s", name, leak)
 		}
 		searched++
 	}
 	if searched < 10 {
-		t.Errorf("only %d files were found to look into", searched)
+		t.Errorf("searched only %d files", searched)
 	}
 }
 
@@ -162,17 +162,17 @@ func checkProcessesForLeaks(t *testing.T, h *testnet.Host, secrets []sensitiveVa
 			continue
 		}
 		for _, leak := range append(findLeaks(cmdline, secrets), findLeaks(environ, secrets)...) {
-			t.Errorf("process %s (%s) shows %s", entry.Name(), cmdline, leak)
+			t.Errorf("process %s (%s) exposes %s", entry.Name(), cmdline, leak)
 		}
 		if bytes.Contains(cmdline, []byte("keylime_")) {
 			services++
 		}
 		if bytes.Contains(cmdline, []byte("omen-agent")) {
-			t.Errorf("process %s runs still: %s", entry.Name(), cmdline)
+			t.Errorf("process %s is still running: %s", entry.Name(), cmdline)
 		}
 	}
 	if services == 0 {
-		t.Error("no service of Keylime was looked at")
+		t.Error("found no Keylime process to check")
 	}
 }
 
@@ -215,18 +215,18 @@ func TestManagedFileModesAndOwners(t *testing.T) {
 			}
 			ruleIndex := modeRuleIndex(name)
 			if ruleIndex < 0 {
-				t.Errorf("%s:%s (%s) is not in the list", h.Name, name, entry)
+				t.Errorf("%s:%s (%s) matches no rule", h.Name, name, entry)
 				continue
 			}
 			matched[ruleIndex] = true
 			owner := strings.Replace(fileModeRules[ruleIndex].owner, "K", keylimeUID, 1)
 			if want := fmt.Sprintf("%s %s:", fileModeRules[ruleIndex].mode, owner); !strings.HasPrefix(entry, want) {
-				t.Errorf("%s:%s is %s, not %s", h.Name, name, entry, want)
+				t.Errorf("%s:%s is %s, want %s", h.Name, name, entry, want)
 			}
 		}
 		for i, modeRule := range fileModeRules {
 			if !matched[i] {
-				t.Errorf("%s: nothing is there of %s", h.Name, modeRule.path)
+				t.Errorf("%s: no file matches %s", h.Name, modeRule.path)
 			}
 		}
 	}

@@ -49,23 +49,23 @@ func TestDaemonExportsMetrics(t *testing.T) {
 	lintMetrics(ctx, t, text)
 	scraped := must.Get(h.Must(ctx, "curl", "--silent", "--show-error", "--fail", "http://"+metricsListen+"/metrics"))(t).Stdout
 	if scraped != text {
-		t.Errorf("the listener says\n%s\nand the file\n%s", scraped, text)
+		t.Errorf("the listener serves\n%s\nbut the file contains\n%s", scraped, text)
 	}
 	if r := must.Get(h.Run(ctx, "curl", "--silent", "--fail", "http://"+h.address[:strings.Index(h.address, ":")]+":9464/metrics"))(t); r.Code == 0 {
-		t.Error("the listener answers at the address that other hosts reach")
+		t.Error("the listener is reachable on the host's external address")
 	}
 	if info := must.Get(h.Stat(metricsTextfile))(t); info.Mode().Perm() != 0o644 {
 		t.Errorf("the file has mode %s", info.Mode())
 	}
 	if code := d.terminate(ctx, t); code != 0 {
-		t.Errorf("after TERM the exit code is %d", code)
+		t.Errorf("exit code after SIGTERM = %d, want 0", code)
 	}
 
 	h.stopService(ctx, t)
 	d = startDaemon(ctx, t, h.Host)
 	waitForMetrics(ctx, t, h, `omen_certificate_served{certificate="agent"} 0`)
 	if code := d.terminate(ctx, t); code != 0 {
-		t.Errorf("after TERM the exit code is %d", code)
+		t.Errorf("exit code after SIGTERM = %d, want 0", code)
 	}
 }
 

@@ -33,16 +33,16 @@ func TestCertificateNamesComeFromPKIRole(t *testing.T) {
 		must.OK(t, env.World.Bao.AllowPrograms(ctx, h.Name, nginx, testnet.ProgramRole{Name: "haproxy", DNS: []string{"proxy.test"}}))
 	}
 
-	t.Log("names and addresses are the role's, the first but localhost is the common name")
+	t.Log("names and addresses come from the role; the first name other than localhost is the common name")
 	allow(testnet.ProgramRole{DNS: []string{"localhost", "web.test", "www.test"}, Address: []string{"10.0.0.3", "fd00::3"}})
 	renew(ctx, t, h.Host, 0)
 	h.checkNames(t, "nginx", "web.test", []string{"web.test", "localhost", "www.test"}, "10.0.0.3", "fd00::3")
 	h.checkNames(t, "haproxy", "proxy.test", []string{"proxy.test"})
 	if result := runAgent(ctx, t, h.Host, "doctor", "--check", "pki-role,pki-names,certificate-names"); result.Code != 0 {
-		t.Errorf("doctor says:\n%s%s", result.Stdout, result.Stderr)
+		t.Errorf("doctor failed:\n%s%s", result.Stdout, result.Stderr)
 	}
 
-	t.Log("another list is the next certificate's")
+	t.Log("the next certificate follows a change of the role")
 	allow(testnet.ProgramRole{DNS: []string{"new.test", "web.test"}})
 	renew(ctx, t, h.Host, 0)
 	h.checkNames(t, "nginx", "new.test", []string{"new.test", "web.test"})
@@ -55,9 +55,9 @@ func TestCertificateNamesComeFromPKIRole(t *testing.T) {
 		"a wildcard":    {testnet.ProgramRole{DNS: []string{"*.test"}}, []string{"no wildcard", "allowed_domains"}},
 		"a range":       {testnet.ProgramRole{DNS: []string{"web.test"}, Address: []string{"10.0.0.0/8"}}, []string{"is not one address"}},
 		"no permission": {testnet.ProgramRole{DNS: []string{"web.test"}, Unread: true}, []string{`path "pki_int/roles/named.nginx" { capabilities = ["read"] }`}},
-		"withdrawn":     {testnet.ProgramRole{Withdraw: true}, []string{"omen-host-<host>"}},
+		"role deleted":  {testnet.ProgramRole{Withdraw: true}, []string{"omen-host-<host>"}},
 	} {
-		t.Log("nothing to ask for: " + name)
+		t.Log("the role has no usable names: " + name)
 		allow(tc.role)
 		nginxBefore := h.profileCertificate(t, "nginx")
 		haproxyBefore := h.profileCertificate(t, "haproxy")
@@ -68,16 +68,16 @@ func TestCertificateNamesComeFromPKIRole(t *testing.T) {
 			}
 		}
 		if !h.profileCertificate(t, "nginx").Equal(nginxBefore) || h.profileCertificate(t, "haproxy").Equal(haproxyBefore) {
-			t.Errorf("%s: nginx has another certificate, or haproxy has not", name)
+			t.Errorf("%s: want the nginx certificate unchanged and the haproxy certificate renewed", name)
 		}
 		if status := runAgent(ctx, t, h.Host, "status"); !strings.Contains(strings.Join(strings.Fields(status.Stdout), " "), "certificate nginx is not renewed") {
-			t.Errorf("%s: status says:\n%s", name, status.Stdout)
+			t.Errorf("%s: unexpected status output:\n%s", name, status.Stdout)
 		}
 	}
 	allow(testnet.ProgramRole{DNS: []string{"web.test"}})
 	renew(ctx, t, h.Host, 0)
 	if status := runAgent(ctx, t, h.Host, "status"); strings.Contains(status.Stdout, "not renewed") {
-		t.Errorf("status says:\n%s", status.Stdout)
+		t.Errorf("unexpected status output:\n%s", status.Stdout)
 	}
 }
 
@@ -99,6 +99,6 @@ func (h *testHost) checkNames(t *testing.T, profile, commonName string, dns []st
 		got = append(got, ip.String())
 	}
 	if leaf.Subject.CommonName != commonName || !slices.Equal(slices.Sorted(slices.Values(leaf.DNSNames)), slices.Sorted(slices.Values(dns))) || !slices.Equal(got, addresses) {
-		t.Errorf("%s is for %s: %v, %v", profile, leaf.Subject.CommonName, leaf.DNSNames, got)
+		t.Errorf("%s has common name %s, DNS names %v and addresses %v", profile, leaf.Subject.CommonName, leaf.DNSNames, got)
 	}
 }

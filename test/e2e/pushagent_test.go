@@ -91,7 +91,7 @@ func TestPushAgentVerdicts(t *testing.T) {
 			checkAgentOutput(ctx, t, s.Host, "verify", 0, "ok tenant agent is attested")
 			checkAgentOutput(ctx, t, h.Host, "verify", 0, "not checked push-agent agent is attested")
 
-			t.Log("switched off, and on again")
+			t.Log("stopped, then started again")
 			must.OK(t, h.agent.Stop(ctx))
 			s.waitForVerdict(ctx, t, probe.VerdictTimedOut)
 			checkAgentOutput(ctx, t, s.Host, "verify", 8, "timed-out (the agent has stopped sending evidence)")
@@ -112,7 +112,7 @@ func recoverFromViolation(ctx context.Context, t *testing.T, s pushServer, h pus
 	must.OK(t, h.agent.Measure("/tmp/miner"))
 	s.waitForVerdict(ctx, t, probe.VerdictFailed)
 
-	t.Log("failed, then switched off")
+	t.Log("failed, then stopped")
 	must.OK(t, h.agent.Stop(ctx))
 	const update = "keylime_tenant -c update --push-model --uuid " + testnet.AgentUUID
 	checkAgentOutput(ctx, t, s.Host, "verify", 8, "attestation failed", update)

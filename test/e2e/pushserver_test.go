@@ -107,7 +107,7 @@ func (s pushServer) waitForVerdict(ctx context.Context, t *testing.T, want probe
 		}
 		got := agents[testnet.AgentUUID]
 		if got.Verdict == probe.VerdictFailed && want == probe.VerdictTimedOut {
-			t.Fatalf("a silent agent is %v", got)
+			t.Fatalf("a stopped agent has the verdict %v, want a timeout", got)
 		}
 		if got.Verdict != want || !got.Push {
 			return fmt.Errorf("the agent is %v, not %s; push: %t", got, want, got.Push)

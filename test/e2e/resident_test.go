@@ -31,7 +31,7 @@ func TestTPMResidentClientKey(t *testing.T) {
 	h.checkKeyStatus(ctx, t)
 	before := must.Get(h.ReadFile("/var/lib/omen-agent/keylime/current/tenant.key"))(t)
 	if !strings.HasPrefix(string(before), "-----BEGIN TSS2 PRIVATE KEY-----") {
-		t.Error("tenant.key is no TSS2 file")
+		t.Error("tenant.key is not a TSS2 key file")
 	}
 	if r := runAgent(ctx, t, h.Host, "verify"); r.Code != 0 || !strings.Contains(r.Stdout, "request with client certificate") {
 		t.Errorf("exit code %d\n%s%s", r.Code, r.Stdout, r.Stderr)

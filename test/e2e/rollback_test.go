@@ -54,10 +54,10 @@ func (h *testHost) checkRenewalRollsBack(ctx context.Context, t *testing.T, want
 	result := runAgent(ctx, t, h.Host, "renew")
 	failureCase{wantCode: 8, wantStep: wantStep, wantError: wantError}.checkResult(t, result)
 	if !strings.Contains(result.Stderr, "(rolled back to the previous certificates)") {
-		t.Errorf("the error does not say that the set before is in place:\n%s", result.Stderr)
+		t.Errorf("the error does not mention the rollback:\n%s", result.Stderr)
 	}
 	if h.Exists(breakScriptPath) {
-		t.Error("the broken start did not happen")
+		t.Error("the service never ran the break script")
 	}
 	h.checkRejectedSetSaved(ctx, t)
 }
@@ -68,11 +68,11 @@ func (h *testHost) checkRejectedSetSaved(ctx context.Context, t *testing.T) {
 	t.Helper()
 	listing := must.Get(h.Must(ctx, "sh", "-c", "ls -d /var/lib/omen-agent/keylime/refused-*; ls -A /var/lib/omen-agent/keylime/refused-*/"))(t).Stdout
 	if strings.Count(listing, "refused-") != 1 || !strings.Contains(listing, h.service+".crt") {
-		t.Errorf("of the refused set is kept:\n%s", listing)
+		t.Errorf("unexpected saved files of the rejected set:\n%s", listing)
 	}
 	for line := range strings.Lines(listing) {
 		if name := strings.TrimSpace(line); strings.HasSuffix(name, ".key") || strings.HasSuffix(name, ".sealed") {
-			t.Errorf("a key is kept: %s", name)
+			t.Errorf("a key of the rejected set was saved: %s", name)
 		}
 	}
 }
@@ -94,7 +94,7 @@ func TestFailedFirstInstallRestoresOriginalFiles(t *testing.T) {
 	h.checkRenewalRollsBack(ctx, t, "reload", "keylime_agent: service is not running")
 
 	if got := currentGeneration(t, h.Host); got != "gen-000000" {
-		t.Errorf("current is %s", got)
+		t.Errorf("unexpected current generation %s", got)
 	}
 	for name, before := range originals {
 		saved := fileSnapshot{}
@@ -106,7 +106,7 @@ func TestFailedFirstInstallRestoresOriginalFiles(t *testing.T) {
 		}
 	}
 	if h.Exists("/etc/keylime/agent.conf.d/50-omen.conf") || !h.Exists("/etc/keylime/agent.conf.d/10-hand.conf") {
-		t.Error("the drop-ins are not what they were")
+		t.Error("the original drop-ins were not restored")
 	}
 	shortCtx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()

@@ -167,7 +167,7 @@ func (r *caRotation) checkTenantConnects(ctx context.Context, t *testing.T) {
 	t.Helper()
 	result := must.Get(r.tenant.KeylimeTenant(ctx, "-c", "cvlist", "-v", r.verifier.IP, "-vp", "8881"))(t)
 	if !strings.Contains(result.Stdout, `"uuids"`) {
-		t.Errorf("keylime_tenant says:\n%s%s", result.Stdout, result.Stderr)
+		t.Errorf("unexpected keylime_tenant output:\n%s%s", result.Stdout, result.Stderr)
 	}
 }
 
@@ -176,10 +176,10 @@ func (r *caRotation) checkTenantConnects(ctx context.Context, t *testing.T) {
 func (r *caRotation) checkIssuers(t *testing.T, server, client int) {
 	t.Helper()
 	if got := must.Get(r.verifier.Installed("verifier"))(t).Issuer.CommonName; got != "Intermediate "+caNames[server] {
-		t.Errorf("the verifier's certificate is of %s", got)
+		t.Errorf("the verifier's certificate has the unexpected issuer %s", got)
 	}
 	if got := must.Get(r.tenant.Installed("tenant"))(t).Issuer.CommonName; got != "Clients "+caNames[client] {
-		t.Errorf("the tenant's certificate is of %s", got)
+		t.Errorf("the tenant's certificate has the unexpected issuer %s", got)
 	}
 }
 
@@ -235,7 +235,7 @@ func (r *caRotation) handshake(ctx context.Context, t *testing.T, n int) error {
 	_, err = conn.Read(make([]byte, 1))
 	var timeout net.Error
 	if errors.As(err, &timeout) && timeout.Timeout() {
-		t.Fatal("the verifier says nothing")
+		t.Fatal("the verifier did not respond")
 	}
 	return err
 }

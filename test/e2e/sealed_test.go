@@ -43,12 +43,12 @@ func TestSealedKeysUnsealOnlyInKnownBootStates(t *testing.T) {
 	renew(ctx, t, h.Host, 0)
 	key := must.Get(h.Readlink("/var/lib/omen-agent/keylime/current/agent.key"))(t)
 	if key != plaintextKeyDir+"/gen-000001/agent.key" {
-		t.Fatalf("agent.key leads to %s", key)
+		t.Fatalf("agent.key points to %s", key)
 	}
 	before := must.Get(h.ReadFile(key))(t)
 	for name, text := range snapshotInstallDirs(t, h.Host) {
 		if strings.HasPrefix(name, "/var/lib/") && strings.Contains(text, fmt.Sprintf("%x", sha256.Sum256(before))) {
-			t.Errorf("the plain key is on the disk: %s", name)
+			t.Errorf("the plaintext key is on disk: %s", name)
 		}
 	}
 
@@ -58,16 +58,16 @@ func TestSealedKeysUnsealOnlyInKnownBootStates(t *testing.T) {
 			t.Fatalf("exit code %d\n%s%s", r.Code, r.Stdout, r.Stderr)
 		}
 		if after := must.Get(h.ReadFile(key))(t); string(after) != string(before) {
-			t.Error("another key came back")
+			t.Error("unseal restored a different key")
 		}
 		if owner := must.Get(h.Must(ctx, "stat", "-c", "%U %a", key))(t); strings.TrimSpace(owner.Stdout) != "keylime 600" {
-			t.Errorf("the key is of %s", owner.Stdout)
+			t.Errorf("the key has owner and mode %s", owner.Stdout)
 		}
 		if r := runAgent(ctx, t, h.Host, "unseal"); r.Code != 0 || strings.Contains(r.Stdout, "agent") {
-			t.Errorf("a second time: exit code %d\n%s%s", r.Code, r.Stdout, r.Stderr)
+			t.Errorf("second unseal: exit code %d\n%s%s", r.Code, r.Stdout, r.Stderr)
 		}
 	})
-	t.Run("a state that nobody announced", func(t *testing.T) {
+	t.Run("unannounced boot state", func(t *testing.T) {
 		h.simulateReboot(ctx, t)
 		h.extendPCR7(t)
 		r := runAgent(ctx, t, h.Host, "unseal")
@@ -79,7 +79,7 @@ func TestSealedKeysUnsealOnlyInKnownBootStates(t *testing.T) {
 		renew(ctx, t, h.Host, 0)
 		h.checkServesInstalled(ctx, t)
 	})
-	t.Run("an announced state", func(t *testing.T) {
+	t.Run("announced boot state", func(t *testing.T) {
 		h.simulateReboot(ctx, t)
 		value := h.extendPCR7(t)
 		must.OK(t, h.TPM.Reboot()) // resets PCR 7

@@ -114,7 +114,7 @@ func (h *secretHost) checkCommand(t *testing.T, code int, command string, wants 
 	}
 	for _, want := range wants {
 		if !strings.Contains(output, want) {
-			t.Errorf("%s does not say %q:\n%s%s", command, want, r.Stdout, r.Stderr)
+			t.Errorf("the output of %s does not contain %q:\n%s%s", command, want, r.Stdout, r.Stderr)
 		}
 	}
 }
@@ -137,12 +137,12 @@ func (h *secretHost) secretFiles(t *testing.T) string {
 func (h *secretHost) checkFiles(t *testing.T, want string) {
 	t.Helper()
 	if got := h.secretFiles(t); got != want {
-		t.Errorf("files: %q, not %q", got, want)
+		t.Errorf("secret files = %q, want %q", got, want)
 	}
 	dirs := h.shell(t, "ls "+secretsDir+" || true")
 	copies := h.shell(t, "ls -A "+sealedCopiesDir+" || true")
 	if dirs != copies {
-		t.Errorf("folders %q, and sealed copies %q", dirs, copies)
+		t.Errorf("secret directories %q do not match sealed copies %q", dirs, copies)
 	}
 }
 
@@ -163,7 +163,7 @@ func (h *secretHost) checkReloads(t *testing.T, want string) {
 	got := h.shell(t, "touch "+reloadLogFile+"; cat "+reloadLogFile+"; rm "+reloadLogFile)
 	got = strings.ReplaceAll(got, secretValuePrefix, "")
 	if got != want {
-		t.Errorf("the service was told %q, not %q", got, want)
+		t.Errorf("the reload command recorded %q, want %q", got, want)
 	}
 }
 
@@ -221,7 +221,7 @@ func TestSecretLifecycle(t *testing.T) {
 	env := h.env
 	const restic, ownWifi = "hosts/secrets/restic", "hosts/secrets/wifi"
 
-	t.Log("the first value comes with the login of the renewal")
+	t.Log("the renewal's login also fetches the first values")
 	h.checkCommand(t, 0, "renew", "secret restic "+secretsDir+"/restic: password")
 	h.checkFiles(t, "restic/password=1 wifi/psk=shared")
 	h.checkReloads(t, "1")
@@ -229,7 +229,7 @@ func TestSecretLifecycle(t *testing.T) {
 	modes := h.shell(t, "cd "+secretsDir+"; stat -c '%U:%G %a' . restic restic/password wifi/psk "+sealedCopiesDir+"/wifi | xargs")
 	if env.countLogins(t, h.Name) != 1 ||
 		modes != "root:root 711 root:keylime 751 keylime:keylime 640 root:root 600 root:root 600" {
-		t.Errorf("%d logins, and files of %s", env.countLogins(t, h.Name), modes)
+		t.Errorf("got %d logins, and owners and modes %s", env.countLogins(t, h.Name), modes)
 	}
 
 	t.Log("no change: nothing is written")
@@ -241,7 +241,7 @@ func TestSecretLifecycle(t *testing.T) {
 	}
 	h.checkReloads(t, "")
 
-	t.Log("a change of two keys is told once; the host's own value comes before the shared one")
+	t.Log("changing two keys causes one reload; the host's own value overrides the shared value")
 	h.putSecret(t, restic, "password", "2", "repository", "r")
 	h.putSecret(t, ownWifi, "psk", "own")
 	h.checkCommand(t, 0, "secrets")
@@ -249,7 +249,7 @@ func TestSecretLifecycle(t *testing.T) {
 	h.checkReloads(t, "2r")
 	h.checkCommand(t, 0, "status", "kv/"+ownWifi)
 
-	t.Log("a key goes; so does what the owner has written, and an own value that was deleted")
+	t.Log("a removed key, a local modification and a deleted host-specific value are all cleaned up")
 	h.putSecret(t, restic, "password", "2")
 	h.shell(t, "echo spoiled >"+secretsDir+"/restic/password")
 	env.baoDelete(ctx, t, "kv/data/"+ownWifi)
@@ -257,7 +257,7 @@ func TestSecretLifecycle(t *testing.T) {
 	h.checkFiles(t, "restic/password=2 wifi/psk=shared")
 	h.checkReloads(t, "2")
 
-	t.Log("a value that cannot be used leaves the last one, and stops neither another secret nor a renewal")
+	t.Log("an invalid value keeps the previous value, and blocks neither other secrets nor renewals")
 	for wantError, pair := range map[string][]string{
 		`key "../../etc/x" is not the name of a file`: {"../../etc/x", "3"},
 		"its values have more than 65536 bytes":       {"password", strings.Repeat("3", 70_000)},
@@ -286,7 +286,7 @@ func TestSecretLifecycle(t *testing.T) {
 	h.checkReloads(t, "3")
 	h.checkReported(t, "present", "present", false)
 
-	t.Log("a deletion, and a policy that does not allow it any more")
+	t.Log("a deleted secret, and a secret that the policy no longer allows")
 	env.baoDelete(ctx, t, "kv/data/"+restic)
 	h.checkCommand(t, 0, "secrets", "restic no value in OpenBao")
 	h.checkFiles(t, "wifi/psk=shared")
@@ -311,7 +311,7 @@ func TestSecretLifecycle(t *testing.T) {
 	h.checkFiles(t, "restic/password=4 wifi/psk=shared")
 	h.checkNoLeaks(t)
 
-	t.Log("a quarantine takes all, at a renewal too")
+	t.Log("a quarantine removes all secrets, also during a renewal")
 	for _, command := range []string{"secrets", "renew"} {
 		env.baoWrite(ctx, t, "auth/tpm/host/secrets/quarantine", nil)
 		h.checkCommand(t, 3, command, "host-disabled")
@@ -322,14 +322,14 @@ func TestSecretLifecycle(t *testing.T) {
 		h.checkFiles(t, "restic/password=4 wifi/psk=shared")
 	}
 
-	t.Log("what agent.toml does not name goes, and uninstall takes the rest")
+	t.Log("secrets that agent.toml no longer lists are removed, and uninstall removes the rest")
 	h.configure(t, "[[secret]]\nname = \"wifi\"\n")
 	h.checkCommand(t, 0, "secrets")
 	h.checkFiles(t, "wifi/psk=shared")
 	h.configure(t, "")
 	h.checkCommand(t, 0, "uninstall")
 	if h.Exists(secretsDir) || h.Exists(sealedCopiesDir) {
-		t.Error("folders of secrets are left")
+		t.Error("secret directories remain after uninstall")
 	}
 }
 
@@ -341,12 +341,12 @@ func TestSecretSyncSurvivesInterruptions(t *testing.T) {
 	h.checkCommand(t, 0, "renew")
 	h.checkReloads(t, "1")
 
-	t.Log("three commands at once tell the service once")
+	t.Log("three concurrent commands reload the service once")
 	h.putSecret(t, restic, "password", "2")
 	h.shell(t, "omen-agent secrets & a=$!; omen-agent secrets & b=$!; omen-agent secrets && wait $a && wait $b")
 	h.checkReloads(t, "2")
 
-	t.Log("killed between writing and telling: the next command tells")
+	t.Log("killed between writing and reloading: the next command reloads")
 	h.putSecret(t, restic, "password", "3")
 	command, resume := h.startPausedSync(t, "restic/password=3 wifi/psk=shared")
 	must.OK(t, command.Signal(syscall.SIGKILL))
@@ -370,7 +370,7 @@ func TestSecretSyncSurvivesInterruptions(t *testing.T) {
 	h.checkReloads(t, "4")
 	h.checkCommand(t, 0, "status", "INFO", "secret wifi: https://")
 
-	t.Log("away is not gone, also over a reboot")
+	t.Log("secrets survive an OpenBao outage, even across a reboot")
 	h.checkCommand(t, 4, "secrets", "unreachable")
 	h.reboot(t)
 	h.checkCommand(t, 0, "status", "restic: not unsealed since the boot")
@@ -404,7 +404,7 @@ func TestSecretsUnsealOnlyInKnownBootStates(t *testing.T) {
 		t.Errorf("%d logins", logins)
 	}
 
-	t.Log("in a state that nobody announced they stay shut, until OpenBao accepts it")
+	t.Log("in an unannounced boot state, secrets stay sealed until OpenBao accepts the state")
 	h.reboot(t)
 	newPCR := h.extendPCR7(t)
 	h.checkCommand(t, 6, "unseal", "secret restic: PCR [7] changed")
@@ -419,7 +419,7 @@ func TestSecretsUnsealOnlyInKnownBootStates(t *testing.T) {
 	h.checkFiles(t, allFiles)
 	d.terminate(h.ctx, t)
 
-	t.Log("an announced state, also for a secret whose newest value cannot be used")
+	t.Log("an announced boot state also applies to a secret whose latest value is invalid")
 	h.reboot(t)
 	h.enrol(h.ctx, t)
 	h.checkCommand(t, 7, "doctor", "not unsealed since the boot", "omen-agent secrets")
@@ -432,7 +432,7 @@ func TestSecretsUnsealOnlyInKnownBootStates(t *testing.T) {
 	h.checkCommand(t, 0, "unseal")
 	h.checkFiles(t, allFiles)
 
-	t.Log("a damaged copy stops no other")
+	t.Log("a damaged sealed copy does not affect other secrets")
 	h.reboot(t)
 	h.shell(t, "cp "+sealedCopiesDir+"/wifi "+sealedCopiesDir+"/restic")
 	h.checkCommand(t, 6, "unseal", "secret restic: its sealed copy is damaged", "secrets wifi")

@@ -83,7 +83,7 @@ func TestSecretsSurviveMissingKVMount(t *testing.T) {
 	h.checkFiles(t, allFiles)
 	h.checkWarningReported(t)
 
-	t.Log("one secret is written again, and the other is removed as the hint says")
+	t.Log("one secret is written again, and the other is removed as the hint suggests")
 	h.putSecret(t, restic, "password", "2")
 	h.putSecret(t, "shared/wifi", "psk", "any")
 	h.env.baoDelete(h.ctx, t, "kv/data/shared/wifi")

@@ -30,12 +30,12 @@ func TestBaoAgentPicksUpReplacedToken(t *testing.T) {
 	h.startBaoAgent(ctx, t)
 	h.waitForFileContent(ctx, t, baoAgentTokenFile, first)
 	if second := writeToken(); second == first {
-		t.Fatal("the same token twice")
+		t.Fatal("the second login wrote the same token")
 	}
 	h.waitForFileContent(ctx, t, baoAgentTokenFile, h.sinkToken(t))
-	t.Logf("read again %s after the first token was made", time.Since(start).Round(time.Second))
+	t.Logf("bao agent reread the file %s after the first token was created", time.Since(start).Round(time.Second))
 	if elapsed := time.Since(start); elapsed > 45*time.Second {
-		t.Errorf("only after %s: the first token was over", elapsed)
+		t.Errorf("bao agent reread the file only after %s, when the first token had expired", elapsed)
 	}
 	h.setSecret(ctx, t, "second")
 	h.waitForFileContent(ctx, t, baoAgentRenderedFile, "second")

@@ -124,7 +124,7 @@ func (h sinkHost) waitForFileContent(ctx context.Context, t *testing.T, name, wa
 	must.OK(t, wait.Poll(ctx, func(context.Context) error {
 		text, err := h.ReadFile(name)
 		if err == nil && strings.TrimSpace(string(text)) != want {
-			err = fmt.Errorf("%s does not hold what is wanted", name)
+			err = fmt.Errorf("%s does not have the expected content", name)
 		}
 		return err
 	}))
@@ -153,7 +153,7 @@ func TestDaemonWritesTokenForBaoAgent(t *testing.T) {
 	h.waitForFileContent(ctx, t, baoAgentTokenFile, h.sinkToken(t))
 	waitForLog(ctx, t, h.Host, "msg=renewed host=sink") // the daemon also renews certificates
 	if code := d.terminate(ctx, t); code != 0 {
-		t.Errorf("after TERM the exit code is %d", code)
+		t.Errorf("exit code after SIGTERM = %d, want 0", code)
 	}
 	if log := must.Get(h.ReadFile(daemonLog))(t); bytes.Contains(log, []byte(h.sinkToken(t))) {
 		t.Error("the token is in the log")
@@ -181,7 +181,7 @@ func TestLoginCommand(t *testing.T) {
 	h.writeSinkRole(ctx, t, map[string]any{"token_no_default_policy": true})
 	noDefaultToken := strings.TrimSpace(runAgent(ctx, t, h.Host, "login", "--role", sinkRole, "--print").Stdout)
 	if _, err := env.baoClient(t, noDefaultToken).Auth().Token().LookupSelfWithContext(ctx); !isDenied(err) {
-		t.Errorf("a token without the policy default is looked up: %v", err)
+		t.Errorf("self-lookup without the default policy: got %v, want permission denied", err)
 	}
 	h.writeSinkRole(ctx, t, map[string]any{"host_policy": true})
 	failureCase{wantCode: 7, wantStep: "install", wantError: "have the policy omen-host-login", wantHint: "host_policy=false"}.checkResult(t,
@@ -205,7 +205,7 @@ func (h sinkHost) findDiskBackedDir(ctx context.Context, t *testing.T) string {
 			return dir
 		}
 	}
-	t.Fatal("every folder of the host is in memory")
+	t.Fatal("found no directory on the host that is not on a tmpfs")
 	return ""
 }
 

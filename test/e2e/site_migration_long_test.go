@@ -23,7 +23,7 @@ import (
 // registrar that were started manually as root, and an agent with mTLS disabled.
 func TestMigrationFromLegacyDeployment(t *testing.T) {
 	ctx, s := exclusiveEnv(t)
-	runStep(ctx, t, s, scenarios.Step{Name: "two machines", Run: scenarios.BuildWorld})
+	runStep(ctx, t, s, scenarios.Step{Name: "two hosts", Run: scenarios.BuildWorld})
 	runStep(ctx, t, s, scenarios.Step{Name: "OpenBao", Run: scenarios.StartOpenBao})
 	legacy := must.Get(s.World.LaySeed(ctx))(t)
 	must.OK(t, s.Spire.WriteAgentConfig(testnet.SeedCertificates(testnet.SpireCertificates())))
@@ -80,10 +80,10 @@ func checkMigration(ctx context.Context, t *testing.T, s *scenarios.Story, h *te
 	renew(ctx, t, h, 0)
 
 	if target := must.Get(h.Readlink(testnet.CertsDir))(t); target != "/etc/ssl/omen/keylime" {
-		t.Errorf("%s leads to %s", testnet.CertsDir, target)
+		t.Errorf("%s points to %s", testnet.CertsDir, target)
 	}
 	if got := currentGeneration(t, h); got != "gen-000001" {
-		t.Errorf("current is %s", got)
+		t.Errorf("unexpected current generation %s", got)
 	}
 	checkGenerationZero(t, h, originals)
 	checkOnlyDropInsAdded(t, config, snapshotKeylimeConfig(t, h))
@@ -91,7 +91,7 @@ func checkMigration(ctx context.Context, t *testing.T, s *scenarios.Story, h *te
 		select {
 		case <-process.Ended():
 		default:
-			t.Errorf("the %s of before runs still", name)
+			t.Errorf("the legacy %s process is still running", name)
 		}
 		after := must.Get(h.ReadFile("/var/log/keylime-" + name + ".log"))(t)
 		if !bytes.HasPrefix(after, logsBefore[name]) || len(after) == len(logsBefore[name]) {
@@ -121,7 +121,7 @@ func checkGenerationZero(t *testing.T, h *testnet.Host, originals map[string]str
 		adopted[entry.Name()] = string(must.Get(h.ReadFile(dir + "/" + entry.Name()))(t))
 	}
 	if !maps.Equal(originals, adopted) {
-		t.Errorf("generation 0 is not the folder of before: %v and %v", slices.Sorted(maps.Keys(adopted)), slices.Sorted(maps.Keys(originals)))
+		t.Errorf("generation 0 differs from the original files: %v and %v", slices.Sorted(maps.Keys(adopted)), slices.Sorted(maps.Keys(originals)))
 	}
 }
 
@@ -149,7 +149,7 @@ func checkOnlyDropInsAdded(t *testing.T, before, after fileSnapshot) {
 		}
 	}
 	if backups == 0 {
-		t.Error("the seed has no backups, so that this proves nothing")
+		t.Error("the legacy deployment has no backup files, so this check proves nothing")
 	}
 	maps.DeleteFunc(after, func(name, _ string) bool {
 		_, known := before[name]
@@ -164,7 +164,7 @@ func readServiceLogs(t *testing.T, h *testnet.Host, services map[string]*testnet
 	for name := range services {
 		logs[name] = must.Get(h.ReadFile("/var/log/keylime-" + name + ".log"))(t)
 		if len(logs[name]) == 0 {
-			t.Errorf("the log of %s is empty, so that appending to it proves nothing", name)
+			t.Errorf("the log of %s is empty, so the append check proves nothing", name)
 		}
 	}
 	return logs

@@ -25,7 +25,7 @@ func TestRenewalFailsWhilePortPresentsPreviousCertificate(t *testing.T) {
 	h.shell(t, `sed -i "s|>$2;|>/dev/null;|" "$1"`, testnet.AgentConfig, reloadRequestFile)
 	result := renew(ctx, t, h.Host, 8)
 	if !strings.Contains(result.Stderr, "still presents a previous certificate") {
-		t.Errorf("renew does not name the cause:\n%s", result.Stderr)
+		t.Errorf("renew does not report the cause:\n%s", result.Stderr)
 	}
 	if h.installedLeaf(t).Equal(previous) {
 		t.Error("the new certificate is not installed")

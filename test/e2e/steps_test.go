@@ -19,7 +19,7 @@ func TestKeylimeScenario(t *testing.T) {
 	}
 	for _, h := range env.World.Hosts() {
 		if leftover, err := h.TPM.Leaks(); err != nil || len(leftover) > 0 {
-			t.Errorf("%s: left in the TPM: %v, %v", h.Name, leftover, err)
+			t.Errorf("%s: leaked TPM handles: %v, %v", h.Name, leftover, err)
 		}
 	}
 }

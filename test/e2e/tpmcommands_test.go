@@ -65,7 +65,7 @@ func TestRenewalUsesOneTPMCommand(t *testing.T) {
 	first := renewJSON(ctx, t, h.Host)
 	for _, command := range []string{"NV_Read", "CreatePrimary", "EvictControl", "ActivateCredential", "Quote"} {
 		if first.TPMCommands[command] == 0 {
-			t.Errorf("the first renewal did without %s: %v", command, first.TPMCommands)
+			t.Errorf("the first renewal did not send %s: %v", command, first.TPMCommands)
 		}
 	}
 	for _, tc := range []struct {
@@ -79,20 +79,20 @@ func TestRenewalUsesOneTPMCommand(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			must.OK(t, tc.prepare())
 			if got := renewJSON(ctx, t, h.Host); !maps.Equal(got.TPMCommands, onlyQuote) {
-				t.Errorf("cost %v, not %v", got.TPMCommands, onlyQuote)
+				t.Errorf("TPM commands = %v, want %v", got.TPMCommands, onlyQuote)
 			}
 		})
 	}
-	t.Run("record lost", func(t *testing.T) {
+	t.Run("TPM state file lost", func(t *testing.T) {
 		must.Get(h.Must(ctx, "rm", "/var/lib/omen-agent/state/tpm.json"))(t)
 		if got := renewJSON(ctx, t, h.Host); maps.Equal(got.TPMCommands, onlyQuote) || got.TPMCommands["CreatePrimary"] > 0 {
-			t.Errorf("cost %v", got.TPMCommands)
+			t.Errorf("unexpected TPM commands: %v", got.TPMCommands)
 		}
 		if got := renewJSON(ctx, t, h.Host); !maps.Equal(got.TPMCommands, onlyQuote) {
-			t.Errorf("cost %v, not %v", got.TPMCommands, onlyQuote)
+			t.Errorf("TPM commands = %v, want %v", got.TPMCommands, onlyQuote)
 		}
 	})
 	if leftover, err := h.TPM.Leaks(); err != nil || len(leftover) > 0 {
-		t.Errorf("left in the TPM: %v, %v", leftover, err)
+		t.Errorf("leaked TPM handles: %v, %v", leftover, err)
 	}
 }

@@ -56,12 +56,12 @@ func TestRollbackUninstallAndForget(t *testing.T) {
 	}
 	must.OK(t, json.Unmarshal([]byte(r.Stdout), &rollback))
 	if rollback.Generation != 1 || rollback.From != 2 {
-		t.Errorf("went back to %d from %d", rollback.Generation, rollback.From)
+		t.Errorf("rolled back to generation %d from %d, want 1 from 2", rollback.Generation, rollback.From)
 	}
 	h.checkServes(ctx, t, firstCert)
 
 	if r := runAgent(ctx, t, h.Host, "forget"); r.Code == 0 || !strings.Contains(r.Stderr, "uninstall") {
-		t.Errorf("forgotten while certificates are installed: exit code %d\n%s", r.Code, r.Stderr)
+		t.Errorf("forget did not refuse while certificates are installed: exit code %d\n%s", r.Code, r.Stderr)
 	}
 	if r := runAgent(ctx, t, h.Host, "uninstall"); r.Code != 0 {
 		t.Fatal(r.Unexpected(h.Host, 0))
@@ -81,10 +81,10 @@ func TestRollbackUninstallAndForget(t *testing.T) {
 		t.Error(r.Unexpected(h.Host, 0))
 	}
 	if h.Exists("/var/lib/omen-agent/state") {
-		t.Error("the state is still there")
+		t.Error("the state directory still exists")
 	}
 	if leftover, err := h.TPM.Leaks(); err != nil || len(leftover) > 0 {
-		t.Errorf("left in the TPM: %v, %v", leftover, err)
+		t.Errorf("leaked TPM handles: %v, %v", leftover, err)
 	}
 	renew(ctx, t, h.Host, 0) // the host can still renew after forget
 	h.checkServesInstalled(ctx, t)

@@ -35,7 +35,7 @@ func TestRenewalRollsBackIfNotServed(t *testing.T) {
 	must.Get(h.Must(ctx, "sh", "-ec", "echo '# of before' >> /etc/keylime/verifier.conf.d/50-omen.conf"))(t)
 	for _, tc := range []struct{ name, command, wantStep, wantError string }{
 		{"does not start", "exit 1", "reload", "keylime_verifier: service is not running"},
-		{"serves something else", `export KEYLIME_VERIFIER_TLS_DIR=/run/keylime/other`, "probe", "certificate verifier: "},
+		{"serves a different certificate", `export KEYLIME_VERIFIER_TLS_DIR=/run/keylime/other`, "probe", "certificate verifier: "},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			must.Get(h.Must(ctx, "sh", "-ec", "rm -rf /run/keylime/other; cp -aL /etc/keylime/certs /run/keylime/other; chown -R keylime /run/keylime/other"))(t)
@@ -66,11 +66,11 @@ func (h *testHost) checkNothingInstalled(ctx context.Context, t *testing.T, befo
 	for _, dir := range []string{"/var/lib/omen-agent/keylime", "/run/omen-agent"} {
 		// The rejected set is kept for inspection, and an empty directory may remain on the tmpfs.
 		if leftover := must.Get(h.Must(ctx, "find", dir, "-mindepth", "1", "-not", "-path", "*/refused-*", "-not", "-path", "/run/omen-agent/keylime"))(t); leftover.Stdout != "" {
-			t.Errorf("left: %s", leftover.Stdout)
+			t.Errorf("unexpected files: %s", leftover.Stdout)
 		}
 	}
 	if leftover := must.Get(h.Run(ctx, "pgrep", "-f", "keylime_"+h.service))(t); leftover.Code != 1 {
-		t.Errorf("runs still: %s", leftover.Stdout)
+		t.Errorf("the service is still running: %s", leftover.Stdout)
 	}
 }
 
@@ -100,7 +100,7 @@ func TestRenewSingleCertificate(t *testing.T) {
 			}
 			slices.Sort(changed)
 			if want := []string{".omen-manifest", tc.name + ".crt", tc.name + ".key", tc.name + ".sealed"}; !slices.Equal(changed, want) {
-				t.Errorf("changed are %v, not %v", changed, want)
+				t.Errorf("changed files = %v, want %v", changed, want)
 			}
 			if tc.wantRestarted == nil && !maps.Equal(pids, servicePIDs(t, env.Spire)) {
 				t.Error("a service was restarted for a certificate that it does not read")

@@ -73,7 +73,7 @@ func (h *testHost) stopProgram(t *testing.T, p scenarios.Program) {
 	must.Get(h.Must(ctx, "sh", "-c", p.Stop))(t)
 	must.OK(t, wait.Poll(ctx, func(ctx context.Context) error {
 		if _, err := h.env.World.Served(ctx, p.Address); err == nil {
-			return errors.New("it serves still")
+			return errors.New("the service still accepts connections")
 		}
 		return nil
 	}))
@@ -87,17 +87,17 @@ func (h *testHost) renewUnderLoad(ctx context.Context, t *testing.T, p scenarios
 	before := must.Get(h.env.World.Served(ctx, p.Address))(t)
 	for range 3 {
 		if result := renew(ctx, t, h.Host, 0); strings.Contains(result.Stdout, "not proven") {
-			t.Errorf("in doubt:\n%s", result.Stdout)
+			t.Errorf("the renewal was not verified:\n%s", result.Stdout)
 		}
 		served := must.Get(h.env.World.Served(ctx, p.Address))(t)
 		if served.Equal(before) {
-			t.Errorf("the certificate of before is served: %x", served.SerialNumber)
+			t.Errorf("the previous certificate is still served: %x", served.SerialNumber)
 		}
 		before = served
 	}
 	handshakes, err := load.Leave()
 	if err != nil {
-		t.Errorf("%d handshakes, and one was refused: %v", handshakes, err)
+		t.Errorf("a handshake failed among %d: %v", handshakes, err)
 	}
 	t.Logf("%d handshakes", handshakes)
 	return handshakes

@@ -54,13 +54,13 @@ func (h *testHost) workloadCommand(ctx context.Context, user, mode string) *exec
 func (h *testHost) checkNextSVID(t *testing.T, lines *bufio.Scanner) {
 	t.Helper()
 	if !lines.Scan() {
-		t.Fatalf("the workload ended: %v", lines.Err())
+		t.Fatalf("the workload exited: %v", lines.Err())
 	}
 	block, _ := pem.Decode(must.Get(h.ReadFile("/etc/mesh/omen/mesh.crt"))(t))
 	leaf := must.Get(x509.ParseCertificate(block.Bytes))(t)
 	serial := fmt.Sprintf("%x", leaf.SerialNumber.Bytes())
 	if want := fmt.Sprintf("svid %s %s talked to %s", meshID, serial, serial); lines.Text() != want {
-		t.Errorf("%q, not %q", lines.Text(), want)
+		t.Errorf("got %q, want %q", lines.Text(), want)
 	}
 }
 
@@ -97,10 +97,10 @@ func TestWorkloadAPIServesGoSPIFFEClient(t *testing.T) {
 	h.checkWorkloadOutput(ctx, t, "keylime", svidclient.Bare, "code InvalidArgument\n")
 	h.checkWorkloadOutput(ctx, t, "keylime", svidclient.Bundles, "bundle funlab.casa Book of Omens Root CA\ncode OK\n")
 	if code := d.terminate(ctx, t); code != 0 {
-		t.Errorf("after TERM the exit code is %d", code)
+		t.Errorf("exit code after SIGTERM = %d, want 0", code)
 	}
 	if h.Exists(meshSocket) {
-		t.Error("the socket is left")
+		t.Error("the socket was not removed")
 	}
 	if log := string(must.Get(h.ReadFile(daemonLog))(t)); strings.Contains(log, "PRIVATE KEY") || !strings.Contains(log, "is not listed") {
 		t.Errorf("log:\n%s", log)
@@ -114,6 +114,6 @@ func (h *testHost) checkWorkloadOutput(ctx context.Context, t *testing.T, user, 
 	t.Helper()
 	out, err := h.workloadCommand(ctx, user, mode).Output()
 	if string(out) != want {
-		t.Errorf("%s as %s: %q (%v), not %q", mode, user, out, err, want)
+		t.Errorf("%s as %s: got %q (%v), want %q", mode, user, out, err, want)
 	}
 }

@@ -46,7 +46,7 @@ func diskOutages(t *testing.T) []outage {
 			inject: sh(moveToTmpfsScript(stateDir, "size=1m,nr_inodes=80") + " && { " + exhaustInodes + "; }"), repair: sh("rm -r " + stateDir + fillerFile),
 		},
 		{
-			name: "no memory for plain keys", wantSteps: []string{"install"}, wantLog: "free some space",
+			name: "tmpfs for plaintext keys full", wantSteps: []string{"install"}, wantLog: "free some space",
 			inject: sh(moveToTmpfsScript("/run/omen-agent", "size=64k") + " && { " + fillDiskScript("/run/omen-agent") + "; }"), repair: sh("rm /run/omen-agent" + fillerFile),
 		},
 		{
@@ -67,7 +67,7 @@ func TestRenewalOnNearlyFullDisk(t *testing.T) {
 			must.Get(h.Must(ctx, "sh", "-c", moveToTmpfsScript(dir, "size=256k")))(t)
 			for free := 0; !h.renewWithFreePages(ctx, t, dir, free); free++ {
 				if free > 40 {
-					t.Fatal("it never renews")
+					t.Fatal("the renewal still fails with 40 pages free")
 				}
 			}
 		})
@@ -94,8 +94,8 @@ func (h *testHost) renewWithFreePages(ctx context.Context, t *testing.T, dir str
 	case result.Code != 7 || !strings.Contains(result.Stderr, "no space left on device") || !strings.Contains(result.Stderr, "hint: free some space"):
 		t.Errorf("%d pages free: %v", freePages, result.Unexpected(h.Host, 7))
 	case current.agent.Equal(h.before.agent) != current.served.Equal(h.before.served):
-		t.Errorf("%d pages free: half a set", freePages)
+		t.Errorf("%d pages free: the certificate set is only partly installed", freePages)
 	}
-	t.Logf("%d pages free: exit code %d, all written: %v", freePages, result.Code, stateWritten)
+	t.Logf("%d pages free: exit code %d, state written: %v", freePages, result.Code, stateWritten)
 	return result.Code == 0 && stateWritten
 }

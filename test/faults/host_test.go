@@ -88,7 +88,7 @@ func (h *testHost) checkUnchanged(ctx context.Context, t *testing.T) {
 	t.Helper()
 	current := h.readState(ctx, t)
 	if !current.served.Equal(h.before.served) || !current.agent.Equal(h.before.agent) || !current.web.Equal(h.before.web) || current.generation != h.before.generation {
-		t.Errorf("something has changed: %s is current, not %s", current.generation, h.before.generation)
+		t.Errorf("the host's certificates have changed: current generation %s, previously %s", current.generation, h.before.generation)
 	}
 }
 
@@ -102,7 +102,7 @@ func (h *testHost) checkRenewed(ctx context.Context, t *testing.T) {
 		t.Errorf("%x is served, and %x installed", current.served.SerialNumber, current.agent.SerialNumber)
 	}
 	if failure := h.lastFailure(ctx, t); failure != nil {
-		t.Errorf("status still says %+v", failure)
+		t.Errorf("status still reports the failure %+v", failure)
 	}
 	h.checkNoLeftovers(ctx, t)
 }
@@ -112,7 +112,7 @@ func (h *testHost) checkRenewed(ctx context.Context, t *testing.T) {
 func (h *testHost) checkCertificatesReplaced(t *testing.T, current hostState) {
 	t.Helper()
 	if current.agent.Equal(h.before.agent) || current.web.Equal(h.before.web) {
-		t.Error("a certificate is the old one")
+		t.Error("a certificate was not renewed")
 	}
 }
 
@@ -133,7 +133,7 @@ func (h *testHost) lastFailure(ctx context.Context, t *testing.T) *renewalFailur
 func (h *testHost) checkFailedAt(ctx context.Context, t *testing.T, steps ...string) {
 	t.Helper()
 	if failure := h.lastFailure(ctx, t); failure == nil || !slices.Contains(steps, failure.Step) {
-		t.Errorf("status says %+v, none of the steps %v", failure, steps)
+		t.Errorf("status reports the failure %+v, want one of the steps %v", failure, steps)
 	}
 	h.checkUnchanged(ctx, t)
 }
@@ -146,7 +146,7 @@ func (h *testHost) checkNoLeftovers(ctx context.Context, t *testing.T) {
 	}
 	for name := range strings.Lines(must.Get(h.Must(ctx, "find", stateDir, "/run/omen-agent", "/etc/keylime", "/etc/web"))(t).Stdout) {
 		if strings.Contains(baseName(name), ".new") || strings.Contains(baseName(name), ".json-") || strings.HasPrefix(baseName(name), "refused-") {
-			t.Errorf("left on the disk: %s", name)
+			t.Errorf("leftover file: %s", name)
 		}
 	}
 	for _, dir := range []string{stateDir + "/keylime", stateDir + "/web", "/run/omen-agent/keylime", "/run/omen-agent/web"} {

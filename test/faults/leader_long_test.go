@@ -42,7 +42,7 @@ func TestRenewalSurvivesLeaderKill(t *testing.T) {
 	c := newClusterEnv(ctx, t)
 	for _, firstNode := range []string{"leader", "standby"} {
 		for round := range 2 {
-			t.Run(fmt.Sprintf("%s asked, %d", firstNode, round+1), func(t *testing.T) { c.renewWhileLeaderDies(ctx, t, firstNode == "leader") })
+			t.Run(fmt.Sprintf("%s contacted first, round %d", firstNode, round+1), func(t *testing.T) { c.renewWhileLeaderDies(ctx, t, firstNode == "leader") })
 		}
 	}
 	if leaked, err := c.tpmProxy.leakedHandles(); err != nil || leaked > 0 {
@@ -72,9 +72,9 @@ func (c *clusterEnv) renewWhileLeaderDies(ctx context.Context, t *testing.T, lea
 		t.Fatal("no leader was killed")
 	}
 	if err := c.Said(`msg="renewal failed"`); err == nil {
-		t.Error("it took more than one attempt")
+		t.Error("the renewal needed more than one attempt")
 	}
-	t.Logf("%s was killed; renewed %s after the beginning", leader.Name, elapsed)
+	t.Logf("%s was killed; the renewal took %s", leader.Name, elapsed)
 	if code := must.Get(daemon.Terminate(ctx))(t); code != 0 {
 		t.Errorf("omen-agent run: exit code %d", code)
 	}

@@ -25,11 +25,11 @@ import (
 type faultPhase string
 
 const (
-	duringHandshake faultPhase = "in the handshake"      // before any request is sent
-	duringRequest   faultPhase = "in the request"        // before the request reaches OpenBao
-	beforeResponse  faultPhase = "before the answer"     // OpenBao has handled the request
-	duringResponse  faultPhase = "in the answer"         // half of the response body is sent
-	afterResponse   faultPhase = "after it was answered" // the next request fails
+	duringHandshake faultPhase = "during the handshake" // before any request is sent
+	duringRequest   faultPhase = "during the request"   // before the request reaches OpenBao
+	beforeResponse  faultPhase = "before the response"  // OpenBao has handled the request
+	duringResponse  faultPhase = "during the response"  // half of the response body is sent
+	afterResponse   faultPhase = "after the response"   // the next request fails
 )
 
 // A networkFault describes when and how a networkProxy breaks the connection.
@@ -229,7 +229,7 @@ func (p *networkProxy) onClientHello(connection net.Conn) error {
 	p.mu.Unlock()
 	if due {
 		p.trigger(connection)
-		return errors.New("cut")
+		return errors.New("injected handshake fault")
 	}
 	return nil
 }

@@ -22,7 +22,7 @@ var renewalRequests = []struct {
 // immediately. It spreads the cases across four hosts.
 func TestRenewalSurvivesTransientFaults(t *testing.T) {
 	ctx, env, hosts := newTestEnv(t, 3*time.Minute, "one", "two", "three", "four")
-	t.Run("line", func(t *testing.T) { env.testConnectionResets(ctx, t, hosts) })
+	t.Run("network", func(t *testing.T) { env.testConnectionResets(ctx, t, hosts) })
 	t.Run("TPM", func(t *testing.T) { testTPMResets(ctx, t, hosts, false, keepTPMState) })
 }
 
@@ -46,20 +46,20 @@ func (env *testEnv) testConnectionResets(ctx context.Context, t *testing.T, host
 				h := hosts[i]
 				h.waitForLog(ctx, t, 30*time.Second, "msg=renewed")
 				if !h.networkProxy.hasTriggered() {
-					t.Fatal("the line was not cut")
+					t.Fatal("the fault did not trigger")
 				}
 				h.checkRenewed(ctx, t)
 				h.stopDaemon(ctx, t)
 				logins := h.networkProxy.countRequests("login")
 				signRequests := h.networkProxy.countRequests("sign/")
 				if logins > 2 || signRequests > 3 {
-					t.Errorf("%d logins, %d certificates", logins, signRequests)
+					t.Errorf("too many requests: %d logins and %d sign requests", logins, signRequests)
 				}
 			})
 		}
 	}
 	if stored := env.countStoredTokens(ctx, t); stored > 0 {
-		t.Errorf("OpenBao keeps %d tokens of the hosts", stored)
+		t.Errorf("OpenBao has stored %d host tokens, want 0", stored)
 	}
 }
 
@@ -67,7 +67,7 @@ func (env *testEnv) testConnectionResets(ctx context.Context, t *testing.T, host
 func (f networkFault) String() string {
 	kind := "reset"
 	if f.dropPackets {
-		kind = "silence"
+		kind = "packet loss"
 	}
 	if f.request == "" {
 		return kind + " " + string(f.phase)

@@ -61,12 +61,12 @@ func TestDaemonRecoversFromOutages(t *testing.T) {
 			logins := h.networkProxy.countRequests("login")
 			signRequests := h.networkProxy.countRequests("sign/")
 			if logins > 6 || signRequests > 6 {
-				t.Errorf("%d logins, %d certificates", logins, signRequests)
+				t.Errorf("too many requests: %d logins and %d sign requests", logins, signRequests)
 			}
 		})
 	}
 	if stored := env.countStoredTokens(ctx, t); stored > 0 {
-		t.Errorf("OpenBao keeps %d tokens of the hosts", stored)
+		t.Errorf("OpenBao has stored %d host tokens, want 0", stored)
 	}
 }
 
@@ -81,7 +81,7 @@ func (o outage) checkAndRepair(ctx context.Context, t *testing.T, h *testHost) {
 		failureLog := text[strings.Index(text, `msg="renewal failed"`):]
 		t.Log(strings.SplitN(failureLog, "\n", 2)[0])
 		if !strings.Contains(failureLog, o.wantLog) {
-			t.Errorf("it does not say %q:\n%s", o.wantLog, text)
+			t.Errorf("the log does not contain %q:\n%s", o.wantLog, text)
 		}
 		if o.statusUnwritable {
 			h.checkUnchanged(ctx, t)
@@ -90,7 +90,7 @@ func (o outage) checkAndRepair(ctx context.Context, t *testing.T, h *testHost) {
 		}
 	}
 	if o.triggered != nil && !o.triggered(h) {
-		t.Error("nothing was in the way")
+		t.Error("the fault did not trigger")
 	}
 }
 
@@ -142,7 +142,7 @@ func tpmOutages(t *testing.T) (outages []outage) {
 		for _, afterExecution := range []bool{false, true} {
 			fault := tpmFault{command: command, occurrence: 1, afterExecution: afterExecution, persistent: true}
 			outages = append(outages, outage{
-				name: fmt.Sprintf("TPM off with %s, answered: %v", command, afterExecution), wantSteps: []string{"tpm"}, wantLog: wantLog,
+				name: fmt.Sprintf("TPM off at %s, after execution: %v", command, afterExecution), wantSteps: []string{"tpm"}, wantLog: wantLog,
 				inject:    func(h *testHost) { h.tpmProxy.arm(fault) },
 				triggered: func(h *testHost) bool { return h.tpmProxy.disarm() },
 				repair:    func(h *testHost) { h.tpmProxy.restorePower(t) },

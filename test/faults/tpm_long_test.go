@@ -19,13 +19,13 @@ import (
 // state and has to prove possession of its EK.
 func TestRenewalSurvivesTPMReset(t *testing.T) {
 	ctx, env, hosts := newTestEnv(t, 3*time.Minute, "one", "two", "three", "four")
-	t.Run("known, answered", func(t *testing.T) { testTPMResets(ctx, t, hosts, true, keepTPMState) })
+	t.Run("saved TPM state, response lost", func(t *testing.T) { testTPMResets(ctx, t, hosts, true, keepTPMState) })
 	env.alwaysActivate(ctx, t)
-	t.Run("stranger", func(t *testing.T) { testTPMResets(ctx, t, hosts, false, deleteTPMState) })
-	t.Run("stranger, answered", func(t *testing.T) { testTPMResets(ctx, t, hosts, true, deleteTPMState) })
+	t.Run("no TPM state", func(t *testing.T) { testTPMResets(ctx, t, hosts, false, deleteTPMState) })
+	t.Run("no TPM state, response lost", func(t *testing.T) { testTPMResets(ctx, t, hosts, true, deleteTPMState) })
 	for _, command := range []string{"ActivateCredential", "NV_Read", "Quote", "Certify", "Create"} {
 		if !slices.Contains(hosts[0].tpmProxy.sentCommands(), command) {
-			t.Errorf("a renewal of a stranger has no %s: %v", command, hosts[0].tpmProxy.sentCommands())
+			t.Errorf("a renewal without saved TPM state did not send %s: %v", command, hosts[0].tpmProxy.sentCommands())
 		}
 	}
 }

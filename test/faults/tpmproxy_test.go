@@ -96,7 +96,7 @@ func (p *tpmProxy) serve(agent net.Conn) {
 	}
 }
 
-var errPowerLoss = errors.New("the TPM vanishes")
+var errPowerLoss = errors.New("the TPM lost power")
 
 func (p *tpmProxy) forwardCommand(agent, device net.Conn) error {
 	command, err := readTPMMessage(agent)
@@ -133,7 +133,7 @@ func readTPMMessage(conn net.Conn) ([]byte, error) {
 	}
 	size := binary.BigEndian.Uint32(header[2:6])
 	if size < 10 || size > 8192 {
-		return nil, fmt.Errorf("a message of %d bytes", size)
+		return nil, fmt.Errorf("invalid TPM message size %d", size)
 	}
 	buf := append(header, make([]byte, size-10)...)
 	_, err := io.ReadFull(conn, buf[10:])

@@ -31,7 +31,7 @@ func TestVerifyReactivatesAgentOnce(t *testing.T) {
 	t.Log(output)
 	checkContains(t, output, testnet.AgentUUID+": attestation_count ", "operational_state 3 (Get Quote)", "client without certificate refused")
 	if strings.Contains(output, "reactivated") {
-		t.Error("a healthy agent is reactivated")
+		t.Error("verify reactivated a healthy agent")
 	}
 
 	env.disconnectAgent(ctx, t)
@@ -62,7 +62,7 @@ func (env *testEnv) checkVerifyReactivates(ctx context.Context, t *testing.T) {
 	last := results[len(results)-1]
 	t.Logf("%+v", last)
 	if last.Agent != testnet.AgentUUID || !last.OK || !strings.HasPrefix(last.Did, "reactivated: the verifier had given it up (internal.verifier.not_reachable)") {
-		t.Errorf("verify says %+v", last)
+		t.Errorf("unexpected verify result %+v", last)
 	}
 	if output := env.verify(ctx, t, 0); strings.Contains(output, "reactivated") {
 		t.Errorf("reactivated twice:\n%s", output)
@@ -75,7 +75,7 @@ func (env *testEnv) checkReactivationCount(t *testing.T, want int) {
 	t.Helper()
 	log := string(must.Get(env.Spire.ReadFile("/var/log/keylime/verifier.log"))(t))
 	if got := strings.Count(log, "PUT returning 200 response for pull-mode agent id"); got != want {
-		t.Errorf("reactivated %d times, not %d", got, want)
+		t.Errorf("reactivated %d times, want %d", got, want)
 	}
 }
 

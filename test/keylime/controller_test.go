@@ -153,7 +153,7 @@ func TestControllerHandlesManuallyAddedAgent(t *testing.T) {
 		t.Errorf("binding %+v", binding)
 	}
 
-	t.Log("its UUID changes hands, and it violates its policy")
+	t.Log("another host takes over the agent's UUID, and the agent violates its policy")
 	c.takeOverUUID()
 	c.waitForState("auth", "unknown unverified")
 	c.waitForState("node3", "not-added uuid-taken")
@@ -162,7 +162,7 @@ func TestControllerHandlesManuallyAddedAgent(t *testing.T) {
 	c.checkHostState("node3", "active")
 	c.checkHostState("auth", "active")
 
-	t.Log("with its registration back, attest does not clear its verdict")
+	t.Log("after the agent registers again, configuring attestation does not clear its verdict")
 	c.unregister(testnet.AgentUUID)
 	c.reboot()
 	c.setAttestConfig("", testnet.AuthIP, false)
@@ -230,7 +230,7 @@ func TestControllerManagesAgentLifecycle(t *testing.T) {
 	c.setAttestConfig("base", testnet.AuthIP, false)
 	c.waitForState("auth", "attested")
 
-	t.Log("the verifier gives up, and the agent comes back")
+	t.Log("the verifier gives up on the agent, and the agent restarts")
 	must.OK(t, c.agent.Stop(c.ctx))
 	c.waitForState("auth", "given-up unreachable")
 	must.OK(t, c.agent.Start(c.ctx))
@@ -243,7 +243,7 @@ func TestControllerManagesAgentLifecycle(t *testing.T) {
 	c.violatePolicy()
 	c.waitForState("auth", "failing")
 
-	t.Log("an operator reactivates the agent, whose second failure leaves a state that a plain delete does not end")
+	t.Log("an operator reactivates the agent; its second failure leaves a state that a simple delete does not clear")
 	c.reboot()
 	c.callKeylime(c.ctx, t, http.MethodPut, verifierAgentsURL+testnet.AgentUUID+"/reactivate", nil, nil)
 	c.waitForState("auth", "attested")
@@ -280,7 +280,7 @@ func TestControllerManagesAgentLifecycle(t *testing.T) {
 	var registered struct{ UUIDs []string }
 	c.callKeylime(c.ctx, t, http.MethodGet, registrarAgentsURL, nil, &registered)
 	if fleet := c.fleetState(); len(fleet.Hosts)+len(fleet.Removals)+len(fleet.Unknown)+len(registered.UUIDs) > 0 {
-		t.Errorf("left: %+v, %v", fleet, registered.UUIDs)
+		t.Errorf("state remains after the host was removed: %+v, %v", fleet, registered.UUIDs)
 	}
 	checkEqual(t, c.verifierSnapshot(), "map[] map[runtimepolicy names:[base]]")
 }

@@ -159,7 +159,7 @@ func (env *testEnv) waitForAgentStatus(ctx context.Context, t *testing.T, timeou
 		return err
 	})
 	if err != nil {
-		t.Fatalf("the verifier says %+v: %v", last, err)
+		t.Fatalf("last agent status %+v: %v", last, err)
 	}
 	return last
 }

@@ -17,7 +17,7 @@ func (env *testEnv) followHint(ctx context.Context, t *testing.T) {
 	result := must.Get(env.Spire.Run(ctx, "omen-agent", "verify"))(t)
 	command := regexp.MustCompile(`keylime_tenant -c .*`).FindString(result.Stdout + result.Stderr)
 	if command == "" {
-		t.Fatalf("verify names no command:\n%s%s", result.Stdout, result.Stderr)
+		t.Fatalf("verify suggests no command:\n%s%s", result.Stdout, result.Stderr)
 	}
 	must.Get(env.Spire.Must(ctx, "sh", "-c", command))(t)
 }

@@ -38,7 +38,7 @@ func TestPolicyViolationQuarantinesHost(t *testing.T) {
 	daemon := must.Get(env.Spire.StartDaemon(ctx))(t)
 	must.OK(t, env.Spire.AwaitSaid(ctx, 5*time.Minute, "ran the alarm command"))
 	if elapsed := time.Since(start); elapsed < 2*time.Minute {
-		t.Errorf("three polls in %s", elapsed)
+		t.Errorf("quarantined after %s, but three polls take at least two minutes", elapsed)
 	}
 	checkContains(t, env.hostState(ctx, t, "auth"), "quarantined by spire: Keylime failed it (3 of 5 polls): invalid quote, ima.validation.ima-ng.not_in_allowlist")
 	checkContains(t, string(must.Get(env.Spire.ReadFile(alarmLogFile))(t)), "spire warning quarantine: Keylime fails auth, which is quarantined\n")
@@ -112,7 +112,7 @@ func TestQuarantineSafetyLimits(t *testing.T) {
 			}
 		}
 		if strings.Join(got, " ") != want {
-			t.Fatalf("quarantined: %v, not %q", got, want)
+			t.Fatalf("quarantined hosts = %v, want %q", got, want)
 		}
 	}
 
@@ -121,7 +121,7 @@ func TestQuarantineSafetyLimits(t *testing.T) {
 	env.waitForGivenUp(ctx, t, "calm")
 	checkEqual(t, p.poll(5), "")
 
-	t.Log("without the rule in its policy")
+	t.Log("the controller's policy lacks the quarantine rule")
 	env.failAgents(ctx, t, "web1")
 	checkContains(t, p.poll(3), "critical quarantine: Keylime fails agent web1, whose host cannot be quarantined: this host may not quarantine others")
 	env.allowQuarantine(ctx, t)
@@ -130,13 +130,13 @@ func TestQuarantineSafetyLimits(t *testing.T) {
 	env.removeAgents(ctx, t, "web1")
 	checkEqual(t, p.poll(5), "")
 
-	t.Log("itself, a registration that was never activated, and a TPM of no host")
+	t.Log("the controller's own host, a registration that was never activated, and a TPM that belongs to no host")
 	env.failAgents(ctx, t, "spire", "liar", "stranger")
 	checkContains(t, p.poll(3), "warning quarantine: ", "spire, which does not quarantine itself",
 		"agent liar, but its TPM is not known: the registrar has no activated registration of it", "agent stranger, but no host has "+tpmID(t, unknownTPM))
 	env.removeAgents(ctx, t, "spire", "liar", "stranger")
 
-	t.Log("two of five, again and again")
+	t.Log("repeatedly failing in only two of five polls")
 	for range 2 {
 		env.failAgents(ctx, t, "web1")
 		p.poll(2)
@@ -145,7 +145,7 @@ func TestQuarantineSafetyLimits(t *testing.T) {
 	}
 	checkQuarantined("")
 
-	t.Log("the verifier is away")
+	t.Log("the verifier is down")
 	env.failAgents(ctx, t, "web1")
 	p.poll(2)
 	pid := strings.TrimSpace(string(must.Get(env.Spire.ReadFile("/run/omen-agent/verifier.pid"))(t)))
@@ -158,7 +158,7 @@ func TestQuarantineSafetyLimits(t *testing.T) {
 	checkEqual(t, p.poll(2), "")
 	checkQuarantined("")
 
-	t.Log("OpenBao is away")
+	t.Log("OpenBao is down")
 	must.OK(t, env.World.Bao.Stop())
 	checkContains(t, p.poll(1), "critical quarantine: Keylime fails agent web1, whose host cannot be quarantined: ", "unreachable")
 	must.OK(t, env.World.Bao.Start(ctx))
@@ -166,7 +166,7 @@ func TestQuarantineSafetyLimits(t *testing.T) {
 	checkQuarantined("web1")
 	checkContains(t, env.hostState(ctx, t, "web1"), "quarantined by spire: Keylime failed it (", " of 5 polls): tenant quote failed")
 
-	t.Log("a person enables it, and Keylime keeps its verdict")
+	t.Log("an operator enables the host, but Keylime keeps its verdict")
 	p.poll(9)
 	must.Get(env.World.Bao.Write(ctx, "auth/tpm/host/web1/enable", nil))(t)
 	checkContains(t, p.poll(1), "web1, which was enabled")
@@ -174,7 +174,7 @@ func TestQuarantineSafetyLimits(t *testing.T) {
 	checkQuarantined("")
 	p.pollUntilAlarm("web1, which is quarantined")
 
-	t.Log("with that, four in an hour; and the limit outlives the process")
+	t.Log("a fourth quarantine within an hour hits the limit, which survives a restart of the controller")
 	env.failAgents(ctx, t, "web2", "web3", "web4")
 	const limitAlarm = "critical quarantine: Keylime fails web3, which stays active: quarantines have stopped after 3 in an hour; web4, which stays active"
 	checkContains(t, p.poll(3), limitAlarm)
@@ -187,7 +187,7 @@ func TestQuarantineSafetyLimits(t *testing.T) {
 func checkEqual(t *testing.T, got, want string) {
 	t.Helper()
 	if got != want {
-		t.Errorf("got %q, not %q", got, want)
+		t.Errorf("got %q, want %q", got, want)
 	}
 }
 

@@ -151,7 +151,7 @@ func (env *testEnv) waitForGivenUp(ctx context.Context, t *testing.T, agent stri
 		var state probe.Attestation
 		env.callKeylime(ctx, t, http.MethodGet, verifierAgentsURL+agent, nil, &state)
 		if !state.GivenUp() || state.Status != "FAIL" {
-			return fmt.Errorf("the verifier says %+v", state)
+			return fmt.Errorf("unexpected agent status %+v", state)
 		}
 		return nil
 	}))

@@ -190,7 +190,7 @@ func (r *rotationEnv) checkStillAttested(ctx context.Context, t *testing.T) {
 	count := r.waitForAgentStatus(ctx, t, 2*time.Minute, func(agentStatus) bool { return true }).Count
 	r.waitForAgentStatus(ctx, t, 2*time.Minute, func(s agentStatus) bool { return s.State == stateFailed || s.Count > count+1 })
 	if status := must.Get(r.fetchAgentStatus(ctx))(t); status.State == stateFailed || status.Status != "PASS" {
-		t.Fatalf("the verifier says %+v", status)
+		t.Fatalf("unexpected agent status %+v", status)
 	}
 	for service, h := range map[string]*testnet.Host{"verifier": r.Spire, "registrar": r.Spire, "agent": r.Auth} {
 		r.pids[service] = slices.Compact(append(r.pids[service], string(must.Get(h.ReadFile("/run/omen-agent/"+service+".pid"))(t))))
@@ -200,7 +200,7 @@ func (r *rotationEnv) checkStillAttested(ctx context.Context, t *testing.T) {
 func checkIssuer(t *testing.T, h *testnet.Host, name, issuer string) {
 	t.Helper()
 	if got := must.Get(h.Installed(name))(t).Issuer.CommonName; got != issuer {
-		t.Errorf("%s on %s is of %s", name, h.Name, got)
+		t.Errorf("%s on %s has the unexpected issuer %s", name, h.Name, got)
 	}
 }
 
@@ -210,11 +210,11 @@ func (r *rotationEnv) checkRotationComplete(ctx context.Context, t *testing.T, o
 	t.Helper()
 	authorities := r.listCAs(ctx, t)
 	if len(authorities.Strays) > 0 || fmt.Sprint(authorities.Hosts.Agent, authorities.Hosts.Silent) != "[absent auth spire] [old]" || slices.Contains(oldRoots, authorities.CAs[0].SHA256) {
-		t.Errorf("omen ca says\n%s", r.runAsOperator(ctx, t, "omen ca", 0))
+		t.Errorf("unexpected output of omen ca:\n%s", r.runAsOperator(ctx, t, "omen ca", 0))
 	}
 	for _, h := range []*testnet.Host{r.Spire, r.Auth} {
 		if output := must.Get(h.Must(ctx, "omen-agent", "status"))(t).Stdout; !regexp.MustCompile(`next renewal .*, in `).MatchString(output) {
-			t.Errorf("%s has more to do:\n%s", h.Name, output)
+			t.Errorf("%s still has a renewal due:\n%s", h.Name, output)
 		}
 	}
 	for service, pids := range r.pids {

@@ -46,7 +46,7 @@ func TestRenewalsDoNotInterruptAttestation(t *testing.T) {
 		leaf := env.agentCertificate(t)
 		env.renew(ctx, t, env.Auth)
 		if renewed := env.agentCertificate(t); string(renewed.RawSubjectPublicKeyInfo) == string(leaf.RawSubjectPublicKeyInfo) {
-			t.Error("the key is the old one")
+			t.Error("the key was not replaced")
 		}
 		env.checkAttestationContinues(ctx, t, before.Count)
 	}
@@ -55,7 +55,7 @@ func TestRenewalsDoNotInterruptAttestation(t *testing.T) {
 	env.breakNextStart(ctx, t)
 	start := time.Now()
 	must.Get(scenarios.Renew(ctx, env.Auth, 8))(t)
-	t.Logf("refused and rolled back in %.1f s", time.Since(start).Seconds())
+	t.Logf("failed and rolled back in %.1f s", time.Since(start).Seconds())
 	if !env.agentCertificate(t).Equal(leaf) {
 		t.Error("not rolled back")
 	}
@@ -71,7 +71,7 @@ func (env *testEnv) checkAttestationContinues(ctx context.Context, t *testing.T,
 	start := time.Now()
 	status := env.waitForAgentStatus(ctx, t, verifierRetryWindow, func(s agentStatus) bool {
 		if s.State == stateFailed || s.State == stateInvalidQuote {
-			t.Fatalf("the verifier says %+v", s)
+			t.Fatalf("unexpected agent status %+v", s)
 		}
 		return s.State == stateGetQuote && s.Count > count
 	})
@@ -109,7 +109,7 @@ func TestAgentRecoversFromExpiredCertificate(t *testing.T) {
 	env.waitForAttestation(ctx, t, 0)
 	env.waitForAgentStatus(ctx, t, 3*time.Minute, func(s agentStatus) bool { return s.State == stateFailed })
 	if time.Now().Before(shortLived.NotAfter) {
-		t.Fatal("given up before the certificate ran out")
+		t.Fatal("the verifier gave up before the certificate expired")
 	}
 	env.setCertificateTTL(ctx, t, "24h")
 	env.renew(ctx, t, env.Auth)

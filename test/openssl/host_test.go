@@ -212,7 +212,7 @@ func startServer(t *testing.T, command *exec.Cmd) (address string) {
 			return listenAddress
 		}
 	}
-	t.Fatalf("%s ended before it listened: %v", filepath.Base(command.Path), lines.Err())
+	t.Fatalf("%s exited before it started listening: %v", filepath.Base(command.Path), lines.Err())
 	return ""
 }
 

@@ -71,7 +71,7 @@ func checkVersion(t *testing.T, h *testHost, path string) {
 	out, err := h.command(t, "openssl", "list", "-providers").CombinedOutput()
 	match := versionLine.FindStringSubmatch(string(out))
 	if err != nil || match == nil {
-		t.Fatalf("%s is no provider tpm2 that OpenSSL loads: %v\n%s", path, err, out)
+		t.Fatalf("OpenSSL does not load %s as the tpm2 provider: %v\n%s", path, err, out)
 	}
 	major, _ := strconv.Atoi(match[1])
 	minor, _ := strconv.Atoi(match[2])

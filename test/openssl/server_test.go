@@ -48,7 +48,7 @@ func checkServes(t *testing.T, h *testHost, address, want string) {
 	defer response.Body.Close()
 	body, err := io.ReadAll(io.LimitReader(response.Body, 64<<10))
 	if err != nil || !strings.Contains(string(body), want) {
-		t.Errorf("answer %q: %v", body, err)
+		t.Errorf("unexpected response %q: %v", body, err)
 	}
 	if name := response.TLS.PeerCertificates[0].Subject.CommonName; name != "service.example" {
 		t.Errorf("served by %s", name)

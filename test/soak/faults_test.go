@@ -76,8 +76,8 @@ func (env *soakEnv) allFaults() []fault {
 			<-bao.Process.Ended()
 			return nil
 		}},
-		{name: "OpenBao silent", inject: signalBao(syscall.SIGSTOP), repair: signalBao(syscall.SIGCONT)},
-		{name: "TPM silent", inject: func(context.Context) error { return tpm.Freeze() }, repair: func(context.Context) error { return tpm.Thaw() }},
+		{name: "OpenBao frozen", inject: signalBao(syscall.SIGSTOP), repair: signalBao(syscall.SIGCONT)},
+		{name: "TPM frozen", inject: func(context.Context) error { return tpm.Freeze() }, repair: func(context.Context) error { return tpm.Thaw() }},
 		{name: "TPM reset", inject: func(context.Context) error { return tpm.Reboot() }},
 		{
 			name:           "disk full",

@@ -76,7 +76,7 @@ func TestSoakRenewalsWithRandomFaults(t *testing.T) {
 	}
 	last := env.renew(ctx, fault{name: "none"})
 	if last.Error != "" {
-		t.Errorf("it does not recover: %s", last.Error)
+		t.Errorf("the renewal after the last fault failed: %s", last.Error)
 	}
 	t.Logf("of %d renewals, faults stopped %v and delayed %v", renewalCount, failures, delays)
 	env.checkFaults(failures, delays)
@@ -99,7 +99,7 @@ func (env *soakEnv) checkFaults(failures, delays map[string]int) {
 			env.t.Errorf("%s: stopped %d renewals", f.name, failures[f.name])
 		}
 		if f.repair != nil && failures[f.name]+delays[f.name] == 0 {
-			env.t.Errorf("%s: met no renewal", f.name)
+			env.t.Errorf("%s: affected no renewal", f.name)
 		}
 	}
 	if failed > renewalCount/2 {
@@ -187,7 +187,7 @@ func (env *soakEnv) renew(ctx context.Context, f fault) report {
 	start := time.Now()
 	go func() { faultDone <- env.runFault(ctx, f) }()
 	if !env.reports.Scan() {
-		env.t.Fatalf("the soaker has ended: %v", env.reports.Err())
+		env.t.Fatalf("the soaker exited: %v", env.reports.Err())
 	}
 	r := report{elapsed: time.Since(start)}
 	env.must(<-faultDone)
@@ -213,7 +213,7 @@ func (env *soakEnv) checkResourceGrowth(reports []report, last report) {
 	rss := func(r report) int { return r.RSS }
 	env.t.Logf("memory: at most %d KiB in the first %d renewals, %d KiB at the end, %d KiB idle", warmupMax(rss), warmupRenewals, last.RSS, last.Idle)
 	if last.Idle == 0 || last.Idle > maxIdleRSS {
-		env.t.Errorf("idle memory: %d KiB after %d renewals, at most %d are wanted", last.Idle, len(reports), maxIdleRSS)
+		env.t.Errorf("idle memory: %d KiB after %d renewals, want at most %d", last.Idle, len(reports), maxIdleRSS)
 	}
 	if last.RSS > warmupMax(rss)*5/4 {
 		env.t.Errorf("memory: %d KiB at the end, at most %d KiB in the first %d renewals", last.RSS, warmupMax(rss), warmupRenewals)
@@ -225,7 +225,7 @@ func (env *soakEnv) checkResourceGrowth(reports []report, last report) {
 func (env *soakEnv) checkNoLeftovers(ctx context.Context) {
 	env.t.Helper()
 	if leaked, err := env.host.TPM.Leaks(); err != nil || len(leaked) > 0 {
-		env.t.Errorf("left in the TPM: %x, %v", leaked, err)
+		env.t.Errorf("leaked TPM handles: %x, %v", leaked, err)
 	}
 	result, err := env.host.Must(ctx, "find", stateDir, "/run/omen-agent", "/etc/keylime")
 	env.must(err)
@@ -253,6 +253,6 @@ func (env *soakEnv) checkNoLeftovers(ctx context.Context) {
 	installed, err := env.host.Installed("agent")
 	env.must(err)
 	if !served.Equal(installed) {
-		env.t.Error("what is installed is not what is served")
+		env.t.Error("the served certificate differs from the installed certificate")
 	}
 }

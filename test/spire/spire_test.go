@@ -150,7 +150,7 @@ func (env *testEnv) checkAttested(ctx context.Context) error {
 	}
 	agent, err := env.Auth.Must(ctx, env.binDir+"/spire-server", "agent", "show", "-socketPath", serverSocket, "-spiffeID", agentID)
 	if want := fmt.Sprintf("x509pop:serialnumber:%x", leaves[0].SerialNumber.Bytes()); err == nil && !strings.Contains(agent.Stdout, want) {
-		err = fmt.Errorf("not %s:\n%s", want, agent.Stdout)
+		err = fmt.Errorf("the agent lacks the selector %s:\n%s", want, agent.Stdout)
 	}
 	if err != nil {
 		return err
