@@ -92,9 +92,7 @@ func newKeylimeSnapshotHost(t *testing.T) *snapshotHost {
 
 func (h *snapshotHost) waitForPortState(t *testing.T, wantOpen bool) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
-	defer cancel()
-	must.OK(t, wait.Poll(ctx, func(ctx context.Context) error {
+	wait.ForSuccess(t, testTimeout, func(ctx context.Context) error {
 		conn, err := new(net.Dialer).DialContext(ctx, "tcp", h.address)
 		if err == nil {
 			_ = conn.Close()
@@ -106,5 +104,5 @@ func (h *snapshotHost) waitForPortState(t *testing.T, wantOpen bool) {
 			return errors.New("the port is still open")
 		}
 		return nil
-	}))
+	})
 }

@@ -6,7 +6,6 @@ package e2e_test
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"regexp"
 	"strings"
@@ -15,7 +14,6 @@ import (
 
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
-	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // A hintTester runs the commands that omen-agent suggests in its hints, as an operator would. It
@@ -201,17 +199,4 @@ func (p *problem) recheck(context.Context) error {
 func (p *problem) checkResolved() {
 	p.t.Helper()
 	must.OK(p.t, p.recheck(p.ctx))
-}
-
-// waitUntil polls condition until it returns true, and fails the test after commandTimeout.
-func (r *hintTester) waitUntil(condition func() bool) {
-	r.t.Helper()
-	ctx, cancel := context.WithTimeout(r.ctx, commandTimeout)
-	defer cancel()
-	must.OK(r.t, wait.Poll(ctx, func(context.Context) error {
-		if !condition() {
-			return errors.New("the condition does not hold")
-		}
-		return nil
-	}))
 }

@@ -13,6 +13,7 @@ import (
 
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // TestFleetHintsFixProblems follows the hints that suggest an omen command, in a fleet that was set
@@ -67,7 +68,7 @@ func testJoinHints(r *hintTester) (joinCmd string) {
 	noSystemd.runHint(cmdUnseal, "nginx")
 	r.mustShell("rm /etc/nginx/omen/nginx.pem")
 	daemon := must.Get(r.Start(daemonLog, "sh", "-c", "exec "+noSystemd.suggestedCommand("omen-agent run")))(r.t)
-	r.waitUntil(func() bool {
+	wait.For(r.t, commandTimeout, "the daemon to restore nginx.pem", func() bool {
 		_, code := r.tryShell("test -e /etc/nginx/omen/nginx.pem")
 		return code == 0
 	})

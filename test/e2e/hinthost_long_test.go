@@ -16,6 +16,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/testutil/wait"
 	"funlab.casa/omen/internal/tpm"
 )
 
@@ -136,9 +137,9 @@ func (r *hintTester) restartWebService() {
 		return err == nil
 	}
 	r.mustShell("kill $(cat /run/web.pid)")
-	r.waitUntil(func() bool { return !isListening() })
+	wait.For(r.t, commandTimeout, "the service to stop", func() bool { return !isListening() })
 	r.mustShell("setsid /usr/local/bin/web >/dev/null 2>&1 & echo $! >/run/web.pid")
-	r.waitUntil(isListening)
+	wait.For(r.t, commandTimeout, "the service to listen", isListening)
 }
 
 // testInterruptedInstallHints kills omen-agent while it installs the certificate web. The Keylime
@@ -198,11 +199,11 @@ func testSlowReloadHints(r *hintTester) {
 	r.subtest("while it runs", func(r *hintTester) {
 		holdLock(r.ctx, r.t, r.Host, "/run/slow.lock")
 		renewal := must.Get(r.Start("/var/log/renew.log", "omen-agent", "renew"))(r.t)
-		r.waitUntil(isRunning)
+		wait.For(r.t, commandTimeout, "the reload command to start", isRunning)
 		must.OK(r.t, renewal.Stop(commandTimeout))
 		r.expectProblem("omen-agent rollback --certificate web", "wait until it has ended").runHint(cmdStatus, "/usr/bin/flock", "has been running")
 	})
-	r.waitUntil(func() bool { return !isRunning() })
+	wait.For(r.t, commandTimeout, "the reload command to exit", func() bool { return !isRunning() })
 	finished := r.expectProblem(cmdStatus, "has ended")
 	if command := r.expectProblem("cat /var/log/renew.log", "it goes on").suggestedCommand(cmdRenew); command != finished.suggestedCommand(cmdRenew) {
 		r.t.Errorf("the stopped renewal and status suggest different commands: %s", command)

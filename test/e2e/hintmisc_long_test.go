@@ -13,6 +13,7 @@ import (
 
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // testLeakedSessionHints covers a TPM in which another program has leaked so many sessions that
@@ -79,7 +80,7 @@ func testConcurrentRollbackHint(r *hintTester) {
 	r.mustShell(cmdRenew + " && touch /run/slow")
 	waitForOutput := func(command, want string) {
 		r.t.Helper()
-		r.waitUntil(func() bool {
+		wait.For(r.t, commandTimeout, command+" to print "+want, func() bool {
 			output, _ := r.tryShell(command)
 			return strings.Contains(output, want)
 		})

@@ -16,6 +16,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // TestOpenBaoHintsFixProblems checks that the bao commands suggested in hints either fix the
@@ -94,7 +95,7 @@ func testExpiringIssuerHint(r *hintTester) {
 func testExpiredCRLHint(r *hintTester) {
 	mount := r.useDedicatedCA("8760h")
 	r.mustShell("bao write " + mount + "/config/crl expiry=1s && bao read " + mount + "/crl/rotate && bao write " + mount + "/config/crl expiry=72h")
-	r.waitUntil(func() bool {
+	wait.For(r.t, commandTimeout, "the CRL to expire", func() bool {
 		output, _ := r.tryShell("omen-agent doctor --check pki-crl")
 		return strings.Contains(output, "the revocation list expired")
 	})
@@ -106,7 +107,7 @@ func testExpiredCRLHint(r *hintTester) {
 	}
 	diagnosis.runHint("bao")
 	// OpenBao checks its CRLs only once per minute.
-	r.waitUntil(func() bool { return diagnosis.recheck(r.ctx) == nil })
+	wait.For(r.t, commandTimeout, "OpenBao to rebuild the CRL", func() bool { return diagnosis.recheck(r.ctx) == nil })
 	r.mustShell(cmdRenew)
 	alarm.checkResolved()
 }
@@ -304,5 +305,5 @@ listener "tcp" {
 	for _, share := range regexp.MustCompile(`Unseal Key \d: (\S+)`).FindAllStringSubmatch(shares, 3) {
 		r.mustShell(caEnv + sealed.suggestedCommand("bao operator unseal") + " " + share[1])
 	}
-	r.waitUntil(func() bool { return sealed.recheck(r.ctx) == nil })
+	wait.For(r.t, commandTimeout, "OpenBao to be unsealed", func() bool { return sealed.recheck(r.ctx) == nil })
 }

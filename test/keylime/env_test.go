@@ -101,11 +101,17 @@ func (env *testEnv) checkTenantReportsAttested(ctx context.Context, t *testing.T
 // state after each quote.
 func pollForOutput(t *testing.T, run func() string, want string) (output string) {
 	t.Helper()
-	for deadline := time.Now().Add(30 * time.Second); ; {
-		if output = run(); strings.Contains(output, want) || time.Now().After(deadline) {
-			return output
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	defer cancel()
+	// On a timeout, the caller reports what is missing from the output.
+	_ = wait.Poll(ctx, func(context.Context) error {
+		output = run()
+		if !strings.Contains(output, want) {
+			return errors.New("not yet")
 		}
-	}
+		return nil
+	})
+	return output
 }
 
 // agentStatus is the part of the verifier's agent record that the tests inspect.

@@ -114,12 +114,10 @@ func (p *poller) poll(n int) (alarms string) {
 // pollUntilAlarm makes the controller poll until an alarm contains want.
 func (p *poller) pollUntilAlarm(want string) {
 	p.t.Helper()
-	ctx, cancel := context.WithTimeout(p.t.Context(), 2*time.Minute)
-	defer cancel()
-	must.OK(p.t, wait.Poll(ctx, func(context.Context) error {
+	wait.ForSuccess(p.t, 2*time.Minute, func(context.Context) error {
 		if alarms := p.poll(1); !strings.Contains(alarms, want) {
 			return fmt.Errorf("%q is not in %q", want, alarms)
 		}
 		return nil
-	}))
+	})
 }

@@ -6,7 +6,6 @@ import (
 	"bufio"
 	"context"
 	"crypto/x509"
-	"errors"
 	"io"
 	"net"
 	"net/netip"
@@ -21,6 +20,7 @@ import (
 
 	"github.com/google/go-tpm/tpm2"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/wait"
 	"funlab.casa/omen/internal/tpm"
 	"funlab.casa/omen/issuer"
@@ -73,30 +73,18 @@ func persistSRK(t *testing.T, sim *tpmsim.TPM) {
 func createKeyAndCertificate(t *testing.T, sim *tpmsim.TPM, h *testHost, usage issuer.Usage) {
 	t.Helper()
 	device, err := tpm.Open(t.Context(), tpm.Config{Device: sim.Device()})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	storage, err := device.Storage(t.Context(), nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	key, err := issuer.NewKey(t.Context(), issuer.ModeResident, storage)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	request, err := key.CSR(issuer.Request{
 		Name: "service", CommonName: "service.example", IP: []netip.Addr{netip.MustParseAddr("127.0.0.1")}, Usage: usage, TTL: time.Hour,
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	keyPEM, err := key.PEM()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := errors.Join(storage.Close(t.Context()), device.Close()); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
+	must.OK(t, storage.Close(t.Context()), device.Close())
 	h.write(t, "key.pem", keyPEM.Reveal())
 	h.write(t, "chain.pem", h.ca.sign(t, request, usage))
 	h.write(t, "ca.pem", h.ca.pem())
@@ -104,9 +92,7 @@ func createKeyAndCertificate(t *testing.T, sim *tpmsim.TPM, h *testHost, usage i
 
 func (h *testHost) write(t *testing.T, name string, text []byte) {
 	t.Helper()
-	if err := os.WriteFile(h.path(name), text, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.WriteFile(h.path(name), text, 0o600))
 }
 
 func (h *testHost) path(name string) string { return filepath.Join(h.dir, name) }
@@ -130,15 +116,11 @@ func startBus(t *testing.T) (address string) {
 	h := &testHost{env: []string{"PATH=/usr/bin:/bin"}}
 	// Use a short directory name, because the path of a Unix socket must be shorter than 108 bytes.
 	dir, err := os.MkdirTemp("/tmp", "bus")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	t.Cleanup(func() { os.RemoveAll(dir) })
 	bus := h.command(t, "dbus-daemon", "--session", "--nofork", "--print-address=1", "--address=unix:path="+filepath.Join(dir, "bus"))
 	out, err := bus.StdoutPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	startProcess(t, bus)
 	address, err = bufio.NewReader(out).ReadString('\n')
 	if err != nil {
@@ -155,9 +137,7 @@ func startProcess(t *testing.T, command *exec.Cmd) {
 	command.Stderr = log
 	command.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	command.WaitDelay = timeout
-	if err := command.Start(); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, command.Start())
 	t.Cleanup(func() {
 		// The exit status after SIGTERM does not matter. The TPM is checked for leaked objects
 		// later.
@@ -196,13 +176,9 @@ func (tb *tailBuffer) String() string {
 func startServer(t *testing.T, command *exec.Cmd) (address string) {
 	t.Helper()
 	out, err := command.StdoutPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	in, err := command.StdinPipe() // s_server exits when its stdin is closed
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	startProcess(t, command)
 	t.Cleanup(func() { in.Close() })
 	lines := bufio.NewScanner(out)
@@ -220,9 +196,7 @@ func startServer(t *testing.T, command *exec.Cmd) (address string) {
 func loopbackAddress(t *testing.T, address string) string {
 	t.Helper()
 	_, port, err := net.SplitHostPort(address)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	return net.JoinHostPort("127.0.0.1", port)
 }
 

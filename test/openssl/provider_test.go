@@ -20,6 +20,7 @@ import (
 	"testing"
 	"time"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/issuer"
 )
 
@@ -95,9 +96,7 @@ func TestPythonServerUsesTPMKey(t *testing.T) {
 func TestPythonClientUsesTPMKey(t *testing.T) {
 	h := newHostWithProvider(t, issuer.ClientAuth)
 	listener, err := tls.Listen("tcp", "127.0.0.1:0", h.serverConfig(t))
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	defer listener.Close()
 	go func() {
 		for {
@@ -109,9 +108,7 @@ func TestPythonClientUsesTPMKey(t *testing.T) {
 		}
 	}()
 	_, port, err := net.SplitHostPort(listener.Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	for range 3 {
 		out, err := h.command(t, "/usr/bin/python3", "testdata/client.py", h.path("chain.pem"), h.path("key.pem"), h.path("ca.pem"), port).CombinedOutput()
 		if err != nil || !strings.Contains(string(out), "hello service.example") {
@@ -133,17 +130,13 @@ func greetClient(conn *tls.Conn) {
 func (h *testHost) serverConfig(t *testing.T) *tls.Config {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(3), DNSNames: []string{"localhost"}, NotBefore: time.Now().Add(-time.Minute), NotAfter: time.Now().Add(time.Hour),
 		ExtKeyUsage: extKeyUsages(issuer.ServerAuth),
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, h.ca.cert, key.Public(), h.ca.key)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	return &tls.Config{
 		Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}},
 		ClientAuth:   tls.RequireAndVerifyClientCert, ClientCAs: h.ca.pool(), MinVersion: tls.VersionTLS13,

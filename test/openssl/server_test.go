@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/issuer"
 	"funlab.casa/omen/tpmsim"
 )
@@ -42,9 +43,7 @@ func checkServes(t *testing.T, h *testHost, address, want string) {
 		DisableKeepAlives: true,
 	}}
 	response, err := client.Get("https://" + address + "/")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	defer response.Body.Close()
 	body, err := io.ReadAll(io.LimitReader(response.Body, 64<<10))
 	if err != nil || !strings.Contains(string(body), want) {

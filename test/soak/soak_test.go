@@ -17,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/scenarios"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
@@ -150,30 +151,23 @@ func (env *soakEnv) sh(ctx context.Context, script string) {
 func (env *soakEnv) startSoaker(ctx context.Context) {
 	env.t.Helper()
 	program, err := env.scenario.World.Tools.Program("soaker")
-	env.must(err)
+	must.OK(env.t, err)
 	_, err = env.host.Must(ctx, "install", "-m", "0755", program, soakerPath)
-	env.must(err)
+	must.OK(env.t, err)
 	env.scenario.World.Watch(env.host, soakLog)
-	env.must(env.host.WriteFile(soakLog, nil, 0o600))
+	must.OK(env.t, env.host.WriteFile(soakLog, nil, 0o600))
 	command := env.host.Command(ctx, "sh", "-c", "exec "+soakerPath+" 2>>"+soakLog)
 	env.stdin, err = command.StdinPipe()
-	env.must(err)
+	must.OK(env.t, err)
 	out, err := command.StdoutPipe()
-	env.must(err)
+	must.OK(env.t, err)
 	env.reports = bufio.NewScanner(out)
-	env.must(command.Start())
+	must.OK(env.t, command.Start())
 	env.t.Cleanup(func() {
 		if err := errors.Join(env.stdin.Close(), command.Wait()); err != nil {
 			env.t.Errorf("soaker: %v", err)
 		}
 	})
-}
-
-func (env *soakEnv) must(err error) {
-	env.t.Helper()
-	if err != nil {
-		env.t.Fatal(err)
-	}
 }
 
 // renew triggers one renewal and injects f while it runs. It returns after the renewal has finished
@@ -190,8 +184,8 @@ func (env *soakEnv) renew(ctx context.Context, f fault) report {
 		env.t.Fatalf("the soaker exited: %v", env.reports.Err())
 	}
 	r := report{elapsed: time.Since(start)}
-	env.must(<-faultDone)
-	env.must(json.Unmarshal(env.reports.Bytes(), &r))
+	must.OK(env.t, <-faultDone)
+	must.OK(env.t, json.Unmarshal(env.reports.Bytes(), &r))
 	return r
 }
 
@@ -228,7 +222,7 @@ func (env *soakEnv) checkNoLeftovers(ctx context.Context) {
 		env.t.Errorf("leaked TPM handles: %x, %v", leaked, err)
 	}
 	result, err := env.host.Must(ctx, "find", stateDir, "/run/omen-agent", "/etc/keylime")
-	env.must(err)
+	must.OK(env.t, err)
 	for name := range strings.Lines(result.Stdout) {
 		name = strings.TrimSpace(name)
 		if strings.Contains(path.Base(name), ".new") || strings.Contains(path.Base(name), ".json-") {
@@ -237,7 +231,7 @@ func (env *soakEnv) checkNoLeftovers(ctx context.Context) {
 	}
 	for _, dir := range []string{stateDir + "/keylime", "/run/omen-agent/keylime"} {
 		entries, err := env.host.ReadDir(dir)
-		env.must(err)
+		must.OK(env.t, err)
 		generations := 0
 		for _, entry := range entries {
 			if strings.HasPrefix(entry.Name(), "gen-") || strings.HasPrefix(entry.Name(), "refused-") {
@@ -249,9 +243,9 @@ func (env *soakEnv) checkNoLeftovers(ctx context.Context) {
 		}
 	}
 	served, err := env.scenario.World.Served(ctx, env.host.IP+":9002")
-	env.must(err)
+	must.OK(env.t, err)
 	installed, err := env.host.Installed("agent")
-	env.must(err)
+	must.OK(env.t, err)
 	if !served.Equal(installed) {
 		env.t.Error("the served certificate differs from the installed certificate")
 	}

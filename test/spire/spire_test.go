@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/install/keypair"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/scenarios"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
@@ -70,7 +71,6 @@ plugins {
 
 // A testEnv runs a SPIRE server and a SPIRE agent on the simulated host auth.
 type testEnv struct {
-	*testing.T
 	*scenarios.Story
 	binDir string // directory that contains spire-server and spire-agent
 	agent  *testnet.Process
@@ -84,49 +84,49 @@ func TestSPIREAgentKeepsIDAcrossRenewals(t *testing.T) {
 	t.Cleanup(cancel)
 	env := newTestEnv(ctx, t)
 	result, err := scenarios.Renew(ctx, env.Auth, 0)
-	env.must(err)
-	env.startSPIRE(ctx, result.Stdout)
+	must.OK(t, err)
+	env.startSPIRE(ctx, t, result.Stdout)
 	_, err = env.Auth.Must(ctx, env.binDir+"/spire-server", "entry", "create", "-socketPath", serverSocket, "-parentID", agentID, "-spiffeID", workloadID, "-selector", "unix:uid:0")
-	env.must(err)
-	env.await(ctx, env.checkAttested)
+	must.OK(t, err)
+	must.OK(t, env.agent.Await(ctx, env.checkAttested))
 	for range 3 {
 		_, err := scenarios.Renew(ctx, env.Auth, 0)
-		env.must(err)
-		env.await(ctx, env.checkAttested)
+		must.OK(t, err)
+		must.OK(t, env.agent.Await(ctx, env.checkAttested))
 	}
 }
 
 // newTestEnv creates a host whose agent.toml specifies only the spire-client profile.
 func newTestEnv(ctx context.Context, t *testing.T) *testEnv {
 	t.Helper()
-	env := &testEnv{T: t, Story: &scenarios.Story{}, binDir: os.Getenv("SPIRE")}
+	env := &testEnv{Story: &scenarios.Story{}, binDir: os.Getenv("SPIRE")}
 	if !filepath.IsAbs(env.binDir) {
 		t.Fatal("no SPIRE to test: make test-spire SPIRE=/path, with spire-server and spire-agent")
 	}
-	t.Cleanup(func() { env.must(env.Close()) })
+	t.Cleanup(func() { must.OK(t, env.Close()) })
 	for _, step := range scenarios.Steps()[:4] {
 		_, err := step.Run(ctx, env.Story)
-		env.must(err)
+		must.OK(t, err)
 	}
-	env.must(env.World.Bao.AllowPrograms(ctx, env.Auth.Name, testnet.ProgramRole{Name: profile, DNS: []string{hostName}}))
+	must.OK(t, env.World.Bao.AllowPrograms(ctx, env.Auth.Name, testnet.ProgramRole{Name: profile, DNS: []string{hostName}}))
 	head, _, _ := strings.Cut(env.Auth.AgentTOML(nil), "[keylime]")
-	env.must(env.Auth.WriteFile(testnet.AgentConfig, fmt.Appendf([]byte(head), "[[certificate]]\nname = %q\nprofile = %q\n", profile, profile), 0o644))
+	must.OK(t, env.Auth.WriteFile(testnet.AgentConfig, fmt.Appendf([]byte(head), "[[certificate]]\nname = %q\nprofile = %q\n", profile, profile), 0o644))
 	return env
 }
 
 // startSPIRE starts the SPIRE server and agent. The agent's configuration includes the lines that
 // renewOutput suggests.
-func (env *testEnv) startSPIRE(ctx context.Context, renewOutput string) {
-	env.Helper()
+func (env *testEnv) startSPIRE(ctx context.Context, t *testing.T, renewOutput string) {
+	t.Helper()
 	lines, err := scenarios.ToAdd(renewOutput)
-	env.must(err)
-	env.must(env.Auth.MkdirAll("/run/spire", 0o755))
-	env.must(env.Auth.WriteFile("/run/spire/root.pem", env.World.RootPEM(), 0o644))
-	env.must(env.Auth.WriteFile("/run/spire/server.conf", []byte(serverConf), 0o644))
-	env.must(env.Auth.WriteFile("/run/spire/agent.conf", fmt.Appendf(nil, agentConf, lines), 0o644))
+	must.OK(t, err)
+	must.OK(t, env.Auth.MkdirAll("/run/spire", 0o755))
+	must.OK(t, env.Auth.WriteFile("/run/spire/root.pem", env.World.RootPEM(), 0o644))
+	must.OK(t, env.Auth.WriteFile("/run/spire/server.conf", []byte(serverConf), 0o644))
+	must.OK(t, env.Auth.WriteFile("/run/spire/agent.conf", fmt.Appendf(nil, agentConf, lines), 0o644))
 	server, err := env.Auth.Start("/run/spire/server.log", env.binDir+"/spire-server", "run", "-config", "/run/spire/server.conf")
-	env.must(err)
-	env.must(server.Await(ctx, func(ctx context.Context) error {
+	must.OK(t, err)
+	must.OK(t, server.Await(ctx, func(ctx context.Context) error {
 		bundle, err := env.Auth.Must(ctx, env.binDir+"/spire-server", "bundle", "show", "-socketPath", serverSocket)
 		if err != nil {
 			return err
@@ -134,7 +134,7 @@ func (env *testEnv) startSPIRE(ctx context.Context, renewOutput string) {
 		return env.Auth.WriteFile("/run/spire/bundle.pem", []byte(bundle.Stdout), 0o644)
 	}))
 	env.agent, err = env.Auth.Start("/run/spire/agent.log", env.binDir+"/spire-agent", "run", "-config", "/run/spire/agent.conf")
-	env.must(err)
+	must.OK(t, err)
 }
 
 // checkAttested returns an error unless the SPIRE agent has attested with the installed
@@ -160,17 +160,4 @@ func (env *testEnv) checkAttested(ctx context.Context) error {
 		err = errors.New(identity.Stdout)
 	}
 	return err
-}
-
-// await polls check until it succeeds. It fails the test if the SPIRE agent exits first.
-func (env *testEnv) await(ctx context.Context, check func(context.Context) error) {
-	env.Helper()
-	env.must(env.agent.Await(ctx, check))
-}
-
-func (env *testEnv) must(err error) {
-	env.Helper()
-	if err != nil {
-		env.Fatal(err)
-	}
 }
