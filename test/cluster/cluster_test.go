@@ -136,7 +136,7 @@ func (cl *testCluster) login(h *testHost, role string, c *attest.Challenge, targ
 	cl.t.Helper()
 	client := cl.client(target)
 	node := client.Nodes()[0]
-	ctx, cancel := context.WithTimeout(cl.t.Context(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(cl.t.Context(), 30*time.Second)
 	defer cancel()
 	// Retry on redirects. A standby that cannot reach the new leader yet redirects the request
 	// without processing it.

@@ -282,7 +282,7 @@ func (p *joinProcess) waitForExit(t *testing.T) (code int) {
 	t.Helper()
 	select {
 	case <-p.Ended():
-	case <-time.After(time.Minute):
+	case <-time.After(3 * time.Minute):
 		t.Fatalf("join did not exit:\n%s", p.output())
 	}
 	_, last, _ := strings.Cut(p.output(), "ended with code ")

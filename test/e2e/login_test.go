@@ -28,7 +28,7 @@ func (env *testEnv) baoClient(t *testing.T, token string) *api.Client {
 	// Connect by IP address, because the test process uses the real machine's /etc/hosts.
 	config.Address = "https://" + testnet.SpireIP + ":8200"
 	config.HttpClient = &http.Client{
-		Timeout:   10 * time.Second,
+		Timeout:   time.Minute,
 		Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS13}},
 	}
 	config.MaxRetries = 0

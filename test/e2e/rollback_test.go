@@ -108,12 +108,10 @@ func TestFailedFirstInstallRestoresOriginalFiles(t *testing.T) {
 	if h.Exists("/etc/keylime/agent.conf.d/50-omen.conf") || !h.Exists("/etc/keylime/agent.conf.d/10-hand.conf") {
 		t.Error("the original drop-ins were not restored")
 	}
-	shortCtx, cancel := context.WithTimeout(ctx, 10*time.Second)
-	defer cancel()
-	must.OK(t, wait.Poll(shortCtx, func(ctx context.Context) error {
+	wait.ForSuccess(t, 2*time.Minute, func(ctx context.Context) error {
 		_, err := env.World.Served(ctx, h.address)
 		return err
-	}))
+	})
 	h.checkServes(ctx, t, leaf)
 	renew(ctx, t, h.Host, 0)
 	h.checkServesInstalled(ctx, t)

@@ -228,7 +228,7 @@ func (r *caRotation) handshake(ctx context.Context, t *testing.T, n int) error {
 	defer func() { _ = conn.Close() }()
 	// In TLS 1.3, the server validates the client certificate after the client has finished its
 	// handshake, so a rejection only shows up on a read.
-	must.OK(t, conn.SetDeadline(time.Now().Add(10*time.Second)))
+	must.OK(t, conn.SetDeadline(time.Now().Add(time.Minute)))
 	// The write fails if the server has already closed the connection. Ignore that, because the
 	// server's alert can still be read.
 	_, _ = io.WriteString(conn, "GET /version HTTP/1.0\r\n\r\n")

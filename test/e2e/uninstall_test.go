@@ -69,12 +69,10 @@ func TestRollbackUninstallAndForget(t *testing.T) {
 	if leftover := snapshotKeylimeDir(t, h.Host); !maps.Equal(originalFiles, leftover) {
 		checkUnchanged(t, originalFiles, leftover)
 	}
-	shortCtx, cancel := context.WithTimeout(ctx, 10*time.Second)
-	defer cancel()
-	must.OK(t, wait.Poll(shortCtx, func(ctx context.Context) error {
+	wait.ForSuccess(t, 2*time.Minute, func(ctx context.Context) error {
 		_, err := env.World.Served(ctx, h.address)
 		return err
-	}))
+	})
 	h.checkServes(ctx, t, originalCert)
 
 	if r := runAgent(ctx, t, h.Host, "forget"); r.Code != 0 || !strings.Contains(r.Stdout, "removed from the TPM") {

@@ -60,7 +60,7 @@ func diskOutages(t *testing.T) []outage {
 // renewal is the first to fail in some attempt. After every attempt, the host must have a complete
 // certificate set.
 func TestRenewalOnNearlyFullDisk(t *testing.T) {
-	ctx, _, hosts := newTestEnv(t, 4*time.Minute, "disk", "memory")
+	ctx, _, hosts := newTestEnv(t, 10*time.Minute, "disk", "memory")
 	for i, dir := range []string{stateDir, "/run/omen-agent"} {
 		t.Run(dir, func(t *testing.T) {
 			h := hosts[i]

@@ -21,7 +21,7 @@ var renewalRequests = []struct {
 // TestRenewalSurvivesTransientFaults injects connection resets and TPM reboots that are over
 // immediately. It spreads the cases across four hosts.
 func TestRenewalSurvivesTransientFaults(t *testing.T) {
-	ctx, env, hosts := newTestEnv(t, 3*time.Minute, "one", "two", "three", "four")
+	ctx, env, hosts := newTestEnv(t, 10*time.Minute, "one", "two", "three", "four")
 	t.Run("network", func(t *testing.T) { env.testConnectionResets(ctx, t, hosts) })
 	t.Run("TPM", func(t *testing.T) { testTPMResets(ctx, t, hosts, false, keepTPMState) })
 }

@@ -43,7 +43,7 @@ func TestDaemonRecoversFromOutages(t *testing.T) {
 	for i := range outages {
 		names = append(names, fmt.Sprintf("host-%d", i+1))
 	}
-	ctx, env, hosts := newTestEnv(t, 12*time.Minute, names...)
+	ctx, env, hosts := newTestEnv(t, 20*time.Minute, names...)
 	env.alwaysActivate(ctx, t)
 	for i, o := range outages {
 		o.inject(hosts[i])

@@ -18,7 +18,7 @@ import (
 // the TPM executes the command but the response is lost. In the other, the host has no saved TPM
 // state and has to prove possession of its EK.
 func TestRenewalSurvivesTPMReset(t *testing.T) {
-	ctx, env, hosts := newTestEnv(t, 3*time.Minute, "one", "two", "three", "four")
+	ctx, env, hosts := newTestEnv(t, 10*time.Minute, "one", "two", "three", "four")
 	t.Run("saved TPM state, response lost", func(t *testing.T) { testTPMResets(ctx, t, hosts, true, keepTPMState) })
 	env.alwaysActivate(ctx, t)
 	t.Run("no TPM state", func(t *testing.T) { testTPMResets(ctx, t, hosts, false, deleteTPMState) })

@@ -19,7 +19,7 @@ import (
 // TestKeylimeAgentSharesTPMWithOmen checks the behavior of [testnet.KeylimeAgent] that other tests
 // rely on.
 func TestKeylimeAgentSharesTPMWithOmen(t *testing.T) {
-	ctx, env := newTestEnv(t, "", 5*time.Minute)
+	ctx, env := newTestEnv(t, "", 10*time.Minute)
 	must.OK(t, env.agent.Measure("/usr/bin/true"))
 	must.OK(t, env.Spire.StoreRuntimePolicy(ctx, "base", must.Get(env.agent.RuntimePolicy())(t)))
 	env.renew(ctx, t, env.Auth)

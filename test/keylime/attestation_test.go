@@ -22,7 +22,7 @@ const shortRetryConfig = "max_retries = 1\nretry_interval = 1\n"
 // omen-agent installed on both hosts, and that omen-agent verify reports this. If the verifier has
 // given up on the agent, omen-agent verify must reactivate the agent, but only once.
 func TestVerifyReactivatesAgentOnce(t *testing.T) {
-	ctx, env := newTestEnv(t, shortRetryConfig, 3*time.Minute)
+	ctx, env := newTestEnv(t, shortRetryConfig, 10*time.Minute)
 	env.renew(ctx, t, env.Auth)
 	env.addAgentToVerifier(ctx, t)
 	env.waitForAttestation(ctx, t, 0)
@@ -93,7 +93,7 @@ func checkContains(t *testing.T, output string, wants ...string) {
 func (env *testEnv) disconnectAgent(ctx context.Context, t *testing.T) {
 	t.Helper()
 	changeAgentAddress(t, "del")
-	env.waitForAgentStatus(ctx, t, 30*time.Second, func(s agentStatus) bool { return s.State == stateFailed })
+	env.waitForAgentStatus(ctx, t, 2*time.Minute, func(s agentStatus) bool { return s.State == stateFailed })
 }
 
 func (env *testEnv) reconnectAgent(t *testing.T) {

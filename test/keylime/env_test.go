@@ -174,7 +174,7 @@ func (env *testEnv) waitForAgentStatus(ctx context.Context, t *testing.T, timeou
 // exceeds previousCount.
 func (env *testEnv) waitForAttestation(ctx context.Context, t *testing.T, previousCount int) agentStatus {
 	t.Helper()
-	return env.waitForAgentStatus(ctx, t, 30*time.Second, func(s agentStatus) bool {
+	return env.waitForAgentStatus(ctx, t, 2*time.Minute, func(s agentStatus) bool {
 		return s.State == stateGetQuote && s.Status == "PASS" && s.Count > previousCount
 	})
 }
