@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
+	"time"
 
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
@@ -47,10 +48,15 @@ func TestDaemonExportsMetrics(t *testing.T) {
 		}
 	}
 	lintMetrics(ctx, t, text)
-	scraped := must.Get(h.Must(ctx, "curl", "--silent", "--show-error", "--fail", "http://"+metricsListen+"/metrics"))(t).Stdout
-	if scraped != text {
-		t.Errorf("the listener serves\n%s\nbut the file contains\n%s", scraped, text)
-	}
+	// The daemon may update its metrics between the scrape and the read, so retry both.
+	wait.ForSuccess(t, time.Minute, func(context.Context) error {
+		scraped := must.Get(h.Must(ctx, "curl", "--silent", "--show-error", "--fail", "http://"+metricsListen+"/metrics"))(t).Stdout
+		written := string(must.Get(h.ReadFile(metricsTextfile))(t))
+		if scraped != written {
+			return fmt.Errorf("the listener serves\n%s\nbut the file contains\n%s", scraped, written)
+		}
+		return nil
+	})
 	if r := must.Get(h.Run(ctx, "curl", "--silent", "--fail", "http://"+h.address[:strings.Index(h.address, ":")]+":9464/metrics"))(t); r.Code == 0 {
 		t.Error("the listener is reachable on the host's external address")
 	}

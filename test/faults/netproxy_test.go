@@ -188,10 +188,14 @@ func (p *networkProxy) restore(t *testing.T) {
 	close(p.restored)
 }
 
-// trigger applies the armed fault.
+// trigger applies the armed fault. Callers release p.mu between their check and this call, so it
+// does nothing if another connection has triggered the fault in the meantime.
 func (p *networkProxy) trigger(connection net.Conn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	if p.armed == nil || p.hasTriggered() {
+		return
+	}
 	fault := p.armed
 	if !fault.persistent {
 		p.armed = nil
