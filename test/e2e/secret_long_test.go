@@ -23,8 +23,8 @@ import (
 const (
 	secretsDir        = "/run/omen-agent/secrets"
 	sealedCopiesDir   = "/var/lib/omen-agent/state/secrets"
-	reloadLogFile     = "/run/told" // restic's reload command appends the values here
-	secretValuePrefix = "VALUE-"    // prefix of every secret value
+	reloadLogFile     = "/run/reloads" // restic's reload command appends the values here
+	secretValuePrefix = "VALUE-"       // prefix of every secret value
 )
 
 // secretsTOML configures two secrets. The secret restic is owned by the user keylime and has a
@@ -35,7 +35,7 @@ name     = "restic"
 owner    = "keylime:keylime"
 key_mode = "0640"
 [secret.service]
-reload = ["/bin/sh", "-c", "(cat /run/omen-agent/secrets/restic/*; echo) >>/run/told"]
+reload = ["/bin/sh", "-c", "(cat /run/omen-agent/secrets/restic/*; echo) >>/run/reloads"]
 
 [[secret]]
 name = "wifi"

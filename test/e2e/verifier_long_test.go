@@ -32,7 +32,7 @@ func TestRenewalRollsBackIfNotServed(t *testing.T) {
 	})
 	renew(ctx, t, h.Host, 0)
 	// Simulate a drop-in that an older version of omen-agent wrote with different content.
-	must.Get(h.Must(ctx, "sh", "-ec", "echo '# of before' >> /etc/keylime/verifier.conf.d/50-omen.conf"))(t)
+	must.Get(h.Must(ctx, "sh", "-ec", "echo '# older version' >> /etc/keylime/verifier.conf.d/50-omen.conf"))(t)
 	for _, tc := range []struct{ name, command, wantStep, wantError string }{
 		{"does not start", "exit 1", "reload", "keylime_verifier: service is not running"},
 		{"serves a different certificate", `export KEYLIME_VERIFIER_TLS_DIR=/run/keylime/other`, "probe", "certificate verifier: "},

@@ -15,7 +15,7 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-const alarmLogFile = "/run/told"
+const alarmLogFile = "/run/alarms"
 
 // TestPolicyViolationQuarantinesHost runs a quarantine end to end, in real time. A host runs a file
 // that is not in its runtime policy, and the verifier fails its agent. On its third poll,
@@ -29,8 +29,8 @@ func TestPolicyViolationQuarantinesHost(t *testing.T) {
 	// Omit the policy rule for reports, which is missing after an upgrade until the first omen
 	// apply.
 	env.allowQuarantine(ctx, t)
-	must.OK(t, env.Spire.WriteFile("/usr/bin/tell", []byte("#!/bin/sh\necho \"$OMEN_HOST $OMEN_LEVEL $OMEN_KIND: $OMEN_REASON\" >>"+alarmLogFile+"\n"), 0o755))
-	env.enableQuarantine(t, "[alarm]\ncommand = [\"/usr/bin/tell\"]\n")
+	must.OK(t, env.Spire.WriteFile("/usr/bin/record-alarm", []byte("#!/bin/sh\necho \"$OMEN_HOST $OMEN_LEVEL $OMEN_KIND: $OMEN_REASON\" >>"+alarmLogFile+"\n"), 0o755))
+	env.enableQuarantine(t, "[alarm]\ncommand = [\"/usr/bin/record-alarm\"]\n")
 
 	must.OK(t, env.agent.Measure("/tmp/miner"))
 	env.waitForAgentStatus(ctx, t, time.Minute, func(s agentStatus) bool { return s.State == stateInvalidQuote })
