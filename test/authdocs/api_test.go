@@ -16,85 +16,85 @@ const (
 	otherShim = `\EFI\BOOT\BOOTX64.EFI`
 )
 
-// examples are those of docs/auth-method-api.md, which package plugin prints.
-const examples = "../../plugin/testdata/examples.md"
+// apiExamplesPath are those of docs/auth-method-api.md, which package plugin prints.
+const apiExamplesPath = "../../plugin/testdata/examples.md"
 
-// apiPage prepares what the requests in them are about.
-type apiPage struct {
-	*play
-	spire *machine
+// apiDoc prepares what the requests in them are about.
+type apiDoc struct {
+	*docRunner
+	spire *fakeHost
 }
 
-// readAPI plays the examples of the API.
-func readAPI(t *testing.T, s *stage) {
-	s.delete("sys/" + mount) // another page's
-	s.write("sys/"+mount, map[string]any{"type": "tpm"})
-	p := &apiPage{play: s.play(t), spire: s.machine(shim)}
-	p.use(p.spire)
-	p.before = map[string]func(){
-		"host/:name":              func() { p.use(p.spire); p.host("old") },
-		"host/:name/replace":      p.oldBoard,
-		"inventory":               p.newHosts,
-		"tombstone/:name":         p.tombstone,
-		"ticket":                  p.ticket,
-		"ticket/:ticket_id":       p.ticket,
-		"pending/:tpm_id":         p.pending,
-		"pending/:tpm_id/approve": p.pending,
-		"pending/:tpm_id/deny":    p.pending,
-		"approval/:host":          p.announced,
-		"baseline/:name":          func() { p.use(p.spire) },
-		"baseline/:name/promote":  p.state,
-		"verdict/:host":           p.moved,
-		"join-document":           p.joinDocument,
-		"join-document/:sha256":   p.joinDocument,
-		"join/:sha256":            p.joinDocument,
-		"fleet":                   p.joinDocument,
-		"statistics":              p.counted,
-		"challenge":               p.unknown,
-		"login":                   p.challenged,
+// checkAPIExamples plays the examples of the API.
+func checkAPIExamples(t *testing.T, s *testServer) {
+	s.delete("sys/" + mountPath) // another page's
+	s.write("sys/"+mountPath, map[string]any{"type": "tpm"})
+	p := &apiDoc{docRunner: s.newRunner(t), spire: s.newHost(shim)}
+	p.useHost(p.spire)
+	p.setup = map[string]func(){
+		"host/:name":              func() { p.useHost(p.spire); p.enrolHost("old") },
+		"host/:name/replace":      p.setUpReplace,
+		"inventory":               p.setUpInventory,
+		"tombstone/:name":         p.setUpTombstone,
+		"ticket":                  p.setUpTicket,
+		"ticket/:ticket_id":       p.setUpTicket,
+		"pending/:tpm_id":         p.setUpPending,
+		"pending/:tpm_id/approve": p.setUpPending,
+		"pending/:tpm_id/deny":    p.setUpPending,
+		"approval/:host":          p.setUpApproval,
+		"baseline/:name":          func() { p.useHost(p.spire) },
+		"baseline/:name/promote":  p.setUpPromote,
+		"verdict/:host":           p.setUpVerdict,
+		"join-document":           p.setUpJoinDocument,
+		"join-document/:sha256":   p.setUpJoinDocument,
+		"join/:sha256":            p.setUpJoinDocument,
+		"fleet":                   p.setUpJoinDocument,
+		"statistics":              p.setUpStatistics,
+		"challenge":               p.setUpChallenge,
+		"login":                   p.setUpLogin,
 	}
-	p.perform(t, examples)
+	p.runDoc(t, apiExamplesPath)
 }
 
-// use makes a machine the one that TPM_ID and PCR_DIGEST are about.
-func (p *apiPage) use(m *machine) {
-	set(p.play, map[string]string{"TPM_ID": m.id, "PCR_DIGEST": m.digest()})
+// useHost makes a machine the one that TPM_ID and PCR_DIGEST are about.
+func (p *apiDoc) useHost(m *fakeHost) {
+	setEnv(p.docRunner, map[string]string{"TPM_ID": m.id, "PCR_DIGEST": m.pcrDigest()})
 }
 
-func (p *apiPage) host(name string) *machine {
-	m := p.machine(shim)
-	p.remove(name)
-	p.write(mount+"/host/"+name, map[string]any{"tpm_ids": m.id, "roles": "keylime"})
+func (p *apiDoc) enrolHost(name string) *fakeHost {
+	m := p.newHost(shim)
+	p.removeHosts(name)
+	p.write(mountPath+"/host/"+name, map[string]any{"tpm_ids": m.id, "roles": "keylime"})
 	return m
 }
 
-func (p *apiPage) oldBoard() {
-	p.host("auth")
-	set(p.play, map[string]string{"NEW_TPM_ID": p.machine(shim).id})
+func (p *apiDoc) setUpReplace() {
+	p.enrolHost("auth")
+	setEnv(p.docRunner, map[string]string{"NEW_TPM_ID": p.newHost(shim).id})
 }
 
-func (p *apiPage) newHosts() {
-	p.use(p.machine(shim))
-	set(p.play, map[string]string{"NEW_TPM_ID": p.machine(shim).id})
+func (p *apiDoc) setUpInventory() {
+	p.useHost(p.newHost(shim))
+	setEnv(p.docRunner, map[string]string{"NEW_TPM_ID": p.newHost(shim).id})
 }
 
-func (p *apiPage) tombstone() {
-	m := p.host("old")
-	m.in("keylime")
-	p.delete(mount + "/host/old")
-	p.use(m)
+func (p *apiDoc) setUpTombstone() {
+	m := p.enrolHost("old")
+	m.login("keylime")
+	p.delete(mountPath + "/host/old")
+	p.useHost(m)
 }
 
-func (p *apiPage) ticket() {
-	p.write(mount+"/role/edge", map[string]any{"way_in": "ticket", "pcrs": selection.PCRs})
-	p.clear("ticket")
-	p.use(p.machine(shim))
-	wrapped := p.issue(map[string]any{"role": "edge", "host": "web3", "tpm_id": p.shell.env["TPM_ID"]})
+func (p *apiDoc) setUpTicket() {
+	p.write(mountPath+"/role/edge", map[string]any{"way_in": "ticket", "pcrs": pcrSelection.PCRs})
+	p.deleteAll("ticket")
+	p.useHost(p.newHost(shim))
+	wrapped := p.issueTicket(map[string]any{"role": "edge", "host": "web3", "tpm_id": p.shell.env["TPM_ID"]})
 	ticket, err := p.admin.Logical().UnwrapWithContext(p.t.Context(), wrapped)
 	must.OK(p.t, err)
-	set(p.play, map[string]string{
+	setEnv(p.docRunner, map[string]string{
 		"TICKET_ID":      ticket.Data["ticket_id"].(string),
-		"WRAPPING_TOKEN": p.issue(map[string]any{"role": "edge", "host": "web3", "any_tpm": true}),
+		"WRAPPING_TOKEN": p.issueTicket(map[string]any{"role": "edge", "host": "web3", "any_tpm": true}),
 	})
 	if p.section == "ticket" {
 		return
@@ -102,111 +102,111 @@ func (p *apiPage) ticket() {
 	// One ticket is shown, that of TICKET_ID.
 	other, err := p.admin.Logical().UnwrapWithContext(p.t.Context(), p.shell.env["WRAPPING_TOKEN"])
 	must.OK(p.t, err)
-	p.delete(mount + "/ticket/" + other.Data["ticket_id"].(string))
+	p.delete(mountPath + "/ticket/" + other.Data["ticket_id"].(string))
 }
 
-// issue gives the wrapping token of a new ticket.
-func (s *stage) issue(data map[string]any) string {
+// issueTicket gives the wrapping token of a new ticket.
+func (s *testServer) issueTicket(data map[string]any) string {
 	s.t.Helper()
 	wrapping, err := s.admin.Clone()
 	must.OK(s.t, err)
 	wrapping.SetToken(s.admin.Token())
 	wrapping.SetWrappingLookupFunc(func(string, string) string { return "10m" })
-	secret, err := wrapping.Logical().WriteWithContext(s.t.Context(), mount+"/ticket", data)
+	secret, err := wrapping.Logical().WriteWithContext(s.t.Context(), mountPath+"/ticket", data)
 	must.OK(s.t, err)
 	return secret.WrapInfo.Token
 }
 
-func (p *apiPage) pending() {
-	p.write(mount+"/role/guests", map[string]any{"way_in": "pending", "pcrs": selection.PCRs})
-	p.remove("guest1")
+func (p *apiDoc) setUpPending() {
+	p.write(mountPath+"/role/guests", map[string]any{"way_in": "pending", "pcrs": pcrSelection.PCRs})
+	p.removeHosts("guest1")
 	p.clearPending()
-	m := p.machine(shim)
-	m.out("guests", attest.RulePending)
-	p.use(m)
+	m := p.newHost(shim)
+	m.wantRejected("guests", attest.RulePending)
+	p.useHost(m)
 }
 
-// announced has an operator know the code of a TPM that has not come.
-func (p *apiPage) announced() {
-	p.write(mount+"/role/guests", map[string]any{"way_in": "pending", "pcrs": selection.PCRs})
-	p.remove("web5")
-	set(p.play, map[string]string{"CODE": attest.TPMID(p.machine(shim).id).Code().String()})
+// setUpApproval has an operator know the code of a TPM that has not come.
+func (p *apiDoc) setUpApproval() {
+	p.write(mountPath+"/role/guests", map[string]any{"way_in": "pending", "pcrs": pcrSelection.PCRs})
+	p.removeHosts("web5")
+	setEnv(p.docRunner, map[string]string{"CODE": attest.TPMID(p.newHost(shim).id).Code().String()})
 }
 
-func (s *stage) clearPending() {
+func (s *testServer) clearPending() {
 	s.t.Helper()
-	list, err := s.admin.Logical().ListWithContext(s.t.Context(), mount+"/pending")
+	list, err := s.admin.Logical().ListWithContext(s.t.Context(), mountPath+"/pending")
 	must.OK(s.t, err)
 	if list == nil {
 		return
 	}
 	for _, id := range list.Data["keys"].([]any) {
-		s.write(mount+"/pending/"+id.(string)+"/deny", nil)
+		s.write(mountPath+"/pending/"+id.(string)+"/deny", nil)
 	}
-	s.clear("tombstone")
+	s.deleteAll("tombstone")
 }
 
-// state has spire log in and shows what it booted.
-func (p *apiPage) state() {
-	p.spire.in("keylime")
-	set(p.play, map[string]string{"STATE_ID": p.stateOf("spire", "keylime")})
+// setUpPromote has spire log in and shows what it booted.
+func (p *apiDoc) setUpPromote() {
+	p.spire.login("keylime")
+	setEnv(p.docRunner, map[string]string{"STATE_ID": p.bootStateID("spire", "keylime")})
 }
 
-func (s *stage) stateOf(host, role string) string {
+func (s *testServer) bootStateID(host, role string) string {
 	s.t.Helper()
-	roles := s.read(mount + "/verdict/" + host)["roles"].(map[string]any)
+	roles := s.read(mountPath + "/verdict/" + host)["roles"].(map[string]any)
 	return roles[role].(map[string]any)["state_id"].(string)
 }
 
-// moved has spire boot another loader than its record and baselines know.
-func (p *apiPage) moved() {
-	p.write(mount+"/baseline/fleet", map[string]any{"pcr_digests": ""})
-	p.write(mount+"/host/spire", map[string]any{"pcr_digests": ""})
-	if p.spire.digest() == p.shell.env["PCR_DIGEST"] {
+// setUpVerdict has spire boot another loader than its record and baselines know.
+func (p *apiDoc) setUpVerdict() {
+	p.write(mountPath+"/baseline/fleet", map[string]any{"pcr_digests": ""})
+	p.write(mountPath+"/host/spire", map[string]any{"pcr_digests": ""})
+	if p.spire.pcrDigest() == p.shell.env["PCR_DIGEST"] {
 		p.spire.boot(otherShim)
 	}
-	p.spire.in("keylime")
+	p.spire.login("keylime")
 }
 
-// joinDocument has the one document that the page is about stored.
-func (p *apiPage) joinDocument() {
+// setUpJoinDocument has the one document that the page is about stored.
+func (p *apiDoc) setUpJoinDocument() {
 	const text = `{"version": 1, "addresses": ["https://spire.funlab.casa:8200"], "role": "keylime"}`
 	p.shell.write(p.t, "join.json", text)
-	stored := p.write(mount+"/join-document", map[string]any{"document": text})
-	set(p.play, map[string]string{"JOIN_SHA256": stored.Data["sha256"].(string)})
+	stored := p.write(mountPath+"/join-document", map[string]any{"document": text})
+	setEnv(p.docRunner, map[string]string{"JOIN_SHA256": stored.Data["sha256"].(string)})
 }
 
-// counted starts the counts anew, and has something of each kind happen.
-func (p *apiPage) counted() {
-	p.write("sys/plugins/reload/backend", map[string]any{"mounts": mount})
-	p.spire.in("keylime")
-	p.machine(shim).out("keylime", attest.RuleHostUnknown)
-	reset := p.spire.Counters
+// setUpStatistics starts the counts anew, and has something of each kind happen.
+func (p *apiDoc) setUpStatistics() {
+	p.write("sys/plugins/reload/backend", map[string]any{"mounts": mountPath})
+	p.spire.login("keylime")
+	p.newHost(shim).wantRejected("keylime", attest.RuleHostUnknown)
+	savedCounters := p.spire.Counters
 	p.spire.Counters.Reset = 1
-	p.spire.out("keylime", attest.RuleClone)
-	p.spire.Counters = reset
+	p.spire.wantRejected("keylime", attest.RuleClone)
+	p.spire.Counters = savedCounters
 }
 
-// unknown is a machine whose attestation key is not pinned.
-func (p *apiPage) unknown() {
-	m := p.machine(shim)
+// setUpChallenge is a machine whose attestation key is not pinned.
+func (p *apiDoc) setUpChallenge() {
+	m := p.newHost(shim)
 	request, err := m.Request("keylime")
 	must.OK(p.t, err)
-	set(p.play, map[string]string{"EK_CERTIFICATE": encode(request.EKCertificate), "AK_PUBLIC": encode(request.AKPublic)})
+	setEnv(p.docRunner, map[string]string{"EK_CERTIFICATE": base64Encode(request.EKCertificate), "AK_PUBLIC": base64Encode(request.AKPublic)})
 }
 
-// challenged has spire answer a new challenge.
-func (p *apiPage) challenged() {
+// setUpLogin has spire answer a new challenge.
+func (p *apiDoc) setUpLogin() {
 	c, err := p.spire.Challenge(p.t.Context(), p.mount, "keylime")
 	must.OK(p.t, err)
 	key, err := attacker.NewKey(nil)
 	must.OK(p.t, err)
 	m, err := p.spire.Answer(c, attacker.Login{Role: "keylime", Audience: p.audience(), Keys: [][]byte{key.SPKI}})
 	must.OK(p.t, err)
-	set(p.play, map[string]string{
-		"CHALLENGE": encode(m.Challenge), "AUDIENCE": m.Audience, "QUOTE": encode(m.Quote), "SIGNATURE": encode(m.Signature),
-		"EVENT_LOG_HASH": encode(m.EventLogHash), "KEY": encode(key.SPKI),
+	setEnv(p.docRunner, map[string]string{
+		"CHALLENGE": base64Encode(m.Challenge), "AUDIENCE": m.Audience, "QUOTE": base64Encode(m.Quote), "SIGNATURE": base64Encode(m.Signature),
+		"EVENT_LOG_HASH": base64Encode(m.EventLogHash), "KEY": base64Encode(key.SPKI),
 	})
 }
 
-func encode(b []byte) string { return base64.StdEncoding.EncodeToString(b) }
+func base64Encode(b []byte) string { return base64.StdEncoding.EncodeToString(b) }

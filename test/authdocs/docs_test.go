@@ -4,17 +4,17 @@ package authdocs
 
 import "testing"
 
-// TestPages: every request in the pages about the auth method does what the page
+// TestAuthMethodDocsMatchServer: every request in the pages about the auth method does what the page
 // says, and is answered as the page says.
-func TestPages(t *testing.T) {
-	s := openStage(t)
-	t.Run("auth-method", func(t *testing.T) { readMethod(t, s.on(t)) })
-	t.Run("auth-method-api", func(t *testing.T) { readAPI(t, s.on(t)) })
-	t.Run("CA", func(t *testing.T) { readPKI(t, s.on(t)) })
+func TestAuthMethodDocsMatchServer(t *testing.T) {
+	s := startTestServer(t)
+	t.Run("auth-method", func(t *testing.T) { checkAuthMethodDoc(t, s.forSubtest(t)) })
+	t.Run("auth-method-api", func(t *testing.T) { checkAPIExamples(t, s.forSubtest(t)) })
+	t.Run("CA", func(t *testing.T) { checkPKIClaims(t, s.forSubtest(t)) })
 }
 
-func (s *stage) on(t *testing.T) *stage {
-	there := *s
-	there.t = t
-	return &there
+func (s *testServer) forSubtest(t *testing.T) *testServer {
+	copied := *s
+	copied.t = t
+	return &copied
 }

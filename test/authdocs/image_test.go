@@ -9,28 +9,28 @@ import (
 	"funlab.casa/omen/attest/attacker"
 )
 
-// securityDatabase is EFI_IMAGE_SECURITY_DATABASE_GUID, below which db and dbx
+// securityDatabaseGUID is EFI_IMAGE_SECURITY_DATABASE_GUID, below which db and dbx
 // are (UEFI 2.10, 32.4.1).
-const securityDatabase = "\xcb\xb2\x19\xd7\x3a\x3d\x96\x45\xa3\xbc\xda\xd0\x0e\x67\x65\x6f"
+const securityDatabaseGUID = "\xcb\xb2\x19\xd7\x3a\x3d\x96\x45\xa3\xbc\xda\xd0\x0e\x67\x65\x6f"
 
-// bootOf is a boot with Secure Boot on and one boot loader.
-func bootOf(loader string) []attacker.Event {
+// bootEvents is a boot with Secure Boot on and one boot loader.
+func bootEvents(loader string) []attacker.Event {
 	var events []attacker.Event
 	for i, e := range attacker.PlainBoot() {
 		switch {
 		case e.Type == attacker.EventBootServices:
-			e.Data = image(loader)
+			e.Data = imageLoadEvent(loader)
 		case i == 4 || i == 5: // db, dbx
-			copy(e.Data, securityDatabase)
+			copy(e.Data, securityDatabaseGUID)
 		}
 		events = append(events, e)
 	}
 	return events
 }
 
-// image is the UEFI_IMAGE_LOAD_EVENT of a program (PC Client Platform Firmware
+// imageLoadEvent is the UEFI_IMAGE_LOAD_EVENT of a program (PC Client Platform Firmware
 // Profile 1.06, 10.2.3) that a file path names (UEFI 2.10, 10.3.5.4).
-func image(path string) []byte {
+func imageLoadEvent(path string) []byte {
 	le := binary.LittleEndian
 	var name []byte
 	for _, unit := range append(utf16.Encode([]rune(path)), 0) {

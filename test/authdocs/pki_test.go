@@ -19,12 +19,12 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// readPKI holds what docs/auth-method.md says of the CA: certificates can be revoked by
+// checkPKIClaims holds what docs/auth-method.md says of the CA: certificates can be revoked by
 // their serial number alone, and the audit log shows who had a key signed that no TPM
 // vouched for. The page has made mounts, roles and policies.
-func readPKI(t *testing.T, s *stage) {
-	p := s.play(t)
-	text, err := os.ReadFile(methodPage)
+func checkPKIClaims(t *testing.T, s *testServer) {
+	p := s.newRunner(t)
+	text, err := os.ReadFile(authMethodDocPath)
 	must.OK(t, err)
 	var script string
 	for _, b := range mdtest.Blocks(string(text)) {
@@ -33,23 +33,23 @@ func readPKI(t *testing.T, s *stage) {
 		}
 	}
 	must.OK(t, os.Symlink(s.node.AuditFile(), p.shell.dir+"/audit.log"))
-	compare := func() string {
+	runAuditScript := func() string {
 		t.Helper()
 		out, err := p.shell.run(t, script)
 		must.OK(t, err)
 		return out
 	}
 
-	honest, _ := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	thief, _ := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	token := s.tokenFor(honest)
-	serial := s.signWith(token, honest)
-	if said := compare(); said != "" {
-		t.Errorf("an honest host: %s", said)
+	hostKey, _ := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	attackerKey, _ := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	token := s.loginWithKey(hostKey)
+	serial := s.signKey(token, hostKey)
+	if output := runAuditScript(); output != "" {
+		t.Errorf("an honest host: %s", output)
 	}
-	s.signWith(token, thief)
-	if said := compare(); strings.Count(said, "\n") != 1 || !strings.Contains(said, "pki_int/sign/spire.server: nobody vouched for key ") {
-		t.Errorf("a stolen token: %q", said)
+	s.signKey(token, attackerKey)
+	if output := runAuditScript(); strings.Count(output, "\n") != 1 || !strings.Contains(output, "pki_int/sign/spire.server: nobody vouched for key ") {
+		t.Errorf("a stolen token: %q", output)
 	}
 	s.write("pki_int/revoke", map[string]any{"serial_number": serial})
 	if tidy := s.read("pki_int/config/auto-tidy"); tidy["enabled"] != true || tidy["tidy_cert_store"] != true {
@@ -57,15 +57,15 @@ func readPKI(t *testing.T, s *stage) {
 	}
 }
 
-// tokenFor is what a login gives that vouches for a key.
-func (s *stage) tokenFor(key *ecdsa.PrivateKey) string {
+// loginWithKey is what a login gives that vouches for a key.
+func (s *testServer) loginWithKey(key *ecdsa.PrivateKey) string {
 	s.t.Helper()
-	m := s.machine(shim)
-	s.delete("sys/" + mount)
-	s.write("sys/"+mount, map[string]any{"type": "tpm"})
-	s.write(mount+"/config", map[string]any{"hardware_roots": s.vendor.PEM(), "audiences": s.audience()})
-	s.write(mount+"/role/pki", map[string]any{"way_in": "allow-list", "pcrs": selection.PCRs, "token_no_default_policy": true})
-	s.write(mount+"/host/spire", map[string]any{"tpm_ids": m.id, "roles": "pki"})
+	m := s.newHost(shim)
+	s.delete("sys/" + mountPath)
+	s.write("sys/"+mountPath, map[string]any{"type": "tpm"})
+	s.write(mountPath+"/config", map[string]any{"hardware_roots": s.vendor.PEM(), "audiences": s.audience()})
+	s.write(mountPath+"/role/pki", map[string]any{"way_in": "allow-list", "pcrs": pcrSelection.PCRs, "token_no_default_policy": true})
+	s.write(mountPath+"/host/spire", map[string]any{"tpm_ids": m.id, "roles": "pki"})
 	c, err := m.Challenge(s.t.Context(), s.mount, "pki")
 	must.OK(s.t, err)
 	spki, err := x509.MarshalPKIXPublicKey(key.Public())
@@ -74,17 +74,17 @@ func (s *stage) tokenFor(key *ecdsa.PrivateKey) string {
 	must.OK(s.t, err)
 	body, err := json.Marshal(request)
 	must.OK(s.t, err)
-	answer, err := s.mount.Login(s.t.Context(), body)
+	response, err := s.mount.Login(s.t.Context(), body)
 	must.OK(s.t, err)
 	var auth struct {
 		Token string `json:"client_token"`
 	}
-	must.OK(s.t, json.Unmarshal(answer.Auth, &auth))
+	must.OK(s.t, json.Unmarshal(response.Auth, &auth))
 	return auth.Token
 }
 
-// signWith has a key signed and returns the serial number.
-func (s *stage) signWith(token string, key *ecdsa.PrivateKey) string {
+// signKey has a key signed and returns the serial number.
+func (s *testServer) signKey(token string, key *ecdsa.PrivateKey) string {
 	s.t.Helper()
 	const name = "verifier.keylime.funlab.casa" // which the page's role allows
 	der, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{Subject: pkix.Name{CommonName: name}, DNSNames: []string{name}}, key)

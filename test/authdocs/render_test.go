@@ -13,31 +13,31 @@ import (
 
 // Bounds of a sample, in bytes.
 const (
-	longText   = 80 // of a text that is shown whole
-	shownText  = 40 // of what is shown of a longer one
-	longInline = 84 // of a value on one line
+	maxStringLen = 80 // of a text that is shown whole
+	truncatedLen = 40 // of what is shown of a longer one
+	maxInlineLen = 84 // of a value on one line
 )
 
-// secrets are what a page does not show whole, by its key.
-var secrets = []string{"accessor", "client_token", "ticket", "token"}
+// secretKeys are what a page does not show whole, by its key.
+var secretKeys = []string{"accessor", "client_token", "ticket", "token"}
 
 // render writes an answer, or what is below a key of one, as a page shows it.
 func render(key string, value any, indent string) string {
-	inline := oneLine(key, value)
-	if len(inline)+len(indent) <= longInline {
+	inline := renderInline(key, value)
+	if len(inline)+len(indent) <= maxInlineLen {
 		return inline
 	}
 	var items []string
-	below := indent + "  "
+	innerIndent := indent + "  "
 	switch v := value.(type) {
 	case map[string]any:
 		for _, key := range slices.Sorted(maps.Keys(v)) {
-			items = append(items, fmt.Sprintf("%s%q: %s", below, key, render(key, v[key], below)))
+			items = append(items, fmt.Sprintf("%s%q: %s", innerIndent, key, render(key, v[key], innerIndent)))
 		}
 		return "{\n" + strings.Join(items, ",\n") + "\n" + indent + "}"
 	case []any:
 		for _, item := range v {
-			items = append(items, below+render(key, item, below))
+			items = append(items, innerIndent+render(key, item, innerIndent))
 		}
 		return "[\n" + strings.Join(items, ",\n") + "\n" + indent + "]"
 	default:
@@ -45,24 +45,24 @@ func render(key string, value any, indent string) string {
 	}
 }
 
-func oneLine(key string, value any) string {
+func renderInline(key string, value any) string {
 	var items []string
 	switch v := value.(type) {
 	case map[string]any:
 		for _, key := range slices.Sorted(maps.Keys(v)) {
-			items = append(items, fmt.Sprintf("%q: %s", key, oneLine(key, v[key])))
+			items = append(items, fmt.Sprintf("%q: %s", key, renderInline(key, v[key])))
 		}
 		return "{" + strings.Join(items, ", ") + "}"
 	case []any:
 		for _, item := range v {
-			items = append(items, oneLine(key, item))
+			items = append(items, renderInline(key, item))
 		}
 		return "[" + strings.Join(items, ", ") + "]"
 	case string:
-		if slices.Contains(secrets, key) && v != "" {
+		if slices.Contains(secretKeys, key) && v != "" {
 			v = v[:min(len(v), 8)] + "…"
 		}
-		return quote(v)
+		return quoteString(v)
 	case nil:
 		return "null"
 	default:
@@ -70,9 +70,9 @@ func oneLine(key string, value any) string {
 	}
 }
 
-func quote(text string) string {
-	if len(text) > longText && !strings.Contains(text, " ") || strings.HasPrefix(text, "-----BEGIN") {
-		cut := shownText
+func quoteString(text string) string {
+	if len(text) > maxStringLen && !strings.Contains(text, " ") || strings.HasPrefix(text, "-----BEGIN") {
+		cut := truncatedLen
 		for !utf8.RuneStart(text[cut]) {
 			cut--
 		}

@@ -21,16 +21,16 @@ import (
 )
 
 const (
-	mount         = "auth/tpm"
+	mountPath     = "auth/tpm"
 	pluginProgram = "openbao-plugin-auth-tpm"
 	version       = "v0.3.0"
 	nextVersion   = "v0.3.1"
 )
 
-var selection = attest.Selection{Bank: "sha256", PCRs: []int{0, 2, 4, 7}}
+var pcrSelection = attest.Selection{Bank: "sha256", PCRs: []int{0, 2, 4, 7}}
 
-// stage is an OpenBao over TLS with the plugin, and a vendor of TPMs.
-type stage struct {
+// testServer is an OpenBao over TLS with the plugin, and a vendor of TPMs.
+type testServer struct {
 	t      *testing.T
 	node   *baotest.Node
 	caFile string
@@ -40,7 +40,7 @@ type stage struct {
 	vendor *attacker.Vendor
 }
 
-func openStage(t *testing.T) *stage {
+func startTestServer(t *testing.T) *testServer {
 	t.Helper()
 	if _, err := exec.LookPath("curl"); err != nil {
 		t.Fatal("curl is not here: apt-get install curl")
@@ -49,7 +49,7 @@ func openStage(t *testing.T) *stage {
 	must.OK(t, err)
 	c, err := baotest.Start(t.Context(), baotest.Config{
 		Bao: bao, Nodes: 1, Multiplier: 1,
-		Plugins: []baotest.Plugin{{Name: "tpm", Version: version, Binary: build(t, t.TempDir(), version)}},
+		Plugins: []baotest.Plugin{{Name: "tpm", Version: version, Binary: buildPlugin(t, t.TempDir(), version)}},
 	})
 	must.OK(t, err)
 	t.Cleanup(func() {
@@ -58,33 +58,35 @@ func openStage(t *testing.T) *stage {
 		}
 		must.OK(t, c.Close())
 	})
-	s := &stage{t: t, node: c.Nodes[0], caFile: c.CAFile, bao: bao}
+	s := &testServer{t: t, node: c.Nodes[0], caFile: c.CAFile, bao: bao}
 	s.admin, err = s.node.Admin()
 	must.OK(t, err)
 	roots, err := os.ReadFile(c.CAFile)
 	must.OK(t, err)
-	s.mount, err = attacker.NewHTTP(s.node.Address, "", mount, roots)
+	s.mount, err = attacker.NewHTTP(s.node.Address, "", mountPath, roots)
 	must.OK(t, err)
 	s.vendor, err = attacker.NewVendor(attacker.P256)
 	must.OK(t, err)
 	return s
 }
 
-// build makes the plugin's program in dir, under the name of its version.
-func build(t *testing.T, dir, version string) string {
+// buildPlugin makes the plugin's program in dir, under the name of its version.
+func buildPlugin(t *testing.T, dir, version string) string {
 	t.Helper()
 	plugin, err := baotest.BuildPlugin(t.Context(), dir, version)
 	must.OK(t, err)
 	return plugin.Binary
 }
 
-// plugins is the server's plugin directory.
-func (s *stage) plugins() string { return filepath.Join(filepath.Dir(s.node.LogFile()), "plugins") }
+// pluginDir is the server's plugin directory.
+func (s *testServer) pluginDir() string {
+	return filepath.Join(filepath.Dir(s.node.LogFile()), "plugins")
+}
 
-// play is a new reader, who has what the pages take for granted.
-func (s *stage) play(t *testing.T) *play {
+// newRunner is a new reader, who has what the pages take for granted.
+func (s *testServer) newRunner(t *testing.T) *docRunner {
 	t.Helper()
-	p := &play{stage: s, before: map[string]func(){}, shell: newShell(t, map[string]string{
+	p := &docRunner{testServer: s, setup: map[string]func(){}, shell: newShell(t, map[string]string{
 		"PATH": filepath.Dir(s.bao) + ":" + os.Getenv("PATH"), "LANG": "C.UTF-8",
 		"BAO_ADDR": s.node.Address, "BAO_CACERT": s.caFile, "BAO_TOKEN": s.admin.Token(),
 		"VENDOR_ROOTS": s.vendor.PEM(),
@@ -93,20 +95,20 @@ func (s *stage) play(t *testing.T) *play {
 	return p
 }
 
-func (s *stage) write(path string, data map[string]any) *api.Secret {
+func (s *testServer) write(path string, data map[string]any) *api.Secret {
 	s.t.Helper()
 	secret, err := s.admin.Logical().WriteWithContext(s.t.Context(), path, data)
 	must.OK(s.t, err)
 	return secret
 }
 
-func (s *stage) delete(path string) {
+func (s *testServer) delete(path string) {
 	s.t.Helper()
 	_, err := s.admin.Logical().DeleteWithContext(s.t.Context(), path)
 	must.OK(s.t, err)
 }
 
-func (s *stage) read(path string) map[string]any {
+func (s *testServer) read(path string) map[string]any {
 	s.t.Helper()
 	secret, err := s.admin.Logical().ReadWithContext(s.t.Context(), path)
 	must.OK(s.t, err)
@@ -116,106 +118,106 @@ func (s *stage) read(path string) map[string]any {
 	return secret.Data
 }
 
-// clear deletes all records of one kind.
-func (s *stage) clear(kind string) {
+// deleteAll deletes all records of one kind.
+func (s *testServer) deleteAll(kind string) {
 	s.t.Helper()
-	secret, err := s.admin.Logical().ListWithContext(s.t.Context(), mount+"/"+kind)
+	secret, err := s.admin.Logical().ListWithContext(s.t.Context(), mountPath+"/"+kind)
 	must.OK(s.t, err)
 	if secret == nil {
 		return
 	}
 	for _, name := range secret.Data["keys"].([]any) {
-		s.delete(mount + "/" + kind + "/" + fmt.Sprint(name))
+		s.delete(mountPath + "/" + kind + "/" + fmt.Sprint(name))
 	}
 }
 
-// remove deletes a host and lets its TPM be enrolled again.
-func (s *stage) remove(hosts ...string) {
+// removeHosts deletes a host and lets its TPM be enrolled again.
+func (s *testServer) removeHosts(hosts ...string) {
 	s.t.Helper()
 	for _, host := range hosts {
-		s.delete(mount + "/host/" + host)
+		s.delete(mountPath + "/host/" + host)
 	}
-	s.clear("tombstone")
+	s.deleteAll("tombstone")
 }
 
-// machine is a host with a TPM in software.
-type machine struct {
+// fakeHost is a host with a TPM in software.
+type fakeHost struct {
 	*attacker.TPM
-	stage *stage
-	id    string
+	server *testServer
+	id     string
 }
 
-// machine makes one that booted with Secure Boot on, and this boot loader.
-func (s *stage) machine(loader string) *machine {
+// newHost makes one that booted with Secure Boot on, and this boot loader.
+func (s *testServer) newHost(loader string) *fakeHost {
 	s.t.Helper()
 	tpm, err := attacker.NewTPM(s.vendor, attacker.P256)
 	must.OK(s.t, err)
-	named, err := attacker.Named("id:49465800", "SLB9672", "id:00100A00")
+	withTPMNames, err := attacker.Named("id:49465800", "SLB9672", "id:00100A00")
 	must.OK(s.t, err)
-	tpm.EKCertificate, err = s.vendor.Certify(tpm.EK.Public(), named)
+	tpm.EKCertificate, err = s.vendor.Certify(tpm.EK.Public(), withTPMNames)
 	must.OK(s.t, err)
 	id, err := tpm.ID()
 	must.OK(s.t, err)
-	m := &machine{TPM: tpm, stage: s, id: string(id)}
+	m := &fakeHost{TPM: tpm, server: s, id: string(id)}
 	m.boot(loader)
 	return m
 }
 
 // boot boots anew.
-func (m *machine) boot(loader string) {
-	m.stage.t.Helper()
-	fresh, err := attacker.NewTPMWithEK(m.stage.vendor, m.EK)
-	must.OK(m.stage.t, err)
+func (m *fakeHost) boot(loader string) {
+	m.server.t.Helper()
+	fresh, err := attacker.NewTPMWithEK(m.server.vendor, m.EK)
+	must.OK(m.server.t, err)
 	fresh.EKCertificate, fresh.AK, fresh.Counters = m.EKCertificate, m.AK, m.Counters
 	fresh.Reset()
-	must.OK(m.stage.t, fresh.Measure(bootOf(loader)...))
+	must.OK(m.server.t, fresh.Measure(bootEvents(loader)...))
 	m.TPM = fresh
 }
 
-func (m *machine) digest() string {
-	d := m.Digest(selection)
-	return hex.EncodeToString(d[:])
+func (m *fakeHost) pcrDigest() string {
+	digest := m.Digest(pcrSelection)
+	return hex.EncodeToString(digest[:])
 }
 
-func (s *stage) audience() string {
-	audience, err := attest.Audience(s.node.Address, "", mount)
+func (s *testServer) audience() string {
+	audience, err := attest.Audience(s.node.Address, "", mountPath)
 	must.OK(s.t, err)
 	return audience
 }
 
-// attest is one whole login.
-func (m *machine) attest(role string, ticket attest.Ticket) *attacker.Answer {
-	m.stage.t.Helper()
-	answer, err := m.Attest(m.stage.t.Context(), m.stage.mount, attacker.Login{
-		Role: role, Audience: m.stage.audience(), Ticket: ticket, WantedName: map[bool]string{true: "web2"}[role == "guests"],
+// tryLogin is one whole login.
+func (m *fakeHost) tryLogin(role string, ticket attest.Ticket) *attacker.Answer {
+	m.server.t.Helper()
+	response, err := m.Attest(m.server.t.Context(), m.server.mount, attacker.Login{
+		Role: role, Audience: m.server.audience(), Ticket: ticket, WantedName: map[bool]string{true: "web2"}[role == "guests"],
 	})
-	must.OK(m.stage.t, err)
-	return answer
+	must.OK(m.server.t, err)
+	return response
 }
 
-// in is a login that must succeed; metadata is what the token says.
-func (m *machine) in(role string) (metadata map[string]string) {
-	m.stage.t.Helper()
-	return m.enter(role, nil)
+// login is a login that must succeed; metadata is what the token says.
+func (m *fakeHost) login(role string) (metadata map[string]string) {
+	m.server.t.Helper()
+	return m.loginWithTicket(role, nil)
 }
 
-func (m *machine) enter(role string, ticket attest.Ticket) map[string]string {
-	m.stage.t.Helper()
-	answer := m.attest(role, ticket)
-	if !answer.In() {
-		m.stage.t.Fatalf("%s does not get in: %d %q", m.id, answer.Status, answer.Errors)
+func (m *fakeHost) loginWithTicket(role string, ticket attest.Ticket) map[string]string {
+	m.server.t.Helper()
+	response := m.tryLogin(role, ticket)
+	if !response.In() {
+		m.server.t.Fatalf("%s does not get in: %d %q", m.id, response.Status, response.Errors)
 	}
 	var auth struct{ Metadata map[string]string }
-	must.OK(m.stage.t, json.Unmarshal(answer.Auth, &auth))
+	must.OK(m.server.t, json.Unmarshal(response.Auth, &auth))
 	return auth.Metadata
 }
 
-// out is a login that must be refused by a rule.
-func (m *machine) out(role string, want attest.Rule) {
-	m.stage.t.Helper()
-	if answer := m.attest(role, nil); answer.Rule() != want {
-		m.stage.t.Fatalf("%s: %d %q, want the rule %s", m.id, answer.Status, answer.Errors, want)
+// wantRejected is a login that must be refused by a rule.
+func (m *fakeHost) wantRejected(role string, want attest.Rule) {
+	m.server.t.Helper()
+	if response := m.tryLogin(role, nil); response.Rule() != want {
+		m.server.t.Fatalf("%s: %d %q, want the rule %s", m.id, response.Status, response.Errors, want)
 	}
 }
 
-func set(p *play, values map[string]string) { maps.Copy(p.shell.env, values) }
+func setEnv(p *docRunner, values map[string]string) { maps.Copy(p.shell.env, values) }

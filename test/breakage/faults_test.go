@@ -11,30 +11,30 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// shell returns an inject function that runs a command as the operator.
-func shell(command string) func(*site) bool {
-	return func(s *site) bool {
-		s.sh(command)
+// injectCommand returns an inject function that runs a command as the operator.
+func injectCommand(command string) func(*testEnv) bool {
+	return func(e *testEnv) bool {
+		e.mustRun(command)
 		return true
 	}
 }
 
-const ecKey = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
+const ecKeyFlags = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
 
 // newListenerCA creates NAME.pem, and adds it to the operator's BAO_CACERT.
-func (s *site) newListenerCA(name string, days int) {
-	s.sh(fmt.Sprintf("openssl req -x509 %s -keyout %s.key -out %[2]s.pem -subj /CN=%[2]s -days %d && cat %[2]s.pem >>%[4]s", ecKey, name, days, testnet.BaoCAFile))
+func (e *testEnv) newListenerCA(name string, days int) {
+	e.mustRun(fmt.Sprintf("openssl req -x509 %s -keyout %s.key -out %[2]s.pem -subj /CN=%[2]s -days %d && cat %[2]s.pem >>%[4]s", ecKeyFlags, name, days, testnet.BaoCAFile))
 }
 
 // switchListener gives OpenBao's listener a certificate of that CA, and waits until it is served.
 // A certificate for 0 days has already expired. OpenSSL 3.5 rejects negative days.
-func (s *site) switchListener(ca, dnsName string, days int) {
-	s.sh(fmt.Sprintf(`openssl req -new %s -keyout listener.key -subj /CN=listener -addext subjectAltName=DNS:%s,IP:%s |
+func (e *testEnv) switchListener(ca, dnsName string, days int) {
+	e.mustRun(fmt.Sprintf(`openssl req -new %s -keyout listener.key -subj /CN=listener -addext subjectAltName=DNS:%s,IP:%s |
 		openssl x509 -req -copy_extensions copy -CA %s.pem -CAkey %[4]s.key -days %d -out listener.crt &&
-		cat listener.key >/etc/openbao/tls.key && cat listener.crt >/etc/openbao/tls.crt && pkill -HUP -x bao`, ecKey, dnsName, testnet.SpireIP, ca, days))
-	want := s.sh("cat listener.crt")
-	s.eventually(func() error {
-		if !strings.Contains(s.run("openssl s_client -connect "+testnet.SpireIP+":8200 </dev/null").Stdout, want) {
+		cat listener.key >/etc/openbao/tls.key && cat listener.crt >/etc/openbao/tls.crt && pkill -HUP -x bao`, ecKeyFlags, dnsName, testnet.SpireIP, ca, days))
+	want := e.mustRun("cat listener.crt")
+	e.waitFor(func() error {
+		if !strings.Contains(e.run("openssl s_client -connect "+testnet.SpireIP+":8200 </dev/null").Stdout, want) {
 			return errors.New("the listener has not loaded its new certificate")
 		}
 		return nil
@@ -45,21 +45,21 @@ const baoName = testnet.Spire + "." + testnet.Domain
 
 // listenerFaults need the CA "second", which hosts have received.
 func listenerFaults() []fault {
-	listener := func(ca, name string, days int) func(*site) bool {
-		return func(s *site) bool {
-			s.switchListener(ca, name, days)
+	listener := func(ca, name string, days int) func(*testEnv) bool {
+		return func(e *testEnv) bool {
+			e.switchListener(ca, name, days)
 			return true
 		}
 	}
-	renew := func(s *site) { s.switchListener("second", baoName, 90) }
+	renew := func(e *testEnv) { e.switchListener("second", baoName, 90) }
 	return []fault{
 		{name: "listener from a published CA", inject: listener("second", baoName, 90)},
-		{name: "listener expires soon", mention: "listener certificate", warns: true, inject: listener("second", baoName, 6), undo: renew},
-		{name: "listener expired", mention: "listener expired", inject: listener("second", baoName, 0), undo: renew},
-		{name: "listener has another name", mention: "only for other.example.test", inject: listener("second", "other.example.test", 90), undo: renew},
-		{name: "listener from another CA", mention: "listener certificate", inject: func(s *site) bool {
-			s.newListenerCA("third", 3650)
-			return listener("third", baoName, 90)(s)
+		{name: "listener expires soon", wantMention: "listener certificate", wantWarning: true, inject: listener("second", baoName, 6), undo: renew},
+		{name: "listener expired", wantMention: "listener expired", inject: listener("second", baoName, 0), undo: renew},
+		{name: "listener has another name", wantMention: "only for other.example.test", inject: listener("second", "other.example.test", 90), undo: renew},
+		{name: "listener from another CA", wantMention: "listener certificate", inject: func(e *testEnv) bool {
+			e.newListenerCA("third", 3650)
+			return listener("third", baoName, 90)(e)
 		}},
 	}
 }
@@ -67,19 +67,19 @@ func listenerFaults() []fault {
 func pluginFaults() []fault {
 	const binary = "/usr/lib/openbao/plugins/openbao-plugin-auth-tpm-*"
 	const version = "-version=$(bao read -field=plugin_version sys/auth/tpm)"
-	reinstall := func(s *site) {
-		s.restoreFiles()
-		s.sh("omen init")
+	reinstall := func(e *testEnv) {
+		e.restoreFiles()
+		e.mustRun("omen init")
 	}
 	faults := []fault{
-		{name: "plugin binary deleted", inject: shell("rm " + binary)},
-		{name: "plugin binary not executable", inject: shell("chmod 0644 " + binary)},
-		{name: "plugin binary altered", inject: shell("f=$(echo " + binary + `); cp $f copy && echo >>copy && mv copy $f`)},
-		{name: "plugin deregistered", inject: func(s *site) bool { return s.run("bao plugin deregister "+version+" auth tpm").Code == 0 }},
+		{name: "plugin binary deleted", inject: injectCommand("rm " + binary)},
+		{name: "plugin binary not executable", inject: injectCommand("chmod 0644 " + binary)},
+		{name: "plugin binary altered", inject: injectCommand("f=$(echo " + binary + `); cp $f copy && echo >>copy && mv copy $f`)},
+		{name: "plugin deregistered", inject: func(e *testEnv) bool { return e.run("bao plugin deregister "+version+" auth tpm").Code == 0 }},
 	}
 	for i := range faults {
-		faults[i].mention = "plugin"
-		faults[i].restart = true
+		faults[i].wantMention = "plugin"
+		faults[i].needsRestart = true
 		faults[i].undo = reinstall
 	}
 	return faults
@@ -95,29 +95,29 @@ func shortLivedIssuer(ttl string) string {
 
 func caFaults() []fault {
 	faults := []fault{
-		{name: "issuer expires soon", mention: `CA "short"`, warns: true, inject: shell(shortLivedIssuer("72h"))},
-		{name: "issuer expired", mention: `CA "short"`, inject: func(s *site) bool {
-			s.sh(shortLivedIssuer("3s"))
-			s.eventually(func() error { return s.failure(s.run("! openssl x509 -checkend 0 -in short.pem")) })
+		{name: "issuer expires soon", wantMention: `CA "short"`, wantWarning: true, inject: injectCommand(shortLivedIssuer("72h"))},
+		{name: "issuer expired", wantMention: `CA "short"`, inject: func(e *testEnv) bool {
+			e.mustRun(shortLivedIssuer("3s"))
+			e.waitFor(func() error { return e.exitError(e.run("! openssl x509 -checkend 0 -in short.pem")) })
 			return true
 		}},
-		{name: "issuer is not the default", mention: "default issuer", inject: shell(`bao write -field=csr pki_int/intermediate/generate/internal common_name=spare key_type=ec >csr &&
+		{name: "issuer is not the default", wantMention: "default issuer", inject: injectCommand(`bao write -field=csr pki_int/intermediate/generate/internal common_name=spare key_type=ec >csr &&
 			bao write -field=certificate pki_root/root/sign-intermediate csr=@csr common_name=spare max_path_length=0 ttl=8760h >spare.pem &&
 			bao write pki_int/intermediate/set-signed certificate=@spare.pem && bao delete pki_int/issuer/default`)},
-		{name: "issuer below another root", mention: "default issuer of pki_int",
-			inject: shell(`bao read -field=default pki_int/config/issuers >issuer &&
+		{name: "issuer below another root", wantMention: "default issuer of pki_int",
+			inject: injectCommand(`bao read -field=default pki_int/config/issuers >issuer &&
 				bao write pki_int/config/issuers default=$(bao write -field=issuer_id pki_int/root/generate/internal common_name=other key_type=ec ttl=8760h)`),
-			undo: func(s *site) { s.sh("bao write pki_int/config/issuers default=$(cat issuer)") }},
-		{name: "issuer revoked in its mount", mention: "issuer of pki_int", inject: shell("bao write -force pki_int/issuer/default/revoke")},
-		{name: "issuer revoked by the root", mention: "issuer of pki_int", warns: true, inject: shell(
+			undo: func(e *testEnv) { e.mustRun("bao write pki_int/config/issuers default=$(cat issuer)") }},
+		{name: "issuer revoked in its mount", wantMention: "issuer of pki_int", inject: injectCommand("bao write -force pki_int/issuer/default/revoke")},
+		{name: "issuer revoked by the root", wantMention: "issuer of pki_int", wantWarning: true, inject: injectCommand(
 			"bao write pki_root/revoke serial_number=$(bao read -field=certificate pki_int/cert/ca | openssl x509 -noout -serial | sed 's/serial=//; s/../&:/g; s/:$//') && " +
 				"bao read pki_root/crl/rotate")},
 	}
 	for _, mount := range []string{"pki_root", "pki_int", "pki_keylime_clients"} {
-		faults = append(faults, fault{name: "CRL of " + mount + " expired", mention: "CRL of " + mount, warns: true, inject: func(s *site) bool {
-			s.sh("bao write " + mount + "/config/crl auto_rebuild=false expiry=1s && bao read " + mount + "/crl/rotate")
-			s.awaitNextSecond()
-			s.awaitNextSecond()
+		faults = append(faults, fault{name: "CRL of " + mount + " expired", wantMention: "CRL of " + mount, wantWarning: true, inject: func(e *testEnv) bool {
+			e.mustRun("bao write " + mount + "/config/crl auto_rebuild=false expiry=1s && bao read " + mount + "/crl/rotate")
+			e.waitForNextSecond()
+			e.waitForNextSecond()
 			return true
 		}})
 	}
@@ -126,19 +126,19 @@ func caFaults() []fault {
 
 func otherFaults() []fault {
 	return []fault{
-		{name: "host quarantined", mention: "quarantined", inject: shell("omen quarantine web")},
-		{name: "secret is not text", mention: "secret app", unpredictable: "omen status reads no values",
-			inject: shell(`echo '{"password": 1}' | bao kv put kv/shared/app -`),
-			undo:   func(s *site) { s.sh("bao kv put kv/shared/app password=first") }},
-		{name: "KV has version 1", mention: "KV mount", inject: shell("bao secrets disable kv && bao secrets enable -version=1 kv")},
+		{name: "host quarantined", wantMention: "quarantined", inject: injectCommand("omen quarantine web")},
+		{name: "secret is not text", wantMention: "secret app", whyUnpredictable: "omen status reads no values",
+			inject: injectCommand(`echo '{"password": 1}' | bao kv put kv/shared/app -`),
+			undo:   func(e *testEnv) { e.mustRun("bao kv put kv/shared/app password=first") }},
+		{name: "KV has version 1", wantMention: "KV mount", inject: injectCommand("bao secrets disable kv && bao secrets enable -version=1 kv")},
 	}
 }
 
 // allFaults prepares the site, and returns every fault.
-func (s *site) allFaults() []fault {
-	s.newListenerCA("second", 3650)
-	s.sh("omen init --listener-ca second.pem && omen apply")
-	s.awaitHealthy()
-	s.save()
-	return slices.Concat(s.objectFaults(), listenerFaults(), pluginFaults(), caFaults(), otherFaults())
+func (e *testEnv) allFaults() []fault {
+	e.newListenerCA("second", 3650)
+	e.mustRun("omen init --listener-ca second.pem && omen apply")
+	e.waitUntilHealthy()
+	e.saveState()
+	return slices.Concat(e.objectFaults(), listenerFaults(), pluginFaults(), caFaults(), otherFaults())
 }

@@ -24,25 +24,25 @@ var createdBy = map[string]string{
 	"intermediate/set-signed":        "issuer/default",
 }
 
-// objects returns the paths of everything that omen init and omen apply have created.
-func (s *site) objects() []string {
+// createdObjects returns the paths of everything that omen init and omen apply have created.
+func (e *testEnv) createdObjects() []string {
 	// A login creates the host's record and identity, and the operator creates the secrets.
-	entity := s.sh("bao write -field=id identity/lookup/entity alias_name=$(bao read -format=json auth/tpm/host/web | grep -om1 'sha256-[0-9a-f]*') " +
+	entity := e.mustRun("bao write -field=id identity/lookup/entity alias_name=$(bao read -format=json auth/tpm/host/web | grep -om1 'sha256-[0-9a-f]*') " +
 		"alias_mount_accessor=$(bao read -field=accessor sys/auth/tpm)")
 	paths := []string{"auth/tpm/host/web", "identity/entity/id/" + entity, "sys/mounts/kv", "kv/data/shared/app"}
-	for _, match := range plannedWrite.FindAllStringSubmatch(s.plans, -1) {
+	for _, match := range plannedWrite.FindAllStringSubmatch(e.plans, -1) {
 		object := match[1]
 		mount, endpoint, _ := strings.Cut(object, "/")
 		switch {
 		case createdBy[endpoint] != "":
 			object = mount + "/" + createdBy[endpoint]
 		case object == "auth/tpm/join-document":
-			object += "/" + s.sh("bao read -field=join_document auth/tpm/fleet")
-		case strings.HasPrefix(object, catalog):
+			object += "/" + e.mustRun("bao read -field=join_document auth/tpm/fleet")
+		case strings.HasPrefix(object, pluginCatalogPath):
 			continue // needs a version and a restart: see pluginFaults
 		}
-		if len(s.read(object)) == 0 {
-			s.t.Fatalf("cannot read %s, which a plan writes: add it to createdBy", object)
+		if len(e.read(object)) == 0 {
+			e.t.Fatalf("cannot read %s, which a plan writes: add it to createdBy", object)
 		}
 		paths = append(paths, object)
 	}
@@ -50,35 +50,35 @@ func (s *site) objects() []string {
 	return slices.Compact(paths)
 }
 
-const catalog = "sys/plugins/catalog/"
+const pluginCatalogPath = "sys/plugins/catalog/"
 
 // read returns the fields of an object, or nil.
-func (s *site) read(object string) map[string]any {
-	secret, err := s.admin.Logical().ReadWithContext(s.t.Context(), object)
+func (e *testEnv) read(object string) map[string]any {
+	secret, err := e.admin.Logical().ReadWithContext(e.t.Context(), object)
 	if err != nil || secret == nil {
 		return nil
 	}
 	return secret.Data
 }
 
-// set changes one field of an object, and reports whether OpenBao then shows another value.
-func (s *site) set(object, field string, value any) bool {
-	before := s.read(object)[field]
+// setField changes one field of an object, and reports whether OpenBao then shows another value.
+func (e *testEnv) setField(object, field string, value any) bool {
+	before := e.read(object)[field]
 	data := map[string]any{field: value}
 	if object == "auth/tpm/fleet" {
-		data["revision"] = s.read(object)["revision"]
+		data["revision"] = e.read(object)["revision"]
 	}
 	// A write to a PKI role or an issuer would reset all other fields.
 	if strings.Contains(object, "/roles/") || strings.Contains(object, "/issuer/") {
-		_, _ = s.admin.Logical().JSONMergePatch(s.t.Context(), object, data) // the comparison below is the result
+		_, _ = e.admin.Logical().JSONMergePatch(e.t.Context(), object, data) // the comparison below is the result
 	} else {
-		_, _ = s.admin.Logical().WriteWithContext(s.t.Context(), object, data)
+		_, _ = e.admin.Logical().WriteWithContext(e.t.Context(), object, data)
 	}
-	return !reflect.DeepEqual(before, s.read(object)[field])
+	return !reflect.DeepEqual(before, e.read(object)[field])
 }
 
-// mentionOf returns how omen status names an object.
-func mentionOf(object string) string {
+// nameInStatus returns how omen status names an object.
+func nameInStatus(object string) string {
 	mount, rest, _ := strings.Cut(object, "/")
 	switch {
 	case strings.HasPrefix(object, "sys/auth/"):
@@ -95,9 +95,9 @@ func mentionOf(object string) string {
 	return object
 }
 
-func deletion(object string) fault {
-	return fault{name: "delete " + object, mention: mentionOf(object), inject: func(s *site) bool {
-		_, err := s.admin.Logical().DeleteWithContext(s.t.Context(), object)
+func deletionFault(object string) fault {
+	return fault{name: "delete " + object, wantMention: nameInStatus(object), inject: func(e *testEnv) bool {
+		_, err := e.admin.Logical().DeleteWithContext(e.t.Context(), object)
 		return err == nil
 	}}
 }
@@ -159,9 +159,9 @@ var needsLogin = map[string]string{
 	"pcr_digests": "comparing it with the host's last boot would take a request for each host",
 }
 
-// alterations returns a fault for each other value of each field of an object.
-func (s *site) alterations(object string) (faults []fault) {
-	fields := s.read(object)
+// fieldFaults returns a fault for each other value of each field of an object.
+func (e *testEnv) fieldFaults(object string) (faults []fault) {
+	fields := e.read(object)
 	for _, field := range slices.Sorted(maps.Keys(fields)) {
 		for i, value := range valuesFor(field, fields[field]) {
 			original := fields[field]
@@ -169,11 +169,11 @@ func (s *site) alterations(object string) (faults []fault) {
 				original = []string{}
 			}
 			faults = append(faults, fault{
-				name:          fmt.Sprintf("alter %s %s %d", object, field, i),
-				mention:       mentionOf(object),
-				unpredictable: needsLogin[field],
-				inject:        func(s *site) bool { return s.set(object, field, value) },
-				undo:          func(s *site) { s.set(object, field, original) },
+				name:             fmt.Sprintf("alter %s %s %d", object, field, i),
+				wantMention:      nameInStatus(object),
+				whyUnpredictable: needsLogin[field],
+				inject:           func(e *testEnv) bool { return e.setField(object, field, value) },
+				undo:             func(e *testEnv) { e.setField(object, field, original) },
 			})
 		}
 	}
@@ -182,11 +182,11 @@ func (s *site) alterations(object string) (faults []fault) {
 
 // objectFaults returns the deletion of every object, and the alterations of one object of each
 // kind: the settings of the other PKI mounts and roles go through the same code.
-func (s *site) objectFaults() (faults []fault) {
-	for _, object := range s.objects() {
-		faults = append(faults, deletion(object))
+func (e *testEnv) objectFaults() (faults []fault) {
+	for _, object := range e.createdObjects() {
+		faults = append(faults, deletionFault(object))
 		if !strings.Contains(object, "pki_root") && !strings.Contains(object, "pki_keylime_clients") {
-			faults = append(faults, s.alterations(object)...)
+			faults = append(faults, e.fieldFaults(object)...)
 		}
 	}
 	return faults

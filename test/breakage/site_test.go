@@ -52,8 +52,8 @@ http {
   }
 }
 `
-	// confirming makes the operator's shell answer yes, and add the option that virtual machines need.
-	confirming = `omen() {
+	// autoConfirmWrapper makes the operator's shell answer yes, and add the option that virtual machines need.
+	autoConfirmWrapper = `omen() {
   case $1 in
   init) command omen "$@" --yes --virtual-roots ` + testnet.VendorFile + ` ;;
   apply | enable | quarantine | release) command omen "$@" --yes ;;
@@ -62,77 +62,77 @@ http {
   esac
 }
 `
-	hostState = "etc/omen-agent etc/nginx/omen etc/keylime etc/ssl/omen var/lib/omen-agent run/omen-agent"
+	hostStateDirs = "etc/omen-agent etc/nginx/omen etc/keylime etc/ssl/omen var/lib/omen-agent run/omen-agent"
 )
 
-// A site is an OpenBao with an operator, and the enrolled host web.
-type site struct {
+// A testEnv is an OpenBao with an operator, and the enrolled host web.
+type testEnv struct {
 	t        *testing.T
-	world    *testnet.World
+	network  *testnet.World
 	operator *testnet.Operator
 	web      *testnet.Host
 	admin    *api.Client
 
-	plans    string // the bao commands that omen init and omen apply planned
-	token    string // with the policy omen-status
-	snapshot []byte // of the healthy site
+	plans       string // the bao commands that omen init and omen apply planned
+	statusToken string // with the policy omen-status
+	snapshot    []byte // of the healthy site
 
-	remedies map[string]bool // the commands that were run as remedies, by their first two words
+	hintsRun map[string]bool // the commands that were run as remedies, by their first two words
 }
 
-func newSite(t *testing.T) *site {
+func newTestEnv(t *testing.T) *testEnv {
 	t.Helper()
 	ctx := t.Context()
-	w, err := testnet.New()
+	network, err := testnet.New()
 	must.OK(t, err)
-	t.Cleanup(func() { must.OK(t, w.Close()) })
-	s := &site{t: t, world: w, remedies: map[string]bool{}}
-	server, err := w.AddHost(ctx, testnet.Spire, testnet.SpireIP)
+	t.Cleanup(func() { must.OK(t, network.Close()) })
+	e := &testEnv{t: t, network: network, hintsRun: map[string]bool{}}
+	server, err := network.AddHost(ctx, testnet.Spire, testnet.SpireIP)
 	must.OK(t, err)
-	must.OK(t, w.StartNewOpenBao(ctx, server))
-	s.admin, err = w.Bao.Admin(ctx)
+	must.OK(t, network.StartNewOpenBao(ctx, server))
+	e.admin, err = network.Bao.Admin(ctx)
 	must.OK(t, err)
-	s.operator, err = w.NewOperator(ctx)
+	e.operator, err = network.NewOperator(ctx)
 	must.OK(t, err)
-	s.addWeb()
+	e.addWeb()
 
-	s.sh("bao secrets enable -path=kv kv-v2")
-	s.plans = s.sh("omen init --keylime --commands")
-	s.sh("omen init --keylime")
-	s.eventually(func() error { return s.failure(s.run("bao kv put kv/shared/app password=first")) })
-	must.OK(t, s.operator.Write("fleet.toml", fleetFile))
-	s.plans += s.run("omen plan --commands").Stdout
-	s.sh("omen apply")
-	must.OK(t, s.failure(s.runOnWeb("nginx -c /etc/nginx/test.conf >/run/nginx.log 2>&1 && omen-agent renew")))
-	s.sh("command omen init --policies | sh -e")
-	s.token = strings.TrimSpace(s.sh("bao token create -orphan -policy=omen-status -no-default-policy -field=token"))
-	s.awaitHealthy()
-	return s
+	e.mustRun("bao secrets enable -path=kv kv-v2")
+	e.plans = e.mustRun("omen init --keylime --commands")
+	e.mustRun("omen init --keylime")
+	e.waitFor(func() error { return e.exitError(e.run("bao kv put kv/shared/app password=first")) })
+	must.OK(t, e.operator.Write("fleet.toml", fleetFile))
+	e.plans += e.run("omen plan --commands").Stdout
+	e.mustRun("omen apply")
+	must.OK(t, e.exitError(e.runOnWeb("nginx -c /etc/nginx/test.conf >/run/nginx.log 2>&1 && omen-agent renew")))
+	e.mustRun("command omen init --policies | sh -e")
+	e.statusToken = strings.TrimSpace(e.mustRun("bao token create -orphan -policy=omen-status -no-default-policy -field=token"))
+	e.waitUntilHealthy()
+	return e
 }
 
-func (s *site) addWeb() {
-	t := s.t
+func (e *testEnv) addWeb() {
+	t := e.t
 	var err error
-	s.web, err = s.world.AddFarHost(t.Context(), "web", webIP)
+	e.web, err = e.network.AddFarHost(t.Context(), "web", webIP)
 	must.OK(t, err)
-	must.OK(t, s.operator.LetIn(t.Context(), s.web))
-	must.OK(t, s.world.InstallKeylime(t.Context(), s.web, testnet.Tenant))
-	must.OK(t, s.web.WriteFile(testnet.AgentConfig, fmt.Appendf(nil, agentFile, s.web.TPM.Device()), 0o644))
-	must.OK(t, s.web.WriteFile("/etc/nginx/test.conf", []byte(nginxFile), 0o644))
+	must.OK(t, e.operator.LetIn(t.Context(), e.web))
+	must.OK(t, e.network.InstallKeylime(t.Context(), e.web, testnet.Tenant))
+	must.OK(t, e.web.WriteFile(testnet.AgentConfig, fmt.Appendf(nil, agentFile, e.web.TPM.Device()), 0o644))
+	must.OK(t, e.web.WriteFile("/etc/nginx/test.conf", []byte(nginxFile), 0o644))
 }
 
-// in returns the site for a subtest.
-func (s *site) in(t *testing.T) *site {
-	copied := *s
+// forSubtest returns the site for a subtest.
+func (e *testEnv) forSubtest(t *testing.T) *testEnv {
+	copied := *e
 	copied.t = t
 	return &copied
 }
 
 // run runs a command in the operator's shell.
-func (s *site) run(command string) testnet.Result {
-	s.t.Helper()
-	result, err := s.operator.Types(s.t.Context(), confirming+command)
-	must.OK(s.t, err)
+func (e *testEnv) run(command string) testnet.Result {
+	e.t.Helper()
+	result, err := e.operator.Types(e.t.Context(), autoConfirmWrapper+command)
+	must.OK(e.t, err)
 	result.Args = []string{command}
 	return result
 }
@@ -140,66 +140,66 @@ func (s *site) run(command string) testnet.Result {
 var progressLines = regexp.MustCompile(`(?m)^time=\S+ level=INFO .*\n`)
 
 // runOnWeb runs a command as root on the host.
-func (s *site) runOnWeb(command string) testnet.Result {
-	s.t.Helper()
-	result, err := s.web.Run(s.t.Context(), "sh", "-c", command)
-	must.OK(s.t, err)
+func (e *testEnv) runOnWeb(command string) testnet.Result {
+	e.t.Helper()
+	result, err := e.web.Run(e.t.Context(), "sh", "-c", command)
+	must.OK(e.t, err)
 	result.Stderr = progressLines.ReplaceAllString(result.Stderr, "")
 	return result
 }
 
-func (s *site) failure(r testnet.Result) error {
+func (e *testEnv) exitError(r testnet.Result) error {
 	if r.Code == 0 {
 		return nil
 	}
 	return fmt.Errorf("%s: exit code %d\n%s%s", strings.Join(r.Args, " "), r.Code, r.Stdout, r.Stderr)
 }
 
-// sh runs a command in the operator's shell, and fails the test if the command fails.
-func (s *site) sh(command string) string {
-	s.t.Helper()
-	result := s.run(command)
-	must.OK(s.t, s.failure(result))
+// mustRun runs a command in the operator's shell, and fails the test if the command fails.
+func (e *testEnv) mustRun(command string) string {
+	e.t.Helper()
+	result := e.run(command)
+	must.OK(e.t, e.exitError(result))
 	return result.Stdout + result.Stderr
 }
 
 // expect runs a command in the operator's shell, and checks its exit code and its output.
-func (s *site) expect(command string, code int, texts ...string) string {
-	s.t.Helper()
-	result := s.run(command)
+func (e *testEnv) expect(command string, code int, texts ...string) string {
+	e.t.Helper()
+	result := e.run(command)
 	output := result.Stdout + result.Stderr
 	if result.Code != code {
-		s.t.Fatalf("%s: exit code %d, want %d\n%s", command, result.Code, code, output)
+		e.t.Fatalf("%s: exit code %d, want %d\n%s", command, result.Code, code, output)
 	}
 	for _, text := range texts {
 		if !strings.Contains(output, text) {
-			s.t.Errorf("%s does not print %q:\n%s", command, text, output)
+			e.t.Errorf("%s does not print %q:\n%s", command, text, output)
 		}
 	}
 	return output
 }
 
-func (s *site) eventually(condition func() error) {
-	s.t.Helper()
-	ctx, cancel := context.WithTimeout(s.t.Context(), 5*time.Minute)
+func (e *testEnv) waitFor(condition func() error) {
+	e.t.Helper()
+	ctx, cancel := context.WithTimeout(e.t.Context(), 5*time.Minute)
 	defer cancel()
-	must.OK(s.t, wait.Poll(ctx, func(context.Context) error { return condition() }))
+	must.OK(e.t, wait.Poll(ctx, func(context.Context) error { return condition() }))
 }
 
-// status is the result of omen status.
-type status struct {
+// statusResult is the result of omen status.
+type statusResult struct {
 	health.Report
 	code   int
 	output string
 }
 
 // status runs omen status with a token that has only the policy omen-status.
-func (s *site) status() status {
-	s.t.Helper()
-	result := s.run("BAO_TOKEN=" + s.token + " omen status --output json")
-	got := status{code: result.Code, output: result.Stdout + result.Stderr}
+func (e *testEnv) status() statusResult {
+	e.t.Helper()
+	result := e.run("BAO_TOKEN=" + e.statusToken + " omen status --output json")
+	got := statusResult{code: result.Code, output: result.Stdout + result.Stderr}
 	if result.Stdout != "" {
-		must.OK(s.t, json.Unmarshal([]byte(result.Stdout), &got.Report))
+		must.OK(e.t, json.Unmarshal([]byte(result.Stdout), &got.Report))
 		got.output = ""
 		for _, f := range got.Findings {
 			got.output += fmt.Sprintf("%s: %s %s %s\n", f.Level, f.Message, f.Remedy, f.Command)
@@ -210,28 +210,28 @@ func (s *site) status() status {
 
 // becomesHealthy makes the host log in, and reports whether omen status then has no findings at all.
 // It tries twice, because a login in the same second as a change of the login settings does not count.
-func (s *site) becomesHealthy() bool {
-	s.t.Helper()
+func (e *testEnv) becomesHealthy() bool {
+	e.t.Helper()
 	for range 2 {
-		s.runOnWeb("omen-agent report")
-		if got := s.status(); got.code == 0 && len(got.Findings) == 0 {
+		e.runOnWeb("omen-agent report")
+		if got := e.status(); got.code == 0 && len(got.Findings) == 0 {
 			return true
 		}
-		s.awaitNextSecond()
+		e.waitForNextSecond()
 	}
 	return false
 }
 
-func (s *site) awaitHealthy() {
-	s.t.Helper()
-	if !s.becomesHealthy() {
-		s.t.Fatalf("the site is not healthy:\n%s", s.status().output)
+func (e *testEnv) waitUntilHealthy() {
+	e.t.Helper()
+	if !e.becomesHealthy() {
+		e.t.Fatalf("the site is not healthy:\n%s", e.status().output)
 	}
 }
 
-func (s *site) awaitNextSecond() {
+func (e *testEnv) waitForNextSecond() {
 	second := time.Now().Unix()
-	s.eventually(func() error {
+	e.waitFor(func() error {
 		if time.Now().Unix() == second {
 			return errors.New("the clock stands still")
 		}
@@ -239,28 +239,28 @@ func (s *site) awaitNextSecond() {
 	})
 }
 
-// backUp returns a raft snapshot.
-func (s *site) backUp() []byte {
-	s.t.Helper()
+// takeSnapshot returns a raft snapshot.
+func (e *testEnv) takeSnapshot() []byte {
+	e.t.Helper()
 	var snapshot bytes.Buffer
-	must.OK(s.t, s.admin.Sys().RaftSnapshotWithContext(s.t.Context(), &snapshot))
+	must.OK(e.t, e.admin.Sys().RaftSnapshotWithContext(e.t.Context(), &snapshot))
 	return snapshot.Bytes()
 }
 
 // restore restores a raft snapshot. OpenBao does that in the background, so restore waits until a
 // policy that is newer than the snapshot is gone, and the plugin responds.
-func (s *site) restore(snapshot []byte) {
-	s.t.Helper()
-	ctx := s.t.Context()
+func (e *testEnv) restore(snapshot []byte) {
+	e.t.Helper()
+	ctx := e.t.Context()
 	const marker = "newer-than-the-snapshot"
-	must.OK(s.t, s.admin.Sys().PutPolicyWithContext(ctx, marker, `path "none" { capabilities = ["deny"] }`))
-	must.OK(s.t, s.admin.Sys().RaftSnapshotRestoreWithContext(ctx, bytes.NewReader(snapshot), false))
-	s.eventually(func() error {
-		policy, err := s.admin.Sys().GetPolicyWithContext(ctx, marker)
+	must.OK(e.t, e.admin.Sys().PutPolicyWithContext(ctx, marker, `path "none" { capabilities = ["deny"] }`))
+	must.OK(e.t, e.admin.Sys().RaftSnapshotRestoreWithContext(ctx, bytes.NewReader(snapshot), false))
+	e.waitFor(func() error {
+		policy, err := e.admin.Sys().GetPolicyWithContext(ctx, marker)
 		if err != nil || policy != "" {
 			return errors.Join(errors.New("the snapshot is not restored yet"), err)
 		}
-		host, err := s.admin.Logical().ReadWithContext(ctx, "auth/tpm/host/web")
+		host, err := e.admin.Logical().ReadWithContext(ctx, "auth/tpm/host/web")
 		if host == nil {
 			return errors.Join(errors.New("the plugin does not respond yet"), err)
 		}
@@ -268,32 +268,32 @@ func (s *site) restore(snapshot []byte) {
 	})
 }
 
-// save records the state of OpenBao, of its files and of the host, for reset.
-func (s *site) save() {
-	s.t.Helper()
-	s.sh("omen ca --pem >roots.pem && tar -C / -cf files.tar etc/openbao usr/lib/openbao/plugins " + strings.TrimPrefix(testnet.BaoCAFile, "/"))
-	must.OK(s.t, s.failure(s.runOnWeb("tar -C / --ignore-failed-read -cf /run/state.tar "+hostState)))
-	s.snapshot = s.backUp()
+// saveState records the state of OpenBao, of its files and of the host, for reset.
+func (e *testEnv) saveState() {
+	e.t.Helper()
+	e.mustRun("omen ca --pem >roots.pem && tar -C / -cf files.tar etc/openbao usr/lib/openbao/plugins " + strings.TrimPrefix(testnet.BaoCAFile, "/"))
+	must.OK(e.t, e.exitError(e.runOnWeb("tar -C / --ignore-failed-read -cf /run/state.tar "+hostStateDirs)))
+	e.snapshot = e.takeSnapshot()
 }
 
 // reset returns the site to the state that save has recorded.
-func (s *site) reset() {
-	s.t.Helper()
-	s.restoreFiles()
-	s.restore(s.snapshot)
-	must.OK(s.t, s.failure(s.runOnWeb("cd / && rm -rf "+hostState+" && tar -xpf /run/state.tar && omen-agent renew")))
-	s.awaitHealthy()
+func (e *testEnv) reset() {
+	e.t.Helper()
+	e.restoreFiles()
+	e.restore(e.snapshot)
+	must.OK(e.t, e.exitError(e.runOnWeb("cd / && rm -rf "+hostStateDirs+" && tar -xpf /run/state.tar && omen-agent renew")))
+	e.waitUntilHealthy()
 }
 
 // restoreFiles restores OpenBao's files, and makes it load the listener's original certificate.
-func (s *site) restoreFiles() {
-	s.t.Helper()
-	s.sh("tar -C / -xpf files.tar && pkill -HUP -x bao")
-	s.eventually(func() error { return s.failure(s.run("bao status")) })
+func (e *testEnv) restoreFiles() {
+	e.t.Helper()
+	e.mustRun("tar -C / -xpf files.tar && pkill -HUP -x bao")
+	e.waitFor(func() error { return e.exitError(e.run("bao status")) })
 }
 
-func (s *site) restartOpenBao() {
-	s.t.Helper()
-	must.OK(s.t, s.world.Bao.Stop())
-	must.OK(s.t, s.world.Bao.Start(s.t.Context()))
+func (e *testEnv) restartOpenBao() {
+	e.t.Helper()
+	must.OK(e.t, e.network.Bao.Stop())
+	must.OK(e.t, e.network.Bao.Start(e.t.Context()))
 }

@@ -13,12 +13,12 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// expected is how the stored state read when it was stored.
-type expected struct {
-	Records map[string]any        // of the auth method, by path
-	Hosts   map[string]storedHost // by name
-	Status  map[string]any        // of the Keylime host
-	ByHand  []string              `json:"by-hand"` // what it had before omen-agent: lines of find and sha256sum
+// expectedState is how the stored state read when it was stored.
+type expectedState struct {
+	Records       map[string]any        // of the auth method, by path
+	Hosts         map[string]storedHost // by name
+	Status        map[string]any        // of the Keylime host
+	OriginalFiles []string              `json:"by-hand"` // what it had before omen-agent: lines of find and sha256sum
 }
 
 // storedHost logs in as Host in Role, or is refused by Rule.
@@ -27,42 +27,42 @@ type storedHost struct {
 	TPMID            string `json:"tpm_id"`
 }
 
-func (e *expected) read(t *testing.T) {
+func (e *expectedState) load(t *testing.T) {
 	t.Helper()
 	must.OK(t, json.Unmarshal(must.Get(os.ReadFile("stored/expected.json"))(t), e))
 }
 
-// words are for people, and change as they like; the others depend on when they are said.
-var words = []string{"text", "why", "remarks", "cannot_use_tpm_keys", "renew_at", "next_renewal", "alarms", "level", "sinks"}
+// unstableKeys are for people, and change as they like; the others depend on when they are said.
+var unstableKeys = []string{"text", "why", "remarks", "cannot_use_tpm_keys", "renew_at", "next_renewal", "alarms", "level", "sinks"}
 
-// lost is what of an answer is not there any more, or is another. More is no loss.
-func lost(before, now any) string {
-	switch before := before.(type) {
+// findRegression is what of an answer is not there any more, or is another. More is no loss.
+func findRegression(old, current any) string {
+	switch old := old.(type) {
 	case map[string]any:
-		now, _ := now.(map[string]any)
-		for key, value := range before {
-			if slices.Contains(words, key) {
+		current, _ := current.(map[string]any)
+		for key, value := range old {
+			if slices.Contains(unstableKeys, key) {
 				continue
 			}
-			if what := lost(value, now[key]); what != "" {
-				return key + " " + what
+			if diff := findRegression(value, current[key]); diff != "" {
+				return key + " " + diff
 			}
 		}
 		return ""
 	case []any:
-		now, _ := now.([]any)
-		if len(before) != len(now) {
-			return fmt.Sprintf("had %d entries, has %d", len(before), len(now))
+		current, _ := current.([]any)
+		if len(old) != len(current) {
+			return fmt.Sprintf("had %d entries, has %d", len(old), len(current))
 		}
-		for at, value := range before {
-			if what := lost(value, now[at]); what != "" {
-				return fmt.Sprintf("%d %s", at, what)
+		for i, value := range old {
+			if diff := findRegression(value, current[i]); diff != "" {
+				return fmt.Sprintf("%d %s", i, diff)
 			}
 		}
 		return ""
 	}
-	if !reflect.DeepEqual(before, now) {
-		return fmt.Sprintf("was %v, is %v", before, now)
+	if !reflect.DeepEqual(old, current) {
+		return fmt.Sprintf("was %v, is %v", old, current)
 	}
 	return ""
 }

@@ -16,39 +16,39 @@ import (
 
 // TestMain makes the test binary a service when it is started under the name of one.
 func TestMain(m *testing.M) {
-	if service, known := services[filepath.Base(os.Args[0])]; known {
+	if service, ok := fakeServices[filepath.Base(os.Args[0])]; ok {
 		fmt.Fprintln(os.Stderr, service.serve())
 		os.Exit(1)
 	}
 	testnet.Main(m.Run)
 }
 
-// TestRelease opens what the release stored, and runs what was written for it.
-func TestRelease(t *testing.T) {
+// TestStateFromFirstReleaseStillWorks opens what the release stored, and runs what was written for it.
+func TestStateFromFirstReleaseStillWorks(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
-	w := must.Get(testnet.New())(t)
+	network := must.Get(testnet.New())(t)
 	t.Cleanup(func() {
 		if t.Failed() {
-			t.Log(w.Logs(15))
+			t.Log(network.Logs(15))
 		}
-		must.OK(t, w.Close())
+		must.OK(t, network.Close())
 	})
-	server := must.Get(w.AddHost(ctx, testnet.Spire, testnet.SpireIP))(t)
-	m := newMachine(ctx, t, w)
-	var known expected
-	known.read(t)
+	server := must.Get(network.AddHost(ctx, testnet.Spire, testnet.SpireIP))(t)
+	m := newTestHost(ctx, t, network)
+	var want expectedState
+	want.load(t)
 
-	t.Run("an upgrade changes nothing by itself", func(t *testing.T) { upgrade(ctx, t, m) })
+	t.Run("an upgrade changes nothing by itself", func(t *testing.T) { testUpgradeChangesNothing(ctx, t, m) })
 	dir := t.TempDir()
 	unpack(ctx, t, server, "bao", dir)
-	must.OK(t, w.ReopenBao(ctx, server, dir))
-	upgradeMount(ctx, t, w.Bao)
-	t.Run("records", func(t *testing.T) { records(ctx, t, w.Bao, known.Records) })
-	for name, host := range known.Hosts {
-		t.Run("host "+name, func(t *testing.T) { logIn(ctx, t, m, w.Bao, name, host) })
+	must.OK(t, network.ReopenBao(ctx, server, dir))
+	upgradeMount(ctx, t, network.Bao)
+	t.Run("records", func(t *testing.T) { testRecords(ctx, t, network.Bao, want.Records) })
+	for name, host := range want.Hosts {
+		t.Run("host "+name, func(t *testing.T) { testLogin(ctx, t, m, network.Bao, name, host) })
 	}
-	t.Run("Keylime host", func(t *testing.T) { settled(ctx, t, m, known) })
-	t.Run("Keylime host cut off in an installation", func(t *testing.T) { cutOff(ctx, t, m, known) })
-	t.Run("program of another module", func(t *testing.T) { shop(ctx, t, m) })
+	t.Run("Keylime host", func(t *testing.T) { testKeylimeHost(ctx, t, m, want) })
+	t.Run("Keylime host cut off in an installation", func(t *testing.T) { testInterruptedInstallation(ctx, t, m, want) })
+	t.Run("program of another module", func(t *testing.T) { testExternalProgram(ctx, t, m) })
 }

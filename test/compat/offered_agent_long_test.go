@@ -19,11 +19,11 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// commands asks for the help of each command line; those behind a = are run.
-func (m *machine) commands(ctx context.Context, t *testing.T) {
-	for _, line := range offered(t, "commands") {
-		words, run := strings.CutPrefix(line, "= ")
-		args := strings.Fields(words)
+// checkCommands asks for the help of each command line; those behind a = are run.
+func (m *testHost) checkCommands(ctx context.Context, t *testing.T) {
+	for _, line := range releasedFeatures(t, "commands") {
+		command, run := strings.CutPrefix(line, "= ")
+		args := strings.Fields(command)
 		if !run {
 			args = append(args, "--help")
 		}
@@ -31,7 +31,7 @@ func (m *machine) commands(ctx context.Context, t *testing.T) {
 		if result.Code != 0 {
 			t.Errorf("%s: %v", line, result.Unexpected(m.Host, 0))
 		}
-		for _, flag := range regexp.MustCompile(`--[a-z-]+`).FindAllString(words, -1) {
+		for _, flag := range regexp.MustCompile(`--[a-z-]+`).FindAllString(command, -1) {
 			if !run && !strings.Contains(result.Stdout, flag) {
 				t.Errorf("%s: the help has no %s", line, flag)
 			}
@@ -39,8 +39,8 @@ func (m *machine) commands(ctx context.Context, t *testing.T) {
 	}
 }
 
-// exitCodes provokes each. Files that agent.toml is copied to have one thing changed.
-func (m *machine) exitCodes(ctx context.Context, t *testing.T) {
+// checkExitCodes provokes each. Files that agent.toml is copied to have one thing changed.
+func (m *testHost) checkExitCodes(ctx context.Context, t *testing.T) {
 	toml := string(must.Get(m.ReadFile(testnet.AgentConfig))(t))
 	for name, change := range map[string][2]string{
 		"role": {`role      = "keylime"`, `role      = "guests"`}, "address": {":8200", ":8299"}, "device": {"/run/tpm/tpm", "/run/tpm/none"},
@@ -52,25 +52,25 @@ func (m *machine) exitCodes(ctx context.Context, t *testing.T) {
 		}
 		must.OK(t, m.WriteFile("/etc/omen-agent/"+name+".toml", []byte(changed), 0o644))
 	}
-	for _, line := range offered(t, "exit-codes") {
+	for _, line := range releasedFeatures(t, "exit-codes") {
 		code, rest, _ := strings.Cut(line, " ")
-		words, _, _ := strings.Cut(rest, " | ")
-		result := must.Get(m.RunAgent(ctx, strings.Fields(words)...))(t)
+		command, _, _ := strings.Cut(rest, " | ")
+		result := must.Get(m.RunAgent(ctx, strings.Fields(command)...))(t)
 		if want := must.Get(strconv.Atoi(code))(t); result.Code != want {
 			t.Errorf("%s: %v", line, result.Unexpected(m.Host, want))
 		}
 	}
 }
 
-// settings has config check take each line of agent.toml.txt (profile, table, keys with
+// checkSettings has config check take each line of agent.toml.txt (profile, table, keys with
 // values) in a small file.
-func (m *machine) settings(ctx context.Context, t *testing.T) {
+func (m *testHost) checkSettings(ctx context.Context, t *testing.T) {
 	must.OK(t, m.WriteFile("/etc/omen-agent/secret", []byte("x\n"), 0o600))
 	must.OK(t, m.WriteFile("/etc/omen-agent/between.pem", must.Get(m.ReadFile("/etc/omen-agent/root.pem"))(t), 0o644))
-	for _, line := range offered(t, "agent.toml") {
+	for _, line := range releasedFeatures(t, "agent.toml") {
 		profile, rest, _ := strings.Cut(line, " ")
 		table, keys, _ := strings.Cut(rest, ": ")
-		must.OK(t, m.WriteFile("/etc/omen-agent/one.toml", []byte(small(profile, table, strings.Split(keys, "; "))), 0o644))
+		must.OK(t, m.WriteFile("/etc/omen-agent/one.toml", []byte(minimalConfig(profile, table, strings.Split(keys, "; "))), 0o644))
 		result := must.Get(m.RunAgent(ctx, "--config", "/etc/omen-agent/one.toml", "config", "check"))(t)
 		if result.Code != 0 {
 			t.Errorf("%s: %s", line, result.Stderr)
@@ -78,8 +78,8 @@ func (m *machine) settings(ctx context.Context, t *testing.T) {
 	}
 }
 
-// small is an agent.toml around keys of one table.
-func small(profile, table string, keys []string) string {
+// minimalConfig is an agent.toml around keys of one table.
+func minimalConfig(profile, table string, keys []string) string {
 	tables := []struct{ name, keys string }{
 		{"[openbao]", "addresses = [\"" + testnet.BaoAddress + "\"]\nca_file = \"" + testnet.BaoCAFile + "\"\nrole = \"keylime\""},
 		{"[pki]", `anchor = "/etc/omen-agent/root.pem"`},
@@ -95,26 +95,26 @@ func small(profile, table string, keys []string) string {
 		tables[9].keys = strings.Replace(tables[9].keys, "\ncommon_name = \"x.funlab.casa\"", "", 1)
 	}
 	var text strings.Builder
-	for _, one := range tables {
-		if strings.Trim(one.name, "[]") == table {
+	for _, section := range tables {
+		if strings.Trim(section.name, "[]") == table {
 			for _, key := range keys {
 				name, _, _ := strings.Cut(key, " ")
-				one.keys = regexp.MustCompile(`(?m)^`+name+` = .*$`).ReplaceAllString(one.keys, "") + "\n" + key
+				section.keys = regexp.MustCompile(`(?m)^`+name+` = .*$`).ReplaceAllString(section.keys, "") + "\n" + key
 			}
 		}
-		if one.keys != "" {
-			text.WriteString(one.name + "\n" + one.keys + "\n")
+		if section.keys != "" {
+			text.WriteString(section.name + "\n" + section.keys + "\n")
 		}
 	}
 	return text.String()
 }
 
-// metrics are those that omen-agent run writes, after a renewal that a lost file makes due.
-func (m *machine) metrics(ctx context.Context, t *testing.T) found {
+// collectMetrics are those that omen-agent run writes, after a renewal that a lost file makes due.
+func (m *testHost) collectMetrics(ctx context.Context, t *testing.T) featureSet {
 	const textfile = "/var/lib/omen-metrics/omen.prom"
-	all := found{}
+	features := featureSet{}
 	must.Get(m.Must(ctx, "rm", "/etc/omen-chip/chip.crt"))(t)
-	d := must.Get(m.StartDaemon(ctx))(t)
+	daemon := must.Get(m.StartDaemon(ctx))(t)
 	must.OK(t, wait.Poll(ctx, func(context.Context) error {
 		text, err := m.ReadFile(textfile)
 		if err == nil && !strings.Contains(string(text), "omen_tpm_commands_total{") {
@@ -122,68 +122,68 @@ func (m *machine) metrics(ctx context.Context, t *testing.T) found {
 		}
 		return err
 	}))
-	ours := regexp.MustCompile(`(certificate|version|goversion|command)="[^"]*"`) // values of this host
+	hostSpecificLabels := regexp.MustCompile(`(certificate|version|goversion|command)="[^"]*"`) // values of this host
 	for line := range strings.Lines(string(must.Get(m.ReadFile(textfile))(t))) {
 		series, _, _ := strings.Cut(line, " ")
 		if series == "#" {
 			series = strings.TrimPrefix(strings.TrimSpace(line), "# ")
 		}
-		all[ours.ReplaceAllString(series, "$1")] = true
+		features[hostSpecificLabels.ReplaceAllString(series, "$1")] = true
 	}
-	must.Get(d.Terminate(ctx))(t)
-	return all
+	must.Get(daemon.Terminate(ctx))(t)
+	return features
 }
 
-// answers adds what commands print for scripts.
-func (m *machine) answers(ctx context.Context, t *testing.T, bao *testnet.OpenBao, all found) {
+// collectAllOutputs adds what commands print for scripts.
+func (m *testHost) collectAllOutputs(ctx context.Context, t *testing.T, bao *testnet.OpenBao, features featureSet) {
 	for _, command := range []string{
 		"announce --list", "status", "verify", "identity", "doctor --list", "doctor", "version", "renew", "rollback",
 	} {
-		m.answer(ctx, t, all, command)
+		m.collectOutput(ctx, t, features, command)
 	}
-	login := m.answer(ctx, t, all, "login --print").(map[string]any)
-	told := must.Get(bao.Write(ctx, "auth/token/lookup", map[string]any{"token": login["token"]}))(t)
-	all.flatten("token of a login: ", "", told.Data)
-	for _, one := range m.answer(ctx, t, all, "doctor --list").([]any) {
-		all["doctor --list: check "+one.(map[string]any)["name"].(string)] = true
+	login := m.collectOutput(ctx, t, features, "login --print").(map[string]any)
+	lookup := must.Get(bao.Write(ctx, "auth/token/lookup", map[string]any{"token": login["token"]}))(t)
+	features.addKeys("token of a login: ", "", lookup.Data)
+	for _, check := range m.collectOutput(ctx, t, features, "doctor --list").([]any) {
+		features["doctor --list: check "+check.(map[string]any)["name"].(string)] = true
 	}
-	m.answer(ctx, t, all, "uninstall")
-	m.answer(ctx, t, all, "forget")
+	m.collectOutput(ctx, t, features, "uninstall")
+	m.collectOutput(ctx, t, features, "forget")
 }
 
-// answer adds what one command prints, and how it logs.
-func (m *machine) answer(ctx context.Context, t *testing.T, all found, command string) (value any) {
+// collectOutput adds what one command prints, and how it logs.
+func (m *testHost) collectOutput(ctx context.Context, t *testing.T, features featureSet, command string) (value any) {
 	t.Helper()
 	result := must.Get(m.RunAgent(ctx, append([]string{"--output", "json", "--log-format", "json"}, strings.Fields(command)...)...))(t)
 	if err := json.Unmarshal([]byte(result.Stdout), &value); err != nil {
 		t.Fatalf("%v: %v", err, result.Unexpected(m.Host, 0))
 	}
-	all.flatten(strings.TrimSuffix(command, " --print")+": ", "", value)
+	features.addKeys(strings.TrimSuffix(command, " --print")+": ", "", value)
 	for line := range strings.Lines(result.Stderr) {
 		var logged any
 		if json.Unmarshal([]byte(line), &logged) == nil {
-			all.flatten("run: ", "", logged) // all commands log in one form
+			features.addKeys("run: ", "", logged) // all commands log in one form
 		}
 	}
 	return value
 }
 
-// data are objects whose keys are no names of ours.
-var data = regexp.MustCompile(`(^|\.)(pcrs|values|generations|auto|tpm_commands|spent_ns)$`)
+// dynamicKeyPaths are objects whose keys are no names of ours.
+var dynamicKeyPaths = regexp.MustCompile(`(^|\.)(pcrs|values|generations|auto|tpm_commands|spent_ns)$`)
 
-// flatten adds the keys of a value, with the kinds of what is behind them.
-func (f found) flatten(command, path string, value any) {
+// addKeys adds the keys of a value, with the kinds of what is behind them.
+func (f featureSet) addKeys(command, path string, value any) {
 	switch value := value.(type) {
 	case map[string]any:
 		for key, inner := range value {
-			if data.MatchString(path) {
+			if dynamicKeyPaths.MatchString(path) {
 				key = "*"
 			}
-			f.flatten(command, strings.TrimPrefix(path+"."+key, "."), inner)
+			f.addKeys(command, strings.TrimPrefix(path+"."+key, "."), inner)
 		}
 	case []any:
 		for _, inner := range value {
-			f.flatten(command, path+"[]", inner)
+			f.addKeys(command, path+"[]", inner)
 		}
 	case string:
 		f[command+path+" text"] = true

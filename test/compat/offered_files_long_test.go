@@ -16,13 +16,13 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// searched are words that people search journals for, and names of alerts: those that
+// collectSearchTerms are words that people search journals for, and names of alerts: those that
 // pages and packages tell them.
-func searched(t *testing.T) found {
-	all := found{}
-	word := regexp.MustCompile(`\bOMEN_[A-Z]+\b|\b[0-9a-f]{32}\b|\balert: \w+`)
-	for _, folder := range []string{"../../docs", "../../dist"} {
-		must.OK(t, filepath.WalkDir(folder, func(path string, entry fs.DirEntry, err error) error {
+func collectSearchTerms(t *testing.T) featureSet {
+	features := featureSet{}
+	termPattern := regexp.MustCompile(`\bOMEN_[A-Z]+\b|\b[0-9a-f]{32}\b|\balert: \w+`)
+	for _, dir := range []string{"../../docs", "../../dist"} {
+		must.OK(t, filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
 			if entry != nil && entry.IsDir() {
 				if entry.Name() == "out" {
 					return fs.SkipDir
@@ -30,22 +30,22 @@ func searched(t *testing.T) found {
 				return err
 			}
 			text, err := os.ReadFile(path)
-			for _, found := range word.FindAllString(string(text), -1) {
-				all[found] = true
+			for _, term := range termPattern.FindAllString(string(text), -1) {
+				features[term] = true
 			}
 			return err
 		}))
 	}
-	return all
+	return features
 }
 
-// packaged are the files that make packages writes, and what the package of the agent
+// collectPackagedFiles are the files that make packages writes, and what the package of the agent
 // puts on a host.
-func packaged(t *testing.T) found {
-	all := found{}
+func collectPackagedFiles(t *testing.T) featureSet {
+	features := featureSet{}
 	version := regexp.MustCompile(`\d+\.\d+\.\d+([-~]?dev\.\d+\.\d+\.[a-z0-9]+(\.\d+\.(dirty|nogit))?)?`)
 	for _, file := range must.Get(filepath.Glob("../../dist/out/*"))(t) {
-		all["file "+version.ReplaceAllString(filepath.Base(file), "VERSION")] = true
+		features["file "+version.ReplaceAllString(filepath.Base(file), "VERSION")] = true
 	}
 	debs := must.Get(filepath.Glob("../../dist/out/omen-agent_*_amd64.deb"))(t)
 	if len(debs) == 0 {
@@ -54,8 +54,8 @@ func packaged(t *testing.T) found {
 	listed := must.Get(exec.Command("dpkg-deb", "-c", debs[len(debs)-1]).Output())(t)
 	for line := range strings.Lines(string(listed)) {
 		if fields := strings.Fields(line); len(fields) > 5 {
-			all["omen-agent "+fields[0]+" "+strings.TrimPrefix(strings.Join(fields[5:], " "), ".")] = true
+			features["omen-agent "+fields[0]+" "+strings.TrimPrefix(strings.Join(fields[5:], " "), ".")] = true
 		}
 	}
-	return all
+	return features
 }

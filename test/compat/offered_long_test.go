@@ -16,46 +16,46 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// TestOffered looks for all that the release offered to people and scripts, which
+// TestReleasedFeaturesStillExist looks for all that the release offered to people and scripts, which
 // offered/ lists, a promise a line. One that is given up on purpose is taken out there.
-func TestOffered(t *testing.T) {
-	t.Run("defaults", func(t *testing.T) { wantAll(t, "defaults", defaults(t)) })
-	t.Run("words", func(t *testing.T) { wantAll(t, "words", searched(t)) })
-	t.Run("packages", func(t *testing.T) { wantAll(t, "packages", packaged(t)) })
+func TestReleasedFeaturesStillExist(t *testing.T) {
+	t.Run("defaults", func(t *testing.T) { wantReleasedFeatures(t, "defaults", collectDefaults(t)) })
+	t.Run("words", func(t *testing.T) { wantReleasedFeatures(t, "words", collectSearchTerms(t)) })
+	t.Run("packages", func(t *testing.T) { wantReleasedFeatures(t, "packages", collectPackagedFiles(t)) })
 
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
-	w := must.Get(testnet.New())(t)
-	t.Cleanup(func() { must.OK(t, w.Close()) })
-	server := must.Get(w.AddHost(ctx, testnet.Spire, testnet.SpireIP))(t)
-	m, dir := newMachine(ctx, t, w), t.TempDir()
+	network := must.Get(testnet.New())(t)
+	t.Cleanup(func() { must.OK(t, network.Close()) })
+	server := must.Get(network.AddHost(ctx, testnet.Spire, testnet.SpireIP))(t)
+	m, dir := newTestHost(ctx, t, network), t.TempDir()
 	unpack(ctx, t, server, "bao", dir)
-	must.OK(t, w.ReopenBao(ctx, server, dir))
-	upgradeMount(ctx, t, w.Bao)
-	t.Run("routes", func(t *testing.T) { wantAll(t, "routes", routes(ctx, t, w.Bao)) })
+	must.OK(t, network.ReopenBao(ctx, server, dir))
+	upgradeMount(ctx, t, network.Bao)
+	t.Run("routes", func(t *testing.T) { wantReleasedFeatures(t, "routes", collectRoutes(ctx, t, network.Bao)) })
 
-	answers := found{}
-	m.insert(ctx, t, "spire-cut", eventLog) // where more is wrong, status says more
-	m.answer(ctx, t, answers, "status")
-	m.insert(ctx, t, "ticketed", "") // whom the server wants to see again soon
-	m.answer(ctx, t, answers, "renew")
-	m.insert(ctx, t, "spire", eventLog)
-	m.answer(ctx, t, answers, "unseal")
+	outputs := featureSet{}
+	m.loadStoredHost(ctx, t, "spire-cut", eventLogPath) // where more is wrong, status says more
+	m.collectOutput(ctx, t, outputs, "status")
+	m.loadStoredHost(ctx, t, "ticketed", "") // whom the server wants to see again soon
+	m.collectOutput(ctx, t, outputs, "renew")
+	m.loadStoredHost(ctx, t, "spire", eventLogPath)
+	m.collectOutput(ctx, t, outputs, "unseal")
 	m.startServices(ctx, t)
-	t.Run("commands", func(t *testing.T) { m.commands(ctx, t) })
-	t.Run("agent.toml", func(t *testing.T) { m.settings(ctx, t) })
-	t.Run("exit codes", func(t *testing.T) { m.exitCodes(ctx, t) })
-	t.Run("metrics", func(t *testing.T) { wantAll(t, "metrics", m.metrics(ctx, t)) })
+	t.Run("commands", func(t *testing.T) { m.checkCommands(ctx, t) })
+	t.Run("agent.toml", func(t *testing.T) { m.checkSettings(ctx, t) })
+	t.Run("exit codes", func(t *testing.T) { m.checkExitCodes(ctx, t) })
+	t.Run("metrics", func(t *testing.T) { wantReleasedFeatures(t, "metrics", m.collectMetrics(ctx, t)) })
 	t.Run("answers", func(t *testing.T) {
-		m.answers(ctx, t, w.Bao, answers)
-		wantAll(t, "json", answers)
+		m.collectAllOutputs(ctx, t, network.Bao, outputs)
+		wantReleasedFeatures(t, "json", outputs)
 	})
 }
 
-// A found is what there is, as offered/ writes it.
-type found map[string]bool
+// A featureSet is what there is, as offered/ writes it.
+type featureSet map[string]bool
 
-func offered(t *testing.T, name string) []string {
+func releasedFeatures(t *testing.T, name string) []string {
 	t.Helper()
 	lines := strings.Split(strings.TrimSpace(string(must.Get(os.ReadFile("offered/"+name+".txt"))(t))), "\n")
 	if len(lines) < 9 {
@@ -64,38 +64,38 @@ func offered(t *testing.T, name string) []string {
 	return lines
 }
 
-// wantAll wants every promise of a list among what was found.
-func wantAll(t *testing.T, name string, f found) {
+// wantReleasedFeatures wants every promise of a list among what was found.
+func wantReleasedFeatures(t *testing.T, name string, f featureSet) {
 	t.Helper()
-	for _, promise := range offered(t, name) {
-		if !f[promise] {
-			t.Errorf("%q is gone; now there is %q", promise, f.about(promise))
+	for _, feature := range releasedFeatures(t, name) {
+		if !f[feature] {
+			t.Errorf("%q is gone; now there is %q", feature, f.similarTo(feature))
 		}
 	}
 }
 
-// about is what is said now of the same thing: the same words but for the last.
-func (f found) about(promise string) (same []string) {
-	what := promise[:strings.LastIndexByte(promise, ' ')+1]
+// similarTo is what is said now of the same thing: the same words but for the last.
+func (f featureSet) similarTo(feature string) (similar []string) {
+	prefix := feature[:strings.LastIndexByte(feature, ' ')+1]
 	for line := range f {
-		if what != "" && strings.HasPrefix(line, what) {
-			same = append(same, line)
+		if prefix != "" && strings.HasPrefix(line, prefix) {
+			similar = append(similar, line)
 		}
 	}
-	return same
+	return similar
 }
 
-// defaults are those of docs/configuration.md, which other tests hold against the program.
-func defaults(t *testing.T) found {
-	all, table := found{}, ""
+// collectDefaults are those of docs/configuration.md, which other tests hold against the program.
+func collectDefaults(t *testing.T) featureSet {
+	features, table := featureSet{}, ""
 	row := regexp.MustCompile("^\\| `(\\w+)` \\| `([^`]+)` \\|")
 	for line := range strings.Lines(string(must.Get(os.ReadFile("../../docs/configuration.md"))(t))) {
 		if title, ok := strings.CutPrefix(line, "## "); ok {
 			table = strings.ReplaceAll(strings.TrimSpace(title), " ", "")
 		}
 		if match := row.FindStringSubmatch(line); match != nil {
-			all[table+" "+match[1]+" "+strings.ReplaceAll(match[2], " ", "")] = true
+			features[table+" "+match[1]+" "+strings.ReplaceAll(match[2], " ", "")] = true
 		}
 	}
-	return all
+	return features
 }

@@ -15,8 +15,8 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// A specification is what OpenBao says of its routes (OpenAPI 3).
-type specification struct {
+// A openAPISpec is what OpenBao says of its routes (OpenAPI 3).
+type openAPISpec struct {
 	Paths map[string]struct {
 		Get, Post, Delete *operation
 		Parameters        []parameter
@@ -41,8 +41,8 @@ type schema struct {
 	Required   []string
 }
 
-// kind is the type of a field, with its default.
-func (s schema) kind() string {
+// typeAndDefault is the type of a field, with its default.
+func (s schema) typeAndDefault() string {
 	kind := s.Type
 	if kind == "" {
 		kind = "any"
@@ -53,15 +53,15 @@ func (s schema) kind() string {
 	return kind
 }
 
-// routes are those of the running plugin, with what they take and answer. What has to be
+// collectRoutes are those of the running plugin, with what they take and answer. What has to be
 // given now, and had not to be, is an error.
-func routes(ctx context.Context, t *testing.T, bao *testnet.OpenBao) found {
+func collectRoutes(ctx context.Context, t *testing.T, bao *testnet.OpenBao) featureSet {
 	raw := must.Get(must.Get(bao.Admin(ctx))(t).Logical().ReadRawWithContext(ctx, "sys/internal/specs/openapi"))(t)
 	defer raw.Body.Close()
-	var said specification
-	must.OK(t, json.NewDecoder(raw.Body).Decode(&said))
-	all, before := found{}, offered(t, "routes")
-	for path, item := range said.Paths {
+	var spec openAPISpec
+	must.OK(t, json.NewDecoder(raw.Body).Decode(&spec))
+	features, released := featureSet{}, releasedFeatures(t, "routes")
+	for path, item := range spec.Paths {
 		if !strings.HasPrefix(path, "/auth/tpm/") {
 			continue
 		}
@@ -70,39 +70,39 @@ func routes(ctx context.Context, t *testing.T, bao *testnet.OpenBao) found {
 				continue
 			}
 			route := method + " " + path[1:]
-			for _, need := range said.describe(all, route, o, item.Parameters) {
-				if slices.Contains(before, route) && !slices.Contains(before, need) {
-					t.Errorf("%s: it had not", need)
+			for _, requirement := range spec.addRoute(features, route, o, item.Parameters) {
+				if slices.Contains(released, route) && !slices.Contains(released, requirement) {
+					t.Errorf("%s: it had not", requirement)
 				}
 			}
 		}
 	}
-	for _, promise := range before { // what had to be given may be left out now
-		all[promise] = all[promise] || strings.Contains(promise, " needs ")
+	for _, feature := range released { // what had to be given may be left out now
+		features[feature] = features[feature] || strings.Contains(feature, " needs ")
 	}
-	return all
+	return features
 }
 
-// describe adds a route to what was found, and gives what it needs.
-func (s specification) describe(all found, route string, o *operation, shared []parameter) (needs []string) {
-	all[route] = true
-	for _, p := range slices.Concat(shared, o.Parameters) {
-		all[route+" takes "+p.Name+" "+p.Schema.kind()] = true
+// addRoute adds a route to what was found, and gives what it needs.
+func (s openAPISpec) addRoute(features featureSet, route string, op *operation, shared []parameter) (required []string) {
+	features[route] = true
+	for _, p := range slices.Concat(shared, op.Parameters) {
+		features[route+" takes "+p.Name+" "+p.Schema.typeAndDefault()] = true
 	}
 	name := ""
-	for word := range strings.SplitSeq(o.OperationID, "-") {
+	for word := range strings.SplitSeq(op.OperationID, "-") {
 		name += strings.ToUpper(word[:1]) + word[1:]
 	}
 	request := s.Components.Schemas[name+"Request"]
-	for field, what := range request.Properties {
-		all[route+" takes "+field+" "+what.kind()] = true
+	for field, property := range request.Properties {
+		features[route+" takes "+field+" "+property.typeAndDefault()] = true
 	}
-	for field, what := range s.Components.Schemas[name+"Response"].Properties {
-		what.Default = nil
-		all[route+" answers "+field+" "+what.kind()] = true
+	for field, property := range s.Components.Schemas[name+"Response"].Properties {
+		property.Default = nil
+		features[route+" answers "+field+" "+property.typeAndDefault()] = true
 	}
 	for _, field := range request.Required {
-		needs = append(needs, route+" needs "+field)
+		required = append(required, route+" needs "+field)
 	}
-	return needs
+	return required
 }

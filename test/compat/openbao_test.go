@@ -28,28 +28,28 @@ func upgradeMount(ctx context.Context, t *testing.T, bao *testnet.OpenBao) {
 	must.Get(bao.Write(ctx, "sys/plugins/reload/backend", map[string]any{"plugin": "tpm"}))(t)
 }
 
-// records wants every record of the mount to read as it did.
-func records(ctx context.Context, t *testing.T, bao *testnet.OpenBao, all map[string]any) {
+// testRecords wants every record of the mount to read as it did.
+func testRecords(ctx context.Context, t *testing.T, bao *testnet.OpenBao, features map[string]any) {
 	client := must.Get(bao.Admin(ctx))(t)
-	if running := read(ctx, t, client, "sys/auth/tpm")["running_plugin_version"]; running != builtVersion(t) {
+	if running := readJSON(ctx, t, client, "sys/auth/tpm")["running_plugin_version"]; running != builtVersion(t) {
 		t.Fatalf("the mount runs %v", running)
 	}
-	if len(all) < 200 {
-		t.Fatalf("%d records are expected", len(all))
+	if len(features) < 200 {
+		t.Fatalf("%d records are expected", len(features))
 	}
-	for path, before := range all {
-		now := read(ctx, t, client, "auth/tpm/"+path)
+	for path, want := range features {
+		got := readJSON(ctx, t, client, "auth/tpm/"+path)
 		if strings.HasPrefix(path, "verdict/") {
-			now, _ = now["roles"].(map[string]any)
+			got, _ = got["roles"].(map[string]any)
 		}
-		if what := lost(before, any(now)); what != "" {
-			t.Errorf("%s: %s", path, what)
+		if diff := findRegression(want, any(got)); diff != "" {
+			t.Errorf("%s: %s", path, diff)
 		}
 	}
 }
 
-// read is an answer as JSON has it; one that there is not is empty.
-func read(ctx context.Context, t *testing.T, client *api.Client, path string) (data map[string]any) {
+// readJSON is an answer as JSON has it; one that there is not is empty.
+func readJSON(ctx context.Context, t *testing.T, client *api.Client, path string) (data map[string]any) {
 	t.Helper()
 	secret := must.Get(client.Logical().ReadWithContext(ctx, path))(t)
 	if secret == nil {
@@ -59,28 +59,28 @@ func read(ctx context.Context, t *testing.T, client *api.Client, path string) (d
 	return data
 }
 
-// logIn has a stored host log in with its TPM, where it is refused after an operator has
+// testLogin has a stored host log in with its TPM, where it is refused after an operator has
 // let it in again.
-func logIn(ctx context.Context, t *testing.T, m *machine, bao *testnet.OpenBao, name string, host storedHost) {
-	m.insert(ctx, t, name, "")
+func testLogin(ctx context.Context, t *testing.T, m *testHost, bao *testnet.OpenBao, name string, host storedHost) {
+	m.loadStoredHost(ctx, t, name, "")
 	login := []string{"login", "--role", host.Role}
 	switch host.Rule {
 	case "":
 	case "ticket":
-		m.agent(ctx, t, "renew", "--ticket-file", "/etc/omen-agent/ticket")
+		m.runAgentJSON(ctx, t, "renew", "--ticket-file", "/etc/omen-agent/ticket")
 	default:
-		m.refused(ctx, t, host.Rule, login...)
-		if !letIn(ctx, t, bao, name, host.TPMID) {
+		m.wantRejected(ctx, t, host.Rule, login...)
+		if !readmitHost(ctx, t, bao, name, host.TPMID) {
 			return
 		}
 	}
-	if as := m.agent(ctx, t, login...)["host"]; as != host.Host {
-		t.Errorf("logs in as %v, not %s", as, host.Host)
+	if got := m.runAgentJSON(ctx, t, login...)["host"]; got != host.Host {
+		t.Errorf("logs in as %v, not %s", got, host.Host)
 	}
 }
 
-// letIn is what an operator does for a host that is kept out; false where it is to stay so.
-func letIn(ctx context.Context, t *testing.T, bao *testnet.OpenBao, name, tpmID string) bool {
+// readmitHost is what an operator does for a host that is kept out; false where it is to stay so.
+func readmitHost(ctx context.Context, t *testing.T, bao *testnet.OpenBao, name, tpmID string) bool {
 	t.Helper()
 	path, data := "auth/tpm/host/"+name, map[string]any{}
 	switch name {

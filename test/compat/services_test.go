@@ -18,29 +18,29 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// A service stands in for one of the Keylime host: it reads its configuration and its
+// A fakeService stands in for one of the Keylime host: it reads its configuration and its
 // certificates once, and answers what omen-agent asks.
-type service struct {
+type fakeService struct {
 	user, address string
-	config        string // section and main file; "" for the web server
+	component     string // section and main file; "" for the web server
 }
 
-// services are those of the host, by the names of their programs.
-var services = map[string]service{
+// fakeServices are those of the host, by the names of their programs.
+var fakeServices = map[string]fakeService{
 	"keylime_verifier":  {"keylime", "10.10.2.62:8881", "verifier"},
 	"keylime_registrar": {"keylime", "10.10.2.62:8891", "registrar"},
 	"web":               {"web", "127.0.0.1:9443", ""},
 }
 
-func (s service) serve() error {
+func (s fakeService) serve() error {
 	certificate, key, clients := "/etc/omen-web/web.pem", "/etc/omen-web/web.pem", "/etc/omen-web/ca.crt"
-	if s.config != "" {
-		set, err := s.settings()
+	if s.component != "" {
+		settings, err := s.readSettings()
 		if err != nil {
 			return err
 		}
-		certificate, key = filepath.Join(set["tls_dir"], set["server_cert"]), filepath.Join(set["tls_dir"], set["server_key"])
-		clients = filepath.Join(set["tls_dir"], strings.Trim(set["trusted_client_ca"], "[']"))
+		certificate, key = filepath.Join(settings["tls_dir"], settings["server_cert"]), filepath.Join(settings["tls_dir"], settings["server_key"])
+		clients = filepath.Join(settings["tls_dir"], strings.Trim(settings["trusted_client_ca"], "[']"))
 	}
 	pair, err := tls.LoadX509KeyPair(certificate, key)
 	if err != nil {
@@ -52,32 +52,32 @@ func (s service) serve() error {
 	}
 	pool := x509.NewCertPool()
 	pool.AppendCertsFromPEM(bundle)
-	server := &http.Server{Addr: s.address, Handler: http.HandlerFunc(answer), ReadHeaderTimeout: 10 * time.Second,
+	server := &http.Server{Addr: s.address, Handler: http.HandlerFunc(serveKeylimeAPI), ReadHeaderTimeout: 10 * time.Second,
 		TLSConfig: &tls.Config{Certificates: []tls.Certificate{pair}, ClientCAs: pool, ClientAuth: tls.VerifyClientCertIfGiven}}
 	return server.ListenAndServeTLS("", "")
 }
 
-// answer is Keylime's: its versions for everybody, the rest for clients it knows.
-func answer(w http.ResponseWriter, r *http.Request) {
+// serveKeylimeAPI is Keylime's: its versions for everybody, the rest for clients it knows.
+func serveKeylimeAPI(network http.ResponseWriter, r *http.Request) {
 	switch {
 	case r.URL.Path == "/version":
-		fmt.Fprint(w, `{"code":200,"status":"Success","results":{"current_version":"2.3","supported_versions":["2.3"]}}`)
+		fmt.Fprint(network, `{"code":200,"status":"Success","results":{"current_version":"2.3","supported_versions":["2.3"]}}`)
 	case len(r.TLS.VerifiedChains) == 0:
-		w.WriteHeader(http.StatusForbidden)
+		network.WriteHeader(http.StatusForbidden)
 	default:
-		fmt.Fprint(w, `{"code":200,"status":"Success","results":{}}`)
+		fmt.Fprint(network, `{"code":200,"status":"Success","results":{}}`)
 	}
 }
 
-// settings reads the main file and the drop-ins; the last line that sets a key wins.
-func (s service) settings() (map[string]string, error) {
-	main := "/etc/keylime/" + s.config + ".conf"
-	dropIns, err := filepath.Glob(main + ".d/*")
+// readSettings reads the main file and the drop-ins; the last line that sets a key wins.
+func (s fakeService) readSettings() (map[string]string, error) {
+	mainFile := "/etc/keylime/" + s.component + ".conf"
+	dropIns, err := filepath.Glob(mainFile + ".d/*")
 	if err != nil {
 		return nil, err
 	}
-	found, section := map[string]string{}, ""
-	for _, file := range append([]string{main}, slices.Sorted(slices.Values(dropIns))...) {
+	settings, section := map[string]string{}, ""
+	for _, file := range append([]string{mainFile}, slices.Sorted(slices.Values(dropIns))...) {
 		text, err := os.ReadFile(file)
 		if err != nil {
 			return nil, err
@@ -86,25 +86,25 @@ func (s service) settings() (map[string]string, error) {
 			if line = strings.TrimSpace(line); strings.HasPrefix(line, "[") {
 				section = line
 			}
-			if key, value, ok := strings.Cut(line, "="); ok && section == "["+s.config+"]" {
-				found[strings.TrimSpace(key)] = strings.TrimSpace(value)
+			if key, value, ok := strings.Cut(line, "="); ok && section == "["+s.component+"]" {
+				settings[strings.TrimSpace(key)] = strings.TrimSpace(value)
 			}
 		}
 	}
-	return found, nil
+	return settings, nil
 }
 
 // startServices does what the system does at boot, and waits until they listen.
-func (m *machine) startServices(ctx context.Context, t *testing.T) {
+func (m *testHost) startServices(ctx context.Context, t *testing.T) {
 	t.Helper()
-	for name, s := range services {
+	for name, s := range fakeServices {
 		process := must.Get(m.Start("/var/log/"+name+".log", "setpriv", "--reuid", s.user, "--regid", s.user, "--clear-groups", "/usr/local/bin/"+name))(t)
 		must.OK(t, process.AwaitPort(ctx, s.address))
 	}
 }
 
-// running are the numbers of the processes that serve.
-func (m *machine) running(ctx context.Context, t *testing.T) string {
+// servicePIDs are the numbers of the processes that serve.
+func (m *testHost) servicePIDs(ctx context.Context, t *testing.T) string {
 	t.Helper()
 	return must.Get(m.Must(ctx, "pgrep", "-f", "^/usr/local/bin/"))(t).Stdout
 }

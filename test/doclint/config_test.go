@@ -16,18 +16,18 @@ import (
 	"funlab.casa/omen/internal/host/config"
 )
 
-const configurationPage = "docs/configuration.md"
+const configurationDoc = "docs/configuration.md"
 
-// tables are the tables of agent.toml by their heading, each with its keys.
-func tables(t *testing.T) map[string][]string {
+// configTables are the tables of agent.toml by their heading, each with its keys.
+func configTables(t *testing.T) map[string][]string {
 	t.Helper()
 	found := map[string][]string{}
-	collect(t, found, "", reflect.TypeFor[config.Config](), "")
+	collectKeys(t, found, "", reflect.TypeFor[config.Config](), "")
 	delete(found, "")
 	return found
 }
 
-func collect(t *testing.T, found map[string][]string, heading string, table reflect.Type, path string) {
+func collectKeys(t *testing.T, found map[string][]string, heading string, table reflect.Type, path string) {
 	t.Helper()
 	for i := range table.NumField() {
 		field := table.Field(i)
@@ -38,46 +38,46 @@ func collect(t *testing.T, found map[string][]string, heading string, table refl
 		if key == "" {
 			t.Errorf("%s.%s has no toml tag", table, field.Name)
 		}
-		below := strings.TrimPrefix(path+"."+key, ".")
+		keyPath := strings.TrimPrefix(path+"."+key, ".")
 		switch inner := field.Type; {
 		case inner.Kind() == reflect.Slice && inner.Elem().Kind() == reflect.Struct && strings.HasSuffix(inner.Elem().PkgPath(), "/config"):
-			collect(t, found, "## [["+below+"]]", inner.Elem(), below)
+			collectKeys(t, found, "## [["+keyPath+"]]", inner.Elem(), keyPath)
 		case inner.Kind() == reflect.Struct && inner.Field(0).Tag.Get("toml") != "":
-			collect(t, found, "## ["+below+"]", inner, below)
+			collectKeys(t, found, "## ["+keyPath+"]", inner, keyPath)
 		default:
 			found[heading] = append(found[heading], key)
 		}
 	}
 }
 
-// TestConfigurationKeys: every key of the configuration has a row in the section
+// TestConfigurationKeysAreDocumented: every key of the configuration has a row in the section
 // of its table, and every row is a key.
-func TestConfigurationKeys(t *testing.T) {
-	text := page(t, configurationPage)
-	all := tables(t)
+func TestConfigurationKeysAreDocumented(t *testing.T) {
+	text := readFile(t, configurationDoc)
+	all := configTables(t)
 	if len(all) != 15 {
 		t.Fatalf("agent.toml has the tables %v", all)
 	}
 	for heading, keys := range all {
-		body := section(t, text, heading)
+		body := findSection(t, text, heading)
 		for _, key := range keys {
-			if rowOf(body, key) == nil {
+			if findRow(body, key) == nil {
 				t.Errorf("%s: no row for %s", heading, key)
 			}
 		}
-		for _, row := range rows(body) {
-			if first := words(row[0]); len(first) == 1 && row[0] == "`"+first[0]+"`" && !slices.Contains(keys, first[0]) {
+		for _, row := range tableRows(body) {
+			if first := codeSpans(row[0]); len(first) == 1 && row[0] == "`"+first[0]+"`" && !slices.Contains(keys, first[0]) {
 				t.Errorf("%s: %s is no key", heading, first[0])
 			}
 		}
 	}
 }
 
-// TestConfigurationDefaults: the defaults that the code fills in are in the
+// TestConfigurationDefaultsAreDocumented: the defaults that the code fills in are in the
 // page.
-func TestConfigurationDefaults(t *testing.T) {
-	c := load(t, examples(t)[0])
-	text := page(t, configurationPage)
+func TestConfigurationDefaultsAreDocumented(t *testing.T) {
+	c := loadConfig(t, configExamples(t)[0])
+	text := readFile(t, configurationDoc)
 	for _, want := range []struct{ heading, key, value string }{
 		{"## [openbao]", "auth_path", c.OpenBao.AuthPath},
 		{"## [tpm]", "device", c.TPM.Device},
@@ -86,7 +86,7 @@ func TestConfigurationDefaults(t *testing.T) {
 		{"## [pki]", "path", c.PKI.Path},
 		{"## [[certificate]]", "ttl", strconv.Itoa(int(c.Certificates[0].TTL.Hours())) + "h"},
 	} {
-		row := rowOf(section(t, text, want.heading), want.key)
+		row := findRow(findSection(t, text, want.heading), want.key)
 		if row == nil || row[1] != "`"+want.value+"`" {
 			t.Errorf("%s %s: the default is %q, the page says %v", want.heading, want.key, want.value, row)
 		}
@@ -98,12 +98,12 @@ func TestConfigurationDefaults(t *testing.T) {
 
 var tomlBlock = regexp.MustCompile("(?ms)^```toml\n(.*?)^```")
 
-// examples are the TOML blocks of the page's last section; one that is only a part is
+// configExamples are the TOML blocks of the page's last section; one that is only a part is
 // completed with the head of the first.
-func examples(t *testing.T) []string {
+func configExamples(t *testing.T) []string {
 	t.Helper()
 	var found []string
-	for _, match := range tomlBlock.FindAllStringSubmatch(section(t, page(t, configurationPage), "## Example"), -1) {
+	for _, match := range tomlBlock.FindAllStringSubmatch(findSection(t, readFile(t, configurationDoc), "## Example"), -1) {
 		block := match[1]
 		if !strings.Contains(block, "[openbao]") {
 			head, _, _ := strings.Cut(found[0], "[[certificate]]")
@@ -119,13 +119,13 @@ func examples(t *testing.T) []string {
 
 var pemFile = regexp.MustCompile(`"/etc/omen-agent/[a-z-]+\.pem"`)
 
-// load reads an example as the agent does, with files that are there.
-func load(t *testing.T, example string) *config.Config {
+// loadConfig reads an example as the agent does, with files that are there.
+func loadConfig(t *testing.T, example string) *config.Config {
 	t.Helper()
 	dir := t.TempDir()
-	there := filepath.Join(dir, "ca.pem")
+	caFile := filepath.Join(dir, "ca.pem")
 	path := filepath.Join(dir, "agent.toml")
-	for name, text := range map[string]string{there: "x", path: pemFile.ReplaceAllString(example, strconv.Quote(there))} {
+	for name, text := range map[string]string{caFile: "x", path: pemFile.ReplaceAllString(example, strconv.Quote(caFile))} {
 		if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -137,30 +137,30 @@ func load(t *testing.T, example string) *config.Config {
 	return c
 }
 
-// TestConfigurationExamples: the agent accepts every example.
-func TestConfigurationExamples(t *testing.T) {
-	for _, example := range examples(t) {
-		if c := load(t, example); len(c.Certificates) == 0 {
+// TestConfigurationExamplesLoad: the agent accepts every example.
+func TestConfigurationExamplesLoad(t *testing.T) {
+	for _, example := range configExamples(t) {
+		if c := loadConfig(t, example); len(c.Certificates) == 0 {
 			t.Errorf("no certificate in\n%s", example)
 		}
 	}
 }
 
-// TestProfiles: the table of profiles is the code's.
-func TestProfiles(t *testing.T) {
-	body := section(t, page(t, configurationPage), "## Profiles")
+// TestProfileTableMatchesCode: the table of profiles is the code's.
+func TestProfileTableMatchesCode(t *testing.T) {
+	body := findSection(t, readFile(t, configurationDoc), "## Profiles")
 	for _, profile := range keylime.Profiles() {
-		row := rowOf(body, profile.Name)
+		row := findRow(body, profile.Name)
 		if row == nil {
 			t.Errorf("no row for %s", profile.Name)
 			continue
 		}
 		usage := (&config.Certificate{Profile: profile.Name}).Usage()
-		wanted := append(slices.Clone(profile.Units), profile.Component, profile.PortKey)
+		wantTexts := append(slices.Clone(profile.Units), profile.Component, profile.PortKey)
 		if usage != config.Root {
-			wanted = append(wanted, usage+"Auth", "<host>."+usage)
+			wantTexts = append(wantTexts, usage+"Auth", "<host>."+usage)
 		}
-		for _, want := range wanted {
+		for _, want := range wantTexts {
 			if !strings.Contains(strings.Join(row, "|"), want) {
 				t.Errorf("%s: no %q in its row", profile.Name, want)
 			}
@@ -172,7 +172,7 @@ func TestProfiles(t *testing.T) {
 		for _, setting := range profile.Settings {
 			settings = append(settings, setting.Key)
 		}
-		if got := words(row[6]); !slices.Equal(got, settings) {
+		if got := codeSpans(row[6]); !slices.Equal(got, settings) {
 			t.Errorf("%s: settings %v, the code has %v", profile.Name, got, settings)
 		}
 	}

@@ -14,29 +14,29 @@ import (
 	"unicode"
 )
 
-// root is the repository, seen from this package.
-const root = "../.."
+// repoRoot is the repository, seen from this package.
+const repoRoot = "../.."
 
-// page reads a file of the repository.
-func page(t *testing.T, name string) string {
+// readFile reads a file of the repository.
+func readFile(t *testing.T, name string) string {
 	t.Helper()
-	text, err := os.ReadFile(filepath.Join(root, name))
+	text, err := os.ReadFile(filepath.Join(repoRoot, name))
 	if err != nil {
 		t.Fatal(err)
 	}
 	return string(text)
 }
 
-// section is the part of a page below a heading, up to the next one of its
+// findSection is the part of a page below a heading, up to the next one of its
 // level or a higher one.
-func section(t *testing.T, text, heading string) string {
+func findSection(t *testing.T, text, heading string) string {
 	t.Helper()
 	level := strings.IndexFunc(heading, func(r rune) bool { return r != '#' })
 	_, rest, found := strings.Cut("\n"+text, "\n"+heading+"\n")
 	if !found {
 		t.Fatalf("no heading %q", heading)
 	}
-	end := regexp.MustCompile(`(?m)^#{1,` + strconv.Itoa(level) + `} `).FindStringIndex(outsideCode(rest))
+	end := regexp.MustCompile(`(?m)^#{1,` + strconv.Itoa(level) + `} `).FindStringIndex(blankCodeBlocks(rest))
 	if end == nil {
 		return rest
 	}
@@ -45,9 +45,9 @@ func section(t *testing.T, text, heading string) string {
 
 var codeBlock = regexp.MustCompile("(?ms)^ *```.*?^ *```[ \t]*$")
 
-// outsideCode replaces code blocks by spaces, so that positions stay what they
+// blankCodeBlocks replaces code blocks by spaces, so that positions stay what they
 // are.
-func outsideCode(text string) string {
+func blankCodeBlocks(text string) string {
 	return codeBlock.ReplaceAllStringFunc(text, func(block string) string {
 		b := []byte(block)
 		for i := range b {
@@ -59,11 +59,11 @@ func outsideCode(text string) string {
 	})
 }
 
-// rows are the rows of all tables in text, each as its cells. Head and rule
+// tableRows are the rows of all tables in text, each as its cells. Head and rule
 // lines are among them.
-func rows(text string) [][]string {
+func tableRows(text string) [][]string {
 	var found [][]string
-	for line := range strings.Lines(outsideCode(text)) {
+	for line := range strings.Lines(blankCodeBlocks(text)) {
 		line = strings.TrimSpace(line)
 		if !strings.HasPrefix(line, "|") {
 			continue
@@ -78,36 +78,36 @@ func rows(text string) [][]string {
 	return found
 }
 
-var codeWord = regexp.MustCompile("`([^`]+)`")
+var codeSpan = regexp.MustCompile("`([^`]+)`")
 
-// words are the words of a cell that stand in code marks.
-func words(cell string) []string {
+// codeSpans are the words of a cell that stand in code marks.
+func codeSpans(cell string) []string {
 	var found []string
-	for _, match := range codeWord.FindAllStringSubmatch(cell, -1) {
+	for _, match := range codeSpan.FindAllStringSubmatch(cell, -1) {
 		found = append(found, match[1])
 	}
 	return found
 }
 
-// rowOf is the row whose first cell has word in code marks, nil without one.
-func rowOf(text, word string) []string {
-	for _, row := range rows(text) {
-		if slices.Contains(words(row[0]), word) {
+// findRow is the row whose first cell has word in code marks, nil without one.
+func findRow(text, key string) []string {
+	for _, row := range tableRows(text) {
+		if slices.Contains(codeSpans(row[0]), key) {
 			return row
 		}
 	}
 	return nil
 }
 
-// pages are all Markdown files of the repository.
-func pages(t *testing.T) []string {
+// markdownFiles are all Markdown files of the repository.
+func markdownFiles(t *testing.T) []string {
 	t.Helper()
 	var found []string
-	err := filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
+	err := filepath.WalkDir(repoRoot, func(path string, d fs.DirEntry, err error) error {
 		if err != nil {
 			return err
 		}
-		hidden := strings.HasPrefix(d.Name(), ".") && path != root
+		hidden := strings.HasPrefix(d.Name(), ".") && path != repoRoot
 		if d.IsDir() && (hidden || d.Name() == "testdata") {
 			return filepath.SkipDir
 		}
@@ -122,18 +122,18 @@ func pages(t *testing.T) []string {
 	return found
 }
 
-var link = regexp.MustCompile(`\]\(([^)\s]+)\)`)
+var markdownLink = regexp.MustCompile(`\]\(([^)\s]+)\)`)
 
-// TestLinks: every link within the repository leads to a file, and to a heading
+// TestInternalLinksResolve: every link within the repository leads to a file, and to a heading
 // that is in it.
-func TestLinks(t *testing.T) {
-	for _, path := range pages(t) {
+func TestInternalLinksResolve(t *testing.T) {
+	for _, path := range markdownFiles(t) {
 		text, err := os.ReadFile(path)
 		if err != nil {
 			t.Fatal(err)
 		}
-		prose := codeWord.ReplaceAllString(outsideCode(string(text)), "")
-		for _, match := range link.FindAllStringSubmatch(prose, -1) {
+		prose := codeSpan.ReplaceAllString(blankCodeBlocks(string(text)), "")
+		for _, match := range markdownLink.FindAllStringSubmatch(prose, -1) {
 			if !strings.Contains(match[1], "://") {
 				checkLink(t, path, match[1])
 			}
@@ -170,7 +170,7 @@ var headingLine = regexp.MustCompile(`(?m)^#+ (.*)$`)
 // anchors are the names under which a page's headings can be linked to.
 func anchors(text string) []string {
 	var all []string
-	for _, match := range headingLine.FindAllStringSubmatch(outsideCode(text), -1) {
+	for _, match := range headingLine.FindAllStringSubmatch(blankCodeBlocks(text), -1) {
 		all = append(all, strings.Map(func(r rune) rune {
 			switch {
 			case r == ' ':

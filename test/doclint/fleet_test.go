@@ -11,11 +11,11 @@ import (
 	"funlab.casa/omen/internal/operator/fleet"
 )
 
-// TestFleetExamples: each fleet file that a page shows is one.
-func TestFleetExamples(t *testing.T) {
+// TestFleetExamplesParse: each fleet file that a page shows is one.
+func TestFleetExamplesParse(t *testing.T) {
 	for name, want := range map[string]int{"docs/get-started.md": 1, "docs/keylime.md": 1} {
 		found := 0
-		for _, match := range tomlBlock.FindAllStringSubmatch(page(t, name), -1) {
+		for _, match := range tomlBlock.FindAllStringSubmatch(readFile(t, name), -1) {
 			if !strings.HasPrefix(match[1], "# fleet.toml\n") {
 				continue
 			}
@@ -32,15 +32,15 @@ func TestFleetExamples(t *testing.T) {
 
 var omenCommand = regexp.MustCompile(`(?m)(?:^|` + "`" + `)omen ((?:baseline |ca )?[a-z][a-z-]*)((?: --[a-z-]+)*)`)
 
-// TestOmenCommands: omen has each command that a page types, with its flags.
-func TestOmenCommands(t *testing.T) {
-	built := t.TempDir() + "/omen"
-	if out, err := exec.Command("go", "build", "-o", built, "../../cmd/omen").CombinedOutput(); err != nil {
+// TestDocumentedCommandsAndFlagsExist: omen has each command that a page types, with its flags.
+func TestDocumentedCommandsAndFlagsExist(t *testing.T) {
+	binary := t.TempDir() + "/omen"
+	if out, err := exec.Command("go", "build", "-o", binary, "../../cmd/omen").CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	for _, name := range []string{"README.md", "docs/get-started.md", "docs/keylime.md", "docs/operate.md", "docs/auth-method.md", "docs/configuration.md", "docs/guide.md"} {
-		for _, match := range omenCommand.FindAllStringSubmatch(page(t, name), -1) {
-			help, err := exec.Command(built, append(strings.Fields(match[1]), "--help")...).CombinedOutput()
+		for _, match := range omenCommand.FindAllStringSubmatch(readFile(t, name), -1) {
+			help, err := exec.Command(binary, append(strings.Fields(match[1]), "--help")...).CombinedOutput()
 			if err != nil {
 				t.Errorf("%s: omen %s: %v\n%s", name, match[1], err, help)
 			}

@@ -13,13 +13,13 @@ import (
 	"testing"
 )
 
-// goFiles parses the wanted files below these folders. The key is the path from the root.
-func goFiles(t *testing.T, wanted func(path string) bool, folders ...string) map[string]*ast.File {
+// parseGoFiles parses the wanted files below these folders. The key is the path from the root.
+func parseGoFiles(t *testing.T, include func(path string) bool, dirs ...string) map[string]*ast.File {
 	t.Helper()
 	files := map[string]*ast.File{}
-	for _, folder := range folders {
-		err := filepath.WalkDir(filepath.Join(root, folder), func(path string, _ fs.DirEntry, err error) error {
-			if name := strings.TrimPrefix(path, root+"/"); err == nil && strings.HasSuffix(name, ".go") && wanted(name) {
+	for _, dir := range dirs {
+		err := filepath.WalkDir(filepath.Join(repoRoot, dir), func(path string, _ fs.DirEntry, err error) error {
+			if name := strings.TrimPrefix(path, repoRoot+"/"); err == nil && strings.HasSuffix(name, ".go") && include(name) {
 				files[name], err = parser.ParseFile(token.NewFileSet(), path, nil, parser.SkipObjectResolution)
 			}
 			return err
@@ -35,37 +35,37 @@ func isProduct(path string) bool {
 	return !strings.HasSuffix(path, "_test.go") && !strings.HasPrefix(path, "internal/testutil/")
 }
 
-// literal returns the text of a string literal, and "" for any other node.
-func literal(n ast.Node) string {
-	if lit, is := n.(*ast.BasicLit); is && lit.Kind == token.STRING {
+// stringLiteral returns the text of a string literal, and "" for any other node.
+func stringLiteral(n ast.Node) string {
+	if lit, ok := n.(*ast.BasicLit); ok && lit.Kind == token.STRING {
 		text, _ := strconv.Unquote(lit.Value) // the parser has accepted it
 		return text
 	}
 	return ""
 }
 
-// literals returns all texts below a node.
-func literals(node ast.Node) (texts []string) {
+// stringLiterals returns all texts below a node.
+func stringLiterals(node ast.Node) (texts []string) {
 	for n := range ast.Preorder(node) {
-		if text := literal(n); text != "" {
+		if text := stringLiteral(n); text != "" {
 			texts = append(texts, text)
 		}
 	}
 	return texts
 }
 
-// TestHintsNeedNoPage: what a program says is enough, or names a manual page: these pages
+// TestMessagesDoNotReferToMarkdownDocs: what a program says is enough, or names a manual page: these pages
 // are not on the hosts.
-func TestHintsNeedNoPage(t *testing.T) {
-	texts := 0
-	for path, file := range goFiles(t, isProduct, "cmd", "internal", "install", "issuer", "attest") {
-		for _, text := range literals(file) {
-			if texts++; strings.Contains(text, "docs/") || strings.Contains(text, ".md") {
+func TestMessagesDoNotReferToMarkdownDocs(t *testing.T) {
+	checked := 0
+	for path, file := range parseGoFiles(t, isProduct, "cmd", "internal", "install", "issuer", "attest") {
+		for _, text := range stringLiterals(file) {
+			if checked++; strings.Contains(text, "docs/") || strings.Contains(text, ".md") {
 				t.Errorf("%s: %q", path, text)
 			}
 		}
 	}
-	if texts < 1000 {
-		t.Errorf("only %d texts were looked at", texts)
+	if checked < 1000 {
+		t.Errorf("only %d texts were looked at", checked)
 	}
 }

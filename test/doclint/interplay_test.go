@@ -4,18 +4,18 @@ package doclint
 
 import "testing"
 
-// TestInterplayExamples: the agent accepts every table for other programs, beside those
+// TestIntegrationExamplesLoad: the agent accepts every table for other programs, beside those
 // of a host.
-func TestInterplayExamples(t *testing.T) {
-	text, all := page(t, configurationPage), examples(t)[0]
+func TestIntegrationExamplesLoad(t *testing.T) {
+	text, all := readFile(t, configurationDoc), configExamples(t)[0]
 	for _, heading := range []string{"## Secrets", "## A token for bao agent", "## SPIFFE"} {
-		found := tomlBlock.FindAllStringSubmatch(section(t, text, heading), -1)
+		found := tomlBlock.FindAllStringSubmatch(findSection(t, text, heading), -1)
 		if len(found) != 1 {
 			t.Fatalf("%s: %d examples", heading, len(found))
 		}
 		all += found[0][1]
 	}
-	if c := load(t, all); len(c.Sinks) != 1 || c.Sinks[0].Role != "bao-agent" || c.WorkloadAPI.Certificate != "web" || len(c.WorkloadAPI.Users) != 2 {
+	if c := loadConfig(t, all); len(c.Sinks) != 1 || c.Sinks[0].Role != "bao-agent" || c.WorkloadAPI.Certificate != "web" || len(c.WorkloadAPI.Users) != 2 {
 		t.Errorf("%+v, %+v", c.Sinks, c.WorkloadAPI)
 	}
 }

@@ -14,17 +14,17 @@ import (
 )
 
 const (
-	operatePage   = "docs/operate.md"
+	operateDoc    = "docs/operate.md"
 	rulesFile     = "dist/prometheus/omen.rules.yml"
 	rulesTestFile = "dist/prometheus/omen.rules.test.yml"
 	dashboardFile = "dist/grafana/omen.json"
 )
 
-// TestEvents: every event is named.
-func TestEvents(t *testing.T) {
-	body := section(t, page(t, operatePage), "### Journal")
+// TestJournalEventsAreDocumented: every event is named.
+func TestJournalEventsAreDocumented(t *testing.T) {
+	body := findSection(t, readFile(t, operateDoc), "### Journal")
 	for _, event := range agent.Events() {
-		if !slices.Contains(words(outsideCode(body)), string(event)) {
+		if !slices.Contains(codeSpans(blankCodeBlocks(body)), string(event)) {
 			t.Errorf("no %s", event)
 		}
 	}
@@ -33,25 +33,25 @@ func TestEvents(t *testing.T) {
 	}
 }
 
-// TestAlarmTable: every kind of alarm is there, and no other.
-func TestAlarmTable(t *testing.T) {
-	body, _, _ := strings.Cut(section(t, page(t, operatePage), "## Alarms"), "\n### ")
+// TestAlarmKindsAreDocumented: every kind of alarm is there, and no other.
+func TestAlarmKindsAreDocumented(t *testing.T) {
+	body, _, _ := strings.Cut(findSection(t, readFile(t, operateDoc), "## Alarms"), "\n### ")
 	for _, kind := range agent.AlarmKinds() {
-		if rowOf(body, string(kind)) == nil {
+		if findRow(body, string(kind)) == nil {
 			t.Errorf("no row for %s", kind)
 		}
 	}
-	if got := len(rows(body)) - 2; got != len(agent.AlarmKinds()) {
+	if got := len(tableRows(body)) - 2; got != len(agent.AlarmKinds()) {
 		t.Errorf("%d rows for %d kinds", got, len(agent.AlarmKinds()))
 	}
 }
 
-// alerts are the rules by their names.
-func alerts(t *testing.T) map[string]string {
+// alertRules are the rules by their names.
+func alertRules(t *testing.T) map[string]string {
 	t.Helper()
 	found := map[string]string{}
-	for block := range strings.SplitSeq(page(t, rulesFile), "- alert: ") {
-		if name, rest, is := strings.Cut(block, "\n"); is && !strings.Contains(name, "#") {
+	for block := range strings.SplitSeq(readFile(t, rulesFile), "- alert: ") {
+		if name, rest, ok := strings.Cut(block, "\n"); ok && !strings.Contains(name, "#") {
 			found[name] = rest
 		}
 	}
@@ -61,13 +61,13 @@ func alerts(t *testing.T) map[string]string {
 	return found
 }
 
-// TestRunbooks: every alert says what is wrong, leads to the table that says what to do,
+// TestAlertsHaveRunbooksAndTests: every alert says what is wrong, leads to the table that says what to do,
 // and is put to a test in which it fires.
-func TestRunbooks(t *testing.T) {
-	body := section(t, page(t, operatePage), "### Prometheus")
-	tests := page(t, rulesTestFile)
-	for name, rule := range alerts(t) {
-		if !strings.Contains(rule, "runbook: "+operatePage+"#prometheus\n") || rowOf(body, name) == nil {
+func TestAlertsHaveRunbooksAndTests(t *testing.T) {
+	body := findSection(t, readFile(t, operateDoc), "### Prometheus")
+	tests := readFile(t, rulesTestFile)
+	for name, rule := range alertRules(t) {
+		if !strings.Contains(rule, "runbook: "+operateDoc+"#prometheus\n") || findRow(body, name) == nil {
 			t.Errorf("%s leads to no row", name)
 		}
 		if !strings.Contains(rule, "summary: \"") || !strings.Contains(rule, "severity: ") {
@@ -77,9 +77,9 @@ func TestRunbooks(t *testing.T) {
 			t.Errorf("%s: no test in which it fires", name)
 		}
 	}
-	for _, row := range rows(body) {
-		for _, name := range words(row[0]) {
-			if alerts(t)[name] == "" {
+	for _, row := range tableRows(body) {
+		for _, name := range codeSpans(row[0]) {
+			if alertRules(t)[name] == "" {
 				t.Errorf("%s is no alert", name)
 			}
 		}
@@ -88,14 +88,14 @@ func TestRunbooks(t *testing.T) {
 
 var metricName = regexp.MustCompile(`\bomen_[a-z0-9_]+`)
 
-// TestKnownMetrics: rules, their tests and the dashboard ask for what is there.
-func TestKnownMetrics(t *testing.T) {
+// TestRulesAndDashboardUseExistingMetrics: rules, their tests and the dashboard ask for what is there.
+func TestRulesAndDashboardUseExistingMetrics(t *testing.T) {
 	known := map[string]bool{}
 	for _, family := range metrics.Families() {
 		known[family.Name] = true
 	}
 	for _, file := range []string{rulesFile, rulesTestFile, dashboardFile} {
-		found := metricName.FindAllString(page(t, file), -1)
+		found := metricName.FindAllString(readFile(t, file), -1)
 		if len(found) < 5 {
 			t.Errorf("%s asks for %v", file, found)
 		}
@@ -109,9 +109,9 @@ func TestKnownMetrics(t *testing.T) {
 
 var legendLabel = regexp.MustCompile(`\{\{\s*(\w+)\s*\}\}`)
 
-// TestDashboard: each panel says what it shows, asks the chosen source for the chosen
+// TestDashboardPanelsAreComplete: each panel says what it shows, asks the chosen source for the chosen
 // hosts, and names its series by labels that exist.
-func TestDashboard(t *testing.T) {
+func TestDashboardPanelsAreComplete(t *testing.T) {
 	var dashboard struct {
 		Panels []struct {
 			Title, Description string
@@ -119,7 +119,7 @@ func TestDashboard(t *testing.T) {
 		}
 		Templating struct{ List []struct{ Name string } }
 	}
-	if err := json.Unmarshal([]byte(page(t, dashboardFile)), &dashboard); err != nil {
+	if err := json.Unmarshal([]byte(readFile(t, dashboardFile)), &dashboard); err != nil {
 		t.Fatal(err)
 	}
 	labels := []string{"instance"}
@@ -146,14 +146,14 @@ func TestDashboard(t *testing.T) {
 	}
 }
 
-// TestScrapingExample: the agent accepts the example of the page.
-func TestScrapingExample(t *testing.T) {
-	block := tomlBlock.FindStringSubmatch(page(t, operatePage))
+// TestMetricsExampleLoads: the agent accepts the example of the page.
+func TestMetricsExampleLoads(t *testing.T) {
+	block := tomlBlock.FindStringSubmatch(readFile(t, operateDoc))
 	if block == nil {
 		t.Fatal("no example")
 	}
-	first, rest, _ := strings.Cut(examples(t)[0], "[[certificate]]")
-	c := load(t, first+block[1]+"[[certificate]]"+rest)
+	first, rest, _ := strings.Cut(configExamples(t)[0], "[[certificate]]")
+	c := loadConfig(t, first+block[1]+"[[certificate]]"+rest)
 	if c.Metrics.Textfile == "" || c.Metrics.Listen == "" {
 		t.Errorf("%+v", c.Metrics)
 	}

@@ -8,12 +8,12 @@ import (
 	"testing"
 )
 
-var requirement = regexp.MustCompile(`(?m)^(?:tool |\t)([\w./-]+\.[\w./-]+)(?: v\S+)?(?: // (.*))?$`)
+var requirementLine = regexp.MustCompile(`(?m)^(?:tool |\t)([\w./-]+\.[\w./-]+)(?: v\S+)?(?: // (.*))?$`)
 
-// TestReasons: whoever adds a dependency says in go.mod what it is for.
-func TestReasons(t *testing.T) {
+// TestDependenciesHaveComments: whoever adds a dependency says in go.mod what it is for.
+func TestDependenciesHaveComments(t *testing.T) {
 	for _, file := range []string{"go.mod", "tools/go.mod", "bench/go.mod"} {
-		found := requirement.FindAllStringSubmatch(page(t, file), -1)
+		found := requirementLine.FindAllStringSubmatch(readFile(t, file), -1)
 		if len(found) < 5 {
 			t.Fatalf("%s: %d requirements", file, len(found))
 		}

@@ -12,30 +12,30 @@ import (
 
 var testName = regexp.MustCompile("`([a-z0-9/-]+)\\.((?:Test|Fuzz)\\w+)`")
 
-// TestThreats: every attack in the threat model names a test that exists.
-func TestThreats(t *testing.T) {
-	text := page(t, "docs/security.md")
+// TestThreatModelNamesExistingTests: every attack in the threat model names a test that exists.
+func TestThreatModelNamesExistingTests(t *testing.T) {
+	text := readFile(t, "docs/security.md")
 	for _, heading := range []string{"### At the auth method", "### At the CA", "### On the host"} {
-		table := rows(section(t, text, heading))
+		table := tableRows(findSection(t, text, heading))
 		if len(table) < 3 {
 			t.Fatalf("%s: no table", heading)
 		}
 		for _, row := range table[2:] {
-			named := testName.FindAllStringSubmatch(row[len(row)-1], -1)
-			if len(named) == 0 {
+			tests := testName.FindAllStringSubmatch(row[len(row)-1], -1)
+			if len(tests) == 0 {
 				t.Errorf("%s: no test against %q", heading, row[0])
 			}
-			for _, match := range named {
-				checkTest(t, match[1], match[2])
+			for _, match := range tests {
+				checkTestExists(t, match[1], match[2])
 			}
 		}
 	}
 }
 
-// checkTest looks for a test in the files of its package.
-func checkTest(t *testing.T, dir, name string) {
+// checkTestExists looks for a test in the files of its package.
+func checkTestExists(t *testing.T, dir, name string) {
 	t.Helper()
-	files, err := filepath.Glob(filepath.Join(root, dir, "*_test.go"))
+	files, err := filepath.Glob(filepath.Join(repoRoot, dir, "*_test.go"))
 	if err != nil {
 		t.Fatal(err)
 	}

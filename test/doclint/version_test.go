@@ -14,7 +14,7 @@ import (
 // Once the changelog lists a release, development builds must move on to the next one. Otherwise
 // later commits would sort below that release.
 func TestDevelopmentVersionIsAboveAllReleases(t *testing.T) {
-	releases := regexp.MustCompile(`(?m)^## (v\S+)`).FindAllStringSubmatch(page(t, "CHANGELOG.md"), -1)
+	releases := regexp.MustCompile(`(?m)^## (v\S+)`).FindAllStringSubmatch(readFile(t, "CHANGELOG.md"), -1)
 	if len(releases) == 0 {
 		t.Fatal("CHANGELOG.md lists no release")
 	}

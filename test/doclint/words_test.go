@@ -11,12 +11,12 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// constants are the values of the string constants of one type in a source file.
-func constants(t *testing.T, file, typeName string) []string {
+// stringConstants are the values of the string constants of one type in a source file.
+func stringConstants(t *testing.T, file, typeName string) []string {
 	t.Helper()
 	pattern := regexp.MustCompile(`(?m)^\s+\w+\s+` + typeName + `\s+= "([^"]+)"`)
 	var found []string
-	for _, match := range pattern.FindAllStringSubmatch(page(t, file), -1) {
+	for _, match := range pattern.FindAllStringSubmatch(readFile(t, file), -1) {
 		found = append(found, match[1])
 	}
 	if len(found) < 3 {
@@ -25,12 +25,12 @@ func constants(t *testing.T, file, typeName string) []string {
 	return found
 }
 
-// TestRules: every rule of the protocol has its row, which says whether a host
+// TestRejectionRulesAreDocumented: every rule of the protocol has its row, which says whether a host
 // may start over.
-func TestRules(t *testing.T) {
-	body := section(t, page(t, "docs/protocol.md"), "## Refusals")
-	for _, word := range constants(t, "attest/refusal.go", "Rule") {
-		rule := attest.Rule(word)
+func TestRejectionRulesAreDocumented(t *testing.T) {
+	body := findSection(t, readFile(t, "docs/protocol.md"), "## Refusals")
+	for _, name := range stringConstants(t, "attest/refusal.go", "Rule") {
+		rule := attest.Rule(name)
 		if !rule.Known() {
 			t.Errorf("rule %s is not known", rule)
 		}
@@ -38,23 +38,23 @@ func TestRules(t *testing.T) {
 		if rule.StartOver() {
 			want = "yes"
 		}
-		if row := rowOf(body, word); len(row) != 3 || row[2] != want {
+		if row := findRow(body, name); len(row) != 3 || row[2] != want {
 			t.Errorf("rule %s: row %v, start over is %s", rule, row, want)
 		}
 	}
-	for _, row := range rows(body) {
-		for _, word := range words(row[0]) {
-			if !attest.Rule(word).Known() {
-				t.Errorf("%s is no rule", word)
+	for _, row := range tableRows(body) {
+		for _, name := range codeSpans(row[0]) {
+			if !attest.Rule(name).Known() {
+				t.Errorf("%s is no rule", name)
 			}
 		}
 	}
 }
 
-// TestBounds: the numbers of the protocol are in its page.
-func TestBounds(t *testing.T) {
-	text := page(t, "docs/protocol.md")
-	for name, want := range map[string]bool{
+// TestProtocolLimitsAreDocumented: the numbers of the protocol are in its page.
+func TestProtocolLimitsAreDocumented(t *testing.T) {
+	text := readFile(t, "docs/protocol.md")
+	for phrase, matchesCode := range map[string]bool{
 		"| 5, of 4 KiB each |":                attest.MaxIntermediates == 5 && attest.MaxCertificate == 4<<10,
 		"whole message at most 64 KiB":        attest.MaxChallengeRequest == 64<<10,
 		"| 1 KiB |":                           attest.MaxQuote == 1<<10,
@@ -67,60 +67,60 @@ func TestBounds(t *testing.T) {
 		"exactly 1":                           attest.Version == 1,
 		"| 512 bytes; must be the template's": attest.MaxAKPublic == 512,
 	} {
-		if !want || !strings.Contains(text, name) {
-			t.Errorf("%q: in the page %t, in the code %t", name, strings.Contains(text, name), want)
+		if !matchesCode || !strings.Contains(text, phrase) {
+			t.Errorf("%q: in the page %t, in the code %t", phrase, strings.Contains(text, phrase), matchesCode)
 		}
 	}
 }
 
-// TestErrorWords: the operator's table has every word that an error can hold, and no
+// TestErrorKeywordsAreDocumented: the operator's table has every word that an error can hold, and no
 // other.
-func TestErrorWords(t *testing.T) {
+func TestErrorKeywordsAreDocumented(t *testing.T) {
 	known := []string{}
 	for _, source := range []struct{ file, typeName string }{
 		{"attest/refusal.go", "Rule"}, {"internal/host/bao/error.go", "Kind"}, {"issuer/judge.go", "Rule"},
 	} {
-		known = append(known, constants(t, source.file, source.typeName)...)
+		known = append(known, stringConstants(t, source.file, source.typeName)...)
 	}
 	// The rule says why a host was refused; who pressed Ctrl-C knows it.
-	known = slices.DeleteFunc(known, func(word string) bool { return word == "refused" || word == "cancelled" })
-	var written []string
-	for _, row := range rows(section(t, page(t, operatePage), "## Errors")) {
+	known = slices.DeleteFunc(known, func(keyword string) bool { return keyword == "refused" || keyword == "cancelled" })
+	var documented []string
+	for _, row := range tableRows(findSection(t, readFile(t, operateDoc), "## Errors")) {
 		if len(row) == 2 {
-			written = append(written, words(row[0])...)
+			documented = append(documented, codeSpans(row[0])...)
 		}
 	}
-	for _, word := range known {
-		if !slices.Contains(written, word) {
-			t.Errorf("no row for %s", word)
+	for _, keyword := range known {
+		if !slices.Contains(documented, keyword) {
+			t.Errorf("no row for %s", keyword)
 		}
 	}
-	for _, word := range written {
-		if !slices.Contains(known, word) {
-			t.Errorf("no error says %s", word)
+	for _, keyword := range documented {
+		if !slices.Contains(known, keyword) {
+			t.Errorf("no error says %s", keyword)
 		}
 	}
 }
 
-// TestExitCodes: the table has the codes 0 to 9 in order, and every step.
-func TestExitCodes(t *testing.T) {
+// TestExitCodesAreDocumented: the table has the codes 0 to 9 in order, and every step.
+func TestExitCodesAreDocumented(t *testing.T) {
 	var codes, steps []string
-	for _, row := range rows(section(t, page(t, operatePage), "## Errors")) {
+	for _, row := range tableRows(findSection(t, readFile(t, operateDoc), "## Errors")) {
 		if len(row) != 3 || len(row[0]) != 1 {
 			continue
 		}
 		codes = append(codes, row[0])
-		steps = append(steps, words(row[2])...)
+		steps = append(steps, codeSpans(row[2])...)
 	}
 	if got := strings.Join(codes, ""); got != "0123456789" {
 		t.Errorf("codes %s", got)
 	}
-	for _, step := range constants(t, "internal/host/step/step.go", "Step") {
+	for _, step := range stringConstants(t, "internal/host/step/step.go", "Step") {
 		if !slices.Contains(steps, step) {
 			t.Errorf("no exit code for step %s", step)
 		}
 	}
-	source := page(t, "cmd/omen-agent/exit.go")
+	source := readFile(t, "cmd/omen-agent/exit.go")
 	for _, code := range codes[1:] {
 		if !regexp.MustCompile(`(?m)^\s+exit\w+\s+= ` + code + `\b`).MatchString(source) {
 			t.Errorf("the program has no exit code %s", code)

@@ -24,110 +24,110 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// A vendorService is a local server that the operator's machine takes for AMD's and Intel's.
-type vendorService struct {
+// A fakeVendorService is a local server that the operator's machine takes for AMD's and Intel's.
+type fakeVendorService struct {
 	response atomic.Pointer[[]byte] // nil: HTTP 404
 	requests atomic.Int32
 	lastURL  atomic.Value
 }
 
-func (v *vendorService) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (v *fakeVendorService) ServeHTTP(network http.ResponseWriter, r *http.Request) {
 	v.requests.Add(1)
 	v.lastURL.Store("https://" + r.Host + r.RequestURI)
 	if response := v.response.Load(); response != nil {
-		_, _ = w.Write(*response)
+		_, _ = network.Write(*response)
 		return
 	}
-	http.NotFound(w, r)
+	http.NotFound(network, r)
 }
 
 // startVendorService adds the vendors' names to /etc/hosts of the operator's machine, and makes
 // the operator's shell trust the server.
-func (s *site) startVendorService() *vendorService {
-	s.Helper()
-	s.operate(0, "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout service.key -out service.pem -subj /CN=service "+
+func (e *testEnv) startVendorService() *fakeVendorService {
+	e.Helper()
+	e.runAsOperator(0, "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout service.key -out service.pem -subj /CN=service "+
 		"-addext subjectAltName=DNS:"+ekservice.AMDHost+",DNS:"+ekservice.IntelHost)
-	home := s.world.Bao.Host.Root() + testnet.OperatorHome
+	home := e.network.Bao.Host.Root() + testnet.OperatorHome
 	certificate, err := tls.LoadX509KeyPair(home+"/service.pem", home+"/service.key")
-	must.OK(s.T, err)
-	listener, err := new(net.ListenConfig).Listen(s.Context(), "tcp", testnet.SpireIP+":443")
-	must.OK(s.T, err)
-	v := new(vendorService)
+	must.OK(e.T, err)
+	listener, err := new(net.ListenConfig).Listen(e.Context(), "tcp", testnet.SpireIP+":443")
+	must.OK(e.T, err)
+	v := new(fakeVendorService)
 	server := &httptest.Server{Listener: listener, Config: &http.Server{Handler: v}, TLS: &tls.Config{Certificates: []tls.Certificate{certificate}}}
 	server.StartTLS()
-	s.Cleanup(server.Close)
-	s.operate(0, fmt.Sprintf("echo %s %s %s >>/etc/hosts", testnet.SpireIP, ekservice.AMDHost, ekservice.IntelHost))
-	s.operate(0, "echo export SSL_CERT_FILE=$PWD/service.pem >>.profile")
+	e.Cleanup(server.Close)
+	e.runAsOperator(0, fmt.Sprintf("echo %s %s %s >>/etc/hosts", testnet.SpireIP, ekservice.AMDHost, ekservice.IntelHost))
+	e.runAsOperator(0, "echo export SSL_CERT_FILE=$PWD/service.pem >>.profile")
 	return v
 }
 
 // ekCertificate returns the certificate that a host's TPM stores.
-func (s *site) ekCertificate(h *testnet.Host) []byte {
-	s.Helper()
-	result, err := h.Must(s.Context(), "omen-agent", "identity", "--output", "json", "--device", h.TPM.Device())
-	must.OK(s.T, err)
+func (e *testEnv) ekCertificate(h *testnet.Host) []byte {
+	e.Helper()
+	result, err := h.Must(e.Context(), "omen-agent", "identity", "--output", "json", "--device", h.TPM.Device())
+	must.OK(e.T, err)
 	var identity struct {
 		Certificate []byte `json:"ek_certificate"`
 	}
-	must.OK(s.T, json.Unmarshal([]byte(result.Stdout), &identity))
+	must.OK(e.T, json.Unmarshal([]byte(result.Stdout), &identity))
 	return identity.Certificate
 }
 
-func TestApplyDownloadsFromAMD(t *testing.T) {
-	s := newSite(t)
-	service := s.startVendorService()
-	own := s.ekCertificate(s.host)
-	s.removeEKCertificates()
-	s.setManufacturer("AMD\x00")
+func TestApplyDownloadsEKCertificateFromAMD(t *testing.T) {
+	e := newTestEnv(t)
+	service := e.startVendorService()
+	ownCertificate := e.ekCertificate(e.host)
+	e.removeEKCertificates()
+	e.setManufacturer("AMD\x00")
 
-	s.operate(10, "omen plan", "offers to download it from "+ekservice.AMDHost)
-	declined := s.operate(1, `printf 'y\nn\n' | script -qec 'omen apply' /dev/null`, "Download?", "was not confirmed")
-	address := s.find(`https://ftpm.amd.com/pki/aia/[0-9A-F]{32}`, declined)
+	e.runAsOperator(10, "omen plan", "offers to download it from "+ekservice.AMDHost)
+	declined := e.runAsOperator(1, `printf 'y\nn\n' | script -qec 'omen apply' /dev/null`, "Download?", "was not confirmed")
+	address := e.find(`https://ftpm.amd.com/pki/aia/[0-9A-F]{32}`, declined)
 	if n := service.requests.Load(); n > 0 {
 		t.Fatalf("%d requests without the operator's consent", n)
 	}
-	s.find(admitPattern, s.operate(1, "omen apply --yes", "the vendor has no certificate for this TPM"))
+	e.find(admitPattern, e.runAsOperator(1, "omen apply --yes", "the vendor has no certificate for this TPM"))
 
-	foreign := s.ekCertificate(s.world.Bao.Host)
+	foreign := e.ekCertificate(e.network.Bao.Host)
 	service.response.Store(&foreign)
-	s.operate(1, "omen apply --yes", "it is for another TPM")
-	s.onHost(5, "omen-agent set-ek-certificate "+base64.StdEncoding.EncodeToString(foreign), "does not match its certificate")
+	e.runAsOperator(1, "omen apply --yes", "it is for another TPM")
+	e.runOnHost(5, "omen-agent set-ek-certificate "+base64.StdEncoding.EncodeToString(foreign), "does not match its certificate")
 
-	parsed, err := x509.ParseCertificate(own)
+	parsed, err := x509.ParseCertificate(ownCertificate)
 	must.OK(t, err)
-	stranger, err := attacker.NewVendor(attacker.P256)
+	unknownVendor, err := attacker.NewVendor(attacker.P256)
 	must.OK(t, err)
-	untrusted, err := stranger.Certify(parsed.PublicKey, func(*x509.Certificate) {})
+	untrusted, err := unknownVendor.Certify(parsed.PublicKey, func(*x509.Certificate) {})
 	must.OK(t, err)
 	service.response.Store(&untrusted)
-	s.operate(1, "omen apply --yes", "was not installed", "missing issuer")
-	s.wantUntouched()
+	e.runAsOperator(1, "omen apply --yes", "was not installed", "missing issuer")
+	e.wantNotEnrolled()
 
-	service.response.Store(&own)
-	s.operate(0, `printf 'y\ny\n' | script -qec 'omen apply' /dev/null`, "will download it from "+address)
+	service.response.Store(&ownCertificate)
+	e.runAsOperator(0, `printf 'y\ny\n' | script -qec 'omen apply' /dev/null`, "will download it from "+address)
 	if got := service.lastURL.Load(); got != address {
 		t.Errorf("requested %s, but the plan named %s", got, address)
 	}
 	before := service.requests.Load()
-	s.wantServed("virtual")
-	s.operate(0, "omen apply --yes web5")
+	e.wantEnrolled("virtual")
+	e.runAsOperator(0, "omen apply --yes web5")
 	if n := service.requests.Load() - before; n > 0 {
 		t.Errorf("%d more requests after the enrolment", n)
 	}
-	s.onHost(1, "omen-agent set-ek-certificate none", "already sets ek_certificate")
+	e.runOnHost(1, "omen-agent set-ek-certificate none", "already sets ek_certificate")
 }
 
 // The host has joined with the certificate in its TPM, which then loses it in a firmware update.
 func TestApplyDownloadsFromIntelForAJoinedHost(t *testing.T) {
-	s := newSite(t)
-	service := s.startVendorService()
-	response := fmt.Appendf(nil, `{"pubhash":"","certificate":%q}`, url.QueryEscape(base64.URLEncoding.EncodeToString(s.ekCertificate(s.host))))
+	e := newTestEnv(t)
+	service := e.startVendorService()
+	response := fmt.Appendf(nil, `{"pubhash":"","certificate":%q}`, url.QueryEscape(base64.URLEncoding.EncodeToString(e.ekCertificate(e.host))))
 	service.response.Store(&response)
-	s.setManufacturer("INTC")
-	if output := s.operate(0, "omen apply --yes"); strings.Contains(output, ekservice.IntelHost) || service.requests.Load() > 0 {
+	e.setManufacturer("INTC")
+	if output := e.runAsOperator(0, "omen apply --yes"); strings.Contains(output, ekservice.IntelHost) || service.requests.Load() > 0 {
 		t.Error("a TPM that has a certificate caused a download")
 	}
-	s.removeEKCertificates()
-	s.operate(0, "omen apply --yes web5", "will download it from https://ekop.intel.com/ekcertservice/")
-	s.wantServed("virtual")
+	e.removeEKCertificates()
+	e.runAsOperator(0, "omen apply --yes web5", "will download it from https://ekop.intel.com/ekcertservice/")
+	e.wantEnrolled("virtual")
 }

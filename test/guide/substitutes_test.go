@@ -19,77 +19,77 @@ import (
 
 // A substitute does what a line would do that cannot be typed here.
 type substitute struct {
-	line *regexp.Regexp
-	do   func(*reader, *terminal, []string) (answer, error)
+	pattern *regexp.Regexp
+	run     func(*runner, *terminal, []string) (result, error)
 }
 
 // substitutes are all such lines. The hosts here have no systemd: what is done in the
 // place of its lines is what they would do to files and processes. Those about the
 // timer of before are run on a machine that has it, in test/systemd.
 var substitutes = []substitute{
-	{regexp.MustCompile(`^systemctl disable --now renew-keylime-certs\.timer$`), (*reader).disableTimer},
-	{regexp.MustCompile(`^systemctl enable --now renew-keylime-certs\.timer$`), (*reader).enableTimer},
-	{regexp.MustCompile(`^systemctl daemon-reload$`), (*reader).nothing},
-	{regexp.MustCompile(`^systemctl (?:enable --now|start) omen-agent\.service$`), (*reader).startRun},
-	{regexp.MustCompile(`^systemctl (?:disable --now|stop) omen-agent\.service$`), (*reader).stopRun},
-	{regexp.MustCompile(`^systemctl restart omen-agent\.service$`), (*reader).restartRun},
-	{regexp.MustCompile(`^systemctl restart openbao\.service$`), (*reader).restartOpenBao},
-	{regexp.MustCompile(`^bao operator unseal$`), (*reader).unseal},
-	{regexp.MustCompile(`^scp ([a-z0-9.\- ]+) root@([a-z]+)\.funlab\.casa:$`), (*reader).carry},
-	{regexp.MustCompile(`^\./omen init (.*)$`), (*reader).makeReady},
-	{regexp.MustCompile(`^\./omen ca replace$`), (*reader).agreeToReplace},
-	{regexp.MustCompile(`^\./omen apply (.*)$`), (*reader).apply},
-	{regexp.MustCompile(`^\./omen-agent identity (.*)$`), (*reader).identify},
+	{regexp.MustCompile(`^systemctl disable --now renew-keylime-certs\.timer$`), (*runner).disableTimer},
+	{regexp.MustCompile(`^systemctl enable --now renew-keylime-certs\.timer$`), (*runner).enableTimer},
+	{regexp.MustCompile(`^systemctl daemon-reload$`), (*runner).noop},
+	{regexp.MustCompile(`^systemctl (?:enable --now|start) omen-agent\.service$`), (*runner).startDaemon},
+	{regexp.MustCompile(`^systemctl (?:disable --now|stop) omen-agent\.service$`), (*runner).stopDaemon},
+	{regexp.MustCompile(`^systemctl restart omen-agent\.service$`), (*runner).restartDaemon},
+	{regexp.MustCompile(`^systemctl restart openbao\.service$`), (*runner).restartOpenBao},
+	{regexp.MustCompile(`^bao operator unseal$`), (*runner).unseal},
+	{regexp.MustCompile(`^scp ([a-z0-9.\- ]+) root@([a-z]+)\.funlab\.casa:$`), (*runner).copyFiles},
+	{regexp.MustCompile(`^\./omen init (.*)$`), (*runner).runInit},
+	{regexp.MustCompile(`^\./omen ca replace$`), (*runner).confirmCAReplace},
+	{regexp.MustCompile(`^\./omen apply (.*)$`), (*runner).runApply},
+	{regexp.MustCompile(`^\./omen-agent identity (.*)$`), (*runner).runIdentity},
 }
 
-// typeLine types a line, or does what it would do.
-func (r *reader) typeLine(t *terminal, line string) (answer, error) {
+// runCommand types a line, or does what it would do.
+func (r *runner) runCommand(term *terminal, line string) (result, error) {
 	for _, s := range substitutes {
-		if m := s.line.FindStringSubmatch(line); m != nil {
-			return s.do(r, t, m)
+		if match := s.pattern.FindStringSubmatch(line); match != nil {
+			return s.run(r, term, match)
 		}
 	}
 	if strings.Contains(line, "systemctl ") {
-		return answer{}, fmt.Errorf("there is no systemd here, and nothing in its place for %q", line)
+		return result{}, fmt.Errorf("there is no systemd here, and nothing in its place for %q", line)
 	}
-	return t.run(line, "")
+	return term.run(line, "")
 }
 
-// agreeToReplace answers the question. The page leaves out the plan before it.
-func (r *reader) agreeToReplace(t *terminal, m []string) (answer, error) {
-	a, err := t.run(m[0]+" --yes", "")
-	if a.code == 10 { // the replacement has begun, and is not finished
-		a.code, a.stderr = 0, ""
+// confirmCAReplace answers the question. The page leaves out the plan before it.
+func (r *runner) confirmCAReplace(term *terminal, match []string) (result, error) {
+	res, err := term.run(match[0]+" --yes", "")
+	if res.code == 10 { // the replacement has begun, and is not finished
+		res.code, res.stderr = 0, ""
 	}
-	return a, err
+	return res, err
 }
 
 // disableTimer takes the link away that switches the timer on.
-func (r *reader) disableTimer(t *terminal, _ []string) (answer, error) {
-	return answer{}, t.host.DisableSeedTimer(r.ctx)
+func (r *runner) disableTimer(term *terminal, _ []string) (result, error) {
+	return result{}, term.host.DisableSeedTimer(r.ctx)
 }
 
-func (r *reader) enableTimer(t *terminal, _ []string) (answer, error) {
-	return answer{}, t.host.EnableSeedTimer(r.ctx)
+func (r *runner) enableTimer(term *terminal, _ []string) (result, error) {
+	return result{}, term.host.EnableSeedTimer(r.ctx)
 }
 
-// nothing is for units, which nobody here has read.
-func (r *reader) nothing(*terminal, []string) (answer, error) { return answer{}, nil }
+// noop is for units, which nobody here has read.
+func (r *runner) noop(*terminal, []string) (result, error) { return result{}, nil }
 
-const runLog = "/var/log/omen-agent.log"
+const daemonLog = "/var/log/omen-agent.log"
 
-// startRun starts omen-agent run as its unit would, and waits until it has looked at
+// startDaemon starts omen-agent run as its unit would, and waits until it has looked at
 // what is there and found nothing to do.
-func (r *reader) startRun(t *terminal, _ []string) (answer, error) {
-	r.world.Watch(t.host, runLog)
-	a, err := t.run("omen-agent run >"+runLog+" 2>&1 & RUN=$!", "")
+func (r *runner) startDaemon(term *terminal, _ []string) (result, error) {
+	r.network.Watch(term.host, daemonLog)
+	res, err := term.run("omen-agent run >"+daemonLog+" 2>&1 & RUN=$!", "")
 	if err != nil {
-		return a, err
+		return res, err
 	}
 	ctx, cancel := context.WithTimeout(r.ctx, 30*time.Second)
 	defer cancel()
-	return a, wait.Poll(ctx, func(context.Context) error {
-		text, err := t.host.ReadFile(runLog)
+	return res, wait.Poll(ctx, func(context.Context) error {
+		text, err := term.host.ReadFile(daemonLog)
 		if err == nil && !strings.Contains(string(text), `msg="certificates valid until `) {
 			err = fmt.Errorf("omen-agent run says:\n%s", text)
 		}
@@ -97,93 +97,93 @@ func (r *reader) startRun(t *terminal, _ []string) (answer, error) {
 	})
 }
 
-// stopRun ends it with TERM, which is no error.
-func (r *reader) stopRun(t *terminal, _ []string) (answer, error) {
-	return t.run("kill $RUN; wait $RUN", "")
+// stopDaemon ends it with TERM, which is no error.
+func (r *runner) stopDaemon(term *terminal, _ []string) (result, error) {
+	return term.run("kill $RUN; wait $RUN", "")
 }
 
-func (r *reader) restartRun(t *terminal, m []string) (answer, error) {
-	if a, err := r.stopRun(t, m); err != nil || a.code != 0 {
-		return a, err
+func (r *runner) restartDaemon(term *terminal, match []string) (result, error) {
+	if res, err := r.stopDaemon(term, match); err != nil || res.code != 0 {
+		return res, err
 	}
-	return r.startRun(t, m)
+	return r.startDaemon(term, match)
 }
 
 // restartOpenBao ends with a server that is sealed.
-func (r *reader) restartOpenBao(*terminal, []string) (answer, error) {
-	if err := r.world.Bao.Stop(); err != nil {
-		return answer{}, err
+func (r *runner) restartOpenBao(*terminal, []string) (result, error) {
+	if err := r.network.Bao.Stop(); err != nil {
+		return result{}, err
 	}
-	return answer{}, r.world.Bao.StartSealed(r.ctx)
+	return result{}, r.network.Bao.StartSealed(r.ctx)
 }
 
-var progress = regexp.MustCompile(`Unseal Progress +1/2`)
+var firstShareEntered = regexp.MustCompile(`Unseal Progress +1/2`)
 
 // unseal types the next share where bao asks for it, which it does at a terminal only.
-func (r *reader) unseal(t *terminal, m []string) (answer, error) {
-	status, err := t.run("bao status", "")
+func (r *runner) unseal(term *terminal, match []string) (result, error) {
+	status, err := term.run("bao status", "")
 	if err != nil {
 		return status, err
 	}
-	shares := r.world.Bao.Shares()
-	last := progress.MatchString(status.stdout)
+	shares := r.network.Bao.Shares()
+	isLastShare := firstShareEntered.MatchString(status.stdout)
 	share := shares[0]
-	if last {
+	if isLastShare {
 		share = shares[1]
 	}
-	a, err := t.run("script --quiet --return --command '"+m[0]+"' /dev/null", share+"\n")
-	if err == nil && last {
-		err = r.world.Bao.AwaitReady(r.ctx)
+	res, err := term.run("script --quiet --return --command '"+match[0]+"' /dev/null", share+"\n")
+	if err == nil && isLastShare {
+		err = r.network.Bao.AwaitReady(r.ctx)
 	}
-	return a, err
+	return res, err
 }
 
-// carry brings files from one reader's folder to the other's.
-func (r *reader) carry(t *terminal, m []string) (answer, error) {
-	to := r.terminals[m[2]]
+// copyFiles brings files from one reader's folder to the other's.
+func (r *runner) copyFiles(term *terminal, match []string) (result, error) {
+	to := r.terminals[match[2]]
 	if to == nil {
-		return answer{}, fmt.Errorf("there is no host %q", m[2])
+		return result{}, fmt.Errorf("there is no host %q", match[2])
 	}
-	for name := range strings.FieldsSeq(m[1]) {
-		text, err := t.host.ReadFile(home + "/" + name)
+	for name := range strings.FieldsSeq(match[1]) {
+		text, err := term.host.ReadFile(homeDir + "/" + name)
 		if err != nil {
-			return answer{}, err
+			return result{}, err
 		}
-		if err := to.host.WriteFile(home+"/"+name, text, 0o644); err != nil {
-			return answer{}, err
-		}
-	}
-	return answer{}, nil
-}
-
-// makeReady says yes, and adds the vendor of this world's TPMs, which are none in hardware.
-func (r *reader) makeReady(t *terminal, m []string) (answer, error) {
-	for name, ca := range map[string]*x509.Certificate{"intermediates": r.world.VendorIssuer(), "roots": r.world.VendorRoot()} {
-		if err := t.host.WriteFile(home+"/vendor-"+name+".pem", listenerca.CertificatePEM(ca.Raw), 0o644); err != nil {
-			return answer{}, err
+		if err := to.host.WriteFile(homeDir+"/"+name, text, 0o644); err != nil {
+			return result{}, err
 		}
 	}
-	a, err := t.run("./omen init --yes --virtual-roots vendor-roots.pem "+m[1], "")
-	if err != nil || a.code != 0 {
-		return a, err
+	return result{}, nil
+}
+
+// runInit says yes, and adds the vendor of this world's TPMs, which are none in hardware.
+func (r *runner) runInit(term *terminal, match []string) (result, error) {
+	for name, ca := range map[string]*x509.Certificate{"intermediates": r.network.VendorIssuer(), "roots": r.network.VendorRoot()} {
+		if err := term.host.WriteFile(homeDir+"/vendor-"+name+".pem", listenerca.CertificatePEM(ca.Raw), 0o644); err != nil {
+			return result{}, err
+		}
 	}
-	_, err = t.run("bao write auth/tpm/config ek_intermediates=@vendor-intermediates.pem", "")
-	return a, err
+	res, err := term.run("./omen init --yes --virtual-roots vendor-roots.pem "+match[1], "")
+	if err != nil || res.code != 0 {
+		return res, err
+	}
+	_, err = term.run("bao write auth/tpm/config ek_intermediates=@vendor-intermediates.pem", "")
+	return res, err
 }
 
-// apply says yes.
-func (r *reader) apply(t *terminal, m []string) (answer, error) {
-	return t.run("./omen apply --yes "+m[1], "")
+// runApply says yes.
+func (r *runner) runApply(term *terminal, match []string) (result, error) {
+	return term.run("./omen apply --yes "+match[1], "")
 }
 
-// identify names the TPM, which is a socket.
-func (r *reader) identify(t *terminal, m []string) (answer, error) {
-	return t.run("./omen-agent identity --device "+t.host.TPM.Device()+" "+m[1], "")
+// runIdentity names the TPM, which is a socket.
+func (r *runner) runIdentity(term *terminal, match []string) (result, error) {
+	return term.run("./omen-agent identity --device "+term.host.TPM.Device()+" "+match[1], "")
 }
 
-// inThisWorld is a file for a host whose TPM is a socket and whose firmware has no
+// adaptConfig is a file for a host whose TPM is a socket and whose firmware has no
 // event log. Its services are started by commands.
-func inThisWorld(h *testnet.Host, text string) string {
+func adaptConfig(h *testnet.Host, text string) string {
 	text = strings.Replace(text, "[pki]", fmt.Sprintf("[tpm]\ndevice = %q\nevent_log = \"none\"\n\n[pki]", h.TPM.Device()), 1)
 	if h.Name == testnet.Auth {
 		text += `[certificate.service]

@@ -12,25 +12,25 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// home is the folder in which the reader of the page has what they downloaded, and
+// homeDir is the folder in which the reader of the page has what they downloaded, and
 // keeps notes.
-const home = "/run/reader"
+const homeDir = "/run/reader"
 
 // A terminal is root's shell on a host. It lives from the page's first line to its
 // last, so that variables and the working directory do.
 type terminal struct {
-	host  *testnet.Host
-	stdin io.Writer
-	codes *bufio.Reader
+	host      *testnet.Host
+	stdin     io.Writer
+	exitCodes *bufio.Reader
 }
 
 // openTerminal starts a shell that ends with ctx.
 func openTerminal(ctx context.Context, h *testnet.Host) (*terminal, error) {
-	if err := h.MkdirAll(home, 0o700); err != nil {
+	if err := h.MkdirAll(homeDir, 0o700); err != nil {
 		return nil, err
 	}
 	cmd := h.Command(ctx, "bash", "--noprofile", "--norc")
-	cmd.Env = append(cmd.Env, "HOME="+home)
+	cmd.Env = append(cmd.Env, "HOME="+homeDir)
 	stdin, err := cmd.StdinPipe()
 	if err != nil {
 		return nil, err
@@ -43,54 +43,54 @@ func openTerminal(ctx context.Context, h *testnet.Host) (*terminal, error) {
 		return nil, err
 	}
 	go func() { <-ctx.Done(); _ = cmd.Wait() }()
-	t := &terminal{host: h, stdin: stdin, codes: bufio.NewReader(stdout)}
-	_, err = t.run("cd "+home, "")
+	t := &terminal{host: h, stdin: stdin, exitCodes: bufio.NewReader(stdout)}
+	_, err = t.run("cd "+homeDir, "")
 	return t, err
 }
 
-// answer is what a person sees of a line that they typed.
-type answer struct {
+// result is what a person sees of a line that they typed.
+type result struct {
 	code           int
 	stdout, stderr string
 }
 
-// shown is what a page shows: what was printed; of an error, what was said. Log lines
+// visibleOutput is what a page shows: what was printed; of an error, what was said. Log lines
 // are left out.
-func (a answer) shown() string {
-	if a.code == 0 {
-		return a.stdout
+func (res result) visibleOutput() string {
+	if res.code == 0 {
+		return res.stdout
 	}
-	var said strings.Builder
-	for line := range strings.Lines(a.stderr) {
+	var messages strings.Builder
+	for line := range strings.Lines(res.stderr) {
 		if !strings.HasPrefix(line, "time=") {
-			said.WriteString(line)
+			messages.WriteString(line)
 		}
 	}
-	return a.stdout + said.String()
+	return res.stdout + messages.String()
 }
 
 // run types a line, and what the program then asks for.
-func (t *terminal) run(line, input string) (a answer, err error) {
-	if err := t.host.WriteFile(home+"/.in", []byte(input), 0o600); err != nil {
-		return a, err
+func (t *terminal) run(line, input string) (res result, err error) {
+	if err := t.host.WriteFile(homeDir+"/.in", []byte(input), 0o600); err != nil {
+		return res, err
 	}
-	_, err = fmt.Fprintf(t.stdin, "{\n%s\n} <%[2]s/.in >%[2]s/.out 2>%[2]s/.err\necho $?\n", line, home)
+	_, err = fmt.Fprintf(t.stdin, "{\n%s\n} <%[2]s/.in >%[2]s/.out 2>%[2]s/.err\necho $?\n", line, homeDir)
 	if err != nil {
-		return a, err
+		return res, err
 	}
-	code, err := t.codes.ReadString('\n')
+	code, err := t.exitCodes.ReadString('\n')
 	if err != nil {
-		return a, fmt.Errorf("the shell on %s ended: %w", t.host.Name, err)
+		return res, fmt.Errorf("the shell on %s ended: %w", t.host.Name, err)
 	}
-	if _, err := fmt.Sscan(code, &a.code); err != nil {
-		return a, err
+	if _, err := fmt.Sscan(code, &res.code); err != nil {
+		return res, err
 	}
-	for name, into := range map[string]*string{"/.out": &a.stdout, "/.err": &a.stderr} {
-		text, err := t.host.ReadFile(home + name)
+	for name, dest := range map[string]*string{"/.out": &res.stdout, "/.err": &res.stderr} {
+		text, err := t.host.ReadFile(homeDir + name)
 		if err != nil {
-			return a, err
+			return res, err
 		}
-		*into = string(text)
+		*dest = string(text)
 	}
-	return a, nil
+	return res, nil
 }

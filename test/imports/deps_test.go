@@ -15,22 +15,22 @@ import (
 
 const module = "funlab.casa/omen/"
 
-type pkg struct {
+type listedPackage struct {
 	ImportPath string
 	Imports    []string
 	Deps       []string
 }
 
-// packages lists this module's packages with what they import, tests left out.
-func packages(t *testing.T) []pkg {
+// listPackages lists this module's packages with what they import, tests left out.
+func listPackages(t *testing.T) []listedPackage {
 	t.Helper()
 	out, err := exec.CommandContext(t.Context(), "go", "list", "-json=ImportPath,Imports,Deps", module+"...").Output()
 	if err != nil {
 		t.Fatalf("go list: %v", err)
 	}
-	var all []pkg
+	var all []listedPackage
 	for d := json.NewDecoder(strings.NewReader(string(out))); ; {
-		var p pkg
+		var p listedPackage
 		if err := d.Decode(&p); errors.Is(err, io.EOF) {
 			return all
 		} else if err != nil {
@@ -40,103 +40,103 @@ func packages(t *testing.T) []pkg {
 	}
 }
 
-// rule says what the packages that match from may not reach. Direct rules look
+// importRule says what the packages that match from may not reach. Direct rules look
 // at what a package itself imports, the others at everything below it.
-type rule struct {
-	from   string // path pattern below the module
-	except []string
-	never  []string // import path prefixes
-	allow  []string // import paths that are exempt from never
-	direct bool
-	why    string
+type importRule struct {
+	from      string // path pattern below the module
+	except    []string
+	forbidden []string // import path prefixes
+	allow     []string // import paths that are exempt from never
+	direct    bool
+	why       string
 }
 
-// installers decide about an installation, or touch what runs. What they stand on does
+// serviceControlPackages decide about an installation, or touch what runs. What they stand on does
 // not reach them.
-var installers = []string{module + "install/service", module + "install/probe", module + "internal/host/conflict", module + "install/account"}
+var serviceControlPackages = []string{module + "install/service", module + "install/probe", module + "internal/host/conflict", module + "install/account"}
 
-// sharedByAll lists the packages that no rule forbids, because they do no I/O.
-var sharedByAll = []string{"internal/util/termsafe", "internal/shared/keylimestate"}
+// alwaysAllowed lists the packages that no rule forbids, because they do no I/O.
+var alwaysAllowed = []string{"internal/util/termsafe", "internal/shared/keylimestate"}
 
-var rules = []rule{
-	{from: "attest", never: []string{"os", "net/http", "crypto/tls", module}, direct: true,
+var rules = []importRule{
+	{from: "attest", forbidden: []string{"os", "net/http", "crypto/tls", module}, direct: true,
 		why: "the seam is pure"},
-	{from: "attest/verify", never: []string{"os", "net", "net/http", "crypto/tls"}, direct: true,
+	{from: "attest/verify", forbidden: []string{"os", "net", "net/http", "crypto/tls"}, direct: true,
 		why: "the verifier takes bytes and a time, and does no I/O"},
-	{from: "attest/verify", never: []string{module + "attest/host", module + "internal", module + "install", module + "issuer", module + "plugin"},
+	{from: "attest/verify", forbidden: []string{module + "attest/host", module + "internal", module + "install", module + "issuer", module + "plugin"},
 		why: "server and client meet in the seam only"},
-	{from: "attest/host", never: []string{module + "attest/verify", module + "plugin"},
+	{from: "attest/host", forbidden: []string{module + "attest/verify", module + "plugin"},
 		why: "server and client meet in the seam only"},
-	{from: "internal/host/agent", never: []string{"github.com/prometheus", module + "internal/host/metrics", module + "internal/host/journald", "net/http"}, direct: true,
+	{from: "internal/host/agent", forbidden: []string{"github.com/prometheus", module + "internal/host/metrics", module + "internal/host/journald", "net/http"}, direct: true,
 		why: "the job does not know who hears of it"},
-	{from: "internal/host/secrets", never: []string{module + "internal/host/agent"},
+	{from: "internal/host/secrets", forbidden: []string{module + "internal/host/agent"},
 		why: "the agent's components reach it only through their own interfaces"},
-	{from: "internal/host/trust", never: []string{module + "internal/host/agent"},
+	{from: "internal/host/trust", forbidden: []string{module + "internal/host/agent"},
 		why: "the agent's components reach it only through their own interfaces"},
-	{from: "internal/host/systemtrust", never: []string{module + "internal/host/agent"},
+	{from: "internal/host/systemtrust", forbidden: []string{module + "internal/host/agent"},
 		why: "the agent's components reach it only through their own interfaces"},
-	{from: "internal/util/termsafe", never: []string{"os", "net", module}, direct: true,
+	{from: "internal/util/termsafe", forbidden: []string{"os", "net", module}, direct: true,
 		why: "whoever prints something may use it"},
-	{from: "internal/shared/alarm", never: []string{module, "os", "net"}, direct: true,
+	{from: "internal/shared/alarm", forbidden: []string{module, "os", "net"}, direct: true,
 		why: "how urgent something is depends on times alone"},
-	{from: "internal/operator/fleet", never: []string{"os", "net/http", "crypto/tls", module + "install", module + "internal/util/safefs", module + "internal/host/bao"}, direct: true,
+	{from: "internal/operator/fleet", forbidden: []string{"os", "net/http", "crypto/tls", module + "install", module + "internal/util/safefs", module + "internal/host/bao"}, direct: true,
 		why: "a fleet file is a text, and what follows from it is a value"},
-	{from: "internal/shared/keylimestate", never: []string{"os", "net", module + "internal", module + "install"}, direct: true,
+	{from: "internal/shared/keylimestate", forbidden: []string{"os", "net", module + "internal", module + "install"}, direct: true,
 		why: "the plugin, omen and omen-agent all use these records"},
-	{from: "internal/host/journald", never: []string{module},
+	{from: "internal/host/journald", forbidden: []string{module},
 		why: "a log that looks into no value of ours can show none"},
-	{from: "internal/operator/autounseal", never: []string{module + "internal/operator/admin", module + "internal/host/agent", module + "internal/host/bao", module + "internal/host/journald", "log", "log/slog"}, direct: true,
+	{from: "internal/operator/autounseal", forbidden: []string{module + "internal/operator/admin", module + "internal/host/agent", module + "internal/host/bao", module + "internal/host/journald", "log", "log/slog"}, direct: true,
 		why: "key shares go to the TPM and to one verified listener, and are never logged"},
-	{from: "cmd/omen-agent", never: []string{module + "internal/operator/autounseal"},
+	{from: "cmd/omen-agent", forbidden: []string{module + "internal/operator/autounseal"},
 		why: "a host has nothing to do with key shares"},
-	{from: "cmd/omen-agent", never: []string{module + "internal/operator/ekservice"},
+	{from: "cmd/omen-agent", forbidden: []string{module + "internal/operator/ekservice"},
 		why: "only the operator's machine contacts TPM vendors"},
-	{from: "internal/shared/pkirole", never: []string{"os", "net", "net/http", module}, direct: true,
+	{from: "internal/shared/pkirole", forbidden: []string{"os", "net", "net/http", module}, direct: true,
 		why: "what OpenBao allows is a matter of texts"},
-	{from: "internal/operator/admin", never: []string{module + "plugin", module + "internal/host/agent"}, direct: true,
+	{from: "internal/operator/admin", forbidden: []string{module + "plugin", module + "internal/host/agent"}, direct: true,
 		why: "a fleet is what OpenBao says"},
-	{from: "attest/attacker", never: []string{"testing", module + "plugin", module + "internal", module + "attest/verify", module + "attest/host"},
+	{from: "attest/attacker", forbidden: []string{"testing", module + "plugin", module + "internal", module + "attest/verify", module + "attest/host"},
 		why: "the attacker plays on any server, and believes its own code alone"},
-	{from: "plugin", never: []string{module + "attest/host", module + "internal", module + "install", module + "issuer"},
+	{from: "plugin", forbidden: []string{module + "attest/host", module + "internal", module + "install", module + "issuer"},
 		allow: []string{module + "internal/util/pluginserver"},
 		why:   "the auth method needs no TPM and no host"},
-	{from: "cmd/omen-agent", never: []string{module + "plugin", module + "attest/verify", module + "attest/vendors", "github.com/openbao/openbao/sdk"},
+	{from: "cmd/omen-agent", forbidden: []string{module + "plugin", module + "attest/verify", module + "attest/vendors", "github.com/openbao/openbao/sdk"},
 		why: "the host's binary stays small"},
-	{from: "cmd/omen-agent", never: []string{"google.golang.org/grpc"},
+	{from: "cmd/omen-agent", forbidden: []string{"google.golang.org/grpc"},
 		why: "two calls of gRPC need a quarter of its own size: internal/host/workload"},
-	{from: "internal/operator/admin", never: []string{"net", "net/http", "github.com/openbao/openbao/api/v2"}, direct: true,
+	{from: "internal/operator/admin", forbidden: []string{"net", "net/http", "github.com/openbao/openbao/api/v2"}, direct: true,
 		why: "only internal/operator/openbao speaks to OpenBao for a person: it alone knows how a server is verified"},
-	{from: "internal/operator/inventory", never: []string{"os", "net", "net/http", "github.com/openbao/openbao/api/v2"}, direct: true,
+	{from: "internal/operator/inventory", forbidden: []string{"os", "net", "net/http", "github.com/openbao/openbao/api/v2"}, direct: true,
 		why: "a list is a text, and only internal/operator/openbao speaks to OpenBao for a person"},
-	{from: "install", never: []string{"net", "net/http"}, direct: true,
+	{from: "install", forbidden: []string{"net", "net/http"}, direct: true,
 		why: "only install/probe speaks to the network"},
-	{from: "install/*", except: []string{"install/probe"}, never: []string{"net", "net/http", "crypto/tls"}, direct: true,
+	{from: "install/*", except: []string{"install/probe"}, forbidden: []string{"net", "net/http", "crypto/tls"}, direct: true,
 		why: "only install/probe speaks to the network"},
-	{from: "install/keypair", never: []string{"os", module + "install/", module + "internal"}, direct: true,
+	{from: "install/keypair", forbidden: []string{"os", module + "install/", module + "internal"}, direct: true,
 		why: "bytes in, a judgement out: neither disk nor TPM"},
-	{from: "install/unitfile", never: []string{"os", "net", module}, direct: true,
+	{from: "install/unitfile", forbidden: []string{"os", "net", module}, direct: true,
 		why: "the form of unit files is a matter of texts"},
-	{from: "install/record", never: installers,
+	{from: "install/record", forbidden: serviceControlPackages,
 		why: "what is written down is read by itself, and acted on elsewhere"},
-	{from: "install/fileset", never: installers,
+	{from: "install/fileset", forbidden: serviceControlPackages,
 		why: "the files of a set know neither where they are nor who reads them"},
-	{from: "install/generation", never: installers,
+	{from: "install/generation", forbidden: serviceControlPackages,
 		why: "sets on a disk know neither services nor what is to be current"},
-	{from: "install/internal/dirlink", never: installers,
+	{from: "install/internal/dirlink", forbidden: serviceControlPackages,
 		why: "link and folder are exchanged, and nobody is told"},
-	{from: "install", never: []string{module + "attest", module + "issuer", module + "internal"},
+	{from: "install", forbidden: []string{module + "attest", module + "issuer", module + "internal"},
 		allow: []string{module + "internal/util/safefs", module + "internal/util/errhint", module + "internal/util/sysquery"},
 		why:   "install takes bytes and does not care who made them"},
-	{from: "issuer", never: []string{"os", "net/http", "crypto/tls", module + "install", module + "internal/util/safefs", module + "internal/host/bao"}, direct: true,
+	{from: "issuer", forbidden: []string{"os", "net/http", "crypto/tls", module + "install", module + "internal/util/safefs", module + "internal/host/bao"}, direct: true,
 		why: "the judgement of a reply touches neither disk nor network"},
-	{from: "tss2", never: []string{"os", "net", module}, direct: true,
+	{from: "tss2", forbidden: []string{"os", "net", module}, direct: true,
 		why: "what issuer writes and install reads: bytes, and neither file nor TPM"},
-	{from: "*/*/*", never: []string{"github.com/google/go-tpm/legacy"}, direct: true,
+	{from: "*/*/*", forbidden: []string{"github.com/google/go-tpm/legacy"}, direct: true,
 		why: "the legacy API is not used"},
 }
 
 func TestImportRules(t *testing.T) {
-	all := packages(t)
+	all := listPackages(t)
 	for _, r := range rules {
 		matched := false
 		for _, p := range all {
@@ -147,7 +147,7 @@ func TestImportRules(t *testing.T) {
 				continue
 			}
 			matched = true
-			r.judge(t, p)
+			r.check(t, p)
 		}
 		if !matched && r.from != "*/*/*" {
 			t.Errorf("no package matches %s: the rule guards nothing", r.from)
@@ -155,21 +155,21 @@ func TestImportRules(t *testing.T) {
 	}
 }
 
-func (r rule) judge(t *testing.T, p pkg) {
+func (r importRule) check(t *testing.T, p listedPackage) {
 	t.Helper()
-	reached := p.Deps
+	deps := p.Deps
 	if r.direct {
-		reached = p.Imports
+		deps = p.Imports
 	}
-	for _, dep := range reached {
-		if slices.Contains(sharedByAll, strings.TrimPrefix(dep, module)) {
+	for _, dep := range deps {
+		if slices.Contains(alwaysAllowed, strings.TrimPrefix(dep, module)) {
 			continue
 		}
 		if slices.Contains(r.allow, dep) {
 			continue
 		}
-		for _, never := range r.never {
-			if dep == never || strings.HasPrefix(dep, strings.TrimSuffix(never, "/")+"/") && strings.Contains(never, "/") {
+		for _, prefix := range r.forbidden {
+			if dep == prefix || strings.HasPrefix(dep, strings.TrimSuffix(prefix, "/")+"/") && strings.Contains(prefix, "/") {
 				t.Errorf("%s must not reach %s: %s", p.ImportPath, dep, r.why)
 			}
 		}

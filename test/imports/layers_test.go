@@ -70,7 +70,7 @@ func (g group) mayImport(other group) bool {
 
 func TestImportsPointToLowerLayers(t *testing.T) {
 	unused := slices.Clone(groups)
-	for _, p := range packages(t) {
+	for _, p := range listPackages(t) {
 		from, ok := groupOf(p.ImportPath)
 		if !ok {
 			t.Errorf("%s belongs to no group", p.ImportPath)

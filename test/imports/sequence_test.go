@@ -21,7 +21,7 @@ import (
 
 // errors.Join and cmp.Or evaluate all their arguments, so a step that is written as a later
 // argument runs even if an earlier step has failed.
-func TestNoStepsInErrorArguments(t *testing.T) {
+func TestNoFallibleCallsInErrorsJoinArguments(t *testing.T) {
 	built := builtPackages(t)
 	fset := token.NewFileSet()
 	exports := exportImporter(fset, built)
@@ -34,7 +34,7 @@ func TestNoStepsInErrorArguments(t *testing.T) {
 		for _, name := range p.GoFiles {
 			files = append(files, parseFile(t, fset, filepath.Join(p.Dir, name), nil))
 		}
-		for _, step := range stepsInArguments(t, fset, exports, files) {
+		for _, step := range fallibleCallsInArguments(t, fset, exports, files) {
 			t.Errorf("%s: %s runs even if an earlier argument is an error; make it a statement", fset.Position(step.Pos()), types.ExprString(step.Fun))
 		}
 		checked++
@@ -52,7 +52,7 @@ func f(file *os.File, err error) {
 	_ = cmp.Or("not errors", os.Getenv("HOME"))
 }`
 	var found []string
-	for _, step := range stepsInArguments(t, fset, exports, []*ast.File{parseFile(t, fset, "example.go", example)}) {
+	for _, step := range fallibleCallsInArguments(t, fset, exports, []*ast.File{parseFile(t, fset, "example.go", example)}) {
 		found = append(found, types.ExprString(step.Fun))
 	}
 	if want := []string{"os.Remove", "file.Sync"}; !slices.Equal(found, want) {
@@ -60,9 +60,9 @@ func f(file *os.File, err error) {
 	}
 }
 
-// stepsInArguments returns the calls that return an error and are part of a later argument of
+// fallibleCallsInArguments returns the calls that return an error and are part of a later argument of
 // errors.Join or cmp.Or. It allows Close, which must run either way, and calls that only build an error.
-func stepsInArguments(t *testing.T, fset *token.FileSet, exports types.Importer, files []*ast.File) (steps []*ast.CallExpr) {
+func fallibleCallsInArguments(t *testing.T, fset *token.FileSet, exports types.Importer, files []*ast.File) (steps []*ast.CallExpr) {
 	t.Helper()
 	info := &types.Info{Types: map[ast.Expr]types.TypeAndValue{}}
 	if _, err := (&types.Config{Importer: exports}).Check(files[0].Name.Name, fset, files, info); err != nil {

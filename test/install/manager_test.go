@@ -14,22 +14,22 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// A manager is a package manager, and the parts of the documentation that use it.
-type manager struct {
-	name       string
-	section    string // of its installation steps
-	upgrade    int    // index of its block in the section "Upgrade"
-	newMachine func(t *testing.T) shell
+// A packageManager is a package manager, and the parts of the documentation that use it.
+type packageManager struct {
+	name         string
+	section      string // of its installation steps
+	upgradeBlock int    // index of its block in the section "Upgrade"
+	newMachine   func(t *testing.T) shell
 	// downloadForeign downloads omen-agent for the other architecture into the working directory.
 	downloadForeign string
-	damages         []damage
+	corruptions     []corruption
 }
 
-// A damage is a change to a published repository that a package manager must refuse.
-type damage struct{ name, script, reason string }
+// A corruption is a change to a published repository that a package manager must refuse.
+type corruption struct{ name, script, reason string }
 
-// flip changes bytes in the middle of files and keeps their size.
-func flip(pattern string) string {
+// corruptFiles changes bytes in the middle of files and keeps their size.
+func corruptFiles(pattern string) string {
 	return "for file in " + pattern + `; do printf changed | dd of="$file" bs=1 seek=200 conv=notrunc status=none; done`
 }
 
@@ -38,28 +38,28 @@ trap 'gpgconf --kill all; rm -rf "$GNUPGHOME"' EXIT
 gpg --batch --passphrase '' --quick-generate-key other@example.test rsa2048 sign never
 gpg --armor --export >omen.asc`
 
-func managers() []manager {
+func packageManagers() []packageManager {
 	debArch, rpmArch := "arm64", "aarch64"
 	if runtime.GOARCH == "arm64" {
 		debArch, rpmArch = "amd64", "x86_64"
 	}
-	return []manager{{
-		name: "apt", section: "Install with apt", upgrade: 0, newMachine: newAPTMachine,
+	return []packageManager{{
+		name: "apt", section: "Install with apt", upgradeBlock: 0, newMachine: newAPTMachine,
 		downloadForeign: "dpkg --add-architecture " + debArch + "; apt-get update; apt-get download omen-agent:" + debArch + "; ls omen-agent_*_" + debArch + ".deb",
-		damages: []damage{
+		corruptions: []corruption{
 			{"release", "sed -i 's/^Label: Omen/Label: Evil/' apt/InRelease", "BADSIG"},
-			{"index", "sed -i 's/^Section: admin/Section: other/' apt/Packages; " + flip("apt/Packages.gz"), "Hash Sum mismatch"},
-			{"package", flip("apt/omen-agent_*.deb"), "Hash Sum mismatch"},
+			{"index", "sed -i 's/^Section: admin/Section: other/' apt/Packages; " + corruptFiles("apt/Packages.gz"), "Hash Sum mismatch"},
+			{"package", corruptFiles("apt/omen-agent_*.deb"), "Hash Sum mismatch"},
 			{"unsigned", "rm apt/InRelease", "is not signed"},
 			{"key", replaceKey, "NO_PUBKEY"},
 		},
 	}, {
-		name: "dnf", section: "Install with dnf", upgrade: 1, newMachine: newDNFMachine,
+		name: "dnf", section: "Install with dnf", upgradeBlock: 1, newMachine: newDNFMachine,
 		downloadForeign: "dnf install -y --forcearch " + rpmArch + " --downloadonly --destdir . omen-agent." + rpmArch + "; ls omen-agent-*." + rpmArch + ".rpm",
-		damages: []damage{
+		corruptions: []corruption{
 			{"repomd", "sed -i 's/<revision>/<revision>1/' rpm/repodata/repomd.xml", "Bad GPG signature"},
-			{"index", flip("rpm/repodata/*-primary.xml.gz"), "checksum doesn't match"},
-			{"package", flip("rpm/omen-agent-*.rpm"), "checksum doesn't match"},
+			{"index", corruptFiles("rpm/repodata/*-primary.xml.gz"), "checksum doesn't match"},
+			{"package", corruptFiles("rpm/omen-agent-*.rpm"), "checksum doesn't match"},
 			{"unsigned", "rm rpm/repodata/repomd.xml.asc", "GPG signature is not available"},
 			{"key", replaceKey, "Bad GPG signature"},
 		},
@@ -67,22 +67,22 @@ func managers() []manager {
 }
 
 // addRepository returns the documented commands that add the repository in a directory of the server.
-func (m manager) addRepository(p *publisher, dir string) string {
+func (m packageManager) addRepository(p *publisher, dir string) string {
 	blocks := p.docs[m.section]
 	return strings.Replace(p.adapt(blocks[0]+blocks[1], firstVersion), "/current", "/"+dir, 1)
 }
 
-func (m manager) installAgent(p *publisher) string  { return p.docs[m.section][2] }
-func (m manager) installServer(p *publisher) string { return p.docs[m.section][3] }
-func (m manager) upgradeAll(p *publisher) string    { return p.docs["Upgrade"][m.upgrade] }
+func (m packageManager) installAgent(p *publisher) string  { return p.docs[m.section][2] }
+func (m packageManager) installServer(p *publisher) string { return p.docs[m.section][3] }
+func (m packageManager) upgradeAll(p *publisher) string    { return p.docs["Upgrade"][m.upgradeBlock] }
 
 // newAPTMachine returns a minimal Debian system that excludes /usr/share/doc and has no package sources.
 func newAPTMachine(t *testing.T) shell {
 	t.Helper()
 	root := debian.Root(t.TempDir() + "/root")
-	must.OK(t, root.Unpack(t.Context(), checkout, "debian-web.tar"))
-	machine := isolated(`mount --rbind /dev "$dir/dev"; mount -t proc proc "$dir/proc"; exec chroot "$dir" "$@"`, string(root))
-	machine.must(t, "rm -f /etc/apt/sources.list /etc/apt/sources.list.d/*")
+	must.OK(t, root.Unpack(t.Context(), repoRoot, "debian-web.tar"))
+	machine := isolatedShell(`mount --rbind /dev "$dir/dev"; mount -t proc proc "$dir/proc"; exec chroot "$dir" "$@"`, string(root))
+	machine.mustRun(t, "rm -f /etc/apt/sources.list /etc/apt/sources.list.d/*")
 	return machine
 }
 
@@ -109,9 +109,9 @@ func newDNFMachine(t *testing.T) shell {
 	}
 	dir := t.TempDir()
 	// An overlay cannot keep its changes on another overlay, which the temporary directory may be.
-	shellIn(dir).must(t, `mount -t tmpfs none "$PWD"`)
+	shellIn(dir).mustRun(t, `mount -t tmpfs none "$PWD"`)
 	t.Cleanup(func() { must.OK(t, exec.Command("umount", dir).Run()) })
-	machine := isolated(enterOverlay, dir)
-	machine.must(t, prepareDNF)
+	machine := isolatedShell(enterOverlay, dir)
+	machine.mustRun(t, prepareDNF)
 	return machine
 }

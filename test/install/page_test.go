@@ -14,18 +14,18 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// checkout is the root of the source tree, relative to this package.
-const checkout = "../.."
+// repoRoot is the root of the source tree, relative to this package.
+const repoRoot = "../.."
 
-// instructions are the shell blocks of the documentation, by section.
-type instructions map[string][]string
+// docBlocks are the shell blocks of the documentation, by section.
+type docBlocks map[string][]string
 
-// readInstructions fails unless the pages have exactly the blocks that the tests run.
-func readInstructions(t *testing.T) instructions {
+// readDocBlocks fails unless the pages have exactly the blocks that the tests run.
+func readDocBlocks(t *testing.T) docBlocks {
 	t.Helper()
-	docs := instructions{}
+	docs := docBlocks{}
 	for _, name := range []string{"install.md", "verify.md"} {
-		text, err := os.ReadFile(filepath.Join(checkout, "docs", name))
+		text, err := os.ReadFile(filepath.Join(repoRoot, "docs", name))
 		must.OK(t, err)
 		for _, block := range mdtest.Blocks(string(text)) {
 			docs[block.Section] = append(docs[block.Section], block.Text)
@@ -48,4 +48,4 @@ func readInstructions(t *testing.T) instructions {
 }
 
 // script returns all blocks of a section as one script.
-func (docs instructions) script(section string) string { return strings.Join(docs[section], "") }
+func (docs docBlocks) script(section string) string { return strings.Join(docs[section], "") }

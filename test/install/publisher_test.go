@@ -24,7 +24,7 @@ const (
 // A publisher builds signed releases from a copy of the source tree and serves them on loopback.
 type publisher struct {
 	shell
-	docs        instructions
+	docs        docBlocks
 	home        string // stands for $HOME in the pages
 	source      string // a git repository
 	www         string // stands for /var/www/omen
@@ -42,16 +42,16 @@ printf '%s\n' batch "pinentry-mode loopback" "passphrase-file $HOME/omen-signing
 
 func newPublisher(t *testing.T) *publisher {
 	t.Helper()
-	p := &publisher{docs: readInstructions(t), home: t.TempDir(), source: t.TempDir(), www: t.TempDir()}
+	p := &publisher{docs: readDocBlocks(t), home: t.TempDir(), source: t.TempDir(), www: t.TempDir()}
 	server := httptest.NewServer(http.FileServer(http.Dir(p.www)))
 	t.Cleanup(server.Close)
 	p.url = server.URL
 
-	shellIn(checkout, "SOURCE="+p.source).must(t, copySource)
+	shellIn(repoRoot, "SOURCE="+p.source).mustRun(t, copySource)
 	p.shell = shellIn(p.source, "GNUPGHOME="+filepath.Join(p.home, "gnupg"))
-	p.must(t, "git init -q && git add -A")
-	p.must(t, p.adapt(configureGPG+"trap 'gpgconf --kill all' EXIT\n"+p.docs.script("Create a signing key"), firstVersion))
-	p.fingerprint = strings.TrimSpace(p.must(t, `gpg --list-keys --with-colons | awk -F: '$1 == "fpr" { print $10 }'`))
+	p.mustRun(t, "git init -q && git add -A")
+	p.mustRun(t, p.adapt(configureGPG+"trap 'gpgconf --kill all' EXIT\n"+p.docs.script("Create a signing key"), firstVersion))
+	p.fingerprint = strings.TrimSpace(p.mustRun(t, `gpg --list-keys --with-colons | awk -F: '$1 == "fpr" { print $10 }'`))
 	return p
 }
 
@@ -68,9 +68,9 @@ func (p *publisher) adapt(script, version string) string {
 // release commits, builds and publishes a version.
 func (p *publisher) release(t *testing.T, version string) {
 	t.Helper()
-	p.must(t, "git -c user.name=Test -c user.email=test@example.test commit -q --allow-empty -m "+version)
-	p.must(t, p.adapt(p.docs.script("Build the repository"), version))
-	p.must(t, p.adapt(p.docs.script("Publish the repository"), version))
+	p.mustRun(t, "git -c user.name=Test -c user.email=test@example.test commit -q --allow-empty -m "+version)
+	p.mustRun(t, p.adapt(p.docs.script("Build the repository"), version))
+	p.mustRun(t, p.adapt(p.docs.script("Publish the repository"), version))
 }
 
 // copyFirstRelease publishes a copy of the first release under a name, and returns its directory.

@@ -21,8 +21,8 @@ func (s shell) run(t *testing.T, script string) (string, error) {
 	return string(output), err
 }
 
-// must runs a script that has to succeed and to print each of want.
-func (s shell) must(t *testing.T, script string, want ...string) string {
+// mustRun runs a script that has to succeed and to print each of want.
+func (s shell) mustRun(t *testing.T, script string, want ...string) string {
 	t.Helper()
 	output, err := s.run(t, script)
 	if err != nil {
@@ -50,9 +50,9 @@ func shellIn(dir string, environment ...string) shell {
 	return slices.Concat(shell{"env", "--chdir", dir}, environment, shell{"bash", "-ec"})
 }
 
-// isolated returns a shell that runs setup in a new mount namespace. The setup script gets dir as
+// isolatedShell returns a shell that runs setup in a new mount namespace. The setup script gets dir as
 // $dir, and must end by running "$@".
-func isolated(setup, dir string) shell {
+func isolatedShell(setup, dir string) shell {
 	return shell{
 		"env", "--ignore-environment", "PATH=/usr/sbin:/usr/bin:/sbin:/bin", "HOME=/root", "LANG=C.UTF-8", "DEBIAN_FRONTEND=noninteractive", "dir=" + dir,
 		"unshare", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc", "sh", "-ec", setup, "sh", "bash", "-ec",

@@ -26,14 +26,14 @@ func (p *publisher) testSignatures(t *testing.T) {
 	reviewer := func(published string) shell {
 		return shellIn(published, "PUBLISHED="+published, "GNUPGHOME="+t.TempDir())
 	}
-	reviewer(p.download(t)).must(t, script, p.fingerprint, "_amd64.deb: OK", "openbao-plugin-auth-tpm_linux_amd64: OK")
+	reviewer(p.download(t)).mustRun(t, script, p.fingerprint, "_amd64.deb: OK", "openbao-plugin-auth-tpm_linux_amd64: OK")
 	for pattern, reason := range map[string]string{
 		"checksums-*.txt":                     "BAD signature",
 		"package-checksums-*.txt":             "BAD signature",
 		"openbao-plugin-auth-tpm_linux_amd64": "FAILED",
 	} {
 		damaged := reviewer(p.download(t))
-		damaged.must(t, flip(pattern))
+		damaged.mustRun(t, corruptFiles(pattern))
 		damaged.mustFail(t, script, reason)
 	}
 }
@@ -44,15 +44,15 @@ func (p *publisher) testReproduce(t *testing.T) {
 	rebuild, compareFiles, compareRPMs := p.adapt(blocks[0], firstVersion), blocks[1], p.adapt(blocks[2], firstVersion)
 	environment := []string{
 		"PUBLISHED=" + p.download(t), "SOURCE=" + p.source, "TZ=Pacific/Kiritimati",
-		"COMMIT=" + strings.TrimSpace(p.must(t, "git rev-parse HEAD")),
+		"COMMIT=" + strings.TrimSpace(p.mustRun(t, "git rev-parse HEAD")),
 	}
-	shellIn(p.home, environment...).must(t, "umask 077\n"+rebuild)
+	shellIn(p.home, environment...).mustRun(t, "umask 077\n"+rebuild)
 	reviewer := shellIn(filepath.Join(p.home, "omen-rebuild"), environment...)
-	reviewer.must(t, compareFiles)
-	reviewer.must(t, compareRPMs, "identical")
+	reviewer.mustRun(t, compareFiles)
+	reviewer.mustRun(t, compareRPMs, "identical")
 
-	reviewer.must(t, flip(`"$PUBLISHED"/omen_*.deb`))
+	reviewer.mustRun(t, corruptFiles(`"$PUBLISHED"/omen_*.deb`))
 	reviewer.mustFail(t, compareFiles, "differ")
-	reviewer.must(t, `cd "$PUBLISHED"; cp omen-agent-*.x86_64.rpm omen-0*.x86_64.rpm`)
+	reviewer.mustRun(t, `cd "$PUBLISHED"; cp omen-agent-*.x86_64.rpm omen-0*.x86_64.rpm`)
 	reviewer.mustFail(t, compareRPMs, "< omen-agent")
 }

@@ -16,58 +16,58 @@ import (
 	"funlab.casa/omen/internal/testutil/fleettest"
 )
 
-// beginAsV02 leaves what the first run of omen ca replace v0.2 left, with root as the successor.
-func beginAsV02(t *testing.T, f *fleettest.Fleet, root any) {
+// beginV02Rotation leaves what the first run of omen ca replace v0.2 left, with root as the successor.
+func beginV02Rotation(t *testing.T, f *fleettest.Fleet, root any) {
 	t.Helper()
 	announceUnmarked(f, root)
-	publishRoots(t, f, typed(t, "ca --pem").out+fmt.Sprint(root)+"\n")
+	publishRoots(t, f, runOmenLogged(t, "ca --pem").stdout+fmt.Sprint(root)+"\n")
 }
 
 func TestPlantedRootOfV02IsReported(t *testing.T) {
-	f := initialized(t, "")
+	f := newInitializedFleet(t, "")
 	f.Mount("pki_lab")
-	beginAsV02(t, f, plantRoot(t, f, "pki_lab"))
-	const where = `the key of the (new )?root "Omen Root CA 2" .* is in pki_lab; omen creates it in pki_root`
-	typed(t, "ca").ends(0, "key in pki_lab")
-	refused, audit := typed(t, "ca replace -y"), typed(t, "audit")
-	refused.ends(1, where)
-	audit.ends(10, where)
-	if command := refused.command("omen init"); command != audit.command("omen init") {
+	beginV02Rotation(t, f, plantRoot(t, f, "pki_lab"))
+	const wantLocation = `the key of the (new )?root "Omen Root CA 2" .* is in pki_lab; omen creates it in pki_root`
+	runOmenLogged(t, "ca").expect(0, "key in pki_lab")
+	refused, audit := runOmenLogged(t, "ca replace -y"), runOmenLogged(t, "audit")
+	refused.expect(1, wantLocation)
+	audit.expect(10, wantLocation)
+	if command := refused.findCommand("omen init"); command != audit.findCommand("omen init") {
 		t.Errorf("omen audit does not suggest %s", command)
 	}
-	refused.follow("omen init", "NAME", "new").ends(0, "new signs their certificates")
-	typed(t, "audit").ends(0)
+	refused.runHint("omen init", "NAME", "new").expect(0, "new signs their certificates")
+	runOmenLogged(t, "audit").expect(0)
 }
 
 // A host that is upgraded in the middle of a replacement ignores the unmarked cross certificate.
-func TestReplacementBegunByV02IsMarked(t *testing.T) {
-	f := initialized(t, "")
+func TestRotationBegunByV02GetsMarkedCrossCertificate(t *testing.T) {
+	f := newInitializedFleet(t, "")
 	f.Enrol("web", "nginx", "web.example.test").LogIn()
-	old := roots(t)
+	old := rootFingerprints(t)
 	next := f.Write("pki_root/root/rotate/internal", map[string]any{
 		"common_name": "Omen Root CA 2", "key_type": "ec", "ttl": "80000h", "ext_key_usage": "ServerAuth,ClientAuth",
 	})
-	beginAsV02(t, f, next["certificate"])
-	tells(f, "web", old, nil)
-	typed(t, "ca replace -y --without web").ends(10, `create "Omen Intermediate CA 2"`)
-	typed(t, "ca replace -y --without web").ends(10, `issue from "Omen Intermediate CA 2"`)
-	if found := successorsOf(t); len(found) > 0 {
+	beginV02Rotation(t, f, next["certificate"])
+	reportRoots(f, "web", old, nil)
+	runOmenLogged(t, "ca replace -y --without web").expect(10, `create "Omen Intermediate CA 2"`)
+	runOmenLogged(t, "ca replace -y --without web").expect(10, `issue from "Omen Intermediate CA 2"`)
+	if found := acceptedSuccessors(t); len(found) > 0 {
 		t.Fatal("hosts accept an unmarked cross certificate")
 	}
 
-	typed(t, "ca replace -y").ends(10, `have "Omen Root CA" sign "Omen Root CA 2" in pki_root \(SHA-256 `+roots(t)[1], "0 of 1 hosts")
-	if found := successorsOf(t); len(found) != 1 {
+	runOmenLogged(t, "ca replace -y").expect(10, `have "Omen Root CA" sign "Omen Root CA 2" in pki_root \(SHA-256 `+rootFingerprints(t)[1], "0 of 1 hosts")
+	if found := acceptedSuccessors(t); len(found) != 1 {
 		t.Fatalf("hosts find %d successors", len(found))
 	}
-	tells(f, "web", roots(t), nil)
-	typed(t, "ca replace -y").ends(0, "The CAs are replaced")
+	reportRoots(f, "web", rootFingerprints(t), nil)
+	runOmenLogged(t, "ca replace -y").expect(0, "The CAs are replaced")
 	if issuers := f.List("pki_int/issuers"); len(issuers) != 2 {
 		t.Errorf("pki_int has %d issuers, want the new root and the new intermediate", len(issuers))
 	}
 }
 
-// withDefaultCA makes a fleet whose root and intermediate have OpenBao's defaults. It returns the output of omen init.
-func withDefaultCA(t *testing.T, rootMount string) *answer {
+// initWithDefaultCA makes a fleet whose root and intermediate have OpenBao's defaults. It returns the output of omen init.
+func initWithDefaultCA(t *testing.T, rootMount string) *result {
 	t.Helper()
 	f := server.New(t)
 	f.Delete("sys/mounts/" + fleettest.PKI)
@@ -77,35 +77,35 @@ func withDefaultCA(t *testing.T, rootMount string) *answer {
 	f.Write(rootMount+"/root/generate/internal", map[string]any{"common_name": "Root", "key_type": "ec", "ttl": "87600h"})
 	csr := f.Write("pki_int/intermediate/generate/internal", map[string]any{"common_name": "CA", "key_type": "ec"})["csr"]
 	signed := f.Write(rootMount+"/root/sign-intermediate", map[string]any{"csr": csr, "common_name": "CA", "ttl": "43800h"})["certificate"]
-	id := f.Write("pki_int/intermediate/set-signed", map[string]any{"certificate": signed})["imported_issuers"].([]any)[0]
-	f.Write("pki_int/config/issuers", map[string]any{"default": id})
+	issuerID := f.Write("pki_int/intermediate/set-signed", map[string]any{"certificate": signed})["imported_issuers"].([]any)[0]
+	f.Write("pki_int/config/issuers", map[string]any{"default": issuerID})
 	f.Enrol("web", "nginx", "web.example.test")
-	typed(t, "audit").ends(10, unlimitedWarning, "sign a new intermediate with max_path_length=0")
-	return typed(t, "init --yes --pki pki_int --address "+os.Getenv("BAO_ADDR"))
+	runOmenLogged(t, "audit").expect(10, unlimitedWarning, "sign a new intermediate with max_path_length=0")
+	return runOmenLogged(t, "init --yes --pki pki_int --address "+os.Getenv("BAO_ADDR"))
 }
 
 const unlimitedWarning = `the intermediate "CA" has no stricter path length limit than its root.* a token for pki_int can change the roots`
 
 func TestUnlimitedIntermediateIsExplained(t *testing.T) {
-	initial := withDefaultCA(t, "pki_root")
-	initial.ends(0, unlimitedWarning, "upgrade omen-agent on every host")
-	audit := typed(t, "audit")
-	audit.ends(10, unlimitedWarning)
-	audit.follow("omen ca replace").ends(10, unlimitedWarning, `create "CA 2" below it`)
-	initial.follow("omen ca replace").ends(10, `issue from "CA 2"`)
-	typed(t, "ca replace -y").ends(0, "The CAs are replaced")
-	typed(t, "audit").ends(0, "nothing found")
+	initResult := initWithDefaultCA(t, "pki_root")
+	initResult.expect(0, unlimitedWarning, "upgrade omen-agent on every host")
+	audit := runOmenLogged(t, "audit")
+	audit.expect(10, unlimitedWarning)
+	audit.runHint("omen ca replace").expect(10, unlimitedWarning, `create "CA 2" below it`)
+	initResult.runHint("omen ca replace").expect(10, `issue from "CA 2"`)
+	runOmenLogged(t, "ca replace -y").expect(0, "The CAs are replaced")
+	runOmenLogged(t, "audit").expect(0, "nothing found")
 }
 
-func TestNewRootLeavesIssuingMount(t *testing.T) {
-	withDefaultCA(t, fleettest.PKI).ends(0)
-	audit := typed(t, "audit")
-	audit.ends(10, `the key of the root "Root" is in the issuing mount`)
-	_, audit.out, _ = strings.Cut(audit.out, "is in the issuing mount")
-	audit.follow("omen ca replace").ends(10, "create the mount pki_root", `create the root "Root 2" in pki_root`)
-	typed(t, "ca replace -y").ends(10)
-	typed(t, "ca replace -y").ends(0, "The CAs are replaced")
-	typed(t, "audit").ends(0, "nothing found")
+func TestNewRootMovesOutOfIssuingMount(t *testing.T) {
+	initWithDefaultCA(t, fleettest.PKI).expect(0)
+	audit := runOmenLogged(t, "audit")
+	audit.expect(10, `the key of the root "Root" is in the issuing mount`)
+	_, audit.stdout, _ = strings.Cut(audit.stdout, "is in the issuing mount")
+	audit.runHint("omen ca replace").expect(10, "create the mount pki_root", `create the root "Root 2" in pki_root`)
+	runOmenLogged(t, "ca replace -y").expect(10)
+	runOmenLogged(t, "ca replace -y").expect(0, "The CAs are replaced")
+	runOmenLogged(t, "audit").expect(0, "nothing found")
 }
 
 func TestNewRootsAreLimitedToTLS(t *testing.T) {
@@ -118,24 +118,24 @@ func TestNewRootsAreLimitedToTLS(t *testing.T) {
 		}
 	}
 	t.Run("omen init and its successor", func(t *testing.T) {
-		initialized(t, "")
+		newInitializedFleet(t, "")
 		wantUsages(t, tls)
-		typed(t, "ca replace -y").ends(10)
+		runOmenLogged(t, "ca replace -y").expect(10)
 		wantUsages(t, tls)
-		if usages := successorsOf(t)[0].Cross.ExtKeyUsage; len(usages) > 0 {
+		if usages := acceptedSuccessors(t)[0].Cross.ExtKeyUsage; len(usages) > 0 {
 			t.Errorf("the cross certificate has the usages %v, which Erlang 27.2 rejects", usages)
 		}
 	})
 	t.Run("successor of an unlimited root", func(t *testing.T) {
 		server.New(t).Ready()
-		typed(t, "ca replace -y").ends(10)
+		runOmenLogged(t, "ca replace -y").expect(10)
 		wantUsages(t, tls)
 	})
 	t.Run("mount that signs code", func(t *testing.T) {
 		f := server.New(t)
 		f.Ready()
 		f.PKIRole(fleettest.PKI, "releases", []string{"example.test"}, map[string]any{"code_signing_flag": true})
-		typed(t, "ca replace -y").ends(10, "not limited to TLS, because pki_int/roles/releases issues")
+		runOmenLogged(t, "ca replace -y").expect(10, "not limited to TLS, because pki_int/roles/releases issues")
 		wantUsages(t, nil)
 	})
 }

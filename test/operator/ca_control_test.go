@@ -19,15 +19,15 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-func certificateOf(t *testing.T, text any) *x509.Certificate {
+func parseCertificate(t *testing.T, text any) *x509.Certificate {
 	t.Helper()
 	certs, err := pemutil.Certificates([]byte(fmt.Sprint(text)))
 	must.OK(t, err)
 	return certs[0]
 }
 
-// successorsOf returns the roots that a host accepts if it pins the first root of the join document.
-func successorsOf(t *testing.T) []issuer.Succession {
+// acceptedSuccessors returns the roots that a host accepts if it pins the first root of the join document.
+func acceptedSuccessors(t *testing.T) []issuer.Succession {
 	t.Helper()
 	bao := openbao.Open(t.Context())
 	return issuer.Successors(bao.Chain(fleettest.PKI, "default")[1:], bao.Fleet().PKI.Roots()[:1], time.Now())
@@ -37,7 +37,7 @@ func successorsOf(t *testing.T) []issuer.Succession {
 func plantRoot(t *testing.T, f *fleettest.Fleet, mount string) any {
 	t.Helper()
 	return f.Write(mount+"/issuers/generate/root/exported", map[string]any{
-		"issuer_name": "after-" + roots(t)[0], "common_name": "Omen Root CA 2", "key_type": "ec", "ttl": "80000h",
+		"issuer_name": "after-" + rootFingerprints(t)[0], "common_name": "Omen Root CA 2", "key_type": "ec", "ttl": "80000h",
 	})["certificate"]
 }
 
@@ -60,46 +60,46 @@ func publishRoots(t *testing.T, f *fleettest.Fleet, pem string) {
 }
 
 func TestReplaceIgnoresPlantedRoots(t *testing.T) {
-	f := initialized(t, "")
+	f := newInitializedFleet(t, "")
 	f.Mount("pki_lab")
 	var planted []*x509.Certificate
 	for _, mount := range []string{"pki_lab", fleettest.PKI, "pki_root"} {
-		planted = append(planted, certificateOf(t, plantRoot(t, f, mount)))
+		planted = append(planted, parseCertificate(t, plantRoot(t, f, mount)))
 	}
-	first := typed(t, "ca replace -y")
-	first.ends(10, `create the root "Omen Root CA 2" in pki_root`, `pki_root already has a root "Omen Root CA 2", which omen has not recorded`)
-	if found := successorsOf(t); len(found) != 1 || slices.ContainsFunc(planted, found[0].New.Equal) {
+	first := runOmenLogged(t, "ca replace -y")
+	first.expect(10, `create the root "Omen Root CA 2" in pki_root`, `pki_root already has a root "Omen Root CA 2", which omen has not recorded`)
+	if found := acceptedSuccessors(t); len(found) != 1 || slices.ContainsFunc(planted, found[0].New.Equal) {
 		t.Fatalf("hosts accept %d successors, or a planted one", len(found))
 	}
-	first.follow("bao delete").ends(0)
-	typed(t, "ca replace -y").ends(10)
-	typed(t, "ca replace -y").ends(0, "The CAs are replaced")
-	if slices.ContainsFunc(planted, certificateOf(t, typed(t, "ca --pem").out).Equal) {
+	first.runHint("bao delete").expect(0)
+	runOmenLogged(t, "ca replace -y").expect(10)
+	runOmenLogged(t, "ca replace -y").expect(0, "The CAs are replaced")
+	if slices.ContainsFunc(planted, parseCertificate(t, runOmenLogged(t, "ca --pem").stdout).Equal) {
 		t.Error("a planted root is the fleet's root")
 	}
 }
 
 func TestAnnouncedRootStaysUnknown(t *testing.T) {
-	f := initialized(t, "")
-	own := typed(t, "ca --pem").out
-	other := f.Write("pki_root/root/rotate/internal", map[string]any{"common_name": "Other", "key_type": "ec", "ttl": "80000h"})["certificate"]
-	sum := report.Digest(certificateOf(t, other).Raw)
-	announceUnmarked(f, other)
+	f := newInitializedFleet(t, "")
+	ownRoot := runOmenLogged(t, "ca --pem").stdout
+	otherRoot := f.Write("pki_root/root/rotate/internal", map[string]any{"common_name": "Other", "key_type": "ec", "ttl": "80000h"})["certificate"]
+	sum := report.Digest(parseCertificate(t, otherRoot).Raw)
+	announceUnmarked(f, otherRoot)
 	f.Patch("pki_root/issuer/default", map[string]any{"issuer_name": "after-" + sum})
-	typed(t, "ca").ends(10, "pki_int announces an UNKNOWN root "+sum)
+	runOmenLogged(t, "ca").expect(10, "pki_int announces an UNKNOWN root "+sum)
 
-	publishRoots(t, f, fmt.Sprint(other)) // a root that the fleet has had, and may have retired because it was stolen
-	publishRoots(t, f, own)
-	typed(t, "ca").ends(10, "pki_int announces an UNKNOWN root "+sum)
+	publishRoots(t, f, fmt.Sprint(otherRoot)) // a root that the fleet has had, and may have retired because it was stolen
+	publishRoots(t, f, ownRoot)
+	runOmenLogged(t, "ca").expect(10, "pki_int announces an UNKNOWN root "+sum)
 }
 
 func TestDomainCaveatsPrecedeConfirmation(t *testing.T) {
 	f := server.New(t)
 	f.Delete("sys/mounts/" + fleettest.PKI)
-	line := "init --domain example.test --address " + os.Getenv("BAO_ADDR")
+	command := "init --domain example.test --address " + os.Getenv("BAO_ADDR")
 	caveats := []string{"Mbed TLS cannot load", "Java and Erlang ignore"}
 	const unconfirmed = 2
-	typed(t, line).ends(unconfirmed, caveats...)
-	typed(t, line+" --yes").ends(0)
-	typed(t, "ca replace").ends(unconfirmed, append(caveats, "Erlang clients.* between the second and the third run")...)
+	runOmenLogged(t, command).expect(unconfirmed, caveats...)
+	runOmenLogged(t, command+" --yes").expect(0)
+	runOmenLogged(t, "ca replace").expect(unconfirmed, append(caveats, "Erlang clients.* between the second and the third run")...)
 }

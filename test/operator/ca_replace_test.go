@@ -13,8 +13,8 @@ import (
 	"funlab.casa/omen/internal/testutil/fleettest"
 )
 
-// isReplaced wants the CAs of one generation alone, one key in each mount, and nothing to do for omen init.
-func isReplaced(t *testing.T, f *fleettest.Fleet, generation int) {
+// wantRotationComplete wants the CAs of one generation alone, one key in each mount, and nothing to do for omen init.
+func wantRotationComplete(t *testing.T, f *fleettest.Fleet, generation int) {
 	t.Helper()
 	bao := openbao.Connect(t.Context())
 	for mount, want := range map[string][]string{
@@ -22,9 +22,9 @@ func isReplaced(t *testing.T, f *fleettest.Fleet, generation int) {
 	} {
 		var names []string
 		for _, ca := range bao.CAs(mount) {
-			c := ca.Certificate()
-			if names = append(names, c.Subject.CommonName); ca.Default != (c.Subject.CommonName == want[0]+fmt.Sprint(" ", generation)) || time.Until(c.NotAfter) < 1800*24*time.Hour {
-				t.Errorf("%s: %s ends %s; default: %t", mount, c.Subject, c.NotAfter, ca.Default)
+			cert := ca.Certificate()
+			if names = append(names, cert.Subject.CommonName); ca.Default != (cert.Subject.CommonName == want[0]+fmt.Sprint(" ", generation)) || time.Until(cert.NotAfter) < 1800*24*time.Hour {
+				t.Errorf("%s: %s ends %s; default: %t", mount, cert.Subject, cert.NotAfter, ca.Default)
 			}
 		}
 		for i := range want {
@@ -35,48 +35,48 @@ func isReplaced(t *testing.T, f *fleettest.Fleet, generation int) {
 			t.Errorf("%s has %d keys and the CAs %q", mount, keys, names)
 		}
 	}
-	if chain := bao.Chain(fleettest.PKI, "default"); len(slices.CompactFunc(chain, (*x509.Certificate).Equal)) != 2 || len(roots(t)) != 2 {
-		t.Errorf("the chain has %d certificates, and the fleet the roots %q", len(chain), roots(t))
+	if chain := bao.Chain(fleettest.PKI, "default"); len(slices.CompactFunc(chain, (*x509.Certificate).Equal)) != 2 || len(rootFingerprints(t)) != 2 {
+		t.Errorf("the chain has %d certificates, and the fleet the roots %q", len(chain), rootFingerprints(t))
 	}
-	if left := typed(t, "init --commands"); left.out != "" {
-		t.Errorf("omen init has to do:\n%s", left.out)
+	if plan := runOmenLogged(t, "init --commands"); plan.stdout != "" {
+		t.Errorf("omen init has to do:\n%s", plan.stdout)
 	}
 }
 
 // An operator with the printed policy replaces the CAs, and limits the new root.
 func TestReplaceCA(t *testing.T) {
-	f := initialized(t, "")
+	f := newInitializedFleet(t, "")
 	web, db := f.Enrol("web", "nginx", "web.example.test"), f.Enrol("db", "nginx", "db.other.test")
 	f.Enrol("later", "nginx", "later.example.test")
 	web.Renew(fleettest.PKI, "web.nginx", "web.example.test")
 	db.LogIn()
-	old := roots(t)
-	tells(f, "web", old, nil)
-	restore := asOperator(t, f)
+	old := rootFingerprints(t)
+	reportRoots(f, "web", old, nil)
+	restore := useOperatorToken(t, f)
 
-	typed(t, "ca replace --domain example.test -y").ends(1, "pki_int/roles/db.nginx signs db.other.test, but the new root is for only example.test, localhost")
-	typed(t, "ca replace --without nobody -y").ends(1, "there is no host nobody")
-	typed(t, "ca replace --domain example.test --domain other.test -y").ends(10, `create the root "Omen Root CA 2" in pki_root, for only example.test, other.test, localhost`,
+	runOmenLogged(t, "ca replace --domain example.test -y").expect(1, "pki_int/roles/db.nginx signs db.other.test, but the new root is for only example.test, localhost")
+	runOmenLogged(t, "ca replace --without nobody -y").expect(1, "there is no host nobody")
+	runOmenLogged(t, "ca replace --domain example.test --domain other.test -y").expect(10, `create the root "Omen Root CA 2" in pki_root, for only example.test, other.test, localhost`,
 		"0 of 2 hosts", `db +seen \S+ ago +its omen-agent reports no roots: upgrade it`, "web .* omen-agent renew")
-	typed(t, "ca replace --domain example.test").ends(1, `"Omen Root CA 2" exists already and is for only example.test, other.test, localhost`)
-	typed(t, "ca").ends(0, "Omen Root CA 2 .* the successor", "Omen Intermediate CA 2 .* will issue")
-	both := roots(t)
-	tells(f, "web", both[:3], nil) // but for the new root of Keylime's clients
-	typed(t, "ca replace --without db").ends(10, "0 of 1 hosts")
-	tells(f, "web", both, old[:1])
-	typed(t, "ca replace --without db").ends(10, "0 of 1 hosts")
-	tells(f, "web", both, nil)
-	waiting := typed(t, "ca replace")
-	waiting.ends(10, "1 of 2 hosts")
+	runOmenLogged(t, "ca replace --domain example.test").expect(1, `"Omen Root CA 2" exists already and is for only example.test, other.test, localhost`)
+	runOmenLogged(t, "ca").expect(0, "Omen Root CA 2 .* the successor", "Omen Intermediate CA 2 .* will issue")
+	oldAndNew := rootFingerprints(t)
+	reportRoots(f, "web", oldAndNew[:3], nil) // but for the new root of Keylime's clients
+	runOmenLogged(t, "ca replace --without db").expect(10, "0 of 1 hosts")
+	reportRoots(f, "web", oldAndNew, old[:1])
+	runOmenLogged(t, "ca replace --without db").expect(10, "0 of 1 hosts")
+	reportRoots(f, "web", oldAndNew, nil)
+	waiting := runOmenLogged(t, "ca replace")
+	waiting.expect(10, "1 of 2 hosts")
 
-	switched := waiting.follow("omen ca replace --without", "HOST", "db")
-	switched.ends(10, `(?s)issue from "pki_keylime_clients root 2".*issue from "Omen Intermediate CA 2".*the default of pki_root`, "in force: 1", "is for web.example.test")
+	switched := waiting.runHint("omen ca replace --without", "HOST", "db")
+	switched.expect(10, `(?s)issue from "pki_keylime_clients root 2".*issue from "Omen Intermediate CA 2".*the default of pki_root`, "in force: 1", "is for web.example.test")
 	web.Renew(fleettest.PKI, "web.nginx", "web.example.test")
-	switched.follow("bao write").ends(0)
-	typed(t, "ca replace -y").ends(10, "1 of 2 hosts")
-	typed(t, "ca replace --without db -y").ends(0, `"Omen Root CA" in pki_root, "Omen Intermediate CA" in pki_int`, "has to join again. Not waited for: db", "The CAs are replaced")
-	typed(t, "ca").ends(0, "web still trusts an earlier root "+old[0])
-	typed(t, "audit").ends(0, "the policy omen-operator can name a successor")
+	switched.runHint("bao write").expect(0)
+	runOmenLogged(t, "ca replace -y").expect(10, "1 of 2 hosts")
+	runOmenLogged(t, "ca replace --without db -y").expect(0, `"Omen Root CA" in pki_root, "Omen Intermediate CA" in pki_int`, "has to join again. Not waited for: db", "The CAs are replaced")
+	runOmenLogged(t, "ca").expect(0, "web still trusts an earlier root "+old[0])
+	runOmenLogged(t, "audit").expect(0, "the policy omen-operator can name a successor")
 	restore()
-	isReplaced(t, f, 2)
+	wantRotationComplete(t, f, 2)
 }

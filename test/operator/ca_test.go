@@ -17,29 +17,29 @@ import (
 	"funlab.casa/omen/internal/util/pemutil"
 )
 
-// typed types a line without quotes.
-func typed(t *testing.T, line string) *answer {
+// runOmenLogged types a line without quotes.
+func runOmenLogged(t *testing.T, command string) *result {
 	t.Helper()
-	a := types(t, "", strings.Fields(line)...)
-	t.Logf("%s\n%s%s", a.line, a.errors, a.out)
+	a := runOmen(t, "", strings.Fields(command)...)
+	t.Logf("%s\n%s%s", a.command, a.stderr, a.stdout)
 	return a
 }
 
-// initialized makes a fleet whose hosts have the CAs that omen init creates.
-func initialized(t *testing.T, flags string) *fleettest.Fleet {
+// newInitializedFleet makes a fleet whose hosts have the CAs that omen init creates.
+func newInitializedFleet(t *testing.T, flags string) *fleettest.Fleet {
 	t.Helper()
 	f := server.New(t)
 	f.Delete("sys/mounts/" + fleettest.PKI)
-	typed(t, "init --yes --address "+os.Getenv("BAO_ADDR")+" "+flags).ends(0)
+	runOmenLogged(t, "init --yes --address "+os.Getenv("BAO_ADDR")+" "+flags).expect(0)
 	return f
 }
 
-// roots returns the fingerprints of the roots that omen ca shows: those of the hosts' certificates first.
-func roots(t *testing.T) (sums []string) {
+// rootFingerprints returns the fingerprints of the roots that omen ca shows: those of the hosts' certificates first.
+func rootFingerprints(t *testing.T) (sums []string) {
 	t.Helper()
-	var shown admin.Authorities
-	types(t, "", "ca", "--output", "json").read(&shown)
-	for _, ca := range shown.CAs {
+	var authorities admin.Authorities
+	runOmen(t, "", "ca", "--output", "json").decodeJSON(&authorities)
+	for _, ca := range authorities.CAs {
 		if ca.Root {
 			sums = append(sums, ca.SHA256)
 		}
@@ -47,31 +47,31 @@ func roots(t *testing.T) (sums []string) {
 	return sums
 }
 
-// tells stores a report of a host with this version of omen-agent.
-func tells(f *fleettest.Fleet, host string, roots, system []string) {
+// reportRoots stores a report of a host with this version of omen-agent.
+func reportRoots(f *fleettest.Fleet, host string, roots, system []string) {
 	f.Write(report.Path(fleettest.Auth, host), map[string]any{"version": "v0.3.0", "roots": roots, "system_roots": system})
 }
 
-func TestCA(t *testing.T) {
-	f := initialized(t, "--domain Example.test --domain other.test")
+func TestCAShowsRootsAndTrustingHosts(t *testing.T) {
+	f := newInitializedFleet(t, "--domain Example.test --domain other.test")
 	if ca := openbao.Connect(t.Context()).Chain(fleettest.PKI, "default")[0]; fmt.Sprint(ca.PermittedDNSDomains) != "[example.test other.test localhost]" {
 		t.Errorf("the intermediate is for %q", ca.PermittedDNSDomains)
 	}
-	typed(t, "init --domain other.test --domain example.test").ends(0, "OpenBao is ready")
-	wider := typed(t, "init --domain third.test")
-	wider.ends(1, `"Omen Root CA" exists already and is for only example.test, other.test, localhost`)
+	runOmenLogged(t, "init --domain other.test --domain example.test").expect(0, "OpenBao is ready")
+	wider := runOmenLogged(t, "init --domain third.test")
+	wider.expect(1, `"Omen Root CA" exists already and is for only example.test, other.test, localhost`)
 
-	root, err := pemutil.Certificates([]byte(typed(t, "ca --pem").out))
+	root, err := pemutil.Certificates([]byte(runOmenLogged(t, "ca --pem").stdout))
 	must.OK(t, err)
 	sum, foreign := fmt.Sprintf("%x", sha256.Sum256(root[0].Raw)), strings.Repeat("9f", 32)
 	f.Enrol("web", "nginx", "web.example.test").LogIn()
 	f.Enrol("db", "nginx", "db.example.test").LogIn()
-	tells(f, "web", roots(t), []string{sum})
-	typed(t, "ca").ends(0, `Omen Root CA +until 20\d\d-\d\d-\d\d  only example.test, other.test, localhost; addresses are not limited\n +SHA-256 `+sum[:4]+" "+sum[4:8],
+	reportRoots(f, "web", rootFingerprints(t), []string{sum})
+	runOmenLogged(t, "ca").expect(0, `Omen Root CA +until 20\d\d-\d\d-\d\d  only example.test, other.test, localhost; addresses are not limited\n +SHA-256 `+sum[:4]+" "+sum[4:8],
 		"Omen Intermediate CA .* issues the certificates of hosts", "/v1/"+f.Namespace+"/pki_root/ca ", "system trust store of web\n", "key in pki_root\n", "Java and Erlang ignore", "not reported by db\n")
-	tells(f, "db", []string{sum, foreign}, nil)
-	typed(t, "ca").ends(10, "omen-agent on db; for the system trust store: trust = true", "db trusts an UNKNOWN root "+foreign)
+	reportRoots(f, "db", []string{sum, foreign}, nil)
+	runOmenLogged(t, "ca").expect(10, "omen-agent on db; for the system trust store: trust = true", "db trusts an UNKNOWN root "+foreign)
 
-	wider.follow("omen init", "NAME", "new").ends(0, `"Omen Root CA", in new_root, for only third.test, localhost`)
-	typed(t, "ca").ends(10, "not trusted on db, web")
+	wider.runHint("omen init", "NAME", "new").expect(0, `"Omen Root CA", in new_root, for only third.test, localhost`)
+	runOmenLogged(t, "ca").expect(10, "not trusted on db, web")
 }

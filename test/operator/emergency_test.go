@@ -11,16 +11,16 @@ import (
 )
 
 // A quarantine blocks all hosts that it can, and then says what was not possible.
-func TestQuarantineAsFarAsPossible(t *testing.T) {
+func TestQuarantineContinuesAfterErrors(t *testing.T) {
 	f := server.New(t)
 	web, db := f.Enrol("web", "nginx", "web.example.test"), f.Enrol("db", "nginx", "db.example.test")
 	serial := web.Renew(fleettest.PKI, "web.nginx", "web.example.test")
 	const all = ` { capabilities = ["create", "read", "update", "list"] } `
 	f.Write("sys/policies/acl/night", map[string]any{"policy": `path "auth/tpm/*"` + all + `path "pki_int/*"` + all})
 	t.Setenv("BAO_TOKEN", f.Token("night"))
-	types(t, "", "quarantine", "web", "--revoke", "-y").ends(3,
+	runOmen(t, "", "quarantine", "web", "--revoke", "-y").expect(3,
 		"  done: web can no longer log in", "not done: tokens of web are refused", "identity/lookup/entity", "revoked: .*"+serial)
-	types(t, "", "quarantine", "bd", "db", "-y").ends(1, "  done: db can no longer log in", "host bd does not exist")
+	runOmen(t, "", "quarantine", "bd", "db", "-y").expect(1, "  done: db can no longer log in", "host bd does not exist")
 	for _, h := range []*fleettest.Host{web, db} {
 		if _, rule := h.Try(); rule != attest.RuleHostDisabled {
 			t.Errorf("%s is refused by %q", h.Name, rule)
@@ -28,19 +28,19 @@ func TestQuarantineAsFarAsPossible(t *testing.T) {
 	}
 }
 
-func TestSeveralHosts(t *testing.T) {
+func TestCommandsAcceptHostPatterns(t *testing.T) {
 	f := server.New(t)
 	web1, web2 := f.Enrol("web1", "nginx", "www.example.test"), f.Enrol("web2", "nginx", "www.example.test")
 	db := f.Enrol("db", "nginx", "db.example.test")
 	web2.LogIn()
 	shared := web1.Renew(fleettest.PKI, "web1.nginx", "www.example.test")
-	types(t, "", "quarantine", "web*", "--revoke", "-y").ends(0, "(?s)web2 can no longer.*tokens of web1", "(?m)^revoked: .*"+shared)
+	runOmen(t, "", "quarantine", "web*", "--revoke", "-y").expect(0, "(?s)web2 can no longer.*tokens of web1", "(?m)^revoked: .*"+shared)
 	db.LogIn()
-	types(t, "", "enable", "web1", "web?", "-y").ends(0)
+	runOmen(t, "", "enable", "web1", "web?", "-y").expect(0)
 	web2.LogIn()
-	types(t, "", "remove", "mail*", "-y").ends(1, `host mail\* does not exist`)
-	types(t, "", "remove", "web*", "gone", "-y").ends(0, "note: host gone does not exist")
-	if left := f.List(fleettest.Auth + "/host"); !slices.Equal(left, []string{"db"}) {
-		t.Errorf("left are %q", left)
+	runOmen(t, "", "remove", "mail*", "-y").expect(1, `host mail\* does not exist`)
+	runOmen(t, "", "remove", "web*", "gone", "-y").expect(0, "note: host gone does not exist")
+	if remaining := f.List(fleettest.Auth + "/host"); !slices.Equal(remaining, []string{"db"}) {
+		t.Errorf("left are %q", remaining)
 	}
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // omen apply releases the fleet's lock when its terminal closes, or the reader of its output ends.
-func TestClosedTerminal(t *testing.T) {
+func TestApplyReleasesLockIfTerminalCloses(t *testing.T) {
 	f := server.New(t)
 	f.Ready()
 	dir := t.TempDir() // with an ssh that hangs up the terminal of omen
@@ -19,8 +19,8 @@ func TestClosedTerminal(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
-	for _, hosts := range []string{"[host.off]\nnginx = \"off.example.test\"\n", enrolled(1, "")} {
-		apply := exec.CommandContext(t.Context(), "env", "--default-signal", omen, "apply", "-y", "-f", fleetFile(t, hosts))
+	for _, hosts := range []string{"[host.off]\nnginx = \"off.example.test\"\n", numberedHostTable(1, "")} {
+		apply := exec.CommandContext(t.Context(), "env", "--default-signal", omenBinary, "apply", "-y", "-f", writeFleetFile(t, hosts))
 		reader, err := apply.StdoutPipe()
 		if err != nil {
 			t.Fatal(err)

@@ -20,40 +20,40 @@ import (
 // commandEnd is where a sentence goes on after a command.
 const commandEnd = `[,;)\n]|\.\s|\.$|$| (?:adds|after|again|allows|before|continues|first|lists|on|prints|removes|shows|takes|writes)\b`
 
-// follow types the command in the output that begins with these words, as it is printed. Fill has
+// runHint types the command in the output that begins with these words, as it is printed. Fill has
 // pairs of a placeholder and its value.
-func (a *answer) follow(begin string, fill ...string) *answer {
+func (a *result) runHint(prefix string, replacements ...string) *result {
 	a.t.Helper()
-	return atShell(a.t, strings.NewReplacer(fill...).Replace(a.command(begin)))
+	return runShell(a.t, strings.NewReplacer(replacements...).Replace(a.findCommand(prefix)))
 }
 
-// command returns the command in the output that begins with these words.
-func (a *answer) command(begin string) string {
+// findCommand returns the command in the output that begins with these words.
+func (a *result) findCommand(prefix string) string {
 	a.t.Helper()
-	found := regexp.MustCompile(`(?:^|[\s(])(` + regexp.QuoteMeta(begin) + `.*?)(?:` + commandEnd + `)`).FindStringSubmatch(a.errors + a.out)
+	found := regexp.MustCompile(`(?:^|[\s(])(` + regexp.QuoteMeta(prefix) + `.*?)(?:` + commandEnd + `)`).FindStringSubmatch(a.stderr + a.stdout)
 	if found == nil {
-		a.t.Fatalf("%s does not name %s:\n%s%s", a.line, begin, a.out, a.errors)
+		a.t.Fatalf("%s does not name %s:\n%s%s", a.command, prefix, a.stdout, a.stderr)
 	}
 	return found[1]
 }
 
-// atShell types a line into a shell that has omen and bao, and answers y to a question.
-func atShell(t *testing.T, line string) *answer {
+// runShell types a line into a shell that has omen and bao, and answers y to a question.
+func runShell(t *testing.T, command string) *result {
 	t.Helper()
 	bao, err := baotest.FindBao()
 	must.OK(t, err)
-	cmd := exec.CommandContext(t.Context(), "sh", "-c", line)
-	cmd.Env = append(os.Environ(), "PATH="+filepath.Dir(omen)+":"+filepath.Dir(bao)+":"+os.Getenv("PATH"))
+	cmd := exec.CommandContext(t.Context(), "sh", "-c", command)
+	cmd.Env = append(os.Environ(), "PATH="+filepath.Dir(omenBinary)+":"+filepath.Dir(bao)+":"+os.Getenv("PATH"))
 	var out, errs strings.Builder
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = terminal(t, "y\n"), &out, &errs
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = newTerminal(t, "y\n"), &out, &errs
 	if err := cmd.Run(); cmd.ProcessState == nil {
 		t.Fatal(err)
 	}
-	return &answer{t: t, line: line, code: cmd.ProcessState.ExitCode(), out: out.String(), errors: errs.String()}
+	return &result{t: t, command: command, code: cmd.ProcessState.ExitCode(), stdout: out.String(), stderr: errs.String()}
 }
 
-// terminal returns a terminal on which a text has been typed.
-func terminal(t *testing.T, text string) *os.File {
+// newTerminal returns a terminal on which a text has been typed.
+func newTerminal(t *testing.T, text string) *os.File {
 	t.Helper()
 	open := func(path string) *os.File {
 		file, err := os.OpenFile(path, os.O_RDWR|unix.O_NOCTTY, 0)
@@ -61,26 +61,26 @@ func terminal(t *testing.T, text string) *os.File {
 		t.Cleanup(func() { _ = file.Close() })
 		return file
 	}
-	keys := open("/dev/ptmx")
-	must.OK(t, unix.IoctlSetPointerInt(int(keys.Fd()), unix.TIOCSPTLCK, 0))
-	number, err := unix.IoctlGetInt(int(keys.Fd()), unix.TIOCGPTN)
+	ptmx := open("/dev/ptmx")
+	must.OK(t, unix.IoctlSetPointerInt(int(ptmx.Fd()), unix.TIOCSPTLCK, 0))
+	ptyNumber, err := unix.IoctlGetInt(int(ptmx.Fd()), unix.TIOCGPTN)
 	must.OK(t, err)
-	tty := open(fmt.Sprint("/dev/pts/", number))
-	_, err = keys.WriteString(text)
+	tty := open(fmt.Sprint("/dev/pts/", ptyNumber))
+	_, err = ptmx.WriteString(text)
 	must.OK(t, err)
 	return tty
 }
 
 // The hints lead a machine to another name, and its earlier board stays banned.
-func TestHintsForAnotherName(t *testing.T) {
+func TestHintsMoveTPMToNewHostName(t *testing.T) {
 	f := server.New(t)
 	f.Ready()
-	old, board := f.Enrol("web", "nginx", "web.example.test"), f.Host("www")
-	types(t, "", "replace", "web", string(board.ID), "-y").ends(0)
-	file := fleetFile(t, fmt.Sprintf("[host.www]\ntpm = %q\nnginx = \"www.example.test\"\n", board.ID))
-	types(t, "", "plan", "-f", file).follow("omen remove").ends(0, "web is removed")
-	types(t, "", "apply", "-y", "-f", file).follow("omen release").ends(0)
-	types(t, "", "apply", "-y", "-f", file).ends(0)
-	board.LogIn()
-	types(t, "", "release").ends(0, string(old.ID))
+	old, newTPM := f.Enrol("web", "nginx", "web.example.test"), f.Host("www")
+	runOmen(t, "", "replace", "web", string(newTPM.ID), "-y").expect(0)
+	file := writeFleetFile(t, fmt.Sprintf("[host.www]\ntpm = %q\nnginx = \"www.example.test\"\n", newTPM.ID))
+	runOmen(t, "", "plan", "-f", file).runHint("omen remove").expect(0, "web is removed")
+	runOmen(t, "", "apply", "-y", "-f", file).runHint("omen release").expect(0)
+	runOmen(t, "", "apply", "-y", "-f", file).expect(0)
+	newTPM.LogIn()
+	runOmen(t, "", "release").expect(0, string(old.ID))
 }

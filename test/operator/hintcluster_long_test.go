@@ -17,22 +17,22 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// eventually types a line until it says these words: OpenBao learns of its nodes within seconds.
-func eventually(t *testing.T, line, words string) (said *answer) {
+// waitForOutput types a line until it says these words: OpenBao learns of its nodes within seconds.
+func waitForOutput(t *testing.T, command, substring string) (got *result) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	must.OK(t, wait.Poll(ctx, func(context.Context) error {
-		if said = atShell(t, line); !strings.Contains(said.out+said.errors, words) {
-			return errors.New(line + " does not say " + words + ":\n" + said.out + said.errors)
+		if got = runShell(t, command); !strings.Contains(got.stdout+got.stderr, substring) {
+			return errors.New(command + " does not say " + substring + ":\n" + got.stdout + got.stderr)
 		}
 		return nil
 	}))
-	return said.from(words)
+	return got.after(substring)
 }
 
 // The hints of omen init lead through what can be wrong with the nodes of a cluster.
-func TestHintsForCluster(t *testing.T) {
+func TestInitHintsForClusterProblems(t *testing.T) {
 	ctx := t.Context()
 	plugin, err := baotest.BuildPlugin(ctx, t.TempDir(), "v0.2.0")
 	must.OK(t, err)
@@ -55,36 +55,36 @@ func TestHintsForCluster(t *testing.T) {
 
 	t.Log("a node is gone for good")
 	must.OK(t, standbys[1].Stop())
-	eventually(t, "omen init"+options+" --commands", "only these answer").follow("bao operator raft", "NODE", standbys[1].Name).ends(0)
+	waitForOutput(t, "omen init"+options+" --commands", "only these answer").runHint("bao operator raft", "NODE", standbys[1].Name).expect(0)
 
 	t.Log("a node lacks the plugin, and the operator may not unmount it")
-	atShell(t, "bao policy write no-delete "+saved(t, `path "*" { capabilities = ["create", "read", "update", "list", "sudo"] }`)).ends(0)
-	token := atShell(t, "bao token create -field=token -policy=no-delete").out
-	lacking := eventually(t, "BAO_TOKEN="+token+" omen init"+options, "the plugin is not installed on")
-	lacking.follow("bao auth disable").ends(0)
-	atShell(t, "bao auth list").lacks("tpm/")
+	runShell(t, "bao policy write no-delete "+writeTempFile(t, `path "*" { capabilities = ["create", "read", "update", "list", "sudo"] }`)).expect(0)
+	token := runShell(t, "bao token create -field=token -policy=no-delete").stdout
+	missingPlugin := waitForOutput(t, "BAO_TOKEN="+token+" omen init"+options, "the plugin is not installed on")
+	missingPlugin.runHint("bao auth disable").expect(0)
+	runShell(t, "bao auth list").expectAbsent("tpm/")
 	_, err = standbys[0].Place(plugin)
 	must.OK(t, err)
-	lacking.follow("omen init", withOptions...).ends(0)
-	says(t, "join-line nginx").ends(0)
+	missingPlugin.runHint("omen init", withOptions...).expect(0)
+	runOmenLine(t, "join-line nginx").expect(0)
 
 	t.Log("the operator's machine reaches only a load balancer")
-	atShell(t, "bao auth disable tpm").ends(0)
-	afar := atWorkstation(t, "omen init"+options)
-	afar.ends(4, "connection refused", "run omen init on a machine that reaches them")
-	afar.from("hint:").follow("omen init", withOptions...).ends(0, "check that every node can run it")
-	says(t, "join-line nginx").ends(0)
-	atShell(t, "bao auth disable tpm").ends(0)
-	atWorkstation(t, afar.command("omen init --plugin-installed")+" -y --address $BAO_ADDR").ends(0)
-	says(t, "join-line nginx").ends(0)
+	runShell(t, "bao auth disable tpm").expect(0)
+	remote := runOnWorkstation(t, "omen init"+options)
+	remote.expect(4, "connection refused", "run omen init on a machine that reaches them")
+	remote.after("hint:").runHint("omen init", withOptions...).expect(0, "check that every node can run it")
+	runOmenLine(t, "join-line nginx").expect(0)
+	runShell(t, "bao auth disable tpm").expect(0)
+	runOnWorkstation(t, remote.findCommand("omen init --plugin-installed")+" -y --address $BAO_ADDR").expect(0)
+	runOmenLine(t, "join-line nginx").expect(0)
 
 	t.Log("a node names an address with plain http")
-	atShell(t, "bao auth disable tpm").ends(0)
+	runShell(t, "bao auth disable tpm").expect(0)
 	must.OK(t, standbys[0].Stop())
 	config := filepath.Join(filepath.Dir(standbys[0].PluginFolder()), "node.hcl")
-	atShell(t, `sed -i '/^api_addr/s/https/http/' `+config).ends(0)
+	runShell(t, `sed -i '/^api_addr/s/https/http/' `+config).expect(0)
 	must.OK(t, standbys[0].Start(ctx))
-	eventually(t, "omen init"+options+" --commands", "is not checked")
-	atShell(t, "omen init"+options).ends(0, "is not checked")
-	says(t, "join-line nginx").ends(0)
+	waitForOutput(t, "omen init"+options+" --commands", "is not checked")
+	runShell(t, "omen init"+options).expect(0, "is not checked")
+	runOmenLine(t, "join-line nginx").expect(0)
 }

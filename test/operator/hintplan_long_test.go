@@ -22,141 +22,141 @@ import (
 	"funlab.casa/omen/internal/testutil/proxy"
 )
 
-// lacks fails if the command has said these words.
-func (a *answer) lacks(words string) {
+// expectAbsent fails if the command has said these words.
+func (a *result) expectAbsent(substring string) {
 	a.t.Helper()
-	if strings.Contains(a.out+a.errors, words) {
-		a.t.Errorf("%s still says %q:\n%s%s", a.line, words, a.out, a.errors)
+	if strings.Contains(a.stdout+a.stderr, substring) {
+		a.t.Errorf("%s still says %q:\n%s%s", a.command, substring, a.stdout, a.stderr)
 	}
 }
 
-// from returns the output from these words on, which it must have.
-func (a *answer) from(words string) *answer {
+// after returns the output from these words on, which it must have.
+func (a *result) after(substring string) *result {
 	a.t.Helper()
-	_, rest, found := strings.Cut(a.out+a.errors, words)
+	_, rest, found := strings.Cut(a.stdout+a.stderr, substring)
 	if !found {
-		a.t.Fatalf("%s does not say %q:\n%s%s", a.line, words, a.out, a.errors)
+		a.t.Fatalf("%s does not say %q:\n%s%s", a.command, substring, a.stdout, a.stderr)
 	}
-	return &answer{t: a.t, line: a.line, code: a.code, out: rest}
+	return &result{t: a.t, command: a.command, code: a.code, stdout: rest}
 }
 
-// mends follows the command that comes after these words in the output of a line. Then the line must
+// wantHintResolves follows the command that comes after these words in the output of a line. Then the line must
 // not say them any more.
-func mends(t *testing.T, line, words, begin string, fill ...string) {
+func wantHintResolves(t *testing.T, command, substring, prefix string, replacements ...string) {
 	t.Helper()
-	atShell(t, line).from(words).follow(begin, fill...).ends(0)
-	atShell(t, line).lacks(words)
+	runShell(t, command).after(substring).runHint(prefix, replacements...).expect(0)
+	runShell(t, command).expectAbsent(substring)
 }
 
 func TestHintsForFleetFile(t *testing.T) {
 	f := server.New(t)
 	f.Ready()
 	f.Enrol("web", "nginx", "web.example.test")
-	inFolder(t, "")
-	says(t, "replan").follow("omen --help").ends(0, "Show what omen apply would change")
-	says(t, "import").follow("omen import", "FILE", "other.toml").ends(0)
+	chdirToFleet(t, "")
+	runOmenLine(t, "replan").runHint("omen --help").expect(0, "Show what omen apply would change")
+	runOmenLine(t, "import").runHint("omen import", "FILE", "other.toml").expect(0)
 	must.OK(t, os.Remove("fleet.toml"))
-	planned := says(t, "plan").follow("omen import").follow("omen plan")
-	planned.ends(10, "web .*has not joined")
-	planned.follow("omen join-line").ends(0, "^omen-agent join .* nginx\n$")
+	planned := runOmenLine(t, "plan").runHint("omen import").runHint("omen plan")
+	planned.expect(10, "web .*has not joined")
+	planned.runHint("omen join-line").expect(0, "^omen-agent join .* nginx\n$")
 }
 
 // Each note of omen plan is gone after its command.
-func TestHintsOfPlan(t *testing.T) {
+func TestPlanHintsResolveNotes(t *testing.T) {
 	f := server.New(t)
 	f.Ready()
 	web := f.Enrol("web", "nginx", "web.example.test", "www.example.test")
-	inFolder(t, listed(web))
-	mends(t, "omen plan", "may still have www.example.test", "omen apply")
+	chdirToFleet(t, hostTable(web))
+	wantHintResolves(t, "omen plan", "may still have www.example.test", "omen apply")
 
-	says(t, "quarantine web -y").ends(0)
-	mends(t, "omen plan", "is quarantined", "omen enable")
+	runOmenLine(t, "quarantine web -y").expect(0)
+	wantHintResolves(t, "omen plan", "is quarantined", "omen enable")
 
 	const policy = "sys/policies/acl/omen-host-web"
 	before, _, _ := strings.Cut(fmt.Sprint(f.Read(policy)["policy"]), `path "auth/tpm/`)
 	f.Write(policy, map[string]any{"policy": before})
-	says(t, "plan").ends(0, "adds the rule for reports")
-	mends(t, "omen plan", "note:", "omen apply")
+	runOmenLine(t, "plan").expect(0, "adds the rule for reports")
+	wantHintResolves(t, "omen plan", "note:", "omen apply")
 
 	db := f.Enrol("db", "nginx", "db.example.test")
-	inFolder(t, listed(web)+"was = \"db\"\n")
-	mends(t, "omen plan", "are both hosts", "omen remove")
-	refused(t, db, attest.RuleHostDisabled)
+	chdirToFleet(t, hostTable(web)+"was = \"db\"\n")
+	wantHintResolves(t, "omen plan", "are both hosts", "omen remove")
+	wantRejected(t, db, attest.RuleHostDisabled)
 }
 
 // The notes of omen plan lead to a host that is held to what it boots.
-func TestHintsForBootState(t *testing.T) {
+func TestPlanHintsLeadToEnforcedBootPolicy(t *testing.T) {
 	f := server.New(t)
 	f.Ready()
 	web := f.Enrol("web", "nginx", "web.example.test")
-	inFolder(t, listed(web)+"boot = \"enforce\"\n")
-	first := says(t, "plan").from("will be enforced by the next")
+	chdirToFleet(t, hostTable(web)+"boot = \"enforce\"\n")
+	first := runOmenLine(t, "plan").after("will be enforced by the next")
 	web.LogIn()
-	first.follow("omen apply").ends(0)
-	unchecked := says(t, "plan").from("has no check enabled")
-	unchecked.follow("bao write").ends(0)
+	first.runHint("omen apply").expect(0)
+	unchecked := runOmenLine(t, "plan").after("has no check enabled")
+	unchecked.runHint("bao write").expect(0)
 	web.LogIn()
-	unchecked.follow("omen apply").ends(0)
+	unchecked.runHint("omen apply").expect(0)
 	web.TPM.Reset()
 	must.OK(t, web.TPM.Extend(0x000b, 4, make([]byte, 32)))
-	refused(t, web, attest.RuleBootPolicy)
+	wantRejected(t, web, attest.RuleBootPolicy)
 }
 
 // A name moves from one host to another, and each half is refused once.
-func TestHintsOfApply(t *testing.T) {
+func TestApplyHintsWhenNameMovesBetweenHosts(t *testing.T) {
 	f := server.New(t)
 	f.Ready()
 	a, b := f.Enrol("a", "nginx", "a.example.test", "www.example.test"), f.Enrol("b", "nginx", "b.example.test")
-	has := func(h *fleettest.Host) string {
+	tableWithWWW := func(h *fleettest.Host) string {
 		return fmt.Sprintf("[host.%s]\ntpm = %q\nnginx = [\"%[1]s.example.test\", \"www.example.test\"]\n", h.Name, h.ID)
 	}
-	inFolder(t, listed(a)+has(b))
-	mends(t, "omen apply -y b", "changes the names of another host", "omen apply")
+	chdirToFleet(t, hostTable(a)+tableWithWWW(b))
+	wantHintResolves(t, "omen apply -y b", "changes the names of another host", "omen apply")
 
-	way := f.Line()
-	for _, row := range []struct{ hosts, refused, words string }{
-		{has(a) + listed(b), "roles/b.nginx", "must be removed first"},
-		{listed(a) + has(b), "roles/b.nginx", "fix this"},
+	baoProxy := f.Line()
+	for _, tc := range []struct{ hosts, deniedPath, substring string }{
+		{tableWithWWW(a) + hostTable(b), "roles/b.nginx", "must be removed first"},
+		{hostTable(a) + tableWithWWW(b), "roles/b.nginx", "fix this"},
 	} {
-		inFolder(t, row.hosts)
-		way.Forbid(row.refused)
-		atShell(t, "BAO_ADDR="+way.Address+" omen apply -y").from(row.words).follow("omen apply").ends(0)
-		says(t, "plan").ends(0, "nothing to do")
+		chdirToFleet(t, tc.hosts)
+		baoProxy.Forbid(tc.deniedPath)
+		runShell(t, "BAO_ADDR="+baoProxy.Address+" omen apply -y").after(tc.substring).runHint("omen apply").expect(0)
+		runOmenLine(t, "plan").expect(0, "nothing to do")
 	}
 }
 
 // Each thing that omen plan misses in OpenBao is made by the omen init that it names.
-func TestHintsOfPlanForInit(t *testing.T) {
+func TestPlanSuggestsInitForMissingSetup(t *testing.T) {
 	f := server.New(t)
 	for _, mount := range []string{fleettest.PKI, fleettest.Clients} {
 		f.Delete("sys/mounts/" + mount)
 	}
-	inFolder(t, "")
+	chdirToFleet(t, "")
 	address := []string{"init", "init --address " + os.Getenv("BAO_ADDR")}
-	line := says(t, "join-line nginx").from("has no join document")
-	mends(t, "omen plan", "is not set up for hosts", "omen init", address...)
-	line.follow("omen init").ends(0)
-	says(t, "join-line nginx").ends(0)
+	noDocument := runOmenLine(t, "join-line nginx").after("has no join document")
+	wantHintResolves(t, "omen plan", "is not set up for hosts", "omen init", address...)
+	noDocument.runHint("omen init").expect(0)
+	runOmenLine(t, "join-line nginx").expect(0)
 
 	f.Delete("sys/mounts/" + fleettest.PKI)
-	mends(t, "omen plan", "has no CA", "omen init")
+	wantHintResolves(t, "omen plan", "has no CA", "omen init")
 
-	inFolder(t, fmt.Sprintf("[host.web]\ntpm = %q\nverifier = \"web.example.test\"\n", f.Host("web").ID))
-	mends(t, "omen plan", "has no CA for Keylime's clients", "omen init")
+	chdirToFleet(t, fmt.Sprintf("[host.web]\ntpm = %q\nverifier = \"web.example.test\"\n", f.Host("web").ID))
+	wantHintResolves(t, "omen plan", "has no CA for Keylime's clients", "omen init")
 }
 
 // A board has several endorsement keys, and one attestation key.
-func TestHintsForTakenTPM(t *testing.T) {
+func TestHintsForAKPinnedToAnotherHost(t *testing.T) {
 	f := server.New(t)
 	web, db := f.Enrol("web", "nginx", "web.example.test"), f.Enrol("db", "nginx", "db.example.test")
 	db.TPM.AK = web.TPM.AK
 	web.LogIn()
-	refused(t, db, attest.RuleTPMTaken)
-	said := says(t, "host db")
-	said.ends(0, "already pinned to "+string(web.ID))
-	said.follow("omen remove", "HOST", "web").ends(0)
-	refused(t, db, attest.RuleTPMTaken)
-	said.follow("omen release", "TPM_ID", string(web.ID)).ends(0)
+	wantRejected(t, db, attest.RuleTPMTaken)
+	got := runOmenLine(t, "host db")
+	got.expect(0, "already pinned to "+string(web.ID))
+	got.runHint("omen remove", "HOST", "web").expect(0)
+	wantRejected(t, db, attest.RuleTPMTaken)
+	got.runHint("omen release", "TPM_ID", string(web.ID)).expect(0)
 	db.LogIn()
 }
 
@@ -165,20 +165,20 @@ func TestHintsForUncertifiedTPM(t *testing.T) {
 	f.Write(rolePath, map[string]any{"ek_classes": "virtual,uncertified"})
 	web := f.Enrol("web", "nginx", "web.example.test")
 	web.TPM = web.TPM.Bare()
-	refused(t, web, attest.RuleEKCertificate)
-	said := says(t, "host web")
-	said.follow("bao read").ends(0, "virtual_roots")
-	said.from("ek_classes in").follow("bao read").ends(0, `ek_classes .*uncertified`)
-	said.follow("bao write").ends(0)
+	wantRejected(t, web, attest.RuleEKCertificate)
+	got := runOmenLine(t, "host web")
+	got.runHint("bao read").expect(0, "virtual_roots")
+	got.after("ek_classes in").runHint("bao read").expect(0, `ek_classes .*uncertified`)
+	got.runHint("bao write").expect(0)
 	web.LogIn()
 }
 
-func TestHintAfterKeylime(t *testing.T) {
+func TestHintAfterQuarantineByKeylime(t *testing.T) {
 	f := server.New(t)
 	web, verifier := f.Enrol("web", "nginx", "web.example.test"), f.Enrol("verifier", "nginx", "verifier.example.test")
 	f.Write("sys/policies/acl/omen-host-verifier", map[string]any{"policy": `path "auth/tpm/quarantine" { capabilities = ["update"] }`})
-	atShell(t, "BAO_TOKEN="+verifier.LogIn()+" bao write auth/tpm/quarantine reason=failed tpm_id="+string(web.ID)).ends(0, "quarantined")
-	says(t, "host web").from("have Keylime attest it again").follow("omen enable").ends(0)
+	runShell(t, "BAO_TOKEN="+verifier.LogIn()+" bao write auth/tpm/quarantine reason=failed tpm_id="+string(web.ID)).expect(0, "quarantined")
+	runOmenLine(t, "host web").after("have Keylime attest it again").runHint("omen enable").expect(0)
 	web.LogIn()
 }
 
@@ -188,18 +188,18 @@ func TestHintForSharedIdentity(t *testing.T) {
 	web := f.Enrol("web", "nginx", "web.example.test")
 	web.LogIn()
 	f.Share(web, "alice")
-	says(t, "quarantine web -y").follow("omen audit").ends(10, "alice")
+	runOmenLine(t, "quarantine web -y").runHint("omen audit").expect(10, "alice")
 }
 
 // The plugin's own hints, as the command bao shows them.
-func TestHintsOfPlugin(t *testing.T) {
+func TestPluginErrorHints(t *testing.T) {
 	f := server.New(t)
-	text, err := os.ReadFile(otherVendor(t))
+	text, err := os.ReadFile(otherVendorRoot(t))
 	must.OK(t, err)
 	root, _ := pem.Decode(text)
-	der := saved(t, string(root.Bytes))
-	converted := atShell(t, "bao write auth/tpm/config virtual_roots=@"+der).follow("openssl", "FILE", der)
-	atShell(t, "bao write auth/tpm/config virtual_roots=@"+saved(t, converted.out)).ends(0)
+	der := writeTempFile(t, string(root.Bytes))
+	converted := runShell(t, "bao write auth/tpm/config virtual_roots=@"+der).runHint("openssl", "FILE", der)
+	runShell(t, "bao write auth/tpm/config virtual_roots=@"+writeTempFile(t, converted.stdout)).expect(0)
 
 	var document joindoc.Document
 	must.OK(t, json.Unmarshal(fmt.Append(nil, f.Read(fleettest.Auth + "/join-document/" + f.Ready())["document"]), &document))
@@ -208,29 +208,29 @@ func TestHintsOfPlugin(t *testing.T) {
 		document.Role = fmt.Sprint("role", n)
 		encoded, err := document.Encode()
 		must.OK(t, err)
-		store = "bao write auth/tpm/join-document document=@" + saved(t, string(encoded))
-		atShell(t, store)
+		store = "bao write auth/tpm/join-document document=@" + writeTempFile(t, string(encoded))
+		runShell(t, store)
 	}
-	mends(t, store, "too many join documents", "bao delete")
+	wantHintResolves(t, store, "too many join documents", "bao delete")
 }
 
 // Two TPMs whose IDs begin with the same 80 bits cannot be made. A proxy lists a twin of one that waits.
-func TestHintForSameCode(t *testing.T) {
+func TestHintForAmbiguousApprovalCode(t *testing.T) {
 	f := server.New(t)
 	f.Write(rolePath, map[string]any{"way_in": "pending"})
 	web := f.Host("web")
-	refused(t, web, attest.RulePending)
+	wantRejected(t, web, attest.RulePending)
 	twin := string(web.ID[:len(web.ID)-40]) + strings.Repeat("f", 40)
-	address, ca := listsTwin(t, string(web.ID), twin)
-	said := atShell(t, "BAO_ADDR="+address+" BAO_CACERT="+ca+" omen deny -y "+web.ID.Code().String())
-	said.from("2 machines").follow("bao write", "TPM_ID", string(web.ID)).ends(0)
-	refused(t, web, attest.RuleHostDisabled)
+	address, ca := startTwinKeyProxy(t, string(web.ID), twin)
+	got := runShell(t, "BAO_ADDR="+address+" BAO_CACERT="+ca+" omen deny -y "+web.ID.Code().String())
+	got.after("2 machines").runHint("bao write", "TPM_ID", string(web.ID)).expect(0)
+	wantRejected(t, web, attest.RuleHostDisabled)
 }
 
-// listsTwin starts a proxy to OpenBao that adds a key to each list that ends with another.
-func listsTwin(t *testing.T, key, twin string) (address, caFile string) {
+// startTwinKeyProxy starts a proxy to OpenBao that adds a key to each list that ends with another.
+func startTwinKeyProxy(t *testing.T, key, twin string) (address, caFile string) {
 	t.Helper()
-	bao := toOpenBao(t)
+	bao := openBaoProxy(t)
 	front := proxy.ServeTLS(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		got := httptest.NewRecorder()
 		r.Header.Del("Accept-Encoding")

@@ -19,44 +19,44 @@ import (
 	"funlab.casa/omen/internal/testutil/proxy"
 )
 
-// toOpenBao passes requests on to the server at BAO_ADDR.
-func toOpenBao(t *testing.T) http.Handler {
+// openBaoProxy passes requests on to the server at BAO_ADDR.
+func openBaoProxy(t *testing.T) http.Handler {
 	t.Helper()
 	caPEM := must.Get(os.ReadFile(os.Getenv("BAO_CACERT")))(t)
 	return must.Get(proxy.Forward(os.Getenv("BAO_ADDR"), caPEM))(t)
 }
 
-// typesThrough types a line for which OpenBao is behind a proxy with a CA of its own.
-func typesThrough(t *testing.T, handler http.Handler, line string) *answer {
+// runThroughProxy types a line for which OpenBao is behind a proxy with a CA of its own.
+func runThroughProxy(t *testing.T, handler http.Handler, command string) *result {
 	t.Helper()
 	front := proxy.ServeTLS(t, handler)
 	defer front.Close()
-	return atShell(t, fmt.Sprintf("export BAO_ADDR=%s BAO_CACERT=%s; %s", front.URL, front.CAFile, line))
+	return runShell(t, fmt.Sprintf("export BAO_ADDR=%s BAO_CACERT=%s; %s", front.URL, front.CAFile, command))
 }
 
-// atWorkstation types a line on a machine with a network of its own. It reaches a load balancer
+// runOnWorkstation types a line on a machine with a network of its own. It reaches a load balancer
 // in front of OpenBao, and none of the nodes.
-func atWorkstation(t *testing.T, line string) (said *answer) {
+func runOnWorkstation(t *testing.T, command string) (got *result) {
 	t.Helper()
 	ok := t.Run("workstation", func(t *testing.T) {
 		runtime.LockOSThread() // only this thread changes its network, and it ends with the subtest
 		must.OK(t, unix.Unshare(unix.CLONE_NEWNET))
-		atShell(t, "ip link set lo up").ends(0)
-		said = typesThrough(t, toOpenBao(t), line)
+		runShell(t, "ip link set lo up").expect(0)
+		got = runThroughProxy(t, openBaoProxy(t), command)
 	})
 	if !ok {
 		t.FailNow()
 	}
-	said.t = t
-	return said
+	got.t = t
+	return got
 }
 
 // Another tool resets the chain of the CA as soon as omen has announced the new one there.
-func TestHintForUndoneStage(t *testing.T) {
-	f := initialized(t, "")
+func TestRotationRepeatsRevertedStage(t *testing.T) {
+	f := newInitializedFleet(t, "")
 	f.Enrol("web", "nginx", "web.example.test").LogIn()
-	bao := toOpenBao(t)
-	resets := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	bao := openBaoProxy(t)
+	resettingProxy := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		bao.ServeHTTP(w, r)
 		if r.Method == http.MethodPatch && strings.Contains(r.URL.Path, "/issuer/") {
 			reset := httptest.NewRequest(r.Method, r.URL.Path, strings.NewReader(`{"manual_chain": []}`))
@@ -64,9 +64,9 @@ func TestHintForUndoneStage(t *testing.T) {
 			bao.ServeHTTP(httptest.NewRecorder(), reset)
 		}
 	})
-	undone := typesThrough(t, resets, "omen ca replace -y")
-	undone.ends(10, `^Run omen ca replace again to continue\.\n`)
-	again := undone.follow("omen ca replace")
-	again.ends(10, "announce the new CA to the hosts", "Waiting for")
-	again.lacks("create the root")
+	undone := runThroughProxy(t, resettingProxy, "omen ca replace -y")
+	undone.expect(10, `^Run omen ca replace again to continue\.\n`)
+	retry := undone.runHint("omen ca replace")
+	retry.expect(10, "announce the new CA to the hosts", "Waiting for")
+	retry.expectAbsent("create the root")
 }

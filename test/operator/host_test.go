@@ -10,24 +10,24 @@ import (
 )
 
 // What moved at a host's last boot is said in words, with what to type next.
-func TestHost(t *testing.T) {
+func TestHostShowsCertificatesAndBootChanges(t *testing.T) {
 	f := server.New(t)
 	f.Write(fleettest.Auth+"/role/"+fleettest.Role, map[string]any{"secure_boot": "monitor"})
 	web := f.Enrol("web", "nginx", "web.example.test")
-	types(t, "", "host", "web").ends(0, `(?m)^web +active, never logged in$`, `(?m)^next +on the host: omen-agent renew$`)
+	runOmen(t, "", "host", "web").expect(0, `(?m)^web +active, never logged in$`, `(?m)^next +on the host: omen-agent renew$`)
 	web.Renew(fleettest.PKI, "web.nginx", "web.example.test")
 	web.TPM.Reset()
 	must.OK(t, web.TPM.Extend(0x000b, 4, make([]byte, 32)))
 	web.LogIn()
-	types(t, "", "host", "web").ends(0, `(?m)^web +active, logged in \d+s ago`, string(web.ID), `(?m)^nginx +web.example.test, for a server`,
+	runOmen(t, "", "host", "web").expect(0, `(?m)^web +active, logged in \d+s ago`, string(web.ID), `(?m)^nginx +web.example.test, for a server`,
 		`(?m)^ +ends in 23h .*, serial number [0-9a-f:]+, as issued$`, `(?m)^moved \d+s ago +the boot loader or the kernel .*PCR 4`)
-	var said struct {
+	var got struct {
 		Name  string
 		Boots []struct{ Moved []struct{ PCR int } }
 	}
-	types(t, "", "host", "--output", "json", "web").read(&said)
-	if said.Name != "web" || len(said.Boots) != 1 || len(said.Boots[0].Moved) != 1 || said.Boots[0].Moved[0].PCR != 4 {
-		t.Errorf("%+v", said)
+	runOmen(t, "", "host", "--output", "json", "web").decodeJSON(&got)
+	if got.Name != "web" || len(got.Boots) != 1 || len(got.Boots[0].Moved) != 1 || got.Boots[0].Moved[0].PCR != 4 {
+		t.Errorf("%+v", got)
 	}
-	types(t, "", "host", "nobody").ends(1, "host nobody does not exist", "hint: omen hosts lists them")
+	runOmen(t, "", "host", "nobody").expect(1, "host nobody does not exist", "hint: omen hosts lists them")
 }

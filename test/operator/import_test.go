@@ -11,9 +11,9 @@ import (
 	"funlab.casa/omen/internal/testutil/fleettest"
 )
 
-// TestImport has an OpenBao that was set up by hand, as the pages of v0.1 say, and makes a
+// TestImportKeepsAllNamesOfManualSetup has an OpenBao that was set up by hand, as the pages of v0.1 say, and makes a
 // fleet file of it by which no host loses a name.
-func TestImport(t *testing.T) {
+func TestImportKeepsAllNamesOfManualSetup(t *testing.T) {
 	f := server.New(t)
 	spire := f.Host("spire")
 	f.PKIRole(fleettest.PKI, "spire.server", []string{"verifier.keylime.example.test", "registrar.keylime.example.test", "localhost", "10.10.2.62", "127.0.0.1"}, nil)
@@ -29,13 +29,13 @@ func TestImport(t *testing.T) {
 	f.PKIRole(fleettest.PKI, "web2.wide", []string{"apps.example.test"}, map[string]any{"allow_subdomains": true, "allow_bare_domains": false, "ttl": "12h"})
 
 	file := filepath.Join(t.TempDir(), "fleet.toml")
-	types(t, "", "import", "-f", file).ends(10, "(?m)^incomplete, .*: db$", "several hosts have these names, so they are listed as shared: www.example.test", "web2: pki_int/roles/web2.wide allows every name below apps.example.test")
-	types(t, "", "import", "-f", file).ends(1, "already exists", "hint: .*-f FILE")
+	runOmen(t, "", "import", "-f", file).expect(10, "(?m)^incomplete, .*: db$", "several hosts have these names, so they are listed as shared: www.example.test", "web2: pki_int/roles/web2.wide allows every name below apps.example.test")
+	runOmen(t, "", "import", "-f", file).expect(1, "already exists", "hint: .*-f FILE")
 	f.Delete(fleettest.PKI + "/roles/web2.wide")
 
-	said := types(t, "", "import", "-f", "-", "--program", "postgresql")
-	said.ends(0, "next: omen plan")
-	_, hosts, _ := strings.Cut(said.out, "\n\n")
+	got := runOmen(t, "", "import", "-f", "-", "--program", "postgresql")
+	got.expect(0, "next: omen plan")
+	_, hosts, _ := strings.Cut(got.stdout, "\n\n")
 	if want := `server = "` + os.Getenv("BAO_ADDR") + `"
 shared = ["www.example.test"]
 
@@ -60,16 +60,16 @@ nginx = ["www.example.test", "web2.example.test", "10.0.0.2"]
 
 	f.Ready()
 	file = filepath.Join(t.TempDir(), "fleet.toml")
-	types(t, "", "import", "-f", file, "--program", "postgresql").ends(0)
-	plan := types(t, "", "plan", "-f", file)
-	plan.ends(10, `(?m)^~ spire +may have verifier.keylime.example.test, 10.10.2.62 for verifier`)
-	if strings.Contains(plan.out, "no longer") || strings.Contains(plan.out, "becomes the TPM") {
-		t.Errorf("hosts lose something:\n%s", plan.out)
+	runOmen(t, "", "import", "-f", file, "--program", "postgresql").expect(0)
+	plan := runOmen(t, "", "plan", "-f", file)
+	plan.expect(10, `(?m)^~ spire +may have verifier.keylime.example.test, 10.10.2.62 for verifier`)
+	if strings.Contains(plan.stdout, "no longer") || strings.Contains(plan.stdout, "becomes the TPM") {
+		t.Errorf("hosts lose something:\n%s", plan.stdout)
 	}
 }
 
 // A list becomes a fleet file that can be planned at once.
-func TestImportList(t *testing.T) {
+func TestImportCSV(t *testing.T) {
 	f := server.New(t)
 	f.Ready()
 	dir := t.TempDir()
@@ -77,9 +77,9 @@ func TestImportList(t *testing.T) {
 	if err := os.WriteFile(list, []byte("\ufeffServers;;\r\nOwner;Hostname;IP\r\nAnn;web3;10.0.0.3\r\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	types(t, "", "import", list, "-f", file, "--program", "nginx", "--domain", "example.test").ends(0, "ignored columns: Owner", "hosts in .*fleet.toml: 1")
-	types(t, "", "plan", "-f", file).ends(10, `\+ web3 +becomes the TPM that root@10.0.0.3 shows over ssh; may have web3.example.test for nginx`)
-	types(t, "host\nweb 3\n", "import", "-", "-f", "-").ends(2, `-:2: "web 3" is not a host name`)
-	types(t, "", "import", list, "--program", "shop").ends(2, "--program is one of nginx")
-	types(t, "", "import", filepath.Join(dir, "nothing")).ends(2, "no such file")
+	runOmen(t, "", "import", list, "-f", file, "--program", "nginx", "--domain", "example.test").expect(0, "ignored columns: Owner", "hosts in .*fleet.toml: 1")
+	runOmen(t, "", "plan", "-f", file).expect(10, `\+ web3 +becomes the TPM that root@10.0.0.3 shows over ssh; may have web3.example.test for nginx`)
+	runOmen(t, "host\nweb 3\n", "import", "-", "-f", "-").expect(2, `-:2: "web 3" is not a host name`)
+	runOmen(t, "", "import", list, "--program", "shop").expect(2, "--program is one of nginx")
+	runOmen(t, "", "import", filepath.Join(dir, "nothing")).expect(2, "no such file")
 }

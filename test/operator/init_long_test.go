@@ -25,15 +25,15 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-func saved(t *testing.T, text any) string {
+func writeTempFile(t *testing.T, text any) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "file")
 	must.OK(t, os.WriteFile(path, fmt.Append(nil, text), 0o600))
 	return path
 }
 
-// foreignCA makes a mount whose root OpenBao does not have, and returns a file with that root.
-func foreignCA(t *testing.T, f *fleettest.Fleet, mount string) string {
+// mountExternalCA makes a mount whose root OpenBao does not have, and returns a file with that root.
+func mountExternalCA(t *testing.T, f *fleettest.Fleet, mount string) string {
 	t.Helper()
 	f.Mount("offline")
 	f.Write("sys/mounts/"+mount, map[string]any{"type": "pki", "config": map[string]any{"max_lease_ttl": "43800h"}})
@@ -41,95 +41,95 @@ func foreignCA(t *testing.T, f *fleettest.Fleet, mount string) string {
 	signed := f.Write("offline/root/sign-intermediate", map[string]any{"csr": csr, "common_name": mount, "ttl": "43800h"})
 	f.Write(mount+"/intermediate/set-signed", map[string]any{"certificate": signed["certificate"]})
 	f.Delete("sys/mounts/offline")
-	return saved(t, signed["issuing_ca"])
+	return writeTempFile(t, signed["issuing_ca"])
 }
 
 // Each option of omen init counts in a later run, and stays in force without being repeated.
-func TestInitAgain(t *testing.T) {
+func TestInitAppliesAndRemembersLaterFlags(t *testing.T) {
 	f := server.New(t)
 	web := f.Enrol("web", "nginx", "web.example.test")
-	vendor := saved(t, f.Read(fleettest.Auth + "/config")["virtual_roots"])
+	vendor := writeTempFile(t, f.Read(fleettest.Auth + "/config")["virtual_roots"])
 	for _, path := range []string{"auth/tpm", "mounts/" + fleettest.PKI, "mounts/" + fleettest.Clients} {
 		f.Delete("sys/" + path)
 	}
-	again := func(options string) openbao.Fleet {
+	rerunInit := func(options string) openbao.Fleet {
 		t.Helper()
-		says(t, "init -y "+options).ends(0, "To do")
-		for _, line := range []string{"init", "init " + options} {
-			says(t, line).ends(0) // with something to do it would ask, and fail
+		runOmenLine(t, "init -y "+options).expect(0, "To do")
+		for _, command := range []string{"init", "init " + options} {
+			runOmenLine(t, command).expect(0) // with something to do it would ask, and fail
 		}
 		bao := openbao.Open(t.Context())
-		now := bao.Fleet()
+		got := bao.Fleet()
 		must.OK(t, bao.Err())
-		return now
+		return got
 	}
-	if first := again("--address " + os.Getenv("BAO_ADDR")); first.KeylimeClients != nil {
+	if first := rerunInit("--address " + os.Getenv("BAO_ADDR")); first.KeylimeClients != nil {
 		t.Fatal("there is a CA for Keylime already")
 	}
-	if now := again("--keylime"); now.KeylimeClients == nil || now.KeylimeClients.Root == "" {
-		t.Errorf("--keylime: %+v", now.KeylimeClients)
+	if got := rerunInit("--keylime"); got.KeylimeClients == nil || got.KeylimeClients.Root == "" {
+		t.Errorf("--keylime: %+v", got.KeylimeClients)
 	}
 
 	f.Write(fleettest.Auth+"/host/web", map[string]any{"tpm_ids": string(web.ID), "roles": fleettest.Role})
 	f.Write(rolePath, map[string]any{"pcrs": "0,2,4,7"})
-	for _, roots := range []string{otherVendor(t), vendor} {
-		refused(t, web, attest.RuleEKCertificate)
-		again("--virtual-roots " + roots)
+	for _, roots := range []string{otherVendorRoot(t), vendor} {
+		wantRejected(t, web, attest.RuleEKCertificate)
+		rerunInit("--virtual-roots " + roots)
 	}
-	again("--virtual-roots " + otherVendor(t))
+	rerunInit("--virtual-roots " + otherVendorRoot(t))
 	web.LogIn()
 
-	if now := again("--pki second"); now.PKI.Path != "second" || f.Read("second_root/cert/ca") == nil {
-		t.Errorf("--pki: %+v", now.PKI)
+	if got := rerunInit("--pki second"); got.PKI.Path != "second" || f.Read("second_root/cert/ca") == nil {
+		t.Errorf("--pki: %+v", got.PKI)
 	}
-	root := foreignCA(t, f, "corporate")
+	root := mountExternalCA(t, f, "corporate")
 	text, err := os.ReadFile(root)
 	must.OK(t, err)
-	if now := again("--pki corporate --pki-root " + root); now.PKI.Path != "corporate" || strings.TrimSpace(now.PKI.Root) != string(text) {
-		t.Errorf("--pki-root: %+v", now.PKI)
+	if got := rerunInit("--pki corporate --pki-root " + root); got.PKI.Path != "corporate" || strings.TrimSpace(got.PKI.Root) != string(text) {
+		t.Errorf("--pki-root: %+v", got.PKI)
 	}
 }
 
-// otherVendor returns a file with the root of TPMs that no host has.
-func otherVendor(t *testing.T) string {
+// otherVendorRoot returns a file with the root of TPMs that no host has.
+func otherVendorRoot(t *testing.T) string {
 	t.Helper()
 	vendor, err := attacker.NewVendor(attacker.P256)
 	must.OK(t, err)
-	return saved(t, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: vendor.Certificate.Raw})))
+	return writeTempFile(t, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: vendor.Certificate.Raw})))
 }
 
 // The hints lead from an OpenBao that has only been started to one that lacks the plugin's folder.
-func TestHintsForNewServer(t *testing.T) {
-	startNew(t)
-	made := says(t, "init").follow("bao operator init")
-	shares := regexp.MustCompile(`Unseal Key \d: (\S+)`).FindAllStringSubmatch(made.out, 3)
-	token := regexp.MustCompile(`Root Token: (\S+)`).FindStringSubmatch(made.out)
+func TestHintsForUninitializedOpenBao(t *testing.T) {
+	startUninitializedOpenBao(t)
+	initResult := runOmenLine(t, "init").runHint("bao operator init")
+	shares := regexp.MustCompile(`Unseal Key \d: (\S+)`).FindAllStringSubmatch(initResult.stdout, 3)
+	token := regexp.MustCompile(`Root Token: (\S+)`).FindStringSubmatch(initResult.stdout)
 	if token == nil {
-		t.Fatal(made.errors)
+		t.Fatal(initResult.stderr)
 	}
 	t.Setenv("BAO_TOKEN", token[1])
 	for i, share := range shares { // each command that meets the seal names the remedy
-		says(t, []string{"init", "hosts", "init"}[i]).follow("bao operator unseal", "unseal", "unseal "+share[1]).ends(0)
+		runOmenLine(t, []string{"init", "hosts", "init"}[i]).runHint("bao operator unseal", "unseal", "unseal "+share[1]).expect(0)
 	}
-	says(t, "init").ends(1, "no plugin directory", "bao operator unseal, with 3 of the 5 shares")
+	runOmenLine(t, "init").expect(1, "no plugin directory", "bao operator unseal, with 3 of the 5 shares")
 }
 
-// startNew starts an OpenBao that is not initialized, and makes it the operator's.
-func startNew(t *testing.T) {
+// startUninitializedOpenBao starts an OpenBao that is not initialized, and makes it the operator's.
+func startUninitializedOpenBao(t *testing.T) {
 	t.Helper()
 	ca, err := listenerca.New("test")
 	must.OK(t, err)
 	certificate, key, err := ca.ServerPair("bao", nil, []net.IP{net.IPv4(127, 0, 0, 1)})
 	must.OK(t, err)
-	free, err := net.Listen("tcp", "127.0.0.1:0")
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	must.OK(t, err)
-	must.OK(t, free.Close())
-	address := free.Addr().String()
+	must.OK(t, listener.Close())
+	address := listener.Addr().String()
 	config := fmt.Sprintf("storage \"inmem\" {}\napi_addr = \"https://%s\"\nlistener \"tcp\" {\naddress = %[1]q\ntls_cert_file = %q\ntls_key_file = %q\n}\n",
-		address, saved(t, string(certificate)), saved(t, string(key)))
+		address, writeTempFile(t, string(certificate)), writeTempFile(t, string(key)))
 	program, err := baotest.FindBao()
 	must.OK(t, err)
-	bao := exec.CommandContext(t.Context(), program, "server", "-config", saved(t, config))
+	bao := exec.CommandContext(t.Context(), program, "server", "-config", writeTempFile(t, config))
 	out, err := bao.StdoutPipe()
 	must.OK(t, err)
 	must.OK(t, bao.Start())
@@ -139,7 +139,7 @@ func startNew(t *testing.T) {
 			t.Fatal("OpenBao does not start")
 		}
 	}
-	for name, value := range map[string]string{"BAO_ADDR": "https://" + address, "BAO_CACERT": saved(t, string(ca.PEM())), "BAO_TOKEN": "none"} {
+	for name, value := range map[string]string{"BAO_ADDR": "https://" + address, "BAO_CACERT": writeTempFile(t, string(ca.PEM())), "BAO_TOKEN": "none"} {
 		t.Setenv(name, value)
 	}
 }

@@ -12,8 +12,8 @@ import (
 	"funlab.casa/omen/internal/testutil/fleettest"
 )
 
-// releasedOnCall is the policy omen-on-call as v0.2.0 printed it, for one PKI mount.
-const releasedOnCall = `
+// releasedOnCallPolicy is the policy omen-on-call as v0.2.0 printed it, for one PKI mount.
+const releasedOnCallPolicy = `
 path "auth/tpm/host/+" { capabilities = ["read", "list"] }
 path "auth/tpm/hosts/detailed" { capabilities = ["read", "list"] }
 path "auth/tpm/verdict/+" { capabilities = ["read", "list"] }
@@ -31,8 +31,8 @@ path "identity/entity/id/+" { capabilities = ["update"], allowed_parameters = { 
 
 const webSignPath = fleettest.PKI + "/sign/web.nginx"
 
-// onCallFleet returns a fleet with the printed policies and one host.
-func onCallFleet(t *testing.T) (*fleettest.Fleet, *fleettest.Host) {
+// newOnCallFleet returns a fleet with the printed policies and one host.
+func newOnCallFleet(t *testing.T) (*fleettest.Fleet, *fleettest.Host) {
 	t.Helper()
 	f := server.New(t)
 	f.Ready()
@@ -41,7 +41,7 @@ func onCallFleet(t *testing.T) (*fleettest.Fleet, *fleettest.Host) {
 }
 
 func TestOnCallPolicyCannotChangeIdentities(t *testing.T) {
-	f, _ := onCallFleet(t)
+	f, _ := newOnCallFleet(t)
 	t.Setenv("BAO_TOKEN", f.Token("omen-on-call"))
 	for name, disabled := range map[string]bool{"administrator": false, "former-administrator": true} {
 		id := f.Write("identity/entity", map[string]any{"name": name, "disabled": disabled})["id"]
@@ -61,58 +61,58 @@ func TestOnCallPolicyCannotChangeIdentities(t *testing.T) {
 }
 
 func TestOnCallQuarantineReportsThatTokensStayValid(t *testing.T) {
-	f, web := onCallFleet(t)
+	f, web := newOnCallFleet(t)
 	f.Enrol("new", "nginx", "new.example.test")
 	serial := web.Renew(fleettest.PKI, "web.nginx", "web.example.test")
 	token := web.LogIn()
 	t.Setenv("BAO_TOKEN", f.Token("omen-on-call"))
 
-	types(t, "", "quarantine", "web", "-y").ends(0, "^done\n  web can no longer log in\nnote: tokens that web already has remain valid for up to 15 minutes",
+	runOmen(t, "", "quarantine", "web", "-y").expect(0, "^done\n  web can no longer log in\nnote: tokens that web already has remain valid for up to 15 minutes",
 		"cannot tell which secrets web may have copied")
-	refused(t, web, attest.RuleHostDisabled)
+	wantRejected(t, web, attest.RuleHostDisabled)
 	if !f.May(token, webSignPath) {
 		t.Error("the token is refused, so the note is wrong")
 	}
-	types(t, "", "quarantine", "web", "--revoke", "-y").ends(10, "(?m)^revoked: .*"+serial, `not revoked: any certificate that web gets with a token .* again after \d{4}-`)
+	runOmen(t, "", "quarantine", "web", "--revoke", "-y").expect(10, "(?m)^revoked: .*"+serial, `not revoked: any certificate that web gets with a token .* again after \d{4}-`)
 	if !slices.Contains(f.Revoked(fleettest.PKI), serial) {
 		t.Error("the certificate is not revoked")
 	}
-	types(t, "", "quarantine", "new", "--revoke", "-y").ends(0, "the host has no valid certificate")
-	types(t, "", "enable", "web", "-y").ends(0)
+	runOmen(t, "", "quarantine", "new", "--revoke", "-y").expect(0, "the host has no valid certificate")
+	runOmen(t, "", "enable", "web", "-y").expect(0)
 	web.LogIn()
 }
 
 func TestHostStaysQuarantinedIfItsIdentityCannotBeEnabled(t *testing.T) {
-	f, web := onCallFleet(t)
+	f, web := newOnCallFleet(t)
 	db := f.Enrol("db", "nginx", "db.example.test")
 	web.LogIn()
-	types(t, "", "quarantine", "web", "db", "-y").ends(0, "tokens of web are refused")
+	runOmen(t, "", "quarantine", "web", "db", "-y").expect(0, "tokens of web are refused")
 
 	t.Setenv("BAO_TOKEN", f.Token("omen-on-call"))
-	types(t, "", "enable", "web", "db", "-y").ends(3, "not done: web can log in again", "  done: db can log in again", "hint: log in with the policy omen-operator")
-	types(t, "", "hosts", "--problems").ends(10, "web +The host is quarantined")
+	runOmen(t, "", "enable", "web", "db", "-y").expect(3, "not done: web can log in again", "  done: db can log in again", "hint: log in with the policy omen-operator")
+	runOmen(t, "", "hosts", "--problems").expect(10, "web +The host is quarantined")
 	db.LogIn()
 
 	t.Setenv("BAO_TOKEN", f.Token("omen-operator"))
 	f.Share(db, "ada")
 	f.Write("identity/entity/id/"+f.Entity(db), map[string]any{"disabled": true})
-	types(t, "", "enable", "web", "db", "-y").ends(1, "  done: web can log in again", "not done: db can log in again", "db shares the disabled identity")
+	runOmen(t, "", "enable", "web", "db", "-y").expect(1, "  done: web can log in again", "not done: db can log in again", "db shares the disabled identity")
 	web.LogIn()
 }
 
 func TestReleasedOnCallPolicyStillWorks(t *testing.T) {
-	f, web := onCallFleet(t)
-	f.Write("sys/policies/acl/omen-on-call", map[string]any{"policy": releasedOnCall})
+	f, web := newOnCallFleet(t)
+	f.Write("sys/policies/acl/omen-on-call", map[string]any{"policy": releasedOnCallPolicy})
 	web.Renew(fleettest.PKI, "web.nginx", "web.example.test")
 	token := web.LogIn()
 	t.Setenv("BAO_TOKEN", f.Token("omen-on-call"))
 	for _, args := range [][]string{{"hosts"}, {"hosts", "--problems"}, {"host", "web"}, {"pending"}} {
-		types(t, "", args...).ends(0)
+		runOmen(t, "", args...).expect(0)
 	}
-	types(t, "", "quarantine", "web", "--revoke", "-y").ends(0, "tokens of web are refused", "(?m)^revoked: ")
+	runOmen(t, "", "quarantine", "web", "--revoke", "-y").expect(0, "tokens of web are refused", "(?m)^revoked: ")
 	if f.May(token, webSignPath) {
 		t.Error("the token of the host still works")
 	}
-	types(t, "", "enable", "web", "-y").ends(0)
+	runOmen(t, "", "enable", "web", "-y").expect(0)
 	web.LogIn()
 }

@@ -24,7 +24,7 @@ func TestReportedSerialMustBelongToTheHost(t *testing.T) {
 	document := f.Ready()
 	a := f.Enrol("a", "nginx", "a.test", "old.test", "www.test")
 	b := f.Enrol("b", "nginx", "b.test", "www.test")
-	own := a.Renew(fleettest.PKI, "a.nginx", "a.test", "old.test")
+	ownSerial := a.Renew(fleettest.PKI, "a.nginx", "a.test", "old.test")
 	f.PKIRole(fleettest.PKI, "a.nginx", []string{"a.test", "www.test"}, nil)
 	for name, serial := range map[string]string{
 		"the path of the CA":                 "ca",
@@ -34,11 +34,11 @@ func TestReportedSerialMustBelongToTheHost(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			reportServed(f, "a", document, "nginx", serial)
-			types(t, "", "hosts", "--problems", "a").ends(10, "nginx has no valid certificate")
+			runOmen(t, "", "hosts", "--problems", "a").expect(10, "nginx has no valid certificate")
 		})
 	}
-	reportServed(f, "a", document, "nginx", own) // it still has a name that was removed since
-	types(t, "", "hosts", "a").ends(0, "nginx ends in 23h, served")
+	reportServed(f, "a", document, "nginx", ownSerial) // it still has a name that was removed since
+	runOmen(t, "", "hosts", "a").expect(0, "nginx ends in 23h, served")
 }
 
 func TestReportedSerialDoesNotHideDriftOfAnotherHost(t *testing.T) {
@@ -46,14 +46,14 @@ func TestReportedSerialDoesNotHideDriftOfAnotherHost(t *testing.T) {
 	document := f.Ready()
 	a, b := f.Host("a"), f.Host("b")
 	file := func(names string) string {
-		return fleetFile(t, fmt.Sprintf("[host.a]\ntpm = %q\nnginx = [%s]\n[host.b]\ntpm = %q\nnginx = \"b.test\"\n", a.ID, names, b.ID))
+		return writeFleetFile(t, fmt.Sprintf("[host.a]\ntpm = %q\nnginx = [%s]\n[host.b]\ntpm = %q\nnginx = \"b.test\"\n", a.ID, names, b.ID))
 	}
-	types(t, "", "apply", "-y", "-f", file(`"a.test"`)).ends(0)
+	runOmen(t, "", "apply", "-y", "-f", file(`"a.test"`)).expect(0)
 	serial := a.Renew(fleettest.PKI, "a.nginx", "a.test")
 	b.LogIn()
 	reportServed(f, "a", document, "nginx", serial)
 	reportServed(f, "b", document, "tenant", serial) // which is looked up in the other mount
-	types(t, "", "apply", "-y", "-f", file(`"a.test", "www.test"`)).ends(0, "! a  has no www.test in its certificate")
+	runOmen(t, "", "apply", "-y", "-f", file(`"a.test", "www.test"`)).expect(0, "! a  has no www.test in its certificate")
 }
 
 func TestReportWithInvalidTimeZoneIsRefused(t *testing.T) {

@@ -13,38 +13,38 @@ import (
 )
 
 // The policies that omen init prints are enough for the commands that they are for.
-func TestPrintedPolicies(t *testing.T) {
+func TestPrintedPoliciesAllowTheirCommands(t *testing.T) {
 	f := server.New(t)
 	f.Ready()
 	storePolicies(t, f)
 	web := f.Enrol("web", "nginx", "web.example.test")
-	file := fleetFile(t, enrolled(1, ""))
-	as := func(policy string, lines ...string) {
+	file := writeFleetFile(t, numberedHostTable(1, ""))
+	runAs := func(policy string, lines ...string) {
 		web.Renew(fleettest.PKI, "web.nginx", "web.example.test")
 		t.Setenv("BAO_TOKEN", f.Token(policy))
-		for _, line := range append([]string{"hosts", "hosts --problems", "host web", "pending", "quarantine web -y", "enable web -y"}, lines...) {
-			types(t, "", strings.Fields(line)...).ends(0)
+		for _, command := range append([]string{"hosts", "hosts --problems", "host web", "pending", "quarantine web -y", "enable web -y"}, lines...) {
+			runOmen(t, "", strings.Fields(command)...).expect(0)
 		}
 	}
-	as("omen-on-call")
-	types(t, "", "replace", "web", string(f.Host("web").ID), "-y").ends(3)
-	as("omen-operator", "quarantine web --revoke -y", "enable web -y", "apply -y -f "+file, "plan -f "+file, "audit", "import -f -", "join-line nginx", "remove web -y", "release web -y")
+	runAs("omen-on-call")
+	runOmen(t, "", "replace", "web", string(f.Host("web").ID), "-y").expect(3)
+	runAs("omen-operator", "quarantine web --revoke -y", "enable web -y", "apply -y -f "+file, "plan -f "+file, "audit", "import -f -", "join-line nginx", "remove web -y", "release web -y")
 
 	f.Write(fleettest.Auth+"/role/"+fleettest.Role, map[string]any{"way_in": "pending", "secure_boot": "monitor"})
-	db, board, stranger := f.Host("db"), f.Host("db"), f.Host("stranger")
-	for _, h := range []*fleettest.Host{db, board, stranger} {
-		refused(t, h, attest.RulePending)
+	db, newTPM, unknown := f.Host("db"), f.Host("db"), f.Host("stranger")
+	for _, h := range []*fleettest.Host{db, newTPM, unknown} {
+		wantRejected(t, h, attest.RulePending)
 	}
-	types(t, db.ID.Code().String(), "approve", "db", "-f", fleetFile(t, "[host.db]\nnginx = \"db.example.test\"\n")).ends(0, "db is approved")
+	runOmen(t, db.ID.Code().String(), "approve", "db", "-f", writeFleetFile(t, "[host.db]\nnginx = \"db.example.test\"\n")).expect(0, "db is approved")
 	db.Renew(fleettest.PKI, "db.nginx", "db.example.test")
-	types(t, "", "baseline", "promote", "db", "--baseline", "fleet", "-y").ends(0)
-	types(t, "", "replace", "db", board.ID.Code().String(), "-y").ends(0)
-	board.LogIn()
-	types(t, "", "deny", stranger.ID.Code().String(), "-y").ends(0)
-	refused(t, stranger, attest.RuleHostDisabled)
+	runOmen(t, "", "baseline", "promote", "db", "--baseline", "fleet", "-y").expect(0)
+	runOmen(t, "", "replace", "db", newTPM.ID.Code().String(), "-y").expect(0)
+	newTPM.LogIn()
+	runOmen(t, "", "deny", unknown.ID.Code().String(), "-y").expect(0)
+	wantRejected(t, unknown, attest.RuleHostDisabled)
 }
 
-func refused(t *testing.T, h *fleettest.Host, want attest.Rule) {
+func wantRejected(t *testing.T, h *fleettest.Host, want attest.Rule) {
 	t.Helper()
 	if _, rule := h.Try(); rule != want {
 		t.Fatalf("%s is refused by %q, want %q", h.Name, rule, want)
@@ -54,15 +54,15 @@ func refused(t *testing.T, h *fleettest.Host, want attest.Rule) {
 // storePolicies stores the policies that omen init prints.
 func storePolicies(t *testing.T, f *fleettest.Fleet) {
 	t.Helper()
-	printed := types(t, "", "init", "--policies")
-	printed.ends(0)
-	for _, found := range regexp.MustCompile(`(?s)bao write (\S+) policy=- <<'END'\n(.*?)END`).FindAllStringSubmatch(printed.out, -1) {
+	printed := runOmen(t, "", "init", "--policies")
+	printed.expect(0)
+	for _, found := range regexp.MustCompile(`(?s)bao write (\S+) policy=- <<'END'\n(.*?)END`).FindAllStringSubmatch(printed.stdout, -1) {
 		f.Write(found[1], map[string]any{"policy": found[2]})
 	}
 }
 
-// asOperator logs in with the printed policy of an operator, and returns the way back.
-func asOperator(t *testing.T, f *fleettest.Fleet) (back func()) {
+// useOperatorToken logs in with the printed policy of an operator, and returns the way back.
+func useOperatorToken(t *testing.T, f *fleettest.Fleet) (restoreToken func()) {
 	t.Helper()
 	storePolicies(t, f)
 	before := os.Getenv("BAO_TOKEN")

@@ -19,14 +19,14 @@ func TestDocumentedSinkRoleKeepsHostRole(t *testing.T) {
 	text, err := os.ReadFile("../../docs/configuration.md")
 	must.OK(t, err)
 	blocks := mdtest.Blocks(string(text))
-	at := slices.IndexFunc(blocks, func(b mdtest.Block) bool { return strings.Contains(b.Text, "auth/tpm/role/bao-agent") })
-	if at < 0 {
+	index := slices.IndexFunc(blocks, func(b mdtest.Block) bool { return strings.Contains(b.Text, "auth/tpm/role/bao-agent") })
+	if index < 0 {
 		t.Fatal("the page does not create the role bao-agent")
 	}
-	f := initialized(t, "")
+	f := newInitializedFleet(t, "")
 	spire := f.Enrol("spire", "nginx", "spire.example.test")
 	for range 2 {
-		atShell(t, "set -e\n"+blocks[at].Text).ends(0)
+		runShell(t, "set -e\n"+blocks[index].Text).expect(0)
 		if roles := fmt.Sprint(f.Read(fleettest.Auth + "/host/spire")["roles"]); roles != "[bao-agent omen]" {
 			t.Errorf("the host has the roles %s", roles)
 		}

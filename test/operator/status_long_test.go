@@ -27,12 +27,12 @@ func TestStatusReportsStoppedMember(t *testing.T) {
 	for name, value := range map[string]string{"BAO_ADDR": leader.Address, "BAO_CACERT": c.CAFile, "BAO_TOKEN": admin.Token()} {
 		t.Setenv(name, value)
 	}
-	eventually(t, "omen init --yes --address "+leader.Address, "OpenBao is ready")
-	typed(t, "status").ends(0, "not checked +The plugin binary's checksum was checked on this machine only")
-	typed(t, "status --quiet").ends(0, "^$")
+	waitForOutput(t, "omen init --yes --address "+leader.Address, "OpenBao is ready")
+	runOmenLogged(t, "status").expect(0, "not checked +The plugin binary's checksum was checked on this machine only")
+	runOmenLogged(t, "status --quiet").expect(0, "^$")
 
 	must.OK(t, standbys[0].Kill())
-	eventually(t, "omen status", "Only 2 of the raft members").ends(10)
+	waitForOutput(t, "omen status", "Only 2 of the raft members").expect(10)
 	must.OK(t, standbys[0].Start(ctx))
-	eventually(t, "omen status", "OpenBao is healthy").ends(0)
+	waitForOutput(t, "omen status", "OpenBao is healthy").expect(0)
 }

@@ -58,39 +58,39 @@ func TestStatusDoesNotCountUncheckedHostsAsHealthy(t *testing.T) {
 	f := server.New(t)
 	digest := f.Ready()
 	storePolicies(t, f)
-	types(t, "", "status").ends(0, "OpenBao is healthy")
+	runOmen(t, "", "status").expect(0, "OpenBao is healthy")
 	f.Enrol("old", "nginx", "old.test").Renew(fleettest.PKI, "old.nginx", "old.test")
 	f.Enrol("new", "nginx", "new.test")
 	f.Enrol("manual", "nginx", "manual.test").Renew(fleettest.PKI, "manual.nginx", "manual.test")
 	f.Write(report.Path(fleettest.Auth, "manual"), map[string]any{"version": "v0.3.0"})
-	types(t, "", "status", "--quiet").ends(10, "old +not checked +The host has sent no report", "new +not checked +The host has not logged in",
+	runOmen(t, "", "status", "--quiet").expect(10, "old +not checked +The host has sent no report", "new +not checked +The host has not logged in",
 		"manual +not checked +The host was set up by hand", "omen-agent doctor", "0 of 3 hosts are healthy")
-	types(t, "", "hosts", "--problems").ends(0, "^$")
+	runOmen(t, "", "hosts", "--problems").expect(0, "^$")
 
 	t.Run("token with too few rights", func(t *testing.T) {
 		t.Setenv("BAO_TOKEN", f.Token("omen-on-call"))
-		said := types(t, "", "status")
-		said.ends(10, "not checked +This token may not read the policies")
-		said.follow("omen init --policies").ends(0, "sys/policies/acl/omen-status")
+		got := runOmen(t, "", "status")
+		got.expect(10, "not checked +This token may not read the policies")
+		got.runHint("omen init --policies").expect(0, "sys/policies/acl/omen-status")
 		t.Setenv("BAO_TOKEN", f.Token("omen-status"))
-		if said := types(t, "", "status"); strings.Contains(said.out, "This token may not read") {
-			t.Errorf("the policy omen-status is not enough:\n%s", said.out)
+		if got := runOmen(t, "", "status"); strings.Contains(got.stdout, "This token may not read") {
+			t.Errorf("the policy omen-status is not enough:\n%s", got.stdout)
 		}
-		types(t, "", "quarantine", "old", "-y").ends(3)
+		runOmen(t, "", "quarantine", "old", "-y").expect(3)
 	})
 
 	document, err := joindoc.Parse([]byte(fmt.Sprint(f.Read(fleettest.Auth + "/join-document/" + digest)["document"])))
 	must.OK(t, err)
-	closed := "https://" + hangsUp(t)
+	closed := "https://" + startClosingListener(t)
 	document.Addresses = append(document.Addresses, closed)
 	text, err := document.Encode()
 	must.OK(t, err)
 	f.Write(fleettest.Auth+"/join-document", map[string]any{"document": string(text)})
 	f.Write(fleettest.Auth+"/fleet", map[string]any{"revision": f.Read(fleettest.Auth + "/fleet")["revision"], "join_document": joindoc.Digest(text)})
-	types(t, "", "status").ends(10, "not checked +This machine cannot reach the published address "+closed, "omen init --address")
+	runOmen(t, "", "status").expect(10, "not checked +This machine cannot reach the published address "+closed, "omen init --address")
 
 	t.Setenv("BAO_ADDR", closed)
-	types(t, "", "status").ends(4, "the address in BAO_ADDR")
+	runOmen(t, "", "status").expect(4, "the address in BAO_ADDR")
 }
 
 func TestStatusFindsHostWithoutRecord(t *testing.T) {
@@ -98,9 +98,9 @@ func TestStatusFindsHostWithoutRecord(t *testing.T) {
 	f.Ready()
 	f.Enrol("web", "nginx", "web.test")
 	f.Delete(fleettest.Auth + "/host/web")
-	said := types(t, "", "status")
-	said.ends(10, "web +warning +The policy omen-host-web exists, but auth/tpm/host/web does not")
-	said.follow("omen remove").ends(0)
-	types(t, "", "status").ends(0)
-	types(t, "", "status", "-f", fleetFile(t, "[host.web]\nnginx = \"web.test\"\n")).ends(10, "web +problem +auth/tpm/host/web was deleted")
+	got := runOmen(t, "", "status")
+	got.expect(10, "web +warning +The policy omen-host-web exists, but auth/tpm/host/web does not")
+	got.runHint("omen remove").expect(0)
+	runOmen(t, "", "status").expect(0)
+	runOmen(t, "", "status", "-f", writeFleetFile(t, "[host.web]\nnginx = \"web.test\"\n")).expect(10, "web +problem +auth/tpm/host/web was deleted")
 }

@@ -18,35 +18,35 @@ import (
 )
 
 // fleetCommands returns a command line for each command that reads or changes the fleet.
-func fleetCommands(t *testing.T) (lines [][]string) {
+func fleetCommands(t *testing.T) (commands [][]string) {
 	t.Helper()
-	file := fleetFile(t, "[host.web]\nnginx = \"web.example.test\"\n")
-	for _, line := range []string{
+	file := writeFleetFile(t, "[host.web]\nnginx = \"web.example.test\"\n")
+	for _, command := range []string{
 		"hosts", "hosts --problems", "host web", "pending", "release", "join-line nginx", "import -f -", "ca",
 		"plan -f " + file, "apply --prune -y -f " + file, "remove web -y", "quarantine web --revoke -y", "quarantine web* -y", "enable web -y",
 	} {
-		lines = append(lines, strings.Fields(line))
+		commands = append(commands, strings.Fields(command))
 	}
-	return lines
+	return commands
 }
 
 func TestCommandsFailWhilePluginIsNotLoaded(t *testing.T) {
-	own, err := fleettest.Start(t.Context())
+	privateServer, err := fleettest.Start(t.Context())
 	must.OK(t, err)
-	t.Cleanup(func() { must.OK(t, own.Close()) })
-	f := own.New(t)
+	t.Cleanup(func() { must.OK(t, privateServer.Close()) })
+	f := privateServer.New(t)
 	f.Ready()
 	storePolicies(t, f)
 	f.Enrol("web", "nginx", "web.example.test").Renew(fleettest.PKI, "web.nginx", "web.example.test")
 	f.BreakPlugin()
 
 	for _, args := range fleetCommands(t) {
-		types(t, "", args...).ends(3, "hint: OpenBao has not loaded the plugin.*: omen audit")
+		runOmen(t, "", args...).expect(3, "hint: OpenBao has not loaded the plugin.*: omen audit")
 	}
 	if f.Read(fleettest.PKI+"/roles/web.nginx") == nil || f.Read("sys/policies/acl/omen-host-web") == nil {
 		t.Error("the role or the policy of the host was deleted")
 	}
-	types(t, "", "audit").ends(10, "no host can log in while it is the active node", "note: .* (not checked|skipped), because .* the plugin")
+	runOmen(t, "", "audit").expect(10, "no host can log in while it is the active node", "note: .* (not checked|skipped), because .* the plugin")
 
 	// omen init uses such a client, and must get far enough to repair the plugin.
 	bao := openbao.Connect(t.Context())
@@ -55,11 +55,11 @@ func TestCommandsFailWhilePluginIsNotLoaded(t *testing.T) {
 	bao.Config()
 	must.OK(t, bao.Err())
 
-	types(t, "", "status").ends(10, "problem +The plugin of auth/tpm is not loaded")
+	runOmen(t, "", "status").expect(10, "problem +The plugin of auth/tpm is not loaded")
 	t.Setenv("BAO_TOKEN", f.Token("omen-on-call"))
-	types(t, "", "hosts", "--problems").ends(3, "has not loaded the plugin")
+	runOmen(t, "", "hosts", "--problems").expect(3, "has not loaded the plugin")
 	t.Setenv("BAO_TOKEN", f.Token("omen-operator"))
-	types(t, "", "audit").ends(10, "the plugin of auth/tpm")
+	runOmen(t, "", "audit").expect(10, "the plugin of auth/tpm")
 }
 
 func TestCommandsFailInWrongNamespace(t *testing.T) {
@@ -68,51 +68,51 @@ func TestCommandsFailInWrongNamespace(t *testing.T) {
 	commands := append(fleetCommands(t), []string{"audit"})
 	t.Setenv("BAO_NAMESPACE", f.Namespace+"/empty")
 	for _, args := range commands {
-		types(t, "", args...).ends(1, "no auth method of type tpm")
+		runOmen(t, "", args...).expect(1, "no auth method of type tpm")
 	}
 	t.Setenv("BAO_NAMESPACE", "misspelled")
 	for _, args := range append(commands, []string{"init", "--policies"}) {
-		types(t, "", args...).ends(1, `OpenBao has no namespace "misspelled"`)
+		runOmen(t, "", args...).expect(1, `OpenBao has no namespace "misspelled"`)
 	}
 }
 
-func TestMissingPKIMountIsNoAllClear(t *testing.T) {
+func TestMissingPKIMountIsReported(t *testing.T) {
 	f := server.New(t)
 	document := f.Ready()
 	storePolicies(t, f)
-	f.Write("sys/policies/acl/partial", map[string]any{"policy": releasedOnCall + `path "` + fleettest.Clients + `/roles/*" { capabilities = ["list"] }`})
+	f.Write("sys/policies/acl/partial", map[string]any{"policy": releasedOnCallPolicy + `path "` + fleettest.Clients + `/roles/*" { capabilities = ["list"] }`})
 	serial := f.Enrol("web", "nginx", "web.example.test").Renew(fleettest.PKI, "web.nginx", "web.example.test")
 	reportServed(f, "web", document, "nginx", serial)
-	file := fleetFile(t, "[host.web]\nnginx = \"web.example.test\"\n")
-	types(t, "", "apply", "--no-ssh", "-y", "-f", file).ends(0)
-	types(t, "", "hosts", "--problems").ends(0, "^$")
+	file := writeFleetFile(t, "[host.web]\nnginx = \"web.example.test\"\n")
+	runOmen(t, "", "apply", "--no-ssh", "-y", "-f", file).expect(0)
+	runOmen(t, "", "hosts", "--problems").expect(0, "^$")
 	f.Delete("sys/mounts/" + fleettest.PKI)
 
 	const missing = "the fleet's PKI mount pki_int is not mounted"
-	types(t, "", "hosts", "--problems").ends(1, missing)
-	types(t, "", "hosts", "--ends-within", "1h").ends(1, missing)
-	types(t, "", "hosts").ends(0, "(?m)^web +active", missing)
-	types(t, "", "host", "web").ends(0, missing)
-	types(t, "", "import", "-f", "-").ends(1, "^omen: error: "+missing)
-	types(t, "", "audit").ends(10, missing)
-	types(t, "", "ca").ends(1, "pki_int has no CA")
-	types(t, "", "apply", "--prune", "-y", "-f", file).ends(1, "pki_int has no CA")
+	runOmen(t, "", "hosts", "--problems").expect(1, missing)
+	runOmen(t, "", "hosts", "--ends-within", "1h").expect(1, missing)
+	runOmen(t, "", "hosts").expect(0, "(?m)^web +active", missing)
+	runOmen(t, "", "host", "web").expect(0, missing)
+	runOmen(t, "", "import", "-f", "-").expect(1, "^omen: error: "+missing)
+	runOmen(t, "", "audit").expect(10, missing)
+	runOmen(t, "", "ca").expect(1, "pki_int has no CA")
+	runOmen(t, "", "apply", "--prune", "-y", "-f", file).expect(1, "pki_int has no CA")
 
 	t.Run("token that may not read the join document", func(t *testing.T) {
 		t.Setenv("BAO_TOKEN", f.Token("partial"))
-		types(t, "", "hosts", "--problems").ends(10, "web +The host reports certificates, but has no PKI role")
-		types(t, "", "quarantine", "web", "--revoke", "-y").ends(10, "not revoked: the certificates that web reports")
+		runOmen(t, "", "hosts", "--problems").expect(10, "web +The host reports certificates, but has no PKI role")
+		runOmen(t, "", "quarantine", "web", "--revoke", "-y").expect(10, "not revoked: the certificates that web reports")
 	})
-	types(t, "", "quarantine", "web", "--revoke", "-y").ends(10, "not revoked: .*"+missing)
-	types(t, "", "remove", "web", "-y").ends(0, "note: PKI roles may be left behind: "+missing)
+	runOmen(t, "", "quarantine", "web", "--revoke", "-y").expect(10, "not revoked: .*"+missing)
+	runOmen(t, "", "remove", "web", "-y").expect(0, "note: PKI roles may be left behind: "+missing)
 }
 
-func TestTokenWithoutPKIAccessGetsNoAllClear(t *testing.T) {
+func TestProblemsCheckFailsWithoutPKIAccess(t *testing.T) {
 	f := server.New(t)
 	f.Enrol("web", "nginx", "web.example.test").LogIn()
 	f.Write("sys/policies/acl/monitor", map[string]any{"policy": `path "auth/tpm/hosts/detailed" { capabilities = ["list"] }`})
 	t.Setenv("BAO_TOKEN", f.Token("monitor"))
-	types(t, "", "hosts", "--problems").ends(1, "no PKI mount that this token may use")
+	runOmen(t, "", "hosts", "--problems").expect(1, "no PKI mount that this token may use")
 }
 
 // A mount that disappears during a command must not look like one without roles or secrets.
@@ -127,10 +127,10 @@ func TestUnmountedDuringCommandIsAnError(t *testing.T) {
 		"roles":  func(c *openbao.Client) { c.Keys(fleettest.PKI + "/roles") },
 		"issued": func(c *openbao.Client) { c.Issued(fleettest.PKI) },
 	} {
-		try := bao.Try()
-		read(try)
-		if !openbao.Answered(try.Err()) {
-			t.Errorf("%s: %v", name, try.Err())
+		client := bao.Try()
+		read(client)
+		if !openbao.Answered(client.Err()) {
+			t.Errorf("%s: %v", name, client.Err())
 		}
 	}
 }
@@ -142,13 +142,13 @@ func TestRenameIsRefusedIfSecretsCannotBeChecked(t *testing.T) {
 	host := "]\ntpm = \"" + string(f.Host("web").ID) + "\"\nnginx = \"web.example.test\"\nsecrets = [\"restic\"]\n"
 	f.Write("sys/policies/acl/no-kv", map[string]any{"policy": `path "*" { capabilities = ["create", "read", "update", "patch", "delete", "list"] }
 		path "kv/*" { capabilities = ["deny"] }`})
-	renamed := fleetFile(t, "[host.www"+host+"was = \"web\"\n")
+	renamed := writeFleetFile(t, "[host.www"+host+"was = \"web\"\n")
 	t.Run("without access to kv", func(t *testing.T) {
 		t.Setenv("BAO_TOKEN", f.Token("no-kv"))
-		types(t, "", "apply", "-y", "-f", fleetFile(t, "[host.web"+host)).ends(0)
-		types(t, "", "apply", "-y", "-f", renamed).ends(2, "cannot tell whether www would lose the secret restic")
+		runOmen(t, "", "apply", "-y", "-f", writeFleetFile(t, "[host.web"+host)).expect(0)
+		runOmen(t, "", "apply", "-y", "-f", renamed).expect(2, "cannot tell whether www would lose the secret restic")
 	})
-	types(t, "", "apply", "-y", "-f", renamed).ends(0)
+	runOmen(t, "", "apply", "-y", "-f", renamed).expect(0)
 }
 
 func TestPatternThatCannotBeExpandedIsNotReportedAsMissing(t *testing.T) {
@@ -158,8 +158,8 @@ func TestPatternThatCannotBeExpandedIsNotReportedAsMissing(t *testing.T) {
 	f.Write("sys/policies/acl/no-list", map[string]any{"policy": `path "*" { capabilities = ["read", "update", "delete", "list"] }
 		path "auth/tpm/hosts/detailed" { capabilities = ["deny"] }`})
 	t.Setenv("BAO_TOKEN", f.Token("no-list"))
-	types(t, "", "quarantine", "web*", "db", "-y").ends(3, "  done: db can no longer log in", "list auth/tpm/hosts/detailed: HTTP 403")
-	types(t, "", "remove", "web*", "db", "-y").ends(3, "list auth/tpm/hosts/detailed: HTTP 403")
+	runOmen(t, "", "quarantine", "web*", "db", "-y").expect(3, "  done: db can no longer log in", "list auth/tpm/hosts/detailed: HTTP 403")
+	runOmen(t, "", "remove", "web*", "db", "-y").expect(3, "list auth/tpm/hosts/detailed: HTTP 403")
 }
 
 func TestNotFoundFromProxyIsAnError(t *testing.T) {

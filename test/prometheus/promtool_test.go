@@ -23,10 +23,10 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-const dist = "../../dist"
+const distDir = "../../dist"
 
-// promtool runs it with what is on its standard input, and returns what it says.
-func promtool(t *testing.T, input []byte, args ...string) (string, error) {
+// runPromtool runs it with what is on its standard input, and returns what it says.
+func runPromtool(t *testing.T, input []byte, args ...string) (string, error) {
 	t.Helper()
 	tools, err := testnet.FindTools()
 	if err != nil {
@@ -38,27 +38,27 @@ func promtool(t *testing.T, input []byte, args ...string) (string, error) {
 	}
 	cmd := exec.CommandContext(t.Context(), path, args...)
 	cmd.Stdin = bytes.NewReader(input)
-	said, err := cmd.CombinedOutput()
-	return string(said), err
+	output, err := cmd.CombinedOutput()
+	return string(output), err
 }
 
-func TestRules(t *testing.T) {
-	if said, err := promtool(t, nil, "check", "rules", "--lint=all", "--lint-fatal", filepath.Join(dist, "prometheus/omen.rules.yml")); err != nil {
-		t.Errorf("%v\n%s", err, said)
+func TestRulesPassLint(t *testing.T) {
+	if output, err := runPromtool(t, nil, "check", "rules", "--lint=all", "--lint-fatal", filepath.Join(distDir, "prometheus/omen.rules.yml")); err != nil {
+		t.Errorf("%v\n%s", err, output)
 	}
 }
 
-func TestAlerts(t *testing.T) {
-	if said, err := promtool(t, nil, "test", "rules", filepath.Join(dist, "prometheus/omen.rules.test.yml")); err != nil {
-		t.Errorf("%v\n%s", err, said)
+func TestAlertRulesPassTheirUnitTests(t *testing.T) {
+	if output, err := runPromtool(t, nil, "test", "rules", filepath.Join(distDir, "prometheus/omen.rules.test.yml")); err != nil {
+		t.Errorf("%v\n%s", err, output)
 	}
 }
 
-// TestAlertsCanFail: a rule with a word changed does not pass its test.
-func TestAlertsCanFail(t *testing.T) {
+// TestAlertUnitTestsDetectChangedThreshold: a rule with a word changed does not pass its test.
+func TestAlertUnitTestsDetectChangedThreshold(t *testing.T) {
 	dir := t.TempDir()
 	for from, to := range map[string]string{"omen.rules.yml": "omen.rules.yml", "omen.rules.test.yml": "omen.rules.test.yml"} {
-		text, err := os.ReadFile(filepath.Join(dist, "prometheus", from))
+		text, err := os.ReadFile(filepath.Join(distDir, "prometheus", from))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -66,14 +66,14 @@ func TestAlertsCanFail(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if said, err := promtool(t, nil, "test", "rules", filepath.Join(dir, "omen.rules.test.yml")); err == nil {
-		t.Errorf("passed:\n%s", said)
+	if output, err := runPromtool(t, nil, "test", "rules", filepath.Join(dir, "omen.rules.test.yml")); err == nil {
+		t.Errorf("passed:\n%s", output)
 	}
 }
 
-// TestDashboardQueries: promtool reads every query of the dashboard.
-func TestDashboardQueries(t *testing.T) {
-	text, err := os.ReadFile(filepath.Join(dist, "grafana/omen.json"))
+// TestDashboardQueriesParse: promtool reads every query of the dashboard.
+func TestDashboardQueriesParse(t *testing.T) {
+	text, err := os.ReadFile(filepath.Join(distDir, "grafana/omen.json"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -102,13 +102,13 @@ func TestDashboardQueries(t *testing.T) {
 	if err := os.WriteFile(path, []byte(rules.String()), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if said, err := promtool(t, nil, "check", "rules", path); err != nil || !strings.Contains(said, fmt.Sprintf("%d rules found", queries)) {
-		t.Errorf("%v\n%s\n%s", err, said, rules.String())
+	if output, err := runPromtool(t, nil, "check", "rules", path); err != nil || !strings.Contains(output, fmt.Sprintf("%d rules found", queries)) {
+		t.Errorf("%v\n%s\n%s", err, output, rules.String())
 	}
 }
 
-// TestMetricsAreWellNamed: promtool has nothing to say about names, types and help.
-func TestMetricsAreWellNamed(t *testing.T) {
+// TestMetricsPassLint: promtool has nothing to say about names, types and help.
+func TestMetricsPassLint(t *testing.T) {
 	m := metrics.New("v0.1.0", "", slog.New(slog.DiscardHandler))
 	now := time.Now()
 	s := &agent.Status{Record: agent.Record{LastAttempt: now, LastSuccess: now, Clock: &agent.Clock{}}, NextRenewal: now}
@@ -124,10 +124,10 @@ func TestMetricsAreWellNamed(t *testing.T) {
 	if len(missing) > 0 {
 		t.Fatalf("not judged: %v", missing)
 	}
-	if said, err := promtool(t, text, "check", "metrics"); err != nil || said != "" {
-		t.Errorf("%v\n%s", err, said)
+	if output, err := runPromtool(t, text, "check", "metrics"); err != nil || output != "" {
+		t.Errorf("%v\n%s", err, output)
 	}
-	if said, err := promtool(t, append(text, "omen_bad_total 1\n"...), "check", "metrics"); err == nil {
-		t.Errorf("a metric without help passes: %s", said)
+	if output, err := runPromtool(t, append(text, "omen_bad_total 1\n"...), "check", "metrics"); err == nil {
+		t.Errorf("a metric without help passes: %s", output)
 	}
 }

@@ -23,95 +23,95 @@ const (
 )
 
 // newAnsibleHost boots web3, and writes the inventory and the playbook of docs/automate.md.
-func (s *automateSite) newAnsibleHost() *machine {
+func (s *automationEnv) newAnsibleHost() *debianHost {
 	s.t.Helper()
 	host := s.newHost("web3")
-	host.secret("/root/.ssh/authorized_keys", s.sshKey)
+	host.writePrivateFile("/root/.ssh/authorized_keys", s.sshKey)
 	host.boot()
-	s.bao.types("ssh-keyscan -t ed25519 web3 >.ssh/known_hosts")
+	s.bao.mustRun("ssh-keyscan -t ed25519 web3 >.ssh/known_hosts")
 	s.bao.WriteFile("/root/inventory", "[web]\nweb3 ansible_python_interpreter=/usr/bin/python3\n")
-	s.bao.WriteFile("/root/omen.yml", fillIn(s.t, s.docBlock("yaml"), "JOIN_HASH", s.hash))
+	s.bao.WriteFile("/root/omen.yml", replacePlaceholder(s.t, s.docBlock("yaml"), "JOIN_HASH", s.joinHash))
 	return host
 }
 
-// play runs the playbook, which must succeed and match each pattern. It returns the last submatch.
-func (s *automateSite) play(flags string, patterns ...string) string {
+// runPlaybook runs the playbook, which must succeed and match each pattern. It returns the last submatch.
+func (s *automationEnv) runPlaybook(flags string, patterns ...string) string {
 	s.t.Helper()
-	return s.bao.says("0", playbookCommand+flags, patterns...)
+	return s.bao.runAndMatch("0", playbookCommand+flags, patterns...)
 }
 
-// playFails runs the playbook, which must fail in this task of the role and match the pattern.
-func (s *automateSite) playFails(flags, task, pattern string) {
+// wantPlaybookFailure runs the playbook, which must fail in this task of the role and match the pattern.
+func (s *automationEnv) wantPlaybookFailure(flags, task, pattern string) {
 	s.t.Helper()
-	s.bao.says(playbookFailed, playbookCommand+flags, `^TASK \[omen_agent : `+task+`\] \**\nfatal: (?s:.*)`+pattern)
+	s.bao.runAndMatch(playbookFailed, playbookCommand+flags, `^TASK \[omen_agent : `+task+`\] \**\nfatal: (?s:.*)`+pattern)
 }
 
 func TestAnsibleRoleJoinsAndIsIdempotent(t *testing.T) {
-	s := newAutomateSite(t, trustTestTPMs)
+	s := newAutomationEnv(t, trustTestTPMs)
 	host := s.newAnsibleHost()
 
-	s.play("--check", recapChanged)
-	host.types("test ! -e /etc/apt/sources.list.d/omen.list && test ! -e /usr/bin/omen-agent")
+	s.runPlaybook("--check", recapChanged)
+	host.mustRun("test ! -e /etc/apt/sources.list.d/omen.list && test ! -e /usr/bin/omen-agent")
 
-	code := s.play("", recapChanged, approvalMessage)
+	code := s.runPlaybook("", recapChanged, approvalMessage)
 	const waitingProcess = "systemctl show --property=InvocationID omen-agent-join"
-	waiting := host.types(waitingProcess)
-	s.play("", recapUnchanged, code)
-	if host.types(waitingProcess) != waiting {
+	waiting := host.mustRun(waitingProcess)
+	s.runPlaybook("", recapUnchanged, code)
+	if host.mustRun(waitingProcess) != waiting {
 		t.Error("the second run restarted omen-agent-join.service")
 	}
 
 	s.approve(host, code)
 	first := s.servedSerial(host)
-	s.play("", recapUnchanged)
+	s.runPlaybook("", recapUnchanged)
 	if s.servedSerial(host) != first {
 		t.Error("a run without changes replaced the certificate")
 	}
 
-	host.types("omen-agent renew")
+	host.mustRun("omen-agent renew")
 	if s.servedSerial(host) == first {
 		t.Error("nginx serves the old certificate after omen-agent renew")
 	}
-	s.play("", recapUnchanged)
-	s.play("--check", recapUnchanged)
+	s.runPlaybook("", recapUnchanged)
+	s.runPlaybook("--check", recapUnchanged)
 
 	const needsTrust = "curl --silent --resolve web3.example.test:443:127.0.0.1 https://web3.example.test"
-	s.play("--check "+withTrust, recapChanged)
-	host.says("60", needsTrust)
-	s.play(withTrust, `Run omen-agent join\] \**\nchanged`)
-	host.says("0", needsTrust)
-	s.play(withTrust, recapUnchanged)
+	s.runPlaybook("--check "+withTrust, recapChanged)
+	host.runAndMatch("60", needsTrust)
+	s.runPlaybook(withTrust, `Run omen-agent join\] \**\nchanged`)
+	host.runAndMatch("0", needsTrust)
+	s.runPlaybook(withTrust, recapUnchanged)
 }
 
 func TestAnsibleRoleReportsFailures(t *testing.T) {
-	s := newAutomateSite(t, "")
+	s := newAutomationEnv(t, "")
 	host := s.newAnsibleHost()
 
-	s.bao.types("{ cat omen.asc; gpg --armor --export-secret-keys omen@example.test; } >both.asc")
-	s.playFails("-e omen_agent_signing_key=both.asc", "Check the signing key", "only an ASCII-armored public key")
-	s.playFails(withOtherKey, "Install the package", "Failed to update apt cache")
-	host.types("test ! -e /usr/bin/omen-agent")
+	s.bao.mustRun("{ cat omen.asc; gpg --armor --export-secret-keys omen@example.test; } >both.asc")
+	s.wantPlaybookFailure("-e omen_agent_signing_key=both.asc", "Check the signing key", "only an ASCII-armored public key")
+	s.wantPlaybookFailure(withOtherKey, "Install the package", "Failed to update apt cache")
+	host.mustRun("test ! -e /usr/bin/omen-agent")
 
 	const join, login = "Run omen-agent join", "Check that OpenBao still accepts the host"
-	s.playFails("", join, `"rc": 3.*ek-certificate`)
-	s.bao.types("omen init --yes " + trustTestTPMs)
-	s.playFails("-e omen_agent_join_hash="+strings.Repeat("0", 64), join, `"rc": [1-4]`)
-	s.playFails("-e omen_agent_server=https://bao.example.test:8299", join, `"rc": 4`)
+	s.wantPlaybookFailure("", join, `"rc": 3.*ek-certificate`)
+	s.bao.mustRun("omen init --yes " + trustTestTPMs)
+	s.wantPlaybookFailure("-e omen_agent_join_hash="+strings.Repeat("0", 64), join, `"rc": [1-4]`)
+	s.wantPlaybookFailure("-e omen_agent_server=https://bao.example.test:8299", join, `"rc": 4`)
 
 	// New arguments replace those of a join that waits.
-	s.play("", approvalMessage)
-	code := s.play(withTrust, recapChanged, approvalMessage)
-	host.types("grep trust /etc/omen-agent/waiting.json")
+	s.runPlaybook("", approvalMessage)
+	code := s.runPlaybook(withTrust, recapChanged, approvalMessage)
+	host.mustRun("grep trust /etc/omen-agent/waiting.json")
 
 	// nginx does not use the certificate, which is worth a message but is not a failure.
-	host.types("rm /etc/nginx/conf.d/site.conf && systemctl restart nginx")
+	host.mustRun("rm /etc/nginx/conf.d/site.conf && systemctl restart nginx")
 	s.approve(host, code)
-	s.play(withTrust, recapUnchanged, "ssl_certificate")
+	s.runPlaybook(withTrust, recapUnchanged, "ssl_certificate")
 
-	s.bao.types("omen quarantine web3 --yes")
-	s.playFails(withTrust, login, `"rc": 3`)
-	s.bao.types("systemctl stop openbao")
-	s.playFails(withTrust, login, `"rc": 4`)
+	s.bao.mustRun("omen quarantine web3 --yes")
+	s.wantPlaybookFailure(withTrust, login, `"rc": 3`)
+	s.bao.mustRun("systemctl stop openbao")
+	s.wantPlaybookFailure(withTrust, login, `"rc": 4`)
 }
 
 // signRPMs signs the packages, which changes their checksums, and then the new metadata.
@@ -136,21 +136,21 @@ Provides: systemd, /bin/sh, system-release, system-release(releasever) = 9
 
 // TestAnsibleRoleInstallsWithDNF uses Debian's dnf on a machine that Ansible takes for Rocky Linux.
 func TestAnsibleRoleInstallsWithDNF(t *testing.T) {
-	s := newAutomateSite(t, trustTestTPMs)
-	s.bao.types(signRPMs)
+	s := newAutomationEnv(t, trustTestTPMs)
+	s.bao.mustRun(signRPMs)
 	host := s.newAnsibleHost()
 	host.WriteFile("/root/release.spec", releaseSpec)
-	host.types("rpmbuild -bb release.spec && rpm --install rpmbuild/RPMS/noarch/*.rpm")
-	host.types("rm /etc/os-release /etc/debian_version && mkdir -p /etc/pki/rpm-gpg /etc/yum.repos.d")
+	host.mustRun("rpmbuild -bb release.spec && rpm --install rpmbuild/RPMS/noarch/*.rpm")
+	host.mustRun("rm /etc/os-release /etc/debian_version && mkdir -p /etc/pki/rpm-gpg /etc/yum.repos.d")
 	host.WriteFile("/etc/os-release", "ID=rocky\nNAME=\"Rocky Linux\"\nVERSION_ID=9.0\n")
 	host.WriteFile("/etc/redhat-release", "Rocky Linux release 9.0\n")
 
-	s.play("--check", recapChanged)
-	s.playFails(withOtherKey, "Install the package", "GPG signature")
-	code := s.play("", recapChanged, approvalMessage)
-	host.types("rpm --query omen-agent")
-	s.play("", recapUnchanged, code)
+	s.runPlaybook("--check", recapChanged)
+	s.wantPlaybookFailure(withOtherKey, "Install the package", "GPG signature")
+	code := s.runPlaybook("", recapChanged, approvalMessage)
+	host.mustRun("rpm --query omen-agent")
+	s.runPlaybook("", recapUnchanged, code)
 	s.approve(host, code)
 	s.servedSerial(host)
-	s.play("", recapUnchanged)
+	s.runPlaybook("", recapUnchanged)
 }

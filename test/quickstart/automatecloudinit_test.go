@@ -34,11 +34,11 @@ ExecStartPre=ip address replace %s/24 dev host0
 `
 
 // bootWithUserData boots a new machine with a NoCloud seed, and waits until cloud-init has finished.
-func (s *automateSite) bootWithUserData(name, userData string) *machine {
+func (s *automationEnv) bootWithUserData(name, userData string) *debianHost {
 	s.t.Helper()
 	host := s.newHost(name)
 	host.WriteFile("/etc/cloud/cloud.cfg.d/99-offline.cfg", offlineCloudConfig)
-	host.WriteFile("/etc/systemd/system/cloud-init-local.service.d/address.conf", fmt.Sprintf(addressDropIn, address(name)))
+	host.WriteFile("/etc/systemd/system/cloud-init-local.service.d/address.conf", fmt.Sprintf(addressDropIn, hostAddress(name)))
 	host.WriteFile("/var/lib/cloud/seed/nocloud/meta-data", "instance-id: "+name+"\nlocal-hostname: "+name+"\n")
 	host.WriteFile("/var/lib/cloud/seed/nocloud/user-data", userData)
 	must.OK(s.t, os.Remove(filepath.Join(host.Root(), "/etc/cloud/cloud-init.disabled")))
@@ -48,33 +48,33 @@ func (s *automateSite) bootWithUserData(name, userData string) *machine {
 	ctx, cancel := context.WithTimeout(s.t.Context(), time.Minute)
 	defer cancel()
 	must.OK(s.t, wait.Poll(ctx, func(context.Context) error { return host.FindLeader() }))
-	host.awaits("test -e /run/cloud-init/result.json", func(_ string, ok bool) bool { return ok })
+	host.runUntil("test -e /run/cloud-init/result.json", func(_ string, ok bool) bool { return ok })
 	return host
 }
 
 func TestCloudInitExampleJoins(t *testing.T) {
-	s := newAutomateSite(t, trustTestTPMs)
+	s := newAutomationEnv(t, trustTestTPMs)
 	const indent = "      "
-	key := strings.ReplaceAll(s.bao.types("cat omen.asc"), "\n", "\n"+indent)
-	withKey := fillIn(t, s.readFile("dist/cloud-init/user-data.yaml"), indent+"PUBLIC_KEY", indent+key)
-	userData := fillIn(t, withKey, "JOIN_HASH", s.hash)
+	key := strings.ReplaceAll(s.bao.mustRun("cat omen.asc"), "\n", "\n"+indent)
+	withKey := replacePlaceholder(t, s.readFile("dist/cloud-init/user-data.yaml"), indent+"PUBLIC_KEY", indent+key)
+	userData := replacePlaceholder(t, withKey, "JOIN_HASH", s.joinHash)
 	s.bao.WriteFile("/root/user-data.yaml", userData)
-	s.bao.says("0", "cloud-init schema --config-file user-data.yaml", "^Valid")
+	s.bao.runAndMatch("0", "cloud-init schema --config-file user-data.yaml", "^Valid")
 
 	host := s.bootWithUserData("web3", userData)
-	host.says("0", "cloud-init status --wait || ! cat /var/log/cloud-init-output.log", "^status: done")
-	code := host.says("0", "grep '^code' /var/log/cloud-init-output.log", `^code (\S+)`)
+	host.runAndMatch("0", "cloud-init status --wait || ! cat /var/log/cloud-init-output.log", "^status: done")
+	code := host.runAndMatch("0", "grep '^code' /var/log/cloud-init-output.log", `^code (\S+)`)
 	s.approve(host, code)
 	s.servedSerial(host)
 
-	failed := s.bootWithUserData("web4", fillIn(t, withKey, "JOIN_HASH", strings.Repeat("0", 64)))
-	failed.says("1", "cloud-init status --wait", "^status: error")
-	failed.says("0", "cat /var/log/cloud-init-output.log", "^omen-agent: error: ")
+	failed := s.bootWithUserData("web4", replacePlaceholder(t, withKey, "JOIN_HASH", strings.Repeat("0", 64)))
+	failed.runAndMatch("1", "cloud-init status --wait", "^status: error")
+	failed.runAndMatch("0", "cat /var/log/cloud-init-output.log", "^omen-agent: error: ")
 
 	// A host whose TPM is enrolled in advance needs no approval.
-	id := failed.says("0", "omen-agent identity", `sha256-[0-9a-f]{64}`)
-	s.bao.WriteFile("/root/fleet.toml", fillIn(t, s.docBlock("toml"), "[host.web4]", fmt.Sprintf("[host.web4]\ntpm = %q", id)))
-	s.bao.types("omen apply --no-ssh --yes")
-	failed.types("omen-agent join --no-wait https://bao.example.test:8200 " + s.hash + " nginx")
+	id := failed.runAndMatch("0", "omen-agent identity", `sha256-[0-9a-f]{64}`)
+	s.bao.WriteFile("/root/fleet.toml", replacePlaceholder(t, s.docBlock("toml"), "[host.web4]", fmt.Sprintf("[host.web4]\ntpm = %q", id)))
+	s.bao.mustRun("omen apply --no-ssh --yes")
+	failed.mustRun("omen-agent join --no-wait https://bao.example.test:8200 " + s.joinHash + " nginx")
 	s.servedSerial(failed)
 }

@@ -21,8 +21,8 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// automateImage has Ansible and cloud-init. cloud-init is disabled, and limited to NoCloud.
-const automateImage = "debian-automate.tar"
+// automationImage has Ansible and cloud-init. cloud-init is disabled, and limited to NoCloud.
+const automationImage = "debian-automate.tar"
 
 // publishRepository serves a copy of the unsigned repository, signed with a throwaway key. It also
 // exports a second key, which has signed nothing.
@@ -37,7 +37,7 @@ cd /var/www/omen/current/apt
 gpg --yes --local-user omen@example.test --clearsign --output InRelease Release
 systemctl restart nginx`
 
-const repositorySite = `server {
+const repositoryNginxConfig = `server {
   listen 443 ssl;
   ssl_certificate     /etc/nginx/packages/tls.pem;
   ssl_certificate_key /etc/nginx/packages/tls.pem;
@@ -45,40 +45,40 @@ const repositorySite = `server {
 }
 `
 
-// automateSite is the setup that docs/automate.md assumes. One machine runs OpenBao, the package
+// automationEnv is the setup that docs/automate.md assumes. One machine runs OpenBao, the package
 // repository and Ansible.
-type automateSite struct {
-	t      *testing.T
-	tools  testnet.Tools
-	bao    *machine
-	sshKey string // the operator's public key
-	webCA  string // issued the repository's TLS certificate
-	hash   string // of the join document
+type automationEnv struct {
+	t        *testing.T
+	tools    testnet.Tools
+	bao      *debianHost
+	sshKey   string // the operator's public key
+	webCA    string // issued the repository's TLS certificate
+	joinHash string // of the join document
 }
 
-// newAutomateSite runs omen init with initFlags.
-func newAutomateSite(t *testing.T, initFlags string) *automateSite {
+// newAutomationEnv runs omen init with initFlags.
+func newAutomationEnv(t *testing.T, extraFlags string) *automationEnv {
 	t.Helper()
 	runtime.LockOSThread() // the machines end with this thread
 	tools, err := testnet.FindTools()
 	must.OK(t, err)
-	layBridge(t)
-	private, public := keyPair(t)
-	bao := newServerOf(t, tools, automateImage, private, filepath.Join(tools.Module, "dist/ansible/roles")+":/root/roles")
+	createBridge(t)
+	private, public := newSSHKeyPair(t)
+	bao := startServerFromImage(t, tools, automationImage, private, filepath.Join(tools.Module, "dist/ansible/roles")+":/root/roles")
 	ca := testca.NewUntil(t, "web", time.Now().AddDate(1, 0, 0))
-	s := &automateSite{t: t, tools: tools, bao: bao, sshKey: public, webCA: string(ca.RootPEM)}
+	s := &automationEnv{t: t, tools: tools, bao: bao, sshKey: public, webCA: string(ca.RootPEM)}
 	chain, key := ca.Issue(t, testca.Want{Name: "packages.example.test", Usages: testca.Server()})
-	bao.secret("/etc/nginx/packages/tls.pem", string(chain)+string(key))
-	bao.WriteFile("/etc/nginx/conf.d/site.conf", repositorySite)
-	bao.types(publishRepository)
-	bao.types("dpkg --install openbao-plugin-auth-tpm_*.deb omen_*.deb")
-	bao.types("omen init --yes --domain example.test " + initFlags)
+	bao.writePrivateFile("/etc/nginx/packages/tls.pem", string(chain)+string(key))
+	bao.WriteFile("/etc/nginx/conf.d/site.conf", repositoryNginxConfig)
+	bao.mustRun(publishRepository)
+	bao.mustRun("dpkg --install openbao-plugin-auth-tpm_*.deb omen_*.deb")
+	bao.mustRun("omen init --yes --domain example.test " + extraFlags)
 	bao.WriteFile("/root/fleet.toml", s.docBlock("toml"))
-	s.hash = bao.says("0", "omen join-line nginx", `^omen-agent join https://bao.example.test:8200 (\S+) nginx$`)
+	s.joinHash = bao.runAndMatch("0", "omen join-line nginx", `^omen-agent join https://bao.example.test:8200 (\S+) nginx$`)
 	return s
 }
 
-func (s *automateSite) readFile(name string) string {
+func (s *automationEnv) readFile(name string) string {
 	s.t.Helper()
 	text, err := os.ReadFile(filepath.Join(s.tools.Module, name))
 	must.OK(s.t, err)
@@ -86,7 +86,7 @@ func (s *automateSite) readFile(name string) string {
 }
 
 // docBlock returns the first code block in this language of docs/automate.md.
-func (s *automateSite) docBlock(language string) string {
+func (s *automationEnv) docBlock(language string) string {
 	s.t.Helper()
 	for _, block := range mdtest.Blocks(s.readFile("docs/automate.md")) {
 		if block.Lang == language {
@@ -98,10 +98,10 @@ func (s *automateSite) docBlock(language string) string {
 }
 
 // newHost prepares a machine that knows no package source and no DNS server. It does not boot it.
-func (s *automateSite) newHost(name string) *machine {
+func (s *automationEnv) newHost(name string) *debianHost {
 	s.t.Helper()
-	host := newMachineOf(s.t, s.tools, automateImage, name)
-	host.WriteFile("/etc/hosts", "127.0.0.1 localhost "+name+"\n"+address("bao")+" bao.example.test packages.example.test\n")
+	host := newHostFromImage(s.t, s.tools, automationImage, name)
+	host.WriteFile("/etc/hosts", "127.0.0.1 localhost "+name+"\n"+hostAddress("bao")+" bao.example.test packages.example.test\n")
 	host.WriteFile("/etc/resolv.conf", "")
 	host.WriteFile("/etc/apt/sources.list", "")
 	host.WriteFile("/usr/local/share/ca-certificates/web.crt", s.webCA)
@@ -110,28 +110,28 @@ func (s *automateSite) newHost(name string) *machine {
 }
 
 // approve approves a host that waits, and returns when the host has joined by itself.
-func (s *automateSite) approve(host *machine, code string) {
+func (s *automationEnv) approve(host *debianHost, code string) {
 	s.t.Helper()
-	s.bao.types("echo " + code + " | omen approve " + host.name)
-	host.awaits("test ! -e /etc/omen-agent/waiting.json", func(_ string, ok bool) bool { return ok })
-	host.types("systemctl is-active omen-agent")
+	s.bao.mustRun("echo " + code + " | omen approve " + host.name)
+	host.runUntil("test ! -e /etc/omen-agent/waiting.json", func(_ string, ok bool) bool { return ok })
+	host.mustRun("systemctl is-active omen-agent")
 }
 
 // servedSerial verifies the certificate that nginx serves, and returns its serial number.
-func (s *automateSite) servedSerial(host *machine) string {
+func (s *automationEnv) servedSerial(host *debianHost) string {
 	s.t.Helper()
 	roots := x509.NewCertPool()
-	roots.AppendCertsFromPEM([]byte(s.bao.types("bao read -field=certificate pki_root/cert/ca")))
+	roots.AppendCertsFromPEM([]byte(s.bao.mustRun("bao read -field=certificate pki_root/cert/ca")))
 	config := &tls.Config{RootCAs: roots, ServerName: host.name + ".example.test", MinVersion: tls.VersionTLS12}
-	conn, err := tls.DialWithDialer(&net.Dialer{Timeout: 10 * time.Second}, "tcp", address(host.name)+":443", config)
+	conn, err := tls.DialWithDialer(&net.Dialer{Timeout: 10 * time.Second}, "tcp", hostAddress(host.name)+":443", config)
 	must.OK(s.t, err)
 	serial := conn.ConnectionState().PeerCertificates[0].SerialNumber.String()
 	must.OK(s.t, conn.Close())
 	return serial
 }
 
-// fillIn replaces a placeholder, which must be present.
-func fillIn(t *testing.T, text, placeholder, value string) string {
+// replacePlaceholder replaces a placeholder, which must be present.
+func replacePlaceholder(t *testing.T, text, placeholder, value string) string {
 	t.Helper()
 	if !strings.Contains(text, placeholder) {
 		t.Fatalf("no %q in:\n%s", placeholder, text)

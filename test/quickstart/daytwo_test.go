@@ -11,9 +11,9 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-const allIsWell = "omen apply --wait 3m && omen plan && omen hosts --problems"
+const checkFleetHealthy = "omen apply --wait 3m && omen plan && omen hosts --problems"
 
-const shopProgram = `add = """
+const shopProfile = `add = """
 in a second server:
 ssl_certificate {folder}/shop.pem;
 """
@@ -25,86 +25,86 @@ probe = "127.0.0.1:8443"
 `
 
 // addProgram gives a program to a host that ssh reaches, and to one that it does not.
-func addProgram(bao, web4, web5 *machine) {
+func addProgram(bao, web4, web5 *debianHost) {
 	bao.t.Helper()
-	web4.WriteFile("/etc/omen-agent/programs/shop.toml", shopProgram)
-	web5.WriteFile("/etc/omen-agent/programs/shop.toml", shopProgram)
-	bao.types(`sed -i -E 's/^\[host.(web[45])\]/&\nshop = "shop.\1.example.test"/' fleet.toml`)
-	line := bao.says("10", "omen apply --yes --wait 1s", `^web4 .* shop +the host says: add in a second server`, `! web4  does not serve its certificate for shop`,
+	web4.WriteFile("/etc/omen-agent/programs/shop.toml", shopProfile)
+	web5.WriteFile("/etc/omen-agent/programs/shop.toml", shopProfile)
+	bao.mustRun(`sed -i -E 's/^\[host.(web[45])\]/&\nshop = "shop.\1.example.test"/' fleet.toml`)
+	command := bao.runAndMatch("10", "omen apply --yes --wait 1s", `^web4 .* shop +the host says: add in a second server`, `! web4  does not serve its certificate for shop`,
 		`after 1s: web4, web5$`, `! web5  has no certificate for shop: run there: (omen-agent join .*)$`)
-	web5.types(line)
-	bao.says("10", "omen hosts --problems", `^web4 +The certificate for shop is not served\.`, `^web5 +The certificate for shop is not served\.`)
-	for _, web := range []*machine{web4, web5} {
-		web.WriteFile("/etc/nginx/conf.d/shop.conf", strings.NewReplacer("443", "8443", "/etc/nginx/omen/nginx.pem", "/etc/ssl/omen/shop/shop.pem").Replace(site))
-		web.types("systemctl restart nginx")
+	web5.mustRun(command)
+	bao.runAndMatch("10", "omen hosts --problems", `^web4 +The certificate for shop is not served\.`, `^web5 +The certificate for shop is not served\.`)
+	for _, web := range []*debianHost{web4, web5} {
+		web.WriteFile("/etc/nginx/conf.d/shop.conf", strings.NewReplacer("443", "8443", "/etc/nginx/omen/nginx.pem", "/etc/ssl/omen/shop/shop.pem").Replace(nginxSiteConfig))
+		web.mustRun("systemctl restart nginx")
 	}
-	web4.says("0", "omen-agent report", `^shop +served`)
-	web5.types("systemctl reload omen-agent") // its next look, after which it reports by itself
-	bao.types(allIsWell)
+	web4.runAndMatch("0", "omen-agent report", `^shop +served`)
+	web5.mustRun("systemctl reload omen-agent") // its next look, after which it reports by itself
+	bao.mustRun(checkFleetHealthy)
 }
 
 // removeProgram takes it away again, in the order that omen names.
-func removeProgram(bao, web4 *machine) {
+func removeProgram(bao, web4 *debianHost) {
 	bao.t.Helper()
-	bao.types("sed -i '/shop.web4/d' fleet.toml")
-	bao.says("0", "omen apply --yes --prune", `! web4  still has shop, which is not renewed any more: take the certificate out`)
-	web4.types("rm /etc/nginx/conf.d/shop.conf && systemctl reload nginx && head -n -4 /etc/omen-agent/agent.toml >short && cat short >/etc/omen-agent/agent.toml")
-	web4.types("systemctl reload omen-agent && omen-agent report && test -e /etc/ssl/omen/shop/shop.pem")
-	bao.types(allIsWell)
+	bao.mustRun("sed -i '/shop.web4/d' fleet.toml")
+	bao.runAndMatch("0", "omen apply --yes --prune", `! web4  still has shop, which is not renewed any more: take the certificate out`)
+	web4.mustRun("rm /etc/nginx/conf.d/shop.conf && systemctl reload nginx && head -n -4 /etc/omen-agent/agent.toml >short && cat short >/etc/omen-agent/agent.toml")
+	web4.mustRun("systemctl reload omen-agent && omen-agent report && test -e /etc/ssl/omen/shop/shop.pem")
+	bao.mustRun(checkFleetHealthy)
 }
 
-// rename gives a host and its site other names, in one step.
-func rename(bao *machine, roots string) {
+// renameHost gives a host and its site other names, in one step.
+func renameHost(bao *debianHost, roots string) {
 	bao.t.Helper()
-	bao.types(`sed -i 's/^\[host.web3\]/[host.db1]\nwas = "web3"\naddress = "web3"/; s/web3.example.test/db1.example.test/' fleet.toml`)
-	bao.says("0", "omen apply --yes", `~ db1 +is the new name of web3`, `^db1 .* db1.example.test served until`)
-	serves(bao.t, roots, "web3", "db1.example.test")
-	bao.types(allIsWell + " && ! { omen hosts; omen release; bao list pki_int/roles; bao policy list; } | grep web3")
+	bao.mustRun(`sed -i 's/^\[host.web3\]/[host.db1]\nwas = "web3"\naddress = "web3"/; s/web3.example.test/db1.example.test/' fleet.toml`)
+	bao.runAndMatch("0", "omen apply --yes", `~ db1 +is the new name of web3`, `^db1 .* db1.example.test served until`)
+	wantServed(bao.t, roots, "web3", "db1.example.test")
+	bao.mustRun(checkFleetHealthy + " && ! { omen hosts; omen release; bao list pki_int/roles; bao policy list; } | grep web3")
 }
 
-// reinstall has a machine lose all but its TPM.
-func reinstall(bao, web4 *machine, roots string) {
+// reinstallHost has a machine lose all but its TPM.
+func reinstallHost(bao, web4 *debianHost, roots string) {
 	bao.t.Helper()
-	web4.types("apt-get -qq purge omen-agent && systemctl stop nginx && rm -r /var/lib/omen-agent /etc/nginx/omen /etc/omen-agent/joined && sed -i '3,$d' /etc/omen-agent/agent.toml")
-	bao.says("1", "omen apply --yes web4", "omen-agent is not installed", "hint: install it with omen apply --package FILE")
-	bao.says("0", "omen apply --yes web4 --package omen-agent_*.deb", `^web4 .* web4.example.test served until`)
-	serves(bao.t, roots, "web4", "www.example.test")
+	web4.mustRun("apt-get -qq purge omen-agent && systemctl stop nginx && rm -r /var/lib/omen-agent /etc/nginx/omen /etc/omen-agent/joined && sed -i '3,$d' /etc/omen-agent/agent.toml")
+	bao.runAndMatch("1", "omen apply --yes web4", "omen-agent is not installed", "hint: install it with omen apply --package FILE")
+	bao.runAndMatch("0", "omen apply --yes web4 --package omen-agent_*.deb", `^web4 .* web4.example.test served until`)
+	wantServed(bao.t, roots, "web4", "www.example.test")
 }
 
-// otherPackages makes the agent's package with an older version, and with an agent that does not run.
-const otherPackages = relabelled + `0.1.9 true && mv 0.1.9.deb old.deb &&
+// buildOldAndBrokenPackages makes the agent's package with an older version, and with an agent that does not run.
+const buildOldAndBrokenPackages = relabelPackage + `0.1.9 true && mv 0.1.9.deb old.deb &&
 dpkg-deb -R omen-agent_*.deb broken && rm broken/DEBIAN/md5sums &&
 printf '#!/bin/sh\nexit 1\n' >broken/usr/bin/omen-agent && dpkg-deb -Znone -b broken broken.deb`
 
-// upgrade stops at the first host that a package breaks, goes back by the hint, and renews nothing.
-func upgrade(bao *machine) {
+// upgradeAgents stops at the first host that a package breaks, goes back by the hint, and renews nothing.
+func upgradeAgents(bao *debianHost) {
 	bao.t.Helper()
 	const serials = "omen hosts --output json | grep '\"serial\"'"
-	before := bao.types(serials)
-	bao.types(otherPackages)
-	bao.says("0", "omen apply --yes db1 web4 --package old.deb", `^db1 .*omen-agent v\S+ → 0.1.9`)
-	bao.says("0", "omen hosts", `^web4 .* v0.1.9\S* `)
-	back := bao.says("1", "omen apply --yes --package broken.deb", "the new omen-agent does not run", "not upgraded, since the upgrade of", `to go back, run (omen apply \S+ --package FILE) with the package of v0.1.9`)
-	bao.types(strings.Replace(back, "FILE", "old.deb --yes", 1))
-	bao.says("0", "omen apply --yes --package packages/omen-agent_*_arm64.deb --package omen-agent_*.deb --wait 3m", `^db1 +omen-agent v0.1.9\S* → \S+`, `^web4 +omen-agent v0.1.9\S* → \S+`)
-	if after := bao.types(serials); after != before {
+	before := bao.mustRun(serials)
+	bao.mustRun(buildOldAndBrokenPackages)
+	bao.runAndMatch("0", "omen apply --yes db1 web4 --package old.deb", `^db1 .*omen-agent v\S+ → 0.1.9`)
+	bao.runAndMatch("0", "omen hosts", `^web4 .* v0.1.9\S* `)
+	rollback := bao.runAndMatch("1", "omen apply --yes --package broken.deb", "the new omen-agent does not run", "not upgraded, since the upgrade of", `to go back, run (omen apply \S+ --package FILE) with the package of v0.1.9`)
+	bao.mustRun(strings.Replace(rollback, "FILE", "old.deb --yes", 1))
+	bao.runAndMatch("0", "omen apply --yes --package packages/omen-agent_*_arm64.deb --package omen-agent_*.deb --wait 3m", `^db1 +omen-agent v0.1.9\S* → \S+`, `^web4 +omen-agent v0.1.9\S* → \S+`)
+	if after := bao.mustRun(serials); after != before {
 		bao.t.Errorf("certificates before the upgrades:\n%s\nand after them:\n%s", before, after)
 	}
 }
 
-// approveLater has cloud-init run the line once. The machine reboots before it is approved.
-func approveLater(t *testing.T, bao, web *machine, roots string) {
+// approveAfterReboot has cloud-init run the line once. The machine reboots before it is approved.
+func approveAfterReboot(t *testing.T, bao, web *debianHost, roots string) {
 	t.Helper()
-	web.types("apt-get -qq install ./packages/omen-agent_*_amd64.deb")
-	web.WriteFile("/etc/omen-agent/programs/shop.toml", shopProgram)
-	line := bao.types("omen join-line nginx")
-	web.says("9", line+" shop --no-wait") // the next line replaces it, and the mistyped one does not
-	code := web.says("9", line+" --no-wait", "omen-agent-join.service joins after it", `^code (\S+)`)
-	web.says("2", line+" wiki --no-wait", "does not know the program wiki")
+	web.mustRun("apt-get -qq install ./packages/omen-agent_*_amd64.deb")
+	web.WriteFile("/etc/omen-agent/programs/shop.toml", shopProfile)
+	command := bao.mustRun("omen join-line nginx")
+	web.runAndMatch("9", command+" shop --no-wait") // the next line replaces it, and the mistyped one does not
+	code := web.runAndMatch("9", command+" --no-wait", "omen-agent-join.service joins after it", `^code (\S+)`)
+	web.runAndMatch("2", command+" wiki --no-wait", "does not know the program wiki")
 	must.OK(t, web.Cut())
 	web.boot()
-	bao.types("printf '\\n[host.web7]\\nnginx = \"web7.example.test\"\\n' >>fleet.toml && echo " + code + " | omen approve web7")
-	bao.types("omen apply --yes --no-ssh --wait 3m")
-	serves(t, roots, "web7", "web7.example.test")
-	web.types("timeout 120 sh -c 'while [ -e /etc/omen-agent/waiting.json ]; do sleep 0.2; done'; systemctl is-active omen-agent && ! grep shop /etc/omen-agent/agent.toml && ! test -e /etc/omen-agent/waiting.json")
+	bao.mustRun("printf '\\n[host.web7]\\nnginx = \"web7.example.test\"\\n' >>fleet.toml && echo " + code + " | omen approve web7")
+	bao.mustRun("omen apply --yes --no-ssh --wait 3m")
+	wantServed(t, roots, "web7", "web7.example.test")
+	web.mustRun("timeout 120 sh -c 'while [ -e /etc/omen-agent/waiting.json ]; do sleep 0.2; done'; systemctl is-active omen-agent && ! grep shop /etc/omen-agent/agent.toml && ! test -e /etc/omen-agent/waiting.json")
 }

@@ -16,9 +16,9 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// TestShippedAgentConfig follows the comments of dist/agent.toml and renews with that file: first as
+// TestShippedAgentConfigRenews follows the comments of dist/agent.toml and renews with that file: first as
 // it is, then with its Keylime section enabled. Only a table for the software TPM is added.
-func TestShippedAgentConfig(t *testing.T) {
+func TestShippedAgentConfigRenews(t *testing.T) {
 	runtime.LockOSThread() // the machine ends with this thread
 	tools, err := testnet.FindTools()
 	must.OK(t, err)
@@ -29,38 +29,38 @@ func TestShippedAgentConfig(t *testing.T) {
 	if len(copyRoots) != 2 {
 		t.Fatalf("the example copies roots with %q", copyRoots)
 	}
-	layBridge(t)
-	m := newServer(t, tools, "", tools.Venv)
-	m.types("apt-get -qq install ./openbao-plugin-auth-tpm_*.deb ./omen_*.deb ./omen-agent_*.deb")
-	softwareTPM := m.types("cat "+agentConfig) + "\nevent_log = \"none\"\n"
+	createBridge(t)
+	h := startServer(t, tools, "", tools.Venv)
+	h.mustRun("apt-get -qq install ./openbao-plugin-auth-tpm_*.deb ./omen_*.deb ./omen-agent_*.deb")
+	softwareTPM := h.mustRun("cat "+agentConfig) + "\nevent_log = \"none\"\n"
 
-	m.types("omen init" + initOptions)
-	m.WriteFile(agentConfig, example+softwareTPM)
-	m.types(`cd /etc/omen-agent && cp "$BAO_CACERT" openbao-ca.pem && ` + copyRoots[0])
-	tpm := m.says("0", "omen-agent identity", `sha256-[0-9a-f]{64}`)
+	h.mustRun("omen init" + initFlags)
+	h.WriteFile(agentConfig, example+softwareTPM)
+	h.mustRun(`cd /etc/omen-agent && cp "$BAO_CACERT" openbao-ca.pem && ` + copyRoots[0])
+	tpm := h.runAndMatch("0", "omen-agent identity", `sha256-[0-9a-f]{64}`)
 	fleet := "server = \"https://bao.example.test:8200\"\n[host.web3]\ntpm = \"" + tpm + "\"\nnginx = [\"web3.example.test\"]\n"
-	renewWithExample(m, fleet)
-	m.types("systemctl enable --now omen-agent.service")
-	serves(t, m.types("cat /etc/omen-agent/root.pem"), "bao", "web3.example.test")
+	renewWithExample(h, fleet)
+	h.mustRun("systemctl enable --now omen-agent.service")
+	wantServed(t, h.mustRun("cat /etc/omen-agent/root.pem"), "bao", "web3.example.test")
 
-	must.OK(t, m.RootFS().LayKeylime(tools.Venv))
-	m.types("systemd-sysusers; systemd-tmpfiles --create keylime.conf; systemctl daemon-reload")
-	m.types("omen init --yes --keylime && cd /etc/omen-agent && " + copyRoots[1])
+	must.OK(t, h.RootFS().LayKeylime(tools.Venv))
+	h.mustRun("systemd-sysusers; systemd-tmpfiles --create keylime.conf; systemctl daemon-reload")
+	h.mustRun("omen init --yes --keylime && cd /etc/omen-agent && " + copyRoots[1])
 	keylime, rest, _ := strings.Cut(example, "# A secret")
 	keylime = regexp.MustCompile(`(?m)^# (\[|[a-z_]+ +=)`).ReplaceAllString(keylime, "$1")
-	m.WriteFile(agentConfig, keylime+"#"+rest+softwareTPM)
-	renewWithExample(m, fleet+"verifier = [\"verifier.example.test\"]\nregistrar = [\"registrar.example.test\"]\n")
-	m.types("systemctl is-active keylime_verifier.service && systemctl is-active keylime_registrar.service")
-	m.says("0", "openssl x509 -noout -issuer -in /etc/keylime/certs/verifier-client.crt", "Keylime Clients CA")
+	h.WriteFile(agentConfig, keylime+"#"+rest+softwareTPM)
+	renewWithExample(h, fleet+"verifier = [\"verifier.example.test\"]\nregistrar = [\"registrar.example.test\"]\n")
+	h.mustRun("systemctl is-active keylime_verifier.service && systemctl is-active keylime_registrar.service")
+	h.runAndMatch("0", "openssl x509 -noout -issuer -in /etc/keylime/certs/verifier-client.crt", "Keylime Clients CA")
 }
 
 // renewWithExample applies a fleet file and renews. The configuration must not cause a warning.
-func renewWithExample(m *machine, fleet string) {
-	m.t.Helper()
-	m.WriteFile("/root/fleet.toml", fleet)
-	m.types("omen apply --yes --no-ssh")
-	if output := m.types("omen-agent config check"); strings.Contains(output, "\n") {
-		m.t.Errorf("config check has more to say than its result:\n%s", output)
+func renewWithExample(h *debianHost, fleet string) {
+	h.t.Helper()
+	h.WriteFile("/root/fleet.toml", fleet)
+	h.mustRun("omen apply --yes --no-ssh")
+	if output := h.mustRun("omen-agent config check"); strings.Contains(output, "\n") {
+		h.t.Errorf("config check has more to say than its result:\n%s", output)
 	}
-	m.types("omen-agent renew && omen-agent verify")
+	h.mustRun("omen-agent renew && omen-agent verify")
 }

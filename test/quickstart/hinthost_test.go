@@ -23,155 +23,155 @@ import (
 )
 
 const (
-	agentConfig = "/etc/omen-agent/agent.toml"
-	agentLog    = "journalctl -o cat -u omen-agent.service"
+	agentConfig  = "/etc/omen-agent/agent.toml"
+	showAgentLog = "journalctl -o cat -u omen-agent.service"
 )
 
 // Units are masked for good, and until the next boot.
-func hintsForMasks(bao, web, _ *machine) {
-	line := bao.types("omen join-line nginx")
+func checkMaskedUnitHints(bao, web, _ *debianHost) {
+	command := bao.mustRun("omen join-line nginx")
 	for _, mask := range []string{"systemctl mask --now ", "systemctl mask --now --runtime "} {
-		web.types(mask + "omen-agent.service omen-agent-unseal.service")
-		web.doctorSees("agent-service", "it is masked").follow("systemctl unmask")
-		web.doctorSees("unseal-service", "it is masked").follow("systemctl unmask")
-		web.types("systemctl is-active omen-agent && systemctl is-enabled omen-agent-unseal")
+		web.mustRun(mask + "omen-agent.service omen-agent-unseal.service")
+		web.waitForDoctorMessage("agent-service", "it is masked").runHint("systemctl unmask")
+		web.waitForDoctorMessage("unseal-service", "it is masked").runHint("systemctl unmask")
+		web.mustRun("systemctl is-active omen-agent && systemctl is-enabled omen-agent-unseal")
 
-		web.types(mask + "omen-agent.service")
-		web.sees(line, "is masked").follow("systemctl unmask").isGone()
-		web.types("systemctl start omen-agent")
+		web.mustRun(mask + "omen-agent.service")
+		web.waitForMessage(command, "is masked").runHint("systemctl unmask").waitUntilResolved()
+		web.mustRun("systemctl start omen-agent")
 	}
 }
 
-// installs puts a certificate with this validity in the place of that of nginx.
-func (m *machine) installs(from, until time.Duration) {
-	m.t.Helper()
+// installCertificate puts a certificate with this validity in the place of that of nginx.
+func (h *debianHost) installCertificate(notBefore, notAfter time.Duration) {
+	h.t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	must.OK(m.t, err)
-	template := &x509.Certificate{SerialNumber: big.NewInt(1), NotBefore: time.Now().Add(from), NotAfter: time.Now().Add(until)}
+	must.OK(h.t, err)
+	template := &x509.Certificate{SerialNumber: big.NewInt(1), NotBefore: time.Now().Add(notBefore), NotAfter: time.Now().Add(notAfter)}
 	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
-	must.OK(m.t, err)
-	m.WriteFile("/root/other.crt", string(listenerca.CertificatePEM(der)))
-	m.types("cat other.crt >/var/lib/omen-agent/nginx/current/nginx.crt")
+	must.OK(h.t, err)
+	h.WriteFile("/root/other.crt", string(listenerca.CertificatePEM(der)))
+	h.mustRun("cat other.crt >/var/lib/omen-agent/nginx/current/nginx.crt")
 }
 
-func hintsForDoctor(_, web, _ *machine) {
-	web.types("systemctl stop omen-agent")
-	web.installs(time.Hour, 2*time.Hour)
-	web.sees(web.doctorSees("certificate-validity", "not valid before").command("timedatectl"), "Universal time")
-	web.installs(-10*time.Hour, time.Hour)
-	overdue := web.doctorSees("certificate-validity", "renewal is overdue").follow("omen-agent renew")
-	web.sees(overdue.command("systemctl status"), "inactive (dead)")
-	overdue.isGone()
+func checkDoctorHints(_, web, _ *debianHost) {
+	web.mustRun("systemctl stop omen-agent")
+	web.installCertificate(time.Hour, 2*time.Hour)
+	web.waitForMessage(web.waitForDoctorMessage("certificate-validity", "not valid before").findCommand("timedatectl"), "Universal time")
+	web.installCertificate(-10*time.Hour, time.Hour)
+	overdue := web.waitForDoctorMessage("certificate-validity", "renewal is overdue").runHint("omen-agent renew")
+	web.waitForMessage(overdue.findCommand("systemctl status"), "inactive (dead)")
+	overdue.waitUntilResolved()
 
-	web.types("systemctl disable omen-agent omen-agent-unseal && rm -r /run/omen-agent/nginx")
-	sealed := web.doctorSees("certificate-keys", "was not unsealed").follow("omen-agent unseal").follow("systemctl enable")
-	sealed.isGone()
+	web.mustRun("systemctl disable omen-agent omen-agent-unseal && rm -r /run/omen-agent/nginx")
+	sealed := web.waitForDoctorMessage("certificate-keys", "was not unsealed").runHint("omen-agent unseal").runHint("systemctl enable")
+	sealed.waitUntilResolved()
 	must.OK(web.t, web.Cut())
 	web.boot()
-	sealed.isGone()
-	web.types("systemctl enable --now omen-agent && systemctl restart nginx")
+	sealed.waitUntilResolved()
+	web.mustRun("systemctl enable --now omen-agent && systemctl restart nginx")
 
-	web.sees("omen-agent reload 0", "is not omen-agent run").follow("systemctl reload")
-	web.sees(agentLog, "configuration reloaded")
+	web.waitForMessage("omen-agent reload 0", "is not omen-agent run").runHint("systemctl reload")
+	web.waitForMessage(showAgentLog, "configuration reloaded")
 }
 
-// with plays a part while agent.toml has more tables, of which the running agent knows nothing.
-func (m *machine) with(tables string, play func()) {
-	m.t.Helper()
-	m.WriteFile("/root/tables", tables)
-	m.types("cp " + agentConfig + " plain.toml && cat tables >>" + agentConfig)
-	play()
-	m.types("cat plain.toml >" + agentConfig + " && systemctl daemon-reload && systemctl reset-failed && systemctl restart omen-agent")
+// withExtraConfig plays a part while agent.toml has more tables, of which the running agent knows nothing.
+func (h *debianHost) withExtraConfig(tables string, run func()) {
+	h.t.Helper()
+	h.WriteFile("/root/tables", tables)
+	h.mustRun("cp " + agentConfig + " plain.toml && cat tables >>" + agentConfig)
+	run()
+	h.mustRun("cat plain.toml >" + agentConfig + " && systemctl daemon-reload && systemctl reset-failed && systemctl restart omen-agent")
 }
 
 // The agent serves sinks, the Workload API and metrics after the commands of the doctor.
-func hintsForOutputs(bao, web, _ *machine) {
-	bao.types("bao write auth/tpm/role/app way_in=allow-list pcrs=7 ek_classes=virtual host_policy=false && bao write auth/tpm/host/web3 roles=omen,app")
-	web.with("[[sink]]\nrole = \"app\"\nfile = \"/run/tokens/app/token\"\n", func() {
-		web.doctorSees("sinks", "no such file").follow("mkdir")
-		web.doctorSees("sinks", "no token was written yet").follow("systemctl").isGone()
+func checkOutputHints(bao, web, _ *debianHost) {
+	bao.mustRun("bao write auth/tpm/role/app way_in=allow-list pcrs=7 ek_classes=virtual host_policy=false && bao write auth/tpm/host/web3 roles=omen,app")
+	web.withExtraConfig("[[sink]]\nrole = \"app\"\nfile = \"/run/tokens/app/token\"\n", func() {
+		web.waitForDoctorMessage("sinks", "no such file").runHint("mkdir")
+		web.waitForDoctorMessage("sinks", "no token was written yet").runHint("systemctl").waitUntilResolved()
 	})
-	bao.types("bao write auth/tpm/host/web3 roles=omen")
+	bao.mustRun("bao write auth/tpm/host/web3 roles=omen")
 
-	web.types("mkdir -p /var/lib/exporter/text && ln -s text /var/lib/exporter/link")
-	web.with("[metrics]\ntextfile = \"/var/lib/exporter/link/omen.prom\"\n", func() {
-		link := web.doctorSees("metrics-textfile", "does not follow the symbolic link")
-		web.types("systemctl daemon-reload && systemctl restart omen-agent")
-		web.sees(agentLog, "cannot write the metrics file")
-		web.types("sed -i s,/var/lib/exporter/link,$(" + link.command("realpath") + "), " + agentConfig)
-		missing := web.doctorSees("metrics-textfile", "the file does not exist")
-		web.sees(missing.command("journalctl"), "cannot write the metrics file")
-		link.follow("systemctl daemon-reload").isGone()
-		missing.isGone()
+	web.mustRun("mkdir -p /var/lib/exporter/text && ln -s text /var/lib/exporter/link")
+	web.withExtraConfig("[metrics]\ntextfile = \"/var/lib/exporter/link/omen.prom\"\n", func() {
+		link := web.waitForDoctorMessage("metrics-textfile", "does not follow the symbolic link")
+		web.mustRun("systemctl daemon-reload && systemctl restart omen-agent")
+		web.waitForMessage(showAgentLog, "cannot write the metrics file")
+		web.mustRun("sed -i s,/var/lib/exporter/link,$(" + link.findCommand("realpath") + "), " + agentConfig)
+		missing := web.waitForDoctorMessage("metrics-textfile", "the file does not exist")
+		web.waitForMessage(missing.findCommand("journalctl"), "cannot write the metrics file")
+		link.runHint("systemctl daemon-reload").waitUntilResolved()
+		missing.waitUntilResolved()
 	})
 
 	const mesh = "spiffe://example.test/mesh"
-	bao.types("bao read -format=json -field=data pki_int/roles/web3.nginx | bao write pki_int/roles/web3.server - && bao patch pki_int/roles/web3.server allowed_uri_sans=" + mesh)
-	bao.types(`bao policy read omen-host-web3 >policy && { cat policy; echo 'path "pki_int/sign/web3.server" { capabilities = ["update"] }'; } | bao policy write omen-host-web3 -`)
-	web.with("[[certificate]]\nname = \"mesh\"\nprofile = \"general\"\nusage = \"server\"\ncommon_name = \"web3.example.test\"\nuri = \""+mesh+"\"\n"+
+	bao.mustRun("bao read -format=json -field=data pki_int/roles/web3.nginx | bao write pki_int/roles/web3.server - && bao patch pki_int/roles/web3.server allowed_uri_sans=" + mesh)
+	bao.mustRun(`bao policy read omen-host-web3 >policy && { cat policy; echo 'path "pki_int/sign/web3.server" { capabilities = ["update"] }'; } | bao policy write omen-host-web3 -`)
+	web.withExtraConfig("[[certificate]]\nname = \"mesh\"\nprofile = \"general\"\nusage = \"server\"\ncommon_name = \"web3.example.test\"\nuri = \""+mesh+"\"\n"+
 		"[certificate.files]\nfolder = \"/etc/mesh\"\n[workload_api]\ncertificate = \"mesh\"\nusers = [\"ada\"]\n", func() {
-		web.doctorSees("workload-api", "no program serves it").follow("systemctl").isGone()
+		web.waitForDoctorMessage("workload-api", "no program serves it").runHint("systemctl").waitUntilResolved()
 	})
-	bao.types("bao policy write omen-host-web3 policy && bao delete pki_int/roles/web3.server")
-	web.types("rm -rf /var/lib/omen-agent/mesh && omen-agent renew")
+	bao.mustRun("bao policy write omen-host-web3 policy && bao delete pki_int/roles/web3.server")
+	web.mustRun("rm -rf /var/lib/omen-agent/mesh && omen-agent renew")
 }
 
 // systemd refuses to read its units while /run, a tmpfs of the machine's own, is almost full.
-func hintsForFullRun(_, web, _ *machine) {
-	web.with("[metrics]\ntextfile = \"/var/lib/exporter/text/second.prom\"\n", func() {
-		web.types("mount -o remount,size=$(($(df --output=used /run | tail -n 1) + 4096))k /run && systemctl reload omen-agent")
-		refused := web.sees(agentLog, "cannot have systemd read agent.toml again")
-		web.sees(refused.command("systemctl daemon-reload"), "not enough space")
-		web.types("mount -o remount,size=256m /run")
-		refused.follow("systemctl daemon-reload && systemctl restart")
-		web.doctorSees("daemon-reload", "omen-agent.service: up to date")
+func checkFullRunDirHints(_, web, _ *debianHost) {
+	web.withExtraConfig("[metrics]\ntextfile = \"/var/lib/exporter/text/second.prom\"\n", func() {
+		web.mustRun("mount -o remount,size=$(($(df --output=used /run | tail -n 1) + 4096))k /run && systemctl reload omen-agent")
+		refused := web.waitForMessage(showAgentLog, "cannot have systemd read agent.toml again")
+		web.waitForMessage(refused.findCommand("systemctl daemon-reload"), "not enough space")
+		web.mustRun("mount -o remount,size=256m /run")
+		refused.runHint("systemctl daemon-reload && systemctl restart")
+		web.waitForDoctorMessage("daemon-reload", "omen-agent.service: up to date")
 	})
 }
 
-func hintsForRivals(_, web, _ *machine) {
+func checkConflictingJobHints(_, web, _ *debianHost) {
 	web.WriteFile("/usr/local/bin/old-renewal", "#!/bin/sh\nbao write pki_int/issue/web >/etc/nginx/omen/nginx.pem\n")
 	web.WriteFile("/etc/systemd/system/old.service", "[Service]\nExecStart=/usr/local/bin/old-renewal\n")
 	web.WriteFile("/etc/systemd/system/old.timer", "[Timer]\nOnActiveSec=1d\n[Install]\nWantedBy=timers.target\n")
-	web.types("chmod +x /usr/local/bin/old-renewal && systemctl enable --now old.timer")
-	web.doctorSees("rivals", "old.timer").follow("systemctl disable").doctorSees("rivals", "old.timer: disabled")
-	web.types("rm /etc/systemd/system/old.* && systemctl daemon-reload && systemd-run --unit once --on-active=1d /usr/local/bin/old-renewal")
-	web.doctorSees("rivals", "once.timer").follow("systemctl stop").isGone()
-	web.types("rm /usr/local/bin/old-renewal")
+	web.mustRun("chmod +x /usr/local/bin/old-renewal && systemctl enable --now old.timer")
+	web.waitForDoctorMessage("rivals", "old.timer").runHint("systemctl disable").waitForDoctorMessage("rivals", "old.timer: disabled")
+	web.mustRun("rm /etc/systemd/system/old.* && systemctl daemon-reload && systemd-run --unit once --on-active=1d /usr/local/bin/old-renewal")
+	web.waitForDoctorMessage("rivals", "once.timer").runHint("systemctl stop").waitUntilResolved()
+	web.mustRun("rm /usr/local/bin/old-renewal")
 }
 
 // A machine joins after OpenBao has got a certificate of another CA.
-func hintsForWaiting(bao, other *machine) {
-	other.types("systemctl stop omen-agent && omen-agent uninstall && rm -r /etc/omen-agent/joined && sed -i '3,$d' " + agentConfig)
-	bao.types("omen remove --yes db && omen release --yes db")
-	line := bao.types("omen join-line shop")
+func checkPendingJoinHints(bao, web4 *debianHost) {
+	web4.mustRun("systemctl stop omen-agent && omen-agent uninstall && rm -r /etc/omen-agent/joined && sed -i '3,$d' " + agentConfig)
+	bao.mustRun("omen remove --yes db && omen release --yes db")
+	command := bao.mustRun("omen join-line shop")
 	ca := testca.New(bao.t, "second")
 	chain, key := ca.Issue(bao.t, testca.Want{Name: "bao.example.test", Usages: testca.Server()})
 	bao.WriteFile("/etc/openbao/tls.crt", string(chain))
 	bao.WriteFile("/etc/openbao/tls.key", string(key))
 	bao.WriteFile("/etc/openbao-ca.pem", string(ca.RootPEM))
-	bao.sees("systemctl restart openbao.service; timeout 60 sh -c 'until omen hosts; do sleep 0.2; done'", "web3")
+	bao.waitForMessage("systemctl restart openbao.service; timeout 60 sh -c 'until omen hosts; do sleep 0.2; done'", "web3")
 
-	outdated := other.sees(line+" --no-wait", "has no CA for the server's certificate")
-	bao.types(outdated.command("omen init") + " --yes")
-	waiting := other.sees(bao.types(outdated.command("omen join-line")+" shop")+" --no-wait", "code ")
+	outdated := web4.waitForMessage(command+" --no-wait", "has no CA for the server's certificate")
+	bao.mustRun(outdated.findCommand("omen init") + " --yes")
+	waiting := web4.waitForMessage(bao.mustRun(outdated.findCommand("omen join-line")+" shop")+" --no-wait", "code ")
 	code := regexp.MustCompile(`code (\S+)`).FindStringSubmatch(waiting.text)[1]
-	approved := bao.sees("echo "+code+" | "+strings.Replace(waiting.command("omen approve"), "<host>", "db", 1), "is approved")
-	bao.types("omen apply --yes --no-ssh")
-	other.sees(waiting.command("journalctl"), "renews from here on")
-	bao.sees(approved.command("omen host"), "active, logged in")
+	approved := bao.waitForMessage("echo "+code+" | "+strings.Replace(waiting.findCommand("omen approve"), "<host>", "db", 1), "is approved")
+	bao.mustRun("omen apply --yes --no-ssh")
+	web4.waitForMessage(waiting.findCommand("journalctl"), "renews from here on")
+	bao.waitForMessage(approved.findCommand("omen host"), "active, logged in")
 }
 
 // The shortest certificate that a host may have ends while the other machine has its parts.
-func hintsForExpired(bao, web, other *machine) {
-	web.types(`systemctl stop omen-agent && sed -i '/^profile *= "nginx"/a ttl = "5m"' ` + agentConfig + " && omen-agent renew && omen-agent report")
-	ends := time.Now().Add(5 * time.Minute)
-	hintsForBoards(bao, other)
-	hintsForWaiting(bao, other)
+func checkExpiredCertificateHints(bao, web, web4 *debianHost) {
+	web.mustRun(`systemctl stop omen-agent && sed -i '/^profile *= "nginx"/a ttl = "5m"' ` + agentConfig + " && omen-agent renew && omen-agent report")
+	expiry := time.Now().Add(5 * time.Minute)
+	checkTPMConflictHints(bao, web4)
+	checkPendingJoinHints(bao, web4)
 	must.OK(bao.t, wait.Poll(bao.t.Context(), func(context.Context) error {
-		if time.Now().Before(ends) {
+		if time.Now().Before(expiry) {
 			return errors.New("the certificate is still valid")
 		}
 		return nil
 	}))
-	web.sees(bao.sees("omen plan --no-ssh", "has an expired certificate").command("omen-agent status"), "expired")
+	web.waitForMessage(bao.waitForMessage("omen plan --no-ssh", "has an expired certificate").findCommand("omen-agent status"), "expired")
 }

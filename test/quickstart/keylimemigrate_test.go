@@ -20,62 +20,62 @@ import (
 // TestMigrateFromGeneratedCA follows the migration guide for a deployment with Keylime's own CA,
 // mTLS on, and a self-signed agent certificate.
 func TestMigrateFromGeneratedCA(t *testing.T) {
-	s := newKeylimeSite(t)
-	s.startByHand("")
+	s := newKeylimeEnv(t)
+	s.startWithoutOmen("")
 	n := s.addNode("node1")
-	s.types("ssh node1 install -d /var/lib/keylime/cv_ca && scp /var/lib/keylime/cv_ca/cacert.crt node1:/var/lib/keylime/cv_ca/")
-	n.types("chown -R keylime /var/lib/keylime/cv_ca")
-	uuid := s.addByHand(n, "")
-	n.types(`cd /var/lib/keylime && [ "$(openssl x509 -in server-cert.crt -noout -subject_hash -issuer_hash | uniq | wc -l)" = 1 ]`)
-	before := s.awaitRisingCount(uuid)
+	s.mustRun("ssh node1 install -d /var/lib/keylime/cv_ca && scp /var/lib/keylime/cv_ca/cacert.crt node1:/var/lib/keylime/cv_ca/")
+	n.mustRun("chown -R keylime /var/lib/keylime/cv_ca")
+	uuid := s.addAgentManually(n, "")
+	n.mustRun(`cd /var/lib/keylime && [ "$(openssl x509 -in server-cert.crt -noout -subject_hash -issuer_hash | uniq | wc -l)" = 1 ]`)
+	before := s.waitForAttestations(uuid)
 
 	s.recordAttestations(uuid)
 	s.followGuide(n, "Before you begin", "Describe your hosts", "Start from Keylime's generated CA", "Check the result")
-	s.awaitRisingCount(uuid)
+	s.waitForAttestations(uuid)
 	if gap := s.longestGap(); gap >= time.Minute {
 		t.Errorf("attestation paused for %s", gap)
 	}
 	n.expect(0, "omen-agent verify")
-	s.wantPoliciesInForce(n, uuid, before)
+	s.wantPoliciesEnforced(n, uuid, before)
 }
 
-// startByHand starts Keylime as an administrator does without Omen. Both services listen on all
+// startWithoutOmen starts Keylime as an administrator does without Omen. Both services listen on all
 // addresses, and the tenant trusts the vendor of the TPMs. edit is a sed script for the main files.
-func (s *keylimeSite) startByHand(edit string) {
+func (s *keylimeEnv) startWithoutOmen(edit string) {
 	s.t.Helper()
-	s.types(`sed -i -e 's/^ip = .*/ip = 0.0.0.0/' -e '` + edit + `' /etc/keylime/{verifier,registrar,tenant}.conf`)
-	s.types("mkdir -p /var/lib/keylime/tpm_cert_store && csplit -sz -f /var/lib/keylime/tpm_cert_store/vendor -b %d.pem vendor.pem /BEGIN/ '{*}'")
+	s.mustRun(`sed -i -e 's/^ip = .*/ip = 0.0.0.0/' -e '` + edit + `' /etc/keylime/{verifier,registrar,tenant}.conf`)
+	s.mustRun("mkdir -p /var/lib/keylime/tpm_cert_store && csplit -sz -f /var/lib/keylime/tpm_cert_store/vendor -b %d.pem vendor.pem /BEGIN/ '{*}'")
 	s.startKeylime()
 }
 
 // tpmPolicy requires that PCR 15 is never extended.
 const tpmPolicy = `{"15": ["0000000000000000000000000000000000000000000000000000000000000000"]}`
 
-// addByHand starts the node's agent and adds it to the verifier with an inline runtime policy and
+// addAgentManually starts the node's agent and adds it to the verifier with an inline runtime policy and
 // a TPM policy. It returns the agent's UUID.
-func (s *keylimeSite) addByHand(n node, settings string) (uuid string) {
+func (s *keylimeEnv) addAgentManually(n keylimeNode, settings string) (uuid string) {
 	s.t.Helper()
-	n.configureByHand(settings)
-	n.types("systemctl enable --now keylime_agent.service")
+	n.configureManually(settings)
+	n.mustRun("systemctl enable --now keylime_agent.service")
 	uuid = n.uuid()
-	s.types("keylime_tenant -c add -t " + address(n.name) + " --uuid " + uuid + " --runtime-policy policy.json --tpm_policy '" + tpmPolicy + "'")
-	s.awaitRisingCount(uuid)
+	s.mustRun("keylime_tenant -c add -t " + hostAddress(n.name) + " --uuid " + uuid + " --runtime-policy policy.json --tpm_policy '" + tpmPolicy + "'")
+	s.waitForAttestations(uuid)
 	return uuid
 }
 
-// wantPoliciesInForce checks that the agent has the TPM policy it had before, and that a violation
+// wantPoliciesEnforced checks that the agent has the TPM policy it had before, and that a violation
 // of its runtime policy is detected.
-func (s *keylimeSite) wantPoliciesInForce(n node, uuid string, before verdict) {
+func (s *keylimeEnv) wantPoliciesEnforced(n keylimeNode, uuid string, before agentRecord) {
 	s.t.Helper()
 	n.violatePolicy()
-	if after := s.awaitViolation(uuid); after.TPMPolicy != before.TPMPolicy {
+	if after := s.waitForViolation(uuid); after.TPMPolicy != before.TPMPolicy {
 		s.t.Errorf("the TPM policy changed from %s to %s", before.TPMPolicy, after.TPMPolicy)
 	}
-	s.awaitKeylimeState(n, "failing")
+	s.waitForKeylimeState(n, "failing")
 }
 
 // followGuide runs the commands and writes the files of these sections of the migration guide.
-func (s *keylimeSite) followGuide(n node, sections ...string) {
+func (s *keylimeEnv) followGuide(n keylimeNode, sections ...string) {
 	s.t.Helper()
 	text, err := os.ReadFile(filepath.Join(s.tools.Module, "docs/keylime-migrate.md"))
 	must.OK(s.t, err)
@@ -99,13 +99,13 @@ func (s *keylimeSite) followGuide(n node, sections ...string) {
 }
 
 // runConsoleBlock runs each command at a terminal, and compares its output with the page.
-func (s *keylimeSite) runConsoleBlock(n node, b mdtest.Block) {
+func (s *keylimeEnv) runConsoleBlock(n keylimeNode, b mdtest.Block) {
 	s.t.Helper()
-	machines := map[string]*machine{s.name: s.machine, n.name: n.machine}
+	machines := map[string]*debianHost{s.name: s.debianHost, n.name: n.debianHost}
 	exchanges, err := mdtest.Exchanges(b.Text)
 	must.OK(s.t, err)
 	for _, e := range exchanges {
-		output := machines[e.Host].answersYes(e.Command)
+		output := machines[e.Host].runWithConfirmation(e.Command)
 		s.t.Logf("%s# %s\n%s", e.Host, e.Command, output)
 		if e.Shown == "" {
 			continue
@@ -117,25 +117,25 @@ func (s *keylimeSite) runConsoleBlock(n node, b mdtest.Block) {
 }
 
 // recordAttestations logs the time of the agent's last successful attestation once a second.
-func (s *keylimeSite) recordAttestations(uuid string) {
+func (s *keylimeEnv) recordAttestations(uuid string) {
 	s.t.Helper()
-	s.WriteFile("/root/record.sh", "while sleep 1; do\n"+verifierAgents+uuid+
+	s.WriteFile("/root/record.sh", "while sleep 1; do\n"+getVerifierAgent+uuid+
 		` | grep -oP '"last_successful_attestation": \K[1-9]\d*' >>/root/attestations`+"\ndone\n")
-	s.types("systemd-run --unit=record bash /root/record.sh")
-	s.awaitSuccess("test -s attestations")
+	s.mustRun("systemd-run --unit=record bash /root/record.sh")
+	s.waitForSuccess("test -s attestations")
 }
 
 // longestGap ends recordAttestations, and returns the longest time between two attestations.
-func (s *keylimeSite) longestGap() time.Duration {
+func (s *keylimeEnv) longestGap() time.Duration {
 	s.t.Helper()
 	var longest, previous int
-	for field := range strings.FieldsSeq(s.types("systemctl stop record.service && cat attestations")) {
-		at, err := strconv.Atoi(field)
+	for field := range strings.FieldsSeq(s.mustRun("systemctl stop record.service && cat attestations")) {
+		timestamp, err := strconv.Atoi(field)
 		must.OK(s.t, err)
 		if previous != 0 {
-			longest = max(longest, at-previous)
+			longest = max(longest, timestamp-previous)
 		}
-		previous = at
+		previous = timestamp
 	}
 	s.t.Logf("the longest time between two attestations was %d s", longest)
 	return time.Duration(longest) * time.Second

@@ -40,9 +40,9 @@ ExecStart=ip address replace %s/24 dev host0
 WantedBy=multi-user.target
 `
 
-// A node is a machine with both Rust agents installed from source, and with omen-agent's package.
+// A keylimeNode is a machine with both Rust agents installed from source, and with omen-agent's package.
 // Omen and Keylime share its TPM through tpm2-abrmd.
-type node struct{ *machine }
+type keylimeNode struct{ *debianHost }
 
 // rustAgents returns the paths of the pull agent and the push agent.
 func rustAgents(t *testing.T) (pull, push string) {
@@ -61,29 +61,29 @@ func rustAgents(t *testing.T) (pull, push string) {
 }
 
 // addNode boots a node that the server reaches over SSH. No Keylime unit is enabled on it.
-func (s *keylimeSite) addNode(name string) node {
+func (s *keylimeEnv) addNode(name string) keylimeNode {
 	t := s.t
 	t.Helper()
 	pull, push := rustAgents(t)
-	n := node{newMachine(t, s.tools, name, pull+":/usr/bin/keylime_agent", push+":/usr/bin/keylime_push_model_agent")}
+	n := keylimeNode{newHost(t, s.tools, name, pull+":/usr/bin/keylime_agent", push+":/usr/bin/keylime_push_model_agent")}
 	root := n.RootFS()
 	must.OK(t, root.LayKeylime(s.tools.Venv))
 	must.OK(t, root.PrepareRustAgents())
 	must.OK(t, root.InstallResourceManager(t.Context(), nspawn.TPMSocket(n.tpm)))
 	n.WriteFile("/etc/omen-agent/agent.toml", "[tpm]\ndevice = \"unix:"+debian.ResourceManagerSocket+"\"\n")
 	n.WriteFile("/etc/keylime/agent.conf.d/10-ima.conf", "[agent]\nima_ml_path = \""+imaList+"\"\n")
-	n.WriteFile("/etc/systemd/system/network.service", fmt.Sprintf(networkUnit, address(name)))
+	n.WriteFile("/etc/systemd/system/network.service", fmt.Sprintf(networkUnit, hostAddress(name)))
 	must.OK(t, root.Chroot(t.Context(), "sh", "-ec", "systemd-sysusers; systemctl enable network.service; systemctl disable nginx.service"))
-	n.secret("/root/.ssh/authorized_keys", s.sshKey)
+	n.writePrivateFile("/root/.ssh/authorized_keys", s.sshKey)
 	n.powerOn()
-	logOnFailure(n.machine)
-	n.types("dpkg --install packages/omen-agent_*_amd64.deb")
-	s.types("ssh-keyscan -t ed25519 " + name + " " + address(name) + " >>.ssh/known_hosts")
+	logOnFailure(n.debianHost)
+	n.mustRun("dpkg --install packages/omen-agent_*_amd64.deb")
+	s.mustRun("ssh-keyscan -t ed25519 " + name + " " + hostAddress(name) + " >>.ssh/known_hosts")
 	return n
 }
 
 // powerOn resets the TPM and the measurement list, and boots the node.
-func (n node) powerOn() {
+func (n keylimeNode) powerOn() {
 	n.t.Helper()
 	// Without a shutdown, the TPM reports its clock as not safe for a while.
 	_, err := tpm2.Shutdown{ShutdownType: tpm2.TPMSUClear}.Execute(n.tpm)
@@ -97,20 +97,20 @@ func (n node) powerOn() {
 }
 
 // powerOff stops the node.
-func (n node) powerOff() {
+func (n keylimeNode) powerOff() {
 	n.t.Helper()
 	must.OK(n.t, n.Cut())
 }
 
 // violatePolicy measures a file that the runtime policy does not allow.
-func (n node) violatePolicy() {
+func (n keylimeNode) violatePolicy() {
 	n.t.Helper()
 	n.measure("/tmp/miner")
 }
 
 // measure does what IMA does when a file is executed: it appends an ima-ng entry to the list, then
 // extends PCR 10.
-func (n node) measure(path string) {
+func (n keylimeNode) measure(path string) {
 	n.t.Helper()
 	digest := fileDigest(path)
 	var entry []byte
@@ -133,16 +133,16 @@ func fileDigest(path string) []byte {
 	return digest[:]
 }
 
-// configureByHand writes the settings that an administrator gives a pull agent without Omen,
+// configureManually writes the settings that an administrator gives a pull agent without Omen,
 // followed by extra. The agent's UUID is derived from its EK.
-func (n node) configureByHand(extra string) {
+func (n keylimeNode) configureManually(extra string) {
 	n.t.Helper()
 	n.WriteFile("/etc/keylime/agent.conf.d/20-site.conf", fmt.Sprintf(
-		"[agent]\nuuid = \"hash_ek\"\nip = %[1]q\ncontact_ip = %[1]q\nregistrar_ip = %[2]q\n%[3]s", address(n.name), address("bao"), extra))
+		"[agent]\nuuid = \"hash_ek\"\nip = %[1]q\ncontact_ip = %[1]q\nregistrar_ip = %[2]q\n%[3]s", hostAddress(n.name), hostAddress("bao"), extra))
 }
 
 // uuid waits until the node's agent has registered in this boot, and returns its UUID.
-func (n node) uuid() string {
+func (n keylimeNode) uuid() string {
 	n.t.Helper()
-	return strings.Fields(n.awaitSuccess("journalctl -b -o cat -u 'keylime_*agent.service' | grep -o 'Agent [0-9a-f-]* activated'"))[1]
+	return strings.Fields(n.waitForSuccess("journalctl -b -o cat -u 'keylime_*agent.service' | grep -o 'Agent [0-9a-f-]* activated'"))[1]
 }

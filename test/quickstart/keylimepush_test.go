@@ -21,76 +21,76 @@ attest     = "base"
 // TestPushAgentIsAttested takes two fresh hosts to attested in push mode, and then through a stopped
 // agent, a start without the registrar, a quarantine and a replacement of the CAs.
 func TestPushAgentIsAttested(t *testing.T) {
-	s := newKeylimeSite(t)
+	s := newKeylimeEnv(t)
 	n := s.addNode("node1")
 	uuid := s.attestFreshHosts(n, pushFleet)
 	n.shortenPushRetries()
 	s.stopPushAgent(n)
 	s.startWithoutRegistrar(n, uuid)
 	s.quarantineAndRecover(n, uuid)
-	s.addPushAgentByHand(n, uuid)
+	s.addPushAgentManually(n, uuid)
 	s.replaceCAsWhileAttested(n, uuid)
 }
 
-// addPushAgentByHand replaces Omen's record in the verifier. Omen then has to find out whose agent it is.
-func (s *keylimeSite) addPushAgentByHand(n node, uuid string) {
-	s.types("KEYLIME_TENANT_REQUIRE_EK_CERT=False keylime_tenant -c update --push-model --runtime-policy-name base --uuid " + uuid)
-	s.awaitRisingCount(uuid)
-	s.awaitOutput("omen host "+n.name, "attested by Keylime, agent "+uuid)
+// addPushAgentManually replaces Omen's record in the verifier. Omen then has to find out whose agent it is.
+func (s *keylimeEnv) addPushAgentManually(n keylimeNode, uuid string) {
+	s.mustRun("KEYLIME_TENANT_REQUIRE_EK_CERT=False keylime_tenant -c update --push-model --runtime-policy-name base --uuid " + uuid)
+	s.waitForAttestations(uuid)
+	s.waitForOutput("omen host "+n.name, "attested by Keylime, agent "+uuid)
 }
 
 // shortenPushRetries shortens the pause after a failed start from 120 seconds, and the pause after
 // a failed attestation from 60. Faster attempts would exceed the verifier's limit on new sessions.
-func (n node) shortenPushRetries() {
+func (n keylimeNode) shortenPushRetries() {
 	n.WriteFile("/etc/keylime/agent.conf.d/10-retries.conf", "[agent]\nattestation_interval_seconds = 20\n")
 	n.WriteFile("/etc/systemd/system/"+debian.KeylimePushAgent+".d/retries.conf", "[Service]\nRestartSec=10s\n")
-	n.types("systemctl daemon-reload")
+	n.mustRun("systemctl daemon-reload")
 }
 
 // stopPushAgent checks that a silent agent is reported, and that its host is not quarantined.
-func (s *keylimeSite) stopPushAgent(n node) {
-	n.types("systemctl stop " + debian.KeylimePushAgent)
-	s.awaitKeylimeState(n, "timed-out")
+func (s *keylimeEnv) stopPushAgent(n keylimeNode) {
+	n.mustRun("systemctl stop " + debian.KeylimePushAgent)
+	s.waitForKeylimeState(n, "timed-out")
 	s.expect(10, "omen status", "^node1 .* timed-out")
 	s.expect(10, "omen hosts --problems", "^node1 ")
 	s.wantActive(n)
 }
 
 // startWithoutRegistrar starts the registrar only after a start of the agent has failed.
-func (s *keylimeSite) startWithoutRegistrar(n node, uuid string) {
-	s.types("systemctl stop keylime_registrar.service")
+func (s *keylimeEnv) startWithoutRegistrar(n keylimeNode, uuid string) {
+	s.mustRun("systemctl stop keylime_registrar.service")
 	n.expect(1, "systemctl start "+debian.KeylimePushAgent)
 	n.expect(0, "journalctl -n 10 -u "+debian.KeylimePushAgent, "the registrar of Keylime's push agent does not answer")
-	s.types("systemctl start keylime_registrar.service")
-	s.awaitRisingCount(uuid)
-	s.awaitKeylimeState(n, "attested")
-	s.awaitNoProblems()
+	s.mustRun("systemctl start keylime_registrar.service")
+	s.waitForAttestations(uuid)
+	s.waitForKeylimeState(n, "attested")
+	s.waitForNoProblems()
 }
 
 // replaceCAsWhileAttested runs all stages of omen ca replace. The hosts renew after each stage, and
 // the old certificates are revoked, where an operator would wait for a day.
-func (s *keylimeSite) replaceCAsWhileAttested(n node, uuid string) {
-	oldRoot := s.types("omen ca --pem")
+func (s *keylimeEnv) replaceCAsWhileAttested(n keylimeNode, uuid string) {
+	oldRoot := s.mustRun("omen ca --pem")
 	renew := func() {
-		for _, m := range []*machine{s.machine, n.machine} {
-			m.types("omen-agent renew && omen-agent report")
-			s.awaitRisingCount(uuid)
+		for _, h := range []*debianHost{s.debianHost, n.debianHost} {
+			h.mustRun("omen-agent renew && omen-agent report")
+			s.waitForAttestations(uuid)
 		}
 	}
 	s.expect(10, "omen ca replace --yes")
 	renew()
-	s.types(`for mount in pki_int pki_keylime_clients; do bao list -format=yaml $mount/certs | tr -d '"' | cut -c3- >$mount.serials; done`)
+	s.mustRun(`for mount in pki_int pki_keylime_clients; do bao list -format=yaml $mount/certs | tr -d '"' | cut -c3- >$mount.serials; done`)
 	s.expect(10, "omen ca replace --yes", "The new CAs issue")
 	renew()
 	// The lists include the CAs' own certificates, which cannot be revoked in this way.
-	s.types("for mount in pki_int pki_keylime_clients; do for serial in $(cat $mount.serials); do bao write $mount/revoke serial_number=$serial; done; done; true")
+	s.mustRun("for mount in pki_int pki_keylime_clients; do for serial in $(cat $mount.serials); do bao write $mount/revoke serial_number=$serial; done; done; true")
 	s.expect(0, "omen ca replace --yes", "The CAs are replaced")
 	renew()
 
-	if strings.Contains(s.types("omen ca --pem"), oldRoot) {
+	if strings.Contains(s.mustRun("omen ca --pem"), oldRoot) {
 		s.t.Error("the old root is still in use")
 	}
-	s.awaitKeylimeState(n, "attested")
+	s.waitForKeylimeState(n, "attested")
 	s.wantActive(n)
 	n.expect(0, "omen-agent verify")
 }

@@ -18,8 +18,8 @@ import (
 // withoutMTLS is the configuration of a Keylime agent that speaks plain HTTP.
 const withoutMTLS = "enable_agent_mtls = false\nenable_insecure_payload = true\n"
 
-// handMadePKI creates a root, an intermediate, and one role that signs for servers and clients.
-const handMadePKI = `set -e
+// manualPKIScript creates a root, an intermediate, and one role that signs for servers and clients.
+const manualPKIScript = `set -e
 bao secrets enable -path=pki_root -max-lease-ttl=87600h pki
 bao secrets enable -path=pki_int -max-lease-ttl=43800h pki
 bao write pki_root/root/generate/internal common_name="Example Root" key_type=ec ttl=87600h
@@ -50,24 +50,24 @@ agent   = ["node3.example.test"]
 `
 )
 
-// TestMigrateFromHandMadeCertificates follows the migration guide for the deployment of
+// TestMigrateFromManualCertificates follows the migration guide for the deployment of
 // world.LaySeed, with three agents that were added with mTLS off: a passing one with attest, a
 // failing one with attest, and a passing one without attest.
-func TestMigrateFromHandMadeCertificates(t *testing.T) {
-	s := newKeylimeSite(t)
-	s.startByHand("s/^enable_agent_mtls = .*/enable_agent_mtls = False/")
+func TestMigrateFromManualCertificates(t *testing.T) {
+	s := newKeylimeEnv(t)
+	s.startWithoutOmen("s/^enable_agent_mtls = .*/enable_agent_mtls = False/")
 	passing, failing, unmanaged := s.addNode("node1"), s.addNode("node2"), s.addNode("node3")
-	passingUUID := s.addByHand(passing, withoutMTLS)
-	failingUUID := s.addByHand(failing, withoutMTLS)
-	unmanagedUUID := s.addByHand(unmanaged, withoutMTLS)
-	s.installHandMadeCertificates(passing, failing, unmanaged)
+	passingUUID := s.addAgentManually(passing, withoutMTLS)
+	failingUUID := s.addAgentManually(failing, withoutMTLS)
+	unmanagedUUID := s.addAgentManually(unmanaged, withoutMTLS)
+	s.installManualCertificates(passing, failing, unmanaged)
 	failing.violatePolicy()
-	failed := s.awaitViolation(failingUUID)
-	before := s.awaitRisingCount(passingUUID)
+	failed := s.waitForViolation(failingUUID)
+	before := s.waitForAttestations(passingUUID)
 
 	s.recordAttestations(passingUUID)
 	s.followGuide(passing, "Before you begin", "Describe your hosts", "Start from certificates made by hand")
-	s.awaitRisingCount(passingUUID)
+	s.waitForAttestations(passingUUID)
 	if gap := s.longestGap(); gap >= 2*time.Minute { // one poll at the default interval, and the restarts
 		t.Errorf("attestation paused for %s", gap)
 	}
@@ -76,26 +76,26 @@ func TestMigrateFromHandMadeCertificates(t *testing.T) {
 	s.pollFaster()
 	s.migrateWithoutAttest(unmanaged, unmanagedUUID)
 	s.migrateFailingHost(failing, failingUUID, failed)
-	s.wantPoliciesInForce(passing, passingUUID, before)
+	s.wantPoliciesEnforced(passing, passingUUID, before)
 }
 
-// installHandMadeCertificates issues certificates and edits Keylime's main files as world.LaySeed
+// installManualCertificates issues certificates and edits Keylime's main files as world.LaySeed
 // does. The services keep running with their previous configuration.
-func (s *keylimeSite) installHandMadeCertificates(nodes ...node) {
-	s.types(handMadePKI)
-	s.types("mkdir /etc/keylime/certs && cp certs/{ca,verifier,registrar}.* /etc/keylime/certs/")
-	s.editMainFile(s.machine, "verifier.conf")
-	s.editMainFile(s.machine, "registrar.conf")
+func (s *keylimeEnv) installManualCertificates(nodes ...keylimeNode) {
+	s.mustRun(manualPKIScript)
+	s.mustRun("mkdir /etc/keylime/certs && cp certs/{ca,verifier,registrar}.* /etc/keylime/certs/")
+	s.editMainFile(s.debianHost, "verifier.conf")
+	s.editMainFile(s.debianHost, "registrar.conf")
 	for _, n := range nodes {
-		n.types("mkdir /etc/keylime/certs && cp /etc/keylime/agent.conf /etc/keylime/keylime-agent.conf")
-		s.types("scp certs/{ca,agent}.* " + n.name + ":/etc/keylime/certs/")
-		n.types("chown keylime:tss /etc/keylime/certs/*")
-		s.editMainFile(n.machine, "keylime-agent.conf")
+		n.mustRun("mkdir /etc/keylime/certs && cp /etc/keylime/agent.conf /etc/keylime/keylime-agent.conf")
+		s.mustRun("scp certs/{ca,agent}.* " + n.name + ":/etc/keylime/certs/")
+		n.mustRun("chown keylime:tss /etc/keylime/certs/*")
+		s.editMainFile(n.debianHost, "keylime-agent.conf")
 	}
 }
 
 // editMainFile makes a backup of a file in /etc/keylime, and replaces the lines that the seed has.
-func (s *keylimeSite) editMainFile(m *machine, name string) {
+func (s *keylimeEnv) editMainFile(h *debianHost, name string) {
 	edits, err := os.ReadFile(filepath.Join(s.tools.Module, "internal/testutil/testnet/testdata/seed", name))
 	must.OK(s.t, err)
 	command := "sed -i.backup-20260210"
@@ -104,37 +104,37 @@ func (s *keylimeSite) editMainFile(m *machine, name string) {
 			command += " -e 's|^" + key + " =.*|" + line + "|'"
 		}
 	}
-	m.types(command + " /etc/keylime/" + name)
+	h.mustRun(command + " /etc/keylime/" + name)
 }
 
 // migrateWithoutAttest checks that the plan warns before the change, that omen status reports the
 // host afterwards, and that the printed command restores attestation.
-func (s *keylimeSite) migrateWithoutAttest(n node, uuid string) {
-	before := s.awaitRisingCount(uuid) // still over plain HTTP
-	s.types("echo '" + unmanagedHost + "' >>fleet.toml")
+func (s *keylimeEnv) migrateWithoutAttest(n keylimeNode, uuid string) {
+	before := s.waitForAttestations(uuid) // still over plain HTTP
+	s.mustRun("echo '" + unmanagedHost + "' >>fleet.toml")
 	update := `keylime_tenant -c update --uuid ` + uuid + `.*`
 	command := regexp.MustCompile(update).FindString(s.expect(10, "omen plan", update))
 	s.expect(0, "omen apply --yes "+n.name)
-	s.awaitOutput("omen status", n.name+`(.|\n)*keylime_tenant -c update`)
+	s.waitForOutput("omen status", n.name+`(.|\n)*keylime_tenant -c update`)
 	s.expect(10, "omen hosts --problems", "^"+n.name+" ")
 
-	s.types(strings.Replace(command, "POLICY.json", "policy.json", 1))
-	if after := s.awaitRisingCount(uuid); after.TPMPolicy != before.TPMPolicy {
+	s.mustRun(strings.Replace(command, "POLICY.json", "policy.json", 1))
+	if after := s.waitForAttestations(uuid); after.TPMPolicy != before.TPMPolicy {
 		s.t.Errorf("the command changed the TPM policy from %s to %s", before.TPMPolicy, after.TPMPolicy)
 	}
-	s.awaitKeylimeState(n, "attested")
-	s.poll("omen status", func(output string, _ bool) bool { return !strings.Contains(output, n.name) })
+	s.waitForKeylimeState(n, "attested")
+	s.pollSlowly("omen status", func(output string, _ bool) bool { return !strings.Contains(output, n.name) })
 }
 
 // migrateFailingHost checks that the migration does not reset the verdict of a failing host. Adding
 // the agent again would reset its count.
-func (s *keylimeSite) migrateFailingHost(n node, uuid string, failed verdict) {
-	s.types("echo '" + failingHost + "' >>fleet.toml")
+func (s *keylimeEnv) migrateFailingHost(n keylimeNode, uuid string, failed agentRecord) {
+	s.mustRun("echo '" + failingHost + "' >>fleet.toml")
 	s.expect(10, "omen plan", "keylime_tenant -c update .*"+uuid)
 	s.expect(10, "omen apply --yes --wait 20s", n.name+" .*fail")
-	s.awaitKeylimeState(n, "failing")
+	s.waitForKeylimeState(n, "failing")
 	s.expect(10, "omen status", n.name)
-	if now := s.awaitViolation(uuid); now != failed {
-		s.t.Errorf("the verifier's record changed from %+v to %+v", failed, now)
+	if got := s.waitForViolation(uuid); got != failed {
+		s.t.Errorf("the verifier's record changed from %+v to %+v", failed, got)
 	}
 }

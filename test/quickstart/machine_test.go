@@ -24,134 +24,134 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-const bridge = "omen0"
+const bridgeName = "omen0"
 
-// numbers of the machines: the end of the address, and the TPM's.
-var numbers = map[string]int{"bao": 2, "web3": 3, "web4": 4, "web5": 5, "web6": 6, "web7": 7, "node1": 11, "node2": 12, "node3": 13}
+// hostNumbers of the machines: the end of the address, and the TPM's.
+var hostNumbers = map[string]int{"bao": 2, "web3": 3, "web4": 4, "web5": 5, "web6": 6, "web7": 7, "node1": 11, "node2": 12, "node3": 13}
 
-func address(machine string) string { return fmt.Sprintf("10.99.0.%d", numbers[machine]) }
+func hostAddress(name string) string { return fmt.Sprintf("10.99.0.%d", hostNumbers[name]) }
 
-// machine is a Debian of its own, with a systemd, an address, a TPM, and an nginx that has no
+// debianHost is a Debian of its own, with a systemd, an address, a TPM, and an nginx that has no
 // certificate yet.
-type machine struct {
+type debianHost struct {
 	t    *testing.T
 	name string
 	tpm  *tpmsim.TPM
 	*nspawn.Fixture
 }
 
-const site = `server {
+const nginxSiteConfig = `server {
   listen 443 ssl;
   ssl_certificate     /etc/nginx/omen/nginx.pem;
   ssl_certificate_key /etc/nginx/omen/nginx.pem;
 }
 `
 
-// newMachine lays a machine, which does not run yet. It has the files at these paths, and the
+// newHost lays a machine, which does not run yet. It has the files at these paths, and the
 // packages in root's home.
-func newMachine(t *testing.T, tools testnet.Tools, name string, binds ...string) *machine {
+func newHost(t *testing.T, tools testnet.Tools, name string, binds ...string) *debianHost {
 	t.Helper()
-	return newMachineOf(t, tools, "debian-web.tar", name, binds...)
+	return newHostFromImage(t, tools, "debian-web.tar", name, binds...)
 }
 
-// newMachineOf is newMachine with another archive, see nspawn.Container.
-func newMachineOf(t *testing.T, tools testnet.Tools, archive, name string, binds ...string) *machine {
+// newHostFromImage is newHost with another archive, see nspawn.Container.
+func newHostFromImage(t *testing.T, tools testnet.Tools, archive, name string, binds ...string) *debianHost {
 	t.Helper()
-	tpm, err := tpmsim.DeviceState(t, numbers[name]).Start(tpmsim.Options{})
+	tpm, err := tpmsim.DeviceState(t, hostNumbers[name]).Start(tpmsim.Options{})
 	must.OK(t, err)
 	t.Cleanup(func() { must.OK(t, tpm.Stop()) })
-	m := &machine{t, name, tpm, nspawn.NewFixture(t.Context(), t, tools.Module, &nspawn.Container{
-		Archive: archive, Bridge: bridge, Name: name, Writable: []string{nspawn.TPMBind(tpm)},
+	h := &debianHost{t, name, tpm, nspawn.NewFixture(t.Context(), t, tools.Module, &nspawn.Container{
+		Archive: archive, Bridge: bridgeName, Name: name, Writable: []string{nspawn.TPMBind(tpm)},
 		Binds: append(binds, filepath.Join(tools.Module, "dist/out")+":/root/packages"),
 	})}
 	hosts := "127.0.0.1 localhost\n"
-	for other := range numbers {
-		hosts += fmt.Sprintf("%s %s.example.test %s\n", address(other), other, other)
+	for peer := range hostNumbers {
+		hosts += fmt.Sprintf("%s %s.example.test %s\n", hostAddress(peer), peer, peer)
 	}
-	m.WriteFile("/etc/hosts", hosts)
-	m.WriteFile("/etc/hostname", name+"\n")
-	m.WriteFile("/etc/omen-agent/agent.toml", "[tpm]\ndevice = \""+nspawn.TPMDevice(tpm)+"\"\n")
-	m.WriteFile("/etc/nginx/conf.d/site.conf", site)
-	m.WriteFile("/root/.profile", "")
-	return m
+	h.WriteFile("/etc/hosts", hosts)
+	h.WriteFile("/etc/hostname", name+"\n")
+	h.WriteFile("/etc/omen-agent/agent.toml", "[tpm]\ndevice = \""+nspawn.TPMDevice(tpm)+"\"\n")
+	h.WriteFile("/etc/nginx/conf.d/site.conf", nginxSiteConfig)
+	h.WriteFile("/root/.profile", "")
+	return h
 }
 
-// secret writes a file that root alone reads.
-func (m *machine) secret(path, text string) {
-	m.t.Helper()
-	m.WriteFile(path, text)
-	must.OK(m.t, os.Chmod(filepath.Join(m.Root(), path), 0o600))
-	must.OK(m.t, os.Chmod(filepath.Dir(filepath.Join(m.Root(), path)), 0o700))
+// writePrivateFile writes a file that root alone reads.
+func (h *debianHost) writePrivateFile(path, text string) {
+	h.t.Helper()
+	h.WriteFile(path, text)
+	must.OK(h.t, os.Chmod(filepath.Join(h.Root(), path), 0o600))
+	must.OK(h.t, os.Chmod(filepath.Dir(filepath.Join(h.Root(), path)), 0o700))
 }
 
-func (m *machine) boot() {
-	m.t.Helper()
-	must.OK(m.t, m.Boot(context.WithoutCancel(m.t.Context())))
-	m.types("ip link set lo up && ip link set host0 up && ip address replace " + address(m.name) + "/24 dev host0")
+func (h *debianHost) boot() {
+	h.t.Helper()
+	must.OK(h.t, h.Boot(context.WithoutCancel(h.t.Context())))
+	h.mustRun("ip link set lo up && ip link set host0 up && ip address replace " + hostAddress(h.name) + "/24 dev host0")
 }
 
-// types is what a shell says of a line that root types, which has to succeed. A line that meets
+// mustRun is what a shell says of a line that root types, which has to succeed. A line that meets
 // the daemon at work is typed again, as the hint says.
-func (m *machine) types(line string) string {
-	m.t.Helper()
-	for until := time.Now().Add(3 * time.Minute); ; time.Sleep(time.Second) { // polls for the lock
-		said, err := m.Run(m.t.Context(), "bash", "-c", ". /root/.profile; cd; "+line)
+func (h *debianHost) mustRun(command string) string {
+	h.t.Helper()
+	for deadline := time.Now().Add(3 * time.Minute); ; time.Sleep(time.Second) { // polls for the lock
+		output, err := h.Run(h.t.Context(), "bash", "-c", ". /root/.profile; cd; "+command)
 		if err == nil {
-			return strings.TrimSpace(string(said))
+			return strings.TrimSpace(string(output))
 		}
-		if !strings.Contains(string(said), "another omen-agent is installing") || time.Now().After(until) {
-			m.t.Fatalf("%s# %s: %v\n%s", m.name, line, err, said)
+		if !strings.Contains(string(output), "another omen-agent is installing") || time.Now().After(deadline) {
+			h.t.Fatalf("%s# %s: %v\n%s", h.name, command, err, output)
 		}
 	}
 }
 
-// answersYes is types for a line that may ask once, at a terminal.
-func (m *machine) answersYes(line string) string {
-	m.t.Helper()
-	said := m.types("echo y | script -qec " + termsafe.Quote(line) + " /dev/null")
-	return strings.NewReplacer("\r", "", "[y/N] ", "[y/N] y\n").Replace(said) // it was typed ahead
+// runWithConfirmation is types for a line that may ask once, at a terminal.
+func (h *debianHost) runWithConfirmation(command string) string {
+	h.t.Helper()
+	output := h.mustRun("echo y | script -qec " + termsafe.Quote(command) + " /dev/null")
+	return strings.NewReplacer("\r", "", "[y/N] ", "[y/N] y\n").Replace(output) // it was typed ahead
 }
 
-// running is a line that was typed, and has not come to its end.
-type running struct {
-	m       *machine
-	command *exec.Cmd
-	shown   *bufio.Reader
+// backgroundCommand is a line that was typed, and has not come to its end.
+type backgroundCommand struct {
+	host   *debianHost
+	cmd    *exec.Cmd
+	stdout *bufio.Reader
 }
 
-func (m *machine) begins(line string) *running {
-	m.t.Helper()
-	r := &running{m: m, command: m.Enter(m.t.Context(), "bash", "-c", line)}
-	out, err := r.command.StdoutPipe()
-	must.OK(m.t, err)
-	r.command.Stderr = m.t.Output()
-	r.shown = bufio.NewReader(out)
-	must.OK(m.t, r.command.Start())
+func (h *debianHost) startCommand(command string) *backgroundCommand {
+	h.t.Helper()
+	r := &backgroundCommand{host: h, cmd: h.Enter(h.t.Context(), "bash", "-c", command)}
+	out, err := r.cmd.StdoutPipe()
+	must.OK(h.t, err)
+	r.cmd.Stderr = h.t.Output()
+	r.stdout = bufio.NewReader(out)
+	must.OK(h.t, r.cmd.Start())
 	return r
 }
 
-func (r *running) firstLine() string {
-	r.m.t.Helper()
-	line, err := r.shown.ReadString('\n')
-	must.OK(r.m.t, err)
-	return strings.TrimSpace(line)
+func (r *backgroundCommand) readLine() string {
+	r.host.t.Helper()
+	command, err := r.stdout.ReadString('\n')
+	must.OK(r.host.t, err)
+	return strings.TrimSpace(command)
 }
 
-func (r *running) ends() {
-	r.m.t.Helper()
-	rest, err := io.ReadAll(r.shown)
-	if err := errors.Join(err, r.command.Wait()); err != nil {
-		r.m.t.Fatalf("%v\n%s", err, rest)
+func (r *backgroundCommand) wait() {
+	r.host.t.Helper()
+	rest, err := io.ReadAll(r.stdout)
+	if err := errors.Join(err, r.cmd.Wait()); err != nil {
+		r.host.t.Fatalf("%v\n%s", err, rest)
 	}
 }
 
-// layBridge lays the wire between the machines of a test.
-func layBridge(t *testing.T) {
+// createBridge lays the wire between the machines of a test.
+func createBridge(t *testing.T) {
 	t.Helper()
-	for _, line := range []string{"link add " + bridge + " type bridge", "address add 10.99.0.1/24 dev " + bridge, "link set " + bridge + " up"} {
-		if said, err := exec.Command("ip", strings.Fields(line)...).CombinedOutput(); err != nil {
-			t.Fatalf("ip %s: %v\n%s", line, err, said)
+	for _, command := range []string{"link add " + bridgeName + " type bridge", "address add 10.99.0.1/24 dev " + bridgeName, "link set " + bridgeName + " up"} {
+		if output, err := exec.Command("ip", strings.Fields(command)...).CombinedOutput(); err != nil {
+			t.Fatalf("ip %s: %v\n%s", command, err, output)
 		}
 	}
-	t.Cleanup(func() { must.OK(t, exec.Command("ip", "link", "del", bridge).Run()) })
+	t.Cleanup(func() { must.OK(t, exec.Command("ip", "link", "del", bridgeName).Run()) })
 }

@@ -28,7 +28,7 @@ var shellCommand = regexp.MustCompile(`(?m)^.*<<'EOF'\n(?s:.*?)^EOF$|^(?:.*\\\n)
 // openbaoGuide follows docs/openbao.md on a machine that has only what the page asks for.
 type openbaoGuide struct {
 	*terminal
-	bao, web *machine
+	bao, web *debianHost
 	commands []string // not typed yet
 	secrets  []string // the unseal key and the root token
 }
@@ -38,10 +38,10 @@ func newOpenBaoGuide(t *testing.T) *openbaoGuide {
 	runtime.LockOSThread() // the machines end with this thread
 	tools, err := testnet.FindTools()
 	must.OK(t, err)
-	layBridge(t)
-	private, public := keyPair(t)
-	g := &openbaoGuide{commands: guideCommands(t, tools.Module), web: newMachine(t, tools, "web3")}
-	g.web.secret("/root/.ssh/authorized_keys", public)
+	createBridge(t)
+	private, public := newSSHKeyPair(t)
+	g := &openbaoGuide{commands: guideCommands(t, tools.Module), web: newHost(t, tools, "web3")}
+	g.web.writePrivateFile("/root/.ssh/authorized_keys", public)
 	must.OK(t, os.Remove(filepath.Join(g.web.Root(), "etc/nginx/conf.d/site.conf")))
 	g.web.boot()
 
@@ -51,11 +51,11 @@ func newOpenBaoGuide(t *testing.T) *openbaoGuide {
 		t.Fatalf("the page begins with %q, not with the download", download)
 	}
 	g.commands = g.commands[1:]
-	g.bao = newMachine(t, tools, "bao", openbaoPackage(t)+":/root/"+path.Base(download[2]))
-	g.bao.secret("/root/.ssh/id_ed25519", private)
+	g.bao = newHost(t, tools, "bao", openbaoPackage(t)+":/root/"+path.Base(download[2]))
+	g.bao.writePrivateFile("/root/.ssh/id_ed25519", private)
 	g.bao.WriteFile("/root/tpm-roots.pem", string(tpmsim.TestCA(t).PEM()))
 	g.bao.boot()
-	g.bao.types("ln -s packages/*_amd64.deb .")
+	g.bao.mustRun("ln -s packages/*_amd64.deb .")
 	g.terminal = g.bao.openTerminal()
 	return g
 }
@@ -86,16 +86,16 @@ func openbaoPackage(t *testing.T) string {
 	return deb
 }
 
-// typeThrough types the page up to and including the next command with this prefix, and returns
+// runThrough types the page up to and including the next command with this prefix, and returns
 // that command's output.
-func (g *openbaoGuide) typeThrough(prefix string) (output string) {
-	g.m.t.Helper()
+func (g *openbaoGuide) runThrough(prefix string) (output string) {
+	g.host.t.Helper()
 	last := slices.IndexFunc(g.commands, func(command string) bool { return strings.HasPrefix(command, prefix) })
 	if last < 0 {
-		g.m.t.Fatalf("the rest of the page has no %q", prefix)
+		g.host.t.Fatalf("the rest of the page has no %q", prefix)
 	}
 	for _, command := range g.commands[:last+1] {
-		output = g.typeCommand(command)
+		output = g.runCommand(command)
 	}
 	g.commands = g.commands[last+1:]
 	return output
@@ -103,12 +103,12 @@ func (g *openbaoGuide) typeThrough(prefix string) (output string) {
 
 var initSecrets = regexp.MustCompile(`(?s)Unseal Key 1: (\S+).*Root Token: (\S+)`)
 
-// typeCommand requires a command to succeed. It remembers the secrets that OpenBao prints, to paste them later.
-func (g *openbaoGuide) typeCommand(command string) string {
-	g.m.t.Helper()
+// runCommand requires a command to succeed. It remembers the secrets that OpenBao prints, to paste them later.
+func (g *openbaoGuide) runCommand(command string) string {
+	g.host.t.Helper()
 	output, status := g.run(command)
 	if status != "0" {
-		g.m.t.Fatalf("exit status %s:\n%s", status, output)
+		g.host.t.Fatalf("exit status %s:\n%s", status, output)
 	}
 	if found := initSecrets.FindStringSubmatch(output); found != nil {
 		g.secrets = found[1:]
@@ -120,7 +120,7 @@ func (g *openbaoGuide) typeCommand(command string) string {
 
 // filesWithSecrets returns the mode and path of each file that contains the unseal key or the root token.
 func (g *openbaoGuide) filesWithSecrets() string {
-	t := g.m.t
+	t := g.host.t
 	t.Helper()
 	search := g.bao.Enter(t.Context(), "sh", "-c",
 		"grep -rlF -D skip --exclude='*.deb' --exclude-dir=packages -f - /etc /opt /root /run /tmp /var | xargs -r stat -c '%a %n'")
@@ -136,27 +136,27 @@ func TestOpenBaoGuide(t *testing.T) {
 	if n := slices.IndexFunc(g.commands, func(command string) bool { return strings.HasPrefix(command, "omen init") }) + 2; n != promised {
 		t.Errorf("omen init is command %d, counting the download, but the page promises %d", n, promised)
 	}
-	if output := g.typeThrough("apt install"); !strings.Contains(output, "\n  omen init\n") || strings.Contains(output, "bao plugin") {
+	if output := g.runThrough("apt install"); !strings.Contains(output, "\n  omen init\n") || strings.Contains(output, "bao plugin") {
 		t.Errorf("the plugin's package must point to omen init only:\n%s", output)
 	}
-	if output := g.typeThrough("omen init"); !strings.Contains(output, "OpenBao is ready") {
+	if output := g.runThrough("omen init"); !strings.Contains(output, "OpenBao is ready") {
 		t.Errorf("omen init printed:\n%s", output)
 	}
-	if output := g.typeThrough("omen apply"); !strings.Contains(output, "ssl_certificate_key") {
+	if output := g.runThrough("omen apply"); !strings.Contains(output, "ssl_certificate_key") {
 		t.Errorf("omen apply does not print the lines for nginx:\n%s", output)
 	}
-	g.web.WriteFile("/root/root.pem", g.bao.types(guideEnvironment+"bao read -field=certificate pki_root/cert/ca"))
-	g.web.types("openssl verify -CAfile root.pem -verify_hostname web3.example.test -untrusted /etc/nginx/omen/nginx.pem /etc/nginx/omen/nginx.pem")
+	g.web.WriteFile("/root/root.pem", g.bao.mustRun(guideEnvironment+"bao read -field=certificate pki_root/cert/ca"))
+	g.web.mustRun("openssl verify -CAfile root.pem -verify_hostname web3.example.test -untrusted /etc/nginx/omen/nginx.pem /etc/nginx/omen/nginx.pem")
 	if files := g.filesWithSecrets(); files != "600 /root/.vault-token" {
 		t.Errorf("files with secrets while logged in:\n%s", files)
 	}
 
-	g.typeThrough("rm ")
+	g.runThrough("rm ")
 	if len(g.commands) > 0 {
 		t.Errorf("not typed: %q", g.commands)
 	}
 	g.close()
-	g.bao.types("grep -q 'bao operator unseal' .bash_history")
+	g.bao.mustRun("grep -q 'bao operator unseal' .bash_history")
 	if files := g.filesWithSecrets(); files != "" {
 		t.Errorf("files with secrets at the end:\n%s", files)
 	}
@@ -172,43 +172,43 @@ const (
 func TestListenerNameHints(t *testing.T) {
 	g := newOpenBaoGuide(t)
 	g.commands = slices.DeleteFunc(g.commands, func(command string) bool { return strings.HasPrefix(command, "openssl") })
-	g.typeThrough("systemctl enable")
-	followNameHint(g.bao, g.bao.sees(guideAddress+"omen init", "not valid for any host name"))
-	unknownCA := g.bao.sees(guideAddress+"omen init", "the certificate is self-signed")
-	g.bao.sees(guideAddress+unknownCA.command("BAO_CACERT=")+" omen init", "bao login")
-	g.typeThrough("omen apply")
+	g.runThrough("systemctl enable")
+	followNameHint(g.bao, g.bao.waitForMessage(guideAddress+"omen init", "not valid for any host name"))
+	unknownCA := g.bao.waitForMessage(guideAddress+"omen init", "the certificate is self-signed")
+	g.bao.waitForMessage(guideAddress+unknownCA.findCommand("BAO_CACERT=")+" omen init", "bao login")
+	g.runThrough("omen apply")
 
 	const reissue = "cd /opt/openbao/tls && openssl req -x509 -subj /O=OpenBao/CN=OpenBao -key tls.key -out tls.crt "
 	const reload = " && systemctl reload openbao.service"
-	g.bao.types(reissue + reload)
-	followNameHint(g.bao, g.web.sees("omen-agent renew", "not valid for any host name"))
+	g.bao.mustRun(reissue + reload)
+	followNameHint(g.bao, g.web.waitForMessage("omen-agent renew", "not valid for any host name"))
 	// The host trusts a certificate with the same key and names, which Go does not accept as an issuer.
-	g.web.sees("omen-agent renew", "an operator runs omen init, and then omen apply")
-	g.bao.types(guideEnvironment + "omen init --yes && omen apply --yes")
-	g.web.types("omen-agent renew")
+	g.web.waitForMessage("omen-agent renew", "an operator runs omen init, and then omen apply")
+	g.bao.mustRun(guideEnvironment + "omen init --yes && omen apply --yes")
+	g.web.mustRun("omen-agent renew")
 
-	for _, row := range []struct {
-		on      *machine
+	for _, tc := range []struct {
+		host    *debianHost
 		command string
 	}{
 		{g.web, "omen-agent renew"},
 		{g.bao, guideEnvironment + "omen init"},
 		{g.bao, guideEnvironment + "BAO_ADDR=https://localhost:8200 omen status"},
 	} {
-		g.bao.types(reissue + "-addext subjectAltName=DNS:localhost" + reload)
-		followNameHint(g.bao, row.on.sees(row.command, "only for localhost"))
-		g.web.sees("omen-agent renew && echo renewed without errors", "renewed without errors")
+		g.bao.mustRun(reissue + "-addext subjectAltName=DNS:localhost" + reload)
+		followNameHint(g.bao, tc.host.waitForMessage(tc.command, "only for localhost"))
+		g.web.waitForMessage("omen-agent renew && echo renewed without errors", "renewed without errors")
 	}
-	g.bao.types("openssl x509 -in /opt/openbao/tls/tls.crt -noout -ext subjectAltName | grep DNS:localhost")
+	g.bao.mustRun("openssl x509 -in /opt/openbao/tls/tls.crt -noout -ext subjectAltName | grep DNS:localhost")
 }
 
 // followNameHint runs the command of a hint on the OpenBao server.
-func followNameHint(bao *machine, hint *complaint) {
+func followNameHint(bao *debianHost, hint *message) {
 	bao.t.Helper()
 	command := regexp.MustCompile(`openssl req .* && systemctl reload openbao\.service`).FindString(hint.text)
 	if command == "" {
-		bao.t.Fatalf("%s prints no command:\n%s", hint.line, hint.text)
+		bao.t.Fatalf("%s prints no command:\n%s", hint.source, hint.text)
 	}
 	bao.t.Log(hint.text)
-	bao.types(command)
+	bao.mustRun(command)
 }

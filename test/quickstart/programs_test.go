@@ -20,7 +20,7 @@ mosquitto = ["mqtt.example.test"]
 lighttpd  = ["files.example.test"]
 `
 
-const morePrograms = `shop         = ["shop.example.test"]
+const extraPrograms = `shop         = ["shop.example.test"]
 spire-client = ["bao.example.test"]
 `
 
@@ -29,52 +29,52 @@ const shopUnit = `[Service]
 ExecStart=/usr/bin/openssl s_server -quiet -accept 8443 -cert /etc/ssl/omen/shop/shop.pem -key /etc/ssl/omen/shop/shop.pem
 `
 
-// TestPrograms: a machine runs programs that omen-agent knows, and gets one that it does not know.
+// TestBuiltinAndCustomProfiles: a machine runs programs that omen-agent knows, and gets one that it does not know.
 // OpenBao stays as it is until the machine has a data file and the unit; then it joins again.
-func TestPrograms(t *testing.T) {
+func TestBuiltinAndCustomProfiles(t *testing.T) {
 	runtime.LockOSThread() // the machine ends with this thread
 	tools, err := testnet.FindTools()
 	must.OK(t, err)
-	layBridge(t)
-	m := newServerOf(t, tools, "debian-programs.tar", "")
+	createBridge(t)
+	h := startServerFromImage(t, tools, "debian-programs.tar", "")
 	// Caddy of this root takes port 80 too, and lighttpd would start again and again.
-	m.types("systemctl stop caddy.service && systemctl reset-failed && systemctl restart lighttpd.service")
-	m.types("timeout 120 bash -c 'until : </dev/tcp/127.0.0.1/80; do sleep 0.2; done'")
-	m.types("dpkg --install packages/*_amd64.deb")
-	m.answersYes("omen init --virtual-roots vendor.pem")
+	h.mustRun("systemctl stop caddy.service && systemctl reset-failed && systemctl restart lighttpd.service")
+	h.mustRun("timeout 120 bash -c 'until : </dev/tcp/127.0.0.1/80; do sleep 0.2; done'")
+	h.mustRun("dpkg --install packages/*_amd64.deb")
+	h.runWithConfirmation("omen init --virtual-roots vendor.pem")
 
-	m.WriteFile("/root/fleet.toml", programsFleet)
-	said := m.types("omen apply --yes")
-	shows(t, "bao  sha256-fb29aaf4…  mosquitto  the host says: add in a new file /etc/mosquitto/conf.d/omen.conf, then systemctl restart mosquitto.service, since a reload adds no listener:", said)
-	if !strings.Contains(said, "  certfile /etc/ssl/omen/mosquitto/mosquitto.crt\n") {
-		t.Errorf("no line to copy:\n%s", said)
+	h.WriteFile("/root/fleet.toml", programsFleet)
+	output := h.mustRun("omen apply --yes")
+	wantLines(t, "bao  sha256-fb29aaf4…  mosquitto  the host says: add in a new file /etc/mosquitto/conf.d/omen.conf, then systemctl restart mosquitto.service, since a reload adds no listener:", output)
+	if !strings.Contains(output, "  certfile /etc/ssl/omen/mosquitto/mosquitto.crt\n") {
+		t.Errorf("no line to copy:\n%s", output)
 	}
 
-	m.WriteFile("/root/fleet.toml", programsFleet+morePrograms)
-	shows(t, "bao: this machine: this host does not know the program shop\n"+
+	h.WriteFile("/root/fleet.toml", programsFleet+extraPrograms)
+	wantLines(t, "bao: this machine: this host does not know the program shop\n"+
 		"  hint: this machine says: describe it in /etc/omen-agent/programs/shop.toml, then run the command again. omen-agent programs nginx prints an example",
-		m.types("omen apply --yes 2>&1; [ $? = 1 ]"))
+		h.mustRun("omen apply --yes 2>&1; [ $? = 1 ]"))
 	wantNoRole := func(why string) {
 		t.Helper()
-		if roles := m.types("bao list pki_int/roles"); strings.Contains(roles, "bao.shop") {
+		if roles := h.mustRun("bao list pki_int/roles"); strings.Contains(roles, "bao.shop") {
 			t.Errorf("%s, and has the PKI roles\n%s", why, roles)
 		}
 	}
 	wantNoRole("the host does not know the program")
 
-	m.types("omen-agent programs nginx > /etc/omen-agent/programs/shop.toml")
-	m.types(`sed -i 's/"nginx.service"/"shop.service"\naction = "restart"/; s/:443"/:8443"/; /^folder/d' /etc/omen-agent/programs/shop.toml`)
-	line := strings.TrimSpace(m.types("sed -n '/^unit/=' /etc/omen-agent/programs/shop.toml"))
-	shows(t, "bao: this machine: /etc/omen-agent/programs/shop.toml:"+line+": unit shop.service does not exist\n"+
+	h.mustRun("omen-agent programs nginx > /etc/omen-agent/programs/shop.toml")
+	h.mustRun(`sed -i 's/"nginx.service"/"shop.service"\naction = "restart"/; s/:443"/:8443"/; /^folder/d' /etc/omen-agent/programs/shop.toml`)
+	command := strings.TrimSpace(h.mustRun("sed -n '/^unit/=' /etc/omen-agent/programs/shop.toml"))
+	wantLines(t, "bao: this machine: /etc/omen-agent/programs/shop.toml:"+command+": unit shop.service does not exist\n"+
 		"  hint: this machine says: install the program, or name another unit; systemctl list-unit-files --type=service lists them",
-		m.types("omen apply --yes 2>&1; [ $? = 1 ]"))
+		h.mustRun("omen apply --yes 2>&1; [ $? = 1 ]"))
 	wantNoRole("the host does not have the unit")
 
-	m.WriteFile("/etc/systemd/system/shop.service", shopUnit)
-	m.types("systemctl daemon-reload")
-	shows(t, "~ bao  joins again, and is this machine; may have shop.example.test for shop; may have bao.example.test for spire-client", m.types("omen plan; [ $? = 10 ]"))
-	said = m.types("omen apply --yes")
-	shows(t, "bao  sha256-fb29aaf4…  shop          shop.example.test served until 2026-12-19 15:17\n"+
-		"bao  sha256-fb29aaf4…  spire-client  the host says: add in agent.conf, then restart SPIRE's agent:", said)
-	shows(t, "nothing to do: OpenBao matches the fleet file", m.types("omen plan"))
+	h.WriteFile("/etc/systemd/system/shop.service", shopUnit)
+	h.mustRun("systemctl daemon-reload")
+	wantLines(t, "~ bao  joins again, and is this machine; may have shop.example.test for shop; may have bao.example.test for spire-client", h.mustRun("omen plan; [ $? = 10 ]"))
+	output = h.mustRun("omen apply --yes")
+	wantLines(t, "bao  sha256-fb29aaf4…  shop          shop.example.test served until 2026-12-19 15:17\n"+
+		"bao  sha256-fb29aaf4…  spire-client  the host says: add in agent.conf, then restart SPIRE's agent:", output)
+	wantLines(t, "nothing to do: OpenBao matches the fleet file", h.mustRun("omen plan"))
 }

@@ -13,43 +13,43 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// says wants a line to end with this code, and to print something for each pattern. It returns the
+// runAndMatch wants a line to end with this code, and to print something for each pattern. It returns the
 // group of the last one.
-func (m *machine) says(code, line string, patterns ...string) (group string) {
-	m.t.Helper()
-	said := m.types(line + " 2>&1; [ $? = " + code + " ]")
+func (h *debianHost) runAndMatch(code, command string, patterns ...string) (group string) {
+	h.t.Helper()
+	output := h.mustRun(command + " 2>&1; [ $? = " + code + " ]")
 	for _, pattern := range patterns {
-		found := regexp.MustCompile("(?m)" + pattern).FindStringSubmatch(said)
+		found := regexp.MustCompile("(?m)" + pattern).FindStringSubmatch(output)
 		if found == nil {
-			m.t.Fatalf("%s# %s does not say %q:\n%s", m.name, line, pattern, said)
+			h.t.Fatalf("%s# %s does not say %q:\n%s", h.name, command, pattern, output)
 		}
 		group = found[len(found)-1]
 	}
 	return group
 }
 
-// tries types a line that may fail. Lines that were broken for the terminal are joined again.
-func (m *machine) tries(line string) (said string, ok bool) {
-	m.t.Helper()
-	ctx, cancel := context.WithTimeout(m.t.Context(), 5*time.Minute)
+// tryRun types a line that may fail. Lines that were broken for the terminal are joined again.
+func (h *debianHost) tryRun(command string) (output string, ok bool) {
+	h.t.Helper()
+	ctx, cancel := context.WithTimeout(h.t.Context(), 5*time.Minute)
 	defer cancel()
-	output, err := m.Run(ctx, "bash", "-c", ". /root/.profile; cd; "+line)
-	return regexp.MustCompile(`\n {14,}`).ReplaceAllString(string(output), " "), err == nil
+	raw, err := h.Run(ctx, "bash", "-c", ". /root/.profile; cd; "+command)
+	return regexp.MustCompile(`\n {14,}`).ReplaceAllString(string(raw), " "), err == nil
 }
 
-// awaits types a line until its result is as wanted.
-func (m *machine) awaits(line string, wanted func(said string, ok bool) bool) (said string) {
-	m.t.Helper()
-	ctx, cancel := context.WithTimeout(m.t.Context(), 3*time.Minute)
+// runUntil types a line until its result is as wanted.
+func (h *debianHost) runUntil(command string, done func(output string, ok bool) bool) (output string) {
+	h.t.Helper()
+	ctx, cancel := context.WithTimeout(h.t.Context(), 3*time.Minute)
 	defer cancel()
 	var ok bool
 	if wait.Poll(ctx, func(context.Context) error {
-		if said, ok = m.tries(line); !wanted(said, ok) {
+		if output, ok = h.tryRun(command); !done(output, ok) {
 			return errors.New("not yet")
 		}
 		return nil
 	}) != nil {
-		m.t.Fatalf("%s# %s is not as expected:\n%s", m.name, line, said[max(0, len(said)-3000):])
+		h.t.Fatalf("%s# %s is not as expected:\n%s", h.name, command, output[max(0, len(output)-3000):])
 	}
-	return said
+	return output
 }

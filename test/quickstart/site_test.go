@@ -40,62 +40,62 @@ listener "tcp" {
 }
 `
 
-// newServer is a machine with an OpenBao that runs, and a person who is logged in there.
-func newServer(t *testing.T, tools testnet.Tools, key string, binds ...string) *machine {
+// startServer is a machine with an OpenBao that runs, and a person who is logged in there.
+func startServer(t *testing.T, tools testnet.Tools, key string, binds ...string) *debianHost {
 	t.Helper()
-	return newServerOf(t, tools, "debian-web.tar", key, binds...)
+	return startServerFromImage(t, tools, "debian-web.tar", key, binds...)
 }
 
-func newServerOf(t *testing.T, tools testnet.Tools, archive, key string, binds ...string) *machine {
+func startServerFromImage(t *testing.T, tools testnet.Tools, archive, sshKey string, binds ...string) *debianHost {
 	t.Helper()
 	program, err := baotest.FindBao()
 	must.OK(t, err)
-	m := newMachineOf(t, tools, archive, "bao", append(binds, program+":/usr/bin/bao")...)
+	h := newHostFromImage(t, tools, archive, "bao", append(binds, program+":/usr/bin/bao")...)
 	ca := testca.NewUntil(t, "listener", time.Now().AddDate(1, 0, 0))
-	chain, listener := ca.Issue(t, testca.Want{Name: "bao.example.test", Usages: testca.Server()})
-	m.WriteFile("/etc/openbao/openbao.hcl", openbaoConfig)
-	m.WriteFile("/etc/openbao/tls.crt", string(chain))
-	m.WriteFile("/etc/openbao/tls.key", string(listener))
-	m.WriteFile("/etc/openbao-ca.pem", string(ca.RootPEM))
-	m.WriteFile("/etc/systemd/system/openbao.service", openbaoUnit)
-	m.WriteFile("/root/.profile", "export BAO_ADDR=https://bao.example.test:8200 BAO_CACERT=/etc/openbao-ca.pem DEBIAN_FRONTEND=noninteractive\n")
-	m.WriteFile("/root/vendor.pem", string(tpmsim.TestCA(t).PEM()))
-	m.secret("/root/.ssh/id_ed25519", key)
+	chain, listenerKey := ca.Issue(t, testca.Want{Name: "bao.example.test", Usages: testca.Server()})
+	h.WriteFile("/etc/openbao/openbao.hcl", openbaoConfig)
+	h.WriteFile("/etc/openbao/tls.crt", string(chain))
+	h.WriteFile("/etc/openbao/tls.key", string(listenerKey))
+	h.WriteFile("/etc/openbao-ca.pem", string(ca.RootPEM))
+	h.WriteFile("/etc/systemd/system/openbao.service", openbaoUnit)
+	h.WriteFile("/root/.profile", "export BAO_ADDR=https://bao.example.test:8200 BAO_CACERT=/etc/openbao-ca.pem DEBIAN_FRONTEND=noninteractive\n")
+	h.WriteFile("/root/vendor.pem", string(tpmsim.TestCA(t).PEM()))
+	h.writePrivateFile("/root/.ssh/id_ed25519", sshKey)
 	for _, dir := range []string{"/usr/lib/openbao/plugins", "/var/lib/openbao"} {
-		must.OK(t, os.MkdirAll(filepath.Join(m.Root(), dir), 0o755))
+		must.OK(t, os.MkdirAll(filepath.Join(h.Root(), dir), 0o755))
 	}
-	m.boot()
-	m.types("ln -s packages/*_amd64.deb .; systemctl start openbao.service")
-	m.types("until bao status >/dev/null 2>&1 || [ $? = 2 ]; do sleep 0.2; done")
-	var shares struct {
+	h.boot()
+	h.mustRun("ln -s packages/*_amd64.deb .; systemctl start openbao.service")
+	h.mustRun("until bao status >/dev/null 2>&1 || [ $? = 2 ]; do sleep 0.2; done")
+	var initResult struct {
 		Keys  []string `json:"unseal_keys_b64"`
 		Token string   `json:"root_token"`
 	}
-	must.OK(t, json.Unmarshal([]byte(m.types("bao operator init -key-shares=1 -key-threshold=1 -format=json")), &shares))
-	m.types("bao operator unseal " + shares.Keys[0])
-	m.types("until bao login -no-print " + shares.Token + "; do sleep 0.2; done")
-	return m
+	must.OK(t, json.Unmarshal([]byte(h.mustRun("bao operator init -key-shares=1 -key-threshold=1 -format=json")), &initResult))
+	h.mustRun("bao operator unseal " + initResult.Keys[0])
+	h.mustRun("until bao login -no-print " + initResult.Token + "; do sleep 0.2; done")
+	return h
 }
 
-// newWeb is a machine that runs, and lets a person in by this key.
-func newWeb(t *testing.T, tools testnet.Tools, name, key string) *machine {
+// startWebHost is a machine that runs, and lets a person in by this key.
+func startWebHost(t *testing.T, tools testnet.Tools, name, key string) *debianHost {
 	t.Helper()
-	m := newMachine(t, tools, name)
-	m.secret("/root/.ssh/authorized_keys", key)
-	m.boot()
-	return m
+	h := newHost(t, tools, name)
+	h.writePrivateFile("/root/.ssh/authorized_keys", key)
+	h.boot()
+	return h
 }
 
-// keyPair is an operator's for ssh.
-func keyPair(t *testing.T) (private, public string) {
+// newSSHKeyPair is an operator's for ssh.
+func newSSHKeyPair(t *testing.T) (private, public string) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "key")
 	must.OK(t, exec.Command("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", path).Run())
-	both := [2]string{}
+	keys := [2]string{}
 	for i, name := range []string{path, path + ".pub"} {
 		text, err := os.ReadFile(name)
 		must.OK(t, err)
-		both[i] = string(text)
+		keys[i] = string(text)
 	}
-	return both[0], both[1]
+	return keys[0], keys[1]
 }

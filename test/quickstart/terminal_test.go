@@ -17,28 +17,28 @@ import (
 // terminal is one interactive root shell on a pseudo-terminal. Variables and history persist between
 // commands, as they do for a reader of a guide.
 type terminal struct {
-	m        *machine
-	keyboard io.Writer
-	screen   *os.File
-	answers  map[string]string // by the text that a question ends in
-	wait     func() error
+	host    *debianHost
+	input   io.Writer
+	output  *os.File
+	answers map[string]string // by the text that a question ends in
+	wait    func() error
 }
 
 var shellPrompt = regexp.MustCompile(`\[status (\d+)\]# $`)
 
-func (m *machine) openTerminal() *terminal {
-	m.t.Helper()
-	screen, output, err := os.Pipe()
-	must.OK(m.t, err)
-	m.t.Cleanup(func() { _ = screen.Close() })
-	shell := m.Enter(m.t.Context(), "script", "-qec", `cd; TERM=dumb PS1='[status $?]# ' exec bash --norc -i`, "/dev/null")
+func (h *debianHost) openTerminal() *terminal {
+	h.t.Helper()
+	session, output, err := os.Pipe()
+	must.OK(h.t, err)
+	h.t.Cleanup(func() { _ = session.Close() })
+	shell := h.Enter(h.t.Context(), "script", "-qec", `cd; TERM=dumb PS1='[status $?]# ' exec bash --norc -i`, "/dev/null")
 	shell.Stdout = output
 	shell.Stderr = output
 	keyboard, err := shell.StdinPipe()
-	must.OK(m.t, err)
-	must.OK(m.t, shell.Start())
-	must.OK(m.t, output.Close())
-	term := &terminal{m: m, keyboard: keyboard, screen: screen, wait: shell.Wait, answers: map[string]string{
+	must.OK(h.t, err)
+	must.OK(h.t, shell.Start())
+	must.OK(h.t, output.Close())
+	term := &terminal{host: h, input: keyboard, output: session, wait: shell.Wait, answers: map[string]string{
 		"[y/N] ": "y", "[Y/n] ": "y", "(yes/no/[fingerprint])? ": "yes",
 	}}
 	term.readUntilPrompt()
@@ -47,26 +47,26 @@ func (m *machine) openTerminal() *terminal {
 
 // run types a command, answers its questions, and returns its output and exit status.
 func (term *terminal) run(command string) (output, status string) {
-	term.m.t.Helper()
+	term.host.t.Helper()
 	term.enter(command)
 	return term.readUntilPrompt()
 }
 
 func (term *terminal) enter(text string) {
-	term.m.t.Helper()
-	_, err := io.WriteString(term.keyboard, text+"\n")
-	must.OK(term.m.t, err)
+	term.host.t.Helper()
+	_, err := io.WriteString(term.input, text+"\n")
+	must.OK(term.host.t, err)
 }
 
 func (term *terminal) readUntilPrompt() (output, status string) {
-	t := term.m.t
+	t := term.host.t
 	t.Helper()
-	must.OK(t, term.screen.SetReadDeadline(time.Now().Add(5*time.Minute)))
+	must.OK(t, term.output.SetReadDeadline(time.Now().Add(5*time.Minute)))
 	buffer := make([]byte, 4096)
 	for {
-		n, err := term.screen.Read(buffer)
+		n, err := term.output.Read(buffer)
 		if err != nil {
-			t.Fatalf("%s: %v, after:\n%s", term.m.name, err, output)
+			t.Fatalf("%s: %v, after:\n%s", term.host.name, err, output)
 		}
 		output += string(buffer[:n])
 		if prompt := shellPrompt.FindStringSubmatch(output); prompt != nil {
@@ -82,7 +82,7 @@ func (term *terminal) readUntilPrompt() (output, status string) {
 
 // close ends the shell, which writes its history file.
 func (term *terminal) close() {
-	term.m.t.Helper()
+	term.host.t.Helper()
 	term.enter("exit 0")
-	must.OK(term.m.t, term.wait())
+	must.OK(term.host.t, term.wait())
 }

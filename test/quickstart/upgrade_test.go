@@ -24,7 +24,7 @@ const (
 // releasedFleet is a server and one host that were set up with the packages of a released commit.
 // The server has the packages of each release in /root/COMMIT.
 type releasedFleet struct {
-	bao, web  *machine
+	bao, web  *debianHost
 	unsealKey string
 }
 
@@ -41,32 +41,32 @@ func newReleasedFleet(t *testing.T, commit string) releasedFleet {
 		must.OK(t, err)
 		binds = append(binds, strings.TrimSpace(string(dir))+":/root/"+release)
 	}
-	layBridge(t)
-	private, public := keyPair(t)
-	f := releasedFleet{bao: newServer(t, tools, private, binds...), web: newWeb(t, tools, "web3", public)}
-	key, token := f.bao.anew(openbaoConfig)
+	createBridge(t)
+	private, public := newSSHKeyPair(t)
+	f := releasedFleet{bao: startServer(t, tools, private, binds...), web: startWebHost(t, tools, "web3", public)}
+	key, token := f.bao.resetOpenBao(openbaoConfig)
 	f.unsealKey = key
-	f.bao.types("bao operator unseal " + key)
-	f.bao.sees("bao login "+token, "Success")
+	f.bao.mustRun("bao operator unseal " + key)
+	f.bao.waitForMessage("bao login "+token, "Success")
 
 	f.install(commit)
 	f.bao.WriteFile("/root/fleet.toml", fleetFile)
-	f.bao.types("omen init" + initOptions + " && ssh-keyscan -t ed25519 web3 >.ssh/known_hosts")
-	f.bao.types("omen apply --yes --package " + commit + "/omen-agent_*.deb")
+	f.bao.mustRun("omen init" + initFlags + " && ssh-keyscan -t ed25519 web3 >.ssh/known_hosts")
+	f.bao.mustRun("omen apply --yes --package " + commit + "/omen-agent_*.deb")
 	return f
 }
 
 // install installs the server's packages from a directory below /root.
 func (f releasedFleet) install(dir string) {
 	f.bao.t.Helper()
-	f.bao.types("apt-get -qq -y install ./" + dir + "/openbao-plugin-auth-tpm_*.deb ./" + dir + "/omen_*.deb")
+	f.bao.mustRun("apt-get -qq -y install ./" + dir + "/openbao-plugin-auth-tpm_*.deb ./" + dir + "/omen_*.deb")
 }
 
 func (f releasedFleet) restartOpenBao() {
 	f.bao.t.Helper()
-	f.bao.types("systemctl restart openbao.service")
-	f.bao.sees("bao operator unseal "+f.unsealKey, "Cluster Name")
-	f.bao.sees("bao token lookup", "policies")
+	f.bao.mustRun("systemctl restart openbao.service")
+	f.bao.waitForMessage("bao operator unseal "+f.unsealKey, "Cluster Name")
+	f.bao.waitForMessage("bao token lookup", "policies")
 }
 
 // upgrade installs this checkout's packages everywhere. The host must be able to log in after each
@@ -75,19 +75,19 @@ func (f releasedFleet) upgrade() {
 	f.bao.t.Helper()
 	f.install(".")
 	f.restartOpenBao()
-	f.web.types("omen-agent login")
+	f.web.mustRun("omen-agent login")
 
-	version := strings.TrimPrefix(f.bao.types("omen version"), "omen ")
-	f.bao.says("0", "omen init --yes", "move auth/tpm from v0.2.0 to "+version)
+	version := strings.TrimPrefix(f.bao.mustRun("omen version"), "omen ")
+	f.bao.runAndMatch("0", "omen init --yes", "move auth/tpm from v0.2.0 to "+version)
 	f.restartOpenBao()
-	f.web.types("omen-agent login")
+	f.web.mustRun("omen-agent login")
 
-	f.bao.says("0", "omen apply --yes --package omen-agent_*.deb", `^web3 +omen-agent v0.2.0 → `)
-	f.web.says("0", "omen-agent version", "^omen-agent "+version+"$")
+	f.bao.runAndMatch("0", "omen apply --yes --package omen-agent_*.deb", `^web3 +omen-agent v0.2.0 → `)
+	f.web.runAndMatch("0", "omen-agent version", "^omen-agent "+version+"$")
 	f.restartOpenBao()
-	f.web.types("omen-agent renew && omen-agent verify")
-	f.bao.says("0", "omen hosts", "^web3 .* "+version+" ")
-	f.bao.says("0", "omen audit", "nothing found")
+	f.web.mustRun("omen-agent renew && omen-agent verify")
+	f.bao.runAndMatch("0", "omen hosts", "^web3 .* "+version+" ")
+	f.bao.runAndMatch("0", "omen audit", "nothing found")
 }
 
 func TestUpgradeFromReleasedPackages(t *testing.T) {
@@ -100,18 +100,18 @@ func TestUpgradeFromReleasedPackages(t *testing.T) {
 func TestUpgradeRepairsOverwrittenPlugin(t *testing.T) {
 	f := newReleasedFleet(t, firstRelease)
 	f.install(secondRelease)
-	f.bao.types("apt-get -qq -y install ./omen_*.deb")
-	f.bao.says("10", "omen audit", "does not match its registered checksum")
+	f.bao.mustRun("apt-get -qq -y install ./omen_*.deb")
+	f.bao.runAndMatch("10", "omen audit", "does not match its registered checksum")
 	f.restartOpenBao()
-	f.web.says("3", "omen-agent login")
+	f.web.runAndMatch("3", "omen-agent login")
 
-	repair := f.bao.says("10", "omen audit", "does not match its registered checksum", "cannot run the plugin", "run (omen init) on this machine")
-	f.bao.says("0", repair+" --yes", "register the plugin v0.2.0 again", "in pki_root: the revocation list is renewed", "OpenBao is ready")
-	f.web.types("omen-agent login")
+	repair := f.bao.runAndMatch("10", "omen audit", "does not match its registered checksum", "cannot run the plugin", "run (omen init) on this machine")
+	f.bao.runAndMatch("0", repair+" --yes", "register the plugin v0.2.0 again", "in pki_root: the revocation list is renewed", "OpenBao is ready")
+	f.web.mustRun("omen-agent login")
 
 	// The agents of the two releases have the same version too.
 	const sameVersion = "omen apply --yes --package " + secondRelease + "/omen-agent_*.deb"
-	f.bao.says("0", sameVersion, `^web3 +omen-agent v0.2.0 → 0.2.0`)
-	f.web.types("omen-agent report") // the first release lacks this command
+	f.bao.runAndMatch("0", sameVersion, `^web3 +omen-agent v0.2.0 → 0.2.0`)
+	f.web.mustRun("omen-agent report") // the first release lacks this command
 	f.upgrade()
 }

@@ -49,31 +49,31 @@ func (h *host) dropIns(component string) string {
 
 // testAttest checks that one omen apply connects two hosts with Keylime's stock configuration. Package
 // attestation tests the steps that need a real agent.
-func testAttest(f *fixture, at level) {
+func testAttest(f *fixture, lvl level) {
 	f.initialize("--keylime")
 	agent := f.newStockHost("agent") // its name sorts first
 	server, table := f.newKeylimeServer()
-	f.apply(at.agentFleetWith(agent, "attest", "true", "false") + table)
+	f.apply(lvl.agentFleetWith(agent, "attest", "true", "false") + table)
 	server.wantListening(agent, 8881, 8890, 8891)
 	agent.wantListening(server, 9002)
 	for _, line := range []string{`uuid = "hash_ek"`, `registrar_ip = "` + server.IP + `"`, `contact_ip = "` + agent.IP + `"`} {
 		f.wantContains(agent.dropIns("agent"), line)
 	}
 
-	f.wantContains(f.apply(at.agentFleetWith(agent, "attest", "false", "true")+table), "omen apply --prune takes that back")
+	f.wantContains(f.apply(lvl.agentFleetWith(agent, "attest", "false", "true")+table), "omen apply --prune takes that back")
 	agent.run(0, "omen-agent renew")
 	agent.wantListening(server, 9002)
 }
 
-func testAgentVersion(f *fixture, at level) {
+func testAgentVersion(f *fixture, lvl level) {
 	const registrar = "registrar = \"registrar." + testnet.Domain + "\"\n"
 	f.initialize("--keylime")
 	h := f.newKeylimeHost("agent", "registrar")
 	h.run(0, "sed -i /^agent_version/d "+testnet.AgentConfig)
 	f.writeFleet(fmt.Sprintf("[host.%s]\naddress = %q\nagent = %q\n", h.Name, h.IP, h.FQDN()) + registrar)
-	f.wantContains(f.operate(exitOther, "omen apply --yes"), `agent_version = "0.2.9" for this host in fleet.toml`)
+	f.wantContains(f.runAsOperator(exitOther, "omen apply --yes"), `agent_version = "0.2.9" for this host in fleet.toml`)
 
-	f.apply(at.agentFleetWith(h, "agent_version", `"0.2.9"`, `"0.2.10"`) + registrar)
+	f.apply(lvl.agentFleetWith(h, "agent_version", `"0.2.9"`, `"0.2.10"`) + registrar)
 	f.wantContains(h.run(0, "cat "+testnet.AgentConfig), `agent_version = "0.2.9"`)
 	h.keylimeCertificate("agent")
 }
@@ -90,17 +90,17 @@ pid_file = "/run/omen-agent/push.pid"
 	server, table := f.newKeylimeServer()
 	h := f.newStockHost("agent")
 	must.OK(f.T, h.WriteFile(testnet.AgentConfig, fmt.Appendf(nil, "[tpm]\ndevice = %q\n%s", h.TPM.Device(), service), 0o644))
-	f.wantContains(f.operate(0, "omen join-line keylime-push-agent"), " keylime-push-agent")
+	f.wantContains(f.runAsOperator(0, "omen join-line keylime-push-agent"), " keylime-push-agent")
 
 	f.wantContains(f.apply(table+fmt.Sprintf("[host.%s]\npush_agent = true\nattest = \"base\"\n", h.Name)), "root trusted until")
 	f.wantContains(server.dropIns("verifier"), "mode = push")
 	f.wantContains(h.dropIns("agent"), `verifier_url = "https://`+server.IP+`:8881"`)
 	f.wantContains(h.dropIns("agent"), `uuid = "hash_ek"`)
-	f.wantContains(f.operate(0, "omen import -f -"), "push_agent = true")
+	f.wantContains(f.runAsOperator(0, "omen import -f -"), "push_agent = true")
 
-	f.wantContains(f.operate(exitWaiting, "omen ca replace --yes"), "0 of 2 hosts")
+	f.wantContains(f.runAsOperator(exitWaiting, "omen ca replace --yes"), "0 of 2 hosts")
 	server.run(0, "omen-agent renew")
-	f.wantContains(f.operate(exitWaiting, "omen ca replace --yes"), "1 of 2 hosts")
+	f.wantContains(f.runAsOperator(exitWaiting, "omen ca replace --yes"), "1 of 2 hosts")
 	h.run(0, "omen-agent renew")
-	f.wantContains(f.operate(exitWaiting, "omen ca replace --yes"), "issue from")
+	f.wantContains(f.runAsOperator(exitWaiting, "omen ca replace --yes"), "issue from")
 }

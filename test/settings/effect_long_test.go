@@ -16,46 +16,46 @@ import (
 func TestMain(m *testing.M) { testnet.Main(m.Run) }
 
 func TestEverySettingHasAnEffect(t *testing.T) {
-	s := startSite(t)
-	all := rows()
+	e := startTestEnv(t)
+	all := testsByKey()
 	for _, key := range slices.Sorted(maps.Keys(all)) {
-		t.Run(key, func(t *testing.T) { all[key](s.newFixture(t)) })
+		t.Run(key, func(t *testing.T) { all[key](e.newFixture(t)) })
 	}
 }
 
-// TestSettingsInOtherSetups covers the values whose effect depends on how OpenBao or the host is set up.
-func TestSettingsInOtherSetups(t *testing.T) {
-	s := startSite(t)
+// TestSettingsInNonDefaultSetups covers the values whose effect depends on how OpenBao or the host is set up.
+func TestSettingsInNonDefaultSetups(t *testing.T) {
+	e := startTestEnv(t)
 	for name, test := range map[string]func(*fixture){
 		"trust with an unconstrained root": testTrustAnyName,
 		"ttl in agent.toml":                testAgentTTLWins,
 		"ttl with names in agent.toml":     testTTLWithOwnNames,
-		"ttl of a hand-made role":          testHandMadeRole,
+		"ttl of a hand-made role":          testManualRole,
 		"ttl above the maximum of a mount": testTTLAboveMountMaximum,
 		"ttl beyond the expiry of the CA":  testTTLBeyondCA,
 	} {
-		t.Run(name, func(t *testing.T) { test(s.newFixture(t)) })
+		t.Run(name, func(t *testing.T) { test(e.newFixture(t)) })
 	}
 }
 
-// startSite starts OpenBao, and gives the operator an SSH key.
-func startSite(t *testing.T) *site {
+// startTestEnv starts OpenBao, and gives the operator an SSH key.
+func startTestEnv(t *testing.T) *testEnv {
 	t.Helper()
 	ctx := t.Context()
-	w, err := testnet.New()
+	network, err := testnet.New()
 	must.OK(t, err)
-	t.Cleanup(func() { must.OK(t, w.Close()) })
-	server, err := w.AddHost(ctx, testnet.Spire, testnet.SpireIP)
+	t.Cleanup(func() { must.OK(t, network.Close()) })
+	server, err := network.AddHost(ctx, testnet.Spire, testnet.SpireIP)
 	must.OK(t, err)
-	must.OK(t, w.StartNewOpenBao(ctx, server))
-	operator, err := w.NewOperator(ctx)
+	must.OK(t, network.StartNewOpenBao(ctx, server))
+	operator, err := network.NewOperator(ctx)
 	must.OK(t, err)
 	result, err := operator.Types(ctx, sshSetup)
 	must.OK(t, err)
 	if result.Code != 0 {
 		t.Fatal(result.Unexpected(server, 0))
 	}
-	return &site{world: w, operator: operator}
+	return &testEnv{network: network, operator: operator}
 }
 
 // sshSetup creates the operator's key, and one host key for all hosts. The wrapper keeps ssh away
@@ -69,11 +69,11 @@ printf '%s\n' '#!/bin/sh' "exec /usr/bin/ssh -F $PWD/ssh_config \"\$@\"" >/usr/l
 chmod +x /usr/local/bin/ssh`
 
 // newFixture creates a namespace in OpenBao for one test.
-func (s *site) newFixture(t *testing.T) *fixture {
+func (e *testEnv) newFixture(t *testing.T) *fixture {
 	t.Helper()
-	f := &fixture{T: t, site: s}
-	namespace := s.nextName("test")
-	f.operate(0, "bao namespace create "+namespace)
+	f := &fixture{T: t, testEnv: e}
+	namespace := e.nextName("test")
+	f.runAsOperator(0, "bao namespace create "+namespace)
 	f.namespace = namespace
 	return f
 }

@@ -19,32 +19,32 @@ const (
 	exitWaiting = 10
 )
 
-// A site is an OpenBao server with an operator. Its tests run one after another.
-type site struct {
-	world    *testnet.World
-	operator *testnet.Operator
-	count    int // of the names that were handed out
+// A testEnv is an OpenBao server with an operator. Its tests run one after another.
+type testEnv struct {
+	network   *testnet.World
+	operator  *testnet.Operator
+	nameCount int // of the names that were handed out
 }
 
-func (s *site) nextName(prefix string) string {
-	s.count++
-	return fmt.Sprintf("%s%d", prefix, s.count)
+func (e *testEnv) nextName(prefix string) string {
+	e.nameCount++
+	return fmt.Sprintf("%s%d", prefix, e.nameCount)
 }
 
 // A fixture is the fleet of one test, in its own namespace.
 type fixture struct {
 	*testing.T
-	*site
+	*testEnv
 	namespace string
 }
 
-// operate runs a shell command as the operator, checks its exit code, and returns its output.
-func (f *fixture) operate(code int, command string) string {
+// runAsOperator runs a shell command as the operator, checks its exit code, and returns its output.
+func (f *fixture) runAsOperator(code int, command string) string {
 	f.Helper()
 	result, err := f.operator.Types(f.Context(), "export BAO_NAMESPACE="+f.namespace+" && "+command)
 	must.OK(f.T, err)
 	if result.Code != code {
-		f.Fatal(result.Unexpected(f.world.Bao.Host, code))
+		f.Fatal(result.Unexpected(f.network.Bao.Host, code))
 	}
 	return result.Stdout + result.Stderr
 }
@@ -55,7 +55,7 @@ func (f *fixture) initialize(flags ...string) {
 	if len(flags) == 0 {
 		flags = []string{"--domain", testnet.Domain}
 	}
-	f.operate(0, "omen init --yes --virtual-roots "+testnet.VendorFile+" "+strings.Join(flags, " "))
+	f.runAsOperator(0, "omen init --yes --virtual-roots "+testnet.VendorFile+" "+strings.Join(flags, " "))
 }
 
 // writeFleet writes fleet.toml, with the usual server unless the text begins with another.
@@ -71,8 +71,8 @@ func (f *fixture) writeFleet(text string) {
 func (f *fixture) apply(text string, flags ...string) string {
 	f.Helper()
 	f.writeFleet(text)
-	output := f.operate(0, "omen apply --yes "+strings.Join(flags, " "))
-	f.operate(0, "omen plan")
+	output := f.runAsOperator(0, "omen apply --yes "+strings.Join(flags, " "))
+	f.runAsOperator(0, "omen plan")
 	return output
 }
 
@@ -80,7 +80,7 @@ func (f *fixture) apply(text string, flags ...string) string {
 func (f *fixture) wantInvalid(text, reason string) {
 	f.Helper()
 	f.writeFleet(text)
-	f.wantContains(f.operate(exitInvalid, "omen apply --yes"), reason)
+	f.wantContains(f.runAsOperator(exitInvalid, "omen apply --yes"), reason)
 }
 
 func (f *fixture) wantContains(output, want string) {
@@ -108,7 +108,7 @@ func (l level) fleetWith(h *host, key, value, overridden string) string {
 		inHost:     {overridden, overridden, value},
 	}[l]
 	var text strings.Builder
-	for i, table := range []string{"[defaults]\n", "[group.web]\n", h.table() + "group = \"web\"\n"} {
+	for i, table := range []string{"[defaults]\n", "[group.web]\n", h.fleetTable() + "group = \"web\"\n"} {
 		text.WriteString(table)
 		if values[i] != "" {
 			fmt.Fprintf(&text, "%s = %s\n", key, values[i])

@@ -23,42 +23,42 @@ const (
 	exitIssuing     = 6
 )
 
-// TestHintsOfAJoinedHost breaks what a joined host depends on, and follows the hint. The last steps
+// TestHintsRepairJoinedHost breaks what a joined host depends on, and follows the hint. The last steps
 // change the listener, so the order matters.
-func TestHintsOfAJoinedHost(t *testing.T) {
-	f := startSite(t).newFixture(t)
+func TestHintsRepairJoinedHost(t *testing.T) {
+	f := startTestEnv(t).newFixture(t)
 	f.initialize()
 	f.enableKV()
 	h := f.newHost()
-	fleet := h.table() + `secrets = ["app"]`
-	f.operate(0, "bao kv put kv/shared/app keytab=good")
+	fleet := h.fleetTable() + `secrets = ["app"]`
+	f.runAsOperator(0, "bao kv put kv/shared/app keytab=good")
 	f.apply(fleet)
 
-	hintsForBinarySecret(h)
-	hintsForMissingSecret(h)
-	hintsForDefaultIssuer(h)
-	hintsForListenerCA(h)
-	hintsForListenerName(h, fleet)
+	checkBinarySecretHint(h)
+	checkMissingSecretHint(h)
+	checkDefaultIssuerHint(h)
+	checkListenerCAHint(h)
+	checkListenerNameHint(h, fleet)
 }
 
-const keytab = "/run/omen-agent/secrets/app/keytab"
+const keytabPath = "/run/omen-agent/secrets/app/keytab"
 
-func hintsForBinarySecret(h *host) {
+func checkBinarySecretHint(h *host) {
 	f := h.f
 	const content = "\x05\x02\xff\xfe\x00\x80"
 	wantFile := func(want string) {
 		f.Helper()
-		if got := h.run(0, "cat "+keytab); got != want {
+		if got := h.run(0, "cat "+keytabPath); got != want {
 			f.Errorf("the file contains %q, want %q", got, want)
 		}
 	}
 	must.OK(f.T, f.operator.Write("keytab", content))
-	f.operate(0, "bao kv put kv/shared/app keytab=@keytab")
+	f.runAsOperator(0, "bao kv put kv/shared/app keytab=@keytab")
 	output := h.run(exitIssuing, "omen-agent secrets")
 	wantFile("good")
 
 	command := regexp.MustCompile(`base64 <file>.*=-`).FindString(output)
-	f.operate(0, strings.NewReplacer("<file>", "keytab", "<path>", "kv/shared/app").Replace(command))
+	f.runAsOperator(0, strings.NewReplacer("<file>", "keytab", "<path>", "kv/shared/app").Replace(command))
 	h.run(0, "omen-agent secrets")
 	wantFile(content)
 
@@ -66,45 +66,45 @@ func hintsForBinarySecret(h *host) {
 	wantFile(content)
 }
 
-func hintsForMissingSecret(h *host) {
+func checkMissingSecretHint(h *host) {
 	f := h.f
-	f.operate(0, "bao kv delete kv/shared/app")
+	f.runAsOperator(0, "bao kv delete kv/shared/app")
 	h.run(0, "omen-agent secrets")
 	f.wantContains(h.run(0, "omen-agent status"), "secret app: no value in OpenBao")
 	f.wantContains(h.run(0, "omen-agent status --output json"), `"kind": "secret"`)
 
-	f.operate(0, "bao kv put kv/shared/app keytab=good")
+	f.runAsOperator(0, "bao kv put kv/shared/app keytab=good")
 	h.run(0, "omen-agent secrets")
 	if status := h.run(0, "omen-agent status --output json"); strings.Contains(status, `"kind": "secret"`) {
 		f.Errorf("the alarm is still raised:\n%s", status)
 	}
 }
 
-func hintsForDefaultIssuer(h *host) {
+func checkDefaultIssuerHint(h *host) {
 	f := h.f
-	f.operate(0, "bao delete pki_int/issuer/default")
+	f.runAsOperator(0, "bao delete pki_int/issuer/default")
 	f.wantContains(h.run(exitIssuing, "omen-agent renew"), "with omen init, and then omen apply")
-	f.operate(0, "omen init --yes && omen apply --yes")
+	f.runAsOperator(0, "omen init --yes && omen apply --yes")
 	h.run(0, "omen-agent renew")
 }
 
-func hintsForListenerCA(h *host) {
+func checkListenerCAHint(h *host) {
 	f := h.f
-	f.replaceListener(f.world.Bao.Host.FQDN())
+	f.replaceListener(f.network.Bao.Host.FQDN())
 	output := h.run(exitUnreachable, "omen-agent renew")
 	f.wantContains(output, "runs omen init, and then omen apply")
 	f.wantContains(output, "addresses in [openbao] of "+testnet.AgentConfig)
-	f.operate(0, "omen init --yes && omen apply --yes")
+	f.runAsOperator(0, "omen init --yes && omen apply --yes")
 	h.run(0, "omen-agent renew")
 }
 
-func hintsForListenerName(h *host, fleet string) {
+func checkListenerNameHint(h *host, fleet string) {
 	f := h.f
 	const address = "https://" + testnet.SpireIP + ":8200"
 	f.replaceListener("other." + testnet.Domain)
 	f.wantContains(h.run(exitUnreachable, "omen-agent renew"), "omen init --address <URL>, changes server in fleet.toml, and runs omen apply")
 	f.writeFleet(fmt.Sprintf("server = %q\n%s", address, fleet))
-	f.operate(0, "export BAO_ADDR="+address+" && omen init --yes --address "+address+" && omen apply --yes")
+	f.runAsOperator(0, "export BAO_ADDR="+address+" && omen init --yes --address "+address+" && omen apply --yes")
 	h.run(0, "omen-agent renew")
 }
 
@@ -119,40 +119,40 @@ func (f *fixture) replaceListener(name string) {
 	must.OK(f.T, f.operator.Write("tls.crt", string(cert)))
 	must.OK(f.T, f.operator.Write("tls.key", string(key)))
 	must.OK(f.T, f.operator.Write("ca.crt", string(ca.PEM())))
-	f.operate(0, "cp tls.crt tls.key /etc/openbao/ && cp ca.crt "+testnet.BaoCAFile)
-	must.OK(f.T, f.world.Bao.Process.Signal(syscall.SIGHUP))
-	f.operate(0, "timeout 60 sh -c 'until bao status -address=https://"+testnet.SpireIP+":8200; do :; done'")
+	f.runAsOperator(0, "cp tls.crt tls.key /etc/openbao/ && cp ca.crt "+testnet.BaoCAFile)
+	must.OK(f.T, f.network.Bao.Process.Signal(syscall.SIGHUP))
+	f.runAsOperator(0, "timeout 60 sh -c 'until bao status -address=https://"+testnet.SpireIP+":8200; do :; done'")
 }
 
-// TestOnlyAnOperatorRemovesSecrets compares a host that OpenBao has forgotten, as after a restore,
+// TestSecretsAreDeletedOnlyOnQuarantineOrRemoval compares a host that OpenBao has forgotten, as after a restore,
 // with a host that an operator has quarantined or removed.
-func TestOnlyAnOperatorRemovesSecrets(t *testing.T) {
-	f := startSite(t).newFixture(t)
+func TestSecretsAreDeletedOnlyOnQuarantineOrRemoval(t *testing.T) {
+	f := startTestEnv(t).newFixture(t)
 	f.initialize()
 	f.enableKV()
 	h := f.newHost()
-	fleet := h.table() + `secrets = ["app"]`
-	f.operate(0, "bao kv put kv/shared/app keytab=good")
+	fleet := h.fleetTable() + `secrets = ["app"]`
+	f.runAsOperator(0, "bao kv put kv/shared/app keytab=good")
 	f.apply(fleet)
 	wantSecret := func(code int, want bool) {
 		t.Helper()
 		h.run(code, "omen-agent secrets")
-		if h.Exists(keytab) != want {
+		if h.Exists(keytabPath) != want {
 			t.Fatalf("the host has its secret: %t, want %t", !want, want)
 		}
 	}
 
-	f.operate(0, "bao delete auth/tpm/host/"+h.Name+" && bao delete auth/tpm/tombstone/"+h.tpmID())
+	f.runAsOperator(0, "bao delete auth/tpm/host/"+h.Name+" && bao delete auth/tpm/tombstone/"+h.tpmID())
 	wantSecret(exitRefused, true)
 	f.wantContains(h.run(0, "omen-agent status"), "secret app is kept but not updated")
-	f.operate(0, "omen apply --yes")
+	f.runAsOperator(0, "omen apply --yes")
 	wantSecret(0, true)
 
-	f.operate(0, "omen quarantine --yes "+h.Name)
+	f.runAsOperator(0, "omen quarantine --yes "+h.Name)
 	wantSecret(exitRefused, false)
-	f.operate(0, "omen enable --yes "+h.Name)
+	f.runAsOperator(0, "omen enable --yes "+h.Name)
 	wantSecret(0, true)
 
-	f.operate(0, "omen remove --yes "+h.Name)
+	f.runAsOperator(0, "omen remove --yes "+h.Name)
 	wantSecret(exitRefused, false)
 }

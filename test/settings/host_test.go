@@ -42,16 +42,16 @@ func (f *fixture) newHost() *host {
 func (f *fixture) newBareHost() *host {
 	f.Helper()
 	name := f.nextName("web")
-	machine, err := f.world.AddFarHost(f.Context(), name, fmt.Sprintf("10.10.3.%d", f.count))
+	machine, err := f.network.AddFarHost(f.Context(), name, fmt.Sprintf("10.10.3.%d", f.nameCount))
 	must.OK(f.T, err)
-	f.Cleanup(func() { must.OK(f.T, f.world.RemoveHost(machine)) })
+	f.Cleanup(func() { must.OK(f.T, f.network.RemoveHost(machine)) })
 	h := &host{machine, f}
-	h.measure("firmware")
+	h.extendPCR("firmware")
 	return h
 }
 
-// measure changes the boot measurements.
-func (h *host) measure(event string) {
+// extendPCR changes the boot measurements.
+func (h *host) extendPCR(event string) {
 	h.f.Helper()
 	digest := sha256.Sum256([]byte(event))
 	must.OK(h.f.T, h.TPM.Extend(0, tpm2.TPMAlgSHA256, digest[:]))
@@ -82,8 +82,8 @@ func (h *host) startSSH(user string, port int) {
 	f.Helper()
 	config := fmt.Sprintf("Port %d\nAllowUsers %s\nHostKey /etc/ssh/test_key\nAuthorizedKeysFile /etc/ssh/test_users\nUsePAM no\nPidFile none\n", port, user)
 	must.OK(f.T, h.WriteFile("/etc/ssh/test_config", []byte(config), 0o600))
-	must.OK(f.T, h.WriteFile("/etc/ssh/test_key", []byte(f.operate(0, "cat host_key")), 0o600))
-	must.OK(f.T, h.WriteFile("/etc/ssh/test_users", []byte(f.operate(0, "cat key.pub")), 0o644))
+	must.OK(f.T, h.WriteFile("/etc/ssh/test_key", []byte(f.runAsOperator(0, "cat host_key")), 0o600))
+	must.OK(f.T, h.WriteFile("/etc/ssh/test_users", []byte(f.runAsOperator(0, "cat key.pub")), 0o644))
 	h.run(0, "mkdir -p /run/sshd && usermod -p '*' "+user) // sshd refuses a locked account
 	server, err := h.Start("/var/log/sshd.log", "/usr/sbin/sshd", "-D", "-e", "-f", "/etc/ssh/test_config")
 	must.OK(f.T, err)
@@ -98,8 +98,8 @@ func (h *host) startSSH(user string, port int) {
 	}))
 }
 
-// table returns the host's table in fleet.toml, with a certificate for nginx.
-func (h *host) table() string {
+// fleetTable returns the host's table in fleet.toml, with a certificate for nginx.
+func (h *host) fleetTable() string {
 	return fmt.Sprintf("[host.%s]\nnginx = %q\n", h.Name, h.FQDN())
 }
 
@@ -121,8 +121,8 @@ func (h *host) tpmID() string {
 	return identity.TPMID
 }
 
-// leaves returns the end-entity certificates in the files that match a shell pattern.
-func (h *host) leaves(pattern string) (leaves []*x509.Certificate) {
+// leafCertificates returns the end-entity certificates in the files that match a shell pattern.
+func (h *host) leafCertificates(pattern string) (leaves []*x509.Certificate) {
 	h.f.Helper()
 	rest := []byte(h.run(0, "for file in "+pattern+`; do sed -n '/BEGIN CERTIFICATE/,/END CERTIFICATE/p' "$file"; done`))
 	for block, rest := pem.Decode(rest); block != nil; block, rest = pem.Decode(rest) {
@@ -141,7 +141,7 @@ func (h *host) leaves(pattern string) (leaves []*x509.Certificate) {
 // certificate returns the installed certificate of a program other than Keylime.
 func (h *host) certificate() *x509.Certificate {
 	h.f.Helper()
-	return h.leaves(certificateDir + "/*")[0]
+	return h.leafCertificates(certificateDir + "/*")[0]
 }
 
 // wantNames checks that a certificate has exactly these DNS names and IP addresses.

@@ -75,7 +75,7 @@ func (f *fixture) newKeylimeHost(components ...string) *host {
 		if !slices.Contains(components, c.Name) {
 			continue
 		}
-		must.OK(f.T, f.world.InstallKeylime(f.Context(), h.Host, testnet.Component(c.Name)))
+		must.OK(f.T, f.network.InstallKeylime(f.Context(), h.Host, testnet.Component(c.Name)))
 		if c.Service != nil {
 			c.Service.Probe = strings.Replace(c.Service.Probe, testnet.SpireIP, h.IP, 1)
 		}
@@ -89,7 +89,7 @@ func (f *fixture) newKeylimeHost(components ...string) *host {
 
 func (h *host) keylimeCertificate(name string) *x509.Certificate {
 	h.f.Helper()
-	return h.leaves(testnet.CertsDir + "/" + name + ".crt")[0]
+	return h.leafCertificates(testnet.CertsDir + "/" + name + ".crt")[0]
 }
 
 // testQuarantine checks that the setting reaches agent.toml, and that the token of the
@@ -97,7 +97,7 @@ func (h *host) keylimeCertificate(name string) *x509.Certificate {
 func testQuarantine(f *fixture) {
 	f.initialize("--keylime")
 	tenant, target := f.newKeylimeHost("tenant"), f.newHost()
-	tables := target.table() + fmt.Sprintf("[host.%s]\ntenant = %q\n", tenant.Name, tenant.FQDN())
+	tables := target.fleetTable() + fmt.Sprintf("[host.%s]\ntenant = %q\n", tenant.Name, tenant.FQDN())
 	request := fmt.Sprintf("BAO_TOKEN=$(omen-agent login --print) bao write -address=%s -ca-cert=%s -namespace=%s auth/tpm/quarantine tpm_id=%s",
 		testnet.BaoAddress, testnet.BaoCAFile, f.namespace, target.tpmID())
 	const setting = "grep -q '^quarantine *= true' " + testnet.AgentConfig
@@ -108,7 +108,7 @@ func testQuarantine(f *fixture) {
 	tenant.run(0, request)
 	f.wantContains(target.run(exitRefused, "omen-agent login"), "host-disabled")
 
-	f.operate(0, "omen enable --yes "+target.Name)
+	f.runAsOperator(0, "omen enable --yes "+target.Name)
 	f.apply(tables + "quarantine = false")
 	tenant.run(1, setting)
 	f.wantContains(tenant.run(2, request), "permission denied")

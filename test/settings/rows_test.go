@@ -10,8 +10,8 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// rows returns the test of each key, by its path in the schema.
-func rows() map[string]func(*fixture) {
+// testsByKey returns the test of each key, by its path in the schema.
+func testsByKey() map[string]func(*fixture) {
 	all := map[string]func(*fixture){
 		"server":            testServer,
 		"shared":            testShared,
@@ -33,8 +33,8 @@ func rows() map[string]func(*fixture) {
 		"trust":         testTrust,
 		"ttl":           testTTL,
 	} {
-		for _, at := range []level{inDefaults, inGroup, inHost} {
-			all[string(at)+"."+key] = func(f *fixture) { test(f, at) }
+		for _, lvl := range []level{inDefaults, inGroup, inHost} {
+			all[string(lvl)+"."+key] = func(f *fixture) { test(f, lvl) }
 		}
 	}
 	for _, name := range program.Words() {
@@ -48,9 +48,9 @@ func testServer(f *fixture) {
 	const second = "https://" + testnet.SpireIP + ":8200"
 	f.initialize("--address", testnet.BaoAddress, "--address", second)
 	h := f.newHost()
-	f.wantInvalid("server = \"https://"+testnet.SpireIP+":8300\"\n"+h.table(), "does not match")
+	f.wantInvalid("server = \"https://"+testnet.SpireIP+":8300\"\n"+h.fleetTable(), "does not match")
 
-	f.apply(fmt.Sprintf("server = [%q, %q]\n", testnet.BaoAddress, second) + h.table())
+	f.apply(fmt.Sprintf("server = [%q, %q]\n", testnet.BaoAddress, second) + h.fleetTable())
 	before := h.certificate()
 	h.run(0, "echo 127.0.0.1 spire."+testnet.Domain+" >/etc/hosts && omen-agent renew")
 	if h.certificate().Equal(before) {
@@ -86,10 +86,10 @@ func testGroup(f *fixture) {
 	const groups = "[group.short]\nttl = \"2h\"\n[group.long]\nttl = \"48h\"\n"
 	f.initialize()
 	h := f.newHost()
-	f.apply(groups + h.table() + `group = "long"`)
+	f.apply(groups + h.fleetTable() + `group = "long"`)
 	h.wantLifetime("48h")
 
-	f.apply(groups + h.table() + `group = "short"`)
+	f.apply(groups + h.fleetTable() + `group = "short"`)
 	h.run(0, "omen-agent renew")
 	h.wantLifetime("2h")
 }
@@ -104,13 +104,13 @@ func testSSH(f *fixture) {
 	f.wantNames(h.certificate(), h.FQDN())
 }
 
-func testSSHUser(f *fixture, at level) {
+func testSSHUser(f *fixture, lvl level) {
 	f.initialize()
 	h := f.newBareHost()
 	h.configure("nginx", "")
 	h.addSudoer("deploy")
 	h.startSSH("deploy", 22)
-	f.apply(at.fleetWith(h, "ssh_user", `"deploy"`, `"root"`))
+	f.apply(lvl.fleetWith(h, "ssh_user", `"deploy"`, `"root"`))
 	f.wantNames(h.certificate(), h.FQDN())
 }
 
@@ -126,11 +126,11 @@ func (h *host) addSudoer(user string) {
 func testTPM(f *fixture) {
 	f.initialize()
 	first, second := f.newBareHost(), f.newBareHost()
-	join := strings.TrimSpace(f.operate(0, "omen join-line nginx")) + " --no-wait"
+	join := strings.TrimSpace(f.runAsOperator(0, "omen join-line nginx")) + " --no-wait"
 	for _, h := range []*host{first, second} {
 		h.configure("nginx", "")
-		f.writeFleet(first.table() + fmt.Sprintf("tpm = %q\n", h.tpmID()))
-		f.operate(0, "omen apply --yes")
+		f.writeFleet(first.fleetTable() + fmt.Sprintf("tpm = %q\n", h.tpmID()))
+		f.runAsOperator(0, "omen apply --yes")
 		h.run(0, join)
 		f.wantNames(h.certificate(), first.FQDN())
 	}
@@ -140,7 +140,7 @@ func testTPM(f *fixture) {
 func testWas(f *fixture) {
 	f.initialize()
 	h := f.newHost()
-	f.apply(h.table())
+	f.apply(h.fleetTable())
 	f.wantContains(h.run(0, "omen-agent login --output json"), `"`+h.Name+`"`)
 
 	const name = "renamed." + testnet.Domain
@@ -149,61 +149,61 @@ func testWas(f *fixture) {
 	f.wantNames(h.certificate(), name)
 }
 
-func testBoot(f *fixture, at level) {
+func testBoot(f *fixture, lvl level) {
 	f.initialize()
 	h := f.newHost()
-	f.apply(h.table())
-	h.measure("first update")
+	f.apply(h.fleetTable())
+	h.extendPCR("first update")
 	h.run(0, "omen-agent login")
 
-	f.apply(at.fleetWith(h, "boot", `"enforce"`, `"watch"`))
+	f.apply(lvl.fleetWith(h, "boot", `"enforce"`, `"watch"`))
 	h.run(0, "omen-agent login")
-	h.measure("second update")
+	h.extendPCR("second update")
 	f.wantContains(h.run(exitRefused, "omen-agent login"), "boot-policy")
 
-	f.apply(at.fleetWith(h, "boot", `"watch"`, `"enforce"`))
+	f.apply(lvl.fleetWith(h, "boot", `"watch"`, `"enforce"`))
 	h.run(0, "omen-agent login")
 }
 
-func testSecrets(f *fixture, at level) {
+func testSecrets(f *fixture, lvl level) {
 	const list = "cd /run/omen-agent/secrets 2>/dev/null && grep -r '' *; true"
 	f.initialize()
 	f.enableKV()
 	h := f.newHost()
-	f.operate(0, "bao kv put kv/shared/wifi key=shared && bao kv put kv/shared/other key=other && bao kv put kv/shared/backup key=shared")
-	f.operate(0, "bao kv put kv/hosts/"+h.Name+"/backup key=own")
+	f.runAsOperator(0, "bao kv put kv/shared/wifi key=shared && bao kv put kv/shared/other key=other && bao kv put kv/shared/backup key=shared")
+	f.runAsOperator(0, "bao kv put kv/hosts/"+h.Name+"/backup key=own")
 	wantFiles := func(want string) {
 		f.Helper()
 		if got := h.run(0, list); got != want {
 			f.Errorf("the host has the secrets %q, want %q", got, want)
 		}
 	}
-	f.apply(h.table())
+	f.apply(h.fleetTable())
 	wantFiles("")
 
-	f.apply(at.fleetWith(h, "secrets", `["backup", "wifi"]`, `["other"]`))
+	f.apply(lvl.fleetWith(h, "secrets", `["backup", "wifi"]`, `["other"]`))
 	wantFiles("backup/key:own\nwifi/key:shared\n")
 
-	f.apply(at.fleetWith(h, "secrets", `[]`, `["other"]`), "--prune")
+	f.apply(lvl.fleetWith(h, "secrets", `[]`, `["other"]`), "--prune")
 	wantFiles("")
 }
 
 // enableKV mounts kv/, and waits until it accepts requests.
 func (f *fixture) enableKV() {
 	f.Helper()
-	f.operate(0, "bao secrets enable -path=kv kv-v2 && timeout 60 sh -c 'until bao kv put kv/ready key=value; do :; done'")
+	f.runAsOperator(0, "bao secrets enable -path=kv kv-v2 && timeout 60 sh -c 'until bao kv put kv/ready key=value; do :; done'")
 }
 
-func testTrust(f *fixture, at level) {
+func testTrust(f *fixture, lvl level) {
 	f.initialize()
 	h := f.newHost()
-	f.apply(h.table())
+	f.apply(h.fleetTable())
 	h.wantTrusted(false)
 
-	f.apply(at.fleetWith(h, "trust", "true", "false"))
+	f.apply(lvl.fleetWith(h, "trust", "true", "false"))
 	h.wantTrusted(true)
 
-	f.apply(at.fleetWith(h, "trust", "false", "true"))
+	f.apply(lvl.fleetWith(h, "trust", "false", "true"))
 	h.wantTrusted(false)
 }
 

@@ -30,9 +30,9 @@ func schemaKeys(path string, schema map[string]any) []string {
 	return keys
 }
 
-func TestEveryKeyHasARow(t *testing.T) {
+func TestEveryKeyHasATest(t *testing.T) {
 	keys := schemaKeys("", fleet.Schema())
-	covered := slices.Sorted(maps.Keys(rows()))
+	covered := slices.Sorted(maps.Keys(testsByKey()))
 	for _, key := range fleet.Minus(keys, covered...) {
 		t.Errorf("no test shows that %s has an effect: add it to rows", key)
 	}

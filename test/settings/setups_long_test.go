@@ -12,16 +12,16 @@ import (
 func testTrustAnyName(f *fixture) {
 	f.initialize("--pki", "pki_int")
 	h := f.newHost()
-	f.wantInvalid(h.table()+"trust = true", "may sign for any name")
+	f.wantInvalid(h.fleetTable()+"trust = true", "may sign for any name")
 
-	f.apply(h.table() + `trust = "any name"`)
+	f.apply(h.fleetTable() + `trust = "any name"`)
 	h.wantTrusted(true)
 }
 
 func testAgentTTLWins(f *fixture) {
 	f.initialize()
 	h := f.newHost()
-	f.apply(h.table() + `ttl = "7d"`)
+	f.apply(h.fleetTable() + `ttl = "7d"`)
 	h.run(0, `sed -i '/^profile/a ttl = "24h"' /etc/omen-agent/agent.toml && omen-agent renew`)
 	h.wantLifetime("24h")
 }
@@ -29,20 +29,20 @@ func testAgentTTLWins(f *fixture) {
 func testTTLWithOwnNames(f *fixture) {
 	f.initialize()
 	h := f.newHost()
-	f.apply(h.table())
+	f.apply(h.fleetTable())
 	h.run(0, fmt.Sprintf(`sed -i '/^profile/a common_name = %q\nrole = "%s.nginx"' /etc/omen-agent/agent.toml`, h.FQDN(), h.Name))
-	f.apply(h.table() + `ttl = "7d"`)
+	f.apply(h.fleetTable() + `ttl = "7d"`)
 	h.run(0, "omen-agent renew")
 	h.wantLifetime("168h")
 }
 
-// testHandMadeRole checks that a long lifetime in a PKI role is only a limit, unless fleet.toml set it.
-func testHandMadeRole(f *fixture) {
+// testManualRole checks that a long lifetime in a PKI role is only a limit, unless fleet.toml set it.
+func testManualRole(f *fixture) {
 	f.initialize()
 	h := f.newHost()
-	f.apply(h.table())
+	f.apply(h.fleetTable())
 	for _, fields := range []string{"ttl=720h max_ttl=720h", "ttl=0 max_ttl=0"} {
-		f.operate(0, "bao patch pki_int/roles/"+h.Name+".nginx "+fields)
+		f.runAsOperator(0, "bao patch pki_int/roles/"+h.Name+".nginx "+fields)
 		h.run(0, "omen-agent renew")
 		h.wantLifetime("24h")
 	}
@@ -51,22 +51,22 @@ func testHandMadeRole(f *fixture) {
 // testTTLAboveMountMaximum relies on OpenBao preferring the max_ttl of a role to that of its mount.
 func testTTLAboveMountMaximum(f *fixture) {
 	f.initialize()
-	f.operate(0, "bao secrets tune -default-lease-ttl=48h -max-lease-ttl=48h pki_int")
+	f.runAsOperator(0, "bao secrets tune -default-lease-ttl=48h -max-lease-ttl=48h pki_int")
 	h := f.newHost()
-	f.apply(h.table() + `ttl = "7d"`)
+	f.apply(h.fleetTable() + `ttl = "7d"`)
 	h.wantLifetime("168h")
 }
 
 func testTTLBeyondCA(f *fixture) {
-	f.operate(0, "bao secrets enable -path=short pki && bao write short/root/generate/internal common_name=Short key_type=ec ttl=240h")
+	f.runAsOperator(0, "bao secrets enable -path=short pki && bao write short/root/generate/internal common_name=Short key_type=ec ttl=240h")
 	f.initialize("--pki", "short")
 	h := f.newHost()
-	f.wantContains(f.apply(h.table()+`ttl = "30d"`), "cannot be valid for 720h")
+	f.wantContains(f.apply(h.fleetTable()+`ttl = "30d"`), "cannot be valid for 720h")
 	if left := time.Until(h.certificate().NotAfter); left < 239*time.Hour || left > 240*time.Hour {
 		f.Errorf("the certificate expires in %s, want it to expire with the CA", left)
 	}
 
-	f.operate(0, "bao patch short/issuer/default leaf_not_after_behavior=err")
+	f.runAsOperator(0, "bao patch short/issuer/default leaf_not_after_behavior=err")
 	h.run(0, "omen-agent renew")
 	h.wantLifetime("24h")
 }

@@ -10,19 +10,19 @@ import (
 )
 
 // testTTL changes the lifetime of a host that has already joined.
-func testTTL(f *fixture, at level) {
+func testTTL(f *fixture, lvl level) {
 	f.initialize()
 	h := f.newHost()
-	f.apply(h.table())
+	f.apply(h.fleetTable())
 	h.wantLifetime("24h")
 
 	for _, step := range []struct{ value, want string }{{`"7d"`, "168h"}, {`"2160h"`, "2160h"}, {`"90m"`, "90m"}} {
-		f.apply(at.fleetWith(h, "ttl", step.value, `"36h"`))
+		f.apply(lvl.fleetWith(h, "ttl", step.value, `"36h"`))
 		h.run(0, "omen-agent renew")
 		h.wantLifetime(step.want)
 	}
 
-	f.apply(h.table())
+	f.apply(h.fleetTable())
 	h.run(0, "omen-agent renew")
 	h.wantLifetime("24h")
 }

@@ -9,11 +9,11 @@ import (
 	"strings"
 )
 
-// flow finds the types whose values reach an encoder or decoder. It follows values backwards
+// flowAnalysis finds the types whose values reach an encoder or decoder. It follows values backwards
 // through interface variables, fields, function results and type parameters, so it finds
 // structs without tags and needs no list of wrapper functions. It does not follow calls of function
 // values or interface methods: a struct that is passed only that way is found by its tags alone.
-type flow struct {
+type flowAnalysis struct {
 	*source
 	tag       string                            // "json" or "toml"
 	assigned  map[types.Object][]ast.Expr       // values stored in a variable, or returned by a function
@@ -26,7 +26,7 @@ type flow struct {
 // encodedStructs returns the struct types that have the tag, or that reach a function of
 // another module for which isCodec is true.
 func encodedStructs(s *source, tag string, isCodec func(fullName string) bool) []types.Type {
-	f := &flow{
+	f := &flowAnalysis{
 		source:    s,
 		tag:       tag,
 		assigned:  map[types.Object][]ast.Expr{},
@@ -82,7 +82,7 @@ func isAny(t types.Type) bool {
 }
 
 // object returns the variable, field or function that an expression refers to, or nil.
-func (f *flow) object(expr ast.Expr) types.Object {
+func (f *flowAnalysis) object(expr ast.Expr) types.Object {
 	switch expr := ast.Unparen(expr).(type) {
 	case *ast.SelectorExpr:
 		return f.object(expr.Sel)
@@ -103,13 +103,13 @@ func (f *flow) object(expr ast.Expr) types.Object {
 	return nil
 }
 
-func (f *flow) assign(to types.Object, value ast.Expr) {
+func (f *flowAnalysis) assign(to types.Object, value ast.Expr) {
 	if to != nil {
 		f.assigned[to] = append(f.assigned[to], value)
 	}
 }
 
-func (f *flow) recordAssignments(node ast.Node) {
+func (f *flowAnalysis) recordAssignments(node ast.Node) {
 	switch node := node.(type) {
 	case *ast.AssignStmt:
 		for i, left := range node.Lhs {
@@ -149,7 +149,7 @@ func parameter(fn *types.Func, i int) *types.Var {
 	return params.At(min(i, params.Len()-1))
 }
 
-func (f *flow) recordTypeArgs() {
+func (f *flowAnalysis) recordTypeArgs() {
 	record := func(params *types.TypeParamList, args *types.TypeList) {
 		for i := range params.Len() {
 			f.typeArgs[params.At(i)] = append(f.typeArgs[params.At(i)], args.At(i))
@@ -168,7 +168,7 @@ func (f *flow) recordTypeArgs() {
 	}
 }
 
-func (f *flow) followInterfaceArgs(fn *types.Func, call *ast.CallExpr) {
+func (f *flowAnalysis) followInterfaceArgs(fn *types.Func, call *ast.CallExpr) {
 	for i, arg := range call.Args {
 		if isAny(parameter(fn, i).Type()) {
 			f.followValue(arg)
@@ -176,7 +176,7 @@ func (f *flow) followInterfaceArgs(fn *types.Func, call *ast.CallExpr) {
 	}
 }
 
-func (f *flow) followValue(expr ast.Expr) {
+func (f *flowAnalysis) followValue(expr ast.Expr) {
 	t := f.info.TypeOf(expr)
 	if tuple, ok := t.(*types.Tuple); ok {
 		t = tuple.At(0).Type()
@@ -200,7 +200,7 @@ func (f *flow) followValue(expr ast.Expr) {
 	}
 }
 
-func (f *flow) followVar(v types.Object) {
+func (f *flowAnalysis) followVar(v types.Object) {
 	if f.seenVars[v] {
 		return
 	}
@@ -210,7 +210,7 @@ func (f *flow) followVar(v types.Object) {
 	}
 }
 
-func (f *flow) followType(t types.Type) {
+func (f *flowAnalysis) followType(t types.Type) {
 	if t == nil || f.seenTypes[t] {
 		return
 	}

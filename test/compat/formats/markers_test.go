@@ -12,10 +12,10 @@ import (
 	"testing"
 )
 
-// markers are strings that a release has stored or hashed, and that later releases must
+// storedMarkers are strings that a release has stored or hashed, and that later releases must
 // recognise. Many read like prose, but none may be reworded. The flag -update does not change
 // this list.
-var markers = []string{
+var storedMarkers = []string{
 	// In OpenBao: a comment in a policy, descriptions of mounts, and names of keys and policies.
 	"# omen apply has this host join, and has not seen it serve yet\n",
 	"Root CA of the hosts' certificates (omen)",
@@ -45,9 +45,9 @@ var markers = []string{
 	"/var/lib/omen/auto-unseal.json",
 }
 
-// messages are parts of error messages that one program prints and another matches. The two
+// matchedMessages are parts of error messages that one program prints and another matches. The two
 // programs may be of different releases, so rewording both sides is not enough.
-var messages = []struct {
+var matchedMessages = []struct {
 	text     string
 	literals int // string literals that must contain the text
 }{
@@ -71,7 +71,7 @@ func stringLiterals(s *source) []string {
 
 func TestStoredMarkers(t *testing.T) {
 	literals := stringLiterals(loadSource(t))
-	for _, marker := range markers {
+	for _, marker := range storedMarkers {
 		if !slices.Contains(literals, marker) {
 			t.Errorf("no string literal equals %q, which existing installations have stored", marker)
 		}
@@ -80,7 +80,7 @@ func TestStoredMarkers(t *testing.T) {
 
 func TestMatchedMessages(t *testing.T) {
 	literals := stringLiterals(loadSource(t))
-	for _, message := range messages {
+	for _, message := range matchedMessages {
 		count := 0
 		for _, literal := range literals {
 			if strings.Contains(literal, message.text) {

@@ -30,13 +30,13 @@ func main() {
 }
 
 func record(out string) error {
-	packages, err := load()
+	packages, err := loadPublicPackages()
 	if err != nil {
 		return err
 	}
 	for _, p := range packages {
 		name := strings.ReplaceAll(strings.TrimPrefix(p.Path(), module), "/", "_") + ".go"
-		text, err := file(p)
+		text, err := generateFile(p)
 		if err == nil {
 			err = os.WriteFile(filepath.Join(out, name), text, 0o644) //nolint:gosec // source
 		}
@@ -47,19 +47,19 @@ func record(out string) error {
 	return nil
 }
 
-// file uses all that a package exports.
-func file(p *types.Package) ([]byte, error) {
-	w := &writer{names: map[string]string{}}
+// generateFile uses all that a package exports.
+func generateFile(p *types.Package) ([]byte, error) {
+	g := &generator{importNames: map[string]string{}}
 	for _, name := range p.Scope().Names() {
 		if object := p.Scope().Lookup(name); object.Exported() {
-			w.use(object)
+			g.use(object)
 		}
 	}
 	var text bytes.Buffer
-	fmt.Fprintf(&text, "// SPDX-License-Identifier: Apache-2.0\n\npackage names\n\nimport (\n%s)\n\n%s", w.imports(), w.uses.String())
-	once, err := format.Source(text.Bytes())
+	fmt.Fprintf(&text, "// SPDX-License-Identifier: Apache-2.0\n\npackage names\n\nimport (\n%s)\n\n%s", g.importSpecs(), g.uses.String())
+	formatted, err := format.Source(text.Bytes())
 	if err != nil {
 		return nil, err
 	}
-	return format.Source(once) // lines that it broke want more
+	return format.Source(formatted) // lines that it broke want more
 }

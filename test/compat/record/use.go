@@ -13,39 +13,39 @@ import (
 	"strings"
 )
 
-// writer collects uses of names, each a declaration that compiles while the name keeps
+// generator collects uses of names, each a declaration that compiles while the name keeps
 // its promise.
-type writer struct {
-	uses  strings.Builder
-	names map[string]string // of imported packages, by path
+type generator struct {
+	uses        strings.Builder
+	importNames map[string]string // of imported packages, by path
 }
 
-func (w *writer) add(format string, args ...any) {
-	fmt.Fprintf(&w.uses, format+"\n", args...)
+func (g *generator) add(format string, args ...any) {
+	fmt.Fprintf(&g.uses, format+"\n", args...)
 }
 
-func (w *writer) imports() string {
+func (g *generator) importSpecs() string {
 	var text strings.Builder
-	for _, path := range slices.Sorted(maps.Keys(w.names)) {
-		fmt.Fprintf(&text, "\t%s %q\n", w.names[path], path)
+	for _, path := range slices.Sorted(maps.Keys(g.importNames)) {
+		fmt.Fprintf(&text, "\t%s %q\n", g.importNames[path], path)
 	}
 	return text.String()
 }
 
 // qualify names a package: by its own name, or by more of its path where that is taken.
-func (w *writer) qualify(p *types.Package) string {
-	if name, known := w.names[p.Path()]; known {
+func (g *generator) qualify(p *types.Package) string {
+	if name, ok := g.importNames[p.Path()]; ok {
 		return name
 	}
 	name := p.Name()
-	for before := path.Dir(p.Path()); slices.Contains(slices.Collect(maps.Values(w.names)), name); before = path.Dir(before) {
-		name = strings.Map(letters, path.Base(before)) + name
+	for parent := path.Dir(p.Path()); slices.Contains(slices.Collect(maps.Values(g.importNames)), name); parent = path.Dir(parent) {
+		name = strings.Map(keepLetters, path.Base(parent)) + name
 	}
-	w.names[p.Path()] = name
+	g.importNames[p.Path()] = name
 	return name
 }
 
-func letters(r rune) rune {
+func keepLetters(r rune) rune {
 	if r >= 'a' && r <= 'z' {
 		return r
 	}
@@ -53,111 +53,111 @@ func letters(r rune) rune {
 }
 
 var (
-	blank  = regexp.MustCompile(`#rv\d+`)                               // what the compiler calls a result _
-	closed = regexp.MustCompile(`\w\.[a-z_]|interface\{.*\b[a-z]\w*\(`) // a name that another module cannot write
+	blankResult    = regexp.MustCompile(`#rv\d+`)                               // what the compiler calls a result _
+	unexportedName = regexp.MustCompile(`\w\.[a-z_]|interface\{.*\b[a-z]\w*\(`) // a name that another module cannot write
 )
 
-// spell writes a type as another module does; false where it cannot.
-func (w *writer) spell(t types.Type) (string, bool) {
-	before := maps.Clone(w.names)
-	open := true
-	text := blank.ReplaceAllString(types.TypeString(t, func(p *types.Package) string {
-		open = open && !ours.MatchString(p.Path())
-		return w.qualify(p)
+// typeString writes a type as another module does; false where it cannot.
+func (g *generator) typeString(t types.Type) (string, bool) {
+	savedNames := maps.Clone(g.importNames)
+	nameable := true
+	text := blankResult.ReplaceAllString(types.TypeString(t, func(p *types.Package) string {
+		nameable = nameable && !privatePath.MatchString(p.Path())
+		return g.qualify(p)
 	}), "_")
-	if open = open && !closed.MatchString(text); !open {
-		w.names = before // nothing of it is imported
+	if nameable = nameable && !unexportedName.MatchString(text); !nameable {
+		g.importNames = savedNames // nothing of it is imported
 	}
-	return text, open
+	return text, nameable
 }
 
-func (w *writer) use(o types.Object) {
-	name := w.qualify(o.Pkg()) + "." + o.Name()
+func (g *generator) use(o types.Object) {
+	name := g.qualify(o.Pkg()) + "." + o.Name()
 	if t, isType := o.(*types.TypeName); isType {
-		w.useType(name, t)
+		g.useType(name, t)
 		return
 	}
 	switch o := o.(type) {
 	case *types.Const:
-		w.useConst(name, o)
+		g.useConst(name, o)
 	case *types.Var:
-		text, _ := w.spell(o.Type())
-		w.add("var _ *%s = &%s", text, name)
+		text, _ := g.typeString(o.Type())
+		g.add("var _ *%s = &%s", text, name)
 	case *types.Func:
-		w.useFunc(name, unnamed(o.Signature()))
+		g.useFunc(name, stripParamNames(o.Signature()))
 	}
 }
 
-func (w *writer) useFunc(name string, s *types.Signature) {
-	if text, open := w.spell(s); open {
-		w.add("var _ %s = %s", text, name)
+func (g *generator) useFunc(name string, s *types.Signature) {
+	if text, nameable := g.typeString(s); nameable {
+		g.add("var _ %s = %s", text, name)
 	} else {
-		w.add("var _ = %s", name)
+		g.add("var _ = %s", name)
 	}
 }
 
-// unnamed is a signature without the names of its parameters, behind a receiver or more.
-func unnamed(s *types.Signature, before ...*types.Var) *types.Signature {
-	plain := func(of *types.Tuple, all ...*types.Var) *types.Tuple {
-		for v := range of.Variables() {
-			all = append(all, types.NewParam(v.Pos(), v.Pkg(), "", v.Type()))
+// stripParamNames is a signature without the names of its parameters, behind a receiver or more.
+func stripParamNames(s *types.Signature, leading ...*types.Var) *types.Signature {
+	strip := func(tuple *types.Tuple, vars ...*types.Var) *types.Tuple {
+		for v := range tuple.Variables() {
+			vars = append(vars, types.NewParam(v.Pos(), v.Pkg(), "", v.Type()))
 		}
-		return types.NewTuple(all...)
+		return types.NewTuple(vars...)
 	}
-	return types.NewSignatureType(nil, nil, nil, plain(s.Params(), before...), plain(s.Results()), s.Variadic())
+	return types.NewSignatureType(nil, nil, nil, strip(s.Params(), leading...), strip(s.Results()), s.Variadic())
 }
 
 // useConst wants the type, and the value of what programs send, store or find in a TPM.
 // Other numbers are bounds and versions, and hints are for people.
-func (w *writer) useConst(name string, c *types.Const) {
-	text, _ := w.spell(types.Default(c.Type()))
-	w.add("func _() { x := %s; var _ *%s = &x }", name, text)
+func (g *generator) useConst(name string, c *types.Const) {
+	text, _ := g.typeString(types.Default(c.Type()))
+	g.add("func _() { x := %s; var _ *%s = &x }", name, text)
 	if c.Val().Kind() == constant.String && !strings.HasSuffix(name, "Hint") || strings.HasSuffix(text, ".TPMHandle") {
-		w.add("var _ = map[bool]string{%s == %s: \"as it was\", false: \"another value\"}", name, c.Val().ExactString())
+		g.add("var _ = map[bool]string{%s == %s: \"as it was\", false: \"another value\"}", name, c.Val().ExactString())
 	}
 }
 
-func (w *writer) useType(name string, o *types.TypeName) {
+func (g *generator) useType(name string, o *types.TypeName) {
 	t := o.Type()
-	if target, open := w.spell(types.Unalias(t)); o.IsAlias() && open && target != name {
-		w.add("func _(x *%s) { var _ *%s = x }", name, target)
+	if target, nameable := g.typeString(types.Unalias(t)); o.IsAlias() && nameable && target != name {
+		g.add("func _(x *%s) { var _ *%s = x }", name, target)
 	}
-	switch under := t.Underlying().(type) {
+	switch underlying := t.Underlying().(type) {
 	case *types.Struct:
-		w.useStruct(name, t, under)
+		g.useStruct(name, t, underlying)
 	case *types.Interface:
-		if text, open := w.spell(under); open { // others implement it
-			w.add("func _(x %s, y %s) { y = x; x = y }", text, name)
+		if text, nameable := g.typeString(underlying); nameable { // others implement it
+			g.add("func _(x %s, y %s) { y = x; x = y }", text, name)
 		}
 	default:
-		if text, open := w.spell(under); open {
-			w.add("func _(x *%s) { _ = (*%s)(x) }", name, text)
+		if text, nameable := g.typeString(underlying); nameable {
+			g.add("func _(x *%s) { _ = (*%s)(x) }", name, text)
 		} else {
-			w.add("func _(%s) {}", name)
+			g.add("func _(%s) {}", name)
 		}
 	}
-	w.useMethods(name, t)
+	g.useMethods(name, t)
 }
 
-func (w *writer) useStruct(name string, t types.Type, s *types.Struct) {
+func (g *generator) useStruct(name string, t types.Type, s *types.Struct) {
 	if types.Comparable(t) {
-		w.add("var _ map[%s]bool", name)
+		g.add("var _ map[%s]bool", name)
 	}
-	w.add("var _ = %s{}", name)
+	g.add("var _ = %s{}", name)
 	for f := range s.Fields() {
 		if !f.Exported() {
 			continue
 		}
-		if text, open := w.spell(f.Type()); open {
-			w.add("func _(v %s) { x := %s{%s: v}; v = *same(&v, &x.%[3]s) }", text, name, f.Name())
+		if text, nameable := g.typeString(f.Type()); nameable {
+			g.add("func _(v %s) { x := %s{%s: v}; v = *same(&v, &x.%[3]s) }", text, name, f.Name())
 		} else {
-			w.add("func _(x %s) { _ = x.%s }", name, f.Name())
+			g.add("func _(x %s) { _ = x.%s }", name, f.Name())
 		}
 	}
 }
 
 // useMethods takes methods from the type where it has them, else from its pointer.
-func (w *writer) useMethods(name string, t types.Type) {
+func (g *generator) useMethods(name string, t types.Type) {
 	direct, all := types.NewMethodSet(t), types.NewMethodSet(types.NewPointer(t))
 	if types.IsInterface(t) {
 		all = direct
@@ -170,6 +170,6 @@ func (w *writer) useMethods(name string, t types.Type) {
 		if direct.Lookup(m.Obj().Pkg(), m.Obj().Name()) == nil {
 			receiver, text = types.NewPointer(t), "(*"+name+")"
 		}
-		w.useFunc(text+"."+m.Obj().Name(), unnamed(m.Type().(*types.Signature), types.NewParam(0, nil, "", receiver)))
+		g.useFunc(text+"."+m.Obj().Name(), stripParamNames(m.Type().(*types.Signature), types.NewParam(0, nil, "", receiver)))
 	}
 }
