@@ -16,18 +16,20 @@ const (
 	otherShim = `\EFI\BOOT\BOOTX64.EFI`
 )
 
-// apiExamplesPath are those of docs/auth-method-api.md, which package plugin prints.
+// apiExamplesPath is the source of the examples in docs/auth-method-api.md, which package plugin
+// generates.
 const apiExamplesPath = "../../plugin/testdata/examples.md"
 
-// apiDoc prepares what the requests in them are about.
+// apiDoc runs the examples of the API reference. Its setUp methods create the objects that each
+// example refers to.
 type apiDoc struct {
 	*docRunner
 	spire *fakeHost
 }
 
-// checkAPIExamples plays the examples of the API.
+// checkAPIExamples runs the examples of the API reference on a fresh mount.
 func checkAPIExamples(t *testing.T, s *testServer) {
-	s.delete("sys/" + mountPath) // another page's
+	s.delete("sys/" + mountPath) // left over from the previous document
 	s.write("sys/"+mountPath, map[string]any{"type": "tpm"})
 	p := &apiDoc{docRunner: s.newRunner(t), spire: s.newHost(shim)}
 	p.useHost(p.spire)
@@ -56,7 +58,7 @@ func checkAPIExamples(t *testing.T, s *testServer) {
 	p.runDoc(t, apiExamplesPath)
 }
 
-// useHost makes a machine the one that TPM_ID and PCR_DIGEST are about.
+// useHost sets the shell variables TPM_ID and PCR_DIGEST to the values of a host.
 func (p *apiDoc) useHost(m *fakeHost) {
 	setEnv(p.docRunner, map[string]string{"TPM_ID": m.id, "PCR_DIGEST": m.pcrDigest()})
 }
@@ -99,13 +101,13 @@ func (p *apiDoc) setUpTicket() {
 	if p.section == "ticket" {
 		return
 	}
-	// One ticket is shown, that of TICKET_ID.
+	// This section must list only the ticket in TICKET_ID, so delete the second ticket.
 	other, err := p.admin.Logical().UnwrapWithContext(p.t.Context(), p.shell.env["WRAPPING_TOKEN"])
 	must.OK(p.t, err)
 	p.delete(mountPath + "/ticket/" + other.Data["ticket_id"].(string))
 }
 
-// issueTicket gives the wrapping token of a new ticket.
+// issueTicket creates a ticket and returns its wrapping token.
 func (s *testServer) issueTicket(data map[string]any) string {
 	s.t.Helper()
 	wrapping, err := s.admin.Clone()
@@ -126,7 +128,7 @@ func (p *apiDoc) setUpPending() {
 	p.useHost(m)
 }
 
-// setUpApproval has an operator know the code of a TPM that has not come.
+// setUpApproval sets CODE to the approval code of a TPM that has not contacted OpenBao yet.
 func (p *apiDoc) setUpApproval() {
 	p.write(mountPath+"/role/guests", map[string]any{"way_in": "pending", "pcrs": pcrSelection.PCRs})
 	p.removeHosts("web5")
@@ -146,7 +148,7 @@ func (s *testServer) clearPending() {
 	s.deleteAll("tombstone")
 }
 
-// setUpPromote has spire log in and shows what it booted.
+// setUpPromote logs spire in, and sets STATE_ID to its boot state.
 func (p *apiDoc) setUpPromote() {
 	p.spire.login("keylime")
 	setEnv(p.docRunner, map[string]string{"STATE_ID": p.bootStateID("spire", "keylime")})
@@ -158,7 +160,8 @@ func (s *testServer) bootStateID(host, role string) string {
 	return roles[role].(map[string]any)["state_id"].(string)
 }
 
-// setUpVerdict has spire boot another loader than its record and baselines know.
+// setUpVerdict logs spire in with a boot loader that neither its host record nor the baselines
+// accept.
 func (p *apiDoc) setUpVerdict() {
 	p.write(mountPath+"/baseline/fleet", map[string]any{"pcr_digests": ""})
 	p.write(mountPath+"/host/spire", map[string]any{"pcr_digests": ""})
@@ -168,7 +171,7 @@ func (p *apiDoc) setUpVerdict() {
 	p.spire.login("keylime")
 }
 
-// setUpJoinDocument has the one document that the page is about stored.
+// setUpJoinDocument stores the example join document, and sets JOIN_SHA256 to its digest.
 func (p *apiDoc) setUpJoinDocument() {
 	const text = `{"version": 1, "addresses": ["https://spire.funlab.casa:8200"], "role": "keylime"}`
 	p.shell.write(p.t, "join.json", text)
@@ -176,7 +179,8 @@ func (p *apiDoc) setUpJoinDocument() {
 	setEnv(p.docRunner, map[string]string{"JOIN_SHA256": stored.Data["sha256"].(string)})
 }
 
-// setUpStatistics starts the counts anew, and has something of each kind happen.
+// setUpStatistics resets the counters by reloading the plugin. It then causes one successful login
+// and two different rejections.
 func (p *apiDoc) setUpStatistics() {
 	p.write("sys/plugins/reload/backend", map[string]any{"mounts": mountPath})
 	p.spire.login("keylime")
@@ -187,7 +191,7 @@ func (p *apiDoc) setUpStatistics() {
 	p.spire.Counters = savedCounters
 }
 
-// setUpChallenge is a machine whose attestation key is not pinned.
+// setUpChallenge sets the fields of a challenge request for a new host, whose AK is not pinned.
 func (p *apiDoc) setUpChallenge() {
 	m := p.newHost(shim)
 	request, err := m.Request("keylime")
@@ -195,7 +199,7 @@ func (p *apiDoc) setUpChallenge() {
 	setEnv(p.docRunner, map[string]string{"EK_CERTIFICATE": base64Encode(request.EKCertificate), "AK_PUBLIC": base64Encode(request.AKPublic)})
 }
 
-// setUpLogin has spire answer a new challenge.
+// setUpLogin requests a challenge for spire, and sets the fields of the matching login request.
 func (p *apiDoc) setUpLogin() {
 	c, err := p.spire.Challenge(p.t.Context(), p.mount, "keylime")
 	must.OK(p.t, err)

@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package authdocs runs the pages about the auth method, as a test: every request in
-// them, in order, in a shell as a reader would, against a real OpenBao over TLS
-// with the plugin of this tree, and compares what is answered with the samples.
+// Package authdocs runs every request in the documentation of the auth method, and compares the
+// responses with the documented samples. The requests run in order, in a shell, against a real
+// OpenBao that uses TLS and the plugin from this source tree. Hosts are simulated with software
+// TPMs. Start reading at TestAuthMethodDocsMatchServer and docRunner.
 //
-// Blocks of language sh are run whole, of console by their lines that begin with
-// "$ "; a block of json is the answer to the request before it. Hosts are played by
-// software TPMs. The page of the API is printed by package plugin: its examples are
-// read where they stand.
+// An sh block runs as one script. In a console block, only the lines that start with "$ " run. A
+// json block is the expected response to the preceding request. Package plugin generates the API
+// reference, so the test reads those examples from the plugin's testdata.
 //
-// It has no code of its own and nothing imports it. It writes a page only when
-// asked to with -update, and makes no network call but to its own server.
+// The test needs curl and the bao binary from make setup, and connects only to its own server. Run
+// it with go test ./test/authdocs. With -update, it rewrites the samples in the documents.
 package authdocs

@@ -4,8 +4,8 @@ package authdocs
 
 import "testing"
 
-// TestAuthMethodDocsMatchServer: every request in the pages about the auth method does what the page
-// says, and is answered as the page says.
+// TestAuthMethodDocsMatchServer checks that every documented request has the documented effect and
+// response.
 func TestAuthMethodDocsMatchServer(t *testing.T) {
 	s := startTestServer(t)
 	t.Run("auth-method", func(t *testing.T) { checkAuthMethodDoc(t, s.forSubtest(t)) })

@@ -20,18 +20,19 @@ import (
 
 const authMethodDocPath = "../../docs/auth-method.md"
 
-// authMethodDoc prepares what the requests of docs/auth-method.md are about.
+// authMethodDoc runs docs/auth-method.md. Its methods create the state that each section assumes,
+// and check the claims that have no sample output.
 type authMethodDoc struct {
 	*docRunner
 	spire, web1, web2 *fakeHost
-	quotaChecked      bool // what the quota lets through
+	quotaChecked      bool // set after checkQuota has run
 }
 
-// checkAuthMethodDoc plays docs/auth-method.md, and the upgrade of docs/operate.md.
+// checkAuthMethodDoc runs docs/auth-method.md, and then the plugin upgrade in docs/operate.md.
 func checkAuthMethodDoc(t *testing.T, s *testServer) {
 	p := &authMethodDoc{docRunner: s.newRunner(t), spire: s.newHost(shim), web1: s.newHost(shim), web2: s.newHost(shim)}
 	useTPM := func(m *fakeHost) func() { return func() { setEnv(p.docRunner, map[string]string{"TPM_ID": m.id}) } }
-	// What installs the plugin is typed by tools/release.
+	// The tests in tools/release run the sections that install the plugin.
 	p.skipSections = []string{"From the release files", "By image"}
 	p.setup = map[string]func(){
 		"":                        func() { s.delete("sys/" + mountPath) },
@@ -43,7 +44,7 @@ func checkAuthMethodDoc(t *testing.T, s *testServer) {
 		"From monitor to enforce": p.setUpMonitoring,
 		"When something moved":    p.changeBootLoader,
 		"Stop a host":             p.checkHostState,
-		"Quotas":                  func() { p.web2.login("guests"); p.spire.login("keylime") }, // it is enabled again
+		"Quotas":                  func() { p.web2.login("guests"); p.spire.login("keylime") }, // spire was enabled again
 		"Audit":                   p.checkQuota,
 		"Upkeep":                  p.checkAuditLog,
 		"Any client":              p.writeClientMessages,
@@ -58,7 +59,7 @@ func checkAuthMethodDoc(t *testing.T, s *testServer) {
 	p.spire.login("keylime")
 }
 
-// createCAs makes the CAs that omen init makes for a reader.
+// createCAs creates the CAs that the document expects from omen init.
 func (p *authMethodDoc) createCAs() {
 	for _, path := range []string{"pki_int", "pki_keylime_clients"} {
 		p.write("sys/mounts/"+path, map[string]any{"type": "pki", "config": map[string]any{"max_lease_ttl": "43800h"}})
@@ -66,7 +67,8 @@ func (p *authMethodDoc) createCAs() {
 	}
 }
 
-// linkAuditLog puts the audit log where the reader looks.
+// linkAuditLog symlinks the audit log into the shell's directory, where the documented commands
+// read it.
 func (p *authMethodDoc) linkAuditLog(t *testing.T) {
 	t.Helper()
 	if err := os.Symlink(p.node.AuditFile(), filepath.Join(p.shell.dir, "audit.log")); err != nil && !errors.Is(err, fs.ErrExist) {
@@ -74,9 +76,10 @@ func (p *authMethodDoc) linkAuditLog(t *testing.T) {
 	}
 }
 
-// writeClientMessages is one that has its messages in files.
+// writeClientMessages writes a challenge request and a login request to the files that the
+// documented commands send.
 func (p *authMethodDoc) writeClientMessages() {
-	fresh := p.newHost(shim) // an attestation key that nobody knows
+	fresh := p.newHost(shim) // its AK is not pinned yet
 	request, err := fresh.Request("keylime")
 	must.OK(p.t, err)
 	p.writeJSON("challenge.json", request)
@@ -93,7 +96,8 @@ func (p *authMethodDoc) writeJSON(file string, m any) {
 	p.shell.write(p.t, file, string(text))
 }
 
-// setUpApproval has web1 spend the ticket that the page made, and web2 wait.
+// setUpApproval redeems the ticket from the previous section with web1. On later calls, it logs
+// web2 in, which makes web2 pending.
 func (p *authMethodDoc) setUpApproval() {
 	if wrapped, err := os.ReadFile(filepath.Join(p.shell.dir, "ticket")); err == nil {
 		secret, err := p.admin.Logical().UnwrapWithContext(p.t.Context(), strings.TrimSpace(string(wrapped)))
@@ -105,19 +109,21 @@ func (p *authMethodDoc) setUpApproval() {
 		}
 		must.OK(p.t, os.Remove(filepath.Join(p.shell.dir, "ticket")))
 		setEnv(p.docRunner, map[string]string{"TPM_ID": p.web2.id})
-		return // the role is not there yet
+		return // the document has not created the role guests yet
 	}
 	p.web2.tryLogin("guests", nil)
 }
 
-// setUpMonitoring has spire log in as the role now is, and shows what it booted.
+// setUpMonitoring logs spire in with the role's current settings. If the role checks the boot
+// state, it sets STATE_ID to that state.
 func (p *authMethodDoc) setUpMonitoring() {
 	if boot := p.spire.login("keylime")["boot"]; boot != "not-checked" {
 		setEnv(p.docRunner, map[string]string{"STATE_ID": p.bootStateID("spire", "keylime")})
 	}
 }
 
-// changeBootLoader has spire boot another loader, which is refused, and shows both states.
+// changeBootLoader reboots spire with a different boot loader, and checks that its login is
+// rejected. It sets OLD_STATE_ID and STATE_ID to the two boot states. Later calls do nothing.
 func (p *authMethodDoc) changeBootLoader() {
 	if p.spire.pcrDigest() != p.web1.pcrDigest() {
 		return
@@ -131,7 +137,8 @@ func (p *authMethodDoc) changeBootLoader() {
 	setEnv(p.docRunner, map[string]string{"STATE_ID": p.bootStateID("spire", "keylime")})
 }
 
-// checkHostState looks at whether the host gets in that was quarantined, and shows it.
+// checkHostState checks that spire can log in only while its state is active, and sets TPM_ID to
+// its TPM ID.
 func (p *authMethodDoc) checkHostState() {
 	setEnv(p.docRunner, map[string]string{"TPM_ID": p.spire.id})
 	if p.read(mountPath + "/host/spire")["state"] == "active" {
@@ -141,14 +148,14 @@ func (p *authMethodDoc) checkHostState() {
 	}
 }
 
-// checkQuota counts what the quota of the page lets through: so many requests that
-// name the role, challenges and logins together; others do not count.
+// checkQuota checks the documented rate limit. Challenges and logins for the role count toward the
+// same limit, and requests for other roles do not count.
 func (p *authMethodDoc) checkQuota() {
 	if p.section != "Audit" || p.quotaChecked {
 		return
 	}
 	p.quotaChecked = true
-	const rate = 120 // as in the page
+	const rate = 120 // the rate in the document
 	p.delete("sys/quotas/rate-limit/tpm-keylime")
 	if _, err := p.shell.run(p.t, p.lastScript); err != nil {
 		p.t.Fatal(err)
@@ -165,7 +172,8 @@ func (p *authMethodDoc) checkQuota() {
 	p.delete("sys/quotas/rate-limit/tpm-keylime")
 }
 
-// checkAuditLog looks at what the audit log says of a login.
+// checkAuditLog checks that the audit entry of a login shows the role and the host in clear text,
+// and the quote only as an HMAC.
 func (p *authMethodDoc) checkAuditLog() {
 	p.spire.login("keylime")
 	text, err := os.ReadFile(filepath.Join(filepath.Dir(p.node.LogFile()), "audit.log"))
@@ -190,7 +198,8 @@ func (p *authMethodDoc) checkAuditLog() {
 	}
 }
 
-// installNextPlugin puts the next version where the page has it.
+// installNextPlugin builds the next version of the plugin and copies it to the plugin directory,
+// unless it is already there.
 func (p *authMethodDoc) installNextPlugin() {
 	name := pluginProgram + "-" + nextVersion
 	if _, err := os.Stat(filepath.Join(p.pluginDir(), name)); err == nil {
@@ -201,7 +210,8 @@ func (p *authMethodDoc) installNextPlugin() {
 	must.OK(p.t, os.WriteFile(filepath.Join(p.pluginDir(), name), text, 0o700))
 }
 
-// countStatuses sends requests that name a role, challenges and logins in turns.
+// countStatuses sends count requests for a role, alternating between challenges and logins. It
+// returns the number of responses for each HTTP status.
 func (s *testServer) countStatuses(role string, count int) map[int]int {
 	s.t.Helper()
 	counts := map[int]int{}

@@ -19,9 +19,10 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// checkPKIClaims holds what docs/auth-method.md says of the CA: certificates can be revoked by
-// their serial number alone, and the audit log shows who had a key signed that no TPM
-// vouched for. The page has made mounts, roles and policies.
+// checkPKIClaims checks two claims that docs/auth-method.md makes about the CA: a certificate can
+// be revoked with only its serial number, and the audit log reveals who requested a certificate for
+// a key that no TPM attested. It uses the mounts, roles and policies that checkAuthMethodDoc has
+// created.
 func checkPKIClaims(t *testing.T, s *testServer) {
 	p := s.newRunner(t)
 	text, err := os.ReadFile(authMethodDocPath)
@@ -57,7 +58,7 @@ func checkPKIClaims(t *testing.T, s *testServer) {
 	}
 }
 
-// loginWithKey is what a login gives that vouches for a key.
+// loginWithKey enrols a new host, logs it in with key as an attested key, and returns the token.
 func (s *testServer) loginWithKey(key *ecdsa.PrivateKey) string {
 	s.t.Helper()
 	m := s.newHost(shim)
@@ -83,10 +84,10 @@ func (s *testServer) loginWithKey(key *ecdsa.PrivateKey) string {
 	return auth.Token
 }
 
-// signKey has a key signed and returns the serial number.
+// signKey requests a certificate for key and returns its serial number.
 func (s *testServer) signKey(token string, key *ecdsa.PrivateKey) string {
 	s.t.Helper()
-	const name = "verifier.keylime.funlab.casa" // which the page's role allows
+	const name = "verifier.keylime.funlab.casa" // allowed by the documented role
 	der, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{Subject: pkix.Name{CommonName: name}, DNSNames: []string{name}}, key)
 	must.OK(s.t, err)
 	client, err := s.node.Client()

@@ -15,31 +15,32 @@ import (
 
 var update = flag.Bool("update", false, "write the answers in the pages anew")
 
-// docRunner is one reading of a page.
+// A docRunner executes the code blocks of a document in one shell.
 type docRunner struct {
 	*testServer
 	shell *shell
-	// setup prepares what the requests of a section are about. It is called before
-	// each of them, so that the same can be said twice: to bao and by HTTP.
+	// setup maps a section title to a function that prepares the section's requests. The function
+	// runs before each request, because the documents show many requests twice: with bao and with
+	// curl.
 	setup map[string]func()
-	// skipSections are sections that another test plays; only is the one to play, where it
-	// is not all.
+	// skipSections lists the sections that another test runs. If onlySection is set, all other
+	// sections are skipped too.
 	skipSections []string
 	onlySection  string
 
-	section    string // of the request
-	lastScript string // the last request
-	lastOutput string // to the last request
+	section    string // title of the current section
+	lastScript string // most recent request
+	lastOutput string // output of lastScript
 	updates    []sampleUpdate
 }
 
-// sampleUpdate is a sample to write anew.
+// A sampleUpdate is the new text of a sample, which -update writes to the document.
 type sampleUpdate struct {
 	block mdtest.Block
 	text  string
 }
 
-// runDoc plays all blocks of a page in order.
+// runDoc runs all code blocks of a document in order.
 func (p *docRunner) runDoc(t *testing.T, name string) {
 	t.Helper()
 	text, err := os.ReadFile(name)
@@ -78,7 +79,7 @@ func (p *docRunner) runBlock(t *testing.T, b mdtest.Block) {
 	}
 }
 
-// runRequest runs what a reader would, after what has to be there.
+// runRequest calls the section's setup function, runs script, and saves its output.
 func (p *docRunner) runRequest(t *testing.T, section, script string) {
 	t.Helper()
 	p.section = section
@@ -92,7 +93,8 @@ func (p *docRunner) runRequest(t *testing.T, section, script string) {
 	p.lastScript, p.lastOutput = script, p.withDocAddresses(out)
 }
 
-// withDocAddresses is an answer with the addresses of the pages.
+// withDocAddresses replaces the test server's addresses with the example addresses of the
+// documents.
 func (p *docRunner) withDocAddresses(text string) string {
 	text = strings.ReplaceAll(text, p.node.Address, "https://spire.funlab.casa:8200")
 	return strings.ReplaceAll(text, "127.0.0.1", "10.10.2.70")
@@ -119,14 +121,14 @@ func (p *docRunner) compareJSON(t *testing.T, b mdtest.Block) {
 	}
 }
 
-// runConsoleBlock types the lines that begin with "$ ", and compares what is printed
-// with the lines below.
+// runConsoleBlock runs the lines that start with "$ ", and compares the output of each with the
+// lines that follow it.
 func (p *docRunner) runConsoleBlock(t *testing.T, b mdtest.Block) {
 	t.Helper()
 	var transcript strings.Builder
 	for i, exchange := range strings.Split("\n"+b.Text, "\n$ ") {
 		if i == 0 {
-			continue // typed by root, on a host
+			continue // text before the first "$ " is for root on a host
 		}
 		command, sample, _ := strings.Cut(exchange, "\n")
 		p.runRequest(t, b.Section, command)

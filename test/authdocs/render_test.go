@@ -11,17 +11,18 @@ import (
 	"unicode/utf8"
 )
 
-// Bounds of a sample, in bytes.
+// Size limits for rendered samples, in bytes.
 const (
-	maxStringLen = 80 // of a text that is shown whole
-	truncatedLen = 40 // of what is shown of a longer one
-	maxInlineLen = 84 // of a value on one line
+	maxStringLen = 80 // longer strings without spaces are truncated
+	truncatedLen = 40 // length of a truncated string
+	maxInlineLen = 84 // longer values are split over several lines
 )
 
-// secretKeys are what a page does not show whole, by its key.
+// secretKeys lists the JSON keys whose values are always truncated in samples.
 var secretKeys = []string{"accessor", "client_token", "ticket", "token"}
 
-// render writes an answer, or what is below a key of one, as a page shows it.
+// render formats a JSON value as the documents show it. key is the value's key in its parent
+// object, or "" for a whole response.
 func render(key string, value any, indent string) string {
 	inline := renderInline(key, value)
 	if len(inline)+len(indent) <= maxInlineLen {
@@ -81,6 +82,6 @@ func quoteString(text string) string {
 	var out strings.Builder
 	e := json.NewEncoder(&out)
 	e.SetEscapeHTML(false)
-	_ = e.Encode(text) // a text always encodes
+	_ = e.Encode(text) // encoding a string cannot fail
 	return strings.TrimSuffix(out.String(), "\n")
 }

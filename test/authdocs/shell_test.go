@@ -15,8 +15,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// shell is a reader at a terminal: a folder, and variables that last from one
-// block to the next.
+// A shell runs documented scripts in one directory, and preserves their variables from one script
+// to the next.
 type shell struct {
 	dir string
 	env map[string]string
@@ -26,7 +26,7 @@ func newShell(t *testing.T, env map[string]string) *shell {
 	t.Helper()
 	s := &shell{dir: t.TempDir(), env: maps.Clone(env)}
 	s.env["HOME"] = s.dir
-	// A reader sees that a request was refused; a script has to be told.
+	// Make curl exit with an error if the server rejects a request, so that the script fails.
 	s.write(t, ".curlrc", "silent\nshow-error\nfail-with-body\nproxy=\"\"\n")
 	return s
 }
@@ -38,7 +38,7 @@ func (s *shell) write(t *testing.T, name, text string) {
 
 var assignment = regexp.MustCompile(`(?m)^([A-Z][A-Z0-9_]*)=`)
 
-// run runs a script and keeps the variables that it sets.
+// run runs a script, and saves the variables that it assigns for later scripts.
 func (s *shell) run(t *testing.T, script string) (string, error) {
 	t.Helper()
 	var names []string

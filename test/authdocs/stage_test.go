@@ -29,12 +29,12 @@ const (
 
 var pcrSelection = attest.Selection{Bank: "sha256", PCRs: []int{0, 2, 4, 7}}
 
-// testServer is an OpenBao over TLS with the plugin, and a vendor of TPMs.
+// A testServer is an OpenBao with TLS and the plugin, together with a fake TPM vendor.
 type testServer struct {
 	t      *testing.T
 	node   *baotest.Node
 	caFile string
-	bao    string // the binary
+	bao    string // path of the bao binary
 	admin  *api.Client
 	mount  *attacker.HTTP
 	vendor *attacker.Vendor
@@ -70,7 +70,7 @@ func startTestServer(t *testing.T) *testServer {
 	return s
 }
 
-// buildPlugin makes the plugin's program in dir, under the name of its version.
+// buildPlugin builds the given version of the plugin in dir, and returns the path of the binary.
 func buildPlugin(t *testing.T, dir, version string) string {
 	t.Helper()
 	plugin, err := baotest.BuildPlugin(t.Context(), dir, version)
@@ -78,12 +78,12 @@ func buildPlugin(t *testing.T, dir, version string) string {
 	return plugin.Binary
 }
 
-// pluginDir is the server's plugin directory.
+// pluginDir returns the server's plugin directory.
 func (s *testServer) pluginDir() string {
 	return filepath.Join(filepath.Dir(s.node.LogFile()), "plugins")
 }
 
-// newRunner is a new reader, who has what the pages take for granted.
+// newRunner returns a docRunner whose shell has the variables and files that the documents assume.
 func (s *testServer) newRunner(t *testing.T) *docRunner {
 	t.Helper()
 	p := &docRunner{testServer: s, setup: map[string]func(){}, shell: newShell(t, map[string]string{
@@ -118,7 +118,7 @@ func (s *testServer) read(path string) map[string]any {
 	return secret.Data
 }
 
-// deleteAll deletes all records of one kind.
+// deleteAll deletes all of the auth method's records of one kind.
 func (s *testServer) deleteAll(kind string) {
 	s.t.Helper()
 	secret, err := s.admin.Logical().ListWithContext(s.t.Context(), mountPath+"/"+kind)
@@ -131,7 +131,7 @@ func (s *testServer) deleteAll(kind string) {
 	}
 }
 
-// removeHosts deletes a host and lets its TPM be enrolled again.
+// removeHosts deletes hosts and all tombstones, so that their TPMs can be enrolled again.
 func (s *testServer) removeHosts(hosts ...string) {
 	s.t.Helper()
 	for _, host := range hosts {
@@ -140,14 +140,14 @@ func (s *testServer) removeHosts(hosts ...string) {
 	s.deleteAll("tombstone")
 }
 
-// fakeHost is a host with a TPM in software.
+// A fakeHost is a host with a simulated TPM.
 type fakeHost struct {
 	*attacker.TPM
 	server *testServer
 	id     string
 }
 
-// newHost makes one that booted with Secure Boot on, and this boot loader.
+// newHost returns a host that has booted with Secure Boot enabled and the given boot loader.
 func (s *testServer) newHost(loader string) *fakeHost {
 	s.t.Helper()
 	tpm, err := attacker.NewTPM(s.vendor, attacker.P256)
@@ -163,7 +163,7 @@ func (s *testServer) newHost(loader string) *fakeHost {
 	return m
 }
 
-// boot boots anew.
+// boot resets the TPM's PCRs and measures a new boot with the given boot loader.
 func (m *fakeHost) boot(loader string) {
 	m.server.t.Helper()
 	fresh, err := attacker.NewTPMWithEK(m.server.vendor, m.EK)
@@ -185,7 +185,7 @@ func (s *testServer) audience() string {
 	return audience
 }
 
-// tryLogin is one whole login.
+// tryLogin requests a challenge, sends the login request, and returns the server's response.
 func (m *fakeHost) tryLogin(role string, ticket attest.Ticket) *attacker.Answer {
 	m.server.t.Helper()
 	response, err := m.Attest(m.server.t.Context(), m.server.mount, attacker.Login{
@@ -195,7 +195,7 @@ func (m *fakeHost) tryLogin(role string, ticket attest.Ticket) *attacker.Answer 
 	return response
 }
 
-// login is a login that must succeed; metadata is what the token says.
+// login logs in and returns the token's metadata. It fails the test if the login is rejected.
 func (m *fakeHost) login(role string) (metadata map[string]string) {
 	m.server.t.Helper()
 	return m.loginWithTicket(role, nil)
@@ -212,7 +212,7 @@ func (m *fakeHost) loginWithTicket(role string, ticket attest.Ticket) map[string
 	return auth.Metadata
 }
 
-// wantRejected is a login that must be refused by a rule.
+// wantRejected checks that a login is rejected by the given rule.
 func (m *fakeHost) wantRejected(role string, want attest.Rule) {
 	m.server.t.Helper()
 	if response := m.tryLogin(role, nil); response.Rule() != want {

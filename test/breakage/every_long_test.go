@@ -6,7 +6,8 @@ package breakage
 
 import "testing"
 
-// TestStatusDiagnosesEveryFault breaks one thing at a time. Select faults with -args -faults=REGEXP.
+// TestStatusDiagnosesEveryFault injects one fault at a time. Select faults with -args
+// -faults=REGEXP.
 func TestStatusDiagnosesEveryFault(t *testing.T) {
 	e := newTestEnv(t)
 	failedRenewals := e.verifyAll(e.allFaults())

@@ -21,13 +21,13 @@ func injectCommand(command string) func(*testEnv) bool {
 
 const ecKeyFlags = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
 
-// newListenerCA creates NAME.pem, and adds it to the operator's BAO_CACERT.
+// newListenerCA creates a CA in NAME.pem and NAME.key, and adds it to the operator's BAO_CACERT.
 func (e *testEnv) newListenerCA(name string, days int) {
 	e.mustRun(fmt.Sprintf("openssl req -x509 %s -keyout %s.key -out %[2]s.pem -subj /CN=%[2]s -days %d && cat %[2]s.pem >>%[4]s", ecKeyFlags, name, days, testnet.BaoCAFile))
 }
 
-// switchListener gives OpenBao's listener a certificate of that CA, and waits until it is served.
-// A certificate for 0 days has already expired. OpenSSL 3.5 rejects negative days.
+// switchListener issues a certificate from ca for OpenBao's listener, and waits until the listener
+// serves it. Pass 0 days for an expired certificate, because OpenSSL 3.5 rejects negative days.
 func (e *testEnv) switchListener(ca, dnsName string, days int) {
 	e.mustRun(fmt.Sprintf(`openssl req -new %s -keyout listener.key -subj /CN=listener -addext subjectAltName=DNS:%s,IP:%s |
 		openssl x509 -req -copy_extensions copy -CA %s.pem -CAkey %[4]s.key -days %d -out listener.crt &&
@@ -43,7 +43,8 @@ func (e *testEnv) switchListener(ca, dnsName string, days int) {
 
 const baoName = testnet.Spire + "." + testnet.Domain
 
-// listenerFaults need the CA "second", which hosts have received.
+// listenerFaults returns faults of OpenBao's TLS certificate. They assume that the hosts already
+// trust the listener CA "second".
 func listenerFaults() []fault {
 	listener := func(ca, name string, days int) func(*testEnv) bool {
 		return func(e *testEnv) bool {
@@ -85,7 +86,7 @@ func pluginFaults() []fault {
 	return faults
 }
 
-// shortLivedIssuer makes pki_int issue from a new CA with this lifetime.
+// shortLivedIssuer returns a script that makes pki_int issue from a new CA with the given lifetime.
 func shortLivedIssuer(ttl string) string {
 	return `bao write -field=csr pki_int/intermediate/generate/internal common_name=short key_type=ec >csr &&
 		bao write -field=certificate pki_root/root/sign-intermediate csr=@csr common_name=short max_path_length=0 not_before_duration=8760h ttl=` + ttl + ` >short.pem &&
@@ -134,7 +135,7 @@ func otherFaults() []fault {
 	}
 }
 
-// allFaults prepares the site, and returns every fault.
+// allFaults prepares the environment, saves its healthy state, and returns every fault.
 func (e *testEnv) allFaults() []fault {
 	e.newListenerCA("second", 3650)
 	e.mustRun("omen init --listener-ca second.pem && omen apply")

@@ -11,7 +11,8 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// TestListenerMovesToAnotherCA follows the documented steps. No renewal may fail on the way.
+// TestListenerMovesToAnotherCA follows the documented steps, and checks that renewals succeed after
+// each step.
 func TestListenerMovesToAnotherCA(t *testing.T) {
 	e := newTestEnv(t)
 	pinned := func() int {
@@ -48,7 +49,8 @@ func TestListenerMovesToAnotherCA(t *testing.T) {
 	e.expect("omen audit", 0, "listener, expires at")
 }
 
-// A listener that has switched too early cuts off the hosts that lack its CA.
+// A listener that switches its CA too early is unreachable for the hosts that do not trust the new
+// CA yet.
 func TestListenerSwitchesBeforeHostsHaveItsCA(t *testing.T) {
 	e := newTestEnv(t)
 	e.newListenerCA("next", 3650)
@@ -60,7 +62,8 @@ func TestListenerSwitchesBeforeHostsHaveItsCA(t *testing.T) {
 	e.wantRenewal()
 }
 
-// Messages name the source of the address that fails.
+// TestRenamedOpenBaoIsDiagnosed checks that error messages say where the failing address is
+// configured.
 func TestRenamedOpenBaoIsDiagnosed(t *testing.T) {
 	e := newTestEnv(t)
 	const address = "https://" + testnet.SpireIP + ":8200"
@@ -73,6 +76,6 @@ func TestRenamedOpenBaoIsDiagnosed(t *testing.T) {
 	e.expect("omen init", 4, "from the fleet's join document", "omen init --address")
 	e.expect("omen plan", 2, "omen init --address "+address)
 	e.mustRun("omen init --address " + address + " && omen apply")
-	e.waitForNextSecond() // the login settings have just changed
+	e.waitForNextSecond() // a login in the same second as the change does not count
 	e.wantRenewal()
 }

@@ -26,7 +26,8 @@ var createdBy = map[string]string{
 
 // createdObjects returns the paths of everything that omen init and omen apply have created.
 func (e *testEnv) createdObjects() []string {
-	// A login creates the host's record and identity, and the operator creates the secrets.
+	// These objects appear in no plan: a login creates the host's record and identity, and the
+	// operator creates the secrets.
 	entity := e.mustRun("bao write -field=id identity/lookup/entity alias_name=$(bao read -format=json auth/tpm/host/web | grep -om1 'sha256-[0-9a-f]*') " +
 		"alias_mount_accessor=$(bao read -field=accessor sys/auth/tpm)")
 	paths := []string{"auth/tpm/host/web", "identity/entity/id/" + entity, "sys/mounts/kv", "kv/data/shared/app"}
@@ -39,7 +40,7 @@ func (e *testEnv) createdObjects() []string {
 		case object == "auth/tpm/join-document":
 			object += "/" + e.mustRun("bao read -field=join_document auth/tpm/fleet")
 		case strings.HasPrefix(object, pluginCatalogPath):
-			continue // needs a version and a restart: see pluginFaults
+			continue // pluginFaults covers the catalog, which needs a restart
 		}
 		if len(e.read(object)) == 0 {
 			e.t.Fatalf("cannot read %s, which a plan writes: add it to createdBy", object)
@@ -52,7 +53,7 @@ func (e *testEnv) createdObjects() []string {
 
 const pluginCatalogPath = "sys/plugins/catalog/"
 
-// read returns the fields of an object, or nil.
+// read returns the fields of an object, or nil if the object cannot be read.
 func (e *testEnv) read(object string) map[string]any {
 	secret, err := e.admin.Logical().ReadWithContext(e.t.Context(), object)
 	if err != nil || secret == nil {
@@ -61,23 +62,23 @@ func (e *testEnv) read(object string) map[string]any {
 	return secret.Data
 }
 
-// setField changes one field of an object, and reports whether OpenBao then shows another value.
+// setField changes one field of an object, and reports whether the stored value changed.
 func (e *testEnv) setField(object, field string, value any) bool {
 	before := e.read(object)[field]
 	data := map[string]any{field: value}
 	if object == "auth/tpm/fleet" {
 		data["revision"] = e.read(object)["revision"]
 	}
-	// A write to a PKI role or an issuer would reset all other fields.
+	// Use PATCH for PKI roles and issuers, because a write would reset all other fields.
 	if strings.Contains(object, "/roles/") || strings.Contains(object, "/issuer/") {
-		_, _ = e.admin.Logical().JSONMergePatch(e.t.Context(), object, data) // the comparison below is the result
+		_, _ = e.admin.Logical().JSONMergePatch(e.t.Context(), object, data) // the comparison below detects a failure
 	} else {
 		_, _ = e.admin.Logical().WriteWithContext(e.t.Context(), object, data)
 	}
 	return !reflect.DeepEqual(before, e.read(object)[field])
 }
 
-// nameInStatus returns how omen status names an object.
+// nameInStatus returns the text by which omen status refers to an object.
 func nameInStatus(object string) string {
 	mount, rest, _ := strings.Cut(object, "/")
 	switch {
@@ -102,7 +103,8 @@ func deletionFault(object string) fault {
 	}}
 }
 
-// otherValues are valid values for fields that refuse or ignore the generic ones of valuesFor.
+// otherValues holds valid values for the fields that reject or ignore the generic values of
+// valuesFor.
 var otherValues = map[string][]any{
 	"key_type":                {"rsa"},
 	"key_bits":                {384},
@@ -128,7 +130,7 @@ var otherValues = map[string][]any{
 	"pcr_digests":             {strings.Repeat("0", 64)},
 }
 
-// valuesFor returns other values for a field, by its type.
+// valuesFor returns alternative values for a field, based on the type of its current value.
 func valuesFor(field string, current any) []any {
 	values := slices.Clone(otherValues[field])
 	switch v := current.(type) {
@@ -146,7 +148,8 @@ func valuesFor(field string, current any) []any {
 	}
 }
 
-// policyVariants returns a policy without each of its rules, and with stricter parameters.
+// policyVariants returns copies of policy that each lack one rule, and two copies with a stricter
+// rule.
 func policyVariants(policy string) (variants []any) {
 	for _, rule := range regexp.MustCompile(`(?ms)^path .*?^}\n?`).FindAllString(policy, -1) {
 		variants = append(variants, strings.Replace(policy, rule, "", 1))
@@ -154,12 +157,13 @@ func policyVariants(policy string) (variants []any) {
 	return append(variants, strings.Replace(policy, `"format" = []`, `"other" = []`, 1), strings.Replace(policy, `"update"`, `"deny"`, 1))
 }
 
-// needsLogin lists the fields whose effect only a login reveals.
+// needsLogin maps the fields whose effect only a login reveals to the reason why omen status cannot
+// check them.
 var needsLogin = map[string]string{
 	"pcr_digests": "comparing it with the host's last boot would take a request for each host",
 }
 
-// fieldFaults returns a fault for each other value of each field of an object.
+// fieldFaults returns one fault for each alternative value of each field of an object.
 func (e *testEnv) fieldFaults(object string) (faults []fault) {
 	fields := e.read(object)
 	for _, field := range slices.Sorted(maps.Keys(fields)) {
@@ -180,8 +184,9 @@ func (e *testEnv) fieldFaults(object string) (faults []fault) {
 	return faults
 }
 
-// objectFaults returns the deletion of every object, and the alterations of one object of each
-// kind: the settings of the other PKI mounts and roles go through the same code.
+// objectFaults returns a deletion fault for every object, and field faults for one object of each
+// kind. It skips the fields of the other PKI mounts and their roles, which omen checks with the
+// same code.
 func (e *testEnv) objectFaults() (faults []fault) {
 	for _, object := range e.createdObjects() {
 		faults = append(faults, deletionFault(object))

@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// TestStatusDiagnosesCommonFaults verifies one fault for each step of a renewal. TestStatusDiagnosesEveryFault verifies them all.
+// TestStatusDiagnosesCommonFaults injects one fault for each step of a renewal.
+// TestStatusDiagnosesEveryFault injects all faults.
 func TestStatusDiagnosesCommonFaults(t *testing.T) {
 	e := newTestEnv(t)
 	e.expect("omen status", 0, "1 of 1 hosts are healthy.\n")

@@ -46,7 +46,7 @@ func (e *testEnv) replaceCAs() {
 
 var trustRootCommand = regexp.MustCompile(`omen apply(?: --trust-root [0-9a-f]{64})+`)
 
-// A running omen-agent tells OpenBao of the restore at its next check-in, without a renewal.
+// A running omen-agent reveals the restore with its next check-in, even if no renewal is due.
 func TestRestoreThatUndoesQuarantineIsNoticed(t *testing.T) {
 	e := newTestEnv(t)
 	e.mustRun("bao operator raft snapshot save nightly.snap")
@@ -90,7 +90,7 @@ func TestRestoreBeforeCAReplacementNeedsFingerprint(t *testing.T) {
 	e.expect("omen apply web", 1, "--trust-root")
 	e.expect("omen apply --trust-root "+strings.Repeat("0", 64), 2, "no root with the SHA-256", "omen ca")
 	e.expect("omen apply --trust-root 1234", 2, "64 hex digits")
-	e.mustRunOnWeb(e.mustRun("omen join-line nginx 2>/dev/null")) // a script that repeats the first join changes nothing
+	e.mustRunOnWeb(e.mustRun("omen join-line nginx 2>/dev/null")) // repeating the original join must not restore the root
 	if pinned := e.runOnWeb("cat /etc/omen-agent/joined/root.pem").Stdout; strings.Contains(pinned, oldRoots) {
 		t.Fatal("the host trusts the old root again without its fingerprint")
 	}
@@ -100,7 +100,8 @@ func TestRestoreBeforeCAReplacementNeedsFingerprint(t *testing.T) {
 	e.expect("omen plan", 0, "nothing to do")
 }
 
-// An operator who does not trust the old root moves the fleet to new CAs instead.
+// TestRestoredStolenRootCanBeAbandoned checks that an operator who does not trust the restored root
+// can move the fleet to new CAs instead.
 func TestRestoredStolenRootCanBeAbandoned(t *testing.T) {
 	e := newTestEnv(t)
 	snapshot := e.takeSnapshot()
@@ -109,7 +110,8 @@ func TestRestoredStolenRootCanBeAbandoned(t *testing.T) {
 	e.runOnWeb("omen-agent report")
 	e.mustRun("omen init --pki pki_new_int")
 	e.expect("omen status", 10, "from which pki_int issues")
-	// Keylime's clients keep their mount, so their root still has to be named.
+	// Keylime's clients keep their PKI mount, so the operator must still pass its root to
+	// --trust-root.
 	e.mustRun(trustRootCommand.FindString(e.expect("omen apply", 1, "Keylime Clients CA")))
 	e.wantRenewal()
 	if pinned := e.runOnWeb("cat /etc/omen-agent/joined/root.pem").Stdout; pinned != e.mustRun("omen ca --pem") {
@@ -117,8 +119,9 @@ func TestRestoredStolenRootCanBeAbandoned(t *testing.T) {
 	}
 }
 
-// After a restore, the host's report in OpenBao is from the snapshot too. The host itself must then
-// refuse the old root, which is in another join document than the one that it has now.
+// After a restore, the host's report in OpenBao is as old as the snapshot, so omen cannot know
+// which roots the host has retired. The host itself must reject the old root, which belongs to an
+// earlier join document.
 func TestHostRefusesRetiredRoot(t *testing.T) {
 	e := newTestEnv(t)
 	snapshot := e.takeSnapshot()

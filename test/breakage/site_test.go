@@ -34,7 +34,8 @@ nginx   = ["web.example.test", "www.example.test"]
 tenant  = "web.example.test"
 secrets = ["app"]
 `
-	// The hosts of a world have no systemd, and nginx only starts once it has its first certificate.
+	// Hosts in the test network have no systemd, and nginx starts only after its first certificate
+	// is installed.
 	agentFile = `[tpm]
 device = %q
 [[certificate]]
@@ -52,7 +53,8 @@ http {
   }
 }
 `
-	// autoConfirmWrapper makes the operator's shell answer yes, and add the option that virtual machines need.
+	// autoConfirmWrapper defines a shell function that runs omen with --yes, and adds the vendor of
+	// the software TPMs to omen init.
 	autoConfirmWrapper = `omen() {
   case $1 in
   init) command omen "$@" --yes --virtual-roots ` + testnet.VendorFile + ` ;;
@@ -65,7 +67,7 @@ http {
 	hostStateDirs = "etc/omen-agent etc/nginx/omen etc/keylime etc/ssl/omen var/lib/omen-agent run/omen-agent"
 )
 
-// A testEnv is an OpenBao with an operator, and the enrolled host web.
+// A testEnv consists of an OpenBao server, an operator's shell, and the enrolled host web.
 type testEnv struct {
 	t        *testing.T
 	network  *testnet.World
@@ -74,10 +76,10 @@ type testEnv struct {
 	admin    *api.Client
 
 	plans       string // the bao commands that omen init and omen apply planned
-	statusToken string // with the policy omen-status
-	snapshot    []byte // of the healthy site
+	statusToken string // token with only the policy omen-status
+	snapshot    []byte // raft snapshot of the healthy state
 
-	hintsRun map[string]bool // the commands that were run as remedies, by their first two words
+	hintsRun map[string]bool // hinted commands that ran, keyed by their first two words
 }
 
 func newTestEnv(t *testing.T) *testEnv {
@@ -121,7 +123,7 @@ func (e *testEnv) addWeb() {
 	must.OK(t, e.web.WriteFile("/etc/nginx/test.conf", []byte(nginxFile), 0o644))
 }
 
-// forSubtest returns the site for a subtest.
+// forSubtest returns a copy of e that reports failures to t.
 func (e *testEnv) forSubtest(t *testing.T) *testEnv {
 	copied := *e
 	copied.t = t
@@ -186,7 +188,7 @@ func (e *testEnv) waitFor(condition func() error) {
 	must.OK(e.t, wait.Poll(ctx, func(context.Context) error { return condition() }))
 }
 
-// statusResult is the result of omen status.
+// statusResult is the parsed result of omen status.
 type statusResult struct {
 	health.Report
 	code   int
@@ -208,8 +210,9 @@ func (e *testEnv) status() statusResult {
 	return got
 }
 
-// becomesHealthy makes the host log in, and reports whether omen status then has no findings at all.
-// It tries twice, because a login in the same second as a change of the login settings does not count.
+// becomesHealthy makes the host log in, and reports whether omen status then has no findings. It
+// tries twice, because omen status ignores a login in the same second as a change of the login
+// settings.
 func (e *testEnv) becomesHealthy() bool {
 	e.t.Helper()
 	for range 2 {
@@ -268,7 +271,8 @@ func (e *testEnv) restore(snapshot []byte) {
 	})
 }
 
-// saveState records the state of OpenBao, of its files and of the host, for reset.
+// saveState records OpenBao's storage, OpenBao's files and the host's files, so that reset can
+// restore them.
 func (e *testEnv) saveState() {
 	e.t.Helper()
 	e.mustRun("omen ca --pem >roots.pem && tar -C / -cf files.tar etc/openbao usr/lib/openbao/plugins " + strings.TrimPrefix(testnet.BaoCAFile, "/"))
@@ -276,7 +280,7 @@ func (e *testEnv) saveState() {
 	e.snapshot = e.takeSnapshot()
 }
 
-// reset returns the site to the state that save has recorded.
+// reset restores the state that saveState recorded.
 func (e *testEnv) reset() {
 	e.t.Helper()
 	e.restoreFiles()

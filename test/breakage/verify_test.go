@@ -22,28 +22,31 @@ import (
 // A fault is one way to break one object.
 type fault struct {
 	name        string
-	wantMention string // how omen status must name the object if renewals fail
+	wantMention string // text that omen status must print if renewals fail
 
 	// inject breaks the object. It returns false if OpenBao does not allow that.
 	inject func(*testEnv) bool
-	// undo is what an operator does for a remedy that has no command. It may be nil.
+	// undo repairs the fault if the hint describes a manual step instead of a command. It may be
+	// nil.
 	undo func(*testEnv)
 
-	needsRestart bool // the fault only shows after OpenBao has restarted
+	needsRestart bool // the fault takes effect only after OpenBao restarts
 	wantWarning  bool // renewals still work, but omen status must warn
 
-	// whyUnpredictable says why omen status cannot know of the fault until the host has tried to renew.
+	// whyUnpredictable, if set, explains why omen status cannot detect the fault before the host
+	// has tried to renew.
 	whyUnpredictable string
 }
 
-// outcome is what verify has seen.
+// outcome is the result of verify.
 type outcome struct {
-	renewalFailed bool // the renewal failed
-	needsReset    bool // remedies were applied, so the site needs a reset
+	renewalFailed bool
+	needsReset    bool // hinted commands have changed the environment
 }
 
-// verify checks omen status against the truth for a fault that has been injected. It runs status
-// both before and after the renewal, because a failed renewal leaves traces that make it easy.
+// verify compares omen status with the result of a real renewal, after f has been injected. It runs
+// omen status both before and after the renewal, because a failed renewal leaves traces that make
+// the diagnosis easier.
 func (e *testEnv) verify(f fault) outcome {
 	t := e.t
 	before := e.status()
@@ -89,8 +92,9 @@ func (e *testEnv) wantReported(when string, got statusResult, mention string, re
 	}
 }
 
-// renew finds out the truth: the host must renew and fetch its secret, and a client that trusts the
-// roots in a file of the operator must get the new certificate for each name.
+// renew returns an error unless the host renews its certificate and fetches its secret, and nginx
+// serves a valid certificate for each name. rootsFile is the file in the operator's home directory
+// with the roots to trust.
 func (e *testEnv) renew(rootsFile string) error {
 	e.t.Helper()
 	previous := e.runOnWeb("cat /etc/nginx/omen/nginx.pem").Stdout
@@ -117,7 +121,8 @@ func (e *testEnv) renew(rootsFile string) error {
 	return nil
 }
 
-// followHints follows the first remedy that omen status prints, until it exits with 0.
+// followHints repeatedly follows the first hint that omen status prints, until omen status exits
+// with 0.
 func (e *testEnv) followHints(f fault, got statusResult) {
 	e.t.Helper()
 	var history []string
@@ -140,7 +145,7 @@ func (e *testEnv) followHints(f fault, got statusResult) {
 		}
 		history = append(history, fmt.Sprintf("%s\n  %s: %v", first.Message, first.Command, err))
 		e.hintsRun[commandName(first.Command)] = true
-		// Some commands only lead the operator to the cause.
+		// Some commands only show the cause, which the operator must then fix manually.
 		onlyDiagnoses := first.Command == "omen-agent status" || err != nil && first.OnHost
 		if (first.Command == "" || onlyDiagnoses) && f.undo != nil && !undone {
 			f.undo(e)
@@ -150,7 +155,7 @@ func (e *testEnv) followHints(f fault, got statusResult) {
 			}
 		}
 		if strings.Contains(first.Remedy, "ends with its next login") || first.Command == "omen ca replace" {
-			e.runOnWeb("omen-agent renew") // instead of waiting for the host
+			e.runOnWeb("omen-agent renew") // instead of waiting for the host's next renewal
 		}
 		got = e.status()
 	}

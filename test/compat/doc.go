@@ -1,17 +1,22 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package compat holds later versions to what the first release promised: whatever people
-// stored with it opens whole, and programs and scripts written for it go on working.
+// Package compat tests backward compatibility with the first release. State that the release stored
+// must remain fully readable, and programs and scripts written for the release must keep working.
+// Start reading at TestStateFromFirstReleaseStillWorks.
 //
-// stored/ is state that the released programs wrote: an OpenBao with a mount full of
-// records (storage, seal key, root token), hosts with the state of their software TPMs,
-// one with Keylime in two moments, settled and cut off in the middle of an installation,
-// and in expected.json how all of it read then. Certificates and tickets in it last until
-// 2046. Its keys and tokens were made for this and open nothing else.
+// stored/ contains state that the released programs wrote. It has an OpenBao with a mount full of
+// records (storage, seal key and root token), and hosts with the state of their software TPMs. The
+// Keylime host is stored twice: in a steady state, and interrupted during an installation.
+// expected.json records what the release read from this state. The certificates and tickets are
+// valid until 2046. The keys and tokens were generated for these tests and grant access to nothing
+// else.
 //
-// offered/ lists commands, settings, answers, metrics, routes and files, a promise a line.
+// offered/ lists the released commands, settings, JSON fields, metrics, routes and files, one per
+// line.
 //
-// elsewhere/ is another module, with programs as they were written for the release; its
-// package names uses every exported name, and the compiler judges it. The package itself
-// is empty.
+// elsewhere/ is a separate module with programs that were written for the release. Its package
+// names uses every exported name, so it compiles only while the Go API stays compatible.
+//
+// The tests need the tools from make setup. Run them with go test ./test/compat. -tags long adds
+// the check of offered/, which also needs make packages.
 package compat

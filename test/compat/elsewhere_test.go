@@ -15,15 +15,15 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// TestReleasedGoAPICompiles: programs of other modules compile as they did. A line that the compiler
-// names uses what is gone, or is of another type now.
+// TestReleasedGoAPICompiles checks that code written against the first release still compiles. Each
+// compiler error points to a name that was removed or has changed its type.
 func TestReleasedGoAPICompiles(t *testing.T) {
 	if output, err := buildExternalModule(t, "./names"); err != nil {
 		t.Errorf("%v\n%s", err, output)
 	}
 }
 
-// buildExternalModule compiles packages of the other module, with this one as it stands here.
+// buildExternalModule runs go build in the module elsewhere/, against the current source tree.
 func buildExternalModule(t *testing.T, args ...string) (output []byte, err error) {
 	t.Helper()
 	moduleDir := must.Get(filepath.Abs("elsewhere"))(t)
@@ -32,11 +32,12 @@ func buildExternalModule(t *testing.T, args ...string) (output []byte, err error
 	must.OK(t, os.WriteFile(work, []byte(text), 0o600))
 	build := exec.CommandContext(t.Context(), "go", append([]string{"build", "-trimpath", "-buildvcs=false", "-gcflags=-e"}, args...)...)
 	build.Dir = moduleDir
-	build.Env = append(os.Environ(), "GOWORK="+work, "GOFLAGS=", "CGO_ENABLED=0") // as make build has it compiled
+	build.Env = append(os.Environ(), "GOWORK="+work, "GOFLAGS=", "CGO_ENABLED=0") // the same settings as make build
 	return build.CombinedOutput()
 }
 
-// testExternalProgram has a program of another module install, roll back and uninstall.
+// testExternalProgram runs a program of another module that installs a certificate, rolls back, and
+// uninstalls.
 func testExternalProgram(ctx context.Context, t *testing.T, m *testHost) {
 	program := filepath.Join(t.TempDir(), "shop")
 	if output, err := buildExternalModule(t, "-o", program, "./shop"); err != nil {

@@ -13,15 +13,18 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// expectedState is how the stored state read when it was stored.
+// expectedState holds the values that the first release read from the stored state.
 type expectedState struct {
-	Records       map[string]any        // of the auth method, by path
-	Hosts         map[string]storedHost // by name
-	Status        map[string]any        // of the Keylime host
-	OriginalFiles []string              `json:"by-hand"` // what it had before omen-agent: lines of find and sha256sum
+	Records map[string]any        // the auth method's records, keyed by path
+	Hosts   map[string]storedHost // keyed by host name
+	Status  map[string]any        // omen-agent status on the Keylime host
+	// OriginalFiles describes the Keylime host's files before omen-agent, in the format of
+	// listFiles.
+	OriginalFiles []string `json:"by-hand"`
 }
 
-// storedHost logs in as Host in Role, or is refused by Rule.
+// storedHost describes the expected login of a stored host: it logs in as Host with Role, or is
+// rejected by Rule.
 type storedHost struct {
 	Role, Rule, Host string
 	TPMID            string `json:"tpm_id"`
@@ -32,10 +35,12 @@ func (e *expectedState) load(t *testing.T) {
 	must.OK(t, json.Unmarshal(must.Get(os.ReadFile("stored/expected.json"))(t), e))
 }
 
-// unstableKeys are for people, and change as they like; the others depend on when they are said.
+// unstableKeys lists the JSON keys that comparisons skip. Their values are human-readable messages,
+// which may change, or depend on the current time.
 var unstableKeys = []string{"text", "why", "remarks", "cannot_use_tpm_keys", "renew_at", "next_renewal", "alarms", "level", "sinks"}
 
-// findRegression is what of an answer is not there any more, or is another. More is no loss.
+// findRegression describes the first part of the JSON value old that is missing or different in
+// current. It returns "" if there is no such part. New keys in current are allowed.
 func findRegression(old, current any) string {
 	switch old := old.(type) {
 	case map[string]any:

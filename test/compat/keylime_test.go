@@ -17,11 +17,12 @@ import (
 
 const eventLogPath = "/etc/omen-agent/event-log"
 
-// serviceDirs is where the services of the Keylime host have their files.
+// serviceDirs lists the directories from which the services on the Keylime host read their files.
 var serviceDirs = []string{"/etc/keylime", "/etc/omen-web", "/etc/omen-chip"}
 
-// testUpgradeChangesNothing boots the Keylime host with a later omen-agent, which is left to itself while
-// OpenBao is away: whatever is due by the clock fails, and nothing else is.
+// testUpgradeChangesNothing runs the current daemon on the stored Keylime host while OpenBao is
+// unreachable, so any scheduled renewal fails. The change of version must not trigger a renewal,
+// change a file or restart a service.
 func testUpgradeChangesNothing(ctx context.Context, t *testing.T, m *testHost) {
 	m.loadStoredHost(ctx, t, "spire", eventLogPath)
 	m.runAgentJSON(ctx, t, "unseal")
@@ -30,7 +31,7 @@ func testUpgradeChangesNothing(ctx context.Context, t *testing.T, m *testHost) {
 	files, pids := m.listFiles(ctx, t, installed...), m.servicePIDs(ctx, t)
 
 	daemon := must.Get(m.StartDaemon(ctx))(t)
-	must.OK(t, m.AwaitSaid(ctx, 30*time.Second, `msg="certificates valid until `)) // it has looked at everything
+	must.OK(t, m.AwaitSaid(ctx, 30*time.Second, `msg="certificates valid until `)) // logged after the first reconcile pass
 	must.Get(daemon.Terminate(ctx))(t)
 	if err := m.Said("renewing early"); err == nil {
 		t.Errorf("it renews because it is another version:\n%s", must.Get(m.ReadFile(testnet.RunLog))(t))
@@ -43,7 +44,7 @@ func testUpgradeChangesNothing(ctx context.Context, t *testing.T, m *testHost) {
 	}
 }
 
-// testKeylimeHost is a host in peace: everything that people do with it goes on working.
+// testKeylimeHost checks that the operator's commands still work on the stored Keylime host.
 func testKeylimeHost(ctx context.Context, t *testing.T, m *testHost, want expectedState) {
 	m.loadStoredHost(ctx, t, "spire", eventLogPath)
 	if diff := findRegression(want.Status, any(m.runAgentJSON(ctx, t, "status"))); diff != "" {
@@ -63,7 +64,8 @@ func testKeylimeHost(ctx context.Context, t *testing.T, m *testHost, want expect
 	m.uninstall(ctx, t, want)
 }
 
-// testInterruptedInstallation is the same host after the power went in the middle of an installation.
+// testInterruptedInstallation checks that the Keylime host recovers from a power failure during an
+// installation by the released omen-agent.
 func testInterruptedInstallation(ctx context.Context, t *testing.T, m *testHost, want expectedState) {
 	m.loadStoredHost(ctx, t, "spire-cut", eventLogPath+"-planned")
 	must.Get(m.Must(ctx, "cp", eventLogPath+"-planned", eventLogPath))(t)
@@ -82,7 +84,7 @@ func testInterruptedInstallation(ctx context.Context, t *testing.T, m *testHost,
 	m.uninstall(ctx, t, want)
 }
 
-// uninstall uninstalls, after which the host is as people had set it up by hand.
+// uninstall runs omen-agent uninstall, and checks that it restores the host's original files.
 func (m *testHost) uninstall(ctx context.Context, t *testing.T, want expectedState) {
 	t.Helper()
 	m.runAgentJSON(ctx, t, "uninstall")

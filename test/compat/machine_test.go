@@ -17,17 +17,17 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// A testHost takes one stored host after the other: its disk and its TPM.
+// A testHost runs the stored hosts one at a time, by loading the files and TPM state of each.
 type testHost struct {
 	*testnet.Host
-	baoCA []byte // the CA of this world's OpenBao
+	baoCA []byte // CA of the test network's OpenBao listener
 }
 
 func newTestHost(ctx context.Context, t *testing.T, network *testnet.World) *testHost {
 	t.Helper()
 	m := &testHost{Host: must.Get(network.AddHost(ctx, "machine", "10.10.2.80"))(t)}
 	m.baoCA = must.Get(m.ReadFile(testnet.BaoCAFile))(t)
-	for _, command := range []string{ // as the stored files have the owners
+	for _, command := range []string{ // match the UIDs and GIDs of the stored files
 		"usermod -u 64001 keylime", "groupmod -g 64001 keylime", "groupadd -g 64002 web", "useradd -u 64002 -g web web",
 	} {
 		argv := strings.Fields(command)
@@ -40,14 +40,14 @@ func newTestHost(ctx context.Context, t *testing.T, network *testnet.World) *tes
 	return m
 }
 
-// storedPaths is where a stored host may have files.
+// storedPaths lists the paths at which a stored host may have files.
 var storedPaths = []string{
 	"/etc/omen-agent", "/etc/keylime", "/etc/omen-id", "/etc/omen-web", "/etc/omen-web-ca.pem", "/etc/omen-web-ca.json", "/etc/omen-chip",
 	"/var/lib/omen-agent", "/var/lib/omen-metrics",
 }
 
-// loadStoredHost cuts the power, changes disk and TPM, and boots; the TPM measures what the
-// event log says, if one is named.
+// loadStoredHost simulates a power failure, replaces the files and TPM state with those of a stored
+// host, and starts the TPM. If eventLogFile is not empty, it replays that event log into the TPM.
 func (m *testHost) loadStoredHost(ctx context.Context, t *testing.T, name, eventLogFile string) {
 	t.Helper()
 	m.powerOff(ctx, t)
@@ -56,10 +56,11 @@ func (m *testHost) loadStoredHost(ctx context.Context, t *testing.T, name, event
 	m.startTPM(ctx, t, name, eventLogFile)
 }
 
-// powerOff ends everything that runs, and leaves nothing of the host before.
+// powerOff kills all processes, and deletes the files of the previous stored host.
 func (m *testHost) powerOff(ctx context.Context, t *testing.T) {
 	t.Helper()
-	// Kill all but process 1, until none is left. Only the shell's kill works: procps 4.0.4 rejects -1.
+	// Kill all processes except PID 1 until none are left. Use the shell's builtin, because kill
+	// from procps 4.0.4 rejects -1.
 	must.OK(t, wait.Poll(ctx, func(ctx context.Context) error {
 		_, err := m.Must(ctx, "sh", "-c", "! kill -KILL -1")
 		return err
@@ -67,7 +68,7 @@ func (m *testHost) powerOff(ctx context.Context, t *testing.T) {
 	must.Get(m.Must(ctx, "sh", "-c", "rm -rf /run/* "+strings.Join(storedPaths, " ")))(t)
 }
 
-// startTPM switches on the TPM that is stored with a host.
+// startTPM starts a software TPM with the state that was stored with the host.
 func (m *testHost) startTPM(ctx context.Context, t *testing.T, name, eventLogFile string) {
 	t.Helper()
 	must.OK(t, m.TPM.Stop())
@@ -81,14 +82,15 @@ func (m *testHost) startTPM(ctx context.Context, t *testing.T, name, eventLogFil
 	}
 }
 
-// unpack unpacks an archive of stored/ into a folder that the host sees.
+// unpack extracts an archive from stored/ into dir on the host.
 func unpack(ctx context.Context, t *testing.T, h *testnet.Host, name, dir string) {
 	t.Helper()
 	archive := must.Get(filepath.Abs("stored/" + name + ".tar.xz"))(t)
 	must.Get(h.Must(ctx, "tar", "-xJpf", archive, "--numeric-owner", "-C", dir))(t)
 }
 
-// runAgentJSON runs omen-agent as a script does, and returns its answer.
+// runAgentJSON runs omen-agent with --output json, and returns the decoded object. It returns nil
+// if the output is empty or is not an object.
 func (m *testHost) runAgentJSON(ctx context.Context, t *testing.T, args ...string) map[string]any {
 	t.Helper()
 	result := must.Get(m.MustRunAgent(ctx, append([]string{"--output", "json"}, args...)...))(t)
@@ -100,7 +102,7 @@ func (m *testHost) runAgentJSON(ctx context.Context, t *testing.T, args ...strin
 	return object
 }
 
-// wantRejected wants the server to refuse a command by a rule.
+// wantRejected runs omen-agent, and checks that the server rejects it with the given rule.
 func (m *testHost) wantRejected(ctx context.Context, t *testing.T, rule string, args ...string) {
 	t.Helper()
 	result := must.Get(m.RunAgent(ctx, args...))(t)
@@ -109,7 +111,8 @@ func (m *testHost) wantRejected(ctx context.Context, t *testing.T, rule string, 
 	}
 }
 
-// listFiles lists all below some paths as expected.json has it.
+// listFiles returns the metadata and checksums of all files below paths, in the format of
+// expected.json.
 func (m *testHost) listFiles(ctx context.Context, t *testing.T, paths ...string) []string {
 	t.Helper()
 	const script = `for p; do [ -e "$p" ] || [ -L "$p" ] || continue

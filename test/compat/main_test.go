@@ -14,7 +14,8 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// TestMain makes the test binary a service when it is started under the name of one.
+// TestMain runs a fake service instead of the tests if the binary is started under a name in
+// fakeServices.
 func TestMain(m *testing.M) {
 	if service, ok := fakeServices[filepath.Base(os.Args[0])]; ok {
 		fmt.Fprintln(os.Stderr, service.serve())
@@ -23,7 +24,8 @@ func TestMain(m *testing.M) {
 	testnet.Main(m.Run)
 }
 
-// TestStateFromFirstReleaseStillWorks opens what the release stored, and runs what was written for it.
+// TestStateFromFirstReleaseStillWorks runs the current programs on the state that the first release
+// stored. It also runs a program that was written for that release.
 func TestStateFromFirstReleaseStillWorks(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()

@@ -4,7 +4,8 @@ package compat_test
 
 import "testing"
 
-// TestV03GoAPICompiles is TestReleasedGoAPICompiles for the packages and names that were added after the first release.
+// TestV03GoAPICompiles is like TestReleasedGoAPICompiles, for the packages and names that were
+// added after the first release.
 func TestV03GoAPICompiles(t *testing.T) {
 	if output, err := buildExternalModule(t, "./names-v0.3"); err != nil {
 		t.Errorf("%v\n%s", err, output)

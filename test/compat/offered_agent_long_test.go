@@ -19,7 +19,8 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// checkCommands asks for the help of each command line; those behind a = are run.
+// checkCommands checks that each released command line is accepted with --help, and that the help
+// lists its flags. Command lines that start with "= " run without --help.
 func (m *testHost) checkCommands(ctx context.Context, t *testing.T) {
 	for _, line := range releasedFeatures(t, "commands") {
 		command, run := strings.CutPrefix(line, "= ")
@@ -39,7 +40,8 @@ func (m *testHost) checkCommands(ctx context.Context, t *testing.T) {
 	}
 }
 
-// checkExitCodes provokes each. Files that agent.toml is copied to have one thing changed.
+// checkExitCodes provokes each released exit code. Some cases use a copy of agent.toml in which one
+// setting is changed.
 func (m *testHost) checkExitCodes(ctx context.Context, t *testing.T) {
 	toml := string(must.Get(m.ReadFile(testnet.AgentConfig))(t))
 	for name, change := range map[string][2]string{
@@ -62,8 +64,8 @@ func (m *testHost) checkExitCodes(ctx context.Context, t *testing.T) {
 	}
 }
 
-// checkSettings has config check take each line of agent.toml.txt (profile, table, keys with
-// values) in a small file.
+// checkSettings checks that omen-agent config check accepts each line of offered/agent.toml.txt in
+// a minimal configuration. A line names a profile, a table, and keys with their values.
 func (m *testHost) checkSettings(ctx context.Context, t *testing.T) {
 	must.OK(t, m.WriteFile("/etc/omen-agent/secret", []byte("x\n"), 0o600))
 	must.OK(t, m.WriteFile("/etc/omen-agent/between.pem", must.Get(m.ReadFile("/etc/omen-agent/root.pem"))(t), 0o644))
@@ -78,7 +80,7 @@ func (m *testHost) checkSettings(ctx context.Context, t *testing.T) {
 	}
 }
 
-// minimalConfig is an agent.toml around keys of one table.
+// minimalConfig returns a minimal agent.toml for profile, with the given keys added to table.
 func minimalConfig(profile, table string, keys []string) string {
 	tables := []struct{ name, keys string }{
 		{"[openbao]", "addresses = [\"" + testnet.BaoAddress + "\"]\nca_file = \"" + testnet.BaoCAFile + "\"\nrole = \"keylime\""},
@@ -109,7 +111,8 @@ func minimalConfig(profile, table string, keys []string) string {
 	return text.String()
 }
 
-// collectMetrics are those that omen-agent run writes, after a renewal that a lost file makes due.
+// collectMetrics returns the metrics that the daemon writes after a renewal. It deletes a
+// certificate file to trigger that renewal.
 func (m *testHost) collectMetrics(ctx context.Context, t *testing.T) featureSet {
 	const textfile = "/var/lib/omen-metrics/omen.prom"
 	features := featureSet{}
@@ -122,7 +125,7 @@ func (m *testHost) collectMetrics(ctx context.Context, t *testing.T) featureSet 
 		}
 		return err
 	}))
-	hostSpecificLabels := regexp.MustCompile(`(certificate|version|goversion|command)="[^"]*"`) // values of this host
+	hostSpecificLabels := regexp.MustCompile(`(certificate|version|goversion|command)="[^"]*"`) // their values are dropped
 	for line := range strings.Lines(string(must.Get(m.ReadFile(textfile))(t))) {
 		series, _, _ := strings.Cut(line, " ")
 		if series == "#" {
@@ -134,7 +137,7 @@ func (m *testHost) collectMetrics(ctx context.Context, t *testing.T) featureSet 
 	return features
 }
 
-// collectAllOutputs adds what commands print for scripts.
+// collectAllOutputs adds the JSON keys of each command's output to features.
 func (m *testHost) collectAllOutputs(ctx context.Context, t *testing.T, bao *testnet.OpenBao, features featureSet) {
 	for _, command := range []string{
 		"announce --list", "status", "verify", "identity", "doctor --list", "doctor", "version", "renew", "rollback",
@@ -151,7 +154,8 @@ func (m *testHost) collectAllOutputs(ctx context.Context, t *testing.T, bao *tes
 	m.collectOutput(ctx, t, features, "forget")
 }
 
-// collectOutput adds what one command prints, and how it logs.
+// collectOutput runs one command, adds the JSON keys of its output and its log lines to features,
+// and returns the decoded output.
 func (m *testHost) collectOutput(ctx context.Context, t *testing.T, features featureSet, command string) (value any) {
 	t.Helper()
 	result := must.Get(m.RunAgent(ctx, append([]string{"--output", "json", "--log-format", "json"}, strings.Fields(command)...)...))(t)
@@ -162,16 +166,16 @@ func (m *testHost) collectOutput(ctx context.Context, t *testing.T, features fea
 	for line := range strings.Lines(result.Stderr) {
 		var logged any
 		if json.Unmarshal([]byte(line), &logged) == nil {
-			features.addKeys("run: ", "", logged) // all commands log in one form
+			features.addKeys("run: ", "", logged) // all commands share one log format
 		}
 	}
 	return value
 }
 
-// dynamicKeyPaths are objects whose keys are no names of ours.
+// dynamicKeyPaths matches the paths of JSON objects whose keys are data instead of field names.
 var dynamicKeyPaths = regexp.MustCompile(`(^|\.)(pcrs|values|generations|auto|tpm_commands|spent_ns)$`)
 
-// addKeys adds the keys of a value, with the kinds of what is behind them.
+// addKeys adds the path and JSON type of each leaf of value to f.
 func (f featureSet) addKeys(command, path string, value any) {
 	switch value := value.(type) {
 	case map[string]any:

@@ -16,8 +16,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// collectSearchTerms are words that people search journals for, and names of alerts: those that
-// pages and packages tell them.
+// collectSearchTerms returns the journal fields, message IDs and alert names that appear in docs/
+// and dist/. Operators search logs and alerts for these terms.
 func collectSearchTerms(t *testing.T) featureSet {
 	features := featureSet{}
 	termPattern := regexp.MustCompile(`\bOMEN_[A-Z]+\b|\b[0-9a-f]{32}\b|\balert: \w+`)
@@ -39,8 +39,8 @@ func collectSearchTerms(t *testing.T) featureSet {
 	return features
 }
 
-// collectPackagedFiles are the files that make packages writes, and what the package of the agent
-// puts on a host.
+// collectPackagedFiles returns the files that make packages writes, and the files that the
+// omen-agent package installs.
 func collectPackagedFiles(t *testing.T) featureSet {
 	features := featureSet{}
 	version := regexp.MustCompile(`\d+\.\d+\.\d+([-~]?dev\.\d+\.\d+\.[a-z0-9]+(\.\d+\.(dirty|nogit))?)?`)

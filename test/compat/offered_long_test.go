@@ -16,8 +16,8 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// TestReleasedFeaturesStillExist looks for all that the release offered to people and scripts, which
-// offered/ lists, a promise a line. One that is given up on purpose is taken out there.
+// TestReleasedFeaturesStillExist checks that every feature listed in offered/ still exists. To drop
+// a feature on purpose, delete its line there.
 func TestReleasedFeaturesStillExist(t *testing.T) {
 	t.Run("defaults", func(t *testing.T) { wantReleasedFeatures(t, "defaults", collectDefaults(t)) })
 	t.Run("words", func(t *testing.T) { wantReleasedFeatures(t, "words", collectSearchTerms(t)) })
@@ -35,9 +35,9 @@ func TestReleasedFeaturesStillExist(t *testing.T) {
 	t.Run("routes", func(t *testing.T) { wantReleasedFeatures(t, "routes", collectRoutes(ctx, t, network.Bao)) })
 
 	outputs := featureSet{}
-	m.loadStoredHost(ctx, t, "spire-cut", eventLogPath) // where more is wrong, status says more
+	m.loadStoredHost(ctx, t, "spire-cut", eventLogPath) // status prints more fields for a damaged host
 	m.collectOutput(ctx, t, outputs, "status")
-	m.loadStoredHost(ctx, t, "ticketed", "") // whom the server wants to see again soon
+	m.loadStoredHost(ctx, t, "ticketed", "") // the server asks this host to log in again soon
 	m.collectOutput(ctx, t, outputs, "renew")
 	m.loadStoredHost(ctx, t, "spire", eventLogPath)
 	m.collectOutput(ctx, t, outputs, "unseal")
@@ -52,7 +52,7 @@ func TestReleasedFeaturesStillExist(t *testing.T) {
 	})
 }
 
-// A featureSet is what there is, as offered/ writes it.
+// A featureSet is a set of features, each in the format of a line in offered/.
 type featureSet map[string]bool
 
 func releasedFeatures(t *testing.T, name string) []string {
@@ -64,7 +64,7 @@ func releasedFeatures(t *testing.T, name string) []string {
 	return lines
 }
 
-// wantReleasedFeatures wants every promise of a list among what was found.
+// wantReleasedFeatures checks that f contains every feature in offered/NAME.txt.
 func wantReleasedFeatures(t *testing.T, name string, f featureSet) {
 	t.Helper()
 	for _, feature := range releasedFeatures(t, name) {
@@ -74,7 +74,7 @@ func wantReleasedFeatures(t *testing.T, name string, f featureSet) {
 	}
 }
 
-// similarTo is what is said now of the same thing: the same words but for the last.
+// similarTo returns the features in f that differ from feature only in their last word.
 func (f featureSet) similarTo(feature string) (similar []string) {
 	prefix := feature[:strings.LastIndexByte(feature, ' ')+1]
 	for line := range f {
@@ -85,7 +85,8 @@ func (f featureSet) similarTo(feature string) (similar []string) {
 	return similar
 }
 
-// collectDefaults are those of docs/configuration.md, which other tests hold against the program.
+// collectDefaults returns the default values in docs/configuration.md. Other tests check that
+// document against the program.
 func collectDefaults(t *testing.T) featureSet {
 	features, table := featureSet{}, ""
 	row := regexp.MustCompile("^\\| `(\\w+)` \\| `([^`]+)` \\|")

@@ -15,7 +15,7 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// A openAPISpec is what OpenBao says of its routes (OpenAPI 3).
+// An openAPISpec is the part of OpenBao's OpenAPI 3 document that describes routes.
 type openAPISpec struct {
 	Paths map[string]struct {
 		Get, Post, Delete *operation
@@ -41,7 +41,7 @@ type schema struct {
 	Required   []string
 }
 
-// typeAndDefault is the type of a field, with its default.
+// typeAndDefault returns the type of a field, followed by its default value if it has one.
 func (s schema) typeAndDefault() string {
 	kind := s.Type
 	if kind == "" {
@@ -53,8 +53,8 @@ func (s schema) typeAndDefault() string {
 	return kind
 }
 
-// collectRoutes are those of the running plugin, with what they take and answer. What has to be
-// given now, and had not to be, is an error.
+// collectRoutes returns the routes of the running plugin, with their request and response fields.
+// It fails the test if a released route has gained a required field.
 func collectRoutes(ctx context.Context, t *testing.T, bao *testnet.OpenBao) featureSet {
 	raw := must.Get(must.Get(bao.Admin(ctx))(t).Logical().ReadRawWithContext(ctx, "sys/internal/specs/openapi"))(t)
 	defer raw.Body.Close()
@@ -77,13 +77,13 @@ func collectRoutes(ctx context.Context, t *testing.T, bao *testnet.OpenBao) feat
 			}
 		}
 	}
-	for _, feature := range released { // what had to be given may be left out now
+	for _, feature := range released { // a required field may become optional
 		features[feature] = features[feature] || strings.Contains(feature, " needs ")
 	}
 	return features
 }
 
-// addRoute adds a route to what was found, and gives what it needs.
+// addRoute adds a route and its fields to features. It returns one feature for each required field.
 func (s openAPISpec) addRoute(features featureSet, route string, op *operation, shared []parameter) (required []string) {
 	features[route] = true
 	for _, p := range slices.Concat(shared, op.Parameters) {

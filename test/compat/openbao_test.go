@@ -21,14 +21,16 @@ func builtVersion(t *testing.T) string {
 	return must.Get(tools.Version(t.Context()))(t)
 }
 
-// upgradeMount does what docs/auth-method.md says.
+// upgradeMount switches the auth mount to the plugin version under test, as docs/auth-method.md
+// describes.
 func upgradeMount(ctx context.Context, t *testing.T, bao *testnet.OpenBao) {
 	t.Helper()
 	must.Get(bao.Write(ctx, "sys/auth/tpm/tune", map[string]any{"plugin_version": builtVersion(t)}))(t)
 	must.Get(bao.Write(ctx, "sys/plugins/reload/backend", map[string]any{"plugin": "tpm"}))(t)
 }
 
-// testRecords wants every record of the mount to read as it did.
+// testRecords checks that every record of the auth mount still has the values that the release
+// read.
 func testRecords(ctx context.Context, t *testing.T, bao *testnet.OpenBao, features map[string]any) {
 	client := must.Get(bao.Admin(ctx))(t)
 	if running := readJSON(ctx, t, client, "sys/auth/tpm")["running_plugin_version"]; running != builtVersion(t) {
@@ -48,7 +50,8 @@ func testRecords(ctx context.Context, t *testing.T, bao *testnet.OpenBao, featur
 	}
 }
 
-// readJSON is an answer as JSON has it; one that there is not is empty.
+// readJSON reads a path from OpenBao, and converts the data to the types that encoding/json
+// produces. It returns nil if the path does not exist.
 func readJSON(ctx context.Context, t *testing.T, client *api.Client, path string) (data map[string]any) {
 	t.Helper()
 	secret := must.Get(client.Logical().ReadWithContext(ctx, path))(t)
@@ -59,8 +62,8 @@ func readJSON(ctx context.Context, t *testing.T, client *api.Client, path string
 	return data
 }
 
-// testLogin has a stored host log in with its TPM, where it is refused after an operator has
-// let it in again.
+// testLogin logs a stored host in with its TPM. If the host is expected to be rejected, testLogin
+// checks the rejection, readmits the host, and logs in again.
 func testLogin(ctx context.Context, t *testing.T, m *testHost, bao *testnet.OpenBao, name string, host storedHost) {
 	m.loadStoredHost(ctx, t, name, "")
 	login := []string{"login", "--role", host.Role}
@@ -79,7 +82,8 @@ func testLogin(ctx context.Context, t *testing.T, m *testHost, bao *testnet.Open
 	}
 }
 
-// readmitHost is what an operator does for a host that is kept out; false where it is to stay so.
+// readmitHost does what an operator would do to readmit a rejected host. It returns false if the
+// host should stay rejected.
 func readmitHost(ctx context.Context, t *testing.T, bao *testnet.OpenBao, name, tpmID string) bool {
 	t.Helper()
 	path, data := "auth/tpm/host/"+name, map[string]any{}

@@ -18,14 +18,14 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// A fakeService stands in for one of the Keylime host: it reads its configuration and its
-// certificates once, and answers what omen-agent asks.
+// A fakeService imitates a service on the Keylime host. It loads its configuration and certificates
+// once at startup, and responds to the probes of omen-agent.
 type fakeService struct {
 	user, address string
-	component     string // section and main file; "" for the web server
+	component     string // Keylime component, or "" for the web server
 }
 
-// fakeServices are those of the host, by the names of their programs.
+// fakeServices holds the services of the Keylime host, keyed by program name.
 var fakeServices = map[string]fakeService{
 	"keylime_verifier":  {"keylime", "10.10.2.62:8881", "verifier"},
 	"keylime_registrar": {"keylime", "10.10.2.62:8891", "registrar"},
@@ -57,7 +57,8 @@ func (s fakeService) serve() error {
 	return server.ListenAndServeTLS("", "")
 }
 
-// serveKeylimeAPI is Keylime's: its versions for everybody, the rest for clients it knows.
+// serveKeylimeAPI imitates Keylime's API: /version is public, and all other paths require a trusted
+// client certificate.
 func serveKeylimeAPI(network http.ResponseWriter, r *http.Request) {
 	switch {
 	case r.URL.Path == "/version":
@@ -69,7 +70,8 @@ func serveKeylimeAPI(network http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// readSettings reads the main file and the drop-ins; the last line that sets a key wins.
+// readSettings reads the component's main file and its drop-ins. The last line that sets a key
+// wins.
 func (s fakeService) readSettings() (map[string]string, error) {
 	mainFile := "/etc/keylime/" + s.component + ".conf"
 	dropIns, err := filepath.Glob(mainFile + ".d/*")
@@ -94,7 +96,7 @@ func (s fakeService) readSettings() (map[string]string, error) {
 	return settings, nil
 }
 
-// startServices does what the system does at boot, and waits until they listen.
+// startServices starts the fake services as the init system would, and waits until they listen.
 func (m *testHost) startServices(ctx context.Context, t *testing.T) {
 	t.Helper()
 	for name, s := range fakeServices {
@@ -103,7 +105,7 @@ func (m *testHost) startServices(ctx context.Context, t *testing.T) {
 	}
 }
 
-// servicePIDs are the numbers of the processes that serve.
+// servicePIDs returns the process IDs of the running fake services.
 func (m *testHost) servicePIDs(ctx context.Context, t *testing.T) string {
 	t.Helper()
 	return must.Get(m.Must(ctx, "pgrep", "-f", "^/usr/local/bin/"))(t).Stdout

@@ -18,7 +18,8 @@ import (
 
 const configurationDoc = "docs/configuration.md"
 
-// configTables are the tables of agent.toml by their heading, each with its keys.
+// configTables returns the keys of each table of agent.toml, keyed by the table's heading in the
+// documentation.
 func configTables(t *testing.T) map[string][]string {
 	t.Helper()
 	found := map[string][]string{}
@@ -50,8 +51,8 @@ func collectKeys(t *testing.T, found map[string][]string, heading string, table 
 	}
 }
 
-// TestConfigurationKeysAreDocumented: every key of the configuration has a row in the section
-// of its table, and every row is a key.
+// TestConfigurationKeysAreDocumented checks that every key of agent.toml has a row in its table's
+// section, and that every row describes an existing key.
 func TestConfigurationKeysAreDocumented(t *testing.T) {
 	text := readFile(t, configurationDoc)
 	all := configTables(t)
@@ -73,8 +74,6 @@ func TestConfigurationKeysAreDocumented(t *testing.T) {
 	}
 }
 
-// TestConfigurationDefaultsAreDocumented: the defaults that the code fills in are in the
-// page.
 func TestConfigurationDefaultsAreDocumented(t *testing.T) {
 	c := loadConfig(t, configExamples(t)[0])
 	text := readFile(t, configurationDoc)
@@ -98,8 +97,8 @@ func TestConfigurationDefaultsAreDocumented(t *testing.T) {
 
 var tomlBlock = regexp.MustCompile("(?ms)^```toml\n(.*?)^```")
 
-// configExamples are the TOML blocks of the page's last section; one that is only a part is
-// completed with the head of the first.
+// configExamples returns the TOML blocks of the section "Example". It completes a partial example
+// with the tables that precede the certificates in the first example.
 func configExamples(t *testing.T) []string {
 	t.Helper()
 	var found []string
@@ -119,7 +118,7 @@ func configExamples(t *testing.T) []string {
 
 var pemFile = regexp.MustCompile(`"/etc/omen-agent/[a-z-]+\.pem"`)
 
-// loadConfig reads an example as the agent does, with files that are there.
+// loadConfig loads an example with config.Load, after pointing its PEM paths to a file that exists.
 func loadConfig(t *testing.T, example string) *config.Config {
 	t.Helper()
 	dir := t.TempDir()
@@ -137,7 +136,6 @@ func loadConfig(t *testing.T, example string) *config.Config {
 	return c
 }
 
-// TestConfigurationExamplesLoad: the agent accepts every example.
 func TestConfigurationExamplesLoad(t *testing.T) {
 	for _, example := range configExamples(t) {
 		if c := loadConfig(t, example); len(c.Certificates) == 0 {
@@ -146,7 +144,6 @@ func TestConfigurationExamplesLoad(t *testing.T) {
 	}
 }
 
-// TestProfileTableMatchesCode: the table of profiles is the code's.
 func TestProfileTableMatchesCode(t *testing.T) {
 	body := findSection(t, readFile(t, configurationDoc), "## Profiles")
 	for _, profile := range keylime.Profiles() {

@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package doclint holds the documentation against the code, as a test: the keys
-// of the configuration, the rules, the names of tests, the exit codes, the
-// reasons for dependencies and the links between pages.
+// Package doclint checks that the documentation matches the code. It covers configuration keys and
+// examples, rejection rules, test names, exit codes, the comments on dependencies in go.mod, and
+// links between documents.
 //
-// It has no code of its own and nothing imports it. It never changes a page and
-// makes no network call: an address outside this repository is not looked at.
+// The tests need only the Go toolchain. They never modify a document, and they use no network, so
+// links to other sites are not checked. Run them with go test ./test/doclint. The Markdown helpers
+// are in markdown_test.go.
 package doclint

@@ -14,10 +14,10 @@ import (
 	"unicode"
 )
 
-// repoRoot is the repository, seen from this package.
+// repoRoot is the root of the repository, relative to this package.
 const repoRoot = "../.."
 
-// readFile reads a file of the repository.
+// readFile returns the contents of a file, given its path relative to the repository root.
 func readFile(t *testing.T, name string) string {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(repoRoot, name))
@@ -27,8 +27,7 @@ func readFile(t *testing.T, name string) string {
 	return string(text)
 }
 
-// findSection is the part of a page below a heading, up to the next one of its
-// level or a higher one.
+// findSection returns the text between heading and the next heading of the same or a higher level.
 func findSection(t *testing.T, text, heading string) string {
 	t.Helper()
 	level := strings.IndexFunc(heading, func(r rune) bool { return r != '#' })
@@ -45,8 +44,7 @@ func findSection(t *testing.T, text, heading string) string {
 
 var codeBlock = regexp.MustCompile("(?ms)^ *```.*?^ *```[ \t]*$")
 
-// blankCodeBlocks replaces code blocks by spaces, so that positions stay what they
-// are.
+// blankCodeBlocks replaces the characters of code blocks with spaces, which preserves all offsets.
 func blankCodeBlocks(text string) string {
 	return codeBlock.ReplaceAllStringFunc(text, func(block string) string {
 		b := []byte(block)
@@ -59,8 +57,8 @@ func blankCodeBlocks(text string) string {
 	})
 }
 
-// tableRows are the rows of all tables in text, each as its cells. Head and rule
-// lines are among them.
+// tableRows returns the cells of each row of each table in text, including header and separator
+// rows.
 func tableRows(text string) [][]string {
 	var found [][]string
 	for line := range strings.Lines(blankCodeBlocks(text)) {
@@ -80,7 +78,7 @@ func tableRows(text string) [][]string {
 
 var codeSpan = regexp.MustCompile("`([^`]+)`")
 
-// codeSpans are the words of a cell that stand in code marks.
+// codeSpans returns the contents of the inline code spans in cell.
 func codeSpans(cell string) []string {
 	var found []string
 	for _, match := range codeSpan.FindAllStringSubmatch(cell, -1) {
@@ -89,7 +87,8 @@ func codeSpans(cell string) []string {
 	return found
 }
 
-// findRow is the row whose first cell has word in code marks, nil without one.
+// findRow returns the first table row that has key as a code span in its first cell, or nil if
+// there is no such row.
 func findRow(text, key string) []string {
 	for _, row := range tableRows(text) {
 		if slices.Contains(codeSpans(row[0]), key) {
@@ -99,7 +98,8 @@ func findRow(text, key string) []string {
 	return nil
 }
 
-// markdownFiles are all Markdown files of the repository.
+// markdownFiles returns the paths of all Markdown files in the repository, except those in hidden
+// and testdata directories.
 func markdownFiles(t *testing.T) []string {
 	t.Helper()
 	var found []string
@@ -124,8 +124,7 @@ func markdownFiles(t *testing.T) []string {
 
 var markdownLink = regexp.MustCompile(`\]\(([^)\s]+)\)`)
 
-// TestInternalLinksResolve: every link within the repository leads to a file, and to a heading
-// that is in it.
+// TestInternalLinksResolve checks that every relative link points to an existing file and heading.
 func TestInternalLinksResolve(t *testing.T) {
 	for _, path := range markdownFiles(t) {
 		text, err := os.ReadFile(path)
@@ -167,7 +166,7 @@ func checkLink(t *testing.T, from, to string) {
 
 var headingLine = regexp.MustCompile(`(?m)^#+ (.*)$`)
 
-// anchors are the names under which a page's headings can be linked to.
+// anchors returns the link anchor of each heading in text.
 func anchors(text string) []string {
 	var all []string
 	for _, match := range headingLine.FindAllStringSubmatch(blankCodeBlocks(text), -1) {

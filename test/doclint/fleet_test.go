@@ -11,7 +11,6 @@ import (
 	"funlab.casa/omen/internal/operator/fleet"
 )
 
-// TestFleetExamplesParse: each fleet file that a page shows is one.
 func TestFleetExamplesParse(t *testing.T) {
 	for name, want := range map[string]int{"docs/get-started.md": 1, "docs/keylime.md": 1} {
 		found := 0
@@ -32,7 +31,6 @@ func TestFleetExamplesParse(t *testing.T) {
 
 var omenCommand = regexp.MustCompile(`(?m)(?:^|` + "`" + `)omen ((?:baseline |ca )?[a-z][a-z-]*)((?: --[a-z-]+)*)`)
 
-// TestDocumentedCommandsAndFlagsExist: omen has each command that a page types, with its flags.
 func TestDocumentedCommandsAndFlagsExist(t *testing.T) {
 	binary := t.TempDir() + "/omen"
 	if out, err := exec.Command("go", "build", "-o", binary, "../../cmd/omen").CombinedOutput(); err != nil {

@@ -13,7 +13,8 @@ import (
 	"testing"
 )
 
-// parseGoFiles parses the wanted files below these folders. The key is the path from the root.
+// parseGoFiles parses the Go files below dirs for which include returns true. The result is keyed
+// by the path relative to the repository root.
 func parseGoFiles(t *testing.T, include func(path string) bool, dirs ...string) map[string]*ast.File {
 	t.Helper()
 	files := map[string]*ast.File{}
@@ -35,16 +36,16 @@ func isProduct(path string) bool {
 	return !strings.HasSuffix(path, "_test.go") && !strings.HasPrefix(path, "internal/testutil/")
 }
 
-// stringLiteral returns the text of a string literal, and "" for any other node.
+// stringLiteral returns the value of a string literal, or "" for any other node.
 func stringLiteral(n ast.Node) string {
 	if lit, ok := n.(*ast.BasicLit); ok && lit.Kind == token.STRING {
-		text, _ := strconv.Unquote(lit.Value) // the parser has accepted it
+		text, _ := strconv.Unquote(lit.Value) // the parser has already validated the literal
 		return text
 	}
 	return ""
 }
 
-// stringLiterals returns all texts below a node.
+// stringLiterals returns the values of all non-empty string literals below node.
 func stringLiterals(node ast.Node) (texts []string) {
 	for n := range ast.Preorder(node) {
 		if text := stringLiteral(n); text != "" {
@@ -54,8 +55,8 @@ func stringLiterals(node ast.Node) (texts []string) {
 	return texts
 }
 
-// TestMessagesDoNotReferToMarkdownDocs: what a program says is enough, or names a manual page: these pages
-// are not on the hosts.
+// The Markdown documents are not installed on hosts, so a message must be self-contained or name a
+// manual page.
 func TestMessagesDoNotReferToMarkdownDocs(t *testing.T) {
 	checked := 0
 	for path, file := range parseGoFiles(t, isProduct, "cmd", "internal", "install", "issuer", "attest") {

@@ -4,8 +4,8 @@ package doclint
 
 import "testing"
 
-// TestIntegrationExamplesLoad: the agent accepts every table for other programs, beside those
-// of a host.
+// TestIntegrationExamplesLoad checks that the examples for secrets, token sinks and SPIFFE load
+// when they are appended to a complete agent.toml.
 func TestIntegrationExamplesLoad(t *testing.T) {
 	text, all := readFile(t, configurationDoc), configExamples(t)[0]
 	for _, heading := range []string{"## Secrets", "## A token for bao agent", "## SPIFFE"} {

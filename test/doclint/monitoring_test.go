@@ -20,7 +20,6 @@ const (
 	dashboardFile = "dist/grafana/omen.json"
 )
 
-// TestJournalEventsAreDocumented: every event is named.
 func TestJournalEventsAreDocumented(t *testing.T) {
 	body := findSection(t, readFile(t, operateDoc), "### Journal")
 	for _, event := range agent.Events() {
@@ -33,7 +32,8 @@ func TestJournalEventsAreDocumented(t *testing.T) {
 	}
 }
 
-// TestAlarmKindsAreDocumented: every kind of alarm is there, and no other.
+// TestAlarmKindsAreDocumented checks that the table of alarms has exactly one row for each kind of
+// alarm.
 func TestAlarmKindsAreDocumented(t *testing.T) {
 	body, _, _ := strings.Cut(findSection(t, readFile(t, operateDoc), "## Alarms"), "\n### ")
 	for _, kind := range agent.AlarmKinds() {
@@ -46,7 +46,7 @@ func TestAlarmKindsAreDocumented(t *testing.T) {
 	}
 }
 
-// alertRules are the rules by their names.
+// alertRules returns the text of each Prometheus alert rule, keyed by alert name.
 func alertRules(t *testing.T) map[string]string {
 	t.Helper()
 	found := map[string]string{}
@@ -61,8 +61,8 @@ func alertRules(t *testing.T) map[string]string {
 	return found
 }
 
-// TestAlertsHaveRunbooksAndTests: every alert says what is wrong, leads to the table that says what to do,
-// and is put to a test in which it fires.
+// TestAlertsHaveRunbooksAndTests checks that every alert has a summary, a severity, a row in the
+// runbook table, and a unit test in which it fires.
 func TestAlertsHaveRunbooksAndTests(t *testing.T) {
 	body := findSection(t, readFile(t, operateDoc), "### Prometheus")
 	tests := readFile(t, rulesTestFile)
@@ -88,7 +88,6 @@ func TestAlertsHaveRunbooksAndTests(t *testing.T) {
 
 var metricName = regexp.MustCompile(`\bomen_[a-z0-9_]+`)
 
-// TestRulesAndDashboardUseExistingMetrics: rules, their tests and the dashboard ask for what is there.
 func TestRulesAndDashboardUseExistingMetrics(t *testing.T) {
 	known := map[string]bool{}
 	for _, family := range metrics.Families() {
@@ -109,8 +108,8 @@ func TestRulesAndDashboardUseExistingMetrics(t *testing.T) {
 
 var legendLabel = regexp.MustCompile(`\{\{\s*(\w+)\s*\}\}`)
 
-// TestDashboardPanelsAreComplete: each panel says what it shows, asks the chosen source for the chosen
-// hosts, and names its series by labels that exist.
+// TestDashboardPanelsAreComplete checks that each panel has a title and a description, filters by
+// the selected hosts, and uses only existing labels in its legend.
 func TestDashboardPanelsAreComplete(t *testing.T) {
 	var dashboard struct {
 		Panels []struct {
@@ -146,7 +145,6 @@ func TestDashboardPanelsAreComplete(t *testing.T) {
 	}
 }
 
-// TestMetricsExampleLoads: the agent accepts the example of the page.
 func TestMetricsExampleLoads(t *testing.T) {
 	block := tomlBlock.FindStringSubmatch(readFile(t, operateDoc))
 	if block == nil {

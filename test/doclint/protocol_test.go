@@ -11,8 +11,8 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// TestProtocolFieldsAreDocumented: each field of the messages has its row in the section of its
-// message, and every row is a field.
+// TestProtocolFieldsAreDocumented checks that every field of a message has a row in the message's
+// section, and that every row describes an existing field.
 func TestProtocolFieldsAreDocumented(t *testing.T) {
 	text := readFile(t, "docs/protocol.md")
 	for heading, messages := range map[string][]any{
@@ -46,8 +46,6 @@ func jsonFields(message any) []string {
 	return names
 }
 
-// TestLoginLimitsAreDocumented: the numbers of what came after the first messages are in the
-// page.
 func TestLoginLimitsAreDocumented(t *testing.T) {
 	body := findSection(t, readFile(t, "docs/protocol.md"), "## Message 2: login")
 	for phrase, matchesCode := range map[string]bool{

@@ -10,7 +10,8 @@ import (
 
 var requirementLine = regexp.MustCompile(`(?m)^(?:tool |\t)([\w./-]+\.[\w./-]+)(?: v\S+)?(?: // (.*))?$`)
 
-// TestDependenciesHaveComments: whoever adds a dependency says in go.mod what it is for.
+// TestDependenciesHaveComments checks that each requirement in a go.mod file has a comment, which
+// explains why it is needed.
 func TestDependenciesHaveComments(t *testing.T) {
 	for _, file := range []string{"go.mod", "tools/go.mod", "bench/go.mod"} {
 		found := requirementLine.FindAllStringSubmatch(readFile(t, file), -1)

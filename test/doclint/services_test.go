@@ -13,10 +13,9 @@ import (
 	"funlab.casa/omen/internal/host/config"
 )
 
-// profileFileHeader is the first line of an example that is the data file of a program.
+// profileFileHeader matches the first line of an example that shows a custom profile file.
 var profileFileHeader = regexp.MustCompile(`^# /etc/omen-agent/programs/([a-z-]+)\.toml\n`)
 
-// TestServiceExamplesLoad: the agent accepts every example for other programs.
 func TestServiceExamplesLoad(t *testing.T) {
 	head, _, _ := strings.Cut(configExamples(t)[0], "[[certificate]]")
 	found := tomlBlock.FindAllStringSubmatch(findSection(t, readFile(t, configurationDoc), "## Programs"), -1)
@@ -34,7 +33,8 @@ func TestServiceExamplesLoad(t *testing.T) {
 	}
 }
 
-// checkProfileExample loads an agent.toml beside the data file that its certificate needs.
+// checkProfileExample writes text as a custom profile file, and checks that an agent.toml that uses
+// the profile loads.
 func checkProfileExample(t *testing.T, head, profile, text string) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "agent.toml")

@@ -9,8 +9,8 @@ import (
 	"funlab.casa/omen/internal/operator/fleet"
 )
 
-// TestShippedAgentConfigLoads: the agent accepts the example in its packages, also with what is
-// in comments there.
+// TestShippedAgentConfigLoads loads the packaged agent.toml, both unchanged and with its
+// commented-out settings enabled.
 func TestShippedAgentConfigLoads(t *testing.T) {
 	example := readFile(t, "dist/agent.toml")
 	commented := regexp.MustCompile(`(?m)^# (\[|[a-z0-9_]+ +=)`)
@@ -23,7 +23,6 @@ func TestShippedAgentConfigLoads(t *testing.T) {
 	}
 }
 
-// TestShippedFleetFileParses: omen takes the example in its package.
 func TestShippedFleetFileParses(t *testing.T) {
 	example, err := fleet.Parse("dist/fleet.toml", []byte(readFile(t, "dist/fleet.toml")))
 	if err != nil || len(example.Hosts) != 2 {

@@ -12,7 +12,8 @@ import (
 
 var testName = regexp.MustCompile("`([a-z0-9/-]+)\\.((?:Test|Fuzz)\\w+)`")
 
-// TestThreatModelNamesExistingTests: every attack in the threat model names a test that exists.
+// TestThreatModelNamesExistingTests checks that every attack in the threat model names at least one
+// test, and that those tests exist.
 func TestThreatModelNamesExistingTests(t *testing.T) {
 	text := readFile(t, "docs/security.md")
 	for _, heading := range []string{"### At the auth method", "### At the CA", "### On the host"} {
@@ -32,7 +33,7 @@ func TestThreatModelNamesExistingTests(t *testing.T) {
 	}
 }
 
-// checkTestExists looks for a test in the files of its package.
+// checkTestExists checks that the package in dir declares the named test.
 func checkTestExists(t *testing.T, dir, name string) {
 	t.Helper()
 	files, err := filepath.Glob(filepath.Join(repoRoot, dir, "*_test.go"))

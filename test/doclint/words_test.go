@@ -11,7 +11,7 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// stringConstants are the values of the string constants of one type in a source file.
+// stringConstants returns the values of the string constants of the given type in a source file.
 func stringConstants(t *testing.T, file, typeName string) []string {
 	t.Helper()
 	pattern := regexp.MustCompile(`(?m)^\s+\w+\s+` + typeName + `\s+= "([^"]+)"`)
@@ -25,8 +25,8 @@ func stringConstants(t *testing.T, file, typeName string) []string {
 	return found
 }
 
-// TestRejectionRulesAreDocumented: every rule of the protocol has its row, which says whether a host
-// may start over.
+// TestRejectionRulesAreDocumented checks that every rule of the protocol has a row that correctly
+// states whether the host may restart the login.
 func TestRejectionRulesAreDocumented(t *testing.T) {
 	body := findSection(t, readFile(t, "docs/protocol.md"), "## Refusals")
 	for _, name := range stringConstants(t, "attest/refusal.go", "Rule") {
@@ -51,7 +51,6 @@ func TestRejectionRulesAreDocumented(t *testing.T) {
 	}
 }
 
-// TestProtocolLimitsAreDocumented: the numbers of the protocol are in its page.
 func TestProtocolLimitsAreDocumented(t *testing.T) {
 	text := readFile(t, "docs/protocol.md")
 	for phrase, matchesCode := range map[string]bool{
@@ -73,8 +72,8 @@ func TestProtocolLimitsAreDocumented(t *testing.T) {
 	}
 }
 
-// TestErrorKeywordsAreDocumented: the operator's table has every word that an error can hold, and no
-// other.
+// TestErrorKeywordsAreDocumented checks that the table of errors in docs/operate.md lists exactly
+// the rules and error kinds that can appear in a message.
 func TestErrorKeywordsAreDocumented(t *testing.T) {
 	known := []string{}
 	for _, source := range []struct{ file, typeName string }{
@@ -82,7 +81,8 @@ func TestErrorKeywordsAreDocumented(t *testing.T) {
 	} {
 		known = append(known, stringConstants(t, source.file, source.typeName)...)
 	}
-	// The rule says why a host was refused; who pressed Ctrl-C knows it.
+	// Two kinds need no row: "refused" always comes with a rule, and "cancelled" means that the
+	// user pressed Ctrl-C.
 	known = slices.DeleteFunc(known, func(keyword string) bool { return keyword == "refused" || keyword == "cancelled" })
 	var documented []string
 	for _, row := range tableRows(findSection(t, readFile(t, operateDoc), "## Errors")) {
@@ -102,7 +102,8 @@ func TestErrorKeywordsAreDocumented(t *testing.T) {
 	}
 }
 
-// TestExitCodesAreDocumented: the table has the codes 0 to 9 in order, and every step.
+// TestExitCodesAreDocumented checks that the table lists the exit codes 0 to 9 in order, and maps
+// every renewal step to a code.
 func TestExitCodesAreDocumented(t *testing.T) {
 	var codes, steps []string
 	for _, row := range tableRows(findSection(t, readFile(t, operateDoc), "## Errors")) {

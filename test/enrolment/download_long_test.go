@@ -24,9 +24,9 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// A fakeVendorService is a local server that the operator's machine takes for AMD's and Intel's.
+// A fakeVendorService is a local server that replaces the EK certificate services of AMD and Intel.
 type fakeVendorService struct {
-	response atomic.Pointer[[]byte] // nil: HTTP 404
+	response atomic.Pointer[[]byte] // response body, or nil for HTTP 404
 	requests atomic.Int32
 	lastURL  atomic.Value
 }
@@ -117,7 +117,8 @@ func TestApplyDownloadsEKCertificateFromAMD(t *testing.T) {
 	e.runOnHost(1, "omen-agent set-ek-certificate none", "already sets ek_certificate")
 }
 
-// The host has joined with the certificate in its TPM, which then loses it in a firmware update.
+// The host joins with the EK certificate in its TPM, and then loses that certificate in a firmware
+// update.
 func TestApplyDownloadsFromIntelForAJoinedHost(t *testing.T) {
 	e := newTestEnv(t)
 	service := e.startVendorService()

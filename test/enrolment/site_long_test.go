@@ -19,7 +19,8 @@ import (
 
 func TestMain(m *testing.M) { testnet.Main(m.Run) }
 
-// A testEnv is an initialised OpenBao with an operator, and one host that has not joined.
+// A testEnv consists of an initialized OpenBao, an operator's shell, and one host that has not
+// joined.
 type testEnv struct {
 	*testing.T
 	network  *testnet.World
@@ -48,7 +49,8 @@ func newTestEnv(t *testing.T) *testEnv {
 	return e
 }
 
-// configure writes the part of agent.toml that describes the machine, which has no systemd.
+// configure writes the host-specific part of agent.toml, with a no-op reload command because the
+// host has no systemd.
 func (e *testEnv) configure(device string) {
 	e.Helper()
 	text := fmt.Sprintf(`[tpm]
@@ -65,21 +67,21 @@ reload = ["/bin/true"]
 	must.OK(e.T, e.host.WriteFile(testnet.AgentConfig, []byte(text), 0o644))
 }
 
-// writeFleet writes fleet.toml, with one more line in the host's table.
+// writeFleet writes fleet.toml, and appends line to the host's table.
 func (e *testEnv) writeFleet(line string) {
 	e.Helper()
 	text := fmt.Sprintf("server = %q\n[host.web5]\naddress = %q\nnginx = %q\n%s\n", testnet.BaoAddress, e.host.IP, e.host.FQDN(), line)
 	must.OK(e.T, e.operator.Write("fleet.toml", text))
 }
 
-// removeEKCertificates deletes both certificates that swtpm is made with.
+// removeEKCertificates deletes both EK certificates from the NV storage of the host's software TPM.
 func (e *testEnv) removeEKCertificates() {
 	e.Helper()
 	must.OK(e.T, e.host.TPM.UndefineNV(0x1c00002))
 	must.OK(e.T, e.host.TPM.UndefineNV(0x1c00016))
 }
 
-// setManufacturer makes the host's TPM report a vendor ID of four bytes.
+// setManufacturer makes the host's TPM report the given four-byte vendor ID.
 func (e *testEnv) setManufacturer(id string) {
 	e.Helper()
 	e.configure(e.host.TPM.Interpose(e.T, func(command []byte) []byte {
@@ -104,7 +106,7 @@ func (e *testEnv) runAsOperator(code int, command string, texts ...string) strin
 	return e.checkResult(result, code, texts)
 }
 
-// runOnHost is like operate, for root on the host.
+// runOnHost is like runAsOperator, but runs the command as root on the host.
 func (e *testEnv) runOnHost(code int, command string, texts ...string) string {
 	e.Helper()
 	result, err := e.host.Run(e.Context(), "sh", "-c", command)
@@ -137,7 +139,8 @@ func (e *testEnv) find(pattern, output string) string {
 	return match
 }
 
-// wantEnrolled checks that the host renews with this class of EK, and that no difference is left.
+// wantEnrolled checks that the host renews with an EK of the given class, and that omen plan finds
+// no drift.
 func (e *testEnv) wantEnrolled(class string) {
 	e.Helper()
 	e.runOnHost(0, "omen-agent renew && omen-agent login --output json", `"ek_class": "`+class+`"`)
@@ -145,7 +148,8 @@ func (e *testEnv) wantEnrolled(class string) {
 	e.runAsOperator(0, "omen plan", "nothing to do")
 }
 
-// wantNotEnrolled checks that neither the host nor OpenBao has anything of an enrolment.
+// wantNotEnrolled checks that the host has no downloaded EK certificate, and that OpenBao has no
+// record of the host.
 func (e *testEnv) wantNotEnrolled() {
 	e.Helper()
 	e.runOnHost(1, "ls /etc/omen-agent | grep ek-certificate || grep ek_certificate "+testnet.AgentConfig)

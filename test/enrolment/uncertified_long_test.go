@@ -23,7 +23,8 @@ func TestApplyAdmitsUncertifiedTPM(t *testing.T) {
 	line := e.find(admitPattern, e.runAsOperator(1, "omen apply --yes", "has no EK certificate", "[host.web5]"))
 	e.wantNotEnrolled()
 
-	// A plain TPM ID admits nothing, whether the host joins by hand or over SSH.
+	// A TPM ID without the prefix "uncertified:" does not admit the TPM, whether the host joins
+	// manually or over SSH.
 	plainLine := strings.Replace(line, "uncertified:", "", 1)
 	e.writeFleet(plainLine)
 	e.runAsOperator(0, "omen apply --yes", "has not joined")
@@ -35,7 +36,8 @@ func TestApplyAdmitsUncertifiedTPM(t *testing.T) {
 	e.runAsOperator(0, "omen apply --yes", uncertifiedWarning)
 	e.wantEnrolled("uncertified")
 
-	// Without the prefix the host keeps working, until the operator follows the note.
+	// If the prefix is removed again, the host keeps working until the operator runs the suggested
+	// command.
 	e.writeFleet(plainLine)
 	withdraw := e.find(`bao write \S+ allow_uncertified_ek=false`, e.runAsOperator(0, "omen apply --yes --prune", line))
 	e.runOnHost(0, "omen-agent renew")
@@ -50,7 +52,7 @@ func TestUncertifiedTPMJoinsWithoutSSH(t *testing.T) {
 	e.writeFleet(`tpm = "uncertified:` + id + `"` + "\n" + `ssh = "10.10.3.5:1"`)
 	output := e.runAsOperator(0, "omen apply --yes", uncertifiedWarning, "not done by ssh")
 
-	// The role now accepts the class, which must not admit a second uncertified TPM.
+	// The role now accepts uncertified EKs, but that must not admit a second uncertified TPM.
 	first := e.host
 	second, err := e.network.AddFarHost(t.Context(), "web6", "10.10.3.6")
 	must.OK(t, err)

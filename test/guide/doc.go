@@ -1,13 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package guide rehearses docs/guide.md, as a test: in a world of internal/testutil/testnet that is
-// as the operator's deployment by hand left it, every line of the page is typed at
-// the prompt of the host it is for, in order. What is shown is held against the
-// sample below it. Each step is done, undone by its way back, which must leave
-// nothing of it, and done again.
+// Package guide runs the migration guide, docs/guide.md, and then the commands of docs/operate.md.
 //
-// What the world does not have is in one place (substitutes), with what is done for it:
-// systemd, ssh, a terminal at which shares are typed, and TPMs of a known vendor.
+// The test starts with a private network from internal/testutil/testnet that contains the legacy,
+// manually configured deployment. It runs each command of the guide, in order, on the host that the
+// prompt names, and compares the output with the sample in the guide. It runs each step, rolls the
+// step back, checks that the rollback left no trace, and runs the step again. Start reading at
+// TestMigrationGuideAndRollbacks.
 //
-// It has no code of its own and nothing imports it.
+// The test network has no systemd, no SSH, no terminal for entering unseal shares, and no TPMs from
+// a known vendor. The table substitutes replaces the commands that need them.
+//
+// The test needs the tools from make setup. Run it with go test ./test/guide, or as part of make
+// test-long.
 package guide

@@ -23,8 +23,8 @@ const (
 	rollbackHeading = "Way back"
 )
 
-// TestMigrationGuideAndRollbacks does what docs/guide.md says: each step, its way back, and the step again.
-// Then the hosts are operated as docs/operate.md says.
+// TestMigrationGuideAndRollbacks runs each step of docs/guide.md, rolls it back, and runs it again.
+// It then runs the commands of docs/operate.md on the migrated hosts.
 func TestMigrationGuideAndRollbacks(t *testing.T) {
 	ctx, network, token := startLegacyNetwork(t)
 	version, err := network.Tools.Version(ctx)
@@ -40,7 +40,7 @@ func TestMigrationGuideAndRollbacks(t *testing.T) {
 	before := r.takeSnapshot(t)
 	for _, s := range parseSections(t, guideDoc) {
 		if !t.Run(s.title, func(t *testing.T) { r.runSection(t, s) }) {
-			t.FailNow() // what comes after stands on it
+			t.FailNow() // later steps depend on this one
 		}
 	}
 	before.wantUntouched(t, r.takeSnapshot(t))
@@ -55,7 +55,8 @@ func TestMigrationGuideAndRollbacks(t *testing.T) {
 	}
 }
 
-// wantLegacyTokenRevoked wants OpenBao to know nothing of the token that was in the script.
+// wantLegacyTokenRevoked checks that OpenBao no longer accepts the token from the legacy renewal
+// script.
 func (r *runner) wantLegacyTokenRevoked(t *testing.T) {
 	t.Helper()
 	_, err := r.admin.Logical().WriteWithContext(r.ctx, "auth/token/lookup", map[string]any{"token": r.legacyToken})
@@ -64,8 +65,8 @@ func (r *runner) wantLegacyTokenRevoked(t *testing.T) {
 	}
 }
 
-// wantManagedByOmen wants a host that serves what omen-agent installed, and nothing that could
-// renew in the old way.
+// wantManagedByOmen checks that the host serves the certificates that omen-agent installed, and
+// that the legacy renewal script and its units are gone.
 func (r *runner) wantManagedByOmen(t *testing.T, h *testnet.Host) {
 	t.Helper()
 	if _, err := h.Must(r.ctx, "omen-agent", "verify"); err != nil {
@@ -78,14 +79,15 @@ func (r *runner) wantManagedByOmen(t *testing.T, h *testnet.Host) {
 	}
 }
 
-// section is a step of the page, and what undoes it.
+// A section holds the code blocks of one step of a document, and the blocks that roll the step
+// back.
 type section struct {
 	title           string
 	steps, rollback []mdtest.Block
 }
 
-// parseSections takes the page apart. A block of another language than console and toml
-// is only shown.
+// parseSections groups the code blocks of a document by section. In docs/operate.md, it keeps only
+// the console blocks.
 func parseSections(t *testing.T, name string) []section {
 	t.Helper()
 	text, err := os.ReadFile(name)
@@ -93,7 +95,7 @@ func parseSections(t *testing.T, name string) []section {
 	var all []section
 	for _, b := range mdtest.Blocks(string(text), rollbackHeading) {
 		if name == operateDoc && b.Lang != "console" {
-			continue // shown, and typed elsewhere
+			continue // other tests cover these blocks
 		}
 		if len(all) == 0 || all[len(all)-1].title != b.Section {
 			all = append(all, section{title: b.Section})
@@ -108,17 +110,18 @@ func parseSections(t *testing.T, name string) []section {
 	return all
 }
 
-// runner is somebody who does what the page says.
+// A runner executes the commands of a document, as an operator who follows it would.
 type runner struct {
 	ctx         context.Context
 	network     *testnet.World
 	terminals   map[string]*terminal
 	admin       *api.Client
-	version     string // of the programs under test
-	legacyToken string // in the script of before
+	version     string // version of the programs under test
+	legacyToken string // token in the legacy renewal script
 }
 
-// logIn gives spire's terminal what step 1 takes for granted.
+// logIn exports an administrator's token in the terminal on spire, which step 1 of the guide
+// assumes.
 func (r *runner) logIn(t *testing.T) {
 	t.Helper()
 	var err error
@@ -128,8 +131,8 @@ func (r *runner) logIn(t *testing.T) {
 	must.OK(t, err)
 }
 
-// runSection does a section. Where there is a way back, it is undone, and done again: what
-// was there before is there after.
+// runSection runs the steps of a section. If the section has a rollback, runSection also runs the
+// rollback, checks that it restores the previous state, and runs the steps again.
 func (r *runner) runSection(t *testing.T, s section) {
 	if len(s.rollback) == 0 {
 		r.runBlocks(t, s.steps)
@@ -165,7 +168,7 @@ func (r *runner) runBlocks(t *testing.T, blocks []mdtest.Block) {
 	}
 }
 
-// runConsoleBlock types what a block says, and looks at what is shown.
+// runConsoleBlock runs the commands of a block, and compares their output with the samples.
 func (r *runner) runConsoleBlock(t *testing.T, b mdtest.Block) {
 	t.Helper()
 	exchanges, err := mdtest.Exchanges(b.Text)
@@ -189,7 +192,7 @@ func (r *runner) runConsoleBlock(t *testing.T, b mdtest.Block) {
 	}
 }
 
-// writeFile writes a file that the page shows, under the name in its first line.
+// writeFile writes a block to the host and path that its first line names.
 func (r *runner) writeFile(t *testing.T, b mdtest.Block) {
 	t.Helper()
 	var host, name string

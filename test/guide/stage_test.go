@@ -16,17 +16,19 @@ import (
 
 const pluginProgram = "openbao-plugin-auth-tpm"
 
-// downloadedPrograms are what the reader of the page has downloaded or built.
+// downloadedPrograms lists the binaries that the guide expects the operator to have downloaded or
+// built.
 var downloadedPrograms = []string{"omen-agent", "omen", pluginProgram}
 
-// docVersion is the release that the pages name. The test substitutes the version that was built.
+// docVersion is the release that the documents name. The test replaces it with the version that was
+// built.
 const docVersion = "v0.3.0"
 
-// nextVersion is the agent's.
+// nextVersion is the version of omen-agent that the documented upgrade installs.
 const nextVersion = "v0.3.1"
 
-// startLegacyNetwork makes the two hosts as the deployment by hand left them. Nothing of ours
-// is on them. The token is the one in the script that renews.
+// startLegacyNetwork starts the two hosts with the legacy deployment and without Omen. It also
+// returns the token that the legacy renewal script contains.
 func startLegacyNetwork(t *testing.T) (_ context.Context, _ *testnet.World, token string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 9*time.Minute)
@@ -56,13 +58,14 @@ func startLegacyNetwork(t *testing.T) (_ context.Context, _ *testnet.World, toke
 	return ctx, network, token
 }
 
-// removeAgent takes off the host what the world puts there for other tests.
+// removeAgent removes the omen-agent binary and configuration that testnet installs on every host.
 func removeAgent(ctx context.Context, h *testnet.Host) error {
 	_, err := h.Must(ctx, "rm", "-r", "/usr/bin/omen-agent", "/etc/omen-agent")
 	return err
 }
 
-// copyPrograms puts the programs where the reader types.
+// copyPrograms copies the binaries, and the next version of omen-agent, to the home directory on
+// each host.
 func copyPrograms(ctx context.Context, t *testing.T, network *testnet.World) {
 	t.Helper()
 	next := filepath.Join(t.TempDir(), "omen-agent")
@@ -79,7 +82,7 @@ func copyPrograms(ctx context.Context, t *testing.T, network *testnet.World) {
 	}
 }
 
-// buildNextVersion makes the next version of the agent.
+// buildNextVersion builds omen-agent with the version nextVersion.
 func buildNextVersion(ctx context.Context, program string) error {
 	flags := "-s -w -X main.version=" + nextVersion
 	cmd := exec.CommandContext(ctx, "go", "build", "-trimpath", "-ldflags="+flags, "-o", program, "../../cmd/"+filepath.Base(program))

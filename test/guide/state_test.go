@@ -19,13 +19,13 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// snapshot is all that a step may change, by name: what OpenBao has, the files of both
-// hosts, and what is served.
+// A snapshot records everything that a step may change: OpenBao's objects, the files on both hosts,
+// and the served certificates. It maps the name of each item to a description of its state.
 type snapshot map[string]string
 
 func (s snapshot) equal(other snapshot) bool { return maps.Equal(s, other) }
 
-// wantRestored complains about everything that is not as it was.
+// wantRestored reports an error for each item that differs between s and after.
 func (s snapshot) wantRestored(t *testing.T, after snapshot) {
 	t.Helper()
 	names := slices.Collect(maps.Keys(s))
@@ -42,7 +42,7 @@ func (s snapshot) wantRestored(t *testing.T, after snapshot) {
 	}
 }
 
-// takeSnapshot looks.
+// takeSnapshot records the current state of OpenBao and both hosts.
 func (r *runner) takeSnapshot(t *testing.T) snapshot {
 	t.Helper()
 	s := snapshot{}
@@ -56,11 +56,11 @@ func (r *runner) takeSnapshot(t *testing.T) snapshot {
 	return s
 }
 
-// serviceAddresses are where services of Keylime listen.
+// serviceAddresses lists the addresses of Keylime's verifier, registrar and agent.
 var serviceAddresses = []string{testnet.SpireIP + ":8881", testnet.SpireIP + ":8891", testnet.AuthIP + ":9002"}
 
-// waitUntilServed waits until services that were started last serve what they did: a way
-// back does not wait for them.
+// waitUntilServed waits until the services serve the certificates recorded in s. The guide's
+// rollback commands do not wait for restarted services.
 func (s snapshot) waitUntilServed(ctx context.Context, t *testing.T) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
@@ -75,11 +75,12 @@ func (s snapshot) waitUntilServed(ctx context.Context, t *testing.T) {
 	}))
 }
 
-// deletedByGuide is what the page takes away for good.
+// deletedByGuide lists the objects in OpenBao that the guide deletes permanently.
 var deletedByGuide = []string{"pki_int/roles/keylime-services", "sys/policies/acl/keylime-renew"}
 
-// wantUntouched wants everything that OpenBao had before the page to be there as it
-// was: mounts, methods, policies, roles, CAs, and what other people keep.
+// wantUntouched checks that the guide changed no object that OpenBao had before, such as mounts,
+// auth methods, policies, roles, CAs and other users' secrets. The exceptions are the plugin
+// catalog, and the objects in deletedByGuide, which must be gone.
 func (s snapshot) wantUntouched(t *testing.T, after snapshot) {
 	t.Helper()
 	for name, before := range s {
@@ -98,13 +99,15 @@ func (s snapshot) wantUntouched(t *testing.T, after snapshot) {
 	}
 }
 
-// listedPaths are what is listed and then read one by one, below each mount.
+// listedPaths holds the paths whose entries a snapshot lists and reads.
 var listedPaths = []string{"sys/policies/acl", "pki_int/roles", "pki_root/roles", "auth/approle/role", "auth/tpm/role", "auth/tpm/host"}
 
-// configuredHostFields is what an operator says of a host; the rest is what was seen of it.
+// configuredHostFields lists the fields of a host record that the operator sets. The other fields
+// change with logins.
 var configuredHostFields = []string{"tpm_ids", "pcr_digests", "roles", "state"}
 
-// addOpenBao adds mounts, methods, catalogue, policies, roles, and what others keep.
+// addOpenBao records OpenBao's mounts, auth methods, plugin catalog, policies, roles and an
+// unrelated secret.
 func (s snapshot) addOpenBao(t *testing.T, r *runner) {
 	t.Helper()
 	for _, path := range []string{"sys/mounts", "sys/auth"} {
@@ -115,7 +118,7 @@ func (s snapshot) addOpenBao(t *testing.T, r *runner) {
 	}
 	for _, path := range listedPaths {
 		response, err := r.admin.Logical().ListWithContext(r.ctx, path)
-		if err != nil || response == nil { // nothing is mounted there, or there is none
+		if err != nil || response == nil { // the mount does not exist, or the list is empty
 			continue
 		}
 		keys, _ := response.Data["keys"].([]any)
@@ -125,8 +128,8 @@ func (s snapshot) addOpenBao(t *testing.T, r *runner) {
 	}
 }
 
-// addMounts adds one by one what a path has, but for what may be read in the audit log: the
-// page lets that stay.
+// addMounts records each entry of a mount table. It ignores the audit_non_hmac settings, because
+// the guide's rollback leaves them in place.
 func (s snapshot) addMounts(t *testing.T, r *runner, path string) {
 	t.Helper()
 	response, err := r.admin.Logical().ReadWithContext(r.ctx, path)
@@ -156,8 +159,8 @@ func (s snapshot) addRecord(t *testing.T, r *runner, path string) {
 	s[path] = string(text)
 }
 
-// addFiles adds the files that steps write, with mode, owner, size, and content where
-// it is no program's, and no times.
+// addFiles records the type, mode, owner and size of the files that the guide writes, and the
+// checksum of files that are too small to be programs. It ignores timestamps.
 func (s snapshot) addFiles(t *testing.T, r *runner, h *testnet.Host) {
 	t.Helper()
 	const script = `folders="/etc/keylime /etc/omen-agent /etc/openbao /etc/systemd/system /usr/local/bin /var/lib/omen-agent"
@@ -173,7 +176,8 @@ find $folders -type f -size -1024k -exec sha256sum {} + 2>/dev/null | sed 's/^\(
 	}
 }
 
-// servedCertificate is whose certificate a service shows, or how it speaks.
+// servedCertificate returns the issuer and serial number of the certificate at address, or "no TLS"
+// if the handshake fails.
 func servedCertificate(address string) string {
 	conn, err := tls.DialWithDialer(&net.Dialer{Timeout: 5 * time.Second}, "tcp", address, &tls.Config{
 		InsecureSkipVerify: true, //nolint:gosec // whoever it is, is the question

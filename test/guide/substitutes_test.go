@@ -15,17 +15,15 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// What the world does not have, and what is done in its place.
-
-// A substitute does what a line would do that cannot be typed here.
+// A substitute emulates a documented command that cannot run unchanged in the test network.
 type substitute struct {
 	pattern *regexp.Regexp
 	run     func(*runner, *terminal, []string) (result, error)
 }
 
-// substitutes are all such lines. The hosts here have no systemd: what is done in the
-// place of its lines is what they would do to files and processes. Those about the
-// timer of before are run on a machine that has it, in test/systemd.
+// substitutes lists all emulated commands. The hosts have no systemd, so the substitutes for
+// systemctl change files and processes directly. test/systemd runs the commands for the legacy
+// timer with a real systemd.
 var substitutes = []substitute{
 	{regexp.MustCompile(`^systemctl disable --now renew-keylime-certs\.timer$`), (*runner).disableTimer},
 	{regexp.MustCompile(`^systemctl enable --now renew-keylime-certs\.timer$`), (*runner).enableTimer},
@@ -42,7 +40,7 @@ var substitutes = []substitute{
 	{regexp.MustCompile(`^\./omen-agent identity (.*)$`), (*runner).runIdentity},
 }
 
-// runCommand types a line, or does what it would do.
+// runCommand runs a documented command, or its substitute if it has one.
 func (r *runner) runCommand(term *terminal, line string) (result, error) {
 	for _, s := range substitutes {
 		if match := s.pattern.FindStringSubmatch(line); match != nil {
@@ -55,16 +53,17 @@ func (r *runner) runCommand(term *terminal, line string) (result, error) {
 	return term.run(line, "")
 }
 
-// confirmCAReplace answers the question. The page leaves out the plan before it.
+// confirmCAReplace runs omen ca replace with --yes. The document omits the plan that precedes the
+// prompt.
 func (r *runner) confirmCAReplace(term *terminal, match []string) (result, error) {
 	res, err := term.run(match[0]+" --yes", "")
-	if res.code == 10 { // the replacement has begun, and is not finished
+	if res.code == 10 { // the rotation has started but is not finished
 		res.code, res.stderr = 0, ""
 	}
 	return res, err
 }
 
-// disableTimer takes the link away that switches the timer on.
+// disableTimer removes the symlink that enables the legacy timer.
 func (r *runner) disableTimer(term *terminal, _ []string) (result, error) {
 	return result{}, term.host.DisableSeedTimer(r.ctx)
 }
@@ -73,13 +72,13 @@ func (r *runner) enableTimer(term *terminal, _ []string) (result, error) {
 	return result{}, term.host.EnableSeedTimer(r.ctx)
 }
 
-// noop is for units, which nobody here has read.
+// noop replaces systemctl daemon-reload, because no systemd has loaded the units.
 func (r *runner) noop(*terminal, []string) (result, error) { return result{}, nil }
 
 const daemonLog = "/var/log/omen-agent.log"
 
-// startDaemon starts omen-agent run as its unit would, and waits until it has looked at
-// what is there and found nothing to do.
+// startDaemon starts omen-agent run as its unit would, and waits until the first reconcile pass has
+// found the certificates valid.
 func (r *runner) startDaemon(term *terminal, _ []string) (result, error) {
 	r.network.Watch(term.host, daemonLog)
 	res, err := term.run("omen-agent run >"+daemonLog+" 2>&1 & RUN=$!", "")
@@ -97,7 +96,7 @@ func (r *runner) startDaemon(term *terminal, _ []string) (result, error) {
 	})
 }
 
-// stopDaemon ends it with TERM, which is no error.
+// stopDaemon sends SIGTERM to the daemon, which must exit with 0.
 func (r *runner) stopDaemon(term *terminal, _ []string) (result, error) {
 	return term.run("kill $RUN; wait $RUN", "")
 }
@@ -109,7 +108,7 @@ func (r *runner) restartDaemon(term *terminal, match []string) (result, error) {
 	return r.startDaemon(term, match)
 }
 
-// restartOpenBao ends with a server that is sealed.
+// restartOpenBao restarts OpenBao and leaves it sealed.
 func (r *runner) restartOpenBao(*terminal, []string) (result, error) {
 	if err := r.network.Bao.Stop(); err != nil {
 		return result{}, err
@@ -119,7 +118,8 @@ func (r *runner) restartOpenBao(*terminal, []string) (result, error) {
 
 var firstShareEntered = regexp.MustCompile(`Unseal Progress +1/2`)
 
-// unseal types the next share where bao asks for it, which it does at a terminal only.
+// unseal enters the next unseal share. It uses script, because bao reads a share only from a
+// terminal.
 func (r *runner) unseal(term *terminal, match []string) (result, error) {
 	status, err := term.run("bao status", "")
 	if err != nil {
@@ -138,7 +138,7 @@ func (r *runner) unseal(term *terminal, match []string) (result, error) {
 	return res, err
 }
 
-// copyFiles brings files from one reader's folder to the other's.
+// copyFiles replaces scp. It copies files from the home directory of one host to that of another.
 func (r *runner) copyFiles(term *terminal, match []string) (result, error) {
 	to := r.terminals[match[2]]
 	if to == nil {
@@ -156,7 +156,7 @@ func (r *runner) copyFiles(term *terminal, match []string) (result, error) {
 	return result{}, nil
 }
 
-// runInit says yes, and adds the vendor of this world's TPMs, which are none in hardware.
+// runInit runs omen init with --yes, and configures the vendor of the test network's software TPMs.
 func (r *runner) runInit(term *terminal, match []string) (result, error) {
 	for name, ca := range map[string]*x509.Certificate{"intermediates": r.network.VendorIssuer(), "roots": r.network.VendorRoot()} {
 		if err := term.host.WriteFile(homeDir+"/vendor-"+name+".pem", listenerca.CertificatePEM(ca.Raw), 0o644); err != nil {
@@ -171,18 +171,18 @@ func (r *runner) runInit(term *terminal, match []string) (result, error) {
 	return res, err
 }
 
-// runApply says yes.
+// runApply runs omen apply with --yes.
 func (r *runner) runApply(term *terminal, match []string) (result, error) {
 	return term.run("./omen apply --yes "+match[1], "")
 }
 
-// runIdentity names the TPM, which is a socket.
+// runIdentity runs omen-agent identity with the socket of the host's software TPM.
 func (r *runner) runIdentity(term *terminal, match []string) (result, error) {
 	return term.run("./omen-agent identity --device "+term.host.TPM.Device()+" "+match[1], "")
 }
 
-// adaptConfig is a file for a host whose TPM is a socket and whose firmware has no
-// event log. Its services are started by commands.
+// adaptConfig adapts a documented agent.toml to a test host, which has a software TPM and no
+// firmware event log, and starts services with commands instead of systemd.
 func adaptConfig(h *testnet.Host, text string) string {
 	text = strings.Replace(text, "[pki]", fmt.Sprintf("[tpm]\ndevice = %q\nevent_log = \"none\"\n\n[pki]", h.TPM.Device()), 1)
 	if h.Name == testnet.Auth {

@@ -12,19 +12,18 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// homeDir is the folder in which the reader of the page has what they downloaded, and
-// keeps notes.
+// homeDir is the directory in which the operator keeps the downloaded programs and working files.
 const homeDir = "/run/reader"
 
-// A terminal is root's shell on a host. It lives from the page's first line to its
-// last, so that variables and the working directory do.
+// A terminal is a root shell on a host. It runs for the whole test, so that variables and the
+// working directory persist between commands.
 type terminal struct {
 	host      *testnet.Host
 	stdin     io.Writer
 	exitCodes *bufio.Reader
 }
 
-// openTerminal starts a shell that ends with ctx.
+// openTerminal starts a shell that is killed when ctx is done.
 func openTerminal(ctx context.Context, h *testnet.Host) (*terminal, error) {
 	if err := h.MkdirAll(homeDir, 0o700); err != nil {
 		return nil, err
@@ -48,14 +47,14 @@ func openTerminal(ctx context.Context, h *testnet.Host) (*terminal, error) {
 	return t, err
 }
 
-// result is what a person sees of a line that they typed.
+// A result holds the exit code and output of a command.
 type result struct {
 	code           int
 	stdout, stderr string
 }
 
-// visibleOutput is what a page shows: what was printed; of an error, what was said. Log lines
-// are left out.
+// visibleOutput returns the part of the output that the documents show: stdout, followed by stderr
+// without log lines if the command failed.
 func (res result) visibleOutput() string {
 	if res.code == 0 {
 		return res.stdout
@@ -69,7 +68,7 @@ func (res result) visibleOutput() string {
 	return res.stdout + messages.String()
 }
 
-// run types a line, and what the program then asks for.
+// run runs a command with input on stdin.
 func (t *terminal) run(line, input string) (res result, err error) {
 	if err := t.host.WriteFile(homeDir+"/.in", []byte(input), 0o600); err != nil {
 		return res, err

@@ -21,7 +21,7 @@ type listedPackage struct {
 	Deps       []string
 }
 
-// listPackages lists this module's packages with what they import, tests left out.
+// listPackages returns this module's packages and their imports, excluding the imports of tests.
 func listPackages(t *testing.T) []listedPackage {
 	t.Helper()
 	out, err := exec.CommandContext(t.Context(), "go", "list", "-json=ImportPath,Imports,Deps", module+"...").Output()
@@ -40,19 +40,19 @@ func listPackages(t *testing.T) []listedPackage {
 	}
 }
 
-// importRule says what the packages that match from may not reach. Direct rules look
-// at what a package itself imports, the others at everything below it.
+// An importRule forbids imports for the packages that match from. If direct is set, the rule
+// applies only to direct imports. Otherwise it also applies to transitive dependencies.
 type importRule struct {
-	from      string // path pattern below the module
+	from      string // path.Match pattern, relative to the module
 	except    []string
 	forbidden []string // import path prefixes
-	allow     []string // import paths that are exempt from never
+	allow     []string // import paths that are exempt from forbidden
 	direct    bool
 	why       string
 }
 
-// serviceControlPackages decide about an installation, or touch what runs. What they stand on does
-// not reach them.
+// serviceControlPackages lists the packages that decide how to install, or that interact with
+// running services. The packages that they build on must not import them.
 var serviceControlPackages = []string{module + "install/service", module + "install/probe", module + "internal/host/conflict", module + "install/account"}
 
 // alwaysAllowed lists the packages that no rule forbids, because they do no I/O.

@@ -52,7 +52,8 @@ var groups = []group{
 	{"tpmsim", testLayer},
 }
 
-// groupOf returns the group of a package of this module, and whether the package has a group.
+// groupOf returns the group of one of this module's packages, and reports whether the package
+// belongs to a group.
 func groupOf(importPath string) (group, bool) {
 	dir := strings.TrimPrefix(importPath, module)
 	var best group

@@ -19,8 +19,8 @@ import (
 	"testing"
 )
 
-// errors.Join and cmp.Or evaluate all their arguments, so a step that is written as a later
-// argument runs even if an earlier step has failed.
+// errors.Join and cmp.Or evaluate all their arguments, so a call in a later argument runs even if
+// an earlier call has failed.
 func TestNoFallibleCallsInErrorsJoinArguments(t *testing.T) {
 	built := builtPackages(t)
 	fset := token.NewFileSet()
@@ -98,7 +98,8 @@ type builtPackage struct {
 	GoFiles                 []string
 }
 
-// builtPackages lists the three programs and all that they import, with the compiler's export data.
+// builtPackages lists the three programs and all their dependencies, with the paths of the
+// compiler's export data.
 func builtPackages(t *testing.T) (all []builtPackage) {
 	t.Helper()
 	out, err := exec.CommandContext(t.Context(), "go", "list", "-deps", "-export", "-json=ImportPath,Dir,Export,GoFiles", module+"cmd/...").Output()

@@ -12,7 +12,7 @@ import (
 
 const pluginPathPrefix = "/usr/lib/openbao/plugins/openbao-plugin-auth-tpm-"
 
-// TestInstallFromRepository follows the pages through two releases.
+// TestInstallFromRepository follows the documentation to publish, install and upgrade two releases.
 func TestInstallFromRepository(t *testing.T) {
 	p := newPublisher(t)
 	p.release(t, firstVersion)

@@ -14,10 +14,10 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// A packageManager is a package manager, and the parts of the documentation that use it.
+// A packageManager describes apt or dnf, and the parts of the documentation that use it.
 type packageManager struct {
 	name         string
-	section      string // of its installation steps
+	section      string // title of the section with its installation steps
 	upgradeBlock int    // index of its block in the section "Upgrade"
 	newMachine   func(t *testing.T) shell
 	// downloadForeign downloads omen-agent for the other architecture into the working directory.
@@ -25,10 +25,11 @@ type packageManager struct {
 	corruptions     []corruption
 }
 
-// A corruption is a change to a published repository that a package manager must refuse.
+// A corruption is a change to a published repository that the package manager must reject.
 type corruption struct{ name, script, reason string }
 
-// corruptFiles changes bytes in the middle of files and keeps their size.
+// corruptFiles returns a script that overwrites a few bytes of each file that matches pattern,
+// without changing its size.
 func corruptFiles(pattern string) string {
 	return "for file in " + pattern + `; do printf changed | dd of="$file" bs=1 seek=200 conv=notrunc status=none; done`
 }
@@ -101,14 +102,16 @@ printf '%s\n' 'Name: systemd' 'Version: 1' 'Release: 1' 'Summary: stub' 'License
 rpmbuild --quiet -bb systemd.spec
 rpm --install rpmbuild/RPMS/noarch/systemd-1-1.noarch.rpm`
 
-// newDNFMachine returns this machine with private changes to its system directories.
+// newDNFMachine returns a shell on this machine in which overlays keep all changes to the system
+// directories private.
 func newDNFMachine(t *testing.T) shell {
 	t.Helper()
 	if _, err := exec.LookPath("dnf"); err != nil {
 		t.Fatalf("%v: run apt-get install dnf", err)
 	}
 	dir := t.TempDir()
-	// An overlay cannot keep its changes on another overlay, which the temporary directory may be.
+	// Mount a tmpfs, because the temporary directory may be on overlayfs, which cannot hold the
+	// upper layer of another overlay.
 	shellIn(dir).mustRun(t, `mount -t tmpfs none "$PWD"`)
 	t.Cleanup(func() { must.OK(t, exec.Command("umount", dir).Run()) })
 	machine := isolatedShell(enterOverlay, dir)

@@ -17,10 +17,11 @@ import (
 // repoRoot is the root of the source tree, relative to this package.
 const repoRoot = "../.."
 
-// docBlocks are the shell blocks of the documentation, by section.
+// docBlocks holds the shell blocks of the documentation, keyed by section title.
 type docBlocks map[string][]string
 
-// readDocBlocks fails unless the pages have exactly the blocks that the tests run.
+// readDocBlocks reads the shell blocks of both documents. It fails the test unless the documents
+// have exactly the blocks that the tests run.
 func readDocBlocks(t *testing.T) docBlocks {
 	t.Helper()
 	docs := docBlocks{}

@@ -15,7 +15,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// The pages use the first version. The second is the release after it.
+// The documents use firstVersion. secondVersion is the release that the tests upgrade to.
 const (
 	firstVersion  = "v0.3.0"
 	secondVersion = "v0.3.1"
@@ -25,10 +25,10 @@ const (
 type publisher struct {
 	shell
 	docs        docBlocks
-	home        string // stands for $HOME in the pages
-	source      string // a git repository
-	www         string // stands for /var/www/omen
-	url         string // of www
+	home        string // replaces $HOME in the documents
+	source      string // git repository with a copy of the source tree
+	www         string // replaces /var/www/omen in the documents
+	url         string // URL at which www is served
 	fingerprint string
 }
 
@@ -55,7 +55,7 @@ func newPublisher(t *testing.T) *publisher {
 	return p
 }
 
-// adapt replaces the example paths, URL and version in a script from the pages.
+// adapt replaces the example paths, URL and version in a documented script.
 func (p *publisher) adapt(script, version string) string {
 	return strings.NewReplacer(
 		"$HOME", p.home,

@@ -21,7 +21,7 @@ func (s shell) run(t *testing.T, script string) (string, error) {
 	return string(output), err
 }
 
-// mustRun runs a script that has to succeed and to print each of want.
+// mustRun runs a script, and checks that it succeeds and prints each string in want.
 func (s shell) mustRun(t *testing.T, script string, want ...string) string {
 	t.Helper()
 	output, err := s.run(t, script)
@@ -36,7 +36,7 @@ func (s shell) mustRun(t *testing.T, script string, want ...string) string {
 	return output
 }
 
-// mustFail runs a script that has to fail and to print the reason.
+// mustFail runs a script, and checks that it fails and prints reason.
 func (s shell) mustFail(t *testing.T, script, reason string) {
 	t.Helper()
 	output, err := s.run(t, script)
@@ -45,7 +45,8 @@ func (s shell) mustFail(t *testing.T, script, reason string) {
 	}
 }
 
-// shellIn returns a shell on this machine that starts in dir, with more environment variables.
+// shellIn returns a shell on this machine that starts in dir, with additional environment
+// variables.
 func shellIn(dir string, environment ...string) shell {
 	return slices.Concat(shell{"env", "--chdir", dir}, environment, shell{"bash", "-ec"})
 }

@@ -13,7 +13,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// download returns a copy of the files of the latest release.
+// download copies the files of the latest release to a new directory, and returns that directory.
 func (p *publisher) download(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()

@@ -13,7 +13,8 @@ import (
 	"funlab.casa/omen/internal/testutil/fleettest"
 )
 
-// writeFleetFile is a fleet file of this OpenBao.
+// writeFleetFile writes a fleet file for the OpenBao at $BAO_ADDR with the given host tables, and
+// returns its path.
 func writeFleetFile(t *testing.T, hosts string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "fleet.toml")
@@ -27,7 +28,8 @@ func numberedHostTable(n int, extra string) string {
 	return fmt.Sprintf("[host.web%d]\ntpm = \"sha256-%064x\"\nnginx = [\"web%d.example.test\"%s]\n", n, n, n, extra)
 }
 
-// startClosingListener is the address of a machine that ends every connection.
+// startClosingListener starts a listener that closes every connection immediately, and returns its
+// address.
 func startClosingListener(t *testing.T) string {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -97,7 +99,6 @@ func TestPlanAndApply(t *testing.T) {
 	runOmen(t, "", "plan", "-f", "/nowhere").expect(2, "no such file")
 }
 
-// A plan asks OpenBao for each host a few times, and no more often where there are more hosts.
 func TestPlanSendsAtMostTwoRequestsPerHost(t *testing.T) {
 	const hosts = 50
 	f := server.New(t)

@@ -16,7 +16,8 @@ import (
 	"funlab.casa/omen/internal/testutil/fleettest"
 )
 
-// beginV02Rotation leaves what the first run of omen ca replace v0.2 left, with root as the successor.
+// beginV02Rotation recreates the state after the first run of omen ca replace in v0.2, with root as
+// the next root.
 func beginV02Rotation(t *testing.T, f *fleettest.Fleet, root any) {
 	t.Helper()
 	announceUnmarked(f, root)
@@ -39,7 +40,8 @@ func TestPlantedRootOfV02IsReported(t *testing.T) {
 	runOmenLogged(t, "audit").expect(0)
 }
 
-// A host that is upgraded in the middle of a replacement ignores the unmarked cross certificate.
+// A host that is upgraded during a CA rotation ignores the unmarked cross certificate of v0.2, so
+// omen must sign a marked cross certificate.
 func TestRotationBegunByV02GetsMarkedCrossCertificate(t *testing.T) {
 	f := newInitializedFleet(t, "")
 	f.Enrol("web", "nginx", "web.example.test").LogIn()
@@ -66,7 +68,8 @@ func TestRotationBegunByV02GetsMarkedCrossCertificate(t *testing.T) {
 	}
 }
 
-// initWithDefaultCA makes a fleet whose root and intermediate have OpenBao's defaults. It returns the output of omen init.
+// initWithDefaultCA creates a root and an intermediate with OpenBao's default settings, runs omen
+// init for them, and returns its result.
 func initWithDefaultCA(t *testing.T, rootMount string) *result {
 	t.Helper()
 	f := server.New(t)

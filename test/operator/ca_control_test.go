@@ -26,14 +26,16 @@ func parseCertificate(t *testing.T, text any) *x509.Certificate {
 	return certs[0]
 }
 
-// acceptedSuccessors returns the roots that a host accepts if it pins the first root of the join document.
+// acceptedSuccessors returns the next roots that a host accepts if it pins the first root of the
+// join document.
 func acceptedSuccessors(t *testing.T) []issuer.Succession {
 	t.Helper()
 	bao := openbao.Open(t.Context())
 	return issuer.Successors(bao.Chain(fleettest.PKI, "default")[1:], bao.Fleet().PKI.Roots()[:1], time.Now())
 }
 
-// plantRoot generates a root with the issuer name by which omen v0.2 recognised its own successors.
+// plantRoot generates a root with the issuer name by which omen v0.2 recognized the next root of
+// its own rotations.
 func plantRoot(t *testing.T, f *fleettest.Fleet, mount string) any {
 	t.Helper()
 	return f.Write(mount+"/issuers/generate/root/exported", map[string]any{
@@ -41,14 +43,15 @@ func plantRoot(t *testing.T, f *fleettest.Fleet, mount string) any {
 	})["certificate"]
 }
 
-// announceUnmarked has the fleet's root sign another root with an ordinary serial number, and adds both to the chain.
+// announceUnmarked cross-signs root with the fleet's root, using an ordinary serial number. It adds
+// root and the cross certificate to the issuer's chain.
 func announceUnmarked(f *fleettest.Fleet, root any) {
 	cross := f.Write("pki_root/issuer/default/sign-self-issued", map[string]any{"certificate": root})["certificate"]
 	ids := f.Write("pki_int/issuers/import/cert", map[string]any{"pem_bundle": fmt.Sprint(root, "\n", cross)})["imported_issuers"].([]any)
 	f.Patch("pki_int/issuer/default", map[string]any{"manual_chain": append([]any{"self"}, ids...)})
 }
 
-// publishRoots makes a join document with these roots for the hosts' mount the current one.
+// publishRoots publishes a new join document whose PKI mount has the given roots.
 func publishRoots(t *testing.T, f *fleettest.Fleet, pem string) {
 	t.Helper()
 	current := openbao.Open(t.Context()).Fleet()
@@ -88,7 +91,8 @@ func TestAnnouncedRootStaysUnknown(t *testing.T) {
 	f.Patch("pki_root/issuer/default", map[string]any{"issuer_name": "after-" + sum})
 	runOmenLogged(t, "ca").expect(10, "pki_int announces an UNKNOWN root "+sum)
 
-	publishRoots(t, f, fmt.Sprint(otherRoot)) // a root that the fleet has had, and may have retired because it was stolen
+	// Make it a former root of the fleet, which may have been retired because its key was stolen.
+	publishRoots(t, f, fmt.Sprint(otherRoot))
 	publishRoots(t, f, ownRoot)
 	runOmenLogged(t, "ca").expect(10, "pki_int announces an UNKNOWN root "+sum)
 }

@@ -23,7 +23,8 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-// finishRotation makes the stages that are left in a fleet without hosts. omen init has nothing to do between them.
+// finishRotation runs the remaining stages of omen ca replace in a fleet without hosts. It checks
+// that omen init has nothing to do between the stages.
 func finishRotation(t *testing.T, stages int) *result {
 	t.Helper()
 	for range stages - 1 {
@@ -37,7 +38,8 @@ func finishRotation(t *testing.T, stages int) *result {
 	return last
 }
 
-// The hint of omen init leads to a root with limits, and no later one can have wider limits.
+// TestNextRootCannotWidenNameConstraints follows the hint of omen init to a root with name
+// constraints, and checks that later roots can only narrow them.
 func TestNextRootCannotWidenNameConstraints(t *testing.T) {
 	f := newInitializedFleet(t, "")
 	runOmenLogged(t, "ca").expect(0, "any name", "pose as any website")
@@ -67,7 +69,8 @@ bao write pki_int/intermediate/set-signed certificate=@int.pem
 omen init --yes --address $BAO_ADDR --pki pki_int --pki-root OLD-ROOT.pem
 `
 
-// newFleetWithExternalRoot makes a fleet whose root is in files of the working directory.
+// newFleetWithExternalRoot returns a fleet whose root certificate and key are files in the working
+// directory, outside OpenBao.
 func newFleetWithExternalRoot(t *testing.T, options string) *fleettest.Fleet {
 	t.Helper()
 	f := server.New(t)
@@ -112,7 +115,9 @@ func TestRotationRejectsExcludedNameConstraints(t *testing.T) {
 	runOmenLogged(t, "ca replace -y").expect(1, "has limits that omen cannot give to a new root")
 }
 
-// A root that others use stays as it is. A mount that would issue from a new CA at once does not.
+// TestRotationKeepsRootThatIsStillInUse checks that a root that has issued certificates for other
+// purposes keeps its key and stays the default. The rotation must also turn off
+// default_follows_latest_issuer, which would switch a mount to the next CA immediately.
 func TestRotationKeepsRootThatIsStillInUse(t *testing.T) {
 	f := newInitializedFleet(t, "")
 	f.Write("pki_root/roles/vpn", map[string]any{"allow_any_name": true, "key_type": "ec"})
@@ -129,7 +134,7 @@ func TestRotationKeepsRootThatIsStillInUse(t *testing.T) {
 	}
 }
 
-// Nobody is waited for if the old CA issues nothing any more.
+// An expired CA cannot issue certificates, so waiting for the hosts to renew would be pointless.
 func TestRotationOfExpiredCADoesNotWaitForHosts(t *testing.T) {
 	f := server.New(t)
 	f.Delete(fleettest.PKI + "/root")
@@ -147,7 +152,8 @@ func TestRotationOfExpiredCADoesNotWaitForHosts(t *testing.T) {
 	runOmenLogged(t, "ca").expect(0, `(?m)^pki_keylime_clients root +until \S+  issues`)
 }
 
-// A CA that was replaced by hand is named, with the way out.
+// TestManuallyReplacedCAIsReported checks that omen detects a CA that is not in the join document,
+// and prints a command that repairs the fleet.
 func TestManuallyReplacedCAIsReported(t *testing.T) {
 	f := server.New(t)
 	runOmenLogged(t, "ca").expect(1, "OpenBao has no join document")
@@ -163,7 +169,6 @@ func TestManuallyReplacedCAIsReported(t *testing.T) {
 	runOmenLogged(t, "ca").expect(0, "By hand")
 }
 
-// A host that follows the replacement does not have to join again. One that has missed it does.
 func TestPlanRequiresRejoinOnlyAfterMissedRotation(t *testing.T) {
 	f := newInitializedFleet(t, "")
 	web, joined := f.Host("web"), openbao.Open(t.Context()).Lock().Digest

@@ -13,7 +13,8 @@ import (
 	"funlab.casa/omen/internal/testutil/fleettest"
 )
 
-// wantRotationComplete wants the CAs of one generation alone, one key in each mount, and nothing to do for omen init.
+// wantRotationComplete checks that each mount has only the CAs of the given generation and a single
+// key, and that omen init has nothing to do.
 func wantRotationComplete(t *testing.T, f *fleettest.Fleet, generation int) {
 	t.Helper()
 	bao := openbao.Connect(t.Context())
@@ -43,7 +44,8 @@ func wantRotationComplete(t *testing.T, f *fleettest.Fleet, generation int) {
 	}
 }
 
-// An operator with the printed policy replaces the CAs, and limits the new root.
+// TestReplaceCA rotates the CAs with a token that has only the printed policy omen-operator, and
+// adds name constraints to the new root.
 func TestReplaceCA(t *testing.T) {
 	f := newInitializedFleet(t, "")
 	web, db := f.Enrol("web", "nginx", "web.example.test"), f.Enrol("db", "nginx", "db.other.test")
@@ -61,7 +63,7 @@ func TestReplaceCA(t *testing.T) {
 	runOmenLogged(t, "ca replace --domain example.test").expect(1, `"Omen Root CA 2" exists already and is for only example.test, other.test, localhost`)
 	runOmenLogged(t, "ca").expect(0, "Omen Root CA 2 .* the successor", "Omen Intermediate CA 2 .* will issue")
 	oldAndNew := rootFingerprints(t)
-	reportRoots(f, "web", oldAndNew[:3], nil) // but for the new root of Keylime's clients
+	reportRoots(f, "web", oldAndNew[:3], nil) // all roots except the new root for Keylime's clients
 	runOmenLogged(t, "ca replace --without db").expect(10, "0 of 1 hosts")
 	reportRoots(f, "web", oldAndNew, old[:1])
 	runOmenLogged(t, "ca replace --without db").expect(10, "0 of 1 hosts")

@@ -17,7 +17,8 @@ import (
 	"funlab.casa/omen/internal/util/pemutil"
 )
 
-// runOmenLogged types a line without quotes.
+// runOmenLogged runs omen with space-separated arguments, and logs the output. It does not support
+// quoting.
 func runOmenLogged(t *testing.T, command string) *result {
 	t.Helper()
 	a := runOmen(t, "", strings.Fields(command)...)
@@ -25,7 +26,7 @@ func runOmenLogged(t *testing.T, command string) *result {
 	return a
 }
 
-// newInitializedFleet makes a fleet whose hosts have the CAs that omen init creates.
+// newInitializedFleet returns a fleet whose CAs were created by omen init with the given flags.
 func newInitializedFleet(t *testing.T, flags string) *fleettest.Fleet {
 	t.Helper()
 	f := server.New(t)
@@ -34,7 +35,8 @@ func newInitializedFleet(t *testing.T, flags string) *fleettest.Fleet {
 	return f
 }
 
-// rootFingerprints returns the fingerprints of the roots that omen ca shows: those of the hosts' certificates first.
+// rootFingerprints returns the fingerprints of the roots that omen ca shows. The roots of the
+// hosts' certificates come first.
 func rootFingerprints(t *testing.T) (sums []string) {
 	t.Helper()
 	var authorities admin.Authorities
@@ -47,7 +49,8 @@ func rootFingerprints(t *testing.T) (sums []string) {
 	return sums
 }
 
-// reportRoots stores a report of a host with this version of omen-agent.
+// reportRoots stores a host report that lists the roots that omen-agent trusts and the roots in the
+// system trust store.
 func reportRoots(f *fleettest.Fleet, host string, roots, system []string) {
 	f.Write(report.Path(fleettest.Auth, host), map[string]any{"version": "v0.3.0", "roots": roots, "system_roots": system})
 }

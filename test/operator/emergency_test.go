@@ -10,7 +10,8 @@ import (
 	"funlab.casa/omen/internal/testutil/fleettest"
 )
 
-// A quarantine blocks all hosts that it can, and then says what was not possible.
+// TestQuarantineContinuesAfterErrors checks that omen quarantine blocks every host that it can, and
+// then reports the steps that failed.
 func TestQuarantineContinuesAfterErrors(t *testing.T) {
 	f := server.New(t)
 	web, db := f.Enrol("web", "nginx", "web.example.test"), f.Enrol("db", "nginx", "db.example.test")

@@ -10,11 +10,12 @@ import (
 	"funlab.casa/omen/internal/testutil/fleettest"
 )
 
-// omen apply releases the fleet's lock when its terminal closes, or the reader of its output ends.
+// TestApplyReleasesLockIfTerminalCloses checks that omen apply releases the fleet's lock on SIGHUP,
+// and when the reader of its output exits.
 func TestApplyReleasesLockIfTerminalCloses(t *testing.T) {
 	f := server.New(t)
 	f.Ready()
-	dir := t.TempDir() // with an ssh that hangs up the terminal of omen
+	dir := t.TempDir() // holds a fake ssh that sends SIGHUP to omen
 	if err := os.WriteFile(dir+"/ssh", []byte("#!/bin/sh\n[ \"$1\" = -G ] && exit\nkill -HUP $PPID\nexec sleep 60\n"), 0o700); err != nil {
 		t.Fatal(err)
 	}

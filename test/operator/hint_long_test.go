@@ -20,16 +20,18 @@ import (
 
 const rolePath = fleettest.Auth + "/role/" + fleettest.Role
 
-// runOmenLine types a command of omen whose words have no blanks.
+// runOmenLine runs omen with space-separated arguments. It does not support quoting.
 func runOmenLine(t *testing.T, command string) *result {
 	t.Helper()
 	return runOmen(t, "", strings.Fields(command)...)
 }
 
-// chdirToFleet makes a folder with a fleet.toml the current one, as hints assume.
+// chdirToFleet changes to a new directory that contains a fleet.toml, because hints assume that
+// file.
 func chdirToFleet(t *testing.T, hosts string) {
 	t.Helper()
-	bao, err := baotest.FindBao() // from the checkout
+	// FindBao searches from the working directory, so it must run before Chdir.
+	bao, err := baotest.FindBao()
 	must.OK(t, err)
 	t.Setenv("OMEN_BAO", bao)
 	t.Chdir(filepath.Dir(writeFleetFile(t, hosts)))
@@ -39,7 +41,8 @@ func hostTable(h *fleettest.Host) string {
 	return fmt.Sprintf("[host.%s]\ntpm = %q\nnginx = \"%[1]s.example.test\"\n", h.Name, h.ID)
 }
 
-// Each line "next" of omen host does what it says.
+// TestHostCommandHints checks that each command in the "next" lines of omen host has the described
+// effect.
 func TestHostCommandHints(t *testing.T) {
 	f := server.New(t)
 	f.Ready()
@@ -69,7 +72,8 @@ func TestHostCommandHints(t *testing.T) {
 	runOmenLine(t, "release db").runHint("omen release").expect(0, string(web.ID))
 }
 
-// The lines of omen host about a refusal let the host in, or stop it.
+// TestRejectedLoginHints checks the two commands that omen host suggests after a rejected login:
+// one readmits the host, and the other quarantines it.
 func TestRejectedLoginHints(t *testing.T) {
 	f := server.New(t)
 	web := f.Enrol("web", "nginx", "web.example.test")
@@ -108,7 +112,8 @@ func TestRejectedLoginHints(t *testing.T) {
 	runOmenLine(t, "baseline promote web --role typo").retryWithFlag("--role", "ROLE", fleettest.Role).retryWithFlag("--baseline", "NAME", "other").expect(0)
 }
 
-// A host is held to what its new board boots, as the note of omen replace says.
+// TestBootPolicyHintAfterTPMReplacement follows the note of omen replace, and checks that the boot
+// state of the new TPM is then enforced.
 func TestBootPolicyHintAfterTPMReplacement(t *testing.T) {
 	f := server.New(t)
 	f.Ready()
@@ -133,7 +138,6 @@ func TestDenyOfUnknownCodeSuggestsPending(t *testing.T) {
 	runOmenLine(t, "deny -y "+f.Host("other").ID.Code().String()).runHint("omen pending").expect(0, `\(virtual\)`)
 }
 
-// After its remedy, omen audit no longer has a finding.
 func TestAuditHintsResolveFindings(t *testing.T) {
 	f := server.New(t)
 	f.Ready()
@@ -155,7 +159,7 @@ func TestAuditHintsResolveFindings(t *testing.T) {
 		}},
 		{"bao delete", func() { f.Share(web, "alice") }},
 		{"omen apply", widenRole("web.nginx")},
-		{"bao delete", widenRole("web.shop")}, // no program of the fleet file has this name
+		{"bao delete", widenRole("web.shop")}, // the fleet file has no profile with this name
 	} {
 		tc.cause()
 		runOmenLine(t, "audit").runHint(tc.hintPrefix).expect(0)
@@ -179,7 +183,8 @@ func TestQuarantineHintRevokesAmbiguousCertificate(t *testing.T) {
 	}
 }
 
-// The hint about a refused request shows the permission that is missing.
+// TestPermissionDeniedHints checks that the hint for a denied request leads to the missing
+// permission.
 func TestPermissionDeniedHints(t *testing.T) {
 	f := server.New(t)
 	f.Enrol("web", "nginx", "web.example.test")
@@ -195,7 +200,7 @@ func TestPermissionDeniedHints(t *testing.T) {
 	t.Setenv("HOME", t.TempDir())
 	t.Setenv("BAO_TOKEN", "")
 	for _, got := range []*result{revoked, runOmenLine(t, "pending")} {
-		got.runHint("bao login", "login", "login - <"+writeTempFile(t, f.Token("some"))).expect(0) // instead of typing the token
+		got.runHint("bao login", "login", "login - <"+writeTempFile(t, f.Token("some"))).expect(0) // read the token from a file instead of a prompt
 		runOmenLine(t, "pending").expect(0)
 	}
 }
@@ -207,7 +212,6 @@ func TestRateLimitHintListsQuotas(t *testing.T) {
 	runOmenLine(t, "hosts").runHint("BAO_NAMESPACE= bao list").expect(0, "(?m)^few$")
 }
 
-// Each command that finds something missing names the omen init that creates it.
 func TestCommandsSuggestInitForMissingMounts(t *testing.T) {
 	f := server.New(t)
 	for _, path := range []string{"auth/tpm", "mounts/" + fleettest.PKI, "mounts/" + fleettest.Clients} {
@@ -223,7 +227,8 @@ func TestCommandsSuggestInitForMissingMounts(t *testing.T) {
 	ready.runHint("omen plan").expect(0)
 }
 
-// Each option that a hint of omen init names takes it a step further.
+// TestInitSuggestsMissingFlags checks that omen init gets one step further with each flag that its
+// hint names.
 func TestInitSuggestsMissingFlags(t *testing.T) {
 	f := server.New(t)
 	f.Delete("sys/" + fleettest.Auth)
@@ -235,7 +240,8 @@ func TestInitSuggestsMissingFlags(t *testing.T) {
 	runOmenLine(t, "join-line nginx").expect(0, "auth/hosts")
 }
 
-// retryWithFlag types the command again, with the option that its hint names.
+// retryWithFlag runs the command again with flag and the argument that follows flag in the hint.
+// replacements are pairs of a placeholder and its value.
 func (a *result) retryWithFlag(flag string, replacements ...string) *result {
 	a.t.Helper()
 	_, hint, _ := strings.Cut(a.stderr, "hint: ")

@@ -17,17 +17,17 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// commandEnd is where a sentence goes on after a command.
+// commandEnd matches the punctuation or word that follows a command in a sentence.
 const commandEnd = `[,;)\n]|\.\s|\.$|$| (?:adds|after|again|allows|before|continues|first|lists|on|prints|removes|shows|takes|writes)\b`
 
-// runHint types the command in the output that begins with these words, as it is printed. Fill has
-// pairs of a placeholder and its value.
+// runHint finds the command that starts with prefix in the output, and runs it in a shell.
+// replacements are pairs of a placeholder and its value.
 func (a *result) runHint(prefix string, replacements ...string) *result {
 	a.t.Helper()
 	return runShell(a.t, strings.NewReplacer(replacements...).Replace(a.findCommand(prefix)))
 }
 
-// findCommand returns the command in the output that begins with these words.
+// findCommand returns the first command in the output that starts with prefix.
 func (a *result) findCommand(prefix string) string {
 	a.t.Helper()
 	found := regexp.MustCompile(`(?:^|[\s(])(` + regexp.QuoteMeta(prefix) + `.*?)(?:` + commandEnd + `)`).FindStringSubmatch(a.stderr + a.stdout)
@@ -37,7 +37,8 @@ func (a *result) findCommand(prefix string) string {
 	return found[1]
 }
 
-// runShell types a line into a shell that has omen and bao, and answers y to a question.
+// runShell runs a shell command with omen and bao on the PATH. It answers a confirmation prompt
+// with y.
 func runShell(t *testing.T, command string) *result {
 	t.Helper()
 	bao, err := baotest.FindBao()
@@ -52,7 +53,7 @@ func runShell(t *testing.T, command string) *result {
 	return &result{t: t, command: command, code: cmd.ProcessState.ExitCode(), stdout: out.String(), stderr: errs.String()}
 }
 
-// newTerminal returns a terminal on which a text has been typed.
+// newTerminal returns a pseudo-terminal that has text as pending input.
 func newTerminal(t *testing.T, text string) *os.File {
 	t.Helper()
 	open := func(path string) *os.File {
@@ -71,7 +72,8 @@ func newTerminal(t *testing.T, text string) *os.File {
 	return tty
 }
 
-// The hints lead a machine to another name, and its earlier board stays banned.
+// TestHintsMoveTPMToNewHostName follows the hints that enrol a TPM under another host name, and
+// checks that the host's previous TPM stays banned.
 func TestHintsMoveTPMToNewHostName(t *testing.T) {
 	f := server.New(t)
 	f.Ready()

@@ -14,7 +14,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// Each stage of a replacement is made by the command that the one before has named.
+// TestRotationHintsLeadThroughAllStages runs each stage of a CA rotation with the command that the
+// previous stage printed.
 func TestRotationHintsLeadThroughAllStages(t *testing.T) {
 	f := newInitializedFleet(t, "")
 	web := f.Enrol("web", "nginx", "web.example.test")
@@ -24,7 +25,7 @@ func TestRotationHintsLeadThroughAllStages(t *testing.T) {
 	waiting.after("Waiting for").runHint("omen ca replace").expect(10, "0 of 1 hosts")
 	reportRoots(f, "web", rootFingerprints(t), nil)
 	switched := runOmenLine(t, "ca").after("the successor").runHint("omen ca replace")
-	switched.runHint("bao write").expect(0) // instead of waiting until the certificate ends
+	switched.runHint("bao write").expect(0) // revoke the certificate instead of waiting for it to expire
 	done := switched.after("in force").runHint("omen ca replace")
 	done.expect(0, "The CAs are replaced")
 	done.after("refuse all certificates").runHint("omen ca").expect(0, "Omen Root CA 2")
@@ -34,7 +35,7 @@ func TestRotationHintsLeadThroughAllStages(t *testing.T) {
 		after("No certificate of the old CAs").runHint("omen ca replace").expect(0, "The CAs are replaced")
 }
 
-// The hints lead to a root whose limits let hosts trust it.
+// With trust = true, a host adds the root to its trust store only if the root has name constraints.
 func TestHintsLeadToNameConstrainedRoot(t *testing.T) {
 	f := newInitializedFleet(t, "")
 	web := f.Enrol("web", "nginx", "web.example.test", "web.other.test")
@@ -78,7 +79,8 @@ func TestHintForExpiredCA(t *testing.T) {
 	joinCommand.expectAbsent(oldDigest)
 }
 
-// What the file no longer lists is taken back by the omen apply that the note names.
+// TestHintsForSettingsRemovedFromFleetFile checks the omen apply commands that omen plan suggests
+// if a host still has a secret or a trusted root that the fleet file does not list.
 func TestHintsForSettingsRemovedFromFleetFile(t *testing.T) {
 	f := server.New(t)
 	digest := f.Ready()

@@ -17,7 +17,8 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// waitForOutput types a line until it says these words: OpenBao learns of its nodes within seconds.
+// waitForOutput runs a command until its output contains substring, and returns the output after
+// substring. OpenBao takes a few seconds to notice changes to its nodes.
 func waitForOutput(t *testing.T, command, substring string) (got *result) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
@@ -31,7 +32,8 @@ func waitForOutput(t *testing.T, command, substring string) (got *result) {
 	return got.after(substring)
 }
 
-// The hints of omen init lead through what can be wrong with the nodes of a cluster.
+// TestInitHintsForClusterProblems breaks the nodes of a cluster in several ways, and follows the
+// hint of omen init each time.
 func TestInitHintsForClusterProblems(t *testing.T) {
 	ctx := t.Context()
 	plugin, err := baotest.BuildPlugin(ctx, t.TempDir(), "v0.2.0")

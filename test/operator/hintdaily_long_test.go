@@ -12,7 +12,8 @@ import (
 	"funlab.casa/omen/internal/testutil/fleettest"
 )
 
-// The machine with a host's new board waits for approval, so operators try omen approve first.
+// A host with a new mainboard shows up as a pending TPM, so operators are likely to try omen
+// approve first.
 func TestApproveOfExistingHostSuggestsReplace(t *testing.T) {
 	f := newInitializedFleet(t, "")
 	f.Write(rolePath, map[string]any{"way_in": "pending"})
@@ -25,7 +26,7 @@ func TestApproveOfExistingHostSuggestsReplace(t *testing.T) {
 	newTPM.LogIn()
 }
 
-// Tutorials leave a root with the lifetime of its mount, which is 32 days.
+// Tutorials often create a root with the default lifetime of its mount, which is only 32 days.
 func TestInitSuggestsRotationOfShortLivedCA(t *testing.T) {
 	f := server.New(t)
 	f.Delete(fleettest.PKI + "/root")

@@ -22,7 +22,7 @@ import (
 	"funlab.casa/omen/internal/testutil/proxy"
 )
 
-// expectAbsent fails if the command has said these words.
+// expectAbsent checks that the output does not contain substring.
 func (a *result) expectAbsent(substring string) {
 	a.t.Helper()
 	if strings.Contains(a.stdout+a.stderr, substring) {
@@ -30,7 +30,8 @@ func (a *result) expectAbsent(substring string) {
 	}
 }
 
-// after returns the output from these words on, which it must have.
+// after returns a result with only the output that follows substring. It fails the test if the
+// output does not contain substring.
 func (a *result) after(substring string) *result {
 	a.t.Helper()
 	_, rest, found := strings.Cut(a.stdout+a.stderr, substring)
@@ -40,8 +41,8 @@ func (a *result) after(substring string) *result {
 	return &result{t: a.t, command: a.command, code: a.code, stdout: rest}
 }
 
-// wantHintResolves follows the command that comes after these words in the output of a line. Then the line must
-// not say them any more.
+// wantHintResolves runs command, and then runs the hinted command that follows substring in its
+// output. It checks that command no longer prints substring afterwards.
 func wantHintResolves(t *testing.T, command, substring, prefix string, replacements ...string) {
 	t.Helper()
 	runShell(t, command).after(substring).runHint(prefix, replacements...).expect(0)
@@ -61,7 +62,6 @@ func TestHintsForFleetFile(t *testing.T) {
 	planned.runHint("omen join-line").expect(0, "^omen-agent join .* nginx\n$")
 }
 
-// Each note of omen plan is gone after its command.
 func TestPlanHintsResolveNotes(t *testing.T) {
 	f := server.New(t)
 	f.Ready()
@@ -84,7 +84,6 @@ func TestPlanHintsResolveNotes(t *testing.T) {
 	wantRejected(t, db, attest.RuleHostDisabled)
 }
 
-// The notes of omen plan lead to a host that is held to what it boots.
 func TestPlanHintsLeadToEnforcedBootPolicy(t *testing.T) {
 	f := server.New(t)
 	f.Ready()
@@ -102,7 +101,8 @@ func TestPlanHintsLeadToEnforcedBootPolicy(t *testing.T) {
 	wantRejected(t, web, attest.RuleBootPolicy)
 }
 
-// A name moves from one host to another, and each half is refused once.
+// TestApplyHintsWhenNameMovesBetweenHosts moves a DNS name between two hosts. OpenBao denies the
+// removal of the name once, and its addition once.
 func TestApplyHintsWhenNameMovesBetweenHosts(t *testing.T) {
 	f := server.New(t)
 	f.Ready()
@@ -125,7 +125,6 @@ func TestApplyHintsWhenNameMovesBetweenHosts(t *testing.T) {
 	}
 }
 
-// Each thing that omen plan misses in OpenBao is made by the omen init that it names.
 func TestPlanSuggestsInitForMissingSetup(t *testing.T) {
 	f := server.New(t)
 	for _, mount := range []string{fleettest.PKI, fleettest.Clients} {
@@ -145,7 +144,7 @@ func TestPlanSuggestsInitForMissingSetup(t *testing.T) {
 	wantHintResolves(t, "omen plan", "has no CA for Keylime's clients", "omen init")
 }
 
-// A board has several endorsement keys, and one attestation key.
+// A TPM can have several EKs, and thus several TPM IDs, but it has only one AK.
 func TestHintsForAKPinnedToAnotherHost(t *testing.T) {
 	f := server.New(t)
 	web, db := f.Enrol("web", "nginx", "web.example.test"), f.Enrol("db", "nginx", "db.example.test")
@@ -191,7 +190,8 @@ func TestHintForSharedIdentity(t *testing.T) {
 	runOmenLine(t, "quarantine web -y").runHint("omen audit").expect(10, "alice")
 }
 
-// The plugin's own hints, as the command bao shows them.
+// TestPluginErrorHints follows the hints in the plugin's own errors, as the bao command prints
+// them.
 func TestPluginErrorHints(t *testing.T) {
 	f := server.New(t)
 	text, err := os.ReadFile(otherVendorRoot(t))
@@ -214,7 +214,8 @@ func TestPluginErrorHints(t *testing.T) {
 	wantHintResolves(t, store, "too many join documents", "bao delete")
 }
 
-// Two TPMs whose IDs begin with the same 80 bits cannot be made. A proxy lists a twin of one that waits.
+// It is infeasible to generate two TPM IDs with the same first 80 bits, so a proxy adds a fake ID
+// to the list of pending TPMs.
 func TestHintForAmbiguousApprovalCode(t *testing.T) {
 	f := server.New(t)
 	f.Write(rolePath, map[string]any{"way_in": "pending"})
@@ -227,7 +228,8 @@ func TestHintForAmbiguousApprovalCode(t *testing.T) {
 	wantRejected(t, web, attest.RuleHostDisabled)
 }
 
-// startTwinKeyProxy starts a proxy to OpenBao that adds a key to each list that ends with another.
+// startTwinKeyProxy starts a proxy to OpenBao that appends twin to each JSON list that ends with
+// key.
 func startTwinKeyProxy(t *testing.T, key, twin string) (address, caFile string) {
 	t.Helper()
 	bao := openBaoProxy(t)

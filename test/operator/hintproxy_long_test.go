@@ -19,14 +19,15 @@ import (
 	"funlab.casa/omen/internal/testutil/proxy"
 )
 
-// openBaoProxy passes requests on to the server at BAO_ADDR.
+// openBaoProxy returns a handler that forwards requests to the server at $BAO_ADDR.
 func openBaoProxy(t *testing.T) http.Handler {
 	t.Helper()
 	caPEM := must.Get(os.ReadFile(os.Getenv("BAO_CACERT")))(t)
 	return must.Get(proxy.Forward(os.Getenv("BAO_ADDR"), caPEM))(t)
 }
 
-// runThroughProxy types a line for which OpenBao is behind a proxy with a CA of its own.
+// runThroughProxy runs a shell command whose BAO_ADDR points to handler, served over TLS with a
+// separate CA.
 func runThroughProxy(t *testing.T, handler http.Handler, command string) *result {
 	t.Helper()
 	front := proxy.ServeTLS(t, handler)
@@ -34,12 +35,13 @@ func runThroughProxy(t *testing.T, handler http.Handler, command string) *result
 	return runShell(t, fmt.Sprintf("export BAO_ADDR=%s BAO_CACERT=%s; %s", front.URL, front.CAFile, command))
 }
 
-// runOnWorkstation types a line on a machine with a network of its own. It reaches a load balancer
-// in front of OpenBao, and none of the nodes.
+// runOnWorkstation runs a shell command in a new network namespace. The command can reach a load
+// balancer in front of OpenBao, but not the nodes themselves.
 func runOnWorkstation(t *testing.T, command string) (got *result) {
 	t.Helper()
 	ok := t.Run("workstation", func(t *testing.T) {
-		runtime.LockOSThread() // only this thread changes its network, and it ends with the subtest
+		// Unshare affects only this thread, and the locked thread exits with the subtest.
+		runtime.LockOSThread()
 		must.OK(t, unix.Unshare(unix.CLONE_NEWNET))
 		runShell(t, "ip link set lo up").expect(0)
 		got = runThroughProxy(t, openBaoProxy(t), command)
@@ -51,7 +53,8 @@ func runOnWorkstation(t *testing.T, command string) (got *result) {
 	return got
 }
 
-// Another tool resets the chain of the CA as soon as omen has announced the new one there.
+// TestRotationRepeatsRevertedStage simulates another tool that resets the issuer's chain as soon as
+// omen has added the next CA to it.
 func TestRotationRepeatsRevertedStage(t *testing.T) {
 	f := newInitializedFleet(t, "")
 	f.Enrol("web", "nginx", "web.example.test").LogIn()

@@ -9,7 +9,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// What moved at a host's last boot is said in words, with what to type next.
+// TestHostShowsCertificatesAndBootChanges checks that omen host explains which boot measurements
+// changed, and suggests the next command.
 func TestHostShowsCertificatesAndBootChanges(t *testing.T) {
 	f := server.New(t)
 	f.Write(fleettest.Auth+"/role/"+fleettest.Role, map[string]any{"secure_boot": "monitor"})

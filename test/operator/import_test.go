@@ -11,8 +11,8 @@ import (
 	"funlab.casa/omen/internal/testutil/fleettest"
 )
 
-// TestImportKeepsAllNamesOfManualSetup has an OpenBao that was set up by hand, as the pages of v0.1 say, and makes a
-// fleet file of it by which no host loses a name.
+// TestImportKeepsAllNamesOfManualSetup imports an OpenBao that was configured manually, following
+// the v0.1 docs. Applying the resulting fleet file must not remove a name from any host.
 func TestImportKeepsAllNamesOfManualSetup(t *testing.T) {
 	f := server.New(t)
 	spire := f.Host("spire")
@@ -68,7 +68,8 @@ nginx = ["www.example.test", "web2.example.test", "10.0.0.2"]
 	}
 }
 
-// A list becomes a fleet file that can be planned at once.
+// TestImportCSV checks that a CSV list of hosts becomes a fleet file that omen plan accepts without
+// edits.
 func TestImportCSV(t *testing.T) {
 	f := server.New(t)
 	f.Ready()

@@ -32,7 +32,8 @@ func writeTempFile(t *testing.T, text any) string {
 	return path
 }
 
-// mountExternalCA makes a mount whose root OpenBao does not have, and returns a file with that root.
+// mountExternalCA creates a PKI mount with an intermediate whose root is not in OpenBao. It returns
+// the path of a file with that root.
 func mountExternalCA(t *testing.T, f *fleettest.Fleet, mount string) string {
 	t.Helper()
 	f.Mount("offline")
@@ -44,7 +45,8 @@ func mountExternalCA(t *testing.T, f *fleettest.Fleet, mount string) string {
 	return writeTempFile(t, signed["issuing_ca"])
 }
 
-// Each option of omen init counts in a later run, and stays in force without being repeated.
+// TestInitAppliesAndRemembersLaterFlags checks that each flag of omen init takes effect on an
+// initialized fleet, and stays in effect if later runs omit it.
 func TestInitAppliesAndRemembersLaterFlags(t *testing.T) {
 	f := server.New(t)
 	web := f.Enrol("web", "nginx", "web.example.test")
@@ -56,7 +58,7 @@ func TestInitAppliesAndRemembersLaterFlags(t *testing.T) {
 		t.Helper()
 		runOmenLine(t, "init -y "+options).expect(0, "To do")
 		for _, command := range []string{"init", "init " + options} {
-			runOmenLine(t, command).expect(0) // with something to do it would ask, and fail
+			runOmenLine(t, command).expect(0) // pending changes would cause a prompt, which fails here
 		}
 		bao := openbao.Open(t.Context())
 		got := bao.Fleet()
@@ -90,7 +92,7 @@ func TestInitAppliesAndRemembersLaterFlags(t *testing.T) {
 	}
 }
 
-// otherVendorRoot returns a file with the root of TPMs that no host has.
+// otherVendorRoot returns the path of a file with the root of a TPM vendor that no host uses.
 func otherVendorRoot(t *testing.T) string {
 	t.Helper()
 	vendor, err := attacker.NewVendor(attacker.P256)
@@ -98,7 +100,8 @@ func otherVendorRoot(t *testing.T) string {
 	return writeTempFile(t, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: vendor.Certificate.Raw})))
 }
 
-// The hints lead from an OpenBao that has only been started to one that lacks the plugin's folder.
+// TestHintsForUninitializedOpenBao follows the hints that initialize and unseal a new OpenBao,
+// until omen init reports the missing plugin directory.
 func TestHintsForUninitializedOpenBao(t *testing.T) {
 	startUninitializedOpenBao(t)
 	initResult := runOmenLine(t, "init").runHint("bao operator init")
@@ -108,13 +111,13 @@ func TestHintsForUninitializedOpenBao(t *testing.T) {
 		t.Fatal(initResult.stderr)
 	}
 	t.Setenv("BAO_TOKEN", token[1])
-	for i, share := range shares { // each command that meets the seal names the remedy
+	for i, share := range shares { // each command must suggest unsealing
 		runOmenLine(t, []string{"init", "hosts", "init"}[i]).runHint("bao operator unseal", "unseal", "unseal "+share[1]).expect(0)
 	}
 	runOmenLine(t, "init").expect(1, "no plugin directory", "bao operator unseal, with 3 of the 5 shares")
 }
 
-// startUninitializedOpenBao starts an OpenBao that is not initialized, and makes it the operator's.
+// startUninitializedOpenBao starts an OpenBao that is not initialized, and points BAO_ADDR to it.
 func startUninitializedOpenBao(t *testing.T) {
 	t.Helper()
 	ca, err := listenerca.New("test")

@@ -19,7 +19,7 @@ import (
 
 var (
 	server     *fleettest.Server
-	omenBinary string // the program
+	omenBinary string // built once for all tests
 )
 
 func TestMain(m *testing.M) { os.Exit(buildAndRun(m)) }
@@ -39,7 +39,7 @@ func buildAndRun(m *testing.M) int {
 	return fleettest.Main(m, &server)
 }
 
-// result is what a command said.
+// A result holds the exit code and output of a command.
 type result struct {
 	t              *testing.T
 	command        string
@@ -47,7 +47,7 @@ type result struct {
 	stdout, stderr string
 }
 
-// runOmen types a command, with input where it asks.
+// runOmen runs omen with input on stdin.
 func runOmen(t *testing.T, input string, args ...string) *result {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), omenBinary, args...)
@@ -61,7 +61,8 @@ func runOmen(t *testing.T, input string, args ...string) *result {
 	return &result{t: t, command: "omen " + strings.Join(args, " "), code: cmd.ProcessState.ExitCode(), stdout: out.String(), stderr: errs.String()}
 }
 
-// expect fails unless the command ended with this code and said all this, as patterns.
+// expect checks that the command exited with code and that its output matches each regular
+// expression.
 func (a *result) expect(code int, patterns ...string) {
 	a.t.Helper()
 	all := a.stdout + a.stderr
@@ -76,7 +77,7 @@ func (a *result) expect(code int, patterns ...string) {
 	}
 }
 
-// decodeJSON is the command's JSON.
+// decodeJSON decodes the command's stdout into v.
 func (a *result) decodeJSON(v any) {
 	a.t.Helper()
 	if err := json.Unmarshal([]byte(a.stdout), v); err != nil {

@@ -13,7 +13,8 @@ import (
 	"funlab.casa/omen/internal/testutil/fleettest"
 )
 
-// reportServed stores a report in which a host serves the certificate with this serial number.
+// reportServed stores a report in which the host claims to serve the certificate with the given
+// serial number.
 func reportServed(f *fleettest.Fleet, host, document, name, serial string) {
 	certificate := map[string]any{"name": name, "serial": serial, "state": report.Served}
 	f.Write(report.Path(fleettest.Auth, host), map[string]any{"version": "v0.3.0", "join_document": document, "certificates": []any{certificate}})
@@ -37,7 +38,7 @@ func TestReportedSerialMustBelongToTheHost(t *testing.T) {
 			runOmen(t, "", "hosts", "--problems", "a").expect(10, "nginx has no valid certificate")
 		})
 	}
-	reportServed(f, "a", document, "nginx", ownSerial) // it still has a name that was removed since
+	reportServed(f, "a", document, "nginx", ownSerial) // the certificate still has a name that the role no longer allows
 	runOmen(t, "", "hosts", "a").expect(0, "nginx ends in 23h, served")
 }
 
@@ -52,7 +53,7 @@ func TestReportedSerialDoesNotHideDriftOfAnotherHost(t *testing.T) {
 	serial := a.Renew(fleettest.PKI, "a.nginx", "a.test")
 	b.LogIn()
 	reportServed(f, "a", document, "nginx", serial)
-	reportServed(f, "b", document, "tenant", serial) // which is looked up in the other mount
+	reportServed(f, "b", document, "tenant", serial) // omen looks up tenant certificates in the clients' mount
 	runOmen(t, "", "apply", "-y", "-f", file(`"a.test", "www.test"`)).expect(0, "! a  has no www.test in its certificate")
 }
 

@@ -11,7 +11,8 @@ import (
 	"funlab.casa/omen/internal/testutil/fleettest"
 )
 
-// omen says of hosts what they report, by the policy that it has written for them.
+// TestCommandsShowHostReports checks that a host can write its own report with the policy from omen
+// apply, and that omen hosts, plan and apply use the report.
 func TestCommandsShowHostReports(t *testing.T) {
 	f := server.New(t)
 	hostReport := report.Report{Version: "v0.3.0", Document: f.Ready()}
@@ -40,7 +41,8 @@ func TestCommandsShowHostReports(t *testing.T) {
 	runOmen(t, "", "apply", "-y", "-f", file).expect(0, "! web  has no www.test in its certificate for nginx")
 	runOmen(t, "", "plan", "-f", file).expect(10, "! web  has no www.test")
 	second := first
-	for start := time.Now().Unix(); time.Now().Unix() <= start+1; { // one that ends later than the first
+	// Renew until the second certificate expires later than the first.
+	for start := time.Now().Unix(); time.Now().Unix() <= start+1; {
 		second = web.Renew(fleettest.PKI, "web.nginx", "web.test", "www.test")
 	}
 	hostReport.Alarms = []report.Alarm{{Kind: "renewal", Level: "info", Since: time.Now()}, {Kind: "clock", Level: "warning", Since: time.Now().Add(-3 * time.Hour)}}

@@ -12,7 +12,6 @@ import (
 	"funlab.casa/omen/internal/testutil/fleettest"
 )
 
-// The policies that omen init prints are enough for the commands that they are for.
 func TestPrintedPoliciesAllowTheirCommands(t *testing.T) {
 	f := server.New(t)
 	f.Ready()
@@ -51,7 +50,7 @@ func wantRejected(t *testing.T, h *fleettest.Host, want attest.Rule) {
 	}
 }
 
-// storePolicies stores the policies that omen init prints.
+// storePolicies writes the policies that omen init --policies prints to OpenBao.
 func storePolicies(t *testing.T, f *fleettest.Fleet) {
 	t.Helper()
 	printed := runOmen(t, "", "init", "--policies")
@@ -61,7 +60,8 @@ func storePolicies(t *testing.T, f *fleettest.Fleet) {
 	}
 }
 
-// useOperatorToken logs in with the printed policy of an operator, and returns the way back.
+// useOperatorToken switches BAO_TOKEN to a token with the policy omen-operator. It returns a
+// function that restores the previous token.
 func useOperatorToken(t *testing.T, f *fleettest.Fleet) (restoreToken func()) {
 	t.Helper()
 	storePolicies(t, f)

@@ -8,7 +8,8 @@ import (
 	"testing"
 )
 
-// An operator follows the hints from a fleet without KV to a renamed host that has its secret.
+// TestSecretFollowsRenamedHost follows the hints that set up the KV mount, store a host's secret,
+// and copy the secret when the host is renamed.
 func TestSecretFollowsRenamedHost(t *testing.T) {
 	f := server.New(t)
 	f.Ready()

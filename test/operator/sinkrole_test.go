@@ -14,7 +14,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// The manual's commands for a token sink must add a role to the host, and keep the role of omen init.
+// TestDocumentedSinkRoleKeepsHostRole checks that the documented commands for a token sink add a
+// role to the host without removing the role that omen init created.
 func TestDocumentedSinkRoleKeepsHostRole(t *testing.T) {
 	text, err := os.ReadFile("../../docs/configuration.md")
 	must.OK(t, err)

@@ -16,7 +16,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// test/breakage has the faults that stop a renewal. These tests are about what needs no real host.
+// The tests in this file cover the parts of omen status that need no real host. test/breakage
+// covers the faults that stop a renewal.
 
 func TestStatusReportsThreeMissedCheckIns(t *testing.T) {
 	f := server.New(t)

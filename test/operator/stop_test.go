@@ -10,7 +10,8 @@ import (
 	"funlab.casa/omen/internal/testutil/fleettest"
 )
 
-// A host that was broken into: stopped at once, and later let in again.
+// TestQuarantineAndEnable checks that a compromised host is blocked immediately, and that the
+// operator can readmit it later.
 func TestQuarantineAndEnable(t *testing.T) {
 	f := server.New(t)
 	web, other := f.Enrol("web", "nginx", "web.example.test", "www.example.test"), f.Enrol("other", "nginx", "www.example.test")
@@ -31,7 +32,6 @@ func TestQuarantineAndEnable(t *testing.T) {
 	runOmen(t, "", "quarantine", "nobody", "-y").expect(1, "host nobody does not exist")
 }
 
-// A host that leaves, and whose machine comes back later.
 func TestRemoveBansTPMUntilRelease(t *testing.T) {
 	f := server.New(t)
 	web := f.Enrol("web", "nginx", "web.example.test")
@@ -44,7 +44,8 @@ func TestRemoveBansTPMUntilRelease(t *testing.T) {
 	runOmen(t, "", "release", "web", "-y").expect(1, "hint: omen release lists them")
 }
 
-// A new board, by its TPM ID, and by the code of a machine that waits.
+// TestReplaceTPMByIDOrCode replaces a host's TPM twice: first by TPM ID, and then by the code of a
+// pending TPM.
 func TestReplaceTPMByIDOrCode(t *testing.T) {
 	f := server.New(t)
 	f.Enrol("web", "nginx", "web.example.test")
@@ -62,7 +63,6 @@ func TestReplaceTPMByIDOrCode(t *testing.T) {
 	second.LogIn()
 }
 
-// An update that was meant: shown, and accepted.
 func TestPromoteAddsBootStateToBaseline(t *testing.T) {
 	f := server.New(t)
 	f.Write(fleettest.Auth+"/role/"+fleettest.Role, map[string]any{"secure_boot": "monitor"})

@@ -48,7 +48,7 @@ func TestCommandsFailWhilePluginIsNotLoaded(t *testing.T) {
 	}
 	runOmen(t, "", "audit").expect(10, "no host can log in while it is the active node", "note: .* (not checked|skipped), because .* the plugin")
 
-	// omen init uses such a client, and must get far enough to repair the plugin.
+	// omen init uses a client like this one, which must work well enough to repair the plugin.
 	bao := openbao.Connect(t.Context())
 	bao.Auth = fleettest.Auth
 	bao.Fleet()
@@ -115,7 +115,8 @@ func TestProblemsCheckFailsWithoutPKIAccess(t *testing.T) {
 	runOmen(t, "", "hosts", "--problems").expect(1, "no PKI mount that this token may use")
 }
 
-// A mount that disappears during a command must not look like one without roles or secrets.
+// A mount that disappears during a command must not be mistaken for a mount without roles or
+// secrets.
 func TestUnmountedDuringCommandIsAnError(t *testing.T) {
 	f := server.New(t)
 	f.Write("sys/mounts/kv", map[string]any{"type": "kv", "options": map[string]any{"version": "2"}})

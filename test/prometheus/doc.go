@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package prometheus has Prometheus' own promtool judge what this project ships
-// for it: alert rules, their tests, the queries of the dashboard, and the text of
-// the metrics. It has no code of its own, starts no server and asks no network;
-// what a real renewal leaves is judged in test/e2e.
+// Package prometheus uses promtool to validate the alert rules, their unit tests, the dashboard's
+// queries and the exported metrics. test/e2e checks the metrics of a real renewal.
+//
+// The tests need promtool from make setup. They start no server and use no network. Run them with
+// go test ./test/prometheus.
 package prometheus

@@ -25,7 +25,7 @@ import (
 
 const distDir = "../../dist"
 
-// runPromtool runs it with what is on its standard input, and returns what it says.
+// runPromtool runs promtool with input on stdin, and returns its combined output.
 func runPromtool(t *testing.T, input []byte, args ...string) (string, error) {
 	t.Helper()
 	tools, err := testnet.FindTools()
@@ -54,7 +54,8 @@ func TestAlertRulesPassTheirUnitTests(t *testing.T) {
 	}
 }
 
-// TestAlertUnitTestsDetectChangedThreshold: a rule with a word changed does not pass its test.
+// TestAlertUnitTestsDetectChangedThreshold checks that the unit tests of the alert rules are able
+// to fail.
 func TestAlertUnitTestsDetectChangedThreshold(t *testing.T) {
 	dir := t.TempDir()
 	for from, to := range map[string]string{"omen.rules.yml": "omen.rules.yml", "omen.rules.test.yml": "omen.rules.test.yml"} {
@@ -71,7 +72,6 @@ func TestAlertUnitTestsDetectChangedThreshold(t *testing.T) {
 	}
 }
 
-// TestDashboardQueriesParse: promtool reads every query of the dashboard.
 func TestDashboardQueriesParse(t *testing.T) {
 	text, err := os.ReadFile(filepath.Join(distDir, "grafana/omen.json"))
 	if err != nil {
@@ -107,7 +107,7 @@ func TestDashboardQueriesParse(t *testing.T) {
 	}
 }
 
-// TestMetricsPassLint: promtool has nothing to say about names, types and help.
+// TestMetricsPassLint checks that promtool accepts the name, type and help text of every metric.
 func TestMetricsPassLint(t *testing.T) {
 	m := metrics.New("v0.1.0", "", slog.New(slog.DiscardHandler))
 	now := time.Now()

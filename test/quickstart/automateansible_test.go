@@ -13,7 +13,7 @@ const (
 	trustTestTPMs = "--virtual-roots vendor.pem"
 
 	playbookCommand = "ANSIBLE_PIPELINING=1 ansible-playbook -i inventory omen.yml "
-	playbookFailed  = "2" // exit code
+	playbookFailed  = "2" // exit code of ansible-playbook
 	recapChanged    = `^web3 +: ok=\d+ +changed=[1-9]`
 	recapUnchanged  = `^web3 +: ok=\d+ +changed=0 `
 	approvalMessage = `Run 'omen approve web3' and enter the code ([0-9a-f-]+)`
@@ -34,13 +34,15 @@ func (s *automationEnv) newAnsibleHost() *debianHost {
 	return host
 }
 
-// runPlaybook runs the playbook, which must succeed and match each pattern. It returns the last submatch.
+// runPlaybook runs the playbook and checks that it succeeds and that its output matches each
+// pattern. It returns the last submatch of the last pattern.
 func (s *automationEnv) runPlaybook(flags string, patterns ...string) string {
 	s.t.Helper()
 	return s.bao.runAndMatch("0", playbookCommand+flags, patterns...)
 }
 
-// wantPlaybookFailure runs the playbook, which must fail in this task of the role and match the pattern.
+// wantPlaybookFailure runs the playbook and checks that it fails in the given task of the role,
+// with an error that matches pattern.
 func (s *automationEnv) wantPlaybookFailure(flags, task, pattern string) {
 	s.t.Helper()
 	s.bao.runAndMatch(playbookFailed, playbookCommand+flags, `^TASK \[omen_agent : `+task+`\] \**\nfatal: (?s:.*)`+pattern)
@@ -98,12 +100,12 @@ func TestAnsibleRoleReportsFailures(t *testing.T) {
 	s.wantPlaybookFailure("-e omen_agent_join_hash="+strings.Repeat("0", 64), join, `"rc": [1-4]`)
 	s.wantPlaybookFailure("-e omen_agent_server=https://bao.example.test:8299", join, `"rc": 4`)
 
-	// New arguments replace those of a join that waits.
+	// Running the role with new arguments replaces the join that is waiting for approval.
 	s.runPlaybook("", approvalMessage)
 	code := s.runPlaybook(withTrust, recapChanged, approvalMessage)
 	host.mustRun("grep trust /etc/omen-agent/waiting.json")
 
-	// nginx does not use the certificate, which is worth a message but is not a failure.
+	// If nginx does not use the certificate, the role prints a message but does not fail.
 	host.mustRun("rm /etc/nginx/conf.d/site.conf && systemctl restart nginx")
 	s.approve(host, code)
 	s.runPlaybook(withTrust, recapUnchanged, "ssl_certificate")
@@ -122,7 +124,8 @@ rm -r repodata
 createrepo_c .
 gpg --local-user omen@example.test --armor --detach-sign repodata/repomd.xml`
 
-// releaseSpec tells rpm about what Debian's packages provide.
+// releaseSpec describes an empty RPM package that satisfies the dependencies which Debian's own
+// packages provide.
 const releaseSpec = `Name: test-release
 Version: 9
 Release: 1
@@ -134,7 +137,7 @@ Provides: systemd, /bin/sh, system-release, system-release(releasever) = 9
 %files
 `
 
-// TestAnsibleRoleInstallsWithDNF uses Debian's dnf on a machine that Ansible takes for Rocky Linux.
+// TestAnsibleRoleInstallsWithDNF uses Debian's dnf on a host that is disguised as Rocky Linux.
 func TestAnsibleRoleInstallsWithDNF(t *testing.T) {
 	s := newAutomationEnv(t, trustTestTPMs)
 	s.bao.mustRun(signRPMs)

@@ -17,8 +17,8 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// offlineCloudConfig keeps cloud-init away from Debian's mirrors, the network settings and the disks.
-// The image has no locales.
+// offlineCloudConfig stops cloud-init from changing the package mirrors, the network settings and
+// the disks. It also skips locale setup, because the image has no locales.
 const offlineCloudConfig = `datasource_list: [NoCloud]
 network: {config: disabled}
 apt: {preserve_sources_list: true}
@@ -27,13 +27,13 @@ resize_rootfs: false
 locale: false
 `
 
-// addressDropIn gives the machine its address before cloud-init runs.
+// addressDropIn assigns the host's IP address before cloud-init runs.
 const addressDropIn = `[Service]
 ExecStartPre=ip link set host0 up
 ExecStartPre=ip address replace %s/24 dev host0
 `
 
-// bootWithUserData boots a new machine with a NoCloud seed, and waits until cloud-init has finished.
+// bootWithUserData boots a new host with a NoCloud seed, and waits until cloud-init has finished.
 func (s *automationEnv) bootWithUserData(name, userData string) *debianHost {
 	s.t.Helper()
 	host := s.newHost(name)

@@ -21,7 +21,8 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// automationImage has Ansible and cloud-init. cloud-init is disabled, and limited to NoCloud.
+// automationImage is a root file system with Ansible and cloud-init. cloud-init is disabled by
+// default, and limited to the NoCloud data source.
 const automationImage = "debian-automate.tar"
 
 // publishRepository serves a copy of the unsigned repository, signed with a throwaway key. It also
@@ -45,21 +46,22 @@ const repositoryNginxConfig = `server {
 }
 `
 
-// automationEnv is the setup that docs/automate.md assumes. One machine runs OpenBao, the package
+// automationEnv is the setup that docs/automate.md assumes. One host runs OpenBao, the package
 // repository and Ansible.
 type automationEnv struct {
 	t        *testing.T
 	tools    testnet.Tools
 	bao      *debianHost
-	sshKey   string // the operator's public key
-	webCA    string // issued the repository's TLS certificate
-	joinHash string // of the join document
+	sshKey   string // the operator's public SSH key
+	webCA    string // root CA of the repository's TLS certificate, in PEM
+	joinHash string // SHA-256 digest of the join document
 }
 
-// newAutomationEnv runs omen init with initFlags.
+// newAutomationEnv starts the server, publishes the package repository, and runs omen init with
+// extraFlags.
 func newAutomationEnv(t *testing.T, extraFlags string) *automationEnv {
 	t.Helper()
-	runtime.LockOSThread() // the machines end with this thread
+	runtime.LockOSThread() // the containers are killed when this thread exits
 	tools, err := testnet.FindTools()
 	must.OK(t, err)
 	createBridge(t)
@@ -85,7 +87,7 @@ func (s *automationEnv) readFile(name string) string {
 	return string(text)
 }
 
-// docBlock returns the first code block in this language of docs/automate.md.
+// docBlock returns the first code block of docs/automate.md that has the given language.
 func (s *automationEnv) docBlock(language string) string {
 	s.t.Helper()
 	for _, block := range mdtest.Blocks(s.readFile("docs/automate.md")) {
@@ -97,7 +99,8 @@ func (s *automationEnv) docBlock(language string) string {
 	return ""
 }
 
-// newHost prepares a machine that knows no package source and no DNS server. It does not boot it.
+// newHost prepares a host that has no package sources and no DNS server. The caller must boot the
+// host.
 func (s *automationEnv) newHost(name string) *debianHost {
 	s.t.Helper()
 	host := newHostFromImage(s.t, s.tools, automationImage, name)
@@ -109,7 +112,7 @@ func (s *automationEnv) newHost(name string) *debianHost {
 	return host
 }
 
-// approve approves a host that waits, and returns when the host has joined by itself.
+// approve approves a pending host, and waits until the host has finished joining.
 func (s *automationEnv) approve(host *debianHost, code string) {
 	s.t.Helper()
 	s.bao.mustRun("echo " + code + " | omen approve " + host.name)
@@ -130,7 +133,8 @@ func (s *automationEnv) servedSerial(host *debianHost) string {
 	return serial
 }
 
-// replacePlaceholder replaces a placeholder, which must be present.
+// replacePlaceholder replaces placeholder with value. It fails the test if text does not contain
+// placeholder.
 func replacePlaceholder(t *testing.T, text, placeholder, value string) string {
 	t.Helper()
 	if !strings.Contains(text, placeholder) {

@@ -24,7 +24,7 @@ unit  = "nginx.service"
 probe = "127.0.0.1:8443"
 `
 
-// addProgram gives a program to a host that ssh reaches, and to one that it does not.
+// addProgram adds a custom profile to web4, which is reachable over SSH, and to web5, which is not.
 func addProgram(bao, web4, web5 *debianHost) {
 	bao.t.Helper()
 	web4.WriteFile("/etc/omen-agent/programs/shop.toml", shopProfile)
@@ -39,11 +39,11 @@ func addProgram(bao, web4, web5 *debianHost) {
 		web.mustRun("systemctl restart nginx")
 	}
 	web4.runAndMatch("0", "omen-agent report", `^shop +served`)
-	web5.mustRun("systemctl reload omen-agent") // its next look, after which it reports by itself
+	web5.mustRun("systemctl reload omen-agent") // triggers a reconcile pass, which sends a report
 	bao.mustRun(checkFleetHealthy)
 }
 
-// removeProgram takes it away again, in the order that omen names.
+// removeProgram removes the custom profile from web4, following the steps that omen apply prints.
 func removeProgram(bao, web4 *debianHost) {
 	bao.t.Helper()
 	bao.mustRun("sed -i '/shop.web4/d' fleet.toml")
@@ -53,7 +53,7 @@ func removeProgram(bao, web4 *debianHost) {
 	bao.mustRun(checkFleetHealthy)
 }
 
-// renameHost gives a host and its site other names, in one step.
+// renameHost changes the name of a host and the DNS name of its certificate in a single omen apply.
 func renameHost(bao *debianHost, roots string) {
 	bao.t.Helper()
 	bao.mustRun(`sed -i 's/^\[host.web3\]/[host.db1]\nwas = "web3"\naddress = "web3"/; s/web3.example.test/db1.example.test/' fleet.toml`)
@@ -62,7 +62,8 @@ func renameHost(bao *debianHost, roots string) {
 	bao.mustRun(checkFleetHealthy + " && ! { omen hosts; omen release; bao list pki_int/roles; bao policy list; } | grep web3")
 }
 
-// reinstallHost has a machine lose all but its TPM.
+// reinstallHost wipes all of Omen's files from web4, keeps its TPM, and checks that omen apply sets
+// the host up again.
 func reinstallHost(bao, web4 *debianHost, roots string) {
 	bao.t.Helper()
 	web4.mustRun("apt-get -qq purge omen-agent && systemctl stop nginx && rm -r /var/lib/omen-agent /etc/nginx/omen /etc/omen-agent/joined && sed -i '3,$d' /etc/omen-agent/agent.toml")
@@ -71,12 +72,14 @@ func reinstallHost(bao, web4 *debianHost, roots string) {
 	wantServed(bao.t, roots, "web4", "www.example.test")
 }
 
-// buildOldAndBrokenPackages makes the agent's package with an older version, and with an agent that does not run.
+// buildOldAndBrokenPackages builds two variants of the omen-agent package: old.deb has an older
+// version, and broken.deb has a binary that always fails.
 const buildOldAndBrokenPackages = relabelPackage + `0.1.9 true && mv 0.1.9.deb old.deb &&
 dpkg-deb -R omen-agent_*.deb broken && rm broken/DEBIAN/md5sums &&
 printf '#!/bin/sh\nexit 1\n' >broken/usr/bin/omen-agent && dpkg-deb -Znone -b broken broken.deb`
 
-// upgradeAgents stops at the first host that a package breaks, goes back by the hint, and renews nothing.
+// upgradeAgents checks that a rollout stops at the first host that the new package breaks, that the
+// hinted rollback command works, and that no upgrade renews a certificate.
 func upgradeAgents(bao *debianHost) {
 	bao.t.Helper()
 	const serials = "omen hosts --output json | grep '\"serial\"'"
@@ -92,13 +95,16 @@ func upgradeAgents(bao *debianHost) {
 	}
 }
 
-// approveAfterReboot has cloud-init run the line once. The machine reboots before it is approved.
+// approveAfterReboot runs the join command with --no-wait, as cloud-init does. It checks that the
+// join completes even if the host reboots before the operator approves it.
 func approveAfterReboot(t *testing.T, bao, web *debianHost, roots string) {
 	t.Helper()
 	web.mustRun("apt-get -qq install ./packages/omen-agent_*_amd64.deb")
 	web.WriteFile("/etc/omen-agent/programs/shop.toml", shopProfile)
 	command := bao.mustRun("omen join-line nginx")
-	web.runAndMatch("9", command+" shop --no-wait") // the next line replaces it, and the mistyped one does not
+	// The second join below replaces this pending join. The third, with an unknown profile, does
+	// not.
+	web.runAndMatch("9", command+" shop --no-wait")
 	code := web.runAndMatch("9", command+" --no-wait", "omen-agent-join.service joins after it", `^code (\S+)`)
 	web.runAndMatch("2", command+" wiki --no-wait", "does not know the program wiki")
 	must.OK(t, web.Cut())

@@ -1,13 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package quickstart is the first hour of an operator: three fresh machines with a real
-// systemd, one with an OpenBao that runs, two with nginx, and what the README says typed on
-// the first of them until both others serve their certificates. It counts what a person had
-// to type. A second test has one machine run
-// OpenBao and Keylime. Others start without OpenBao and follow its setup page, or use the
-// example agent.toml. They run with make test-long.
+// Package quickstart follows the documentation on fresh Debian containers that have a real systemd
+// and a software TPM.
 //
-// The tests with the build tag keylimeagent use the same machines with Keylime's Rust agents. They
-// take fresh hosts to attested in pull and push mode, and follow the migration guide. They run
-// with make test-keylime-agent.
+// Start with TestFirstHour. It runs the commands of the README on an OpenBao server until two web
+// hosts serve their certificates with nginx, and counts the commands that the operator had to type.
+// Other tests run OpenBao and Keylime on one host, install OpenBao from its setup guide, use the
+// example agent.toml, run the commands that hints suggest, upgrade from released packages, and
+// enrol hosts with Ansible and cloud-init.
+//
+// The tests need root, systemd-nspawn, the images from test/setup/debian-root.sh, and the packages
+// in dist/out. make test-long builds the images and packages, and runs the tests.
+//
+// The tests with the build tag keylimeagent also need Keylime's Rust agents. They take fresh hosts
+// to the attested state in pull and push mode, and follow the migration guide. Run them with make
+// test-keylime-agent.
 package quickstart

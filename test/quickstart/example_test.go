@@ -16,10 +16,11 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// TestShippedAgentConfigRenews follows the comments of dist/agent.toml and renews with that file: first as
-// it is, then with its Keylime section enabled. Only a table for the software TPM is added.
+// TestShippedAgentConfigRenews follows the comments in dist/agent.toml and renews with that file,
+// first unchanged and then with its Keylime section enabled. The test adds only a table for the
+// software TPM.
 func TestShippedAgentConfigRenews(t *testing.T) {
-	runtime.LockOSThread() // the machine ends with this thread
+	runtime.LockOSThread() // the container is killed when this thread exits
 	tools, err := testnet.FindTools()
 	must.OK(t, err)
 	text, err := os.ReadFile(filepath.Join(tools.Module, "dist/agent.toml"))
@@ -54,7 +55,8 @@ func TestShippedAgentConfigRenews(t *testing.T) {
 	h.runAndMatch("0", "openssl x509 -noout -issuer -in /etc/keylime/certs/verifier-client.crt", "Keylime Clients CA")
 }
 
-// renewWithExample applies a fleet file and renews. The configuration must not cause a warning.
+// renewWithExample applies a fleet file and renews the certificates. It fails the test if
+// omen-agent config check prints a warning.
 func renewWithExample(h *debianHost, fleet string) {
 	h.t.Helper()
 	h.WriteFile("/root/fleet.toml", fleet)

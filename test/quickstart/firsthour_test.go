@@ -16,10 +16,11 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// TestFirstHour types what the README says: from an OpenBao that runs to certificates that
-// nginx serves on two machines, and then on one that ssh does not reach. Then the fleet changes.
+// TestFirstHour runs the commands of the README. It starts with a running OpenBao and ends with
+// nginx serving certificates on two hosts, and then on a host that is not reachable over SSH.
+// Afterwards it makes typical changes to the fleet. The benchmark in bench/ runs this test by name.
 func TestFirstHour(t *testing.T) {
-	runtime.LockOSThread() // the machines end with this thread
+	runtime.LockOSThread() // the containers are killed when this thread exits
 	tools, err := testnet.FindTools()
 	must.OK(t, err)
 	createBridge(t)
@@ -28,8 +29,10 @@ func TestFirstHour(t *testing.T) {
 	startWebHost(t, tools, "web3", public)
 	web4 := startWebHost(t, tools, "web4", public)
 	web5, web6 := startWebHost(t, tools, "web5", ""), startWebHost(t, tools, "web6", "")
-	web5.mustRun("apt-get -qq install ./packages/omen-agent_*_amd64.deb") // its image has the package, as it has nginx
-	bao.mustRun("ssh-keyscan -t ed25519 web3 web4 >.ssh/known_hosts")     // this person has logged in there before
+	// Without SSH, the package has to be part of the host's image, like nginx.
+	web5.mustRun("apt-get -qq install ./packages/omen-agent_*_amd64.deb")
+	// The README assumes that the operator has logged in to the hosts before.
+	bao.mustRun("ssh-keyscan -t ed25519 web3 web4 >.ssh/known_hosts")
 	withSSH, withoutSSH := readmeSessions(t, tools.Module)
 
 	start := time.Now()
@@ -56,13 +59,13 @@ func TestFirstHour(t *testing.T) {
 	checkMetrics(t, map[string]float64{
 		"first_host_commands":       countCommands(withSSH, "bao"),
 		"next_host_commands":        countCommands(withSSH, "web"),
-		"next_host_commands_no_ssh": countCommands(withoutSSH, "") - 1, // omen join-line prints the same line for all hosts
+		"next_host_commands_no_ssh": countCommands(withoutSSH, "") - 1, // omen join-line is needed only once for all hosts
 		"next_host_fleet_lines":     1 + float64(strings.Count(strings.TrimSpace(lastHost), "\n")+1),
 		"host_files_by_hand":        countManualFiles(withSSH) + countManualFiles(withoutSSH),
 		"first_hour_seconds":        elapsed.Seconds(),
 	})
 	if os.Getenv(metricsFileEnv) != "" {
-		return // the benchmark needs only the figures
+		return // the benchmark needs only the metrics
 	}
 
 	addProgram(bao, web4, web5)
@@ -73,7 +76,8 @@ func TestFirstHour(t *testing.T) {
 	approveAfterReboot(t, bao, startWebHost(t, tools, "web7", ""), roots)
 }
 
-// runQuickStart types what the first screen says, and returns the fleet file.
+// runQuickStart runs the README's first console session and returns the fleet file that the session
+// shows.
 func runQuickStart(bao *debianHost, session []mdtest.Exchange) (file string) {
 	bao.t.Helper()
 	for _, e := range session {
@@ -82,14 +86,16 @@ func runQuickStart(bao *debianHost, session []mdtest.Exchange) (file string) {
 			bao.WriteFile("/root/"+name, file+"\n")
 			continue
 		}
-		// A machine's own TPM needs no other vendor than those that the plugin knows.
+		// Software TPMs need their vendor's root. The README omits the flag, because the plugin
+		// already trusts the vendors of hardware TPMs.
 		command := strings.Replace(e.Command, "omen init", "omen init --virtual-roots vendor.pem", 1)
 		wantLines(bao.t, e.Shown, bao.runWithConfirmation(command))
 	}
 	return file
 }
 
-// joinWithoutSSH has a machine join by the line, and a person who reads its code to another one.
+// joinWithoutSSH runs the README's second console session: the host runs the join command, and the
+// operator approves it with the code that the host prints.
 func joinWithoutSSH(bao, web *debianHost, session []mdtest.Exchange) {
 	t := bao.t
 	t.Helper()
@@ -106,8 +112,8 @@ func joinWithoutSSH(bao, web *debianHost, session []mdtest.Exchange) {
 	joins.wait()
 }
 
-// joinSudoAndLocalHosts has two more hosts join: one that lets nobody in as root, and the machine itself
-// on which all of this is typed.
+// joinSudoAndLocalHosts enrols two more hosts: web6, which does not allow SSH logins as root, and
+// the host on which omen itself runs.
 func joinSudoAndLocalHosts(bao *debianHost) {
 	bao.t.Helper()
 	bao.mustRun("ssh-keyscan -t ed25519 web6 >>.ssh/known_hosts")

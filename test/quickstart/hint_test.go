@@ -17,10 +17,11 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// TestHintCommandsWorkOnRealHosts follows the hints that need systemd, a TPM, OpenBao and ssh together. Each part leaves the
-// machines in order for the next.
+// TestHintCommandsWorkOnRealHosts runs the commands of those hints that need systemd, a TPM,
+// OpenBao and SSH together. The steps share the hosts, and each step leaves them in the state that
+// the next step expects.
 func TestHintCommandsWorkOnRealHosts(t *testing.T) {
-	runtime.LockOSThread() // the machines end with this thread
+	runtime.LockOSThread() // the containers are killed when this thread exits
 	tools, err := testnet.FindTools()
 	must.OK(t, err)
 	createBridge(t)
@@ -40,29 +41,30 @@ func TestHintCommandsWorkOnRealHosts(t *testing.T) {
 	}
 }
 
-// A message is what a line has printed, from some words on.
+// A message is an error or a warning that a command printed on a host. source is the command, and
+// text is its output from the first occurrence of prefix to the end.
 type message struct {
 	*debianHost
 	source, prefix, text string
 }
 
-// waitForMessage types a line until it says these words.
+// waitForMessage runs command repeatedly until its output contains substring.
 func (h *debianHost) waitForMessage(command, substring string) *message {
 	h.t.Helper()
 	output := h.runUntil(command, func(output string, _ bool) bool { return strings.Contains(output, substring) })
 	return &message{h, command, substring, output[strings.Index(output, substring):]}
 }
 
-// waitForDoctorMessage is sees for one check of the doctor.
+// waitForDoctorMessage is like waitForMessage for a single check of omen-agent doctor.
 func (h *debianHost) waitForDoctorMessage(name, substring string) *message {
 	h.t.Helper()
 	return h.waitForMessage("omen-agent doctor --check "+name, substring)
 }
 
-// commandEnd is where a sentence goes on after a command.
+// commandEnd matches the punctuation or word that follows a command in a sentence.
 const commandEnd = `[;,)"\n]|[.:]\s|$| (?:again|has|lists|on|shows|there|with)\b`
 
-// findCommand returns the first command of the text that begins with these words.
+// findCommand returns the first command in the message that starts with prefix.
 func (c *message) findCommand(prefix string) string {
 	c.t.Helper()
 	found := regexp.MustCompile(`[\s("](` + regexp.QuoteMeta(prefix) + `.*?)(?:` + commandEnd + `)`).FindStringSubmatch(c.text)
@@ -73,20 +75,22 @@ func (c *message) findCommand(prefix string) string {
 	return found[1]
 }
 
-// runHint types a command of the text on the same machine. It has to succeed.
+// runHint runs the message's command that starts with prefix, on the host that printed the message.
+// The command must succeed.
 func (c *message) runHint(prefix string) *message {
 	c.t.Helper()
 	c.mustRun(c.findCommand(prefix))
 	return c
 }
 
-// waitUntilResolved waits until the line succeeds without the complaint.
+// waitUntilResolved reruns the original command until it succeeds and no longer prints the message.
 func (c *message) waitUntilResolved() {
 	c.t.Helper()
 	c.runUntil(c.source, func(output string, ok bool) bool { return ok && !strings.Contains(output, c.prefix) })
 }
 
-// resetOpenBao gives the machine an empty OpenBao with this configuration, and returns what bao operator init says.
+// resetOpenBao wipes OpenBao's storage, restarts it with config, and initializes it. It returns the
+// unseal or recovery key and the root token.
 func (h *debianHost) resetOpenBao(config string) (key, token string) {
 	h.t.Helper()
 	h.WriteFile("/etc/openbao/openbao.hcl", config)
@@ -133,7 +137,8 @@ const (
 	askpassEnv   = "SSH_ASKPASS=/root/answer SSH_ASKPASS_REQUIRE=force "
 )
 
-// setSSHAnswer has ssh get this answer to its questions, in lines that begin with asks.
+// setSSHAnswer writes an SSH_ASKPASS script that answers every prompt with text. Commands use the
+// script if they start with askpassEnv.
 func (h *debianHost) setSSHAnswer(text string) {
 	h.t.Helper()
 	h.mustRun(`printf '#!/bin/sh\necho ` + text + `\n' >answer && chmod +x answer`)
@@ -147,7 +152,7 @@ func checkSSHHints(bao, web, _ *debianHost) {
 
 	web.mustRun("systemctl start ssh")
 	bao.setSSHAnswer("yes")
-	bao.tryRun(askpassEnv + bao.waitForMessage(applyCommand, "Host key verification failed").findCommand("ssh ") + " true") // it is no password
+	bao.tryRun(askpassEnv + bao.waitForMessage(applyCommand, "Host key verification failed").findCommand("ssh ") + " true") // accepts the host key; the login then fails
 
 	denied := bao.waitForMessage(applyCommand, "Permission denied")
 	bao.setSSHAnswer("secret")
@@ -168,13 +173,15 @@ func checkSudoHints(bao, web, _ *debianHost) {
 	user := web.waitForMessage("runuser -u ada -- omen-agent doctor --check root", "running as user")
 	web.waitForMessage("runuser -u ada -- "+user.findCommand("sudo omen-agent")+" --all", "running as root")
 
-	web.mustRun("mv /root/script /usr/bin/ && sed -i /!requiretty/d /etc/sudoers") // it stays so for all later parts
+	// requiretty stays enabled for all later steps.
+	web.mustRun("mv /root/script /usr/bin/ && sed -i /!requiretty/d /etc/sudoers")
 	bao.waitForMessage("ssh ada@web3 sudo -n true", "must have a tty")
 	web.mustRun("apt-get -qq purge omen-agent")
 	bao.waitForMessage(applyCommand+" web3", "web3.example.test served")
 }
 
-// The machines have no manual pages, so this one shows those of the packages.
+// checkManPageHints checks that hints name the right manual pages. The containers have no manual
+// pages, so it unpacks the pages from the packages and runs man outside the containers.
 func checkManPageHints(bao, web, _ *debianHost) {
 	t := bao.t
 	bao.mustRun("mkdir pages && dpkg-deb -x omen_*.deb pages && dpkg-deb -x omen-agent_*.deb pages")
@@ -195,7 +202,8 @@ func checkManPageHints(bao, web, _ *debianHost) {
 	}
 }
 
-// Whoever misses a TPM ID names the command that shows it.
+// checkTPMIDHints checks that each error about a missing or invalid TPM ID names a command that
+// prints the ID.
 func checkTPMIDHints(bao, web, _ *debianHost) {
 	id := regexp.MustCompile(`sha256-[0-9a-f]{64}`).FindString(bao.mustRun("omen host web3"))
 	const server, list = "server = \"https://bao.example.test:8200\"\n", "omen import -f - --program nginx --domain example.test given"
@@ -213,7 +221,7 @@ func checkTPMIDHints(bao, web, _ *debianHost) {
 	}
 }
 
-// A host gets the name that the file has for it.
+// checkNameDriftHints checks the hints for a certificate whose names differ from the fleet file.
 func checkNameDriftHints(bao, web, _ *debianHost) {
 	bao.WriteFile("/root/fleet.toml", strings.Replace(fleetFile, `"web3.example.test"`, `["web3.example.test", "www.example.test"]`, 1))
 	deferred := bao.waitForMessage("omen apply --yes --no-ssh", "done in OpenBao")
@@ -233,7 +241,8 @@ func checkNameDriftHints(bao, web, _ *debianHost) {
 	web.mustRun("omen-agent renew")
 }
 
-// The status on the host shows what the operator is told to look for.
+// checkNotServedHints checks that omen-agent status on the host shows the cause whenever omen
+// refers the operator to that command.
 func checkNotServedHints(bao, web, _ *debianHost) {
 	web.mustRun("mv /etc/nginx/conf.d/site.conf . && systemctl restart nginx")
 	web.mustRun("omen-agent renew && omen-agent report")
@@ -263,7 +272,8 @@ func checkSecretHints(bao, web, _ *debianHost) {
 	bao.mustRun("omen apply --yes --prune")
 }
 
-// A host that is to trust the root has it replaced by one with limits. In the end it leaves the fleet.
+// checkCARotationHints checks the hints that replace an unconstrained root with a name-constrained
+// root, so that a host can add it to its trust store. Finally it removes the host from the fleet.
 func checkCARotationHints(bao, web, _ *debianHost) {
 	web.mustRun(`systemctl stop omen-agent && printf '[[certificate]]\nname = "trust"\nprofile = "trust"\n' >>` + agentConfig)
 	unlimited := web.waitForMessage("omen-agent renew", "may sign for any name")
@@ -275,11 +285,13 @@ func checkCARotationHints(bao, web, _ *debianHost) {
 	web.waitForMessage("omen-agent forget", "trust store has roots").runHint("omen-agent uninstall").runHint("omen-agent forget")
 }
 
-// renumberFunc defines a shell function that copies a binary from its input to its output, and replaces
-// the release number in its version with $1. The length of the version must not change.
+// renumberFunc defines the shell function renumber, which copies a binary from stdin to stdout and
+// replaces the release number in its version with $1. The length of the version must not change.
 const renumberFunc = `renumber() { v=$(omen version | cut -d' ' -f2) && sed "s/$v/v$1${v#v?.?.?}/g"; }; `
 
-// relabelPackage makes the agent's package with another release number, in the directory $1 and as $1.deb.
+// relabelPackage is a shell command that takes a release number and a script as arguments. It
+// unpacks the omen-agent package into the directory $1, changes the release number, runs the
+// script, and builds $1.deb.
 const relabelPackage = renumberFunc + `relabel() { dpkg-deb -R omen-agent_*.deb $1 && rm -f $1/DEBIAN/md5sums &&
 renumber $1 <$1/usr/bin/omen-agent >renumbered && cat renumbered >$1/usr/bin/omen-agent &&
 sed -i "s/^Version: [0-9.]*/Version: $1/" $1/DEBIAN/control && eval "$2" && dpkg-deb -Znone -b $1 $1.deb; }; relabel `
@@ -287,7 +299,8 @@ sed -i "s/^Version: [0-9.]*/Version: $1/" $1/DEBIAN/control && eval "$2" && dpkg
 func checkPackageHints(bao, web, web4 *debianHost) {
 	bao.mustRun(relabelPackage + "9.9.9 true")
 	newer := bao.waitForMessage("omen apply --yes --package 9.9.9.deb", "upgrade the plugin first")
-	bao.mustRun(renumberFunc + "cd " + pluginDir + ` && old=$(echo *) && renumber 9.9.9 <$old >$(echo $old | renumber 9.9.9) && chmod 0755 *`) // as its package does
+	// Install a newer plugin binary next to the old binary, as the plugin's package does.
+	bao.mustRun(renumberFunc + "cd " + pluginDir + ` && old=$(echo *) && renumber 9.9.9 <$old >$(echo $old | renumber 9.9.9) && chmod 0755 *`)
 	bao.mustRun(newer.findCommand("omen init") + " --yes")
 
 	web.mustRun("apt-get -qq purge omen-agent && rm -rf /var/lib/omen-agent /etc/nginx/omen /etc/omen-agent/joined && sed -i '3,$d' /etc/omen-agent/agent.toml")
@@ -296,7 +309,7 @@ func checkPackageHints(bao, web, web4 *debianHost) {
 	web.mustRun("omen-agent verify")
 	newer.waitUntilResolved()
 
-	// The agent of v0.2 has no command programs.
+	// Imitate omen-agent v0.2, which has no programs command.
 	bao.mustRun(relabelPackage + `0.1.9 'printf "#!/bin/sh\nexit 2\n" >$1/usr/bin/omen-agent' && ssh-keyscan web4 >>.ssh/known_hosts && scp -q 0.1.9.deb web4:`)
 	web4.mustRun("dpkg -i 0.1.9.deb")
 	web4.WriteFile("/etc/omen-agent/programs/shop.toml", shopProfile)
@@ -306,7 +319,8 @@ func checkPackageHints(bao, web, web4 *debianHost) {
 	web4.mustRun("test -s /etc/ssl/omen/shop/shop.pem")
 }
 
-// The file has one machine under two names, and then another machine under an old name.
+// checkTPMConflictHints checks the hints for a TPM that is already enrolled under another name, and
+// for a name that is already enrolled with another TPM.
 func checkTPMConflictHints(bao, web4 *debianHost) {
 	const renamed = "[host.db]\naddress = \"web4\"\nshop = \"db.example.test\"\n"
 	bao.WriteFile("/root/fleet.toml", fleetFile+renamed)
@@ -320,5 +334,5 @@ func checkTPMConflictHints(bao, web4 *debianHost) {
 	noVerdict := bao.waitForMessage("omen baseline promote --yes db --baseline all", "have the host log in")
 	web4.mustRun(neverLoggedIn.findCommand("omen-agent renew") + " && " + noVerdict.findCommand("omen-agent renew"))
 	bao.waitForMessage("omen host db", "active, logged in")
-	bao.waitForMessage(noVerdict.source, "nothing was measured") // it has a verdict now, of a machine without firmware
+	bao.waitForMessage(noVerdict.source, "nothing was measured") // the container has no firmware to measure its boot
 }

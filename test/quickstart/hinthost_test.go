@@ -27,7 +27,8 @@ const (
 	showAgentLog = "journalctl -o cat -u omen-agent.service"
 )
 
-// Units are masked for good, and until the next boot.
+// checkMaskedUnitHints checks the hints for units that are masked permanently or until the next
+// boot.
 func checkMaskedUnitHints(bao, web, _ *debianHost) {
 	command := bao.mustRun("omen join-line nginx")
 	for _, mask := range []string{"systemctl mask --now ", "systemctl mask --now --runtime "} {
@@ -42,7 +43,8 @@ func checkMaskedUnitHints(bao, web, _ *debianHost) {
 	}
 }
 
-// installCertificate puts a certificate with this validity in the place of that of nginx.
+// installCertificate overwrites the nginx certificate with a self-signed certificate. notBefore and
+// notAfter are relative to the current time.
 func (h *debianHost) installCertificate(notBefore, notAfter time.Duration) {
 	h.t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -75,7 +77,8 @@ func checkDoctorHints(_, web, _ *debianHost) {
 	web.waitForMessage(showAgentLog, "configuration reloaded")
 }
 
-// withExtraConfig plays a part while agent.toml has more tables, of which the running agent knows nothing.
+// withExtraConfig appends tables to agent.toml without reloading the daemon, and calls run. It then
+// restores the file and restarts the daemon.
 func (h *debianHost) withExtraConfig(tables string, run func()) {
 	h.t.Helper()
 	h.WriteFile("/root/tables", tables)
@@ -84,7 +87,8 @@ func (h *debianHost) withExtraConfig(tables string, run func()) {
 	h.mustRun("cat plain.toml >" + agentConfig + " && systemctl daemon-reload && systemctl reset-failed && systemctl restart omen-agent")
 }
 
-// The agent serves sinks, the Workload API and metrics after the commands of the doctor.
+// checkOutputHints checks that token sinks, the metrics file and the Workload API work after the
+// commands that omen-agent doctor suggests.
 func checkOutputHints(bao, web, _ *debianHost) {
 	bao.mustRun("bao write auth/tpm/role/app way_in=allow-list pcrs=7 ek_classes=virtual host_policy=false && bao write auth/tpm/host/web3 roles=omen,app")
 	web.withExtraConfig("[[sink]]\nrole = \"app\"\nfile = \"/run/tokens/app/token\"\n", func() {
@@ -116,7 +120,8 @@ func checkOutputHints(bao, web, _ *debianHost) {
 	web.mustRun("rm -rf /var/lib/omen-agent/mesh && omen-agent renew")
 }
 
-// systemd refuses to read its units while /run, a tmpfs of the machine's own, is almost full.
+// checkFullRunDirHints checks the hint for an almost full /run, which makes systemd refuse to
+// reload its units. /run is the container's own tmpfs.
 func checkFullRunDirHints(_, web, _ *debianHost) {
 	web.withExtraConfig("[metrics]\ntextfile = \"/var/lib/exporter/text/second.prom\"\n", func() {
 		web.mustRun("mount -o remount,size=$(($(df --output=used /run | tail -n 1) + 4096))k /run && systemctl reload omen-agent")
@@ -139,7 +144,8 @@ func checkConflictingJobHints(_, web, _ *debianHost) {
 	web.mustRun("rm /usr/local/bin/old-renewal")
 }
 
-// A machine joins after OpenBao has got a certificate of another CA.
+// checkPendingJoinHints checks the hints for a host that joins after OpenBao's listener has
+// switched to a certificate from a different CA.
 func checkPendingJoinHints(bao, web4 *debianHost) {
 	web4.mustRun("systemctl stop omen-agent && omen-agent uninstall && rm -r /etc/omen-agent/joined && sed -i '3,$d' " + agentConfig)
 	bao.mustRun("omen remove --yes db && omen release --yes db")
@@ -161,7 +167,8 @@ func checkPendingJoinHints(bao, web4 *debianHost) {
 	bao.waitForMessage(approved.findCommand("omen host"), "active, logged in")
 }
 
-// The shortest certificate that a host may have ends while the other machine has its parts.
+// checkExpiredCertificateHints checks the hint for an expired certificate. The shortest allowed
+// lifetime is five minutes, so it runs the checks on web4 while it waits.
 func checkExpiredCertificateHints(bao, web, web4 *debianHost) {
 	web.mustRun(`systemctl stop omen-agent && sed -i '/^profile *= "nginx"/a ttl = "5m"' ` + agentConfig + " && omen-agent renew && omen-agent report")
 	expiry := time.Now().Add(5 * time.Minute)

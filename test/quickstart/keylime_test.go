@@ -21,10 +21,11 @@ registrar = ["registrar.example.test"]
 tenant    = ["tenant.example.test"]
 `
 
-// TestKeylimeAndOpenBaoOnOneHost has one machine run OpenBao and Keylime, as small sites do: omen finds Keylime
-// there, makes the CA of its clients, and its services speak with each other afterwards.
+// TestKeylimeAndOpenBaoOnOneHost covers a layout that is common at small sites. It checks that omen
+// detects Keylime and creates the CA for Keylime's clients, and that the Keylime services can then
+// connect to each other.
 func TestKeylimeAndOpenBaoOnOneHost(t *testing.T) {
-	runtime.LockOSThread() // the machine ends with this thread
+	runtime.LockOSThread() // the container is killed when this thread exits
 	tools, err := testnet.FindTools()
 	must.OK(t, err)
 	createBridge(t)
@@ -46,7 +47,7 @@ func TestKeylimeAndOpenBaoOnOneHost(t *testing.T) {
 	}
 	wantLines(t, "nothing to do: OpenBao matches the fleet file", h.mustRun("omen plan"))
 	h.mustRun("systemctl is-active keylime_verifier.service keylime_registrar.service")
-	for _, command := range []string{"cvlist", "reglist"} { // mutual TLS with the verifier, and with the registrar
+	for _, command := range []string{"cvlist", "reglist"} { // mutual TLS with the verifier and the registrar
 		if output := h.mustRun("keylime_tenant -c " + command); !strings.Contains(output, `"uuids": []`) {
 			t.Errorf("keylime_tenant -c %s:\n%s", command, output)
 		}

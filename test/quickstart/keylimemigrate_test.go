@@ -39,8 +39,9 @@ func TestMigrateFromGeneratedCA(t *testing.T) {
 	s.wantPoliciesEnforced(n, uuid, before)
 }
 
-// startWithoutOmen starts Keylime as an administrator does without Omen. Both services listen on all
-// addresses, and the tenant trusts the vendor of the TPMs. edit is a sed script for the main files.
+// startWithoutOmen configures and starts Keylime as an administrator would without Omen. Both
+// services listen on all addresses, and the tenant trusts the vendor of the software TPMs. edit is
+// a sed script for the main configuration files.
 func (s *keylimeEnv) startWithoutOmen(edit string) {
 	s.t.Helper()
 	s.mustRun(`sed -i -e 's/^ip = .*/ip = 0.0.0.0/' -e '` + edit + `' /etc/keylime/{verifier,registrar,tenant}.conf`)
@@ -63,8 +64,8 @@ func (s *keylimeEnv) addAgentManually(n keylimeNode, settings string) (uuid stri
 	return uuid
 }
 
-// wantPoliciesEnforced checks that the agent has the TPM policy it had before, and that a violation
-// of its runtime policy is detected.
+// wantPoliciesEnforced checks that the agent still has its previous TPM policy, and that the
+// verifier detects a violation of its runtime policy.
 func (s *keylimeEnv) wantPoliciesEnforced(n keylimeNode, uuid string, before agentRecord) {
 	s.t.Helper()
 	n.violatePolicy()
@@ -74,12 +75,12 @@ func (s *keylimeEnv) wantPoliciesEnforced(n keylimeNode, uuid string, before age
 	s.waitForKeylimeState(n, "failing")
 }
 
-// followGuide runs the commands and writes the files of these sections of the migration guide.
+// followGuide runs the commands and writes the files in the given sections of the migration guide.
 func (s *keylimeEnv) followGuide(n keylimeNode, sections ...string) {
 	s.t.Helper()
 	text, err := os.ReadFile(filepath.Join(s.tools.Module, "docs/keylime-migrate.md"))
 	must.OK(s.t, err)
-	// The test's network has other addresses, and its TPMs are virtual.
+	// The test network has different addresses than the guide, and its TPMs are virtual.
 	local := strings.NewReplacer("192.0.2.", "10.99.0.", "# omen init", "# omen init --virtual-roots vendor.pem")
 	blocks := mdtest.Blocks(local.Replace(string(text)))
 	for _, section := range sections {
@@ -98,7 +99,8 @@ func (s *keylimeEnv) followGuide(n keylimeNode, sections ...string) {
 	}
 }
 
-// runConsoleBlock runs each command at a terminal, and compares its output with the page.
+// runConsoleBlock runs each command of a block in a terminal, and compares its output with the
+// guide.
 func (s *keylimeEnv) runConsoleBlock(n keylimeNode, b mdtest.Block) {
 	s.t.Helper()
 	machines := map[string]*debianHost{s.name: s.debianHost, n.name: n.debianHost}
@@ -125,7 +127,8 @@ func (s *keylimeEnv) recordAttestations(uuid string) {
 	s.waitForSuccess("test -s attestations")
 }
 
-// longestGap ends recordAttestations, and returns the longest time between two attestations.
+// longestGap stops the recording that recordAttestations started, and returns the longest time
+// between two attestations.
 func (s *keylimeEnv) longestGap() time.Duration {
 	s.t.Helper()
 	var longest, previous int

@@ -40,8 +40,8 @@ ExecStart=ip address replace %s/24 dev host0
 WantedBy=multi-user.target
 `
 
-// A keylimeNode is a machine with both Rust agents installed from source, and with omen-agent's package.
-// Omen and Keylime share its TPM through tpm2-abrmd.
+// A keylimeNode is a host with omen-agent's package and both Rust agents, which are built from
+// source. Omen and Keylime share its TPM through tpm2-abrmd.
 type keylimeNode struct{ *debianHost }
 
 // rustAgents returns the paths of the pull agent and the push agent.
@@ -85,7 +85,7 @@ func (s *keylimeEnv) addNode(name string) keylimeNode {
 // powerOn resets the TPM and the measurement list, and boots the node.
 func (n keylimeNode) powerOn() {
 	n.t.Helper()
-	// Without a shutdown, the TPM reports its clock as not safe for a while.
+	// Without TPM2_Shutdown, the TPM would report its clock as unsafe for a while after the reboot.
 	_, err := tpm2.Shutdown{ShutdownType: tpm2.TPMSUClear}.Execute(n.tpm)
 	must.OK(n.t, err)
 	must.OK(n.t, n.tpm.Reboot())
@@ -108,8 +108,8 @@ func (n keylimeNode) violatePolicy() {
 	n.measure("/tmp/miner")
 }
 
-// measure does what IMA does when a file is executed: it appends an ima-ng entry to the list, then
-// extends PCR 10.
+// measure imitates IMA's handling of an executed file: it appends an ima-ng entry to the
+// measurement list, and then extends PCR 10.
 func (n keylimeNode) measure(path string) {
 	n.t.Helper()
 	digest := fileDigest(path)
@@ -133,8 +133,8 @@ func fileDigest(path string) []byte {
 	return digest[:]
 }
 
-// configureManually writes the settings that an administrator gives a pull agent without Omen,
-// followed by extra. The agent's UUID is derived from its EK.
+// configureManually writes the settings that a pull agent needs without Omen, followed by extra.
+// The agent's UUID is derived from its EK.
 func (n keylimeNode) configureManually(extra string) {
 	n.t.Helper()
 	n.WriteFile("/etc/keylime/agent.conf.d/20-site.conf", fmt.Sprintf(

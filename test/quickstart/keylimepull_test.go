@@ -14,8 +14,9 @@ agent_version = "0.2.9"
 attest        = "base"
 `
 
-// TestPullAgentIsAttested takes two fresh hosts from installed Keylime packages to attested, and
-// then through renewals, an outage, a quarantine and the removal of the host.
+// TestPullAgentIsAttested starts with two fresh hosts that have Keylime installed, and checks that
+// the agent gets attested. It then tests renewals, an outage, a quarantine and the removal of the
+// host.
 func TestPullAgentIsAttested(t *testing.T) {
 	s := newKeylimeEnv(t)
 	n := s.addNode("node1")
@@ -52,8 +53,9 @@ func (s *keylimeEnv) attestFreshHosts(n keylimeNode, fleet string) (uuid string)
 	return uuid
 }
 
-// renewBothHosts checks that attestation continues, and that the agent is not added again. The
-// verifier's restart also shortens its retries from 62 to 14 seconds, for surviveOutage.
+// renewBothHosts renews the certificates of the node and the server. It checks that attestation
+// continues and that the agent is not added to the verifier again. The renewal restarts the
+// verifier, which also shortens its retry period from 62 to 14 seconds for surviveOutage.
 func (s *keylimeEnv) renewBothHosts(n keylimeNode, uuid string) {
 	s.WriteFile("/etc/keylime/verifier.conf.d/10-retries.conf", "[verifier]\nmax_retries = 3\n")
 	for _, h := range []*debianHost{n.debianHost, s.debianHost} {
@@ -65,7 +67,8 @@ func (s *keylimeEnv) renewBothHosts(n keylimeNode, uuid string) {
 	}
 }
 
-// surviveOutage switches the node off until the verifier gives up. No command brings it back.
+// surviveOutage powers the node off until the verifier gives up on it. It checks that attestation
+// resumes after the next boot without any operator command.
 func (s *keylimeEnv) surviveOutage(n keylimeNode, uuid string) {
 	n.powerOff()
 	s.waitForKeylimeState(n, "given-up")
@@ -99,7 +102,8 @@ func (s *keylimeEnv) quarantineAndRecover(n keylimeNode, uuid string) {
 	s.waitForNoProblems()
 }
 
-// restoreDeletedAgent deletes the agent from the verifier. It stays deleted until the operator names its host.
+// restoreDeletedAgent deletes the agent from the verifier. It checks that omen apply adds the agent
+// again only if the operator names its host explicitly.
 func (s *keylimeEnv) restoreDeletedAgent(n keylimeNode, uuid string) {
 	s.mustRun("keylime_tenant -c delete --uuid " + uuid)
 	s.waitForKeylimeState(n, "deleted")
@@ -107,7 +111,8 @@ func (s *keylimeEnv) restoreDeletedAgent(n keylimeNode, uuid string) {
 	s.expect(0, "omen apply --yes --wait 2m node1", `^node1 +attested by Keylime`)
 }
 
-// reportUnknownMachine registers an agent whose TPM no host has.
+// reportUnknownMachine registers an agent whose TPM belongs to no enrolled host, and checks that
+// omen status reports it.
 func (s *keylimeEnv) reportUnknownMachine() {
 	unknown := s.addNode("node2")
 	unknown.configureManually(withoutMTLS)

@@ -18,8 +18,9 @@ push_agent = true
 attest     = "base"
 `
 
-// TestPushAgentIsAttested takes two fresh hosts to attested in push mode, and then through a stopped
-// agent, a start without the registrar, a quarantine and a replacement of the CAs.
+// TestPushAgentIsAttested starts with two fresh hosts and checks that the agent gets attested in
+// push mode. It then tests a stopped agent, a start without the registrar, a quarantine and a CA
+// rotation.
 func TestPushAgentIsAttested(t *testing.T) {
 	s := newKeylimeEnv(t)
 	n := s.addNode("node1")
@@ -32,15 +33,17 @@ func TestPushAgentIsAttested(t *testing.T) {
 	s.replaceCAsWhileAttested(n, uuid)
 }
 
-// addPushAgentManually replaces Omen's record in the verifier. Omen then has to find out whose agent it is.
+// addPushAgentManually overwrites the record that Omen created in the verifier, and checks that
+// Omen still matches the agent to its host.
 func (s *keylimeEnv) addPushAgentManually(n keylimeNode, uuid string) {
 	s.mustRun("KEYLIME_TENANT_REQUIRE_EK_CERT=False keylime_tenant -c update --push-model --runtime-policy-name base --uuid " + uuid)
 	s.waitForAttestations(uuid)
 	s.waitForOutput("omen host "+n.name, "attested by Keylime, agent "+uuid)
 }
 
-// shortenPushRetries shortens the pause after a failed start from 120 seconds, and the pause after
-// a failed attestation from 60. Faster attempts would exceed the verifier's limit on new sessions.
+// shortenPushRetries shortens the delay after a failed start (120 seconds by default) and after a
+// failed attestation (60 seconds by default). Even shorter delays would exceed the verifier's rate
+// limit for new sessions.
 func (n keylimeNode) shortenPushRetries() {
 	n.WriteFile("/etc/keylime/agent.conf.d/10-retries.conf", "[agent]\nattestation_interval_seconds = 20\n")
 	n.WriteFile("/etc/systemd/system/"+debian.KeylimePushAgent+".d/retries.conf", "[Service]\nRestartSec=10s\n")
@@ -56,7 +59,8 @@ func (s *keylimeEnv) stopPushAgent(n keylimeNode) {
 	s.wantActive(n)
 }
 
-// startWithoutRegistrar starts the registrar only after a start of the agent has failed.
+// startWithoutRegistrar checks that a push agent that failed to start while the registrar was down
+// recovers once the registrar is back.
 func (s *keylimeEnv) startWithoutRegistrar(n keylimeNode, uuid string) {
 	s.mustRun("systemctl stop keylime_registrar.service")
 	n.expect(1, "systemctl start "+debian.KeylimePushAgent)
@@ -67,8 +71,8 @@ func (s *keylimeEnv) startWithoutRegistrar(n keylimeNode, uuid string) {
 	s.waitForNoProblems()
 }
 
-// replaceCAsWhileAttested runs all stages of omen ca replace. The hosts renew after each stage, and
-// the old certificates are revoked, where an operator would wait for a day.
+// replaceCAsWhileAttested runs all stages of omen ca replace. An operator would wait for a day
+// between stages. The test renews on both hosts and revokes the old certificates instead.
 func (s *keylimeEnv) replaceCAsWhileAttested(n keylimeNode, uuid string) {
 	oldRoot := s.mustRun("omen ca --pem")
 	renew := func() {

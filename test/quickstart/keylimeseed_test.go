@@ -15,7 +15,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// withoutMTLS is the configuration of a Keylime agent that speaks plain HTTP.
+// withoutMTLS configures a Keylime agent to serve plain HTTP.
 const withoutMTLS = "enable_agent_mtls = false\nenable_insecure_payload = true\n"
 
 // manualPKIScript creates a root, an intermediate, and one role that signs for servers and clients.
@@ -50,9 +50,9 @@ agent   = ["node3.example.test"]
 `
 )
 
-// TestMigrateFromManualCertificates follows the migration guide for the deployment of
-// world.LaySeed, with three agents that were added with mTLS off: a passing one with attest, a
-// failing one with attest, and a passing one without attest.
+// TestMigrateFromManualCertificates follows the migration guide for the deployment that
+// testnet.World.LaySeed creates. Its three agents were added with mTLS off: a passing agent with
+// attest in fleet.toml, a failing agent with attest, and a passing agent without attest.
 func TestMigrateFromManualCertificates(t *testing.T) {
 	s := newKeylimeEnv(t)
 	s.startWithoutOmen("s/^enable_agent_mtls = .*/enable_agent_mtls = False/")
@@ -68,7 +68,7 @@ func TestMigrateFromManualCertificates(t *testing.T) {
 	s.recordAttestations(passingUUID)
 	s.followGuide(passing, "Before you begin", "Describe your hosts", "Start from certificates made by hand")
 	s.waitForAttestations(passingUUID)
-	if gap := s.longestGap(); gap >= 2*time.Minute { // one poll at the default interval, and the restarts
+	if gap := s.longestGap(); gap >= 2*time.Minute { // one poll at the default interval, plus the restarts
 		t.Errorf("attestation paused for %s", gap)
 	}
 	passing.expect(0, "omen-agent verify")
@@ -79,8 +79,8 @@ func TestMigrateFromManualCertificates(t *testing.T) {
 	s.wantPoliciesEnforced(passing, passingUUID, before)
 }
 
-// installManualCertificates issues certificates and edits Keylime's main files as world.LaySeed
-// does. The services keep running with their previous configuration.
+// installManualCertificates issues certificates and edits Keylime's main configuration files in the
+// same way as testnet.World.LaySeed. The services keep running with their previous configuration.
 func (s *keylimeEnv) installManualCertificates(nodes ...keylimeNode) {
 	s.mustRun(manualPKIScript)
 	s.mustRun("mkdir /etc/keylime/certs && cp certs/{ca,verifier,registrar}.* /etc/keylime/certs/")
@@ -94,7 +94,8 @@ func (s *keylimeEnv) installManualCertificates(nodes ...keylimeNode) {
 	}
 }
 
-// editMainFile makes a backup of a file in /etc/keylime, and replaces the lines that the seed has.
+// editMainFile backs up a file in /etc/keylime, and overwrites its settings with those of the
+// legacy deployment in testnet's testdata.
 func (s *keylimeEnv) editMainFile(h *debianHost, name string) {
 	edits, err := os.ReadFile(filepath.Join(s.tools.Module, "internal/testutil/testnet/testdata/seed", name))
 	must.OK(s.t, err)
@@ -110,7 +111,7 @@ func (s *keylimeEnv) editMainFile(h *debianHost, name string) {
 // migrateWithoutAttest checks that the plan warns before the change, that omen status reports the
 // host afterwards, and that the printed command restores attestation.
 func (s *keylimeEnv) migrateWithoutAttest(n keylimeNode, uuid string) {
-	before := s.waitForAttestations(uuid) // still over plain HTTP
+	before := s.waitForAttestations(uuid) // the agent still uses plain HTTP here
 	s.mustRun("echo '" + unmanagedHost + "' >>fleet.toml")
 	update := `keylime_tenant -c update --uuid ` + uuid + `.*`
 	command := regexp.MustCompile(update).FindString(s.expect(10, "omen plan", update))

@@ -33,19 +33,19 @@ quarantine = true
 // stateInvalidQuote is the operational_state of an agent that has failed attestation.
 const stateInvalidQuote = 9
 
-// A keylimeEnv is the machine bao. It runs OpenBao and Keylime's verifier, registrar and tenant,
-// and the operator works on it.
+// A keylimeEnv is the host bao, which runs OpenBao and Keylime's verifier, registrar and tenant.
+// The operator runs omen on the same host.
 type keylimeEnv struct {
 	*debianHost
 	tools  testnet.Tools
-	sshKey string // the operator's public key
+	sshKey string // the operator's public SSH key
 }
 
 // newKeylimeEnv boots bao with Omen's packages and Keylime's stock configuration. Keylime does not
 // run yet, and omen init has not run. The file policy.json holds a runtime policy.
 func newKeylimeEnv(t *testing.T) *keylimeEnv {
 	t.Helper()
-	runtime.LockOSThread() // the machines are killed when this thread exits
+	runtime.LockOSThread() // the containers are killed when this thread exits
 	rustAgents(t)
 	tools, err := testnet.FindTools()
 	must.OK(t, err)
@@ -83,7 +83,7 @@ func (s *keylimeEnv) startKeylime() {
 	s.waitForSuccess("ss -Hltn | grep -q :8891")
 }
 
-// logOnFailure logs the end of the machine's journals if the test fails.
+// logOnFailure logs the last lines of the host's Omen and Keylime journals if the test fails.
 func logOnFailure(h *debianHost) {
 	h.t.Cleanup(func() {
 		if !h.t.Failed() {
@@ -146,7 +146,7 @@ func (h *debianHost) expect(code int, command string, patterns ...string) string
 	return output
 }
 
-// waitForKeylimeState waits until omen host shows the state for the node.
+// waitForKeylimeState waits until omen host shows the given Keylime state for the node.
 func (s *keylimeEnv) waitForKeylimeState(n keylimeNode, state string) {
 	s.t.Helper()
 	s.pollSlowly("omen host "+n.name+" --output json", func(output string, _ bool) bool {
@@ -156,9 +156,9 @@ func (s *keylimeEnv) waitForKeylimeState(n keylimeNode, state string) {
 	s.t.Logf("%s is %s", n.name, state)
 }
 
-// curlAsTenant requests a URL with the tenant's certificate: Omen's if it is installed, else the one
-// that the verifier has generated. It is far cheaper than keylime_tenant. Like keylime_tenant, it
-// does not check the server's name.
+// curlAsTenant requests a URL with the tenant's client certificate. It uses Omen's certificate if
+// that is installed, and otherwise the certificate that the verifier generated. It is far cheaper
+// than keylime_tenant. Like keylime_tenant, it does not check the server's name.
 const curlAsTenant = `if [ -e /etc/keylime/certs/tenant.crt ]
 then set -- /etc/keylime/certs/tenant.{crt,key}
 else set -- /var/lib/keylime/cv_ca/client-{cert.crt,private.pem}
@@ -169,7 +169,7 @@ const (
 	getRegistrarAgent = curlAsTenant + "https://127.0.0.1:8891/v2.6/agents/"
 )
 
-// A agentRecord is the verifier's record of an agent.
+// An agentRecord is the verifier's record of an agent.
 type agentRecord struct {
 	State     int    `json:"operational_state"`
 	Status    string `json:"attestation_status"`
@@ -178,7 +178,7 @@ type agentRecord struct {
 	TPMPolicy string `json:"tpm_policy"`
 }
 
-// waitForAgentRecord asks the verifier directly until done accepts its record of the agent.
+// waitForAgentRecord polls the verifier's API until done accepts its record of the agent.
 func (s *keylimeEnv) waitForAgentRecord(uuid string, done func(agentRecord) bool) agentRecord {
 	s.t.Helper()
 	var last agentRecord
@@ -191,14 +191,14 @@ func (s *keylimeEnv) waitForAgentRecord(uuid string, done func(agentRecord) bool
 			return false
 		}
 		last = response.Results
-		last.TPMPolicy = strings.ReplaceAll(last.TPMPolicy, " ", "") // the verifier keeps the JSON as it was sent
+		last.TPMPolicy = strings.ReplaceAll(last.TPMPolicy, " ", "") // the verifier stores the JSON verbatim
 		return done(last)
 	})
 	return last
 }
 
-// waitForAttestations waits until the verifier has accepted two more attestations from the agent. The
-// count starts again at zero when an agent is added again.
+// waitForAttestations waits until the verifier has accepted two more attestations from the agent.
+// It tolerates a reset of the count to zero, which happens when the agent is added again.
 func (s *keylimeEnv) waitForAttestations(uuid string) agentRecord {
 	s.t.Helper()
 	lowest := s.waitForAgentRecord(uuid, func(agentRecord) bool { return true }).Count
@@ -225,14 +225,14 @@ func (s *keylimeEnv) pollFaster() {
 	s.mustRun("systemctl try-restart omen-agent.service")
 }
 
-// waitForHostState waits until the host's record in OpenBao has the state.
+// waitForHostState waits until the host's record in OpenBao has the given state.
 func (s *keylimeEnv) waitForHostState(n keylimeNode, state string) {
 	s.t.Helper()
 	s.waitForOutput("bao read -field=state auth/tpm/host/"+n.name, "^"+state+"$")
 }
 
-// wantActive checks that the node is not quarantined during the next 20 seconds, which span twice
-// the five polls by which the tenant's host decides.
+// wantActive checks that the node is not quarantined during the next 20 seconds. That is twice as
+// long as the five polls on which the tenant's host bases a quarantine.
 func (s *keylimeEnv) wantActive(n keylimeNode) {
 	s.t.Helper()
 	until := time.Now().Add(20 * time.Second)

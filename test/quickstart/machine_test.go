@@ -26,13 +26,14 @@ import (
 
 const bridgeName = "omen0"
 
-// hostNumbers of the machines: the end of the address, and the TPM's.
+// hostNumbers maps each host to the last byte of its IP address. The number also selects the state
+// of the host's software TPM.
 var hostNumbers = map[string]int{"bao": 2, "web3": 3, "web4": 4, "web5": 5, "web6": 6, "web7": 7, "node1": 11, "node2": 12, "node3": 13}
 
 func hostAddress(name string) string { return fmt.Sprintf("10.99.0.%d", hostNumbers[name]) }
 
-// debianHost is a Debian of its own, with a systemd, an address, a TPM, and an nginx that has no
-// certificate yet.
+// A debianHost is a Debian container with systemd, an IP address, a software TPM, and an nginx that
+// has no certificate yet.
 type debianHost struct {
 	t    *testing.T
 	name string
@@ -47,14 +48,14 @@ const nginxSiteConfig = `server {
 }
 `
 
-// newHost lays a machine, which does not run yet. It has the files at these paths, and the
-// packages in root's home.
+// newHost prepares a host but does not boot it. binds are mounted read-only into the container, and
+// the built packages are in /root/packages.
 func newHost(t *testing.T, tools testnet.Tools, name string, binds ...string) *debianHost {
 	t.Helper()
 	return newHostFromImage(t, tools, "debian-web.tar", name, binds...)
 }
 
-// newHostFromImage is newHost with another archive, see nspawn.Container.
+// newHostFromImage is like newHost, with the given root file system archive. See nspawn.Container.
 func newHostFromImage(t *testing.T, tools testnet.Tools, archive, name string, binds ...string) *debianHost {
 	t.Helper()
 	tpm, err := tpmsim.DeviceState(t, hostNumbers[name]).Start(tpmsim.Options{})
@@ -76,7 +77,7 @@ func newHostFromImage(t *testing.T, tools testnet.Tools, archive, name string, b
 	return h
 }
 
-// writePrivateFile writes a file that root alone reads.
+// writePrivateFile writes a file that only root can read.
 func (h *debianHost) writePrivateFile(path, text string) {
 	h.t.Helper()
 	h.WriteFile(path, text)
@@ -90,8 +91,9 @@ func (h *debianHost) boot() {
 	h.mustRun("ip link set lo up && ip link set host0 up && ip address replace " + hostAddress(h.name) + "/24 dev host0")
 }
 
-// mustRun is what a shell says of a line that root types, which has to succeed. A line that meets
-// the daemon at work is typed again, as the hint says.
+// mustRun runs a shell command as root and returns its trimmed output. It fails the test if the
+// command fails. If the daemon holds the installation lock, mustRun retries the command, as the
+// hint tells operators to do.
 func (h *debianHost) mustRun(command string) string {
 	h.t.Helper()
 	for deadline := time.Now().Add(3 * time.Minute); ; time.Sleep(time.Second) { // polls for the lock
@@ -105,14 +107,16 @@ func (h *debianHost) mustRun(command string) string {
 	}
 }
 
-// runWithConfirmation is types for a line that may ask once, at a terminal.
+// runWithConfirmation is like mustRun, but runs the command in a terminal and answers its prompt
+// with y.
 func (h *debianHost) runWithConfirmation(command string) string {
 	h.t.Helper()
 	output := h.mustRun("echo y | script -qec " + termsafe.Quote(command) + " /dev/null")
-	return strings.NewReplacer("\r", "", "[y/N] ", "[y/N] y\n").Replace(output) // it was typed ahead
+	// The y was sent before the prompt appeared, so insert it where a user would see it.
+	return strings.NewReplacer("\r", "", "[y/N] ", "[y/N] y\n").Replace(output)
 }
 
-// backgroundCommand is a line that was typed, and has not come to its end.
+// A backgroundCommand is a shell command that has started and may still be running.
 type backgroundCommand struct {
 	host   *debianHost
 	cmd    *exec.Cmd
@@ -145,7 +149,7 @@ func (r *backgroundCommand) wait() {
 	}
 }
 
-// createBridge lays the wire between the machines of a test.
+// createBridge creates the network bridge that connects the hosts of a test.
 func createBridge(t *testing.T) {
 	t.Helper()
 	for _, command := range []string{"link add " + bridgeName + " type bridge", "address add 10.99.0.1/24 dev " + bridgeName, "link set " + bridgeName + " up"} {

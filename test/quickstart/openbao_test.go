@@ -25,17 +25,17 @@ import (
 // shellCommand matches one command of a code block, with its continuation lines or here document.
 var shellCommand = regexp.MustCompile(`(?m)^.*<<'EOF'\n(?s:.*?)^EOF$|^(?:.*\\\n)*.+$`)
 
-// openbaoGuide follows docs/openbao.md on a machine that has only what the page asks for.
+// openbaoGuide follows docs/openbao.md on a host that has only the guide's prerequisites.
 type openbaoGuide struct {
 	*terminal
 	bao, web *debianHost
-	commands []string // not typed yet
+	commands []string // the guide's commands that have not run yet
 	secrets  []string // the unseal key and the root token
 }
 
 func newOpenBaoGuide(t *testing.T) *openbaoGuide {
 	t.Helper()
-	runtime.LockOSThread() // the machines end with this thread
+	runtime.LockOSThread() // the containers are killed when this thread exits
 	tools, err := testnet.FindTools()
 	must.OK(t, err)
 	createBridge(t)
@@ -45,7 +45,8 @@ func newOpenBaoGuide(t *testing.T) *openbaoGuide {
 	must.OK(t, os.Remove(filepath.Join(g.web.Root(), "etc/nginx/conf.d/site.conf")))
 	g.web.boot()
 
-	// The first command is the download. Its result is put in place instead.
+	// The first command downloads OpenBao. Skip it, and mount the package into the container
+	// instead.
 	download := strings.Fields(g.commands[0])
 	if len(download) != 3 || download[0] != "curl" {
 		t.Fatalf("the page begins with %q, not with the download", download)
@@ -73,7 +74,8 @@ func guideCommands(t *testing.T, module string) (commands []string) {
 	return commands
 }
 
-// openbaoPackage returns the package that OPENBAO_DEB names, or else a stand-in.
+// openbaoPackage returns the package in $OPENBAO_DEB. If the variable is unset, it builds a package
+// from the local bao binary.
 func openbaoPackage(t *testing.T) string {
 	t.Helper()
 	if deb := os.Getenv("OPENBAO_DEB"); deb != "" {
@@ -86,8 +88,8 @@ func openbaoPackage(t *testing.T) string {
 	return deb
 }
 
-// runThrough types the page up to and including the next command with this prefix, and returns
-// that command's output.
+// runThrough runs the guide up to and including the next command that starts with prefix, and
+// returns that command's output.
 func (g *openbaoGuide) runThrough(prefix string) (output string) {
 	g.host.t.Helper()
 	last := slices.IndexFunc(g.commands, func(command string) bool { return strings.HasPrefix(command, prefix) })
@@ -103,7 +105,8 @@ func (g *openbaoGuide) runThrough(prefix string) (output string) {
 
 var initSecrets = regexp.MustCompile(`(?s)Unseal Key 1: (\S+).*Root Token: (\S+)`)
 
-// runCommand requires a command to succeed. It remembers the secrets that OpenBao prints, to paste them later.
+// runCommand runs a command that must succeed. It saves the secrets that OpenBao prints, to answer
+// later prompts with them.
 func (g *openbaoGuide) runCommand(command string) string {
 	g.host.t.Helper()
 	output, status := g.run(command)
@@ -182,7 +185,8 @@ func TestListenerNameHints(t *testing.T) {
 	const reload = " && systemctl reload openbao.service"
 	g.bao.mustRun(reissue + reload)
 	followNameHint(g.bao, g.web.waitForMessage("omen-agent renew", "not valid for any host name"))
-	// The host trusts a certificate with the same key and names, which Go does not accept as an issuer.
+	// The host trusts a certificate with the same key and names, but Go does not accept that
+	// certificate as an issuer.
 	g.web.waitForMessage("omen-agent renew", "an operator runs omen init, and then omen apply")
 	g.bao.mustRun(guideEnvironment + "omen init --yes && omen apply --yes")
 	g.web.mustRun("omen-agent renew")

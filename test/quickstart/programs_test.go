@@ -24,20 +24,21 @@ const extraPrograms = `shop         = ["shop.example.test"]
 spire-client = ["bao.example.test"]
 `
 
-// shopUnit serves TLS with what the data file below names.
+// shopUnit runs a TLS server with the certificate file of the custom profile shop.
 const shopUnit = `[Service]
 ExecStart=/usr/bin/openssl s_server -quiet -accept 8443 -cert /etc/ssl/omen/shop/shop.pem -key /etc/ssl/omen/shop/shop.pem
 `
 
-// TestBuiltinAndCustomProfiles: a machine runs programs that omen-agent knows, and gets one that it does not know.
-// OpenBao stays as it is until the machine has a data file and the unit; then it joins again.
+// TestBuiltinAndCustomProfiles enrols a host with built-in profiles, and then adds a profile that
+// omen-agent does not know. OpenBao must stay unchanged until the host has both the profile file
+// and the unit. The host then joins again.
 func TestBuiltinAndCustomProfiles(t *testing.T) {
-	runtime.LockOSThread() // the machine ends with this thread
+	runtime.LockOSThread() // the container is killed when this thread exits
 	tools, err := testnet.FindTools()
 	must.OK(t, err)
 	createBridge(t)
 	h := startServerFromImage(t, tools, "debian-programs.tar", "")
-	// Caddy of this root takes port 80 too, and lighttpd would start again and again.
+	// This image also has Caddy, which binds port 80 and would keep lighttpd in a restart loop.
 	h.mustRun("systemctl stop caddy.service && systemctl reset-failed && systemctl restart lighttpd.service")
 	h.mustRun("timeout 120 bash -c 'until : </dev/tcp/127.0.0.1/80; do sleep 0.2; done'")
 	h.mustRun("dpkg --install packages/*_amd64.deb")

@@ -20,10 +20,10 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// catPrefix is typed to show a file that a person has written.
+// catPrefix starts the README's commands that only display a file that the operator has written.
 const catPrefix = "cat "
 
-// readmeSessions are the README's two: with ssh, and without.
+// readmeSessions returns the README's two console sessions: enrolment with SSH and without SSH.
 func readmeSessions(t *testing.T, module string) (withSSH, withoutSSH []mdtest.Exchange) {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(module, "README.md"))
@@ -42,7 +42,8 @@ func readmeSessions(t *testing.T, module string) (withSSH, withoutSSH []mdtest.E
 	return found[0], found[1]
 }
 
-// wantLines wants each line of a sample to be shown, in any order: hosts are worked on together.
+// wantLines checks that output contains each line of sample. The order does not matter, because
+// omen works on several hosts concurrently.
 func wantLines(t *testing.T, sample, output string) {
 	t.Helper()
 	for command := range strings.SplitSeq(sample, "\n") {
@@ -52,7 +53,7 @@ func wantLines(t *testing.T, sample, output string) {
 	}
 }
 
-// countCommands is how many commands are typed on machines whose name begins so.
+// countCommands returns the number of commands that run on hosts whose name starts with name.
 func countCommands(session []mdtest.Exchange, name string) (n float64) {
 	for _, e := range session {
 		if strings.HasPrefix(e.Host, name) && !strings.HasPrefix(e.Command, catPrefix) {
@@ -64,7 +65,8 @@ func countCommands(session []mdtest.Exchange, name string) (n float64) {
 
 var fileWritePattern = regexp.MustCompile(`>|\b(editor|vi|nano|tee|sed -i)\b`)
 
-// countManualFiles is how many files people write on hosts.
+// countManualFiles returns the number of files that the operator has to write on hosts other than
+// the server.
 func countManualFiles(session []mdtest.Exchange) (n float64) {
 	for _, e := range session {
 		if e.Host != "bao" && (fileWritePattern.MatchString(e.Command) || strings.HasPrefix(e.Command, catPrefix)) {
@@ -74,7 +76,7 @@ func countManualFiles(session []mdtest.Exchange) (n float64) {
 	return n
 }
 
-// wantServed wants nginx on a machine to show a certificate of the fleet's CA for a name.
+// wantServed checks that nginx on a host serves a certificate for dnsName that chains to roots.
 func wantServed(t *testing.T, roots, hostName, dnsName string) {
 	t.Helper()
 	pool := x509.NewCertPool()
@@ -89,16 +91,18 @@ func wantServed(t *testing.T, roots, hostName, dnsName string) {
 	_ = conn.Close()
 }
 
-// metricLimits is what a first hour may cost.
+// metricLimits holds the maximum value of each metric that TestFirstHour measures.
 var metricLimits = map[string]float64{
 	"first_host_commands": 5, "next_host_commands": 0, "next_host_commands_no_ssh": 2,
 	"next_host_fleet_lines": 2, "host_files_by_hand": 0, "first_hour_seconds": 60,
 }
 
-// metricsFileEnv names the file that the bench reads.
+// metricsFileEnv is the environment variable in which the benchmark passes the path for the
+// metrics.
 const metricsFileEnv = "OMEN_FIGURES"
 
-// checkMetrics holds figures against their bounds, and writes them down for the bench.
+// checkMetrics fails the test if a metric exceeds its limit. It also writes the metrics to the
+// benchmark's file, if there is one.
 func checkMetrics(t *testing.T, metrics map[string]float64) {
 	t.Helper()
 	for name, value := range metrics {

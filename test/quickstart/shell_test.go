@@ -13,8 +13,8 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// runAndMatch wants a line to end with this code, and to print something for each pattern. It returns the
-// group of the last one.
+// runAndMatch runs a command and checks that it exits with code and that its output matches each
+// pattern. It returns the last submatch of the last pattern.
 func (h *debianHost) runAndMatch(code, command string, patterns ...string) (group string) {
 	h.t.Helper()
 	output := h.mustRun(command + " 2>&1; [ $? = " + code + " ]")
@@ -28,7 +28,7 @@ func (h *debianHost) runAndMatch(code, command string, patterns ...string) (grou
 	return group
 }
 
-// tryRun types a line that may fail. Lines that were broken for the terminal are joined again.
+// tryRun runs a command that may fail. It rejoins output lines that were wrapped for the terminal.
 func (h *debianHost) tryRun(command string) (output string, ok bool) {
 	h.t.Helper()
 	ctx, cancel := context.WithTimeout(h.t.Context(), 5*time.Minute)
@@ -37,7 +37,7 @@ func (h *debianHost) tryRun(command string) (output string, ok bool) {
 	return regexp.MustCompile(`\n {14,}`).ReplaceAllString(string(raw), " "), err == nil
 }
 
-// runUntil types a line until its result is as wanted.
+// runUntil runs a command repeatedly until done accepts its result, and returns the last output.
 func (h *debianHost) runUntil(command string, done func(output string, ok bool) bool) (output string) {
 	h.t.Helper()
 	ctx, cancel := context.WithTimeout(h.t.Context(), 3*time.Minute)

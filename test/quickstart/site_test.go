@@ -40,7 +40,8 @@ listener "tcp" {
 }
 `
 
-// startServer is a machine with an OpenBao that runs, and a person who is logged in there.
+// startServer boots the host bao with a running, unsealed OpenBao, and logs root in to OpenBao. key
+// is root's private SSH key.
 func startServer(t *testing.T, tools testnet.Tools, key string, binds ...string) *debianHost {
 	t.Helper()
 	return startServerFromImage(t, tools, "debian-web.tar", key, binds...)
@@ -77,7 +78,7 @@ func startServerFromImage(t *testing.T, tools testnet.Tools, archive, sshKey str
 	return h
 }
 
-// startWebHost is a machine that runs, and lets a person in by this key.
+// startWebHost boots a host that accepts SSH logins as root with the given public key.
 func startWebHost(t *testing.T, tools testnet.Tools, name, key string) *debianHost {
 	t.Helper()
 	h := newHost(t, tools, name)
@@ -86,7 +87,7 @@ func startWebHost(t *testing.T, tools testnet.Tools, name, key string) *debianHo
 	return h
 }
 
-// newSSHKeyPair is an operator's for ssh.
+// newSSHKeyPair generates an SSH key pair for the operator.
 func newSSHKeyPair(t *testing.T) (private, public string) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "key")

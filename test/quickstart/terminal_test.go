@@ -20,7 +20,7 @@ type terminal struct {
 	host    *debianHost
 	input   io.Writer
 	output  *os.File
-	answers map[string]string // by the text that a question ends in
+	answers map[string]string // keyed by the suffix of the prompt
 	wait    func() error
 }
 
@@ -45,7 +45,7 @@ func (h *debianHost) openTerminal() *terminal {
 	return term
 }
 
-// run types a command, answers its questions, and returns its output and exit status.
+// run enters a command, answers its prompts, and returns its output and exit status.
 func (term *terminal) run(command string) (output, status string) {
 	term.host.t.Helper()
 	term.enter(command)
@@ -80,7 +80,7 @@ func (term *terminal) readUntilPrompt() (output, status string) {
 	}
 }
 
-// close ends the shell, which writes its history file.
+// close exits the shell, which makes bash write its history file.
 func (term *terminal) close() {
 	term.host.t.Helper()
 	term.enter("exit 0")

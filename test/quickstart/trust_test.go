@@ -16,13 +16,14 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// hashTrustStore lists what the system's trust store has, with the content.
+// hashTrustStore prints the path and checksum of each file in the system trust store.
 const hashTrustStore = "find /etc/ssl/certs /usr/local/share/ca-certificates ! -type d | sort | xargs sha256sum"
 
-// TestTrustStoreAndSecretsLifecycle types the end of Get started. Then the hosts get a secret, follow a replacement
-// of the CA, and give up both words again.
+// TestTrustStoreAndSecretsLifecycle runs the last console session of docs/get-started.md, which
+// adds the root to the hosts' trust stores. It then distributes a secret, rotates the CA, and
+// finally removes trust and secrets from the fleet file again.
 func TestTrustStoreAndSecretsLifecycle(t *testing.T) {
-	runtime.LockOSThread() // the machines end with this thread
+	runtime.LockOSThread() // the containers are killed when this thread exits
 	tools, err := testnet.FindTools()
 	must.OK(t, err)
 	createBridge(t)
@@ -49,7 +50,7 @@ func TestTrustStoreAndSecretsLifecycle(t *testing.T) {
 		web4.runAndMatch("0", "grep '^profile.*trust' /etc/omen-agent/agent.toml", `^profile = "`+step[1]+`"\s*$`)
 	}
 
-	bao.mustRun(`sed -i 's/^\[defaults\]/[host.web5]\n&/' fleet.toml`) // it has no program, and so no certificate
+	bao.mustRun(`sed -i 's/^\[defaults\]/[host.web5]\n&/' fleet.toml`) // web5 has no profile and thus no certificate
 	bao.mustRun("omen apply --yes --package omen-agent_*.deb --wait 3m")
 	web5.mustRun(curlWeb3)
 
@@ -76,7 +77,7 @@ const (
 	passwordFile = "/run/omen-agent/secrets/restic/password"
 )
 
-// getStartedLastSession returns the commands that Get started ends with.
+// getStartedLastSession returns the last console session of docs/get-started.md.
 func getStartedLastSession(t *testing.T, module string) []mdtest.Exchange {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(module, "docs/get-started.md"))
@@ -89,7 +90,8 @@ func getStartedLastSession(t *testing.T, module string) []mdtest.Exchange {
 	return session
 }
 
-// distributeSecret gives one host a value of its own, and the others the shared one.
+// distributeSecret stores a host-specific value for web3 and a shared value for the other hosts,
+// and checks that each host receives the right value.
 func distributeSecret(bao, web3, web4, web5 *debianHost) {
 	bao.t.Helper()
 	bao.mustRun(`echo 'secrets = ["restic"]' >>fleet.toml`)
@@ -109,7 +111,8 @@ func distributeSecret(bao, web3, web4, web5 *debianHost) {
 	bao.mustRun("systemctl kill -s CONT openbao")
 }
 
-// replaceCA has the hosts renew after each step, where they would take a day.
+// replaceCA runs all stages of omen ca replace. It renews on each host after each stage, instead of
+// waiting a day for the hosts to do so.
 func replaceCA(bao, web3, web4, web5 *debianHost) {
 	bao.t.Helper()
 	oldRoots := bao.mustRun("omen ca --pem")
@@ -125,7 +128,7 @@ func replaceCA(bao, web3, web4, web5 *debianHost) {
 	step("10")
 	bao.mustRun("bao list -format=yaml pki_int/certs | tr -d '\"' | cut -c3- >old")
 	step("10")
-	bao.mustRun("for serial in $(cat old); do bao write pki_int/revoke serial_number=$serial; done") // else they last for a day
+	bao.mustRun("for serial in $(cat old); do bao write pki_int/revoke serial_number=$serial; done") // instead of waiting a day for them to expire
 	step("0")
 	newRoots := bao.mustRun("omen ca --pem")
 	if strings.Contains(newRoots, oldRoots) {

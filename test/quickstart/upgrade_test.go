@@ -15,7 +15,7 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// Both released commits call themselves v0.2.0, but their binaries differ.
+// Both released commits report the version v0.2.0, but their binaries differ.
 const (
 	firstRelease  = "e329787"
 	secondRelease = "9b9d1d4"
@@ -30,7 +30,7 @@ type releasedFleet struct {
 
 func newReleasedFleet(t *testing.T, commit string) releasedFleet {
 	t.Helper()
-	runtime.LockOSThread() // the machines end with this thread
+	runtime.LockOSThread() // the containers are killed when this thread exits
 	tools, err := testnet.FindTools()
 	must.OK(t, err)
 	var binds []string
@@ -96,7 +96,8 @@ func TestUpgradeFromReleasedPackages(t *testing.T) {
 	}
 }
 
-// The second release's package overwrites the first release's binary, which OpenBao has registered.
+// TestUpgradeRepairsOverwrittenPlugin covers a server on which the second release's package has
+// overwritten the first release's plugin binary, whose checksum OpenBao has registered.
 func TestUpgradeRepairsOverwrittenPlugin(t *testing.T) {
 	f := newReleasedFleet(t, firstRelease)
 	f.install(secondRelease)
@@ -109,7 +110,7 @@ func TestUpgradeRepairsOverwrittenPlugin(t *testing.T) {
 	f.bao.runAndMatch("0", repair+" --yes", "register the plugin v0.2.0 again", "in pki_root: the revocation list is renewed", "OpenBao is ready")
 	f.web.mustRun("omen-agent login")
 
-	// The agents of the two releases have the same version too.
+	// The omen-agent packages of the two releases also have the same version.
 	const sameVersion = "omen apply --yes --package " + secondRelease + "/omen-agent_*.deb"
 	f.bao.runAndMatch("0", sameVersion, `^web3 +omen-agent v0.2.0 → 0.2.0`)
 	f.web.mustRun("omen-agent report") // the first release lacks this command

@@ -22,19 +22,20 @@ func (f *fixture) newStockHost(components ...string) *host {
 // newKeylimeServer returns a stock host with verifier, registrar and tenant, and its table in fleet.toml.
 func (f *fixture) newKeylimeServer() (*host, string) {
 	f.Helper()
-	for _, setting := range []string{"ip_forward", "conf/all/proxy_arp"} { // route between the hosts, in the world's private network
+	for _, setting := range []string{"ip_forward", "conf/all/proxy_arp"} { // enable routing inside the private test network
 		must.OK(f.T, os.WriteFile("/proc/sys/net/ipv4/"+setting, []byte("1"), 0o644))
 	}
 	h := f.newStockHost("verifier", "registrar", "tenant")
 	return h, fmt.Sprintf("[host.%s]\naddress = %q\nverifier = %[3]q\nregistrar = %[3]q\ntenant = %[3]q\n", h.Name, h.IP, h.FQDN())
 }
 
-// agentFleetWith is [level.fleetWith] for a host that runs a pull agent instead of nginx.
+// agentFleetWith is like [level.fleetWith], for a host that runs a Keylime pull agent instead of
+// nginx.
 func (l level) agentFleetWith(h *host, key, value, overridden string) string {
 	return strings.Replace(l.fleetWith(h, key, value, overridden), "nginx = ", fmt.Sprintf("address = %q\nagent = ", h.IP), 1)
 }
 
-// wantListening checks that another host can connect to these ports.
+// wantListening checks that the host from can connect to the given ports of h.
 func (h *host) wantListening(from *host, ports ...int) {
 	h.f.Helper()
 	for _, port := range ports {
@@ -51,7 +52,7 @@ func (h *host) dropIns(component string) string {
 // attestation tests the steps that need a real agent.
 func testAttest(f *fixture, lvl level) {
 	f.initialize("--keylime")
-	agent := f.newStockHost("agent") // its name sorts first
+	agent := f.newStockHost("agent") // created first so that its name sorts before the server's
 	server, table := f.newKeylimeServer()
 	f.apply(lvl.agentFleetWith(agent, "attest", "true", "false") + table)
 	server.wantListening(agent, 8881, 8890, 8891)

@@ -2,9 +2,11 @@
 
 // Package settings tests that every key of fleet.toml has its documented effect.
 //
-// Each key in the schema has a row for each level at which it is allowed. A row applies a value with
-// omen on a real OpenBao, and observes the result on a host that runs omen-agent, or in a login of
-// that host. OpenBao's records do not count as a result.
+// testsByKey has a test for each key in the schema, at each level at which the key is allowed. A
+// test applies a value with omen on a real OpenBao, and observes the result on a host that runs
+// omen-agent, or in a login of that host. Reading OpenBao's records does not count as observing a
+// result.
 //
-// The rows run with the build tag long. The check that no key lacks a row always runs.
+// These tests need the tools from make setup. Run them with go test -tags long ./test/settings.
+// Without the tag, the package only checks that every key has a test.
 package settings

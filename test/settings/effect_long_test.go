@@ -38,7 +38,7 @@ func TestSettingsInNonDefaultSetups(t *testing.T) {
 	}
 }
 
-// startTestEnv starts OpenBao, and gives the operator an SSH key.
+// startTestEnv starts OpenBao, and creates an SSH key for the operator.
 func startTestEnv(t *testing.T) *testEnv {
 	t.Helper()
 	ctx := t.Context()
@@ -58,8 +58,8 @@ func startTestEnv(t *testing.T) *testEnv {
 	return &testEnv{network: network, operator: operator}
 }
 
-// sshSetup creates the operator's key, and one host key for all hosts. The wrapper keeps ssh away
-// from the files of the machine's root user, which it would read regardless of HOME.
+// sshSetup creates the operator's key, and one host key for all hosts. Its wrapper stops ssh from
+// reading the real root user's files, which ssh would read regardless of HOME.
 const sshSetup = `set -e
 ssh-keygen -q -t ed25519 -N '' -f key
 ssh-keygen -q -t ed25519 -N '' -f host_key

@@ -19,11 +19,12 @@ const (
 	exitWaiting = 10
 )
 
-// A testEnv is an OpenBao server with an operator. Its tests run one after another.
+// A testEnv consists of an OpenBao server and an operator's shell. The tests that share it run
+// sequentially.
 type testEnv struct {
 	network   *testnet.World
 	operator  *testnet.Operator
-	nameCount int // of the names that were handed out
+	nameCount int // number of names that nextName has returned
 }
 
 func (e *testEnv) nextName(prefix string) string {
@@ -58,7 +59,8 @@ func (f *fixture) initialize(flags ...string) {
 	f.runAsOperator(0, "omen init --yes --virtual-roots "+testnet.VendorFile+" "+strings.Join(flags, " "))
 }
 
-// writeFleet writes fleet.toml, with the usual server unless the text begins with another.
+// writeFleet writes fleet.toml. It adds the default server address unless text starts with a server
+// key.
 func (f *fixture) writeFleet(text string) {
 	f.Helper()
 	if !strings.HasPrefix(text, "server") {
@@ -76,7 +78,7 @@ func (f *fixture) apply(text string, flags ...string) string {
 	return output
 }
 
-// wantInvalid checks that omen apply refuses a fleet file for the given reason.
+// wantInvalid checks that omen apply rejects a fleet file for the given reason.
 func (f *fixture) wantInvalid(text, reason string) {
 	f.Helper()
 	f.writeFleet(text)
@@ -99,8 +101,8 @@ const (
 	inHost     level = "host.*"
 )
 
-// fleetWith returns a fleet file that sets key to value at this level. The levels that this level
-// overrides get the value overridden, which must have no effect.
+// fleetWith returns a fleet file that sets key to value at level l. All levels with a lower
+// precedence set key to overridden, which must have no effect.
 func (l level) fleetWith(h *host, key, value, overridden string) string {
 	values := map[level][3]string{
 		inDefaults: {value, "", ""},

@@ -23,8 +23,8 @@ const (
 	exitIssuing     = 6
 )
 
-// TestHintsRepairJoinedHost breaks what a joined host depends on, and follows the hint. The last steps
-// change the listener, so the order matters.
+// TestHintsRepairJoinedHost breaks each thing that a joined host depends on, and follows the
+// resulting hint. The last steps change OpenBao's listener, so the order matters.
 func TestHintsRepairJoinedHost(t *testing.T) {
 	f := startTestEnv(t).newFixture(t)
 	f.initialize()
@@ -108,8 +108,8 @@ func checkListenerNameHint(h *host, fleet string) {
 	h.run(0, "omen-agent renew")
 }
 
-// replaceListener gives OpenBao a certificate from a new CA, for this name and its IP address. Only
-// the operator gets the CA.
+// replaceListener installs a listener certificate from a new CA, for name and OpenBao's IP address.
+// The operator trusts the new CA, but the hosts do not.
 func (f *fixture) replaceListener(name string) {
 	f.Helper()
 	ca, err := listenerca.New("CA for " + name)
@@ -124,8 +124,9 @@ func (f *fixture) replaceListener(name string) {
 	f.runAsOperator(0, "timeout 60 sh -c 'until bao status -address=https://"+testnet.SpireIP+":8200; do :; done'")
 }
 
-// TestSecretsAreDeletedOnlyOnQuarantineOrRemoval compares a host that OpenBao has forgotten, as after a restore,
-// with a host that an operator has quarantined or removed.
+// TestSecretsAreDeletedOnlyOnQuarantineOrRemoval checks that a host keeps its secrets if OpenBao
+// has lost its record, as after a restore, but deletes them if an operator quarantines or removes
+// the host.
 func TestSecretsAreDeletedOnlyOnQuarantineOrRemoval(t *testing.T) {
 	f := startTestEnv(t).newFixture(t)
 	f.initialize()

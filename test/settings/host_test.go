@@ -26,10 +26,10 @@ type host struct {
 	f *fixture
 }
 
-// certificateDir is where hosts install the certificates of all programs but Keylime.
+// certificateDir is the directory in which hosts install all certificates except Keylime's.
 const certificateDir = "/etc/ssl/settings"
 
-// newHost returns a host that accepts root over SSH, and can join for nginx.
+// newHost returns a host that accepts SSH logins as root and is configured for the nginx profile.
 func (f *fixture) newHost() *host {
 	f.Helper()
 	h := f.newBareHost()
@@ -50,15 +50,15 @@ func (f *fixture) newBareHost() *host {
 	return h
 }
 
-// extendPCR changes the boot measurements.
+// extendPCR changes the host's boot measurements by extending PCR 0 with the digest of event.
 func (h *host) extendPCR(event string) {
 	h.f.Helper()
 	digest := sha256.Sum256([]byte(event))
 	must.OK(h.f.T, h.TPM.Extend(0, tpm2.TPMAlgSHA256, digest[:]))
 }
 
-// configure writes the part of agent.toml that describes the machine, which has no systemd. The
-// extra lines go into the table of the certificate.
+// configure writes the host-specific part of agent.toml, with a no-op reload command because the
+// host has no systemd. It adds extra to the certificate's table.
 func (h *host) configure(profile, extra string) {
 	h.f.Helper()
 	text := fmt.Sprintf(`[tpm]
@@ -76,7 +76,7 @@ reload = ["/bin/true"]
 	must.OK(h.f.T, h.WriteFile(testnet.AgentConfig, []byte(text), 0o644))
 }
 
-// startSSH starts an SSH server that accepts only this user, on this port.
+// startSSH starts an SSH server on port that accepts only the given user.
 func (h *host) startSSH(user string, port int) {
 	f := h.f
 	f.Helper()

@@ -36,7 +36,8 @@ func testCustomProgram(f *fixture) {
 	h.wantNamesApplied("shop")
 }
 
-// wantNamesApplied gives a program a name and an address, and then replaces the address by a name.
+// wantNamesApplied applies a DNS name and an IP address for a profile, and then replaces the
+// address with another DNS name. It checks the installed certificate each time.
 func (h *host) wantNamesApplied(name string) {
 	f := h.f
 	f.Helper()
@@ -51,7 +52,7 @@ func testKeylimeProgram(f *fixture, p program.Program) {
 	f.initialize("--keylime")
 	components := []string{p.Word}
 	others := ""
-	if p.Word == "agent" { // the Keylime agent is not started without a registrar
+	if p.Word == "agent" { // omen-agent starts the Keylime agent only with a registrar
 		components = append(components, "registrar")
 		others = `registrar = "registrar.` + testnet.Domain + `"`
 	}
@@ -66,7 +67,8 @@ func testKeylimeProgram(f *fixture, p program.Program) {
 	}
 }
 
-// newKeylimeHost returns a host with these components of Keylime, which omen-agent starts.
+// newKeylimeHost returns a host with the given Keylime components installed. omen-agent starts
+// them.
 func (f *fixture) newKeylimeHost(components ...string) *host {
 	f.Helper()
 	h := f.newBareHost()

@@ -10,7 +10,7 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// testsByKey returns the test of each key, by its path in the schema.
+// testsByKey returns the test for each key of fleet.toml, keyed by the key's path in the schema.
 func testsByKey() map[string]func(*fixture) {
 	all := map[string]func(*fixture){
 		"server":            testServer,
@@ -74,7 +74,8 @@ func testShared(f *fixture) {
 	}
 }
 
-// testAddress names the host differently from the machine, so that only the address leads to it.
+// testAddress uses a host name that does not resolve, so that omen can reach the host only through
+// its address.
 func testAddress(f *fixture) {
 	f.initialize("--keylime")
 	h := f.newKeylimeHost("registrar")
@@ -122,7 +123,7 @@ func (h *host) addSudoer(user string) {
 	h.run(0, fmt.Sprintf("useradd --home-dir / %[1]s && echo '%[1]s ALL=NOPASSWD: ALL' >/etc/sudoers.d/%[1]s", user))
 }
 
-// testTPM enrols a host that has no SSH server, and then gives its name to another TPM.
+// testTPM enrols a host that has no SSH server, and then assigns the host's name to another TPM.
 func testTPM(f *fixture) {
 	f.initialize()
 	first, second := f.newBareHost(), f.newBareHost()

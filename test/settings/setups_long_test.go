@@ -36,7 +36,8 @@ func testTTLWithOwnNames(f *fixture) {
 	h.wantLifetime("168h")
 }
 
-// testManualRole checks that a long lifetime in a PKI role is only a limit, unless fleet.toml set it.
+// testManualRole checks that a long lifetime in a PKI role is only an upper limit, unless it comes
+// from fleet.toml.
 func testManualRole(f *fixture) {
 	f.initialize()
 	h := f.newHost()

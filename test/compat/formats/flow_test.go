@@ -9,10 +9,11 @@ import (
 	"strings"
 )
 
-// flowAnalysis finds the types whose values reach an encoder or decoder. It follows values backwards
-// through interface variables, fields, function results and type parameters, so it finds
+// flowAnalysis finds the types whose values reach an encoder or decoder. It follows values
+// backwards through interface variables, fields, function results and type parameters, so it finds
 // structs without tags and needs no list of wrapper functions. It does not follow calls of function
-// values or interface methods: a struct that is passed only that way is found by its tags alone.
+// values or interface methods. A struct that is passed only through such calls is found only if it
+// has tags.
 type flowAnalysis struct {
 	*source
 	tag       string                            // "json" or "toml"
@@ -47,7 +48,8 @@ func encodedStructs(s *source, tag string, isCodec func(fullName string) bool) [
 				f.followType(t)
 			}
 		case *ast.CompositeLit:
-			// OpenBao's SDK and client encode such maps as JSON, out of sight of this analysis.
+			// OpenBao's SDK and client encode such maps as JSON, in code that this analysis does
+			// not see.
 			if tag == "json" && isMapOfAny(s.info.TypeOf(node)) {
 				f.followValue(node)
 			}
@@ -161,7 +163,7 @@ func (f *flowAnalysis) recordTypeArgs() {
 			record(generic.TypeParams(), instance.TypeArgs)
 		case *types.Named:
 			record(generic.TypeParams(), instance.TypeArgs)
-			for method := range generic.Methods() { // each method declares the parameters again
+			for method := range generic.Methods() { // each method redeclares the type parameters
 				record(method.Signature().RecvTypeParams(), instance.TypeArgs)
 			}
 		}

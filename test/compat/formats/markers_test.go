@@ -12,8 +12,8 @@ import (
 	"testing"
 )
 
-// storedMarkers are strings that a release has stored or hashed, and that later releases must
-// recognise. Many read like prose, but none may be reworded. The flag -update does not change
+// storedMarkers lists strings that a release has stored or hashed, and that later releases must
+// recognize. Many read like prose, but they must not be reworded. The flag -update does not change
 // this list.
 var storedMarkers = []string{
 	// In OpenBao: a comment in a policy, descriptions of mounts, and names of keys and policies.
@@ -37,7 +37,7 @@ var storedMarkers = []string{
 	"told-alarms", "keylime-alarms", "journal", "found", "doubts", "reactivated", "install.lock",
 	"current", "current.new", "gen-", "refused-", ".omen-manifest", ".sealed", ".forms",
 
-	// Files of a join.
+	// Files that omen-agent join writes.
 	"joined", "document.json", "joining.json", "waiting.json", "before.toml", "homeless", "bare", ".join.lock",
 
 	// Files in the directories of services, in the trust store, and on OpenBao's machine.
@@ -49,7 +49,7 @@ var storedMarkers = []string{
 // programs may be of different releases, so rewording both sides is not enough.
 var matchedMessages = []struct {
 	text     string
-	literals int // string literals that must contain the text
+	literals int // minimum number of string literals that contain text
 }{
 	{"another omen-agent is installing", 2}, // omen retries a renewal
 	{"omen-agent: error: ", 4},              // omen extracts the cause from the output of ssh

@@ -23,8 +23,8 @@ func TestGoldenJSON(t *testing.T) {
 	structs := encodedStructs(loadSource(t), "json", func(name string) bool {
 		return strings.Contains(name, "encoding/json.") || strings.HasSuffix(name, "JSON")
 	})
-	// The configuration passes through JSON only on its way into the renewal fingerprint. The
-	// tests of the fingerprint cover the field names that matter there.
+	// The configuration is encoded as JSON only to compute the renewal fingerprint. The tests of
+	// the fingerprint cover the field names that matter there.
 	structs = slices.DeleteFunc(structs, func(t types.Type) bool {
 		fields := t.Underlying().(*types.Struct)
 		return hasTag(fields, "toml") && !hasTag(fields, "json")
@@ -98,8 +98,8 @@ func (w shapeWriter) fields(prefix string, s *types.Struct, parents []*types.Str
 	return lines
 }
 
-// describe spells a type without names from this module. It also returns the struct that the
-// type contains, if any.
+// describe returns a description of t that contains no type names from this module. It also returns
+// the struct that t contains, if any.
 func describe(t types.Type) (string, *types.Struct) {
 	if name := opaqueName(t); name != "" {
 		return name, nil

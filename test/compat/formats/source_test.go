@@ -27,7 +27,7 @@ type source struct {
 	fset     *token.FileSet
 	files    []*ast.File
 	info     *types.Info
-	packages map[string]*types.Package // by import path
+	packages map[string]*types.Package // keyed by import path
 	external types.Importer
 }
 
@@ -49,7 +49,7 @@ type listedPackage struct {
 
 // listPackages returns the programs and their dependencies, dependencies first.
 func listPackages() ([]listedPackage, error) {
-	// These settings match make build, which has then already compiled the export data.
+	// Use the same settings as make build, so that the export data comes from the build cache.
 	cmd := exec.Command("go", "list", "-trimpath", "-buildvcs=false", "-deps", "-export",
 		"-json=ImportPath,Dir,Export,GoFiles", module+"cmd/...")
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")

@@ -15,10 +15,12 @@ import (
 	"strings"
 )
 
-// privatePath are packages that other modules have no use for, or cannot import.
+// privatePath matches the import paths of packages that other modules cannot import or have no use
+// for.
 var privatePath = regexp.MustCompile(`/(internal|test|bench|tools|cmd)(/|$)`)
 
-// loadPublicPackages reads the types of all packages that are offered, as the compiler knows them.
+// loadPublicPackages loads the type information of this module's public packages from the
+// compiler's export data.
 func loadPublicPackages() (packages []*types.Package, err error) {
 	list := exec.Command("go", "list", "-export", "-deps", "-json=ImportPath,Name,Export", "./...")
 	list.Stderr = os.Stderr

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Command record writes Go files, for another module, that use every name which the
-// packages of this module export, as it is now. They compile as long as each name is
-// there with a type that programs can go on with:
+// Command record generates Go files that use every name that this module's public packages
+// currently export. The files belong to a separate module, and compile only as long as each name
+// exists with a compatible type:
 //
 //	go run ./test/compat/record -out test/compat/elsewhere/names
 package main
@@ -47,7 +47,7 @@ func record(out string) error {
 	return nil
 }
 
-// generateFile uses all that a package exports.
+// generateFile returns the source of a Go file that uses every exported name of p.
 func generateFile(p *types.Package) ([]byte, error) {
 	g := &generator{importNames: map[string]string{}}
 	for _, name := range p.Scope().Names() {
@@ -61,5 +61,5 @@ func generateFile(p *types.Package) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return format.Source(formatted) // lines that it broke want more
+	return format.Source(formatted) // lines that the first pass split need a second pass
 }

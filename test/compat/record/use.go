@@ -13,11 +13,11 @@ import (
 	"strings"
 )
 
-// generator collects uses of names, each a declaration that compiles while the name keeps
-// its promise.
+// A generator collects declarations that each use one exported name, and that compile only while
+// that name stays compatible.
 type generator struct {
 	uses        strings.Builder
-	importNames map[string]string // of imported packages, by path
+	importNames map[string]string // local package names, keyed by import path
 }
 
 func (g *generator) add(format string, args ...any) {
@@ -32,7 +32,8 @@ func (g *generator) importSpecs() string {
 	return text.String()
 }
 
-// qualify names a package: by its own name, or by more of its path where that is taken.
+// qualify returns the local name of an imported package. If the package's own name is taken,
+// qualify prefixes it with its parent directories.
 func (g *generator) qualify(p *types.Package) string {
 	if name, ok := g.importNames[p.Path()]; ok {
 		return name
@@ -53,11 +54,12 @@ func keepLetters(r rune) rune {
 }
 
 var (
-	blankResult    = regexp.MustCompile(`#rv\d+`)                               // what the compiler calls a result _
-	unexportedName = regexp.MustCompile(`\w\.[a-z_]|interface\{.*\b[a-z]\w*\(`) // a name that another module cannot write
+	blankResult    = regexp.MustCompile(`#rv\d+`)                               // the compiler's name for a blank result
+	unexportedName = regexp.MustCompile(`\w\.[a-z_]|interface\{.*\b[a-z]\w*\(`) // a name that other modules cannot refer to
 )
 
-// typeString writes a type as another module does; false where it cannot.
+// typeString formats t as another module would write it, and reports whether another module can
+// refer to t at all.
 func (g *generator) typeString(t types.Type) (string, bool) {
 	savedNames := maps.Clone(g.importNames)
 	nameable := true
@@ -66,7 +68,7 @@ func (g *generator) typeString(t types.Type) (string, bool) {
 		return g.qualify(p)
 	}), "_")
 	if nameable = nameable && !unexportedName.MatchString(text); !nameable {
-		g.importNames = savedNames // nothing of it is imported
+		g.importNames = savedNames // discard the imports that formatting t added
 	}
 	return text, nameable
 }
@@ -96,7 +98,8 @@ func (g *generator) useFunc(name string, s *types.Signature) {
 	}
 }
 
-// stripParamNames is a signature without the names of its parameters, behind a receiver or more.
+// stripParamNames returns s without its parameter and result names. It prepends the parameters in
+// leading, such as a receiver.
 func stripParamNames(s *types.Signature, leading ...*types.Var) *types.Signature {
 	strip := func(tuple *types.Tuple, vars ...*types.Var) *types.Tuple {
 		for v := range tuple.Variables() {
@@ -107,8 +110,9 @@ func stripParamNames(s *types.Signature, leading ...*types.Var) *types.Signature
 	return types.NewSignatureType(nil, nil, nil, strip(s.Params(), leading...), strip(s.Results()), s.Variadic())
 }
 
-// useConst wants the type, and the value of what programs send, store or find in a TPM.
-// Other numbers are bounds and versions, and hints are for people.
+// useConst pins the type of a constant. It also pins the value of strings and TPM handles, which
+// programs send, store or look up in a TPM. Other numbers are limits and versions, and hints are
+// human-readable text, so their values may change.
 func (g *generator) useConst(name string, c *types.Const) {
 	text, _ := g.typeString(types.Default(c.Type()))
 	g.add("func _() { x := %s; var _ *%s = &x }", name, text)
@@ -126,7 +130,7 @@ func (g *generator) useType(name string, o *types.TypeName) {
 	case *types.Struct:
 		g.useStruct(name, t, underlying)
 	case *types.Interface:
-		if text, nameable := g.typeString(underlying); nameable { // others implement it
+		if text, nameable := g.typeString(underlying); nameable { // other modules may implement it, so it must not grow
 			g.add("func _(x %s, y %s) { y = x; x = y }", text, name)
 		}
 	default:
@@ -156,7 +160,8 @@ func (g *generator) useStruct(name string, t types.Type, s *types.Struct) {
 	}
 }
 
-// useMethods takes methods from the type where it has them, else from its pointer.
+// useMethods pins each exported method of t. It uses a value receiver if the method is in the
+// method set of t, and a pointer receiver otherwise.
 func (g *generator) useMethods(name string, t types.Type) {
 	direct, all := types.NewMethodSet(t), types.NewMethodSet(types.NewPointer(t))
 	if types.IsInterface(t) {

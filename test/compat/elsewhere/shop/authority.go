@@ -16,7 +16,7 @@ import (
 	"time"
 )
 
-// authority is the shop's own CA.
+// authority is a minimal CA that issues the shop's certificates.
 type authority struct {
 	key  *ecdsa.PrivateKey
 	root *x509.Certificate
@@ -46,7 +46,7 @@ func (a *authority) sign(c *x509.Certificate, key *ecdsa.PublicKey) ([]byte, err
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), err
 }
 
-// issue makes a certificate of the web server and its key.
+// issue returns a new certificate and private key for the web server, in PEM.
 func (a *authority) issue() (chain, key []byte, err error) {
 	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -63,7 +63,7 @@ func (a *authority) issue() (chain, key []byte, err error) {
 	return chain, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}), err
 }
 
-// served is the certificate that an address shows, PEM.
+// served connects to address and returns the server's leaf certificate in PEM.
 func (a *authority) served(address string) ([]byte, error) {
 	roots := x509.NewCertPool()
 	roots.AddCert(a.root)
@@ -76,7 +76,7 @@ func (a *authority) served(address string) ([]byte, error) {
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: leaf.Raw}), nil
 }
 
-// serve is the web server, which reads its certificate once.
+// serve runs the web server, which loads its certificate only at startup.
 func serve() error {
 	pair, err := tls.LoadX509KeyPair(filepath.Join(folder, "shop.crt"), filepath.Join(folder, "shop.key"))
 	if err != nil {

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Command shop is a program of another module, written for the first release: a shop that
-// has its own CA and keeps the certificate of its web server with package install. It
-// installs, takes an installation back, goes back later, and uninstalls, on the machine
-// that it runs on. "shop serve" is the web server.
+// Command shop is a program of another module that was written against the first release. It has
+// its own CA, and manages its web server's certificate with package install. On the machine on
+// which it runs, it installs a certificate, rolls back an open change, returns to an earlier
+// generation, and uninstalls. "shop serve" runs the web server.
 package main
 
 import (
@@ -34,7 +34,7 @@ func main() {
 	}
 }
 
-// shop is the certificates of one web server.
+// shop manages the certificates of one web server.
 type shop struct {
 	ca        *authority
 	installer *install.Installer
@@ -64,7 +64,7 @@ func sell() error {
 	return nil
 }
 
-// item is a new certificate.
+// item issues a new certificate and returns it as an install.Item.
 func (s *shop) item() (install.Item, error) {
 	program, err := os.Executable()
 	if err != nil {
@@ -78,7 +78,7 @@ func (s *shop) item() (install.Item, error) {
 	}, err
 }
 
-// renew installs an item and has the server read it.
+// renew installs item and restarts the server.
 func (s *shop) renew(ctx context.Context, item install.Item) (*install.Change, error) {
 	change, err := s.installer.Install(ctx, []install.Item{item})
 	if err != nil {
@@ -147,7 +147,7 @@ func (s *shop) uninstall(ctx context.Context) error {
 	return nil
 }
 
-// serves wants the server to have this certificate.
+// serves returns an error unless the server presents the certificate of item.
 func (s *shop) serves(item install.Item) error {
 	leaf, err := s.ca.served(address)
 	if err == nil && !bytes.Contains(item.Chain, leaf) {
