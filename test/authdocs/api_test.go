@@ -34,7 +34,10 @@ func checkAPIExamples(t *testing.T, s *testServer) {
 	p := &apiDoc{docRunner: s.newRunner(t), spire: s.newHost(shim)}
 	p.useHost(p.spire)
 	p.setup = map[string]func(){
-		"host/:name":              func() { p.useHost(p.spire); p.enrolHost("old") },
+		"host/:name": func() {
+			p.useHost(p.spire)
+			p.enrolHost("old")
+		},
 		"host/:name/replace":      p.setUpReplace,
 		"inventory":               p.setUpInventory,
 		"tombstone/:name":         p.setUpTombstone,

@@ -31,24 +31,30 @@ type authMethodDoc struct {
 // checkAuthMethodDoc runs docs/auth-method.md, and then the plugin upgrade in docs/operate.md.
 func checkAuthMethodDoc(t *testing.T, s *testServer) {
 	p := &authMethodDoc{docRunner: s.newRunner(t), spire: s.newHost(shim), web1: s.newHost(shim), web2: s.newHost(shim)}
-	useTPM := func(m *fakeHost) func() { return func() { setEnv(p.docRunner, map[string]string{"TPM_ID": m.id}) } }
+	useTPM := func(m *fakeHost) { setEnv(p.docRunner, map[string]string{"TPM_ID": m.id}) }
 	// The tests in tools/release run the sections that install the plugin.
 	p.skipSections = []string{"From the release files", "By image"}
 	p.setup = map[string]func(){
-		"":                        func() { s.delete("sys/" + mountPath) },
-		"Hosts by allow-list":     useTPM(p.spire),
-		"Hosts by ticket":         func() { p.spire.login("keylime"); useTPM(p.web1)() },
+		"":                    func() { s.delete("sys/" + mountPath) },
+		"Hosts by allow-list": func() { useTPM(p.spire) },
+		"Hosts by ticket": func() {
+			p.spire.login("keylime")
+			useTPM(p.web1)
+		},
 		"Hosts by approval":       p.setUpApproval,
 		"What each mount needs":   p.createCAs,
 		"Who had what signed":     func() { p.linkAuditLog(t) },
 		"From monitor to enforce": p.setUpMonitoring,
 		"When something moved":    p.changeBootLoader,
 		"Stop a host":             p.checkHostState,
-		"Quotas":                  func() { p.web2.login("guests"); p.spire.login("keylime") }, // spire was enabled again
-		"Audit":                   p.checkQuota,
-		"Upkeep":                  p.checkAuditLog,
-		"Any client":              p.writeClientMessages,
-		"The plugin":              p.installNextPlugin,
+		"Quotas": func() {
+			p.web2.login("guests")
+			p.spire.login("keylime") // the previous section enabled spire again
+		},
+		"Audit":      p.checkQuota,
+		"Upkeep":     p.checkAuditLog,
+		"Any client": p.writeClientMessages,
+		"The plugin": p.installNextPlugin,
 	}
 	p.runDoc(t, authMethodDocPath)
 	p.onlySection = "The plugin"

@@ -90,7 +90,8 @@ func (p *docRunner) runRequest(t *testing.T, section, script string) {
 	if err != nil {
 		t.Errorf("%s: %v", script, err)
 	}
-	p.lastScript, p.lastOutput = script, p.withDocAddresses(out)
+	p.lastScript = script
+	p.lastOutput = p.withDocAddresses(out)
 }
 
 // withDocAddresses replaces the test server's addresses with the example addresses of the

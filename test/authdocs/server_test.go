@@ -168,7 +168,9 @@ func (m *fakeHost) boot(loader string) {
 	m.server.t.Helper()
 	fresh, err := attacker.NewTPMWithEK(m.server.vendor, m.EK)
 	must.OK(m.server.t, err)
-	fresh.EKCertificate, fresh.AK, fresh.Counters = m.EKCertificate, m.AK, m.Counters
+	fresh.EKCertificate = m.EKCertificate
+	fresh.AK = m.AK
+	fresh.Counters = m.Counters
 	fresh.Reset()
 	must.OK(m.server.t, fresh.Measure(bootEvents(loader)...))
 	m.TPM = fresh
@@ -188,8 +190,12 @@ func (s *testServer) audience() string {
 // tryLogin requests a challenge, sends the login request, and returns the server's response.
 func (m *fakeHost) tryLogin(role string, ticket attest.Ticket) *attacker.Answer {
 	m.server.t.Helper()
+	wantedName := ""
+	if role == "guests" {
+		wantedName = "web2"
+	}
 	response, err := m.Attest(m.server.t.Context(), m.server.mount, attacker.Login{
-		Role: role, Audience: m.server.audience(), Ticket: ticket, WantedName: map[bool]string{true: "web2"}[role == "guests"],
+		Role: role, Audience: m.server.audience(), Ticket: ticket, WantedName: wantedName,
 	})
 	must.OK(m.server.t, err)
 	return response

@@ -28,7 +28,8 @@ func testUpgradeChangesNothing(ctx context.Context, t *testing.T, m *testHost) {
 	m.runAgentJSON(ctx, t, "unseal")
 	m.startServices(ctx, t)
 	installed := append(slices.Clone(serviceDirs), "/var/lib/omen-agent/keylime", "/var/lib/omen-agent/web", "/var/lib/omen-agent/chip")
-	files, pids := m.listFiles(ctx, t, installed...), m.servicePIDs(ctx, t)
+	files := m.listFiles(ctx, t, installed...)
+	pids := m.servicePIDs(ctx, t)
 
 	daemon := must.Get(m.StartDaemon(ctx))(t)
 	must.OK(t, m.AwaitSaid(ctx, 30*time.Second, `msg="certificates valid until `)) // logged after the first reconcile pass

@@ -28,7 +28,8 @@ func TestReleasedFeaturesStillExist(t *testing.T) {
 	network := must.Get(testnet.New())(t)
 	t.Cleanup(func() { must.OK(t, network.Close()) })
 	server := must.Get(network.AddHost(ctx, testnet.Spire, testnet.SpireIP))(t)
-	m, dir := newTestHost(ctx, t, network), t.TempDir()
+	m := newTestHost(ctx, t, network)
+	dir := t.TempDir()
 	unpack(ctx, t, server, "bao", dir)
 	must.OK(t, network.ReopenBao(ctx, server, dir))
 	upgradeMount(ctx, t, network.Bao)
@@ -88,7 +89,8 @@ func (f featureSet) similarTo(feature string) (similar []string) {
 // collectDefaults returns the default values in docs/configuration.md. Other tests check that
 // document against the program.
 func collectDefaults(t *testing.T) featureSet {
-	features, table := featureSet{}, ""
+	features := featureSet{}
+	table := ""
 	row := regexp.MustCompile("^\\| `(\\w+)` \\| `([^`]+)` \\|")
 	for line := range strings.Lines(string(must.Get(os.ReadFile("../../docs/configuration.md"))(t))) {
 		if title, ok := strings.CutPrefix(line, "## "); ok {

@@ -60,7 +60,8 @@ func collectRoutes(ctx context.Context, t *testing.T, bao *testnet.OpenBao) feat
 	defer raw.Body.Close()
 	var spec openAPISpec
 	must.OK(t, json.NewDecoder(raw.Body).Decode(&spec))
-	features, released := featureSet{}, releasedFeatures(t, "routes")
+	features := featureSet{}
+	released := releasedFeatures(t, "routes")
 	for path, item := range spec.Paths {
 		if !strings.HasPrefix(path, "/auth/tpm/") {
 			continue

@@ -86,10 +86,12 @@ func testLogin(ctx context.Context, t *testing.T, m *testHost, bao *testnet.Open
 // host should stay rejected.
 func readmitHost(ctx context.Context, t *testing.T, bao *testnet.OpenBao, name, tpmID string) bool {
 	t.Helper()
-	path, data := "auth/tpm/host/"+name, map[string]any{}
+	path := "auth/tpm/host/" + name
+	data := map[string]any{}
 	switch name {
 	case "waiting":
-		path, data = "auth/tpm/pending/"+tpmID+"/approve", map[string]any{"name": name, "roles": []string{"guests"}}
+		path = "auth/tpm/pending/" + tpmID + "/approve"
+		data = map[string]any{"name": name, "roles": []string{"guests"}}
 	case "disabled", "quarantined":
 		path += "/enable"
 	case "clone":

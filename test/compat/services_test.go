@@ -33,13 +33,16 @@ var fakeServices = map[string]fakeService{
 }
 
 func (s fakeService) serve() error {
-	certificate, key, clients := "/etc/omen-web/web.pem", "/etc/omen-web/web.pem", "/etc/omen-web/ca.crt"
+	certificate := "/etc/omen-web/web.pem"
+	key := "/etc/omen-web/web.pem"
+	clients := "/etc/omen-web/ca.crt"
 	if s.component != "" {
 		settings, err := s.readSettings()
 		if err != nil {
 			return err
 		}
-		certificate, key = filepath.Join(settings["tls_dir"], settings["server_cert"]), filepath.Join(settings["tls_dir"], settings["server_key"])
+		certificate = filepath.Join(settings["tls_dir"], settings["server_cert"])
+		key = filepath.Join(settings["tls_dir"], settings["server_key"])
 		clients = filepath.Join(settings["tls_dir"], strings.Trim(settings["trusted_client_ca"], "[']"))
 	}
 	pair, err := tls.LoadX509KeyPair(certificate, key)
@@ -78,14 +81,16 @@ func (s fakeService) readSettings() (map[string]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	settings, section := map[string]string{}, ""
+	settings := map[string]string{}
+	section := ""
 	for _, file := range append([]string{mainFile}, slices.Sorted(slices.Values(dropIns))...) {
 		text, err := os.ReadFile(file)
 		if err != nil {
 			return nil, err
 		}
 		for line := range strings.Lines(string(text)) {
-			if line = strings.TrimSpace(line); strings.HasPrefix(line, "[") {
+			line = strings.TrimSpace(line)
+			if strings.HasPrefix(line, "[") {
 				section = line
 			}
 			if key, value, ok := strings.Cut(line, "="); ok && section == "["+s.component+"]" {

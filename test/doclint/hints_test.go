@@ -61,7 +61,8 @@ func TestMessagesDoNotReferToMarkdownDocs(t *testing.T) {
 	checked := 0
 	for path, file := range parseGoFiles(t, isProduct, "cmd", "internal", "install", "issuer", "attest") {
 		for _, text := range stringLiterals(file) {
-			if checked++; strings.Contains(text, "docs/") || strings.Contains(text, ".md") {
+			checked++
+			if strings.Contains(text, "docs/") || strings.Contains(text, ".md") {
 				t.Errorf("%s: %q", path, text)
 			}
 		}

@@ -7,7 +7,8 @@ import "testing"
 // TestIntegrationExamplesLoad checks that the examples for secrets, token sinks and SPIFFE load
 // when they are appended to a complete agent.toml.
 func TestIntegrationExamplesLoad(t *testing.T) {
-	text, all := readFile(t, configurationDoc), configExamples(t)[0]
+	text := readFile(t, configurationDoc)
+	all := configExamples(t)[0]
 	for _, heading := range []string{"## Secrets", "## A token for bao agent", "## SPIFFE"} {
 		found := tomlBlock.FindAllStringSubmatch(findSection(t, text, heading), -1)
 		if len(found) != 1 {

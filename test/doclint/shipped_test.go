@@ -17,7 +17,8 @@ func TestShippedAgentConfigLoads(t *testing.T) {
 	if !commented.MatchString(example) {
 		t.Error("nothing in comments")
 	}
-	minimal, all := loadConfig(t, example), loadConfig(t, commented.ReplaceAllString(example, "$1"))
+	minimal := loadConfig(t, example)
+	all := loadConfig(t, commented.ReplaceAllString(example, "$1"))
 	if len(minimal.Certificates) != 1 || len(all.Certificates) != 4 {
 		t.Errorf("%d and %d certificates", len(minimal.Certificates), len(all.Certificates))
 	}

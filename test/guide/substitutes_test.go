@@ -58,7 +58,8 @@ func (r *runner) runCommand(term *terminal, line string) (result, error) {
 func (r *runner) confirmCAReplace(term *terminal, match []string) (result, error) {
 	res, err := term.run(match[0]+" --yes", "")
 	if res.code == 10 { // the rotation has started but is not finished
-		res.code, res.stderr = 0, ""
+		res.code = 0
+		res.stderr = ""
 	}
 	return res, err
 }

@@ -41,7 +41,10 @@ func openTerminal(ctx context.Context, h *testnet.Host) (*terminal, error) {
 	if err := cmd.Start(); err != nil {
 		return nil, err
 	}
-	go func() { <-ctx.Done(); _ = cmd.Wait() }()
+	go func() {
+		<-ctx.Done()
+		_ = cmd.Wait()
+	}()
 	t := &terminal{host: h, stdin: stdin, exitCodes: bufio.NewReader(stdout)}
 	_, err = t.run("cd "+homeDir, "")
 	return t, err

@@ -41,7 +41,9 @@ func (p *publisher) testSignatures(t *testing.T) {
 // testReproduce rebuilds the release at another path, with another time zone and umask.
 func (p *publisher) testReproduce(t *testing.T) {
 	blocks := p.docs["Reproduce the build"]
-	rebuild, compareFiles, compareRPMs := p.adapt(blocks[0], firstVersion), blocks[1], p.adapt(blocks[2], firstVersion)
+	rebuild := p.adapt(blocks[0], firstVersion)
+	compareFiles := blocks[1]
+	compareRPMs := p.adapt(blocks[2], firstVersion)
 	environment := []string{
 		"PUBLISHED=" + p.download(t), "SOURCE=" + p.source, "TZ=Pacific/Kiritimati",
 		"COMMIT=" + strings.TrimSpace(p.mustRun(t, "git rev-parse HEAD")),

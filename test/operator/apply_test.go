@@ -58,7 +58,8 @@ func TestPlanAndApply(t *testing.T) {
 	runOmen(t, "", "plan", "-f", file, "--commands").expect(10, `(?m)^bao write auth/tpm/host/web4 roles=omen tpm_ids=sha256-0+4$`)
 	runOmen(t, "y\n", "apply", "-f", file).expect(2, "may have web3.example.test", "hint: .*--yes")
 
-	address, baoProxy := os.Getenv("BAO_ADDR"), f.Line()
+	address := os.Getenv("BAO_ADDR")
+	baoProxy := f.Line()
 	t.Setenv("BAO_ADDR", baoProxy.Address)
 	baoProxy.Forbid("/sys/policies/acl/omen-host-web4")
 	runOmen(t, "", "apply", "-f", file, "--yes").expect(3, `(?m)^web3  sha256-00000000…  run there what this command prints: omen join-line nginx$`,
@@ -107,7 +108,8 @@ func TestPlanSendsAtMostTwoRequestsPerHost(t *testing.T) {
 	for i := range hosts {
 		tables.WriteString(numberedHostTable(i, ""))
 	}
-	oneHostFile, manyHostsFile := writeFleetFile(t, numberedHostTable(0, "")), writeFleetFile(t, tables.String())
+	oneHostFile := writeFleetFile(t, numberedHostTable(0, ""))
+	manyHostsFile := writeFleetFile(t, tables.String())
 	baoProxy := f.Line()
 	t.Setenv("BAO_ADDR", baoProxy.Address)
 	countRequests := func(file string) int {
@@ -117,7 +119,8 @@ func TestPlanSendsAtMostTwoRequestsPerHost(t *testing.T) {
 		runOmen(t, "", "plan", "-f", file).expect(0, "nothing to do")
 		return baoProxy.Requests() - before
 	}
-	oneHostRequests, manyHostsRequests := countRequests(oneHostFile), countRequests(manyHostsFile)
+	oneHostRequests := countRequests(oneHostFile)
+	manyHostsRequests := countRequests(manyHostsFile)
 	t.Logf("%d requests for one host, %d for %d", oneHostRequests, manyHostsRequests, hosts)
 	if manyHostsRequests > oneHostRequests+2*hosts {
 		t.Error("those are too many")

@@ -30,7 +30,8 @@ func TestPlantedRootOfV02IsReported(t *testing.T) {
 	beginV02Rotation(t, f, plantRoot(t, f, "pki_lab"))
 	const wantLocation = `the key of the (new )?root "Omen Root CA 2" .* is in pki_lab; omen creates it in pki_root`
 	runOmenLogged(t, "ca").expect(0, "key in pki_lab")
-	refused, audit := runOmenLogged(t, "ca replace -y"), runOmenLogged(t, "audit")
+	refused := runOmenLogged(t, "ca replace -y")
+	audit := runOmenLogged(t, "audit")
 	refused.expect(1, wantLocation)
 	audit.expect(10, wantLocation)
 	if command := refused.findCommand("omen init"); command != audit.findCommand("omen init") {

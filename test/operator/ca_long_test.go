@@ -145,7 +145,10 @@ func TestRotationOfExpiredCADoesNotWaitForHosts(t *testing.T) {
 	defer cancel()
 	notAfter := openbao.Connect(ctx).Chain(fleettest.PKI, "default")[0].NotAfter
 	must.OK(t, wait.Poll(ctx, func(context.Context) error {
-		return map[bool]error{true: errors.New("the CA is still valid")}[time.Now().Before(notAfter)]
+		if time.Now().Before(notAfter) {
+			return errors.New("the CA is still valid")
+		}
+		return nil
 	}))
 	runOmenLogged(t, "ca replace -y").expect(10, `"Brief" has expired, so no host accepts its successor`)
 	runOmenLogged(t, "ca replace -y").expect(10, `issue from "Brief 2"`, "0 of 1 hosts")
@@ -171,7 +174,8 @@ func TestManuallyReplacedCAIsReported(t *testing.T) {
 
 func TestPlanRequiresRejoinOnlyAfterMissedRotation(t *testing.T) {
 	f := newInitializedFleet(t, "")
-	web, joined := f.Host("web"), openbao.Open(t.Context()).Lock().Digest
+	web := f.Host("web")
+	joined := openbao.Open(t.Context()).Lock().Digest
 	file := writeFleetFile(t, fmt.Sprintf("[host.web]\ntpm = %q\nnginx = \"web.example.test\"\n", web.ID))
 	runOmenLogged(t, "apply -y -f "+file).expect(0)
 	needsRejoin := func(trusted []string) bool {

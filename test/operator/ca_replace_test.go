@@ -24,7 +24,9 @@ func wantRotationComplete(t *testing.T, f *fleettest.Fleet, generation int) {
 		var names []string
 		for _, ca := range bao.CAs(mount) {
 			cert := ca.Certificate()
-			if names = append(names, cert.Subject.CommonName); ca.Default != (cert.Subject.CommonName == want[0]+fmt.Sprint(" ", generation)) || time.Until(cert.NotAfter) < 1800*24*time.Hour {
+			names = append(names, cert.Subject.CommonName)
+			wantDefault := cert.Subject.CommonName == want[0]+fmt.Sprint(" ", generation)
+			if ca.Default != wantDefault || time.Until(cert.NotAfter) < 1800*24*time.Hour {
 				t.Errorf("%s: %s ends %s; default: %t", mount, cert.Subject, cert.NotAfter, ca.Default)
 			}
 		}
@@ -32,7 +34,8 @@ func wantRotationComplete(t *testing.T, f *fleettest.Fleet, generation int) {
 			want[i] += fmt.Sprint(" ", generation)
 		}
 		keys := len(f.List(mount + "/keys"))
-		if slices.Sort(names); !slices.Equal(names, want) || keys != 1 {
+		slices.Sort(names)
+		if !slices.Equal(names, want) || keys != 1 {
 			t.Errorf("%s has %d keys and the CAs %q", mount, keys, names)
 		}
 	}
@@ -48,7 +51,8 @@ func wantRotationComplete(t *testing.T, f *fleettest.Fleet, generation int) {
 // adds name constraints to the new root.
 func TestReplaceCA(t *testing.T) {
 	f := newInitializedFleet(t, "")
-	web, db := f.Enrol("web", "nginx", "web.example.test"), f.Enrol("db", "nginx", "db.other.test")
+	web := f.Enrol("web", "nginx", "web.example.test")
+	db := f.Enrol("db", "nginx", "db.other.test")
 	f.Enrol("later", "nginx", "later.example.test")
 	web.Renew(fleettest.PKI, "web.nginx", "web.example.test")
 	db.LogIn()

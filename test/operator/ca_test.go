@@ -66,7 +66,8 @@ func TestCAShowsRootsAndTrustingHosts(t *testing.T) {
 
 	root, err := pemutil.Certificates([]byte(runOmenLogged(t, "ca --pem").stdout))
 	must.OK(t, err)
-	sum, foreign := fmt.Sprintf("%x", sha256.Sum256(root[0].Raw)), strings.Repeat("9f", 32)
+	sum := fmt.Sprintf("%x", sha256.Sum256(root[0].Raw))
+	foreign := strings.Repeat("9f", 32)
 	f.Enrol("web", "nginx", "web.example.test").LogIn()
 	f.Enrol("db", "nginx", "db.example.test").LogIn()
 	reportRoots(f, "web", rootFingerprints(t), []string{sum})

@@ -24,7 +24,8 @@ func waitForOutput(t *testing.T, command, substring string) (got *result) {
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	must.OK(t, wait.Poll(ctx, func(context.Context) error {
-		if got = runShell(t, command); !strings.Contains(got.stdout+got.stderr, substring) {
+		got = runShell(t, command)
+		if !strings.Contains(got.stdout+got.stderr, substring) {
 			return errors.New(command + " does not say " + substring + ":\n" + got.stdout + got.stderr)
 		}
 		return nil

@@ -46,7 +46,8 @@ func hostTable(h *fleettest.Host) string {
 func TestHostCommandHints(t *testing.T) {
 	f := server.New(t)
 	f.Ready()
-	old, web := f.Enrol("web", "nginx", "web.example.test"), f.Host("web")
+	old := f.Enrol("web", "nginx", "web.example.test")
+	web := f.Host("web")
 	replaced := runOmenLine(t, "host web").runHint("omen replace", "TPM_ID", string(web.ID))
 	web.LogIn()
 	replaced.runHint("omen release").expect(0, string(old.ID)+" .* may be enrolled again")

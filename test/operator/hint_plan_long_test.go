@@ -106,7 +106,8 @@ func TestPlanHintsLeadToEnforcedBootPolicy(t *testing.T) {
 func TestApplyHintsWhenNameMovesBetweenHosts(t *testing.T) {
 	f := server.New(t)
 	f.Ready()
-	a, b := f.Enrol("a", "nginx", "a.example.test", "www.example.test"), f.Enrol("b", "nginx", "b.example.test")
+	a := f.Enrol("a", "nginx", "a.example.test", "www.example.test")
+	b := f.Enrol("b", "nginx", "b.example.test")
 	tableWithWWW := func(h *fleettest.Host) string {
 		return fmt.Sprintf("[host.%s]\ntpm = %q\nnginx = [\"%[1]s.example.test\", \"www.example.test\"]\n", h.Name, h.ID)
 	}
@@ -147,7 +148,8 @@ func TestPlanSuggestsInitForMissingSetup(t *testing.T) {
 // A TPM can have several EKs, and thus several TPM IDs, but it has only one AK.
 func TestHintsForAKPinnedToAnotherHost(t *testing.T) {
 	f := server.New(t)
-	web, db := f.Enrol("web", "nginx", "web.example.test"), f.Enrol("db", "nginx", "db.example.test")
+	web := f.Enrol("web", "nginx", "web.example.test")
+	db := f.Enrol("db", "nginx", "db.example.test")
 	db.TPM.AK = web.TPM.AK
 	web.LogIn()
 	wantRejected(t, db, attest.RuleTPMTaken)
@@ -174,7 +176,8 @@ func TestHintsForUncertifiedTPM(t *testing.T) {
 
 func TestHintAfterQuarantineByKeylime(t *testing.T) {
 	f := server.New(t)
-	web, verifier := f.Enrol("web", "nginx", "web.example.test"), f.Enrol("verifier", "nginx", "verifier.example.test")
+	web := f.Enrol("web", "nginx", "web.example.test")
+	verifier := f.Enrol("verifier", "nginx", "verifier.example.test")
 	f.Write("sys/policies/acl/omen-host-verifier", map[string]any{"policy": `path "auth/tpm/quarantine" { capabilities = ["update"] }`})
 	runShell(t, "BAO_TOKEN="+verifier.LogIn()+" bao write auth/tpm/quarantine reason=failed tpm_id="+string(web.ID)).expect(0, "quarantined")
 	runOmenLine(t, "host web").after("have Keylime attest it again").runHint("omen enable").expect(0)

@@ -46,8 +46,11 @@ func runShell(t *testing.T, command string) *result {
 	cmd := exec.CommandContext(t.Context(), "sh", "-c", command)
 	cmd.Env = append(os.Environ(), "PATH="+filepath.Dir(omenBinary)+":"+filepath.Dir(bao)+":"+os.Getenv("PATH"))
 	var out, errs strings.Builder
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = newTerminal(t, "y\n"), &out, &errs
-	if err := cmd.Run(); cmd.ProcessState == nil {
+	cmd.Stdin = newTerminal(t, "y\n")
+	cmd.Stdout = &out
+	cmd.Stderr = &errs
+	err = cmd.Run()
+	if cmd.ProcessState == nil { // the shell did not start
 		t.Fatal(err)
 	}
 	return &result{t: t, command: command, code: cmd.ProcessState.ExitCode(), stdout: out.String(), stderr: errs.String()}
@@ -77,7 +80,8 @@ func newTerminal(t *testing.T, text string) *os.File {
 func TestHintsMoveTPMToNewHostName(t *testing.T) {
 	f := server.New(t)
 	f.Ready()
-	old, newTPM := f.Enrol("web", "nginx", "web.example.test"), f.Host("www")
+	old := f.Enrol("web", "nginx", "web.example.test")
+	newTPM := f.Host("www")
 	runOmen(t, "", "replace", "web", string(newTPM.ID), "-y").expect(0)
 	file := writeFleetFile(t, fmt.Sprintf("[host.www]\ntpm = %q\nnginx = \"www.example.test\"\n", newTPM.ID))
 	runOmen(t, "", "plan", "-f", file).runHint("omen remove").expect(0, "web is removed")

@@ -74,7 +74,8 @@ func TestImportCSV(t *testing.T) {
 	f := server.New(t)
 	f.Ready()
 	dir := t.TempDir()
-	list, file := filepath.Join(dir, "servers.csv"), filepath.Join(dir, "fleet.toml")
+	list := filepath.Join(dir, "servers.csv")
+	file := filepath.Join(dir, "fleet.toml")
 	if err := os.WriteFile(list, []byte("\ufeffServers;;\r\nOwner;Hostname;IP\r\nAnn;web3;10.0.0.3\r\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}

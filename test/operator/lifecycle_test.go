@@ -14,7 +14,8 @@ import (
 // operator can readmit it later.
 func TestQuarantineAndEnable(t *testing.T) {
 	f := server.New(t)
-	web, other := f.Enrol("web", "nginx", "web.example.test", "www.example.test"), f.Enrol("other", "nginx", "www.example.test")
+	web := f.Enrol("web", "nginx", "web.example.test", "www.example.test")
+	other := f.Enrol("other", "nginx", "www.example.test")
 	ownSerial := web.Renew(fleettest.PKI, "web.nginx", "web.example.test")
 	runOmen(t, "", "quarantine", "web").expect(2, "web can no longer log in", "hint: use --yes")
 	web.LogIn()
@@ -49,7 +50,8 @@ func TestRemoveBansTPMUntilRelease(t *testing.T) {
 func TestReplaceTPMByIDOrCode(t *testing.T) {
 	f := server.New(t)
 	f.Enrol("web", "nginx", "web.example.test")
-	first, second := f.Host("web"), f.Host("web")
+	first := f.Host("web")
+	second := f.Host("web")
 	runOmen(t, "", "replace", "web", string(first.ID), "-y").expect(0, "(?m)^done$")
 	first.LogIn()
 	runOmen(t, "", "replace", "web", string(first.ID)).expect(0, "nothing to do")

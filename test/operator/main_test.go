@@ -52,7 +52,9 @@ func runOmen(t *testing.T, input string, args ...string) *result {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), omenBinary, args...)
 	var out, errs bytes.Buffer
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(input), &out, &errs
+	cmd.Stdin = strings.NewReader(input)
+	cmd.Stdout = &out
+	cmd.Stderr = &errs
 	err := cmd.Run()
 	var exit *exec.ExitError
 	if err != nil && !errors.As(err, &exit) {

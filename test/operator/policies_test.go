@@ -30,7 +30,9 @@ func TestPrintedPoliciesAllowTheirCommands(t *testing.T) {
 	runAs("omen-operator", "quarantine web --revoke -y", "enable web -y", "apply -y -f "+file, "plan -f "+file, "audit", "import -f -", "join-line nginx", "remove web -y", "release web -y")
 
 	f.Write(fleettest.Auth+"/role/"+fleettest.Role, map[string]any{"way_in": "pending", "secure_boot": "monitor"})
-	db, newTPM, unknown := f.Host("db"), f.Host("db"), f.Host("stranger")
+	db := f.Host("db")
+	newTPM := f.Host("db")
+	unknown := f.Host("stranger")
 	for _, h := range []*fleettest.Host{db, newTPM, unknown} {
 		wantRejected(t, h, attest.RulePending)
 	}

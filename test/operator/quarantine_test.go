@@ -14,7 +14,8 @@ import (
 // then reports the steps that failed.
 func TestQuarantineContinuesAfterErrors(t *testing.T) {
 	f := server.New(t)
-	web, db := f.Enrol("web", "nginx", "web.example.test"), f.Enrol("db", "nginx", "db.example.test")
+	web := f.Enrol("web", "nginx", "web.example.test")
+	db := f.Enrol("db", "nginx", "db.example.test")
 	serial := web.Renew(fleettest.PKI, "web.nginx", "web.example.test")
 	const all = ` { capabilities = ["create", "read", "update", "list"] } `
 	f.Write("sys/policies/acl/night", map[string]any{"policy": `path "auth/tpm/*"` + all + `path "pki_int/*"` + all})
@@ -31,7 +32,8 @@ func TestQuarantineContinuesAfterErrors(t *testing.T) {
 
 func TestCommandsAcceptHostPatterns(t *testing.T) {
 	f := server.New(t)
-	web1, web2 := f.Enrol("web1", "nginx", "www.example.test"), f.Enrol("web2", "nginx", "www.example.test")
+	web1 := f.Enrol("web1", "nginx", "www.example.test")
+	web2 := f.Enrol("web2", "nginx", "www.example.test")
 	db := f.Enrol("db", "nginx", "db.example.test")
 	web2.LogIn()
 	shared := web1.Renew(fleettest.PKI, "web1.nginx", "www.example.test")

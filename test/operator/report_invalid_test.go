@@ -45,7 +45,8 @@ func TestReportedSerialMustBelongToTheHost(t *testing.T) {
 func TestReportedSerialDoesNotHideDriftOfAnotherHost(t *testing.T) {
 	f := server.New(t)
 	document := f.Ready()
-	a, b := f.Host("a"), f.Host("b")
+	a := f.Host("a")
+	b := f.Host("b")
 	file := func(names string) string {
 		return writeFleetFile(t, fmt.Sprintf("[host.a]\ntpm = %q\nnginx = [%s]\n[host.b]\ntpm = %q\nnginx = \"b.test\"\n", a.ID, names, b.ID))
 	}

@@ -16,7 +16,8 @@ import (
 func TestCommandsShowHostReports(t *testing.T) {
 	f := server.New(t)
 	hostReport := report.Report{Version: "v0.3.0", Document: f.Ready()}
-	web, old := f.Host("web"), f.Enrol("old", "nginx", "old.test")
+	web := f.Host("web")
+	old := f.Enrol("old", "nginx", "old.test")
 	old.Renew(fleettest.PKI, "old.nginx", "old.test")
 	writeFleet := func(names string) string {
 		return writeFleetFile(t, fmt.Sprintf("[host.old]\ntpm = %q\nnginx = \"old.test\"\n[host.web]\ntpm = %q\nnginx = [%s]\n", old.ID, web.ID, names))

@@ -58,12 +58,12 @@ func TestAlertRulesPassTheirUnitTests(t *testing.T) {
 // to fail.
 func TestAlertUnitTestsDetectChangedThreshold(t *testing.T) {
 	dir := t.TempDir()
-	for from, to := range map[string]string{"omen.rules.yml": "omen.rules.yml", "omen.rules.test.yml": "omen.rules.test.yml"} {
-		text, err := os.ReadFile(filepath.Join(distDir, "prometheus", from))
+	for _, name := range []string{"omen.rules.yml", "omen.rules.test.yml"} {
+		text, err := os.ReadFile(filepath.Join(distDir, "prometheus", name))
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := os.WriteFile(filepath.Join(dir, to), bytes.ReplaceAll(text, []byte("< 0.2"), []byte("< 0.3")), 0o600); err != nil {
+		if err := os.WriteFile(filepath.Join(dir, name), bytes.ReplaceAll(text, []byte("< 0.2"), []byte("< 0.3")), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -28,7 +28,8 @@ func TestFirstHour(t *testing.T) {
 	bao := startServer(t, tools, private)
 	startWebHost(t, tools, "web3", public)
 	web4 := startWebHost(t, tools, "web4", public)
-	web5, web6 := startWebHost(t, tools, "web5", ""), startWebHost(t, tools, "web6", "")
+	web5 := startWebHost(t, tools, "web5", "")
+	web6 := startWebHost(t, tools, "web6", "")
 	// Without SSH, the package has to be part of the host's image, like nginx.
 	web5.mustRun("apt-get -qq install ./packages/omen-agent_*_amd64.deb")
 	// The README assumes that the operator has logged in to the hosts before.

@@ -26,7 +26,9 @@ func TestHintCommandsWorkOnRealHosts(t *testing.T) {
 	must.OK(t, err)
 	createBridge(t)
 	private, public := newSSHKeyPair(t)
-	bao, web, web4 := startServer(t, tools, private), startWebHost(t, tools, "web3", public), startWebHost(t, tools, "web4", public)
+	bao := startServer(t, tools, private)
+	web := startWebHost(t, tools, "web3", public)
+	web4 := startWebHost(t, tools, "web4", public)
 	for _, part := range []struct {
 		name string
 		run  func(bao, web, web4 *debianHost)
@@ -65,28 +67,28 @@ func (h *debianHost) waitForDoctorMessage(name, substring string) *message {
 const commandEnd = `[;,)"\n]|[.:]\s|$| (?:again|has|lists|on|shows|there|with)\b`
 
 // findCommand returns the first command in the message that starts with prefix.
-func (c *message) findCommand(prefix string) string {
-	c.t.Helper()
-	found := regexp.MustCompile(`[\s("](` + regexp.QuoteMeta(prefix) + `.*?)(?:` + commandEnd + `)`).FindStringSubmatch(c.text)
+func (m *message) findCommand(prefix string) string {
+	m.t.Helper()
+	found := regexp.MustCompile(`[\s("](` + regexp.QuoteMeta(prefix) + `.*?)(?:` + commandEnd + `)`).FindStringSubmatch(m.text)
 	if found == nil {
-		c.t.Fatalf("%s does not name %s:\n%s", c.source, prefix, c.text)
+		m.t.Fatalf("%s does not name %s:\n%s", m.source, prefix, m.text)
 	}
-	c.t.Logf("%s: %s", c.prefix, found[1])
+	m.t.Logf("%s: %s", m.prefix, found[1])
 	return found[1]
 }
 
 // runHint runs the message's command that starts with prefix, on the host that printed the message.
 // The command must succeed.
-func (c *message) runHint(prefix string) *message {
-	c.t.Helper()
-	c.mustRun(c.findCommand(prefix))
-	return c
+func (m *message) runHint(prefix string) *message {
+	m.t.Helper()
+	m.mustRun(m.findCommand(prefix))
+	return m
 }
 
 // waitUntilResolved reruns the original command until it succeeds and no longer prints the message.
-func (c *message) waitUntilResolved() {
-	c.t.Helper()
-	c.runUntil(c.source, func(output string, ok bool) bool { return ok && !strings.Contains(output, c.prefix) })
+func (m *message) waitUntilResolved() {
+	m.t.Helper()
+	m.runUntil(m.source, func(output string, ok bool) bool { return ok && !strings.Contains(output, m.prefix) })
 }
 
 // resetOpenBao wipes OpenBao's storage, restarts it with config, and initializes it. It returns the

@@ -125,27 +125,28 @@ type backgroundCommand struct {
 
 func (h *debianHost) startCommand(command string) *backgroundCommand {
 	h.t.Helper()
-	r := &backgroundCommand{host: h, cmd: h.Enter(h.t.Context(), "bash", "-c", command)}
-	out, err := r.cmd.StdoutPipe()
+	c := &backgroundCommand{host: h, cmd: h.Enter(h.t.Context(), "bash", "-c", command)}
+	out, err := c.cmd.StdoutPipe()
 	must.OK(h.t, err)
-	r.cmd.Stderr = h.t.Output()
-	r.stdout = bufio.NewReader(out)
-	must.OK(h.t, r.cmd.Start())
-	return r
+	c.cmd.Stderr = h.t.Output()
+	c.stdout = bufio.NewReader(out)
+	must.OK(h.t, c.cmd.Start())
+	return c
 }
 
-func (r *backgroundCommand) readLine() string {
-	r.host.t.Helper()
-	command, err := r.stdout.ReadString('\n')
-	must.OK(r.host.t, err)
+func (c *backgroundCommand) readLine() string {
+	c.host.t.Helper()
+	command, err := c.stdout.ReadString('\n')
+	must.OK(c.host.t, err)
 	return strings.TrimSpace(command)
 }
 
-func (r *backgroundCommand) wait() {
-	r.host.t.Helper()
-	rest, err := io.ReadAll(r.stdout)
-	if err := errors.Join(err, r.cmd.Wait()); err != nil {
-		r.host.t.Fatalf("%v\n%s", err, rest)
+func (c *backgroundCommand) wait() {
+	c.host.t.Helper()
+	rest, readErr := io.ReadAll(c.stdout)
+	waitErr := c.cmd.Wait()
+	if err := errors.Join(readErr, waitErr); err != nil {
+		c.host.t.Fatalf("%v\n%s", err, rest)
 	}
 }
 

@@ -56,7 +56,9 @@ agent   = ["node3.example.test"]
 func TestMigrateFromManualCertificates(t *testing.T) {
 	s := newKeylimeEnv(t)
 	s.startWithoutOmen("s/^enable_agent_mtls = .*/enable_agent_mtls = False/")
-	passing, failing, unmanaged := s.addNode("node1"), s.addNode("node2"), s.addNode("node3")
+	passing := s.addNode("node1")
+	failing := s.addNode("node2")
+	unmanaged := s.addNode("node3")
 	passingUUID := s.addAgentManually(passing, withoutMTLS)
 	failingUUID := s.addAgentManually(failing, withoutMTLS)
 	unmanagedUUID := s.addAgentManually(unmanaged, withoutMTLS)

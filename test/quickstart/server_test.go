@@ -92,11 +92,7 @@ func newSSHKeyPair(t *testing.T) (private, public string) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "key")
 	must.OK(t, exec.Command("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", path).Run())
-	keys := [2]string{}
-	for i, name := range []string{path, path + ".pub"} {
-		text, err := os.ReadFile(name)
-		must.OK(t, err)
-		keys[i] = string(text)
-	}
-	return keys[0], keys[1]
+	private = string(must.Get(os.ReadFile(path))(t))
+	public = string(must.Get(os.ReadFile(path + ".pub"))(t))
+	return private, public
 }

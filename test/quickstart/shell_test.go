@@ -43,12 +43,14 @@ func (h *debianHost) runUntil(command string, done func(output string, ok bool) 
 	ctx, cancel := context.WithTimeout(h.t.Context(), 3*time.Minute)
 	defer cancel()
 	var ok bool
-	if wait.Poll(ctx, func(context.Context) error {
-		if output, ok = h.tryRun(command); !done(output, ok) {
+	err := wait.Poll(ctx, func(context.Context) error {
+		output, ok = h.tryRun(command)
+		if !done(output, ok) {
 			return errors.New("not yet")
 		}
 		return nil
-	}) != nil {
+	})
+	if err != nil {
 		h.t.Fatalf("%s# %s is not as expected:\n%s", h.name, command, output[max(0, len(output)-3000):])
 	}
 	return output

@@ -28,7 +28,9 @@ func TestTrustStoreAndSecretsLifecycle(t *testing.T) {
 	must.OK(t, err)
 	createBridge(t)
 	private, public := newSSHKeyPair(t)
-	bao, web3, web4 := startServer(t, tools, private), startWebHost(t, tools, "web3", public), startWebHost(t, tools, "web4", public)
+	bao := startServer(t, tools, private)
+	web3 := startWebHost(t, tools, "web3", public)
+	web4 := startWebHost(t, tools, "web4", public)
 	web5 := startWebHost(t, tools, "web5", public)
 	bao.mustRun("ssh-keyscan -t ed25519 web3 web4 web5 >.ssh/known_hosts")
 	readme, _ := readmeSessions(t, tools.Module)
@@ -84,7 +86,8 @@ func getStartedLastSession(t *testing.T, module string) []mdtest.Exchange {
 	must.OK(t, err)
 	blocks := mdtest.Blocks(string(text))
 	session, err := mdtest.Exchanges(blocks[len(blocks)-1].Text)
-	if must.OK(t, err); session[len(session)-1].Command != curlWeb3 {
+	must.OK(t, err)
+	if session[len(session)-1].Command != curlWeb3 {
 		t.Fatalf("the page ends with %q", session)
 	}
 	return session

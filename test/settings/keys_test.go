@@ -126,7 +126,8 @@ func (h *host) addSudoer(user string) {
 // testTPM enrols a host that has no SSH server, and then assigns the host's name to another TPM.
 func testTPM(f *fixture) {
 	f.initialize()
-	first, second := f.newBareHost(), f.newBareHost()
+	first := f.newBareHost()
+	second := f.newBareHost()
 	join := strings.TrimSpace(f.runAsOperator(0, "omen join-line nginx")) + " --no-wait"
 	for _, h := range []*host{first, second} {
 		h.configure("nginx", "")

@@ -98,7 +98,8 @@ func (h *host) keylimeCertificate(name string) *x509.Certificate {
 // host's login can quarantine another host. Package attestation tests the steps in between.
 func testQuarantine(f *fixture) {
 	f.initialize("--keylime")
-	tenant, target := f.newKeylimeHost("tenant"), f.newHost()
+	tenant := f.newKeylimeHost("tenant")
+	target := f.newHost()
 	tables := target.fleetTable() + fmt.Sprintf("[host.%s]\ntenant = %q\n", tenant.Name, tenant.FQDN())
 	request := fmt.Sprintf("BAO_TOKEN=$(omen-agent login --print) bao write -address=%s -ca-cert=%s -namespace=%s auth/tpm/quarantine tpm_id=%s",
 		testnet.BaoAddress, testnet.BaoCAFile, f.namespace, target.tpmID())

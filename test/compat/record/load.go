@@ -28,7 +28,8 @@ func loadPublicPackages() (packages []*types.Package, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("go list: %w", err)
 	}
-	exportFiles, public := map[string]string{}, []string{}
+	exportFiles := map[string]string{}
+	public := []string{}
 	for d := json.NewDecoder(strings.NewReader(string(out))); d.More(); {
 		var p struct{ ImportPath, Name, Export string }
 		if err := d.Decode(&p); err != nil {

@@ -67,7 +67,8 @@ func (g *generator) typeString(t types.Type) (string, bool) {
 		nameable = nameable && !privatePath.MatchString(p.Path())
 		return g.qualify(p)
 	}), "_")
-	if nameable = nameable && !unexportedName.MatchString(text); !nameable {
+	nameable = nameable && !unexportedName.MatchString(text)
+	if !nameable {
 		g.importNames = savedNames // discard the imports that formatting t added
 	}
 	return text, nameable
@@ -163,7 +164,8 @@ func (g *generator) useStruct(name string, t types.Type, s *types.Struct) {
 // useMethods pins each exported method of t. It uses a value receiver if the method is in the
 // method set of t, and a pointer receiver otherwise.
 func (g *generator) useMethods(name string, t types.Type) {
-	direct, all := types.NewMethodSet(t), types.NewMethodSet(types.NewPointer(t))
+	direct := types.NewMethodSet(t)
+	all := types.NewMethodSet(types.NewPointer(t))
 	if types.IsInterface(t) {
 		all = direct
 	}
@@ -171,9 +173,11 @@ func (g *generator) useMethods(name string, t types.Type) {
 		if !m.Obj().Exported() {
 			continue
 		}
-		receiver, text := t, name
+		receiver := t
+		text := name
 		if direct.Lookup(m.Obj().Pkg(), m.Obj().Name()) == nil {
-			receiver, text = types.NewPointer(t), "(*"+name+")"
+			receiver = types.NewPointer(t)
+			text = "(*" + name + ")"
 		}
 		g.useFunc(text+"."+m.Obj().Name(), stripParamNames(m.Type().(*types.Signature), types.NewParam(0, nil, "", receiver)))
 	}
