@@ -49,7 +49,7 @@ func checkAuthMethodDoc(t *testing.T, s *testServer) {
 		"Stop a host":             p.checkHostState,
 		"Quotas": func() {
 			p.web2.login("guests")
-			p.spire.login("keylime") // the previous section enabled spire again
+			p.spire.login("keylime") // an earlier section enabled spire again
 		},
 		"Audit":      p.checkQuota,
 		"Upkeep":     p.checkAuditLog,
@@ -60,7 +60,7 @@ func checkAuthMethodDoc(t *testing.T, s *testServer) {
 	p.onlySection = "The plugin"
 	p.runDoc(t, "../../docs/operate.md")
 	if version := s.read("sys/" + mountPath)["running_plugin_version"]; version != nextVersion {
-		t.Errorf("%v runs", version)
+		t.Errorf("the mount runs plugin version %v after the upgrade", version)
 	}
 	p.spire.login("keylime")
 }
@@ -111,7 +111,7 @@ func (p *authMethodDoc) setUpApproval() {
 		var ticket []byte
 		must.OK(p.t, json.Unmarshal([]byte(`"`+secret.Data["ticket"].(string)+`"`), &ticket))
 		if host := p.web1.loginWithTicket("edge", attest.Ticket(ticket))["host"]; host != "web1" {
-			p.t.Errorf("the ticket makes host %q", host)
+			p.t.Errorf("the ticket enrolled the host %q", host)
 		}
 		must.OK(p.t, os.Remove(filepath.Join(p.shell.dir, "ticket")))
 		setEnv(p.docRunner, map[string]string{"TPM_ID": p.web2.id})

@@ -46,11 +46,11 @@ func checkPKIClaims(t *testing.T, s *testServer) {
 	token := s.loginWithKey(hostKey)
 	serial := s.signKey(token, hostKey)
 	if output := runAuditScript(); output != "" {
-		t.Errorf("an honest host: %s", output)
+		t.Errorf("the audit script reports an attested key: %s", output)
 	}
 	s.signKey(token, attackerKey)
 	if output := runAuditScript(); strings.Count(output, "\n") != 1 || !strings.Contains(output, "pki_int/sign/spire.server: nobody vouched for key ") {
-		t.Errorf("a stolen token: %q", output)
+		t.Errorf("the audit script does not report the key of a stolen token: %q", output)
 	}
 	s.write("pki_int/revoke", map[string]any{"serial_number": serial})
 	if tidy := s.read("pki_int/config/auto-tidy"); tidy["enabled"] != true || tidy["tidy_cert_store"] != true {

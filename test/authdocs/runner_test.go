@@ -13,7 +13,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-var update = flag.Bool("update", false, "write the answers in the pages anew")
+var update = flag.Bool("update", false, "rewrite the sample responses in the documents")
 
 // A docRunner executes the code blocks of a document in one shell.
 type docRunner struct {
@@ -75,7 +75,7 @@ func (p *docRunner) runBlock(t *testing.T, b mdtest.Block) {
 	case b.Lang == "console":
 		p.runConsoleBlock(t, b)
 	case b.Lang != "hcl" && b.Lang != "text":
-		t.Errorf("line %d: blocks of %q are not known", b.Line, b.Lang)
+		t.Errorf("line %d: unknown block language %q", b.Line, b.Lang)
 	}
 }
 

@@ -43,7 +43,7 @@ type testServer struct {
 func startTestServer(t *testing.T) *testServer {
 	t.Helper()
 	if _, err := exec.LookPath("curl"); err != nil {
-		t.Fatal("curl is not here: apt-get install curl")
+		t.Fatal("curl is missing: run apt-get install curl")
 	}
 	bao, err := baotest.FindBao()
 	must.OK(t, err)
@@ -54,7 +54,7 @@ func startTestServer(t *testing.T) *testServer {
 	must.OK(t, err)
 	t.Cleanup(func() {
 		if text, err := os.ReadFile(c.Nodes[0].LogFile()); err == nil && t.Failed() {
-			t.Logf("bao says at last:\n%s", text[max(0, len(text)-4000):])
+			t.Logf("the end of OpenBao's log:\n%s", text[max(0, len(text)-4000):])
 		}
 		must.OK(t, c.Close())
 	})
@@ -211,7 +211,7 @@ func (m *fakeHost) loginWithTicket(role string, ticket attest.Ticket) map[string
 	m.server.t.Helper()
 	response := m.tryLogin(role, ticket)
 	if !response.In() {
-		m.server.t.Fatalf("%s does not get in: %d %q", m.id, response.Status, response.Errors)
+		m.server.t.Fatalf("the login of %s was rejected: %d %q", m.id, response.Status, response.Errors)
 	}
 	var auth struct{ Metadata map[string]string }
 	must.OK(m.server.t, json.Unmarshal(response.Auth, &auth))

@@ -228,7 +228,7 @@ func (e *testEnv) becomesHealthy() bool {
 func (e *testEnv) waitUntilHealthy() {
 	e.t.Helper()
 	if !e.becomesHealthy() {
-		e.t.Fatalf("the site is not healthy:\n%s", e.status().output)
+		e.t.Fatalf("the fleet is not healthy:\n%s", e.status().output)
 	}
 }
 
@@ -236,7 +236,7 @@ func (e *testEnv) waitForNextSecond() {
 	second := time.Now().Unix()
 	e.waitFor(func() error {
 		if time.Now().Unix() == second {
-			return errors.New("the clock stands still")
+			return errors.New("the next second has not begun")
 		}
 		return nil
 	})

@@ -23,7 +23,7 @@ func TestStatusDiagnosesEveryFault(t *testing.T) {
 		"bao write", "bao patch", "bao delete", "bao kv", "bao secrets",
 	} {
 		if !e.hintsRun[command] {
-			t.Errorf("no fault had %s as its remedy", command)
+			t.Errorf("no fault had %s as its hint", command)
 		}
 	}
 }

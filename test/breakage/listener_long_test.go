@@ -24,7 +24,7 @@ func TestListenerMovesToAnotherCA(t *testing.T) {
 
 	e.mustRunOnWeb("omen-agent renew")
 	if pinned() != 1 {
-		t.Fatal("the host has taken a listener CA on OpenBao's word")
+		t.Fatal("the host trusts a listener CA only because OpenBao published it")
 	}
 	e.expect("omen status", 10, `has not received the listener CA "next"`)
 	e.expect("omen apply --wait 10m", 0)

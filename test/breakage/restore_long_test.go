@@ -134,7 +134,7 @@ func TestHostRefusesRetiredRoot(t *testing.T) {
 	joinCommand := strings.TrimSpace(e.mustRun("omen join-line nginx 2>/dev/null"))
 	wrong := e.runOnWeb(joinCommand + " --trust-root " + strings.Repeat("0", 64))
 	if wrong.Code == 0 || !strings.Contains(wrong.Stderr, "omen ca") {
-		t.Errorf("join with the fingerprint of no root: %+v", wrong)
+		t.Errorf("join with an unknown fingerprint: %+v", wrong)
 	}
 	flag := regexp.MustCompile(`--trust-root ([0-9a-f]{64})`).FindStringSubmatch(output)
 	e.expect("omen ca --output json", 0, flag[1])

@@ -78,7 +78,7 @@ func (e *testEnv) verify(f fault) outcome {
 	e.followHints(f, after)
 	e.mustRun("omen ca --pem >current-roots.pem")
 	if err := e.renew("current-roots.pem"); err != nil {
-		t.Errorf("omen status exits with 0 after its remedies, but: %v", err)
+		t.Errorf("omen status exits with 0 after its hints were followed, but: %v", err)
 	}
 	return outcome{renewalFailed: renewErr != nil, needsReset: true}
 }
@@ -159,7 +159,7 @@ func (e *testEnv) followHints(f fault, got statusResult) {
 		}
 		got = e.status()
 	}
-	e.t.Fatalf("the remedies do not work:\n%s", strings.Join(slices.Compact(history), "\n"))
+	e.t.Fatalf("the hints do not work:\n%s", strings.Join(slices.Compact(history), "\n"))
 }
 
 // commandName returns the first two words of a command.

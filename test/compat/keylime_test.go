@@ -35,13 +35,13 @@ func testUpgradeChangesNothing(ctx context.Context, t *testing.T, m *testHost) {
 	must.OK(t, m.AwaitSaid(ctx, 30*time.Second, `msg="certificates valid until `)) // logged after the first reconcile pass
 	must.Get(daemon.Terminate(ctx))(t)
 	if err := m.Said("renewing early"); err == nil {
-		t.Errorf("it renews because it is another version:\n%s", must.Get(m.ReadFile(testnet.RunLog))(t))
+		t.Errorf("the upgrade triggered a renewal:\n%s", must.Get(m.ReadFile(testnet.RunLog))(t))
 	}
 	if diff := cmp.Diff(files, m.listFiles(ctx, t, installed...)); diff != "" {
 		t.Errorf("changed on disk (- before, + after):\n%s", diff)
 	}
 	if after := m.servicePIDs(ctx, t); after != pids {
-		t.Errorf("services were %q, are %q", pids, after)
+		t.Errorf("the service PIDs changed from %q to %q", pids, after)
 	}
 }
 
@@ -71,16 +71,16 @@ func testInterruptedInstallation(ctx context.Context, t *testing.T, m *testHost,
 	m.loadStoredHost(ctx, t, "spire-cut", eventLogPath+"-planned")
 	must.Get(m.Must(ctx, "cp", eventLogPath+"-planned", eventLogPath))(t)
 	if status := m.runAgentJSON(ctx, t, "status"); status["unproven"] != true {
-		t.Errorf("status does not say that an installation ended in the middle: %v", status)
+		t.Errorf("status does not report the interrupted installation: %v", status)
 	}
 	m.runAgentJSON(ctx, t, "unseal")
 	m.startServices(ctx, t)
 	if generation := m.runAgentJSON(ctx, t, "rollback")["generation"]; generation != 5.0 {
-		t.Errorf("back to generation %v, not to the one that was proven", generation)
+		t.Errorf("rolled back to generation %v, want the last verified generation", generation)
 	}
 	m.runAgentJSON(ctx, t, "renew")
 	if status := m.runAgentJSON(ctx, t, "status"); status["unproven"] != nil {
-		t.Errorf("not settled by a renewal: %v", status)
+		t.Errorf("still unverified after a renewal: %v", status)
 	}
 	m.uninstall(ctx, t, want)
 }
@@ -94,7 +94,7 @@ func (m *testHost) uninstall(ctx context.Context, t *testing.T, want expectedSta
 		before[i] += "\n"
 	}
 	if diff := cmp.Diff(before, m.listFiles(ctx, t, serviceDirs...)); diff != "" {
-		t.Errorf("uninstall leaves (- by hand, + now):\n%s", diff)
+		t.Errorf("uninstall did not restore the original files (- want, + got):\n%s", diff)
 	}
 	m.runAgentJSON(ctx, t, "forget")
 }

@@ -41,7 +41,7 @@ func TestStateFromFirstReleaseStillWorks(t *testing.T) {
 	var want expectedState
 	want.load(t)
 
-	t.Run("an upgrade changes nothing by itself", func(t *testing.T) { testUpgradeChangesNothing(ctx, t, m) })
+	t.Run("upgrade changes nothing", func(t *testing.T) { testUpgradeChangesNothing(ctx, t, m) })
 	dir := t.TempDir()
 	unpack(ctx, t, server, "bao", dir)
 	must.OK(t, network.ReopenBao(ctx, server, dir))
@@ -51,6 +51,6 @@ func TestStateFromFirstReleaseStillWorks(t *testing.T) {
 		t.Run("host "+name, func(t *testing.T) { testLogin(ctx, t, m, network.Bao, name, host) })
 	}
 	t.Run("Keylime host", func(t *testing.T) { testKeylimeHost(ctx, t, m, want) })
-	t.Run("Keylime host cut off in an installation", func(t *testing.T) { testInterruptedInstallation(ctx, t, m, want) })
+	t.Run("Keylime host with an interrupted installation", func(t *testing.T) { testInterruptedInstallation(ctx, t, m, want) })
 	t.Run("program of another module", func(t *testing.T) { testExternalProgram(ctx, t, m) })
 }

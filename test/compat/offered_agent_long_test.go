@@ -121,7 +121,7 @@ func (m *testHost) collectMetrics(ctx context.Context, t *testing.T) featureSet 
 	must.OK(t, wait.Poll(ctx, func(context.Context) error {
 		text, err := m.ReadFile(textfile)
 		if err == nil && !strings.Contains(string(text), "omen_tpm_commands_total{") {
-			err = errors.New("nothing is told of a renewal yet")
+			err = errors.New("the metrics show no renewal yet")
 		}
 		return err
 	}))

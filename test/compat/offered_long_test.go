@@ -20,7 +20,7 @@ import (
 // a feature on purpose, delete its line there.
 func TestReleasedFeaturesStillExist(t *testing.T) {
 	t.Run("defaults", func(t *testing.T) { wantReleasedFeatures(t, "defaults", collectDefaults(t)) })
-	t.Run("words", func(t *testing.T) { wantReleasedFeatures(t, "words", collectSearchTerms(t)) })
+	t.Run("search terms", func(t *testing.T) { wantReleasedFeatures(t, "words", collectSearchTerms(t)) })
 	t.Run("packages", func(t *testing.T) { wantReleasedFeatures(t, "packages", collectPackagedFiles(t)) })
 
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
@@ -47,7 +47,7 @@ func TestReleasedFeaturesStillExist(t *testing.T) {
 	t.Run("agent.toml", func(t *testing.T) { m.checkSettings(ctx, t) })
 	t.Run("exit codes", func(t *testing.T) { m.checkExitCodes(ctx, t) })
 	t.Run("metrics", func(t *testing.T) { wantReleasedFeatures(t, "metrics", m.collectMetrics(ctx, t)) })
-	t.Run("answers", func(t *testing.T) {
+	t.Run("JSON output", func(t *testing.T) {
 		m.collectAllOutputs(ctx, t, network.Bao, outputs)
 		wantReleasedFeatures(t, "json", outputs)
 	})
@@ -60,7 +60,7 @@ func releasedFeatures(t *testing.T, name string) []string {
 	t.Helper()
 	lines := strings.Split(strings.TrimSpace(string(must.Get(os.ReadFile("offered/"+name+".txt"))(t))), "\n")
 	if len(lines) < 9 {
-		t.Fatalf("%s lists %d promises", name, len(lines))
+		t.Fatalf("%s lists only %d features", name, len(lines))
 	}
 	return lines
 }

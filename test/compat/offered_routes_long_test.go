@@ -73,7 +73,7 @@ func collectRoutes(ctx context.Context, t *testing.T, bao *testnet.OpenBao) feat
 			route := method + " " + path[1:]
 			for _, requirement := range spec.addRoute(features, route, o, item.Parameters) {
 				if slices.Contains(released, route) && !slices.Contains(released, requirement) {
-					t.Errorf("%s: it had not", requirement)
+					t.Errorf("%s, which was optional in the release", requirement)
 				}
 			}
 		}

@@ -37,7 +37,7 @@ func testRecords(ctx context.Context, t *testing.T, bao *testnet.OpenBao, featur
 		t.Fatalf("the mount runs %v", running)
 	}
 	if len(features) < 200 {
-		t.Fatalf("%d records are expected", len(features))
+		t.Fatalf("expected.json has only %d records", len(features))
 	}
 	for path, want := range features {
 		got := readJSON(ctx, t, client, "auth/tpm/"+path)

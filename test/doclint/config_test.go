@@ -68,7 +68,7 @@ func TestConfigurationKeysAreDocumented(t *testing.T) {
 		}
 		for _, row := range tableRows(body) {
 			if first := codeSpans(row[0]); len(first) == 1 && row[0] == "`"+first[0]+"`" && !slices.Contains(keys, first[0]) {
-				t.Errorf("%s: %s is no key", heading, first[0])
+				t.Errorf("%s: %s is not a key", heading, first[0])
 			}
 		}
 	}
@@ -87,11 +87,11 @@ func TestConfigurationDefaultsAreDocumented(t *testing.T) {
 	} {
 		row := findRow(findSection(t, text, want.heading), want.key)
 		if row == nil || row[1] != "`"+want.value+"`" {
-			t.Errorf("%s %s: the default is %q, the page says %v", want.heading, want.key, want.value, row)
+			t.Errorf("%s %s: the default is %q, the document has %v", want.heading, want.key, want.value, row)
 		}
 	}
 	if !strings.Contains(text, config.DefaultPath) {
-		t.Errorf("the page does not name %s", config.DefaultPath)
+		t.Errorf("the document does not name %s", config.DefaultPath)
 	}
 }
 

@@ -45,7 +45,7 @@ func TestRejectionRulesAreDocumented(t *testing.T) {
 	for _, row := range tableRows(body) {
 		for _, name := range codeSpans(row[0]) {
 			if !attest.Rule(name).Known() {
-				t.Errorf("%s is no rule", name)
+				t.Errorf("%s is not a rule", name)
 			}
 		}
 	}
@@ -67,7 +67,7 @@ func TestProtocolLimitsAreDocumented(t *testing.T) {
 		"| 512 bytes; must be the template's": attest.MaxAKPublic == 512,
 	} {
 		if !matchesCode || !strings.Contains(text, phrase) {
-			t.Errorf("%q: in the page %t, in the code %t", phrase, strings.Contains(text, phrase), matchesCode)
+			t.Errorf("%q: in the document %t, in the code %t", phrase, strings.Contains(text, phrase), matchesCode)
 		}
 	}
 }
@@ -97,7 +97,7 @@ func TestErrorKeywordsAreDocumented(t *testing.T) {
 	}
 	for _, keyword := range documented {
 		if !slices.Contains(known, keyword) {
-			t.Errorf("no error says %s", keyword)
+			t.Errorf("no error contains %s", keyword)
 		}
 	}
 }

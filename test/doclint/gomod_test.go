@@ -20,7 +20,7 @@ func TestDependenciesHaveComments(t *testing.T) {
 		}
 		for _, match := range found {
 			if match[2] == "" && !strings.HasPrefix(match[1], "funlab.casa/") {
-				t.Errorf("%s: no reason for %s", file, match[1])
+				t.Errorf("%s: no comment explains %s", file, match[1])
 			}
 		}
 	}

@@ -68,6 +68,6 @@ func TestMessagesDoNotReferToMarkdownDocs(t *testing.T) {
 		}
 	}
 	if checked < 1000 {
-		t.Errorf("only %d texts were looked at", checked)
+		t.Errorf("only %d string literals were checked", checked)
 	}
 }

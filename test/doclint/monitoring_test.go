@@ -24,11 +24,11 @@ func TestJournalEventsAreDocumented(t *testing.T) {
 	body := findSection(t, readFile(t, operateDoc), "### Journal")
 	for _, event := range agent.Events() {
 		if !slices.Contains(codeSpans(blankCodeBlocks(body)), string(event)) {
-			t.Errorf("no %s", event)
+			t.Errorf("the event %s is not documented", event)
 		}
 	}
 	if !strings.Contains(body, "OMEN_EVENT="+string(agent.EventRefused)) {
-		t.Error("the example looks for no event")
+		t.Error("the example does not filter by an event")
 	}
 }
 
@@ -68,7 +68,7 @@ func TestAlertsHaveRunbooksAndTests(t *testing.T) {
 	tests := readFile(t, rulesTestFile)
 	for name, rule := range alertRules(t) {
 		if !strings.Contains(rule, "runbook: "+operateDoc+"#prometheus\n") || findRow(body, name) == nil {
-			t.Errorf("%s leads to no row", name)
+			t.Errorf("%s has no runbook link or no row", name)
 		}
 		if !strings.Contains(rule, "summary: \"") || !strings.Contains(rule, "severity: ") {
 			t.Errorf("%s has no summary or no severity", name)
@@ -80,7 +80,7 @@ func TestAlertsHaveRunbooksAndTests(t *testing.T) {
 	for _, row := range tableRows(body) {
 		for _, name := range codeSpans(row[0]) {
 			if alertRules(t)[name] == "" {
-				t.Errorf("%s is no alert", name)
+				t.Errorf("%s is not an alert", name)
 			}
 		}
 	}
@@ -96,11 +96,11 @@ func TestRulesAndDashboardUseExistingMetrics(t *testing.T) {
 	for _, file := range []string{rulesFile, rulesTestFile, dashboardFile} {
 		found := metricName.FindAllString(readFile(t, file), -1)
 		if len(found) < 5 {
-			t.Errorf("%s asks for %v", file, found)
+			t.Errorf("%s uses only the metrics %v", file, found)
 		}
 		for _, name := range found {
 			if !known[name] {
-				t.Errorf("%s: %s is no metric of ours", file, name)
+				t.Errorf("%s: %s is not an exported metric", file, name)
 			}
 		}
 	}
@@ -131,7 +131,7 @@ func TestDashboardPanelsAreComplete(t *testing.T) {
 		}
 		for _, target := range panel.Targets {
 			if !strings.Contains(target.Expr, `{instance=~"$instance"}`) {
-				t.Errorf("%s asks for all hosts: %s", panel.Title, target.Expr)
+				t.Errorf("%s does not filter by host: %s", panel.Title, target.Expr)
 			}
 			for _, label := range legendLabel.FindAllStringSubmatch(target.LegendFormat, -1) {
 				if !slices.Contains(labels, label[1]) {

@@ -58,7 +58,7 @@ func TestLoginLimitsAreDocumented(t *testing.T) {
 		`SHA-256("omen/1/certify/" ‖ kind) ‖ SHA-256(S) ‖ S`: true,
 	} {
 		if !matchesCode || !strings.Contains(body, phrase) {
-			t.Errorf("%q: in the page %t, in the code %t", phrase, strings.Contains(body, phrase), matchesCode)
+			t.Errorf("%q: in the document %t, in the code %t", phrase, strings.Contains(body, phrase), matchesCode)
 		}
 	}
 }

@@ -15,7 +15,7 @@ func TestShippedAgentConfigLoads(t *testing.T) {
 	example := readFile(t, "dist/agent.toml")
 	commented := regexp.MustCompile(`(?m)^# (\[|[a-z0-9_]+ +=)`)
 	if !commented.MatchString(example) {
-		t.Error("nothing in comments")
+		t.Error("the example has no commented-out settings")
 	}
 	minimal := loadConfig(t, example)
 	all := loadConfig(t, commented.ReplaceAllString(example, "$1"))

@@ -61,7 +61,7 @@ func (r *runner) wantLegacyTokenRevoked(t *testing.T) {
 	t.Helper()
 	_, err := r.admin.Logical().WriteWithContext(r.ctx, "auth/token/lookup", map[string]any{"token": r.legacyToken})
 	if err == nil || !strings.Contains(err.Error(), "bad token") {
-		t.Errorf("the token of before: %v", err)
+		t.Errorf("lookup of the legacy token: got %v, want a bad token error", err)
 	}
 }
 
@@ -141,7 +141,7 @@ func (r *runner) runSection(t *testing.T, s section) {
 	before := r.takeSnapshot(t)
 	r.runBlocks(t, s.steps)
 	if before.equal(r.takeSnapshot(t)) {
-		t.Error("the step changes nothing, so that its way back proves nothing")
+		t.Error("the step changes nothing, so its rollback is not tested")
 	}
 	r.runBlocks(t, s.rollback)
 	before.waitUntilServed(r.ctx, t)
@@ -160,7 +160,7 @@ func (r *runner) runBlocks(t *testing.T, blocks []mdtest.Block) {
 		case "toml":
 			r.writeFile(t, b)
 		default:
-			t.Errorf("line %d: blocks of %q are not known", b.Line, b.Lang)
+			t.Errorf("line %d: unknown block language %q", b.Line, b.Lang)
 		}
 		if t.Failed() {
 			t.FailNow()
@@ -181,7 +181,7 @@ func (r *runner) runConsoleBlock(t *testing.T, b mdtest.Block) {
 		res, err := r.runCommand(terminal, strings.ReplaceAll(e.Command, docVersion, r.version))
 		must.OK(t, err)
 		if wantFailure := strings.Contains(e.Shown, "omen-agent: error: "); (res.code != 0) != wantFailure {
-			t.Fatalf("line %d: %s# %s\nended with code %d:\n%s%s", b.Line, e.Host, e.Command, res.code, res.stdout, res.stderr)
+			t.Fatalf("line %d: %s# %s\nexited with code %d:\n%s%s", b.Line, e.Host, e.Command, res.code, res.stdout, res.stderr)
 		}
 		if e.Shown == "" {
 			continue
@@ -197,7 +197,7 @@ func (r *runner) writeFile(t *testing.T, b mdtest.Block) {
 	t.Helper()
 	var host, name string
 	if _, err := fmt.Sscanf(b.Text, "# %s %s", &host, &name); err != nil {
-		t.Fatalf("line %d: the first line says no host and path: %v", b.Line, err)
+		t.Fatalf("line %d: the first line does not name a host and a path: %v", b.Line, err)
 	}
 	h := r.network.Host(strings.TrimSuffix(host, ":"))
 	if h == nil {

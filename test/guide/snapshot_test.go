@@ -37,7 +37,7 @@ func (s snapshot) wantRestored(t *testing.T, after snapshot) {
 	slices.Sort(names)
 	for _, name := range names {
 		if s[name] != after[name] {
-			t.Errorf("the way back leaves %s as %q, it was %q", name, after[name], s[name])
+			t.Errorf("after the rollback, %s is %q, want %q", name, after[name], s[name])
 		}
 	}
 }
@@ -180,7 +180,7 @@ find $folders -type f -size -1024k -exec sha256sum {} + 2>/dev/null | sed 's/^\(
 // if the handshake fails.
 func servedCertificate(address string) string {
 	conn, err := tls.DialWithDialer(&net.Dialer{Timeout: 5 * time.Second}, "tcp", address, &tls.Config{
-		InsecureSkipVerify: true, //nolint:gosec // whoever it is, is the question
+		InsecureSkipVerify: true, //nolint:gosec // the test records the certificate, whichever CA issued it
 		MinVersion:         tls.VersionTLS12,
 	})
 	if err != nil {

@@ -48,7 +48,7 @@ func (r *runner) runCommand(term *terminal, line string) (result, error) {
 		}
 	}
 	if strings.Contains(line, "systemctl ") {
-		return result{}, fmt.Errorf("there is no systemd here, and nothing in its place for %q", line)
+		return result{}, fmt.Errorf("the test hosts have no systemd, and %q has no substitute", line)
 	}
 	return term.run(line, "")
 }
@@ -91,7 +91,7 @@ func (r *runner) startDaemon(term *terminal, _ []string) (result, error) {
 	return res, wait.Poll(ctx, func(context.Context) error {
 		text, err := term.host.ReadFile(daemonLog)
 		if err == nil && !strings.Contains(string(text), `msg="certificates valid until `) {
-			err = fmt.Errorf("omen-agent run says:\n%s", text)
+			err = fmt.Errorf("omen-agent run logged:\n%s", text)
 		}
 		return err
 	})

@@ -82,7 +82,7 @@ func (t *terminal) run(line, input string) (res result, err error) {
 	}
 	code, err := t.exitCodes.ReadString('\n')
 	if err != nil {
-		return res, fmt.Errorf("the shell on %s ended: %w", t.host.Name, err)
+		return res, fmt.Errorf("the shell on %s exited: %w", t.host.Name, err)
 	}
 	if _, err := fmt.Sscan(code, &res.code); err != nil {
 		return res, err

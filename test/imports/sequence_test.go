@@ -56,7 +56,7 @@ func f(file *os.File, err error) {
 		found = append(found, types.ExprString(step.Fun))
 	}
 	if want := []string{"os.Remove", "file.Sync"}; !slices.Equal(found, want) {
-		t.Errorf("the example has the steps %q, want %q", found, want)
+		t.Errorf("the example has the fallible calls %q, want %q", found, want)
 	}
 }
 

@@ -22,7 +22,7 @@ func TestInstallFromRepository(t *testing.T) {
 	machines := map[string]shell{}
 	for _, m := range packageManagers() {
 		machines[m.name] = m.newMachine(t)
-		t.Run(m.name+" refuses damage", func(t *testing.T) { m.testCorruption(t, p) })
+		t.Run(m.name+" rejects corruption", func(t *testing.T) { m.testCorruption(t, p) })
 		t.Run(m.name+" installs", func(t *testing.T) { m.testInstall(t, p, machines[m.name]) })
 		t.Run(m.name+" finds the other architecture", func(t *testing.T) {
 			m.newMachine(t).mustRun(t, m.addRepository(p, "current")+m.downloadForeign)

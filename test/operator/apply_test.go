@@ -86,14 +86,14 @@ func TestPlanAndApply(t *testing.T) {
 	runOmen(t, "", "plan", "-f", sshFleet).expect(10, `(?m)^\+ web5 +becomes the TPM that root@`+closedAddress+` shows over ssh`)
 	runOmen(t, "", "apply", "-f", sshFleet, "--yes").expect(1, `(?m)^web5: root@`+closedAddress+`: .*Connection`, `hint: check that you can log in: ssh -p \d+ root@127.0.0.1`)
 	if f.Read("sys/policies/acl/omen-host-web5") != nil {
-		t.Error("a host that was not reached has something in OpenBao")
+		t.Error("an unreachable host got a policy in OpenBao")
 	}
 	runOmen(t, "", "plan", "-f", sshFleet, "--no-ssh").expect(10, "web5 has no TPM yet: run on it what omen join-line nginx prints")
 	f.Write(fleettest.Auth+"/role/"+fleettest.Role, map[string]any{"way_in": "pending"})
 	code := string(f.Host("web5").ID.Code())
 	runOmen(t, code, "approve", "web5", "-f", sshFleet).expect(0, "no machine with this code is waiting yet")
 	if f.Read(fleettest.PKI+"/roles/web5.nginx") == nil {
-		t.Error("a host that was approved has no names")
+		t.Error("the approved host has no PKI role")
 	}
 	runOmen(t, code, "approve", "web6", "-f", sshFleet).expect(1, "web6 is not in ", "hint: add the host to the file first")
 	runOmen(t, "", "plan", "-f", writeFleetFile(t, "[host.web3]\nngnix = []\n[hots]\n")).expect(2, `fleet.toml:3: .*did you mean nginx`, `(?m)^omen: error: \S+:4: unknown key "hots"`)
@@ -123,6 +123,6 @@ func TestPlanSendsAtMostTwoRequestsPerHost(t *testing.T) {
 	manyHostsRequests := countRequests(manyHostsFile)
 	t.Logf("%d requests for one host, %d for %d", oneHostRequests, manyHostsRequests, hosts)
 	if manyHostsRequests > oneHostRequests+2*hosts {
-		t.Error("those are too many")
+		t.Error("omen plan sends more than two requests per host")
 	}
 }

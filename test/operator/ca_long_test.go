@@ -29,7 +29,7 @@ func finishRotation(t *testing.T, stages int) *result {
 	t.Helper()
 	for range stages - 1 {
 		if plan := runOmenLogged(t, "init --commands"); plan.stdout != "" {
-			t.Errorf("omen init has to do:\n%s", plan.stdout)
+			t.Errorf("omen init has pending changes:\n%s", plan.stdout)
 		}
 		runOmenLogged(t, "ca replace -y").expect(10)
 	}
@@ -86,7 +86,7 @@ func newFleetWithExternalRoot(t *testing.T, options string) *fleettest.Fleet {
 func TestRotationWithExternalRootKey(t *testing.T) {
 	f := newFleetWithExternalRoot(t, "")
 	if got := runOmenLogged(t, "ca"); strings.Contains(got.stdout, "phones") {
-		t.Error("OpenBao does not have the root")
+		t.Error("omen ca offers a download of a root that OpenBao does not have")
 	}
 	restoreToken := useOperatorToken(t, f)
 	runOmenLogged(t, "ca replace -y --domain example.test").expect(1, `create the root "Example Root 2" in pki_root`, "its key is not in OpenBao")
@@ -106,7 +106,7 @@ func TestRotationWithExternalRootKey(t *testing.T) {
 	finishRotation(t, 1).expect(0, `"Example CA" in pki_int`)
 	finishRotation(t, 3).expect(0, `"Example Root 2" in pki_root, "Example CA 2" in pki_int`)
 	if cas := bao.CAs(fleettest.PKI); len(cas) != 2 || len(f.List("pki_int/keys")) != 1 || time.Until(cas[0].Certificate().NotAfter) < 1800*24*time.Hour {
-		t.Errorf("pki_int has %d CAs; one ends %s", len(cas), cas[0].Certificate().NotAfter)
+		t.Errorf("pki_int has %d CAs; the first expires at %s", len(cas), cas[0].Certificate().NotAfter)
 	}
 }
 
@@ -186,7 +186,7 @@ func TestPlanRequiresRejoinOnlyAfterMissedRotation(t *testing.T) {
 	for _, code := range []int{10, 10, 0} {
 		runOmenLogged(t, "ca replace -y --without web").expect(code)
 		if needsRejoin(rootFingerprints(t)) || needsRejoin(old) != (code == 0) {
-			t.Errorf("omen plan is wrong about who has to join, with the roots %q", rootFingerprints(t))
+			t.Errorf("omen plan is wrong about whether the host must rejoin, with the roots %q", rootFingerprints(t))
 		}
 	}
 }

@@ -27,7 +27,7 @@ func wantRotationComplete(t *testing.T, f *fleettest.Fleet, generation int) {
 			names = append(names, cert.Subject.CommonName)
 			wantDefault := cert.Subject.CommonName == want[0]+fmt.Sprint(" ", generation)
 			if ca.Default != wantDefault || time.Until(cert.NotAfter) < 1800*24*time.Hour {
-				t.Errorf("%s: %s ends %s; default: %t", mount, cert.Subject, cert.NotAfter, ca.Default)
+				t.Errorf("%s: %s expires at %s; default: %t", mount, cert.Subject, cert.NotAfter, ca.Default)
 			}
 		}
 		for i := range want {
@@ -43,7 +43,7 @@ func wantRotationComplete(t *testing.T, f *fleettest.Fleet, generation int) {
 		t.Errorf("the chain has %d certificates, and the fleet the roots %q", len(chain), rootFingerprints(t))
 	}
 	if plan := runOmenLogged(t, "init --commands"); plan.stdout != "" {
-		t.Errorf("omen init has to do:\n%s", plan.stdout)
+		t.Errorf("omen init has pending changes:\n%s", plan.stdout)
 	}
 }
 

@@ -26,7 +26,7 @@ func waitForOutput(t *testing.T, command, substring string) (got *result) {
 	must.OK(t, wait.Poll(ctx, func(context.Context) error {
 		got = runShell(t, command)
 		if !strings.Contains(got.stdout+got.stderr, substring) {
-			return errors.New(command + " does not say " + substring + ":\n" + got.stdout + got.stderr)
+			return errors.New(command + " does not print " + substring + ":\n" + got.stdout + got.stderr)
 		}
 		return nil
 	}))
@@ -56,7 +56,7 @@ func TestInitHintsForClusterProblems(t *testing.T) {
 	_, err = leader.Place(plugin)
 	must.OK(t, err)
 
-	t.Log("a node is gone for good")
+	t.Log("a node is permanently down")
 	must.OK(t, standbys[1].Stop())
 	waitForOutput(t, "omen init"+options+" --commands", "only these answer").runHint("bao operator raft", "NODE", standbys[1].Name).expect(0)
 

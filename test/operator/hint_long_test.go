@@ -95,7 +95,7 @@ func TestRejectedLoginHints(t *testing.T) {
 
 	runOmenLine(t, "baseline promote web").runHint("bao write").expect(0)
 	if got := runOmenLine(t, "baseline promote web"); strings.Contains(got.stderr, "monitor") {
-		t.Errorf("it would lower a check that is on: %s", got.stderr)
+		t.Errorf("the hint would weaken an enabled check: %s", got.stderr)
 	}
 	web.LogIn()
 	first := runOmenLine(t, "baseline promote web")

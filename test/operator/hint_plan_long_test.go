@@ -26,7 +26,7 @@ import (
 func (a *result) expectAbsent(substring string) {
 	a.t.Helper()
 	if strings.Contains(a.stdout+a.stderr, substring) {
-		a.t.Errorf("%s still says %q:\n%s%s", a.command, substring, a.stdout, a.stderr)
+		a.t.Errorf("%s still prints %q:\n%s%s", a.command, substring, a.stdout, a.stderr)
 	}
 }
 
@@ -36,7 +36,7 @@ func (a *result) after(substring string) *result {
 	a.t.Helper()
 	_, rest, found := strings.Cut(a.stdout+a.stderr, substring)
 	if !found {
-		a.t.Fatalf("%s does not say %q:\n%s%s", a.command, substring, a.stdout, a.stderr)
+		a.t.Fatalf("%s does not print %q:\n%s%s", a.command, substring, a.stdout, a.stderr)
 	}
 	return &result{t: a.t, command: a.command, code: a.code, stdout: rest}
 }

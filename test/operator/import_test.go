@@ -55,7 +55,7 @@ nginx = ["web1.example.test", "www.example.test"]
 [host.web2]
 nginx = ["www.example.test", "web2.example.test", "10.0.0.2"]
 `; hosts != want {
-		t.Errorf("it is\n%s\nand should be\n%s", hosts, want)
+		t.Errorf("got:\n%s\nwant:\n%s", hosts, want)
 	}
 
 	f.Ready()
@@ -64,7 +64,7 @@ nginx = ["www.example.test", "web2.example.test", "10.0.0.2"]
 	plan := runOmen(t, "", "plan", "-f", file)
 	plan.expect(10, `(?m)^~ spire +may have verifier.keylime.example.test, 10.10.2.62 for verifier`)
 	if strings.Contains(plan.stdout, "no longer") || strings.Contains(plan.stdout, "becomes the TPM") {
-		t.Errorf("hosts lose something:\n%s", plan.stdout)
+		t.Errorf("the plan removes a name or replaces a TPM:\n%s", plan.stdout)
 	}
 }
 

@@ -25,7 +25,7 @@ var (
 func TestMain(m *testing.M) { os.Exit(buildAndRun(m)) }
 
 func buildAndRun(m *testing.M) int {
-	dir, err := os.MkdirTemp("", "omen-upkeep-")
+	dir, err := os.MkdirTemp("", "omen-operator-")
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return 1
@@ -70,12 +70,12 @@ func (a *result) expect(code int, patterns ...string) {
 	all := a.stdout + a.stderr
 	for _, pattern := range patterns {
 		if !regexp.MustCompile(pattern).MatchString(all) {
-			a.t.Errorf("%s does not say %q", a.command, pattern)
+			a.t.Errorf("%s does not print %q", a.command, pattern)
 			code = -1
 		}
 	}
 	if a.code != code {
-		a.t.Errorf("%s ends with code %d and says\n%s", a.command, a.code, all)
+		a.t.Errorf("%s exited with code %d and printed:\n%s", a.command, a.code, all)
 	}
 }
 

@@ -44,6 +44,6 @@ func TestCommandsAcceptHostPatterns(t *testing.T) {
 	runOmen(t, "", "remove", "mail*", "-y").expect(1, `host mail\* does not exist`)
 	runOmen(t, "", "remove", "web*", "gone", "-y").expect(0, "note: host gone does not exist")
 	if remaining := f.List(fleettest.Auth + "/host"); !slices.Equal(remaining, []string{"db"}) {
-		t.Errorf("left are %q", remaining)
+		t.Errorf("the remaining hosts are %q", remaining)
 	}
 }

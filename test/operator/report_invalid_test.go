@@ -28,10 +28,10 @@ func TestReportedSerialMustBelongToTheHost(t *testing.T) {
 	ownSerial := a.Renew(fleettest.PKI, "a.nginx", "a.test", "old.test")
 	f.PKIRole(fleettest.PKI, "a.nginx", []string{"a.test", "www.test"}, nil)
 	for name, serial := range map[string]string{
-		"the path of the CA":                 "ca",
-		"the serial number of the CA":        fmt.Sprint(f.Write(fleettest.PKI+"/root/rotate/internal", map[string]any{"common_name": "Root", "key_type": "ec"})["serial_number"]),
-		"another host's":                     b.Renew(fleettest.PKI, "b.nginx", "b.test"),
-		"another host's, with a shared name": b.Renew(fleettest.PKI, "b.nginx", "www.test", "b.test"),
+		"the path of the CA":                                   "ca",
+		"the serial number of the CA":                          fmt.Sprint(f.Write(fleettest.PKI+"/root/rotate/internal", map[string]any{"common_name": "Root", "key_type": "ec"})["serial_number"]),
+		"the serial number of another host":                    b.Renew(fleettest.PKI, "b.nginx", "b.test"),
+		"the serial number of another host with a shared name": b.Renew(fleettest.PKI, "b.nginx", "www.test", "b.test"),
 	} {
 		t.Run(name, func(t *testing.T) {
 			reportServed(f, "a", document, "nginx", serial)

@@ -31,7 +31,7 @@ func TestCommandsShowHostReports(t *testing.T) {
 	first := web.Renew(fleettest.PKI, "web.nginx", "web.test")
 	sendReport(first, report.Served)
 	if f.May(web.LogIn(), report.Path(fleettest.Auth, "old")) {
-		t.Error("a host may write the report of another")
+		t.Error("a host may write another host's report")
 	}
 	runOmen(t, "", "hosts").expect(0, `(?m)^web .* v0.3.0 .* nginx ends in 23h, served$`, `(?m)^old .* unknown .* nginx ends in 23h, as issued$`)
 	runOmen(t, "", "hosts", "--problems").expect(0, "^$")

@@ -68,7 +68,7 @@ func TestStatusDoesNotCountUncheckedHostsAsHealthy(t *testing.T) {
 		"manual +not checked +The host was set up by hand", "omen-agent doctor", "0 of 3 hosts are healthy")
 	runOmen(t, "", "hosts", "--problems").expect(0, "^$")
 
-	t.Run("token with too few rights", func(t *testing.T) {
+	t.Run("token with too few permissions", func(t *testing.T) {
 		t.Setenv("BAO_TOKEN", f.Token("omen-on-call"))
 		got := runOmen(t, "", "status")
 		got.expect(10, "not checked +This token may not read the policies")

@@ -68,7 +68,7 @@ func TestAlertUnitTestsDetectChangedThreshold(t *testing.T) {
 		}
 	}
 	if output, err := runPromtool(t, nil, "test", "rules", filepath.Join(dir, "omen.rules.test.yml")); err == nil {
-		t.Errorf("passed:\n%s", output)
+		t.Errorf("the unit tests passed with a changed threshold:\n%s", output)
 	}
 }
 
@@ -95,7 +95,7 @@ func TestDashboardQueriesParse(t *testing.T) {
 			fmt.Fprintf(&rules, "      - record: query:%d\n        expr: %q\n", queries, strings.ReplaceAll(target.Expr, "$instance", ".*"))
 		}
 		if len(panel.Targets) == 0 {
-			t.Errorf("panel %s asks nothing", panel.Title)
+			t.Errorf("panel %s has no query", panel.Title)
 		}
 	}
 	path := filepath.Join(t.TempDir(), "rules.yml")
@@ -122,7 +122,7 @@ func TestMetricsPassLint(t *testing.T) {
 	}
 	missing := slices.DeleteFunc(metrics.Families(), func(f metrics.Family) bool { return bytes.Contains(text, []byte("# TYPE "+f.Name+" ")) })
 	if len(missing) > 0 {
-		t.Fatalf("not judged: %v", missing)
+		t.Fatalf("these metrics are missing from the sample: %v", missing)
 	}
 	if output, err := runPromtool(t, text, "check", "metrics"); err != nil || output != "" {
 		t.Errorf("%v\n%s", err, output)

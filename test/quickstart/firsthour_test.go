@@ -101,7 +101,7 @@ func joinWithoutSSH(bao, web *debianHost, session []mdtest.Exchange) {
 	t := bao.t
 	t.Helper()
 	if len(session) != 3 || session[2].Command != "omen approve "+web.name {
-		t.Fatalf("the second screen is %q", session)
+		t.Fatalf("the second console session is %q", session)
 	}
 	command := bao.mustRun(session[0].Command)
 	wantLines(t, session[0].Shown, command)

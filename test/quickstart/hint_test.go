@@ -33,8 +33,8 @@ func TestHintCommandsWorkOnRealHosts(t *testing.T) {
 		name string
 		run  func(bao, web, web4 *debianHost)
 	}{
-		{"plugin", checkPluginHints}, {"ssh", checkSSHHints}, {"sudo", checkSudoHints}, {"pages", checkManPageHints}, {"identity", checkTPMIDHints},
-		{"masks", checkMaskedUnitHints}, {"doctor", checkDoctorHints}, {"outputs", checkOutputHints}, {"full /run", checkFullRunDirHints}, {"rivals", checkConflictingJobHints},
+		{"plugin", checkPluginHints}, {"ssh", checkSSHHints}, {"sudo", checkSudoHints}, {"manual pages", checkManPageHints}, {"identity", checkTPMIDHints},
+		{"masks", checkMaskedUnitHints}, {"doctor", checkDoctorHints}, {"outputs", checkOutputHints}, {"full /run", checkFullRunDirHints}, {"conflicting jobs", checkConflictingJobHints},
 		{"names", checkNameDriftHints}, {"not served", checkNotServedHints}, {"secret", checkSecretHints}, {"CA", checkCARotationHints}, {"packages", checkPackageHints},
 		{"expired", checkExpiredCertificateHints},
 	} {

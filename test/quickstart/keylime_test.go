@@ -42,7 +42,7 @@ func TestKeylimeAndOpenBaoOnOneHost(t *testing.T) {
 	output := h.mustRun("omen apply --yes")
 	for _, name := range []string{"verifier.example.test served until", "registrar.example.test served until", "tenant.example.test for a client until"} {
 		if !strings.Contains(output, name) {
-			t.Errorf("omen apply does not say %q:\n%s", name, output)
+			t.Errorf("omen apply does not print %q:\n%s", name, output)
 		}
 	}
 	wantLines(t, "nothing to do: OpenBao matches the fleet file", h.mustRun("omen plan"))

@@ -49,7 +49,7 @@ func newOpenBaoGuide(t *testing.T) *openbaoGuide {
 	// instead.
 	download := strings.Fields(g.commands[0])
 	if len(download) != 3 || download[0] != "curl" {
-		t.Fatalf("the page begins with %q, not with the download", download)
+		t.Fatalf("the guide begins with %q, not with the download", download)
 	}
 	g.commands = g.commands[1:]
 	g.bao = newHost(t, tools, "bao", openbaoPackage(t)+":/root/"+path.Base(download[2]))
@@ -67,7 +67,7 @@ func guideCommands(t *testing.T, module string) (commands []string) {
 	must.OK(t, err)
 	for _, block := range mdtest.Blocks(string(text)) {
 		if block.Lang != "sh" {
-			t.Fatalf("line %d: cannot type a block of %q", block.Line, block.Lang)
+			t.Fatalf("line %d: cannot run a block with the language %q", block.Line, block.Lang)
 		}
 		commands = append(commands, shellCommand.FindAllString(block.Text, -1)...)
 	}
@@ -94,7 +94,7 @@ func (g *openbaoGuide) runThrough(prefix string) (output string) {
 	g.host.t.Helper()
 	last := slices.IndexFunc(g.commands, func(command string) bool { return strings.HasPrefix(command, prefix) })
 	if last < 0 {
-		g.host.t.Fatalf("the rest of the page has no %q", prefix)
+		g.host.t.Fatalf("the rest of the guide has no %q", prefix)
 	}
 	for _, command := range g.commands[:last+1] {
 		output = g.runCommand(command)
@@ -137,7 +137,7 @@ func TestOpenBaoGuide(t *testing.T) {
 	g := newOpenBaoGuide(t)
 	const promised = 10
 	if n := slices.IndexFunc(g.commands, func(command string) bool { return strings.HasPrefix(command, "omen init") }) + 2; n != promised {
-		t.Errorf("omen init is command %d, counting the download, but the page promises %d", n, promised)
+		t.Errorf("omen init is command %d, counting the download, but the guide promises %d", n, promised)
 	}
 	if output := g.runThrough("apt install"); !strings.Contains(output, "\n  omen init\n") || strings.Contains(output, "bao plugin") {
 		t.Errorf("the plugin's package must point to omen init only:\n%s", output)
@@ -156,7 +156,7 @@ func TestOpenBaoGuide(t *testing.T) {
 
 	g.runThrough("rm ")
 	if len(g.commands) > 0 {
-		t.Errorf("not typed: %q", g.commands)
+		t.Errorf("these commands did not run: %q", g.commands)
 	}
 	g.close()
 	g.bao.mustRun("grep -q 'bao operator unseal' .bash_history")

@@ -48,7 +48,7 @@ func TestBuiltinAndCustomProfiles(t *testing.T) {
 	output := h.mustRun("omen apply --yes")
 	wantLines(t, "bao  sha256-fb29aaf4…  mosquitto  the host says: add in a new file /etc/mosquitto/conf.d/omen.conf, then systemctl restart mosquitto.service, since a reload adds no listener:", output)
 	if !strings.Contains(output, "  certfile /etc/ssl/omen/mosquitto/mosquitto.crt\n") {
-		t.Errorf("no line to copy:\n%s", output)
+		t.Errorf("omen apply does not print the line to add:\n%s", output)
 	}
 
 	h.WriteFile("/root/fleet.toml", programsFleet+extraPrograms)
@@ -58,7 +58,7 @@ func TestBuiltinAndCustomProfiles(t *testing.T) {
 	wantNoRole := func(why string) {
 		t.Helper()
 		if roles := h.mustRun("bao list pki_int/roles"); strings.Contains(roles, "bao.shop") {
-			t.Errorf("%s, and has the PKI roles\n%s", why, roles)
+			t.Errorf("%s, but its PKI role was created:\n%s", why, roles)
 		}
 	}
 	wantNoRole("the host does not know the program")

@@ -37,7 +37,7 @@ func readmeSessions(t *testing.T, module string) (withSSH, withoutSSH []mdtest.E
 		}
 	}
 	if len(found) != 2 {
-		t.Fatalf("the README has %d screens", len(found))
+		t.Fatalf("the README has %d console sessions, want 2", len(found))
 	}
 	return found[0], found[1]
 }
@@ -48,7 +48,7 @@ func wantLines(t *testing.T, sample, output string) {
 	t.Helper()
 	for command := range strings.SplitSeq(sample, "\n") {
 		if d := mdtest.DifferentScreen("…\n"+command+"\n…", output); len(d) > 0 && command != "…" {
-			t.Fatalf("%q is not shown:\n%s", command, output)
+			t.Fatalf("the output lacks %q:\n%s", command, output)
 		}
 	}
 }
@@ -108,7 +108,7 @@ func checkMetrics(t *testing.T, metrics map[string]float64) {
 	for name, value := range metrics {
 		t.Logf("%s %.3g", name, value)
 		if limit, ok := metricLimits[name]; !ok || value > limit {
-			t.Errorf("%s is %.3g, not at most %.3g", name, value, limit)
+			t.Errorf("%s is %.3g, want at most %.3g", name, value, limit)
 		}
 	}
 	if path := os.Getenv(metricsFileEnv); path != "" {

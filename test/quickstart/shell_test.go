@@ -21,7 +21,7 @@ func (h *debianHost) runAndMatch(code, command string, patterns ...string) (grou
 	for _, pattern := range patterns {
 		found := regexp.MustCompile("(?m)" + pattern).FindStringSubmatch(output)
 		if found == nil {
-			h.t.Fatalf("%s# %s does not say %q:\n%s", h.name, command, pattern, output)
+			h.t.Fatalf("%s# %s does not print %q:\n%s", h.name, command, pattern, output)
 		}
 		group = found[len(found)-1]
 	}
@@ -51,7 +51,7 @@ func (h *debianHost) runUntil(command string, done func(output string, ok bool) 
 		return nil
 	})
 	if err != nil {
-		h.t.Fatalf("%s# %s is not as expected:\n%s", h.name, command, output[max(0, len(output)-3000):])
+		h.t.Fatalf("%s# %s timed out; the last output was:\n%s", h.name, command, output[max(0, len(output)-3000):])
 	}
 	return output
 }

@@ -62,7 +62,7 @@ func renewWithExample(h *debianHost, fleet string) {
 	h.WriteFile("/root/fleet.toml", fleet)
 	h.mustRun("omen apply --yes --no-ssh")
 	if output := h.mustRun("omen-agent config check"); strings.Contains(output, "\n") {
-		h.t.Errorf("config check has more to say than its result:\n%s", output)
+		h.t.Errorf("config check printed more than its result:\n%s", output)
 	}
 	h.mustRun("omen-agent renew && omen-agent verify")
 }

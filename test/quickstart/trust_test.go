@@ -88,7 +88,7 @@ func getStartedLastSession(t *testing.T, module string) []mdtest.Exchange {
 	session, err := mdtest.Exchanges(blocks[len(blocks)-1].Text)
 	must.OK(t, err)
 	if session[len(session)-1].Command != curlWeb3 {
-		t.Fatalf("the page ends with %q", session)
+		t.Fatalf("the document ends with %q", session)
 	}
 	return session
 }

@@ -30,7 +30,7 @@ func TestSettingsInNonDefaultSetups(t *testing.T) {
 		"trust with an unconstrained root": testTrustAnyName,
 		"ttl in agent.toml":                testAgentTTLWins,
 		"ttl with names in agent.toml":     testTTLWithOwnNames,
-		"ttl of a hand-made role":          testManualRole,
+		"ttl of a manually created role":   testManualRole,
 		"ttl above the maximum of a mount": testTTLAboveMountMaximum,
 		"ttl beyond the expiry of the CA":  testTTLBeyondCA,
 	} {

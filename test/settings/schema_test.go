@@ -34,9 +34,9 @@ func TestEveryKeyHasATest(t *testing.T) {
 	keys := schemaKeys("", fleet.Schema())
 	covered := slices.Sorted(maps.Keys(testsByKey()))
 	for _, key := range fleet.Minus(keys, covered...) {
-		t.Errorf("no test shows that %s has an effect: add it to rows", key)
+		t.Errorf("no test shows that %s has an effect: add it to testsByKey", key)
 	}
 	for _, key := range fleet.Minus(covered, keys...) {
-		t.Errorf("rows has %s, but the schema does not", key)
+		t.Errorf("testsByKey has %s, but the schema does not", key)
 	}
 }

@@ -21,7 +21,7 @@ import (
 const module = "funlab.casa/omen/"
 
 func main() {
-	out := flag.String("out", "", "folder for the files")
+	out := flag.String("out", "", "directory for the generated files")
 	flag.Parse()
 	if err := record(*out); err != nil {
 		fmt.Fprintln(os.Stderr, "record: error:", err)
@@ -38,7 +38,7 @@ func record(out string) error {
 		name := strings.ReplaceAll(strings.TrimPrefix(p.Path(), module), "/", "_") + ".go"
 		text, err := generateFile(p)
 		if err == nil {
-			err = os.WriteFile(filepath.Join(out, name), text, 0o644) //nolint:gosec // source
+			err = os.WriteFile(filepath.Join(out, name), text, 0o644) //nolint:gosec // source code is world-readable
 		}
 		if err != nil {
 			return fmt.Errorf("%s: %w", name, err)
