@@ -101,7 +101,7 @@ func newTestEnv(t *testing.T) *testEnv {
 	e.mustRun("bao secrets enable -path=kv kv-v2")
 	e.plans = e.mustRun("omen init --keylime --commands")
 	e.mustRun("omen init --keylime")
-	e.waitFor(func() error { return e.exitError(e.run("bao kv put kv/shared/app password=first")) })
+	wait.ForSuccess(e.t, waitTimeout, func(context.Context) error { return e.exitError(e.run("bao kv put kv/shared/app password=first")) })
 	must.OK(t, e.operator.Write("fleet.toml", fleetFile))
 	e.plans += e.run("omen plan --commands").Stdout
 	e.mustRun("omen apply")
@@ -181,12 +181,8 @@ func (e *testEnv) expect(command string, code int, texts ...string) string {
 	return output
 }
 
-func (e *testEnv) waitFor(condition func() error) {
-	e.t.Helper()
-	ctx, cancel := context.WithTimeout(e.t.Context(), 5*time.Minute)
-	defer cancel()
-	must.OK(e.t, wait.Poll(ctx, func(context.Context) error { return condition() }))
-}
+// waitTimeout limits every wait for a change in OpenBao or on the host.
+const waitTimeout = 5 * time.Minute
 
 // statusResult is the parsed result of omen status.
 type statusResult struct {
@@ -234,12 +230,7 @@ func (e *testEnv) waitUntilHealthy() {
 
 func (e *testEnv) waitForNextSecond() {
 	second := time.Now().Unix()
-	e.waitFor(func() error {
-		if time.Now().Unix() == second {
-			return errors.New("the next second has not begun")
-		}
-		return nil
-	})
+	wait.For(e.t, waitTimeout, "the next second", func() bool { return time.Now().Unix() != second })
 }
 
 // takeSnapshot returns a raft snapshot.
@@ -258,7 +249,7 @@ func (e *testEnv) restore(snapshot []byte) {
 	const marker = "newer-than-the-snapshot"
 	must.OK(e.t, e.admin.Sys().PutPolicyWithContext(ctx, marker, `path "none" { capabilities = ["deny"] }`))
 	must.OK(e.t, e.admin.Sys().RaftSnapshotRestoreWithContext(ctx, bytes.NewReader(snapshot), false))
-	e.waitFor(func() error {
+	wait.ForSuccess(e.t, waitTimeout, func(context.Context) error {
 		policy, err := e.admin.Sys().GetPolicyWithContext(ctx, marker)
 		if err != nil || policy != "" {
 			return errors.Join(errors.New("the snapshot is not restored yet"), err)
@@ -293,7 +284,7 @@ func (e *testEnv) reset() {
 func (e *testEnv) restoreFiles() {
 	e.t.Helper()
 	e.mustRun("tar -C / -xpf files.tar && pkill -HUP -x bao")
-	e.waitFor(func() error { return e.exitError(e.run("bao status")) })
+	wait.ForSuccess(e.t, waitTimeout, func(context.Context) error { return e.exitError(e.run("bao status")) })
 }
 
 func (e *testEnv) restartOpenBao() {

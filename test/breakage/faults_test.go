@@ -3,12 +3,14 @@
 package breakage
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
 
 	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // injectCommand returns an inject function that runs a command as the operator.
@@ -33,7 +35,7 @@ func (e *testEnv) switchListener(ca, dnsName string, days int) {
 		openssl x509 -req -copy_extensions copy -CA %s.pem -CAkey %[4]s.key -days %d -out listener.crt &&
 		cat listener.key >/etc/openbao/tls.key && cat listener.crt >/etc/openbao/tls.crt && pkill -HUP -x bao`, ecKeyFlags, dnsName, testnet.SpireIP, ca, days))
 	want := e.mustRun("cat listener.crt")
-	e.waitFor(func() error {
+	wait.ForSuccess(e.t, waitTimeout, func(context.Context) error {
 		if !strings.Contains(e.run("openssl s_client -connect "+testnet.SpireIP+":8200 </dev/null").Stdout, want) {
 			return errors.New("the listener has not loaded its new certificate")
 		}
@@ -99,7 +101,7 @@ func caFaults() []fault {
 		{name: "issuer expires soon", wantMention: `CA "short"`, wantWarning: true, inject: injectCommand(shortLivedIssuer("72h"))},
 		{name: "issuer expired", wantMention: `CA "short"`, inject: func(e *testEnv) bool {
 			e.mustRun(shortLivedIssuer("3s"))
-			e.waitFor(func() error { return e.exitError(e.run("! openssl x509 -checkend 0 -in short.pem")) })
+			wait.ForSuccess(e.t, waitTimeout, func(context.Context) error { return e.exitError(e.run("! openssl x509 -checkend 0 -in short.pem")) })
 			return true
 		}},
 		{name: "issuer is not the default", wantMention: "default issuer", inject: injectCommand(`bao write -field=csr pki_int/intermediate/generate/internal common_name=spare key_type=ec >csr &&

@@ -5,6 +5,7 @@
 package breakage
 
 import (
+	"context"
 	"errors"
 	"regexp"
 	"strings"
@@ -12,6 +13,7 @@ import (
 
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 func (e *testEnv) mustRunOnWeb(command string) { must.OK(e.t, e.exitError(e.runOnWeb(command))) }
@@ -54,12 +56,12 @@ func TestRestoreThatUndoesQuarantineIsNoticed(t *testing.T) {
 	must.OK(t, err)
 	daemon, err := e.web.StartDaemon(t.Context())
 	must.OK(t, err)
-	e.waitFor(func() error { return e.exitError(e.runOnWeb("omen-agent renew")) }) // the daemon may hold the lock
+	wait.ForSuccess(e.t, waitTimeout, func(context.Context) error { return e.exitError(e.runOnWeb("omen-agent renew")) }) // the daemon may hold the lock
 	e.mustRunOnWeb("omen-agent report")
 	e.mustRun("omen quarantine web")
 	e.restore(snapshot)
 
-	e.waitFor(func() error {
+	wait.ForSuccess(e.t, waitTimeout, func(context.Context) error {
 		if !strings.Contains(e.status().output, "has no record of the certificate") {
 			e.waitForNextSecond()
 			return errors.New("the restore is not noticed")

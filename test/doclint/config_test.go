@@ -14,6 +14,7 @@ import (
 
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 const configurationDoc = "docs/configuration.md"
@@ -125,9 +126,7 @@ func loadConfig(t *testing.T, example string) *config.Config {
 	caFile := filepath.Join(dir, "ca.pem")
 	path := filepath.Join(dir, "agent.toml")
 	for name, text := range map[string]string{caFile: "x", path: pemFile.ReplaceAllString(example, strconv.Quote(caFile))} {
-		if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, os.WriteFile(name, []byte(text), 0o600))
 	}
 	c, err := config.Load(path)
 	if err != nil {

@@ -11,6 +11,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // parseGoFiles parses the Go files below dirs for which include returns true. The result is keyed
@@ -25,9 +27,7 @@ func parseGoFiles(t *testing.T, include func(path string) bool, dirs ...string) 
 			}
 			return err
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 	}
 	return files
 }

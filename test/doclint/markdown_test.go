@@ -12,6 +12,8 @@ import (
 	"strings"
 	"testing"
 	"unicode"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // repoRoot is the root of the repository, relative to this package.
@@ -21,9 +23,7 @@ const repoRoot = "../.."
 func readFile(t *testing.T, name string) string {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(repoRoot, name))
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	return string(text)
 }
 
@@ -116,9 +116,7 @@ func markdownFiles(t *testing.T) []string {
 		}
 		return nil
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	return found
 }
 
@@ -128,9 +126,7 @@ var markdownLink = regexp.MustCompile(`\]\(([^)\s]+)\)`)
 func TestInternalLinksResolve(t *testing.T) {
 	for _, path := range markdownFiles(t) {
 		text, err := os.ReadFile(path)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 		prose := codeSpan.ReplaceAllString(blankCodeBlocks(string(text)), "")
 		for _, match := range markdownLink.FindAllStringSubmatch(prose, -1) {
 			if !strings.Contains(match[1], "://") {
@@ -156,9 +152,7 @@ func checkLink(t *testing.T, from, to string) {
 		return
 	}
 	text, err := os.ReadFile(target)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	if !slices.Contains(anchors(string(text)), anchor) {
 		t.Errorf("%s: link to %s: no such heading", from, to)
 	}

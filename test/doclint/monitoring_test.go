@@ -11,6 +11,7 @@ import (
 
 	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/host/metrics"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 const (
@@ -118,9 +119,7 @@ func TestDashboardPanelsAreComplete(t *testing.T) {
 		}
 		Templating struct{ List []struct{ Name string } }
 	}
-	if err := json.Unmarshal([]byte(readFile(t, dashboardFile)), &dashboard); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, json.Unmarshal([]byte(readFile(t, dashboardFile)), &dashboard))
 	labels := []string{"instance"}
 	for _, family := range metrics.Families() {
 		labels = append(labels, family.Labels...)

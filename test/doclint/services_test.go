@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // profileFileHeader matches the first line of an example that shows a custom profile file.
@@ -39,12 +40,8 @@ func checkProfileExample(t *testing.T, head, profile, text string) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "agent.toml")
 	file := filepath.Join(filepath.Dir(path), config.ProgramsFolder, profile+".toml")
-	if err := os.Mkdir(filepath.Dir(file), 0o755); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.Mkdir(filepath.Dir(file), 0o755))
+	must.OK(t, os.WriteFile(file, []byte(text), 0o600))
 	c, err := config.Draft(path, fmt.Appendf([]byte(head), "[[certificate]]\nname = %[1]q\nprofile = %[1]q\n", profile))
 	if err != nil || c.Certificates[0].ProgramFile() != file {
 		t.Errorf("%v in\n%s", err, text)

@@ -17,6 +17,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // errors.Join and cmp.Or evaluate all their arguments, so a call in a later argument runs even if
@@ -108,9 +110,7 @@ func builtPackages(t *testing.T) (all []builtPackage) {
 	}
 	for decoder := json.NewDecoder(bytes.NewReader(out)); decoder.More(); {
 		var p builtPackage
-		if err := decoder.Decode(&p); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, decoder.Decode(&p))
 		all = append(all, p)
 	}
 	return all
@@ -127,8 +127,6 @@ func exportImporter(fset *token.FileSet, built []builtPackage) types.Importer {
 func parseFile(t *testing.T, fset *token.FileSet, name string, source any) *ast.File {
 	t.Helper()
 	file, err := parser.ParseFile(fset, name, source, parser.SkipObjectResolution)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	return file
 }

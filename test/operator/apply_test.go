@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/testutil/fleettest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // writeFleetFile writes a fleet file for the OpenBao at $BAO_ADDR with the given host tables, and
@@ -18,9 +19,7 @@ import (
 func writeFleetFile(t *testing.T, hosts string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "fleet.toml")
-	if err := os.WriteFile(path, fmt.Appendf(nil, "server = %q\n%s", os.Getenv("BAO_ADDR"), hosts), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.WriteFile(path, fmt.Appendf(nil, "server = %q\n%s", os.Getenv("BAO_ADDR"), hosts), 0o600))
 	return path
 }
 
@@ -33,9 +32,7 @@ func numberedHostTable(n int, extra string) string {
 func startClosingListener(t *testing.T) string {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	t.Cleanup(func() { _ = listener.Close() })
 	go func() {
 		for {

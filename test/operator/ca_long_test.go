@@ -5,8 +5,6 @@
 package operator
 
 import (
-	"context"
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -141,15 +139,8 @@ func TestRotationOfExpiredCADoesNotWaitForHosts(t *testing.T) {
 	f.Write(fleettest.PKI+"/root/generate/internal", map[string]any{"common_name": "Brief", "key_type": "ec", "ttl": "2s"})
 	f.Ready()
 	f.Enrol("web", "nginx", "web.example.test").LogIn()
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	notAfter := openbao.Connect(ctx).Chain(fleettest.PKI, "default")[0].NotAfter
-	must.OK(t, wait.Poll(ctx, func(context.Context) error {
-		if time.Now().Before(notAfter) {
-			return errors.New("the CA is still valid")
-		}
-		return nil
-	}))
+	notAfter := openbao.Connect(t.Context()).Chain(fleettest.PKI, "default")[0].NotAfter
+	wait.For(t, time.Minute, "the CA to expire", func() bool { return !time.Now().Before(notAfter) })
 	runOmenLogged(t, "ca replace -y").expect(10, `"Brief" has expired, so no host accepts its successor`)
 	runOmenLogged(t, "ca replace -y").expect(10, `issue from "Brief 2"`, "0 of 1 hosts")
 	runOmenLogged(t, "ca").expect(0, `(?m)^pki_keylime_clients root +until \S+  issues`)

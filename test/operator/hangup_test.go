@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/testutil/fleettest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // TestApplyReleasesLockIfTerminalCloses checks that omen apply releases the fleet's lock on SIGHUP,
@@ -16,16 +17,12 @@ func TestApplyReleasesLockIfTerminalCloses(t *testing.T) {
 	f := server.New(t)
 	f.Ready()
 	dir := t.TempDir() // holds a fake ssh that sends SIGHUP to omen
-	if err := os.WriteFile(dir+"/ssh", []byte("#!/bin/sh\n[ \"$1\" = -G ] && exit\nkill -HUP $PPID\nexec sleep 60\n"), 0o700); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.WriteFile(dir+"/ssh", []byte("#!/bin/sh\n[ \"$1\" = -G ] && exit\nkill -HUP $PPID\nexec sleep 60\n"), 0o700))
 	t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
 	for _, hosts := range []string{"[host.off]\nnginx = \"off.example.test\"\n", numberedHostTable(1, "")} {
 		apply := exec.CommandContext(t.Context(), "env", "--default-signal", omenBinary, "apply", "-y", "-f", writeFleetFile(t, hosts))
 		reader, err := apply.StdoutPipe()
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 		reader.Close()
 		err = apply.Run()
 		if lock := f.Read(fleettest.Auth + "/fleet"); lock["busy_until"] != "" || !apply.ProcessState.Exited() {

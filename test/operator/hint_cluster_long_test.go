@@ -21,15 +21,13 @@ import (
 // substring. OpenBao takes a few seconds to notice changes to its nodes.
 func waitForOutput(t *testing.T, command, substring string) (got *result) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
-	defer cancel()
-	must.OK(t, wait.Poll(ctx, func(context.Context) error {
+	wait.ForSuccess(t, 3*time.Minute, func(context.Context) error {
 		got = runShell(t, command)
 		if !strings.Contains(got.stdout+got.stderr, substring) {
 			return errors.New(command + " does not print " + substring + ":\n" + got.stdout + got.stderr)
 		}
 		return nil
-	}))
+	})
 	return got.after(substring)
 }
 

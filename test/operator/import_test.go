@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/testutil/fleettest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // TestImportKeepsAllNamesOfManualSetup imports an OpenBao that was configured manually, following
@@ -76,9 +77,7 @@ func TestImportCSV(t *testing.T) {
 	dir := t.TempDir()
 	list := filepath.Join(dir, "servers.csv")
 	file := filepath.Join(dir, "fleet.toml")
-	if err := os.WriteFile(list, []byte("\ufeffServers;;\r\nOwner;Hostname;IP\r\nAnn;web3;10.0.0.3\r\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.WriteFile(list, []byte("\ufeffServers;;\r\nOwner;Hostname;IP\r\nAnn;web3;10.0.0.3\r\n"), 0o600))
 	runOmen(t, "", "import", list, "-f", file, "--program", "nginx", "--domain", "example.test").expect(0, "ignored columns: Owner", "hosts in .*fleet.toml: 1")
 	runOmen(t, "", "plan", "-f", file).expect(10, `\+ web3 +becomes the TPM that root@10.0.0.3 shows over ssh; may have web3.example.test for nginx`)
 	runOmen(t, "host\nweb 3\n", "import", "-", "-f", "-").expect(2, `-:2: "web 3" is not a host name`)

@@ -20,6 +20,7 @@ import (
 	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/host/metrics"
 	"funlab.casa/omen/internal/host/trust"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -29,13 +30,9 @@ const distDir = "../../dist"
 func runPromtool(t *testing.T, input []byte, args ...string) (string, error) {
 	t.Helper()
 	tools, err := testnet.FindTools()
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	path, err := tools.Promtool()
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	cmd := exec.CommandContext(t.Context(), path, args...)
 	cmd.Stdin = bytes.NewReader(input)
 	output, err := cmd.CombinedOutput()
@@ -60,12 +57,8 @@ func TestAlertUnitTestsDetectChangedThreshold(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range []string{"omen.rules.yml", "omen.rules.test.yml"} {
 		text, err := os.ReadFile(filepath.Join(distDir, "prometheus", name))
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(filepath.Join(dir, name), bytes.ReplaceAll(text, []byte("< 0.2"), []byte("< 0.3")), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
+		must.OK(t, os.WriteFile(filepath.Join(dir, name), bytes.ReplaceAll(text, []byte("< 0.2"), []byte("< 0.3")), 0o600))
 	}
 	if output, err := runPromtool(t, nil, "test", "rules", filepath.Join(dir, "omen.rules.test.yml")); err == nil {
 		t.Errorf("the unit tests passed with a changed threshold:\n%s", output)
@@ -74,18 +67,14 @@ func TestAlertUnitTestsDetectChangedThreshold(t *testing.T) {
 
 func TestDashboardQueriesParse(t *testing.T) {
 	text, err := os.ReadFile(filepath.Join(distDir, "grafana/omen.json"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	var dashboard struct {
 		Panels []struct {
 			Title   string
 			Targets []struct{ Expr string }
 		}
 	}
-	if err := json.Unmarshal(text, &dashboard); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, json.Unmarshal(text, &dashboard))
 	var rules strings.Builder
 	rules.WriteString("groups:\n  - name: dashboard\n    rules:\n")
 	queries := 0
@@ -99,9 +88,7 @@ func TestDashboardQueriesParse(t *testing.T) {
 		}
 	}
 	path := filepath.Join(t.TempDir(), "rules.yml")
-	if err := os.WriteFile(path, []byte(rules.String()), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.WriteFile(path, []byte(rules.String()), 0o600))
 	if output, err := runPromtool(t, nil, "check", "rules", path); err != nil || !strings.Contains(output, fmt.Sprintf("%d rules found", queries)) {
 		t.Errorf("%v\n%s\n%s", err, output, rules.String())
 	}
@@ -117,9 +104,7 @@ func TestMetricsPassLint(t *testing.T) {
 	m.Observed(agent.State{Time: now, Status: s, Served: map[string]bool{"verifier": true}, TPM: new(host.Condition)})
 	m.Attempted(agent.Attempt{Result: agent.RenewalSucceeded, Step: agent.StepProbe, Spent: map[agent.Step]time.Duration{agent.StepTPM: 1}, Commands: map[string]int{"Quote": 1}})
 	text, err := m.Text()
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	missing := slices.DeleteFunc(metrics.Families(), func(f metrics.Family) bool { return bytes.Contains(text, []byte("# TYPE "+f.Name+" ")) })
 	if len(missing) > 0 {
 		t.Fatalf("these metrics are missing from the sample: %v", missing)

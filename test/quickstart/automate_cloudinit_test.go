@@ -45,9 +45,7 @@ func (s *automationEnv) bootWithUserData(name, userData string) *debianHost {
 	must.OK(s.t, os.Remove(filepath.Join(host.Root(), "/etc/nginx/conf.d/site.conf")))
 
 	must.OK(s.t, host.Begin())
-	ctx, cancel := context.WithTimeout(s.t.Context(), time.Minute)
-	defer cancel()
-	must.OK(s.t, wait.Poll(ctx, func(context.Context) error { return host.FindLeader() }))
+	wait.ForSuccess(s.t, time.Minute, func(context.Context) error { return host.FindLeader() })
 	host.runUntil("test -e /run/cloud-init/result.json", func(_ string, ok bool) bool { return ok })
 	return host
 }

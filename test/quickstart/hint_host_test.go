@@ -5,12 +5,10 @@
 package quickstart
 
 import (
-	"context"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/x509"
-	"errors"
 	"math/big"
 	"regexp"
 	"strings"
@@ -174,11 +172,6 @@ func checkExpiredCertificateHints(bao, web, web4 *debianHost) {
 	expiry := time.Now().Add(5 * time.Minute)
 	checkTPMConflictHints(bao, web4)
 	checkPendingJoinHints(bao, web4)
-	must.OK(bao.t, wait.Poll(bao.t.Context(), func(context.Context) error {
-		if time.Now().Before(expiry) {
-			return errors.New("the certificate is still valid")
-		}
-		return nil
-	}))
+	wait.For(bao.t, 10*time.Minute, "the certificate to expire", func() bool { return !time.Now().Before(expiry) })
 	web.waitForMessage(bao.waitForMessage("omen plan --no-ssh", "has an expired certificate").findCommand("omen-agent status"), "expired")
 }

@@ -6,7 +6,7 @@ package quickstart
 
 import (
 	"context"
-	"errors"
+	"fmt"
 	"regexp"
 	"time"
 
@@ -40,18 +40,13 @@ func (h *debianHost) tryRun(command string) (output string, ok bool) {
 // runUntil runs a command repeatedly until done accepts its result, and returns the last output.
 func (h *debianHost) runUntil(command string, done func(output string, ok bool) bool) (output string) {
 	h.t.Helper()
-	ctx, cancel := context.WithTimeout(h.t.Context(), 3*time.Minute)
-	defer cancel()
-	var ok bool
-	err := wait.Poll(ctx, func(context.Context) error {
+	wait.ForSuccess(h.t, 3*time.Minute, func(context.Context) error {
+		var ok bool
 		output, ok = h.tryRun(command)
 		if !done(output, ok) {
-			return errors.New("not yet")
+			return fmt.Errorf("%s# %s: the last output was:\n%s", h.name, command, output[max(0, len(output)-3000):])
 		}
 		return nil
 	})
-	if err != nil {
-		h.t.Fatalf("%s# %s timed out; the last output was:\n%s", h.name, command, output[max(0, len(output)-3000):])
-	}
 	return output
 }

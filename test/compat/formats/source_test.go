@@ -18,6 +18,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 const module = "funlab.casa/omen/"
@@ -36,9 +38,7 @@ var loadOnce = sync.OnceValues(load)
 func loadSource(t *testing.T) *source {
 	t.Helper()
 	s, err := loadOnce()
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	return s
 }
 
