@@ -31,83 +31,83 @@ type apiDoc struct {
 func checkAPIExamples(t *testing.T, s *testServer) {
 	s.delete("sys/" + mountPath) // left over from the previous document
 	s.write("sys/"+mountPath, map[string]any{"type": "tpm"})
-	p := &apiDoc{docRunner: s.newRunner(t), spire: s.newHost(shim)}
-	p.useHost(p.spire)
-	p.setup = map[string]func(){
+	d := &apiDoc{docRunner: s.newRunner(t), spire: s.newHost(shim)}
+	d.useHost(d.spire)
+	d.setup = map[string]func(){
 		"host/:name": func() {
-			p.useHost(p.spire)
-			p.enrolHost("old")
+			d.useHost(d.spire)
+			d.enrolHost("old")
 		},
-		"host/:name/replace":      p.setUpReplace,
-		"inventory":               p.setUpInventory,
-		"tombstone/:name":         p.setUpTombstone,
-		"ticket":                  p.setUpTicket,
-		"ticket/:ticket_id":       p.setUpTicket,
-		"pending/:tpm_id":         p.setUpPending,
-		"pending/:tpm_id/approve": p.setUpPending,
-		"pending/:tpm_id/deny":    p.setUpPending,
-		"approval/:host":          p.setUpApproval,
-		"baseline/:name":          func() { p.useHost(p.spire) },
-		"baseline/:name/promote":  p.setUpPromote,
-		"verdict/:host":           p.setUpVerdict,
-		"join-document":           p.setUpJoinDocument,
-		"join-document/:sha256":   p.setUpJoinDocument,
-		"join/:sha256":            p.setUpJoinDocument,
-		"fleet":                   p.setUpJoinDocument,
-		"statistics":              p.setUpStatistics,
-		"challenge":               p.setUpChallenge,
-		"login":                   p.setUpLogin,
+		"host/:name/replace":      d.setUpReplace,
+		"inventory":               d.setUpInventory,
+		"tombstone/:name":         d.setUpTombstone,
+		"ticket":                  d.setUpTicket,
+		"ticket/:ticket_id":       d.setUpTicket,
+		"pending/:tpm_id":         d.setUpPending,
+		"pending/:tpm_id/approve": d.setUpPending,
+		"pending/:tpm_id/deny":    d.setUpPending,
+		"approval/:host":          d.setUpApproval,
+		"baseline/:name":          func() { d.useHost(d.spire) },
+		"baseline/:name/promote":  d.setUpPromote,
+		"verdict/:host":           d.setUpVerdict,
+		"join-document":           d.setUpJoinDocument,
+		"join-document/:sha256":   d.setUpJoinDocument,
+		"join/:sha256":            d.setUpJoinDocument,
+		"fleet":                   d.setUpJoinDocument,
+		"statistics":              d.setUpStatistics,
+		"challenge":               d.setUpChallenge,
+		"login":                   d.setUpLogin,
 	}
-	p.runDoc(t, apiExamplesPath)
+	d.runDoc(t, apiExamplesPath)
 }
 
 // useHost sets the shell variables TPM_ID and PCR_DIGEST to the values of a host.
-func (p *apiDoc) useHost(m *fakeHost) {
-	setEnv(p.docRunner, map[string]string{"TPM_ID": m.id, "PCR_DIGEST": m.pcrDigest()})
+func (d *apiDoc) useHost(h *fakeHost) {
+	setEnv(d.docRunner, map[string]string{"TPM_ID": h.id, "PCR_DIGEST": h.pcrDigest()})
 }
 
-func (p *apiDoc) enrolHost(name string) *fakeHost {
-	m := p.newHost(shim)
-	p.removeHosts(name)
-	p.write(mountPath+"/host/"+name, map[string]any{"tpm_ids": m.id, "roles": "keylime"})
-	return m
+func (d *apiDoc) enrolHost(name string) *fakeHost {
+	h := d.newHost(shim)
+	d.removeHosts(name)
+	d.write(mountPath+"/host/"+name, map[string]any{"tpm_ids": h.id, "roles": "keylime"})
+	return h
 }
 
-func (p *apiDoc) setUpReplace() {
-	p.enrolHost("auth")
-	setEnv(p.docRunner, map[string]string{"NEW_TPM_ID": p.newHost(shim).id})
+func (d *apiDoc) setUpReplace() {
+	d.enrolHost("auth")
+	setEnv(d.docRunner, map[string]string{"NEW_TPM_ID": d.newHost(shim).id})
 }
 
-func (p *apiDoc) setUpInventory() {
-	p.useHost(p.newHost(shim))
-	setEnv(p.docRunner, map[string]string{"NEW_TPM_ID": p.newHost(shim).id})
+func (d *apiDoc) setUpInventory() {
+	d.useHost(d.newHost(shim))
+	setEnv(d.docRunner, map[string]string{"NEW_TPM_ID": d.newHost(shim).id})
 }
 
-func (p *apiDoc) setUpTombstone() {
-	m := p.enrolHost("old")
-	m.login("keylime")
-	p.delete(mountPath + "/host/old")
-	p.useHost(m)
+func (d *apiDoc) setUpTombstone() {
+	h := d.enrolHost("old")
+	h.login("keylime")
+	d.delete(mountPath + "/host/old")
+	d.useHost(h)
 }
 
-func (p *apiDoc) setUpTicket() {
-	p.write(mountPath+"/role/edge", map[string]any{"way_in": "ticket", "pcrs": pcrSelection.PCRs})
-	p.deleteAll("ticket")
-	p.useHost(p.newHost(shim))
-	wrapped := p.issueTicket(map[string]any{"role": "edge", "host": "web3", "tpm_id": p.shell.env["TPM_ID"]})
-	ticket, err := p.admin.Logical().UnwrapWithContext(p.t.Context(), wrapped)
-	must.OK(p.t, err)
-	setEnv(p.docRunner, map[string]string{
+func (d *apiDoc) setUpTicket() {
+	d.write(mountPath+"/role/edge", map[string]any{"way_in": "ticket", "pcrs": pcrSelection.PCRs})
+	d.deleteAll("ticket")
+	d.useHost(d.newHost(shim))
+	wrapped := d.issueTicket(map[string]any{"role": "edge", "host": "web3", "tpm_id": d.shell.env["TPM_ID"]})
+	ticket, err := d.admin.Logical().UnwrapWithContext(d.t.Context(), wrapped)
+	must.OK(d.t, err)
+	setEnv(d.docRunner, map[string]string{
 		"TICKET_ID":      ticket.Data["ticket_id"].(string),
-		"WRAPPING_TOKEN": p.issueTicket(map[string]any{"role": "edge", "host": "web3", "any_tpm": true}),
+		"WRAPPING_TOKEN": d.issueTicket(map[string]any{"role": "edge", "host": "web3", "any_tpm": true}),
 	})
-	if p.section == "ticket" {
+	if d.section == "ticket" {
 		return
 	}
 	// This section must list only the ticket in TICKET_ID, so delete the second ticket.
-	other, err := p.admin.Logical().UnwrapWithContext(p.t.Context(), p.shell.env["WRAPPING_TOKEN"])
-	must.OK(p.t, err)
-	p.delete(mountPath + "/ticket/" + other.Data["ticket_id"].(string))
+	other, err := d.admin.Logical().UnwrapWithContext(d.t.Context(), d.shell.env["WRAPPING_TOKEN"])
+	must.OK(d.t, err)
+	d.delete(mountPath + "/ticket/" + other.Data["ticket_id"].(string))
 }
 
 // issueTicket creates a ticket and returns its wrapping token.
@@ -122,20 +122,20 @@ func (s *testServer) issueTicket(data map[string]any) string {
 	return secret.WrapInfo.Token
 }
 
-func (p *apiDoc) setUpPending() {
-	p.write(mountPath+"/role/guests", map[string]any{"way_in": "pending", "pcrs": pcrSelection.PCRs})
-	p.removeHosts("guest1")
-	p.clearPending()
-	m := p.newHost(shim)
-	m.wantRejected("guests", attest.RulePending)
-	p.useHost(m)
+func (d *apiDoc) setUpPending() {
+	d.write(mountPath+"/role/guests", map[string]any{"way_in": "pending", "pcrs": pcrSelection.PCRs})
+	d.removeHosts("guest1")
+	d.clearPending()
+	h := d.newHost(shim)
+	h.wantRejected("guests", attest.RulePending)
+	d.useHost(h)
 }
 
 // setUpApproval sets CODE to the approval code of a TPM that has not contacted OpenBao yet.
-func (p *apiDoc) setUpApproval() {
-	p.write(mountPath+"/role/guests", map[string]any{"way_in": "pending", "pcrs": pcrSelection.PCRs})
-	p.removeHosts("web5")
-	setEnv(p.docRunner, map[string]string{"CODE": attest.TPMID(p.newHost(shim).id).Code().String()})
+func (d *apiDoc) setUpApproval() {
+	d.write(mountPath+"/role/guests", map[string]any{"way_in": "pending", "pcrs": pcrSelection.PCRs})
+	d.removeHosts("web5")
+	setEnv(d.docRunner, map[string]string{"CODE": attest.TPMID(d.newHost(shim).id).Code().String()})
 }
 
 func (s *testServer) clearPending() {
@@ -152,9 +152,9 @@ func (s *testServer) clearPending() {
 }
 
 // setUpPromote logs spire in, and sets STATE_ID to its boot state.
-func (p *apiDoc) setUpPromote() {
-	p.spire.login("keylime")
-	setEnv(p.docRunner, map[string]string{"STATE_ID": p.bootStateID("spire", "keylime")})
+func (d *apiDoc) setUpPromote() {
+	d.spire.login("keylime")
+	setEnv(d.docRunner, map[string]string{"STATE_ID": d.bootStateID("spire", "keylime")})
 }
 
 func (s *testServer) bootStateID(host, role string) string {
@@ -165,54 +165,54 @@ func (s *testServer) bootStateID(host, role string) string {
 
 // setUpVerdict logs spire in with a boot loader that neither its host record nor the baselines
 // accept.
-func (p *apiDoc) setUpVerdict() {
-	p.write(mountPath+"/baseline/fleet", map[string]any{"pcr_digests": ""})
-	p.write(mountPath+"/host/spire", map[string]any{"pcr_digests": ""})
-	if p.spire.pcrDigest() == p.shell.env["PCR_DIGEST"] {
-		p.spire.boot(otherShim)
+func (d *apiDoc) setUpVerdict() {
+	d.write(mountPath+"/baseline/fleet", map[string]any{"pcr_digests": ""})
+	d.write(mountPath+"/host/spire", map[string]any{"pcr_digests": ""})
+	if d.spire.pcrDigest() == d.shell.env["PCR_DIGEST"] {
+		d.spire.boot(otherShim)
 	}
-	p.spire.login("keylime")
+	d.spire.login("keylime")
 }
 
 // setUpJoinDocument stores the example join document, and sets JOIN_SHA256 to its digest.
-func (p *apiDoc) setUpJoinDocument() {
+func (d *apiDoc) setUpJoinDocument() {
 	const text = `{"version": 1, "addresses": ["https://spire.funlab.casa:8200"], "role": "keylime"}`
-	p.shell.write(p.t, "join.json", text)
-	stored := p.write(mountPath+"/join-document", map[string]any{"document": text})
-	setEnv(p.docRunner, map[string]string{"JOIN_SHA256": stored.Data["sha256"].(string)})
+	d.shell.write(d.t, "join.json", text)
+	stored := d.write(mountPath+"/join-document", map[string]any{"document": text})
+	setEnv(d.docRunner, map[string]string{"JOIN_SHA256": stored.Data["sha256"].(string)})
 }
 
 // setUpStatistics resets the counters by reloading the plugin. It then causes one successful login
 // and two different rejections.
-func (p *apiDoc) setUpStatistics() {
-	p.write("sys/plugins/reload/backend", map[string]any{"mounts": mountPath})
-	p.spire.login("keylime")
-	p.newHost(shim).wantRejected("keylime", attest.RuleHostUnknown)
-	savedCounters := p.spire.Counters
-	p.spire.Counters.Reset = 1
-	p.spire.wantRejected("keylime", attest.RuleClone)
-	p.spire.Counters = savedCounters
+func (d *apiDoc) setUpStatistics() {
+	d.write("sys/plugins/reload/backend", map[string]any{"mounts": mountPath})
+	d.spire.login("keylime")
+	d.newHost(shim).wantRejected("keylime", attest.RuleHostUnknown)
+	savedCounters := d.spire.Counters
+	d.spire.Counters.Reset = 1
+	d.spire.wantRejected("keylime", attest.RuleClone)
+	d.spire.Counters = savedCounters
 }
 
 // setUpChallenge sets the fields of a challenge request for a new host, whose AK is not pinned.
-func (p *apiDoc) setUpChallenge() {
-	m := p.newHost(shim)
-	request, err := m.Request("keylime")
-	must.OK(p.t, err)
-	setEnv(p.docRunner, map[string]string{"EK_CERTIFICATE": base64Encode(request.EKCertificate), "AK_PUBLIC": base64Encode(request.AKPublic)})
+func (d *apiDoc) setUpChallenge() {
+	h := d.newHost(shim)
+	request, err := h.Request("keylime")
+	must.OK(d.t, err)
+	setEnv(d.docRunner, map[string]string{"EK_CERTIFICATE": base64Encode(request.EKCertificate), "AK_PUBLIC": base64Encode(request.AKPublic)})
 }
 
 // setUpLogin requests a challenge for spire, and sets the fields of the matching login request.
-func (p *apiDoc) setUpLogin() {
-	c, err := p.spire.Challenge(p.t.Context(), p.mount, "keylime")
-	must.OK(p.t, err)
+func (d *apiDoc) setUpLogin() {
+	c, err := d.spire.Challenge(d.t.Context(), d.mount, "keylime")
+	must.OK(d.t, err)
 	key, err := attacker.NewKey(nil)
-	must.OK(p.t, err)
-	m, err := p.spire.Answer(c, attacker.Login{Role: "keylime", Audience: p.audience(), Keys: [][]byte{key.SPKI}})
-	must.OK(p.t, err)
-	setEnv(p.docRunner, map[string]string{
-		"CHALLENGE": base64Encode(m.Challenge), "AUDIENCE": m.Audience, "QUOTE": base64Encode(m.Quote), "SIGNATURE": base64Encode(m.Signature),
-		"EVENT_LOG_HASH": base64Encode(m.EventLogHash), "KEY": base64Encode(key.SPKI),
+	must.OK(d.t, err)
+	login, err := d.spire.Answer(c, attacker.Login{Role: "keylime", Audience: d.audience(), Keys: [][]byte{key.SPKI}})
+	must.OK(d.t, err)
+	setEnv(d.docRunner, map[string]string{
+		"CHALLENGE": base64Encode(login.Challenge), "AUDIENCE": login.Audience, "QUOTE": base64Encode(login.Quote), "SIGNATURE": base64Encode(login.Signature),
+		"EVENT_LOG_HASH": base64Encode(login.EventLogHash), "KEY": base64Encode(key.SPKI),
 	})
 }
 

@@ -30,160 +30,160 @@ type authMethodDoc struct {
 
 // checkAuthMethodDoc runs docs/auth-method.md, and then the plugin upgrade in docs/operate.md.
 func checkAuthMethodDoc(t *testing.T, s *testServer) {
-	p := &authMethodDoc{docRunner: s.newRunner(t), spire: s.newHost(shim), web1: s.newHost(shim), web2: s.newHost(shim)}
-	useTPM := func(m *fakeHost) { setEnv(p.docRunner, map[string]string{"TPM_ID": m.id}) }
+	d := &authMethodDoc{docRunner: s.newRunner(t), spire: s.newHost(shim), web1: s.newHost(shim), web2: s.newHost(shim)}
+	useTPM := func(h *fakeHost) { setEnv(d.docRunner, map[string]string{"TPM_ID": h.id}) }
 	// The tests in tools/release run the sections that install the plugin.
-	p.skipSections = []string{"From the release files", "By image"}
-	p.setup = map[string]func(){
+	d.skipSections = []string{"From the release files", "By image"}
+	d.setup = map[string]func(){
 		"":                    func() { s.delete("sys/" + mountPath) },
-		"Hosts by allow-list": func() { useTPM(p.spire) },
+		"Hosts by allow-list": func() { useTPM(d.spire) },
 		"Hosts by ticket": func() {
-			p.spire.login("keylime")
-			useTPM(p.web1)
+			d.spire.login("keylime")
+			useTPM(d.web1)
 		},
-		"Hosts by approval":       p.setUpApproval,
-		"What each mount needs":   p.createCAs,
-		"Who had what signed":     func() { p.linkAuditLog(t) },
-		"From monitor to enforce": p.setUpMonitoring,
-		"When something moved":    p.changeBootLoader,
-		"Stop a host":             p.checkHostState,
+		"Hosts by approval":       d.setUpApproval,
+		"What each mount needs":   d.createCAs,
+		"Who had what signed":     func() { d.linkAuditLog(t) },
+		"From monitor to enforce": d.setUpMonitoring,
+		"When something moved":    d.changeBootLoader,
+		"Stop a host":             d.checkHostState,
 		"Quotas": func() {
-			p.web2.login("guests")
-			p.spire.login("keylime") // an earlier section enabled spire again
+			d.web2.login("guests")
+			d.spire.login("keylime") // an earlier section enabled spire again
 		},
-		"Audit":      p.checkQuota,
-		"Upkeep":     p.checkAuditLog,
-		"Any client": p.writeClientMessages,
-		"The plugin": p.installNextPlugin,
+		"Audit":      d.checkQuota,
+		"Upkeep":     d.checkAuditLog,
+		"Any client": d.writeClientMessages,
+		"The plugin": d.installNextPlugin,
 	}
-	p.runDoc(t, authMethodDocPath)
-	p.onlySection = "The plugin"
-	p.runDoc(t, "../../docs/operate.md")
+	d.runDoc(t, authMethodDocPath)
+	d.onlySection = "The plugin"
+	d.runDoc(t, "../../docs/operate.md")
 	if version := s.read("sys/" + mountPath)["running_plugin_version"]; version != nextVersion {
 		t.Errorf("the mount runs plugin version %v after the upgrade", version)
 	}
-	p.spire.login("keylime")
+	d.spire.login("keylime")
 }
 
 // createCAs creates the CAs that the document expects from omen init.
-func (p *authMethodDoc) createCAs() {
+func (d *authMethodDoc) createCAs() {
 	for _, path := range []string{"pki_int", "pki_keylime_clients"} {
-		p.write("sys/mounts/"+path, map[string]any{"type": "pki", "config": map[string]any{"max_lease_ttl": "43800h"}})
-		p.write(path+"/root/generate/internal", map[string]any{"common_name": "A CA", "key_type": "ec", "ttl": "43800h"})
+		d.write("sys/mounts/"+path, map[string]any{"type": "pki", "config": map[string]any{"max_lease_ttl": "43800h"}})
+		d.write(path+"/root/generate/internal", map[string]any{"common_name": "A CA", "key_type": "ec", "ttl": "43800h"})
 	}
 }
 
 // linkAuditLog symlinks the audit log into the shell's directory, where the documented commands
 // read it.
-func (p *authMethodDoc) linkAuditLog(t *testing.T) {
+func (d *authMethodDoc) linkAuditLog(t *testing.T) {
 	t.Helper()
-	if err := os.Symlink(p.node.AuditFile(), filepath.Join(p.shell.dir, "audit.log")); err != nil && !errors.Is(err, fs.ErrExist) {
+	if err := os.Symlink(d.node.AuditFile(), filepath.Join(d.shell.dir, "audit.log")); err != nil && !errors.Is(err, fs.ErrExist) {
 		t.Fatal(err)
 	}
 }
 
 // writeClientMessages writes a challenge request and a login request to the files that the
 // documented commands send.
-func (p *authMethodDoc) writeClientMessages() {
-	fresh := p.newHost(shim) // its AK is not pinned yet
+func (d *authMethodDoc) writeClientMessages() {
+	fresh := d.newHost(shim) // its AK is not pinned yet
 	request, err := fresh.Request("keylime")
-	must.OK(p.t, err)
-	p.writeJSON("challenge.json", request)
-	c, err := p.spire.Challenge(p.t.Context(), p.mount, "keylime")
-	must.OK(p.t, err)
-	login, err := p.spire.Answer(c, attacker.Login{Role: "keylime", Audience: p.audience()})
-	must.OK(p.t, err)
-	p.writeJSON("login.json", login)
+	must.OK(d.t, err)
+	d.writeJSON("challenge.json", request)
+	c, err := d.spire.Challenge(d.t.Context(), d.mount, "keylime")
+	must.OK(d.t, err)
+	login, err := d.spire.Answer(c, attacker.Login{Role: "keylime", Audience: d.audience()})
+	must.OK(d.t, err)
+	d.writeJSON("login.json", login)
 }
 
-func (p *authMethodDoc) writeJSON(file string, m any) {
-	text, err := json.Marshal(m)
-	must.OK(p.t, err)
-	p.shell.write(p.t, file, string(text))
+func (d *authMethodDoc) writeJSON(file string, message any) {
+	text, err := json.Marshal(message)
+	must.OK(d.t, err)
+	d.shell.write(d.t, file, string(text))
 }
 
 // setUpApproval redeems the ticket from the previous section with web1. On later calls, it logs
 // web2 in, which makes web2 pending.
-func (p *authMethodDoc) setUpApproval() {
-	if wrapped, err := os.ReadFile(filepath.Join(p.shell.dir, "ticket")); err == nil {
-		secret, err := p.admin.Logical().UnwrapWithContext(p.t.Context(), strings.TrimSpace(string(wrapped)))
-		must.OK(p.t, err)
+func (d *authMethodDoc) setUpApproval() {
+	if wrapped, err := os.ReadFile(filepath.Join(d.shell.dir, "ticket")); err == nil {
+		secret, err := d.admin.Logical().UnwrapWithContext(d.t.Context(), strings.TrimSpace(string(wrapped)))
+		must.OK(d.t, err)
 		var ticket []byte
-		must.OK(p.t, json.Unmarshal([]byte(`"`+secret.Data["ticket"].(string)+`"`), &ticket))
-		if host := p.web1.loginWithTicket("edge", attest.Ticket(ticket))["host"]; host != "web1" {
-			p.t.Errorf("the ticket enrolled the host %q", host)
+		must.OK(d.t, json.Unmarshal([]byte(`"`+secret.Data["ticket"].(string)+`"`), &ticket))
+		if host := d.web1.loginWithTicket("edge", attest.Ticket(ticket))["host"]; host != "web1" {
+			d.t.Errorf("the ticket enrolled the host %q", host)
 		}
-		must.OK(p.t, os.Remove(filepath.Join(p.shell.dir, "ticket")))
-		setEnv(p.docRunner, map[string]string{"TPM_ID": p.web2.id})
+		must.OK(d.t, os.Remove(filepath.Join(d.shell.dir, "ticket")))
+		setEnv(d.docRunner, map[string]string{"TPM_ID": d.web2.id})
 		return // the document has not created the role guests yet
 	}
-	p.web2.tryLogin("guests", nil)
+	d.web2.tryLogin("guests", nil)
 }
 
 // setUpMonitoring logs spire in with the role's current settings. If the role checks the boot
 // state, it sets STATE_ID to that state.
-func (p *authMethodDoc) setUpMonitoring() {
-	if boot := p.spire.login("keylime")["boot"]; boot != "not-checked" {
-		setEnv(p.docRunner, map[string]string{"STATE_ID": p.bootStateID("spire", "keylime")})
+func (d *authMethodDoc) setUpMonitoring() {
+	if boot := d.spire.login("keylime")["boot"]; boot != "not-checked" {
+		setEnv(d.docRunner, map[string]string{"STATE_ID": d.bootStateID("spire", "keylime")})
 	}
 }
 
 // changeBootLoader reboots spire with a different boot loader, and checks that its login is
 // rejected. It sets OLD_STATE_ID and STATE_ID to the two boot states. Later calls do nothing.
-func (p *authMethodDoc) changeBootLoader() {
-	if p.spire.pcrDigest() != p.web1.pcrDigest() {
+func (d *authMethodDoc) changeBootLoader() {
+	if d.spire.pcrDigest() != d.web1.pcrDigest() {
 		return
 	}
-	if boot := p.spire.login("keylime")["boot"]; boot != "accepted" {
-		p.t.Errorf("boot is %s", boot)
+	if boot := d.spire.login("keylime")["boot"]; boot != "accepted" {
+		d.t.Errorf("boot is %s", boot)
 	}
-	setEnv(p.docRunner, map[string]string{"OLD_STATE_ID": p.bootStateID("spire", "keylime")})
-	p.spire.boot(otherShim)
-	p.spire.wantRejected("keylime", attest.RuleBootPolicy)
-	setEnv(p.docRunner, map[string]string{"STATE_ID": p.bootStateID("spire", "keylime")})
+	setEnv(d.docRunner, map[string]string{"OLD_STATE_ID": d.bootStateID("spire", "keylime")})
+	d.spire.boot(otherShim)
+	d.spire.wantRejected("keylime", attest.RuleBootPolicy)
+	setEnv(d.docRunner, map[string]string{"STATE_ID": d.bootStateID("spire", "keylime")})
 }
 
 // checkHostState checks that spire can log in only while its state is active, and sets TPM_ID to
 // its TPM ID.
-func (p *authMethodDoc) checkHostState() {
-	setEnv(p.docRunner, map[string]string{"TPM_ID": p.spire.id})
-	if p.read(mountPath + "/host/spire")["state"] == "active" {
-		p.spire.login("keylime")
+func (d *authMethodDoc) checkHostState() {
+	setEnv(d.docRunner, map[string]string{"TPM_ID": d.spire.id})
+	if d.read(mountPath + "/host/spire")["state"] == "active" {
+		d.spire.login("keylime")
 	} else {
-		p.spire.wantRejected("keylime", attest.RuleHostDisabled)
+		d.spire.wantRejected("keylime", attest.RuleHostDisabled)
 	}
 }
 
 // checkQuota checks the documented rate limit. Challenges and logins for the role count toward the
 // same limit, and requests for other roles do not count.
-func (p *authMethodDoc) checkQuota() {
-	if p.section != "Audit" || p.quotaChecked {
+func (d *authMethodDoc) checkQuota() {
+	if d.section != "Audit" || d.quotaChecked {
 		return
 	}
-	p.quotaChecked = true
+	d.quotaChecked = true
 	const rate = 120 // the rate in the document
-	p.delete("sys/quotas/rate-limit/tpm-keylime")
-	if _, err := p.shell.run(p.t, p.lastScript); err != nil {
-		p.t.Fatal(err)
+	d.delete("sys/quotas/rate-limit/tpm-keylime")
+	if _, err := d.shell.run(d.t, d.lastScript); err != nil {
+		d.t.Fatal(err)
 	}
-	if got := p.countStatuses("keylime", rate); got[http.StatusBadRequest] != rate {
-		p.t.Errorf("within the quota: %v", got)
+	if got := d.countStatuses("keylime", rate); got[http.StatusBadRequest] != rate {
+		d.t.Errorf("within the quota: %v", got)
 	}
-	if got := p.countStatuses("keylime", 2); got[http.StatusTooManyRequests] != 2 {
-		p.t.Errorf("a challenge and a login over the quota: %v", got)
+	if got := d.countStatuses("keylime", 2); got[http.StatusTooManyRequests] != 2 {
+		d.t.Errorf("a challenge and a login over the quota: %v", got)
 	}
-	if got := p.countStatuses("guests", 2); got[http.StatusBadRequest] != 2 {
-		p.t.Errorf("another role: %v", got)
+	if got := d.countStatuses("guests", 2); got[http.StatusBadRequest] != 2 {
+		d.t.Errorf("another role: %v", got)
 	}
-	p.delete("sys/quotas/rate-limit/tpm-keylime")
+	d.delete("sys/quotas/rate-limit/tpm-keylime")
 }
 
 // checkAuditLog checks that the audit entry of a login shows the role and the host in clear text,
 // and the quote only as an HMAC.
-func (p *authMethodDoc) checkAuditLog() {
-	p.spire.login("keylime")
-	text, err := os.ReadFile(filepath.Join(filepath.Dir(p.node.LogFile()), "audit.log"))
-	must.OK(p.t, err)
+func (d *authMethodDoc) checkAuditLog() {
+	d.spire.login("keylime")
+	text, err := os.ReadFile(filepath.Join(filepath.Dir(d.node.LogFile()), "audit.log"))
+	must.OK(d.t, err)
 	lines := strings.Split(strings.TrimSpace(string(text)), "\n")
 	var entry struct {
 		Request struct {
@@ -193,27 +193,27 @@ func (p *authMethodDoc) checkAuditLog() {
 		Auth struct{ Metadata map[string]string }
 	}
 	for _, line := range slices.Backward(lines) {
-		must.OK(p.t, json.Unmarshal([]byte(line), &entry))
+		must.OK(d.t, json.Unmarshal([]byte(line), &entry))
 		if entry.Request.Path == mountPath+"/login" && entry.Auth.Metadata != nil {
 			break
 		}
 	}
 	quote, _ := entry.Request.Data["quote"].(string)
 	if entry.Request.Data["role"] != "keylime" || entry.Auth.Metadata["host"] != "spire" || !strings.HasPrefix(quote, "hmac-sha256:") {
-		p.t.Errorf("the audit log has %+v", entry)
+		d.t.Errorf("the audit log has %+v", entry)
 	}
 }
 
 // installNextPlugin builds the next version of the plugin and copies it to the plugin directory,
 // unless it is already there.
-func (p *authMethodDoc) installNextPlugin() {
+func (d *authMethodDoc) installNextPlugin() {
 	name := pluginProgram + "-" + nextVersion
-	if _, err := os.Stat(filepath.Join(p.pluginDir(), name)); err == nil {
+	if _, err := os.Stat(filepath.Join(d.pluginDir(), name)); err == nil {
 		return
 	}
-	text, err := os.ReadFile(buildPlugin(p.t, p.t.TempDir(), nextVersion))
-	must.OK(p.t, err)
-	must.OK(p.t, os.WriteFile(filepath.Join(p.pluginDir(), name), text, 0o700))
+	text, err := os.ReadFile(buildPlugin(d.t, d.t.TempDir(), nextVersion))
+	must.OK(d.t, err)
+	must.OK(d.t, os.WriteFile(filepath.Join(d.pluginDir(), name), text, 0o700))
 }
 
 // countStatuses sends count requests for a role, alternating between challenges and logins. It

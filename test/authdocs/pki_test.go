@@ -24,7 +24,7 @@ import (
 // a key that no TPM attested. It uses the mounts, roles and policies that checkAuthMethodDoc has
 // created.
 func checkPKIClaims(t *testing.T, s *testServer) {
-	p := s.newRunner(t)
+	r := s.newRunner(t)
 	text, err := os.ReadFile(authMethodDocPath)
 	must.OK(t, err)
 	var script string
@@ -33,10 +33,10 @@ func checkPKIClaims(t *testing.T, s *testServer) {
 			script = b.Text
 		}
 	}
-	must.OK(t, os.Symlink(s.node.AuditFile(), p.shell.dir+"/audit.log"))
+	must.OK(t, os.Symlink(s.node.AuditFile(), r.shell.dir+"/audit.log"))
 	runAuditScript := func() string {
 		t.Helper()
-		out, err := p.shell.run(t, script)
+		out, err := r.shell.run(t, script)
 		must.OK(t, err)
 		return out
 	}
@@ -61,17 +61,17 @@ func checkPKIClaims(t *testing.T, s *testServer) {
 // loginWithKey enrols a new host, logs it in with key as an attested key, and returns the token.
 func (s *testServer) loginWithKey(key *ecdsa.PrivateKey) string {
 	s.t.Helper()
-	m := s.newHost(shim)
+	h := s.newHost(shim)
 	s.delete("sys/" + mountPath)
 	s.write("sys/"+mountPath, map[string]any{"type": "tpm"})
 	s.write(mountPath+"/config", map[string]any{"hardware_roots": s.vendor.PEM(), "audiences": s.audience()})
 	s.write(mountPath+"/role/pki", map[string]any{"way_in": "allow-list", "pcrs": pcrSelection.PCRs, "token_no_default_policy": true})
-	s.write(mountPath+"/host/spire", map[string]any{"tpm_ids": m.id, "roles": "pki"})
-	c, err := m.Challenge(s.t.Context(), s.mount, "pki")
+	s.write(mountPath+"/host/spire", map[string]any{"tpm_ids": h.id, "roles": "pki"})
+	c, err := h.Challenge(s.t.Context(), s.mount, "pki")
 	must.OK(s.t, err)
 	spki, err := x509.MarshalPKIXPublicKey(key.Public())
 	must.OK(s.t, err)
-	request, err := m.Answer(c, attacker.Login{Role: "pki", Audience: s.audience(), Keys: [][]byte{spki}})
+	request, err := h.Answer(c, attacker.Login{Role: "pki", Audience: s.audience(), Keys: [][]byte{spki}})
 	must.OK(s.t, err)
 	body, err := json.Marshal(request)
 	must.OK(s.t, err)

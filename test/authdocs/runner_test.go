@@ -41,75 +41,75 @@ type sampleUpdate struct {
 }
 
 // runDoc runs all code blocks of a document in order.
-func (p *docRunner) runDoc(t *testing.T, name string) {
+func (r *docRunner) runDoc(t *testing.T, name string) {
 	t.Helper()
 	text, err := os.ReadFile(name)
 	must.OK(t, err)
 	for _, b := range mdtest.Blocks(string(text)) {
-		if slices.Contains(p.skipSections, b.Section) || p.onlySection != "" && p.onlySection != b.Section {
+		if slices.Contains(r.skipSections, b.Section) || r.onlySection != "" && r.onlySection != b.Section {
 			continue
 		}
 		failedBefore := t.Failed()
-		p.runBlock(t, b)
+		r.runBlock(t, b)
 		if t.Failed() && !failedBefore {
 			t.Logf("%s:%d, %s", name, b.Line, b.Section)
 		}
 	}
 	if *update {
 		updated := string(text)
-		for i := len(p.updates) - 1; i >= 0; i-- {
-			c := p.updates[i]
+		for i := len(r.updates) - 1; i >= 0; i-- {
+			c := r.updates[i]
 			updated = updated[:c.block.From] + c.text + updated[c.block.To:]
 		}
 		must.OK(t, os.WriteFile(name, []byte(updated), 0o644))
 	}
 }
 
-func (p *docRunner) runBlock(t *testing.T, b mdtest.Block) {
+func (r *docRunner) runBlock(t *testing.T, b mdtest.Block) {
 	t.Helper()
 	switch {
 	case b.Lang == "json":
-		p.compareJSON(t, b)
+		r.compareJSON(t, b)
 	case b.Lang == "sh":
-		p.runRequest(t, b.Section, b.Text)
+		r.runRequest(t, b.Section, b.Text)
 	case b.Lang == "console":
-		p.runConsoleBlock(t, b)
+		r.runConsoleBlock(t, b)
 	case b.Lang != "hcl" && b.Lang != "text":
 		t.Errorf("line %d: unknown block language %q", b.Line, b.Lang)
 	}
 }
 
 // runRequest calls the section's setup function, runs script, and saves its output.
-func (p *docRunner) runRequest(t *testing.T, section, script string) {
+func (r *docRunner) runRequest(t *testing.T, section, script string) {
 	t.Helper()
-	p.section = section
-	if prepare := p.setup[section]; prepare != nil {
+	r.section = section
+	if prepare := r.setup[section]; prepare != nil {
 		prepare()
 	}
-	out, err := p.shell.run(t, strings.ReplaceAll(script, "/usr/lib/openbao/plugins", p.pluginDir()))
+	out, err := r.shell.run(t, strings.ReplaceAll(script, "/usr/lib/openbao/plugins", r.pluginDir()))
 	if err != nil {
 		t.Errorf("%s: %v", script, err)
 	}
-	p.lastScript = script
-	p.lastOutput = p.withDocAddresses(out)
+	r.lastScript = script
+	r.lastOutput = r.withDocAddresses(out)
 }
 
 // withDocAddresses replaces the test server's addresses with the example addresses of the
 // documents.
-func (p *docRunner) withDocAddresses(text string) string {
-	text = strings.ReplaceAll(text, p.node.Address, "https://spire.funlab.casa:8200")
+func (r *docRunner) withDocAddresses(text string) string {
+	text = strings.ReplaceAll(text, r.node.Address, "https://spire.funlab.casa:8200")
 	return strings.ReplaceAll(text, "127.0.0.1", "10.10.2.70")
 }
 
-func (p *docRunner) compareJSON(t *testing.T, b mdtest.Block) {
+func (r *docRunner) compareJSON(t *testing.T, b mdtest.Block) {
 	t.Helper()
-	response, err := mdtest.Parse(p.lastOutput)
+	response, err := mdtest.Parse(r.lastOutput)
 	if err != nil {
 		t.Error(err)
 		return
 	}
 	if *update {
-		p.updates = append(p.updates, sampleUpdate{b, render("", response, "") + "\n"})
+		r.updates = append(r.updates, sampleUpdate{b, render("", response, "") + "\n"})
 		return
 	}
 	sample, err := mdtest.Parse(b.Text)
@@ -124,7 +124,7 @@ func (p *docRunner) compareJSON(t *testing.T, b mdtest.Block) {
 
 // runConsoleBlock runs the lines that start with "$ ", and compares the output of each with the
 // lines that follow it.
-func (p *docRunner) runConsoleBlock(t *testing.T, b mdtest.Block) {
+func (r *docRunner) runConsoleBlock(t *testing.T, b mdtest.Block) {
 	t.Helper()
 	var transcript strings.Builder
 	for i, exchange := range strings.Split("\n"+b.Text, "\n$ ") {
@@ -132,15 +132,15 @@ func (p *docRunner) runConsoleBlock(t *testing.T, b mdtest.Block) {
 			continue // text before the first "$ " is for root on a host
 		}
 		command, sample, _ := strings.Cut(exchange, "\n")
-		p.runRequest(t, b.Section, command)
-		transcript.WriteString("$ " + command + "\n" + strings.TrimRight(p.lastOutput, "\n") + "\n\n")
+		r.runRequest(t, b.Section, command)
+		transcript.WriteString("$ " + command + "\n" + strings.TrimRight(r.lastOutput, "\n") + "\n\n")
 		if !*update {
-			for _, difference := range mdtest.DifferentTable(sample, p.lastOutput) {
+			for _, difference := range mdtest.DifferentTable(sample, r.lastOutput) {
 				t.Error(difference)
 			}
 		}
 	}
 	if *update && transcript.Len() > 0 {
-		p.updates = append(p.updates, sampleUpdate{b, strings.TrimRight(transcript.String(), "\n") + "\n"})
+		r.updates = append(r.updates, sampleUpdate{b, strings.TrimRight(transcript.String(), "\n") + "\n"})
 	}
 }

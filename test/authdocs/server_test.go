@@ -86,13 +86,13 @@ func (s *testServer) pluginDir() string {
 // newRunner returns a docRunner whose shell has the variables and files that the documents assume.
 func (s *testServer) newRunner(t *testing.T) *docRunner {
 	t.Helper()
-	p := &docRunner{testServer: s, setup: map[string]func(){}, shell: newShell(t, map[string]string{
+	r := &docRunner{testServer: s, setup: map[string]func(){}, shell: newShell(t, map[string]string{
 		"PATH": filepath.Dir(s.bao) + ":" + os.Getenv("PATH"), "LANG": "C.UTF-8",
 		"BAO_ADDR": s.node.Address, "BAO_CACERT": s.caFile, "BAO_TOKEN": s.admin.Token(),
 		"VENDOR_ROOTS": s.vendor.PEM(),
 	})}
-	p.shell.write(t, "vendor-roots.pem", s.vendor.PEM())
-	return p
+	r.shell.write(t, "vendor-roots.pem", s.vendor.PEM())
+	return r
 }
 
 func (s *testServer) write(path string, data map[string]any) *api.Secret {
@@ -158,26 +158,26 @@ func (s *testServer) newHost(loader string) *fakeHost {
 	must.OK(s.t, err)
 	id, err := tpm.ID()
 	must.OK(s.t, err)
-	m := &fakeHost{TPM: tpm, server: s, id: string(id)}
-	m.boot(loader)
-	return m
+	h := &fakeHost{TPM: tpm, server: s, id: string(id)}
+	h.boot(loader)
+	return h
 }
 
 // boot resets the TPM's PCRs and measures a new boot with the given boot loader.
-func (m *fakeHost) boot(loader string) {
-	m.server.t.Helper()
-	fresh, err := attacker.NewTPMWithEK(m.server.vendor, m.EK)
-	must.OK(m.server.t, err)
-	fresh.EKCertificate = m.EKCertificate
-	fresh.AK = m.AK
-	fresh.Counters = m.Counters
+func (h *fakeHost) boot(loader string) {
+	h.server.t.Helper()
+	fresh, err := attacker.NewTPMWithEK(h.server.vendor, h.EK)
+	must.OK(h.server.t, err)
+	fresh.EKCertificate = h.EKCertificate
+	fresh.AK = h.AK
+	fresh.Counters = h.Counters
 	fresh.Reset()
-	must.OK(m.server.t, fresh.Measure(bootEvents(loader)...))
-	m.TPM = fresh
+	must.OK(h.server.t, fresh.Measure(bootEvents(loader)...))
+	h.TPM = fresh
 }
 
-func (m *fakeHost) pcrDigest() string {
-	digest := m.Digest(pcrSelection)
+func (h *fakeHost) pcrDigest() string {
+	digest := h.Digest(pcrSelection)
 	return hex.EncodeToString(digest[:])
 }
 
@@ -188,42 +188,42 @@ func (s *testServer) audience() string {
 }
 
 // tryLogin requests a challenge, sends the login request, and returns the server's response.
-func (m *fakeHost) tryLogin(role string, ticket attest.Ticket) *attacker.Answer {
-	m.server.t.Helper()
+func (h *fakeHost) tryLogin(role string, ticket attest.Ticket) *attacker.Answer {
+	h.server.t.Helper()
 	wantedName := ""
 	if role == "guests" {
 		wantedName = "web2"
 	}
-	response, err := m.Attest(m.server.t.Context(), m.server.mount, attacker.Login{
-		Role: role, Audience: m.server.audience(), Ticket: ticket, WantedName: wantedName,
+	response, err := h.Attest(h.server.t.Context(), h.server.mount, attacker.Login{
+		Role: role, Audience: h.server.audience(), Ticket: ticket, WantedName: wantedName,
 	})
-	must.OK(m.server.t, err)
+	must.OK(h.server.t, err)
 	return response
 }
 
 // login logs in and returns the token's metadata. It fails the test if the login is rejected.
-func (m *fakeHost) login(role string) (metadata map[string]string) {
-	m.server.t.Helper()
-	return m.loginWithTicket(role, nil)
+func (h *fakeHost) login(role string) (metadata map[string]string) {
+	h.server.t.Helper()
+	return h.loginWithTicket(role, nil)
 }
 
-func (m *fakeHost) loginWithTicket(role string, ticket attest.Ticket) map[string]string {
-	m.server.t.Helper()
-	response := m.tryLogin(role, ticket)
+func (h *fakeHost) loginWithTicket(role string, ticket attest.Ticket) map[string]string {
+	h.server.t.Helper()
+	response := h.tryLogin(role, ticket)
 	if !response.In() {
-		m.server.t.Fatalf("the login of %s was rejected: %d %q", m.id, response.Status, response.Errors)
+		h.server.t.Fatalf("the login of %s was rejected: %d %q", h.id, response.Status, response.Errors)
 	}
 	var auth struct{ Metadata map[string]string }
-	must.OK(m.server.t, json.Unmarshal(response.Auth, &auth))
+	must.OK(h.server.t, json.Unmarshal(response.Auth, &auth))
 	return auth.Metadata
 }
 
 // wantRejected checks that a login is rejected by the given rule.
-func (m *fakeHost) wantRejected(role string, want attest.Rule) {
-	m.server.t.Helper()
-	if response := m.tryLogin(role, nil); response.Rule() != want {
-		m.server.t.Fatalf("%s: %d %q, want the rule %s", m.id, response.Status, response.Errors, want)
+func (h *fakeHost) wantRejected(role string, want attest.Rule) {
+	h.server.t.Helper()
+	if response := h.tryLogin(role, nil); response.Rule() != want {
+		h.server.t.Fatalf("%s: %d %q, want the rule %s", h.id, response.Status, response.Errors, want)
 	}
 }
 
-func setEnv(p *docRunner, values map[string]string) { maps.Copy(p.shell.env, values) }
+func setEnv(r *docRunner, values map[string]string) { maps.Copy(r.shell.env, values) }

@@ -42,9 +42,9 @@ var assignment = regexp.MustCompile(`(?m)^([A-Z][A-Z0-9_]*)=`)
 func (s *shell) run(t *testing.T, script string) (string, error) {
 	t.Helper()
 	var names []string
-	for _, m := range assignment.FindAllStringSubmatch(script, -1) {
-		names = append(names, m[1])
-		script += fmt.Sprintf("\nprintf %%s \"$%s\" > var.%s\n", m[1], m[1])
+	for _, match := range assignment.FindAllStringSubmatch(script, -1) {
+		names = append(names, match[1])
+		script += fmt.Sprintf("\nprintf %%s \"$%s\" > var.%s\n", match[1], match[1])
 	}
 	cmd := exec.CommandContext(t.Context(), "bash", "-euo", "pipefail", "-c", script)
 	cmd.Dir = s.dir

@@ -38,13 +38,13 @@ func buildExternalModule(t *testing.T, args ...string) (output []byte, err error
 
 // testExternalProgram runs a program of another module that installs a certificate, rolls back, and
 // uninstalls.
-func testExternalProgram(ctx context.Context, t *testing.T, m *testHost) {
+func testExternalProgram(ctx context.Context, t *testing.T, h *testHost) {
 	program := filepath.Join(t.TempDir(), "shop")
 	if output, err := buildExternalModule(t, "-o", program, "./shop"); err != nil {
 		t.Fatalf("%v\n%s", err, output)
 	}
-	m.powerOff(ctx, t)
-	must.OK(t, m.MkdirAll("/etc/shop", 0o755))
-	must.Get(m.Must(ctx, "install", "-m", "0755", program, "/usr/local/bin/shop"))(t)
-	must.Get(m.Must(ctx, "/usr/local/bin/shop"))(t)
+	h.powerOff(ctx, t)
+	must.OK(t, h.MkdirAll("/etc/shop", 0o755))
+	must.Get(h.Must(ctx, "install", "-m", "0755", program, "/usr/local/bin/shop"))(t)
+	must.Get(h.Must(ctx, "/usr/local/bin/shop"))(t)
 }

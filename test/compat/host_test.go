@@ -25,19 +25,19 @@ type testHost struct {
 
 func newTestHost(ctx context.Context, t *testing.T, network *testnet.World) *testHost {
 	t.Helper()
-	m := &testHost{Host: must.Get(network.AddHost(ctx, "machine", "10.10.2.80"))(t)}
-	m.baoCA = must.Get(m.ReadFile(testnet.BaoCAFile))(t)
+	h := &testHost{Host: must.Get(network.AddHost(ctx, "machine", "10.10.2.80"))(t)}
+	h.baoCA = must.Get(h.ReadFile(testnet.BaoCAFile))(t)
 	for _, command := range []string{ // match the UIDs and GIDs of the stored files
 		"usermod -u 64001 keylime", "groupmod -g 64001 keylime", "groupadd -g 64002 web", "useradd -u 64002 -g web web",
 	} {
 		argv := strings.Fields(command)
-		must.Get(m.Must(ctx, argv[0], argv[1:]...))(t)
+		must.Get(h.Must(ctx, argv[0], argv[1:]...))(t)
 	}
 	program := must.Get(os.Executable())(t)
 	for name := range fakeServices {
-		must.Get(m.Must(ctx, "install", "-m", "0755", program, "/usr/local/bin/"+name))(t)
+		must.Get(h.Must(ctx, "install", "-m", "0755", program, "/usr/local/bin/"+name))(t)
 	}
-	return m
+	return h
 }
 
 // storedPaths lists the paths at which a stored host may have files.
@@ -48,37 +48,37 @@ var storedPaths = []string{
 
 // loadStoredHost simulates a power failure, replaces the files and TPM state with those of a stored
 // host, and starts the TPM. If eventLogFile is not empty, it replays that event log into the TPM.
-func (m *testHost) loadStoredHost(ctx context.Context, t *testing.T, name, eventLogFile string) {
+func (h *testHost) loadStoredHost(ctx context.Context, t *testing.T, name, eventLogFile string) {
 	t.Helper()
-	m.powerOff(ctx, t)
-	unpack(ctx, t, m.Host, "hosts/"+name, "/")
-	must.OK(t, m.WriteFile(testnet.BaoCAFile, m.baoCA, 0o644))
-	m.startTPM(ctx, t, name, eventLogFile)
+	h.powerOff(ctx, t)
+	unpack(ctx, t, h.Host, "hosts/"+name, "/")
+	must.OK(t, h.WriteFile(testnet.BaoCAFile, h.baoCA, 0o644))
+	h.startTPM(ctx, t, name, eventLogFile)
 }
 
 // powerOff kills all processes, and deletes the files of the previous stored host.
-func (m *testHost) powerOff(ctx context.Context, t *testing.T) {
+func (h *testHost) powerOff(ctx context.Context, t *testing.T) {
 	t.Helper()
 	// Kill all processes except PID 1 until none are left. Use the shell's builtin, because kill
 	// from procps 4.0.4 rejects -1.
 	must.OK(t, wait.Poll(ctx, func(ctx context.Context) error {
-		_, err := m.Must(ctx, "sh", "-c", "! kill -KILL -1")
+		_, err := h.Must(ctx, "sh", "-c", "! kill -KILL -1")
 		return err
 	}))
-	must.Get(m.Must(ctx, "sh", "-c", "rm -rf /run/* "+strings.Join(storedPaths, " ")))(t)
+	must.Get(h.Must(ctx, "sh", "-c", "rm -rf /run/* "+strings.Join(storedPaths, " ")))(t)
 }
 
 // startTPM starts a software TPM with the state that was stored with the host.
-func (m *testHost) startTPM(ctx context.Context, t *testing.T, name, eventLogFile string) {
+func (h *testHost) startTPM(ctx context.Context, t *testing.T, name, eventLogFile string) {
 	t.Helper()
-	must.OK(t, m.TPM.Stop())
+	must.OK(t, h.TPM.Stop())
 	dir := must.Get(os.MkdirTemp("", name))(t)
-	must.Get(m.Must(ctx, "cp", "-r", "/var/lib/swtpm/.", dir))(t)
+	must.Get(h.Must(ctx, "cp", "-r", "/var/lib/swtpm/.", dir))(t)
 	state := must.Get(tpmsim.OpenState(dir))(t)
-	m.TPM = must.Get(state.Start(tpmsim.Options{Dir: filepath.Join(dir, "run")}))(t)
-	must.Get(m.Must(ctx, "ln", "-sfn", filepath.Dir(m.TPM.Socket()), "/run/tpm"))(t)
+	h.TPM = must.Get(state.Start(tpmsim.Options{Dir: filepath.Join(dir, "run")}))(t)
+	must.Get(h.Must(ctx, "ln", "-sfn", filepath.Dir(h.TPM.Socket()), "/run/tpm"))(t)
 	if eventLogFile != "" {
-		must.OK(t, m.TPM.Replay(must.Get(m.ReadFile(eventLogFile))(t)))
+		must.OK(t, h.TPM.Replay(must.Get(h.ReadFile(eventLogFile))(t)))
 	}
 }
 
@@ -91,9 +91,9 @@ func unpack(ctx context.Context, t *testing.T, h *testnet.Host, name, dir string
 
 // runAgentJSON runs omen-agent with --output json, and returns the decoded object. It returns nil
 // if the output is empty or is not an object.
-func (m *testHost) runAgentJSON(ctx context.Context, t *testing.T, args ...string) map[string]any {
+func (h *testHost) runAgentJSON(ctx context.Context, t *testing.T, args ...string) map[string]any {
 	t.Helper()
-	result := must.Get(m.MustRunAgent(ctx, append([]string{"--output", "json"}, args...)...))(t)
+	result := must.Get(h.MustRunAgent(ctx, append([]string{"--output", "json"}, args...)...))(t)
 	var output any
 	if result.Stdout != "" {
 		must.OK(t, json.Unmarshal([]byte(result.Stdout), &output))
@@ -103,20 +103,20 @@ func (m *testHost) runAgentJSON(ctx context.Context, t *testing.T, args ...strin
 }
 
 // wantRejected runs omen-agent, and checks that the server rejects it with the given rule.
-func (m *testHost) wantRejected(ctx context.Context, t *testing.T, rule string, args ...string) {
+func (h *testHost) wantRejected(ctx context.Context, t *testing.T, rule string, args ...string) {
 	t.Helper()
-	result := must.Get(m.RunAgent(ctx, args...))(t)
+	result := must.Get(h.RunAgent(ctx, args...))(t)
 	if result.Code != 3 || !strings.Contains(result.Stderr, rule) {
-		t.Fatalf("not refused as %s: %v", rule, result.Unexpected(m.Host, 3))
+		t.Fatalf("not refused as %s: %v", rule, result.Unexpected(h.Host, 3))
 	}
 }
 
 // listFiles returns the metadata and checksums of all files below paths, in the format of
 // expected.json.
-func (m *testHost) listFiles(ctx context.Context, t *testing.T, paths ...string) []string {
+func (h *testHost) listFiles(ctx context.Context, t *testing.T, paths ...string) []string {
 	t.Helper()
 	const script = `for p; do [ -e "$p" ] || [ -L "$p" ] || continue
 find "$p" -printf '%p %y %m %U:%G %l\n'; find "$p" -type f -exec sha256sum {} +; done`
-	result := must.Get(m.Must(ctx, "sh", append([]string{"-c", script, "sh"}, paths...)...))(t)
+	result := must.Get(h.Must(ctx, "sh", append([]string{"-c", script, "sh"}, paths...)...))(t)
 	return slices.Sorted(strings.Lines(strings.TrimSpace(result.Stdout) + "\n"))
 }

@@ -37,20 +37,20 @@ func TestStateFromFirstReleaseStillWorks(t *testing.T) {
 		must.OK(t, network.Close())
 	})
 	server := must.Get(network.AddHost(ctx, testnet.Spire, testnet.SpireIP))(t)
-	m := newTestHost(ctx, t, network)
+	h := newTestHost(ctx, t, network)
 	var want expectedState
 	want.load(t)
 
-	t.Run("upgrade changes nothing", func(t *testing.T) { testUpgradeChangesNothing(ctx, t, m) })
+	t.Run("upgrade changes nothing", func(t *testing.T) { testUpgradeChangesNothing(ctx, t, h) })
 	dir := t.TempDir()
 	unpack(ctx, t, server, "bao", dir)
 	must.OK(t, network.ReopenBao(ctx, server, dir))
 	upgradeMount(ctx, t, network.Bao)
 	t.Run("records", func(t *testing.T) { testRecords(ctx, t, network.Bao, want.Records) })
 	for name, host := range want.Hosts {
-		t.Run("host "+name, func(t *testing.T) { testLogin(ctx, t, m, network.Bao, name, host) })
+		t.Run("host "+name, func(t *testing.T) { testLogin(ctx, t, h, network.Bao, name, host) })
 	}
-	t.Run("Keylime host", func(t *testing.T) { testKeylimeHost(ctx, t, m, want) })
-	t.Run("Keylime host with an interrupted installation", func(t *testing.T) { testInterruptedInstallation(ctx, t, m, want) })
-	t.Run("program of another module", func(t *testing.T) { testExternalProgram(ctx, t, m) })
+	t.Run("Keylime host", func(t *testing.T) { testKeylimeHost(ctx, t, h, want) })
+	t.Run("Keylime host with an interrupted installation", func(t *testing.T) { testInterruptedInstallation(ctx, t, h, want) })
+	t.Run("program of another module", func(t *testing.T) { testExternalProgram(ctx, t, h) })
 }

@@ -21,16 +21,16 @@ import (
 
 // checkCommands checks that each released command line is accepted with --help, and that the help
 // lists its flags. Command lines that start with "= " run without --help.
-func (m *testHost) checkCommands(ctx context.Context, t *testing.T) {
+func (h *testHost) checkCommands(ctx context.Context, t *testing.T) {
 	for _, line := range releasedFeatures(t, "commands") {
 		command, run := strings.CutPrefix(line, "= ")
 		args := strings.Fields(command)
 		if !run {
 			args = append(args, "--help")
 		}
-		result := must.Get(m.RunAgent(ctx, args...))(t)
+		result := must.Get(h.RunAgent(ctx, args...))(t)
 		if result.Code != 0 {
-			t.Errorf("%s: %v", line, result.Unexpected(m.Host, 0))
+			t.Errorf("%s: %v", line, result.Unexpected(h.Host, 0))
 		}
 		for _, flag := range regexp.MustCompile(`--[a-z-]+`).FindAllString(command, -1) {
 			if !run && !strings.Contains(result.Stdout, flag) {
@@ -42,8 +42,8 @@ func (m *testHost) checkCommands(ctx context.Context, t *testing.T) {
 
 // checkExitCodes provokes each released exit code. Some cases use a copy of agent.toml in which one
 // setting is changed.
-func (m *testHost) checkExitCodes(ctx context.Context, t *testing.T) {
-	toml := string(must.Get(m.ReadFile(testnet.AgentConfig))(t))
+func (h *testHost) checkExitCodes(ctx context.Context, t *testing.T) {
+	toml := string(must.Get(h.ReadFile(testnet.AgentConfig))(t))
 	for name, change := range map[string][2]string{
 		"role": {`role      = "keylime"`, `role      = "guests"`}, "address": {":8200", ":8299"}, "device": {"/run/tpm/tpm", "/run/tpm/none"},
 		"probe": {"127.0.0.1:9443", "127.0.0.1:9444"}, "user": {`user     = "web"`, `user     = "nobody-there"`}, "path": {"[pki]\n", "[pki]\npath = \"pki_other\"\n"},
@@ -52,28 +52,28 @@ func (m *testHost) checkExitCodes(ctx context.Context, t *testing.T) {
 		if changed == toml {
 			t.Fatalf("agent.toml has no %q", change[0])
 		}
-		must.OK(t, m.WriteFile("/etc/omen-agent/"+name+".toml", []byte(changed), 0o644))
+		must.OK(t, h.WriteFile("/etc/omen-agent/"+name+".toml", []byte(changed), 0o644))
 	}
 	for _, line := range releasedFeatures(t, "exit-codes") {
 		code, rest, _ := strings.Cut(line, " ")
 		command, _, _ := strings.Cut(rest, " | ")
-		result := must.Get(m.RunAgent(ctx, strings.Fields(command)...))(t)
+		result := must.Get(h.RunAgent(ctx, strings.Fields(command)...))(t)
 		if want := must.Get(strconv.Atoi(code))(t); result.Code != want {
-			t.Errorf("%s: %v", line, result.Unexpected(m.Host, want))
+			t.Errorf("%s: %v", line, result.Unexpected(h.Host, want))
 		}
 	}
 }
 
 // checkSettings checks that omen-agent config check accepts each line of offered/agent.toml.txt in
 // a minimal configuration. A line names a profile, a table, and keys with their values.
-func (m *testHost) checkSettings(ctx context.Context, t *testing.T) {
-	must.OK(t, m.WriteFile("/etc/omen-agent/secret", []byte("x\n"), 0o600))
-	must.OK(t, m.WriteFile("/etc/omen-agent/between.pem", must.Get(m.ReadFile("/etc/omen-agent/root.pem"))(t), 0o644))
+func (h *testHost) checkSettings(ctx context.Context, t *testing.T) {
+	must.OK(t, h.WriteFile("/etc/omen-agent/secret", []byte("x\n"), 0o600))
+	must.OK(t, h.WriteFile("/etc/omen-agent/between.pem", must.Get(h.ReadFile("/etc/omen-agent/root.pem"))(t), 0o644))
 	for _, line := range releasedFeatures(t, "agent.toml") {
 		profile, rest, _ := strings.Cut(line, " ")
 		table, keys, _ := strings.Cut(rest, ": ")
-		must.OK(t, m.WriteFile("/etc/omen-agent/one.toml", []byte(minimalConfig(profile, table, strings.Split(keys, "; "))), 0o644))
-		result := must.Get(m.RunAgent(ctx, "--config", "/etc/omen-agent/one.toml", "config", "check"))(t)
+		must.OK(t, h.WriteFile("/etc/omen-agent/one.toml", []byte(minimalConfig(profile, table, strings.Split(keys, "; "))), 0o644))
+		result := must.Get(h.RunAgent(ctx, "--config", "/etc/omen-agent/one.toml", "config", "check"))(t)
 		if result.Code != 0 {
 			t.Errorf("%s: %s", line, result.Stderr)
 		}
@@ -113,20 +113,20 @@ func minimalConfig(profile, table string, keys []string) string {
 
 // collectMetrics returns the metrics that the daemon writes after a renewal. It deletes a
 // certificate file to trigger that renewal.
-func (m *testHost) collectMetrics(ctx context.Context, t *testing.T) featureSet {
+func (h *testHost) collectMetrics(ctx context.Context, t *testing.T) featureSet {
 	const textfile = "/var/lib/omen-metrics/omen.prom"
 	features := featureSet{}
-	must.Get(m.Must(ctx, "rm", "/etc/omen-chip/chip.crt"))(t)
-	daemon := must.Get(m.StartDaemon(ctx))(t)
+	must.Get(h.Must(ctx, "rm", "/etc/omen-chip/chip.crt"))(t)
+	daemon := must.Get(h.StartDaemon(ctx))(t)
 	must.OK(t, wait.Poll(ctx, func(context.Context) error {
-		text, err := m.ReadFile(textfile)
+		text, err := h.ReadFile(textfile)
 		if err == nil && !strings.Contains(string(text), "omen_tpm_commands_total{") {
 			err = errors.New("the metrics show no renewal yet")
 		}
 		return err
 	}))
 	hostSpecificLabels := regexp.MustCompile(`(certificate|version|goversion|command)="[^"]*"`) // their values are dropped
-	for line := range strings.Lines(string(must.Get(m.ReadFile(textfile))(t))) {
+	for line := range strings.Lines(string(must.Get(h.ReadFile(textfile))(t))) {
 		series, _, _ := strings.Cut(line, " ")
 		if series == "#" {
 			series = strings.TrimPrefix(strings.TrimSpace(line), "# ")
@@ -138,29 +138,29 @@ func (m *testHost) collectMetrics(ctx context.Context, t *testing.T) featureSet 
 }
 
 // collectAllOutputs adds the JSON keys of each command's output to features.
-func (m *testHost) collectAllOutputs(ctx context.Context, t *testing.T, bao *testnet.OpenBao, features featureSet) {
+func (h *testHost) collectAllOutputs(ctx context.Context, t *testing.T, bao *testnet.OpenBao, features featureSet) {
 	for _, command := range []string{
 		"announce --list", "status", "verify", "identity", "doctor --list", "doctor", "version", "renew", "rollback",
 	} {
-		m.collectOutput(ctx, t, features, command)
+		h.collectOutput(ctx, t, features, command)
 	}
-	login := m.collectOutput(ctx, t, features, "login --print").(map[string]any)
+	login := h.collectOutput(ctx, t, features, "login --print").(map[string]any)
 	lookup := must.Get(bao.Write(ctx, "auth/token/lookup", map[string]any{"token": login["token"]}))(t)
 	features.addKeys("token of a login: ", "", lookup.Data)
-	for _, check := range m.collectOutput(ctx, t, features, "doctor --list").([]any) {
+	for _, check := range h.collectOutput(ctx, t, features, "doctor --list").([]any) {
 		features["doctor --list: check "+check.(map[string]any)["name"].(string)] = true
 	}
-	m.collectOutput(ctx, t, features, "uninstall")
-	m.collectOutput(ctx, t, features, "forget")
+	h.collectOutput(ctx, t, features, "uninstall")
+	h.collectOutput(ctx, t, features, "forget")
 }
 
 // collectOutput runs one command, adds the JSON keys of its output and its log lines to features,
 // and returns the decoded output.
-func (m *testHost) collectOutput(ctx context.Context, t *testing.T, features featureSet, command string) (value any) {
+func (h *testHost) collectOutput(ctx context.Context, t *testing.T, features featureSet, command string) (value any) {
 	t.Helper()
-	result := must.Get(m.RunAgent(ctx, append([]string{"--output", "json", "--log-format", "json"}, strings.Fields(command)...)...))(t)
+	result := must.Get(h.RunAgent(ctx, append([]string{"--output", "json", "--log-format", "json"}, strings.Fields(command)...)...))(t)
 	if err := json.Unmarshal([]byte(result.Stdout), &value); err != nil {
-		t.Fatalf("%v: %v", err, result.Unexpected(m.Host, 0))
+		t.Fatalf("%v: %v", err, result.Unexpected(h.Host, 0))
 	}
 	features.addKeys(strings.TrimSuffix(command, " --print")+": ", "", value)
 	for line := range strings.Lines(result.Stderr) {

@@ -28,7 +28,7 @@ func TestReleasedFeaturesStillExist(t *testing.T) {
 	network := must.Get(testnet.New())(t)
 	t.Cleanup(func() { must.OK(t, network.Close()) })
 	server := must.Get(network.AddHost(ctx, testnet.Spire, testnet.SpireIP))(t)
-	m := newTestHost(ctx, t, network)
+	h := newTestHost(ctx, t, network)
 	dir := t.TempDir()
 	unpack(ctx, t, server, "bao", dir)
 	must.OK(t, network.ReopenBao(ctx, server, dir))
@@ -36,19 +36,19 @@ func TestReleasedFeaturesStillExist(t *testing.T) {
 	t.Run("routes", func(t *testing.T) { wantReleasedFeatures(t, "routes", collectRoutes(ctx, t, network.Bao)) })
 
 	outputs := featureSet{}
-	m.loadStoredHost(ctx, t, "spire-cut", eventLogPath) // status prints more fields for a damaged host
-	m.collectOutput(ctx, t, outputs, "status")
-	m.loadStoredHost(ctx, t, "ticketed", "") // the server asks this host to log in again soon
-	m.collectOutput(ctx, t, outputs, "renew")
-	m.loadStoredHost(ctx, t, "spire", eventLogPath)
-	m.collectOutput(ctx, t, outputs, "unseal")
-	m.startServices(ctx, t)
-	t.Run("commands", func(t *testing.T) { m.checkCommands(ctx, t) })
-	t.Run("agent.toml", func(t *testing.T) { m.checkSettings(ctx, t) })
-	t.Run("exit codes", func(t *testing.T) { m.checkExitCodes(ctx, t) })
-	t.Run("metrics", func(t *testing.T) { wantReleasedFeatures(t, "metrics", m.collectMetrics(ctx, t)) })
+	h.loadStoredHost(ctx, t, "spire-cut", eventLogPath) // status prints more fields for a damaged host
+	h.collectOutput(ctx, t, outputs, "status")
+	h.loadStoredHost(ctx, t, "ticketed", "") // the server asks this host to log in again soon
+	h.collectOutput(ctx, t, outputs, "renew")
+	h.loadStoredHost(ctx, t, "spire", eventLogPath)
+	h.collectOutput(ctx, t, outputs, "unseal")
+	h.startServices(ctx, t)
+	t.Run("commands", func(t *testing.T) { h.checkCommands(ctx, t) })
+	t.Run("agent.toml", func(t *testing.T) { h.checkSettings(ctx, t) })
+	t.Run("exit codes", func(t *testing.T) { h.checkExitCodes(ctx, t) })
+	t.Run("metrics", func(t *testing.T) { wantReleasedFeatures(t, "metrics", h.collectMetrics(ctx, t)) })
 	t.Run("JSON output", func(t *testing.T) {
-		m.collectAllOutputs(ctx, t, network.Bao, outputs)
+		h.collectAllOutputs(ctx, t, network.Bao, outputs)
 		wantReleasedFeatures(t, "json", outputs)
 	})
 }

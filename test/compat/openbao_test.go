@@ -64,20 +64,20 @@ func readJSON(ctx context.Context, t *testing.T, client *api.Client, path string
 
 // testLogin logs a stored host in with its TPM. If the host is expected to be rejected, testLogin
 // checks the rejection, readmits the host, and logs in again.
-func testLogin(ctx context.Context, t *testing.T, m *testHost, bao *testnet.OpenBao, name string, host storedHost) {
-	m.loadStoredHost(ctx, t, name, "")
+func testLogin(ctx context.Context, t *testing.T, h *testHost, bao *testnet.OpenBao, name string, host storedHost) {
+	h.loadStoredHost(ctx, t, name, "")
 	login := []string{"login", "--role", host.Role}
 	switch host.Rule {
 	case "":
 	case "ticket":
-		m.runAgentJSON(ctx, t, "renew", "--ticket-file", "/etc/omen-agent/ticket")
+		h.runAgentJSON(ctx, t, "renew", "--ticket-file", "/etc/omen-agent/ticket")
 	default:
-		m.wantRejected(ctx, t, host.Rule, login...)
+		h.wantRejected(ctx, t, host.Rule, login...)
 		if !readmitHost(ctx, t, bao, name, host.TPMID) {
 			return
 		}
 	}
-	if got := m.runAgentJSON(ctx, t, login...)["host"]; got != host.Host {
+	if got := h.runAgentJSON(ctx, t, login...)["host"]; got != host.Host {
 		t.Errorf("logs in as %v, not %s", got, host.Host)
 	}
 }

@@ -102,16 +102,16 @@ func (s fakeService) readSettings() (map[string]string, error) {
 }
 
 // startServices starts the fake services as the init system would, and waits until they listen.
-func (m *testHost) startServices(ctx context.Context, t *testing.T) {
+func (h *testHost) startServices(ctx context.Context, t *testing.T) {
 	t.Helper()
 	for name, s := range fakeServices {
-		process := must.Get(m.Start("/var/log/"+name+".log", "setpriv", "--reuid", s.user, "--regid", s.user, "--clear-groups", "/usr/local/bin/"+name))(t)
+		process := must.Get(h.Start("/var/log/"+name+".log", "setpriv", "--reuid", s.user, "--regid", s.user, "--clear-groups", "/usr/local/bin/"+name))(t)
 		must.OK(t, process.AwaitPort(ctx, s.address))
 	}
 }
 
 // servicePIDs returns the process IDs of the running fake services.
-func (m *testHost) servicePIDs(ctx context.Context, t *testing.T) string {
+func (h *testHost) servicePIDs(ctx context.Context, t *testing.T) string {
 	t.Helper()
-	return must.Get(m.Must(ctx, "pgrep", "-f", "^/usr/local/bin/"))(t).Stdout
+	return must.Get(h.Must(ctx, "pgrep", "-f", "^/usr/local/bin/"))(t).Stdout
 }

@@ -23,97 +23,97 @@ const (
 )
 
 // newAnsibleHost boots web3, and writes the inventory and the playbook of docs/automate.md.
-func (s *automationEnv) newAnsibleHost() *debianHost {
-	s.t.Helper()
-	host := s.newHost("web3")
-	host.writePrivateFile("/root/.ssh/authorized_keys", s.sshKey)
+func (e *automationEnv) newAnsibleHost() *debianHost {
+	e.t.Helper()
+	host := e.newHost("web3")
+	host.writePrivateFile("/root/.ssh/authorized_keys", e.sshKey)
 	host.boot()
-	s.bao.mustRun("ssh-keyscan -t ed25519 web3 >.ssh/known_hosts")
-	s.bao.WriteFile("/root/inventory", "[web]\nweb3 ansible_python_interpreter=/usr/bin/python3\n")
-	s.bao.WriteFile("/root/omen.yml", replacePlaceholder(s.t, s.docBlock("yaml"), "JOIN_HASH", s.joinHash))
+	e.bao.mustRun("ssh-keyscan -t ed25519 web3 >.ssh/known_hosts")
+	e.bao.WriteFile("/root/inventory", "[web]\nweb3 ansible_python_interpreter=/usr/bin/python3\n")
+	e.bao.WriteFile("/root/omen.yml", replacePlaceholder(e.t, e.docBlock("yaml"), "JOIN_HASH", e.joinHash))
 	return host
 }
 
 // runPlaybook runs the playbook and checks that it succeeds and that its output matches each
 // pattern. It returns the last submatch of the last pattern.
-func (s *automationEnv) runPlaybook(flags string, patterns ...string) string {
-	s.t.Helper()
-	return s.bao.runAndMatch("0", playbookCommand+flags, patterns...)
+func (e *automationEnv) runPlaybook(flags string, patterns ...string) string {
+	e.t.Helper()
+	return e.bao.runAndMatch("0", playbookCommand+flags, patterns...)
 }
 
 // wantPlaybookFailure runs the playbook and checks that it fails in the given task of the role,
 // with an error that matches pattern.
-func (s *automationEnv) wantPlaybookFailure(flags, task, pattern string) {
-	s.t.Helper()
-	s.bao.runAndMatch(playbookFailed, playbookCommand+flags, `^TASK \[omen_agent : `+task+`\] \**\nfatal: (?s:.*)`+pattern)
+func (e *automationEnv) wantPlaybookFailure(flags, task, pattern string) {
+	e.t.Helper()
+	e.bao.runAndMatch(playbookFailed, playbookCommand+flags, `^TASK \[omen_agent : `+task+`\] \**\nfatal: (?s:.*)`+pattern)
 }
 
 func TestAnsibleRoleJoinsAndIsIdempotent(t *testing.T) {
-	s := newAutomationEnv(t, trustTestTPMs)
-	host := s.newAnsibleHost()
+	e := newAutomationEnv(t, trustTestTPMs)
+	host := e.newAnsibleHost()
 
-	s.runPlaybook("--check", recapChanged)
+	e.runPlaybook("--check", recapChanged)
 	host.mustRun("test ! -e /etc/apt/sources.list.d/omen.list && test ! -e /usr/bin/omen-agent")
 
-	code := s.runPlaybook("", recapChanged, approvalMessage)
+	code := e.runPlaybook("", recapChanged, approvalMessage)
 	const waitingProcess = "systemctl show --property=InvocationID omen-agent-join"
 	waiting := host.mustRun(waitingProcess)
-	s.runPlaybook("", recapUnchanged, code)
+	e.runPlaybook("", recapUnchanged, code)
 	if host.mustRun(waitingProcess) != waiting {
 		t.Error("the second run restarted omen-agent-join.service")
 	}
 
-	s.approve(host, code)
-	first := s.servedSerial(host)
-	s.runPlaybook("", recapUnchanged)
-	if s.servedSerial(host) != first {
+	e.approve(host, code)
+	first := e.servedSerial(host)
+	e.runPlaybook("", recapUnchanged)
+	if e.servedSerial(host) != first {
 		t.Error("a run without changes replaced the certificate")
 	}
 
 	host.mustRun("omen-agent renew")
-	if s.servedSerial(host) == first {
+	if e.servedSerial(host) == first {
 		t.Error("nginx serves the old certificate after omen-agent renew")
 	}
-	s.runPlaybook("", recapUnchanged)
-	s.runPlaybook("--check", recapUnchanged)
+	e.runPlaybook("", recapUnchanged)
+	e.runPlaybook("--check", recapUnchanged)
 
 	const needsTrust = "curl --silent --resolve web3.example.test:443:127.0.0.1 https://web3.example.test"
-	s.runPlaybook("--check "+withTrust, recapChanged)
+	e.runPlaybook("--check "+withTrust, recapChanged)
 	host.runAndMatch("60", needsTrust)
-	s.runPlaybook(withTrust, `Run omen-agent join\] \**\nchanged`)
+	e.runPlaybook(withTrust, `Run omen-agent join\] \**\nchanged`)
 	host.runAndMatch("0", needsTrust)
-	s.runPlaybook(withTrust, recapUnchanged)
+	e.runPlaybook(withTrust, recapUnchanged)
 }
 
 func TestAnsibleRoleReportsFailures(t *testing.T) {
-	s := newAutomationEnv(t, "")
-	host := s.newAnsibleHost()
+	e := newAutomationEnv(t, "")
+	host := e.newAnsibleHost()
 
-	s.bao.mustRun("{ cat omen.asc; gpg --armor --export-secret-keys omen@example.test; } >both.asc")
-	s.wantPlaybookFailure("-e omen_agent_signing_key=both.asc", "Check the signing key", "only an ASCII-armored public key")
-	s.wantPlaybookFailure(withOtherKey, "Install the package", "Failed to update apt cache")
+	e.bao.mustRun("{ cat omen.asc; gpg --armor --export-secret-keys omen@example.test; } >both.asc")
+	e.wantPlaybookFailure("-e omen_agent_signing_key=both.asc", "Check the signing key", "only an ASCII-armored public key")
+	e.wantPlaybookFailure(withOtherKey, "Install the package", "Failed to update apt cache")
 	host.mustRun("test ! -e /usr/bin/omen-agent")
 
 	const join, login = "Run omen-agent join", "Check that OpenBao still accepts the host"
-	s.wantPlaybookFailure("", join, `"rc": 3.*ek-certificate`)
-	s.bao.mustRun("omen init --yes " + trustTestTPMs)
-	s.wantPlaybookFailure("-e omen_agent_join_hash="+strings.Repeat("0", 64), join, `"rc": [1-4]`)
-	s.wantPlaybookFailure("-e omen_agent_server=https://bao.example.test:8299", join, `"rc": 4`)
+	e.wantPlaybookFailure("", join, `"rc": 3.*ek-certificate`)
+	e.bao.mustRun("omen init --yes " + trustTestTPMs)
+	e.wantPlaybookFailure("-e omen_agent_join_hash="+strings.Repeat("0", 64), join, `"rc": [1-4]`)
+	e.wantPlaybookFailure("-e omen_agent_server=https://bao.example.test:8299", join, `"rc": 4`)
 
 	// Running the role with new arguments replaces the join that is waiting for approval.
-	s.runPlaybook("", approvalMessage)
-	code := s.runPlaybook(withTrust, recapChanged, approvalMessage)
+	e.runPlaybook("", approvalMessage)
+	code := e.runPlaybook(withTrust, recapChanged, approvalMessage)
 	host.mustRun("grep trust /etc/omen-agent/waiting.json")
 
 	// If nginx does not use the certificate, the role prints a message but does not fail.
 	host.mustRun("rm /etc/nginx/conf.d/site.conf && systemctl restart nginx")
-	s.approve(host, code)
-	s.runPlaybook(withTrust, recapUnchanged, "ssl_certificate")
+	e.approve(host, code)
+	e.runPlaybook(withTrust, recapUnchanged, "ssl_certificate")
 
-	s.bao.mustRun("omen quarantine web3 --yes")
-	s.wantPlaybookFailure(withTrust, login, `"rc": 3`)
-	s.bao.mustRun("systemctl stop openbao")
-	s.wantPlaybookFailure(withTrust, login, `"rc": 4`)
+	e.bao.mustRun("omen quarantine web3 --yes")
+	e.wantPlaybookFailure(withTrust, login, `"rc": 3`)
+	e.bao.mustRun("systemctl stop openbao")
+	e.wantPlaybookFailure(withTrust, login, `"rc": 4`)
 }
 
 // signRPMs signs the packages, which changes their checksums, and then the new metadata.
@@ -139,21 +139,21 @@ Provides: systemd, /bin/sh, system-release, system-release(releasever) = 9
 
 // TestAnsibleRoleInstallsWithDNF uses Debian's dnf on a host that is disguised as Rocky Linux.
 func TestAnsibleRoleInstallsWithDNF(t *testing.T) {
-	s := newAutomationEnv(t, trustTestTPMs)
-	s.bao.mustRun(signRPMs)
-	host := s.newAnsibleHost()
+	e := newAutomationEnv(t, trustTestTPMs)
+	e.bao.mustRun(signRPMs)
+	host := e.newAnsibleHost()
 	host.WriteFile("/root/release.spec", releaseSpec)
 	host.mustRun("rpmbuild -bb release.spec && rpm --install rpmbuild/RPMS/noarch/*.rpm")
 	host.mustRun("rm /etc/os-release /etc/debian_version && mkdir -p /etc/pki/rpm-gpg /etc/yum.repos.d")
 	host.WriteFile("/etc/os-release", "ID=rocky\nNAME=\"Rocky Linux\"\nVERSION_ID=9.0\n")
 	host.WriteFile("/etc/redhat-release", "Rocky Linux release 9.0\n")
 
-	s.runPlaybook("--check", recapChanged)
-	s.wantPlaybookFailure(withOtherKey, "Install the package", "GPG signature")
-	code := s.runPlaybook("", recapChanged, approvalMessage)
+	e.runPlaybook("--check", recapChanged)
+	e.wantPlaybookFailure(withOtherKey, "Install the package", "GPG signature")
+	code := e.runPlaybook("", recapChanged, approvalMessage)
 	host.mustRun("rpm --query omen-agent")
-	s.runPlaybook("", recapUnchanged, code)
-	s.approve(host, code)
-	s.servedSerial(host)
-	s.runPlaybook("", recapUnchanged)
+	e.runPlaybook("", recapUnchanged, code)
+	e.approve(host, code)
+	e.servedSerial(host)
+	e.runPlaybook("", recapUnchanged)
 }

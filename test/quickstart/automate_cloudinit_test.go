@@ -34,45 +34,45 @@ ExecStartPre=ip address replace %s/24 dev host0
 `
 
 // bootWithUserData boots a new host with a NoCloud seed, and waits until cloud-init has finished.
-func (s *automationEnv) bootWithUserData(name, userData string) *debianHost {
-	s.t.Helper()
-	host := s.newHost(name)
+func (e *automationEnv) bootWithUserData(name, userData string) *debianHost {
+	e.t.Helper()
+	host := e.newHost(name)
 	host.WriteFile("/etc/cloud/cloud.cfg.d/99-offline.cfg", offlineCloudConfig)
 	host.WriteFile("/etc/systemd/system/cloud-init-local.service.d/address.conf", fmt.Sprintf(addressDropIn, hostAddress(name)))
 	host.WriteFile("/var/lib/cloud/seed/nocloud/meta-data", "instance-id: "+name+"\nlocal-hostname: "+name+"\n")
 	host.WriteFile("/var/lib/cloud/seed/nocloud/user-data", userData)
-	must.OK(s.t, os.Remove(filepath.Join(host.Root(), "/etc/cloud/cloud-init.disabled")))
-	must.OK(s.t, os.Remove(filepath.Join(host.Root(), "/etc/nginx/conf.d/site.conf")))
+	must.OK(e.t, os.Remove(filepath.Join(host.Root(), "/etc/cloud/cloud-init.disabled")))
+	must.OK(e.t, os.Remove(filepath.Join(host.Root(), "/etc/nginx/conf.d/site.conf")))
 
-	must.OK(s.t, host.Begin())
-	wait.ForSuccess(s.t, time.Minute, func(context.Context) error { return host.FindLeader() })
+	must.OK(e.t, host.Begin())
+	wait.ForSuccess(e.t, time.Minute, func(context.Context) error { return host.FindLeader() })
 	host.runUntil("test -e /run/cloud-init/result.json", func(_ string, ok bool) bool { return ok })
 	return host
 }
 
 func TestCloudInitExampleJoins(t *testing.T) {
-	s := newAutomationEnv(t, trustTestTPMs)
+	e := newAutomationEnv(t, trustTestTPMs)
 	const indent = "      "
-	key := strings.ReplaceAll(s.bao.mustRun("cat omen.asc"), "\n", "\n"+indent)
-	withKey := replacePlaceholder(t, s.readFile("dist/cloud-init/user-data.yaml"), indent+"PUBLIC_KEY", indent+key)
-	userData := replacePlaceholder(t, withKey, "JOIN_HASH", s.joinHash)
-	s.bao.WriteFile("/root/user-data.yaml", userData)
-	s.bao.runAndMatch("0", "cloud-init schema --config-file user-data.yaml", "^Valid")
+	key := strings.ReplaceAll(e.bao.mustRun("cat omen.asc"), "\n", "\n"+indent)
+	withKey := replacePlaceholder(t, e.readFile("dist/cloud-init/user-data.yaml"), indent+"PUBLIC_KEY", indent+key)
+	userData := replacePlaceholder(t, withKey, "JOIN_HASH", e.joinHash)
+	e.bao.WriteFile("/root/user-data.yaml", userData)
+	e.bao.runAndMatch("0", "cloud-init schema --config-file user-data.yaml", "^Valid")
 
-	host := s.bootWithUserData("web3", userData)
+	host := e.bootWithUserData("web3", userData)
 	host.runAndMatch("0", "cloud-init status --wait || ! cat /var/log/cloud-init-output.log", "^status: done")
 	code := host.runAndMatch("0", "grep '^code' /var/log/cloud-init-output.log", `^code (\S+)`)
-	s.approve(host, code)
-	s.servedSerial(host)
+	e.approve(host, code)
+	e.servedSerial(host)
 
-	failed := s.bootWithUserData("web4", replacePlaceholder(t, withKey, "JOIN_HASH", strings.Repeat("0", 64)))
+	failed := e.bootWithUserData("web4", replacePlaceholder(t, withKey, "JOIN_HASH", strings.Repeat("0", 64)))
 	failed.runAndMatch("1", "cloud-init status --wait", "^status: error")
 	failed.runAndMatch("0", "cat /var/log/cloud-init-output.log", "^omen-agent: error: ")
 
 	// A host whose TPM is enrolled in advance needs no approval.
 	id := failed.runAndMatch("0", "omen-agent identity", `sha256-[0-9a-f]{64}`)
-	s.bao.WriteFile("/root/fleet.toml", replacePlaceholder(t, s.docBlock("toml"), "[host.web4]", fmt.Sprintf("[host.web4]\ntpm = %q", id)))
-	s.bao.mustRun("omen apply --no-ssh --yes")
-	failed.mustRun("omen-agent join --no-wait https://bao.example.test:8200 " + s.joinHash + " nginx")
-	s.servedSerial(failed)
+	e.bao.WriteFile("/root/fleet.toml", replacePlaceholder(t, e.docBlock("toml"), "[host.web4]", fmt.Sprintf("[host.web4]\ntpm = %q", id)))
+	e.bao.mustRun("omen apply --no-ssh --yes")
+	failed.mustRun("omen-agent join --no-wait https://bao.example.test:8200 " + e.joinHash + " nginx")
+	e.servedSerial(failed)
 }

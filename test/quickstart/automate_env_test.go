@@ -68,68 +68,68 @@ func newAutomationEnv(t *testing.T, extraFlags string) *automationEnv {
 	private, public := newSSHKeyPair(t)
 	bao := startServerFromImage(t, tools, automationImage, private, filepath.Join(tools.Module, "dist/ansible/roles")+":/root/roles")
 	ca := testca.NewUntil(t, "web", time.Now().AddDate(1, 0, 0))
-	s := &automationEnv{t: t, tools: tools, bao: bao, sshKey: public, webCA: string(ca.RootPEM)}
+	e := &automationEnv{t: t, tools: tools, bao: bao, sshKey: public, webCA: string(ca.RootPEM)}
 	chain, key := ca.Issue(t, testca.Want{Name: "packages.example.test", Usages: testca.Server()})
 	bao.writePrivateFile("/etc/nginx/packages/tls.pem", string(chain)+string(key))
 	bao.WriteFile("/etc/nginx/conf.d/site.conf", repositoryNginxConfig)
 	bao.mustRun(publishRepository)
 	bao.mustRun("dpkg --install openbao-plugin-auth-tpm_*.deb omen_*.deb")
 	bao.mustRun("omen init --yes --domain example.test " + extraFlags)
-	bao.WriteFile("/root/fleet.toml", s.docBlock("toml"))
-	s.joinHash = bao.runAndMatch("0", "omen join-line nginx", `^omen-agent join https://bao.example.test:8200 (\S+) nginx$`)
-	return s
+	bao.WriteFile("/root/fleet.toml", e.docBlock("toml"))
+	e.joinHash = bao.runAndMatch("0", "omen join-line nginx", `^omen-agent join https://bao.example.test:8200 (\S+) nginx$`)
+	return e
 }
 
-func (s *automationEnv) readFile(name string) string {
-	s.t.Helper()
-	text, err := os.ReadFile(filepath.Join(s.tools.Module, name))
-	must.OK(s.t, err)
+func (e *automationEnv) readFile(name string) string {
+	e.t.Helper()
+	text, err := os.ReadFile(filepath.Join(e.tools.Module, name))
+	must.OK(e.t, err)
 	return string(text)
 }
 
 // docBlock returns the first code block of docs/automate.md that has the given language.
-func (s *automationEnv) docBlock(language string) string {
-	s.t.Helper()
-	for _, block := range mdtest.Blocks(s.readFile("docs/automate.md")) {
+func (e *automationEnv) docBlock(language string) string {
+	e.t.Helper()
+	for _, block := range mdtest.Blocks(e.readFile("docs/automate.md")) {
 		if block.Lang == language {
 			return block.Text + "\n"
 		}
 	}
-	s.t.Fatalf("docs/automate.md has no %s block", language)
+	e.t.Fatalf("docs/automate.md has no %s block", language)
 	return ""
 }
 
 // newHost prepares a host that has no package sources and no DNS server. The caller must boot the
 // host.
-func (s *automationEnv) newHost(name string) *debianHost {
-	s.t.Helper()
-	host := newHostFromImage(s.t, s.tools, automationImage, name)
+func (e *automationEnv) newHost(name string) *debianHost {
+	e.t.Helper()
+	host := newHostFromImage(e.t, e.tools, automationImage, name)
 	host.WriteFile("/etc/hosts", "127.0.0.1 localhost "+name+"\n"+hostAddress("bao")+" bao.example.test packages.example.test\n")
 	host.WriteFile("/etc/resolv.conf", "")
 	host.WriteFile("/etc/apt/sources.list", "")
-	host.WriteFile("/usr/local/share/ca-certificates/web.crt", s.webCA)
-	must.OK(s.t, host.RootFS().Chroot(s.t.Context(), "update-ca-certificates"))
+	host.WriteFile("/usr/local/share/ca-certificates/web.crt", e.webCA)
+	must.OK(e.t, host.RootFS().Chroot(e.t.Context(), "update-ca-certificates"))
 	return host
 }
 
 // approve approves a pending host, and waits until the host has finished joining.
-func (s *automationEnv) approve(host *debianHost, code string) {
-	s.t.Helper()
-	s.bao.mustRun("echo " + code + " | omen approve " + host.name)
+func (e *automationEnv) approve(host *debianHost, code string) {
+	e.t.Helper()
+	e.bao.mustRun("echo " + code + " | omen approve " + host.name)
 	host.runUntil("test ! -e /etc/omen-agent/waiting.json", func(_ string, ok bool) bool { return ok })
 	host.mustRun("systemctl is-active omen-agent")
 }
 
 // servedSerial verifies the certificate that nginx serves, and returns its serial number.
-func (s *automationEnv) servedSerial(host *debianHost) string {
-	s.t.Helper()
+func (e *automationEnv) servedSerial(host *debianHost) string {
+	e.t.Helper()
 	roots := x509.NewCertPool()
-	roots.AppendCertsFromPEM([]byte(s.bao.mustRun("bao read -field=certificate pki_root/cert/ca")))
+	roots.AppendCertsFromPEM([]byte(e.bao.mustRun("bao read -field=certificate pki_root/cert/ca")))
 	config := &tls.Config{RootCAs: roots, ServerName: host.name + ".example.test", MinVersion: tls.VersionTLS12}
 	conn, err := tls.DialWithDialer(&net.Dialer{Timeout: 10 * time.Second}, "tcp", hostAddress(host.name)+":443", config)
-	must.OK(s.t, err)
+	must.OK(e.t, err)
 	serial := conn.ConnectionState().PeerCertificates[0].SerialNumber.String()
-	must.OK(s.t, conn.Close())
+	must.OK(e.t, conn.Close())
 	return serial
 }
 

@@ -81,16 +81,16 @@ func TestFirstHour(t *testing.T) {
 // shows.
 func runQuickStart(bao *debianHost, session []mdtest.Exchange) (file string) {
 	bao.t.Helper()
-	for _, e := range session {
-		if name, isFile := strings.CutPrefix(e.Command, catPrefix); isFile {
-			file = e.Shown
+	for _, exchange := range session {
+		if name, isFile := strings.CutPrefix(exchange.Command, catPrefix); isFile {
+			file = exchange.Shown
 			bao.WriteFile("/root/"+name, file+"\n")
 			continue
 		}
 		// Software TPMs need their vendor's root. The README omits the flag, because the plugin
 		// already trusts the vendors of hardware TPMs.
-		command := strings.Replace(e.Command, "omen init", "omen init --virtual-roots vendor.pem", 1)
-		wantLines(bao.t, e.Shown, bao.runWithConfirmation(command))
+		command := strings.Replace(exchange.Command, "omen init", "omen init --virtual-roots vendor.pem", 1)
+		wantLines(bao.t, exchange.Shown, bao.runWithConfirmation(command))
 	}
 	return file
 }

@@ -51,13 +51,13 @@ func newKeylimeEnv(t *testing.T) *keylimeEnv {
 	must.OK(t, err)
 	createBridge(t)
 	private, public := newSSHKeyPair(t)
-	s := &keylimeEnv{debianHost: startServer(t, tools, private, tools.Venv), tools: tools, sshKey: public}
-	logOnFailure(s.debianHost)
-	must.OK(t, s.RootFS().LayKeylime(tools.Venv))
-	s.WriteFile("/root/policy.json", runtimePolicy(t))
-	s.mustRun("systemd-sysusers; systemd-tmpfiles --create keylime.conf; systemctl daemon-reload")
-	s.mustRun("dpkg --install openbao-plugin-auth-tpm_*.deb omen_*.deb omen-agent_*.deb")
-	return s
+	e := &keylimeEnv{debianHost: startServer(t, tools, private, tools.Venv), tools: tools, sshKey: public}
+	logOnFailure(e.debianHost)
+	must.OK(t, e.RootFS().LayKeylime(tools.Venv))
+	e.WriteFile("/root/policy.json", runtimePolicy(t))
+	e.mustRun("systemd-sysusers; systemd-tmpfiles --create keylime.conf; systemctl daemon-reload")
+	e.mustRun("dpkg --install openbao-plugin-auth-tpm_*.deb omen_*.deb omen-agent_*.deb")
+	return e
 }
 
 // runtimePolicy returns a policy that allows bootFiles.
@@ -75,12 +75,12 @@ func runtimePolicy(t *testing.T) string {
 
 // startKeylime enables the verifier and the registrar, and waits until they listen. The registrar
 // needs the CA that the verifier generates at its first start.
-func (s *keylimeEnv) startKeylime() {
-	s.t.Helper()
-	s.mustRun("systemctl enable --now keylime_verifier.service")
-	s.waitForSuccess("ss -Hltn | grep -q :8881")
-	s.mustRun("systemctl enable --now keylime_registrar.service")
-	s.waitForSuccess("ss -Hltn | grep -q :8891")
+func (e *keylimeEnv) startKeylime() {
+	e.t.Helper()
+	e.mustRun("systemctl enable --now keylime_verifier.service")
+	e.waitForSuccess("ss -Hltn | grep -q :8881")
+	e.mustRun("systemctl enable --now keylime_registrar.service")
+	e.waitForSuccess("ss -Hltn | grep -q :8891")
 }
 
 // logOnFailure logs the last lines of the host's Omen and Keylime journals if the test fails.
@@ -147,13 +147,13 @@ func (h *debianHost) expect(code int, command string, patterns ...string) string
 }
 
 // waitForKeylimeState waits until omen host shows the given Keylime state for the node.
-func (s *keylimeEnv) waitForKeylimeState(n keylimeNode, state string) {
-	s.t.Helper()
-	s.pollSlowly("omen host "+n.name+" --output json", func(output string, _ bool) bool {
+func (e *keylimeEnv) waitForKeylimeState(n keylimeNode, state string) {
+	e.t.Helper()
+	e.pollSlowly("omen host "+n.name+" --output json", func(output string, _ bool) bool {
 		var host struct{ Keylime struct{ State string } }
 		return json.Unmarshal([]byte(output), &host) == nil && host.Keylime.State == state
 	})
-	s.t.Logf("%s is %s", n.name, state)
+	e.t.Logf("%s is %s", n.name, state)
 }
 
 // curlAsTenant requests a URL with the tenant's client certificate. It uses Omen's certificate if
@@ -179,10 +179,10 @@ type agentRecord struct {
 }
 
 // waitForAgentRecord polls the verifier's API until done accepts its record of the agent.
-func (s *keylimeEnv) waitForAgentRecord(uuid string, done func(agentRecord) bool) agentRecord {
-	s.t.Helper()
+func (e *keylimeEnv) waitForAgentRecord(uuid string, done func(agentRecord) bool) agentRecord {
+	e.t.Helper()
 	var last agentRecord
-	s.pollSlowly(getVerifierAgent+uuid, func(output string, _ bool) bool {
+	e.pollSlowly(getVerifierAgent+uuid, func(output string, _ bool) bool {
 		var response struct {
 			Code    int
 			Results agentRecord
@@ -199,53 +199,53 @@ func (s *keylimeEnv) waitForAgentRecord(uuid string, done func(agentRecord) bool
 
 // waitForAttestations waits until the verifier has accepted two more attestations from the agent.
 // It tolerates a reset of the count to zero, which happens when the agent is added again.
-func (s *keylimeEnv) waitForAttestations(uuid string) agentRecord {
-	s.t.Helper()
-	lowest := s.waitForAgentRecord(uuid, func(agentRecord) bool { return true }).Count
-	return s.waitForAgentRecord(uuid, func(v agentRecord) bool {
+func (e *keylimeEnv) waitForAttestations(uuid string) agentRecord {
+	e.t.Helper()
+	lowest := e.waitForAgentRecord(uuid, func(agentRecord) bool { return true }).Count
+	return e.waitForAgentRecord(uuid, func(v agentRecord) bool {
 		lowest = min(lowest, v.Count)
 		return v.Status == "PASS" && v.Count >= lowest+2
 	})
 }
 
 // waitForViolation waits until the verifier has failed the agent for a file outside its runtime policy.
-func (s *keylimeEnv) waitForViolation(uuid string) agentRecord {
-	s.t.Helper()
-	return s.waitForAgentRecord(uuid, func(v agentRecord) bool {
+func (e *keylimeEnv) waitForViolation(uuid string) agentRecord {
+	e.t.Helper()
+	return e.waitForAgentRecord(uuid, func(v agentRecord) bool {
 		return v.State == stateInvalidQuote && strings.Contains(v.LastEvent, "not_in_allowlist")
 	})
 }
 
 // pollFaster makes the tenant's host poll the verifier every two seconds.
-func (s *keylimeEnv) pollFaster() {
-	s.t.Helper()
+func (e *keylimeEnv) pollFaster() {
+	e.t.Helper()
 	const config = " /etc/omen-agent/agent.toml"
-	s.mustRun("grep -qF '[keylime]'" + config + " || echo '[keylime]' >>" + config)
-	s.mustRun(`sed -i '/^\[keylime\]/a poll_interval = "2s"'` + config)
-	s.mustRun("systemctl try-restart omen-agent.service")
+	e.mustRun("grep -qF '[keylime]'" + config + " || echo '[keylime]' >>" + config)
+	e.mustRun(`sed -i '/^\[keylime\]/a poll_interval = "2s"'` + config)
+	e.mustRun("systemctl try-restart omen-agent.service")
 }
 
 // waitForHostState waits until the host's record in OpenBao has the given state.
-func (s *keylimeEnv) waitForHostState(n keylimeNode, state string) {
-	s.t.Helper()
-	s.waitForOutput("bao read -field=state auth/tpm/host/"+n.name, "^"+state+"$")
+func (e *keylimeEnv) waitForHostState(n keylimeNode, state string) {
+	e.t.Helper()
+	e.waitForOutput("bao read -field=state auth/tpm/host/"+n.name, "^"+state+"$")
 }
 
 // wantActive checks that the node is not quarantined during the next 20 seconds. That is twice as
 // long as the five polls on which the tenant's host bases a quarantine.
-func (s *keylimeEnv) wantActive(n keylimeNode) {
-	s.t.Helper()
+func (e *keylimeEnv) wantActive(n keylimeNode) {
+	e.t.Helper()
 	until := time.Now().Add(20 * time.Second)
-	s.pollSlowly("bao read -field=state auth/tpm/host/"+n.name, func(output string, _ bool) bool {
+	e.pollSlowly("bao read -field=state auth/tpm/host/"+n.name, func(output string, _ bool) bool {
 		if strings.TrimSpace(output) != "active" {
-			s.t.Fatalf("%s is not active:\n%s", n.name, s.mustRun("omen host "+n.name))
+			e.t.Fatalf("%s is not active:\n%s", n.name, e.mustRun("omen host "+n.name))
 		}
 		return time.Now().After(until)
 	})
 }
 
 // waitForNoProblems waits until omen status and omen hosts have nothing to report.
-func (s *keylimeEnv) waitForNoProblems() {
-	s.t.Helper()
-	s.waitForSuccess("omen hosts --problems && omen status")
+func (e *keylimeEnv) waitForNoProblems() {
+	e.t.Helper()
+	e.waitForSuccess("omen hosts --problems && omen status")
 }

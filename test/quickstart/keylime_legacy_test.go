@@ -54,53 +54,53 @@ agent   = ["node3.example.test"]
 // testnet.World.LaySeed creates. Its three agents were added with mTLS off: a passing agent with
 // attest in fleet.toml, a failing agent with attest, and a passing agent without attest.
 func TestMigrateFromManualCertificates(t *testing.T) {
-	s := newKeylimeEnv(t)
-	s.startWithoutOmen("s/^enable_agent_mtls = .*/enable_agent_mtls = False/")
-	passing := s.addNode("node1")
-	failing := s.addNode("node2")
-	unmanaged := s.addNode("node3")
-	passingUUID := s.addAgentManually(passing, withoutMTLS)
-	failingUUID := s.addAgentManually(failing, withoutMTLS)
-	unmanagedUUID := s.addAgentManually(unmanaged, withoutMTLS)
-	s.installManualCertificates(passing, failing, unmanaged)
+	e := newKeylimeEnv(t)
+	e.startWithoutOmen("s/^enable_agent_mtls = .*/enable_agent_mtls = False/")
+	passing := e.addNode("node1")
+	failing := e.addNode("node2")
+	unmanaged := e.addNode("node3")
+	passingUUID := e.addAgentManually(passing, withoutMTLS)
+	failingUUID := e.addAgentManually(failing, withoutMTLS)
+	unmanagedUUID := e.addAgentManually(unmanaged, withoutMTLS)
+	e.installManualCertificates(passing, failing, unmanaged)
 	failing.violatePolicy()
-	failed := s.waitForViolation(failingUUID)
-	before := s.waitForAttestations(passingUUID)
+	failed := e.waitForViolation(failingUUID)
+	before := e.waitForAttestations(passingUUID)
 
-	s.recordAttestations(passingUUID)
-	s.followGuide(passing, "Before you begin", "Describe your hosts", "Start from certificates made by hand")
-	s.waitForAttestations(passingUUID)
-	if gap := s.longestGap(); gap >= 2*time.Minute { // one poll at the default interval, plus the restarts
+	e.recordAttestations(passingUUID)
+	e.followGuide(passing, "Before you begin", "Describe your hosts", "Start from certificates made by hand")
+	e.waitForAttestations(passingUUID)
+	if gap := e.longestGap(); gap >= 2*time.Minute { // one poll at the default interval, plus the restarts
 		t.Errorf("attestation paused for %s", gap)
 	}
 	passing.expect(0, "omen-agent verify")
 
-	s.pollFaster()
-	s.migrateWithoutAttest(unmanaged, unmanagedUUID)
-	s.migrateFailingHost(failing, failingUUID, failed)
-	s.wantPoliciesEnforced(passing, passingUUID, before)
+	e.pollFaster()
+	e.migrateWithoutAttest(unmanaged, unmanagedUUID)
+	e.migrateFailingHost(failing, failingUUID, failed)
+	e.wantPoliciesEnforced(passing, passingUUID, before)
 }
 
 // installManualCertificates issues certificates and edits Keylime's main configuration files in the
 // same way as testnet.World.LaySeed. The services keep running with their previous configuration.
-func (s *keylimeEnv) installManualCertificates(nodes ...keylimeNode) {
-	s.mustRun(manualPKIScript)
-	s.mustRun("mkdir /etc/keylime/certs && cp certs/{ca,verifier,registrar}.* /etc/keylime/certs/")
-	s.editMainFile(s.debianHost, "verifier.conf")
-	s.editMainFile(s.debianHost, "registrar.conf")
+func (e *keylimeEnv) installManualCertificates(nodes ...keylimeNode) {
+	e.mustRun(manualPKIScript)
+	e.mustRun("mkdir /etc/keylime/certs && cp certs/{ca,verifier,registrar}.* /etc/keylime/certs/")
+	e.editMainFile(e.debianHost, "verifier.conf")
+	e.editMainFile(e.debianHost, "registrar.conf")
 	for _, n := range nodes {
 		n.mustRun("mkdir /etc/keylime/certs && cp /etc/keylime/agent.conf /etc/keylime/keylime-agent.conf")
-		s.mustRun("scp certs/{ca,agent}.* " + n.name + ":/etc/keylime/certs/")
+		e.mustRun("scp certs/{ca,agent}.* " + n.name + ":/etc/keylime/certs/")
 		n.mustRun("chown keylime:tss /etc/keylime/certs/*")
-		s.editMainFile(n.debianHost, "keylime-agent.conf")
+		e.editMainFile(n.debianHost, "keylime-agent.conf")
 	}
 }
 
 // editMainFile backs up a file in /etc/keylime, and overwrites its settings with those of the
 // legacy deployment in testnet's testdata.
-func (s *keylimeEnv) editMainFile(h *debianHost, name string) {
-	edits, err := os.ReadFile(filepath.Join(s.tools.Module, "internal/testutil/testnet/testdata/seed", name))
-	must.OK(s.t, err)
+func (e *keylimeEnv) editMainFile(h *debianHost, name string) {
+	edits, err := os.ReadFile(filepath.Join(e.tools.Module, "internal/testutil/testnet/testdata/seed", name))
+	must.OK(e.t, err)
 	command := "sed -i.backup-20260210"
 	for line := range strings.SplitSeq(string(edits), "\n") {
 		if key, _, isSetting := strings.Cut(line, " = "); isSetting {
@@ -112,32 +112,32 @@ func (s *keylimeEnv) editMainFile(h *debianHost, name string) {
 
 // migrateWithoutAttest checks that the plan warns before the change, that omen status reports the
 // host afterwards, and that the printed command restores attestation.
-func (s *keylimeEnv) migrateWithoutAttest(n keylimeNode, uuid string) {
-	before := s.waitForAttestations(uuid) // the agent still uses plain HTTP here
-	s.mustRun("echo '" + unmanagedHost + "' >>fleet.toml")
+func (e *keylimeEnv) migrateWithoutAttest(n keylimeNode, uuid string) {
+	before := e.waitForAttestations(uuid) // the agent still uses plain HTTP here
+	e.mustRun("echo '" + unmanagedHost + "' >>fleet.toml")
 	update := `keylime_tenant -c update --uuid ` + uuid + `.*`
-	command := regexp.MustCompile(update).FindString(s.expect(10, "omen plan", update))
-	s.expect(0, "omen apply --yes "+n.name)
-	s.waitForOutput("omen status", n.name+`(.|\n)*keylime_tenant -c update`)
-	s.expect(10, "omen hosts --problems", "^"+n.name+" ")
+	command := regexp.MustCompile(update).FindString(e.expect(10, "omen plan", update))
+	e.expect(0, "omen apply --yes "+n.name)
+	e.waitForOutput("omen status", n.name+`(.|\n)*keylime_tenant -c update`)
+	e.expect(10, "omen hosts --problems", "^"+n.name+" ")
 
-	s.mustRun(strings.Replace(command, "POLICY.json", "policy.json", 1))
-	if after := s.waitForAttestations(uuid); after.TPMPolicy != before.TPMPolicy {
-		s.t.Errorf("the command changed the TPM policy from %s to %s", before.TPMPolicy, after.TPMPolicy)
+	e.mustRun(strings.Replace(command, "POLICY.json", "policy.json", 1))
+	if after := e.waitForAttestations(uuid); after.TPMPolicy != before.TPMPolicy {
+		e.t.Errorf("the command changed the TPM policy from %s to %s", before.TPMPolicy, after.TPMPolicy)
 	}
-	s.waitForKeylimeState(n, "attested")
-	s.pollSlowly("omen status", func(output string, _ bool) bool { return !strings.Contains(output, n.name) })
+	e.waitForKeylimeState(n, "attested")
+	e.pollSlowly("omen status", func(output string, _ bool) bool { return !strings.Contains(output, n.name) })
 }
 
 // migrateFailingHost checks that the migration does not reset the verdict of a failing host. Adding
 // the agent again would reset its count.
-func (s *keylimeEnv) migrateFailingHost(n keylimeNode, uuid string, failed agentRecord) {
-	s.mustRun("echo '" + failingHost + "' >>fleet.toml")
-	s.expect(10, "omen plan", "keylime_tenant -c update .*"+uuid)
-	s.expect(10, "omen apply --yes --wait 20s", n.name+" .*fail")
-	s.waitForKeylimeState(n, "failing")
-	s.expect(10, "omen status", n.name)
-	if got := s.waitForViolation(uuid); got != failed {
-		s.t.Errorf("the verifier's record changed from %+v to %+v", failed, got)
+func (e *keylimeEnv) migrateFailingHost(n keylimeNode, uuid string, failed agentRecord) {
+	e.mustRun("echo '" + failingHost + "' >>fleet.toml")
+	e.expect(10, "omen plan", "keylime_tenant -c update .*"+uuid)
+	e.expect(10, "omen apply --yes --wait 20s", n.name+" .*fail")
+	e.waitForKeylimeState(n, "failing")
+	e.expect(10, "omen status", n.name)
+	if got := e.waitForViolation(uuid); got != failed {
+		e.t.Errorf("the verifier's record changed from %+v to %+v", failed, got)
 	}
 }

@@ -61,24 +61,24 @@ func rustAgents(t *testing.T) (pull, push string) {
 }
 
 // addNode boots a node that the server reaches over SSH. No Keylime unit is enabled on it.
-func (s *keylimeEnv) addNode(name string) keylimeNode {
-	t := s.t
+func (e *keylimeEnv) addNode(name string) keylimeNode {
+	t := e.t
 	t.Helper()
 	pull, push := rustAgents(t)
-	n := keylimeNode{newHost(t, s.tools, name, pull+":/usr/bin/keylime_agent", push+":/usr/bin/keylime_push_model_agent")}
+	n := keylimeNode{newHost(t, e.tools, name, pull+":/usr/bin/keylime_agent", push+":/usr/bin/keylime_push_model_agent")}
 	root := n.RootFS()
-	must.OK(t, root.LayKeylime(s.tools.Venv))
+	must.OK(t, root.LayKeylime(e.tools.Venv))
 	must.OK(t, root.PrepareRustAgents())
 	must.OK(t, root.InstallResourceManager(t.Context(), nspawn.TPMSocket(n.tpm)))
 	n.WriteFile("/etc/omen-agent/agent.toml", "[tpm]\ndevice = \"unix:"+debian.ResourceManagerSocket+"\"\n")
 	n.WriteFile("/etc/keylime/agent.conf.d/10-ima.conf", "[agent]\nima_ml_path = \""+imaList+"\"\n")
 	n.WriteFile("/etc/systemd/system/network.service", fmt.Sprintf(networkUnit, hostAddress(name)))
 	must.OK(t, root.Chroot(t.Context(), "sh", "-ec", "systemd-sysusers; systemctl enable network.service; systemctl disable nginx.service"))
-	n.writePrivateFile("/root/.ssh/authorized_keys", s.sshKey)
+	n.writePrivateFile("/root/.ssh/authorized_keys", e.sshKey)
 	n.powerOn()
 	logOnFailure(n.debianHost)
 	n.mustRun("dpkg --install packages/omen-agent_*_amd64.deb")
-	s.mustRun("ssh-keyscan -t ed25519 " + name + " " + hostAddress(name) + " >>.ssh/known_hosts")
+	e.mustRun("ssh-keyscan -t ed25519 " + name + " " + hostAddress(name) + " >>.ssh/known_hosts")
 	return n
 }
 

@@ -18,37 +18,37 @@ attest        = "base"
 // the agent gets attested. It then tests renewals, an outage, a quarantine and the removal of the
 // host.
 func TestPullAgentIsAttested(t *testing.T) {
-	s := newKeylimeEnv(t)
-	n := s.addNode("node1")
-	uuid := s.attestFreshHosts(n, pullFleet)
-	s.renewBothHosts(n, uuid)
-	s.surviveOutage(n, uuid)
-	s.quarantineAndRecover(n, uuid)
-	s.restoreDeletedAgent(n, uuid)
-	s.reportUnknownMachine()
-	s.removeHost(n, uuid)
+	e := newKeylimeEnv(t)
+	n := e.addNode("node1")
+	uuid := e.attestFreshHosts(n, pullFleet)
+	e.renewBothHosts(n, uuid)
+	e.surviveOutage(n, uuid)
+	e.quarantineAndRecover(n, uuid)
+	e.restoreDeletedAgent(n, uuid)
+	e.reportUnknownMachine()
+	e.removeHost(n, uuid)
 }
 
 // attestFreshHosts runs omen init and omen apply, stores the runtime policy, and returns the UUID
 // of the attested agent. The policy comes last because storing it needs the tenant's certificate.
-func (s *keylimeEnv) attestFreshHosts(n keylimeNode, fleet string) (uuid string) {
-	s.pollFaster()
-	s.mustRun("omen init --yes --virtual-roots vendor.pem")
-	s.WriteFile("/root/fleet.toml", fleet)
-	s.expect(10, "omen apply --yes --wait 30s", `node1 .* the verifier has no runtime policy "base"`,
+func (e *keylimeEnv) attestFreshHosts(n keylimeNode, fleet string) (uuid string) {
+	e.pollFaster()
+	e.mustRun("omen init --yes --virtual-roots vendor.pem")
+	e.WriteFile("/root/fleet.toml", fleet)
+	e.expect(10, "omen apply --yes --wait 30s", `node1 .* the verifier has no runtime policy "base"`,
 		"keylime_tenant -c addruntimepolicy --runtime-policy-name base --runtime-policy POLICY.json")
-	s.expect(0, getVerifierAgent, `"uuids": \[\]`)
+	e.expect(0, getVerifierAgent, `"uuids": \[\]`)
 
-	s.mustRun("keylime_tenant -c addruntimepolicy --runtime-policy-name base --runtime-policy policy.json")
+	e.mustRun("keylime_tenant -c addruntimepolicy --runtime-policy-name base --runtime-policy policy.json")
 	uuid = n.uuid()
-	s.waitForAttestations(uuid)
-	s.waitForKeylimeState(n, "attested")
-	s.expect(0, "omen apply --yes --wait 1m", `^node1 +attested by Keylime \(policy "base"\)`)
-	s.expect(0, "omen plan", "nothing to do")
-	s.expect(0, "omen hosts", `KEYLIME$`, `^node1 .* attested$`)
-	s.expect(0, "omen host node1", `^Keylime +attested`)
-	s.waitForNoProblems()
-	s.expect(0, "omen-agent verify")
+	e.waitForAttestations(uuid)
+	e.waitForKeylimeState(n, "attested")
+	e.expect(0, "omen apply --yes --wait 1m", `^node1 +attested by Keylime \(policy "base"\)`)
+	e.expect(0, "omen plan", "nothing to do")
+	e.expect(0, "omen hosts", `KEYLIME$`, `^node1 .* attested$`)
+	e.expect(0, "omen host node1", `^Keylime +attested`)
+	e.waitForNoProblems()
+	e.expect(0, "omen-agent verify")
 	n.expect(0, "omen-agent verify")
 	return uuid
 }
@@ -56,82 +56,82 @@ func (s *keylimeEnv) attestFreshHosts(n keylimeNode, fleet string) (uuid string)
 // renewBothHosts renews the certificates of the node and the server. It checks that attestation
 // continues and that the agent is not added to the verifier again. The renewal restarts the
 // verifier, which also shortens its retry period from 62 to 14 seconds for surviveOutage.
-func (s *keylimeEnv) renewBothHosts(n keylimeNode, uuid string) {
-	s.WriteFile("/etc/keylime/verifier.conf.d/10-retries.conf", "[verifier]\nmax_retries = 3\n")
-	for _, h := range []*debianHost{n.debianHost, s.debianHost} {
-		before := s.waitForAttestations(uuid)
+func (e *keylimeEnv) renewBothHosts(n keylimeNode, uuid string) {
+	e.WriteFile("/etc/keylime/verifier.conf.d/10-retries.conf", "[verifier]\nmax_retries = 3\n")
+	for _, h := range []*debianHost{n.debianHost, e.debianHost} {
+		before := e.waitForAttestations(uuid)
 		h.mustRun("omen-agent renew")
-		if after := s.waitForAttestations(uuid); after.Count <= before.Count {
-			s.t.Errorf("the renewal on %s reset the count from %d to %d", h.name, before.Count, after.Count)
+		if after := e.waitForAttestations(uuid); after.Count <= before.Count {
+			e.t.Errorf("the renewal on %s reset the count from %d to %d", h.name, before.Count, after.Count)
 		}
 	}
 }
 
 // surviveOutage powers the node off until the verifier gives up on it. It checks that attestation
 // resumes after the next boot without any operator command.
-func (s *keylimeEnv) surviveOutage(n keylimeNode, uuid string) {
+func (e *keylimeEnv) surviveOutage(n keylimeNode, uuid string) {
 	n.powerOff()
-	s.waitForKeylimeState(n, "given-up")
-	s.expect(10, "omen status", "^node1 .* given-up", "omen-agent doctor")
-	s.expect(10, "omen hosts --problems", "^node1 ")
-	s.wantActive(n)
+	e.waitForKeylimeState(n, "given-up")
+	e.expect(10, "omen status", "^node1 .* given-up", "omen-agent doctor")
+	e.expect(10, "omen hosts --problems", "^node1 ")
+	e.wantActive(n)
 
 	n.powerOn()
-	s.waitForAttestations(uuid)
+	e.waitForAttestations(uuid)
 	n.expect(0, "omen-agent doctor --check keylime-agent-identity")
-	s.waitForKeylimeState(n, "attested")
-	s.waitForNoProblems()
+	e.waitForKeylimeState(n, "attested")
+	e.waitForNoProblems()
 }
 
 // quarantineAndRecover violates the runtime policy, and follows the documented recovery.
-func (s *keylimeEnv) quarantineAndRecover(n keylimeNode, uuid string) {
+func (e *keylimeEnv) quarantineAndRecover(n keylimeNode, uuid string) {
 	n.violatePolicy()
-	s.waitForKeylimeState(n, "failing")
-	s.waitForHostState(n, "quarantined")
-	s.expect(10, "omen status", "^node1 .* failing", "omen enable node1")
-	s.expect(0, "omen host node1", `^Keylime +failing`)
+	e.waitForKeylimeState(n, "failing")
+	e.waitForHostState(n, "quarantined")
+	e.expect(10, "omen status", "^node1 .* failing", "omen enable node1")
+	e.expect(0, "omen host node1", `^Keylime +failing`)
 	n.expect(3, "omen-agent report", "host-disabled")
 
 	n.powerOff()
 	n.powerOn()
-	s.expect(0, "omen enable --yes node1")
-	s.waitForAttestations(uuid)
-	s.waitForKeylimeState(n, "attested")
-	s.wantActive(n)
+	e.expect(0, "omen enable --yes node1")
+	e.waitForAttestations(uuid)
+	e.waitForKeylimeState(n, "attested")
+	e.wantActive(n)
 	n.mustRun("omen-agent renew")
-	s.waitForNoProblems()
+	e.waitForNoProblems()
 }
 
 // restoreDeletedAgent deletes the agent from the verifier. It checks that omen apply adds the agent
 // again only if the operator names its host explicitly.
-func (s *keylimeEnv) restoreDeletedAgent(n keylimeNode, uuid string) {
-	s.mustRun("keylime_tenant -c delete --uuid " + uuid)
-	s.waitForKeylimeState(n, "deleted")
-	s.expect(10, "omen apply --yes --wait 6s", "was deleted from the verifier", "omen apply node1")
-	s.expect(0, "omen apply --yes --wait 2m node1", `^node1 +attested by Keylime`)
+func (e *keylimeEnv) restoreDeletedAgent(n keylimeNode, uuid string) {
+	e.mustRun("keylime_tenant -c delete --uuid " + uuid)
+	e.waitForKeylimeState(n, "deleted")
+	e.expect(10, "omen apply --yes --wait 6s", "was deleted from the verifier", "omen apply node1")
+	e.expect(0, "omen apply --yes --wait 2m node1", `^node1 +attested by Keylime`)
 }
 
 // reportUnknownMachine registers an agent whose TPM belongs to no enrolled host, and checks that
 // omen status reports it.
-func (s *keylimeEnv) reportUnknownMachine() {
-	unknown := s.addNode("node2")
+func (e *keylimeEnv) reportUnknownMachine() {
+	unknown := e.addNode("node2")
 	unknown.configureManually(withoutMTLS)
 	unknown.mustRun("systemctl start keylime_agent.service")
 	uuid := unknown.uuid()
-	s.waitForOutput("omen status", "unknown machine .*"+uuid)
-	s.expect(0, "bao read -format=json auth/tpm/keylime", uuid)
-	s.expect(0, getVerifierAgent+uuid, `"code": 404`)
+	e.waitForOutput("omen status", "unknown machine .*"+uuid)
+	e.expect(0, "bao read -format=json auth/tpm/keylime", uuid)
+	e.expect(0, getVerifierAgent+uuid, `"code": 404`)
 
 	unknown.powerOff()
-	s.mustRun("keylime_tenant -c regdelete --uuid " + uuid)
-	s.waitForNoProblems()
+	e.mustRun("keylime_tenant -c regdelete --uuid " + uuid)
+	e.waitForNoProblems()
 }
 
 // removeHost checks that omen remove deletes the agent from the verifier and the registrar.
-func (s *keylimeEnv) removeHost(n keylimeNode, uuid string) {
-	s.WriteFile("/root/fleet.toml", serverFleet)
-	s.expect(0, "omen remove --yes "+n.name)
-	s.waitForOutput(getVerifierAgent+uuid, `"code": 404`)
-	s.waitForOutput(getRegistrarAgent+uuid, `"code": 404`)
-	s.waitForNoProblems()
+func (e *keylimeEnv) removeHost(n keylimeNode, uuid string) {
+	e.WriteFile("/root/fleet.toml", serverFleet)
+	e.expect(0, "omen remove --yes "+n.name)
+	e.waitForOutput(getVerifierAgent+uuid, `"code": 404`)
+	e.waitForOutput(getRegistrarAgent+uuid, `"code": 404`)
+	e.waitForNoProblems()
 }

@@ -22,23 +22,23 @@ attest     = "base"
 // push mode. It then tests a stopped agent, a start without the registrar, a quarantine and a CA
 // rotation.
 func TestPushAgentIsAttested(t *testing.T) {
-	s := newKeylimeEnv(t)
-	n := s.addNode("node1")
-	uuid := s.attestFreshHosts(n, pushFleet)
+	e := newKeylimeEnv(t)
+	n := e.addNode("node1")
+	uuid := e.attestFreshHosts(n, pushFleet)
 	n.shortenPushRetries()
-	s.stopPushAgent(n)
-	s.startWithoutRegistrar(n, uuid)
-	s.quarantineAndRecover(n, uuid)
-	s.addPushAgentManually(n, uuid)
-	s.replaceCAsWhileAttested(n, uuid)
+	e.stopPushAgent(n)
+	e.startWithoutRegistrar(n, uuid)
+	e.quarantineAndRecover(n, uuid)
+	e.addPushAgentManually(n, uuid)
+	e.replaceCAsWhileAttested(n, uuid)
 }
 
 // addPushAgentManually overwrites the record that Omen created in the verifier, and checks that
 // Omen still matches the agent to its host.
-func (s *keylimeEnv) addPushAgentManually(n keylimeNode, uuid string) {
-	s.mustRun("KEYLIME_TENANT_REQUIRE_EK_CERT=False keylime_tenant -c update --push-model --runtime-policy-name base --uuid " + uuid)
-	s.waitForAttestations(uuid)
-	s.waitForOutput("omen host "+n.name, "attested by Keylime, agent "+uuid)
+func (e *keylimeEnv) addPushAgentManually(n keylimeNode, uuid string) {
+	e.mustRun("KEYLIME_TENANT_REQUIRE_EK_CERT=False keylime_tenant -c update --push-model --runtime-policy-name base --uuid " + uuid)
+	e.waitForAttestations(uuid)
+	e.waitForOutput("omen host "+n.name, "attested by Keylime, agent "+uuid)
 }
 
 // shortenPushRetries shortens the delay after a failed start (120 seconds by default) and after a
@@ -51,50 +51,50 @@ func (n keylimeNode) shortenPushRetries() {
 }
 
 // stopPushAgent checks that a silent agent is reported, and that its host is not quarantined.
-func (s *keylimeEnv) stopPushAgent(n keylimeNode) {
+func (e *keylimeEnv) stopPushAgent(n keylimeNode) {
 	n.mustRun("systemctl stop " + debian.KeylimePushAgent)
-	s.waitForKeylimeState(n, "timed-out")
-	s.expect(10, "omen status", "^node1 .* timed-out")
-	s.expect(10, "omen hosts --problems", "^node1 ")
-	s.wantActive(n)
+	e.waitForKeylimeState(n, "timed-out")
+	e.expect(10, "omen status", "^node1 .* timed-out")
+	e.expect(10, "omen hosts --problems", "^node1 ")
+	e.wantActive(n)
 }
 
 // startWithoutRegistrar checks that a push agent that failed to start while the registrar was down
 // recovers once the registrar is back.
-func (s *keylimeEnv) startWithoutRegistrar(n keylimeNode, uuid string) {
-	s.mustRun("systemctl stop keylime_registrar.service")
+func (e *keylimeEnv) startWithoutRegistrar(n keylimeNode, uuid string) {
+	e.mustRun("systemctl stop keylime_registrar.service")
 	n.expect(1, "systemctl start "+debian.KeylimePushAgent)
 	n.expect(0, "journalctl -n 10 -u "+debian.KeylimePushAgent, "the registrar of Keylime's push agent does not answer")
-	s.mustRun("systemctl start keylime_registrar.service")
-	s.waitForAttestations(uuid)
-	s.waitForKeylimeState(n, "attested")
-	s.waitForNoProblems()
+	e.mustRun("systemctl start keylime_registrar.service")
+	e.waitForAttestations(uuid)
+	e.waitForKeylimeState(n, "attested")
+	e.waitForNoProblems()
 }
 
 // replaceCAsWhileAttested runs all stages of omen ca replace. An operator would wait for a day
 // between stages. The test renews on both hosts and revokes the old certificates instead.
-func (s *keylimeEnv) replaceCAsWhileAttested(n keylimeNode, uuid string) {
-	oldRoot := s.mustRun("omen ca --pem")
+func (e *keylimeEnv) replaceCAsWhileAttested(n keylimeNode, uuid string) {
+	oldRoot := e.mustRun("omen ca --pem")
 	renew := func() {
-		for _, h := range []*debianHost{s.debianHost, n.debianHost} {
+		for _, h := range []*debianHost{e.debianHost, n.debianHost} {
 			h.mustRun("omen-agent renew && omen-agent report")
-			s.waitForAttestations(uuid)
+			e.waitForAttestations(uuid)
 		}
 	}
-	s.expect(10, "omen ca replace --yes")
+	e.expect(10, "omen ca replace --yes")
 	renew()
-	s.mustRun(`for mount in pki_int pki_keylime_clients; do bao list -format=yaml $mount/certs | tr -d '"' | cut -c3- >$mount.serials; done`)
-	s.expect(10, "omen ca replace --yes", "The new CAs issue")
+	e.mustRun(`for mount in pki_int pki_keylime_clients; do bao list -format=yaml $mount/certs | tr -d '"' | cut -c3- >$mount.serials; done`)
+	e.expect(10, "omen ca replace --yes", "The new CAs issue")
 	renew()
 	// The lists include the CAs' own certificates, which cannot be revoked in this way.
-	s.mustRun("for mount in pki_int pki_keylime_clients; do for serial in $(cat $mount.serials); do bao write $mount/revoke serial_number=$serial; done; done; true")
-	s.expect(0, "omen ca replace --yes", "The CAs are replaced")
+	e.mustRun("for mount in pki_int pki_keylime_clients; do for serial in $(cat $mount.serials); do bao write $mount/revoke serial_number=$serial; done; done; true")
+	e.expect(0, "omen ca replace --yes", "The CAs are replaced")
 	renew()
 
-	if strings.Contains(s.mustRun("omen ca --pem"), oldRoot) {
-		s.t.Error("the old root is still in use")
+	if strings.Contains(e.mustRun("omen ca --pem"), oldRoot) {
+		e.t.Error("the old root is still in use")
 	}
-	s.waitForKeylimeState(n, "attested")
-	s.wantActive(n)
+	e.waitForKeylimeState(n, "attested")
+	e.wantActive(n)
 	n.expect(0, "omen-agent verify")
 }

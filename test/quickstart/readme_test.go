@@ -55,8 +55,8 @@ func wantLines(t *testing.T, sample, output string) {
 
 // countCommands returns the number of commands that run on hosts whose name starts with name.
 func countCommands(session []mdtest.Exchange, name string) (n float64) {
-	for _, e := range session {
-		if strings.HasPrefix(e.Host, name) && !strings.HasPrefix(e.Command, catPrefix) {
+	for _, exchange := range session {
+		if strings.HasPrefix(exchange.Host, name) && !strings.HasPrefix(exchange.Command, catPrefix) {
 			n++
 		}
 	}
@@ -68,8 +68,8 @@ var fileWritePattern = regexp.MustCompile(`>|\b(editor|vi|nano|tee|sed -i)\b`)
 // countManualFiles returns the number of files that the operator has to write on hosts other than
 // the server.
 func countManualFiles(session []mdtest.Exchange) (n float64) {
-	for _, e := range session {
-		if e.Host != "bao" && (fileWritePattern.MatchString(e.Command) || strings.HasPrefix(e.Command, catPrefix)) {
+	for _, exchange := range session {
+		if exchange.Host != "bao" && (fileWritePattern.MatchString(exchange.Command) || strings.HasPrefix(exchange.Command, catPrefix)) {
 			n++
 		}
 	}

@@ -39,8 +39,8 @@ func TestTrustStoreAndSecretsLifecycle(t *testing.T) {
 	before := web4.mustRun(hashTrustStore)
 	web4.runAndMatch("60", curlWeb3, "certificate")
 	machines := map[string]*debianHost{"bao": bao, "web4": web4}
-	for _, e := range getStartedLastSession(t, tools.Module) {
-		machines[e.Host].runWithConfirmation(e.Command)
+	for _, exchange := range getStartedLastSession(t, tools.Module) {
+		machines[exchange.Host].runWithConfirmation(exchange.Command)
 	}
 	bao.mustRun(checkFleetHealthy)
 	bao.runAndMatch("0", "omen ca", "web3, web4")
