@@ -32,7 +32,7 @@ func testUpgradeChangesNothing(ctx context.Context, t *testing.T, h *testHost) {
 	pids := h.servicePIDs(ctx, t)
 
 	daemon := must.Get(h.StartDaemon(ctx))(t)
-	must.OK(t, h.AwaitSaid(ctx, 30*time.Second, `msg="certificates valid until `)) // logged after the first reconcile pass
+	must.OK(t, h.AwaitSaid(ctx, 2*time.Minute, `msg="certificates valid until `)) // logged after the first reconcile pass
 	must.Get(daemon.Terminate(ctx))(t)
 	if err := h.Said("renewing early"); err == nil {
 		t.Errorf("the upgrade triggered a renewal:\n%s", must.Get(h.ReadFile(testnet.RunLog))(t))

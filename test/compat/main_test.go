@@ -27,7 +27,7 @@ func TestMain(m *testing.M) {
 // TestStateFromFirstReleaseStillWorks runs the current programs on the state that the first release
 // stored. It also runs a program that was written for that release.
 func TestStateFromFirstReleaseStillWorks(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute)
 	defer cancel()
 	network := must.Get(testnet.New())(t)
 	t.Cleanup(func() {

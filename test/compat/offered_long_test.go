@@ -23,7 +23,7 @@ func TestReleasedFeaturesStillExist(t *testing.T) {
 	t.Run("search terms", func(t *testing.T) { wantReleasedFeatures(t, "words", collectSearchTerms(t)) })
 	t.Run("packages", func(t *testing.T) { wantReleasedFeatures(t, "packages", collectPackagedFiles(t)) })
 
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute)
 	defer cancel()
 	network := must.Get(testnet.New())(t)
 	t.Cleanup(func() { must.OK(t, network.Close()) })

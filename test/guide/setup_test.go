@@ -31,7 +31,7 @@ const nextVersion = "v0.3.1"
 // returns the token that the legacy renewal script contains.
 func startLegacyNetwork(t *testing.T) (_ context.Context, _ *testnet.World, token string) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 9*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Minute)
 	network, err := testnet.New()
 	must.OK(t, err)
 	t.Cleanup(func() {

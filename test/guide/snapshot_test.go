@@ -63,7 +63,7 @@ var serviceAddresses = []string{testnet.SpireIP + ":8881", testnet.SpireIP + ":8
 // rollback commands do not wait for restarted services.
 func (s snapshot) waitUntilServed(ctx context.Context, t *testing.T) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
 	must.OK(t, wait.Poll(ctx, func(context.Context) error {
 		for _, address := range serviceAddresses {

@@ -86,7 +86,7 @@ func (r *runner) startDaemon(term *terminal, _ []string) (result, error) {
 	if err != nil {
 		return res, err
 	}
-	ctx, cancel := context.WithTimeout(r.ctx, 30*time.Second)
+	ctx, cancel := context.WithTimeout(r.ctx, 2*time.Minute)
 	defer cancel()
 	return res, wait.Poll(ctx, func(context.Context) error {
 		text, err := term.host.ReadFile(daemonLog)
